@@ -71,6 +71,15 @@ func BenchmarkKeyspace(b *testing.B) {
 			})
 		})
 	}
+	b.Run("putAndList", func(b *testing.B) { // each list finds a key among the recent changes that no scan has seen
+		list := request(mvccwire.OpRange, &pb.RangeRequest{Key: objectKey(0), RangeEnd: objectKey(10)})
+		measure(b, func(i int) {
+			r.apply(puts[i%len(puts)])
+			if r.query(list); i%5000 == 0 {
+				r.tick(1)
+			}
+		})
+	})
 }
 
 func BenchmarkSnapshot(b *testing.B) {

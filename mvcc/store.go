@@ -31,6 +31,8 @@ const (
 	reserveBytes = 48 << 20
 	// cacheBytes bounds the cached nodes of all files. It holds the latest versions of two million short keys.
 	cacheBytes = 128 << 20
+	// maxFlushBytes keeps a layer, which may grow to eight times Options.FlushBytes, within the 16 GiB that it can address.
+	maxFlushBytes = 1 << 30
 )
 
 // Options tune a Store. The zero value serves. None of them changes an answer.
@@ -44,6 +46,7 @@ type Options struct {
 	// Package server/keyspaces derives its budget from it, and finds it out if it is 0.
 	Memory int64
 	// FlushBytes is how much a keyspace changes before the next Tick writes it, and the size of a slice of other work. Default: 8 MiB.
+	// More than 1 GiB counts as 1 GiB.
 	FlushBytes int64
 	// MaxDirtyBytes is how much all keyspaces may have changed in memory before writes wait for the disk. Default: 256 MiB.
 	MaxDirtyBytes int64
@@ -100,6 +103,7 @@ func Open(dir string, o Options) (*Store, error) {
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
 	memory := cmp.Or(o.Memory, math.MaxInt64)
 	o.FlushBytes, o.MaxDirtyBytes = cmp.Or(o.FlushBytes, min(8<<20, memory/256+1)), cmp.Or(o.MaxDirtyBytes, min(256<<20, memory/16))
+	o.FlushBytes = min(o.FlushBytes, maxFlushBytes)
 	if o.FreeSpace == nil {
 		o.FreeSpace = diskspace.Free
 	}

@@ -13,7 +13,7 @@ type address uint32
 const (
 	wordBytes  = 4
 	placeBits  = 14
-	minChunk   = 256
+	minChunk   = 128
 	maxChunk   = wordBytes << placeBits
 	maxChunks  = 1<<(32-placeBits) - 2 // so an arena holds about 16 GiB besides its blobs
 	sliceBytes = int64(unsafe.Sizeof([]byte{}))
@@ -78,7 +78,7 @@ func (a *arena) addChunk(least int) {
 }
 
 // wantsBlob reports whether a value is better kept apart, because the chunks would have large ends that nothing fits in.
-func (a *arena) wantsBlob(value []byte) bool { return len(value) > max(a.chunkBytes()/8, minChunk/2) }
+func (a *arena) wantsBlob(value []byte) bool { return len(value) > max(a.chunkBytes()/8, minChunk) }
 
 // addBlob stores a copy of value, and returns its number.
 func (a *arena) addBlob(value []byte) int {

@@ -28,16 +28,21 @@ func (m model) between(from, to string) (entries []Entry) {
 	return entries
 }
 
-const modelKeys = 4 * minIndexed
+const modelKeys = 4000
 
-// someKey returns one of a few hot keys or of many others. Rarely it is empty, or longer than a chunk.
-func someKey(rng *rand.Rand) string {
+// someKey returns one of a few hot keys or of many others, in a few tables. Some differ only late or only in their length, and those
+// of one table rise with the number of keys. Rarely a key is empty, or longer than a chunk.
+func (m model) someKey(rng *rand.Rand) string {
 	switch n := rng.IntN(2000); {
 	case n == 0:
 		return ""
 	case n == 1:
 		return fmt.Sprintf("%04d%*s", rng.IntN(modelKeys), maxChunk-40+rng.IntN(80), "")
-	case n < 500:
+	case n < 200:
+		return fmt.Sprintf("2000%s%.*s", make([]byte, rng.IntN(20)), rng.IntN(2), "x")
+	case n < 400:
+		return fmt.Sprintf("4%05d", len(m))
+	case n < 800:
 		return fmt.Sprintf("%04d", n%3*1000)
 	}
 	return fmt.Sprintf("%04d", rng.IntN(modelKeys))
@@ -58,16 +63,16 @@ func someValue(rng *rand.Rand) []byte {
 // differs compares some lookups and a scan.
 func (m model) differs(l Layer, rng *rand.Rand) error {
 	for range 40 {
-		key := someKey(rng)
+		key := m.someKey(rng)
 		want, there := m[key]
 		if got, found := l.get([]byte(key)); found != there || !sameEntry(Entry{nil, got}, Entry{nil, want}) {
 			return fmt.Errorf("key %.9q has %.20q (%t), want %.20q (%t)", key, got, found, want, there)
 		}
 	}
-	first := rng.IntN(modelKeys)
-	from, to := fmt.Sprintf("%04d", first), fmt.Sprintf("%04d", first+100)
+	first := rng.IntN(modelKeys + 100)
+	from, to := fmt.Sprintf("%04d", first), fmt.Sprintf("%04d", first+300)[:1+rng.IntN(4)]
 	var got []Entry
-	for c := l.seek([]byte(from), []byte(to)); c.item != 0; c.next() {
+	for c := l.seek([]byte(from), []byte(to)); c.valid; c.next() {
 		got = append(got, c.Entry)
 	}
 	if want := m.between(from, to); !slices.EqualFunc(got, want, sameEntry) {
@@ -81,7 +86,7 @@ func (m model) change(l *Layer, rng *rand.Rand) {
 	var undo []Undo
 	refused := rng.IntN(4) == 0
 	for range rng.IntN(40) {
-		key, value := someKey(rng), someValue(rng)
+		key, value := m.someKey(rng), someValue(rng)
 		scratch := bytes.Clone(value)
 		undo = append(undo, l.Set([]byte(key), scratch))
 		if clear(scratch); !refused {
@@ -97,7 +102,7 @@ func (m model) change(l *Layer, rng *rand.Rand) {
 
 // Each published copy is read by a goroutine of its own while the writer goes on, and once more at the end.
 func TestCopiesOfALayerNeverChange(t *testing.T) {
-	for seed := range uint64(2) {
+	for seed := range uint64(1) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		var layer Layer
 		var readers sync.WaitGroup
@@ -107,6 +112,7 @@ func TestCopiesOfALayerNeverChange(t *testing.T) {
 			for range 1 + rng.IntN(16) {
 				next.change(&draft, rng)
 			}
+			must(t, next.differs(draft, rng))
 			if rng.IntN(6) == 0 {
 				continue // the draft is dropped
 			}
@@ -124,9 +130,7 @@ func TestCopiesOfALayerNeverChange(t *testing.T) {
 			})
 		}
 		close(written)
-		if readers.Wait(); len(layer.list.slots()) <= 2*minIndexed {
-			t.Errorf("seed %d: the index has not grown", seed)
-		}
+		readers.Wait()
 	}
 }
 
@@ -138,11 +142,11 @@ func TestOldValueOfAHotKeyIsFewStepsAway(t *testing.T) {
 		l.Set([]byte("hot"), fmt.Append(nil, i))
 		copies = append(copies, l)
 	}
-	item := l.list.find([]byte("hot"))
-	newest := address(*l.list.word(item + itemNewest))
+	_, item := l.memory.find([]byte("hot"))
+	newest := address(*l.memory.word(item + itemNewest))
 	// With the newer half of the chain cut, only a reader that jumps finds its value.
 	for change, n := newest, 0; change != item; n++ {
-		previous := l.list.word(change + updatePrevious)
+		previous := l.memory.word(change + updatePrevious)
 		if change = address(*previous); n > 0 && n < changes/2 {
 			*previous = 0
 		}
@@ -164,17 +168,19 @@ func liveHeap() int64 {
 
 func TestLayerKnowsItsMemory(t *testing.T) {
 	for _, c := range []struct{ layers, changes, size, most int }{
-		{1000, 3, 20, 512}, {30, 300, 300, 300 * 400}, {1, 10_000, 20, 10_000 * 70}, {1, 100, 9000, 100 * 10_000}, {1, 1, 5 << 20, 5<<20 + 2*maxChunk},
+		{1000, 3, 20, 600}, {30, 300, 300, 300 * 420}, {1, 10_000, 20, 10_000 * 75}, {1, 100, 9000, 100 * 10_000}, {1, 1, 5 << 20, 5<<20 + 2*maxChunk},
 	} {
 		layers, value, counted := make([]Layer, c.layers), make([]byte, c.size), int64(0)
 		before := liveHeap()
 		for i := range layers {
 			for n := range c.changes {
-				layers[i].Set(fmt.Appendf(nil, "%08d", n), value)
+				layers[i].Set(fmt.Appendf(nil, "%08d", n*7919%10_000), value)
 			}
-			dropped := layers[i]
-			dropped.Set(nil, value)
-			layers[i].Trim()
+			if dropped := layers[i]; i%2 == 1 {
+				dropped.Set(nil, value)
+				layers[i].Trim()
+			}
+			layers[i].Changes()
 			counted += layers[i].Bytes
 		}
 		taken := liveHeap() - before

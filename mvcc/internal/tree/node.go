@@ -2,6 +2,30 @@
 //
 // Nothing in a file but its header is overwritten, so a Version stays readable while later ones are written. Each reference to a
 // node has the node's checksum, and the header has its own. So a read returns what was written, or ErrDamaged.
+//
+// # Files
+//
+// The map:
+//
+//	reader.go  Map and Reader: lookups and scans over two layers and a version of the file
+//
+// A layer:
+//
+//	layer.go   Layer: a moment in a memory that its copies share
+//	items.go   that memory: keys with all their changes, and its invariants
+//	table.go   finding and adding a key
+//	order.go   sorting keys once somebody scans them; cursors
+//	arena.go   allocation without pointers
+//
+// The file:
+//
+//	file.go    headers, commits, and what a crash leaves
+//	node.go    the encoding of nodes
+//	merge.go   writing a new version
+//	window.go  reading ahead
+//	cache.go   nodes in memory
+//	pool.go    the limits that the files of a node share
+//	verify.go  checking a file
 package tree
 
 import (

@@ -1,0 +1,142 @@
+package tree
+
+import (
+	"encoding/binary"
+	"sync/atomic"
+)
+
+// A key is an item in the arena. These are its words. The key's bytes follow them, and then those of its first value.
+const (
+	itemValue  = iota // the first value; see valueDeleted
+	itemNewest        // the newest change: the item itself, an update, or 0 if all were undone
+	itemKeyLength
+	itemWords
+)
+
+// Each later change of a key is an update, whose value's bytes follow these words.
+const (
+	updateValue    = iota
+	updatePrevious // the change before: an update, the item, or 0
+	updateJump     // a change further back
+	updateSpan     // how many changes that is
+	updateWords
+)
+
+// The word of a value is valueDeleted, or valueBlob plus the number of a blob, or else the length of the bytes that follow.
+const (
+	valueBlob    = 1 << 31
+	valueDeleted = 1<<32 - 1
+)
+
+// memory has every change that was made to some keys. One goroutine writes it while any number read it, without a lock. A reader
+// names a moment by the arena's next address at that time, and ignores all that lies at or above it.
+//
+// The invariants:
+//
+//   - An item or update is complete before an atomic store makes it reachable. After that, only itemNewest changes.
+//   - The changes of a key form a chain with falling addresses. Only its newest can be taken off, and only if no reader's moment
+//     includes it.
+//   - Jumps have the spans of skew binary numbers. So a reader passes n changes that are too new in about log n steps.
+//   - Each key has one item, which is in the table of the key's first byte and never leaves it.
+type memory struct {
+	arena
+	tables atomic.Pointer[[]*table] // by rising name; replaced, never changed
+}
+
+func wordOf(b []byte, i int) uint32 { return binary.NativeEndian.Uint32(b[i*wordBytes:]) }
+
+func (m *memory) key(item address) []byte {
+	b := m.from(item)
+	end := itemWords*wordBytes + wordOf(b, itemKeyLength)
+	return b[itemWords*wordBytes : end : end]
+}
+
+// valueAt returns the value that item had at a moment, and whether it had been set by then.
+func (m *memory) valueAt(item, moment address) (value []byte, found bool) {
+	if item == 0 || item >= moment {
+		return nil, false
+	}
+	change := address(atomic.LoadUint32(m.word(item + itemNewest)))
+	for change >= moment {
+		update := m.from(change)
+		if change = address(wordOf(update, updateJump)); change < moment {
+			change = address(wordOf(update, updatePrevious))
+		}
+	}
+	if change == 0 {
+		return nil, false
+	}
+	b, start, word := m.from(change), uint32(updateWords*wordBytes), uint32(0)
+	if change == item {
+		start, word = itemWords*wordBytes+wordOf(b, itemKeyLength), wordOf(b, itemValue)
+	} else {
+		word = wordOf(b, updateValue)
+	}
+	switch {
+	case word == valueDeleted:
+		return nil, true
+	case word >= valueBlob:
+		return m.blob(int(word - valueBlob)), true
+	}
+	return b[start : start+word : start+word], true
+}
+
+// pack returns the word of a value, and the bytes that must follow.
+func (m *memory) pack(value []byte) (word uint32, rest []byte) {
+	if value == nil {
+		return valueDeleted, nil
+	} else if m.wantsBlob(value) {
+		return valueBlob + uint32(m.addBlob(value)), nil
+	}
+	return uint32(len(value)), value
+}
+
+// fill writes words that no reader can reach yet, and returns the bytes after them.
+func (m *memory) fill(at address, words ...uint32) []byte {
+	b := m.from(at)
+	for i, word := range words {
+		binary.NativeEndian.PutUint32(b[i*wordBytes:], word)
+	}
+	return b[len(words)*wordBytes:]
+}
+
+func (m *memory) newItem(key, value []byte) address {
+	word, rest := m.pack(value)
+	item := m.allocate(itemWords + wordsFor(len(key)+len(rest)))
+	b := m.fill(item, word, uint32(item), uint32(len(key)))
+	copy(b[copy(b, key):], rest)
+	return item
+}
+
+func (m *memory) update(item address, value []byte) {
+	newest := m.word(item + itemNewest)
+	previous := address(*newest)
+	jump, span := previous, uint32(1)
+	if near, nearSpan := m.jump(item, previous); nearSpan > 0 {
+		if far, farSpan := m.jump(item, near); farSpan == nearSpan {
+			jump, span = far, 1+nearSpan+farSpan
+		}
+	}
+	word, rest := m.pack(value)
+	update := m.allocate(updateWords + wordsFor(len(rest)))
+	copy(m.fill(update, word, uint32(previous), uint32(jump), span), rest)
+	atomic.StoreUint32(newest, uint32(update))
+}
+
+// jump returns the jump of one of item's changes. Its span is 0 unless the change is an update.
+func (m *memory) jump(item, change address) (to address, span uint32) {
+	if change <= item {
+		return 0, 0
+	}
+	update := m.from(change)
+	return address(wordOf(update, updateJump)), wordOf(update, updateSpan)
+}
+
+// undo takes the newest change off item.
+func (m *memory) undo(item address) {
+	newest, previous := m.word(item+itemNewest), uint32(0)
+	if change := address(*newest); change != item {
+		previous = wordOf(m.from(change), updatePrevious)
+	}
+	atomic.StoreUint32(newest, previous)
+}

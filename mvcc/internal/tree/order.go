@@ -1,0 +1,187 @@
+package tree
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"slices"
+)
+
+// runs has the first items of a table in the order of their keys, in two lists that never change.
+//
+// A scan that misses items sorts those, and leaves new runs for the next scan. It waits for nobody: two scans may do the same work,
+// and then one result is kept. New items go to the short run, so that a scan after each write does not copy the long one each time.
+type runs struct{ long, short []address }
+
+// ordered returns runs with at least those items of t that a moment includes.
+func (m *memory) ordered(t *table, moment address) (r runs) {
+	if t.index == nil {
+		return runs{long: t.items[:t.count.Load()]}
+	}
+	known := t.order.Load()
+	if known != nil {
+		r = *known
+	}
+	missing := t.items[len(r.long)+len(r.short) : t.count.Load()]
+	if len(missing) == 0 || missing[0] >= moment {
+		return r
+	}
+	r.short = m.join(r.short, m.sorted(missing))
+	if n := int64(len(r.short)); n*n > 16*int64(len(r.long)) { // then a new item costs about as much copying in either run
+		r = runs{long: m.join(r.long, r.short)}
+	}
+	t.order.CompareAndSwap(known, new(r))
+	return r
+}
+
+// join merges two sorted lists. It is quickest if b is the shorter.
+func (m *memory) join(a, b []address) []address {
+	if len(a) == 0 {
+		return b
+	}
+	both := make([]address, 0, len(a)+len(b))
+	for _, item := range b {
+		n, _ := m.search(a, m.key(item))
+		both, a = append(append(both, a[:n]...), item), a[n:]
+	}
+	return append(both, a...)
+}
+
+// sortable is an item with a piece of its key, so that a comparison need not fetch the key.
+type sortable struct {
+	piece uint64 // pieceBytes of the key, and in the last byte how many it has from there on, up to one more than that
+	item  address
+}
+
+const pieceBytes = 7
+
+func (m *memory) sorted(items []address) []address {
+	list := make([]sortable, len(items))
+	for i, item := range items {
+		list[i].item = item
+	}
+	m.sort(list, 0)
+	items = make([]address, len(list))
+	for i, s := range list {
+		items[i] = s.item
+	}
+	return items
+}
+
+// sort orders items whose keys all differ, but not in their first skip bytes.
+func (m *memory) sort(list []sortable, skip int) {
+	if len(list) < 2 {
+		return
+	}
+	common := m.key(list[0].item)[skip:]
+	for _, s := range list[1:] {
+		if key := m.key(s.item)[skip:]; !bytes.HasPrefix(key, common) {
+			n := 0
+			for n < len(key) && key[n] == common[n] {
+				n++
+			}
+			common = common[:n]
+		}
+	}
+	skip += len(common)
+	for i, s := range list {
+		var piece [pieceBytes + 1]byte
+		piece[pieceBytes] = byte(copy(piece[:], m.key(s.item)[skip:]))
+		list[i].piece = binary.BigEndian.Uint64(piece[:])
+	}
+	slices.SortFunc(list, func(a, b sortable) int { return cmp.Compare(a.piece, b.piece) })
+	for len(list) > 0 {
+		n := 1
+		for n < len(list) && list[n].piece == list[0].piece {
+			n++
+		}
+		m.sort(list[:n], skip+pieceBytes)
+		list = list[n:]
+	}
+}
+
+// cursor is a place in a layer.
+type cursor struct {
+	Entry
+	valid  bool // false after the end
+	layer  Layer
+	to     []byte
+	rest   runs     // of the current table
+	tables []*table // after it
+}
+
+// seek returns a cursor over the keys with from <= key < to. A nil to is above all keys.
+func (l Layer) seek(from, to []byte) cursor {
+	if l.memory == nil {
+		return cursor{}
+	}
+	c := cursor{layer: l, to: to, tables: l.memory.tablesFrom(from)}
+	if c.nextTable() {
+		long, _ := l.memory.search(c.rest.long, from)
+		short, _ := l.memory.search(c.rest.short, from)
+		c.rest = runs{c.rest.long[long:], c.rest.short[short:]}
+		c.next()
+	}
+	return c
+}
+
+// nextTable does not sort a table that lies beyond the cursor's end.
+func (c *cursor) nextTable() bool {
+	if len(c.tables) == 0 {
+		return false
+	}
+	t := c.tables[0]
+	if c.to != nil && t.name > 0 && bytes.Compare([]byte{t.name}, c.to) >= 0 {
+		return false
+	}
+	c.rest, c.tables = c.layer.memory.ordered(t, c.layer.moment), c.tables[1:]
+	return true
+}
+
+func (c *cursor) next() {
+	m, r := c.layer.memory, &c.rest
+	for c.valid = false; !c.valid; {
+		var item address
+		switch {
+		case len(r.short) > 0 && (len(r.long) == 0 || bytes.Compare(m.key(r.short[0]), m.key(r.long[0])) < 0):
+			item, r.short = r.short[0], r.short[1:]
+		case len(r.long) > 0:
+			item, r.long = r.long[0], r.long[1:]
+		case c.nextTable():
+			continue
+		default:
+			return
+		}
+		if c.Key = m.key(item); c.to != nil && bytes.Compare(c.Key, c.to) >= 0 {
+			return
+		}
+		c.Value, c.valid = m.valueAt(item, c.layer.moment)
+	}
+}
+
+// overlay walks over two layers as one. The first hides the second.
+type overlay [2]cursor
+
+func (o *overlay) next() (least Entry, found bool) {
+	upper, lower := &o[0], &o[1]
+	var sign int
+	switch {
+	case !upper.valid && !lower.valid:
+		return least, false
+	case !lower.valid:
+		sign = -1
+	case !upper.valid:
+		sign = 1
+	default:
+		sign = bytes.Compare(upper.Key, lower.Key)
+	}
+	if sign >= 0 {
+		least = lower.Entry
+		lower.next()
+	}
+	if sign <= 0 {
+		least = upper.Entry
+		upper.next()
+	}
+	return least, true
+}

@@ -1,0 +1,182 @@
+package tree
+
+import (
+	"bytes"
+	"hash/maphash"
+	"slices"
+	"sync/atomic"
+	"unsafe"
+)
+
+// table has the items whose keys begin with the same byte, in the order in which they came.
+//
+// Putting each key in its place would be most of the cost of a change, and is mostly in vain. Some tables get their keys in rising
+// order, some are only read by key, and some are hardly read before the flush. So the writer only appends. While the keys rise, the
+// list is its own order, and is searched. From the first key that does not, the table has a hash index, and whoever needs the order
+// makes it (order.go).
+//
+// A table that is full or needs an index is replaced by a copy. A reader of the old one finds all there that its moment includes.
+type table struct {
+	name  byte
+	count atomic.Int32
+	items []address // the first count are set; the length is a power of two
+
+	// index is an open hash table with two slots for each of items, or nil. A slot is 0, or has 1 + a position in items in the bits
+	// that number the slots, and the key's hash in the others.
+	index []uint32
+	order atomic.Pointer[runs]
+}
+
+const minTable = 2
+
+var hashSeed = maphash.MakeSeed()
+
+func hash(key []byte) uint32 { return uint32(maphash.Bytes(hashSeed, key)) }
+
+func tableName(key []byte) byte {
+	if len(key) == 0 {
+		return 0
+	}
+	return key[0]
+}
+
+// memory includes the order, which a reader may add at any time.
+func (t *table) memory() int64 {
+	size := int64(unsafe.Sizeof(*t)) + int64(len(t.items)+len(t.index))*wordBytes
+	if t.index != nil {
+		size += int64(unsafe.Sizeof(runs{})) + int64(len(t.items))*wordBytes
+	}
+	return size
+}
+
+// tablesFrom returns the table of key, if there is one, and those after it.
+func (m *memory) tablesFrom(key []byte) []*table {
+	tables, name := *m.tables.Load(), tableName(key)
+	for len(tables) > 0 && tables[0].name < name {
+		tables = tables[1:]
+	}
+	return tables
+}
+
+// find returns the table and the item of key, as far as they exist.
+func (m *memory) find(key []byte) (*table, address) {
+	tables := m.tablesFrom(key)
+	if len(tables) == 0 || tables[0].name != tableName(key) {
+		return nil, 0
+	}
+	t := tables[0]
+	if t.index != nil {
+		return t, m.lookUp(t, key)
+	}
+	items := t.items[:t.count.Load()]
+	if len(items) == 0 || bytes.Compare(key, m.key(items[len(items)-1])) > 0 || bytes.Compare(key, m.key(items[0])) < 0 {
+		return t, 0
+	}
+	if i, found := m.search(items, key); found {
+		return t, items[i]
+	}
+	return t, 0
+}
+
+// search returns the position of the first of the sorted items whose key is not below key.
+func (m *memory) search(items []address, key []byte) (i int, found bool) {
+	for end := len(items); i < end; {
+		mid := (i + end) / 2
+		switch c := bytes.Compare(m.key(items[mid]), key); {
+		case c == 0:
+			return mid, true
+		case c < 0:
+			i = mid + 1
+		default:
+			end = mid
+		}
+	}
+	return i, false
+}
+
+func (m *memory) lookUp(t *table, key []byte) address {
+	sum, mask := hash(key), uint32(len(t.index)-1)
+	for i := sum; ; i++ {
+		slot := atomic.LoadUint32(&t.index[i&mask])
+		if slot == 0 {
+			return 0
+		}
+		if item := &t.items[slot&mask-1]; (slot^sum)&^mask == 0 && bytes.Equal(m.key(*item), key) {
+			return *item
+		}
+	}
+}
+
+// slotFor returns a free slot for the key at a position, and what belongs there.
+func (t *table) slotFor(key []byte, position int) (slot *uint32, content uint32) {
+	sum, mask := hash(key), uint32(len(t.index)-1)
+	i := sum
+	for t.index[i&mask] != 0 {
+		i++
+	}
+	return &t.index[i&mask], sum&^mask | uint32(position+1)
+}
+
+// set stores a change, and returns the item of its key.
+func (m *memory) set(key, value []byte) address {
+	t, item := m.find(key)
+	if item != 0 {
+		m.update(item, value)
+		return item
+	}
+	if t == nil {
+		t = &table{name: tableName(key), items: make([]address, minTable)}
+		m.enter(t)
+	}
+	n := int(t.count.Load())
+	indexed := t.index != nil || n > 0 && bytes.Compare(key, m.key(t.items[n-1])) < 0
+	if n == len(t.items) || indexed && t.index == nil {
+		t = m.successor(t, indexed)
+		m.enter(t)
+	}
+	item = m.newItem(key, value)
+	t.items[n] = item
+	t.count.Add(1)
+	if indexed {
+		atomic.StoreUint32(t.slotFor(key, n))
+	}
+	return item
+}
+
+// successor returns a copy of old that has room for another item.
+func (m *memory) successor(old *table, indexed bool) *table {
+	items, size := old.items[:old.count.Load()], len(old.items)
+	if len(items) == size {
+		size *= 2
+	}
+	t := &table{name: old.name, items: make([]address, size)}
+	t.count.Store(int32(copy(t.items, items)))
+	t.order.Store(old.order.Load())
+	if indexed {
+		t.index = make([]uint32, 2*size)
+		for i, item := range items {
+			slot, content := t.slotFor(m.key(item), i)
+			*slot = content
+		}
+	}
+	return t
+}
+
+// enter makes t the table of its name.
+func (m *memory) enter(t *table) {
+	tables := *m.tables.Load()
+	rest := m.tablesFrom([]byte{t.name})
+	before := tables[:len(tables)-len(rest)]
+	if m.bytes += t.memory() + int64(unsafe.Sizeof(t)); len(rest) > 0 && rest[0].name == t.name {
+		m.bytes -= rest[0].memory() + int64(unsafe.Sizeof(t))
+		rest = rest[1:]
+	}
+	m.tables.Store(new(slices.Concat(before, []*table{t}, rest)))
+}
+
+func newMemory() *memory {
+	m := new(memory)
+	m.bytes = int64(unsafe.Sizeof(*m)) + sliceBytes
+	m.tables.Store(new([]*table))
+	return m
+}

@@ -2,12 +2,14 @@ package mvcc_test
 
 import (
 	"bytes"
+	"errors"
 	"slices"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"flotilla"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -40,6 +42,26 @@ func TestShortCommandsWithLargeEffectsStayOutOfMemory(t *testing.T) {
 	}
 	if keys := r.Summary().Keys; keys != 0 {
 		t.Fatalf("%d keys are left", keys)
+	}
+}
+
+func TestDroppedBatchLeavesNeitherChangesNorMemory(t *testing.T) {
+	full := false
+	r := start(t, mvcc.Options{FlushBytes: 1 << 20, FreeSpace: func(string) (int64, error) {
+		if full {
+			return 0, nil
+		}
+		return 1 << 40, nil
+	}})
+	r.apply(put("large", 100_000))
+	state, batch := r.state(), slices.Repeat([][]byte{txn(&pb.PutRequest{Key: []byte("large"), IgnoreValue: true})}, 50)
+	full = true
+	before := heapBytes()
+	if _, err := r.try(batch...); !errors.Is(err, flotilla.ErrNoSpace) {
+		t.Fatalf("%v, want %v", err, flotilla.ErrNoSpace)
+	}
+	if kept := heapBytes() - before; kept > 1<<20 || !bytes.Equal(r.state(), state) {
+		t.Fatalf("%.0f bytes of the batch are kept, or the state has changed", kept)
 	}
 }
 

@@ -20,7 +20,8 @@ var ErrClosed = errors.New("the keyspace is closed on this node")
 // Three things use the state at once: Apply changes it, readers need it to hold still, and a flush writes it to the file. None of
 // them should wait for another, and a crash may come at any moment. So the state is a series of views that never change. A view is
 // a version of the file with two layers in memory on top: the sealed one, which a flush is writing, and the recent one, which Apply
-// adds to. A flush seals the recent layer, commits it to the file, and then publishes a view without it.
+// adds to. Earlier views do not see what it adds (tree.Layer). A flush seals the recent layer, commits it to the file, and then
+// publishes a view without it.
 //
 // The invariants:
 //

@@ -146,7 +146,7 @@ func TestChangesAreCountedAndGoToTheFileWithoutMemory(t *testing.T) {
 		{1 << 30, 2 * flushBytes, 4 * flushBytes}, {0, flushBytes / 8, flushBytes / 2},
 	} {
 		r, meter := start(t, mvcc.Options{FlushBytes: flushBytes}), &limit{bytes: c.memory}
-		r.scatter(5000)
+		r.scatter(10_000)
 		all := request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		results, err := r.ApplyMetered([]flotilla.Command{{Index: r.index + 1, Term: 1, Data: all}}, meter)
 		must(t, err)

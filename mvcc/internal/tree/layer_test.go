@@ -102,12 +102,12 @@ func (m model) change(l *Layer, rng *rand.Rand) {
 
 // Each published copy is read by a goroutine of its own while the writer goes on, and once more at the end.
 func TestCopiesOfALayerNeverChange(t *testing.T) {
-	for seed := range uint64(1) {
+	for seed := range uint64(2) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		var layer Layer
 		var readers sync.WaitGroup
 		want, written := model{}, make(chan struct{})
-		for batch := range uint64(40) {
+		for batch := range uint64(24) {
 			draft, next := layer, maps.Clone(want)
 			for range 1 + rng.IntN(16) {
 				next.change(&draft, rng)
@@ -144,11 +144,11 @@ func TestOldValueOfAHotKeyIsFewStepsAway(t *testing.T) {
 	}
 	_, item := l.memory.find([]byte("hot"))
 	newest := address(*l.memory.word(item + itemNewest))
-	// With the newer half of the chain cut, only a reader that jumps finds its value.
+	// With the newer half of the chain cut, only a reader that jumps over it finds its value.
 	for change, n := newest, 0; change != item; n++ {
-		previous := l.memory.word(change + updatePrevious)
-		if change = address(*previous); n > 0 && n < changes/2 {
-			*previous = 0
+		previous, jump := l.memory.word(change+updatePrevious), l.memory.word(change+updateJump)
+		if change = address(*previous); n > 1 && n < changes/2 {
+			*previous, *jump = 0, 0
 		}
 	}
 	for i := range changes/2 - 1 {

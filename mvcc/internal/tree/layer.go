@@ -1,122 +1,69 @@
 package tree
 
-import (
-	"bytes"
-
-	"github.com/tidwall/btree"
-)
-
-// Layer holds changes in memory. The zero Layer is empty. Once others read a Layer, only a Fork of it may be changed.
+// Layer holds changes in memory. The zero Layer is empty. It works best if the first byte of a key names one of a few tables.
+//
+// Apply makes a new state with each batch, and readers keep old ones for as long as they like. Copying anything for that would cost
+// more than the batch. So a Layer is only a moment in a memory that all its copies share, and that keeps every change. Set adds to
+// the memory and moves this copy's moment on. The other copies stay as they are, and may be read meanwhile without a lock.
+//
+// One goroutine at a time may call Set, Undo or Trim on any of the copies.
 type Layer struct {
-	items *btree.BTreeG[item]
-	Bytes int64 // about the memory that all its changes took
-}
-
-// item is an Entry in one allocation.
-type item struct {
-	data    []byte
-	split   int32
-	deleted bool
-}
-
-// itemOverhead is the memory of an item besides its data.
-const itemOverhead = 64
-
-func probe(key []byte) item { return item{data: key, split: int32(len(key))} }
-
-func (i item) key() []byte { return i.data[:i.split:i.split] }
-
-func (i item) value() []byte {
-	if i.deleted {
-		return nil
-	}
-	return i.data[i.split:]
-}
-
-func less(a, b item) bool { return bytes.Compare(a.data[:a.split], b.data[:b.split]) < 0 }
-
-// Fork returns a copy in constant time. Calls on one Layer must not overlap.
-func (l Layer) Fork() Layer {
-	if l.items != nil {
-		l.items = l.items.Copy()
-	}
-	return l
+	memory *memory
+	moment address
+	Bytes  int64 // the memory that it took up to its moment, with what is overwritten, undone or not used yet
 }
 
 // Undo is what takes one change back.
-type Undo struct {
-	item     item
-	replaced bool
-}
+type Undo struct{ item address }
 
 // Set stores a copy of key and value. A nil value hides the key in the layers below.
 func (l *Layer) Set(key, value []byte) Undo {
-	if l.items == nil {
-		// Nodes are small, because the first change after a Fork copies a path of them.
-		l.items = btree.NewBTreeGOptions(less, btree.Options{Degree: 8, NoLocks: true})
+	if l.Trim(); l.memory == nil {
+		l.memory = newMemory()
 	}
-	i := item{append(append(make([]byte, 0, len(key)+len(value)), key...), value...), int32(len(key)), value == nil}
-	l.Bytes += int64(len(i.data)) + itemOverhead
-	if old, replaced := l.items.Load(i); replaced {
-		return Undo{old, true}
-	}
-	return Undo{i, false}
+	item := l.memory.set(key, value)
+	l.moment, l.Bytes = l.memory.next, l.memory.bytes
+	return Undo{item}
 }
 
-// Undo takes back the latest change that stands.
-func (l *Layer) Undo(u Undo) {
-	if u.replaced {
-		l.items.Set(u.item)
-	} else {
-		l.items.Delete(u.item)
+// Undo takes back the latest change that stands. No other copy that has this change may be used afterwards.
+func (l *Layer) Undo(u Undo) { l.memory.undo(u.item) }
+
+// Trim parts l from the changes that were made to a copy of it, if there are any. It does so by copying its content, so those changes
+// no longer take memory once the other copies are gone.
+func (l *Layer) Trim() {
+	if l.memory != nil && l.moment != l.memory.next {
+		*l = l.rebuilt()
 	}
+}
+
+func (l Layer) rebuilt() (own Layer) {
+	for c := l.seek(nil, nil); c.valid; c.next() {
+		own.Set(c.Key, c.Value)
+	}
+	return own
 }
 
 // Changes returns the layer's content for Merge.
 func (l Layer) Changes() []Entry {
-	if l.items == nil {
+	if l.memory == nil {
 		return nil
 	}
-	changes := make([]Entry, 0, l.items.Len())
-	l.items.Scan(func(i item) bool {
-		changes = append(changes, Entry{i.key(), i.value()})
-		return true
-	})
+	items := 0
+	for _, t := range l.memory.tablesFrom(nil) {
+		items += int(t.count.Load())
+	}
+	changes := make([]Entry, 0, items)
+	for c := l.seek(nil, nil); c.valid; c.next() {
+		changes = append(changes, c.Entry)
+	}
 	return changes
 }
 
-func (l Layer) get(key []byte) (item, bool) {
-	if l.items == nil {
-		return item{}, false
+func (l Layer) get(key []byte) (value []byte, found bool) {
+	if l.memory == nil {
+		return nil, false
 	}
-	return l.items.Get(probe(key))
-}
-
-// cursor is a place in a layer, or nil after its end.
-type cursor = *btree.IterG[item]
-
-func (l Layer) seek(key []byte) cursor {
-	if l.items != nil {
-		if c := l.items.Iter(); c.Seek(probe(key)) {
-			return &c
-		}
-	}
-	return nil
-}
-
-// overlay walks over two layers as one. The first hides the second.
-type overlay [2]cursor
-
-func (o *overlay) next() (least item, found bool) {
-	for _, c := range o {
-		if c != nil && (!found || less(c.Item(), least)) {
-			least, found = c.Item(), true
-		}
-	}
-	for i, c := range o {
-		if c != nil && !less(least, c.Item()) && !c.Next() {
-			o[i] = nil
-		}
-	}
-	return least, found
+	_, item := l.memory.find(key)
+	return l.memory.valueAt(item, l.moment)
 }

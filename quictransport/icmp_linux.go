@@ -21,6 +21,8 @@ import (
 const (
 	// sendTries is how often a datagram is offered to a socket that keeps failing with the errors of earlier ones.
 	sendTries = 4
+	// maxUnexplained is how many reads in a row may fail without a report. A few do, if a writer takes the report first.
+	maxUnexplained = 1000
 	// reportsAtOnce bounds one visit to the error queue, so that a flood cannot hold a reader or writer there.
 	reportsAtOnce = 64
 )
@@ -63,13 +65,18 @@ func hearingICMP(conn net.PacketConn, closed func(netip.AddrPort)) net.PacketCon
 
 // ReadBatch is how QUIC reads.
 func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
-	for {
+	for unexplained := 0; ; {
+		before := s.reports.Load()
 		n, err := s.batches.ReadBatch(ms, flags)
 		switch {
 		case err == nil:
 			return n, nil
 		case mayBeICMP(err):
-			s.takeReports()
+			if s.takeReports(); s.reports.Load() != before {
+				unexplained = 0
+			} else if unexplained++; unexplained > maxUnexplained {
+				return n, err // the socket's own error, as from a security policy
+			}
 		case strings.HasSuffix(err.Error(), "not pollable"):
 			// If a report comes while the send buffer is full, Go's poller refuses reads until the socket's next event.
 			// The error is not exported.

@@ -70,6 +70,7 @@
 //
 //	leases.go         keeping deadlines, and proposing expiries
 //	renewal.go        keep-alives in the leader's memory
+//	gathering.go      letting those of many keyspaces leave together
 //	timetolive.go     asking the leader how long a lease has left
 //	claims.go         which request has written the key of a lock
 //

@@ -40,8 +40,9 @@ type renewReply struct{ Answers [][]byte }
 // right: it orders the keep-alive against an expiry, gives the proper error, and works with a leader of 0.2.
 type renewals struct {
 	mu sync.Mutex
-	// waiting has an entry, perhaps an empty one, while a goroutine runs sendRenewals for that keyspace.
-	waiting map[flotilla.GroupID][]renewal
+	// waiting has an entry, perhaps an empty one, while sendRenewals runs or is about to run for that keyspace.
+	waiting   map[flotilla.GroupID][]renewal
+	gathering gathering
 }
 
 type renewal struct {
@@ -63,9 +64,12 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	l.renewals.mu.Lock()
 	others, sending := l.renewals.waiting[g.ID()]
 	l.renewals.waiting[g.ID()] = append(others, r)
+	delay := l.renewals.gathering.delay(g.ID(), r.since)
 	l.renewals.mu.Unlock()
-	if !sending {
+	if !sending && delay == 0 {
 		go l.sendRenewals(g)
+	} else if !sending {
+		time.AfterFunc(delay, func() { l.sendRenewals(g) })
 	}
 	select {
 	case answer := <-r.answer:

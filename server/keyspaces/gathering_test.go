@@ -1,0 +1,27 @@
+package keyspaces
+
+import (
+	"testing"
+	"time"
+
+	"flotilla"
+)
+
+func TestOnlyOccasionalKeepAlivesOfManyKeyspacesWait(t *testing.T) {
+	var c gathering
+	want := func(what string, g flotilla.GroupID, at, delay time.Duration) {
+		t.Helper()
+		if got := c.delay(g, time.Unix(1000, 0).Add(at)); got != delay {
+			t.Errorf("%s waits %v, want %v", what, got, delay)
+		}
+	}
+	for g := range flotilla.GroupID(gatherFrom) {
+		want("one at a quiet node", g, 0, 0)
+	}
+	want("one at a busy node", 100, gatherEvery+time.Millisecond, gatherEvery-time.Millisecond)
+	want("its next", 100, gatherEvery+2*time.Millisecond, 0)
+	for g := range flotilla.GroupID(gatherFrom) {
+		want("one that comes in a loop", g, gatherEvery+3*time.Millisecond, 0)
+	}
+	want("one after a pause", 101, 3*gatherEvery, 0)
+}

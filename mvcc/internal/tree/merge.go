@@ -239,24 +239,46 @@ func (b *builder) finish() ref {
 // Batch gathers copies of entries for Merge, in memory that Reset keeps.
 type Batch struct {
 	Entries []Entry
-	data    []byte
+	chunks  [][]byte // hold the keys and values; the first used of them are in use, and the last of those has room
+	used    int
+	bytes   int
 }
+
+// batchChunk is the size of a Batch's chunks. Its first ones are smaller, and a larger entry gets one of its own.
+const batchChunk = 256 << 10
 
 // Add appends an entry, whose key must be above the last.
 func (b *Batch) Add(key, value []byte) {
-	start := len(b.data)
-	if need := len(key) + len(value); need > cap(b.data)-start {
-		b.data = slices.Grow(b.data, start+need) // earlier entries keep the old arrays alive, so there must be few
+	need := len(key) + len(value)
+	if b.used == 0 || need > cap(b.chunks[b.used-1])-len(b.chunks[b.used-1]) {
+		b.nextChunk(need)
 	}
-	b.data = append(append(b.data, key...), value...)
-	b.Entries = append(b.Entries, Entry{b.data[start:][:len(key)], b.data[start+len(key):]})
+	chunk := &b.chunks[b.used-1]
+	start := len(*chunk)
+	*chunk, b.bytes = append(append(*chunk, key...), value...), b.bytes+need
+	b.Entries = append(b.Entries, Entry{(*chunk)[start:][:len(key)], (*chunk)[start+len(key):]})
+}
+
+func (b *Batch) nextChunk(need int) {
+	if b.used == len(b.chunks) {
+		b.chunks = append(b.chunks, nil)
+	}
+	if cap(b.chunks[b.used]) < max(need, 1) {
+		b.chunks[b.used] = make([]byte, max(need, min(b.bytes, batchChunk), nodeBytes))
+	}
+	b.chunks[b.used] = b.chunks[b.used][:0]
+	b.used++
 }
 
 // entryOverhead is the memory of an Entry, in a list that grows.
 const entryOverhead = 64
 
 // Bytes returns about the memory that the entries take.
-func (b *Batch) Bytes() int64 { return int64(len(b.data) + entryOverhead*len(b.Entries)) }
+func (b *Batch) Bytes() int64 { return int64(b.bytes + entryOverhead*len(b.Entries)) }
 
-// Reset empties the batch.
-func (b *Batch) Reset() { b.Entries, b.data = b.Entries[:0], b.data[:0] }
+// Reset empties the batch. It lets go of chunks that were made for one large entry, which would add up.
+func (b *Batch) Reset() {
+	clear(b.Entries)
+	b.Entries, b.used, b.bytes = b.Entries[:0], 0, 0
+	b.chunks = slices.DeleteFunc(b.chunks, func(chunk []byte) bool { return cap(chunk) > batchChunk })
+}

@@ -106,7 +106,11 @@ func TestANodeThatIsCutOffStopsServing(t *testing.T) {
 	ctx := t.Context()
 	c := etcdtest.Start(t, etcdtest.Options{Nodes: 2, Server: func(c *etcd.Config) { c.CutOffAfter = 4 * time.Second }})
 	conn := c.Dial(1, "default")
-	stream := sure(idleStream(ctx, conn))
+	var stream pb.Lease_LeaseKeepAliveClient
+	comesTo(t, nil, func() (err error) { // on a starved machine, founding the cluster may have taken longer than the limit
+		stream, err = idleStream(ctx, conn)
+		return err
+	})
 	read := func() error {
 		return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
 	}

@@ -36,19 +36,23 @@ func TestReportsDoNotDisturbTheSocket(t *testing.T) {
 		"IPv4": {"127.0.0.1:0", "127.0.0.1"}, "IPv6": {"[::1]:0", "::1"}, "IPv4 on a socket of both": {"[::]:0", "127.0.0.1"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			conn, err := net.ListenPacket("udp", addrs[0])
-			if err != nil {
-				t.Skip(err)
+			needs := func(err error) {
+				t.Helper()
+				if err != nil && name != "IPv4" {
+					t.Skipf("this machine seems to lack IPv6: %v", err)
+				} else if err != nil {
+					t.Fatal(err)
+				}
 			}
+			conn, err := net.ListenPacket("udp", addrs[0])
+			needs(err)
 			defer conn.Close()
 			_ = conn.SetDeadline(time.Now().Add(20 * time.Second))
 			at := func(c net.PacketConn) netip.AddrPort {
 				return netip.AddrPortFrom(netip.MustParseAddr(addrs[1]), c.LocalAddr().(*net.UDPAddr).AddrPort().Port())
 			}
 			other, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(at(conn)))
-			if err != nil {
-				t.Skip(err)
-			}
+			needs(err)
 			defer other.Close()
 			// A connected socket refuses everybody else as a closed port does, and keeps other tests from taking the port.
 			closed, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(at(other)))

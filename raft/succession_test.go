@@ -35,7 +35,7 @@ func converse(all map[wire.NodeID]*bench) {
 	}
 }
 
-// Whoever is told first and whoever has the longer log, the survivors elect a leader in one term and without a tick.
+// The survivors elect a leader in one term and without a tick, no matter which hears of the death first, or which has the longer log.
 func TestSuccessionNeedsNoTick(t *testing.T) {
 	won := map[wire.NodeID]int{}
 	for term := wire.Term(1); term <= 10; term++ {

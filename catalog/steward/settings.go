@@ -276,7 +276,7 @@ func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
 	return nil
 }
 
-// either returns the setting of a field that is true or false. It takes two words, of which the first is the default and means false.
+// either returns the setting for a boolean field. Users write the word no for false, which is the default, and the word yes for true.
 func either(name, no, yes string, field func(*catalog.Wishes) *bool) setting {
 	return setting{
 		show: func(_ *catalog.View, g *catalog.Group) string {

@@ -68,7 +68,7 @@ func (a *arena) chunkBytes() int { return int(min(max(a.bytes/chunkShare, minChu
 
 func (a *arena) addChunk(least int) {
 	p := a.listed()
-	if len(p.chunks) == maxChunks {
+	if len(p.chunks) == maxChunks { // package mvcc flushes long before: see its maxFlushBytes
 		panic("tree: a layer has outgrown its addresses")
 	}
 	chunk := append([]byte(nil), make([]byte, max(least, a.chunkBytes()))...) // unlike make, this tells what the allocator adds

@@ -11,9 +11,9 @@ import (
 // table has the items whose keys begin with the same byte, in the order in which they came.
 //
 // Putting each key in its place would be most of the cost of a change, and is mostly in vain. Some tables get their keys in rising
-// order, some are only read by key, and some are hardly read before the flush. So the writer only appends. While the keys rise, the
-// list is its own order, and is searched. From the first key that does not, the table has a hash index, and whoever needs the order
-// makes it (order.go).
+// order, some are only read by key, and some are hardly read before the flush. So the writer only appends. As long as each new key is
+// greater than the last, the list is sorted, and a lookup is a binary search. Once a key comes out of order, the table gets a hash index
+// for lookups, and a scan or flush sorts the keys when it needs them in order (order.go).
 //
 // A table that is full or needs an index is replaced by a copy. A reader of the old one finds all there that its moment includes.
 type table struct {

@@ -83,7 +83,8 @@ type Config struct {
 
 	// SnapshotThreshold is the number of log bytes after which a group writes a snapshot and discards the log before it. Default
 	// 64 MiB. A machine that is no Snapshotter keeps its whole log. The log files, which all groups share, are four times this
-	// size, between 16 and 256 MiB; several exist at any time.
+	// size, between 16 and 256 MiB; several exist at any time. The snapshots of a keyspace above a quarter of this size refer to its
+	// file instead of copying it.
 	//
 	// SnapshotChunk (bytes) and SnapshotRate (bytes per second) govern writing and sending snapshots. Defaults 256 KiB and 32
 	// MiB/s. The chunk is reduced so that it takes at most a quarter of a second.

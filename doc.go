@@ -80,6 +80,7 @@
 //	repair.go        damaged replicas, and directories that went back in time
 //	crosscheck.go    Comparable; what the comparison of replicas may do to this node
 //	reopen.go        making a machine anew after a failure that may pass
+//	borrow.go        fetching the state of a damaged keyspace from any sound replica
 //	room.go          refusing and freeing when the disk is nearly full
 //
 // Reporting:

@@ -68,6 +68,7 @@ type Host struct {
 	scrub     *scrub.Scrubber
 	checker   *crosscheck.Checker
 	restores  *restoreNotes
+	loans     loans
 	bursts    eventlog.Bursts
 	events    fanout.Topic[Event]
 	views     fanout.Topic[*catalog.View]
@@ -362,7 +363,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Log:  h.store, Transport: outbound{h.transport, h.calls}, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		Promote: h.meta.wantsVoter, Events: h.engineEvent,
 		Snapshots: h.shelf, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
-		NoGoexit: h.cfg.NoGoexit, Stamp: h.stampTime, NoteRestore: h.restores.store, NeededAfter: h.cfg.logNeededAfter(),
+		NoGoexit: h.cfg.NoGoexit, Stamp: h.stampTime, NoteRestore: h.restores.store, NeededAfter: h.cfg.logNeededAfter(), MayRefer: h.mayRefer,
 	})
 	if err != nil {
 		return err

@@ -86,10 +86,11 @@ func (c *Config) maxCommand(kind string) int {
 	return multiraft.MaxCommandBytes
 }
 
-// hurries reports whether a snapshot is an imported keyspace that may travel faster than SnapshotRate. A rate below the default may
-// stand for a narrow link, so it always holds.
+// hurries reports whether a snapshot may travel faster than SnapshotRate: one of an imported keyspace, or one that a replica borrows.
+// A rate below the default may stand for a narrow link, so it always holds.
 func (h *Host) hurries(id GroupID, at Index) bool {
-	return at == snapshotstream.BareStateIndex && h.cfg.SnapshotRate >= defaultRate && h.placed(id).Name != ""
+	imported := at == snapshotstream.BareStateIndex && h.placed(id).Name != ""
+	return (imported || h.loans.of(id) != nil) && h.cfg.SnapshotRate >= defaultRate
 }
 
 // keyspaceDirs returns the path of KeyspaceDir, if the program has keyspaces. Otherwise that directory may be the program's own.

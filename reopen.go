@@ -28,16 +28,17 @@ const (
 	// reopenShare times what the last attempt took, so that a restore which keeps failing near its end leaves the disk to others.
 	reopenElections = 5
 	reopenShare     = 3
-	// unreadableAttempts is after how many I/O errors in a row a replica's files count as damaged, if its peers can replace them.
-	unreadableAttempts = 6
+	// vainAttempts is after how many I/O errors or failures to borrow a state in a row a replica counts as damaged, if its peers can
+	// replace it.
+	vainAttempts = 6
 )
 
 // reopening is the record of a replica that is, or lately was, out of service for a cause that may pass.
 type reopening struct {
-	running    bool
-	pause      time.Duration
-	due        time.Time
-	unreadable int // attempts in a row that were made because of an I/O error
+	running bool
+	pause   time.Duration
+	due     time.Time
+	vain    int // attempts in a row that were made because of an I/O error or a missing state
 }
 
 // reopened is the end of an attempt.
@@ -119,12 +120,12 @@ func (r *reopener) startDue(ctx context.Context) {
 		if r.running == maxReopening {
 			return
 		}
-		if record.unreadable++; !errors.Is(s.Err, syscall.EIO) {
-			record.unreadable = 0
+		if record.vain++; !errors.Is(s.Err, syscall.EIO) && !errors.Is(s.Err, multiraft.ErrNoState) {
+			record.vain = 0
 		}
 		record.running = true
 		r.running++
-		giveUp := record.unreadable > unreadableAttempts && h.catalog.View().DecidesWithout(h.placed(id), h.identity.NodeID, h.isConnected)
+		giveUp := record.vain > vainAttempts && h.catalog.View().DecidesWithout(h.placed(id), h.identity.NodeID, h.isConnected)
 		h.tasks.Go(func() {
 			r.attempt(ctx, id, s.Err, giveUp)
 			r.ended <- reopened{id: id, took: time.Since(now)}
@@ -141,6 +142,14 @@ func (h *Host) isConnected(id NodeID) bool {
 // damaged, and so is filled from its peers.
 func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bool) {
 	h := r.host
+	if errors.Is(why, multiraft.ErrNoState) && !giveUp {
+		if err := h.borrow(ctx, id); err != nil {
+			if ctx.Err() == nil {
+				h.log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err, "next", "start the group's other nodes")
+			}
+			return
+		}
+	}
 	err := h.engine.RestartGroup(ctx, id, multiraft.Restart{
 		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
 			if intact != nil {
@@ -149,7 +158,7 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 				c = h.groupConfig(h.placed(id))
 			}
 			if c.Campaign = false; giveUp {
-				c.Fault = fmt.Errorf("%w: its files stay unreadable: %s", ErrDamaged, why) // without the cause, which would pass
+				c.Fault = fmt.Errorf("%w: it cannot be mended here: %s", ErrDamaged, why) // without the cause, which would pass
 			}
 			return c
 		},

@@ -66,7 +66,7 @@ func (h *Host) newScrubber() *scrub.Scrubber {
 		Interval: h.cfg.ScrubInterval, Log: h.store, Snapshots: h.snapshots, Keyspaces: keyspaces, Busy: h.engine.Busy,
 		Damaged: h.quarantine,
 		Remake: func(ctx context.Context, g GroupID) error {
-			_, err := h.engine.MakeSnapshot(ctx, g)
+			_, err := h.engine.MakeAnySnapshot(ctx, g)
 			return err
 		},
 		Events: func(e scrub.Event) { eventlog.Write(h.log, levelOf(e), "scrub", e) },

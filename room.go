@@ -96,11 +96,15 @@ func (h *Host) shrinkKeyspaces(ctx context.Context, sizes map[GroupID]int64) {
 			return
 		}
 		_, snapshot, _ := h.shelf.Newest(id)
-		if snapshot+h.store.LiveBytes(id)-size < max(minSaving, size/savingShare) {
+		saving := snapshot + h.store.LiveBytes(id)
+		if _, source := h.shelf.Referred(id); source == nil || snapshot > 0 { // otherwise the next snapshot takes no room either
+			saving -= size
+		}
+		if saving < max(minSaving, size/savingShare) {
 			continue
 		}
 		patient, cancel := context.WithTimeout(ctx, snapshotPatience+time.Duration(size/slowestSnapshot)*time.Second)
-		_, _ = h.engine.MakeSnapshot(patient, id) // the engine logs a failure
+		_, _ = h.engine.MakeAnySnapshot(patient, id) // the engine logs a failure
 		cancel()
 		h.engine.DropTail(id)
 	}

@@ -36,11 +36,7 @@ func (h *Host) openCourier(context.Context) error {
 	h.courier = courier.New(courier.Config{
 		Store: h.snapshots, Fence: h.fence, Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
 		Open:  func(ctx context.Context, to NodeID) (courier.Stream, error) { return h.transport.OpenSnapshot(ctx, to) },
-		Offer: func(ctx context.Context, m wire.Message) error { return h.engine.OfferSnapshot(ctx, m) },
-		Install: func(ctx context.Context, g GroupID, s wire.Snapshot) error {
-			return h.engine.InstallSnapshot(ctx, g, s)
-		},
-		Events: h.courierEvent, Hurry: h.hurries,
+		Offer: h.offerSnapshot, Install: h.installSnapshot, Events: h.courierEvent, Hurry: h.hurries,
 	})
 	return nil
 }
@@ -50,6 +46,10 @@ type Transfer = courier.Transfer
 
 // Transfers returns the snapshots that are on their way from here and to here now.
 func (h *Host) Transfers() []Transfer { return h.courier.Transfers() }
+
+// exportTries is how many snapshots an export asks for. One that refers to a keyspace's file lapses if that is rewritten before the
+// export has opened it. Nothing has been written then.
+const exportTries = 3
 
 // Export writes a snapshot of the group to w. It includes everything acknowledged before the call. Call it on the group's leader;
 // the machine must be a Snapshotter. It holds one chunk in memory at a time. A snapshotstream.Decoder reads the output
@@ -64,11 +64,15 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 	if _, err := g.host.engine.Barrier(ctx, g.id); err != nil {
 		return snapshotstream.Header{}, err
 	}
-	s, err := g.host.engine.MakeSnapshot(ctx, g.id)
-	if err != nil {
-		return snapshotstream.Header{}, err
+	var h snapshotstream.Header
+	err := snapshotstream.ErrNotHeld
+	for try := 0; try < exportTries && errors.Is(err, snapshotstream.ErrNotHeld); try++ {
+		s, failed := g.host.engine.MakeAnySnapshot(ctx, g.id)
+		if failed != nil {
+			return snapshotstream.Header{}, failed
+		}
+		h, err = g.host.shelf.Export(ctx, g.id, s.Index, w)
 	}
-	h, err := g.host.shelf.Export(ctx, g.id, s.Index, w)
 	if errors.Is(err, snapshotstream.ErrCorrupt) || errors.Is(err, snapshotstream.ErrNotHeld) {
 		err = &Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "its snapshot cannot be read here"}
 	}

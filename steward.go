@@ -19,6 +19,7 @@ import (
 func (h *Host) newSteward() *steward.Steward {
 	h.changed = h.engine.Follow()
 	h.calls.Handle(closeService, h.serveClose)
+	h.Handle(lendService, h.serveLend)
 	h.Handle(upgrade.Service, h.serveUpgrade)
 	s := steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,

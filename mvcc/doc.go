@@ -30,7 +30,7 @@
 //     the leader was being installed, the node restores that snapshot first (useSnapshot in raft/multiraft/startup.go).
 //  5. A file without an intact header, or shorter than its header says, is damaged. A crash alone does not cause that. load sets
 //     such a file aside as GROUP.tree.damaged, and the machine begins empty, as it does if the file is missing. The node then
-//     restores its newest snapshot and applies the log after it. Only if those do not suffice is the replica filled from its peers.
+//     restores its newest snapshot and applies the log after it. If it has none, as for a large keyspace, it borrows one from a peer.
 //
 // Damage elsewhere in the file is found later, by a read or by the scrubber, and leads to the same rebuild (damage.go).
 // The comments on Machine and on tree.File state the invariants behind this rule.
@@ -84,6 +84,7 @@
 //	load.go         opening the file when a machine is made
 //	rewrite.go      copying a file that is mostly garbage
 //	snapshot.go     Freeze: writing the state as a snapshot, or to compare it with other replicas
+//	source.go       reading a frozen state from the file later, for a snapshot that only refers to it
 //	restore.go      Restore: building a file from a snapshot
 //	ownership.go    the cluster and group in a file's header, which keep one tenant's file from serving another
 //	damage.go       what follows when a read or a write of the file fails

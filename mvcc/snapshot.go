@@ -1,8 +1,10 @@
 package mvcc
 
 import (
+	"bytes"
 	"cmp"
 	"io"
+	"math"
 
 	"flotilla"
 	"flotilla/internal/counting"
@@ -18,7 +20,7 @@ func (m *Machine) Freeze() (flotilla.Frozen, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &frozen{m, d}, nil
+	return flushed{&frozen{m, d}}, nil
 }
 
 // compareFormat must change with any version that writes another state after the same commands.
@@ -85,25 +87,47 @@ func (f *frozen) Close() error {
 }
 
 // writeState leaves the stream without its end if a read fails.
-func (d *draft) writeState(to io.Writer) (err error) {
+func (d *draft) writeState(to io.Writer) error {
+	_, err := d.writePiece(to, nil, math.MaxInt)
+	return err
+}
+
+// writePiece writes the part of the state that begins at from: the key of a lease or a record in the file, or nil for the head.
+// Once it has read limit bytes of those, it returns the key of the next one. At the end of the state it returns nil.
+func (d *draft) writePiece(to io.Writer, from []byte, limit int) (next []byte, err error) {
 	d.data.Once = true
-	w := state.NewWriter(to, d.Head)
-	if err := d.writeAuth(w); err != nil {
-		return err
+	var w *state.Writer
+	if from != nil {
+		w = state.ContinueWriter(to, d.Head)
+	} else {
+		w, from = state.NewWriter(to, d.Head), []byte{tableLeases}
+		err = d.writeAuth(w)
 	}
-	for l := range d.eachLease {
-		if err := w.Lease(l); err != nil {
-			return err
+	visit := func(key, value []byte) bool {
+		if limit <= 0 {
+			next = bytes.Clone(key)
+			return false
 		}
-	}
-	d.eachRecord(position{}, d.Revision, func(r record) bool {
-		if d.survives(r, d.Compacted) {
+		limit -= len(key) + len(value)
+		if key[0] == tableLeases {
+			err = w.Lease(readLease(readOrdered(key[1:]), value))
+		} else if r := readRecord(key, value); d.survives(r, d.Compacted) {
 			err = w.Record(state.Record{Revision: r.revision, Sub: r.sub, Deleted: r.deleted, KV: r.pair})
 		}
 		return err == nil
-	})
-	if err = cmp.Or(d.data.Err, err); err != nil {
-		return err
 	}
-	return w.Close()
+	if err == nil && from[0] == tableLeases {
+		d.data.Scan(from, []byte{tableLeases + 1}, visit)
+		from = []byte{tableRecords}
+	}
+	if err == nil && next == nil {
+		d.data.Scan(from, []byte{tableRecords + 1}, visit)
+	}
+	switch err = cmp.Or(d.data.Err, err); {
+	case err != nil:
+		return nil, err
+	case next != nil:
+		return next, w.Pause()
+	}
+	return nil, w.Close()
 }

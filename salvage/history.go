@@ -69,7 +69,10 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 	if g == wire.MetadataGroup {
 		j.startAtCatalog(h)
 	}
-	if j.follow(h); j.startAtKept(h) {
+	before := len(j.report.Notes)
+	j.follow(h)
+	if after := len(j.report.Notes); j.startAtKept(h) {
+		j.report.Notes = slices.Delete(j.report.Notes, before, after) // the logs that were left out may continue the new base
 		j.follow(h)
 	}
 	return h, nil

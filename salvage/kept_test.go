@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"flotilla"
@@ -68,6 +69,9 @@ func TestSaveUsesTheFileOfAMachine(t *testing.T) {
 			check(t, err)
 			if got := saved(t, cfg.Archive); got != tc.want {
 				t.Errorf("saved %q, want %q: %+v", got, tc.want, report)
+			}
+			if notes := strings.Join(report.Notes, "\n"); strings.Contains(notes, "no snapshot reaches") {
+				t.Errorf("a log that continues the file is said to be left out:\n%s", notes)
 			}
 		})
 	}

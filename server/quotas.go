@@ -22,7 +22,7 @@ func quotaFindings(report *protocol.Status) []protocol.Finding {
 			return []protocol.Finding{{
 				Level: protocol.LevelWarning, Code: "quotas_exceed_disk", Node: n.ID,
 				Text: fmt.Sprintf("the quotas of the keyspaces on node %d add up to %.1f GiB, but its disk has room for %.1f GiB", n.ID, quotas/(1<<30), disk/(1<<30)),
-				Next: "lower quotas, enlarge the disk or add nodes; a keyspace takes three times its size, a busy one six",
+				Next: "lower quotas, enlarge the disk or add nodes; a busy keyspace takes three times its size",
 			}}
 		}
 	}

@@ -1,6 +1,7 @@
 package snapshotstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,7 +40,7 @@ func NewShelf(store *Store, cfg ShelfConfig) *Shelf {
 	return &Shelf{store: store, cfg: cfg, pacer: pace.New(cfg.Rate, cfg.Busy), hurried: pace.Hurried(cfg.Rate, cfg.Busy)}
 }
 
-// Newest returns the newest snapshot of group g and the bytes of its state.
+// Newest returns the newest snapshot of group g that has a file, and the bytes of its state.
 func (s *Shelf) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) {
 	h, ok := s.store.Newest(g)
 	if !ok {
@@ -50,8 +51,7 @@ func (s *Shelf) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) {
 
 // Save makes a snapshot of what write writes. Errors: wire.ErrNoSpace, and those of the store and of write.
 func (s *Shelf) Save(g wire.GroupID, at wire.Snapshot, write func(io.Writer) error) error {
-	state := State{Group: g, Index: at.Index, Term: at.Term, Membership: at.Membership, Epoch: s.cfg.Epoch()}
-	w, err := s.store.Create(state)
+	w, err := s.store.Create(s.stateOf(g, at))
 	if err != nil {
 		return saved(err)
 	}
@@ -60,6 +60,24 @@ func (s *Shelf) Save(g wire.GroupID, at wire.Snapshot, write func(io.Writer) err
 	}
 	_, err = w.Commit()
 	return saved(err)
+}
+
+func (s *Shelf) stateOf(g wire.GroupID, at wire.Snapshot) State {
+	return State{Group: g, Index: at.Index, Term: at.Term, Membership: at.Membership, Epoch: s.cfg.Epoch()}
+}
+
+// Refer makes a snapshot that refers to the state in source, and writes nothing. The files of older snapshots are removed.
+func (s *Shelf) Refer(g wire.GroupID, at wire.Snapshot, source Source) {
+	s.store.refer(s.stateOf(g, at), source)
+}
+
+// Referred returns what Refer was last given for group g. The Source is nil if there is none, and may have lapsed.
+func (s *Shelf) Referred(g wire.GroupID) (wire.Snapshot, Source) {
+	r := s.store.latestReference(g)
+	if r == nil {
+		return wire.Snapshot{}, nil
+	}
+	return wire.Snapshot{Index: r.state.Index, Term: r.state.Term, Membership: r.state.Membership}, r.source
 }
 
 // saved maps an error of Save. If a snapshot at least as new exists, Save has succeeded.
@@ -120,7 +138,7 @@ func paced(ctx context.Context, p *pace.Pacer, w io.Writer) io.Writer {
 // Export writes the file of group g's newest snapshot to w, at the Shelf's rate. If that snapshot is older than least, Export
 // returns ErrNotHeld. A damaged snapshot is set aside; Export then returns an ErrCorrupt and the output is incomplete.
 func (s *Shelf) Export(ctx context.Context, g wire.GroupID, least wire.Index, w io.Writer) (Header, error) {
-	x, err := s.store.openNewest(g, least)
+	x, err := s.store.openNewest(g, least, func(bytes int) error { return cmp.Or(context.Cause(ctx), s.hurried.Wait(ctx, bytes)) })
 	if err != nil {
 		return Header{}, err
 	}

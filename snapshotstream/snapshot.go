@@ -15,8 +15,14 @@ type Snapshot struct {
 	s      *Store
 	g      *group
 	kept   *kept
-	file   File
+	file   readCloserAt
 	closer sync.Once
+}
+
+// readCloserAt is a File or a referredFile.
+type readCloserAt interface {
+	io.ReaderAt
+	io.Closer
 }
 
 // Open opens the snapshot of a group at index. Errors: ErrNotHeld, or the file system's.
@@ -31,8 +37,13 @@ func (s *Store) Open(id wire.GroupID, index wire.Index) (*Snapshot, error) {
 	return s.open(g, g.held[i])
 }
 
-// openNewest opens the newest snapshot of a group, if its index is least or higher.
-func (s *Store) openNewest(id wire.GroupID, least wire.Index) (*Snapshot, error) {
+// openNewest opens the newest snapshot of a group, if its index is least or higher. A file is preferred to a reference at the same
+// index. wait is that of OpenReferences.
+func (s *Store) openNewest(id wire.GroupID, least wire.Index, wait func(bytes int) error) (*Snapshot, error) {
+	file, _ := s.Newest(id)
+	if r := s.latestReference(id); r != nil && r.state.Index >= least && r.state.Index > file.Index {
+		return s.openReference(r, wait)
+	}
 	g := s.group(id)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -95,7 +106,7 @@ func headerIn(f File) (Header, error) {
 }
 
 // chunkIn appends the chunk of h that begins at offset to dst.
-func chunkIn(dst []byte, f File, h *Header, offset uint64) ([]byte, error) {
+func chunkIn(dst []byte, f io.ReaderAt, h *Header, offset uint64) ([]byte, error) {
 	assert.That(h.Boundary(offset) && offset < h.BodyLength, "no chunk of snapshot %s begins at %d", h.ID, offset)
 	n := ChunkLead + h.ChunkAt(offset)
 	start := len(dst)
@@ -118,7 +129,7 @@ func intactIn(f File, h *Header, from, to uint64) (end uint64, err error) {
 }
 
 // trailerIn reads the trailer of h.
-func trailerIn(f File, h *Header) ([]byte, error) {
+func trailerIn(f io.ReaderAt, h *Header) ([]byte, error) {
 	b := make([]byte, TrailerSize)
 	at := h.at(h.BodyLength)
 	if err := readFull(io.NewSectionReader(f, at, TrailerSize), b, "trailer", uint64(at)); err != nil {

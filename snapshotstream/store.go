@@ -35,7 +35,8 @@ type Config struct {
 }
 
 // Store keeps the newest two snapshots of each of a node's groups in a directory. It is safe for concurrent use. Calls for one
-// group wait for each other's disk I/O; calls for different groups do not.
+// group wait for each other's disk I/O; calls for different groups do not. Of its methods, only OpenReferences returns the snapshots
+// that have no file (Shelf.Refer).
 type Store struct {
 	cfg       Config
 	files     Files
@@ -52,9 +53,12 @@ type group struct {
 	id wire.GroupID
 	// newest is the header of held[0], or nil. It can be read without mu, which is held during disk I/O.
 	newest atomic.Pointer[Header]
+	// latest is the newest reference, or nil. It too can be read without mu.
+	latest atomic.Pointer[reference]
 
 	mu     sync.Mutex // guards everything below and the group's files
 	held   []*kept    // newest first
+	sent   *reference // an earlier reference that has been read, or nil
 	staged *staging
 	making *draft   // of the one Writer; Drop clears it, which invalidates that Writer
 	struck []strike // oldest first
@@ -189,7 +193,8 @@ func (s *Store) Drop(id wire.GroupID) error {
 }
 
 func (s *Store) drop(g *group) error {
-	g.making, g.held, g.struck = nil, nil, nil
+	g.making, g.held, g.struck, g.sent = nil, nil, nil, nil
+	g.latest.Store(nil)
 	g.show()
 	if err := s.unstage(g); err != nil {
 		return err
@@ -298,12 +303,19 @@ func (s *Store) Trim(id wire.GroupID, least wire.Index) {
 	}
 }
 
-// prune removes all but the newest keep snapshots. An open one stays, so that a broken transfer can find it again. A removal that
-// fails is retried by the next call.
+// prune removes all files but the newest keep, and those that are older than a reference. An open one stays, so that a broken
+// transfer can find it again. A removal that fails is retried by the next call.
 func (s *Store) prune(g *group, keep int) {
-	for i := len(g.held) - 1; i >= keep; i-- {
-		if g.held[i].readers == 0 && absent(s.files, s.at.file(&g.held[i].header, snapSuffix)) == nil {
+	var referred wire.Index
+	if r := g.latest.Load(); r != nil && !r.source.Lapsed() { // its machine may have lost the state, and need an older one
+		referred = r.state.Index
+	}
+	for i := len(g.held) - 1; i >= 0; i-- {
+		k := g.held[i]
+		outdated := i >= keep || k.header.Index < referred
+		if outdated && k.readers == 0 && absent(s.files, s.at.file(&k.header, snapSuffix)) == nil {
 			g.held = slices.Delete(g.held, i, i+1)
+			g.show()
 		}
 	}
 }

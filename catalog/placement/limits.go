@@ -50,7 +50,8 @@ const (
 	leastShedBytes = 64 << 10
 	// leastCushion is the room below which any node is filling.
 	leastCushion = 256 << 20
-	// footprint is how many times its size a replica usually takes on disk: once for its state, and twice for snapshots.
+	// footprint is how many times its size a replica may take on disk: once for its state, and twice for snapshots or, in a keyspace, for garbage
+	// and a rewrite.
 	footprint = 3
 	// maxReliefLeaders bounds the leaderships that one Relieve moves.
 	maxReliefLeaders = 16

@@ -56,4 +56,31 @@ var snapshotsFaults = []Mutant{
 			"if FAULT { members = h.Membership }; state := State{Index: h.Index, Term: h.Term, Membership: members,",
 		}},
 	},
+	{
+		Name: "last-voter-without-copy", Breaks: "leaves a keyspace's last voter with nothing to rebuild its file from",
+		Killer: ". TestLastVoterKeepsACopy",
+		Edits: []Edit{{
+			"raft/multiraft/snapshotrefer.go",
+			"if len(members.Voters) != 1 ||",
+			"if FAULT || len(members.Voters) != 1 ||",
+		}},
+	},
+	{
+		Name: "repair-needs-majority", Breaks: "mends a keyspace's file only if the other replicas are a majority",
+		Killer: ". TestOneSoundReplicaMendsTheOthers",
+		Edits: []Edit{{
+			"raft/multiraft/startup.go",
+			"if e.mayRefer(cfg.ID, &r.state.Membership) {",
+			"if !FAULT && e.mayRefer(cfg.ID, &r.state.Membership) {",
+		}},
+	},
+	{
+		Name: "lapsed-reference-prunes", Breaks: "removes a borrowed snapshot for the sake of a state that is lost",
+		Killer: "snapshotstream TestReferenceReplacesOlderFiles",
+		Edits: []Edit{{
+			"snapshotstream/store.go",
+			"r != nil && !r.source.Lapsed() {",
+			"r != nil && (FAULT || !r.source.Lapsed()) {",
+		}},
+	},
 }

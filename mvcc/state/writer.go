@@ -16,6 +16,8 @@ type Writer struct {
 	rules rules
 	body  []byte
 	err   error
+	// continued says that another Writer has seen the users and roles.
+	continued bool
 }
 
 // NewWriter begins a stream with its head.
@@ -24,6 +26,11 @@ func NewWriter(to io.Writer, h Head) *Writer {
 	w.write([]byte(h.magic()))
 	w.err = w.frame(frameHead, nil, h.check())
 	return w
+}
+
+// ContinueWriter returns a Writer that goes on with a stream after its users and roles, where another has paused.
+func ContinueWriter(to io.Writer, h Head) *Writer {
+	return &Writer{w: bufio.NewWriterSize(to, bufferBytes), rules: rules{head: h}, continued: true}
 }
 
 // User writes the next user. Names rise.
@@ -55,7 +62,17 @@ func (w *Writer) Record(r Record) error {
 
 // Close ends the stream. It leaves the underlying writer open.
 func (w *Writer) Close() error {
-	if w.frame(frameEnd, nil, w.rules.admitEnd()) == nil {
+	var fault error
+	if !w.continued {
+		fault = w.rules.admitEnd()
+	}
+	w.err = w.frame(frameEnd, nil, fault)
+	return w.Pause()
+}
+
+// Pause passes on all that was written, and leaves the stream without an end.
+func (w *Writer) Pause() error {
+	if w.err == nil {
 		w.err = w.w.Flush()
 	}
 	return w.err

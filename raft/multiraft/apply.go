@@ -17,7 +17,7 @@ type applyJob struct {
 	entries []wire.Entry // contiguous
 	waiters []waiter     // by rising index
 	read    *read
-	freeze  *wire.Snapshot // freeze the machine's current state as this snapshot
+	freeze  *freezing
 	install *installation
 	last    func() // the replica was removed; the machine is not called after this
 }
@@ -197,7 +197,7 @@ func (a *applier) gather(g *group, job *applyJob) error {
 		if err := a.flush(g); err != nil {
 			return err
 		}
-		return a.freeze(g, *job.freeze)
+		return a.freeze(g, job.freeze)
 	case job.install != nil:
 		if err := a.flush(g); err != nil {
 			return err

@@ -81,8 +81,7 @@ func (w *worker) tail(s *snapshots) int64 {
 // If bare is set, the disk is short of room: no tail stays, and no more than the size of the state is kept for followers.
 func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 	s := &g.snaps
-	s.newest, s.bytes = w.e.newest(g.id) // a damaged snapshot may have been set aside
-	g.publishSnapshot()
+	s.refresh(w.e, g) // a damaged snapshot may have been set aside
 	if s.newest > g.handed {
 		return // received but not installed; if it is damaged, the older snapshot needs the log
 	}

@@ -66,6 +66,7 @@
 //
 //	snapshot.go         when a snapshot is due; MakeSnapshot
 //	snapshotsave.go     freezing a state and writing it in the background
+//	snapshotrefer.go    snapshots that refer to a machine's file instead of copying it
 //	snapshotsend.go     sending a snapshot to a follower
 //	snapshotinstall.go  installing a snapshot that was received
 //	snapshotio.go       the reader and writer that a machine gets, which check that it uses them correctly

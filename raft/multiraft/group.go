@@ -211,6 +211,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, max(cfg.Applied, state.HardState.Commit), state.Last)))
 		g.sleep.commitUnstored = g.replayTo.Load() > uint64(max(cfg.Applied, state.HardState.Commit))
 		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
+		g.snaps.wanted = e.lacksOwnCopy(g, &g.view.Load().members)
 		if m, ok := cfg.Machine.(FileMachine); ok {
 			m.Attach(g.beginRead)
 		}

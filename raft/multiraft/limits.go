@@ -90,6 +90,9 @@ const (
 	// stateShare: a large state is written again when the log has grown by 1/stateShare of its size. That bounds disk use to two
 	// states and that much log, and disk writes to five bytes per byte of log.
 	stateShare = 4
+	// referredShare is stateShare for snapshots that are references. They cost next to nothing, but a new leader can resume a transfer
+	// only until its next one, and a follower that is down needs a transfer the sooner the shorter the log is.
+	referredShare = 8
 	// marksPerTail is the number of logMarks per TailBytes, and so the precision of compaction.
 	marksPerTail = 8
 	// tailsForFollowers times TailBytes of log may be kept for responsive followers, however small the state is.

@@ -15,6 +15,10 @@ import (
 // ErrReopen, among the causes of a quarantine, says that a new machine may work where this one has failed.
 var ErrReopen = errors.New("the state machine is to be opened again")
 
+// ErrNoState, among the causes of a quarantine, says that the log is intact, but that neither the machine nor a snapshot here reaches its
+// beginning. RestartGroup succeeds once the store has such a snapshot from any peer. Only groups of Config.MayRefer have this fault.
+var ErrNoState = errors.New("the replica waits for the state of a peer")
+
 // ErrLogUnread, among the causes of a quarantine, says that the disk failed a read of the log, and that the replica cannot simply start
 // again with a new machine.
 var ErrLogUnread = errors.New("the disk failed a read of the log")
@@ -43,7 +47,7 @@ func (e *startError) Unwrap() error { return e.cause }
 // Passing reports whether err is a passing fault, so that RestartGroup may bring back the replica that it took out of service.
 // Either the machine has asked for that by ErrReopen, or the replica's start has met an obstacle that left the machine intact.
 func Passing(err error) bool {
-	if errors.Is(err, ErrReopen) {
+	if errors.Is(err, ErrReopen) || errors.Is(err, ErrNoState) {
 		return true
 	}
 	return errors.As(err, new(*startError)) && !errors.As(err, new(*restoreError)) &&

@@ -19,7 +19,8 @@ import (
 // Invariants:
 //
 //   - A snapshot is begun only when the group is free: none is being made or installed, and no pause follows a failure.
-//   - The log is never compacted beyond newest or applied, so snapshot and log together always give the whole state.
+//   - The log is never compacted beyond newest or applied, so snapshot and log together give the whole state. If the snapshot is
+//     a reference, that is true only while the machine has its file (snapshotrefer.go).
 //   - Each caller in asked, and the caller of an install, is answered once, at the latest by drop when the replica stops.
 //   - While tick has something to do or to wait for, the group is ticked even in its sleep (needsNoTicks).
 type snapshots struct {
@@ -40,6 +41,7 @@ type snapshots struct {
 	missed     bool          // one came due while the group was not free; after a quiet election timeout, this becomes wanted
 
 	// Compacting the log (compaction.go).
+	refers    bool       // the newest snapshot is a reference (snapshotrefer.go)
 	compact   bool       // try it in the next turn
 	compactIn int        // ticks until compact is set again, 0 for never
 	applied   wire.Index // the applied index that the core has been told; it lags behind group.applied
@@ -54,6 +56,7 @@ type snapshots struct {
 // snapshotAsk is a caller of MakeSnapshot.
 type snapshotAsk struct {
 	from wire.Index // one of this index or later will do
+	file bool       // a reference will not do
 	then func(wire.Snapshot, error)
 }
 
@@ -73,7 +76,11 @@ func (w *worker) snapshotDue(g *group, e *wire.Entry) bool {
 	s.grown += size
 	s.quietTicks = 0
 	worth := w.shareOf(w.e.cfg.SnapshotBytes, minSnapshotBytes)
-	for worth < s.bytes/stateShare {
+	share := int64(stateShare)
+	if s.refers {
+		share = referredShare
+	}
+	for worth < s.bytes/share {
 		worth *= 2
 	}
 	if s.grown < worth {
@@ -94,10 +101,11 @@ func (w *worker) takeSnapshot(g *group) {
 	if !s.free() || g.handed == 0 {
 		return
 	}
-	newest, bytes, _ := w.e.cfg.Snapshots.Newest(g.id)
-	if s.newest, s.bytes = newest.Index, bytes; s.newest >= g.handed { // made here, or sent by a peer
-		s.wanted = s.newest <= s.beyond
-		s.serve(newest)
+	file := len(g.view.Load().members.Voters) == 1 || slices.ContainsFunc(s.asked, func(a snapshotAsk) bool { return a.file })
+	s.refresh(w.e, g)
+	if have := w.e.readable(g.id, file); have.Index >= g.handed { // made here, or sent by a peer
+		s.wanted = have.Index <= s.beyond
+		s.serve(have, file)
 		return
 	}
 	state, err := g.core.SnapshotAt(g.handed)
@@ -106,7 +114,7 @@ func (w *worker) takeSnapshot(g *group) {
 		return
 	}
 	s.making, s.wanted, s.beyond = true, false, 0
-	w.e.appliers.submit(applyJob{g: g, freeze: &state})
+	w.e.appliers.submit(applyJob{g: g, freeze: &freezing{state: state, file: file}})
 }
 
 // free reports whether a snapshot could be made now.
@@ -126,31 +134,29 @@ func (w *worker) saved(g *group, state wire.Snapshot, err error) {
 		return
 	}
 	w.e.stats.snapshotsMade.Add(1)
-	s.newest, s.bytes = w.e.newest(g.id)
-	g.publishSnapshot()
+	s.refresh(w.e, g)
 	w.e.emit(SnapshotMade{Group: g.id, Snapshot: state, Bytes: s.bytes})
 	s.compact = true
-	s.serve(state)
+	s.serve(state, !s.refers)
 	w.activate(g)
 	if s.wanted || len(s.asked) > 0 {
 		w.call(g, func(*raft.Core) { w.takeSnapshot(g) })
 	}
 }
 
-// publishSnapshot shows the newest snapshot in g's status.
-func (g *group) publishSnapshot() {
-	if at := uint64(g.snaps.newest); g.snapshot.Swap(at) != at {
+// refresh asks the store for g's newest snapshot, and shows it in g's status. A reference counts even if it has lapsed.
+func (s *snapshots) refresh(e *Engine, g *group) {
+	if e.cfg.Snapshots == nil {
+		return
+	}
+	file, bytes, _ := e.cfg.Snapshots.Newest(g.id)
+	s.newest, s.bytes, s.refers = file.Index, bytes, false
+	if at, source := e.referred(g.id); source != nil && at.Index > file.Index {
+		s.newest, s.bytes, s.refers = at.Index, source.Size(), true
+	}
+	if at := uint64(s.newest); g.snapshot.Swap(at) != at {
 		g.changed()
 	}
-}
-
-// newest returns index and size of the newest snapshot of group id, 0 for none.
-func (e *Engine) newest(id wire.GroupID) (wire.Index, int64) {
-	if e.cfg.Snapshots == nil {
-		return 0, 0
-	}
-	s, bytes, _ := e.cfg.Snapshots.Newest(id)
-	return s.Index, bytes
 }
 
 // snapshotFailed fails the callers of MakeSnapshot, emits the event and schedules a retry.
@@ -162,13 +168,14 @@ func (w *worker) snapshotFailed(g *group, err error) {
 	s.answer(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "no snapshot was made"})
 }
 
-// serve answers the callers of MakeSnapshot for which state is recent enough.
-func (s *snapshots) serve(state wire.Snapshot) {
+// serve answers the callers of MakeSnapshot for which state will do. isFile says that it is known to have a file.
+func (s *snapshots) serve(state wire.Snapshot, isFile bool) {
 	s.asked = slices.DeleteFunc(s.asked, func(a snapshotAsk) bool {
-		if state.Index >= a.from {
+		served := state.Index >= a.from && (isFile || !a.file)
+		if served {
 			a.then(state, nil)
 		}
-		return state.Index >= a.from
+		return served
 	})
 }
 
@@ -221,12 +228,21 @@ func (s *snapshots) drop(why *wire.Error) {
 // MakeSnapshot returns a local snapshot of group id that includes everything applied here so far, and makes one if necessary.
 // Errors are *wire.Error: CodeStorage if it could not be written, CodeBadRequest if the machine is no Snapshotter.
 func (e *Engine) MakeSnapshot(ctx context.Context, id wire.GroupID) (wire.Snapshot, error) {
+	return e.awaitSnapshot(ctx, id, true)
+}
+
+// MakeAnySnapshot is MakeSnapshot for a caller that needs no file: the snapshot may be a reference (Config.MayRefer).
+func (e *Engine) MakeAnySnapshot(ctx context.Context, id wire.GroupID) (wire.Snapshot, error) {
+	return e.awaitSnapshot(ctx, id, false)
+}
+
+func (e *Engine) awaitSnapshot(ctx context.Context, id wire.GroupID, file bool) (wire.Snapshot, error) {
 	type answer struct {
 		s   wire.Snapshot
 		err error
 	}
 	made := make(chan answer, 1)
-	e.makeSnapshot(id, func(s wire.Snapshot, err error) { made <- answer{s, err} })
+	e.makeSnapshot(id, file, func(s wire.Snapshot, err error) { made <- answer{s, err} })
 	select {
 	case a := <-made:
 		return a.s, a.err
@@ -235,19 +251,19 @@ func (e *Engine) MakeSnapshot(ctx context.Context, id wire.GroupID) (wire.Snapsh
 	}
 }
 
-// makeSnapshot is MakeSnapshot with a callback, which must not block.
-func (e *Engine) makeSnapshot(id wire.GroupID, then func(wire.Snapshot, error)) {
+// makeSnapshot is awaitSnapshot with a callback, which must not block.
+func (e *Engine) makeSnapshot(id wire.GroupID, file bool, then func(wire.Snapshot, error)) {
 	g, err := e.group(id)
 	if err != nil {
 		then(wire.Snapshot{}, err)
 		return
 	}
-	if !g.w.inbox.order(func(w *worker) { w.askSnapshot(g, then) }) {
+	if !g.w.inbox.order(func(w *worker) { w.askSnapshot(g, file, then) }) {
 		then(wire.Snapshot{}, g.stopped())
 	}
 }
 
-func (w *worker) askSnapshot(g *group, then func(wire.Snapshot, error)) {
+func (w *worker) askSnapshot(g *group, file bool, then func(wire.Snapshot, error)) {
 	s := &g.snaps
 	switch {
 	case w.halted:
@@ -259,7 +275,7 @@ func (w *worker) askSnapshot(g *group, then func(wire.Snapshot, error)) {
 	case g.handed == 0:
 		then(wire.Snapshot{}, &wire.Error{Code: wire.CodeNoLeader, Group: g.id, Cause: fmt.Errorf("nothing is applied yet")})
 	default:
-		if have, _, ok := w.e.cfg.Snapshots.Newest(g.id); ok && have.Index >= g.handed {
+		if have := w.e.readable(g.id, file); have.Index >= g.handed {
 			then(have, nil)
 			return
 		}
@@ -267,7 +283,7 @@ func (w *worker) askSnapshot(g *group, then func(wire.Snapshot, error)) {
 			then(wire.Snapshot{}, g.errorf(wire.CodeOverloaded, "%d callers wait for a snapshot: try later", len(s.asked)))
 			return
 		}
-		s.asked = append(s.asked, snapshotAsk{from: g.handed, then: then})
+		s.asked = append(s.asked, snapshotAsk{from: g.handed, file: file, then: then})
 		w.call(g, func(*raft.Core) { w.takeSnapshot(g) })
 	}
 }

@@ -159,7 +159,7 @@ func TestKillWhileALargeStateIsWritten(t *testing.T) {
 		c.startAll()
 		e := c.leader(1).engine
 		mustPropose(t, e, 1, "one")
-		e.makeSnapshot(1, func(wire.Snapshot, error) {})
+		e.makeSnapshot(1, true, func(wire.Snapshot, error) {})
 		time.Sleep(5 * time.Second)
 		began := time.Now()
 		c.kill(1)
@@ -395,7 +395,7 @@ func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
 		c.leader(2)
 		for g := range wire.GroupID(2) {
 			mustPropose(t, e, g+1, "one")
-			e.makeSnapshot(g+1, func(wire.Snapshot, error) {})
+			e.makeSnapshot(g+1, true, func(wire.Snapshot, error) {})
 			time.Sleep(time.Second)
 		}
 		if err := e.RemoveGroup(within(time.Minute), 2); err != nil {

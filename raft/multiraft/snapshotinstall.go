@@ -196,12 +196,14 @@ func (w *worker) jump(g *group, s *wire.Snapshot) {
 
 // begin resets the byte counts of a log whose machine is at index applied.
 func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
-	s.newest, s.bytes = e.newest(g.id)
+	s.refresh(e, g)
 	s.applied = applied
-	g.publishSnapshot()
-	// The size of the entries that a machine on disk applied before this start is unknown, so estimate it.
-	uncounted := int64(applied-min(applied, s.newest)) * uncountedEntryBytes
-	s.log.start(min(applied, s.newest), applied, uncounted)
+	// The size of the entries that a machine on disk applied before this start is unknown, so estimate it. References end with the
+	// process, and then only the beginning of the log shows about where the last one was.
+	first, _ := e.cfg.Log.Bounds(g.id)
+	base := min(applied, max(s.newest, first-1))
+	uncounted := int64(applied-base) * uncountedEntryBytes
+	s.log.start(base, applied, uncounted)
 	s.grown = uncounted
 }
 

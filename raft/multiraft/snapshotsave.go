@@ -91,8 +91,14 @@ func (s *saver) close() {
 	}
 }
 
+// freezing is an order to make a snapshot of the machine's current state.
+type freezing struct {
+	state wire.Snapshot
+	file  bool // a reference will not do
+}
+
 // freeze has the machine freeze its state, which is then written while the machine goes on.
-func (a *applier) freeze(g *group, state wire.Snapshot) error {
+func (a *applier) freeze(g *group, order *freezing) error {
 	var frozen Frozen
 	err := a.e.callIsolated(g.id, "Freeze", func(*machineCall) (err error) {
 		frozen, err = g.snaps.machine.Freeze()
@@ -104,20 +110,32 @@ func (a *applier) freeze(g *group, state wire.Snapshot) error {
 	case err == nil && frozen == nil:
 		return fmt.Errorf("freeze group %d: %w", g.id, errNotFrozen)
 	case err != nil:
-		g.w.inbox.order(func(w *worker) { w.saved(g, state, err) })
+		g.w.inbox.order(func(w *worker) { w.saved(g, order.state, err) })
 	default:
 		g.kept.Store(g.run.given.Load())
 		a.e.saverOf(g).put(errand{
-			do:     func() { a.e.save(g, state, frozen) },
+			do:     func() { a.e.save(g, order, frozen) },
 			refuse: func() { a.e.discard(g, frozen) },
 		})
 	}
 	return nil
 }
 
-// save writes a frozen state.
-func (e *Engine) save(g *group, state wire.Snapshot, frozen Frozen) {
-	err := e.cfg.Snapshots.Save(g.id, state, func(w io.Writer) error {
+// save makes a snapshot of a frozen state.
+func (e *Engine) save(g *group, order *freezing, frozen Frozen) {
+	var err error
+	if order.file || !e.refer(g, order.state, frozen) {
+		err = e.write(g, order.state, frozen)
+	}
+	if err = errors.Join(err, e.closeFrozen(g, frozen)); guard.Aborted(err) {
+		g.quarantine(fmt.Errorf("write the state of group %d: %w", g.id, err))
+	}
+	g.w.inbox.order(func(w *worker) { w.saved(g, order.state, err) })
+}
+
+// write copies a frozen state to a file of the store.
+func (e *Engine) write(g *group, state wire.Snapshot, frozen Frozen) error {
+	return e.cfg.Snapshots.Save(g.id, state, func(w io.Writer) error {
 		to, counted := &snapshotWriter{to: w, g: g}, int64(0)
 		err := e.callIsolated(g.id, methodWriteTo, func(c *machineCall) (err error) {
 			to.call = c
@@ -129,10 +147,6 @@ func (e *Engine) save(g *group, state wire.Snapshot, frozen Frozen) {
 		}
 		return e.ended(g) // a removed replica must not get a snapshot after its others were dropped
 	})
-	if err = errors.Join(err, e.closeFrozen(g, frozen)); guard.Aborted(err) {
-		g.quarantine(fmt.Errorf("write the state of group %d: %w", g.id, err))
-	}
-	g.w.inbox.order(func(w *worker) { w.saved(g, state, err) })
 }
 
 // ended returns an error if the engine has stopped or g has a fault. g may be nil.

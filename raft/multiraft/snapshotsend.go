@@ -35,9 +35,12 @@ func (w *worker) answerNeeds(g *group) {
 		return
 	}
 	for _, need := range needs {
-		state, _, ok := w.e.cfg.Snapshots.Newest(g.id)
-		if !ok || state.Index < need.Index {
-			w.takeSnapshot(g) // no snapshot reaches the log's start, because the newest was damaged
+		state := w.e.readable(g.id, false)
+		if state.Index == 0 || state.Index < need.Index { // the newest was damaged, or a reference that has lapsed
+			if !g.snaps.making {
+				w.takeSnapshot(g)
+			}
+			g.snaps.postpone(need)
 			continue
 		}
 		for _, x := range g.snaps.sends {
@@ -49,6 +52,14 @@ func (w *worker) answerNeeds(g *group) {
 		if w.e.beginSend(urgent) {
 			w.send(g, need, state)
 		}
+	}
+}
+
+// postpone keeps need until the snapshot that is being made is there. If the core had to name the follower again, the file of a
+// busy machine could be replaced each time before it does.
+func (s *snapshots) postpone(need raft.SnapshotNeed) {
+	if s.making && s.refers && !slices.ContainsFunc(s.needs, func(n raft.SnapshotNeed) bool { return n.Node == need.Node }) {
+		s.needs = append(s.needs, need)
 	}
 }
 
@@ -131,7 +142,8 @@ func (s *snapshots) cancelUnawaited(core *raft.Core) {
 
 // takeAnother asks for a snapshot at a later index than any stored one. An idle group needs an empty entry for that.
 func (w *worker) takeAnother(g *group, core *raft.Core) {
-	g.snaps.beyond, _ = w.e.newest(g.id)
+	g.snaps.refresh(w.e, g)
+	g.snaps.beyond = g.snaps.newest
 	if st := core.Status(); g.snaps.beyond >= g.handed && st.Last == st.Commit { // with uncommitted entries, one more would not help
 		_, _, _ = core.ProposeEmpty() // a deposed leader needs no snapshot
 	}

@@ -70,7 +70,7 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 			case errors.Is(err, snapshotstream.ErrCorrupt):
 				e.emit(SnapshotDamaged{Group: cfg.ID, Index: s.Index, Err: err})
 				r.spoiled = fmt.Errorf("snapshot at %d: %w", s.Index, err)
-				if at, _ := e.newest(cfg.ID); at == s.Index {
+				if e.readable(cfg.ID, true).Index == s.Index {
 					return r.spoiled // the store could not set it aside, so this loop would never end
 				}
 				continue
@@ -119,6 +119,7 @@ func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, la
 // checkJoin returns an error unless the log continues the machine's state.
 func (e *Engine) checkJoin(cfg *GroupConfig, r *restored) error {
 	var why string
+	kind := raft.ErrInconsistent
 	_, restores := cfg.Machine.(Snapshotter)
 	switch term, err := e.cfg.Log.Term(cfg.ID, r.applied); {
 	case r.applied+1 < r.state.First && !restores:
@@ -126,6 +127,9 @@ func (e *Engine) checkJoin(cfg *GroupConfig, r *restored) error {
 	case r.applied+1 < r.state.First:
 		why = fmt.Sprintf("the log begins after %d, the state machine has applied %d, and no snapshot is here that reaches from there to here",
 			r.state.First-1, r.applied)
+		if e.mayRefer(cfg.ID, &r.state.Membership) {
+			kind = ErrNoState
+		}
 	case r.partial:
 		why = fmt.Sprintf("the state machine has kept only a part of the snapshot at %d, and no snapshot is here to replace it", r.applied)
 	case err == nil && r.term != 0 && term != r.term:
@@ -135,9 +139,9 @@ func (e *Engine) checkJoin(cfg *GroupConfig, r *restored) error {
 		return nil
 	}
 	if r.spoiled != nil {
-		return fmt.Errorf("%w: %s; %w", raft.ErrInconsistent, why, r.spoiled)
+		return fmt.Errorf("%w: %s; %w", kind, why, r.spoiled)
 	}
-	return fmt.Errorf("%w: %s", raft.ErrInconsistent, why)
+	return fmt.Errorf("%w: %s", kind, why)
 }
 
 // lacks reports whether a log does not hold the entry that a snapshot ends with.

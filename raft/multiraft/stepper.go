@@ -145,7 +145,7 @@ func (s *Stepper) InstallSnapshot(g wire.GroupID, state wire.Snapshot, then func
 
 // MakeSnapshot is Engine.MakeSnapshot.
 func (s *Stepper) MakeSnapshot(g wire.GroupID, then func(wire.Snapshot, error)) {
-	s.e.makeSnapshot(g, then)
+	s.e.makeSnapshot(g, true, then)
 }
 
 // Kill is Engine.Kill. It also fails the calls that wait for another node.

@@ -3,6 +3,7 @@ package courier
 import (
 	"bytes"
 	"context"
+	"encoding/binary"
 	"errors"
 	"math/rand/v2"
 	"net"
@@ -136,6 +137,28 @@ func (h *host) make(index wire.Index, state []byte) {
 	if err != nil {
 		h.t.Fatal(err)
 	}
+}
+
+// inMemory is a state that a snapshot refers to.
+type inMemory []byte
+
+func (s inMemory) Size() int64           { return int64(len(s)) }
+func (s inMemory) Lapsed() bool          { return false }
+func (s inMemory) Hold() (func(), error) { return func() {}, nil }
+
+func (s inMemory) AppendPiece(dst, from []byte) (piece, next []byte, _ error) {
+	at, _ := binary.Uvarint(from)
+	end := min(at+10_000, uint64(len(s)))
+	if end < uint64(len(s)) {
+		next = binary.AppendUvarint(nil, end)
+	}
+	return append(dst, s[at:end]...), next, nil
+}
+
+// refer is make for a snapshot without a file.
+func (h *host) refer(index wire.Index, state []byte) {
+	at := wire.Snapshot{Index: index, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}}
+	snapshotstream.NewShelf(h.store, snapshotstream.ShelfConfig{}).Refer(7, at, inMemory(state))
 }
 
 // send sends the snapshot at index from node 1's identity to node 2, and returns what came of it.
@@ -282,6 +305,30 @@ func TestTransferGoesOn(t *testing.T) {
 				t.Errorf("%d bytes were sent of a snapshot of %d", sent, size)
 			}
 		})
+	}
+}
+
+// A reference is the same snapshot as a file of that state, so each sender goes on where the last has stopped.
+func TestTransferOfAReferenceGoesOn(t *testing.T) {
+	const size = 1 << 20
+	hosts := newHosts(t, 4)
+	hosts[1].refer(10, state(size))
+	hosts[3].make(10, state(size))
+	hosts[4].refer(10, state(size))
+	for _, id := range []wire.NodeID{1, 3, 4} {
+		hosts[id].spoil = func(c net.Conn) net.Conn { return &cutting{Conn: c, left: size / 4} }
+		if err := hosts[id].send(10, 5); err == nil {
+			t.Fatal("nothing was cut")
+		}
+	}
+	hosts[1].spoil = nil
+	hosts[1].refer(20, state(size+1))
+	if err := hosts[1].send(20, 5); err != nil {
+		t.Fatal(err)
+	}
+	hosts[2].wait(10)
+	if sent := hosts[1].c.Stats().SentBytes + hosts[3].c.Stats().SentBytes + hosts[4].c.Stats().SentBytes; sent > size*12/10 {
+		t.Errorf("%d bytes were sent of a snapshot of %d", sent, size)
 	}
 }
 

@@ -1,6 +1,7 @@
 package courier
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -31,6 +32,15 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, least wire.Index, mo
 }
 
 func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, moved func()) error {
+	// The call names each snapshot by its ID, which for a reference may take a pass through the whole state to learn.
+	referred, err := c.cfg.Store.OpenReferences(m.Group, least, m.Index, func(bytes int) error {
+		moved()
+		return cmp.Or(context.Cause(ctx), c.hurried.Wait(ctx, bytes))
+	})
+	if err != nil {
+		return err
+	}
+	defer closeAllBut(referred, nil)
 	opening, cancel := context.WithTimeoutCause(ctx, greeting, errors.New("no stream in time"))
 	stream, err := c.cfg.Open(opening, m.To)
 	cancel()
@@ -38,11 +48,12 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 		return fmt.Errorf("open a stream to node %d: %w", m.To, err)
 	}
 	defer c.finish(stream)
-	x, err := c.agree(ctx, stream, m, least)
+	x, err := c.agree(ctx, stream, m, least, referred)
 	if err != nil {
 		return err
 	}
 	defer x.Close()
+	closeAllBut(referred, x)
 	h := x.Header()
 	u := c.track(Transfer{Group: m.Group, Peer: m.To, Direction: Out, Index: h.Index, Total: h.BodyLength})
 	counted := uint64(0)
@@ -68,9 +79,22 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 	return err
 }
 
-// agree runs the sender's side of the greeting and opens the snapshot that the receiver chose.
-func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, least wire.Index) (*snapshotstream.Snapshot, error) {
+// closeAllBut closes the snapshots other than spared. They were only read, so errors do not matter.
+func closeAllBut(all []*snapshotstream.Snapshot, spared *snapshotstream.Snapshot) {
+	for _, x := range all {
+		if x != spared {
+			_ = x.Close()
+		}
+	}
+}
+
+// agree runs the sender's side of the greeting, and returns the snapshot that the receiver chose: one of referred, or a file that it
+// opens.
+func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, least wire.Index, referred []*snapshotstream.Snapshot) (*snapshotstream.Snapshot, error) {
 	say := call{m: m}
+	for _, x := range referred {
+		say.offers = append(say.offers, offer{index: x.Header().Index, id: x.Header().ID})
+	}
 	for _, h := range c.cfg.Store.List(m.Group) {
 		if h.Index >= least && h.Index <= m.Index && len(say.offers) < maxOffers {
 			say.offers = append(say.offers, offer{index: h.Index, id: h.ID})
@@ -103,8 +127,10 @@ func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, leas
 		c.stats.refused.Add(1)
 		return nil, answer.no
 	}
-	for _, o := range say.offers {
-		if o.index == answer.index {
+	for i, o := range say.offers {
+		if o.index == answer.index && i < len(referred) {
+			return referred[i], nil
+		} else if o.index == answer.index {
 			return c.cfg.Store.Open(m.Group, o.index)
 		}
 	}

@@ -1,0 +1,172 @@
+package flotilla
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/bell"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// The snapshots of a large keyspace refer to its file, so a replica whose file is damaged has nothing to rebuild it from. Its log and
+// its votes are intact, though. It borrows a snapshot from another replica, and then starts again as it would from its own.
+// A snapshot holds only committed entries, so any replica may lend one, and the group needs neither a leader nor a majority for that.
+
+const (
+	// lendService sends the caller a snapshot. The request is [group, least index], and the reply is empty once the caller has it.
+	lendService = "flotilla.lend"
+	// lendElections is for how many election timeouts a lender waits for a step of that, and longer for a large state.
+	lendElections = 30
+)
+
+// mayRefer is multiraft.Config.MayRefer. Version 0.2 lends nothing, so snapshots are copies while a node may run it.
+func (h *Host) mayRefer(id GroupID) bool {
+	view := h.catalog.View()
+	return h.cfg.isKeyspace(h.placed(id).Kind) &&
+		(view.AfterVersion02() || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0)
+}
+
+// loan is a snapshot that this node borrows from a peer or lends to it.
+type loan struct {
+	group   GroupID
+	peer    NodeID
+	least   Index
+	arrived chan struct{} // capacity 1; nil at the lender
+}
+
+// loans lists those that are under way.
+type loans struct {
+	mu  sync.Mutex
+	all []*loan
+}
+
+// add lists x until end is called.
+func (l *loans) add(x *loan) (end func()) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.all = append(l.all, x)
+	return func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.all = slices.DeleteFunc(l.all, func(y *loan) bool { return y == x })
+	}
+}
+
+// of returns a loan of group id, or nil. A replica that borrows is out of service, and so does not lend.
+func (l *loans) of(id GroupID) *loan {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if i := slices.IndexFunc(l.all, func(x *loan) bool { return x.group == id }); i >= 0 {
+		return l.all[i]
+	}
+	return nil
+}
+
+// borrow stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
+func (h *Host) borrow(ctx context.Context, id GroupID) error {
+	first, _ := h.store.Bounds(id)
+	if here, _, ok := h.shelf.Newest(id); ok && here.Index+1 >= first { // it arrived after the last attempt had ended
+		return nil
+	}
+	failures := []error{errors.New("no other replica has lent its state")}
+	for _, peer := range h.placed(id).Members.Members() {
+		if peer == h.identity.NodeID {
+			continue
+		}
+		err := h.borrowFrom(ctx, &loan{group: id, peer: peer, least: first - 1, arrived: make(chan struct{}, 1)})
+		if err == nil {
+			h.log.Info("a replica has borrowed the state of a peer", "group", id, "peer", peer)
+			return nil
+		}
+		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
+	}
+	return errors.Join(failures...)
+}
+
+func (h *Host) borrowFrom(ctx context.Context, x *loan) error {
+	defer h.loans.add(x)()
+	request := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), uint64(x.group)), uint64(x.least))
+	if _, err := h.Call(ctx, x.peer, lendService, request); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, h.cfg.ElectionTimeout) // the courier tells the sender first
+	defer cancel()
+	select {
+	case <-x.arrived:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// offerSnapshot is courier.Config.Offer.
+func (h *Host) offerSnapshot(ctx context.Context, m wire.Message) error {
+	if x := h.loans.of(m.Group); x != nil && x.arrived != nil && x.peer == m.From && m.Index >= x.least {
+		if s, _ := h.engine.GroupStatus(m.Group); errors.Is(s.Err, multiraft.ErrNoState) {
+			return nil
+		}
+	}
+	return h.engine.OfferSnapshot(ctx, m)
+}
+
+// installSnapshot is courier.Config.Install. A borrowed snapshot is restored when its replica starts again.
+func (h *Host) installSnapshot(ctx context.Context, id GroupID, s wire.Snapshot) error {
+	if x := h.loans.of(id); x != nil && x.arrived != nil {
+		bell.Ring(x.arrived)
+		return nil
+	}
+	return h.engine.InstallSnapshot(ctx, id, s)
+}
+
+// serveLend answers lendService.
+func (h *Host) serveLend(ctx context.Context, from NodeID, request []byte) ([]byte, error) {
+	r := wire.NewReader(request)
+	r.Array(2)
+	x := &loan{group: GroupID(r.UintMax(wire.MaxNumber)), peer: from, least: Index(r.UintMax(wire.MaxNumber))}
+	if err := r.Done(); err != nil || from == h.identity.NodeID {
+		return nil, &Error{Code: CodeBadRequest, Group: x.group, Cause: err}
+	}
+	if slices.Contains(h.checker.Spared(), x.group) {
+		return nil, &Error{Code: CodeConflict, Group: x.group, Detail: "its replica was found to differ from the others"}
+	}
+	return nil, h.lend(ctx, x)
+}
+
+// lend sends a snapshot of all that the replica here has applied. It gives up if that makes no progress, as on a disk that hangs,
+// so that the borrower can ask another replica.
+func (h *Host) lend(ctx context.Context, x *loan) error {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	patience := lendElections * h.cfg.ElectionTimeout
+	silence := time.AfterFunc(patience, func() { cancel(errors.New("its snapshot makes no progress")) })
+	defer silence.Stop()
+	s, err := h.engine.MakeAnySnapshot(ctx, x.group)
+	if err != nil {
+		return err
+	}
+	if s.Index < x.least {
+		return &Error{Code: wire.CodeNotApplied, Group: x.group, Detail: fmt.Sprintf("its replica has applied %d, and %d is needed", s.Index, x.least)}
+	}
+	_, size, _ := h.shelf.Newest(x.group)
+	if _, source := h.shelf.Referred(x.group); source != nil {
+		size = max(size, source.Size())
+	}
+	patience += time.Duration(size/slowestSnapshot) * time.Second // the borrower verifies the whole at the end
+	defer h.loans.add(x)()
+	// No Raft core sees this message, so its term need only be a valid one.
+	m := wire.Message{Type: wire.MsgSnapshot, Group: x.group, From: h.identity.NodeID, To: x.peer, Term: s.Term, Index: s.Index, LogTerm: s.Term}
+	sent := make(chan error, 1)
+	h.courier.Send(ctx, m, x.least, func() { silence.Reset(patience) }, func(err error) { sent <- err })
+	select {
+	case err := <-sent:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}

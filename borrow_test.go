@@ -1,0 +1,159 @@
+package flotilla_test
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/snapshotstream"
+)
+
+// largeKeyspace is a keyspace on three nodes that has outgrown the copies of its state.
+type largeKeyspace struct {
+	*testCluster
+	id    flotilla.GroupID
+	stops map[flotilla.NodeID]func()
+	keys  int
+}
+
+func withLargeKeyspace(t *testing.T, test func(*testing.T, *largeKeyspace)) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
+		k := &largeKeyspace{testCluster: c, stops: map[flotilla.NodeID]func(){}}
+		for id := flotilla.NodeID(1); id <= 3; id++ {
+			k.start(id)
+			defer func() { k.stops[id]() }()
+		}
+		c.lead(1, 1, 2, 3)
+		var err error
+		k.id, err = c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
+		check(t, err)
+		k.grow()
+		test(t, k)
+	})
+}
+
+func (k *largeKeyspace) start(id flotilla.NodeID) { k.stops[id] = k.openWithStore(id) }
+
+// grow writes enough for several snapshots.
+func (k *largeKeyspace) grow() {
+	for range 80 {
+		k.keys++
+		put := string(etcdRequest(mvccwire.OpPut, fmt.Sprint("k", k.keys), fmt.Sprintf("value %-500d", k.keys)))
+		eventually(k.t, "a put succeeds", func() bool {
+			_, err := propose(k.hosts[1], k.id, put)
+			return err == nil
+		})
+	}
+}
+
+func (k *largeKeyspace) copies(id flotilla.NodeID) []string {
+	files, _ := filepath.Glob(filepath.Join(k.dirOf(id), "snap", k.id.String(), "*.snap"))
+	return files
+}
+
+// lose restarts nodes without the keyspace's file.
+func (k *largeKeyspace) lose(ids ...flotilla.NodeID) {
+	for _, id := range ids {
+		k.stops[id]()
+		check(k.t, os.Remove(filepath.Join(k.dirOf(id), flotilla.KeyspaceDir, k.id.String()+".tree")))
+	}
+	for _, id := range ids {
+		k.start(id)
+	}
+}
+
+func (k *largeKeyspace) awaitAllKeys(ids ...flotilla.NodeID) {
+	k.t.Helper()
+	for _, id := range ids {
+		eventually(k.t, fmt.Sprintf("node %d has every key", id), func() bool {
+			s, here := k.hosts[id].Replica(k.id)
+			got, _ := k.hosts[id].Group(k.id).QueryStale(k.t.Context(), etcdRequest(mvccwire.OpRange, "k", "l"))
+			return here && s.Err == nil && bytes.Count(got, []byte("value ")) == k.keys
+		})
+	}
+}
+
+func TestLargeKeyspaceIsNotCopied(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.stops[3]()
+		k.grow()
+		k.start(3)
+		k.awaitAllKeys(1, 2, 3)
+		if k.hosts[3].Stats().Engine.SnapshotsInstalled == 0 {
+			t.Error("node 3 was far behind, but has caught up without a snapshot")
+		}
+		leader, _ := k.hosts[1].Replica(k.id)
+		var file bytes.Buffer
+		_, err := k.hosts[leader.Leader].Group(k.id).Export(t.Context(), &file)
+		check(t, err)
+		if n := bytes.Count(file.Bytes(), []byte("value ")); n != k.keys {
+			t.Errorf("the export has %d of %d keys", n, k.keys)
+		}
+		_, err = snapshotstream.Verify(&file)
+		check(t, err)
+		k.grow()
+		eventually(t, "no node has a copy", func() bool { return len(slices.Concat(k.copies(1), k.copies(2), k.copies(3))) == 0 })
+
+		_, err = k.hosts[1].Group(k.id).Snapshot(t.Context())
+		if check(t, err); len(k.copies(1)) != 1 {
+			t.Errorf("a snapshot that was asked for has left %v", k.copies(1))
+		}
+	})
+}
+
+func TestOneSoundReplicaMendsTheOthers(t *testing.T) {
+	for sound := flotilla.NodeID(1); sound <= 3; sound++ { // one of them leads
+		t.Run(fmt.Sprint("node ", sound), func(t *testing.T) {
+			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+				k.awaitAllKeys(1, 2, 3)
+				before, _ := k.hosts[1].View().FindGroup(k.id)
+				k.lose(sound%3+1, (sound+1)%3+1)
+				k.awaitAllKeys(1, 2, 3)
+				k.grow()
+				k.awaitAllKeys(1, 2, 3)
+				if after, _ := k.hosts[1].View().FindGroup(k.id); after.Members.Index != before.Members.Index {
+					t.Errorf("a replica was made anew: %+v", after.Members)
+				}
+			})
+		})
+	}
+}
+
+// Node 1 is asked first, but lacks entries that node 2 has dropped from its log.
+func TestStateIsBorrowedFromAReplicaThatHasEnough(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.stops[1]()
+		k.hosts[1] = k.hosts[3] // for grow
+		k.grow()
+		delete(k.hosts, 1)
+		k.awaitAllKeys(2, 3)
+		k.stops[3]()
+		k.start(1)
+		k.lose(2)
+		time.Sleep(time.Minute) // of fake time: far more attempts than a replica with a sound majority gets
+		k.start(3)
+		k.awaitAllKeys(1, 2, 3)
+	})
+}
+
+func TestLastVoterKeepsACopy(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
+		var last flotilla.NodeID
+		eventually(t, "one voter is left, and has a copy", func() bool {
+			g, _ := k.hosts[1].View().FindGroup(k.id)
+			last = g.Members.Voters[0]
+			return len(g.Members.Members()) == 1 && len(k.copies(last)) > 0
+		})
+		k.grow()
+		k.lose(last)
+		k.awaitAllKeys(last)
+	})
+}

@@ -1,0 +1,80 @@
+package multiraft
+
+import (
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+// A machine on disk has made its state durable when Freeze returns, so the log can be compacted without a copy of that state. For a
+// large state, the engine then stores only a reference to it, from which transfers and exports read. docs/adr/0028 has the reasons.
+//
+// A reference is no second copy, so it cannot rebuild a damaged machine. That takes the state of a peer (ErrNoState), and a group
+// with one voter always gets a file. A reference also lapses when the machine replaces its file. It still says how far the log may
+// be compacted then, and whoever wants to read a snapshot has a new one taken, which is cheap.
+
+// referable is a Frozen whose state stays readable after Close, for as long as its machine likes.
+type referable interface {
+	Source() snapshotstream.Source
+}
+
+// referenceStore is a SnapshotStore that also keeps references, as snapshotstream.Shelf does. Its Newest knows only of files.
+type referenceStore interface {
+	Refer(g wire.GroupID, s wire.Snapshot, source snapshotstream.Source)
+	Referred(g wire.GroupID) (wire.Snapshot, snapshotstream.Source)
+}
+
+// mayRefer reports whether a snapshot of group id may be a reference while it has these members.
+func (e *Engine) mayRefer(id wire.GroupID, members *wire.Membership) bool {
+	return len(members.Voters) > 1 && e.referable(id)
+}
+
+func (e *Engine) referable(id wire.GroupID) bool {
+	_, keeps := e.cfg.Snapshots.(referenceStore)
+	return keeps && e.cfg.MayRefer != nil && e.cfg.MayRefer(id)
+}
+
+// referred returns the newest reference of group id. The Source is nil without one.
+func (e *Engine) referred(id wire.GroupID) (wire.Snapshot, snapshotstream.Source) {
+	if store, ok := e.cfg.Snapshots.(referenceStore); ok {
+		return store.Referred(id)
+	}
+	return wire.Snapshot{}, nil
+}
+
+// readable returns the newest snapshot of group id that can be read. Its index is 0 if there is none. With fileOnly, references do not
+// count.
+func (e *Engine) readable(id wire.GroupID, fileOnly bool) wire.Snapshot {
+	file, _, ok := e.cfg.Snapshots.Newest(id)
+	if !ok {
+		file = wire.Snapshot{}
+	}
+	if s, source := e.referred(id); !fileOnly && source != nil && s.Index > file.Index && !source.Lapsed() {
+		return s
+	}
+	return file
+}
+
+// refer stores a reference to frozen if that is possible and the state is large, and reports whether it has. A small state is
+// copied, because that costs little beside the log that led to it and lets the replica mend itself.
+func (e *Engine) refer(g *group, state wire.Snapshot, frozen Frozen) bool {
+	r, ok := frozen.(referable)
+	if !ok || !e.mayRefer(g.id, &state.Membership) || e.ended(g) != nil {
+		return false
+	}
+	source := r.Source()
+	if source.Size() <= e.cfg.SnapshotBytes/stateShare {
+		return false
+	}
+	e.cfg.Snapshots.(referenceStore).Refer(g.id, state, source)
+	return true
+}
+
+// lacksOwnCopy reports whether g's only voter could not rebuild its machine, because references have taken the place of its files.
+func (e *Engine) lacksOwnCopy(g *group, members *wire.Membership) bool {
+	if len(members.Voters) != 1 || g.snaps.machine == nil || !e.referable(g.id) {
+		return false
+	}
+	first, _ := e.cfg.Log.Bounds(g.id)
+	// A reference that is being made, or has just been, is yet to shorten the log.
+	return g.snaps.making || g.snaps.refers || e.readable(g.id, true).Index+1 < first
+}

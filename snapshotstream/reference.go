@@ -1,0 +1,238 @@
+package snapshotstream
+
+import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"sort"
+	"sync"
+	"sync/atomic"
+
+	"flotilla/raft/wire"
+)
+
+// Source is a frozen state that a machine keeps on disk itself, so that a snapshot can refer to it instead of copying it. The
+// machine may give it up at any time, except while it is held. Its methods are safe for concurrent use.
+type Source interface {
+	// Size estimates the bytes of the state, alike on all replicas. It must not block.
+	Size() int64
+	// Lapsed reports whether the machine has given the state up. It must not block.
+	Lapsed() bool
+	// Hold keeps the state readable until release is called. If the state has lapsed, the error is ErrNotHeld.
+	Hold() (release func(), err error)
+	// AppendPiece appends the piece of the held state that begins at the cursor from, and returns the cursor of the next one.
+	// nil stands for both the beginning and the end. The same cursor always gives the same piece. All pieces together are what
+	// Frozen.WriteTo writes.
+	AppendPiece(dst, from []byte) (piece, next []byte, err error)
+}
+
+// reference is a snapshot without a file: its body is read from a Source. It lives in memory, and so ends with the process.
+//
+// A transfer needs the snapshot's ID first, and must be able to resume at any chunk. Most references are never sent, so neither is
+// known when one is made. The first reader goes through the state once to learn both, and leaves them in outline.
+type reference struct {
+	state   State
+	source  Source
+	outline atomic.Pointer[outline]
+}
+
+// outline is what a pass through a Source has found. It never changes.
+type outline struct {
+	header Header
+	sum    [sha256.Size]byte
+	pieces []piece // by rising offset; none is empty
+}
+
+// piece is a place in the body at which the Source can begin.
+type piece struct {
+	offset uint64
+	cursor []byte
+}
+
+// refer makes the state in source the newest snapshot of its group, and removes the group's older files. The previous reference
+// stays only if it has been read, so that a broken transfer can find it again.
+func (s *Store) refer(state State, source Source) {
+	g := s.group(state.Group)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if last := g.latest.Swap(&reference{state: state, source: source}); last != nil && last.outline.Load() != nil {
+		g.sent = last
+	}
+	if g.sent != nil && g.sent.source.Lapsed() {
+		g.sent = nil
+	}
+	s.prune(g, Kept)
+}
+
+// latestReference returns the newest reference of a group, or nil. It does not wait for the disk.
+func (s *Store) latestReference(id wire.GroupID) *reference {
+	if g := s.known(id); g != nil {
+		return g.latest.Load()
+	}
+	return nil
+}
+
+// OpenReferences opens the snapshots of a group from index least to most that refer to its machine's state and can still be read,
+// the newest first. Opening one for the first time reads the whole state. wait is called with the size of each piece of that; it
+// may block, and its error ends the call. Other errors are those of the Source.
+func (s *Store) OpenReferences(id wire.GroupID, least, most wire.Index, wait func(bytes int) error) (all []*Snapshot, _ error) {
+	g := s.group(id)
+	g.mu.Lock()
+	candidates := []*reference{g.latest.Load(), g.sent}
+	g.mu.Unlock()
+	for _, r := range candidates {
+		if r == nil || r.state.Index < least || r.state.Index > most {
+			continue
+		}
+		switch x, err := s.openReference(r, wait); {
+		case err == nil:
+			all = append(all, x)
+		case !errors.Is(err, ErrNotHeld):
+			for _, x := range all {
+				err = errors.Join(err, x.Close())
+			}
+			return nil, err
+		}
+	}
+	return all, nil
+}
+
+func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snapshot, err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("open snapshot %d of group %d: %w", r.state.Index, r.state.Group, err)
+		}
+	}()
+	release, err := r.source.Hold()
+	if err != nil {
+		return nil, err
+	}
+	o := r.outline.Load()
+	if o == nil { // two first readers both make the pass, so that neither depends on the other's patience
+		if o, err = r.trace(s.cfg.ChunkSize, wait); err != nil {
+			release()
+			return nil, err
+		}
+		r.outline.Store(o)
+	}
+	file := &referredFile{
+		outline: o, source: r.source, release: release,
+		lead: AppendHeader(nil, &o.header), trailer: appendTrailer(nil, o.header.BodyLength, o.sum),
+	}
+	return &Snapshot{s: s, g: s.group(r.state.Group), kept: &kept{header: o.header, readers: 1}, file: file}, nil
+}
+
+// trace reads the whole state, which must be held.
+func (r *reference) trace(chunkSize uint32, wait func(bytes int) error) (*outline, error) {
+	o, sum := &outline{header: Header{State: r.state, ChunkSize: chunkSize}}, sha256.New()
+	var data, cursor []byte
+	for more := true; more; more = cursor != nil {
+		at := piece{offset: o.header.BodyLength, cursor: cursor}
+		var err error
+		if data, cursor, err = r.source.AppendPiece(data[:0], cursor); err != nil {
+			return nil, err
+		}
+		if len(data) > 0 {
+			o.pieces = append(o.pieces, at)
+		}
+		sum.Write(data)
+		o.header.BodyLength += uint64(len(data))
+		if err := wait(len(data)); err != nil {
+			return nil, err
+		}
+	}
+	o.sum = [sha256.Size]byte(sum.Sum(nil))
+	o.header.ID = o.header.idOf(o.sum)
+	return o, o.header.Validate()
+}
+
+// referredFile reads as the file that a copy of the state would be. It holds one piece and one chunk in memory.
+type referredFile struct {
+	*outline
+	source        Source
+	release       func()
+	lead, trailer []byte // the file's first and last bytes
+
+	mu      sync.Mutex
+	data    []byte // the piece that was read last
+	dataAt  uint64 // its offset in the body
+	chunk   []byte // the chunk that was read last, with its lead
+	chunkAt uint64
+}
+
+// ReadAt implements io.ReaderAt.
+func (f *referredFile) ReadAt(p []byte, at int64) (n int, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for n < len(p) {
+		rest, err := f.from(at + int64(n))
+		if err != nil {
+			return n, err
+		}
+		n += copy(p[n:], rest)
+	}
+	return n, nil
+}
+
+// from returns the file's bytes from a position to the end of the header, chunk or trailer there.
+func (f *referredFile) from(at int64) ([]byte, error) {
+	size, chunks := int64(f.header.ChunkSize), at-int64(len(f.lead))
+	trailerAt := int64(f.header.BodyLength) + (int64(f.header.BodyLength)+size-1)/size*ChunkLead
+	switch {
+	case chunks < 0:
+		return f.lead[at:], nil
+	case chunks >= trailerAt+TrailerSize:
+		return nil, io.EOF
+	case chunks >= trailerAt:
+		return f.trailer[chunks-trailerAt:], nil
+	}
+	if offset := uint64(chunks / (ChunkLead + size) * size); len(f.chunk) == 0 || f.chunkAt != offset {
+		if err := f.readChunk(offset); err != nil {
+			f.chunk = f.chunk[:0]
+			return nil, err
+		}
+	}
+	return f.chunk[chunks%(ChunkLead+size):], nil
+}
+
+func (f *referredFile) readChunk(offset uint64) error {
+	f.chunk, f.chunkAt = append(f.chunk[:0], make([]byte, ChunkLead)...), offset
+	for at, end := offset, offset+uint64(f.header.ChunkAt(offset)); at < end; {
+		if at < f.dataAt || at >= f.dataAt+uint64(len(f.data)) {
+			if err := f.readPiece(at); err != nil {
+				return err
+			}
+		}
+		rest := f.data[at-f.dataAt:]
+		rest = rest[:min(uint64(len(rest)), end-at)]
+		f.chunk, at = append(f.chunk, rest...), at+uint64(len(rest))
+	}
+	sealChunk(f.chunk, offset)
+	return nil
+}
+
+// readPiece reads the piece that contains an offset of the body.
+func (f *referredFile) readPiece(offset uint64) error {
+	i := sort.Search(len(f.pieces), func(i int) bool { return f.pieces[i].offset > offset })
+	at, end := f.pieces[i-1], f.header.BodyLength
+	if i < len(f.pieces) {
+		end = f.pieces[i].offset
+	}
+	data, _, err := f.source.AppendPiece(f.data[:0], at.cursor)
+	if err == nil && uint64(len(data)) != end-at.offset {
+		err = corrupt("body", at.offset, ErrLength)
+	}
+	if err != nil {
+		f.data = nil
+		return err
+	}
+	f.data, f.dataAt = data, at.offset
+	return nil
+}
+
+// Close implements io.Closer. Snapshot calls it once.
+func (f *referredFile) Close() error {
+	f.release()
+	return nil
+}

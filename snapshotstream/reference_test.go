@@ -1,0 +1,160 @@
+package snapshotstream
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	"flotilla/raft/wire"
+)
+
+// pieces is a Source in memory.
+type pieces struct {
+	all          [][]byte
+	lapsed       bool
+	holds, reads int
+}
+
+func (p *pieces) Size() int64  { return int64(len(slices.Concat(p.all...))) }
+func (p *pieces) Lapsed() bool { return p.lapsed }
+
+func (p *pieces) Hold() (func(), error) {
+	if p.lapsed {
+		return nil, ErrNotHeld
+	}
+	p.holds++
+	return func() { p.holds-- }, nil
+}
+
+func (p *pieces) AppendPiece(dst, from []byte) (piece, next []byte, _ error) {
+	p.reads++
+	i, _ := binary.Uvarint(from)
+	if int(i)+1 < len(p.all) {
+		next = binary.AppendUvarint(nil, i+1)
+	}
+	return append(dst, p.all[i]...), next, nil
+}
+
+// randomPieces has pieces that are empty, shorter and longer than a chunk, and that end with one.
+func randomPieces(rng *rand.Rand) *pieces {
+	p := new(pieces)
+	for range 1 + rng.IntN(8) {
+		piece := make([]byte, []int{0, 1, DefaultChunk, rng.IntN(DefaultChunk), rng.IntN(3 * DefaultChunk)}[rng.IntN(5)])
+		_, _ = rand.NewChaCha8([32]byte{byte(rng.Uint32())}).Read(piece)
+		p.all = append(p.all, piece)
+	}
+	return p
+}
+
+func noWait(int) error { return nil }
+
+func exported(t *testing.T, s *Shelf) []byte {
+	t.Helper()
+	var file bytes.Buffer
+	if _, err := s.Export(t.Context(), 7, 1, &file); err != nil {
+		t.Fatal(err)
+	}
+	return file.Bytes()
+}
+
+func TestReferenceReadsAsTheCopyWould(t *testing.T) {
+	for seed := range uint64(20) {
+		rng := rand.New(rand.NewPCG(seed, 1))
+		source := randomPieces(rng)
+		referring, _ := openShelf(t, 0) // it needs no room
+		copying, _ := openShelf(t, 1<<40)
+		referring.Refer(7, at(5), source)
+		if source.reads != 0 {
+			t.Fatalf("seed %d: making a reference has read the state", seed)
+		}
+		if err := copying.Save(7, at(5), writes(slices.Concat(source.all...))); err != nil {
+			t.Fatal(err)
+		}
+		want := exported(t, copying)
+		if !bytes.Equal(exported(t, referring), want) {
+			t.Fatalf("seed %d: the exports differ", seed)
+		}
+		source.reads = 0
+		open, err := referring.store.OpenReferences(7, 5, 5, noWait)
+		if err != nil || len(open) != 1 || source.reads != 0 {
+			t.Fatalf("seed %d: opening it again: %d snapshots, %d pieces read, %v", seed, len(open), source.reads, err)
+		}
+		h := open[0].Header()
+		for _, i := range rng.Perm(int(h.BodyLength+DefaultChunk-1) / DefaultChunk) {
+			offset := uint64(i) * DefaultChunk
+			if chunk, err := open[0].Chunk(nil, offset); err != nil || !bytes.HasPrefix(want[h.at(offset):], chunk) {
+				t.Fatalf("seed %d: chunk %d differs: %v", seed, i, err)
+			}
+		}
+		if err := open[0].Close(); err != nil || source.holds != 0 {
+			t.Fatalf("seed %d: %d holds are left: %v", seed, source.holds, err)
+		}
+	}
+}
+
+func TestWhichReferencesAreOffered(t *testing.T) {
+	s, _ := openShelf(t, 0)
+	sources := map[wire.Index]*pieces{}
+	refer := func(i wire.Index) {
+		sources[i] = &pieces{all: [][]byte{{1}, {2}}}
+		s.Refer(7, at(i), sources[i])
+	}
+	expect := func(least wire.Index, want ...wire.Index) {
+		t.Helper()
+		open, err := s.store.OpenReferences(7, least, 100, noWait)
+		var got []wire.Index
+		for _, x := range open {
+			got, err = append(got, x.Header().Index), errors.Join(err, x.Close())
+		}
+		if err != nil || !slices.Equal(got, want) {
+			t.Fatalf("offered %v, want %v: %v", got, want, err)
+		}
+	}
+	refer(1)
+	refer(2)
+	expect(1, 2)
+	refer(3)
+	refer(4)
+	expect(1, 4, 2) // a peer may have a part of the one that was read
+	expect(3, 4)
+	sources[4].lapsed = true
+	expect(1, 2)
+
+	refer(5)
+	stop := errors.New("stop")
+	if _, err := s.store.OpenReferences(7, 5, 5, func(int) error { return stop }); !errors.Is(err, stop) || sources[5].holds != 0 {
+		t.Errorf("a pass that is ended: %v, %d holds", err, sources[5].holds)
+	}
+	if err := s.Drop(7); err != nil {
+		t.Fatal(err)
+	}
+	expect(1)
+}
+
+func TestReferenceReplacesOlderFiles(t *testing.T) {
+	s, dir := openShelf(t, 1<<40)
+	expect := func(files int) {
+		t.Helper()
+		listed, err := ListDir(dir)
+		if _, _, has := s.Newest(7); err != nil || len(listed) != files || has != (files > 0) {
+			t.Fatalf("%d files, want %d; Newest finds one: %v; %v", len(listed), files, has, err)
+		}
+	}
+	save := func(i wire.Index) {
+		t.Helper()
+		if err := s.Save(7, at(i), writes([]byte("state"))); err != nil {
+			t.Fatal(err)
+		}
+	}
+	save(1)
+	save(2)
+	source := &pieces{all: [][]byte{{1}}}
+	s.Refer(7, at(9), source)
+	expect(0)
+	source.lapsed = true // the machine has lost its state, and gets an older one from a peer
+	save(5)
+	expect(1)
+}

@@ -2,6 +2,7 @@ package flotilla_test
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -11,6 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/multiraft"
 	"flotilla/snapshotstream"
 )
 
@@ -47,10 +49,17 @@ func (k *largeKeyspace) grow() {
 		k.keys++
 		put := string(etcdRequest(mvccwire.OpPut, fmt.Sprint("k", k.keys), fmt.Sprintf("value %-500d", k.keys)))
 		eventually(k.t, "a put succeeds", func() bool {
-			_, err := propose(k.hosts[1], k.id, put)
+			_, err := propose(k.hosts[2], k.id, put)
 			return err == nil
 		})
 	}
+}
+
+// leaveBehind stops a node, and has the others drop entries that it lacks.
+func (k *largeKeyspace) leaveBehind(id flotilla.NodeID) {
+	k.stops[id]()
+	time.Sleep(10 * time.Second) // until the leader keeps no entries for it
+	k.grow()
 }
 
 func (k *largeKeyspace) copies(id flotilla.NodeID) []string {
@@ -82,8 +91,7 @@ func (k *largeKeyspace) awaitAllKeys(ids ...flotilla.NodeID) {
 
 func TestLargeKeyspaceIsNotCopied(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		k.stops[3]()
-		k.grow()
+		k.leaveBehind(3)
 		k.start(3)
 		k.awaitAllKeys(1, 2, 3)
 		if k.hosts[3].Stats().Engine.SnapshotsInstalled == 0 {
@@ -129,15 +137,15 @@ func TestOneSoundReplicaMendsTheOthers(t *testing.T) {
 // Node 1 is asked first, but lacks entries that node 2 has dropped from its log.
 func TestStateIsBorrowedFromAReplicaThatHasEnough(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		k.stops[1]()
-		k.hosts[1] = k.hosts[3] // for grow
-		k.grow()
-		delete(k.hosts, 1)
+		k.leaveBehind(1)
 		k.awaitAllKeys(2, 3)
 		k.stops[3]()
-		k.start(1)
 		k.lose(2)
+		k.start(1)
 		time.Sleep(time.Minute) // of fake time: far more attempts than a replica with a sound majority gets
+		if s, _ := k.hosts[2].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
+			t.Errorf("without a peer that has enough, the replica says: %v", s.Err)
+		}
 		k.start(3)
 		k.awaitAllKeys(1, 2, 3)
 	})

@@ -25,11 +25,12 @@ const (
 	lendElections = 30
 )
 
-// mayRefer is multiraft.Config.MayRefer. Version 0.2 lends nothing, so snapshots are copies while a node may run it.
+// mayRefer is multiraft.Config.MayRefer. Snapshots are copies while a node runs version 0.2, which lends nothing, and from the moment
+// at which a keyspace is to have one voter.
 func (h *Host) mayRefer(id GroupID) bool {
-	view := h.catalog.View()
-	return h.cfg.isKeyspace(h.placed(id).Kind) &&
-		(view.AfterVersion02() || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0)
+	view, placed := h.catalog.View(), h.placed(id)
+	return h.cfg.isKeyspace(placed.Kind) && len(placed.Voters) > 1 &&
+		(view.Upgraded || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0)
 }
 
 // loan is a snapshot that this node borrows from a peer or lends to it.
@@ -58,14 +59,17 @@ func (l *loans) add(x *loan) (end func()) {
 	}
 }
 
-// of returns a loan of group id, or nil. A replica that borrows is out of service, and so does not lend.
-func (l *loans) of(id GroupID) *loan {
+// of returns the loan by which this node borrows the state of group id, or nil, and whether it has any loan of that group.
+func (l *loans) of(id GroupID) (borrowed *loan, found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if i := slices.IndexFunc(l.all, func(x *loan) bool { return x.group == id }); i >= 0 {
-		return l.all[i]
+	for _, x := range l.all {
+		if x.group == id && x.arrived != nil {
+			return x, true
+		}
+		found = found || x.group == id
 	}
-	return nil
+	return nil, found
 }
 
 // borrow stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
@@ -105,9 +109,18 @@ func (h *Host) borrowFrom(ctx context.Context, x *loan) error {
 	}
 }
 
+// ledElsewhere reports whether another node leads group id, which shows that the group has a majority without the replica here.
+func (h *Host) ledElsewhere(ctx context.Context, id GroupID) bool {
+	return slices.ContainsFunc(h.placed(id).Members.Voters, func(peer NodeID) bool {
+		ctx, cancel := context.WithTimeout(ctx, h.cfg.ElectionTimeout)
+		defer cancel()
+		return peer != h.identity.NodeID && h.engine.LeadsAt(ctx, peer, id) == nil
+	})
+}
+
 // offerSnapshot is courier.Config.Offer.
 func (h *Host) offerSnapshot(ctx context.Context, m wire.Message) error {
-	if x := h.loans.of(m.Group); x != nil && x.arrived != nil && x.peer == m.From && m.Index >= x.least {
+	if x, _ := h.loans.of(m.Group); x != nil && x.peer == m.From && m.Index >= x.least {
 		if s, _ := h.engine.GroupStatus(m.Group); errors.Is(s.Err, multiraft.ErrNoState) {
 			return nil
 		}
@@ -117,7 +130,7 @@ func (h *Host) offerSnapshot(ctx context.Context, m wire.Message) error {
 
 // installSnapshot is courier.Config.Install. A borrowed snapshot is restored when its replica starts again.
 func (h *Host) installSnapshot(ctx context.Context, id GroupID, s wire.Snapshot) error {
-	if x := h.loans.of(id); x != nil && x.arrived != nil {
+	if x, _ := h.loans.of(id); x != nil {
 		bell.Ring(x.arrived)
 		return nil
 	}
@@ -132,8 +145,8 @@ func (h *Host) serveLend(ctx context.Context, from NodeID, request []byte) ([]by
 	if err := r.Done(); err != nil || from == h.identity.NodeID {
 		return nil, &Error{Code: CodeBadRequest, Group: x.group, Cause: err}
 	}
-	if slices.Contains(h.checker.Spared(), x.group) {
-		return nil, &Error{Code: CodeConflict, Group: x.group, Detail: "its replica was found to differ from the others"}
+	if slices.Contains(slices.Concat(h.checker.Spared(), h.checker.Disputed()), x.group) { // a copy would give its state a second vote
+		return nil, &Error{Code: CodeConflict, Group: x.group, Detail: "its replica was found to differ from another"}
 	}
 	return nil, h.lend(ctx, x)
 }

@@ -90,7 +90,8 @@ func (c *Config) maxCommand(kind string) int {
 // A rate below the default may stand for a narrow link, so it always holds.
 func (h *Host) hurries(id GroupID, at Index) bool {
 	imported := at == snapshotstream.BareStateIndex && h.placed(id).Name != ""
-	return (imported || h.loans.of(id) != nil) && h.cfg.SnapshotRate >= defaultRate
+	_, lent := h.loans.of(id)
+	return (imported || lent) && h.cfg.SnapshotRate >= defaultRate
 }
 
 // keyspaceDirs returns the path of KeyspaceDir, if the program has keyspaces. Otherwise that directory may be the program's own.

@@ -176,7 +176,9 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	if c.Fault == nil && h.checker.Condemned(g.ID, c.Since) { // it has a machine all the same, whose Close removes the state
 		c.Fault = errCondemned
 	}
-	c.QuickVet, c.Stamped = h.cfg.isKeyspace(g.Kind), h.cfg.isKeyspace(g.Kind)
+	if h.cfg.isKeyspace(g.Kind) {
+		c.QuickVet, c.Stamped, c.Referable = true, true, true
+	}
 	if len(g.Members.Voters) == 0 {
 		c.Vet = steward.Gate(h.catalog.View, g.ID, c.Vet) // it is no group yet
 	}

@@ -15,7 +15,8 @@ import (
 // ErrReopen may be returned, wrapped, by a constructor, Apply, Freeze or Restore, or be passed to Host.ReportDamage. The replica goes
 // out of service, and the node starts it again without a restart of its own: it calls the constructor, and gives the new machine
 // what it lacks from the snapshot and log here. The earlier machine is not called again and not closed. So a Durable machine whose
-// state is damaged sets that aside, and begins at 0. Only if snapshot and log do not suffice is the replica filled from its peers.
+// state is damaged sets that aside, and begins at 0. Only if snapshot and log do not suffice is the replica filled from its peers;
+// that of a keyspace borrows a snapshot from one of them.
 //
 // The node also tries again by itself if the start of a replica lacks room, descriptors or memory, or meets an I/O error. If the
 // disk fails a read of the log later, a machine without Close is replaced as after ErrReopen, and one with Close as after ErrDamaged.
@@ -142,8 +143,11 @@ func (h *Host) isConnected(id NodeID) bool {
 // damaged, and so is filled from its peers.
 func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bool) {
 	h := r.host
-	if errors.Is(why, multiraft.ErrNoState) && !giveUp {
-		if err := h.borrow(ctx, id); err != nil {
+	if errors.Is(why, multiraft.ErrNoState) {
+		// A replica that has given up borrows no more, and connected peers may have lost their state too. So it gives up only if
+		// the group is seen to go on without it.
+		err := h.borrow(ctx, id)
+		if giveUp = giveUp && err != nil && h.ledElsewhere(ctx, id); err != nil && !giveUp {
 			if ctx.Err() == nil {
 				h.log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err, "next", "start the group's other nodes")
 			}

@@ -48,7 +48,7 @@ type Transfer = courier.Transfer
 func (h *Host) Transfers() []Transfer { return h.courier.Transfers() }
 
 // exportTries is how many snapshots an export asks for. One that refers to a keyspace's file lapses if that is rewritten before the
-// export has opened it. Nothing has been written then.
+// export has opened it. The header is empty then, and nothing has been written.
 const exportTries = 3
 
 // Export writes a snapshot of the group to w. It includes everything acknowledged before the call. Call it on the group's leader;
@@ -66,7 +66,7 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 	}
 	var h snapshotstream.Header
 	err := snapshotstream.ErrNotHeld
-	for try := 0; try < exportTries && errors.Is(err, snapshotstream.ErrNotHeld); try++ {
+	for try := 0; try < exportTries && errors.Is(err, snapshotstream.ErrNotHeld) && h.Index == 0; try++ {
 		s, failed := g.host.engine.MakeAnySnapshot(ctx, g.id)
 		if failed != nil {
 			return snapshotstream.Header{}, failed

@@ -20,6 +20,7 @@ func (h *Host) newSteward() *steward.Steward {
 	h.changed = h.engine.Follow()
 	h.calls.Handle(closeService, h.serveClose)
 	h.Handle(lendService, h.serveLend)
+	h.Handle(copyService, h.serveCopy)
 	h.Handle(upgrade.Service, h.serveUpgrade)
 	s := steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
@@ -57,7 +58,8 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 	return steward.Replica{
 		Group: s.ID, Leads: s.Leader == h.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && damaged(s.Err), Refusing: s.Refusing,
 		Unfit: s.Unfit, Leaderless: s.Leader == wire.NoNode, Closed: errors.Is(s.Err, multiraft.ErrGroupClosed),
-		Settled: s.SteadyTicks > h.electionsToSettle()*int(h.cfg.ElectionTimeout/h.cfg.Heartbeat),
+		Stateless: errors.Is(s.Err, multiraft.ErrNoState),
+		Settled:   s.SteadyTicks > h.electionsToSettle()*int(h.cfg.ElectionTimeout/h.cfg.Heartbeat),
 	}, here
 }
 
@@ -121,6 +123,9 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 }
 
 func (h stewardHost) Change(ctx context.Context, g GroupID, set wire.ChangeSet) error {
+	if err := h.prepareLastVoter(ctx, g, set); err != nil {
+		return err
+	}
 	return h.engine.Change(ctx, g, set)
 }
 

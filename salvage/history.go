@@ -70,16 +70,19 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 		j.startAtCatalog(h)
 	}
 	before := len(j.report.Notes)
-	j.follow(h)
-	if after := len(j.report.Notes); j.startAtKept(h) {
-		j.report.Notes = slices.Delete(j.report.Notes, before, after) // the logs that were left out may continue the new base
-		j.follow(h)
+	j.followCommitted(h)
+	for _, doubtful := range []bool{false, true} {
+		if after := len(j.report.Notes); j.startAtKept(h, doubtful) {
+			j.report.Notes = slices.Delete(j.report.Notes, before, after) // the logs that were left out may continue the new base
+			j.followCommitted(h)
+		}
 	}
+	j.followTail(h)
 	return h, nil
 }
 
-// follow continues h from its base as far as the logs go.
-func (j *job) follow(h *history) {
+// followCommitted continues h from its base as far as any log knows its entries to be committed.
+func (j *job) followCommitted(h *history) {
 	g := h.group
 	h.committed = max(h.committed, h.index)
 	slices.SortStableFunc(h.replicas, func(a, b *replica) int { return cmp.Compare(a.First, b.First) })
@@ -92,9 +95,13 @@ func (j *job) follow(h *history) {
 			h.extend(r, r.commit)
 		}
 	}
+}
+
+// followTail ends h with the entries that a new leader would commit.
+func (j *job) followTail(h *history) {
 	if r := h.bestTail(); r != nil && j.cfg.CommittedOnly {
 		h.cut = true
-		j.note("group %d: entries %d to %d in %s are left out", g, h.index+1, r.Last, r.dir.path)
+		j.note("group %d: entries %d to %d in %s are left out", h.group, h.index+1, r.Last, r.dir.path)
 	} else if r != nil {
 		h.extend(r, r.Last)
 	}

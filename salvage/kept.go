@@ -16,6 +16,8 @@ type Kept struct {
 	// Index is the last entry that the state includes. Term is that entry's, or 0 if it is not known.
 	Index flotilla.Index
 	Term  flotilla.Term
+	// Doubtful says that the machine had given the state up. It is used only if nothing else leads as far.
+	Doubtful bool
 	// Err, if not nil, says why the state cannot be used.
 	Err error
 	// Write writes the state as Frozen.WriteTo would, and fails if it is damaged. It may be called several times.
@@ -46,14 +48,18 @@ func (j *job) listKept(d *directory, cluster wire.ClusterID) error {
 	return err
 }
 
-// startAtKept makes the newest intact state of a machine the base, if it is ahead of all that snapshots and logs have given. It
-// reports whether it has done so.
-func (j *job) startAtKept(h *history) bool {
+// startAtKept makes the newest intact state of a machine the base, if it is ahead of the committed entries in h. It reports whether it
+// has done so. It looks either at the doubtful states or at the others.
+func (j *job) startAtKept(h *history, doubtful bool) bool {
 	all := j.kept[h.group]
 	slices.SortStableFunc(all, func(a, b kept) int { return cmp.Compare(b.Index, a.Index) })
 	for _, k := range all {
 		if k.Index <= h.index {
 			break
+		}
+		// A log that goes as far serves better than a state whose term is unknown, because no log would continue that.
+		if tail := h.bestTail(); k.Doubtful != doubtful || k.Term == 0 && !j.cfg.CommittedOnly && tail != nil && tail.Last >= k.Index {
+			continue
 		}
 		h.committed = max(h.committed, k.Index)
 		if err := k.Write(io.Discard); err != nil {

@@ -49,17 +49,21 @@ func TestSaveUsesTheFileOfAMachine(t *testing.T) {
 	rotten, gap := disk{node: 1, log: "1a 1rotten", rot: "rotten"}, disk{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
 	foreign := file("XYZ", 1, nil)
 	foreign.Err = errors.New("of another cluster")
+	aside := file("XYZ", 1, nil)
+	aside.Doubtful = true
 	for name, tc := range map[string]struct {
 		disk  disk
 		files []salvage.Kept
 		want  string
 	}{
-		"the log is damaged":     {rotten, []salvage.Kept{file("A", 1, nil), file("AB", 1, nil)}, "AB"},
-		"the log continues it":   {gap, []salvage.Kept{file("AB", 1, nil)}, "ABcd"},
-		"the log knows its term": {gap, []salvage.Kept{file("ABC", 0, nil)}, "ABCd"},
-		"the log has as much":    {disk{node: 1, log: "1a 1b", commit: 2}, []salvage.Kept{file("AB", 1, nil)}, "ab"},
-		"the newest is damaged":  {rotten, []salvage.Kept{file("AB?", 1, errors.New("a wrong bit")), file("AB", 1, nil)}, "AB"},
-		"the newest is foreign":  {rotten, []salvage.Kept{foreign, file("AB", 1, nil)}, "AB"},
+		"the log is damaged":      {rotten, []salvage.Kept{file("A", 1, nil), file("AB", 1, nil)}, "AB"},
+		"the log continues it":    {gap, []salvage.Kept{file("AB", 1, nil)}, "ABcd"},
+		"the log knows its term":  {gap, []salvage.Kept{file("ABC", 0, nil)}, "ABCd"},
+		"the log has as much":     {disk{node: 1, log: "1a 1b", commit: 2}, []salvage.Kept{file("AB", 1, nil)}, "ab"},
+		"the newest is damaged":   {rotten, []salvage.Kept{file("AB?", 1, errors.New("a wrong bit")), file("AB", 1, nil)}, "AB"},
+		"the newest was given up": {gap, []salvage.Kept{aside, file("AB", 1, nil)}, "ABcd"},
+		"only that one is left":   {gap, []salvage.Kept{aside}, "XYZd"},
+		"the newest is foreign":   {rotten, []salvage.Kept{foreign, file("AB", 1, nil)}, "AB"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := config(t, tc.disk)
@@ -74,5 +78,26 @@ func TestSaveUsesTheFileOfAMachine(t *testing.T) {
 				t.Errorf("a log that continues the file is said to be left out:\n%s", notes)
 			}
 		})
+	}
+}
+
+// Node 1 led in term 1, and has a long tail that was never committed. The others have shortened their logs without a snapshot file.
+func TestFileOfAMachineBeatsAStaleTail(t *testing.T) {
+	stale := disk{node: 1, log: "1a 1x 1y 1z", commit: 1}
+	sound := disk{node: 2, log: "1a 2b 2c 2d", commit: 4, compacted: 2}
+	other := sound
+	other.node = 3
+	cfg := config(t, stale, sound, other)
+	cfg.AcceptLoss = true
+	cfg.Kept = func(dir string, _ wire.ClusterID) ([]salvage.Kept, error) {
+		if dir == cfg.Dirs[0] {
+			return nil, nil
+		}
+		return []salvage.Kept{file("abc", 2, nil)}, nil
+	}
+	report, err := salvage.Save(t.Context(), cfg)
+	check(t, err)
+	if got := saved(t, cfg.Archive); got != "abcd" {
+		t.Errorf("saved %q, but all three directories are intact and \"abcd\" was committed: %+v", got, report.Groups)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"sort"
 	"sync"
 	"sync/atomic"
@@ -50,18 +51,16 @@ type piece struct {
 	cursor []byte
 }
 
-// refer makes the state in source the newest snapshot of its group, and removes the group's older files. The previous reference
-// stays only if it has been read, so that a broken transfer can find it again.
+// refer makes the state in source the newest snapshot of its group, and removes the group's older files. Of the earlier references only
+// the one that was last sent stays, so that a broken transfer can find it again.
 func (s *Store) refer(state State, source Source) {
 	g := s.group(state.Group)
+	g.latest.Store(&reference{state: state, source: source})
+	if sent := g.sent.Load(); sent != nil && sent.source.Lapsed() {
+		g.sent.CompareAndSwap(sent, nil)
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if last := g.latest.Swap(&reference{state: state, source: source}); last != nil && last.outline.Load() != nil {
-		g.sent = last
-	}
-	if g.sent != nil && g.sent.source.Lapsed() {
-		g.sent = nil
-	}
 	s.prune(g, Kept)
 }
 
@@ -78,10 +77,7 @@ func (s *Store) latestReference(id wire.GroupID) *reference {
 // may block, and its error ends the call. Other errors are those of the Source.
 func (s *Store) OpenReferences(id wire.GroupID, least, most wire.Index, wait func(bytes int) error) (all []*Snapshot, _ error) {
 	g := s.group(id)
-	g.mu.Lock()
-	candidates := []*reference{g.latest.Load(), g.sent}
-	g.mu.Unlock()
-	for _, r := range candidates {
+	for _, r := range slices.Compact([]*reference{g.latest.Load(), g.sent.Load()}) {
 		if r == nil || r.state.Index < least || r.state.Index > most {
 			continue
 		}
@@ -120,7 +116,7 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 		outline: o, source: r.source, release: release,
 		lead: AppendHeader(nil, &o.header), trailer: appendTrailer(nil, o.header.BodyLength, o.sum),
 	}
-	return &Snapshot{s: s, g: s.group(r.state.Group), kept: &kept{header: o.header, readers: 1}, file: file}, nil
+	return &Snapshot{s: s, g: s.group(r.state.Group), kept: &kept{header: o.header, readers: 1}, file: file, reference: r}, nil
 }
 
 // trace reads the whole state, which must be held.

@@ -106,6 +106,9 @@ func TestWhichReferencesAreOffered(t *testing.T) {
 		t.Helper()
 		open, err := s.store.OpenReferences(7, least, 100, noWait)
 		var got []wire.Index
+		if len(open) > 0 { // the receiver chooses the oldest
+			_, err = open[len(open)-1].Chunk(nil, 0)
+		}
 		for _, x := range open {
 			got, err = append(got, x.Header().Index), errors.Join(err, x.Close())
 		}
@@ -118,10 +121,12 @@ func TestWhichReferencesAreOffered(t *testing.T) {
 	expect(1, 2)
 	refer(3)
 	refer(4)
-	expect(1, 4, 2) // a peer may have a part of the one that was read
-	expect(3, 4)
-	sources[4].lapsed = true
+	expect(1, 4, 2) // a peer may have a part of the one that was sent
+	refer(5)
+	expect(1, 5, 2) // also after a second break
+	sources[5].lapsed = true
 	expect(1, 2)
+	expect(3)
 
 	refer(5)
 	stop := errors.New("stop")

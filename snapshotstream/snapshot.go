@@ -17,6 +17,8 @@ type Snapshot struct {
 	kept   *kept
 	file   readCloserAt
 	closer sync.Once
+	// reference is nil if the snapshot has a file.
+	reference *reference
 }
 
 // readCloserAt is a File or a referredFile.
@@ -80,6 +82,9 @@ func (x *Snapshot) Body() (*Decoder, error) {
 
 // Chunk appends the chunk at the body offset to dst, with its lead, and verifies it.
 func (x *Snapshot) Chunk(dst []byte, offset uint64) ([]byte, error) {
+	if x.reference != nil {
+		x.g.sent.Store(x.reference)
+	}
 	return chunkIn(dst, x.file, &x.kept.header, offset)
 }
 

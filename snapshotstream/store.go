@@ -53,12 +53,11 @@ type group struct {
 	id wire.GroupID
 	// newest is the header of held[0], or nil. It can be read without mu, which is held during disk I/O.
 	newest atomic.Pointer[Header]
-	// latest is the newest reference, or nil. It too can be read without mu.
-	latest atomic.Pointer[reference]
+	// latest is the newest reference, and sent the one that a transfer has last read a chunk of. Both may be nil, and need no lock.
+	latest, sent atomic.Pointer[reference]
 
 	mu     sync.Mutex // guards everything below and the group's files
 	held   []*kept    // newest first
-	sent   *reference // an earlier reference that has been read, or nil
 	staged *staging
 	making *draft   // of the one Writer; Drop clears it, which invalidates that Writer
 	struck []strike // oldest first
@@ -193,7 +192,8 @@ func (s *Store) Drop(id wire.GroupID) error {
 }
 
 func (s *Store) drop(g *group) error {
-	g.making, g.held, g.struck, g.sent = nil, nil, nil, nil
+	g.making, g.held, g.struck = nil, nil, nil
+	g.sent.Store(nil)
 	g.latest.Store(nil)
 	g.show()
 	if err := s.unstage(g); err != nil {

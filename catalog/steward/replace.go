@@ -60,7 +60,7 @@ func canReplace(v *catalog.View, n, self wire.NodeID, alive func(wire.NodeID) bo
 		r, here := replica(g.ID)
 		asks := !r.Out && (r.Leads || r.Leaderless) // a follower does not learn when a refusal has ended
 		serves := func(x wire.NodeID) bool {
-			return alive(x) && (x != self || !r.Damaged) && (!asks || !slices.Contains(r.Refusing, x))
+			return alive(x) && (x != self || !r.Damaged && !r.Stateless) && (!asks || !slices.Contains(r.Refusing, x))
 		}
 		if here && !slices.Contains(g.Lost, n) && !v.DecidesWithout(g, n, serves) {
 			endangered = append(endangered, g.ID)

@@ -16,6 +16,7 @@ func TestDiskIsKeptWhileAnotherReplicaIsDamaged(t *testing.T) {
 	}{
 		"all is well":           {Replica{Leads: true, Refusing: []wire.NodeID{1}}, false},
 		"damaged here":          {Replica{Out: true, Damaged: true}, true},
+		"without a state here":  {Replica{Out: true, Stateless: true}, true},
 		"refusing its leader":   {Replica{Leads: true, Refusing: []wire.NodeID{2}}, true},
 		"refusing its vote":     {Replica{Leaderless: true, Refusing: []wire.NodeID{2}}, true},
 		"refused long ago":      {Replica{Refusing: []wire.NodeID{2}}, false},

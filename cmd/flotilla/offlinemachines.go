@@ -51,7 +51,7 @@ func (m *salvageMachines) discard() {
 func keyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, err error) {
 	files, err := mvcc.Files(filepath.Join(dir, flotilla.KeyspaceDir), cluster)
 	for _, f := range files {
-		k := salvage.Kept{Path: f.Path, Group: f.Group, Write: f.WriteState}
+		k := salvage.Kept{Path: f.Path, Group: f.Group, Doubtful: f.Aside, Write: f.WriteState}
 		k.Index, k.Term, k.Err = f.Applied()
 		states = append(states, k)
 	}

@@ -57,12 +57,12 @@ var snapshotsFaults = []Mutant{
 		}},
 	},
 	{
-		Name: "last-voter-without-copy", Breaks: "leaves a keyspace's last voter with nothing to rebuild its file from",
-		Killer: ". TestLastVoterKeepsACopy",
+		Name: "last-voter-without-copy", Breaks: "removes a keyspace's other voters before the last one has a copy",
+		Killer: ". TestFewerVotersLoseNoKeyToOneRottenFile",
 		Edits: []Edit{{
-			"raft/multiraft/snapshotrefer.go",
-			"if len(members.Voters) != 1 ||",
-			"if FAULT || len(members.Voters) != 1 ||",
+			"lastvoter.go",
+			"if len(voters) != 1 ||",
+			"if FAULT || len(voters) != 1 ||",
 		}},
 	},
 	{
@@ -70,8 +70,8 @@ var snapshotsFaults = []Mutant{
 		Killer: ". TestOneSoundReplicaMendsTheOthers",
 		Edits: []Edit{{
 			"raft/multiraft/startup.go",
-			"if e.mayRefer(cfg.ID, &r.state.Membership) {",
-			"if !FAULT && e.mayRefer(cfg.ID, &r.state.Membership) {",
+			"if cfg.Referable &&",
+			"if !FAULT && cfg.Referable &&",
 		}},
 	},
 	{

@@ -48,8 +48,8 @@ type Config struct {
 	TailBytes     int64
 	// SnapshotSends bounds the transfers from this node under way at once. Default 2.
 	SnapshotSends int
-	// MayRefer says whether the snapshots of a group may refer to its machine's file instead of copying it. If so, the caller must
-	// fetch a peer's snapshot after ErrNoState. It must not block. Nil allows it for none.
+	// MayRefer says whether the next snapshot of a group with GroupConfig.Referable may be a reference. It must not block. Nil
+	// allows it for none.
 	MayRefer func(wire.GroupID) bool
 	// EpochBump makes the command that this node proposes to group 0 each time it becomes that group's leader. It may be nil.
 	EpochBump func(wire.Term) []byte

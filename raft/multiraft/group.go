@@ -171,6 +171,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	g.maxCommand = int32(min(cmp.Or(cfg.MaxCommand, MaxCommandBytes), LargestCommand))
 	if e.cfg.Snapshots != nil {
 		g.snaps.machine, _ = cfg.Machine.(Snapshotter)
+		g.snaps.referable = cfg.Referable && g.snaps.machine != nil
 	}
 	if _, ok := cfg.Machine.(ConcurrentQuerier); ok {
 		g.readers = make(chan struct{}, maxConcurrentQueries)
@@ -211,7 +212,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, max(cfg.Applied, state.HardState.Commit), state.Last)))
 		g.sleep.commitUnstored = g.replayTo.Load() > uint64(max(cfg.Applied, state.HardState.Commit))
 		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
-		g.snaps.wanted = e.lacksOwnCopy(g, &g.view.Load().members)
+		g.snaps.wanted = g.lacksOwnCopy(&g.view.Load().members)
 		if m, ok := cfg.Machine.(FileMachine); ok {
 			m.Attach(g.beginRead)
 		}

@@ -32,7 +32,7 @@ func (w *worker) applyChange(g *group, e *wire.Entry) {
 		v.members = members
 		g.publish(&v)
 		w.e.emit(MembershipChanged{Group: g.id, Membership: members})
-		g.snaps.wanted = g.snaps.wanted || w.e.lacksOwnCopy(g, &members)
+		g.snaps.wanted = g.snaps.wanted || g.lacksOwnCopy(&members)
 	}
 }
 

@@ -137,6 +137,9 @@ type GroupConfig struct {
 	QuickVet bool
 	// Stamped has the group's commands pass Config.Stamp.
 	Stamped bool
+	// Referable says that snapshots may refer to the machine's file instead of copying it, as those of keyspaces do. The caller must
+	// then fetch a peer's snapshot after ErrNoState.
+	Referable bool
 	// MaxCommand bounds one command, in bytes. Default MaxCommandBytes, LargestCommand at most.
 	MaxCommand int
 

@@ -16,7 +16,7 @@ import (
 var ErrReopen = errors.New("the state machine is to be opened again")
 
 // ErrNoState, among the causes of a quarantine, says that the log is intact, but that neither the machine nor a snapshot here reaches its
-// beginning. RestartGroup succeeds once the store has such a snapshot from any peer. Only groups of Config.MayRefer have this fault.
+// beginning. RestartGroup succeeds once the store has such a snapshot from any peer. Only a GroupConfig.Referable group has it.
 var ErrNoState = errors.New("the replica waits for the state of a peer")
 
 // ErrLogUnread, among the causes of a quarantine, says that the disk failed a read of the log, and that the replica cannot simply start

@@ -31,7 +31,7 @@ type snapshots struct {
 	bytes  int64      // the size of its state
 	grown  int64      // bytes of log since a snapshot last came due
 
-	// Making a snapshot.
+	// Making a snapshot, which may be a reference (snapshotrefer.go).
 	asked      []snapshotAsk // waiting callers of MakeSnapshot
 	beyond     wire.Index    // if not 0, only a snapshot after this index satisfies wanted
 	quietTicks int           // since the machine was last given an entry
@@ -39,9 +39,10 @@ type snapshots struct {
 	making     bool          // a state is being frozen or written
 	wanted     bool          // one is to be made as soon as the group is free
 	missed     bool          // one came due while the group was not free; after a quiet election timeout, this becomes wanted
+	referable  bool          // GroupConfig.Referable
+	refers     bool          // the newest snapshot is a reference
 
 	// Compacting the log (compaction.go).
-	refers    bool       // the newest snapshot is a reference (snapshotrefer.go)
 	compact   bool       // try it in the next turn
 	compactIn int        // ticks until compact is set again, 0 for never
 	applied   wire.Index // the applied index that the core has been told; it lags behind group.applied
@@ -101,7 +102,7 @@ func (w *worker) takeSnapshot(g *group) {
 	if !s.free() || g.handed == 0 {
 		return
 	}
-	file := len(g.view.Load().members.Voters) == 1 || slices.ContainsFunc(s.asked, func(a snapshotAsk) bool { return a.file })
+	file := !g.mayRefer(&g.view.Load().members) || slices.ContainsFunc(s.asked, func(a snapshotAsk) bool { return a.file })
 	s.refresh(w.e, g)
 	if have := w.e.readable(g.id, file); have.Index >= g.handed { // made here, or sent by a peer
 		s.wanted = have.Index <= s.beyond
@@ -114,7 +115,7 @@ func (w *worker) takeSnapshot(g *group) {
 		return
 	}
 	s.making, s.wanted, s.beyond = true, false, 0
-	w.e.appliers.submit(applyJob{g: g, freeze: &freezing{state: state, file: file}})
+	w.e.appliers.submit(applyJob{g: g, freeze: &freezing{state: state, mayRefer: !file}})
 }
 
 // free reports whether a snapshot could be made now.

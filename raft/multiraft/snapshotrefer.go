@@ -23,14 +23,10 @@ type referenceStore interface {
 	Referred(g wire.GroupID) (wire.Snapshot, snapshotstream.Source)
 }
 
-// mayRefer reports whether a snapshot of group id may be a reference while it has these members.
-func (e *Engine) mayRefer(id wire.GroupID, members *wire.Membership) bool {
-	return len(members.Voters) > 1 && e.referable(id)
-}
-
-func (e *Engine) referable(id wire.GroupID) bool {
-	_, keeps := e.cfg.Snapshots.(referenceStore)
-	return keeps && e.cfg.MayRefer != nil && e.cfg.MayRefer(id)
+// mayRefer reports whether a snapshot of g may be a reference while it has these members.
+func (g *group) mayRefer(members *wire.Membership) bool {
+	_, keeps := g.e.cfg.Snapshots.(referenceStore)
+	return keeps && g.snaps.referable && len(members.Voters) > 1 && g.e.cfg.MayRefer != nil && g.e.cfg.MayRefer(g.id)
 }
 
 // referred returns the newest reference of group id. The Source is nil without one.
@@ -54,27 +50,38 @@ func (e *Engine) readable(id wire.GroupID, fileOnly bool) wire.Snapshot {
 	return file
 }
 
-// refer stores a reference to frozen if that is possible and the state is large, and reports whether it has. A small state is
-// copied, because that costs little beside the log that led to it and lets the replica mend itself.
+// refer has a reference to frozen stored if the state is large, and reports whether it will be. A small state is copied, because
+// that costs little beside the log that led to it and lets the replica mend itself.
+//
+// The only work for the disk is to remove older files, so the remover does it, and no copy of another group is waited for.
 func (e *Engine) refer(g *group, state wire.Snapshot, frozen Frozen) bool {
 	r, ok := frozen.(referable)
-	if !ok || !e.mayRefer(g.id, &state.Membership) || e.ended(g) != nil {
+	if !ok {
 		return false
 	}
 	source := r.Source()
 	if source.Size() <= e.cfg.SnapshotBytes/stateShare {
 		return false
 	}
-	e.cfg.Snapshots.(referenceStore).Refer(g.id, state, source)
+	e.remover.put(errand{
+		do: func() {
+			err := e.ended(g) // a removed replica must not get a snapshot after its others were dropped
+			if err == nil {
+				e.cfg.Snapshots.(referenceStore).Refer(g.id, state, source)
+			}
+			e.endSave(g, state, frozen, err)
+		},
+		refuse: func() { e.discard(g, frozen) },
+	})
 	return true
 }
 
-// lacksOwnCopy reports whether g's only voter could not rebuild its machine, because references have taken the place of its files.
-func (e *Engine) lacksOwnCopy(g *group, members *wire.Membership) bool {
-	if len(members.Voters) != 1 || g.snaps.machine == nil || !e.referable(g.id) {
+// lacksOwnCopy reports whether g must have a file to rebuild its machine from, and has none because references took their place.
+func (g *group) lacksOwnCopy(members *wire.Membership) bool {
+	if !g.snaps.referable || g.mayRefer(members) {
 		return false
 	}
-	first, _ := e.cfg.Log.Bounds(g.id)
+	first, _ := g.e.cfg.Log.Bounds(g.id)
 	// A reference that is being made, or has just been, is yet to shorten the log.
-	return g.snaps.making || g.snaps.refers || e.readable(g.id, true).Index+1 < first
+	return g.snaps.making || g.snaps.refers || g.e.readable(g.id, true).Index+1 < first
 }

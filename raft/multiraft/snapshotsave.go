@@ -93,8 +93,8 @@ func (s *saver) close() {
 
 // freezing is an order to make a snapshot of the machine's current state.
 type freezing struct {
-	state wire.Snapshot
-	file  bool // a reference will not do
+	state    wire.Snapshot
+	mayRefer bool
 }
 
 // freeze has the machine freeze its state, which is then written while the machine goes on.
@@ -113,24 +113,23 @@ func (a *applier) freeze(g *group, order *freezing) error {
 		g.w.inbox.order(func(w *worker) { w.saved(g, order.state, err) })
 	default:
 		g.kept.Store(g.run.given.Load())
+		if order.mayRefer && a.e.refer(g, order.state, frozen) {
+			break
+		}
 		a.e.saverOf(g).put(errand{
-			do:     func() { a.e.save(g, order, frozen) },
+			do:     func() { a.e.endSave(g, order.state, frozen, a.e.write(g, order.state, frozen)) },
 			refuse: func() { a.e.discard(g, frozen) },
 		})
 	}
 	return nil
 }
 
-// save makes a snapshot of a frozen state.
-func (e *Engine) save(g *group, order *freezing, frozen Frozen) {
-	var err error
-	if order.file || !e.refer(g, order.state, frozen) {
-		err = e.write(g, order.state, frozen)
-	}
+// endSave closes a frozen state, and tells the worker whether a snapshot was made of it.
+func (e *Engine) endSave(g *group, state wire.Snapshot, frozen Frozen, err error) {
 	if err = errors.Join(err, e.closeFrozen(g, frozen)); guard.Aborted(err) {
 		g.quarantine(fmt.Errorf("write the state of group %d: %w", g.id, err))
 	}
-	g.w.inbox.order(func(w *worker) { w.saved(g, order.state, err) })
+	g.w.inbox.order(func(w *worker) { w.saved(g, state, err) })
 }
 
 // write copies a frozen state to a file of the store.

@@ -127,7 +127,7 @@ func (e *Engine) checkJoin(cfg *GroupConfig, r *restored) error {
 	case r.applied+1 < r.state.First:
 		why = fmt.Sprintf("the log begins after %d, the state machine has applied %d, and no snapshot is here that reaches from there to here",
 			r.state.First-1, r.applied)
-		if e.mayRefer(cfg.ID, &r.state.Membership) {
+		if cfg.Referable && len(r.state.Membership.Members()) > 1 {
 			kind = ErrNoState
 		}
 	case r.partial:

@@ -4,13 +4,14 @@ import (
 	"bytes"
 	"fmt"
 	"io"
-	"runtime"
+	"math/rand/v2"
 	"syscall"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -41,14 +42,6 @@ func filled(b *testing.B, keys, size int) (*replica, [][]byte) {
 	r.apply(puts...)
 	must(b, r.Flush())
 	return r, puts
-}
-
-func heapBytes() float64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC() // empties the pools
-	runtime.ReadMemStats(&m)
-	return float64(m.HeapAlloc)
 }
 
 func BenchmarkKeyspace(b *testing.B) {
@@ -94,7 +87,7 @@ func BenchmarkSnapshot(b *testing.B) {
 // One operation is a second of 100 replicas with 2,000 keys and three watched writes a second each.
 func BenchmarkFleet(b *testing.B) {
 	r, puts := filled(b, 2000, 256)
-	state, before := r.state(), heapBytes()
+	state, before := r.state(), testenv.LiveHeap()
 	var fleet []replica
 	for g := range flotilla.GroupID(100) {
 		must(b, r.make(g+1).Restore(0, bytes.NewReader(state)))
@@ -110,10 +103,27 @@ func BenchmarkFleet(b *testing.B) {
 		}
 		r.tick(mvcc.TicksPerSecond)
 	})
-	b.ReportMetric((heapBytes()-before)/(1<<20), "heap-MiB")
+	b.ReportMetric(float64(testenv.LiveHeap()-before)/(1<<20), "heap-MiB")
 	r.tick(untilRest)
-	rest := heapBytes()
+	rest := testenv.LiveHeap()
 	fleet = nil
 	r.store.Abandon()
-	b.ReportMetric((rest-heapBytes())/100, "resting-B/replica")
+	b.ReportMetric(float64(rest-testenv.LiveHeap())/100, "resting-B/replica")
+}
+
+// One operation is five seconds of a keyspace with 10,000 keys and 15,000 puts a second, which is then compacted up to their beginning.
+func BenchmarkChurn(b *testing.B) {
+	r, puts := filled(b, 10_000, 256)
+	batch := make([][]byte, 1500)
+	measure(b, func(int) {
+		began := r.Summary().Revision
+		for range 5 * mvcc.TicksPerSecond {
+			for i := range batch {
+				batch[i] = puts[rand.N(len(puts))]
+			}
+			r.apply(batch...)
+			r.tick(1)
+		}
+		r.apply(compact(began))
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -56,12 +57,12 @@ func TestDroppedBatchLeavesNeitherChangesNorMemory(t *testing.T) {
 	r.apply(put("large", 100_000))
 	state, batch := r.state(), slices.Repeat([][]byte{txn(&pb.PutRequest{Key: []byte("large"), IgnoreValue: true})}, 50)
 	full = true
-	before := heapBytes()
+	before := testenv.LiveHeap()
 	if _, err := r.try(batch...); !errors.Is(err, flotilla.ErrNoSpace) {
 		t.Fatalf("%v, want %v", err, flotilla.ErrNoSpace)
 	}
-	if kept := heapBytes() - before; kept > 1<<20 || !bytes.Equal(r.state(), state) {
-		t.Fatalf("%.0f bytes of the batch are kept, or the state has changed", kept)
+	if kept := testenv.LiveHeap() - before; kept > 1<<20 || !bytes.Equal(r.state(), state) {
+		t.Fatalf("%d bytes of the batch are kept, or the state has changed", kept)
 	}
 }
 

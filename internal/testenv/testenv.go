@@ -64,3 +64,12 @@ func Rounds(full int) int {
 	}
 	return full
 }
+
+// LiveHeap collects all garbage, and returns the bytes that are left on the heap.
+func LiveHeap() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC() // empties the pools
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}

@@ -8,7 +8,11 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"syscall"
 	"testing"
+	"time"
+
+	"flotilla/internal/testenv"
 )
 
 // model is what a Layer must show. A nil value is a deletion.
@@ -158,20 +162,12 @@ func TestOldValueOfAHotKeyIsFewStepsAway(t *testing.T) {
 	}
 }
 
-func liveHeap() int64 {
-	var m runtime.MemStats
-	runtime.GC()
-	runtime.GC() // empties the pools
-	runtime.ReadMemStats(&m)
-	return int64(m.HeapAlloc)
-}
-
 func TestLayerKnowsItsMemory(t *testing.T) {
 	for _, c := range []struct{ layers, changes, size, most int }{
 		{1000, 3, 20, 600}, {30, 300, 300, 300 * 420}, {1, 10_000, 20, 10_000 * 75}, {1, 100, 9000, 100 * 10_000}, {1, 1, 5 << 20, 5<<20 + 2*maxChunk},
 	} {
 		layers, value, counted := make([]Layer, c.layers), make([]byte, c.size), int64(0)
-		before := liveHeap()
+		before := testenv.LiveHeap()
 		for i := range layers {
 			for n := range c.changes {
 				layers[i].Set(fmt.Appendf(nil, "%08d", n*7919%10_000), value)
@@ -183,10 +179,36 @@ func TestLayerKnowsItsMemory(t *testing.T) {
 			layers[i].Changes()
 			counted += layers[i].Bytes
 		}
-		taken := liveHeap() - before
+		taken := testenv.LiveHeap() - before
 		if layers[0].Bytes > int64(c.most) || taken > counted*21/20 || taken < counted*19/20 {
 			t.Errorf("%+v: a layer counts %d bytes, and takes %d", c, layers[0].Bytes, taken/int64(c.layers))
 		}
 		runtime.KeepAlive(value)
+	}
+}
+
+// Each key is the beginning of all that came before it, so a piece of them tells only one from the rest. Sorting by pieces alone takes
+// hundreds of times as long as storing them, and the flushes of all keyspaces would wait for that.
+func TestNestedKeysAreSortedQuickly(t *testing.T) {
+	const keys, step = 3000, pieceBytes + 1
+	spent := func() time.Duration {
+		var u syscall.Rusage
+		must(t, syscall.Getrusage(syscall.RUSAGE_SELF, &u))
+		return time.Duration(u.Utime.Nano())
+	}
+	var l Layer
+	longest := bytes.Repeat([]byte("k"), keys*step)
+	for n := keys; n > 0; n-- {
+		l.Set(longest[:n*step], nil)
+	}
+	before := spent()
+	changes := l.Changes()
+	if took := spent() - before; took > 2*time.Second || len(changes) != keys {
+		t.Fatalf("%d keys after %v of processor time", len(changes), took)
+	}
+	for i, c := range changes {
+		if len(c.Key) != (i+1)*step {
+			t.Fatalf("key %d has %d bytes", i, len(c.Key))
+		}
 	}
 }

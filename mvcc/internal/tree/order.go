@@ -53,14 +53,19 @@ type sortable struct {
 	item  address
 }
 
-const pieceBytes = 7
+const (
+	pieceBytes = 7
+	// maxPieces is how many pieces of a key are tried before whole keys are compared. A client can choose keys of which each piece
+	// sets only one apart, and then there would be as many passes as keys.
+	maxPieces = 8
+)
 
 func (m *memory) sorted(items []address) []address {
 	list := make([]sortable, len(items))
 	for i, item := range items {
 		list[i].item = item
 	}
-	m.sort(list, 0)
+	m.sort(list, 0, maxPieces)
 	items = make([]address, len(list))
 	for i, s := range list {
 		items[i] = s.item
@@ -69,18 +74,17 @@ func (m *memory) sorted(items []address) []address {
 }
 
 // sort orders items whose keys all differ, but not in their first skip bytes.
-func (m *memory) sort(list []sortable, skip int) {
+func (m *memory) sort(list []sortable, skip, pieces int) {
 	if len(list) < 2 {
+		return
+	} else if pieces == 0 {
+		slices.SortFunc(list, func(a, b sortable) int { return bytes.Compare(m.key(a.item)[skip:], m.key(b.item)[skip:]) })
 		return
 	}
 	common := m.key(list[0].item)[skip:]
 	for _, s := range list[1:] {
 		if key := m.key(s.item)[skip:]; !bytes.HasPrefix(key, common) {
-			n := 0
-			for n < len(key) && key[n] == common[n] {
-				n++
-			}
-			common = common[:n]
+			common = common[:sharedBytes(key, common)]
 		}
 	}
 	skip += len(common)
@@ -95,9 +99,22 @@ func (m *memory) sort(list []sortable, skip int) {
 		for n < len(list) && list[n].piece == list[0].piece {
 			n++
 		}
-		m.sort(list[:n], skip+pieceBytes)
+		m.sort(list[:n], skip+pieceBytes, pieces-1)
 		list = list[n:]
 	}
+}
+
+// sharedBytes returns the length of the beginning that a and b have in common.
+func sharedBytes(a, b []byte) (n int) {
+	const block = 64
+	most := min(len(a), len(b))
+	for n+block <= most && bytes.Equal(a[n:n+block], b[n:n+block]) {
+		n += block
+	}
+	for n < most && a[n] == b[n] {
+		n++
+	}
+	return n
 }
 
 // cursor is a place in a layer.

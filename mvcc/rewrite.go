@@ -2,7 +2,6 @@ package mvcc
 
 import (
 	"bytes"
-	"sync"
 
 	"flotilla/internal/crashpoint"
 	"flotilla/mvcc/internal/tree"
@@ -54,23 +53,23 @@ func (m *Machine) rewriteSlice() error {
 	return err
 }
 
-var batches = sync.Pool{New: func() any { return new(tree.Batch) }}
-
 // advance copies one slice. After the last, r.next is nil.
 func (r *rewrite) advance(s *Store, from *tree.Reader) (err error) {
-	batch, first := batches.Get().(*tree.Batch), r.next
-	defer batches.Put(batch)
-	batch.Reset()
+	first, left := r.next, s.options.FlushBytes
+	if err := s.checkRoom(min(left, from.Stored.Live)); err != nil {
+		return err
+	}
 	r.next = nil
-	from.Scan(first, []byte{0xff}, func(key, value []byte) bool {
-		if batch.Bytes() >= s.options.FlushBytes {
-			r.next = bytes.Clone(key)
-			return false
-		}
-		batch.Add(key, value)
-		return true
+	r.copy, err = r.copy.Append(func(yield func(key, value []byte) bool) {
+		from.Scan(first, []byte{0xff}, func(key, value []byte) bool {
+			if left <= 0 {
+				r.next = bytes.Clone(key)
+				return false
+			}
+			left -= int64(len(key) + len(value))
+			return yield(key, value)
+		})
 	})
-	r.copy, err = s.merge(r.copy, batch.Entries, batch.Bytes())
 	return err
 }
 

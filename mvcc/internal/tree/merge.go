@@ -2,6 +2,7 @@ package tree
 
 import (
 	"bytes"
+	"iter"
 	"slices"
 	"sync"
 
@@ -23,14 +24,49 @@ func (v Version) Merge(changes []Entry) (Version, error) {
 	if len(changes) == 0 {
 		return v, nil
 	}
-	b := builders.Get().(*builder)
+	b := v.newBuilder()
 	defer b.release()
+	b.mergeRoot(v.root, changes)
+	return b.result(v)
+}
+
+// Append is Merge for entries whose keys are above all of v. It is done with each entry before it asks for the next, so they need
+// not be gathered first.
+func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
+	b, begun := v.newBuilder(), false
+	defer b.release()
+	for key, value := range entries {
+		if begun {
+			b.add(0, Entry{key, value})
+		} else { // this leaves the right edge of the tree pending
+			b.mergeRoot(v.root, []Entry{{key, value}})
+		}
+		if begun = true; b.err != nil {
+			break
+		}
+	}
+	if !begun {
+		return v, nil
+	}
+	return b.result(v)
+}
+
+func (v Version) newBuilder() *builder {
+	b := builders.Get().(*builder)
 	b.file, b.at, b.live = v.File, v.File.next(), v.Live
-	if v.root == (ref{}) {
+	return b
+}
+
+func (b *builder) mergeRoot(root ref, changes []Entry) {
+	if root == (ref{}) {
 		b.addAll(changes)
 	} else {
-		b.merge(v.root, new(window), changes)
+		b.merge(root, new(window), changes)
 	}
+}
+
+// result writes the rest, and returns the version that follows v.
+func (b *builder) result(v Version) (Version, error) {
 	root := b.finish()
 	if b.write(); b.err != nil {
 		_ = v.File.fd.Truncate(v.File.end) // only to give the room back

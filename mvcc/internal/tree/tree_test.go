@@ -89,3 +89,29 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 		agree(t, old, oldWant, "")
 	}
 }
+
+// The entries come in one buffer, in runs of any length, and some are larger than a node.
+func TestAppendedEntriesFollowTheOthers(t *testing.T) {
+	rng, pool := rand.New(rand.NewPCG(3, 4)), &Pool{Sync: func(*os.File) error { return nil }}
+	v, err := pool.Create(filepath.Join(t.TempDir(), "f"))
+	must(t, err)
+	defer v.File.Release()
+	want := map[string]string{}
+	for range 30 {
+		var key, value []byte
+		v, err = v.Append(func(yield func(key, value []byte) bool) {
+			for range rng.IntN(3) * rng.IntN(1+rng.IntN(200)) {
+				key = fmt.Appendf(key[:0], "%06d%*s", len(want), rng.IntN(200), "")
+				value = fmt.Appendf(value[:0], "%*d", rng.IntN(300)+9000*(rng.IntN(20)/19), len(want))
+				if want[string(key)] = string(value); !yield(key, value) {
+					return
+				}
+			}
+		})
+		must(t, err)
+		agree(t, Map{Stored: v}, want, "")
+		if live := liveBytes(&Reader{Map: Map{Stored: v}}, v.root); live != v.Live {
+			t.Fatalf("%d live bytes, and %d are counted", live, v.Live)
+		}
+	}
+}

@@ -38,27 +38,32 @@ func (m *Machine) oweSweep(written int64) {
 	}
 }
 
-// advanceSweep does one slice of the planned sweep, and those that are owed.
+// sweepShare is how many ticks' worth of work one slice of a sweep may do. The keys of a slice are scattered, so it rewrites most of
+// the history table however few they are. Fewer and larger slices therefore write less.
+const sweepShare = 4
+
+// advanceSweep gives the planned sweep Options.FlushBytes more to pass, and does the slices that are then owed. After a slice that
+// has done more, it does none until that is made up for.
 func (m *Machine) advanceSweep() error {
-	p, slice := &m.plan, m.store.options.FlushBytes
-	for ; ; p.owed -= slice {
-		if err := m.sweepSlice(p.goal); err != nil {
+	p, perTick := &m.plan, m.store.options.FlushBytes
+	for p.owed += perTick; p.owed > 0; {
+		work, err := m.sweepSlice(p.goal)
+		if p.owed -= max(work, perTick); err != nil {
 			return err
 		}
 		crashpoint.Here(crashpoint.SweepCommitted)
 		if !m.view.Load().sweep.running {
 			p.sweep, p.owed = 0, 0
 		}
-		if p.owed < slice {
-			return nil
-		}
 	}
+	return nil
 }
 
-// sweepSlice removes some of what a compaction at goal has made obsolete. The file must have that compaction. It works on the
-// file alone, because the layers refer to nothing that it removes but deletions. The caller holds m.filing.
-func (m *Machine) sweepSlice(goal int64) error {
-	return m.withFile(func(d *draft) error {
+// sweepSlice removes some of what a compaction at goal has made obsolete, and returns the bytes that it has passed and gathered.
+// The file must have that compaction. It works on the file alone, because the layers refer to nothing that it removes but deletions.
+// The caller holds m.filing.
+func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
+	err = m.withFile(func(d *draft) error {
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
 		var removed tree.Layer
 		remove := func(key []byte) {
@@ -66,13 +71,13 @@ func (m *Machine) sweepSlice(goal int64) error {
 			removed.Set(key, nil)
 		}
 		// The deletions at goal stay for now, so the next sweep begins with them.
-		after, budget := sweep{goal: goal, next: position{goal, 0}}, m.store.options.FlushBytes
+		after, most := sweep{goal: goal, next: position{goal, 0}}, m.store.options.FlushBytes
 		d.eachRecord(d.sweep.next, goal, func(r record) bool {
-			if budget <= removed.Bytes {
+			if removed.Bytes >= most || work+removed.Bytes >= sweepShare*most {
 				after.next, after.running = r.position, true
 				return false
 			}
-			budget -= int64(len(r.pair)) + recordOverhead
+			work += int64(len(r.pair)) + recordOverhead
 			key := r.decode().Key
 			if r.previous.revision != 0 {
 				remove(recordKey(d.key[:0], r.previous))
@@ -86,10 +91,11 @@ func (m *Machine) sweepSlice(goal int64) error {
 			}
 			return true
 		})
-		if d.data.Err != nil {
+		if work += removed.Bytes; d.data.Err != nil {
 			return nil // read reports it
 		}
 		crashpoint.Here(crashpoint.SweepPlanned)
 		return m.commit(d.data.Stored, removed, m.stored, after)
 	})
+	return work, err
 }

@@ -12,3 +12,17 @@ func (s *Store) ReplaceSyncs(file func(*os.File) error, dir func(string) error) 
 }
 
 func (s *Store) LimitBatchAnswers(n int) { s.batchAnswers = n }
+
+// Swept reports whether the file is rid of all compacted history.
+func (m *Machine) Swept() bool {
+	v := m.view.Load()
+	return v.sweep.reached(v.Compacted)
+}
+
+// SweepSlice does a tick's share of the sweep, and no other chore.
+func (m *Machine) SweepSlice() error {
+	m.filing.Lock()
+	defer m.filing.Unlock()
+	m.plan.goal = m.stored.Compacted
+	return m.advanceSweep()
+}

@@ -22,7 +22,7 @@ const (
 type plan struct {
 	flush, sweep int64
 	goal         int64 // of that sweep
-	owed         int64 // bytes that it must pass on top of its next slice
+	owed         int64 // bytes that it has yet to pass; negative while it is ahead
 	retry        int64 // after a failure, no chore is tried before this tick
 	retryRewrite int64 // likewise for a rewrite, which needs much more room than the rest
 }

@@ -1,0 +1,56 @@
+package mvcc_test
+
+import (
+	"os"
+	"runtime"
+	"testing"
+
+	"flotilla/mvcc"
+)
+
+func TestSweepKeepsItsPaceInFewCommits(t *testing.T) {
+	const perTick, size, ticks = 64 << 10, 1000, 40
+	r := start(t, mvcc.Options{FlushBytes: perTick})
+	for i := range ticks * perTick / size {
+		r.apply(put(i%100, size))
+	}
+	r.fill(4, 1<<20) // so that no rewrite is due
+	r.apply(compact(r.Summary().Revision - 4))
+	must(t, r.Flush())
+	var tick int
+	busy := map[int]bool{}
+	r.store.ReplaceSyncs(func(*os.File) error { busy[tick] = true; return nil }, func(string) error { return nil })
+	var first, last int
+	for ; tick < untilRest && !r.Swept(); tick++ {
+		if r.tick(1); len(busy) == 0 {
+			first = tick + 1
+		}
+		last = tick
+	}
+	if took := last - first; took < ticks*3/4 || took > ticks*3/2 || len(busy) > ticks/2 {
+		t.Errorf("work for about %d ticks took %d, and %d of them wrote", ticks, took, len(busy))
+	}
+}
+
+func TestRewriteDoesNotGatherWhatItCopies(t *testing.T) {
+	const keys, size = 6000, 1000
+	r := start(t, mvcc.Options{})
+	for i := range 3 * keys {
+		r.apply(put(i%keys, size))
+	}
+	r.apply(compact(r.Summary().Revision))
+	must(t, r.Flush())
+	for !r.Swept() {
+		must(t, r.SweepSlice())
+	}
+	var before, after runtime.MemStats
+	wasteful := r.fileSize()
+	runtime.GC()
+	runtime.GC() // empties the pools
+	runtime.ReadMemStats(&before)
+	r.tick(3)
+	runtime.ReadMemStats(&after)
+	if allocated := after.TotalAlloc - before.TotalAlloc; r.fileSize() > wasteful/2 || allocated > keys*size/2 {
+		t.Errorf("the file went from %d to %d bytes, which took %d bytes of memory", wasteful, r.fileSize(), allocated)
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"math"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -22,7 +23,7 @@ import (
 const (
 	// keepAliveWindow is the number of one stream's keep-alives that may be under way.
 	keepAliveWindow = 1024
-	// renewalMemory is counted for a keep-alive until it is answered, and renewingMemory while it has a goroutine.
+	// renewalMemory is counted for a keep-alive until it is answered, and renewingMemory while it is carried out.
 	renewalMemory  = 512
 	renewingMemory = 8 << 10
 )
@@ -79,36 +80,51 @@ func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 	return encode(&r)
 }
 
-// renewal is one keep-alive of a stream. Its outcome is valid once done is closed.
+// renewal is one keep-alive of a stream. Its outcome is valid once finish has returned.
 type renewal struct {
-	done     chan struct{}
+	lease    int64
 	response encoded
 	err      error
+	// room is set while the renewal counts as a request of the keyspace; see roomToRenew.
+	room *budget.Hold
+	// done is closed when the outcome is there. It is nil if the renewal is left to the goroutine that answers it.
+	done chan struct{}
 	// answered is nil if the renewal's memory is paid for. Otherwise it is closed once the response is sent.
 	answered chan struct{}
 }
 
+// keepAlives is what the two goroutines of a stream share: one reads the requests, and one answers them.
+type keepAlives struct {
+	*call
+	renewals chan *renewal
+	// unanswered counts those in renewals, and the one that is being answered.
+	unanswered atomic.Int32
+	// queued has the memory of those that are paid for.
+	queued *budget.Hold
+}
+
 // leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they share the way to the leader.
 func (c *call) leaseKeepAlive() error {
-	renewals := make(chan *renewal, keepAliveWindow)
+	k := &keepAlives{call: c, renewals: make(chan *renewal, keepAliveWindow), queued: c.keyspace.tenant.Memory.Hold()}
+	defer k.queued.Close()
 	var ended error
-	memory := c.keyspace.tenant.Memory.Hold()
-	defer memory.Close()
 	c.server.running.Go(func() {
-		defer close(renewals)
-		ended = c.beginRenewals(renewals, memory)
+		defer close(k.renewals)
+		for ended == nil {
+			ended = k.beginNext()
+		}
 	})
-	for r := range renewals {
-		if <-r.done; r.err != nil {
+	for r := range k.renewals {
+		if k.finish(r); r.err != nil {
 			return r.err
 		}
 		if err := c.send(r.response); err != nil {
 			return err
 		}
-		if r.answered != nil {
+		if k.unanswered.Add(-1); r.answered != nil {
 			close(r.answered)
 		} else {
-			memory.Split(renewalMemory).Close()
+			k.queued.Split(renewalMemory).Close()
 		}
 	}
 	if errors.Is(ended, io.EOF) {
@@ -117,57 +133,74 @@ func (c *call) leaseKeepAlive() error {
 	return ended
 }
 
-func (c *call) beginRenewals(renewals chan<- *renewal, memory *budget.Hold) error {
-	for {
-		var request pb.LeaseKeepAliveRequest
-		message, err := c.recv()
-		if err == nil {
-			err = decode(message, &request)
-		}
-		if err != nil {
-			return err
-		}
-		r, id := &renewal{done: make(chan struct{})}, request.ID
-		if memory.TryTake(renewalMemory) != nil {
-			r.answered = make(chan struct{})
-		}
+// beginNext reads a keep-alive, and has it carried out.
+func (k *keepAlives) beginNext() error {
+	var request pb.LeaseKeepAliveRequest
+	message, err := k.recv()
+	if err == nil {
+		err = decode(message, &request)
+	}
+	if err != nil {
+		return err
+	}
+	r := &renewal{lease: request.ID}
+	if k.queued.TryTake(renewalMemory) != nil {
+		r.answered = make(chan struct{})
+	}
+	// If the answering goroutine is idle, it renews the lease itself. A new one would first have to grow its stack.
+	if k.unanswered.Add(1) == 1 && k.roomToRenew(r) {
+		k.renewals <- r // it is empty
+		return nil
+	}
+	r.done = make(chan struct{})
+	select {
+	case k.renewals <- r:
+	case <-k.ctx.Done():
+		return context.Cause(k.ctx)
+	}
+	if k.roomToRenew(r) {
+		k.server.running.Go(func() { k.carryOut(r) })
+		return nil
+	}
+	// Without room the stream slows down, because a refusal could cost the lease.
+	if k.carryOut(r); r.answered != nil {
 		select {
-		case renewals <- r:
-		case <-c.ctx.Done():
-			return context.Cause(c.ctx)
-		}
-		renew := func() {
-			defer close(r.done)
-			r.response, r.err = c.reply(c.renew(id))
-		}
-		// Without room the stream slows down, because a refusal could cost the lease.
-		if r.answered == nil && c.inBackground(renew) {
-			continue
-		}
-		if renew(); r.answered != nil {
-			select {
-			case <-r.answered:
-			case <-c.ctx.Done():
-				return context.Cause(c.ctx)
-			}
+		case <-r.answered:
+		case <-k.ctx.Done():
+			return context.Cause(k.ctx)
 		}
 	}
+	return nil
 }
 
-// inBackground starts renew in a goroutine if the keyspace has room for that, and reports whether it has.
-// Keep-alives come in bursts. They leave half of the limit to requests that would be refused.
-func (c *call) inBackground(renew func()) bool {
-	all, memory := &c.keyspace.requests, c.keyspace.tenant.Memory.Hold()
-	if int(all.amount.Load()) >= all.limit/2 || memory.TryTake(renewingMemory) != nil || !all.take(1) {
+// roomToRenew counts r as a request if the keyspace has room for that, and reports whether it has. Only then may the stream's next
+// keep-alive be read meanwhile. Keep-alives come in bursts. They leave half of the limit to requests that would be refused.
+func (k *keepAlives) roomToRenew(r *renewal) bool {
+	all, memory := &k.keyspace.requests, k.keyspace.tenant.Memory.Hold()
+	if r.answered != nil || int(all.amount.Load()) >= all.limit/2 || memory.TryTake(renewingMemory) != nil || !all.take(1) {
 		memory.Close()
 		return false
 	}
-	c.server.running.Go(func() {
-		defer memory.Close()
-		defer all.add(-1)
-		renew()
-	})
+	r.room = memory
 	return true
+}
+
+func (k *keepAlives) carryOut(r *renewal) {
+	if r.response, r.err = k.reply(k.renew(r.lease)); r.done != nil {
+		close(r.done)
+	}
+	if r.room != nil {
+		k.keyspace.requests.add(-1)
+		r.room.Close()
+	}
+}
+
+func (k *keepAlives) finish(r *renewal) {
+	if r.done == nil {
+		k.carryOut(r)
+	} else {
+		<-r.done
+	}
 }
 
 // renew gives a lease its full time. Renewing twice is harmless, so it does not wait long for one leader, which may be about to be

@@ -317,8 +317,16 @@ func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 	if err := g.learn(ctx); err != nil {
 		return err
 	}
-	if placed, found := g.host.catalog.View().FindGroup(g.id); !found || placed.Deleted {
+	if !g.inCatalog() {
 		return err
 	}
 	return &Error{Code: CodeNoLeader, Group: g.id, Detail: "its replicas are being made or moved: try again"}
+}
+
+// inCatalog is not inlined, because its copies of a catalog.Group take 2 KiB of stack, and every request passes confirmUnknown.
+//
+//go:noinline
+func (g *Group) inCatalog() bool {
+	placed, found := g.host.catalog.View().FindGroup(g.id)
+	return found && !placed.Deleted
 }

@@ -36,16 +36,22 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 		}
 		size += values
 	}
-	if size > 0 {
-		placed, _ := n.host.View().FindGroup(g.ID())
-		if !n.leases.room.admit(ctx, g.ID(), placed.Members.Voters, size) {
-			return flotilla.Result{}, mvccwire.ErrNoSpace
-		}
+	if size > 0 && !n.leases.room.admit(ctx, g.ID(), n.votersOf(g.ID()), size) {
+		return flotilla.Result{}, mvccwire.ErrNoSpace
 	}
 	if len(kept) > 0 && n.upgraded(ctx) {
 		command = mvccwire.Exact(command)
 	}
 	return n.proposeUnlessReplaced(ctx, g, command)
+}
+
+// votersOf is not inlined, because its copies of a catalog.Group take 2 KiB of stack. In the frame of Propose they would stay
+// during the proposal, and the stack of each request would have to grow beyond 8 KiB.
+//
+//go:noinline
+func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
+	placed, _ := n.host.View().FindGroup(id)
+	return placed.Members.Voters
 }
 
 // A put waits for the upgrade gate for upgradePatience at most. After a failure, puts leave it alone for upgradeRest times as long

@@ -55,7 +55,7 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, request []byt
 
 // proposeUnlessReplaced is Group.Propose, but a retired keyspace takes the command only if it was resumed under its new name.
 func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
-	if placed, _ := n.host.View().FindGroup(g.ID()); placed.Until != 0 && !placed.Access.Suspended {
+	if n.isResumed(g.ID()) {
 		return g.Propose(ctx, mvccwire.DespiteRetirement(command))
 	}
 	result, err := g.Propose(ctx, command)
@@ -70,6 +70,15 @@ func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, com
 		return result, nil
 	}
 	return g.Propose(ctx, command)
+}
+
+// isResumed reports whether a keyspace that a restore has replaced serves under its new name. Like votersOf, it keeps a
+// catalog.Group off the stack of a proposal.
+//
+//go:noinline
+func (n *Node) isResumed(id flotilla.GroupID) bool {
+	placed, _ := n.host.View().FindGroup(id)
+	return placed.Until != 0 && !placed.Access.Suspended
 }
 
 // hasItsName reports whether group 0 confirms that no restore has replaced a keyspace.

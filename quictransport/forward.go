@@ -3,6 +3,7 @@ package quictransport
 import (
 	"context"
 	"errors"
+	"runtime"
 	"sync"
 	"time"
 
@@ -106,6 +107,15 @@ func (l *forwardLane) queued() int {
 	return l.items
 }
 
+// expectsMore reports whether more requests are under way than items wait for the writer. Requests of many groups come in bursts, each
+// from a goroutine of its own, and so do their replies. Go runs the writer as soon as the first has woken it, so each would get a
+// frame and a datagram, unless the writer lets the others run first. A lone request and its reply never wait.
+func (l *forwardLane) expectsMore() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.items > 0 && len(l.calls)+len(l.serving) > l.items
+}
+
 // settle removes a pending call and reports whether it existed; the lane's mutex is held.
 func (c *conn) settle(id uint64) (*call, bool) {
 	l := &c.forward
@@ -178,6 +188,9 @@ func (c *conn) writeForwards() {
 	var out framing.Outbox // owned by this goroutine, swapped with the lane's
 	for c.await(l.wake) {
 		l.callers.Gather(l.queued)
+		if l.expectsMore() {
+			runtime.Gosched()
+		}
 		l.mu.Lock()
 		out, l.box, l.items = l.box, out, 0
 		l.mu.Unlock()

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -234,6 +235,31 @@ func TestForwardBytesAreBounded(t *testing.T) {
 		wg.Wait()
 		if overloaded.Load() != 6 || other.Load() != 4 {
 			t.Fatalf("%d overloaded, %d taken; want 6 and 4", overloaded.Load(), other.Load())
+		}
+	})
+}
+
+// Requests that many goroutines make at one moment share frames, and so do their replies, although nobody was answered just before.
+func TestBurstOfRequestsSharesFrames(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	simulated(t, func(t *testing.T, w *world) {
+		a, b := w.node(1, nil), w.node(2, nil)
+		meet(t, a, b)
+		const requests = 100
+		var callers sync.WaitGroup
+		for range requests {
+			callers.Go(func() {
+				if _, err := a.Forward(t.Context(), 2, nil); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		callers.Wait()
+		after(time.Millisecond)
+		for what, frames := range map[string]uint64{"requests": a.Stats().Forward.SentFrames, "replies": b.Stats().Forward.SentFrames} {
+			if t.Logf("%d frames of %s", frames, what); frames > requests/4 {
+				t.Errorf("%d frames for %d %s, want one for 4 at most", frames, requests, what)
+			}
 		}
 	})
 }

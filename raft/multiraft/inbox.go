@@ -72,7 +72,8 @@ type inbox struct {
 		sync.Mutex
 		closed bool
 		in     mail
-		held   bool // the last swap left the proposals here, because the disk is behind
+		held   bool         // the last swap left the proposals here, because the disk is behind
+		alone  wire.GroupID // of the last request that mayLeadBurst found alone
 	}
 }
 
@@ -111,6 +112,22 @@ func (b *inbox) requests() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return len(b.mu.in.proposals) + len(b.mu.in.reads)
+}
+
+// mayLeadBurst reports whether one request waits, of another group than the last that came alone. A client that repeats its
+// requests to one group is thus never taken for the first of many.
+func (b *inbox) mayLeadBurst() bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	in, last := &b.mu.in, b.mu.alone
+	switch {
+	case len(in.proposals)+len(in.reads) != 1:
+	case len(in.proposals) == 1:
+		b.mu.alone = in.proposals[0].g.id
+	default:
+		b.mu.alone = in.reads[0].g.id
+	}
+	return b.mu.alone != last
 }
 
 // read takes r in; false after close.

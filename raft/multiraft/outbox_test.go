@@ -1,6 +1,8 @@
 package multiraft
 
 import (
+	"runtime"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -107,5 +109,64 @@ func TestHeldProposalsFollowTheCommit(t *testing.T) {
 	h.turn(n)
 	if held != 1 || inbox.requests() != 0 {
 		t.Errorf("%d held before the commit and %d after, want 1 and 0", held, inbox.requests())
+	}
+}
+
+// Writes that come at one moment to many quiet groups share their syncs.
+func TestBurstOverQuietGroupsSharesSyncs(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	inBubble(t, func(t *testing.T) {
+		var groups []wire.GroupID
+		for g := range wire.GroupID(100) {
+			groups = append(groups, g+1)
+		}
+		c := newCluster(t, 1, groups...)
+		c.startAll()
+		defer c.killAll()
+		for _, g := range groups {
+			c.leader(g)
+		}
+		e := c.nodes[1].engine
+		before := e.Stats().Commits
+		var callers sync.WaitGroup
+		for _, g := range groups {
+			callers.Go(func() {
+				if _, err := e.Propose(t.Context(), g, nil); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		callers.Wait()
+		syncs := int(e.Stats().Commits - before)
+		if t.Logf("%d syncs", syncs); syncs > len(groups)/4 {
+			t.Errorf("%d syncs for %d writes, want one for 4 at most", syncs, len(groups))
+		}
+	})
+}
+
+func TestLoneClientLeadsNoBurst(t *testing.T) {
+	b := newInbox(0)
+	for i, step := range []struct {
+		groups []wire.GroupID
+		want   bool
+	}{
+		{[]wire.GroupID{1}, true},
+		{[]wire.GroupID{1}, false},
+		{nil, false},
+		{[]wire.GroupID{2, 3}, false}, // these have been gathered already
+		{[]wire.GroupID{1}, false},
+		{[]wire.GroupID{2}, true},
+	} {
+		for _, id := range step.groups {
+			if g := (&group{id: id}); i%2 == 0 {
+				b.propose(&proposal{g: g})
+			} else {
+				b.read(&read{g: g})
+			}
+		}
+		if got := b.mayLeadBurst(); got != step.want {
+			t.Errorf("step %d, requests to groups %v: %v", i, step.groups, got)
+		}
+		b.swap(&mail{}, 0)
 	}
 }

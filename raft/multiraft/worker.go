@@ -2,6 +2,7 @@ package multiraft
 
 import (
 	"fmt"
+	"runtime"
 	"runtime/debug"
 	"sync/atomic"
 
@@ -82,7 +83,7 @@ func (w *worker) loop(done <-chan struct{}) {
 		case <-w.inbox.wake:
 		}
 		for again := true; again; {
-			w.inbox.callers.Gather(w.inbox.requests)
+			w.gather()
 			again = w.turn()
 			select {
 			case <-done:
@@ -90,6 +91,16 @@ func (w *worker) loop(done <-chan struct{}) {
 			default:
 			}
 		}
+	}
+}
+
+// gather lets callers that are ready to run add their requests to the next turn. Go runs the worker as soon as the first of them has
+// woken it, so each would get a turn, datagrams and a sync of its own. Callers that were just answered are expected back. A burst over
+// many quiet groups comes unannounced, so the worker yields once for whatever may begin one.
+func (w *worker) gather() {
+	w.inbox.callers.Gather(w.inbox.requests)
+	if w.inbox.mayLeadBurst() {
+		runtime.Gosched()
 	}
 }
 

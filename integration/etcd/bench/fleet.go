@@ -74,11 +74,21 @@ func fleet(ctx context.Context, c *cluster) error {
 	}
 	put := l.op
 	l.op = func(ctx context.Context, client int) error { writes.Add(1); return put(ctx, client) }
+	const syncs = "flotilla_log_fdatasyncs_total"
+	before, err := c.Metric(ctx, syncs)
+	if err != nil {
+		return err
+	}
 	r, err := c.steady(ctx, "fleet", l)
 	if err != nil {
 		return err
 	}
+	after, err := c.Metric(ctx, syncs)
+	if err != nil {
+		return err
+	}
 	fmt.Printf("%d watches each: %s\n%s, %.0f µs of CPU per write\n", *fleetWatches, r.speed(), r.cost(), r[cpuPerOp])
+	fmt.Printf("%.2f syncs of the logs per write, with those of the settling\n", (after-before)/float64(writes.Load()))
 	return rig.Eventually(ctx, func(context.Context) error {
 		if *fleetWatches > 0 && events.Load() != writes.Load() {
 			return fmt.Errorf("%d events for %d writes", events.Load(), writes.Load())

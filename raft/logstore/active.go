@@ -112,8 +112,11 @@ func (a *active) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) erro
 	return a.feed(extras{state: state, blob: blob})
 }
 
-// append makes blob durable. If the journal is full, it waits for bbolt. After wire.ErrNoSpace nothing was written.
+// append makes blob durable. If it is large or the journal is full, it waits for bbolt. After wire.ErrNoSpace nothing was written.
 func (a *active) append(seq uint64, blob []byte) error {
+	if len(blob) >= directBytes {
+		return a.feed(extras{blob: blob})
+	}
 	err := a.toJournal(seq, blob)
 	if errors.Is(err, journal.ErrFull) {
 		a.feeding <- struct{}{} // wait for the transaction under way, which frees room in the journal

@@ -254,3 +254,17 @@ func TestReadSharesOneTransaction(t *testing.T) {
 		t.Errorf("%.0f allocations for 100 records, want about 500", n)
 	}
 }
+
+func TestBulkIsWrittenOnce(t *testing.T) {
+	s := open(t, Options{Dir: t.TempDir()})
+	commit(t, s, create(1))
+	before, total := s.Stats().Journalled, 0
+	for _, entries := range []int{1, 100, 1, 200, 1} {
+		commit(t, s, appendUpdate(1, 1, entriesOf(wire.Index(total+1), entries, 1, 1000)))
+		total += entries
+	}
+	if n := s.Stats().Journalled - before; n != 3 {
+		t.Errorf("%d commits went through the journal, want the 3 small ones", n)
+	}
+	wantEntries(t, reopen(t, s), total)
+}

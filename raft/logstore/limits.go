@@ -30,6 +30,10 @@ const (
 	// values in its last leaf and writes that leaf anew with each transaction.
 	ownBucketBytes = 8 * boltfile.PageSize
 
+	// directBytes: a blob of this size goes straight to bbolt. That takes a second sync, but an SSD needs about as long to write so
+	// many bytes a second time.
+	directBytes = 96 << 10
+
 	// maxJournalBytes bounds a journal, and so the blobs that wait in memory. Readers rely on it, so it is part of the format.
 	maxJournalBytes = 8 << 20
 	// minJournalBytes lets even the smallest edition put several commits into a transaction.

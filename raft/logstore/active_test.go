@@ -260,7 +260,7 @@ func TestBulkIsWrittenOnce(t *testing.T) {
 	commit(t, s, create(1))
 	before, total := s.Stats().Journalled, 0
 	for _, entries := range []int{1, 100, 1, 200, 1} {
-		commit(t, s, appendUpdate(1, 1, entriesOf(wire.Index(total+1), entries, 1, 1000)))
+		commit(t, s, appendUpdate(1, 1, entriesOf(wire.Index(total+1), 1, entries, 1000)))
 		total += entries
 	}
 	if n := s.Stats().Journalled - before; n != 3 {

@@ -358,11 +358,11 @@ func TestSyncs(t *testing.T) {
 			t.Fatal(err)
 		}
 		do(t, s, made(1))
-		for i := range 5 { // these make the journal grow
+		for i := range 7 { // these make the journal grow
 			do(t, s, grow(1, wire.Index(i+1), 80<<10))
 		}
 		for i := range n {
-			do(t, s, grow(1, wire.Index(i+6), 128))
+			do(t, s, grow(1, wire.Index(i+8), 128))
 		}
 		return
 	}

@@ -32,7 +32,7 @@ const (
 
 	// directBytes: a blob of this size goes straight to bbolt. That takes a second sync, but an SSD needs about as long to write so
 	// many bytes a second time.
-	directBytes = 96 << 10
+	directBytes = 160 << 10
 
 	// maxJournalBytes bounds a journal, and so the blobs that wait in memory. Readers rely on it, so it is part of the format.
 	maxJournalBytes = 8 << 20

@@ -10,7 +10,8 @@ import (
 // shares a part with it, like --port and --base-port.
 func Nearest(given string, known []string) string {
 	slip := min(max(2, len(given)/3)+1, len(given)) // at least one letter must stay
-	if word := closest(given, known, slip); word != "" {
+	// In three letters, two changes are a slip only if they keep the length, as when letters are swapped.
+	if word := closest(given, known, slip); word != "" && (len(given) > 3 || len(word) == len(given) || distance(given, word) == 1) {
 		return word
 	}
 	related := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return !partOf(given, k) && !partOf(k, given) })

@@ -4,10 +4,10 @@ import "testing"
 
 // A typo or a part of a known word gets a suggestion. An unrelated word gets none.
 func TestNearest(t *testing.T) {
-	known := []string{"serve", "status", "base-port", "data", "get"}
+	known := []string{"serve", "status", "base-port", "data", "get", "sync"}
 	for given, want := range map[string]string{
 		"serv": "serve", "sevre": "serve", "stat": "status", "port": "base-port", "data-dir": "data", "gte": "get",
-		"frobnicate": "", "x": "", "": "",
+		"snc": "sync", "frobnicate": "", "src": "", "x": "", "": "",
 	} {
 		if got := Nearest(given, known); got != want {
 			t.Errorf("%q: %q, want %q", given, got, want)

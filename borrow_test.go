@@ -181,9 +181,9 @@ func TestSoundReplicaThatStartsLateMendsTheOthers(t *testing.T) {
 		k.awaitAllKeys(1, 2, 3)
 		k.stops[1]()
 		k.lose(2, 3)
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // of fake time: both have used up their attempts by then
 		k.start(1)
-		time.Sleep(5 * time.Minute)
+		time.Sleep(5 * time.Minute) // so that a replica which gives up late is seen too
 		for id := flotilla.NodeID(2); id <= 3; id++ {
 			if s, _ := k.hosts[id].Replica(k.id); s.Err != nil {
 				t.Errorf("five minutes after the sound replica has started, node %d says: %v", id, s.Err)
@@ -204,9 +204,9 @@ func TestFewerVotersLoseNoKeyToOneRottenFile(t *testing.T) {
 				check(t, err)
 				check(t, os.WriteFile(file, bytes.ReplaceAll(b, []byte("value 7 "), []byte("value 8 ")), 0o600))
 				k.start(rotten)
-				time.Sleep(10 * time.Second)
+				time.Sleep(10 * time.Second) // of fake time, until the restarted node is back in its groups
 				check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
-				time.Sleep(5 * time.Minute)
+				time.Sleep(5 * time.Minute) // until the other replicas are gone, so that none can mend the last one
 				g, _ := k.hosts[1].View().FindGroup(k.id)
 				got, err := k.hosts[g.Members.Voters[0]].Group(k.id).QueryStale(t.Context(), etcdRequest(mvccwire.OpRange, "k", "l"))
 				if n := bytes.Count(got, []byte("value ")); n != k.keys {

@@ -31,7 +31,8 @@ type Config struct {
 	// files in a scratch place, never in a node's. Save uses one machine at a time and closes none.
 	NewMachine func(group flotilla.GroupID, kind string) (flotilla.StateMachine, error)
 	// Kept, if set, lists the states that Durable machines have left in a directory of the cluster. One is used if it is ahead of
-	// what the snapshots and logs give, as when those are damaged. Large keyspaces need it, because they have no snapshot files. It must not write to dir.
+	// what the snapshots and logs give, as when those are damaged. Large keyspaces need it, because they have no snapshot files.
+	// It must not write to dir.
 	Kept func(dir string, cluster wire.ClusterID) ([]Kept, error)
 	// AcceptLoss allows groups that are Uncertain or Incomplete. AcceptEmpty allows groups that are Missing.
 	AcceptLoss, AcceptEmpty bool

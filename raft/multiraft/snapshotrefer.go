@@ -9,8 +9,8 @@ import (
 // large state, the engine then stores only a reference to it, from which transfers and exports read. docs/adr/0028 has the reasons.
 //
 // A reference is no second copy, so it cannot rebuild a damaged machine. That takes the state of a peer (ErrNoState), and a group
-// with one voter always gets a file. A reference also lapses when the machine replaces its file. It still says how far the log may
-// be compacted then, and whoever wants to read a snapshot has a new one taken, which is cheap.
+// with one voter always gets a file. A reference also lapses when the machine replaces its file. The log may still be compacted up
+// to a lapsed reference, because the new file has that state too. A transfer or an export then asks for a new one, which is cheap.
 
 // referable is a Frozen whose state stays readable after Close, for as long as its machine likes.
 type referable interface {

@@ -55,8 +55,8 @@ type sortable struct {
 
 const (
 	pieceBytes = 7
-	// maxPieces is how many pieces of a key are tried before whole keys are compared. A client can choose keys of which each piece
-	// sets only one apart, and then there would be as many passes as keys.
+	// maxPieces bounds the passes that sort by the next pieceBytes of the keys; after those, whole keys are compared. Without it, keys
+	// of which each is a prefix of the next would take one pass per key, and a client can choose such keys.
 	maxPieces = 8
 )
 

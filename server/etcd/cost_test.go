@@ -3,14 +3,18 @@ package etcd_test
 import (
 	"bytes"
 	"context"
+	"net"
 	"runtime/debug"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 
 	"flotilla"
 	"flotilla/internal/testenv"
+	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -67,5 +71,43 @@ func TestKeepAlivesInTurnShareAGoroutine(t *testing.T) {
 	defer mu.Unlock()
 	if len(goroutines) > renewals*3/4 { // now and then a request comes before the server has noted its last answer
 		t.Errorf("%d keep-alives ran in %d goroutines", renewals, len(goroutines))
+	}
+}
+
+// controlFrames counts the frames with which gRPC's client measures the link, and those with which it widens its windows.
+type controlFrames struct {
+	net.Conn
+	pings, widenings atomic.Int64
+}
+
+func (c *controlFrames) Write(p []byte) (int, error) {
+	linkPing, newWindow := []byte{0, 0, 8, 6, 0, 0, 0, 0, 0, 2, 4, 16, 16}, []byte{0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4}
+	c.pings.Add(int64(bytes.Count(p, linkPing)))
+	c.widenings.Add(int64(bytes.Count(p, newWindow)))
+	return c.Conn.Write(p)
+}
+
+func TestSmallAnswersCauseFewPings(t *testing.T) {
+	t.Parallel()
+	const reads = 200
+	ctx, cluster, seen := t.Context(), etcdtest.Start(t, etcdtest.Options{}), &controlFrames{}
+	newLeaseClient(t, cluster, 1).grant(1, 60) // waits for the keyspace
+	kv := pb.NewKVClient(cluster.Dial(1, etcd.DefaultKeyspace, grpc.WithContextDialer(func(_ context.Context, addr string) (_ net.Conn, err error) {
+		seen.Conn, err = net.Dial("tcp", addr)
+		return seen, err
+	})))
+	get := &pb.RangeRequest{Key: []byte("k"), Serializable: true}
+	for range reads {
+		sure(kv.Range(ctx, get))
+	}
+	// An acknowledgement that shares its write with an answer is not held, and so causes one more ping.
+	if pings := seen.pings.Load(); pings == 0 || pings > reads/4 {
+		t.Errorf("%d small answers caused %d pings", reads, pings)
+	}
+	sure(kv.Put(ctx, &pb.PutRequest{Key: get.Key, Value: make([]byte, 1<<20)}))
+	for i := 0; seen.widenings.Load() == 0; i++ {
+		if sure(kv.Range(ctx, get)); i == reads {
+			t.Fatal("large answers do not make the client widen its windows")
+		}
 	}
 }

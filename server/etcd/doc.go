@@ -77,6 +77,7 @@
 // Transports:
 //
 //	grpc.go           gRPC, without decoding its messages
+//	linkpings.go      sparing quiet clients the ping that follows every answer
 //	compressed.go     requests that arrive compressed
 //	http.go           the routes of HTTP
 //	gateway.go        the JSON gateway

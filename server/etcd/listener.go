@@ -131,6 +131,7 @@ func (l *listener) route(raw net.Conn) {
 	case c.refusal != nil:
 		l.refused.put(c)
 	case string(c.unread) == http2Start:
+		c.Conn = &linkPings{Conn: c.Conn}
 		l.grpc.put(c)
 	default:
 		l.http.put(c)

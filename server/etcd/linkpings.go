@@ -1,0 +1,80 @@
+package etcd
+
+import (
+	"bytes"
+	"net"
+
+	"golang.org/x/net/http2"
+)
+
+const (
+	frameHeaderBytes = 9
+	// ackAfterBytes is how much is written to a client before its link ping is acknowledged. The client widens its windows only
+	// if more than 42 KiB arrive during one ping, so a shorter measurement would tell it nothing.
+	ackAfterBytes = 16 << 10
+)
+
+// linkPingAck is the HTTP/2 frame that acknowledges a link ping of grpc-go. Pings that test whether we are alive have other content.
+var linkPingAck = []byte{0, 0, 8, byte(http2.FramePing), byte(http2.FlagPingAck), 0, 0, 0, 0, 2, 4, 16, 16, 9, 14, 7, 7}
+
+// linkPings is a connection of gRPC that keeps a quiet client from measuring the link after every answer.
+//
+// Go's gRPC client sizes its windows by how much arrives between a ping and its acknowledgement. It sends such a link ping whenever
+// data arrives and none is outstanding. With one small answer at a time, that doubles the system calls at both ends. The client sets
+// no deadline for the acknowledgement, so that can wait until there is something to measure.
+//
+// Invariant: the client gets gRPC's frames whole and in their order, except that one acknowledgement may come later. gRPC writes
+// from one goroutine at a time, so there is no lock.
+type linkPings struct {
+	net.Conn
+	written framePosition
+	// holding says that an acknowledgement waits, and since is the number of bytes that have passed it.
+	holding bool
+	since   int
+}
+
+func (c *linkPings) Write(p []byte) (int, error) {
+	switch {
+	case !c.written.betweenFrames():
+	case !c.holding && bytes.Equal(p, linkPingAck):
+		c.holding, c.since = true, 0
+		return len(p), nil
+	case c.holding && c.since+len(p) > ackAfterBytes:
+		c.holding = false
+		if _, err := c.Conn.Write(linkPingAck); err != nil {
+			return 0, err
+		}
+	}
+	c.since += len(p)
+	c.written.advance(p)
+	return c.Conn.Write(p)
+}
+
+// framePosition is a place in a stream of HTTP/2 frames. A write may begin and end anywhere in a frame, and a client's value may
+// look like one.
+type framePosition struct {
+	header      [frameHeaderBytes]byte // of the current frame
+	headerBytes int                    // how much of an incomplete header has passed
+	payloadLeft int
+	// inHeaders says that a block of headers goes on in the next frame. Nothing may come between them.
+	inHeaders bool
+}
+
+func (f *framePosition) betweenFrames() bool {
+	return f.headerBytes == 0 && f.payloadLeft == 0 && !f.inHeaders
+}
+
+func (f *framePosition) advance(p []byte) {
+	for len(p) > f.payloadLeft {
+		p, f.payloadLeft = p[f.payloadLeft:], 0
+		n := copy(f.header[f.headerBytes:], p)
+		if p, f.headerBytes = p[n:], f.headerBytes+n; f.headerBytes < frameHeaderBytes {
+			return
+		}
+		h := &f.header
+		kind, flags := http2.FrameType(h[3]), http2.Flags(h[4])
+		f.headerBytes, f.payloadLeft = 0, int(h[0])<<16|int(h[1])<<8|int(h[2])
+		f.inHeaders = (kind == http2.FrameHeaders || kind == http2.FrameContinuation) && !flags.Has(http2.FlagHeadersEndHeaders)
+	}
+	f.payloadLeft -= len(p)
+}

@@ -1,0 +1,92 @@
+package etcd
+
+import (
+	"bytes"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"testing"
+
+	"golang.org/x/net/http2"
+)
+
+// recordingConn keeps what is written to it.
+type recordingConn struct {
+	net.Conn
+	sent bytes.Buffer
+}
+
+func (c *recordingConn) Write(p []byte) (int, error) { return c.sent.Write(p) }
+
+func frameOf(kind http2.FrameType, flags http2.Flags, payload []byte) []byte {
+	n := len(payload)
+	return append([]byte{byte(n >> 16), byte(n >> 8), byte(n), byte(kind), byte(flags), 0, 0, 0, 1}, payload...)
+}
+
+// randomUnit returns frames between which nothing may come. Their payloads end like an acknowledgement.
+func randomUnit(rng *rand.Rand) []byte {
+	payload := append(make([]byte, rng.IntN(1<<rng.IntN(15))), linkPingAck...)
+	switch rng.IntN(4) {
+	case 0:
+		return linkPingAck
+	case 1:
+		return frameOf(http2.FrameData, 0, nil)
+	case 2:
+		return slices.Concat(frameOf(http2.FrameHeaders, 0, payload), frameOf(http2.FrameContinuation, 0, payload),
+			frameOf(http2.FrameContinuation, http2.FlagContinuationEndHeaders, payload))
+	}
+	return frameOf(http2.FrameData, 0, payload)
+}
+
+// writeInPieces cuts a unit anywhere, and often before the bytes that look like an acknowledgement or after them.
+func writeInPieces(t *testing.T, c net.Conn, rng *rand.Rand, unit []byte) {
+	for len(unit) > 0 {
+		n := 1 + rng.IntN(len(unit))
+		if at := bytes.Index(unit, linkPingAck); at == 0 && rng.IntN(4) > 0 {
+			n = len(linkPingAck)
+		} else if at > 0 && rng.IntN(2) == 0 {
+			n = at
+		}
+		if written, err := c.Write(unit[:n]); written != n || err != nil {
+			t.Fatalf("wrote %d of %d bytes: %v", written, n, err)
+		}
+		unit = unit[n:]
+	}
+}
+
+func TestOnlyAnAcknowledgementChangesItsPlace(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(50) {
+		rng, client := rand.New(rand.NewPCG(seed, 0)), &recordingConn{}
+		c, owed, mostOwed := &linkPings{Conn: client}, 0, 0
+		for i := range 300 {
+			unit := randomUnit(rng)
+			writeInPieces(t, c, rng, unit)
+			got := client.sent.Next(client.sent.Len())
+			switch {
+			case bytes.Equal(got, unit):
+			case len(got) == 0 && bytes.Equal(unit, linkPingAck):
+				owed++
+			case bytes.Equal(got, slices.Concat(linkPingAck, unit)):
+				owed--
+			default:
+				t.Fatalf("seed %d, unit %d: its %d bytes arrived as %d others", seed, i, len(unit), len(got))
+			}
+			if mostOwed = max(mostOwed, owed); owed < 0 || owed > 1 {
+				t.Fatalf("seed %d, unit %d: %d acknowledgements are owed", seed, i, owed)
+			}
+		}
+		if mostOwed == 0 {
+			t.Fatalf("seed %d: no acknowledgement was held", seed)
+		}
+	}
+}
+
+func TestOtherPingsAreAcknowledgedAtOnce(t *testing.T) {
+	t.Parallel()
+	client := &recordingConn{}
+	ack := append(slices.Clone(linkPingAck[:frameHeaderBytes]), make([]byte, 8)...)
+	if _, err := (&linkPings{Conn: client}).Write(ack); err != nil || !bytes.Equal(client.sent.Bytes(), ack) {
+		t.Fatalf("the client got %x, error %v", client.sent.Bytes(), err)
+	}
+}

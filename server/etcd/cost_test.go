@@ -100,7 +100,7 @@ func TestSmallAnswersCauseFewPings(t *testing.T) {
 	for range reads {
 		sure(kv.Range(ctx, get))
 	}
-	// An acknowledgement that shares its write with an answer is not held, and so causes one more ping.
+	// An acknowledgement that follows an answer in the same write is not held, and so causes one more ping.
 	if pings := seen.pings.Load(); pings == 0 || pings > reads/4 {
 		t.Errorf("%d small answers caused %d pings", reads, pings)
 	}

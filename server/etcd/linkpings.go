@@ -34,20 +34,22 @@ type linkPings struct {
 }
 
 func (c *linkPings) Write(p []byte) (int, error) {
-	switch {
-	case !c.written.betweenFrames():
-	case !c.holding && bytes.Equal(p, linkPingAck):
-		c.holding, c.since = true, 0
-		return len(p), nil
-	case c.holding && c.since+len(p) > ackAfterBytes:
+	between, kept := c.written.betweenFrames(), 0
+	if between && !c.holding && bytes.HasPrefix(p, linkPingAck) {
+		c.holding, c.since, kept = true, 0, len(linkPingAck)
+	}
+	if p = p[kept:]; len(p) == 0 {
+		return kept, nil
+	}
+	if c.since += len(p); between && c.holding && c.since > ackAfterBytes {
 		c.holding = false
 		if _, err := c.Conn.Write(linkPingAck); err != nil {
 			return 0, err
 		}
 	}
-	c.since += len(p)
 	c.written.advance(p)
-	return c.Conn.Write(p)
+	n, err := c.Conn.Write(p)
+	return kept + n, err
 }
 
 // framePosition is a place in a stream of HTTP/2 frames. A write may begin and end anywhere in a frame, and a client's value may

@@ -32,7 +32,7 @@ func large(ctx context.Context) error {
 	if err := syscall.Statfs(*dir, &fs); err != nil {
 		return err
 	}
-	if free, wanted := int64(fs.Bavail)*int64(fs.Bsize)>>20, 3*4*int64(*largeMiB); free < wanted {
+	if free, wanted := int64(fs.Bavail)*int64(fs.Bsize)>>20, 3*3*int64(*largeMiB); free < wanted {
 		fmt.Printf("-dir has %d MiB free, and three replicas may take %d: puts may be refused\n\n", free, wanted)
 	}
 	return with(ctx, options(rig.Flotilla, "--memory", fmt.Sprint(*memoryMiB, "MiB")), func(ctx context.Context, c *cluster) (err error) {

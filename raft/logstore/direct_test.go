@@ -1,0 +1,38 @@
+package logstore
+
+import (
+	"errors"
+	"syscall"
+	"testing"
+
+	bolt "go.etcd.io/bbolt"
+
+	"flotilla/raft/wire"
+)
+
+// TestQuotaSparesTheVotesOfManyGroups: bbolt is out of space, and so many groups vote at once that their commit is large.
+func TestQuotaSparesTheVotesOfManyGroups(t *testing.T) {
+	const groups = 10_000
+	files := &hookedFiles{hook: (*bolt.Tx).Commit}
+	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 8 << 20, files: files})
+	vote := wire.HardState{Term: 1, Vote: 2}
+	var creations, votes []wire.LogUpdate
+	for g := wire.GroupID(2); g <= groups; g++ {
+		creations, votes = append(creations, create(g)), append(votes, wire.LogUpdate{Group: g, SetHardState: true, HardState: vote})
+	}
+	commit(t, s, append(creations, create(1))...)
+	must(t, appendOne(s))
+	files.hook = func(tx *bolt.Tx) error { return errors.Join(syscall.EDQUOT, tx.Rollback()) }
+	commit(t, s, votes...)
+	if len(s.writer.buf) < directBytes {
+		t.Fatalf("the votes take only %d bytes", len(s.writer.buf))
+	}
+	if err := appendOne(s); !errors.Is(err, wire.ErrNoSpace) {
+		t.Errorf("an entry may take the rest of the journal: %v", err)
+	}
+	s = reopen(t, s)
+	wantEntries(t, s, 1)
+	if st, _ := s.State(groups); st.HardState != vote {
+		t.Errorf("the vote is lost: %+v", st)
+	}
+}

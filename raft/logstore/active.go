@@ -114,7 +114,8 @@ func (a *active) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) erro
 
 // append makes blob durable. If it is large or the journal is full, it waits for bbolt. After wire.ErrNoSpace nothing was written.
 func (a *active) append(seq uint64, blob []byte) error {
-	if len(blob) >= directBytes {
+	// An empty journal takes even a large blob. Only a record there tells a start that a missing bbolt file was in use (orphan).
+	if len(blob) >= directBytes && a.backlog().cursor.Seq != 0 {
 		// If bbolt lacks space, the journal may still have room. The votes of many groups need that.
 		if err := a.feed(extras{blob: blob}); !errors.Is(err, wire.ErrNoSpace) {
 			return err

@@ -2,6 +2,8 @@ package logstore
 
 import (
 	"errors"
+	"os"
+	"path/filepath"
 	"syscall"
 	"testing"
 
@@ -34,5 +36,20 @@ func TestQuotaSparesTheVotesOfManyGroups(t *testing.T) {
 	wantEntries(t, s, 1)
 	if st, _ := s.State(groups); st.HardState != vote {
 		t.Errorf("the vote is lost: %+v", st)
+	}
+}
+
+// TestBboltMissingAfterLargeCommits: an edition has had only large commits. Its journal must still show that it was in use.
+func TestBboltMissingAfterLargeCommits(t *testing.T) {
+	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 4 << 20})
+	commit(t, s, create(1))
+	for i := range wire.Index(3) {
+		commit(t, s, appendUpdate(1, 1, entriesOf(i+1, 1, 1, directBytes)))
+	}
+	dir := killedAfter(t, s, 0)
+	must(t, os.Remove(filepath.Join(dir, firstFile)))
+	_, err := Open(Options{Dir: dir})
+	if _, is := errors.AsType[*CorruptionError](err); !is || findings(t, dir) == 0 {
+		t.Fatalf("opened with %v", err)
 	}
 }

@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Commit makes batch durable atomically, with one write and one fdatasync, and then visible. It keeps the batch's slices, so
-// entry data and member lists must not change afterwards.
+// Commit makes batch durable atomically, and then visible. That takes one write and one fdatasync, or two syncs for a large batch.
+// It keeps the batch's slices, so entry data and member lists must not change afterwards.
 //
 // After wire.ErrNoSpace or an *UpdateError, nothing was written and the store remains usable. After wire.ErrFenced, the outcome
 // is unknown and every later Commit fails; reads still work. A closed store returns ErrClosed.

@@ -1,7 +1,7 @@
 // Package logstore keeps the logs and hard states of all groups of a node in bbolt files.
 //
 // One Commit writes the updates of any number of groups as one value, a blob, to a journal, at the cost of one fdatasync.
-// bbolt gets the blobs in the background, many in one transaction. Truncation and
+// bbolt gets the blobs in the background, many in one transaction. A large blob goes straight to bbolt instead. Truncation and
 // compaction change an index in memory; no key is ever deleted. A bbolt file with its journal is an edition. One is
 // written at a time, each start begins a new one, and an old one is removed when it holds no live entry. See DESIGN.md.
 //

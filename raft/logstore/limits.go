@@ -23,7 +23,7 @@ const (
 	// defaultReserveBytes is the free space below which entries are refused: several commits at their worst, so
 	// that a commit that was begun does not meet ENOSPC, which would halt the store.
 	defaultReserveBytes = 64 << 20
-	// copiesPerBlob is how often a blob is written: to the journal and to bbolt.
+	// copiesPerBlob is how often a blob is written at most: to the journal and to bbolt.
 	copiesPerBlob = 2
 
 	// ownBucketBytes: blobs larger than this get a bucket, and so pages, of their own. bbolt keeps up to four large

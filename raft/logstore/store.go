@@ -79,9 +79,9 @@ func (o *Options) journalBytes() int64 {
 
 // Store is the log of all groups of a node. Commit belongs to one goroutine, everything else is safe for concurrent use.
 //
-// A commit must cost one sync however many groups it serves, and readers must not wait for it. So Commit appends one blob to the
-// journal of the active edition, and then updates an index in memory that says where each entry is. Readers look an entry up
-// under the index's lock and read the file without it.
+// The syncs of a commit must not grow with the groups that it serves, and readers must not wait for them. So Commit appends one
+// blob to the active edition, as a rule to its journal, and then updates an index in memory that says where each entry is. Readers
+// look an entry up under the index's lock and read the file without it.
 //
 // Invariants:
 //

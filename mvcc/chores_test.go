@@ -1,8 +1,11 @@
 package mvcc_test
 
 import (
+	"bytes"
+	"log/slog"
 	"os"
 	"runtime"
+	"strings"
 	"testing"
 
 	"flotilla/mvcc"
@@ -52,5 +55,27 @@ func TestRewriteDoesNotGatherWhatItCopies(t *testing.T) {
 	runtime.ReadMemStats(&after)
 	if allocated := after.TotalAlloc - before.TotalAlloc; r.fileSize() > wasteful/2 || allocated > keys*size/2 {
 		t.Errorf("the file went from %d to %d bytes, which took %d bytes of memory", wasteful, r.fileSize(), allocated)
+	}
+}
+
+func TestSweepOnAFullDiskWarnsOnce(t *testing.T) {
+	var log bytes.Buffer
+	free := int64(1 << 40)
+	r := start(t, mvcc.Options{
+		FlushBytes: 64 << 10, Logger: slog.New(slog.NewTextHandler(&log, nil)), FreeSpace: func(string) (int64, error) { return free, nil },
+	})
+	for i := range 1000 {
+		r.apply(put(i, 1000))
+	}
+	r.apply(compact(r.Summary().Revision))
+	must(t, r.Flush())
+	free = 0
+	r.tick(60 * mvcc.TicksPerSecond)
+	if n := strings.Count(log.String(), "cannot be written"); n != 1 {
+		t.Errorf("%d warnings in a minute, want 1", n)
+	}
+	free = 1 << 40
+	if r.tick(untilRest); !r.Swept() {
+		t.Error("the sweep does not go on")
 	}
 }

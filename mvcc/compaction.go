@@ -48,9 +48,11 @@ func (m *Machine) advanceSweep() error {
 	p, perTick := &m.plan, m.store.options.FlushBytes
 	for p.owed += perTick; p.owed > 0; {
 		work, err := m.sweepSlice(p.goal)
-		if p.owed -= max(work, perTick); err != nil {
+		if err != nil {
+			p.owed -= perTick // as it was, so that the next call tries again
 			return err
 		}
+		p.owed -= max(work, perTick)
 		crashpoint.Here(crashpoint.SweepCommitted)
 		if !m.view.Load().sweep.running {
 			p.sweep, p.owed = 0, 0

@@ -79,3 +79,33 @@ func TestSweepOnAFullDiskWarnsOnce(t *testing.T) {
 		t.Error("the sweep does not go on")
 	}
 }
+
+// The disk has room for the copy, and for much less than a slice on top.
+func TestRewriteNeedsRoomOnlyForItsCopy(t *testing.T) {
+	const keys, size, slice, reserve = 110, 10_000, 1 << 20, 48 << 20
+	disk := int64(1 << 40)
+	r := start(t, mvcc.Options{FlushBytes: slice, FreeSpace: func(dir string) (int64, error) { return disk - bytesIn(dir), nil }})
+	for i := range 3 * keys {
+		r.apply(put(i%keys, size))
+	}
+	r.apply(compact(r.Summary().Revision))
+	must(t, r.Flush())
+	for !r.Swept() {
+		must(t, r.SweepSlice())
+	}
+	wasteful := r.fileSize()
+	disk = wasteful + reserve + keys*size + slice/4
+	if r.tick(untilRest); r.fileSize() > wasteful/2 {
+		t.Errorf("the file went from %d to %d bytes", wasteful, r.fileSize())
+	}
+}
+
+func bytesIn(dir string) (n int64) {
+	files, _ := os.ReadDir(dir)
+	for _, f := range files {
+		if info, err := f.Info(); err == nil {
+			n += info.Size()
+		}
+	}
+	return n
+}

@@ -56,7 +56,7 @@ func (m *Machine) rewriteSlice() error {
 // advance copies one slice. After the last, r.next is nil.
 func (r *rewrite) advance(s *Store, from *tree.Reader) (err error) {
 	first, left := r.next, s.options.FlushBytes
-	if err := s.checkRoom(min(left, from.Stored.Live)); err != nil {
+	if err := s.checkRoom(min(left, max(0, from.Stored.Live-r.copy.Live))); err != nil {
 		return err
 	}
 	r.next = nil

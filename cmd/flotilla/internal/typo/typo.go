@@ -10,12 +10,19 @@ import (
 // shares a part with it, like --port and --base-port.
 func Nearest(given string, known []string) string {
 	slip := min(max(2, len(given)/3)+1, len(given)) // at least one letter must stay
-	// In three letters, two changes are a slip only if they keep the length, as when letters are swapped.
-	if word := closest(given, known, slip); word != "" && (len(given) > 3 || len(word) == len(given) || distance(given, word) == 1) {
+	likely := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return farFetched(given, k) })
+	if word := closest(given, likely, slip); word != "" {
 		return word
 	}
 	related := slices.DeleteFunc(slices.Clone(known), func(k string) bool { return !partOf(given, k) && !partOf(k, given) })
 	return closest(given, related, len(given)+maxWord)
+}
+
+// farFetched reports whether given is too short for its distance to word. In three letters, two changes are a slip only if
+// letters were swapped.
+func farFetched(given, word string) bool {
+	sorted := func(s string) []byte { return slices.Sorted(slices.Values([]byte(s))) }
+	return len(given) <= 3 && distance(given, word) > 1 && !slices.Equal(sorted(given), sorted(word))
 }
 
 // maxWord is longer than any command or flag.

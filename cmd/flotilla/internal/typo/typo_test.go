@@ -17,3 +17,13 @@ func TestNearest(t *testing.T) {
 		t.Errorf("of nothing: %q", got)
 	}
 }
+
+// Two changes in three letters are a slip only if the letters are the same. A word that is no slip hides none that is.
+func TestNearestToThreeLetters(t *testing.T) {
+	known := []string{"file", "del", "set", "man"}
+	for given, want := range map[string]string{"dle": "del", "sat": "set", "src": "", "run": ""} {
+		if got := Nearest(given, known); got != want {
+			t.Errorf("%q: %q, want %q", given, got, want)
+		}
+	}
+}

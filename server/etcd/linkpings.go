@@ -3,6 +3,7 @@ package etcd
 import (
 	"bytes"
 	"net"
+	"time"
 
 	"golang.org/x/net/http2"
 )
@@ -12,6 +13,9 @@ const (
 	// ackAfterBytes is how much is written to a client before its link ping is acknowledged. The client widens its windows only
 	// if more than 42 KiB arrive during one ping, so a shorter measurement would tell it nothing.
 	ackAfterBytes = 16 << 10
+	// longLink: a link ping that comes this long after the last write is acknowledged at once. The client takes the wait for part of
+	// the round trip, and widens no window until several more pings have corrected that. On a long link they take too long.
+	longLink = 10 * time.Millisecond
 )
 
 // linkPingAck is the HTTP/2 frame that acknowledges a link ping of grpc-go. Pings that test whether we are alive have other content.
@@ -28,6 +32,7 @@ var linkPingAck = []byte{0, 0, 8, byte(http2.FramePing), byte(http2.FlagPingAck)
 type linkPings struct {
 	net.Conn
 	written framePosition
+	wroteAt time.Time
 	// holding says that an acknowledgement waits, and since is the number of bytes that have passed it.
 	holding bool
 	since   int
@@ -35,7 +40,7 @@ type linkPings struct {
 
 func (c *linkPings) Write(p []byte) (int, error) {
 	between, kept := c.written.betweenFrames(), 0
-	if between && !c.holding && bytes.HasPrefix(p, linkPingAck) {
+	if between && !c.holding && bytes.HasPrefix(p, linkPingAck) && time.Since(c.wroteAt) < longLink {
 		c.holding, c.since, kept = true, 0, len(linkPingAck)
 	}
 	if p = p[kept:]; len(p) == 0 {
@@ -48,6 +53,7 @@ func (c *linkPings) Write(p []byte) (int, error) {
 		}
 	}
 	c.written.advance(p)
+	c.wroteAt = time.Now()
 	n, err := c.Conn.Write(p)
 	return kept + n, err
 }

@@ -6,8 +6,11 @@ import (
 	"net"
 	"slices"
 	"testing"
+	"time"
 
 	"golang.org/x/net/http2"
+
+	"flotilla/internal/testenv"
 )
 
 // recordingConn keeps what is written to it.
@@ -17,6 +20,11 @@ type recordingConn struct {
 }
 
 func (c *recordingConn) Write(p []byte) (int, error) { return c.sent.Write(p) }
+
+// justWritten returns a connection whose last write stays recent, however slowly the test runs.
+func justWritten(c net.Conn) *linkPings {
+	return &linkPings{Conn: c, wroteAt: time.Now().Add(time.Hour)}
+}
 
 func frameOf(kind http2.FrameType, flags http2.Flags, payload []byte) []byte {
 	n := len(payload)
@@ -55,7 +63,10 @@ func writeInPieces(t *testing.T, c net.Conn, rng *rand.Rand, unit []byte) {
 }
 
 func TestOnlyAnAcknowledgementChangesItsPlace(t *testing.T) {
-	t.Parallel()
+	testenv.Bubble(t, onlyAnAcknowledgementChangesItsPlace)
+}
+
+func onlyAnAcknowledgementChangesItsPlace(t *testing.T) {
 	for seed := range uint64(50) {
 		rng, client := rand.New(rand.NewPCG(seed, 0)), &recordingConn{}
 		c, owed, mostOwed := &linkPings{Conn: client}, 0, 0
@@ -86,7 +97,7 @@ func TestOtherPingsAreAcknowledgedAtOnce(t *testing.T) {
 	t.Parallel()
 	client := &recordingConn{}
 	ack := append(slices.Clone(linkPingAck[:frameHeaderBytes]), make([]byte, 8)...)
-	if _, err := (&linkPings{Conn: client}).Write(ack); err != nil || !bytes.Equal(client.sent.Bytes(), ack) {
+	if _, err := justWritten(client).Write(ack); err != nil || !bytes.Equal(client.sent.Bytes(), ack) {
 		t.Fatalf("the client got %x, error %v", client.sent.Bytes(), err)
 	}
 }
@@ -95,7 +106,7 @@ func TestAcknowledgementIsTakenFromTheFrontOfAWrite(t *testing.T) {
 	t.Parallel()
 	client, answer := &recordingConn{}, frameOf(http2.FrameData, 0, []byte("answer"))
 	both := slices.Concat(linkPingAck, answer)
-	if n, err := (&linkPings{Conn: client}).Write(both); n != len(both) || err != nil || !bytes.Equal(client.sent.Bytes(), answer) {
+	if n, err := justWritten(client).Write(both); n != len(both) || err != nil || !bytes.Equal(client.sent.Bytes(), answer) {
 		t.Fatalf("wrote %d of %d bytes, and the client got %x, error %v", n, len(both), client.sent.Bytes(), err)
 	}
 }

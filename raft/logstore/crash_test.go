@@ -3,6 +3,7 @@ package logstore_test
 import (
 	"bufio"
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -10,6 +11,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -181,6 +183,60 @@ func TestPowerCut(t *testing.T) {
 	checkFiles(t, dir)
 }
 
+// mixedBatch draws a batch of the model. If the step is marked L, it adds an entry that sends the commit straight to bbolt.
+func mixedBatch(m *logstoretest.Model, step int) []wire.LogUpdate {
+	const group = 9 // the model draws none of its updates
+	batch := m.Batch(5)
+	var u wire.LogUpdate
+	switch {
+	case step == 0:
+		u = made(group)
+	case mixedSteps[step] == 'L':
+		u = grow(group, wire.Index(strings.Count(mixedSteps[:step+1], "L")), logstore.DirectBytes)
+	default:
+		return batch
+	}
+	m.Apply(u)
+	return append(batch, u)
+}
+
+// mixedSteps has large commits after a backlog, after each other, before small ones, and on both sides of a rotation.
+const mixedSteps = "sssLLssLsLLLLLLLLLLsLssLs"
+
+// TestPowerCutAmongLargeCommits is TestPowerCut for commits that pass the journal by, and so leave gaps in its sequences.
+func TestPowerCutAmongLargeCommits(t *testing.T) {
+	dir, files, model := t.TempDir(), logstore.NewForgetfulFiles(), logstoretest.NewModel(3)
+	var cuts [][2]map[string][]byte
+	files.Synced = func(before, after map[string][]byte) { cuts = append(cuts, [2]map[string][]byte{before, after}) }
+	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 2 << 20}.WithFiles(files))
+	rng, direct := rand.New(rand.NewPCG(4, 4)), map[string]int{}
+	for step := range len(mixedSteps) {
+		path, journalled := s.ActivePath(), s.Stats().Journalled
+		do(t, s, mixedBatch(model, step)...)
+		s.Quiesce()
+		if s.ActivePath() == path && s.Stats().Journalled == journalled {
+			direct[path]++
+		}
+		if err := recoveredFrom(t, survivors(t, files, dir), step+1, step+1, mixedBatch); err != nil {
+			t.Fatalf("step %d, acknowledged: %v", step, err)
+		}
+		for i, c := range cuts {
+			for _, chance := range []*rand.Rand{rng, nil} {
+				if err := recoveredFrom(t, tear(chance, c[0], c[1]), step, step+1, mixedBatch); err != nil {
+					t.Fatalf("step %d, sync %d: %v", step, i, err)
+				}
+			}
+		}
+		cuts = nil
+	}
+	if found, err := s.Scrub(t.Context(), func(context.Context, int) error { return nil }); err != nil || found.Renewed || len(found.Damaged) > 0 {
+		t.Errorf("a scrub finds %+v, error %v", found, err)
+	}
+	if len(direct) < 2 {
+		t.Errorf("commits that went straight to bbolt, by file: %v", direct)
+	}
+}
+
 // TestKillBeforePowerCut: a process is killed after it has written the meta page of its last commit and before it has synced it.
 // Or the sync failed, and the system takes the page for written. The next process finds that commit in the page cache and acts
 // on it. So a later power cut must not take the commit away, or the node could vote twice in one term.
@@ -273,6 +329,11 @@ func tear(rng *rand.Rand, before, after map[string][]byte) map[string][]byte {
 
 // recovered opens the image and says whether it holds what the model had after least to most batches.
 func recovered(t *testing.T, image map[string][]byte, least, most int) error {
+	return recoveredFrom(t, image, least, most, func(m *logstoretest.Model, _ int) []wire.LogUpdate { return m.Batch(5) })
+}
+
+// recoveredFrom is recovered for a model whose batches come from draw.
+func recoveredFrom(t *testing.T, image map[string][]byte, least, most int, draw func(*logstoretest.Model, int) []wire.LogUpdate) error {
 	dir := t.TempDir()
 	for name, b := range image {
 		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
@@ -301,8 +362,8 @@ func recovered(t *testing.T, image map[string][]byte, least, most int) error {
 	if n < least || n > most {
 		return fmt.Errorf("%d commits, want %d to %d", n, least, most)
 	}
-	for range n {
-		m.Batch(5)
+	for step := range n {
+		draw(m, step)
 	}
 	return m.Diff(s, logstoretest.Strict)
 }

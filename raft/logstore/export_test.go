@@ -12,6 +12,9 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
+// DirectBytes is the size from which a commit goes straight to bbolt.
+const DirectBytes = directBytes
+
 // ForgetfulFiles is a directory that, at a power cut, forgets the names that were not synced, and the page of a file that was
 // not (Unsynced).
 type ForgetfulFiles struct {

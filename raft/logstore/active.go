@@ -113,9 +113,10 @@ func (a *active) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) erro
 }
 
 // append makes blob durable. If it is large or the journal is full, it waits for bbolt. After wire.ErrNoSpace nothing was written.
-func (a *active) append(seq uint64, blob []byte) error {
+// If leaving is set, a scrub may have found bbolt's tree damaged. A transaction could then halt the store, so size alone causes none.
+func (a *active) append(seq uint64, blob []byte, leaving bool) error {
 	// An empty journal takes even a large blob. Only a record there tells a start that a missing bbolt file was in use (orphan).
-	if len(blob) >= directBytes && a.backlog().cursor.Seq != 0 {
+	if len(blob) >= directBytes && !leaving && a.backlog().cursor.Seq != 0 {
 		// If bbolt lacks space, the journal may still have room. The votes of many groups need that.
 		if err := a.feed(extras{blob: blob}); !errors.Is(err, wire.ErrNoSpace) {
 			return err

@@ -199,7 +199,7 @@ func (s *Store) write(ed *edition) (err error) {
 		return &UpdateError{What: fmt.Sprintf("batch of more than %d bytes", maxBlobBytes)}
 	}
 	if ed == w.edition {
-		err = a.append(w.next, w.buf)
+		err = a.append(w.next, w.buf, s.house.renew)
 	} else {
 		err = a.begin(w.next, w.buf, func(tx *bolt.Tx) error { return s.writeState(tx, ed) })
 	}

@@ -4,11 +4,13 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"sync"
 	"syscall"
 	"testing"
 
 	bolt "go.etcd.io/bbolt"
 
+	"flotilla/raft/logstore/boltfile"
 	"flotilla/raft/wire"
 )
 
@@ -52,4 +54,43 @@ func TestBboltMissingAfterLargeCommits(t *testing.T) {
 	if _, is := errors.AsType[*CorruptionError](err); !is || findings(t, dir) == 0 {
 		t.Fatalf("opened with %v", err)
 	}
+}
+
+// gatedFiles has the creation of a file wait for gate.
+type gatedFiles struct {
+	osFiles
+	gate sync.Mutex
+}
+
+func (f *gatedFiles) open(path string, flag int) (*os.File, error) {
+	if flag&os.O_CREATE != 0 {
+		f.gate.Lock()
+		defer f.gate.Unlock()
+	}
+	return f.osFiles.open(path, flag)
+}
+
+// TestLargeCommitSparesADamagedTree: a scrub has found bbolt's tree damaged, and a large commit comes before the next file is ready.
+func TestLargeCommitSparesADamagedTree(t *testing.T) {
+	files := &gatedFiles{}
+	o := Options{Dir: t.TempDir(), files: files}
+	s := open(t, o)
+	commit(t, s, create(1))
+	must(t, s.Close())
+	s = open(t, o) // group 1 is now in the state records
+	commit(t, s, create(2), appendUpdate(2, 1, entriesOf(1, 1, 3, 1000)))
+	commit(t, s, wire.LogUpdate{Group: 2, Drop: true})
+	must(t, appendOne(s))
+	root, _ := BlobsRoot(t, s.ActivePath())
+	zeroAt(t, s, root, boltfile.PageSize)
+	files.gate.Lock()
+	res, scrubErr := s.Scrub(t.Context(), noPace)
+	err := s.Commit([]wire.LogUpdate{appendUpdate(1, 1, entriesOf(2, 1, 200, 1000))})
+	files.gate.Unlock()
+	if err != nil || scrubErr != nil || !res.Renewed {
+		t.Fatalf("the scrub: %+v, %v; the commit: %v", res, scrubErr, err)
+	}
+	s.Quiesce()
+	must(t, appendOne(s))
+	wantEntries(t, reopen(t, s), 202)
 }

@@ -228,6 +228,7 @@ type cluster struct {
 	starts   uint64
 	vet      func(command []byte) error
 	quickVet bool
+	mayRefer bool // GroupConfig.Referable
 }
 
 type node struct {
@@ -307,7 +308,7 @@ func (c *cluster) prepare(id wire.NodeID) *node {
 				m = own
 			}
 		}
-		if err := e.AddGroup(GroupConfig{ID: g, Machine: m, Vet: c.vet, QuickVet: c.quickVet}); err != nil {
+		if err := e.AddGroup(GroupConfig{ID: g, Machine: m, Vet: c.vet, QuickVet: c.quickVet, Referable: c.mayRefer}); err != nil {
 			c.t.Fatal(err)
 		}
 	}

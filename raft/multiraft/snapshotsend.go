@@ -34,7 +34,12 @@ func (w *worker) answerNeeds(g *group) {
 	if w.e.cfg.Courier == nil || w.e.cfg.Snapshots == nil {
 		return
 	}
-	for _, need := range needs {
+	term := g.core.Status().Term
+	for i, need := range needs {
+		// A postponed need may have outlasted its term, or have been named again.
+		if need.Term != term || slices.ContainsFunc(needs[i+1:], func(n raft.SnapshotNeed) bool { return n.Node == need.Node }) {
+			continue
+		}
 		state := w.e.readable(g.id, false)
 		if state.Index == 0 || state.Index < need.Index { // the newest was damaged, or a reference that has lapsed
 			if !g.snaps.making {
@@ -58,7 +63,7 @@ func (w *worker) answerNeeds(g *group) {
 // postpone keeps need until the snapshot that is being made is there. If the core had to name the follower again, the file of a
 // busy machine could be replaced each time before it does.
 func (s *snapshots) postpone(need raft.SnapshotNeed) {
-	if s.making && s.refers && !slices.ContainsFunc(s.needs, func(n raft.SnapshotNeed) bool { return n.Node == need.Node }) {
+	if s.making && s.referable {
 		s.needs = append(s.needs, need)
 	}
 }

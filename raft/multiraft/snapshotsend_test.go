@@ -3,6 +3,8 @@ package multiraft
 import (
 	"testing"
 	"time"
+
+	"flotilla/raft"
 )
 
 // While groups move in bulk, learners ask for every slot that becomes free. A voter that is behind must not wait for them all.
@@ -30,4 +32,54 @@ func TestVoterGetsItsSnapshotAmongLearners(t *testing.T) {
 		waitFor(t, "the voter's snapshot", func() bool { return behind.machines[1].restored() > 0 })
 		waitFor(t, "all slots for learners", func() bool { return learnersAsk() > 0 && e.sends.Load() == defaultSnapshotSends })
 	})
+}
+
+// References end with the process, so after a restart a leader has a shortened log and no snapshot at all.
+func TestTransferBeginsAsSoonAsTheFirstSnapshotIsMade(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withSnapshots(newCluster(t, 3, 1), 4000)
+		c.mayRefer = true
+		c.startAll()
+		defer c.killAll()
+		leader, behind := c.leaveBehind(t, 200)
+		time.Sleep(10 * time.Second)
+		if err := leader.snaps.Drop(1); err != nil {
+			t.Fatal(err)
+		}
+		c.net.isolate(behind.id, false)
+		waitFor(t, "a new snapshot", func() bool { _, made := leader.snaps.get(1); return made })
+		time.Sleep(time.Millisecond) // everybody comes to rest
+		if leader.runner.count() == 0 {
+			t.Error("the snapshot is there, but the follower waits until the core names it again")
+		}
+	})
+}
+
+// A postponed need may meet a new one for the same follower, or outlast its term. Neither may break the transfer.
+func TestOutdatedNeedBreaksNoTransfer(t *testing.T) {
+	for name, outdate := range map[string]func(raft.SnapshotNeed) []raft.SnapshotNeed{
+		"named again":        func(n raft.SnapshotNeed) []raft.SnapshotNeed { return []raft.SnapshotNeed{n, n} },
+		"of an earlier term": func(n raft.SnapshotNeed) []raft.SnapshotNeed { n.Term--; return []raft.SnapshotNeed{n} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c, leader, behind := newLagging(t)
+				defer c.killAll()
+				e, g := leader.engine, leader.engine.lookup(1)
+				leader.runner.time = time.Second
+				e.sends.Add(defaultSnapshotSends) // so that the follower goes on waiting
+				c.net.isolate(behind.id, false)
+				time.Sleep(10 * time.Second)
+				g.w.inbox.order(func(w *worker) {
+					e.sends.Add(-defaultSnapshotSends)
+					g.snaps.needs = outdate(raft.SnapshotNeed{Node: behind.id, Term: g.core.Status().Term, Index: leader.first(1) - 1})
+					w.activate(g)
+				})
+				waitFor(t, "the follower's snapshot", func() bool { return behind.machines[1].restored() > 0 })
+				if n := leader.runner.count(); n != 1 {
+					t.Errorf("it took %d transfers: %v", n, eventsOf[SnapshotSent](leader.events))
+				}
+			})
+		})
+	}
 }

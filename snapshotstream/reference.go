@@ -64,10 +64,15 @@ func (s *Store) refer(state State, source Source) {
 	s.prune(g, Kept)
 }
 
-// latestReference returns the newest reference of a group, or nil. It does not wait for the disk.
-func (s *Store) latestReference(id wire.GroupID) *reference {
-	if g := s.known(id); g != nil {
-		return g.latest.Load()
+// newestReference returns the newest snapshot of a group if that is a reference, and otherwise nil. A file is preferred to a reference
+// at the same index. It does not wait for the disk.
+func (s *Store) newestReference(id wire.GroupID) *reference {
+	g := s.known(id)
+	if g == nil {
+		return nil
+	}
+	if file, r := g.newest.Load(), g.latest.Load(); r != nil && (file == nil || file.Index < r.state.Index) {
+		return r
 	}
 	return nil
 }
@@ -113,7 +118,7 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 		r.outline.Store(o)
 	}
 	file := &referredFile{
-		outline: o, source: r.source, release: release,
+		outline: o, source: r.source, release: release, trailerAt: o.header.at(o.header.BodyLength),
 		lead: AppendHeader(nil, &o.header), trailer: appendTrailer(nil, o.header.BodyLength, o.sum),
 	}
 	return &Snapshot{s: s, g: s.group(r.state.Group), kept: &kept{header: o.header, readers: 1}, file: file, reference: r}, nil
@@ -149,6 +154,7 @@ type referredFile struct {
 	source        Source
 	release       func()
 	lead, trailer []byte // the file's first and last bytes
+	trailerAt     int64
 
 	mu      sync.Mutex
 	data    []byte // the piece that was read last
@@ -174,14 +180,13 @@ func (f *referredFile) ReadAt(p []byte, at int64) (n int, err error) {
 // from returns the file's bytes from a position to the end of the header, chunk or trailer there.
 func (f *referredFile) from(at int64) ([]byte, error) {
 	size, chunks := int64(f.header.ChunkSize), at-int64(len(f.lead))
-	trailerAt := int64(f.header.BodyLength) + (int64(f.header.BodyLength)+size-1)/size*ChunkLead
 	switch {
 	case chunks < 0:
 		return f.lead[at:], nil
-	case chunks >= trailerAt+TrailerSize:
+	case at >= f.trailerAt+TrailerSize:
 		return nil, io.EOF
-	case chunks >= trailerAt:
-		return f.trailer[chunks-trailerAt:], nil
+	case at >= f.trailerAt:
+		return f.trailer[at-f.trailerAt:], nil
 	}
 	if offset := uint64(chunks / (ChunkLead + size) * size); len(f.chunk) == 0 || f.chunkAt != offset {
 		if err := f.readChunk(offset); err != nil {

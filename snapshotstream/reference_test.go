@@ -163,3 +163,16 @@ func TestReferenceReplacesOlderFiles(t *testing.T) {
 	save(5)
 	expect(1)
 }
+
+func TestFileIsPreferredToAReferenceAtItsIndex(t *testing.T) {
+	for file, referred := range map[wire.Index]bool{8: true, 9: false, 10: false} {
+		s, _ := openShelf(t, 1<<40)
+		s.Refer(7, at(9), &pieces{lapsed: true}) // so that it removes no file
+		if err := s.Save(7, at(file), writes([]byte("state"))); err != nil {
+			t.Fatal(err)
+		}
+		if _, source := s.Referred(7); (source != nil) != referred {
+			t.Errorf("beside a file at %d, Referred returns %v", file, source)
+		}
+	}
+}

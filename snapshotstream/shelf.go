@@ -71,9 +71,10 @@ func (s *Shelf) Refer(g wire.GroupID, at wire.Snapshot, source Source) {
 	s.store.refer(s.stateOf(g, at), source)
 }
 
-// Referred returns what Refer was last given for group g. The Source is nil if there is none, and may have lapsed.
+// Referred returns what Refer was last given for group g, if that is newer than all its files. Otherwise the Source is nil. It may
+// have lapsed.
 func (s *Shelf) Referred(g wire.GroupID) (wire.Snapshot, Source) {
-	r := s.store.latestReference(g)
+	r := s.store.newestReference(g)
 	if r == nil {
 		return wire.Snapshot{}, nil
 	}

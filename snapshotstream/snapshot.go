@@ -39,11 +39,9 @@ func (s *Store) Open(id wire.GroupID, index wire.Index) (*Snapshot, error) {
 	return s.open(g, g.held[i])
 }
 
-// openNewest opens the newest snapshot of a group, if its index is least or higher. A file is preferred to a reference at the same
-// index. wait is that of OpenReferences.
+// openNewest opens the newest snapshot of a group, if its index is least or higher. wait is that of OpenReferences.
 func (s *Store) openNewest(id wire.GroupID, least wire.Index, wait func(bytes int) error) (*Snapshot, error) {
-	file, _ := s.Newest(id)
-	if r := s.latestReference(id); r != nil && r.state.Index >= least && r.state.Index > file.Index {
+	if r := s.newestReference(id); r != nil && r.state.Index >= least {
 		return s.openReference(r, wait)
 	}
 	g := s.group(id)

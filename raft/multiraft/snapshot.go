@@ -49,7 +49,7 @@ type snapshots struct {
 	log       logMarks   // how many bytes of log follow an index
 
 	// Transfers to followers (snapshotsend.go) and from the leader (snapshotinstall.go).
-	needs      []raft.SnapshotNeed // the followers that the core has named in this turn
+	needs      []raft.SnapshotNeed // the followers that the core has named in this turn, and the postponed ones
 	sends      []*snapshotSend     // one per follower at most; each holds back compaction
 	installing *installation       // nil unless an install is under way
 }
@@ -152,7 +152,7 @@ func (s *snapshots) refresh(e *Engine, g *group) {
 	}
 	file, bytes, _ := e.cfg.Snapshots.Newest(g.id)
 	s.newest, s.bytes, s.refers = file.Index, bytes, false
-	if at, source := e.referred(g.id); source != nil && at.Index > file.Index {
+	if at, source := e.referred(g.id); source != nil {
 		s.newest, s.bytes, s.refers = at.Index, source.Size(), true
 	}
 	if at := uint64(s.newest); g.snapshot.Swap(at) != at {

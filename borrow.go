@@ -72,12 +72,19 @@ func (l *loans) of(id GroupID) (borrowed *loan, found bool) {
 	return nil, found
 }
 
+// ownCopy returns the index of the newest snapshot of group id that has a file, or 0, and whether the log here continues from there.
+func (h *Host) ownCopy(id GroupID) (at Index, continued bool) {
+	file, _, _ := h.shelf.Newest(id)
+	first, _ := h.store.Bounds(id)
+	return file.Index, file.Index+1 >= first
+}
+
 // borrow stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
 func (h *Host) borrow(ctx context.Context, id GroupID) error {
-	first, _ := h.store.Bounds(id)
-	if here, _, ok := h.shelf.Newest(id); ok && here.Index+1 >= first { // it arrived after the last attempt had ended
+	if at, ok := h.ownCopy(id); ok && at > 0 { // it arrived after the last attempt had ended
 		return nil
 	}
+	first, _ := h.store.Bounds(id)
 	failures := []error{errors.New("no other replica has lent its state")}
 	for _, peer := range h.placed(id).Members.Members() {
 		if peer == h.identity.NodeID {
@@ -168,7 +175,7 @@ func (h *Host) lend(ctx context.Context, x *loan) error {
 	}
 	_, size, _ := h.shelf.Newest(x.group)
 	if _, source := h.shelf.Referred(x.group); source != nil {
-		size = max(size, source.Size())
+		size = source.Size()
 	}
 	patience += time.Duration(size/slowestSnapshot) * time.Second // the borrower verifies the whole at the end
 	defer h.loans.add(x)()

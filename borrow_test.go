@@ -199,10 +199,7 @@ func TestFewerVotersLoseNoKeyToOneRottenFile(t *testing.T) {
 			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 				k.awaitAllKeys(1, 2, 3)
 				k.stops[rotten]()
-				file := filepath.Join(k.dirOf(rotten), flotilla.KeyspaceDir, k.id.String()+".tree")
-				b, err := os.ReadFile(file)
-				check(t, err)
-				check(t, os.WriteFile(file, bytes.ReplaceAll(b, []byte("value 7 "), []byte("value 8 ")), 0o600))
+				rot(t, filepath.Join(k.dirOf(rotten), flotilla.KeyspaceDir, k.id.String()+".tree"))
 				k.start(rotten)
 				time.Sleep(10 * time.Second) // of fake time, until the restarted node is back in its groups
 				check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))

@@ -69,6 +69,7 @@ type Host struct {
 	checker   *crosscheck.Checker
 	restores  *restoreNotes
 	loans     loans
+	copies    copyChecks
 	bursts    eventlog.Bursts
 	events    fanout.Topic[Event]
 	views     fanout.Topic[*catalog.View]
@@ -240,7 +241,7 @@ func steps() []step {
 			close: func(h *Host, c ctx) error { return h.engine.Close(c) },
 			kill:  func(h *Host, _ ctx) error { h.engine.Kill(); return nil },
 		},
-		{name: "traffic", open: (*Host).startUp, close: func(h *Host, _ ctx) error { h.tasks.Wait(); return nil }},
+		{name: "traffic", open: (*Host).startUp, close: func(h *Host, _ ctx) error { h.tasks.Wait(); h.copies.close(); return nil }},
 	}
 }
 

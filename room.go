@@ -20,8 +20,6 @@ const (
 	// A keyspace gets an early snapshot if that saves minSaving bytes and 1/savingShare of its size.
 	minSaving   = 1 << 20
 	savingShare = 4
-	// The engine copies the state of a keyspace that has up to 1/copiedShare of Config.SnapshotThreshold.
-	copiedShare = 4
 	// A snapshot is awaited for snapshotPatience, and a second for each slowestSnapshot bytes. No further one is begun in a round
 	// that has lasted for snapshotPatience. So a stuck machine, or snapshots that find no room, hold up nothing else for long.
 	snapshotPatience = 2 * time.Second
@@ -100,7 +98,7 @@ func (h *Host) shrinkKeyspaces(ctx context.Context, sizes map[GroupID]int64) {
 		file, fileBytes, _ := h.shelf.Newest(id)
 		saving := fileBytes + h.store.LiveBytes(id)
 		// A reference takes no room, but replaces a file only if something has been applied since.
-		if s, _ := h.engine.GroupStatus(id); !h.mayRefer(id) || size <= h.cfg.SnapshotThreshold/copiedShare || s.Applied <= file.Index {
+		if s, _ := h.engine.GroupStatus(id); !h.engine.WouldRefer(id, size) || s.Applied <= file.Index {
 			saving -= size
 		}
 		if saving < max(minSaving, size/savingShare) {

@@ -17,7 +17,8 @@ type referable interface {
 	Source() snapshotstream.Source
 }
 
-// referenceStore is a SnapshotStore that also keeps references, as snapshotstream.Shelf does. Its Newest knows only of files.
+// referenceStore is a SnapshotStore that also keeps references, as snapshotstream.Shelf does. Its Newest knows only of files, and
+// its Referred only of a reference that is newer than those.
 type referenceStore interface {
 	Refer(g wire.GroupID, s wire.Snapshot, source snapshotstream.Source)
 	Referred(g wire.GroupID) (wire.Snapshot, snapshotstream.Source)
@@ -29,7 +30,7 @@ func (g *group) mayRefer(members *wire.Membership) bool {
 	return keeps && g.snaps.referable && len(members.Voters) > 1 && g.e.cfg.MayRefer != nil && g.e.cfg.MayRefer(g.id)
 }
 
-// referred returns the newest reference of group id. The Source is nil without one.
+// referred returns the newest snapshot of group id if that is a reference. Otherwise the Source is nil.
 func (e *Engine) referred(id wire.GroupID) (wire.Snapshot, snapshotstream.Source) {
 	if store, ok := e.cfg.Snapshots.(referenceStore); ok {
 		return store.Referred(id)
@@ -44,14 +45,23 @@ func (e *Engine) readable(id wire.GroupID, fileOnly bool) wire.Snapshot {
 	if !ok {
 		file = wire.Snapshot{}
 	}
-	if s, source := e.referred(id); !fileOnly && source != nil && s.Index > file.Index && !source.Lapsed() {
+	if s, source := e.referred(id); !fileOnly && source != nil && !source.Lapsed() {
 		return s
 	}
 	return file
 }
 
-// refer has a reference to frozen stored if the state is large, and reports whether it will be. A small state is copied, because
-// that costs little beside the log that led to it and lets the replica mend itself.
+// small reports whether a state of size bytes is always copied. That costs little beside the log that led to it, and lets the
+// replica mend itself.
+func (e *Engine) small(size int64) bool { return size <= e.cfg.SnapshotBytes/stateShare }
+
+// WouldRefer reports whether MakeAnySnapshot would now make a reference for group id, and so take no room, if its state has size bytes.
+func (e *Engine) WouldRefer(id wire.GroupID, size int64) bool {
+	g := e.lookup(id)
+	return g != nil && !e.small(size) && g.mayRefer(&g.view.Load().members)
+}
+
+// refer has a reference to frozen stored if the state is large, and reports whether it will be.
 //
 // The only work for the disk is to remove older files, so the remover does it, and no copy of another group is waited for.
 func (e *Engine) refer(g *group, state wire.Snapshot, frozen Frozen) bool {
@@ -60,7 +70,7 @@ func (e *Engine) refer(g *group, state wire.Snapshot, frozen Frozen) bool {
 		return false
 	}
 	source := r.Source()
-	if source.Size() <= e.cfg.SnapshotBytes/stateShare {
+	if e.small(source.Size()) {
 		return false
 	}
 	e.remover.put(errand{

@@ -38,11 +38,14 @@ func TestSourceLastsUntilItsFileIsReplaced(t *testing.T) {
 		r.apply(put(i%20, 100_000))
 	}
 	r.apply(compact(30)) // not swept yet, so pieces have records to leave out
-	want, s := r.state(), r.source()
+	want, size, s := r.state(), r.Summary().Size, r.source()
 	expect := func(when string) {
 		t.Helper()
 		if got, pieces, err := readPieces(s); err != nil || pieces < 6 || !bytes.Equal(got, want) {
 			t.Fatalf("%s: %d bytes in %d pieces, want the %d of the state: %v", when, len(got), pieces, len(want), err)
+		}
+		if s.Size() != size {
+			t.Errorf("%s: the size is %d, and was %d", when, s.Size(), size)
 		}
 	}
 	r.apply(put("later", 1))
@@ -79,5 +82,22 @@ func TestDamageInASourceEndsItsMachine(t *testing.T) {
 	defer release()
 	if _, _, err := readPieces(s); !errors.Is(err, flotilla.ErrDamaged) || !s.Lapsed() {
 		t.Errorf("reading says %v; lapsed %v", err, s.Lapsed())
+	}
+}
+
+func TestSourceOfAnIdleMachineOpensItsFileOnlyWhileHeld(t *testing.T) {
+	r := start(t, mvcc.Options{})
+	r.apply(put("k", 1))
+	s := r.source()
+	r.tick(10 * mvcc.TicksPerSecond) // closes the file
+	release, err := s.Hold()
+	must(t, err)
+	release()
+	if open := r.store.Load()[0]; open != 0 {
+		t.Fatalf("%d files stay open", open)
+	}
+	must(t, os.Remove(r.path()))
+	if _, err := s.Hold(); !errors.Is(err, flotilla.ErrDamaged) || !s.Lapsed() {
+		t.Errorf("without the file, Hold says %v; lapsed %v", err, s.Lapsed())
 	}
 }

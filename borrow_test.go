@@ -154,6 +154,9 @@ func TestStateIsBorrowedFromAReplicaThatHasEnough(t *testing.T) {
 		if s, _ := k.hosts[2].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 			t.Errorf("without a peer that has enough, the replica says: %v", s.Err)
 		}
+		if sound, lost := k.hosts[1].Stateless(k.id), k.hosts[2].Stateless(k.id); sound || !lost {
+			t.Errorf("the steward takes the sound replica for stateless: %v; the other one: %v", sound, lost)
+		}
 		k.start(3)
 		k.awaitAllKeys(1, 2, 3)
 		k.expectMembers(before)

@@ -39,3 +39,9 @@ func (h *Host) ResetKey() ([32]byte, error) { return h.resetKey() }
 
 // Quarantine takes a replica out of service for a cause that the node does not mend, such as a command that it does not know.
 func (h *Host) Quarantine(id GroupID, cause error) { h.quarantine(id, cause) }
+
+// Stateless reports whether the steward is told that the replica of group id waits for the state of a peer.
+func (h *Host) Stateless(id GroupID) bool {
+	r, _ := stewardHost{h}.Replica(id)
+	return r.Stateless
+}

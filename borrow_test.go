@@ -154,6 +154,9 @@ func TestStateIsBorrowedFromAReplicaThatHasEnough(t *testing.T) {
 		if s, _ := k.hosts[2].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 			t.Errorf("without a peer that has enough, the replica says: %v", s.Err)
 		}
+		if sound, lost := k.hosts[1].Stateless(k.id), k.hosts[2].Stateless(k.id); sound || !lost {
+			t.Errorf("the steward takes the sound replica for stateless: %v; the other one: %v", sound, lost)
+		}
 		k.start(3)
 		k.awaitAllKeys(1, 2, 3)
 		k.expectMembers(before)
@@ -199,10 +202,7 @@ func TestFewerVotersLoseNoKeyToOneRottenFile(t *testing.T) {
 			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 				k.awaitAllKeys(1, 2, 3)
 				k.stops[rotten]()
-				file := filepath.Join(k.dirOf(rotten), flotilla.KeyspaceDir, k.id.String()+".tree")
-				b, err := os.ReadFile(file)
-				check(t, err)
-				check(t, os.WriteFile(file, bytes.ReplaceAll(b, []byte("value 7 "), []byte("value 8 ")), 0o600))
+				rot(t, filepath.Join(k.dirOf(rotten), flotilla.KeyspaceDir, k.id.String()+".tree"))
 				k.start(rotten)
 				time.Sleep(10 * time.Second) // of fake time, until the restarted node is back in its groups
 				check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))

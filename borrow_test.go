@@ -257,3 +257,35 @@ func TestExportDoesNotBeginAgainAfterItHasWritten(t *testing.T) {
 		}
 	})
 }
+
+// Nothing that a node waits for can mend such a keyspace, and its other tenants must not lose the node over it.
+func TestKeyspaceThatIsLostEverywhereHoldsUpNothing(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		k.lose(1, 2, 3)
+		time.Sleep(time.Minute) // of fake time
+		for id, h := range k.hosts {
+			if s, _ := h.Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
+				t.Fatalf("the replica of node %d says: %v", id, s.Err)
+			}
+			if missing := h.Health().Rebuilding; len(missing) > 0 {
+				t.Errorf("node %d is not ready because of groups %v", id, missing)
+			}
+		}
+		check(t, k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a"))
+	})
+}
+
+// The node that is down could lend its state, and the keyspace would then take writes again.
+func TestKeyspaceThatMayYetBeMendedIsDeletedOnlyByForce(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		k.stops[3]()
+		k.lose(1, 2)
+		time.Sleep(time.Minute) // of fake time, until group 0 has a leader again
+		if err := k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "--unsafe-force") {
+			t.Errorf("the deletion ends with: %v", err)
+		}
+		k.start(3)
+	})
+}

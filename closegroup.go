@@ -2,6 +2,7 @@ package flotilla
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -24,6 +25,9 @@ func (h *Host) serveClose(ctx context.Context, _ NodeID, request []byte) ([]byte
 		return nil, &Error{Code: CodeBadRequest, Group: id, Cause: err}
 	}
 	err := h.engine.CloseGroup(ctx, id)
+	if errors.Is(err, multiraft.ErrNoState) {
+		return nil, &Error{Code: wire.CodeNotApplied, Group: id, Detail: "the replica waits for the state of a peer"}
+	}
 	if multiraft.Passing(err) && CodeOf(err) == CodeQuarantined { // that code would say that the replica stays out of service
 		return nil, &Error{Code: CodeStorage, Group: id, Detail: "the replica is being reopened"}
 	}
@@ -34,7 +38,8 @@ func (h *Host) serveClose(ctx context.Context, _ NodeID, request []byte) ([]byte
 //
 // A leader of an earlier version cannot close its group, so it is asked to hand over to a voter that can. If there is none, the group
 // is deleted unclosed once that leader has kept its place for an election timeout, which shows that it has a majority.
-// A group is also deleted unclosed if so many voters are out of service for good that the others are no majority.
+// A group is also deleted unclosed if so many voters are out of service for good that the others are no majority, or if
+// no member has a state left to lend.
 func (h *Host) closeGroup(ctx context.Context, id GroupID) error {
 	patience := closeElections * h.cfg.ElectionTimeout
 	if deadline, ok := ctx.Deadline(); ok {
@@ -72,10 +77,12 @@ func (h *Host) closeGroup(ctx context.Context, id GroupID) error {
 // closeRound is what the members of a group have answered to a request to close it.
 type closeRound struct {
 	closed bool
-	// dead says that the voters which are out of service leave no majority.
+	// dead says that the voters which are out of service leave no majority, or that no member is left to mend the others.
 	dead bool
 	// out is the member that has answered so, in the answer of a single one.
 	out NodeID
+	// stateless says, in the answer of a single member, that it is out of service until a peer lends it a state.
+	stateless bool
 	// doubt says that a request has an unknown outcome.
 	doubt bool
 	// oldLeader leads the group but cannot close it. able is a voter that could if it led.
@@ -99,6 +106,8 @@ func (h *Host) askToClose(ctx context.Context, id GroupID) (round closeRound) {
 				cancel()
 			case code == CodeQuarantined:
 				a.out = node
+			case code == wire.CodeNotApplied:
+				a.stateless = true
 			case code == CodeUnknownOutcome:
 				a.doubt = true
 			case code == CodeNotLeader && placed.Members.IsVoter(node):
@@ -109,7 +118,7 @@ func (h *Host) askToClose(ctx context.Context, id GroupID) (round closeRound) {
 			answers <- a
 		}()
 	}
-	voters, out := placed.Members.Voters, 0
+	voters, out, stateless := placed.Members.Voters, 0, 0
 	for range members {
 		a := <-answers
 		round.closed, round.doubt = round.closed || a.closed, round.doubt || a.doubt
@@ -117,9 +126,12 @@ func (h *Host) askToClose(ctx context.Context, id GroupID) (round closeRound) {
 		if slices.Contains(voters, a.out) {
 			out++
 		}
+		if a.stateless {
+			stateless++
+		}
 	}
 	// The catalog learns late of a change of the voters, so none may be under way.
 	settled := !placed.Members.Joint() && slices.Equal(slices.Sorted(slices.Values(voters)), slices.Sorted(slices.Values(placed.Voters)))
-	round.dead = out > 0 && (out == len(members) || settled && 2*out >= len(voters))
+	round.dead = out+stateless > 0 && out+stateless == len(members) || out > 0 && settled && 2*out >= len(voters)
 	return round
 }

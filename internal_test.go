@@ -86,6 +86,7 @@ func firstStart(t *testing.T, dir string) {
 func TestMissingVotes(t *testing.T) {
 	voters := func(ids ...NodeID) wire.Membership { return wire.Membership{Voters: ids} }
 	all, added := voters(1, 2, 3), []catalog.Since{{Node: 1, Index: 10}}
+	keyspace := catalog.Group{Kind: catalog.KeyspaceKind, Members: all}
 	for name, c := range map[string]struct {
 		group            catalog.Group
 		replica          GroupStatus
@@ -103,12 +104,16 @@ func TestMissingVotes(t *testing.T) {
 		"damaged":              {group: catalog.Group{Members: all}, replica: GroupStatus{Err: snapshotstream.ErrCorrupt}, missing: true},
 		"damaged only copy":    {group: catalog.Group{Members: voters(1)}, replica: GroupStatus{Err: snapshotstream.ErrCorrupt}},
 		"machine failed":       {group: catalog.Group{Members: all, Since: added}, replica: GroupStatus{Err: errors.New("panic")}},
+		"keyspace may elect":   {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 50}, missing: true},
+		"keyspace goes on":     {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 51, LeftBehind: true}, missing: true},
+		"keyspace is lost":     {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 51}},
+		"keyspace is damaged":  {group: keyspace, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}},
 	} {
 		c.group.Voters = all.Voters
 		var view catalog.View
 		view.Identity.NodeID, view.Groups = 1, []catalog.Group{c.group}
 		held := map[GroupID]bool{}
-		count := voteCount{view: &catalog.View{}, held: held}
+		count := voteCount{view: &catalog.View{}, held: held, stoppedTicks: 50}
 		missing := count.update(&view, nil, func(GroupID) (GroupStatus, bool) { return c.replica, true }, c.newHere)
 		if (len(missing) > 0) != c.missing || held[0] != (c.missing || c.group.Members.IsVoter(1)) {
 			t.Errorf("%s: missing %v, held %v", name, missing, held)

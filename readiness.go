@@ -10,8 +10,13 @@ import (
 	"flotilla/raft/multiraft"
 )
 
-// remindEvery is how often the log repeats which groups keep a node from being ready.
-const remindEvery = 30 * time.Second
+const (
+	// remindEvery is how often the log repeats which groups keep a node from being ready.
+	remindEvery = 30 * time.Second
+	// stoppedElections is after how many election timeouts a replica that is out of service and hears no leader takes its group for
+	// stopped. The other voters have had time to elect one by then.
+	stoppedElections = 5
+)
 
 // watchReadiness lets the node serve, closes h.ready when no vote is missing, and keeps h.missingVotes up to date until the node closes.
 //
@@ -21,7 +26,7 @@ func (h *Host) watchReadiness() {
 	look := time.NewTicker(h.cfg.Heartbeat)
 	defer look.Stop()
 	ready, reminded := false, time.Now()
-	votes := voteCount{view: &catalog.View{}, held: map[GroupID]bool{}}
+	votes := voteCount{view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * int(h.cfg.ElectionTimeout/h.cfg.Heartbeat)}
 	for feed := h.engine.Follow(); ; {
 		missing := votes.update(h.catalog.View(), feed.Take(), h.engine.GroupStatus, ready)
 		h.missingVotes.Store(&missing)
@@ -51,6 +56,8 @@ type voteCount struct {
 	view  *catalog.View
 	held  map[GroupID]bool // the node holds or owes a vote
 	again []GroupID
+	// stoppedTicks is stoppedElections in ticks.
+	stoppedTicks int
 }
 
 // update returns the groups whose vote is missing. changed are those whose replica has changed since the last call. A ready node owes
@@ -64,7 +71,7 @@ func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(Gro
 	c.view, c.again = view, nil
 	for g := range view.Only(slices.Compact(ids)).Live() {
 		replica, _ := local(g.ID)
-		lacks := lacksVote(view, g, &replica)
+		lacks := lacksVote(view, g, &replica) && !c.stopped(g, &replica)
 		if lacks || replica.Err != nil { // it may turn out to be damaged later
 			c.again = append(c.again, g.ID)
 		}
@@ -76,6 +83,14 @@ func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(Gro
 		}
 	}
 	return missing
+}
+
+// stopped reports whether g is a keyspace that is out of service here and does not go on elsewhere either. Stopping another node
+// costs it no majority. Its other nodes are probably in the same state, and if they all turned unready, one tenant's loss would take
+// the cluster from all others.
+func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
+	return g.Kind == catalog.KeyspaceKind && g.Members.IsVoter(c.view.Identity.NodeID) &&
+		replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks
 }
 
 // lacksVote reports whether g is a vote short until the replica on view's node has been made and has caught up.

@@ -149,7 +149,8 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 		err := h.borrow(ctx, id)
 		if giveUp = giveUp && err != nil && h.ledElsewhere(ctx, id); err != nil && !giveUp {
 			if ctx.Err() == nil {
-				h.log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err, "next", "start the group's other nodes")
+				h.log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
+					"next", "start the keyspace's other nodes; if all run and none can lend a state, use `flotilla keyspace restore`")
 			}
 			return
 		}

@@ -1,12 +1,14 @@
 package keyspaces
 
 import (
+	"errors"
 	"sync"
 	"time"
 
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/mvcc"
+	"flotilla/raft/multiraft"
 )
 
 // rateSeconds is the number of whole seconds over which writes are averaged.
@@ -28,6 +30,9 @@ func (n *Node) Figures() []protocol.KeyspaceStatus {
 		}
 		machine := n.store.Lookup(k.Group)
 		if machine == nil {
+			continue
+		}
+		if replica, _ := n.host.Replica(k.Group); errors.Is(replica.Err, multiraft.ErrNoState) { // its machine is empty
 			continue
 		}
 		s := machine.Summary()

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -206,7 +207,7 @@ func (m *merger) judgeReplicas() {
 // judgeMajorities finds the groups that no waiting mends: only a leader can replace a replica, and too few are left to elect one.
 // The replicas of a failed node do not count, because they return with its restart.
 func (m *merger) judgeMajorities() {
-	var lost []wire.GroupID
+	var lost, keyspaces []wire.GroupID
 	for _, g := range m.view.Groups {
 		out := 0
 		for _, r := range g.Replicas {
@@ -214,14 +215,21 @@ func (m *merger) judgeMajorities() {
 				out++
 			}
 		}
-		if out > 0 && 2*out >= len(g.Voters) {
+		switch {
+		case out == 0 || 2*out < len(g.Voters):
+		case g.Kind == catalog.KeyspaceKind:
+			keyspaces = append(keyspaces, g.ID)
+		default:
 			lost = append(lost, g.ID)
 		}
 	}
-	if len(lost) > 0 {
+	wayOut := "stop all nodes and use `flotilla offline save` (docs/recovery.md, \"A majority is gone\")"
+	if len(lost) == 0 { // the other tenants need not be stopped
+		wayOut = "use `flotilla keyspace restore`, then delete the keyspace that it has replaced; without a backup, " + wayOut
+	}
+	if lost = append(lost, keyspaces...); len(lost) > 0 {
 		m.find(protocol.LevelOutage, "majority_out_of_service", "no majority is left to repair the replicas that are out of service in "+Names("group", lost),
-			"if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: "+
-				"stop all nodes and use `flotilla offline save` (docs/recovery.md, \"A majority is gone\")")
+			"if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: "+wayOut)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 )
 
@@ -13,6 +14,19 @@ func TestDamagedMajorityIsToldTheWayOut(t *testing.T) {
 	w.ail(3, 3, protocol.ReplicaOutOfService)
 	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Text, "group 1") ||
 		!strings.Contains(f.Next, "flotilla offline save") || len(f.Next) > protocol.MaxTextBytes {
+		t.Errorf("the first finding is %+v", f)
+	}
+}
+
+func TestDamagedKeyspaceIsToldToRestore(t *testing.T) {
+	w := healthy(1)
+	for at := range w {
+		w.group(at).Kind = catalog.KeyspaceKind
+	}
+	w.ail(2, 2, protocol.ReplicaOutOfService)
+	w.ail(3, 3, protocol.ReplicaOutOfService)
+	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.Contains(f.Next, "flotilla keyspace restore") ||
+		len(f.Next) > protocol.MaxTextBytes {
 		t.Errorf("the first finding is %+v", f)
 	}
 }

@@ -45,6 +45,13 @@ type loan struct {
 type loans struct {
 	mu  sync.Mutex
 	all []*loan
+	// unlent has the groups for which every peer was asked in vain, until one offers a snapshot.
+	unlent sync.Map
+}
+
+func (l *loans) refused(id GroupID) bool {
+	_, found := l.unlent.Load(id)
+	return found
 }
 
 // add lists x until end is called.
@@ -97,6 +104,7 @@ func (h *Host) borrow(ctx context.Context, id GroupID) error {
 		}
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
+	h.loans.unlent.Store(id, nil)
 	return errors.Join(failures...)
 }
 
@@ -129,6 +137,7 @@ func (h *Host) ledElsewhere(ctx context.Context, id GroupID) bool {
 func (h *Host) offerSnapshot(ctx context.Context, m wire.Message) error {
 	if x, _ := h.loans.of(m.Group); x != nil && x.peer == m.From && m.Index >= x.least {
 		if s, _ := h.engine.GroupStatus(m.Group); errors.Is(s.Err, multiraft.ErrNoState) {
+			h.loans.unlent.Delete(m.Group)
 			return nil
 		}
 	}

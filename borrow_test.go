@@ -289,3 +289,25 @@ func TestKeyspaceThatMayYetBeMendedIsDeletedOnlyByForce(t *testing.T) {
 		k.start(3)
 	})
 }
+
+// Ready allows an operator to take the next node away, and that one may have the last sound copy.
+func TestNodeIsUnreadyWhileAPeerLendsItAState(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		for i := range 8 {
+			_, err := propose(k.hosts[2], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("ballast", i), strings.Repeat("b", 1<<20))))
+			check(t, err)
+		}
+		k.awaitAllKeys(1, 2, 3)
+		k.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold, cfg.SnapshotRate = 4<<10, 64<<10 }
+		k.stops[3]()
+		k.start(3)
+		k.lose(1, 2)
+		time.Sleep(20 * time.Second) // of fake time: the keyspace has long had no leader, and the transfer goes on
+		if s, _ := k.hosts[1].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
+			t.Fatalf("the transfer is over too soon: %v", s.Err)
+		}
+		if !slices.Contains(k.hosts[1].Health().Rebuilding, k.id) {
+			t.Error("node 1 is ready, though only node 3 has the keyspace")
+		}
+	})
+}

@@ -107,13 +107,13 @@ func TestMissingVotes(t *testing.T) {
 		"keyspace may elect":   {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 50}, missing: true},
 		"keyspace goes on":     {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 51, LeftBehind: true}, missing: true},
 		"keyspace is lost":     {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 51}},
-		"keyspace is damaged":  {group: keyspace, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}},
+		"keyspace is damaged":  {group: keyspace, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}, missing: true},
 	} {
 		c.group.Voters = all.Voters
 		var view catalog.View
 		view.Identity.NodeID, view.Groups = 1, []catalog.Group{c.group}
 		held := map[GroupID]bool{}
-		count := voteCount{view: &catalog.View{}, held: held, stoppedTicks: 50}
+		count := voteCount{view: &catalog.View{}, held: held, stoppedTicks: 50, unlent: func(GroupID) bool { return true }}
 		missing := count.update(&view, nil, func(GroupID) (GroupStatus, bool) { return c.replica, true }, c.newHere)
 		if (len(missing) > 0) != c.missing || held[0] != (c.missing || c.group.Members.IsVoter(1)) {
 			t.Errorf("%s: missing %v, held %v", name, missing, held)

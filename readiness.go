@@ -1,6 +1,7 @@
 package flotilla
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -27,6 +28,7 @@ func (h *Host) watchReadiness() {
 	defer look.Stop()
 	ready, reminded := false, time.Now()
 	votes := voteCount{view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * int(h.cfg.ElectionTimeout/h.cfg.Heartbeat)}
+	votes.unlent = h.loans.refused
 	for feed := h.engine.Follow(); ; {
 		missing := votes.update(h.catalog.View(), feed.Take(), h.engine.GroupStatus, ready)
 		h.missingVotes.Store(&missing)
@@ -58,6 +60,8 @@ type voteCount struct {
 	again []GroupID
 	// stoppedTicks is stoppedElections in ticks.
 	stoppedTicks int
+	// unlent reports whether no peer has lent a group's state when all were last asked.
+	unlent func(GroupID) bool
 }
 
 // update returns the groups whose vote is missing. changed are those whose replica has changed since the last call. A ready node owes
@@ -85,12 +89,12 @@ func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(Gro
 	return missing
 }
 
-// stopped reports whether g is a keyspace that is out of service here and does not go on elsewhere either. Stopping another node
-// costs it no majority. Its other nodes are probably in the same state, and if they all turned unready, one tenant's loss would take
-// the cluster from all others.
+// stopped reports whether g is a keyspace that has lost its state here, finds no peer to lend one, and does not go on elsewhere
+// either. Its other nodes are probably in the same state, and if they all turned unready, one tenant's loss would take the cluster
+// from all others.
 func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
-	return g.Kind == catalog.KeyspaceKind && g.Members.IsVoter(c.view.Identity.NodeID) &&
-		replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks
+	return g.Members.IsVoter(c.view.Identity.NodeID) && errors.Is(replica.Err, multiraft.ErrNoState) &&
+		!replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks && c.unlent(g.ID)
 }
 
 // lacksVote reports whether g is a vote short until the replica on view's node has been made and has caught up.

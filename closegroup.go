@@ -26,7 +26,7 @@ func (h *Host) serveClose(ctx context.Context, _ NodeID, request []byte) ([]byte
 	}
 	err := h.engine.CloseGroup(ctx, id)
 	if errors.Is(err, multiraft.ErrNoState) {
-		return nil, &Error{Code: wire.CodeNotApplied, Group: id, Detail: "the replica waits for the state of a peer"}
+		return nil, &Error{Code: CodeConflict, Group: id, Detail: "the replica waits for the state of a peer"}
 	}
 	if multiraft.Passing(err) && CodeOf(err) == CodeQuarantined { // that code would say that the replica stays out of service
 		return nil, &Error{Code: CodeStorage, Group: id, Detail: "the replica is being reopened"}
@@ -106,7 +106,7 @@ func (h *Host) askToClose(ctx context.Context, id GroupID) (round closeRound) {
 				cancel()
 			case code == CodeQuarantined:
 				a.out = node
-			case code == wire.CodeNotApplied:
+			case code == CodeConflict: // no proposal ends with that
 				a.stateless = true
 			case code == CodeUnknownOutcome:
 				a.doubt = true

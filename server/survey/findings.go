@@ -224,12 +224,13 @@ func (m *merger) judgeMajorities() {
 		}
 	}
 	wayOut := "stop all nodes and use `flotilla offline save` (docs/recovery.md, \"A majority is gone\")"
-	if len(lost) == 0 { // the other tenants need not be stopped
-		wayOut = "use `flotilla keyspace restore`, then delete the keyspace that it has replaced; without a backup, " + wayOut
+	next := "if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " + wayOut
+	if len(lost) == 0 { // one sound replica may mend the others, and the other tenants need not be stopped
+		next = "start their nodes that are down, and let transfers end; if that mends nothing, use `flotilla keyspace restore`, " +
+			"then delete the keyspace that it has replaced; without a backup, " + wayOut
 	}
 	if lost = append(lost, keyspaces...); len(lost) > 0 {
-		m.find(protocol.LevelOutage, "majority_out_of_service", "no majority is left to repair the replicas that are out of service in "+Names("group", lost),
-			"if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: "+wayOut)
+		m.find(protocol.LevelOutage, "majority_out_of_service", "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
 	}
 }
 

@@ -49,7 +49,7 @@ type loans struct {
 	unlent sync.Map
 }
 
-func (l *loans) refused(id GroupID) bool {
+func (l *loans) isUnlent(id GroupID) bool {
 	_, found := l.unlent.Load(id)
 	return found
 }

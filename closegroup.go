@@ -132,6 +132,8 @@ func (h *Host) askToClose(ctx context.Context, id GroupID) (round closeRound) {
 	}
 	// The catalog learns late of a change of the voters, so none may be under way.
 	settled := !placed.Members.Joint() && slices.Equal(slices.Sorted(slices.Values(voters)), slices.Sorted(slices.Values(placed.Voters)))
-	round.dead = out+stateless > 0 && out+stateless == len(members) || out > 0 && settled && 2*out >= len(voters)
+	noneServes := len(members) > 0 && out+stateless == len(members)
+	noMajority := out > 0 && settled && 2*out >= len(voters)
+	round.dead = noneServes || noMajority
 	return round
 }

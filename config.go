@@ -282,3 +282,6 @@ func guarded[T any](fallback T, f func() T) T {
 	_ = guard.Call(func() error { result = f(); return nil }) // there is no log to report it to
 	return result
 }
+
+// electionTicks is the election timeout in the unit of GroupStatus.SteadyTicks.
+func (c *Config) electionTicks() int { return int(c.ElectionTimeout / c.Heartbeat) }

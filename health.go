@@ -54,7 +54,7 @@ func (h *Host) Health() Health {
 	if missing := h.missingVotes.Load(); missing != nil {
 		health.Rebuilding = slices.Clone(*missing)
 	}
-	limit := leaderlessElections * int(h.cfg.ElectionTimeout/h.cfg.Heartbeat)
+	limit := leaderlessElections * h.cfg.electionTicks()
 	view := h.catalog.View()
 	for _, s := range h.engine.Awake() {
 		if g, _ := view.FindGroup(s.ID); g.Hosted(h.identity.NodeID) && s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > limit {

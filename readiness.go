@@ -27,8 +27,9 @@ func (h *Host) watchReadiness() {
 	look := time.NewTicker(h.cfg.Heartbeat)
 	defer look.Stop()
 	ready, reminded := false, time.Now()
-	votes := voteCount{view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * int(h.cfg.ElectionTimeout/h.cfg.Heartbeat)}
-	votes.unlent = h.loans.refused
+	votes := voteCount{
+		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), unlent: h.loans.isUnlent,
+	}
 	for feed := h.engine.Follow(); ; {
 		missing := votes.update(h.catalog.View(), feed.Take(), h.engine.GroupStatus, ready)
 		h.missingVotes.Store(&missing)

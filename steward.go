@@ -59,7 +59,7 @@ func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 		Group: s.ID, Leads: s.Leader == h.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && damaged(s.Err), Refusing: s.Refusing,
 		Unfit: s.Unfit, Leaderless: s.Leader == wire.NoNode, Closed: errors.Is(s.Err, multiraft.ErrGroupClosed),
 		Stateless: errors.Is(s.Err, multiraft.ErrNoState),
-		Settled:   s.SteadyTicks > h.electionsToSettle()*int(h.cfg.ElectionTimeout/h.cfg.Heartbeat),
+		Settled:   s.SteadyTicks > h.electionsToSettle()*h.cfg.electionTicks(),
 	}, here
 }
 

@@ -263,7 +263,7 @@ func TestKeyspaceThatIsLostEverywhereHoldsUpNothing(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
 		k.lose(1, 2, 3)
-		time.Sleep(time.Minute) // of fake time
+		time.Sleep(time.Minute) // of fake time, until every node has asked its peers in vain
 		for id, h := range k.hosts {
 			if s, _ := h.Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 				t.Fatalf("the replica of node %d says: %v", id, s.Err)

@@ -35,9 +35,9 @@ func TestSweepKeepsItsPaceInFewCommits(t *testing.T) {
 	}
 }
 
-func TestRewriteDoesNotGatherWhatItCopies(t *testing.T) {
-	const keys, size = 6000, 1000
-	r := start(t, mvcc.Options{})
+// fillWithGarbage leaves a swept file of which two thirds are garbage, so that a rewrite is due.
+func (r *replica) fillWithGarbage(t *testing.T, keys, size int) {
+	t.Helper()
 	for i := range 3 * keys {
 		r.apply(put(i%keys, size))
 	}
@@ -46,6 +46,12 @@ func TestRewriteDoesNotGatherWhatItCopies(t *testing.T) {
 	for !r.Swept() {
 		must(t, r.SweepSlice())
 	}
+}
+
+func TestRewriteDoesNotGatherWhatItCopies(t *testing.T) {
+	const keys, size = 6000, 1000
+	r := start(t, mvcc.Options{})
+	r.fillWithGarbage(t, keys, size)
 	var before, after runtime.MemStats
 	wasteful := r.fileSize()
 	runtime.GC()
@@ -85,14 +91,7 @@ func TestRewriteNeedsRoomOnlyForItsCopy(t *testing.T) {
 	const keys, size, slice, reserve = 110, 10_000, 1 << 20, 48 << 20
 	disk := int64(1 << 40)
 	r := start(t, mvcc.Options{FlushBytes: slice, FreeSpace: func(dir string) (int64, error) { return disk - bytesIn(dir), nil }})
-	for i := range 3 * keys {
-		r.apply(put(i%keys, size))
-	}
-	r.apply(compact(r.Summary().Revision))
-	must(t, r.Flush())
-	for !r.Swept() {
-		must(t, r.SweepSlice())
-	}
+	r.fillWithGarbage(t, keys, size)
 	wasteful := r.fileSize()
 	disk = wasteful + reserve + keys*size + slice/4
 	if r.tick(untilRest); r.fileSize() > wasteful/2 {

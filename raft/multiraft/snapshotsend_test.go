@@ -42,7 +42,7 @@ func TestTransferBeginsAsSoonAsTheFirstSnapshotIsMade(t *testing.T) {
 		c.startAll()
 		defer c.killAll()
 		leader, behind := c.leaveBehind(t, 200)
-		time.Sleep(10 * time.Second)
+		time.Sleep(10 * time.Second) // of fake time, until no snapshot is being made
 		if err := leader.snaps.Drop(1); err != nil {
 			t.Fatal(err)
 		}
@@ -69,7 +69,7 @@ func TestOutdatedNeedBreaksNoTransfer(t *testing.T) {
 				leader.runner.time = time.Second
 				e.sends.Add(defaultSnapshotSends) // so that the follower goes on waiting
 				c.net.isolate(behind.id, false)
-				time.Sleep(10 * time.Second)
+				time.Sleep(10 * time.Second) // of fake time, until the core knows that the follower needs a snapshot
 				g.w.inbox.order(func(w *worker) {
 					e.sends.Add(-defaultSnapshotSends)
 					g.snaps.needs = outdate(raft.SnapshotNeed{Node: behind.id, Term: g.core.Status().Term, Index: leader.first(1) - 1})

@@ -87,7 +87,7 @@ func roundTrips(t *testing.T, wrap func(net.Conn) net.Conn, sizes [][]int64) (to
 	defer client.Close()
 	defer server.GracefulStop()
 	for _, burst := range sizes {
-		time.Sleep(time.Minute)
+		time.Sleep(time.Minute) // of fake time; the client would count it as round trip if its ping were held
 		began := time.Now()
 		for _, size := range burst {
 			if _, err := pb.NewKVClient(client).Range(t.Context(), &pb.RangeRequest{Limit: size}); err != nil {

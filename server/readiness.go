@@ -3,6 +3,7 @@ package server
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"flotilla"
@@ -13,10 +14,13 @@ import (
 )
 
 // healthOf turns a node's condition into the checks of /livez and /readyz. replicas need not have those that sleep.
+//
+// A keyspace fails a check only if it waits for its replica on this node. Any other trouble of a keyspace is only named: it would
+// turn all the keyspace's nodes unready at once, and so take them from the other tenants.
 func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multiraft.Totals, expiry pki.Expiry, isKeyspace func(wire.GroupID) bool) Health {
 	leaders := leadersKnown(replicas, totals.Asleep)
-	if leaders.Err == nil && len(h.Leaderless) > 0 {
-		leaders.Err = fmt.Errorf("none known of %s for longer than an election takes", groupNames(h.Leaderless))
+	if overdue := slices.DeleteFunc(slices.Clone(h.Leaderless), isKeyspace); leaders.Err == nil && len(overdue) > 0 {
+		leaders.Err = fmt.Errorf("none known of %s for longer than an election takes", groupNames(overdue))
 	}
 	if len(h.Awaited) > 0 {
 		leaders.Err = fmt.Errorf("the first start waits for every node of the initial cluster; missing: %v", h.Awaited)
@@ -90,8 +94,7 @@ func leadersKnown(replicas []flotilla.GroupStatus, asleep int) Check {
 }
 
 // ledProgress checks that every group led here accepts commands and applies its log. Contact with the majority needs no check,
-// because a leader without it steps down. A keyspace that is stuck is only named: its tenant can bring that about, and all
-// others are still served.
+// because a leader without it steps down. A keyspace that is stuck is only named.
 func ledProgress(replicas []flotilla.GroupStatus, led int, isKeyspace func(wire.GroupID) bool) Check {
 	c := Check{Name: "progress"}
 	var stuck, keyspaces []wire.GroupID

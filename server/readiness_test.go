@@ -14,6 +14,11 @@ import (
 	"flotilla/raft/wire"
 )
 
+// keyspace is the only group in these tests that is one.
+const keyspace = 40
+
+func isKeyspace(id wire.GroupID) bool { return id == keyspace }
+
 // A node that knows no leader of any of its groups is not ready; nor is one that leads a group which
 // makes no progress. A group in the middle of an election is named and no more.
 func TestReadiness(t *testing.T) {
@@ -31,7 +36,6 @@ func TestReadiness(t *testing.T) {
 		}
 		return all
 	}
-	const keyspace = 40
 	const sixteen = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16"
 	for name, c := range map[string]struct {
 		replicas          []flotilla.GroupStatus
@@ -59,7 +63,7 @@ func TestReadiness(t *testing.T) {
 			}
 			return c.Err.Error()
 		}
-		leaders, progress := leadersKnown(c.replicas, c.asleep), ledProgress(c.replicas, 0, func(id wire.GroupID) bool { return id == keyspace })
+		leaders, progress := leadersKnown(c.replicas, c.asleep), ledProgress(c.replicas, 0, isKeyspace)
 		if text(leaders) != c.leaders || text(progress) != c.progress || leaders.Note != c.note {
 			t.Errorf("%s: leaders %+v, progress %+v", name, leaders, progress)
 		}
@@ -79,7 +83,7 @@ func TestChecksNameTheTrouble(t *testing.T) {
 		"-certificate: the certificate of node 1 expired": {left: -time.Hour},
 	} {
 		var got []string
-		for _, check := range healthOf(c.health, nil, multiraft.Totals{}, pki.Expiry{At: time.Now().Add(c.left), Holder: pki.NodeName("test", 1)}, nil).Checks {
+		for _, check := range healthOf(c.health, nil, multiraft.Totals{}, pki.Expiry{At: time.Now().Add(c.left), Holder: pki.NodeName("test", 1)}, isKeyspace).Checks {
 			if check.Err != nil {
 				got = append(got, "-"+check.Name+": "+check.Err.Error())
 			} else if check.Note != "" && check.Name != "progress" {
@@ -89,6 +93,16 @@ func TestChecksNameTheTrouble(t *testing.T) {
 		if len(got) != 1 || !strings.HasPrefix(got[0], want) {
 			t.Errorf("got %q, want %q", got, want)
 		}
+	}
+}
+
+// The node may have the only sound replica of the keyspace, while the two others are unready until they have borrowed its state.
+func TestKeyspaceWithoutALeaderIsOnlyNamed(t *testing.T) {
+	replicas := []flotilla.GroupStatus{{ID: 0, Leader: 2}, {ID: keyspace}}
+	health := flotilla.Health{Leaderless: []wire.GroupID{keyspace}}
+	leaders := healthOf(health, replicas, multiraft.Totals{}, pki.Expiry{}, isKeyspace).Checks[0]
+	if leaders.Err != nil || leaders.Note != "none known of group 40" {
+		t.Errorf("the check is %+v", leaders)
 	}
 }
 

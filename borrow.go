@@ -45,7 +45,7 @@ type loan struct {
 type loans struct {
 	mu  sync.Mutex
 	all []*loan
-	// unlent has the groups for which every peer was asked in vain, until one offers a snapshot.
+	// unlent has the groups for which every peer was asked in vain, until one offers a snapshot or the replica needs none any more.
 	unlent sync.Map
 }
 

@@ -273,6 +273,7 @@ func TestKeyspaceThatIsLostEverywhereHoldsUpNothing(t *testing.T) {
 			}
 		}
 		check(t, k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a"))
+		eventually(t, "the node forgets that it has asked in vain", func() bool { return !k.hosts[1].Unlent(k.id) })
 	})
 }
 
@@ -287,6 +288,21 @@ func TestKeyspaceThatMayYetBeMendedIsDeletedOnlyByForce(t *testing.T) {
 			t.Errorf("the deletion ends with: %v", err)
 		}
 		k.start(3)
+	})
+}
+
+// All nodes run, so the advice to bring them back would not help.
+func TestRefusedDeletionSaysThatAStateIsLost(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.leaveBehind(1)
+		k.awaitAllKeys(2, 3)
+		k.lose(2, 3)
+		k.start(1)
+		time.Sleep(time.Minute) // of fake time, until both have found that node 1 lacks too much
+		err := k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a")
+		if flotilla.CodeOf(err) != flotilla.CodeUnsafe || !strings.Contains(err.Error(), "a replica has lost its state") {
+			t.Errorf("the deletion ends with: %v", err)
+		}
 	})
 }
 

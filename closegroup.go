@@ -47,10 +47,10 @@ func (h *Host) closeGroup(ctx context.Context, id GroupID) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	doubt, unledAt := false, time.Now()
+	doubt, stateless, unledAt := false, false, time.Now()
 	for delay := time.Millisecond; ; delay = min(2*delay, h.cfg.Heartbeat) {
 		round := h.askToClose(ctx, id)
-		doubt = doubt || round.doubt
+		doubt, stateless = doubt || round.doubt, stateless || round.stateless
 		switch {
 		case round.closed || round.dead || h.placed(id).Deleted || h.catalog.View().Swept(id):
 			return nil
@@ -61,11 +61,15 @@ func (h *Host) closeGroup(ctx context.Context, id GroupID) error {
 		case time.Since(unledAt) > h.cfg.ElectionTimeout:
 			return nil
 		}
-		if pause.For(ctx, delay) != nil {
+		// A round that the deadline cuts short would leave the outcome unknown, so none begins just before it.
+		if end, _ := ctx.Deadline(); time.Until(end) < 2*delay || pause.For(ctx, delay) != nil {
 			break
 		}
 	}
-	const next = "bring its nodes back, or delete it by force (--unsafe-force) if they are stopped for good"
+	next := "bring its nodes back, or delete it by force (--unsafe-force) if they are stopped for good"
+	if stateless {
+		next = "a replica has lost its state: start the nodes that are down and let transfers end; if that mends nothing, use --unsafe-force"
+	}
 	if doubt {
 		return &Error{Code: CodeUnknownOutcome, Group: id, Detail: "no majority has confirmed its end; it is deleted if one still does: " + next}
 	}
@@ -81,7 +85,7 @@ type closeRound struct {
 	dead bool
 	// out is the member that has answered so, in the answer of a single one.
 	out NodeID
-	// stateless says, in the answer of a single member, that it is out of service until a peer lends it a state.
+	// stateless says that a member is out of service until a peer lends it a state.
 	stateless bool
 	// doubt says that a request has an unknown outcome.
 	doubt bool
@@ -127,6 +131,7 @@ func (h *Host) askToClose(ctx context.Context, id GroupID) (round closeRound) {
 			out++
 		}
 		if a.stateless {
+			round.stateless = true
 			stateless++
 		}
 	}

@@ -45,3 +45,6 @@ func (h *Host) Stateless(id GroupID) bool {
 	r, _ := stewardHost{h}.Replica(id)
 	return r.Stateless
 }
+
+// Unlent reports whether the node remembers that no peer has lent the state of group id.
+func (h *Host) Unlent(id GroupID) bool { return h.loans.isUnlent(id) }

@@ -113,6 +113,7 @@ func (r *reopener) startDue(ctx context.Context) {
 		}
 		s, _ := h.engine.GroupStatus(id)
 		if s.Err == nil || !multiraft.Passing(s.Err) {
+			h.loans.unlent.Delete(id)
 			if now.Sub(record.due) > r.longestPause() {
 				delete(r.records, id)
 			}

@@ -89,6 +89,7 @@ func (h *Host) ownCopy(id GroupID) (at Index, continued bool) {
 // borrow stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
 func (h *Host) borrow(ctx context.Context, id GroupID) error {
 	if at, ok := h.ownCopy(id); ok && at > 0 { // it arrived after the last attempt had ended
+		h.loans.unlent.Delete(id)
 		return nil
 	}
 	first, _ := h.store.Bounds(id)

@@ -327,3 +327,30 @@ func TestNodeIsUnreadyWhileAPeerLendsItAState(t *testing.T) {
 		}
 	})
 }
+
+// The broken attempt has taken a minute, which must not lengthen the pause before the next.
+func TestNodeIsUnreadyAfterABrokenTransfer(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		for i := range 8 {
+			_, err := propose(k.hosts[2], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("ballast", i), strings.Repeat("b", 1<<20))))
+			check(t, err)
+		}
+		k.awaitAllKeys(1, 2, 3)
+		k.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold, cfg.SnapshotRate = 4<<10, 64<<10 }
+		k.stops[3]()
+		k.start(3)
+		k.lose(1, 2)
+		time.Sleep(time.Minute) // of fake time, into the middle of the transfers
+		k.stops[3]()
+		k.start(3)
+		time.Sleep(30 * time.Second) // of fake time: node 3 has long been able to lend again
+		for id := flotilla.NodeID(1); id <= 2; id++ {
+			if s, _ := k.hosts[id].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
+				t.Fatalf("the transfer to node %d is over too soon: %v", id, s.Err)
+			}
+			if !slices.Contains(k.hosts[id].Health().Rebuilding, k.id) {
+				t.Errorf("node %d is ready, though only node 3 has the keyspace and could lend it", id)
+			}
+		}
+	})
+}

@@ -26,7 +26,7 @@ const (
 	// maxReopening bounds the replicas that are restored at once, and so their memory. With two, a large one holds up no other.
 	maxReopening = 2
 	// The pause before an attempt begins at a heartbeat and doubles up to reopenElections election timeouts. It is at least
-	// reopenShare times what the last attempt took, so that a restore which keeps failing near its end leaves the disk to others.
+	// reopenShare times what the last restart took, so that a restore which keeps failing near its end leaves the disk to others.
 	reopenElections = 5
 	reopenShare     = 3
 	// vainAttempts is after how many I/O errors or failures to borrow a state in a row a replica counts as damaged, if its peers can
@@ -128,10 +128,7 @@ func (r *reopener) startDue(ctx context.Context) {
 		record.running = true
 		r.running++
 		giveUp := record.vain > vainAttempts && h.catalog.View().DecidesWithout(h.placed(id), h.identity.NodeID, h.isConnected)
-		h.tasks.Go(func() {
-			r.attempt(ctx, id, s.Err, giveUp)
-			r.ended <- reopened{id: id, took: time.Since(now)}
-		})
+		h.tasks.Go(func() { r.ended <- reopened{id: id, took: r.attempt(ctx, id, s.Err, giveUp)} })
 	}
 }
 
@@ -141,8 +138,9 @@ func (h *Host) isConnected(id NodeID) bool {
 }
 
 // attempt restarts the replica of group id, which is out of service because of why. With giveUp, the new one is out of service as
-// damaged, and so is filled from its peers.
-func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bool) {
+// damaged, and so is filled from its peers. It returns what the restart took. Borrowing does not count: a broken transfer is to
+// go on soon, because the lender may have the only sound replica.
+func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bool) (took time.Duration) {
 	h := r.host
 	if errors.Is(why, multiraft.ErrNoState) {
 		// A replica that has given up borrows no more, and connected peers may have lost their state too. So it gives up only if
@@ -151,11 +149,13 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 		if giveUp = giveUp && err != nil && h.ledElsewhere(ctx, id); err != nil && !giveUp {
 			if ctx.Err() == nil {
 				h.log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
+					"cause", "the keyspace's file was missing or damaged",
 					"next", "start the keyspace's other nodes; if all run and none can lend a state, use `flotilla keyspace restore`")
 			}
-			return
+			return 0
 		}
 	}
+	began := time.Now()
 	err := h.engine.RestartGroup(ctx, id, multiraft.Restart{
 		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
 			if intact != nil {
@@ -177,4 +177,5 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 		h.log.Info("a replica is back in service", "group", id, "applied", s.Applied)
 	}
 	h.steward.Wake()
+	return time.Since(began)
 }

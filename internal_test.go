@@ -107,7 +107,8 @@ func TestMissingVotes(t *testing.T) {
 		"keyspace may elect":   {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 50}, missing: true},
 		"keyspace goes on":     {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 51, LeftBehind: true}, missing: true},
 		"keyspace is lost":     {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 51}},
-		"keyspace is damaged":  {group: keyspace, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}, missing: true},
+		"keyspace is damaged":  {group: keyspace, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}},
+		"group is damaged":     {group: catalog.Group{Members: all}, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}, missing: true},
 	} {
 		c.group.Voters = all.Voters
 		var view catalog.View

@@ -90,12 +90,13 @@ func (c *voteCount) update(view *catalog.View, changed []GroupID, local func(Gro
 	return missing
 }
 
-// stopped reports whether g is a keyspace that has lost its state here, finds no peer to lend one, and does not go on elsewhere
-// either. Its other nodes are probably in the same state, and if they all turned unready, one tenant's loss would take the cluster
+// stopped reports whether g is a keyspace that is out of service here, does not go on elsewhere either, and gets no state from a
+// peer. Its other nodes are probably in the same state, and if they all turned unready, one tenant's loss would take the cluster
 // from all others.
 func (c *voteCount) stopped(g *catalog.Group, replica *GroupStatus) bool {
-	return g.Members.IsVoter(c.view.Identity.NodeID) && errors.Is(replica.Err, multiraft.ErrNoState) &&
-		!replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks && c.unlent(g.ID)
+	mayBorrow := errors.Is(replica.Err, multiraft.ErrNoState) && !c.unlent(g.ID)
+	return g.Kind == catalog.KeyspaceKind && g.Members.IsVoter(c.view.Identity.NodeID) &&
+		replica.Err != nil && !replica.LeftBehind && replica.SteadyTicks > c.stoppedTicks && !mayBorrow
 }
 
 // lacksVote reports whether g is a vote short until the replica on view's node has been made and has caught up.

@@ -68,7 +68,8 @@ func (h *Host) closeGroup(ctx context.Context, id GroupID) error {
 	}
 	next := "bring its nodes back, or delete it by force (--unsafe-force) if they are stopped for good"
 	if stateless {
-		next = "a replica has lost its state: start the nodes that are down and let transfers end; if that mends nothing, use --unsafe-force"
+		next = "a replica has lost its state: bring all nodes back in reach and let transfers end; use --unsafe-force only if that " +
+			"mends nothing, or if the missing nodes are stopped for good"
 	}
 	if doubt {
 		return &Error{Code: CodeUnknownOutcome, Group: id, Detail: "no majority has confirmed its end; it is deleted if one still does: " + next}

@@ -207,7 +207,9 @@ func (m *merger) judgeReplicas() {
 // judgeMajorities finds the groups that no waiting mends: only a leader can replace a replica, and too few are left to elect one.
 // The replicas of a failed node do not count, because they return with its restart.
 func (m *merger) judgeMajorities() {
-	var lost, keyspaces []wire.GroupID
+	var lost []wire.GroupID
+	var replaced []string
+	onlyKeyspaces, nameOf := true, m.view.Names()
 	for _, g := range m.view.Groups {
 		out := 0
 		for _, r := range g.Replicas {
@@ -215,23 +217,29 @@ func (m *merger) judgeMajorities() {
 				out++
 			}
 		}
-		switch {
-		case out == 0 || 2*out < len(g.Voters):
-		case g.Kind == catalog.KeyspaceKind:
-			keyspaces = append(keyspaces, g.ID)
-		default:
-			lost = append(lost, g.ID)
+		if out == 0 || 2*out < len(g.Voters) {
+			continue
+		}
+		lost, onlyKeyspaces = append(lost, g.ID), onlyKeyspaces && g.Kind == catalog.KeyspaceKind
+		if name := nameOf(g.ID); strings.HasSuffix(name, fmt.Sprint("-replaced-", g.ID)) { // a restore names it so
+			replaced = append(replaced, name)
 		}
 	}
-	wayOut := "stop all nodes and use `flotilla offline save` (docs/recovery.md, \"A majority is gone\")"
-	next := "if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " + wayOut
-	if len(lost) == 0 { // one sound replica may mend the others, and the other tenants need not be stopped
-		next = "start their nodes that are down, and let transfers end; if that mends nothing, use `flotilla keyspace restore`, " +
-			"then delete the keyspace that it has replaced; without a backup, " + wayOut
+	const wayOut = "stop all nodes and use `flotilla offline save` (docs/recovery.md, \"A majority is gone\")"
+	var next string
+	switch {
+	case len(lost) == 0:
+		return
+	case len(replaced) == len(lost):
+		next = "a restore has replaced it; when you no longer need its files, use `flotilla keyspace delete " + replaced[0] + "`"
+	case onlyKeyspaces: // the other tenants need not be stopped
+		next = "one sound replica can mend damaged files: start their nodes that are down, mend what the nodes log and restart them, " +
+			"and wait for transfers; if that mends nothing, use `flotilla keyspace restore`; without a backup, delete the keyspace, " +
+			"or to save what its files still hold, " + wayOut
+	default:
+		next = "if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " + wayOut
 	}
-	if lost = append(lost, keyspaces...); len(lost) > 0 {
-		m.find(protocol.LevelOutage, "majority_out_of_service", "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
-	}
+	m.find(protocol.LevelOutage, "majority_out_of_service", "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
 }
 
 // maxNames and maxNameBytes bound the ids that Names spells out, so that a finding fits protocol.MaxTextBytes.

@@ -30,3 +30,16 @@ func TestDamagedKeyspaceIsToldToRestore(t *testing.T) {
 		t.Errorf("the first finding is %+v", f)
 	}
 }
+
+func TestReplacedKeyspaceIsToldToBeDeleted(t *testing.T) {
+	w := healthy(1)
+	for at := range w {
+		w.group(at).Kind = catalog.KeyspaceKind
+		w[at].Keyspaces = []protocol.KeyspaceStatus{{Name: "a-replaced-1", Group: 1}}
+	}
+	w.ail(2, 2, protocol.ReplicaOutOfService)
+	w.ail(3, 3, protocol.ReplicaOutOfService)
+	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Next, "`flotilla keyspace delete a-replaced-1`") {
+		t.Errorf("the first finding is %+v", f)
+	}
+}

@@ -80,6 +80,19 @@ func (k *largeKeyspace) lose(ids ...flotilla.NodeID) {
 	}
 }
 
+// borrowSlowly has nodes 1 and 2 lose their files, and borrow from node 3 by transfers that take minutes.
+func (k *largeKeyspace) borrowSlowly() {
+	for i := range 8 {
+		_, err := propose(k.hosts[2], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("ballast", i), strings.Repeat("b", 1<<20))))
+		check(k.t, err)
+	}
+	k.awaitAllKeys(1, 2, 3)
+	k.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold, cfg.SnapshotRate = 4<<10, 64<<10 }
+	k.stops[3]()
+	k.start(3)
+	k.lose(1, 2)
+}
+
 func (k *largeKeyspace) awaitAllKeys(ids ...flotilla.NodeID) {
 	k.t.Helper()
 	for _, id := range ids {
@@ -291,7 +304,7 @@ func TestKeyspaceThatMayYetBeMendedIsDeletedOnlyByForce(t *testing.T) {
 	})
 }
 
-// All nodes run, so the advice to bring them back would not help.
+// All nodes run, so the refusal must name another cause than a missing node.
 func TestRefusedDeletionSaysThatAStateIsLost(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.leaveBehind(1)
@@ -309,15 +322,7 @@ func TestRefusedDeletionSaysThatAStateIsLost(t *testing.T) {
 // Ready allows an operator to take the next node away, and that one may have the last sound copy.
 func TestNodeIsUnreadyWhileAPeerLendsItAState(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		for i := range 8 {
-			_, err := propose(k.hosts[2], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("ballast", i), strings.Repeat("b", 1<<20))))
-			check(t, err)
-		}
-		k.awaitAllKeys(1, 2, 3)
-		k.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold, cfg.SnapshotRate = 4<<10, 64<<10 }
-		k.stops[3]()
-		k.start(3)
-		k.lose(1, 2)
+		k.borrowSlowly()
 		time.Sleep(20 * time.Second) // of fake time: the keyspace has long had no leader, and the transfer goes on
 		if s, _ := k.hosts[1].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 			t.Fatalf("the transfer is over too soon: %v", s.Err)
@@ -331,15 +336,7 @@ func TestNodeIsUnreadyWhileAPeerLendsItAState(t *testing.T) {
 // The broken attempt has taken a minute, which must not lengthen the pause before the next.
 func TestNodeIsUnreadyAfterABrokenTransfer(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		for i := range 8 {
-			_, err := propose(k.hosts[2], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("ballast", i), strings.Repeat("b", 1<<20))))
-			check(t, err)
-		}
-		k.awaitAllKeys(1, 2, 3)
-		k.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold, cfg.SnapshotRate = 4<<10, 64<<10 }
-		k.stops[3]()
-		k.start(3)
-		k.lose(1, 2)
+		k.borrowSlowly()
 		time.Sleep(time.Minute) // of fake time, into the middle of the transfers
 		k.stops[3]()
 		k.start(3)

@@ -63,7 +63,8 @@ func (m *merger) judge() {
 	}
 	m.judgeNodes()
 	m.judgeReplicas()
-	m.judgeMajorities()
+	nameOf := m.view.Names()
+	m.judgeMajorities(nameOf)
 	m.judgeKeyspaces()
 	byState := map[string][]wire.GroupID{}
 	for _, g := range m.view.Groups {
@@ -74,7 +75,6 @@ func (m *merger) judge() {
 			m.find(f.Level, "group_"+f.Code, f.Text+Names("group", ids), f.Next)
 		}
 	}
-	nameOf := m.view.Names()
 	for i := range m.view.Findings {
 		m.view.Findings[i].Text = NameGroups(m.view.Findings[i].Text, nameOf)
 	}
@@ -206,10 +206,10 @@ func (m *merger) judgeReplicas() {
 
 // judgeMajorities finds the groups that no waiting mends: only a leader can replace a replica, and too few are left to elect one.
 // The replicas of a failed node do not count, because they return with its restart.
-func (m *merger) judgeMajorities() {
+func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 	var lost []wire.GroupID
 	var replaced []string
-	onlyKeyspaces, nameOf := true, m.view.Names()
+	onlyKeyspaces := true
 	for _, g := range m.view.Groups {
 		out := 0
 		for _, r := range g.Replicas {

@@ -210,10 +210,13 @@ func TestSoundReplicaThatStartsLateMendsTheOthers(t *testing.T) {
 
 // One file has damage that no read has met. The sound replicas must not go before the one that stays has a copy.
 func TestFewerVotersLoseNoKeyToOneRottenFile(t *testing.T) {
-	for rotten := flotilla.NodeID(1); rotten <= 3; rotten++ { // one of them stays
-		t.Run(rotten.String(), func(t *testing.T) {
+	// The keyspace's leader is the one that stays. It differs from one cluster to the next, so the nodes are counted from it.
+	for offset := range flotilla.NodeID(3) {
+		t.Run(fmt.Sprint(offset, " after the leader"), func(t *testing.T) {
 			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 				k.awaitAllKeys(1, 2, 3)
+				s, _ := k.hosts[1].Replica(k.id)
+				rotten := (s.Leader+2+offset)%3 + 1
 				k.stops[rotten]()
 				rot(t, filepath.Join(k.dirOf(rotten), flotilla.KeyspaceDir, k.id.String()+".tree"))
 				k.start(rotten)

@@ -3,10 +3,8 @@ package integration
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/exec"
@@ -22,7 +20,6 @@ import (
 
 	"flotilla/internal/gobuild"
 	"flotilla/internal/testenv"
-	"flotilla/quictransport/quictest"
 )
 
 // The pages that teach by example are run as a reader would run them. In a block marked "console", a line that begins with "$ " is
@@ -77,31 +74,7 @@ func newReader(t *testing.T) *reader {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	return &reader{t: t, dir: dir, port: freePorts(t), variables: map[string]string{}, running: map[string]*transcript{}}
-}
-
-// portsTaken has the bases that freePorts has handed out.
-var portsTaken sync.Map
-
-// freePorts returns a base for the ports of `flotilla dev` and of the example service. Other tests use higher ones.
-func freePorts(t *testing.T) int {
-	const span, tries = 100, 80
-search:
-	for _, i := range rand.Perm(tries) {
-		base := quictest.FirstPort - (i+1)*span
-		if _, taken := portsTaken.LoadOrStore(base, nil); taken {
-			continue
-		}
-		for _, offset := range []int{0, 1, 2, 3, 4, 80, 81, 82} {
-			udp, tcp, err := listenBoth(fmt.Sprint("127.0.0.1:", base+offset))
-			if err != nil || errors.Join(udp.Close(), tcp.Close()) != nil {
-				continue search
-			}
-		}
-		return base
-	}
-	t.Fatal("no free ports")
-	return 0
+	return &reader{t: t, dir: dir, port: testenv.PortBlock(t), variables: map[string]string{}, running: map[string]*transcript{}}
 }
 
 // follow runs one block. how are the words after "console".

@@ -11,13 +11,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 // A node whose log has no reader gets ready and stops in good order.
 func TestNodeOutlivesItsLogReader(t *testing.T) {
-	base, errBase := freeBase()
+	base := testenv.PortBlock(t)
 	reader, log, errPipe := os.Pipe()
-	if err := errors.Join(errBase, errPipe, reader.Close()); err != nil {
+	if err := errors.Join(errPipe, reader.Close()); err != nil {
 		t.Fatal(err)
 	}
 	defer log.Close()

@@ -6,6 +6,8 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"flotilla/internal/testenv"
 )
 
 // TestClusterScriptUsage: wrong calls of scripts/cluster.sh end with usage and 2, or say what is missing; nothing starts.
@@ -44,10 +46,7 @@ func TestClusterScriptUsage(t *testing.T) {
 // started in the same shell.
 func TestClusterScriptUp(t *testing.T) {
 	t.Parallel()
-	base, err := freeBase()
-	if err != nil {
-		t.Fatal(err)
-	}
+	base := testenv.PortBlock(t)
 	dir := t.TempDir()
 	run := func(name string, args ...string) string {
 		cmd := exec.Command(name, args...)

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"os"
 	"strconv"
@@ -23,16 +22,15 @@ func TestScripts(t *testing.T) {
 	testscript.Run(t, testscript.Params{
 		Dir: "testdata/script",
 		Setup: func(e *testscript.Env) error {
-			base, err := freeBase()
+			base := testenv.PortBlock(e.T().(testing.TB))
 			e.Setenv("HOME", e.WorkDir)
 			e.Setenv("BASE", strconv.Itoa(base))
-			other, errOther := freeBase()
-			e.Setenv("BASE2", strconv.Itoa(other))
+			e.Setenv("BASE2", strconv.Itoa(base+10)) // a second cluster, of at most nine nodes, fits between the ports of the first
 			for i := range 3 { // UDP1.. and HTTP1.. for scripts that start nodes one by one
 				e.Setenv(fmt.Sprintf("UDP%d", i+1), loopback(base+i))
 				e.Setenv(fmt.Sprintf("HTTP%d", i+1), loopback(base+devHTTPOffset+i))
 			}
-			return errors.Join(err, errOther)
+			return nil
 		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"exit":   cmdExit,

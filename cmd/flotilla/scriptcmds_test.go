@@ -3,7 +3,6 @@ package main
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -13,12 +12,9 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
-
-	"flotilla/quictransport/quictest"
 )
 
 // cmdExit is "exit CODE program args...": the program must end with exactly this exit code.
@@ -52,41 +48,6 @@ func cmdMode(ts *testscript.TestScript, neg bool, args []string) {
 			ts.Fatalf("%s has mode %s, want %s", file, got, args[0])
 		}
 	}
-}
-
-// nextBase keeps scripts that run at the same time on different ports.
-var nextBase atomic.Int64
-
-// freeBase returns a base port whose UDP, HTTP and etcd ports nobody listens on now.
-func freeBase() (int, error) {
-	const span = 2 * devHTTPOffset
-	for range 200 {
-		base := quictest.FirstPort + (os.Getpid()*7+int(nextBase.Add(1)))*span%(quictest.LastPort-quictest.FirstPort)
-		if allFree(base) {
-			return base, nil
-		}
-	}
-	return 0, errors.New("no free ports")
-}
-
-func allFree(base int) bool {
-	for i := range 3 {
-		u, err := net.ListenPacket("udp", loopback(base+i))
-		if err != nil {
-			return false
-		}
-		l, err := net.Listen("tcp", loopback(base+devHTTPOffset+i))
-		if err = errors.Join(err, u.Close()); err != nil {
-			return false
-		}
-		if l.Close() != nil {
-			return false
-		}
-		if l, err = net.Listen("tcp", loopback(base+i)); err != nil || l.Close() != nil {
-			return false
-		}
-	}
-	return true
 }
 
 // cmdAwait is "await FILE REGEXP": the file must come to hold a match within a minute.

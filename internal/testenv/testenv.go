@@ -1,5 +1,5 @@
 // Package testenv keeps `go test ./...` quick: it puts test data in memory, overlaps tests that wait, and sizes long searches.
-// It also has the one way into simulated time, Bubble.
+// It also has the one way into simulated time, Bubble, and gives tests ports of their own, PortBlock.
 package testenv
 
 import (

@@ -147,6 +147,15 @@ var logstoreFaults = []Mutant{
 		}},
 	},
 	{
+		Name: "journal-no-trace", Breaks: "opens a bbolt file that has lost its last large commits",
+		Killer: "raft/logstore TestBboltPutBackBeforeALargeCommit",
+		Edits: []Edit{{
+			"raft/logstore/active.go",
+			"a.ring.Trace(seq)",
+			"if !FAULT { a.ring.Trace(seq) }",
+		}},
+	},
+	{
 		Name: "retry-after-meta", Breaks: "retries a transaction whose meta page was written",
 		Killer: "raft/logstore TestFailedFeedHaltsTheStore",
 		Edits: []Edit{{

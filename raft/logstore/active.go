@@ -115,10 +115,11 @@ func (a *active) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) erro
 // append makes blob durable. If it is large or the journal is full, it waits for bbolt. After wire.ErrNoSpace nothing was written.
 // If leaving is set, a scrub may have found bbolt's tree damaged. A transaction could then halt the store, so size alone causes none.
 func (a *active) append(seq uint64, blob []byte, leaving bool) error {
-	// An empty journal takes even a large blob. Only a record there tells a start that a missing bbolt file was in use (orphan).
+	// An empty journal takes even a large blob. Its record, unlike the trace that pastJournal leaves, is sure to survive a power cut,
+	// and tells a start that a missing bbolt file was in use (orphan).
 	if len(blob) >= directBytes && !leaving && a.backlog().cursor.Seq != 0 {
 		// If bbolt lacks space, the journal may still have room. The votes of many groups need that.
-		if err := a.feed(extras{blob: blob}); !errors.Is(err, wire.ErrNoSpace) {
+		if err := a.pastJournal(seq, blob); !errors.Is(err, wire.ErrNoSpace) {
 			return err
 		}
 	}
@@ -129,9 +130,18 @@ func (a *active) append(seq uint64, blob []byte, leaving bool) error {
 		<-a.feeding
 	}
 	if errors.Is(err, journal.ErrFull) {
-		return a.feed(extras{blob: blob})
+		return a.pastJournal(seq, blob)
 	}
 	return err
+}
+
+// pastJournal writes blob straight to bbolt. The journal gets only a trace of it, so that a start notices an older copy of the file.
+func (a *active) pastJournal(seq uint64, blob []byte) error {
+	if err := a.feed(extras{blob: blob}); err != nil {
+		return err
+	}
+	a.ring.Trace(seq)
+	return nil
 }
 
 func (a *active) toJournal(seq uint64, blob []byte) error {

@@ -43,16 +43,15 @@ func TestQuotaSparesTheVotesOfManyGroups(t *testing.T) {
 
 // TestBboltMissingAfterLargeCommits: an edition has had only large commits. Its journal must still show that it was in use.
 func TestBboltMissingAfterLargeCommits(t *testing.T) {
-	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 4 << 20})
-	commit(t, s, create(1))
-	for i := range wire.Index(3) {
-		commit(t, s, appendUpdate(1, 1, entriesOf(i+1, 1, 1, directBytes)))
-	}
-	dir := killedAfter(t, s, 0)
-	must(t, os.Remove(filepath.Join(dir, firstFile)))
-	_, err := Open(Options{Dir: dir})
-	if _, is := errors.AsType[*CorruptionError](err); !is || findings(t, dir) == 0 {
-		t.Fatalf("opened with %v", err)
+	for _, rotateBytes := range []int64{4 << 20, 1 << 20} { // with the second, no commit fits into the journal
+		s := open(t, Options{Dir: t.TempDir(), RotateBytes: rotateBytes})
+		commit(t, s, create(1))
+		for i := range wire.Index(3) {
+			commit(t, s, appendUpdate(1, 1, entriesOf(i+1, 1, 1, directBytes)))
+		}
+		dir := killedAfter(t, s, 0)
+		must(t, os.Remove(filepath.Join(dir, firstFile)))
+		wantRefused(t, dir)
 	}
 }
 
@@ -93,4 +92,30 @@ func TestLargeCommitSparesADamagedTree(t *testing.T) {
 	s.Quiesce()
 	must(t, appendOne(s))
 	wantEntries(t, reopen(t, s), 202)
+}
+
+// TestBboltPutBackBeforeALargeCommit: the copy lacks only commits that were never in the journal.
+func TestBboltPutBackBeforeALargeCommit(t *testing.T) {
+	for name, tc := range map[string]struct {
+		rotateBytes int64
+		small       int
+	}{
+		"after small commits":     {4 << 20, 3},
+		"after a large one":       {4 << 20, 0},
+		"larger than the journal": {1 << 20, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			s := open(t, Options{Dir: t.TempDir(), RotateBytes: tc.rotateBytes})
+			commit(t, s, create(1), create(2))
+			commit(t, s, appendUpdate(2, 1, entriesOf(1, 1, 1, directBytes)))
+			older := killedAfter(t, s, tc.small)
+			commit(t, s, appendUpdate(2, 1, entriesOf(2, 1, 1, directBytes)))
+			dir := killedAfter(t, s, 0)
+			if n := findings(t, dir); n > 0 {
+				t.Fatalf("%d findings in the whole log", n)
+			}
+			must(t, os.Rename(filepath.Join(older, firstFile), filepath.Join(dir, firstFile)))
+			wantRefused(t, dir)
+		})
+	}
 }

@@ -49,6 +49,15 @@ func findings(t *testing.T, dir string) (n int) {
 	return n
 }
 
+// wantRefused checks that both Open and Verify find the log in dir damaged.
+func wantRefused(t *testing.T, dir string) {
+	t.Helper()
+	_, err := Open(Options{Dir: dir})
+	if _, is := errors.AsType[*CorruptionError](err); !is || findings(t, dir) == 0 {
+		t.Fatalf("opened with %v", err)
+	}
+}
+
 func noPace(context.Context, int) error { return nil }
 
 // TestOneFilePutBack replaces one file of a killed store by an older copy, or removes it.
@@ -78,10 +87,7 @@ func TestOneFilePutBack(t *testing.T) {
 				must(t, os.Rename(filepath.Join(copyOf(t, tc.from), tc.file), filepath.Join(dir, tc.file)))
 			}
 			if tc.entries == refused {
-				_, err := Open(Options{Dir: dir})
-				if _, is := errors.AsType[*CorruptionError](err); !is || findings(t, dir) == 0 {
-					t.Fatalf("opened with %v", err)
-				}
+				wantRefused(t, dir)
 				return
 			}
 			s := open(t, Options{Dir: dir})

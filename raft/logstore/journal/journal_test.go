@@ -124,6 +124,37 @@ func TestRing(t *testing.T) {
 	}
 }
 
+// TestTrace passes the journal by at every place of the ring, and then appends a record that may wrap.
+func TestTrace(t *testing.T) {
+	for n := range 16 {
+		r := recycled(t, n)
+		r.release(len(r.data))
+		skipped := r.saved.Seq + 1
+		r.Trace(skipped)
+		traced := journal.Image{ID: id, Bytes: r.file.Cut(func(int) int { return sector })}
+		if _, err := traced.Scan(r.saved, skipped); err == nil {
+			t.Errorf("after %d records, nothing shows that the skipped one is missing", n)
+		}
+		for _, image := range []journal.Image{traced, {ID: id, Bytes: r.durable()}} {
+			if records, err := image.Scan(r.saved, skipped+1); err != nil || len(records) > 0 {
+				t.Errorf("after %d records, the trace reads as %v, error %v", n, records, err)
+			}
+		}
+		if _, err := r.Append(skipped+1, make([]byte, 7900)); err != nil {
+			t.Fatal(err)
+		}
+		image := journal.Image{ID: id, Bytes: r.durable()}
+		records, err := image.Scan(r.saved, skipped+1)
+		if err != nil || len(records) != 1 || records[0].Len != 7900 {
+			t.Fatalf("after %d records, the next reads as %v, error %v", n, records, err)
+		}
+		clear(image.Bytes[records[0].Off:][:block])
+		if _, err := image.Scan(r.saved, skipped+1); err == nil {
+			t.Errorf("after %d records, the rot of the next passes for a torn write", n)
+		}
+	}
+}
+
 // TestRotIsNoTornTail: whatever rots, Scan returns every record, for the caller's checksums to judge, or an error.
 func TestRotIsNoTornTail(t *testing.T) {
 	for _, n := range []int{8, 10} {

@@ -77,6 +77,28 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 	return w.cursor, nil
 }
 
+// Trace says that the caller's own store has made all records up to seq durable, though seq was never appended. It releases them,
+// and leaves a trace, by which Scan fails if it is asked for seq: that shows that the caller's store has lost its end.
+//
+// The trace is one sector of an empty record seq+1, and so is what a torn write could leave. It is not synced. It lies where that
+// record cannot begin, so that Scan does not take it for the record if the real one has rotted.
+// A failure other than a full disk makes the next Append fail.
+func (w *Writer) Trace(seq uint64) {
+	if w.err != nil {
+		return
+	}
+	w.Release(seq + 1)
+	off := int64(BlockBytes)
+	if off == w.cursor.End {
+		off += BlockBytes
+	}
+	w.buf = slices.Grow(w.buf[:0], SectorBytes)[:SectorBytes]
+	encode(w.buf, w.id, off, seq+1, nil)
+	if _, err := w.file.WriteAt(w.buf, off); !diskspace.Full(err) {
+		w.err = err
+	}
+}
+
 // Size returns the length of the file.
 func (w *Writer) Size() int64 { return w.size }
 

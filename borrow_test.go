@@ -354,3 +354,34 @@ func TestNodeIsUnreadyAfterABrokenTransfer(t *testing.T) {
 		}
 	})
 }
+
+// Each attempt has the lender read and send its state, at the expense of its other keyspaces.
+func TestLoanThatKeepsFailingLeavesTheLenderTime(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.borrowSlowly()
+		for range 3 {
+			time.Sleep(30 * time.Second) // of fake time, far into an attempt
+			k.stops[3]()
+			k.start(3)
+		}
+		received := func() []byte {
+			parts, _ := filepath.Glob(filepath.Join(k.dirOf(1), "recv", "*.part"))
+			if len(parts) != 1 {
+				t.Fatalf("node 1 has the unfinished snapshots %v", parts)
+			}
+			b, err := os.ReadFile(parts[0])
+			check(t, err)
+			return b
+		}
+		time.Sleep(3 * time.Second) // of fake time, until the attempt has ended
+		before := received()
+		time.Sleep(40 * time.Second) // of fake time, longer than that attempt took
+		if !bytes.Equal(received(), before) {
+			t.Error("the fourth attempt has followed the third without a pause")
+		}
+		time.Sleep(time.Minute) // of fake time, for the rest of the pause
+		if bytes.Equal(received(), before) {
+			t.Error("no attempt has followed the pause")
+		}
+	})
+}

@@ -29,6 +29,9 @@ const (
 	// reopenShare times what the last restart took, so that a restore which keeps failing near its end leaves the disk to others.
 	reopenElections = 5
 	reopenShare     = 3
+	// promptLoans is how many long loans of a state may break before their time counts in the same way. Until then a transfer goes
+	// on soon, because the lender may have the only sound replica. After that the lender must be spared.
+	promptLoans = 2
 	// vainAttempts is after how many I/O errors or failures to borrow a state in a row a replica counts as damaged, if its peers can
 	// replace it.
 	vainAttempts = 6
@@ -36,16 +39,19 @@ const (
 
 // reopening is the record of a replica that is, or lately was, out of service for a cause that may pass.
 type reopening struct {
-	running bool
-	pause   time.Duration
-	due     time.Time
-	vain    int // attempts in a row that were made because of an I/O error or a missing state
+	running     bool
+	pause       time.Duration
+	due         time.Time
+	vain        int // attempts in a row that were made because of an I/O error or a missing state
+	brokenLoans int // attempts that borrowed for long, and got no state
 }
 
 // reopened is the end of an attempt.
 type reopened struct {
-	id   GroupID
-	took time.Duration
+	id GroupID
+	// took is the time of the restart. If unlent is set there was none, and took is the time spent on borrowing a state.
+	took   time.Duration
+	unlent bool
 }
 
 // reopener starts again the replicas that are out of service for a cause that may pass. Its run owns it.
@@ -100,7 +106,13 @@ func (r *reopener) rest(end reopened) {
 	record := r.records[end.id]
 	r.running--
 	record.running, record.pause = false, min(2*record.pause, r.longestPause())
-	record.due = time.Now().Add(max(record.pause, reopenShare*end.took))
+	share := reopenShare * end.took
+	if end.unlent && share > r.longestPause() {
+		if record.brokenLoans++; record.brokenLoans <= promptLoans {
+			share = 0
+		}
+	}
+	record.due = time.Now().Add(max(record.pause, share))
 }
 
 // startDue begins the attempts that are due. A record outlasts its cause for a while, so that a replica which fails again at once
@@ -128,7 +140,7 @@ func (r *reopener) startDue(ctx context.Context) {
 		record.running = true
 		r.running++
 		giveUp := record.vain > vainAttempts && h.catalog.View().DecidesWithout(h.placed(id), h.identity.NodeID, h.isConnected)
-		h.tasks.Go(func() { r.ended <- reopened{id: id, took: r.attempt(ctx, id, s.Err, giveUp)} })
+		h.tasks.Go(func() { r.ended <- r.attempt(ctx, id, s.Err, giveUp) })
 	}
 }
 
@@ -138,10 +150,9 @@ func (h *Host) isConnected(id NodeID) bool {
 }
 
 // attempt restarts the replica of group id, which is out of service because of why. With giveUp, the new one is out of service as
-// damaged, and so is filled from its peers. It returns what the restart took. Borrowing does not count: a broken transfer is to
-// go on soon, because the lender may have the only sound replica.
-func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bool) (took time.Duration) {
-	h := r.host
+// damaged, and so is filled from its peers.
+func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bool) reopened {
+	h, began := r.host, time.Now()
 	if errors.Is(why, multiraft.ErrNoState) {
 		// A replica that has given up borrows no more, and connected peers may have lost their state too. So it gives up only if
 		// the group is seen to go on without it.
@@ -152,10 +163,10 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 					"cause", "the keyspace's file was missing or damaged",
 					"next", "start the keyspace's other nodes; if all run and none can lend a state, use `flotilla keyspace restore`")
 			}
-			return 0
+			return reopened{id: id, took: time.Since(began), unlent: true}
 		}
 	}
-	began := time.Now()
+	began = time.Now()
 	err := h.engine.RestartGroup(ctx, id, multiraft.Restart{
 		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
 			if intact != nil {
@@ -177,5 +188,5 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 		h.log.Info("a replica is back in service", "group", id, "applied", s.Applied)
 	}
 	h.steward.Wake()
-	return time.Since(began)
+	return reopened{id: id, took: time.Since(began)}
 }

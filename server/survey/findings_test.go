@@ -31,6 +31,21 @@ func TestDamagedKeyspaceIsToldToRestore(t *testing.T) {
 	}
 }
 
+// A restore would throw away the writes that the repair is about to bring back.
+func TestKeyspaceThatIsBeingMendedIsToldToWait(t *testing.T) {
+	w := healthy(1)
+	for at := range w {
+		w.group(at).Kind = catalog.KeyspaceKind
+	}
+	w.ail(2, 2, protocol.ReplicaOutOfService)
+	w.ail(3, 3, protocol.ReplicaOutOfService)
+	w[3].Transfers = []protocol.TransferStatus{{Group: 1, Peer: 1, Direction: "in"}}
+	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.Contains(f.Text, "being mended") ||
+		!strings.Contains(f.Next, "keep node 1 running") || strings.Contains(f.Next, "restore") {
+		t.Errorf("the first finding is %+v", f)
+	}
+}
+
 func TestReplacedKeyspaceIsToldToBeDeleted(t *testing.T) {
 	w := healthy(1)
 	for at := range w {

@@ -65,10 +65,7 @@ func (sh *shell) offlineSave(ctx context.Context, s *cmdline.Settings) error {
 	switch flags := consentFlags(err); {
 	case flags != "":
 		_ = printSalvage(sh, mode, cfg.Archive, &report) // the refusal matters more than a failed print
-		return &exitError{
-			exitRefused, "possible_loss", fmt.Errorf("nothing was saved: %w", err),
-			"add the directories of absent voters to --data; if they are gone for good, repeat with" + flags,
-		}
+		return &exitError{exitRefused, "possible_loss", fmt.Errorf("nothing was saved: %w", err), consentHint(report.Groups) + flags}
 	case err != nil && ctx.Err() != nil:
 		return fail(exitInterrupted, fmt.Errorf("interrupted: %w", err), "nothing was saved")
 	case err != nil:
@@ -78,6 +75,14 @@ func (sh *shell) offlineSave(ctx context.Context, s *cmdline.Settings) error {
 		sh.noteDash(cfg.Archive)
 		return printSalvage(sh, mode, cfg.Archive, &report)
 	})
+}
+
+// consentHint is the advice before the flags of consentFlags. More directories help only a group that has an absent voter.
+func consentHint(groups []salvage.Group) string {
+	if slices.ContainsFunc(groups, func(g salvage.Group) bool { return g.Verdict != salvage.Complete && len(g.Absent) > 0 }) {
+		return "add the directories of absent voters to --data; if they are gone for good, repeat with"
+	}
+	return "the directories of all voters were read; to save what they still hold, repeat with"
 }
 
 // consentFlags returns the flags with which the command would go on despite err, such as " --accept-loss".

@@ -30,6 +30,7 @@ type conn struct {
 	control controlLane
 	appends appendLaneSet
 	forward forwardLane
+	tail    tail
 
 	// vetted is closed once the peer's preface is accepted, ready once the peer has accepted ours too and the connection
 	// is the one in use.
@@ -64,7 +65,7 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	c := &conn{
 		t: t, qc: qc, peer: peer, dialed: dialed, ctx: qc.Context(),
 		vetted: make(chan struct{}), ready: make(chan struct{}), ending: make(chan CloseError, 1), seen: map[[2]uint8]bool{},
-		doubt: make(chan struct{}, 1),
+		doubt: make(chan struct{}, 1), tail: tail{wrote: make(chan struct{}, 1)},
 	}
 	if c.preface = t.preface; t.cfg.Starts != nil {
 		c.preface.Seen = t.cfg.Starts.Seen(peer)
@@ -94,6 +95,7 @@ func (c *conn) run() {
 			c.wg.Go(func() { c.writeAppends(i) })
 		}
 		c.wg.Go(c.writeForwards)
+		c.wg.Go(c.writeTails)
 		c.wg.Go(c.settleDoubts)
 	}
 
@@ -187,6 +189,7 @@ func (c *conn) tend(now clock) {
 		c.fail(ReasonOverload, fmt.Sprintf("a lane made no progress for %v", patience))
 		return
 	}
+	c.noteLosses(now)
 	_ = c.beacon() // a full lane needs no beacon
 }
 

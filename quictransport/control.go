@@ -37,6 +37,7 @@ func (c *conn) sendControl(msgs []wire.Message) error {
 	}
 	err := c.flushControl(len(msgs))
 	l.used = err == nil
+	c.tail.noteWrite()
 	return err
 }
 
@@ -61,6 +62,15 @@ func (c *conn) beacon() error {
 	c.tellCommits()
 	l.box.AddFrame(0, nil)
 	return c.flushControl(1)
+}
+
+// ping writes an empty frame.
+func (c *conn) ping() {
+	l := &c.control
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.box.AddFrame(0, nil)
+	_ = c.flushControl(1) // a full lane has frames in flight that need an answer too
 }
 
 // flushControl hands what is in the box to QUIC; l.mu is held. QUIC copies or refuses, it does not wait.

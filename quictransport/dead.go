@@ -51,12 +51,3 @@ func (c *conn) answers() bool {
 	}
 	return c.qc.ConnectionStats().PacketsReceived != before.PacketsReceived
 }
-
-// ping writes an empty frame.
-func (c *conn) ping() {
-	l := &c.control
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.box.AddFrame(0, nil)
-	_ = c.flushControl(1) // a full lane has frames in flight that need an answer too
-}

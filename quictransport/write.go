@@ -29,6 +29,7 @@ func (c *conn) write(s *quic.SendStream, w *stallWatch, b []byte) bool {
 		}
 		b = b[n:]
 	}
+	c.tail.noteWrite()
 	return true
 }
 

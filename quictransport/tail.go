@@ -1,0 +1,64 @@
+package quictransport
+
+import (
+	"sync/atomic"
+	"time"
+
+	"flotilla/internal/bell"
+	"flotilla/internal/pause"
+)
+
+// QUIC sees that a packet is lost once a later one is acknowledged, which takes a round trip. But Raft writes in short bursts and
+// then waits. If the last packet of a burst is lost, no later one comes, and QUIC waits for its probe timeout of over 25 ms.
+// So on a link that has lately lost packets, empty frames follow each burst. A link that loses nothing carries none of them.
+
+const (
+	// tailFrames is how many empty frames follow a burst. The first, or its acknowledgement, may be lost too.
+	tailFrames = 2
+	// tailPause comes before each of them. A further write within it does the frame's work.
+	tailPause = time.Millisecond
+	// lossMemory is for how long a link counts as lossy after its last loss.
+	lossMemory = 5 * time.Second
+)
+
+// tail is what a connection needs to follow its bursts with empty frames.
+type tail struct {
+	lossy atomic.Bool
+	// wrote rings after a write to a lossy link.
+	wrote chan struct{}
+	// lost is QUIC's count of lost packets, and lostAt when that last changed. Both belong to the transport's ticker.
+	lost   uint64
+	lostAt clock
+}
+
+// noteLosses decides at each tick whether the link counts as lossy. QUIC counts only the losses that a later packet has shown, so
+// the first must be within a burst. From then on the empty frames show the others.
+func (c *conn) noteLosses(now clock) {
+	t := &c.tail
+	if lost := c.qc.ConnectionStats().PacketsLost; lost != t.lost {
+		t.lost, t.lostAt = lost, now
+	}
+	t.lossy.Store(t.lostAt != never && now.since(t.lostAt) < lossMemory)
+}
+
+// noteWrite follows each write of something that a peer waits for.
+func (t *tail) noteWrite() {
+	if t.lossy.Load() {
+		bell.Ring(t.wrote)
+	}
+}
+
+// writeTails is the goroutine that sends the empty frames.
+func (c *conn) writeTails() {
+	for c.await(c.tail.wrote) {
+		for left := tailFrames; left > 0 && pause.For(c.ctx, tailPause) == nil; {
+			select {
+			case <-c.tail.wrote:
+				left = tailFrames
+			default:
+				c.ping()
+				left--
+			}
+		}
+	}
+}

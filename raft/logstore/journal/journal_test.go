@@ -124,7 +124,7 @@ func TestRing(t *testing.T) {
 	}
 }
 
-// TestTrace passes the journal by at every place of the ring, and then appends a record that may wrap.
+// TestTrace bypasses the journal at every place of the ring, and then appends a record that may wrap.
 func TestTrace(t *testing.T) {
 	for n := range 16 {
 		r := recycled(t, n)
@@ -140,8 +140,12 @@ func TestTrace(t *testing.T) {
 				t.Errorf("after %d records, the trace reads as %v, error %v", n, records, err)
 			}
 		}
-		if _, err := r.Append(skipped+1, make([]byte, 7900)); err != nil {
+		cursor, err := r.Append(skipped+1, make([]byte, 7900))
+		if err != nil {
 			t.Fatal(err)
+		}
+		if _, err := traced.Scan(cursor, skipped+2); err == nil {
+			t.Errorf("after %d records, the trace in an older copy passes for the record after it", n)
 		}
 		image := journal.Image{ID: id, Bytes: r.durable()}
 		records, err := image.Scan(r.saved, skipped+1)

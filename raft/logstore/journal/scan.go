@@ -27,13 +27,21 @@ func (r Record) Read(f io.ReaderAt, from, n int64) ([]byte, error) {
 }
 
 // Newest returns the highest sequence of which the file has a trace, or 0.
-func (m Image) Newest() (seq uint64) {
+func (m Image) Newest() uint64 {
+	seq, _ := m.newest()
+	return seq
+}
+
+// newest returns the highest sequence in any stamp, and the highest in a stamp of a record, which leaves out those of Writer.Trace.
+func (m Image) newest() (seq, record uint64) {
 	for off := int64(0); off < int64(len(m.Bytes)); off += SectorBytes {
 		if s, ok := m.stamp(off); ok {
-			seq = max(seq, s.seq)
+			if seq = max(seq, s.seq); s.length != traceLength {
+				record = max(record, s.seq)
+			}
 		}
 	}
-	return seq
+	return seq, record
 }
 
 // Scan returns the records from sequence next on, which follow the cursor after. It leaves out a torn last record.
@@ -51,11 +59,11 @@ func (m Image) Scan(after Cursor, next uint64) ([]Record, error) {
 		}
 		records, end = append(records, r), r.Off+Room(r.Len)
 	}
-	switch newest := m.Newest(); {
+	switch newest, lastRecord := m.newest(); {
 	case newest > next:
 		return records, fmt.Errorf("record %d is missing, and %d was written after it", next, newest)
-	case newest < after.Seq:
-		return records, fmt.Errorf("the journal ends at record %d, and once had %d", newest, after.Seq)
+	case lastRecord < after.Seq:
+		return records, fmt.Errorf("the journal ends at record %d, and once had %d", lastRecord, after.Seq)
 	}
 	return records, nil
 }

@@ -3,6 +3,7 @@ package journal
 import (
 	"encoding/binary"
 	"hash/crc32"
+	"math"
 )
 
 const (
@@ -13,6 +14,9 @@ const (
 
 	stampBytes = 16
 	dataBytes  = SectorBytes - stampBytes
+
+	// traceLength is the length in the stamp that Writer.Trace leaves. No record is that long.
+	traceLength = math.MaxUint32
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -36,16 +40,21 @@ func stampSum(id uint32, off int64, fields []byte) uint32 {
 
 // encode fills dst, which will be written at off, with the sectors of a record.
 func encode(dst []byte, id uint32, off int64, seq uint64, data []byte) {
-	length := uint32(len(data))
+	s := stamp{seq, uint32(len(data))}
 	for ; len(dst) > 0; dst, off = dst[SectorBytes:], off+SectorBytes {
 		n := copy(dst[:dataBytes], data)
 		clear(dst[n:dataBytes])
 		data = data[n:]
-		b := dst[dataBytes:]
-		binary.BigEndian.PutUint64(b, seq)
-		binary.BigEndian.PutUint32(b[8:], length)
-		binary.BigEndian.PutUint32(b[12:], stampSum(id, off, b[:12]))
+		s.put(dst, id, off)
 	}
+}
+
+// put stamps the sector that will be written at off.
+func (s stamp) put(sector []byte, id uint32, off int64) {
+	b := sector[dataBytes:]
+	binary.BigEndian.PutUint64(b, s.seq)
+	binary.BigEndian.PutUint32(b[8:], s.length)
+	binary.BigEndian.PutUint32(b[12:], stampSum(id, off, b[:12]))
 }
 
 // Image is the content of a journal's file.

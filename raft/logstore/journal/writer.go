@@ -53,7 +53,7 @@ func Create(f File, id uint32, limit int64) (*Writer, error) {
 	return w, nil
 }
 
-// Append makes data durable as record seq. Sequences start above 0 and rise. They may skip only numbers that Scan will not be asked for.
+// Append makes data durable as record seq. Sequences start above 0 and rise. They may skip numbers that the caller has stored itself (Trace).
 //
 // After ErrFull the Writer remains usable. After any other error the record's fate is unknown, and every later Append fails.
 func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
@@ -80,9 +80,9 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 // Trace says that the caller's own store has made all records up to seq durable, though seq was never appended. It releases them,
 // and leaves a trace, by which Scan fails if it is asked for seq: that shows that the caller's store has lost its end.
 //
-// The trace is one sector of an empty record seq+1, and so is what a torn write could leave. It is not synced. It lies where that
-// record cannot begin, so that Scan does not take it for the record if the real one has rotted.
-// A failure other than a full disk makes the next Append fail.
+// The trace is one sector of a record seq+1, and so looks like what a torn write leaves. It lies where that record cannot begin,
+// so that Scan does not take it for the record if the real one has rotted. The record seq is durable without the trace, which is
+// therefore not synced, and whose failure is no error.
 func (w *Writer) Trace(seq uint64) {
 	if w.err != nil {
 		return
@@ -92,11 +92,9 @@ func (w *Writer) Trace(seq uint64) {
 	if off == w.cursor.End {
 		off += BlockBytes
 	}
-	w.buf = slices.Grow(w.buf[:0], SectorBytes)[:SectorBytes]
-	encode(w.buf, w.id, off, seq+1, nil)
-	if _, err := w.file.WriteAt(w.buf, off); !diskspace.Full(err) {
-		w.err = err
-	}
+	sector := make([]byte, SectorBytes)
+	stamp{seq + 1, traceLength}.put(sector, w.id, off)
+	_, _ = w.file.WriteAt(sector, off)
 }
 
 // Size returns the length of the file.

@@ -54,6 +54,7 @@ func (j *job) open(ctx context.Context) error {
 		}
 		d := &directory{path: path, view: view, snapshots: map[wire.GroupID][]snapshot{}}
 		j.dirs, j.report.Cluster = append(j.dirs, d), view.Identity.ClusterName
+		j.report.Nodes = append(j.report.Nodes, view.Identity.NodeID)
 		if first := j.dirs[0]; first.view.Identity.ClusterID != view.Identity.ClusterID {
 			return fmt.Errorf("%w: %s is of cluster %s, %s of cluster %s",
 				ErrMismatch, first.path, first.view.Identity.ClusterID, path, view.Identity.ClusterID)

@@ -91,6 +91,8 @@ type Group struct {
 // Report is what Save found.
 type Report struct {
 	Cluster string
+	// Nodes are those whose directories were read, in the order of Config.Dirs.
+	Nodes []flotilla.NodeID
 	// Groups is sorted by id and begins with group 0, the catalog.
 	Groups []Group
 	// Notes name what was damaged or left out.

@@ -65,7 +65,7 @@ func (sh *shell) offlineSave(ctx context.Context, s *cmdline.Settings) error {
 	switch flags := consentFlags(err); {
 	case flags != "":
 		_ = printSalvage(sh, mode, cfg.Archive, &report) // the refusal matters more than a failed print
-		return &exitError{exitRefused, "possible_loss", fmt.Errorf("nothing was saved: %w", err), consentHint(report.Groups) + flags}
+		return &exitError{exitRefused, "possible_loss", fmt.Errorf("nothing was saved: %w", err), consentHint(&report) + flags}
 	case err != nil && ctx.Err() != nil:
 		return fail(exitInterrupted, fmt.Errorf("interrupted: %w", err), "nothing was saved")
 	case err != nil:
@@ -77,10 +77,14 @@ func (sh *shell) offlineSave(ctx context.Context, s *cmdline.Settings) error {
 	})
 }
 
-// consentHint is the advice before the flags of consentFlags. More directories help only a group that has an absent voter.
-func consentHint(groups []salvage.Group) string {
-	if slices.ContainsFunc(groups, func(g salvage.Group) bool { return g.Verdict != salvage.Complete && len(g.Absent) > 0 }) {
-		return "add the directories of absent voters to --data; if they are gone for good, repeat with"
+// consentHint is the advice before the flags of consentFlags. A voter also counts as absent if its log is damaged, and then no
+// further directory helps.
+func consentHint(r *salvage.Report) string {
+	unread := func(voter flotilla.NodeID) bool { return !slices.Contains(r.Nodes, voter) }
+	for _, g := range r.Groups {
+		if g.Verdict != salvage.Complete && slices.ContainsFunc(g.Absent, unread) {
+			return "add the directories of absent voters to --data; if they are gone for good, repeat with"
+		}
 	}
 	return "the directories of all voters were read; to save what they still hold, repeat with"
 }

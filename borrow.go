@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"flotilla/catalog"
@@ -39,19 +40,35 @@ type loan struct {
 	peer    NodeID
 	least   Index
 	arrived chan struct{} // capacity 1; nil at the lender
+	offered atomic.Bool   // the peer has begun a transfer
 }
 
 // loans lists those that are under way.
 type loans struct {
 	mu  sync.Mutex
 	all []*loan
-	// unlent has the groups for which every peer was asked in vain, until one offers a snapshot or the replica needs none any more.
-	unlent sync.Map
+	// offered says for a group whether a peer has offered its state, or else that all were last asked in vain.
+	// A group is listed from the first of these until its replica needs no state any more.
+	offered sync.Map
 }
 
+// errBrokenLoan says that a peer began to send its state, and so is likely to have a sound one, but the state did not arrive.
+var errBrokenLoan = errors.New("a transfer has broken")
+
 func (l *loans) isUnlent(id GroupID) bool {
-	_, found := l.unlent.Load(id)
-	return found
+	offered, found := l.offered.Load(id)
+	return found && !offered.(bool)
+}
+
+// borrowing returns Health.Borrowing.
+func (h *Host) borrowing() (ids []GroupID) {
+	for id, offered := range h.loans.offered.Range {
+		if s, _ := h.engine.GroupStatus(id.(GroupID)); offered.(bool) && errors.Is(s.Err, multiraft.ErrNoState) {
+			ids = append(ids, id.(GroupID))
+		}
+	}
+	slices.Sort(ids)
+	return ids
 }
 
 // add lists x until end is called.
@@ -89,7 +106,7 @@ func (h *Host) ownCopy(id GroupID) (at Index, continued bool) {
 // borrow stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
 func (h *Host) borrow(ctx context.Context, id GroupID) error {
 	if at, ok := h.ownCopy(id); ok && at > 0 { // it arrived after the last attempt had ended
-		h.loans.unlent.Delete(id)
+		h.loans.offered.Store(id, true)
 		return nil
 	}
 	first, _ := h.store.Bounds(id)
@@ -98,15 +115,20 @@ func (h *Host) borrow(ctx context.Context, id GroupID) error {
 		if peer == h.identity.NodeID {
 			continue
 		}
-		err := h.borrowFrom(ctx, &loan{group: id, peer: peer, least: first - 1, arrived: make(chan struct{}, 1)})
+		x := &loan{group: id, peer: peer, least: first - 1, arrived: make(chan struct{}, 1)}
+		err := h.borrowFrom(ctx, x)
 		if err == nil {
 			h.log.Info("a replica has borrowed the state of a peer", "group", id, "peer", peer)
 			return nil
 		}
+		if x.offered.Load() {
+			err = fmt.Errorf("%w: %w", errBrokenLoan, err)
+		}
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
-	h.loans.unlent.Store(id, nil)
-	return errors.Join(failures...)
+	err := errors.Join(failures...)
+	h.loans.offered.Store(id, errors.Is(err, errBrokenLoan))
+	return err
 }
 
 func (h *Host) borrowFrom(ctx context.Context, x *loan) error {
@@ -138,7 +160,8 @@ func (h *Host) ledElsewhere(ctx context.Context, id GroupID) bool {
 func (h *Host) offerSnapshot(ctx context.Context, m wire.Message) error {
 	if x, _ := h.loans.of(m.Group); x != nil && x.peer == m.From && m.Index >= x.least {
 		if s, _ := h.engine.GroupStatus(m.Group); errors.Is(s.Err, multiraft.ErrNoState) {
-			h.loans.unlent.Delete(m.Group)
+			x.offered.Store(true)
+			h.loans.offered.Store(m.Group, true)
 			return nil
 		}
 	}

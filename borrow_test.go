@@ -379,6 +379,9 @@ func TestLoanThatKeepsFailingLeavesTheLenderTime(t *testing.T) {
 		if !bytes.Equal(received(), before) {
 			t.Error("the fourth attempt has followed the third without a pause")
 		}
+		if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
+			t.Errorf("in the pause, node 1 does not say that it depends on node 3: %+v", health)
+		}
 		time.Sleep(time.Minute) // of fake time, for the rest of the pause
 		if bytes.Equal(received(), before) {
 			t.Error("no attempt has followed the pause")

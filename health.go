@@ -24,6 +24,9 @@ type Health struct {
 	// Rebuilding are the groups that are a vote short until their replica on this node has caught up.
 	// Do not stop another node while there are any.
 	Rebuilding []GroupID
+	// Borrowing are the keyspaces whose replica on this node has lost its state and is getting that of a peer. A keyspace is
+	// listed from the peer's offer until the replica is back in service, also while a broken transfer waits to be repeated.
+	Borrowing []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election timeouts.
 	Leaderless []GroupID
 	// Awaited are the nodes of the initial cluster that a first start still waits for.
@@ -48,6 +51,7 @@ func (h *Host) Health() Health {
 	health.SlowDisk, health.Filling = h.engine.DiskSlow(), h.steward.Filling()
 	health.Foreign, health.Reverted = h.estranged()
 	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.Spared(), h.checker.Disputed()
+	health.Borrowing = h.borrowing()
 	if h.founding.Load() {
 		health.Awaited = h.unmet()
 	}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"syscall"
 	"testing"
 	"time"
 
@@ -108,6 +109,7 @@ func TestMissingVotes(t *testing.T) {
 		"keyspace goes on":     {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 51, LeftBehind: true}, missing: true},
 		"keyspace is lost":     {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 51}},
 		"keyspace is damaged":  {group: keyspace, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}},
+		"keyspace lacks room":  {group: keyspace, replica: GroupStatus{Err: syscall.ENOSPC, SteadyTicks: 51}},
 		"group is damaged":     {group: catalog.Group{Members: all}, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}, missing: true},
 	} {
 		c.group.Voters = all.Voters

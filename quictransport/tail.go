@@ -10,7 +10,7 @@ import (
 
 // QUIC sees that a packet is lost once a later one is acknowledged, which takes a round trip. But Raft writes in short bursts and
 // then waits. If the last packet of a burst is lost, no later one comes, and QUIC waits for its probe timeout of over 25 ms.
-// So on a link that has lately lost packets, empty frames follow each burst. A link that loses nothing carries none of them.
+// So on a link that has lately lost packets or signalled congestion, empty frames follow each burst. Other links carry none of them.
 
 const (
 	// tailFrames is how many empty frames follow a burst. The first, or its acknowledgement, may be lost too.

@@ -57,6 +57,9 @@ func (n node) report() *protocol.Status {
 			if reasons++; reasons > maxReasons {
 				to.Replicas[j].Reason = ""
 			}
+			if to.Replicas[j].Node == s.Node && slices.Contains(health.Borrowing, to.ID) { // the survey's advice depends on this reason
+				to.Replicas[j].Reason = protocol.ReasonBorrowing
+			}
 		}
 	}
 	return s

@@ -58,6 +58,9 @@ const (
 	ReplicaUnknown = "unknown"
 )
 
+// ReasonBorrowing is the ReplicaStatus.Reason of a replica that is out of service until it has rebuilt its state from a peer's.
+const ReasonBorrowing = "it has lost its state, and is getting that of a peer"
+
 // The position in these lists is a state's number on the wire. An unknown number reads as "".
 var (
 	groupStates   = []string{"", GroupLeaderless, GroupStuck, GroupElecting, GroupShort, GroupUnknown, GroupLagging, GroupOK, GroupSuspended}

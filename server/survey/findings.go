@@ -205,19 +205,18 @@ func (m *merger) judgeReplicas() {
 }
 
 // judgeMajorities finds the groups that have too few replicas in service to elect a leader, which alone can replace a replica.
-// Waiting mends such a group only if a sound replica is lending its state to the others.
+// Waiting mends such a group only if enough of them are getting the state of a peer.
 func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 	var lost, mending []wire.GroupID
-	var lenders []wire.NodeID
 	var replaced []string
 	onlyKeyspaces := true
 	for _, g := range m.view.Groups {
-		out := m.votersOutOfService(&g)
-		if len(out) == 0 || 2*len(out) < len(g.Voters) {
+		out, borrowing := m.votersOutOfService(&g)
+		if out == 0 || 2*out < len(g.Voters) {
 			continue
 		}
-		if from := m.senders(g.ID, out); len(from) > 0 {
-			mending, lenders = append(mending, g.ID), append(lenders, from...)
+		if 2*(out-borrowing) < len(g.Voters) {
+			mending = append(mending, g.ID)
 			continue
 		}
 		lost, onlyKeyspaces = append(lost, g.ID), onlyKeyspaces && g.Kind == catalog.KeyspaceKind
@@ -226,9 +225,8 @@ func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 		}
 	}
 	if len(mending) > 0 {
-		slices.Sort(lenders)
 		m.find(protocol.LevelOutage, "majority_out_of_service", "a majority is out of service and is being mended in "+Names("group", mending),
-			"wait for the transfers, and keep "+Names("node", slices.Compact(lenders))+" running: no other may have a sound replica")
+			"wait for the transfers and the rebuilding after them; keep the other nodes running, because one may have the only sound replica")
 	}
 	const wayOut = "stop all nodes and use `flotilla offline save` (docs/recovery.md, \"A majority is gone\")"
 	var next string
@@ -247,24 +245,17 @@ func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 	m.find(protocol.LevelOutage, "majority_out_of_service", "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
 }
 
-// votersOutOfService leaves out the replicas of a failed node, because they return with its restart.
-func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out []wire.NodeID) {
+// votersOutOfService counts those of g, and how many of them are getting the state of a peer.
+// The replicas of a failed node do not count, because they return with its restart.
+func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out, borrowing int) {
 	for _, r := range g.Replicas {
 		if r.State == protocol.ReplicaOutOfService && slices.Contains(g.Voters, r.Node) && !hasFailed(m.reports[r.Node]) {
-			out = append(out, r.Node)
+			if out++; r.Reason == protocol.ReasonBorrowing {
+				borrowing++
+			}
 		}
 	}
-	return out
-}
-
-// senders returns the nodes from which any of the receivers is getting a snapshot of group id.
-func (m *merger) senders(id wire.GroupID, receivers []wire.NodeID) (from []wire.NodeID) {
-	for _, x := range m.view.AllTransfers {
-		if x.Group == id && x.Direction == "in" && slices.Contains(receivers, x.Node) {
-			from = append(from, x.Peer)
-		}
-	}
-	return from
+	return out, borrowing
 }
 
 // maxNames and maxNameBytes bound the ids that Names spells out, so that a finding fits protocol.MaxTextBytes.

@@ -6,6 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/raft/wire"
 )
 
 func TestDamagedMajorityIsToldTheWayOut(t *testing.T) {
@@ -32,17 +33,24 @@ func TestDamagedKeyspaceIsToldToRestore(t *testing.T) {
 }
 
 // A restore would throw away the writes that the repair is about to bring back.
-func TestKeyspaceThatIsBeingMendedIsToldToWait(t *testing.T) {
-	w := healthy(1)
-	for at := range w {
-		w.group(at).Kind = catalog.KeyspaceKind
-	}
-	w.ail(2, 2, protocol.ReplicaOutOfService)
-	w.ail(3, 3, protocol.ReplicaOutOfService)
-	w[3].Transfers = []protocol.TransferStatus{{Group: 1, Peer: 1, Direction: "in"}}
-	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.Contains(f.Text, "being mended") ||
-		!strings.Contains(f.Next, "keep node 1 running") || strings.Contains(f.Next, "restore") {
-		t.Errorf("the first finding is %+v", f)
+func TestOnlyAKeyspaceThatWillHaveAMajorityIsToldToWait(t *testing.T) {
+	for _, c := range []struct {
+		out, borrowing wire.NodeID
+		wait           bool
+	}{{2, 1, true}, {2, 2, true}, {3, 1, false}} {
+		w := healthy(1)
+		for at := range w {
+			w.group(at).Kind = catalog.KeyspaceKind
+		}
+		for at := wire.NodeID(1); at <= c.out; at++ {
+			if w.ail(at, at, protocol.ReplicaOutOfService); at <= c.borrowing {
+				w.group(at).Replicas[0].Reason = protocol.ReasonBorrowing
+			}
+		}
+		f := w.at(4).Findings[0]
+		if f.Code != "majority_out_of_service" || strings.Contains(f.Text, "being mended") != c.wait || strings.Contains(f.Next, "restore") == c.wait {
+			t.Errorf("%d are out of service and %d borrow: the first finding is %+v", c.out, c.borrowing, f)
+		}
 	}
 }
 

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"flotilla/catalog"
@@ -40,30 +39,26 @@ type loan struct {
 	peer    NodeID
 	least   Index
 	arrived chan struct{} // capacity 1; nil at the lender
-	offered atomic.Bool   // the peer has begun a transfer
 }
 
 // loans lists those that are under way.
 type loans struct {
 	mu  sync.Mutex
 	all []*loan
-	// offered says for a group whether a peer has offered its state, or else that all were last asked in vain.
-	// A group is listed from the first of these until its replica needs no state any more.
-	offered sync.Map
+	// expected has true for a group whose state is on its way: a peer is offering it, or the last attempt brought all or part of it.
+	// It has false if the last attempt brought nothing. The entry goes when the replica needs no state any more.
+	expected sync.Map
 }
 
-// errBrokenLoan says that a peer began to send its state, and so is likely to have a sound one, but the state did not arrive.
-var errBrokenLoan = errors.New("a transfer has broken")
-
 func (l *loans) isUnlent(id GroupID) bool {
-	offered, found := l.offered.Load(id)
-	return found && !offered.(bool)
+	expected, found := l.expected.Load(id)
+	return found && !expected.(bool)
 }
 
 // borrowing returns Health.Borrowing.
 func (h *Host) borrowing() (ids []GroupID) {
-	for id, offered := range h.loans.offered.Range {
-		if s, _ := h.engine.GroupStatus(id.(GroupID)); offered.(bool) && errors.Is(s.Err, multiraft.ErrNoState) {
+	for id, expected := range h.loans.expected.Range {
+		if s, _ := h.engine.GroupStatus(id.(GroupID)); expected.(bool) && errors.Is(s.Err, multiraft.ErrNoState) {
 			ids = append(ids, id.(GroupID))
 		}
 	}
@@ -106,29 +101,27 @@ func (h *Host) ownCopy(id GroupID) (at Index, continued bool) {
 // borrow stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
 func (h *Host) borrow(ctx context.Context, id GroupID) error {
 	if at, ok := h.ownCopy(id); ok && at > 0 { // it arrived after the last attempt had ended
-		h.loans.offered.Store(id, true)
+		h.loans.expected.Store(id, true)
 		return nil
 	}
 	first, _ := h.store.Bounds(id)
+	partBefore, bytesBefore, _ := h.snapshots.Staged(id)
 	failures := []error{errors.New("no other replica has lent its state")}
 	for _, peer := range h.placed(id).Members.Members() {
 		if peer == h.identity.NodeID {
 			continue
 		}
-		x := &loan{group: id, peer: peer, least: first - 1, arrived: make(chan struct{}, 1)}
-		err := h.borrowFrom(ctx, x)
+		err := h.borrowFrom(ctx, &loan{group: id, peer: peer, least: first - 1, arrived: make(chan struct{}, 1)})
 		if err == nil {
 			h.log.Info("a replica has borrowed the state of a peer", "group", id, "peer", peer)
 			return nil
 		}
-		if x.offered.Load() {
-			err = fmt.Errorf("%w: %w", errBrokenLoan, err)
-		}
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
-	err := errors.Join(failures...)
-	h.loans.offered.Store(id, errors.Is(err, errBrokenLoan))
-	return err
+	// An offer alone promises nothing: this node may have refused it for lack of room, and will do so again.
+	part, bytes, _ := h.snapshots.Staged(id)
+	h.loans.expected.Store(id, bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore))
+	return errors.Join(failures...)
 }
 
 func (h *Host) borrowFrom(ctx context.Context, x *loan) error {
@@ -160,8 +153,7 @@ func (h *Host) ledElsewhere(ctx context.Context, id GroupID) bool {
 func (h *Host) offerSnapshot(ctx context.Context, m wire.Message) error {
 	if x, _ := h.loans.of(m.Group); x != nil && x.peer == m.From && m.Index >= x.least {
 		if s, _ := h.engine.GroupStatus(m.Group); errors.Is(s.Err, multiraft.ErrNoState) {
-			x.offered.Store(true)
-			h.loans.offered.Store(m.Group, true)
+			h.loans.expected.Store(m.Group, true)
 			return nil
 		}
 	}

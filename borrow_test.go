@@ -388,3 +388,23 @@ func TestLoanThatKeepsFailingLeavesTheLenderTime(t *testing.T) {
 		}
 	})
 }
+
+// The sound node offers its state again and again, and the others cannot store it. Waiting does not mend that.
+func TestNodesThatCannotStoreALoanStayReady(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		k.stops[3]()
+		k.lose(1, 2)
+		for id := flotilla.NodeID(1); id <= 2; id++ {
+			recv := filepath.Join(k.dirOf(id), "recv")
+			check(t, errors.Join(os.RemoveAll(recv), os.WriteFile(recv, nil, 0o600)))
+		}
+		k.start(3)
+		time.Sleep(time.Minute) // of fake time, for many attempts
+		eventually(t, "node 1 is ready, and expects no state", func() bool {
+			s, _ := k.hosts[1].Replica(k.id)
+			health := k.hosts[1].Health()
+			return errors.Is(s.Err, multiraft.ErrNoState) && len(health.Rebuilding)+len(health.Borrowing) == 0
+		})
+	})
+}

@@ -24,8 +24,8 @@ type Health struct {
 	// Rebuilding are the groups that are a vote short until their replica on this node has caught up.
 	// Do not stop another node while there are any.
 	Rebuilding []GroupID
-	// Borrowing are the keyspaces whose replica on this node has lost its state and is getting that of a peer. A keyspace is
-	// listed from the peer's offer until the replica is back in service, also while a broken transfer waits to be repeated.
+	// Borrowing are the keyspaces whose replica on this node has lost its state and is getting that of a peer. That includes the
+	// rebuilding after the transfer, and the pause after one that broke halfway.
 	Borrowing []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election timeouts.
 	Leaderless []GroupID

@@ -8,7 +8,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"syscall"
 	"testing"
 	"time"
 
@@ -109,7 +108,8 @@ func TestMissingVotes(t *testing.T) {
 		"keyspace goes on":     {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 51, LeftBehind: true}, missing: true},
 		"keyspace is lost":     {group: keyspace, replica: GroupStatus{Err: multiraft.ErrNoState, SteadyTicks: 51}},
 		"keyspace is damaged":  {group: keyspace, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}},
-		"keyspace lacks room":  {group: keyspace, replica: GroupStatus{Err: syscall.ENOSPC, SteadyTicks: 51}},
+		"keyspace reopens":     {group: keyspace, replica: GroupStatus{Err: ErrReopen, SteadyTicks: 50}, missing: true},
+		"it reopens for long":  {group: keyspace, replica: GroupStatus{Err: ErrReopen, SteadyTicks: 51}},
 		"group is damaged":     {group: catalog.Group{Members: all}, replica: GroupStatus{Err: snapshotstream.ErrCorrupt, SteadyTicks: 51}, missing: true},
 	} {
 		c.group.Voters = all.Voters

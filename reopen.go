@@ -29,8 +29,8 @@ const (
 	// reopenShare times what the last restart took, so that a restore which keeps failing near its end leaves the disk to others.
 	reopenElections = 5
 	reopenShare     = 3
-	// promptLoans is how many loans of a state may break before their time counts in the same way. Until then a transfer is repeated
-	// soon, because the lender may have the only sound replica. Later ones spare the lender, for at most longestLoanPause.
+	// promptLoans is how many long attempts to borrow a state may fail before their time counts in the same way. Until then one is
+	// repeated soon, because the lender may have the only sound replica. Later ones spare the lender, for at most longestLoanPause.
 	promptLoans      = 2
 	longestLoanPause = 5 * time.Minute
 	// vainAttempts is after how many I/O errors or failures to borrow a state in a row a replica counts as damaged, if its peers can
@@ -44,15 +44,15 @@ type reopening struct {
 	pause       time.Duration
 	due         time.Time
 	vain        int // attempts in a row that were made because of an I/O error or a missing state
-	brokenLoans int // attempts that ended with errBrokenLoan
+	failedLoans int // attempts that borrowed for long, and got no state
 }
 
 // reopened is the end of an attempt.
 type reopened struct {
 	id GroupID
-	// took is the time of the restart, or that of the loan if brokenLoan is set.
+	// took is the time of the restart, or that of borrowing if failedLoan is set.
 	took       time.Duration
-	brokenLoan bool
+	failedLoan bool
 }
 
 // reopener starts again the replicas that are out of service for a cause that may pass. Its run owns it.
@@ -108,9 +108,9 @@ func (r *reopener) rest(end reopened) {
 	r.running--
 	record.running, record.pause = false, min(2*record.pause, r.longestPause())
 	share := reopenShare * end.took
-	if end.brokenLoan {
+	if end.failedLoan && share > r.longestPause() {
 		share = min(share, longestLoanPause)
-		if record.brokenLoans++; record.brokenLoans <= promptLoans {
+		if record.failedLoans++; record.failedLoans <= promptLoans {
 			share = 0
 		}
 	}
@@ -127,7 +127,7 @@ func (r *reopener) startDue(ctx context.Context) {
 		}
 		s, _ := h.engine.GroupStatus(id)
 		if s.Err == nil || !multiraft.Passing(s.Err) {
-			h.loans.offered.Delete(id)
+			h.loans.expected.Delete(id)
 			if now.Sub(record.due) > r.longestPause() {
 				delete(r.records, id)
 			}
@@ -165,10 +165,7 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 					"cause", "the keyspace's file was missing or damaged",
 					"next", "start the keyspace's other nodes; if all run and none can lend a state, use `flotilla keyspace restore`")
 			}
-			if errors.Is(err, errBrokenLoan) {
-				return reopened{id: id, took: time.Since(began), brokenLoan: true}
-			}
-			return reopened{id: id}
+			return reopened{id: id, took: time.Since(began), failedLoan: true}
 		}
 	}
 	began = time.Now()

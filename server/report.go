@@ -21,6 +21,7 @@ const (
 	// lowDiskBytes is the free space below which a node warns. It is well above the reserves of log and snapshots.
 	lowDiskBytes = 1 << 30
 	// maxReasons bounds the replicas for which a report gives a reason. One broken disk can affect thousands.
+	// ReasonBorrowing is always given, because the advice of a survey depends on it.
 	maxReasons = 16
 )
 
@@ -52,22 +53,21 @@ func (n node) report() *protocol.Status {
 		if _, overdue := slices.BinarySearch(health.Leaderless, to.ID); overdue {
 			to.State = protocol.GroupLeaderless
 		}
-		to.Replicas = troubles(s.Node, &from.Groups[i])
+		to.Replicas = troubles(s.Node, &from.Groups[i], health.Borrowing)
 		for j := range to.Replicas {
-			if reasons++; reasons > maxReasons {
+			if reasons++; reasons > maxReasons && to.Replicas[j].Reason != protocol.ReasonBorrowing {
 				to.Replicas[j].Reason = ""
-			}
-			if to.Replicas[j].Node == s.Node && slices.Contains(health.Borrowing, to.ID) { // the survey's advice depends on this reason
-				to.Replicas[j].Reason = protocol.ReasonBorrowing
 			}
 		}
 	}
 	return s
 }
 
-// troubles returns the replicas of g that node self knows to be stuck or out of service.
-func troubles(self wire.NodeID, g *flotilla.GroupStatus) (list []protocol.ReplicaStatus) {
+// troubles returns the replicas of g that node self knows to be stuck or out of service. borrowing is its Health.Borrowing.
+func troubles(self wire.NodeID, g *flotilla.GroupStatus, borrowing []wire.GroupID) (list []protocol.ReplicaStatus) {
 	switch {
+	case g.Err != nil && slices.Contains(borrowing, g.ID):
+		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaOutOfService, Reason: protocol.ReasonBorrowing})
 	case g.Err != nil:
 		cause := cmp.Or(errors.Unwrap(g.Err), g.Err)
 		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaOutOfService, Reason: cause.Error()})

@@ -215,14 +215,13 @@ func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 		if out == 0 || 2*out < len(g.Voters) {
 			continue
 		}
-		if 2*(out-borrowing) < len(g.Voters) {
+		if name := nameOf(g.ID); strings.HasSuffix(name, fmt.Sprint("-replaced-", g.ID)) { // a restore names it so
+			replaced = append(replaced, name)
+		} else if 2*(out-borrowing) < len(g.Voters) {
 			mending = append(mending, g.ID)
 			continue
 		}
 		lost, onlyKeyspaces = append(lost, g.ID), onlyKeyspaces && g.Kind == catalog.KeyspaceKind
-		if name := nameOf(g.ID); strings.HasSuffix(name, fmt.Sprint("-replaced-", g.ID)) { // a restore names it so
-			replaced = append(replaced, name)
-		}
 	}
 	if len(mending) > 0 {
 		m.find(protocol.LevelOutage, "majority_out_of_service", "a majority is out of service and is being mended in "+Names("group", mending),

@@ -61,6 +61,7 @@ func TestReplacedKeyspaceIsToldToBeDeleted(t *testing.T) {
 		w[at].Keyspaces = []protocol.KeyspaceStatus{{Name: "a-replaced-1", Group: 1}}
 	}
 	w.ail(2, 2, protocol.ReplicaOutOfService)
+	w.group(2).Replicas[0].Reason = protocol.ReasonBorrowing // nobody waits for that any more
 	w.ail(3, 3, protocol.ReplicaOutOfService)
 	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Next, "`flotilla keyspace delete a-replaced-1`") {
 		t.Errorf("the first finding is %+v", f)

@@ -26,13 +26,13 @@ func (r Record) Read(f io.ReaderAt, from, n int64) ([]byte, error) {
 	return b[from%dataBytes:][:n], nil
 }
 
-// Newest returns the highest sequence of which the file has a trace, or 0.
+// Newest returns the highest sequence in any stamp, or 0.
 func (m Image) Newest() uint64 {
 	seq, _ := m.newest()
 	return seq
 }
 
-// newest returns the highest sequence in any stamp, and the highest in a stamp of a record, which leaves out those of Writer.Trace.
+// newest returns that sequence, and the highest in a stamp that is not from Writer.Trace.
 func (m Image) newest() (seq, record uint64) {
 	for off := int64(0); off < int64(len(m.Bytes)); off += SectorBytes {
 		if s, ok := m.stamp(off); ok {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"flotilla/catalog"
@@ -22,6 +21,7 @@ const (
 	// lendService sends the caller a snapshot. The request is [group, least index], and the reply is empty once the caller has it.
 	lendService = "flotilla.lend"
 	// lendElections is for how many election timeouts a lender waits for a step of that, and longer for a large state.
+	// A borrower waits as long for a lender to go on with a broken transfer.
 	lendElections = 30
 )
 
@@ -33,62 +33,12 @@ func (h *Host) mayRefer(id GroupID) bool {
 		(view.Upgraded || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0)
 }
 
-// loan is a snapshot that this node borrows from a peer or lends to it.
-type loan struct {
-	group   GroupID
-	peer    NodeID
-	least   Index
-	arrived chan struct{} // capacity 1; nil at the lender
-}
-
-// loans lists those that are under way.
-type loans struct {
-	mu  sync.Mutex
-	all []*loan
-	// expected has true for a group whose state is on its way: a peer is offering it, or the last attempt brought all or part of it.
-	// It has false if the last attempt brought nothing. The entry goes when the replica needs no state any more.
-	expected sync.Map
-}
-
-func (l *loans) isUnlent(id GroupID) bool {
-	expected, found := l.expected.Load(id)
-	return found && !expected.(bool)
-}
-
 // borrowing returns Health.Borrowing.
-func (h *Host) borrowing() (ids []GroupID) {
-	for id, expected := range h.loans.expected.Range {
-		if s, _ := h.engine.GroupStatus(id.(GroupID)); expected.(bool) && errors.Is(s.Err, multiraft.ErrNoState) {
-			ids = append(ids, id.(GroupID))
-		}
-	}
-	slices.Sort(ids)
-	return ids
-}
-
-// add lists x until end is called.
-func (l *loans) add(x *loan) (end func()) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.all = append(l.all, x)
-	return func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		l.all = slices.DeleteFunc(l.all, func(y *loan) bool { return y == x })
-	}
-}
-
-// of returns the loan by which this node borrows the state of group id, or nil, and whether it has any loan of that group.
-func (l *loans) of(id GroupID) (borrowed *loan, found bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for _, x := range l.all {
-		if x.group == id && x.arrived != nil {
-			return x, true
-		}
-		found = found || x.group == id
-	}
-	return nil, found
+func (h *Host) borrowing() []GroupID {
+	return slices.DeleteFunc(h.loans.expected(), func(id GroupID) bool {
+		s, _ := h.engine.GroupStatus(id)
+		return !errors.Is(s.Err, multiraft.ErrNoState)
+	})
 }
 
 // ownCopy returns the index of the newest snapshot of group id that has a file, or 0, and whether the log here continues from there.
@@ -101,7 +51,7 @@ func (h *Host) ownCopy(id GroupID) (at Index, continued bool) {
 // borrow stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
 func (h *Host) borrow(ctx context.Context, id GroupID) error {
 	if at, ok := h.ownCopy(id); ok && at > 0 { // it arrived after the last attempt had ended
-		h.loans.expected.Store(id, true)
+		h.loans.expect(id)
 		return nil
 	}
 	first, _ := h.store.Bounds(id)
@@ -120,7 +70,7 @@ func (h *Host) borrow(ctx context.Context, id GroupID) error {
 	}
 	// An offer alone promises nothing: this node may have refused it for lack of room, and will do so again.
 	part, bytes, _ := h.snapshots.Staged(id)
-	h.loans.expected.Store(id, bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore))
+	h.loans.fail(id, bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore), lendElections*h.cfg.ElectionTimeout)
 	return errors.Join(failures...)
 }
 
@@ -153,7 +103,7 @@ func (h *Host) ledElsewhere(ctx context.Context, id GroupID) bool {
 func (h *Host) offerSnapshot(ctx context.Context, m wire.Message) error {
 	if x, _ := h.loans.of(m.Group); x != nil && x.peer == m.From && m.Index >= x.least {
 		if s, _ := h.engine.GroupStatus(m.Group); errors.Is(s.Err, multiraft.ErrNoState) {
-			h.loans.expected.Store(m.Group, true)
+			h.loans.expect(m.Group)
 			return nil
 		}
 	}

@@ -351,6 +351,9 @@ func TestNodeIsUnreadyAfterABrokenTransfer(t *testing.T) {
 			if !slices.Contains(k.hosts[id].Health().Rebuilding, k.id) {
 				t.Errorf("node %d is ready, though only node 3 has the keyspace and could lend it", id)
 			}
+			if len(k.hosts[id].Transfers()) == 0 {
+				t.Errorf("node %d has not asked again", id)
+			}
 		}
 	})
 }
@@ -364,26 +367,15 @@ func TestLoanThatKeepsFailingLeavesTheLenderTime(t *testing.T) {
 			k.stops[3]()
 			k.start(3)
 		}
-		received := func() []byte {
-			parts, _ := filepath.Glob(filepath.Join(k.dirOf(1), "recv", "*.part"))
-			if len(parts) != 1 {
-				t.Fatalf("node 1 has the unfinished snapshots %v", parts)
-			}
-			b, err := os.ReadFile(parts[0])
-			check(t, err)
-			return b
-		}
-		time.Sleep(3 * time.Second) // of fake time, until the attempt has ended
-		before := received()
-		time.Sleep(40 * time.Second) // of fake time, longer than that attempt took
-		if !bytes.Equal(received(), before) {
+		time.Sleep(40 * time.Second) // of fake time, longer than the last attempt took
+		if len(k.hosts[1].Transfers()) > 0 {
 			t.Error("the fourth attempt has followed the third without a pause")
 		}
 		if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
 			t.Errorf("in the pause, node 1 does not say that it depends on node 3: %+v", health)
 		}
-		time.Sleep(time.Minute) // of fake time, for the rest of the pause
-		if bytes.Equal(received(), before) {
+		time.Sleep(90 * time.Second) // of fake time, for the rest of the pause and far into the next attempt
+		if len(k.hosts[1].Transfers()) == 0 {
 			t.Error("no attempt has followed the pause")
 		}
 	})
@@ -406,5 +398,23 @@ func TestNodesThatCannotStoreALoanStayReady(t *testing.T) {
 			health := k.hosts[1].Health()
 			return errors.Is(s.Err, multiraft.ErrNoState) && len(health.Rebuilding)+len(health.Borrowing) == 0
 		})
+	})
+}
+
+// A rolling restart must not go on to the lender at the moment it is back. But a lender that stays away costs no node.
+func TestNodeIsUnreadyWhileItsLenderRestarts(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.borrowSlowly()
+		time.Sleep(time.Minute) // of fake time, into the middle of the transfers
+		k.stops[3]()
+		time.Sleep(10 * time.Second) // of fake time, for several attempts in vain
+		if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
+			t.Errorf("node 1 has given up on its lender after 10 s: %+v", health)
+		}
+		time.Sleep(time.Minute) // of fake time
+		if health := k.hosts[1].Health(); len(health.Rebuilding)+len(health.Borrowing) > 0 {
+			t.Errorf("node 1 still waits for its lender: %+v", health)
+		}
+		k.start(3)
 	})
 }

@@ -81,6 +81,7 @@
 //	crosscheck.go    Comparable; what the comparison of replicas may do to this node
 //	reopen.go        making a machine anew after a failure that may pass
 //	borrow.go        fetching the state of a damaged keyspace from any sound replica
+//	loans.go         the list of those transfers, and whether a state is still expected
 //	lastvoter.go     the copy that a keyspace's voter needs before it becomes the only one
 //	room.go          refusing and freeing when the disk is nearly full
 //

@@ -127,7 +127,7 @@ func (r *reopener) startDue(ctx context.Context) {
 		}
 		s, _ := h.engine.GroupStatus(id)
 		if s.Err == nil || !multiraft.Passing(s.Err) {
-			h.loans.expected.Delete(id)
+			h.loans.forget(id)
 			if now.Sub(record.due) > r.longestPause() {
 				delete(r.records, id)
 			}
@@ -160,10 +160,13 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 		// the group is seen to go on without it.
 		err := h.borrow(ctx, id)
 		if giveUp = giveUp && err != nil && h.ledElsewhere(ctx, id); err != nil && !giveUp {
+			next := "keep the keyspace's other nodes running; the transfer is repeated by itself, after five minutes at most"
+			if h.loans.isUnlent(id) {
+				next = "start the keyspace's other nodes; if all run and none can lend a state, use `flotilla keyspace restore`"
+			}
 			if ctx.Err() == nil {
 				h.log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
-					"cause", "the keyspace's file was missing or damaged",
-					"next", "start the keyspace's other nodes; if all run and none can lend a state, use `flotilla keyspace restore`")
+					"cause", "the keyspace's file was missing or damaged", "next", next)
 			}
 			return reopened{id: id, took: time.Since(began), failedLoan: true}
 		}

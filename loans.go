@@ -105,4 +105,3 @@ func (l *loans) of(id GroupID) (borrowed *loan, found bool) {
 	}
 	return nil, found
 }
-

@@ -21,15 +21,25 @@ const quickTries = 2
 type backoff struct {
 	next  time.Duration
 	quick int
+	// refusal is what a node answered to the last try, or nil. It explains the failure if the caller's deadline cuts off the next try.
+	refusal error
 }
 
 func newBackoff() backoff { return backoff{next: firstBackoff, quick: quickTries} }
 
-// wait pauses, jittered; the next pause is twice as long.
-func (p *backoff) wait(ctx context.Context) error {
+// wait pauses after a try that ended with failed. The pause is jittered, and the next one is twice as long.
+// It returns nil to try again, or the error to give up with once ctx has ended.
+func (p *backoff) wait(ctx context.Context, failed error) error {
+	if p.refusal != nil && ctx.Err() != nil && errors.Is(failed, context.Cause(ctx)) {
+		return wrapEnd(ctx, failed, p.refusal)
+	}
+	p.refusal = nil
+	if wire.CodeOf(failed) != 0 {
+		p.refusal = failed
+	}
 	d := p.next
 	p.next = min(2*d, maxBackoff)
-	return pause.For(ctx, jitter(d))
+	return wrapEnd(ctx, pause.For(ctx, jitter(d)), failed)
 }
 
 // try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error.
@@ -94,6 +104,7 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err erro
 		return ErrClosed
 	}
 	if errors.Is(err, errMoved) {
+		p.refusal = nil
 		return nil // the new leader is known, and the call has waited already
 	}
 	w, refused := errors.AsType[*wire.Error](err)
@@ -103,6 +114,7 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err erro
 		}
 		if w.Code == wire.CodeNotLeader && c.reaches(w.Leader) && p.quick > 0 {
 			p.quick--
+			p.refusal = nil
 			c.learnLeader(g, w.Leader)
 			return nil
 		}
@@ -111,7 +123,7 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err erro
 		c.learnLeader(g, wire.NoNode) // the supposed leader did not help, so ask any node
 		c.wantRoutes()
 	}
-	return c.withConflict(wrapEnd(ctx, p.wait(ctx), err))
+	return c.withConflict(p.wait(ctx, err))
 }
 
 // wrapEnd combines ended, the reason why ctx ended, with the last failure. It returns nil if ended is nil.

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/raft/wire"
 )
 
 // TestEndOfPatience: an error tells the caller's own deadline in the caller's words, also when the last try ended by a
@@ -34,5 +36,68 @@ func TestEndOfPatience(t *testing.T) {
 	}
 	if err := wrapEnd(context.Background(), nil, mine); err != nil {
 		t.Errorf("still patient: %v", err)
+	}
+}
+
+// A deadline falls into a pause or into a try, by chance. The caller must learn why the nodes refused in both cases.
+func TestRefusalIsToldWhenTheDeadlineCutsATryShort(t *testing.T) {
+	for kind, call := range map[protocol.Kind]func(*stage) error{
+		protocol.KindRoutes: func(s *stage) error {
+			_, err := Dial(s.within(200*time.Millisecond), s.config(1))
+			return err
+		},
+		protocol.KindGet: func(s *stage) error {
+			_, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k"))
+			return err
+		},
+		protocol.KindOpenSession: func(s *stage) error {
+			_, err := s.dial(1).Put(s.within(200*time.Millisecond), []byte("k"), nil)
+			return err
+		},
+	} {
+		staged(t, fmt.Sprint(kind), 1, thenSilent(kind, refusal(wire.CodeNoLeader)), func(s *stage) {
+			err := call(s)
+			if e, ok := errors.AsType[*Error](err); !ok || e.Code != "no_leader" || !errors.Is(err, context.DeadlineExceeded) {
+				s.Errorf("want no_leader and the deadline: %v", err)
+			}
+		})
+	}
+}
+
+// A node that names the leader shows that the election is over, so the silence of that leader is not blamed on the election.
+func TestRefusalIsForgottenOnceALeaderIsNamed(t *testing.T) {
+	hint := &protocol.Reply{Kind: protocol.ReplyError, Err: &wire.Error{Code: wire.CodeNotLeader, Leader: 2}}
+	staged(t, "", 2, thenSilent(protocol.KindGet, refusal(wire.CodeNoLeader), hint), func(s *stage) {
+		_, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k"))
+		if e, ok := errors.AsType[*Error](err); !ok || e.Code != codeTimeout {
+			s.Errorf("want a timeout: %v", err)
+		}
+	})
+}
+
+// A write that the deadline cuts off may have happened, whatever was answered to the tries before it.
+func TestEarlierRefusalSettlesNoWrite(t *testing.T) {
+	staged(t, "", 1, thenSilent(protocol.KindPut, refusal(wire.CodeNoLeader)), func(s *stage) {
+		_, err := s.dial(1).Put(s.within(200*time.Millisecond), []byte("k"), nil)
+		if !errors.Is(err, ErrOutcomeUnknown) || wire.CodeOf(err) != 0 {
+			s.Errorf("want an unknown outcome and no other verdict: %v", err)
+		}
+	})
+}
+
+// thenSilent answers the first requests of one kind with replies, and the later ones not at all. Other kinds succeed.
+func thenSilent(kind protocol.Kind, replies ...*protocol.Reply) script {
+	var asked atomic.Int64
+	return func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		switch q.Kind {
+		case kind:
+			if i := int(asked.Add(1)) - 1; i < len(replies) {
+				return replies[i]
+			}
+			return nil
+		case protocol.KindOpenSession:
+			return &protocol.Reply{Kind: protocol.ReplySession, Outcome: protocol.OutcomeOK, Session: 1}
+		}
+		return success(n, 1, q)
 	}
 }

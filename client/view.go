@@ -95,7 +95,7 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 		for _, addr := range c.endpoints { // all at once: waiting for each dead one in turn would use up the caller's time
 			c.warm(c.peer(addr))
 		}
-		if w := wrapEnd(ctx, pause.wait(ctx), err); w != nil {
+		if w := pause.wait(ctx, err); w != nil {
 			return r, c.withConflict(c.blame(w))
 		}
 	}

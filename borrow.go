@@ -49,11 +49,13 @@ func (h *Host) ownCopy(id GroupID) (at Index, continued bool) {
 }
 
 // borrow stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
-func (h *Host) borrow(ctx context.Context, id GroupID) error {
+// If that fails, pause is the least time until the next attempt.
+func (h *Host) borrow(ctx context.Context, id GroupID) (pause time.Duration, _ error) {
 	if at, ok := h.ownCopy(id); ok && at > 0 { // it arrived after the last attempt had ended
 		h.loans.expect(id)
-		return nil
+		return 0, nil
 	}
+	began := time.Now()
 	first, _ := h.store.Bounds(id)
 	partBefore, bytesBefore, _ := h.snapshots.Staged(id)
 	failures := []error{errors.New("no other replica has lent its state")}
@@ -64,20 +66,19 @@ func (h *Host) borrow(ctx context.Context, id GroupID) error {
 		err := h.borrowFrom(ctx, &loan{group: id, peer: peer, least: first - 1, arrived: make(chan struct{}, 1)})
 		if err == nil {
 			h.log.Info("a replica has borrowed the state of a peer", "group", id, "peer", peer)
-			return nil
+			return 0, nil
 		}
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
 	// An offer alone promises nothing: this node may have refused it for lack of room, and will do so again.
 	part, bytes, _ := h.snapshots.Staged(id)
-	h.loans.fail(id, bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore), lendElections*h.cfg.ElectionTimeout)
-	return errors.Join(failures...)
+	progressed := bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
+	return h.loans.fail(id, time.Since(began), progressed, h.cfg.ElectionTimeout), errors.Join(failures...)
 }
 
 func (h *Host) borrowFrom(ctx context.Context, x *loan) error {
 	defer h.loans.add(x)()
-	request := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), uint64(x.group)), uint64(x.least))
-	if _, err := h.Call(ctx, x.peer, lendService, request); err != nil {
+	if err := h.askToLend(ctx, x); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.ElectionTimeout) // the courier tells the sender first
@@ -88,6 +89,21 @@ func (h *Host) borrowFrom(ctx context.Context, x *loan) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
+}
+
+// askToLend calls lendService. Once the call is long, the state is expected.
+func (h *Host) askToLend(ctx context.Context, x *loan) error {
+	noted := make(chan struct{})
+	long := time.AfterFunc(longLoanElections*h.cfg.ElectionTimeout, func() {
+		h.loans.expectPrepared(x.group)
+		close(noted)
+	})
+	request := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), uint64(x.group)), uint64(x.least))
+	_, err := h.Call(ctx, x.peer, lendService, request)
+	if !long.Stop() {
+		<-noted // so that it does not outlast the failure of this attempt
+	}
+	return err
 }
 
 // ledElsewhere reports whether another node leads group id, which shows that the group has a majority without the replica here.

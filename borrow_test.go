@@ -80,14 +80,19 @@ func (k *largeKeyspace) lose(ids ...flotilla.NodeID) {
 	}
 }
 
-// borrowSlowly has nodes 1 and 2 lose their files, and borrow from node 3 by transfers that take minutes.
-func (k *largeKeyspace) borrowSlowly() {
+// weighDown adds 8 MiB to the state, and gives the nodes that start from now on the lowest SnapshotRate.
+func (k *largeKeyspace) weighDown() {
 	for i := range 8 {
 		_, err := propose(k.hosts[2], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("ballast", i), strings.Repeat("b", 1<<20))))
 		check(k.t, err)
 	}
 	k.awaitAllKeys(1, 2, 3)
 	k.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold, cfg.SnapshotRate = 4<<10, 64<<10 }
+}
+
+// borrowSlowly has nodes 1 and 2 lose their files, and borrow from node 3 by transfers that take minutes.
+func (k *largeKeyspace) borrowSlowly() {
+	k.weighDown()
 	k.stops[3]()
 	k.start(3)
 	k.lose(1, 2)
@@ -332,6 +337,25 @@ func TestNodeIsUnreadyWhileAPeerLendsItAState(t *testing.T) {
 		}
 		if !slices.Contains(k.hosts[1].Health().Rebuilding, k.id) {
 			t.Error("node 1 is ready, though only node 3 has the keyspace")
+		}
+	})
+}
+
+// A lender reads its whole state before it offers it. Meanwhile its node must not be taken away, and nobody should begin a restore.
+func TestStateIsExpectedWhileTheLenderReadsIt(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.weighDown()
+		k.stops[3]()
+		k.lose(1, 2)
+		time.Sleep(10 * time.Second) // of fake time, for attempts in vain
+		k.start(3)
+		eventually(t, "node 1 expects the state", func() bool { return len(k.hosts[1].Health().Borrowing) > 0 })
+		time.Sleep(2 * time.Second) // of fake time, a quarter of what node 3 needs to read its state
+		if len(k.hosts[1].Transfers()) > 0 {
+			t.Fatal("the state was expected only when its transfer began")
+		}
+		if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
+			t.Errorf("node 1 does not say that it depends on node 3: %+v", health)
 		}
 	})
 }

@@ -25,7 +25,7 @@ type Health struct {
 	// Do not stop another node while there are any.
 	Rebuilding []GroupID
 	// Borrowing are the keyspaces whose replica on this node has lost its state and is getting that of a peer. That includes the
-	// rebuilding after the transfer, and the pause after one that broke halfway.
+	// time in which the peer reads its state, the rebuilding after the transfer, and the pause after one that broke halfway.
 	Borrowing []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election timeouts.
 	Leaderless []GroupID

@@ -6,6 +6,16 @@ import (
 	"time"
 )
 
+const (
+	// longLoanElections is after how many election timeouts an attempt to borrow is long. A peer that has nothing to lend says so
+	// sooner, while a lender reads its whole state before it offers it.
+	longLoanElections = 2
+	// promptLoans is how many long attempts may fail and be repeated soon, because the lender may have the only sound replica.
+	// Later ones spare the lender: the pause is reopenShare times what the attempt took, and at most longestLoanPause.
+	promptLoans      = 2
+	longestLoanPause = 5 * time.Minute
+)
+
 // loan is a snapshot that this node borrows from a peer or lends to it.
 type loan struct {
 	group   GroupID
@@ -24,23 +34,42 @@ type loans struct {
 
 // prospect says whether the state of a group is on its way to this node. Readiness and status depend on that.
 type prospect struct {
-	// expected is set when a peer offers the state. An attempt that fails clears it, unless part of the state has lately arrived.
+	// expected is set when a peer prepares or offers the state. An attempt that fails clears it, unless part of the state has lately
+	// arrived.
 	expected bool
 	// progressed is when the last attempt ended that brought such a part.
 	progressed time.Time
+	// misled is set if the last attempt was long and brought nothing, as when the lender's disk hangs or the one here is full.
+	// Waiting is then no sign that the state will come.
+	misled bool
+	// longFailures counts the long attempts that have failed.
+	longFailures int
 }
 
 // expect records that the state of group id is being offered, or has arrived.
 func (l *loans) expect(id GroupID) { l.revise(id, func(p *prospect) { p.expected = true }) }
 
-// fail records the end of an attempt. The state stays expected for grace after the last progress, so that a lender can restart.
-func (l *loans) fail(id GroupID, progressed bool, grace time.Duration) {
+// expectPrepared records that a peer has been asked for the state of group id long ago and has not refused, so it is reading it.
+func (l *loans) expectPrepared(id GroupID) {
+	l.revise(id, func(p *prospect) { p.expected = p.expected || !p.misled })
+}
+
+// fail records the end of an attempt that took so long, and returns the least pause before the next. The state stays expected for
+// lendElections after the last progress, so that a lender can restart.
+func (l *loans) fail(id GroupID, took time.Duration, progressed bool, election time.Duration) (pause time.Duration) {
+	long := took >= longLoanElections*election
 	l.revise(id, func(p *prospect) {
 		if progressed {
 			p.progressed = time.Now()
 		}
-		p.expected = time.Since(p.progressed) < grace
+		p.expected, p.misled = time.Since(p.progressed) < lendElections*election, long && !progressed
+		if long {
+			if p.longFailures++; p.longFailures > promptLoans {
+				pause = min(reopenShare*took, longestLoanPause)
+			}
+		}
 	})
+	return pause
 }
 
 func (l *loans) revise(id GroupID, change func(*prospect)) {

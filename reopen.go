@@ -29,10 +29,6 @@ const (
 	// reopenShare times what the last restart took, so that a restore which keeps failing near its end leaves the disk to others.
 	reopenElections = 5
 	reopenShare     = 3
-	// promptLoans is how many long attempts to borrow a state may fail before their time counts in the same way. Until then one is
-	// repeated soon, because the lender may have the only sound replica. Later ones spare the lender, for at most longestLoanPause.
-	promptLoans      = 2
-	longestLoanPause = 5 * time.Minute
 	// vainAttempts is after how many I/O errors or failures to borrow a state in a row a replica counts as damaged, if its peers can
 	// replace it.
 	vainAttempts = 6
@@ -40,19 +36,17 @@ const (
 
 // reopening is the record of a replica that is, or lately was, out of service for a cause that may pass.
 type reopening struct {
-	running     bool
-	pause       time.Duration
-	due         time.Time
-	vain        int // attempts in a row that were made because of an I/O error or a missing state
-	failedLoans int // attempts that borrowed for long, and got no state
+	running bool
+	pause   time.Duration
+	due     time.Time
+	vain    int // attempts in a row that were made because of an I/O error or a missing state
 }
 
 // reopened is the end of an attempt.
 type reopened struct {
 	id GroupID
-	// took is the time of the restart, or that of borrowing if failedLoan is set.
-	took       time.Duration
-	failedLoan bool
+	// pause is the least time until the next attempt, in view of what this one has cost.
+	pause time.Duration
 }
 
 // reopener starts again the replicas that are out of service for a cause that may pass. Its run owns it.
@@ -107,14 +101,7 @@ func (r *reopener) rest(end reopened) {
 	record := r.records[end.id]
 	r.running--
 	record.running, record.pause = false, min(2*record.pause, r.longestPause())
-	share := reopenShare * end.took
-	if end.failedLoan && share > r.longestPause() {
-		share = min(share, longestLoanPause)
-		if record.failedLoans++; record.failedLoans <= promptLoans {
-			share = 0
-		}
-	}
-	record.due = time.Now().Add(max(record.pause, share))
+	record.due = time.Now().Add(max(record.pause, end.pause))
 }
 
 // startDue begins the attempts that are due. A record outlasts its cause for a while, so that a replica which fails again at once
@@ -154,11 +141,11 @@ func (h *Host) isConnected(id NodeID) bool {
 // attempt restarts the replica of group id, which is out of service because of why. With giveUp, the new one is out of service as
 // damaged, and so is filled from its peers.
 func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bool) reopened {
-	h, began := r.host, time.Now()
+	h := r.host
 	if errors.Is(why, multiraft.ErrNoState) {
 		// A replica that has given up borrows no more, and connected peers may have lost their state too. So it gives up only if
 		// the group is seen to go on without it.
-		err := h.borrow(ctx, id)
+		pause, err := h.borrow(ctx, id)
 		if giveUp = giveUp && err != nil && h.ledElsewhere(ctx, id); err != nil && !giveUp {
 			next := "keep the keyspace's other nodes running; the transfer is repeated by itself, after five minutes at most"
 			if h.loans.isUnlent(id) {
@@ -168,10 +155,10 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 				h.log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
 					"cause", "the keyspace's file was missing or damaged", "next", next)
 			}
-			return reopened{id: id, took: time.Since(began), failedLoan: true}
+			return reopened{id: id, pause: pause}
 		}
 	}
-	began = time.Now()
+	began := time.Now()
 	err := h.engine.RestartGroup(ctx, id, multiraft.Restart{
 		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
 			if intact != nil {
@@ -193,5 +180,5 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 		h.log.Info("a replica is back in service", "group", id, "applied", s.Applied)
 	}
 	h.steward.Wake()
-	return reopened{id: id, took: time.Since(began)}
+	return reopened{id: id, pause: reopenShare * time.Since(began)}
 }

@@ -2,6 +2,7 @@ package flotilla_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"flag"
@@ -11,6 +12,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -349,6 +351,23 @@ func TestUnreadableLogIsReplaced(t *testing.T) {
 	if before.Generation == after.Generation {
 		t.Error("the node has the data directory that it had")
 	}
+}
+
+// Only the cluster can give up the node's data, so the error has to send the operator to the other nodes.
+func TestUnreadableLogWaitsForItsPeers(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		c.closeAll()
+		names, _ := c.logFiles(1)
+		for _, name := range names {
+			check(t, os.WriteFile(name, bytes.Repeat([]byte{7}, 20_000), 0o600))
+		}
+		_, err := flotilla.Open(t.Context(), c.config(1))
+		if !errors.As(err, new(*logstore.CorruptionError)) || !errors.Is(err, context.DeadlineExceeded) ||
+			strings.Count(err.Error(), "a majority of the cluster") != 1 {
+			t.Errorf("the error does not say once what is lacking: %v", err)
+		}
+	})
 }
 
 // A replica whose snapshots have all rotted, while its log begins behind them, has nothing to start from: it is out of service, and made

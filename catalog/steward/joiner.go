@@ -121,7 +121,9 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			if err == nil {
 				return nil
 			}
-			last = err
+			if ctx.Err() == nil { // a call that the end of ctx has cut off explains nothing
+				last = err
+			}
 			var refused *wire.Error
 			switch {
 			case !errors.As(err, &refused): // no answer

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"os"
+	"strings"
 	"syscall"
 	"testing"
 
@@ -58,5 +59,13 @@ func TestClassify(t *testing.T) {
 		if className(e.code) == "" || className(e.code)[:min(6, len(className(e.code)))] == "class_" {
 			t.Errorf("exit code %d has no class", e.code)
 		}
+	}
+}
+
+// The hint of `offline verify` is to start the node, so a start that has waited for its peers in vain must not point back there.
+func TestDamagedLogWithoutPeersPointsToThePeers(t *testing.T) {
+	e := classify(errors.Join(&logstore.CorruptionError{File: "x"}, context.DeadlineExceeded))
+	if e.code != exitCorrupt || !strings.Contains(e.hint, "start the other nodes") {
+		t.Errorf("exit code %d, hint %q", e.code, e.hint)
 	}
 }

@@ -57,7 +57,7 @@ func (sh *shell) offlineVerify(mode, dir string) error {
 		if bad == 1 {
 			what = "finding"
 		}
-		return fail(exitCorrupt, fmt.Errorf("%d %s in %s", bad, what, dir), "start the node: what is damaged is never served, and made good from its peers; a damaged catalog is not: move the directory away and let the node --join")
+		return fail(exitCorrupt, fmt.Errorf("%d %s in %s", bad, what, dir), "start the node while its peers run: what is damaged is never served, and made good from its peers; a damaged catalog is not: move the directory away and let the node --join")
 	}
 	if mode != "json" {
 		fmt.Fprintf(sh.out, "%s: nothing wrong\n", dir)

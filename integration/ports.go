@@ -4,8 +4,8 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"net"
 
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/quictest"
 )
 
@@ -18,7 +18,7 @@ func ReservePort(network string) (addr string, held io.Closer, err error) {
 	for _, i := range rand.Perm(firstKernelPort - quictest.LastPort) {
 		addr = fmt.Sprintf("127.0.0.1:%d", quictest.LastPort+i)
 		var free io.Closer
-		if free, held, err = listenBoth(addr); err != nil {
+		if free, held, err = testenv.ListenBoth(addr); err != nil {
 			continue
 		}
 		if network == "tcp" {
@@ -43,15 +43,4 @@ func (c *Cluster) releasePorts() {
 		_ = held.Close()
 	}
 	c.reserved = nil
-}
-
-func listenBoth(addr string) (udp, tcp io.Closer, err error) {
-	if udp, err = net.ListenPacket("udp", addr); err != nil {
-		return nil, nil, err
-	}
-	if tcp, err = net.Listen("tcp", addr); err != nil {
-		_ = udp.Close()
-		return nil, nil, err
-	}
-	return udp, tcp, nil
 }

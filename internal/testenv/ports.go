@@ -48,15 +48,22 @@ func claimBlock(base int) (io.Closer, error) {
 }
 
 func checkFree(addr string) error {
-	udp, err := net.ListenPacket("udp", addr)
+	udp, tcp, err := ListenBoth(addr)
 	if err != nil {
 		return err
 	}
-	tcp, err := net.Listen("tcp", addr)
-	if err == nil {
-		err = tcp.Close()
+	return errors.Join(udp.Close(), tcp.Close())
+}
+
+// ListenBoth binds addr for UDP and for TCP, or for neither.
+func ListenBoth(addr string) (udp, tcp io.Closer, err error) {
+	if udp, err = net.ListenPacket("udp", addr); err != nil {
+		return nil, nil, err
 	}
-	return errors.Join(err, udp.Close())
+	if tcp, err = net.Listen("tcp", addr); err != nil {
+		return nil, nil, errors.Join(err, udp.Close())
+	}
+	return udp, tcp, nil
 }
 
 func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }

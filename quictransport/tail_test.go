@@ -10,31 +10,35 @@ import (
 
 // Each message waits for the one before, so it is the last of its burst. QUIC alone would be late with one in twenty.
 func TestLostEndOfABurstIsResentSoon(t *testing.T) {
-	for lane, message := range map[wire.Lane]func(uint64) []wire.Message{
-		wire.LaneControl: func(n uint64) []wire.Message { return heartbeat(1, 2, n) },
-		wire.LaneAppend:  func(n uint64) []wire.Message { return appendOf(1, 2, 7, n, []byte("x")) },
-	} {
-		simulated(t, func(t *testing.T, w *world) {
-			a, b := w.node(1, nil), w.node(2, nil)
-			meet(t, a, b)
-			w.sim.Lose(0.05, 3)
-			mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 7, 5000, make([]byte, 400<<10))) // shows that the link is lossy
-			b.rec.waitContext(t, 1, 5000)
-			late := 0
-			for n := range uint64(1000) {
-				began := time.Now()
-				mustSend(t, a, 2, lane, message(n+1))
-				b.rec.waitContext(t, 1, n+1)
-				if time.Since(began) > 20*time.Millisecond {
-					late++
-				}
-				after(5 * time.Millisecond)
+	t.Run("control", func(t *testing.T) {
+		expectFewLate(t, wire.LaneControl, func(n uint64) []wire.Message { return heartbeat(1, 2, n) })
+	})
+	t.Run("append", func(t *testing.T) {
+		expectFewLate(t, wire.LaneAppend, func(n uint64) []wire.Message { return appendOf(1, 2, 7, n, []byte("x")) })
+	})
+}
+
+func expectFewLate(t *testing.T, lane wire.Lane, message func(uint64) []wire.Message) {
+	simulated(t, func(t *testing.T, w *world) {
+		a, b := w.node(1, nil), w.node(2, nil)
+		meet(t, a, b)
+		w.sim.Lose(0.05, 3)
+		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 7, 5000, make([]byte, 400<<10))) // shows that the link is lossy
+		b.rec.waitContext(t, 1, 5000)
+		late := 0
+		for n := range uint64(1000) {
+			began := time.Now()
+			mustSend(t, a, 2, lane, message(n+1))
+			b.rec.waitContext(t, 1, n+1)
+			if time.Since(began) > 20*time.Millisecond {
+				late++
 			}
-			if late > 20 {
-				t.Errorf("lane %v: %d of 1,000 messages took over 20 ms", lane, late)
-			}
-		})
-	}
+			after(5 * time.Millisecond)
+		}
+		if late > 20 {
+			t.Errorf("%d of 1,000 messages took over 20 ms", late)
+		}
+	})
 }
 
 func TestLinkThatHasHealedCarriesNoTailFrames(t *testing.T) {

@@ -107,6 +107,7 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 		if err != errNewTicket {
 			return result, err
 		}
+		p.refusal = nil
 	}
 }
 

@@ -21,7 +21,7 @@ const quickTries = 2
 type backoff struct {
 	next  time.Duration
 	quick int
-	// refusal is what a node answered to the last try, or nil. It explains the failure if the caller's deadline cuts off the next try.
+	// refusal is why a node could not serve the last try, or nil. It explains the failure if the caller's deadline cuts off the next try.
 	refusal error
 }
 
@@ -30,16 +30,27 @@ func newBackoff() backoff { return backoff{next: firstBackoff, quick: quickTries
 // wait pauses after a try that ended with failed. The pause is jittered, and the next one is twice as long.
 // It returns nil to try again, or the error to give up with once ctx has ended.
 func (p *backoff) wait(ctx context.Context, failed error) error {
-	if p.refusal != nil && ctx.Err() != nil && errors.Is(failed, context.Cause(ctx)) {
+	if p.refusal != nil && endedBy(ctx, failed) {
 		return wrapEnd(ctx, failed, p.refusal)
 	}
-	p.refusal = nil
-	if wire.CodeOf(failed) != 0 {
-		p.refusal = failed
-	}
+	p.refusal = asRefusal(failed)
 	d := p.next
 	p.next = min(2*d, maxBackoff)
 	return wrapEnd(ctx, pause.For(ctx, jitter(d)), failed)
+}
+
+// endedBy reports whether err says only that ctx has ended.
+func endedBy(ctx context.Context, err error) bool {
+	return ctx.Err() != nil && errors.Is(err, context.Cause(ctx))
+}
+
+// asRefusal returns err if it is a node's answer of the same class as silence, and nil otherwise. Other answers must not stand in
+// for a later silence, because callers act on the class.
+func asRefusal(err error) error {
+	if protocol.ClassOf(wire.CodeOf(err)) != protocol.ClassUnavailable {
+		return nil
+	}
+	return err
 }
 
 // try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error.
@@ -140,6 +151,11 @@ func wrapEnd(ctx context.Context, ended, last error) error {
 // read retries q, which must be safe to repeat, until it succeeds. If key is not nil, each try looks up the key's group,
 // because routes change. Otherwise it asks q.Group.
 func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request) (protocol.Reply, error) {
+	return c.readObserved(ctx, key, q, func(error) {})
+}
+
+// readObserved is read. It passes the outcome of each try to tried, unless the end of ctx has cut that try off.
+func (c *Client) readObserved(ctx context.Context, key []byte, q *protocol.Request, tried func(error)) (protocol.Reply, error) {
 	p := newBackoff()
 	for tries := 0; ; tries++ {
 		g := q.Group
@@ -151,6 +167,9 @@ func (c *Client) read(ctx context.Context, key []byte, q *protocol.Request) (pro
 			peer = c.anyPeer() // spreads the load
 		}
 		r, _, err := c.try(ctx, peer, g, q)
+		if !endedBy(ctx, err) {
+			tried(err)
+		}
 		if err == nil {
 			return r, nil
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -83,6 +84,34 @@ func TestEarlierRefusalSettlesNoWrite(t *testing.T) {
 			s.Errorf("want an unknown outcome and no other verdict: %v", err)
 		}
 	})
+}
+
+// Only one write opens the session. Those that wait for it must learn the reason too.
+func TestWritesThatWaitForASessionAreToldTheRefusal(t *testing.T) {
+	staged(t, "", 1, thenSilent(protocol.KindOpenSession, refusal(wire.CodeNoLeader)), func(s *stage) {
+		c, ctx := s.dial(1), s.within(200*time.Millisecond)
+		var writes sync.WaitGroup
+		for range 3 {
+			writes.Go(func() {
+				if _, err := c.Put(ctx, []byte("k"), nil); wire.CodeOf(err) != wire.CodeNoLeader || !errors.Is(err, ErrUnavailable) {
+					s.Errorf("want no_leader: %v", err)
+				}
+			})
+		}
+		writes.Wait()
+	})
+}
+
+// Scripts go by the class of an error, so silence stays "unavailable" whatever came before it.
+func TestEarlierRefusalKeepsTheClassOfSilence(t *testing.T) {
+	for _, code := range []wire.Code{wire.CodeStaleEpoch, wire.CodeUnknownOutcome} {
+		staged(t, code.String(), 1, thenSilent(protocol.KindGet, refusal(code)), func(s *stage) {
+			_, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k"))
+			if e, ok := errors.AsType[*Error](err); !ok || e.Code != codeTimeout || e.Class != protocol.ClassUnavailable {
+				s.Errorf("want a timeout: %v", err)
+			}
+		})
+	}
 }
 
 // thenSilent answers the first requests of one kind with replies, and the later ones not at all. Other kinds succeed.

@@ -23,6 +23,8 @@ type session struct {
 		// opening is set during an attempt to open the session. moved is closed when that ends, a full window gains room or the session expires.
 		opening bool
 		moved   chan struct{}
+		// refusal is why a node could not open the session at the last try, or nil. The writes that wait for the session report it.
+		refusal error
 	}
 }
 
@@ -69,11 +71,23 @@ func (c *Client) enter(ctx context.Context, s *session) (ticket, error) {
 		select {
 		case <-changed:
 		case <-ctx.Done():
-			return ticket{}, context.Cause(ctx)
 		case <-c.life.Done():
 			return ticket{}, ErrClosed
 		}
+		if ctx.Err() != nil {
+			return ticket{}, s.whyLate(ctx)
+		}
 	}
+}
+
+// whyLate returns the error of a write whose ctx has ended while it waited for the session.
+func (s *session) whyLate(ctx context.Context) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.refusal == nil {
+		return context.Cause(ctx)
+	}
+	return wrapEnd(ctx, context.Cause(ctx), s.mu.refusal)
 }
 
 // open opens the session for all waiting writes. If a reply is lost, an unused session stays in the group until it is evicted.
@@ -82,7 +96,11 @@ func (c *Client) enter(ctx context.Context, s *session) (ticket, error) {
 // hold. If two clients of session 7 both started at 1, each would get the stored results of the other's writes. With random
 // starts they are far apart, and the group refuses the lower one, which then opens a new session.
 func (c *Client) open(ctx context.Context, s *session) error {
-	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindOpenSession, Group: s.group})
+	r, err := c.readObserved(ctx, nil, &protocol.Request{Kind: protocol.KindOpenSession, Group: s.group}, func(err error) {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.mu.refusal = asRefusal(err)
+	})
 	if err == nil && (r.Outcome != protocol.OutcomeOK || r.Session == protocol.NoSession) {
 		err = fmt.Errorf("open a session in group %d: %w", s.group, errUnexpected)
 	}

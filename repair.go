@@ -94,7 +94,7 @@ func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
 		return why
 	}
 	h.log.Error("the log cannot be opened: the cluster is asked to take this node in anew", "error", why)
-	late := fmt.Errorf("that needs a majority of the cluster, and none has agreed in %v: %w", replaceWait, context.DeadlineExceeded)
+	late := fmt.Errorf("the other nodes have not taken it in within %v: %w", replaceWait, context.DeadlineExceeded)
 	ctx, cancel := context.WithTimeoutCause(ctx, replaceWait, late)
 	defer cancel()
 	if err := h.replaceDisk(ctx); err != nil {

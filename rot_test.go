@@ -353,7 +353,7 @@ func TestUnreadableLogIsReplaced(t *testing.T) {
 	}
 }
 
-// Only the cluster can give up the node's data, so the error has to send the operator to the other nodes.
+// Only the cluster can give up the node's data. The error has to say so, and give the reason of a peer that runs.
 func TestUnreadableLogWaitsForItsPeers(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -362,10 +362,11 @@ func TestUnreadableLogWaitsForItsPeers(t *testing.T) {
 		for _, name := range names {
 			check(t, os.WriteFile(name, bytes.Repeat([]byte{7}, 20_000), 0o600))
 		}
+		c.open(2)
 		_, err := flotilla.Open(t.Context(), c.config(1))
 		if !errors.As(err, new(*logstore.CorruptionError)) || !errors.Is(err, context.DeadlineExceeded) ||
-			strings.Count(err.Error(), "a majority of the cluster") != 1 {
-			t.Errorf("the error does not say once what is lacking: %v", err)
+			strings.Count(err.Error(), "the other nodes have not") != 1 || flotilla.CodeOf(err) != flotilla.CodeNoLeader {
+			t.Errorf("the error does not say what is lacking: %v", err)
 		}
 	})
 }

@@ -121,7 +121,8 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 			if err == nil {
 				return nil
 			}
-			if ctx.Err() == nil { // a call that the end of ctx has cut off explains nothing
+			// A member's answer explains more than another's silence, and a call that the end of ctx has cut off explains nothing.
+			if ctx.Err() == nil && (wire.CodeOf(err) != 0 || wire.CodeOf(last) == 0) {
 				last = err
 			}
 			var refused *wire.Error

@@ -55,13 +55,17 @@ func (h *Host) borrow(ctx context.Context, id GroupID) (pause time.Duration, _ e
 		h.loans.expect(id)
 		return 0, nil
 	}
-	began := time.Now()
+	began, promised := time.Now(), false
 	first, _ := h.store.Bounds(id)
 	partBefore, bytesBefore, _ := h.snapshots.Staged(id)
 	failures := []error{errors.New("no other replica has lent its state")}
 	for _, peer := range h.placed(id).Members.Members() {
 		if peer == h.identity.NodeID {
 			continue
+		}
+		if h.hasApplied(ctx, peer, id, first-1) { // the others are asked all the same, because their refusals say why
+			promised = true
+			h.loans.promise(id)
 		}
 		err := h.borrowFrom(ctx, &loan{group: id, peer: peer, least: first - 1, arrived: make(chan struct{}, 1)})
 		if err == nil {
@@ -70,15 +74,16 @@ func (h *Host) borrow(ctx context.Context, id GroupID) (pause time.Duration, _ e
 		}
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
-	// An offer alone promises nothing: this node may have refused it for lack of room, and will do so again.
+	// An offer alone is no progress: this node may have refused it for lack of room, and will do so again.
 	part, bytes, _ := h.snapshots.Staged(id)
 	progressed := bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
-	return h.loans.fail(id, time.Since(began), progressed, h.cfg.ElectionTimeout), errors.Join(failures...)
+	return h.loans.fail(id, failedLoan{time.Since(began), promised, progressed}, h.cfg.ElectionTimeout), errors.Join(failures...)
 }
 
 func (h *Host) borrowFrom(ctx context.Context, x *loan) error {
 	defer h.loans.add(x)()
-	if err := h.askToLend(ctx, x); err != nil {
+	request := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), uint64(x.group)), uint64(x.least))
+	if _, err := h.Call(ctx, x.peer, lendService, request); err != nil {
 		return err
 	}
 	ctx, cancel := context.WithTimeout(ctx, h.cfg.ElectionTimeout) // the courier tells the sender first
@@ -91,19 +96,12 @@ func (h *Host) borrowFrom(ctx context.Context, x *loan) error {
 	}
 }
 
-// askToLend calls lendService. Once the call is long, the state is expected.
-func (h *Host) askToLend(ctx context.Context, x *loan) error {
-	noted := make(chan struct{})
-	long := time.AfterFunc(longLoanElections*h.cfg.ElectionTimeout, func() {
-		h.loans.expectPrepared(x.group)
-		close(noted)
-	})
-	request := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 2), uint64(x.group)), uint64(x.least))
-	_, err := h.Call(ctx, x.peer, lendService, request)
-	if !long.Stop() {
-		<-noted // so that it does not outlast the failure of this attempt
-	}
-	return err
+// hasApplied reports whether the replica of group id at peer is in service and has come as far as least.
+func (h *Host) hasApplied(ctx context.Context, peer NodeID, id GroupID, least Index) bool {
+	ctx, cancel := context.WithTimeout(ctx, h.cfg.ElectionTimeout)
+	defer cancel()
+	p, err := h.Group(id).positionAt(ctx, peer)
+	return err == nil && p.Applied >= least
 }
 
 // ledElsewhere reports whether another node leads group id, which shows that the group has a majority without the replica here.

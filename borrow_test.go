@@ -360,6 +360,34 @@ func TestStateIsExpectedWhileTheLenderReadsIt(t *testing.T) {
 	})
 }
 
+func TestNodeStaysUnreadyIfTheLenderRestartsWhileItReads(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.borrowSlowly()
+		time.Sleep(4 * time.Second) // of fake time, half of what node 3 needs to read its state
+		k.stops[3]()
+		k.start(3)
+		for began := time.Now(); len(k.hosts[1].Transfers()) == 0; time.Sleep(50 * time.Millisecond) { // of fake time
+			if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || time.Since(began) > time.Minute {
+				t.Fatalf("node 1 is ready or gets nothing, %v after the restart: %+v", time.Since(began), health)
+			}
+		}
+	})
+}
+
+// A peer that answers is not yet one that can lend. Hope in vain would keep the nodes from the other tenants.
+func TestPeersThatLackTheStateRaiseNoHope(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.leaveBehind(3)
+		k.lose(1, 2)
+		k.start(3)
+		for began := time.Now(); time.Since(began) < 20*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
+			if len(k.hosts[1].Health().Borrowing) > 0 {
+				t.Fatalf("node 1 expects a state after %v", time.Since(began))
+			}
+		}
+	})
+}
+
 // The broken attempt has taken a minute, which must not lengthen the pause before the next.
 func TestNodeIsUnreadyAfterABrokenTransfer(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {

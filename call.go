@@ -124,6 +124,11 @@ func (g *Group) Position(ctx context.Context) (Position, error) {
 	return g.readPosition(g.Call(ctx, positionService, wire.AppendUint(nil, uint64(g.id))))
 }
 
+// positionAt returns the position of the replica at node.
+func (g *Group) positionAt(ctx context.Context, node NodeID) (Position, error) {
+	return g.readPosition(g.host.Call(ctx, node, positionService, wire.AppendUint(nil, uint64(g.id))))
+}
+
 // readPosition decodes the outcome of a call of positionService.
 func (g *Group) readPosition(reply []byte, err error) (Position, error) {
 	if err != nil {

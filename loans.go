@@ -7,8 +7,10 @@ import (
 )
 
 const (
-	// longLoanElections is after how many election timeouts an attempt to borrow is long. A peer that has nothing to lend says so
-	// sooner, while a lender reads its whole state before it offers it.
+	// trustedPromises is how many attempts in a row may find a peer that has the state, and yet bring nothing of it. After that only
+	// a transfer counts, because the lender's disk may hang, or the one here may be full.
+	trustedPromises = 2
+	// longLoanElections is from how many election timeouts on an attempt to borrow counts as long.
 	longLoanElections = 2
 	// promptLoans is how many long attempts may fail and be repeated soon, because the lender may have the only sound replica.
 	// Later ones spare the lender: the pause is reopenShare times what the attempt took, and at most longestLoanPause.
@@ -34,38 +36,48 @@ type loans struct {
 
 // prospect says whether the state of a group is on its way to this node. Readiness and status depend on that.
 type prospect struct {
-	// expected is set when a peer prepares or offers the state. An attempt that fails clears it, unless part of the state has lately
-	// arrived.
+	// expected is set when a peer promises or offers the state. An attempt that fails clears it, unless hoped is recent.
 	expected bool
-	// progressed is when the last attempt ended that brought such a part.
-	progressed time.Time
-	// misled is set if the last attempt was long and brought nothing, as when the lender's disk hangs or the one here is full.
-	// Waiting is then no sign that the state will come.
-	misled bool
+	// hoped is when the last attempt ended that brought part of the state, or a promise that is trusted.
+	hoped time.Time
+	// vainPromises counts the attempts that had a promise and brought nothing, since the last that brought a part.
+	vainPromises int
 	// longFailures counts the long attempts that have failed.
 	longFailures int
+}
+
+// failedLoan is what came of an attempt to borrow that did not get the whole state.
+type failedLoan struct {
+	took time.Duration
+	// promised is set if a peer had the state, and progressed if part of it has arrived.
+	promised, progressed bool
 }
 
 // expect records that the state of group id is being offered, or has arrived.
 func (l *loans) expect(id GroupID) { l.revise(id, func(p *prospect) { p.expected = true }) }
 
-// expectPrepared records that a peer has been asked for the state of group id long ago and has not refused, so it is reading it.
-func (l *loans) expectPrepared(id GroupID) {
-	l.revise(id, func(p *prospect) { p.expected = p.expected || !p.misled })
+// promise records that a peer has the state of group id, and is about to be asked for it. It reads the whole state before it
+// offers it, which can take minutes.
+func (l *loans) promise(id GroupID) {
+	l.revise(id, func(p *prospect) { p.expected = p.expected || p.vainPromises <= trustedPromises })
 }
 
-// fail records the end of an attempt that took so long, and returns the least pause before the next. The state stays expected for
-// lendElections after the last progress, so that a lender can restart.
-func (l *loans) fail(id GroupID, took time.Duration, progressed bool, election time.Duration) (pause time.Duration) {
-	long := took >= longLoanElections*election
+// fail records the end of an attempt, and returns the least pause before the next. The state stays expected for lendElections after
+// the last reason for hope, so that a lender can restart.
+func (l *loans) fail(id GroupID, attempt failedLoan, election time.Duration) (pause time.Duration) {
 	l.revise(id, func(p *prospect) {
-		if progressed {
-			p.progressed = time.Now()
+		if attempt.progressed {
+			p.vainPromises = 0
+		} else if attempt.promised {
+			p.vainPromises++
 		}
-		p.expected, p.misled = time.Since(p.progressed) < lendElections*election, long && !progressed
-		if long {
+		if attempt.progressed || attempt.promised && p.vainPromises <= trustedPromises {
+			p.hoped = time.Now()
+		}
+		p.expected = time.Since(p.hoped) < lendElections*election
+		if attempt.took >= longLoanElections*election {
 			if p.longFailures++; p.longFailures > promptLoans {
-				pause = min(reopenShare*took, longestLoanPause)
+				pause = min(reopenShare*attempt.took, longestLoanPause)
 			}
 		}
 	})

@@ -3,24 +3,30 @@ package flotilla
 import (
 	"testing"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
-// A lender whose disk hangs lets every attempt wait. That must not make the borrower unready again and again.
-func TestWaitingThatBroughtNothingRaisesNoHope(t *testing.T) {
-	var l loans
-	hopes := func() bool {
-		l.expectPrepared(1)
-		return !l.isUnlent(1)
-	}
-	if !hopes() {
-		t.Error("the first wait raises no hope")
-	}
-	if l.fail(1, time.Minute, false, time.Second); hopes() {
-		t.Error("a wait raises hope after one that brought nothing")
-	}
-	if l.fail(1, time.Millisecond, false, time.Second); !hopes() {
-		t.Error("a wait raises no hope although the peers have refused at once in between")
-	}
+// A lender whose disk hangs promises its state at every attempt. That must not make the borrower unready again and again.
+func TestPromisesThatBringNothingLoseTheirTrust(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		var l loans
+		attempt := func(progressed bool) (during, after bool) {
+			time.Sleep(time.Minute) // of fake time, until no earlier attempt gives hope
+			l.fail(1, failedLoan{}, time.Second)
+			l.promise(1)
+			during = !l.isUnlent(1)
+			l.fail(1, failedLoan{promised: true, progressed: progressed}, time.Second)
+			return during, !l.isUnlent(1)
+		}
+		for i, c := range []struct{ progressed, during, after bool }{
+			{false, true, true}, {false, true, true}, {false, true, false}, {false, false, false}, {true, false, true}, {false, true, true},
+		} {
+			if during, after := attempt(c.progressed); during != c.during || after != c.after {
+				t.Errorf("attempt %d: expected during it %v and after it %v, want %+v", i+1, during, after, c)
+			}
+		}
+	})
 }
 
 func TestPauseAfterAFailedLoan(t *testing.T) {
@@ -28,7 +34,7 @@ func TestPauseAfterAFailedLoan(t *testing.T) {
 	for i, c := range []struct{ took, pause time.Duration }{
 		{time.Minute, 0}, {time.Second, 0}, {time.Minute, 0}, {time.Minute, 3 * time.Minute}, {time.Second, 0}, {time.Hour, 5 * time.Minute},
 	} {
-		if pause := l.fail(1, c.took, false, time.Second); pause != c.pause {
+		if pause := l.fail(1, failedLoan{took: c.took}, time.Second); pause != c.pause {
 			t.Errorf("attempt %d took %v: a pause of %v, want %v", i+1, c.took, pause, c.pause)
 		}
 	}

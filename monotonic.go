@@ -72,7 +72,7 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bo
 		return result.Value, err
 	}
 	if result.Term == 0 { // version 0.2 does not tell where it stands unless it is asked
-		p, err := g.readPosition(g.host.Call(ctx, at, positionService, wire.AppendUint(nil, uint64(g.id))))
+		p, err := g.positionAt(ctx, at)
 		if err != nil {
 			return nil, &Error{Code: CodeUnreachable, Group: g.id, Cause: err}
 		}

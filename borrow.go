@@ -49,13 +49,13 @@ func (h *Host) ownCopy(id GroupID) (at Index, continued bool) {
 }
 
 // borrow stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
-// If that fails, pause is the least time until the next attempt.
-func (h *Host) borrow(ctx context.Context, id GroupID) (pause time.Duration, _ error) {
+// If that fails, attempt says how far it came.
+func (h *Host) borrow(ctx context.Context, id GroupID) (attempt failedLoan, _ error) {
 	if at, ok := h.ownCopy(id); ok && at > 0 { // it arrived after the last attempt had ended
 		h.loans.expect(id)
-		return 0, nil
+		return attempt, nil
 	}
-	began, promised := time.Now(), false
+	began := time.Now()
 	first, _ := h.store.Bounds(id)
 	partBefore, bytesBefore, _ := h.snapshots.Staged(id)
 	failures := []error{errors.New("no other replica has lent its state")}
@@ -64,20 +64,34 @@ func (h *Host) borrow(ctx context.Context, id GroupID) (pause time.Duration, _ e
 			continue
 		}
 		if h.hasApplied(ctx, peer, id, first-1) { // the others are asked all the same, because their refusals say why
-			promised = true
+			attempt.promised = true
 			h.loans.promise(id)
+			h.log.Info("a replica asks a peer for its state, which the peer reads before it sends it", "group", id, "peer", peer)
 		}
 		err := h.borrowFrom(ctx, &loan{group: id, peer: peer, least: first - 1, arrived: make(chan struct{}, 1)})
 		if err == nil {
 			h.log.Info("a replica has borrowed the state of a peer", "group", id, "peer", peer)
-			return 0, nil
+			return attempt, nil
 		}
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
 	// An offer alone is no progress: this node may have refused it for lack of room, and will do so again.
 	part, bytes, _ := h.snapshots.Staged(id)
-	progressed := bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
-	return h.loans.fail(id, failedLoan{time.Since(began), promised, progressed}, h.cfg.ElectionTimeout), errors.Join(failures...)
+	attempt.took, attempt.progressed = time.Since(began), bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
+	attempt.pause = h.loans.fail(id, attempt, h.cfg.ElectionTimeout)
+	return attempt, errors.Join(failures...)
+}
+
+// afterFailedLoan returns the operator's next step. disk is the fault of this node's disk, or nil.
+func afterFailedLoan(disk error, peerHasState bool) string {
+	switch {
+	case disk != nil:
+		return "mend this node's disk first: " + disk.Error()
+	case peerHasState:
+		return "a peer has the state, so keep the keyspace's other nodes running, and mend what the error names; " +
+			"the transfer is repeated by itself, after five minutes at most"
+	}
+	return "start the keyspace's other nodes; if all run and none can lend a state, use `flotilla keyspace restore`"
 }
 
 func (h *Host) borrowFrom(ctx context.Context, x *loan) error {

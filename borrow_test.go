@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
@@ -438,6 +439,10 @@ func TestNodesThatCannotStoreALoanStayReady(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
 		k.stops[3]()
+		var log lockedText
+		k.change = func(cfg *flotilla.Config) {
+			cfg.SnapshotThreshold, cfg.Logger = 4<<10, slog.New(slog.NewTextHandler(&log, nil))
+		}
 		k.lose(1, 2)
 		for id := flotilla.NodeID(1); id <= 2; id++ {
 			recv := filepath.Join(k.dirOf(id), "recv")
@@ -450,6 +455,11 @@ func TestNodesThatCannotStoreALoanStayReady(t *testing.T) {
 			health := k.hosts[1].Health()
 			return errors.Is(s.Err, multiraft.ErrNoState) && len(health.Rebuilding)+len(health.Borrowing) == 0
 		})
+		before := log.count("keyspace restore")
+		time.Sleep(10 * time.Second) // of fake time, for further attempts
+		if log.count("keyspace restore") > before || log.count("a peer has the state") == 0 {
+			t.Error("the log advises a restore, though a peer has the state")
+		}
 	})
 }
 

@@ -51,6 +51,8 @@ type failedLoan struct {
 	took time.Duration
 	// promised is set if a peer had the state, and progressed if part of it has arrived.
 	promised, progressed bool
+	// pause is the least time until the next attempt.
+	pause time.Duration
 }
 
 // expect records that the state of group id is being offered, or has arrived.

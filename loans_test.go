@@ -1,6 +1,8 @@
 package flotilla
 
 import (
+	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -37,5 +39,12 @@ func TestPauseAfterAFailedLoan(t *testing.T) {
 		if pause := l.fail(1, failedLoan{took: c.took}, time.Second); pause != c.pause {
 			t.Errorf("attempt %d took %v: a pause of %v, want %v", i+1, c.took, pause, c.pause)
 		}
+	}
+}
+
+// The peers refuse a node whose full disk cannot store a new epoch. That says nothing about their states.
+func TestFailedLoanOnAFullDiskAdvisesNoRestore(t *testing.T) {
+	if next := afterFailedLoan(syscall.ENOSPC, false); strings.Contains(next, "restore") || !strings.Contains(next, syscall.ENOSPC.Error()) {
+		t.Error(next)
 	}
 }

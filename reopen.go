@@ -145,17 +145,14 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 	if errors.Is(why, multiraft.ErrNoState) {
 		// A replica that has given up borrows no more, and connected peers may have lost their state too. So it gives up only if
 		// the group is seen to go on without it.
-		pause, err := h.borrow(ctx, id)
+		loan, err := h.borrow(ctx, id)
 		if giveUp = giveUp && err != nil && h.ledElsewhere(ctx, id); err != nil && !giveUp {
-			next := "keep the keyspace's other nodes running; the transfer is repeated by itself, after five minutes at most"
-			if h.loans.isUnlent(id) {
-				next = "start the keyspace's other nodes; if all run and none can lend a state, use `flotilla keyspace restore`"
-			}
+			next := afterFailedLoan(h.engine.DiskErr(), loan.promised || !h.loans.isUnlent(id))
 			if ctx.Err() == nil {
 				h.log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
 					"cause", "the keyspace's file was missing or damaged", "next", next)
 			}
-			return reopened{id: id, pause: pause}
+			return reopened{id: id, pause: loan.pause}
 		}
 	}
 	began := time.Now()

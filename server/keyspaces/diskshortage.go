@@ -21,12 +21,13 @@ const (
 )
 
 // Findings returns the fault growth_refused while a keyspace may not grow for lack of room on the disks. It does not block.
+// A node that its peers refuse, as when its disk is too full for a new epoch, knows only its own room, and leaves the finding to them.
 func (n *Node) Findings() []protocol.Finding {
 	r := &n.leases.room
 	r.mu.Lock()
-	offers, at := r.offers, r.at
+	offers, at, fenced := r.offers, r.at, r.fenced
 	r.mu.Unlock()
-	if time.Since(at) > shortageAge || !slices.ContainsFunc(slices.Collect(maps.Values(offers)), offer.short) {
+	if fenced || time.Since(at) > shortageAge || !slices.ContainsFunc(slices.Collect(maps.Values(offers)), offer.short) {
 		return nil
 	}
 	view := n.host.View()

@@ -64,3 +64,30 @@ func TestAShortageSparesTheNeighbourAndIsReported(t *testing.T) {
 		t.Errorf("the shortage was logged %d times", n)
 	}
 }
+
+// A node whose disk is full cannot store a new epoch, so its peers refuse its calls. It must not take its own lack for theirs.
+func TestANodeThatIsFencedOffReportsNoShortage(t *testing.T) {
+	t.Parallel()
+	c := etcdtest.Start(t, etcdtest.Options{Nodes: 3})
+	c.Create("a")
+	var asked atomic.Int32
+	for id := flotilla.NodeID(2); id <= 3; id++ {
+		c.Node(id).Host.Handle("flotilla.room", func(_ context.Context, from flotilla.NodeID, _ []byte) ([]byte, error) {
+			if from == 1 {
+				asked.Add(1)
+			}
+			return nil, &flotilla.Error{Code: flotilla.CodeStaleEpoch}
+		})
+	}
+	node := c.Node(1)
+	node.Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+		return binary.AppendVarint(nil, 0), nil
+	})
+	kv := pb.NewKVClient(c.Dial(1, "a"))
+	for deadline := time.Now().Add(time.Minute); asked.Load() < 6; time.Sleep(50 * time.Millisecond) {
+		_, _ = kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k")}) // starts a survey if the last is old
+		if found := node.Keyspaces.Findings(); found != nil || time.Now().After(deadline) {
+			t.Fatalf("after %d calls: %+v", asked.Load(), found)
+		}
+	}
+}

@@ -65,6 +65,19 @@ func TestADiskFaultHasANextStep(t *testing.T) {
 	}
 }
 
+func TestAMissingVoteOnAFillingDiskPointsToTheDisk(t *testing.T) {
+	var now time.Time
+	for _, c := range []struct {
+		free           int64
+		filling, short bool
+	}{{100 << 20, false, true}, {8 << 30, true, true}, {8 << 30, false, false}, {-1, false, false}} {
+		got := findingsOf(1, flotilla.Health{Rebuilding: []flotilla.GroupID{4}, Filling: c.filling}, c.free, pki.Expiry{At: now.AddDate(1, 0, 0)}, now)
+		if last := got[len(got)-1]; last.Code != "rebuilding" || strings.Contains(last.Next, "room") != c.short {
+			t.Errorf("%+v: %+v", c, last)
+		}
+	}
+}
+
 func TestReplicasThatDifferAreFindings(t *testing.T) {
 	var now time.Time
 	health := flotilla.Health{Disputed: []flotilla.GroupID{4}, Diverged: []flotilla.GroupID{5}, Spared: []flotilla.GroupID{6}}

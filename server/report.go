@@ -98,9 +98,10 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 	if h.Alive != nil {
 		find(protocol.LevelFault, survey.NodeFailed, fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
 	}
+	low := 0 <= free && free < lowDiskBytes
 	if h.Disk != nil {
 		find(protocol.LevelFault, "disk", fmt.Sprintf("node %d: %v", self, h.Disk), diskRemedy(h.Disk))
-	} else if 0 <= free && free < lowDiskBytes {
+	} else if low {
 		find(protocol.LevelWarning, "disk_low", fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "make room there")
 	} else if h.Filling {
 		find(protocol.LevelWarning, "disk_filling", fmt.Sprintf("node %d has little disk space left for the size of its replicas", self),
@@ -110,7 +111,11 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		find(protocol.LevelFault, "disk_slow", fmt.Sprintf("node %d has a slow disk, and leaves leading to others", self), "check that disk, and what else uses it")
 	}
 	if len(h.Rebuilding) > 0 {
-		find(protocol.LevelFault, "rebuilding", fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), "keep the other nodes running")
+		next := "keep the other nodes running"
+		if low || h.Filling {
+			next += "; if a snapshot finds no room on this one, its log says how much is needed"
+		}
+		find(protocol.LevelFault, "rebuilding", fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), next)
 	}
 	if len(h.Disputed) > 0 { // the text names no node, so that the survey has it once
 		find(protocol.LevelFault, "replicas_disagree", "the replicas differ, and no majority of them agrees, in "+groupNames(h.Disputed),

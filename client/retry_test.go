@@ -102,6 +102,25 @@ func TestWritesThatWaitForASessionAreToldTheRefusal(t *testing.T) {
 	})
 }
 
+func TestRefusalOfAnEarlierOpeningIsNotRepeated(t *testing.T) {
+	staged(t, "", 1, thenSilent(protocol.KindOpenSession, refusal(wire.CodeNoLeader)), func(s *stage) {
+		c := s.dial(1)
+		if _, err := c.Put(s.within(100*time.Millisecond), []byte("k"), nil); wire.CodeOf(err) != wire.CodeNoLeader {
+			s.Fatal(err)
+		}
+		ctx := s.within(100 * time.Millisecond)
+		var writes sync.WaitGroup
+		for range 2 {
+			writes.Go(func() {
+				if _, err := c.Put(ctx, []byte("k"), nil); wire.CodeOf(err) != 0 || !errors.Is(err, ErrUnavailable) {
+					s.Errorf("want a timeout: %v", err)
+				}
+			})
+		}
+		writes.Wait()
+	})
+}
+
 // Scripts go by the class of an error, so silence stays "unavailable" whatever came before it.
 func TestEarlierRefusalKeepsTheClassOfSilence(t *testing.T) {
 	for _, code := range []wire.Code{wire.CodeStaleEpoch, wire.CodeUnknownOutcome} {

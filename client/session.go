@@ -50,7 +50,7 @@ func (c *Client) session(g wire.GroupID) *session {
 // enter gives the caller a place in the session, opening it if need be and waiting while the window is full. A ticket
 // must be finished.
 func (c *Client) enter(ctx context.Context, s *session) (ticket, error) {
-	for {
+	for first := true; ; first = false {
 		s.mu.Lock()
 		if s.mu.id != protocol.NoSession && s.mu.next-s.mu.low < window {
 			t := ticket{id: s.mu.id, seq: s.mu.next, low: s.mu.low}
@@ -60,6 +60,9 @@ func (c *Client) enter(ctx context.Context, s *session) (ticket, error) {
 		}
 		if s.mu.id == protocol.NoSession && !s.mu.opening {
 			s.mu.opening = true
+			if first { // otherwise this write takes over from one that has just given up
+				s.mu.refusal = nil
+			}
 			s.mu.Unlock()
 			if err := c.open(ctx, s); err != nil {
 				return ticket{}, err

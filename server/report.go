@@ -113,7 +113,7 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 	if len(h.Rebuilding) > 0 {
 		next := "keep the other nodes running"
 		if low || h.Filling {
-			next += "; if a snapshot finds no room on this one, its log says how much is needed"
+			next += fmt.Sprintf("; if node %d lacks room for a snapshot, its log says how much is needed", self)
 		}
 		find(protocol.LevelFault, "rebuilding", fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), next)
 	}

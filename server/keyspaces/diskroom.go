@@ -66,7 +66,6 @@ type room struct {
 	askers  int64                     // the nodes that share each offer
 	spent   int64                     // since the survey began
 	at      time.Time
-	fenced  bool          // peers refused the last survey, because this node has missed an epoch
 	running chan struct{} // closed when the survey under way ends; nil without one
 }
 
@@ -142,13 +141,9 @@ func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
 	defer cancel()
 	nodes, offers := r.nodes(), map[flotilla.NodeID]offer{}
 	answers := make(chan map[flotilla.NodeID]offer, len(nodes))
-	var fenced atomic.Bool
 	for _, id := range nodes {
 		go func() {
 			reply, err := r.node.host.Call(ctx, id, roomService, nil)
-			if flotilla.CodeOf(err) == flotilla.CodeStaleEpoch {
-				fenced.Store(true)
-			}
 			if o, ok := parseOffer(reply); ok {
 				answers <- map[flotilla.NodeID]offer{id: o}
 			} else if o, known := before[id]; known && o.short() && flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome {
@@ -171,7 +166,6 @@ func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
 	defer r.mu.Unlock()
 	close(r.running)
 	r.offers, r.askers, r.spent, r.at, r.running = offers, int64(len(nodes)), r.spent-spent, time.Now(), nil
-	r.fenced = fenced.Load()
 }
 
 func (r *room) serve(context.Context, flotilla.NodeID, []byte) ([]byte, error) {

@@ -21,22 +21,26 @@ const (
 )
 
 // Findings returns the fault growth_refused while a keyspace may not grow for lack of room on the disks. It does not block.
-// A node that its peers refuse, as when its disk is too full for a new epoch, knows only its own room, and leaves the finding to them.
 func (n *Node) Findings() []protocol.Finding {
 	r := &n.leases.room
 	r.mu.Lock()
-	offers, at, fenced := r.offers, r.at, r.fenced
+	offers, at := r.offers, r.at
 	r.mu.Unlock()
-	if fenced || time.Since(at) > shortageAge || !slices.ContainsFunc(slices.Collect(maps.Values(offers)), offer.short) {
+	if time.Since(at) > shortageAge || !slices.ContainsFunc(slices.Collect(maps.Values(offers)), offer.short) {
 		return nil
 	}
 	view := n.host.View()
+	upgraded := view.AfterVersion02()
 	var refused []string
 	names, short := map[flotilla.GroupID]string{}, map[flotilla.NodeID]bool{}
 	for _, k := range view.Keyspaces() {
 		names[k.Group] = k.Name
 		placed, _ := view.FindGroup(k.Group)
 		if enough(offers, k.Group, placed.Members.Voters, func(room int64) bool { return room > 0 }) {
+			continue
+		}
+		// A node that is cut off, or whose disk is too full for a new epoch, knows only its own room. Nodes of 0.2 never tell theirs.
+		if upgraded && !mostAnswered(offers, placed.Members.Voters) {
 			continue
 		}
 		refused = append(refused, k.Name)
@@ -68,6 +72,16 @@ func (n *Node) Findings() []protocol.Finding {
 	}
 	text += ": puts and grants are refused in " + survey.Names("keyspace", refused)
 	return []protocol.Finding{{Level: protocol.LevelFault, Code: "growth_refused", Text: text, Next: makeRoom}}
+}
+
+func mostAnswered(offers map[flotilla.NodeID]offer, voters []flotilla.NodeID) bool {
+	answered := 0
+	for _, id := range voters {
+		if _, known := offers[id]; known {
+			answered++
+		}
+	}
+	return 2*answered > len(voters)
 }
 
 // watchShortage returns the work that is due every shortageEvery. It keeps the survey fresh for Findings when no write asks for

@@ -63,16 +63,16 @@ func (h *Host) borrow(ctx context.Context, id GroupID) (attempt failedLoan, _ er
 		if peer == h.identity.NodeID {
 			continue
 		}
-		if h.hasApplied(ctx, peer, id, first-1) { // the others are asked all the same, because their refusals say why
-			attempt.promised = true
-			h.loans.promise(id)
-			h.log.Info("a replica asks a peer for its state, which the peer reads before it sends it", "group", id, "peer", peer)
+		has := h.hasApplied(ctx, peer, id, first-1)
+		if has { // the others are asked all the same, because their refusals say why
+			h.loans.ask(id, h.cfg.ElectionTimeout)
 		}
 		err := h.borrowFrom(ctx, &loan{group: id, peer: peer, least: first - 1, arrived: make(chan struct{}, 1)})
 		if err == nil {
 			h.log.Info("a replica has borrowed the state of a peer", "group", id, "peer", peer)
 			return attempt, nil
 		}
+		attempt.found = attempt.found || has && CodeOf(err) != CodeConflict
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}
 	// An offer alone is no progress: this node may have refused it for lack of room, and will do so again.
@@ -86,7 +86,7 @@ func (h *Host) borrow(ctx context.Context, id GroupID) (attempt failedLoan, _ er
 func afterFailedLoan(disk error, peerHasState bool) string {
 	switch {
 	case disk != nil:
-		return "mend this node's disk first: " + disk.Error()
+		return fmt.Sprintf("mend this node's disk (%v), and have the keyspace's other nodes running", disk)
 	case peerHasState:
 		return "a peer has the state, so keep the keyspace's other nodes running, and mend what the error names; " +
 			"the transfer is repeated by itself, after five minutes at most"
@@ -182,6 +182,7 @@ func (h *Host) lend(ctx context.Context, x *loan) error {
 	}
 	patience += time.Duration(size/slowestSnapshot) * time.Second // the borrower verifies the whole at the end
 	defer h.loans.add(x)()
+	h.log.Info("a replica lends its state to a peer, and may first have to read all of it", "group", x.group, "peer", x.peer, "bytes", size)
 	// No Raft core sees this message, so its term need only be a valid one.
 	m := wire.Message{Type: wire.MsgSnapshot, Group: x.group, From: h.identity.NodeID, To: x.peer, Term: s.Term, Index: s.Index, LogTerm: s.Term}
 	sent := make(chan error, 1)

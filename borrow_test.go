@@ -2,6 +2,7 @@ package flotilla_test
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -350,15 +351,21 @@ func TestStateIsExpectedWhileTheLenderReadsIt(t *testing.T) {
 		k.lose(1, 2)
 		time.Sleep(10 * time.Second) // of fake time, for attempts in vain
 		k.start(3)
-		eventually(t, "node 1 expects the state", func() bool { return len(k.hosts[1].Health().Borrowing) > 0 })
-		time.Sleep(2 * time.Second) // of fake time, a quarter of what node 3 needs to read its state
-		if len(k.hosts[1].Transfers()) > 0 {
-			t.Fatal("the state was expected only when its transfer began")
-		}
-		if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
-			t.Errorf("node 1 does not say that it depends on node 3: %+v", health)
-		}
+		k.expectHopeBeforeTheTransfer()
 	})
+}
+
+// expectHopeBeforeTheTransfer checks that node 1 is unready while node 3, which has just started after weighDown, reads its state.
+func (k *largeKeyspace) expectHopeBeforeTheTransfer() {
+	k.t.Helper()
+	eventually(k.t, "node 1 expects the state", func() bool { return len(k.hosts[1].Health().Borrowing) > 0 })
+	time.Sleep(2 * time.Second) // of fake time, a quarter of what node 3 needs to read its state
+	if len(k.hosts[1].Transfers()) > 0 {
+		k.t.Fatal("the state was expected only when its transfer began")
+	}
+	if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
+		k.t.Errorf("node 1 does not say that it depends on node 3: %+v", health)
+	}
 }
 
 func TestNodeStaysUnreadyIfTheLenderRestartsWhileItReads(t *testing.T) {
@@ -372,6 +379,25 @@ func TestNodeStaysUnreadyIfTheLenderRestartsWhileItReads(t *testing.T) {
 				t.Fatalf("node 1 is ready or gets nothing, %v after the restart: %+v", time.Since(began), health)
 			}
 		}
+	})
+}
+
+// A replica that was found to differ has the state, and refuses to lend it until an operator has acted.
+func TestRefusedLoansRaiseNoHopeAndSpendNoTrust(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.weighDown()
+		k.hosts[3].Handle("flotilla.lend", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+			return nil, &flotilla.Error{Code: flotilla.CodeConflict}
+		})
+		k.lose(1, 2)
+		for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
+			if len(k.hosts[1].Health().Borrowing) > 0 {
+				t.Fatalf("node 1 expects a state after %v", time.Since(began))
+			}
+		}
+		k.stops[3]()
+		k.start(3)
+		k.expectHopeBeforeTheTransfer()
 	})
 }
 

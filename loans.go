@@ -7,11 +7,11 @@ import (
 )
 
 const (
-	// trustedPromises is how many attempts in a row may find a peer that has the state, and yet bring nothing of it. After that only
-	// a transfer counts, because the lender's disk may hang, or the one here may be full.
-	trustedPromises = 2
-	// longLoanElections is from how many election timeouts on an attempt to borrow counts as long.
+	// An attempt to borrow is long after longLoanElections election timeouts. A peer that will not lend says so sooner.
 	longLoanElections = 2
+	// trustedPromises is how many promises in a row may bring nothing. After that only a transfer counts, because the lender's disk
+	// may hang, or the one here may be full.
+	trustedPromises = 3
 	// promptLoans is how many long attempts may fail and be repeated soon, because the lender may have the only sound replica.
 	// Later ones spare the lender: the pause is reopenShare times what the attempt took, and at most longestLoanPause.
 	promptLoans      = 2
@@ -35,22 +35,30 @@ type loans struct {
 }
 
 // prospect says whether the state of a group is on its way to this node. Readiness and status depend on that.
+//
+// A lender reads its whole state before it offers it, which can take minutes. So it counts as a promise that a peer has the state,
+// was asked for it long ago, and has not refused.
 type prospect struct {
-	// expected is set when a peer promises or offers the state. An attempt that fails clears it, unless hoped is recent.
+	// expected is set when a peer offers the state. An attempt that fails clears it, unless hoped is recent.
 	expected bool
-	// hoped is when the last attempt ended that brought part of the state, or a promise that is trusted.
+	// promisedFrom is when the attempt under way turns into a promise, or zero.
+	promisedFrom time.Time
+	// hoped is when the last attempt ended that brought part of the state, or was a promise.
 	hoped time.Time
-	// vainPromises counts the attempts that had a promise and brought nothing, since the last that brought a part.
-	vainPromises int
-	// longFailures counts the long attempts that have failed.
-	longFailures int
+	// failures counts the attempts that have failed, and longFailures the long ones. vainPromises counts the promises that have
+	// brought nothing since the last part arrived.
+	failures, longFailures, vainPromises int
+}
+
+func (p *prospect) promised() bool {
+	return !p.promisedFrom.IsZero() && !time.Now().Before(p.promisedFrom)
 }
 
 // failedLoan is what came of an attempt to borrow that did not get the whole state.
 type failedLoan struct {
 	took time.Duration
-	// promised is set if a peer had the state, and progressed if part of it has arrived.
-	promised, progressed bool
+	// found is set if a peer had the state and was free to lend it, and progressed if part of it has arrived.
+	found, progressed bool
 	// pause is the least time until the next attempt.
 	pause time.Duration
 }
@@ -58,25 +66,28 @@ type failedLoan struct {
 // expect records that the state of group id is being offered, or has arrived.
 func (l *loans) expect(id GroupID) { l.revise(id, func(p *prospect) { p.expected = true }) }
 
-// promise records that a peer has the state of group id, and is about to be asked for it. It reads the whole state before it
-// offers it, which can take minutes.
-func (l *loans) promise(id GroupID) {
-	l.revise(id, func(p *prospect) { p.expected = p.expected || p.vainPromises <= trustedPromises })
+// ask records that a peer which has the state of group id is being asked for it.
+func (l *loans) ask(id GroupID, election time.Duration) {
+	l.revise(id, func(p *prospect) {
+		if p.promisedFrom.IsZero() && p.vainPromises < trustedPromises {
+			p.promisedFrom = time.Now().Add(longLoanElections * election)
+		}
+	})
 }
 
 // fail records the end of an attempt, and returns the least pause before the next. The state stays expected for lendElections after
 // the last reason for hope, so that a lender can restart.
 func (l *loans) fail(id GroupID, attempt failedLoan, election time.Duration) (pause time.Duration) {
 	l.revise(id, func(p *prospect) {
-		if attempt.progressed {
-			p.vainPromises = 0
-		} else if attempt.promised {
+		switch {
+		case attempt.progressed:
+			p.hoped, p.vainPromises = time.Now(), 0
+		case p.promised():
+			p.hoped = time.Now()
 			p.vainPromises++
 		}
-		if attempt.progressed || attempt.promised && p.vainPromises <= trustedPromises {
-			p.hoped = time.Now()
-		}
-		p.expected = time.Since(p.hoped) < lendElections*election
+		p.failures++
+		p.expected, p.promisedFrom = time.Since(p.hoped) < lendElections*election, time.Time{}
 		if attempt.took >= longLoanElections*election {
 			if p.longFailures++; p.longFailures > promptLoans {
 				pause = min(reopenShare*attempt.took, longestLoanPause)
@@ -103,12 +114,12 @@ func (l *loans) forget(id GroupID) {
 	delete(l.prospects, id)
 }
 
-// isUnlent reports whether this node has tried to borrow the state of group id, and does not expect it.
+// isUnlent reports whether this node has failed to borrow the state of group id, and does not expect it.
 func (l *loans) isUnlent(id GroupID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	p, tried := l.prospects[id]
-	return tried && !p.expected
+	p := l.prospects[id]
+	return p.failures > 0 && !p.expected && !p.promised()
 }
 
 // expected returns the groups whose state is on its way, in order.
@@ -116,7 +127,7 @@ func (l *loans) expected() (ids []GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, p := range l.prospects {
-		if p.expected {
+		if p.expected || p.promised() {
 			ids = append(ids, id)
 		}
 	}

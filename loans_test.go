@@ -16,13 +16,14 @@ func TestPromisesThatBringNothingLoseTheirTrust(t *testing.T) {
 		attempt := func(progressed bool) (during, after bool) {
 			time.Sleep(time.Minute) // of fake time, until no earlier attempt gives hope
 			l.fail(1, failedLoan{}, time.Second)
-			l.promise(1)
+			l.ask(1, time.Second)
+			time.Sleep(longLoanElections * time.Second) // of fake time
 			during = !l.isUnlent(1)
-			l.fail(1, failedLoan{promised: true, progressed: progressed}, time.Second)
+			l.fail(1, failedLoan{progressed: progressed}, time.Second)
 			return during, !l.isUnlent(1)
 		}
 		for i, c := range []struct{ progressed, during, after bool }{
-			{false, true, true}, {false, true, true}, {false, true, false}, {false, false, false}, {true, false, true}, {false, true, true},
+			{false, true, true}, {false, true, true}, {false, true, true}, {false, false, false}, {true, false, true}, {false, true, true},
 		} {
 			if during, after := attempt(c.progressed); during != c.during || after != c.after {
 				t.Errorf("attempt %d: expected during it %v and after it %v, want %+v", i+1, during, after, c)

@@ -44,7 +44,7 @@ func (h *Host) watchReadiness() {
 		case time.Since(reminded) >= remindEvery:
 			reminded = time.Now()
 			h.log.Warn("not ready: replicas on this node do not vote yet", "groups", len(missing), "first", missing[0],
-				"next", "keep the other nodes running; a group needs a leader to take a replica back")
+				"next", "keep the other nodes running; a group needs a leader to take a replica back, and this node needs room for it")
 		}
 		select {
 		case <-look.C:

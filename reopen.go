@@ -147,7 +147,7 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 		// the group is seen to go on without it.
 		loan, err := h.borrow(ctx, id)
 		if giveUp = giveUp && err != nil && h.ledElsewhere(ctx, id); err != nil && !giveUp {
-			next := afterFailedLoan(h.engine.DiskErr(), loan.promised || !h.loans.isUnlent(id))
+			next := afterFailedLoan(h.engine.DiskErr(), loan.found || !h.loans.isUnlent(id))
 			if ctx.Err() == nil {
 				h.log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
 					"cause", "the keyspace's file was missing or damaged", "next", next)

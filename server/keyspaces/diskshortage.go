@@ -39,7 +39,8 @@ func (n *Node) Findings() []protocol.Finding {
 		if enough(offers, k.Group, placed.Members.Voters, func(room int64) bool { return room > 0 }) {
 			continue
 		}
-		// A node that is cut off, or whose disk is too full for a new epoch, knows only its own room. Nodes of 0.2 never tell theirs.
+		// Unless most voters have answered, the verdict is left to other nodes: one that is cut off, or whose disk is too full for a
+		// new epoch, knows only its own room. Before the upgrade silence is normal, because nodes of 0.2 never answer.
 		if upgraded && !mostAnswered(offers, placed.Members.Voters) {
 			continue
 		}

@@ -72,6 +72,7 @@ func (h *Host) borrow(ctx context.Context, id GroupID) (attempt failedLoan, _ er
 			h.log.Info("a replica has borrowed the state of a peer", "group", id, "peer", peer)
 			return attempt, nil
 		}
+		h.loans.refused(id)
 		attempt.found = attempt.found || has && CodeOf(err) != CodeConflict
 		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
 	}

@@ -386,9 +386,7 @@ func TestNodeStaysUnreadyIfTheLenderRestartsWhileItReads(t *testing.T) {
 func TestRefusedLoansRaiseNoHopeAndSpendNoTrust(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.weighDown()
-		k.hosts[3].Handle("flotilla.lend", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-			return nil, &flotilla.Error{Code: flotilla.CodeConflict}
-		})
+		k.hosts[3].Handle("flotilla.lend", refuseToLend)
 		k.lose(1, 2)
 		for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
 			if len(k.hosts[1].Health().Borrowing) > 0 {
@@ -398,6 +396,32 @@ func TestRefusedLoansRaiseNoHopeAndSpendNoTrust(t *testing.T) {
 		k.stops[3]()
 		k.start(3)
 		k.expectHopeBeforeTheTransfer()
+	})
+}
+
+func refuseToLend(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+	return nil, &flotilla.Error{Code: flotilla.CodeConflict}
+}
+
+// Node 2 has the state and refuses at once. The attempt is long only because node 3, which lacks the state, is slow to say so.
+func TestSlowPeerMakesNoPromiseOfAnEarlierRefusal(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		k.hosts[2].Handle("flotilla.lend", refuseToLend)
+		k.lose(3)
+		k.hosts[3].Handle("flotilla.lend", func(ctx context.Context, from flotilla.NodeID, request []byte) ([]byte, error) {
+			select {
+			case <-time.After(3 * time.Second):
+			case <-ctx.Done():
+			}
+			return refuseToLend(ctx, from, request)
+		})
+		k.lose(1)
+		for began := time.Now(); time.Since(began) < 10*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
+			if len(k.hosts[1].Health().Borrowing) > 0 {
+				t.Fatalf("node 1 expects a state after %v", time.Since(began))
+			}
+		}
 	})
 }
 

@@ -36,8 +36,8 @@ type loans struct {
 
 // prospect says whether the state of a group is on its way to this node. Readiness and status depend on that.
 //
-// A lender reads its whole state before it offers it, which can take minutes. So it counts as a promise that a peer has the state,
-// was asked for it long ago, and has not refused.
+// A lender reads its whole state before it offers it, which can take minutes. So an attempt counts as a promise once a peer
+// that has the state has gone for longLoanElections without refusing.
 type prospect struct {
 	// expected is set when a peer offers the state. An attempt that fails clears it, unless hoped is recent.
 	expected bool
@@ -71,6 +71,15 @@ func (l *loans) ask(id GroupID, election time.Duration) {
 	l.revise(id, func(p *prospect) {
 		if p.promisedFrom.IsZero() && p.vainPromises < trustedPromises {
 			p.promisedFrom = time.Now().Add(longLoanElections * election)
+		}
+	})
+}
+
+// refused records that the peer that was asked last has not lent the state. If it has refused soon, it has promised nothing.
+func (l *loans) refused(id GroupID) {
+	l.revise(id, func(p *prospect) {
+		if !p.promised() {
+			p.promisedFrom = time.Time{}
 		}
 	})
 }

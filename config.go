@@ -132,8 +132,6 @@ type Config struct {
 	// HandshakeFailed is told of each handshake at Listen that has not finished, for an audit log. Anybody can cause calls, and they
 	// are concurrent. It must not block. May be nil.
 	HandshakeFailed func(from net.Addr, why error)
-	// catalogSpace tells the free disk space for the catalog, by default the operating system's. Tests only.
-	catalogSpace func(dir string) (int64, error)
 	// Logger gets the node's events; default none. For its metrics, see package server/metrics.
 	Logger *slog.Logger
 }

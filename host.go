@@ -23,6 +23,7 @@ import (
 	"flotilla/internal/fanout"
 	"flotilla/internal/latency"
 	"flotilla/internal/pause"
+	"flotilla/internal/probe"
 	"flotilla/internal/scrub"
 	"flotilla/quictransport"
 	"flotilla/quictransport/framing"
@@ -278,7 +279,14 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 		}
 		h.opened = append(h.opened, s)
 	}
+	h.expose(probe.From(ctx))
 	return h, nil
+}
+
+// expose gives this module's tests what the public API keeps from them.
+func (h *Host) expose(p *probe.Node) {
+	p.Steward, p.MakeSnapshot, p.RestoreMetadata = stewardHost{h}, h.engine.MakeSnapshot, h.meta.Restore
+	p.ScrubPass, p.ResetKey, p.Quarantine, p.Unlent = h.scrub.Pass, h.resetKey, h.quarantine, h.loans.isUnlent
 }
 
 func closeConn(c net.PacketConn) error {
@@ -288,8 +296,8 @@ func closeConn(c net.PacketConn) error {
 	return c.Close()
 }
 
-func (h *Host) openCatalog(context.Context) (err error) {
-	h.catalog, err = catalog.Open(h.catalogPath(), catalog.Options{FreeBytes: h.cfg.catalogSpace})
+func (h *Host) openCatalog(ctx context.Context) (err error) {
+	h.catalog, err = catalog.Open(h.catalogPath(), catalog.Options{FreeBytes: probe.From(ctx).CatalogSpace})
 	h.naming.Store(h.catalog)
 	return err
 }

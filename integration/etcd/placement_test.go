@@ -295,7 +295,7 @@ func (f *fleet) spreadOver(d time.Duration) (work, processor float64) {
 // Twenty busy keyspaces begin on one leader, among eighty that sleep.
 func TestBusyKeyspacesSpreadOut(t *testing.T) {
 	if !*fullPlacement {
-		t.Skip("it takes minutes, so it needs -placement; TestBusyGroupsSpreadOut of the root package runs on fake time")
+		t.Skip("it takes minutes, so it needs -placement; TestBusyGroupsSpreadOut in integration/library runs on fake time")
 	}
 	f := startFleet(t, rig.Options{Nodes: 5}, 103)
 	first := f.awaitRest(f.Members[0], nil)

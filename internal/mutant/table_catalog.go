@@ -203,7 +203,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "administer-behind", Breaks: "a node that is behind the epoch administers",
-		Killer: ". TestBehindNodeAdministersNothing",
+		Killer: "integration/library TestBehindNodeAdministersNothing",
 		Edits: []Edit{{
 			"catalog/steward/admin.go",
 			"if err := a.s.cfg.Administrable(); err != nil {",
@@ -329,7 +329,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "skip-await-gone", Breaks: "refuses a join without waiting for the connection of a killed process to end",
-		Killer: ". TestJoinRightAfterAKill",
+		Killer: "integration/library TestJoinRightAfterAKill",
 		Edits: []Edit{{
 			"catalog/steward/welcome.go",
 			"if left <= 0",
@@ -338,7 +338,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "register-stale-address", Breaks: "registers the address that it had before it was moved",
-		Killer: ". TestMoveIsNotUndone",
+		Killer: "integration/library TestMoveIsNotUndone",
 		Edits: []Edit{{
 			"catalog/birth/register.go",
 			"c.Addr = self.Addr",

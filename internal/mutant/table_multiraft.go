@@ -67,7 +67,7 @@ var multiraftFaults = []Mutant{
 	},
 	{
 		Name: "open-founding-gate", Breaks: "takes messages while it still waits for the other founders",
-		Killer: ". TestEmptyMajorityFoundsNothing",
+		Killer: "integration/library TestEmptyMajorityFoundsNothing",
 		Edits: []Edit{{
 			"identity.go",
 			"if !in.host.founding.Load()",
@@ -76,7 +76,7 @@ var multiraftFaults = []Mutant{
 	},
 	{
 		Name: "keep-diverged", Breaks: "keeps a replica in service that is proven to have diverged",
-		Killer: ". TestDivergedReplicaIsMadeAnew",
+		Killer: "integration/library TestDivergedReplicaIsMadeAnew",
 		Edits: []Edit{{
 			"raft/multiraft/diverged.go",
 			"if errors.Is(err, raft.ErrDiverged)",

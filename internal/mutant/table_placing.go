@@ -81,7 +81,7 @@ var placingFaults = []Mutant{
 	},
 	{
 		Name: "shifts-not-told", Breaks: "the next leader of group 0 undoes the moves for load",
-		Killer: ". TestBusyGroupsSpreadOut",
+		Killer: "integration/library TestBusyGroupsSpreadOut",
 		Edits:  []Edit{{"catalog/steward/weighing.go", "if from != s.cfg.Self {", "if from != s.cfg.Self && !FAULT {"}},
 	},
 }

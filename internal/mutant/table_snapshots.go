@@ -58,7 +58,7 @@ var snapshotsFaults = []Mutant{
 	},
 	{
 		Name: "last-voter-without-copy", Breaks: "removes a keyspace's other voters before the last one has a copy",
-		Killer: ". TestFewerVotersLoseNoKeyToOneRottenFile",
+		Killer: "integration/library TestFewerVotersLoseNoKeyToOneRottenFile",
 		Edits: []Edit{{
 			"lastvoter.go",
 			"if len(voters) != 1 ||",
@@ -67,7 +67,7 @@ var snapshotsFaults = []Mutant{
 	},
 	{
 		Name: "repair-needs-majority", Breaks: "mends a keyspace's file only if the other replicas are a majority",
-		Killer: ". TestOneSoundReplicaMendsTheOthers",
+		Killer: "integration/library TestOneSoundReplicaMendsTheOthers",
 		Edits: []Edit{{
 			"raft/multiraft/startup.go",
 			"if cfg.Referable &&",

@@ -44,7 +44,7 @@ var transportFaults = []Mutant{
 	},
 	{
 		Name: "skip-starts-check", Breaks: "does not compare its history with what a peer has seen",
-		Killer: ". TestRevertedDirectory",
+		Killer: "integration/library TestRevertedDirectory",
 		Edits: []Edit{{
 			"quictransport/receive.go",
 			"t.cfg.Starts.Check(c.peer, p.Seen)",
@@ -53,7 +53,7 @@ var transportFaults = []Mutant{
 	},
 	{
 		Name: "skip-tell-commits", Breaks: "does not tell peers its count of commits",
-		Killer: ". TestRevertedDirectory",
+		Killer: "integration/library TestRevertedDirectory",
 		Edits: []Edit{{
 			"quictransport/starts.go",
 			"func (c *conn) tellCommits() {",
@@ -62,7 +62,7 @@ var transportFaults = []Mutant{
 	},
 	{
 		Name: "accept-rival", Breaks: "lets a clone replace the connection of a running node",
-		Killer: ". TestCloneStaysOut",
+		Killer: "integration/library TestCloneStaysOut",
 		Edits: []Edit{{
 			"quictransport/peers.go",
 			"return t.refuseRival(old, c)",

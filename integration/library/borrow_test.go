@@ -1,0 +1,536 @@
+package library_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/multiraft"
+	"flotilla/snapshotstream"
+)
+
+// largeKeyspace is a keyspace on three nodes that has outgrown the copies of its state.
+type largeKeyspace struct {
+	*testCluster
+	id    flotilla.GroupID
+	stops map[flotilla.NodeID]func()
+	keys  int
+}
+
+func withLargeKeyspace(t *testing.T, test func(*testing.T, *largeKeyspace)) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
+		k := &largeKeyspace{testCluster: c, stops: map[flotilla.NodeID]func(){}}
+		for id := flotilla.NodeID(1); id <= 3; id++ {
+			k.start(id)
+			defer func() { k.stops[id]() }()
+		}
+		c.lead(1, 1, 2, 3)
+		var err error
+		k.id, err = c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
+		check(t, err)
+		k.grow()
+		test(t, k)
+	})
+}
+
+func (k *largeKeyspace) start(id flotilla.NodeID) { k.stops[id] = k.openWithStore(id) }
+
+// grow writes enough for several snapshots.
+func (k *largeKeyspace) grow() {
+	for range 80 {
+		k.keys++
+		put := string(etcdRequest(mvccwire.OpPut, fmt.Sprint("k", k.keys), fmt.Sprintf("value %-500d", k.keys)))
+		eventually(k.t, "a put succeeds", func() bool {
+			_, err := propose(k.hosts[2], k.id, put)
+			return err == nil
+		})
+	}
+}
+
+// leaveBehind stops a node, and has the others drop entries that it lacks.
+func (k *largeKeyspace) leaveBehind(id flotilla.NodeID) {
+	k.stops[id]()
+	time.Sleep(10 * time.Second) // until the leader keeps no entries for it
+	k.grow()
+}
+
+func (k *largeKeyspace) copies(id flotilla.NodeID) []string {
+	files, _ := filepath.Glob(filepath.Join(k.dirOf(id), "snap", k.id.String(), "*.snap"))
+	return files
+}
+
+// lose restarts nodes without the keyspace's file.
+func (k *largeKeyspace) lose(ids ...flotilla.NodeID) {
+	for _, id := range ids {
+		k.stops[id]()
+		check(k.t, os.Remove(filepath.Join(k.dirOf(id), flotilla.KeyspaceDir, k.id.String()+".tree")))
+	}
+	for _, id := range ids {
+		k.start(id)
+	}
+}
+
+// weighDown adds 8 MiB to the state, and gives the nodes that start from now on the lowest SnapshotRate.
+func (k *largeKeyspace) weighDown() {
+	for i := range 8 {
+		_, err := propose(k.hosts[2], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("ballast", i), strings.Repeat("b", 1<<20))))
+		check(k.t, err)
+	}
+	k.awaitAllKeys(1, 2, 3)
+	k.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold, cfg.SnapshotRate = 4<<10, 64<<10 }
+}
+
+// borrowSlowly has nodes 1 and 2 lose their files, and borrow from node 3 by transfers that take minutes.
+func (k *largeKeyspace) borrowSlowly() {
+	k.weighDown()
+	k.stops[3]()
+	k.start(3)
+	k.lose(1, 2)
+}
+
+func (k *largeKeyspace) awaitAllKeys(ids ...flotilla.NodeID) {
+	k.t.Helper()
+	for _, id := range ids {
+		eventually(k.t, fmt.Sprintf("node %d has every key", id), func() bool {
+			s, here := k.hosts[id].Replica(k.id)
+			got, _ := k.hosts[id].Group(k.id).QueryStale(k.t.Context(), etcdRequest(mvccwire.OpRange, "k", "l"))
+			return here && s.Err == nil && bytes.Count(got, []byte("value ")) == k.keys
+		})
+	}
+}
+
+func (k *largeKeyspace) expectMembers(before catalog.Group) {
+	k.t.Helper()
+	if after, _ := k.hosts[2].View().FindGroup(k.id); after.Members.Index != before.Members.Index {
+		k.t.Errorf("a replica was made anew: %+v", after.Members)
+	}
+}
+
+func TestLargeKeyspaceIsNotCopied(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.leaveBehind(3)
+		k.start(3)
+		k.awaitAllKeys(1, 2, 3)
+		if k.hosts[3].Stats().Engine.SnapshotsInstalled == 0 {
+			t.Error("node 3 was far behind, but has caught up without a snapshot")
+		}
+		leader, _ := k.hosts[1].Replica(k.id)
+		var file bytes.Buffer
+		_, err := k.hosts[leader.Leader].Group(k.id).Export(t.Context(), &file)
+		check(t, err)
+		if n := bytes.Count(file.Bytes(), []byte("value ")); n != k.keys {
+			t.Errorf("the export has %d of %d keys", n, k.keys)
+		}
+		_, err = snapshotstream.Verify(&file)
+		check(t, err)
+		k.grow()
+		eventually(t, "no node has a copy", func() bool { return len(slices.Concat(k.copies(1), k.copies(2), k.copies(3))) == 0 })
+
+		_, err = k.hosts[1].Group(k.id).Snapshot(t.Context())
+		if check(t, err); len(k.copies(1)) != 1 {
+			t.Errorf("a snapshot that was asked for has left %v", k.copies(1))
+		}
+	})
+}
+
+func TestOneSoundReplicaMendsTheOthers(t *testing.T) {
+	for sound := flotilla.NodeID(1); sound <= 3; sound++ { // one of them leads
+		t.Run(fmt.Sprint("node ", sound), func(t *testing.T) {
+			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+				k.awaitAllKeys(1, 2, 3)
+				before, _ := k.hosts[1].View().FindGroup(k.id)
+				k.lose(sound%3+1, (sound+1)%3+1)
+				k.awaitAllKeys(1, 2, 3)
+				k.grow()
+				k.awaitAllKeys(1, 2, 3)
+				k.expectMembers(before)
+			})
+		})
+	}
+}
+
+// Node 1 is asked first, but lacks entries that node 2 has dropped from its log.
+func TestStateIsBorrowedFromAReplicaThatHasEnough(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.leaveBehind(1)
+		k.awaitAllKeys(2, 3)
+		before, _ := k.hosts[2].View().FindGroup(k.id)
+		k.stops[3]()
+		k.lose(2)
+		k.start(1)
+		time.Sleep(time.Minute) // of fake time: far more attempts than a replica with a sound majority gets
+		if s, _ := k.hosts[2].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
+			t.Errorf("without a peer that has enough, the replica says: %v", s.Err)
+		}
+		stateless := func(node flotilla.NodeID) bool {
+			r, _ := k.probes[node].Steward.Replica(k.id)
+			return r.Stateless
+		}
+		if sound, lost := stateless(1), stateless(2); sound || !lost {
+			t.Errorf("the steward takes the sound replica for stateless: %v; the other one: %v", sound, lost)
+		}
+		k.start(3)
+		k.awaitAllKeys(1, 2, 3)
+		k.expectMembers(before)
+	})
+}
+
+func TestLastVoterKeepsACopy(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
+		var last flotilla.NodeID
+		eventually(t, "one voter is left, and has a copy", func() bool {
+			g, _ := k.hosts[1].View().FindGroup(k.id)
+			last = g.Members.Voters[0]
+			return len(g.Members.Members()) == 1 && len(k.copies(last)) > 0
+		})
+		k.grow()
+		k.lose(last)
+		k.awaitAllKeys(last)
+	})
+}
+
+// The attempts that failed while the only lender was down must not count against the first one that could succeed.
+func TestSoundReplicaThatStartsLateMendsTheOthers(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		k.stops[1]()
+		k.lose(2, 3)
+		time.Sleep(time.Minute) // of fake time: both have used up their attempts by then
+		k.start(1)
+		time.Sleep(5 * time.Minute) // so that a replica which gives up late is seen too
+		for id := flotilla.NodeID(2); id <= 3; id++ {
+			if s, _ := k.hosts[id].Replica(k.id); s.Err != nil {
+				t.Errorf("five minutes after the sound replica has started, node %d says: %v", id, s.Err)
+			}
+		}
+	})
+}
+
+// One file has damage that no read has met. The sound replicas must not go before the one that stays has a copy.
+func TestFewerVotersLoseNoKeyToOneRottenFile(t *testing.T) {
+	// The keyspace's leader is the one that stays. It differs from one cluster to the next, so the nodes are counted from it.
+	for offset := range flotilla.NodeID(3) {
+		t.Run(fmt.Sprint(offset, " after the leader"), func(t *testing.T) {
+			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+				k.awaitAllKeys(1, 2, 3)
+				s, _ := k.hosts[1].Replica(k.id)
+				rotten := (s.Leader+2+offset)%3 + 1
+				k.stops[rotten]()
+				rot(t, filepath.Join(k.dirOf(rotten), flotilla.KeyspaceDir, k.id.String()+".tree"))
+				k.start(rotten)
+				time.Sleep(10 * time.Second) // of fake time, until the restarted node is back in its groups
+				check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
+				time.Sleep(5 * time.Minute) // until the other replicas are gone, so that none can mend the last one
+				g, _ := k.hosts[1].View().FindGroup(k.id)
+				got, err := k.hosts[g.Members.Voters[0]].Group(k.id).QueryStale(t.Context(), etcdRequest(mvccwire.OpRange, "k", "l"))
+				if n := bytes.Count(got, []byte("value ")); n != k.keys {
+					left, _ := filepath.Glob(filepath.Join(filepath.Dir(k.dirOf(1)), "*", flotilla.KeyspaceDir, "*"))
+					t.Errorf("voters %v have %d of %d keys: %v; the files that are left: %v", g.Members.Voters, n, k.keys, err, left)
+				}
+			})
+		})
+	}
+}
+
+// interrupted is a buffer that calls first before its first write.
+type interrupted struct {
+	got   bytes.Buffer
+	first func()
+}
+
+func (w *interrupted) Write(p []byte) (int, error) {
+	if first := w.first; first != nil {
+		w.first = nil
+		first()
+	}
+	return w.got.Write(p)
+}
+
+// The scrub sets a damaged snapshot aside while an export reads it.
+func TestExportDoesNotBeginAgainAfterItHasWritten(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		defer c.openWithStore(1)()
+		c.await(1)
+		id, err := c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
+		check(t, err)
+		_, err = propose(c.hosts[1], id, string(etcdRequest(mvccwire.OpPut, "k", strings.Repeat("v", 1<<20))))
+		check(t, err)
+		w := &interrupted{first: func() {
+			for _, file := range (&largeKeyspace{testCluster: c, id: id}).copies(1) {
+				damage(t, file, 900<<10, 1)
+			}
+			_, err := propose(c.hosts[1], id, string(etcdRequest(mvccwire.OpPut, "l", "v")))
+			check(t, err)
+			c.probes[1].ScrubPass(t.Context())
+		}}
+		if _, err := c.hosts[1].Group(id).Export(t.Context(), w); err != nil {
+			return
+		}
+		if _, err := snapshotstream.Verify(&w.got); err != nil {
+			t.Errorf("the export has succeeded, but its output is damaged: %v", err)
+		}
+	})
+}
+
+// Nothing that a node waits for can mend such a keyspace, and its other tenants must not lose the node over it.
+func TestKeyspaceThatIsLostEverywhereHoldsUpNothing(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		k.lose(1, 2, 3)
+		time.Sleep(time.Minute) // of fake time, until every node has asked its peers in vain
+		for id, h := range k.hosts {
+			if s, _ := h.Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
+				t.Fatalf("the replica of node %d says: %v", id, s.Err)
+			}
+			if missing := h.Health().Rebuilding; len(missing) > 0 {
+				t.Errorf("node %d is not ready because of groups %v", id, missing)
+			}
+		}
+		check(t, k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a"))
+		eventually(t, "the node forgets that it has asked in vain", func() bool { return !k.probes[1].Unlent(k.id) })
+	})
+}
+
+// The node that is down could lend its state, and the keyspace would then take writes again.
+func TestKeyspaceThatMayYetBeMendedIsDeletedOnlyByForce(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		k.stops[3]()
+		k.lose(1, 2)
+		time.Sleep(time.Minute) // of fake time, until group 0 has a leader again
+		if err := k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a"); err == nil || !strings.Contains(err.Error(), "--unsafe-force") {
+			t.Errorf("the deletion ends with: %v", err)
+		}
+		k.start(3)
+	})
+}
+
+// All nodes run, so the refusal must name another cause than a missing node.
+func TestRefusedDeletionSaysThatAStateIsLost(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.leaveBehind(1)
+		k.awaitAllKeys(2, 3)
+		k.lose(2, 3)
+		k.start(1)
+		time.Sleep(time.Minute) // of fake time, until both have found that node 1 lacks too much
+		err := k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a")
+		if flotilla.CodeOf(err) != flotilla.CodeUnsafe || !strings.Contains(err.Error(), "a replica has lost its state") {
+			t.Errorf("the deletion ends with: %v", err)
+		}
+	})
+}
+
+// Ready allows an operator to take the next node away, and that one may have the last sound copy.
+func TestNodeIsUnreadyWhileAPeerLendsItAState(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.borrowSlowly()
+		time.Sleep(20 * time.Second) // of fake time: the keyspace has long had no leader, and the transfer goes on
+		if s, _ := k.hosts[1].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
+			t.Fatalf("the transfer is over too soon: %v", s.Err)
+		}
+		if !slices.Contains(k.hosts[1].Health().Rebuilding, k.id) {
+			t.Error("node 1 is ready, though only node 3 has the keyspace")
+		}
+	})
+}
+
+// A lender reads its whole state before it offers it. Meanwhile its node must not be taken away, and nobody should begin a restore.
+func TestStateIsExpectedWhileTheLenderReadsIt(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.weighDown()
+		k.stops[3]()
+		k.lose(1, 2)
+		time.Sleep(10 * time.Second) // of fake time, for attempts in vain
+		k.start(3)
+		k.expectHopeBeforeTheTransfer()
+	})
+}
+
+// expectHopeBeforeTheTransfer checks that node 1 is unready while node 3, which has just started after weighDown, reads its state.
+func (k *largeKeyspace) expectHopeBeforeTheTransfer() {
+	k.t.Helper()
+	eventually(k.t, "node 1 expects the state", func() bool { return len(k.hosts[1].Health().Borrowing) > 0 })
+	time.Sleep(2 * time.Second) // of fake time, a quarter of what node 3 needs to read its state
+	if len(k.hosts[1].Transfers()) > 0 {
+		k.t.Fatal("the state was expected only when its transfer began")
+	}
+	if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
+		k.t.Errorf("node 1 does not say that it depends on node 3: %+v", health)
+	}
+}
+
+func TestNodeStaysUnreadyIfTheLenderRestartsWhileItReads(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.borrowSlowly()
+		time.Sleep(4 * time.Second) // of fake time, half of what node 3 needs to read its state
+		k.stops[3]()
+		k.start(3)
+		for began := time.Now(); len(k.hosts[1].Transfers()) == 0; time.Sleep(50 * time.Millisecond) { // of fake time
+			if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || time.Since(began) > time.Minute {
+				t.Fatalf("node 1 is ready or gets nothing, %v after the restart: %+v", time.Since(began), health)
+			}
+		}
+	})
+}
+
+// A replica that was found to differ has the state, and refuses to lend it until an operator has acted.
+func TestRefusedLoansRaiseNoHopeAndSpendNoTrust(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.weighDown()
+		k.hosts[3].Handle("flotilla.lend", refuseToLend)
+		k.lose(1, 2)
+		for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
+			if len(k.hosts[1].Health().Borrowing) > 0 {
+				t.Fatalf("node 1 expects a state after %v", time.Since(began))
+			}
+		}
+		k.stops[3]()
+		k.start(3)
+		k.expectHopeBeforeTheTransfer()
+	})
+}
+
+func refuseToLend(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+	return nil, &flotilla.Error{Code: flotilla.CodeConflict}
+}
+
+// Node 2 has the state and refuses at once. The attempt is long only because node 3, which lacks the state, is slow to say so.
+func TestSlowPeerMakesNoPromiseOfAnEarlierRefusal(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		k.hosts[2].Handle("flotilla.lend", refuseToLend)
+		k.lose(3)
+		k.hosts[3].Handle("flotilla.lend", func(ctx context.Context, from flotilla.NodeID, request []byte) ([]byte, error) {
+			select {
+			case <-time.After(3 * time.Second):
+			case <-ctx.Done():
+			}
+			return refuseToLend(ctx, from, request)
+		})
+		k.lose(1)
+		for began := time.Now(); time.Since(began) < 10*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
+			if len(k.hosts[1].Health().Borrowing) > 0 {
+				t.Fatalf("node 1 expects a state after %v", time.Since(began))
+			}
+		}
+	})
+}
+
+// A peer that answers is not yet one that can lend. Hope in vain would keep the nodes from the other tenants.
+func TestPeersThatLackTheStateRaiseNoHope(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.leaveBehind(3)
+		k.lose(1, 2)
+		k.start(3)
+		for began := time.Now(); time.Since(began) < 20*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
+			if len(k.hosts[1].Health().Borrowing) > 0 {
+				t.Fatalf("node 1 expects a state after %v", time.Since(began))
+			}
+		}
+	})
+}
+
+// The broken attempt has taken a minute, which must not lengthen the pause before the next.
+func TestNodeIsUnreadyAfterABrokenTransfer(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.borrowSlowly()
+		time.Sleep(time.Minute) // of fake time, into the middle of the transfers
+		k.stops[3]()
+		k.start(3)
+		time.Sleep(30 * time.Second) // of fake time: node 3 has long been able to lend again
+		for id := flotilla.NodeID(1); id <= 2; id++ {
+			if s, _ := k.hosts[id].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
+				t.Fatalf("the transfer to node %d is over too soon: %v", id, s.Err)
+			}
+			if !slices.Contains(k.hosts[id].Health().Rebuilding, k.id) {
+				t.Errorf("node %d is ready, though only node 3 has the keyspace and could lend it", id)
+			}
+			if len(k.hosts[id].Transfers()) == 0 {
+				t.Errorf("node %d has not asked again", id)
+			}
+		}
+	})
+}
+
+// Each attempt has the lender read and send its state, at the expense of its other keyspaces.
+func TestLoanThatKeepsFailingLeavesTheLenderTime(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.borrowSlowly()
+		for range 3 {
+			time.Sleep(30 * time.Second) // of fake time, far into an attempt
+			k.stops[3]()
+			k.start(3)
+		}
+		time.Sleep(40 * time.Second) // of fake time, longer than the last attempt took
+		if len(k.hosts[1].Transfers()) > 0 {
+			t.Error("the fourth attempt has followed the third without a pause")
+		}
+		if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
+			t.Errorf("in the pause, node 1 does not say that it depends on node 3: %+v", health)
+		}
+		time.Sleep(90 * time.Second) // of fake time, for the rest of the pause and far into the next attempt
+		if len(k.hosts[1].Transfers()) == 0 {
+			t.Error("no attempt has followed the pause")
+		}
+	})
+}
+
+// The sound node offers its state again and again, and the others cannot store it. Waiting does not mend that.
+func TestNodesThatCannotStoreALoanStayReady(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		k.stops[3]()
+		var log lockedText
+		k.change = func(cfg *flotilla.Config) {
+			cfg.SnapshotThreshold, cfg.Logger = 4<<10, slog.New(slog.NewTextHandler(&log, nil))
+		}
+		k.lose(1, 2)
+		for id := flotilla.NodeID(1); id <= 2; id++ {
+			recv := filepath.Join(k.dirOf(id), "recv")
+			check(t, errors.Join(os.RemoveAll(recv), os.WriteFile(recv, nil, 0o600)))
+		}
+		k.start(3)
+		time.Sleep(time.Minute) // of fake time, for many attempts
+		eventually(t, "node 1 is ready, and expects no state", func() bool {
+			s, _ := k.hosts[1].Replica(k.id)
+			health := k.hosts[1].Health()
+			return errors.Is(s.Err, multiraft.ErrNoState) && len(health.Rebuilding)+len(health.Borrowing) == 0
+		})
+		before := log.count("keyspace restore")
+		time.Sleep(10 * time.Second) // of fake time, for further attempts
+		if log.count("keyspace restore") > before || log.count("a peer has the state") == 0 {
+			t.Error("the log advises a restore, though a peer has the state")
+		}
+	})
+}
+
+// A rolling restart must not go on to the lender at the moment it is back. But a lender that stays away costs no node.
+func TestNodeIsUnreadyWhileItsLenderRestarts(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.borrowSlowly()
+		time.Sleep(time.Minute) // of fake time, into the middle of the transfers
+		k.stops[3]()
+		time.Sleep(10 * time.Second) // of fake time, for several attempts in vain
+		if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
+			t.Errorf("node 1 has given up on its lender after 10 s: %+v", health)
+		}
+		time.Sleep(time.Minute) // of fake time
+		if health := k.hosts[1].Health(); len(health.Rebuilding)+len(health.Borrowing) > 0 {
+			t.Errorf("node 1 still waits for its lender: %+v", health)
+		}
+		k.start(3)
+	})
+}

@@ -1,0 +1,528 @@
+package library_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/kv"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/keyspaces"
+)
+
+const checkEvery = 2 * time.Second
+
+// plant is the faults of one node's machines. It outlasts the node's restarts.
+type plant struct {
+	// swap replaces the next "good" in a command, once.
+	swap atomic.Pointer[string]
+	// freeze, if set, wraps FreezeToCompare.
+	freeze atomic.Pointer[func(flotilla.Frozen, string) (flotilla.Frozen, string, error)]
+	// freezes counts the calls of FreezeToCompare.
+	freezes atomic.Int64
+}
+
+func (p *plant) onFreeze(f func(flotilla.Frozen, string) (flotilla.Frozen, string, error)) {
+	p.freeze.Store(&f)
+}
+
+type comparableSnapshotter interface {
+	flotilla.Snapshotter
+	flotilla.Comparable
+}
+
+// planted is a machine with the faults of a plant.
+type planted struct {
+	comparableSnapshotter
+	plant *plant
+}
+
+func (m planted) Apply(batch []flotilla.Command) ([][]byte, error) {
+	batch = slices.Clone(batch)
+	for i, c := range batch {
+		if bytes.Contains(c.Data, []byte("good")) {
+			if to := m.plant.swap.Swap(nil); to != nil {
+				batch[i].Data = bytes.Replace(c.Data, []byte("good"), []byte(*to), 1)
+			}
+		}
+	}
+	return m.comparableSnapshotter.Apply(batch)
+}
+
+func (m planted) FreezeToCompare() (flotilla.Frozen, string, error) {
+	m.plant.freezes.Add(1)
+	state, format, err := m.comparableSnapshotter.FreezeToCompare()
+	if wrap := m.plant.freeze.Load(); wrap != nil && err == nil {
+		return (*wrap)(state, format)
+	}
+	return state, format, err
+}
+
+// plantedDurable is planted for the machine of a keyspace.
+type plantedDurable struct {
+	planted
+	io.Closer
+}
+
+func (m plantedDurable) Applied() flotilla.Index {
+	return m.comparableSnapshotter.(flotilla.Durable).Applied()
+}
+
+// diary is an embedder's machine that keeps all commands.
+type diary struct{ text []byte }
+
+type frozenDiary struct{ *bytes.Reader }
+
+func (frozenDiary) Close() error { return nil }
+
+func (d *diary) Apply(batch []flotilla.Command) ([][]byte, error) {
+	for _, c := range batch {
+		d.text = append(d.text, c.Data...)
+	}
+	return nil, nil
+}
+
+func (d *diary) Query([]byte) ([]byte, error)     { return d.text, nil }
+func (d *diary) Freeze() (flotilla.Frozen, error) { return frozenDiary{bytes.NewReader(d.text)}, nil }
+
+func (d *diary) FreezeToCompare() (flotilla.Frozen, string, error) {
+	state, err := d.Freeze()
+	return state, "diary 1", err
+}
+
+func (d *diary) Restore(_ flotilla.Index, state io.Reader) error {
+	text, err := io.ReadAll(state)
+	if err == nil {
+		d.text = text
+	}
+	return err
+}
+
+// subject is a kind of machine, and how to write and read it.
+type subject struct {
+	new  func() comparableSnapshotter // nil for a keyspace
+	put  func(key, value string) []byte
+	read []byte
+}
+
+var subjects = map[string]subject{
+	"embedder": {
+		new: func() comparableSnapshotter { return &diary{} },
+		put: func(key, value string) []byte { return []byte(key + "=" + value + "\n") },
+	},
+	"kv": {
+		new: func() comparableSnapshotter { return kv.New() },
+		put: func(key, value string) []byte {
+			return kv.AppendCommand(nil, &kv.Command{Op: kv.OpPut, Key: []byte(key), Value: []byte(value)})
+		},
+		read: kv.AppendGet(nil, []byte("k")),
+	},
+	"keyspace": {
+		put:  func(key, value string) []byte { return etcdRequest(mvccwire.OpPut, key, value) },
+		read: etcdRequest(mvccwire.OpRange, "k", "l"),
+	},
+}
+
+// checked is a cluster whose replicas check each other often, with one group under test.
+type checked struct {
+	*testCluster
+	subject
+	group  flotilla.GroupID
+	plants map[flotilla.NodeID]*plant
+	stores map[flotilla.NodeID]*keyspaces.Node
+}
+
+// checking runs f with n nodes on fake time. change may be nil.
+func checking(t *testing.T, n int, kind string, change func(*flotilla.Config), f func(t *testing.T, c *checked)) {
+	simulated(t, n, func(t *testing.T, base *testCluster) {
+		c := &checked{base, subjects[kind], 1, map[flotilla.NodeID]*plant{}, map[flotilla.NodeID]*keyspaces.Node{}}
+		c.change = func(cfg *flotilla.Config) {
+			if cfg.CheckInterval = checkEvery; change != nil {
+				change(cfg)
+			}
+		}
+		for id := range c.addrs {
+			c.plants[id] = new(plant)
+			c.start(id)
+		}
+		defer func() {
+			for id := range c.hosts {
+				c.stop(id)
+			}
+		}()
+		c.lead(1, c.hosts[1].Reached()...)
+		if c.new == nil {
+			for id := range c.addrs {
+				c.await(id)
+			}
+			c.group = createKeyspace(t, c.hosts[1], "a")
+		}
+		c.write("first", "value")
+		time.Sleep(2 * checkEvery)
+		f(t, c)
+	})
+}
+
+func (c *checked) start(id flotilla.NodeID) {
+	c.t.Helper()
+	cfg, p := c.config(id), c.plants[id]
+	cfg.SnapshotThreshold = 4 << 10
+	if c.new != nil {
+		cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return planted{c.new(), p} }
+	}
+	store, err := keyspaces.Open(&cfg, mvcc.Options{FlushBytes: 1 << (9 + id)}) // so each node flushes and sweeps at other times
+	check(c.t, err)
+	open := cfg.OpenKind
+	cfg.OpenKind = func(kind string, g flotilla.GroupID) (flotilla.StateMachine, error) {
+		m, err := open(kind, g)
+		if err != nil {
+			return nil, err
+		}
+		return plantedDurable{planted{m.(comparableSnapshotter), p}, m.(io.Closer)}, nil
+	}
+	h, err := flotilla.Open(c.t.Context(), cfg)
+	check(c.t, err)
+	store.Start(h)
+	c.hosts[id], c.stores[id] = h, store
+}
+
+func (c *checked) stop(id flotilla.NodeID) {
+	c.close(id)
+	check(c.t, c.stores[id].Close())
+}
+
+func (c *checked) kill(id flotilla.NodeID) {
+	check(c.t, c.hosts[id].Kill())
+	c.stores[id].Abandon()
+	delete(c.hosts, id)
+}
+
+func (c *checked) write(key, value string) flotilla.Result {
+	c.t.Helper()
+	result, err := propose(c.hosts[1], c.group, string(c.put(key, value)))
+	check(c.t, err)
+	return result
+}
+
+// diverge has the given nodes store their own value for one write. It then has every node take a snapshot, and drop the log before it.
+func (c *checked) diverge(values map[flotilla.NodeID]string) {
+	c.t.Helper()
+	for id, value := range values {
+		c.plants[id].swap.Store(&value)
+	}
+	c.write("k", "good")
+	for i := range 20 {
+		c.write(fmt.Sprint("filler", i), fmt.Sprintf("%1000d", i))
+	}
+}
+
+// shows reports whether the replica on a node is a voter in service, and has the value.
+func (c *checked) shows(id flotilla.NodeID, value string) bool {
+	s, here := c.hosts[id].Replica(c.group)
+	if !here || s.Err != nil || !slices.Contains(s.Voters, id) {
+		return false
+	}
+	answer, _ := c.hosts[id].Group(c.group).QueryStale(c.t.Context(), c.read)
+	return bytes.Contains(answer, []byte(value))
+}
+
+func (c *checked) leader() flotilla.NodeID {
+	s, _ := c.hosts[1].Replica(c.group)
+	return s.Leader
+}
+
+func (c *checked) evidence(id flotilla.NodeID, suffix string) string {
+	return filepath.Join(c.dirOf(id), "diverged", fmt.Sprint(c.group, suffix))
+}
+
+// wantFindings fails unless the nodes that report a diverged replica, and a dispute, are exactly these.
+func (c *checked) wantFindings(diverged, disputed []flotilla.NodeID) {
+	c.t.Helper()
+	for id, h := range c.hosts {
+		health := h.Health()
+		if len(health.Diverged) > 0 != slices.Contains(diverged, id) || len(health.Disputed) > 0 != slices.Contains(disputed, id) {
+			c.t.Fatalf("node %d reports %v as diverged and %v as disputed: %+v", id, health.Diverged, health.Disputed, h.Stats().Checks)
+		}
+	}
+}
+
+func TestDivergedReplicaIsFoundAndMadeAnew(t *testing.T) {
+	for kind := range subjects {
+		for role, offset := range map[string]flotilla.NodeID{"follower": 0, "leader": 2} {
+			t.Run(kind+"/"+role, func(t *testing.T) {
+				checking(t, 3, kind, nil, func(t *testing.T, c *checked) { testHealing(t, c, (c.leader()+offset)%3+1) })
+			})
+		}
+	}
+}
+
+func testHealing(t *testing.T, c *checked, odd flotilla.NodeID) {
+	c.diverge(map[flotilla.NodeID]string{odd: "evil"})
+	eventually(t, "the fault bites", func() bool { return c.shows(odd, "evil") })
+	eventually(t, "all replicas have the value", func() bool { return c.shows(1, "good") && c.shows(2, "good") && c.shows(3, "good") })
+	if state, err := os.ReadFile(c.evidence(odd, ".state")); !bytes.Contains(state, []byte("evil")) {
+		t.Errorf("the evidence lacks the wrong value: %v", err)
+	}
+	if c.hosts[odd].DiskUsage().Evidence == 0 {
+		t.Error("the evidence does not count as used room")
+	}
+	c.stop(odd)
+	c.start(odd)
+	c.write("last", "value")
+	time.Sleep(5 * checkEvery)
+	c.wantFindings([]flotilla.NodeID{odd}, nil)
+	if s := c.hosts[odd].Stats().Checks; !c.shows(odd, "good") || s.Agreed == 0 || s.Outvoted > 0 {
+		t.Fatalf("after a restart the new replica does not agree: %+v", s)
+	}
+	check(t, os.RemoveAll(filepath.Dir(c.evidence(odd, ""))))
+	eventually(t, "the finding ends with its evidence", func() bool { return len(c.hosts[odd].Health().Diverged) == 0 })
+}
+
+// The replica's own file and snapshots have the wrong state, and nothing in them is damaged.
+func TestDivergedReplicaStaysOutOverARestart(t *testing.T) {
+	for kind := range subjects {
+		t.Run(kind, func(t *testing.T) {
+			checking(t, 3, kind, nil, func(t *testing.T, c *checked) {
+				c.condemnAndKill()
+				c.start(3)
+				if s, _ := c.hosts[3].Replica(c.group); !errors.Is(s.Err, flotilla.ErrDamaged) {
+					t.Fatalf("the replica has started with error %v", s.Err)
+				}
+				eventually(t, "it is made anew", func() bool { return c.shows(3, "good") })
+			})
+		})
+	}
+}
+
+func TestWithoutAMajorityNothingIsDiscarded(t *testing.T) {
+	for kind := range subjects {
+		t.Run(kind, func(t *testing.T) { checking(t, 3, kind, nil, testDispute) })
+	}
+}
+
+func testDispute(t *testing.T, c *checked) {
+	before, _ := c.hosts[1].Replica(c.group)
+	c.diverge(map[flotilla.NodeID]string{2: "evil", 3: "ugly"})
+	time.Sleep(10 * checkEvery)
+	c.stop(2)
+	c.start(2)
+	c.wantFindings(nil, []flotilla.NodeID{1, 2, 3})
+	time.Sleep(5 * checkEvery)
+	after, _ := c.hosts[1].Replica(c.group)
+	if !c.shows(1, "good") || !c.shows(2, "evil") || !c.shows(3, "ugly") || after.Members.Index != before.Members.Index {
+		t.Fatalf("a replica was touched: %+v", after)
+	}
+	if c.new == nil {
+		if _, err := mvccwire.ReadAnswer(c.write("more", "value").Value); err != mvccwire.ErrCorrupt {
+			t.Fatalf("a put is answered with %v, want the alarm", err)
+		}
+	}
+
+	// The way out that docs/recovery.md gives.
+	check(t, c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1))
+	c.stop(2)
+	check(t, os.MkdirAll(filepath.Dir(c.evidence(2, "")), 0o700))
+	check(t, os.WriteFile(c.evidence(2, ".out"), nil, 0o600))
+	c.start(2)
+	eventually(t, "all have the chosen state", func() bool { return c.shows(2, "good") && c.shows(3, "good") })
+	time.Sleep(2 * checkEvery)
+	c.wantFindings([]flotilla.NodeID{3}, nil)
+}
+
+func TestTwoVotersThatDifferBothStay(t *testing.T) {
+	checking(t, 2, "embedder", nil, func(t *testing.T, c *checked) {
+		c.diverge(map[flotilla.NodeID]string{2: "evil"})
+		time.Sleep(10 * checkEvery)
+		c.wantFindings(nil, []flotilla.NodeID{1, 2})
+		if !c.shows(1, "good") || !c.shows(2, "evil") {
+			t.Fatal("a replica was touched")
+		}
+	})
+}
+
+// The absent voter may side with either of the others, so the keyspace goes on taking writes until it is back.
+func TestAbsentVoterDecidesWhenItReturns(t *testing.T) {
+	checking(t, 3, "keyspace", nil, func(t *testing.T, c *checked) {
+		c.stop(3)
+		eventually(t, "node 1 leads", func() bool { return c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1) == nil })
+		c.plants[2].swap.Store(new("evil"))
+		c.write("k", "good")
+		time.Sleep(5 * checkEvery)
+		c.wantFindings(nil, []flotilla.NodeID{1, 2})
+		if _, err := mvccwire.ReadAnswer(c.write("more", "value").Value); err != nil || !c.shows(2, "evil") {
+			t.Fatalf("a put is answered with %v, or a replica was touched", err)
+		}
+		c.start(3)
+		eventually(t, "node 2 is made anew", func() bool { return c.shows(2, "good") })
+		time.Sleep(2 * checkEvery)
+		c.wantFindings([]flotilla.NodeID{2}, nil)
+	})
+}
+
+// writing is a state that is written by a function.
+type writing struct {
+	flotilla.Frozen
+	write func(io.Writer) (int64, error)
+}
+
+func (w writing) WriteTo(to io.Writer) (int64, error) { return w.write(to) }
+
+// Each of these would give another hash than the other replicas have.
+func TestReplicaThatCannotBeComparedIsNotAccused(t *testing.T) {
+	other := func(w io.Writer) (int64, error) { return bytes.NewReader([]byte("other")).WriteTo(w) }
+	for name, fault := range map[string]func(release <-chan struct{}, w io.Writer) (int64, error){
+		"a read fails": func(_ <-chan struct{}, w io.Writer) (int64, error) {
+			n, _ := other(w)
+			return n, io.ErrUnexpectedEOF
+		},
+		"it panics": func(<-chan struct{}, io.Writer) (int64, error) { panic("planted") },
+		"it hangs": func(release <-chan struct{}, w io.Writer) (int64, error) {
+			<-release
+			return other(w)
+		},
+		"another format": func(_ <-chan struct{}, w io.Writer) (int64, error) { return other(w) },
+		"one bad read":   func(_ <-chan struct{}, w io.Writer) (int64, error) { return other(w) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			checking(t, 3, "embedder", nil, func(t *testing.T, c *checked) {
+				release, p := make(chan struct{}), c.plants[3]
+				defer close(release)
+				frozen, agreed := p.freezes.Load(), c.hosts[1].Stats().Checks.Agreed
+				p.onFreeze(func(state flotilla.Frozen, format string) (flotilla.Frozen, string, error) {
+					if name == "another format" {
+						format = "diary 2"
+					} else if name == "one bad read" && (p.freezes.Load()-frozen)%2 == 0 {
+						return state, format, nil
+					}
+					return writing{state, func(w io.Writer) (int64, error) { return fault(release, w) }}, format, nil
+				})
+				for range 30 {
+					c.write("k", "good")
+					time.Sleep(checkEvery)
+				}
+				c.wantFindings(nil, nil)
+				if s, _ := c.hosts[3].Replica(c.group); p.freezes.Load() == frozen || !s.Condition.CanLead() {
+					t.Errorf("the fault was never met, or the replica is %v", s.Condition)
+				}
+				if n := c.hosts[1].Stats().Checks.Agreed - agreed; n < 5 {
+					t.Errorf("the others have agreed only %d times", n)
+				}
+			})
+		})
+	}
+}
+
+// To its peers, a node without checks is like one of a version that has none.
+func TestNodeWithoutChecksTakesNoPart(t *testing.T) {
+	off := func(cfg *flotilla.Config) {
+		if cfg.NodeID == 3 {
+			cfg.CheckInterval = 0 // the default
+		}
+	}
+	checking(t, 3, "embedder", off, func(t *testing.T, c *checked) {
+		check(t, c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1))
+		c.diverge(map[flotilla.NodeID]string{3: "evil"})
+		time.Sleep(10 * checkEvery)
+		c.wantFindings(nil, nil)
+		if c.plants[3].freezes.Load() > 0 || c.hosts[1].Stats().Checks.Agreed == 0 {
+			t.Fatal("node 3 was read, or the others were not")
+		}
+	})
+}
+
+func TestSoundReplicasAreNeverAccused(t *testing.T) {
+	for kind := range subjects {
+		t.Run(kind, func(t *testing.T) { checking(t, 4, kind, nil, testChurn) })
+	}
+}
+
+func testChurn(t *testing.T, c *checked) {
+	ctx, cancel := context.WithCancel(t.Context())
+	var writers sync.WaitGroup
+	defer writers.Wait()
+	defer cancel()
+	for range 3 {
+		g := c.hosts[1].Group(c.group)
+		writers.Go(func() {
+			for i := 0; ctx.Err() == nil; i++ {
+				result, _ := g.Propose(ctx, c.put(fmt.Sprint("k", rand.IntN(20)), fmt.Sprintf("%100d", i)))
+				if answer, err := mvccwire.ReadAnswer(result.Value); c.new == nil && err == nil && i%100 == 99 {
+					_, _ = g.Propose(ctx, etcdRequest(mvccwire.OpDeleteRange, "k1", "k2"))
+					_, _ = g.Propose(ctx, mvccwire.Request(mvccwire.OpCompact, mvccwire.AppendInt(nil, 1, answer.Revision)))
+				}
+				time.Sleep(rand.N(60 * time.Millisecond))
+			}
+		})
+	}
+	var agreed, installed uint64
+	audit := func(id flotilla.NodeID) {
+		s := c.hosts[id].Stats()
+		if agreed, installed = agreed+s.Checks.Agreed, installed+s.Engine.SnapshotsInstalled; s.Checks.Outvoted+s.Checks.Disputed > 0 {
+			t.Fatalf("node %d has found a difference: %+v", id, s.Checks)
+		}
+	}
+	for round := 0; round < 6 || agreed < 15 && round < 24; round++ { // one check may wait long for a member that has gone
+		id := flotilla.NodeID(2 + round%3)
+		audit(id)
+		[]func(flotilla.NodeID){c.kill, c.stop}[round%2](id)
+		time.Sleep(rand.N(2 * checkEvery))
+		c.start(id)
+		voters := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3, 4}, func(n flotilla.NodeID) bool { return n == id })
+		eventually(t, "the group is to move", func() bool { return c.hosts[1].Admin().PlaceGroup(ctx, c.group, voters, nil, 0) == nil })
+		time.Sleep(2 * checkEvery)
+	}
+	for id := range c.hosts {
+		audit(id)
+	}
+	if c.wantFindings(nil, nil); agreed < 15 || installed == 0 {
+		t.Fatalf("only %d verdicts agreed, and %d snapshots were installed", agreed, installed)
+	}
+}
+
+func TestUnchangedGroupsAreNeitherWokenNorRead(t *testing.T) {
+	const groups = 20
+	for _, kind := range []string{"kv", "keyspace"} {
+		t.Run(kind, func(t *testing.T) {
+			checking(t, 3, kind, func(cfg *flotilla.Config) { cfg.Groups = groups }, func(t *testing.T, c *checked) {
+				for g := flotilla.GroupID(2); g <= groups && c.new != nil; g++ {
+					_, err := propose(c.hosts[1], g, string(c.put("k", "good")))
+					check(t, err)
+				}
+				time.Sleep(3 * checkEvery)
+				freezes := c.plants[3].freezes.Load()
+				if freezes == 0 || c.new != nil && freezes != groups {
+					t.Fatalf("%d states were read", freezes)
+				}
+				for id := range c.addrs {
+					c.stop(id)
+					c.start(id)
+					c.await(id)
+				}
+				time.Sleep(10 * checkEvery)
+				for range 100 {
+					if awake := c.hosts[3].AwakeReplicas(); len(awake) > 1 { // group 0 never sleeps
+						t.Fatalf("awake: %+v", awake)
+					}
+					time.Sleep(checkEvery / 10)
+				}
+				c.write("k", "good")
+				time.Sleep(3 * checkEvery)
+				if n := c.plants[3].freezes.Load() - freezes; n != 1 {
+					t.Fatalf("%d states were read after the restarts and one write, want 1", n)
+				}
+			})
+		})
+	}
+}

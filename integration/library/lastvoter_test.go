@@ -1,0 +1,67 @@
+package library_test
+
+import (
+	"bytes"
+	"context"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/raft/wire"
+)
+
+// rot changes a value in a file, so that only a read of that place finds the damage.
+func rot(t *testing.T, file string) {
+	t.Helper()
+	b, err := os.ReadFile(file)
+	check(t, err)
+	check(t, os.WriteFile(file, bytes.ReplaceAll(b, []byte("value 7 "), []byte("value 8 ")), 0o600))
+}
+
+// Every replica has a copy already, and each of those is rotten. The one that stays must not rely on its own.
+func TestLastVoterReadsTheCopyThatItHas(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		for id, h := range k.hosts {
+			_, err := h.Group(k.id).Snapshot(t.Context())
+			check(t, err)
+			rot(t, k.copies(id)[0])
+		}
+		check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
+		var last flotilla.NodeID
+		eventually(t, "one file of the keyspace is left", func() bool {
+			g, _ := k.hosts[1].View().FindGroup(k.id)
+			last = g.Members.Voters[0]
+			left, _ := filepath.Glob(filepath.Join(filepath.Dir(k.dirOf(1)), "*", flotilla.KeyspaceDir, "*.tree"))
+			return len(g.Members.Members()) == 1 && len(left) == 1
+		})
+		k.lose(last)
+		k.awaitAllKeys(last)
+	})
+}
+
+// The steward waits for some seconds only, and a large copy takes minutes to write and to read.
+func TestCheckOfACopyOutlastsItsCaller(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		_, err := k.hosts[1].Group(k.id).Snapshot(t.Context())
+		check(t, err)
+		k.stops[1]()
+		k.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold, cfg.SnapshotRate = 4<<10, 64<<10 }
+		k.start(1)
+		k.awaitAllKeys(1)
+		calls := 0
+		eventually(t, "a call finds the copy sound", func() bool {
+			calls++
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
+			defer cancel()
+			_, err := k.hosts[1].Call(ctx, 1, "flotilla.copy", wire.AppendUint(nil, uint64(k.id)))
+			return err == nil
+		})
+		if calls == 1 {
+			t.Error("the first call has succeeded, though the copy cannot be read in its time")
+		}
+	})
+}

@@ -1,0 +1,69 @@
+package library_test
+
+import (
+	"context"
+	"encoding/binary"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla"
+)
+
+func serializableSum(ctx context.Context, g *flotilla.Group) (uint64, error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	answer, err := g.QuerySerializable(ctx, nil)
+	if err != nil {
+		return 0, err
+	}
+	return binary.BigEndian.Uint64(answer), nil
+}
+
+func TestMonotonicHandleNeverGoesBack(t *testing.T) {
+	simulated(t, 4, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.Replication = 3 }
+		c.openAll()
+		pauseFor(t, 5*time.Second)
+		ctx, placed := t.Context(), c.hosts[1].View().Groups[1]
+		leader, err := c.hosts[1].Group(1).WaitLeader(ctx)
+		check(t, err)
+		followers := slices.DeleteFunc(slices.Clone(placed.Voters), func(id flotilla.NodeID) bool { return id == leader })
+		if first, _ := c.hosts[1].Group(0).WaitLeader(ctx); first == followers[0] { // a transfer needs the leader of group 0
+			slices.Reverse(followers)
+		}
+		lagging, away := followers[0], 1+2+3+4-leader-followers[0]-followers[1]
+		add(t, c.hosts[leader], 1, 1)
+		pauseFor(t, time.Second)
+
+		// The follower's own replica gets the command only after the command's outcome.
+		c.sim.Cut(c.addrs[lagging], c.addrs[leader])
+		add(t, c.hosts[leader], 1, 1)
+		c.sim.Heal()
+		here := c.hosts[lagging].Group(1).Monotonic()
+		_, err = here.Propose(ctx, []byte("1"))
+		check(t, err)
+		if got, err := serializableSum(ctx, here); got != 3 {
+			t.Errorf("the follower reads %d, %v after its own command", got, err)
+		}
+
+		// A node without a replica sees a new term, and then reaches only a voter that has missed it.
+		c.sim.Cut(c.addrs[lagging], c.addrs[leader])
+		c.sim.Cut(c.addrs[lagging], c.addrs[followers[1]])
+		check(t, c.hosts[leader].Group(1).TransferLeader(ctx, followers[1]))
+		add(t, c.hosts[followers[1]], 1, 1)
+		informed, fresh := c.hosts[away].Group(1).Monotonic(), c.hosts[away].Group(1).Monotonic()
+		pauseFor(t, 2*time.Second)
+		if got, err := serializableSum(ctx, informed); got != 4 || informed.Term() != c.hosts[followers[1]].Group(1).Term() {
+			t.Fatalf("the node without a replica reads %d, %v in term %d", got, err, informed.Term())
+		}
+		c.close(leader)
+		c.close(followers[1])
+		if got, err := serializableSum(ctx, informed); err == nil {
+			t.Errorf("the handle has seen 4, and now reads %d", got)
+		}
+		if got, err := serializableSum(ctx, fresh); got != 3 || fresh.Term() == 0 || fresh.Term() >= informed.Term() {
+			t.Errorf("a new handle reads %d, %v in term %d; want 3 in a term below %d", got, err, fresh.Term(), informed.Term())
+		}
+	})
+}

@@ -1,0 +1,430 @@
+package library_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/raft/logstore"
+	"flotilla/raft/wire"
+)
+
+var flips = flag.Int("flips", 4, "bits flipped in TestRotIsRepaired; the promise is shown with 200")
+
+// repairTime is how long a node may take from its start to be what it was.
+const repairTime = 60 * time.Second
+
+// logFiles are those of a node, with how many bytes of each are in use.
+func (c *testCluster) logFiles(id flotilla.NodeID) (names []string, used []int) {
+	c.t.Helper()
+	names, err := filepath.Glob(filepath.Join(c.dirOf(id), "log", "g-*.db"))
+	check(c.t, err)
+	for _, name := range names {
+		b, err := os.ReadFile(name)
+		check(c.t, err)
+		used = append(used, len(bytes.TrimRight(b, "\x00")))
+	}
+	return names, used
+}
+
+// damage changes the byte at at of a file, in place: the node may have it open.
+func damage(t *testing.T, name string, at int64, bit byte) {
+	t.Helper()
+	f, err := os.OpenFile(name, os.O_RDWR, 0)
+	check(t, err)
+	defer f.Close()
+	var b [1]byte
+	_, err = f.ReadAt(b[:], at)
+	check(t, err)
+	b[0] ^= 1 << bit
+	_, err = f.WriteAt(b[:], at)
+	check(t, err)
+}
+
+// whole says what node id still lacks to be what it was: it votes in all groups, and holds want in each.
+func (c *testCluster) whole(id, other flotilla.NodeID, want map[flotilla.GroupID]uint64) error {
+	h, view := c.hosts[id], c.hosts[other].View()
+	for g := range view.Live() {
+		if len(g.Lost)+len(g.Left) > 0 || !g.Settled() || !g.Members.IsVoter(id) {
+			return fmt.Errorf("group %d is %+v", g.ID, g)
+		}
+	}
+	for _, s := range h.Replicas() {
+		if s.Err != nil {
+			return s.Err
+		}
+	}
+	if a, b := h.View(), view; a.Applied == b.Applied && a.Digest() != b.Digest() {
+		c.t.Fatalf("node %d has another catalog than node %d at index %d", id, other, a.Applied)
+	}
+	for g, sum := range want {
+		answer, err := h.Group(g).QueryStale(c.t.Context(), nil)
+		if err != nil {
+			return err
+		}
+		if got := binary.BigEndian.Uint64(answer); got > sum {
+			c.t.Fatalf("node %d serves %d of group %d, which holds %d", id, got, g, sum)
+		} else if got < sum {
+			return fmt.Errorf("group %d: %d of %d", g, got, sum)
+		}
+		if _, here := c.replica(id, g); !here {
+			return fmt.Errorf("group %d is not here", g)
+		}
+	}
+	return nil
+}
+
+func (c *testCluster) replica(id flotilla.NodeID, g flotilla.GroupID) (flotilla.GroupStatus, bool) {
+	for _, s := range c.hosts[id].Replicas() {
+		if s.ID == g {
+			return s, true
+		}
+	}
+	return flotilla.GroupStatus{}, false
+}
+
+// mended waits until node id is whole, and starts it again when it asks for that.
+func (c *testCluster) mended(id, other flotilla.NodeID, want map[flotilla.GroupID]uint64) (took time.Duration, replaced bool) {
+	c.t.Helper()
+	began := time.Now()
+	for {
+		h := c.hosts[id]
+		select {
+		case <-h.Failed():
+			if !errors.Is(h.Err(), flotilla.ErrSuperseded) {
+				c.t.Fatalf("node %d: %v", id, h.Err())
+			}
+			c.close(id)
+			c.open(id)
+			replaced = true
+		default:
+		}
+		err := c.whole(id, other, want)
+		if err == nil {
+			return time.Since(began), replaced
+		}
+		if time.Since(began) > repairTime {
+			c.t.Fatalf("node %d after %v: %v", id, time.Since(began), err)
+		}
+		pause(c.t.Context())
+	}
+}
+
+// Issue 5: a bit of chance flips in one of a node's log files, while it is down or under its feet. What is damaged is never served, and made
+// good from the other nodes: replica by replica, or the whole disk where the log cannot be opened or that of group 0 is concerned.
+func TestRotIsRepaired(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.openAll()
+	rng := rand.New(rand.NewPCG(5, 6))
+	want := map[flotilla.GroupID]uint64{}
+	tally := map[string]int{}
+	var longest time.Duration
+	count := *flips
+	if testing.Short() {
+		count = min(count, 3) // one on each node: the race pass looks for races
+	}
+	for i := range count {
+		id := flotilla.NodeID(i%3 + 1)
+		other := id%3 + 1
+		generation := c.hosts[other].View().Topology.Nodes[id-1].Generation
+		c.grow(other, want)
+		names, used := c.logFiles(id)
+		file := rng.IntN(len(names))
+		for used[file] == 0 {
+			file = rng.IntN(len(names))
+		}
+		at, bit := rng.Int64N(int64(used[file])), byte(rng.IntN(8))
+		what := fmt.Sprintf("flip %d: node %d, %s, byte %d bit %d", i, id, filepath.Base(names[file]), at, bit)
+		quarantined := 0
+		if i%4 == 3 {
+			damage(t, names[file], at, bit)
+			c.probes[id].ScrubPass(t.Context())
+		} else {
+			c.close(id)
+			damage(t, names[file], at, bit)
+			c.open(id)
+		}
+		for _, s := range c.hosts[id].Replicas() {
+			if s.Err != nil {
+				quarantined++
+			}
+		}
+		c.grow(other, want)
+		took, replaced := c.mended(id, other, want)
+		longest = max(longest, took)
+		replaced = replaced || c.hosts[other].View().Topology.Nodes[id-1].Generation != generation
+		switch {
+		case replaced:
+			tally["disks replaced"]++
+		case quarantined > 0:
+			tally["replicas repaired"]++
+		default:
+			tally["nothing lost"]++
+		}
+		t.Logf("%s: %d out of service, replaced %v, whole after %v", what, quarantined, replaced, took.Round(time.Millisecond))
+	}
+	t.Logf("%d flips: %v, the longest repair took %v", count, tally, longest)
+}
+
+// grow adds something to each data group at node id.
+func (c *testCluster) grow(id flotilla.NodeID, want map[flotilla.GroupID]uint64) {
+	c.t.Helper()
+	for g := flotilla.GroupID(1); g <= 2; g++ {
+		for range 10 {
+			_, err := propose(c.hosts[id], g, fmt.Sprintf("%0300d", 1)) // long, so that many bits are its
+			want[g]++
+			if flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome { // the leader's disk was replaced
+				was := want[g]
+				if want[g] = sum(c.t, c.hosts[id], g); want[g] != was && want[g] != was-1 {
+					c.t.Fatalf("group %d holds %d after %d", g, want[g], was)
+				}
+				continue
+			}
+			check(c.t, err)
+		}
+	}
+}
+
+// A node whose part of group 0 is damaged does not take its data for orphans. Alone it keeps all of it; it gives it up only after the
+// cluster has agreed, which every group can spare it to, and then gets all of it back.
+func TestDamagedMetadataKeepsData(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 64 << 10 }
+	c.openAll()
+	want := map[flotilla.GroupID]uint64{}
+	c.grow(1, want)
+	_, err := c.probes[1].MakeSnapshot(t.Context(), wire.MetadataGroup)
+	check(t, err)
+	c.closeAll()
+
+	// Its snapshots alone: the catalog has it all.
+	snaps, err := filepath.Glob(filepath.Join(c.dirOf(1), "snap", "0", "*.snap"))
+	if check(t, err); len(snaps) == 0 {
+		t.Fatal("no snapshot of group 0")
+	}
+	for _, name := range snaps {
+		damage(t, name, 20, 3)
+	}
+	c.openAll()
+	if took, replaced := c.mended(1, 2, want); replaced {
+		t.Errorf("replaced after %v for a snapshot that nobody needs", took)
+	}
+	c.closeAll()
+
+	// Its log: what it says of the nodes.
+	hit := 0
+	names, _ := c.logFiles(1)
+	for _, name := range names {
+		b, err := os.ReadFile(name)
+		check(t, err)
+		for at := 0; ; at++ {
+			next := bytes.Index(b[at:], []byte(c.addrs[2]))
+			if next < 0 {
+				break
+			}
+			at += next
+			damage(t, name, int64(at), 1)
+			hit++
+		}
+	}
+	if hit == 0 {
+		t.Fatal("the log does not say where node 2 is")
+	}
+	c.open(1)
+	if s, _ := c.replica(1, wire.MetadataGroup); s.Err == nil {
+		t.Fatal("the log of group 0 is damaged, and its replica is not out of service")
+	}
+	select {
+	case <-c.hosts[1].Failed():
+		t.Fatal(c.hosts[1].Err())
+	case <-time.After(time.Second):
+	}
+	for g := range want {
+		if s, here := c.replica(1, g); !here || s.Err != nil {
+			t.Errorf("group %d: here %v, %v", g, here, s.Err)
+		}
+	}
+	c.close(1)
+	check(t, logstore.Verify(filepath.Join(c.dirOf(1), "log"), func(f logstore.Finding) {
+		if f.Group != logstore.NoGroup && f.Group != wire.MetadataGroup {
+			t.Errorf("the data is damaged: %v", f)
+		}
+	}))
+
+	c.open(1)
+	c.open(2)
+	c.open(3)
+	took, replaced := c.mended(1, 2, want)
+	n, _ := c.hosts[2].View().Topology.Find(1)
+	t.Logf("whole after %v, data directory %d, %v", took, n.Generation, n.State)
+	if !replaced || n.State != catalog.NodeActive {
+		t.Errorf("replaced: %v, %+v", replaced, n)
+	}
+}
+
+// heard is told when a replica stays as it is.
+type heard chan struct{}
+
+func (h heard) Write(line []byte) (int, error) {
+	if bytes.Contains(line, []byte("it stays as it is")) {
+		select {
+		case h <- struct{}{}:
+		default:
+		}
+	}
+	return len(line), nil
+}
+
+// Where nobody else has what was lost, it is given up for nothing: the replica stays out of service, and says why; and a log that
+// cannot be opened is an error.
+func TestLastReplicaIsKept(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	c.openAll()
+	_, err := propose(c.hosts[1], 1, fmt.Sprintf("%0300d", 1))
+	check(t, err)
+	c.close(1)
+	names, _ := c.logFiles(1)
+	b, err := os.ReadFile(names[0])
+	check(t, err)
+	command := bytes.Repeat([]byte("0"), 299)
+	if !bytes.Contains(b, command) {
+		t.Fatal("the command is not in the log")
+	}
+	// bbolt leaves dead copies of a page in the file, so every copy is damaged.
+	check(t, os.WriteFile(names[0], bytes.ReplaceAll(b, command, append([]byte("4"), command[1:]...)), 0o600))
+	told := make(heard, 1)
+	c.change = func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(told, nil)) }
+	h := c.open(1)
+	select {
+	case <-told:
+	case <-time.After(20 * time.Second):
+		t.Error("nobody says that the replica stays as it is")
+	}
+	s, here := c.replica(1, 1)
+	if _, err := h.Group(1).QueryStale(t.Context(), nil); !here || s.Err == nil || flotilla.CodeOf(err) != flotilla.CodeQuarantined {
+		t.Errorf("here %v, %v; a read: %v", here, s.Err, err)
+	}
+	c.close(1)
+	names, _ = c.logFiles(1)
+	for _, name := range names {
+		check(t, os.WriteFile(name, bytes.Repeat([]byte{7}, 20_000), 0o600))
+	}
+	var lost *logstore.CorruptionError
+	if h, err := flotilla.Open(t.Context(), c.config(1)); !errors.As(err, &lost) {
+		t.Errorf("a log that cannot be read at all: %v, %v", h, err)
+	}
+}
+
+// A log that cannot be opened does not say which groups it had: the disk is replaced as a whole, by Open itself.
+func TestUnreadableLogIsReplaced(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.openAll()
+	want := map[flotilla.GroupID]uint64{}
+	c.grow(2, want)
+	c.close(1)
+	names, _ := c.logFiles(1)
+	for _, name := range names {
+		check(t, os.WriteFile(name, bytes.Repeat([]byte{7}, 20_000), 0o600))
+	}
+	before, _ := c.hosts[2].View().Topology.Find(1)
+	c.open(1)
+	took, _ := c.mended(1, 2, want)
+	after, _ := c.hosts[2].View().Topology.Find(1)
+	t.Logf("whole after %v", took)
+	if before.Generation == after.Generation {
+		t.Error("the node has the data directory that it had")
+	}
+}
+
+// Only the cluster can give up the node's data. The error has to say so, and give the reason of a peer that runs.
+func TestUnreadableLogWaitsForItsPeers(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		c.closeAll()
+		names, _ := c.logFiles(1)
+		for _, name := range names {
+			check(t, os.WriteFile(name, bytes.Repeat([]byte{7}, 20_000), 0o600))
+		}
+		c.open(2)
+		_, err := flotilla.Open(t.Context(), c.config(1))
+		if !errors.As(err, new(*logstore.CorruptionError)) || !errors.Is(err, context.DeadlineExceeded) ||
+			strings.Count(err.Error(), "the other nodes have not") != 1 || flotilla.CodeOf(err) != flotilla.CodeNoLeader {
+			t.Errorf("the error does not say what is lacking: %v", err)
+		}
+	})
+}
+
+// A replica whose snapshots have all rotted, while its log begins behind them, has nothing to start from: it is out of service, and made
+// anew as a learner. One that rots while the node runs is replaced by another at once.
+func TestRottenSnapshots(t *testing.T) { simulated(t, 3, testRottenSnapshots) }
+
+func testRottenSnapshots(t *testing.T, c *testCluster) {
+	c.change = func(cfg *flotilla.Config) {
+		cfg.SnapshotThreshold = 64 << 10
+		cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &rememberedCounter{} }
+	}
+	c.openAll()
+	want := map[flotilla.GroupID]uint64{}
+	for range 30 {
+		c.grow(2, want)
+	}
+	snapshots := func() []string {
+		_, err := c.probes[1].MakeSnapshot(t.Context(), 1)
+		check(t, err)
+		names, err := filepath.Glob(filepath.Join(c.dir, "node-1", "snap", "1", "*.snap"))
+		if check(t, err); len(names) == 0 {
+			t.Fatal("no snapshot of group 1")
+		}
+		return names
+	}
+	for _, name := range snapshots() {
+		damage(t, name, 8, 1)
+	}
+	c.probes[1].ScrubPass(t.Context())
+	names := snapshots()
+	for _, name := range names {
+		if _, err := os.Stat(name + ".bad"); err == nil {
+			t.Errorf("%s is damaged and there", name)
+		}
+	}
+	c.close(1)
+	for _, name := range names {
+		damage(t, name, 8, 1)
+	}
+	c.open(1)
+	if s, _ := c.replica(1, 1); s.Err == nil {
+		t.Error("nothing to start from, and in service")
+	}
+	took, _ := c.mended(1, 2, want)
+	t.Logf("made good from the others in %v", took)
+}
+
+// rememberedCounter is a counter whose state can leave it.
+type rememberedCounter struct{ counter }
+
+func (c *rememberedCounter) Freeze() (flotilla.Frozen, error) { return frozenSum(c.sum), nil }
+
+func (c *rememberedCounter) Restore(_ flotilla.Index, state io.Reader) error {
+	raw, err := io.ReadAll(state)
+	if err == nil {
+		c.sum = binary.BigEndian.Uint64(raw)
+	}
+	return err
+}

@@ -1,0 +1,194 @@
+package library_test
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/quictransport/pki"
+)
+
+// rejoinEmpty gives node id an empty disk and has it join again.
+func (c *testCluster) rejoinEmpty(id flotilla.NodeID) {
+	c.close(id)
+	check(c.t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprintf("node-%d", id))))
+	pauseFor(c.t, time.Second)
+	c.change = func(cfg *flotilla.Config) {
+		cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[id%3+1], c.addrs[(id+1)%3+1]}
+	}
+	c.open(id)
+	c.change = func(cfg *flotilla.Config) { cfg.InitialCluster = nil }
+}
+
+func TestDisksReplacedAsSoonAsReady(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		add(t, c.hosts[1], 1, 5)
+		for id := flotilla.NodeID(1); id <= 3; id++ {
+			c.rejoinEmpty(id)
+			c.await(id)
+			for g := range c.hosts[id].View().Live() {
+				if !g.Settled() {
+					t.Fatalf("node %d is ready with group %+v", id, g)
+				}
+			}
+		}
+		if got := sum(t, c.hosts[3], 1); got != 5 {
+			t.Errorf("sum %d, want 5", got)
+		}
+	})
+}
+
+// A group of three loses one disk while a second node is down. Group 0 has five voters and goes on.
+func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
+	simulated(t, 5, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		eventually(t, "placement is at rest", func() bool {
+			v := c.hosts[1].View()
+			listed := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool { return n.State == catalog.NodeListed })
+			return !listed && v.Groups[0].Settled() && v.Groups[1].Settled() && len(placement.Plan(v)) == 0
+		})
+		g, _ := c.hosts[1].View().FindGroup(1)
+		lost, left, down := g.Voters[0], g.Voters[1], g.Voters[2]
+		pauseFor(t, time.Second)
+		c.close(down)
+		c.rejoinEmpty(lost)
+		for start := range 2 {
+			if start > 0 {
+				c.close(lost)
+				c.open(lost)
+			}
+			h := c.hosts[lost]
+			eventually(t, "the node serves", h.Serving)
+			pauseFor(t, 3*time.Second)
+			select {
+			case <-h.Ready():
+				t.Fatalf("start %d: ready without a vote in group 1: was %+v, is %+v", start, g, h.View().Groups[1])
+			default:
+			}
+			if health := h.Health(); !slices.Contains(health.Rebuilding, 1) {
+				t.Errorf("start %d: %+v", start, health)
+			}
+		}
+		if health := c.hosts[left].Health(); !slices.Contains(health.Leaderless, 1) || slices.Contains(health.Leaderless, 0) {
+			t.Errorf("the last voter: %+v", health)
+		}
+		c.open(down)
+		c.await(lost)
+		if health := c.hosts[left].Health(); len(health.Leaderless) > 0 {
+			t.Errorf("with all nodes back: %+v", health)
+		}
+	})
+}
+
+func TestExpiryIsLogged(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		bundle, err := c.ca.IssueNode("test", 1, nil, 70*time.Second)
+		check(t, err)
+		credentials, err := bundle.Credentials()
+		check(t, err)
+		var log bytes.Buffer
+		c.change = func(cfg *flotilla.Config) {
+			cfg.TLS, cfg.Logger = pki.NewSource(credentials), slog.New(slog.NewTextHandler(&log, nil))
+		}
+		c.openAll()
+		pauseFor(t, 71*time.Second)
+		c.close(1)
+		for _, want := range []string{`WARN msg="the certificate of node 1 expires`, `ERROR msg="the certificate of node 1 expired`} {
+			if strings.Count(log.String(), want) != 1 {
+				t.Errorf("want %s once in:\n%s", want, &log)
+			}
+		}
+	})
+}
+
+// Topology never tells of one state twice, nor of an older one: what was told while nobody looked is in what is looked at first.
+func TestTopologyOnlyRises(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		c.await(1)
+		sequence := c.hosts[1].Topology(t.Context())
+		check(t, c.hosts[1].Admin().AddNode(t.Context(), 8, "127.0.10.8:1"))
+		time.AfterFunc(time.Second, func() { // when the loop below waits
+			if err := c.hosts[1].Admin().AddNode(t.Context(), 9, "127.0.10.9:1"); err != nil {
+				t.Error(err)
+			}
+		})
+		var last *catalog.View
+		for v := range sequence {
+			if last != nil && v.Applied <= last.Applied {
+				t.Fatalf("the state at %d after that at %d", v.Applied, last.Applied)
+			}
+			if last = v; len(v.Topology.Nodes) == 3 {
+				return
+			}
+		}
+	})
+}
+
+// Listeners end when the node closes: no loop waits for a context that its owner has forgotten.
+func TestListeningEndsWithTheNode(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		c.await(1)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		h := c.hosts[1]
+		events, topology := h.Events(ctx), h.Topology(ctx)
+		check(t, h.Close(t.Context()))
+		for range events {
+		}
+		for range topology {
+		}
+		for range h.Events(ctx) {
+		}
+		if ctx.Err() != nil {
+			t.Error("a loop over a closed node ended with its context alone")
+		}
+	})
+}
+
+// TestVersionsOfAllNodes: every node shows which version of the program each node runs, and learns of a new one when that
+// node has been restarted; what is no version is refused at the start.
+func TestVersionsOfAllNodes(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		release := "v1.0.0"
+		c.change = func(cfg *flotilla.Config) { cfg.Version = fmt.Sprintf("%s-node%d", release, cfg.NodeID) }
+		c.openAll()
+		shown := func(want ...string) {
+			t.Helper()
+			for id, h := range c.hosts {
+				eventually(t, fmt.Sprintf("node %d shows %q", id, want), func() bool {
+					for i, n := range h.Status().Nodes {
+						if n.Version != want[i] {
+							return false
+						}
+					}
+					return true
+				})
+			}
+		}
+		shown("v1.0.0-node1", "v1.0.0-node2", "v1.0.0-node3")
+		c.close(2)
+		release = "v1.1.0"
+		c.open(2)
+		c.await(2)
+		shown("v1.0.0-node1", "v1.1.0-node2", "v1.0.0-node3")
+	})
+	for _, version := range []string{"v1\x1b[2J", "two words", string(make([]byte, 65)), "vé"} {
+		c := flotilla.Config{Dir: t.TempDir(), Version: version, NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return nil }}
+		if err := c.Validate(); err == nil {
+			t.Errorf("%q is taken for a version", version)
+		}
+	}
+}

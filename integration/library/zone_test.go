@@ -1,0 +1,121 @@
+package library_test
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog/placement"
+)
+
+// restsWith waits until node 1 sees every data group settled with so many voters.
+func (c *testCluster) restsWith(voters int, also func(g flotilla.GroupID, voters []flotilla.NodeID) bool) {
+	c.t.Helper()
+	eventually(c.t, "the groups are placed", func() bool {
+		for g := range c.hosts[1].View().Live() {
+			if !g.Settled() || g.ID > 0 && len(g.Voters) != voters || also != nil && !also(g.ID, g.Voters) {
+				return false
+			}
+		}
+		return true
+	})
+}
+
+func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
+	simulated(t, 6, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.Groups, cfg.Zone = 4, []string{"a", "b", "c"}[(cfg.NodeID-1)/2] }
+		c.openAll()
+		admin := c.hosts[1].Admin()
+		eventually(t, "leaders are wanted in zone b", func() bool { return admin.Set(t.Context(), "leader-zones", "b") == nil })
+		check(t, admin.Set(t.Context(), "replace-after", "5s"))
+		c.restsWith(3, func(id flotilla.GroupID, _ []flotilla.NodeID) bool {
+			at3, _ := c.hosts[3].Replica(id)
+			at4, _ := c.hosts[4].Replica(id)
+			return len((placement.Conditions{}).Unmet(c.hosts[1].View()).AtRisk) == 0 && (id == 0 || at3.Leader == 3 || at4.Leader == 4)
+		})
+
+		before := c.hosts[1].View()
+		for _, id := range []flotilla.NodeID{3, 4} {
+			check(t, c.hosts[id].Kill())
+			delete(c.hosts, id)
+		}
+		pauseFor(t, 3*time.Second)
+		for g := range flotilla.GroupID(4) {
+			add(t, c.hosts[1], g+1, 1)
+		}
+		pauseFor(t, 5*time.Second)
+		for g := range c.hosts[1].View().Live() {
+			if was, _ := before.FindGroup(g.ID); !slices.Equal(g.Voters, was.Voters) {
+				t.Errorf("the loss of a zone has moved group %d from %v to %v", g.ID, was.Voters, g.Voters)
+			}
+		}
+
+		c.open(3)
+		c.restsWith(3, func(_ flotilla.GroupID, voters []flotilla.NodeID) bool { return !slices.Contains(voters, 4) })
+		if risks := (placement.Conditions{}).Unmet(c.hosts[1].View()).AtRisk; len(risks) > 0 {
+			t.Errorf("after node 4 was replaced, at risk are %v", risks)
+		}
+		c.open(4)
+		eventually(t, "node 4 is used again", func() bool {
+			return slices.ContainsFunc(c.hosts[4].Replicas(), func(r flotilla.GroupStatus) bool {
+				g, _ := c.hosts[4].View().FindGroup(r.ID)
+				return r.ID > 0 && g.Settled() && slices.Contains(g.Voters, 4) && sum(t, c.hosts[4], r.ID) == 1
+			})
+		})
+	})
+}
+
+func TestReplicationChangesUnderLoad(t *testing.T) {
+	simulated(t, 5, func(t *testing.T, c *testCluster) {
+		c.openAll()
+		admin := c.hosts[1].Admin()
+		settings, err := admin.Settings(t.Context())
+		if check(t, err); settings["replace-after"] != "15m" || settings["replication"] != "3" {
+			t.Errorf("a new cluster has %v", settings)
+		}
+		check(t, admin.Set(t.Context(), "replication", "3"))
+		if err := admin.Set(t.Context(), "replication", "7"); flotilla.CodeOf(err) != flotilla.CodeConflict || c.hosts[1].View().Upgraded {
+			t.Errorf("seven voters among five nodes: %v; the gate is passed: %v", err, c.hosts[1].View().Upgraded)
+		}
+		writing, stop := context.WithCancel(t.Context())
+		var writers sync.WaitGroup
+		defer writers.Wait()
+		defer stop()
+		for id, h := range c.hosts {
+			writers.Go(func() {
+				for ; writing.Err() == nil; pauseFor(t, 50*time.Millisecond) {
+					if _, err := h.Group(1+flotilla.GroupID(id%2)).ProposeWait(t.Context(), []byte("1")); err != nil {
+						t.Errorf("a write at node %d: %v", id, err)
+					}
+				}
+			})
+		}
+		check(t, admin.Set(t.Context(), "replication", "5"))
+		c.restsWith(5, nil)
+		check(t, admin.Set(t.Context(), "replication", "3"))
+		c.restsWith(3, nil)
+	})
+}
+
+func TestPlacedLearnerStaysAndServes(t *testing.T) {
+	simulated(t, 4, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.Groups = 1 }
+		c.openAll()
+		for group, learner := range map[flotilla.GroupID]flotilla.NodeID{1: 9, 9: 4} {
+			err := c.hosts[4].Admin().PlaceGroup(t.Context(), group, []flotilla.NodeID{1, 2, 3}, []flotilla.NodeID{learner}, 0)
+			if err == nil || c.hosts[4].View().Upgraded {
+				t.Errorf("node %d as a learner of group %d: %v; the gate is passed: %v", learner, group, err, c.hosts[4].View().Upgraded)
+			}
+		}
+		check(t, c.hosts[4].Admin().PlaceGroup(t.Context(), 1, []flotilla.NodeID{1, 2, 3}, []flotilla.NodeID{4}, 0))
+		pauseFor(t, 5*time.Second)
+		add(t, c.hosts[1], 1, 7)
+		got := sum(t, c.hosts[4], 1)
+		if r, here := c.hosts[4].Replica(1); !here || !slices.Equal(r.Learners, []flotilla.NodeID{4}) || got != 7 {
+			t.Errorf("node 4 reads %d, and has the replica %+v", got, r)
+		}
+	})
+}

@@ -11,23 +11,22 @@ import (
 	mathrand "math/rand/v2"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"filippo.io/age"
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/calls"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
 
-const (
-	// probeService has a node try the settings in a probe. The answer is empty.
-	probeService = "backup.probe"
-	// probePatience bounds the whole trial.
-	probePatience = 25 * time.Second
-)
+// probeService has a node try the settings in a probe.
+var probeService = calls.NewService("backup.probe", calls.Record[probe](&codec), calls.Empty)
+
+// probePatience bounds the whole trial.
+const probePatience = 25 * time.Second
 
 // Defaults and limits of the settings.
 const (
@@ -128,44 +127,36 @@ func (s *Shipper) try(ctx context.Context, t *target) error {
 		return fmt.Errorf("node %d cannot write to %s: %w", s.host.NodeID(), t.settings.To, err)
 	}
 	defer func() { _ = t.bucket.Delete(ctx, []string{key}) }() // it is a few bytes
-	nodes, request := s.host.Reached(), codec.Marshal(&probe{t.settings, key})
-	errs := make([]error, len(nodes))
-	var trying sync.WaitGroup
-	for i, node := range nodes {
-		trying.Go(func() {
-			_, err := s.host.Call(ctx, node, probeService, request)
-			if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeConflict {
-				err = errors.New(e.Detail)
-			} else if ok && e.Code == wire.CodeUnreachable {
-				err = errors.New("it is out of reach, or its program has no continuous backup: upgrade it if it runs 0.2")
-			}
-			if err != nil {
-				errs[i] = fmt.Errorf("node %d cannot use %s: %w", node, t.settings.To, err)
-			}
-		})
+	nodes, errs := s.host.Reached(), map[flotilla.NodeID]error{}
+	for a := range probeService.Each(ctx, s.host, nodes, probe{t.settings, key}) {
+		errs[a.Node] = a.Err
 	}
-	if trying.Wait(); cmp.Or(errs...) != nil {
-		return cmp.Or(errs...)
+	for _, node := range nodes {
+		err := errs[node]
+		if e, ok := errors.AsType[*wire.Error](err); ok && e.Code == wire.CodeConflict {
+			err = errors.New(e.Detail)
+		} else if ok && e.Code == wire.CodeUnreachable {
+			err = errors.New("it is out of reach, or its program has no continuous backup: upgrade it if it runs 0.2")
+		}
+		if err != nil {
+			return fmt.Errorf("node %d cannot use %s: %w", node, t.settings.To, err)
+		}
 	}
 	return t.bucket.Put(ctx, clustersFolder+t.cluster.String(), strings.NewReader(s.host.View().Identity.ClusterName))
 }
 
 func probeKey(c wire.ClusterID) string { return c.String() + "/probes/" + strings.ToLower(rand.Text()) }
 
-func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	var p probe
-	if err := codec.Unmarshal(request, &p); err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	}
+func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (calls.None, error) {
 	t, err := s.open(p.Settings)
 	if err == nil {
 		defer t.close()
 		err = tryHere(ctx, t, p.Key)
 	}
 	if err != nil {
-		return nil, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
+		return calls.None{}, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
 	}
-	return nil, nil
+	return calls.None{}, nil
 }
 
 func tryHere(ctx context.Context, t *target, written string) error {

@@ -8,17 +8,18 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	"flotilla"
 	"flotilla/internal/atomicfile"
+	"flotilla/internal/calls"
 	"flotilla/raft/wire"
 )
 
+// gossipService takes a gossip, and answers with one that has the positions which were asked for.
+var gossipService = calls.NewService("backup.gossip", calls.Record[gossip](&codec), calls.Record[gossip](&codec))
+
 const (
-	// gossipService takes a gossip, and answers with one that has the positions which were asked for.
-	gossipService = "backup.gossip"
 	// gossipPatience is how long a node waits for the others, and perGossip how many groups fit one call.
 	gossipPatience = time.Second
 	perGossip      = 4096
@@ -54,27 +55,15 @@ func (s *Shipper) ask(ctx context.Context, t *target, groups []flotilla.GroupID)
 func (s *Shipper) gossip(ctx context.Context, g gossip) {
 	ctx, cancel := context.WithTimeout(ctx, gossipPatience)
 	defer cancel()
-	request := codec.Marshal(&g)
-	var calling sync.WaitGroup
-	for _, node := range s.host.Reached() {
-		if node == s.host.NodeID() {
-			continue
+	others := slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool { return node == s.host.NodeID() })
+	for a := range gossipService.Each(ctx, s.host, others, g) {
+		if a.Err == nil {
+			s.ledger.merge(a.Reply.Series, a.Reply.Tell)
 		}
-		calling.Go(func() {
-			var answer gossip
-			if reply, err := s.host.Call(ctx, node, gossipService, request); err == nil && codec.Unmarshal(reply, &answer) == nil {
-				s.ledger.merge(answer.Series, answer.Tell)
-			}
-		})
 	}
-	calling.Wait()
 }
 
-func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	var g gossip
-	if err := codec.Unmarshal(request, &g); err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	}
+func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (gossip, error) {
 	answer := gossip{Series: s.followSeries()}
 	if s.ledger.merge(g.Series, g.Tell); len(g.Tell) > 0 {
 		s.shipments.Add(1)
@@ -90,7 +79,7 @@ func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, request []by
 			}
 		}
 	}
-	return codec.Marshal(&answer), nil
+	return answer, nil
 }
 
 // storedPositions is the content of positionsFile. A position that is too high would leave a hole in the backup, hence the checksum.

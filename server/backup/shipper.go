@@ -92,8 +92,8 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 		s.bygone = nil // the series began earlier
 		s.loadPositions()
 	}
-	s.host.Handle(gossipService, s.serveGossip)
-	s.host.Handle(probeService, s.serveProbe)
+	gossipService.Serve(s.host, s.serveGossip)
+	probeService.Serve(s.host, s.serveProbe)
 	node.SetShipper(tap{s})
 	node.SetBackupFigures(s.figures)
 	s.tasks.Go(s.run)

@@ -15,9 +15,6 @@ import (
 )
 
 const (
-	// claimService takes a KeyValue of etcd whose lease field holds a group's id. It answers one byte if every write of that key
-	// was given up, and else nothing.
-	claimService = "keyspace.claim"
 	// maxLedgerBytes bounds the ledger of one replica, and writeBytes is what a write takes in it besides its key.
 	maxLedgerBytes = 256 << 10
 	writeBytes     = 64
@@ -189,35 +186,19 @@ func (l *ledger) abandoned(kv mvccwire.KeyValue) bool {
 	return kv.Version > 0 && int64(len(revisions)) == kv.Version
 }
 
-func (cs *claims) serve(_ context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	kv, err := mvccwire.ReadKeyValue(request)
-	if err != nil {
-		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Cause: err}
-	}
-	if l, found := cs.ledgers.Load(flotilla.GroupID(kv.Lease)); found && l.(*ledger).abandoned(kv) {
-		return []byte{1}, nil
-	}
-	return nil, nil
+func (cs *claims) serve(_ context.Context, _ flotilla.NodeID, kv mvccwire.KeyValue) (abandoned bool, _ error) {
+	l, found := cs.ledgers.Load(flotilla.GroupID(kv.Lease))
+	return found && l.(*ledger).abandoned(kv), nil
 }
 
 // ClaimAbandoned reports whether a replica of keyspace g knows that all requests which have written the claim kv were given up.
 // It asks all voters at once, and waits for silent ones until ctx ends. It is exported for package server/etcd, and of no use to
 // other programs.
 func (n *Node) ClaimAbandoned(ctx context.Context, g flotilla.GroupID, kv mvccwire.KeyValue) bool {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	kv.Value, kv.Lease = nil, int64(g)
-	request := kv.Append(nil)
 	placed, _ := n.host.View().FindGroup(g)
-	answers := make(chan bool, len(placed.Members.Voters))
-	for _, voter := range placed.Members.Voters {
-		go func() {
-			reply, err := n.host.Call(ctx, voter, claimService, request)
-			answers <- err == nil && len(reply) > 0
-		}()
-	}
-	for range placed.Members.Voters {
-		if <-answers {
+	for a := range claimService.Each(ctx, n.host, placed.Members.Voters, kv) {
+		if a.Reply {
 			return true
 		}
 	}

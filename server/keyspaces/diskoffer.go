@@ -3,10 +3,12 @@ package keyspaces
 import (
 	"cmp"
 	"encoding/binary"
+	"errors"
 	"maps"
 	"slices"
 
 	"flotilla"
+	"flotilla/internal/calls"
 )
 
 const (
@@ -50,6 +52,17 @@ func largest(sizes map[flotilla.GroupID]int64, limit int) []flotilla.GroupID {
 	return slices.SortedFunc(maps.Keys(sizes), func(a, b flotilla.GroupID) int {
 		return cmp.Or(cmp.Compare(sizes[b], sizes[a]), cmp.Compare(a, b))
 	})[:min(len(sizes), limit)]
+}
+
+// offerCodec encodes an offer as varints: the room, then the id and size of each listed keyspace.
+var offerCodec = calls.Codec[offer]{
+	Encode: func(o offer) []byte { return appendOffer(nil, o.room, o.sizes) },
+	Decode: func(b []byte) (offer, error) {
+		if o, ok := parseOffer(b); ok {
+			return o, nil
+		}
+		return offer{}, errors.New("malformed offer")
+	},
 }
 
 // appendOffer appends the offer of a node that has this room and keyspaces of these sizes.

@@ -1,12 +1,10 @@
 package keyspaces
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"maps"
 	"math"
 	"path/filepath"
 	"slices"
@@ -17,12 +15,11 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/calls"
 	"flotilla/internal/diskspace"
 )
 
 const (
-	// roomService answers an empty request with the node's offer.
-	roomService = "flotilla.room"
 	// logReserve is the free space below which the log takes no entries. A snapshot leaves leastReserve plus its own size, up to
 	// snapshotReserve.
 	logReserve      = 64 << 20
@@ -140,25 +137,23 @@ func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
 	ctx, cancel := context.WithTimeout(r.node.life, roomPatience)
 	defer cancel()
 	nodes, offers := r.nodes(), map[flotilla.NodeID]offer{}
-	answers := make(chan map[flotilla.NodeID]offer, len(nodes))
-	for _, id := range nodes {
-		go func() {
-			reply, err := r.node.host.Call(ctx, id, roomService, nil)
-			if o, ok := parseOffer(reply); ok {
-				answers <- map[flotilla.NodeID]offer{id: o}
-			} else if o, known := before[id]; known && o.short() && flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome {
-				answers <- map[flotilla.NodeID]offer{id: o} // it is slow, and no less short than it was
-			} else {
-				answers <- nil
-			}
-		}()
-	}
-	late, stop := context.WithTimeout(context.Background(), 2*roomPatience) // this node's own disk may hang
+	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the answers. The survey must end all the same.
+	answers := make(chan calls.Answer[offer], len(nodes))
+	go func() {
+		for a := range roomService.Each(ctx, r.node.host, nodes, calls.None{}) {
+			answers <- a
+		}
+	}()
+	late, stop := context.WithTimeout(context.Background(), 2*roomPatience)
 	defer stop()
 	for range nodes {
 		select {
 		case a := <-answers:
-			maps.Copy(offers, a)
+			if a.Err == nil {
+				offers[a.Node] = a.Reply
+			} else if o, known := before[a.Node]; known && o.short() && flotilla.CodeOf(a.Err) == flotilla.CodeUnknownOutcome {
+				offers[a.Node] = o // it is slow, and no less short than it was
+			}
 		case <-late.Done():
 		}
 	}
@@ -168,12 +163,9 @@ func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
 	r.offers, r.askers, r.spent, r.at, r.running = offers, int64(len(nodes)), r.spent-spent, time.Now(), nil
 }
 
-func (r *room) serve(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+func (r *room) serve(context.Context, flotilla.NodeID, calls.None) (offer, error) {
 	left, sizes, err := r.measure()
-	if err != nil {
-		return nil, err
-	}
-	return appendOffer(nil, left, sizes), nil
+	return offer{left, sizes}, err
 }
 
 // measure returns this node's room, and the sizes of its keyspaces.
@@ -257,23 +249,18 @@ func (r *room) admitImport(ctx context.Context, size int64) error {
 	ctx, cancel := context.WithTimeout(ctx, importRoomPatience)
 	defer cancel()
 	nodes := r.nodes()
-	lacks := make([]error, len(nodes))
-	var asking sync.WaitGroup
-	for i, id := range nodes {
-		asking.Go(func() {
-			need := 3 * size
-			if id == r.node.host.NodeID() {
-				need -= size
-			}
-			reply, _ := r.node.host.Call(ctx, id, roomService, nil)
-			if o, ok := parseOffer(reply); ok && o.room < need {
-				lacks[i] = &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
-					"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s", id, max(o.room, 0)>>20, need>>20+1, makeRoom)}
-			}
-		})
+	offers := roomService.Gather(ctx, r.node.host, nodes, calls.None{})
+	for _, id := range nodes {
+		need := 3 * size
+		if id == r.node.host.NodeID() {
+			need -= size
+		}
+		if o, answered := offers[id]; answered && o.room < need {
+			return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
+				"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s", id, max(o.room, 0)>>20, need>>20+1, makeRoom)}
+		}
 	}
-	asking.Wait()
-	return cmp.Or(lacks...)
+	return nil
 }
 
 // volume is a file system that holds folders of a data directory. Each folder may be mounted or linked from elsewhere.

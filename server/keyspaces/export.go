@@ -46,21 +46,18 @@ func (s *Snapshot) writeTo(ctx context.Context, w io.Writer) error {
 	})
 }
 
-// readMade decodes the reply of the node that holds a file.
-func (n *Node) readMade(reply []byte) (*Snapshot, error) {
-	var made madeExport
-	err := callCodec.Unmarshal(reply, &made)
-	return &Snapshot{Size: made.Size, Revision: made.Revision, host: n.host, holder: made.Holder, ticket: made.Ticket}, err
+func (n *Node) snapshotOf(made madeExport) *Snapshot {
+	return &Snapshot{Size: made.Size, Revision: made.Revision, host: n.host, holder: made.Holder, ticket: made.Ticket}
 }
 
 // Snapshot has a file made with every write that was acknowledged before the call. While the node that would hold it is busy
 // with others, it waits. Send must follow.
 func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, error) {
-	host, request := n.Host(), callCodec.Marshal(&id)
+	host := n.Host()
 	for since := time.Now(); ; {
-		reply, err := n.callReplica(ctx, id, makeService, request)
+		made, err := callReplica(ctx, host, id, makeService, id)
 		if err == nil {
-			return n.readMade(reply)
+			return n.snapshotOf(made), nil
 		}
 		e, ok := errors.AsType[*wire.Error](err)
 		placed, _ := host.View().FindGroup(id) // its replicas may be on the move
@@ -101,9 +98,8 @@ func (s *Snapshot) Send(ctx context.Context, send func(piece []byte) error) erro
 
 // read fetches the piece at an offset. It outlasts a change of the epoch or of the connection.
 func (s *Snapshot) read(ctx context.Context, at int64) ([]byte, error) {
-	request := callCodec.Marshal(&pieceRequest{s.ticket, at})
 	for since := time.Now(); ; {
-		piece, err := s.host.Call(ctx, s.holder, readService, request)
+		piece, err := readService.Call(ctx, s.host, s.holder, pieceRequest{s.ticket, at})
 		e, failed := errors.AsType[*wire.Error](err)
 		if !failed || !e.Retryable() || e.Code == wire.CodeStorage || time.Since(since) > exportPatience || pause.For(ctx, exportRetry) != nil {
 			return piece, err

@@ -21,13 +21,9 @@ func (n *Node) BeforeSlices(f func(mvcc.SliceQuery)) {
 
 // ServeWholeRevisions has n answer requests for history as version 0.2 does, which ignores their size and their skip.
 func (n *Node) ServeWholeRevisions() {
-	n.host.Handle(historyService, func(ctx context.Context, from flotilla.NodeID, request []byte) ([]byte, error) {
-		q, err := decodeHistoryRequest(request)
-		if err != nil {
-			return nil, err
-		}
+	historyService.Serve(n.host, func(ctx context.Context, from flotilla.NodeID, q historyRequest) ([]byte, error) {
 		q.maxBytes, q.skip = 0, 0
-		return n.serveHistory(ctx, from, q.encode())
+		return n.serveHistory(ctx, from, q)
 	})
 }
 

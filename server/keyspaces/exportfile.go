@@ -10,7 +10,6 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
-	"flotilla/internal/record"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
@@ -18,11 +17,6 @@ import (
 )
 
 const (
-	// makeService answers a group's id with a madeExport.
-	makeService = "keyspace.export"
-	// readService answers a pieceRequest with a piece. A read at the end frees the file.
-	readService = "keyspace.export.read"
-
 	pieceBytes = 512 << 10
 	// maxExports bounds the files that a node holds, and maxExportsEach those of one keyspace, so that its slow clients leave
 	// room for others.
@@ -46,9 +40,6 @@ type pieceRequest struct {
 	Ticket uint64
 	Offset int64
 }
-
-// callCodec encodes the requests and replies of calls between nodes.
-var callCodec record.Codec
 
 // files has the temporary files of a node's imports and exports.
 type files struct {
@@ -142,11 +133,9 @@ func (e *export) close() {
 	}
 }
 
-func (f *files) serveRead(_ context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	var q pieceRequest
-	err := callCodec.Unmarshal(request, &q)
+func (f *files) serveRead(_ context.Context, _ flotilla.NodeID, q pieceRequest) ([]byte, error) {
 	db, at := f.use(q.Ticket), q.Offset
-	if err != nil || db == nil {
+	if db == nil {
 		return nil, errGivenUp
 	}
 	if at >= db.Size() {
@@ -163,29 +152,25 @@ func (f *files) serveRead(_ context.Context, _ flotilla.NodeID, request []byte) 
 // finder returns the machine that an export is made of.
 type finder func(context.Context, flotilla.GroupID) (*mvcc.Machine, error)
 
-func (n *Node) serveMake(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	return n.makeExport(ctx, request, n.caughtUp)
+func (n *Node) serveMake(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
+	return n.makeExport(ctx, id, n.caughtUp)
 }
 
-func (n *Node) serveRemains(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	return n.makeExport(ctx, request, n.asItIs)
+func (n *Node) serveRemains(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
+	return n.makeExport(ctx, id, n.asItIs)
 }
 
-func (n *Node) makeExport(ctx context.Context, request []byte, find finder) ([]byte, error) {
-	var id flotilla.GroupID
-	if err := callCodec.Unmarshal(request, &id); err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	}
+func (n *Node) makeExport(ctx context.Context, id flotilla.GroupID, find finder) (madeExport, error) {
 	ticket, err := n.files.reserve(id)
 	if err != nil {
-		return nil, err
+		return madeExport{}, err
 	}
 	db, err := n.makeFile(ctx, id, find)
 	if err != nil {
 		n.files.free(ticket)
-		return nil, err
+		return madeExport{}, err
 	}
-	return callCodec.Marshal(&madeExport{n.Host().NodeID(), ticket, db.Size(), db.Revision}), n.files.hold(ticket, db)
+	return madeExport{n.Host().NodeID(), ticket, db.Size(), db.Revision}, n.files.hold(ticket, db)
 }
 
 // caughtUp returns this node's machine once it has all that was acknowledged before the call. CodeUnknownGroup sends the caller

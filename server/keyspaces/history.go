@@ -12,8 +12,6 @@ import (
 )
 
 const (
-	// historyService gives a node without a replica the events for its watches.
-	historyService = "keyspace.history"
 	// historyBytes bounds the events of a batch. A revision with more is read in slices.
 	historyBytes = 1 << 20
 	// A read that begins more than liveLag revisions ago is a catch-up, and runs in a fair.Slot.
@@ -85,11 +83,7 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 }
 
 // serveHistory answers another node. A replica that knows no leader may be cut off, so it lets nobody wait.
-func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	q, err := decodeHistoryRequest(request)
-	if err != nil {
-		return nil, err
-	}
+func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyRequest) ([]byte, error) {
 	if m, led := n.serving(q.group); m != nil && !led && q.wait && m.Summary().Revision < q.from {
 		return nil, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: q.group}
 	}

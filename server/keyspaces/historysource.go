@@ -127,7 +127,7 @@ func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyReque
 	doublings := s.doublings.Load()
 	ctx, cancel := context.WithTimeout(ctx, historyWait+answerWait<<doublings)
 	defer cancel()
-	reply, err := s.node.Host().Call(ctx, member, historyService, q.encode())
+	reply, err := historyService.Call(ctx, s.node.Host(), member, q)
 	if err != nil {
 		if ctx.Err() == context.DeadlineExceeded {
 			s.doublings.Store(min(doublings+1, maxDoublings))

@@ -49,11 +49,11 @@ func newLeases(n *Node) *leases {
 
 func (l *leases) start() {
 	changes := sync.OnceValue(l.node.host.Follow) // a node without keyspaces follows no group
-	l.node.host.Handle(timeToLiveService, l.serveTimeToLive)
-	l.node.host.Handle(renewService, l.serveRenew)
+	timeToLiveService.Serve(l.node.host, l.serveTimeToLive)
+	renewService.Serve(l.node.host, l.serveRenew)
 	l.node.every(expireEvery, l.readAll)
 	l.room.scarce.Store(true)
-	l.node.host.Handle(roomService, l.room.serve)
+	roomService.Serve(l.node.host, l.room.serve)
 	l.node.every(shortageEvery, l.room.watchShortage())
 	imports, seen := map[flotilla.GroupID]bool{}, l.node.host.View()
 	l.node.every(expireEvery, func() {

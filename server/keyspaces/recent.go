@@ -5,25 +5,19 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
 	"time"
 
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/activity"
-	"flotilla/internal/record"
 )
 
 const (
-	// recentService answers a keyspace's name with the node's own protocol.KeyspaceHistory of it.
-	recentService = "keyspace.recent"
 	// eventsShown bounds the events of all nodes together.
 	eventsShown = 30
 	// sameEventWithin is how far apart two nodes may notice one change of the catalog.
 	sameEventWithin = time.Minute
 )
-
-var recentCodec record.Codec
 
 // Recent returns what the nodes in reach remember of the keyspace of this name. It is meant for server.Config.KeyspaceHistory.
 // A node that has not answered when ctx ends is left out. It wakes no group.
@@ -32,26 +26,16 @@ func (n *Node) Recent(ctx context.Context, name string) protocol.KeyspaceHistory
 		return mergeRecent(nil)
 	}
 	nodes := n.host.Reached()
+	replies := recentService.Gather(ctx, n.host, nodes, []byte(name))
 	parts := make([]protocol.KeyspaceHistory, len(nodes))
-	var asking sync.WaitGroup
-	for i, node := range nodes {
-		if node == n.host.NodeID() {
-			parts[i] = n.recentHere(name)
-			continue
-		}
-		asking.Go(func() {
-			var part protocol.KeyspaceHistory
-			if reply, err := n.host.Call(ctx, node, recentService, []byte(name)); err == nil && recentCodec.Unmarshal(reply, &part) == nil {
-				parts[i] = part
-			}
-		})
+	for i, node := range nodes { // in a fixed order, because the first node to name an event gives it its time
+		parts[i] = replies[node]
 	}
-	asking.Wait()
 	return mergeRecent(parts)
 }
 
-func (n *Node) serveRecent(_ context.Context, _ flotilla.NodeID, name []byte) ([]byte, error) {
-	return recentCodec.Marshal(new(n.recentHere(string(name)))), nil
+func (n *Node) serveRecent(_ context.Context, _ flotilla.NodeID, name []byte) (protocol.KeyspaceHistory, error) {
+	return n.recentHere(string(name)), nil
 }
 
 // recentHere returns this node's part. Each limit that has refused something gives one event, so a flood of refusals hides no other.

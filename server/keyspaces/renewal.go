@@ -14,8 +14,6 @@ import (
 )
 
 const (
-	// renewService answers a renewRequest with a renewReply, at the keyspace's leader.
-	renewService = "keyspace.renew"
 	// maxRenewals bounds the keep-alives in one call, and maxRenewalBytes each of them.
 	maxRenewals     = 256
 	maxRenewalBytes = 2 << 10
@@ -141,35 +139,27 @@ func (l *leases) askLeader(g *flotilla.Group, commands [][]byte) (_ [][]byte, er
 	if replica.Leader == host.NodeID() {
 		return l.extend(ctx, g.ID(), commands)
 	}
-	request, reply := callCodec.Marshal(&renewRequest{g.ID(), commands}), []byte(nil)
+	request, reply := renewRequest{g.ID(), commands}, renewReply{}
 	switch {
 	case !here || replica.Err != nil:
-		reply, err = g.Call(ctx, renewService, request)
+		reply, err = renewService.CallMember(ctx, g, request)
 	case replica.Leader != 0:
-		reply, err = host.Call(ctx, replica.Leader, renewService, request)
+		reply, err = renewService.Call(ctx, host, replica.Leader, request)
 	default:
 		err = &flotilla.Error{Code: flotilla.CodeNoLeader, Group: g.ID()}
 	}
-	var answered renewReply
-	if err == nil {
-		err = callCodec.Unmarshal(reply, &answered)
-	}
-	return answered.Answers, err
+	return reply.Answers, err
 }
 
-func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	var q renewRequest
-	if err := callCodec.Unmarshal(request, &q); err != nil {
-		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Cause: err}
-	}
+func (l *leases) serveRenew(ctx context.Context, _ flotilla.NodeID, q renewRequest) (renewReply, error) {
 	notRenewal := func(command []byte) bool {
 		return len(command) == 0 || mvccwire.Op(command[0]) != mvccwire.OpLeaseRenew
 	}
 	if len(q.Commands) == 0 || len(q.Commands) > maxRenewals || slices.ContainsFunc(q.Commands, notRenewal) {
-		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: "these are no keep-alives, or too many"}
+		return renewReply{}, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: "these are no keep-alives, or too many"}
 	}
 	answers, err := l.extend(ctx, q.Group, q.Commands)
-	return callCodec.Marshal(&renewReply{answers}), err
+	return renewReply{answers}, err
 }
 
 // extend carries out keep-alives at the leader. One linearizable read confirms the leadership for all, and brings the machine up to date.

@@ -14,6 +14,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
+	"flotilla/internal/calls"
 	"flotilla/internal/counting"
 	"flotilla/internal/pause"
 	"flotilla/mvcc"
@@ -25,11 +26,6 @@ import (
 )
 
 const (
-	// copyService answers a copyRequest with a flotilla.Imported, hashService a group's id with a flotilla.StateHash.
-	copyService = "keyspace.copy"
-	hashService = "keyspace.hash"
-	// swappedService answers an index of group 0, once the node has applied it.
-	swappedService = "keyspace.swapped"
 	// swappedPatience is how long a restore waits for the nodes to learn of it, and askPatience for the keyspace that it replaces.
 	swappedPatience = 5 * time.Second
 	askPatience     = 2 * time.Second
@@ -86,7 +82,7 @@ func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) 
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
 	if id, found := n.host.View().Keyspace(name); found {
-		for _, answer := range n.askReplicas(ctx, id) {
+		for _, answer := range standingService.Gather(ctx, n.host, n.membersOf(id), id) {
 			s.Revision, s.Quota = max(s.Revision, answer.Revision), answer.Quota
 		}
 	}
@@ -182,43 +178,12 @@ func (n *Node) awaitSwapped(ctx context.Context) (late []flotilla.NodeID) {
 			nodes = append(nodes, node.ID)
 		}
 	}
-	replies := n.callEach(ctx, nodes, swappedService, callCodec.Marshal(&view.Applied))
+	replies := swappedService.Gather(ctx, n.host, nodes, view.Applied)
 	return slices.DeleteFunc(nodes, func(id flotilla.NodeID) bool { _, answered := replies[id]; return answered })
 }
 
-func (n *Node) serveSwapped(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	var index flotilla.Index
-	if err := callCodec.Unmarshal(request, &index); err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	}
-	return nil, n.host.Group(wire.MetadataGroup).Wait(ctx, index)
-}
-
-// callEach calls a service of all nodes at once, and returns the replies of those that have answered.
-func (n *Node) callEach(ctx context.Context, nodes []flotilla.NodeID, service string, request []byte) map[flotilla.NodeID][]byte {
-	var mu sync.Mutex
-	var calling sync.WaitGroup
-	replies := map[flotilla.NodeID][]byte{}
-	for _, id := range nodes {
-		calling.Go(func() {
-			if reply, err := n.host.Call(ctx, id, service, request); err == nil {
-				mu.Lock()
-				defer mu.Unlock()
-				replies[id] = reply
-			}
-		})
-	}
-	calling.Wait()
-	return replies
-}
-
-// callReplica calls a service at this node, or if that has no replica of the group, at a member.
-func (n *Node) callReplica(ctx context.Context, id flotilla.GroupID, service string, request []byte) ([]byte, error) {
-	reply, err := n.host.Call(ctx, n.host.NodeID(), service, request)
-	if err != nil && flotilla.CodeOf(err) == wire.CodeUnknownGroup {
-		return n.host.Group(id).Call(ctx, service, request)
-	}
-	return reply, err
+func (n *Node) serveSwapped(ctx context.Context, _ flotilla.NodeID, index flotilla.Index) (calls.None, error) {
+	return calls.None{}, n.host.Group(wire.MetadataGroup).Wait(ctx, index)
 }
 
 // copyRequest asks a node with a replica of From to make a keyspace of it.
@@ -233,32 +198,22 @@ func (n *Node) CopyKeyspace(ctx context.Context, from flotilla.GroupID, name str
 	if revision < 0 {
 		return made, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("revision %d", revision)}
 	}
-	request := callCodec.Marshal(&copyRequest{from, name, revision})
 	for since := time.Now(); ; {
-		reply, err := n.callReplica(ctx, from, copyService, request)
-		if err == nil {
-			err = callCodec.Unmarshal(reply, &made)
-			return made, err
-		}
+		made, err = callReplica(ctx, n.host, from, copyService, copyRequest{from, name, revision})
 		if flotilla.CodeOf(err) != wire.CodeNoLeader || time.Since(since) > exportPatience || pause.For(ctx, exportRetry) != nil {
 			return made, err
 		}
 	}
 }
 
-func (n *Node) serveCopy(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	var q copyRequest
-	if err := callCodec.Unmarshal(request, &q); err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	}
+func (n *Node) serveCopy(ctx context.Context, _ flotilla.NodeID, q copyRequest) (flotilla.Imported, error) {
 	machine, err := n.caughtUp(ctx, q.From)
 	if err != nil {
-		return nil, err
+		return flotilla.Imported{}, err
 	}
-	made, err := n.create(ctx, q.Name, false, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
+	return n.create(ctx, q.Name, false, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
 		return writeTwin(ctx, w, machine, q.Revision)
 	})
-	return callCodec.Marshal(&made), err
 }
 
 // writeTwin writes the state of machine as of a revision, or with 0 as it is.
@@ -298,30 +253,22 @@ func writeTwin(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision
 
 // HashKeyspace prefers the replica here.
 func (n *Node) HashKeyspace(ctx context.Context, id flotilla.GroupID) (h flotilla.StateHash, err error) {
-	reply, err := n.callReplica(ctx, id, hashService, callCodec.Marshal(&id))
-	if err == nil {
-		err = callCodec.Unmarshal(reply, &h)
-	}
-	return h, err
+	return callReplica(ctx, n.host, id, hashService, id)
 }
 
-func (n *Node) serveHash(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	var id flotilla.GroupID
-	if err := callCodec.Unmarshal(request, &id); err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	}
+func (n *Node) serveHash(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (flotilla.StateHash, error) {
 	machine, _ := n.serving(id)
 	if machine == nil {
-		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "no replica serves here"}
+		return flotilla.StateHash{}, &wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "no replica serves here"}
 	}
 	capture, err := machine.Capture()
 	if err != nil {
-		return nil, &wire.Error{Code: wire.CodeStorage, Group: id, Cause: err}
+		return flotilla.StateHash{}, &wire.Error{Code: wire.CodeStorage, Group: id, Cause: err}
 	}
 	defer capture.Close()
 	sum := sha256.New()
 	if _, err := capture.WriteTo(n.Tenant(id).Share.Writer(ctx, sum)); err != nil {
-		return nil, &wire.Error{Code: wire.CodeStorage, Group: id, Cause: err}
+		return flotilla.StateHash{}, &wire.Error{Code: wire.CodeStorage, Group: id, Cause: err}
 	}
-	return callCodec.Marshal(&flotilla.StateHash{Group: id, Index: capture.Index, Sum: [32]byte(sum.Sum(nil))}), nil
+	return flotilla.StateHash{Group: id, Index: capture.Index, Sum: [32]byte(sum.Sum(nil))}, nil
 }

@@ -3,10 +3,9 @@ package keyspaces
 import (
 	"context"
 	"errors"
-	"sync"
-	"sync/atomic"
 
 	"flotilla"
+	"flotilla/internal/calls"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
@@ -16,39 +15,24 @@ import (
 // would go on acknowledging writes that the restored keyspace lacks. To end that, the old group is retired through its own log. It then
 // takes writes only from nodes that know it under its new name (ADR 0026).
 
-// retireService takes a group's id, and answers once that is retired.
-const retireService = "keyspace.retire"
-
 // retire reports whether group id was retired before ctx has ended. It asks all members, because any may be the only way to the leader.
 func (n *Node) retire(ctx context.Context, id flotilla.GroupID) bool {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	var retired atomic.Bool
-	var calling sync.WaitGroup
-	for _, node := range n.membersOf(id) {
-		calling.Go(func() {
-			if _, err := n.host.Call(ctx, node, retireService, callCodec.Marshal(&id)); err == nil {
-				retired.Store(true)
-				cancel()
-			}
-		})
+	for a := range retireService.Each(ctx, n.host, n.membersOf(id), id) {
+		if a.Err == nil {
+			return true
+		}
 	}
-	calling.Wait()
-	return retired.Load()
+	return false
 }
 
-func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	var id flotilla.GroupID
-	if err := callCodec.Unmarshal(request, &id); err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	}
+func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (calls.None, error) {
 	for {
 		result, err := n.host.Group(id).ProposeWait(ctx, mvccwire.Retire(true))
 		if err == nil {
 			_, err = mvccwire.ReadAnswer(result.Value)
 		}
 		if err == nil || flotilla.CodeOf(err) != wire.CodeUnknownOutcome || pause.For(ctx, exportRetry) != nil {
-			return nil, err
+			return calls.None{}, err
 		}
 	}
 }

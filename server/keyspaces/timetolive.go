@@ -7,11 +7,7 @@ import (
 	"flotilla"
 	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
-	"flotilla/raft/wire"
 )
-
-// timeToLiveService answers a leaseRequest with the nanoseconds that the lease has left, or with nothing if its time has not begun.
-const timeToLiveService = "keyspace.ttl"
 
 // leaseRequest names a lease. Clients may choose its id, also a negative one.
 type leaseRequest struct {
@@ -22,26 +18,18 @@ type leaseRequest struct {
 // TimeToLive returns what a lease that was granted for ttl has left by the clock of its keyspace's leader.
 // It is 0 for a lease that is due or gone. Errors are *flotilla.Error.
 func (n *Node) TimeToLive(ctx context.Context, g flotilla.GroupID, lease int64, ttl time.Duration) (time.Duration, error) {
-	request := callCodec.Marshal(&leaseRequest{g, lease})
-	reply, err := n.leases.serveTimeToLive(ctx, 0, request)
+	request := leaseRequest{g, lease}
+	left, err := n.leases.serveTimeToLive(ctx, 0, request)
 	if flotilla.CodeOf(err) == flotilla.CodeNotLeader {
-		reply, err = n.host.Group(g).Call(ctx, timeToLiveService, request)
+		left, err = timeToLiveService.CallMember(ctx, n.host.Group(g), request)
 	}
-	if err != nil || len(reply) == 0 {
+	if err != nil || left == nil {
 		return ttl, err
 	}
-	var left uint64
-	if err := callCodec.Unmarshal(reply, &left); err != nil {
-		return 0, &flotilla.Error{Code: flotilla.CodeInternal, Group: g, Cause: err}
-	}
-	return time.Duration(min(left, uint64(ttl))), nil
+	return time.Duration(min(*left, uint64(ttl))), nil
 }
 
-func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, request []byte) ([]byte, error) {
-	var q leaseRequest
-	if err := callCodec.Unmarshal(request, &q); err != nil {
-		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Cause: err}
-	}
+func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q leaseRequest) (*uint64, error) {
 	g, lease := q.Group, q.Lease
 	if leader, _ := l.noteLeader(g); leader != l.node.host.NodeID() {
 		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
@@ -50,7 +38,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, request
 	left, known := l.queue.Remaining(g, lease, l.now())
 	l.mu.Unlock()
 	if known && !l.importing(g) {
-		return wire.AppendUint(nil, uint64(left)), nil
+		return new(uint64(left)), nil
 	}
 	// The lease has just ended, its time does not run yet, or the queue has yet to hear of it.
 	reply, err := l.node.host.Group(g).Query(ctx, mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease)))
@@ -63,7 +51,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, request
 		err = mvccwire.Decode(answer.Message, fields[:], nil)
 	}
 	if fields[etcdfield.LeaseTimeToLiveResponseTTL] < 0 {
-		return wire.AppendUint(nil, 0), nil
+		return new(uint64(0)), nil
 	}
 	return nil, err
 }

@@ -1,0 +1,78 @@
+package keyspaces
+
+import (
+	"context"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/internal/calls"
+	"flotilla/internal/record"
+	"flotilla/mvcc/mvccwire"
+)
+
+// The services of this package. Node.Start and leases.start register their handlers.
+var (
+	// roomService asks how much disk space a node has for keyspaces.
+	roomService = calls.NewService("flotilla.room", calls.Empty, offerCodec)
+	// recentService takes a keyspace's name, and answers with the node's own part of its recent load and events.
+	recentService = calls.NewService("keyspace.recent", calls.Bytes, recordOf[protocol.KeyspaceHistory]())
+	// historyService gives a node without a replica the events for its watches. The reply is an encoded history: the handler must
+	// encode it while it holds the memory for it, and decodeHistory needs the request to check it.
+	historyService = calls.NewService("keyspace.history", historyRequestCodec, calls.Bytes)
+
+	// renewService carries out keep-alives at the keyspace's leader.
+	renewService = calls.NewService("keyspace.renew", recordOf[renewRequest](), recordOf[renewReply]())
+	// timeToLiveService answers with the nanoseconds that a lease has left, or with nil if its time has not begun.
+	timeToLiveService = calls.NewService("keyspace.ttl", recordOf[leaseRequest](), calls.Optional(recordOf[uint64]()))
+	// claimService takes a KeyValue whose lease field holds a group's id. It answers whether every write of that key was given up.
+	claimService = calls.NewService("keyspace.claim", keyValueCodec, flagCodec)
+
+	// makeService has a replica catch up and make an export.
+	makeService = calls.NewService("keyspace.export", calls.GroupID, recordOf[madeExport]())
+	// remainsService is makeService for whatever state the replica has.
+	remainsService = calls.NewService("keyspace.export.remains", calls.GroupID, recordOf[madeExport]())
+	// readService answers with a piece of an export. A read at the end frees the file.
+	readService = calls.NewService("keyspace.export.read", recordOf[pieceRequest](), calls.Bytes)
+	// standingService asks how far a replica has come. It needs no quorum.
+	standingService = calls.NewService("keyspace.standing", calls.GroupID, recordOf[standing]())
+
+	// copyService has a node make a new keyspace from its replica of another.
+	copyService = calls.NewService("keyspace.copy", recordOf[copyRequest](), recordOf[flotilla.Imported]())
+	// hashService has a replica hash its state.
+	hashService = calls.NewService("keyspace.hash", calls.GroupID, recordOf[flotilla.StateHash]())
+	// swappedService takes an index of group 0, and answers once the node has applied it.
+	swappedService = calls.NewService("keyspace.swapped", recordOf[flotilla.Index](), calls.Empty)
+	// retireService answers once the group is retired.
+	retireService = calls.NewService("keyspace.retire", calls.GroupID, calls.Empty)
+)
+
+var (
+	callCodec record.Codec
+
+	historyRequestCodec = calls.Codec[historyRequest]{Encode: historyRequest.encode, Decode: decodeHistoryRequest}
+	keyValueCodec       = calls.Codec[mvccwire.KeyValue]{
+		Encode: func(kv mvccwire.KeyValue) []byte { return kv.Append(nil) },
+		Decode: mvccwire.ReadKeyValue,
+	}
+	// flagCodec encodes true as one byte, and false as none.
+	flagCodec = calls.Codec[bool]{
+		Encode: func(set bool) []byte {
+			if set {
+				return []byte{1}
+			}
+			return nil
+		},
+		Decode: func(b []byte) (bool, error) { return len(b) > 0, nil },
+	}
+)
+
+func recordOf[T any]() calls.Codec[T] { return calls.Record[T](&callCodec) }
+
+// callReplica calls a service at this node, or if that has no replica of the group, at a member.
+func callReplica[Q, R any](ctx context.Context, host *flotilla.Host, id flotilla.GroupID, s calls.Service[Q, R], request Q) (R, error) {
+	reply, err := s.Call(ctx, host, host.NodeID(), request)
+	if flotilla.CodeOf(err) == flotilla.CodeUnknownGroup {
+		return s.CallMember(ctx, host.Group(id), request)
+	}
+	return reply, err
+}

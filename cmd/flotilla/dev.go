@@ -19,6 +19,7 @@ import (
 
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/node"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -85,7 +86,7 @@ type devCluster struct {
 
 	// Once the cluster is up, only the goroutine of live uses these.
 	// nodes are those that run, and killed has the ids of those that can be restarted.
-	nodes  []*node
+	nodes  []*node.Node
 	killed []int
 	screen liveScreen
 }
@@ -125,7 +126,7 @@ func (d *devCluster) run(ctx context.Context) (err error) {
 		Control: d.control.listener.Addr().String(), Secret: d.control.secret,
 	}
 	for _, n := range d.nodes {
-		file.HTTP = append(file.HTTP, n.httpAddr)
+		file.HTTP = append(file.HTTP, n.HTTPAddr)
 	}
 	holder, err := file.write()
 	unfound := ""
@@ -196,7 +197,7 @@ func (d *devCluster) authority() (*pki.Authority, error) {
 	return ca, markAsDev(dir, ca)
 }
 
-func (d *devCluster) startNode(ctx context.Context, i int) (*node, error) {
+func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
 	bundle, err := d.ca.IssueNode(devClusterName, wire.NodeID(i), []string{"127.0.0.1", "localhost"}, pki.NodeValidity)
 	if err != nil {
 		return nil, err
@@ -245,9 +246,9 @@ func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.It
 func (d *devCluster) awaitReady(signals <-chan os.Signal) (bool, error) {
 	for _, n := range slices.Clone(d.nodes) {
 		select {
-		case <-n.host.Ready():
-			fmt.Fprintln(d.sh.out, n.readyLine())
-		case <-n.host.Failed():
+		case <-n.Host.Ready():
+			fmt.Fprintln(d.sh.out, readyLine(n))
+		case <-n.Host.Failed():
 			if err := d.checkNodes(); err != nil {
 				return false, err
 			}
@@ -267,7 +268,7 @@ func (d *devCluster) stop(signals <-chan os.Signal) (err error) {
 	defer cancel()
 	results := make(chan error, len(d.nodes))
 	for _, n := range d.nodes {
-		go func() { results <- n.close(ctx) }()
+		go func() { results <- n.Close(ctx) }()
 	}
 	for range d.nodes {
 		select {

@@ -17,6 +17,7 @@ import (
 
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/node"
 )
 
 // "dev kill" and "dev restart" reach the running dev over a TCP port on loopback, with one devRequest and one devReply as JSON on
@@ -162,7 +163,7 @@ func (d *devCluster) serveControl(ctx context.Context, conn net.Conn) {
 // obey has the request carried out, and returns the node's state. It waits for a node to be ready outside of devCluster.live,
 // because that may need the restart of another.
 func (d *devCluster) obey(ctx context.Context, r devRequest) (state string, err error) {
-	var started *node
+	var started *node.Node
 	done := make(chan struct{})
 	order := func() {
 		defer close(done)
@@ -182,18 +183,18 @@ func (d *devCluster) obey(ctx context.Context, r devRequest) (state string, err 
 		return state, err
 	}
 	select {
-	case <-started.host.Ready():
+	case <-started.Host.Ready():
 		return devNodeReady, nil
-	case <-started.host.Failed():
-		return "", started.host.Err()
+	case <-started.Host.Failed():
+		return "", started.Host.Err()
 	case <-ctx.Done():
 		return "", ctx.Err()
 	}
 }
 
 // find returns node id if it runs, and nil if it is killed.
-func (d *devCluster) find(id int) (*node, error) {
-	if i := slices.IndexFunc(d.nodes, func(n *node) bool { return n.host.NodeID() == flotilla.NodeID(id) }); i >= 0 {
+func (d *devCluster) find(id int) (*node.Node, error) {
+	if i := slices.IndexFunc(d.nodes, func(n *node.Node) bool { return n.Host.NodeID() == flotilla.NodeID(id) }); i >= 0 {
 		return d.nodes[i], nil
 	}
 	if slices.Contains(d.killed, id) {
@@ -208,13 +209,13 @@ func (d *devCluster) kill(id int) error {
 		return err
 	}
 	d.etcd.create() // the keyspace default is made through the first node, which may be this one
-	d.nodes, d.killed = slices.DeleteFunc(d.nodes, func(other *node) bool { return other == n }), append(d.killed, id)
-	err = n.kill()
+	d.nodes, d.killed = slices.DeleteFunc(d.nodes, func(other *node.Node) bool { return other == n }), append(d.killed, id)
+	err = n.Kill()
 	d.announce("node %d was killed", id)
 	return err
 }
 
-func (d *devCluster) restart(ctx context.Context, id int) (*node, error) {
+func (d *devCluster) restart(ctx context.Context, id int) (*node.Node, error) {
 	n, err := d.find(id)
 	if n != nil || err != nil {
 		return n, err

@@ -87,7 +87,7 @@ func (l preparedListener) Accept() (net.Conn, error) {
 
 // beginEtcd lets etcd clients in. The nodes must be ready.
 func (d *devCluster) beginEtcd(ctx context.Context) {
-	host := d.nodes[0].host
+	host := d.nodes[0].Host
 	d.etcd.create = sync.OnceFunc(func() {
 		if err := createDefaultKeyspace(ctx, host); err != nil {
 			fmt.Fprintf(d.sh.err, "flotilla: %v\nnext: flotilla keyspace create %s\n", err, etcd.DefaultKeyspace)
@@ -116,7 +116,7 @@ func createDefaultKeyspace(ctx context.Context, host *flotilla.Host) error {
 func (d *devCluster) etcdEndpoints() []string {
 	var list []string
 	for _, n := range d.nodes {
-		list = append(list, n.etcd.Addr())
+		list = append(list, n.Etcd().Addr())
 	}
 	return list
 }

@@ -14,6 +14,7 @@ import (
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/internal/node"
 )
 
 // callName returns the command that starts this program in another terminal. That is arg0, unless it is a temporary binary of go run.
@@ -27,7 +28,7 @@ func callName(arg0 string) string {
 // welcome prints commands to try. unfound says why commands will not find this dev by its file, or is empty. If they will not, or
 // if the environment names a cluster, they include flags to reach this one.
 func (d *devCluster) welcome(unfound string) {
-	call, http := callName(os.Args[0]), d.nodes[0].httpAddr
+	call, http := callName(os.Args[0]), d.nodes[0].HTTPAddr
 	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
 	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(), ",http://")
 	where, suffix := "in another terminal, in this directory (elsewhere add"+flags+",\n  or for etcd commands"+etcdFlags+"):", ""
@@ -98,24 +99,24 @@ func (d *devCluster) live(signals <-chan os.Signal) error {
 // checkNodes retires the nodes that were removed from the cluster. It returns any other failure of a node, which ends dev.
 func (d *devCluster) checkNodes() error {
 	for _, n := range slices.Clone(d.nodes) {
-		err := n.host.Err()
+		err := n.Host.Err()
 		if errors.Is(err, flotilla.ErrRemoved) {
 			err = d.retire(n)
 		}
 		if err != nil {
-			return fmt.Errorf("node %d: %w", n.host.NodeID(), err)
+			return fmt.Errorf("node %d: %w", n.Host.NodeID(), err)
 		}
 	}
 	return nil
 }
 
 // retire closes a node that was removed from the cluster.
-func (d *devCluster) retire(n *node) error {
-	d.nodes = slices.DeleteFunc(d.nodes, func(other *node) bool { return other == n })
-	d.announce("node %d was removed from the cluster and has stopped", n.host.NodeID())
+func (d *devCluster) retire(n *node.Node) error {
+	d.nodes = slices.DeleteFunc(d.nodes, func(other *node.Node) bool { return other == n })
+	d.announce("node %d was removed from the cluster and has stopped", n.Host.NodeID())
 	ctx, cancel := context.WithTimeout(context.Background(), d.drain)
 	defer cancel()
-	return n.close(ctx)
+	return n.Close(ctx)
 }
 
 // announce prints a line that stays. On a terminal it takes the place of the summary, which is drawn again below it.
@@ -149,7 +150,7 @@ func (d *devCluster) summary(s *liveScreen) string {
 	var applied uint64
 	var epoch flotilla.Epoch
 	for _, n := range d.nodes {
-		st, counters := n.host.Status(), n.host.Stats()
+		st, counters := n.Host.Status(), n.Host.Stats()
 		applied = max(applied, counters.Engine.CommandsApplied)
 		epoch = max(epoch, st.Epoch)
 		state := "ready"

@@ -16,7 +16,7 @@
 //
 // Running nodes:
 //
-//	node.go           assembles a node: host, keyspaces, native server, HTTP (httpserver.go) and the etcd port
+//	node.go           starts a node from its settings, and stops it; package flotilla/internal/node assembles it
 //	serve.go          runs one node, with its flags in serveflags.go and serveetcd.go; memory.go, sdnotify.go and
 //	                  certwatch.go help it
 //	dev.go            runs several in one process; devcontrol.go kills and restarts them, devfile.go lets other commands

@@ -12,12 +12,13 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/urfave/cli/v2"
+
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/timerslack"
+	"flotilla/internal/node"
 	"flotilla/quictransport/pki"
-
-	"github.com/urfave/cli/v2"
 )
 
 func serveCommand(sh *shell) *cli.Command {
@@ -66,34 +67,34 @@ func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 	if err != nil {
 		return err
 	}
-	ready := n.host.Ready()
+	ready := n.Host.Ready()
 	var retry <-chan time.Time
 	for {
 		select {
 		case <-renewed:
-			retry = renew(n, log)
+			retry = renew(n)
 		case <-retry:
-			retry = renew(n, log)
+			retry = renew(n)
 		case <-ready:
 			ready = nil
-			fmt.Fprintln(sh.out, n.readyLine())
-			manager.ready(n.readyLine())
-		case <-n.host.Failed():
-			err := n.host.Err()
+			fmt.Fprintln(sh.out, readyLine(n))
+			manager.ready(readyLine(n))
+		case <-n.Host.Failed():
+			err := n.Host.Err()
 			if errors.Is(err, flotilla.ErrSuperseded) { // the node lost its disk, or data that it needs
 				log.Warn("this disk is given up, or another one is known to the cluster: joining anew", "reason", err)
 				manager.waiting()
-				if err := n.stop(o.drain, signals, log); err != nil {
+				if err := stopNode(n, o.drain, signals, log); err != nil {
 					return err
 				}
 				if n, err = startUnlessStopped(ctx, o, log); err != nil {
 					return err
 				}
-				ready = n.host.Ready()
+				ready = n.Host.Ready()
 				continue
 			}
 			log.Error("node failed", "error", err)
-			return errors.Join(err, n.stop(o.drain, signals, log))
+			return errors.Join(err, stopNode(n, o.drain, signals, log))
 		case sig := <-signals:
 			if sig == syscall.SIGHUP {
 				manager.reload(func() error { return reload(s, n, level, log) })
@@ -101,7 +102,7 @@ func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 			}
 			log.Info("stopping", "signal", sig.String(), "drain_timeout", o.drain)
 			manager.stopping()
-			return n.stop(o.drain, signals, log)
+			return stopNode(n, o.drain, signals, log)
 		}
 	}
 }
@@ -111,7 +112,7 @@ func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 func outliveReaders() { signal.Ignore(syscall.SIGPIPE) }
 
 // startUnlessStopped is startNode, cut short by a signal: a node that joins waits for its cluster.
-func startUnlessStopped(ctx context.Context, o serveOptions, log *slog.Logger) (*node, error) {
+func startUnlessStopped(ctx context.Context, o serveOptions, log *slog.Logger) (*node.Node, error) {
 	ctx, stop := untilSignal(ctx)
 	defer stop()
 	n, err := startNode(ctx, o, log)
@@ -129,29 +130,16 @@ func certificateFiles(s *cmdline.Settings, dir string) []string {
 
 // renew reloads certificates whose files have changed. If that fails, it returns when to try again: a file's mode may be corrected, or
 // a certificate may become valid, without another change of the contents.
-func renew(n *node, log *slog.Logger) (retry <-chan time.Time) {
-	if reloadCertificates(n, log) != nil {
+func renew(n *node.Node) (retry <-chan time.Time) {
+	if n.ReloadCertificates() != nil {
 		return time.After(time.Minute)
 	}
 	return nil
 }
 
-// reloadCertificates reads the node's certificate and that of its etcd port anew.
-func reloadCertificates(n *node, log *slog.Logger) error {
-	err := n.host.TLS().Reload()
-	if err != nil {
-		log.Error("certificates not reloaded, the old ones stay", "error", err)
-	} else {
-		log.Info("certificates reloaded", "expires", n.host.TLS().Current().Expires())
-	}
-	err = errors.Join(err, n.reloadEtcdCertificate(log))
-	n.notReloaded.Store(&err)
-	return err
-}
-
 // reload is what SIGHUP does: certificates are read anew, and the log level from environment and file.
-func reload(s *cmdline.Settings, n *node, level *slog.LevelVar, log *slog.Logger) error {
-	certErr := reloadCertificates(n, log)
+func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.Logger) error {
+	certErr := n.ReloadCertificates()
 	fresh, err := s.Reload() // the file may have changed
 	if err == nil {
 		x := fresh.Find("log-level")

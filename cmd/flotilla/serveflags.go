@@ -99,6 +99,14 @@ type serveOptions struct {
 	audit       audit.Options
 }
 
+// httpOptions say how the HTTP side listens.
+type httpOptions struct {
+	addr      string
+	tls       bool
+	tokenFile string
+	debug     bool
+}
+
 // readServe parses and checks s; faults stay in s.
 func readServe(s *cmdline.Settings) serveOptions {
 	o := serveOptions{

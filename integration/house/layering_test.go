@@ -139,9 +139,10 @@ var storeys = map[string]int{
 	"cmd/flotilla/internal/chart":   8,
 
 	"server/etcd":          8,
-	"server/etcd/etcdtest": 9,
+	"internal/node":        9,
+	"server/etcd/etcdtest": 10,
 
-	"cmd/flotilla":                9,
+	"cmd/flotilla":                10,
 	"internal/mutant/active":      0,
 	"internal/mutant":             7,
 	"internal/mutant/cmd/mutants": 8,

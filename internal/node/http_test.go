@@ -1,9 +1,9 @@
-package main
+package node_test
 
 import (
 	"context"
 	"crypto/tls"
-	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -14,6 +14,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla"
+	"flotilla/internal/node"
 	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
 )
@@ -29,19 +30,21 @@ func TestRefusedHandshakesAreAudited(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
 	dir := t.TempDir()
-	n, err := startNode(ctx, serveOptions{
-		node: flotilla.Config{NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", Dir: filepath.Join(dir, "data"), CADir: filepath.Join(dir, "ca")},
-		http: httpOptions{addr: "127.0.0.1:0", tls: true}, auditDir: dir,
-	}, slog.New(slog.DiscardHandler))
+	web, err := net.Listen("tcp", "127.0.0.1:0")
 	check(err)
-	defer func() { check(n.close(t.Context())) }()
+	n, err := node.Start(ctx, node.Config{
+		Host:         flotilla.Config{NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", Dir: filepath.Join(dir, "data"), CADir: filepath.Join(dir, "ca")},
+		HTTPListener: web, HTTPTLS: true, AuditDir: dir,
+	})
+	check(err)
+	defer func() { check(n.Close(t.Context())) }()
 	other, err := pki.CreateCA("other")
 	check(err)
 	bundle, err := other.IssueClient("other", time.Hour)
 	check(err)
 	foreign, err := bundle.Credentials()
 	check(err)
-	self, _ := n.host.View().Topology.Find(1)
+	self, _ := n.Host.View().Topology.Find(1)
 
 	for _, protocol := range []string{pki.ClientProtocol, pki.PeerProtocol, "http/1.1"} {
 		conf := &tls.Config{
@@ -49,7 +52,7 @@ func TestRefusedHandshakesAreAudited(t *testing.T) {
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &foreign.Certificate, nil },
 		}
 		if protocol == "http/1.1" {
-			if r, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: conf}}).Get("https://" + n.httpAddr); err == nil {
+			if r, err := (&http.Client{Transport: &http.Transport{TLSClientConfig: conf}}).Get("https://" + n.HTTPAddr); err == nil {
 				t.Error("a foreign certificate is let in", r.Body.Close())
 			}
 		} else if qc, err := quic.DialAddr(ctx, self.Addr, conf, nil); err == nil {

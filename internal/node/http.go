@@ -1,4 +1,4 @@
-package main
+package node
 
 import (
 	"bytes"
@@ -14,17 +14,7 @@ import (
 
 	"flotilla/internal/httplimit"
 	"flotilla/internal/resources"
-	"flotilla/quictransport/pki"
-	"flotilla/server/audit"
 )
-
-// httpOptions say how the HTTP side listens.
-type httpOptions struct {
-	addr      string
-	tls       bool
-	tokenFile string
-	debug     bool
-}
 
 // Limits of the HTTP side, with the reason of each.
 const (
@@ -37,13 +27,14 @@ const (
 	handshakeLinePause = 10 * time.Second // strangers cannot fill the log with failed handshakes
 )
 
-// serveHTTP starts answering on l. stop finishes what is under way until its context ends, and joins the serving goroutine.
-func serveHTTP(l net.Listener, o httpOptions, source *pki.Source, handler http.Handler, audited *audit.Log) (stop func(context.Context) error) {
-	if o.tls {
-		l = tls.NewListener(l, source.HTTPConfigWithRights())
+// serveHTTP starts answering on the HTTP port. stop finishes what is under way until its context ends, and joins the serving goroutine.
+func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
+	l := cfg.HTTPListener
+	if cfg.HTTPTLS {
+		l = tls.NewListener(l, n.Host.TLS().HTTPConfigWithRights())
 	}
 	server := &http.Server{
-		Handler: handler, ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout,
+		Handler: n.native.Handler(), ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout,
 		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes, ErrorLog: log.New(&httpErrors{handshakes: rate.Sometimes{Interval: handshakeLinePause}}, "", 0),
 	}
 	httplimit.Apply(server, min(maxHTTPConns, resources.OpenFiles()/8))
@@ -51,7 +42,7 @@ func serveHTTP(l net.Listener, o httpOptions, source *pki.Source, handler http.H
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		limit(c, state)
 		if secure, ok := c.(*tls.Conn); ok && state == http.StateClosed {
-			audited.HandshakeFailed("http", c.RemoteAddr(), secure.Handshake()) // it is over, so this only returns its result
+			n.audit.HandshakeFailed("http", c.RemoteAddr(), secure.Handshake()) // it is over, so this only returns its result
 		}
 	}
 	done := make(chan error, 1)

@@ -1,0 +1,49 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+)
+
+// findings are those that the node's keyspaces, its etcd port and its certificate files add to its status.
+func (n *Node) findings() []protocol.Finding {
+	list := n.Keyspaces.Findings()
+	if s := n.Shipper(); s != nil {
+		list = append(list, s.Findings()...)
+	}
+	if s := n.Etcd(); s != nil {
+		list = append(list, s.Findings()...)
+	}
+	if n.reloadFailed.Load() {
+		list = append(list, protocol.Finding{
+			Level: protocol.LevelWarning, Code: "certificate_not_reloaded", Node: n.Host.NodeID(),
+			Text: fmt.Sprintf("node %d has refused its certificate files, and keeps the old certificate", n.Host.NodeID()),
+			Next: "its log says why; correct the files now, because it would not start with them",
+		})
+	}
+	return list
+}
+
+// browse serves the page's browser of keys. A node without an etcd port shows keys to nobody.
+func (n *Node) browse(w http.ResponseWriter, r *http.Request) {
+	if s := n.Etcd(); s != nil {
+		s.Browse(w, r)
+		return
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(http.StatusNotFound)
+	_ = json.NewEncoder(w).Encode(map[string]string{"message": "this node has no etcd port, so it shows no keys: ask one with --etcd-listen"})
+}
+
+func (n *Node) configureBackup(ctx context.Context, b catalog.Backup) error {
+	if s := n.Shipper(); s != nil {
+		return s.Configure(ctx, b)
+	}
+	return &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
+}

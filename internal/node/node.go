@@ -1,0 +1,207 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"flotilla"
+	"flotilla/kv"
+	"flotilla/mvcc"
+	"flotilla/quictransport/pki"
+	"flotilla/server"
+	"flotilla/server/audit"
+	"flotilla/server/backup"
+	"flotilla/server/etcd"
+	"flotilla/server/keyspaces"
+)
+
+// etcdDrain bounds the wait for etcd clients, so that one that does not read leaves the host time to hand over.
+const etcdDrain = 2 * time.Second
+
+// Node is one running node. End it with one call of either Close or Kill.
+type Node struct {
+	Host      *flotilla.Host
+	Keyspaces *keyspaces.Node
+	// HTTPAddr is the address of the HTTP port, or empty if there is none.
+	HTTPAddr string
+
+	log *slog.Logger
+
+	// The remaining parts are nil if the configuration leaves them out.
+
+	native   *server.Server
+	audit    *audit.Log
+	stopHTTP func(context.Context) error
+	etcdCert *pki.ServerCertificate
+	// shipper and etcd are atomic because the native server already answers requests when they start.
+	shipper atomic.Pointer[backup.Shipper]
+	etcd    atomic.Pointer[etcd.Server]
+
+	// reloadFailed says that the last reload of the certificates has failed.
+	reloadFailed atomic.Bool
+}
+
+// Start opens a node, and does not wait until it is ready. HTTP is served at once; paths that need readiness answer 503 until then.
+// The node owns the listeners of cfg, and closes them also if Start fails.
+func Start(ctx context.Context, cfg Config) (*Node, error) {
+	n := &Node{log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)), etcdCert: cfg.Etcd.Certificate}
+	if cfg.HTTPListener != nil {
+		n.HTTPAddr = cfg.HTTPListener.Addr().String()
+		cfg.Host.HTTPAddr = n.HTTPAddr
+	}
+	if err := n.open(ctx, cfg); err != nil {
+		for _, l := range []net.Listener{cfg.EtcdListener, cfg.HTTPListener} {
+			if l != nil {
+				err = errors.Join(err, l.Close())
+			}
+		}
+		return nil, errors.Join(err, n.audit.Close())
+	}
+	if cfg.HTTPListener != nil {
+		n.stopHTTP = n.serveHTTP(cfg)
+	}
+	if cfg.EtcdListener != nil {
+		if err := n.serveEtcd(cfg); err != nil {
+			return nil, errors.Join(err, n.Close(ctx))
+		}
+	}
+	return n, nil
+}
+
+// open starts everything but the TCP ports.
+func (n *Node) open(ctx context.Context, cfg Config) (err error) {
+	if cfg.AuditDir != "" {
+		if n.audit, err = audit.Open(cfg.AuditDir, cfg.Audit); err != nil {
+			return fmt.Errorf("--audit-log: %w", err)
+		}
+	}
+	if cfg.Host.NewMachine == nil {
+		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
+		cfg.Host.Vet, cfg.Host.NoGoexit = kv.Vet, true
+	}
+	if n.Keyspaces, err = keyspaces.Open(&cfg.Host, mvcc.Options{Logger: n.log, Memory: cfg.Memory}); err != nil {
+		return err
+	}
+	registry := prometheus.NewRegistry()
+	if err := n.openHost(ctx, cfg, registry); err != nil {
+		return errors.Join(err, n.Keyspaces.Close())
+	}
+	n.Keyspaces.Start(n.Host)
+	n.Keyspaces.AutoCompact(cfg.Retention)
+	if !cfg.Bare {
+		n.shipper.Store(backup.Start(n.Keyspaces, cfg.Host.Dir, n.log))
+		registry.MustRegister(n.Shipper().Collectors()...)
+	}
+	return nil
+}
+
+// openHost opens the host, with the native server in front of it.
+func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Registry) (err error) {
+	if cfg.Bare {
+		n.Host, err = flotilla.Open(ctx, cfg.Host)
+		return err
+	}
+	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	c := cfg.Server
+	c.Metrics, c.Registerer, c.Audit = registry, registry, n.audit
+	c.Keyspaces, c.KeyspaceHistory = n.Keyspaces.Figures, n.Keyspaces.Recent
+	c.Findings, c.Browse, c.ConfigureBackup = n.findings, n.browse, n.configureBackup
+	service, err := server.Open(ctx, cfg.Host, c)
+	if err != nil {
+		return err
+	}
+	n.Host, n.native = service.Host, service.Server
+	return nil
+}
+
+func (n *Node) serveEtcd(cfg Config) error {
+	c := cfg.Etcd
+	c.ElectionTimeout, c.CutOffAfter = cmp.Or(c.ElectionTimeout, cfg.Host.ElectionTimeout), cmp.Or(c.CutOffAfter, cfg.Server.CutOffAfter)
+	c.Logger, c.Audit = cmp.Or(c.Logger, n.log), cmp.Or(c.Audit, n.audit)
+	if n.native != nil && c.Wrote == nil && c.Read == nil && c.Refused == nil {
+		c.Wrote, c.Read, c.Refused = n.native.Wrote, n.native.Read, n.native.Refused
+	}
+	s, err := etcd.Serve(cfg.EtcdListener, n.Keyspaces, c)
+	if err != nil {
+		return err
+	}
+	n.log.Info("serving etcd's API", "listen", s.Addr(), "url", cfg.Host.EtcdAddr)
+	if c.UnsafePlain {
+		n.log.Warn("etcd's API is served without TLS: the network can read and change keys, passwords and tokens")
+	}
+	n.etcd.Store(s)
+	n.warnOfEtcdCertificate()
+	return nil
+}
+
+// Etcd returns the server of the etcd port, or nil if there is none.
+func (n *Node) Etcd() *etcd.Server { return n.etcd.Load() }
+
+// Shipper returns the node's part of the continuous backup, or nil if the node is bare.
+func (n *Node) Shipper() *backup.Shipper { return n.shipper.Load() }
+
+// AuditError is the error of Close if the last lines of the audit log could not be written.
+type AuditError struct{ Err error }
+
+// Error implements error.
+func (e *AuditError) Error() string { return e.Err.Error() }
+
+// Unwrap returns Err.
+func (e *AuditError) Unwrap() error { return e.Err }
+
+// Close stops the node gracefully until ctx ends. Clients of etcd repeat no refused write, so they are sent away first.
+// The host closes before the other servers, so that the requests it finishes can still be answered.
+func (n *Node) Close(ctx context.Context) error {
+	var errs []error
+	if s := n.Etcd(); s != nil {
+		ctx, cancel := context.WithTimeout(ctx, etcdDrain)
+		defer cancel()
+		errs = append(errs, s.Close(ctx))
+	}
+	if s := n.Shipper(); s != nil {
+		s.Close()
+	}
+	errs = append(errs, n.Host.Close(ctx))
+	if n.native != nil {
+		errs = append(errs, n.native.Close(ctx))
+	}
+	if n.stopHTTP != nil {
+		errs = append(errs, n.stopHTTP(ctx))
+	}
+	errs = append(errs, n.Keyspaces.Close())
+	if err := n.audit.Close(); err != nil {
+		errs = append(errs, &AuditError{err})
+	}
+	return errors.Join(errs...)
+}
+
+// Kill stops the node as a crash would: it hands nothing over, says goodbye to nobody and cuts its clients off.
+func (n *Node) Kill() error {
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	if s := n.Etcd(); s != nil {
+		_ = s.Close(ended) // this and stopHTTP report the connections that they cut
+	}
+	if s := n.Shipper(); s != nil {
+		s.Abandon()
+	}
+	err := n.Host.Kill()
+	if n.stopHTTP != nil {
+		_ = n.stopHTTP(ended)
+	}
+	if n.native != nil {
+		err = errors.Join(err, n.native.Close(context.Background()))
+	}
+	err = errors.Join(err, n.audit.Close())
+	n.Keyspaces.Abandon()
+	return err
+}

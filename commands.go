@@ -34,11 +34,3 @@ func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command
 	}
 	return commands, entries[len(entries)-1].Index, nil
 }
-
-// logNeededAfter returns multiraft.Config.NeededAfter. The backup of keyspaces reads their logs.
-func (c *Config) logNeededAfter() func(GroupID) (Index, bool) {
-	if reader, ok := c.EtcdFiles.(interface{ LogNeededAfter(GroupID) (Index, bool) }); ok {
-		return reader.LogNeededAfter
-	}
-	return nil
-}

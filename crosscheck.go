@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"flotilla/internal/crosscheck"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/hooks"
 	"flotilla/raft/wire"
 )
 
@@ -86,11 +86,7 @@ func (h checkedHost) Alarm(ctx context.Context, id GroupID) error {
 	if !h.cfg.isKeyspace(h.placed(id).Kind) {
 		return nil
 	}
-	result, err := h.Group(id).Propose(ctx, mvccwire.RaiseCorrupt())
-	if err == nil {
-		_, err = mvccwire.ReadAnswer(result.Value)
-	}
-	return err
+	return hooks.RaiseCorrupt(ctx, h.Group(id))
 }
 
 func (h checkedHost) Since(id GroupID) wire.Index {

@@ -77,13 +77,9 @@
 //	snapshots.go     the snapshot store and courier; Export
 //	restore.go       a new cluster from a backup
 //	restorenotes.go  remembering which snapshot a machine was restored from
-//	repair.go        damaged replicas, and directories that went back in time
+//	repair.go        reporting damage; what the scrub and package internal/repair may do to this node
+//	rejoin.go        giving up a data directory that is unreadable, went back in time or is refused
 //	crosscheck.go    Comparable; what the comparison of replicas may do to this node
-//	reopen.go        making a machine anew after a failure that may pass
-//	borrow.go        fetching the state of a damaged keyspace from any sound replica
-//	loans.go         the list of those transfers, and whether a state is still expected
-//	lastvoter.go     the copy that a keyspace's voter needs before it becomes the only one
-//	room.go          refusing and freeing when the disk is nearly full
 //
 // Reporting:
 //

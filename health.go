@@ -51,7 +51,7 @@ func (h *Host) Health() Health {
 	health.SlowDisk, health.Filling = h.engine.DiskSlow(), h.steward.Filling()
 	health.Foreign, health.Reverted = h.estranged()
 	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.Spared(), h.checker.Disputed()
-	health.Borrowing = h.borrowing()
+	health.Borrowing = h.repairer.Borrowing()
 	if h.founding.Load() {
 		health.Awaited = h.unmet()
 	}

@@ -21,9 +21,12 @@ import (
 	"flotilla/internal/crosscheck"
 	"flotilla/internal/eventlog"
 	"flotilla/internal/fanout"
+	"flotilla/internal/hooks"
 	"flotilla/internal/latency"
 	"flotilla/internal/pause"
 	"flotilla/internal/probe"
+	"flotilla/internal/reclaim"
+	"flotilla/internal/repair"
 	"flotilla/internal/scrub"
 	"flotilla/quictransport"
 	"flotilla/quictransport/framing"
@@ -48,6 +51,7 @@ type Host struct {
 	tls      *pki.Source
 	move     *birth.Move // nil unless this start has a new list of addresses
 
+	keyspaces hooks.Storage // what Config.EtcdFiles offers; never nil
 	catalog   *catalog.Catalog
 	naming    atomic.Pointer[catalog.Catalog] // catalog, for the goroutines that log
 	starts    *starts.File
@@ -62,15 +66,14 @@ type Host struct {
 	etcdPeers []etcdPeer    // as stored at the start
 	peerMet   chan struct{} // wakes keepEtcdPeers
 	removed   birth.Verdict // peers say that this node was removed
-	replaced  birth.Verdict // peers know this node by another data directory
 	engine    *multiraft.Engine
 	steward   *steward.Steward
 	changed   *multiraft.Feed // the replicas that the steward must look at again
 	scrub     *scrub.Scrubber
 	checker   *crosscheck.Checker
 	restores  *restoreNotes
-	loans     loans
-	copies    copyChecks
+	repairer  *repair.Repairer
+	directory *repair.Directory
 	bursts    eventlog.Bursts
 	events    fanout.Topic[Event]
 	views     fanout.Topic[*catalog.View]
@@ -242,7 +245,7 @@ func steps() []step {
 			close: func(h *Host, c ctx) error { return h.engine.Close(c) },
 			kill:  func(h *Host, _ ctx) error { h.engine.Kill(); return nil },
 		},
-		{name: "traffic", open: (*Host).startUp, close: func(h *Host, _ ctx) error { h.tasks.Wait(); h.copies.close(); return nil }},
+		{name: "traffic", open: (*Host).startUp, close: func(h *Host, _ ctx) error { h.tasks.Wait(); h.repairer.Close(); return nil }},
 	}
 }
 
@@ -267,6 +270,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	h.log = eventlog.Naming(h.log, h.keyspaceName)
 	h.life, h.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.health, h.fail = context.WithCancelCause(context.Background())
+	h.keyspaces = hooks.Resolve(cfg.EtcdFiles, func() (int64, error) { return reclaim.Headroom(h.logPath()) })
 	h.successor = birth.NewGeneration()
 	for _, s := range steps() {
 		err := context.Cause(ctx)
@@ -286,7 +290,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 // expose gives this module's tests what the public API keeps from them.
 func (h *Host) expose(p *probe.Node) {
 	p.Steward, p.MakeSnapshot, p.RestoreMetadata = stewardHost{h}, h.engine.MakeSnapshot, h.meta.Restore
-	p.ScrubPass, p.ResetKey, p.Quarantine, p.Unlent = h.scrub.Pass, h.resetKey, h.quarantine, h.loans.isUnlent
+	p.ScrubPass, p.ResetKey, p.Quarantine, p.Unlent = h.scrub.Pass, h.resetKey, h.quarantine, h.repairer.Unlent
 }
 
 func closeConn(c net.PacketConn) error {
@@ -362,9 +366,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	if err := h.openRestoreNotes(); err != nil {
 		return err
 	}
-	if files, ok := h.cfg.EtcdFiles.(KeyspaceFiles); ok {
-		files.Identify(h.identity.ClusterID)
-	}
+	h.keyspaces.Identify(h.identity.ClusterID)
 	h.engine, err = multiraft.New(multiraft.Config{
 		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout,
 		// The seed differs at every start, so a late answer to a read of an earlier process matches no new request.
@@ -372,11 +374,13 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Log:  h.store, Transport: outbound{h.transport, h.calls}, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		Promote: h.meta.wantsVoter, Events: h.engineEvent,
 		Snapshots: h.shelf, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
-		NoGoexit: h.cfg.NoGoexit, Stamp: h.stampTime, NoteRestore: h.restores.store, NeededAfter: h.cfg.logNeededAfter(), MayRefer: h.mayRefer,
+		NoGoexit: h.cfg.NoGoexit, Stamp: h.stampTime, NoteRestore: h.restores.store, NeededAfter: h.keyspaces.LogNeededAfter,
+		MayRefer: func(id GroupID) bool { return h.repairer.MayRefer(id) },
 	})
 	if err != nil {
 		return err
 	}
+	h.repairer = h.newRepairer()
 	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: restoring group 0 wakes the steward
 	for _, g := range h.store.Groups() {
 		if err := h.engine.AddGroup(h.groupConfig(h.placed(g.Group))); err != nil {
@@ -403,16 +407,19 @@ func (h *Host) startUp(context.Context) error {
 	h.tasks.Go(h.watch)
 	h.tasks.Go(h.watchExpiry)
 	h.tasks.Go(func() { h.steward.Run(stewardship) })
-	h.tasks.Go(func() { h.reopenReplicas(stewardship) })
+	h.tasks.Go(func() { h.repairer.Run(stewardship) })
 	h.tasks.Go(func() { h.starts.Run(h.life) })
-	h.tasks.Go(h.watchStarts)
-	h.tasks.Go(h.watchRefusals)
+	h.tasks.Go(func() { h.directory.Run(h.life) })
 	if h.founding.Load() {
 		h.tasks.Go(h.awaitFounders)
 	}
 	h.tasks.Go(func() { h.scrub.Run(h.life) })
 	h.tasks.Go(func() { h.checker.Run(stewardship) })
-	h.tasks.Go(func() { h.reclaimRoom(stewardship) })
+	reclaimer := &reclaim.Reclaimer{
+		Dir: h.logPath(), Log: h.store, Snapshots: h.snapshots, Shelf: h.shelf, Engine: h.engine,
+		ShortOfRoom: h.keyspaces.ShortOfRoom, Reverted: h.starts.Err,
+	}
+	h.tasks.Go(func() { reclaimer.Run(stewardship) })
 	h.tasks.Go(h.watchSplit)
 	if h.cfg.EtcdAddr != "" {
 		h.tasks.Go(h.keepEtcdPeers)

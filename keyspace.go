@@ -9,8 +9,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/hooks"
 	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
 
@@ -40,6 +41,19 @@ type (
 	// StateHash is the result of Admin.HashKeyspace.
 	StateHash = steward.StateHash
 )
+
+// KeyspaceFiles is what a node needs of the store in which keyspaces keep their files. The node looks for it in
+// Config.EtcdFiles, which package server/keyspaces sets.
+type KeyspaceFiles interface {
+	// Identify tells the store the cluster whose files it holds. Open calls it before the first machine is made.
+	Identify(cluster wire.ClusterID)
+	// Scrub reads all files once, and returns how many bytes it read and how many files it found damaged. It reports those
+	// itself. It calls wait with the size of each piece, and ends if that fails. One call runs at a time.
+	Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error)
+}
+
+// The node asks no more of such a store than KeyspaceFiles says.
+var _ hooks.Files = KeyspaceFiles(nil)
 
 // Keyspace returns the group of a keyspace. If this node knows the name, no other is asked. Otherwise it catches up with group 0
 // before it returns ErrNoKeyspace. A keyspace that is restored, or deleted and created again, has another group.
@@ -73,7 +87,7 @@ func (h *Host) stampTime(command []byte) []byte {
 	if h.catalog.View().Backup().Series == 0 {
 		return command
 	}
-	return mvccwire.AppendTime(command, time.Now().UnixMilli())
+	return hooks.StampTime(command, time.Now())
 }
 
 func (c *Config) isKeyspace(kind string) bool { return c.Keyspaces && kind == catalog.KeyspaceKind }
@@ -86,12 +100,19 @@ func (c *Config) maxCommand(kind string) int {
 	return multiraft.MaxCommandBytes
 }
 
+// admitSnapshot is snapshotstream.Config.Admit. The snapshot of a keyspace is of use only if its file can be built from it.
+func (h *Host) admitSnapshot(s snapshotstream.Header) error {
+	if h.cfg.isKeyspace(h.placed(s.Group).Kind) {
+		return h.keyspaces.AdmitReplica(s.FileSize())
+	}
+	return nil
+}
+
 // hurries reports whether a snapshot may travel faster than SnapshotRate: one of an imported keyspace, or one that a replica borrows.
 // A rate below the default may stand for a narrow link, so it always holds.
 func (h *Host) hurries(id GroupID, at Index) bool {
 	imported := at == snapshotstream.BareStateIndex && h.placed(id).Name != ""
-	_, lent := h.loans.of(id)
-	return (imported || lent) && h.cfg.SnapshotRate >= defaultRate
+	return (imported || h.repairer.OnLoan(id)) && h.cfg.SnapshotRate >= defaultRate
 }
 
 // keyspaceDirs returns the path of KeyspaceDir, if the program has keyspaces. Otherwise that directory may be the program's own.

@@ -4,16 +4,10 @@ import (
 	"context"
 
 	"flotilla/catalog/placement"
-	"flotilla/internal/diskspace"
 )
 
 // weighService is answered by steward.Steward.ServeWeighing.
 const weighService = "flotilla.weigh"
-
-// roomGauge is implemented by the Config.EtcdFiles of package server/keyspaces, which knows the sizes of keyspaces.
-type roomGauge interface {
-	Room() (room int64, sizes map[GroupID]int64, err error)
-}
 
 // hostGauge implements steward.Gauge.
 type hostGauge struct{ *Host }
@@ -22,12 +16,7 @@ func (h hostGauge) TakeWork() map[GroupID]int64 { return h.engine.TakeWork() }
 
 // Room takes the size of a keyspace from its machine, and that of any other group from its newest snapshot.
 func (h hostGauge) Room() (room int64, sizes map[GroupID]int64, err error) {
-	if keeper, ok := h.cfg.EtcdFiles.(roomGauge); ok {
-		room, sizes, err = keeper.Room()
-	} else {
-		room, err = diskspace.Free(h.logPath())
-		room, sizes = room-shortBytes, map[GroupID]int64{}
-	}
+	room, sizes, err = h.keyspaces.Room()
 	if err != nil {
 		return 0, nil, err
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/repair"
 	"flotilla/raft/multiraft"
 )
 
@@ -28,7 +29,7 @@ func (h *Host) watchReadiness() {
 	defer look.Stop()
 	ready, reminded := false, time.Now()
 	votes := voteCount{
-		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), unlent: h.loans.isUnlent,
+		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), unlent: h.repairer.Unlent,
 	}
 	for feed := h.engine.Follow(); ; {
 		missing := votes.update(h.catalog.View(), feed.Take(), h.engine.GroupStatus, ready)
@@ -109,7 +110,7 @@ func lacksVote(view *catalog.View, g *catalog.Group, replica *GroupStatus) bool 
 		return true
 	case !slices.Contains(g.Voters, self):
 		return false
-	case replica.Err != nil && !damaged(replica.Err) && !multiraft.Passing(replica.Err):
+	case replica.Err != nil && !repair.Damaged(replica.Err) && !multiraft.Passing(replica.Err):
 		return false // its machine failed, and waiting does not mend that
 	case !votes:
 		// A replica that only moves here is not missed: the voter that it replaces stays until it votes.

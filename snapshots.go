@@ -36,7 +36,11 @@ func (h *Host) openCourier(context.Context) error {
 	h.courier = courier.New(courier.Config{
 		Store: h.snapshots, Fence: h.fence, Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
 		Open:  func(ctx context.Context, to NodeID) (courier.Stream, error) { return h.transport.OpenSnapshot(ctx, to) },
-		Offer: h.offerSnapshot, Install: h.installSnapshot, Events: h.courierEvent, Hurry: h.hurries,
+		Offer: func(ctx context.Context, m wire.Message) error { return h.repairer.OfferSnapshot(ctx, m) },
+		Install: func(ctx context.Context, id GroupID, s wire.Snapshot) error {
+			return h.repairer.InstallSnapshot(ctx, id, s)
+		},
+		Events: h.courierEvent, Hurry: h.hurries,
 	})
 	return nil
 }

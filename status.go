@@ -137,3 +137,8 @@ func (h *Host) connected() map[NodeID]wire.Generation {
 	}
 	return up
 }
+
+func (h *Host) isConnected(id NodeID) bool {
+	_, up := h.connected()[id]
+	return up
+}

@@ -10,8 +10,9 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/catalog/steward"
+	"flotilla/internal/hooks"
+	"flotilla/internal/repair"
 	"flotilla/internal/upgrade"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -19,14 +20,12 @@ import (
 func (h *Host) newSteward() *steward.Steward {
 	h.changed = h.engine.Follow()
 	h.calls.Handle(closeService, h.serveClose)
-	h.Handle(lendService, h.serveLend)
-	h.Handle(copyService, h.serveCopy)
 	h.Handle(upgrade.Service, h.serveUpgrade)
 	s := steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: stewardHost{h}, Events: h.stepEvent,
 		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
-		Close: h.closeGroup, AdmitKeyspace: h.admitKeyspace, Full: h.fullNodes, Overdue: h.logOverdue, Upgraded: h.saysUpgraded,
+		Close: h.closeGroup, AdmitKeyspace: h.keyspaces.AdmitKeyspace, Full: h.keyspaces.FullNodes, Overdue: h.logOverdue, Upgraded: h.saysUpgraded,
 		Gauge:        hostGauge{h},
 		NodeOfSerial: h.transport.NodeOfSerial,
 	})
@@ -56,7 +55,7 @@ func (h stewardHost) HasSnapshot(id GroupID) bool {
 func (h stewardHost) Replica(id GroupID) (steward.Replica, bool) {
 	s, here := h.engine.GroupStatus(id)
 	return steward.Replica{
-		Group: s.ID, Leads: s.Leader == h.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && damaged(s.Err), Refusing: s.Refusing,
+		Group: s.ID, Leads: s.Leader == h.identity.NodeID, Members: s.Members, Out: s.Err != nil, Damaged: s.Err != nil && repair.Damaged(s.Err), Refusing: s.Refusing,
 		Unfit: s.Unfit, Leaderless: s.Leader == wire.NoNode, Closed: errors.Is(s.Err, multiraft.ErrGroupClosed),
 		Stateless: errors.Is(s.Err, multiraft.ErrNoState),
 		Settled:   s.SteadyTicks > h.electionsToSettle()*h.cfg.electionTicks(),
@@ -123,7 +122,7 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 }
 
 func (h stewardHost) Change(ctx context.Context, g GroupID, set wire.ChangeSet) error {
-	if err := h.prepareLastVoter(ctx, g, set); err != nil {
+	if err := h.repairer.PrepareLastVoter(ctx, g, set); err != nil {
 		return err
 	}
 	return h.engine.Change(ctx, g, set)
@@ -213,12 +212,5 @@ func (h stewardHost) StageState(ctx context.Context, state io.Reader) (steward.S
 
 func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) error {
 	h.AwaitLeader(ctx, id)
-	result, err := h.Group(id).Propose(ctx, mvccwire.SetQuota(bytes))
-	if err != nil {
-		return err
-	}
-	if _, err := mvccwire.ReadAnswer(result.Value); err != nil {
-		return &Error{Code: CodeBadRequest, Group: id, Cause: err}
-	}
-	return nil
+	return hooks.SetQuota(ctx, h.Group(id), bytes)
 }

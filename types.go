@@ -5,6 +5,7 @@ import (
 
 	"flotilla/catalog/birth"
 	"flotilla/epoch"
+	"flotilla/internal/repair"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -72,7 +73,7 @@ var (
 	// ErrDamaged may be returned, wrapped or not, by an Apply that finds its stored state corrupt. The replica goes out of service.
 	// If the other voters have a majority, the machine is closed and a new replica is filled from them. Wrapped together with
 	// ErrReopen, the node first tries its own snapshot and log.
-	ErrDamaged = errors.New("the state machine's stored state is damaged")
+	ErrDamaged = repair.ErrDamaged
 )
 
 type (

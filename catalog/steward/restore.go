@@ -54,10 +54,10 @@ type StateHash struct {
 }
 
 func (a *Admin) restorer() (Restorer, error) {
-	if r, ok := a.s.cfg.EtcdFiles.(Restorer); ok {
-		return r, nil
+	if a.s.restorer == nil {
+		return nil, errNoEtcdFiles
 	}
-	return nil, errNoEtcdFiles
+	return a.s.restorer, nil
 }
 
 // RestoreKeyspace is ImportKeyspace with options. With o.Replace, the old keyspace serves until the new one is on its voters. The name then

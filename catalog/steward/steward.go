@@ -69,6 +69,7 @@ type StepFailed struct {
 // Steward runs the tasks of one node. Its methods are safe for concurrent use.
 type Steward struct {
 	cfg        Config
+	restorer   Restorer // nil unless cfg.EtcdFiles is one
 	woken      chan struct{}
 	ended      chan struct{} // closed when Run ends
 	tasks      sync.WaitGroup
@@ -98,6 +99,7 @@ func New(cfg Config) *Steward {
 	s.mu.schedule, s.mu.imports = NewSchedule(), map[uint64]bool{}
 	s.precedence.groups = map[wire.GroupID]time.Time{}
 	s.mu.touched = map[wire.GroupID]bool{}
+	s.restorer, _ = cfg.EtcdFiles.(Restorer)
 	s.weighing.readAt = time.Now()
 	return s
 }

@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -35,6 +36,16 @@ func TestSizes(t *testing.T) {
 				t.Errorf("%s: %s has %d lines, %d at most", fset.Position(fn.Pos()), fn.Name.Name, n, maxFunctionLines)
 			}
 		}
+	}
+}
+
+// The root folder is the first thing that a visitor sees, and its files must not hide the folders.
+func TestRootFolderIsSmall(t *testing.T) {
+	const limit = 45
+	files, err := filepath.Glob("*.go")
+	check(t, err)
+	if len(files) == 0 || len(files) > limit {
+		t.Errorf("the root folder has %d Go files, %d at most: machinery belongs in internal/, tests of clusters in integration/library", len(files), limit)
 	}
 }
 

@@ -82,20 +82,23 @@ var storeys = map[string]int{
 	"catalog/placement":        2,
 	"raft/logstore":            2,
 	"quictransport":            2,
+	"raft":                     2,
 
 	"snapshotstream/archive":      2,
 	"snapshotstream/courier":      3,
 	"snapshotstream/snapshottest": 2,
 
 	"internal/crosscheck":               3,
+	"raft/multiraft":                    3,
 	"internal/scrub":                    3,
-	"raft":                              3,
 	"raft/logstore/journal/journaltest": 2,
 	"raft/logstore/logstoretest":        3,
 	"quictransport/quictest":            3,
 
 	"internal/probe":             4,
-	"raft/multiraft":             4,
+	"internal/hooks":             4,
+	"internal/reclaim":           4,
+	"internal/repair":            4,
 	"raft/multiraft/machinetest": 5,
 	"integration/hostsim/replay": 3,
 	"raft/rafttest":              4,
@@ -302,6 +305,25 @@ func TestRaftKnowsNothingOfNodes(t *testing.T) {
 			if top, _, _ := strings.Cut(to, "/"); ours && !slices.Contains([]string{"raft", "internal", "snapshotstream"}, top) {
 				t.Errorf("%s imports %s", f.path, to)
 			}
+		}
+	}
+}
+
+// The root package reaches keyspaces through internal/hooks. A program without keyspaces compiles only two formats of mvcc: the
+// commands that hooks writes, and the state whose revision Restore can raise.
+func TestRootImportsNothingOfMVCC(t *testing.T) {
+	for _, f := range sources(t) {
+		for _, imp := range f.ast.Imports {
+			if f.pkg() == "." && strings.HasPrefix(imp.Path.Value, `"flotilla/mvcc`) {
+				t.Errorf("%s imports %s: declare what it needs in internal/hooks", f.path, imp.Path.Value)
+			}
+		}
+	}
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", ".").Output()
+	check(t, err)
+	for p := range strings.FieldsSeq(string(out)) {
+		if strings.HasPrefix(p, "flotilla/mvcc") && p != "flotilla/mvcc/mvccwire" && p != "flotilla/mvcc/state" {
+			t.Errorf("the root package depends on %s", p)
 		}
 	}
 }

@@ -60,7 +60,7 @@ var snapshotsFaults = []Mutant{
 		Name: "last-voter-without-copy", Breaks: "removes a keyspace's other voters before the last one has a copy",
 		Killer: "integration/library TestFewerVotersLoseNoKeyToOneRottenFile",
 		Edits: []Edit{{
-			"lastvoter.go",
+			"internal/repair/lastvoter.go",
 			"if len(voters) != 1 ||",
 			"if FAULT || len(voters) != 1 ||",
 		}},

@@ -16,6 +16,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/budget"
 	"flotilla/internal/eventlog"
+	"flotilla/internal/hooks"
 	"flotilla/internal/resources"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -184,7 +185,7 @@ func (n *Node) every(interval time.Duration, do func()) {
 	})
 }
 
-var _ flotilla.KeyspaceFiles = (*Node)(nil)
+var _ hooks.Keyspaces = (*Node)(nil)
 
 // Identify implements flotilla.KeyspaceFiles. It also has Start begin the removal of the files that were set aside.
 func (n *Node) Identify(cluster wire.ClusterID) {

@@ -1,9 +1,11 @@
-package flotilla
+package repair
 
 import (
 	"slices"
 	"sync"
 	"time"
+
+	"flotilla/raft/wire"
 )
 
 const (
@@ -20,18 +22,18 @@ const (
 
 // loan is a snapshot that this node borrows from a peer or lends to it.
 type loan struct {
-	group   GroupID
-	peer    NodeID
-	least   Index
+	group   wire.GroupID
+	peer    wire.NodeID
+	least   wire.Index
 	arrived chan struct{} // capacity 1; nil at the lender
 }
 
-// loans lists those that are under way, and what has come of earlier ones. borrow.go makes them.
+// loans lists those that are under way, and what has come of earlier ones. borrow.go and lend.go make them.
 type loans struct {
 	mu  sync.Mutex
 	all []*loan
 	// prospects has an entry for each group whose state this node has tried to borrow, until its replica needs none any more.
-	prospects map[GroupID]prospect
+	prospects map[wire.GroupID]prospect
 }
 
 // prospect says whether the state of a group is on its way to this node. Readiness and status depend on that.
@@ -64,10 +66,10 @@ type failedLoan struct {
 }
 
 // expect records that the state of group id is being offered, or has arrived.
-func (l *loans) expect(id GroupID) { l.revise(id, func(p *prospect) { p.expected = true }) }
+func (l *loans) expect(id wire.GroupID) { l.revise(id, func(p *prospect) { p.expected = true }) }
 
 // ask records that a peer which has the state of group id is being asked for it.
-func (l *loans) ask(id GroupID, election time.Duration) {
+func (l *loans) ask(id wire.GroupID, election time.Duration) {
 	l.revise(id, func(p *prospect) {
 		if p.promisedFrom.IsZero() && p.vainPromises < trustedPromises {
 			p.promisedFrom = time.Now().Add(longLoanElections * election)
@@ -76,7 +78,7 @@ func (l *loans) ask(id GroupID, election time.Duration) {
 }
 
 // refused records that the peer that was asked last has not lent the state. If it has refused soon, it has promised nothing.
-func (l *loans) refused(id GroupID) {
+func (l *loans) refused(id wire.GroupID) {
 	l.revise(id, func(p *prospect) {
 		if !p.promised() {
 			p.promisedFrom = time.Time{}
@@ -86,7 +88,7 @@ func (l *loans) refused(id GroupID) {
 
 // fail records the end of an attempt, and returns the least pause before the next. The state stays expected for lendElections after
 // the last reason for hope, so that a lender can restart.
-func (l *loans) fail(id GroupID, attempt failedLoan, election time.Duration) (pause time.Duration) {
+func (l *loans) fail(id wire.GroupID, attempt failedLoan, election time.Duration) (pause time.Duration) {
 	l.revise(id, func(p *prospect) {
 		switch {
 		case attempt.progressed:
@@ -106,25 +108,25 @@ func (l *loans) fail(id GroupID, attempt failedLoan, election time.Duration) (pa
 	return pause
 }
 
-func (l *loans) revise(id GroupID, change func(*prospect)) {
+func (l *loans) revise(id wire.GroupID, change func(*prospect)) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.prospects == nil {
-		l.prospects = map[GroupID]prospect{}
+		l.prospects = map[wire.GroupID]prospect{}
 	}
 	p := l.prospects[id]
 	change(&p)
 	l.prospects[id] = p
 }
 
-func (l *loans) forget(id GroupID) {
+func (l *loans) forget(id wire.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.prospects, id)
 }
 
 // isUnlent reports whether this node has failed to borrow the state of group id, and does not expect it.
-func (l *loans) isUnlent(id GroupID) bool {
+func (l *loans) isUnlent(id wire.GroupID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.prospects[id]
@@ -132,7 +134,7 @@ func (l *loans) isUnlent(id GroupID) bool {
 }
 
 // expected returns the groups whose state is on its way, in order.
-func (l *loans) expected() (ids []GroupID) {
+func (l *loans) expected() (ids []wire.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, p := range l.prospects {
@@ -157,7 +159,7 @@ func (l *loans) add(x *loan) (end func()) {
 }
 
 // of returns the loan by which this node borrows the state of group id, or nil, and whether it has any loan of that group.
-func (l *loans) of(id GroupID) (borrowed *loan, found bool) {
+func (l *loans) of(id wire.GroupID) (borrowed *loan, found bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, x := range l.all {

@@ -1,26 +1,18 @@
-package flotilla
+package repair
 
 import (
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"syscall"
 	"time"
 
 	"flotilla/internal/pace"
 	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 )
-
-// ErrReopen may be returned, wrapped, by a constructor, Apply, Freeze or Restore, or be passed to Host.ReportDamage. The replica goes
-// out of service, and the node starts it again without a restart of its own: it calls the constructor, and gives the new machine
-// what it lacks from the snapshot and log here. The earlier machine is not called again and not closed. So a Durable machine whose
-// state is damaged sets that aside, and begins at 0. Only if snapshot and log do not suffice is the replica filled from its peers;
-// that of a keyspace borrows a snapshot from one of them.
-//
-// The node also tries again by itself if the start of a replica lacks room, descriptors or memory, or meets an I/O error. If the
-// disk fails a read of the log later, a machine without Close is replaced as after ErrReopen, and one with Close as after ErrDamaged.
-var ErrReopen = multiraft.ErrReopen
 
 const (
 	// maxReopening bounds the replicas that are restored at once, and so their memory. With two, a large one holds up no other.
@@ -44,28 +36,34 @@ type reopening struct {
 
 // reopened is the end of an attempt.
 type reopened struct {
-	id GroupID
+	id wire.GroupID
 	// pause is the least time until the next attempt, in view of what this one has cost.
 	pause time.Duration
 }
 
 // reopener starts again the replicas that are out of service for a cause that may pass. Its run owns it.
 type reopener struct {
-	host    *Host
-	pacer   *pace.Pacer
-	records map[GroupID]*reopening
-	running int
-	ended   chan reopened
+	*Repairer
+	pacer    *pace.Pacer
+	records  map[wire.GroupID]*reopening
+	running  int
+	ended    chan reopened
+	attempts sync.WaitGroup
 }
 
-// reopenReplicas runs a reopener until ctx ends.
-func (h *Host) reopenReplicas(ctx context.Context) {
-	r := &reopener{
-		host: h, pacer: pace.Hurried(h.cfg.SnapshotRate, h.engine.Busy), records: map[GroupID]*reopening{}, ended: make(chan reopened, maxReopening),
+// Run restarts replicas until ctx ends, and then waits for the attempts under way. Call it once.
+func (r *Repairer) Run(ctx context.Context) {
+	o := &reopener{
+		Repairer: r, pacer: pace.Hurried(r.cfg.Rate, r.cfg.Busy), records: map[wire.GroupID]*reopening{}, ended: make(chan reopened, maxReopening),
 	}
-	look := time.NewTicker(h.cfg.Heartbeat)
+	o.run(ctx)
+	o.attempts.Wait()
+}
+
+func (r *reopener) run(ctx context.Context) {
+	look := time.NewTicker(r.cfg.Heartbeat)
 	defer look.Stop()
-	feed := h.engine.Follow()
+	feed := r.cfg.Replicas.Follow()
 	defer feed.Close()
 	for {
 		var ticks <-chan time.Time
@@ -87,15 +85,15 @@ func (h *Host) reopenReplicas(ctx context.Context) {
 }
 
 // notice begins a record for each of the replicas that needs one.
-func (r *reopener) notice(changed []GroupID) {
+func (r *reopener) notice(changed []wire.GroupID) {
 	for _, id := range changed {
-		if s, _ := r.host.engine.GroupStatus(id); s.Err != nil && r.records[id] == nil && multiraft.Passing(s.Err) {
-			r.records[id] = &reopening{pause: r.host.cfg.Heartbeat, due: time.Now().Add(r.host.cfg.Heartbeat)}
+		if s, _ := r.cfg.Replicas.GroupStatus(id); s.Err != nil && r.records[id] == nil && multiraft.Passing(s.Err) {
+			r.records[id] = &reopening{pause: r.cfg.Heartbeat, due: time.Now().Add(r.cfg.Heartbeat)}
 		}
 	}
 }
 
-func (r *reopener) longestPause() time.Duration { return reopenElections * r.host.cfg.ElectionTimeout }
+func (r *reopener) longestPause() time.Duration { return reopenElections * r.cfg.ElectionTimeout }
 
 func (r *reopener) rest(end reopened) {
 	record := r.records[end.id]
@@ -107,14 +105,14 @@ func (r *reopener) rest(end reopened) {
 // startDue begins the attempts that are due. A record outlasts its cause for a while, so that a replica which fails again at once
 // keeps its long pause.
 func (r *reopener) startDue(ctx context.Context) {
-	h, now := r.host, time.Now()
+	now := time.Now()
 	for id, record := range r.records {
 		if record.running || now.Before(record.due) {
 			continue
 		}
-		s, _ := h.engine.GroupStatus(id)
+		s, _ := r.cfg.Replicas.GroupStatus(id)
 		if s.Err == nil || !multiraft.Passing(s.Err) {
-			h.loans.forget(id)
+			r.loans.forget(id)
 			if now.Sub(record.due) > r.longestPause() {
 				delete(r.records, id)
 			}
@@ -128,40 +126,34 @@ func (r *reopener) startDue(ctx context.Context) {
 		}
 		record.running = true
 		r.running++
-		giveUp := record.vain > vainAttempts && h.catalog.View().DecidesWithout(h.placed(id), h.identity.NodeID, h.isConnected)
-		h.tasks.Go(func() { r.ended <- r.attempt(ctx, id, s.Err, giveUp) })
+		giveUp := record.vain > vainAttempts && r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Placed(id), r.cfg.Self, r.cfg.Peers.Connected)
+		r.attempts.Go(func() { r.ended <- r.attempt(ctx, id, s.Err, giveUp) })
 	}
-}
-
-func (h *Host) isConnected(id NodeID) bool {
-	_, up := h.connected()[id]
-	return up
 }
 
 // attempt restarts the replica of group id, which is out of service because of why. With giveUp, the new one is out of service as
 // damaged, and so is filled from its peers.
-func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bool) reopened {
-	h := r.host
+func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, giveUp bool) reopened {
 	if errors.Is(why, multiraft.ErrNoState) {
 		// A replica that has given up borrows no more, and connected peers may have lost their state too. So it gives up only if
 		// the group is seen to go on without it.
-		loan, err := h.borrow(ctx, id)
-		if giveUp = giveUp && err != nil && h.ledElsewhere(ctx, id); err != nil && !giveUp {
-			next := afterFailedLoan(h.engine.DiskErr(), loan.found || !h.loans.isUnlent(id))
+		loan, err := r.borrow(ctx, id)
+		if giveUp = giveUp && err != nil && r.ledElsewhere(ctx, id); err != nil && !giveUp {
+			next := afterFailedLoan(r.cfg.Replicas.DiskErr(), loan.found || !r.loans.isUnlent(id))
 			if ctx.Err() == nil {
-				h.log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
+				r.cfg.Log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
 					"cause", "the keyspace's file was missing or damaged", "next", next)
 			}
 			return reopened{id: id, pause: loan.pause}
 		}
 	}
 	began := time.Now()
-	err := h.engine.RestartGroup(ctx, id, multiraft.Restart{
+	err := r.cfg.Replicas.RestartGroup(ctx, id, multiraft.Restart{
 		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
 			if intact != nil {
 				c = *intact
 			} else {
-				c = h.groupConfig(h.placed(id))
+				c = r.cfg.Node.GroupConfig(id)
 			}
 			if c.Campaign = false; giveUp {
 				c.Fault = fmt.Errorf("%w: it cannot be mended here: %s", ErrDamaged, why) // without the cause, which would pass
@@ -170,12 +162,12 @@ func (r *reopener) attempt(ctx context.Context, id GroupID, why error, giveUp bo
 		},
 		Pace: func(bytes int) error { return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes)) },
 	})
-	if reverted := h.starts.Err(); reverted != nil { // standStill may have met the earlier replica
-		h.engine.Quarantine(id, reverted)
+	if reverted := r.cfg.Node.Reverted(); reverted != nil { // Rejoiner.StandStill may have met the earlier replica
+		r.cfg.Replicas.Quarantine(id, reverted)
 	}
-	if s, here := h.engine.GroupStatus(id); err == nil && here && s.Err == nil {
-		h.log.Info("a replica is back in service", "group", id, "applied", s.Applied)
+	if s, here := r.cfg.Replicas.GroupStatus(id); err == nil && here && s.Err == nil {
+		r.cfg.Log.Info("a replica is back in service", "group", id, "applied", s.Applied)
 	}
-	h.steward.Wake()
+	r.cfg.Node.WakeSteward()
 	return reopened{id: id, pause: reopenShare * time.Since(began)}
 }

@@ -1,4 +1,4 @@
-package flotilla
+package repair
 
 import (
 	"strings"

@@ -1,0 +1,43 @@
+// Package repair brings a node's replicas back into service after they have failed or lost data.
+//
+// # The problem
+//
+// The engine only takes a failed replica out of service. The remedy depends on what is left of it. From the cheapest to the most
+// destructive:
+//
+//   - Reopen. The cause may pass, or the snapshot and log here can rebuild the machine. The replica is restarted with a new machine.
+//   - Borrow. The snapshots of a large keyspace refer to its file, so a replica whose file is damaged has nothing to rebuild it from.
+//     Its log and its votes are intact, though. It fetches a snapshot from a peer, and restarts as it would from its own.
+//   - Replace the replica. Its log is lost, or the remedies above keep failing. [Damaged] tells the steward, which removes the replica
+//     from its group and adds an empty one. That needs a quorum of the others.
+//   - Replace the data directory. It went back in time, so the node may have forgotten votes. It joins the cluster anew.
+//
+// [Repairer] does the first two and falls back on the third. [Directory] starts the last.
+//
+// # Invariants
+//
+//  1. Reopening and borrowing keep the replica's log and vote. A snapshot holds only committed entries, so any replica may lend one,
+//     and the group needs neither a leader nor a quorum for that.
+//  2. A borrowed snapshot comes from the peer that was asked, and reaches at least the entry before the first one in the log here.
+//  3. A replica that was found to differ from another lends nothing, because a copy would give its state a second vote.
+//  4. A Repairer gives up on a replica only if the connected voters are a quorum without it. If the replica lacks its state, another
+//     node must also be seen to lead, because connected peers may have lost theirs too.
+//  5. A keyspace's only voter has nobody to borrow from. So its snapshots are copies, and it has written or read one before the
+//     other voters are removed.
+//  6. A group has one attempt at a time, and a node at most maxReopening. The pauses grow with the cost of the failed attempts.
+//  7. No replica stays in service on a reverted directory, and the directory is given up only after the cluster has agreed.
+//  8. A Repairer keeps its records in memory only. After a restart the replicas fail again, and that starts their repair again.
+//
+// The tests that damage whole clusters are in integration/library.
+//
+// # Files
+//
+//	repairer.go   Repairer, and the ports through which it acts on a node
+//	damage.go     which errors mean that a replica must be replaced
+//	reopen.go     when a replica is restarted, and when it is given up
+//	borrow.go     fetching a state from a peer
+//	lend.go       sending a state to a peer
+//	loans.go      the transfers under way, and whether a state is still expected
+//	lastvoter.go  the copy that a keyspace's voter needs before it becomes the only one
+//	directory.go  a data directory that went back in time, or was cloned
+package repair

@@ -1,0 +1,121 @@
+package flotilla
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/catalog/birth"
+	"flotilla/catalog/starts"
+	"flotilla/internal/repair"
+	"flotilla/quictransport"
+	"flotilla/raft/logstore"
+)
+
+// replaceWait bounds how long Open waits for the cluster to take this node in anew, when its log cannot be opened at all.
+const replaceWait = time.Minute
+
+// replaceDisk asks the cluster to give up this node's data, then marks the directory so that the next Open empties it and joins.
+// Nothing changes before the cluster has agreed.
+func (h *Host) replaceDisk(ctx context.Context) error {
+	j := h.joiner()
+	j.Generation = h.successor
+	if h.transport != nil {
+		j.Ask = h.transport.AskJoin
+	}
+	if err := j.Replace(ctx, h.tls, h.catalog.View(), h.cfg.Dir); err != nil {
+		return err
+	}
+	h.giveUp(fmt.Errorf("node %d: %w", h.identity.NodeID, ErrSuperseded))
+	return nil
+}
+
+// replaceUnreadable calls replaceDisk if why, the error from opening the log, is a corruption.
+func (h *Host) replaceUnreadable(ctx context.Context, why error) error {
+	if !errors.As(why, new(*logstore.CorruptionError)) || !h.catalog.View().Born {
+		return why
+	}
+	h.log.Error("the log cannot be opened: the cluster is asked to take this node in anew", "error", why)
+	late := fmt.Errorf("the other nodes have not taken it in within %v: %w", replaceWait, context.DeadlineExceeded)
+	ctx, cancel := context.WithTimeoutCause(ctx, replaceWait, late)
+	defer cancel()
+	if err := h.replaceDisk(ctx); err != nil {
+		return errors.Join(why, err)
+	}
+	return errors.Join(h.Err(), why)
+}
+
+// ErrReverted says that the data directory is an older copy of itself or a clone: it lacks votes or entries that other nodes have
+// seen it store. It comes with an *UnsafeError if the node cannot join anew by itself.
+var ErrReverted = starts.ErrReverted
+
+// openStarts adds this start to the directory's record, before any peer can hear of it.
+func (h *Host) openStarts(context.Context) (err error) {
+	h.starts, err = starts.Open(starts.Config{
+		Dir: h.cfg.Dir, Generation: h.identity.Generation, Incarnation: h.start, Commits: h.store.Commits, Trouble: h.startsTrouble,
+	})
+	if err != nil {
+		return err
+	}
+	h.directory = &repair.Directory{
+		Self: h.identity.NodeID, Addr: h.cfg.Listen, ElectionTimeout: h.cfg.ElectionTimeout, Starts: h.starts, View: h.catalog.View,
+		Node: rejoiner{h}, Log: h.log,
+	}
+	isPeer := func(n catalog.Node) bool { return n.ID != h.identity.NodeID && n.State != catalog.NodeRemoved }
+	if why := h.starts.Err(); why != nil && !slices.ContainsFunc(h.catalog.View().Topology.Nodes, isPeer) {
+		return errors.Join(why, &UnsafeError{
+			What: "no other node has what is missing",
+			Next: fmt.Sprintf("put the newer files back if there are any, then remove the file %q from the directory to go on with what is there", starts.FileName),
+		})
+	}
+	return nil
+}
+
+// closeStarts saves the last counts. If that fails the record is a second old, as after a crash, so Close succeeds all the same.
+func (h *Host) closeStarts(context.Context) error {
+	if err := h.starts.Save(); err != nil {
+		h.startsTrouble(err)
+	}
+	return nil
+}
+
+func (h *Host) startsTrouble(err error) { h.log.Warn("record of starts", "error", err) }
+
+// standStill takes every replica out of service. It also stops the steward, which would make and destroy replicas by a catalog
+// that is out of date.
+func (h *Host) standStill(why error) {
+	h.stopSteward()
+	for _, g := range h.store.Groups() {
+		h.engine.Quarantine(g.Group, why)
+	}
+}
+
+// heedRefusal acts on refusals that concern this node's identity: it was removed, replaced or cloned.
+func (h *Host) heedRefusal(e quictransport.Event) {
+	if h.noteSplit(e) {
+		return
+	}
+	switch self := h.identity.NodeID; { // one peer's word is not enough: it may lie
+	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
+		h.giveUp(birth.RefusedGeneration(self))
+	case e.Said() == quictransport.ReasonRemoved:
+		h.removed.Note(e.Peer)
+		if h.removed.Reached(self, h.meta.View()) {
+			h.fail(fmt.Errorf("node %d: %w", self, ErrRemoved))
+		}
+	default:
+		h.directory.Heed(e)
+	}
+}
+
+// rejoiner implements repair.Rejoiner.
+type rejoiner struct{ *Host }
+
+func (h rejoiner) Isolated() bool                      { return len(h.connected()) == 0 }
+func (h rejoiner) Withdraw(why string) <-chan struct{} { return h.transport.Withdraw(why) }
+func (h rejoiner) StandStill(why error)                { h.standStill(why) }
+func (h rejoiner) Rejoin(ctx context.Context) error    { return h.replaceDisk(ctx) }
+func (h rejoiner) Fail(why error)                      { h.fail(why) }

@@ -7,7 +7,6 @@ import (
 	"flotilla/internal/calls"
 	"flotilla/quictransport"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/wire"
 )
 
 // Handle sets the handler of a service that nodes reach with Call. Names that begin with "flotilla." are reserved. Each call runs in
@@ -40,7 +39,7 @@ func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byt
 
 func (h *Host) openCalls(context.Context) error {
 	h.calls = calls.New(h.identity.NodeID, h.transport.Forward)
-	h.calls.Handle(positionService, h.servePosition)
+	positionService.Serve(h.calls, h.servePosition)
 	return nil
 }
 
@@ -104,53 +103,4 @@ func (out outbound) ForwardUntil(ctx, until context.Context, to NodeID, request 
 		return out.calls.Fetch(ctx, to, reply)
 	}
 	return reply, err
-}
-
-// Position is how far one replica has come. Leader is 0 if it knows none.
-type Position struct {
-	Leader          NodeID
-	Term            Term
-	Commit, Applied Index
-}
-
-// positionService answers a group's id with [leader, term, commit, applied].
-const positionService = "flotilla.position"
-
-// Position returns the position of this node's replica. If none serves here, it asks a member. It wakes no sleeping group.
-func (g *Group) Position(ctx context.Context) (Position, error) {
-	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil {
-		return Position{s.Leader, s.Term, s.Commit, s.Applied}, nil
-	}
-	return g.readPosition(g.Call(ctx, positionService, wire.AppendUint(nil, uint64(g.id))))
-}
-
-// positionAt returns the position of the replica at node.
-func (g *Group) positionAt(ctx context.Context, node NodeID) (Position, error) {
-	return g.readPosition(g.host.Call(ctx, node, positionService, wire.AppendUint(nil, uint64(g.id))))
-}
-
-// readPosition decodes the outcome of a call of positionService.
-func (g *Group) readPosition(reply []byte, err error) (Position, error) {
-	if err != nil {
-		return Position{}, err
-	}
-	r := wire.NewReader(reply)
-	r.Array(4)
-	p := Position{NodeID(r.Uint()), Term(r.Uint()), Index(r.Uint()), Index(r.Uint())}
-	if err := r.Done(); err != nil {
-		return Position{}, &Error{Code: CodeInternal, Group: g.id, Cause: err}
-	}
-	g.seen.note(0, p.Term)
-	return p, nil
-}
-
-func (h *Host) servePosition(_ context.Context, _ NodeID, request []byte) ([]byte, error) {
-	r := wire.NewReader(request)
-	id := GroupID(r.UintMax(wire.MaxNumber))
-	s, here := h.engine.GroupStatus(id)
-	if r.Done() != nil || !here {
-		return nil, &Error{Code: CodeUnknownGroup, Group: id}
-	}
-	reply := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 4), uint64(s.Leader)), uint64(s.Term))
-	return wire.AppendUint(wire.AppendUint(reply, uint64(s.Commit)), uint64(s.Applied)), s.Err
 }

@@ -37,9 +37,6 @@ func (h *Host) openChecker(context.Context) (err error) {
 		Self: h.identity.NodeID, Generation: h.identity.Generation, Dir: h.cfg.Dir, Interval: h.cfg.CheckInterval,
 		ElectionTimeout: h.cfg.ElectionTimeout, Node: checkedHost{h}, Log: h.log,
 	})
-	if err == nil {
-		h.Handle(crosscheck.Service, h.checker.Serve)
-	}
 	return err
 }
 
@@ -66,10 +63,6 @@ func (h checkedHost) Replica(id GroupID) (crosscheck.Replica, bool) {
 func (h checkedHost) Deleted(id GroupID) bool {
 	_, here := h.engine.GroupStatus(id)
 	return !here && h.placed(id).Deleted
-}
-
-func (h checkedHost) Call(ctx context.Context, to NodeID, request []byte) ([]byte, error) {
-	return h.calls.Call(ctx, to, crosscheck.Service, request)
 }
 
 func (h checkedHost) Sample(ctx context.Context, id GroupID, after wire.Index, w io.Writer) (crosscheck.Sample, error) {

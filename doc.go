@@ -43,7 +43,8 @@
 //
 // # Files
 //
-// For those who read the source. A node's life:
+// For those who read the source. This package assembles a node from the packages in docs/ARCHITECTURE.md, and its tests of whole
+// clusters are in integration/library. A node's life:
 //
 //	config.go        Config and its defaults
 //	host.go          Host; the steps of Open and Close
@@ -51,7 +52,7 @@
 //	certificate.go   where the node's certificate comes from; its renewal and expiry
 //	splitbrain.go    noticing that a cluster was founded over an earlier one
 //	readiness.go     when the node serves, and when it is ready
-//	zone.go          the node's zone, and the log lines that say why replicas move
+//	zone.go          registering the node's zone, and preferring peers in it
 //	upgrade.go       telling which nodes are later than version 0.2
 //
 // Groups and machines:
@@ -63,6 +64,7 @@
 //	monotonic.go     handles that read their own writes
 //	commands.go      reading committed commands from the log
 //	call.go          requests to a service of another node
+//	position.go      how far a replica has come, here or at another member
 //	metadata.go      the machine of group 0
 //	keyspace.go      what is special about groups that are keyspaces
 //	etcdaddr.go      where other nodes serve etcd's API
@@ -73,10 +75,8 @@
 //	admin.go         Admin
 //	steward.go       what the steward, which carries out placement, may do to this node
 //	load.go          measuring the work and the sizes of the replicas here, for the steward
-//	closegroup.go    closing a group before it is deleted
 //	snapshots.go     the snapshot store and courier; Export
 //	restore.go       a new cluster from a backup
-//	restorenotes.go  remembering which snapshot a machine was restored from
 //	repair.go        reporting damage; what the scrub and package internal/repair may do to this node
 //	rejoin.go        giving up a data directory that is unreadable, went back in time or is refused
 //	crosscheck.go    Comparable; what the comparison of replicas may do to this node
@@ -86,6 +86,5 @@
 //	status.go        Status and Stats
 //	health.go        what is wrong with the node
 //	events.go        events, and the log lines made of them
-//	tenantlog.go     the log lines that name keyspaces and revocations
 //	diskusage.go     the size of the data directory
 package flotilla

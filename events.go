@@ -2,7 +2,6 @@ package flotilla
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"log/slog"
 
@@ -10,20 +9,19 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/internal/bell"
 	"flotilla/internal/eventlog"
-	"flotilla/internal/scrub"
+	"flotilla/internal/nodelog"
 	"flotilla/quictransport"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
-	"flotilla/raft/wire"
 	"flotilla/snapshotstream/courier"
 )
 
 // Lower packages emit typed events and never log; here they become log lines.
 
-func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, levelOf(e), "log", e) }
+func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, nodelog.Level(e), "log", e) }
 
 func (h *Host) engineEvent(e multiraft.Event) {
-	h.bursts.Write(h.log, levelOf(e), "raft", uint64(burstGroup(e)), e)
+	h.bursts.Write(h.log, nodelog.Level(e), "raft", uint64(nodelog.BurstGroup(e)), e)
 	h.events.Tell(e)
 	switch e.(type) {
 	case multiraft.MembershipChanged, multiraft.LeaderChanged:
@@ -33,34 +31,13 @@ func (h *Host) engineEvent(e multiraft.Event) {
 	}
 }
 
-// burstGroup returns the group of an event that thousands of healthy groups may have at once, and 0 for other events.
-func burstGroup(e multiraft.Event) GroupID {
-	switch e := e.(type) {
-	case multiraft.LeaderChanged:
-		return e.Group
-	case multiraft.MembershipChanged:
-		return e.Group
-	case multiraft.GroupRefused:
-		return e.Group
-	case multiraft.SnapshotMade:
-		return e.Group
-	case multiraft.SnapshotInstalled:
-		return e.Group
-	}
-	return 0
-}
-
 func (h *Host) stepEvent(e steward.StepFailed) {
-	level := slog.LevelInfo
-	if refused := (*Error)(nil); errors.As(e.Err, &refused) && refused.Retryable() {
-		level = slog.LevelDebug // it is tried again, and most often only early
-	}
-	eventlog.Write(h.log, level, "placement", e)
+	eventlog.Write(h.log, nodelog.Level(e), "placement", e)
 }
 
 // courierEvent logs and publishes an event of a snapshot transfer.
 func (h *Host) courierEvent(e courier.Event) {
-	level := levelOf(e)
+	level := nodelog.Level(e)
 	if ended, ok := e.(courier.TransferEnded); ok && ended.Trouble() && !h.closing.Load() {
 		level = slog.LevelWarn
 	}
@@ -101,24 +78,6 @@ func (h *Host) Topology(ctx context.Context) iter.Seq[*catalog.View] {
 // eventQueue bounds the events that wait for one listener.
 const eventQueue = 1024
 
-func levelOf(e any) slog.Level {
-	switch e := e.(type) {
-	case multiraft.GroupRefused:
-		if e.Reason != wire.RefuseUnknownGroup { // a peer that has yet to make its replica is usual
-			return slog.LevelWarn
-		}
-	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent: // the courier logs transfers
-		return slog.LevelDebug
-	case scrub.LogDamaged, scrub.LogRenewed, scrub.SnapshotDamaged, scrub.PassFailed, logstore.Corrupted, logstore.SpaceLow, logstore.HousekeepingFailed, multiraft.DiskStalled, multiraft.DiskSlow, multiraft.DiskFull,
-		multiraft.MachineStuck, multiraft.RequestPanicked,
-		multiraft.ApplyWaits, multiraft.ChangeRefused, multiraft.SnapshotDamaged, multiraft.SnapshotFailed, courier.NotInstalled:
-		return slog.LevelWarn
-	case logstore.Quarantined, logstore.Fenced, multiraft.GroupQuarantined, multiraft.LogFenced:
-		return slog.LevelError
-	}
-	return slog.LevelInfo
-}
-
 func (h *Host) transportEvent(e quictransport.Event) {
 	level := slog.LevelInfo
 	if e.Trouble() && !h.closing.Load() {
@@ -133,4 +92,18 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	if e.Kind == quictransport.EventConnected {
 		bell.Ring(h.peerMet)
 	}
+}
+
+// keyspaceName returns the name of a group for a line of the log. It is "" if the group is no keyspace, or the catalog is not open yet.
+func (h *Host) keyspaceName(id GroupID) string {
+	if c := h.naming.Load(); c != nil {
+		return c.View().NameOf(id)
+	}
+	return ""
+}
+
+// logOverdue is steward.Config.Overdue.
+func (h *Host) logOverdue(id NodeID) {
+	h.log.Warn("a node has been down for replace-after: its replicas grow again elsewhere, unless status says why not", "node", id,
+		"replace_after", h.catalog.View().ReplaceAfter())
 }

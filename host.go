@@ -27,6 +27,7 @@ import (
 	"flotilla/internal/probe"
 	"flotilla/internal/reclaim"
 	"flotilla/internal/repair"
+	"flotilla/internal/restorenotes"
 	"flotilla/internal/scrub"
 	"flotilla/quictransport"
 	"flotilla/quictransport/framing"
@@ -71,7 +72,7 @@ type Host struct {
 	changed   *multiraft.Feed // the replicas that the steward must look at again
 	scrub     *scrub.Scrubber
 	checker   *crosscheck.Checker
-	restores  *restoreNotes
+	restores  *restorenotes.File
 	repairer  *repair.Repairer
 	directory *repair.Directory
 	bursts    eventlog.Bursts
@@ -363,7 +364,7 @@ func (h *Host) openSocket(context.Context) (err error) {
 
 // openEngine makes the engine and gives it every group whose log lives here.
 func (h *Host) openEngine(ctx context.Context) (err error) {
-	if err := h.openRestoreNotes(); err != nil {
+	if h.restores, err = restorenotes.Open(h.cfg.Dir, h.identity.Generation, h.store, h.log); err != nil {
 		return err
 	}
 	h.keyspaces.Identify(h.identity.ClusterID)
@@ -374,7 +375,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		Log:  h.store, Transport: outbound{h.transport, h.calls}, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		Promote: h.meta.wantsVoter, Events: h.engineEvent,
 		Snapshots: h.shelf, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
-		NoGoexit: h.cfg.NoGoexit, Stamp: h.stampTime, NoteRestore: h.restores.store, NeededAfter: h.keyspaces.LogNeededAfter,
+		NoGoexit: h.cfg.NoGoexit, Stamp: h.stampTime, NoteRestore: h.restores.Store, NeededAfter: h.keyspaces.LogNeededAfter,
 		MayRefer: func(id GroupID) bool { return h.repairer.MayRefer(id) },
 	})
 	if err != nil {

@@ -166,7 +166,7 @@ func (h *Host) callMachine(id GroupID, method string, f func() error) error {
 
 // groupConfig returns the engine's configuration of g, with a new machine if g is a data group.
 func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
-	c := multiraft.GroupConfig{ID: g.ID, Since: g.ReplicaSince(h.identity.NodeID), Restored: h.restores.of(g.ID)}
+	c := multiraft.GroupConfig{ID: g.ID, Since: g.ReplicaSince(h.identity.NodeID), Restored: h.restores.Of(g.ID)}
 	c.Campaign = placement.FirstLeader(h.catalog.View(), g) == h.identity.NodeID
 	if g.ID == wire.MetadataGroup {
 		c.Machine, c.Vet, c.Applied = h.meta, h.steward.Vet, h.meta.Applied()

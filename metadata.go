@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/nodelog"
 	"flotilla/raft/wire"
 )
 
@@ -69,8 +70,7 @@ func (m *metadata) moved(before *catalog.View) {
 	m.host.fence.Apply(now.Epoch)
 	if now.Topology.Version != before.Topology.Version || now.Routing.Version != before.Routing.Version {
 		m.dialPeers()
-		m.host.logPlacing(before, now)
-		m.host.logTenants(before, now)
+		nodelog.CatalogChanged(m.host.log, before, now)
 		m.host.steward.Wake()
 		m.host.views.Tell(now)
 	}

@@ -7,6 +7,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/eventlog"
+	"flotilla/internal/nodelog"
 	"flotilla/internal/repair"
 	"flotilla/internal/scrub"
 	"flotilla/raft/multiraft"
@@ -41,7 +42,7 @@ func (h *Host) newScrubber() *scrub.Scrubber {
 			_, err := h.engine.MakeAnySnapshot(ctx, g)
 			return err
 		},
-		Events: func(e scrub.Event) { eventlog.Write(h.log, levelOf(e), "scrub", e) },
+		Events: func(e scrub.Event) { eventlog.Write(h.log, nodelog.Level(e), "scrub", e) },
 	})
 }
 

@@ -10,6 +10,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/catalog/steward"
+	"flotilla/internal/closing"
 	"flotilla/internal/hooks"
 	"flotilla/internal/repair"
 	"flotilla/internal/upgrade"
@@ -19,13 +20,16 @@ import (
 
 func (h *Host) newSteward() *steward.Steward {
 	h.changed = h.engine.Follow()
-	h.calls.Handle(closeService, h.serveClose)
+	closer := &closing.Closer{
+		Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout, Engine: h.engine, Peers: h.calls, View: h.catalog.View,
+	}
+	closer.Serve(h.calls)
 	h.Handle(upgrade.Service, h.serveUpgrade)
 	s := steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: stewardHost{h}, Events: h.stepEvent,
 		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
-		Close: h.closeGroup, AdmitKeyspace: h.keyspaces.AdmitKeyspace, Full: h.keyspaces.FullNodes, Overdue: h.logOverdue, Upgraded: h.saysUpgraded,
+		Close: closer.Close, AdmitKeyspace: h.keyspaces.AdmitKeyspace, Full: h.keyspaces.FullNodes, Overdue: h.logOverdue, Upgraded: h.saysUpgraded,
 		Gauge:        hostGauge{h},
 		NodeOfSerial: h.transport.NodeOfSerial,
 	})

@@ -43,22 +43,3 @@ func (h *Host) nearFirst(v *catalog.View, ids []NodeID) []NodeID {
 	slices.SortStableFunc(ids, func(a, b NodeID) int { return distance(a) - distance(b) })
 	return ids
 }
-
-// logOverdue is steward.Config.Overdue.
-func (h *Host) logOverdue(id NodeID) {
-	h.log.Warn("a node has been down for replace-after: its replicas grow again elsewhere, unless status says why not", "node", id,
-		"replace_after", h.catalog.View().ReplaceAfter())
-}
-
-// logPlacing logs the changes of the cluster's settings and of zones, which explain the moves that follow.
-func (h *Host) logPlacing(before, now *catalog.View) {
-	if w := now.Wishes(); !w.Equal(before.Wishes()) {
-		h.log.Info("the cluster's settings have changed", "replication", now.Replication(), "leader_zones", w.LeaderZones,
-			"replace_after", now.ReplaceAfter(), "maintenance", w.Maintenance)
-	}
-	for _, n := range now.Topology.Nodes {
-		if was, _ := before.Topology.Find(n.ID); was.Zone != n.Zone {
-			h.log.Info("a node's zone has changed", "node", n.ID, "zone", n.Zone)
-		}
-	}
-}

@@ -33,8 +33,8 @@ func TestGoldenJoining(t *testing.T) {
 func TestGoldenWeighing(t *testing.T) {
 	news := bulletin{Tight: []wire.NodeID{2}, Shifts: []placement.Shift{{Node: 1, Replicas: -8, Leads: 300}}}
 	reading := placement.NewReading(-5, map[wire.GroupID]int64{7: 600}, map[wire.GroupID]int64{7: 1, 9: 1 << 30})
-	testenv.Golden(t, "bulletin", weighingCodec.Marshal(&news))
-	testenv.Golden(t, "reading", weighingCodec.Marshal(&reading))
+	testenv.Golden(t, "bulletin", weighService.Request.Encode(news))
+	testenv.Golden(t, "reading", weighService.Reply.Encode(&reading))
 	var newsRead bulletin
 	var readingRead placement.Reading
 	err := errors.Join(weighingCodec.Unmarshal(weighingCodec.Marshal(&news), &newsRead), weighingCodec.Unmarshal(weighingCodec.Marshal(&reading), &readingRead))

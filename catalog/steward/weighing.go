@@ -7,6 +7,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/calls"
 	"flotilla/internal/pause"
 	"flotilla/internal/record"
 	"flotilla/raft/wire"
@@ -34,6 +35,10 @@ type bulletin struct {
 }
 
 var weighingCodec record.Codec
+
+// weighService answers a bulletin with a reading, unless that is OnlyNews. It has no name here, because the node connects
+// Gauge.Ask to ServeWeighing.
+var weighService = calls.NewService("", calls.Record[bulletin](&weighingCodec), calls.Optional(calls.Record[placement.Reading](&weighingCodec)))
 
 // weighing has what a node knows of the cluster's load.
 type weighing struct {
@@ -116,48 +121,46 @@ func (s *Steward) gatherReadings(ctx context.Context) (readings map[wire.NodeID]
 	replies, asked := s.askAll(ctx, s.weighing.current())
 	readings = map[wire.NodeID]placement.Reading{}
 	for n, reply := range replies {
-		var r placement.Reading
-		if weighingCodec.Unmarshal(reply, &r) == nil {
-			readings[n] = r
+		if reply != nil {
+			readings[n] = *reply
 		}
 	}
 	return readings, len(readings) == asked
 }
 
-// askAll sends news to the nodes that are up, and returns the replies that come before ctx ends. It does not wait longer even for this
-// node, whose disk may hang.
-func (s *Steward) askAll(ctx context.Context, news bulletin) (replies map[wire.NodeID][]byte, asked int) {
-	type answer struct {
-		node  wire.NodeID
-		reply []byte
-	}
-	nodes, alive, request := s.cfg.Meta.View().Topology.Nodes, s.alive(), weighingCodec.Marshal(&news)
-	answers := make(chan answer, len(nodes))
-	for _, n := range nodes {
+// askAll sends news to the nodes that are up, and returns the replies that come before ctx ends.
+func (s *Steward) askAll(ctx context.Context, news bulletin) (replies map[wire.NodeID]*placement.Reading, asked int) {
+	var up []wire.NodeID
+	alive := s.alive()
+	for _, n := range s.cfg.Meta.View().Topology.Nodes {
 		if n.State != catalog.NodeRemoved && alive(n.ID) {
-			asked++
-			s.tasks.Go(func() {
-				reply, _ := s.cfg.Gauge.Ask(ctx, n.ID, request) // no reply is no reading
-				answers <- answer{n.ID, reply}
-			})
+			up = append(up, n.ID)
 		}
 	}
-	replies = map[wire.NodeID][]byte{}
-	for range asked {
-		select {
-		case a := <-answers:
-			replies[a.node] = a.reply
-		case <-ctx.Done():
-			return replies, asked
-		}
+	return weighService.Gather(ctx, gaugeCaller{s}, up, news), len(up)
+}
+
+// gaugeCaller is Gauge.Ask as a calls.Caller. A call returns when its context ends, even one to this node, whose disk may hang.
+type gaugeCaller struct{ s *Steward }
+
+func (c gaugeCaller) Call(ctx context.Context, to wire.NodeID, _ string, request []byte) ([]byte, error) {
+	answer := make(chan calls.Answer[[]byte], 1)
+	c.s.tasks.Go(func() {
+		reply, err := c.s.cfg.Gauge.Ask(ctx, to, request)
+		answer <- calls.Answer[[]byte]{Reply: reply, Err: err}
+	})
+	select {
+	case a := <-answer:
+		return a.Reply, a.Err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
 	}
-	return replies, asked
 }
 
 // ServeWeighing answers the leader of group 0 with this node's load.
 func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []byte) ([]byte, error) {
-	var news bulletin
-	if err := weighingCodec.Unmarshal(request, &news); err != nil {
+	news, err := weighService.Request.Decode(request)
+	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
 	w := &s.weighing
@@ -178,7 +181,7 @@ func (s *Steward) ServeWeighing(_ context.Context, from wire.NodeID, request []b
 	}
 	reading := placement.NewReading(room, work, sizes)
 	w.change(func() { w.filling = reading.Filling() })
-	return weighingCodec.Marshal(&reading), nil
+	return weighService.Reply.Encode(&reading), nil
 }
 
 // takeWork returns the requests that each group has had here since the last call, by the minute.

@@ -96,6 +96,9 @@ var storeys = map[string]int{
 	"quictransport/quictest":            3,
 
 	"internal/probe":             4,
+	"internal/closing":           4,
+	"internal/nodelog":           4,
+	"internal/restorenotes":      4,
 	"internal/hooks":             4,
 	"internal/reclaim":           4,
 	"internal/repair":            4,

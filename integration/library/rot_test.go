@@ -123,7 +123,7 @@ func (c *testCluster) mended(id, other flotilla.NodeID, want map[flotilla.GroupI
 	}
 }
 
-// Issue 5: a bit of chance flips in one of a node's log files, while it is down or under its feet. What is damaged is never served, and made
+// A random bit flips in one of a node's log files, while it is down or under its feet. What is damaged is never served, and made
 // good from the other nodes: replica by replica, or the whole disk where the log cannot be opened or that of group 0 is concerned.
 func TestRotIsRepaired(t *testing.T) {
 	t.Parallel()

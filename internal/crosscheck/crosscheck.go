@@ -34,6 +34,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"flotilla/internal/calls"
 	"flotilla/internal/pace"
 	"flotilla/internal/pause"
 	"flotilla/raft/wire"
@@ -77,14 +78,14 @@ type Sample interface {
 
 // Node is the node as a Checker sees it. Any goroutine may call it. Only the methods with a context may block.
 type Node interface {
+	calls.Server
+	calls.Caller
 	// Led returns the groups that this node leads.
 	Led() []wire.GroupID
 	// Replica returns this node's replica of a group, if it has one, and does not wake it.
 	Replica(wire.GroupID) (Replica, bool)
 	// Deleted reports whether a group is known to be deleted.
 	Deleted(wire.GroupID) bool
-	// Call has Checker.Serve of a node, which may be this one, answer a request.
-	Call(ctx context.Context, to wire.NodeID, request []byte) ([]byte, error)
 	// Sample is multiraft.Engine.Sample.
 	Sample(ctx context.Context, g wire.GroupID, after wire.Index, w io.Writer) (Sample, error)
 	// Barrier has a group that is led here commit an entry without commands.
@@ -158,7 +159,9 @@ func Open(cfg Config) (*Checker, error) {
 	if c.notes, err = openNotes(cfg.Dir, cfg.Generation); err != nil {
 		cfg.Log.Warn("the notes of earlier checks are not used: all groups are checked again", "error", err)
 	}
-	c.evidence, err = openEvidence(cfg.Dir)
+	if c.evidence, err = openEvidence(cfg.Dir); err == nil {
+		service.Serve(cfg.Node, c.serve)
+	}
 	return c, err
 }
 

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"flotilla/internal/calls"
 	"flotilla/internal/testenv"
 	"flotilla/raft/wire"
 )
@@ -35,7 +36,8 @@ type world struct {
 type fakeNode struct {
 	*world
 	*Checker
-	id wire.NodeID
+	id      wire.NodeID
+	handler calls.Func
 
 	// Under world.mu.
 	replicas         map[wire.GroupID]*fakeReplica
@@ -94,12 +96,14 @@ func (n *fakeNode) Deleted(g wire.GroupID) (deleted bool) {
 	return deleted
 }
 
-func (n *fakeNode) Call(ctx context.Context, to wire.NodeID, encoded []byte) ([]byte, error) {
+func (n *fakeNode) Handle(_ string, handler calls.Func) { n.handler = handler }
+
+func (n *fakeNode) Call(ctx context.Context, to wire.NodeID, _ string, encoded []byte) ([]byte, error) {
 	var q request
 	if err := codec.Unmarshal(encoded, &q, protocol); err != nil || n.intercept != nil && !n.intercept(n.nodes[to], q) {
 		return nil, io.ErrClosedPipe
 	}
-	return n.nodes[to].Serve(ctx, n.id, encoded)
+	return n.nodes[to].handler(ctx, n.id, encoded)
 }
 
 func (n *fakeNode) Sample(_ context.Context, g wire.GroupID, _ wire.Index, w io.Writer) (Sample, error) {
@@ -315,7 +319,7 @@ func TestOnlyTheLeaderIsHeard(t *testing.T) {
 			votes := []vote{{1, w.index, "text", "other"}, {2, w.index, "text", "other"}}
 			go func() {
 				for _, s := range []step{stepBegin, stepPoll, stepEnd, stepBegin, stepPoll, stepEnd} {
-					_, _ = n.Serve(t.Context(), from, codec.Marshal(&request{Step: s, Group: 1, Votes: votes}, protocol))
+					_, _ = n.handler(t.Context(), from, codec.Marshal(&request{Step: s, Group: 1, Votes: votes}, protocol))
 				}
 			}()
 			if w.run(t, 30*time.Second); len(n.out()) != want {

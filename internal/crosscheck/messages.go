@@ -3,12 +3,10 @@ package crosscheck
 import (
 	"context"
 
+	"flotilla/internal/calls"
 	"flotilla/internal/record"
 	"flotilla/raft/wire"
 )
-
-// Service is the name under which a node must offer Checker.Serve. A version that lacks it refuses the call, and so takes no part.
-const Service = "flotilla.check"
 
 const (
 	// protocol begins every request and reply. It also stands for the hash function.
@@ -18,6 +16,9 @@ const (
 )
 
 var codec = record.Codec{Limits: record.Limits{"format": maxFormat, "sum": 64, "votes": 256}}
+
+// service carries the steps of a round. A version that lacks it refuses the call, and so takes no part.
+var service = calls.NewService("flotilla.check", calls.Record[request](&codec, protocol), calls.Record[reply](&codec, protocol))
 
 // step is what a request asks of a member. The package comment describes the steps.
 type step uint8
@@ -67,12 +68,8 @@ type vote struct {
 	Sum    string `max:"sum"` // SHA-256, in hexadecimal
 }
 
-// Serve answers a request of the node from. Unless the replica here knows that node as its leader, it can only call off its own round.
-func (c *Checker) Serve(ctx context.Context, from wire.NodeID, encoded []byte) ([]byte, error) {
-	var q request
-	if err := codec.Unmarshal(encoded, &q, protocol); err != nil {
-		return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	}
+// serve answers a request of the node from. Unless the replica here knows that node as its leader, it can only call off its own round.
+func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply, error) {
 	var r reply
 	replica, here := c.cfg.Node.Replica(q.Group)
 	s := c.current.Load()
@@ -93,16 +90,13 @@ func (c *Checker) Serve(ctx context.Context, from wire.NodeID, encoded []byte) (
 	case q.Step == stepEnd:
 		s.end(q.Votes)
 	}
-	return codec.Marshal(&r, protocol), nil
+	return r, nil
 }
 
 // call asks one member. One that fails to answer in any way is unable.
-func (c *Checker) call(ctx context.Context, to wire.NodeID, q request) (r reply) {
+func (c *Checker) call(ctx context.Context, to wire.NodeID, q request) reply {
 	ctx, cancel := context.WithTimeout(ctx, c.elections(callElections))
 	defer cancel()
-	encoded, err := c.cfg.Node.Call(ctx, to, codec.Marshal(&q, protocol))
-	if err != nil || codec.Unmarshal(encoded, &r, protocol) != nil {
-		return reply{}
-	}
+	r, _ := service.Call(ctx, c.cfg.Node, to, q) // after an error it is zero
 	return r
 }

@@ -3,18 +3,14 @@ package repair
 import (
 	"testing"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/calls"
+	"flotilla/internal/calls/callstest"
 	"flotilla/raft/wire"
 )
 
 func TestGoldenServices(t *testing.T) {
-	q := lendRequest{Group: 300, Least: 1 << 40}
-	encoded := lendService.Request.Encode(q)
-	testenv.Golden(t, lendService.Name, encoded)
-	if got, err := lendService.Request.Decode(encoded); got != q || err != nil {
-		t.Errorf("%+v is read as %+v, %v", q, got, err)
-	}
-	testenv.Golden(t, copyService.Name, copyService.Request.Encode(300))
+	callstest.Golden(t, lendService, "flotilla.lend", lendRequest{Group: 300, Least: 1 << 40}, "92cd012ccf0000010000000000", calls.None{}, "")
+	callstest.Golden(t, copyService, "flotilla.copy", 300, "cd012c", calls.None{}, "")
 }
 
 func TestLendRequestIsBounded(t *testing.T) {

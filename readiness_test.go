@@ -1,87 +1,14 @@
 package flotilla
 
 import (
-	"bytes"
-	"context"
 	"errors"
-	"log/slog"
-	"os"
-	"os/exec"
-	"path/filepath"
 	"testing"
-	"time"
-
-	"github.com/quic-go/quic-go"
 
 	"flotilla/catalog"
-	"flotilla/internal/guard"
-	"flotilla/internal/testenv"
-	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
-
-// A data directory that the first start makes is durable under its name, at each new level: a power cut
-// must not take the votes of a node away together with the name of its directory.
-func TestDataDirectoryIsDurable(t *testing.T) {
-	if dir := os.Getenv("FLOTILLA_TEST_DATA_DIR"); dir != "" {
-		firstStart(t, dir)
-		return
-	}
-	strace, err := exec.LookPath("strace")
-	if err != nil {
-		t.Skip("needs strace")
-	}
-	top := t.TempDir()
-	trace := filepath.Join(t.TempDir(), "trace")
-	cmd := exec.Command(strace, "-f", "-y", "-o", trace, "-e", "trace=fsync,fdatasync", os.Args[0], "-test.run=^TestDataDirectoryIsDurable$")
-	cmd.Env = append(os.Environ(), "FLOTILLA_TEST_DATA_DIR="+filepath.Join(top, "deep", "node"))
-	if out, err := cmd.CombinedOutput(); err != nil {
-		if bytes.Contains(out, []byte("--- FAIL")) {
-			t.Fatalf("the first start failed:\n%s", out)
-		}
-		t.Skipf("strace: %v\n%s", err, out)
-	}
-	calls, err := os.ReadFile(trace)
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, dir := range []string{top, filepath.Join(top, "deep"), filepath.Join(top, "deep", "node")} {
-		if !bytes.Contains(calls, []byte("<"+dir+">")) { // no more: "<unfinished ...>" follows where another thread came between
-			t.Errorf("%s was never synced", dir)
-		}
-	}
-}
-
-// idleMachine is never given a command or a query.
-type idleMachine struct{ StateMachine }
-
-// firstStart opens a node of its own cluster and closes it without waiting for anything.
-func firstStart(t *testing.T, dir string) {
-	ca, err := pki.CreateCA("flotilla")
-	if err != nil {
-		t.Fatal(err)
-	}
-	bundle, err := ca.IssueNode("flotilla", 1, []string{"127.0.0.1"}, time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
-	credentials, err := bundle.Credentials()
-	if err != nil {
-		t.Fatal(err)
-	}
-	h, err := Open(context.Background(), Config{
-		Dir: dir, NodeID: 1, Bootstrap: true, Groups: 1, Listen: "127.0.0.1:0", TLS: pki.NewSource(credentials),
-		NewMachine: func(GroupID) StateMachine { return idleMachine{} },
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := h.Kill(); err != nil {
-		t.Fatal(err)
-	}
-}
 
 func TestMissingVotes(t *testing.T) {
 	voters := func(ids ...NodeID) wire.Membership { return wire.Membership{Voters: ids} }
@@ -124,24 +51,6 @@ func TestMissingVotes(t *testing.T) {
 	}
 }
 
-func TestEveryMethodOfTheLoggerIsGuarded(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
-		cfg := Config{Logger: slog.New(struct{ slog.Handler }{})} // each method panics
-		if err := cfg.detach(); err != nil {
-			t.Fatal(err)
-		}
-		for method, call := range map[string]func(){
-			"Enabled":   func() { cfg.Logger.Info("line") },
-			"WithAttrs": func() { cfg.Logger.With("key", 1).Info("line") },
-			"WithGroup": func() { cfg.Logger.WithGroup("group").Info("line") },
-		} {
-			if guard.Call(func() error { call(); return nil }) != nil {
-				t.Errorf("a panic in %s reached the node", method)
-			}
-		}
-	})
-}
-
 func TestVoteCountFollowsChanges(t *testing.T) {
 	view := &catalog.View{Identity: catalog.Identity{NodeID: 1}}
 	for id := range GroupID(100) {
@@ -157,31 +66,6 @@ func TestVoteCountFollowsChanges(t *testing.T) {
 		missing := count.update(view, c.changed, func(GroupID) (GroupStatus, bool) { visits++; return GroupStatus{Err: c.fault}, true }, true)
 		if visits != c.visits || len(missing) != c.missing {
 			t.Errorf("step %d: %d visits, missing %v", i, visits, missing)
-		}
-	}
-}
-
-func TestClientConnPanicIsContained(t *testing.T) {
-	var log bytes.Buffer
-	cfg := Config{Logger: slog.New(slog.NewTextHandler(&log, nil)), ClientConn: func(*quic.Conn) { panic("broken handler") }}
-	if err := cfg.detach(); err != nil {
-		t.Fatal(err)
-	}
-	if err := guard.Call(func() error { cfg.ClientConn(nil); return nil }); err != nil {
-		t.Errorf("the panic got out: %v", err)
-	}
-	if !bytes.Contains(log.Bytes(), []byte("broken handler")) {
-		t.Errorf("the log lacks the panic: %q", &log)
-	}
-}
-
-// A new group's replicas are made one after the other, so a peer that lacks its replica is no cause for a warning.
-func TestLevelOfRefusals(t *testing.T) {
-	for why, want := range map[wire.RefuseCode]slog.Level{
-		wire.RefuseUnknownGroup: slog.LevelInfo, wire.RefuseQuarantined: slog.LevelWarn, wire.RefuseRemoved: slog.LevelWarn,
-	} {
-		if got := levelOf(multiraft.GroupRefused{Reason: why}); got != want {
-			t.Errorf("%v is logged as %v, want %v", why, got, want)
 		}
 	}
 }

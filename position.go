@@ -1,0 +1,50 @@
+package flotilla
+
+import (
+	"context"
+
+	"flotilla/internal/calls"
+	"flotilla/internal/record"
+)
+
+// Position is how far one replica has come. Leader is 0 if it knows none.
+type Position struct {
+	Leader          NodeID
+	Term            Term
+	Commit, Applied Index
+}
+
+// positionReply is a Position as it travels. Unlike that type, it must never get another field.
+type positionReply struct {
+	Leader          NodeID
+	Term            Term
+	Commit, Applied Index
+}
+
+// positionService asks a node for the position of its replica of a group.
+var positionService = calls.NewService("flotilla.position", calls.GroupID, calls.Record[positionReply](new(record.Codec)))
+
+// Position returns the position of this node's replica. If none serves here, it asks a member. It wakes no sleeping group.
+func (g *Group) Position(ctx context.Context) (Position, error) {
+	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil {
+		return Position{s.Leader, s.Term, s.Commit, s.Applied}, nil
+	}
+	p, err := positionService.CallMember(ctx, g, g.id)
+	g.seen.note(0, p.Term)
+	return Position(p), err
+}
+
+// positionAt returns the position of the replica at node.
+func (g *Group) positionAt(ctx context.Context, node NodeID) (Position, error) {
+	p, err := positionService.Call(ctx, g.host, node, g.id)
+	g.seen.note(0, p.Term)
+	return Position(p), err
+}
+
+func (h *Host) servePosition(_ context.Context, _ NodeID, id GroupID) (positionReply, error) {
+	s, here := h.engine.GroupStatus(id)
+	if !here {
+		return positionReply{}, &Error{Code: CodeUnknownGroup, Group: id}
+	}
+	return positionReply{s.Leader, s.Term, s.Commit, s.Applied}, s.Err
+}

@@ -1,21 +1,20 @@
 package server
 
 import (
-	"net/http/httptest"
 	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"flotilla/server/etcd/etcdtest"
+	"google.golang.org/grpc"
 )
 
-func TestKeysInBrowser(t *testing.T) {
+// CheckKeysInBrowser is TestKeysInBrowser. start returns the URL of a new node's page, and a connection to its keyspace "default".
+func CheckKeysInBrowser(t *testing.T, start func() (string, *grpc.ClientConn)) {
 	if *chromium == "" {
 		t.Skip("needs a browser: run scripts/page.sh")
 	}
-	c := etcdtest.Start(t, etcdtest.Options{})
-	ctx, n, conn := t.Context(), c.Node(1), c.Dial(1, "default")
+	ctx := t.Context()
+	page, conn := start()
 	const markup = `<img src=x onerror="document.title='run'">`
 	for _, pair := range [][2]string{
 		{markup + "&key=%", markup}, {markup + "&key=%", "k8s\x00\xff"}, {markup + "&key=%", strings.Repeat("ä", 1<<19)}, {"z\xfe", "a\u202eb"},
@@ -23,12 +22,8 @@ func TestKeysInBrowser(t *testing.T) {
 		_, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte(pair[0]), Value: []byte(pair[1])})
 		orFatal(t, err)
 	}
-	s := New(n.Host, Config{Keyspaces: n.Keyspaces.Figures, KeyspaceHistory: n.Keyspaces.Recent, Browse: n.Server.Browse})
-	defer func() { orFatal(t, s.Close(ctx)) }()
-	web := httptest.NewServer(s.Handler())
-	defer web.Close()
 	b := openBrowser(t, *chromium)
-	b.call("Page.navigate", params{"url": web.URL})
+	b.call("Page.navigate", params{"url": page})
 	b.sees("more", "All 3 are healthy.")
 	b.eval(`$("keyspaces").querySelector("a").click()`)
 	b.sees("tenant-events", "ode 1 leads")

@@ -3,7 +3,6 @@ package server
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -17,7 +16,6 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
-	"flotilla/server/etcd/etcdtest"
 )
 
 // holder has a certificate with all rights, and a connection to one node.
@@ -101,39 +99,5 @@ func TestEveryOperationHasItsNameInTheAuditLog(t *testing.T) {
 	}
 	if row := auditedAs(protocol.KindKeyspace, 0, 200); row.quiet || row.action != "keyspace operation 200" {
 		t.Errorf("an operation without a row is logged as %+v", row)
-	}
-}
-
-func TestThePageAndShowSayThatAKeyspaceIsSuspended(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	ctx, n := t.Context(), c.Node(1)
-	c.Create("a")
-	orFatal(t, n.Host.Admin().SetKeyspaceSuspended(ctx, "a", true))
-	s := New(n.Host, Config{Keyspaces: n.Keyspaces.Figures, KeyspaceHistory: n.Keyspaces.Recent})
-	defer func() { orFatal(t, s.Close(ctx)) }()
-	stateAt := func(path string) string {
-		w, st := httptest.NewRecorder(), protocol.Status{}
-		s.Handler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
-		orFatal(t, json.Unmarshal(w.Body.Bytes(), &st))
-		return st.Keyspaces[0].State
-	}
-	until(t, func() string { // for the first election
-		if state := stateAt("/v1/status?name=a&keyspaces=1"); state != protocol.GroupOK && state != protocol.GroupSuspended {
-			return state + "?"
-		}
-		return ""
-	})
-	wantText(t, stateAt("/v1/status?name=a&keyspaces=1"), protocol.GroupSuspended)
-	wantText(t, stateAt("/v1/status?keyspace=a"), protocol.GroupSuspended)
-
-	reply, refusal := s.showKeyspace(ctx, n.Host, "a")
-	if refusal != nil {
-		t.Fatal(refusal)
-	}
-	var decoded protocol.Reply
-	orFatal(t, protocol.DecodeReply(protocol.AppendReply(nil, &reply), &decoded))
-	if k := decoded.Status.Keyspaces[0]; k.State != protocol.GroupSuspended || k.History == nil {
-		t.Errorf("show has %+v", k)
 	}
 }

@@ -50,6 +50,7 @@ var storeys = map[string]int{
 	"internal/abspath":    0,
 	"internal/guard":      0,
 	"internal/counting":   0,
+	"internal/simtcp":     0,
 	"internal/sized":      0,
 	"internal/secretfile": 0,
 	"internal/httplimit":  0,

@@ -14,16 +14,21 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/pause"
 	"flotilla/internal/testenv"
-	"flotilla/kv"
-	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/server/backup/bucket"
-	"flotilla/server/keyspaces"
 )
 
-func TestMain(m *testing.M) {
+// startNode starts a whole node. The package that assembles one imports this package, so only the external TestMain can supply it.
+var startNode NodeStarter
+
+// NodeStarter returns the shipper of a new node, and a function that kills the node.
+type NodeStarter func(context.Context, flotilla.Config) (_ *Shipper, kill func() error, _ error)
+
+// RunTests runs the tests on the nodes that start makes.
+func RunTests(m *testing.M, start NodeStarter) {
+	startNode = start
 	testenv.UseFastDir()
 	smallEncoder().EncodeAll(nil, nil) // its channel must not belong to one test's bubble
 	m.Run()
@@ -37,6 +42,7 @@ type cluster struct {
 	dir    string
 	addrs  map[flotilla.NodeID]string
 	nodes  map[flotilla.NodeID]*Shipper
+	kills  map[flotilla.NodeID]func() error
 	source Source
 	// change, if set, edits a node's configuration.
 	change func(*flotilla.Config)
@@ -48,7 +54,7 @@ func newCluster(t *testing.T, nodes int) *cluster {
 	check(t, err)
 	c := &cluster{
 		t: t, net: quictest.NewNetwork(time.Millisecond), ca: ca, dir: t.TempDir(),
-		addrs: map[flotilla.NodeID]string{}, nodes: map[flotilla.NodeID]*Shipper{},
+		addrs: map[flotilla.NodeID]string{}, nodes: map[flotilla.NodeID]*Shipper{}, kills: map[flotilla.NodeID]func() error{},
 	}
 	t.Cleanup(c.net.Close)
 	c.source = Source{Location: bucket.Location{URL: filepath.Join(c.dir, "bucket")}, TempDir: c.dir}
@@ -85,17 +91,14 @@ func (c *cluster) start(id flotilla.NodeID) {
 	cfg := flotilla.Config{
 		Dir: filepath.Join(c.dir, fmt.Sprint(id)), NodeID: id, Cluster: "test", Listen: c.addrs[id], Conn: c.net.Listen(c.t, c.addrs[id]),
 		InitialCluster: c.addrs, Groups: 1, TLS: pki.NewSource(credentials), Heartbeat: 500 * time.Millisecond, ElectionTimeout: 3 * time.Second,
-		NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
+		Logger: slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("node", id),
 	}
 	if c.change != nil {
 		c.change(&cfg)
 	}
-	node, err := keyspaces.Open(&cfg, mvcc.Options{})
+	s, kill, err := startNode(c.t.Context(), cfg)
 	check(c.t, err)
-	host, err := flotilla.Open(c.t.Context(), cfg)
-	check(c.t, err)
-	node.Start(host)
-	c.nodes[id] = Start(node, cfg.Dir, slog.New(slog.NewTextHandler(c.t.Output(), nil)).With("node", id))
+	c.nodes[id], c.kills[id] = s, kill
 }
 
 func (c *cluster) startAll() {
@@ -108,11 +111,8 @@ func (c *cluster) startAll() {
 }
 
 func (c *cluster) kill(id flotilla.NodeID) {
-	s := c.nodes[id]
 	delete(c.nodes, id)
-	s.Abandon()
-	check(c.t, s.host.Kill())
-	s.node.Abandon()
+	check(c.t, c.kills[id]())
 }
 
 func (c *cluster) killAll() {

@@ -23,6 +23,7 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -116,19 +117,20 @@ var (
 
 // door is a way to a node: a port, and the TLS of its client, or nil.
 type door struct {
-	addr string
-	tls  *tls.Config
+	cluster *etcdtest.Cluster
+	addr    string
+	tls     *tls.Config
 }
 
 // anotherPort serves a node's keyspaces on one more port.
-func anotherPort(t *testing.T, n *etcdtest.Node, cfg etcd.Config) door {
-	s := sure(etcd.Serve(sure(net.Listen("tcp", "127.0.0.1:0")), n.Keyspaces, cfg))
+func anotherPort(t *testing.T, c *etcdtest.Cluster, n *etcdtest.Node, cfg etcd.Config) door {
+	s := sure(etcd.Serve(c.Listen(), n.Keyspaces, cfg))
 	t.Cleanup(func() {
 		ended, cancel := context.WithCancel(context.Background())
 		cancel()
 		_ = s.Close(ended)
 	})
-	return door{addr: s.Addr()}
+	return door{cluster: c, addr: s.Addr()}
 }
 
 // dial connects under a host name, or by address if host is empty.
@@ -137,7 +139,7 @@ func (d door) dial(t *testing.T, host string) *grpc.ClientConn {
 	if d.tls != nil {
 		security = credentials.NewTLS(d.tls)
 	}
-	options := []grpc.DialOption{grpc.WithTransportCredentials(security), grpc.WithNoProxy()}
+	options := []grpc.DialOption{grpc.WithTransportCredentials(security), grpc.WithContextDialer(d.cluster.DialTCP)}
 	if host != "" {
 		options = append(options, grpc.WithAuthority(host))
 	}
@@ -180,7 +182,9 @@ func (v visitor) overGRPC(t *testing.T) func(etcd.Method, string) string {
 // overJSON is overGRPC for the gateway. It returns "" for a method that has no path there.
 func (v visitor) overJSON(t *testing.T) func(etcd.Method, string) string {
 	transport, scheme := &http.Transport{TLSClientConfig: v.door.tls.Clone(), ForceAttemptHTTP2: false}, "http"
-	transport.DialContext = func(context.Context, string, string) (net.Conn, error) { return net.Dial("tcp", v.door.addr) }
+	transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return v.door.cluster.DialTCP(ctx, v.door.addr)
+	}
 	t.Cleanup(transport.CloseIdleConnections)
 	if v.door.tls != nil {
 		scheme = "https"
@@ -217,11 +221,11 @@ func stateOf(t *testing.T, owner *grpc.ClientConn) string {
 // marked as open, and "off" is neither. "on" and "off" trust the same authority.
 func everyVisitor(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *etcdtest.Authority, tokens map[string]string) []visitor {
 	n := c.Node(node)
-	ours := func(rights pki.Rights) door { return door{n.Addr, c.ClientTLS(rights)} }
-	foreign := func(name string) door { return door{n.Addr, c.ForeignTLS(ca, name)} }
-	admin, tenant, anonymous := ours(pki.AllRights()), ours(tenantOf("on")), door{n.Addr, c.AnonymousTLS()}
+	ours := func(rights pki.Rights) door { return door{c, n.Addr, c.ClientTLS(rights)} }
+	foreign := func(name string) door { return door{c, n.Addr, c.ForeignTLS(ca, name)} }
+	admin, tenant, anonymous := ours(pki.AllRights()), ours(tenantOf("on")), door{c, n.Addr, c.AnonymousTLS()}
 	reader := ours(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "on", ReadOnly: true})
-	loopback, unsafe := anotherPort(t, n, etcd.Config{Plain: true}), anotherPort(t, n, etcd.Config{UnsafePlain: true})
+	loopback, unsafe := anotherPort(t, c, n, etcd.Config{Plain: true}), anotherPort(t, c, n, etcd.Config{UnsafePlain: true})
 	root, app, other := tokens["root@on"], tokens["app@on"], tokens["root@other"]
 	all := []visitor{
 		{"administrator", admin, "on", "", everything},
@@ -260,53 +264,54 @@ func everyVisitor(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *e
 }
 
 func TestNoCallerGoesBeyondItsRights(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{
-		Nodes: 2, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 1 }, Server: func(c *etcd.Config) { c.Passwords = true },
-	})
-	ca, owners, tokens := etcdtest.NewAuthority(t, "theirs"), map[string]*grpc.ClientConn{}, map[string]string{}
-	for _, name := range []string{"default", "on", "other", "open", "off"} {
-		c.Create(name)
-		owners[name] = c.Dial(1, name)
-		plantSecret(t, owners[name])
-	}
-	c.Trust("on", ca)
-	c.Trust("off", ca)
-	c.SetOpen("open", true)
-	enableAuth(t, owners["on"], "app", "victim")
-	enableAuth(t, owners["other"])
-	for _, login := range []string{"root@on", "app@on", "root@other", "anybody@off"} {
-		user, keyspace, _ := strings.Cut(login, "@")
-		tokens[login] = sure(logIn(t.Context(), owners[keyspace], user, passwordOf(user)))
-	}
-	states := func() (all string) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes: 2, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 1 }, Server: func(c *etcd.Config) { c.Passwords = true },
+		})
+		ca, owners, tokens := etcdtest.NewAuthority(t, "theirs"), map[string]*grpc.ClientConn{}, map[string]string{}
 		for _, name := range []string{"default", "on", "other", "open", "off"} {
-			all += name + ": " + stateOf(t, owners[name]) + "\n"
+			c.Create(name)
+			owners[name] = c.Dial(1, name)
+			plantSecret(t, owners[name])
 		}
-		return all
-	}
-	// gRPC goes through the node that has no replica of "on", and JSON through the one that has.
-	var tries []func(allowed bool)
-	for _, v := range everyVisitor(t, c, 3-c.Leader("on"), ca, tokens) {
-		tries = append(tries, v.tryAll(t, "gRPC", v.overGRPC(t)))
-	}
-	for _, v := range everyVisitor(t, c, c.Leader("on"), ca, tokens) {
-		tries = append(tries, v.tryAll(t, "JSON", v.overJSON(t)))
-	}
-	before := states()
-	for _, try := range tries {
-		try(false)
-	}
-	if after := states(); after != before {
-		t.Errorf("calls that were refused have changed\n%s\nto\n%s", before, after)
-	}
-	untouched := stateOf(t, owners["default"]) + stateOf(t, owners["other"])
-	for _, try := range tries {
-		try(true)
-	}
-	if stateOf(t, owners["default"])+stateOf(t, owners["other"]) != untouched {
-		t.Error("calls have changed a keyspace that they were not for")
-	}
+		c.Trust("on", ca)
+		c.Trust("off", ca)
+		c.SetOpen("open", true)
+		enableAuth(t, owners["on"], "app", "victim")
+		enableAuth(t, owners["other"])
+		for _, login := range []string{"root@on", "app@on", "root@other", "anybody@off"} {
+			user, keyspace, _ := strings.Cut(login, "@")
+			tokens[login] = sure(logIn(t.Context(), owners[keyspace], user, passwordOf(user)))
+		}
+		states := func() (all string) {
+			for _, name := range []string{"default", "on", "other", "open", "off"} {
+				all += name + ": " + stateOf(t, owners[name]) + "\n"
+			}
+			return all
+		}
+		// gRPC goes through the node that has no replica of "on", and JSON through the one that has.
+		var tries []func(allowed bool)
+		for _, v := range everyVisitor(t, c, 3-c.Leader("on"), ca, tokens) {
+			tries = append(tries, v.tryAll(t, "gRPC", v.overGRPC(t)))
+		}
+		for _, v := range everyVisitor(t, c, c.Leader("on"), ca, tokens) {
+			tries = append(tries, v.tryAll(t, "JSON", v.overJSON(t)))
+		}
+		before := states()
+		for _, try := range tries {
+			try(false)
+		}
+		if after := states(); after != before {
+			t.Errorf("calls that were refused have changed\n%s\nto\n%s", before, after)
+		}
+		untouched := stateOf(t, owners["default"]) + stateOf(t, owners["other"])
+		for _, try := range tries {
+			try(true)
+		}
+		if stateOf(t, owners["default"])+stateOf(t, owners["other"]) != untouched {
+			t.Error("calls have changed a keyspace that they were not for")
+		}
+	})
 }
 
 // tryAll returns a function that makes either all calls that v may make, or all others.

@@ -5,7 +5,6 @@ import (
 	"crypto/x509"
 	"encoding/json"
 	"fmt"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/url"
@@ -18,6 +17,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
 	"flotilla/server/etcd"
@@ -51,132 +51,135 @@ func browse(s *etcd.Server, path, body string, edits ...func(*http.Request)) (an
 }
 
 func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{TLS: true})
-	c.Create("locked")
-	for _, keyspace := range []string{"default", "locked"} {
-		wantError(t, tryPut(t.Context(), c.Dial(1, keyspace), "ann/k", "secret"), nil)
-	}
-	enableAuth(t, c.Dial(1, "locked"), "ann")
-	serve := func(cfg etcd.Config) *etcd.Server {
-		s := sure(etcd.Serve(sure(net.Listen("tcp", "127.0.0.1:0")), c.Node(1).Keyspaces, cfg))
-		t.Cleanup(func() { _ = s.Close(t.Context()) })
-		return s
-	}
-	certs, passwords, plain, unsafe := c.Node(1).Server, serve(etcd.Config{Passwords: true}), serve(etcd.Config{Plain: true}), serve(etcd.Config{UnsafePlain: true})
-	type edit = func(*http.Request)
-	showing := func(cert tls.Certificate) edit {
-		return func(r *http.Request) {
-			r.RemoteAddr, r.TLS = "192.0.2.1:1", &tls.ConnectionState{PeerCertificates: []*x509.Certificate{sure(x509.ParseCertificate(cert.Certificate[0]))}}
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		c.Create("locked")
+		for _, keyspace := range []string{"default", "locked"} {
+			wantError(t, tryPut(t.Context(), c.Dial(1, keyspace), "ann/k", "secret"), nil)
 		}
-	}
-	holding := func(rights pki.Rights) edit { return showing(c.ClientTLS(rights).Certificates[0]) }
-	header := func(name, value string) edit { return func(r *http.Request) { r.Header.Set(name, value) } }
-	local, remote := func(*http.Request) {}, func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }
-	forged := showing(sure(sure(sure(pki.CreateCA("test")).IssueClientWithRights("test", pki.AllRights(), time.Hour)).Credentials()).Certificate)
-	ann := header("Keyspace-Token", browse(passwords, "locked/login", `{"name":"ann","password":"password of ann"}`).Token)
-	for i, row := range []struct {
-		port    *etcd.Server
-		caller  edit
-		path    string
-		refusal string
-	}{
-		{certs, local, "default/keys", "needs a client certificate"},
-		{certs, ann, "locked/keys?prefix=ann/", "needs a client certificate"},
-		{certs, holding(pki.AllRights()), "locked/keys", ""},
-		{certs, holding(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}), "default/history?key=ann/k", ""},
-		{certs, holding(pki.Rights{Scope: pki.ScopeMetrics}), "default/keys", "may not"},
-		{certs, holding(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "default"}), "locked/keys", "different keyspaces"},
-		{certs, forged, "default/keys", "flotilla: "},
-		{passwords, local, "default/keys", "user name is empty"},
-		{passwords, local, "locked/history?key=ann/k", "user name is empty"},
-		{passwords, ann, "locked/keys?prefix=ann/", ""},
-		{passwords, ann, "locked/keys", "permission denied"},
-		{passwords, ann, "locked/history?key=bob/k", "permission denied"},
-		{passwords, ann, "default/keys?prefix=ann/", "invalid auth token"},
-		{passwords, remote, "locked/keys", "plain HTTP"},
-		{plain, local, "default/keys", ""},
-		{plain, local, "locked/keys", "user name is empty"},
-		{plain, remote, "default/keys", "only its own machine"},
-		{plain, holding(pki.AllRights()), "default/keys", "only its own machine"},
-		{plain, header("X-Forwarded-For", "192.0.2.1"), "default/keys", "only its own machine"},
-		{plain, func(r *http.Request) { r.Host = "rebound.example" }, "default/keys", "only its own machine"},
-		{unsafe, local, "default/keys", "user name is empty"},
-	} {
-		got := browse(row.port, row.path, "", row.caller)
-		if !strings.Contains(got.Message, row.refusal) || (len(got.Keys) == 1) != (row.refusal == "") {
-			t.Errorf("row %d: got %+v, want %q", i, got, row.refusal)
+		enableAuth(t, c.Dial(1, "locked"), "ann")
+		serve := func(cfg etcd.Config) *etcd.Server {
+			s := sure(etcd.Serve(c.Listen(), c.Node(1).Keyspaces, cfg))
+			t.Cleanup(func() { _ = s.Close(t.Context()) })
+			return s
 		}
-	}
-	if got := browse(passwords, "locked/login", `{"name":"ann","password":"wrong"}`); got.Token != "" || !strings.Contains(got.Message, "authentication failed") {
-		t.Errorf("with a wrong password: %+v", got)
-	}
+		certs, passwords, plain, unsafe := c.Node(1).Server, serve(etcd.Config{Passwords: true}), serve(etcd.Config{Plain: true}), serve(etcd.Config{UnsafePlain: true})
+		type edit = func(*http.Request)
+		showing := func(cert tls.Certificate) edit {
+			return func(r *http.Request) {
+				r.RemoteAddr, r.TLS = "192.0.2.1:1", &tls.ConnectionState{PeerCertificates: []*x509.Certificate{sure(x509.ParseCertificate(cert.Certificate[0]))}}
+			}
+		}
+		holding := func(rights pki.Rights) edit { return showing(c.ClientTLS(rights).Certificates[0]) }
+		header := func(name, value string) edit { return func(r *http.Request) { r.Header.Set(name, value) } }
+		local, remote := func(*http.Request) {}, func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }
+		forged := showing(sure(sure(sure(pki.CreateCA("test")).IssueClientWithRights("test", pki.AllRights(), time.Hour)).Credentials()).Certificate)
+		ann := header("Keyspace-Token", browse(passwords, "locked/login", `{"name":"ann","password":"password of ann"}`).Token)
+		for i, row := range []struct {
+			port    *etcd.Server
+			caller  edit
+			path    string
+			refusal string
+		}{
+			{certs, local, "default/keys", "needs a client certificate"},
+			{certs, ann, "locked/keys?prefix=ann/", "needs a client certificate"},
+			{certs, holding(pki.AllRights()), "locked/keys", ""},
+			{certs, holding(pki.Rights{Scope: pki.ScopeCluster, ReadOnly: true}), "default/history?key=ann/k", ""},
+			{certs, holding(pki.Rights{Scope: pki.ScopeMetrics}), "default/keys", "may not"},
+			{certs, holding(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "default"}), "locked/keys", "different keyspaces"},
+			{certs, forged, "default/keys", "flotilla: "},
+			{passwords, local, "default/keys", "user name is empty"},
+			{passwords, local, "locked/history?key=ann/k", "user name is empty"},
+			{passwords, ann, "locked/keys?prefix=ann/", ""},
+			{passwords, ann, "locked/keys", "permission denied"},
+			{passwords, ann, "locked/history?key=bob/k", "permission denied"},
+			{passwords, ann, "default/keys?prefix=ann/", "invalid auth token"},
+			{passwords, remote, "locked/keys", "plain HTTP"},
+			{plain, local, "default/keys", ""},
+			{plain, local, "locked/keys", "user name is empty"},
+			{plain, remote, "default/keys", "only its own machine"},
+			{plain, holding(pki.AllRights()), "default/keys", "only its own machine"},
+			{plain, header("X-Forwarded-For", "192.0.2.1"), "default/keys", "only its own machine"},
+			{plain, func(r *http.Request) { r.Host = "rebound.example" }, "default/keys", "only its own machine"},
+			{unsafe, local, "default/keys", "user name is empty"},
+		} {
+			got := browse(row.port, row.path, "", row.caller)
+			if !strings.Contains(got.Message, row.refusal) || (len(got.Keys) == 1) != (row.refusal == "") {
+				t.Errorf("row %d: got %+v, want %q", i, got, row.refusal)
+			}
+		}
+		if got := browse(passwords, "locked/login", `{"name":"ann","password":"wrong"}`); got.Token != "" || !strings.Contains(got.Message, "authentication failed") {
+			t.Errorf("with a wrong password: %+v", got)
+		}
+	})
 }
 
 func TestTheBrowserPagesThroughKeysAndVersions(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	ctx, conn, s := t.Context(), c.Dial(1, "default"), c.Node(1).Server
-	for i := range 12 { // revisions 2 to 13
-		wantError(t, tryPut(ctx, conn, "k", fmt.Sprint(i)), nil)
-	}
-	for i := range 51 {
-		wantError(t, tryPut(ctx, conn, "\xff"+string([]byte{byte(i)}), ""), nil)
-	}
-	wantError(t, tryPut(ctx, conn, "large", strings.Repeat("v", 1<<20)), nil)
-	first := browse(s, "default/keys?prefix=%ff", "")
-	rest := browse(s, "default/keys?prefix=%ff&from="+url.QueryEscape(string(first.Next)), "")
-	if len(first.Keys) != 50 || len(rest.Keys) != 1 || string(rest.Keys[0].Key) != "\xff\x32" || rest.Next != nil {
-		t.Errorf("%d keys, then %+v", len(first.Keys), rest)
-	}
-	if k := browse(s, "default/history?key=large", "").Keys[0]; len(k.Value) != 32<<10 || k.ValueBytes != 1<<20 {
-		t.Errorf("%d bytes of %d", len(k.Value), k.ValueBytes)
-	}
-	versions := func(revision int) string {
-		page, text := browse(s, fmt.Sprint("default/history?key=k&revision=", revision), ""), ""
-		for _, k := range page.Keys {
-			text += string(k.Value) + " "
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		ctx, conn, s := t.Context(), c.Dial(1, "default"), c.Node(1).Server
+		for i := range 12 { // revisions 2 to 13
+			wantError(t, tryPut(ctx, conn, "k", fmt.Sprint(i)), nil)
 		}
-		return fmt.Sprint(text, page.Older, page.Compacted)
-	}
-	wantError(t, equal(versions(0), "11 10 9 8 7 6 5 4 3 2 3 false"), nil)
-	wantError(t, equal(versions(3), "1 0 0 false"), nil)
-	sure(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: 12}))
-	wantError(t, equal(versions(0), "11 10 0 true"), nil)
+		for i := range 51 {
+			wantError(t, tryPut(ctx, conn, "\xff"+string([]byte{byte(i)}), ""), nil)
+		}
+		wantError(t, tryPut(ctx, conn, "large", strings.Repeat("v", 1<<20)), nil)
+		first := browse(s, "default/keys?prefix=%ff", "")
+		rest := browse(s, "default/keys?prefix=%ff&from="+url.QueryEscape(string(first.Next)), "")
+		if len(first.Keys) != 50 || len(rest.Keys) != 1 || string(rest.Keys[0].Key) != "\xff\x32" || rest.Next != nil {
+			t.Errorf("%d keys, then %+v", len(first.Keys), rest)
+		}
+		if k := browse(s, "default/history?key=large", "").Keys[0]; len(k.Value) != 32<<10 || k.ValueBytes != 1<<20 {
+			t.Errorf("%d bytes of %d", len(k.Value), k.ValueBytes)
+		}
+		versions := func(revision int) string {
+			page, text := browse(s, fmt.Sprint("default/history?key=k&revision=", revision), ""), ""
+			for _, k := range page.Keys {
+				text += string(k.Value) + " "
+			}
+			return fmt.Sprint(text, page.Older, page.Compacted)
+		}
+		wantError(t, equal(versions(0), "11 10 9 8 7 6 5 4 3 2 3 false"), nil)
+		wantError(t, equal(versions(3), "1 0 0 false"), nil)
+		sure(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: 12}))
+		wantError(t, equal(versions(0), "11 10 0 true"), nil)
+	})
 }
 
 func TestTheBrowserRefusesWhoHasLostAccessAndIsAudited(t *testing.T) {
-	t.Parallel()
-	ctx, dir := t.Context(), t.TempDir()
-	log := sure(audit.Open(dir, audit.Options{}))
-	c := etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log }})
-	s, admin := c.Node(1).Server, c.Node(1).Host.Admin()
-	c.Create("a")
-	leaf := c.ClientTLS(pki.AllRights()).Certificates[0].Leaf
-	holder := func(r *http.Request) { r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}} }
-	refused := func(got browsed, want string) {
-		t.Helper()
-		if !strings.Contains(got.Message, want) {
-			t.Errorf("got %+v, want %q", got, want)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, dir := t.Context(), t.TempDir()
+		log := sure(audit.Open(dir, audit.Options{}))
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log }})
+		s, admin := c.Node(1).Server, c.Node(1).Host.Admin()
+		c.Create("a")
+		leaf := c.ClientTLS(pki.AllRights()).Certificates[0].Leaf
+		holder := func(r *http.Request) { r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{leaf}} }
+		refused := func(got browsed, want string) {
+			t.Helper()
+			if !strings.Contains(got.Message, want) {
+				t.Errorf("got %+v, want %q", got, want)
+			}
 		}
-	}
-	refused(browse(s, "a/login", `{"name":"secret","password":"secret"}`), "authentication failed")
-	refused(browse(s, "a/keys", "", func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }), "plain HTTP")
-	wantError(t, admin.SetKeyspaceSuspended(ctx, "a", true), nil)
-	refused(browse(s, "a/keys", "", holder), "suspended")
-	refused(browse(s, "a/history?key=secret", "", holder), "suspended")
-	wantError(t, admin.RevokeCertificate(ctx, leaf), nil)
-	refused(browse(s, "default/keys", "", holder), "was revoked")
-	wantError(t, log.Close(), nil)
-	want := []string{
-		`"login","action":"Authenticate","keyspace":"a","port":"http"`,
-		`"refusal","action":"connect","port":"http","from":"192.0.2.1:1".*plain HTTP`,
-		`"refusal","action":"Range","keyspace":"a","port":"http".*suspended`,
-		`"refusal","action":"Range","keyspace":"a","port":"http".*suspended`,
-		`"refusal","action":"connect","port":"http".*"role":"all","serial".*was revoked`,
-	}
-	text := string(sure(os.ReadFile(filepath.Join(dir, "access.jsonl"))))
-	if !regexp.MustCompile(`^.*`+strings.Join(want, `.*\n.*`)+`.*\n$`).MatchString(text) || strings.Contains(text, "secret") {
-		t.Errorf("the audit log has:\n%s", text)
-	}
+		refused(browse(s, "a/login", `{"name":"secret","password":"secret"}`), "authentication failed")
+		refused(browse(s, "a/keys", "", func(r *http.Request) { r.RemoteAddr = "192.0.2.1:1" }), "plain HTTP")
+		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", true), nil)
+		refused(browse(s, "a/keys", "", holder), "suspended")
+		refused(browse(s, "a/history?key=secret", "", holder), "suspended")
+		wantError(t, admin.RevokeCertificate(ctx, leaf), nil)
+		refused(browse(s, "default/keys", "", holder), "was revoked")
+		wantError(t, log.Close(), nil)
+		want := []string{
+			`"login","action":"Authenticate","keyspace":"a","port":"http"`,
+			`"refusal","action":"connect","port":"http","from":"192.0.2.1:1".*plain HTTP`,
+			`"refusal","action":"Range","keyspace":"a","port":"http".*suspended`,
+			`"refusal","action":"Range","keyspace":"a","port":"http".*suspended`,
+			`"refusal","action":"connect","port":"http".*"role":"all","serial".*was revoked`,
+		}
+		text := string(sure(os.ReadFile(filepath.Join(dir, "access.jsonl"))))
+		if !regexp.MustCompile(`^.*`+strings.Join(want, `.*\n.*`)+`.*\n$`).MatchString(text) || strings.Contains(text, "secret") {
+			t.Errorf("the audit log has:\n%s", text)
+		}
+	})
 }

@@ -19,11 +19,12 @@ import (
 )
 
 // The counts are those of the process. So they include gRPC's client, and the test is not parallel.
+// This runs on real sockets, because a simulated network would add its own allocations.
 func TestAllocationsPerRequest(t *testing.T) {
 	if testenv.Race() {
 		t.Skip("the race detector makes pools drop what is put back")
 	}
-	ctx, c := t.Context(), newLeaseClient(t, etcdtest.Start(t, etcdtest.Options{}), 1)
+	ctx, c := t.Context(), newLeaseClient(t, etcdtest.Start(t, etcdtest.Options{Complete: true}), 1)
 	c.grant(1, 60)
 	put, get := &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 256)}, &pb.RangeRequest{Key: []byte("k")}
 	stream, renewal := sure(c.LeaseKeepAlive(ctx)), &pb.LeaseKeepAliveRequest{ID: 1}
@@ -47,31 +48,32 @@ func TestAllocationsPerRequest(t *testing.T) {
 }
 
 func TestKeepAlivesInTurnShareAGoroutine(t *testing.T) {
-	t.Parallel()
-	const renewals = 200
-	cluster := etcdtest.Start(t, etcdtest.Options{})
-	node := cluster.Node(1)
-	var mu sync.Mutex
-	goroutines := map[string]bool{}
-	node.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
-		name, _, _ := bytes.Cut(debug.Stack(), []byte("["))
+	testenv.Bubble(t, func(t *testing.T) {
+		const renewals = 200
+		cluster := etcdtest.Simulate(t, etcdtest.Options{})
+		node := cluster.Node(1)
+		var mu sync.Mutex
+		goroutines := map[string]bool{}
+		node.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+			name, _, _ := bytes.Cut(debug.Stack(), []byte("["))
+			mu.Lock()
+			goroutines[string(name)] = true
+			mu.Unlock()
+			return node.Keyspaces.Propose(ctx, g, command)
+		})
+		c := newLeaseClient(t, cluster, 1)
+		c.grant(1, 60)
+		stream := sure(c.LeaseKeepAlive(t.Context()))
+		for range renewals {
+			wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
+			sure(stream.Recv())
+		}
 		mu.Lock()
-		goroutines[string(name)] = true
-		mu.Unlock()
-		return node.Keyspaces.Propose(ctx, g, command)
+		defer mu.Unlock()
+		if len(goroutines) > renewals*3/4 { // now and then a request comes before the server has noted its last answer
+			t.Errorf("%d keep-alives ran in %d goroutines", renewals, len(goroutines))
+		}
 	})
-	c := newLeaseClient(t, cluster, 1)
-	c.grant(1, 60)
-	stream := sure(c.LeaseKeepAlive(t.Context()))
-	for range renewals {
-		wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
-		sure(stream.Recv())
-	}
-	mu.Lock()
-	defer mu.Unlock()
-	if len(goroutines) > renewals*3/4 { // now and then a request comes before the server has noted its last answer
-		t.Errorf("%d keep-alives ran in %d goroutines", renewals, len(goroutines))
-	}
 }
 
 // controlFrames counts the frames with which gRPC's client measures the link, and those with which it widens its windows.
@@ -87,10 +89,11 @@ func (c *controlFrames) Write(p []byte) (int, error) {
 	return c.Conn.Write(p)
 }
 
+// This runs on real sockets, because the pings depend on how TCP joins and times the writes.
 func TestSmallAnswersCauseFewPings(t *testing.T) {
 	t.Parallel()
 	const reads = 200
-	ctx, cluster, seen := t.Context(), etcdtest.Start(t, etcdtest.Options{}), &controlFrames{}
+	ctx, cluster, seen := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true}), &controlFrames{}
 	newLeaseClient(t, cluster, 1).grant(1, 60) // waits for the keyspace
 	kv := pb.NewKVClient(cluster.Dial(1, etcd.DefaultKeyspace, grpc.WithContextDialer(func(_ context.Context, addr string) (_ net.Conn, err error) {
 		seen.Conn, err = net.Dial("tcp", addr)

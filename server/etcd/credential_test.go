@@ -16,6 +16,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -32,9 +33,10 @@ func named(uri string) func(*x509.Certificate) {
 	return func(c *x509.Certificate) { c.URIs = []*url.URL{sure(url.Parse(uri))} }
 }
 
+// This runs on real sockets, because the alert of a failed handshake must reach the client before TCP closes.
 func TestTLS12NeedsSoundCiphers(t *testing.T) {
 	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{TLS: true})
+	c := etcdtest.Start(t, etcdtest.Options{Complete: true, TLS: true})
 	put := func(version, suite uint16) error {
 		conf := c.ClientTLS(tenantOf("default"))
 		conf.MinVersion, conf.MaxVersion, conf.CipherSuites = version, version, []uint16{suite}
@@ -46,146 +48,151 @@ func TestTLS12NeedsSoundCiphers(t *testing.T) {
 }
 
 func TestClientThatIsTurnedAwayLearnsWhy(t *testing.T) {
-	t.Parallel()
-	c, ca := etcdtest.Start(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "etcd-ca")
-	c.Trust("default", ca)
-	c.SetOpen("default", true) // which means nothing at a port without Passwords
-	bare := ca.Intermediate("between").Issue("app")
-	bare.Certificate = bare.Certificate[:1]
-	long := ca.Issue("app")
-	for range 8 {
-		long.Certificate = append(long.Certificate, ca.Certificate.Raw)
-	}
-	ended, dir := sure(c.CA.IssueClient("test", -time.Minute)), t.TempDir()
-	wantError(t, ended.WriteDir(dir), nil)
-	for why, conf := range map[string]*tls.Config{
-		"no client certificate was shown": c.AnonymousTLS(),
-		"CN=etcd-ca":                      c.ForeignTLS(etcdtest.NewAuthority(t, "etcd-ca"), "app"),
-		"intermediate":                    showing(c, bare),
-		"more than 7":                     showing(c, long),
-		"expired on":                      c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }),
-		"not valid before":                c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Hour) }),
-		"lacks clientAuth":                c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }),
-		"flotilla://test/client":          showing(c, sure(tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")))),
-		"another cluster":                 showing(c, sure(sure(c.CA.IssueClient("other", time.Hour)).Credentials()).Certificate),
-	} {
-		wantCode(t, tryPut(t.Context(), dialAs(c, conf, etcdtest.Domain), "k", "v"), codes.Unauthenticated, why)
-		client := &http.Client{Transport: &http.Transport{TLSClientConfig: conf}}
-		for _, route := range []string{"POST /v3/kv/range", "GET /version"} {
-			response := sure(client.Do(sure(httpRequest(c, route, "{}"))))
-			if text := string(sure(io.ReadAll(response.Body))); response.Body.Close() != nil || response.StatusCode != http.StatusUnauthorized || !strings.Contains(text, why) {
-				t.Errorf("%s: %s %s, want %q", route, response.Status, text, why)
+	testenv.Bubble(t, func(t *testing.T) {
+		c, ca := etcdtest.Simulate(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "etcd-ca")
+		c.Trust("default", ca)
+		c.SetOpen("default", true) // which means nothing at a port without Passwords
+		bare := ca.Intermediate("between").Issue("app")
+		bare.Certificate = bare.Certificate[:1]
+		long := ca.Issue("app")
+		for range 8 {
+			long.Certificate = append(long.Certificate, ca.Certificate.Raw)
+		}
+		ended, dir := sure(c.CA.IssueClient("test", -time.Minute)), t.TempDir()
+		wantError(t, ended.WriteDir(dir), nil)
+		for why, conf := range map[string]*tls.Config{
+			"no client certificate was shown": c.AnonymousTLS(),
+			"CN=etcd-ca":                      c.ForeignTLS(etcdtest.NewAuthority(t, "etcd-ca"), "app"),
+			"intermediate":                    showing(c, bare),
+			"more than 7":                     showing(c, long),
+			"expired on":                      c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }),
+			"not valid before":                c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.NotBefore = time.Now().Add(time.Hour) }),
+			"lacks clientAuth":                c.ForeignTLS(ca, "app", func(x *x509.Certificate) { x.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }),
+			"flotilla://test/client":          showing(c, sure(tls.LoadX509KeyPair(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")))),
+			"another cluster":                 showing(c, sure(sure(c.CA.IssueClient("other", time.Hour)).Credentials()).Certificate),
+		} {
+			wantCode(t, tryPut(t.Context(), dialAs(c, conf, etcdtest.Domain), "k", "v"), codes.Unauthenticated, why)
+			client := c.HTTPClient(conf)
+			for _, route := range []string{"POST /v3/kv/range", "GET /version"} {
+				response := sure(client.Do(sure(httpRequest(c, route, "{}"))))
+				if text := string(sure(io.ReadAll(response.Body))); response.Body.Close() != nil || response.StatusCode != http.StatusUnauthorized || !strings.Contains(text, why) {
+					t.Errorf("%s: %s %s, want %q", route, response.Status, text, why)
+				}
 			}
 		}
-	}
-	// Another node may know this authority already, so the client must not take this one for a working connection.
-	rotated := sure(sure(sure(pki.CreateCA("test")).IssueClient("test", time.Hour)).Credentials())
-	wantCode(t, tryPut(t.Context(), dialAs(c, showing(c, rotated.Certificate), etcdtest.Domain), "k", "v"), codes.Unavailable, "bad certificate")
+		// Another node may know this authority already, so the client must not take this one for a working connection.
+		rotated := sure(sure(sure(pki.CreateCA("test")).IssueClient("test", time.Hour)).Credentials())
+		wantCode(t, tryPut(t.Context(), dialAs(c, showing(c, rotated.Certificate), etcdtest.Domain), "k", "v"), codes.Unavailable, "bad certificate")
+	})
 }
 
 func TestTrustedCertificateReachesItsKeyspaceOnly(t *testing.T) {
-	t.Parallel()
-	ctx, c, ca := t.Context(), etcdtest.Start(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "etcd-ca")
-	for _, name := range []string{"default", "a", "b"} {
-		c.Create(name)
-		wantError(t, tryPut(ctx, c.Dial(1, name), "name", name), nil)
-	}
-	between := etcdtest.NewAuthority(t, "root").Intermediate("between")
-	c.Trust("a", ca)
-	c.Trust("a", between)
-	c.Trust("b", etcdtest.NewAuthority(t, "etcd-ca"))
-	for name, conf := range map[string]*tls.Config{
-		"only a common name":   c.ForeignTLS(ca, "app"),
-		"no common name":       c.ForeignTLS(ca, "", func(x *x509.Certificate) { x.Subject.Organization = []string{"proxy"} }),
-		"through intermediate": c.ForeignTLS(ca.Intermediate("one").Intermediate("two"), "app"),
-		"trusted intermediate": c.ForeignTLS(between, "app"),
-		"imitated role":        c.ForeignTLS(ca, "app", named("flotilla://test/client")),
-		"imitated tenant":      c.ForeignTLS(ca, "app", named("flotilla://test/client/keyspace/b")),
-		"imitated node":        c.ForeignTLS(ca, "app", named("flotilla://test/node/1")),
-	} {
-		for _, host := range []string{c.Node(1).Addr, "a.etcd.test", "b.etcd.test"} {
-			got, err := pb.NewKVClient(dialAs(c, conf, host)).Range(ctx, everyKey())
-			if (err != nil) != (host == "b.etcd.test") || err == nil && string(got.Kvs[0].Value) != "a" {
-				t.Errorf("%s at %s: %v, %v", name, host, got, err)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c, ca := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "etcd-ca")
+		for _, name := range []string{"default", "a", "b"} {
+			c.Create(name)
+			wantError(t, tryPut(ctx, c.Dial(1, name), "name", name), nil)
+		}
+		between := etcdtest.NewAuthority(t, "root").Intermediate("between")
+		c.Trust("a", ca)
+		c.Trust("a", between)
+		c.Trust("b", etcdtest.NewAuthority(t, "etcd-ca"))
+		for name, conf := range map[string]*tls.Config{
+			"only a common name":   c.ForeignTLS(ca, "app"),
+			"no common name":       c.ForeignTLS(ca, "", func(x *x509.Certificate) { x.Subject.Organization = []string{"proxy"} }),
+			"through intermediate": c.ForeignTLS(ca.Intermediate("one").Intermediate("two"), "app"),
+			"trusted intermediate": c.ForeignTLS(between, "app"),
+			"imitated role":        c.ForeignTLS(ca, "app", named("flotilla://test/client")),
+			"imitated tenant":      c.ForeignTLS(ca, "app", named("flotilla://test/client/keyspace/b")),
+			"imitated node":        c.ForeignTLS(ca, "app", named("flotilla://test/node/1")),
+		} {
+			for _, host := range []string{c.Node(1).Addr, "a.etcd.test", "b.etcd.test"} {
+				got, err := pb.NewKVClient(dialAs(c, conf, host)).Range(ctx, everyKey())
+				if (err != nil) != (host == "b.etcd.test") || err == nil && string(got.Kvs[0].Value) != "a" {
+					t.Errorf("%s at %s: %v, %v", name, host, got, err)
+				}
 			}
 		}
-	}
-	if err := c.Node(1).Host.Admin().TrustAuthorities(ctx, "a", c.CA.Certificate); !strings.Contains(fmt.Sprint(err), "own authority") {
-		t.Errorf("trust in the cluster's authority: %v", err)
-	}
+		if err := c.Node(1).Host.Admin().TrustAuthorities(ctx, "a", c.CA.Certificate); !strings.Contains(fmt.Sprint(err), "own authority") {
+			t.Errorf("trust in the cluster's authority: %v", err)
+		}
+	})
 }
 
 func TestTakingAccessAwayCutsItsConnections(t *testing.T) {
-	t.Parallel()
-	ctx, ca := t.Context(), etcdtest.NewAuthority(t, "shared")
-	c := etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-	stream := func(keyspace string, conf *tls.Config) pb.Lease_LeaseKeepAliveClient {
-		return sure(idleStream(ctx, c.Dial(1, keyspace, etcdtest.WithTLS(conf))))
-	}
-	goesOn := func(s pb.Lease_LeaseKeepAliveClient) error {
-		_ = s.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv has the error
-		return errOf(s.Recv())
-	}
-	wantCut := func(s pb.Lease_LeaseKeepAliveClient) {
-		t.Helper()
-		comesTo(t, io.EOF, func() error {
-			if goesOn(s) != nil {
-				return io.EOF
-			}
-			return nil
-		})
-	}
-	for _, name := range []string{"a", "b", "gone"} {
-		c.Create(name)
-		c.Trust(name, ca)
-		c.SetOpen(name, true)
-	}
-	trusted, open, otherOpen := stream("a", c.ForeignTLS(ca, "app")), stream("a", c.AnonymousTLS()), stream("b", c.AnonymousTLS())
-	wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "gone"), nil)
-	c.SetOpen("a", false)
-	wantCut(open)
-	wantError(t, goesOn(trusted), nil)
-	c.Distrust("a")
-	wantCut(trusted)
-	wantError(t, goesOn(otherOpen), nil)
-	c.Create("gone")
-	for _, name := range []string{"a", "gone", "default"} {
-		for _, conf := range []*tls.Config{c.AnonymousTLS(), c.ForeignTLS(ca, "app")} {
-			conn := c.Dial(1, name, etcdtest.WithTLS(conf))
-			if tryPut(ctx, conn, "k", "v") == nil && sure(pb.NewKVClient(c.Dial(1, name)).Range(ctx, everyKey())).Count > 0 {
-				t.Errorf("%s was written with %d certificates", name, len(conf.Certificates))
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, ca := t.Context(), etcdtest.NewAuthority(t, "shared")
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+		stream := func(keyspace string, conf *tls.Config) pb.Lease_LeaseKeepAliveClient {
+			return sure(idleStream(ctx, c.Dial(1, keyspace, etcdtest.WithTLS(conf))))
+		}
+		goesOn := func(s pb.Lease_LeaseKeepAliveClient) error {
+			_ = s.Send(&pb.LeaseKeepAliveRequest{ID: 1}) // Recv has the error
+			return errOf(s.Recv())
+		}
+		wantCut := func(s pb.Lease_LeaseKeepAliveClient) {
+			t.Helper()
+			comesTo(t, io.EOF, func() error {
+				if goesOn(s) != nil {
+					return io.EOF
+				}
+				return nil
+			})
+		}
+		for _, name := range []string{"a", "b", "gone"} {
+			c.Create(name)
+			c.Trust(name, ca)
+			c.SetOpen(name, true)
+		}
+		trusted, open, otherOpen := stream("a", c.ForeignTLS(ca, "app")), stream("a", c.AnonymousTLS()), stream("b", c.AnonymousTLS())
+		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "gone"), nil)
+		c.SetOpen("a", false)
+		wantCut(open)
+		wantError(t, goesOn(trusted), nil)
+		c.Distrust("a")
+		wantCut(trusted)
+		wantError(t, goesOn(otherOpen), nil)
+		c.Create("gone")
+		for _, name := range []string{"a", "gone", "default"} {
+			for _, conf := range []*tls.Config{c.AnonymousTLS(), c.ForeignTLS(ca, "app")} {
+				conn := c.Dial(1, name, etcdtest.WithTLS(conf))
+				if tryPut(ctx, conn, "k", "v") == nil && sure(pb.NewKVClient(c.Dial(1, name)).Range(ctx, everyKey())).Count > 0 {
+					t.Errorf("%s was written with %d certificates", name, len(conf.Certificates))
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestOperatorsCertificateIsShownReloadedAndChoosesKeyspaces(t *testing.T) {
-	t.Parallel()
-	ctx, ca, dir := t.Context(), etcdtest.NewAuthority(t, "public"), t.TempDir()
-	issue := func(hosts ...string) {
-		ca.WriteDir(dir, "server", ca.Intermediate("between").Issue("server", func(x *x509.Certificate) { x.DNSNames = hosts }))
-	}
-	issue("balancer.example")
-	own := sure(pki.OpenServerCertificate(filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")))
-	c := etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Certificate = own }})
-	public := c.ClientTLS(pki.AllRights())
-	public.RootCAs = x509.NewCertPool()
-	public.RootCAs.AddCert(ca.Certificate)
-	wantError(t, tryPut(ctx, dialAs(c, public, "balancer.example"), "k", "v"), nil)
-	for _, host := range []string{etcdtest.Domain, c.Node(1).Addr} { // clients that know only the cluster's authority go on
-		wantError(t, tryPut(ctx, dialAs(c, c.ClientTLS(pki.AllRights()), host), "k", "v"), nil)
-	}
-	issue("*.new.example")
-	wantError(t, own.Reload(), nil)
-	ca.WriteDir(dir, "server", ca.Issue("ended", func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }))
-	wantError(t, own.Reload(), &pki.Error{Fault: pki.FaultExpired})
-	wantCode(t, tryPut(ctx, dialAs(c, public, "typo.new.example"), "k", "v"), codes.NotFound, `"typo"`)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, ca, dir := t.Context(), etcdtest.NewAuthority(t, "public"), t.TempDir()
+		issue := func(hosts ...string) {
+			ca.WriteDir(dir, "server", ca.Intermediate("between").Issue("server", func(x *x509.Certificate) { x.DNSNames = hosts }))
+		}
+		issue("balancer.example")
+		own := sure(pki.OpenServerCertificate(filepath.Join(dir, "server.crt"), filepath.Join(dir, "server.key")))
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Certificate = own }})
+		public := c.ClientTLS(pki.AllRights())
+		public.RootCAs = x509.NewCertPool()
+		public.RootCAs.AddCert(ca.Certificate)
+		wantError(t, tryPut(ctx, dialAs(c, public, "balancer.example"), "k", "v"), nil)
+		for _, host := range []string{etcdtest.Domain, c.Node(1).Addr} { // clients that know only the cluster's authority go on
+			wantError(t, tryPut(ctx, dialAs(c, c.ClientTLS(pki.AllRights()), host), "k", "v"), nil)
+		}
+		issue("*.new.example")
+		wantError(t, own.Reload(), nil)
+		ca.WriteDir(dir, "server", ca.Issue("ended", func(x *x509.Certificate) { x.NotAfter = time.Now().Add(-time.Minute) }))
+		wantError(t, own.Reload(), &pki.Error{Fault: pki.FaultExpired})
+		wantCode(t, tryPut(ctx, dialAs(c, public, "typo.new.example"), "k", "v"), codes.NotFound, `"typo"`)
+	})
 }
 
+// This runs on real sockets, because it is about which TCP connections are closed.
 func TestStrangersKeepNoTenantOut(t *testing.T) {
 	t.Parallel()
 	const room = 4
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) {
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true, Server: func(c *etcd.Config) {
 		c.UnsafePlain, c.Limits.Connections, c.Limits.KeyspaceConnections = true, 3, 2
 	}})
 	c.Node(1).Server.RoomForStrangers(room)

@@ -11,12 +11,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
-
-// directClient uses no proxy.
-var directClient = &http.Client{Transport: &http.Transport{}}
 
 // httpRequest returns a request such as "GET /version" to node 1.
 func httpRequest(c *etcdtest.Cluster, route, body string) (*http.Request, error) {
@@ -24,9 +22,9 @@ func httpRequest(c *etcdtest.Cluster, route, body string) (*http.Request, error)
 	return http.NewRequest(verb, c.URL(1)+path, strings.NewReader(body))
 }
 
-func wantHTTP(t *testing.T, r *http.Request, code int, text string) {
+func wantHTTP(t *testing.T, c *etcdtest.Cluster, r *http.Request, code int, text string) {
 	t.Helper()
-	response := sure(directClient.Do(r))
+	response := sure(c.HTTPClient(nil).Do(r))
 	defer response.Body.Close()
 	if body := string(sure(io.ReadAll(response.Body))); response.StatusCode != code || !strings.Contains(body, text) {
 		t.Errorf("%s: got %s %.300s, want %d with %s", r.URL.Path, response.Status, body, code, text)
@@ -34,61 +32,63 @@ func wantHTTP(t *testing.T, r *http.Request, code int, text string) {
 }
 
 func TestGatewayAnswersAsEtcdDoes(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.RequestBytes = 1 << 10 }})
-	for _, x := range []struct {
-		route, body string
-		code        int
-		text        string
-	}{
-		{"GET /version", "", 200, `"etcdcluster":"3.7.0"`},
-		{"GET /health", "", 200, `{"health":"true","reason":""}`},
-		{"GET /livez", "", 200, "ok\n"},
-		{"GET /readyz?verbose", "", 200, "[+]linearizable_read ok\n[+]serializable_read ok\n[+]data_corruption ok\n[+]non_learner ok\nok\n"},
-		{"GET /readyz/non_learner?verbose", "", 200, "[+]non_learner ok\nok\n"},
-		{"GET /livez/serializable_read", "", 200, "ok\n"},
-		{"GET /readyz/nothing", "", 404, ""},
-		{"OPTIONS /", "", 200, ""},
-		{"POST /v3beta/nothing", "", 404, `"code":5`},
-		{"POST /v3/kv/put", `{"key":"aw==","value":"dg==","unknown":1}`, 200, `"member_id":"1","revision":"2","raft_term":"1"}}`},
-		{"POST /v3beta/kv/range", `{"key":"aw=="}`, 200, `[{"key":"aw==","create_revision":"2","mod_revision":"2","version":"1","value":"dg=="}]`},
-		{"POST /v3/kv/txn", `{"compare":[{"key":"aw==","target":"VALUE","value":"dg=="}]}`, 200, `"succeeded":true`},
-		{"POST /v3/cluster/member/list", "", 200, `"clientURLs":["` + c.URL(1)},
-		{"POST /v3/kv/lease/revoke", `{"ID":7}`, 404, `"code":5,"message":"etcdserver: requested lease not found"`},
-		{"POST /v3/lease/keepalive", `{"ID":7} {"ID":"8"}`, 200, `"ID":"8"}}` + "\n"},
-		{"POST /v3/lease/keepalive", `{"ID":`, 400, `{"error":{"code":3,`},
-		{"POST /v3/kv/put", "", 400, `"error":"etcdserver: key is not provided"`},
-		{"POST /v3/kv/put", `{"key":"!"}`, 400, `"code":3`},
-		{"POST /v3/kv/put", `{"key":"` + strings.Repeat("a", 1040<<10) + `"}`, 400, "request is too large"},
-		{"POST /v3/kv/txn", strings.Repeat(`{"success":[{"request_txn":`, 1000), 400, "recursion"},
-		{"GET /v3/kv/put", "", 501, `"code":12`},
-		{"POST /v3/nothing", "", 404, `"code":5`},
-		{"POST /v3/maintenance/alarm", `{"action":"ACTIVATE","alarm":"NOSPACE","memberID":1}`, 200, "NOSPACE"},
-		{"GET /health", "", 503, "ALARM NOSPACE"},
-		{"GET /health?exclude=NOSPACE", "", 200, "true"},
-		{"POST /v3/maintenance/status", "", 200, `"errors":["memberID:1 alarm:NOSPACE"]`},
-		{"GET /readyz", "", 200, "ok"},
-		{"POST /v3/maintenance/alarm", `{"action":"ACTIVATE","alarm":"CORRUPT","memberID":1}`, 200, "CORRUPT"},
-		{"GET /readyz", "", 503, "[-]data_corruption failed: alarm activated: CORRUPT"},
-		{"GET /readyz?exclude=data_corruption", "", 200, "ok"},
-	} {
-		wantHTTP(t, sure(httpRequest(c, x.route, x.body)), x.code, x.text)
-	}
-	for _, origin := range []string{"http://elsewhere.test", "http://default.rebound.test", "null"} {
-		r := sure(httpRequest(c, "POST /v3/kv/range", `{"key":"aw=="}`))
-		r.Host = "default.rebound.test"
-		r.Header.Set("Origin", origin)
-		wantHTTP(t, r, 403, "web pages")
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.RequestBytes = 1 << 10 }})
+		for _, x := range []struct {
+			route, body string
+			code        int
+			text        string
+		}{
+			{"GET /version", "", 200, `"etcdcluster":"3.7.0"`},
+			{"GET /health", "", 200, `{"health":"true","reason":""}`},
+			{"GET /livez", "", 200, "ok\n"},
+			{"GET /readyz?verbose", "", 200, "[+]linearizable_read ok\n[+]serializable_read ok\n[+]data_corruption ok\n[+]non_learner ok\nok\n"},
+			{"GET /readyz/non_learner?verbose", "", 200, "[+]non_learner ok\nok\n"},
+			{"GET /livez/serializable_read", "", 200, "ok\n"},
+			{"GET /readyz/nothing", "", 404, ""},
+			{"OPTIONS /", "", 200, ""},
+			{"POST /v3beta/nothing", "", 404, `"code":5`},
+			{"POST /v3/kv/put", `{"key":"aw==","value":"dg==","unknown":1}`, 200, `"member_id":"1","revision":"2","raft_term":"1"}}`},
+			{"POST /v3beta/kv/range", `{"key":"aw=="}`, 200, `[{"key":"aw==","create_revision":"2","mod_revision":"2","version":"1","value":"dg=="}]`},
+			{"POST /v3/kv/txn", `{"compare":[{"key":"aw==","target":"VALUE","value":"dg=="}]}`, 200, `"succeeded":true`},
+			{"POST /v3/cluster/member/list", "", 200, `"clientURLs":["` + c.URL(1)},
+			{"POST /v3/kv/lease/revoke", `{"ID":7}`, 404, `"code":5,"message":"etcdserver: requested lease not found"`},
+			{"POST /v3/lease/keepalive", `{"ID":7} {"ID":"8"}`, 200, `"ID":"8"}}` + "\n"},
+			{"POST /v3/lease/keepalive", `{"ID":`, 400, `{"error":{"code":3,`},
+			{"POST /v3/kv/put", "", 400, `"error":"etcdserver: key is not provided"`},
+			{"POST /v3/kv/put", `{"key":"!"}`, 400, `"code":3`},
+			{"POST /v3/kv/put", `{"key":"` + strings.Repeat("a", 1040<<10) + `"}`, 400, "request is too large"},
+			{"POST /v3/kv/txn", strings.Repeat(`{"success":[{"request_txn":`, 1000), 400, "recursion"},
+			{"GET /v3/kv/put", "", 501, `"code":12`},
+			{"POST /v3/nothing", "", 404, `"code":5`},
+			{"POST /v3/maintenance/alarm", `{"action":"ACTIVATE","alarm":"NOSPACE","memberID":1}`, 200, "NOSPACE"},
+			{"GET /health", "", 503, "ALARM NOSPACE"},
+			{"GET /health?exclude=NOSPACE", "", 200, "true"},
+			{"POST /v3/maintenance/status", "", 200, `"errors":["memberID:1 alarm:NOSPACE"]`},
+			{"GET /readyz", "", 200, "ok"},
+			{"POST /v3/maintenance/alarm", `{"action":"ACTIVATE","alarm":"CORRUPT","memberID":1}`, 200, "CORRUPT"},
+			{"GET /readyz", "", 503, "[-]data_corruption failed: alarm activated: CORRUPT"},
+			{"GET /readyz?exclude=data_corruption", "", 200, "ok"},
+		} {
+			wantHTTP(t, c, sure(httpRequest(c, x.route, x.body)), x.code, x.text)
+		}
+		for _, origin := range []string{"http://elsewhere.test", "http://default.rebound.test", "null"} {
+			r := sure(httpRequest(c, "POST /v3/kv/range", `{"key":"aw=="}`))
+			r.Host = "default.rebound.test"
+			r.Header.Set("Origin", origin)
+			wantHTTP(t, c, r, 403, "web pages")
+		}
+	})
 }
 
+// This runs on real sockets, because HTTP/1 and gRPC must share a real port, and TCP must tell that a client has left.
 func TestGatewayStreamsBothWaysUntilTheClientLeaves(t *testing.T) {
 	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.KeyspaceStreams = 1 }})
+	c := etcdtest.Start(t, etcdtest.Options{Complete: true, Server: func(c *etcd.Config) { c.Limits.KeyspaceStreams = 1 }})
 	conn := c.Dial(1, "default")
 	later, requests := io.Pipe()
 	body := io.MultiReader(strings.NewReader(`{"create_request":{"key":"YQ=="}}`), later)
-	response := sure(directClient.Post(c.URL(1)+"/v3/watch", "application/json", body))
+	response := sure(c.HTTPClient(nil).Post(c.URL(1)+"/v3/watch", "application/json", body))
 	lines := bufio.NewReader(response.Body)
 	expect := func(text string) {
 		t.Helper()
@@ -107,9 +107,10 @@ func TestGatewayStreamsBothWaysUntilTheClientLeaves(t *testing.T) {
 	comesTo(t, nil, func() error { return errOf(idleStream(t.Context(), conn)) })
 }
 
+// This runs on real sockets, because TCP treats a connection that is closed with unread bytes differently.
 func TestAStreamKeepsItsConnectionUnlessItsBodyIsLeftUnread(t *testing.T) {
 	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
+	c := etcdtest.Start(t, etcdtest.Options{Complete: true})
 	conn := sure(net.Dial("tcp", c.Node(1).Addr))
 	defer conn.Close()
 	answers := bufio.NewReader(conn)

@@ -10,36 +10,39 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestAUnaryCallIsAnsweredBeforeTheClientEndsItsStream(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
-	defer cancel()
-	stream := sure(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_Range_FullMethodName))
-	wantError(t, stream.SendMsg(everyKey()), nil)
-	wantError(t, stream.RecvMsg(new(pb.RangeResponse)), nil)
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
+		defer cancel()
+		stream := sure(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_Range_FullMethodName))
+		wantError(t, stream.SendMsg(everyKey()), nil)
+		wantError(t, stream.RecvMsg(new(pb.RangeResponse)), nil)
+	})
 }
 
 func TestCompressedRequestsCountByTheirWholeSize(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Memory: smallNode})
-	conn, value := c.Dial(1, "default", grpc.WithDefaultCallOptions(grpc.UseCompressor("gzip"))), strings.Repeat("v", 1<<20)
-	wantError(t, tryPut(ctx, conn, "k", value), nil)
-	if got := sure(pb.NewKVClient(conn).Range(ctx, everyKey())); string(got.Kvs[0].Value) != value {
-		t.Errorf("read %d bytes", len(got.Kvs[0].Value))
-	}
-	sure(idleStream(ctx, conn))
-	wantCode(t, tryPut(ctx, conn, "k", strings.Repeat(value, 3)), codes.ResourceExhausted, "after decompression")
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
+		conn, value := c.Dial(1, "default", grpc.WithDefaultCallOptions(grpc.UseCompressor("gzip"))), strings.Repeat("v", 1<<20)
+		wantError(t, tryPut(ctx, conn, "k", value), nil)
+		if got := sure(pb.NewKVClient(conn).Range(ctx, everyKey())); string(got.Kvs[0].Value) != value {
+			t.Errorf("read %d bytes", len(got.Kvs[0].Value))
+		}
+		sure(idleStream(ctx, conn))
+		wantCode(t, tryPut(ctx, conn, "k", strings.Repeat(value, 3)), codes.ResourceExhausted, "after decompression")
 
-	memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
-	for memory.Hold().TryTake(1<<20) == nil {
-	}
-	short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
-	defer cancel()
-	if _, err := pb.NewKVClient(conn).Range(short, &pb.RangeRequest{Key: []byte(value)}); err == nil {
-		t.Error("a request of 1 MiB was read without memory for it")
-	}
+		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
+		for memory.Hold().TryTake(1<<20) == nil {
+		}
+		short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
+		defer cancel()
+		if _, err := pb.NewKVClient(conn).Range(short, &pb.RangeRequest{Key: []byte(value)}); err == nil {
+			t.Error("a request of 1 MiB was read without memory for it")
+		}
+	})
 }

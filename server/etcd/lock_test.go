@@ -11,6 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/testenv"
 	"flotilla/mvcc/watch"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -30,7 +31,7 @@ func (c leaseClient) begin(ctx context.Context, path, format string, args ...any
 	go func() {
 		defer close(replies)
 		request, _ := http.NewRequestWithContext(ctx, http.MethodPost, c.url+"/v3/"+path, strings.NewReader(fmt.Sprintf(format, args...)))
-		response, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(request)
+		response, err := c.web.Do(request)
 		if err != nil {
 			replies <- lockReply{Message: err.Error()}
 			return
@@ -71,67 +72,70 @@ func (c leaseClient) lock(ctx context.Context, lease, revision int64) <-chan loc
 }
 
 func TestLockPassesInOrder(t *testing.T) {
-	t.Parallel()
-	c, ctx := newLeaseClient(t, etcdtest.Start(t, etcdtest.Options{}), 1), t.Context()
-	c.expect("etcdserver: requested lease not found", c.begin(ctx, "lock/lock", `{"name": "YQ==", "lease": 1}`))
-	if r := c.expect("", c.lock(ctx, 0xff, 2)); string(r.Key) != "a/ff" {
-		t.Fatalf("the lock's key is %q", r.Key)
-	}
-	impatient, leave := context.WithCancel(ctx)
-	c.lock(impatient, 5, 3)
-	lost := c.lock(ctx, 4, 4)
-	c.lock(impatient, 3, 5)
-	last := c.lock(ctx, 2, 6)
-	repeated := c.lock(ctx, 3, 7) // it keeps its place although the first request is withdrawn
-	c.lock(impatient, 5, 8)       // it is withdrawn, because both requests are given up
-	leave()
-	c.expect("", c.begin(ctx, "lease/revoke", `{"ID": 4}`))
-	if c.awaitKeys(3); len(repeated)+len(last) > 0 {
-		t.Fatal("a waiter was answered while the lock is held")
-	}
-	c.expect("", c.begin(ctx, "lock/unlock", `{"key": "YS9mZg=="}`))
-	c.expect("mutex: session is expired", lost)
-	c.expect("", repeated)
-	if c.awaitKeys(2); len(last) > 0 {
-		t.Fatal("two hold the lock")
-	}
-	c.expect("", c.begin(ctx, "kv/lease/revoke", `{"ID": 3}`))
-	c.expect("", last)
+	testenv.Bubble(t, func(t *testing.T) {
+		c, ctx := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1), t.Context()
+		c.expect("etcdserver: requested lease not found", c.begin(ctx, "lock/lock", `{"name": "YQ==", "lease": 1}`))
+		if r := c.expect("", c.lock(ctx, 0xff, 2)); string(r.Key) != "a/ff" {
+			t.Fatalf("the lock's key is %q", r.Key)
+		}
+		impatient, leave := context.WithCancel(ctx)
+		c.lock(impatient, 5, 3)
+		lost := c.lock(ctx, 4, 4)
+		c.lock(impatient, 3, 5)
+		last := c.lock(ctx, 2, 6)
+		repeated := c.lock(ctx, 3, 7) // it keeps its place although the first request is withdrawn
+		c.lock(impatient, 5, 8)       // it is withdrawn, because both requests are given up
+		leave()
+		c.expect("", c.begin(ctx, "lease/revoke", `{"ID": 4}`))
+		if c.awaitKeys(3); len(repeated)+len(last) > 0 {
+			t.Fatal("a waiter was answered while the lock is held")
+		}
+		c.expect("", c.begin(ctx, "lock/unlock", `{"key": "YS9mZg=="}`))
+		c.expect("mutex: session is expired", lost)
+		c.expect("", repeated)
+		if c.awaitKeys(2); len(last) > 0 {
+			t.Fatal("two hold the lock")
+		}
+		c.expect("", c.begin(ctx, "kv/lease/revoke", `{"ID": 3}`))
+		c.expect("", last)
+	})
 }
 
 func TestElectionIsObserved(t *testing.T) {
-	t.Parallel()
-	c, ctx := newLeaseClient(t, etcdtest.Start(t, etcdtest.Options{}), 1), t.Context()
-	observed := c.begin(ctx, "election/observe", `{"name": "YQ=="}`)
-	leads := func(want string) {
-		t.Helper()
-		asked, heard := c.expect("", c.begin(ctx, "election/leader", `{"name": "YQ=="}`)), c.expect("", observed).Result
-		if string(asked.KV.Value) != want || string(heard.KV.Value) != want {
-			t.Fatalf("the leader says %q, an observer hears %q, want %q", asked.KV.Value, heard.KV.Value, want)
+	testenv.Bubble(t, func(t *testing.T) {
+		c, ctx := newLeaseClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1), t.Context()
+		observed := c.begin(ctx, "election/observe", `{"name": "YQ=="}`)
+		leads := func(want string) {
+			t.Helper()
+			asked, heard := c.expect("", c.begin(ctx, "election/leader", `{"name": "YQ=="}`)), c.expect("", observed).Result
+			if string(asked.KV.Value) != want || string(heard.KV.Value) != want {
+				t.Fatalf("the leader says %q, an observer hears %q, want %q", asked.KV.Value, heard.KV.Value, want)
+			}
 		}
-	}
-	c.expect("election: no leader", c.begin(ctx, "election/leader", `{"name": "YQ=="}`))
-	c.expect(`"leader" field must be provided`, c.begin(ctx, "election/resign", `{}`))
-	c.grant(1, 3600)
-	first := c.expect("", c.begin(ctx, "election/campaign", `{"name": "YQ==", "lease": "1", "value": "MQ=="}`)).Leader
-	if want := `{"name":"YQ==","key":"YS8x","rev":"2","lease":"1"}`; string(first) != want {
-		t.Fatalf("leader key %s, want %s", first, want)
-	}
-	leads("1")
-	second := c.begin(ctx, "election/campaign", `{"name": "YQ==", "value": "Mw=="}`)
-	c.awaitKeys(2)
-	c.expect("", c.begin(ctx, "election/proclaim", `{"leader": %s, "value": "Mg=="}`, first))
-	leads("2")
-	c.expect("", c.begin(ctx, "election/resign", `{"leader": %s}`, first))
-	c.expect("", second)
-	leads("3")
-	c.expect("election: not leader", c.begin(ctx, "election/proclaim", `{"leader": %s}`, first))
+		c.expect("election: no leader", c.begin(ctx, "election/leader", `{"name": "YQ=="}`))
+		c.expect(`"leader" field must be provided`, c.begin(ctx, "election/resign", `{}`))
+		c.grant(1, 3600)
+		first := c.expect("", c.begin(ctx, "election/campaign", `{"name": "YQ==", "lease": "1", "value": "MQ=="}`)).Leader
+		if want := `{"name":"YQ==","key":"YS8x","rev":"2","lease":"1"}`; string(first) != want {
+			t.Fatalf("leader key %s, want %s", first, want)
+		}
+		leads("1")
+		second := c.begin(ctx, "election/campaign", `{"name": "YQ==", "value": "Mw=="}`)
+		c.awaitKeys(2)
+		c.expect("", c.begin(ctx, "election/proclaim", `{"leader": %s, "value": "Mg=="}`, first))
+		leads("2")
+		c.expect("", c.begin(ctx, "election/resign", `{"leader": %s}`, first))
+		c.expect("", second)
+		leads("3")
+		c.expect("election: not leader", c.begin(ctx, "election/proclaim", `{"leader": %s}`, first))
+	})
 }
 
 // A request that its client gave up may reach the log after the client's next try.
+// This runs on the real clock, because a simulated one stands still while a goroutine waits for the feed's mutex.
 func TestLateRequestLeavesAHeldLockAlone(t *testing.T) {
 	t.Parallel()
-	cluster := etcdtest.Start(t, etcdtest.Options{})
+	cluster := etcdtest.Start(t, etcdtest.Options{Complete: true})
 	c, ctx, node := newLeaseClient(t, cluster, 1), t.Context(), cluster.Node(1).Keyspaces
 	g := cluster.Create("default")
 	c.expect("", c.lock(ctx, 0xff, 2))

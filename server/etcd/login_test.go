@@ -21,6 +21,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/internal/upgrade"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -65,193 +66,200 @@ func valueAt(ctx context.Context, conn *grpc.ClientConn, key string) (string, er
 }
 
 func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
-	for _, name := range []string{"a", "default"} {
-		c.Create(name)
-		enableAuth(t, c.Dial(1, name))
-	}
-	byAddress := func(node flotilla.NodeID) *grpc.ClientConn {
-		return anotherPort(t, c.Node(node), etcd.Config{UnsafePlain: true}).dial(t, "")
-	}
-	first, second := byAddress(1), byAddress(2)
-	token := sure(logIn(ctx, first, "root@a", passwordOf("root")))
-	as := withToken(ctx, token)
-	wantError(t, tryPut(as, second, "k", "in a"), nil)
-	if got := sure(valueAt(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token), c.Dial(1, "a"), "k")); got != "in a" {
-		t.Errorf("keyspace a has %q", got)
-	}
-	for _, list := range []context.Context{as, ctx} { // Patroni asks before it logs in too
-		members := sure(pb.NewClusterClient(first).MemberList(list, &pb.MemberListRequest{})).Members
-		if len(members) != 2 || members[1].ClientURLs[0] != c.URL(2) {
-			t.Errorf("the members are %v", members)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		for _, name := range []string{"a", "default"} {
+			c.Create(name)
+			enableAuth(t, c.Dial(1, name))
 		}
-	}
-	wantError(t, tryPut(as, c.Dial(2, "default"), "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+		byAddress := func(node flotilla.NodeID) *grpc.ClientConn {
+			return anotherPort(t, c, c.Node(node), etcd.Config{UnsafePlain: true}).dial(t, "")
+		}
+		first, second := byAddress(1), byAddress(2)
+		token := sure(logIn(ctx, first, "root@a", passwordOf("root")))
+		as := withToken(ctx, token)
+		wantError(t, tryPut(as, second, "k", "in a"), nil)
+		if got := sure(valueAt(metadata.AppendToOutgoingContext(ctx, "authorization", "Bearer "+token), c.Dial(1, "a"), "k")); got != "in a" {
+			t.Errorf("keyspace a has %q", got)
+		}
+		for _, list := range []context.Context{as, ctx} { // Patroni asks before it logs in too
+			members := sure(pb.NewClusterClient(first).MemberList(list, &pb.MemberListRequest{})).Members
+			if len(members) != 2 || members[1].ClientURLs[0] != c.URL(2) {
+				t.Errorf("the members are %v", members)
+			}
+		}
+		wantError(t, tryPut(as, c.Dial(2, "default"), "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
 
-	wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "a"), nil)
-	wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-	sure(c.Node(1).Host.Admin().CreateKeyspace(ctx, "a"))
-	wantError(t, tryPut(as, c.Dial(1, "a"), "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-	enableAuth(t, c.Dial(1, "a")) // the same user, password and Auth revision as before
-	wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-	comesTo(t, rpctypes.ErrGRPCInvalidAuthToken, func() error { return tryPut(as, second, "k", "v") })
+		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "a"), nil)
+		wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+		sure(c.Node(1).Host.Admin().CreateKeyspace(ctx, "a"))
+		wantError(t, tryPut(as, c.Dial(1, "a"), "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+		enableAuth(t, c.Dial(1, "a")) // the same user, password and Auth revision as before
+		wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+		comesTo(t, rpctypes.ErrGRPCInvalidAuthToken, func() error { return tryPut(as, second, "k", "v") })
+	})
 }
 
 func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-	owner, stranger := c.Dial(1, "default"), door{c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "")
-	auth := pb.NewAuthClient(owner)
-	early := withToken(ctx, sure(logIn(ctx, owner, "app", "anything")))
-	wantError(t, tryPut(early, owner, "k", "v"), nil)
-	enableAuth(t, owner, "app")
-	wantError(t, tryPut(early, owner, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+		owner, stranger := c.Dial(1, "default"), door{c, c.Node(1).Addr, c.AnonymousTLS()}.dial(t, "")
+		auth := pb.NewAuthClient(owner)
+		early := withToken(ctx, sure(logIn(ctx, owner, "app", "anything")))
+		wantError(t, tryPut(early, owner, "k", "v"), nil)
+		enableAuth(t, owner, "app")
+		wantError(t, tryPut(early, owner, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
 
-	old := withToken(ctx, sure(logIn(ctx, stranger, "app", passwordOf("app"))))
-	sure(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "app", Password: "new"}))
-	wantError(t, tryPut(old, stranger, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-	wantError(t, errOf(logIn(ctx, stranger, "app", passwordOf("app"))), rpctypes.ErrGRPCAuthFailed)
-	app := withToken(ctx, sure(logIn(ctx, stranger, "app", "new")))
-	wantError(t, tryPut(app, stranger, "app/k", "v"), nil)
-	c.Node(1).Server.AgeTokens()
-	for token, want := range map[context.Context]bool{old: false, app: true} {
-		// The keyspace does not check this call, but names itself only to those who are let in.
-		if got := sure(pb.NewClusterClient(stranger).MemberList(token, &pb.MemberListRequest{})).Header.ClusterId != 0; got != want {
-			t.Errorf("after a recheck, let in is %v", got)
+		old := withToken(ctx, sure(logIn(ctx, stranger, "app", passwordOf("app"))))
+		sure(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "app", Password: "new"}))
+		wantError(t, tryPut(old, stranger, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+		wantError(t, errOf(logIn(ctx, stranger, "app", passwordOf("app"))), rpctypes.ErrGRPCAuthFailed)
+		app := withToken(ctx, sure(logIn(ctx, stranger, "app", "new")))
+		wantError(t, tryPut(app, stranger, "app/k", "v"), nil)
+		c.Node(1).Server.AgeTokens()
+		for token, want := range map[context.Context]bool{old: false, app: true} {
+			// The keyspace does not check this call, but names itself only to those who are let in.
+			if got := sure(pb.NewClusterClient(stranger).MemberList(token, &pb.MemberListRequest{})).Header.ClusterId != 0; got != want {
+				t.Errorf("after a recheck, let in is %v", got)
+			}
 		}
-	}
 
-	sure(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
-	wantError(t, tryPut(app, stranger, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-	wantError(t, errOf(logIn(ctx, stranger, "app", "new")), rpctypes.ErrGRPCAuthFailed)
-	wantError(t, errOf(logIn(ctx, owner, "app", "new")), rpctypes.ErrGRPCAuthNotEnabled)
-	wantError(t, tryPut(withToken(ctx, "a token of the old etcd"), owner, "k", "v"), nil)
+		sure(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
+		wantError(t, tryPut(app, stranger, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+		wantError(t, errOf(logIn(ctx, stranger, "app", "new")), rpctypes.ErrGRPCAuthFailed)
+		wantError(t, errOf(logIn(ctx, owner, "app", "new")), rpctypes.ErrGRPCAuthNotEnabled)
+		wantError(t, tryPut(withToken(ctx, "a token of the old etcd"), owner, "k", "v"), nil)
+	})
 }
 
 func TestAReplicaThatIsOlderThanAuthServesNoStranger(t *testing.T) {
-	t.Parallel()
-	var link severable
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
-		if cfg.NodeID == 3 {
-			link.PacketConn, cfg.Conn = cfg.Conn, &link
+	testenv.Bubble(t, func(t *testing.T) {
+		var link severable
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) {
+			if cfg.NodeID == 3 {
+				link.PacketConn, cfg.Conn = cfg.Conn, &link
+			}
+		}})
+		read := func(ctx context.Context, conn *grpc.ClientConn) error {
+			return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
 		}
-	}})
-	read := func(ctx context.Context, conn *grpc.ClientConn) error {
-		return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
-	}
-	owner := c.Dial(1, "default")
-	wantError(t, upgrade.RequireUpgraded(ctx, c.Node(1).Host), nil)
-	comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(3, "default"), "k", "v") })
-	comesTo(t, nil, func() error { return read(ctx, c.Dial(3, "default")) })
-	link.severed.Store(true)
-	enableAuth(t, owner, "app")
-	app, cancel := context.WithTimeout(withToken(ctx, sure(logIn(ctx, owner, "app", passwordOf("app")))), 500*time.Millisecond)
-	defer cancel()
-	err := read(app, anotherPort(t, c.Node(3), etcd.Config{UnsafePlain: true}).dial(t, ""))
-	if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded {
-		t.Errorf("got %v, want the client to try another node with the same token", err)
-	}
+		owner := c.Dial(1, "default")
+		wantError(t, upgrade.RequireUpgraded(ctx, c.Node(1).Host), nil)
+		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(3, "default"), "k", "v") })
+		comesTo(t, nil, func() error { return read(ctx, c.Dial(3, "default")) })
+		link.severed.Store(true)
+		enableAuth(t, owner, "app")
+		app, cancel := context.WithTimeout(withToken(ctx, sure(logIn(ctx, owner, "app", passwordOf("app")))), 500*time.Millisecond)
+		defer cancel()
+		err := read(app, anotherPort(t, c, c.Node(3), etcd.Config{UnsafePlain: true}).dial(t, ""))
+		if code := status.Code(err); code != codes.Unavailable && code != codes.DeadlineExceeded {
+			t.Errorf("got %v, want the client to try another node with the same token", err)
+		}
+	})
 }
 
 func TestALoginChoosesItsKeyspace(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-	ca, addr := etcdtest.NewAuthority(t, "theirs"), c.Node(1).Addr
-	for _, name := range []string{"default", "a", "b", "c"} {
-		c.Create(name)
-		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(1, name), "u@b/name", name) })
-		wantError(t, tryPut(ctx, c.Dial(1, name), "u/name", name), nil)
-	}
-	c.Trust("a", ca)
-	c.Trust("b", ca)
-	enableAuth(t, c.Dial(1, "a"), "u", "u@b")
-	sure(pb.NewAuthClient(c.Dial(1, "a")).UserAdd(ctx, &pb.AuthUserAddRequest{Name: "bare", Options: &authpb.UserAddOptions{NoPassword: true}}))
-	stranger, foreign, inC := door{addr, c.AnonymousTLS()}, door{addr, c.ForeignTLS(ca, "u")}, door{addr, c.ClientTLS(tenantOf("c"))}
-	const failed = "authentication failed, invalid user ID or password"
-	for _, x := range []struct {
-		door                    door
-		host, login, user, want string
-	}{
-		{stranger, "", "u@a", "u", "a"},
-		{stranger, "a.etcd.test", "u", "u", "a"},
-		{stranger, "a.etcd.test", "u@a", "u", "a"},
-		{stranger, "a.etcd.test", "u@b", "u@b", "a"},
-		{stranger, "service.etcd.test", "u@a", "u", "a"},
-		{stranger, "service.etcd.test", "u", "u", failed},
-		{foreign, "service.etcd.test", "u@b", "u", "b"},
-		{stranger, "", "u@b@a", "u@b", "a"},
-		{stranger, "", "u@b", "u", failed},
-		{stranger, "", "u@missing", "u", failed},
-		{stranger, "", "missing@a", "u", failed},
-		{stranger, "", "bare@a", "u", failed},
-		{foreign, "", "u@a", "u", "a"},
-		{foreign, "", "u@b", "u", "b"},
-		{foreign, "b.etcd.test", "u", "u", "b"},
-		{foreign, "typo.etcd.test", "u", "u", "does not trust"},
-		{foreign, "", "u", "u", "several keyspaces trust"},
-		{foreign, "c.etcd.test", "u", "u", "does not trust"},
-		{inC, "", "u@c", "u", "c"},
-		{inC, "", "u@example.com", "u", "c"},
-		{inC, "", "u@b", "u", "different keyspaces"},
-	} {
-		conn := x.door.dial(t, x.host)
-		got, err := logIn(ctx, conn, x.login, passwordOf(x.user))
-		if err == nil {
-			got, err = valueAt(withToken(ctx, got), conn, x.user+"/name")
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+		ca, addr := etcdtest.NewAuthority(t, "theirs"), c.Node(1).Addr
+		for _, name := range []string{"default", "a", "b", "c"} {
+			c.Create(name)
+			comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(1, name), "u@b/name", name) })
+			wantError(t, tryPut(ctx, c.Dial(1, name), "u/name", name), nil)
 		}
-		if got != x.want && (err == nil || len(x.want) == 1 || !strings.Contains(err.Error(), x.want)) {
-			t.Errorf("%s at %q: got %q, %v; want %s", x.login, x.host, got, err, x.want)
+		c.Trust("a", ca)
+		c.Trust("b", ca)
+		enableAuth(t, c.Dial(1, "a"), "u", "u@b")
+		sure(pb.NewAuthClient(c.Dial(1, "a")).UserAdd(ctx, &pb.AuthUserAddRequest{Name: "bare", Options: &authpb.UserAddOptions{NoPassword: true}}))
+		stranger, foreign, inC := door{c, addr, c.AnonymousTLS()}, door{c, addr, c.ForeignTLS(ca, "u")}, door{c, addr, c.ClientTLS(tenantOf("c"))}
+		const failed = "authentication failed, invalid user ID or password"
+		for _, x := range []struct {
+			door                    door
+			host, login, user, want string
+		}{
+			{stranger, "", "u@a", "u", "a"},
+			{stranger, "a.etcd.test", "u", "u", "a"},
+			{stranger, "a.etcd.test", "u@a", "u", "a"},
+			{stranger, "a.etcd.test", "u@b", "u@b", "a"},
+			{stranger, "service.etcd.test", "u@a", "u", "a"},
+			{stranger, "service.etcd.test", "u", "u", failed},
+			{foreign, "service.etcd.test", "u@b", "u", "b"},
+			{stranger, "", "u@b@a", "u@b", "a"},
+			{stranger, "", "u@b", "u", failed},
+			{stranger, "", "u@missing", "u", failed},
+			{stranger, "", "missing@a", "u", failed},
+			{stranger, "", "bare@a", "u", failed},
+			{foreign, "", "u@a", "u", "a"},
+			{foreign, "", "u@b", "u", "b"},
+			{foreign, "b.etcd.test", "u", "u", "b"},
+			{foreign, "typo.etcd.test", "u", "u", "does not trust"},
+			{foreign, "", "u", "u", "several keyspaces trust"},
+			{foreign, "c.etcd.test", "u", "u", "does not trust"},
+			{inC, "", "u@c", "u", "c"},
+			{inC, "", "u@example.com", "u", "c"},
+			{inC, "", "u@b", "u", "different keyspaces"},
+		} {
+			conn := x.door.dial(t, x.host)
+			got, err := logIn(ctx, conn, x.login, passwordOf(x.user))
+			if err == nil {
+				got, err = valueAt(withToken(ctx, got), conn, x.user+"/name")
+			}
+			if got != x.want && (err == nil || len(x.want) == 1 || !strings.Contains(err.Error(), x.want)) {
+				t.Errorf("%s at %q: got %q, %v; want %s", x.login, x.host, got, err, x.want)
+			}
 		}
-	}
+	})
 }
 
 func TestKeyspaceIsFoundInAnAuthorityThatIsAURLOrAList(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	for _, name := range []string{"default", "a"} {
-		c.Create(name)
-		comesTo(t, nil, func() error { return tryPut(t.Context(), c.Dial(1, name), "name", name) })
-	}
-	for authority, want := range map[string]string{
-		"http://127.0.0.1:1": "default", "127.0.0.1:1,127.0.0.1:2": "default", "127.0.0.1:1%2C127.0.0.1:2": "default", "[::1]:1": "default",
-		"#initially=[127.0.0.1:1;127.0.0.1:2]": "default", "/run/etcd.sock": "default",
-		"http://a.localhost:1": "a", "#initially=[http://a.localhost:1;http://a.localhost:2]": "a",
-	} {
-		if got, err := valueAt(t.Context(), c.Dial(1, "", grpc.WithAuthority(authority)), "name"); got != want {
-			t.Errorf("%s reaches %q, %v", authority, got, err)
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		for _, name := range []string{"default", "a"} {
+			c.Create(name)
+			comesTo(t, nil, func() error { return tryPut(t.Context(), c.Dial(1, name), "name", name) })
 		}
-	}
+		for authority, want := range map[string]string{
+			"http://127.0.0.1:1": "default", "127.0.0.1:1,127.0.0.1:2": "default", "127.0.0.1:1%2C127.0.0.1:2": "default", "[::1]:1": "default",
+			"#initially=[127.0.0.1:1;127.0.0.1:2]": "default", "/run/etcd.sock": "default",
+			"http://a.localhost:1": "a", "#initially=[http://a.localhost:1;http://a.localhost:2]": "a",
+		} {
+			if got, err := valueAt(t.Context(), c.Dial(1, "", grpc.WithAuthority(authority)), "name"); got != want {
+				t.Errorf("%s reaches %q, %v", authority, got, err)
+			}
+		}
+	})
 }
 
 func TestPasswordsAreNeitherProposedNorQuoted(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
-	c.Node(1).Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
-		if strings.Contains(string(command), "password of") {
-			t.Errorf("proposed %q", command)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
+		c.Node(1).Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+			if strings.Contains(string(command), "password of") {
+				t.Errorf("proposed %q", command)
+			}
+			return c.Node(1).Keyspaces.Propose(ctx, g, command)
+		})
+		conn := c.Dial(1, "default")
+		auth := pb.NewAuthClient(conn)
+		sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "a", Password: passwordOf("a")}))
+		sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "b", Password: passwordOf("b"), Options: &authpb.UserAddOptions{NoPassword: true}}))
+		sure(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "a", Password: passwordOf("a"), HashedPassword: "aGFzaA=="}))
+		wantCode(t, setHash(ctx, conn, "a", []byte("$2a$31$"+strings.Repeat(".", 53))), codes.InvalidArgument, "cost above")
+		for _, path := range []string{"authenticate", "user/add", "user/changepw"} {
+			wantHTTP(t, c, sure(httpRequest(c, "POST /v3/auth/"+path, `{"name":"a","password":1234}`)), 400, `"message":"flotilla: the body is not the JSON of this request"`)
 		}
-		return c.Node(1).Keyspaces.Propose(ctx, g, command)
 	})
-	conn := c.Dial(1, "default")
-	auth := pb.NewAuthClient(conn)
-	sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "a", Password: passwordOf("a")}))
-	sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "b", Password: passwordOf("b"), Options: &authpb.UserAddOptions{NoPassword: true}}))
-	sure(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "a", Password: passwordOf("a"), HashedPassword: "aGFzaA=="}))
-	wantCode(t, setHash(ctx, conn, "a", []byte("$2a$31$"+strings.Repeat(".", 53))), codes.InvalidArgument, "cost above")
-	for _, path := range []string{"authenticate", "user/add", "user/changepw"} {
-		wantHTTP(t, sure(httpRequest(c, "POST /v3/auth/"+path, `{"name":"a","password":1234}`)), 400, `"message":"flotilla: the body is not the JSON of this request"`)
-	}
 }
 
 // The flood is measured by the number of its passwords that are checked meanwhile, which does not depend on the machine's speed.
+// This runs on the real clock, because a computation takes no simulated time.
 func TestAFloodOfWrongPasswordsDelaysNoOtherTenant(t *testing.T) {
 	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true})
 	c.Create("victim")
 	enableAuth(t, c.Dial(1, "victim"))
 	enableAuth(t, c.Dial(1, "default"))
-	port := anotherPort(t, c.Node(1), etcd.Config{UnsafePlain: true})
+	port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})
 	flood, stop := context.WithCancel(ctx)
 	var flooders sync.WaitGroup
 	defer flooders.Wait()

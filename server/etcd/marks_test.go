@@ -10,28 +10,30 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
 
 // With a mark, a user could have the replicas take another user's lock for given up.
 func TestAClientCannotMarkAClaim(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
-	c.Node(1).Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
-		if mark, found := mvccwire.ReadClaimMark(command); found {
-			t.Errorf("proposed the client's mark for %q", mark.Key)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
+		c.Node(1).Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+			if mark, found := mvccwire.ReadClaimMark(command); found {
+				t.Errorf("proposed the client's mark for %q", mark.Key)
+			}
+			return c.Node(1).Keyspaces.Propose(ctx, g, command)
+		})
+		conn := c.Dial(1, "default")
+		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "old") })
+		mark := mvccwire.ClaimMark{Request: 7, Key: []byte("another's lock")}
+		put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k"), Value: []byte("new")}}}
+		var request emptypb.Empty
+		request.ProtoReflect().SetUnknown(append(mark.Append(mark.Append(nil)), sure(proto.Marshal(&pb.TxnRequest{Success: []*pb.RequestOp{put}}))...))
+		wantError(t, conn.Invoke(ctx, pb.KV_Txn_FullMethodName, &request, &pb.TxnResponse{}, grpc.WaitForReady(true)), nil)
+		if got := sure(valueAt(ctx, conn, "k")); got != "new" {
+			t.Errorf("the key is %q", got)
 		}
-		return c.Node(1).Keyspaces.Propose(ctx, g, command)
 	})
-	conn := c.Dial(1, "default")
-	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "old") })
-	mark := mvccwire.ClaimMark{Request: 7, Key: []byte("another's lock")}
-	put := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k"), Value: []byte("new")}}}
-	var request emptypb.Empty
-	request.ProtoReflect().SetUnknown(append(mark.Append(mark.Append(nil)), sure(proto.Marshal(&pb.TxnRequest{Success: []*pb.RequestOp{put}}))...))
-	wantError(t, conn.Invoke(ctx, pb.KV_Txn_FullMethodName, &request, &pb.TxnResponse{}, grpc.WaitForReady(true)), nil)
-	if got := sure(valueAt(ctx, conn, "k")); got != "new" {
-		t.Errorf("the key is %q", got)
-	}
 }

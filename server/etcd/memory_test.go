@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -32,86 +33,90 @@ func wantOverBudget(t *testing.T, err error) {
 }
 
 func TestAnswersStayWithinTheBudgetAtEveryNode(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 2, Memory: smallNode, Host: func(c *flotilla.Config) { c.Replication = 1 }})
-	id := c.Create("default")
-	fillMiB(t, c.Dial(1, "default"), 2)
-	for node := flotilla.NodeID(1); node <= 2; node++ { // one has the replica
-		conn := c.Dial(node, "default", grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
-		wantOverBudget(t, errOf(pb.NewKVClient(conn).Txn(ctx, lists(16))))
-		if got := sure(pb.NewKVClient(conn).Txn(ctx, lists(3))); len(got.Responses[2].GetResponseRange().Kvs[1].Value) != 1<<20 {
-			t.Fatalf("node %d: a value is cut", node)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Memory: smallNode, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		id := c.Create("default")
+		fillMiB(t, c.Dial(1, "default"), 2)
+		for node := flotilla.NodeID(1); node <= 2; node++ { // one has the replica
+			conn := c.Dial(node, "default", grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))
+			wantOverBudget(t, errOf(pb.NewKVClient(conn).Txn(ctx, lists(16))))
+			if got := sure(pb.NewKVClient(conn).Txn(ctx, lists(3))); len(got.Responses[2].GetResponseRange().Kvs[1].Value) != 1<<20 {
+				t.Fatalf("node %d: a value is cut", node)
+			}
 		}
-	}
-	for node := flotilla.NodeID(1); node <= 2; node++ {
-		comesTo(t, nil, func() error { return equal(c.Node(node).Keyspaces.Tenant(id).Memory.Used(), 0) })
-	}
+		for node := flotilla.NodeID(1); node <= 2; node++ {
+			comesTo(t, nil, func() error { return equal(c.Node(node).Keyspaces.Tenant(id).Memory.Used(), 0) })
+		}
+	})
 }
 
 func TestAListWaitsForMemoryWhilePutsGoOn(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Memory: smallNode})
-	conn, memory := c.Dial(1, "default"), c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
-	fillMiB(t, conn, 2)
-	others := memory.Hold()
-	comesTo(t, nil, func() error { return others.TryTake(memory.Most() - 1<<20) })
-	listed := make(chan error, 1)
-	go func() { listed <- errOf(pb.NewKVClient(conn).Range(ctx, everyKey())) }()
-	for range 20 {
-		wantError(t, tryPut(ctx, conn, "k", "v"), nil)
-	}
-	select {
-	case err := <-listed:
-		wantOverBudget(t, err) // only on a machine so slow that the list has given up
-	default:
-		others.Close()
-		wantError(t, <-listed, nil)
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
+		conn, memory := c.Dial(1, "default"), c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
+		fillMiB(t, conn, 2)
+		others := memory.Hold()
+		comesTo(t, nil, func() error { return others.TryTake(memory.Most() - 1<<20) })
+		listed := make(chan error, 1)
+		go func() { listed <- errOf(pb.NewKVClient(conn).Range(ctx, everyKey())) }()
+		for range 20 {
+			wantError(t, tryPut(ctx, conn, "k", "v"), nil)
+		}
+		select {
+		case err := <-listed:
+			wantOverBudget(t, err) // only on a machine so slow that the list has given up
+		default:
+			others.Close()
+			wantError(t, <-listed, nil)
+		}
+	})
 }
 
 func TestWatchesCountInTheBudget(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Memory: smallNode})
-	memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	stream := sure(pb.NewWatchClient(c.Dial(1, "default")).Watch(ctx))
-	create := &pb.WatchCreateRequest{Key: make([]byte, 1<<20)}
-	for n := 0; ; n++ {
-		wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}), nil)
-		if r, err := stream.Recv(); n > 21 {
-			t.Fatalf("%d watches of 1 MiB were created", n)
-		} else if err != nil {
-			wantOverBudget(t, err)
-			break
-		} else if strings.Contains(r.CancelReason, "--memory") {
-			break
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
+		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		stream := sure(pb.NewWatchClient(c.Dial(1, "default")).Watch(ctx))
+		create := &pb.WatchCreateRequest{Key: make([]byte, 1<<20)}
+		for n := 0; ; n++ {
+			wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}), nil)
+			if r, err := stream.Recv(); n > 21 {
+				t.Fatalf("%d watches of 1 MiB were created", n)
+			} else if err != nil {
+				wantOverBudget(t, err)
+				break
+			} else if strings.Contains(r.CancelReason, "--memory") {
+				break
+			}
 		}
-	}
-	cancel()
-	comesTo(t, nil, func() error { return equal(memory.Used(), 0) })
+		cancel()
+		comesTo(t, nil, func() error { return equal(memory.Used(), 0) })
+	})
 }
 
 func TestARequestIsCountedBeforeItIsRead(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	conn := sure(grpc.NewClient("passthrough:///"+c.Node(1).Addr, stallingAfter(ctx, 48<<10)...))
-	defer conn.Close()
-	go func() { _ = tryPut(ctx, conn, "k", strings.Repeat("v", 1<<20)) }()
-	comesTo(t, nil, func() error { return equal(memory.Used() >= 1<<20, true) })
-	cancel()
-	comesTo(t, nil, func() error { return equal(memory.Used(), 0) })
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		conn := sure(grpc.NewClient("passthrough:///"+c.Node(1).Addr, stallingAfter(ctx, c, 48<<10)...))
+		defer conn.Close()
+		go func() { _ = tryPut(ctx, conn, "k", strings.Repeat("v", 1<<20)) }()
+		comesTo(t, nil, func() error { return equal(memory.Used() >= 1<<20, true) })
+		cancel()
+		comesTo(t, nil, func() error { return equal(memory.Used(), 0) })
+	})
 }
 
 // stallingAfter makes a connection that sends only its first bytes, and is closed when ctx ends.
-func stallingAfter(ctx context.Context, bytes int) []grpc.DialOption {
+func stallingAfter(ctx context.Context, c *etcdtest.Cluster, bytes int) []grpc.DialOption {
 	return []grpc.DialOption{
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(_ context.Context, addr string) (net.Conn, error) {
-			conn, err := net.Dial("tcp", addr)
+			conn, err := c.DialTCP(ctx, addr)
 			return &stallingConn{conn, ctx, bytes}, err
 		}),
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -22,7 +23,7 @@ func scrape(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, keyspace st
 	t.Helper()
 	r := sure(http.NewRequestWithContext(t.Context(), http.MethodGet, c.URL(node)+"/metrics", nil))
 	r.Host = keyspace + ".example"
-	response := sure(directClient.Do(r))
+	response := sure(c.HTTPClient(nil).Do(r))
 	defer response.Body.Close()
 	if kind := response.Header.Get("Content-Type"); response.StatusCode != http.StatusOK || !strings.HasPrefix(kind, "text/plain") {
 		t.Fatalf("/metrics says %s, as %s", response.Status, kind)
@@ -51,84 +52,90 @@ func comesToMetrics(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, key
 }
 
 func TestMetricsAreThoseOfOneKeyspace(t *testing.T) {
-	c := etcdtest.Start(t, etcdtest.Options{})
-	c.Create("quiet")
-	c.Create("busy")
-	conn := c.Dial(1, "busy")
-	for _, key := range []string{"a", "b", "c"} {
-		wantError(t, tryPut(t.Context(), conn, key, "value"), nil)
-	}
-	wantError(t, tryPut(t.Context(), conn, "", "value"), rpctypes.ErrGRPCEmptyKey)
-	watch := sure(pb.NewWatchClient(conn).Watch(t.Context()))
-	wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}}), nil)
-	status := sure(pb.NewMaintenanceClient(conn).Status(t.Context(), &pb.StatusRequest{}))
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		c.Create("quiet")
+		c.Create("busy")
+		conn := c.Dial(1, "busy")
+		for _, key := range []string{"a", "b", "c"} {
+			wantError(t, tryPut(t.Context(), conn, key, "value"), nil)
+		}
+		wantError(t, tryPut(t.Context(), conn, "", "value"), rpctypes.ErrGRPCEmptyKey)
+		watch := sure(pb.NewWatchClient(conn).Watch(t.Context()))
+		wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("a")}}}), nil)
+		status := sure(pb.NewMaintenanceClient(conn).Status(t.Context(), &pb.StatusRequest{}))
 
-	const (
-		put     = `grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"}`
-		streams = `grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}`
-	)
-	comesToMetrics(t, c, 1, "busy", map[string]float64{
-		"etcd_server_has_leader": 1, "etcd_server_is_leader": 1, "etcd_debugging_mvcc_keys_total": 3, "etcd_debugging_mvcc_watcher_total": 1,
-		"etcd_mvcc_db_total_size_in_bytes": float64(status.DbSize), "etcd_server_quota_backend_bytes": float64(status.DbSizeQuota),
-		"etcd_server_proposals_pending": 0, "etcd_server_proposals_failed_total": 0, streams: 1,
-		"etcd_network_client_grpc_received_bytes_total":                3*10 + 7 + 5,
-		"grpc_server_started_total{" + put:                             4,
-		"grpc_server_handling_seconds_count{" + put:                    4,
-		`grpc_server_handled_total{grpc_code="OK",` + put:              3,
-		`grpc_server_handled_total{grpc_code="InvalidArgument",` + put: 1,
-		`grpc_server_handled_total{grpc_code="Unavailable",` + put:     0,
-	})
-	comesToMetrics(t, c, 1, "quiet", map[string]float64{
-		"etcd_server_has_leader": 1, "etcd_debugging_mvcc_keys_total": 0, "etcd_debugging_mvcc_watcher_total": 0, streams: 0,
-		"etcd_network_client_grpc_received_bytes_total": 0, "etcd_network_client_grpc_sent_bytes_total": 0,
+		const (
+			put     = `grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"}`
+			streams = `grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"}`
+		)
+		comesToMetrics(t, c, 1, "busy", map[string]float64{
+			"etcd_server_has_leader": 1, "etcd_server_is_leader": 1, "etcd_debugging_mvcc_keys_total": 3, "etcd_debugging_mvcc_watcher_total": 1,
+			"etcd_mvcc_db_total_size_in_bytes": float64(status.DbSize), "etcd_server_quota_backend_bytes": float64(status.DbSizeQuota),
+			"etcd_server_proposals_pending": 0, "etcd_server_proposals_failed_total": 0, streams: 1,
+			"etcd_network_client_grpc_received_bytes_total":                3*10 + 7 + 5,
+			"grpc_server_started_total{" + put:                             4,
+			"grpc_server_handling_seconds_count{" + put:                    4,
+			`grpc_server_handled_total{grpc_code="OK",` + put:              3,
+			`grpc_server_handled_total{grpc_code="InvalidArgument",` + put: 1,
+			`grpc_server_handled_total{grpc_code="Unavailable",` + put:     0,
+		})
+		comesToMetrics(t, c, 1, "quiet", map[string]float64{
+			"etcd_server_has_leader": 1, "etcd_debugging_mvcc_keys_total": 0, "etcd_debugging_mvcc_watcher_total": 0, streams: 0,
+			"etcd_network_client_grpc_received_bytes_total": 0, "etcd_network_client_grpc_sent_bytes_total": 0,
+		})
 	})
 }
 
 // The alert for a missing leader needs a scrape that succeeds without one.
 func TestMetricsShowALostLeader(t *testing.T) {
-	c := etcdtest.Start(t, etcdtest.Options{Nodes: 3})
-	leader := c.Leader("default")
-	follower, other := leader%3+1, (leader+1)%3+1
-	comesToMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 1})
-	c.Kill(leader)
-	c.Kill(other)
-	comesToMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 0, "etcd_server_is_leader": 0})
-	const changes = "etcd_server_leader_changes_seen_total"
-	before := scrape(t, c, follower, "default")[changes]
-	c.Restart(other)
-	comesToMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 1})
-	if after := scrape(t, c, follower, "default")[changes]; after <= before {
-		t.Errorf("%s went from %v to %v over an election", changes, before, after)
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
+		leader := c.Leader("default")
+		follower, other := leader%3+1, (leader+1)%3+1
+		comesToMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 1})
+		c.Kill(leader)
+		c.Kill(other)
+		comesToMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 0, "etcd_server_is_leader": 0})
+		const changes = "etcd_server_leader_changes_seen_total"
+		before := scrape(t, c, follower, "default")[changes]
+		c.Restart(other)
+		comesToMetrics(t, c, follower, "default", map[string]float64{"etcd_server_has_leader": 1})
+		if after := scrape(t, c, follower, "default")[changes]; after <= before {
+			t.Errorf("%s went from %v to %v over an election", changes, before, after)
+		}
+	})
 }
 
 func TestAStrangerScrapesWithAPassword(t *testing.T) {
-	c := etcdtest.Start(t, etcdtest.Options{})
-	c.Create("locked")
-	owner := c.Dial(1, "locked")
-	enableAuth(t, owner, "prometheus")
-	comesToMetrics(t, c, 1, "locked", map[string]float64{"etcd_debugging_mvcc_keys_total": 0}) // no login on a plain loopback port
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		c.Create("locked")
+		owner := c.Dial(1, "locked")
+		enableAuth(t, owner, "prometheus")
+		comesToMetrics(t, c, 1, "locked", map[string]float64{"etcd_debugging_mvcc_keys_total": 0}) // no login on a plain loopback port
 
-	url := "http://" + anotherPort(t, c.Node(1), etcd.Config{UnsafePlain: true}).addr + "/metrics"
-	want := func(name, password string, code int, text string) {
-		t.Helper()
-		r := sure(http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil))
-		if name != "" {
-			r.SetBasicAuth(name, password)
+		url := "http://" + anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true}).addr + "/metrics"
+		want := func(name, password string, code int, text string) {
+			t.Helper()
+			r := sure(http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil))
+			if name != "" {
+				r.SetBasicAuth(name, password)
+			}
+			wantHTTP(t, c, r, code, text)
 		}
-		wantHTTP(t, r, code, text)
-	}
-	const failed = "authentication failed"
-	password := passwordOf("prometheus")
-	want("", "", http.StatusBadRequest, "user name is empty")
-	for range 2 { // the second time, the password is remembered
-		want("prometheus@locked", password, http.StatusOK, "etcd_server_quota_backend_bytes")
-		want("prometheus@locked", "wrong", http.StatusBadRequest, failed)
-	}
-	for _, name := range []string{"root@locked", "prometheus", "prometheus@missing"} {
-		want(name, password, http.StatusBadRequest, failed)
-	}
-	root := metadata.AppendToOutgoingContext(t.Context(), "token", sure(logIn(t.Context(), owner, "root", passwordOf("root"))))
-	sure(pb.NewAuthClient(owner).UserChangePassword(root, &pb.AuthUserChangePasswordRequest{Name: "prometheus", Password: "new"}))
-	want("prometheus@locked", password, http.StatusBadRequest, failed)
+		const failed = "authentication failed"
+		password := passwordOf("prometheus")
+		want("", "", http.StatusBadRequest, "user name is empty")
+		for range 2 { // the second time, the password is remembered
+			want("prometheus@locked", password, http.StatusOK, "etcd_server_quota_backend_bytes")
+			want("prometheus@locked", "wrong", http.StatusBadRequest, failed)
+		}
+		for _, name := range []string{"root@locked", "prometheus", "prometheus@missing"} {
+			want(name, password, http.StatusBadRequest, failed)
+		}
+		root := metadata.AppendToOutgoingContext(t.Context(), "token", sure(logIn(t.Context(), owner, "root", passwordOf("root"))))
+		sure(pb.NewAuthClient(owner).UserChangePassword(root, &pb.AuthUserChangePasswordRequest{Name: "prometheus", Password: "new"}))
+		want("prometheus@locked", password, http.StatusBadRequest, failed)
+	})
 }

@@ -11,49 +11,51 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestUsageAndRefusalsCountForTheirKeyspace(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) {
-		c.Limits = etcd.Limits{KeyspaceStreams: 2, KeyspaceWatches: 1, RequestBytes: 16 << 10}
-	}})
-	id := c.Create("busy")
-	ctx, conn, node := t.Context(), c.Dial(1, "busy"), c.Node(1)
-	node.Keyspaces.SetBackupFigures(func(g flotilla.GroupID) *protocol.KeyspaceBackup { return &protocol.KeyspaceBackup{Revision: int64(g)} })
-	sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600}))
-	sure(pb.NewKVClient(conn).Range(ctx, everyKey()))
-	sure(valueAt(ctx, conn, "k"))
-	watch := sure(pb.NewWatchClient(conn).Watch(ctx))
-	for range 3 {
-		wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
-		sure(watch.Recv())
-	}
-	wantError(t, errOf(sure(pb.NewWatchClient(conn).Watch(ctx)).Recv()), rpctypes.ErrGRPCRequestTooManyRequests)
-	wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 17<<10)), rpctypes.ErrGRPCRequestTooLarge)
-	wantError(t, node.Host.Admin().SetKeyspaceQuota(ctx, "busy", 4<<10), nil)
-	wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 8<<10)), rpctypes.ErrGRPCNoSpace)
-	wantError(t, tryPut(ctx, conn, "", "no limit refuses this"), rpctypes.ErrGRPCEmptyKey)
-
-	figures := func() string {
-		list := node.Keyspaces.Figures()
-		k, u := list[0], list[0].Usage
-		return fmt.Sprint(u.Total.Reads, u.Total.Writes, k.Leases, u.Connections, u.Refused, u.Total.ReceivedBytes > 25<<10,
-			k.Backup.Revision == int64(k.Group), list[1].Usage == protocol.KeyspaceUsage{})
-	}
-	refused := protocol.Refusals{Streams: 1, Watches: 2, Size: 1, Space: 1}
-	comesTo(t, nil, func() error { return equal(figures(), fmt.Sprint(2, 2, 1, 1, refused, true, true, true)) })
-	wantError(t, conn.Close(), nil)
-	comesTo(t, nil, func() error { return equal(figures(), fmt.Sprint(2, 2, 1, 0, refused, true, true, true)) })
-	comesTo(t, nil, func() error { // falling asleep is no election
-		return equal(slices.ContainsFunc(node.Host.AwakeReplicas(), func(g flotilla.GroupStatus) bool { return g.ID == id }), false)
-	})
-	events := fmt.Sprint(node.Keyspaces.Recent(ctx, "busy").Events)
-	for _, want := range []string{"made as group", "node 1 leads", "the quota is now 4 KiB", "NOSPACE raised", "limit on watches at node 1: 2"} {
-		if strings.Count(events, want) != 1 {
-			t.Errorf("want %q once among the events: %s", want, events)
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) {
+			c.Limits = etcd.Limits{KeyspaceStreams: 2, KeyspaceWatches: 1, RequestBytes: 16 << 10}
+		}})
+		id := c.Create("busy")
+		ctx, conn, node := t.Context(), c.Dial(1, "busy"), c.Node(1)
+		node.Keyspaces.SetBackupFigures(func(g flotilla.GroupID) *protocol.KeyspaceBackup { return &protocol.KeyspaceBackup{Revision: int64(g)} })
+		sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 600}))
+		sure(pb.NewKVClient(conn).Range(ctx, everyKey()))
+		sure(valueAt(ctx, conn, "k"))
+		watch := sure(pb.NewWatchClient(conn).Watch(ctx))
+		for range 3 {
+			wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
+			sure(watch.Recv())
 		}
-	}
+		wantError(t, errOf(sure(pb.NewWatchClient(conn).Watch(ctx)).Recv()), rpctypes.ErrGRPCRequestTooManyRequests)
+		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 17<<10)), rpctypes.ErrGRPCRequestTooLarge)
+		wantError(t, node.Host.Admin().SetKeyspaceQuota(ctx, "busy", 4<<10), nil)
+		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 8<<10)), rpctypes.ErrGRPCNoSpace)
+		wantError(t, tryPut(ctx, conn, "", "no limit refuses this"), rpctypes.ErrGRPCEmptyKey)
+
+		figures := func() string {
+			list := node.Keyspaces.Figures()
+			k, u := list[0], list[0].Usage
+			return fmt.Sprint(u.Total.Reads, u.Total.Writes, k.Leases, u.Connections, u.Refused, u.Total.ReceivedBytes > 25<<10,
+				k.Backup.Revision == int64(k.Group), list[1].Usage == protocol.KeyspaceUsage{})
+		}
+		refused := protocol.Refusals{Streams: 1, Watches: 2, Size: 1, Space: 1}
+		comesTo(t, nil, func() error { return equal(figures(), fmt.Sprint(2, 2, 1, 1, refused, true, true, true)) })
+		wantError(t, conn.Close(), nil)
+		comesTo(t, nil, func() error { return equal(figures(), fmt.Sprint(2, 2, 1, 0, refused, true, true, true)) })
+		comesTo(t, nil, func() error { // falling asleep is no election
+			return equal(slices.ContainsFunc(node.Host.AwakeReplicas(), func(g flotilla.GroupStatus) bool { return g.ID == id }), false)
+		})
+		events := fmt.Sprint(node.Keyspaces.Recent(ctx, "busy").Events)
+		for _, want := range []string{"made as group", "node 1 leads", "the quota is now 4 KiB", "NOSPACE raised", "limit on watches at node 1: 2"} {
+			if strings.Count(events, want) != 1 {
+				t.Errorf("want %q once among the events: %s", want, events)
+			}
+		}
+	})
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -43,134 +44,140 @@ func watchFrom(ctx context.Context, conn *grpc.ClientConn, revision int64) pb.Wa
 }
 
 func TestARestoreMovesClientsAndHasWatchersListAgain(t *testing.T) {
-	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	name, ca := strings.Repeat("n", 63), etcdtest.NewAuthority(t, "theirs")
-	c := etcdtest.Start(t, etcdtest.Options{TLS: true})
-	node, old, conn := c.Node(1), c.Create(name), c.Dial(1, name)
-	admin, foreign := node.Host.Admin(), c.Dial(1, name, etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
-	c.Trust(name, ca)
-	wantError(t, admin.SetKeyspaceQuota(ctx, name, 5<<20), nil)
-	lease := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
-	sure(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("saved"), Lease: lease}))
-	saved := savedState(t, node, old)
-	last := sure(pb.NewKVClient(foreign).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("later")})).Header.Revision
-	watch := watchFrom(ctx, conn, last+1)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		name, ca := strings.Repeat("n", 63), etcdtest.NewAuthority(t, "theirs")
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		node, old, conn := c.Node(1), c.Create(name), c.Dial(1, name)
+		admin, foreign := node.Host.Admin(), c.Dial(1, name, etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
+		c.Trust(name, ca)
+		wantError(t, admin.SetKeyspaceQuota(ctx, name, 5<<20), nil)
+		lease := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
+		sure(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("saved"), Lease: lease}))
+		saved := savedState(t, node, old)
+		last := sure(pb.NewKVClient(foreign).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("later")})).Header.Revision
+		watch := watchFrom(ctx, conn, last+1)
 
-	wantError(t, errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved[:len(saved)-1]), replacing)), flotilla.ErrBadFile)
-	wantValue(t, conn, "k", "later")
-	made := sure(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing))
-	wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
-	wantError(t, equal(sure(watchFrom(ctx, conn, last+1).Recv()).CompactRevision, made.Revision), nil)
-	wantValue(t, conn, "k", "saved")
-	wantValue(t, foreign, "k", "saved")
-	wantError(t, equal(node.Keyspaces.Store().Lookup(made.Group).Summary().Quota, 5<<20), nil)
-	sure(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
-	wantValue(t, conn, "k", "")
+		wantError(t, errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved[:len(saved)-1]), replacing)), flotilla.ErrBadFile)
+		wantValue(t, conn, "k", "later")
+		made := sure(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing))
+		wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
+		wantError(t, equal(sure(watchFrom(ctx, conn, last+1).Recv()).CompactRevision, made.Revision), nil)
+		wantValue(t, conn, "k", "saved")
+		wantValue(t, foreign, "k", "saved")
+		wantError(t, equal(node.Keyspaces.Store().Lookup(made.Group).Summary().Quota, 5<<20), nil)
+		sure(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
+		wantValue(t, conn, "k", "")
 
-	kept := node.Host.View().NameOf(old)
-	wantError(t, admin.SetKeyspaceSuspended(ctx, kept, false), nil)
-	wantValue(t, c.Dial(1, kept), "k", "later")
-	if again := sure(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing)); again.Revision <= made.Revision+1 {
-		t.Errorf("revision %d comes after %d", again.Revision, made.Revision+1)
-	}
+		kept := node.Host.View().NameOf(old)
+		wantError(t, admin.SetKeyspaceSuspended(ctx, kept, false), nil)
+		wantValue(t, c.Dial(1, kept), "k", "later")
+		if again := sure(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing)); again.Revision <= made.Revision+1 {
+			t.Errorf("revision %d comes after %d", again.Revision, made.Revision+1)
+		}
+	})
 }
 
 // What was replaced is also suspended. A watcher that is told so gives up, so it must hear of the restore, whichever the node notices first.
 func TestWatchersNeverHearOfTheSuspensionOfWhatWasReplaced(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
-	node, conn := c.Node(1), c.Dial(1, "a")
-	id := c.Create("a")
-	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
-	saved := savedState(t, node, id)
-	for range 8 {
-		watch := watchFrom(ctx, conn, 0)
-		sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(saved), replacing))
-		wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
+		node, conn := c.Node(1), c.Dial(1, "a")
+		id := c.Create("a")
+		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		saved := savedState(t, node, id)
+		for range 8 {
+			watch := watchFrom(ctx, conn, 0)
+			sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(saved), replacing))
+			wantCode(t, errOf(watch.Recv()), codes.Unavailable, "restored")
+		}
+	})
 }
 
 func TestPasswordsDoNotOpenAReplacedKeyspace(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-	node, old, stranger := c.Node(1), c.Create("a"), c.Dial(1, "any", etcdtest.WithTLS(c.AnonymousTLS()))
-	enableAuth(t, c.Dial(1, "a"))
-	before := sure(logIn(ctx, stranger, "root@a", passwordOf("root")))
-	sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
-	kept := fmt.Sprint("a-replaced-", old)
-	token, err := logIn(ctx, stranger, "root@"+kept, passwordOf("root"))
-	if err == nil {
-		err = tryPut(withToken(ctx, token), stranger, "k", "v")
-	}
-	wantCode(t, err, codes.PermissionDenied, "suspended")
-	wantError(t, tryPut(withToken(ctx, before), stranger, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-	wantError(t, tryPut(withToken(ctx, sure(logIn(ctx, stranger, "root@a", passwordOf("root")))), stranger, "k", "v"), nil)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+		node, old, stranger := c.Node(1), c.Create("a"), c.Dial(1, "any", etcdtest.WithTLS(c.AnonymousTLS()))
+		enableAuth(t, c.Dial(1, "a"))
+		before := sure(logIn(ctx, stranger, "root@a", passwordOf("root")))
+		sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
+		kept := fmt.Sprint("a-replaced-", old)
+		token, err := logIn(ctx, stranger, "root@"+kept, passwordOf("root"))
+		if err == nil {
+			err = tryPut(withToken(ctx, token), stranger, "k", "v")
+		}
+		wantCode(t, err, codes.PermissionDenied, "suspended")
+		wantError(t, tryPut(withToken(ctx, before), stranger, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
+		wantError(t, tryPut(withToken(ctx, sure(logIn(ctx, stranger, "root@a", passwordOf("root")))), stranger, "k", "v"), nil)
+	})
 }
 
 // A login names its keyspace, so one connection can meet the same group under two names.
 func TestAConnectionFollowsAGroupToItsNewName(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{TLS: true})
-	node, old, conn := c.Node(1), c.Create("a"), c.Dial(1, "any")
-	enableAuth(t, c.Dial(1, "a"))
-	sure(logIn(ctx, conn, "root@a", passwordOf("root")))
-	sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
-	kept := node.Host.View().NameOf(old)
-	wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, kept, false), nil)
-	wantError(t, tryPut(withToken(ctx, sure(logIn(ctx, conn, "root@"+kept, passwordOf("root")))), conn, "k", "v"), nil)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		node, old, conn := c.Node(1), c.Create("a"), c.Dial(1, "any")
+		enableAuth(t, c.Dial(1, "a"))
+		sure(logIn(ctx, conn, "root@a", passwordOf("root")))
+		sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
+		kept := node.Host.View().NameOf(old)
+		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, kept, false), nil)
+		wantError(t, tryPut(withToken(ctx, sure(logIn(ctx, conn, "root@"+kept, passwordOf("root")))), conn, "k", "v"), nil)
+	})
 }
 
 func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Nodes: 3})
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	admin, id, conn := c.Node(1).Host.Admin(), c.Create("a"), c.Dial(1, "a")
-	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
-	comesTo(t, nil, func() error {
-		if g, _ := c.Node(1).Host.View().FindGroup(id); len(g.Voters) == 2 && g.Settled() {
-			return nil
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		admin, id, conn := c.Node(1).Host.Admin(), c.Create("a"), c.Dial(1, "a")
+		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		comesTo(t, nil, func() error {
+			if g, _ := c.Node(1).Host.View().FindGroup(id); len(g.Voters) == 2 && g.Settled() {
+				return nil
+			}
+			return fmt.Errorf("not yet on two nodes: %v", admin.SetKeyspace(ctx, "a", "replication", "2"))
+		})
+		g, _ := c.Node(1).Host.View().FindGroup(id)
+		left := g.Voters[0]
+		comesTrue(t, func() bool { return c.Node(left).Keyspaces.Store().Lookup(id).Summary().Revision > 1 })
+		c.Kill(g.Voters[1])
+		admin = c.Node(6 - left - g.Voters[1]).Host.Admin()
+		var file bytes.Buffer
+		sure(admin.ExportRemains(ctx, "a", &file))
+		comesTo(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
+		made := sure(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
+		if notes := strings.Join(made.Notes, "\n"); !strings.Contains(notes, "may acknowledge writes") {
+			t.Errorf("the notes: %s", notes)
 		}
-		return fmt.Errorf("not yet on two nodes: %v", admin.SetKeyspace(ctx, "a", "replication", "2"))
+		conn = c.Dial(left, "a")
+		wantValue(t, conn, "k", "v")
+		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "w") })
+		sure(admin.RestoreKeyspace(ctx, "default", bytes.NewReader(savedState(t, c.Node(left), id)), replacing)) // one of its three voters is down
+		wantValue(t, c.Dial(left, "default"), "k", "v")
 	})
-	g, _ := c.Node(1).Host.View().FindGroup(id)
-	left := g.Voters[0]
-	comesTrue(t, func() bool { return c.Node(left).Keyspaces.Store().Lookup(id).Summary().Revision > 1 })
-	c.Kill(g.Voters[1])
-	admin = c.Node(6 - left - g.Voters[1]).Host.Admin()
-	var file bytes.Buffer
-	sure(admin.ExportRemains(ctx, "a", &file))
-	comesTo(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
-	made := sure(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
-	if notes := strings.Join(made.Notes, "\n"); !strings.Contains(notes, "may acknowledge writes") {
-		t.Errorf("the notes: %s", notes)
-	}
-	conn = c.Dial(left, "a")
-	wantValue(t, conn, "k", "v")
-	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "w") })
-	sure(admin.RestoreKeyspace(ctx, "default", bytes.NewReader(savedState(t, c.Node(left), id)), replacing)) // one of its three voters is down
-	wantValue(t, c.Dial(left, "default"), "k", "v")
 }
 
 func TestACopyAtARevisionBringsEndedLeasesBack(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
-	admin, conn := c.Node(1).Host.Admin(), c.Dial(1, "default")
-	lease := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
-	then := sure(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("v"), Lease: lease})).Header.Revision
-	sure(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
-	wantError(t, equal(sure(admin.CopyKeyspace(ctx, "default", "now", 0)).Revision, then+1), nil)
-	wantError(t, equal(sure(admin.CopyKeyspace(ctx, "default", "then", then)).Revision, then), nil)
-	twin := c.Dial(1, "then")
-	wantValue(t, twin, "k", "v")
-	sure(pb.NewLeaseClient(twin).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
-	wantValue(t, twin, "k", "")
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
+		admin, conn := c.Node(1).Host.Admin(), c.Dial(1, "default")
+		lease := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
+		then := sure(pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: []byte("v"), Lease: lease})).Header.Revision
+		sure(pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
+		wantError(t, equal(sure(admin.CopyKeyspace(ctx, "default", "now", 0)).Revision, then+1), nil)
+		wantError(t, equal(sure(admin.CopyKeyspace(ctx, "default", "then", then)).Revision, then), nil)
+		twin := c.Dial(1, "then")
+		wantValue(t, twin, "k", "v")
+		sure(pb.NewLeaseClient(twin).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
+		wantValue(t, twin, "k", "")
 
-	sure(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: then + 1}))
-	for _, revision := range []int64{then, then + 2} {
-		wantError(t, equal(flotilla.CodeOf(errOf(admin.CopyKeyspace(ctx, "default", "never", revision))), flotilla.CodeConflict), nil)
-	}
-	wantError(t, errOf(admin.CopyKeyspace(ctx, "default", "now", 0)), flotilla.ErrKeyspaceExists)
+		sure(pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: then + 1}))
+		for _, revision := range []int64{then, then + 2} {
+			wantError(t, equal(flotilla.CodeOf(errOf(admin.CopyKeyspace(ctx, "default", "never", revision))), flotilla.CodeConflict), nil)
+		}
+		wantError(t, errOf(admin.CopyKeyspace(ctx, "default", "now", 0)), flotilla.ErrKeyspaceExists)
+	})
 }

@@ -21,6 +21,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/leak"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/keyspaces"
@@ -86,103 +87,109 @@ func idleStream(ctx context.Context, conn *grpc.ClientConn) (pb.Lease_LeaseKeepA
 }
 
 func TestRequestsAreCheckedAndRefusalsAdvise(t *testing.T) {
-	t.Parallel()
-	ctx, conn := t.Context(), etcdtest.Start(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.TxnOps = 2 }}).Dial(1, "default")
-	kv, op := pb.NewKVClient(conn), &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k")}}}
-	wantError(t, tryPut(ctx, conn, "", "v"), rpctypes.ErrGRPCEmptyKey)
-	wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 1536<<10)), rpctypes.ErrGRPCRequestTooLarge)
-	wantCode(t, tryPut(ctx, conn, "k", strings.Repeat("v", 2<<20)), codes.ResourceExhausted, "larger than max")
-	wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 1535<<10)), nil)
-	wantError(t, errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op, op}})), rpctypes.ErrGRPCDuplicateKey)
-	wantError(t, errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op, op, op}})), rpctypes.ErrGRPCTooManyOps)
-	wantError(t, errOf(kv.Compact(ctx, &pb.CompactionRequest{Revision: 3})), rpctypes.ErrGRPCFutureRev)
-	wantCode(t, errOf(pb.NewClusterClient(conn).MemberRemove(ctx, &pb.MemberRemoveRequest{})), codes.Unimplemented, "flotilla member remove")
-	for _, service := range []grpc.ServiceDesc{
-		pb.KV_ServiceDesc, pb.Auth_ServiceDesc, pb.Cluster_ServiceDesc, pb.Maintenance_ServiceDesc, healthpb.Health_ServiceDesc,
-	} {
-		for _, m := range service.Methods {
-			err := conn.Invoke(ctx, "/"+service.ServiceName+"/"+m.MethodName, &pb.StatusRequest{}, &pb.StatusRequest{})
-			if code := status.Code(err); code == codes.Internal || code == codes.Unimplemented && !strings.Contains(err.Error(), "`flotilla ") {
-				t.Errorf("%s: %v", m.MethodName, err)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, conn := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Server: func(c *etcd.Config) { c.Limits.TxnOps = 2 }}).Dial(1, "default")
+		kv, op := pb.NewKVClient(conn), &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte("k")}}}
+		wantError(t, tryPut(ctx, conn, "", "v"), rpctypes.ErrGRPCEmptyKey)
+		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 1536<<10)), rpctypes.ErrGRPCRequestTooLarge)
+		wantCode(t, tryPut(ctx, conn, "k", strings.Repeat("v", 2<<20)), codes.ResourceExhausted, "larger than max")
+		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 1535<<10)), nil)
+		wantError(t, errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op, op}})), rpctypes.ErrGRPCDuplicateKey)
+		wantError(t, errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{op, op, op}})), rpctypes.ErrGRPCTooManyOps)
+		wantError(t, errOf(kv.Compact(ctx, &pb.CompactionRequest{Revision: 3})), rpctypes.ErrGRPCFutureRev)
+		wantCode(t, errOf(pb.NewClusterClient(conn).MemberRemove(ctx, &pb.MemberRemoveRequest{})), codes.Unimplemented, "flotilla member remove")
+		for _, service := range []grpc.ServiceDesc{
+			pb.KV_ServiceDesc, pb.Auth_ServiceDesc, pb.Cluster_ServiceDesc, pb.Maintenance_ServiceDesc, healthpb.Health_ServiceDesc,
+		} {
+			for _, m := range service.Methods {
+				err := conn.Invoke(ctx, "/"+service.ServiceName+"/"+m.MethodName, &pb.StatusRequest{}, &pb.StatusRequest{})
+				if code := status.Code(err); code == codes.Internal || code == codes.Unimplemented && !strings.Contains(err.Error(), "`flotilla ") {
+					t.Errorf("%s: %v", m.MethodName, err)
+				}
 			}
 		}
-	}
+	})
 }
 
 func TestEveryNodeServesAKeyspaceAlike(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
-	fillMiB(t, c.Dial(1, "default"), 3)
-	want := sure(pb.NewKVClient(c.Dial(1, "default")).Range(ctx, everyKey()))
-	for id := flotilla.NodeID(1); id <= 2; id++ {
-		conn := c.Dial(id, "default")
-		stream, got, chunks := sure(pb.NewKVClient(conn).RangeStream(ctx, everyKey())), &pb.RangeResponse{}, 0
-		for chunk, err := stream.Recv(); err != io.EOF; chunk, err = stream.Recv() {
-			proto.Merge(got, sure(chunk, err).RangeResponse)
-			chunks++
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		fillMiB(t, c.Dial(1, "default"), 3)
+		want := sure(pb.NewKVClient(c.Dial(1, "default")).Range(ctx, everyKey()))
+		for id := flotilla.NodeID(1); id <= 2; id++ {
+			conn := c.Dial(id, "default")
+			stream, got, chunks := sure(pb.NewKVClient(conn).RangeStream(ctx, everyKey())), &pb.RangeResponse{}, 0
+			for chunk, err := stream.Recv(); err != io.EOF; chunk, err = stream.Recv() {
+				proto.Merge(got, sure(chunk, err).RangeResponse)
+				chunks++
+			}
+			if want.Header.MemberId = uint64(id); chunks < 2 || got.Count != 3 || !proto.Equal(got, want) {
+				t.Errorf("node %d: %d chunks, %d keys, header %v; want %v", id, chunks, len(got.Kvs), got.Header, want.Header)
+			}
+			s := sure(pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}))
+			if s.RaftTerm == 0 || s.DbSize < 3<<20 || !proto.Equal(s.Header, want.Header) {
+				t.Errorf("node %d: status %v", id, s)
+			}
 		}
-		if want.Header.MemberId = uint64(id); chunks < 2 || got.Count != 3 || !proto.Equal(got, want) {
-			t.Errorf("node %d: %d chunks, %d keys, header %v; want %v", id, chunks, len(got.Kvs), got.Header, want.Header)
-		}
-		s := sure(pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}))
-		if s.RaftTerm == 0 || s.DbSize < 3<<20 || !proto.Equal(s.Header, want.Header) {
-			t.Errorf("node %d: status %v", id, s)
-		}
-	}
+	})
 }
 
 func TestLeaderlessNodeTellsThoseWhoAsk(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
-	conn, ctx := c.Dial(1, "default"), metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true")
-	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
-	comesTo(t, nil, func() error { return errOf(pb.NewKVClient(conn).Range(ctx, everyKey())) })
-	var stream pb.Lease_LeaseKeepAliveClient
-	comesTo(t, nil, func() (err error) { stream, err = idleStream(ctx, conn); return err })
-	c.Kill(2)
-	c.Kill(3)
-	wantError(t, errOf(stream.Recv()), rpctypes.ErrGRPCNoLeader)
-	comesTo(t, rpctypes.ErrGRPCNoLeader, func() error { return tryPut(ctx, conn, "k", "w") })
-	wantError(t, errOf(pb.NewKVClient(conn).Range(ctx, everyKey())), rpctypes.ErrGRPCNoLeader)
-	wantHTTP(t, sure(httpRequest(c, "GET /health", "")), 503, `{"health":"false","reason":"RAFT NO LEADER"}`)
-	wantHTTP(t, sure(httpRequest(c, "POST /v3/kv/range", `{"key":"aw==","serializable":true}`)), 200, `"count":"1"`)
-	wantHTTP(t, sure(httpRequest(c, "POST /v3/maintenance/status", "")), 200, `"errors":["etcdserver: no leader"]`)
-	c.Restart(2)
-	comesTo(t, nil, func() error { return errOf(idleStream(ctx, conn)) })
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Server: func(c *etcd.Config) { c.ElectionTimeout = 50 * time.Millisecond }})
+		conn, ctx := c.Dial(1, "default"), metadata.AppendToOutgoingContext(t.Context(), "hasleader", "true")
+		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		comesTo(t, nil, func() error { return errOf(pb.NewKVClient(conn).Range(ctx, everyKey())) })
+		var stream pb.Lease_LeaseKeepAliveClient
+		comesTo(t, nil, func() (err error) { stream, err = idleStream(ctx, conn); return err })
+		c.Kill(2)
+		c.Kill(3)
+		wantError(t, errOf(stream.Recv()), rpctypes.ErrGRPCNoLeader)
+		comesTo(t, rpctypes.ErrGRPCNoLeader, func() error { return tryPut(ctx, conn, "k", "w") })
+		wantError(t, errOf(pb.NewKVClient(conn).Range(ctx, everyKey())), rpctypes.ErrGRPCNoLeader)
+		wantHTTP(t, c, sure(httpRequest(c, "GET /health", "")), 503, `{"health":"false","reason":"RAFT NO LEADER"}`)
+		wantHTTP(t, c, sure(httpRequest(c, "POST /v3/kv/range", `{"key":"aw==","serializable":true}`)), 200, `"count":"1"`)
+		wantHTTP(t, c, sure(httpRequest(c, "POST /v3/maintenance/status", "")), 200, `"errors":["etcdserver: no leader"]`)
+		c.Restart(2)
+		comesTo(t, nil, func() error { return errOf(idleStream(ctx, conn)) })
+	})
 }
 
 func TestHistoryIsCompactedAutomatically(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
-	c.Node(1).Keyspaces.AutoCompact(keyspaces.Retention{Age: time.Millisecond})
-	conn := c.Dial(1, "default")
-	for _, value := range []string{"old", "new"} {
-		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", value) })
-	}
-	comesTo(t, rpctypes.ErrGRPCCompacted, func() error {
-		return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Revision: 2}))
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
+		c.Node(1).Keyspaces.AutoCompact(keyspaces.Retention{Age: time.Millisecond})
+		conn := c.Dial(1, "default")
+		for _, value := range []string{"old", "new"} {
+			comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", value) })
+		}
+		comesTo(t, rpctypes.ErrGRPCCompacted, func() error {
+			return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Revision: 2}))
+		})
 	})
 }
 
 func TestDeletionEndsStreamsAndFreesTheName(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
-	conn := c.Dial(1, "default")
-	wantError(t, tryPut(ctx, conn, "k", "v"), nil)
-	before, stream := sure(pb.NewKVClient(conn).Range(ctx, everyKey())), sure(idleStream(ctx, conn))
-	wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "default"), nil)
-	wantCode(t, errOf(stream.Recv()), codes.NotFound, "no keyspace")
-	wantCode(t, tryPut(ctx, conn, "k", "v"), codes.NotFound, "flotilla keyspace create")
-	wantHTTP(t, sure(httpRequest(c, "GET /readyz", "")), 200, "ok")
-	c.Create("default")
-	if after := sure(pb.NewKVClient(conn).Range(ctx, everyKey())); after.Count != 0 || after.Header.ClusterId == before.Header.ClusterId {
-		t.Errorf("the new keyspace answers %v, the old one %v", after, before)
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
+		conn := c.Dial(1, "default")
+		wantError(t, tryPut(ctx, conn, "k", "v"), nil)
+		before, stream := sure(pb.NewKVClient(conn).Range(ctx, everyKey())), sure(idleStream(ctx, conn))
+		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(ctx, "default"), nil)
+		wantCode(t, errOf(stream.Recv()), codes.NotFound, "no keyspace")
+		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.NotFound, "flotilla keyspace create")
+		wantHTTP(t, c, sure(httpRequest(c, "GET /readyz", "")), 200, "ok")
+		c.Create("default")
+		if after := sure(pb.NewKVClient(conn).Range(ctx, everyKey())); after.Count != 0 || after.Header.ClusterId == before.Header.ClusterId {
+			t.Errorf("the new keyspace answers %v, the old one %v", after, before)
+		}
+	})
 }
 
+// This runs on real sockets, because Close must also end the goroutines that wait in the kernel.
 func TestCloseEndsStreamsAndLeavesNothing(t *testing.T) {
 	before := leak.Running()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true})
 	silent := sure(net.Dial("tcp", c.Node(1).Addr))
 	defer silent.Close()
 	conn := c.Dial(1, "default")
@@ -190,7 +197,7 @@ func TestCloseEndsStreamsAndLeavesNothing(t *testing.T) {
 	if got := sure(health.Recv()); got.Status != healthpb.HealthCheckResponse_SERVING {
 		t.Errorf("health is %v", got)
 	}
-	watch := sure(directClient.Do(sure(httpRequest(c, "POST /v3/watch", `{"create_request":{"key":"aw=="}}`))))
+	watch := sure(c.HTTPClient(nil).Do(sure(httpRequest(c, "POST /v3/watch", `{"create_request":{"key":"aw=="}}`))))
 	defer watch.Body.Close()
 	wantError(t, c.Node(1).Server.Close(ctx), nil)
 	wantError(t, errOf(stream.Recv()), rpctypes.ErrGRPCStopped)

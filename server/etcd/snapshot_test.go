@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -45,56 +46,58 @@ func fetchSnapshot(ctx context.Context, from pb.MaintenanceClient) (file []byte,
 
 // One of the four nodes has no replica.
 func TestEveryNodeExportsTheLastWrite(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Nodes: 4})
-	kv := pb.NewKVClient(c.Dial(1, "default"))
-	for id := flotilla.NodeID(1); id <= 4; id++ {
-		value, from := bytes.Repeat([]byte{byte(id)}, 600<<10), pb.NewMaintenanceClient(c.Dial(id, "default"))
-		insist(t, func() error {
-			put, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: value})
-			if err != nil {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
+		kv := pb.NewKVClient(c.Dial(1, "default"))
+		for id := flotilla.NodeID(1); id <= 4; id++ {
+			value, from := bytes.Repeat([]byte{byte(id)}, 600<<10), pb.NewMaintenanceClient(c.Dial(id, "default"))
+			insist(t, func() error {
+				put, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: value})
+				if err != nil {
+					return err
+				}
+				file, revision, err := fetchSnapshot(t.Context(), from)
+				if err == nil && (revision < put.Header.Revision || !bytes.Contains(file, value)) {
+					t.Errorf("node %d: the file of revision %d lacks the put of revision %d", id, revision, put.Header.Revision)
+				}
 				return err
-			}
-			file, revision, err := fetchSnapshot(t.Context(), from)
-			if err == nil && (revision < put.Header.Revision || !bytes.Contains(file, value)) {
-				t.Errorf("node %d: the file of revision %d lacks the put of revision %d", id, revision, put.Header.Revision)
-			}
-			return err
-		})
-	}
+			})
+		}
+	})
 }
 
 func TestAFailedImportLeavesNothing(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	ctx, admin := t.Context(), c.Node(1).Host.Admin()
-	var file bytes.Buffer
-	_, err := pb.NewKVClient(c.Dial(1, "default")).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 300<<10)})
-	if _, failed := admin.ExportKeyspace(ctx, "default", &file); err != nil || failed != nil {
-		t.Fatal(err, failed)
-	}
-	whole := func() io.Reader { return bytes.NewReader(file.Bytes()) }
-	if _, err := admin.ImportKeyspace(ctx, "copy", io.LimitReader(whole(), 200<<10), 0); !errors.Is(err, flotilla.ErrBadFile) {
-		t.Errorf("a cut file: %v", err)
-	}
-	if _, err := admin.ImportKeyspace(ctx, "copy", iotest.TimeoutReader(whole()), 0); !errors.Is(err, iotest.ErrTimeout) {
-		t.Errorf("a reader that fails: %v", err)
-	}
-	size := c.Node(1).Keyspaces.Store().Lookup(c.Create("default")).Summary().Size
-	_, err = admin.ImportKeyspace(ctx, "copy", whole(), size-1)
-	if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Code != flotilla.CodeTooLarge {
-		t.Errorf("one byte over the quota: %v", err)
-	}
-	var room atomic.Int64
-	room.Store(size)
-	c.Node(1).Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-		return binary.AppendVarint(nil, room.Load()), nil
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		ctx, admin := t.Context(), c.Node(1).Host.Admin()
+		var file bytes.Buffer
+		_, err := pb.NewKVClient(c.Dial(1, "default")).Put(ctx, &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 300<<10)})
+		if _, failed := admin.ExportKeyspace(ctx, "default", &file); err != nil || failed != nil {
+			t.Fatal(err, failed)
+		}
+		whole := func() io.Reader { return bytes.NewReader(file.Bytes()) }
+		if _, err := admin.ImportKeyspace(ctx, "copy", io.LimitReader(whole(), 200<<10), 0); !errors.Is(err, flotilla.ErrBadFile) {
+			t.Errorf("a cut file: %v", err)
+		}
+		if _, err := admin.ImportKeyspace(ctx, "copy", iotest.TimeoutReader(whole()), 0); !errors.Is(err, iotest.ErrTimeout) {
+			t.Errorf("a reader that fails: %v", err)
+		}
+		size := c.Node(1).Keyspaces.Store().Lookup(c.Create("default")).Summary().Size
+		_, err = admin.ImportKeyspace(ctx, "copy", whole(), size-1)
+		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Code != flotilla.CodeTooLarge {
+			t.Errorf("one byte over the quota: %v", err)
+		}
+		var room atomic.Int64
+		room.Store(size)
+		c.Node(1).Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+			return binary.AppendVarint(nil, room.Load()), nil
+		})
+		if _, err := admin.ImportKeyspace(ctx, "copy", whole(), 0); flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(err.Error(), "node 1 has room") {
+			t.Errorf("room for an empty keyspace, but not for this one: %v", err)
+		}
+		room.Store(3 * size)
+		if made, err := admin.ImportKeyspace(ctx, "copy", whole(), size); err != nil || made.Revision != 2 || made.Notes != nil {
+			t.Errorf("%+v, %v", made, err)
+		}
 	})
-	if _, err := admin.ImportKeyspace(ctx, "copy", whole(), 0); flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(err.Error(), "node 1 has room") {
-		t.Errorf("room for an empty keyspace, but not for this one: %v", err)
-	}
-	room.Store(3 * size)
-	if made, err := admin.ImportKeyspace(ctx, "copy", whole(), size); err != nil || made.Revision != 2 || made.Notes != nil {
-		t.Errorf("%+v, %v", made, err)
-	}
 }

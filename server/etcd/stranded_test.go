@@ -13,59 +13,62 @@ import (
 
 	"flotilla"
 	"flotilla/epoch"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestStrandedNodeEndsTheWatchesThatItCannotFeed(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{})
-	conn, n := c.Dial(1, "default"), c.Node(1)
-	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
-	stream := sure(pb.NewWatchClient(conn).Watch(ctx))
-	wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
-	wantError(t, errOf(stream.Recv()), nil)
-	requiring := metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-	led := sure(pb.NewWatchClient(conn).Watch(requiring))
-	wantError(t, led.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")}}}), nil)
-	wantError(t, errOf(led.Recv()), nil)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
+		conn, n := c.Dial(1, "default"), c.Node(1)
+		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		stream := sure(pb.NewWatchClient(conn).Watch(ctx))
+		wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
+		wantError(t, errOf(stream.Recv()), nil)
+		requiring := metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+		led := sure(pb.NewWatchClient(conn).Watch(requiring))
+		wantError(t, led.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("other")}}}), nil)
+		wantError(t, errOf(led.Recv()), nil)
 
-	n.Server.EndStranded() // a replica that serves needs no other node
-	wantError(t, tryPut(ctx, conn, "k", "w"), nil)
-	wantError(t, errOf(stream.Recv()), nil)
+		n.Server.EndStranded() // a replica that serves needs no other node
+		wantError(t, tryPut(ctx, conn, "k", "w"), nil)
+		wantError(t, errOf(stream.Recv()), nil)
 
-	id, _ := n.Host.View().Keyspace("default")
-	n.Host.ReportDamage(id, errors.New("a bad read"))
-	n.Server.EndStranded()
-	wantCode(t, errOf(stream.Recv()), codes.Unavailable, "fallen behind")
-	wantError(t, errOf(led.Recv()), rpctypes.ErrGRPCNoLeader) // after any other, clientv3 would silently resume at this node
+		id, _ := n.Host.View().Keyspace("default")
+		n.Host.ReportDamage(id, errors.New("a bad read"))
+		n.Server.EndStranded()
+		wantCode(t, errOf(stream.Recv()), codes.Unavailable, "fallen behind")
+		wantError(t, errOf(led.Recv()), rpctypes.ErrGRPCNoLeader) // after any other, clientv3 would silently resume at this node
+	})
 }
 
 // The node has no replica, and no other node answers it. That is all that a stranded node sees of the fence.
 func TestNodeThatStaysBehindSendsItsClientsAway(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{
-		Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 },
-		Server: func(c *etcd.Config) { c.ElectionTimeout = 100 * time.Millisecond },
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{
+			Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 },
+			Server: func(c *etcd.Config) { c.ElectionTimeout = 100 * time.Millisecond },
+		})
+		c.Create("default")
+		inside := c.Leader("default")
+		conn := c.Dial(3-inside, "default")
+		comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
+		stream := sure(pb.NewWatchClient(conn).Watch(ctx))
+		wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
+		wantError(t, errOf(stream.Recv()), nil)
+
+		// A node that is behind at every look, but moves on, is not stranded.
+		var looks atomic.Uint64
+		server := c.Node(3 - inside).Server
+		server.AskForEpoch(func() error { return &epoch.BehindError{Applied: epoch.Epoch(looks.Add(1)), Observed: 1 << 19} })
+		comesTo(t, nil, func() error { return equal(min(looks.Load(), 3), 3) })
+		wantError(t, tryPut(ctx, conn, "k", "w"), nil)
+		wantError(t, errOf(stream.Recv()), nil)
+
+		server.AskForEpoch(func() error { return &epoch.BehindError{Applied: 8, Observed: 9} })
+		wantCode(t, errOf(stream.Recv()), codes.Unavailable, "fallen behind")
+		c.Kill(inside)
+		wantCode(t, errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")})), codes.Unavailable, "fallen behind")
 	})
-	c.Create("default")
-	inside := c.Leader("default")
-	conn := c.Dial(3-inside, "default")
-	comesTo(t, nil, func() error { return tryPut(ctx, conn, "k", "v") })
-	stream := sure(pb.NewWatchClient(conn).Watch(ctx))
-	wantError(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
-	wantError(t, errOf(stream.Recv()), nil)
-
-	// A node that is behind at every look, but moves on, is not stranded.
-	var looks atomic.Uint64
-	server := c.Node(3 - inside).Server
-	server.AskForEpoch(func() error { return &epoch.BehindError{Applied: epoch.Epoch(looks.Add(1)), Observed: 1 << 19} })
-	comesTo(t, nil, func() error { return equal(min(looks.Load(), 3), 3) })
-	wantError(t, tryPut(ctx, conn, "k", "w"), nil)
-	wantError(t, errOf(stream.Recv()), nil)
-
-	server.AskForEpoch(func() error { return &epoch.BehindError{Applied: 8, Observed: 9} })
-	wantCode(t, errOf(stream.Recv()), codes.Unavailable, "fallen behind")
-	c.Kill(inside)
-	wantCode(t, errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k")})), codes.Unavailable, "fallen behind")
 }

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
 	"flotilla/server/etcd"
@@ -47,119 +48,123 @@ func awaitExpiry(t *testing.T, conn *grpc.ClientConn, lease int64) {
 }
 
 func TestRevokedCertificatesLoseTheirConnections(t *testing.T) {
-	t.Parallel()
-	ctx, ca, tenant := t.Context(), etcdtest.NewAuthority(t, "theirs"), pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}
-	c := etcdtest.Start(t, etcdtest.Options{TLS: true})
-	admin := c.Node(1).Host.Admin()
-	c.Create("a")
-	c.Trust("a", ca)
-	kept := c.ClientTLS(tenant)
-	spared := sure(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(kept))))
-	for _, conf := range []*tls.Config{c.ClientTLS(tenant), c.ForeignTLS(ca, "app")} {
-		stream := sure(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf))))
-		wantError(t, admin.RevokeCertificate(ctx, conf.Certificates[0].Leaf), nil)
-		comesTrue(t, func() bool { return renews(stream) != nil })
-		wantCode(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf)), "k", "v"), codes.Unauthenticated, "was revoked")
-	}
-	wantError(t, renews(spared), nil)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, ca, tenant := t.Context(), etcdtest.NewAuthority(t, "theirs"), pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "a"}
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true})
+		admin := c.Node(1).Host.Admin()
+		c.Create("a")
+		c.Trust("a", ca)
+		kept := c.ClientTLS(tenant)
+		spared := sure(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(kept))))
+		for _, conf := range []*tls.Config{c.ClientTLS(tenant), c.ForeignTLS(ca, "app")} {
+			stream := sure(idleStream(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf))))
+			wantError(t, admin.RevokeCertificate(ctx, conf.Certificates[0].Leaf), nil)
+			comesTrue(t, func() bool { return renews(stream) != nil })
+			wantCode(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(conf)), "k", "v"), codes.Unauthenticated, "was revoked")
+		}
+		wantError(t, renews(spared), nil)
 
-	wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently), nil)
-	next := c.ClientTLS(tenant)
-	c.Create("a")
-	wantCode(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(kept)), "k", "v"), codes.Unauthenticated, "were revoked")
-	wantError(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(next)), "k", "v"), nil)
+		wantError(t, admin.DeleteKeyspaceAndRevoke(ctx, "a", flotilla.Gently), nil)
+		next := c.ClientTLS(tenant)
+		c.Create("a")
+		wantCode(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(kept)), "k", "v"), codes.Unauthenticated, "were revoked")
+		wantError(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(next)), "k", "v"), nil)
+	})
 }
 
 func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	c := etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
-	node, id, conn, other := c.Node(1), c.Create("a"), c.Dial(1, "a"), c.Dial(1, "default")
-	stream, spared := sure(idleStream(ctx, conn)), sure(idleStream(ctx, other))
-	long := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000}))
-	short := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}))
-	wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", true), nil)
-	wantCode(t, errOf(stream.Recv()), codes.PermissionDenied, "suspended")
-	wantCode(t, tryPut(ctx, conn, "k", "v"), codes.PermissionDenied, "suspended")
-	wantError(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v"), rpctypes.ErrGRPCUserEmpty) // a stranger learns nothing
-	wantError(t, renews(spared), nil)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
+		node, id, conn, other := c.Node(1), c.Create("a"), c.Dial(1, "a"), c.Dial(1, "default")
+		stream, spared := sure(idleStream(ctx, conn)), sure(idleStream(ctx, other))
+		long := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000}))
+		short := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}))
+		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", true), nil)
+		wantCode(t, errOf(stream.Recv()), codes.PermissionDenied, "suspended")
+		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.PermissionDenied, "suspended")
+		wantError(t, tryPut(ctx, c.Dial(1, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v"), rpctypes.ErrGRPCUserEmpty) // a stranger learns nothing
+		wantError(t, renews(spared), nil)
 
-	// A lease of another keyspace, which began later and is longer, tells when the short one would have expired.
-	leases := func() int64 { return node.Keyspaces.Store().Lookup(id).Summary().Leases }
-	before := leases() // on a starved machine, the short one may not have lived to see the suspension
-	clock := sure(pb.NewLeaseClient(other).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3}))
-	awaitExpiry(t, other, clock.ID)
-	if n := leases(); n != before {
-		t.Errorf("%d leases are left of %d", n, before)
-	}
-	resumed := time.Now()
-	wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", false), nil)
-	wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), renews(sure(idleStream(ctx, conn)))), nil)
-	awaitExpiry(t, conn, short.ID)
-	if left := sure(node.Keyspaces.TimeToLive(ctx, id, long.ID, time.Hour)); left < 1000*time.Second-time.Since(resumed) {
-		t.Errorf("%v after the resumption, a lease of 1000 s has %v left", time.Since(resumed), left)
-	}
+		// A lease of another keyspace, which began later and is longer, tells when the short one would have expired.
+		leases := func() int64 { return node.Keyspaces.Store().Lookup(id).Summary().Leases }
+		before := leases() // on a starved machine, the short one may not have lived to see the suspension
+		clock := sure(pb.NewLeaseClient(other).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3}))
+		awaitExpiry(t, other, clock.ID)
+		if n := leases(); n != before {
+			t.Errorf("%d leases are left of %d", n, before)
+		}
+		resumed := time.Now()
+		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", false), nil)
+		wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), renews(sure(idleStream(ctx, conn)))), nil)
+		awaitExpiry(t, conn, short.ID)
+		if left := sure(node.Keyspaces.TimeToLive(ctx, id, long.ID, time.Hour)); left < 1000*time.Second-time.Since(resumed) {
+			t.Errorf("%v after the resumption, a lease of 1000 s has %v left", time.Since(resumed), left)
+		}
+	})
 }
 
 func TestANodeThatIsCutOffStopsServing(t *testing.T) {
-	t.Parallel()
-	ctx := t.Context()
-	c := etcdtest.Start(t, etcdtest.Options{Nodes: 2, Server: func(c *etcd.Config) { c.CutOffAfter = 4 * time.Second }})
-	conn := c.Dial(1, "default")
-	var stream pb.Lease_LeaseKeepAliveClient
-	comesTo(t, nil, func() (err error) { // on a starved machine, founding the cluster may have taken longer than the limit
-		stream, err = idleStream(ctx, conn)
-		return err
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx := t.Context()
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Server: func(c *etcd.Config) { c.CutOffAfter = 4 * time.Second }})
+		conn := c.Dial(1, "default")
+		var stream pb.Lease_LeaseKeepAliveClient
+		comesTo(t, nil, func() (err error) { // on a starved machine, founding the cluster may have taken longer than the limit
+			stream, err = idleStream(ctx, conn)
+			return err
+		})
+		read := func() error {
+			return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
+		}
+		c.Kill(2)
+		wantCode(t, errOf(stream.Recv()), codes.Unavailable, "no news of the cluster")
+		wantCode(t, read(), codes.Unavailable, "no news of the cluster")
+		c.Restart(2)
+		comesTo(t, nil, read)
 	})
-	read := func() error {
-		return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
-	}
-	c.Kill(2)
-	wantCode(t, errOf(stream.Recv()), codes.Unavailable, "no news of the cluster")
-	wantCode(t, read(), codes.Unavailable, "no news of the cluster")
-	c.Restart(2)
-	comesTo(t, nil, read)
 }
 
 func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {
-	t.Parallel()
-	ctx, dir := t.Context(), t.TempDir()
-	log := sure(audit.Open(dir, audit.Options{}))
-	c := etcdtest.Start(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log }})
-	owner, stranger := c.Dial(1, "default"), c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
-	auth, login := pb.NewAuthClient(owner), pb.NewAuthClient(stranger)
-	wantError(t, tryPut(ctx, owner, "unlogged", "secret"), nil)
-	wantError(t, c.Node(1).Host.Admin().SetKeyspace(ctx, "default", "audit-writes", "on"), nil)
-	sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
-	sure(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
-	sure(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
-	wantError(t, errOf(login.Authenticate(ctx, &pb.AuthenticateRequest{Name: "secret", Password: "root"})), rpctypes.ErrGRPCAuthFailed)
-	token := sure(login.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})).Token
-	asRoot := metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
-	put := func(key string) []*pb.RequestOp {
-		return []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("secret")}}}}
-	}
-	sure(pb.NewKVClient(stranger).Txn(asRoot, &pb.TxnRequest{Success: put("k\xff"), Failure: put("unlogged")}))
-	sure(pb.NewKVClient(owner).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}))
-	if err := tryPut(ctx, stranger, "unlogged", "secret"); status.Code(err) == codes.OK {
-		t.Error("a stranger has written")
-	}
-	wantError(t, log.Close(), nil)
-	const all, none = `"port":"etcd","from":"127[^"]+","role":"all","serial":"[0-9a-f]+"`, `"port":"etcd","from":"127[^"]+","role":"none"`
-	for file, want := range map[string][]string{
-		"access.jsonl": {
-			`"users","action":"UserAdd","keyspace":"default","target":"root",` + all + `,"outcome":"ok"`, `"target":"root role root"`, `"AuthEnable"`,
-			`"login","action":"Authenticate","keyspace":"default",` + none + `,"outcome":"refused"`, none + `,"user":"root","outcome":"ok"`,
-			`"refusal","action":"Put","keyspace":"default",` + none + `,"outcome":"refused"`,
-		},
-		"writes.jsonl": {
-			`"Txn","keyspace":"default","keys":\[{"op":"put","key":"k\\\\xff"}\],"revision":3,` + none + `,"user":"root","outcome":"ok"`,
-			`"keys":\[{"op":"delete","key":"a","end":"z"}\],"revision":4,` + all,
-		},
-	} {
-		text := string(sure(os.ReadFile(filepath.Join(dir, file))))
-		if !regexp.MustCompile(`^.*`+strings.Join(want, `.*\n.*`)+`.*\n$`).MatchString(text) || regexp.MustCompile("secret|unlogged|flotilla1").MatchString(text) {
-			t.Errorf("%s has:\n%s", file, text)
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, dir := t.Context(), t.TempDir()
+		log := sure(audit.Open(dir, audit.Options{}))
+		c := etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords, c.Audit = true, log }})
+		owner, stranger := c.Dial(1, "default"), c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
+		auth, login := pb.NewAuthClient(owner), pb.NewAuthClient(stranger)
+		wantError(t, tryPut(ctx, owner, "unlogged", "secret"), nil)
+		wantError(t, c.Node(1).Host.Admin().SetKeyspace(ctx, "default", "audit-writes", "on"), nil)
+		sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
+		sure(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
+		sure(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+		wantError(t, errOf(login.Authenticate(ctx, &pb.AuthenticateRequest{Name: "secret", Password: "root"})), rpctypes.ErrGRPCAuthFailed)
+		token := sure(login.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})).Token
+		asRoot := metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, token)
+		put := func(key string) []*pb.RequestOp {
+			return []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("secret")}}}}
 		}
-	}
+		sure(pb.NewKVClient(stranger).Txn(asRoot, &pb.TxnRequest{Success: put("k\xff"), Failure: put("unlogged")}))
+		sure(pb.NewKVClient(owner).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}))
+		if err := tryPut(ctx, stranger, "unlogged", "secret"); status.Code(err) == codes.OK {
+			t.Error("a stranger has written")
+		}
+		wantError(t, log.Close(), nil)
+		const all, none = `"port":"etcd","from":"127[^"]+","role":"all","serial":"[0-9a-f]+"`, `"port":"etcd","from":"127[^"]+","role":"none"`
+		for file, want := range map[string][]string{
+			"access.jsonl": {
+				`"users","action":"UserAdd","keyspace":"default","target":"root",` + all + `,"outcome":"ok"`, `"target":"root role root"`, `"AuthEnable"`,
+				`"login","action":"Authenticate","keyspace":"default",` + none + `,"outcome":"refused"`, none + `,"user":"root","outcome":"ok"`,
+				`"refusal","action":"Put","keyspace":"default",` + none + `,"outcome":"refused"`,
+			},
+			"writes.jsonl": {
+				`"Txn","keyspace":"default","keys":\[{"op":"put","key":"k\\\\xff"}\],"revision":3,` + none + `,"user":"root","outcome":"ok"`,
+				`"keys":\[{"op":"delete","key":"a","end":"z"}\],"revision":4,` + all,
+			},
+		} {
+			text := string(sure(os.ReadFile(filepath.Join(dir, file))))
+			if !regexp.MustCompile(`^.*`+strings.Join(want, `.*\n.*`)+`.*\n$`).MatchString(text) || regexp.MustCompile("secret|unlogged|flotilla1").MatchString(text) {
+				t.Errorf("%s has:\n%s", file, text)
+			}
+		}
+	})
 }

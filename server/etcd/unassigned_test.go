@@ -15,16 +15,18 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
+// This runs on real sockets, because its clients need two source addresses.
 func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 	t.Parallel()
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Memory: 128 << 20})
+	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true, Memory: 128 << 20})
 	enableAuth(t, c.Dial(1, "default"))
-	port := anotherPort(t, c.Node(1), etcd.Config{UnsafePlain: true})
+	port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})
 	otherMachine := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	conn := sure(grpc.NewClient("passthrough:///"+port.addr, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
@@ -59,34 +61,36 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 
 // Without a majority, a lookup of a name that is not in the catalog waits until it times out.
 func TestLookupsOfMissingKeyspacesLeaveRoomForLogins(t *testing.T) {
-	t.Parallel()
-	const limit = 4
-	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Nodes: 3})
-	port := anotherPort(t, c.Node(1), etcd.Config{UnsafePlain: true, Limits: etcd.Limits{KeyspaceRequests: limit}})
-	c.Kill(2)
-	c.Kill(3)
-	guesser, outcomes := port.dial(t, "missing.example.com"), make(chan error, limit+1)
-	for range limit + 1 {
-		go func() { outcomes <- tryPut(ctx, guesser, "k", "v") }()
-	}
-	if err := <-outcomes; status.Code(err) != codes.ResourceExhausted {
-		t.Fatalf("a lookup beyond the limit ended with %v", err)
-	}
-	// A health check counts where a login does, and needs no leader.
-	wantError(t, errOf(healthpb.NewHealthClient(port.dial(t, "")).Check(ctx, &healthpb.HealthCheckRequest{})), nil)
+	testenv.Bubble(t, func(t *testing.T) {
+		const limit = 4
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
+		port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true, Limits: etcd.Limits{KeyspaceRequests: limit}})
+		c.Kill(2)
+		c.Kill(3)
+		guesser, outcomes := port.dial(t, "missing.example.com"), make(chan error, limit+1)
+		for range limit + 1 {
+			go func() { outcomes <- tryPut(ctx, guesser, "k", "v") }()
+		}
+		if err := <-outcomes; status.Code(err) != codes.ResourceExhausted {
+			t.Fatalf("a lookup beyond the limit ended with %v", err)
+		}
+		// A health check counts where a login does, and needs no leader.
+		wantError(t, errOf(healthpb.NewHealthClient(port.dial(t, "")).Check(ctx, &healthpb.HealthCheckRequest{})), nil)
+	})
 }
 
 func TestTheMembersTellAStrangerNothingOfKeyspaces(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	c.Create("real")
-	port := anotherPort(t, c.Node(1), etcd.Config{UnsafePlain: true})
-	madeUp := withToken(t.Context(), "flotilla1."+base64.RawURLEncoding.EncodeToString(mvccwire.AppendBytes(nil, 1, []byte("any")))+".")
-	urlUnder := func(name string) string {
-		members := sure(pb.NewClusterClient(port.dial(t, name+".localhost")).MemberList(madeUp, &pb.MemberListRequest{})).Members
-		return strings.ReplaceAll(members[0].ClientURLs[0], name, "NAME")
-	}
-	if there, missing := urlUnder("real"), urlUnder("missing"); there != missing {
-		t.Errorf("the URL is %s if the keyspace exists, and %s if not", there, missing)
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		c.Create("real")
+		port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})
+		madeUp := withToken(t.Context(), "flotilla1."+base64.RawURLEncoding.EncodeToString(mvccwire.AppendBytes(nil, 1, []byte("any")))+".")
+		urlUnder := func(name string) string {
+			members := sure(pb.NewClusterClient(port.dial(t, name+".localhost")).MemberList(madeUp, &pb.MemberListRequest{})).Members
+			return strings.ReplaceAll(members[0].ClientURLs[0], name, "NAME")
+		}
+		if there, missing := urlUnder("real"), urlUnder("missing"); there != missing {
+			t.Errorf("the URL is %s if the keyspace exists, and %s if not", there, missing)
+		}
+	})
 }

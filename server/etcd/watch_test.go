@@ -16,6 +16,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/pause"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -150,107 +151,112 @@ func (w *watchClient) awaitWatches(n *etcdtest.Node, want int) {
 }
 
 func TestWatchResponses(t *testing.T) {
-	t.Parallel()
-	w, key := newWatchClient(t, etcdtest.Start(t, etcdtest.Options{}), 1), []byte("k")
-	w.put("k", "a")
-	w.create(&pb.WatchCreateRequest{Key: key, WatchId: 7, PrevKv: true, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}})
-	w.put("k", "b")
-	w.deleteAll()
-	b := &mvccpb.KeyValue{Key: key, Value: []byte("b"), CreateRevision: 2, ModRevision: 3, Version: 2}
-	w.expect(4, &pb.WatchResponse{WatchId: 7, Events: []*mvccpb.Event{{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: key, ModRevision: 4}, PrevKv: b}}})
-	w.check(w.stream.Send(&pb.WatchRequest{}))
-	w.requestProgress()
-	w.expect(4, &pb.WatchResponse{WatchId: -1})
-	w.cancel(7)
-	w.expect(4, &pb.WatchResponse{WatchId: 7, Canceled: true})
+	testenv.Bubble(t, func(t *testing.T) {
+		w, key := newWatchClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1), []byte("k")
+		w.put("k", "a")
+		w.create(&pb.WatchCreateRequest{Key: key, WatchId: 7, PrevKv: true, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}})
+		w.put("k", "b")
+		w.deleteAll()
+		b := &mvccpb.KeyValue{Key: key, Value: []byte("b"), CreateRevision: 2, ModRevision: 3, Version: 2}
+		w.expect(4, &pb.WatchResponse{WatchId: 7, Events: []*mvccpb.Event{{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: key, ModRevision: 4}, PrevKv: b}}})
+		w.check(w.stream.Send(&pb.WatchRequest{}))
+		w.requestProgress()
+		w.expect(4, &pb.WatchResponse{WatchId: -1})
+		w.cancel(7)
+		w.expect(4, &pb.WatchResponse{WatchId: 7, Canceled: true})
 
-	w.compact(3)
-	w.create(&pb.WatchCreateRequest{Key: key, StartRevision: 2})
-	w.expect(0, &pb.WatchResponse{Canceled: true, CompactRevision: 3})
-	w.create(&pb.WatchCreateRequest{Key: key, StartRevision: 3, PrevKv: true, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NODELETE}})
-	w.expect(4, &pb.WatchResponse{WatchId: 1, Events: []*mvccpb.Event{{Kv: b}}})
+		w.compact(3)
+		w.create(&pb.WatchCreateRequest{Key: key, StartRevision: 2})
+		w.expect(0, &pb.WatchResponse{Canceled: true, CompactRevision: 3})
+		w.create(&pb.WatchCreateRequest{Key: key, StartRevision: 3, PrevKv: true, Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NODELETE}})
+		w.expect(4, &pb.WatchResponse{WatchId: 1, Events: []*mvccpb.Event{{Kv: b}}})
 
-	w.check(w.stream.CloseSend())
-	w.expect(w.put("k", ""), &pb.WatchResponse{WatchId: 1, Events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: key, CreateRevision: 5, ModRevision: 5, Version: 1}}}})
+		w.check(w.stream.CloseSend())
+		w.expect(w.put("k", ""), &pb.WatchResponse{WatchId: 1, Events: []*mvccpb.Event{{Kv: &mvccpb.KeyValue{Key: key, CreateRevision: 5, ModRevision: 5, Version: 1}}}})
+	})
 }
 
 func TestWatchSplitsARevisionOnlyIntoFragments(t *testing.T) {
-	t.Parallel()
-	w := newWatchClient(t, etcdtest.Start(t, etcdtest.Options{}), 1)
-	value := strings.Repeat("v", 800<<10)
-	for i := range 5 {
-		w.put(fmt.Sprint(i), value)
-	}
-	w.create(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true})
-	w.create(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true})
-	w.deleteAll()
-	for _, want := range []string{"0 false 01234", "1 true 0", "1 true 1", "1 true 2", "1 true 3", "1 false 4"} {
-		r := w.next()
-		got := fmt.Append(nil, r.WatchId, r.Fragment, " ")
-		for _, e := range r.Events {
-			if string(e.PrevKv.GetValue()) == value {
-				got = append(got, e.Kv.Key...)
+	testenv.Bubble(t, func(t *testing.T) {
+		w := newWatchClient(t, etcdtest.Simulate(t, etcdtest.Options{}), 1)
+		value := strings.Repeat("v", 800<<10)
+		for i := range 5 {
+			w.put(fmt.Sprint(i), value)
+		}
+		w.create(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true})
+		w.create(&pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true})
+		w.deleteAll()
+		for _, want := range []string{"0 false 01234", "1 true 0", "1 true 1", "1 true 2", "1 true 3", "1 false 4"} {
+			r := w.next()
+			got := fmt.Append(nil, r.WatchId, r.Fragment, " ")
+			for _, e := range r.Events {
+				if string(e.PrevKv.GetValue()) == value {
+					got = append(got, e.Kv.Key...)
+				}
+			}
+			if string(got) != want {
+				t.Fatalf("got %q, want %q", got, want)
 			}
 		}
-		if string(got) != want {
-			t.Fatalf("got %q, want %q", got, want)
-		}
-	}
+	})
 }
 
 func TestWatchLimitAndPeriodicProgress(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Server: func(cfg *etcd.Config) {
-		cfg.Limits.KeyspaceWatches, cfg.ProgressInterval = 1, 10*time.Millisecond
-	}})
-	first, second := newWatchClient(t, c, 1), newWatchClient(t, c, 1)
-	first.create(&pb.WatchCreateRequest{})
-	second.awaitWatches(c.Node(1), 1)
-	if r := second.create(&pb.WatchCreateRequest{}); !r.Canceled || r.WatchId != -1 || !strings.Contains(r.CancelReason, "too many watches") {
-		t.Fatalf("beyond the limit: %v", r)
-	}
-	first.leave()
-	second.awaitWatches(c.Node(1), 0)
-	revision := second.put("k", "")
-	second.create(&pb.WatchCreateRequest{WatchId: 3, ProgressNotify: true})
-	second.expect(revision, &pb.WatchResponse{WatchId: 3})
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(cfg *etcd.Config) {
+			cfg.Limits.KeyspaceWatches, cfg.ProgressInterval = 1, 10*time.Millisecond
+		}})
+		first, second := newWatchClient(t, c, 1), newWatchClient(t, c, 1)
+		first.create(&pb.WatchCreateRequest{})
+		second.awaitWatches(c.Node(1), 1)
+		if r := second.create(&pb.WatchCreateRequest{}); !r.Canceled || r.WatchId != -1 || !strings.Contains(r.CancelReason, "too many watches") {
+			t.Fatalf("beyond the limit: %v", r)
+		}
+		first.leave()
+		second.awaitWatches(c.Node(1), 0)
+		revision := second.put("k", "")
+		second.create(&pb.WatchCreateRequest{WatchId: 3, ProgressNotify: true})
+		second.expect(revision, &pb.WatchResponse{WatchId: 3})
+	})
 }
 
 func TestSlowWatchCatchesUpOrIsTold(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	slow, slower := newWatchClient(t, c, 1), newWatchClient(t, c, 1)
-	had, last := slow.put("k", ""), int64(0)
-	slow.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true})
-	slower.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true})
-	for range 20 {
-		last = slow.put("k", strings.Repeat("v", 300<<10))
-	}
-	slow.requestProgress()
-	slow.expect(slow.expectRun(had, last), &pb.WatchResponse{WatchId: -1})
-	slow.compact(last)
-	for range 100 { // a watch is spared until the history is swept
-		c.Node(1).Keyspaces.Store().Tick()
-	}
-	for r := slower.next(); !r.Canceled || r.CompactRevision != last; r = slower.next() {
-		if had += int64(len(r.Events)); r.Header.Revision != had || had == last {
-			t.Fatalf("%d revisions of %d came up to revision %d", had, last, r.Header.Revision)
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		slow, slower := newWatchClient(t, c, 1), newWatchClient(t, c, 1)
+		had, last := slow.put("k", ""), int64(0)
+		slow.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true})
+		slower.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true})
+		for range 20 {
+			last = slow.put("k", strings.Repeat("v", 300<<10))
 		}
-	}
+		slow.requestProgress()
+		slow.expect(slow.expectRun(had, last), &pb.WatchResponse{WatchId: -1})
+		slow.compact(last)
+		for range 100 { // a watch is spared until the history is swept
+			c.Node(1).Keyspaces.Store().Tick()
+		}
+		for r := slower.next(); !r.Canceled || r.CompactRevision != last; r = slower.next() {
+			if had += int64(len(r.Events)); r.Header.Revision != had || had == last {
+				t.Fatalf("%d revisions of %d came up to revision %d", had, last, r.Header.Revision)
+			}
+		}
+	})
 }
 
 func TestUnreadWatchStreamsAreCutOff(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Server: func(cfg *etcd.Config) {
-		cfg.Limits.KeyspaceBytes, cfg.ElectionTimeout = 4<<20, 20*time.Millisecond // room for one
-	}})
-	var w *watchClient
-	for range 2 {
-		w = newWatchClient(t, c, 1)
-		w.create(&pb.WatchCreateRequest{Key: []byte("k")})
-	}
-	for range 3 {
-		w.put("k", strings.Repeat("v", 300<<10))
-	}
-	w.awaitWatches(c.Node(1), 1)
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Server: func(cfg *etcd.Config) {
+			cfg.Limits.KeyspaceBytes, cfg.ElectionTimeout = 4<<20, 20*time.Millisecond // room for one
+		}})
+		var w *watchClient
+		for range 2 {
+			w = newWatchClient(t, c, 1)
+			w.create(&pb.WatchCreateRequest{Key: []byte("k")})
+		}
+		for range 3 {
+			w.put("k", strings.Repeat("v", 300<<10))
+		}
+		w.awaitWatches(c.Node(1), 1)
+	})
 }

@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"encoding/json"
+	"net"
 	"net/http"
 	"strings"
 	"testing"
@@ -9,12 +10,14 @@ import (
 	"github.com/gorilla/websocket"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
+// This runs on real sockets, because a WebSocket takes over its TCP connection.
 func TestGatewayServesWebSockets(t *testing.T) {
 	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
+	c := etcdtest.Start(t, etcdtest.Options{Complete: true})
 	dial := func(path string, header http.Header) (*websocket.Conn, error) {
 		conn, _, err := new(websocket.Dialer).Dial("ws://"+c.Node(1).Addr+path, header)
 		return conn, err
@@ -57,20 +60,22 @@ func TestGatewayServesWebSockets(t *testing.T) {
 }
 
 func TestAWebSocketNeedsATokenAsAnyCallDoes(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	ctx, auth := t.Context(), pb.NewAuthClient(c.Dial(1, "default"))
-	sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
-	sure(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
-	sure(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
-	token := sure(auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})).Token
-	for want, protocols := range map[string][]string{`"revision":"2"`: {"Bearer", token}, "invalid auth token": {"Bearer", "x.1"}, "user name is empty": nil} {
-		conn, _, err := (&websocket.Dialer{Subprotocols: protocols}).Dial("ws://"+c.Node(1).Addr+"/v3/kv/put", nil)
-		wantError(t, err, nil)
-		wantError(t, conn.WriteMessage(websocket.TextMessage, []byte(`{"key":"aw=="}`)), nil)
-		if _, text, err := conn.ReadMessage(); !strings.Contains(string(text), want) {
-			t.Errorf("got %s, %v; want %s", text, err, want)
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		ctx, auth := t.Context(), pb.NewAuthClient(c.Dial(1, "default"))
+		sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: "root", Password: "secret"}))
+		sure(auth.UserGrantRole(ctx, &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
+		sure(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+		token := sure(auth.Authenticate(ctx, &pb.AuthenticateRequest{Name: "root", Password: "secret"})).Token
+		dial := func(_, addr string) (net.Conn, error) { return c.DialTCP(ctx, addr) }
+		for want, protocols := range map[string][]string{`"revision":"2"`: {"Bearer", token}, "invalid auth token": {"Bearer", "x.1"}, "user name is empty": nil} {
+			conn, _, err := (&websocket.Dialer{Subprotocols: protocols, NetDial: dial}).Dial("ws://"+c.Node(1).Addr+"/v3/kv/put", nil)
+			wantError(t, err, nil)
+			wantError(t, conn.WriteMessage(websocket.TextMessage, []byte(`{"key":"aw=="}`)), nil)
+			if _, text, err := conn.ReadMessage(); !strings.Contains(string(text), want) {
+				t.Errorf("got %s, %v; want %s", text, err, want)
+			}
+			wantError(t, conn.Close(), nil)
 		}
-		wantError(t, conn.Close(), nil)
-	}
+	})
 }

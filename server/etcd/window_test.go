@@ -13,116 +13,122 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"flotilla/internal/etcdfield"
+	"flotilla/internal/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestWhatWaitsInGRPCCountsInTheBudget(t *testing.T) {
-	t.Parallel()
-	const idle, window, value = 80 << 10, 64 << 10, 900 << 10
-	c := etcdtest.Start(t, etcdtest.Options{})
-	memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
-	holds := func(least, most int64) {
-		t.Helper()
-		comesTo(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, least), most)) })
-	}
-	w := newWatchClient(t, c, 1)
-	w.create(&pb.WatchCreateRequest{Key: []byte("k")})
-	holds(1, idle)
+	testenv.Bubble(t, func(t *testing.T) {
+		const idle, window, value = 80 << 10, 64 << 10, 900 << 10
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
+		holds := func(least, most int64) {
+			t.Helper()
+			comesTo(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, least), most)) })
+		}
+		w := newWatchClient(t, c, 1)
+		w.create(&pb.WatchCreateRequest{Key: []byte("k")})
+		holds(1, idle)
 
-	// The client reads nothing, so the event stays in gRPC. Once the other stream has it, the feed has let go of it.
-	other := newWatchClient(t, c, 1)
-	other.create(&pb.WatchCreateRequest{Key: []byte("k")})
-	w.put("k", strings.Repeat("v", value))
-	other.next()
-	w.put("k", "small")
-	other.next()
-	other.leave()
-	holds(value, value+idle+4<<10)
+		// The client reads nothing, so the event stays in gRPC. Once the other stream has it, the feed has let go of it.
+		other := newWatchClient(t, c, 1)
+		other.create(&pb.WatchCreateRequest{Key: []byte("k")})
+		w.put("k", strings.Repeat("v", value))
+		other.next()
+		w.put("k", "small")
+		other.next()
+		other.leave()
+		holds(value, value+idle+4<<10)
 
-	// Now the server cannot send, so it stops reading requests, and gRPC buffers them.
-	for range 3 {
-		w.requestProgress()
-	}
-	holds(value+idle/2+window, value+idle+window+4<<10)
-	w.next()
-	holds(1, idle)
-	w.leave()
-	holds(0, 0)
+		// Now the server cannot send, so it stops reading requests, and gRPC buffers them.
+		for range 3 {
+			w.requestProgress()
+		}
+		holds(value+idle/2+window, value+idle+window+4<<10)
+		w.next()
+		holds(1, idle)
+		w.leave()
+		holds(0, 0)
+	})
 }
 
 // If the server did not read on, gRPC would buffer what follows the request for as long as the call lasts.
 func TestAStreamOfOneRequestTakesNoSecond(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	ctx, cancel := context.WithCancel(t.Context())
-	defer cancel()
-	stream := sure(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_RangeStream_FullMethodName))
-	for range 2 {
-		_ = stream.SendMsg(everyKey()) // RecvMsg has the error
-	}
-	if err := stream.RecvMsg(new(pb.RangeResponse)); status.Code(err) != codes.InvalidArgument {
-		t.Errorf("got %v, want a refusal", err)
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		stream := sure(c.Dial(1, "default").NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.KV_RangeStream_FullMethodName))
+		for range 2 {
+			_ = stream.SendMsg(everyKey()) // RecvMsg has the error
+		}
+		if err := stream.RecvMsg(new(pb.RangeResponse)); status.Code(err) != codes.InvalidArgument {
+			t.Errorf("got %v, want a refusal", err)
+		}
+	})
 }
 
 func TestKeepAlivesCountAndGoOnWithoutMemory(t *testing.T) {
-	t.Parallel()
-	const burst = 200
-	c := etcdtest.Start(t, etcdtest.Options{Memory: smallNode})
-	id := c.Create("default")
-	conn, memory := c.Dial(1, "default"), c.Node(1).Keyspaces.Tenant(id).Memory
-	stream := sure(idleStream(t.Context(), conn))
-	renew := func(n int, meanwhile func()) {
-		for range n {
-			wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
+	testenv.Bubble(t, func(t *testing.T) {
+		const burst = 200
+		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
+		id := c.Create("default")
+		conn, memory := c.Dial(1, "default"), c.Node(1).Keyspaces.Tenant(id).Memory
+		stream := sure(idleStream(t.Context(), conn))
+		renew := func(n int, meanwhile func()) {
+			for range n {
+				wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
+			}
+			meanwhile()
+			for range n {
+				sure(stream.Recv())
+			}
 		}
-		meanwhile()
-		for range n {
-			sure(stream.Recv())
+		held, resume := holdMachine(c.Node(1), id)
+		go func() { _ = tryPut(t.Context(), conn, "k", "v") }()
+		<-held
+		renew(burst, func() {
+			defer resume()
+			comesTo(t, nil, func() error { return equal(memory.Used() > burst*8<<10, true) })
+		})
+		comesTo(t, nil, func() error { return equal(memory.Used() < 60<<10, true) })
+		for memory.Hold().TryTake(256) == nil {
 		}
-	}
-	held, resume := holdMachine(c.Node(1), id)
-	go func() { _ = tryPut(t.Context(), conn, "k", "v") }()
-	<-held
-	renew(burst, func() {
-		defer resume()
-		comesTo(t, nil, func() error { return equal(memory.Used() > burst*8<<10, true) })
+		renew(5, func() {})
 	})
-	comesTo(t, nil, func() error { return equal(memory.Used() < 60<<10, true) })
-	for memory.Hold().TryTake(256) == nil {
-	}
-	renew(5, func() {})
 }
 
 func TestQueueOfAnObserverCountsInTheBudget(t *testing.T) {
-	t.Parallel()
-	const value = 500 << 10
-	c := etcdtest.Start(t, etcdtest.Options{})
-	memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
-	writer, conn := newWatchClient(t, c, 1), c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10))
-	writer.put("a/1", "")
-	stream := sure(conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/v3electionpb.Election/Observe"))
-	request := new(emptypb.Empty) // a LeaderRequest
-	request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(nil, etcdfield.LeaderRequestName, []byte("a")))
-	wantError(t, stream.SendMsg(request), nil)
-	wantError(t, stream.RecvMsg(new(emptypb.Empty)), nil)
-	for range 2 { // the client reads no more, so one stays in gRPC, and the other waits for it
-		writer.put("a/1", strings.Repeat("v", value))
-	}
-	comesTo(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, 3*value), 3*value+200<<10)) })
+	testenv.Bubble(t, func(t *testing.T) {
+		const value = 500 << 10
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
+		writer, conn := newWatchClient(t, c, 1), c.Dial(1, "default", grpc.WithStaticStreamWindowSize(64<<10))
+		writer.put("a/1", "")
+		stream := sure(conn.NewStream(t.Context(), &grpc.StreamDesc{ServerStreams: true}, "/v3electionpb.Election/Observe"))
+		request := new(emptypb.Empty) // a LeaderRequest
+		request.ProtoReflect().SetUnknown(mvccwire.AppendBytes(nil, etcdfield.LeaderRequestName, []byte("a")))
+		wantError(t, stream.SendMsg(request), nil)
+		wantError(t, stream.RecvMsg(new(emptypb.Empty)), nil)
+		for range 2 { // the client reads no more, so one stays in gRPC, and the other waits for it
+			writer.put("a/1", strings.Repeat("v", value))
+		}
+		comesTo(t, nil, func() error { used := memory.Used(); return equal(used, min(max(used, 3*value), 3*value+200<<10)) })
+	})
 }
 
 // Committed commands of other keyspaces can take the node beyond its budget for a moment.
 func TestStreamSurvivesWhileANeighbourExceedsTheBudget(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Memory: smallNode})
-	c.Create("default")
-	debt := c.Node(1).Keyspaces.Tenant(c.Create("neighbour")).Memory.Hold()
-	stream := sure(idleStream(t.Context(), c.Dial(1, "default")))
-	debt.Count(smallNode)
-	wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
-	time.AfterFunc(200*time.Millisecond, debt.Close)
-	_, err := stream.Recv()
-	wantError(t, err, nil)
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
+		c.Create("default")
+		debt := c.Node(1).Keyspaces.Tenant(c.Create("neighbour")).Memory.Hold()
+		stream := sure(idleStream(t.Context(), c.Dial(1, "default")))
+		debt.Count(smallNode)
+		wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)
+		time.AfterFunc(200*time.Millisecond, debt.Close)
+		_, err := stream.Recv()
+		wantError(t, err, nil)
+	})
 }

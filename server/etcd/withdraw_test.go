@@ -10,6 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -31,8 +32,7 @@ type lossyClaims struct {
 }
 
 func startLossyClaims(t *testing.T) *lossyClaims {
-	t.Parallel()
-	cluster := etcdtest.Start(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	cluster := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 	leader := cluster.Leader("default")
 	c := &lossyClaims{
 		leaseClient: newLeaseClient(t, cluster, leader), lossy: newLeaseClient(t, cluster, 3-leader),
@@ -71,66 +71,73 @@ func (c *lossyClaims) recover() {
 }
 
 func TestClaimOfUnknownOutcomeIsWithdrawn(t *testing.T) {
-	c := startLossyClaims(t)
-	first, second := c.failedLock(), c.failedLock()
-	sure(c.group.Propose(t.Context(), second))
-	sure(c.group.Propose(t.Context(), first))
-	// Other locks come and go meanwhile, more than a replica keeps notes of.
-	for i := range 150 {
-		name := bytes.Repeat(fmt.Appendf(nil, "%04d", i), 1000) // valid as base64
-		key := c.expect("", c.begin(t.Context(), "lock/lock", `{"name": "%s", "lease": 1}`, name)).Key
-		sure(c.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: key}))
-	}
-	c.awaitKeys(1)
-	c.leaderless.Store(false)
-	c.awaitKeys(0)
+	testenv.Bubble(t, func(t *testing.T) {
+		c := startLossyClaims(t)
+		first, second := c.failedLock(), c.failedLock()
+		sure(c.group.Propose(t.Context(), second))
+		sure(c.group.Propose(t.Context(), first))
+		// Other locks come and go meanwhile, more than a replica keeps notes of.
+		for i := range 150 {
+			name := bytes.Repeat(fmt.Appendf(nil, "%04d", i), 1000) // valid as base64
+			key := c.expect("", c.begin(t.Context(), "lock/lock", `{"name": "%s", "lease": 1}`, name)).Key
+			sure(c.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: key}))
+		}
+		c.awaitKeys(1)
+		c.leaderless.Store(false)
+		c.awaitKeys(0)
+	})
 }
 
 func TestClaimThatArrivesAfterItsWithdrawalIsRefused(t *testing.T) {
-	c := startLossyClaims(t)
-	late := c.failedLock()
-	c.recover()
-	if _, err := c.group.Propose(t.Context(), late); flotilla.CodeOf(err) != flotilla.CodeBadRequest {
-		t.Fatalf("the late write of a request that was given up ends with %v", err)
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		c := startLossyClaims(t)
+		late := c.failedLock()
+		c.recover()
+		if _, err := c.group.Propose(t.Context(), late); flotilla.CodeOf(err) != flotilla.CodeBadRequest {
+			t.Fatalf("the late write of a request that was given up ends with %v", err)
+		}
+	})
 }
 
 func TestWithdrawalSparesTheNextTry(t *testing.T) {
 	for _, order := range []string{"lost", "before", "after"} {
 		t.Run(order, func(t *testing.T) {
-			c := startLossyClaims(t)
-			write := c.failedLock()
-			if order == "before" {
-				sure(c.group.Propose(t.Context(), write))
-			}
-			c.expect("", c.begin(t.Context(), "lock/lock", `{"name": "YQ==", "lease": 1}`))
-			if order == "after" {
-				sure(c.group.Propose(t.Context(), write))
-			}
-			c.recover()
-			c.recover()
-			if sure(c.Range(t.Context(), everyKey())).Count != 1 {
-				t.Fatal("the holder's key is gone, so the lock is free for a second holder")
-			}
+			testenv.Bubble(t, func(t *testing.T) {
+				c := startLossyClaims(t)
+				write := c.failedLock()
+				if order == "before" {
+					sure(c.group.Propose(t.Context(), write))
+				}
+				c.expect("", c.begin(t.Context(), "lock/lock", `{"name": "YQ==", "lease": 1}`))
+				if order == "after" {
+					sure(c.group.Propose(t.Context(), write))
+				}
+				c.recover()
+				c.recover()
+				if sure(c.Range(t.Context(), everyKey())).Count != 1 {
+					t.Fatal("the holder's key is gone, so the lock is free for a second holder")
+				}
+			})
 		})
 	}
 }
 
 func TestWithdrawalOutlastsALostLeader(t *testing.T) {
-	t.Parallel()
-	cluster := etcdtest.Start(t, etcdtest.Options{})
-	c, node := newLeaseClient(t, cluster, 1), cluster.Node(1)
-	var failures atomic.Int32
-	node.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
-		if failures.Add(-1) >= 0 {
-			return flotilla.Result{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome}
-		}
-		return node.Keyspaces.Propose(ctx, g, command)
+	testenv.Bubble(t, func(t *testing.T) {
+		cluster := etcdtest.Simulate(t, etcdtest.Options{})
+		c, node := newLeaseClient(t, cluster, 1), cluster.Node(1)
+		var failures atomic.Int32
+		node.Server.ProposeThrough(func(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+			if failures.Add(-1) >= 0 {
+				return flotilla.Result{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome}
+			}
+			return node.Keyspaces.Propose(ctx, g, command)
+		})
+		c.expect("", c.lock(t.Context(), 1, 2))
+		impatient, leave := context.WithCancel(t.Context())
+		c.lock(impatient, 2, 3)
+		failures.Store(3)
+		leave()
+		c.awaitKeys(1)
 	})
-	c.expect("", c.lock(t.Context(), 1, 2))
-	impatient, leave := context.WithCancel(t.Context())
-	c.lock(impatient, 2, 3)
-	failures.Store(3)
-	leave()
-	c.awaitKeys(1)
 }

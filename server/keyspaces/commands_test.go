@@ -7,37 +7,39 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestTheCommandsOfAKeyspaceAreReadInPiecesAndWithinBounds(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	n, id, kv := c.Node(1), c.Create("default"), pb.NewKVClient(c.Dial(1, "default"))
-	var at []flotilla.Index
-	keys := []string{"first", "second", "third", "fourth"}
-	for _, key := range keys {
-		if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
-			t.Fatal(err)
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		n, id, kv := c.Node(1), c.Create("default"), pb.NewKVClient(c.Dial(1, "default"))
+		var at []flotilla.Index
+		keys := []string{"first", "second", "third", "fourth"}
+		for _, key := range keys {
+			if _, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
+				t.Fatal(err)
+			}
+			index, _ := n.Keyspaces.Store().Lookup(id).Latest()
+			at = append(at, index)
 		}
-		index, _ := n.Keyspaces.Store().Lookup(id).Latest()
-		at = append(at, index)
-	}
-	for _, q := range []struct {
-		through         flotilla.Index
-		maxBytes, count int
-	}{{at[2], 1 << 20, 2}, {at[3] + 1000, 1 << 20, 3}, {at[3], 1, 1}, {at[0], 1 << 20, 0}} {
-		commands, last, err := n.Host.Group(id).Commands(at[0], q.through, q.maxBytes)
-		if err != nil || len(commands) != q.count || last != at[q.count] {
-			t.Fatalf("%+v: %d commands through %d: %v", q, len(commands), last, err)
-		}
-		for i, command := range commands {
-			if !bytes.Contains(command.Data, []byte(keys[i+1])) {
-				t.Errorf("%+v: command %d is %q", q, i, command.Data)
+		for _, q := range []struct {
+			through         flotilla.Index
+			maxBytes, count int
+		}{{at[2], 1 << 20, 2}, {at[3] + 1000, 1 << 20, 3}, {at[3], 1, 1}, {at[0], 1 << 20, 0}} {
+			commands, last, err := n.Host.Group(id).Commands(at[0], q.through, q.maxBytes)
+			if err != nil || len(commands) != q.count || last != at[q.count] {
+				t.Fatalf("%+v: %d commands through %d: %v", q, len(commands), last, err)
+			}
+			for i, command := range commands {
+				if !bytes.Contains(command.Data, []byte(keys[i+1])) {
+					t.Errorf("%+v: command %d is %q", q, i, command.Data)
+				}
 			}
 		}
-	}
-	if _, _, err := n.Host.Group(99).Commands(0, 1, 1); flotilla.CodeOf(err) != flotilla.CodeUnknownGroup {
-		t.Errorf("without a replica: %v", err)
-	}
+		if _, _, err := n.Host.Group(99).Commands(0, 1, 1); flotilla.CodeOf(err) != flotilla.CodeUnknownGroup {
+			t.Errorf("without a replica: %v", err)
+		}
+	})
 }

@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -25,74 +26,76 @@ func (l *shortageLog) Write(line []byte) (int, error) {
 }
 
 func TestAShortageSparesTheNeighbourAndIsReported(t *testing.T) {
-	t.Parallel()
-	var logged shortageLog
-	c := etcdtest.Start(t, etcdtest.Options{Host: func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil)) }})
-	a, _, node := c.Create("a"), c.Create("b"), c.Node(1)
-	var room atomic.Int64
-	room.Store(10 << 20)
-	node.Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-		return binary.AppendVarint(binary.AppendUvarint(binary.AppendVarint(nil, room.Load()), uint64(a)), 50<<20), nil
-	})
-	kv := map[string]pb.KVClient{"a": pb.NewKVClient(c.Dial(1, "a")), "b": pb.NewKVClient(c.Dial(1, "b"))}
-	put := func(keyspace string) error {
-		_, err := kv[keyspace].Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
-		return err
-	}
-	await := func(what string, holds func() bool) {
-		t.Helper()
-		for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(50 * time.Millisecond) {
-			if time.Now().After(deadline) {
-				t.Fatalf("never %s: %v", what, node.Keyspaces.Findings())
+	testenv.Bubble(t, func(t *testing.T) {
+		var logged shortageLog
+		c := etcdtest.Simulate(t, etcdtest.Options{Host: func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil)) }})
+		a, _, node := c.Create("a"), c.Create("b"), c.Node(1)
+		var room atomic.Int64
+		room.Store(10 << 20)
+		node.Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+			return binary.AppendVarint(binary.AppendUvarint(binary.AppendVarint(nil, room.Load()), uint64(a)), 50<<20), nil
+		})
+		kv := map[string]pb.KVClient{"a": pb.NewKVClient(c.Dial(1, "a")), "b": pb.NewKVClient(c.Dial(1, "b"))}
+		put := func(keyspace string) error {
+			_, err := kv[keyspace].Put(t.Context(), &pb.PutRequest{Key: []byte("k")})
+			return err
+		}
+		await := func(what string, holds func() bool) {
+			t.Helper()
+			for deadline := time.Now().Add(time.Minute); !holds(); time.Sleep(50 * time.Millisecond) {
+				if time.Now().After(deadline) {
+					t.Fatalf("never %s: %v", what, node.Keyspaces.Findings())
+				}
 			}
 		}
-	}
-	var found []protocol.Finding
-	await("refused, reported and logged", func() bool {
-		err := put("a")
-		found = node.Keyspaces.Findings()
-		return err != nil && strings.Contains(err.Error(), "space exceeded") && found != nil && logged.Load() > 0
+		var found []protocol.Finding
+		await("refused, reported and logged", func() bool {
+			err := put("a")
+			found = node.Keyspaces.Findings()
+			return err != nil && strings.Contains(err.Error(), "space exceeded") && found != nil && logged.Load() > 0
+		})
+		const text = "disks are nearly full on node 1 (largest there: keyspace a): puts and grants are refused in keyspace a"
+		if f := found[0]; f.Level != protocol.LevelFault || f.Text != text || f.Next == "" {
+			t.Errorf("%+v", f)
+		}
+		await("a put of the neighbour", func() bool { return put("b") == nil })
+		room.Store(1 << 30)
+		await("over", func() bool { return node.Keyspaces.Findings() == nil && put("a") == nil })
+		if n := logged.Load(); n != 1 {
+			t.Errorf("the shortage was logged %d times", n)
+		}
 	})
-	const text = "disks are nearly full on node 1 (largest there: keyspace a): puts and grants are refused in keyspace a"
-	if f := found[0]; f.Level != protocol.LevelFault || f.Text != text || f.Next == "" {
-		t.Errorf("%+v", f)
-	}
-	await("a put of the neighbour", func() bool { return put("b") == nil })
-	room.Store(1 << 30)
-	await("over", func() bool { return node.Keyspaces.Findings() == nil && put("a") == nil })
-	if n := logged.Load(); n != 1 {
-		t.Errorf("the shortage was logged %d times", n)
-	}
 }
 
 // A node whose disk is full cannot store a new epoch, so its peers refuse its calls. It must not take its own lack for theirs.
 func TestANodeThatIsFencedOffReportsNoShortage(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Nodes: 3})
-	c.Create("a")
-	var asked atomic.Int32
-	for id := flotilla.NodeID(2); id <= 3; id++ {
-		c.Node(id).Host.Handle("flotilla.room", func(_ context.Context, from flotilla.NodeID, _ []byte) ([]byte, error) {
-			if from == 1 {
-				asked.Add(1)
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
+		c.Create("a")
+		var asked atomic.Int32
+		for id := flotilla.NodeID(2); id <= 3; id++ {
+			c.Node(id).Host.Handle("flotilla.room", func(_ context.Context, from flotilla.NodeID, _ []byte) ([]byte, error) {
+				if from == 1 {
+					asked.Add(1)
+				}
+				return nil, &flotilla.Error{Code: flotilla.CodeStaleEpoch}
+			})
+		}
+		node := c.Node(1)
+		for deadline := time.Now().Add(time.Minute); !node.Host.View().AfterVersion02(); time.Sleep(50 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatal("the cluster counts as one of 0.2")
 			}
-			return nil, &flotilla.Error{Code: flotilla.CodeStaleEpoch}
+		}
+		node.Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+			return binary.AppendVarint(nil, 0), nil
 		})
-	}
-	node := c.Node(1)
-	for deadline := time.Now().Add(time.Minute); !node.Host.View().AfterVersion02(); time.Sleep(50 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatal("the cluster counts as one of 0.2")
+		kv := pb.NewKVClient(c.Dial(1, "a"))
+		for deadline := time.Now().Add(time.Minute); asked.Load() < 6; time.Sleep(50 * time.Millisecond) {
+			_, _ = kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k")}) // starts a survey if the last is old
+			if found := node.Keyspaces.Findings(); found != nil || time.Now().After(deadline) {
+				t.Fatalf("after %d calls: %+v", asked.Load(), found)
+			}
 		}
-	}
-	node.Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-		return binary.AppendVarint(nil, 0), nil
 	})
-	kv := pb.NewKVClient(c.Dial(1, "a"))
-	for deadline := time.Now().Add(time.Minute); asked.Load() < 6; time.Sleep(50 * time.Millisecond) {
-		_, _ = kv.Put(t.Context(), &pb.PutRequest{Key: []byte("k")}) // starts a survey if the last is old
-		if found := node.Keyspaces.Findings(); found != nil || time.Now().After(deadline) {
-			t.Fatalf("after %d calls: %+v", asked.Load(), found)
-		}
-	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/pause"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -27,7 +28,7 @@ type watched struct {
 }
 
 func startWatched(t *testing.T, o etcdtest.Options) watched {
-	c := etcdtest.Start(t, o)
+	c := etcdtest.Simulate(t, o)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	t.Cleanup(cancel)
 	return watched{c, t, ctx, c.Create(etcd.DefaultKeyspace)}
@@ -107,57 +108,60 @@ func (w watched) hasten() {
 }
 
 func TestWatchBeyondTheLimitOfWaitingCalls(t *testing.T) {
-	t.Parallel()
-	w := startWatched(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
-	outside := 3 - w.Leader(etcd.DefaultKeyspace)
-	w.Node(outside).Keyspaces.UseUpPolls()
-	_, expect := w.watch(outside)
-	w.put()
-	expect(w.put())
+	testenv.Bubble(t, func(t *testing.T) {
+		w := startWatched(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		outside := 3 - w.Leader(etcd.DefaultKeyspace)
+		w.Node(outside).Keyspaces.UseUpPolls()
+		_, expect := w.watch(outside)
+		w.put()
+		expect(w.put())
+	})
 }
 
 func TestWatchThatFindsDamageHasItRepaired(t *testing.T) {
-	t.Parallel()
-	w := startWatched(t, etcdtest.Options{Nodes: 3})
-	revision, store := w.put(), w.Node(1).Keyspaces.Store()
-	path := w.flush(revision)
-	damaged := store.Lookup(w.group)
-	w.hasten()
-	stored, err := os.ReadFile(path)
-	w.check(err)
-	w.check(os.WriteFile(path, make([]byte, len(stored)), 0o600))
-	_, expect := w.watch(1)
-	expect(revision)
-	w.await("a new replica, without a write", func() bool {
-		m := store.Lookup(w.group)
-		return m != nil && m != damaged && m.Summary().Revision >= revision
+	testenv.Bubble(t, func(t *testing.T) {
+		w := startWatched(t, etcdtest.Options{Nodes: 3})
+		revision, store := w.put(), w.Node(1).Keyspaces.Store()
+		path := w.flush(revision)
+		damaged := store.Lookup(w.group)
+		w.hasten()
+		stored, err := os.ReadFile(path)
+		w.check(err)
+		w.check(os.WriteFile(path, make([]byte, len(stored)), 0o600))
+		_, expect := w.watch(1)
+		expect(revision)
+		w.await("a new replica, without a write", func() bool {
+			m := store.Lookup(w.group)
+			return m != nil && m != damaged && m.Summary().Revision >= revision
+		})
+		expect(w.put())
 	})
-	expect(w.put())
 }
 
 func TestIdleWatchLeavesTheFileClosed(t *testing.T) {
 	if runtime.GOOS != "linux" {
 		t.Skip("it reads /proc")
 	}
-	t.Parallel()
-	w := startWatched(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ProgressInterval = 100 * time.Millisecond }})
-	revision := w.put()
-	file, err := os.Stat(w.flush(revision))
-	w.check(err)
-	open := func() bool {
-		all, _ := filepath.Glob("/proc/self/fd/*")
-		return slices.ContainsFunc(all, func(fd string) bool {
-			info, err := os.Stat(fd)
-			return err == nil && os.SameFile(info, file)
-		})
-	}
-	stream, expect := w.watch(1)
-	expect(revision)
-	w.await("the file to close", func() bool { w.hasten(); return !open() })
-	w.check(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
-	for range 3 {
-		if r, err := stream.Recv(); err != nil || open() {
-			t.Fatalf("after %v, %v the file is open: %v", r, err, open())
+	testenv.Bubble(t, func(t *testing.T) {
+		w := startWatched(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ProgressInterval = 100 * time.Millisecond }})
+		revision := w.put()
+		file, err := os.Stat(w.flush(revision))
+		w.check(err)
+		open := func() bool {
+			all, _ := filepath.Glob("/proc/self/fd/*")
+			return slices.ContainsFunc(all, func(fd string) bool {
+				info, err := os.Stat(fd)
+				return err == nil && os.SameFile(info, file)
+			})
 		}
-	}
+		stream, expect := w.watch(1)
+		expect(revision)
+		w.await("the file to close", func() bool { w.hasten(); return !open() })
+		w.check(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
+		for range 3 {
+			if r, err := stream.Recv(); err != nil || open() {
+				t.Fatalf("after %v, %v the file is open: %v", r, err, open())
+			}
+		}
+	})
 }

@@ -7,44 +7,46 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestFiguresFollowAKeyspace(t *testing.T) {
-	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{})
-	id, conn := c.Create("a"), c.Dial(1, "a")
-	await := func(what string, holds func(protocol.KeyspaceStatus) bool) {
-		t.Helper()
-		for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
-			if list := c.Node(1).Keyspaces.Figures(); len(list) == 2 && list[0].Group == id && holds(list[0]) {
-				return
-			} else if time.Now().After(deadline) {
-				t.Fatalf("%s: %+v", what, list)
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		id, conn := c.Create("a"), c.Dial(1, "a")
+		await := func(what string, holds func(protocol.KeyspaceStatus) bool) {
+			t.Helper()
+			for deadline := time.Now().Add(2 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
+				if list := c.Node(1).Keyspaces.Figures(); len(list) == 2 && list[0].Group == id && holds(list[0]) {
+					return
+				} else if time.Now().After(deadline) {
+					t.Fatalf("%s: %+v", what, list)
+				}
 			}
 		}
-	}
-	put := func() { // a put that fails shows in the figures
-		_, _ = pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 100<<10)})
-	}
-	stream, err := pb.NewWatchClient(conn).Watch(t.Context())
-	if err == nil {
-		err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("w")}}})
-	}
-	if err != nil {
-		t.Fatal(err)
-	}
-	await("in use", func(k protocol.KeyspaceStatus) bool {
-		put()
-		return k.Keys == 1 && k.Revision > 1 && k.SizeBytes > 100<<10 && k.WritesPerSecond > 0 && k.Watches == 1 && k.Alarm == ""
-	})
-	await("full", func(k protocol.KeyspaceStatus) bool {
-		put()
-		return c.Node(1).Host.Admin().SetKeyspaceQuota(t.Context(), "a", 1<<20) == nil && k.Alarm == protocol.AlarmNoSpace
-	})
-	c.Kill(1)
-	c.Restart(1)
-	await("after a restart, without a request", func(k protocol.KeyspaceStatus) bool {
-		return k.Keys == 1 && k.QuotaBytes == 1<<20 && k.Watches == 0 && k.Alarm == protocol.AlarmNoSpace
+		put := func() { // a put that fails shows in the figures
+			_, _ = pb.NewKVClient(conn).Put(t.Context(), &pb.PutRequest{Key: []byte("k"), Value: make([]byte, 100<<10)})
+		}
+		stream, err := pb.NewWatchClient(conn).Watch(t.Context())
+		if err == nil {
+			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("w")}}})
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		await("in use", func(k protocol.KeyspaceStatus) bool {
+			put()
+			return k.Keys == 1 && k.Revision > 1 && k.SizeBytes > 100<<10 && k.WritesPerSecond > 0 && k.Watches == 1 && k.Alarm == ""
+		})
+		await("full", func(k protocol.KeyspaceStatus) bool {
+			put()
+			return c.Node(1).Host.Admin().SetKeyspaceQuota(t.Context(), "a", 1<<20) == nil && k.Alarm == protocol.AlarmNoSpace
+		})
+		c.Kill(1)
+		c.Restart(1)
+		await("after a restart, without a request", func(k protocol.KeyspaceStatus) bool {
+			return k.Keys == 1 && k.QuotaBytes == 1<<20 && k.Watches == 0 && k.Alarm == protocol.AlarmNoSpace
+		})
 	})
 }

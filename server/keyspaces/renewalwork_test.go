@@ -10,10 +10,11 @@ import (
 )
 
 // The rights to a lease cost a seek for each of its keys and each of the user's roles. A tenant chooses both numbers.
+// This runs on the real clock, because a computation takes no simulated time.
 func TestCostlyKeepAlivesEndWithTheirCall(t *testing.T) {
 	t.Parallel()
 	const roles, keys = 400, 400
-	c := etcdtest.Start(t, etcdtest.Options{})
+	c := etcdtest.Start(t, etcdtest.Options{Complete: true})
 	n, g := c.Node(1), c.Create("default")
 	text := func(field int, s string) []byte { return mvccwire.AppendBytes(nil, field, []byte(s)) }
 	do := func(op mvccwire.Op, fields ...[]byte) {

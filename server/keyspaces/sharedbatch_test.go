@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/mvcc"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -75,147 +76,155 @@ func (w watched) countSlices() *atomic.Int64 {
 }
 
 func TestStreamsShareTheSlicesOfALargeRevision(t *testing.T) {
-	t.Parallel()
-	const keys, valueBytes, streams = 7000, 100, 40 // three slices without previous values, five with them
-	w := startWatched(t, etcdtest.Options{})
-	reads := w.countSlices()
-	w.fill(keys, valueBytes)
-	everything := &pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true}
-	slow := w.open(1, everything)
-	var fast sync.WaitGroup
-	for i := range streams {
-		r, first, end, prev := everything, 0, keys, valueBytes
-		if i > 3 { // each wants another part
-			first, end, prev = i*100, i*100+50, 0
-			r = &pb.WatchCreateRequest{Key: numbered(first), RangeEnd: numbered(end)}
-		}
-		stream := w.open(1, r)
-		fast.Go(func() {
-			if err := expectKeys(stream, first, end, prev); err != nil {
-				t.Errorf("stream %d: %v", i, err)
+	testenv.Bubble(t, func(t *testing.T) {
+		const keys, valueBytes, streams = 7000, 100, 40 // three slices without previous values, five with them
+		w := startWatched(t, etcdtest.Options{})
+		reads := w.countSlices()
+		w.fill(keys, valueBytes)
+		everything := &pb.WatchCreateRequest{RangeEnd: []byte{0}, PrevKv: true, Fragment: true}
+		slow := w.open(1, everything)
+		var fast sync.WaitGroup
+		for i := range streams {
+			r, first, end, prev := everything, 0, keys, valueBytes
+			if i > 3 { // each wants another part
+				first, end, prev = i*100, i*100+50, 0
+				r = &pb.WatchCreateRequest{Key: numbered(first), RangeEnd: numbered(end)}
 			}
-		})
-	}
-	w.deleteAll()
-	fast.Wait()
-	if n := reads.Load(); n > 2*streams { // on an idle machine, about 12
-		t.Errorf("%d streams have read %d slices", streams, n)
-	}
-	memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
-	w.await("the slow stream to keep only its fragment", func() bool { return memory.Used() < streams*50<<10+3<<19 })
-	w.check(expectKeys(slow, 0, keys, valueBytes))
+			stream := w.open(1, r)
+			fast.Go(func() {
+				if err := expectKeys(stream, first, end, prev); err != nil {
+					t.Errorf("stream %d: %v", i, err)
+				}
+			})
+		}
+		w.deleteAll()
+		fast.Wait()
+		if n := reads.Load(); n > 2*streams { // on an idle machine, about 12
+			t.Errorf("%d streams have read %d slices", streams, n)
+		}
+		memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
+		w.await("the slow stream to keep only its fragment", func() bool { return memory.Used() < streams*50<<10+3<<19 })
+		w.check(expectKeys(slow, 0, keys, valueBytes))
+	})
 }
 
 // A few previous values lie between events that need none. One node has no replica.
 func TestLargeRevisionHasPreviousValuesWhereTheyAreWanted(t *testing.T) {
-	t.Parallel()
-	const keys, valueBytes = 7000, 100
-	w := startWatched(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
-	w.Leader(etcd.DefaultKeyspace)
-	revision := w.fill(keys, valueBytes)
-	w.deleteAll()
-	for node := range flotilla.NodeID(2) {
-		for _, part := range [][2]int{{0, 1}, {1500, 5500}, {keys - 1, keys}} {
-			r := &pb.WatchCreateRequest{Key: numbered(part[0]), RangeEnd: numbered(part[1]), PrevKv: true, StartRevision: revision + 1}
-			w.check(expectKeys(w.open(node+1, r), part[0], part[1], valueBytes))
+	testenv.Bubble(t, func(t *testing.T) {
+		const keys, valueBytes = 7000, 100
+		w := startWatched(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		w.Leader(etcd.DefaultKeyspace)
+		revision := w.fill(keys, valueBytes)
+		w.deleteAll()
+		for node := range flotilla.NodeID(2) {
+			for _, part := range [][2]int{{0, 1}, {1500, 5500}, {keys - 1, keys}} {
+				r := &pb.WatchCreateRequest{Key: numbered(part[0]), RangeEnd: numbered(part[1]), PrevKv: true, StartRevision: revision + 1}
+				w.check(expectKeys(w.open(node+1, r), part[0], part[1], valueBytes))
+			}
 		}
-	}
+	})
 }
 
 func TestStreamsThatResumeTogetherShareTheHistory(t *testing.T) {
-	t.Parallel()
-	const keys, streams = 4000, 40 // five batches
-	w := startWatched(t, etcdtest.Options{})
-	reads := w.countSlices()
-	w.fill(keys, 800)
-	var all []pb.Watch_WatchClient
-	for range streams {
-		all = append(all, w.open(1, &pb.WatchCreateRequest{Key: numbered(keys - 1), StartRevision: 2}))
-	}
-	for _, stream := range all {
-		w.check(expectKeys(stream, keys-1, keys, 0))
-	}
-	if n := reads.Load(); n > 2*streams {
-		t.Errorf("%d streams have read %d batches", streams, n)
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		const keys, streams = 4000, 40 // five batches
+		w := startWatched(t, etcdtest.Options{})
+		reads := w.countSlices()
+		w.fill(keys, 800)
+		var all []pb.Watch_WatchClient
+		for range streams {
+			all = append(all, w.open(1, &pb.WatchCreateRequest{Key: numbered(keys - 1), StartRevision: 2}))
+		}
+		for _, stream := range all {
+			w.check(expectKeys(stream, keys-1, keys, 0))
+		}
+		if n := reads.Load(); n > 2*streams {
+			t.Errorf("%d streams have read %d batches", streams, n)
+		}
+	})
 }
 
 func TestFeedPaysBeforeItReadsAndLittleWhileItWaits(t *testing.T) {
-	t.Parallel()
-	w := startWatched(t, etcdtest.Options{})
-	memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
-	w.Node(1).Keyspaces.BeforeSlices(func(q mvcc.SliceQuery) {
-		if used := memory.Used(); used < 2*int64(q.MaxBytes) {
-			t.Errorf("%d bytes are read while the keyspace holds %d", q.MaxBytes, used)
-		}
+	testenv.Bubble(t, func(t *testing.T) {
+		w := startWatched(t, etcdtest.Options{})
+		memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
+		w.Node(1).Keyspaces.BeforeSlices(func(q mvcc.SliceQuery) {
+			if used := memory.Used(); used < 2*int64(q.MaxBytes) {
+				t.Errorf("%d bytes are read while the keyspace holds %d", q.MaxBytes, used)
+			}
+		})
+		stream := w.open(1, &pb.WatchCreateRequest{RangeEnd: []byte{0}})
+		w.fill(1, 100<<10)
+		w.check(expectKeys(stream, 0, 1, 0))
+		w.await("an idle watch to cost little", func() bool { return memory.Used() < 80<<10 })
 	})
-	stream := w.open(1, &pb.WatchCreateRequest{RangeEnd: []byte{0}})
-	w.fill(1, 100<<10)
-	w.check(expectKeys(stream, 0, 1, 0))
-	w.await("an idle watch to cost little", func() bool { return memory.Used() < 80<<10 })
 }
 
 func TestWatchGoesOnWhenIdleStreamsHoldTheWholeShare(t *testing.T) {
-	t.Parallel()
-	w := startWatched(t, etcdtest.Options{Memory: 512 << 20})
-	revision := w.fill(1, 900<<10)
-	stream := w.open(1, &pb.WatchCreateRequest{Key: []byte("other")})
-	memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
-	w.await("the put's memory to come back", func() bool { return memory.Used() < 80<<10 })
-	forTheWatch := memory.Hold()
-	forTheWatch.Count(96 << 10) // the stream may still be paying for its window of 64 KiB when the watch is made
-	for memory.Hold().TryTake(1<<10) == nil {
-	}
-	forTheWatch.Close()
-	create := &pb.WatchCreateRequest{RangeEnd: []byte{0}, StartRevision: revision}
-	w.check(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}))
-	w.check(expectKeys(stream, 0, 1, 0))
+	testenv.Bubble(t, func(t *testing.T) {
+		w := startWatched(t, etcdtest.Options{Memory: 512 << 20})
+		revision := w.fill(1, 900<<10)
+		stream := w.open(1, &pb.WatchCreateRequest{Key: []byte("other")})
+		memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
+		w.await("the put's memory to come back", func() bool { return memory.Used() < 80<<10 })
+		forTheWatch := memory.Hold()
+		forTheWatch.Count(96 << 10) // the stream may still be paying for its window of 64 KiB when the watch is made
+		for memory.Hold().TryTake(1<<10) == nil {
+		}
+		forTheWatch.Close()
+		create := &pb.WatchCreateRequest{RangeEnd: []byte{0}, StartRevision: revision}
+		w.check(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}))
+		w.check(expectKeys(stream, 0, 1, 0))
+	})
 }
 
 func TestWatchLeavesAReadThatHangsAtASickReplica(t *testing.T) {
-	t.Parallel()
-	w := startWatched(t, etcdtest.Options{Nodes: 3})
-	var first sync.Once
-	hung := make(chan struct{})
-	w.Node(1).Keyspaces.BeforeSlices(func(mvcc.SliceQuery) {
-		hangs := false
-		if first.Do(func() { hangs = true }); hangs {
-			close(hung)
-			<-t.Context().Done()
-		}
+	testenv.Bubble(t, func(t *testing.T) {
+		w := startWatched(t, etcdtest.Options{Nodes: 3})
+		var first sync.Once
+		hung := make(chan struct{})
+		w.Node(1).Keyspaces.BeforeSlices(func(mvcc.SliceQuery) {
+			hangs := false
+			if first.Do(func() { hangs = true }); hangs {
+				close(hung)
+				<-t.Context().Done()
+			}
+		})
+		w.await("the replica to serve", func() bool { return w.Node(1).Host.Group(w.group).Condition().Serves() })
+		_, expect := w.watch(1)
+		revision := w.put()
+		<-hung
+		w.Node(1).Host.ReportDamage(w.group, errors.New("the test says so"))
+		expect(revision)
 	})
-	w.await("the replica to serve", func() bool { return w.Node(1).Host.Group(w.group).Condition().Serves() })
-	_, expect := w.watch(1)
-	revision := w.put()
-	<-hung
-	w.Node(1).Host.ReportDamage(w.group, errors.New("the test says so"))
-	expect(revision)
 }
 
 // Version 0.2 cannot begin within a revision, and sends all of it.
 func TestSliceFromAnOldNodeRepeatsNothing(t *testing.T) {
-	t.Parallel()
-	w := startWatched(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
-	leader := w.Leader(etcd.DefaultKeyspace)
-	w.fill(3, 1)
-	w.Node(leader).Keyspaces.ServeWholeRevisions()
-	events, err := w.Node(3-leader).Keyspaces.ReadAfter(w.ctx, w.group, 2, 2)
-	if w.check(err); len(events) != 1 || !bytes.Equal(events[0].Key, numbered(2)) {
-		t.Errorf("after two of three changes come %v", events)
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		w := startWatched(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+		leader := w.Leader(etcd.DefaultKeyspace)
+		w.fill(3, 1)
+		w.Node(leader).Keyspaces.ServeWholeRevisions()
+		events, err := w.Node(3-leader).Keyspaces.ReadAfter(w.ctx, w.group, 2, 2)
+		if w.check(err); len(events) != 1 || !bytes.Equal(events[0].Key, numbered(2)) {
+			t.Errorf("after two of three changes come %v", events)
+		}
+	})
 }
 
 // A walk counts the events of a slice to know its position, unless the slice tells of a compaction that may have removed some.
 func TestSliceTellsOfACompactionJustBeforeIt(t *testing.T) {
-	t.Parallel()
-	w := startWatched(t, etcdtest.Options{})
-	revision, node := w.fill(10, 1), w.Node(1).Keyspaces
-	node.BeforeSlices(func(mvcc.SliceQuery) {
-		if _, err := pb.NewKVClient(w.Dial(1, etcd.DefaultKeyspace)).Compact(w.ctx, &pb.CompactionRequest{Revision: revision}); err != nil {
-			t.Error(err)
+	testenv.Bubble(t, func(t *testing.T) {
+		w := startWatched(t, etcdtest.Options{})
+		revision, node := w.fill(10, 1), w.Node(1).Keyspaces
+		node.BeforeSlices(func(mvcc.SliceQuery) {
+			if _, err := pb.NewKVClient(w.Dial(1, etcd.DefaultKeyspace)).Compact(w.ctx, &pb.CompactionRequest{Revision: revision}); err != nil {
+				t.Error(err)
+			}
+		})
+		if got, err := node.CompactedInSlice(w.ctx, w.group, revision); err != nil || got != revision {
+			t.Errorf("got compact revision %d, %v; want %d", got, err, revision)
 		}
 	})
-	if got, err := node.CompactedInSlice(w.ctx, w.group, revision); err != nil || got != revision {
-		t.Errorf("got compact revision %d, %v; want %d", got, err, revision)
-	}
 }

@@ -1,12 +1,19 @@
-// Package etcdtest runs a cluster that serves etcd's API inside a test, on loopback.
+// Package etcdtest runs a cluster that serves etcd's API inside a test.
+//
+// Start uses real sockets on loopback, which any client and any other process can reach. Simulate uses a network in memory and the
+// clock of a testing/synctest bubble. There a wait for an election or a lease takes no real time, and a busy machine causes no timeout:
+//
+//	synctest.Test(t, func(t *testing.T) {
+//		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
+//		kv := etcdserverpb.NewKVClient(c.Dial(1, "default"))
+//		...
+//	})
 package etcdtest
 
 import (
-	"cmp"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"math"
 	"net"
@@ -19,12 +26,11 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"flotilla"
+	"flotilla/internal/node"
 	"flotilla/internal/pause"
 	"flotilla/internal/testenv"
 	"flotilla/kv"
-	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
-	"flotilla/quictransport/quictest"
 	"flotilla/server/etcd"
 	"flotilla/server/keyspaces"
 )
@@ -35,9 +41,9 @@ const Domain = "etcd.test"
 // patience bounds every wait, generously enough for a starved machine.
 const patience = 2 * time.Minute
 
-// electionTimeout also bounds a handshake between nodes. On a starved machine, the race detector makes that take seconds.
-func electionTimeout() time.Duration {
-	if testenv.Race() {
+// electionTimeout also bounds a handshake between nodes. On a starved machine, the race detector makes that take seconds of real time.
+func (c *Cluster) electionTimeout() time.Duration {
+	if c.network == (loopback{}) && testenv.Race() {
 		return 4 * time.Second
 	}
 	return time.Second
@@ -52,6 +58,9 @@ type Options struct {
 	Server func(*etcd.Config)
 	// Memory is that of each node, as in mvcc.Options.
 	Memory int64
+	// Complete adds the other parts of "flotilla serve" to each node: the native server, the HTTP port and the backup.
+	// Simulate always does, except for the HTTP port, whose status page asks the other nodes through a real socket.
+	Complete bool
 }
 
 // Node is one running node.
@@ -63,6 +72,10 @@ type Node struct {
 	Addr string
 	// Dir is the data directory.
 	Dir string
+	// HTTPAddr is where a complete node on loopback serves its status page and metrics, without TLS. It changes with Restart.
+	HTTPAddr string
+
+	running *node.Node
 }
 
 // Cluster is a running cluster. Its methods belong to the test's goroutine, and fail the test on an error.
@@ -72,23 +85,37 @@ type Cluster struct {
 
 	t            testing.TB
 	options      Options
+	network      network
 	dir          string
 	peers, addrs map[flotilla.NodeID]string
 	nodes        map[flotilla.NodeID]*Node
 }
 
-// Start returns a ready cluster with the keyspace "default". It ends with the test.
+// Start returns a ready cluster on loopback, with the keyspace "default". It ends with the test.
 func Start(t testing.TB, o Options) *Cluster {
+	t.Helper()
+	return startOn(t, loopback{}, o)
+}
+
+// Simulate is Start on a simulated network. Call it inside a testing/synctest bubble, with the bubble's t.
+// The cluster's addresses look like those of loopback, but only Dial, DialTCP and HTTPClient reach them.
+func Simulate(t testing.TB, o Options) *Cluster {
+	t.Helper()
+	o.Complete = true
+	return startOn(t, newSimulated(t), o)
+}
+
+func startOn(t testing.TB, on network, o Options) *Cluster {
 	t.Helper()
 	ca, err := pki.CreateCA("test")
 	c := &Cluster{
-		CA: ca, t: t, options: o, dir: t.TempDir(),
+		CA: ca, t: t, options: o, network: on, dir: t.TempDir(),
 		peers: map[flotilla.NodeID]string{}, addrs: map[flotilla.NodeID]string{}, nodes: map[flotilla.NodeID]*Node{},
 	}
 	c.check(err)
 	sockets := map[flotilla.NodeID]net.PacketConn{}
 	for id := flotilla.NodeID(max(o.Nodes, 1)); id > 0; id-- {
-		sockets[id] = quictest.Loopback(t)
+		sockets[id] = on.ListenUDP(t, "")
 		c.peers[id] = sockets[id].LocalAddr().String()
 	}
 	t.Cleanup(func() {
@@ -128,31 +155,32 @@ func (c *Cluster) credentials(b *pki.Bundle, err error) *pki.Credentials {
 func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) {
 	c.t.Helper()
 	ip, _, _ := net.SplitHostPort(c.peers[id])
-	l, err := net.Listen("tcp", cmp.Or(c.addrs[id], ip+":0"))
-	c.check(err)
-	n := &Node{Addr: l.Addr().String(), Dir: filepath.Join(c.dir, fmt.Sprint(id))}
-	c.addrs[id] = n.Addr
-	cfg := flotilla.Config{
-		Dir: n.Dir, NodeID: id, Cluster: "test", Listen: c.peers[id], Conn: socket, InitialCluster: c.peers,
-		Groups: 1, NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
-		Heartbeat: 100 * time.Millisecond, ElectionTimeout: electionTimeout(), EtcdAddr: c.URL(id),
+	cfg := node.Config{EtcdListener: c.listen(c.addrs[id]), Memory: c.options.Memory, Bare: !c.options.Complete}
+	c.addrs[id] = cfg.EtcdListener.Addr().String()
+	cfg.Host = flotilla.Config{
+		Dir: filepath.Join(c.dir, fmt.Sprint(id)), NodeID: id, Cluster: "test", Listen: c.peers[id], Conn: socket, InitialCluster: c.peers,
+		Groups: 1, Heartbeat: 100 * time.Millisecond, ElectionTimeout: c.electionTimeout(), EtcdAddr: c.URL(id),
 		TLS: pki.NewSource(c.credentials(c.CA.IssueNode("test", id, []string{ip, Domain, "*." + Domain}, time.Hour))),
 	}
+	cfg.Etcd.Plain = !c.options.TLS
+	if cfg.Bare {
+		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() } // Options.Host may wrap it
+		cfg.Etcd.ElectionTimeout = time.Second
+	} else if c.network == (loopback{}) {
+		cfg.HTTPListener, cfg.Server.LocalNames = c.Listen(), true
+	}
 	if c.options.Host != nil {
-		c.options.Host(&cfg)
+		c.options.Host(&cfg.Host)
 	}
-	n.Keyspaces, err = keyspaces.Open(&cfg, mvcc.Options{Memory: c.options.Memory})
-	c.check(err)
-	n.Host, err = flotilla.Open(c.t.Context(), cfg)
-	c.check(err)
-	n.Keyspaces.Start(n.Host)
-	serving := etcd.Config{Plain: !c.options.TLS, Logger: cfg.Logger}
+	cfg.Etcd.Logger = cfg.Host.Logger
 	if c.options.Server != nil {
-		c.options.Server(&serving)
+		c.options.Server(&cfg.Etcd)
 	}
-	n.Server, err = etcd.Serve(l, n.Keyspaces, serving)
+	n, err := node.Start(c.t.Context(), cfg)
 	c.check(err)
-	c.nodes[id] = n
+	c.nodes[id] = &Node{
+		Host: n.Host, Keyspaces: n.Keyspaces, Server: n.Etcd(), Addr: c.addrs[id], Dir: cfg.Host.Dir, HTTPAddr: n.HTTPAddr, running: n,
+	}
 }
 
 // Node returns a node, or nil while it is killed.
@@ -171,17 +199,13 @@ func (c *Cluster) Kill(id flotilla.NodeID) {
 	c.t.Helper()
 	n := c.nodes[id]
 	delete(c.nodes, id)
-	ended, cancel := context.WithCancel(context.Background())
-	cancel()
-	err := errors.Join(n.Server.Close(ended), n.Host.Kill())
-	n.Keyspaces.Abandon()
-	c.check(err)
+	c.check(n.running.Kill())
 }
 
 // Restart starts a killed node. It does not wait until the node is ready.
 func (c *Cluster) Restart(id flotilla.NodeID) {
 	c.t.Helper()
-	c.start(id, nil)
+	c.start(id, c.network.ListenUDP(c.t, c.peers[id]))
 }
 
 // atAnyNode tries the running nodes until try succeeds.
@@ -245,7 +269,7 @@ func (c *Cluster) Dial(node flotilla.NodeID, keyspace string, options ...grpc.Di
 	}
 	conn, err := grpc.NewClient("passthrough:///"+c.addrs[node], append([]grpc.DialOption{
 		grpc.WithTransportCredentials(security), grpc.WithAuthority(keyspace + "." + Domain), grpc.WithNoProxy(),
-		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
+		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)), grpc.WithContextDialer(c.DialTCP),
 	}, options...)...)
 	c.check(err)
 	c.t.Cleanup(func() { _ = conn.Close() })

@@ -1,0 +1,98 @@
+// Package simtcp stands in for TCP on loopback inside a testing/synctest bubble, where a goroutine that waits on a real socket would
+// keep the clock from advancing. Package quictest does the same for UDP.
+//
+// Connections have TCP addresses, which the servers' rules on callers need, and deadlines. Bytes take time to arrive, so a client
+// that polls without a pause still lets the clock advance. A write never blocks: tests of TCP's back pressure need real sockets.
+package simtcp
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+	"time"
+)
+
+// Network connects dialers with listeners. It is safe for concurrent use.
+type Network struct {
+	delay time.Duration
+
+	mu        sync.Mutex
+	listeners map[string]*listener
+	lastPort  int
+}
+
+// NewNetwork returns a network on which bytes take delay to arrive.
+func NewNetwork(delay time.Duration) *Network {
+	return &Network{delay: delay, listeners: map[string]*listener{}, lastPort: 1 << 15}
+}
+
+// Listen listens on IP:PORT. Port 0 stands for a new port.
+func (n *Network) Listen(addr string) (net.Listener, error) {
+	parsed, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return nil, fmt.Errorf("listen on simulated %s: %w", addr, err)
+	}
+	l := &listener{network: n, addr: net.TCPAddrFromAddrPort(parsed), conns: make(chan net.Conn), closed: make(chan struct{})}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if l.addr.Port == 0 {
+		n.lastPort++
+		l.addr.Port = n.lastPort
+	}
+	if n.listeners[l.addr.String()] != nil {
+		return nil, fmt.Errorf("listen on simulated %s: %w", addr, syscall.EADDRINUSE)
+	}
+	n.listeners[l.addr.String()] = l
+	return l, nil
+}
+
+// Dial connects from 127.0.0.1 to addr, and waits until the listener has accepted.
+func (n *Network) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	n.mu.Lock()
+	n.lastPort++
+	l, from := n.listeners[addr], &net.TCPAddr{IP: net.IPv4(127, 0, 0, 1), Port: n.lastPort}
+	n.mu.Unlock()
+	if l != nil {
+		up, down := newStream(n.delay), newStream(n.delay)
+		select {
+		case l.conns <- &conn{in: up, out: down, local: l.addr, remote: from}:
+			return &conn{in: down, out: up, local: from, remote: l.addr}, nil
+		case <-ctx.Done():
+			return nil, ctx.Err()
+		case <-l.closed:
+		}
+	}
+	return nil, fmt.Errorf("dial simulated %s: %w", addr, syscall.ECONNREFUSED)
+}
+
+type listener struct {
+	network *Network
+	addr    *net.TCPAddr
+	conns   chan net.Conn
+	closed  chan struct{}
+}
+
+func (l *listener) Addr() net.Addr { return l.addr }
+
+func (l *listener) Accept() (net.Conn, error) {
+	select {
+	case c := <-l.conns:
+		return c, nil
+	case <-l.closed:
+		return nil, net.ErrClosed
+	}
+}
+
+func (l *listener) Close() error {
+	l.network.mu.Lock()
+	defer l.network.mu.Unlock()
+	if l.network.listeners[l.addr.String()] != l {
+		return net.ErrClosed
+	}
+	delete(l.network.listeners, l.addr.String())
+	close(l.closed)
+	return nil
+}

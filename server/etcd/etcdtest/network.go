@@ -1,0 +1,103 @@
+package etcdtest
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"fmt"
+	"net"
+	"net/http"
+	"testing"
+	"time"
+
+	"flotilla/internal/pause"
+	"flotilla/internal/simtcp"
+	"flotilla/quictransport/quictest"
+)
+
+// anyPort asks for a new port on loopback.
+const anyPort = "127.0.0.1:0"
+
+// network is what a cluster and its clients run on.
+type network interface {
+	// ListenUDP opens the socket of a node. addr is empty at the node's first start.
+	ListenUDP(t testing.TB, addr string) net.PacketConn
+	// Listen and Dial are those of TCP.
+	Listen(addr string) (net.Listener, error)
+	Dial(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// loopback has real sockets.
+type loopback struct{}
+
+func (loopback) ListenUDP(t testing.TB, addr string) net.PacketConn {
+	if addr != "" {
+		return nil // the host binds its address itself
+	}
+	return quictest.Loopback(t)
+}
+
+func (loopback) Listen(addr string) (net.Listener, error) { return net.Listen("tcp", addr) }
+
+func (loopback) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return new(net.Dialer).DialContext(ctx, "tcp", addr)
+}
+
+const (
+	// Clients are nearer to their node than the nodes to each other, so that a client's next request can overtake replication.
+	clientDelay = 100 * time.Microsecond
+	peerDelay   = time.Millisecond
+	// linger lets goroutines end that only sleep, such as those with which net/http and gRPC delay the closing of a connection.
+	// A bubble's clock stops with its test, and then they would count as leaked.
+	linger = 10 * time.Second
+)
+
+// simulated has sockets in memory.
+type simulated struct {
+	*simtcp.Network
+	udp     *quictest.Network
+	sockets int
+}
+
+func newSimulated(t testing.TB) *simulated {
+	s := &simulated{Network: simtcp.NewNetwork(clientDelay), udp: quictest.NewNetwork(peerDelay)}
+	t.Cleanup(func() {
+		s.udp.Close()
+		_ = pause.For(context.Background(), linger)
+	})
+	return s
+}
+
+func (s *simulated) ListenUDP(t testing.TB, addr string) net.PacketConn {
+	s.sockets++
+	return s.udp.Listen(t, cmp.Or(addr, fmt.Sprint("127.0.0.1:", quictest.FirstPort+s.sockets)))
+}
+
+// Listen opens one more TCP port on the cluster's network. The caller closes it.
+func (c *Cluster) Listen() net.Listener {
+	c.t.Helper()
+	return c.listen("")
+}
+
+// listen opens addr, or a new port if addr is empty.
+func (c *Cluster) listen(addr string) net.Listener {
+	c.t.Helper()
+	l, err := c.network.Listen(cmp.Or(addr, anyPort))
+	c.check(err)
+	return l
+}
+
+// DialTCP connects to a port on the cluster's network. It fits grpc.WithContextDialer, and any goroutine may call it.
+func (c *Cluster) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
+	return c.network.Dial(ctx, addr)
+}
+
+// HTTPClient returns a client on the cluster's network. conf is for https, and may be nil. Like curl, the client offers HTTP/1.1 and HTTP/2.
+func (c *Cluster) HTTPClient(conf *tls.Config) *http.Client {
+	transport := &http.Transport{
+		TLSClientConfig: conf.Clone(), ForceAttemptHTTP2: true,
+		DialContext: func(ctx context.Context, _, addr string) (net.Conn, error) { return c.DialTCP(ctx, addr) },
+	}
+	c.t.Cleanup(transport.CloseIdleConnections)
+	return &http.Client{Transport: transport}
+}

@@ -1,0 +1,63 @@
+// These tests need a node with keyspaces. The package that assembles one imports package server, so they are external tests.
+
+package server_test
+
+import (
+	"encoding/json"
+	"testing"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/server"
+	"flotilla/server/etcd/etcdtest"
+)
+
+func TestKeysInBrowser(t *testing.T) {
+	server.CheckKeysInBrowser(t, func() (string, *grpc.ClientConn) {
+		c := etcdtest.Start(t, etcdtest.Options{Complete: true})
+		return "http://" + c.Node(1).HTTPAddr, c.Dial(1, "default")
+	})
+}
+
+func TestThePageAndShowSayThatAKeyspaceIsSuspended(t *testing.T) {
+	t.Parallel()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	c := etcdtest.Start(t, etcdtest.Options{Complete: true})
+	ctx, n, web := t.Context(), c.Node(1), c.HTTPClient(nil)
+	c.Create("a")
+	check(n.Host.Admin().SetKeyspaceSuspended(ctx, "a", true))
+	stateFor := func(query string) string {
+		response, err := web.Get("http://" + n.HTTPAddr + "/v1/status?" + query)
+		check(err)
+		defer response.Body.Close()
+		var st protocol.Status
+		check(json.NewDecoder(response.Body).Decode(&st))
+		return st.Keyspaces[0].State
+	}
+	queries := []string{"name=a&keyspaces=1", "keyspace=a"}
+	for began := time.Now(); time.Since(began) < time.Minute; time.Sleep(100 * time.Millisecond) { // for the first election
+		if state := stateFor(queries[0]); state == protocol.GroupOK || state == protocol.GroupSuspended {
+			break
+		}
+	}
+	for _, query := range queries {
+		if state := stateFor(query); state != protocol.GroupSuspended {
+			t.Errorf("with %s the state is %q", query, state)
+		}
+	}
+
+	native, err := client.Dial(ctx, client.Config{Endpoints: []string{n.Host.Addr()}, TLS: n.Host.TLS().DialNode(protocol.ALPN, 1)})
+	check(err)
+	defer native.Close()
+	if k, _, err := native.ShowKeyspace(ctx, "a"); err != nil || k.State != protocol.GroupSuspended || k.History == nil {
+		t.Errorf("show has %+v, %v", k, err)
+	}
+}

@@ -53,7 +53,7 @@
 //	splitbrain.go    noticing that a cluster was founded over an earlier one
 //	readiness.go     when the node serves, and when it is ready
 //	zone.go          registering the node's zone, and preferring peers in it
-//	upgrade.go       telling which nodes are later than version 0.2
+//	upgrade.go       the upgrade level: what peers say of theirs, and its log lines
 //
 // Groups and machines:
 //

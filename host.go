@@ -1,6 +1,7 @@
 package flotilla
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -23,6 +24,7 @@ import (
 	"flotilla/internal/fanout"
 	"flotilla/internal/hooks"
 	"flotilla/internal/latency"
+	"flotilla/internal/level"
 	"flotilla/internal/pause"
 	"flotilla/internal/probe"
 	"flotilla/internal/reclaim"
@@ -30,7 +32,6 @@ import (
 	"flotilla/internal/restorenotes"
 	"flotilla/internal/scrub"
 	"flotilla/quictransport"
-	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
@@ -185,6 +186,9 @@ func (h *Host) settle() {
 			checkAddress()
 		}
 	})
+	if h.steward.BeginAtTop(h.life) != nil {
+		return // the node closes
+	}
 	err := birth.Register(h.life, h.meta, h.cfg.HTTPAddr, catalog.MarkVersion(h.cfg.Version))
 	if err == nil {
 		err = h.move.Announce(h.life, h.meta)
@@ -201,6 +205,7 @@ func (h *Host) settle() {
 	select {
 	case <-h.engine.Ready():
 		checkAddress()
+		h.logLevel("the cluster's upgrade level")
 		h.tasks.Go(h.registerZone)
 		h.watchReadiness()
 	case <-h.life.Done():
@@ -324,7 +329,7 @@ func (h *Host) incarnate(context.Context) (err error) {
 	return err
 }
 
-func (h *Host) openTransport(context.Context) (err error) {
+func (h *Host) openTransport(ctx context.Context) (err error) {
 	h.meta = &metadata{host: h}
 	resetKey, err := h.resetKey()
 	if err != nil {
@@ -336,7 +341,8 @@ func (h *Host) openTransport(context.Context) (err error) {
 		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
 		RestrictedClients: h.cfg.RestrictedClients, HandshakeFailed: h.cfg.HandshakeFailed,
 		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration,
-		Profile:  framing.Profile{Keyspaces: h.cfg.Keyspaces, EtcdAddr: h.cfg.EtcdAddr, Upgraded: true},
+		Profile:  h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
+		Level:    func() uint8 { return uint8(h.catalog.View().Finalized) },
 		Upgraded: func() bool { return h.catalog.View().Upgraded },
 		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) { h.courier.Serve(ctx, from, s) },
 		// A silent peer is given up when an election would be due, and dialled again well before the next.

@@ -169,7 +169,7 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 	c := multiraft.GroupConfig{ID: g.ID, Since: g.ReplicaSince(h.identity.NodeID), Restored: h.restores.Of(g.ID)}
 	c.Campaign = placement.FirstLeader(h.catalog.View(), g) == h.identity.NodeID
 	if g.ID == wire.MetadataGroup {
-		c.Machine, c.Vet, c.Applied = h.meta, h.steward.Vet, h.meta.Applied()
+		c.Machine, c.Vet, c.Applied = h.meta, h.vetMetadata, h.meta.Applied()
 		return c
 	}
 	c.Fault = h.makeMachine(&c, g.Kind)

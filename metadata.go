@@ -77,6 +77,9 @@ func (m *metadata) moved(before *catalog.View) {
 	if self, _ := now.Topology.Find(m.host.identity.NodeID); self.State == catalog.NodeRemoved {
 		m.host.fail(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))
 	}
+	if now.Level() != before.Level() && before.AnyRegistered() {
+		m.host.logLevel("the cluster's upgrade level rose")
+	}
 	if now.Epoch != before.Epoch {
 		m.host.log.Info("epoch rose", "epoch", now.Epoch, "term", now.EpochTerm)
 	}

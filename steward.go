@@ -13,7 +13,6 @@ import (
 	"flotilla/internal/closing"
 	"flotilla/internal/hooks"
 	"flotilla/internal/repair"
-	"flotilla/internal/upgrade"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -24,12 +23,13 @@ func (h *Host) newSteward() *steward.Steward {
 		Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout, Engine: h.engine, Peers: h.calls, View: h.catalog.View,
 	}
 	closer.Serve(h.calls)
-	h.Handle(upgrade.Service, h.serveUpgrade)
 	s := steward.New(steward.Config{
 		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: stewardHost{h}, Events: h.stepEvent,
 		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
-		Close: closer.Close, AdmitKeyspace: h.keyspaces.AdmitKeyspace, Full: h.keyspaces.FullNodes, Overdue: h.logOverdue, Upgraded: h.saysUpgraded,
+		Close: closer.Close, AdmitKeyspace: h.keyspaces.AdmitKeyspace, Full: h.keyspaces.FullNodes, Overdue: h.logOverdue, Raised: h.logRaised,
+		Upgraded:     func(n catalog.Node) bool { return h.profileOf(n).Upgraded },
+		TopLevel:     func(n catalog.Node) catalog.Level { return catalog.Level(h.profileOf(n).Level) },
 		Gauge:        hostGauge{h},
 		NodeOfSerial: h.transport.NodeOfSerial,
 	})

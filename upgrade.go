@@ -1,18 +1,51 @@
 package flotilla
 
 import (
-	"context"
+	"errors"
 
 	"flotilla/catalog"
+	"flotilla/catalog/steward"
+	"flotilla/internal/level"
+	"flotilla/quictransport/framing"
+	"flotilla/raft/multiraft"
 )
 
-// serveUpgrade answers upgrade.Service.
-func (h *Host) serveUpgrade(ctx context.Context, _ NodeID, _ []byte) ([]byte, error) {
-	return nil, h.steward.RequireUpgraded(ctx)
+// UpgradeStatus is the result of Admin.UpgradeStatus.
+type UpgradeStatus = steward.UpgradeStatus
+
+// profile returns what a node that knows the levels up to top tells its peers of its program.
+func (c *Config) profile(top level.Level) framing.Profile {
+	return framing.Profile{Keyspaces: c.Keyspaces, EtcdAddr: c.EtcdAddr, Upgraded: top >= level.Tenants, Level: uint8(top)}
 }
 
-// saysUpgraded is steward.Config.Upgraded.
-func (h *Host) saysUpgraded(n catalog.Node) bool {
-	profile, generation := h.transport.Profile(n.ID)
-	return profile.Upgraded && (n.Generation == 0 || n.Generation == generation)
+// profileOf returns what n said of its program when it last connected from its registered data directory.
+func (h *Host) profileOf(n catalog.Node) framing.Profile {
+	if profile, generation := h.transport.Profile(n.ID); n.Generation == 0 || n.Generation == generation {
+		return profile
+	}
+	return framing.Profile{}
+}
+
+// vetMetadata is the Vet of group 0. It hands the engine a refusal that may pass in the form that the engine knows.
+func (h *Host) vetMetadata(command []byte) error {
+	err := h.steward.Vet(command)
+	if e, ok := errors.AsType[*Error](err); ok && e.Code == CodeNotApplied {
+		return multiraft.NotYet(e.Detail)
+	}
+	return err
+}
+
+// logLevel logs the cluster's upgrade level: when the node begins to serve, and whenever it rises afterwards.
+func (h *Host) logLevel(message string) {
+	at := h.catalog.View().Level()
+	args := []any{"upgrade_level", at, "oldest_version", at.Release()}
+	if at < level.Top {
+		args = append(args, "next", "once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`")
+	}
+	h.log.Info(message, args...)
+}
+
+// logRaised is steward.Config.Raised.
+func (h *Host) logRaised(to catalog.Level, cause string) {
+	h.log.Warn("this node has raised the cluster's upgrade level: older versions cannot return", "upgrade_level", to, "cause", cause)
 }

@@ -48,8 +48,7 @@ func (s *View) IsOpen(id wire.GroupID) bool {
 	return found && s.Groups[i].Access.Open
 }
 
-// The commands below are refused before View.Upgraded is set, and must not be proposed before then: older versions cannot read them.
-// They name the keyspace by its group, so one that is delayed never reaches a later keyspace of the same name.
+// The commands below name the keyspace by its group, so one that is delayed never reaches a later keyspace of the same name.
 
 // Trust adds authorities to those that a keyspace trusts. Past a limit the outcome is RefusedInvalid, and Result.Value is that
 // limit: MaxAuthorities or MaxTrustBytes.

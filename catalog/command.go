@@ -55,6 +55,8 @@ const (
 	kindSwap         = 33
 	kindSetBackup    = 34
 	kindDiscard      = 35
+
+	kindRaiseLevel = 36
 )
 
 // readers has the function that decodes each kind.
@@ -70,6 +72,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindSetWishes: read[SetWishes], kindSetZone: read[SetZone],
 	kindRevoke: read[Revoke], kindUnrevoke: read[Unrevoke], kindSetSuspended: read[SetSuspended],
 	kindPrepareSwap: read[PrepareSwap], kindSwap: read[Swap], kindSetBackup: read[SetBackup], kindDiscard: read[Discard],
+	kindRaiseLevel: read[RaiseLevel],
 }
 
 // Change is one metadata command, a type of this package.

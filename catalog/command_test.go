@@ -269,7 +269,7 @@ func TestSharedValidated(t *testing.T) {
 	if _, err := ReadShared(s.AppendShared(nil)); err != nil {
 		t.Errorf("without damage: %v", err)
 	}
-	newer := append([]byte{0x98, formatUpgraded + 1}, s.AppendShared(nil)[2:]...)
+	newer := append([]byte{0x98, byte(newestFormat() + 1)}, s.AppendShared(nil)[2:]...)
 	if _, err := ReadShared(newer); !errors.Is(err, ErrNewerFormat) {
 		t.Errorf("of a newer version: %v", err)
 	}

@@ -203,13 +203,13 @@ func TestStateValidatedAtOpen(t *testing.T) {
 // A newer format is refused by name, with what to do, whatever its other records are; the file is not touched.
 func TestNewerFormatRefused(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "catalog.db")
-	must(t, createFile(path, formatUpgraded+1))
+	must(t, createFile(path, newestFormat()+1))
 	before, err := os.ReadFile(path)
 	must(t, err)
 	for range 2 {
 		_, err = Open(path, Options{})
 		var format *FormatError
-		if !errors.Is(err, ErrNewerFormat) || !errors.As(err, &format) || format.Found != uint64(formatUpgraded+1) || format.Known != formatUpgraded {
+		if !errors.Is(err, ErrNewerFormat) || !errors.As(err, &format) || format.Found != newestFormat()+1 || format.Known != newestFormat() {
 			t.Fatalf("got %v", err)
 		}
 		if s := err.Error(); !strings.Contains(s, path) || !strings.Contains(s, "start the newer version") {

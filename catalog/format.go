@@ -3,14 +3,16 @@ package catalog
 import (
 	"fmt"
 
+	"flotilla/internal/level"
 	"flotilla/raft/wire"
 )
 
 const (
 	// currentFormat is the version of the records in catalog.db. It has a record for each group.
 	currentFormat = 4
-	// formatUpgraded takes the place of all other formats, in the file and between nodes, once View.Upgraded is set. It is how that
-	// is stored, and makes older versions refuse the state. The records are those of format 4, with or without that of keyspaces.
+	// formatUpgraded is that of upgrade level 3. From there on each level has a format of its own, which takes the place of all
+	// others, in the file and between nodes. It is how the level is stored, and makes older versions refuse the state. The records
+	// are those of format 4, with or without that of keyspaces.
 	formatUpgraded = 5
 	// sharedFormat has all groups in one record. Nodes send each other group 0's state in it. A file of this format is converted
 	// by its first change. No released version wrote a file of an earlier one.
@@ -22,10 +24,22 @@ const (
 	formatWithoutImports = 2
 )
 
-// formatOr returns formatUpgraded if the cluster has passed that gate, else format.
+// formatName is the catalog's name in the table of levels.
+const formatName = "catalog"
+
+// newestFormat returns the highest format that this version reads.
+func newestFormat() uint64 { return level.Top.Format(formatName) }
+
+// setLevelByFormat gives s the level that a state of this format has.
+func (s *View) setLevelByFormat(format uint64) {
+	l, _ := level.OfFormat(formatName, format)
+	s.setLevel(l)
+}
+
+// formatOr returns the format of the cluster's level from level 3 on, else format.
 func (s *View) formatOr(format uint64) uint64 {
 	if s.Upgraded {
-		return formatUpgraded
+		return s.Level().Format(formatName)
 	}
 	return format
 }
@@ -38,8 +52,8 @@ func checkFormat(r records) error {
 	if err := rd.Done(); err != nil || v == 0 {
 		return &CorruptionError{Key: keyFormat, Reason: fmt.Sprintf("format %d", v), Cause: err}
 	}
-	if v < sharedFormat || v > formatUpgraded {
-		return &FormatError{Found: v, Known: formatUpgraded}
+	if v < sharedFormat || v > newestFormat() {
+		return &FormatError{Found: v, Known: newestFormat()}
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package catalog
 import (
 	"time"
 
+	"flotilla/internal/level"
 	"flotilla/internal/record"
 	"flotilla/raft/wire"
 )
@@ -77,4 +78,5 @@ var codec = record.Codec{Limits: record.Limits{
 	"members": wire.MaxMembers, "shards": wire.Shards, "claims": maxClaims, "authorities": MaxAuthorities, "authority": MaxAuthorityBytes,
 	"zones": MaxLeaderZones, "zone": maxName, "seconds": Never, "recipients": MaxRecipients, "recipient": maxRecipient,
 	"revocations": MaxRevocations, "revoked": maxRevoked, "note": MaxRevocationNote, "former": maxFormer,
+	"level": uint64(level.Top), // a higher one is a command that this version cannot apply
 }}

@@ -86,8 +86,6 @@ func (s *View) accessOf(id wire.GroupID) Access {
 	return Access{}
 }
 
-// The commands below are refused before View.Upgraded is set, and must not be proposed before then: older versions cannot read them.
-
 // Revoke adds a revocation, and drops those that had ended a day before its At. With MaxRevocations of them, the outcome is
 // RefusedInvalid and Result.Value is that limit.
 type Revoke struct{ Revocation Revocation }

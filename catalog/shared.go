@@ -28,10 +28,10 @@ func ReadShared(b []byte) (View, error) {
 		r.Fail("shared state", wire.ErrLimit)
 	}
 	fields, format := r.ArrayLen(maxRecords), r.Uint()
-	s.Upgraded = format == formatUpgraded
+	s.setLevelByFormat(format)
 	s.UsesKeyspaces = format == formatWithKeyspaces || s.Upgraded && fields > 1+len(s.sharedRecords())
-	if r.Err() == nil && (format < sharedFormat || format > formatUpgraded) {
-		return s, &FormatError{Found: format, Known: formatUpgraded}
+	if r.Err() == nil && (format < sharedFormat || format > newestFormat()) {
+		return s, &FormatError{Found: format, Known: newestFormat()}
 	}
 	if fields != 1+len(s.sharedRecords()) {
 		r.Fail("shared state", wire.ErrInvalid)

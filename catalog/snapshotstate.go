@@ -103,10 +103,10 @@ func readState(state io.Reader) (records, error) {
 	if format == formatWithoutImports {
 		format, all[keyImports] = sharedFormat, wire.AppendArray(nil, 0)
 	}
-	if r.Err() == nil && format > formatUpgraded {
-		return nil, &FormatError{Path: stateName, Found: format, Known: formatUpgraded}
+	if r.Err() == nil && format > newestFormat() {
+		return nil, &FormatError{Path: stateName, Found: format, Known: newestFormat()}
 	}
-	if _, has := all[keyKeyspaces]; has != (format == formatWithKeyspaces) && format != formatUpgraded {
+	if _, has := all[keyKeyspaces]; has != (format == formatWithKeyspaces) && format < formatUpgraded {
 		r.Fail("record of keyspaces", wire.ErrInvalid)
 	}
 	all[keyFormat] = wire.AppendUint(nil, format)

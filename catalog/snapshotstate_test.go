@@ -259,7 +259,7 @@ func TestRestoreRefuses(t *testing.T) {
 		t.Errorf("got %v", err)
 	}
 	newer := bytes.Clone(state)
-	newer[1] = byte(formatUpgraded + 1)
+	newer[1] = byte(newestFormat() + 1)
 	if err := refused("a newer format", bytes.NewReader(newer)); !errors.Is(err, ErrNewerFormat) || !strings.Contains(err.Error(), stateName) {
 		t.Errorf("got %v", err)
 	}

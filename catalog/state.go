@@ -76,7 +76,8 @@ func understand(r records) (*View, error) {
 			return nil, &CorruptionError{Key: key, Reason: "it cannot be understood", Cause: err}
 		}
 	}
-	s.Names, s.Upgraded = namesOf(s.Groups), s.Format == formatUpgraded
+	s.Names = namesOf(s.Groups)
+	s.setLevelByFormat(s.Format)
 	return s, nil
 }
 
@@ -123,7 +124,7 @@ func (s *View) part(key string) any {
 	return &s.Format
 }
 
-// appendRecord appends the record of key. A node's Version and Upgraded are stored in one text, which all versions read.
+// appendRecord appends the record of key. A node's Version and its marks are stored in one text, which all versions read.
 func (s *View) appendRecord(dst []byte, key string) []byte {
 	if key != keyTopology {
 		return codec.Append(dst, s.part(key))

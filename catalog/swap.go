@@ -11,8 +11,6 @@ import (
 // real name has Group.Until set, so that it is deleted in the end even if the node that did the work has died. It is also suspended: its
 // users' passwords would open it otherwise, and its leases would run out and take their keys along.
 //
-// The commands below are refused before View.Upgraded is set, and must not be proposed before then: older versions cannot read them.
-
 // PrepareSwap gives the successor ID, which EndImport has made, the wishes of the keyspace called Name, if there is one.
 type PrepareSwap struct {
 	ID   wire.GroupID

@@ -1,62 +1,52 @@
 package catalog
 
 import (
+	"reflect"
 	"slices"
-	"strings"
 
+	"flotilla/internal/level"
 	"flotilla/raft/wire"
 )
 
-// upgradedMark ends the program version in the commands and records of a node that knows formatUpgraded. Older versions store and
-// pass on the text as it is, so the mark is safe among them. One that starts on the node's directory registers its own version,
-// which takes the mark away.
-const upgradedMark = "+c5"
+// Level is an upgrade level: it says which commands and formats a cluster may write, and so which versions can take part in it.
+// docs/upgrading.md lists the levels.
+type Level = level.Level
 
-// MarkVersion returns what a node of this build registers and joins with as its version. A long one is cut to make room for the mark.
-func MarkVersion(version string) string {
-	return version[:min(len(version), maxVersion-len(upgradedMark))] + upgradedMark
-}
-
-// bornMark stands before upgradedMark in the versions of the nodes of a cluster that was founded after version 0.2. That is how the cluster
-// remembers its age without passing the upgrade gate.
-const bornMark = "+born"
-
-// Registered returns n's version as the node has registered it: with the marks that it had.
-func (n Node) Registered() string {
-	switch {
-	case n.BornUpgraded:
-		return n.Version + bornMark + upgradedMark
-	case n.Upgraded:
-		return n.Version + upgradedMark
+// Level returns the cluster's upgrade level. It never falls. It is at least that of version 0.2, because every node of this
+// version writes that version's log. Whether all programs host keyspaces is a separate question, which UsesKeyspaces settles.
+func (s *View) Level() Level {
+	if s.Upgraded {
+		return max(level.Tenants, s.Finalized)
 	}
-	return n.Version
+	return level.Keyspaces
 }
 
-func (n *Node) register(version string) {
-	n.BornUpgraded = false
-	if n.Version, n.Upgraded = strings.CutSuffix(version, upgradedMark); n.Upgraded {
-		n.Version, n.BornUpgraded = strings.CutSuffix(n.Version, bornMark)
+// setLevel is the inverse of Level.
+func (s *View) setLevel(l Level) {
+	if s.Upgraded = l >= level.Tenants; l > level.LastAutomatic {
+		s.Finalized = l
 	}
 }
 
-func (s *View) bornUpgraded() bool {
-	return slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.BornUpgraded })
-}
-
-// VersionToRegister returns what the node of s registers, if its program has that version by MarkVersion. The first founder to register
-// adds the mark of Node.BornUpgraded, and all other nodes copy it. So s must be up to date at a node's first registration.
-func (s *View) VersionToRegister(marked string) string {
-	version, upgraded := strings.CutSuffix(marked, upgradedMark)
-	first := !slices.ContainsFunc(s.Topology.Nodes, func(n Node) bool { return n.Generation != 0 })
-	if !upgraded || !first && !s.bornUpgraded() {
-		return marked
+// Require refuses what needs a level that only the operator can take the cluster to. The error has CodeConflict and names the
+// command for that. Lower levels are not refused here, since their first use raises the cluster.
+func (s *View) Require(needed Level, what string) error {
+	if needed <= max(s.Level(), level.LastAutomatic) {
+		return nil
 	}
-	return version[:min(len(version), maxVersion-len(bornMark+upgradedMark))] + bornMark + upgradedMark
+	return &wire.Error{Code: wire.CodeConflict, Detail: s.Level().TooLowFor(needed, what)}
 }
 
-// Bars reports whether a node that joins or registers with version is too old for the cluster.
-func (s *View) Bars(version string) bool {
-	return s.Upgraded && !strings.HasSuffix(version, upgradedMark)
+// LevelOf returns the level that the cluster must have before c is proposed, and words that name c. Older versions cannot read a
+// command of a higher level, and would take group 0 out of service.
+func LevelOf(c Change) (needed Level, what string) {
+	name := reflect.Indirect(reflect.ValueOf(c)).Type().Name()
+	switch c.(type) {
+	case Upgrade, RaiseLevel: // they lead to their level, so the steward checks the nodes instead
+	default:
+		needed, _ = level.OfCommand(name)
+	}
+	return max(needed, level.OfFields(c)), "the change " + name
 }
 
 // Doubtful returns the nodes for which fit is false. It leaves out those that apply no log: removed nodes, and nodes that an
@@ -71,7 +61,7 @@ func (s *View) Doubtful(fit func(Node) bool) (ids []wire.NodeID) {
 	return ids
 }
 
-// Upgrade sets View.Upgraded. Each node must have registered as upgraded or be among Seen, the nodes that have told the proposer so
+// Upgrade takes the cluster to level 3. Each node must have registered as upgraded or be among Seen, the nodes that have told the proposer so
 // themselves. Otherwise the outcome is RefusedVersion, and Result.Value is such a node.
 type Upgrade struct{ Seen []wire.NodeID }
 
@@ -86,6 +76,33 @@ func (c Upgrade) apply(s *draft, _ wire.Term) Result {
 		return Result{RefusedVersion, uint64(old[0])}
 	}
 	s.Upgraded = true
+	s.Topology.Version++ // so that nodes check their connections again
+	return Result{Done, 0}
+}
+
+// RaiseLevel takes the cluster to a level above 3. Each node must have registered a program that knows that level. Otherwise the
+// outcome is RefusedVersion, and Result.Value is such a node.
+type RaiseLevel struct {
+	To Level `max:"level"`
+	// Founders are the nodes that have told the proposer themselves that they know To. They count only while no node has registered,
+	// and so none has served. A command that has them and comes later is Unchanged: from then on only the operator raises the level.
+	Founders []wire.NodeID
+}
+
+// Append implements Change.
+func (c RaiseLevel) Append(dst []byte) []byte { return appendChange(dst, kindRaiseLevel, &c) }
+
+func (c RaiseLevel) apply(s *draft, _ wire.Term) Result {
+	switch {
+	case c.To <= level.LastAutomatic:
+		return Result{RefusedInvalid, uint64(c.To)}
+	case c.To <= s.Level(), len(c.Founders) > 0 && s.AnyRegistered():
+		return Result{Unchanged, 0}
+	}
+	if old := s.Doubtful(func(n Node) bool { return n.Level() >= c.To || slices.Contains(c.Founders, n.ID) }); len(old) > 0 {
+		return Result{RefusedVersion, uint64(old[0])}
+	}
+	s.setLevel(c.To)
 	s.Topology.Version++ // so that nodes check their connections again
 	return Result{Done, 0}
 }

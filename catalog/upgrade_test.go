@@ -2,9 +2,11 @@ package catalog
 
 import (
 	"bytes"
+	"reflect"
 	"strings"
 	"testing"
 
+	"flotilla/internal/level"
 	"flotilla/raft/wire"
 )
 
@@ -28,10 +30,15 @@ func TestUpgradeWaitsForEveryNodeAndBarsOlderOnes(t *testing.T) {
 	wantResults(t, apply(t, c, 1, joiner), Result{Done, 5})
 }
 
-// Version 0.2 refuses every format above 4.
-func TestUpgradeIsCarriedInFormat5(t *testing.T) {
+// Version 0.2 refuses every format above 4, and version 0.3 every one above 5.
+func TestLevelIsCarriedInTheFormat(t *testing.T) {
+	wantFormatAfter(t, Upgrade{Seen: nodes(1, 2, 3)}, level.Tenants, 5)
+	wantFormatAfter(t, RaiseLevel{To: level.Numbered, Founders: nodes(1, 2, 3)}, level.Numbered, 6)
+}
+
+func wantFormatAfter(t *testing.T, rise Change, to Level, want uint64) {
 	c, path := born(t)
-	for _, change := range []Change{Upgrade{Seen: nodes(1, 2, 3)}, register(1, MarkVersion("")), keyspace("a")} {
+	for _, change := range []Change{rise, register(1, MarkVersion("")), keyspace("a")} {
 		apply(t, c, 1, change)
 		v := c.View()
 		shared, state := v.AppendShared(nil), stateOf(t, v)
@@ -39,16 +46,85 @@ func TestUpgradeIsCarriedInFormat5(t *testing.T) {
 		must(t, err)
 		saved, err := ReadState(v.Applied, bytes.NewReader(state))
 		must(t, err)
-		if !joined.Upgraded || !saved.Upgraded || joined.Digest() != v.Digest() || saved.Digest() != v.Digest() {
-			t.Errorf("after %T: upgraded for a joiner: %v, in a snapshot: %v, or a digest differs", change, joined.Upgraded, saved.Upgraded)
+		if joined.Level() != to || saved.Level() != to || joined.Digest() != v.Digest() || saved.Digest() != v.Digest() {
+			t.Errorf("after %T: level for a joiner: %v, in a snapshot: %v, or a digest differs", change, joined.Level(), saved.Level())
 		}
 		for _, b := range [][]byte{shared, state} {
 			r := wire.NewReader(b)
 			r.ArrayLen(maxText)
-			if format := r.Uint(); format != 5 || v.Format != 5 {
+			if format := r.Uint(); format != want || v.Format != want {
 				t.Errorf("after %T: format %d, and %d in the file", change, format, v.Format)
 			}
 		}
 	}
 	wantCarried(t, c, path)
+}
+
+func TestRaiseLevelWaitsForEveryNodeAndBarsOlderOnes(t *testing.T) {
+	c, _ := born(t)
+	const older = "0.3+born+c5"
+	this, raise := MarkVersion("0.4"), RaiseLevel{To: level.Top}
+	apply(t, c, 1, register(1, this), register(2, this), register(3, this), register(2, older))
+	wantResults(t, apply(t, c, 1, raise, register(2, this)), Result{RefusedVersion, 2}, Result{Done, 5})
+	lateFounder := RaiseLevel{To: level.Top, Founders: nodes(1, 2, 3)}
+	wantResults(t, apply(t, c, 1, lateFounder, raise, raise, Upgrade{}), Result{Unchanged, 0}, Result{Done, 0}, Result{Unchanged, 0}, Result{Unchanged, 0})
+	joiner, refused := AdmitNode{ID: 9, Generation: 5, Addr: "a:9", Version: older}, Result{RefusedVersion, 5}
+	wantResults(t, apply(t, c, 1, register(3, older), joiner, ReplaceNode{joiner}), refused, refused, refused)
+	if _, err := Encode(RaiseLevel{To: level.Top + 1}); err == nil {
+		t.Error("a rise to an unknown level can be read")
+	}
+}
+
+// Version 0.3 stores a version as it came, and its catalog must stay equal to this one's.
+func TestVersionsAreStoredAsTheyCame(t *testing.T) {
+	long := new(View).VersionToRegister(MarkVersion(strings.Repeat("v", maxVersion)))
+	if !ValidVersion(long) || !strings.HasSuffix(long, "+born+c5") {
+		t.Errorf("version 0.3 would not take %q", long)
+	}
+	for version, want := range map[string]Level{
+		"": 2, "v+l4": 2, "v+c5": 3, "v+born+c5": 3, "v+l4+c5": 4, "+l4+born+c5": 4, "v+l4+l17+c5": 17, long: level.Top,
+		"v+l04+c5": 3, "v+l+c5": 3, "v+l0+c5": 3, "v+l3+c5": 3, "v+l256+c5": 3, "v+linux+c5": 3,
+	} {
+		var n Node
+		if n.register(version); n.Level() != want || n.Registered() != version {
+			t.Errorf("%q has level %d, want %d, and is stored as %q", version, n.Level(), want, n.Registered())
+		}
+	}
+}
+
+func TestEveryCommandAndFieldNamesItsLevel(t *testing.T) {
+	var visit func(reflect.Type)
+	visit = func(record reflect.Type) {
+		switch record.Kind() {
+		case reflect.Pointer, reflect.Slice, reflect.Array:
+			visit(record.Elem())
+		case reflect.Struct:
+			for field := range record.Fields() {
+				if _, listed := level.OfField(record, field); !listed {
+					t.Errorf("the field %s.%s has no level in internal/level/table.go", record.Name(), field.Name)
+				}
+				visit(field.Type)
+			}
+		}
+	}
+	state := &View{Born: true, UsesKeyspaces: true}
+	visit(reflect.TypeOf(state))
+	for _, key := range state.allRecords() {
+		visit(reflect.TypeOf(state.part(key)))
+	}
+	for _, read := range readers {
+		command := reflect.TypeOf(read(wire.NewReader(nil), 0))
+		if _, listed := level.OfCommand(command.Name()); !listed {
+			t.Errorf("the command %s has no level in internal/level/table.go", command.Name())
+		}
+		visit(command)
+	}
+}
+
+func TestCommandHasTheLevelOfItsNewestField(t *testing.T) {
+	for want, c := range map[Level]Change{1: EndImport{ID: 1}, 2: keyspace("a"), 3: EndImport{ID: 1, Until: 1}} {
+		if got, _ := LevelOf(c); got != want {
+			t.Errorf("%+v has level %d, want %d", c, got, want)
+		}
+	}
 }

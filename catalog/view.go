@@ -66,6 +66,8 @@ type Node struct {
 	Upgraded bool `record:"-"`
 	// BornUpgraded says that the cluster was founded by such a program too. Any one node that says so decides.
 	BornUpgraded bool `record:"-"`
+	// TopLevel is the highest upgrade level that this program knows, if that is above 3. Level covers all programs.
+	TopLevel Level `record:"-"`
 	// Zone names the nodes that may fail together with this one; may be empty.
 	Zone string `max:"name" record:",optional"`
 }
@@ -121,8 +123,10 @@ type View struct {
 	Imports []Import
 	// UsesKeyspaces is set by the first keyspace, and stays set. Versions without keyspaces cannot read the state from then on.
 	UsesKeyspaces bool
-	// Upgraded is set by Upgrade, and stays set. From then on no node of version 0.2 or older takes part in the cluster.
+	// Upgraded is set from upgrade level 3 on, and stays set. From then on no node of version 0.2 or older takes part in the cluster.
 	Upgraded bool
+	// Finalized is the upgrade level if that is above 3, and otherwise 0. Level covers all clusters.
+	Finalized Level
 	// Spent says that all lower ids have been used. One that is in neither Groups nor Imports is of a deleted group.
 	Spent wire.GroupID
 	// Names is derived from Groups, and sorted by name.
@@ -178,7 +182,7 @@ func (s *View) Digest() uint32 {
 		b = s.appendRecord(b, keyKeyspaces)
 	}
 	if s.Upgraded {
-		b = wire.AppendUint(b, formatUpgraded)
+		b = wire.AppendUint(b, s.Level().Format(formatName))
 	}
 	return crc32.Checksum(b, castagnoli)
 }

@@ -90,8 +90,6 @@ func CheckZone(zone string) error {
 	return nil
 }
 
-// The commands below are refused before View.Upgraded is set, and must not be proposed before then: older versions cannot read them.
-
 // SetWishes replaces the wishes of group 0 or of a keyspace. If they are no longer Was, the outcome is RefusedVersion.
 type SetWishes struct {
 	ID          wire.GroupID

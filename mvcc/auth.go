@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"encoding/base64"
+	"math"
 	"slices"
 	"unicode/utf8"
 
@@ -109,6 +110,14 @@ func (d *draft) serveAuth(message []byte) error {
 	}
 	d.spillIfFull()
 	return err
+}
+
+// TryFirstAuth reports whether the message of a command of mvccwire.OpAuth would change a keyspace that has never had a user or a
+// role. If the keyspace would refuse it, the error is that refusal.
+func TryFirstAuth(message []byte) (changes bool, err error) {
+	d := draft{overflow: overflow{limit: math.MaxInt64}}
+	err = d.serveAuth(message)
+	return err == nil && d.Auth.Revision > 0, err
 }
 
 // enableAuth leaves the Auth revision as it is, like etcd.

@@ -53,6 +53,8 @@ type Config struct {
 	Profile framing.Profile
 	// Upgraded reports whether peers without Profile.Upgraded are refused. It must not block. May be nil.
 	Upgraded func() bool
+	// Level returns the lowest Profile.Level with which a peer is accepted. It must not block. May be nil.
+	Level func() uint8
 	// Starts finds data directories that went back in time. Nil checks nothing.
 	Starts Starts
 	// ResetKey lets a restarted process tell peers that the old one is gone. It must be the same at each start

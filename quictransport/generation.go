@@ -10,7 +10,8 @@ import (
 
 // expectation says with which data directory a peer may come.
 type expectation struct {
-	upgraded        bool // the peer must have Profile.Upgraded
+	upgraded        bool  // the peer must have Profile.Upgraded
+	level           uint8 // and at least this Profile.Level
 	registered, own wire.Generation
 	applied         wire.Index
 }
@@ -22,6 +23,9 @@ func (t *Transport) expect(peer wire.NodeID) expectation {
 		e.registered = t.cfg.Generations(peer)
 	}
 	e.upgraded = t.cfg.Upgraded != nil && t.cfg.Upgraded()
+	if t.cfg.Level != nil {
+		e.level = t.cfg.Level()
+	}
 	if t.cfg.Registration != nil {
 		e.applied = t.cfg.Registration(peer).Applied
 	}
@@ -30,6 +34,10 @@ func (t *Transport) expect(peer wire.NodeID) expectation {
 
 // refuse returns why the sender of p is not accepted, or nil.
 func (e expectation) refuse(p *framing.Preface) *CloseError {
+	if p.Profile.Level < e.level {
+		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
+			"the cluster is at upgrade level %d, which this version does not know: upgrade the program of node %d", e.level, p.Node)}
+	}
 	if e.upgraded && !p.Profile.Upgraded {
 		return &CloseError{Reason: ReasonVersion, Text: fmt.Sprintf(
 			"the cluster uses what flotilla 0.2 and older do not know: upgrade the program of node %d", p.Node)}

@@ -19,3 +19,14 @@ func TestOlderPeerIsRefusedAfterTheUpgrade(t *testing.T) {
 		}
 	}
 }
+
+func TestPeerBelowTheClustersLevelIsRefused(t *testing.T) {
+	tr := &Transport{cfg: Config{Level: func() uint8 { return 5 }}}
+	for level, refused := range map[uint8]bool{0: true, 4: true, 5: false, 6: false} {
+		sent := framing.Preface{Node: 2, Profile: framing.Profile{Upgraded: true, Level: level}}
+		p, err := framing.ReadPreface(bytes.NewReader(sent.Append(nil)))
+		if end := tr.expect(2).refuse(&p); err != nil || (end != nil) != refused {
+			t.Errorf("a peer of level %d: %v, %v", level, end, err)
+		}
+	}
+}

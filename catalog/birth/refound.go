@@ -26,6 +26,9 @@ type Refounding struct {
 // clients ignore versions below one that they have seen. They also recognize a restored cluster by this lead.
 const versionMargin = 1_000_000
 
+// IsNew reports whether v is of a cluster that was founded empty and has not served yet. A restored one is not new.
+func IsNew(v *catalog.View) bool { return !v.AnyRegistered() && v.Routing.Version < versionMargin }
+
 // Of returns the initial catalog of node self. Only the Identity differs between nodes; its Generation is random.
 //
 // The old cluster's nodes, their tombstones and its join tokens are dropped. Deleted groups stay deleted, because clients may
@@ -34,7 +37,7 @@ func (r *Refounding) Of(self wire.NodeID) (catalog.Identity, catalog.View) {
 	id := catalog.Identity{ClusterID: r.ClusterID(), ClusterName: r.Name, NodeID: self, Generation: NewGeneration()}
 	return id, catalog.View{
 		Settings: r.Old.Settings, Groups: r.Groups(), Epoch: r.Epoch, EpochTerm: r.Old.EpochTerm, Applied: r.Old.Applied,
-		UsesKeyspaces: r.Old.UsesKeyspaces, Spent: r.Old.Spent, Upgraded: r.Old.Upgraded,
+		UsesKeyspaces: r.Old.UsesKeyspaces, Spent: r.Old.Spent, Upgraded: r.Old.Upgraded, Finalized: r.Old.Finalized,
 		// Both rise, for clients that remember the other ones.
 		Topology: catalog.Topology{Version: r.Old.Topology.Version + versionMargin, Nodes: r.listed()},
 		Routing:  catalog.Routing{Version: r.Old.Routing.Version + versionMargin, Shards: r.Old.Routing.Shards},

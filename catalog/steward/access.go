@@ -95,9 +95,6 @@ func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*cata
 	if change == nil {
 		return nil
 	}
-	if err := a.s.RequireUpgraded(ctx); err != nil {
-		return err
-	}
 	switch r, err := a.s.propose(ctx, change); {
 	case err != nil || !r.Outcome.Refused():
 		return err

@@ -18,6 +18,7 @@ func TestAccessWaitsForTheUpgradeGate(t *testing.T) {
 	s.cfg.Keyspaces = someKeyspaces{}
 	m.view.Topology.Nodes = []catalog.Node{{ID: 2, Addr: "a:1", Generation: 5, State: catalog.NodeActive}}
 	m.view.Names = []catalog.Keyspace{{Name: "a", Group: 1}}
+	m.view.Groups[1].Name = "a"
 	ca, err := pki.CreateCA("theirs")
 	if err != nil {
 		t.Fatal(err)

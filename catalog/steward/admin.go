@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/level"
 	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -147,13 +148,13 @@ func (a *Admin) PlaceGroup(ctx context.Context, id wire.GroupID, voters, learner
 		return catalog.PlaceGroup{ID: id, Voters: voters, Learners: learners, Leader: leader, IfVersion: v.Topology.Version}, nil
 	}
 	if id != wire.MetadataGroup && len(learners) > 0 && !a.s.cfg.Meta.View().Upgraded {
-		if err := a.rehearse(ctx, decide); err != nil { // the gate cannot be taken back, so a wrong call must not pass it
+		if err := a.rehearse(ctx, decide); err != nil { // the level cannot fall again, so a wrong call must not raise it
 			return err
 		}
-		if err := a.s.RequireUpgraded(ctx); err != nil {
+		if err := a.RequireLevel(ctx, level.Tenants, "learners"); err != nil {
 			return err
 		}
-		if version != 0 { // passing the gate is one change of the topology
+		if version != 0 { // raising the level is one change of the topology
 			version++
 		}
 	}
@@ -167,18 +168,11 @@ func (a *Admin) rehearse(ctx context.Context, decide func(*catalog.View) (catalo
 		if err != nil {
 			return nil, err
 		}
-		command, err := catalog.Encode(change)
-		if err != nil {
-			return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-		}
-		_, results, err := v.After(v.Applied+1, []catalog.Command{{Index: v.Applied + 1, Term: v.EpochTerm, Data: command}})
-		if err != nil {
-			return nil, &wire.Error{Code: wire.CodeInternal, Cause: err}
-		}
-		if result, _ := catalog.ParseResult(results[0]); result.Outcome.Refused() {
+		result, err := tryOn(v, change)
+		if result.Outcome.Refused() {
 			return nil, &wire.Error{Code: wire.CodeConflict, Detail: result.Outcome.String()}
 		}
-		return change, nil
+		return change, err
 	})
 	return err
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/level"
 	"flotilla/raft/wire"
 )
 
@@ -20,11 +21,15 @@ type precedence struct {
 	nodes  time.Time                  // a change of a node's state, which needs the topology's version to stand still
 }
 
-// Vet is catalog.VetChange, and makes bulk plans yield to the command. Call it before a command is queued for group 0's log.
+// Vet is catalog.VetChange, refuses a command that some node could not read, and makes bulk plans yield to the command.
+// Call it before a command is queued for group 0's log.
 func (s *Steward) Vet(command []byte) error {
 	change, err := catalog.ParseChange(command)
 	if err != nil {
 		return catalog.VetChange(command)
+	}
+	if err := s.vetLevel(change); err != nil {
+		return err
 	}
 	p := &s.precedence
 	switch c := change.(type) {
@@ -33,7 +38,9 @@ func (s *Steward) Vet(command []byte) error {
 	case catalog.BeginImport:
 		return s.vetName(c.Name)
 	case catalog.Upgrade:
-		return s.vetUpgrade()
+		return s.vetRaise(level.Tenants)
+	case catalog.RaiseLevel:
+		return s.vetRaise(c.To)
 	case catalog.PlaceGroup:
 		if c.IfVersion != 0 { // a bulk placement has none, and comes here with p.mu held
 			p.mu.Lock()

@@ -38,7 +38,6 @@ func (a *Admin) ForceDeleteKeyspace(ctx context.Context, name string) error {
 func (a *Admin) deleteKeyspace(ctx context.Context, name string, how Removal) error {
 	id, err := a.find(ctx, name, (*catalog.View).NameHolder)
 	if err == nil {
-		a.prepareToRemember(ctx)
 		return a.unlessClosed(id, a.deleteGroup(ctx, id, how))
 	}
 	if last, known := a.s.cfg.Meta.View().NameHolder(name); known { // group 0 did not answer

@@ -12,6 +12,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/level"
 	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
@@ -127,9 +128,6 @@ func (a *Admin) HashKeyspace(ctx context.Context, name string) (StateHash, error
 
 // SetBackup stores where the continuous backup goes, unchecked. Programs call Configure of package server/backup, which calls this.
 func (a *Admin) SetBackup(ctx context.Context, b catalog.Backup) error {
-	if err := a.s.RequireUpgraded(ctx); err != nil {
-		return err
-	}
 	return a.carry(ctx, func(*catalog.View) (catalog.Change, error) { return catalog.SetBackup{Backup: b}, nil })
 }
 
@@ -150,7 +148,7 @@ func (a *Admin) ReplaceKeyspaceState(ctx context.Context, name string, state io.
 	if err != nil {
 		return 0, "", unstaged(err)
 	}
-	if err := a.s.RequireUpgraded(ctx); err != nil { // only now, so that a bad input does not pass the gate
+	if err := a.RequireLevel(ctx, level.Tenants, "restoring in place"); err != nil { // only now, so that a bad input does not raise the level
 		return 0, "", errors.Join(err, staged.Discard())
 	}
 	successor := catalog.Import{Kind: catalog.KeyspaceKind, Name: successorName(name)}

@@ -37,9 +37,6 @@ func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 	if err := a.vetNodeCertificate(ctx, r); err != nil {
 		return err
 	}
-	if err := a.s.RequireUpgraded(ctx); err != nil {
-		return err
-	}
 	now := time.Now()
 	if r.At = uint64(now.Unix()); r.Until == 0 {
 		for _, ca := range a.s.cfg.TLS.Current().CAs {
@@ -115,8 +112,10 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 	if _, err := a.find(ctx, name, (*catalog.View).NameHolder); err != nil {
 		return err
 	}
-	if err := a.s.RequireUpgraded(ctx); err != nil { // so that nothing is deleted where nothing can be revoked
-		return err
+	if v := a.s.cfg.Meta.View(); !v.Upgraded {
+		if _, err := a.s.decideLevel3(v); err != nil { // so that nothing is deleted where nothing can be revoked
+			return err
+		}
 	}
 	if err := a.deleteKeyspace(ctx, name, how); err != nil {
 		return err
@@ -139,14 +138,4 @@ func (a *Admin) NameWarning(name string) string {
 		return "this cluster has not recorded which names it has deleted; if " + name + " is one, the old certificates open it: " + next
 	}
 	return ""
-}
-
-// prepareToRemember passes the upgrade gate before a keyspace is deleted, because only then does the catalog remember its name. That
-// is left out in a cluster that version 0.2 has founded, which may want to go back. A deletion does not depend on it.
-func (a *Admin) prepareToRemember(ctx context.Context) {
-	if a.s.cfg.Meta.View().AfterVersion02() {
-		ctx, cancel := context.WithTimeout(ctx, a.s.cfg.Silence)
-		defer cancel()
-		_ = a.s.RequireUpgraded(ctx)
-	}
 }

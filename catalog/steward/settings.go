@@ -106,13 +106,13 @@ func (a *Admin) show(id wire.GroupID, table map[string]setting) map[string]strin
 	return values
 }
 
-// set passes the upgrade gate only for a value that is right and changes something.
+// set proposes only a value that is right and changes something, since a proposal may raise the upgrade level.
 func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setting, name, value string) error {
 	s, found := table[name]
 	if !found {
 		return badRequest("%.40q is no setting here: there are %s", name, strings.Join(slices.Sorted(maps.Keys(table)), ", "))
 	}
-	decide := func(v *catalog.View) (catalog.Change, error) {
+	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
 		g, _ := v.FindGroup(id)
 		was, shown := g.Wishes, s.show(v, &g)
 		if err := s.set(v, &g, strings.TrimSpace(value)); err != nil {
@@ -121,15 +121,8 @@ func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setti
 		if g.Wishes.Equal(was) || !v.Upgraded && s.show(v, &g) == shown {
 			return nil, nil
 		}
-		return catalog.SetWishes{ID: id, Was: was, Wishes: g.Wishes}, nil
-	}
-	if change, err := a.decideCurrent(ctx, decide); change == nil || err != nil {
-		return err
-	}
-	if err := a.s.RequireUpgraded(ctx); err != nil {
-		return err
-	}
-	return a.carry(ctx, decide)
+		return catalog.SetWishes{ID: id, Was: was, Wishes: g.Wishes}, requireSetting(v, name)
+	})
 }
 
 func cannotBeMet(format string, args ...any) error {

@@ -42,6 +42,10 @@ type Config struct {
 	Keyspaces KeyspaceHost
 	// Upgraded reports whether a node, which may be this one, said at its last connection that it is later than version 0.2. May be nil.
 	Upgraded func(catalog.Node) bool
+	// TopLevel returns the highest upgrade level that such a node said it knows, or 0 if it named none. May be nil.
+	TopLevel func(catalog.Node) catalog.Level
+	// Raised is told when a request at this node has raised the cluster's upgrade level. It must not block. May be nil.
+	Raised func(to catalog.Level, cause string)
 	// NodeOfSerial returns the running node whose certificate has a serial, in hexadecimal, or NoNode. It may be nil.
 	NodeOfSerial func(serial string) wire.NodeID
 	// EtcdFiles may be nil.
@@ -262,6 +266,9 @@ func (s *Steward) propose(ctx context.Context, c catalog.Change) (catalog.Result
 	command, err := catalog.Encode(c)
 	if err != nil {
 		return catalog.Result{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	if result, err := s.reachLevelFor(ctx, c); err != nil || result.Outcome != 0 {
+		return result, err
 	}
 	reply, err := s.cfg.Meta.ProposeMeta(ctx, command)
 	if err != nil {

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/level"
 	"flotilla/raft/wire"
 )
 
@@ -35,6 +36,56 @@ func TestRequireUpgraded(t *testing.T) {
 	for _, request := range [][]byte{old.append(nil), (*replace)(&old).append(nil)} {
 		if _, err := s.HandleJoin(t.Context(), 2, request); !errors.Is(err, errNeedsUpgrade) || m.count() != 1 {
 			t.Errorf("an older node is told: %v", err)
+		}
+	}
+}
+
+// atLevel2 returns the only node of a cluster at level 2, which knows all levels.
+func atLevel2(t *testing.T) (*Steward, *onlyMeta) {
+	s, m := member(t)
+	m.view.Topology.Nodes = []catalog.Node{{ID: 1, Addr: "a:1", Generation: 5, State: catalog.NodeActive, Upgraded: true, TopLevel: level.Top}}
+	s.cfg.Upgraded = func(catalog.Node) bool { return true }
+	s.cfg.TopLevel = func(catalog.Node) catalog.Level { return level.Top }
+	return s, m
+}
+
+func TestOnlyACommandThatTakesEffectRaisesTheLevel(t *testing.T) {
+	s, m := atLevel2(t)
+	var causes []string
+	s.cfg.Raised = func(_ catalog.Level, cause string) { causes = append(causes, cause) }
+	for want, c := range map[catalog.Outcome]catalog.Change{
+		catalog.RefusedUnknown: catalog.SetOpen{ID: 77, Open: true},
+		catalog.RefusedInvalid: catalog.SetZone{ID: 1, Zone: "no zone"},
+		catalog.Unchanged:      catalog.SetBackup{},
+	} {
+		if r, err := s.propose(t.Context(), c); err != nil || r.Outcome != want || m.count() != 0 {
+			t.Fatalf("%+v: %v, %v, after %d proposals", c, r.Outcome, err, m.count())
+		}
+	}
+	if err := s.RegisterZone(t.Context(), "a"); err != nil || m.View().Level() != level.Tenants || !strings.Contains(fmt.Sprint(causes), "SetZone") {
+		t.Errorf("%v, at level %d because of %q", err, m.View().Level(), causes)
+	}
+}
+
+func TestNewSettingWaitsForTheOperator(t *testing.T) {
+	s, m := atLevel2(t)
+	set := func() error {
+		return s.Admin().set(t.Context(), wire.MetadataGroup, map[string]setting{"novel": clusterSettings["balance"]}, "novel", "count")
+	}
+	if err := set(); wire.CodeOf(err) != wire.CodeConflict || !strings.Contains(fmt.Sprint(err), level.FinalizeCommand) || m.count() != 0 {
+		t.Fatalf("%d proposals, %v", m.count(), err)
+	}
+	if err := errors.Join(s.Admin().FinalizeUpgrade(t.Context()), set()); err != nil || !m.View().Wishes().CountOnly {
+		t.Errorf("after the upgrade: %v, %+v", err, m.View().Wishes())
+	}
+}
+
+func TestEverySettingNamesItsLevel(t *testing.T) {
+	for _, table := range []map[string]setting{clusterSettings, keyspaceSettings} {
+		for name := range table {
+			if _, listed := level.OfSetting(name); !listed {
+				t.Errorf("the setting %s has no level in internal/level/table.go", name)
+			}
 		}
 	}
 }

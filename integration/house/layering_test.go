@@ -76,7 +76,6 @@ var storeys = map[string]int{
 
 	"internal/revocation":      2,
 	"internal/calls/callstest": 2,
-	"internal/upgrade":         2,
 	"catalog/birth":            2,
 	"catalog/restore":          3,
 	"catalog/steward":          3,

@@ -1,34 +1,105 @@
 package library_test
 
 import (
+	"fmt"
+	"slices"
+	"strings"
 	"testing"
 	"time"
 
-	"flotilla/internal/upgrade"
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/level"
+	"flotilla/internal/probe"
 )
 
-func TestGateIsPassedAtFirstUseAlthoughANodeIsDown(t *testing.T) {
-	fleet(t, 3, func(t *testing.T, c *testCluster) {
-		restart := func() {
-			c.closeAll()
-			c.open(1)
-			c.open(2)
-			c.await(1)
-			c.await(2)
-			pauseFor(t, time.Second) // until both have applied the new epoch
+// runAs makes node id tell its peers, from its next start on, that it knows only the levels up to top.
+func (c *testCluster) runAs(top level.Level, id flotilla.NodeID) {
+	c.probes[id] = &probe.Node{TopLevel: top}
+}
+
+// restartOnly stops all nodes and starts these again.
+func (c *testCluster) restartOnly(ids ...flotilla.NodeID) {
+	c.closeAll()
+	for _, id := range ids {
+		c.open(id)
+	}
+	for _, id := range ids {
+		c.await(id)
+	}
+	pauseFor(c.t, time.Second) // until all have applied the new epoch
+}
+
+func (c *testCluster) wantLevel(want level.Level) {
+	c.t.Helper()
+	for id, h := range c.hosts {
+		if got := h.View().Level(); got != want {
+			c.t.Fatalf("node %d is at level %d, want %d", id, got, want)
 		}
-		restart() // so that no running node has met node 3
-		if upgrade.Passed(c.hosts[1]) {
-			t.Fatal("the gate was passed without need")
+	}
+}
+
+func TestNewClusterServesAtTheTopLevel(t *testing.T) {
+	for _, n := range []int{1, 3, 7} { // of seven founders, two are learners of group 0
+		simulated(t, n, func(_ *testing.T, c *testCluster) {
+			c.openAll()
+			c.wantLevel(level.Top)
+		})
+	}
+}
+
+func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		refused := func(err error, next string) {
+			t.Helper()
+			if flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(fmt.Sprint(err), next) {
+				t.Fatalf("got %v, want a conflict that says %q", err, next)
+			}
 		}
-		check(t, upgrade.RequireUpgraded(t.Context(), c.hosts[1]))
-		restart()
+		c.runAs(level.Tenants, 3)
+		c.openAll()
+		pauseFor(t, time.Second)
+		refused(c.hosts[1].Admin().FinalizeUpgrade(t.Context()), "upgrade or remove nodes [3]")
+		c.runAs(level.Top, 3)
+		c.restartOnly(1, 2)
+		refused(c.hosts[1].Admin().FinalizeUpgrade(t.Context()), "start or remove nodes [3]")
+		c.restartOnly(1, 2, 3)
+		refused(c.hosts[1].Admin().RequireLevel(t.Context(), level.Top, "a feature"), level.FinalizeCommand)
+		c.wantLevel(level.Keyspaces)
+		for _, h := range c.hosts {
+			check(t, h.Admin().FinalizeUpgrade(t.Context()))
+		}
+		c.restartOnly(1, 2)
+		c.wantLevel(level.Top)
+		c.runAs(level.Tenants, 3)
 		c.open(3)
-		c.await(3)
+		if pauseFor(t, 3*time.Second); slices.Contains(c.hosts[1].Reached(), 3) {
+			t.Error("an older node has connected")
+		}
+	})
+}
+
+func TestLevel3IsReachedAtFirstUseAlthoughANodeIsDown(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.runAs(level.Tenants, 1)
+		c.openAll()
+		c.restartOnly(1, 2) // so that no running node has met node 3
+		c.wantLevel(level.Keyspaces)
+		check(t, c.hosts[1].Admin().Set(t.Context(), "balance", "count"))
+		c.restartOnly(1, 2, 3)
+		c.wantLevel(level.Tenants)
+	})
+}
+
+func TestCommandAboveTheLevelStaysOutOfTheLog(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.runAs(level.Keyspaces, 3)
+		c.openAll()
 		pauseFor(t, time.Second)
 		for id, h := range c.hosts {
-			if !upgrade.Passed(h) {
-				t.Errorf("node %d does not know of the gate", id)
+			_, err := h.Group(0).Propose(t.Context(), catalog.SetZone{ID: 1, Zone: "a"}.Append(nil))
+			if flotilla.CodeOf(err) != flotilla.CodeNotApplied || !strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
+				t.Errorf("at node %d: %v", id, err)
 			}
 		}
 	})

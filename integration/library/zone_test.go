@@ -9,6 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog/placement"
+	"flotilla/internal/level"
 )
 
 // restsWith waits until node 1 sees every data group settled with so many voters.
@@ -70,6 +71,7 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 
 func TestReplicationChangesUnderLoad(t *testing.T) {
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
+		c.runAs(level.Tenants, 1)
 		c.openAll()
 		admin := c.hosts[1].Admin()
 		settings, err := admin.Settings(t.Context())
@@ -103,6 +105,7 @@ func TestReplicationChangesUnderLoad(t *testing.T) {
 func TestPlacedLearnerStaysAndServes(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Groups = 1 }
+		c.runAs(level.Tenants, 1)
 		c.openAll()
 		for group, learner := range map[flotilla.GroupID]flotilla.NodeID{1: 9, 9: 4} {
 			err := c.hosts[4].Admin().PlaceGroup(t.Context(), group, []flotilla.NodeID{1, 2, 3}, []flotilla.NodeID{learner}, 0)

@@ -1,7 +1,19 @@
 // Package level numbers what a cluster may write, so that no node meets a command or a format that it cannot read.
+//
+// A program knows all levels up to its Top. A cluster is at one level, which group 0 stores (catalog.View.Level). These rules hold:
+//
+//  1. Every command of group 0, optional field of its records, setting, operation of a keyspace and stored format has a level in
+//     table.go. What is missing there counts as Top, and fails a test.
+//  2. Nothing above the cluster's level is proposed or written. So a node can go back to any program that knows that level.
+//  3. The level never falls. It rises only when every node knows the new one, and from then on older programs are refused.
+//  4. Above LastAutomatic, only the operator raises the level of a cluster that has served. A new cluster begins at Top.
+//
+// docs/adr/0018-upgrade-levels.md has the reasons, and CONTRIBUTING.md the steps for adding a level.
 package level
 
-// Level is an upgrade level. A program knows all levels up to its Top, and a cluster is at one of them.
+import "fmt"
+
+// Level is an upgrade level.
 type Level uint8
 
 // The levels. The numbers are stored and sent, and never change. Zero is no level.
@@ -17,4 +29,20 @@ const (
 
 	// Top is the highest level that this program knows.
 	Top = Numbered
+	// LastAutomatic is the highest level that a cluster reaches by the first use of one of its features, as released versions promise.
+	LastAutomatic = Tenants
 )
+
+// FinalizeCommand raises a cluster's level. Messages name it as the next step.
+const FinalizeCommand = "flotilla cluster upgrade --finalize"
+
+// Release returns the first version of flotilla that knows l, which must be a level up to Top.
+func (l Level) Release() string { return table[l].release }
+
+// Summary says in words what l adds. It must be a level up to Top.
+func (l Level) Summary() string { return table[l].summary }
+
+// TooLowFor returns the words with which a cluster at l refuses what needs a higher level.
+func (l Level) TooLowFor(needed Level, what string) string {
+	return fmt.Sprintf("%s needs upgrade level %d, and the cluster is at level %d: once all nodes are upgraded, run `%s`", what, needed, l, FinalizeCommand)
+}

@@ -46,6 +46,8 @@ type Profile struct {
 	EtcdAddr string
 	// Upgraded says that the program is later than version 0.2.
 	Upgraded bool
+	// Level is the highest upgrade level that the program knows, or 0 from versions before 0.4. It is sent only with Upgraded.
+	Level uint8
 }
 
 // MaxEtcdAddr leaves half of a preface to its other fields.
@@ -72,6 +74,9 @@ func (p *Preface) Append(dst []byte) []byte {
 	if p.Profile.Upgraded {
 		fields++
 	}
+	if p.Profile.Upgraded && p.Profile.Level != 0 {
+		fields++
+	}
 	dst = wire.AppendArray(dst, fields)
 	dst = wire.AppendBytes(dst, p.Cluster[:])
 	dst = wire.AppendUint(dst, uint64(p.Node))
@@ -94,6 +99,9 @@ func (p *Preface) Append(dst []byte) []byte {
 	}
 	if p.Profile.Upgraded {
 		dst = wire.AppendBool(dst, true)
+	}
+	if fields > prefaceFields+2 {
+		dst = wire.AppendUint(dst, uint64(p.Profile.Level))
 	}
 	binary.BigEndian.PutUint16(dst[at:], uint16(len(dst)-at-2))
 	return dst
@@ -159,6 +167,9 @@ func parsePreface(body []byte) (Preface, error) {
 	}
 	if fields > prefaceFields+1 {
 		p.Profile.Upgraded = r.Bool()
+	}
+	if fields > prefaceFields+2 && p.Profile.Upgraded {
+		p.Profile.Level = uint8(r.UintMax(0xff))
 	}
 	if r.Err() == nil && (len(cluster) != len(p.Cluster) || p.Node == wire.NoNode) {
 		r.Fail("preface", wire.ErrInvalid)

@@ -12,7 +12,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/upgrade"
+	"flotilla/internal/level"
+	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -48,36 +49,55 @@ func authMethod(name, path string) method {
 // authCommand returns a method that changes users or roles. hash, if not nil, replaces the request's password by its hash.
 //
 // The keyspace checks the caller when it applies the command. It is asked first too, so that only an administrator can have a
-// password hashed, or have the cluster pass the upgrade gate.
+// password hashed, or have the cluster rise to upgrade level 3.
 func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []byte) ([]byte, error)) method {
 	m := authMethod(name, path)
 	m.writes, m.secret = true, hash != nil
 	m.unary = func(c *call, request []byte) (_ encoded, err error) {
 		defer func(asked []byte) { c.auditUsers(name, which, asked, err) }(request)
 		err = c.permitLatest(mvccwire.NeedAdmin)
-		if err == nil {
-			err = c.requireUpgraded()
-		}
 		if err == nil && hash != nil {
 			request, err = hash(c, request)
 		}
 		if err != nil {
 			return nil, err
 		}
+		if c.mayBeOld() {
+			return c.reply(c.firstAuthCommand(which.Message(request)))
+		}
 		return c.reply(c.propose(mvccwire.OpAuth, which.Message(request)))
 	}
 	return m
 }
 
-// requireUpgraded fails while the cluster may have a node of version 0.2, which would skip a command of the Auth service.
-func (c *call) requireUpgraded() error {
-	_, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (struct{}, error) {
-		return struct{}{}, upgrade.RequireUpgraded(ctx, c.server.host)
+// mayBeOld reports whether the cluster may have a node of version 0.2, which knows neither users nor roles.
+func (c *call) mayBeOld() bool { return c.server.host.View().Level() < level.Tenants }
+
+// firstAuthCommand proposes a command of the Auth service in a cluster that has to rise to level 3 for it. A rise cannot be undone,
+// so a command that fails or changes nothing is answered without the log.
+func (c *call) firstAuthCommand(message []byte) (mvccwire.Answer, error) {
+	if err := c.mayWrite(mvccwire.Request(mvccwire.OpAuth, message)); err != nil {
+		return mvccwire.Answer{}, err
+	}
+	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpSummary, nil), false, 0))
+	if err != nil {
+		return answer, err
+	}
+	if summary, err := mvccwire.ReadSummary(answer.Message); err == nil && summary.AuthRevision == 0 { // else this node's catalog lags
+		if changes, err := mvcc.TryFirstAuth(message); !changes {
+			return mvccwire.Answer{Revision: answer.Revision}, statusOf(err)
+		}
+	}
+	_, err = retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (struct{}, error) {
+		return struct{}{}, c.server.host.Admin().RequireLevel(ctx, level.Tenants, "users and roles")
 	})
 	if e, ok := errors.AsType[*flotilla.Error](err); ok && e.Code == flotilla.CodeConflict {
-		return status.Error(codes.FailedPrecondition, "flotilla: users and roles need every node upgraded: "+e.Detail)
+		err = status.Error(codes.FailedPrecondition, "flotilla: users and roles need every node upgraded: "+e.Detail)
 	}
-	return err
+	if err != nil {
+		return mvccwire.Answer{}, err
+	}
+	return c.propose(mvccwire.OpAuth, message)
 }
 
 // authQuery returns a method that reads users or roles. ifNone is its error, if any, in a keyspace that has none.
@@ -87,7 +107,7 @@ func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method 
 		if err := decode(request, &pb.AuthUserListRequest{}); err != nil { // so that only a replica of version 0.2 finds it malformed
 			return nil, err
 		}
-		mayBeOld := !upgrade.Passed(c.server.host)
+		mayBeOld := c.mayBeOld()
 		answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, which.Message(request)), false, 0))
 		if mayBeOld && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
 			err = ifNone
@@ -98,7 +118,7 @@ func authQuery(name, path string, which mvccwire.AuthCall, ifNone error) method 
 }
 
 func (c *call) authStatus([]byte) (encoded, error) {
-	mayBeOld := !upgrade.Passed(c.server.host)
+	mayBeOld := c.mayBeOld()
 	answer, err := answerOf(c.read(mvccwire.Request(mvccwire.OpAuth, mvccwire.AuthStatus.Message(nil)), false, 0))
 	if mayBeOld && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
 		return encode(&pb.AuthStatusResponse{Header: c.header(answer.Revision), AuthRevision: 1})

@@ -22,7 +22,6 @@ import (
 
 	"flotilla"
 	"flotilla/internal/testenv"
-	"flotilla/internal/upgrade"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -144,7 +143,6 @@ func TestAReplicaThatIsOlderThanAuthServesNoStranger(t *testing.T) {
 			return errOf(pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
 		}
 		owner := c.Dial(1, "default")
-		wantError(t, upgrade.RequireUpgraded(ctx, c.Node(1).Host), nil)
 		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(3, "default"), "k", "v") })
 		comesTo(t, nil, func() error { return read(ctx, c.Dial(3, "default")) })
 		link.severed.Store(true)

@@ -6,7 +6,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/upgrade"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -85,7 +84,7 @@ type authState struct {
 // askAuth runs a query of OpPermit or OpCredentials. A replica of version 0.2 knows neither, and shows by being there that Auth
 // was never used.
 func (c *call) askAuth(query []byte, stale bool) (authState, error) {
-	mayBeOld := !upgrade.Passed(c.server.host)
+	mayBeOld := c.mayBeOld()
 	answer, err := answerOf(c.read(query, stale, 0))
 	if mayBeOld && errors.Is(err, statusOf(mvccwire.ErrMalformed)) {
 		return authState{mvccwire.Credentials{Revision: 1}, answer.Revision}, nil

@@ -19,11 +19,8 @@ func (c *call) propose(op mvccwire.Op, message []byte) (mvccwire.Answer, error) 
 // write is the only way from a client into a keyspace's log. It proposes command on behalf of the caller, at most once with effect,
 // and returns the machine's answer when a majority has the command on disk and it has been applied.
 func (c *call) write(command []byte) ([]byte, error) {
-	switch {
-	case c.readOnly:
-		return nil, rpctypes.ErrGRPCPermissionDenied
-	case len(command)-1 > c.server.cfg.Limits.RequestBytes:
-		return nil, rpctypes.ErrGRPCRequestTooLarge
+	if err := c.mayWrite(command); err != nil {
+		return nil, err
 	}
 	bare := command
 	command = c.withCaller(command)
@@ -42,6 +39,17 @@ func (c *call) write(command []byte) ([]byte, error) {
 		wrote(began, err)
 	}
 	return answer, err
+}
+
+// mayWrite refuses a command of a caller who may only read, and one that is too large.
+func (c *call) mayWrite(command []byte) error {
+	switch {
+	case c.readOnly:
+		return rpctypes.ErrGRPCPermissionDenied
+	case len(command)-1 > c.server.cfg.Limits.RequestBytes:
+		return rpctypes.ErrGRPCRequestTooLarge
+	}
+	return nil
 }
 
 // proposeNow hands command to keyspaces.Node.Propose, which is what Server.propose holds.

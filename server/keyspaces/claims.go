@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/etcdfield"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/multiraft"
 )
 
 const (
@@ -92,12 +93,19 @@ func (cs *claims) forget(g flotilla.GroupID) {
 	}
 }
 
-// Vet is mvcc.Vet, and also refuses the write of a request that was given up while the write was on its way to the leader.
+// Vet is mvcc.Vet, and also refuses the write of a request that was given up while the write was on its way to the leader,
+// and a command above the cluster's upgrade level.
 func (m machine) Vet(command []byte) error {
 	if mark, _ := mvccwire.ReadClaimMark(command); len(mark.Key) > 0 && m.node.claims.bars(m.group, mark.Request) {
 		return errClaimGivenUp
 	}
-	return mvcc.Vet(command)
+	if err := mvcc.Vet(command); err != nil {
+		return err
+	}
+	if err := m.node.requireLevel(command); err != nil {
+		return multiraft.NotYet(err.Error()) // the proposer may know of a rise before this node does
+	}
+	return nil
 }
 
 func (cs *claims) bars(g flotilla.GroupID, request uint64) bool {

@@ -11,8 +11,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/diskspace"
+	"flotilla/internal/level"
 	"flotilla/internal/pause"
-	"flotilla/internal/upgrade"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
@@ -55,11 +55,11 @@ func (n *Node) create(ctx context.Context, name string, replace bool, produce pr
 		if summary, fault = produce(ctx, buffered); fault == nil {
 			fault = buffered.Flush()
 		}
-		if fault == nil && summary.HasAuth { // a node of 0.2 could not restore the state
-			fault = upgrade.RequireUpgraded(ctx, n.Host())
-		}
 		if fault == nil { // only now is the size known, and the group is not made before the stream ends
 			fault = n.leases.room.admitImport(ctx, summary.Size)
+		}
+		if fault == nil && summary.HasAuth { // a node of 0.2 could not restore the state
+			fault = n.Host().Admin().RequireLevel(ctx, level.Tenants, "an import with users")
 		}
 		to.CloseWithError(fault)
 		if fault == nil {

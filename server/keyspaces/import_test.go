@@ -2,12 +2,11 @@ package keyspaces_test
 
 import (
 	"bytes"
-	"context"
 	"errors"
 	"testing"
 
 	"flotilla"
-	"flotilla/internal/upgrade"
+	"flotilla/internal/level"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/state"
 	"flotilla/server/etcd/etcdtest"
@@ -25,19 +24,16 @@ func TestAnImportWithUsersPassesTheUpgradeGateFirst(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer db.Close()
-	c := etcdtest.Start(t, etcdtest.Options{Nodes: 2})
-	c.Node(1).Host.Handle(upgrade.Service, func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-		return nil, &flotilla.Error{Code: flotilla.CodeConflict} // as while a node holds the gate back
-	})
+	c := etcdtest.Start(asOlder{t, level.Keyspaces}, etcdtest.Options{Nodes: 1})
 	_, err = c.Node(1).Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)
 	if e, _ := errors.AsType[*flotilla.Error](err); e == nil || e.Code != flotilla.CodeConflict {
 		t.Fatalf("before the gate: %v", err)
 	}
 	_, _ = db.Seek(0, 0)
-	n := c.Node(2)
+	n := etcdtest.Start(asOlder{t, level.Tenants}, etcdtest.Options{Nodes: 1}).Node(1)
 	made, err := n.Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)
-	if err != nil || !upgrade.Passed(n.Host) {
-		t.Fatalf("the import: %v; the gate is passed: %t", err, upgrade.Passed(n.Host))
+	if err != nil || !n.Host.View().Upgraded {
+		t.Fatalf("the import: %v; the gate is passed: %t", err, n.Host.View().Upgraded)
 	}
 	if s := n.Keyspaces.Store().Lookup(made.Group).Summary(); !s.AuthEnabled || s.AuthRevision != 3 {
 		t.Errorf("%+v", s)

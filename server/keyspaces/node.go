@@ -70,8 +70,6 @@ type Node struct {
 	// What proposals consult. Likewise safe for concurrent use.
 
 	claims claims
-	// nextUpgrade is when a put may next try to pass the upgrade gate; nil before the first failure.
-	nextUpgrade atomic.Pointer[time.Time]
 
 	// shipper is nil without a continuous backup.
 	shipper atomic.Pointer[Shipper]

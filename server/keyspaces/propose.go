@@ -2,10 +2,10 @@ package keyspaces
 
 import (
 	"context"
-	"time"
+	"fmt"
 
 	"flotilla"
-	"flotilla/internal/upgrade"
+	"flotilla/internal/level"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -14,11 +14,14 @@ import (
 // grow while too few of its voters have room on their disks, and what would exceed the quota by the values that it stores again.
 //
 // Both checks come before the log, so that replicas of all versions compute the same state from it. But a check here misses
-// concurrent commands, and a node without a replica cannot weigh values. So once all nodes are upgraded, the command also tells
-// the machine to weigh them (mvccwire.Exact).
+// concurrent commands, and a node without a replica cannot weigh values. So from upgrade level 3 on, the command also tells
+// the machine to weigh them (mvccwire.Exact). A put never raises the level.
 //
 // A keep-alive of a short lease usually needs no entry in the log. Its result then has only a Value.
 func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
+	if err := n.requireLevel(command); err != nil {
+		return flotilla.Result{}, err
+	}
 	if len(command) > 0 && mvccwire.Op(command[0]) == mvccwire.OpLeaseRenew {
 		if answer := n.leases.renewInMemory(ctx, g, command); len(answer) > 0 {
 			return flotilla.Result{Value: answer}, nil
@@ -39,7 +42,7 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	if size > 0 && !n.leases.room.admit(ctx, g.ID(), n.votersOf(g.ID()), size) {
 		return flotilla.Result{}, mvccwire.ErrNoSpace
 	}
-	if len(kept) > 0 && n.upgraded(ctx) {
+	if len(kept) > 0 && n.host.View().Level() >= level.Tenants {
 		command = mvccwire.Exact(command)
 	}
 	return n.proposeUnlessReplaced(ctx, g, command)
@@ -54,24 +57,20 @@ func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
 	return placed.Members.Voters
 }
 
-// A put waits for the upgrade gate for upgradePatience at most. After a failure, puts leave it alone for upgradeRest times as long
-// as the attempt took, so that a keyspace stays quick while group 0 has no majority.
-const (
-	upgradePatience = time.Second
-	upgradeRest     = 20
-)
-
-// upgraded reports whether the cluster has passed the upgrade gate, and passes it if it can.
-func (n *Node) upgraded(ctx context.Context) bool {
-	began := time.Now()
-	if next := n.nextUpgrade.Load(); !upgrade.Passed(n.host) && (next == nil || began.After(*next)) {
-		ctx, cancel := context.WithTimeout(ctx, upgradePatience)
-		defer cancel()
-		if upgrade.RequireUpgraded(ctx, n.host) != nil {
-			n.nextUpgrade.Store(new(time.Now().Add(upgradeRest * time.Since(began))))
-		}
+// requireLevel refuses a command whose operation waits for the operator to finalize an upgrade. An older replica would skip it
+// while the others apply it. Both the proposer and the keyspace's leader ask.
+func (n *Node) requireLevel(command []byte) error {
+	if len(command) == 0 {
+		return nil
 	}
-	return upgrade.Passed(n.host)
+	needed, _ := level.OfKeyspaceOp(command[0])
+	switch {
+	case needed <= level.LastAutomatic:
+		return nil
+	case !n.hosted.Load(): // a forwarded command can come between flotilla.Open and Start
+		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: "the node is starting"}
+	}
+	return n.host.View().Require(needed, fmt.Sprintf("operation %d of a keyspace", command[0]))
 }
 
 // AdmitKeyspace fails with CodeConflict while too few nodes have room. The host calls it before it makes or imports a keyspace.

@@ -4,8 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -13,7 +14,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/upgrade"
+	"flotilla/internal/level"
+	"flotilla/internal/probe"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -23,6 +25,17 @@ const (
 	tightQuota = 5 * keptValue / 2
 )
 
+// asOlder makes the nodes of a test tell each other that they know only the levels up to top. Below level.Top, their cluster begins
+// at level 2.
+type asOlder struct {
+	testing.TB
+	top level.Level
+}
+
+func (o asOlder) Context() context.Context {
+	return probe.With(o.TB.Context(), &probe.Node{TopLevel: o.top})
+}
+
 // nearlyFull is a keyspace with room for one more version of its only key. One of its two nodes has no replica.
 type nearlyFull struct {
 	cluster            *etcdtest.Cluster
@@ -30,9 +43,9 @@ type nearlyFull struct {
 	replica, noReplica flotilla.NodeID
 }
 
-func startNearlyFull(t *testing.T) nearlyFull {
+func startNearlyFull(t *testing.T, top level.Level) nearlyFull {
 	t.Parallel()
-	c := etcdtest.Start(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	c := etcdtest.Start(asOlder{t, top}, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 	k := nearlyFull{c, c.Create("default"), c.Leader("default"), 3 - c.Leader("default")}
 	_, err := c.Node(k.replica).Host.Group(k.group).Propose(t.Context(), mvccwire.SetQuota(tightQuota))
 	if err == nil {
@@ -53,14 +66,8 @@ func (k nearlyFull) size() int64 {
 }
 
 func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
-	k := startNearlyFull(t)
+	k := startNearlyFull(t, level.Top)
 	nodes := []flotilla.NodeID{k.replica, k.noReplica}
-	for _, node := range nodes { // a put waits only a second for the gate, which a starved machine may not pass in that time
-		client := k.client(node)
-		for began := time.Now(); !upgrade.Passed(k.cluster.Node(node).Host) && time.Since(began) < time.Minute; {
-			_, _ = client.Put(t.Context(), &pb.PutRequest{Key: []byte("missing"), IgnoreValue: true}) // it is refused
-		}
-	}
 	var puts errgroup.Group
 	for _, node := range nodes {
 		client := k.client(node)
@@ -78,12 +85,9 @@ func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
 	}
 }
 
-// A replica of version 0.2 would apply the put, so the others must too.
+// A replica of version 0.2 would apply the put, so the others must too. Nor may a tenant's put end the way back to that version.
 func TestNoPutIsExactWhileANodeMayBeOld(t *testing.T) {
-	k := startNearlyFull(t)
-	k.cluster.Node(k.noReplica).Host.Handle(upgrade.Service, func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-		return nil, &flotilla.Error{Code: flotilla.CodeConflict} // as while a node holds the gate back
-	})
+	k := startNearlyFull(t, level.Tenants)
 	message, _ := proto.Marshal(&pb.PutRequest{Key: []byte("k"), IgnoreValue: true})
 	n := k.cluster.Node(k.noReplica)
 	for range 2 {
@@ -93,5 +97,35 @@ func TestNoPutIsExactWhileANodeMayBeOld(t *testing.T) {
 	}
 	if k.size() < 3*keptValue {
 		t.Errorf("the keyspace has %d bytes, and a replica of version 0.2 has three values", k.size())
+	}
+}
+
+func TestOnlyAChangeOfUsersRaisesTheLevel(t *testing.T) {
+	k := startNearlyFull(t, level.Tenants)
+	ctx, host, auth := t.Context(), k.cluster.Node(k.noReplica).Host, pb.NewAuthClient(k.cluster.Dial(k.noReplica, "default"))
+	refused := func(want error) func(any, error) {
+		return func(_ any, err error) {
+			t.Helper()
+			if !errors.Is(err, want) || host.View().Level() != level.Keyspaces {
+				t.Fatalf("got %v at level %d, want %v at level 2", err, host.View().Level(), want)
+			}
+		}
+	}
+	refused(rpctypes.ErrGRPCRootUserNotExist)(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+	refused(rpctypes.ErrGRPCUserNotFound)(auth.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: "nobody"}))
+	refused(rpctypes.ErrGRPCRoleEmpty)(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{}))
+	refused(nil)(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
+	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"}); err != nil || host.View().Level() != level.Tenants {
+		t.Errorf("the first role: %v, at level %d", err, host.View().Level())
+	}
+}
+
+func TestNewOperationWaitsForTheOperator(t *testing.T) {
+	k := startNearlyFull(t, level.Tenants)
+	const unlisted = 200 // so it counts as one of the top level
+	n := k.cluster.Node(k.noReplica)
+	_, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(unlisted, nil))
+	if flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
+		t.Errorf("got %v", err)
 	}
 }

@@ -1,0 +1,77 @@
+package steward
+
+import (
+	"context"
+
+	"flotilla/catalog"
+	"flotilla/internal/level"
+	"flotilla/raft/wire"
+)
+
+// errNeedsUpgrade refuses a joiner, or a new disk, of a version that would misread the cluster's logs.
+var errNeedsUpgrade = &wire.Error{
+	Code: wire.CodeConflict, Detail: "the cluster is at an upgrade level that this version does not know: upgrade this node's program, then join",
+}
+
+// reachLevelFor makes sure that the cluster has the level that c needs. Every command that the steward proposes comes by here.
+//
+// A rise cannot be undone, so a command that would fail or change nothing must not cause one. For such a command the result is
+// what group 0 would answer, and there is nothing left to propose. Otherwise the result is zero.
+func (s *Steward) reachLevelFor(ctx context.Context, c catalog.Change) (catalog.Result, error) {
+	if deletion, ok := c.(catalog.DeleteGroup); ok {
+		s.prepareToRemember(ctx, deletion.ID)
+	}
+	needed, what := catalog.LevelOf(c)
+	if needed <= s.cfg.Meta.View().Level() {
+		return catalog.Result{}, nil
+	}
+	if needed <= level.LastAutomatic {
+		if err := s.cfg.Meta.CatchUp(ctx); err != nil {
+			return catalog.Result{}, err
+		}
+		raised := *s.cfg.Meta.View()
+		raised.Upgraded = true
+		if r, err := tryOn(&raised, c); err != nil || r.Outcome != catalog.Done {
+			return r, err
+		}
+	}
+	return catalog.Result{}, s.Admin().RequireLevel(ctx, needed, what)
+}
+
+// prepareToRemember takes the cluster to level 3 before a keyspace is deleted, because only then does the catalog remember its name.
+// That is left out in a cluster that version 0.2 has founded, which may want to go back. A deletion does not depend on it.
+func (s *Steward) prepareToRemember(ctx context.Context, id wire.GroupID) {
+	if v := s.cfg.Meta.View(); v.AfterVersion02() && v.NameOf(id) != "" {
+		ctx, cancel := context.WithTimeout(ctx, s.cfg.Silence)
+		defer cancel()
+		_ = s.Admin().RequireLevel(ctx, level.Tenants, "the list of deleted keyspaces")
+	}
+}
+
+// tryOn returns the result that c would have on v, and changes nothing.
+func tryOn(v *catalog.View, c catalog.Change) (catalog.Result, error) {
+	command, err := catalog.Encode(c)
+	if err != nil {
+		return catalog.Result{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	_, results, err := v.After(v.Applied+1, []catalog.Command{{Index: v.Applied + 1, Term: v.EpochTerm, Data: command}})
+	if err != nil {
+		return catalog.Result{}, &wire.Error{Code: wire.CodeInternal, Cause: err}
+	}
+	return catalog.ParseResult(results[0])
+}
+
+// vetLevel keeps a command above the cluster's level out of group 0's log, whichever way it has come. The error has CodeNotApplied
+// and so may be retried, because a new leader may have yet to apply the rise.
+func (s *Steward) vetLevel(c catalog.Change) error {
+	if needed, what := catalog.LevelOf(c); needed > s.cfg.Meta.View().Level() {
+		return &wire.Error{Code: wire.CodeNotApplied, Detail: s.cfg.Meta.View().Level().TooLowFor(needed, what)}
+	}
+	return nil
+}
+
+// requireSetting refuses a setting that waits for the operator to finalize an upgrade.
+func requireSetting(v *catalog.View, name string) error {
+	needed, _ := level.OfSetting(name)
+	return v.Require(needed, "the setting "+name)
+}

@@ -1,0 +1,91 @@
+package level
+
+import (
+	"reflect"
+	"slices"
+	"strings"
+)
+
+// find returns the lowest level for which has holds. If there is none, it returns Top, so that a forgotten row harms no older node.
+func find(has func(*additions) bool) (_ Level, listed bool) {
+	for l := Base; l <= Top; l++ {
+		if has(&table[l]) {
+			return l, true
+		}
+	}
+	return Top, false
+}
+
+// OfCommand returns the level of a kind of command of group 0. Its fields may need more: see OfFields.
+func OfCommand(name string) (_ Level, listed bool) {
+	return find(func(a *additions) bool { return slices.Contains(a.commands, name) })
+}
+
+// OfSetting returns the level of a setting of the cluster or of keyspaces.
+func OfSetting(name string) (_ Level, listed bool) {
+	return find(func(a *additions) bool { return slices.Contains(a.settings, name) })
+}
+
+// OfKeyspaceOp returns the level of an mvccwire.Op.
+func OfKeyspaceOp(op byte) (_ Level, listed bool) {
+	return keyspaceOps[op].level, keyspaceOps[op].listed
+}
+
+type opLevel struct {
+	level  Level
+	listed bool
+}
+
+// keyspaceOps is that part of the table as an array, because every write to a keyspace looks it up.
+var keyspaceOps = func() (ops [256]opLevel) {
+	for op := range ops {
+		ops[op].level, ops[op].listed = find(func(a *additions) bool { return a.keyspaceOps[byte(op)] != "" })
+	}
+	return ops
+}()
+
+// OfField returns the level of a field of a record. Only optional fields have their own, since a record grows by no others.
+func OfField(record reflect.Type, field reflect.StructField) (_ Level, listed bool) {
+	if !strings.Contains(field.Tag.Get("record"), "optional") {
+		return Base, true
+	}
+	name := record.Name() + "." + field.Name
+	return find(func(a *additions) bool { return slices.Contains(a.fields, name) })
+}
+
+// OfFields returns the highest level among the fields that are set in a record, at any depth.
+func OfFields(record any) Level { return ofValue(reflect.ValueOf(record)) }
+
+func ofValue(v reflect.Value) Level {
+	highest := Base
+	switch v.Kind() {
+	case reflect.Pointer:
+		return ofValue(v.Elem())
+	case reflect.Slice, reflect.Array:
+		for i := range v.Len() {
+			highest = max(highest, ofValue(v.Index(i)))
+		}
+	case reflect.Struct:
+		for field, value := range v.Fields() {
+			if !value.IsZero() {
+				own, _ := OfField(v.Type(), field)
+				highest = max(highest, own, ofValue(value))
+			}
+		}
+	}
+	return highest
+}
+
+// OfFormat returns the level from which a stored format may be written with that number.
+func OfFormat(name string, number uint64) (_ Level, listed bool) {
+	return find(func(a *additions) bool { return a.formats[name] >= max(number, 1) })
+}
+
+// Format returns the highest number of a stored format that a cluster at l may write, or 0 if it may not write that format at all.
+// A writer has no other source for a number above LastAutomatic: a test refuses it as a constant.
+func (l Level) Format(name string) (number uint64) {
+	for i := Base; i <= l; i++ {
+		number = max(number, table[i].formats[name])
+	}
+	return number
+}

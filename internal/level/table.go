@@ -1,0 +1,65 @@
+package level
+
+// additions is what one level adds to those below it.
+type additions struct {
+	release, summary string
+	// commands are those of group 0, by the name of their type in package catalog.
+	commands []string
+	// fields are the optional fields of those commands and of the catalog's records, as "Type.Field".
+	fields []string
+	// settings are those of `cluster set` and `keyspace set`.
+	settings []string
+	// keyspaceOps has the number and the name of each mvccwire.Op.
+	keyspaceOps map[byte]string
+	// formats has the highest number of each stored format that may be written (docs/format.md). One without a number counts as 1.
+	formats map[string]uint64
+}
+
+// table has the level of everything that is replicated or stored. The rows of a released level never change.
+var table = [Top + 1]additions{
+	Base: {
+		release: "0.1", summary: "groups and kv",
+		commands: []string{
+			"EpochBump", "AssignShards", "ListNode", "RegisterNode", "SetNodeState", "AdmitNode", "ReplaceNode", "MoveNode",
+			"CreateGroup", "DeleteGroup", "PlaceGroup", "ReportMembers", "ReplicaEnded", "ReplicaBroken",
+			"PutToken", "SpendToken", "BeginImport", "EndImport",
+		},
+		formats: map[string]uint64{
+			"catalog": 3, "catalog command": 1, "log": 1, "log blob": 1, "log state": 1, "packed commands": 1, "snapshot": 1, "archive": 1,
+			"kv command": 1, "kv state": 1, "ledger": 1, "snapshot mark": 1, "superseded": 1,
+		},
+	},
+	Keyspaces: {
+		release: "0.2", summary: "keyspaces",
+		fields: []string{"CreateGroup.Name", "BeginImport.Name", "Import.Name", "Group.Name", "Group.Spreading"},
+		keyspaceOps: map[byte]string{
+			1: "Range", 2: "Put", 3: "DeleteRange", 4: "Txn", 5: "Compact", 6: "LeaseGrant", 7: "LeaseRevoke", 8: "LeaseRenew",
+			9: "LeaseExpire", 10: "LeaseInfo", 11: "Leases", 12: "Alarm", 13: "Hash", 14: "HashKV", 15: "SetQuota", 16: "Summary",
+			17: "RangeChunk",
+		},
+		formats: map[string]uint64{"catalog": 4, "log": 2, "starts": 1, "keyspace state": 1, "keyspace file": 1, "etcd-peers": 1, "split": 1, "addresses": 1},
+	},
+	Tenants: {
+		release: "0.3", summary: "users and roles, trusted CAs, revocations, zones, settings, continuous backup, restoring in place",
+		commands: []string{
+			"Upgrade", "Trust", "Distrust", "SetOpen", "SetWishes", "SetZone", "Revoke", "Unrevoke", "SetSuspended",
+			"PrepareSwap", "Swap", "SetBackup", "Discard",
+		},
+		fields: []string{
+			"Node.Zone", "EndImport.Until", "Group.Access", "Group.Wishes", "Group.Until", "Group.Backup", "Group.FormerName",
+			"Access.Suspended", "Access.Revoked", "Access.Former", "Wishes.CountOnly", "Wishes.AuditWrites",
+		},
+		settings: []string{"replication", "leader-zones", "replace-after", "maintenance", "balance", "read-replicas", "audit-writes"},
+		keyspaceOps: map[byte]string{
+			18: "ExactPut", 19: "ExactTxn", 20: "Auth", 21: "Credentials", 22: "Permit", 23: "Retire", 24: "MayRenew",
+		},
+		formats: map[string]uint64{
+			"catalog": 5, "keyspace state": 2, "keyspace file": 2, "restores": 1, "checks": 1, "diverged": 1, "backup object": 1, "backup-positions": 1,
+		},
+	},
+	Numbered: {
+		release: "0.4", summary: "catalog format 6",
+		commands: []string{"RaiseLevel"},
+		formats:  map[string]uint64{"catalog": 6},
+	},
+}

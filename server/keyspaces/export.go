@@ -59,18 +59,23 @@ func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, er
 		if err == nil {
 			return n.snapshotOf(made), nil
 		}
-		e, ok := errors.AsType[*wire.Error](err)
 		placed, _ := host.View().FindGroup(id) // its replicas may be on the move
-		if !ok || placed.Deleted || !e.Retryable() && e.Code != wire.CodeUnknownGroup || e.Code == wire.CodeStorage || e.Code == wire.CodeStopped {
+		if placed.Deleted || !worthAnotherExport(err) {
 			return nil, err
 		}
-		if e.Code == wire.CodeOverloaded {
+		if flotilla.CodeOf(err) == wire.CodeOverloaded {
 			since = time.Now()
 		}
 		if time.Since(since) > exportPatience || pause.For(ctx, exportRetry) != nil {
 			return nil, err
 		}
 	}
+}
+
+// worthAnotherExport reports whether a request for an export that has failed with err may succeed a moment later.
+func worthAnotherExport(err error) bool {
+	e, ok := errors.AsType[*wire.Error](err)
+	return ok && (e.Retryable() || e.Code == wire.CodeUnknownGroup) && e.Code != wire.CodeStorage && e.Code != wire.CodeStopped
 }
 
 // Send passes the file to send, which may keep the pieces, and frees it. The last piece is the checksum. If send takes longer

@@ -2,10 +2,15 @@ package keyspaces
 
 import (
 	"context"
+	"fmt"
 	"io"
+	"maps"
 	"slices"
+	"time"
 
 	"flotilla"
+	"flotilla/internal/calls"
+	"flotilla/internal/pause"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 )
@@ -40,22 +45,106 @@ func (n *Node) asItIs(_ context.Context, id flotilla.GroupID) (*mvcc.Machine, er
 	return machine, nil
 }
 
-// ExportRemains implements steward.Restorer.
+// ExportRemains implements steward.Restorer. It also asks nodes that are no members by the catalog here, because without a quorum
+// the catalog may never learn of the last move.
 func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writer) (revision int64, err error) {
-	asking, cancel := context.WithTimeout(ctx, askPatience)
-	defer cancel()
-	best, standings := wire.NoNode, standingService.Gather(asking, n.host, n.membersOf(id), id)
-	for node, s := range standings {
-		if best == wire.NoNode || s.Index > standings[best].Index {
-			best = node
-		}
-	}
-	if best == wire.NoNode {
-		return 0, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "no replica is in service at a node in reach: see flotilla offline save"}
-	}
-	made, err := remainsService.Call(ctx, n.host, best, id)
+	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(n.membersOf(id), n.host.Reached()))))
+	made, err := exportFurthest(ctx, n.host, nodes, id)
 	if err != nil {
 		return 0, err
 	}
+	n.log.Info("a keyspace is exported without a quorum", "group", id, "from", made.Holder, "revision", made.Revision)
 	return made.Revision, n.snapshotOf(made).writeTo(ctx, w)
+}
+
+// remains is the search for the best export of a keyspace that has no quorum.
+//
+// A replica can fail between telling its standing and making the export. For example, one that was just removed from the group serves
+// until its node hears of that. Any replica that has come equally far can take its place. But the operator is about to restore from
+// the file, so an older state is taken only after every node with a newer one has said that it no longer has that in service.
+type remains struct {
+	via   calls.Caller
+	group flotilla.GroupID
+	// standings has the last word of each replica. A node that falls silent stays in it.
+	standings map[flotilla.NodeID]standing
+	// failures has the last error of each node that was asked for the export.
+	failures map[flotilla.NodeID]error
+}
+
+// exportFurthest has the most advanced replica among nodes make an export.
+func exportFurthest(ctx context.Context, via calls.Caller, nodes []flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
+	r := remains{via, id, map[flotilla.NodeID]standing{}, map[flotilla.NodeID]error{}}
+	for since := time.Now(); ; {
+		r.survey(ctx, nodes)
+		if ctx.Err() != nil {
+			return madeExport{}, &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: context.Cause(ctx)}
+		}
+		best := furthest(r.standings)
+		if len(best) == 0 {
+			return madeExport{}, &wire.Error{
+				Code: wire.CodeConflict, Group: id, Detail: "no replica is in service at a node in reach: see flotilla offline save",
+			}
+		}
+		hopeful := slices.DeleteFunc(slices.Clone(best), func(node flotilla.NodeID) bool {
+			err := r.failures[node]
+			return err != nil && (!worthAnotherExport(err) || time.Since(since) > exportPatience)
+		})
+		if len(hopeful) == 0 {
+			return madeExport{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
+				"node %d has the newest state, revision %d, and cannot export it; mend that, or stop the node and try again for an older state: %v",
+				best[0], r.standings[best[0]].Revision, r.failures[best[0]])}
+		}
+		for _, node := range hopeful {
+			made, err := r.exportAt(ctx, node)
+			if err == nil {
+				return made, nil
+			}
+			if r.failures[node] = err; flotilla.CodeOf(err) == wire.CodeOverloaded { // as in Snapshot, a busy node is waited for
+				since = time.Now()
+			}
+		}
+		_ = pause.For(ctx, exportRetry) // the next round reports the end of ctx
+	}
+}
+
+// survey updates the standings. A node that is overloaded or in another epoch is asked again for twice askPatience, because
+// a silent node takes up the first.
+func (r *remains) survey(ctx context.Context, nodes []flotilla.NodeID) {
+	for since := time.Now(); ; {
+		var again []flotilla.NodeID
+		asking, cancel := context.WithTimeout(ctx, askPatience)
+		for a := range standingService.Each(asking, r.via, nodes, r.group) {
+			switch code := flotilla.CodeOf(a.Err); {
+			case a.Err == nil:
+				r.standings[a.Node] = a.Reply
+			case code == wire.CodeUnknownGroup:
+				delete(r.standings, a.Node)
+			case code == wire.CodeStaleEpoch || code == wire.CodeOverloaded:
+				again = append(again, a.Node)
+			}
+		}
+		cancel()
+		if nodes = again; len(nodes) == 0 || time.Since(since) > 2*askPatience || pause.For(ctx, exportRetry) != nil {
+			return
+		}
+	}
+}
+
+// exportAt has node make an export. It refuses one that is older than the node's standing, as that of a replica which is being rebuilt.
+func (r *remains) exportAt(ctx context.Context, node flotilla.NodeID) (madeExport, error) {
+	made, err := remainsService.Call(ctx, r.via, node, r.group)
+	if err != nil || made.Revision >= r.standings[node].Revision {
+		return made, err
+	}
+	_, _ = readService.Call(ctx, r.via, node, pieceRequest{made.Ticket, made.Size}) // frees the file, as the holder would later
+	return madeExport{}, &wire.Error{Code: wire.CodeUnknownGroup, Group: r.group, Detail: "its replica was replaced"}
+}
+
+// furthest returns the nodes whose replicas have applied most, sorted.
+func furthest(standings map[flotilla.NodeID]standing) []flotilla.NodeID {
+	var most flotilla.Index
+	for _, s := range standings {
+		most = max(most, s.Index)
+	}
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(standings)), func(node flotilla.NodeID) bool { return standings[node].Index < most })
 }

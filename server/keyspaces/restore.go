@@ -77,13 +77,14 @@ func freshRevision(live int64, now time.Time) int64 {
 	return now.UnixMicro()
 }
 
-// summaryOf returns the figures of a keyspace, from any replica that answers. They are zero if none does.
+// summaryOf returns the figures of a keyspace, from the most advanced replica that answers. They are zero if none does.
 func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) {
 	ctx, cancel := context.WithTimeout(ctx, askPatience)
 	defer cancel()
 	if id, found := n.host.View().Keyspace(name); found {
-		for _, answer := range standingService.Gather(ctx, n.host, n.membersOf(id), id) {
-			s.Revision, s.Quota = max(s.Revision, answer.Revision), answer.Quota
+		standings := standingService.Gather(ctx, n.host, n.membersOf(id), id)
+		if best := furthest(standings); len(best) > 0 {
+			s.Revision, s.Quota = standings[best[0]].Revision, standings[best[0]].Quota
 		}
 	}
 	return s

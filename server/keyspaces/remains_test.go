@@ -1,0 +1,73 @@
+package keyspaces
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+
+	"flotilla"
+	"flotilla/internal/testenv"
+	"flotilla/raft/wire"
+)
+
+// scriptedReplica has its answers to standingService and remainsService. Each is a revision or a wire.Code, and the last one repeats.
+type scriptedReplica struct{ standings, exports []any }
+
+// scriptedNodes are nodes 1 and up.
+type scriptedNodes []scriptedReplica
+
+func (s scriptedNodes) Call(_ context.Context, to flotilla.NodeID, service string, _ []byte) ([]byte, error) {
+	script := map[string]*[]any{standingService.Name: &s[to-1].standings, remainsService.Name: &s[to-1].exports}[service]
+	if script == nil {
+		return nil, nil
+	}
+	answer := (*script)[0]
+	if len(*script) > 1 {
+		*script = (*script)[1:]
+	}
+	revision, ok := answer.(int)
+	switch {
+	case !ok:
+		return nil, &wire.Error{Code: answer.(wire.Code)}
+	case service == standingService.Name:
+		return standingService.Reply.Encode(standing{Index: flotilla.Index(revision), Revision: int64(revision)}), nil
+	}
+	return remainsService.Reply.Encode(madeExport{Holder: to, Revision: int64(revision)}), nil
+}
+
+func TestRemainsComeFromTheFurthestReplicaThatIsLeft(t *testing.T) {
+	const gone, full, cut = wire.CodeUnknownGroup, wire.CodeStorage, wire.CodeUnreachable
+	const refusal = "node 1 has the newest state, revision 9"
+	type answers = []any
+	for name, c := range map[string]struct {
+		standings, exports answers // of node 1
+		other              any     // all answers of node 2
+		want               string
+	}{
+		"the other is further":          {answers{5}, answers{5}, 9, "9 from node 2"},
+		"one of two equals is removed":  {answers{9, gone}, answers{gone}, 9, "9 from node 2"},
+		"one of two equals is full":     {answers{9}, answers{full}, 9, "9 from node 2"},
+		"the best is removed":           {answers{9, gone}, answers{gone}, 5, "5 from node 2"},
+		"it is removed while it writes": {answers{9, gone}, answers{full}, 5, "5 from node 2"},
+		"it is rebuilt from nothing":    {answers{9, 1}, answers{1}, 5, "5 from node 2"},
+		"it is full":                    {answers{9}, answers{full}, 5, refusal},
+		"it is cut off":                 {answers{9, cut}, answers{cut}, 5, refusal},
+		"it is cut off for a moment":    {answers{9, cut, 9}, answers{cut, cut, 9}, 5, "9 from node 1"},
+		"it is busy":                    {answers{9}, answers{wire.CodeOverloaded, 9}, 5, "9 from node 1"},
+		"its epoch has just changed":    {answers{wire.CodeStaleEpoch, 9}, answers{9}, 5, "9 from node 1"},
+		"a node stays in another epoch": {answers{wire.CodeStaleEpoch}, nil, 5, "5 from node 2"},
+		"a node is down or too old":     {answers{cut}, nil, 5, "5 from node 2"},
+		"the last replica is removed":   {answers{9, gone}, answers{gone}, cut, "offline save"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) {
+				nodes := scriptedNodes{{c.standings, c.exports}, {answers{c.other}, answers{c.other}}}
+				made, err := exportFurthest(t.Context(), nodes, []flotilla.NodeID{1, 2}, 7)
+				if got := fmt.Sprintf("%d from node %d, %v", made.Revision, made.Holder, err); !strings.Contains(got, c.want) {
+					t.Errorf("got %s; want %s", got, c.want)
+				}
+			})
+		})
+	}
+}

@@ -1,19 +1,24 @@
-// Package s3test runs a server of S3 in memory and on loopback, which fails when a test tells it to. It checks no signatures.
+// Package s3test runs a server of S3 in memory, which fails when a test tells it to. It checks no signatures.
 package s3test
 
 import (
+	"context"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+	"github.com/minio/minio-go/v7"
 
+	"flotilla/internal/simtcp"
 	"flotilla/server/backup/bucket"
 )
 
@@ -34,8 +39,37 @@ type Server struct {
 // Fault answers a request in the server's place. It may pass the request on to the healthy server.
 type Fault func(w http.ResponseWriter, r *http.Request, healthy http.Handler)
 
-// Start returns a server that runs until the test ends.
+// Start returns a server on loopback that runs until the test ends.
 func Start(t testing.TB) *Server {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return serve(t, l)
+}
+
+// Simulate is Start for a bubble of simulated time. Until the test ends, every new S3 client of the process dials a simulated network,
+// so the test must not be a parallel one.
+func Simulate(t testing.TB) *Server {
+	t.Helper()
+	network, usual := simtcp.NewNetwork(time.Millisecond), minio.DefaultTransport
+	l, err := network.Listen("127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { minio.DefaultTransport = usual })
+	minio.DefaultTransport = func(secure bool) (*http.Transport, error) {
+		transport, err := usual(secure)
+		if err == nil {
+			transport.DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) { return network.Dial(ctx, addr) }
+		}
+		return transport, err
+	}
+	return serve(t, l)
+}
+
+func serve(t testing.TB, l net.Listener) *Server {
 	t.Helper()
 	backend, file := s3mem.New(), filepath.Join(t.TempDir(), "credentials")
 	if err := backend.CreateBucket(Bucket); err != nil {
@@ -45,13 +79,15 @@ func Start(t testing.TB) *Server {
 		t.Fatal(err)
 	}
 	s, healthy := new(Server), gofakes3.New(backend).Server()
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	handler := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if fault := s.fault.Load(); fault != nil && *fault != nil {
 			(*fault)(w, r, healthy)
 		} else {
 			healthy.ServeHTTP(w, r)
 		}
-	}))
+	})
+	server := &httptest.Server{Listener: l, Config: &http.Server{Handler: handler}}
+	server.Start()
 	t.Cleanup(func() {
 		s.Fail(nil)
 		server.CloseClientConnections() // it ends the requests that hang

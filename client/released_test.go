@@ -1,0 +1,106 @@
+package client
+
+import (
+	"bytes"
+	"crypto/x509"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/google/go-cmp/cmp"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// wantReleased compares got with a file that the same test has written on the code of version 0.3. No flag rewrites the file.
+func wantReleased(t *testing.T, path, got string) {
+	t.Helper()
+	if diff := cmp.Diff(string(must(os.ReadFile(path))), got); diff != "" {
+		t.Errorf("%s (-released +now):\n%s", path, diff)
+	}
+}
+
+func TestEveryOperationNumberIsSentAsReleased(t *testing.T) {
+	var got strings.Builder
+	versions := func(allowedIn func(protocol.Version) bool) (list string) {
+		for v := range protocol.Version(7) {
+			if allowedIn(v) {
+				list += fmt.Sprint(v)
+			}
+		}
+		return list
+	}
+	for n := range 256 {
+		a, k := protocol.AdminOp(n), protocol.KeyspaceOp(n)
+		q := protocol.Request{
+			Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: a, Node: 2, Group: 3, Text: "t"},
+			Keyspace: protocol.Keyspace{Op: k, Name: "a", Quota: 4}, Value: []byte("v"),
+		}
+		fmt.Fprintf(&got, "%d: admin %x in %s %q repeatable=%v local=%v", n, protocol.AppendRequest(nil, &q), versions(a.AllowedIn), a.Action(), a.Repeatable(), a.Local())
+		q.Kind = protocol.KindKeyspace
+		fmt.Fprintf(&got, "; keyspace %x in %s\n", protocol.AppendRequest(nil, &q), versions(k.AllowedIn))
+	}
+	wantReleased(t, "testdata/released-numbers.txt", got.String())
+}
+
+// The node answers a first try with an unknown outcome, and refuses a second. The transcript has each try, and the call's error.
+func TestEveryOperationIsRetriedAsReleased(t *testing.T) {
+	var got strings.Builder
+	tries := make(chan string, 8)
+	staged(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		if q.Kind != protocol.KindAdmin && q.Kind != protocol.KindKeyspace {
+			return success(n, 1, q)
+		}
+		sent := *q
+		sent.ID = 0
+		if tries <- fmt.Sprintf("try of %v: %x\n", q.Timeout, protocol.AppendRequest(nil, &sent)); len(tries) == 1 {
+			return refusal(wire.CodeUnknownOutcome)
+		}
+		return refusal(wire.CodeUnsafe)
+	}, func(s *stage) {
+		note := func(results ...any) {
+			for len(tries) > 0 {
+				got.WriteString(<-tries)
+			}
+			e := results[len(results)-1].(*Error)
+			fmt.Fprintf(&got, "%s: %v (%s)\n\n", e.Class, e, e.Hint)
+		}
+		c, ctx, file := s.dial(1), s.within(time.Hour), new(bytes.Buffer)
+		for op := range protocol.OpRevocations + 2 {
+			note(c.Administer(ctx, protocol.Admin{Op: op, Node: 1}))
+		}
+		note(c.Settings(ctx))
+		note(c.Set(ctx, "n", "v"))
+		note(c.Revocations(ctx))
+		note(c.CreateKeyspace(ctx, "a"))
+		note(c.Keyspaces(ctx))
+		note(c.DeleteKeyspace(ctx, "a"))
+		note(c.SetKeyspaceQuota(ctx, "a", 1))
+		note(c.ImportKeyspace(ctx, "a", file, 1))
+		note(c.ExportKeyspace(ctx, "a", file))
+		note(c.ForceDeleteKeyspace(ctx, "a"))
+		note(c.TrustAuthorities(ctx, "a", &x509.Certificate{Raw: []byte("der")}))
+		note(c.DistrustAuthorities(ctx, "a"))
+		note(c.SetKeyspaceOpen(ctx, "a", true))
+		note(c.SetKeyspaceOpen(ctx, "a", false))
+		note(c.KeyspaceAccess(ctx, "a"))
+		note(c.KeyspaceSettings(ctx, "a"))
+		note(c.SetKeyspace(ctx, "a", "n", "v"))
+		note(c.SetKeyspaceSuspended(ctx, "a", true))
+		note(c.SetKeyspaceSuspended(ctx, "a", false))
+		note(c.DeleteKeyspaceAndRevoke(ctx, "a"))
+		note(c.ForceDeleteKeyspaceAndRevoke(ctx, "a"))
+		note(c.ShowKeyspace(ctx, "a"))
+		note(c.RestoreKeyspace(ctx, "a", file, RestoreOptions{Replace: true}))
+		note(c.CopyKeyspace(ctx, "a", "b", 1))
+		note(c.ExportRemains(ctx, "a", file))
+		note(c.HashKeyspace(ctx, "a"))
+		note(c.BackupSettings(ctx))
+		note(c.ConfigureBackup(ctx, catalog.Backup{}))
+	})
+	wantReleased(t, "testdata/released-retries.txt", got.String())
+}

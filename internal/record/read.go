@@ -57,6 +57,9 @@ func (s *shape) checkElements(dst []byte, r *wire.Reader, n int) (_ []byte, zero
 
 // countFields reads the header of a struct's array and returns how many elements follow the first head ones.
 func (s *shape) countFields(r *wire.Reader, head int) int {
+	if s.open {
+		return r.ArrayLen(r.Len()) - head
+	}
 	if s.required < len(s.fields) {
 		return r.ArrayLen(head+len(s.fields)) - head
 	}
@@ -67,15 +70,19 @@ func (s *shape) countFields(r *wire.Reader, head int) int {
 // checkFields checks the next n elements of r as the fields of a struct. It refuses an optional field that should have been left
 // out, so that a value has one encoding, and checksums of it agree.
 func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero bool) {
-	if n < s.required || n > len(s.fields) {
+	if n < s.required || n > len(s.fields) && !s.open {
 		r.Fail(s.name, wire.ErrInvalid)
 		return dst, true
 	}
 	dst, zero = wire.AppendArray(dst, len(s.fields)), true
 	var lastZero bool
-	for _, f := range s.fields[:n] {
+	for _, f := range s.fields[:min(n, len(s.fields))] {
 		dst, lastZero = f.check(dst, r)
 		zero = zero && lastZero
+	}
+	if n > len(s.fields) {
+		skip(r, n-len(s.fields))
+		return dst, false
 	}
 	if n > s.required && lastZero {
 		r.Fail("last field of "+s.name, wire.ErrInvalid)
@@ -84,6 +91,27 @@ func (s *shape) checkFields(dst []byte, r *wire.Reader, n int) (_ []byte, zero b
 		dst = wire.AppendNil(dst)
 	}
 	return dst, zero
+}
+
+// skip reads n values of any kind. It counts the elements of nested arrays and does not recurse, so deep nesting costs no stack.
+func skip(r *wire.Reader, n int) {
+	// A Reader cannot peek, so each kind is tried on a copy.
+	var try wire.Reader
+	took := func(read func()) bool {
+		try = *r
+		if read(); try.Err() != nil {
+			return false
+		}
+		*r = try
+		return true
+	}
+	for ; n > 0 && r.Err() == nil; n-- {
+		scalar := took(func() { try.Uint() }) || took(func() { try.Bool() }) || took(func() { try.Bytes() }) ||
+			took(func() { _ = try.String(try.Len()) })
+		if !scalar {
+			n += r.ArrayLen(max(r.Len()-n, 0))
+		}
+	}
 }
 
 func appendNodeSet(dst []byte, ids []wire.NodeID) []byte {

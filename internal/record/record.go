@@ -28,7 +28,8 @@
 // Without a limit, a text or a list is bounded by the bytes at hand, and a number by its type. Ids, terms and indexes end at
 // wire.MaxNumber, and max:"number" asks that of any other field. A negative number is written as its 64 bits, and read only with
 // max:"any". A wire.Membership must be well formed, and a []wire.NodeID without a limit must be a set as wire.ReadNodes wants it.
-// An array with more elements than the struct has fields is refused: a writer sends a new field only to those that know it.
+// An array with more elements than the struct has fields is refused, unless Codec.SkipUnknown is set: a writer sends a new field only
+// to those that know it.
 package record
 
 import (
@@ -50,6 +51,9 @@ type Limits map[string]uint64
 // To be read into, the variable must be zero. What is read never aliases the input, and an empty list is read as nil.
 type Codec struct {
 	Limits Limits
+	// SkipUnknown makes a reader skip the elements that follow the last field of a struct. A value then has many encodings, so this is
+	// not for records that are stored, replicated or hashed.
+	SkipUnknown bool
 
 	shapes sync.Map // reflect.Type -> *shape
 }

@@ -39,6 +39,7 @@ type shape struct {
 	element  *shape   // of a list
 	fields   []*shape // of a struct
 	required int      // how many of the fields come before the first optional one
+	open     bool     // whether unknown fields may follow
 }
 
 // shapeOf returns the shape of v, and the pointer to hand to the library.
@@ -102,7 +103,7 @@ func (c *Codec) describeType(t reflect.Type) *shape {
 		}
 		return &shape{kind: kindFixedList, limit: uint64(t.Len()), element: c.describe(t.Elem(), "")}
 	case reflect.Struct:
-		return c.addFields(&shape{kind: kindStruct}, t)
+		return c.addFields(&shape{kind: kindStruct, open: c.SkipUnknown}, t)
 	}
 	panic("record: " + t.String() + " has no encoding")
 }

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 )
 
 // KeyspaceAccess says who may come into a keyspace besides the holders of the cluster's certificates.
@@ -19,7 +20,7 @@ type KeyspaceAccess struct {
 
 // KeyspaceAccess returns that of a keyspace. If there is none of that name, the error is ErrNotFound.
 func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAccess, error) {
-	const op = "read access of keyspace"
+	op := ops.ReadAccess.Action
 	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceAccess, Name: name}})
 	access := KeyspaceAccess{Open: r.Open, Suspended: r.Suspended}
 	switch {
@@ -44,7 +45,7 @@ func (c *Client) TrustAuthorities(ctx context.Context, name string, authorities 
 	for _, a := range authorities {
 		der = append(der, a.Raw...)
 	}
-	return c.changeAccess(ctx, "trust authorities in keyspace", protocol.KeyspaceTrust, name, der)
+	return c.changeAccess(ctx, protocol.KeyspaceTrust, name, der)
 }
 
 // DistrustAuthorities takes back a keyspace's trust in some authorities, or in all if none is given, and so ends their clients'
@@ -54,23 +55,24 @@ func (c *Client) DistrustAuthorities(ctx context.Context, name string, fingerpri
 	for _, f := range fingerprints {
 		joined = append(joined, f[:]...)
 	}
-	return c.changeAccess(ctx, "distrust authorities in keyspace", protocol.KeyspaceDistrust, name, joined)
+	return c.changeAccess(ctx, protocol.KeyspaceDistrust, name, joined)
 }
 
 // SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth off. Opening needs the same of the
 // nodes as TrustAuthorities.
 func (c *Client) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
 	if open {
-		return c.changeAccess(ctx, "open keyspace", protocol.KeyspaceOpen, name, nil)
+		return c.changeAccess(ctx, protocol.KeyspaceOpen, name, nil)
 	}
-	return c.changeAccess(ctx, "close keyspace", protocol.KeyspaceClose, name, nil)
+	return c.changeAccess(ctx, protocol.KeyspaceClose, name, nil)
 }
 
-func (c *Client) changeAccess(ctx context.Context, op string, what protocol.KeyspaceOp, name string, value []byte) error {
+func (c *Client) changeAccess(ctx context.Context, what protocol.KeyspaceOp, name string, value []byte) error {
 	q := protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: what, Name: name}, Value: value}
 	if len(value) > protocol.MaxPieceBytes {
+		op := operationOf(&q).Action
 		return &Error{Op: op, Key: name, Problem: protocol.Problem{Code: codeBadFile, Class: protocol.ClassUsage, Message: "too many authorities"}}
 	}
-	_, err := c.sendKeyspaceChange(ctx, op, &q, true)
+	_, err := c.sendKeyspaceChange(ctx, &q)
 	return err
 }

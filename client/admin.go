@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
 
@@ -91,13 +92,13 @@ func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 	return c.order(ctx, protocol.Admin{Op: protocol.OpTransfer, Group: id, Node: to})
 }
 
-// Administer sends any administrative operation and retries until a node answers. The methods above are shorthands for it.
+// Administer sends any protocol.AdminOp and retries until a node answers. The methods above are shorthands for it.
 // An operation that is not repeatable is not sent again once a node may have begun it. After a try of unknown outcome only a
 // success settles the matter, because a refusal says nothing about earlier tries. If the node is too old for the operation,
 // the error is ErrUsage.
 func (c *Client) Administer(ctx context.Context, a protocol.Admin) (protocol.Reply, error) {
 	q := protocol.Request{Kind: protocol.KindAdmin, Admin: a}
-	return c.change(ctx, a.Op.Action(), &q, protocol.ReplyAdmin, a.Op.Repeatable())
+	return c.change(ctx, &q, protocol.ReplyAdmin)
 }
 
 // order is Administer for an operation without a result.
@@ -106,22 +107,43 @@ func (c *Client) order(ctx context.Context, a protocol.Admin) error {
 	return err
 }
 
+// operationOf returns the row of an administrative request, and nil for any other request.
+func operationOf(q *protocol.Request) *ops.Op {
+	switch q.Kind {
+	case protocol.KindAdmin:
+		return ops.Admin(uint8(q.Admin.Op))
+	case protocol.KindKeyspace:
+		return ops.Keyspace(uint8(q.Keyspace.Op))
+	case protocol.KindCommand:
+		return ops.Named(q.Command)
+	}
+	return nil
+}
+
 // change sends q by the rules of Administer, and expects a reply of the kind want.
-func (c *Client) change(ctx context.Context, op string, q *protocol.Request, want protocol.Kind, repeatable bool) (protocol.Reply, error) {
-	p := newBackoff()
+func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.Kind) (protocol.Reply, error) {
+	row, p := operationOf(q), newBackoff()
+	op, reads := row.Action, q.Kind == protocol.KindCommand && row.Retry == ops.Read
 	var doubt error // the error of the first try that may have been carried out
 	for {
 		peer := c.adminPeer(&q.Admin)
 		r, unknown, err := c.try(ctx, peer, wire.MetadataGroup, q)
+		if q.Kind == protocol.KindCommand && lacksCommand(&r) {
+			peer, r, unknown, err = c.tryNewerNodes(ctx, peer, q)
+		}
 		switch {
 		case err == nil && r.Kind == want:
-			c.changedAt.Store(peer)
+			if !reads {
+				c.changedAt.Store(peer)
+			}
 			return r, nil
+		case err == nil && reads:
+			return protocol.Reply{}, certain(op, nil, errUnexpected)
 		case err == nil:
 			return protocol.Reply{}, uncertainChange(op, errUnexpected)
-		case unknown && !repeatable:
+		case unknown && !row.Repeatable():
 			return protocol.Reply{}, uncertainChange(op, err)
-		case unknown && doubt == nil:
+		case unknown && !reads && doubt == nil:
 			doubt = err
 		}
 		end := c.again(ctx, wire.MetadataGroup, &p, err)

@@ -156,6 +156,16 @@ func uncertainChange(op string, err error) *Error {
 	return e
 }
 
+// plainUsage reduces a usage error to the node's own words, because the usual hint is about paths and parameters. It returns err.
+func plainUsage(err error) error {
+	if e, refused := errors.AsType[*Error](err); refused && e.Class == protocol.ClassUsage {
+		if w, ok := errors.AsType[*wire.Error](e.Err); ok && w.Detail != "" {
+			e.Message, e.Hint = w.Detail, ""
+		}
+	}
+	return err
+}
+
 // refused makes the error for an outcome other than OK. require is the request's precondition.
 func refused(op string, key []byte, o protocol.Outcome, present protocol.Revision, require protocol.Precondition) *Error {
 	e := &Error{Op: op, Key: string(key), Revision: present, Problem: protocol.Problem{Class: protocol.ClassPrecondition}}

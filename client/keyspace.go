@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
 
@@ -23,42 +24,41 @@ func (c *Client) Keyspaces(ctx context.Context) ([]protocol.KeyspaceStatus, erro
 		err = errUnexpected
 	}
 	if err != nil {
-		return nil, aboutKeyspace("", certain("list keyspaces", nil, err))
+		return nil, aboutKeyspace("", certain(ops.ListKeyspaces.Action, nil, err))
 	}
 	return r.Status.Keyspaces, nil
 }
 
 // DeleteKeyspace deletes a keyspace and its data for good. If there is none of that name, the error is ErrNotFound.
 func (c *Client) DeleteKeyspace(ctx context.Context, name string) error {
-	_, err := c.changeKeyspace(ctx, "delete keyspace", protocol.Keyspace{Op: protocol.KeyspaceDelete, Name: name})
+	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceDelete, Name: name})
 	return err
 }
 
 // ForceDeleteKeyspace deletes a keyspace that has no majority, which DeleteKeyspace refuses as unsafe. Replicas that run but are
 // cut off may go on acknowledging writes, and these are lost.
 func (c *Client) ForceDeleteKeyspace(ctx context.Context, name string) error {
-	_, err := c.changeKeyspace(ctx, "delete keyspace", protocol.Keyspace{Op: protocol.KeyspaceForceDelete, Name: name})
+	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceForceDelete, Name: name})
 	return err
 }
 
 // SetKeyspaceQuota limits the size of a keyspace. If there is none of that name, the error is ErrNotFound.
 func (c *Client) SetKeyspaceQuota(ctx context.Context, name string, bytes int64) error {
-	_, err := c.changeKeyspace(ctx, "set quota of keyspace", protocol.Keyspace{Op: protocol.KeyspaceQuota, Name: name, Quota: bytes})
+	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceQuota, Name: name, Quota: bytes})
 	return err
 }
 
-// changeKeyspace does not repeat a deletion of unknown outcome, because the name may belong to a new keyspace by then.
-func (c *Client) changeKeyspace(ctx context.Context, op string, k protocol.Keyspace) (protocol.Reply, error) {
-	return c.sendKeyspaceChange(ctx, op, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: k}, k.Op == protocol.KeyspaceQuota)
+func (c *Client) changeKeyspace(ctx context.Context, k protocol.Keyspace) (protocol.Reply, error) {
+	return c.sendKeyspaceChange(ctx, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: k})
 }
 
-func (c *Client) sendKeyspaceChange(ctx context.Context, op string, q *protocol.Request, repeatable bool) (protocol.Reply, error) {
+func (c *Client) sendKeyspaceChange(ctx context.Context, q *protocol.Request) (protocol.Reply, error) {
 	k := q.Keyspace
-	r, err := c.change(ctx, op, q, protocol.ReplyKeyspace, repeatable)
+	r, err := c.change(ctx, q, protocol.ReplyKeyspace)
 	if e, failed := errors.AsType[*Error](err); failed {
 		return r, aboutKeyspace(k.Name, e)
 	}
-	return r, keyspaceOutcome(op, k.Name, &r)
+	return r, keyspaceOutcome(operationOf(q).Action, k.Name, &r)
 }
 
 const listHint = "see what there is: flotilla keyspace list"

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
 
@@ -26,11 +27,11 @@ type Imported struct {
 // foreign file ErrBadFile, and data beyond the quota ErrUsage. An error of r is returned unchanged.
 func (c *Client) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
 	m := &move{ask: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota}, from: r, to: io.Discard}
-	return c.makeKeyspace(ctx, "import keyspace", m)
+	return c.makeKeyspace(ctx, m)
 }
 
-func (c *Client) makeKeyspace(ctx context.Context, op string, m *move) (Imported, error) {
-	if err := c.moveFile(ctx, op, m); err != nil {
+func (c *Client) makeKeyspace(ctx context.Context, m *move) (Imported, error) {
+	if err := c.moveFile(ctx, m); err != nil {
 		return Imported{}, err
 	}
 	notes := strings.FieldsFunc(m.reply.Text, func(r rune) bool { return r == '\n' })
@@ -43,7 +44,7 @@ func (c *Client) makeKeyspace(ctx context.Context, op string, m *move) (Imported
 // After an error, discard the output. An unknown name is ErrNotFound. An error of w is returned unchanged.
 func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
 	m := &move{ask: protocol.Keyspace{Op: protocol.KeyspaceExport, Name: name}, to: w}
-	err = c.moveFile(ctx, "export keyspace", m)
+	err = c.moveFile(ctx, m)
 	return int64(m.reply.Revision), err
 }
 
@@ -51,18 +52,19 @@ func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (
 type move struct {
 	ask   protocol.Keyspace
 	value []byte // of the request
-	// changes says that the request alone changes something, so that it is not repeated after an unknown outcome.
-	changes bool
-	from    io.Reader
-	to      io.Writer
-	reply   protocol.Reply // the latest
-	begun   bool           // from or to was used, so there is no other try
-	sent    bool           // the node may have all of from
-	own     error          // of from or to
+	from  io.Reader
+	to    io.Writer
+	reply protocol.Reply // the latest
+	begun bool           // from or to was used, so there is no other try
+	sent  bool           // the node may have all of from
+	own   error          // of from or to
 }
 
+func (m *move) row() *ops.Op { return ops.Keyspace(uint8(m.ask.Op)) }
+
 // moveFile tries nodes until one begins m.
-func (c *Client) moveFile(ctx context.Context, op string, m *move) error {
+func (c *Client) moveFile(ctx context.Context, m *move) error {
+	op := m.row().Action
 	ctx, heard, end, err := c.beginTransfer(ctx)
 	if err != nil {
 		return certain(op, nil, err)
@@ -105,7 +107,7 @@ func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) e
 	if !m.ask.Op.AllowedIn(l.version) {
 		return tooOld(p, 0)
 	}
-	m.sent = m.changes
+	m.sent = m.row().Retry == ops.Once // the request alone makes the change
 	if err := l.send(ctx, &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.ask, Value: m.value}); err != nil {
 		return err
 	}

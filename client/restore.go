@@ -27,7 +27,7 @@ type RestoreOptions struct {
 
 // RestoreKeyspace is ImportKeyspace with options. It needs a node later than version 0.2.
 func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
-	return c.makeKeyspace(ctx, "restore keyspace", &move{
+	return c.makeKeyspace(ctx, &move{
 		ask:   protocol.Keyspace{Op: protocol.KeyspaceRestore, Name: name, Quota: o.Quota},
 		value: protocol.Restoring{State: o.State, Replace: o.Replace, Bump: max(o.Bump, 0)}.Marshal(), from: r, to: io.Discard,
 	})
@@ -36,9 +36,9 @@ func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, 
 // CopyKeyspace creates the keyspace name with all that the keyspace from has: keys, history, leases, users and quota. With a revision
 // other than 0, keys and history are as of then, and leases and users as of now. The data does not leave the cluster.
 func (c *Client) CopyKeyspace(ctx context.Context, from, name string, revision int64) (Imported, error) {
-	made, err := c.makeKeyspace(ctx, "copy keyspace", &move{
+	made, err := c.makeKeyspace(ctx, &move{
 		ask:   protocol.Keyspace{Op: protocol.KeyspaceCopy, Name: name},
-		value: protocol.Restoring{From: from, Revision: max(revision, 0)}.Marshal(), changes: true, to: io.Discard,
+		value: protocol.Restoring{From: from, Revision: max(revision, 0)}.Marshal(), to: io.Discard,
 	})
 	if e, ok := errors.AsType[*Error](err); ok && errors.Is(err, ErrNotFound) {
 		e.Key = from
@@ -50,19 +50,19 @@ func (c *Client) CopyKeyspace(ctx context.Context, from, name string, revision i
 // that were acknowledged.
 func (c *Client) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
 	m := &move{ask: protocol.Keyspace{Op: protocol.KeyspaceRemains, Name: name}, to: w}
-	err = c.moveFile(ctx, "export keyspace", m)
+	err = c.moveFile(ctx, m)
 	return int64(m.reply.Revision), err
 }
 
 // HashKeyspace hashes the state of one replica of a keyspace, so that a backup can be held against it.
 func (c *Client) HashKeyspace(ctx context.Context, name string) (h protocol.StateHash, err error) {
-	err = c.fetchJSON(ctx, "hash keyspace", protocol.Keyspace{Op: protocol.KeyspaceHash, Name: name}, &h)
+	err = c.fetchJSON(ctx, protocol.Keyspace{Op: protocol.KeyspaceHash, Name: name}, &h)
 	return h, err
 }
 
 // BackupSettings returns where the cluster's continuous backup goes, as one node knows it. They are zero if there is none.
 func (c *Client) BackupSettings(ctx context.Context) (b catalog.Backup, err error) {
-	err = c.fetchJSON(ctx, "read the settings of the backup", protocol.Keyspace{Op: protocol.KeyspaceBackupSettings}, &b)
+	err = c.fetchJSON(ctx, protocol.Keyspace{Op: protocol.KeyspaceBackupSettings}, &b)
 	return b, err
 }
 
@@ -70,16 +70,17 @@ func (c *Client) BackupSettings(ctx context.Context) (b catalog.Backup, err erro
 // there. With a Series of 0, the backup goes on if its place and keys stay; with any other, every keyspace gets a new base.
 func (c *Client) ConfigureBackup(ctx context.Context, b catalog.Backup) error {
 	value, _ := json.Marshal(b) // it has only texts and numbers
-	return c.moveFile(ctx, "configure the backup", &move{ask: protocol.Keyspace{Op: protocol.KeyspaceSetBackup}, value: value, changes: true, to: io.Discard})
+	return c.moveFile(ctx, &move{ask: protocol.Keyspace{Op: protocol.KeyspaceSetBackup}, value: value, to: io.Discard})
 }
 
-func (c *Client) fetchJSON(ctx context.Context, op string, ask protocol.Keyspace, into any) error {
+func (c *Client) fetchJSON(ctx context.Context, ask protocol.Keyspace, into any) error {
 	var answer bytes.Buffer
-	if err := c.moveFile(ctx, op, &move{ask: ask, to: &answer}); err != nil {
+	m := &move{ask: ask, to: &answer}
+	if err := c.moveFile(ctx, m); err != nil {
 		return err
 	}
 	if err := json.Unmarshal(answer.Bytes(), into); err != nil {
-		return certain(op, nil, errors.Join(errUnexpected, err))
+		return certain(m.row().Action, nil, errors.Join(errUnexpected, err))
 	}
 	return nil
 }

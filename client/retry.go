@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
@@ -71,14 +72,16 @@ func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.R
 		cn.fail(err)
 		return r, false, err
 	}
-	if q.Kind == protocol.KindAdmin && !q.Admin.Op.AllowedIn(cn.version) || q.Kind == protocol.KindKeyspace && !q.Keyspace.Op.AllowedIn(cn.version) {
-		return r, false, tooOld(p, q.Admin.Group)
-	}
 	q.Timeout = attemptTimeout
-	onlyTry := q.Keyspace.Op == protocol.KeyspaceCreate || q.Keyspace.Op == protocol.KeyspaceDelete || q.Keyspace.Op == protocol.KeyspaceForceDelete
-	onlyTry = onlyTry || q.Keyspace.Op == protocol.KeyspaceDeleteRevoke || q.Keyspace.Op == protocol.KeyspaceForceDeleteRevoke
-	if q.Kind == protocol.KindAdmin && q.Admin.Op.Local() || onlyTry {
-		q.Timeout = protocol.MaxTimeout // there is no other node to try
+	switch op := operationOf(q); {
+	case op == nil:
+	case !op.AllowedIn(uint16(cn.version)):
+		if q.Kind == protocol.KindCommand { // stands for the answer of a newer node that lacks the command
+			return protocol.Reply{Kind: protocol.ReplyCommand, Outcome: protocol.OutcomeInvalid}, false, nil
+		}
+		return r, false, tooOld(p, q.Admin.Group)
+	case op.Has(ops.LongTry):
+		q.Timeout = protocol.MaxTimeout
 	}
 	if deadline, ok := ctx.Deadline(); ok {
 		q.Timeout = min(q.Timeout, max(time.Until(deadline), time.Millisecond))

@@ -60,26 +60,26 @@ func (c *Client) Revocations(ctx context.Context) (list []catalog.Revocation, _ 
 // not expire. Suspending needs the same of the nodes as Revoke.
 func (c *Client) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
 	if suspended {
-		return c.changeAccess(ctx, "suspend keyspace", protocol.KeyspaceSuspend, name, nil)
+		return c.changeAccess(ctx, protocol.KeyspaceSuspend, name, nil)
 	}
-	return c.changeAccess(ctx, "resume keyspace", protocol.KeyspaceResume, name, nil)
+	return c.changeAccess(ctx, protocol.KeyspaceResume, name, nil)
 }
 
 // DeleteKeyspaceAndRevoke is DeleteKeyspace, and also revokes all certificates that the name has got so far.
 func (c *Client) DeleteKeyspaceAndRevoke(ctx context.Context, name string) error {
-	_, err := c.changeKeyspace(ctx, "delete keyspace", protocol.Keyspace{Op: protocol.KeyspaceDeleteRevoke, Name: name})
+	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceDeleteRevoke, Name: name})
 	return err
 }
 
 // ForceDeleteKeyspaceAndRevoke is the same for ForceDeleteKeyspace.
 func (c *Client) ForceDeleteKeyspaceAndRevoke(ctx context.Context, name string) error {
-	_, err := c.changeKeyspace(ctx, "delete keyspace", protocol.Keyspace{Op: protocol.KeyspaceForceDeleteRevoke, Name: name})
+	_, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceForceDeleteRevoke, Name: name})
 	return err
 }
 
 // CreateKeyspaceWithWarning is CreateKeyspace. If the certificates of an earlier tenant may open the name, it also returns a
 // sentence that says so.
 func (c *Client) CreateKeyspaceWithWarning(ctx context.Context, name string) (_ wire.GroupID, warning string, _ error) {
-	r, err := c.changeKeyspace(ctx, "create keyspace", protocol.Keyspace{Op: protocol.KeyspaceCreate, Name: name})
+	r, err := c.changeKeyspace(ctx, protocol.Keyspace{Op: protocol.KeyspaceCreate, Name: name})
 	return r.Group, r.Text, err
 }

@@ -2,11 +2,10 @@ package client
 
 import (
 	"context"
-	"errors"
 	"strings"
 
 	"flotilla/client/protocol"
-	"flotilla/raft/wire"
+	"flotilla/internal/ops"
 )
 
 // Settings returns the settings of the cluster by name, as Set takes them. It sees every change that was acknowledged before the call.
@@ -27,17 +26,12 @@ func (c *Client) Set(ctx context.Context, name, value string) error {
 	if err == nil {
 		err = c.order(ctx, protocol.Admin{Op: protocol.OpSet, Text: text})
 	}
-	if e, refused := errors.AsType[*Error](err); refused && e.Class == protocol.ClassUsage {
-		if w, ok := errors.AsType[*wire.Error](e.Err); ok && w.Detail != "" { // the usual hint is about paths and parameters
-			e.Message, e.Hint = w.Detail, ""
-		}
-	}
-	return err
+	return plainUsage(err)
 }
 
 // KeyspaceSettings is Settings for one keyspace. If there is none of that name, the error is ErrNotFound.
 func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[string]string, error) {
-	const op = "read settings of keyspace"
+	op := ops.KeyspaceSettings.Action
 	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceSettings, Name: keyspace}})
 	if err != nil {
 		return nil, aboutKeyspace(keyspace, certain(op, nil, err))
@@ -50,13 +44,12 @@ func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[str
 
 // SetKeyspace is Set for one keyspace, which has the settings replication, leader-zones, read-replicas and audit-writes.
 func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
-	const op = "change setting of keyspace"
-	text, err := settingText(op, name, value)
+	text, err := settingText(ops.SetKeyspace.Action, name, value)
 	if err != nil {
 		return err
 	}
 	q := protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceSet, Name: keyspace}, Value: []byte(text)}
-	_, err = c.sendKeyspaceChange(ctx, op, &q, true)
+	_, err = c.sendKeyspaceChange(ctx, &q)
 	return err
 }
 

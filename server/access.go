@@ -6,36 +6,47 @@ import (
 	"crypto/x509"
 	"slices"
 
-	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
 
-// changeAccess carries out an operation that changes who may come into a keyspace.
-func (t *task) changeAccess(ctx context.Context, admin *flotilla.Admin) error {
-	switch k := t.keyspace; k.Op {
-	case protocol.KeyspaceTrust:
-		authorities, err := x509.ParseCertificates(t.payload)
-		if err != nil {
-			return badRequest(err.Error())
-		}
-		return admin.TrustAuthorities(ctx, k.Name, authorities...)
-	case protocol.KeyspaceDistrust:
-		if len(t.payload)%sha256.Size != 0 {
-			return badRequest("a fingerprint has 32 bytes")
-		}
-		var fingerprints [][sha256.Size]byte
-		for f := range slices.Chunk(t.payload, sha256.Size) {
-			fingerprints = append(fingerprints, [sha256.Size]byte(f))
-		}
-		return admin.DistrustAuthorities(ctx, k.Name, fingerprints...)
-	default:
-		return admin.SetKeyspaceOpen(ctx, k.Name, k.Op == protocol.KeyspaceOpen)
+func trust(ctx context.Context, t *task) error {
+	authorities, err := x509.ParseCertificates(t.payload)
+	if err != nil {
+		return badRequest(err.Error())
 	}
+	return t.host().Admin().TrustAuthorities(ctx, t.keyspace.Name, authorities...)
 }
 
-func (t *task) readAccess(ctx context.Context, admin *flotilla.Admin) (protocol.Reply, *wire.Error) {
-	access, err := admin.KeyspaceAccess(ctx, t.keyspace.Name)
+func distrust(ctx context.Context, t *task) error {
+	if len(t.payload)%sha256.Size != 0 {
+		return badRequest("a fingerprint has 32 bytes")
+	}
+	var fingerprints [][sha256.Size]byte
+	for f := range slices.Chunk(t.payload, sha256.Size) {
+		fingerprints = append(fingerprints, [sha256.Size]byte(f))
+	}
+	return t.host().Admin().DistrustAuthorities(ctx, t.keyspace.Name, fingerprints...)
+}
+
+func openKeyspace(ctx context.Context, t *task) error {
+	return t.host().Admin().SetKeyspaceOpen(ctx, t.keyspace.Name, true)
+}
+
+func closeKeyspace(ctx context.Context, t *task) error {
+	return t.host().Admin().SetKeyspaceOpen(ctx, t.keyspace.Name, false)
+}
+
+func suspendKeyspace(ctx context.Context, t *task) error {
+	return t.host().Admin().SetKeyspaceSuspended(ctx, t.keyspace.Name, true)
+}
+
+func resumeKeyspace(ctx context.Context, t *task) error {
+	return t.host().Admin().SetKeyspaceSuspended(ctx, t.keyspace.Name, false)
+}
+
+func readAccess(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
+	access, err := t.host().Admin().KeyspaceAccess(ctx, t.keyspace.Name)
 	if err != nil {
 		return keyspaceReply(protocol.Reply{}, err, queryError)
 	}

@@ -9,84 +9,24 @@ import (
 	"strings"
 
 	"flotilla"
+	"flotilla/catalog/steward"
 	"flotilla/client/protocol"
 	"flotilla/epoch"
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
 
-// Administer implements Administration.
-func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID, text string, err error) {
-	admin := n.host.Admin()
-	switch a.Op {
-	case protocol.OpAddNode:
-		err = admin.AddNode(ctx, a.Node, a.Text)
-	case protocol.OpRemoveNode:
-		err = admin.RemoveNode(ctx, a.Node, flotilla.Gently)
-	case protocol.OpForceRemoveNode:
-		err = admin.RemoveNode(ctx, a.Node, flotilla.Force)
-	case protocol.OpDrainNode:
-		err = admin.DrainNode(ctx, a.Node)
-	case protocol.OpUndrainNode:
-		err = admin.UndrainNode(ctx, a.Node)
-	case protocol.OpMoveNode:
-		err = admin.MoveNode(ctx, a.Node, a.Text)
-	case protocol.OpJoinToken:
-		text, err = admin.JoinToken(ctx)
-	case protocol.OpCreateGroup:
-		g, err = admin.CreateGroup(ctx, a.Text, a.Voters)
-	case protocol.OpDeleteGroup:
-		g, err = a.Group, n.deleteGroup(ctx, a.Group, admin.DeleteGroup)
-	case protocol.OpForceDeleteGroup:
-		g, err = a.Group, n.deleteGroup(ctx, a.Group, admin.ForceDeleteGroup)
-	case protocol.OpTransfer:
-		g, err = a.Group, admin.TransferLeader(ctx, a.Group, a.Node)
-	case protocol.OpSettings:
-		text, err = settingsText(admin.Settings(ctx))
-	case protocol.OpSet:
-		name, value, _ := strings.Cut(a.Text, "=")
-		err = admin.Set(ctx, name, value)
-	case protocol.OpRevoke, protocol.OpUnrevoke:
-		err = changeRevocation(ctx, admin, a)
-	case protocol.OpSnapshot:
-		if a.Node != n.host.NodeID() {
-			return 0, "", &wire.Error{Code: wire.CodeConflict, Detail: "its address now belongs to node " + n.host.NodeID().String()}
-		}
-		index, err := n.host.Group(a.Group).Snapshot(ctx)
-		return a.Group, strconv.FormatUint(uint64(index), 10), err
-	default:
-		err = &wire.Error{Code: wire.CodeBadRequest, Detail: "unknown operation"}
-	}
-	return g, text, err
-}
+// adminFunc carries out a protocol.Admin, and returns the Group and Text of the reply.
+type adminFunc func(context.Context, *flotilla.Host, protocol.Admin) (wire.GroupID, string, error)
 
-// settingsText turns the result of reading settings into the text of a reply.
-func settingsText(settings map[string]string, err error) (string, error) {
-	var text strings.Builder
-	for _, name := range slices.Sorted(maps.Keys(settings)) {
-		text.WriteString(name + "=" + settings[name] + "\n")
-	}
-	return text.String(), err
-}
-
-// deleteGroup refuses a keyspace, so that a mistyped number destroys no data.
-func (n node) deleteGroup(ctx context.Context, id wire.GroupID, remove func(context.Context, wire.GroupID) error) error {
-	if _, known := n.host.View().FindGroup(id); !known {
-		if _, err := n.host.Group(wire.MetadataGroup).Query(ctx, nil); err != nil { // catches up
-			return queryError(id, err)
-		}
-	}
-	if g, _ := n.host.View().FindGroup(id); g.Name != "" && !g.Deleted {
-		return &wire.Error{Code: wire.CodeUnsafe, Group: id, Detail: "it is a keyspace: use flotilla keyspace delete " + g.Name}
-	}
-	return remove(ctx, id)
+// onNode binds op to do, which is reached through the interface Administration.
+func onNode(op *ops.Op, do adminFunc) handler {
+	return handler{op: op, serve: administer, administer: do}
 }
 
 // administer passes an administrative operation to the host, and waits out elections.
-func (t *task) administer(ctx context.Context) (protocol.Reply, *wire.Error) {
+func administer(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
-	if n, ok := s.host.(node); ok && t.admin.Op == protocol.OpRevocations {
-		return listRevocations(ctx, n.host.Admin())
-	}
 	if t.revokesItself() {
 		return protocol.Reply{}, &wire.Error{Code: wire.CodeUnsafe, Detail: "this is the certificate that you are using: issue another, and revoke this one with it"}
 	}
@@ -102,4 +42,91 @@ func (t *task) administer(ctx context.Context) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{}, explained(commandError(t.group, err))
 	}
 	return reply, nil
+}
+
+// Administer implements Administration.
+func (n node) Administer(ctx context.Context, a protocol.Admin) (g wire.GroupID, text string, err error) {
+	if do := handlers[ops.Admin(uint8(a.Op))].administer; do != nil {
+		return do(ctx, n.host, a)
+	}
+	return 0, "", badRequest("unknown operation")
+}
+
+func addNode(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
+	return 0, "", host.Admin().AddNode(ctx, a.Node, a.Text)
+}
+
+func removeNode(how steward.Removal) adminFunc {
+	return func(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
+		return 0, "", host.Admin().RemoveNode(ctx, a.Node, how)
+	}
+}
+
+func drainNode(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
+	return 0, "", host.Admin().DrainNode(ctx, a.Node)
+}
+
+func undrainNode(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
+	return 0, "", host.Admin().UndrainNode(ctx, a.Node)
+}
+
+func moveNode(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
+	return 0, "", host.Admin().MoveNode(ctx, a.Node, a.Text)
+}
+
+func joinToken(ctx context.Context, host *flotilla.Host, _ protocol.Admin) (wire.GroupID, string, error) {
+	token, err := host.Admin().JoinToken(ctx)
+	return 0, token, err
+}
+
+func createGroup(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
+	g, err := host.Admin().CreateGroup(ctx, a.Text, a.Voters)
+	return g, "", err
+}
+
+// deleteGroup refuses a keyspace, so that a mistyped number destroys no data.
+func deleteGroup(remove func(*flotilla.Admin, context.Context, wire.GroupID) error) adminFunc {
+	return func(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
+		id := a.Group
+		if _, known := host.View().FindGroup(id); !known {
+			if _, err := host.Group(wire.MetadataGroup).Query(ctx, nil); err != nil { // catches up
+				return id, "", queryError(id, err)
+			}
+		}
+		if g, _ := host.View().FindGroup(id); g.Name != "" && !g.Deleted {
+			return id, "", &wire.Error{Code: wire.CodeUnsafe, Group: id, Detail: "it is a keyspace: use flotilla keyspace delete " + g.Name}
+		}
+		return id, "", remove(host.Admin(), ctx, id)
+	}
+}
+
+func transferLeader(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
+	return a.Group, "", host.Admin().TransferLeader(ctx, a.Group, a.Node)
+}
+
+func writeSnapshot(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
+	if a.Node != host.NodeID() {
+		return 0, "", &wire.Error{Code: wire.CodeConflict, Detail: "its address now belongs to node " + host.NodeID().String()}
+	}
+	index, err := host.Group(a.Group).Snapshot(ctx)
+	return a.Group, strconv.FormatUint(uint64(index), 10), err
+}
+
+func readSettings(ctx context.Context, host *flotilla.Host, _ protocol.Admin) (wire.GroupID, string, error) {
+	text, err := settingsText(host.Admin().Settings(ctx))
+	return 0, text, err
+}
+
+func changeSetting(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
+	name, value, _ := strings.Cut(a.Text, "=")
+	return 0, "", host.Admin().Set(ctx, name, value)
+}
+
+// settingsText turns the result of reading settings into the text of a reply.
+func settingsText(settings map[string]string, err error) (string, error) {
+	var text strings.Builder
+	for _, name := range slices.Sorted(maps.Keys(settings)) {
+		text.WriteString(name + "=" + settings[name] + "\n")
+	}
+	return text.String(), err
 }

@@ -12,70 +12,15 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
 	"flotilla/server/survey"
 )
 
-// audited says how an operation appears in the audit log. One that the tables below lack appears by its number, without arguments.
-type audited struct {
-	// action is the command that asks for it.
-	action string
-	// target returns what it names besides a keyspace, a node or a group. It may be nil. It must return no secret.
-	target func(*task) string
-	// kind is audit.Admin if it is empty.
-	kind audit.Kind
-	// quiet marks an operation that changes nothing and shows no data. Only its refusal is logged.
-	quiet bool
-}
+func quotaText(t *task) string { return fmt.Sprint(t.keyspace.Quota, " bytes") }
 
-var auditedAdmin = map[protocol.AdminOp]audited{
-	protocol.OpAddNode:          {action: "member add", target: adminText},
-	protocol.OpRemoveNode:       {action: "member remove"},
-	protocol.OpForceRemoveNode:  {action: "member remove --unsafe-force"},
-	protocol.OpDrainNode:        {action: "member drain"},
-	protocol.OpUndrainNode:      {action: "member drain --undo"},
-	protocol.OpMoveNode:         {action: "member replace-address", target: adminText},
-	protocol.OpJoinToken:        {action: "member token"},
-	protocol.OpCreateGroup:      {action: "group create", target: adminText},
-	protocol.OpDeleteGroup:      {action: "group delete"},
-	protocol.OpForceDeleteGroup: {action: "group delete --unsafe-force"},
-	protocol.OpTransfer:         {action: "group transfer"},
-	protocol.OpSnapshot:         {action: "group snapshot"},
-	protocol.OpSettings:         {action: "cluster get", quiet: true},
-	protocol.OpSet:              {action: "cluster set", target: adminText},
-	protocol.OpRevoke:           {action: "cert revoke", target: revocationText},
-	protocol.OpUnrevoke:         {action: "cert unrevoke", target: revocationText},
-	protocol.OpRevocations:      {action: "cert revoked", quiet: true},
-}
-
-var auditedKeyspace = map[protocol.KeyspaceOp]audited{
-	protocol.KeyspaceCreate:            {action: "keyspace create"},
-	protocol.KeyspaceList:              {action: "keyspace list", quiet: true},
-	protocol.KeyspaceDelete:            {action: "keyspace delete"},
-	protocol.KeyspaceForceDelete:       {action: "keyspace delete --unsafe-force"},
-	protocol.KeyspaceDeleteRevoke:      {action: "keyspace delete --revoke"},
-	protocol.KeyspaceForceDeleteRevoke: {action: "keyspace delete --revoke --unsafe-force"},
-	protocol.KeyspaceQuota:             {action: "keyspace quota", target: func(t *task) string { return fmt.Sprint(t.keyspace.Quota, " bytes") }},
-	protocol.KeyspaceImport:            {action: "keyspace import"},
-	protocol.KeyspaceExport:            {action: "keyspace export", kind: audit.Export},
-	protocol.KeyspaceTrust:             {action: "keyspace trust", target: trustedText},
-	protocol.KeyspaceDistrust:          {action: "keyspace distrust", target: distrustedText},
-	protocol.KeyspaceOpen:              {action: "keyspace open"},
-	protocol.KeyspaceClose:             {action: "keyspace close"},
-	protocol.KeyspaceAccess:            {action: "keyspace access", quiet: true},
-	protocol.KeyspaceSettings:          {action: "keyspace get", quiet: true},
-	protocol.KeyspaceSet:               {action: "keyspace set", target: func(t *task) string { return string(t.payload) }},
-	protocol.KeyspaceRestore:           {action: "keyspace restore", target: restoredText},
-	protocol.KeyspaceCopy:              {action: "keyspace copy", target: restoredText},
-	protocol.KeyspaceRemains:           {action: "keyspace export --stale", kind: audit.Export},
-	protocol.KeyspaceHash:              {action: "backup verify", quiet: true},
-	protocol.KeyspaceBackupSettings:    {action: "backup show", quiet: true},
-	protocol.KeyspaceShow:              {action: "keyspace show", quiet: true},
-	protocol.KeyspaceSetBackup:         {action: "backup configure", target: backupText},
-	protocol.KeyspaceSuspend:           {action: "keyspace suspend"},
-	protocol.KeyspaceResume:            {action: "keyspace resume"},
-}
+func payloadText(t *task) string { return string(t.payload) }
 
 func adminText(t *task) string { return t.admin.Text }
 
@@ -125,23 +70,15 @@ func distrustedText(t *task) string {
 	return cmp.Or(strings.Join(prints, " "), "all")
 }
 
-// auditedAs returns the row of a request.
-func auditedAs(kind protocol.Kind, admin protocol.AdminOp, keyspace protocol.KeyspaceOp) (row audited) {
-	switch kind {
-	case protocol.KindAdmin:
-		if row = auditedAdmin[admin]; row.action == "" {
-			row.action = fmt.Sprint("admin operation ", uint8(admin))
-		}
-	case protocol.KindKeyspace:
-		if row = auditedKeyspace[keyspace]; row.action == "" {
-			row.action = fmt.Sprint("keyspace operation ", uint8(keyspace))
-		}
-	case protocol.KindExport:
-		row = audited{action: "snapshot save", kind: audit.Export}
-	default:
-		row = audited{action: "kv", quiet: true}
+// auditedAs returns the Name and the Audit of a request. op is its row, or nil if it is no administrative operation.
+func auditedAs(kind protocol.Kind, op *ops.Op) ops.Op {
+	switch {
+	case op != nil:
+		return *op
+	case kind == protocol.KindExport:
+		return ops.Op{Name: "snapshot save", Audit: ops.LogExport}
 	}
-	return row
+	return ops.Op{Name: "kv", Audit: ops.Quiet}
 }
 
 // audit logs a task that has ended with reply or err. Every request of the native protocol that is carried out passes here.
@@ -150,11 +87,14 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	if s.cfg.Audit == nil {
 		return
 	}
-	row := auditedAs(t.kind, t.admin.Op, t.keyspace.Op)
-	if row.quiet || row.kind == audit.Export && err != nil && err.Code == wire.CodeNotLeader { // the leader logs the next try
+	row := auditedAs(t.kind, t.op)
+	if row.Audit == ops.Quiet || row.Audit == ops.LogExport && err != nil && err.Code == wire.CodeNotLeader { // the leader logs the next try
 		return
 	}
-	e := audit.Event{Kind: cmp.Or(row.kind, audit.Admin), Action: row.action, Keyspace: t.keyspace.Name, Caller: t.conn.caller(), Outcome: audit.OK}
+	e := audit.Event{Kind: audit.Admin, Action: row.Name, Keyspace: t.keyspace.Name, Caller: t.conn.caller(), Outcome: audit.OK}
+	if row.Audit == ops.LogExport {
+		e.Kind = audit.Export
+	}
 	var named []string
 	if g := cmp.Or(t.group, reply.Group); g != 0 || t.kind == protocol.KindExport {
 		named, e.Keyspace = append(named, "group "+g.String()), cmp.Or(e.Keyspace, s.view().NameOf(g))
@@ -162,8 +102,9 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 	if t.admin.Node != wire.NoNode {
 		named = append(named, "node "+t.admin.Node.String())
 	}
-	if row.target != nil {
-		named = append(named, row.target(t))
+	if subject := handlers[t.op].subject; subject != nil {
+		keyspace, target := subject(t)
+		named, e.Keyspace = append(named, target), cmp.Or(e.Keyspace, keyspace)
 	}
 	e.Target = strings.TrimSpace(strings.Join(named, " "))
 	switch {
@@ -171,7 +112,9 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		e.Outcome, e.Error = audit.Unknown, err.Error()
 	case err != nil:
 		e.Outcome, e.Error = audit.Failed, err.Error()
-	case reply.Kind == protocol.ReplyKeyspace && reply.Outcome != protocol.OutcomeOK:
+	case reply.Kind == protocol.ReplyCommand && reply.Outcome == protocol.OutcomeInvalid:
+		e.Outcome, e.Error = audit.Failed, ops.ErrNewerRequest.Error()
+	case (reply.Kind == protocol.ReplyKeyspace || reply.Kind == protocol.ReplyCommand) && reply.Outcome != protocol.OutcomeOK:
 		e.Outcome, e.Error = audit.Failed, map[protocol.Outcome]string{
 			protocol.OutcomeNotFound: "no such keyspace", protocol.OutcomeConflict: "the keyspace exists", protocol.OutcomeInvalid: "bad file",
 		}[reply.Outcome]

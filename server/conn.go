@@ -194,8 +194,11 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 // take hands one request to the pool, or refuses it with a typed reply. An error ends the connection.
 func (c *clientConn) take(q *protocol.Request) error {
 	s := c.server
+	if unknownCommand(q) { // comes before the rights, because a newer node may allow it to this client
+		return c.reply(new(tooOldReply(q.ID)))
+	}
 	if refusal := permitRequest(c.rights, q); refusal != nil {
-		c.auditRefusal(auditedAs(q.Kind, q.Admin.Op, q.Keyspace.Op).action, refusal)
+		c.auditRefusal(auditedAs(q.Kind, operationOf(q)).Name, refusal)
 		return c.refuse(q.ID, refusal)
 	}
 	if refusal := s.informed(); refusal != nil && c.needsNews(q) {

@@ -14,19 +14,39 @@
 //
 // # Adding an administrative command
 //
-// Given a method of the host that does the work, a command touches three files:
+// Given a method of the host that does the work, a command is a row, a handler and a subcommand. Neither the protocol nor the client
+// changes. First, declare the row and its records in internal/ops/table.go:
 //
-//  1. client/protocol/admin.go: give the operation the next number and a row in adminOps.
-//  2. server/admin.go: add a case to Administer that calls the method.
-//  3. cmd/flotilla/group.go or member.go: add a subcommand that passes the operation to Client.Administer.
-//     The subcommand "group snapshot" is an example.
+//	var Trim = NewCommand[TrimRequest, TrimReply](Op{
+//		Name: "keyspace trim", Action: "trim keyspace", Level: level.Numbered, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+//	})
 //
-// A new method goes into catalog/steward/admin.go, whose Admin is that of the host. A new kind of change to the catalog needs a
-// Change in catalog/command.go. A shorthand in client/admin.go is optional.
-// List the command in docs/INTERFACES.md and its number in docs/format.md.
-// Commands that name a keyspace have a request of their own: see keyspace.go in these packages, and the recipe in cmd/flotilla/doc.go.
+//	type TrimRequest struct {
+//		Keyspace string `max:"text"`
+//	}
 //
-// The protocol needs no new version: on a node that does not know the operation, it fails as a bad request.
-// Give a new operation a row in server/audit.go, or the audit log has only its number.
-// A new operation or route is forbidden to restricted certificates until server/rights.go lists it.
+//	type TrimReply struct{ FreedBytes int64 }
+//
+// Level is the level that the cluster must already have. A command that writes nothing new, or that raises the level, has level.Base.
+// Package internal/record says which fields a record may have, and ops.None is the empty record.
+//
+// Second, write the handler, and bind it in handlers.go. The last argument tells the audit log what the request names, and may be nil:
+//
+//	command(ops.Trim, trim, func(q ops.TrimRequest) (keyspace, target string) { return q.Keyspace, "" }),
+//
+//	func trim(ctx context.Context, t *task, q ops.TrimRequest) (ops.TrimReply, error) {
+//		freed, err := t.host().Admin().Trim(ctx, q.Keyspace)
+//		return ops.TrimReply{FreedBytes: freed}, err
+//	}
+//
+// Third, add a subcommand as cmd/flotilla/doc.go describes, which calls:
+//
+//	reply, err := ops.Trim.Call(ctx, c, ops.TrimRequest{Keyspace: name})
+//
+// List the command in docs/INTERFACES.md, and its records in docs/format.md. The checks of rights and level, the retries and the audit
+// log follow from the row. A test fails for a row that lacks one of these, or a handler. The client looks for a node that knows the
+// command, and otherwise says that the nodes are too old.
+//
+// A new method of the host goes into catalog/steward/admin.go. A new kind of change to the catalog needs a Change in catalog/command.go.
+// A new HTTP route is forbidden to restricted certificates until rights.go lists it.
 package server

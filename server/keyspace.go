@@ -6,66 +6,74 @@ import (
 	"strings"
 
 	"flotilla"
+	"flotilla/catalog/steward"
 	"flotilla/client/protocol"
 	"flotilla/epoch"
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
 
-// manageKeyspace carries out an operation on a keyspace, and waits out elections.
-func (t *task) manageKeyspace(ctx context.Context) (protocol.Reply, *wire.Error) {
-	s, k := t.conn.server, t.keyspace
-	n, ok := s.host.(node) // only a Server made by New has keyspaces
-	if !ok {
-		return protocol.Reply{}, badRequest("this node has no keyspaces")
-	}
-	admin := n.host.Admin()
-	switch k.Op {
-	case protocol.KeyspaceList:
-		return s.listKeyspaces(ctx, n.host, t.conn.version)
-	case protocol.KeyspaceShow:
-		return s.showKeyspace(ctx, n.host, k.Name)
-	case protocol.KeyspaceAccess:
-		return t.readAccess(ctx, admin)
-	case protocol.KeyspaceImport, protocol.KeyspaceExport, protocol.KeyspaceRestore, protocol.KeyspaceCopy, protocol.KeyspaceRemains,
-		protocol.KeyspaceHash, protocol.KeyspaceBackupSettings, protocol.KeyspaceSetBackup:
-		return t.moveFile(n.host)
-	}
-	var reply protocol.Reply
-	_, err := s.led(ctx, redirectsWaited, func() (_ []byte, err error) {
-		switch k.Op {
-		case protocol.KeyspaceCreate:
-			if reply.Group, err = admin.CreateKeyspace(ctx, k.Name); reply.Group != 0 {
-				reply.Text, err = admin.NameWarning(k.Name), nil // it exists, even if it has no leader yet
-			}
-		case protocol.KeyspaceDelete:
-			err = admin.DeleteKeyspace(ctx, k.Name)
-		case protocol.KeyspaceForceDelete:
-			err = admin.ForceDeleteKeyspace(ctx, k.Name)
-		case protocol.KeyspaceDeleteRevoke:
-			err = admin.DeleteKeyspaceAndRevoke(ctx, k.Name, flotilla.Gently)
-		case protocol.KeyspaceForceDeleteRevoke:
-			err = admin.DeleteKeyspaceAndRevoke(ctx, k.Name, flotilla.Force)
-		case protocol.KeyspaceSuspend, protocol.KeyspaceResume:
-			err = admin.SetKeyspaceSuspended(ctx, k.Name, k.Op == protocol.KeyspaceSuspend)
-		case protocol.KeyspaceQuota:
-			err = admin.SetKeyspaceQuota(ctx, k.Name, k.Quota)
-		case protocol.KeyspaceSettings:
-			reply.Text, err = settingsText(admin.KeyspaceSettings(ctx, k.Name))
-		case protocol.KeyspaceSet:
-			name, value, _ := strings.Cut(string(t.payload), "=")
-			err = admin.SetKeyspace(ctx, k.Name, name, value)
-		case protocol.KeyspaceTrust, protocol.KeyspaceDistrust, protocol.KeyspaceOpen, protocol.KeyspaceClose:
-			err = t.changeAccess(ctx, admin)
-		default:
-			err = &wire.Error{Code: wire.CodeBadRequest, Detail: "unknown operation"}
-		}
-		return nil, err
+// onKeyspace binds op to do, which returns the Group and Text of a ReplyKeyspace. The handler waits out elections.
+func onKeyspace(op *ops.Op, do func(context.Context, *task) (wire.GroupID, string, error)) handler {
+	return direct(op, func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
+		var reply protocol.Reply
+		_, err := t.conn.server.led(ctx, redirectsWaited, func() (_ []byte, err error) {
+			reply.Group, reply.Text, err = do(ctx, t)
+			return nil, err
+		})
+		return keyspaceReply(reply, err, commandError)
 	})
-	return keyspaceReply(reply, err, commandError)
+}
+
+// keyspaceChange is onKeyspace for an operation without a result.
+func keyspaceChange(op *ops.Op, do func(context.Context, *task) error) handler {
+	return onKeyspace(op, func(ctx context.Context, t *task) (wire.GroupID, string, error) { return 0, "", do(ctx, t) })
+}
+
+func createKeyspace(ctx context.Context, t *task) (wire.GroupID, string, error) {
+	admin := t.host().Admin()
+	g, err := admin.CreateKeyspace(ctx, t.keyspace.Name)
+	if g == 0 {
+		return 0, "", err
+	}
+	return g, admin.NameWarning(t.keyspace.Name), nil // it exists, even if it has no leader yet
+}
+
+func deleteKeyspace(ctx context.Context, t *task) error {
+	return t.host().Admin().DeleteKeyspace(ctx, t.keyspace.Name)
+}
+
+func forceDeleteKeyspace(ctx context.Context, t *task) error {
+	return t.host().Admin().ForceDeleteKeyspace(ctx, t.keyspace.Name)
+}
+
+func deleteAndRevoke(how steward.Removal) func(context.Context, *task) error {
+	return func(ctx context.Context, t *task) error {
+		return t.host().Admin().DeleteKeyspaceAndRevoke(ctx, t.keyspace.Name, how)
+	}
+}
+
+func setQuota(ctx context.Context, t *task) error {
+	return t.host().Admin().SetKeyspaceQuota(ctx, t.keyspace.Name, t.keyspace.Quota)
+}
+
+func readKeyspaceSettings(ctx context.Context, t *task) (wire.GroupID, string, error) {
+	text, err := settingsText(t.host().Admin().KeyspaceSettings(ctx, t.keyspace.Name))
+	return 0, text, err
+}
+
+func changeKeyspaceSetting(ctx context.Context, t *task) error {
+	name, value, _ := strings.Cut(string(t.payload), "=")
+	return t.host().Admin().SetKeyspace(ctx, t.keyspace.Name, name, value)
+}
+
+func showKeyspace(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
+	return t.conn.server.showKeyspace(ctx, t.host(), t.keyspace.Name)
 }
 
 // listKeyspaces takes the names from the current catalog, and their figures from a survey.
-func (s *Server) listKeyspaces(ctx context.Context, host *flotilla.Host, v protocol.Version) (protocol.Reply, *wire.Error) {
+func listKeyspaces(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
+	s, host, v := t.conn.server, t.host(), t.conn.version
 	named, err := host.Admin().Keyspaces(ctx)
 	if err != nil {
 		return protocol.Reply{}, explained(queryError(wire.MetadataGroup, err))

@@ -11,49 +11,48 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
 
 // uploadPatience is how long an import waits for the next piece of its file.
 const uploadPatience = time.Minute
 
-// moveFile carries out an import, an export or another operation that may take long, and gives signs of life meanwhile. It has no timeout.
-// It returns the last reply.
-func (t *task) moveFile(host *flotilla.Host) (protocol.Reply, *wire.Error) {
-	c := t.conn
-	if !c.exporting.CompareAndSwap(false, true) {
-		return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Detail: "another file is on its way on this connection"}
-	}
-	defer c.exporting.Store(false)
-	out, stop := t.startPieces()
-	defer stop()
-	var revision int64
-	var err error
-	switch admin, name := host.Admin(), t.keyspace.Name; t.keyspace.Op {
-	case protocol.KeyspaceImport, protocol.KeyspaceRestore, protocol.KeyspaceCopy:
-		made, err := t.importKeyspace(out.ctx, admin)
-		if err == nil && !t.restoresInPlace() && host.View().HadTenant(name) {
-			made.Notes = append(made.Notes, admin.NameWarning(name))
+// longRunning binds op to do, which has no timeout. The client gets signs of life meanwhile. A connection runs one such operation at a time.
+func longRunning(op *ops.Op, do func(*task, *pieces) (protocol.Reply, *wire.Error)) handler {
+	return direct(op, func(_ context.Context, t *task) (protocol.Reply, *wire.Error) {
+		c := t.conn
+		if !c.exporting.CompareAndSwap(false, true) {
+			return protocol.Reply{}, &wire.Error{Code: wire.CodeOverloaded, Detail: "another file is on its way on this connection"}
+		}
+		defer c.exporting.Store(false)
+		out, stop := t.startPieces()
+		defer stop()
+		return do(t, out)
+	})
+}
+
+// streaming is longRunning for an operation that may write a file to the client.
+func streaming(op *ops.Op, do func(context.Context, *task, io.Writer) (revision int64, _ error)) handler {
+	return longRunning(op, func(t *task, out *pieces) (protocol.Reply, *wire.Error) {
+		revision, err := do(out.ctx, t, out)
+		if err == nil {
+			err = out.push()
+		}
+		return keyspaceReply(protocol.Reply{Revision: protocol.Revision(revision)}, err, queryError)
+	})
+}
+
+// importing is longRunning for an operation that makes a keyspace, and may read a file from the client.
+func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.Imported, error)) handler {
+	return longRunning(op, func(t *task, out *pieces) (protocol.Reply, *wire.Error) {
+		defer t.conn.upload.Store(nil)
+		made, err := do(out.ctx, t, &upload{ctx: out.ctx, c: t.conn, id: t.id, pieces: make(chan []byte, 1)})
+		if name := t.keyspace.Name; err == nil && !t.restoresInPlace() && t.host().View().HadTenant(name) {
+			made.Notes = append(made.Notes, t.host().Admin().NameWarning(name))
 		}
 		return importReply(made, err)
-	case protocol.KeyspaceExport:
-		revision, err = admin.ExportKeyspace(out.ctx, name, out)
-	case protocol.KeyspaceRemains:
-		revision, err = admin.ExportRemains(out.ctx, name, out)
-	case protocol.KeyspaceHash:
-		var h flotilla.StateHash
-		if h, err = admin.HashKeyspace(out.ctx, name); err == nil {
-			err = json.NewEncoder(out).Encode(protocol.StateHash{Group: h.Group, Index: h.Index, Sum: h.Sum[:]})
-		}
-	case protocol.KeyspaceBackupSettings:
-		err = json.NewEncoder(out).Encode(host.View().Backup()) // also without a majority, when it is needed most
-	case protocol.KeyspaceSetBackup:
-		err = t.configureBackup(out.ctx)
-	}
-	if err == nil {
-		err = out.push()
-	}
-	return keyspaceReply(protocol.Reply{Revision: protocol.Revision(revision)}, err, queryError)
+	})
 }
 
 // restoresInPlace reports whether a keyspace comes back under its own name. It stays the same tenant's then, even if it was deleted.
@@ -62,32 +61,58 @@ func (t *task) restoresInPlace() bool {
 	return t.keyspace.Op == protocol.KeyspaceRestore && err == nil && r.Replace
 }
 
-func (t *task) configureBackup(ctx context.Context) error {
+func exportKeyspace(ctx context.Context, t *task, out io.Writer) (int64, error) {
+	return t.host().Admin().ExportKeyspace(ctx, t.keyspace.Name, out)
+}
+
+func exportRemains(ctx context.Context, t *task, out io.Writer) (int64, error) {
+	return t.host().Admin().ExportRemains(ctx, t.keyspace.Name, out)
+}
+
+func hashKeyspace(ctx context.Context, t *task, out io.Writer) (int64, error) {
+	h, err := t.host().Admin().HashKeyspace(ctx, t.keyspace.Name)
+	if err != nil {
+		return 0, err
+	}
+	return 0, json.NewEncoder(out).Encode(protocol.StateHash{Group: h.Group, Index: h.Index, Sum: h.Sum[:]})
+}
+
+// readBackupSettings answers from the node's own catalog, because the settings are needed most when there is no quorum.
+func readBackupSettings(_ context.Context, t *task, out io.Writer) (int64, error) {
+	return 0, json.NewEncoder(out).Encode(t.host().View().Backup())
+}
+
+func configureBackup(ctx context.Context, t *task, _ io.Writer) (int64, error) {
 	configure := t.conn.server.cfg.ConfigureBackup
 	if configure == nil {
-		return badRequest("this program has no continuous backup: see package server/backup")
+		return 0, badRequest("this program has no continuous backup: see package server/backup")
 	}
 	var b catalog.Backup
 	if err := json.Unmarshal(t.payload, &b); err != nil {
-		return &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 	}
-	return configure(ctx, b)
+	return 0, configure(ctx, b)
 }
 
-func (t *task) importKeyspace(ctx context.Context, admin *flotilla.Admin) (flotilla.Imported, error) {
-	defer t.conn.upload.Store(nil)
-	k, in := t.keyspace, &upload{ctx: ctx, c: t.conn, id: t.id, pieces: make(chan []byte, 1)}
-	if k.Op == protocol.KeyspaceImport {
-		return admin.ImportKeyspace(ctx, k.Name, in, k.Quota)
-	}
+func importKeyspace(ctx context.Context, t *task, in io.Reader) (flotilla.Imported, error) {
+	return t.host().Admin().ImportKeyspace(ctx, t.keyspace.Name, in, t.keyspace.Quota)
+}
+
+func restoreKeyspace(ctx context.Context, t *task, in io.Reader) (flotilla.Imported, error) {
 	r, err := protocol.ParseRestoring(t.payload)
-	switch {
-	case err != nil:
+	if err != nil {
 		return flotilla.Imported{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
-	case k.Op == protocol.KeyspaceCopy:
-		return admin.CopyKeyspace(ctx, r.From, k.Name, r.Revision)
 	}
-	return admin.RestoreKeyspace(ctx, k.Name, in, flotilla.RestoreOptions{State: r.State, Quota: k.Quota, Bump: r.Bump, Replace: r.Replace})
+	options := flotilla.RestoreOptions{State: r.State, Quota: t.keyspace.Quota, Bump: r.Bump, Replace: r.Replace}
+	return t.host().Admin().RestoreKeyspace(ctx, t.keyspace.Name, in, options)
+}
+
+func copyKeyspace(ctx context.Context, t *task, _ io.Reader) (flotilla.Imported, error) {
+	r, err := protocol.ParseRestoring(t.payload)
+	if err != nil {
+		return flotilla.Imported{}, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	return t.host().Admin().CopyKeyspace(ctx, r.From, t.keyspace.Name, r.Revision)
 }
 
 func importReply(made flotilla.Imported, err error) (protocol.Reply, *wire.Error) {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -23,7 +24,9 @@ type task struct {
 	consistency protocol.Consistency
 	admin       protocol.Admin
 	keyspace    protocol.Keyspace
-	// payload is the command or the query for the group's machine.
+	// op is the row of an administrative operation, and nil for any other request.
+	op *ops.Op
+	// payload is the command or the query for the group's machine, or the Value of an operation.
 	payload []byte
 	cost    int64
 }
@@ -50,11 +53,11 @@ func (c *clientConn) prepare(q *protocol.Request) (task, *wire.Error) {
 		t.payload = kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
 	case protocol.KindCloseSession:
 		t.payload = kv.AppendCommand(nil, &kv.Command{Op: kv.OpClose, Session: q.Session})
-	case protocol.KindKeyspace:
-		t.keyspace, t.payload = q.Keyspace, slices.Clone(q.Value)
+	case protocol.KindKeyspace, protocol.KindCommand:
+		t.op, t.keyspace, t.payload = operationOf(q), q.Keyspace, slices.Clone(q.Value)
 		return t, nil
 	case protocol.KindAdmin:
-		t.admin, t.group = q.Admin, q.Admin.Group
+		t.op, t.admin, t.group = operationOf(q), q.Admin, q.Admin.Group
 		return t, nil
 	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes, protocol.KindExport:
 		return t, nil
@@ -158,10 +161,8 @@ func (t *task) execute(ctx context.Context) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{Kind: protocol.ReplyPage, More: page.More, Items: page.Items}, err
 	case protocol.KindExport:
 		return t.export() // without the timeout
-	case protocol.KindAdmin:
-		return t.administer(ctx)
-	case protocol.KindKeyspace:
-		return t.manageKeyspace(ctx)
+	case protocol.KindAdmin, protocol.KindKeyspace, protocol.KindCommand:
+		return t.operate(ctx)
 	case protocol.KindReport:
 		return protocol.Reply{Kind: protocol.ReplyStatus, Status: forVersion(*s.report(), t.conn.version)}, nil
 	case protocol.KindSurvey:

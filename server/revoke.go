@@ -15,6 +15,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 	"flotilla/internal/revocation"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -103,9 +104,11 @@ func (s *Server) informed() *wire.Error {
 // administrator may have to rescue its data. A change of the cluster fails there by itself.
 func (c *clientConn) needsNews(q *protocol.Request) bool {
 	switch q.Kind {
-	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes, protocol.KindAdmin:
+	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes:
 		return false
-	case protocol.KindExport, protocol.KindKeyspace:
+	case protocol.KindAdmin, protocol.KindKeyspace, protocol.KindCommand:
+		return !c.rights.All() && operationOf(q).Rights != ops.StatusReaders
+	case protocol.KindExport:
 		return !c.rights.All()
 	}
 	return true
@@ -126,15 +129,14 @@ func revocationOf(a protocol.Admin) (catalog.Revocation, error) {
 }
 
 // changeRevocation carries out OpRevoke or OpUnrevoke.
-func changeRevocation(ctx context.Context, admin *flotilla.Admin, a protocol.Admin) error {
-	r, err := revocationOf(a)
-	switch {
-	case err != nil:
-		return err
-	case a.Op == protocol.OpUnrevoke:
-		return admin.Unrevoke(ctx, r)
+func changeRevocation(change func(*flotilla.Admin, context.Context, catalog.Revocation) error) adminFunc {
+	return func(ctx context.Context, host *flotilla.Host, a protocol.Admin) (wire.GroupID, string, error) {
+		r, err := revocationOf(a)
+		if err != nil {
+			return 0, "", err
+		}
+		return 0, "", change(host.Admin(), ctx, r)
 	}
-	return admin.Revoke(ctx, r)
 }
 
 // revokesItself reports whether t would revoke the certificate that has asked for it. Its holder would not even get the answer.
@@ -146,8 +148,8 @@ func (t *task) revokesItself() bool {
 	return err == nil && r.String() == revocation.Of(t.conn.leaf).String()
 }
 
-func listRevocations(ctx context.Context, admin *flotilla.Admin) (protocol.Reply, *wire.Error) {
-	list, err := admin.Revocations(ctx)
+func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
+	list, err := t.host().Admin().Revocations(ctx)
 	if err != nil {
 		return protocol.Reply{}, explained(queryError(wire.MetadataGroup, err))
 	}

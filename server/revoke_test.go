@@ -90,14 +90,3 @@ func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {
 	admin.node = f.nodes[2].server
 	wantText(t, admin.get("/v1/kv/k?consistency=stale"), "no news")
 }
-
-func TestEveryOperationHasItsNameInTheAuditLog(t *testing.T) {
-	for op := range protocol.AdminOp(255) {
-		if _, named := auditedAdmin[op]; named != (op.Action() != "administer") {
-			t.Errorf("operation %d (%s): named is %v", op, op.Action(), named)
-		}
-	}
-	if row := auditedAs(protocol.KindKeyspace, 0, 200); row.quiet || row.action != "keyspace operation 200" {
-		t.Errorf("an operation without a row is logged as %+v", row)
-	}
-}

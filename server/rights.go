@@ -10,11 +10,13 @@ import (
 	"strings"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
 
-// This file lists what restricted certificates may do. A request that is not listed needs all rights.
+// This file lists what restricted certificates may do, except for the administrative operations, whose rights are in package ops.
+// A request that is not listed needs all rights.
 
 // rightsOf returns the rights of the caller on a connection; state is nil without TLS.
 // If the caller has no certificate with a flotilla URI, it has all rights: a token or the listener's own authority has admitted it.
@@ -50,14 +52,9 @@ func permitRequest(rights pki.Rights, q *protocol.Request) *wire.Error {
 	case protocol.KindGet, protocol.KindScan, protocol.KindExport,
 		protocol.KindRoutes, protocol.KindStatus, protocol.KindReport, protocol.KindSurvey:
 		reads = true
-	case protocol.KindKeyspace:
-		reads = slices.Contains([]protocol.KeyspaceOp{
-			protocol.KeyspaceList, protocol.KeyspaceExport, protocol.KeyspaceAccess, protocol.KeyspaceSettings,
-			protocol.KeyspaceShow,
-			protocol.KeyspaceRemains, protocol.KeyspaceHash, protocol.KeyspaceBackupSettings,
-		}, q.Keyspace.Op)
-	case protocol.KindAdmin:
-		reads = q.Admin.Op == protocol.OpSettings || q.Admin.Op == protocol.OpRevocations
+	case protocol.KindAdmin, protocol.KindKeyspace, protocol.KindCommand:
+		allowed := operationOf(q).Rights
+		reads = allowed == ops.DataReaders || allowed == ops.StatusReaders
 	case protocol.KindPut, protocol.KindDelete, protocol.KindOpenSession, protocol.KindCloseSession:
 		action = "write keys"
 	}

@@ -1,12 +1,11 @@
 package protocol
 
 import (
-	"cmp"
-
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
 
-// AdminOp is an administrative operation. The numbers never change. Package server describes how to add one.
+// AdminOp is an administrative operation. The numbers never change. Newer operations have none, and are sent as KindCommand.
 type AdminOp uint8
 
 // The operations. Which fields of Admin each uses is said beside it.
@@ -44,46 +43,19 @@ const (
 	OpRevocations AdminOp = 17
 )
 
-// adminOps tells a client how to treat each operation.
-var adminOps = map[AdminOp]struct {
-	action            string
-	repeatable, local bool
-}{
-	OpAddNode:          {action: "add node", repeatable: true},
-	OpRemoveNode:       {action: "remove node", repeatable: true},
-	OpForceRemoveNode:  {action: "remove node", repeatable: true},
-	OpDrainNode:        {action: "drain node", repeatable: true},
-	OpUndrainNode:      {action: "undrain node", repeatable: true},
-	OpMoveNode:         {action: "move node", repeatable: true},
-	OpJoinToken:        {action: "make join token"},
-	OpCreateGroup:      {action: "create group"},
-	OpDeleteGroup:      {action: "delete group", repeatable: true},
-	OpForceDeleteGroup: {action: "delete group", repeatable: true},
-	OpTransfer:         {action: "transfer leadership", repeatable: true},
-	OpSettings:         {action: "read settings", repeatable: true},
-	OpSet:              {action: "change setting", repeatable: true},
-	OpRevoke:           {action: "revoke certificate", repeatable: true},
-	OpUnrevoke:         {action: "take revocation back", repeatable: true},
-	OpRevocations:      {action: "list revocations", repeatable: true},
-	OpSnapshot:         {action: "write snapshot", repeatable: true, local: true},
-}
+func (o AdminOp) row() *ops.Op { return ops.Admin(uint8(o)) }
 
 // Action names the operation in error messages.
-func (o AdminOp) Action() string { return cmp.Or(adminOps[o].action, "administer") }
+func (o AdminOp) Action() string { return o.row().Action }
 
 // Repeatable reports whether doing the operation twice is harmless, so that a try of unknown outcome may be repeated.
-func (o AdminOp) Repeatable() bool { return adminOps[o].repeatable }
+func (o AdminOp) Repeatable() bool { return o.row().Repeatable() }
 
 // Local reports whether the operation must be sent to Admin.Node. Any node accepts the other operations.
-func (o AdminOp) Local() bool { return adminOps[o].local }
+func (o AdminOp) Local() bool { return o.row().Has(ops.AtNode) }
 
 // AllowedIn reports whether the operation may be sent on a connection of version v.
-func (o AdminOp) AllowedIn(v Version) bool {
-	if OpSettings <= o && o <= OpRevocations {
-		return v >= VersionAccess
-	}
-	return v >= VersionOpenAdmin || OpAddNode <= o && o <= OpTransfer
-}
+func (o AdminOp) AllowedIn(v Version) bool { return o.row().AllowedIn(uint16(v)) }
 
 // Admin holds the operation and arguments of a KindAdmin request.
 type Admin struct {

@@ -28,6 +28,7 @@ var requests = []Request{
 	{Kind: KindExport, ID: 10, Group: 3},
 	{Kind: KindKeyspace, ID: 11, Keyspace: Keyspace{Op: KeyspaceOpen, Name: "a"}},
 	{Kind: KindKeyspace, ID: 12, Keyspace: Keyspace{Op: KeyspaceTrust, Name: "a"}, Value: []byte("der")},
+	{Kind: KindCommand, ID: 13, Command: "a b", Value: []byte{0x90}},
 }
 
 func replies() []Reply {
@@ -77,6 +78,8 @@ func replies() []Reply {
 		{Kind: ReplyAdmin, ID: 8, Group: 5, Text: "token"},
 		{Kind: ReplyExport, ID: 9, More: true, Value: []byte("piece")},
 		{Kind: ReplyExport, ID: 9},
+		{Kind: ReplyCommand, ID: 10, Outcome: OutcomeOK, Value: []byte{0x90}},
+		{Kind: ReplyCommand, ID: 10, Outcome: OutcomeInvalid},
 		{Kind: ReplyError, ID: 7, Err: &wire.Error{Code: wire.CodeNotLeader, Group: 3, Leader: 2, Detail: "ask node 2"}},
 	}
 }

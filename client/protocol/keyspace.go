@@ -1,5 +1,7 @@
 package protocol
 
+import "flotilla/internal/ops"
+
 // KeyspaceOp is an operation on a keyspace. The numbers never change. A node refuses an unknown one as a bad request.
 type KeyspaceOp uint8
 
@@ -52,15 +54,10 @@ const (
 )
 
 // AllowedIn reports whether op may be sent to a server of version v.
-func (op KeyspaceOp) AllowedIn(v Version) bool {
-	return v >= VersionAccess || v >= VersionKeyspaces && op < KeyspaceTrust
-}
+func (op KeyspaceOp) AllowedIn(v Version) bool { return ops.Keyspace(uint8(op)).AllowedIn(uint16(v)) }
 
 // hasValue reports whether a request with op ends with Request.Value.
-func (op KeyspaceOp) hasValue() bool {
-	return op == KeyspaceTrust || op == KeyspaceDistrust || op == KeyspaceSet ||
-		op == KeyspaceRestore || op == KeyspaceCopy || op == KeyspaceSetBackup
-}
+func (op KeyspaceOp) hasValue() bool { return ops.Keyspace(uint8(op)).Has(ops.WithValue) }
 
 // Keyspace holds the operation and arguments of a KindKeyspace request.
 type Keyspace struct {

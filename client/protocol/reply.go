@@ -33,6 +33,9 @@ const (
 	ReplyKeyspace Kind = 73
 	// ReplyAccess says who may come into a keyspace: Open, Suspended, and in Value its authorities as in KeyspaceTrust.
 	ReplyAccess Kind = 74
+	// ReplyCommand answers a command: Outcome, and with OutcomeOK the record of its result in Value. OutcomeNotFound and OutcomeConflict
+	// are about the name of a keyspace. OutcomeInvalid says that the node is too old for the command, and has done nothing.
+	ReplyCommand Kind = 75
 )
 
 // Reply is a server's answer to the request of the same ID. Which fields a kind uses is said at the kinds.
@@ -94,6 +97,8 @@ func AppendReply(dst []byte, p *Reply) []byte {
 			return wire.AppendBool(wire.AppendBytes(wire.AppendBool(head(5), p.Open), p.Value), true)
 		}
 		return wire.AppendBytes(wire.AppendBool(head(4), p.Open), p.Value)
+	case ReplyCommand:
+		return wire.AppendBytes(wire.AppendUint(head(4), uint64(p.Outcome)), p.Value)
 	case ReplyAdmin:
 		return wire.AppendString(wire.AppendUint(head(4), uint64(p.Group)), cut(p.Text))
 	default:
@@ -154,6 +159,9 @@ func DecodeReply(body []byte, p *Reply) error {
 		if p.Suspended = n == 5 && r.Bool(); p.Suspended {
 			want = 5
 		}
+	case ReplyCommand:
+		want = 4
+		p.Outcome, p.Value = readOutcome(&r), r.Bytes()
 	case ReplyAdmin:
 		want = 4
 		p.Group, p.Text = wire.GroupID(r.Uint()), r.String(MaxTextBytes)

@@ -25,7 +25,9 @@ const (
 	// KindReport asks for all that the node knows by itself, and KindSurvey for the merged reports of all nodes. ReplyStatus answers both.
 	KindReport Kind = 9
 	KindSurvey Kind = 10
-	KindAdmin  Kind = 16
+	// KindCommand asks for the administrative command that Command names, with the record of its arguments in Value.
+	KindCommand Kind = 15
+	KindAdmin   Kind = 16
 	// KindExport asks for a snapshot of Group, which arrives as a series of ReplyExport. Timeout is ignored: the export runs as
 	// long as the client reads.
 	KindExport Kind = 17
@@ -65,6 +67,8 @@ type Request struct {
 	Admin Admin
 	// Keyspace is the operation of a KindKeyspace request.
 	Keyspace Keyspace
+	// Command is the name in a KindCommand request.
+	Command string
 	// Encoded holds the fields of a put or a delete from Session on, as they arrived. DecodeRequest sets it; AppendRequest ignores it.
 	Encoded []byte
 }
@@ -93,6 +97,8 @@ func AppendRequest(dst []byte, q *Request) []byte {
 		if dst = codec.AppendFields(dst, new(q.Keyspace)); q.Keyspace.Op.hasValue() {
 			dst = wire.AppendBytes(dst, q.Value)
 		}
+	case KindCommand:
+		dst = wire.AppendBytes(wire.AppendString(dst, cut(q.Command)), q.Value)
 	case KindPiece:
 		dst = wire.AppendBytes(dst, q.Value)
 	case KindOpenSession, KindExport:
@@ -107,7 +113,7 @@ func AppendRequest(dst []byte, q *Request) []byte {
 // requestLengths is the number of elements of each kind of request, and 0 for an unknown kind.
 var requestLengths = [math.MaxUint8 + 1]int{
 	KindPut: 10, KindGet: 5, KindDelete: 9, KindScan: 8, KindStatus: 3, KindOpenSession: 4, KindCloseSession: 5, KindRoutes: 3,
-	KindReport: 3, KindSurvey: 3, KindAdmin: 8, KindExport: 4, KindKeyspace: 6, KindPiece: 4,
+	KindReport: 3, KindSurvey: 3, KindCommand: 5, KindAdmin: 8, KindExport: 4, KindKeyspace: 6, KindPiece: 4,
 }
 
 // length returns the number of elements of q.
@@ -155,6 +161,8 @@ func DecodeRequest(body []byte, q *Request) error {
 		if n != q.length() {
 			r.Fail("request", wire.ErrInvalid)
 		}
+	case KindCommand:
+		q.Command, q.Value = r.String(MaxTextBytes), r.Bytes()
 	case KindPiece:
 		q.Value = r.Bytes()
 	case KindOpenSession, KindExport:

@@ -1,12 +1,14 @@
 package protocol
 
+import "flotilla/internal/ops"
+
 // ALPN is the application protocol that clients ask for in the TLS handshake.
 const ALPN = "flotilla-client/1"
 
 // The versions of the protocol this package speaks.
 const (
 	VersionMin Version = 1
-	VersionMax Version = 5
+	VersionMax Version = 6
 	// VersionTransfers is the first one in which a status may have transfers.
 	VersionTransfers Version = 2
 	// VersionOpenAdmin is the first version in which a server answers an unknown AdminOp with an error.
@@ -18,6 +20,8 @@ const (
 	VersionKeyspaces Version = 4
 	// VersionAccess is the first version that can read and change who may come into a keyspace. It also has settings and zones.
 	VersionAccess Version = 5
+	// VersionCommands is the first version with KindCommand.
+	VersionCommands Version = ops.CommandsSince
 )
 
 // Version is a version of the protocol, agreed on in the hellos.

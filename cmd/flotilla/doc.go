@@ -51,17 +51,9 @@
 //     their exit codes.
 //  4. Add an example to examples.go, a test to testdata/script, and the command to docs/INTERFACES.md.
 //
-// If the nodes must learn a new operation on nodes or groups, package server says how.
-//
-// # Adding a keyspace command
-//
-// A command that manages keyspaces, such as "keyspace quota", travels as a protocol.Keyspace:
-//
-//  1. client/protocol/keyspace.go: give the operation the next number. List that in docs/format.md.
-//  2. server/keyspace.go: add a case that calls the host. If it changes nothing, allow it to read-only certificates in
-//     server/rights.go.
-//  3. client/keyspace.go: add a method of Client.
-//  4. keyspace.go here: add the subcommand. For one that takes several names, use connection.eachKeyspace.
+// If the nodes must learn a new operation, whether on the cluster or on a keyspace, give it a row in internal/ops/table.go and a handler
+// in server/handlers.go. Package server has an example. Inside withClient, pass the connection to the row's Call. For a command that
+// takes the names of several keyspaces, use connection.eachKeyspace.
 //
 // A command that works on the keys of a keyspace, such as "etcd put", needs no change in the nodes. Take etcdClientFlags, and call
 // etcdRead or etcdWrite inside withKeyspace.

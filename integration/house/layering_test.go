@@ -78,6 +78,7 @@ var storeys = map[string]int{
 	"internal/calls/callstest": 2,
 	"catalog/birth":            2,
 	"catalog/restore":          3,
+	"internal/ops":             3,
 	"catalog/steward":          3,
 	"catalog/placement":        2,
 	"raft/logstore":            2,

@@ -1,0 +1,76 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"sync"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/ops"
+	"flotilla/raft/wire"
+)
+
+// Command sends an administrative command by its name, and retries as Administer does. The request and the result are the records that
+// docs/format.md lists for the name. If a node is too old for the command, the others are asked. If all that can be reached are too
+// old, the error is ErrUsage.
+func (c *Client) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
+	op := ops.Named(name).Action
+	if err := ops.CheckRequestSize(request); err != nil {
+		return nil, certain(op, nil, err)
+	}
+	r, err := c.change(ctx, &protocol.Request{Kind: protocol.KindCommand, Command: name, Value: request}, protocol.ReplyCommand)
+	if err != nil {
+		return nil, plainUsage(err)
+	}
+	return r.Value, keyspaceOutcome(op, "", &r)
+}
+
+// lacksCommand reports whether r says that its node is too old for a command.
+func lacksCommand(r *protocol.Reply) bool {
+	return r.Kind == protocol.ReplyCommand && r.Outcome == protocol.OutcomeInvalid
+}
+
+// tryNewerNodes continues a try of the command q after the node old has turned out to lack it. It returns the first node that does not
+// lack it, with the results of Client.try there. All nodes are dialled at once, so that a dead one delays no other. They are asked one
+// at a time, so that at most one carries the command out.
+func (c *Client) tryNewerNodes(ctx context.Context, old *peer, q *protocol.Request) (_ *peer, _ protocol.Reply, doubt bool, _ error) {
+	var dials sync.WaitGroup
+	defer dials.Wait()
+	dialling, stop := context.WithCancel(ctx)
+	defer stop()
+	every, pending := c.routes.Load().every, 0
+	dialled := make(chan *peer, len(every))
+	for _, addr := range every {
+		if p := c.peer(addr); p != nil && p != old {
+			pending++
+			dials.Go(func() {
+				_, _ = c.connection(dialling, p) // after a failure, p is not connected
+				dialled <- p
+			})
+		}
+	}
+	var unreached []string
+	for range pending {
+		p := <-dialled
+		if p.connected() == nil {
+			unreached = append(unreached, p.addr)
+		} else if r, doubt, err := c.try(ctx, p, wire.MetadataGroup, q); !lacksCommand(&r) {
+			return p, r, doubt, err
+		}
+	}
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return nil, protocol.Reply{}, false, context.Cause(ctx)
+	}
+	return nil, protocol.Reply{}, false, allTooOld(unreached)
+}
+
+func allTooOld(unreached []string) error {
+	detail := "the nodes are too old for this command: upgrade them"
+	if len(unreached) > 0 {
+		slices.Sort(unreached)
+		detail = "the nodes that answered are too old for this command: upgrade them; no answer from " + strings.Join(unreached, ", ")
+	}
+	return &wire.Error{Code: wire.CodeBadRequest, Detail: detail}
+}

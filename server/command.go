@@ -1,0 +1,58 @@
+package server
+
+import (
+	"context"
+	"errors"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/ops"
+	"flotilla/raft/wire"
+)
+
+// command binds c to do. If do fails for lack of a leader, it is called again, so it must have had no effect then. Its refusals should
+// be *wire.Error, flotilla.ErrNoKeyspace or flotilla.ErrKeyspaceExists. Any other error of a change counts as an unknown outcome.
+//
+// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It must return no secret.
+func command[Request, Reply any](
+	c ops.Command[Request, Reply], do func(context.Context, *task, Request) (Reply, error), subject func(Request) (keyspace, target string),
+) handler {
+	typed := commandError
+	if c.Retry == ops.Read {
+		typed = queryError
+	}
+	h := direct(c.Op, func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
+		q, err := c.DecodeRequest(t.payload)
+		if errors.Is(err, ops.ErrNewerRequest) {
+			return tooOldReply(t.id), nil
+		} else if err != nil {
+			return protocol.Reply{}, typed(wire.MetadataGroup, err)
+		}
+		encoded, err := t.conn.server.led(ctx, redirectsWaited, func() ([]byte, error) {
+			r, err := do(ctx, t, q)
+			if err != nil {
+				return nil, err
+			}
+			return c.EncodeReply(r)
+		})
+		reply, refusal := keyspaceReply(protocol.Reply{Value: encoded}, err, typed)
+		reply.Kind = protocol.ReplyCommand
+		return reply, refusal
+	})
+	h.subject = func(t *task) (keyspace, target string) {
+		if q, err := c.DecodeRequest(t.payload); err == nil && subject != nil {
+			return subject(q)
+		}
+		return "", ""
+	}
+	return h
+}
+
+// unknownCommand reports whether q is a command that this node lacks.
+func unknownCommand(q *protocol.Request) bool {
+	return q.Kind == protocol.KindCommand && handlers[ops.Named(q.Command)].serve == nil
+}
+
+// tooOldReply tells a client to take its command to another node.
+func tooOldReply(id uint64) protocol.Reply {
+	return protocol.Reply{Kind: protocol.ReplyCommand, ID: id, Outcome: protocol.OutcomeInvalid}
+}

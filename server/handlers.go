@@ -1,0 +1,54 @@
+package server
+
+import (
+	"flotilla"
+	"flotilla/internal/ops"
+)
+
+// handlers binds each row of package ops to the code that carries it out. A new operation is bound with command.
+var handlers = byRow(
+	onNode(ops.AddNode, addNode).naming(adminText),
+	onNode(ops.RemoveNode, removeNode(flotilla.Gently)),
+	onNode(ops.ForceRemoveNode, removeNode(flotilla.Force)),
+	onNode(ops.DrainNode, drainNode),
+	onNode(ops.UndrainNode, undrainNode),
+	onNode(ops.MoveNode, moveNode).naming(adminText),
+	onNode(ops.JoinToken, joinToken),
+	onNode(ops.CreateGroup, createGroup).naming(adminText),
+	onNode(ops.DeleteGroup, deleteGroup((*flotilla.Admin).DeleteGroup)),
+	onNode(ops.ForceDeleteGroup, deleteGroup((*flotilla.Admin).ForceDeleteGroup)),
+	onNode(ops.Transfer, transferLeader),
+	onNode(ops.Snapshot, writeSnapshot),
+	onNode(ops.Settings, readSettings),
+	onNode(ops.Set, changeSetting).naming(adminText),
+	onNode(ops.Revoke, changeRevocation((*flotilla.Admin).Revoke)).naming(revocationText),
+	onNode(ops.Unrevoke, changeRevocation((*flotilla.Admin).Unrevoke)).naming(revocationText),
+	direct(ops.Revocations, listRevocations),
+
+	direct(ops.ListKeyspaces, listKeyspaces),
+	direct(ops.ShowKeyspace, showKeyspace),
+	direct(ops.ReadAccess, readAccess),
+	onKeyspace(ops.CreateKeyspace, createKeyspace),
+	onKeyspace(ops.KeyspaceSettings, readKeyspaceSettings),
+	keyspaceChange(ops.DeleteKeyspace, deleteKeyspace),
+	keyspaceChange(ops.ForceDeleteKeyspace, forceDeleteKeyspace),
+	keyspaceChange(ops.DeleteAndRevoke, deleteAndRevoke(flotilla.Gently)),
+	keyspaceChange(ops.ForceDeleteAndRevoke, deleteAndRevoke(flotilla.Force)),
+	keyspaceChange(ops.SetQuota, setQuota).naming(quotaText),
+	keyspaceChange(ops.SetKeyspace, changeKeyspaceSetting).naming(payloadText),
+	keyspaceChange(ops.Trust, trust).naming(trustedText),
+	keyspaceChange(ops.Distrust, distrust).naming(distrustedText),
+	keyspaceChange(ops.OpenKeyspace, openKeyspace),
+	keyspaceChange(ops.CloseKeyspace, closeKeyspace),
+	keyspaceChange(ops.Suspend, suspendKeyspace),
+	keyspaceChange(ops.Resume, resumeKeyspace),
+
+	importing(ops.Import, importKeyspace),
+	importing(ops.Restore, restoreKeyspace).naming(restoredText),
+	importing(ops.Copy, copyKeyspace).naming(restoredText),
+	streaming(ops.Export, exportKeyspace),
+	streaming(ops.ExportRemains, exportRemains),
+	streaming(ops.Hash, hashKeyspace),
+	streaming(ops.BackupSettings, readBackupSettings),
+	streaming(ops.ConfigureBackup, configureBackup).naming(backupText),
+)

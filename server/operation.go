@@ -1,0 +1,91 @@
+package server
+
+import (
+	"context"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/internal/ops"
+	"flotilla/raft/wire"
+)
+
+// handler is the server's part of a row of package ops.
+type handler struct {
+	op *ops.Op
+	// serve carries the operation out and returns its last reply. Rights and level have been checked, and the Host is a node.
+	serve func(context.Context, *task) (protocol.Reply, *wire.Error)
+	// administer is set for the operations that serve passes through the interface Administration.
+	administer adminFunc
+	// subject returns the keyspace and the arguments that the audit log shows. It may be nil. It must return no secret.
+	subject func(*task) (keyspace, target string)
+}
+
+func byRow(list ...handler) map[*ops.Op]handler {
+	bound := make(map[*ops.Op]handler, len(list))
+	for _, h := range list {
+		bound[h.op] = h
+	}
+	return bound
+}
+
+// direct binds op to a function that makes the whole reply itself.
+func direct(op *ops.Op, serve func(context.Context, *task) (protocol.Reply, *wire.Error)) handler {
+	return handler{op: op, serve: serve}
+}
+
+// naming makes the audit log show what a numbered operation names besides a keyspace, a node or a group.
+func (h handler) naming(target func(*task) string) handler {
+	h.subject = func(t *task) (string, string) { return t.keyspace.Name, target(t) }
+	return h
+}
+
+// operationOf returns the row of an administrative request, and nil for any other request.
+func operationOf(q *protocol.Request) *ops.Op {
+	switch q.Kind {
+	case protocol.KindAdmin:
+		return ops.Admin(uint8(q.Admin.Op))
+	case protocol.KindKeyspace:
+		return ops.Keyspace(uint8(q.Keyspace.Op))
+	case protocol.KindCommand:
+		return ops.Named(q.Command)
+	}
+	return nil
+}
+
+// operate carries out an administrative operation. All of them pass here.
+func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
+	s := t.conn.server
+	if refusal := s.requireLevel(ctx, t.op); refusal != nil {
+		return protocol.Reply{}, refusal
+	}
+	h, known := handlers[t.op]
+	_, isNode := s.host.(node) // true of a Server that New has made
+	switch {
+	case t.kind == protocol.KindAdmin && (!isNode || !known): // the Host decides which numbers it knows
+		return administer(ctx, t)
+	case t.kind == protocol.KindKeyspace && !isNode:
+		return protocol.Reply{}, badRequest("this node has no keyspaces")
+	case !isNode || !known:
+		return protocol.Reply{}, badRequest("unknown operation")
+	}
+	return h.serve(ctx, t)
+}
+
+// requireLevel refuses an operation that needs a higher level than the cluster has. The node catches up before it refuses, because
+// the operator may just have raised the level through another node.
+func (s *Server) requireLevel(ctx context.Context, op *ops.Op) *wire.Error {
+	require := func() error { return s.view().Require(op.Level, "`flotilla "+op.Name+"`") }
+	err := require()
+	if err != nil && s.contact != nil {
+		if err = s.contact.CatchUp(ctx); err == nil {
+			err = require()
+		}
+	}
+	if err != nil {
+		return explained(queryError(wire.MetadataGroup, err))
+	}
+	return nil
+}
+
+// host returns the node on which a handler works.
+func (t *task) host() *flotilla.Host { return t.conn.server.host.(node).host }

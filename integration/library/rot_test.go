@@ -33,11 +33,30 @@ func (c *testCluster) logFiles(id flotilla.NodeID) (names []string, used []int) 
 	names, err := filepath.Glob(filepath.Join(c.dirOf(id), "log", "g-*.db"))
 	check(c.t, err)
 	for _, name := range names {
-		b, err := os.ReadFile(name)
-		check(c.t, err)
-		used = append(used, len(bytes.TrimRight(b, "\x00")))
+		used = append(used, bytesInUse(c.t, name))
 	}
 	return names, used
+}
+
+// bytesInUse returns the length of a file without the zeros at its end. An open log file has hundreds of MiB of them, so it is read
+// in pieces.
+func bytesInUse(t *testing.T, name string) (used int) {
+	t.Helper()
+	f, err := os.Open(name)
+	check(t, err)
+	defer f.Close()
+	piece, zeros := make([]byte, 64<<10), make([]byte, 64<<10)
+	for at := 0; ; {
+		n, err := f.Read(piece)
+		if err == io.EOF {
+			return used
+		}
+		check(t, err)
+		if !bytes.Equal(piece[:n], zeros[:n]) {
+			used = at + len(bytes.TrimRight(piece[:n], "\x00"))
+		}
+		at += n
+	}
 }
 
 // damage changes the byte at at of a file, in place: the node may have it open.

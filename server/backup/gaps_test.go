@@ -13,6 +13,7 @@ import (
 
 	"filippo.io/age"
 
+	"flotilla"
 	"flotilla/catalog"
 	"flotilla/mvcc/mvccwire"
 )
@@ -103,5 +104,42 @@ func TestGapIsLoggedOnce(t *testing.T) {
 		if synctest.Wait(); strings.Count(log.String(), "has lost commands") != 1 {
 			t.Errorf("the log: %s", &log)
 		}
+	})
+}
+
+// A command has the time at which its leader took it. So the first one after a base can be older than the base.
+func TestGapEndsAtABaseWhateverTheTimes(t *testing.T) {
+	l := &life{[]piece{
+		{extent: extent{Kind: kindBase, To: 1, First: 100, Last: 100}},
+		{extent: extent{Kind: kindBase, To: 9, First: 900, Last: 900}},
+		{extent: extent{Kind: kindChanges, From: 9, To: 12, First: 899, Last: 950}},
+	}}
+	if beyond := l.chains()[0].beyond; beyond.Kind != kindBase {
+		t.Errorf("verify would report lost objects before %+v", beyond.extent)
+	}
+}
+
+// A node that starts applies its log, and may shorten it, before it has learnt how far the backup has come.
+func TestRestartKeepsTheLogForTheBackup(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 64 << 10 }
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		c.setBucketUp(false)
+		first := c.apply(g, put("k", "1", 0))
+		for i := range 24 {
+			if i == 12 {
+				c.kill(1)
+				check(t, os.RemoveAll(filepath.Join(c.dir, "1", positionsFile))) // it is written only now and then
+				c.start(1)
+				<-c.nodes[1].host.Ready()
+			}
+			c.apply(g, put("k", strings.Repeat("v", 32<<10), 0))
+		}
+		c.lead(g, 1)
+		c.setBucketUp(true)
+		c.wait(2 * shipEvery)
+		c.expect("a", Moment{Revision: first.revision}, first)
 	})
 }

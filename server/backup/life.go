@@ -84,7 +84,7 @@ func (l *life) chainFrom(base piece) chain {
 	for _, p := range l.ofKind(kindBase) {
 		if p.To <= c.end.To {
 			lastBase = max(lastBase, p.Last)
-		} else if c.beyond == nil || p.First < c.beyond.First {
+		} else if c.beyond == nil || p.First < c.beyond.First || p.To == c.beyond.From { // changes may be older than the base they follow
 			c.beyond = &p
 		}
 	}

@@ -110,7 +110,15 @@ func (t tap) Applied(g flotilla.GroupID, index flotilla.Index, revision int64) {
 	}
 }
 
-func (t tap) Shipped(g flotilla.GroupID) (flotilla.Index, bool) { return t.ledger.neededAfter(g) }
+// Shipped asks for the whole log of a keyspace whose position this node has yet to learn, as after a crash or while another node
+// writes the first base.
+func (t tap) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
+	if index, known := t.ledger.neededAfter(g); known {
+		return index, true
+	}
+	view := t.host.View()
+	return 0, view.Backup().Series != 0 && view.NameOf(g) != ""
+}
 
 func (s *Shipper) cluster() wire.ClusterID { return s.host.View().Identity.ClusterID }
 

@@ -13,12 +13,16 @@ type Shipper interface {
 // SetShipper has s hear of all commands from now on. Call it once.
 func (n *Node) SetShipper(s Shipper) { n.shipper.Store(&s) }
 
-// LogNeededAfter lets the host keep the entries that the backup has yet to read.
+// LogNeededAfter lets the host keep the entries that the backup has yet to read. Replicas apply and shorten their logs from
+// flotilla.Open on, so until there is a shipper to ask, all entries that a backup may need are kept.
 func (n *Node) LogNeededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
 	if s := n.shipper.Load(); s != nil {
 		return (*s).Shipped(g)
 	}
-	return 0, false
+	if !n.hosted.Load() {
+		return 0, true
+	}
+	return 0, n.host.View().Backup().Series != 0 && n.host.View().NameOf(g) != ""
 }
 
 func (m machine) tellShipper() {

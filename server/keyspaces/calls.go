@@ -70,14 +70,14 @@ func recordOf[T any]() calls.Codec[T] { return calls.Record[T](&callCodec) }
 
 // callReplica calls a service at this node. It goes on to the other members if this node has no replica of the group or cannot read
 // it, which also happens when the replica moves away during the call.
-func callReplica[Q, R any](ctx context.Context, host *flotilla.Host, id flotilla.GroupID, s calls.Service[Q, R], request Q) (R, error) {
-	reply, err := s.Call(ctx, host, host.NodeID(), request)
+func callReplica[Q, R any](ctx context.Context, host *flotilla.Host, id flotilla.GroupID, service calls.Service[Q, R], request Q) (R, error) {
+	reply, err := service.Call(ctx, host, host.NodeID(), request)
 	switch flotilla.CodeOf(err) {
 	case flotilla.CodeUnknownGroup:
-		return s.CallMember(ctx, host.Group(id), request)
+		return service.CallMember(ctx, host.Group(id), request)
 	case flotilla.CodeStorage:
 		// If no member has done anything either, the fault here tells the operator more than their refusals.
-		if other, failure := s.CallMember(ctx, host.Group(id), request); failure == nil || flotilla.CodeOf(failure) == flotilla.CodeUnknownOutcome {
+		if other, failure := service.CallMember(ctx, host.Group(id), request); failure == nil || flotilla.CodeOf(failure) == flotilla.CodeUnknownOutcome {
 			return other, failure
 		}
 	}

@@ -3,6 +3,7 @@ package catalog
 import (
 	"slices"
 
+	"flotilla/internal/voters"
 	"flotilla/raft/wire"
 )
 
@@ -20,29 +21,35 @@ const (
 	Departed
 )
 
-// QuorumWithout reports whether g still has a quorum when node n is absent. A voter counts if it is alive, has not lost its
-// replica and was not removed from the cluster. If n is no voter, the answer is true.
+// QuorumWithout reports whether g still has a quorum when node n is absent. Package internal/voters has the rule. If n is no voter,
+// the answer is true.
+//
+// Commands are refused by this answer when they are applied, so it must be the same in every version for each group that a catalog can
+// hold. No such group is in a joint configuration.
 func (s *View) QuorumWithout(g *Group, n wire.NodeID, how Absence, alive func(wire.NodeID) bool) bool {
 	if !g.Members.IsVoter(n) {
 		return true
 	}
-	canVote := func(x wire.NodeID) bool {
-		node, _ := s.Topology.Find(x)
-		return node.State != NodeRemoved && !slices.Contains(g.Lost, x) && alive(x)
-	}
-	voters, votes := g.Members.AllVoters(), 0
-	for _, x := range voters {
-		if x != n && canVote(x) {
-			votes++
+	about := func(x wire.NodeID) voters.Facts {
+		if x == n && how == Wiped {
+			return voters.Facts{Lost: true}
 		}
+		node, _ := s.Topology.Find(x)
+		return voters.Facts{Removed: node.State == NodeRemoved, Lost: slices.Contains(g.Lost, x), Down: !alive(x)}
 	}
-	switch {
-	case how == Wiped:
-		return 2*votes > len(voters)
-	case len(voters) == 1:
-		return canVote(n)
+	members := g.Members
+	if how != Wiped {
+		members.Voters, members.Outgoing = afterDeparture(members.Voters, n), afterDeparture(members.Outgoing, n)
 	}
-	return 2*votes > len(voters)-1
+	return voters.CountMembers(&members, about).HasQuorum()
+}
+
+// afterDeparture returns the voters that need a quorum for n to depart. A sole voter stays until it has added its successor.
+func afterDeparture(ids []wire.NodeID, n wire.NodeID) []wire.NodeID {
+	if len(ids) == 1 {
+		return ids
+	}
+	return slices.DeleteFunc(slices.Clone(ids), func(x wire.NodeID) bool { return x == n })
 }
 
 // DecidesWithout is QuorumWithout for a wiped replica. alive is not called for n.

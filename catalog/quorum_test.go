@@ -38,3 +38,40 @@ func TestWhetherAGroupKeepsItsQuorumWithoutANode(t *testing.T) {
 		}
 	}
 }
+
+// Nodes of 0.3 apply the same commands, so another answer would make the catalogs differ. This tries all groups of up to five voters.
+func TestQuorumWithoutAnswersAsVersion03Does(t *testing.T) {
+	const down, lost, removed, bitsEach = 1, 2, 4, 3
+	for size := 1; size <= 5; size++ {
+		for all := range 1 << (bitsEach * size) {
+			faults := func(n wire.NodeID) int { return all >> (bitsEach * (n - 1)) & (down | lost | removed) }
+			v, g, others := View{}, Group{}, 0
+			for n := wire.NodeID(1); int(n) <= size; n++ {
+				g.Members.Voters = append(g.Members.Voters, n)
+				if faults(n)&lost != 0 {
+					g.Lost = append(g.Lost, n)
+				}
+				if faults(n)&removed != 0 {
+					v.Topology.Nodes = append(v.Topology.Nodes, Node{ID: n, State: NodeRemoved})
+				}
+				if n != 1 && faults(n) == 0 {
+					others++
+				}
+			}
+			for how, want := range []bool{Wiped: 2*others > size, Departed: 2*others > size-1 || size == 1 && faults(1) == 0} {
+				if got := v.QuorumWithout(&g, 1, Absence(how), func(n wire.NodeID) bool { return faults(n)&down == 0 }); got != want {
+					t.Fatalf("%d voters with the faults %o, absence %d: %t", size, all, how, got)
+				}
+			}
+		}
+	}
+}
+
+func TestAJointConfigurationNeedsBothQuorums(t *testing.T) {
+	g := Group{Members: wire.Membership{Voters: []wire.NodeID{3, 4, 5}, Outgoing: []wire.NodeID{1, 2, 3}}}
+	for down, want := range map[wire.NodeID]bool{2: false, 4: true} {
+		if got := new(View).DecidesWithout(&g, 1, func(n wire.NodeID) bool { return n != down }); got != want {
+			t.Errorf("without nodes 1 and %d: %t", down, got)
+		}
+	}
+}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/voters"
 	"flotilla/raft/wire"
 )
 
@@ -42,10 +43,9 @@ func (c *Chooser) Next(kind string) catalog.CreateGroup {
 	return catalog.CreateGroup{Kind: kind, Voters: g.voters, Leader: g.leader}
 }
 
-// Decides reports whether a majority of voters is up.
-func (c Conditions) Decides(voters []wire.NodeID) bool {
-	down := filter(voters, func(n wire.NodeID) bool { return slices.Contains(c.Down, n) })
-	return 2*len(down) < len(voters)
+// Decides reports whether a majority of the voters ids is up.
+func (c Conditions) Decides(ids []wire.NodeID) bool {
+	return voters.Count(ids, func(n wire.NodeID) voters.Facts { return voters.Facts{Down: slices.Contains(c.Down, n)} }).HasQuorum()
 }
 
 // Placed reports whether a data group has exactly its wanted members, and enough voters.

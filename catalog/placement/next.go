@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/voters"
 	"flotilla/raft/wire"
 )
 
@@ -127,8 +128,8 @@ func (d *duty) takeOut(gone func(wire.NodeID) bool) Step {
 
 // othersServe reports whether a majority of the voters other than n is alive.
 func (d *duty) othersServe(n wire.NodeID) bool {
-	serving := filter(d.m.Voters, func(x wire.NodeID) bool { return x != n && d.alive(x) })
-	return 2*len(serving) > len(d.m.Voters)-1
+	others := filter(d.m.Voters, func(x wire.NodeID) bool { return x != n })
+	return voters.Count(others, func(x wire.NodeID) voters.Facts { return voters.Facts{Down: !d.alive(x)} }).HasQuorum()
 }
 
 // add adds all wanted nodes that are not members, as learners. A former member must first have destroyed its old replica.

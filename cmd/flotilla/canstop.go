@@ -7,8 +7,8 @@ import (
 	"strings"
 
 	"flotilla/client"
-	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/voters/reported"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -80,13 +80,13 @@ func stopping(st client.Status, ids []wire.NodeID, zone string) ([]wire.NodeID, 
 	return slices.Compact(ids), nil
 }
 
-// judgeStop finds the groups in which a stopping node votes or is about to, and the other voters are no majority.
+// judgeStop finds the groups in which a stopping node votes or is about to, and the other voters are not sure to be a quorum.
 func judgeStop(st client.Status, ids []wire.NodeID) stopVerdict {
 	v := stopVerdict{Nodes: ids, Groups: []wire.GroupID{}, Keyspaces: []string{}}
 	stops, going := func(id wire.NodeID) bool { return slices.Contains(ids, id) }, goingOn(st, ids)
 	for _, g := range st.Groups {
-		now := slices.ContainsFunc(g.Voters, stops) && 2*soundVotes(g, going) <= len(g.Voters)
-		soon := slices.ContainsFunc(g.WantedVoters, stops) && 2*countOf(g.WantedVoters, going) <= len(g.WantedVoters)
+		now := slices.ContainsFunc(g.Voters, stops) && !going.Count(&g).SureOfQuorum()
+		soon := slices.ContainsFunc(g.WantedVoters, stops) && !going.CountWanted(&g).SureOfQuorum()
 		if now || soon {
 			v.Groups = append(v.Groups, g.ID)
 		}
@@ -101,10 +101,10 @@ func judgeStop(st client.Status, ids []wire.NodeID) stopVerdict {
 }
 
 // goingOn returns the nodes that can be counted on while those of ids are stopped. Of two that cannot reach each other, only one counts.
-func goingOn(st client.Status, ids []wire.NodeID) map[wire.NodeID]bool {
-	going := map[wire.NodeID]bool{}
-	for _, n := range st.Nodes {
-		going[n.ID] = n.Reached && !slices.Contains(ids, n.ID)
+func goingOn(st client.Status, ids []wire.NodeID) reported.Running {
+	going := reported.RunningIn(&st)
+	for _, id := range ids {
+		delete(going, id)
 	}
 	for _, f := range st.Findings {
 		if f.Code == "disk" || f.Code == "rebuilding" || f.Code == survey.NodeFailed {
@@ -117,30 +117,6 @@ func goingOn(st client.Status, ids []wire.NodeID) map[wire.NodeID]bool {
 		}
 	}
 	return going
-}
-
-func countOf(ids []wire.NodeID, going map[wire.NodeID]bool) (n int) {
-	for _, id := range ids {
-		if going[id] {
-			n++
-		}
-	}
-	return n
-}
-
-// soundVotes counts the voters of g that go on. Only a replica that is known to be sound counts: one that is far behind or stuck
-// could not commit at once.
-func soundVotes(g client.GroupStatus, going map[wire.NodeID]bool) int {
-	votes := countOf(g.Voters, going)
-	if len(g.Replicas) == 0 && g.State != protocol.GroupOK { // the status was too large for them, so any voter may be the one in trouble
-		return votes - max(g.Short, 1)
-	}
-	for _, r := range g.Replicas {
-		if r.State != protocol.ReplicaOK && slices.Contains(g.Voters, r.Node) && going[r.Node] {
-			votes--
-		}
-	}
-	return votes
 }
 
 // losers names the keyspaces of v, and then its other groups.

@@ -6,17 +6,21 @@ import (
 	"slices"
 
 	"flotilla/client"
+	"flotilla/internal/voters/reported"
 	"flotilla/raft/wire"
 )
 
 // confirmForcedRemoval prints the consequences of a forced removal and, unless yes is set, asks for confirmation.
 func (c connection) confirmForcedRemoval(ctx context.Context, sh *shell, id wire.NodeID, yes bool) error {
-	st, err := c.namedStatus(ctx)
+	st, err := c.Survey(ctx)
 	if err != nil {
 		return err
 	}
 	for _, line := range losses(st, id) {
 		fmt.Fprintln(sh.err, line)
+	}
+	if st.Verdict == "" {
+		fmt.Fprintf(sh.err, "node %d gave no report on the replicas of others: if some are out of service, more groups may lose their majority\n", st.Node)
 	}
 	if yes {
 		return nil
@@ -26,27 +30,24 @@ func (c connection) confirmForcedRemoval(ctx context.Context, sh *shell, id wire
 
 // losses returns a line for each group that has a replica on node id, which says what a forced removal of that node costs it.
 func losses(st client.Status, id wire.NodeID) (lines []string) {
+	left, nameOf := reported.RunningIn(&st), st.Names()
+	delete(left, id)
 	for _, g := range st.Groups {
-		switch {
-		case !holds(g, id):
+		if !holds(g, id) {
 			continue
-		case slices.Contains(g.Voters, id) && 2*reachable(st, g, id) <= len(g.Voters):
-			lines = append(lines, fmt.Sprintf("group %s loses its majority and stays without, and what only node %d had is lost", groupLabel(g.ID, g.Keyspace), id))
+		}
+		label, votes := groupLabel(g.ID, nameOf(g.ID)), slices.Contains(g.Voters, id)
+		switch tally := left.Count(&g); {
+		case votes && !tally.HasQuorum():
+			lines = append(lines, fmt.Sprintf("group %s loses its majority and stays without, and what only node %d had is lost", label, id))
+		case votes && !tally.SureOfQuorum():
+			lines = append(lines, fmt.Sprintf(
+				"group %s loses its replica on node %d at once, and may lose its majority: a voter that it then needs is not known to be healthy", label, id))
 		default:
-			lines = append(lines, fmt.Sprintf("group %s loses its replica on node %d at once, without another in its place", groupLabel(g.ID, g.Keyspace), id))
+			lines = append(lines, fmt.Sprintf("group %s loses its replica on node %d at once, without another in its place", label, id))
 		}
 	}
 	return lines
-}
-
-// reachable counts the voters of g that are up according to st. It leaves out the node named by except.
-func reachable(st client.Status, g client.GroupStatus, except wire.NodeID) (n int) {
-	for _, member := range st.Nodes {
-		if member.ID != except && slices.Contains(g.Voters, member.ID) && member.State != "down" && member.State != "listed" && member.State != "removed" {
-			n++
-		}
-	}
-	return n
 }
 
 // drain drains a node. Unless force is set, it refuses if groups would be short of replicas.

@@ -54,6 +54,7 @@ var storeys = map[string]int{
 	"internal/sized":      0,
 	"internal/secretfile": 0,
 	"internal/httplimit":  0,
+	"internal/voters":     0,
 	"internal/udpaddr":    0,
 
 	"kv/kvwire":              1,
@@ -107,10 +108,11 @@ var storeys = map[string]int{
 	"integration/hostsim/replay": 3,
 	"raft/rafttest":              4,
 	"integration/fencemodel":     4,
+	"client/protocol":            4,
 
-	".":                    5,
-	"client/protocol":      5,
-	"raft/rafttest/script": 5,
+	".":                        5,
+	"internal/voters/reported": 5,
+	"raft/rafttest/script":     5,
 
 	"kv":                6,
 	"kv/ledger":         6,
@@ -262,7 +264,7 @@ func ourPackage(imp string) (string, bool) {
 // TestPurePackages keeps the wall between correctness and luck: what must be a pure function
 // of its inputs imports no clock, no scheduler, no I/O.
 func TestPurePackages(t *testing.T) {
-	pure := []string{"raft", "mvcc/watch", "raft/quorum", "raft/progress", "raft/membership", "raft/wire", "catalog/placement", "internal/assert"}
+	pure := []string{"raft", "mvcc/watch", "raft/quorum", "raft/progress", "raft/membership", "raft/wire", "catalog/placement", "internal/assert", "internal/voters"}
 	forbidden := []string{"time", "os", "io/fs", "net", "log", "log/slog", "sync", "sync/atomic", "context", "runtime", "crypto/rand"}
 	for _, f := range sources(t) {
 		if f.isTest() || !slices.Contains(pure, f.pkg()) {

@@ -34,8 +34,8 @@ var serviceFaults = []Mutant{
 		Killer: "server/survey TestMerge",
 		Edits: []Edit{{
 			"server/survey/group.go",
-			"2*votes <= len(g.Voters) {",
-			"2*votes <= len(g.Voters) && !FAULT {",
+			"!tally.HasQuorum() {",
+			"!tally.HasQuorum() && !FAULT {",
 		}},
 	},
 	{

@@ -6,6 +6,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/voters"
 )
 
 // shortGroups counts the groups with fewer voters in reach than wanted. It visits the groups only after the catalog or the
@@ -26,7 +27,7 @@ func (s *shortGroups) count(view *catalog.View, reached []flotilla.NodeID) int {
 	s.view, s.reached, s.n = view, reached, 0
 	due := view.VotersDue()
 	for g := range view.Live() {
-		if votes(g, reached, nil) < due(g) {
+		if working(view, g, reached, nil) < due(g) {
 			s.n++
 		}
 	}
@@ -44,19 +45,20 @@ func shortByFaults(view *catalog.View, reached []flotilla.NodeID, self flotilla.
 		} else if r.Leader != self || len(out) == 0 {
 			continue
 		}
-		if g, found := view.FindGroup(r.ID); found && votes(&g, reached, nil) >= due(&g) && votes(&g, reached, out) < due(&g) {
+		if g, found := view.FindGroup(r.ID); found && working(view, &g, reached, nil) >= due(&g) && working(view, &g, reached, out) < due(&g) {
 			n++
 		}
 	}
 	return n
 }
 
-// votes counts the voters of g that are reached, and neither lost nor out.
-func votes(g *catalog.Group, reached, out []flotilla.NodeID) (n int) {
-	for _, id := range g.Members.Voters {
-		if slices.Contains(reached, id) && !slices.Contains(g.Lost, id) && !slices.Contains(out, id) {
-			n++
+// working counts the working voters of g. The replicas on the nodes in out are out of service.
+func working(view *catalog.View, g *catalog.Group, reached, out []flotilla.NodeID) int {
+	return voters.CountMembers(&g.Members, func(id flotilla.NodeID) voters.Facts {
+		node, _ := view.Topology.Find(id)
+		return voters.Facts{
+			Removed: node.State == catalog.NodeRemoved, Down: !slices.Contains(reached, id),
+			Lost: slices.Contains(g.Lost, id), OutOfService: slices.Contains(out, id),
 		}
-	}
-	return n
+	}).Working
 }

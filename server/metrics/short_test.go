@@ -26,6 +26,7 @@ func TestShortGroups(t *testing.T) {
 	}{
 		{"down", whole, all[:2], 1},
 		{"back", whole, all, 0},
+		{"removed by force, and still connected", view(catalog.NodeRemoved, 1, 2, 3), all, 1},
 		{"drained", view(catalog.NodeDraining, 1, 2), all, 1},
 		{"removed", view(catalog.NodeRemoved, 1, 2), all[:2], 0},
 	} {

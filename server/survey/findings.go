@@ -10,6 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/voters"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -211,13 +212,13 @@ func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 	var replaced []string
 	onlyKeyspaces := true
 	for _, g := range m.view.Groups {
-		out, borrowing := m.votersOutOfService(&g)
-		if out == 0 || 2*out < len(g.Voters) {
+		out, unaided := m.votersOutOfService(&g)
+		if len(out) == 0 || quorumWithout(&g, out) {
 			continue
 		}
 		if name := nameOf(g.ID); strings.HasSuffix(name, fmt.Sprint("-replaced-", g.ID)) { // a restore names it so
 			replaced = append(replaced, name)
-		} else if 2*(out-borrowing) < len(g.Voters) {
+		} else if quorumWithout(&g, unaided) {
 			mending = append(mending, g.ID)
 			continue
 		}
@@ -244,17 +245,22 @@ func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 	m.find(protocol.LevelOutage, "majority_out_of_service", "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
 }
 
-// votersOutOfService counts those of g, and how many of them are getting the state of a peer.
-// The replicas of a failed node do not count, because they return with its restart.
-func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out, borrowing int) {
+// quorumWithout reports whether g would have a quorum if only the voters in out did not work.
+func quorumWithout(g *protocol.GroupStatus, out []wire.NodeID) bool {
+	return voters.Count(g.Voters, func(id wire.NodeID) voters.Facts { return voters.Facts{OutOfService: slices.Contains(out, id)} }).HasQuorum()
+}
+
+// votersOutOfService returns the voters of g that are out of service on a node that works. unaided are those of them that are not getting
+// the state of a peer.
+func (m *merger) votersOutOfService(g *protocol.GroupStatus) (out, unaided []wire.NodeID) {
 	for _, r := range g.Replicas {
 		if r.State == protocol.ReplicaOutOfService && slices.Contains(g.Voters, r.Node) && !hasFailed(m.reports[r.Node]) {
-			if out++; r.Reason == protocol.ReasonBorrowing {
-				borrowing++
+			if out = append(out, r.Node); r.Reason != protocol.ReasonBorrowing {
+				unaided = append(unaided, r.Node)
 			}
 		}
 	}
-	return out, borrowing
+	return out, unaided
 }
 
 // maxNames and maxNameBytes bound the ids that Names spells out, so that a finding fits protocol.MaxTextBytes.

@@ -5,6 +5,8 @@ import (
 	"slices"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/voters"
+	"flotilla/internal/voters/reported"
 	"flotilla/raft/wire"
 )
 
@@ -56,22 +58,17 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 		g.Commit, g.Applied = own.Commit, own.Applied
 	}
 	g.Leader, g.Replicas = wire.NoNode, make([]protocol.ReplicaStatus, len(members))
-	votes := 0
 	for i, node := range members {
 		g.Replicas[i] = m.replica(g.ID, node, &t)
-		if !works(g.Replicas[i]) {
-			continue
-		}
-		if i < len(g.Voters) {
-			votes++
-		}
-		if node == t.leader {
-			g.Leader = node
-		}
 	}
+	about := func(node wire.NodeID) voters.Facts { return reported.Replica(g, node) }
+	if slices.Contains(members, t.leader) && about(t.leader).Works() {
+		g.Leader = t.leader
+	}
+	tally := voters.Count(g.Voters, about)
 	g.VotersDue = max(cmp.Or(g.VotersDue, own.VotersDue), len(g.WantedVoters))
-	g.Short = max(g.VotersDue-votes, 0)
-	if g.State = stateOf(g, &t); 2*votes <= len(g.Voters) {
+	g.Short = max(g.VotersDue-tally.Working, 0)
+	if g.State = stateOf(g, &t); !tally.HasQuorum() {
 		g.Leader, g.State = wire.NoNode, protocol.GroupLeaderless // whatever a sleeping leader still believes
 	}
 }
@@ -136,11 +133,6 @@ func troubleIn(g *protocol.GroupStatus, node wire.NodeID) protocol.ReplicaStatus
 		}
 	}
 	return protocol.ReplicaStatus{Node: node}
-}
-
-// works reports whether r can vote, as far as is known.
-func works(r protocol.ReplicaStatus) bool {
-	return r.State != protocol.ReplicaDown && r.State != protocol.ReplicaOutOfService && r.State != protocol.ReplicaEmpty
 }
 
 // WorstFirst returns up to n of the groups, sorted by state and then by id.

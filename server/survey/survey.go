@@ -43,6 +43,11 @@ func Merge(own *protocol.Status, others []*protocol.Status, silent map[wire.Node
 	for _, id := range m.reporters {
 		m.take(m.reports[id])
 	}
+	for _, n := range newest.Nodes {
+		if n.State == "removed" { // it may still run, but its votes are refused
+			delete(m.up, n.ID)
+		}
+	}
 	m.view.Groups = slices.Clone(newest.Groups)
 	for i := range m.view.Groups {
 		m.mergeGroup(&m.view.Groups[i])
@@ -90,7 +95,7 @@ func (m *merger) mergeNode(n *protocol.NodeStatus) {
 	self := nodeIn(m.reports[n.ID], n.ID)
 	n.Report, n.Version = self.Report, cmp.Or(self.Version, n.Version)
 	n.HTTP = cmp.Or(self.HTTP, n.HTTP, nodeIn(m.own, n.ID).HTTP)
-	if n.Reached = m.up[n.ID] && n.State != "removed"; n.Reached && n.State == "down" {
+	if n.Reached = m.up[n.ID]; n.Reached && n.State == "down" {
 		n.State = "up"
 	}
 }

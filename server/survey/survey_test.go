@@ -102,6 +102,11 @@ func TestMerge(t *testing.T) {
 			w.stop(5)
 			w[1].Findings = []protocol.Finding{Foreign(3), Reverted(5)}
 		}, "degraded short 1 1 node_foreign node_reverted group_short"},
+		"a removed voter still runs": {func(w world) {
+			for id := range w {
+				w[id].Nodes[2].State = "removed"
+			}
+		}, "degraded short 1 1 group_short"},
 		"a node was drained": {func(w world) {
 			for id := range w {
 				w.group(id).Voters, w.group(id).WantedVoters = []wire.NodeID{1, 2}, []wire.NodeID{1, 2}

@@ -1,0 +1,78 @@
+// Package voters answers which voters of a group count, and how many more failures the group can survive. The catalog, placement,
+// status, metrics and the command line differ in what they know of a voter, but all judge it here. The package is pure.
+//
+// # The rule
+//
+//  1. The voters are those of the group's membership. Learners never count, nor do nodes that are only meant to vote later.
+//  2. A voter works unless its node is removed or down, or its replica is lost or out of service.
+//  3. A quorum is a majority of all voters. One that does not work still adds to the size of the quorum, until a membership change
+//     takes it out.
+//  4. The group can survive as many more failures as it has working voters beyond a quorum.
+//  5. A joint configuration needs a quorum of both the old and the new voters, so the smaller of the two margins holds.
+//  6. A voter that lags, is stuck or has not reported is in doubt. It works, but a promise that writes go on must not rely on it.
+//
+// For example, of five voters one is down and one lags. Four work and a quorum is three, so the group survives one more failure. But
+// nobody is told that another node can be stopped.
+//
+// The catalog uses Tally.Spare when it applies commands, so all versions must compute the same Spare from the same facts.
+package voters
+
+import "flotilla/raft/wire"
+
+// Facts is what is known against one voter. The zero value is a sound voter.
+type Facts struct {
+	// Removed says that its node was removed from the cluster. Peers refuse such a node even if it still runs.
+	Removed bool
+	// Down says that its node cannot be reached. It also stands for a node whose absence is being considered.
+	Down bool
+	// Lost says that it has no replica: the disk was wiped, the replica was given up as broken, or it has yet to be made.
+	Lost bool
+	// OutOfService says that its replica is quarantined or waits for repair, or that its node has failed.
+	OutOfService bool
+	// InDoubt says that it may be unable to acknowledge a write at once.
+	InDoubt bool
+}
+
+// Works reports whether the voter counts towards a quorum.
+func (f Facts) Works() bool { return !f.Removed && !f.Down && !f.Lost && !f.OutOfService }
+
+// Tally is the result of the rule for one group.
+type Tally struct {
+	// Working is the number of voters that work. In a joint configuration, it counts the new voters.
+	Working int
+	// Spare is how many more voters may fail, whichever they are. It is negative if the group has no quorum.
+	Spare int
+	// SureSpare is Spare without the voters that are in doubt.
+	SureSpare int
+}
+
+// HasQuorum reports whether enough voters work to elect a leader and commit.
+func (t Tally) HasQuorum() bool { return t.Spare >= 0 }
+
+// SureOfQuorum is HasQuorum without the voters that are in doubt.
+func (t Tally) SureOfQuorum() bool { return t.SureSpare >= 0 }
+
+// Count applies the rule to one set of voters. An empty set has no quorum.
+func Count(ids []wire.NodeID, about func(wire.NodeID) Facts) Tally {
+	working, sure := 0, 0
+	for _, id := range ids {
+		if f := about(id); f.Works() {
+			working++
+			if !f.InDoubt {
+				sure++
+			}
+		}
+	}
+	quorum := len(ids)/2 + 1
+	return Tally{Working: working, Spare: working - quorum, SureSpare: sure - quorum}
+}
+
+// CountMembers applies the rule to a membership, which may be a joint configuration.
+func CountMembers(m *wire.Membership, about func(wire.NodeID) Facts) Tally {
+	t := Count(m.Voters, about)
+	if m.Joint() {
+		old := Count(m.Outgoing, about)
+		t.Spare, t.SureSpare = min(t.Spare, old.Spare), min(t.SureSpare, old.SureSpare)
+	}
+	return t
+}

@@ -22,7 +22,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-var flips = flag.Int("flips", 4, "bits flipped in TestRotIsRepaired; the promise is shown with 200")
+// The first flips meet a nearly empty log, and hit no live record.
+var flips = flag.Int("flips", 8, "bits flipped in TestRotIsRepaired; the promise is shown with 200")
 
 // repairTime is how long a node may take from its start to be what it was.
 const repairTime = 60 * time.Second

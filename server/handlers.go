@@ -1,8 +1,12 @@
 package server
 
 import (
+	"context"
+	"fmt"
+
 	"flotilla"
 	"flotilla/internal/ops"
+	"flotilla/raft/wire"
 )
 
 // handlers binds each row of package ops to the code that carries it out. A new operation is bound with command.
@@ -51,4 +55,30 @@ var handlers = byRow(
 	streaming(ops.Hash, hashKeyspace),
 	streaming(ops.BackupSettings, readBackupSettings),
 	streaming(ops.ConfigureBackup, configureBackup).naming(backupText),
+
+	command(ops.ShowUpgrade, showUpgrade, nil),
+	command(ops.FinalizeUpgrade, finalizeUpgrade, nil),
 )
+
+// showUpgrade catches up with group 0 if it can. Without a quorum it answers all the same, since an upgrade may be what has cost it.
+func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) {
+	ctx, cancel := context.WithTimeout(ctx, reportPatience/2)
+	defer cancel()
+	_, _ = t.host().Group(wire.MetadataGroup).Query(ctx, nil)
+	u := t.host().Admin().UpgradeStatus()
+	reply := ops.Upgrade{Level: u.Level, Top: u.Top, OldestVersion: u.Level.Release(), Obstacle: u.Obstacle()}
+	for _, n := range u.Nodes {
+		reply.Nodes = append(reply.Nodes, ops.UpgradeNode(n))
+	}
+	for l := u.Level + 1; l <= u.Top; l++ {
+		reply.Waiting = append(reply.Waiting, fmt.Sprintf("level %d (flotilla %s): %s", l, l.Release(), l.Summary()))
+	}
+	return reply, nil
+}
+
+func finalizeUpgrade(ctx context.Context, t *task, q ops.None) (ops.Upgrade, error) {
+	if err := t.host().Admin().FinalizeUpgrade(ctx); err != nil {
+		return ops.Upgrade{}, err
+	}
+	return showUpgrade(ctx, t, q)
+}

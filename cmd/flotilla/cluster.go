@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"maps"
@@ -10,11 +11,14 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/internal/level"
+	"flotilla/internal/ops"
 )
 
 func clusterCommand(sh *shell) *cli.Command {
 	return &cli.Command{
-		Name: "cluster", Usage: "show and change the settings of the running cluster",
+		Name: "cluster", Usage: "show and change the settings and the upgrade level of the running cluster",
 		Subcommands: []*cli.Command{
 			{
 				Name: "get", ArgsUsage: "[SETTING]", Usage: "show all settings, or the value of one",
@@ -23,6 +27,11 @@ func clusterCommand(sh *shell) *cli.Command {
 			{
 				Name: "set", ArgsUsage: "SETTING VALUE", Usage: "change replication, leader-zones, replace-after, maintenance or balance",
 				Flags: clientFlags(), Action: cmdline.Action(sh.clusterSet),
+			},
+			{
+				Name: "upgrade", Usage: "show the upgrade level, each node's version and what waits; --finalize raises the level",
+				Flags:  clientFlags(cmdline.Toggle("finalize", "turn on the features of the new version; no node can go back to an older one afterwards")),
+				Action: cmdline.Action(sh.clusterUpgrade),
 			},
 		},
 	}
@@ -99,4 +108,39 @@ func (sh *shell) keyspaceSet(ctx context.Context, s *cmdline.Settings) error {
 		said := fmt.Sprintf("%s of keyspace %s is %s; 'status' shows what moves", name, keyspace, value)
 		return sh.doneAs(c.mode, said, map[string]string{"name": keyspace, name: value})
 	})
+}
+
+func (sh *shell) clusterUpgrade(ctx context.Context, s *cmdline.Settings) error {
+	op, finalize := ops.ShowUpgrade, s.On("finalize")
+	if finalize {
+		op = ops.FinalizeUpgrade
+	}
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		u, err := op.Call(ctx, c, ops.None{})
+		if err != nil {
+			return err
+		}
+		said := escape.Line(fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can run flotilla %s or later", u.Level, u.Top, u.OldestVersion))
+		if finalize {
+			return sh.doneAs(c.mode, said, u)
+		}
+		return sh.show(c.mode, said+"\n\n"+upgradeDetails(u), u)
+	})
+}
+
+// upgradeDetails lists the nodes, what waits for a higher level, and the next step.
+func upgradeDetails(u ops.Upgrade) string {
+	t := newTable("node", "state", "version", "top level")
+	for _, n := range u.Nodes {
+		t.row(n.ID, map[bool]string{true: "up", false: "down"}[n.Up], cmp.Or(n.Version, "-"), n.Level)
+	}
+	if u.Level >= u.Top {
+		return t.String()
+	}
+	lines := []string{t.String(), ""}
+	for _, what := range u.Waiting {
+		lines = append(lines, "waiting: "+escape.Line(what))
+	}
+	next := cmp.Or(u.Obstacle, "once no node is to go back, run '"+level.FinalizeCommand+"'")
+	return strings.Join(append(lines, "next: "+escape.Line(next)), "\n")
 }

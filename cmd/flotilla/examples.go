@@ -68,8 +68,9 @@ var examples = map[string][]string{
 	"member can-stop":        {"flotilla member can-stop 3", "flotilla member can-stop --zone eu-west-1a"},
 	"member token":           {"flotilla member token --endpoints 10.0.0.1:7400 --tls-dir admin > join.token"},
 
-	"cluster get": {"flotilla cluster get", "flotilla cluster get replication"},
-	"cluster set": {"flotilla cluster set replication 5", "flotilla cluster set replace-after 1h", "flotilla cluster set leader-zones eu-west-1a"},
+	"cluster get":     {"flotilla cluster get", "flotilla cluster get replication"},
+	"cluster set":     {"flotilla cluster set replication 5", "flotilla cluster set replace-after 1h", "flotilla cluster set leader-zones eu-west-1a"},
+	"cluster upgrade": {"flotilla cluster upgrade", "flotilla cluster upgrade --finalize"},
 
 	"bench put":   {"flotilla bench put --clients 64 --value-size 1024"},
 	"bench get":   {"flotilla bench get --keys 10000"},

@@ -1,6 +1,9 @@
 package ops
 
-import "flotilla/internal/level"
+import (
+	"flotilla/internal/level"
+	"flotilla/raft/wire"
+)
 
 // The operations that are sent as a protocol.Admin, by number. The columns are name, action, level, rights, retry, audit, traits, and the
 // first version of the client protocol.
@@ -54,3 +57,34 @@ var (
 )
 
 // No further numbers are given out. Every other operation is a Command: declare it below with NewCommand, beside its records.
+
+// The commands that show and raise the upgrade level. They work at any level, because they are the way to a higher one.
+var (
+	ShowUpgrade = NewCommand[None, Upgrade](Op{
+		Name: "cluster upgrade", Action: "show the upgrade", Level: level.Base, Rights: StatusReaders, Retry: Read, Audit: Quiet,
+	})
+	FinalizeUpgrade = NewCommand[None, Upgrade](Op{
+		Name: "cluster upgrade --finalize", Action: "finalize the upgrade", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+	})
+)
+
+// Upgrade is a flotilla.UpgradeStatus. The node puts it into words, because the client may be of a version that knows fewer levels.
+type Upgrade struct {
+	Level level.Level `json:"level"`
+	Top   level.Level `json:"top_level"`
+	// OldestVersion is the oldest release that a node can run at Level.
+	OldestVersion string        `json:"oldest_version" cut:"text"`
+	Nodes         []UpgradeNode `json:"nodes" max:"nodes"`
+	// Waiting says what each level above Level adds.
+	Waiting []string `json:"waiting,omitzero"`
+	// Obstacle says why the level cannot be raised now.
+	Obstacle string `json:"obstacle,omitzero" cut:"text"`
+}
+
+// UpgradeNode is a steward.NodeVersion.
+type UpgradeNode struct {
+	ID      wire.NodeID `json:"id"`
+	Version string      `json:"version" cut:"text"`
+	Level   level.Level `json:"top_level"`
+	Up      bool        `json:"up"`
+}

@@ -20,7 +20,9 @@ func EnvName(flag string) string {
 
 // dangerous are the toggles that override a safety check or give up data. The environment cannot turn them on, because a variable
 // outlives the command that it was set for.
-var dangerous = []string{"force", "unsafe-force", "yes", "accept-loss", "accept-empty", "committed-only", "prefix", "unencrypted", "partial", "stale"}
+var dangerous = []string{
+	"force", "unsafe-force", "yes", "accept-loss", "accept-empty", "committed-only", "prefix", "unencrypted", "partial", "stale", "finalize",
+}
 
 // Inherited reports whether x comes from the environment, or from a file that the environment names.
 func (s *Settings) Inherited(x Setting) bool {

@@ -21,7 +21,7 @@ func TestAuthBesideOlderNodes(t *testing.T) {
 		{"auth/user/list", `{}`, `"revision":"2"`},
 		{"auth/user/get", `{"name":"app"}`, "user name not found"},
 		{"auth/user/add", `{"name":"app","password":"anything"}`, "need every node upgraded"},
-		{"auth/enable", `{}`, "need every node upgraded"},
+		{"auth/enable", `{}`, "root user does not exist"},
 		{"watch", `{"create_request":{"key":"aw=="}}`, `"created":true}`},
 		{"lease/grant", `{"ID":7,"TTL":60}`, `"ID":"7"`},
 		{"lease/keepalive", `{"ID":7}`, `"TTL":"60"`},

@@ -11,7 +11,8 @@ import (
 	"flotilla/catalog"
 )
 
-// TestUpgradeGate follows a cluster from version 0.2 through the gate. Before it, a node can go back. After it, the older program
+// TestUpgradeGate follows a cluster from version 0.2 to level 3. Before that, a node can go back, also after a put
+// that level 3 would count exactly. Afterwards the older program
 // is turned away from a directory that has passed the gate, from one that has missed it, and from an empty one.
 func TestUpgradeGate(t *testing.T) {
 	c := startOlderKeyspaceCluster(t, 3)
@@ -26,20 +27,21 @@ func TestUpgradeGate(t *testing.T) {
 		c.nodes[id-1].bin = bin
 		c.startNode(t, id)
 	}
-	needGate := func() {
+	putAgain := func() {
 		c.lead(t, k.group, 1)
 		c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k"), "ignore_value": true})
 	}
 	for id := 1; id <= 3; id++ {
 		restart(id, c.bin, false)
 	}
+	putAgain()
 	restart(3, *oldBinary, false)
-	needGate()
+	putAgain()
 	restart(1, c.bin, false)
 	restart(3, c.bin, false)
 	c.stopAndIdentify(t, 3)
 	c.lead(t, 0, 1)
-	needGate()
+	c.mustCommand(t, "keyspace", "set", k.name, "audit-writes", "on")
 	restart(1, c.bin, true)
 
 	c.turnedAway(t, 3, "upgrade the program of node 3")

@@ -2,6 +2,7 @@ package integration
 
 import (
 	"bytes"
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -9,12 +10,11 @@ import (
 	"path/filepath"
 	"slices"
 	"strconv"
-	"strings"
 	"testing"
 )
 
 // startOlderKeyspaceCluster starts nodes of the older program, each with an etcd port. The cluster's own bin stays the new program.
-func startOlderKeyspaceCluster(t *testing.T, nodes int) *testCluster {
+func startOlderKeyspaceCluster(t *testing.T, nodes int, serveFlags ...string) *testCluster {
 	t.Helper()
 	if *oldBinary == "" {
 		t.Skip("needs an older program: run scripts/upgrade.sh")
@@ -22,7 +22,7 @@ func startOlderKeyspaceCluster(t *testing.T, nodes int) *testCluster {
 	if help, _ := run(*oldBinary, "--help"); !bytes.Contains(help, []byte("keyspace")) {
 		t.Skip("the older program has no keyspaces")
 	}
-	c := prepareCluster(t, nodes)
+	c := prepareCluster(t, nodes, serveFlags...)
 	for _, n := range c.nodes {
 		var err error
 		if n.etcd, err = c.reservePort("tcp"); err != nil {
@@ -218,8 +218,12 @@ func (c *testCluster) deleteInMixedCluster(t *testing.T, upgraded int) {
 // These are the parts of etcd's messages that the test uses, as the JSON gateway has them.
 type (
 	fields = map[string]any
-	record struct{ Key, Value []byte }
-	event  struct {
+	record struct {
+		Key, Value []byte
+		Revision   uint64 `json:"mod_revision,string"`
+		Lease      int64  `json:"lease,string"`
+	}
+	event struct {
 		Kv   record
 		Prev record `json:"prev_kv"`
 	}
@@ -228,26 +232,38 @@ type (
 		Kvs      []record
 		Events   []event
 		Canceled bool
+		Token    string
 	}
 )
 
 // etcd sends one request to the JSON gateway of node id. For a watch, the answer is the first response with events.
 func (c *testCluster) etcd(t *testing.T, id int, k keyspace, path string, request fields) etcdAnswer {
 	t.Helper()
-	body, _ := json.Marshal(request) // only strings, bytes and flags
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPost, "http://"+c.nodes[id-1].etcd+"/v3/"+path, bytes.NewReader(body))
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.Host, r.Close = k.name+".localhost", true
-	response, err := (&http.Client{Timeout: recovery, Transport: &http.Transport{}}).Do(r)
+	answer, err := callEtcd(t.Context(), c.nodes[id-1].etcd, k.name, "", path, request)
 	if err != nil {
 		t.Fatalf("node %d, %s, %s: %v", id, k.name, path, err)
+	}
+	return answer
+}
+
+// callEtcd is testCluster.etcd for any goroutine, with the token of a login if there is one.
+func callEtcd(ctx context.Context, addr, keyspace, token, path string, request fields) (etcdAnswer, error) {
+	body, _ := json.Marshal(request) // only strings, bytes, numbers and flags
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+addr+"/v3/"+path, bytes.NewReader(body))
+	if err != nil {
+		return etcdAnswer{}, err
+	}
+	if r.Host, r.Close = keyspace+".localhost", true; token != "" {
+		r.Header.Set("Authorization", token)
+	}
+	response, err := (&http.Client{Timeout: recovery, Transport: &http.Transport{}}).Do(r)
+	if err != nil {
+		return etcdAnswer{}, err
 	}
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusOK {
 		said, _ := io.ReadAll(response.Body)
-		t.Fatalf("node %d, %s, %s: %s: %s", id, k.name, path, response.Status, said)
+		return etcdAnswer{}, fmt.Errorf("%s: %s", response.Status, said)
 	}
 	for decoder := json.NewDecoder(response.Body); ; {
 		var message struct {
@@ -255,13 +271,13 @@ func (c *testCluster) etcd(t *testing.T, id int, k keyspace, path string, reques
 			Result etcdAnswer
 		}
 		if err := decoder.Decode(&message); err != nil || message.Result.Canceled {
-			t.Fatalf("node %d, %s, %s: canceled, or %v", id, k.name, path, err)
+			return etcdAnswer{}, fmt.Errorf("canceled, or %v", err)
 		}
-		if strings.HasPrefix(path, "kv/") {
-			return message.etcdAnswer
+		if path != "watch" {
+			return message.etcdAnswer, nil
 		}
 		if len(message.Result.Events) > 0 {
-			return message.Result
+			return message.Result, nil
 		}
 	}
 }

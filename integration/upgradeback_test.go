@@ -1,0 +1,168 @@
+package integration
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+)
+
+// TestUpgradeCanBeUndone takes a cluster from the last release to this version, back, and forward again, and then finalizes it.
+// All the while users write to a keyspace that is too large for snapshot files, and the continuous backup runs. Each version finds
+// all that the other one has stored, in the cluster and in the backup.
+//
+// What a new feature stores before `cluster upgrade --finalize` belongs into useFeatures.
+func TestUpgradeCanBeUndone(t *testing.T) {
+	c := startOlderKeyspaceCluster(t, 3, "--groups", "1", "--snapshot-threshold", "2MiB")
+	newBinary := c.bin
+	c.bin = *oldBinary
+	c.mustCommand(t, "backup", "configure", "--to", c.path("backup"))
+	tenant := c.newTenant(t, "tenant")
+	keys, plain := NewLedger(), NewLedger()
+	load, stop := context.WithCancel(t.Context())
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer stop()
+	kv := c.dialAll(t)
+	wg.Go(func() { keys.Fill(load, []Store{tenant}, 3, "app/key", 0) })
+	wg.Go(func() { plain.Fill(load, paced(kv), 1, "plain", 0) })
+	wg.Go(func() { tenant.keepAlive(load) })
+	verify := func(tenant *loggedInTenant) {
+		t.Helper()
+		tenant.verify(t, keys)
+		if err := plain.Verify(t.Context(), kv); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for round, bin := range []string{newBinary, *oldBinary, newBinary} {
+		for id := 1; id <= c.Size(); id++ {
+			t.Logf("round %d: node %d changes its program", round, id)
+			c.changeProgram(t, id, bin)
+			c.lead(t, 0, id)
+			c.lead(t, tenant.group, id)
+			c.awaitWrites(t, keys, 30)
+			if id == 1 { // its state must come from a node of the other version
+				c.rejoinEmpty(t, id)
+			}
+		}
+		c.bin = bin
+		c.useFeatures(t, tenant, round)
+		verify(tenant)
+		if bin == *oldBinary {
+			c.restoredTenant(t, tenant, "restored-by-older").verify(t, NewLedger())
+		}
+		c.surveysAll(t, 1)
+	}
+	c.finalize(t)
+	c.awaitWrites(t, keys, 30)
+	stop()
+	wg.Wait()
+	verify(tenant)
+	verify(c.restoredTenant(t, tenant, "restored"))
+	c.mustCommand(t, "backup", "verify")
+	c.stopAndIdentify(t, 3)
+	c.turnedAway(t, 3, "this version of flotilla knows formats up to")
+	acked, unsure, _ := keys.Counts()
+	t.Logf("%d acknowledged writes are in the keyspace and in its backup; %d had no answer", acked, unsure)
+}
+
+var troubleAtStart = regexp.MustCompile(`ERROR|group quarantined|quarantined=[1-9]|damaged|is not used`)
+
+// changeProgram restarts a node with another program. Node 2 is killed, so the other version also meets the files of a crash.
+func (c *testCluster) changeProgram(t *testing.T, id int, bin string) {
+	t.Helper()
+	if id != 2 {
+		c.stopAndIdentify(t, id)
+	} else if err := c.Kill(id); err != nil {
+		t.Fatal(err)
+	}
+	before, _ := os.ReadFile(c.logPath(id))
+	c.nodes[id-1].bin = bin
+	c.startNode(t, id)
+	// Peers would repair what the program cannot read, and no read would show that.
+	log, _ := os.ReadFile(c.logPath(id))
+	for line := range strings.Lines(string(log[len(before):])) {
+		if troubleAtStart.MatchString(line) {
+			t.Errorf("node %d has not opened its directory whole: %s", id, line)
+		}
+	}
+}
+
+// rejoinEmpty lets a node join again with an empty directory, and waits until it votes everywhere.
+func (c *testCluster) rejoinEmpty(t *testing.T, id int) {
+	t.Helper()
+	c.stopAndIdentify(t, id)
+	if err := os.RemoveAll(c.DataDir(id)); err != nil {
+		t.Fatal(err)
+	}
+	c.joins = []int{id}
+	c.startNode(t, id)
+	c.joins = nil
+	c.awaitSettled(t, 3, 1, 2, 3)
+}
+
+// useFeatures has the running version store something of each kind, and checks what the version of the round before has stored.
+func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round int) {
+	t.Helper()
+	if round > 0 {
+		earlier := fmt.Sprint("round-", round-1)
+		if got := c.mustCommand(t, "keyspace", "get", earlier, "audit-writes", "-o", "json"); !strings.Contains(got, `"on"`) {
+			t.Errorf("the setting of %s is %s", earlier, got)
+		}
+		c.mustCommand(t, "keyspace", "restore", earlier, "--from", c.path(earlier+".snap"), "--yes")
+		if got := c.etcd(t, 1, keyspace{name: earlier}, "kv/range", fields{"key": []byte("k")}).Kvs; len(got) != 1 {
+			t.Errorf("%s was restored with %v", earlier, got)
+		}
+	}
+	k := c.newKeyspace(t, fmt.Sprint("round-", round))
+	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k")})
+	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k"), "ignore_value": true})
+	c.mustCommand(t, "keyspace", "set", k.name, "audit-writes", "on")
+	c.mustCommand(t, "keyspace", "copy", k.name, "doomed")
+	c.mustCommand(t, "keyspace", "delete", "doomed", "--revoke", "--yes")
+	c.mustCommand(t, "snapshot", "save", c.path(k.name+".snap"))
+	c.mustCommand(t, "group", "snapshot", strconv.FormatUint(k.group, 10))
+	tenant.addUser(t, k.name)
+	tenant.grow(t, 3) // beyond the threshold, so this version has made the newest snapshot
+}
+
+// finalize checks that nothing but the operator's command has raised the level, and gives that command.
+func (c *testCluster) finalize(t *testing.T) {
+	t.Helper()
+	pending := func() bool { return strings.Contains(c.mustCommand(t, "status", "-o", "json"), "upgrade_pending") }
+	before, err := c.Metric(1, "flotilla_upgrade_level")
+	top, _ := c.Metric(1, "flotilla_upgrade_top_level")
+	if err != nil || before >= top || !pending() {
+		t.Fatalf("level %v of %v before the upgrade is finalized, or status does not tell: %v", before, top, err)
+	}
+	c.mustCommand(t, "cluster", "upgrade", "--finalize")
+	c.eventually(t, "the level has risen", func() error {
+		if now, err := c.Metric(3, "flotilla_upgrade_level"); now != top || pending() {
+			return fmt.Errorf("level %v, %v", now, err)
+		}
+		return nil
+	})
+}
+
+// restoredTenant makes a new keyspace of the backup of tenant, once that has all its writes.
+func (c *testCluster) restoredTenant(t *testing.T, tenant *loggedInTenant, name string) *loggedInTenant {
+	t.Helper()
+	revision, _ := strconv.ParseInt(tenant.must(t, "root", "kv/put", fields{"key": []byte("last")}).Header.Revision, 10, 64)
+	c.eventually(t, "the backup catches up", func() error {
+		time.Sleep(500 * time.Millisecond)
+		list := c.mustCommand(t, "backup", "list", tenant.name, "-o", "json")
+		for _, span := range regexp.MustCompile(`"to_revision":(\d+)`).FindAllStringSubmatch(list, -1) {
+			if to, _ := strconv.ParseInt(span[1], 10, 64); to >= revision {
+				return nil
+			}
+		}
+		return fmt.Errorf("revision %d is not in %s", revision, list)
+	})
+	c.mustCommand(t, "keyspace", "restore", tenant.name, "--as", name)
+	return &loggedInTenant{keyspace: keyspace{name: name}, ports: tenant.ports, users: tenant.users, mebibytes: tenant.mebibytes}
+}

@@ -1,0 +1,70 @@
+package integration
+
+import (
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+// buildWithNovelSetting builds the program with a further setting, as a developer would who copies audit-writes and forgets the
+// table of levels.
+func buildWithNovelSetting(t *testing.T) string {
+	t.Helper()
+	must := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir, replaced := t.TempDir(), map[string]string{}
+	for file, edits := range map[string]*strings.Replacer{
+		"../catalog/wishes.go": strings.NewReplacer(
+			"AuditWrites bool", "AuditWrites, Novel bool", "w.AuditWrites == o.AuditWrites", "w.AuditWrites == o.AuditWrites && w.Novel == o.Novel"),
+		"../catalog/steward/settings.go": strings.NewReplacer(
+			`"audit-writes": `, `"novel": either("novel", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.Novel }), "audit-writes": `),
+	} {
+		source, err := os.ReadFile(file)
+		must(err)
+		replaced[file] = filepath.Join(dir, filepath.Base(file))
+		must(os.WriteFile(replaced[file], []byte(edits.Replace(string(source))), 0o600))
+	}
+	overlay, err := json.Marshal(fields{"Replace": replaced})
+	must(err)
+	must(os.WriteFile(filepath.Join(dir, "overlay.json"), overlay, 0o600))
+	build := exec.CommandContext(t.Context(), "go", "build", "-overlay", filepath.Join(dir, "overlay.json"), "-o", dir, "../cmd/flotilla")
+	if out, err := build.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	return filepath.Join(dir, "flotilla")
+}
+
+// An older node cannot read the command of a new setting, and would take group 0 out of service.
+func TestNewSettingIsRefusedBesideOlderNodes(t *testing.T) {
+	c := startOlderKeyspaceCluster(t, 3)
+	novel, k := buildWithNovelSetting(t), c.newKeyspace(t, "team")
+	atNode1 := func(want string, args ...string) {
+		t.Helper()
+		c.surveysAll(t, 1)
+		if _, err := run(novel, append(args, "--endpoints", c.nodes[0].peer, "--tls-dir", c.ClientTLSDir())...); !strings.Contains(fmt.Sprint(err), want) {
+			t.Fatalf("got %v, want %q", err, want)
+		}
+	}
+	set, finalize := []string{"keyspace", "set", k.name, "novel", "on"}, []string{"cluster", "upgrade", "--finalize"}
+	c.changeProgram(t, 1, novel)
+	c.lead(t, 0, 1)
+	atNode1("flotilla cluster upgrade --finalize", set...)
+	atNode1("nodes [2 3]", finalize...)
+	atNode1("<nil>", "keyspace", "set", k.name, "audit-writes", "on")
+	for id := 2; id <= 3; id++ {
+		c.lead(t, 0, id)
+		c.surveysAll(t, id)
+		c.changeProgram(t, id, novel)
+	}
+	atNode1("flotilla cluster upgrade --finalize", set...)
+	atNode1("<nil>", finalize...)
+	atNode1("<nil>", set...)
+}

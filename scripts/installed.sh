@@ -92,7 +92,7 @@ check_smoke() {
 	cmp bin/flotilla $program
 	has_licences $program share/doc/flotilla/licenses
 	has_licences $program deb/usr/share/doc/flotilla/licenses
-	dpkg --compare-versions "$(dpkg-deb --field "$deb" Version)" ge 0.3
+	dpkg --compare-versions "$(dpkg-deb --field "$deb" Version)" ge 0.4
 	cmp "$root/deploy/grafana/dashboard.json" deb/usr/share/flotilla/dashboard.json
 	cmp "$root/deploy/prometheus/alerts.yaml" deb/usr/share/flotilla/helm/flotilla/files/alerts.yaml
 	says '^\.TH' zcat deb/usr/share/man/man1/flotilla.1.gz

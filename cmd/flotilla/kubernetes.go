@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"math"
 	"net"
 	"os"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
+	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/chart"
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -37,10 +39,8 @@ func kubernetesCommand(sh *shell) *cli.Command {
 				cmdline.Text("replicas", "", "`N` pods that there are to be"),
 				cmdline.Text("issuer", "", "`NAME` of the issuer of cert-manager that makes the certificates (default: the jobs make them)"),
 				cmdline.Text("issuer-kind", "Issuer", "`KIND` of that issuer"), cmdline.Text("issuer-group", "cert-manager.io", "API `GROUP` of that issuer")),
-			job("finish", "after pods change: wait for the cluster, forbid founding it again, and make the keyspaces",
-				func(ctx context.Context, s *cmdline.Settings) error {
-					return sh.withRelease(ctx, s, (*chart.Release).Finish)
-				}),
+			job("finish", "after pods change: wait for the cluster, forbid founding it again, and make the keyspaces", sh.kubernetesFinish,
+				cmdline.Text("upgrade-level", "0", "upgrade `LEVEL` to raise the cluster to, which ends the way back; 0 leaves it")),
 			job("renew", "issue all certificates anew",
 				func(ctx context.Context, s *cmdline.Settings) error {
 					return sh.withRelease(ctx, s, (*chart.Release).Renew)
@@ -55,6 +55,14 @@ func (sh *shell) kubernetesPrepare(ctx context.Context, s *cmdline.Settings) err
 	return sh.withRelease(ctx, s, func(r *chart.Release, ctx context.Context) error {
 		r.Issuer = chart.Issuer{Name: s.Text("issuer"), Kind: s.Text("issuer-kind"), Group: s.Text("issuer-group")}
 		return r.Prepare(ctx, replicas)
+	})
+}
+
+func (sh *shell) kubernetesFinish(ctx context.Context, s *cmdline.Settings) error {
+	upgradeLevel := catalog.Level(s.Number("upgrade-level", 0, math.MaxUint8))
+	return sh.withRelease(ctx, s, func(r *chart.Release, ctx context.Context) error {
+		r.UpgradeLevel = upgradeLevel
+		return r.Finish(ctx)
 	})
 }
 

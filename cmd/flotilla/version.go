@@ -14,7 +14,7 @@ import (
 )
 
 // release is the name of this version of flotilla. scripts/package.sh reads it from this line.
-const release = "0.3"
+const release = "0.4"
 
 // version is what the program reports. A release build overrides it: -ldflags "-X main.version=v1.2.3".
 var version = release

@@ -11,6 +11,9 @@ clusterDomain: cluster.local
 image: flotilla:latest
 imagePullPolicy: IfNotPresent
 imagePullSecrets: []
+# After a new image, the cluster stays at its upgrade level, so that `helm rollback` works. To turn the new features on, set this to
+# the top level that `flotilla cluster upgrade` shows. That cannot be undone. 0 leaves the level alone, and a new cluster begins at the top.
+upgradeLevel: 0
 
 # The number of nodes. Lowering it removes nodes from the cluster, after their replicas have moved. Do not use `kubectl scale`.
 # With fewer than 3, every keyspace stops while any pod restarts or is drained.

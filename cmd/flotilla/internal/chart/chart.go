@@ -18,6 +18,8 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/kubeapi"
+	"flotilla/internal/level"
+	"flotilla/internal/ops"
 	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -40,6 +42,7 @@ type Nodes interface {
 	RemoveNode(context.Context, wire.NodeID) error
 	UndrainNode(context.Context, wire.NodeID) error
 	CreateKeyspace(context.Context, string) (wire.GroupID, error)
+	ops.Sender
 	Close() error
 }
 
@@ -59,6 +62,8 @@ type Release struct {
 	Validity time.Duration
 	// Issuer is the one of cert-manager that makes the certificates. If it has no name, the jobs make them.
 	Issuer Issuer
+	// UpgradeLevel is the level that Finish raises the cluster to. With 0 it leaves the level alone.
+	UpgradeLevel level.Level
 
 	API *kubeapi.Client
 	// Dial connects to the nodes.
@@ -153,6 +158,9 @@ func (r *Release) resize(ctx context.Context, list *roster, replicas int) error 
 			fmt.Sprintf("keep replicas at %d until a majority runs", list.Replicas),
 		}
 	}
+	if err := refuseOlderImage(ctx, nodes); err != nil {
+		return err
+	}
 	list.learn(st, r.address)
 	stay, leave := list.split(st, replicas)
 	if err := refuseShortage(ctx, nodes, st, stay, leave); err != nil {
@@ -206,7 +214,8 @@ func refuseShortage(ctx context.Context, nodes Nodes, st client.Status, stay, le
 	return nil
 }
 
-// Finish waits until the cluster serves, records that it is founded, and makes the keyspaces that are missing.
+// Finish waits until the cluster serves, records that it is founded, makes the keyspaces that are missing, and raises the
+// upgrade level if the operator asks for that.
 func (r *Release) Finish(ctx context.Context) error {
 	list, err := r.existingRoster(ctx)
 	if err != nil {
@@ -228,7 +237,10 @@ func (r *Release) Finish(ctx context.Context) error {
 		}
 		return r.createKeyspaces(ctx, nodes, st)
 	})
-	if err != nil && !list.Founding && ctx.Err() != nil {
+	if err == nil {
+		return r.finalize(ctx, list.Replicas)
+	}
+	if !list.Founding && ctx.Err() != nil {
 		return &RefusalError{err.Error(), "look at the pods and their logs; if all their volumes were deleted on purpose, " + r.startOver()}
 	}
 	return err

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla/client"
+	"flotilla/internal/level"
 	"flotilla/quictransport/pki"
 )
 
@@ -257,4 +258,19 @@ func TestStartingOverDeletesOnlyThisRelease(t *testing.T) {
 	if !strings.Contains(got, "-n ns ") || !strings.Contains(got, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance=f'") {
 		t.Error(got)
 	}
+}
+
+func TestOnlyTheValueFinalizesAnUpgrade(t *testing.T) {
+	w := newWorld(t)
+	w.nodes.level = level.Top - 1
+	for _, value := range []level.Level{0, level.Top - 1, level.Top} {
+		w.UpgradeLevel = value
+		if w.upgrade(3); w.nodes.level != max(value, level.Top-1) {
+			t.Errorf("with upgradeLevel %d, the cluster is at level %d", value, w.nodes.level)
+		}
+	}
+	w.nodes.level, w.UpgradeLevel = level.Top-2, level.Top-1
+	w.refuses(w.Finish(t.Context()), "this image can raise it to")
+	w.nodes.level = level.Top + 1
+	w.refuses(w.Prepare(t.Context(), 3), "this image knows levels up to")
 }

@@ -20,6 +20,8 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/kubeapi"
+	"flotilla/internal/level"
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
 
@@ -153,6 +155,7 @@ type fakeNodes struct {
 	voters int
 	// leaderless takes group 0's leader away. slow keeps a node that is removed in the state "leaving".
 	leaderless, slow bool
+	level            level.Level
 }
 
 func (f *fakeNodes) find(id wire.NodeID) *client.NodeStatus {
@@ -192,6 +195,13 @@ func (f *fakeNodes) UndrainNode(_ context.Context, id wire.NodeID) error {
 func (f *fakeNodes) CreateKeyspace(_ context.Context, name string) (wire.GroupID, error) {
 	f.keyspaces = append(f.keyspaces, protocol.KeyspaceStatus{Name: name})
 	return wire.GroupID(len(f.keyspaces)), nil
+}
+
+func (f *fakeNodes) Command(_ context.Context, name string, _ []byte) ([]byte, error) {
+	if name == ops.FinalizeUpgrade.Name {
+		f.level = level.Top
+	}
+	return ops.ShowUpgrade.EncodeReply(ops.Upgrade{Level: f.level, Top: level.Top})
 }
 
 func (f *fakeNodes) Close() error { return nil }

@@ -48,7 +48,10 @@ metadata:
     helm.sh/hook-delete-policy: {{ $tidy }}
     helm.sh/hook-output-log-policy: hook-failed
 spec:
-  {{- include "flotilla.job" (dict "root" . "command" "finish" "account" (print $name "-jobs") "retries" 2) | nindent 2 }}
+  {{- /* Without the value there is no flag, which the image of 0.3 would not know. */}}
+  {{- $level := int .Values.upgradeLevel }}
+  {{- $finish := ternary (list (printf "--upgrade-level=%d" $level)) (list) (gt $level 0) }}
+  {{- include "flotilla.job" (dict "root" . "command" "finish" "account" (print $name "-jobs") "retries" 2 "flags" $finish) | nindent 2 }}
 {{- if not $issuer.name }}
 ---
 apiVersion: batch/v1

@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/level"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -31,7 +32,7 @@ func (n node) report() *protocol.Status {
 	health, disk, expiry := n.host.Health(), n.host.DiskUsage(), n.host.TLS().Current().Expiry()
 	s := n.statusOf(from)
 	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now())
-	s.Findings = append(s.Findings, placementFindings(view, reached)...)
+	s.Findings = slices.Concat(s.Findings, placementFindings(view, reached), upgradeFindings(view.Level()))
 	s.Verdict = survey.Verdict(s.Findings)
 	for i := range s.Nodes {
 		to := &s.Nodes[i]
@@ -139,6 +140,18 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		find(protocol.LevelWarning, "certificate_expiring", warning, renew)
 	}
 	return list
+}
+
+// upgradeFindings reminds the operator of an upgrade that is not finalized. The text names no node, so that the survey has it once.
+func upgradeFindings(at level.Level) []protocol.Finding {
+	if at >= level.Top {
+		return nil
+	}
+	return []protocol.Finding{{
+		Level: protocol.LevelWarning, Code: "upgrade_pending",
+		Text: fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can go back to flotilla %s, and new features wait", at, level.Top, at.Release()),
+		Next: "once all nodes are upgraded and none is to go back, run `" + level.FinalizeCommand + "`",
+	}}
 }
 
 // diskRemedy returns the next step for the fault of a disk, as flotilla.Health.Disk gives it.

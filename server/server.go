@@ -55,7 +55,7 @@ type Config struct {
 	// Audit, if set, is told of administrative operations, exports and refusals. The caller closes it.
 	Audit *audit.Log
 	// CutOffAfter is how long the node serves data without news of the cluster, and so of revocations. A negative value is for ever.
-	// Zero is five minutes, or for ever in a cluster that version 0.2 has founded and that has not passed the upgrade gate.
+	// Zero is five minutes, or for ever in a cluster that version 0.2 has founded and that has not reached upgrade level 3.
 	CutOffAfter time.Duration
 }
 

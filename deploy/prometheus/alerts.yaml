@@ -120,3 +120,9 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Some work of the node for the backup keeps failing; flotilla status says why.
+      - alert: FlotillaUpgradePending
+        expr: max without (instance) (flotilla_upgrade_top_level - flotilla_upgrade_level) > 0
+        for: 14d
+        labels: {severity: warning}
+        annotations:
+          summary: An upgrade has not been finalized for two weeks, so new features are refused. See flotilla cluster upgrade.

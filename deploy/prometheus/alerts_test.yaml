@@ -167,3 +167,13 @@ tests:
       - expr: count by (instance) (ALERTS{alertname=~"FlotillaBackup(Behind|Failing)",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{instance="bad"}', value: 2}]
+  - interval: 4m
+    input_series:
+      - {series: 'flotilla_upgrade_top_level{cluster="bad",instance="1"}', values: 4+0x5100}
+      - {series: 'flotilla_upgrade_level{cluster="bad",instance="1"}', values: 3+0x5100}
+      - {series: 'flotilla_upgrade_top_level{cluster="good",instance="2"}', values: 4+0x5100}
+      - {series: 'flotilla_upgrade_level{cluster="good",instance="2"}', values: 3+0x4000 4+0x1099}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="FlotillaUpgradePending",alertstate="firing"})
+        eval_time: 337h
+        exp_samples: [{labels: '{cluster="bad"}', value: 1}]

@@ -12,6 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/latency"
+	"flotilla/internal/level"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
@@ -36,6 +37,7 @@ type reading struct {
 	expires   time.Time // of the node's certificate
 	expiry    pki.Expiry
 	short     int
+	level     level.Level
 	health    flotilla.Health
 	disk      flotilla.DiskUsage
 	transfers []flotilla.Transfer
@@ -55,7 +57,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	r := reading{
 		Stats: c.host.Stats(), expires: credentials.Expires(), expiry: credentials.Expiry(), disk: c.host.DiskUsage(), transfers: c.host.Transfers(),
 		short:  c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), c.host.AwakeReplicas()),
-		health: c.host.Health(),
+		health: c.host.Health(), level: view.Level(),
 	}
 	r.collect(ch)
 }
@@ -81,6 +83,8 @@ func (r *reading) collect(ch chan<- prometheus.Metric) {
 	gauge, count := sender(ch, prometheus.GaugeValue), sender(ch, prometheus.CounterValue)
 	gauge("epoch", "The applied epoch.", float64(r.Epoch.Applied))
 	gauge("epoch_observed", "The highest epoch heard of.", float64(r.Epoch.Observed))
+	gauge("upgrade_level", "The cluster's upgrade level.", float64(r.level))
+	gauge("upgrade_top_level", "The highest upgrade level that this node knows.", float64(level.Top))
 	gauge("certificate_expiry_seconds", "Unix time at which the node's certificate expires.", float64(r.expires.Unix()))
 	if r.expiry.Authority {
 		gauge("authority_expiry_seconds", "Unix time at which the signing authority expires, if that is before the node's certificate.", float64(r.expiry.At.Unix()))

@@ -70,12 +70,12 @@ func (s *View) FindRevocation(kind, name string) (Revocation, bool) {
 func (s *View) IsSuspended(id wire.GroupID) bool { return s.accessOf(id).Suspended }
 
 // HadTenant reports whether a keyspace of this name was deleted, and its certificates have not been revoked since. It knows only of
-// the last deletions after the upgrade gate.
+// the last deletions since upgrade level 3.
 func (s *View) HadTenant(name string) bool {
 	return slices.Contains(s.accessOf(wire.MetadataGroup).Former, name)
 }
 
-// AfterVersion02 reports whether the cluster was founded after version 0.2, or has passed the upgrade gate. Defaults that would
+// AfterVersion02 reports whether the cluster was founded after version 0.2, or has reached upgrade level 3. Defaults that would
 // surprise the operators of older versions apply only then.
 func (s *View) AfterVersion02() bool { return s.Upgraded || s.bornUpgraded() }
 
@@ -144,7 +144,7 @@ func (c SetSuspended) apply(s *draft, _ wire.Term) Result {
 	return s.changeAccess(c.ID, func(a *Access) { a.Suspended = c.Suspended })
 }
 
-// rememberTenant notes the name of a keyspace that is deleted. Before the upgrade gate it does nothing, as older versions do.
+// rememberTenant notes the name of a keyspace that is deleted. Below upgrade level 3 it does nothing, as older versions do.
 func (s *draft) rememberTenant(name string) {
 	if name == "" || !s.Upgraded {
 		return

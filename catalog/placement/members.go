@@ -133,7 +133,7 @@ func (p *planner) refill(g *placed) []wire.NodeID {
 }
 
 // readers returns the learners that the data group g should have beside voters. Without a wish for a number, those that were placed by
-// hand stay. Before the upgrade gate none does, because the next leader of group 0 might be of a version that removes them.
+// hand stay. Below upgrade level 3 none does, because the next leader of group 0 might be of a version that removes them.
 func (p *planner) readers(g *placed, voters []wire.NodeID) []wire.NodeID {
 	want := int(g.Wishes.ReadReplicas)
 	learners := filter(g.learners, func(n wire.NodeID) bool {

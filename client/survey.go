@@ -31,11 +31,11 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 	return reports, nil
 }
 
-// surveyed asks the endpoint that gave the status own for a survey. If that fails, it returns own.
+// surveyed asks the node that gave the status own, which need not be an endpoint, for a survey. If that fails, it returns own.
 func (c *Client) surveyed(ctx context.Context, own *Status) Status {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	for _, addr := range c.endpoints {
+	for _, addr := range c.routes.Load().every {
 		p := c.peer(addr)
 		if cn := p.connected(); cn != nil && cn.node == own.Node && cn.version >= protocol.VersionSurvey {
 			if whole, err := c.statusAt(ctx, p, protocol.KindSurvey); err == nil {

@@ -277,8 +277,8 @@ func TestNoCallerGoesBeyondItsRights(t *testing.T) {
 		c.Trust("on", ca)
 		c.Trust("off", ca)
 		c.SetOpen("open", true)
-		enableAuth(t, owners["on"], "app", "victim")
-		enableAuth(t, owners["other"])
+		enableAuth(t, c, "on", "app", "victim")
+		enableAuth(t, c, "other")
 		for _, login := range []string{"root@on", "app@on", "root@other", "anybody@off"} {
 			user, keyspace, _ := strings.Cut(login, "@")
 			tokens[login] = sure(logIn(t.Context(), owners[keyspace], user, passwordOf(user)))

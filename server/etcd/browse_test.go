@@ -57,7 +57,7 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 		for _, keyspace := range []string{"default", "locked"} {
 			wantError(t, tryPut(t.Context(), c.Dial(1, keyspace), "ann/k", "secret"), nil)
 		}
-		enableAuth(t, c.Dial(1, "locked"), "ann")
+		enableAuth(t, c, "locked", "ann")
 		serve := func(cfg etcd.Config) *etcd.Server {
 			s := sure(etcd.Serve(c.Listen(), c.Node(1).Keyspaces, cfg))
 			t.Cleanup(func() { _ = s.Close(t.Context()) })

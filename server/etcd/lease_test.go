@@ -318,7 +318,7 @@ func TestRefusedExpiryIsTriedAgain(t *testing.T) {
 		alarm(pb.AlarmRequest_ACTIVATE)
 		before := applied()
 		c.expectUnhealthy("ALARM CORRUPT")
-		c.until("the refused expiry", func() (bool, error) { return applied() > before || leases() == 0, nil }) // a slow machine misses it
+		c.until("the refused expiry", func() (bool, error) { return applied() > before, nil })
 		alarm(pb.AlarmRequest_DEACTIVATE)
 		c.until("the lease to end", func() (bool, error) { return leases() == 0, nil })
 	})
@@ -353,7 +353,7 @@ func TestShortLeaseIsRenewedWithoutTheLog(t *testing.T) {
 		c.grant(1, 60)
 		c.grant(2, 61)
 		c.awaitTTL(1, 58)
-		// writes reports how many entries a keep-alive at a node adds. One that a starved machine has sent to the log is tried again.
+		// writes reports how many entries a keep-alive at a node adds. One that a change of leader has sent to the log is tried again.
 		writes := func(node flotilla.NodeID, lease, ttl int64, want flotilla.Index) {
 			t.Helper()
 			c.until(fmt.Sprintf("a keep-alive of lease %d at node %d with %d entries", lease, node, want), func() (bool, error) {

@@ -19,9 +19,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"flotilla"
 	"flotilla/internal/testenv"
+	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -34,15 +36,23 @@ func setHash(ctx context.Context, conn *grpc.ClientConn, user string, hash []byt
 	return errOf(pb.NewAuthClient(conn).UserChangePassword(ctx, r))
 }
 
+// addUser proposes a user whose password is cheap to check. The etcd port would hash it at bcrypt's default cost, which takes about a
+// second under the race detector.
+func addUser(t testing.TB, n *etcdtest.Node, keyspace flotilla.GroupID, user string) {
+	hash := sure(bcrypt.GenerateFromPassword([]byte(passwordOf(user)), bcrypt.MinCost))
+	request := sure(proto.Marshal(&pb.AuthUserAddRequest{Name: user, HashedPassword: base64.StdEncoding.EncodeToString(hash)}))
+	result := sure(n.Host.Group(keyspace).ProposeWait(t.Context(), mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(request))))
+	sure(mvccwire.ReadAnswer(result.Value))
+}
+
 // enableAuth adds root and the users, who may read and write below their names, and switches Auth on.
-func enableAuth(t testing.TB, owner *grpc.ClientConn, users ...string) {
+func enableAuth(t testing.TB, c *etcdtest.Cluster, keyspace string, users ...string) {
 	t.Helper()
-	ctx, auth := t.Context(), pb.NewAuthClient(owner)
+	ctx, auth := t.Context(), pb.NewAuthClient(c.Dial(1, keyspace))
 	comesTo(t, nil, func() error { return errOf(auth.UserList(ctx, &pb.AuthUserListRequest{})) })
 	for _, user := range append(users, "root") {
-		sure(auth.UserAdd(ctx, &pb.AuthUserAddRequest{Name: user, Password: passwordOf(user)}))
-		wantError(t, setHash(ctx, owner, user, sure(bcrypt.GenerateFromPassword([]byte(passwordOf(user)), bcrypt.MinCost))), nil) // for quick logins
 		sure(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: user}))
+		addUser(t, c.Node(1), c.Create(keyspace), user)
 		sure(auth.RoleGrantPermission(ctx, &pb.AuthRoleGrantPermissionRequest{
 			Name: user, Perm: &authpb.Permission{PermType: authpb.Permission_READWRITE, Key: []byte(user + "/"), RangeEnd: []byte(user + "0")},
 		}))
@@ -69,7 +79,7 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 		for _, name := range []string{"a", "default"} {
 			c.Create(name)
-			enableAuth(t, c.Dial(1, name))
+			enableAuth(t, c, name)
 		}
 		byAddress := func(node flotilla.NodeID) *grpc.ClientConn {
 			return anotherPort(t, c, c.Node(node), etcd.Config{UnsafePlain: true}).dial(t, "")
@@ -93,7 +103,7 @@ func TestATokenOpensOneKeyspaceAtEveryNode(t *testing.T) {
 		wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
 		sure(c.Node(1).Host.Admin().CreateKeyspace(ctx, "a"))
 		wantError(t, tryPut(as, c.Dial(1, "a"), "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-		enableAuth(t, c.Dial(1, "a")) // the same user, password and Auth revision as before
+		enableAuth(t, c, "a") // the same user, password and Auth revision as before
 		wantError(t, tryPut(as, first, "k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
 		comesTo(t, rpctypes.ErrGRPCInvalidAuthToken, func() error { return tryPut(as, second, "k", "v") })
 	})
@@ -106,14 +116,16 @@ func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 		auth := pb.NewAuthClient(owner)
 		early := withToken(ctx, sure(logIn(ctx, owner, "app", "anything")))
 		wantError(t, tryPut(early, owner, "k", "v"), nil)
-		enableAuth(t, owner, "app")
+		enableAuth(t, c, "default", "app")
 		wantError(t, tryPut(early, owner, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
 
 		old := withToken(ctx, sure(logIn(ctx, stranger, "app", passwordOf("app"))))
 		sure(auth.UserChangePassword(ctx, &pb.AuthUserChangePasswordRequest{Name: "app", Password: "new"}))
 		wantError(t, tryPut(old, stranger, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
 		wantError(t, errOf(logIn(ctx, stranger, "app", passwordOf("app"))), rpctypes.ErrGRPCAuthFailed)
-		app := withToken(ctx, sure(logIn(ctx, stranger, "app", "new")))
+		sure(logIn(ctx, stranger, "app", "new"))
+		wantError(t, setHash(ctx, owner, "app", sure(bcrypt.GenerateFromPassword([]byte("own"), bcrypt.MinCost))), nil)
+		app := withToken(ctx, sure(logIn(ctx, stranger, "app", "own")))
 		wantError(t, tryPut(app, stranger, "app/k", "v"), nil)
 		c.Node(1).Server.AgeTokens()
 		for token, want := range map[context.Context]bool{old: false, app: true} {
@@ -125,8 +137,8 @@ func TestATokenEndsWithItsPasswordAndWithAuth(t *testing.T) {
 
 		sure(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
 		wantError(t, tryPut(app, stranger, "app/k", "v"), rpctypes.ErrGRPCInvalidAuthToken)
-		wantError(t, errOf(logIn(ctx, stranger, "app", "new")), rpctypes.ErrGRPCAuthFailed)
-		wantError(t, errOf(logIn(ctx, owner, "app", "new")), rpctypes.ErrGRPCAuthNotEnabled)
+		wantError(t, errOf(logIn(ctx, stranger, "app", "own")), rpctypes.ErrGRPCAuthFailed)
+		wantError(t, errOf(logIn(ctx, owner, "app", "own")), rpctypes.ErrGRPCAuthNotEnabled)
 		wantError(t, tryPut(withToken(ctx, "a token of the old etcd"), owner, "k", "v"), nil)
 	})
 }
@@ -146,7 +158,7 @@ func TestAReplicaThatIsOlderThanAuthServesNoStranger(t *testing.T) {
 		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(3, "default"), "k", "v") })
 		comesTo(t, nil, func() error { return read(ctx, c.Dial(3, "default")) })
 		link.severed.Store(true)
-		enableAuth(t, owner, "app")
+		enableAuth(t, c, "default", "app")
 		app, cancel := context.WithTimeout(withToken(ctx, sure(logIn(ctx, owner, "app", passwordOf("app")))), 500*time.Millisecond)
 		defer cancel()
 		err := read(app, anotherPort(t, c, c.Node(3), etcd.Config{UnsafePlain: true}).dial(t, ""))
@@ -167,7 +179,7 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 		}
 		c.Trust("a", ca)
 		c.Trust("b", ca)
-		enableAuth(t, c.Dial(1, "a"), "u", "u@b")
+		enableAuth(t, c, "a", "u", "u@b")
 		sure(pb.NewAuthClient(c.Dial(1, "a")).UserAdd(ctx, &pb.AuthUserAddRequest{Name: "bare", Options: &authpb.UserAddOptions{NoPassword: true}}))
 		stranger, foreign, inC := door{c, addr, c.AnonymousTLS()}, door{c, addr, c.ForeignTLS(ca, "u")}, door{c, addr, c.ClientTLS(tenantOf("c"))}
 		const failed = "authentication failed, invalid user ID or password"
@@ -255,8 +267,8 @@ func TestAFloodOfWrongPasswordsDelaysNoOtherTenant(t *testing.T) {
 	t.Parallel()
 	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true})
 	c.Create("victim")
-	enableAuth(t, c.Dial(1, "victim"))
-	enableAuth(t, c.Dial(1, "default"))
+	enableAuth(t, c, "victim")
+	enableAuth(t, c, "default")
 	port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})
 	flood, stop := context.WithCancel(ctx)
 	var flooders sync.WaitGroup

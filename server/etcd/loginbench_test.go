@@ -17,7 +17,7 @@ func BenchmarkAuth(b *testing.B) {
 		ctx, leader, value := b.Context(), c.Leader(auth), strings.Repeat("v", 256)
 		conn := c.Dial(leader, auth)
 		if auth == "on" {
-			enableAuth(b, conn, "app")
+			enableAuth(b, c, auth, "app")
 			conn = c.Dial(leader, auth, etcdtest.WithTLS(c.AnonymousTLS()))
 			ctx = withToken(ctx, sure(logIn(ctx, conn, "app", passwordOf("app"))))
 		}

@@ -64,7 +64,7 @@ func TestAListWaitsForMemoryWhilePutsGoOn(t *testing.T) {
 		}
 		select {
 		case err := <-listed:
-			wantOverBudget(t, err) // only on a machine so slow that the list has given up
+			t.Fatalf("the list has not waited for memory: %v", err)
 		default:
 			others.Close()
 			wantError(t, <-listed, nil)

@@ -112,7 +112,7 @@ func TestAStrangerScrapesWithAPassword(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		c.Create("locked")
 		owner := c.Dial(1, "locked")
-		enableAuth(t, owner, "prometheus")
+		enableAuth(t, c, "locked", "prometheus")
 		comesToMetrics(t, c, 1, "locked", map[string]float64{"etcd_debugging_mvcc_keys_total": 0}) // no login on a plain loopback port
 
 		url := "http://" + anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true}).addr + "/metrics"

@@ -99,7 +99,7 @@ func TestPasswordsDoNotOpenAReplacedKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true, Server: func(c *etcd.Config) { c.Passwords = true }})
 		node, old, stranger := c.Node(1), c.Create("a"), c.Dial(1, "any", etcdtest.WithTLS(c.AnonymousTLS()))
-		enableAuth(t, c.Dial(1, "a"))
+		enableAuth(t, c, "a")
 		before := sure(logIn(ctx, stranger, "root@a", passwordOf("root")))
 		sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
 		kept := fmt.Sprint("a-replaced-", old)
@@ -118,7 +118,7 @@ func TestAConnectionFollowsAGroupToItsNewName(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{TLS: true})
 		node, old, conn := c.Node(1), c.Create("a"), c.Dial(1, "any")
-		enableAuth(t, c.Dial(1, "a"))
+		enableAuth(t, c, "a")
 		sure(logIn(ctx, conn, "root@a", passwordOf("root")))
 		sure(node.Host.Admin().RestoreKeyspace(ctx, "a", bytes.NewReader(savedState(t, node, old)), replacing))
 		kept := node.Host.View().NameOf(old)

@@ -87,12 +87,10 @@ func TestASuspendedKeyspaceServesNobodyAndKeepsItsLeases(t *testing.T) {
 		wantError(t, renews(spared), nil)
 
 		// A lease of another keyspace, which began later and is longer, tells when the short one would have expired.
-		leases := func() int64 { return node.Keyspaces.Store().Lookup(id).Summary().Leases }
-		before := leases() // on a starved machine, the short one may not have lived to see the suspension
 		clock := sure(pb.NewLeaseClient(other).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3}))
 		awaitExpiry(t, other, clock.ID)
-		if n := leases(); n != before {
-			t.Errorf("%d leases are left of %d", n, before)
+		if n := node.Keyspaces.Store().Lookup(id).Summary().Leases; n != 2 {
+			t.Errorf("%d leases are left of 2", n)
 		}
 		resumed := time.Now()
 		wantError(t, node.Host.Admin().SetKeyspaceSuspended(ctx, "a", false), nil)
@@ -110,7 +108,7 @@ func TestANodeThatIsCutOffStopsServing(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 2, Server: func(c *etcd.Config) { c.CutOffAfter = 4 * time.Second }})
 		conn := c.Dial(1, "default")
 		var stream pb.Lease_LeaseKeepAliveClient
-		comesTo(t, nil, func() (err error) { // on a starved machine, founding the cluster may have taken longer than the limit
+		comesTo(t, nil, func() (err error) { // with split votes, founding the cluster may have taken longer than the limit
 			stream, err = idleStream(ctx, conn)
 			return err
 		})

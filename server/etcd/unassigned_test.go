@@ -25,7 +25,7 @@ import (
 func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 	t.Parallel()
 	ctx, c := t.Context(), etcdtest.Start(t, etcdtest.Options{Complete: true, Memory: 128 << 20})
-	enableAuth(t, c.Dial(1, "default"))
+	enableAuth(t, c, "default")
 	port := anotherPort(t, c, c.Node(1), etcd.Config{UnsafePlain: true})
 	otherMachine := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.IPv4(127, 0, 0, 2)}}
 	conn := sure(grpc.NewClient("passthrough:///"+port.addr, grpc.WithTransportCredentials(insecure.NewCredentials()),

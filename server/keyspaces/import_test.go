@@ -7,35 +7,37 @@ import (
 
 	"flotilla"
 	"flotilla/internal/level"
+	"flotilla/internal/testenv"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/state"
 	"flotilla/server/etcd/etcdtest"
 )
 
 func TestAnImportWithUsersPassesTheUpgradeGateFirst(t *testing.T) {
-	t.Parallel()
-	var stream bytes.Buffer
-	w := state.NewWriter(&stream, state.Head{Revision: 1, Auth: state.Auth{Revision: 3, Enabled: true}})
-	if err := errors.Join(w.User(state.User{Name: state.Root, Roles: []string{state.Root}}), w.Close()); err != nil {
-		t.Fatal(err)
-	}
-	db, err := etcdfile.FromState(t.Context(), &stream, t.TempDir())
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer db.Close()
-	c := etcdtest.Start(asOlder{t, level.Keyspaces}, etcdtest.Options{Nodes: 1})
-	_, err = c.Node(1).Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)
-	if e, _ := errors.AsType[*flotilla.Error](err); e == nil || e.Code != flotilla.CodeConflict {
-		t.Fatalf("before the gate: %v", err)
-	}
-	_, _ = db.Seek(0, 0)
-	n := etcdtest.Start(asOlder{t, level.Tenants}, etcdtest.Options{Nodes: 1}).Node(1)
-	made, err := n.Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)
-	if err != nil || !n.Host.View().Upgraded {
-		t.Fatalf("the import: %v; the gate is passed: %t", err, n.Host.View().Upgraded)
-	}
-	if s := n.Keyspaces.Store().Lookup(made.Group).Summary(); !s.AuthEnabled || s.AuthRevision != 3 {
-		t.Errorf("%+v", s)
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		var stream bytes.Buffer
+		w := state.NewWriter(&stream, state.Head{Revision: 1, Auth: state.Auth{Revision: 3, Enabled: true}})
+		if err := errors.Join(w.User(state.User{Name: state.Root, Roles: []string{state.Root}}), w.Close()); err != nil {
+			t.Fatal(err)
+		}
+		db, err := etcdfile.FromState(t.Context(), &stream, t.TempDir())
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer db.Close()
+		c := etcdtest.Simulate(asOlder{t, level.Keyspaces}, etcdtest.Options{Nodes: 1})
+		_, err = c.Node(1).Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)
+		if e, _ := errors.AsType[*flotilla.Error](err); e == nil || e.Code != flotilla.CodeConflict {
+			t.Fatalf("before the gate: %v", err)
+		}
+		_, _ = db.Seek(0, 0)
+		n := etcdtest.Simulate(asOlder{t, level.Tenants}, etcdtest.Options{Nodes: 1}).Node(1)
+		made, err := n.Host.Admin().ImportKeyspace(t.Context(), "users", db, 0)
+		if err != nil || !n.Host.View().Upgraded {
+			t.Fatalf("the import: %v; the gate is passed: %t", err, n.Host.View().Upgraded)
+		}
+		if s := n.Keyspaces.Store().Lookup(made.Group).Summary(); !s.AuthEnabled || s.AuthRevision != 3 {
+			t.Errorf("%+v", s)
+		}
+	})
 }

@@ -8,6 +8,5 @@ import (
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()
-	testenv.Overlap(6)
 	m.Run()
 }

@@ -16,6 +16,7 @@ import (
 	"flotilla"
 	"flotilla/internal/level"
 	"flotilla/internal/probe"
+	"flotilla/internal/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -44,8 +45,7 @@ type nearlyFull struct {
 }
 
 func startNearlyFull(t *testing.T, top level.Level) nearlyFull {
-	t.Parallel()
-	c := etcdtest.Start(asOlder{t, top}, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
+	c := etcdtest.Simulate(asOlder{t, top}, etcdtest.Options{Nodes: 2, Host: func(c *flotilla.Config) { c.Replication = 1 }})
 	k := nearlyFull{c, c.Create("default"), c.Leader("default"), 3 - c.Leader("default")}
 	_, err := c.Node(k.replica).Host.Group(k.group).Propose(t.Context(), mvccwire.SetQuota(tightQuota))
 	if err == nil {
@@ -66,66 +66,74 @@ func (k nearlyFull) size() int64 {
 }
 
 func TestValuesThatAreStoredAgainStayWithinTheQuota(t *testing.T) {
-	k := startNearlyFull(t, level.Top)
-	nodes := []flotilla.NodeID{k.replica, k.noReplica}
-	var puts errgroup.Group
-	for _, node := range nodes {
-		client := k.client(node)
-		for range 8 {
-			puts.Go(func() error {
-				if _, err := client.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), IgnoreValue: true}); !errors.Is(err, rpctypes.ErrGRPCNoSpace) {
-					return err
-				}
-				return nil
-			})
+	testenv.Bubble(t, func(t *testing.T) {
+		k := startNearlyFull(t, level.Top)
+		nodes := []flotilla.NodeID{k.replica, k.noReplica}
+		var puts errgroup.Group
+		for _, node := range nodes {
+			client := k.client(node)
+			for range 8 {
+				puts.Go(func() error {
+					if _, err := client.Put(t.Context(), &pb.PutRequest{Key: []byte("k"), IgnoreValue: true}); !errors.Is(err, rpctypes.ErrGRPCNoSpace) {
+						return err
+					}
+					return nil
+				})
+			}
 		}
-	}
-	if err := puts.Wait(); err != nil || k.size() > tightQuota || k.size() < 2*keptValue {
-		t.Errorf("the keyspace has %d bytes of its %d, want two values: %v", k.size(), tightQuota, err)
-	}
+		if err := puts.Wait(); err != nil || k.size() > tightQuota || k.size() < 2*keptValue {
+			t.Errorf("the keyspace has %d bytes of its %d, want two values: %v", k.size(), tightQuota, err)
+		}
+	})
 }
 
 // A replica of version 0.2 would apply the put, so the others must too. Nor may a tenant's put end the way back to that version.
 func TestNoPutIsExactWhileANodeMayBeOld(t *testing.T) {
-	k := startNearlyFull(t, level.Tenants)
-	message, _ := proto.Marshal(&pb.PutRequest{Key: []byte("k"), IgnoreValue: true})
-	n := k.cluster.Node(k.noReplica)
-	for range 2 {
-		if _, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(mvccwire.OpPut, message)); err != nil {
-			t.Fatal(err)
+	testenv.Bubble(t, func(t *testing.T) {
+		k := startNearlyFull(t, level.Tenants)
+		message, _ := proto.Marshal(&pb.PutRequest{Key: []byte("k"), IgnoreValue: true})
+		n := k.cluster.Node(k.noReplica)
+		for range 2 {
+			if _, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(mvccwire.OpPut, message)); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	if k.size() < 3*keptValue {
-		t.Errorf("the keyspace has %d bytes, and a replica of version 0.2 has three values", k.size())
-	}
+		if k.size() < 3*keptValue {
+			t.Errorf("the keyspace has %d bytes, and a replica of version 0.2 has three values", k.size())
+		}
+	})
 }
 
 func TestOnlyAChangeOfUsersRaisesTheLevel(t *testing.T) {
-	k := startNearlyFull(t, level.Tenants)
-	ctx, host, auth := t.Context(), k.cluster.Node(k.noReplica).Host, pb.NewAuthClient(k.cluster.Dial(k.noReplica, "default"))
-	refused := func(want error) func(any, error) {
-		return func(_ any, err error) {
-			t.Helper()
-			if !errors.Is(err, want) || host.View().Level() != level.Keyspaces {
-				t.Fatalf("got %v at level %d, want %v at level 2", err, host.View().Level(), want)
+	testenv.Bubble(t, func(t *testing.T) {
+		k := startNearlyFull(t, level.Tenants)
+		ctx, host, auth := t.Context(), k.cluster.Node(k.noReplica).Host, pb.NewAuthClient(k.cluster.Dial(k.noReplica, "default"))
+		refused := func(want error) func(any, error) {
+			return func(_ any, err error) {
+				t.Helper()
+				if !errors.Is(err, want) || host.View().Level() != level.Keyspaces {
+					t.Fatalf("got %v at level %d, want %v at level 2", err, host.View().Level(), want)
+				}
 			}
 		}
-	}
-	refused(rpctypes.ErrGRPCRootUserNotExist)(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
-	refused(rpctypes.ErrGRPCUserNotFound)(auth.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: "nobody"}))
-	refused(rpctypes.ErrGRPCRoleEmpty)(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{}))
-	refused(nil)(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
-	if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"}); err != nil || host.View().Level() != level.Tenants {
-		t.Errorf("the first role: %v, at level %d", err, host.View().Level())
-	}
+		refused(rpctypes.ErrGRPCRootUserNotExist)(auth.AuthEnable(ctx, &pb.AuthEnableRequest{}))
+		refused(rpctypes.ErrGRPCUserNotFound)(auth.UserDelete(ctx, &pb.AuthUserDeleteRequest{Name: "nobody"}))
+		refused(rpctypes.ErrGRPCRoleEmpty)(auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{}))
+		refused(nil)(auth.AuthDisable(ctx, &pb.AuthDisableRequest{}))
+		if _, err := auth.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "r"}); err != nil || host.View().Level() != level.Tenants {
+			t.Errorf("the first role: %v, at level %d", err, host.View().Level())
+		}
+	})
 }
 
 func TestNewOperationWaitsForTheOperator(t *testing.T) {
-	k := startNearlyFull(t, level.Tenants)
-	const unlisted = 200 // so it counts as one of the top level
-	n := k.cluster.Node(k.noReplica)
-	_, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(unlisted, nil))
-	if flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
-		t.Errorf("got %v", err)
-	}
+	testenv.Bubble(t, func(t *testing.T) {
+		k := startNearlyFull(t, level.Tenants)
+		const unlisted = 200 // so it counts as one of the top level
+		n := k.cluster.Node(k.noReplica)
+		_, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(unlisted, nil))
+		if flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
+			t.Errorf("got %v", err)
+		}
+	})
 }

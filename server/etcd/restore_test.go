@@ -148,6 +148,7 @@ func TestAKeyspaceWithoutAMajorityIsExportedAndRestored(t *testing.T) {
 		var file bytes.Buffer
 		sure(admin.ExportRemains(ctx, "a", &file))
 		comesTo(t, nil, func() error { return errOf(admin.Keyspaces(ctx)) })
+		time.Sleep(100 * time.Millisecond) // a new leader of group 0 raises the epoch, and a node refuses administration until it has applied that
 		made := sure(admin.RestoreKeyspace(ctx, "a", &file, flotilla.RestoreOptions{Replace: true}))
 		if notes := strings.Join(made.Notes, "\n"); !strings.Contains(notes, "may acknowledge writes") {
 			t.Errorf("the notes: %s", notes)

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/voters"
 	"flotilla/raft/wire"
 )
 
@@ -53,20 +54,18 @@ func (c Conditions) Unmet(v *catalog.View) (u Unmet) {
 	return u
 }
 
-// fatalZones returns the zones that have at least half of the voters.
-func (p *planner) fatalZones(voters []wire.NodeID) (zones []string) {
-	seats := make([]*seat, 0, len(voters))
-	for _, n := range voters {
-		if s := p.roster.find(n); s != nil {
-			seats = append(seats, s)
+// fatalZones returns the zones without which the voters ids have no quorum.
+func (p *planner) fatalZones(ids []wire.NodeID) (zones []string) {
+	for _, id := range ids {
+		s := p.roster.find(id)
+		if s == nil || slices.Contains(zones, s.zone) {
+			continue
 		}
-	}
-	for _, s := range seats {
-		together := 0
-		for _, other := range seats {
-			together += one(s.sharesZone(other))
-		}
-		if 2*together >= len(voters) && !slices.Contains(zones, s.zone) {
+		without := voters.Count(ids, func(n wire.NodeID) voters.Facts {
+			other := p.roster.find(n)
+			return voters.Facts{Down: other != nil && s.sharesZone(other)}
+		})
+		if !without.HasQuorum() {
 			zones = append(zones, s.zone)
 		}
 	}

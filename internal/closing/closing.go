@@ -14,6 +14,7 @@ import (
 	"flotilla/internal/calls"
 	"flotilla/internal/highest"
 	"flotilla/internal/pause"
+	"flotilla/internal/voters"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -120,7 +121,7 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	defer cancel()
 	placed, _ := c.View().FindGroup(id)
 	members := slices.Compact(slices.Sorted(slices.Values(slices.Concat(placed.Members.Members(), placed.Voters))))
-	voters, out, stateless := placed.Members.Voters, 0, 0
+	voting, out, stateless := placed.Members.Voters, map[wire.NodeID]bool{}, 0
 	var probes sync.WaitGroup
 	var oldLeader atomic.Uint64
 	for a := range service.Each(ctx, c.Peers, members, id) {
@@ -128,8 +129,8 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 		case a.Err == nil:
 			round.closed = true
 			cancel()
-		case code == wire.CodeQuarantined && slices.Contains(voters, a.Node):
-			out++
+		case code == wire.CodeQuarantined && slices.Contains(voting, a.Node):
+			out[a.Node] = true
 		case code == wire.CodeConflict: // no proposal ends with that
 			stateless++
 		case code == wire.CodeUnknownOutcome:
@@ -147,9 +148,11 @@ func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRo
 	probes.Wait()
 	round.oldLeader, round.stateless = wire.NodeID(oldLeader.Load()), stateless > 0
 	// The catalog learns late of a change of the voters, so none may be under way.
-	settled := !placed.Members.Joint() && slices.Equal(slices.Sorted(slices.Values(voters)), slices.Sorted(slices.Values(placed.Voters)))
-	noneServes := len(members) > 0 && out+stateless == len(members)
-	noMajority := out > 0 && settled && 2*out >= len(voters)
+	settled := !placed.Members.Joint() && slices.Equal(slices.Sorted(slices.Values(voting)), slices.Sorted(slices.Values(placed.Voters)))
+	noneServes := len(members) > 0 && len(out)+stateless == len(members)
+	// A silent voter is not taken for down: it may be serving behind a partition.
+	tally := voters.Count(voting, func(n wire.NodeID) voters.Facts { return voters.Facts{OutOfService: out[n]} })
+	noMajority := len(out) > 0 && settled && !tally.HasQuorum()
 	round.dead = noneServes || noMajority
 	return round
 }

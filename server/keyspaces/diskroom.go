@@ -17,6 +17,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/calls"
 	"flotilla/internal/diskspace"
+	"flotilla/internal/voters"
 )
 
 const (
@@ -66,19 +67,18 @@ type room struct {
 	running chan struct{} // closed when the survey under way ends; nil without one
 }
 
-// enough reports whether keyspace g may grow on voters, where has says whether one voter's room suffices. That is so if a majority
+// enough reports whether keyspace g may grow on the voters ids, where has says whether one voter's room suffices. That is so if a majority
 // has room, or if no voter is known to lack it. A voter without an offer is down or of an earlier version. It holds nobody back,
 // but does not count towards the majority.
-func enough(offers map[flotilla.NodeID]offer, g flotilla.GroupID, voters []flotilla.NodeID, has func(room int64) bool) bool {
-	with, without := 0, 0
-	for _, id := range voters {
-		if o, known := offers[id]; known && has(o.roomFor(g)) {
-			with++
-		} else if known {
-			without++
-		}
-	}
-	return without == 0 || 2*with > len(voters)
+func enough(offers map[flotilla.NodeID]offer, g flotilla.GroupID, ids []flotilla.NodeID, has func(room int64) bool) bool {
+	anyFull := false
+	tally := voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
+		o, known := offers[id]
+		full := known && !has(o.roomFor(g))
+		anyFull = anyFull || full
+		return voters.Facts{Down: !known, InDoubt: full}
+	})
+	return !anyFull || tally.SureOfQuorum()
 }
 
 // admit reports whether size more bytes of keyspace g fit on enough of nodes. It waits for a survey only if the last one does not

@@ -7,6 +7,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/voters"
 	"flotilla/server/survey"
 )
 
@@ -75,14 +76,11 @@ func (n *Node) Findings() []protocol.Finding {
 	return []protocol.Finding{{Level: protocol.LevelFault, Code: "growth_refused", Text: text, Next: makeRoom}}
 }
 
-func mostAnswered(offers map[flotilla.NodeID]offer, voters []flotilla.NodeID) bool {
-	answered := 0
-	for _, id := range voters {
-		if _, known := offers[id]; known {
-			answered++
-		}
-	}
-	return 2*answered > len(voters)
+func mostAnswered(offers map[flotilla.NodeID]offer, ids []flotilla.NodeID) bool {
+	return voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
+		_, answered := offers[id]
+		return voters.Facts{Down: !answered}
+	}).HasQuorum()
 }
 
 // watchShortage returns the work that is due every shortageEvery. It keeps the survey fresh for Findings when no write asks for

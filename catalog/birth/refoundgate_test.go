@@ -7,11 +7,11 @@ import (
 	"flotilla/catalog"
 )
 
-func TestRestoredClusterKeepsTheUpgradeGate(t *testing.T) {
-	for _, passed := range []bool{false, true} {
-		r := Refounding{Plan: Plan{Authority: &x509.Certificate{}}, Old: &catalog.View{Upgraded: passed}}
-		if _, v := r.Of(1); v.Upgraded != passed {
-			t.Errorf("the saved cluster has passed the gate: %v, the restored one: %v", passed, v.Upgraded)
+func TestRestoredClusterKeepsItsUpgradeLevel(t *testing.T) {
+	for _, old := range []*catalog.View{{}, {Upgraded: true}, {Upgraded: true, Finalized: 4}} {
+		r := Refounding{Plan: Plan{Authority: &x509.Certificate{}}, Old: old}
+		if _, v := r.Of(1); v.Level() != old.Level() || IsNew(&v) {
+			t.Errorf("saved at level %d, restored at %d; taken for a new cluster: %v", old.Level(), v.Level(), IsNew(&v))
 		}
 	}
 }

@@ -38,9 +38,9 @@ func (s *Steward) Vet(command []byte) error {
 	case catalog.BeginImport:
 		return s.vetName(c.Name)
 	case catalog.Upgrade:
-		return s.vetRaise(level.Tenants)
+		return s.vetRaise(c, level.Tenants)
 	case catalog.RaiseLevel:
-		return s.vetRaise(c.To)
+		return s.vetRaise(c, c.To)
 	case catalog.PlaceGroup:
 		if c.IfVersion != 0 { // a bulk placement has none, and comes here with p.mu held
 			p.mu.Lock()

@@ -3,7 +3,6 @@ package steward
 import (
 	"context"
 	"fmt"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
@@ -16,11 +15,12 @@ import (
 // agree on the top level, or a feature of level 3 is used for the first time. levelcheck.go holds back what needs a higher level.
 
 // founderSilences is for how many times Config.Silence a founder that has restarted waits to meet the others again.
+// One attempt to raise the level may take as long.
 const founderSilences = 3
 
 // UpgradeStatus says how far an upgrade of the cluster has got.
 type UpgradeStatus struct {
-	// Level is the cluster's upgrade level, and Top the highest one that the answering node knows.
+	// Level is the cluster's upgrade level, and Top the highest one that any of its nodes knows.
 	Level, Top catalog.Level
 	// Nodes are those that must know a level before the cluster can reach it, by id.
 	Nodes []NodeVersion
@@ -30,7 +30,7 @@ type UpgradeStatus struct {
 type NodeVersion struct {
 	ID      wire.NodeID
 	Version string
-	// Level is the highest upgrade level that the program knows.
+	// Level is the highest upgrade level that the program knows, or 0 if the node has never told.
 	Level catalog.Level
 	// Up says that the answering node is connected to it.
 	Up bool
@@ -42,16 +42,16 @@ type NodeVersion struct {
 func (u UpgradeStatus) Obstacle() string {
 	var old, down []wire.NodeID
 	for _, n := range u.Nodes {
-		if n.Level < u.Top {
+		if n.Level != 0 && n.Level < u.Top {
 			old = append(old, n.ID)
-		} else if !n.Up {
+		} else if !n.Up || n.Level == 0 {
 			down = append(down, n.ID)
 		}
 	}
 	switch {
 	case u.Level >= u.Top:
 	case len(old) > 0:
-		return fmt.Sprintf("level %d needs flotilla %s or later on every node: upgrade or remove nodes %v", u.Top, u.Top.Release(), old)
+		return fmt.Sprintf("level %d needs the new version on every node: upgrade or remove nodes %v", u.Top, old)
 	case len(down) > 0:
 		return fmt.Sprintf("level %d needs every node to be running: start or remove nodes %v", u.Top, down)
 	}
@@ -63,26 +63,28 @@ func (a *Admin) UpgradeStatus() UpgradeStatus { return a.s.upgradeStatus(a.s.cfg
 
 func (s *Steward) upgradeStatus(v *catalog.View) UpgradeStatus {
 	u, alive := UpgradeStatus{Level: v.Level(), Top: level.Top}, s.alive()
-	for _, id := range v.Doubtful(func(catalog.Node) bool { return false }) {
+	for _, id := range logAppliers(v) {
 		n, _ := v.Topology.Find(id)
 		row := NodeVersion{ID: id, Version: n.Version, Level: n.Level(), Up: alive(id)}
-		if says := s.saysLevel(n); row.Up && says < row.Level { // it has gone back, and has yet to register that
+		if n.Generation == 0 {
+			row.Level = 0
+		} else if says := s.saysLevel(n); row.Up && says < row.Level { // it has gone back, and has yet to register that
 			row.Version, row.Level = "", says
 		}
-		u.Nodes = append(u.Nodes, row)
+		u.Nodes, u.Top = append(u.Nodes, row), max(u.Top, row.Level)
 	}
 	return u
 }
 
-// FinalizeUpgrade raises the cluster to the highest upgrade level that this version knows, which turns its new features on. That
+// FinalizeUpgrade raises the cluster to the highest upgrade level that its nodes know, which turns the new features on. That
 // cannot be undone: older versions can neither take part nor open the data afterwards. It is safe to repeat. Unless every node is
 // running and knows that level, the error names the others and has CodeConflict.
 func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
-	return a.s.raise(ctx, level.Top, "the operator has finalized the upgrade", func(v *catalog.View) (catalog.Change, error) {
+	return a.s.raise(ctx, a.UpgradeStatus().Top, "the operator has finalized the upgrade", func(v *catalog.View) (catalog.Change, error) {
 		if why := a.s.upgradeStatus(v).Obstacle(); why != "" {
 			return nil, cannotBeMet("%s", why)
 		}
-		return catalog.RaiseLevel{To: level.Top}, nil
+		return catalog.RaiseLevel{To: level.Top}, nil // this node is no obstacle, so no other knows a higher level
 	})
 }
 
@@ -91,23 +93,44 @@ func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 //
 // The level cannot be part of the catalog that founders are born with, because they may run different versions.
 func (s *Steward) BeginAtTop(ctx context.Context) error {
-	began := time.Now()
-	for v := s.cfg.Meta.View(); birth.IsNew(v) && v.Level() < level.Top; v = s.cfg.Meta.View() {
-		attempt, cancel := context.WithTimeout(ctx, s.cfg.Silence)
-		err := s.cfg.Meta.CatchUp(attempt) // a newborn node hears from a leader only after it has met all founders
-		unfit := v.Doubtful(func(n catalog.Node) bool { return s.saysLevel(n) >= level.Top })
-		if err == nil && len(unfit) == 0 && s.cfg.Meta.View().Level() < level.Top {
-			_, err = s.propose(attempt, catalog.RaiseLevel{To: level.Top, Founders: v.Doubtful(func(catalog.Node) bool { return false })})
-		}
-		cancel()
-		if err == nil && (len(unfit) == 0 || s.vetRaise(level.Top) != nil || time.Since(began) > founderSilences*s.cfg.Silence) {
-			break
+	patience := founderSilences * s.cfg.Silence
+	for s.isFounding() {
+		unfit, err := s.proposeTop(ctx)
+		if err == nil {
+			if patience -= joinPoll; len(unfit) == 0 || len(s.runningBelow(level.Top)) > 0 || patience <= 0 {
+				break
+			}
 		}
 		if err := pause.For(ctx, joinPoll); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (s *Steward) isFounding() bool {
+	v := s.cfg.Meta.View()
+	return birth.IsNew(v) && v.Level() < level.Top
+}
+
+// proposeTop is one attempt of BeginAtTop. It returns the founders that have not said that they know the top level.
+func (s *Steward) proposeTop(ctx context.Context) (unfit []wire.NodeID, err error) {
+	ctx, cancel := context.WithTimeout(ctx, founderSilences*s.cfg.Silence)
+	defer cancel()
+	// A newborn node hears from a leader only after it has met all founders. If it is late, the others may be serving by then.
+	if err := s.cfg.Meta.CatchUp(ctx); err != nil || !s.isFounding() {
+		return nil, err
+	}
+	v := s.cfg.Meta.View()
+	if unfit = v.Doubtful(func(n catalog.Node) bool { return s.saysLevel(n) >= level.Top }); len(unfit) == 0 {
+		_, err = s.propose(ctx, catalog.RaiseLevel{To: level.Top, Founders: logAppliers(v)})
+	}
+	return unfit, err
+}
+
+// logAppliers returns the nodes that must know a level before the cluster can reach it.
+func logAppliers(v *catalog.View) []wire.NodeID {
+	return v.Doubtful(func(catalog.Node) bool { return false })
 }
 
 // RequireUpgraded is Admin.RequireLevel for level 3, at which catalog.View.Upgraded is set.
@@ -143,7 +166,10 @@ func (s *Steward) decideLevel3(v *catalog.View) (catalog.Change, error) {
 		c.Seen = append(c.Seen, n.ID)
 		return true
 	})
-	return c, heldBackBy(level.Tenants, old)
+	if len(old) > 0 {
+		return nil, cannotBeMet("this needs every node to run a version after 0.2: upgrade, start or remove nodes %v", old)
+	}
+	return c, nil
 }
 
 // raise proposes what decide returns, unless the cluster is at level to already.
@@ -163,11 +189,26 @@ func (s *Steward) raise(ctx context.Context, to catalog.Level, cause string, dec
 	})
 }
 
-// vetRaise checks that no connected node is too old for level to. The leader of group 0 does that, because the proposer may be cut
-// off from such a node.
-func (s *Steward) vetRaise(to catalog.Level) error {
+// vetRaise lets a rise to level to into group 0's log only if it will take effect, because an older node cannot even read one that
+// is refused. The leader asks, since the proposer may be cut off from such a node. Like that of vetLevel, the refusal may pass.
+func (s *Steward) vetRaise(c catalog.Change, to catalog.Level) error {
+	v := s.cfg.Meta.View()
+	if v.Level() >= to {
+		return nil
+	}
+	if old := s.runningBelow(to); len(old) > 0 {
+		return &wire.Error{Code: wire.CodeNotApplied, Detail: fmt.Sprintf("nodes %v run a version that does not know upgrade level %d", old, to)}
+	}
+	if r, _ := tryOn(v, c); r.Outcome != catalog.Done {
+		return &wire.Error{Code: wire.CodeNotApplied, Detail: "the nodes have changed since the rise of the upgrade level was decided"}
+	}
+	return nil
+}
+
+// runningBelow returns the connected nodes that do not know a level.
+func (s *Steward) runningBelow(l catalog.Level) []wire.NodeID {
 	alive := s.alive()
-	return heldBackBy(to, s.cfg.Meta.View().Doubtful(func(n catalog.Node) bool { return !alive(n.ID) || s.saysLevel(n) >= to }))
+	return s.cfg.Meta.View().Doubtful(func(n catalog.Node) bool { return !alive(n.ID) || s.saysLevel(n) >= l })
 }
 
 // saysLevel returns the highest level that n knew when it last connected. One that has not connected counts as the oldest.
@@ -177,11 +218,4 @@ func (s *Steward) saysLevel(n catalog.Node) catalog.Level {
 		said.TopLevel = s.cfg.TopLevel(n)
 	}
 	return said.Level()
-}
-
-func heldBackBy(to catalog.Level, old []wire.NodeID) error {
-	if len(old) == 0 {
-		return nil
-	}
-	return cannotBeMet("this needs every node to run a version after %s: upgrade, start or remove nodes %v", (to - 1).Release(), old)
 }

@@ -89,3 +89,25 @@ func TestEverySettingNamesItsLevel(t *testing.T) {
 		}
 	}
 }
+
+// An older node cannot read a rise, so one that group 0 would refuse or ignore harms it too, even if it is down meanwhile.
+func TestRiseThatWouldNotTakeEffectStaysOutOfTheLog(t *testing.T) {
+	s, m := atLevel2(t)
+	m.view.Topology.Nodes = append(m.view.Topology.Nodes, catalog.Node{ID: 2, Addr: "a:2", Generation: 5, State: catalog.NodeActive})
+	lateFounder := catalog.RaiseLevel{To: level.Top, Founders: []wire.NodeID{1}}
+	for _, c := range []catalog.Change{lateFounder, catalog.RaiseLevel{To: level.Top}, catalog.Upgrade{}} {
+		if err := s.Vet(c.Append(nil)); wire.CodeOf(err) != wire.CodeNotApplied {
+			t.Errorf("%#v: %v", c, err)
+		}
+	}
+}
+
+func TestOlderNodeDoesNotCallALaterUpgradeFinalized(t *testing.T) {
+	s, m := atLevel2(t)
+	m.view.Upgraded, m.view.Finalized = true, level.Top
+	later := catalog.Node{ID: 2, Addr: "a:2", Generation: 5, State: catalog.NodeActive, Upgraded: true, TopLevel: level.Top + 1}
+	m.view.Topology.Nodes = append(m.view.Topology.Nodes, later)
+	if err := s.Admin().FinalizeUpgrade(t.Context()); !strings.Contains(fmt.Sprint(err), "upgrade or remove nodes [1]") {
+		t.Errorf("got %v", err)
+	}
+}

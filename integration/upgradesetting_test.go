@@ -11,7 +11,7 @@ import (
 )
 
 // buildWithNovelSetting builds the program with a further setting, as a developer would who copies audit-writes and forgets the
-// table of levels.
+// table of levels. Two operations of keyspaces are taken out of that table, so that they count as new too.
 func buildWithNovelSetting(t *testing.T) string {
 	t.Helper()
 	must := func(err error) {
@@ -22,6 +22,7 @@ func buildWithNovelSetting(t *testing.T) string {
 	}
 	dir, replaced := t.TempDir(), map[string]string{}
 	for file, edits := range map[string]*strings.Replacer{
+		"../internal/level/table.go": strings.NewReplacer(`3: "DeleteRange",`, "", `15: "SetQuota",`, ""),
 		"../catalog/wishes.go": strings.NewReplacer(
 			"AuditWrites bool", "AuditWrites, Novel bool", "w.AuditWrites == o.AuditWrites", "w.AuditWrites == o.AuditWrites && w.Novel == o.Novel"),
 		"../catalog/steward/settings.go": strings.NewReplacer(
@@ -57,6 +58,10 @@ func TestNewSettingIsRefusedBesideOlderNodes(t *testing.T) {
 	c.changeProgram(t, 1, novel)
 	c.lead(t, 0, 1)
 	atNode1("flotilla cluster upgrade --finalize", set...)
+	c.lead(t, k.group, 2) // so the proposer has to refuse
+	if _, err := callEtcd(t.Context(), c.nodes[0].etcd, k.name, "", "kv/deleterange", fields{"key": []byte("k")}); !strings.Contains(fmt.Sprint(err), "--finalize") {
+		t.Fatalf("a new operation at the etcd port: %v", err)
+	}
 	atNode1("nodes [2 3]", finalize...)
 	atNode1("<nil>", "keyspace", "set", k.name, "audit-writes", "on")
 	for id := 2; id <= 3; id++ {
@@ -65,6 +70,8 @@ func TestNewSettingIsRefusedBesideOlderNodes(t *testing.T) {
 		c.changeProgram(t, id, novel)
 	}
 	atNode1("flotilla cluster upgrade --finalize", set...)
+	atNode1("--finalize", "keyspace", "quota", k.name, "1GiB", "--timeout", "8s") // only the leader checks this one
 	atNode1("<nil>", finalize...)
+	atNode1("<nil>", "keyspace", "quota", k.name, "1GiB")
 	atNode1("<nil>", set...)
 }

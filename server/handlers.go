@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"flotilla"
+	"flotilla/internal/level"
 	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
@@ -64,13 +65,16 @@ var handlers = byRow(
 func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) {
 	ctx, cancel := context.WithTimeout(ctx, reportPatience/2)
 	defer cancel()
-	_, _ = t.host().Group(wire.MetadataGroup).Query(ctx, nil)
+	_, behind := t.host().Group(wire.MetadataGroup).Query(ctx, nil)
 	u := t.host().Admin().UpgradeStatus()
 	reply := ops.Upgrade{Level: u.Level, Top: u.Top, OldestVersion: u.Level.Release(), Obstacle: u.Obstacle()}
+	if behind != nil {
+		reply.Obstacle = "group 0 does not answer, so this may be out of date: start the nodes that are down"
+	}
 	for _, n := range u.Nodes {
 		reply.Nodes = append(reply.Nodes, ops.UpgradeNode(n))
 	}
-	for l := u.Level + 1; l <= u.Top; l++ {
+	for l := u.Level + 1; l <= level.Top; l++ {
 		reply.Waiting = append(reply.Waiting, fmt.Sprintf("level %d (flotilla %s): %s", l, l.Release(), l.Summary()))
 	}
 	return reply, nil

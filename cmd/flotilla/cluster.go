@@ -134,7 +134,7 @@ func upgradeDetails(u ops.Upgrade) string {
 	for _, n := range u.Nodes {
 		t.row(n.ID, map[bool]string{true: "up", false: "down"}[n.Up], cmp.Or(n.Version, "-"), n.Level)
 	}
-	if u.Level >= u.Top {
+	if u.Level >= u.Top && u.Obstacle == "" {
 		return t.String()
 	}
 	lines := []string{t.String(), ""}

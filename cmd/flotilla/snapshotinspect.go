@@ -35,6 +35,7 @@ func printSummary(sh *shell, mode, path string, sum archive.Summary) error {
 	head := fmt.Sprintf("%s: cluster %s (%s), epoch %d, saved %s by version %s\n", path, m.Cluster, m.ClusterID, m.Epoch, m.Saved.Format(time.RFC3339), orDash(m.Program))
 	head += fmt.Sprintf("%s, checksum %x\n", progress.Size(int64(sum.Bytes)), sum.Sum)
 	head += fmt.Sprintf("%d groups, %d nodes, replication %d", len(sum.Groups), present(c), c.Replication())
+	head += fmt.Sprintf("\nupgrade level %d: flotilla %s or later restores it", c.Level(), c.Level().Release())
 	groups := newTable(columns(c.UsesKeyspaces, []string{"group", "kind", "index", "term", "epoch", "bytes", "shards"}, "keyspace")...)
 	for _, h := range sum.Groups {
 		g, _ := c.FindGroup(h.Group)
@@ -79,21 +80,22 @@ func summaryJSON(path string, sum *archive.Summary) any {
 	}
 	m, c := sum.Manifest, sum.Catalog
 	out := struct {
-		File        string     `json:"file"`
-		Bytes       uint64     `json:"bytes"`
-		Checksum    string     `json:"checksum"`
-		Cluster     string     `json:"cluster"`
-		ClusterID   string     `json:"cluster_id"`
-		Epoch       uint64     `json:"epoch"`
-		Saved       string     `json:"saved"`
-		Program     string     `json:"program"`
-		Replication uint64     `json:"replication"`
-		Nodes       []nodeJSON `json:"nodes"`
-		Groups      []group    `json:"groups"`
+		File        string        `json:"file"`
+		Bytes       uint64        `json:"bytes"`
+		Checksum    string        `json:"checksum"`
+		Cluster     string        `json:"cluster"`
+		ClusterID   string        `json:"cluster_id"`
+		Epoch       uint64        `json:"epoch"`
+		Saved       string        `json:"saved"`
+		Program     string        `json:"program"`
+		Replication uint64        `json:"replication"`
+		Nodes       []nodeJSON    `json:"nodes"`
+		Groups      []group       `json:"groups"`
+		Level       catalog.Level `json:"upgrade_level"`
 	}{
 		File: path, Bytes: sum.Bytes, Checksum: hex.EncodeToString(sum.Sum[:]), Cluster: m.Cluster, ClusterID: m.ClusterID.String(),
 		Epoch: uint64(m.Epoch), Saved: m.Saved.Format(time.RFC3339), Program: m.Program, Replication: c.Replication(),
-		Nodes: []nodeJSON{}, Groups: []group{},
+		Nodes: []nodeJSON{}, Groups: []group{}, Level: c.Level(),
 	}
 	for _, n := range c.Topology.Nodes {
 		out.Nodes = append(out.Nodes, nodeJSON{n.ID, n.Addr, n.HTTP, n.State.String()})

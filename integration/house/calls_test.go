@@ -11,8 +11,8 @@ import (
 var (
 	// mayCallRaw matches the files that implement calls, and those that use flotilla as other programs do.
 	mayCallRaw = regexp.MustCompile(`^(call\.go$|internal/calls/|examples/|integration/)`)
-	// notAHost matches the receivers whose Handle or Call is another method: of a calls.Service, of net/http or of log/slog.
-	notAHost = regexp.MustCompile(`[sS]ervice$|^mux$|^http$|\.Handler$`)
+	// notAHost matches the receivers whose Handle or Call is another method: of a calls.Service, an ops.Command, net/http or log/slog.
+	notAHost = regexp.MustCompile(`[sS]ervice$|^op$|^ops\.|^mux$|^http$|\.Handler$`)
 )
 
 // A raw Host.Handle, Host.Call or Group.Call encodes by hand, so nothing makes its two ends agree. The test goes by names, because

@@ -104,3 +104,20 @@ func TestEveryKeyspaceOperationNamesItsLevel(t *testing.T) {
 		t.Errorf("the table has more than the %d ops that were found", ops)
 	}
 }
+
+// A level goes by a command's operation alone. An older replica would skip a new field of a known operation, and so diverge.
+func TestReleasedKeyspaceOperationsDoNotGrow(t *testing.T) {
+	const known = 30
+	found := 0
+	for _, f := range sources(t) {
+		for _, c := range constants(f) {
+			kind, _ := c.Type.(*ast.Ident)
+			if f.pkg() == "internal/ownfield" || f.pkg() == "mvcc/mvccwire" && (kind.String() == "AuthCall" || strings.HasSuffix(c.Names[0].Name, "Field")) {
+				found++
+			}
+		}
+	}
+	if found != known {
+		t.Errorf("operations have %d fields and Auth calls of flotilla's own, not %d: raise the number only for those of a new operation", found, known)
+	}
+}

@@ -5,6 +5,7 @@
 //  1. Every command of group 0, optional field of its records, setting, operation of a keyspace and stored format has a level in
 //     table.go. What is missing there counts as Top, and fails a test.
 //  2. Nothing above the cluster's level is proposed or written. So a node can go back to any program that knows that level.
+//     Only a few small files of level 3, which older programs ignore, are written at any level.
 //  3. The level never falls. It rises only when every node knows the new one, and from then on older programs are refused.
 //  4. Above LastAutomatic, only the operator raises the level of a cluster that has served. A new cluster begins at Top.
 //

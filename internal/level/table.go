@@ -40,7 +40,7 @@ var table = [Top + 1]additions{
 		formats: map[string]uint64{"catalog": 4, "log": 2, "starts": 1, "keyspace state": 1, "keyspace file": 1, "etcd-peers": 1, "split": 1, "addresses": 1},
 	},
 	Tenants: {
-		release: "0.3", summary: "users and roles, trusted CAs, revocations, zones, settings, continuous backup, restoring in place",
+		release: "0.3", summary: "users, trusted CAs, revocations, zones, settings, continuous backup; their first use raises the level by itself",
 		commands: []string{
 			"Upgrade", "Trust", "Distrust", "SetOpen", "SetWishes", "SetZone", "Revoke", "Unrevoke", "SetSuspended",
 			"PrepareSwap", "Swap", "SetBackup", "Discard",
@@ -58,7 +58,7 @@ var table = [Top + 1]additions{
 		},
 	},
 	Numbered: {
-		release: "0.4", summary: "catalog format 6",
+		release: "0.4", summary: "no feature needs it yet; it keeps older versions out",
 		commands: []string{"RaiseLevel"},
 		formats:  map[string]uint64{"catalog": 6},
 	},

@@ -68,6 +68,8 @@ func statusOfHost(e *flotilla.Error) error {
 		return rpctypes.ErrGRPCUnhealthy
 	case flotilla.CodeBadRequest:
 		code = codes.InvalidArgument
+	case flotilla.CodeConflict: // such as an operation above the cluster's upgrade level
+		code = codes.FailedPrecondition
 	}
 	return status.Error(code, "flotilla: "+e.Error())
 }

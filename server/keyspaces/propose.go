@@ -65,7 +65,7 @@ func (n *Node) requireLevel(command []byte) error {
 	}
 	needed, _ := level.OfKeyspaceOp(command[0])
 	switch {
-	case needed <= level.LastAutomatic:
+	case needed <= level.LastAutomatic, mvcc.Vet(command) != nil: // what is no command at all gets the leader's refusal
 		return nil
 	case !n.hosted.Load(): // a forwarded command can come between flotilla.Open and Start
 		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: "the node is starting"}

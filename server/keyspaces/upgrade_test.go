@@ -126,13 +126,13 @@ func TestOnlyAChangeOfUsersRaisesTheLevel(t *testing.T) {
 	})
 }
 
-func TestNewOperationWaitsForTheOperator(t *testing.T) {
+func TestMalformedCommandIsNoReasonToFinalize(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		k := startNearlyFull(t, level.Tenants)
 		const unlisted = 200 // so it counts as one of the top level
 		n := k.cluster.Node(k.noReplica)
 		_, err := n.Keyspaces.Propose(t.Context(), n.Host.Group(k.group), mvccwire.Request(unlisted, nil))
-		if flotilla.CodeOf(err) != flotilla.CodeConflict || !strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
+		if flotilla.CodeOf(err) != flotilla.CodeBadRequest || strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -1,14 +1,13 @@
 #!/usr/bin/env bash
-# Runs every fuzz target of the module for FUZZTIME each (default 10s), one after another.
-#   FUZZTIME=1m scripts/fuzz.sh [package pattern]
-# A target fails with all that go said. One thing is no finding: at the end of the time go may take its own deadline for a
-# failure, "context deadline exceeded", without an input that fails (golang.org/issue/75804, mended in Go 1.27). Such a
-# target runs again, three times at most: a busy machine can meet it twice in a row. A finding is never forgiven.
+# Runs every fuzz target of the module, one after another. FUZZTIME is the number of new inputs for each (default 10000x), or a duration.
+#   FUZZTIME=100000x scripts/fuzz.sh [package pattern]
+# A number does the same work on a busy machine. At the end of a duration, go may report its own deadline as a failure,
+# "context deadline exceeded", without an input that fails (golang.org/issue/75804, fixed in Go 1.27).
 set -euo pipefail
 cd "$(dirname "$0")/.."
-fuzztime=${FUZZTIME:-10s}
+fuzztime=${FUZZTIME:-10000x}
 pattern=${1:-.}
-usage() { sed -n '2,6p' scripts/fuzz.sh | sed 's/^# \{0,1\}//'; }
+usage() { sed -n '2,5p' scripts/fuzz.sh | sed 's/^# \{0,1\}//'; }
 case "$pattern" in --help | -h) usage; exit ;; -*) usage >&2; exit 2 ;; esac
 work=$(mktemp -d)
 said=$work/said
@@ -21,24 +20,23 @@ mapfile -t targets < <(grep -rHoE '^func Fuzz\w+' --include='*_test.go' "./${pat
 # Each package is linked once. Only this module is instrumented: with -fuzz, go would compile every dependency again.
 go test -c -o "$work/" -gcflags='flotilla/...=-d=libfuzzer' -ldflags=-s "${targets[@]% *}"
 
-fuzz() { # fuzz NAME PACKAGE
-	(cd "$2" && "$work/$(basename "flotilla${2#.}").test" -test.paniconexit0 -test.run='^$' -test.fuzz="^$1\$" -test.fuzztime="$fuzztime" \
-		-test.fuzzminimizetime=2s -test.fuzzcachedir="${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/flotilla-fuzz/$2") >"$said" 2>&1
-}
+# The corpus of earlier runs counts towards a number of inputs and would soon use it up, so only a run by duration keeps one.
+corpus=${XDG_CACHE_HOME:-${HOME:-/tmp}/.cache}/flotilla-fuzz
+[[ $fuzztime != *x ]] || corpus=$work/corpus
 
-ran_out() { # the end of the time was all there was to tell
-	grep -q '^ *context deadline exceeded$' "$said" && ! grep -qE 'Failing input written|panic|fatal error|DATA RACE|_test\.go:' "$said"
+fuzz() { # fuzz NAME PACKAGE TIME
+	(cd "$2" && "$work/$(basename "flotilla${2#.}").test" -test.paniconexit0 -test.run='^$' -test.fuzz="^$1\$" -test.fuzztime="$3" \
+		-test.fuzzminimizetime=20x -test.fuzzcachedir="$corpus/$2") >"$said" 2>&1 || { cat "$said"; exit 1; }
 }
 
 for target in "${targets[@]}"; do
-	pkg=${target% *} name=${target#* }
-	printf '%-40s %s\n' "$name" "$pkg"
-	again=3
-	until fuzz "$name" "$pkg"; do
-		cat "$said"
-		ran_out && [ "$again" -gt 0 ] || exit 1
-		again=$((again - 1))
-		echo "no finding, only the end of the time: again"
-	done
+	pkg=${target% *} name=${target#* } limit=$fuzztime
+	if [[ $fuzztime == *x ]]; then # the seeds count too, and some targets have hundreds
+		fuzz "$name" "$pkg" 1x
+		seeds=$(sed -n 's|.*baseline coverage: 0/\([0-9]*\) .*|\1|p' "$said" | sed -n 1p)
+		limit=$((${fuzztime%x} + ${seeds:-0}))x
+	fi
+	TIMEFORMAT=$(printf '%-32s %-36s %%1R s wall, %%1U s user' "$name" "$pkg")
+	time fuzz "$name" "$pkg" "$limit"
 done
 echo "${#targets[@]} fuzz targets, $fuzztime each: no failure"

@@ -8,56 +8,51 @@ import (
 	"testing"
 )
 
-// TestFuzzScript: scripts/fuzz.sh fails with everything that go said when a target fails, and runs a target again, three
-// times at most, when all go said is that its time was over.
+// TestFuzzScript: scripts/fuzz.sh fails with everything that go said when a target fails, and never tries it again. A number of
+// inputs comes on top of the seeds.
 func TestFuzzScript(t *testing.T) {
 	const (
 		over    = "--- FAIL: FuzzX (2.05s)\n    context deadline exceeded\nFAIL\nexit status 1"
 		finding = "--- FAIL: FuzzX (0.05s)\n    --- FAIL: FuzzX (0.00s)\n        x_test.go:9: context deadline exceeded\n    Failing input written to testdata/fuzz/FuzzX/771e"
 		broken  = "x_test.go:1:1: expected 'package'"
-		slow    = "--- FAIL: FuzzX (2.05s)\n    x_test.go:9:\n    context deadline exceeded"
 	)
 	for name, c := range map[string]struct {
-		runs []string // what go says, run by run; "" for ok
-		ok   bool
+		fuzztime string
+		said     string // by a run that fails
+		runs     string // the -fuzztime of each
 	}{
-		"passes":              {[]string{""}, true},
-		"over, then passes":   {[]string{over, ""}, true},
-		"over thrice":         {[]string{over, over, over, ""}, true},
-		"always over":         {[]string{over, over, over, over}, false},
-		"over, then finding":  {[]string{over, over, finding}, false},
-		"finding":             {[]string{finding}, false},
-		"fails of a deadline": {[]string{slow}, false},
-		"does not build":      {[]string{broken}, false},
+		"passes":         {"1s", "", "1s"},
+		"by number":      {"100x", "", "1x 107x"},
+		"time is over":   {"1s", over, "1s"},
+		"finding":        {"1s", finding, "1s"},
+		"failing seed":   {"100x", finding, "1x"},
+		"does not build": {"1s", broken, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			for i, said := range c.runs {
-				write(t, filepath.Join(dir, "run"+string(rune('1'+i))), said, 0o600)
-			}
-			// As go it links a copy of itself. As that copy it takes the next run's text as its own, and fails if there is any.
+			write(t, filepath.Join(dir, "said"), c.said, 0o600)
+			write(t, filepath.Join(dir, "calls"), "", 0o600)
+			// As go it links a copy of itself. As that copy it prints the case's text, and fails if there is any.
 			write(t, filepath.Join(dir, "go"), `#!/bin/sh
 if [ "$1 $2 $3" = "test -c -o" ]; then
 	mkdir "$RUNS/linked" || echo "go ran once too often"
-	! grep "expected 'package'" "$RUNS/run1" && cp "$0" "$4/boltfile.test"
+	! grep "expected 'package'" "$RUNS/said" && cp "$0" "$4/boltfile.test"
 	exit
 fi
 [ -f file_test.go ] || { echo "not in the package's directory"; exit 1; }
-echo . >>"$RUNS/calls"
-said=$RUNS/run$(($(wc -l <"$RUNS/calls")))
-cat "$said" || echo "the target ran once too often"
-[ ! -s "$said" ]
+echo "${4#-test.fuzztime=}" >>"$RUNS/calls"
+echo "fuzz: elapsed: 0s, gathering baseline coverage: 0/7 completed"
+! grep . "$RUNS/said"
 `, 0o700)
 			cmd := exec.Command("../../scripts/fuzz.sh", "raft/logstore/boltfile")
-			cmd.Env = append(cmd.Environ(), "RUNS="+dir, "PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"))
+			cmd.Env = append(cmd.Environ(), "FUZZTIME="+c.fuzztime, "RUNS="+dir, "PATH="+dir+string(os.PathListSeparator)+os.Getenv("PATH"))
 			out, err := cmd.CombinedOutput()
-			if (err == nil) != c.ok || strings.Contains(string(out), "once too often") {
-				t.Errorf("%v, want ok %v:\n%s", err, c.ok, out)
+			if (err == nil) != (c.said == "") || !strings.Contains(string(out), c.said) || strings.Contains(string(out), "once too often") {
+				t.Errorf("%v, after go said %q:\n%s", err, c.said, out)
 			}
-			for _, said := range c.runs {
-				if !strings.Contains(string(out), said) {
-					t.Errorf("this was not shown:\n%s\nin:\n%s", said, out)
-				}
+			calls, err := os.ReadFile(filepath.Join(dir, "calls"))
+			if got := strings.Join(strings.Fields(string(calls)), " "); err != nil || got != c.runs {
+				t.Errorf("the target ran for %q (%v), want %q", got, err, c.runs)
 			}
 		})
 	}

@@ -12,7 +12,9 @@ import (
 )
 
 func TestMain(m *testing.M) {
-	testenv.Overlap(6)
+	if !testenv.Race() { // under the detector the scripts compute more than they wait
+		testenv.Overlap(6)
+	}
 	testscript.Main(m, map[string]func(){"flotilla": main})
 }
 

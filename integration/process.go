@@ -128,8 +128,11 @@ var binary struct {
 }
 
 // Binary builds cmd/flotilla once per test process and returns its path. It includes crash points, which an environment variable
-// arms.
+// arms. If CRASHPOINTS_BIN names such a build, Binary returns that, so that several runs of tests can share one.
 func Binary() (string, error) {
+	if path := os.Getenv("CRASHPOINTS_BIN"); path != "" {
+		return filepath.Abs(path)
+	}
 	binary.once.Do(func() {
 		if binary.dir, binary.err = os.MkdirTemp("", "flotilla-bin-"); binary.err != nil {
 			return

@@ -50,7 +50,7 @@ func TestClusterScriptUp(t *testing.T) {
 	dir := t.TempDir()
 	run := func(name string, args ...string) string {
 		cmd := exec.Command(name, args...)
-		cmd.Env = append(cmd.Environ(), "FLOTILLA_CLUSTER_DIR="+dir, "FLOTILLA_NODES=1", "FLOTILLA_BASE_PORT="+strconv.Itoa(base))
+		cmd.Env = append(cmd.Environ(), "FLOTILLA_CLUSTER_DIR="+dir, "FLOTILLA_NODES=3", "FLOTILLA_TIMEOUT=1m", "FLOTILLA_BASE_PORT="+strconv.Itoa(base))
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s %v: %v:\n%s", name, args, err, out)
@@ -65,4 +65,5 @@ func TestClusterScriptUp(t *testing.T) {
 	if out := run("bash", "-c", try); !strings.Contains(out, `"key":"greeting"`) {
 		t.Errorf("%q printed %q", try, out)
 	}
+	run("../../scripts/cluster.sh", "status", "-o", "json")
 }

@@ -199,9 +199,9 @@ func TestVerifyNeedsNoWriteAccess(t *testing.T) {
 	}
 }
 
-// TestReopen opens and closes a hundred times, as a host restarted in its process does: no descriptor and no
+// TestReopenLeavesNothing opens and closes a hundred times, as a host restarted in its process does: no descriptor and no
 // file is left over.
-func TestReopen(t *testing.T) {
+func TestReopenLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir})
 	do(t, s, made(1))

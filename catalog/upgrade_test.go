@@ -108,7 +108,7 @@ func TestEveryCommandAndFieldNamesItsLevel(t *testing.T) {
 		}
 	}
 	state := &View{Born: true, UsesKeyspaces: true}
-	visit(reflect.TypeOf(state))
+	visit(reflect.TypeFor[View]())
 	for _, key := range state.allRecords() {
 		visit(reflect.TypeOf(state.part(key)))
 	}

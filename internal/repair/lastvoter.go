@@ -39,7 +39,8 @@ func (r *Repairer) PrepareLastVoter(ctx context.Context, id wire.GroupID, set wi
 	if len(voters) != 1 || len(s.Members.Voters) == 1 || !r.cfg.Catalog.IsKeyspace(id) {
 		return nil
 	}
-	if last, _ := r.cfg.Catalog.View().Topology.Find(voters[0]); !last.Upgraded { // version 0.2 always writes copies
+	view := r.cfg.Catalog.View()
+	if last, _ := view.Topology.Find(voters[0]); last.Generation != 0 && !last.Upgraded && !view.Upgraded { // version 0.2 always writes copies
 		return nil
 	}
 	if _, err := copyService.Call(ctx, r.cfg.Peers, voters[0], id); err != nil {

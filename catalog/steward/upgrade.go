@@ -95,14 +95,16 @@ func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 func (s *Steward) BeginAtTop(ctx context.Context) error {
 	patience := founderSilences * s.cfg.Silence
 	for s.isFounding() {
-		unfit, err := s.proposeTop(ctx)
-		if err == nil {
+		if err := pause.For(ctx, joinPoll); err != nil {
+			return err
+		}
+		if s.cfg.Meta.View().Epoch == 0 { // the first epoch would fence the request off, and it would wait for its timeout
+			continue
+		}
+		if unfit, err := s.proposeTop(ctx); err == nil {
 			if patience -= joinPoll; len(unfit) == 0 || len(s.runningBelow(level.Top)) > 0 || patience <= 0 {
 				break
 			}
-		}
-		if err := pause.For(ctx, joinPoll); err != nil {
-			return err
 		}
 	}
 	return nil

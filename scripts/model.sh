@@ -37,7 +37,9 @@ run() {
 	done
 	cd "$work"
 	spin "${switches[@]}" -a "$models/$spec.pml" >/dev/null
-	gcc -w -O1 "${build[@]}" -DMEMLIM=2048 -o pan pan.c
+	local optimize=-O1
+	[ "$want" = PASS ] || [ "$spec" = anew ] || optimize=-O0 # these searches end sooner than an optimizing compiler
+	gcc -w $optimize "${build[@]}" -DMEMLIM=2048 -o pan pan.c
 	out=$(./pan -m100000 "${check[@]}" || true)
 	states=$(sed -n 's/^ *\([0-9.e+]*\) states, stored.*/\1/p' <<<"$out")
 	case "$out" in
@@ -94,7 +96,7 @@ else
 	run generation NothingLost LIMIT_READY ONLY_LOSS TERMS=2 ENTRIES=3
 	run generation NothingLost LIMIT_TWO ONLY_LOSS TERMS=2 ENTRIES=3 WIPES=2
 	run generation OneLeaderPerTerm LIMIT_CLONE TERMS=2
-	run anew PASS ENTRIES=5
+	run anew PASS "ENTRIES=${ANEW_ENTRIES:-5}" # five million states; the gate takes 4
 fi
 [ "$failed" = 0 ] || exit 1
 printf 'done in %ss\n' "$SECONDS"

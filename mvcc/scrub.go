@@ -17,6 +17,7 @@ const (
 )
 
 // Scrub implements flotilla.KeyspaceFiles. A machine whose file is damaged ends, as if a read had found the damage.
+// Damage that was mended from the page cache is only counted.
 func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error) {
 	for _, g := range s.Groups() {
 		m := s.Lookup(g)
@@ -31,7 +32,7 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 		switch {
 		case stop != nil:
 			return bytes, damaged, stop
-		case errors.Is(failed, flotilla.ErrDamaged):
+		case errors.Is(failed, flotilla.ErrDamaged), failed == nil && m.view.Load().data.Stored.File.Refreshed():
 			damaged++
 		case !errors.Is(failed, ErrClosed):
 			err = cmp.Or(err, failed) // the other files are still read

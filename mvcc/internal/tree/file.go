@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 
 	"flotilla/internal/crashpoint"
@@ -47,6 +48,8 @@ type File struct {
 	end     int64 // where the next node goes
 	kept    int64 // no header refers to anything from here on
 	commits uint64
+
+	refreshed atomic.Bool // see Refreshed
 
 	mu      sync.Mutex
 	path    string

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io/fs"
 	"os"
+
+	"flotilla/internal/uncached"
 )
 
 // Look returns the newest commit of a file that nobody writes, with its note. It needs no permission to write. The caller holds the
@@ -22,11 +24,15 @@ func Look(path string) (Version, []byte, error) {
 	return v, note, nil
 }
 
-// Check verifies the nodes of v from the leaf with the key from on, until it has read limit bytes. It reads the file, and neither
-// uses nor fills the cache. next is the key to go on with, or nil at the end. The caller holds the file.
+// Check verifies the nodes of v from the leaf with the key from on, until it has read limit bytes. It reads the disk, and neither
+// uses nor fills a cache. A node that has rotted below the page cache is written again from there; see Refreshed.
+// next is the key to go on with, or nil at the end. The caller holds the file.
 func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err error) {
 	c := check{file: v.File, limit: limit}
 	if v.root.size > 0 {
+		v.File.mu.Lock()
+		c.disk = uncached.New(v.File.fd, v.File.path)
+		v.File.mu.Unlock()
 		err = c.node(v.root, from, new(window))
 	}
 	return c.next, c.bytes, err
@@ -34,6 +40,7 @@ func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err 
 
 type check struct {
 	file         *File
+	disk         *uncached.Reader
 	limit, bytes int64
 	leaves       window
 	leaf         bool // whether one was read; a call that ended before would make no progress
@@ -41,7 +48,7 @@ type check struct {
 }
 
 func (c *check) node(at ref, from []byte, buffer *window) error {
-	n, err := c.file.fetch(at, buffer)
+	n, err := c.fetch(at, buffer)
 	if err != nil {
 		return err
 	}
@@ -66,12 +73,35 @@ func (c *check) node(at ref, from []byte, buffer *window) error {
 	return nil
 }
 
+// fetch is File.fetch, and makes sure that the disk has the node too.
+func (c *check) fetch(at ref, buffer *window) (node, error) {
+	end := c.file.beginRead()
+	n, err := buffer.read(c.disk, at)
+	if end(); err == nil && checksum(n) == at.sum {
+		return n, nil
+	}
+	if n, err = c.file.fetch(at, new(window)); err != nil {
+		return nil, err
+	}
+	defer c.file.beginRead()()
+	return n, c.file.noteRefresh(c.disk.Refresh(at.offset, len(n)))
+}
+
+func (f *File) noteRefresh(rewritten bool, err error) error {
+	if rewritten {
+		f.refreshed.Store(true)
+	}
+	return err
+}
+
+// Refreshed reports whether, since the last call, Check or CheckHeader has mended the disk from the page cache.
+func (f *File) Refreshed() bool { return f != nil && f.refreshed.Swap(false) }
+
 // CheckHeader verifies that a start would find v, the last commit, at the file's path. Only the file's writer may call it.
 func (v Version) CheckHeader() error {
 	f := v.File
-	end := f.beginRead()
+	defer f.beginRead()()
 	found, _, err := new(Pool).Load(f.path)
-	end()
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return gone(f.path)
@@ -80,7 +110,7 @@ func (v Version) CheckHeader() error {
 	case found.File.commits < f.commits || found.File.commits == f.commits && found.root != v.root:
 		return f.damage(ref{}, errors.New("the newest header is lost"))
 	}
-	return nil
+	return f.noteRefresh(uncached.RefreshFile(f.path, firstNode, nil, func(int) error { return nil }))
 }
 
 // Recheck reads once more the node of the file at path that earlier, an ErrDamaged, is about. It returns nil if that node is intact

@@ -1,7 +1,7 @@
 package tree
 
 import (
-	"os"
+	"io"
 	"slices"
 )
 
@@ -17,7 +17,7 @@ type window struct {
 }
 
 // read returns an unverified node, which is valid until the next read.
-func (w *window) read(fd *os.File, r ref) (node, error) {
+func (w *window) read(fd io.ReaderAt, r ref) (node, error) {
 	size, end := int(r.size), w.offset+int64(len(w.data))
 	if r.offset < w.offset || r.offset+int64(size) > end {
 		want := size

@@ -1,0 +1,109 @@
+// Package uncached reads what a disk holds, and not what the system remembers of it.
+//
+// A file that is in use stays in the page cache for months, and an ordinary read of it says nothing about the disk. Damage below
+// the cache then shows only after a reboot, possibly at all replicas at once. So whatever vouches for stored bytes reads them
+// through a Reader. Where the cache still has the right bytes, Refresh writes them to the disk again.
+package uncached
+
+import (
+	"errors"
+	"io"
+	"os"
+	"syscall"
+	"unsafe"
+
+	"flotilla/internal/writeback"
+)
+
+const (
+	// blockBytes is the alignment that direct I/O asks of offsets, lengths and memory.
+	blockBytes = 4096
+	// pieceBytes is the most that one system call reads. It bounds a Reader's memory.
+	pieceBytes = 1 << 20
+)
+
+// errReplaced says that the path no longer names the file.
+var errReplaced = errors.New("the file was replaced or removed")
+
+// Reader reads a file past the page cache, and neither fills nor empties that. Each read waits for the disk, so callers read large
+// pieces. A Reader holds no descriptor between reads, and is not safe for concurrent use.
+//
+// If the file system has no direct I/O, or the file has lost its name, the Reader asks the system to drop its cached pages instead.
+// The system keeps those that are mapped or not yet written.
+type Reader struct {
+	file   *os.File
+	path   string
+	buffer []byte
+}
+
+// New returns a Reader of file, whose present name is path. The caller keeps file open while it uses the Reader.
+func New(file *os.File, path string) *Reader { return &Reader{file: file, path: path} }
+
+// ReadAt implements io.ReaderAt.
+func (r *Reader) ReadAt(b []byte, offset int64) (int, error) {
+	n, err := r.readDirect(b, offset)
+	if unavailable(err) {
+		writeback.Evict(r.file, 0) // all of it, because the system keeps a large page that a range covers only in part
+		return r.file.ReadAt(b, offset)
+	}
+	return n, err
+}
+
+// unavailable reports whether err means that the file cannot be read directly at all.
+func unavailable(err error) bool {
+	return errors.Is(err, errReplaced) || errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported)
+}
+
+func (r *Reader) readDirect(b []byte, offset int64) (done int, _ error) {
+	direct, err := r.same(openDirect(r.path))
+	if err != nil {
+		return 0, err
+	}
+	defer direct.Close()
+	for done < len(b) {
+		at := offset + int64(done)
+		skip := int(at % blockBytes)
+		blocks := r.aligned(min(skip+len(b)-done, pieceBytes))
+		// ReadAt would follow a short read with one that is not aligned, so this takes two calls.
+		if _, err := direct.Seek(at-int64(skip), io.SeekStart); err != nil {
+			return done, err
+		}
+		n, err := direct.Read(blocks)
+		if err != nil {
+			return done, err
+		}
+		if n <= skip {
+			return done, io.EOF
+		}
+		done += copy(b[done:], blocks[skip:n])
+	}
+	return done, nil
+}
+
+// same passes on the result of opening r.path, if that is the Reader's file.
+func (r *Reader) same(opened *os.File, err error) (*os.File, error) {
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, errReplaced
+	} else if err != nil {
+		return nil, err
+	}
+	want, wantErr := r.file.Stat()
+	got, gotErr := opened.Stat()
+	if err = errors.Join(wantErr, gotErr); err == nil && !os.SameFile(want, got) {
+		err = errReplaced
+	}
+	if err != nil {
+		return nil, errors.Join(err, opened.Close())
+	}
+	return opened, nil
+}
+
+// aligned returns whole blocks of aligned memory for at least n bytes.
+func (r *Reader) aligned(n int) []byte {
+	n = (n + blockBytes - 1) / blockBytes * blockBytes
+	if len(r.buffer) < n {
+		b := make([]byte, n+blockBytes)
+		r.buffer = b[-uintptr(unsafe.Pointer(&b[0]))%blockBytes:]
+	}
+	return r.buffer[:n]
+}

@@ -163,6 +163,7 @@ var storeys = map[string]int{
 	"examples/service":            8,
 	"examples/leader":             8,
 	"examples/backup":             8,
+	"integration/s3server":        0,
 	"integration/house":           9,
 	"integration/library":         9,
 	"integration":                 9,

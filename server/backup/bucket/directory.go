@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"flotilla/internal/atomicfile"
@@ -33,9 +34,17 @@ type directory struct {
 // Prepare makes a directory ready to take objects. A bucket of S3 must exist already.
 func Prepare(b Bucket) error {
 	if d, ok := b.(directory); ok {
-		return makeFolder(d.path(partialFolder))
+		return explainReadOnly(makeFolder(d.path(partialFolder)))
 	}
 	return nil
+}
+
+// explainReadOnly names the usual cause, which an operator cannot see from a shell, where the directory can be written.
+func explainReadOnly(err error) error {
+	if errors.Is(err, syscall.EROFS) {
+		return fmt.Errorf("%w; under systemd, add the directory to the unit's ReadWritePaths, and in a container, mount a volume there", err)
+	}
+	return err
 }
 
 func (d directory) path(key string) string { return filepath.Join(d.root, filepath.FromSlash(key)) }
@@ -74,7 +83,7 @@ func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("%s is not the backup's directory here: it must be one file system that every node has mounted", d.root)
 	} else if err != nil {
-		return err
+		return explainReadOnly(err)
 	}
 	if _, err = io.Copy(f, r); err == nil {
 		err = f.Sync()

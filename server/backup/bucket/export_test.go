@@ -1,6 +1,8 @@
 package bucket
 
 import (
+	"context"
+	"net"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -17,5 +19,17 @@ func SetPartBytes(b Bucket, n int64) {
 }
 
 func SetAbortPatience(b Bucket, d time.Duration) { b.(*s3).abortPatience = d }
+
+// Authorities returns those that are trusted on a system with the given ones.
+var Authorities = authorities
+
+// DialOnly sends all requests of b to addr, whatever host they name.
+func DialOnly(b Bucket, addr string) {
+	t := b.(*s3).transport.current.Load()
+	t.Proxy = nil
+	t.DialContext = func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, addr)
+	}
+}
 
 func ClientOf(b Bucket) *minio.Client { return b.(*s3).client }

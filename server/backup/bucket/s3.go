@@ -9,7 +9,6 @@ import (
 	"iter"
 	"net/http"
 	"net/url"
-	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -22,14 +21,13 @@ const (
 	amazon = "https://s3.amazonaws.com"
 	// tries is how often a request is made that fails for a reason that may pass. Callers try again later themselves.
 	tries = 4
-	// deletesAtOnce is the most that S3 deletes in one request.
-	deletesAtOnce = 1000
 )
 
 // s3 is a Bucket at an S3-compatible server.
 type s3 struct {
 	client       *minio.Client
-	transport    *http.Transport
+	transport    *transport
+	addressing   *addressing
 	name, prefix string
 	// These are the constants of the same names, except in tests.
 	partBytes     int64
@@ -53,20 +51,24 @@ func openS3(l Location, requests *atomic.Int64) (Bucket, error) {
 		return nil, err
 	}
 	secure := endpoint.Scheme == "https"
-	transport, err := minio.DefaultTransport(secure)
+	transport, err := newTransport(secure || l.Credentials == Metadata) // a service account's token is exchanged over TLS
 	if err != nil {
 		return nil, err
 	}
-	transport.Proxy = proxyFor
+	addressing, err := newAddressing()
+	if err != nil {
+		return nil, err
+	}
 	client, err := minio.New(endpoint.Host, &minio.Options{
 		Creds: keys, Secure: secure, Region: l.Region, MaxRetries: tries, Transport: checked{transport, requests},
+		BucketLookupViaURL: addressing.lookup,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("the endpoint: %w", err)
 	}
 	// By default the client replaces a host of Amazon's by its twin for IPv6, which firewalls and private endpoints do not know.
 	client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
-	return &s3{client, transport, name, prefix, partBytes, abortPatience}, nil
+	return &s3{client, transport, addressing, name, prefix, partBytes, abortPatience}, nil
 }
 
 // explain gives the server's code with its message, because many servers leave that empty.
@@ -75,6 +77,8 @@ func explain(err error) error {
 		return errors.New("the endpoint answers 404, but not as S3 does: is it a proxy, or another server?")
 	} else if r.Code != "" {
 		return fmt.Errorf("S3 answers %s (%d): %w", r.Code, cmp.Or(r.StatusCode, http.StatusOK), err)
+	} else if untrusted(err) {
+		return fmt.Errorf("%w; if the server has a private authority, set %s to a file with its certificate", err, bundleName)
 	}
 	return err
 }
@@ -85,14 +89,25 @@ func madeUp(r minio.ErrorResponse) bool {
 	return r.StatusCode == http.StatusNotFound && r.XMLName.Local == ""
 }
 
+// missing reports whether the server says that it has no such object.
+func missing(err error) bool {
+	r := minio.ToErrorResponse(err)
+	return r.Code == minio.NoSuchKey && !madeUp(r)
+}
+
 func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
 	var o minio.GetObjectOptions
 	if err := o.SetRange(offset, offset+length-1); err != nil {
 		return nil, err
 	}
-	body, _, header, err := minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+key, o)
+	var body io.ReadCloser
+	var header http.Header
+	err := b.addressing.do(func() (err error) {
+		body, _, header, err = minio.Core{Client: b.client}.GetObject(ctx, b.name, b.prefix+key, o)
+		return err
+	})
 	switch r := minio.ToErrorResponse(err); {
-	case r.Code == minio.NoSuchKey && !madeUp(r):
+	case missing(err):
 		return nil, ErrMissing
 	case r.StatusCode == http.StatusRequestedRangeNotSatisfiable: // the object ends before offset
 		return http.NoBody, nil
@@ -108,54 +123,27 @@ func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.Read
 func (b *s3) List(ctx context.Context, folder string) iter.Seq2[Object, error] {
 	return func(yield func(Object, error) bool) {
 		var first string
-		for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + folder, Recursive: true, FetchOwner: new(false)}) {
-			if o.Err == nil && o.Key == first { // it would never end
-				o.Err = errors.New("the endpoint repeats the first page of a listing")
+		err := b.addressing.do(func() error {
+			for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: b.prefix + folder, Recursive: true, FetchOwner: new(false)}) {
+				if o.Err != nil {
+					return o.Err
+				} else if o.Key == first { // it would never end
+					return errors.New("the endpoint repeats the first page of a listing")
+				}
+				first = cmp.Or(first, o.Key)
+				if strings.HasSuffix(o.Key, "/") { // consoles and tools that copy make such objects for folders
+					continue
+				}
+				if !yield(Object{strings.TrimPrefix(o.Key, b.prefix), o.Size}, nil) {
+					return nil
+				}
 			}
-			if o.Err != nil {
-				yield(Object{}, explain(o.Err))
-				return
-			}
-			first = cmp.Or(first, o.Key)
-			if strings.HasSuffix(o.Key, "/") { // consoles and tools that copy make such objects for folders
-				continue
-			}
-			if !yield(Object{strings.TrimPrefix(o.Key, b.prefix), o.Size}, nil) {
-				return
-			}
-		}
-		if err := ctx.Err(); err != nil { // the client ends a listing silently then
-			yield(Object{}, err)
-		}
-	}
-}
-
-// Delete looks at the result for each key, because S3 answers 200 even if it has deleted none.
-func (b *s3) Delete(ctx context.Context, keys []string) error {
-	for some := range slices.Chunk(keys, deletesAtOnce) {
-		objects := make([]minio.ObjectInfo, len(some))
-		left := map[string]bool{} // the client drops some errors, so each key needs a result
-		for i, key := range some {
-			objects[i].Key = b.prefix + key
-			left[objects[i].Key] = true
-		}
-		results, err := b.client.RemoveObjectsWithIter(ctx, b.name, slices.Values(objects), minio.RemoveObjectsOptions{})
+			return ctx.Err() // the client ends a listing silently then
+		})
 		if err != nil {
-			return explain(err)
-		}
-		for r := range results {
-			delete(left, r.ObjectName)
-			if failure := minio.ToErrorResponse(r.Err); failure.Code != minio.NoSuchKey || madeUp(failure) {
-				err = cmp.Or(err, explain(r.Err))
-			}
-		}
-		if err = cmp.Or(err, ctx.Err()); err != nil {
-			return err
-		} else if len(left) > 0 {
-			return fmt.Errorf("S3 has not deleted %d of %d objects", len(left), len(some))
+			yield(Object{}, explain(err))
 		}
 	}
-	return nil
 }
 
-func (b *s3) Close() { b.transport.CloseIdleConnections() }
+func (b *s3) Close() { b.transport.current.Load().CloseIdleConnections() }

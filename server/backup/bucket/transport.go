@@ -2,16 +2,61 @@ package bucket
 
 import (
 	"bytes"
+	"cmp"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"io"
 	"net/http"
 	"net/netip"
 	"net/url"
 	"sync/atomic"
+
+	"github.com/minio/minio-go/v7"
 )
 
 // maxPageBytes bounds a page of a listing, which has 1,000 keys of at most 1 KiB.
 const maxPageBytes = 16 << 20
+
+// transport carries the requests. After a server was not trusted it reads the authorities again, so that a new one needs no restart.
+type transport struct {
+	secure  bool
+	current atomic.Pointer[http.Transport]
+}
+
+func newTransport(secure bool) (*transport, error) {
+	t := &transport{secure: secure}
+	return t, t.renew()
+}
+
+func (t *transport) renew() error {
+	next, err := minio.DefaultTransport(t.secure)
+	if err != nil {
+		return err
+	}
+	next.Proxy = proxyFor
+	if t.secure {
+		system, _ := x509.SystemCertPool() // it is nil if the system's cannot be read
+		if next.TLSClientConfig.RootCAs, err = authorities(cmp.Or(next.TLSClientConfig.RootCAs, system)); err != nil {
+			return err
+		}
+	}
+	if old := t.current.Swap(next); old != nil {
+		old.CloseIdleConnections()
+	}
+	return nil
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	answer, err := t.current.Load().RoundTrip(r)
+	if untrusted(err) {
+		err = cmp.Or(t.renew(), err)
+	}
+	return answer, err
+}
+
+func untrusted(err error) bool { return errors.As(err, new(*tls.CertificateVerificationError)) }
 
 // proxyFor follows HTTPS_PROXY, HTTP_PROXY and NO_PROXY, but not for a link-local address. A metadata service has one, and the proxy would
 // see its key or fetch that of another machine.

@@ -40,10 +40,16 @@ func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 		return err
 	}
 	if size := int64(len(part)); size < b.partBytes {
-		_, err = core.PutObject(ctx, b.name, key, bytes.NewReader(part), size, md5Of(part), "", putOptions)
-		return explain(err)
+		return explain(b.addressing.do(func() error {
+			_, err := core.PutObject(ctx, b.name, key, bytes.NewReader(part), size, md5Of(part), "", putOptions)
+			return err
+		}))
 	}
-	upload, err := core.NewMultipartUpload(ctx, b.name, key, putOptions)
+	var upload string
+	err = b.addressing.do(func() (err error) {
+		upload, err = core.NewMultipartUpload(ctx, b.name, key, putOptions)
+		return err
+	})
 	if err != nil {
 		return explain(err)
 	}

@@ -1,0 +1,66 @@
+// Command s3server is the server of S3 that the scripts for the packages and the chart back up to. It keeps the bucket "backups" in
+// memory, and prints its address.
+//
+//	s3server ADDRESS CERTIFICATE KEY
+//
+// It is as awkward as providers get. It speaks only TLS and deletes only one key at a time. Unless it is called by its IP address, it
+// demands the bucket's name in the host. It wants the key id "trial", and checks no signatures.
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"log"
+	"net"
+	"net/http"
+	"net/netip"
+	"os"
+	"strings"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+)
+
+const bucket = "backups"
+
+func main() { log.Fatal(run(os.Args[1:])) }
+
+func run(args []string) error {
+	if len(args) != 3 {
+		return errors.New("usage: s3server ADDRESS CERTIFICATE KEY")
+	}
+	backend := s3mem.New()
+	if err := backend.CreateBucket(bucket); err != nil {
+		return err
+	}
+	l, err := net.Listen("tcp", args[0])
+	if err != nil {
+		return err
+	}
+	fmt.Println(l.Addr())
+	return http.ServeTLS(l, awkward(gofakes3.New(backend).Server()), args[1], args[2])
+}
+
+func awkward(s3 http.Handler) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		refuse := func(status int, code string) {
+			_, _ = io.Copy(io.Discard, r.Body) // otherwise the client may see a broken connection instead
+			w.WriteHeader(status)
+			fmt.Fprintf(w, "<Error><Code>%s</Code></Error>", code)
+		}
+		switch ip, _ := netip.ParseAddrPort(r.Host); {
+		case !strings.Contains(r.Header.Get("Authorization"), "Credential=trial/"):
+			refuse(http.StatusForbidden, "InvalidAccessKeyId")
+		case r.URL.Query().Has("delete"):
+			refuse(http.StatusNotImplemented, "NotImplemented")
+		case ip.IsValid():
+			s3.ServeHTTP(w, r)
+		case strings.HasPrefix(r.Host, bucket+"."):
+			r.URL.Path = "/" + bucket + r.URL.Path
+			s3.ServeHTTP(w, r)
+		default:
+			refuse(http.StatusForbidden, "PathStyleDomainForbidden")
+		}
+	}
+}

@@ -1,0 +1,59 @@
+package bucket
+
+import (
+	"fmt"
+	"net/url"
+	"regexp"
+	"strings"
+	"sync/atomic"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// styleName is the variable that says where a request names the bucket. Its values are those of addressing_style in Amazon's tools.
+const styleName = "AWS_S3_ADDRESSING_STYLE"
+
+// demandsHost matches the code or message with which a server refuses a bucket's name in the path. S3 has no standard code for that.
+var demandsHost = regexp.MustCompile(`(?i)path.?style|virtual.?host|SecondLevelDomain|InvalidPathAccess`)
+
+// addressing decides between HOST/BUCKET and BUCKET.HOST. It never tries the second on a guess, because that name may be someone else's:
+// the operator or the server must ask for it, or the client must know the provider.
+type addressing struct {
+	style    minio.BucketLookupType
+	demanded atomic.Bool
+}
+
+func newAddressing() (*addressing, error) {
+	switch style := variable(styleName); strings.ToLower(style) {
+	case "", "auto":
+		return &addressing{style: minio.BucketLookupAuto}, nil
+	case "virtual":
+		return &addressing{style: minio.BucketLookupDNS}, nil
+	case "path":
+		return &addressing{style: minio.BucketLookupPath}, nil
+	default:
+		return nil, fmt.Errorf("%s is %.40q, and must be auto, virtual or path", styleName, style)
+	}
+}
+
+// lookup is what the client asks before each request.
+func (a *addressing) lookup(url.URL, string) minio.BucketLookupType {
+	if a.demanded.Load() {
+		return minio.BucketLookupDNS
+	}
+	return a.style
+}
+
+// do makes a call. If the server demands the name in the host, do repeats the call so, and all later ones begin so.
+func (a *addressing) do(call func() error) error {
+	settled := a.style != minio.BucketLookupAuto || a.demanded.Load()
+	err := call()
+	if r := minio.ToErrorResponse(err); settled || r.XMLName.Local == "" || !demandsHost.MatchString(r.Code+" "+r.Message) {
+		return err
+	}
+	a.demanded.Store(true)
+	if err = call(); err != nil && minio.ToErrorResponse(err).Code == "" { // nothing answers there, so the next call asks the endpoint again
+		a.demanded.Store(false)
+	}
+	return err
+}

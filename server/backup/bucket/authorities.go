@@ -1,0 +1,52 @@
+package bucket
+
+import (
+	"crypto/x509"
+	"fmt"
+
+	"golang.org/x/crypto/x509roots/fallback/bundle"
+
+	"flotilla/internal/textfile"
+)
+
+const (
+	// bundleName is the variable that names a file of further authorities, as it does for Amazon's tools.
+	bundleName = "AWS_CA_BUNDLE"
+	// maxBundle bounds the size of that file. All public authorities together have some 250 KiB.
+	maxBundle = 4 << 20
+)
+
+// authorities returns those that may vouch for a server: the system's, and those in the file that bundleName names. It adds to system.
+// If the system has none, as in an image with nothing but the program, the public ones take their place.
+func authorities(system *x509.CertPool) (pool *x509.CertPool, err error) {
+	if pool = system; pool == nil || pool.Equal(x509.NewCertPool()) {
+		if pool, err = publicAuthorities(); err != nil {
+			return nil, err
+		}
+	}
+	path := variable(bundleName)
+	if path == "" {
+		return pool, nil
+	}
+	text, err := textfile.Read(path, maxBundle)
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", bundleName, err)
+	}
+	if text != "" && !pool.AppendCertsFromPEM([]byte(text)) { // a mount that is optional leaves an empty file
+		return nil, fmt.Errorf("%s names %s, which has no certificate in PEM", bundleName, path)
+	}
+	return pool, nil
+}
+
+// publicAuthorities returns Mozilla's list. Importing package fallback would parse it at the start of every command.
+func publicAuthorities() (*x509.CertPool, error) {
+	pool := x509.NewCertPool()
+	for root := range bundle.Roots() {
+		certificate, err := x509.ParseCertificate(root.Certificate)
+		if err != nil {
+			return nil, fmt.Errorf("read the public authorities: %w", err)
+		}
+		pool.AddCertWithConstraint(certificate, root.Constraint)
+	}
+	return pool, nil
+}

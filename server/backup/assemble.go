@@ -185,7 +185,7 @@ func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, t
 
 // addKeyspace writes the state to a file first, because a snapshot begins with its length and checksum.
 func (a *assembly) addKeyspace(ctx context.Context, f *archive.File, c chain) error {
-	s, err := a.replay(ctx, c, Moment{})
+	s, _, err := a.replay(ctx, c, Moment{}, 0)
 	if err != nil {
 		return err
 	}

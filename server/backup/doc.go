@@ -36,6 +36,7 @@
 //	configure.go  checking and storing the settings
 //	rekey.go      going on under other keys
 //	tidy.go       sorting packs into folders
+//	readback.go   reading an object back before those that it replaces go
 //	retention.go  removing what no kept moment needs
 //
 // Reading:
@@ -43,6 +44,11 @@
 //	reader.go     Reader: finding a cluster and the pieces of a keyspace
 //	life.go       which pieces lead to a moment
 //	replay.go     Restore
+//	patient.go    downloads and listings that go on where they broke off
+//	faults.go     telling a damaged piece from a passing error
+//	detour.go     other ways to a moment, around such pieces
+//	spool.go      fetching each pack once for all keyspaces
+//	scratch.go    whether the keyspaces fit on this machine
 //	verify.go     Verify
 //	assemble.go   an archive of the whole cluster
 package backup

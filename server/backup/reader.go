@@ -27,8 +27,6 @@ const (
 	// fetchesAtOnce bounds the requests of a reader, and maxFetched is the size up to which a piece is fetched whole and ahead of its use.
 	fetchesAtOnce = 16
 	maxFetched    = 4 << 20
-	// fetchPatience bounds such a request.
-	fetchPatience = 2 * time.Minute
 	// A reading begins anew up to rereads times if a pack has gone, because its sections have been sorted meanwhile.
 	rereads     = 3
 	rereadPause = 200 * time.Millisecond
@@ -54,14 +52,18 @@ type Reader struct {
 	marker     bucket.Object
 	identities []age.Identity
 	tempDir    string
+	place      string
 	// packs has the sections of the packs that were listed last. unreadable are the packs whose index is damaged or foreign.
 	packs      map[string][]placed
 	unreadable map[string]error
+	spool      *spool
+	// freeSpace replaces the question to the file system, in tests.
+	freeSpace func(dir string) (int64, error)
 }
 
 // Open finds a cluster's backup. The Reader must be closed.
 func Open(ctx context.Context, s Source) (_ *Reader, err error) {
-	r := &Reader{tempDir: s.TempDir}
+	r := &Reader{tempDir: s.TempDir, place: s.URL}
 	for _, file := range s.IdentityFiles {
 		text, err := textfile.Read(file, maxIdentityBytes)
 		if err != nil {
@@ -80,6 +82,7 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 		r.Close()
 		return nil, err
 	}
+	r.bucket = patient{r.bucket} // only now, so that a wrong address or key is refused at once
 	return r, nil
 }
 
@@ -191,11 +194,17 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 			if sections == nil {
 				sections, err = r.indexOf(failing, o)
 			}
+			if errors.Is(err, ErrDamaged) { // perhaps only on the way
+				sections, err = r.indexOf(failing, o)
+			}
+			alone := errors.Is(err, errUnread) && r.answers(failing)
 			mu.Lock()
 			defer mu.Unlock()
 			switch r.packs[o.Key] = sections; {
 			case errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
 				r.unreadable[o.Key] = &ObjectError{o.Key, err}
+			case alone:
+				r.unreadable[o.Key] = fmt.Errorf("read %s: %w", o.Key, err)
 			case err != nil && !errors.Is(err, bucket.ErrMissing):
 				return fmt.Errorf("read %s: %w", o.Key, err)
 			}
@@ -216,8 +225,6 @@ func (r *Reader) unreadableSince(ms int64) error {
 }
 
 func (r *Reader) fetch(ctx context.Context, key string, offset, length int64) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, fetchPatience)
-	defer cancel()
 	return fetch(ctx, r.bucket, key, offset, length)
 }
 
@@ -236,7 +243,10 @@ func (r *Reader) open(ctx context.Context, p piece) (o opened) {
 	switch {
 	case p.packed != nil:
 		o.sections = []placed{*p.packed}
-		if p.size() <= maxFetched {
+		if p.size() > maxFetched {
+			return o
+		}
+		if o.stored = r.spool.section(ctx, r.bucket, p.object, p.packed); o.stored == nil {
 			o.stored, o.err = r.fetch(ctx, p.object.Key, p.packed.offset, p.packed.Length)
 		}
 		return o
@@ -274,10 +284,8 @@ func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent
 		switch err := r.readPiece(ctx, p, <-ahead[i], use); {
 		case err == errEnough:
 			return nil
-		case errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) || errors.Is(err, ErrKey) || errors.Is(err, bucket.ErrMissing):
-			return &ObjectError{p.object.Key, err}
 		case err != nil:
-			return fmt.Errorf("read %s: %w", p.object.Key, err)
+			return r.judge(ctx, p, err)
 		}
 	}
 	return nil
@@ -290,8 +298,6 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o opened, use func(exte
 	var stored io.Reader = bytes.NewReader(o.stored)
 	if first, last := o.sections[0], o.sections[len(o.sections)-1]; o.stored == nil {
 		length := last.offset + last.Length - first.offset
-		ctx, cancel := context.WithTimeout(ctx, fetchPatience+time.Duration(length/slowestUpload)*time.Second)
-		defer cancel()
 		body, err := r.bucket.Get(ctx, p.object.Key, first.offset, length)
 		if err != nil {
 			return err
@@ -313,11 +319,13 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o opened, use func(exte
 	return nil
 }
 
-// reread calls do again while it fails for an object that has gone since it was listed.
+// reread calls do again while it fails for an object that has gone since it was listed, or was garbled on the way.
 func reread(ctx context.Context, do func() error) error {
 	for tries := 0; ; tries++ {
-		if err := do(); !errors.Is(err, bucket.ErrMissing) || tries == rereads || pause.For(ctx, rereadPause) != nil {
+		if err := do(); !mayPass(err) || tries == rereads || pause.For(ctx, rereadPause) != nil {
 			return err
 		}
 	}
 }
+
+func mayPass(err error) bool { return errors.Is(err, bucket.ErrMissing) || errors.Is(err, errGarbled) }

@@ -19,6 +19,9 @@ import (
 // maxBatch and maxBatchBytes bound the commands that are applied at once.
 const maxBatch, maxBatchBytes = 1024, 4 << 20
 
+// errHole says that the sections of an object do not follow each other, although their checksums are right.
+var errHole = fmt.Errorf("%w: it lacks the commands", ErrDamaged)
+
 // State is a keyspace as it was at some moment, in a temporary directory. It must be closed.
 type State struct {
 	// Group is the keyspace's at that time.
@@ -28,6 +31,8 @@ type State struct {
 	Time time.Time
 	// Latest says that the backup has nothing later of this group.
 	Latest bool
+	// Avoided has a sentence for each object that could not be used, and for which others have stood in.
+	Avoided []string
 
 	dir     string
 	store   *mvcc.Store
@@ -55,7 +60,8 @@ func (s *State) Close() error {
 }
 
 // Restore rebuilds the keyspace with that name as it was at a moment. It has checked every byte that it used when it returns.
-// Errors are ErrNoMoment, *ObjectError, and those of the bucket and of the temporary directory.
+// Where an object cannot be used, it takes any other way to the same state. Errors are ErrNoMoment, *ObjectError, ErrScratch, and
+// those of the bucket.
 func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, err error) {
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
@@ -69,11 +75,17 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		if err != nil {
 			return errors.Join(r.unreadableSince(c.end.Last), err)
 		}
-		if s, err = r.replay(ctx, c, m); err != nil || !s.Latest || m.Time.IsZero() && m.Revision > 0 {
+		if _, err := r.checkRoom(ctx, []chain{c}, m, ""); err != nil {
+			return err
+		}
+		if s, err = r.follow(ctx, lifeOf(lives, c), c, m); err != nil && s != nil {
+			return errors.Join(fmt.Errorf("%w; the last state before it can be had with --revision %d", err, s.Revision), s.Close())
+		}
+		if err != nil || !s.Latest || m.Time.IsZero() && m.Revision > 0 {
 			return err
 		}
 		if err := r.unreadableSince(c.end.Last); err != nil {
-			return errors.Join(fmt.Errorf("%w; it may have later changes, so name an earlier moment, or move it away", err), s.Close())
+			return errors.Join(fmt.Errorf("%w; it may have later changes, so take what is there with --revision %d, or move it away", err, s.Revision), s.Close())
 		}
 		return nil
 	})
@@ -83,13 +95,11 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 	return s, nil
 }
 
-// replay follows a chain as far as m.
-func (r *Reader) replay(ctx context.Context, c chain, m Moment) (*State, error) {
-	s, err := r.loadBase(ctx, c.base)
-	if err != nil {
-		return nil, err
+// replay follows a chain as far as m, and at least to the index least. stopped says that it has met a command after m.
+func (r *Reader) replay(ctx context.Context, c chain, m Moment, least wire.Index) (s *State, stopped bool, err error) {
+	if s, err = r.loadBase(ctx, c.base); err != nil {
+		return nil, false, err
 	}
-	s.Latest = c.beyond == nil
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		stop := !m.Time.IsZero() && next.time > m.Time.UnixMilli()
 		if m.Time.IsZero() && m.Revision > 0 && s.Revision+int64(len(s.batch)) >= m.Revision { // a command makes one revision at most
@@ -98,24 +108,24 @@ func (r *Reader) replay(ctx context.Context, c chain, m Moment) (*State, error) 
 			}
 			stop = s.Revision >= m.Revision
 		}
-		s.Latest = s.Latest && !stop
-		return !stop, nil
+		stopped = stop && next.Index > least
+		return !stopped, nil
 	})
 	if err != nil {
-		return nil, errors.Join(err, s.Close())
+		return nil, false, errors.Join(err, s.Close())
 	}
-	return s, nil
+	return s, stopped, nil
 }
 
 // loadBase returns the state of a base.
 func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
 	dir, err := os.MkdirTemp(r.tempDir, "flotilla-restore-")
 	if err != nil {
-		return nil, err
+		return nil, fmt.Errorf("%w: %w", ErrScratch, err)
 	}
 	s := &State{Group: base.Group, Revision: base.Revision, Time: time.UnixMilli(base.Last), dir: dir, index: base.To}
 	var machine flotilla.StateMachine
-	if s.store, err = mvcc.Open(dir, mvcc.Options{NoSync: true}); err == nil {
+	if s.store, err = mvcc.Open(dir, mvcc.Options{NoSync: true, FreeSpace: r.free}); err == nil {
 		machine, err = s.store.Machine(base.Group)
 	}
 	if err == nil {
@@ -123,7 +133,7 @@ func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
 		err = r.readPieces(ctx, []piece{base}, func(_ extent, content io.Reader) error { return s.machine.Restore(base.To, content) })
 	}
 	if err != nil {
-		return nil, errors.Join(err, s.Close())
+		return nil, errors.Join(scratchFault(err), s.Close())
 	}
 	return s, nil
 }
@@ -133,7 +143,7 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 	err := r.readPieces(ctx, pieces, func(e extent, content io.Reader) error {
 		have := s.index // the commands of one entry share its index, and are in one section
 		if e.From > have {
-			return fmt.Errorf("%w: it lacks the commands after index %d", ErrDamaged, have)
+			return fmt.Errorf("%w after index %d", errHole, have)
 		}
 		err := readChanges(content, func(c change) error {
 			if c.Index <= have {
@@ -161,12 +171,13 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 	return s.flush()
 }
 
-// flush applies the batch.
+// flush applies the batch. The store removes compacted history only as it ticks, and would otherwise grow with all that was ever written.
 func (s *State) flush() error {
 	_, err := s.machine.Apply(s.batch)
 	s.batch, s.batchBytes = nil, 0
 	_, s.Revision = s.machine.Latest()
-	return err
+	s.store.Tick()
+	return scratchFault(err)
 }
 
 // sum returns the SHA-256 of the state.

@@ -3,7 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -99,7 +98,7 @@ func (s *Shipper) tidy(settings catalog.Backup, do func(context.Context, *target
 // sortPacks moves the sections of all packs into the folders of their keyspaces. A pack is deleted only when all its sections are there,
 // so a crash, or a second node that does the same, leaves sections twice at worst.
 func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
-	packs, err := listPacks(ctx, t.bucket, t.cluster)
+	packs, err := listPacks(ctx, patient{t.bucket}, t.cluster)
 	for len(packs) > 0 && err == nil {
 		free, _ := diskspace.Free(s.dir)
 		b := &batch{limit: min(maxSpoolBytes, free/8), log: s.log.Warn}
@@ -129,6 +128,8 @@ type batch struct {
 	count    int
 	sections map[flotilla.GroupID][]placed
 	taken    []string
+	// damaged are sections that each get an object of their own. They displace no sound copy, and a restore can name them.
+	damaged []placed
 }
 
 // sort sorts the first of packs, and returns the rest.
@@ -153,6 +154,9 @@ func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.
 			putting.Go(func() error { return b.put(failing, t, run) })
 		}
 	}
+	for _, s := range b.damaged {
+		putting.Go(func() error { return b.put(failing, t, []placed{s}) })
+	}
 	if err := putting.Wait(); err != nil {
 		return nil, err
 	}
@@ -161,27 +165,17 @@ func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.
 
 // take copies a pack to the file. One that cannot be read stays in the bucket for the retention, where a restore names it.
 func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
-	if o.Size > 0 {
-		body, err := t.bucket.Get(ctx, o.Key, 0, o.Size)
-		if errors.Is(err, bucket.ErrMissing) { // an earlier leader has just sorted it
-			return nil
-		} else if err != nil {
-			return err
-		}
-		defer body.Close()
-		if _, err := io.CopyN(io.NewOffsetWriter(b.spool, b.size), body, o.Size); err != nil {
-			return err
-		}
+	sections, bad, err := b.copy(ctx, t, o)
+	if len(bad) > 0 || errors.Is(err, ErrDamaged) { // the copy may be wrong where the pack is not
+		sections, bad, err = b.copy(ctx, t, o)
 	}
-	sections, err := readIndex(t.cluster, o.Size, func(offset, length int64) ([]byte, error) {
-		content := make([]byte, length)
-		_, err := b.spool.ReadAt(content, b.size+offset)
-		return content, err
-	})
+	if errors.Is(err, bucket.ErrMissing) { // an earlier leader has just sorted it
+		return nil
+	}
 	made, _ := packTime(o.Key)
 	old := time.Since(time.UnixMilli(made)) > t.keep()
-	if err == nil && !old { // an old one is sorted as it is, because its sound sections may be bases that are still needed
-		err = b.check(sections)
+	if len(bad) > 0 && !old { // an old one is sorted, because its sound sections may be bases that are still needed
+		err = fmt.Errorf("%w: a section has another checksum", ErrDamaged)
 	}
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) {
 		b.log("a pack of the backup cannot be read", "object", o.Key, "error", err)
@@ -193,6 +187,12 @@ func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
 		return err
 	}
 	for _, s := range sections {
+		if slices.ContainsFunc(bad, func(x placed) bool { return x.offset == s.offset }) {
+			s.Extent.Last++ // its object must not take the name, and so the place, of a sound copy
+			s.offset += b.size
+			b.damaged = append(b.damaged, s)
+			continue
+		}
 		s.offset += b.size
 		b.sections[s.Extent.Group] = append(b.sections[s.Extent.Group], s)
 	}
@@ -200,19 +200,20 @@ func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
 	return nil
 }
 
-// check compares the checksums of the pack at the end of the file. The copy may be wrong where the pack is not, and the pack is deleted.
-func (b *batch) check(sections []placed) error {
-	buffer := make([]byte, 32<<10)
-	for _, s := range sections {
-		sum := sha256.New()
-		if _, err := io.CopyBuffer(sum, io.NewSectionReader(b.spool, b.size+s.offset, s.Length), buffer); err != nil {
-			return err
-		}
-		if [32]byte(sum.Sum(nil)) != s.Sum {
-			return fmt.Errorf("%w: a section has another checksum", ErrDamaged)
-		}
+// copy downloads a pack to the end of the file. It returns its sections, and those of them that have a wrong checksum.
+func (b *batch) copy(ctx context.Context, t *target, o bucket.Object) (sections, bad []placed, err error) {
+	if err := copyObject(ctx, io.NewOffsetWriter(b.spool, b.size), patient{t.bucket}, o); err != nil {
+		return nil, nil, err
 	}
-	return nil
+	sections, err = readIndex(t.cluster, o.Size, func(offset, length int64) ([]byte, error) {
+		content := make([]byte, length)
+		_, err := b.spool.ReadAt(content, b.size+offset)
+		return content, err
+	})
+	if err == nil {
+		bad, err = badSectionsIn(io.NewSectionReader(b.spool, b.size, o.Size), sections)
+	}
+	return sections, bad, err
 }
 
 // runsOf divides the sections of one group into those of single objects: each base alone, and changes as far as they follow each other.
@@ -251,7 +252,7 @@ func (b *batch) put(ctx context.Context, t *target, run []placed) error {
 	if e := run[0].Extent; e.Kind != kindBase && e.Kind != kindChanges || catalog.CheckKeyspaceName(e.Name) != nil {
 		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name) // the name would become a path
 	}
-	return putObject(ctx, t.bucket, extentOf(run).key(t.cluster), t.writer(), func(w *objectWriter) error {
+	return putObject(ctx, readingBack{patient{t.bucket}}, extentOf(run).key(t.cluster), t.writer(), func(w *objectWriter) error {
 		for _, s := range run {
 			if err := w.addSealed(s.section, io.NewSectionReader(b.spool, s.offset, s.Length)); err != nil {
 				return err

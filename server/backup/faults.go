@@ -1,0 +1,130 @@
+package backup
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"flotilla/server/backup/bucket"
+)
+
+// errGarbled says that bytes had a wrong checksum once, and the right one when they were fetched again. The reading begins anew.
+var errGarbled = errors.New("it was garbled on the way")
+
+// pieceID tells pieces apart. offset is that of a section, or -1 for a whole object.
+type pieceID struct {
+	key    string
+	offset int64
+}
+
+func (p *piece) id() pieceID {
+	if p.packed != nil {
+		return pieceID{p.object.Key, p.packed.offset}
+	}
+	return pieceID{p.object.Key, -1}
+}
+
+// fault is the error of a piece that cannot be used, while others may be.
+type fault struct {
+	error
+	piece pieceID
+	// bad and sound are the sections of the piece. Without a readable index, bad is the piece itself.
+	bad, sound []piece
+}
+
+// Unwrap returns the cause, which is an *ObjectError unless the bucket has not delivered the piece.
+func (f *fault) Unwrap() error { return f.error }
+
+func isFault(err error) bool { return errors.As(err, new(*fault)) }
+
+// judge returns what it means that reading p has ended with err: a *fault if the piece is to blame, and otherwise another error.
+func (r *Reader) judge(ctx context.Context, p piece, err error) error {
+	f := &fault{error: &ObjectError{p.object.Key, err}, piece: p.id(), bad: []piece{p}}
+	switch {
+	case isFault(err) || errors.As(err, new(*ObjectError)): // of a base that was read meanwhile
+		return err
+	case errors.Is(err, bucket.ErrMissing):
+		return f.error
+	case errors.Is(err, ErrDamaged):
+		return r.confirm(ctx, p, f)
+	case errors.Is(err, ErrForeign) || errors.Is(err, ErrKey):
+		return f
+	}
+	if f.error = fmt.Errorf("read %s: %w", p.object.Key, err); errors.Is(err, errUnread) && r.answers(ctx) {
+		return f
+	}
+	return f.error
+}
+
+// answers reports whether the bucket delivers other objects. If so, one that it does not deliver may lie on a bad sector.
+func (r *Reader) answers(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, longestPause)
+	defer cancel()
+	_, err := r.fetch(ctx, r.marker.Key, 0, 1)
+	return err == nil
+}
+
+// confirm fetches a piece again that seems damaged, and finds out which of its sections are.
+func (r *Reader) confirm(ctx context.Context, p piece, f *fault) (err error) {
+	r.spool.forget(p.object.Key)
+	var sections, bad []placed
+	if p.packed != nil {
+		sections = []placed{*p.packed}
+	} else {
+		sections, err = r.indexOf(ctx, p.object)
+	}
+	if err == nil {
+		bad, err = badSections(ctx, r.bucket, p.object.Key, sections)
+	}
+	switch {
+	case errors.Is(err, ErrDamaged):
+		return f
+	case err != nil:
+		return r.judge(ctx, p, err)
+	case len(bad) == 0 && errors.Is(f, errHole):
+		return f
+	case len(bad) == 0:
+		return fmt.Errorf("read %s: %w", p.object.Key, errGarbled)
+	}
+	f.bad = nil
+	for _, s := range sections {
+		part := piece{extent: s.Extent, object: p.object, packed: &s}
+		if slices.ContainsFunc(bad, func(b placed) bool { return b.offset == s.offset }) {
+			f.bad = append(f.bad, part)
+		} else {
+			f.sound = append(f.sound, part)
+		}
+	}
+	return f
+}
+
+// badSections downloads adjacent sections of an object, and returns those with a wrong checksum. It needs no key.
+func badSections(ctx context.Context, b bucket.Bucket, key string, sections []placed) ([]placed, error) {
+	if len(sections) == 0 {
+		return nil, nil
+	}
+	first, last := sections[0], sections[len(sections)-1]
+	body, err := b.Get(ctx, key, first.offset, last.offset+last.Length-first.offset)
+	if err != nil {
+		return nil, err
+	}
+	defer body.Close()
+	return badSectionsIn(body, sections)
+}
+
+// badSectionsIn is badSections for a reader of the stored bytes.
+func badSectionsIn(stored io.Reader, sections []placed) (bad []placed, _ error) {
+	for _, s := range sections {
+		sum := sha256.New()
+		if _, err := io.CopyN(sum, stored, s.Length); err != nil {
+			return nil, err
+		}
+		if [32]byte(sum.Sum(nil)) != s.Sum {
+			bad = append(bad, s)
+		}
+	}
+	return bad, nil
+}

@@ -1,0 +1,165 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"path"
+	"time"
+
+	"flotilla/internal/pause"
+	"flotilla/server/backup/bucket"
+)
+
+const (
+	// A request that fails is repeated for outagePatience after the last progress, with pauses from firstPause to longestPause.
+	outagePatience           = 30 * time.Second
+	firstPause, longestPause = 50 * time.Millisecond, 4 * time.Second
+	// stallPatience is how long a download may bring no byte before it counts as broken.
+	stallPatience = 30 * time.Second
+)
+
+// errUnread marks an object that the bucket has not delivered. That says nothing about its content.
+var errUnread = errors.New("the bucket does not deliver it")
+
+// patient is a bucket whose downloads and listings go on where they broke off. A recovery makes so many requests that some will.
+type patient struct{ bucket.Bucket }
+
+// outage is a series of failures without progress between them.
+type outage struct {
+	since time.Time
+	pause time.Duration
+}
+
+// outlast pauses after a failure, and reports whether to try again.
+func (o *outage) outlast(ctx context.Context, err error) bool {
+	if o.since.IsZero() {
+		o.since = time.Now()
+	}
+	o.pause = min(max(2*o.pause, firstPause), longestPause)
+	return !errors.Is(err, fs.ErrPermission) && time.Since(o.since) < outagePatience && pause.For(ctx, o.pause) == nil
+}
+
+// Get returns a reader of exactly length bytes. Its errors are bucket.ErrMissing, errUnread, and that of ctx.
+func (b patient) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+	return &download{ctx: ctx, from: b.Bucket, key: key, offset: offset, end: offset + length}, nil
+}
+
+// download reads a range of an object with as many requests as that takes.
+type download struct {
+	ctx         context.Context
+	from        bucket.Bucket
+	key         string
+	offset, end int64
+	err         error
+	// body and cancel belong to the request under way. cancel is nil without one.
+	body   io.ReadCloser
+	cancel context.CancelFunc
+}
+
+// Read implements io.Reader.
+func (d *download) Read(b []byte) (int, error) {
+	if d.offset == d.end {
+		return 0, io.EOF
+	}
+	for failing := (outage{}); d.err == nil; {
+		n, err := d.try(b[:min(int64(len(b)), d.end-d.offset)])
+		if d.offset += int64(n); err != nil {
+			_ = d.Close() // it was only read
+		}
+		switch {
+		case n > 0 || err == nil:
+			return n, nil
+		case errors.Is(err, bucket.ErrMissing):
+			d.err = err
+		case failing.outlast(d.ctx, err):
+		case d.ctx.Err() != nil:
+			d.err = fmt.Errorf("%w (%v)", d.ctx.Err(), err)
+		default:
+			d.err = fmt.Errorf("%w: %v", errUnread, err) // the cause may be an EOF, or the cancellation of a stalled request
+		}
+	}
+	return 0, d.err
+}
+
+// try reads once, from a new request if none is under way.
+func (d *download) try(b []byte) (n int, err error) {
+	ctx, fresh := d.ctx, d.cancel == nil
+	if fresh {
+		ctx, d.cancel = context.WithCancel(ctx)
+	}
+	defer time.AfterFunc(stallPatience, d.cancel).Stop()
+	if fresh {
+		if d.body, err = d.from.Get(ctx, d.key, d.offset, d.end-d.offset); err != nil {
+			return 0, err
+		}
+	}
+	if n, err = d.body.Read(b); fresh && n == 0 && err == io.EOF {
+		err = fmt.Errorf("%w of the size that was listed", bucket.ErrMissing)
+	}
+	return n, err
+}
+
+// Close ends the request under way.
+func (d *download) Close() (err error) {
+	if d.body != nil {
+		err = d.body.Close()
+	}
+	if d.cancel != nil {
+		d.cancel()
+	}
+	d.body, d.cancel = nil, nil
+	return err
+}
+
+// List yields a folder's objects only when it has them all, so a listing that begins anew can skip whole folders.
+func (b patient) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
+	return func(yield func(bucket.Object, error) bool) {
+		var failing outage
+		yieldedIn := map[string]int{}
+		for try := 0; ; try++ {
+			err := eachFolder(b.Bucket.List(ctx, folder), func(name string, objects []bucket.Object) bool {
+				if in, yielded := yieldedIn[name]; yielded && in < try {
+					return true
+				}
+				yieldedIn[name], failing = try, outage{}
+				for _, o := range objects {
+					if !yield(o, nil) {
+						return false
+					}
+				}
+				return true
+			})
+			if err == nil {
+				return
+			}
+			if !failing.outlast(ctx, err) {
+				yield(bucket.Object{}, err)
+				return
+			}
+		}
+	}
+}
+
+// eachFolder passes the objects of a listing to visit, folder by folder, until that returns false.
+func eachFolder(listing iter.Seq2[bucket.Object, error], visit func(string, []bucket.Object) bool) error {
+	var name string
+	var objects []bucket.Object
+	for o, err := range listing {
+		if err != nil {
+			return err
+		}
+		if next := path.Dir(o.Key); next != name {
+			if len(objects) > 0 && !visit(name, objects) {
+				return nil
+			}
+			name, objects = next, objects[:0]
+		}
+		objects = append(objects, o)
+	}
+	visit(name, objects)
+	return nil
+}

@@ -1,0 +1,42 @@
+package backup
+
+import (
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"io"
+	"slices"
+
+	"flotilla/internal/counting"
+	"flotilla/server/backup/bucket"
+)
+
+// readingBack is a bucket whose Put fails unless the object then has the bytes that were sent. It is for objects that replace others.
+type readingBack struct{ bucket.Bucket }
+
+// Put implements bucket.Bucket.
+func (b readingBack) Put(ctx context.Context, key string, r io.Reader) error {
+	want, got := sha256.New(), sha256.New()
+	sent := &counting.Writer{To: want}
+	if err := b.Bucket.Put(ctx, key, io.TeeReader(r, sent)); err != nil {
+		return err
+	}
+	if err := copyObject(ctx, got, b.Bucket, bucket.Object{Key: key, Size: sent.N}); err != nil {
+		return fmt.Errorf("read %s back: %w", key, err)
+	}
+	if !slices.Equal(got.Sum(nil), want.Sum(nil)) {
+		return fmt.Errorf("read %s back: it has other bytes than were sent", key)
+	}
+	return nil
+}
+
+// copyObject writes a whole object to w.
+func copyObject(ctx context.Context, w io.Writer, b bucket.Bucket, o bucket.Object) error {
+	body, err := b.Get(ctx, o.Key, 0, o.Size)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	_, err = io.CopyN(w, body, o.Size)
+	return err
+}

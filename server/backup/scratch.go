@@ -1,0 +1,150 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"syscall"
+
+	"flotilla/internal/diskspace"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+	"flotilla/server/backup/bucket"
+)
+
+const (
+	// scratchReserve is the room that package mvcc leaves free on any disk.
+	scratchReserve = 48 << 20
+	// recordBytes is what a record takes in a keyspace's file beside its key and value, with its entry in the index.
+	recordBytes = 128
+	// The backup knows only compressed sizes. Data is taken to fit unmeasured if there is room for usualRatio times those, and for
+	// extremeRatio times up to ampleBytes. So a large keyspace is downloaded twice only where room is short.
+	usualRatio, extremeRatio, ampleBytes = 16, 4096, 16 << 30
+)
+
+// ErrScratch says that Source.TempDir cannot be written, or is too small for a keyspace.
+var ErrScratch = errors.New("the scratch space does not suffice")
+
+func (r *Reader) scratchDir() string { return cmp.Or(r.tempDir, os.TempDir()) }
+
+func (r *Reader) free(dir string) (int64, error) {
+	if r.freeSpace != nil {
+		return r.freeSpace(dir)
+	}
+	return diskspace.Free(dir)
+}
+
+// scratchFault marks an error of a replay that has run out of room.
+func scratchFault(err error) error {
+	if diskspace.Full(err) && !errors.Is(err, ErrScratch) {
+		return fmt.Errorf("%w: %w", ErrScratch, err)
+	}
+	return err
+}
+
+// footprint is the bytes that keyspaces take: the largest while it is replayed, and all of them in an archive.
+type footprint struct{ scratch, archive int64 }
+
+// checkRoom refuses to begin unless each chain fits into the scratch space at m, and all of them into archiveDir if that is given.
+// It returns the scratch space that they need.
+func (r *Reader) checkRoom(ctx context.Context, chains []chain, m Moment, archiveDir string) (int64, error) {
+	probe, err := os.MkdirTemp(r.tempDir, "flotilla-restore-")
+	if err != nil {
+		return 0, fmt.Errorf("%w: %w", ErrScratch, err)
+	}
+	free, err := r.free(probe)
+	if err = errors.Join(err, os.Remove(probe)); err != nil {
+		return 0, fmt.Errorf("%w: %w", ErrScratch, err)
+	}
+	var stored int64
+	for _, c := range chains {
+		stored += storedBytes(c.until(m))
+	}
+	archiveFree, err := r.free(archiveDir)
+	tight := archiveDir != "" && err == nil && archiveFree < ample(stored) // creating the file reports a wrong directory
+	defer r.beginSpool(chains, 0)()
+	var all footprint
+	for _, c := range chains {
+		pieces := c.until(m)
+		need := footprint{scratch: scratchReserve + usualRatio*storedBytes(pieces)}
+		if tight || free < ample(storedBytes(pieces)) {
+			if need, err = r.measure(ctx, pieces, m); err != nil {
+				return 0, err
+			}
+		}
+		if need.scratch > free {
+			return 0, fmt.Errorf("%w: keyspace %s needs %d MiB in %s, which has %d MiB free", ErrScratch, c.base.Name, need.scratch>>20+1, r.scratchDir(), free>>20)
+		}
+		all = footprint{max(all.scratch, need.scratch), all.archive + need.archive}
+	}
+	if tight && sameVolume(archiveDir, r.scratchDir()) {
+		all.archive += all.scratch
+		all.scratch = all.archive
+	}
+	if tight && all.archive > archiveFree {
+		return 0, &diskspace.LowError{Dir: archiveDir, Free: archiveFree, Need: all.archive}
+	}
+	return all.scratch, nil
+}
+
+func sameVolume(a, b string) bool {
+	var x, y syscall.Stat_t
+	return syscall.Stat(a, &x) == nil && syscall.Stat(b, &y) == nil && x.Dev == y.Dev
+}
+
+// ample returns the room in which so many stored bytes are taken to fit.
+func ample(stored int64) int64 {
+	return scratchReserve + usualRatio*stored + min(extremeRatio*stored, ampleBytes)
+}
+
+// until returns the pieces of c that a replay to m needs.
+func (c *chain) until(m Moment) []piece {
+	changes := c.changes
+	if i := slices.IndexFunc(changes, m.precedes); i >= 0 {
+		changes = changes[:i+1]
+	}
+	return append([]piece{c.base}, changes...)
+}
+
+func storedBytes(pieces []piece) (n int64) {
+	for _, p := range pieces {
+		n += p.size()
+	}
+	return n
+}
+
+// measure reads a base and its changes without storing them. It stops at a piece that cannot be used, which the replay deals with.
+func (r *Reader) measure(ctx context.Context, pieces []piece, m Moment) (footprint, error) {
+	f, base := footprint{scratch: scratchReserve}, int64(0)
+	add := func(data []byte) {
+		f.scratch, f.archive = f.scratch+int64(len(data))+recordBytes, f.archive+int64(len(data))
+	}
+	err := r.readPieces(ctx, pieces, func(e extent, content io.Reader) error {
+		if e.Kind == kindBase {
+			saved, err := state.NewReader(content)
+			if err == nil {
+				err = saved.Each(func(state.Lease) error { add(nil); return nil }, func(c state.Record) error { add(c.KV); return nil })
+			}
+			base = f.archive
+			return err
+		}
+		err := readChanges(content, func(c change) error {
+			if add(c.Data); len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact { // the changes so far may all be history
+				f.archive = base
+			}
+			return nil
+		})
+		if err == nil && m.precedes(piece{extent: e}) {
+			return errEnough
+		}
+		return err
+	})
+	if isFault(err) || errors.Is(err, bucket.ErrMissing) || errors.Is(err, errGarbled) {
+		err = nil
+	}
+	return f, err
+}

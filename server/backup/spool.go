@@ -1,0 +1,96 @@
+package backup
+
+import (
+	"context"
+	"io"
+	"os"
+	"sync"
+
+	"flotilla/server/backup/bucket"
+)
+
+// spoolShare is the part of the free scratch space that a spool may take.
+const spoolShare = 4
+
+// spool keeps whole packs in a temporary file while all keyspaces are read. A pack has a section of each busy keyspace, so without it
+// the requests would be packs times keyspaces. It only saves requests: what it cannot give is fetched from the bucket. A nil spool has
+// nothing. It is safe for concurrent use.
+type spool struct {
+	file  *os.File
+	mu    sync.Mutex
+	size  int64
+	limit int64
+	packs map[string]*spooled
+}
+
+// spooled is a pack's place in the file.
+type spooled struct {
+	offset int64
+	once   sync.Once
+	whole  bool
+}
+
+// beginSpool gives the reader a spool if there are several chains to read. It leaves spared bytes of the scratch space alone.
+func (r *Reader) beginSpool(chains []chain, spared int64) (end func()) {
+	if len(chains) < 2 {
+		return func() {}
+	}
+	free, _ := r.free(r.scratchDir())
+	file, err := os.CreateTemp(r.tempDir, "flotilla-packs-")
+	if err != nil {
+		return func() {}
+	}
+	_ = os.Remove(file.Name()) // so that a kill leaves nothing
+	r.spool = &spool{file: file, limit: (free - spared) / spoolShare, packs: map[string]*spooled{}}
+	return func() {
+		r.spool = nil
+		_ = file.Close() // its content is of no more use
+	}
+}
+
+// section returns the stored bytes of a section of the pack o, or nil.
+func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, at *placed) []byte {
+	p := s.place(o)
+	if p == nil {
+		return nil
+	}
+	p.once.Do(func() {
+		p.whole = copyObject(ctx, io.NewOffsetWriter(s.file, p.offset), b, o) == nil
+		if !p.whole && ctx.Err() != nil { // this keyspace has enough, and the next one tries again
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			s.packs[o.Key] = &spooled{offset: p.offset}
+		}
+	})
+	if !p.whole {
+		return nil
+	}
+	stored := make([]byte, at.Length)
+	if _, err := s.file.ReadAt(stored, p.offset+at.offset); err != nil {
+		return nil
+	}
+	return stored
+}
+
+// place returns that of a pack, or nil if it gets none.
+func (s *spool) place(o bucket.Object) *spooled {
+	if s == nil {
+		return nil
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, known := s.packs[o.Key]; !known && s.size+o.Size <= s.limit {
+		s.packs[o.Key] = &spooled{offset: s.size}
+		s.size += o.Size
+	}
+	return s.packs[o.Key]
+}
+
+// forget has a pack read from the bucket from now on, because its copy may be wrong.
+func (s *spool) forget(key string) {
+	if s != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.packs[key] = nil
+	}
+}

@@ -95,10 +95,20 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d: %v", s.host.NodeID(), err)}
 	}
 	defer t.close()
+	if onlyShortens(was, b) { // it is the remedy for a full bucket, which would fail the trial
+		return s.host.Admin().SetBackup(ctx, b)
+	}
 	if err := s.try(ctx, t); err != nil {
 		return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the backup is as it was: %v", err)}
 	}
 	return s.host.Admin().SetBackup(ctx, b)
+}
+
+// onlyShortens reports whether b differs from was in nothing but a shorter retention, and perhaps its interval.
+func onlyShortens(was, b catalog.Backup) bool {
+	shorter := b.KeepSeconds < was.KeepSeconds
+	b.KeepSeconds, b.EverySeconds = was.KeepSeconds, was.EverySeconds
+	return shorter && b.Equal(was)
 }
 
 func checkLimits(b catalog.Backup) error {

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -12,24 +13,38 @@ const dayMillis = 24 * 60 * 60 * 1000
 
 // sweep deletes what no kept moment needs, and marks the groups that were deleted. It returns when the next object will be due if nothing
 // is shipped, or the zero time. view returns the present catalog.
-func sweep(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, _ error) {
+func sweep(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, err error) {
+	if next, err = sweepOnce(ctx, t, view, now); err != nil { // a full bucket takes the marks only after the first deletions
+		next, err = sweepOnce(ctx, t, view, now)
+	}
+	return next, err
+}
+
+// sweepOnce goes on if it cannot write a mark, and then deletes all that does not depend on one.
+func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, _ error) {
 	var doomed []string
+	var unmarked error
+	mark := func(e extent) bool {
+		if unmarked == nil {
+			unmarked = putEmpty(ctx, t, e)
+		}
+		return unmarked == nil
+	}
 	visit := func(l *life) error {
 		e := l.pieces[0].extent
 		deleted := isDeleted(view(), e.Group) // a group that this catalog has never heard of is no deleted one
 		if deleted && !slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
 			ended := extent{Kind: kindEnded, Group: e.Group, Name: e.Name, First: now.UnixMilli(), Last: now.UnixMilli()}
-			if err := putEmpty(ctx, t, ended); err != nil {
-				return err
+			if mark(ended) {
+				l.pieces = append(l.pieces, piece{extent: ended})
 			}
-			l.pieces = append(l.pieces, piece{extent: ended})
 		}
 		expired, due := l.expired(deleted, now.UnixMilli(), t.keep().Milliseconds())
 		if len(expired) > 0 && len(expired) < len(l.pieces) && expired[0].Kind == kindBase && len(l.ofKind(kindBegan)) == 0 {
 			began := expired[0].extent // without it, the moments that go would seem to be those of an earlier keyspace of this name
 			began.Kind = kindBegan
-			if err := putEmpty(ctx, t, began); err != nil {
-				return err
+			if !mark(began) {
+				expired = expired[1:] // the first base says the same
 			}
 		}
 		for _, p := range expired {
@@ -45,7 +60,7 @@ func sweep(ctx context.Context, t *target, view func() *catalog.View, now time.T
 			return next, err
 		}
 	}
-	return next, t.bucket.Delete(ctx, doomed)
+	return next, cmp.Or(t.bucket.Delete(ctx, doomed), unmarked)
 }
 
 // putEmpty stores an object that says all by its name.

@@ -30,6 +30,8 @@ const (
 	// One batch of packs is held in a temporary file. It has up to maxSpoolBytes, an eighth of the free space, and maxSpoolSections.
 	maxSpoolBytes    = 4 << 30
 	maxSpoolSections = 1 << 19
+	// singlePacks bounds the packs that one turn sorts alone, because each then costs a request for every keyspace in it.
+	singlePacks = 64
 	// putsAtOnce bounds the uploads of one batch.
 	putsAtOnce = 4
 	// tidyPatience bounds one batch, and one sweep.
@@ -66,7 +68,7 @@ func (s *Shipper) keepTidying() {
 		}
 		quarter, shipments := time.Duration(settings.KeepSeconds)*time.Second/4, s.shipments.Load()
 		if sorting.due(min(sortEvery, quarter), shipments) {
-			sorting = chore{time.Now(), shipments, s.tidy(settings, s.sortPacks)}
+			sorting = chore{time.Now(), shipments, s.tidy(settings, s.sortOrMakeRoom)}
 		}
 		if !expiry.IsZero() && time.Now().After(expiry) {
 			sweeping.done = false
@@ -93,6 +95,23 @@ func (s *Shipper) tidy(settings catalog.Backup, do func(context.Context, *target
 		s.troubles.note(troubleTidying, err)
 	}
 	return err == nil
+}
+
+// sortOrMakeRoom is sortPacks for a bucket or a disk that may be full. Sorting needs room on both, and the retention needs none. So
+// after a failure that goes first, and then the oldest packs are sorted one at a time, which needs least.
+func (s *Shipper) sortOrMakeRoom(ctx context.Context, t *target) error {
+	if s.sortPacks(ctx, t) == nil {
+		return nil
+	}
+	_, swept := sweep(ctx, t, s.host.View, time.Now())
+	packs, err := listPacks(ctx, t.bucket, t.cluster)
+	for i := 0; i < singlePacks && len(packs) > 0 && err == nil; i++ {
+		packs, err = (&batch{log: s.log.Warn}).sort(ctx, t, s.dir, packs)
+	}
+	if err == nil {
+		err = s.sortPacks(ctx, t)
+	}
+	return cmp.Or(err, swept)
 }
 
 // sortPacks moves the sections of all packs into the folders of their keyspaces. A pack is deleted only when all its sections are there,

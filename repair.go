@@ -37,7 +37,7 @@ func (h *Host) quarantine(id GroupID, cause error) {
 func (h *Host) newScrubber() *scrub.Scrubber {
 	return scrub.New(scrub.Config{
 		Interval: h.cfg.ScrubInterval, Log: h.store, Snapshots: h.snapshots, Keyspaces: h.keyspaces.Scrub, Busy: h.engine.Busy,
-		Damaged: h.quarantine,
+		Catalog: h.catalog.Scrub, Damaged: h.quarantine,
 		Remake: func(ctx context.Context, g GroupID) error {
 			_, err := h.engine.MakeAnySnapshot(ctx, g)
 			return err

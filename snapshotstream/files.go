@@ -1,6 +1,7 @@
 package snapshotstream
 
 import (
+	"bufio"
 	"errors"
 	"io"
 	"io/fs"
@@ -9,6 +10,7 @@ import (
 	"syscall"
 
 	"flotilla/internal/atomicfile"
+	"flotilla/internal/uncached"
 	"flotilla/internal/writeback"
 )
 
@@ -55,6 +57,19 @@ func (f osFile) Size() (int64, error) {
 		return 0, err
 	}
 	return info.Size(), nil
+}
+
+// readAheadBytes is how much fromDisk reads at a time.
+const readAheadBytes = 1 << 20
+
+// fromDisk reads the file of h, and one byte more if there is one, which is damage. A real file is read past the page cache,
+// because whoever reads a whole snapshot without an error relies on it afterwards.
+func fromDisk(file io.ReaderAt, h *Header) io.Reader {
+	size := h.FileSize() + 1
+	if f, ok := file.(osFile); ok {
+		return bufio.NewReaderSize(io.NewSectionReader(uncached.New(f.File, f.Name()), 0, size), int(min(size, readAheadBytes)))
+	}
+	return io.NewSectionReader(file, 0, size)
 }
 
 func opened(f *os.File, err error) (File, error) {

@@ -1,10 +1,12 @@
 package snapshotstream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 
 	"flotilla/raft/wire"
 )
@@ -25,10 +27,11 @@ type Damaged struct {
 }
 
 // Scrub verifies every complete snapshot and sets the damaged ones aside. It calls pace with the size of each piece read. pace
-// may block: no lock is held, and the snapshot is not pruned meanwhile. On an error of pace or the file system, Scrub also
-// returns what it has found so far.
+// may block: no lock is held, and the snapshot is not pruned meanwhile. A file that cannot be read does not keep the others
+// from being verified. With an error, Scrub also returns what it has found.
 func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int) error) (Scrubbed, error) {
 	var out Scrubbed
+	var unread error
 	for _, id := range s.Groups() {
 		for _, h := range s.List(id) {
 			err := s.check(ctx, &h, pace, &out)
@@ -39,12 +42,14 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 				if err := s.SetAside(h); err != nil && !errors.Is(err, ErrNotHeld) {
 					return out, err
 				}
+			case errors.As(err, new(*fs.PathError)):
+				unread = cmp.Or(unread, fmt.Errorf("scrub snapshots: %w", err))
 			case err != nil:
 				return out, fmt.Errorf("scrub snapshots: %w", err)
 			}
 		}
 	}
-	return out, nil
+	return out, unread
 }
 
 // check reads the snapshot of h to its end.

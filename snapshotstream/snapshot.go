@@ -68,7 +68,7 @@ func (x *Snapshot) Header() Header { return x.kept.header }
 
 // Body returns a Decoder for the body. Trust the data only after io.EOF. On an ErrCorrupt, call Store.SetAside.
 func (x *Snapshot) Body() (*Decoder, error) {
-	d, err := NewDecoder(io.NewSectionReader(x.file, 0, x.kept.header.FileSize()+1)) // one more: nothing must follow
+	d, err := NewDecoder(fromDisk(x.file, &x.kept.header))
 	if err != nil {
 		return nil, err
 	}

@@ -3,7 +3,6 @@ package snapshotstream
 import (
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"slices"
 
@@ -239,7 +238,7 @@ func (g *group) clears(h *Header) {
 
 // verify reads a file of h to its end.
 func verify(part File, h *Header) error {
-	got, err := Verify(io.NewSectionReader(part, 0, h.FileSize()+1)) // one more: nothing must follow
+	got, err := Verify(fromDisk(part, h))
 	if err == nil && !got.equal(h) {
 		err = corrupt("header", 0, ErrPlace)
 	}

@@ -18,12 +18,12 @@ import (
 // (docs/ARCHITECTURE.md). A package that is not listed fails the test, so that nobody adds a room without
 // saying where it stands.
 var storeys = map[string]int{
-	"internal/bulk":  -2,
-	"internal/level": -2,
+	"internal/bulk":      -2,
+	"internal/level":     -2,
+	"internal/writeback": -2,
 
 	"internal/gobuild":          -1,
 	"internal/crashpoint":       -1,
-	"internal/writeback":        -1,
 	"internal/uncached":         -1,
 	"internal/uncached/rottest": -1,
 	"internal/etcdfield":        -1,

@@ -27,7 +27,8 @@ func Level(e any) slog.Level {
 		}
 	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent: // the courier logs transfers
 		return slog.LevelDebug
-	case scrub.LogDamaged, scrub.LogRenewed, scrub.SnapshotDamaged, scrub.PassFailed, logstore.Corrupted, logstore.SpaceLow, logstore.HousekeepingFailed, multiraft.DiskStalled, multiraft.DiskSlow, multiraft.DiskFull,
+	case scrub.LogDamaged, scrub.LogRenewed, scrub.FileMended, scrub.SnapshotDamaged, scrub.PassFailed,
+		logstore.Corrupted, logstore.SpaceLow, logstore.HousekeepingFailed, multiraft.DiskStalled, multiraft.DiskSlow, multiraft.DiskFull,
 		multiraft.MachineStuck, multiraft.RequestPanicked,
 		multiraft.ApplyWaits, multiraft.ChangeRefused, multiraft.SnapshotDamaged, multiraft.SnapshotFailed, courier.NotInstalled:
 		return slog.LevelWarn

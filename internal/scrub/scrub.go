@@ -1,4 +1,5 @@
-// Package scrub periodically rereads a node's log, snapshots and keyspace files, to find damage before the data is needed.
+// Package scrub periodically rereads a node's log, catalog, snapshots and keyspace files, to find damage before the data is needed.
+// It reads the disk, and not only the page cache.
 //
 // A pass is slow and yields to commits. In the log and in snapshots, only bytes that differ count as damage, and a read that
 // fails ends the pass. The caller takes the affected replicas out of service.
@@ -33,6 +34,8 @@ type Config struct {
 	Snapshots *snapshotstream.Store
 	// Keyspaces reads the files of keyspaces, and deals with the damage that it counts. It may be nil.
 	Keyspaces func(wait func(bytes int) error) (bytes int64, damaged int, err error)
+	// Catalog reads the catalog's file, and mends it. It may be nil.
+	Catalog func(wait func(bytes int) error) (mended bool, err error)
 	// Busy says that something more urgent waits for the disk.
 	Busy func() bool
 	// Damaged takes a replica out of service whose log has lost something.
@@ -50,7 +53,7 @@ type Event any
 type Passed struct {
 	Bytes     int64
 	Snapshots int
-	// Damaged counts logs, snapshots and keyspace files.
+	// Damaged counts logs, catalogs, snapshots and keyspace files.
 	Damaged int
 	Took    time.Duration
 }
@@ -63,6 +66,9 @@ type LogDamaged struct {
 
 // LogRenewed reports damage in the active log file, in parts that are also in memory. The store starts a new file.
 type LogRenewed struct{}
+
+// FileMended reports damage on the disk in a file of the log or in the catalog. Memory had the right bytes, so nothing is lost.
+type FileMended struct{ File string }
 
 // SnapshotDamaged reports a snapshot that was set aside. Remade is the result of Config.Remake.
 type SnapshotDamaged struct {
@@ -82,6 +88,7 @@ type Stats struct {
 	DamagedLogs      uint64
 	DamagedSnapshots uint64
 	DamagedKeyspaces uint64
+	DamagedCatalogs  uint64
 	// Last is when the last pass was done, zero before.
 	Last time.Time
 }
@@ -91,8 +98,8 @@ type Scrubber struct {
 	cfg   Config
 	pacer *pace.Pacer
 
-	passes, failed, bytes, logs, snapshots, keyspaces atomic.Uint64
-	last                                              atomic.Int64
+	passes, failed, bytes, logs, snapshots, keyspaces, catalogs atomic.Uint64
+	last                                                        atomic.Int64
 }
 
 // New returns a Scrubber that does nothing before Run.
@@ -122,6 +129,11 @@ func (s *Scrubber) Pass(ctx context.Context) {
 	if log.Renewed {
 		s.cfg.Events(LogRenewed{})
 	}
+	for _, path := range log.Refreshed {
+		s.logs.Add(1)
+		s.cfg.Events(FileMended{File: path})
+	}
+	catalogs, catalogErr := s.scrubCatalog(ctx)
 	snaps, err2 := s.cfg.Snapshots.Scrub(ctx, s.pacer.Wait)
 	for _, d := range snaps.Damaged {
 		s.snapshots.Add(1)
@@ -130,7 +142,7 @@ func (s *Scrubber) Pass(ctx context.Context) {
 	bytes, files, err3 := s.scrubKeyspaces(ctx)
 	bytes += log.Bytes + snaps.Bytes
 	s.bytes.Add(uint64(bytes))
-	if err := errors.Join(err, err2, err3); err != nil {
+	if err := errors.Join(err, catalogErr, err2, err3); err != nil {
 		if ctx.Err() == nil {
 			s.failed.Add(1)
 			s.cfg.Events(PassFailed{err})
@@ -140,8 +152,22 @@ func (s *Scrubber) Pass(ctx context.Context) {
 	s.passes.Add(1)
 	s.last.Store(time.Now().UnixNano())
 	s.cfg.Events(Passed{
-		Bytes: bytes, Snapshots: snaps.Snapshots, Damaged: len(log.Damaged) + len(snaps.Damaged) + files, Took: time.Since(began),
+		Bytes: bytes, Snapshots: snaps.Snapshots, Took: time.Since(began),
+		Damaged: len(log.Damaged) + len(log.Refreshed) + catalogs + len(snaps.Damaged) + files,
 	})
+}
+
+func (s *Scrubber) scrubCatalog(ctx context.Context) (damaged int, _ error) {
+	if s.cfg.Catalog == nil {
+		return 0, nil
+	}
+	mended, err := s.cfg.Catalog(func(n int) error { return s.pacer.Wait(ctx, n) })
+	if !mended {
+		return 0, err
+	}
+	s.catalogs.Add(1)
+	s.cfg.Events(FileMended{File: "the catalog"})
+	return 1, err
 }
 
 // scrubKeyspaces comes last in a pass: a damaged file is rebuilt from a snapshot, so a damaged snapshot must be made anew before.
@@ -158,7 +184,7 @@ func (s *Scrubber) scrubKeyspaces(ctx context.Context) (bytes int64, damaged int
 func (s *Scrubber) Stats() Stats {
 	st := Stats{
 		Passes: s.passes.Load(), Failed: s.failed.Load(), Bytes: s.bytes.Load(), DamagedLogs: s.logs.Load(), DamagedSnapshots: s.snapshots.Load(),
-		DamagedKeyspaces: s.keyspaces.Load(),
+		DamagedKeyspaces: s.keyspaces.Load(), DamagedCatalogs: s.catalogs.Load(),
 	}
 	if at := s.last.Load(); at != 0 {
 		st.Last = time.Unix(0, at)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/internal/testenv"
+	"flotilla/internal/uncached/rottest"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -23,9 +24,9 @@ type specimen struct {
 	events  []Event
 }
 
-func newSpecimen(t *testing.T) *specimen {
+func newSpecimen(t *testing.T, dir string) *specimen {
 	t.Helper()
-	s := &specimen{dir: t.TempDir()}
+	s := &specimen{dir: dir}
 	log, err := logstore.Open(logstore.Options{Dir: filepath.Join(s.dir, "log"), ReserveBytes: -1, RotateBytes: 64 << 10})
 	if err != nil {
 		t.Fatal(err)
@@ -90,7 +91,7 @@ func (s *specimen) spoil(t *testing.T, pattern, text string) {
 
 // A pass that finds nothing says so, and each finding is handed to whom it concerns, once.
 func TestPass(t *testing.T) {
-	s := newSpecimen(t)
+	s := newSpecimen(t, t.TempDir())
 	s.Pass(t.Context())
 	if p, ok := s.events[0].(Passed); !ok || len(s.events) != 1 || p.Damaged != 0 || p.Snapshots != 1 || p.Bytes == 0 || len(s.damaged)+len(s.remade) != 0 {
 		t.Fatalf("sound files: %+v, %v, %v", s.events, s.damaged, s.remade)
@@ -118,7 +119,7 @@ func TestPass(t *testing.T) {
 // Passes come an interval apart, and none without one.
 func TestInterval(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		s := newSpecimen(t)
+		s := newSpecimen(t, t.TempDir())
 		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Hour+30*time.Minute)
 		defer cancel()
 		s.Run(ctx)
@@ -128,4 +129,21 @@ func TestInterval(t *testing.T) {
 		never := New(Config{Interval: -1})
 		never.Run(t.Context())
 	})
+}
+
+func TestPassReadsTheDisk(t *testing.T) {
+	disk := rottest.New(t)
+	s := newSpecimen(t, disk.Dir)
+	s.Pass(t.Context())
+	left := disk.Rot("an entry of group 1")
+	disk.Rot("a state")
+	flipped := left() // some of them in the journal, which no start needs any more
+	s.Pass(t.Context())
+	s.Pass(t.Context())
+	if st := s.Stats(); st.Passes != 3 || st.DamagedLogs != 1 || st.DamagedSnapshots != 1 || left() == flipped {
+		t.Errorf("%+v, and %d of %d bits are still flipped in the log", st, left(), flipped)
+	}
+	if len(s.damaged) != 0 || len(s.remade) != 1 {
+		t.Errorf("replicas given up: %v; snapshots made anew: %v", s.damaged, s.remade)
+	}
 }

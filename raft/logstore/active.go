@@ -171,10 +171,15 @@ type extras struct {
 	final bool
 }
 
+// excludeTransactions waits for the transaction under way, and lets no other goroutine begin one until release.
+func (a *active) excludeTransactions() (release func()) {
+	a.feeding <- struct{}{}
+	return func() { <-a.feeding }
+}
+
 // feed writes the backlog and x to bbolt in one transaction.
 func (a *active) feed(x extras) error {
-	a.feeding <- struct{}{}
-	defer func() { <-a.feeding }()
+	defer a.excludeTransactions()()
 	b := a.backlog()
 	blobs := b.blobs
 	if x.blob != nil {

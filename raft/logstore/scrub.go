@@ -25,27 +25,23 @@ type Scrubbed struct {
 	// Renewed means that the active file is damaged and will be rotated early. The new file's state records are written from
 	// memory, which repairs all damage except lost entries.
 	Renewed bool
+	// Refreshed has the paths of the files that were mended from the page cache.
+	Refreshed []string
 }
 
 // Scrub verifies every record of every file, as a start would, and quarantines the groups that have lost entries. Such a group
 // refuses reads until it is dropped, also after a restart. Its commits are still accepted, since some may be in flight. The
-// caller must take the replica out of service.
+// caller must take the replica out of service. Damage on the disk below an intact cached page is mended from that page.
 //
-// pace is called with the size of each blob. It may sleep without delaying commits or reads, and its error ends the pass. Other
+// pace is called with the size of each piece read. It may sleep without delaying commits or reads, and its error ends the pass. Other
 // errors: ErrClosed, wire.ErrFenced and I/O errors. Run one Scrub at a time.
-//
-// Reads go through the page cache, so Scrub misses damage on disk under a cached page.
 func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int) error) (Scrubbed, error) {
 	var out Scrubbed
 	if err := s.Fenced(); err != nil {
 		return out, err
 	}
 	// Take s.writing only after inspect has released the files: Close holds that lock while it waits for them.
-	lost, renew, found, err := s.inspect(func(n int) error {
-		out.Blobs++
-		out.Bytes += int64(n)
-		return pace(ctx, n)
-	})
+	lost, renew, found, err := s.inspect(&out, func(n int) error { return pace(ctx, n) })
 	// An error that lasts may be a bad sector, and a commit that touches one halts the store.
 	if failed := errors.Is(err, syscall.EIO); s.unreadable.Swap(failed) && failed {
 		s.renew()
@@ -65,7 +61,7 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 }
 
 // inspect replays a frozen view of the log. It returns the lost entries, whether to rotate early, and all damage found.
-func (s *Store) inspect(pace func(n int) error) (lost []loss, renew bool, found []Corrupted, err error) {
+func (s *Store) inspect(out *Scrubbed, pace func(n int) error) (lost []loss, renew bool, found []Corrupted, err error) {
 	f, err := s.freeze()
 	if err != nil {
 		return nil, false, nil, err
@@ -73,14 +69,20 @@ func (s *Store) inspect(pace func(n int) error) (lost []loss, renew bool, found 
 	defer f.release()
 	r := newReplay(s.opts.files, func(c Corrupted) { found = append(found, c) })
 	defer r.close()
-	r.pace = pace
+	r.pace = func(n int) error {
+		out.Blobs++
+		out.Bytes += int64(n)
+		return pace(n)
+	}
 	for i := range f.editions {
 		if err := f.replay(r, i); err != nil {
 			return nil, false, nil, fmt.Errorf("scrub log: %w", err)
 		}
 	}
-	lost, renew = f.verdict(r)
-	return lost, renew, found, nil
+	if lost, renew = f.verdict(r); len(lost) == 0 && !renew { // a finding must not wait for the comparison, or fail with it
+		out.Refreshed, err = f.refresh(found, pace)
+	}
+	return lost, renew, found, err
 }
 
 // renew requests a rotation as soon as the next file is prepared.

@@ -111,8 +111,10 @@ func (r *reading) collect(ch chan<- prometheus.Metric) {
 	count("scrub_passes_total", "Passes over all files that came to their end.", float64(r.Scrub.Passes))
 	count("scrub_bytes_total", "Bytes of records and states read by such passes.", float64(r.Scrub.Bytes))
 	count("scrub_failed_total", "Passes that ended early.", float64(r.Scrub.Failed))
-	for part, n := range map[string]uint64{"log": r.Scrub.DamagedLogs, "snapshots": r.Scrub.DamagedSnapshots, "keyspaces": r.Scrub.DamagedKeyspaces} {
-		count("scrub_damaged_total", "Replicas and snapshots found damaged by passes.", float64(n), "part", part)
+	for part, n := range map[string]uint64{
+		"log": r.Scrub.DamagedLogs, "snapshots": r.Scrub.DamagedSnapshots, "keyspaces": r.Scrub.DamagedKeyspaces, "catalog": r.Scrub.DamagedCatalogs,
+	} {
+		count("scrub_damaged_total", "Replicas and files found damaged by passes.", float64(n), "part", part)
 	}
 	gauge("scrub_last_pass_seconds", "Unix time at which the last pass was done, 0 before.", float64(max(r.Scrub.Last.Unix(), 0)))
 	r.checks(gauge, count)

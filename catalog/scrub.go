@@ -1,0 +1,83 @@
+package catalog
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"flotilla/internal/atomicfile"
+	"flotilla/internal/uncached"
+)
+
+// Scrub makes sure that the next start can read the file, and reports whether it had to mend it for that. A running node reads
+// the catalog only from memory, so nothing else would notice damage. wait is called with the size of each piece that was read from
+// the disk, and may sleep without delaying changes.
+func (c *Catalog) Scrub(wait func(bytes int) error) (mended bool, err error) {
+	if mended, err = c.replaceIfDamaged(); err == nil && !mended {
+		mended, err = uncached.RefreshFile(c.path, maxFileBytes, func() func() {
+			c.mu.Lock()
+			return c.mu.Unlock
+		}, wait)
+	}
+	if err != nil {
+		err = fmt.Errorf("scrub catalog: %w", named(err, c.path))
+	}
+	return mended, err
+}
+
+// replaceIfDamaged verifies the file as Open does, through the page cache, and writes a new one from memory if that finds damage.
+func (c *Catalog) replaceIfDamaged() (replaced bool, _ error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.mu.db == nil {
+		return false, ErrClosed
+	}
+	if c.mu.halted != nil {
+		return false, c.mu.halted
+	}
+	err := checkLength(c.mu.file)
+	if err == nil {
+		_, _, err = readFile(c.mu.db)
+	}
+	if !errors.As(err, new(*CorruptionError)) {
+		return false, err
+	}
+	if failed := c.replaceFile(); failed != nil {
+		return false, errors.Join(err, failed)
+	}
+	return true, nil
+}
+
+// replaceFile puts a new file with the present view in the place of the old one. The new file is locked before it gets the name, so
+// no other process can open the catalog in between. The caller holds c.mu.
+func (c *Catalog) replaceFile() error {
+	path := c.path + tmpInfix + "mended" // a start removes it
+	if err := removeLeftovers(c.path); err != nil {
+		return err
+	}
+	fresh, err := Open(path, c.opts)
+	if err != nil {
+		return err
+	}
+	err = fresh.changeLocked(func(View) (View, error) { return *c.View(), nil })
+	if err == nil {
+		_, _, err = readFile(fresh.mu.db)
+	}
+	if err == nil {
+		_, err = uncached.RefreshFile(path, maxFileBytes, nil, func(int) error { return nil })
+	}
+	if err == nil {
+		err = os.Rename(path, c.path)
+	}
+	if err != nil {
+		return errors.Join(err, fresh.Close(), os.Remove(path))
+	}
+	_ = abandon(c.mu.file) // bbolt may have panicked in it, and nothing in it is needed
+	c.mu.db, c.mu.file, c.mu.stored = fresh.mu.db, fresh.mu.file, fresh.mu.stored
+	if err := atomicfile.SyncDir(filepath.Dir(c.path)); err != nil {
+		c.mu.halted = fmt.Errorf("%w: %w", ErrFenced, err) // a power cut could bring back the old file, without later changes
+		return c.mu.halted
+	}
+	return nil
+}

@@ -1,0 +1,55 @@
+package catalog
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"flotilla/internal/uncached/rottest"
+)
+
+const anAddress = "127.0.0.1:7402"
+
+// mendsOnce scrubs c twice.
+func mendsOnce(t *testing.T, c *Catalog) {
+	t.Helper()
+	for _, want := range []bool{true, false} {
+		if mended, err := c.Scrub(func(int) error { return nil }); mended != want || err != nil {
+			t.Fatalf("mended: %v, %v; want %v", mended, err, want)
+		}
+	}
+}
+
+func TestScrubMendsTheDiskFromThePageCache(t *testing.T) {
+	disk := rottest.New(t)
+	c := open(t, filepath.Join(disk.Dir, "catalog.db"), Options{})
+	must(t, c.Bootstrap(someBirth()))
+	left := disk.Rot(anAddress)
+	if mendsOnce(t, c); left() != 0 {
+		t.Error("the disk is still damaged")
+	}
+}
+
+func TestScrubReplacesADamagedCatalog(t *testing.T) {
+	c, path := born(t)
+	for _, text := range []string{anAddress, "group 0000"} {
+		content, err := os.ReadFile(path)
+		must(t, err)
+		_, err = c.mu.file.WriteAt(bytes.ReplaceAll(content, []byte(text), make([]byte, len(text))), 0)
+		must(t, err)
+		mendsOnce(t, c)
+		_, err = c.NextIncarnation()
+		must(t, err)
+	}
+	if _, err := Inspect(path, time.Millisecond); !errors.As(err, new(*InUseError)) {
+		t.Errorf("the new file is not locked: %v", err)
+	}
+	must(t, c.Close())
+	v := open(t, path, Options{}).View()
+	if want := c.View(); v.Incarnation != 2 || !bytes.Equal(stateRecords(v).seal(), stateRecords(want).seal()) {
+		t.Errorf("after a restart: %+v, want %+v", v, want)
+	}
+}

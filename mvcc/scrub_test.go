@@ -1,0 +1,23 @@
+package mvcc_test
+
+import (
+	"testing"
+
+	"flotilla/internal/uncached/rottest"
+	"flotilla/mvcc"
+)
+
+func TestScrubMendsRotBelowThePageCache(t *testing.T) {
+	disk := rottest.New(t)
+	r := (&replica{t: t, dir: disk.Dir + "/keyspaces", options: mvcc.Options{FreeSpace: func(string) (int64, error) { return 1 << 40, nil }}}).open()
+	r.apply(put("a key that rots", 5000))
+	must(t, r.Flush())
+	for _, text := range []string{"FLKT", "a key that rots"} {
+		left := disk.Rot(text)
+		_, damaged, err := r.store.Scrub(func(int) error { return nil })
+		if must(t, err); damaged != 1 || left() != 0 {
+			t.Fatalf("%q: %d damaged files, and %d bits are still flipped", text, damaged, left())
+		}
+	}
+	r.apply(put(8, 5000))
+}

@@ -1,0 +1,43 @@
+package logstore
+
+import (
+	"fmt"
+	"math"
+
+	"flotilla/internal/uncached"
+)
+
+// refresh compares the files on the disk with the page cache, through which a replay has just read them, and rewrites what differs.
+// It returns the paths of such files. bbolt maps the active file, so its pages could not be taken out of the cache instead.
+//
+// A file in which the replay found damage is left alone, because its cached pages are no better than the disk's. So is the active
+// journal: the replay has fed its records to bbolt.
+func (f *frozen) refresh(found []Corrupted, wait func(bytes int) error) (paths []string, _ error) {
+	damaged := map[string]bool{}
+	for _, c := range found {
+		damaged[c.Err.File] = true
+	}
+	for i := range f.editions {
+		ed := &f.editions[i]
+		files, size := []string{ed.path, journalPath(ed.path)}, int64(math.MaxInt64)
+		var exclude func() (release func())
+		if a := ed.source.active; a != nil {
+			files, size, exclude = files[:1], a.backlog().fileBytes, a.excludeTransactions
+		} else if ed.source.file.journal == nil {
+			files, size = files[:1], ed.source.file.Bytes()
+		}
+		for _, path := range files {
+			if damaged[path] {
+				continue
+			}
+			rewritten, err := uncached.RefreshFile(path, size, exclude, wait)
+			if rewritten {
+				paths = append(paths, path)
+			}
+			if err != nil {
+				return paths, fmt.Errorf("scrub log: %w", err)
+			}
+		}
+	}
+	return paths, nil
+}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"time"
 
@@ -56,12 +57,16 @@ func backupCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "verify", ArgsUsage: "[NAME]", Usage: "restore on this machine, and compare hashes with later bases and with the running keyspaces",
-				Flags: sourceFlags(from), Action: cmdline.Action(sh.backupVerify),
+				Flags:  sourceFlags(from, cmdline.Toggle("latest", "only the newest state of the keyspaces that exist, from their newest bases")),
+				Action: cmdline.Action(sh.backupVerify),
 			},
 			{
-				Name: "assemble", ArgsUsage: "FILE", Usage: "write the latest state of the whole cluster to a FILE for 'flotilla snapshot restore'",
-				Flags: sourceFlags(from, cmdline.Toggle("force", "replace FILE if it is there")), Action: cmdline.Action(sh.backupAssemble),
+				Name: "assemble", ArgsUsage: "FILE", Usage: "write the state of the whole cluster to a FILE for 'flotilla snapshot restore'",
+				Flags: sourceFlags(from, cmdline.Toggle("force", "replace FILE if it is there"),
+					cmdline.Text("at", "", "as it was at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)")),
+				Action: cmdline.Action(sh.backupAssemble),
 			},
+			purgeCommand(sh, from),
 		},
 	}
 }
@@ -287,7 +292,10 @@ type verifiedSpan struct {
 }
 
 func (sh *shell) backupVerify(ctx context.Context, s *cmdline.Settings) error {
-	name := readOptionalName(s)
+	name, verify := readOptionalName(s), (*backup.Reader).Verify
+	if s.On("latest") {
+		verify = (*backup.Reader).VerifyLatest
+	}
 	return withBackup(ctx, sh, s, func(c connection, r *backup.Reader) error {
 		live := c.liveHashes(name, r.Cluster())
 		running, spans, reached := c.running(), 0, map[wire.GroupID]int64{}
@@ -300,7 +308,7 @@ func (sh *shell) backupVerify(ctx context.Context, s *cmdline.Settings) error {
 			reached[v.Group] = v.ToRevision
 			_ = sh.show(c.mode, describeVerdict(v), line) // the exit code has the result
 		}
-		if err := r.Verify(c.base, name, live, tell); err != nil {
+		if err := verify(r, c.base, name, live, tell); err != nil {
 			return err
 		}
 		for id := range live {
@@ -311,7 +319,7 @@ func (sh *shell) backupVerify(ctx context.Context, s *cmdline.Settings) error {
 		switch {
 		case spans == 0:
 			return fmt.Errorf("%w: there is nothing to verify", backup.ErrNoMoment)
-		case len(faults) > 0 && errors.Is(faults[0], backup.ErrKey):
+		case len(faults) > 0 && errors.Is(faults[0], backup.ErrKey), len(faults) > 0 && !slices.ContainsFunc(faults, backup.IsUnsound):
 			return faults[0]
 		case len(faults) > 0:
 			return fail(exitCorrupt, fmt.Errorf("%d of %d parts of the backup are not sound; the first: %w", len(faults), spans, faults[0]),
@@ -333,6 +341,10 @@ func lost(k protocol.KeyspaceStatus, reached int64) error {
 func describeVerdict(v backup.Verdict) string {
 	what := fmt.Sprintf("keyspace %s, revisions %d to %d", v.Name, v.FromRevision, v.ToRevision)
 	switch {
+	case v.Name != "" && v.Bytes == 0:
+		what = "keyspace " + v.Name
+	case v.Bytes == 0 && errors.Is(v.Err, backup.ErrNoMoment):
+		what = fmt.Sprintf("group %d", v.Group)
 	case v.Name == "" && v.Bytes == 0:
 		what = "a pack"
 	case v.Name == "":
@@ -351,19 +363,25 @@ func describeVerdict(v backup.Verdict) string {
 }
 
 func (sh *shell) backupAssemble(ctx context.Context, s *cmdline.Settings) error {
-	path, policy := s.Args[0], archive.Fresh
+	path, policy, at := s.Args[0], archive.Fresh, readAt(s)
 	if s.On("force") {
 		policy = archive.Replace
 	}
 	return withBackup(ctx, sh, s, func(c connection, r *backup.Reader) error {
 		p := sh.progress()
-		made, err := r.Assemble(c.base, path, policy, versionInfo().Version, func(done, all int) { p.Waits(fmt.Sprintf("%d of %d groups", done, all)) })
-		if p.End(); err != nil {
+		if !at.IsZero() {
+			c.awaitShipping("", at)
+		}
+		made, err := r.AssembleAt(c.base, at, path, policy, versionInfo().Version, func(done, all int) { p.Waits(fmt.Sprintf("%d of %d groups", done, all)) })
+		if p.End(); err != nil && !errors.Is(err, backup.ErrPartial) {
 			return fileFault(err)
 		}
-		sh.tellNotes(made.Lacking)
+		sh.tellNotes(slices.Concat(made.Avoided, made.Lacking))
 		said := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext: flotilla snapshot restore at each new node, then flotilla backup configure",
 			path, made.Keyspaces, made.Newest.Format(time.RFC3339))
-		return sh.doneAs(c.mode, said, made)
+		if shown := sh.doneAs(c.mode, said, made); err == nil {
+			return shown
+		}
+		return fail(classify(backupFault(err)).code, err, path+" can be restored, and has all but what is named above")
 	})
 }

@@ -12,6 +12,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/diskspace"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 )
@@ -119,6 +120,10 @@ func backupFault(err error) error {
 	switch {
 	case err == nil || errors.As(err, new(*exitError)) || errors.As(err, new(*client.Error)) || errors.Is(err, context.Canceled):
 		return err
+	case errors.Is(err, backup.ErrScratch):
+		return &exitError{exitUnhealthy, "no_space", err, "nothing was changed; set TMPDIR to a directory that this user can write and that has room"}
+	case diskspace.Full(err):
+		return &exitError{exitUnhealthy, "no_space", err, "nothing was changed; make room, or name a file on another volume"}
 	case errors.Is(err, backup.ErrKey):
 		return fail(exitAuth, err, "nothing was changed; name the file with the right private key: --identity FILE")
 	case errors.As(err, new(*backup.ObjectError)) || errors.Is(err, backup.ErrDiffers):

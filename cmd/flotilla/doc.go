@@ -27,7 +27,8 @@
 //	keyspace.go       manages keyspaces, with keyspaceaccess.go (who may come in) and keyspacefile.go (import and export)
 //	keyspaceusage.go  shows how keyspaces are used: keyspace show and top
 //	backup.go         configures, lists, verifies and assembles the continuous backup; backupsource.go finds it, and
-//	                  keyspacerestore.go restores and copies keyspaces
+//	                  keyspacerestore.go restores and copies keyspaces; keyspaceterms.go gives them back their trust, and
+//	                  backuppurge.go removes them from the backup
 //	member.go         manages nodes, with force.go (what a removal costs), canstop.go, token.go and follow.go (--wait)
 //	revoke.go         revokes certificates, and suspends keyspaces
 //	cluster.go        shows and changes the settings of the cluster and of keyspaces

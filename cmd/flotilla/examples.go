@@ -98,6 +98,7 @@ var examples = map[string][]string{
 	"backup stop":     {"flotilla backup stop"},
 	"backup list":     {"flotilla backup list team-a"},
 	"backup verify":   {"flotilla backup verify --identity key.txt"},
+	"backup purge":    {"flotilla backup purge team-a"},
 	"backup assemble": {"flotilla backup assemble cluster.snap --from /mnt/backups"},
 
 	"snapshot save":    {"flotilla snapshot save backup.snap"},

@@ -106,6 +106,9 @@ type keyspaceResult struct {
 	File          string   `json:"file,omitempty"`
 	Bytes         int64    `json:"bytes,omitempty"`
 	Notes         []string `json:"notes,omitempty"`
+	// GivenBack and Withheld are the saved trust, settings and revocations that a restore has applied, and has not.
+	GivenBack []string `json:"given_back,omitempty"`
+	Withheld  []string `json:"withheld,omitempty"`
 
 	Suspended *bool `json:"suspended,omitempty"`
 	Revoked   bool  `json:"revoked,omitempty"`

@@ -4,12 +4,12 @@ import (
 	"bufio"
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"math"
 	"os"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -34,6 +34,7 @@ func restoreCommands(sh *shell) []*cli.Command {
 				cmdline.Text("revision", "", "as it was at revision `N`"),
 				cmdline.Text("as", "", "make a new keyspace with this `NAME` and the saved revisions, and replace nothing"),
 				cmdline.Text("quota", "", "another quota than it had, a `SIZE` like 8GiB"),
+				cmdline.Toggle("data-only", "give a keyspace that is gone none of its saved trust, settings and revocations"),
 				cmdline.Toggle("yes", "confirm the replacement; needed where there is no terminal to ask on")),
 			Action: cmdline.Action(sh.keyspaceRestore),
 		},
@@ -84,34 +85,42 @@ func parseMoment(text string, now time.Time) (time.Time, bool) {
 
 func readMoment(s *cmdline.Settings) (m backup.Moment) {
 	m.Revision = int64(s.Number("revision", 1, math.MaxInt64))
-	if !s.Given("at") {
-		return m
-	}
-	var ok bool
-	switch m.Time, ok = parseMoment(s.Text("at"), time.Now()); {
-	case !ok || m.Time.IsZero():
-		s.Refuse("--at %.60q: a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00' or '10 minutes ago'", s.Text("at"))
-	case m.Time.After(time.Now()):
-		s.Refuse("--at %s is in the future", m.Time.Format(time.RFC3339))
-	case m.Revision != 0:
+	if m.Time = readAt(s); s.Given("at") && m.Revision != 0 {
 		s.Refuse("give --at or --revision, not both")
 	}
 	return m
+}
+
+// readAt returns the value of --at, or the zero time without one.
+func readAt(s *cmdline.Settings) time.Time {
+	if !s.Given("at") {
+		return time.Time{}
+	}
+	at, ok := parseMoment(s.Text("at"), time.Now())
+	switch {
+	case !ok || at.IsZero():
+		s.Refuse("--at %.60q: a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00' or '10 minutes ago'", s.Text("at"))
+	case at.After(time.Now()):
+		s.Refuse("--at %s is in the future", at.Format(time.RFC3339))
+	}
+	return at
 }
 
 // restoring is a keyspace restore under way.
 type restoring struct {
 	sh *shell
 	connection
-	name, as string
-	options  client.RestoreOptions
-	yes      bool
+	name, as      string
+	options       client.RestoreOptions
+	yes, dataOnly bool
+	// terms returns the saved trust and settings. It is nil for a source that has none.
+	terms func() (backup.Terms, error)
 	// saved describes what is restored, as far as that is known.
 	saved keyspaceResult
 }
 
 func (sh *shell) keyspaceRestore(ctx context.Context, s *cmdline.Settings) error {
-	x := restoring{sh: sh, name: readKeyspaceNames(s, 1)[0], yes: s.On("yes")}
+	x := restoring{sh: sh, name: readKeyspaceNames(s, 1)[0], yes: s.On("yes"), dataOnly: s.On("data-only")}
 	x.as, x.options = cmp.Or(s.Text("as"), x.name), client.RestoreOptions{Quota: readQuota(s), Replace: s.Text("as") == ""}
 	if err := catalog.CheckKeyspaceName(x.as); err != nil && x.as != x.name {
 		s.Refuse("--as: %w", err)
@@ -172,6 +181,14 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		}
 	}
 	x.saved, x.options.State = keyspaceResult{SavedRevision: state.Revision, Time: state.Time.UTC()}, true
+	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
+	x.terms = func() (backup.Terms, error) {
+		terms, err := r.Terms(x.base, x.name, state.Group)
+		if own { // the cluster's are newer
+			terms.Revoked = nil
+		}
+		return terms, err
+	}
 	from, to := io.Pipe()
 	defer from.Close()
 	go func() {
@@ -212,6 +229,10 @@ func (x *restoring) fromFile(path string) error {
 	if !found {
 		return fail(exitPrecondition, fmt.Errorf("%s has no keyspace %s", path, x.name), "see what it has: flotilla snapshot inspect "+path)
 	}
+	x.terms = func() (backup.Terms, error) {
+		g, _ := saved.Catalog().FindGroup(id)
+		return backup.Terms{Access: g.Access, Wishes: g.Wishes, Saved: saved.Manifest().Saved, Revoked: saved.Catalog().Revocations()}, nil
+	}
 	for {
 		g, err := saved.Next() // the catalog promises the group, so the end does not come first
 		if err != nil {
@@ -226,23 +247,21 @@ func (x *restoring) fromFile(path string) error {
 
 // send has the cluster restore what in has, after a person has agreed to what it replaces.
 func (x *restoring) send(in io.Reader, size int64, what string) error {
-	if x.options.Replace && !x.yes {
-		ctx, cancel := context.WithTimeout(x.base, x.timeout)
-		defer cancel()
-		_, err := x.KeyspaceSettings(ctx, x.name)
-		if err == nil {
-			err = x.sh.confirm(x.base, fmt.Sprintf("Replace keyspace %s by %s?", x.name, what))
-		}
-		if err != nil && !errors.Is(err, client.ErrNotFound) {
-			return err
-		}
+	back := &handback{connection: x.connection, name: x.name}
+	if err := x.prepare(back, what); err != nil {
+		x.sh.tellNotes(back.notes())
+		return err
 	}
 	sent := &meter{p: x.sh.progress(), what: "sent", total: size, then: "the cluster checks and replicates it"}
 	made, err := x.RestoreKeyspace(x.base, x.as, io.TeeReader(interruptible(x.base, in), sent), x.options)
 	if sent.p.End(); err != nil {
+		x.sh.tellNotes(back.notes())
 		return err
 	}
 	defer surviveBrokenPipes()()
+	back.finish()
+	made.Notes = slices.Concat(x.saved.Notes, made.Notes, back.notes())
+	x.saved.GivenBack, x.saved.Withheld = back.given, back.withheld
 	x.sh.tellNotes(made.Notes)
 	result := x.saved
 	result.Name, result.Group, result.Revision, result.Notes = x.as, made.Group, made.Revision, made.Notes

@@ -1,21 +1,31 @@
 package backup
 
 import (
-	"bytes"
+	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
+	"maps"
+	"path/filepath"
 	"slices"
 	"sync"
 	"time"
 
-	"flotilla/catalog"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
 )
+
+// chunkBytes is the chunk size of the snapshots in an assembled archive.
+const chunkBytes = 256 << 10
+
+// ErrPartial says that an archive was written, but lacks something that cannot be had from the backup. It wraps the first cause too.
+var ErrPartial = errors.New("the file was written, but is not complete")
+
+// errLeftOut says that a keyspace has left the plan while the archive was written.
+var errLeftOut = errors.New("a keyspace is left out")
 
 // Assembled describes an archive that was made from a backup.
 type Assembled struct {
@@ -24,139 +34,91 @@ type Assembled struct {
 	Newest time.Time `json:"newest,omitzero"`
 	// Lacking names what the cluster had and the archive has not, or not up to the end.
 	Lacking []string `json:"lacking"`
+	// Avoided names the objects that could not be used, and for which others have stood in.
+	Avoided []string `json:"avoided,omitempty"`
 }
 
-// newestSnapshots returns the newest snapshot of each group that is no keyspace.
-func (r *Reader) newestSnapshots(ctx context.Context) (map[wire.GroupID]piece, error) {
-	newest := map[wire.GroupID]piece{}
-	err := eachLife(ctx, r.bucket, r.cluster, groupsFolder(r.cluster), func(l *life) error {
-		if snapshots := l.ofKind(kindSnapshot); len(snapshots) > 0 {
-			newest[snapshots[0].Group] = snapshots[len(snapshots)-1]
-		}
-		return nil
-	})
-	return newest, err
-}
-
-// assembly is an Assemble under way.
+// assembly is one attempt to write the archive of a plan.
 type assembly struct {
-	*Reader
-	Assembled
-	snapshots map[wire.GroupID]piece
-	chains    map[wire.GroupID]chain
-	meta      snapshotstream.State
+	*plan
+	made Assembled
+	// short has an error for each keyspace that ends before a piece which cannot be used.
+	short []error
 }
 
 // Assemble writes an archive with the latest state of the whole cluster to path, as `flotilla snapshot save` would have. flotilla.Restore
 // makes a new cluster of it. program is the caller's version, and tell, which may be nil, hears of each group that is done.
 //
 // A group of which the backup has nothing yet is deleted in the archive. A keyspace with a hole in its changes ends before the hole.
-// Assembled.Lacking names both. An object that cannot be used is an *ObjectError, and no file is left then.
-func (r *Reader) Assemble(ctx context.Context, path string, policy archive.Policy, program string, tell func(done, all int)) (made Assembled, err error) {
-	err = reread(ctx, func() error {
-		a := &assembly{Reader: r, Assembled: Assembled{Lacking: []string{}}, chains: map[wire.GroupID]chain{}}
-		first, manifest, err := a.plan(ctx)
-		if err != nil {
-			return err
-		}
-		manifest.Program = program
-		f, err := archive.Create(path, manifest, policy)
-		if err != nil {
-			return err
-		}
-		if err := a.fill(ctx, f, first, tell); err != nil {
-			return errors.Join(err, f.Abort())
-		}
-		made = a.Assembled
-		return f.Commit()
-	})
-	return made, err
+// Assembled.Lacking names both. The same happens if an object cannot be used and no other stands in for it, but the error is ErrPartial
+// then. After any other error no file is left.
+func (r *Reader) Assemble(ctx context.Context, path string, policy archive.Policy, program string, tell func(done, all int)) (Assembled, error) {
+	return r.AssembleAt(ctx, time.Time{}, path, policy, program, tell)
 }
 
-// plan finds the pieces of each group, and returns the snapshot of group 0 without the groups that have none.
-func (a *assembly) plan(ctx context.Context) (first io.Reader, m archive.Manifest, err error) {
-	name, err := a.fetch(ctx, a.marker.Key, 0, min(max(a.marker.Size, 1), 1024))
-	if err != nil {
-		return nil, m, fmt.Errorf("read %s: %w", a.marker.Key, err)
-	}
-	saved, view, err := a.readCatalog(ctx)
-	if err != nil {
-		return nil, m, err
-	}
-	err = a.eachKeyspace(ctx, "", func(l *life) error {
-		if e := l.pieces[0].extent; isLater(e, view) {
-			a.Lacking = append(a.Lacking, fmt.Sprintf(
-				"keyspace %s was made or restored after the catalog was last saved: restore it by itself into the new cluster", e.Name))
+// AssembleAt is Assemble for the keyspaces as they were at a time, or for the latest state if that is zero. Other groups are as they
+// were last saved before it. Certificates that were revoked since stay so, and authorities that were distrusted since stay out.
+func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, policy archive.Policy, program string, tell func(done, all int)) (Assembled, error) {
+	var a *assembly
+	err := reread(ctx, func() error {
+		p, err := r.newPlan(ctx, at)
+		if err != nil {
+			return err
 		}
-		// A group that was shipped under a passing name too has its real one in the catalog.
-		if g, _ := view.FindGroup(l.pieces[0].Group); g.Name == l.pieces[0].Name && g.Until == 0 {
-			if bases := l.ofKind(kindBase); len(bases) > 0 {
-				a.chains[g.ID] = l.chainFrom(bases[len(bases)-1])
+		var chains []chain
+		for _, k := range p.keyspaces {
+			chains = append(chains, k.chain)
+		}
+		needed, err := r.checkRoom(ctx, chains, p.moment, filepath.Dir(path))
+		if err != nil {
+			return err
+		}
+		defer r.beginSpool(chains, needed)()
+		for { // an archive begins with the list of its groups, so it is written again if one drops out
+			a = &assembly{plan: p}
+			if err := a.write(ctx, path, policy, program, tell); !errors.Is(err, errLeftOut) {
+				return err
 			}
 		}
-		return nil
 	})
 	if err != nil {
-		return nil, m, err
+		return Assembled{}, err
 	}
-	for _, unreadable := range a.unreadable {
-		a.Lacking = append(a.Lacking, unreadable.Error())
+	for _, err := range a.short {
+		a.blame(err)
 	}
-	var without []wire.GroupID
-	for g := range view.Live() {
-		c, shipped := a.chains[g.ID]
-		switch _, saved := a.snapshots[g.ID]; {
-		case shipped && c.beyond != nil:
-			a.Lacking = append(a.Lacking, fmt.Sprintf("keyspace %s ends early: %v", g.Name, c.gapError()))
-		case shipped || saved:
-		case g.Until != 0:
-			without = append(without, g.ID)
-		case g.Name != "":
-			without, a.Lacking = append(without, g.ID), append(a.Lacking, fmt.Sprintf("keyspace %s is left out: it has no base", g.Name))
-		default:
-			without, a.Lacking = append(without, g.ID), append(a.Lacking, fmt.Sprintf("group %d is left out: it was never saved", g.ID))
-		}
+	if a.made.Lacking = append(append([]string{}, a.lacking...), a.made.Lacking...); len(a.faults) > 0 {
+		err = fmt.Errorf("%w: %w", ErrPartial, a.faults[0])
 	}
-	first, err = archive.Without(bytes.NewReader(saved), without)
-	return first, archive.Manifest{ClusterID: a.cluster, Cluster: string(name), Epoch: view.Epoch, Saved: time.Now().UTC().Truncate(time.Second)}, err
+	return a.made, err
 }
 
-// isLater reports whether the group of e has got its name after the catalog was as in view.
-func isLater(e extent, view *catalog.View) bool {
-	if isDeleted(view, e.Group) {
-		return false
+func (a *assembly) write(ctx context.Context, path string, policy archive.Policy, program string, tell func(done, all int)) error {
+	name, err := a.fetch(ctx, a.marker.Key, 0, min(max(a.marker.Size, 1), 1024))
+	if err != nil {
+		return fmt.Errorf("read %s: %w", a.marker.Key, err)
 	}
-	_, known := view.FindGroup(e.Group)
-	owner, taken := view.Keyspace(e.Name)
-	return !known || taken && owner < e.Group
-}
-
-// readCatalog returns the newest snapshot of group 0, and the catalog in it.
-func (a *assembly) readCatalog(ctx context.Context) (saved []byte, view *catalog.View, err error) {
-	if a.snapshots, err = a.newestSnapshots(ctx); err != nil {
-		return nil, nil, err
-	}
-	p, found := a.snapshots[wire.MetadataGroup]
-	if !found {
-		return nil, nil, fmt.Errorf("%w: the catalog is missing; restore single keyspaces into a new cluster", ErrNoMoment)
-	}
-	err = a.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) (err error) {
-		saved, err = io.ReadAll(io.LimitReader(content, 2*catalog.MaxState))
+	first, err := a.catalog.without(a.leftOut())
+	if err != nil {
 		return err
-	})
+	}
+	saved := time.Now().UTC().Truncate(time.Second)
+	f, err := archive.Create(path, archive.Manifest{ClusterID: a.cluster, Cluster: string(name), Epoch: a.catalog.Epoch, Saved: saved, Program: program}, policy)
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
-	d, err := snapshotstream.NewDecoder(bytes.NewReader(saved))
-	if err == nil {
-		a.meta = d.Header().State
-		view, err = catalog.ReadState(a.meta.Index, d)
+	if err := a.fill(ctx, f, first, tell); err != nil {
+		return errors.Join(err, f.Abort())
 	}
-	return saved, view, err
+	return f.Commit()
 }
 
 func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, tell func(done, all int)) error {
 	if _, err := f.Add(first); err != nil {
+		return err
+	}
+	add := func(snapshot io.Reader) error {
+		_, err := f.Add(snapshot)
 		return err
 	}
 	all := len(slices.Collect(f.Catalog().Live()))
@@ -169,46 +131,102 @@ func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, t
 			return nil
 		}
 		var err error
-		if c, isKeyspace := a.chains[id]; isKeyspace {
-			err = a.addKeyspace(ctx, f, c)
+		if a.keyspaces[id] != nil {
+			err = a.addKeyspace(ctx, id, add)
 		} else {
-			err = a.readPieces(ctx, []piece{a.snapshots[id]}, func(_ extent, content io.Reader) error {
-				_, err := f.Add(content)
-				return err
-			})
+			err = a.readPieces(ctx, []piece{a.snapshots[id]}, func(_ extent, content io.Reader) error { return add(content) })
 		}
-		if err != nil {
+		if errors.Is(err, errLeftOut) {
+			return cmp.Or(a.rehearseAfter(ctx, id), err)
+		} else if err != nil {
 			return err
 		}
 	}
 }
 
-// addKeyspace writes the state to a file first, because a snapshot begins with its length and checksum.
-func (a *assembly) addKeyspace(ctx context.Context, f *archive.File, c chain) error {
-	s, _, err := a.replay(ctx, c, Moment{}, 0)
+// rehearseAfter finds the keyspaces after id that drop out too, so that the archive is written twice, and not once for each.
+func (a *assembly) rehearseAfter(ctx context.Context, id wire.GroupID) error {
+	for _, later := range slices.Sorted(maps.Keys(a.keyspaces)) {
+		if later < id {
+			continue
+		}
+		s, err := a.stateOf(ctx, later)
+		if err == nil {
+			err = s.Close()
+		}
+		if err != nil && !errors.Is(err, errLeftOut) {
+			return err
+		}
+	}
+	return nil
+}
+
+// stateOf returns the furthest state of a keyspace that can be had. If there is none, it takes the keyspace out of the plan.
+func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err error) {
+	k := a.keyspaces[id]
+	err = reread(ctx, func() (err error) {
+		if s, err = a.follow(ctx, k.life, k.chain, a.moment); !mayPass(err) {
+			return err
+		}
+		if err := a.renew(ctx, k.life); err != nil {
+			return err
+		}
+		if c, lost := a.chainOf([]*life{k.life}); lost == nil && c.end.To >= k.chain.end.To {
+			k.chain = c
+		}
+		return err
+	})
+	switch name := k.chain.base.Name; {
+	case err != nil && s != nil:
+		a.short = append(a.short, fmt.Errorf("keyspace %s ends early, with revision %d of %s: %w", name, s.Revision, clock(s.Time.UnixMilli()), err))
+		return s, nil
+	case isFault(err) || IsUnsound(err):
+		delete(a.keyspaces, id)
+		a.blame(fmt.Errorf("keyspace %s is left out: %w", name, err))
+		return nil, errLeftOut
+	}
+	return s, err
+}
+
+// addKeyspace writes the state twice, because a snapshot begins with its length and checksum, and a copy would take scratch space.
+func (a *assembly) addKeyspace(ctx context.Context, id wire.GroupID, add func(io.Reader) error) error {
+	s, err := a.stateOf(ctx, id)
 	if err != nil {
 		return err
 	}
 	defer s.Close()
-	body, err := os.CreateTemp(s.dir, "state-")
+	if a.made.Keyspaces++; s.Time.After(a.made.Newest) {
+		a.made.Newest = s.Time.UTC()
+	}
+	a.made.Avoided = append(a.made.Avoided, s.Avoided...)
+	at := a.catalog.state // a restore replaces the members
+	at.Group, at.Index, at.Term, at.Membership = id, max(s.index, 1), max(s.term, 1), wire.Membership{Voters: at.Membership.Voters}
+	var header snapshotstream.Header
+	err = piped(s.machine.WriteState, func(body io.Reader) (err error) {
+		header, err = snapshotstream.HeaderOf(at, body, chunkBytes)
+		return err
+	})
 	if err != nil {
 		return err
 	}
-	defer body.Close()
-	size, err := s.WriteTo(body)
-	if err != nil {
-		return err
-	}
-	if a.Keyspaces++; s.Time.After(a.Newest) {
-		a.Newest = s.Time.UTC()
-	}
-	at := a.meta // a restore replaces the members
-	at.Group, at.Index, at.Term, at.Membership = s.Group, max(s.index, 1), max(s.term, 1), wire.Membership{Voters: a.meta.Membership.Voters}
+	return piped(func(w io.Writer) error {
+		e, err := snapshotstream.NewEncoder(w, header)
+		if err != nil {
+			return err
+		}
+		return cmp.Or(s.machine.WriteState(e), e.Close())
+	}, add)
+}
+
+// piped lets consume read what produce writes. An error of produce reaches consume as one of its reader.
+func piped(produce func(io.Writer) error, consume func(io.Reader) error) error {
 	from, to := io.Pipe()
-	var encoding sync.WaitGroup
-	defer encoding.Wait()
+	var producing sync.WaitGroup
+	defer producing.Wait()
 	defer from.Close()
-	encoding.Go(func() { to.CloseWithError(archive.Encode(to, at, io.NewSectionReader(body, 0, size))) })
-	_, err = f.Add(from)
-	return err
+	producing.Go(func() {
+		buffered := bufio.NewWriterSize(to, chunkBytes)
+		to.CloseWithError(cmp.Or(produce(buffered), buffered.Flush()))
+	})
+	return consume(from)
 }

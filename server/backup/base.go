@@ -170,6 +170,9 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	r, _ := s.host.Replica(id)
 	now := time.Now().UnixMilli()
 	e, after := extent{Kind: kindSnapshot, Group: id, To: r.Applied, First: now, Last: now}, position{Group: id, Shipped: now, BaseAt: now}
+	if id == wire.MetadataGroup {
+		e.Revision = deletions(s.host.View())
+	}
 	err := putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
 		return w.add(e, func(to io.Writer) error {
 			header, err := s.host.Group(id).Export(ctx, to)

@@ -50,5 +50,9 @@
 //	spool.go      fetching each pack once for all keyspaces
 //	scratch.go    whether the keyspaces fit on this machine
 //	verify.go     Verify
+//	catalogs.go   the saved catalogs, and which one a moment has
+//	terms.go      a keyspace's saved trust and settings
+//	purge.go      removing a deleted keyspace
+//	plan.go       what goes into an archive
 //	assemble.go   an archive of the whole cluster
 package backup

@@ -40,6 +40,11 @@ func (f *fault) Unwrap() error { return f.error }
 
 func isFault(err error) bool { return errors.As(err, new(*fault)) }
 
+// IsUnsound reports whether an error of a Reader is due to what the backup has or lacks. Any other may pass, or is one of this machine.
+func IsUnsound(err error) bool {
+	return errors.As(err, new(*ObjectError)) || errors.Is(err, ErrNoMoment) || errors.Is(err, ErrDiffers) || errors.Is(err, errChanges)
+}
+
 // judge returns what it means that reading p has ended with err: a *fault if the piece is to blame, and otherwise another error.
 func (r *Reader) judge(ctx context.Context, p piece, err error) error {
 	f := &fault{error: &ObjectError{p.object.Key, err}, piece: p.id(), bad: []piece{p}}

@@ -45,7 +45,7 @@ type Source struct {
 	TempDir string
 }
 
-// Reader reads the backup of one cluster, and changes nothing there. It needs no running cluster. It is not safe for concurrent use.
+// Reader reads the backup of one cluster, and only Purge changes it. It needs no running cluster. It is not safe for concurrent use.
 type Reader struct {
 	bucket     bucket.Bucket
 	cluster    wire.ClusterID

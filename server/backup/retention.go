@@ -71,7 +71,8 @@ func putEmpty(ctx context.Context, t *target, e extent) error {
 // expired returns the pieces that can go at the time now, in the order in which to delete them, and when more can. due is 0 for never.
 //
 // The moments since now-keep need the last base before then, and all that follows it. A deleted group keeps that much until keep has passed
-// since its end. Of the snapshots of a group that is no keyspace, the newest stays, and the last of each day within keep.
+// since its end. Of the snapshots of a group that is no keyspace, the newest stays, and the last of each day within keep. So do the
+// catalogs on both sides of a deletion, because the earlier one has the last trust and settings of that keyspace.
 func (l *life) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
 	soon := func(at int64) {
 		if at > now && (due == 0 || at < due) {
@@ -85,7 +86,10 @@ func (l *life) expired(deleted bool, now, keep int64) (expired []piece, due int6
 	}
 	snapshots := l.ofKind(kindSnapshot)
 	for i := 0; i+1 < len(snapshots); i++ {
-		if p := snapshots[i]; p.Last+keep <= now || p.Last/dayMillis == snapshots[i+1].Last/dayMillis {
+		p, next := snapshots[i], snapshots[i+1]
+		if p.Revision != next.Revision && next.Last+keep+dayMillis > now { // the day allows for the keyspace's end being marked later
+			soon(next.Last + keep + dayMillis)
+		} else if p.Last+keep <= now || p.Last/dayMillis == next.Last/dayMillis && p.Revision == snapshots[max(i-1, 0)].Revision {
 			expired = append(expired, p)
 		} else {
 			soon(p.Last + keep)

@@ -9,10 +9,14 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"time"
 
 	"flotilla"
 	"flotilla/raft/wire"
 )
+
+// firstSavePatience is how long after the catalog a group that is no keyspace may get its first snapshot. A node saves few at a time.
+const firstSavePatience = 10 * time.Minute
 
 // ErrDiffers says that the commands in a backup do not lead to the state that the keyspace had.
 var ErrDiffers = errors.New("the hashes differ")
@@ -23,48 +27,177 @@ type Verdict struct {
 	// Compared counts the later bases whose hash the replay has reached. Live says that it has also reached that of the running keyspace.
 	Compared int  `json:"compared"`
 	Live     bool `json:"live"`
-	// Err is nil if the span is sound. It is an *ObjectError, ErrDiffers, ErrNoMoment for changes that no base leads to, or that of the bucket.
+	// Err is nil if the span is sound. It is an *ObjectError, ErrDiffers, ErrNoMoment for what is missing, or that of the bucket.
 	Err error `json:"-"`
 }
 
 // Verify restores every span of the keyspace with that name, or of all if it is empty, from its beginning to its end. On the way it
 // compares the hash of the state with that of each later base, and with the one in live for that group, if the backup reaches it. It calls
-// tell for each span. Without a name it also reads the newest snapshot of each other group.
+// tell for each span, and for each keyspace of the saved catalog that is missing. Without a name it also reads the newest snapshot of
+// each other group, and tells of a missing catalog. It ends with an error if the bucket or the scratch space fails.
 func (r *Reader) Verify(ctx context.Context, name string, live map[wire.GroupID]flotilla.StateHash, tell func(Verdict)) error {
-	lives, err := r.lives(ctx, name)
+	return (&verification{Reader: r, name: name, live: live, tell: tell}).run(ctx)
+}
+
+// VerifyLatest is Verify for what a recovery of the latest state reads: the newest base of each keyspace that exists, and its changes.
+func (r *Reader) VerifyLatest(ctx context.Context, name string, live map[wire.GroupID]flotilla.StateHash, tell func(Verdict)) error {
+	return (&verification{Reader: r, name: name, live: live, tell: tell, latest: true}).run(ctx)
+}
+
+// verification is a Verify under way.
+type verification struct {
+	*Reader
+	name   string
+	live   map[wire.GroupID]flotilla.StateHash
+	tell   func(Verdict)
+	latest bool
+	// catalog is the newest saved one. Its View is nil if that cannot be read.
+	catalog savedCatalog
+}
+
+func (x *verification) run(ctx context.Context) error {
+	var others []Verdict
+	// The catalog is read first, so that the listing has the keyspaces that it names.
+	if err := reread(ctx, func() (err error) { others, err = x.verifyGroups(ctx); return err }); err != nil {
+		return err
+	}
+	lives, err := x.lives(ctx, x.name)
 	if err != nil {
 		return err
 	}
-	for _, key := range slices.Sorted(maps.Keys(r.unreadable)) {
-		tell(Verdict{Err: r.unreadable[key]})
+	if others = append(x.missing(lives), others...); x.latest {
+		lives = x.current(lives)
+	}
+	var chains []chain
+	for _, l := range lives {
+		if c, found := l.newestChain(); found {
+			chains = append(chains, c)
+		}
+	}
+	needed, err := x.checkRoom(ctx, chains, Moment{}, "")
+	if err != nil {
+		return err
+	}
+	defer x.beginSpool(chains, needed)()
+	for _, key := range slices.Sorted(maps.Keys(x.unreadable)) {
+		x.tell(Verdict{Err: x.unreadable[key]})
 	}
 	for _, l := range lives {
-		var verdicts []Verdict
-		err := reread(ctx, func() error {
-			verdicts = r.verifyLife(ctx, l, live)
-			for _, v := range verdicts {
-				if errors.As(v.Err, new(*ObjectError)) {
-					return cmp.Or(r.renew(ctx, l), v.Err)
-				}
-			}
-			return nil
-		})
-		if ctx.Err() != nil || err != nil && !errors.As(err, new(*ObjectError)) {
-			return cmp.Or(ctx.Err(), err)
-		}
-		for _, v := range verdicts {
-			tell(v)
+		if err := x.tellLife(ctx, l); err != nil {
+			return err
 		}
 	}
-	if name != "" {
-		return nil
+	for _, v := range others {
+		x.tell(v)
 	}
-	snapshots, err := r.newestSnapshots(ctx)
+	return nil
+}
+
+// verifyGroups reads the catalog. Without a name it returns the verdicts on all groups that are no keyspaces.
+func (x *verification) verifyGroups(ctx context.Context) (verdicts []Verdict, _ error) {
+	snapshots, err := x.newestSnapshots(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if _, found := snapshots[wire.MetadataGroup]; !found {
+		verdicts = append(verdicts, Verdict{Err: errNoCatalog})
+	}
 	for _, id := range slices.Sorted(maps.Keys(snapshots)) {
 		p := snapshots[id]
-		tell(Verdict{Span: Span{Group: id, From: timeAt(p.Last), To: timeAt(p.Last), Bytes: p.size()}, Err: r.readPieces(ctx, []piece{p}, discard)})
+		if id == wire.MetadataGroup {
+			x.catalog, err = x.readCatalog(ctx, p)
+		} else if x.name == "" {
+			err = x.readPieces(ctx, []piece{p}, discard)
+		}
+		if err != nil && !isFault(err) {
+			return nil, err
+		}
+		verdicts = append(verdicts, Verdict{Span: Span{Group: id, From: timeAt(p.Last), To: timeAt(p.Last), Bytes: p.size()}, Err: err})
 	}
-	return err
+	if x.name != "" {
+		return nil, nil
+	}
+	if x.catalog.View != nil && time.Since(timeAt(x.catalog.saved)) > firstSavePatience {
+		for g := range x.catalog.Live() {
+			if _, saved := snapshots[g.ID]; !saved && g.Name == "" {
+				verdicts = append(verdicts, Verdict{Span: Span{Group: g.ID}, Err: fmt.Errorf("%w: group %d has no snapshot", ErrNoMoment, g.ID)})
+			}
+		}
+	}
+	return verdicts, nil
+}
+
+// missing returns a verdict for each keyspace of the catalog of which the backup has no data.
+func (x *verification) missing(lives []*life) (verdicts []Verdict) {
+	if x.catalog.View == nil {
+		return nil
+	}
+	shipped := map[Span]bool{}
+	for _, l := range lives {
+		hasData := slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == kindBase || p.Kind == kindChanges })
+		shipped[Span{Name: l.pieces[0].Name, Group: l.pieces[0].Group}] = hasData
+	}
+	for g := range x.catalog.Live() {
+		if s := (Span{Name: g.Name, Group: g.ID}); g.Name != "" && g.Until == 0 && cmp.Or(x.name, g.Name) == g.Name && !shipped[s] {
+			verdicts = append(verdicts, Verdict{Span: s, Err: fmt.Errorf("%w: keyspace %s is in the saved catalog, and has no base", ErrNoMoment, g.Name)})
+		}
+	}
+	return verdicts
+}
+
+// current returns the last life of each name. A deleted one counts only if it was asked for by name.
+func (x *verification) current(lives []*life) (current []*life) {
+	for i, l := range lives {
+		e := l.pieces[0].extent
+		replaced := i+1 < len(lives) && lives[i+1].pieces[0].Name == e.Name
+		if !replaced && (x.name != "" || x.catalog.View == nil || !isDeleted(x.catalog.View, e.Group)) {
+			current = append(current, l)
+		}
+	}
+	return current
+}
+
+// tellLife tells the verdicts on l. It returns an error that would befall the other keyspaces too.
+func (x *verification) tellLife(ctx context.Context, l *life) error {
+	var verdicts []Verdict
+	err := reread(ctx, func() error {
+		verdicts = x.verifyLife(ctx, x.wanted(l), x.live)
+		for _, v := range verdicts {
+			if mayPass(v.Err) {
+				return cmp.Or(x.renew(ctx, l), v.Err)
+			} else if errors.Is(v.Err, ErrScratch) || errors.Is(v.Err, errUnread) && !isFault(v.Err) {
+				return v.Err
+			}
+		}
+		return nil
+	})
+	if ctx.Err() != nil || err != nil && !mayPass(err) {
+		return cmp.Or(ctx.Err(), err)
+	}
+	for i, v := range verdicts {
+		if c, _ := l.newestChain(); i+1 == len(verdicts) && errors.Is(v.Err, ErrDamaged) && c.beyond == nil && x.reaches(ctx, l, c) {
+			v.Err = fmt.Errorf("%w; the latest state can be restored without it", v.Err)
+		}
+		x.tell(v)
+	}
+	return nil
+}
+
+// wanted returns the part of l that is to be verified.
+func (x *verification) wanted(l *life) *life {
+	c, found := l.newestChain()
+	if !x.latest || !found {
+		return l
+	}
+	part := *l
+	part.pieces = slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool { return p.Kind == kindBase && p.id() != c.base.id() })
+	return &part
+}
+
+// reaches reports whether any way leads to the end of c.
+func (r *Reader) reaches(ctx context.Context, l *life, c chain) bool {
+	s, err := r.follow(ctx, l, c, Moment{})
+	return s != nil && errors.Join(err, s.Close()) == nil
 }
 
 func discard(_ extent, content io.Reader) error {

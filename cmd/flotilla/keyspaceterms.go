@@ -1,0 +1,150 @@
+package main
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+)
+
+// handback gives a restored keyspace its saved trust and settings, with the same requests as an operator would make. It is for a name
+// that was free. A keyspace that replaces a live one keeps the terms of that one, which are newer.
+type handback struct {
+	connection
+	name  string
+	terms backup.Terms
+	// given and withheld say what was done, and what was not and why.
+	given, withheld []string
+	// shut is the reason why nobody more is let in, or nil.
+	shut error
+}
+
+func (h *handback) ask(request func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(h.base, h.timeout)
+	defer cancel()
+	return request(ctx)
+}
+
+func (h *handback) give(what string, request func(context.Context) error) error {
+	err := h.ask(request)
+	if err != nil {
+		h.withheld = append(h.withheld, fmt.Sprintf("%s: %v", what, err))
+	} else {
+		h.given = append(h.given, what)
+	}
+	return err
+}
+
+// revoke repeats the saved revocations that can concern the keyspace and that the cluster lacks. It comes before the restore, so that
+// no revoked certificate reaches the data in between.
+func (h *handback) revoke() error {
+	var present []catalog.Revocation
+	if err := h.ask(func(ctx context.Context) (err error) { present, err = h.Revocations(ctx); return err }); err != nil {
+		return err
+	}
+	for _, r := range h.terms.Revoked {
+		known := slices.ContainsFunc(present, func(p catalog.Revocation) bool {
+			return p.String() == r.String() && (r.Kind != catalog.RevokedKeyspace || p.At >= r.At)
+		})
+		if known || !h.concerns(r) || r.Until < uint64(time.Now().Unix()) {
+			continue
+		}
+		what := "the revocation " + r.String()
+		if r.Kind == catalog.RevokedKeyspace {
+			what += ", which now covers all its certificates so far: issue new ones"
+		}
+		if err := h.give(what, func(ctx context.Context) error { return h.Revoke(ctx, r) }); err != nil {
+			return fail(classify(err).code, fmt.Errorf("repeat the revocation %s: %w", r, err), "nothing was restored; --data-only goes without revocations, trust and settings")
+		}
+	}
+	return nil
+}
+
+// concerns reports whether a revoked certificate might open the keyspace. A serial does not say whose it is.
+func (h *handback) concerns(r catalog.Revocation) bool {
+	switch r.Kind {
+	case catalog.RevokedKeyspace:
+		return r.Name == h.name
+	case catalog.RevokedForeign:
+		return len(h.terms.Access.Authorities) > 0
+	}
+	return r.Node == wire.NoNode
+}
+
+// finish gives the rest back once the keyspace is there: first what restricts or records access, and last what widens it.
+func (h *handback) finish() {
+	access, wishes := h.terms.Access, h.terms.Wishes
+	if access.Suspended && h.give("its suspension", func(ctx context.Context) error { return h.SetKeyspaceSuspended(ctx, h.name, true) }) != nil {
+		h.shut = errors.New("the keyspace should be suspended, and is not")
+	}
+	set := func(wanted bool, name, value string) {
+		if wanted {
+			_ = h.give(name+"="+value, func(ctx context.Context) error { return h.SetKeyspace(ctx, h.name, name, value) }) // it is in withheld
+		}
+	}
+	set(wishes.AuditWrites, "audit-writes", "on")
+	set(wishes.Replication > 0, "replication", fmt.Sprint(wishes.Replication))
+	set(wishes.ReadReplicas > 0, "read-replicas", fmt.Sprint(wishes.ReadReplicas))
+	set(len(wishes.LeaderZones) > 0, "leader-zones", strings.Join(wishes.LeaderZones, ","))
+	for _, der := range access.Authorities {
+		authority, err := x509.ParseCertificate([]byte(der))
+		if err != nil {
+			h.withheld = append(h.withheld, fmt.Sprintf("trust in the authority %.8x: %v", der.Fingerprint(), err))
+			continue
+		}
+		h.widen(fmt.Sprintf("trust in the authority %.8x, %q", der.Fingerprint(), authority.Subject.String()),
+			func(ctx context.Context) error { return h.TrustAuthorities(ctx, h.name, authority) })
+	}
+	if access.Open {
+		h.widen("access without a certificate", func(ctx context.Context) error { return h.SetKeyspaceOpen(ctx, h.name, true) })
+	}
+}
+
+func (h *handback) widen(what string, request func(context.Context) error) {
+	if h.shut != nil {
+		request = func(context.Context) error { return h.shut }
+	}
+	_ = h.give(what, request) // it is in withheld
+}
+
+func (h *handback) notes() (notes []string) {
+	for _, what := range h.given {
+		notes = append(notes, fmt.Sprintf("given back, as saved at %s: %s", h.terms.Saved.Format(time.RFC3339), what))
+	}
+	for _, what := range h.withheld {
+		notes = append(notes, "not given back: "+what)
+	}
+	return notes
+}
+
+// prepare has a person agree if the restore replaces a keyspace. If it brings one back whose name is free, it begins the handback.
+func (x *restoring) prepare(h *handback, what string) error {
+	if !x.options.Replace {
+		return nil
+	}
+	switch err := h.ask(func(ctx context.Context) error { _, err := x.KeyspaceSettings(ctx, x.name); return err }); {
+	case err == nil && !x.yes:
+		return x.sh.confirm(x.base, fmt.Sprintf("Replace keyspace %s by %s?", x.name, what))
+	case !errors.Is(err, client.ErrNotFound):
+		return err
+	case x.terms == nil || x.dataOnly:
+		return nil
+	}
+	terms, err := x.terms()
+	if backup.IsUnsound(err) { // the data is of use without them
+		h.withheld = append(h.withheld, fmt.Sprintf("any trust, settings and revocations: %v", err))
+		return nil
+	} else if err != nil {
+		return err
+	}
+	h.terms = terms
+	return h.revoke()
+}

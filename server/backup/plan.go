@@ -1,0 +1,219 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// plan says what goes into an archive. A group that is in neither keyspaces nor snapshots is deleted there.
+type plan struct {
+	*Reader
+	moment    Moment
+	catalog   savedCatalog
+	keyspaces map[wire.GroupID]*source
+	snapshots map[wire.GroupID]piece
+	// lacking are the sentences for Assembled.Lacking. faults are those of them that make the archive partial.
+	lacking []string
+	faults  []error
+}
+
+// source is where a keyspace's state comes from. At an earlier moment that may be a group which it has replaced.
+type source struct {
+	life  *life
+	chain chain
+}
+
+func (p *plan) note(format string, args ...any) {
+	p.lacking = append(p.lacking, fmt.Sprintf(format, args...))
+}
+
+func (p *plan) blame(err error) {
+	p.lacking, p.faults = append(p.lacking, err.Error()), append(p.faults, err)
+}
+
+// newPlan finds the catalog of a time, or the latest, and the pieces of each group in it.
+func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
+	p := &plan{Reader: r, moment: Moment{Time: at}, keyspaces: map[wire.GroupID]*source{}, snapshots: map[wire.GroupID]piece{}}
+	snapshots, err := r.allSnapshots(ctx)
+	if err == nil {
+		err = p.findCatalog(ctx, snapshots[wire.MetadataGroup])
+	}
+	if err != nil {
+		return nil, err
+	}
+	lives, err := r.lives(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	for _, key := range slices.Sorted(maps.Keys(r.unreadable)) {
+		if err := r.unreadable[key]; errors.Is(err, errUnread) {
+			p.blame(err)
+		} else {
+			p.note("%v", err)
+		}
+	}
+	byName := p.byName(lives)
+	for g := range p.catalog.Live() {
+		if g.Name != "" && g.Until == 0 {
+			p.findKeyspace(g.ID, g.Name, byName[g.Name])
+		} else if g.Name == "" && g.ID != wire.MetadataGroup {
+			if err := p.findSnapshot(ctx, g.ID, snapshots[g.ID]); err != nil {
+				return nil, err
+			}
+		}
+	}
+	if !at.IsZero() && len(p.keyspaces) == 0 && savedBy(snapshots[wire.MetadataGroup], at) == 0 {
+		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, clock(at.UnixMilli()))
+	}
+	return p, nil
+}
+
+// findCatalog takes the catalog of the moment. Revocations and distrust are not turned back with it.
+func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
+	newest, faults, err := p.lastCatalog(ctx, catalogs)
+	for _, fault := range faults {
+		p.blame(fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w", clock(newest.saved), fault))
+	}
+	if p.catalog = newest; err != nil || p.moment.Time.IsZero() || newest.saved <= p.moment.Time.UnixMilli() {
+		return err
+	}
+	if p.catalog, faults, err = p.catalogAt(ctx, catalogs, p.moment.Time); err != nil {
+		return err
+	}
+	for _, fault := range faults {
+		p.blame(fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w", clock(p.catalog.saved), fault))
+	}
+	for i := range p.catalog.Groups {
+		g := &p.catalog.Groups[i]
+		if now, _ := newest.FindGroup(g.ID); g.ID == wire.MetadataGroup || now.Name == g.Name && !g.Deleted {
+			g.Access = now.Access
+		} else if g.Name != "" && g.Until == 0 {
+			last, err := p.lastTerms(ctx, catalogs, newest, g.Name, g.ID)
+			if err != nil {
+				p.blame(fmt.Errorf("keyspace %s has lost its trust: %w", g.Name, err))
+			}
+			g.Access = narrowed(g.Access, last.Access)
+			if holder, held := newest.Keyspace(g.Name); held {
+				now, _ = newest.FindGroup(holder)
+				g.Access = narrowed(g.Access, now.Access)
+			}
+		}
+	}
+	return nil
+}
+
+// byName returns the lives that can have the state of each keyspace of the catalog, and notes those that the catalog does not know.
+func (p *plan) byName(lives []*life) map[string][]*life {
+	byName := map[string][]*life{}
+	for _, l := range lives {
+		e, earlier := l.pieces[0].extent, !p.moment.Time.IsZero()
+		switch g, _ := p.catalog.FindGroup(e.Group); {
+		case g.Name == e.Name && g.Until == 0, earlier && g.FormerName == e.Name: // not one that was shipped under a passing name
+			byName[e.Name] = append(byName[e.Name], l)
+		case !p.hadBegun(l):
+		case isLater(e, p.catalog.View):
+			p.note("keyspace %s was made or restored after the catalog was last saved: restore it by itself into the new cluster", e.Name)
+		case earlier && isDeleted(p.catalog.View, e.Group) && p.mayHaveLived(l):
+			p.note("keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself", e.Name, e.Group, clock(p.catalog.saved))
+		}
+	}
+	return byName
+}
+
+// isLater reports whether the group of e has got its name after the catalog was as in view.
+func isLater(e extent, view *catalog.View) bool {
+	if isDeleted(view, e.Group) {
+		return false
+	}
+	_, known := view.FindGroup(e.Group)
+	owner, taken := view.Keyspace(e.Name)
+	return !known || taken && owner < e.Group
+}
+
+func (p *plan) hadBegun(l *life) bool {
+	return p.moment.Time.IsZero() || slices.ContainsFunc(l.pieces, func(x piece) bool { return x.First <= p.moment.Time.UnixMilli() })
+}
+
+// mayHaveLived reports whether nothing shows that a deleted keyspace had ended by the moment.
+func (p *plan) mayHaveLived(l *life) bool {
+	at := p.moment.Time.UnixMilli()
+	return p.catalog.saved > at && !slices.ContainsFunc(l.ofKind(kindEnded), func(x piece) bool { return x.Last <= at })
+}
+
+func (p *plan) findKeyspace(id wire.GroupID, name string, lives []*life) {
+	if len(lives) > 0 && !slices.ContainsFunc(lives, p.hadBegun) {
+		p.note("keyspace %s is left out: its backup begins after that moment", name)
+		return
+	}
+	c, err := p.chainOf(lives)
+	switch {
+	case err != nil && p.moment.Time.IsZero():
+		p.note("keyspace %s is left out: it has no base", name)
+		return
+	case err != nil:
+		p.blame(fmt.Errorf("keyspace %s is left out: %w", name, err))
+		return
+	case c.beyond != nil && p.moment.Time.IsZero():
+		p.note("keyspace %s ends early: %v", name, c.gapError())
+	}
+	p.keyspaces[id] = &source{lifeOf(lives, c), c}
+}
+
+// chainOf is choose, except that the latest state may be one before a gap.
+func (p *plan) chainOf(lives []*life) (chain, error) {
+	if p.moment.Time.IsZero() && len(lives) > 0 {
+		if c, found := lives[0].newestChain(); found {
+			return c, nil
+		}
+	}
+	return choose(lives, p.moment)
+}
+
+// newestChain returns the chain from the newest base, if there is one.
+func (l *life) newestChain() (chain, bool) {
+	bases := l.ofKind(kindBase)
+	if len(bases) == 0 {
+		return chain{}, false
+	}
+	return l.chainFrom(bases[len(bases)-1]), true
+}
+
+// findSnapshot takes the last sound snapshot of a group until the moment, or the first one if all are later.
+func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []piece) error {
+	if len(snapshots) == 0 {
+		p.note("group %d is left out: it was never saved", id)
+		return nil
+	}
+	until := savedBy(snapshots, p.moment.Time)
+	for i, s := range slices.Backward(snapshots[:max(until, 1)]) {
+		if err := p.readPieces(ctx, []piece{s}, discard); isFault(err) {
+			p.blame(fmt.Errorf("group %d lacks its state of %s: %w", id, clock(s.Last), err))
+			continue
+		} else if err != nil {
+			return err
+		}
+		if p.snapshots[id] = s; until == 0 || i+1 < len(snapshots) {
+			p.note("group %d, which is no keyspace, is as it was at %s", id, clock(s.Last))
+		}
+		return nil
+	}
+	p.note("group %d is left out: none of its snapshots can be used", id)
+	return nil
+}
+
+// leftOut returns the groups of the catalog that the archive does not get.
+func (p *plan) leftOut() (ids []wire.GroupID) {
+	for g := range p.catalog.Live() {
+		if _, saved := p.snapshots[g.ID]; !saved && p.keyspaces[g.ID] == nil && g.ID != wire.MetadataGroup {
+			ids = append(ids, g.ID)
+		}
+	}
+	return ids
+}

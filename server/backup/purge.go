@@ -1,0 +1,156 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+// purgePasses bounds how often a purge looks again, because a node may be sorting the same sections meanwhile.
+const purgePasses = 8
+
+// Purged says what a purge has removed.
+type Purged struct {
+	// Objects were deleted, and Packs were replaced by ones without the keyspace. Bytes is what it had in both.
+	Objects int   `json:"objects"`
+	Packs   int   `json:"packs"`
+	Bytes   int64 `json:"bytes"`
+}
+
+// Groups returns the groups of which the backup has anything under that name, oldest first. It needs no key.
+func (r *Reader) Groups(ctx context.Context, name string) (ids []wire.GroupID, _ error) {
+	if err := catalog.CheckKeyspaceName(name); err != nil {
+		return nil, err
+	}
+	lives, err := r.lives(ctx, name)
+	for _, l := range lives {
+		ids = append(ids, l.pieces[0].Group)
+	}
+	return ids, err
+}
+
+// Deleted returns those of the groups that the last saved catalog has as deleted.
+func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupID, error) {
+	snapshots, err := r.allSnapshots(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c, _, err := r.lastCatalog(ctx, snapshots[wire.MetadataGroup]) // a deletion in an older one holds too
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(slices.Clone(ids), func(id wire.GroupID) bool { return !isDeleted(c.View, id) }), nil
+}
+
+// Purge removes the data of keyspaces from the backup for good, under every name that their groups have had. The caller makes sure that
+// they are deleted. It needs no key, and can be repeated after any error. If a pack cannot be read, it removes all else and names that.
+func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ error) {
+	doomed := func(s placed) bool { return slices.Contains(ids, s.Extent.Group) }
+	for range purgePasses {
+		var keys []string
+		packs := map[string]bucket.Object{}
+		err := r.eachKeyspace(ctx, "", func(l *life) error {
+			for _, p := range l.pieces {
+				if !slices.Contains(ids, p.Group) {
+					break
+				}
+				if done.Bytes += p.size(); p.packed != nil {
+					packs[p.object.Key] = p.object
+				} else {
+					keys = append(keys, p.object.Key)
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			return done, err
+		}
+		if len(keys)+len(packs) == 0 {
+			return done, r.unreadableSince(0)
+		}
+		if err := r.bucket.Delete(ctx, keys); err != nil { // first, because that needs no room in a full bucket
+			return done, err
+		}
+		done.Objects += len(keys)
+		var failed error
+		for _, key := range slices.Sorted(maps.Keys(packs)) {
+			if err := r.repack(ctx, packs[key], doomed); err == nil {
+				done.Packs++
+			} else if !mayPass(err) {
+				failed = cmp.Or(failed, fmt.Errorf("replace %s: %w", key, err))
+			}
+		}
+		if failed != nil {
+			return done, failed
+		}
+	}
+	return done, errors.New("objects of the keyspace keep appearing: does a cluster still ship it?")
+}
+
+// repack replaces a pack by one without some sections. That gets a new key with the same time, because readers rely on objects never
+// changing. The old one goes only when the new one was read back.
+func (r *Reader) repack(ctx context.Context, o bucket.Object, doomed func(placed) bool) error {
+	if kept := slices.DeleteFunc(slices.Clone(r.packs[o.Key]), doomed); len(kept) > 0 {
+		stored, err := r.fetchAsItIs(ctx, o)
+		if err != nil {
+			return err
+		}
+		key := o.Key[:strings.LastIndex(o.Key, "-")+1] + strings.ToLower(rand.Text()[:8])
+		err = putObject(ctx, readingBack{r.bucket}, key, objectWriter{index: index{Cluster: r.cluster}}, func(w *objectWriter) (err error) {
+			for _, s := range kept {
+				err = cmp.Or(err, w.addSealed(s.section, bytes.NewReader(stored[s.offset:])))
+			}
+			return err
+		})
+		if err == nil {
+			err = r.handOver(key)
+		}
+		if err != nil {
+			return errors.Join(err, r.bucket.Delete(ctx, []string{key}))
+		}
+	}
+	return r.bucket.Delete(ctx, []string{o.Key})
+}
+
+// fetchAsItIs returns a whole pack. A wrong checksum in it is that of the stored pack, and has not come about on the way.
+func (r *Reader) fetchAsItIs(ctx context.Context, o bucket.Object) ([]byte, error) {
+	stored, err := r.fetch(ctx, o.Key, 0, o.Size)
+	if err != nil {
+		return nil, err
+	}
+	if bad, err := badSectionsIn(bytes.NewReader(stored), r.packs[o.Key]); err != nil || len(bad) == 0 {
+		return stored, err
+	}
+	again, err := r.fetch(ctx, o.Key, 0, o.Size)
+	if err == nil && !bytes.Equal(stored, again) {
+		err = errGarbled
+	}
+	return stored, err
+}
+
+// handOver gives a new file in a directory the owner of its folder. The nodes could not read one that root has written.
+func (r *Reader) handOver(key string) error {
+	if bucket.IsS3(r.place) || os.Geteuid() != 0 {
+		return nil
+	}
+	var folder, file syscall.Stat_t
+	path := filepath.Join(r.place, key)
+	err := cmp.Or(syscall.Stat(filepath.Dir(path), &folder), syscall.Stat(path, &file))
+	if err == nil && file.Uid != folder.Uid {
+		err = os.Lchown(path, int(folder.Uid), int(folder.Gid))
+	}
+	return err
+}

@@ -1,0 +1,103 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sort"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+// Terms are what the catalog has of a keyspace: who may come in, and its settings.
+type Terms struct {
+	Access catalog.Access
+	Wishes catalog.Wishes
+	// Saved is when the catalog was saved that they are from.
+	Saved time.Time
+	// Revoked are the last revocations of the whole cluster.
+	Revoked []catalog.Revocation
+}
+
+// Terms returns the last ones of the keyspace that was the group id, as State.Group names it. They are never those of an earlier moment,
+// because trust that was withdrawn since must not come back. For the same reason no older catalog stands in for a damaged one. If the
+// name has passed to another group, the terms let in only those whom both let in. Errors are as those of Restore.
+func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (t Terms, err error) {
+	err = reread(ctx, func() error {
+		all, err := r.allSnapshots(ctx)
+		if err != nil {
+			return err
+		}
+		lives, err := r.lives(ctx, name)
+		if err == nil {
+			t, err = r.terms(ctx, all[wire.MetadataGroup], name, id, lives)
+		}
+		return err
+	})
+	return t, err
+}
+
+func (r *Reader) terms(ctx context.Context, catalogs []piece, name string, id wire.GroupID, lives []*life) (t Terms, err error) {
+	if len(catalogs) == 0 {
+		return t, fmt.Errorf("%w: the catalog is missing", ErrNoMoment)
+	}
+	newest, err := r.readCatalog(ctx, catalogs[len(catalogs)-1])
+	if err != nil {
+		return t, err
+	}
+	if t, err = r.lastTerms(ctx, catalogs, newest, name, id); err != nil {
+		return t, err
+	}
+	if n := len(lives); n > 0 && lives[n-1].pieces[0].Group != id {
+		later, err := r.lastTerms(ctx, catalogs, newest, name, lives[n-1].pieces[0].Group)
+		if err != nil {
+			return Terms{}, err
+		}
+		t.Access = narrowed(t.Access, later.Access)
+	}
+	t.Revoked = newest.Revocations()
+	return t, nil
+}
+
+// lastTerms returns those in the last catalog in which the group id, or what has replaced it, has the name.
+func (r *Reader) lastTerms(ctx context.Context, catalogs []piece, c savedCatalog, name string, id wire.GroupID) (_ Terms, err error) {
+	over := func(c savedCatalog) bool {
+		g, _ := c.FindGroup(id)
+		_, held := c.Keyspace(name)
+		return isDeleted(c.View, id) || g.FormerName == name && !held
+	}
+	if over(c) {
+		var unread error // of the last catalog that the search has passed
+		sort.Search(len(catalogs)-1, func(i int) bool {
+			older, err := r.readCatalog(ctx, catalogs[i])
+			if err == nil && over(older) {
+				return true
+			}
+			c, unread = older, err
+			return false
+		})
+		if unread != nil {
+			return Terms{}, unread
+		}
+	}
+	holder, held := c.Keyspace(name)
+	if g, _ := c.FindGroup(id); !held || cmp.Or(g.FormerName, g.Name) != name {
+		return Terms{}, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d", ErrNoMoment, name, id)
+	}
+	g, _ := c.FindGroup(holder)
+	return Terms{Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.saved)}, nil
+}
+
+// narrowed returns the access that lets in only those whom both a and b let in.
+func narrowed(a, b catalog.Access) catalog.Access {
+	both := catalog.Access{Open: a.Open && b.Open, Suspended: a.Suspended || b.Suspended}
+	for _, authority := range a.Authorities {
+		if slices.Contains(b.Authorities, authority) {
+			both.Authorities = append(both.Authorities, authority)
+		}
+	}
+	return both
+}

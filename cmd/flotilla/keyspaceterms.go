@@ -65,6 +65,11 @@ func (h *handback) revoke() error {
 			return fail(classify(err).code, fmt.Errorf("repeat the revocation %s: %w", r, err), "nothing was restored; --data-only goes without revocations, trust and settings")
 		}
 	}
+	for _, r := range slices.Concat(present, h.terms.Revoked) {
+		if r.Kind == catalog.RevokedKeyspace && r.Name == h.name && r.At >= uint64(h.terms.Saved.Unix()) { // as by delete --revoke
+			h.shut = errors.New("the keyspace's certificates were revoked since")
+		}
+	}
 	return nil
 }
 

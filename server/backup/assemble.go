@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"flotilla/kv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
@@ -133,8 +134,10 @@ func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, t
 		var err error
 		if a.keyspaces[id] != nil {
 			err = a.addKeyspace(ctx, id, add)
+		} else if saved, found := a.snapshots[id]; !found {
+			err = a.addState(id, 0, 0, writeEmptyKV, add)
 		} else {
-			err = a.readPieces(ctx, []piece{a.snapshots[id]}, func(_ extent, content io.Reader) error { return add(content) })
+			err = a.readPieces(ctx, []piece{saved}, func(_ extent, content io.Reader) error { return add(content) })
 		}
 		if errors.Is(err, errLeftOut) {
 			return cmp.Or(a.rehearseAfter(ctx, id), err)
@@ -188,7 +191,6 @@ func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err 
 	return s, err
 }
 
-// addKeyspace writes the state twice, because a snapshot begins with its length and checksum, and a copy would take scratch space.
 func (a *assembly) addKeyspace(ctx context.Context, id wire.GroupID, add func(io.Reader) error) error {
 	s, err := a.stateOf(ctx, id)
 	if err != nil {
@@ -199,10 +201,23 @@ func (a *assembly) addKeyspace(ctx context.Context, id wire.GroupID, add func(io
 		a.made.Newest = s.Time.UTC()
 	}
 	a.made.Avoided = append(a.made.Avoided, s.Avoided...)
+	return a.addState(id, s.index, s.term, s.machine.WriteState, add)
+}
+
+func writeEmptyKV(w io.Writer) error {
+	empty, err := kv.New().Freeze()
+	if err == nil {
+		_, err = empty.WriteTo(w)
+	}
+	return err
+}
+
+// addState writes the state twice, because a snapshot begins with its length and checksum, and a copy would take scratch space.
+func (a *assembly) addState(id wire.GroupID, index wire.Index, term wire.Term, write func(io.Writer) error, add func(io.Reader) error) error {
 	at := a.catalog.state // a restore replaces the members
-	at.Group, at.Index, at.Term, at.Membership = id, max(s.index, 1), max(s.term, 1), wire.Membership{Voters: at.Membership.Voters}
+	at.Group, at.Index, at.Term, at.Membership = id, max(index, 1), max(term, 1), wire.Membership{Voters: at.Membership.Voters}
 	var header snapshotstream.Header
-	err = piped(s.machine.WriteState, func(body io.Reader) (err error) {
+	err := piped(write, func(body io.Reader) (err error) {
 		header, err = snapshotstream.HeaderOf(at, body, chunkBytes)
 		return err
 	})
@@ -214,7 +229,7 @@ func (a *assembly) addKeyspace(ctx context.Context, id wire.GroupID, add func(io
 		if err != nil {
 			return err
 		}
-		return cmp.Or(s.machine.WriteState(e), e.Close())
+		return cmp.Or(write(e), e.Close())
 	}, add)
 }
 

@@ -208,12 +208,16 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 	return nil
 }
 
-// leftOut returns the groups of the catalog that the archive does not get.
+// leftOut returns the groups of the catalog that the archive does not get. A catalog must route the keys of kv somewhere, so if all
+// their groups are lost, one of them stays, empty.
 func (p *plan) leftOut() (ids []wire.GroupID) {
 	for g := range p.catalog.Live() {
 		if _, saved := p.snapshots[g.ID]; !saved && p.keyspaces[g.ID] == nil && g.ID != wire.MetadataGroup {
 			ids = append(ids, g.ID)
 		}
+	}
+	if shards := p.catalog.Routing.Shards[:]; !slices.ContainsFunc(shards, func(id wire.GroupID) bool { return !slices.Contains(ids, id) }) {
+		return slices.DeleteFunc(ids, func(id wire.GroupID) bool { return id == shards[0] })
 	}
 	return ids
 }

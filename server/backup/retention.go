@@ -87,8 +87,9 @@ func (l *life) expired(deleted bool, now, keep int64) (expired []piece, due int6
 	snapshots := l.ofKind(kindSnapshot)
 	for i := 0; i+1 < len(snapshots); i++ {
 		p, next := snapshots[i], snapshots[i+1]
-		if p.Revision != next.Revision && next.Last+keep+dayMillis > now { // the day allows for the keyspace's end being marked later
-			soon(next.Last + keep + dayMillis)
+		later := snapshots[min(i+2, len(snapshots)-1)]                       // a snapshot is named before it is made, so its name may lack a deletion
+		if p.Revision != later.Revision && later.Last+keep+dayMillis > now { // the day allows for the keyspace's end being marked later
+			soon(later.Last + keep + dayMillis)
 		} else if p.Last+keep <= now || p.Last/dayMillis == next.Last/dayMillis && p.Revision == snapshots[max(i-1, 0)].Revision {
 			expired = append(expired, p)
 		} else {

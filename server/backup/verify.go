@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 )
 
@@ -61,7 +62,7 @@ func (x *verification) run(ctx context.Context) error {
 	if err := reread(ctx, func() (err error) { others, err = x.verifyGroups(ctx); return err }); err != nil {
 		return err
 	}
-	lives, err := x.lives(ctx, x.name)
+	lives, err := x.awaitLives(ctx)
 	if err != nil {
 		return err
 	}
@@ -125,6 +126,19 @@ func (x *verification) verifyGroups(ctx context.Context) (verdicts []Verdict, _ 
 		}
 	}
 	return verdicts, nil
+}
+
+// awaitLives lists the keyspaces. If the catalog was saved just now, it gives the new ones a few rounds for their first bases.
+func (x *verification) awaitLives(ctx context.Context) ([]*life, error) {
+	for {
+		lives, err := x.lives(ctx, x.name)
+		if err != nil || len(x.missing(lives)) == 0 || time.Since(timeAt(x.catalog.saved)).Abs() > 3*shipEvery {
+			return lives, err
+		}
+		if err := pause.For(ctx, shipEvery/2); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // missing returns a verdict for each keyspace of the catalog of which the backup has no data.

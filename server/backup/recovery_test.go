@@ -1,0 +1,395 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"testing"
+	"testing/iotest"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/diskspace"
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+	"flotilla/snapshotstream/archive"
+)
+
+// ruin is the backup of a lost cluster, all of it in packs. Its keyspaces a, b and gone have three changes each, and a second base after
+// the second. Then gone was deleted. a and gone were open and audited, but a was closed at the end, and a certificate revoked.
+type ruin struct {
+	*cluster
+	groups map[string]wire.GroupID
+	past   map[string][]moment
+}
+
+// Making a backup costs more than reading it, so each check gets a copy of the same one.
+func TestRecovery(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		x, original := newRuin(c), c.source.URL
+		for i, try := range []func(){
+			x.olderBaseStandsIn, x.overlappingCopyStandsIn, x.damagedEndIsNamed, x.lostTenantsStopNoOther, x.badLineIsNoDamage,
+			x.badSectorIsNoDamage, x.packsAreFetchedOnce, x.verifyMissesWhatIsGone, x.tooLittleRoomIsRefused, x.earlierMomentKeepsRevocations,
+			x.purgeLeavesTheOthers, x.sortingKeepsPacksUntilReadBack,
+		} {
+			c.source.URL = fmt.Sprint(original, i)
+			check(t, os.CopyFS(c.source.URL, os.DirFS(original)))
+			try()
+		}
+	})
+}
+
+func newRuin(c *cluster) *ruin {
+	c.startAll()
+	x, names := &ruin{c, map[string]wire.GroupID{}, map[string][]moment{}}, []string{"a", "b", "gone"}
+	ctx, s := c.t.Context(), c.nodes[1]
+	admin := s.host.Admin()
+	for _, name := range names {
+		x.groups[name] = c.create(name)
+	}
+	c.configure(catalog.Backup{})
+	for _, name := range []string{"a", "gone"} {
+		check(c.t, errors.Join(admin.SetKeyspaceOpen(ctx, name, true), admin.SetKeyspace(ctx, name, "audit-writes", "on")))
+	}
+	for i := range 3 {
+		for _, name := range names {
+			x.past[name] = append(x.past[name], c.apply(x.groups[name], put("k", fmt.Sprint(name, " secret ", i), 0)))
+		}
+		if c.wait(shipEvery); i == 1 {
+			c.configure(catalog.Backup{Series: 1})
+		}
+	}
+	check(c.t, admin.DeleteKeyspace(ctx, "gone"))
+	c.wait(2 * shipEvery)
+	check(c.t, errors.Join(admin.SetKeyspaceOpen(ctx, "a", false), admin.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "abc"})))
+	c.wait(2 * shipEvery)
+	target, err := s.open(s.host.View().Backup())
+	check(c.t, err)
+	_, err = sweep(ctx, target, s.host.View, time.Now())
+	check(c.t, err)
+	c.killAll()
+	return x
+}
+
+func (x *ruin) pieces(name string, k kind) []piece {
+	lives, err := x.reader().lives(x.t.Context(), name)
+	check(x.t, err)
+	return lives[0].ofKind(k)
+}
+
+// flip changes a bit in each piece: in its first section, if it has several.
+func (x *ruin) flip(pieces ...piece) {
+	for _, p := range pieces {
+		path := filepath.Join(x.source.URL, p.object.Key)
+		stored, err := os.ReadFile(path)
+		check(x.t, err)
+		stored[max(p.id().offset, 0)+10] ^= 1
+		check(x.t, os.WriteFile(path, stored, 0o600))
+	}
+}
+
+// sortThrough sorts the packs, with b in front of the bucket.
+func (x *ruin) sortThrough(b *faulty) error {
+	r := x.readerThrough(b)
+	packs, err := listPacks(x.t.Context(), r.bucket, r.cluster)
+	check(x.t, err)
+	to := &target{bucket: b, cluster: r.cluster, settings: catalog.Backup{KeepSeconds: 3600}}
+	_, err = (&batch{limit: 1 << 20, log: func(string, ...any) {}}).sort(x.t.Context(), to, x.dir, packs)
+	return err
+}
+
+// assemble expects an archive in which each keyspace has the state after the change with that number.
+func (x *ruin) assemble(r *Reader, at time.Time, wantErr error, want map[string]int) (Assembled, *catalog.View) {
+	x.t.Helper()
+	path := x.source.URL + ".snap"
+	made, err := r.AssembleAt(x.t.Context(), at, path, archive.Replace, "test", nil)
+	if !errors.Is(err, wantErr) {
+		x.t.Fatalf("assemble says %v, want %v", err, wantErr)
+	}
+	stored, err := os.ReadFile(path)
+	check(x.t, err)
+	saved, err := archive.NewReader(bytes.NewReader(stored))
+	check(x.t, err)
+	got := map[string]int{}
+	for group, err := saved.Next(); err != io.EOF; group, err = saved.Next() {
+		check(x.t, err)
+		body, err := io.ReadAll(group)
+		check(x.t, err)
+		if g, _ := saved.Catalog().FindGroup(group.Group); g.Name != "" {
+			got[g.Name] = slices.IndexFunc(x.past[g.Name], func(m moment) bool { return m.sum == sha256.Sum256(body) })
+		}
+	}
+	if !maps.Equal(got, want) {
+		x.t.Errorf("the archive has the states %v, want %v: %+v", got, want, made)
+	}
+	return made, saved.Catalog()
+}
+
+func (x *ruin) assembleWhole(r *Reader) Assembled {
+	x.t.Helper()
+	made, _ := x.assemble(r, time.Time{}, nil, map[string]int{"a": 2, "b": 2})
+	return made
+}
+
+func (x *ruin) says(what any, parts ...string) {
+	x.t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(fmt.Sprint(what), part) {
+			x.t.Errorf("%q is not in: %v", part, what)
+		}
+	}
+}
+
+func (x *ruin) latestFaults(r *Reader) (faults error) {
+	check(x.t, r.VerifyLatest(x.t.Context(), "", nil, func(v Verdict) { faults = errors.Join(faults, v.Err) }))
+	return faults
+}
+
+func (x *ruin) olderBaseStandsIn() {
+	base := x.pieces("a", kindBase)[1]
+	x.flip(base)
+	x.expect("a", Moment{}, x.past["a"][2])
+	x.says(x.assembleWhole(x.reader()).Avoided, base.object.Key)
+	x.says(x.latestFaults(x.reader()), base.object.Key, "can be restored without it")
+}
+
+// The sorted object has only its later sections sound, and the packs only the first.
+func (x *ruin) overlappingCopyStandsIn() {
+	check(x.t, x.sortThrough(&faulty{keeps: true}))
+	for _, p := range x.pieces("a", kindChanges) {
+		if p.Revision > x.past["a"][0].revision {
+			x.flip(p)
+		}
+	}
+	x.flip(x.pieces("a", kindBase)[2:]...)
+	for _, want := range x.past["a"] {
+		x.expect("a", Moment{Time: want.time}, want)
+	}
+}
+
+func (x *ruin) damagedEndIsNamed() {
+	x.flip(x.pieces("a", kindChanges)[2])
+	before, last := x.past["a"][1], x.past["a"][2]
+	for _, m := range []Moment{{}, {Time: last.time}, {Revision: last.revision}} {
+		_, err := x.restored("a", m)
+		x.says(err, "damaged", fmt.Sprint("--revision ", before.revision))
+	}
+	x.expect("a", Moment{Revision: before.revision}, before)
+	x.expect("a", Moment{Time: before.time}, before)
+	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"a": 1, "b": 2})
+	x.says(made.Lacking, "keyspace a ends early")
+}
+
+func (x *ruin) lostTenantsStopNoOther() {
+	snapshots, err := x.reader().allSnapshots(x.t.Context())
+	check(x.t, err)
+	x.flip(slices.Concat(x.pieces("a", kindBase), snapshots[1], snapshots[0][len(snapshots[0])-1:])...)
+	made, _ := x.assemble(x.reader(), time.Time{}, ErrPartial, map[string]int{"b": 2})
+	x.says(made.Lacking, "keyspace a is left out", "group 1 is left out", "a later catalog cannot be used")
+	if terms, err := x.reader().Terms(x.t.Context(), "a", x.groups["a"]); !errors.Is(err, ErrDamaged) {
+		x.t.Errorf("an older catalog opens the keyspace again: %+v, %v", terms, err)
+	}
+}
+
+func (x *ruin) badLineIsNoDamage() {
+	broken := func(_ string, _ int, body []byte) io.Reader {
+		return io.MultiReader(bytes.NewReader(body[:min(len(body), 100)]), iotest.ErrReader(io.ErrUnexpectedEOF))
+	}
+	check(x.t, x.sortThrough(&faulty{answer: broken}))
+	back := time.Now().Add(20 * time.Second)
+	down := func(_ string, _ int, body []byte) io.Reader {
+		if time.Now().Before(back) {
+			return iotest.ErrReader(syscall.EIO)
+		}
+		return bytes.NewReader(body)
+	}
+	garbled := func(key string, nth int, body []byte) io.Reader {
+		if nth == 1 && strings.Contains(key, "/a/") {
+			body[10] ^= 1
+		}
+		return bytes.NewReader(body)
+	}
+	for _, answer := range []func(string, int, []byte) io.Reader{down, broken, garbled} {
+		check(x.t, x.latestFaults(x.readerThrough(&faulty{answer: answer, breaksListings: true})))
+		if made := x.assembleWhole(x.readerThrough(&faulty{answer: answer, breaksListings: true})); len(made.Avoided) > 0 {
+			x.t.Error(made.Avoided)
+		}
+	}
+}
+
+func (x *ruin) badSectorIsNoDamage() {
+	check(x.t, x.sortThrough(&faulty{}))
+	base := x.pieces("a", kindBase)[1].object.Key
+	r := x.readerThrough(&faulty{answer: func(key string, _ int, body []byte) io.Reader {
+		if key == base {
+			return iotest.ErrReader(syscall.EIO)
+		}
+		return bytes.NewReader(body)
+	}})
+	x.says(x.assembleWhole(r).Avoided, base)
+	if err := x.latestFaults(r); err == nil || IsUnsound(err) {
+		x.t.Errorf("verify says %v", err)
+	}
+}
+
+func (x *ruin) packsAreFetchedOnce() {
+	b := &faulty{}
+	r := x.readerThrough(b)
+	r.freeSpace = func(string) (int64, error) { return 1 << 40, nil }
+	x.assembleWhole(r)
+	for key, n := range b.gets {
+		if n > 2 && strings.Contains(key, "/packs/") { // its index, and then all of it
+			x.t.Errorf("%d requests for %s", n, key)
+		}
+	}
+}
+
+func (x *ruin) verifyMissesWhatIsGone() {
+	check(x.t, x.sortThrough(&faulty{}))
+	x.flip(x.pieces("a", kindBase)[0], x.pieces("gone", kindBase)[1])
+	check(x.t, x.latestFaults(x.reader()))
+	check(x.t, os.RemoveAll(x.files("keyspaces/b")[0]))
+	_, faults := x.verdicts()
+	x.says(faults, "keyspace b is in the saved catalog", "/a/", "/gone/")
+	check(x.t, os.RemoveAll(x.files("groups/0")[0]))
+	x.says(x.latestFaults(x.reader()), "the catalog is missing")
+}
+
+func (x *ruin) tooLittleRoomIsRefused() {
+	r, out, free := x.reader(), x.t.TempDir(), int64(scratchReserve+100)
+	r.freeSpace = func(dir string) (int64, error) {
+		if dir == out {
+			return 1, nil
+		}
+		return free, nil
+	}
+	_, err := r.Restore(x.t.Context(), "a", Moment{})
+	x.says(err, "keyspace a needs 49 MiB")
+	free += 1 << 16
+	x.assembleWhole(r)
+	if _, err := r.Assemble(x.t.Context(), filepath.Join(out, "file"), archive.Fresh, "test", nil); !diskspace.Full(err) {
+		x.t.Errorf("without room for the archive: %v", err)
+	}
+	r.tempDir = filepath.Join(x.dir, "absent")
+	if err := r.Verify(x.t.Context(), "", nil, func(v Verdict) { x.t.Errorf("%+v", v) }); !errors.Is(err, ErrScratch) {
+		x.t.Errorf("without scratch space: %v", err)
+	}
+}
+
+func (x *ruin) earlierMomentKeepsRevocations() {
+	r := x.reader()
+	for i := 1; i < 3; i++ {
+		_, v := x.assemble(r, x.past["a"][i].time, nil, map[string]int{"a": i, "b": i - 1, "gone": i - 1})
+		if v.IsOpen(x.groups["a"]) || !v.IsOpen(x.groups["gone"]) || len(v.Revocations()) != 1 {
+			x.t.Errorf("the groups are %+v", v.Groups)
+		}
+	}
+	for name, open := range map[string]bool{"a": false, "gone": true} {
+		if got, err := r.Terms(x.t.Context(), name, x.groups[name]); err != nil || got.Access.Open != open || !got.Wishes.AuditWrites || len(got.Revoked) != 1 {
+			x.t.Errorf("%s has the terms %+v, %v", name, got, err)
+		}
+	}
+	if _, err := r.AssembleAt(x.t.Context(), time.Unix(1, 0), x.source.URL+".early", archive.Fresh, "test", nil); !errors.Is(err, ErrNoMoment) {
+		x.t.Errorf("before the backup began: %v", err)
+	}
+}
+
+func (x *ruin) purgeLeavesTheOthers() {
+	check(x.t, x.sortThrough(&faulty{keeps: true}))
+	check(x.t, os.RemoveAll(x.files("keyspaces/a")[0])) // so that it depends on the new packs
+	ids, err := x.reader().Deleted(x.t.Context(), slices.Collect(maps.Values(x.groups)))
+	check(x.t, err)
+	if done, err := x.readerThrough(&faulty{truncates: true}).Purge(x.t.Context(), ids); err == nil || done.Objects == 0 {
+		x.t.Errorf("in a bucket that stores nothing: %+v, %v", done, err)
+	}
+	_, err = x.reader().Purge(x.t.Context(), ids)
+	check(x.t, err)
+	for _, file := range append(x.files("packs/*"), x.files("keyspaces/*/*/*")...) {
+		if stored, _ := os.ReadFile(file); bytes.Contains(stored, []byte("gone")) {
+			x.t.Errorf("%s has some of the keyspace", file)
+		}
+	}
+	_, faults := x.verdicts()
+	check(x.t, faults)
+	x.assembleWhole(x.reader())
+}
+
+func (x *ruin) sortingKeepsPacksUntilReadBack() {
+	x.says(x.sortThrough(&faulty{truncates: true}), " back: ")
+	x.assembleWhole(x.reader())
+}
+
+// faulty is a bucket that misbehaves, and counts the downloads of each key.
+type faulty struct {
+	bucket.Bucket
+	// answer, if set, makes the body of the nth download of a key.
+	answer func(key string, nth int, body []byte) io.Reader
+	// With keeps nothing is deleted, with truncates a Put loses a byte, and with breaksListings every other listing breaks off.
+	keeps, truncates, breaksListings bool
+
+	mu       sync.Mutex
+	gets     map[string]int
+	listings int
+}
+
+func (x *ruin) readerThrough(b *faulty) *Reader {
+	r := x.reader()
+	b.Bucket, b.gets = r.bucket.(patient).Bucket, map[string]int{}
+	r.bucket = patient{b}
+	return r
+}
+
+func (b *faulty) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.gets[key]++; b.answer == nil {
+		return b.Bucket.Get(ctx, key, offset, length)
+	}
+	body, err := fetch(ctx, b.Bucket, key, offset, length)
+	if err != nil {
+		return nil, err
+	}
+	return io.NopCloser(b.answer(key, b.gets[key], body)), nil
+}
+
+func (b *faulty) Put(ctx context.Context, key string, r io.Reader) error {
+	body, err := io.ReadAll(r)
+	if b.truncates {
+		body = body[:len(body)-1]
+	}
+	return errors.Join(err, b.Bucket.Put(ctx, key, bytes.NewReader(body)))
+}
+
+func (b *faulty) Delete(ctx context.Context, keys []string) error {
+	if b.keeps {
+		return nil
+	}
+	return b.Bucket.Delete(ctx, keys)
+}
+
+func (b *faulty) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
+	return func(yield func(bucket.Object, error) bool) {
+		n := 0
+		for o, err := range b.Bucket.List(ctx, folder) {
+			if n++; n == 5 && b.breaksListings {
+				if b.listings++; b.listings%2 == 1 {
+					err = syscall.ECONNRESET
+				}
+			}
+			if !yield(o, err) {
+				return
+			}
+		}
+	}
+}

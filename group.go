@@ -131,7 +131,7 @@ func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 	placed, _ := g.host.catalog.View().FindGroup(g.id)
 	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil && s.Applied >= placed.SinceOf(g.host.identity.NodeID) {
-		g.seen.note(s.Applied, s.Term)
+		defer g.noteAnswered()
 		return g.host.engine.Query(ctx, g.id, request)
 	}
 	return elsewhere(g, func(to NodeID) ([]byte, error) { return g.queryAt(ctx, to, request, false) })
@@ -141,6 +141,7 @@ func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
 // if the group has no leader, any voter answers. QuerySerializable also avoids a replica that is sick or still replays.
 func (g *Group) QueryStale(ctx context.Context, request []byte) ([]byte, error) {
 	if g.inService() {
+		defer g.noteAnswered()
 		answer, err := g.host.engine.QueryStale(ctx, g.id, request)
 		return answer, g.confirmUnknown(ctx, err)
 	}

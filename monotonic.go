@@ -64,8 +64,26 @@ func (g *Group) reached(ctx context.Context, floor Index) bool {
 	return g.Wait(ctx, floor) == nil
 }
 
+// noteAnswered is called after the replica here has answered, because it may have applied more since the query began.
+func (g *Group) noteAnswered() {
+	if g.seen != nil {
+		s, _ := g.host.engine.GroupStatus(g.id)
+		g.seen.note(s.Applied, s.Term)
+	}
+}
+
+// noteOutage is called before another replica answers. If the one here is out of service, it may have shown all that it knew to be
+// committed, even before the node was started and the handle was made.
+func (g *Group) noteOutage() {
+	if s, _ := g.host.engine.GroupStatus(g.id); g.seen != nil && s.Err != nil {
+		stored, _ := g.host.store.State(g.id)
+		g.seen.note(max(s.Commit, stored.HardState.Commit), 0)
+	}
+}
+
 // queryAt has the replica of another node answer. If stale is set, it refuses a state below the handle's floor.
 func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bool) ([]byte, error) {
+	g.noteOutage()
 	floor := g.seen.floor()
 	result, err := g.host.engine.ReadAt(ctx, at, g.id, request, stale)
 	if err != nil || g.seen == nil {
@@ -81,6 +99,10 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bo
 	if stale && result.Index < floor {
 		return nil, &Error{Code: CodeUnreachable, Group: g.id, Detail: "the replica on node " + at.String() + " is behind what this node has shown"}
 	}
-	g.seen.note(result.Index, result.Term)
+	if g.seen.note(result.Index, result.Term); stale { // that index is from before the answer, which may show more
+		if p, err := g.positionAt(ctx, at); err == nil {
+			g.seen.note(p.Applied, p.Term)
+		}
+	}
 	return result.Value, nil
 }

@@ -17,7 +17,7 @@ import (
 // out of service, and the node starts it again without a restart of its own: it calls the constructor, and gives the new machine
 // what it lacks from the snapshot and log here. The earlier machine is not called again and not closed. So a Durable machine whose
 // state is damaged sets that aside, and begins at 0. Only if snapshot and log do not suffice is the replica filled from its peers;
-// that of a keyspace borrows a snapshot from one of them.
+// that of a keyspace mends its file with their help, or borrows a snapshot.
 //
 // The node also tries again by itself if the start of a replica lacks room, descriptors or memory, or meets an I/O error. If the
 // disk fails a read of the log later, a machine without Close is replaced as after ErrReopen, and one with Close as after ErrDamaged.
@@ -51,7 +51,7 @@ func (h *Host) newRepairer() *repair.Repairer {
 	return repair.New(h.life, repair.Config{
 		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout, Rate: h.cfg.SnapshotRate,
 		Busy: h.engine.Busy, Log: h.log, Replicas: h.engine, Snapshots: h.engine, Shelf: h.shelf, Catalog: node, Peers: node, Node: node,
-		LogBounds: h.store.Bounds, Staged: h.snapshots.Staged, Send: h.courier.Send,
+		LogBounds: h.store.Bounds, Staged: h.snapshots.Staged, Send: h.courier.Send, Files: h.keyspaces.Mender(),
 	})
 }
 

@@ -16,7 +16,7 @@ import (
 // A bad read is judged in two steps, so that a passing error costs no rebuild. The first only ends the machine, and leaves a doubt
 // with the Store. The node then makes the machine again (flotilla.ErrReopen), and load reads the doubted place once more. If it is
 // intact, the machine goes on from its file. If not, the file is set aside and the machine begins empty, so the node restores its
-// own snapshot or a peer's, and applies its log.
+// own snapshot and applies its log. Without one, it keeps reading the file that was set aside, and mends it (mend.go).
 
 // fileError is an error of a file, in the form in which it leaves the package. It may reach a tenant, so its text has no
 // path of the server.

@@ -19,8 +19,9 @@
 // replica from applying its whole log at each start, and from holding its keys in memory.
 //
 //  1. The file goes back to its last commit. That is the state after some whole batch, stored with that batch's index. A commit
-//     appends the tree's new nodes, syncs them, overwrites the older of two headers, and syncs again. Opening the file takes the
-//     newer header whose checksum is right, so a commit that was cut off counts entirely or not at all (mvcc/internal/tree/file.go).
+//     appends the tree's new nodes, syncs them, reads them back, overwrites the older of two headers, and syncs again.
+//     Opening the file takes the newer header whose checksum is right, so a commit that was cut off counts entirely or not at all
+//     (mvcc/internal/tree/file.go).
 //  2. The changes that were only in memory are gone. Tick flushes a change after 30 to 90 seconds, or sooner once the keyspace has
 //     Options.FlushBytes of them. While the disk is full, they stay in memory for longer.
 //  3. A first file, a rewrite and a restored snapshot are built as GROUP.tree.new, which is renamed only after its commit. So the
@@ -30,7 +31,7 @@
 //     the leader was being installed, the node restores that snapshot first (useSnapshot in raft/multiraft/startup.go).
 //  5. A file without an intact header, or shorter than its header says, is damaged. A crash alone does not cause that. load sets
 //     such a file aside as GROUP.tree.damaged, and the machine begins empty, as it does if the file is missing. The node then
-//     restores its newest snapshot and applies the log after it. If it has none, as for a large keyspace, it borrows one from a peer.
+//     restores its newest snapshot and applies the log after it. If it has none, as for a large keyspace, its peers help it (mend.go).
 //
 // Damage elsewhere in the file is found later, by a read or by the scrubber, and leads to the same rebuild (damage.go).
 // The comments on Machine and on tree.File state the invariants behind this rule.
@@ -91,6 +92,13 @@
 //	scrub.go        reading all files in the background, to find damage early
 //	setaside.go     keeping a damaged or foreign file until it is no longer needed
 //	offline.go      reading the files of a node that is stopped
+//
+// Mending a damaged file:
+//
+//	remains.go      what a file that may be damaged can tell about the state of another
+//	stitch.go       mender: patching nodes, and putting a state together from several files
+//	mend.go         doing that for a running node, and answering its peers
+//	rescue.go       doing that for stopped nodes, and naming what is gone
 //
 // Below this package, internal/tree is the map and its file, watch has the rules of watches, expiry the deadlines of leases, and
 // etcdfile converts from and to etcd's snapshots.

@@ -26,3 +26,6 @@ func (m *Machine) SweepSlice() error {
 	m.plan.goal = m.stored.Compacted
 	return m.advanceSweep()
 }
+
+// ReadBack has commits read back what they write, despite Options.NoSync.
+func (s *Store) ReadBack() { s.pool.ReadBack = true }

@@ -17,6 +17,9 @@ func (m *Machine) load() error {
 	if err := removeFile(m.newPath()); err != nil {
 		return err
 	}
+	if mended, err := s.pool.MendHeaders(m.path()); mended || err != nil {
+		s.options.Logger.Warn("a header of a keyspace's file has flipped bits, and is written again", "group", m.group, "error", err)
+	}
 	doubt := s.doubt(m.group)
 	v, err := m.readFile(*own, doubt)
 	foreign, isForeign := errors.AsType[*foreignError](err)

@@ -2,6 +2,7 @@ package mvcc
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"io/fs"
 	"math"
@@ -58,17 +59,32 @@ func (f File) look(use func(*draft) error) (err error) {
 	if err := d.name.check(f.Path, name{f.cluster, f.Group}); err != nil {
 		return err
 	}
+	if h, found := f.newestHead(); found && h.applied != d.applied {
+		return fmt.Errorf("%w: the newest header of %s has flipped bits", tree.ErrDamaged, f.Path)
+	}
 	d.data.Stored = stored
 	return use(d)
 }
 
 // Applied returns the last entry that the file includes. The term is 0 if the file does not know it. Errors are those of Verify.
 func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
+	if h, found := f.newestHead(); found {
+		return flotilla.Index(h.applied), flotilla.Term(h.term), nil
+	}
 	err = f.look(func(d *draft) error {
 		index, term = flotilla.Index(d.applied), flotilla.Term(d.term)
 		return nil
 	})
 	return index, term, err
+}
+
+// newestHead returns that of the last commit, even if its header has flipped bits or the file is cut short.
+func (f File) newestHead() (_ head, found bool) {
+	h := openHoldings(name{f.cluster, f.Group}, os.O_RDONLY, f.Path)
+	if h.close(); len(h.all) == 0 {
+		return head{}, false
+	}
+	return h.all[0].head, true
 }
 
 // Verify reads the whole file. If it is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.

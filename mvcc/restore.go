@@ -124,7 +124,7 @@ func (l *loader) spill(limit int64) (err error) {
 		l.unsynced += size
 	}
 	if l.unsynced > l.store.options.FlushBytes {
-		err = l.data.Stored.File.Sync()      // one large sync at the end would delay the syncs of the log
+		err = l.data.Stored.Settle()         // one large sync at the end would delay the syncs of the log
 		l.data.Stored.File.Evict(l.unsynced) // or a large keyspace would push the others out of the page cache
 		l.unsynced = 0
 	}

@@ -45,7 +45,7 @@ func (m *Machine) rewriteSlice() error {
 				return m.install(r.copy, m.stored, d.sweep, func(v *view) { v.data.Stored = r.copy })
 			}
 		}
-		return r.copy.File.Sync() // one large sync at the end would delay the syncs of the log
+		return r.copy.Settle() // one large sync at the end would delay the syncs of the log
 	})
 	if err != nil {
 		m.dropRewrite()

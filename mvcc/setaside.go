@@ -11,11 +11,12 @@ import (
 	"strings"
 
 	"flotilla"
+	"flotilla/mvcc/internal/tree"
 )
 
 // A file that cannot be used is renamed, because it may be the last copy of most of its keys. These suffixes follow fileSuffix.
 const (
-	// damagedSuffix marks a damaged file until its replacement is whole. If that replacement is damaged before, it gets
+	// damagedSuffix marks a damaged file until it is mended or replaced. If the replacement is damaged before it is whole, it gets
 	// damagedAgainSuffix, and so does each later one in its place. So a bad disk keeps two files of a keyspace at most.
 	damagedSuffix      = ".damaged"
 	damagedAgainSuffix = ".damaged-again"
@@ -49,7 +50,9 @@ func (s *Store) setAsideDamaged(g flotilla.GroupID, why error) error {
 	if err := os.Rename(s.path(g), to); err != nil {
 		return err
 	}
-	s.leftovers[g] = true
+	if s.leftovers[g] = true; tree.Incoherent(why) {
+		s.incoherent[g] = true
+	}
 	s.options.Logger.Warn("a keyspace's damaged file is set aside until its replacement is whole", "group", g, "file", to, "error", why)
 	return s.syncDir(s.dir)
 }
@@ -100,6 +103,7 @@ func (s *Store) DropLeftovers(g flotilla.GroupID, replacement *Machine) error {
 			return err
 		}
 	}
+	delete(s.incoherent, g)
 	if delete(s.leftovers, g); replacement == nil {
 		s.setDoubt(g, nil)
 	}

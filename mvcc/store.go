@@ -54,7 +54,7 @@ type Options struct {
 	MaxOpenFiles int
 	// FreeSpace replaces the question to the file system, for tests.
 	FreeSpace func(dir string) (int64, error)
-	// NoSync leaves out all syncs, for tests.
+	// NoSync leaves out all syncs, and the reads that check them, for tests.
 	NoSync bool
 }
 
@@ -78,11 +78,12 @@ type Store struct {
 	active  []*Machine // those that Tick visits
 
 	// making is held while a machine is made, or the files without one are removed. So no file is removed under a new machine.
-	making    sync.Mutex
-	closed    bool
-	cluster   wire.ClusterID            // zero before Identify
-	leftovers map[flotilla.GroupID]bool // see Leftovers
-	listed    bool                      // leftovers includes those of earlier processes
+	making     sync.Mutex
+	closed     bool
+	cluster    wire.ClusterID            // zero before Identify
+	leftovers  map[flotilla.GroupID]bool // see Leftovers
+	incoherent map[flotilla.GroupID]bool // those of leftovers with damage that no checksum shows
+	listed     bool                      // leftovers includes those of earlier processes
 
 	// mu guards the fields below. No other lock is taken under it.
 	mu       sync.RWMutex
@@ -110,6 +111,7 @@ func Open(dir string, o Options) (*Store, error) {
 	s := &Store{dir: dir, options: o, batchAnswers: maxBatchAnswers, machines: map[flotilla.GroupID]*Machine{}}
 	s.leftovers, s.doubts = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]error{}
 	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, min(resources.OpenFiles()/4, 4096)), (*os.File).Sync
+	s.incoherent, s.pool.ReadBack = map[flotilla.GroupID]bool{}, !o.NoSync
 	s.pool.MaxCached = min(cacheBytes, memory/16)
 	s.pool.Hot = func(key []byte) bool { // every write reads these tables
 		return key[0] == tableKeys || key[0] == tableUsers || key[0] == tableIntervals

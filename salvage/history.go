@@ -26,6 +26,8 @@ type history struct {
 	kept      *kept
 	snapshot  *snapshot
 	stretches []stretch
+	// partial is the newest state that could be rescued only in part.
+	partial *kept
 
 	// index and term are those of the last entry; from and written say where it was found.
 	index   wire.Index
@@ -71,10 +73,14 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 	}
 	before := len(j.report.Notes)
 	j.followCommitted(h)
-	for _, doubtful := range []bool{false, true} {
-		if after := len(j.report.Notes); j.startAtKept(h, doubtful) {
+	after := len(j.report.Notes)
+	trusted, doubtful := func(h *history) bool { return j.startAtKept(h, false) }, func(h *history) bool { return j.startAtKept(h, true) }
+	for _, start := range []func(*history) bool{trusted, doubtful, j.startAtRescued, j.startAtPartial} {
+		if start(h) {
 			j.report.Notes = slices.Delete(j.report.Notes, before, after) // the logs that were left out may continue the new base
+			before = len(j.report.Notes)
 			j.followCommitted(h)
+			after = len(j.report.Notes)
 		}
 	}
 	j.followTail(h)

@@ -22,12 +22,16 @@ type Kept struct {
 	Err error
 	// Write writes the state as Frozen.WriteTo would, and fails if it is damaged. It may be called several times.
 	Write func(io.Writer) error
+	// Rescue, if not nil, is tried if Write fails. It takes what is damaged from the group's states at the paths others. It writes
+	// a state even if parts are missing, and says which. It may be called several times.
+	Rescue func(w io.Writer, others []string) (Loss, error)
 }
 
 // kept is a Kept and the directory that holds it.
 type kept struct {
 	Kept
-	dir *directory
+	dir  *directory
+	loss Loss // what Write leaves out
 }
 
 func (j *job) listKept(d *directory, cluster wire.ClusterID) error {
@@ -42,7 +46,7 @@ func (j *job) listKept(d *directory, cluster wire.ClusterID) error {
 		if k.Err != nil {
 			j.note("group %d: %s is not used: %v", k.Group, k.Path, k.Err)
 		} else if k.Group != wire.MetadataGroup {
-			j.kept[k.Group] = append(j.kept[k.Group], kept{k, d})
+			j.kept[k.Group] = append(j.kept[k.Group], kept{Kept: k, dir: d})
 		}
 	}
 	return err
@@ -54,29 +58,36 @@ func (j *job) startAtKept(h *history, doubtful bool) bool {
 	all := j.kept[h.group]
 	slices.SortStableFunc(all, func(a, b kept) int { return cmp.Compare(b.Index, a.Index) })
 	for _, k := range all {
-		if k.Index <= h.index {
-			break
-		}
-		// A log that goes as far serves better than a state whose term is unknown, because no log would continue that.
-		if tail := h.bestTail(); k.Doubtful != doubtful || k.Term == 0 && !j.cfg.CommittedOnly && tail != nil && tail.Last >= k.Index {
+		if k.Doubtful != doubtful || !j.leadsFurther(h, &k) {
 			continue
 		}
 		h.committed = max(h.committed, k.Index)
 		if err := k.Write(io.Discard); err != nil {
-			j.note("group %d: %s is not used: %v", h.group, k.Path, err)
+			j.note("group %d: %s is not used as it is: %v", h.group, k.Path, err)
 			continue
 		}
-		j.note("group %d: the state up to entry %d is taken from %s", h.group, k.Index, k.Path)
-		h.kept, h.stretches, h.index, h.term, h.from, h.written = &k, nil, k.Index, k.Term, k.dir.path, modified(k.Path)
-		for _, r := range h.replicas {
-			if term, known := r.term(h.index); known && r.commit >= h.index {
-				h.term = term
-			}
-		}
-		h.cut = h.term == 0 // without the term, no log can be shown to continue the state
+		j.startAt(h, k)
 		return true
 	}
 	return false
+}
+
+// leadsFurther reports whether k is a better base than that of h. A log that goes as far serves better than a state whose term is
+// unknown, because no log would continue that.
+func (j *job) leadsFurther(h *history, k *kept) bool {
+	tail := h.bestTail()
+	return k.Index > h.index && (k.Term != 0 || j.cfg.CommittedOnly || tail == nil || tail.Last < k.Index)
+}
+
+func (j *job) startAt(h *history, k kept) {
+	j.note("group %d: the state up to entry %d is taken from %s", h.group, k.Index, k.Path)
+	h.kept, h.stretches, h.index, h.term, h.from, h.written = &k, nil, k.Index, k.Term, k.dir.path, modified(k.Path)
+	for _, r := range h.replicas {
+		if term, known := r.term(h.index); known && r.commit >= h.index {
+			h.term = term
+		}
+	}
+	h.cut = h.term == 0 // without the term, no log can be shown to continue the state
 }
 
 // restore gives the state to machine.

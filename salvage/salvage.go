@@ -64,7 +64,7 @@ const (
 	Complete Verdict = "complete"
 	// Uncertain may lack writes after Group.Committed.
 	Uncertain Verdict = "uncertain"
-	// Incomplete lacks the committed entries after Group.Index up to Group.Committed, and may lack later ones.
+	// Incomplete lacks the committed entries after Group.Index up to Group.Committed, and may lack later ones. Or it is Group.Damaged.
 	Incomplete Verdict = "incomplete"
 	// Missing has no usable replica. The group is saved empty.
 	Missing Verdict = "missing"
@@ -86,6 +86,10 @@ type Group struct {
 	Absent []flotilla.NodeID `json:"absent"`
 	// Keyspace is the group's name, if it is a keyspace.
 	Keyspace string `json:"keyspace,omitempty"`
+	// Damaged says that parts of the state were intact in no directory. LostKeys are the keys that it lacked for that reason, before
+	// the last entries of the log were applied to it. Report.Notes has the rest.
+	Damaged  bool     `json:"damaged,omitempty"`
+	LostKeys [][]byte `json:"lost_keys,omitempty"`
 }
 
 // Report is what Save found.

@@ -34,6 +34,8 @@ func (h *history) judge(ctx context.Context, g *catalog.Group, nodes *catalog.To
 	// An older copy lacks writes. If it was started, it may also have helped to overwrite them in the other logs.
 	older := slices.ContainsFunc(h.replicas, func(r *replica) bool { return r.dir.older })
 	switch {
+	case h.kept != nil && len(h.kept.loss.Notes) > 0:
+		out.Verdict, out.Damaged, out.LostKeys = Incomplete, true, h.kept.loss.Keys
 	case majority && !older && !h.cut && out.Index >= out.Committed:
 		out.Verdict = Complete
 	case out.Index == 0 && h.view == nil:

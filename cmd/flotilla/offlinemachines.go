@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"os"
 	"path/filepath"
 
@@ -53,6 +54,10 @@ func keyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, e
 	for _, f := range files {
 		k := salvage.Kept{Path: f.Path, Group: f.Group, Doubtful: f.Aside, Write: f.WriteState}
 		k.Index, k.Term, k.Err = f.Applied()
+		k.Rescue = func(w io.Writer, others []string) (salvage.Loss, error) {
+			loss, err := f.Rescue(w, others)
+			return salvage.Loss(loss), err
+		}
 		states = append(states, k)
 	}
 	return states, err

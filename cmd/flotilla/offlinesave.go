@@ -145,6 +145,13 @@ func printSalvage(sh *shell, mode, path string, r *salvage.Report) error {
 
 // lacks says in words what a saved group does not have.
 func lacks(g *salvage.Group) string {
+	if g.Damaged {
+		damage := fmt.Sprintf("%d keys and what the notes name", len(g.LostKeys))
+		if g.Index < g.Committed {
+			return fmt.Sprintf("%s; entries %d to %d, perhaps more", damage, g.Index+1, g.Committed)
+		}
+		return fmt.Sprintf("%s; perhaps entries after %d", damage, g.Committed)
+	}
 	switch g.Verdict {
 	case salvage.Complete:
 		return "nothing"

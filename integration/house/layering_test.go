@@ -26,6 +26,7 @@ var storeys = map[string]int{
 	"internal/crashpoint":       -1,
 	"internal/uncached":         -1,
 	"internal/uncached/rottest": -1,
+	"internal/treetest":         -1,
 	"internal/etcdfield":        -1,
 	"internal/ownfield":         -1,
 	"internal/bell":             -1,

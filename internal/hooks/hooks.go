@@ -27,6 +27,7 @@ type Storage interface {
 	Survey
 	Gauge
 	Backup
+	Repair
 }
 
 // Files is the store of the keyspaces' files. It is public as flotilla.KeyspaceFiles, which describes the methods.
@@ -73,7 +74,8 @@ func Resolve(files steward.EtcdFiles, room func() (int64, error)) Storage {
 		Survey
 		Gauge
 		Backup
-	}{part[Files](files, d), part[Admission](files, d), part[Survey](files, d), part[Gauge](files, d), part[Backup](files, d)}
+		Repair
+	}{part[Files](files, d), part[Admission](files, d), part[Survey](files, d), part[Gauge](files, d), part[Backup](files, d), part[Repair](files, d)}
 }
 
 func part[T any](files steward.EtcdFiles, fallback T) T {

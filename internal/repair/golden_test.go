@@ -10,6 +10,7 @@ import (
 
 func TestGoldenServices(t *testing.T) {
 	callstest.Golden(t, lendService, "flotilla.lend", lendRequest{Group: 300, Least: 1 << 40}, "92cd012ccf0000010000000000", calls.None{}, "")
+	callstest.Golden(t, pieceService, "flotilla.mend", pieceRequest{Group: 300, Question: []byte{7}}, "92cd012cc40107", []byte{8}, "08")
 	callstest.Golden(t, copyService, "flotilla.copy", 300, "cd012c", calls.None{}, "")
 }
 

@@ -45,6 +45,8 @@ type prospect struct {
 	expected bool
 	// promisedFrom is when the attempt under way turns into a promise, or zero.
 	promisedFrom time.Time
+	// mendingFrom is the same for an attempt to mend the file here.
+	mendingFrom time.Time
 	// hoped is when the last attempt ended that brought part of the state, or was a promise.
 	hoped time.Time
 	// failures counts the attempts that have failed, and longFailures the long ones. vainPromises counts the promises that have
@@ -54,6 +56,24 @@ type prospect struct {
 
 func (p *prospect) promised() bool {
 	return !p.promisedFrom.IsZero() && !time.Now().Before(p.promisedFrom)
+}
+
+func (p *prospect) onItsWay() bool {
+	return p.expected || p.promised() || !p.mendingFrom.IsZero() && !time.Now().Before(p.mendingFrom)
+}
+
+// beginMending records that the file of group id is being mended. A file that is beyond that is tried for ever, so only the first
+// attempts raise hope.
+func (l *loans) beginMending(id wire.GroupID, election time.Duration) {
+	l.revise(id, func(p *prospect) {
+		if p.failures <= trustedPromises {
+			p.mendingFrom = time.Now().Add(longLoanElections * election)
+		}
+	})
+}
+
+func (l *loans) endMending(id wire.GroupID) {
+	l.revise(id, func(p *prospect) { p.mendingFrom = time.Time{} })
 }
 
 // failedLoan is what came of an attempt to borrow that did not get the whole state.
@@ -130,7 +150,7 @@ func (l *loans) isUnlent(id wire.GroupID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p := l.prospects[id]
-	return p.failures > 0 && !p.expected && !p.promised()
+	return p.failures > 0 && !p.onItsWay()
 }
 
 // expected returns the groups whose state is on its way, in order.
@@ -138,7 +158,7 @@ func (l *loans) expected() (ids []wire.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for id, p := range l.prospects {
-		if p.expected || p.promised() {
+		if p.onItsWay() {
 			ids = append(ids, id)
 		}
 	}

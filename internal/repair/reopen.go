@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"time"
 
+	"flotilla/internal/hooks"
 	"flotilla/internal/pace"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -134,10 +135,12 @@ func (r *reopener) startDue(ctx context.Context) {
 // attempt restarts the replica of group id, which is out of service because of why. With giveUp, the new one is out of service as
 // damaged, and so is filled from its peers.
 func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, giveUp bool) reopened {
-	if errors.Is(why, multiraft.ErrNoState) {
-		// A replica that has given up borrows no more, and connected peers may have lost their state too. So it gives up only if
-		// the group is seen to go on without it.
-		loan, err := r.borrow(ctx, id)
+	// A replica that has given up tries no more, and connected peers may have the same trouble. So it gives up only if the group is
+	// seen to go on without it.
+	var patching time.Duration
+	renew := errors.Is(why, multiraft.ErrNoState)
+	if renew {
+		loan, err := r.regain(ctx, id)
 		if giveUp = giveUp && err != nil && r.ledElsewhere(ctx, id); err != nil && !giveUp {
 			next := afterFailedLoan(r.cfg.Replicas.DiskErr(), loan.found || !r.loans.isUnlent(id))
 			if ctx.Err() == nil {
@@ -146,11 +149,15 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, give
 			}
 			return reopened{id: id, pause: loan.pause}
 		}
+	} else {
+		var err error // the replica's own snapshot may be unreadable, or need room that its damaged file has
+		patching, err = r.mend(ctx, id, hooks.Mender.Patch)
+		renew, giveUp = err != hooks.ErrNoRemains, giveUp && err != nil && r.ledElsewhere(ctx, id)
 	}
 	began := time.Now()
 	err := r.cfg.Replicas.RestartGroup(ctx, id, multiraft.Restart{
 		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
-			if intact != nil {
+			if intact != nil && !renew {
 				c = *intact
 			} else {
 				c = r.cfg.Node.GroupConfig(id)
@@ -169,5 +176,5 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, give
 		r.cfg.Log.Info("a replica is back in service", "group", id, "applied", s.Applied)
 	}
 	r.cfg.Node.WakeSteward()
-	return reopened{id: id, pause: reopenShare * time.Since(began)}
+	return reopened{id: id, pause: reopenShare * (patching + time.Since(began))}
 }

@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/calls"
+	"flotilla/internal/hooks"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -83,6 +84,8 @@ type Config struct {
 	Catalog   Catalog
 	Peers     Peers
 	Node      Node
+	// Files is nil on a node without keyspaces.
+	Files hooks.Mender
 
 	// LogBounds is logstore.Store.Bounds.
 	LogBounds func(wire.GroupID) (first, last wire.Index)
@@ -99,11 +102,14 @@ type Repairer struct {
 	life   context.Context
 	loans  loans
 	copies copyChecks
+	// testifying has an element for each question of a peer that is being answered.
+	testifying chan struct{}
 }
 
 // New returns a Repairer that answers peers until life ends. It restarts no replica before Run.
 func New(life context.Context, cfg Config) *Repairer {
-	r := &Repairer{cfg: cfg, life: life}
+	r := &Repairer{cfg: cfg, life: life, testifying: make(chan struct{}, maxTestifying)}
+	pieceService.Serve(cfg.Peers, r.servePiece)
 	lendService.Serve(cfg.Peers, r.serveLend)
 	copyService.Serve(cfg.Peers, r.serveCopy)
 	return r

@@ -200,6 +200,9 @@ func (n *Node) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err 
 	return n.store.Scrub(wait)
 }
 
+// Mender is how the host mends damaged files. A program has no use for it.
+func (n *Node) Mender() hooks.Mender { return n.store.Mender() }
+
 // Store returns the machines of this node's replicas.
 func (n *Node) Store() *mvcc.Store { return n.store }
 

@@ -47,6 +47,7 @@ type File struct {
 	cache   cache
 	end     int64 // where the next node goes
 	kept    int64 // no header refers to anything from here on
+	settled int64 // the nodes before this were read back
 	commits uint64
 
 	refreshed atomic.Bool // see Refreshed
@@ -100,7 +101,7 @@ func (p *Pool) Load(path string) (v Version, note []byte, err error) {
 		return v, nil, f.readError(ref{}, err)
 	}
 	for _, h := range [][]byte{headers[:headerBytes], headers[headerBytes:]} {
-		if order.Uint32(h) != checksum(h[4:]) {
+		if !intactHeader(h) {
 			continue
 		}
 		body, ok := bytes.CutPrefix(h[4:], []byte(magic))
@@ -110,15 +111,22 @@ func (p *Pool) Load(path string) (v Version, note []byte, err error) {
 		if !ok {
 			return v, nil, fmt.Errorf("%s has format %q, and this program reads up to %q: start a newer one", path, string(h[4:4+len(magic)]), magicNewer)
 		}
-		if n, rest := order.Uint64(body), body[34:]; n > f.commits {
-			f.commits, v = n, Version{File: f, root: readRef(body[8:]), Live: int64(order.Uint64(body[24:]))}
-			note = bytes.Clone(rest[:min(int(order.Uint16(body[32:])), len(rest))])
+		if n, found, itsNote := decodeHeader(body); n > f.commits {
+			found.File = f
+			f.commits, v, note = n, found, itsNote
 		}
 	}
 	if v.File == nil || v.root.offset+int64(v.root.size) > f.end {
 		return Version{}, nil, f.damage(ref{}, errors.New("no intact header, or the file is cut short"))
 	}
 	return v, note, nil
+}
+
+// decodeHeader reads what follows the magic. The Version has no File.
+func decodeHeader(body []byte) (commit uint64, v Version, note []byte) {
+	rest := body[34:]
+	note = bytes.Clone(rest[:min(int(order.Uint16(body[32:])), len(rest))])
+	return order.Uint64(body), Version{root: readRef(body[8:]), Live: int64(order.Uint64(body[24:]))}, note
 }
 
 // Commit makes v the durable content of its file, together with a note of up to 4,000 bytes.
@@ -129,7 +137,7 @@ func (v Version) CommitNewer(note []byte) error { return v.commit(magicNewer, no
 
 func (v Version) commit(magic string, note []byte) error {
 	f := v.File
-	if err := f.Sync(); err != nil {
+	if err := v.Settle(); err != nil {
 		return err
 	}
 	f.kept = f.end // even if the rest fails, the header may reach the disk
@@ -163,7 +171,7 @@ func (f *File) Evict(n int64) { writeback.Evict(f.fd, max(f.end-n, 0)) }
 
 // Revert drops the versions that were merged since the last Commit.
 func (f *File) Revert() {
-	f.end = f.kept
+	f.end, f.settled = f.kept, f.kept
 	_ = f.fd.Truncate(f.end) // only to give the room back
 	f.pool.forgetAll(&f.cache)
 }

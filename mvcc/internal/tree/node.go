@@ -1,6 +1,6 @@
 // Package tree is an ordered map of bytes: a B+tree in an append-only file, under layers of recent changes in memory.
 //
-// Nothing in a file but its header is overwritten, so a Version stays readable while later ones are written. Each reference to a
+// Nothing in a file but its header ever changes, so a Version stays readable while later ones are written. Each reference to a
 // node has the node's checksum, and the header has its own. So a read returns what was written, or ErrDamaged.
 //
 // # Files
@@ -26,6 +26,14 @@
 //	cache.go   nodes in memory
 //	pool.go    the limits that the files of a node share
 //	verify.go  checking a file
+//	readback.go  checking what was just written
+//
+// A damaged file:
+//
+//	remains.go  reading what is intact, and telling which keys are hidden
+//	flips.go    finding flipped bits by the checksum; mending headers
+//	solve.go    putting a leaf together from what other files have
+//	patch.go    mending all nodes, in the file or in memory
 package tree
 
 import (

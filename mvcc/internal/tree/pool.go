@@ -12,6 +12,7 @@ type Pool struct {
 	MaxCached int64                 // bytes in the caches of all files
 	Hot       func(key []byte) bool // picks the leaves that Merge caches, by their first key; may be nil
 	Sync      func(*os.File) error  // (*os.File).Sync, but for tests
+	ReadBack  bool                  // see Version.Settle
 
 	open   atomic.Int64
 	cached atomic.Int64

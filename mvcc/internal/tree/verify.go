@@ -113,11 +113,16 @@ func (v Version) CheckHeader() error {
 	return f.noteRefresh(uncached.RefreshFile(f.path, firstNode, nil, func(int) error { return nil }))
 }
 
+// Incoherent reports whether err is damage that a caller has found in intact nodes. No checksum shows it.
+func Incoherent(err error) bool {
+	return errors.Is(err, ErrDamaged) && !errors.As(err, new(*damage)) && !errors.Is(err, errGone)
+}
+
 // Recheck reads once more the node of the file at path that earlier, an ErrDamaged, is about. It returns nil if that node is intact
 // now, or if earlier is about what Load checks. Damage that a caller has found in intact nodes, such as a missing entry, stands.
 func Recheck(path string, earlier error) error {
 	d, ok := errors.AsType[*damage](earlier)
-	if !ok && errors.Is(earlier, ErrDamaged) && !errors.Is(earlier, errGone) {
+	if Incoherent(earlier) {
 		return earlier
 	} else if !ok || d.at.size == 0 {
 		return nil

@@ -1,0 +1,120 @@
+package library_test
+
+import (
+	"bytes"
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/treetest"
+	"flotilla/mvcc/mvccwire"
+)
+
+var rotRounds = flag.Uint64("rot-rounds", 2, "seeds of TestKeyspaceOutlivesFlippedBitsInEveryFile")
+
+func (k *largeKeyspace) file(id flotilla.NodeID) string {
+	return filepath.Join(k.dirOf(id), flotilla.KeyspaceDir, k.id.String()+".tree")
+}
+
+// whileStopped stops all nodes, calls change for each, and starts them.
+func (k *largeKeyspace) whileStopped(change func(flotilla.NodeID)) {
+	for _, step := range []func(flotilla.NodeID){func(id flotilla.NodeID) { k.stops[id]() }, change, k.start} {
+		for id := flotilla.NodeID(1); id <= 3; id++ {
+			step(id)
+		}
+	}
+}
+
+func (k *largeKeyspace) serializable(id flotilla.NodeID, query []byte) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(k.t.Context(), 30*time.Second)
+	defer cancel()
+	return k.hosts[id].Group(k.id).Monotonic().QuerySerializable(ctx, query)
+}
+
+// No node has a copy, and no log reaches back. Each answer on the way must be the one from before the damage, or an error.
+func TestKeyspaceOutlivesFlippedBitsInEveryFile(t *testing.T) {
+	for seed := range *rotRounds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) { flipBitsEverywhere(t, k, rand.New(rand.NewPCG(seed, 0))) })
+		})
+	}
+}
+
+func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
+	k.awaitAllKeys(1, 2, 3)
+	want := map[string][]byte{}
+	for _, q := range [][]byte{etcdRequest(mvccwire.OpRange, "k", "l"), mvccwire.Request(mvccwire.OpHash, nil)} {
+		answer, err := k.serializable(1, q)
+		check(t, err)
+		want[string(q)] = answer
+	}
+	census := treetest.Census{}
+	k.whileStopped(func(id flotilla.NodeID) {
+		for _, path := range k.copies(id) {
+			check(t, os.Remove(path))
+		}
+		before, err := os.ReadFile(k.file(id))
+		check(t, err)
+		after := treetest.Read(before).Flip(before, random)
+		census.Add(before, after)
+		check(t, os.WriteFile(k.file(id), after, 0o600))
+	})
+	for began := time.Now(); time.Since(began) < 2*time.Minute; time.Sleep(200 * time.Millisecond) { // of fake time
+		for id := range k.hosts {
+			k.probes[id].ScrubPass(t.Context())
+		}
+		sound := true
+		for id, h := range k.hosts {
+			for q, answer := range want {
+				got, err := k.serializable(id, []byte(q))
+				if err == nil && !bytes.Equal(got, answer) {
+					t.Fatalf("node %d gives a wrong answer to %q", id, q)
+				}
+				s, here := h.Replica(k.id)
+				sound = sound && err == nil && here && s.Err == nil && s.Leader != 0
+			}
+		}
+		if sound {
+			return
+		}
+	}
+	if census.Whole() {
+		t.Fatal("each record is intact somewhere, and the keyspace is not back")
+	}
+	t.Skip("a record was hit in every file")
+}
+
+func TestVolumeThatIsMountedLateIsUsed(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.awaitAllKeys(1, 2, 3)
+		volume := func(id flotilla.NodeID) string { return filepath.Dir(k.file(id)) }
+		k.whileStopped(func(id flotilla.NodeID) { check(t, os.Rename(volume(id), volume(id)+"-away")) })
+		time.Sleep(20 * time.Second) // of fake time, for attempts in vain
+		for id := range k.hosts {
+			check(t, os.Rename(volume(id)+"-away", volume(id)))
+		}
+		k.awaitAllKeys(1, 2, 3)
+	})
+}
+
+// Node 2 has shown all keys. It comes back without its file, and reaches only a voter that lacks half of them.
+func TestReadDoesNotGoBackWhileTheReplicaIsOutOfService(t *testing.T) {
+	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
+		k.leaveBehind(1)
+		k.awaitAllKeys(2, 3)
+		k.stops[3]()
+		k.lose(2)
+		k.start(1)
+		time.Sleep(5 * time.Second) // of fake time, until the two are connected
+		got, err := k.serializable(2, etcdRequest(mvccwire.OpRange, "k", "l"))
+		if n := bytes.Count(got, []byte("value ")); err == nil && n != k.keys {
+			t.Errorf("node 2 has shown %d keys, and now shows %d", k.keys, n)
+		}
+	})
+}

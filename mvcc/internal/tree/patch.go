@@ -1,0 +1,117 @@
+package tree
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"iter"
+	"os"
+
+	"flotilla/internal/uncached"
+)
+
+const (
+	// maxPatchBytes bounds the mended nodes in memory.
+	maxPatchBytes = 16 << 20
+	// maxVainLeaves is after how many leaves that could not be mended no witness is asked any more. Such a file is better built anew.
+	maxVainLeaves = 256
+)
+
+// Witnesses are other files with much the same entries. Nothing that they say is trusted.
+type Witnesses struct {
+	// Ask yields, for one witness after the other, what it has from from on and below to. About size bytes are expected.
+	Ask func(from, to []byte, size int) iter.Seq[[]Entry]
+	// Payload returns how many bytes at the end of a value are equal in all files that have the key. They are never guessed.
+	Payload func(Entry) int
+	// Wait is called with the size of each node. Its error ends the work.
+	Wait func(bytes int) error
+}
+
+// Patch reads all nodes, and gives the damaged ones the bytes back that they had. It returns how many it has mended, and how many
+// are left. With a nil sync it mends them in memory, for Scan. Otherwise it writes them to the file, and reads them back from
+// the disk. A patch has the checksum that the node's parent asks for, so a crash leaves the node mended or still damaged.
+func (r *Remains) Patch(w Witnesses, sync func(*os.File) error) (mended, left int, err error) {
+	p := patcher{Remains: r, witnesses: w, sync: sync, check: check{file: r.file, disk: uncached.New(r.file.fd, r.file.path)}}
+	if r.root.size > 0 {
+		err = p.visit(place{ref: r.root, level: unknownLevel, end: []byte{0xff}})
+	}
+	err = errors.Join(err, p.store())
+	return p.mended, p.left, err
+}
+
+type patcher struct {
+	*Remains
+	witnesses           Witnesses
+	sync                func(*os.File) error
+	check               check
+	mended, left, bytes int
+}
+
+func (p *patcher) visit(at place) error {
+	if err := p.witnesses.Wait(int(at.size)); err != nil {
+		return err
+	}
+	n, intact := p.fetch(at.ref)
+	children := p.children(at, n, intact)
+	if !intact && children == nil && at.size > 0 && at.level <= 0 && p.left < maxVainLeaves && p.bytes < maxPatchBytes {
+		if leaf := solve(at, bytes.Clone(n), p.witnesses); leaf != nil {
+			p.patches[at.ref] = leaf
+		}
+	}
+	if patch := p.patches[at.ref]; patch != nil {
+		p.mended++
+		if p.bytes += len(patch); p.bytes >= maxPatchBytes {
+			if err := p.store(); err != nil {
+				return err
+			}
+		}
+	} else if !intact {
+		p.left++
+	}
+	for _, child := range children {
+		if err := p.visit(child); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// fetch is Remains.read. If the file is to serve again, a node that only the page cache has intact becomes a patch.
+func (p *patcher) fetch(at ref) (n node, intact bool) {
+	if p.sync == nil || at.size == 0 {
+		return p.read(at, &p.leaves)
+	}
+	if n, err := p.check.fetch(at, &p.check.leaves); err == nil {
+		return n, true
+	}
+	if n, intact = p.read(at, &p.leaves); intact {
+		p.patches[at] = bytes.Clone(n)
+	}
+	return n, intact
+}
+
+// store moves the patches from memory to the disk.
+func (p *patcher) store() error {
+	if p.sync == nil || len(p.patches) == 0 {
+		return nil
+	}
+	for at, n := range p.patches {
+		if _, err := p.file.fd.WriteAt(n, at.offset); err != nil {
+			return err
+		}
+	}
+	if err := p.sync(p.file.fd); err != nil {
+		return err
+	}
+	disk := uncached.New(p.file.fd, p.file.path)
+	for at, want := range p.patches {
+		if got, err := new(window).read(disk, at); err != nil {
+			return err
+		} else if !bytes.Equal(got, want) {
+			return p.file.damage(at, fmt.Errorf("after it was written again, %w", errChecksum))
+		}
+	}
+	clear(p.patches)
+	p.bytes, p.leaves = 0, window{}
+	return nil
+}

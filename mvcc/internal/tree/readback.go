@@ -1,0 +1,71 @@
+package tree
+
+import (
+	"fmt"
+	"syscall"
+
+	"flotilla/internal/uncached"
+)
+
+// Settle syncs the file, and reads back from the disk the nodes of v that were written since the last call. A commit lets older
+// copies go: the log, a snapshot, or the file that this one replaces. So Commit settles first. Whoever writes much calls Settle in
+// between, which keeps the commit short. If it fails, it calls Revert. Only the file's writer may call it.
+func (v Version) Settle() error {
+	f := v.File
+	if err := f.Sync(); err != nil || !f.pool.ReadBack {
+		return err
+	}
+	c := check{file: f, disk: uncached.New(f.fd, f.path)}
+	if err := c.readBack(v.root, new(window)); err != nil {
+		f.Revert()
+		// It is no ErrDamaged, because all that was committed is as sound as before.
+		return fmt.Errorf("read back what was written: %v: %w", err, syscall.EIO)
+	}
+	f.settled = f.end
+	return nil
+}
+
+// readBack relies on a node being written after its children: below an old node, all are old.
+func (c *check) readBack(at ref, buffer *window) error {
+	if !c.file.isNew(at) {
+		return nil
+	}
+	n, err := c.fetch(at, buffer)
+	if err != nil || n.level() == 0 {
+		return err
+	}
+	below := &c.leaves
+	if n.level() > 1 {
+		below = new(window)
+	}
+	for i := 0; i < n.count() && err == nil; i++ {
+		if n.level() == 1 {
+			c.readRun(n, i)
+		}
+		err = c.readBack(n.child(i), below)
+	}
+	return err
+}
+
+// readRun fetches the new leaves of branch that follow each other in the file from i on, since each read waits for the disk.
+func (c *check) readRun(branch node, i int) {
+	const maxRun = 1 << 20
+	run, w := branch.child(i), &c.leaves
+	if !c.file.isNew(run) || run.offset >= w.offset && run.offset+int64(run.size) <= w.offset+int64(len(w.data)) {
+		return
+	}
+	for i++; i < branch.count() && run.size < maxRun; i++ {
+		next := branch.child(i)
+		if !c.file.isNew(next) {
+			continue
+		}
+		if skip := next.offset - run.offset - int64(run.size); skip < 0 || skip > maxReadAhead {
+			break
+		}
+		run.size = uint32(next.offset-run.offset) + next.size
+	}
+	defer c.file.beginRead()()
+	_, _ = w.read(c.disk, run) // fetch meets the error again
+}
+
+func (f *File) isNew(r ref) bool { return r.offset >= max(f.settled, f.kept) }

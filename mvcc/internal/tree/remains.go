@@ -1,0 +1,269 @@
+package tree
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"io"
+	"os"
+	"slices"
+)
+
+const (
+	// maxNode is above the size of any node. It keeps a damaged ref from taking all memory.
+	maxNode = 40 << 20
+	// maxBranchBytes bounds the branches that a Remains keeps decoded.
+	maxBranchBytes = 1 << 20
+	// unknownLevel stands for the level of a root, and of the children of a damaged branch.
+	unknownLevel = -1
+)
+
+// Remains is what can still be read of one commit of a file that may be damaged. Unlike a Reader, it goes on after a bad node, and
+// says which keys that hides. It serves one goroutine. The file may be appended to meanwhile.
+type Remains struct {
+	// Note is that of the commit.
+	Note []byte
+	// Unread is the last error of the disk. What it has hidden is not damaged, and may be read another time.
+	Unread error
+
+	file        *File
+	root        ref
+	commit      uint64
+	leaves      window
+	branches    map[ref][]place
+	branchBytes int
+	patches     map[ref]node // nodes that are mended in memory
+}
+
+// place is a node with the keys from first on and below end. A nil bound is not known. The zero place stands for children of a
+// damaged branch that cannot be found.
+type place struct {
+	ref
+	level      int
+	first, end []byte
+}
+
+// ReadRemains returns the commits of a file whose headers are intact or can be corrected, the newest first. They read from fd.
+func ReadRemains(fd *os.File) (all []*Remains, err error) {
+	f := &File{path: fd.Name(), fd: fd}
+	for _, offset := range []int64{0, headerBytes} {
+		h, _, failed := readHeader(fd, offset)
+		if err = cmp.Or(err, failed); h == nil {
+			continue
+		} else if !hasMagic(h) {
+			return nil, errors.New(f.path + " has a format that this program does not read")
+		}
+		commit, v, note := decodeHeader(h[4+len(magic):])
+		all = append(all, &Remains{Note: note, file: f, root: v.root, commit: commit, branches: map[ref][]place{}, patches: map[ref]node{}})
+	}
+	if len(all) == 0 {
+		return nil, f.damage(ref{}, cmp.Or(err, errors.New("no intact header")))
+	}
+	slices.SortFunc(all, func(a, b *Remains) int { return cmp.Compare(b.commit, a.commit) })
+	return all, nil
+}
+
+// Scan yields the verified entries with from <= key < to, which are valid during the call. It stops at the first damage, or before
+// an entry for which yield returns false. It has then yielded all entries below reached. If resume is above that, the keys between
+// the two are hidden by damage. yield may call Scan.
+func (r *Remains) Scan(from, to []byte, yield func(key, value []byte) bool) (reached, resume []byte) {
+	buffer := r.leaves
+	r.leaves = window{}
+	defer func() { r.leaves = buffer }()
+	reached, resume = bytes.Clone(from), to
+	hidden := false
+	r.eachLeaf(from, to, &buffer, func(p place, n node, intact bool) bool {
+		if hidden && p.first != nil {
+			resume = p.first
+			return false
+		}
+		if hidden = !intact; hidden {
+			if bytes.Compare(p.first, reached) > 0 {
+				reached = p.first
+			}
+			return true
+		}
+		for i, _ := n.search(from); i < n.count(); i++ {
+			key, value := n.entry(i)
+			if bytes.Compare(key, to) >= 0 {
+				return false
+			}
+			if !yield(key, value) {
+				resume = bytes.Clone(key)
+				return false
+			}
+			reached = append(append(reached[:0], key...), 0)
+		}
+		return true
+	})
+	if !hidden {
+		reached = resume
+	}
+	return reached, resume
+}
+
+// Glean yields whatever looks like an entry with from <= key < to, also in damaged leaves, until yield returns false. Nothing of it
+// is verified. It is good for Patch, which has a checksum to judge it by.
+func (r *Remains) Glean(from, to []byte, yield func(key, value []byte) bool) {
+	r.eachLeaf(from, to, &r.leaves, func(_ place, n node, _ bool) bool {
+		return !slices.ContainsFunc(n.guessEntries(), func(e Entry) bool { return e.within(from, to) && !yield(e.Key, e.Value) })
+	})
+}
+
+func (e Entry) within(from, to []byte) bool {
+	return len(e.Key) > 0 && bytes.Compare(e.Key, from) >= 0 && bytes.Compare(e.Key, to) < 0
+}
+
+// eachLeaf visits the leaves that may have keys from from on and below to, and the nodes below which nothing can be found.
+func (r *Remains) eachLeaf(from, to []byte, buffer *window, visit func(p place, n node, intact bool) bool) {
+	var descend func(place) bool
+	descend = func(p place) bool {
+		children := r.branches[p.ref]
+		if children == nil {
+			n, intact := r.read(p.ref, buffer)
+			if children = r.children(p, n, intact); children == nil {
+				return visit(p, n, intact)
+			}
+		}
+		start := 0
+		for i, c := range children {
+			if c.first != nil && bytes.Compare(c.first, from) <= 0 {
+				start = i
+			}
+		}
+		for _, c := range children[start:] {
+			if bytes.Compare(c.first, to) >= 0 || !descend(c) {
+				return false
+			}
+		}
+		return true
+	}
+	if r.root.size > 0 {
+		descend(place{ref: r.root, level: unknownLevel})
+	}
+}
+
+// read returns the bytes of a node as they are, or nil if the disk does not give them. Like File.fetch, it tries twice.
+func (r *Remains) read(at ref, buffer *window) (n node, intact bool) {
+	if n := r.patches[at]; n != nil || at.size == 0 {
+		return n, n != nil
+	}
+	var err error
+	for range 2 {
+		if n, err = buffer.read(r.file.fd, at); err == nil && checksum(n) == at.sum {
+			return n, true
+		}
+		buffer.data = buffer.data[:0]
+	}
+	if err != nil && err != io.EOF {
+		r.Unread = err
+	}
+	return n, false
+}
+
+// children returns those of the node at p. It returns nil for a leaf, and if none can be found.
+func (r *Remains) children(p place, n node, intact bool) (all []place) {
+	if p.level == 0 || n == nil || intact && n.level() == 0 {
+		return nil
+	}
+	if n = slices.Clone(n); !intact {
+		var found int
+		all, found = r.provenChildren(p, n)
+		if n = r.correctBranch(p, n, found); n != nil {
+			all, r.patches[p.ref] = nil, n
+		} else if found == 0 {
+			return nil
+		}
+	}
+	for i := 0; n != nil && i < n.count(); i++ {
+		all = append(all, place{ref: n.child(i), level: n.level() - 1, first: n.key(i)})
+	}
+	end := p.end
+	for i, c := range slices.Backward(all) {
+		if all[i].end = end; c.first != nil {
+			end = c.first
+		}
+	}
+	if r.branchBytes += int(p.size); r.branchBytes > maxBranchBytes {
+		clear(r.branches)
+		r.branchBytes = int(p.size)
+	}
+	r.branches[p.ref] = all
+	return all
+}
+
+// provenChildren returns the children of a damaged branch, and how many it has found. An entry is right if the node that it points
+// to has its checksum and its key. Each other entry gives a zero place.
+func (r *Remains) provenChildren(p place, n node) (all []place, found int) {
+	var buffer window
+	var last []byte
+	for _, e := range n.guessEntries() {
+		all = append(all, place{})
+		if len(e.Value) != refBytes || bytes.Compare(e.Key, last) <= 0 {
+			continue
+		}
+		at := readRef(e.Value)
+		if at.offset < firstNode || at.size > maxNode || at.offset > p.offset-int64(at.size) { // a child is written before its parent
+			continue
+		}
+		if child, intact := r.read(at, &buffer); intact && child.wellFormed() && bytes.Equal(child.key(0), e.Key) {
+			all[len(all)-1], last = place{ref: at, level: child.level(), first: e.Key}, e.Key
+			found++
+		}
+	}
+	if found > 0 && n.offset(len(all)) != len(n) { // the count may be too low
+		all = append(all, place{})
+	}
+	return all, found
+}
+
+// correctBranch returns the branch that n was, or nil. Its children are the evidence, of which n leads to found. A wrong correction
+// spoils another entry. A right one gains none if the child is damaged too, and only one bit is believed then.
+func (r *Remains) correctBranch(p place, n node, found int) node {
+	for c, bits := range n.corrections(p.sum) {
+		if _, now := r.provenChildren(p, c); c.level() > 0 && now >= found+len(bits)-1 {
+			return c
+		}
+	}
+	return nil
+}
+
+// guessEntries decodes a node that may be damaged. An entry that makes no sense is left zero. Both the count and the first offset
+// say how many there are, and the last offset shows which of them is right.
+func (n node) guessEntries() []Entry {
+	if len(n) < nodeHead+8 {
+		return nil
+	}
+	fits := func(count int) bool { return count > 0 && count < (len(n)-nodeHead)/4 && count <= maxPending }
+	count := n.count()
+	if other := (n.offset(0)-nodeHead)/4 - 1; fits(other) && (!fits(count) || n.offset(other) == len(n)) {
+		count = other
+	} else if !fits(count) {
+		return nil
+	}
+	entries := make([]Entry, count)
+	for i := range entries {
+		begin, end := n.offset(i), n.offset(i+1)
+		if begin < nodeHead+8 || begin >= end || end > len(n) {
+			continue
+		}
+		if size, skip := binary.Uvarint(n[begin:end]); skip > 0 && size <= uint64(end-begin-skip) {
+			entries[i].Key, entries[i].Value = n.entry(i)
+		}
+	}
+	return entries
+}
+
+// wellFormed reports whether a builder could have written n.
+func (n node) wellFormed() bool {
+	entries := n.guessEntries()
+	var last []byte
+	for _, e := range entries {
+		if bytes.Compare(e.Key, last) <= 0 || n.level() > 0 && len(e.Value) != refBytes {
+			return false
+		}
+		last = e.Key
+	}
+	return len(entries) > 0 && len(entries) == n.count() && n.offset(0) == nodeHead+4*(len(entries)+1) && n.offset(len(entries)) == len(n)
+}

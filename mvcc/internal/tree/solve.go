@@ -1,0 +1,208 @@
+package tree
+
+import (
+	"bytes"
+	"maps"
+	"math/bits"
+	"slices"
+)
+
+// A damaged leaf is put together from its own entries and those of witnesses. Any of them may be damaged too, or be of an earlier
+// or later state. So each key has a few readings, and the leaf's size and checksum tell which choice is the right one.
+
+const (
+	// maxDoubts is for how many keys of a leaf another reading than the likeliest is tried.
+	maxDoubts = 10
+	// maxTrials bounds the checksums of one search. A wrong leaf passes one with odds of 1 in 2^32.
+	maxTrials = 256
+	// maxSteps bounds the choices of one search, most of which have the wrong size.
+	maxSteps = 1 << 16
+)
+
+// solve returns the leaf that belongs at p, or nil. damaged is what is there now, and nil if that cannot be read.
+func solve(p place, damaged node, w Witnesses) node {
+	own, heard := map[string][]byte{}, map[string][][]byte{}
+	for _, e := range damaged.guessEntries() {
+		if e.within(p.first, p.end) {
+			own[string(e.Key)] = e.Value
+		}
+	}
+	for entries := range w.Ask(p.first, p.end, int(p.size)) {
+		for _, e := range entries {
+			if e.within(p.first, p.end) {
+				heard[string(e.Key)] = append(heard[string(e.Key)], append([]byte{}, e.Value...))
+			}
+		}
+		for _, prefer := range []preference{preferMost, preferOwn, preferHeard} {
+			if leaf := newSearch(p.ref, own, heard, w.Payload, prefer).run(); leaf != nil {
+				return leaf
+			}
+		}
+	}
+	for leaf, bits := range damaged.corrections(p.sum) {
+		if leaf.level() == 0 && leaf.believable(bits, heard, w.Payload) {
+			return leaf
+		}
+	}
+	return nil
+}
+
+// believable reports whether there is evidence that bits were flipped in the leaf n. In the offsets, that n is well formed is
+// evidence. In an entry it takes a witness. What is no payload may exist in this file alone, so one bit there needs none.
+func (n node) believable(bits []int, heard map[string][][]byte, payload func(Entry) int) bool {
+	guessed := 0
+	for _, bit := range bits {
+		for i := range n.count() {
+			if bit/8 < n.offset(i) || bit/8 >= n.offset(i+1) {
+				continue
+			}
+			key, value := n.entry(i)
+			size := payload(Entry{key, value})
+			inPayload := bit/8 >= n.offset(i+1)-size
+			if inPayload {
+				value = value[len(value)-size:]
+			}
+			if !slices.ContainsFunc(heard[string(key)], func(v []byte) bool { return bytes.HasSuffix(v, value) }) {
+				if guessed++; inPayload || len(bits) > 1 && size == 0 {
+					return false
+				}
+			}
+		}
+	}
+	return guessed <= 1
+}
+
+// preference says which reading of each key a search begins with.
+type preference int
+
+const (
+	preferMost  preference = iota // the one that most files have, and the own among equals; for a leaf that has lost entries
+	preferOwn                     // for witnesses that have another state
+	preferHeard                   // for a leaf that is mostly garbage
+)
+
+// slot is a key with its readings, the likeliest first. A nil reading says that the leaf lacks the key.
+type slot struct {
+	key      []byte
+	readings [][]byte
+	chosen   int
+}
+
+func (s *slot) size() int {
+	value := s.readings[s.chosen]
+	if value == nil {
+		return 0
+	}
+	return 4 + (bits.Len(uint(len(s.key)))+6)/7 + len(s.key) + len(value)
+}
+
+func sameReading(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
+
+func newSlot(key, own []byte, heard [][]byte, payload func(Entry) int, prefer preference) *slot {
+	var votes, all [][]byte
+	for _, v := range heard {
+		// What precedes the payload may differ between files.
+		if size := payload(Entry{key, v}); size > 0 && size < len(own) {
+			v = slices.Concat(own[:len(own)-size], v[len(v)-size:])
+		}
+		votes = append(votes, v)
+	}
+	switch {
+	case prefer == preferOwn:
+		all = [][]byte{own}
+	case prefer == preferHeard && len(heard) == 0:
+		all = [][]byte{nil}
+	case prefer == preferHeard:
+		all = [][]byte{heard[len(heard)-1]}
+	case own == nil:
+		all = [][]byte{majority(votes[0], votes[1:])}
+	default:
+		all = [][]byte{majority(own, votes)}
+	}
+	if all = slices.Concat(all, votes, [][]byte{own}); len(heard) == 0 {
+		all = append(all, nil) // the key itself may be damaged
+	}
+	s := &slot{key: key}
+	for _, v := range append(all, heard...) {
+		if !slices.ContainsFunc(s.readings, func(other []byte) bool { return sameReading(v, other) }) {
+			s.readings = append(s.readings, v)
+		}
+	}
+	return s
+}
+
+// majority returns a, but for the bits in which the first and the last of others outvote it.
+func majority(a []byte, others [][]byte) []byte {
+	if len(others) < 2 || len(others[0]) != len(a) || len(others[len(others)-1]) != len(a) {
+		return a
+	}
+	b, c, most := others[0], others[len(others)-1], make([]byte, len(a))
+	for i := range most {
+		most[i] = a[i]&b[i] | a[i]&c[i] | b[i]&c[i]
+	}
+	return most
+}
+
+// search tries choices of readings, those with the fewest departures from the likeliest first.
+type search struct {
+	want          ref
+	slots         []*slot
+	size          int // of the leaf as chosen
+	steps, trials int
+	entries       run
+	leaf          node
+}
+
+func newSearch(want ref, own map[string][]byte, heard map[string][][]byte, payload func(Entry) int, prefer preference) *search {
+	s := &search{want: want, size: nodeHead + 4}
+	keys := slices.AppendSeq(slices.Collect(maps.Keys(own)), maps.Keys(heard))
+	slices.Sort(keys)
+	for _, key := range slices.Compact(keys) {
+		next := newSlot([]byte(key), own[key], heard[key], payload, prefer)
+		s.slots, s.size = append(s.slots, next), s.size+next.size()
+	}
+	return s
+}
+
+func (s *search) run() node {
+	doubtful := slices.DeleteFunc(slices.Clone(s.slots), func(s *slot) bool { return len(s.readings) == 1 })
+	for doubts := range maxDoubts + 1 {
+		if s.vary(doubtful, doubts) {
+			return s.leaf
+		}
+	}
+	return nil
+}
+
+// vary tries other readings in exactly n of slots.
+func (s *search) vary(slots []*slot, n int) bool {
+	if s.steps++; n == 0 {
+		return s.size == int(s.want.size) && s.matches()
+	}
+	for i := 0; i+n <= len(slots) && s.steps < maxSteps && s.trials < maxTrials; i++ {
+		for reading := 1; reading < len(slots[i].readings); reading++ {
+			if s.choose(slots[i], reading); s.vary(slots[i+1:], n-1) {
+				return true
+			}
+		}
+		s.choose(slots[i], 0)
+	}
+	return false
+}
+
+func (s *search) choose(in *slot, reading int) {
+	s.size -= in.size()
+	in.chosen = reading
+	s.size += in.size()
+}
+
+func (s *search) matches() bool {
+	s.trials++
+	for _, in := range s.slots {
+		if value := in.readings[in.chosen]; value != nil {
+			s.entries.add(Entry{in.key, value})
+		}
+	}
+	s.leaf = s.entries.moveToNode(s.leaf[:0], 0, s.entries.count())
+	return checksum(s.leaf) == s.want.sum
+}

@@ -1,0 +1,165 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"flotilla"
+	"flotilla/internal/hooks"
+	records "flotilla/internal/record"
+)
+
+// pieceCodec encodes questions and pieces.
+var pieceCodec = records.Codec{SkipUnknown: true}
+
+// Mender returns what the node's repair needs to mend the files of this Store, and to help its peers with theirs.
+func (s *Store) Mender() hooks.Mender { return storeMender{s} }
+
+type storeMender struct{ *Store }
+
+// holdings opens the files of g, without those that an earlier replica has left: its state may have been outvoted.
+func (s storeMender) holdings(g flotilla.GroupID, since flotilla.Index, mode int) *holdings {
+	s.making.Lock()
+	own, path := name{s.cluster, g}, s.path(g)
+	s.making.Unlock()
+	h := openHoldings(own, mode, path, path+damagedAgainSuffix, path+damagedSuffix)
+	h.all = slices.DeleteFunc(h.all, func(r *remains) bool { return r.path != path && r.applied < int64(since) })
+	return h
+}
+
+// Testify implements hooks.Mender. It reads the files and not the machine, so damage that it meets takes no replica out of service.
+func (s storeMender) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
+	var q question
+	err := pieceCodec.Unmarshal(encoded, &q)
+	asker, _, malformed := readNote(q.Note)
+	if err = cmp.Or(err, malformed); err != nil {
+		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Group: g, Cause: err}
+	}
+	if m := s.Lookup(g); m != nil && m.Applied() < flotilla.Index(asker.applied) {
+		_ = m.Flush() // without it, the file still has the older records
+	}
+	h := s.holdings(g, since, os.O_RDONLY)
+	defer h.close()
+	return pieceCodec.Marshal(&testimony{h.answer(q)}), nil
+}
+
+type testimony struct{ Pieces []piece }
+
+func peerWitness(ask func([]byte) ([]byte, error)) witness {
+	return func(q question) []piece {
+		var t testimony
+		if reply, err := ask(pieceCodec.Marshal(&q)); err != nil || pieceCodec.Unmarshal(reply, &t) != nil {
+			return nil
+		}
+		return t.Pieces
+	}
+}
+
+// try calls way for each commit from which the replica could start, until it succeeds.
+func (s storeMender) try(job hooks.Mending, mode int, way func(*Machine, *mender) error) error {
+	machine := s.Lookup(job.Group)
+	if machine == nil {
+		return hooks.ErrNoRemains
+	}
+	h := s.holdings(job.Group, job.Since, mode)
+	defer h.close()
+	failures := h.err
+	for _, base := range h.all {
+		if at := flotilla.Index(base.applied); at < job.Least || at <= machine.Applied() {
+			break
+		}
+		others := holdings{all: slices.DeleteFunc(slices.Clone(h.all), func(r *remains) bool { return r == base })}
+		m := &mender{base: base, witnesses: []witness{others.answer}, wait: job.Wait}
+		for _, ask := range job.Peers {
+			m.witnesses = append(m.witnesses, peerWitness(ask))
+		}
+		if err := way(machine, m); err == nil {
+			return nil
+		} else if err != hooks.ErrNoRemains {
+			failures = errors.Join(failures, fmt.Errorf("%s at entry %d: %w", base.path, base.applied, err))
+		}
+	}
+	return cmp.Or(failures, hooks.ErrNoRemains)
+}
+
+// Patch implements hooks.Mender.
+func (s storeMender) Patch(job hooks.Mending) error {
+	return s.try(job, os.O_RDWR, func(machine *Machine, m *mender) error {
+		if !m.base.newest || s.isIncoherent(job.Group) {
+			return hooks.ErrNoRemains
+		}
+		mended, left, err := m.patch(s.pool.Sync)
+		if err != nil {
+			return err
+		} else if left > 0 {
+			return errors.Join(fmt.Errorf("%d nodes are mended, and %d are not", mended, left), m.base.Unread)
+		}
+		if _, err := s.pool.MendHeaders(m.base.path); err != nil {
+			return err
+		}
+		if _, note, err := s.pool.Load(m.base.path); err != nil || !bytes.Equal(note, m.base.Note) {
+			return cmp.Or(err, errors.New("it opens at another commit"))
+		}
+		if err := machine.yieldTo(m.base.path); err != nil {
+			return err
+		}
+		s.options.Logger.Info("a keyspace's file is whole, and is used again", "group", job.Group, "file", m.base.path, "mended", mended)
+		return nil
+	})
+}
+
+// yieldTo ends m, and makes the file at path that of the group's next machine.
+func (m *Machine) yieldTo(path string) error {
+	m.filing.Lock() // which keeps Close out, so no file comes back after its replica has left
+	defer m.filing.Unlock()
+	m.dropRewrite()
+	m.mu.Lock()
+	closed := m.err == ErrClosed
+	if !closed {
+		m.failLocked(&flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: flotilla.ErrReopen})
+	}
+	m.mu.Unlock()
+	if closed {
+		return ErrClosed
+	}
+	if err := os.Rename(path, m.path()); err != nil {
+		return err
+	}
+	m.store.setDoubt(m.group, errors.New("it was mended")) // this replaces any doubt about the earlier file, and has load sync the directory
+	return nil
+}
+
+// Stitch implements hooks.Mender. It goes through the state once without writing, because an attempt in vain is repeated.
+func (s storeMender) Stitch(job hooks.Mending) error {
+	return s.try(job, os.O_RDONLY, func(machine *Machine, m *mender) error {
+		if err := s.checkRoom(m.base.size()); err != nil {
+			return err
+		}
+		if err := m.writeWhole(io.Discard); err != nil {
+			return err
+		}
+		r, w := io.Pipe()
+		written := make(chan struct{})
+		go func() {
+			defer close(written)
+			w.CloseWithError(m.writeWhole(w))
+		}()
+		err := machine.Restore(flotilla.Index(m.base.applied), r)
+		r.CloseWithError(err)
+		if <-written; err == nil {
+			s.options.Logger.Info("a keyspace's file is built anew from the intact pieces of its replicas", "group", job.Group, "index", m.base.applied)
+		}
+		return err
+	})
+}
+
+func (s *Store) isIncoherent(g flotilla.GroupID) bool {
+	s.making.Lock()
+	defer s.making.Unlock()
+	return s.incoherent[g]
+}

@@ -1,0 +1,281 @@
+package mvcc_test
+
+import (
+	"bytes"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"syscall"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/internal/hooks"
+	"flotilla/internal/treetest"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+)
+
+var mendRounds = flag.Uint64("mend-rounds", 4, "seeds of each kind of damage in TestReplicasMendEachOther")
+
+// trio is three replicas with one log.
+type trio struct {
+	t        *testing.T
+	replicas [3]*replica
+	log      [][]byte
+	files    [3][]byte         // before the damage
+	least    [3]flotilla.Index // where each replica's log begins
+	want     []byte            // the state after the whole log
+}
+
+// newTrio makes replicas that flush, sweep and restore at moments of their own. Each stops up to lag commands before the end.
+func newTrio(t *testing.T, random *rand.Rand, lag int) *trio {
+	c, model := &trio{t: t}, start(t, mvcc.Options{})
+	for i := range 400 {
+		_, revision := model.Latest()
+		command := dice{random, revision}.command()
+		switch {
+		case i%2 == 0:
+			command = put(fmt.Sprint("z", random.IntN(150)), random.IntN(900))
+		case i%21 == 0:
+			command = grant(int64(i))
+		}
+		c.log = append(c.log, command, mvccwire.SetQuota(0))
+		model.apply(c.log[len(c.log)-2:]...)
+	}
+	c.want = model.state()
+	for i := range c.replicas {
+		r := start(t, mvcc.Options{FlushBytes: 16 << 10})
+		for batch := range slices.Chunk(c.log[:len(c.log)-random.IntN(lag+1)], 50+random.IntN(50)) {
+			r.apply(batch...)
+			must(t, r.Flush())
+			if n := random.IntN(12); n == 0 {
+				must(t, r.Restore(r.index, bytes.NewReader(r.state())))
+			} else if n < 6 && !r.Swept() {
+				must(t, r.SweepSlice())
+			}
+		}
+		c.adopt(i, r)
+	}
+	return c
+}
+
+// plainTrio makes equal replicas. The key k50 was written twice.
+func plainTrio(t *testing.T, size int) *trio {
+	c := &trio{t: t, log: [][]byte{put("k50", 1)}}
+	for i := range 100 {
+		c.log = append(c.log, put(fmt.Sprint("k", i), size))
+	}
+	for i := range c.replicas {
+		r := start(t, mvcc.Options{})
+		r.apply(c.log...)
+		c.want = r.state()
+		c.adopt(i, r)
+	}
+	return c
+}
+
+func (c *trio) adopt(i int, r *replica) {
+	must(c.t, r.Flush())
+	file, err := os.ReadFile(r.path())
+	must(c.t, err)
+	c.replicas[i], c.files[i], c.least[i] = r, file, r.index
+}
+
+// harm replaces each file by a changed copy, and has the scrub look at it. It reports whether each entry is intact somewhere.
+func (c *trio) harm(change func(i int, file []byte, l *treetest.Layout)) (whole bool) {
+	census := treetest.Census{}
+	for i, r := range c.replicas {
+		file := bytes.Clone(c.files[i])
+		change(i, file, treetest.Read(file))
+		census.Add(c.files[i], file)
+		must(c.t, os.WriteFile(r.path(), file, 0o600))
+		r.crash()
+		_, _, err := r.store.Scrub(func(int) error { return nil })
+		must(c.t, err)
+		r.make(1)
+	}
+	return census.Whole()
+}
+
+// mend has each replica try ways, and apply the rest of the log if one works. It returns nil if any replica is whole then, because
+// the others can borrow from that one.
+func (c *trio) mend(ways ...func(hooks.Mender, hooks.Mending) error) (failures error) {
+	whole := false
+	for i := range 2 * len(c.replicas) {
+		r := c.replicas[i%3]
+		job := hooks.Mending{Group: 1, Least: c.least[i%3], Wait: func(int) error { return nil }}
+		for _, peer := range []*replica{c.replicas[(i+1)%3], c.replicas[(i+2)%3]} {
+			job.Peers = append(job.Peers, func(q []byte) ([]byte, error) { return peer.store.Mender().Testify(1, 0, q) })
+		}
+		for _, way := range ways {
+			if r.index < job.Least {
+				failures = errors.Join(failures, way(r.store.Mender(), job))
+				r.make(1)
+			}
+		}
+		if r.index < job.Least {
+			continue
+		}
+		if rest := c.log[r.index:]; len(rest) > 0 {
+			r.apply(rest...)
+		}
+		if whole = true; !bytes.Equal(r.state(), c.want) {
+			c.t.Fatalf("replica %d has a wrong state", i%3)
+		}
+	}
+	if whole {
+		return nil
+	}
+	return failures
+}
+
+// Whatever the damage, a state is the right one or none. After flipped bits it must come back, if each entry is intact somewhere.
+func TestReplicasMendEachOther(t *testing.T) {
+	back := 0
+	for seed := range *mendRounds {
+		t.Run(fmt.Sprint("bits ", seed), func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 1))
+			c := newTrio(t, random, int(seed%2)*100)
+			whole := c.harm(func(_ int, file []byte, l *treetest.Layout) { copy(file, l.Flip(file, random)) })
+			if err := c.mend(hooks.Mender.Patch, hooks.Mender.Stitch); err != nil && whole {
+				t.Error(err)
+			}
+		})
+		t.Run(fmt.Sprint("sectors ", seed), func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 2))
+			c := newTrio(t, random, int(seed%2)*100)
+			whole := c.harm(func(_ int, file []byte, l *treetest.Layout) {
+				nodes := slices.Concat(l.Leaves, l.Branches)
+				for range 1 + random.IntN(3) {
+					in := nodes[random.IntN(len(nodes))]
+					at, mask := (in.From+random.IntN(in.To-in.From))&^511, -random.IntN(2)
+					for i := at; i < min(at+512, len(file)); i++ {
+						file[i] = byte(random.Int() & mask)
+					}
+				}
+			})
+			if err := c.mend(hooks.Mender.Patch, hooks.Mender.Stitch); err == nil {
+				back++
+			} else {
+				t.Logf("each entry is intact somewhere: %v; %v", whole, err)
+			}
+		})
+	}
+	if t.Logf("%d of %d states came back after lost sectors", back, *mendRounds); back < int(*mendRounds)*9/10 {
+		t.Error("that is too few")
+	}
+}
+
+func TestOneLeafIsHitEverywhereAndMendedWithoutRoom(t *testing.T) {
+	c := plainTrio(t, 200)
+	for _, r := range c.replicas {
+		r.options.FreeSpace = func(string) (int64, error) { return 0, nil }
+	}
+	c.harm(func(i int, file []byte, l *treetest.Layout) { clear(l.Leaves[3].Of(file)[1024*i:][:512]) })
+	must(t, c.mend(hooks.Mender.Patch))
+	for i, r := range c.replicas {
+		if got, _ := os.ReadFile(r.path()); !bytes.Equal(got, c.files[i]) {
+			t.Errorf("file %d is not what it was", i)
+		}
+	}
+}
+
+func TestStateIsStitchedIfNoFileCanBePatched(t *testing.T) {
+	for seed := range *mendRounds {
+		c := newTrio(t, rand.New(rand.NewPCG(seed, 3)), 0)
+		c.harm(func(i int, file []byte, l *treetest.Layout) {
+			clear([]treetest.Span{l.Branches[0], l.Leaves[len(l.Leaves)-1], l.Leaves[len(l.Leaves)/2]}[i].Of(file))
+		})
+		if err := c.mend(hooks.Mender.Stitch); err != nil || c.replicas[0].index == 0 {
+			t.Errorf("seed %d: the replica without a root is at %d: %v", seed, c.replicas[0].index, err)
+		}
+	}
+}
+
+func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
+	c := plainTrio(t, 5000)
+	c.harm(func(i int, file []byte, _ *treetest.Layout) {
+		for _, key := range []string{"k50", fmt.Sprint("k2", i)} {
+			file[bytes.LastIndex(file, []byte("\x0a\x03"+key))+100] ^= 1
+		}
+	})
+	if c.mend(hooks.Mender.Stitch) == nil {
+		t.Fatal("a replica serves without a record")
+	}
+	path := func(i int) string { return c.replicas[i].path() + ".damaged" }
+	var state bytes.Buffer
+	loss, err := mvcc.File{Path: path(0), Group: 1}.Rescue(&state, []string{path(1), path(2)})
+	if must(t, err); fmt.Sprintf("%s", loss.Keys) != "[k50]" {
+		t.Errorf("gone are %s: %q", loss.Keys, loss.Notes)
+	}
+	r := start(t, mvcc.Options{})
+	must(t, r.Restore(c.least[0], &state))
+	if got := response(t, r.query(request(mvccwire.OpRange, everything(0))), new(pb.RangeResponse)); got.Count != 99 {
+		t.Errorf("%d keys are left, want all but k50, whose earlier value must not come back", got.Count)
+	}
+}
+
+func TestFileOfAnEarlierReplicaIsNotUsed(t *testing.T) {
+	r := start(t, mvcc.Options{})
+	r.apply(put("k", 1))
+	must(t, errors.Join(r.Flush(), r.SetAside()))
+	job := hooks.Mending{Group: 1, Since: 2, Wait: func(int) error { return nil }}
+	if err := r.make(1).store.Mender().Patch(job); err != hooks.ErrNoRemains {
+		t.Errorf("a state that may have been outvoted: %v", err)
+	}
+	job.Since = 1
+	if must(t, r.store.Mender().Patch(job)); r.make(1).index != 1 {
+		t.Error("the replica's own file is intact, and is not taken back")
+	}
+}
+
+func TestNothingIsReplacedBeforeItWasReadBack(t *testing.T) {
+	r := start(t, mvcc.Options{})
+	r.store.ReadBack()
+	r.apply(put("a", 5000))
+	must(t, r.Flush())
+	r.apply(put("b", 5000))
+	want, faulty := r.state(), true
+	r.store.ReplaceSyncs(func(f *os.File) error {
+		info, err := f.Stat()
+		if err == nil && faulty {
+			_, err = f.WriteAt([]byte("lost"), info.Size()-1000)
+		}
+		return err
+	}, func(string) error { return nil })
+	for what, err := range map[string]error{"flush": r.Flush(), "restore": r.Restore(2, bytes.NewReader(want))} {
+		if !errors.Is(err, syscall.EIO) || r.Applied() != 1 {
+			t.Errorf("a %s that the disk has garbled ends with %v at %d", what, err, r.Applied())
+		}
+	}
+	faulty = false
+	must(t, r.Flush())
+	if r.crash(); !bytes.Equal(r.state(), want) {
+		t.Error("the next flush has left another state")
+	}
+}
+
+func FuzzTestify(f *testing.F) {
+	r := start(f, mvcc.Options{})
+	r.apply(grant(1), put("k", 5000))
+	must(f, errors.Join(r.Flush(), r.SetAside()))
+	asker := start(f, mvcc.Options{})
+	file, err := os.ReadFile(r.path() + ".damaged")
+	must(f, errors.Join(err, os.WriteFile(asker.path()+".damaged", file[:8192], 0o600)))
+	must(f, asker.store.Mender().Stitch(hooks.Mending{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){
+		func(q []byte) ([]byte, error) {
+			f.Add(q)
+			return r.store.Mender().Testify(1, 0, q)
+		},
+	}}))
+	f.Fuzz(func(t *testing.T, q []byte) {
+		if _, err := r.store.Mender().Testify(1, 0, q); err != nil && flotilla.CodeOf(err) != flotilla.CodeBadRequest {
+			t.Error(err)
+		}
+	})
+}

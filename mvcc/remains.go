@@ -1,0 +1,221 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+
+	"flotilla/mvcc/internal/tree"
+)
+
+// maxPiece is after how many bytes a piece ends. It has at least one entry, however large.
+const maxPiece = 512 << 10
+
+// remains is one commit of a keyspace's file that may be damaged.
+type remains struct {
+	*tree.Remains
+	head
+	sweep  sweep
+	path   string
+	newest bool // of the commits in its file
+}
+
+// holdings are the remains in some files of one keyspace, the latest state first. They serve one goroutine.
+type holdings struct {
+	all   []*remains
+	files []*os.File
+	err   error // why files that exist are left out
+}
+
+// openHoldings opens those of paths that are own's, with a flag of os.OpenFile.
+func openHoldings(own name, mode int, paths ...string) *holdings {
+	h := new(holdings)
+	for _, path := range paths {
+		if err := h.add(own, mode, path); !errors.Is(err, fs.ErrNotExist) {
+			h.err = errors.Join(h.err, err)
+		}
+	}
+	slices.SortStableFunc(h.all, func(a, b *remains) int { return cmp.Compare(b.applied, a.applied) })
+	return h
+}
+
+func (h *holdings) add(own name, mode int, path string) error {
+	fd, err := os.OpenFile(path, mode, 0)
+	if err != nil {
+		return err
+	}
+	h.files = append(h.files, fd)
+	commits, err := tree.ReadRemains(fd)
+	for i, c := range commits {
+		r := &remains{Remains: c, path: path, newest: i == 0}
+		if r.head, r.sweep, err = readNote(c.Note); err != nil {
+			return err
+		}
+		if err := r.name.check(path, own); err != nil {
+			return err
+		}
+		h.all = append(h.all, r)
+	}
+	return err
+}
+
+func (h *holdings) close() {
+	for _, fd := range h.files {
+		_ = fd.Close() // patches are synced
+	}
+}
+
+// question asks for the entries with From <= key < To. It and piece travel between nodes, so their fields keep their order.
+type question struct {
+	From, To []byte
+	// Note is that of the asker's commit. The entries are to be those of its state, and of one table.
+	Note []byte
+	// Glean, if not 0, asks instead for about so many bytes of unverified entries, whatever their state.
+	Glean uint32
+}
+
+// piece answers a question up to Reached. If Resume is above that, damage hides the keys between the two.
+type piece struct {
+	Entries         []pieceEntry
+	Reached, Resume []byte
+	// Ahead is 0 if Entries lacks nothing. Otherwise it is the index of a later state, which may have removed some.
+	Ahead uint64
+}
+
+type pieceEntry struct {
+	Key, Value []byte
+	// Unsifted marks a record that the asker's compaction may have made obsolete.
+	Unsifted bool
+}
+
+// witness answers a question with a piece for each commit that has something to say. One that cannot be reached has none.
+type witness func(question) []piece
+
+func (h *holdings) answer(q question) (pieces []piece) {
+	asker, _, err := readNote(q.Note)
+	if err != nil || bytes.Compare(q.From, q.To) >= 0 {
+		return nil
+	}
+	for _, r := range h.all {
+		switch {
+		case q.Glean > 0 && r.newest:
+			pieces = append(pieces, r.glean(q))
+		case q.Glean == 0 && len(q.From) > 0:
+			p := r.read(q.From, q.To, &asker)
+			if pieces = append(pieces, p); p.Ahead == 0 && bytes.Compare(p.Reached, q.From) > 0 {
+				return pieces
+			}
+		}
+	}
+	return pieces
+}
+
+func (r *remains) glean(q question) (p piece) {
+	left := int(min(q.Glean, maxPiece))
+	r.Glean(q.From, q.To, func(key, value []byte) bool {
+		p.Entries = append(p.Entries, pieceEntry{Key: bytes.Clone(key), Value: bytes.Clone(value)})
+		left -= len(key) + len(value)
+		return left > 0
+	})
+	return p
+}
+
+// read returns entries that the state of asker has, and never any other but those marked as unsifted.
+func (r *remains) read(from, to []byte, asker *head) (p piece) {
+	end, resume, whole := r.knows(from, to, asker)
+	if bytes.Compare(end, from) <= 0 {
+		return piece{Reached: from, Resume: resume}
+	}
+	if !whole {
+		p.Ahead = uint64(r.applied)
+	}
+	left := maxPiece
+	p.Reached, p.Resume = r.Scan(from, end, func(key, value []byte) bool {
+		if left <= 0 {
+			return false
+		}
+		left -= len(key) + len(value) + recordOverhead
+		belongs, known := true, true
+		switch key[0] {
+		case tableLeases:
+			belongs = readLease(0, value).Stamp <= asker.Stamp
+		case tableRecords:
+			belongs, known = r.survives(readRecord(key, value), asker.Compacted)
+		}
+		if belongs || !known {
+			p.Entries = append(p.Entries, pieceEntry{bytes.Clone(key), bytes.Clone(value), !known})
+		}
+		return true
+	})
+	return p
+}
+
+// knows returns up to which key r can speak for the state of asker, and whether it then has all of its entries. If it cannot speak
+// for from, it may again for resume.
+func (r *remains) knows(from, to []byte, asker *head) (end, resume []byte, whole bool) {
+	switch from[0] {
+	case tableUsers, tableRoles:
+		whole = r.Auth.Revision == asker.Auth.Revision
+	case tableKeys:
+		whole = r.Revision == asker.Revision
+	case tableLeases:
+		// Each grant and renewal takes a new stamp. So a lease that a later state has with an old stamp was there all the time.
+		if whole = r.Stamp == asker.Stamp && r.leases == asker.leases; r.applied > asker.applied {
+			return to, to, whole
+		}
+	case tableRecords:
+		// A record never changes. But a sweep may have removed it.
+		end = lesser(to, revisionKey(min(r.Revision, asker.Revision)+1))
+		if r.sweep.goal <= max(asker.Compacted, 0) || bytes.Compare(from, revisionKey(r.sweep.goal+1)) >= 0 {
+			return end, to, true
+		}
+		// Deletions at the compact revision add nothing to the size, so nobody would notice that they are missing.
+		if after := revisionKey(asker.Compacted + 1); asker.Compacted > 0 && bytes.Compare(from, after) < 0 {
+			return lesser(end, revisionKey(asker.Compacted)), lesser(to, after), false
+		}
+		return end, to, false
+	}
+	if whole {
+		return to, to, true
+	}
+	return from, to, false
+}
+
+// survives is draft.survives, if r knows the answer.
+func (r *remains) survives(c record, compacted int64) (survives, known bool) {
+	switch {
+	case c.revision > compacted || r.sweep.reached(compacted):
+		return true, true
+	case c.deleted && c.revision < compacted:
+		return false, true
+	case r.Revision < compacted:
+		return false, false
+	}
+	key := c.decode().Key
+	v, known := r.firstVersion(latestKey(nil, key), append(latestKey(nil, key), 0))
+	if known && v.revision > compacted {
+		v, known = r.firstVersion(historyKey(nil, key, endOf(compacted)), historyKey(nil, key, position{}))
+	}
+	return v.position == c.position, known
+}
+
+func (r *remains) firstVersion(from, to []byte) (v version, known bool) {
+	reached, resume := r.Scan(from, to, func(_, value []byte) bool {
+		v = readVersion(value)
+		return false
+	})
+	return v, bytes.Equal(reached, resume)
+}
+
+// revisionKey returns the key of the first record of a revision.
+func revisionKey(revision int64) []byte { return recordKey(nil, position{revision, 0}) }
+
+func lesser(a, b []byte) []byte {
+	if bytes.Compare(a, b) < 0 {
+		return a
+	}
+	return b
+}

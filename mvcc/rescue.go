@@ -1,0 +1,121 @@
+package mvcc
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+
+	"flotilla/mvcc/state"
+)
+
+// Loss is what File.Rescue has found in no file. It is zero if the state is whole.
+type Loss struct {
+	// Keys existed, and their values are gone. They are deleted in the state, so that none shows an earlier value. They are sorted.
+	Keys [][]byte
+	// Notes say in words what is missing. There is one at least, unless the state is whole.
+	Notes []string
+	// Share is the part of the state's size that is missing, from 0 to 1.
+	Share float64
+}
+
+// Rescue is WriteState for a damaged file. It takes what that lacks from the keyspace's files at the paths others, which may be
+// damaged too, as a running replica does from its peers. It writes the state even if parts are missing, and says which.
+func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
+	h := openHoldings(name{f.cluster, f.Group}, os.O_RDONLY, append([]string{f.Path}, others...)...)
+	defer h.close()
+	var m *mender
+	for _, r := range h.all {
+		if !r.newest {
+			continue
+		}
+		rest := holdings{all: slices.DeleteFunc(slices.Clone(h.all), func(other *remains) bool { return other == r })}
+		each := &mender{base: r, witnesses: []witness{rest.answer}, wait: func(int) error { return nil }}
+		if _, _, err := each.patch(nil); err != nil {
+			return Loss{}, err
+		}
+		if r.path == f.Path {
+			m = each
+		}
+	}
+	if m == nil {
+		return Loss{}, cmp.Or(h.err, os.ErrNotExist)
+	}
+	if err := m.writeWhole(io.Discard); err == nil {
+		return Loss{}, m.writeWhole(to)
+	} else if !errors.Is(err, errIncomplete) {
+		return Loss{}, err
+	}
+	loss, err := m.writeRest(to)
+	for _, r := range h.all {
+		if r.Unread != nil && r.newest {
+			loss.Notes = append(loss.Notes, fmt.Sprintf("another attempt may find more, because the disk has failed a read: %v", r.Unread))
+		}
+	}
+	return loss, err
+}
+
+// writeRest writes a state that is not whole.
+func (m *mender) writeRest(to io.Writer) (Loss, error) {
+	for i, ask := range m.witnesses { // what a later state has removed would be missing without a gap, and so without a name
+		m.witnesses[i] = func(q question) []piece { return slices.DeleteFunc(ask(q), func(p piece) bool { return p.Ahead > 0 }) }
+	}
+	if err := m.writeState(state.NewWriter(io.Discard, m.base.Head), nil); err != nil {
+		return Loss{}, err
+	}
+	missing := m.missing()
+	loss, lost, err := m.nameLoss()
+	if err != nil {
+		return Loss{}, err
+	}
+	w := state.NewWriter(to, m.base.Head)
+	if err := m.writeState(w, lost); err != nil {
+		return Loss{}, err
+	}
+	if m.missing() != missing {
+		return Loss{}, errors.New("the files read differently from one time to the next: copy them to a sound disk")
+	}
+	return loss, w.Close()
+}
+
+// nameLoss describes what writeState has not found. The table of latest versions tells whose records lay in the gaps.
+func (m *mender) nameLoss() (loss Loss, lost []lostKey, err error) {
+	note := func(format string, args ...any) { loss.Notes = append(loss.Notes, fmt.Sprintf(format, args...)) }
+	loss.Share = float64(m.missing()) / float64(max(m.base.size(), 1))
+	note("%d of %d bytes are intact in no file", m.missing(), m.base.size())
+	if n := m.base.leases - m.leases; n > 0 {
+		note("%d leases are gone, and their keys no longer expire", n)
+	}
+	if m.authBytes != m.base.authBytes {
+		note("some users or roles are gone")
+	}
+	gaps := slices.DeleteFunc(m.gaps, func(gap span) bool { return gap.key[0] != tableRecords })
+	if m.gaps = nil; len(gaps) == 0 {
+		return loss, nil, nil
+	}
+	last := min(readOrdered(gaps[len(gaps)-1].end[1:]), m.base.Revision)
+	note("changes up to revision %d are missing from the history: compact at revision %d before anybody reads or watches it", last, m.base.Revision)
+	err = m.each(tableKeys, func(key, value []byte) error {
+		v := readVersion(value)
+		at := recordKey(nil, v.position)
+		i, found := slices.BinarySearchFunc(gaps, at, func(gap span, at []byte) int { return bytes.Compare(gap.key, at) })
+		if found || i > 0 && bytes.Compare(at, gaps[i-1].end) < 0 {
+			if lost = append(lost, lostKey{key[1:], v}); v.exists() {
+				loss.Keys = append(loss.Keys, key[1:])
+			}
+		}
+		return nil
+	})
+	for _, gap := range m.gaps {
+		end := "the last"
+		if gap.end[0] == tableKeys {
+			end = fmt.Sprintf("%q", gap.end[1:])
+		}
+		note("the list of the keys from %q to %s is gone too: any of them may be missing, or have an earlier value", gap.key[1:], end)
+	}
+	slices.SortFunc(lost, func(a, b lostKey) int { return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub)) })
+	return loss, lost, err
+}

@@ -1,0 +1,81 @@
+package salvage
+
+import (
+	"errors"
+	"io"
+	"slices"
+)
+
+// maxLostShare is how much of a state may be missing for it to be preferred to an older one that is whole.
+const maxLostShare = 0.5
+
+// Loss is what Kept.Rescue has found in no directory. It is zero if the state is whole.
+type Loss struct {
+	// Keys are those that the state lacks.
+	Keys [][]byte
+	// Notes say in words what is missing. There is one at least, unless the state is whole.
+	Notes []string
+	// Share is the part of the state that is missing, from 0 to 1.
+	Share float64
+}
+
+// rescue returns k as it is with the help of the group's other states.
+func (j *job) rescue(k kept) (_ kept, err error) {
+	var others []string
+	for _, other := range j.kept[k.Group] {
+		if other.Path != k.Path {
+			others = append(others, other.Path)
+		}
+	}
+	k.loss, err = k.Rescue(io.Discard, others)
+	k.Write = func(w io.Writer) error {
+		loss, err := k.Rescue(w, others)
+		if err == nil && !slices.Equal(loss.Notes, k.loss.Notes) { // the caller has accepted only the first
+			return errors.New("the files read differently from one time to the next: copy them to a sound disk")
+		}
+		return err
+	}
+	return k, err
+}
+
+// startAtRescued is startAtKept for the states that are damaged. It takes the newest that the others make whole. It keeps the newest
+// that they do not for startAtPartial.
+func (j *job) startAtRescued(h *history) bool {
+	for _, k := range j.kept[h.group] {
+		if k.Rescue == nil || !j.leadsFurther(h, &k) {
+			continue
+		}
+		switch k, err := j.rescue(k); {
+		case err != nil:
+			j.note("group %d: %s cannot be mended: %v", h.group, k.Path, err)
+		case len(k.loss.Notes) == 0:
+			j.note("group %d: the damage in %s is made up for, and nothing of it is lost", h.group, k.Path)
+			j.startAt(h, k)
+			return true
+		case h.partial == nil || k.Index == h.partial.Index && k.loss.Share < h.partial.loss.Share:
+			h.partial = &k
+		}
+	}
+	return false
+}
+
+// startAtPartial makes a state the base that lacks some keys, if nothing whole leads as far.
+func (j *job) startAtPartial(h *history) bool {
+	k := h.partial
+	if k == nil || !j.leadsFurther(h, k) || k.loss.Share >= 1 || h.index > 0 && k.loss.Share > maxLostShare {
+		return false
+	}
+	if tail := h.bestTail(); tail != nil && !j.cfg.CommittedOnly {
+		if term, known := tail.term(k.Index); known && term == k.Term { // it has all entries that made the state
+			return false
+		}
+	}
+	j.startAt(h, *k)
+	for _, note := range k.loss.Notes {
+		j.note("group %d: %s", h.group, note)
+	}
+	for _, key := range k.loss.Keys {
+		j.note("group %d: the key %q is gone, unless an entry after %d writes it again", h.group, key, k.Index)
+	}
+	return true
+}

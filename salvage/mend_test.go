@@ -1,0 +1,53 @@
+package salvage_test
+
+import (
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"flotilla/raft/wire"
+	"flotilla/salvage"
+)
+
+// rescuable is a damaged file. Each question mark in its state stands for a part that no other file has.
+func rescuable(state string) salvage.Kept {
+	k := file(state, 1, errors.New("a wrong bit"))
+	k.Rescue = func(w io.Writer, _ []string) (loss salvage.Loss, err error) {
+		if n := strings.Count(state, "?"); n > 0 {
+			loss = salvage.Loss{Keys: [][]byte{[]byte("k")}, Notes: []string{"some is gone"}, Share: float64(n) / float64(len(state))}
+		}
+		_, err = io.WriteString(w, state)
+		return loss, err
+	}
+	return k
+}
+
+func TestSaveRescuesDamagedFiles(t *testing.T) {
+	rotten, gap := disk{node: 1, log: "1a 1rotten", rot: "rotten"}, disk{node: 1, log: "1a 1b 1c 1d", commit: 3, compacted: 2}
+	for name, tc := range map[string]struct {
+		disk  disk
+		files []salvage.Kept
+		want  string
+	}{
+		"an older one becomes whole": {gap, []salvage.Kept{rescuable("A?C"), rescuable("AB")}, "ABcd"},
+		"a key is gone":              {gap, []salvage.Kept{rescuable("??C"), rescuable("A?C")}, "A?Cd"},
+		"the log's tail has all":     {disk{node: 1, log: "1a 1b 1c", commit: 1}, []salvage.Kept{rescuable("A?C")}, "abc"},
+		"most is gone":               {rotten, []salvage.Kept{rescuable("??C"), file("AB", 1, nil)}, "AB"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			cfg := config(t, tc.disk)
+			cfg.AcceptLoss = true
+			cfg.Kept = func(string, wire.ClusterID) ([]salvage.Kept, error) { return tc.files, nil }
+			report, err := salvage.Save(t.Context(), cfg)
+			check(t, err)
+			if got := saved(t, cfg.Archive); got != tc.want {
+				t.Errorf("saved %q, want %q: %+v", got, tc.want, report)
+			}
+			g, named := report.Groups[1], strings.Contains(strings.Join(report.Notes, "\n"), `the key "k" is gone`)
+			if lossy := strings.Contains(tc.want, "?"); g.Damaged != lossy || named != lossy || lossy && g.Verdict != salvage.Incomplete {
+				t.Errorf("the report: %+v", report)
+			}
+		})
+	}
+}

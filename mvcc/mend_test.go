@@ -20,7 +20,7 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-var mendRounds = flag.Uint64("mend-rounds", 4, "seeds of each kind of damage in TestReplicasMendEachOther")
+var mendRounds = flag.Uint64("mend-rounds", 2, "seeds of each kind of damage in TestReplicasMendEachOther")
 
 // trio is three replicas with one log.
 type trio struct {

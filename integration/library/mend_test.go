@@ -118,3 +118,29 @@ func TestReadDoesNotGoBackWhileTheReplicaIsOutOfService(t *testing.T) {
 		}
 	})
 }
+
+// The file was set aside after a read error that has passed, and the copies are gone.
+func TestOnlyReplicaTakesItsFileBack(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
+		k := &largeKeyspace{testCluster: c, stops: map[flotilla.NodeID]func(){}}
+		k.start(1)
+		defer func() { k.stops[1]() }()
+		c.await(1)
+		var err error
+		k.id, err = c.hosts[1].Admin().CreateKeyspace(t.Context(), "a")
+		for ; err == nil && k.keys < 80; k.keys++ {
+			_, err = propose(c.hosts[1], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("k", k.keys), fmt.Sprintf("value %-500d", 0))))
+			time.Sleep(20 * time.Millisecond) // of fake time, for the snapshots
+		}
+		check(t, err)
+		k.stops[1]()
+		check(t, os.RemoveAll(filepath.Dir(k.copies(1)[0])))
+		check(t, os.Rename(k.file(1), k.file(1)+".damaged"))
+		k.start(1)
+		if s, _ := c.hosts[1].Replica(k.id); s.Err == nil {
+			t.Fatal("the replica does not need its file")
+		}
+		k.awaitAllKeys(1)
+	})
+}

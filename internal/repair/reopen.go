@@ -11,6 +11,7 @@ import (
 
 	"flotilla/internal/hooks"
 	"flotilla/internal/pace"
+	"flotilla/raft"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -88,10 +89,17 @@ func (r *reopener) run(ctx context.Context) {
 // notice begins a record for each of the replicas that needs one.
 func (r *reopener) notice(changed []wire.GroupID) {
 	for _, id := range changed {
-		if s, _ := r.cfg.Replicas.GroupStatus(id); s.Err != nil && r.records[id] == nil && multiraft.Passing(s.Err) {
+		if s, _ := r.cfg.Replicas.GroupStatus(id); s.Err != nil && r.records[id] == nil && r.retried(id, s.Err) {
 			r.records[id] = &reopening{pause: r.cfg.Heartbeat, due: time.Now().Add(r.cfg.Heartbeat)}
 		}
 	}
+}
+
+// retried reports whether a replica that is out of service because of why may come back. A keyspace's only replica has nobody to
+// replace it, and a file that it has set aside may read well later.
+func (r *reopener) retried(id wire.GroupID, why error) bool {
+	return multiraft.Passing(why) ||
+		errors.Is(why, raft.ErrInconsistent) && r.cfg.Catalog.IsKeyspace(id) && len(r.cfg.Catalog.Placed(id).Members.Members()) == 1
 }
 
 func (r *reopener) longestPause() time.Duration { return reopenElections * r.cfg.ElectionTimeout }
@@ -112,7 +120,7 @@ func (r *reopener) startDue(ctx context.Context) {
 			continue
 		}
 		s, _ := r.cfg.Replicas.GroupStatus(id)
-		if s.Err == nil || !multiraft.Passing(s.Err) {
+		if s.Err == nil || !r.retried(id, s.Err) {
 			r.loans.forget(id)
 			if now.Sub(record.due) > r.longestPause() {
 				delete(r.records, id)
@@ -151,7 +159,9 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, give
 		}
 	} else {
 		var err error // the replica's own snapshot may be unreadable, or need room that its damaged file has
-		patching, err = r.mend(ctx, id, hooks.Mender.Patch)
+		if patching, err = r.mend(ctx, id, hooks.Mender.Patch); err != nil && !multiraft.Passing(why) {
+			return reopened{id: id, pause: reopenShare * patching}
+		}
 		renew, giveUp = err != hooks.ErrNoRemains, giveUp && err != nil && r.ledElsewhere(ctx, id)
 	}
 	began := time.Now()

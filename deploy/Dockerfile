@@ -1,4 +1,5 @@
 # Built by `scripts/package.sh image`, which supplies the program, the licences of what it links, and the empty directories in volume/.
+# The program has the public root certificates in it.
 FROM scratch
 COPY flotilla LICENSE /
 COPY licenses /licenses

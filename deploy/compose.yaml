@@ -33,13 +33,28 @@
 #     until docker compose exec -T node$n flotilla health; do sleep 2; done
 #   done
 #
-# `docker compose down` keeps the data. `docker compose --profile tools down --volumes` deletes it.
+# To back up to a volume of this machine:
+#
+#   docker compose run --rm cli backup configure --to /backups
+#
+# For S3, set S3_ACCESS_KEY_ID and S3_SECRET_ACCESS_KEY in the file .env before `docker compose up`. If the server has a private
+# authority, set S3_CA_BUNDLE to the absolute path of its certificate, which every user must be able to read. See docs/backup.md.
+#
+# `docker compose down` keeps the data. `docker compose --profile tools down --volumes` deletes it, and /backups too.
 
 x-container: &container
   image: ${IMAGE:-flotilla:latest}
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
+
+# The names differ from Amazon's, so that the key of whoever runs Compose does not get into the containers unasked.
+x-s3: &s3
+  AWS_ACCESS_KEY_ID: ${S3_ACCESS_KEY_ID:-}
+  AWS_SECRET_ACCESS_KEY: ${S3_SECRET_ACCESS_KEY:-}
+  AWS_S3_ADDRESSING_STYLE: ${S3_ADDRESSING_STYLE:-auto}
+  AWS_CA_BUNDLE: /s3-ca.crt
+x-s3-ca: &s3-ca ${S3_CA_BUNDLE:-/dev/null}:/s3-ca.crt:ro
 
 x-node: &node
   <<: *container
@@ -50,19 +65,19 @@ x-node: &node
 services:
   node1:
     <<: *node
-    environment: {FLOTILLA_NODE_ID: "1", FLOTILLA_HTTP: "0.0.0.0:7480", FLOTILLA_HTTP_TOKEN_FILE: /data/tls/http.token}
+    environment: {<<: *s3, FLOTILLA_NODE_ID: "1", FLOTILLA_HTTP: "0.0.0.0:7480", FLOTILLA_HTTP_TOKEN_FILE: /data/tls/http.token}
     ports: ["127.0.0.1:2379:2379", "127.0.0.1:7480:7480"]
-    volumes: ["node1:/data"]
+    volumes: ["node1:/data", "backups:/backups", *s3-ca]
   node2:
     <<: *node
-    environment: {FLOTILLA_NODE_ID: "2"}
+    environment: {<<: *s3, FLOTILLA_NODE_ID: "2"}
     ports: ["127.0.0.1:22379:2379"]
-    volumes: ["node2:/data"]
+    volumes: ["node2:/data", "backups:/backups", *s3-ca]
   node3:
     <<: *node
-    environment: {FLOTILLA_NODE_ID: "3"}
+    environment: {<<: *s3, FLOTILLA_NODE_ID: "3"}
     ports: ["127.0.0.1:32379:2379"]
-    volumes: ["node3:/data"]
+    volumes: ["node3:/data", "backups:/backups", *s3-ca]
 
   cert:
     <<: *container
@@ -79,8 +94,10 @@ services:
     working_dir: /data
     healthcheck: {disable: true}
     environment:
+      <<: *s3
       FLOTILLA_ENDPOINTS: node1:7400,node2:7400,node3:7400
       FLOTILLA_TLS_DIR: /data/client
-    volumes: ["admin:/data"]
+    # A restore builds the keyspace in /tmp. That volume is on disk, and `run --rm` removes it.
+    volumes: ["admin:/data", "backups:/backups", *s3-ca, /tmp]
 
-volumes: {admin: {}, node1: {}, node2: {}, node3: {}}
+volumes: {admin: {}, backups: {}, node1: {}, node2: {}, node3: {}}

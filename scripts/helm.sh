@@ -22,6 +22,9 @@ esac
 trap 'echo "FAILED at line $LINENO, called from ${BASH_LINENO[*]}: $BASH_COMMAND" >&2' ERR
 trap 'rm -f writing; wait' EXIT
 
+# shellcheck source=scripts/backuptrial.sh
+. "$root/scripts/backuptrial.sh"
+
 step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
 
 # manual NAME runs the block of the manual that is marked with NAME.
@@ -111,6 +114,8 @@ says "'replica' not allowed" helm template flotilla deploy/helm/flotilla --set r
 says 'keyspaces/0' helm template flotilla deploy/helm/flotilla --set 'keyspaces={Team_A}'
 says 'the chart sets this flag itself' helm template flotilla deploy/helm/flotilla --set settings.bootstrap=true
 says 'one missed weekly renewal' helm template flotilla deploy/helm/flotilla --set certificates.validityDays=7
+says 'sets FLOTILLA_NODE_ID itself' helm template flotilla deploy/helm/flotilla --set 'extraEnv[0].name=FLOTILLA_NODE_ID'
+says 'set serviceAccount.create' helm template flotilla deploy/helm/flotilla --set serviceAccount.annotations.role=backup
 
 step "install, and a tenant's put"
 manual install
@@ -178,6 +183,16 @@ rm writing
 wait
 nothing_lost
 echo "$(wc -l <acknowledged) puts were acknowledged and are there; $(wc -l <failed) failed"
+
+step "a backup over TLS, and a restore in a pod"
+s3_certificates IP:198.18.0.10
+s3server 198.18.0.10:9000 s3/tls.crt s3/tls.key >s3/log 2>&1 &
+disown # it ends with the cluster, and no wait is for it
+printf '%s=trial\n' AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY >s3/key
+S3_ENDPOINT=https://198.18.0.10:9000 manual backup
+says '^flotilla-node flotilla-node flotilla-node$' pods .spec.serviceAccountName
+rewinds from-s3 kubectl exec flotilla-0 -- flotilla
+whole 1 2 3
 
 step "the budget lets one pod be evicted, and no second"
 evict() { kubectl create --raw "/api/v1/namespaces/default/pods/$1/eviction" -f - <<<"{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\", \"metadata\": {\"name\": \"$1\"}}"; }

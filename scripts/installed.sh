@@ -6,6 +6,7 @@
 #   tar    one node under systemd, in a clean Debian
 #   deb    three nodes under systemd: boot, reload, upgrade, crash, new authority, lost disk, restore, purge
 #   image  dev in the image, and the commands at the top of deploy/compose.yaml; needs etcdctl, curl, openssl and that file's ports
+# Each but go and alerts also backs up over TLS to integration/s3server and restores, which needs openssl.
 # The last three need root and docker. If the image $BASE is missing, debootstrap makes it. BINARY is passed to package.sh.
 set -Eeuo pipefail
 root=$(cd "$(dirname "$0")/.." && pwd)
@@ -13,6 +14,9 @@ base=${BASE:-flotilla-base:bookworm} run=flotilla-check-$$ work=$(mktemp -d)
 config=/etc/flotilla/flotilla.yaml
 prometheus=127.0.0.1:${PROMETHEUS_PORT:-24490}
 undo=() machines=()
+to_s3=(backup configure --to s3://backups/flotilla --s3-endpoint)
+# shellcheck source=scripts/backuptrial.sh
+. "$root/scripts/backuptrial.sh"
 
 cleanup() {
 	local status=$? step name
@@ -63,6 +67,7 @@ certificates() {
 } >/dev/null
 
 # machine NAME boots a blank Debian on a network without a way out. systemd needs SYS_ADMIN to mount its cgroups and the unit's sandbox.
+# The machines of a check share /mnt.
 machine() {
 	if ! docker image inspect "$base" >/dev/null 2>&1; then
 		debootstrap --variant=minbase --include=systemd "${base##*:}" "$work/debian" >/dev/null
@@ -74,6 +79,7 @@ machine() {
 	fi
 	at_exit docker rm --force "$run-$1"
 	docker run --detach --name "$run-$1" --hostname "$1" --network "$run" --network-alias "$1" --volume "$work:$work:ro" --workdir "$PWD" \
+		--volume "$PWD/mnt:/mnt" \
 		--cap-add SYS_ADMIN --cgroupns private --tmpfs /run --tmpfs /sys/fs/cgroup --env container=docker --stop-signal RTMIN+3 \
 		"$base" /lib/systemd/systemd
 	machines+=("$1")
@@ -81,6 +87,45 @@ machine() {
 } >/dev/null
 
 booted() { eventually on "$1" systemctl is-active multi-user.target; }
+
+# s3_container NETWORK IMAGE serves https://s3.test:9000 on that network, with the certificates in s3. Any image will do.
+s3_container() {
+	CGO_ENABLED=0 go -C "$root" build -trimpath -ldflags=-s -o "$PWD/s3/server" ./integration/s3server
+	chmod a+rx s3/server
+	at_exit docker rm --force --volumes "$run-s3"
+	docker run --detach --name "$run-s3" --network "$1" --network-alias s3.test --network-alias backups.s3.test --no-healthcheck \
+		--volume "$PWD/s3:/s3:ro" --entrypoint /s3/server "$2" :9000 /s3/tls.crt /s3/tls.key
+	eventually says ':9000$' docker logs "$run-s3"
+} >/dev/null
+
+# unit_backup CLIENT MACHINE... follows docs/backup.md under systemd. CLIENT is the directory of a certificate on the first machine.
+unit_backup() {
+	local name flotilla=(on "$2" env AWS_CA_BUNDLE=/etc/flotilla/s3-ca.crt FLOTILLA_ENDPOINTS=127.0.0.1:7400 "FLOTILLA_TLS_DIR=$1" FLOTILLA_TIMEOUT=1m flotilla)
+	local configure=("${flotilla[@]}" "${to_s3[@]}" https://s3.test:9000 --credentials /etc/flotilla/s3)
+	echo "a keyspace is restored from S3"
+	s3_certificates DNS:s3.test,DNS:backups.s3.test
+	s3_container "$run" "$base"
+	printf '%s=trial\n' AWS_ACCESS_KEY_ID AWS_SECRET_ACCESS_KEY >s3/key
+	for name in "${@:2}"; do on "$name" install -o flotilla -m 600 s3/key /etc/flotilla/s3; done
+	says 'set AWS_CA_BUNDLE' "${configure[@]}"
+	for name in "${@:2}"; do
+		on "$name" sh -e <<-END
+			install -m 644 s3/ca.crt /etc/flotilla/s3-ca.crt
+			echo AWS_CA_BUNDLE=/etc/flotilla/s3-ca.crt >>/etc/flotilla/environment
+			echo 'etcd-listen: 0.0.0.0:2379' >>$config
+			timeout 120 systemctl restart flotilla
+		END
+	done
+	eventually "${configure[@]}"
+	rewinds from-s3 "${flotilla[@]}"
+
+	echo "and from a directory that was made while the nodes ran"
+	on "$2" install -d -o flotilla -m 700 /mnt/backups /srv/backups
+	says ReadWritePaths "${flotilla[@]}" backup configure --to /srv/backups
+	"${flotilla[@]}" backup configure --to /mnt/backups >/dev/null
+	rewinds from-directory "${flotilla[@]}"
+	docker rm --force --volumes "$run-s3" >/dev/null
+}
 
 check_smoke() {
 	local tar deb program=deb/usr/bin/flotilla ready
@@ -98,7 +143,13 @@ check_smoke() {
 	says '^\.TH' zcat deb/usr/share/man/man1/flotilla.1.gz
 	says flotilla bash -c '. deb/usr/share/bash-completion/completions/flotilla 2>/dev/null; complete -p'
 	certificates $program
-	$program serve --config deb$config --data data --tls-dir tls-1 --node-id 1 --bootstrap --listen 127.0.0.1:0 --http 127.0.0.1:0 >log 2>&1 &
+	s3_certificates IP:127.0.0.1
+	go -C "$root" build -ldflags=-s -o "$PWD/s3/server" ./integration/s3server
+	s3/server 127.0.0.1:0 s3/tls.crt s3/tls.key >s3/address &
+	at_exit "kill $!; wait $!"
+	local -x AWS_CA_BUNDLE=$PWD/s3/ca.crt AWS_ACCESS_KEY_ID=trial AWS_SECRET_ACCESS_KEY=trial AWS_SESSION_TOKEN=''
+	$program serve --config deb$config --data data --tls-dir tls-1 --node-id 1 --bootstrap --listen 127.0.0.1:0 --http 127.0.0.1:0 \
+		--etcd-listen 127.0.0.1:0 >log 2>&1 &
 	at_exit "kill $!; wait $!"
 	eventually says '^ready ' cat log
 	ready=$(grep '^ready ' log)
@@ -107,6 +158,10 @@ check_smoke() {
 	eventually $program health --config deb$config --http "${BASH_REMATCH[2]}"
 	$program kv put greeting hello "${client[@]}"
 	says '^hello$' $program kv get greeting -o raw "${client[@]}"
+	eventually test -s s3/address
+	$program "${to_s3[@]}" "https://$(<s3/address)" "${client[@]}" >/dev/null
+	[[ $(grep "serving etcd" log) =~ 127\.0\.0\.1:[0-9]+ ]]
+	FLOTILLA_ETCD_ENDPOINTS=http://${BASH_REMATCH[0]} FLOTILLA_ENDPOINTS=${client[1]} FLOTILLA_TLS_DIR=client FLOTILLA_TIMEOUT=1m rewinds from-s3 $program
 }
 
 # by_replace, by_workspace and by_git are the commands of docs/embedding.md.
@@ -153,6 +208,7 @@ check_tar() {
 		timeout 120 systemctl restart flotilla
 		flotilla kv get greeting -o raw | grep -x hello
 	END
+	unit_backup /root/client single
 }
 
 # new_authority and lost_disk_and_restore follow docs/operations.md on the nodes of check_deb.
@@ -238,6 +294,7 @@ check_deb() {
 
 	new_authority
 	lost_disk_and_restore
+	unit_backup client node1 node2 node3
 
 	echo "a purge stops the node and keeps its data"
 	on node3 install -D -m 644 /dev/null /lib/systemd/system/flotilla.service.d/other.conf
@@ -295,6 +352,24 @@ second_day() {
 	says '^hello$' etcdctl get greeting
 }
 
+compose_backup() {
+	local flotilla=(compose run --rm -T -e FLOTILLA_TIMEOUT=1m cli)
+	echo "a keyspace is restored from the volume"
+	recipe 4
+	rewinds from-directory "${flotilla[@]}"
+
+	echo "and from S3"
+	s3_certificates DNS:s3.test,DNS:backups.s3.test
+	s3_container "${run}_default" "$run"
+	local -x S3_ACCESS_KEY_ID=trial S3_SECRET_ACCESS_KEY=trial S3_CA_BUNDLE=$PWD/s3/ca.crt
+	compose up -d
+	eventually "${flotilla[@]}" "${to_s3[@]}" https://s3.test:9000
+	rewinds from-s3 "${flotilla[@]}"
+	"${flotilla[@]}" backup assemble cluster.snap --from s3://backups/flotilla --s3-endpoint https://s3.test:9000
+	recipe 4
+	docker rm --force --volumes "$run-s3" >/dev/null
+}
+
 check_image() {
 	local nodes node token
 	package image
@@ -309,6 +384,7 @@ check_image() {
 	says unauthorized curl --silent http://127.0.0.1:7480/v1/status
 	says '"team-a"' curl --silent --header "Authorization: Bearer $token" http://127.0.0.1:7480/v1/status
 	second_day
+	compose_backup
 	compose down
 	compose up -d
 	nodes=$(compose ps -q node1 node2 node3)
@@ -370,7 +446,7 @@ check_alerts() {
 }
 
 for check in "${@:-}"; do
-	declare -F "check_$check" >/dev/null || { sed -n '2,9s/^# //p' "$root/scripts/installed.sh" >&2; exit 2; }
+	declare -F "check_$check" >/dev/null || { sed -n '2,10s/^# //p' "$root/scripts/installed.sh" >&2; exit 2; }
 	mkdir "$work/$check"
 	cd "$work/$check"
 	"check_$check" </dev/null

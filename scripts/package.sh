@@ -130,8 +130,8 @@ pack_deb() {
 }
 
 pack_image() {
-	mkdir -p "$work"/image/volume/{data,tmp}
-	chmod 0700 "$work/image/volume/data"
+	mkdir -p "$work"/image/volume/{data,backups,tmp}
+	chmod 0700 "$work"/image/volume/{data,backups}
 	chmod 1777 "$work/image/volume/tmp"
 	cp -R "$tree/bin/flotilla" "$root/LICENSE" "$tree/share/doc/flotilla/licenses" "$root/deploy/Dockerfile" "$work/image"
 	docker build --quiet --platform "linux/$arch" --tag "${IMAGE:=flotilla:latest}" "$work/image" >/dev/null

@@ -62,9 +62,21 @@ tolerations: []
 priorityClassName: ""
 podLabels: {}
 podAnnotations: {}
-# For files that settings name, such as etcd-cert.
+# For files that settings or variables name, such as etcd-cert, and for a backup's directory. A restore in a pod builds the keyspace in
+# /tmp, which is an emptyDir unless you mount something there.
 extraVolumes: []
 extraVolumeMounts: []
+# Further env and envFrom of the nodes, and so of `kubectl exec`, such as [{secretRef: {name: s3}}] for the key of the backup's bucket.
+extraEnv: []
+extraEnvFrom: []
+
+# The account of the nodes, to which a cloud can give rights to the backup's bucket. They get no token for the API of Kubernetes.
+serviceAccount:
+  # Makes the account, with these annotations.
+  create: false
+  annotations: {}
+  # The default is NAME-node with create, and otherwise the namespace's default account.
+  name: ""
 
 # These also hold for the jobs. They meet the Pod Security Standard "restricted".
 podSecurityContext:

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # A Kubernetes cluster in containers, with real kubelets: five nodes in three zones, on a network without a way out.
 #   cluster.sh up              starts it, with this repository's image as flotilla:latest
-#   cluster.sh run COMMAND...  runs a command beside it, with kubectl, helm, flotilla and etcdctl, in a directory that has deploy/
+#   cluster.sh run COMMAND...  runs a command beside it, with kubectl, helm, flotilla, s3server and etcdctl, in a directory that has deploy/
 #   cluster.sh image NAME      builds the image again, and gives it to the nodes under that name
 #   cluster.sh down            removes it, with its volumes
 # Needs root, docker and openssl, and Debian's containerd, containernetworking-plugins, dnsmasq-base, iproute2, nftables and etcd-client.
@@ -93,6 +93,7 @@ up() {
 	docker create --name "$name-image" --label "$name" "$name:image" >/dev/null
 	docker cp "$name-image:/flotilla" "$work/cluster"
 	docker rm --volumes "$name-image" >/dev/null
+	CGO_ENABLED=0 go build -C "$root" -trimpath -ldflags=-s -o "$work/cluster/" ./integration/s3server
 	for n in 0 "${nodes[@]}"; do
 		create "$n"
 		docker start "$name-$n" >/dev/null

@@ -66,5 +66,7 @@ spec:
   successfulJobsHistoryLimit: 1
   jobTemplate:
     spec:
+      # A pod that never starts or ends would forbid all later renewals. The command itself gives up after an hour.
+      activeDeadlineSeconds: 7200
       {{- include "flotilla.job" (dict "root" . "command" "renew" "account" (print $name "-jobs") "retries" 6) | nindent 6 }}
 {{- end }}

@@ -1,6 +1,24 @@
 {{- $name := include "flotilla.name" . }}
 {{- $own := list "node-id" "data" "listen" "advertise" "zone" "tls-dir" "config" "cluster" "initial-cluster" "bootstrap" "join"
   "join-token-file" "http" "http-tls" "etcd-listen" "etcd-advertise" "drain-timeout" }}
+{{- $scratch := true }}
+{{- range .Values.extraVolumeMounts }}{{ if eq (clean .mountPath) "/tmp" }}{{ $scratch = false }}{{ end }}{{ end }}
+{{- /* With --reuse-values, a release of an earlier chart lacks this value. */}}
+{{- $account := .Values.serviceAccount | default dict }}
+{{- $accountName := $account.name }}
+{{- if $account.create }}
+{{- $accountName = $accountName | default (print $name "-node") }}
+apiVersion: v1
+kind: ServiceAccount
+metadata:
+  name: {{ quote $accountName }}
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{- include "flotilla.labels" . | nindent 4 }}
+  annotations: {{ toJson $account.annotations }}
+---
+{{- else if $account.annotations }}
+{{- fail "serviceAccount.annotations are for an account that the chart makes: set serviceAccount.create, or annotate your own" }}
+{{- end }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -18,9 +36,14 @@ spec:
   template:
     metadata:
       labels: {{ merge (include "flotilla.selector" . | fromYaml) .Values.podLabels | toJson }}
-      annotations: {{ toJson .Values.podAnnotations }}
+      {{- /* Without this annotation, an emptyDir keeps the cluster autoscaler from removing the machine. */}}
+      {{- $evictable := dict "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes" "flotilla-scratch" }}
+      annotations: {{ merge (dict) (.Values.podAnnotations | default dict) $evictable | toJson }}
     spec:
       {{- include "flotilla.pod" . | nindent 6 }}
+      {{- with $accountName }}
+      serviceAccountName: {{ quote . }}
+      {{- end }}
       automountServiceAccountToken: false
       terminationGracePeriodSeconds: 30 # above --drain-timeout
       {{- if .Values.affinity }}
@@ -65,6 +88,17 @@ spec:
             # These two are for `kubectl exec POD -- flotilla status` and the like.
             - {name: FLOTILLA_ENDPOINTS, value: "127.0.0.1:7400"}
             - {name: FLOTILLA_TLS_DIR, value: /tls/admin}
+            {{- range .Values.extraEnv }}
+            {{- if or (eq .name "POD") (hasPrefix "FLOTILLA_" .name) }}
+            {{- if has (trimPrefix "FLOTILLA_" .name | lower | replace "_" "-") (concat $own (list "pod" "endpoints")) }}
+            {{- fail (printf "extraEnv: the chart sets %s itself" .name) }}
+            {{- end }}
+            {{- end }}
+            - {{ toJson . }}
+            {{- end }}
+          {{- with .Values.extraEnvFrom }}
+          envFrom: {{ toJson . }}
+          {{- end }}
           ports:
             - {name: peers, containerPort: 7400, protocol: UDP}
             - {name: etcd, containerPort: 2379}
@@ -78,6 +112,9 @@ spec:
             - {name: data, mountPath: /data}
             - {name: roster, mountPath: /roster, readOnly: true}
             - {name: tls, mountPath: /tls, readOnly: true}
+            {{- if $scratch }}
+            - {name: flotilla-scratch, mountPath: /tmp}
+            {{- end }}
             {{- range .Values.extraVolumeMounts }}
             - {{ toJson . }}
             {{- end }}
@@ -98,6 +135,10 @@ spec:
                   optional: true
                   items: [{key: ca.crt, path: {{ $pod }}/ca.crt}, {key: tls.crt, path: {{ $pod }}/node.crt}, {key: tls.key, path: {{ $pod }}/node.key}]
               {{- end }}
+        {{- if $scratch }}
+        # It has no sizeLimit, because a restore above that would have the node evicted.
+        - {name: flotilla-scratch, emptyDir: {}}
+        {{- end }}
         {{- range .Values.extraVolumes }}
         - {{ toJson . }}
         {{- end }}

@@ -17,6 +17,7 @@
 // Running nodes:
 //
 //	node.go           starts a node from its settings, and stops it; package flotilla/internal/node assembles it
+//	coverage.go       writes the counters of coverage every second, only in the build of scripts/chaos.sh --cover
 //	serve.go          runs one node, with its flags in serveflags.go and serveetcd.go; memory.go, sdnotify.go and
 //	                  certwatch.go help it
 //	dev.go            runs several in one process; devcontrol.go kills and restarts them, devfile.go lets other commands

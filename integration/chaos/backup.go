@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -17,6 +18,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
+	"flotilla/integration/chaos/judge"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig"
 )
@@ -25,6 +27,10 @@ const (
 	diaryName = "diary"
 	// diaryPause lies before and after each recorded time. It is more than the precision of a restore.
 	diaryPause = 200 * time.Millisecond
+	// restorePause lies between the tries of a restore, each of which is a process that reads the bucket.
+	restorePause = 2 * time.Second
+	// leastRestores is how many restores judge a stretch of the diary.
+	leastRestores = 10
 )
 
 // page is the state of the diary's keyspace at one time.
@@ -37,18 +43,32 @@ type page struct {
 	byPut bool
 }
 
+func (p page) byRevision() string { return "--revision=" + strconv.FormatInt(p.revision, 10) }
+func (p page) byTime() string     { return "--at=" + p.time.Format(time.RFC3339Nano) }
+
 // diary has the recorded past of a keyspace that one writer changes throughout the run.
 type diary struct {
-	mu      sync.Mutex
 	started bool
-	pages   []page
+	// whole is from when on the backup must have every page. It is zero until the bucket loses objects.
+	whole    time.Time
+	restores int
+
+	mu    sync.Mutex
+	pages []page
+}
+
+// since returns the pages that were recorded after t.
+func (d *diary) since(t time.Time) []page {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(d.pages), func(p page) bool { return !p.time.After(t) })
 }
 
 func (r *run) bucketPath() string { return filepath.Join(r.dir, workDir, "bucket") }
 
-// startDiary starts the backup and the writer, if the run has the bucket's fault.
+// startDiary starts the backup and the writer, if the run has a fault of the bucket.
 func (r *run) startDiary(ctx context.Context) error {
-	if !r.has(schedule.BucketDown) || r.diary.started {
+	if !r.has(schedule.BucketDown) && !r.has(schedule.BucketLoses) || r.diary.started {
 		return nil
 	}
 	if err := r.insist(ctx, "keyspace", "create", diaryName); err != nil {
@@ -147,55 +167,147 @@ func (r *run) takeBucketAway(ctx context.Context, x *strike) error {
 	return os.Rename(folder+"-away", folder)
 }
 
-// checkRestores restores the diary to random times and revisions, 100 times unless the run is a short one.
-func (r *run) checkRestores(ctx context.Context) error {
-	r.diary.mu.Lock()
-	pages := slices.Clone(r.diary.pages)
-	r.diary.mu.Unlock()
-	if len(pages) == 0 {
+// checkBackup is the last judgement of the backup. It brings the restores of the diary to 100, unless the run is a short one.
+func (r *run) checkBackup(ctx context.Context) error {
+	if !r.diary.started {
 		return nil
 	}
-	restores, byTime, dice := 100, 0, rand.New(rand.NewPCG(r.Seed, 0))
-	if r.Time < 3*time.Minute {
-		restores = 10
+	restores := leastRestores
+	if r.Time >= 3*time.Minute {
+		restores = max(restores, 100-r.diary.restores)
 	}
-	if err := r.insist(ctx, "backup", "verify", diaryName); err != nil {
+	if err := r.checkRestores(ctx, restores); err != nil {
 		return err
 	}
-	for i := 0; i < restores; {
-		want := pages[dice.IntN(len(pages))]
-		moment, timed := "--revision="+strconv.FormatInt(want.revision, 10), i%2 == 0 && !r.has(schedule.ClockJump) && !r.has(schedule.ClockDrift)
-		if timed {
-			moment, byTime = "--at="+want.time.Format(time.RFC3339Nano), byTime+1
-		} else if !want.byPut && slices.ContainsFunc(pages, func(p page) bool { return p.byPut }) {
-			continue
-		}
-		got, err := r.restoreDiary(ctx, fmt.Sprint("restored-", i), moment)
-		if i++; err != nil {
+	return r.checkLatest(ctx, judgeBackup)
+}
+
+// shippedPages waits until the backup has the last recorded revision, and returns the pages before that.
+func (r *run) shippedPages(ctx context.Context) ([]page, error) {
+	pages := r.diary.since(r.diary.whole)
+	if len(pages) == 0 {
+		return nil, nil
+	}
+	last := pages[len(pages)-1].revision
+	return slices.DeleteFunc(pages, func(p page) bool { return p.revision == last }), r.awaitShipping(ctx, judgeBackup, diaryName, last)
+}
+
+func (r *run) awaitShipping(ctx context.Context, by judge.Name, name string, revision int64) error {
+	return r.within(ctx, by, fmt.Sprintf("revision %d of %s is shipped", revision, name), func(ctx context.Context) error {
+		status, err := r.survey(ctx, r.cluster.Members())
+		if err != nil {
 			return err
 		}
-		if got.sum != want.sum || got.revision != want.revision {
-			r.board.Reject(judgeBackup, "restore %s gives revision %d with the hash %.4x, not %d with %.4x", moment, got.revision, got.sum, want.revision, want.sum)
-			return errRejected
+		for _, k := range status.Keyspaces {
+			if k.Name == name && k.Backup != nil && k.Backup.Revision >= revision {
+				return nil
+			}
 		}
-		r.board.Count(judgeBackup, 1)
+		return errors.New(describe(status))
+	})
+}
+
+// checkRestores restores the diary to random times and revisions.
+func (r *run) checkRestores(ctx context.Context, restores int) error {
+	pages, err := r.shippedPages(ctx)
+	if err != nil || !slices.ContainsFunc(pages, func(p page) bool { return p.byPut }) {
+		return err
 	}
+	verify := []string{"backup", "verify", diaryName}
+	if !r.diary.whole.IsZero() { // after a loss, the past has gaps
+		verify = append(verify, "--latest")
+	}
+	if err := r.insist(ctx, verify...); err != nil {
+		return err
+	}
+	byTime, dice := 0, rand.New(rand.NewPCG(r.Seed, uint64(r.diary.restores)))
+	for i := 0; i < restores; {
+		want := pages[dice.IntN(len(pages))]
+		moment := want.byRevision()
+		if i%2 == 0 && r.clocksAreTrue() {
+			moment, byTime = want.byTime(), byTime+1
+		} else if !want.byPut {
+			continue
+		}
+		name, err := r.restore(ctx, judgeBackup, diaryName, moment)
+		if err != nil {
+			return err
+		}
+		if err := r.checkPage(ctx, name, moment, want); err != nil {
+			return err
+		}
+		i++
+	}
+	r.diary.restores += restores
 	r.say("%d restores among %d recorded states, %d of them by time", restores, len(pages), byTime)
 	return nil
 }
 
-func (r *run) restoreDiary(ctx context.Context, name, moment string) (got page, err error) {
-	if err := r.insist(ctx, "keyspace", "restore", diaryName, "--as", name, moment); err != nil {
-		return got, err
+func (r *run) clocksAreTrue() bool { return !r.has(schedule.ClockJump) && !r.has(schedule.ClockDrift) }
+
+// checkLatest restores the latest states of a small keyspace that never changes, and of the large one.
+func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
+	name, err := r.restore(ctx, by, originName)
+	if err != nil {
+		return err
 	}
-	err = r.within(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
+	if err := errors.Join(r.checkKeys(ctx, name), r.discard(ctx, name)); err != nil || !r.bulk.exists() {
+		return err
+	}
+	if err := r.awaitShippedBulk(ctx, by); err != nil {
+		return err
+	}
+	if name, err = r.restore(ctx, by, bulkName); err != nil {
+		return err
+	}
+	for _, o := range r.listBucket() {
+		if strings.HasPrefix(o.Name(), "base-") {
+			r.sizes.note(baseSize, o.Size())
+		}
+	}
+	return errors.Join(r.checkBulk(ctx, by, name, r.cluster.Members()[0]), r.discard(ctx, name))
+}
+
+// restore repeats tryRestore until it succeeds.
+func (r *run) restore(ctx context.Context, by judge.Name, source string, flags ...string) (name string, _ error) {
+	err := r.within(ctx, by, fmt.Sprint("restore ", source, " ", flags), func(ctx context.Context) (err error) {
+		if name, err = r.tryRestore(ctx, source, flags...); err != nil {
+			rig.Pause(ctx, restorePause)
+		}
+		return err
+	})
+	return name, err
+}
+
+// tryRestore restores a keyspace under a new name, which it returns.
+func (r *run) tryRestore(ctx context.Context, source string, flags ...string) (string, error) {
+	name := "restored-" + r.tenants.newName()
+	err := r.cluster.Command(ctx, r.cluster.Members(), append([]string{"keyspace", "restore", source, "--as", name}, flags...)...)
+	if err != nil {
+		r.note("restore %s %v: %v", source, flags, err)
+	}
+	return name, err
+}
+
+// checkPage judges a restored diary, and deletes it.
+func (r *run) checkPage(ctx context.Context, name, moment string, want page) error {
+	var got page
+	err := r.within(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
 		return r.callAt(ctx, 0, name, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 			got, err = readPage(ctx, conn)
 			return err
 		})
 	})
 	if err != nil {
-		return got, err
+		return err
 	}
-	return got, r.insist(ctx, "keyspace", "delete", name, "--yes")
+	if got.sum != want.sum || got.revision != want.revision {
+		r.board.Reject(judgeBackup, "restore %s gives revision %d with the hash %.4x, not %d with %.4x", moment, got.revision, got.sum, want.revision, want.sum)
+		return errRejected
+	}
+	return r.discard(ctx, name)
+}
+
+func (r *run) discard(ctx context.Context, name string) error {
+	return r.insist(ctx, "keyspace", "delete", name, "--yes")
 }

@@ -12,6 +12,7 @@ import (
 
 	"flotilla/integration/chaos/clock"
 	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/cover"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig"
 	"flotilla/internal/gobuild"
@@ -38,7 +39,11 @@ func build(ctx context.Context, o options, dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := compile(ctx, o.source, filepath.Join(dir, programFile), "-tags=crashpoints", "-overlay="+overlay); err != nil {
+	flags := []string{"-tags=crashpoints"}
+	if o.cover {
+		flags = cover.BuildFlags()
+	}
+	if err := compile(ctx, o.source, filepath.Join(dir, programFile), append(flags, "-overlay="+overlay)...); err != nil {
 		return err
 	}
 	if !o.has(schedule.Upgrade) {

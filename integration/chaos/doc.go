@@ -5,7 +5,7 @@
 // it reads everything back. The first rejection by any judge ends the run, so that the evidence is fresh.
 //
 // Package schedule plans, cluster runs the nodes, disk, clock and the rig's network make the faults, load and judge are the clients and their
-// judges, and report draws the page.
+// judges, report draws the page, and cover reads the counters of coverage.
 //
 // # Files
 //
@@ -21,6 +21,13 @@
 //	tenants.go   keyspaces that are made, imported and deleted, and their judge
 //	backup.go    a keyspace whose past is recorded, the bucket's fault, and the judge of restores
 //	ballast.go   a writer that keeps snapshots, flushes, sweeps and rewrites going
+//	bucket.go    a bucket that loses objects, and its judge
+//	bulk.go      the large keyspace, and the judge of its values
+//	large.go     writes to it that pass the thresholds of memory
+//	catchup.go   slow syncs, and a replica that must catch up under them
+//	rot.go       damage below the page cache or on all replicas, and their judges
+//	sizes.go     the sizes that a run has reached, and the judge of memory
+//	coverage.go  the functions that a run has never entered
 //	exits.go     judges nodes that end by themselves, and takes the operator's step
 //	healing.go   judges healing, status and health, divergence and the files
 //	observer.go  follows leaders and samples what the processes hold

@@ -19,6 +19,7 @@ import (
 func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
 	for _, args := range []string{
 		"", "--seed 2 --nodes 7 --spare", "--faults disk,-eio,upgrade --alone --time 90s", "--subject etcd", "--plant no-fsync --from 0.2",
+		"--cover --size 40",
 	} {
 		first, err := parseOptions(strings.Fields(args), "")
 		if err != nil {
@@ -32,7 +33,8 @@ func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
 		if diff := cmp.Diff(schedule.Plan(first.Config), schedule.Plan(second.Config)); diff != "" {
 			t.Errorf("%s plans another run than %q:\n%s", first.command(), args, diff)
 		}
-		if first.from != second.from || first.plant != second.plant || first.subject != second.subject {
+		if first.from != second.from || first.plant != second.plant || first.subject != second.subject ||
+			first.cover != second.cover || first.sizeMiB != second.sizeMiB {
 			t.Errorf("%s runs another program than %q", first.command(), args)
 		}
 	}
@@ -42,6 +44,7 @@ func TestWrongFlagsAreRefused(t *testing.T) {
 	for _, args := range []string{
 		"--nodes 2", "--time 0s", "--faults kil", "--replication 7", "--subject zookeeper", "--plant weed", "--from 0.9",
 		"--faults kill --from 0.1", "--subject etcd --plant no-fsync", "--subject etcd --replication 3", "10m",
+		"--size 1", "--cover --subject etcd",
 	} {
 		if _, err := parseOptions(strings.Fields(args), ""); err == nil {
 			t.Errorf("%q is taken", args)

@@ -129,3 +129,15 @@ func (r *run) revive(n *cluster.Node) error {
 	}
 	return n.Start()
 }
+
+// reviveDue starts the nodes that a failed disk has ended, once it works again. A request within a step may need them.
+func (r *run) reviveDue() error {
+	for _, n := range r.cluster.Members() {
+		if r.exits.isDue(n) {
+			if err := r.revive(n); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}

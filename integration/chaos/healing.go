@@ -51,6 +51,9 @@ func (r *run) awaitHealing(ctx context.Context) error {
 		return err
 	}
 	r.observer.learn(status)
+	for _, k := range status.Keyspaces {
+		r.sizes.note(keyspaceSize, k.SizeBytes)
+	}
 	return ctx.Err()
 }
 
@@ -102,6 +105,7 @@ func describe(status *protocol.Status) string {
 }
 
 // reportTime is how long status and health may take to tell of a fault. The docs give a few election timeouts for each.
+// It grows with --heal, which is raised for a busy machine.
 const reportTime = 20 * time.Second
 
 // symptoms has for each fault the findings that tell the truth about it, if they name its node.
@@ -120,7 +124,8 @@ func (r *run) witness(ctx context.Context, x *strike) error {
 	if x.Kind.Family() == "disk" && !r.observer.votesInSteadyGroup(n.ID) {
 		return nil // nothing may be written there
 	}
-	err := retry(ctx, reportTime, func(ctx context.Context) error {
+	limit := max(reportTime, r.heal/3)
+	err := retry(ctx, limit, func(ctx context.Context) error {
 		if x.Kind != schedule.Pause && n.Running() {
 			if err := n.Ready(ctx); err == nil {
 				return errors.New("it says that it is ready")
@@ -135,7 +140,7 @@ func (r *run) witness(ctx context.Context, x *strike) error {
 		return err
 	})
 	if err != nil && ctx.Err() == nil {
-		r.board.Reject(judgeTruth, "%s at node %d is not reported within %v: %v", x.Kind, n.ID, reportTime, err)
+		r.board.Reject(judgeTruth, "%s at node %d is not reported within %v: %v", x.Kind, n.ID, limit, err)
 		return errRejected
 	}
 	r.board.Count(judgeTruth, 1)
@@ -227,7 +232,10 @@ func (r *run) lastChecks(ctx context.Context) error {
 	if err := r.checkTenants(ctx, everyTenant); err != nil {
 		return err
 	}
-	if err := r.checkRestores(ctx); err != nil {
+	if err := r.checkBulkEverywhere(ctx, judgeBulk); err != nil {
+		return err
+	}
+	if err := r.checkBackup(ctx); err != nil {
 		return err
 	}
 	if err := r.countChecks(ctx); err != nil {

@@ -69,12 +69,8 @@ func (r *run) wipe(n *cluster.Node) error {
 func (r *run) insist(ctx context.Context, args ...string) error {
 	unknown := false
 	return r.within(ctx, judgeHealing, "flotilla "+strings.Join(args, " "), func(ctx context.Context) error {
-		for _, n := range r.cluster.Members() { // a change of members may wait for a node that a failed disk has ended
-			if r.exits.isDue(n) {
-				if err := r.revive(n); err != nil {
-					return err
-				}
-			}
+		if err := r.reviveDue(); err != nil {
+			return err
 		}
 		err := r.cluster.Command(ctx, r.cluster.Members(), args...)
 		code := cluster.ExitCode(err)

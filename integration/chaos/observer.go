@@ -63,11 +63,13 @@ func (r *run) observe(ctx context.Context) {
 				ctx, cancel := context.WithTimeout(ctx, lookEvery)
 				defer cancel()
 				claims[i], _ = n.Leads(ctx) // a node that does not answer leads nothing
+				r.sizes.noteFiles(n.Disk)
 				if !sample {
 					return
 				}
 				if u, err := n.Usage(ctx); err == nil {
 					r.observer.noteUsage(n.ID, time.Since(r.began), u)
+					r.judgeMemory(n, u)
 				}
 			})
 		}

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"flag"
 	"fmt"
@@ -35,12 +36,14 @@ const help = `Runs real nodes under load and faults, and judges what their clien
   --rate N           requests per second of the clients whose histories are checked (default 100); with 0, only the
                      writers run that measure gaps
   --heal DURATION    how long the cluster may take to heal after a step (default 1m)
+  --size N           MiB of the large keyspace, 6 to 256 (default: 20 from --time 10m on, else 6)
+  --cover            build flotilla with coverage, and list the functions of storage, repair and backup that were never entered
   --out DIR          where the run makes its folder (default: the directory for temporary files)
   --plan             print the schedule and run nothing
 
 The faults, by family:
 %s
-Faults of the network need root and ip(8). Power cuts and slow, hung, full or failing disks need root and /dev/fuse.
+Faults of the network need root and ip(8). Power cuts, rot and slow, hung, full or failing disks need root and /dev/fuse.
 A run names what it leaves out. It ends at the first rejection, and then keeps histories, logs and data in its folder.
 Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 interrupted. With --plant, 0 means that the fault was found.
 `
@@ -52,7 +55,8 @@ var releases = map[string]string{"0.1": "9afe1c3", "0.2": "36900b6"}
 type options struct {
 	schedule.Config
 	faults, from, subject, plant string
-	rate                         int
+	cover                        bool
+	rate, sizeMiB                int
 	heal                         time.Duration
 	// source is the root of the repository, which scripts/chaos.sh passes.
 	source, out string
@@ -98,6 +102,8 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	flags.StringVar(&o.plant, "plant", "", "")
 	flags.IntVar(&o.rate, "rate", 100, "")
 	flags.DurationVar(&o.heal, "heal", time.Minute, "")
+	flags.IntVar(&o.sizeMiB, "size", 0, "")
+	flags.BoolVar(&o.cover, "cover", false, "")
 	flags.StringVar(&o.out, "out", os.TempDir(), "")
 	flags.StringVar(&o.source, "source", ".", "")
 	flags.BoolVar(&o.plan, "plan", false, "")
@@ -120,7 +126,16 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	return o, o.validate()
 }
 
+// defaultSize is above all thresholds of sizes.go, unless the run is short.
+func (o *options) defaultSize() int {
+	if o.Time < 10*time.Minute {
+		return leastSizeMiB
+	}
+	return 20
+}
+
 func (o *options) fillDefaults() {
+	o.sizeMiB = cmp.Or(o.sizeMiB, o.defaultSize())
 	if o.subject == cluster.Etcd {
 		o.leaveOut("etcd gets only kills, pauses and faults of the network", func(k schedule.Kind) bool {
 			return k == schedule.Upgrade || k.Family() != "process" && k.Family() != "network"
@@ -163,6 +178,8 @@ func (o *options) validate() error {
 	refuse(o.from != "" && !o.has(schedule.Upgrade), "--from needs flotilla, and the fault upgrade")
 	refuse(o.plant != "" && plants[o.plant].row == "", "--plant must be one of %s", names(plants))
 	refuse(o.plant != "" && isEtcd, "--plant needs flotilla")
+	refuse(o.cover && (isEtcd || o.plant != ""), "--cover needs flotilla without a planted fault")
+	refuse(o.sizeMiB < leastSizeMiB || o.sizeMiB > 256, "--size must be from %d to 256", leastSizeMiB)
 	return errors.Join(faults...)
 }
 
@@ -199,5 +216,7 @@ func (o *options) command() string {
 	add(o.plant != "", "plant "+o.plant)
 	add(o.rate != 100, fmt.Sprint("rate ", o.rate))
 	add(o.heal != time.Minute, fmt.Sprint("heal ", o.heal))
+	add(o.sizeMiB != o.defaultSize(), fmt.Sprint("size ", o.sizeMiB))
+	add(o.cover, "cover")
 	return line
 }

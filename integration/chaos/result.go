@@ -161,10 +161,21 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	if unmet := r.record.neverStruck(r.Kinds); len(unmet) > 0 {
 		r.record.fact("not met", strings.Join(unmet, ", "))
 	}
+	for _, line := range r.sizes.lines() {
+		r.record.fact("largest", line)
+	}
+	for _, j := range r.judges() { // at once, because coverage and evidence take their time
+		if !j.Passed {
+			r.say("FAILED: %s: %s", j.Name, j.Detail)
+		}
+	}
+	unentered, coverErr := r.readCoverage()
+	cause = errors.Join(cause, coverErr)
 	r.record.fact("machine", r.observer.machine())
 	page := report.Run{
 		Title: fmt.Sprintf("%d nodes of %s under faults", r.Nodes, r.subject), Seed: r.Seed, Command: r.command(), Length: time.Since(r.began),
 		Facts: r.record.summary(), LeftOut: r.leftOut, Judges: r.judges(), Faults: r.record.faults, Leaders: r.observer.history, Samples: &r.samples,
+		NeverEntered: unentered,
 	}
 	verdict := "PASSED"
 	switch {

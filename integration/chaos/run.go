@@ -32,6 +32,12 @@ const (
 	judgeTenants   judge.Name = "keyspaces come and go whole"
 	judgePlacement judge.Name = "zones and dead nodes are survived"
 	judgeBackup    judge.Name = "the backup brings back what was"
+	judgeBulk      judge.Name = "the large keyspace keeps every value"
+	judgeCatchUp   judge.Name = "a replica catches up on slow disks"
+	judgeRot       judge.Name = "the scrub finds rot below the cache"
+	judgeMending   judge.Name = "a record intact anywhere is not lost"
+	judgeRefill    judge.Name = "the backup replaces lost objects"
+	judgeMemory    judge.Name = "nodes keep within their memory"
 	judgeLeaks     judge.Name = "goroutines, files and memory stay flat"
 )
 
@@ -68,6 +74,8 @@ type run struct {
 	tenants  tenants
 	ballast  ballast
 	diary    diary
+	bulk     bulk
+	sizes    sizes
 	record   record
 	// background has the goroutines that last until the run's context ends.
 	background sync.WaitGroup
@@ -122,6 +130,9 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	if why := r.network.LeftOut(); why != "" {
 		r.leaveOut(why, func(k schedule.Kind) bool { return k.Family() == "network" })
 	}
+	if err := r.prepareCoverage(); err != nil {
+		return err
+	}
 	work := filepath.Join(r.dir, workDir)
 	cfg := cluster.Config{
 		Dir: work, LogDir: filepath.Join(r.dir, "logs"), Program: cluster.Program{Path: filepath.Join(work, programFile)},
@@ -132,7 +143,9 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	case err == nil:
 		err = trial.Close()
 	case errors.Is(err, disk.ErrNoFUSE):
-		r.leaveOut(err.Error(), func(k schedule.Kind) bool { return k.Family() == "disk" && !k.Destroys() })
+		r.leaveOut(err.Error(), func(k schedule.Kind) bool {
+			return k.Family() == "disk" && k != schedule.FlipBit && k != schedule.CutFile
+		})
 		cfg.Disk, err = disk.Plain, nil
 	}
 	if err != nil {
@@ -248,7 +261,7 @@ func (r *run) startLoad(ctx context.Context) error {
 	// These faults strike files and keyspaces, which the ballast and the tenants supply.
 	needsFiles := slices.ContainsFunc(r.Kinds, func(k schedule.Kind) bool { return k.Family() != "process" && k.Family() != "network" })
 	if r.oldVersion() == "" && !r.cluster.IsEtcd() && (r.rate > 0 || needsFiles) {
-		if err := errors.Join(r.prepareTenants(ctx), r.startBallast(ctx), r.startDiary(ctx)); err != nil {
+		if err := errors.Join(r.prepareTenants(ctx), r.startBallast(ctx), r.startBulk(ctx), r.startDiary(ctx)); err != nil {
 			return err
 		}
 	}
@@ -292,7 +305,7 @@ func (r *run) finishLoad(ctx context.Context) error {
 		return ctx.Err()
 	}
 	r.say("reading back, and judging the histories")
-	bounded, cancel := context.WithTimeout(ctx, finishTime)
+	bounded, cancel := context.WithTimeout(ctx, max(finishTime, 3*r.heal))
 	defer cancel()
 	verdicts := r.load.Finish(bounded)
 	r.load.Close()

@@ -44,6 +44,7 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *strike) error{
 	schedule.PowerCut: (*run).cutPower, schedule.PowerCutAll: (*run).cutPower,
 	schedule.SlowDisk: (*run).slowDisk, schedule.HungDisk: (*run).hangDisk, schedule.FullDisk: (*run).fillDisk, schedule.EIO: (*run).failDisk,
 	schedule.FlipBit: (*run).damage, schedule.CutFile: (*run).damage,
+	schedule.SlowSyncs: (*run).catchUp, schedule.Rot: (*run).rot, schedule.DamageAll: (*run).damageAll,
 
 	schedule.CrashJournal: (*run).crash, schedule.CrashFlush: (*run).crash, schedule.CrashSweep: (*run).crash,
 	schedule.CrashRewrite: (*run).crash, schedule.CrashImport: (*run).crash,
@@ -55,7 +56,7 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *strike) error{
 	schedule.KillZone: (*run).killZone, schedule.DeadNode: (*run).killForLong,
 
 	schedule.CreateKeyspace: (*run).createTenant, schedule.DeleteKeyspace: (*run).deleteTenant, schedule.ImportKeyspace: (*run).importTenant,
-	schedule.BucketDown: (*run).takeBucketAway,
+	schedule.BucketDown: (*run).takeBucketAway, schedule.BucketLoses: (*run).loseObjects, schedule.LargeWrite: (*run).writeLarge,
 }
 
 // take does one step, and returns when the cluster has healed from it.
@@ -64,6 +65,11 @@ func (r *run) take(ctx context.Context, s schedule.Step) error {
 	wake := func() {}
 	if s.Asleep {
 		wake = r.lull(ctx, time.Duration(dice.IntN(5000))*time.Millisecond)
+	}
+	if s.SlowSyncs {
+		r.say("all syncs take %v", slowSync)
+		r.setSyncTime(slowSync)
+		defer r.setSyncTime(0)
 	}
 	ranked := r.rank(s, dice)
 	var strikes []*strike
@@ -125,6 +131,9 @@ func (r *run) rank(s schedule.Step, dice *rand.Rand) []*cluster.Node {
 	case first == schedule.CrashFlush, first == schedule.CrashSweep, first == schedule.CrashRewrite:
 		prefer(mortal, func(n *cluster.Node) bool { return r.observer.votes(n.ID, ballastName) })
 		prefer(mortal, func(n *cluster.Node) bool { return s.AtLeader && r.observer.leader(ballastName) == n.ID })
+	case first == schedule.SlowSyncs, first == schedule.Rot:
+		prefer(mortal, func(n *cluster.Node) bool { return r.observer.votes(n.ID, bulkName) })
+		prefer(mortal, func(n *cluster.Node) bool { return s.AtLeader && r.observer.leader(bulkName) == n.ID })
 	case s.AtLeader:
 		groups := r.observer.aims()
 		if r.Alone && len(groups) > 1 { // the last is the catalog's, whose gaps are not measured

@@ -120,6 +120,9 @@ func (r *run) fill(ctx context.Context, name string) error {
 func (r *run) callKeyspace(ctx context.Context, name string, call func(context.Context, pb.KVClient) error) error {
 	turn := int(r.surveys.Load())
 	return r.within(ctx, judgeHealing, "keyspace "+name+" answers", func(ctx context.Context) error {
+		if err := r.reviveDue(); err != nil {
+			return err
+		}
 		turn++
 		return r.callAt(ctx, turn, name, func(ctx context.Context, conn *grpc.ClientConn) error { return call(ctx, pb.NewKVClient(conn)) })
 	})
@@ -128,12 +131,16 @@ func (r *run) callKeyspace(ctx context.Context, name string, call func(context.C
 // callAt makes one try at the member whose turn it is.
 func (r *run) callAt(ctx context.Context, turn int, name string, call func(context.Context, *grpc.ClientConn) error) error {
 	members := r.cluster.Members()
-	conn, err := members[turn%len(members)].Dial(name)
+	return callNode(ctx, members[turn%len(members)], name, 3*time.Second, call) // the node may be paused
+}
+
+func callNode(ctx context.Context, n *cluster.Node, name string, limit time.Duration, call func(context.Context, *grpc.ClientConn) error) error {
+	conn, err := n.Dial(name)
 	if err != nil {
 		return err
 	}
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second) // the node may be paused
+	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	return call(ctx, conn)
 }

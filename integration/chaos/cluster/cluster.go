@@ -26,6 +26,9 @@ import (
 // Groups is the number of groups of kv. Their ids begin at 1.
 const Groups = 2
 
+// MemoryMiB is the memory of a node: the least that flotilla takes. Its caches and batches shrink with it.
+const MemoryMiB = 128
+
 // Config describes a cluster.
 type Config struct {
 	// Dir takes certificates, clocks and the disks. LogDir takes what the nodes print.

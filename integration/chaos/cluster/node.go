@@ -152,6 +152,9 @@ func (n *Node) flotillaArgs(members []*Node) []string {
 	if n.mu.program.Version != "0.1" {
 		args = append(args, "--etcd-listen", n.Etcd(), "--etcd-tls")
 	}
+	if n.mu.program.Version == "" {
+		args = append(args, "--memory", fmt.Sprint(MemoryMiB, "MiB"))
+	}
 	if n.Zone != "" && n.mu.program.Version == "" {
 		args = append(args, "--zone", n.Zone)
 	}

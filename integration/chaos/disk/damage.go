@@ -1,6 +1,7 @@
 package disk
 
 import (
+	"bytes"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -40,14 +41,15 @@ var kinds = map[Kind]struct {
 // harm damages the byte at an offset of f, and says how.
 type harm func(f medium, at, size int64, rng *rand.Rand) (string, error)
 
-func (d *Disk) damage(kind Kind, do harm) (string, error) {
+// damage harms one file of the kind in s. Unless text is nil, it aims at that.
+func (d *Disk) damage(s store, kind Kind, text []byte, do harm) (string, error) {
 	rules, ok := kinds[kind]
 	if !ok {
 		return "", fmt.Errorf("unknown kind of file %q; there are %v", kind, Kinds())
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	paths, err := d.store.list()
+	paths, err := s.list()
 	if err != nil {
 		return "", fmt.Errorf("list disk %s: %w", d.dir, err)
 	}
@@ -55,9 +57,17 @@ func (d *Disk) damage(kind Kind, do harm) (string, error) {
 	d.rng.Shuffle(len(paths), func(i, j int) { paths[i], paths[j] = paths[j], paths[i] })
 	for _, path := range paths {
 		words := ""
-		err := d.store.edit(path, func(f medium, size int64) (err error) {
+		err := s.edit(path, func(f medium, size int64) (err error) {
+			inUse := rules.inUse
+			if text != nil {
+				places := find(f, size, inUse, text)
+				if len(places) == 0 {
+					return nil
+				}
+				inUse = func(io.ReaderAt, int64) []span { return places }
+			}
 			if size > 0 {
-				at, aim := aimAt(f, size, rules.inUse, d.rng)
+				at, aim := aimAt(f, size, inUse, d.rng)
 				words, err = do(f, at, size, d.rng)
 				words = fmt.Sprintf("%s: %s (%s)", path, words, aim)
 			}
@@ -72,6 +82,20 @@ func (d *Disk) damage(kind Kind, do harm) (string, error) {
 		}
 	}
 	return "", fmt.Errorf("%w: kind %s", ErrNoFile, kind)
+}
+
+// find returns places of text among the bytes in use.
+func find(f io.ReaderAt, size int64, inUse func(io.ReaderAt, int64) []span, text []byte) (places []span) {
+	spans := []span{{0, size}}
+	if inUse != nil {
+		spans = inUse(f, size)
+	}
+	for _, s := range spans {
+		if i := bytes.Index(bytesAt(f, size, s), text); i >= 0 {
+			places = append(places, span{s.offset + int64(i), int64(len(text))})
+		}
+	}
+	return places
 }
 
 // aimAt chooses evenly among the bytes in use, or among all if it finds none, and says which of the two it did.

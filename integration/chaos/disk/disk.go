@@ -109,6 +109,11 @@ func (d *Disk) Slow(delay time.Duration) error {
 	return d.set(func(f *faults) { f.delay = delay })
 }
 
+// SetSyncTime makes each sync take that long, as on a network disk. Heal does not end it.
+func (d *Disk) SetSyncTime(t time.Duration) error {
+	return d.set(func(f *faults) { f.syncTime = t })
+}
+
 // Hang blocks writes, syncs and the reads that miss the kernel's cache. A process that is killed meanwhile still dies, and its blocked
 // calls have no effect. To tell that, the disk reads /proc, which must be that of this process's PID namespace.
 func (d *Disk) Hang() error {
@@ -134,9 +139,7 @@ func (d *Disk) Fail(calls Calls) error {
 	if err := d.set(func(f *faults) { f.failing |= calls }); err != nil || calls&Reads == 0 {
 		return err
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.mount.dropPages(d.mount.volume.known()...)
+	return d.DropCache()
 }
 
 // Heal ends Slow, Hang, Fill and Fail. Blocked calls go on. Damage stays.
@@ -144,7 +147,7 @@ func (d *Disk) Heal() {
 	if d.mount == nil {
 		return
 	}
-	d.mount.gate.set(func(f *faults) { *f = faults{} })
+	d.mount.gate.set(func(f *faults) { *f = faults{syncTime: f.syncTime} })
 	d.mount.volume.fill(Capacity)
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -153,11 +156,16 @@ func (d *Disk) Heal() {
 
 // Flip inverts one bit in a file of the kind, and says in words which, beginning with the file's path below Dir. It aims at bytes
 // that are in use. The process may be running, and reads the wrong bit from then on. Errors: ErrNoFile.
-func (d *Disk) Flip(kind Kind) (string, error) { return d.damage(kind, flip) }
+func (d *Disk) Flip(kind Kind) (string, error) { return d.damage(d.store, kind, nil, flip) }
+
+// FlipIn is Flip within text, in a file that has text among its bytes in use.
+func (d *Disk) FlipIn(kind Kind, text []byte) (string, error) {
+	return d.damage(d.store, kind, text, flip)
+}
 
 // Cut shortens a file of the kind so that bytes in use are lost, and is otherwise like Flip. A running process that has mapped the file
 // gets SIGBUS or zeros when it touches the lost part.
-func (d *Disk) Cut(kind Kind) (string, error) { return d.damage(kind, cut) }
+func (d *Disk) Cut(kind Kind) (string, error) { return d.damage(d.store, kind, nil, cut) }
 
 // Wipe empties the disk for good. The process must have ended.
 func (d *Disk) Wipe() error {
@@ -185,6 +193,22 @@ func (d *Disk) Stats() Stats {
 	stats := d.mount.gate.counts()
 	stats.UsedBytes, stats.Refused = d.mount.volume.usage()
 	return stats
+}
+
+// Largest returns the size of the largest file of the kind. For a plain disk it is 0.
+func (d *Disk) Largest(kind Kind) (size int64) {
+	if d.mount == nil {
+		return 0
+	}
+	v := d.mount.volume
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	walk(v.root, "", func(path string, n *node) {
+		if n.size > size && kinds[kind].path.MatchString(path) {
+			size = n.size
+		}
+	})
+	return size
 }
 
 // Close unmounts the disk, whose files are then gone. Calls of a process that still uses it fail. A plain disk keeps its files.

@@ -30,6 +30,7 @@
 //	kernel.go  answers the kernel's requests
 //	mount.go   mounts, unmounts and empties the kernel's caches
 //	damage.go  flips bits and cuts files
+//	rot.go     flips bits below the kernel's cache
 //	inuse.go   finds the bytes of a file that flotilla still needs
 //	plain.go   the ordinary directory
 package disk

@@ -18,6 +18,19 @@ type faults struct {
 	delay   time.Duration
 	hung    bool
 	failing Calls
+	// syncTime is a trait of the disk, so Heal leaves it.
+	syncTime time.Duration
+}
+
+// delayOf returns how long a call takes unless the disk hangs.
+func (f faults) delayOf(call Calls) time.Duration {
+	switch call {
+	case Reads:
+		return 0
+	case Syncs:
+		return max(f.delay, f.syncTime)
+	}
+	return f.delay
 }
 
 // gate is passed by each call before it reaches the volume. A call waits here without any lock, so the others go on.
@@ -68,7 +81,7 @@ func (g *gate) pass(call Calls, thread uint32, signalled <-chan struct{}) syscal
 		g.count(&g.stats.Syncs)
 	}
 	f, _ := g.now()
-	if f.hung || f.delay > 0 && call != Reads {
+	if f.hung || f.delayOf(call) > 0 {
 		if f.hung {
 			g.count(&g.stats.Hung)
 		} else {
@@ -98,7 +111,7 @@ func (g *gate) wait(call Calls, thread uint32, signalled <-chan struct{}) bool {
 		f, changed := g.now()
 		pause := time.Hour
 		if !f.hung {
-			if pause = f.delay - time.Since(began); pause <= 0 || call == Reads {
+			if pause = f.delayOf(call) - time.Since(began); pause <= 0 {
 				return true
 			}
 		}

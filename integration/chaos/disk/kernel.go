@@ -181,7 +181,9 @@ func (k *kernel) Read(cancel <-chan struct{}, in *fuse.ReadIn, buf []byte) (fuse
 	length := 0
 	status := k.on(cancel, &in.InHeader, Reads, func(n *node) syscall.Errno {
 		length, _ = n.ReadAt(buf[:in.Size], int64(in.Offset)) // a short answer tells of the end
-		n.evicted(int64(in.Offset), length)
+		if in.Flags&unix.O_DIRECT == 0 {
+			n.evicted(int64(in.Offset), length)
+		}
 		return 0
 	})
 	if !status.Ok() {

@@ -299,7 +299,7 @@ func (v *volume) edit(path string, change func(medium, int64) error) (id uint64,
 			return 0, fs.ErrNotExist
 		}
 	}
-	n.cached = nil // the caller empties the kernel's cache
+	n.cached = nil // the caller empties the kernel's cache, at once or after a Rot
 	v.resizing(n, func() { err = change(platter{&n.content}, n.size) })
 	return n.id, err
 }

@@ -18,6 +18,8 @@ type Run struct {
 	Faults  []Fault
 	Leaders []Leader
 	Samples *Samples
+	// NeverEntered names functions, if the run has measured its coverage.
+	NeverEntered []string
 }
 
 // A Fact is a short line about the run, such as the number of nodes or the version.

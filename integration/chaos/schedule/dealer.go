@@ -9,6 +9,9 @@ import (
 // reported are the faults that status and health must tell of.
 var reported = []Kind{Kill, Pause, Partition, HungDisk, FullDisk}
 
+// solitary are the faults whose judges wait for the cluster's own remedy, which another fault could hold up or stand in for.
+var solitary = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses}
+
 // dealer makes one step after the other.
 type dealer struct {
 	Config
@@ -51,6 +54,7 @@ func (d *dealer) step() (Step, bool) {
 	s.AtLeader = s.AtLeader || d.Alone || s.Faults[0].Kind == PauseCut
 	// A crash point is reached only under load.
 	s.Asleep = slices.Contains(d.Kinds, Sleep) && s.Faults[0].Kind.Family() != "crash" && d.chance(1, 8)
+	s.SlowSyncs = s.Faults[0].Kind == SlowSyncs || !d.Alone && slices.Contains(d.Kinds, SlowSyncs) && d.chance(1, 4)
 	s.Witness = !d.Alone && !s.Asleep && len(s.Faults) == 1 && len(s.Faults[0].Ranks) == 1 &&
 		slices.Contains(reported, s.Faults[0].Kind)
 	return s, true
@@ -130,6 +134,8 @@ func clash(a, b Kind) bool {
 		return true
 	case a.Family() == "placement", b.Family() == "placement": // the others must go on serving, which is judged
 		return true
+	case slices.Contains(solitary, a), slices.Contains(solitary, b):
+		return true
 	case a == ImportKeyspace && y == destroy, b == ImportKeyspace && x == destroy: // for a moment, an import has one copy
 		return true
 	case x == mild || y == mild:
@@ -152,7 +158,7 @@ func (d *dealer) ranks(s *Step, f Fault) ([]int, bool) {
 		d.rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	}
 	switch class := f.Kind.traits().class; {
-	case f.Kind == Join, f.Kind.Family() == "keyspaces":
+	case f.Kind == Join, f.Kind == DamageAll, f.Kind.Family() == "keyspaces":
 		return nil, true
 	case f.Kind == Bridge:
 		return all[:1+(s.Members-1)/2], true

@@ -38,6 +38,9 @@ const (
 	EIO         Kind = "eio"
 	FlipBit     Kind = "flip-bit"
 	CutFile     Kind = "cut-file"
+	SlowSyncs   Kind = "slow-syncs" // a replica must catch up under writes; a run that has it also slows the syncs of some other steps
+	Rot         Kind = "rot"        // a bit flips below the page cache
+	DamageAll   Kind = "damage-all" // every replica of the large keyspace loses other records
 
 	CrashJournal Kind = "crash-journal"
 	CrashFlush   Kind = "crash-flush"
@@ -59,7 +62,9 @@ const (
 	CreateKeyspace Kind = "create-keyspace"
 	DeleteKeyspace Kind = "delete-keyspace"
 	ImportKeyspace Kind = "import-keyspace"
-	BucketDown     Kind = "bucket-down" // a run that has it keeps a continuous backup, and restores from it at the end
+	BucketDown     Kind = "bucket-down"  // a run that has it keeps a continuous backup, and restores from it at the end
+	BucketLoses    Kind = "bucket-loses" // the same holds for this one
+	LargeWrite     Kind = "large-write"
 
 	// Sleep is no fault of its own. With it, some steps stop the load first, so that their faults meet sleeping groups.
 	Sleep Kind = "sleep"
@@ -76,6 +81,27 @@ const (
 	SnapshotFile = "snapshot"
 	KeyspaceFile = "keyspace"
 	RecordFile   = "record" // the small files beside the catalog, such as starts
+)
+
+// The variants of DamageAll say what the damage meets.
+const (
+	Running = "running"
+	Cached  = "cached" // the nodes run, and the page cache has the sound bytes
+	Down    = "down"
+)
+
+// The variants of BucketLoses.
+const (
+	AllObjects  = "all"
+	OldObjects  = "old" // the older half, as by a rule of the bucket
+	SomeObjects = "some"
+)
+
+// The variants of LargeWrite.
+const (
+	LargeBatch = "batch"     // one short command whose changes do not fit in memory
+	ManyKeys   = "keys"      // thousands of keys are put, read and deleted at once
+	Overwrite  = "overwrite" // all values are put again, which leads to a rewrite of the file and a new base
 )
 
 // class says what a fault may be combined with.
@@ -129,6 +155,9 @@ var table = []traits{
 	{EIO, "disk", stops, 4, 1, 3, nil},
 	{FlipBit, "disk", destroy, 4, 0.1, 1, files},
 	{CutFile, "disk", destroy, 4, 0.1, 1, files},
+	{SlowSyncs, "disk", stops, 1, 0, 0, nil},
+	{Rot, "disk", destroy, 1, 0, 0, []string{CatalogFile, KeyspaceFile, LogFile, SnapshotFile}},
+	{DamageAll, "disk", destroy, 1, 0.1, 1, []string{Running, Cached, Down}},
 
 	{CrashJournal, "crash", stops, 1, 0.1, 1, points(crashpoint.JournalWritten, crashpoint.JournalSynced, crashpoint.JournalFed)},
 	{CrashFlush, "crash", stops, 1, 0.1, 1, points(crashpoint.FlushMerged, crashpoint.FlushHeader, crashpoint.FlushCommitted)},
@@ -153,6 +182,8 @@ var table = []traits{
 	{DeleteKeyspace, "keyspaces", mild, 3, 0, 0, nil},
 	{ImportKeyspace, "keyspaces", mild, 1, 0, 0, nil},
 	{BucketDown, "keyspaces", mild, 2, 3, 6, nil},
+	{BucketLoses, "keyspaces", mild, 1, 0, 0, []string{OldObjects, AllObjects, SomeObjects}},
+	{LargeWrite, "keyspaces", mild, 3, 0, 0, []string{ManyKeys, LargeBatch, Overwrite}},
 
 	{Sleep, "sleep", mild, 0, 0, 0, nil},
 }
@@ -176,6 +207,9 @@ func (k Kind) Destroys() bool { return k.traits().class == destroy }
 
 // extra is the time that a fault takes beyond Fault.For, and beyond the healing that follows any step.
 func (k Kind) extra() time.Duration {
+	if k == SlowSyncs || k == BucketLoses {
+		return 8 * time.Second
+	}
 	if k == DeadNode {
 		return ReplaceAfter + 4*time.Second
 	}

@@ -1,7 +1,7 @@
 // Package schedule decides which faults a run injects, and when. Plan is a pure function, so a seed and the flags repeat a schedule.
 //
 // A schedule is a sequence of steps. The faults of a step overlap, and the cluster heals before the next step begins. That is what keeps
-// the faults within the promises: whatever a step destroys is on a minority, and is repaired before anything else is destroyed.
+// the faults within the promises: whatever a step destroys is intact on other nodes, and is repaired before anything else is destroyed.
 //
 // Who leads is known only during the run. So a fault names its nodes by rank. The driver ranks the members at the start of each step.
 //
@@ -41,6 +41,8 @@ type Step struct {
 	AtLeader bool
 	// Asleep stops the load until the groups sleep, and resumes it when the faults are in place.
 	Asleep bool
+	// SlowSyncs gives all nodes the syncs of a network disk, until the cluster has healed.
+	SlowSyncs bool
 	// Witness holds the step's only fault until status and health have reported it.
 	Witness bool
 	// Dice seeds the choices that need the running cluster: the group, and the other ranks.
@@ -124,6 +126,9 @@ func (s Step) String() string {
 	}
 	if s.Asleep {
 		line += "; groups sleep"
+	}
+	if s.SlowSyncs {
+		line += "; all syncs are slow"
 	}
 	if s.Witness {
 		line += "; held until reported"

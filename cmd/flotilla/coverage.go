@@ -1,0 +1,36 @@
+//go:build coverage
+
+package main
+
+import (
+	"cmp"
+	"os"
+	"path/filepath"
+	"runtime/coverage"
+	"time"
+)
+
+// Go writes the counters of coverage when a program exits, which a killed node never does. So the build of scripts/chaos.sh --cover
+// writes them every second too.
+var _ = time.AfterFunc(time.Second, keepCounters)
+
+// keepCounters keeps one file in GOCOVERDIR up to date. Go gives each new file another name, so it is made aside and moved over the first.
+// After an error, functions can only seem not to have been entered.
+func keepCounters() {
+	dir, name := os.Getenv("GOCOVERDIR"), ""
+	if dir == "" {
+		return
+	}
+	aside, err := os.MkdirTemp(dir, "aside-")
+	if err != nil {
+		return
+	}
+	for tick := time.Tick(time.Second); ; <-tick {
+		_ = coverage.WriteCountersDir(aside)
+		files, _ := filepath.Glob(filepath.Join(aside, "covcounters.*"))
+		for _, file := range files {
+			name = cmp.Or(name, filepath.Base(file))
+			_ = os.Rename(file, filepath.Join(dir, name))
+		}
+	}
+}

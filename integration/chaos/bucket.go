@@ -1,0 +1,137 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/integration/chaos/schedule"
+	"flotilla/integration/etcd/rig"
+)
+
+// The nodes look at the bucket four times in a retention, so it is short while they are to notice a loss. That also has them sort
+// packs and delete what has expired.
+const shortKeep = time.Minute
+
+// object is a file of the backup.
+type object struct {
+	path string
+	fs.FileInfo
+}
+
+// listBucket returns the objects, oldest first. It passes over those that the nodes remove meanwhile.
+func (r *run) listBucket() (objects []object) {
+	_ = filepath.Walk(r.bucketPath(), func(path string, info fs.FileInfo, err error) error {
+		switch {
+		case err != nil:
+		case info.IsDir() && strings.HasPrefix(info.Name(), "."):
+			return filepath.SkipDir
+		case !info.IsDir():
+			objects = append(objects, object{path, info})
+		}
+		return nil
+	})
+	slices.SortFunc(objects, func(a, b object) int { return a.ModTime().Compare(b.ModTime()) })
+	return objects
+}
+
+// loseObjects deletes objects of the backup. With no command after the loss, the present must become restorable again. A moment before
+// it may be refused, but never restored wrongly. The past is judged first, while the backup still has it.
+func (r *run) loseObjects(ctx context.Context, x *strike) error {
+	if err := r.checkRestores(ctx, leastRestores); err != nil {
+		return err
+	}
+	if err := r.insist(ctx, "backup", "configure", "--to", r.bucketPath(), "--keep", shortKeep.String()); err != nil {
+		return err
+	}
+	past, objects := r.diary.since(time.Now().Add(-shortKeep/2)), r.listBucket()
+	lost := objects
+	if x.Variant == schedule.SomeObjects {
+		x.rand.Shuffle(len(lost), func(i, j int) { lost[i], lost[j] = lost[j], lost[i] })
+	}
+	if x.Variant != schedule.AllObjects {
+		lost = lost[:len(lost)/2]
+	}
+	for _, o := range lost {
+		if err := os.Remove(o.path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	x.detail, x.missed = fmt.Sprintf("%d of %d objects", len(lost), len(objects)), len(lost) == 0
+	x.rand.Shuffle(len(past), func(i, j int) { past[i], past[j] = past[j], past[i] })
+	x.then = func(ctx context.Context) error {
+		if err := r.awaitRefill(ctx); err != nil {
+			return err
+		}
+		if err := r.checkLostPages(ctx, past[:min(len(past), 4)]); err != nil {
+			return err
+		}
+		r.diary.whole = time.Now().Add(shortKeep / 4) // a look at the bucket that is under way may still begin a new span
+		return r.insist(ctx, "backup", "configure", "--to", r.bucketPath())
+	}
+	return nil
+}
+
+// awaitRefill waits until a busy, a quiet and the large keyspace can be restored, and a whole cluster can be assembled.
+func (r *run) awaitRefill(ctx context.Context) error {
+	var want page
+	var name string
+	loss := time.Now()
+	err := r.within(ctx, judgeRefill, "a state after the loss can be restored", func(ctx context.Context) (err error) {
+		rig.Pause(ctx, restorePause)
+		pages := slices.DeleteFunc(r.diary.since(loss), func(p page) bool { return !p.byPut })
+		if len(pages) == 0 {
+			return errors.New("none is recorded")
+		}
+		want = pages[len(pages)-1]
+		if err := r.awaitShipping(ctx, judgeRefill, diaryName, want.revision); err != nil {
+			return err
+		}
+		name, err = r.tryRestore(ctx, diaryName, want.byRevision())
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if err := r.checkPage(ctx, name, want.byRevision(), want); err != nil {
+		return err
+	}
+	if err := r.checkLatest(ctx, judgeRefill); err != nil {
+		return err
+	}
+	return r.within(ctx, judgeRefill, "a cluster can be assembled", func(ctx context.Context) error {
+		path := filepath.Join(r.dir, workDir, "assembled.snap")
+		defer os.Remove(path)
+		_, err := r.cluster.Run(ctx, "backup", "assemble", path, "--from", r.bucketPath())
+		if err != nil {
+			r.note("%v", err)
+			rig.Pause(ctx, restorePause)
+		}
+		return err
+	})
+}
+
+// checkLostPages tries each page once, and judges those that are not refused.
+func (r *run) checkLostPages(ctx context.Context, pages []page) error {
+	for _, want := range pages {
+		moment := want.byRevision()
+		if r.clocksAreTrue() {
+			moment = want.byTime()
+		} else if !want.byPut {
+			continue
+		}
+		if name, refusal := r.tryRestore(ctx, diaryName, moment); refusal == nil {
+			if err := r.checkPage(ctx, name, moment, want); err != nil {
+				return err
+			}
+		}
+		r.board.Count(judgeBackup, 1)
+	}
+	return nil
+}

@@ -1,0 +1,198 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/judge"
+	"flotilla/integration/chaos/schedule"
+)
+
+const (
+	bulkName = "bulk"
+	// bulkValueBytes gives each record a leaf of its own, and makes txnOps of them a batch that does not fit in memory.
+	bulkValueBytes = 40 << 10
+	txnOps         = 128
+	// leastSizeMiB has room for txnOps values.
+	leastSizeMiB = 6
+	// A write of bulkPuts values has about 1 MiB, and an answer of bulkPage values stays below the 4 MiB that gRPC takes.
+	bulkPuts, bulkPage = 25, 64
+	// bulkPatience bounds one request.
+	bulkPatience = 20 * time.Second
+)
+
+// bulk is the large keyspace. A key always gets the same value, and its revision shows whether a write was lost.
+// It rests between the faults that use it, of which a step has one at most.
+type bulk struct {
+	// written has for each key the revision of its last acknowledged write.
+	written []int64
+	// next is the key that is overwritten next, and turn the member that is asked next.
+	next, turn int
+	// crowds counts the calls of writeManyKeys that have ended.
+	crowds int64
+}
+
+func (b *bulk) exists() bool { return len(b.written) > 0 }
+
+func bulkKey(i int) []byte { return fmt.Appendf(nil, "value/%06d", i) }
+
+// bulkValue cannot be compressed, so a base in the backup is as large as the keyspace.
+func bulkValue(i int) []byte {
+	var seed [32]byte
+	copy(seed[:], bulkKey(i))
+	value := make([]byte, bulkValueBytes)
+	_, _ = rand.NewChaCha8(seed).Read(value) // never fails
+	return value
+}
+
+func putOp(put *pb.PutRequest) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}}
+}
+
+// startBulk makes and fills the keyspace, if the run has a fault that needs it.
+func (r *run) startBulk(ctx context.Context) error {
+	needs := []schedule.Kind{schedule.LargeWrite, schedule.SlowSyncs, schedule.Rot, schedule.DamageAll, schedule.BucketLoses}
+	if !slices.ContainsFunc(needs, r.has) {
+		return nil
+	}
+	if err := r.insist(ctx, "keyspace", "create", bulkName); err != nil {
+		return err
+	}
+	r.bulk.written = make([]int64, r.sizeMiB<<20/bulkValueBytes)
+	return r.overwrite(ctx, len(r.bulk.written))
+}
+
+// callBulk repeats call until it succeeds. After an error it goes on at the next node.
+func (r *run) callBulk(ctx context.Context, what string, call func(context.Context, *grpc.ClientConn) error) error {
+	return r.within(ctx, judgeHealing, "the large keyspace serves "+what, func(ctx context.Context) error {
+		if err := r.reviveDue(); err != nil {
+			return err
+		}
+		members := r.cluster.Members()
+		err := callNode(ctx, members[r.bulk.turn%len(members)], bulkName, bulkPatience, call)
+		if err != nil {
+			r.bulk.turn++
+		}
+		return err
+	})
+}
+
+func (r *run) bulkTxn(ctx context.Context, what string, txn *pb.TxnRequest) (answer *pb.TxnResponse, _ error) {
+	err := r.callBulk(ctx, what, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		answer, err = pb.NewKVClient(conn).Txn(ctx, txn)
+		return err
+	})
+	return answer, err
+}
+
+// putBulk writes the keys from first up to end in one transaction, and returns its revision.
+func (r *run) putBulk(ctx context.Context, first, end int, put func(i int) *pb.PutRequest) (int64, error) {
+	// Only one try takes effect. Otherwise those that time out on a slow node would pile up there.
+	txn := pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: bulkKey(first), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: r.bulk.written[first]}}},
+		Failure: []*pb.RequestOp{rangeOp(&pb.RangeRequest{Key: bulkKey(first), KeysOnly: true})},
+	}
+	for i := first; i < end; i++ {
+		txn.Success = append(txn.Success, putOp(put(i)))
+	}
+	answer, err := r.bulkTxn(ctx, fmt.Sprint(end-first, " puts"), &txn)
+	if err != nil {
+		return 0, err
+	}
+	revision := answer.Header.Revision
+	if !answer.Succeeded {
+		found := answer.Responses[0].GetResponseRange().Kvs
+		if len(found) == 0 || found[0].ModRevision <= r.bulk.written[first] {
+			r.board.Reject(judgeBulk, "the write of %s at revision %d is lost: there is %v", bulkKey(first), r.bulk.written[first], found)
+			return 0, errRejected
+		}
+		revision = found[0].ModRevision
+	}
+	for i := first; i < end; i++ {
+		r.bulk.written[i] = revision
+	}
+	r.sizes.note(revisionSize, int64(end-first)*bulkValueBytes)
+	return revision, nil
+}
+
+// overwrite puts the next values, and drops the history.
+func (r *run) overwrite(ctx context.Context, values int) error {
+	for b := &r.bulk; values > 0; {
+		end := min(b.next+min(values, bulkPuts), len(b.written))
+		_, err := r.putBulk(ctx, b.next, end, func(i int) *pb.PutRequest { return &pb.PutRequest{Key: bulkKey(i), Value: bulkValue(i)} })
+		if err != nil {
+			return err
+		}
+		values, b.next = values-(end-b.next), end%len(b.written)
+	}
+	return r.callBulk(ctx, "a compaction", func(ctx context.Context, conn *grpc.ClientConn) error {
+		_, err := pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: slices.Max(r.bulk.written)})
+		if rpctypes.Error(err) == rpctypes.ErrCompacted { // by an earlier try
+			return nil
+		}
+		return err
+	})
+}
+
+// bulkHolders returns the members that had a replica when the cluster last healed.
+func (r *run) bulkHolders() []*cluster.Node {
+	return slices.DeleteFunc(r.cluster.Members(), func(n *cluster.Node) bool { return !r.observer.votes(n.ID, bulkName) })
+}
+
+// checkBulkEverywhere reads all values at each replica.
+func (r *run) checkBulkEverywhere(ctx context.Context, by judge.Name) error {
+	for _, n := range r.bulkHolders() {
+		if err := r.checkBulk(ctx, by, bulkName, n); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkBulk reads all values of the large keyspace, or of a copy, at one node. An error is tried again, and a wrong answer is not.
+func (r *run) checkBulk(ctx context.Context, by judge.Name, name string, n *cluster.Node) error {
+	for first := 0; first < len(r.bulk.written); first += bulkPage {
+		var answer *pb.RangeResponse
+		end := min(first+bulkPage, len(r.bulk.written))
+		err := r.within(ctx, by, fmt.Sprintf("node %d lists %s", n.ID, name), func(ctx context.Context) error {
+			return callNode(ctx, n, name, bulkPatience, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+				answer, err = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(first), RangeEnd: bulkKey(end)})
+				return err
+			})
+		})
+		if err != nil {
+			return err
+		}
+		if err := r.bulk.compare(first, end, answer.Kvs); err != nil {
+			r.board.Reject(by, "%s at node %d: %v", name, n.ID, err)
+			return errRejected
+		}
+	}
+	return nil
+}
+
+// compare returns nil if got has the keys from first up to end, as they were last written.
+func (b *bulk) compare(first, end int, got []*mvccpb.KeyValue) error {
+	if len(got) != end-first {
+		return fmt.Errorf("there are %d keys from %s on, not %d", len(got), bulkKey(first), end-first)
+	}
+	for at, kv := range got {
+		switch i := first + at; {
+		case !bytes.Equal(kv.Key, bulkKey(i)) || !bytes.Equal(kv.Value, bulkValue(i)):
+			return fmt.Errorf("the pair at %q is not the one that was put at %s", kv.Key, bulkKey(i))
+		case kv.ModRevision != b.written[i]:
+			return fmt.Errorf("%s has revision %d, but was last written at %d", kv.Key, kv.ModRevision, b.written[i])
+		}
+	}
+	return nil
+}

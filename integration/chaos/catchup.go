@@ -1,0 +1,75 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/chaos/judge"
+)
+
+const (
+	// slowSync is the time of a sync on a network disk.
+	slowSync = 10 * time.Millisecond
+	// nearRevisions is how far a replica that has caught up may be behind: the writes of about half a second.
+	nearRevisions = 2
+)
+
+func (r *run) setSyncTime(t time.Duration) {
+	for _, n := range r.cluster.Members() {
+		_ = n.Disk.SetSyncTime(t) // fails only for a plain disk, and a run on those leaves slow syncs out
+	}
+}
+
+// catchUp keeps a replica of the large keyspace down until it needs a snapshot. It must then catch up while up to 4 MiB a second are
+// written. The writer waits for each answer, so a busy machine slows it as it slows the transfer.
+func (r *run) catchUp(ctx context.Context, x *strike) error {
+	n := x.nodes[0]
+	cluster.Kill(n)
+	if err := r.overwrite(ctx, len(r.bulk.written)); err != nil {
+		return err
+	}
+	if err := r.awaitShippedBulk(ctx, judgeBackup); err != nil { // until then the others keep their logs
+		return err
+	}
+	if err := r.overwrite(ctx, len(r.bulk.written)/4); err != nil {
+		return err
+	}
+	if err := n.Start(); err != nil {
+		return err
+	}
+	began, writes := time.Now(), 0
+	err := r.within(ctx, judgeCatchUp, fmt.Sprintf("node %d catches up under writes", n.ID), func(ctx context.Context) error {
+		if err := r.overwrite(ctx, bulkPuts); err != nil {
+			return err
+		}
+		writes++
+		// The wait is short, because a writer that rests would let any replica catch up.
+		return callNode(ctx, n, bulkName, 500*time.Millisecond, func(ctx context.Context, conn *grpc.ClientConn) error {
+			answer, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true, Serializable: true})
+			if last := slices.Max(r.bulk.written); err == nil && answer.Header.Revision < last-nearRevisions {
+				err = fmt.Errorf("it has revision %d of %d", answer.Header.Revision, last)
+			}
+			return err
+		})
+	})
+	if err != nil {
+		return err
+	}
+	received, _ := n.Metric(ctx, "flotilla_snapshot_received_bytes_total") // only for the report
+	x.detail = fmt.Sprintf("caught up after %.1f s, %d writes of 1 MiB and %s of snapshots", time.Since(began).Seconds(), writes, mib(int64(received)))
+	return r.checkBulk(ctx, judgeBulk, bulkName, n)
+}
+
+// awaitShippedBulk waits until the backup, if there is one, has all values of the large keyspace.
+func (r *run) awaitShippedBulk(ctx context.Context, by judge.Name) error {
+	if !r.diary.started {
+		return nil
+	}
+	return r.awaitShipping(ctx, by, bulkName, slices.Max(r.bulk.written))
+}

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"flotilla/integration/chaos/cover"
+)
+
+func (r *run) countersPath() string { return filepath.Join(r.dir, "counters") }
+
+// prepareCoverage tells all nodes and commands where to write their counters. They inherit the driver's environment.
+func (r *run) prepareCoverage() error {
+	if !r.cover {
+		return nil
+	}
+	return errors.Join(os.Mkdir(r.countersPath(), 0o755), os.Setenv("GOCOVERDIR", r.countersPath()))
+}
+
+// readCoverage returns the functions that no process has entered, and writes them to a file for scripts/entered.sh.
+func (r *run) readCoverage() (never []string, _ error) {
+	if !r.cover {
+		return nil, nil
+	}
+	entered, err := cover.Read(context.Background(), r.countersPath())
+	if err != nil {
+		return nil, err
+	}
+	for _, root := range cover.Roots {
+		all, earlier := 0, len(never)
+		for function, was := range entered {
+			if !strings.HasPrefix(function, root+"/") {
+				continue
+			}
+			if all++; !was {
+				never = append(never, function)
+			}
+		}
+		r.record.fact("coverage", fmt.Sprintf("%s: %d of %d functions never entered", root, len(never)-earlier, all))
+	}
+	slices.Sort(never)
+	path := filepath.Join(r.dir, "never-entered.txt")
+	r.record.fact("coverage", "to name a test for each: scripts/entered.sh "+path)
+	return never, os.WriteFile(path, []byte(strings.Join(never, "\n")+"\n"), 0o644)
+}

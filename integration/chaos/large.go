@@ -1,0 +1,145 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc"
+
+	"flotilla/integration/chaos/schedule"
+)
+
+// writeLarge makes a write that takes the paths for large data, while the other faults of the step strike.
+func (r *run) writeLarge(ctx context.Context, x *strike) (err error) {
+	x.then = func(ctx context.Context) error {
+		if err := r.awaitHealing(ctx); err != nil {
+			return err
+		}
+		return r.checkBulkEverywhere(ctx, judgeBulk)
+	}
+	r.bulk.turn++
+	values := 1 // a compaction keeps the deletions of its own revision, so one more follows
+	switch x.Variant {
+	case schedule.LargeBatch:
+		err = r.writeBatch(ctx, x.rand.IntN(len(r.bulk.written)-txnOps))
+	case schedule.ManyKeys:
+		err = r.writeManyKeys(ctx)
+	case schedule.Overwrite:
+		values = len(r.bulk.written)
+	}
+	if err != nil {
+		return err
+	}
+	return r.overwrite(ctx, values)
+}
+
+// writeBatch repeats txnOps values in one revision, which a watch must then deliver whole.
+func (r *run) writeBatch(ctx context.Context, first int) error {
+	end := first + txnOps
+	revision, err := r.putBulk(ctx, first, end, func(i int) *pb.PutRequest { return &pb.PutRequest{Key: bulkKey(i), IgnoreValue: true} })
+	if err != nil {
+		return err
+	}
+	var got []*mvccpb.KeyValue
+	err = r.callBulk(ctx, "a watch", func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+		got, err = watchRevision(ctx, conn, &pb.WatchCreateRequest{Key: bulkKey(first), RangeEnd: bulkKey(end), StartRevision: revision, Fragment: true})
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if err := r.bulk.compare(first, end, got); err != nil {
+		r.board.Reject(judgeBulk, "a watch of revision %d: %v", revision, err)
+		return errRejected
+	}
+	return nil
+}
+
+// watchRevision returns the pairs of the first response to a watch, from all its fragments.
+func watchRevision(ctx context.Context, conn *grpc.ClientConn, watch *pb.WatchCreateRequest) (got []*mvccpb.KeyValue, _ error) {
+	stream, err := pb.NewWatchClient(conn).Watch(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: watch}}); err != nil {
+		return nil, err
+	}
+	for {
+		answer, err := stream.Recv()
+		if err != nil {
+			return nil, err
+		} else if answer.Canceled {
+			return nil, fmt.Errorf("the watch is canceled: %s", answer.CancelReason)
+		}
+		for _, e := range answer.Events {
+			got = append(got, e.Kv)
+		}
+		if len(got) > 0 && !answer.Fragment {
+			return got, nil
+		}
+	}
+}
+
+// crowdKeyBytes is the length of the many keys. The cache holds keys and not large values, so long keys fill it at little cost.
+const crowdKeyBytes = 1 << 10
+
+// writeManyKeys puts keys of half the keyspace's size, reads each, sorts them, and deletes all in one command.
+func (r *run) writeManyKeys(ctx context.Context) error {
+	keys := r.sizeMiB << 20 / 2 / crowdKeyBytes
+	first, end, counter := []byte("crowd/"), []byte("crowd0"), []byte("crowds")
+	// The deletion raises the counter's version, so that a try which arrives after it has no effect.
+	open := []*pb.Compare{{Key: counter, Target: pb.Compare_VERSION, TargetUnion: &pb.Compare_Version{Version: r.bulk.crowds}}}
+	var puts, gets []*pb.RequestOp
+	for i := range keys {
+		key := fmt.Appendf(nil, "%s%-*d", first, crowdKeyBytes-len(first), 1_000_000+i)
+		puts, gets = append(puts, putOp(&pb.PutRequest{Key: key})), append(gets, rangeOp(&pb.RangeRequest{Key: key}))
+	}
+	for ops := range slices.Chunk(puts, txnOps) {
+		if _, err := r.bulkTxn(ctx, "many keys", &pb.TxnRequest{Compare: open, Success: ops}); err != nil {
+			return err
+		}
+	}
+	for ops := range slices.Chunk(gets, txnOps) {
+		if err := r.countKeys(ctx, len(ops), ops...); err != nil {
+			return err
+		}
+	}
+	newest := rangeOp(&pb.RangeRequest{Key: first, RangeEnd: end, Limit: 10, SortTarget: pb.RangeRequest_MOD, SortOrder: pb.RangeRequest_DESCEND})
+	if err := r.countKeys(ctx, keys, newest); err != nil {
+		return err
+	}
+	_, err := r.bulkTxn(ctx, "a large deletion", &pb.TxnRequest{Compare: open, Success: []*pb.RequestOp{
+		{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: first, RangeEnd: end}}},
+		putOp(&pb.PutRequest{Key: counter}),
+	}})
+	if err != nil {
+		return err
+	}
+	r.bulk.crowds++
+	r.sizes.note(crowdSize, int64(keys)*crowdKeyBytes)
+	return r.countKeys(ctx, 0, newest)
+}
+
+func rangeOp(get *pb.RangeRequest) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: get}}
+}
+
+// countKeys judges how many keys some ranges have together.
+func (r *run) countKeys(ctx context.Context, want int, ranges ...*pb.RequestOp) error {
+	answer, err := r.bulkTxn(ctx, "reads of many keys", &pb.TxnRequest{Success: ranges})
+	if err != nil {
+		return err
+	}
+	got := 0
+	for _, one := range answer.Responses {
+		got += int(one.GetResponseRange().GetCount())
+	}
+	if r.board.Count(judgeBulk, 1); got != want {
+		r.board.Reject(judgeBulk, "%d ranges from %.13s on have %d keys, not %d", len(ranges), ranges[0].GetRequestRange().Key, got, want)
+		return errRejected
+	}
+	return nil
+}

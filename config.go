@@ -86,8 +86,9 @@ type Config struct {
 	// size, between 16 and 256 MiB; several exist at any time. The snapshots of a keyspace above a quarter of this size refer to its
 	// file instead of copying it.
 	//
-	// SnapshotChunk (bytes) and SnapshotRate (bytes per second) govern writing and sending snapshots. Defaults 256 KiB and 32
-	// MiB/s. The chunk is reduced so that it takes at most a quarter of a second.
+	// SnapshotChunk (bytes) and SnapshotRate (bytes per second) govern writing and sending snapshots. The chunk is 256 KiB by default,
+	// and is reduced so that it takes at most a quarter of a second. Without a rate, snapshots are written and exported at 32 MiB/s,
+	// and a transfer to a replica takes what clients leave free, or more if it must to outrun the log.
 	SnapshotThreshold int64
 	SnapshotChunk     int64
 	SnapshotRate      int64

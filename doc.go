@@ -52,6 +52,7 @@
 //	certificate.go   where the node's certificate comes from; its renewal and expiry
 //	splitbrain.go    noticing that a cluster was founded over an earlier one
 //	readiness.go     when the node serves, and when it is ready
+//	behind.go        which replicas are so far behind that it is not ready
 //	zone.go          registering the node's zone, and preferring peers in it
 //	upgrade.go       the upgrade level: what peers say of theirs, and its log lines
 //

@@ -24,6 +24,9 @@ type Health struct {
 	// Rebuilding are the groups that are a vote short until their replica on this node has caught up.
 	// Do not stop another node while there are any.
 	Rebuilding []GroupID
+	// Behind are the groups in which this node votes and is behind (GroupStatus.Behind), since its start or for ten election timeouts.
+	// Do not stop another node while there are any.
+	Behind []GroupID
 	// Borrowing are the keyspaces whose replica on this node has lost its state and is getting that of a peer. That includes the
 	// time in which the peer reads its state, the rebuilding after the transfer, and the pause after one that broke halfway.
 	Borrowing []GroupID
@@ -57,6 +60,9 @@ func (h *Host) Health() Health {
 	}
 	if missing := h.missingVotes.Load(); missing != nil {
 		health.Rebuilding = slices.Clone(*missing)
+	}
+	if behind := h.behind.Load(); behind != nil {
+		health.Behind = slices.Clone(*behind)
 	}
 	limit := leaderlessElections * h.cfg.electionTicks()
 	view := h.catalog.View()

@@ -46,6 +46,7 @@ var errClosed = errors.New("node closed")
 // Host is one running node. All methods are safe for concurrent use.
 type Host struct {
 	cfg      Config
+	yields   bool // no SnapshotRate was given, so transfers take what clients leave free
 	log      *slog.Logger
 	identity catalog.Identity
 	start    wire.Incarnation
@@ -103,6 +104,7 @@ type Host struct {
 	split   chan quictransport.Event
 	// missingVotes are the groups that lack this node's vote. The pointer is nil until the node serves.
 	missingVotes atomic.Pointer[[]GroupID]
+	behind       atomic.Pointer[[]GroupID] // Health.Behind
 	// proposals made here, by outcome.
 	applied, notApplied, unknown atomic.Uint64
 	// commitTimes has how long the applied ones took.
@@ -379,7 +381,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		// The seed differs at every start, so a late answer to a read of an earlier process matches no new request.
 		Seed: uint64(h.identity.Generation) ^ uint64(h.start)*0x9e3779b97f4a7c15,
 		Log:  h.store, Transport: outbound{h.transport, h.calls}, EpochBump: func(t Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
-		Promote: h.meta.wantsVoter, Events: h.engineEvent,
+		Promote: h.meta.wantsVoter, Events: h.engineEvent, YieldInstalls: h.yields,
 		Snapshots: h.shelf, Courier: h.courier, SnapshotBytes: h.cfg.SnapshotThreshold, MaxApplyWorkers: h.cfg.MachineWorkers,
 		NoGoexit: h.cfg.NoGoexit, Stamp: h.stampTime, NoteRestore: h.restores.Store, NeededAfter: h.keyspaces.LogNeededAfter,
 		MayRefer: func(id GroupID) bool { return h.repairer.MayRefer(id) },

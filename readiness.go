@@ -22,8 +22,9 @@ const (
 
 // watchReadiness lets the node serve, closes h.ready when no vote is missing, and keeps h.missingVotes up to date until the node closes.
 //
-// A node serves once it has caught up with group 0. It is ready once its lost replicas vote again too, because operators take
-// "ready" as permission to stop the next node. Nothing of it is stored. The catalog shows which votes are missing, also after a restart.
+// A node serves once it has caught up with group 0. It is ready once its lost replicas vote again and none is behind, because
+// operators take "ready" as permission to stop the next node. Nothing of it is stored.
+// The catalog shows which votes are missing, also after a restart.
 func (h *Host) watchReadiness() {
 	look := time.NewTicker(h.cfg.Heartbeat)
 	defer look.Stop()
@@ -31,11 +32,20 @@ func (h *Host) watchReadiness() {
 	votes := voteCount{
 		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), unlent: h.repairer.Unlent,
 	}
+	catching := catchUp{self: h.identity.NodeID, election: h.cfg.ElectionTimeout, since: map[GroupID]time.Time{}}
+	servedTicks := 0
 	for feed := h.engine.Follow(); ; {
-		missing := votes.update(h.catalog.View(), feed.Take(), h.engine.GroupStatus, ready)
+		changed := feed.Take()
+		missing := votes.update(h.catalog.View(), changed, h.engine.GroupStatus, ready)
 		h.missingVotes.Store(&missing)
-		switch {
-		case len(missing) == 0:
+		behind, unheard := catching.update(changed, h.engine.GroupStatus, ready)
+		h.behind.Store(&behind)
+		if !ready && h.Serving() {
+			servedTicks++
+		}
+		switch awaited := slices.Concat(missing, behind); {
+		case unheard && len(awaited) == 0 && servedTicks <= h.cfg.electionTicks(): // a group that has a leader hears it within that time
+		case len(awaited) == 0:
 			reminded = time.Now()
 			if !ready && h.Serving() {
 				ready = true
@@ -44,7 +54,7 @@ func (h *Host) watchReadiness() {
 			}
 		case time.Since(reminded) >= remindEvery:
 			reminded = time.Now()
-			h.log.Warn("not ready: replicas on this node do not vote yet", "groups", len(missing), "first", missing[0],
+			h.log.Warn("not ready: replicas on this node do not vote yet, or are behind", "groups", len(awaited), "first", awaited[0],
 				"next", "keep the other nodes running; a group needs a leader to take a replica back, and this node needs room for it")
 		}
 		select {
@@ -139,6 +149,8 @@ func (h *Host) whyUnready() string {
 		return strings.Join(why, "; ")
 	case len(health.Rebuilding) > 0:
 		return fmt.Sprintf("its replicas of %d groups do not vote yet", len(health.Rebuilding))
+	case len(health.Behind) > 0:
+		return fmt.Sprintf("its replicas of %d groups are behind", len(health.Behind))
 	}
 	return "it has not heard from a leader of group 0"
 }

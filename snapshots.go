@@ -33,6 +33,10 @@ func (h *Host) openSnapshots(context.Context) (err error) {
 
 // openCourier makes the courier, which sends and receives snapshots. It is idle until the transport starts.
 func (h *Host) openCourier(context.Context) error {
+	var yield func() bool
+	if h.yields {
+		yield = func() bool { return h.engine.Yielding() }
+	}
 	h.courier = courier.New(courier.Config{
 		Store: h.snapshots, Fence: h.fence, Rate: h.cfg.SnapshotRate, Busy: func() bool { return h.engine.Busy() },
 		Open:  func(ctx context.Context, to NodeID) (courier.Stream, error) { return h.transport.OpenSnapshot(ctx, to) },
@@ -40,7 +44,7 @@ func (h *Host) openCourier(context.Context) error {
 		Install: func(ctx context.Context, id GroupID, s wire.Snapshot) error {
 			return h.repairer.InstallSnapshot(ctx, id, s)
 		},
-		Events: h.courierEvent, Hurry: h.hurries,
+		Events: h.courierEvent, Hurry: h.hurries, Yield: yield,
 	})
 	return nil
 }

@@ -52,6 +52,7 @@
 //	anew.go         a replica that returns empty under a former id
 //	change.go       changes of the membership
 //	transfer.go     leadership transfer
+//	behind.go       what the host needs to judge how far behind a follower is
 //	unfit.go        a replica that avoids the leadership
 //	snapshot.go     followers that need a snapshot, and how it gets there
 //	install.go      receiving a snapshot

@@ -16,6 +16,8 @@ const (
 
 // leadership is the state that only a leader has. It is zero in other roles.
 type leadership struct {
+	// recent is what SetRecent was last told in this term.
+	recent wire.Index
 	// start is the index of the empty entry that began the term. All entries from there on are of this term.
 	start wire.Index
 	// followers are all other members, by rising node id.
@@ -25,7 +27,7 @@ type leadership struct {
 	// uncommitted is the sum of sizes of the entries from start on that are not committed.
 	uncommitted int
 	// sinceHeartbeat counts ticks.
-	sinceHeartbeat int
+	sinceHeartbeat int32
 	// dirty is set if something may have to be sent. Ready checks it once, so many proposals share one append.
 	dirty bool
 	// snapshots is the next Ready.NeedSnapshot.
@@ -187,7 +189,7 @@ func (c *Core) tickLeader() {
 		c.elapsed = 0
 		c.remindSnapshots()
 	}
-	if c.lead.sinceHeartbeat++; c.lead.sinceHeartbeat >= c.cfg.HeartbeatTicks {
+	if c.lead.sinceHeartbeat++; int(c.lead.sinceHeartbeat) >= c.cfg.HeartbeatTicks {
 		c.sendHeartbeats()
 	}
 }

@@ -159,7 +159,12 @@ func (c *Core) lookBack(f *progress.Follower, m *wire.Message) error {
 // caughtUp reports whether f is a responsive learner that holds nearly the whole log, including an entry of this term.
 func (c *Core) caughtUp(f *progress.Follower) bool {
 	return f.Kind() == learner && f.State() == progress.Replicate && f.Match() >= c.lead.start &&
-		f.Match()+promotableDistance >= c.log.last() && f.Quiet() < c.cfg.ElectionTicks
+		c.isNear(f) && f.Quiet() < c.cfg.ElectionTicks
+}
+
+// isNear reports whether f lacks only the last few entries, or those of the last moment.
+func (c *Core) isNear(f *progress.Follower) bool {
+	return f.Match()+promotableDistance >= c.log.last() || c.lead.recent != 0 && f.Match() >= c.lead.recent
 }
 
 // Unreachable says that messages to peer could not be sent. A leader then sends it no more than heartbeats

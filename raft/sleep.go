@@ -127,7 +127,7 @@ func (c *Core) Wake() {
 			f.Heard()
 		}
 	}
-	c.lead.sinceHeartbeat = c.cfg.HeartbeatTicks // the next tick wakes the followers
+	c.lead.sinceHeartbeat = int32(c.cfg.HeartbeatTicks) // the next tick wakes the followers
 }
 
 // Rouse wakes the whole group from any of its replicas. On a leader it is the same as Wake. A follower also sends its leader a

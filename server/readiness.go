@@ -26,6 +26,9 @@ func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multira
 		leaders.Err = fmt.Errorf("the first start waits for every node of the initial cluster; missing: %v", h.Awaited)
 	}
 	votes := inService(replicas)
+	if len(h.Behind) > 0 {
+		votes.Err = fmt.Errorf("this node is behind in %s: keep the other nodes running", groupNames(h.Behind))
+	}
 	if len(h.Rebuilding) > 0 {
 		votes.Err = fmt.Errorf("this node does not vote yet in %s: keep the other nodes running", groupNames(h.Rebuilding))
 	}

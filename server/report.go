@@ -60,6 +60,12 @@ func (n node) report() *protocol.Status {
 				to.Replicas[j].Reason = ""
 			}
 		}
+		for _, id := range from.Groups[i].Behind {
+			listed := slices.ContainsFunc(to.Replicas, func(r protocol.ReplicaStatus) bool { return r.Node == id })
+			if !listed && (id == s.Node || slices.Contains(reached, id)) {
+				to.Replicas = append(to.Replicas, protocol.ReplicaStatus{Node: id, State: protocol.ReplicaLagging})
+			}
+		}
 	}
 	return s
 }

@@ -21,6 +21,7 @@ type Receiver struct {
 	header         Header
 	part, markFile File
 	written        uint64 // of the body: where the next chunk goes
+	widened        uint64 // the least window, 0 before Widen
 }
 
 // Header returns the header of what is received.
@@ -32,9 +33,12 @@ func (r *Receiver) Offset() uint64 { return r.written }
 // Window is how many bytes of the body there are between two marks.
 func (r *Receiver) Window() uint64 {
 	size := uint64(r.header.ChunkSize)
-	n := min(max(r.header.BodyLength/windowsPerBody, size), maxWindow)
+	n := min(max(r.header.BodyLength/windowsPerBody, size, r.widened), maxWindow)
 	return max(n-n%size, size)
 }
+
+// Widen doubles the window, up to its limit, for a disk on which marks are costly. Call it only between two windows.
+func (r *Receiver) Widen() { r.widened = 2 * r.Window() }
 
 // Durable returns the body offset in the mark. After a crash the transfer resumes there or later.
 func (r *Receiver) Durable() uint64 {
@@ -91,6 +95,11 @@ func (r *Receiver) advance(st *staging) error {
 // After a crash before the mark is sealed, the transfer resumes at the mark. After a later crash, the next start completes the
 // remaining steps. DESIGN.md lists them.
 func (r *Receiver) Finish(trailer []byte) (Header, error) {
+	return r.FinishPaced(trailer, func(int) {})
+}
+
+// FinishPaced is Finish, and calls did with the size of each piece that it has read back. did may block.
+func (r *Receiver) FinishPaced(trailer []byte, did func(bytes int)) (Header, error) {
 	var part File
 	err := r.do("end", func(*staging) error {
 		if r.written != r.header.BodyLength {
@@ -106,7 +115,7 @@ func (r *Receiver) Finish(trailer []byte) (Header, error) {
 	if err != nil {
 		return Header{}, err
 	}
-	bad := verify(part, &r.header) // long, and without the lock: a session that takes over meanwhile wins
+	bad := verify(pacedFile{part, did}, &r.header) // long, and without the lock: a session that takes over meanwhile wins
 	err = r.do("install", func(st *staging) error {
 		if bad != nil {
 			return r.fail(st, bad)
@@ -121,6 +130,19 @@ func (r *Receiver) Finish(trailer []byte) (Header, error) {
 		return Header{}, err
 	}
 	return r.header, nil
+}
+
+// pacedFile reports its reads.
+type pacedFile struct {
+	File
+	did func(bytes int)
+}
+
+// ReadAt implements io.ReaderAt.
+func (f pacedFile) ReadAt(p []byte, at int64) (int, error) {
+	n, err := f.File.ReadAt(p, at)
+	f.did(n)
+	return n, err
 }
 
 func (r *Receiver) install(st *staging) error {

@@ -18,6 +18,8 @@ type View struct {
 	Alive func(wire.NodeID) bool
 	// Unfit are the followers that decline the leadership.
 	Unfit []wire.NodeID
+	// Behind are the members that are known to be behind.
+	Behind []wire.NodeID
 	// Settled says that the leader has not changed for a while, so leadership may move to balance the load.
 	Settled bool
 }
@@ -177,11 +179,11 @@ func (d *duty) complete() bool {
 	return len(d.g.Voters) > 0 && !slices.ContainsFunc(d.g.Voters, func(n wire.NodeID) bool { return !slices.Contains(d.m.Voters, n) })
 }
 
-// spares reports whether the group keeps a quorum after voter n has left.
+// spares reports whether the group keeps a quorum after voter n has left. Writes would wait for a voter that is behind.
 func (d *duty) spares(n wire.NodeID) bool {
 	g := *d.g
 	g.Members = *d.m
-	return d.v.QuorumWithout(&g, n, catalog.Departed, d.alive)
+	return d.v.QuorumWithout(&g, n, catalog.Departed, d.current)
 }
 
 // prefer hands leadership to the preferred leader, if that is fit. Group 0 prefers a founding member: a joiner's log begins where
@@ -226,12 +228,17 @@ func (d *duty) draining(n wire.NodeID) bool {
 	return node.State == catalog.NodeDraining
 }
 
-// fit reports whether n can lead: it votes, is alive, and is neither removed nor lost.
+// fit reports whether n can lead: it votes, is alive, and is neither behind, removed nor lost.
 func (d *duty) fit(n wire.NodeID) bool {
-	return slices.Contains(d.m.Voters, n) && d.alive(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n)
+	return slices.Contains(d.m.Voters, n) && d.current(n) && !d.removed(n) && !slices.Contains(d.g.Lost, n)
 }
 
 func (d *duty) alive(n wire.NodeID) bool { return n == d.w.Self || d.w.Alive(n) }
+
+// current reports whether n is alive and holds what is due. The leader has the whole log.
+func (d *duty) current(n wire.NodeID) bool {
+	return n == d.w.Self || d.alive(n) && !slices.Contains(d.w.Behind, n)
+}
 
 func (d *duty) removed(n wire.NodeID) bool {
 	node, _ := d.v.Topology.Find(n)

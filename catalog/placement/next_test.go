@@ -20,6 +20,7 @@ func TestNext(t *testing.T) {
 		members  m
 		down     ids
 		unfit    ids
+		behind   ids
 		restless bool
 		want     string
 	}{
@@ -63,6 +64,8 @@ func TestNext(t *testing.T) {
 		{name: "drop who is down", wanted: group(1, 1, ids{1, 2}), members: m{Voters: ids{1, 2, 3}}, down: ids{3}, want: "remove 3 @5"},
 		{name: "keep who is needed", wanted: group(1, 1, ids{1, 2}), members: m{Voters: ids{1, 2, 3}}, down: ids{2}, want: "nothing"},
 		{name: "keep who is needed, drop who is not", wanted: group(1, 1, ids{1, 2}), members: m{Voters: ids{1, 2, 3, 4}}, down: ids{2, 4}, want: "remove 4 @5"},
+		{name: "keep who is needed while another is behind", wanted: group(1, 1, ids{1, 2}), members: m{Voters: ids{1, 2, 3}}, behind: ids{2}, want: "nothing"},
+		{name: "prefer nobody who is behind", wanted: group(1, 2, ids{1, 2, 3}), members: m{Voters: ids{1, 2, 3}}, behind: ids{2}, want: "nothing"},
 		{name: "enough without it", wanted: group(1, 1, ids{1, 2, 4}), members: m{Voters: ids{1, 2, 3, 4}}, down: ids{2}, want: "remove 3 @5"},
 		{name: "the others before us", wanted: group(1, 4, ids{2, 4}), members: m{Voters: ids{1, 2, 3, 4}}, want: "remove 3 @5"},
 		{name: "hand over before we go", wanted: group(1, 4, ids{2, 4}), members: m{Voters: ids{1, 2, 4}}, restless: true, want: "transfer to 4"},
@@ -94,7 +97,7 @@ func TestNext(t *testing.T) {
 				id = wire.MetadataGroup
 			}
 			got := words(placement.Next(city(3, test.nodes, test.wanted), id, placement.View{
-				Self: 1, Members: test.members, Settled: !test.restless, Unfit: test.unfit,
+				Self: 1, Members: test.members, Settled: !test.restless, Unfit: test.unfit, Behind: test.behind,
 				Alive: func(n wire.NodeID) bool { return n != 1 && !slices.Contains(test.down, n) },
 			}))
 			if got != test.want {

@@ -184,7 +184,9 @@ func (o *Observation) importTasks() (tasks []Task) {
 // leaderTasks returns the next step of a group that this node leads, if there is one.
 func (o *Observation) leaderTasks(r *Replica) []Task {
 	serves := func(n wire.NodeID) bool { return o.Alive(n) && !slices.Contains(r.Refusing, n) }
-	step := placement.Next(o.View, r.Group, placement.View{Self: o.Self, Members: r.Members, Alive: serves, Unfit: r.Unfit, Settled: r.Settled})
+	step := placement.Next(o.View, r.Group, placement.View{
+		Self: o.Self, Members: r.Members, Alive: serves, Unfit: r.Unfit, Behind: r.Behind, Settled: r.Settled,
+	})
 	switch step.Kind {
 	case placement.Report:
 		// The barrier puts the commit index of the change on the disks of a majority. Without it, a removed node could

@@ -47,6 +47,8 @@ type Replica struct {
 	Refusing []wire.NodeID
 	// Unfit are the followers that decline the leadership, if this replica leads.
 	Unfit []wire.NodeID
+	// Behind are the members that are known to be behind.
+	Behind []wire.NodeID
 	// Closed says that the group was closed through its log, as the first step of its deletion. The replica is Out then.
 	Closed bool
 }

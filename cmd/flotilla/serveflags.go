@@ -68,7 +68,7 @@ func serveFlags() []cli.Flag {
 			"`SIZE` of the memory that the node may use; auto: GOMEMLIMIT, its cgroup's limit, or 3/4 of the machine"),
 		cmdline.Text("snapshot-threshold", "64MiB", "`SIZE` of a group's log after which its state is written as a snapshot"),
 		cmdline.Text("snapshot-chunk", "256KiB", "`SIZE` of the chunks of snapshots"),
-		cmdline.Text("snapshot-rate", "32MiB/s", "`SIZE` per second at which snapshots are written and sent"),
+		cmdline.Text("snapshot-rate", "auto", "`SIZE` per second at which snapshots are written and sent; auto adapts to the load"),
 		cmdline.Text("scrub-interval", "1h", "time between two passes over all files that look for damage, a `DURATION`; 0 is never"),
 		cmdline.Text("check-interval", "1h", "time between two comparisons of a changed group's replicas, a `DURATION`; 0 is off"),
 		cmdline.Text("drain-timeout", "10s", "how long SIGTERM or SIGINT may take, a `DURATION`; a second signal stops at once"),
@@ -138,7 +138,9 @@ func readServe(s *cmdline.Settings) serveOptions {
 	readAccessOptions(s, &o)
 	o.node.SnapshotThreshold = s.Bytes("snapshot-threshold", 64<<10, 1<<40)
 	o.node.SnapshotChunk = s.Bytes("snapshot-chunk", 4<<10, 4<<20)
-	o.node.SnapshotRate = s.Bytes("snapshot-rate", 64<<10, 1<<40)
+	if s.Text("snapshot-rate") != "auto" {
+		o.node.SnapshotRate = s.Bytes("snapshot-rate", 64<<10, 1<<40)
+	}
 	if o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour); o.node.ScrubInterval == 0 {
 		o.node.ScrubInterval = -1
 	}

@@ -20,6 +20,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Groups have fewer voters than wanted. Start or replace the missing node.
+      - alert: FlotillaReplicaBehind
+        expr: flotilla_behind_replicas > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: Replicas at this node do not catch up. Check its disk, its network and --snapshot-rate.
       - alert: FlotillaReplicaOutOfService
         expr: flotilla_quarantined_groups > 0
         for: 5m

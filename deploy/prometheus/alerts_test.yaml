@@ -20,6 +20,14 @@ tests:
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'flotilla_behind_replicas{instance="bad"}', values: 1+0x30}
+      - {series: 'flotilla_behind_replicas{instance="good"}', values: 0+0x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaReplicaBehind",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'flotilla_short_groups{instance="bad",cluster="bad"}', values: 3+0x30}
       - {series: 'flotilla_short_groups{instance="good",cluster="good"}', values: 0+0x30}
     promql_expr_test:

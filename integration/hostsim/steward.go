@@ -80,7 +80,7 @@ func (s *Sim) observe(h *host) *steward.Observation {
 			continue
 		}
 		o.Replicas = append(o.Replicas, steward.Replica{
-			Group: r.ID, Leads: r.Leader == h.id, Members: r.Members, Refusing: r.Refusing, Unfit: r.Unfit,
+			Group: r.ID, Leads: r.Leader == h.id, Members: r.Members, Refusing: r.Refusing, Unfit: r.Unfit, Behind: r.Behind,
 			Out: r.Err != nil, Damaged: errors.Is(r.Err, raft.ErrInconsistent),
 			Settled: r.SteadyTicks > settledElections*int(s.plan.Election/s.plan.Heartbeat),
 		})

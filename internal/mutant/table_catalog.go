@@ -242,8 +242,8 @@ var catalogFaults = []Mutant{
 		Killer: "catalog/placement TestNext",
 		Edits: []Edit{{
 			"catalog/placement/next.go",
-			"return d.v.QuorumWithout(&g, n, catalog.Departed, d.alive)",
-			"if FAULT { return true }; return d.v.QuorumWithout(&g, n, catalog.Departed, d.alive)",
+			"return d.v.QuorumWithout(&g, n, catalog.Departed, d.current)",
+			"if FAULT { return true }; return d.v.QuorumWithout(&g, n, catalog.Departed, d.current)",
 		}},
 	},
 	{

@@ -58,6 +58,8 @@ func (w *worker) applyGroup(job *applyJob) {
 			}
 			if e.Kind == wire.EntryChange {
 				w.applyChange(g, e)
+			} else if e.Kind == wire.EntryData {
+				w.e.demand.note(g)
 			}
 			if w.snapshotDue(g, e) { // split the job, so that the state is frozen at exactly this entry
 				rest := entries[i+1:]

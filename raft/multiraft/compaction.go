@@ -52,6 +52,15 @@ func (m *logMarks) before(bytes int64) wire.Index {
 	return m.marks[at-1].index
 }
 
+// after returns about how many bytes of log follow index.
+func (m *logMarks) after(index wire.Index) int64 {
+	at := sort.Search(len(m.marks), func(i int) bool { return m.marks[i].index >= index })
+	if at == len(m.marks) {
+		return 0
+	}
+	return m.total - m.marks[at].total
+}
+
 // forget drops the marks below index.
 func (m *logMarks) forget(index wire.Index) {
 	m.marks = slices.DeleteFunc(m.marks, func(k logMark) bool { return k.index < index })
@@ -68,6 +77,11 @@ func (w *worker) shareOf(full, least int64) int64 {
 // tail returns how many bytes of log survive a compaction. Among many groups, only a state that is costly to send keeps TailBytes.
 func (w *worker) tail(s *snapshots) int64 {
 	return w.shareOf(w.e.cfg.TailBytes, max(minTailBytes, s.bytes/stateShare))
+}
+
+// keptForFollowers returns how many bytes of log are kept at most for a follower that needs them.
+func (w *worker) keptForFollowers(s *snapshots) int64 {
+	return max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes)
 }
 
 // compact drops the log up to the newest snapshot, except for these entries:
@@ -87,7 +101,7 @@ func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 	}
 	to, forFollowers := min(s.newest, s.applied, wire.Index(g.kept.Load())), max(s.bytes, minTailBytes)
 	if !bare {
-		to, forFollowers = min(to, s.log.before(w.tail(s)), w.spareReader(g)), max(s.bytes, tailsForFollowers*w.e.cfg.TailBytes)
+		to, forFollowers = min(to, s.log.before(w.tail(s)), w.spareReader(g)), w.keptForFollowers(s)
 	}
 	least := s.log.before(forFollowers)
 	for _, x := range s.sends {

@@ -105,7 +105,7 @@ func (g *group) noteWritten(entries []wire.Entry) {
 // unfit reports whether g should avoid the leadership. Replaying counts only while the machine is behind what it was given. A
 // replica that has applied all of that is waiting for a leader to commit the rest, so it may as well become that leader.
 func (w *worker) unfit(g *group) bool {
-	return w.draining || !g.ailment().CanLead() || g.condition() == Replaying && g.snaps.applied < g.handed
+	return w.draining || g.isBehind() || !g.ailment().CanLead() || g.condition() == Replaying && g.snaps.applied < g.handed
 }
 
 // newlyStuck reports whether g has only just become Stuck. If its followers are stuck on the same command, they have not had the
@@ -122,7 +122,7 @@ func (w *worker) heedCondition(g *group) {
 		g.changed()
 	}
 	if now, told := g.core.UnfitFollowers(), g.ailingPeers(); !slices.Equal(now, told.unfit) {
-		g.ailing.Store(&ailingPeers{refusing: told.refusing, unfit: now})
+		g.ailing.Store(&ailingPeers{refusing: told.refusing, unfit: now, behind: told.behind})
 		g.changed()
 	}
 	g.sleep.unfit = w.unfit(g)

@@ -48,6 +48,8 @@ type Config struct {
 	TailBytes     int64
 	// SnapshotSends bounds the transfers from this node under way at once. Default 2.
 	SnapshotSends int
+	// YieldInstalls has the install of a data group's snapshot rest while Engine.Yielding holds.
+	YieldInstalls bool
 	// MayRefer says whether the next snapshot of a group with GroupConfig.Referable may be a reference. It must not block. Nil
 	// allows it for none.
 	MayRefer func(wire.GroupID) bool

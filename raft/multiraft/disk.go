@@ -30,12 +30,6 @@ func (w *worker) watchDisk() {
 	}
 }
 
-// Busy reports whether the current log commit has taken longer than slowCommit. Background disk work should slow down then.
-func (e *Engine) Busy() bool {
-	since := e.log.since.Load()
-	return since != 0 && e.cfg.Now().UnixNano()-since > int64(slowCommit)
-}
-
 // halt stops everything after a commit with an unknown outcome: what is in memory and what is on disk may
 // differ now, so no group may vote, acknowledge or lead from here. Called by the log writer.
 func (e *Engine) halt(err error) {

@@ -70,6 +70,7 @@
 //	snapshotsend.go     sending a snapshot to a follower
 //	snapshotinstall.go  installing a snapshot that was received
 //	snapshotio.go       the reader and writer that a machine gets, which check that it uses them correctly
+//	yield.go            when background work leaves time to clients, and when a transfer cannot afford to
 //	compaction.go       how much of the log is dropped after a snapshot
 //
 // Sleep:
@@ -90,6 +91,7 @@
 // Reporting:
 //
 //	condition.go        whether a replica can serve and lead
+//	behind.go           whether a replica is behind its group
 //	health.go           whether the workers and the disk of the node respond
 //	status.go           the status of each group, the feed of changes, the totals
 //	stats.go            counters

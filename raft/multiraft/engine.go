@@ -39,6 +39,7 @@ type Engine struct {
 	early         earlyMail
 	calls         callWatch
 	slowness      logSlowness
+	demand        demand
 
 	// The replicas. groups is the register; the two sets after it spare a report the walk over thousands of sleeping ones.
 	groups    sync.Map // wire.GroupID -> *group
@@ -176,6 +177,7 @@ func (e *Engine) keepTime() {
 // tick sends the beacons, passes a tick to every worker, and has the log writer retry if the disk was full.
 func (e *Engine) tick() {
 	e.ticks.Add(1)
+	e.demand.tick()
 	e.beacons.tick()
 	for _, w := range e.workers {
 		w.inbox.tick()

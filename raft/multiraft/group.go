@@ -67,6 +67,7 @@ type group struct {
 	handed       wire.Index // the last entry given to the apply pool
 	appliedTerm  wire.Term  // of the last entry that the machine has reported as applied
 	lastProgress uint64     // the applied index plus the machine's progress counter, as of the last tick
+	due          dueMark    // how far it should be
 	snaps        snapshots  // anyone may read snaps.machine, which never changes
 
 	// fault says why the replica is out of service, closed or removed, and is nil while it serves. Any goroutine may set it. Every
@@ -131,6 +132,7 @@ func (g *group) publish(v *view) {
 type ailingPeers struct {
 	refusing []wire.NodeID // the keys of group.refused
 	unfit    []wire.NodeID // the followers that decline the leadership
+	behind   []wire.NodeID // the members that lack the due index, which may include this one
 }
 
 func (g *group) ailingPeers() ailingPeers {
@@ -194,7 +196,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 	if g.appliedTerm == 0 {
 		g.appliedTerm, _ = e.cfg.Log.Term(cfg.ID, cfg.Applied) // 0 if the entry is gone
 	}
-	g.handed = cfg.Applied
+	g.handed, g.due.next = cfg.Applied, cfg.Applied
 	g.applied.Store(uint64(cfg.Applied))
 	g.kept.Store(uint64(cfg.Applied))
 	g.run.given.Store(uint64(cfg.Applied))

@@ -116,7 +116,7 @@ func (g *group) tellRefusing() {
 	if len(peers) == 0 {
 		g.refused = nil // an empty map keeps its memory
 	}
-	g.ailing.Store(&ailingPeers{refusing: peers, unfit: g.ailingPeers().unfit})
+	g.ailing.Store(&ailingPeers{refusing: peers, unfit: g.ailingPeers().unfit, behind: g.ailingPeers().behind})
 	g.changed()
 }
 

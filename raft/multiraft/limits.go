@@ -46,8 +46,17 @@ const (
 	// in its inbox. One that is being written and one that waits keep the disk busy. What comes in meanwhile is packed together.
 	maxOutstandingBatches = 2
 
-	// slowCommit is the commit time that callers notice. A good disk takes half a millisecond, a shared one a few.
-	slowCommit = 5 * time.Millisecond
+	// A commit is late if it takes lateFactor times as long as is usual on its disk, and noticedCommit at least. No fixed time
+	// would do: a local disk syncs in 0.1 ms, and one on a network in 10 ms.
+	lateFactor    = 3
+	noticedCommit = 5 * time.Millisecond
+
+	// behindElections and behindBytes say when an entry is due on every replica (behind.go). The time is beyond any sync of a disk that
+	// does not hang. The bytes are eight times what a leader has in flight to a follower.
+	behindElections = 2
+	behindBytes     = 64 << 20
+	// leisureShare: a transfer is pressing once the log has used 1/leisureShare of the room that it had when the transfer began.
+	leisureShare = 4
 
 	// maxCommitBytes bounds one disk commit unless one turn alone is larger: beyond it a commit takes longer than an
 	// election should wait for its vote.

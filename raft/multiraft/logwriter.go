@@ -170,7 +170,9 @@ func (l *logWriter) finish() {
 		err = l.commitAhead()
 	} else if err == nil {
 		l.e.spaceAgain()
-		l.e.stats.commit(l.writing.turns, l.e.cfg.Now().Sub(l.began))
+		took := l.e.cfg.Now().Sub(l.began)
+		l.e.stats.commit(l.writing.turns, took)
+		l.e.demand.committed(took)
 		for _, t := range l.writing.turns {
 			l.deliveries[t.w.number].turns += 1 + t.folded
 			l.bytes.Add(int64(-t.bytes))

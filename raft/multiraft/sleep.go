@@ -53,8 +53,9 @@ type sleepState struct {
 	commitUnstored bool // a command was written to the log since storeCommit last ran
 	unfit          bool // what the core was told last; an unfit replica is still ticked, so that its leader hears when it is fit
 
-	awakeFor int           // ticks for which it stays awake after a request
-	watched  int           // ticks since it woke or a member came into doubt; a follower must have answered within them
+	dueTicks int32         // since dueMark.index last moved by time
+	awakeFor int32         // ticks for which it stays awake after a request
+	watched  int32         // ticks since it woke or a member came into doubt; a follower must have answered within them
 	members  []wire.NodeID // the other members, as the beacons count them
 }
 
@@ -62,7 +63,7 @@ type sleepState struct {
 func (g *group) maySleep() bool { return g.id != wire.MetadataGroup && !g.e.cfg.NoSleep }
 
 // keepAwake notes a request. g then stays awake for awakeElections election timeouts, because another one is likely to follow.
-func (g *group) keepAwake() { g.sleep.awakeFor = awakeElections * g.e.cfg.electionTicks() }
+func (g *group) keepAwake() { g.sleep.awakeFor = int32(awakeElections * g.e.cfg.electionTicks()) }
 
 // startTicking has g ticked until finishSleep says that it needs no more ticks.
 func (w *worker) startTicking(g *group) {
@@ -118,7 +119,7 @@ func (g *group) awaitsPromotion(n wire.NodeID) bool {
 func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	_, refuses := g.refused[n]
 	switch p := g.e.beacons.of(n); {
-	case p.alive && !p.mute && !refuses && quiet < g.sleep.watched:
+	case p.alive && !p.mute && !refuses && quiet < int(g.sleep.watched):
 		return raft.Present
 	case !p.alive && !p.mute:
 		return raft.Absent
@@ -144,6 +145,7 @@ func (g *group) finishSleep() (stopTicking bool) {
 		return false
 	}
 	g.setAsleep(true)
+	g.due.index = max(g.due.index, g.snaps.applied) // no tick will make it due
 	g.storeCommit()
 	// Config.Promote can change its answer without notice, so a leader with learners goes on asking.
 	v := g.view.Load()

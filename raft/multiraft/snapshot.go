@@ -34,8 +34,8 @@ type snapshots struct {
 	// Making a snapshot, which may be a reference (snapshotrefer.go).
 	asked      []snapshotAsk // waiting callers of MakeSnapshot
 	beyond     wire.Index    // if not 0, only a snapshot after this index satisfies wanted
-	quietTicks int           // since the machine was last given an entry
-	pause      int           // ticks until the next try after a failure
+	quietTicks int32         // since the machine was last given an entry
+	pause      int32         // ticks until the next try after a failure
 	making     bool          // a state is being frozen or written
 	wanted     bool          // one is to be made as soon as the group is free
 	missed     bool          // one came due while the group was not free; after a quiet election timeout, this becomes wanted
@@ -163,7 +163,7 @@ func (s *snapshots) refresh(e *Engine, g *group) {
 // snapshotFailed fails the callers of MakeSnapshot, emits the event and schedules a retry.
 func (w *worker) snapshotFailed(g *group, err error) {
 	s := &g.snaps
-	s.pause, s.wanted = snapshotPause*w.e.cfg.electionTicks(), true
+	s.pause, s.wanted = int32(snapshotPause*w.e.cfg.electionTicks()), true
 	w.e.stats.snapshotsFailed.Add(1)
 	w.e.emit(SnapshotFailed{Group: g.id, Err: err})
 	s.answer(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "no snapshot was made"})
@@ -193,7 +193,7 @@ func (s *snapshots) tick(w *worker, g *group) {
 	if s.pause > 0 {
 		s.pause--
 	}
-	if s.quietTicks++; s.missed && s.quietTicks > w.e.cfg.electionTicks() {
+	if s.quietTicks++; s.missed && int(s.quietTicks) > w.e.cfg.electionTicks() {
 		s.missed, s.wanted = false, true
 	}
 	if s.wanted {
@@ -211,7 +211,7 @@ func (s *snapshots) tick(w *worker, g *group) {
 
 // needsNoTicks reports whether tick has nothing to do or to wait for.
 func (s *snapshots) needsNoTicks() bool {
-	return !s.making && !s.wanted && !s.missed && !s.compact && s.pause+s.compactIn+len(s.sends) == 0
+	return !s.making && !s.wanted && !s.missed && !s.compact && int(s.pause)+s.compactIn+len(s.sends) == 0
 }
 
 // drop fails the waiting callers, the transfers and the install of a replica that stops.

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"flotilla/internal/crashpoint"
+	"flotilla/internal/pace"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -76,6 +77,7 @@ func (w *worker) offered(g *group, m wire.Message, then func(error)) {
 		then(g.errorf(wire.CodeNotApplied, "node %d does not need the snapshot at %d", w.e.cfg.Self, m.Index))
 		return
 	}
+	g.due.index = max(g.due.index, g.handed+1) // a leader of an older release does not say so
 	then(nil)
 }
 
@@ -135,7 +137,14 @@ func (a *applier) install(g *group, t *installation) error {
 	defer admit()
 	err := a.e.noteRestore(g.snaps.machine, g.id, RestoreNote{Index: t.state.Index, Term: t.state.Term})
 	if err == nil {
-		err = a.e.load(g.snaps.machine, g.id, &t.state, func(int) error { return a.e.ended(g) })
+		var duty *pace.Duty
+		if a.e.cfg.YieldInstalls && g.id != wire.MetadataGroup {
+			duty = pace.NewDuty(a.e.Yielding)
+		}
+		err = a.e.load(g.snaps.machine, g.id, &t.state, func(bytes int) error {
+			duty.Did(a.e.life, bytes)
+			return a.e.ended(g)
+		})
 	}
 	if _, broken := errors.AsType[*restoreError](err); broken {
 		g.quarantine(err) // before readers are admitted to what is left of the state

@@ -24,6 +24,8 @@ type snapshotSend struct {
 	term   wire.Term  // in which the transfer began
 	least  wire.Index // the log after this index is kept for the follower
 	cancel context.CancelCauseFunc
+	// pressingFrom is the logMarks.total beyond which the transfer no longer leaves time to clients.
+	pressingFrom int64
 }
 
 // answerNeeds starts transfers to the followers that the core named in this turn. If all SnapshotSends slots are taken, the
@@ -40,6 +42,7 @@ func (w *worker) answerNeeds(g *group) {
 		if need.Term != term || slices.ContainsFunc(needs[i+1:], func(n raft.SnapshotNeed) bool { return n.Node == need.Node }) {
 			continue
 		}
+		g.due.index = max(g.due.index, min(need.Index, g.snaps.applied))
 		state := w.e.readable(g.id, false)
 		if state.Index == 0 || state.Index < need.Index { // the newest was damaged, or a reference that has lapsed
 			if !g.snaps.making {
@@ -84,6 +87,7 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 	ctx, cancel := context.WithCancelCause(w.e.life)
 	x := &snapshotSend{to: need.Node, term: need.Term, least: need.Index, cancel: cancel}
 	s := &g.snaps
+	x.pressingFrom = w.pressingFrom(s, x.to, state.Index)
 	s.sends = append(slices.DeleteFunc(s.sends, func(x *snapshotSend) bool { return x.to == need.Node }), x)
 	report := func(r raft.SnapshotReport) {
 		g.w.inbox.order(func(w *worker) { w.report(g, x, r) })

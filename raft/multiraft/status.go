@@ -37,6 +37,9 @@ type GroupStatus struct {
 	Refusing []wire.NodeID
 	// Unfit are the followers that decline the leadership, if the group is led here; immutable.
 	Unfit []wire.NodeID
+	// Behind are the members that await a snapshot, or lack what the leader applied some election timeouts or 64 MiB of log ago. A
+	// replica knows that of itself, and a leader of its followers' logs; immutable.
+	Behind []wire.NodeID
 	// WaitingBytes is the room taken by commands and requests that wait here.
 	WaitingBytes int64
 	// Err is not nil when the replica is quarantined.
@@ -111,7 +114,7 @@ func (g *group) status() GroupStatus {
 		s.LeftBehind = heard != 0 && uint32(g.e.ticks.Load())-heard <= uint32(outvotedElections*g.e.cfg.electionTicks())
 	}
 	peers := g.ailingPeers()
-	s.Refusing, s.Unfit = peers.refusing, peers.unfit
+	s.Refusing, s.Unfit, s.Behind = peers.refusing, peers.unfit, peers.behind
 	if call, stuck := g.e.calls.stuckNow()[g.id]; stuck {
 		s.Stuck = g.errorf(wire.CodeTimeout, "the state machine has been stuck in %s for %v", call.Method, call.For)
 	} else if v.role == raft.Leader {
@@ -152,7 +155,7 @@ func (g *group) whyStuck() error {
 
 // Feed names the groups whose status has changed, so that its reader need not list them all. It is safe for concurrent use.
 //
-// A group is named when its replica is added or removed, and when Role, Leader, Term, Members, Snapshot, Refusing, Err or Asleep
+// A group is named when its replica is added or removed, and when Role, Leader, Term, Members, Snapshot, Refusing, Behind, Err or Asleep
 // of its GroupStatus changes. That happens before the event is emitted. If it is awake, it is also named within a tick of a
 // change of its Condition. For the other fields, see Engine.Awake.
 type Feed struct {

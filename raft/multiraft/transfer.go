@@ -3,6 +3,7 @@ package multiraft
 import (
 	"cmp"
 	"context"
+	"slices"
 
 	"flotilla/raft"
 	"flotilla/raft/wire"
@@ -47,6 +48,10 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 	}
 	if g.core == nil {
 		t.answer(outcome{err: g.fault.Load()})
+		return
+	}
+	if t.to != w.e.cfg.Self && g.view.Load().members.IsVoter(t.to) && slices.Contains(g.whoIsBehind(), t.to) { // proposals would wait for it
+		t.answer(outcome{err: g.errorf(wire.CodeUnreachable, "node %d is behind: try again when it has caught up", t.to)})
 		return
 	}
 	g.transfer = append(g.transfer, t) // first, so that evict answers it if the core panics

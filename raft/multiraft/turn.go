@@ -71,6 +71,7 @@ func (w *worker) tick() {
 
 func (w *worker) tickGroup(g *group) {
 	defer w.contain(g)
+	g.tickDue()
 	w.heedCondition(g)
 	w.probeSlowDisk(g)
 	w.tickSleep(g)
@@ -172,7 +173,10 @@ func (w *worker) stepMessage(l *letter) {
 		return
 	}
 	switch {
+	case carriesDue(&l.m):
+		g.hearDue(&l.m)
 	case l.m.Type == wire.MsgReadIndex:
+		w.e.demand.note(g)
 		g.keepAwake()
 	case l.m.Type == wire.MsgSleep && g.core.Asleep():
 		w.checkSleep(g, &l.m)
@@ -257,6 +261,7 @@ func (w *worker) askReads() {
 		case g.core == nil:
 			r.finish(nil, g.fault.Load())
 		default:
+			w.e.demand.note(g)
 			g.reads.waiting = append(g.reads.waiting, r)
 			w.activate(g)
 		}
@@ -300,6 +305,8 @@ func (w *worker) collectGroup(g *group) {
 		for i := range rd.Messages {
 			if rd.Messages[i].Type == wire.MsgSleep {
 				w.stampSleep(&rd.Messages[i])
+			} else if carriesDue(&rd.Messages[i]) {
+				g.stampDue(&rd.Messages[i])
 			}
 			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
 		}
@@ -315,7 +322,7 @@ func (w *worker) collectGroup(g *group) {
 			w.answers = append(w.answers, readAnswer{g: g, read: r})
 		}
 		for _, node := range rd.Promotable {
-			if w.e.cfg.Promote == nil || w.e.cfg.Promote(g.id, node) {
+			if (w.e.cfg.Promote == nil || w.e.cfg.Promote(g.id, node)) && !slices.Contains(g.whoIsBehind(), node) {
 				g.learner = node
 				break
 			}

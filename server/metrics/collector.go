@@ -41,6 +41,7 @@ type reading struct {
 	health    flotilla.Health
 	disk      flotilla.DiskUsage
 	transfers []flotilla.Transfer
+	behind    int
 }
 
 // Describe implements prometheus.Collector. A registry knows a collector by its set of metrics, so the set includes those that a
@@ -54,10 +55,11 @@ func (c *Collector) Describe(ch chan<- *prometheus.Desc) {
 // Collect implements prometheus.Collector.
 func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	view, reached, credentials := c.host.View(), c.host.Reached(), c.host.TLS().Current()
+	awake := c.host.AwakeReplicas()
 	r := reading{
 		Stats: c.host.Stats(), expires: credentials.Expires(), expiry: credentials.Expiry(), disk: c.host.DiskUsage(), transfers: c.host.Transfers(),
-		short:  c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), c.host.AwakeReplicas()),
-		health: c.host.Health(), level: view.Level(),
+		short:  c.short.count(view, reached) + shortByFaults(view, reached, c.host.NodeID(), awake),
+		health: c.host.Health(), level: view.Level(), behind: countBehind(c.host.NodeID(), awake),
 	}
 	r.collect(ch)
 }
@@ -90,6 +92,7 @@ func (r *reading) collect(ch chan<- prometheus.Metric) {
 		gauge("authority_expiry_seconds", "Unix time at which the signing authority expires, if that is before the node's certificate.", float64(r.expiry.At.Unix()))
 	}
 	gauge("short_groups", "Groups of the cluster with fewer working voters than wanted, as far as this node knows.", float64(r.short))
+	gauge("behind_replicas", "Replicas on this node that await a snapshot, or lack what their leader applied a while ago.", float64(r.behind))
 	for kind, n := range map[string]int64{
 		"log": r.disk.Log, "snapshots": r.disk.Snapshots, "catalog": r.disk.Catalog, "keyspaces": r.disk.Keyspaces, "evidence": r.disk.Evidence,
 	} {

@@ -62,3 +62,13 @@ func working(view *catalog.View, g *catalog.Group, reached, out []flotilla.NodeI
 		}
 	}).Working
 }
+
+// countBehind counts the replicas of node self that are in service and behind.
+func countBehind(self flotilla.NodeID, replicas []flotilla.GroupStatus) (n int) {
+	for _, r := range replicas {
+		if r.Err == nil && slices.Contains(r.Behind, self) {
+			n++
+		}
+	}
+	return n
+}

@@ -177,13 +177,14 @@ func (m *merger) judgeLinks(r *protocol.Status) {
 	}
 }
 
-// judgeReplicas adds one finding for each node and ailment, with the first reason given.
+// judgeReplicas adds one finding for each node and ailment, with the first reason given. An ailing voter is always a fault.
 func (m *merger) judgeReplicas() {
 	type key struct {
 		node  wire.NodeID
 		state string
 	}
 	var order []key
+	votes := map[key]bool{}
 	groups, reasons := map[key][]wire.GroupID{}, map[key]string{}
 	for _, g := range m.view.Groups {
 		for _, r := range g.Replicas {
@@ -192,11 +193,15 @@ func (m *merger) judgeReplicas() {
 					order = append(order, k)
 				}
 				groups[k], reasons[k] = append(groups[k], g.ID), cmp.Or(reasons[k], r.Reason)
+				votes[k] = votes[k] || slices.Contains(g.Voters, r.Node)
 			}
 		}
 	}
 	for _, k := range order {
 		f := ailments[k.state]
+		if votes[k] {
+			f.Level = protocol.LevelFault
+		}
 		text := fmt.Sprintf("node %d is %s in %s", k.node, f.Text, Names("group", groups[k]))
 		if reasons[k] != "" {
 			text += ": " + reasons[k]

@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxLag is the lag in entries above which a replica counts as lagging. Nodes report at slightly different moments, so a busy group
-// always shows some lag.
+// A replica lags if it or its leader reports that it is behind (multiraft.GroupStatus.Behind). Nodes of older releases report no such
+// thing, so it also lags beyond maxLag entries. Nodes report at slightly different moments, so a busy group always shows some lag.
 const maxLag = 5000
 
 // testimony is what the replicas of one group say together.
@@ -112,7 +112,7 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *testimony) protoc
 		r.State = protocol.ReplicaUnknown
 	case g.Term == 0:
 		r.State = protocol.ReplicaEmpty
-	case r.Lag > maxLag:
+	case r.Lag > maxLag, r.Lag > 0 && troubleIn(groupIn(m.reports[t.leader], id), node).State == protocol.ReplicaLagging:
 		r.State = protocol.ReplicaLagging
 	default:
 		r.State = protocol.ReplicaOK

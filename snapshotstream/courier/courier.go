@@ -35,6 +35,9 @@ type Config struct {
 	// Rate limits all outgoing transfers together, and separately all incoming ones, in bytes per second. 0 means 32 MiB/s; a
 	// negative rate means no limit.
 	Rate int64
+	// Yield, if it is not nil, takes the place of Rate for the snapshots that Hurry does not pick. They then move at full speed, and
+	// rest for most of the time while it returns true. It is multiraft.Engine's Yielding.
+	Yield func() bool
 	// Hurry picks the snapshots that somebody waits for. They share a limit of their own, of 16 times Rate, which falls to Rate
 	// while the node is busy. May be nil.
 	Hurry func(wire.GroupID, wire.Index) bool
@@ -97,12 +100,15 @@ func New(cfg Config) *Courier {
 	return c
 }
 
-// pacer returns the limit for the transfer of a snapshot.
-func (c *Courier) pacer(usual *pace.Pacer, g wire.GroupID, at wire.Index) *pace.Pacer {
+// pacing returns what limits a pass over a snapshot: a rate or a duty. The other is nil.
+func (c *Courier) pacing(usual *pace.Pacer, g wire.GroupID, at wire.Index) (*pace.Pacer, *pace.Duty) {
 	if c.cfg.Hurry != nil && c.cfg.Hurry(g, at) {
-		return c.hurried
+		return c.hurried, nil
 	}
-	return usual
+	if c.cfg.Yield != nil {
+		return nil, pace.NewDuty(c.cfg.Yield)
+	}
+	return usual, nil
 }
 
 // Close cancels all transfers and waits for their goroutines. It tells peers that the node is stopping, but does not wait

@@ -5,8 +5,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"time"
 
+	"flotilla/internal/pause"
 	"flotilla/internal/sized"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -32,10 +34,12 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, least wire.Index, mo
 }
 
 func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, moved func()) error {
+	pacer, duty := c.pacing(c.hurried, m.Group, m.Index)
 	// The call names each snapshot by its ID, which for a reference may take a pass through the whole state to learn.
 	referred, err := c.cfg.Store.OpenReferences(m.Group, least, m.Index, func(bytes int) error {
 		moved()
-		return cmp.Or(context.Cause(ctx), c.hurried.Wait(ctx, bytes))
+		duty.Did(ctx, bytes)
+		return cmp.Or(context.Cause(ctx), pacer.Wait(ctx, bytes))
 	})
 	if err != nil {
 		return err
@@ -61,8 +65,9 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 		c.stats.sent.Add(bytes - counted)
 		counted = bytes
 	}
+	pacer, duty = c.pacing(c.out, h.Group, h.Index)
 	sent, err := sendSnapshot(ctx, stream, x, sessionConfig{
-		Pacer: c.pacer(c.out, h.Group, h.Index), Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.Admit,
+		Pacer: pacer, Duty: duty, Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.Admit,
 		Progress: func(durable uint64) {
 			u.move(durable)
 			count(durable - u.x.Before)
@@ -213,6 +218,7 @@ func (s *sending) run() error {
 
 // window sends chunks until it has sent at least size bytes or the body ends.
 func (s *sending) window(size uint64) error {
+	s.cfg.Duty.Resume()
 	for end := s.offset + min(size, s.h.BodyLength-s.offset); s.offset < end; {
 		n := s.h.ChunkAt(s.offset)
 		if err := s.cfg.Pacer.Wait(s.ctx, n); err != nil {
@@ -224,6 +230,7 @@ func (s *sending) window(size uint64) error {
 		}
 		s.offset += uint64(n)
 		s.sent.Bytes += uint64(n)
+		s.cfg.Duty.Did(s.ctx, n)
 	}
 	return nil
 }
@@ -238,11 +245,30 @@ func (s *sending) finish() error {
 		return s.because(err)
 	}
 	verifying := time.Duration(s.h.BodyLength/verifyBytesPerSecond) * time.Second
+	if verifying > 0 {
+		defer s.pulse()()
+	}
 	a, err := s.answer(verifying)
 	if err == nil && a.outcome != outcomeHeld {
 		err = fmt.Errorf("%w: answer to the end", ErrPeer)
 	}
 	return err
+}
+
+// pulse reports progress until stop is called. The engine replaces a transfer that is silent for ten election timeouts, and the
+// next one would have the receiver verify from the beginning again.
+func (s *sending) pulse() (stop func()) {
+	ctx, cancel := context.WithCancel(s.ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for pause.For(ctx, verifyPulse) == nil {
+			s.cfg.Progress(s.offset)
+		}
+	})
+	return func() {
+		cancel()
+		running.Wait()
+	}
 }
 
 // answer reads the receiver's next answer; a refusal is an error.

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"flotilla/internal/diskspace"
 	"flotilla/internal/sized"
@@ -119,8 +120,9 @@ func atop(m wire.Message, s snapshotstream.State) wire.Message {
 func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, asked *call, want offer) {
 	g := asked.m.Group
 	u := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
+	pacer, duty := c.pacing(c.in, g, want.index)
 	h, err := receiveSnapshot(ctx, stream, c.cfg.Store, sessionConfig{
-		Pacer: c.pacer(c.in, g, want.index), Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.AdmitAuthority,
+		Pacer: pacer, Duty: duty, Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
 			if h.Group != g || h.Index != want.index || h.ID != want.id || h.Index == asked.m.Index && h.Term != asked.m.LogTerm {
 				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d", want.index, g, h.Index, h.Group)
@@ -216,6 +218,9 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 	if err != nil {
 		return h, err
 	}
+	if r.Offset() == h.BodyLength { // the last sender has given up during the verification, as one of an older release soon does
+		s.cfg.Duty = nil
+	}
 	if err := s.receiveBody(r); err != nil {
 		return h, errors.Join(err, r.Close())
 	}
@@ -223,15 +228,17 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 	if err != nil {
 		return h, errors.Join(err, r.Close())
 	}
-	h, err = r.Finish(trailer)
+	s.cfg.Duty.Resume()
+	h, err = r.FinishPaced(trailer, func(bytes int) { s.cfg.Duty.Did(s.ctx, bytes) })
 	return h, errors.Join(err, r.Close())
 }
 
 // receiveBody receives all chunks. At the start and after each window it tells the sender where to continue.
 func (s *session) receiveBody(r *snapshotstream.Receiver) error {
-	h := r.Header()
+	h, windowBegan := r.Header(), time.Now()
 	for {
 		if durable := r.Durable(); durable == r.Offset() {
+			windowBegan = time.Now()
 			s.cfg.Progress(durable)
 			if err := s.say(answer{outcome: outcomeContinue, offset: durable, window: r.Window()}); err != nil {
 				return err
@@ -248,9 +255,16 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 		if err != nil {
 			return err
 		}
+		s.cfg.Duty.Resume()
+		arrived := time.Now()
 		if err := r.Chunk(b); err != nil {
 			return err
 		}
+		// A mark takes two syncs. On a network disk, they would take most of the time of a narrow window.
+		if s.cfg.Duty != nil && r.Durable() == r.Offset() && time.Since(arrived) > max(costlyMark, arrived.Sub(windowBegan)) {
+			r.Widen()
+		}
+		s.cfg.Duty.Did(s.ctx, n)
 	}
 }
 

@@ -18,12 +18,18 @@ const (
 	defaultPatience = 30 * time.Second
 	// verifyBytesPerSecond is the slowest verification expected of a receiver. It extends the sender's wait for the last answer.
 	verifyBytesPerSecond = 16 << 20
+	// While the receiver verifies a body of more than verifyBytesPerSecond, the sender reports progress every verifyPulse.
+	verifyPulse = 100 * time.Millisecond
+	// costlyMark is the time of a mark from which a wider window is worth what a broken connection then loses.
+	costlyMark = 4 * time.Millisecond
 )
 
 // sessionConfig configures one side of a session. Every field is optional.
 type sessionConfig struct {
 	// Pacer limits the rate of chunks. Several sessions may share one.
 	Pacer *pace.Pacer
+	// Duty has this session rest between its chunks.
+	Duty *pace.Duty
 	// Patience is how long the peer may take for one frame; 0 means 30 s.
 	Patience time.Duration
 	// Stamp returns the epochs for each outgoing frame. Admit checks those of each incoming frame.

@@ -135,7 +135,7 @@ func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Mem
 			return err
 		}
 		for {
-			if err := k.serves(ctx, m, client); err == nil || !rig.Pause(ctx, 50*time.Millisecond) {
+			if err := serves(ctx, m, client, k.keys, *largeMiB); err == nil || !rig.Pause(ctx, 50*time.Millisecond) {
 				return err
 			}
 		}
@@ -147,14 +147,14 @@ func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Mem
 }
 
 // serves returns nil if a node is ready, which includes that its replicas vote, and has the last key.
-func (k *largeKeyspace) serves(ctx context.Context, m *rig.Member, client *clientv3.Client) error {
+func serves(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, mib int) error {
 	if _, err := m.Get(ctx, "/readyz"); err != nil {
 		return err
 	}
-	if kept, err := keptMiB(m); err != nil || kept < float64(*largeMiB)*0.9 { // a node without a replica could pass the read on
+	if kept, err := keptMiB(m); err != nil || kept < float64(mib)*0.9 { // a node without a replica could pass the read on
 		return errors.Join(fmt.Errorf("node %s has only %.0f MiB on disk", m.ID, kept), err)
 	}
-	r, err := client.Get(ctx, key(k.keys-1))
+	r, err := client.Get(ctx, key(keys-1))
 	if err == nil && r.Count != 1 {
 		return errors.New("the last key is missing")
 	}

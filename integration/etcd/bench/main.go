@@ -2,7 +2,7 @@
 //
 //	go run ./bench [flags] [SCENARIO]...
 //
-// docs/performance.md lists the scenarios. Without a name it runs all but loss, large and chart.
+// docs/performance.md lists the scenarios. Without a name it runs all but loss, large, replace and chart.
 // CPU and memory are those of the three nodes together.
 package main
 
@@ -48,11 +48,12 @@ var scenarios = []scenario{
 	{"lag", onBoth(lag)},
 	{"loss", loss},
 	{"large", large},
+	{"replace", onFlotilla(replacement)},
 	{"chart", chart},
 }
 
 // onlyByName are the scenarios that need root, much disk or the figures of other runs.
-var onlyByName = []string{"loss", "large", "chart"}
+var onlyByName = []string{"loss", "large", "replace", "chart"}
 
 func main() {
 	log.SetFlags(0)
@@ -97,7 +98,8 @@ func parseArguments() (chosen []scenario) {
 		chosen = append(chosen, scenarios[i])
 	}
 	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *resting, *samples, *neighbours, *noisyClients, *noisyMiB,
-		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients, *lagRate, *lagWatches, *lagChurn, *largeMiB, *memoryMiB) < 1 || min(*duration, *tryFor, *stillFor) <= 0 {
+		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients, *lagRate, *lagWatches, *lagChurn, *largeMiB, *memoryMiB,
+		*replaceMiB, *replaceRate) < 1 || min(*duration, *tryFor, *stillFor) <= 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}
 	if slices.Contains(flag.Args(), "chart") && (*jsonFile == "" || *svgFile == "") {

@@ -236,6 +236,9 @@ func (m *Member) Start() error {
 // WaitReady blocks until a node of flotilla has printed its ready line.
 func (m *Member) WaitReady(ctx context.Context) error { return m.proc.WaitReady(ctx) }
 
+// AddFlags adds to the command line of the node's later starts.
+func (m *Member) AddFlags(flags ...string) { m.args = append(m.args, flags...) }
+
 // Rejoin kills a node of flotilla and starts it with an empty directory, as after the loss of its disk. It returns at once.
 func (c *Cluster) Rejoin(m *Member) error {
 	if err := m.Kill(); err != nil {

@@ -1,0 +1,47 @@
+package flotilla
+
+import (
+	"slices"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// lastingElections is for how many election timeouts a replica must stay behind before it makes a ready node unready. A burst of
+// writes can put some replica on every node behind for a moment, and must not take them all from their clients.
+const lastingElections = 10
+
+// catchUp finds the groups in which this node votes and is behind, as far as they keep it from being ready. It visits only those that
+// have changed or are in doubt.
+type catchUp struct {
+	self     NodeID
+	election time.Duration
+	since    map[GroupID]time.Time // when each was first seen behind; zero for one that only awaits its leader's word
+}
+
+// update returns those groups. Before the node is ready, unheard says that some replica knows no leader, and so cannot tell.
+func (c *catchUp) update(changed []GroupID, local func(GroupID) (GroupStatus, bool), ready bool) (behind []GroupID, unheard bool) {
+	for _, id := range changed {
+		if _, known := c.since[id]; !known {
+			c.since[id] = time.Time{}
+		}
+	}
+	doubted := map[GroupID]time.Time{}
+	for id, since := range c.since {
+		switch s, _ := local(id); {
+		case s.Err != nil || !s.Members.IsVoter(c.self):
+		case s.Leader == wire.NoNode && !ready && s.Term > 0:
+			doubted[id], unheard = since, true
+		case s.Leader != wire.NoNode && slices.Contains(s.Behind, c.self):
+			if since.IsZero() {
+				since = time.Now()
+			}
+			if doubted[id] = since; !ready || time.Since(since) >= lastingElections*c.election {
+				behind = append(behind, id)
+			}
+		}
+	}
+	c.since = doubted
+	slices.Sort(behind)
+	return behind, unheard
+}

@@ -1,0 +1,88 @@
+package multiraft
+
+import (
+	"slices"
+
+	"flotilla/raft"
+	"flotilla/raft/wire"
+)
+
+// A replica is behind if it lacks its group's due index. That is the only definition: status, readiness, promotions, removals and
+// hand-overs all follow it. An entry is due if the leader has applied it, and
+//
+//   - that was behindElections election timeouts ago, or up to twice that, or
+//   - behindBytes of log follow it, or
+//   - it has left the leader's log, and a follower lacks it. That follower awaits a snapshot.
+//
+// The leader holds the index against the logs of its followers. It also sends it with heartbeats and appends, and each follower holds
+// it against its own machine. A command that is slow on all replicas puts none behind, because the leader has not applied it either.
+
+// dueMark finds the due index. Followers keep it up too, because they may lead next. Owner: the worker.
+type dueMark struct {
+	index wire.Index
+	next  wire.Index // what was applied here when index last moved by time
+}
+
+// tickDue moves the due index on, and publishes who is behind.
+func (g *group) tickDue() {
+	d, applied := &g.due, g.snaps.applied
+	if g.sleep.dueTicks++; int(g.sleep.dueTicks) >= behindElections*g.e.cfg.electionTicks() {
+		d.index, d.next, g.sleep.dueTicks = max(d.index, d.next), applied, 0
+	}
+	if g.view.Load().role == raft.Leader {
+		d.index = max(d.index, min(applied, g.snaps.log.before(behindBytes)))
+		g.core.SetRecent(g.handed)
+	}
+	g.tellBehind()
+}
+
+// isBehind reports whether this replica's machine lacks the due index.
+func (g *group) isBehind() bool { return wire.Index(g.applied.Load()) < g.due.index }
+
+// whoIsBehind returns the members that this replica knows to be behind.
+func (g *group) whoIsBehind() (nodes []wire.NodeID) {
+	if g.isBehind() {
+		nodes = append(nodes, g.e.cfg.Self)
+	}
+	// A new leader knows nothing of a follower's log until that has answered.
+	fresh := g.e.ticks.Load()-g.steadySince.Load() < int64(g.e.cfg.electionTicks())
+	for node, match := range g.core.Matches() {
+		if match < g.due.index && (match != 0 || !fresh) {
+			nodes = append(nodes, node)
+		}
+	}
+	return nodes
+}
+
+func (g *group) tellBehind() {
+	if now, told := g.whoIsBehind(), g.ailingPeers(); !slices.Equal(now, told.behind) {
+		g.ailing.Store(&ailingPeers{refusing: told.refusing, unfit: told.unfit, behind: now})
+		g.changed()
+	}
+}
+
+func carriesDue(m *wire.Message) bool { return m.Type == wire.MsgHeartbeat || m.Type == wire.MsgAppend }
+
+// stampDue writes the due index into a leader's message, and whether the snapshot for its receiver is pressing.
+func (g *group) stampDue(m *wire.Message) {
+	m.Hint = g.due.index
+	if g.snaps.isPressing(m.To) {
+		m.HintTerm = 1
+		g.e.press()
+	}
+}
+
+// hearDue takes what stampDue has written from a message that the core has accepted. It runs before the sender is published as the
+// leader, so a status that names a leader also says whether the replica is behind. Leaders before release 0.4 send no due index.
+func (g *group) hearDue(m *wire.Message) {
+	if m.Term < g.view.Load().term {
+		return
+	}
+	if m.HintTerm != 0 {
+		g.e.press()
+	}
+	if m.Hint != 0 && m.Hint != g.due.index {
+		g.due.index = m.Hint
+		g.tellBehind()
+	}
+}

@@ -1,0 +1,172 @@
+package multiraft
+
+import (
+	"errors"
+	"slices"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+func (n *node) takesForBehind(other *node) bool {
+	s, _ := n.engine.GroupStatus(1)
+	return slices.Contains(s.Behind, other.id)
+}
+
+// loseAppendsTo lets a node hear heartbeats, but no entries.
+func (c *cluster) loseAppendsTo(n *node) {
+	c.net.lose(func(_, to wire.NodeID, m *wire.Message) bool { return to == n.id && m.Type == wire.MsgAppend })
+}
+
+// One entry is enough to be behind, once it is old. Both sides know it, and the leadership stays away.
+func TestBehindByTime(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.startAll()
+		defer c.killAll()
+		leader := c.leader(1)
+		late := c.other(leader)
+		c.waitApplied(1, mustPropose(t, leader.engine, 1, "a").Index)
+		c.loseAppendsTo(late)
+		mustPropose(t, leader.engine, 1, "b")
+		expect := func(after time.Duration, want bool) {
+			t.Helper()
+			time.Sleep(after)
+			if there, here := leader.takesForBehind(late), late.takesForBehind(late); there != want || here != want {
+				t.Fatalf("behind for its leader: %v, for itself: %v, want %v", there, here, want)
+			}
+		}
+		expect(time.Second, false)
+		expect(4*time.Second, true)
+		wantCode(t, leader.engine.TransferLeader(within(time.Minute), 1, late.id), wire.CodeUnreachable)
+		c.net.lose(func(_, _ wire.NodeID, _ *wire.Message) bool { return false })
+		expect(3*time.Second, false)
+	})
+}
+
+func TestBehindByBytes(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withSnapshots(newCluster(t, 3, 1), 4*behindBytes)
+		c.startAll()
+		defer c.killAll()
+		leader := c.leader(1)
+		late, command := c.other(leader), string(make([]byte, 1<<20))
+		c.waitApplied(1, mustPropose(t, leader.engine, 1, "a").Index)
+		c.loseAppendsTo(late)
+		for range behindBytes>>20 + 10 {
+			mustPropose(t, leader.engine, 1, command)
+		}
+		time.Sleep(300 * time.Millisecond)
+		if !leader.takesForBehind(late) || !late.takesForBehind(late) {
+			t.Error("it does not count as behind")
+		}
+	})
+}
+
+// A follower that has the log is behind while its machine is.
+func TestBehindInApplying(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.startAll()
+		defer c.killAll()
+		leader := c.leader(1)
+		late := c.other(leader)
+		late.machines[1].onApply = func([]Command) error { time.Sleep(8 * time.Second); return nil }
+		for range 6 {
+			mustPropose(t, leader.engine, 1, "a")
+			time.Sleep(time.Second)
+		}
+		if !late.takesForBehind(late) {
+			t.Error("it does not count as behind")
+		}
+		time.Sleep(time.Minute)
+		if late.takesForBehind(late) {
+			t.Error("it still counts as behind")
+		}
+	})
+}
+
+// A follower that awaits a snapshot is behind. Its transfer leaves time to clients until the log gains on it, on both nodes.
+func TestTransferYieldsUntilItIsPressing(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c, leader, late := newLagging(t)
+		defer c.killAll()
+		leader.runner.failWith(errors.New("the link is narrow"))
+		c.net.isolate(late.id, false)
+		time.Sleep(3 * time.Second)
+		if !leader.takesForBehind(late) || !late.takesForBehind(late) {
+			t.Error("it does not count as behind")
+		}
+		expect := func(when string, want bool) {
+			t.Helper()
+			if sender, receiver := leader.engine.Yielding(), late.engine.Yielding(); sender != want || receiver != want {
+				t.Errorf("%s: the sender yields: %v, the receiver: %v", when, sender, receiver)
+			}
+		}
+		read := func() {
+			for range 4 {
+				_, _ = late.engine.Query(within(150*time.Millisecond), 1, nil) // it cannot answer yet
+			}
+		}
+		expect("idle", false)
+		read()
+		expect("with clients", true)
+		fill(t, leader.engine, 1, 200)
+		read()
+		expect("after the log has grown", false)
+	})
+}
+
+// A commit is late by the measure of its own disk.
+func TestBusyFollowsTheDisk(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		c.startAll()
+		defer c.killAll()
+		n := c.leader(1)
+		busyAtEndOf := func(commit time.Duration) (busy bool) {
+			n.log.hook(func([]wire.LogUpdate) error { time.Sleep(commit); return nil })
+			var caller sync.WaitGroup
+			defer caller.Wait()
+			caller.Go(func() { mustPropose(t, n.engine, 1, "a") })
+			time.Sleep(commit - time.Microsecond)
+			return n.engine.Busy()
+		}
+		if !busyAtEndOf(10 * time.Millisecond) {
+			t.Error("10 ms are not late on a fast disk")
+		}
+		for range 50 {
+			busyAtEndOf(10 * time.Millisecond)
+		}
+		if usual, slow := busyAtEndOf(10*time.Millisecond), busyAtEndOf(40*time.Millisecond); usual || !slow {
+			t.Errorf("on a disk that takes 10 ms, 10 ms are late: %v, 40 ms: %v", usual, slow)
+		}
+	})
+}
+
+// A learner with syncs of 20 ms keeps up with a busy group, but never comes within a few entries of its leader.
+func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 2, 1)
+		for _, n := range c.nodes {
+			n.log.mu.groups[1].state.Membership = wire.Membership{Voters: []wire.NodeID{1}}
+		}
+		c.start(1, 2)
+		defer c.killAll()
+		c.nodes[2].log.hook(func([]wire.LogUpdate) error { time.Sleep(20 * time.Millisecond); return nil })
+		e := c.leaderOf(1, 1).engine
+		mustPropose(t, e, 1, "a")
+		if err := e.Change(within(time.Second), 1, wire.OneChange(wire.ChangeAddLearner, 2)); err != nil {
+			t.Fatal(err)
+		}
+		for n := 0; e.stats.promotions.Load() == 0; n++ {
+			if n == 5000 {
+				t.Fatal("it is still a learner")
+			}
+			mustPropose(t, e, 1, "a")
+			time.Sleep(200 * time.Microsecond)
+		}
+	})
+}

@@ -34,6 +34,9 @@ func (g *group) tickDue() {
 		g.core.SetRecent(g.handed)
 	}
 	g.tellBehind()
+	if s := &g.snaps; s.catching && len(s.sends)+len(g.ailingPeers().behind) == 0 {
+		s.catching, s.compact = false, true
+	}
 }
 
 // isBehind reports whether this replica's machine lacks the due index.

@@ -170,3 +170,31 @@ func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
 		}
 	})
 }
+
+// The log outgrows a small state during its transfer, and is kept all the same. If it has to go, the next transfer follows at once.
+func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
+	for _, transfers := range []int{1, 2} {
+		inBubble(t, func(t *testing.T) {
+			c, leader, late := newLagging(t)
+			defer c.killAll()
+			time.Sleep(5 * time.Second)
+			leader.snaps.understates.Store(true)
+			leader.runner.time = 2 * time.Second
+			c.net.isolate(late.id, false)
+			waitFor(t, "a transfer", func() bool { return leader.runner.running() > 0 })
+			time.Sleep(1100 * time.Millisecond)
+			for range 16 {
+				mustPropose(t, leader.engine, 1, string(make([]byte, minTailBytes/8)))
+				time.Sleep(time.Millisecond)
+			}
+			time.Sleep(100 * time.Millisecond)
+			if transfers == 2 {
+				leader.engine.DropTail(1)
+			}
+			time.Sleep(6 * time.Second)
+			if got := late.machines[1].restored(); got != transfers || leader.takesForBehind(late) {
+				t.Errorf("%d snapshots were installed, want %d; behind: %v", got, transfers, leader.takesForBehind(late))
+			}
+		})
+	}
+}

@@ -88,7 +88,8 @@ func (w *worker) keptForFollowers(s *snapshots) int64 {
 //
 //   - The tail, so that a follower that lags a little needs no snapshot.
 //   - Those that a responsive follower lacks, or will need after its transfer. They are bounded by the size of the state, beyond
-//     which a snapshot is cheaper, or by tailsForFollowers tails if that is more.
+//     which a snapshot is cheaper, or by tailsForFollowers tails if that is more. While a transfer moves, and until its follower
+//     has caught up, the bound is neededBytes at least: for a small, busy state the next transfer would be in vain too.
 //   - Those after g.kept. A machine on disk restarts at its last command, and would otherwise need a restore at each start.
 //   - Those that Config.NeededAfter names, up to neededBytes.
 //
@@ -102,6 +103,9 @@ func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 	to, forFollowers := min(s.newest, s.applied, wire.Index(g.kept.Load())), max(s.bytes, minTailBytes)
 	if !bare {
 		to, forFollowers = min(to, s.log.before(w.tail(s)), w.spareReader(g)), w.keptForFollowers(s)
+	}
+	if !bare && s.catching {
+		forFollowers = max(forFollowers, w.shareOf(neededBytes, leastNeededBytes))
 	}
 	least := s.log.before(forFollowers)
 	for _, x := range s.sends {

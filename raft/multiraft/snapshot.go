@@ -44,6 +44,7 @@ type snapshots struct {
 
 	// Compacting the log (compaction.go).
 	compact   bool       // try it in the next turn
+	catching  bool       // a transfer moves, or its follower is still behind after it
 	compactIn int        // ticks until compact is set again, 0 for never
 	applied   wire.Index // the applied index that the core has been told; it lags behind group.applied
 	log       logMarks   // how many bytes of log follow an index

@@ -9,6 +9,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -18,6 +19,8 @@ import (
 
 // memSnaps is a SnapshotStore in memory. It outlives engines, as a disk does.
 type memSnaps struct {
+	understates atomic.Bool // Newest gives the size 0, as for a state whose keys are overwritten
+
 	slow time.Duration // what a Save takes
 
 	mu struct {
@@ -46,7 +49,7 @@ func (m *memSnaps) Newest(g wire.GroupID) (wire.Snapshot, int64, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if held := m.mu.held[g]; len(held) > 0 {
-		return held[0].s, int64(len(held[0].state)), true
+		return held[0].s, int64(len(held[0].state)) * oneIf(!m.understates.Load()), true
 	}
 	return wire.Snapshot{}, 0, false
 }

@@ -102,6 +102,7 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 // report tells the core about x's progress. If x was dropped, it does not: the core would credit the transfer that replaced x.
 func (w *worker) report(g *group, x *snapshotSend, r raft.SnapshotReport) {
 	if slices.Contains(g.snaps.sends, x) {
+		g.snaps.catching = r != raft.SnapshotFailed
 		w.visit(g, func(core *raft.Core) { core.ReportSnapshot(x.to, x.term, r) })
 	}
 }

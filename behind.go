@@ -14,9 +14,10 @@ const lastingElections = 10
 // catchUp finds the groups in which this node votes and is behind, as far as they keep it from being ready. It visits only those that
 // have changed or are in doubt.
 type catchUp struct {
-	self     NodeID
-	election time.Duration
-	since    map[GroupID]time.Time // when each was first seen behind; zero for one that only awaits its leader's word
+	self            NodeID
+	election        time.Duration
+	leaderlessTicks int                   // leaderlessElections in ticks
+	since           map[GroupID]time.Time // when each was first seen behind; zero for one that only awaits its leader's word
 }
 
 // update returns those groups. Before the node is ready, unheard says that some replica knows no leader, and so cannot tell.
@@ -30,15 +31,16 @@ func (c *catchUp) update(changed []GroupID, local func(GroupID) (GroupStatus, bo
 	for id, since := range c.since {
 		switch s, _ := local(id); {
 		case s.Err != nil || !s.Members.IsVoter(c.self):
-		case s.Leader == wire.NoNode && !ready && s.Term > 0:
-			doubted[id], unheard = since, true
-		case s.Leader != wire.NoNode && slices.Contains(s.Behind, c.self):
+		case s.Leader == wire.NoNode && s.SteadyTicks > c.leaderlessTicks: // the group has stopped, and waiting does not mend that
+		case slices.Contains(s.Behind, c.self):
 			if since.IsZero() {
 				since = time.Now()
 			}
 			if doubted[id] = since; !ready || time.Since(since) >= lastingElections*c.election {
 				behind = append(behind, id)
 			}
+		case s.Leader == wire.NoNode && !ready && s.Term > 0:
+			doubted[id], unheard = since, true
 		}
 	}
 	c.since = doubted

@@ -23,6 +23,7 @@ func TestReplicaThatIsBehindHoldsReadiness(t *testing.T) {
 			{leader: 3, behind: 2},
 			{leader: 1, behind: 3, ready: true},
 			{after: 10 * time.Second, leader: 1, behind: 3, ready: true, holds: true},
+			{behind: 3, ready: true, holds: true},
 			{leader: 1, ready: true},
 		} {
 			time.Sleep(step.after)

@@ -32,7 +32,10 @@ func (h *Host) watchReadiness() {
 	votes := voteCount{
 		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), unlent: h.repairer.Unlent,
 	}
-	catching := catchUp{self: h.identity.NodeID, election: h.cfg.ElectionTimeout, since: map[GroupID]time.Time{}}
+	catching := catchUp{
+		self: h.identity.NodeID, election: h.cfg.ElectionTimeout, since: map[GroupID]time.Time{},
+		leaderlessTicks: leaderlessElections * h.cfg.electionTicks(),
+	}
 	servedTicks := 0
 	for feed := h.engine.Follow(); ; {
 		changed := feed.Take()

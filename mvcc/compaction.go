@@ -27,6 +27,8 @@ type sweep struct {
 	goal    int64    // the compact revision that it works towards or has reached; the history after it is whole
 	next    position // the first record that it has not dealt with
 	running bool
+	// removed is the part of head.obsolete that has left the file. It is not stored, so after a start it is too high until the next slice.
+	removed int64
 }
 
 func (s sweep) reached(revision int64) bool { return !s.running && s.goal >= revision }
@@ -73,13 +75,14 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 			removed.Set(key, nil)
 		}
 		// The deletions at goal stay for now, so the next sweep begins with them.
-		after, most := sweep{goal: goal, next: position{goal, 0}}, m.store.options.FlushBytes
+		after, most := sweep{goal: goal, next: position{goal, 0}, removed: d.sweep.removed}, m.store.options.FlushBytes
 		d.eachRecord(d.sweep.next, goal, func(r record) bool {
 			if removed.Bytes >= most || work+removed.Bytes >= sweepShare*most {
 				after.next, after.running = r.position, true
 				return false
 			}
 			work += int64(len(r.pair)) + recordOverhead
+			after.removed = r.obsolete
 			key := r.decode().Key
 			if r.previous.revision != 0 {
 				remove(recordKey(d.key[:0], r.previous))
@@ -95,6 +98,9 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 		})
 		if work += removed.Bytes; d.data.Err != nil {
 			return nil // read reports it
+		}
+		if !after.running && goal == m.stored.Compacted {
+			after.removed = m.stored.reclaimed
 		}
 		crashpoint.Here(crashpoint.SweepPlanned)
 		return m.commit(d.data.Stored, removed, m.stored, after)

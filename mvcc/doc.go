@@ -65,6 +65,8 @@
 //	changes.go      reading the history, for watches
 //	quota.go        the size of a keyspace, its quota and its alarms
 //	growth.go       how much a command would add, judged before it is proposed
+//	deletecost.go   how much a delete would write, judged likewise
+//	footprint.go    the room that a keyspace takes on a disk
 //
 // Users and rights:
 //
@@ -84,9 +86,11 @@
 //	flush.go        writing changes to the file; installing a new file
 //	load.go         opening the file when a machine is made
 //	rewrite.go      copying a file that is mostly garbage
+//	cramped.go      freeing room on a disk that is nearly full
 //	snapshot.go     Freeze: writing the state as a snapshot, or to compare it with other replicas
 //	source.go       reading a frozen state from the file later, for a snapshot that only refers to it
 //	restore.go      Restore: building a file from a snapshot
+//	scratchindex.go where Restore keeps a large index meanwhile
 //	ownership.go    the cluster and group in a file's header, which keep one tenant's file from serving another
 //	damage.go       what follows when a read or a write of the file fails
 //	scrub.go        reading all files in the background, to find damage early

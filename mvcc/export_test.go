@@ -29,3 +29,6 @@ func (m *Machine) SweepSlice() error {
 
 // ReadBack has commits read back what they write, despite Options.NoSync.
 func (s *Store) ReadBack() { s.pool.ReadBack = true }
+
+// Live returns the bytes of the file that are no garbage.
+func (m *Machine) Live() int64 { return m.view.Load().data.Stored.Live }

@@ -2,22 +2,40 @@ package mvcc
 
 import "flotilla/mvcc/mvccwire"
 
-// Growth returns the bytes that a command asks to add to a keyspace, which is 0 unless it has puts or is a grant. kept has the
-// keys whose present values its puts would store again. Those values are not in the command, and not in size.
-func Growth(command []byte) (size int64, kept [][]byte) {
+// Demand is what a command asks of a keyspace's room, as far as the command alone tells.
+type Demand struct {
+	// Size is the bytes that it adds, which is 0 unless it has puts or is a grant.
+	Size int64
+	// Kept has the keys whose present values its puts would store again. Those values are not in the command, and not in Size.
+	Kept [][]byte
+	// DeletesMany says that it may delete a range or the keys of a lease. Machine.DeleteCost tells what that writes.
+	DeletesMany bool
+}
+
+// DemandOf returns the Demand of a command. That of a malformed one is zero.
+func DemandOf(command []byte) Demand {
 	switch op, message := split(command); op {
 	case mvccwire.OpLeaseGrant:
-		return leaseOverhead, nil
+		return Demand{Size: leaseOverhead}
 	case mvccwire.OpPut:
 		if p, err := parsePut(message); err == nil {
-			return p.cost(), keptValues(nil, &p)
+			return Demand{Size: p.cost(), Kept: keptValues(nil, &p)}
 		}
 	case mvccwire.OpTxn:
 		if t, err := parseTxn(message, MaxTxnOps); err == nil {
-			return t.cost, keptValues(nil, &t)
+			return Demand{t.cost, keptValues(nil, &t), deletedRanges(nil, &t) != nil}
 		}
+	default:
+		spans, lease := deleted(command)
+		return Demand{DeletesMany: spans != nil || lease != 0}
 	}
-	return 0, nil
+	return Demand{}
+}
+
+// Growth returns the Size and Kept of a command's Demand.
+func Growth(command []byte) (size int64, kept [][]byte) {
+	d := DemandOf(command)
+	return d.Size, d.Kept
 }
 
 func keptValues(keys [][]byte, op any) [][]byte {

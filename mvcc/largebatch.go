@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"flotilla"
+	"flotilla/internal/diskspace"
 	"flotilla/mvcc/internal/tree"
 )
 
@@ -18,6 +19,7 @@ type overflow struct {
 	limit   int64     // of the draft's layer
 	to      *Store    // nil unless the draft may write its file
 	written int64     // bytes of the layers that went there
+	last    int64     // bytes of the last of them
 	before  *tree.Map // the data before the current command, if some of its changes went there
 
 	// For the meter.
@@ -59,6 +61,10 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 			return nil, err
 		}
 	}
+	// The node tries again with each tick. Each try in vain would fill the disk once more, and stop the log of all other keyspaces.
+	if err := m.store.checkRoom(m.plan.largeNeeds); err != nil {
+		return nil, m.classify(err)
+	}
 	return m.applyBatch(batch, meter, true)
 }
 
@@ -67,8 +73,12 @@ func (m *Machine) commitLarge(d *draft) {
 	if d.spillLayer(); d.data.Err == nil {
 		d.data.Err = commitWithNote(d.data.Stored, d.head, d.sweep)
 	}
+	m.plan.largeNeeds = 0
 	if d.data.Err != nil {
-		d.data.Stored.File.Revert()
+		reached := m.fileBytes()
+		if d.data.Stored.File.Revert(); diskspace.Full(d.data.Err) {
+			m.plan.largeNeeds = reached - m.fileBytes() + d.overflow.last
+		}
 		return
 	}
 	m.stored = d.head
@@ -96,7 +106,7 @@ func (d *draft) spillLayer() {
 		err = stored.File.Sync() // one large sync at the end would delay the syncs of the log
 	}
 	o.before, o.written = new(d.beforeCommand()), o.written+layer.Bytes
-	o.base, o.staged, o.short = 0, 0, false
+	o.last, o.base, o.staged, o.short = layer.Bytes, 0, 0, false
 	d.data, d.undo = tree.Reader{Map: tree.Map{Stored: stored}, Err: err}, d.undo[:0]
 }
 

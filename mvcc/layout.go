@@ -156,7 +156,7 @@ func appendNote(b []byte, h head, s sweep) []byte {
 
 func readNote(b numbers) (h head, s sweep, err error) {
 	h = head{applied: b.next(), keys: b.next(), leases: b.next(), written: b.next(), obsolete: b.next(), reclaimed: b.next()}
-	s = sweep{b.next(), position{b.next(), b.next()}, b.next() != 0}
+	s = sweep{b.next(), position{b.next(), b.next()}, b.next() != 0, h.reclaimed}
 	h.Head, err = state.ReadHead(b)
 	err = cmp.Or(err, h.readOrigin(b))
 	return h, s, err

@@ -99,9 +99,14 @@ func TestStorageChangesNoAnswer(t *testing.T) {
 
 func playSeed(t *testing.T, seed uint64) {
 	d, tight := dice{Rand: rand.New(rand.NewPCG(seed, 0))}, false
-	calm, shaken := start(t, mvcc.Options{}), start(t, mvcc.Options{FlushBytes: 512 << (seed % 6), FreeSpace: func(string) (int64, error) {
+	var calm, shaken *replica
+	cramped := false // a rewrite then takes the place of the sweep
+	calm, shaken = start(t, mvcc.Options{}), start(t, mvcc.Options{FlushBytes: 512 << (seed % 6), FreeSpace: func(string) (int64, error) {
 		if tight && d.one(3) {
 			return 0, nil
+		}
+		if cramped {
+			return storeReserve + 2*shaken.Live() - 1, nil
 		}
 		return 1 << 40, nil
 	}})
@@ -127,9 +132,13 @@ func playSeed(t *testing.T, seed uint64) {
 		if from := shaken.index; !slices.EqualFunc(shaken.apply(log[from:]...), results[from:], bytes.Equal) {
 			t.Fatalf("the results after %d differ", from)
 		}
+		if seed%2 == 1 && d.one(2) {
+			must(t, shaken.Flush())
+			cramped = true
+		}
 		tight = d.one(30)
 		shaken.tick(d.IntN(9))
-		tight = false
+		tight, cramped = false, false
 		model.check(t, shaken, d.recent())
 		if q := d.query(); !bytes.Equal(calm.query(q), shaken.query(q)) {
 			t.Fatalf("the answers to %q differ", q)

@@ -65,6 +65,9 @@ func (k *disk) syncFile(fd *os.File) error {
 	f := k.find(fd.Stat())
 	if f == nil {
 		own, err := os.Open(fd.Name())
+		if os.IsNotExist(err) { // a scratch file has no name, so a crash leaves nothing of it
+			return nil
+		}
 		must(k.t, err)
 		k.t.Cleanup(func() { own.Close() })
 		f = &diskFile{fd: own}

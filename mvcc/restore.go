@@ -35,11 +35,12 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 		return m.classify(err)
 	}
 	defer m.discard(empty.File)
-	l := loader{store: m.store}
-	l.head, l.data.Stored = head{Head: r.Head(), applied: int64(at), name: m.view.Load().name}, empty
+	l := loader{store: m.store, file: empty, scratch: scratchIndex{store: m.store, path: m.newPath() + ".index"}}
+	defer l.scratch.close()
+	l.head = head{Head: r.Head(), applied: int64(at), name: m.view.Load().name}
 	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
 	if err = r.Visit(state.Visitor{User: l.addUser, Role: l.addRole, Lease: l.addLease, Record: l.addRecord}); err == nil {
-		err = l.spill(0)
+		err = l.finish()
 	}
 	if err == nil {
 		err = m.install(l.data.Stored, l.head, l.sweep, func(v *view) {
@@ -50,10 +51,13 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	return m.classify(err)
 }
 
-// loader fills a new file. Records come in the file's order and are appended. The other tables gather in a layer.
+// loader fills a new file. Records come in the file's order and are appended. The other tables gather in a layer, which is the
+// draft's data together with the scratch index.
 type loader struct {
 	draft
 	store    *Store
+	file     tree.Version
+	scratch  scratchIndex
 	records  tree.Batch
 	unsynced int64 // bytes of records
 }
@@ -110,23 +114,36 @@ func (l *loader) spill(limit int64) (err error) {
 		return l.data.Err
 	}
 	if layer := l.data.Recent; layer.Bytes > layerShare*limit {
-		stored, err := l.store.merge(l.data.Stored, layer.Changes(), layer.Bytes)
-		if err != nil {
+		if err := l.scratch.add(layer); err != nil {
 			return err
 		}
-		l.data = tree.Reader{Map: tree.Map{Stored: stored}}
+		l.data = tree.Reader{Map: tree.Map{Stored: l.scratch.version}}
 	}
+	return l.writeRecords(limit)
+}
+
+func (l *loader) writeRecords(limit int64) (err error) {
 	if size := l.records.Bytes(); size > limit || size > recordsStep && len(l.records.Entries) >= minStepRecords {
-		if l.data.Stored, err = l.store.merge(l.data.Stored, l.records.Entries, size); err != nil {
+		if l.file, err = l.store.merge(l.file, l.records.Entries, size); err != nil {
 			return err
 		}
 		l.records.Reset()
 		l.unsynced += size
 	}
 	if l.unsynced > l.store.options.FlushBytes {
-		err = l.data.Stored.Settle()         // one large sync at the end would delay the syncs of the log
-		l.data.Stored.File.Evict(l.unsynced) // or a large keyspace would push the others out of the page cache
+		err = l.file.Settle()         // one large sync at the end would delay the syncs of the log
+		l.file.File.Evict(l.unsynced) // or a large keyspace would push the others out of the page cache
 		l.unsynced = 0
 	}
+	return err
+}
+
+// finish writes the rest, and makes the new file the draft's data.
+func (l *loader) finish() error {
+	if err := l.writeRecords(0); err != nil {
+		return err
+	}
+	whole, err := l.scratch.copyTo(l.file, l.data.Recent)
+	l.data = tree.Reader{Map: tree.Map{Stored: whole}}
 	return err
 }

@@ -13,11 +13,15 @@ type rewrite struct {
 	copy tree.Version
 	next []byte // the copy has all keys below this one
 	owed int64  // bytes committed since the last slice; the next copies as many more, so that it outruns any writer
+	goal int64  // if not 0, the copy leaves out what a compaction there has made obsolete (cramped.go)
 }
 
-// wasteful reports whether the file has more garbage than content, and enough to be worth three syncs.
+// wasteful reports whether the file has more garbage than content, and enough to be worth three syncs. See Squeeze for the exception.
 func (m *Machine) wasteful() bool {
 	stored := m.view.Load().data.Stored
+	if m.store.squeezed.Load() && stored.Garbage() > max(stored.Live/squeezeShare, m.store.options.FlushBytes/8) {
+		return true
+	}
 	return stored.Garbage() > max(stored.Live, m.store.options.FlushBytes/32)
 }
 
@@ -25,37 +29,54 @@ func (m *Machine) rewriteSlice() error {
 	err := m.withFile(func(d *draft) error {
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
 		if m.rewrite == nil {
-			if err := m.store.checkRoom(d.data.Stored.Live); err != nil {
+			goal := m.sweepByCopy(m.store.ticks.Load())
+			if err := m.store.checkRoom(d.data.Stored.Live); err != nil && goal == 0 {
 				return err
 			}
 			empty, err := m.create()
 			if err != nil {
 				return err
 			}
-			m.rewrite = &rewrite{copy: empty}
+			m.rewrite = &rewrite{copy: empty, goal: goal}
 		}
 		r, slice := m.rewrite, m.store.options.FlushBytes
 		for r.owed += slice; r.owed >= slice; r.owed -= slice {
-			if err := r.advance(m.store, &d.data); err != nil || d.data.Err != nil {
+			if err := r.advance(m.store, d); err != nil || d.data.Err != nil {
 				return err
 			}
 			crashpoint.Here(crashpoint.RewriteCopied)
 			if r.next == nil {
-				defer m.dropRewrite()
-				return m.install(r.copy, m.stored, d.sweep, func(v *view) { v.data.Stored = r.copy })
+				return m.finishRewrite(d.sweep)
 			}
 		}
 		return r.copy.Settle() // one large sync at the end would delay the syncs of the log
 	})
+	if r := m.rewrite; err != nil && r != nil && r.goal != 0 {
+		m.plan.shortfall = shortfall{r.goal, r.copy.Live + 2*m.store.options.FlushBytes}
+	}
 	if err != nil {
 		m.dropRewrite()
 	}
 	return err
 }
 
+// finishRewrite installs the copy of a file whose sweep has come as far as s.
+func (m *Machine) finishRewrite(s sweep) error {
+	defer m.dropRewrite()
+	r := m.rewrite
+	if r.goal != 0 {
+		s = sweep{goal: r.goal, next: position{r.goal, 0}, removed: m.stored.reclaimed}
+	}
+	err := m.install(r.copy, m.stored, s, func(v *view) { v.data.Stored, v.sweep = r.copy, s })
+	if err == nil && r.goal != 0 {
+		m.plan.sweep, m.plan.owed = 0, 0
+	}
+	return err
+}
+
 // advance copies one slice. After the last, r.next is nil.
-func (r *rewrite) advance(s *Store, from *tree.Reader) (err error) {
-	first, left := r.next, s.options.FlushBytes
+func (r *rewrite) advance(s *Store, d *draft) (err error) {
+	from, first, left := &d.data, r.next, s.options.FlushBytes
 	if err := s.checkRoom(min(left, max(0, from.Stored.Live-r.copy.Live))); err != nil {
 		return err
 	}
@@ -67,7 +88,7 @@ func (r *rewrite) advance(s *Store, from *tree.Reader) (err error) {
 				return false
 			}
 			left -= int64(len(key) + len(value))
-			return yield(key, value)
+			return r.goal != 0 && !d.outlivesSweep(key, value, r.goal) || yield(key, value)
 		})
 	})
 	return err

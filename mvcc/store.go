@@ -72,6 +72,7 @@ type Store struct {
 	dirty     atomic.Int64 // bytes in the layers of all machines
 	ticks     atomic.Int64
 	dirMade   atomic.Bool
+	squeezed  atomic.Bool
 
 	// ticking is held during a Tick.
 	ticking sync.Mutex

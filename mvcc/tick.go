@@ -25,6 +25,8 @@ type plan struct {
 	owed         int64 // bytes that it has yet to pass; negative while it is ahead
 	retry        int64 // after a failure, no chore is tried before this tick
 	retryRewrite int64 // likewise for a rewrite, which needs much more room than the rest
+	largeNeeds   int64 // the room below which the last large batch is known not to fit
+	shortfall    shortfall
 }
 
 // Tick does what is due: it flushes changes, removes compacted history, rewrites wasteful files and closes quiet ones. It waits for
@@ -107,7 +109,8 @@ func due(tick, now int64) bool { return tick != 0 && tick <= now }
 // rewriteDue lets a sweep finish first, so that nothing is copied only to be removed. It stops waiting when garbage abounds.
 func (m *Machine) rewriteDue(now int64) bool {
 	stored := m.view.Load().data.Stored
-	return m.rewrite != nil || now >= m.plan.retryRewrite && m.wasteful() && (m.plan.sweep == 0 || stored.Garbage() > 2*stored.Live)
+	return m.rewrite != nil || now >= m.plan.retryRewrite &&
+		(m.wasteful() && (m.plan.sweep == 0 || stored.Garbage() > 2*stored.Live) || m.copySweeps(now))
 }
 
 func (m *Machine) doChores(now int64) {
@@ -116,7 +119,7 @@ func (m *Machine) doChores(now int64) {
 	if due(p.flush, now) {
 		err = m.flush()
 	}
-	if err == nil && due(p.sweep, now) {
+	if err == nil && due(p.sweep, now) && !m.copySweeps(now) {
 		err = m.advanceSweep()
 	}
 	if err != nil && p.retry == 0 {

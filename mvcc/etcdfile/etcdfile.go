@@ -34,8 +34,9 @@ const (
 	positionBytes = 17
 	// stepBytes is how much is written between two looks at the free space.
 	stepBytes = 4 << 20
-	// reserveBytes is the free space that a temporary file leaves to the node's log.
-	reserveBytes = 256 << 20
+	// reserveBytes is the free space that a temporary file leaves to the node's log. It is little more than the log's own
+	// reserve, so that a keyspace can still be exported from a disk on which it may no longer grow.
+	reserveBytes = 80 << 20
 )
 
 // Fault says what is wrong with a file.

@@ -1,0 +1,36 @@
+package mvcc
+
+import "flotilla/internal/filesize"
+
+const (
+	// maxKeyCopies is how often the tables beside the records may have a key: as the latest version and under its lease, each in a
+	// leaf and twice in branches.
+	maxKeyCopies = 6
+)
+
+// Footprint is about the room that a keyspace takes on a disk, in bytes. The quota counts a key once, but the file has it up to seven
+// times, and a delete writes it again. So room must be reckoned from these figures. They differ between replicas.
+type Footprint struct {
+	// Size is that of the quota. A snapshot is no larger.
+	Size int64
+	// File is the content of the file once all changes are in it, and so the size of a copy.
+	File int64
+	// Index is the part of File that leads from keys to their records.
+	Index int64
+	// Delete is what a delete of all keys adds to File, and what it writes again.
+	Delete int64
+}
+
+// Footprint returns the present footprint. It leaves the file closed.
+func (m *Machine) Footprint() Footprint { return m.view.Load().footprint() }
+
+func (v *view) footprint() Footprint {
+	f := Footprint{Size: v.size(), File: v.data.Stored.Live + v.dirty()}
+	records := v.written - v.sweep.removed - v.keys*(recordOverhead-filesize.Entry)
+	f.Index = min(max(f.File-records, 0), maxKeyCopies*f.Size)
+	// A delete writes the index anew, and for each key a record and an entry of the history.
+	inUse := v.summary().SizeInUse
+	keys := min(f.Index, maxKeyCopies*inUse)
+	f.Delete = keys + min(keys, inUse) + min(keys, v.keys*(maxHistoryKey+filesize.Entry))
+	return f
+}

@@ -1,0 +1,69 @@
+package mvcc
+
+import (
+	"cmp"
+	"os"
+
+	"flotilla/mvcc/internal/tree"
+)
+
+// scratchIndex holds the index of a file that is being restored, once that has outgrown the memory.
+//
+// Records come by revision, so their keys may come in any order, and each merge may write the whole index again. In the new file that
+// garbage would grow with the square of the size, and a keyspace could not be rebuilt on the disk that has held it. So the index is
+// built in files without a name, each of which is freed when the next is whole, and goes to the new file once.
+type scratchIndex struct {
+	store     *Store
+	path      string
+	version   tree.Version
+	scattered bool // a merge has left much garbage, so each further layer makes a new file
+}
+
+// add takes a layer in.
+func (x *scratchIndex) add(layer tree.Layer) (err error) {
+	old := x.version
+	if x.scattered = x.scattered || old.Garbage() > old.Live/4; old.File != nil && !x.scattered {
+		x.version, err = x.store.merge(old, layer.Changes(), layer.Bytes)
+		return cmp.Or(err, old.File.Sync())
+	}
+	next, err := x.store.pool.Create(x.path)
+	if err != nil {
+		return err
+	}
+	if err = os.Remove(x.path); err == nil {
+		next, err = x.copyTo(next, layer)
+	}
+	x.close()
+	x.version = next
+	return err
+}
+
+// copyTo merges the index, with layer on top of it, into another file.
+func (x *scratchIndex) copyTo(to tree.Version, layer tree.Layer) (_ tree.Version, err error) {
+	if x.version.File == nil {
+		return x.store.merge(to, layer.Changes(), layer.Bytes)
+	}
+	var batch tree.Batch
+	write := func() bool {
+		if to, err = x.store.merge(to, batch.Entries, batch.Bytes()); err == nil {
+			err = to.File.Sync() // much unwritten data would delay the syncs of the log
+		}
+		batch.Reset()
+		return err == nil
+	}
+	from := tree.Reader{Map: tree.Map{Recent: layer, Stored: x.version}, Once: true}
+	from.Scan(nil, []byte{0xff}, func(key, value []byte) bool {
+		batch.Add(key, value)
+		return batch.Bytes() < max(x.store.options.FlushBytes, recordsStep) || write()
+	})
+	if err == nil {
+		write()
+	}
+	return to, cmp.Or(from.Err, err)
+}
+
+func (x *scratchIndex) close() {
+	x.version.File.Retire()
+	x.version.File.Release()
+	x.version = tree.Version{}
+}

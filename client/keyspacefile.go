@@ -70,6 +70,7 @@ func (c *Client) moveFile(ctx context.Context, m *move) error {
 		return certain(op, nil, err)
 	}
 	defer end()
+	diskFaults := map[*peer]int{}
 	for p, began := newBackoff(), time.Now(); ; {
 		at := c.anyPeer()
 		m.sent = false
@@ -85,7 +86,10 @@ func (c *Client) moveFile(ctx context.Context, m *move) error {
 		case at != nil:
 			at.avoid()
 		}
-		if !m.begun && time.Since(began) < exportPatience {
+		if refusal != nil && refusal.Code == wire.CodeStorage {
+			diskFaults[at]++
+		}
+		if !m.begun && diskFaults[at] < maxDiskFaults && time.Since(began) < exportPatience {
 			err = c.again(ctx, wire.MetadataGroup, &p, err)
 		}
 		if err != nil {

@@ -45,6 +45,8 @@ const (
 
 	// exportPatience is how long an export may receive nothing. Nodes send a sign of life every second, and an election is over by then.
 	exportPatience = 30 * time.Second
+	// maxDiskFaults is how often one node may refuse a file because of its disk. The other nodes are tried in between.
+	maxDiskFaults = 3
 	// exportTries bounds the broken snapshots of one export. Each try starts from the beginning.
 	exportTries = 10
 

@@ -151,3 +151,39 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 		}
 	})
 }
+
+// When one group's entry finds every log full, another group keeps its leader, and so its reads.
+func TestFullDisksLeaveTheReadsOfOtherGroups(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1, 2)
+		c.config = func(cfg *Config) { cfg.Workers = 1 }
+		c.startAll()
+		defer c.killAll()
+		writer, reader := c.leader(1), c.leader(2)
+		time.Sleep(10 * time.Second)
+		for _, n := range c.nodes {
+			n.log.hook(onlyReserve)
+		}
+		_, _ = writer.engine.Propose(within(time.Second), 1, []byte("finds no room"))
+		time.Sleep(10 * time.Second)
+		if _, err := reader.engine.Query(within(time.Second), 2, nil); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestAReadOfGroupZeroDoesNotWaitForAFullDisk(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, 0)
+		c.startAll()
+		defer c.killAll()
+		leader := c.leader(0)
+		time.Sleep(time.Second)
+		full := c.other(leader)
+		full.log.hook(func([]wire.LogUpdate) error { return wire.ErrNoSpace })
+		mustPropose(t, leader.engine, 0, "x")
+		if _, err := full.engine.Query(within(time.Minute), 0, nil); wire.CodeOf(err) != wire.CodeStorage {
+			t.Error(err)
+		}
+	})
+}

@@ -235,15 +235,24 @@ func (g *group) detour() *wire.Error {
 
 // waitOrDetour is caller.wait, except that a linearizable read is refused within a heartbeat once it needs the detour. If another
 // node forwarded the read, that node gets the refusal and asks the leader itself.
+//
+// A read of group 0 has no detour. It fails once the disk has held it up for two election timeouts, because operations without
+// a deadline begin with one.
 func (r *read) waitOrDetour(ctx context.Context) (out outcome, left *wire.Error) {
-	for {
+	for stalled := 0; ; {
 		select {
 		case out = <-r.done:
 			return out, nil
 		case <-ctx.Done():
 			return r.wait(ctx, r.g.id)
 		case <-*r.g.e.nextTick.Load():
-			if refusal := r.g.detour(); refusal != nil {
+			refusal := r.g.detour()
+			if why := r.g.diskErr(); why != nil && r.g.id == wire.MetadataGroup {
+				if stalled++; stalled > 2*r.g.e.cfg.electionTicks() {
+					refusal = r.g.errorf(wire.CodeStorage, "on node %d %v: ask another node", r.g.e.cfg.Self, why)
+				}
+			}
+			if refusal != nil {
 				_ = r.leave(r.g.id, refusal) // a read has no effect that could be unknown
 				return outcome{err: refusal}, nil
 			}

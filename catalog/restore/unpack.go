@@ -13,7 +13,6 @@ import (
 	"flotilla/catalog/birth"
 	"flotilla/epoch"
 	"flotilla/internal/diskspace"
-	"flotilla/mvcc/state"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -117,6 +116,7 @@ type maker struct {
 	plan  birth.Refounding
 	last  epoch.Epoch // the highest of the archive
 	bases []birth.Base
+	room  room
 }
 
 // make writes the parts into dir, and the catalog into building.
@@ -166,7 +166,7 @@ func (m *maker) states(dir string, groups []catalog.Group) error {
 	for {
 		g, err := m.src.Next()
 		if errors.Is(err, io.EOF) {
-			return nil
+			return m.checkRoom(dir)
 		}
 		if err != nil {
 			return err
@@ -193,8 +193,8 @@ func (m *maker) state(store *snapshotstream.Store, g *archive.Group, origin wire
 	if err != nil {
 		return err
 	}
-	if old, _ := m.plan.Old.FindGroup(g.Group); old.Kind == catalog.KeyspaceKind && m.plan.BumpRevision > 0 {
-		err = state.Bump(w, g, m.plan.BumpRevision)
+	if old, _ := m.plan.Old.FindGroup(g.Group); old.Kind == catalog.KeyspaceKind {
+		err = m.keyspace(w, g, origin)
 	} else {
 		_, err = io.Copy(w, g)
 	}

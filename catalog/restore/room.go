@@ -1,0 +1,67 @@
+package restore
+
+import (
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+
+	"flotilla/internal/counting"
+	"flotilla/internal/diskspace"
+	"flotilla/internal/filesize"
+	"flotilla/mvcc/state"
+	"flotilla/raft/wire"
+)
+
+const (
+	// logReserve is the free space below which a node's log takes no entries.
+	logReserve = 64 << 20
+	// A keyspace of up to alwaysCopied bytes keeps a snapshot beside its file, with the default threshold for snapshots.
+	alwaysCopied = 16 << 20
+)
+
+// room is what the node will need at its first start, when it builds the file of each keyspace from the snapshot.
+type room struct {
+	files int64
+	// spared is the bytes of the snapshots that can go once their file is built, and largest those of the largest among them.
+	spared, largest int64
+}
+
+// keyspace copies the state of a keyspace, and notes the room that it will need.
+func (m *maker) keyspace(to io.Writer, from io.Reader, origin wire.Membership) error {
+	snapshot := &counting.Writer{To: to}
+	file, err := filesize.OfState(func(measured io.Writer) error {
+		both := io.MultiWriter(snapshot, measured)
+		if m.plan.BumpRevision > 0 {
+			return state.Bump(both, from, m.plan.BumpRevision)
+		}
+		_, err := io.Copy(both, from)
+		return err
+	})
+	r := &m.room
+	if r.files += file; len(origin.Voters) > 1 && snapshot.N > alwaysCopied {
+		r.spared, r.largest = r.spared+snapshot.N, max(r.largest, snapshot.N)
+	}
+	return err
+}
+
+// checkRoom refuses a directory in which the node could not build its keyspaces.
+func (m *maker) checkRoom(dir string) error {
+	if m.room.files == 0 {
+		return nil
+	}
+	free, need := m.cfg.Free, logReserve+m.room.files
+	if free == nil {
+		free = diskspace.Free
+	}
+	own := filepath.Join(dir, "keyspaces")
+	if _, err := os.Stat(own); err == nil { // the operator has given them a volume
+		dir = own
+	} else {
+		need -= m.room.spared - m.room.largest
+	}
+	if _, err := diskspace.Check(free, dir, need); err != nil {
+		return fmt.Errorf("the files of the keyspaces would not fit: %w", err)
+	}
+	return nil
+}

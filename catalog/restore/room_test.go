@@ -1,0 +1,34 @@
+package restore
+
+import (
+	"bytes"
+	"fmt"
+	"io"
+	"testing"
+
+	"flotilla/internal/diskspace"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+	"flotilla/raft/wire"
+)
+
+func TestKeyspacesWhoseFilesWouldNotFitAreRefused(t *testing.T) {
+	var stream bytes.Buffer
+	w := state.NewWriter(&stream, state.Head{Revision: 2})
+	for n := range int64(50) {
+		kv := mvccwire.KeyValue{Key: fmt.Appendf(nil, "%2000d", n), CreateRevision: 2, ModRevision: 2, Version: 1}
+		_ = w.Record(state.Record{Revision: 2, Sub: n, KV: kv.Append(nil)}) // Close returns the error
+	}
+	if err := w.Close(); err != nil {
+		t.Fatal(err)
+	}
+	for copies, refused := range map[int]bool{2: true, 5: false} {
+		m := maker{cfg: &Config{Free: func(string) (int64, error) { return logReserve + int64(copies*stream.Len()), nil }}}
+		if err := m.keyspace(io.Discard, bytes.NewReader(stream.Bytes()), wire.Membership{}); err != nil {
+			t.Fatal(err)
+		}
+		if err := m.checkRoom(t.TempDir()); diskspace.Full(err) != refused {
+			t.Errorf("with room for %d times the snapshot: %v", copies, err)
+		}
+	}
+}

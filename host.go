@@ -426,7 +426,7 @@ func (h *Host) startUp(context.Context) error {
 	h.tasks.Go(func() { h.checker.Run(stewardship) })
 	reclaimer := &reclaim.Reclaimer{
 		Dir: h.logPath(), Log: h.store, Snapshots: h.snapshots, Shelf: h.shelf, Engine: h.engine,
-		ShortOfRoom: h.keyspaces.ShortOfRoom, Reverted: h.starts.Err,
+		ShortOfRoom: h.keyspaces.ShortOfRoom, Advance: h.keyspaces.Advance, Reverted: h.starts.Err,
 	}
 	h.tasks.Go(func() { reclaimer.Run(stewardship) })
 	h.tasks.Go(h.watchSplit)

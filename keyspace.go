@@ -103,7 +103,7 @@ func (c *Config) maxCommand(kind string) int {
 // admitSnapshot is snapshotstream.Config.Admit. The snapshot of a keyspace is of use only if its file can be built from it.
 func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 	if h.cfg.isKeyspace(h.placed(s.Group).Kind) {
-		return h.keyspaces.AdmitReplica(s.FileSize())
+		return h.keyspaces.AdmitSnapshot(s.Group, s.Index, s.FileSize())
 	}
 	return nil
 }

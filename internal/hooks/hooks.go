@@ -8,6 +8,7 @@ package hooks
 
 import (
 	"context"
+	"errors"
 
 	"flotilla/catalog/steward"
 	"flotilla/raft/wire"
@@ -24,6 +25,7 @@ type Keyspaces interface {
 type Storage interface {
 	Files
 	Admission
+	Arrivals
 	Survey
 	Gauge
 	Backup
@@ -45,6 +47,22 @@ type Admission interface {
 	// ShortOfRoom returns the sizes of the keyspaces here if their growth may soon be refused, and otherwise nil.
 	ShortOfRoom() (sizes map[wire.GroupID]int64)
 }
+
+// Arrivals keeps the snapshots that a node receives from filling its disk.
+type Arrivals interface {
+	// AdmitSnapshot is AdmitReplica with regard to what the keyspace holds, and to the snapshots that were admitted before.
+	AdmitSnapshot(g wire.GroupID, at wire.Index, size int64) error
+	// Advance adds an entry without effect to the log of a keyspace, so that a reference can replace its newest snapshot.
+	Advance(ctx context.Context, g wire.GroupID) error
+}
+
+// eachAlone is the Arrivals of files that have only an Admission.
+type eachAlone struct{ Admission }
+
+func (a eachAlone) AdmitSnapshot(_ wire.GroupID, _ wire.Index, size int64) error {
+	return a.AdmitReplica(size)
+}
+func (eachAlone) Advance(context.Context, wire.GroupID) error { return errors.ErrUnsupported }
 
 // Survey knows the disks of the other nodes.
 type Survey interface {
@@ -68,14 +86,19 @@ type Backup interface {
 // and keep nothing, and the default Gauge asks room.
 func Resolve(files steward.EtcdFiles, room func() (int64, error)) Storage {
 	d := defaults{room}
+	admission := part[Admission](files, d)
 	return struct {
 		Files
 		Admission
+		Arrivals
 		Survey
 		Gauge
 		Backup
 		Repair
-	}{part[Files](files, d), part[Admission](files, d), part[Survey](files, d), part[Gauge](files, d), part[Backup](files, d), part[Repair](files, d)}
+	}{
+		part[Files](files, d), admission, part[Arrivals](files, eachAlone{admission}), part[Survey](files, d), part[Gauge](files, d),
+		part[Backup](files, d), part[Repair](files, d),
+	}
 }
 
 func part[T any](files steward.EtcdFiles, fallback T) T {

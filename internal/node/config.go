@@ -16,6 +16,8 @@ type Config struct {
 	Host flotilla.Config
 	// Memory is the budget of the keyspaces in bytes, as in mvcc.Options.
 	Memory int64
+	// FreeSpace is that of mvcc.Options, for tests.
+	FreeSpace func(dir string) (int64, error)
 	// Retention is the history that keyspaces keep. It also holds for a node without an etcd port.
 	Retention keyspaces.Retention
 

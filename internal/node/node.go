@@ -88,7 +88,7 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() }
 		cfg.Host.Vet, cfg.Host.NoGoexit = kv.Vet, true
 	}
-	if n.Keyspaces, err = keyspaces.Open(&cfg.Host, mvcc.Options{Logger: n.log, Memory: cfg.Memory}); err != nil {
+	if n.Keyspaces, err = keyspaces.Open(&cfg.Host, mvcc.Options{Logger: n.log, Memory: cfg.Memory, FreeSpace: cfg.FreeSpace}); err != nil {
 		return err
 	}
 	registry := prometheus.NewRegistry()

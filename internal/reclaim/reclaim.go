@@ -55,6 +55,8 @@ type Reclaimer struct {
 	Engine    Engine
 	// ShortOfRoom is that of hooks.Admission.
 	ShortOfRoom func() (sizes map[wire.GroupID]int64)
+	// Advance is that of hooks.Arrivals.
+	Advance func(context.Context, wire.GroupID) error
 	// Reverted returns an error if the data directory went back in time. Nothing is removed from it then.
 	Reverted func() error
 }
@@ -95,14 +97,18 @@ func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]
 		}
 		file, fileBytes, _ := r.Shelf.Newest(id)
 		saving := fileBytes + r.Log.LiveBytes(id)
-		// A reference takes no room, but replaces a file only if something has been applied since.
-		if s, _ := r.Engine.GroupStatus(id); !r.Engine.WouldRefer(id, size) || s.Applied <= file.Index {
+		refers := r.Engine.WouldRefer(id, size)
+		if !refers { // a reference takes no room
 			saving -= size
 		}
 		if saving < max(minSaving, size/savingShare) {
 			continue
 		}
 		patient, cancel := context.WithTimeout(ctx, snapshotPatience+time.Duration(size/slowestSnapshot)*time.Second)
+		// A reference replaces a file only if something has been applied since, and a keyspace at rest applies nothing.
+		if s, _ := r.Engine.GroupStatus(id); refers && s.Applied == file.Index {
+			_ = r.Advance(patient, id) // the next round tries again
+		}
 		_, _ = r.Engine.MakeAnySnapshot(patient, id) // the engine logs a failure
 		cancel()
 		r.Engine.DropTail(id)

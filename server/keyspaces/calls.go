@@ -14,6 +14,10 @@ import (
 var (
 	// roomService asks how much disk space a node has for keyspaces.
 	roomService = calls.NewService("flotilla.room", calls.Empty, offerCodec)
+	// fitService asks a voter whether it has room for commands that are no growth.
+	fitService = calls.NewService("keyspace.fit", recordOf[fitRequest](), recordOf[fitReply]())
+	// indexService answers with the mvcc.Footprint.Index of a replica.
+	indexService = calls.NewService("keyspace.index", calls.GroupID, recordOf[uint64]())
 	// recentService takes a keyspace's name, and answers with the node's own part of its recent load and events.
 	recentService = calls.NewService("keyspace.recent", calls.Bytes, recordOf[protocol.KeyspaceHistory]())
 	// historyService gives a node without a replica the events for its watches. The reply is an encoded history: the handler must

@@ -11,10 +11,12 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// The encoders of 0.3 wrote these bytes. historywire_test.go has those of a history.
+// Other versions rely on these bytes. historywire_test.go has those of a history.
 func TestCallsKeepTheirBytes(t *testing.T) {
 	none := calls.None{}
 	callstest.Golden(t, roomService, "flotilla.room", none, "", offer{-5, map[flotilla.GroupID]int64{7: 1 << 20}}, "090780808001")
+	callstest.Golden(t, fitService, "keyspace.fit", fitRequest{7, [][]byte{{1}}}, "920791c40101", fitReply{true, []int64{2}}, "92c39102")
+	callstest.Golden(t, indexService, "keyspace.index", 300, "cd012c", 7, "07")
 	callstest.Golden(t, recentService, "keyspace.recent", []byte("a"), "61", protocol.KeyspaceHistory{
 		Steps: []protocol.Load{{Reads: 1, Writes: 2}}, Events: []protocol.KeyspaceEvent{{UnixMS: 300, Code: "c", Text: "t"}},
 	}, "9291990102000000000000009193cd012ca163a174")

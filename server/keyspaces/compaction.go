@@ -71,7 +71,7 @@ func (n *Node) compact(g flotilla.GroupID, revision int64) error {
 	ctx, cancel := context.WithTimeout(n.life, compactTimeout)
 	defer cancel()
 	request := mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision)
-	_, err := n.host.Group(g).Propose(ctx, mvccwire.Request(mvccwire.OpCompact, request))
+	_, err := n.Propose(ctx, n.host.Group(g), mvccwire.Request(mvccwire.OpCompact, request))
 	return err
 }
 

@@ -3,7 +3,6 @@ package keyspaces
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"math"
 	"path/filepath"
@@ -16,8 +15,8 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/calls"
-	"flotilla/internal/diskspace"
 	"flotilla/internal/voters"
+	"flotilla/mvcc"
 )
 
 const (
@@ -30,9 +29,9 @@ const (
 	logFolder, snapshotFolder = "log", "snap"
 	// slack is kept above the log's reserve for group 0, deletes, compactions and expiries.
 	slack = 12 << 20
-	// copies is the room that a byte of a keyspace may come to take: in the log, the file and the snapshot, and twice more in what
-	// is kept free for the largest keyspace.
-	copies = 5
+	// copies is the room that a byte of a long key may come to take: once in the log and the snapshot, four times in the file, and
+	// eight times in what is kept free for the largest keyspace.
+	copies = 14
 	// shortRoom is the room, beside the size of its largest keyspace, below which a node gives back what it can spare.
 	shortRoom = 192 << 20
 	// roomAge is for how long a survey of the nodes is used, and roomPatience how long it waits for one of them.
@@ -40,8 +39,6 @@ const (
 	roomPatience = 250 * time.Millisecond
 	// fullFor is for how long a node counts as full if nothing is written that would lead to another survey.
 	fullFor = 10 * time.Minute
-	// importRoomPatience is how long an import waits for the room of a node.
-	importRoomPatience = 2 * time.Second
 
 	makeRoom = "delete keys and compact, delete a keyspace, or enlarge the disk"
 )
@@ -58,6 +55,9 @@ type room struct {
 	node *Node
 	// scarce says that this node had little room when it last measured, or has just started.
 	scarce atomic.Bool
+	// logLow says that its log was near the reserve.
+	logLow   atomic.Bool
+	arrivals arrivals
 
 	mu      sync.Mutex
 	offers  map[flotilla.NodeID]offer // of the last survey; the map is replaced, never changed
@@ -170,35 +170,47 @@ func (r *room) serve(context.Context, flotilla.NodeID, calls.None) (offer, error
 
 // measure returns this node's room, and the sizes of its keyspaces.
 func (r *room) measure() (least int64, sizes map[flotilla.GroupID]int64, _ error) {
-	volumes, err := volumesOf(r.node.files.dir)
+	volumes, err := r.volumes()
 	if err != nil {
 		return 0, nil, err
 	}
-	var sum, largest int64
+	var keyspaces []mvcc.Footprint
+	var largest int64
 	sizes = map[flotilla.GroupID]int64{}
 	for _, g := range r.node.store.Groups() {
 		if m := r.node.store.Lookup(g); m != nil {
-			size := m.Summary().Size
-			sizes[g], sum, largest = size, sum+size, max(largest, size)
+			f := m.Footprint()
+			keyspaces, sizes[g], largest = append(keyspaces, f), f.Size, max(largest, f.Size)
 		}
 	}
 	least = math.MaxInt64
 	for _, v := range volumes {
-		left := v.roomLeft(sum, largest, flotilla.DiskUsage{})
+		left := v.roomLeft(keyspaces, flotilla.DiskUsage{})
 		if left < v.free/2 { // only then is it worth measuring what is written already
-			left = v.roomLeft(sum, largest, r.node.host.DiskUsage())
+			left = v.roomLeft(keyspaces, r.node.host.DiskUsage())
 		}
 		least = min(least, left)
 	}
-	r.scarce.Store(least <= shortRoom+largest)
+	wanting := r.arrivals.wanting()
+	r.scarce.Store(wanting || least <= shortRoom+largest)
+	r.node.store.Squeeze(wanting || offer{least, sizes}.short())
 	return least, sizes, nil
 }
 
+// volumes returns those of this node, and notes whether its log is nearly full.
+func (r *room) volumes() ([]volume, error) {
+	volumes, err := volumesOf(r.node.files.dir, r.node.freeSpace)
+	if err == nil {
+		r.logLow.Store(volumes[0].free < logReserve+slack)
+	}
+	return volumes, err
+}
+
 // ShortOfRoom returns the sizes of the keyspaces here if growth may soon be refused, and otherwise nil. The host then gives back
-// what it can spare. After a measurement that found ample room it costs nothing, until the survey for a write finds less.
+// what it can spare. After a measurement that found ample room it looks only at the free space, until the survey for a write finds less.
 func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 	r := &n.leases.room
-	if !r.scarce.Load() {
+	if _, _ = r.volumes(); !r.scarce.Load() && !r.logLow.Load() && !r.arrivals.wanting() {
 		return nil
 	}
 	if _, sizes, _ = r.measure(); !r.scarce.Load() {
@@ -231,38 +243,6 @@ func (n *Node) FullNodes() (ids []flotilla.NodeID) {
 	return ids
 }
 
-// AdmitReplica fails unless this node can store a snapshot of size bytes and the file that is built from it. The host calls it
-// before it receives the snapshot of a keyspace.
-func (n *Node) AdmitReplica(size int64) error {
-	volumes, err := volumesOf(n.files.dir)
-	for _, v := range volumes {
-		if need := v.needForReplica(size); v.free < need {
-			return &diskspace.LowError{Dir: n.files.dir, Free: v.free, Need: need}
-		}
-	}
-	return err
-}
-
-// admitImport fails unless every node that answers has room for a keyspace of size bytes: for its file, its snapshot and one more
-// copy. Any node may get a replica, and an import ends only when all of them have it. This node has stored the snapshot already.
-func (r *room) admitImport(ctx context.Context, size int64) error {
-	ctx, cancel := context.WithTimeout(ctx, importRoomPatience)
-	defer cancel()
-	nodes := r.nodes()
-	offers := roomService.Gather(ctx, r.node.host, nodes, calls.None{})
-	for _, id := range nodes {
-		need := 3 * size
-		if id == r.node.host.NodeID() {
-			need -= size
-		}
-		if o, answered := offers[id]; answered && o.room < need {
-			return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
-				"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s", id, max(o.room, 0)>>20, need>>20+1, makeRoom)}
-		}
-	}
-	return nil
-}
-
 // volume is a file system that holds folders of a data directory. Each folder may be mounted or linked from elsewhere.
 type volume struct {
 	identity         any // its device
@@ -271,7 +251,7 @@ type volume struct {
 }
 
 // volumesOf returns the volumes of a data directory, that of the log first.
-func volumesOf(dir string) (volumes []volume, _ error) {
+func volumesOf(dir string, freeSpace func(string) (int64, error)) (volumes []volume, _ error) {
 	for _, folder := range []string{logFolder, flotilla.KeyspaceDir, snapshotFolder} {
 		var stat syscall.Stat_t
 		path := filepath.Join(dir, folder)
@@ -284,7 +264,7 @@ func volumesOf(dir string) (volumes []volume, _ error) {
 		}
 		i := slices.IndexFunc(volumes, func(v volume) bool { return v.identity == stat.Dev })
 		if i < 0 {
-			free, err := diskspace.Free(path)
+			free, err := freeSpace(path)
 			if err != nil {
 				return nil, err
 			}
@@ -296,32 +276,46 @@ func volumesOf(dir string) (volumes []volume, _ error) {
 	return volumes, nil
 }
 
-// roomLeft returns the room of v on a node whose keyspaces have these sizes. Their files must be written in full. A rewrite or a
-// snapshot frees what it replaces, and one that finds no room is tried again. So room for one of the largest is enough for all.
-// The same holds for a replica that has fallen behind the log: it must be able to receive a snapshot and build a file from it.
-func (v volume) roomLeft(sum, largest int64, used flotilla.DiskUsage) int64 {
+// roomLeft returns the room of v on a node with these keyspaces. Their files must be written in full. Each remedy frees what it
+// replaces, and one that finds no room is refused or tried again. So room for the dearest remedy of one keyspace is enough for all.
+func (v volume) roomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage) int64 {
 	keep := int64(logReserve)
-	if v.files || v.snapshots {
-		keep = max(logReserve+largest, v.needForReplica(largest))
-	}
-	if v.snapshots {
-		keep = max(keep, min(logReserve+largest, snapshotReserve)+largest)
+	var files, largest int64
+	for _, f := range keyspaces {
+		keep, files, largest = max(keep, v.needForRemedies(f)), files+f.File, max(largest, f.File)
 	}
 	if v.files && v.snapshots { // a copy that is under way has taken a part of its room already
 		keep -= min(used.Unfinished, largest)
 	}
 	if v.files {
-		keep += max(sum-used.Keyspaces, 0)
+		keep += max(files-used.Keyspaces, 0)
 	}
 	return v.free - slack - keep
 }
 
-// needForReplica returns the free space that v must have for a snapshot of size bytes to be received and restored.
-func (v volume) needForReplica(size int64) (need int64) {
-	for _, holds := range []bool{v.files, v.snapshots} {
-		if holds {
-			need = size + max(need, min(leastReserve+size, snapshotReserve))
-		}
+// needForRemedies returns the free space that v must have for any one of these: to build a keyspace's file from a peer's snapshot beside
+// the old one, to delete all its keys and then copy the file, and to write its snapshot.
+func (v volume) needForRemedies(f mvcc.Footprint) int64 {
+	need := v.needForReplica(f)
+	if v.files {
+		need = max(need, logReserve+f.Delete+f.File)
+	}
+	if v.snapshots {
+		need = max(need, min(logReserve+f.Size, snapshotReserve)+f.Size)
+	}
+	return need
+}
+
+// needForReplica returns the free space that v must have for a snapshot to be received and restored. The index is there twice meanwhile.
+func (v volume) needForReplica(f mvcc.Footprint) (need int64) {
+	if v.files {
+		need += f.File + f.Index
+	}
+	if v.snapshots {
+		need += f.Size
+	}
+	if v.files || v.snapshots {
+		need += min(leastReserve+f.Size, snapshotReserve)
 	}
 	return need
 }

@@ -4,12 +4,41 @@ import (
 	"context"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
 	"flotilla"
 	"flotilla/internal/diskspace"
+	"flotilla/mvcc"
 )
+
+// ofValues returns n keyspaces whose size lies in their values.
+func ofValues(n int, size int64) []mvcc.Footprint {
+	return slices.Repeat([]mvcc.Footprint{{Size: size, File: size}}, n)
+}
+
+func TestRoomIsKeptForTheFileAndNotForTheQuota(t *testing.T) {
+	const gib = 1 << 30
+	keys := mvcc.Footprint{Size: gib, File: 4 * gib, Index: 3 * gib, Delete: 4 * gib}
+	if mark := -(volume{files: true}).roomLeft(append(ofValues(1, 2*gib), keys), flotilla.DiskUsage{Keyspaces: 6 * gib}); mark < 8*gib {
+		t.Errorf("%d MiB are kept free", mark>>20)
+	}
+}
+
+func TestSnapshotsOnTheirWayShareTheRoom(t *testing.T) {
+	var a arrivals
+	admit := func(g flotilla.GroupID) error {
+		return a.admit("", []volume{{free: 3 << 30, files: true, snapshots: true}}, g, promise{Footprint: ofValues(1, 1<<30)[0]})
+	}
+	if first, again, second := admit(1), admit(1), admit(2); first != nil || again != nil || !diskspace.Full(second) || !a.wanting() {
+		t.Errorf("the first: %v; once more: %v; the second: %v", first, again, second)
+	}
+	a.settle(func(g flotilla.GroupID, _ promise) bool { return g == 1 })
+	if err := admit(2); err != nil {
+		t.Errorf("after the first: %v", err)
+	}
+}
 
 func TestGrowthNeedsAMajorityWithRoom(t *testing.T) {
 	offers := map[flotilla.NodeID]offer{1: {room: 1 << 30}, 2: {room: 1 << 30}, 3: {room: -1}, 4: {room: -1}} // nodes 5 and 6 have not answered
@@ -33,7 +62,7 @@ func TestRoomIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 		"the copy is under way":  {3*gib/2 + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib, Unfinished: gib / 2}, true},
 		"a file is not complete": {2*gib + 150<<20, flotilla.DiskUsage{Keyspaces: 19 * gib, Snapshots: 20 * gib}, false},
 	} {
-		if left := (volume{free: c.free, files: true, snapshots: true}).roomLeft(20*gib, gib, c.used); left > 0 != c.room {
+		if left := (volume{free: c.free, files: true, snapshots: true}).roomLeft(ofValues(20, gib), c.used); left > 0 != c.room {
 			t.Errorf("%s: %d bytes of room", name, left)
 		}
 	}
@@ -43,8 +72,8 @@ func TestRoomIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 func TestAVoterThatRefusesGrowthCanStillReceiveASnapshot(t *testing.T) {
 	for _, size := range []int64{0, 1 << 20, 50 << 20, 100 << 20, 8 << 30} {
 		for _, v := range []volume{{files: true, snapshots: true}, {files: true}, {snapshots: true}} {
-			mark := -v.roomLeft(size, size, flotilla.DiskUsage{Keyspaces: size})
-			if need := v.needForReplica(size); mark < need+slack {
+			mark := -v.roomLeft(ofValues(1, size), flotilla.DiskUsage{Keyspaces: size})
+			if need := v.needForReplica(ofValues(1, size)[0]); mark < need+slack {
 				t.Errorf("%+v keeps %d MiB free, but a replica of %d MiB needs %d MiB", v, mark>>20, size>>20, need>>20)
 			}
 		}
@@ -52,7 +81,7 @@ func TestAVoterThatRefusesGrowthCanStillReceiveASnapshot(t *testing.T) {
 }
 
 func TestAReplicaNeedsRoomForSnapshotAndFile(t *testing.T) {
-	n := &Node{files: newFiles(t.TempDir())}
+	n := &Node{files: newFiles(t.TempDir()), freeSpace: diskspace.Free}
 	defer n.files.close()
 	free, err := diskspace.Free(n.files.dir)
 	if err != nil {
@@ -68,17 +97,17 @@ func TestAReplicaNeedsRoomForSnapshotAndFile(t *testing.T) {
 
 // A small disk for the log alone owes nothing to large keyspaces that lie elsewhere.
 func TestRoomIsJudgedForEachVolume(t *testing.T) {
-	if left := (volume{free: 1 << 30}).roomLeft(8<<30, 8<<30, flotilla.DiskUsage{}); left <= 0 {
+	if left := (volume{free: 1 << 30}).roomLeft(ofValues(1, 8<<30), flotilla.DiskUsage{}); left <= 0 {
 		t.Errorf("the log's volume has %d bytes of room", left)
 	}
 	dir := t.TempDir()
-	if all, err := volumesOf(dir); err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {
+	if all, err := volumesOf(dir, diskspace.Free); err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {
 		t.Errorf("a plain directory has the volumes %+v: %v", all, err)
 	}
 	if err := os.Symlink("/dev", filepath.Join(dir, flotilla.KeyspaceDir)); err != nil { // another file system, which is only looked at
 		t.Fatal(err)
 	}
-	if all, err := volumesOf(dir); err != nil || len(all) != 2 || all[0].files || !all[0].snapshots || !all[1].files {
+	if all, err := volumesOf(dir, diskspace.Free); err != nil || len(all) != 2 || all[0].files || !all[0].snapshots || !all[1].files {
 		t.Errorf("with the keyspaces elsewhere, the volumes are %+v: %v", all, err)
 	}
 }

@@ -51,6 +51,8 @@
 //	propose.go        Propose: the checks before the log
 //	diskroom.go       measuring the room here, asking the other nodes, and admitting growth
 //	diskoffer.go      what a node says of its room, and how much of that a keyspace may use
+//	diskfit.go        refusing the other commands if they would stop a keyspace for lack of room
+//	diskarrival.go    admitting received snapshots and imports
 //	diskshortage.go   reporting that growth is refused
 //	compaction.go     automatic compaction
 //

@@ -183,6 +183,9 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpPatience)
 	defer cancel()
+	if err := n.leases.room.admitEntry(ctx, id); err != nil {
+		return nil, err
+	}
 	group := n.Host().Group(id)
 	mark, err := group.Propose(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil)) // renews no lease
 	if err != nil {

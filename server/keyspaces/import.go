@@ -52,11 +52,9 @@ func (n *Node) create(ctx context.Context, name string, replace bool, produce pr
 	share := n.tenants.scheduler.Share() // the keyspace has no group yet
 	producing.Go(func() {
 		buffered := bufio.NewWriterSize(share.Writer(ctx, to), handOverBytes)
-		if summary, fault = produce(ctx, buffered); fault == nil {
+		// The size is known only in the end, and the group is not made before the stream ends.
+		if summary, fault = n.leases.room.admitted(produce)(ctx, buffered); fault == nil {
 			fault = buffered.Flush()
-		}
-		if fault == nil { // only now is the size known, and the group is not made before the stream ends
-			fault = n.leases.room.admitImport(ctx, summary.Size)
 		}
 		if fault == nil && summary.HasAuth { // a node of 0.2 could not restore the state
 			fault = n.Host().Admin().RequireLevel(ctx, level.Tenants, "an import with users")

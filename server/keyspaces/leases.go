@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/mvcc"
@@ -31,7 +33,8 @@ type leases struct {
 	began time.Time
 	room  room // admits grants, and all other growth
 
-	renewals renewals
+	renewals  renewals
+	postponed rate.Sometimes // logs the expiries that find no room
 
 	mu    sync.Mutex
 	queue *expiry.Queue
@@ -43,6 +46,7 @@ type leases struct {
 func newLeases(n *Node) *leases {
 	l := &leases{node: n, began: time.Now(), queue: expiry.New(), unread: map[flotilla.GroupID]time.Duration{}}
 	l.room.node, l.renewals.waiting = n, map[flotilla.GroupID][]renewal{}
+	l.postponed.Interval = time.Minute
 	n.store.Observe(mvcc.Observer{Leased: l.leased, LeaseEnded: l.ended, Replaced: l.replaced, Ended: l.replaced})
 	return l
 }
@@ -54,6 +58,8 @@ func (l *leases) start() {
 	l.node.every(expireEvery, l.readAll)
 	l.room.scarce.Store(true)
 	roomService.Serve(l.node.host, l.room.serve)
+	fitService.Serve(l.node.host, l.room.serveFit)
+	indexService.Serve(l.node.host, l.node.serveIndex)
 	l.node.every(shortageEvery, l.room.watchShortage())
 	imports, seen := map[flotilla.GroupID]bool{}, l.node.host.View()
 	l.node.every(expireEvery, func() {
@@ -187,11 +193,22 @@ func (l *leases) expireDue() {
 func (l *leases) expire(b expiry.Batch) {
 	ctx, cancel := context.WithTimeout(l.node.life, expireTimeout)
 	defer cancel()
-	var proposals []*flotilla.Proposal
-	for _, lease := range b.Leases {
-		proposals = append(proposals, l.node.host.Group(b.Group).ProposeAsync(ctx, b.Command(lease)))
+	commands := make([][]byte, len(b.Leases))
+	for i, lease := range b.Leases {
+		commands[i] = b.Command(lease)
 	}
+	var proposals []*flotilla.Proposal
 	appliedIn := b.Term
+	for i, refusal := range l.room.admitDeletes(ctx, b.Group, commands) {
+		if refusal != nil {
+			appliedIn = 0
+			l.postponed.Do(func() {
+				l.node.log.Warn("a lease cannot expire until there is room", "group", b.Group, "error", refusal)
+			})
+			continue
+		}
+		proposals = append(proposals, l.node.host.Group(b.Group).ProposeAsync(ctx, commands[i]))
+	}
 	for _, p := range proposals {
 		if result, err := p.Result(); err != nil || result.Term != b.Term || !expired(result.Value) {
 			appliedIn = 0

@@ -15,6 +15,7 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/budget"
+	"flotilla/internal/diskspace"
 	"flotilla/internal/eventlog"
 	"flotilla/internal/hooks"
 	"flotilla/internal/resources"
@@ -36,6 +37,8 @@ type Node struct {
 	leases  *leases
 	meters  *meters
 	tenants *tenants
+	// freeSpace is mvcc.Options.FreeSpace.
+	freeSpace func(dir string) (int64, error)
 
 	// The host comes later, with Start, but replicas are made and may end while flotilla.Open runs. Code that can run that
 	// early must look at hosted or wait for started before it uses host.
@@ -91,6 +94,9 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n := &Node{used: make(chan struct{}), feeds: feeds{of: map[flotilla.GroupID]*Feed{}}}
 	o.Logger = eventlog.Naming(o.Logger, n.nameOf)
 	n.log = o.Logger
+	if n.freeSpace = o.FreeSpace; n.freeSpace == nil {
+		n.freeSpace = diskspace.Free
+	}
 	n.slice = (*mvcc.Machine).Slice
 	var unstarted context.Context
 	unstarted, n.started = context.WithCancel(context.Background())

@@ -3,6 +3,7 @@ package keyspaces
 import (
 	"context"
 	"fmt"
+	"slices"
 
 	"flotilla"
 	"flotilla/internal/level"
@@ -17,6 +18,8 @@ import (
 // concurrent commands, and a node without a replica cannot weigh values. So from upgrade level 3 on, the command also tells
 // the machine to weigh them (mvccwire.Exact). A put never raises the level.
 //
+// Any other command is refused only if it would stop the keyspace for lack of room (diskfit.go).
+//
 // A keep-alive of a short lease usually needs no entry in the log. Its result then has only a Value.
 func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 	if err := n.requireLevel(command); err != nil {
@@ -27,7 +30,8 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 			return flotilla.Result{Value: answer}, nil
 		}
 	}
-	size, kept := mvcc.Growth(command)
+	demand := mvcc.DemandOf(command)
+	size, kept := demand.Size, demand.Kept
 	if m := n.store.Lookup(g.ID()); m != nil && len(kept) > 0 {
 		if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil { // brings m up to date
 			return flotilla.Result{}, err
@@ -41,6 +45,14 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	}
 	if size > 0 && !n.leases.room.admit(ctx, g.ID(), n.votersOf(g.ID()), size) {
 		return flotilla.Result{}, mvccwire.ErrNoSpace
+	}
+	if demand.DeletesMany {
+		// The question to a slow voter may outlast this call, after which the caller may reuse command.
+		if err := n.leases.room.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]; err != nil {
+			return flotilla.Result{}, err
+		}
+	} else if err := n.leases.room.admitEntry(ctx, g.ID()); err != nil {
+		return flotilla.Result{}, err
 	}
 	if len(kept) > 0 && n.host.View().Level() >= level.Tenants {
 		command = mvccwire.Exact(command)

@@ -58,6 +58,8 @@ type Options struct {
 	Server func(*etcd.Config)
 	// Memory is that of each node, as in mvcc.Options.
 	Memory int64
+	// FreeSpace, if set, tells the keyspaces how much room a directory has.
+	FreeSpace func(dir string) (int64, error)
 	// Complete adds the other parts of "flotilla serve" to each node: the native server, the HTTP port and the backup.
 	// Simulate always does, except for the HTTP port, whose status page asks the other nodes through a real socket.
 	Complete bool
@@ -155,7 +157,7 @@ func (c *Cluster) credentials(b *pki.Bundle, err error) *pki.Credentials {
 func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) {
 	c.t.Helper()
 	ip, _, _ := net.SplitHostPort(c.peers[id])
-	cfg := node.Config{EtcdListener: c.listen(c.addrs[id]), Memory: c.options.Memory, Bare: !c.options.Complete}
+	cfg := node.Config{EtcdListener: c.listen(c.addrs[id]), Memory: c.options.Memory, FreeSpace: c.options.FreeSpace, Bare: !c.options.Complete}
 	c.addrs[id] = cfg.EtcdListener.Addr().String()
 	cfg.Host = flotilla.Config{
 		Dir: filepath.Join(c.dir, fmt.Sprint(id)), NodeID: id, Cluster: "test", Listen: c.peers[id], Conn: socket, InitialCluster: c.peers,

@@ -1,0 +1,39 @@
+package backup
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+)
+
+// A directory without its folder for partial objects takes no Put, as a full one, but lists and deletes.
+func TestABucketThatTakesNothingCanBeFreed(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{KeepSeconds: 120})
+		for i := range 14 {
+			c.apply(g, put("k", fmt.Sprint(i), 0))
+			c.wait(9 * time.Second)
+		}
+		c.sort()
+		last := c.apply(g, put("k", "in a pack", 0))
+		c.wait(shipEvery + time.Second)
+		check(t, os.RemoveAll(filepath.Join(c.source.URL, ".partial")))
+		before := len(c.files("keyspaces/a/*/*"))
+		c.configure(catalog.Backup{KeepSeconds: 60})
+		if _, err := os.Stat(filepath.Join(c.source.URL, ".partial")); err == nil {
+			t.Fatal("a shorter retention has written to the bucket")
+		}
+		c.wait(90 * time.Second)
+		if after := len(c.files("keyspaces/a/*/*")); after >= before {
+			t.Errorf("of %d objects, %d are left", before, after)
+		}
+		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		c.expect("a", Moment{}, last)
+	})
+}

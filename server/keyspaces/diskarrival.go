@@ -1,0 +1,170 @@
+package keyspaces
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/calls"
+	"flotilla/internal/diskspace"
+	"flotilla/internal/filesize"
+	"flotilla/mvcc"
+	"flotilla/mvcc/etcdfile"
+)
+
+const (
+	// fileDoubt is the most that building a file takes, as a multiple of the snapshot's size.
+	fileDoubt = 13
+	// Room is promised for promiseFor, and a second for each slowestArrival bytes. Nobody tells of a transfer that was given up.
+	promiseFor     = 20 * time.Second
+	slowestArrival = 8 << 20
+	// wantedFor is for how long a node gives back what it can spare after it has refused a snapshot.
+	wantedFor = 15 * time.Second
+	// importRoomPatience is how long an import waits for the room of a node.
+	importRoomPatience = 2 * time.Second
+)
+
+// arrivals has the room that is promised to the snapshots on their way here. If each were judged alone, those of a node that has lost
+// all its files could fill the disk together, and leave no room to build a file from any of them.
+type arrivals struct {
+	mu       sync.Mutex
+	promised map[flotilla.GroupID]promise
+	refused  time.Time
+}
+
+type promise struct {
+	mvcc.Footprint
+	at    flotilla.Index // of the snapshot
+	until time.Time
+}
+
+// admit promises the room for a replica of g, or fails with a *diskspace.LowError.
+func (a *arrivals) admit(dir string, volumes []volume, g flotilla.GroupID, f promise) error {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	maps.DeleteFunc(a.promised, func(id flotilla.GroupID, p promise) bool { return id == g || time.Now().After(p.until) })
+	all := f.Footprint
+	for _, p := range a.promised {
+		all.Size, all.File, all.Index = all.Size+p.Size, all.File+p.File, all.Index+p.Index
+	}
+	for _, v := range volumes {
+		if need := v.needForReplica(all); v.free < need {
+			a.refused = time.Now()
+			return &diskspace.LowError{Dir: dir, Free: v.free, Need: need}
+		}
+	}
+	if a.promised == nil {
+		a.promised = map[flotilla.GroupID]promise{}
+	}
+	f.until = time.Now().Add(promiseFor + time.Duration(f.Size/slowestArrival)*time.Second)
+	a.promised[g] = f
+	return nil
+}
+
+// settle ends the promises to the replicas that have their file.
+func (a *arrivals) settle(built func(flotilla.GroupID, promise) bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	maps.DeleteFunc(a.promised, built)
+}
+
+func (a *arrivals) wanting() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return time.Since(a.refused) < wantedFor
+}
+
+// AdmitReplica fails unless this node can store a snapshot of size bytes, and a file of that size.
+func (n *Node) AdmitReplica(size int64) error {
+	volumes, err := volumesOf(n.files.dir, n.freeSpace)
+	if err != nil {
+		return err
+	}
+	return new(arrivals).admit(n.files.dir, volumes, newKeyspace, promise{Footprint: mvcc.Footprint{Size: size, File: size}})
+}
+
+// AdmitSnapshot fails unless this node can store a snapshot of keyspace g at that index, which has size bytes, and the file that is built
+// from it, beside those that it has admitted before. The host calls it before it receives the snapshot.
+func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) error {
+	r := &n.leases.room
+	r.arrivals.settle(func(id flotilla.GroupID, p promise) bool {
+		m := n.store.Lookup(id)
+		if m == nil {
+			return false
+		}
+		applied, _ := m.Latest()
+		return applied >= p.at
+	})
+	volumes, err := r.volumes()
+	if err != nil {
+		return err
+	}
+	f := mvcc.Footprint{Size: size, File: size}
+	if n.hosted.Load() && slices.ContainsFunc(volumes, func(v volume) bool { return v.files && v.free < snapshotReserve+size+fileDoubt*size }) {
+		// The length of a snapshot does not tell how much of it is keys, but any other replica does.
+		peers := slices.DeleteFunc(n.membersOf(g), func(id flotilla.NodeID) bool { return id == n.host.NodeID() })
+		askUntil(n.life, n.host, indexService, peers, g, 2*roomPatience, func(_ flotilla.NodeID, index uint64) bool {
+			f.Index = int64(min(index, uint64(fileDoubt/2*size)))
+			f.File += f.Index
+			return index > 0
+		})
+	}
+	return r.arrivals.admit(n.files.dir, volumes, g, promise{Footprint: f, at: at})
+}
+
+// Advance adds an entry without effect to the log of keyspace g, and waits until it is applied here. The host calls it to get rid of
+// a snapshot that it has received.
+func (n *Node) Advance(ctx context.Context, g flotilla.GroupID) error {
+	if !n.hosted.Load() {
+		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: "the node is starting"}
+	}
+	_, err := n.caughtUp(ctx, g)
+	return err
+}
+
+func (n *Node) serveIndex(ctx context.Context, _ flotilla.NodeID, g flotilla.GroupID) (uint64, error) {
+	m, err := n.asItIs(ctx, g)
+	if err != nil {
+		return 0, err
+	}
+	return uint64(m.Footprint().Index), nil
+}
+
+// admitted returns a producer that fails in the end unless the nodes have room for what produce has written.
+func (r *room) admitted(produce producer) producer {
+	return func(ctx context.Context, w io.Writer) (s etcdfile.Summary, _ error) {
+		file, err := filesize.OfState(func(measured io.Writer) (err error) {
+			s, err = produce(ctx, io.MultiWriter(w, measured))
+			return err
+		})
+		if err != nil {
+			return s, err
+		}
+		return s, r.admitImport(ctx, mvcc.Footprint{Size: s.Size, File: file})
+	}
+}
+
+// admitImport fails unless every node that answers has room for a keyspace: for its snapshot, its file and one more copy of that. Any
+// node may get a replica, and an import ends only when all of them have it. This node has stored the snapshot already.
+func (r *room) admitImport(ctx context.Context, f mvcc.Footprint) error {
+	ctx, cancel := context.WithTimeout(ctx, importRoomPatience)
+	defer cancel()
+	nodes := r.nodes()
+	offers := roomService.Gather(ctx, r.node.host, nodes, calls.None{})
+	for _, id := range nodes {
+		need := 2 * f.File
+		if id != r.node.host.NodeID() {
+			need += f.Size
+		}
+		if o, answered := offers[id]; answered && o.room < need {
+			return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
+				"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s", id, max(o.room, 0)>>20, need>>20+1, makeRoom)}
+		}
+	}
+	return nil
+}

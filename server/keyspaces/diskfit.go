@@ -1,0 +1,176 @@
+package keyspaces
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/calls"
+	"flotilla/internal/voters"
+	"flotilla/mvcc"
+)
+
+// A command that adds nothing to a keyspace still takes room, and one that does not fit does harm:
+//
+//   - A leader whose log refuses an entry steps down. If the other logs are full too, the keyspace has no leader from then on, and so
+//     neither reads nor keep-alives.
+//   - A committed delete whose changes do not fit in the file cannot be applied, and nothing after it.
+//
+// The mark keeps room for both, but other programs and groups can take that. So whenever there is doubt, the voters are asked before
+// such a command is proposed. As for growth, a majority decides.
+
+const (
+	// deleteDoubt is the most that a delete writes, as a multiple of the keyspace's size: a leaf for each key that is just long enough
+	// to be hashed.
+	deleteDoubt = 24
+	// fitPatience is how long a command waits for the voters, which may have to pass all keys.
+	fitPatience = 3 * time.Second
+	// entryRoom is what a log must have above its reserve to be sure to take an entry.
+	entryRoom = 2 << 20
+)
+
+// fitRequest asks a voter whether it has room for commands.
+type fitRequest struct {
+	Group    flotilla.GroupID
+	Commands [][]byte
+}
+
+type fitReply struct {
+	LogFull bool
+	// TooLarge has the positions of the commands that the file has no room for, after the others before them.
+	TooLarge []int64
+}
+
+var (
+	errLogsFull     = &flotilla.Error{Code: flotilla.CodeStorage, Detail: "the logs of the keyspace's voters are full: delete a keyspace, or enlarge the disks"}
+	errDeleteTooBig = &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the disks have no room to delete so many keys at once: " +
+		"delete a smaller range and compact, and repeat that"}
+)
+
+// admitEntry fails if the logs of g's voters have no room for a command.
+func (r *room) admitEntry(ctx context.Context, g flotilla.GroupID) error {
+	if !r.logLow.Load() {
+		return nil
+	}
+	return r.askVoters(ctx, g, [][]byte{nil})[0]
+}
+
+// admitDeletes returns for each command, which may delete many keys, why it must not be proposed, or nil.
+func (r *room) admitDeletes(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
+	if !r.logLow.Load() && r.fitsAnyDelete(g) {
+		return make([]error, len(commands))
+	}
+	return r.askVoters(ctx, g, commands)
+}
+
+// fitsAnyDelete reports whether g is tiny, or a recent survey has found ample room. It does not wait.
+func (r *room) fitsAnyDelete(g flotilla.GroupID) bool {
+	if m := r.node.store.Lookup(g); m != nil && deleteDoubt*m.Summary().Size < slack {
+		if _, revision := m.Latest(); revision > 1 { // an empty replica may be waiting for its state
+			return true
+		}
+	}
+	ids := r.node.votersOf(g)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.at) > roomAge {
+		r.beginSurvey()
+	}
+	return time.Since(r.at) < shortageAge && !slices.ContainsFunc(ids, func(id flotilla.NodeID) bool {
+		o, known := r.offers[id]
+		return known && o.room <= deleteDoubt*o.sizes[g]
+	})
+}
+
+func (r *room) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
+	ids, replies := r.node.votersOf(g), map[flotilla.NodeID]fitReply{}
+	// tally reports whether a majority is known to have room, and whether any voter is known to lack it.
+	tally := func(lacks func(fitReply) bool) (sure, doubted bool) {
+		sure = voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
+			reply, known := replies[id]
+			doubted = doubted || lacks(reply)
+			return voters.Facts{Down: !known, InDoubt: lacks(reply)}
+		}).SureOfQuorum()
+		return sure, doubted
+	}
+	askUntil(ctx, r.node.host, fitService, ids, fitRequest{g, commands}, fitPatience, func(id flotilla.NodeID, reply fitReply) bool {
+		replies[id] = reply
+		sure, _ := tally(func(f fitReply) bool { return f.LogFull || len(f.TooLarge) > 0 })
+		return sure
+	})
+	if sure, doubted := tally(func(f fitReply) bool { return f.LogFull }); doubted && !sure {
+		return slices.Repeat([]error{errLogsFull}, len(commands))
+	}
+	refusals := make([]error, len(commands))
+	for i := range commands {
+		if sure, doubted := tally(func(f fitReply) bool { return f.LogFull || slices.Contains(f.TooLarge, int64(i)) }); doubted && !sure {
+			refusals[i] = errDeleteTooBig
+		}
+	}
+	return refusals
+}
+
+// askUntil passes the replies of nodes to done until that returns true. It ends after patience even if this node's own call hangs on its disk.
+func askUntil[Q, R any](ctx context.Context, via calls.Caller, service calls.Service[Q, R], nodes []flotilla.NodeID, request Q,
+	patience time.Duration, done func(flotilla.NodeID, R) bool,
+) {
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	answers := make(chan calls.Answer[R], len(nodes))
+	go func() {
+		for a := range service.Each(ctx, via, nodes, request) {
+			answers <- a
+		}
+	}()
+	for range nodes {
+		select {
+		case a := <-answers:
+			if a.Err == nil && done(a.Node, a.Reply) {
+				return
+			}
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (r *room) serveFit(ctx context.Context, _ flotilla.NodeID, q fitRequest) (reply fitReply, _ error) {
+	volumes, err := r.volumes()
+	if err != nil {
+		return reply, fmt.Errorf("measure the disks: %w", err)
+	}
+	if volumes[0].free < logReserve+entryRoom {
+		return fitReply{LogFull: true}, nil
+	}
+	m, err := r.node.asItIs(ctx, q.Group)
+	if err != nil {
+		return reply, err
+	}
+	// Changes of up to entryRoom can wait in memory.
+	spare := max(volumes[slices.IndexFunc(volumes, func(v volume) bool { return v.files })].free-logReserve-entryRoom, entryRoom)
+	if spare > deleteDoubt*m.Summary().Size {
+		return reply, nil
+	}
+	// Silence would let the command pass, so the answer must come in time.
+	ctx, cancel := context.WithTimeout(ctx, fitPatience*2/3)
+	defer cancel()
+	for i, command := range q.Commands {
+		if !mvcc.DemandOf(command).DeletesMany {
+			continue
+		}
+		cost, err := m.DeleteCost(ctx, command, spare)
+		if ctx.Err() != nil {
+			cost = max(cost, m.Footprint().Delete)
+		} else if err != nil {
+			return reply, err
+		}
+		if cost > spare {
+			reply.TooLarge = append(reply.TooLarge, int64(i))
+		} else {
+			spare -= cost
+		}
+	}
+	return reply, nil
+}

@@ -97,7 +97,8 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 
 // demand returns the bytes of entries in batch, and how much of the disk's reserve must stay free after it. Updates that help to
 // make room may use more of the reserve than ordinary entries; Options.ReserveBytes has the shares. The share of group 0 leaves
-// enough for the catalog to apply its entries.
+// enough for the catalog to apply its entries. Empty entries have the share of a closing group, because a new leader answers no read
+// before it has committed one.
 func (s *Store) demand(batch []wire.LogUpdate) (size, reserve int64) {
 	all := s.opts.ReserveBytes
 	reserve = all / 4
@@ -108,7 +109,7 @@ func (s *Store) demand(batch []wire.LogUpdate) (size, reserve int64) {
 		case len(u.Entries) == 0:
 		case u.Group == wire.MetadataGroup:
 			reserve = max(reserve, all/8*3)
-		case u.Closing:
+		case u.Closing, !slices.ContainsFunc(u.Entries, func(e wire.Entry) bool { return len(e.Data) > 0 }):
 			reserve = max(reserve, all/2)
 		default:
 			reserve = all

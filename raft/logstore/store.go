@@ -29,7 +29,7 @@ type Options struct {
 	// CacheBytes has no effect: the store holds only the journal's backlog in memory.
 	CacheBytes int
 	// ReserveBytes is the free disk space below which entries are refused with wire.ErrNoSpace. Those of a group that is being
-	// closed need only half of it, those of group 0 three eighths, and updates without entries a quarter. Default 64 MiB; a
+	// closed and empty ones need only half of it, those of group 0 three eighths, and updates without entries a quarter. Default 64 MiB; a
 	// negative value disables the check.
 	ReserveBytes int64
 	// FreeBytes tells the free space of Dir. Default: what the operating system says.

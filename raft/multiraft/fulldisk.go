@@ -13,6 +13,7 @@ import (
 //
 //   - those of a group without waiting entries, such as votes, compactions and drops;
 //   - those of group 0, which decides on deletions;
+//   - those of a group whose waiting entries are all empty. A new leader answers no read before it has committed one;
 //   - those of a group that is being closed. Its last entry can commit only after the ones before it.
 //
 // The updates of one group always stay in order. One that is written leaves the queue: writing it again later could lower a term,
@@ -54,10 +55,12 @@ func (l *logWriter) commitAhead() error {
 		l.mu.queue.move(waiting, len(waiting.turns))
 	}()
 	l.forgetDropped()
-	blocked := map[wire.GroupID]bool{}
+	blocked, hasData := map[wire.GroupID]bool{}, map[wire.GroupID]bool{}
 	var ahead []wire.GroupID
 	for i := range waiting.updates {
-		if u := &waiting.updates[i]; len(u.Entries) > 0 && !blocked[u.Group] {
+		u := &waiting.updates[i]
+		hasData[u.Group] = hasData[u.Group] || slices.ContainsFunc(u.Entries, func(e wire.Entry) bool { return len(e.Data) > 0 })
+		if len(u.Entries) > 0 && !blocked[u.Group] {
 			if blocked[u.Group] = true; l.goesAhead(u.Group) {
 				ahead = append(ahead, u.Group)
 			}
@@ -76,7 +79,8 @@ func (l *logWriter) commitAhead() error {
 		exhausted = exhausted || refused && group == wire.MetadataGroup
 	}
 	l.exhausted.Store(exhausted)
-	return nil
+	_, err := l.commitPart(func(id wire.GroupID) bool { return !hasData[id] })
+	return err
 }
 
 // forgetDropped discards what the cores of removed replicas have left waiting, so that their drops need no room for it.

@@ -152,7 +152,7 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 	})
 }
 
-// When one group's entry finds every log full, another group keeps its leader, and so its reads.
+// When one group's entry finds every log full, another group can still elect a leader and answer reads.
 func TestFullDisksLeaveTheReadsOfOtherGroups(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
@@ -165,6 +165,8 @@ func TestFullDisksLeaveTheReadsOfOtherGroups(t *testing.T) {
 			n.log.hook(onlyReserve)
 		}
 		_, _ = writer.engine.Propose(within(time.Second), 1, []byte("finds no room"))
+		time.Sleep(10 * time.Second)
+		_ = c.leader(2).engine.TransferLeader(within(time.Second), 2, c.other(c.leader(2)).id)
 		time.Sleep(10 * time.Second)
 		if _, err := reader.engine.Query(within(time.Second), 2, nil); err != nil {
 			t.Error(err)

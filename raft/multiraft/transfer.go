@@ -110,10 +110,6 @@ func (w *worker) handOver() (led int) {
 		}
 		led++
 		w.visit(g, func(core *raft.Core) {
-			// A leader with a full log still answers reads. A new one could not, because it must first commit an entry.
-			if w.e.full.Load() && !w.draining && !w.e.halted.Load() && !w.e.log.goesAhead(g.id) {
-				return // heedCondition hands over if a follower is fit
-			}
 			if to := successor(core); to != wire.NoNode {
 				_ = core.TransferTo(to) // a refusal is no harm: a transfer may be under way already
 			}

@@ -27,7 +27,7 @@ func (h *Host) newSteward() *steward.Steward {
 		Self: h.identity.NodeID, Engine: stewardHost{h}, Meta: h.meta, Peers: h.connected, Administrable: h.fence.Administrable,
 		Base: h.base, TLS: h.tls, Replace: h.replaceDisk, Authority: h.authority, Imports: stewardHost{h}, Events: h.stepEvent,
 		Silence: h.cfg.ElectionTimeout, Keyspaces: h.keyspaceHost(), EtcdFiles: h.cfg.EtcdFiles,
-		Close: closer.Close, AdmitKeyspace: h.keyspaces.AdmitKeyspace, Full: h.keyspaces.FullNodes, Overdue: h.logOverdue, Raised: h.logRaised,
+		Close: h.afterBackup(closer.Close), AdmitKeyspace: h.keyspaces.AdmitKeyspace, Full: h.keyspaces.FullNodes, Overdue: h.logOverdue, Raised: h.logRaised,
 		Upgraded:     func(n catalog.Node) bool { return h.profileOf(n).Upgraded },
 		TopLevel:     func(n catalog.Node) catalog.Level { return catalog.Level(h.profileOf(n).Level) },
 		Gauge:        hostGauge{h},
@@ -217,4 +217,14 @@ func (h stewardHost) StageState(ctx context.Context, state io.Reader) (steward.S
 func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) error {
 	h.AwaitLeader(ctx, id)
 	return hooks.SetQuota(ctx, h.Group(id), bytes)
+}
+
+// afterBackup returns a function that closes a group once the continuous backup has taken what it lacks of it.
+func (h *Host) afterBackup(closeGroup func(context.Context, GroupID) error) func(context.Context, GroupID) error {
+	return func(ctx context.Context, id GroupID) error {
+		if err := h.keyspaces.BeforeDelete(ctx, id); err != nil {
+			return err
+		}
+		return closeGroup(ctx, id)
+	}
 }

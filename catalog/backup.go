@@ -23,6 +23,9 @@ type Backup struct {
 	EverySeconds int64 `max:"seconds" json:"every_seconds"`
 	// Series changes when what was shipped so far no longer counts, as after a change of To. Every keyspace then gets a new base.
 	Series uint64 `json:"series,string"`
+	// Life names the cluster's folder at that place, in 32 hexadecimal digits. If it is empty, the cluster's id does. It is set when
+	// that folder has another history, such as that of a lost cluster with the same id.
+	Life string `max:"text" record:",optional" json:"life,omitzero"`
 }
 
 // IsZero reports whether b says that there is no backup.
@@ -30,7 +33,7 @@ func (b Backup) IsZero() bool { return b.Equal(Backup{}) }
 
 // Equal reports whether b and o are alike.
 func (b Backup) Equal(o Backup) bool {
-	return b.To == o.To && b.Endpoint == o.Endpoint && b.Region == o.Region && b.Credentials == o.Credentials &&
+	return b.To == o.To && b.Endpoint == o.Endpoint && b.Region == o.Region && b.Credentials == o.Credentials && b.Life == o.Life &&
 		equalLists(b.Recipients, o.Recipients) && b.KeepSeconds == o.KeepSeconds && b.EverySeconds == o.EverySeconds && b.Series == o.Series
 }
 

@@ -24,6 +24,14 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 	if v < protocol.VersionKeyspaces {
 		st.Keyspaces, st.KeyspaceTotals = nil, protocol.KeyspaceTotals{}
 	}
+	if v < protocol.VersionCommands {
+		st.Keyspaces = slices.Clone(st.Keyspaces)
+		for i, k := range st.Keyspaces {
+			if b := k.Backup; b != nil {
+				st.Keyspaces[i].Backup = &protocol.KeyspaceBackup{Revision: b.Revision, BehindSeconds: b.BehindSeconds, Shipped: b.Shipped, Error: b.Error}
+			}
+		}
+	}
 	if v < protocol.VersionAccess {
 		st.Nodes = slices.Clone(st.Nodes)
 		for i := range st.Nodes {
@@ -33,7 +41,6 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 		for i := range st.Findings {
 			st.Findings[i].From, st.Findings[i].To = wire.NoNode, wire.NoNode
 		}
-		st.Keyspaces = slices.Clone(st.Keyspaces)
 		for i := range st.Keyspaces {
 			k := &st.Keyspaces[i]
 			k.Leases, k.Usage, k.Backup = 0, protocol.KeyspaceUsage{}, nil

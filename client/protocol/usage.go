@@ -104,6 +104,8 @@ type KeyspaceBackup struct {
 	Shipped time.Time `json:"shipped,omitzero"`
 	// Error says why shipping fails, or is empty.
 	Error string `json:"error,omitzero"`
+	// Whole is when the bucket was last seen to have all that the keyspace's newest state needs, or zero. It needs VersionCommands.
+	Whole time.Time `json:"whole,omitzero"`
 }
 
 // KeyspaceHistory is the recent past of a keyspace, as far as the nodes in reach remember it. They keep it in memory only.
@@ -136,6 +138,7 @@ type usageRecord struct {
 type backupRecord struct {
 	Revision, BehindMS, ShippedUnixMS int64
 	Error                             string `cut:"text"`
+	WholeUnixMS int64 `record:",optional"`
 }
 
 // usageRecords returns the records of the keyspaces that have one, those with most requests first.
@@ -145,7 +148,9 @@ func usageRecords(list []KeyspaceStatus) (records []usageRecord) {
 		u := usageRecord{Row: i, Leases: k.Leases, Usage: k.Usage}
 		u.Usage.Total = Load{}
 		if b := k.Backup; b != nil {
-			u.Backup = []backupRecord{{max(b.Revision, 0), int64(math.Round(1000 * max(b.BehindSeconds, 0))), max(b.Shipped.UnixMilli(), 0), b.Error}}
+			u.Backup = []backupRecord{{
+max(b.Revision, 0), int64(math.Round(1000 * max(b.BehindSeconds, 0))), max(b.Shipped.UnixMilli(), 0), b.Error, max(b.Whole.UnixMilli(), 0),
+}}
 		}
 		if k.History != nil {
 			u.History = []KeyspaceHistory{*k.History}
@@ -186,6 +191,9 @@ func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 		for _, b := range u.Backup {
 			const endMS = 253_402_300_799_000 // JSON knows no time after the year 9999
 			k.Backup = &KeyspaceBackup{Revision: b.Revision, BehindSeconds: float64(min(b.BehindMS, endMS)) / 1000, Error: b.Error}
+			if b.WholeUnixMS > 0 {
+				k.Backup.Whole = time.UnixMilli(min(b.WholeUnixMS, endMS)).UTC()
+			}
 			if b.ShippedUnixMS > 0 {
 				k.Backup.Shipped = time.UnixMilli(min(b.ShippedUnixMS, endMS)).UTC()
 			}

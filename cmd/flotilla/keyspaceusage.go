@@ -182,6 +182,9 @@ func keyspaceFacts(k protocol.KeyspaceStatus) *table {
 		if !b.Shipped.IsZero() {
 			text += ", last shipped " + b.Shipped.Local().Format(time.DateTime)
 		}
+		if !b.Whole.IsZero() {
+			text += ", last seen whole " + b.Whole.Local().Format(time.DateTime)
+		}
 		t.row("backup", strings.TrimSuffix(text+": "+b.Error, ": "))
 	case k.State == protocol.GroupLeaderless, k.State == protocol.GroupElecting, k.State == protocol.GroupUnknown:
 		t.row("backup", "not known without a leader")

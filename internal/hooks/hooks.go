@@ -30,6 +30,7 @@ type Storage interface {
 	Gauge
 	Backup
 	Repair
+	Deletion
 }
 
 // Files is the store of the keyspaces' files. It is public as flotilla.KeyspaceFiles, which describes the methods.
@@ -82,6 +83,12 @@ type Backup interface {
 	LogNeededAfter(wire.GroupID) (after wire.Index, needed bool)
 }
 
+// Deletion lets the continuous backup take what it lacks of a keyspace before that is gone.
+type Deletion interface {
+	// BeforeDelete is called before a group is closed for its deletion. An error refuses the deletion.
+	BeforeDelete(context.Context, wire.GroupID) error
+}
+
 // Resolve returns the parts of Storage that files has, and defaults for the others. files may be nil. The defaults admit everything
 // and keep nothing, and the default Gauge asks room.
 func Resolve(files steward.EtcdFiles, room func() (int64, error)) Storage {
@@ -95,9 +102,10 @@ func Resolve(files steward.EtcdFiles, room func() (int64, error)) Storage {
 		Gauge
 		Backup
 		Repair
+		Deletion
 	}{
 		part[Files](files, d), admission, part[Arrivals](files, eachAlone{admission}), part[Survey](files, d), part[Gauge](files, d),
-		part[Backup](files, d), part[Repair](files, d),
+		part[Backup](files, d), part[Repair](files, d), part[Deletion](files, d),
 	}
 }
 
@@ -118,6 +126,8 @@ func (defaults) AdmitReplica(int64) error                       { return nil }
 func (defaults) ShortOfRoom() map[wire.GroupID]int64            { return nil }
 func (defaults) FullNodes() []wire.NodeID                       { return nil }
 func (defaults) LogNeededAfter(wire.GroupID) (wire.Index, bool) { return 0, false }
+
+func (defaults) BeforeDelete(context.Context, wire.GroupID) error { return nil }
 
 func (d defaults) Room() (int64, map[wire.GroupID]int64, error) {
 	room, err := d.room()

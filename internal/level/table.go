@@ -58,8 +58,9 @@ var table = [Top + 1]additions{
 		},
 	},
 	Numbered: {
-		release: "0.4", summary: "no feature needs it yet; it keeps older versions out",
+		release: "0.4", summary: "a backup beside that of an earlier life of the cluster",
 		commands: []string{"RaiseLevel"},
+		fields: []string{"Backup.Life"},
 		formats:  map[string]uint64{"catalog": 6},
 	},
 }

@@ -54,7 +54,7 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	results, err := m.ApplyMetered(batch, meter)
 	m.node.noteApplied(m.group, before, m.Summary())
 	m.node.claims.note(m, batch, results)
-	m.tellShipper()
+	m.tellShipper(batch)
 	m.fill.note(m.node.log, m.group, m.Summary())
 	return results, err
 }
@@ -63,7 +63,7 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 func (m machine) Restore(at flotilla.Index, from io.Reader) error {
 	err := m.Machine.Restore(at, m.tenant.Share.Reader(m.node.life, from))
 	if err == nil {
-		m.tellShipper()
+		m.tellShipper(nil)
 	}
 	return err
 }

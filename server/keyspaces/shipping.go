@@ -1,6 +1,11 @@
 package keyspaces
 
-import "flotilla"
+import (
+"context"
+
+"flotilla"
+"flotilla/internal/hooks"
+)
 
 // Shipper is the continuous backup, as a node's keyspaces see it. Package server/backup implements it. Its methods must not block.
 type Shipper interface {
@@ -8,6 +13,28 @@ type Shipper interface {
 	Applied(g flotilla.GroupID, index flotilla.Index, revision int64)
 	// Shipped returns the index up to which the backup has the commands of g, if it goes on from there.
 	Shipped(g flotilla.GroupID) (flotilla.Index, bool)
+}
+
+// lastShipper is a Shipper that also ships the last commands of a keyspace that is deleted. Shipper is released, so it cannot grow.
+type lastShipper interface {
+	hooks.Deletion
+	// Commands is called after Applied, with the batch, or with nil after a snapshot. It must not block, and must copy what it keeps.
+	Commands(g flotilla.GroupID, batch []flotilla.Command)
+}
+
+func (n *Node) lastShipper() (last lastShipper) {
+	if s := n.shipper.Load(); s != nil {
+		last, _ = (*s).(lastShipper)
+	}
+	return last
+}
+
+// BeforeDelete lets the backup take what it lacks of a keyspace. The host calls it, and an error refuses the deletion.
+func (n *Node) BeforeDelete(ctx context.Context, g flotilla.GroupID) error {
+	if s := n.lastShipper(); s != nil {
+		return s.BeforeDelete(ctx, g)
+	}
+	return nil
 }
 
 // SetShipper has s hear of all commands from now on. Call it once.
@@ -25,9 +52,12 @@ func (n *Node) LogNeededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
 	return 0, n.host.View().Backup().Series != 0 && n.host.View().NameOf(g) != ""
 }
 
-func (m machine) tellShipper() {
+func (m machine) tellShipper(batch []flotilla.Command) {
 	if s := m.node.shipper.Load(); s != nil {
 		index, revision := m.Latest()
 		(*s).Applied(m.group, index, revision)
+	}
+	if s := m.node.lastShipper(); s != nil {
+		s.Commands(m.group, batch)
 	}
 }

@@ -68,7 +68,11 @@ func changeKeyspaceSetting(ctx context.Context, t *task) error {
 }
 
 func showKeyspace(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
-	return t.conn.server.showKeyspace(ctx, t.host(), t.keyspace.Name)
+	reply, refusal := t.conn.server.showKeyspace(ctx, t.host(), t.keyspace.Name)
+	if reply.Status != nil {
+		reply.Status = forVersion(*reply.Status, t.conn.version)
+	}
+	return reply, refusal
 }
 
 // listKeyspaces takes the names from the current catalog, and their figures from a survey.

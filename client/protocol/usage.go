@@ -138,7 +138,7 @@ type usageRecord struct {
 type backupRecord struct {
 	Revision, BehindMS, ShippedUnixMS int64
 	Error                             string `cut:"text"`
-	WholeUnixMS int64 `record:",optional"`
+	WholeUnixMS                       int64  `record:",optional"`
 }
 
 // usageRecords returns the records of the keyspaces that have one, those with most requests first.
@@ -149,8 +149,8 @@ func usageRecords(list []KeyspaceStatus) (records []usageRecord) {
 		u.Usage.Total = Load{}
 		if b := k.Backup; b != nil {
 			u.Backup = []backupRecord{{
-max(b.Revision, 0), int64(math.Round(1000 * max(b.BehindSeconds, 0))), max(b.Shipped.UnixMilli(), 0), b.Error, max(b.Whole.UnixMilli(), 0),
-}}
+				max(b.Revision, 0), int64(math.Round(1000 * max(b.BehindSeconds, 0))), max(b.Shipped.UnixMilli(), 0), b.Error, max(b.Whole.UnixMilli(), 0),
+			}}
 		}
 		if k.History != nil {
 			u.History = []KeyspaceHistory{*k.History}

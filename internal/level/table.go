@@ -60,7 +60,7 @@ var table = [Top + 1]additions{
 	Numbered: {
 		release: "0.4", summary: "a backup beside that of an earlier life of the cluster",
 		commands: []string{"RaiseLevel"},
-		fields: []string{"Backup.Life"},
+		fields:   []string{"Backup.Life"},
 		formats:  map[string]uint64{"catalog": 6},
 	},
 }

@@ -63,8 +63,10 @@ var backupFaults = []Mutant{
 		Killer: "server/backup TestRestCostsNoRequest",
 		Edits: []Edit{{
 			"server/backup/shipper.go",
-			`if s.followSeries() != 0 {`,
-			`if s.followSeries() != 0 && !FAULT {`,
+			`	s.loadPositions()`,
+			`	if !FAULT {
+		s.loadPositions()
+	}`,
 		}},
 	},
 	{

@@ -85,7 +85,7 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, anew bool) 
 			defer s.ledger.setBasing(at.Group, 0, false)
 		}
 		err = putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
-			return w.add(e, func(to io.Writer) error {
+			return w.add(e, s.tieAt(e.Group, e.To), func(to io.Writer) error {
 				_, err := capture.WriteTo(s.node.Tenant(at.Group).Share.Writer(ctx, to))
 				return err
 			})
@@ -107,7 +107,7 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 			continue
 		}
 		r, _ := s.host.Replica(g.ID)
-		if r.Leader != s.host.NodeID() || r.Err != nil {
+		if r.Leader != s.host.NodeID() || r.Err != nil || s.inDoubt(g.ID) {
 			continue
 		}
 		if g.ID == wire.MetadataGroup {
@@ -116,7 +116,7 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		}
 		leads = true
 		at, known, _ := s.ledger.position(g.ID)
-		if !known || r.Applied > at.Index && time.Since(time.UnixMilli(at.BaseAt)).Seconds() >= float64(t.settings.EverySeconds) {
+		if !known || s.audits.of(g.ID).Baseless || r.Applied > at.Index && time.Since(time.UnixMilli(at.BaseAt)).Seconds() >= float64(t.settings.EverySeconds) {
 			s.beginJob(g.ID, troubleSnapshots, snapshotPatience, func(ctx context.Context) error { return s.saveGroup(ctx, t, g.ID) })
 		}
 	}
@@ -136,7 +136,7 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 		j.saved = view // the next comparison skips a table that has not changed
 	}
 	j.mu.Unlock()
-	if current {
+	if current && !s.audits.of(wire.MetadataGroup).Baseless {
 		return
 	}
 	s.beginJob(wire.MetadataGroup, troubleCatalog, jobPatience, func(ctx context.Context) error {
@@ -174,7 +174,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		e.Revision = deletions(s.host.View())
 	}
 	err := putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
-		return w.add(e, func(to io.Writer) error {
+		return w.add(e, tie{}, func(to io.Writer) error {
 			header, err := s.host.Group(id).Export(ctx, to)
 			after.Index = header.Index
 			return err
@@ -183,6 +183,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 	if err != nil {
 		return fmt.Errorf("group %d: %w", id, err)
 	}
+	s.audits.done(id)
 	s.tell(ctx, t, []position{after})
 	return nil
 }

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"time"
 
 	"flotilla"
 )
@@ -20,6 +21,18 @@ func appendChange(b []byte, c, before change) []byte {
 	b = binary.AppendUvarint(binary.AppendUvarint(b, uint64(c.Index-before.Index)), uint64(c.Term))
 	b = binary.AppendUvarint(binary.AppendVarint(b, c.time-before.time), uint64(len(c.Data)))
 	return append(b, c.Data...)
+}
+
+// encodeChanges returns the content of a section with the commands, and gives e their times if there are any.
+func encodeChanges(e *extent, commands []flotilla.Command, marks []mark) (content []byte) {
+	now, before := time.Now().UnixMilli(), change{}
+	for i, command := range commands {
+		c := change{command, max(timeOf(command, marks, now), before.time)}
+		if content, before, e.Last = appendChange(content, c, before), c, c.time; i == 0 {
+			e.First = c.time
+		}
+	}
+	return content
 }
 
 var errChanges = errors.New("its commands cannot be read")

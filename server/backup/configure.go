@@ -8,7 +8,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	mathrand "math/rand/v2"
 	"slices"
 	"strings"
 	"time"
@@ -51,6 +50,11 @@ func locationOf(b catalog.Backup) bucket.Location {
 // open makes a target of settings, without a request.
 func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 	t = &target{settings: b, cluster: s.cluster()}
+	if life, ok := parseID(b.Life); ok {
+		t.cluster = life
+	} else if b.Life != "" {
+		return nil, fmt.Errorf("%.64q is not the id of a life", b.Life)
+	}
 	if len(b.Recipients) > 0 {
 		if t.recipients, err = age.ParseRecipients(strings.NewReader(strings.Join(b.Recipients, "\n"))); err != nil {
 			return nil, errors.New("a key to encrypt to is no public key of age, which begins with age1") // it might be a private one
@@ -67,6 +71,7 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 
 // Configure starts or changes the backup of the cluster, or ends it if b is zero. What the bucket has stays there. Durations of 0 get
 // their defaults. With a Series of 0, the backup goes on if its place and keys stay; with any other, every keyspace gets a new base.
+// Life is ignored: the cluster gets a folder of its own if that of its id has another history, which needs upgrade level 4.
 //
 // Every node that is up must be able to use the bucket, or the error has CodeConflict. Wrong settings are CodeBadRequest. Like a setting,
 // a backup needs every node to run a version after 0.2.
@@ -79,13 +84,19 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		if was.IsZero() {
 			return nil
 		}
+		soon, cancel := context.WithTimeout(ctx, hurryPatience)
+		defer cancel()
+		hurryService.Gather(soon, s.host, s.host.Reached(), calls.None{}) // for the changes since the last round
 		return s.host.Admin().SetBackup(ctx, b)
 	}
 	b.KeepSeconds, b.EverySeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds())), cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
-	if b.Series == 0 && b.To == was.To && b.Endpoint == was.Endpoint && slices.Equal(b.Recipients, was.Recipients) {
+	if b.Life = was.Life; placeOf(b) != placeOf(was) {
+		b.Life = ""
+	}
+	if b.Series == 0 && placeOf(b) == placeOf(was) && slices.Equal(b.Recipients, was.Recipients) {
 		b.Series = was.Series
 	} else {
-		b.Series = mathrand.Uint64()>>1 | 1
+		b.Series = newSeries()
 	}
 	if err := checkLimits(b); err != nil {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: err.Error()}
@@ -98,10 +109,13 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 	if onlyShortens(was, b) { // it is the remedy for a full bucket, which would fail the trial
 		return s.host.Admin().SetBackup(ctx, b)
 	}
-	if err := s.try(ctx, t); err != nil {
+	if err := s.try(ctx, t, was); err != nil {
 		return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the backup is as it was: %v", err)}
 	}
-	return s.host.Admin().SetBackup(ctx, b)
+	if b.Series == was.Series {
+		defer s.tellAudit(ctx, auditNews{Series: b.Series, Wanted: true})
+	}
+	return s.host.Admin().SetBackup(ctx, t.settings)
 }
 
 // onlyShortens reports whether b differs from was in nothing but a shorter retention, and perhaps its interval.
@@ -124,8 +138,8 @@ func checkLimits(b catalog.Backup) error {
 	return nil
 }
 
-// try has all nodes that are up use the bucket, and enters the cluster there.
-func (s *Shipper) try(ctx context.Context, t *target) error {
+// try has all nodes that are up use the bucket, chooses the folder of t unless that stays as it was, and enters the cluster there.
+func (s *Shipper) try(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probePatience)
 	defer cancel()
 	key := probeKey(t.cluster)
@@ -152,7 +166,15 @@ func (s *Shipper) try(ctx context.Context, t *target) error {
 			return fmt.Errorf("node %d cannot use %s: %w", node, t.settings.To, err)
 		}
 	}
-	return t.bucket.Put(ctx, clustersFolder+t.cluster.String(), strings.NewReader(s.host.View().Identity.ClusterName))
+	if placeOf(t.settings) != placeOf(was) {
+		err = s.claim(ctx, t)
+	} else if fork := s.learn(historyNews{}).Fork; fork != "" && !s.mayBeginLife() {
+		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, wayToALife)
+	}
+	if err == nil {
+		_, err = s.enter(ctx, t)
+	}
+	return err
 }
 
 func probeKey(c wire.ClusterID) string { return c.String() + "/probes/" + strings.ToLower(rand.Text()) }

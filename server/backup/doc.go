@@ -18,6 +18,8 @@
 //
 // Objects never change. Sections may overlap, because a new leader can ship again what the old one has shipped; they agree where they do.
 //
+// Each Life of a cluster has a folder of its own (docs/adr/0029-lives-and-audits-of-the-backup.md).
+//
 // # Files
 //
 // The format:
@@ -25,15 +27,25 @@
 //	object.go     sections and the index; sealing and opening them
 //	keys.go       the names of objects
 //	changes.go    the commands in a section
+//	tie.go        what ties a section to the history before it
+//	lives.go      the lives that a place has, and choosing one
+//	roll.go       up to when each keyspace is complete
 //
 // At the nodes:
 //
-//	shipper.go    Shipper: its rounds, and what it reports
+//	shipper.go    Shipper: its rounds
+//	report.go     its figures, findings and metrics
 //	ledger.go     how far each group is shipped, and what it has applied since
 //	gossip.go     how the nodes share that, and keep it over a restart
 //	pack.go       building and sending a pack
 //	base.go       large bases, and the snapshots of groups that are no keyspaces
 //	configure.go  checking and storing the settings
+//	claim.go      choosing the folder of the cluster's life
+//	history.go    finding another history in that folder
+//	doubt.go      holding its last pieces against the logs
+//	audit.go      comparing the folder with what was shipped
+//	refill.go     shipping again what is missing
+//	farewell.go   the last commands of a deleted keyspace
 //	rekey.go      going on under other keys
 //	tidy.go       sorting packs into folders
 //	readback.go   reading an object back before those that it replaces go
@@ -43,6 +55,7 @@
 //
 //	reader.go     Reader: finding a cluster and the pieces of a keyspace
 //	life.go       which pieces lead to a moment
+//	mixture.go    refusing pieces of two histories
 //	replay.go     Restore
 //	patient.go    downloads and listings that go on where they broke off
 //	faults.go     telling a damaged piece from a passing error

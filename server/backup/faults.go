@@ -51,7 +51,7 @@ func (r *Reader) judge(ctx context.Context, p piece, err error) error {
 	switch {
 	case isFault(err) || errors.As(err, new(*ObjectError)): // of a base that was read meanwhile
 		return err
-	case errors.Is(err, bucket.ErrMissing):
+	case errors.Is(err, bucket.ErrMissing) || errors.Is(err, ErrMixed):
 		return f.error
 	case errors.Is(err, ErrDamaged):
 		return r.confirm(ctx, p, f)

@@ -52,6 +52,15 @@ func (s *Shipper) ask(ctx context.Context, t *target, groups []flotilla.GroupID)
 	}
 }
 
+// askForAll learns the positions of all groups.
+func (s *Shipper) askForAll(ctx context.Context, t *target) {
+	var all []flotilla.GroupID
+	for g := range s.host.View().Live() {
+		all = append(all, g.ID)
+	}
+	s.ask(ctx, t, all)
+}
+
 func (s *Shipper) gossip(ctx context.Context, g gossip) {
 	ctx, cancel := context.WithTimeout(ctx, gossipPatience)
 	defer cancel()
@@ -107,25 +116,27 @@ func (s *Shipper) loadPositions() {
 	if err != nil {
 		s.log.Warn("the file with the backup's positions is not used", "file", positionsFile, "error", err)
 	} else if file.Cluster == s.cluster() {
+		s.lastSeries.CompareAndSwap(0, g.Series)
 		s.ledger.merge(g.Series, g.Tell)
 	}
 }
 
 // stored says which version of the ledger positionsFile has, and since when.
 type stored struct {
-	version uint64
-	at      time.Time
+	series, version uint64
+	at              time.Time
 }
 
-// storePositions writes positionsFile if it is outdated, and returns what it has then. It waits for storeEvery unless this is the last call.
+// storePositions writes positionsFile if it is outdated, and returns what it has then. It waits for storeEvery, unless this is the last call
+// or the first of a series.
 func (s *Shipper) storePositions(was stored, last bool) stored {
-	now := stored{s.ledger.version(), time.Now()}
-	if now.version == was.version || !last && time.Since(was.at) < storeEvery {
+	now := stored{s.series.Load(), s.ledger.version(), time.Now()}
+	if now.version == was.version || !last && now.series == was.series && time.Since(was.at) < storeEvery {
 		return was
 	}
 	series, positions := s.ledger.all()
 	if len(positions) == 0 {
-		return now
+		return was
 	}
 	body := codec.Marshal(&gossip{Series: series, Tell: positions})
 	b := codec.Marshal(&storedPositions{1, s.cluster(), body, crc32.ChecksumIEEE(body)})

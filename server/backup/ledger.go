@@ -60,6 +60,8 @@ type backlog struct {
 	// basing is the index of a base that is on its way and will be the position, if isBasing is set.
 	basing   flotilla.Index
 	isBasing bool
+	// askedAt is when the leader last asked this replica to ship in its place.
+	askedAt int64
 }
 
 // reset forgets everything, and begins a series.
@@ -85,6 +87,19 @@ func (l *ledger) touch(g flotilla.GroupID, since int64) {
 	if _, known := l.positions[g]; !known {
 		b.since = min(b.since, since)
 	}
+}
+
+// standIn has the next rounds ship a group although another node leads it.
+func (l *ledger) standIn(g flotilla.GroupID, now int64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.backlogLocked(g, now).askedAt = now
+}
+
+func (l *ledger) standsIn(g flotilla.GroupID, now int64) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.open[g] != nil && now-l.open[g].askedAt <= doubtAfter.Milliseconds()
 }
 
 // applied notes a batch of commands.

@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bufio"
 	"bytes"
 	"cmp"
 	"context"
@@ -120,17 +121,20 @@ type objectWriter struct {
 }
 
 // add appends a section with the content that write writes.
-func (w *objectWriter) add(e extent, write func(io.Writer) error) error {
+func (w *objectWriter) add(e extent, after tie, write func(io.Writer) error) error {
 	return w.seal(e, func(sealed io.Writer) error {
+		if _, err := io.Copy(sealed, bytes.NewReader(after.frame())); err != nil {
+			return err
+		}
 		compressed := newEncoder(sealed)
 		return errors.Join(write(compressed), compressed.Close())
 	})
 }
 
 // addSmall is add for content that is in memory.
-func (w *objectWriter) addSmall(e extent, content []byte) error {
+func (w *objectWriter) addSmall(e extent, after tie, content []byte) error {
 	return w.seal(e, func(sealed io.Writer) error {
-		_, err := sealed.Write(smallEncoder().EncodeAll(content, nil))
+		_, err := sealed.Write(smallEncoder().EncodeAll(content, after.frame()))
 		return err
 	})
 }
@@ -299,8 +303,10 @@ func decode(r io.Reader, encrypted bool, identities []age.Identity, use func(io.
 		d, _ = zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(2*maxPackBytes)) // only a wrong option fails
 	}
 	defer decoders.Put(d)
-	if err := d.Reset(r); err != nil {
+	compressed := bufio.NewReader(r)
+	after := peekTie(compressed)
+	if err := d.Reset(compressed); err != nil {
 		return err
 	}
-	return use(d)
+	return use(tied{d, after})
 }

@@ -61,7 +61,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 			p.more = true
 			break
 		}
-		failures = append(failures, s.addKeyspace(p, t, d))
+		failures = append(failures, s.addKeyspace(p, t, d), s.refill(p, t, d))
 	}
 	var err error
 	if len(p.positions) > 0 {
@@ -94,13 +94,16 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 			s.ledger.settle(id, wire.MaxNumber)
 			continue
 		}
-		if index, _ := machine.Latest(); known && index <= p.Index && !renamed(&g, p) && !p.lacksBase() {
+		if !s.leads(id) {
+			s.audits.done(id)
+		}
+		if index, _ := machine.Latest(); known && index <= p.Index && !renamed(&g, p) && !p.lacksBase() && !s.audits.of(id).asksForWork() {
 			s.ledger.settle(id, p.Index)
 			continue
 		}
 		r, _ := s.host.Replica(id)
 		leads, old := r.Leader == s.host.NodeID(), time.Since(time.UnixMilli(since)) > doubtAfter
-		ships := r.Err == nil && !g.Spreading && (leads || old && r.Leader == wire.NoNode)
+		ships := r.Err == nil && !g.Spreading && !s.inDoubt(id) && (leads || old && r.Leader == wire.NoNode || s.ledger.standsIn(id, time.Now().UnixMilli()))
 		if ships {
 			list = append(list, due{group: g, machine: machine})
 		}
@@ -129,6 +132,9 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 	}
 	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.room, maxShareBytes))
 	if errors.Is(err, flotilla.ErrCompacted) {
+		if s.findStandIn(t, d, at) {
+			return nil
+		}
 		if logged, ok := s.gaps[at.Group]; !ok || logged != at.Index {
 			s.gaps[at.Group] = at.Index
 			s.log.Warn("the log has lost commands before they were shipped: the backup goes on from a new base", "keyspace", at.Name, "after_revision", at.Revision)
@@ -148,15 +154,8 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 			}
 		}
 	}
-	var content []byte
-	var before change
-	for i, command := range commands {
-		c := change{command, max(timeOf(command, marks, now), before.time)}
-		if content, before, e.Last = appendChange(content, c, before), c, c.time; i == 0 {
-			e.First = c.time
-		}
-	}
-	if err := p.addSmall(e, content); err != nil {
+	content := encodeChanges(&e, commands, marks)
+	if err := p.addSmall(e, s.tieAt(e.Group, e.From), content); err != nil {
 		return err
 	}
 	stored := at
@@ -189,7 +188,7 @@ func (s *Shipper) addBase(p *pack, t *target, d due, at position, anew bool) err
 	if _, err := capture.WriteTo(&content); err != nil {
 		return err
 	}
-	if err := p.addSmall(e, content.Bytes()); err != nil {
+	if err := p.addSmall(e, s.tieAt(e.Group, e.To), content.Bytes()); err != nil {
 		return err
 	}
 	p.room, p.positions = p.room-content.Len(), append(p.positions, after)
@@ -201,9 +200,10 @@ func (s *Shipper) baseOf(c mvcc.Capture, at position, anew bool) (extent, positi
 	now := time.Now().UnixMilli()
 	first := now
 	if _, known, since := s.ledger.position(at.Group); !known && since != 0 {
-		first = min(since, now)
+		first = min(cmp.Or(s.namedAt(at.Group), since), now)
 	}
-	if at.BaseAt, at.SinceBase = now, 0; anew {
+	// A base that replaces a lost one must count as later, whatever the clocks say.
+	if at.BaseAt, at.SinceBase = max(now, s.audits.of(at.Group).BaseAt+1), 0; anew {
 		at.Index, at.Revision, at.Shipped = c.Index, c.Revision, now
 	}
 	return extent{Kind: kindBase, Group: at.Group, Name: at.Name, To: c.Index, Revision: c.Revision, First: first, Last: now}, at

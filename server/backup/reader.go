@@ -4,11 +4,9 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
-	"path"
 	"slices"
 	"strings"
 	"sync"
@@ -43,11 +41,15 @@ type Source struct {
 	IdentityFiles []string
 	// TempDir takes the state of one keyspace while it is restored. The default is the system's.
 	TempDir string
+	// Life is the id of a Life, its beginning, or LatestLife. It may be empty if there is only one.
+	Life string
 }
 
 // Reader reads the backup of one cluster, and only Purge changes it. It needs no running cluster. It is not safe for concurrent use.
 type Reader struct {
-	bucket     bucket.Bucket
+	bucket bucket.Bucket
+	// found is the life that is read, and cluster the id in its keys and objects.
+	found      foundLife
 	cluster    wire.ClusterID
 	marker     bucket.Object
 	identities []age.Identity
@@ -94,35 +96,20 @@ func trimLines(text string) string {
 	return strings.Join(lines, "\n")
 }
 
-func (r *Reader) findCluster(ctx context.Context, s Source) error {
-	var all, fitting []string
-	for o, err := range r.bucket.List(ctx, clustersFolder) {
-		if err != nil {
-			return fmt.Errorf("read %s: %w", s.URL, err)
-		}
-		name := path.Base(o.Key)
-		id, err := hex.DecodeString(name)
-		if err != nil || len(id) != len(r.cluster) {
-			continue
-		}
-		if all = append(all, name); strings.HasPrefix(name, strings.ToLower(s.Cluster)) {
-			fitting, r.cluster, r.marker = append(fitting, name), wire.ClusterID(id), o
-		}
-	}
-	switch {
-	case len(all) == 0:
-		return fmt.Errorf("%w: %s has no backup", ErrNoMoment, s.URL)
-	case len(fitting) != 1:
-		return fmt.Errorf("%w: %s has several clusters; choose one with --cluster-id: %s", ErrNoMoment, s.URL, strings.Join(all, ", "))
-	}
-	return nil
+func (r *Reader) findCluster(ctx context.Context, s Source) (err error) {
+	r.found, err = chooseLife(ctx, r.bucket, s)
+	r.cluster, r.marker = r.found.id, r.found.named
+	return err
 }
 
 // Close frees the connections to the bucket.
 func (r *Reader) Close() { r.bucket.Close() }
 
 // Cluster returns the id of the cluster whose backup this is.
-func (r *Reader) Cluster() wire.ClusterID { return r.cluster }
+func (r *Reader) Cluster() wire.ClusterID { return r.found.cluster }
+
+// Life returns the id of the life that is read, in hexadecimal.
+func (r *Reader) Life() string { return r.cluster.String() }
 
 // List returns what can be restored of the keyspace with that name, or of all if it is empty, by name and then by age. It needs no key.
 func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {

@@ -136,7 +136,7 @@ func sampleObject(t testing.TB) []byte {
 	var stored bytes.Buffer
 	w, first := objectWriter{out: &stored, index: index{Cluster: wire.ClusterID{1}}}, change{flotilla.Command{Index: 4, Term: 2, Data: []byte("one")}, 1000}
 	second := change{flotilla.Command{Index: 5, Term: 2, Data: []byte("two")}, 1200}
-	check(t, w.addSmall(sampleExtent, appendChange(appendChange(nil, first, change{}), second, first)))
+	check(t, w.addSmall(sampleExtent, tie{}, appendChange(appendChange(nil, first, change{}), second, first)))
 	check(t, w.close())
 	return stored.Bytes()
 }

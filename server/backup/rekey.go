@@ -11,7 +11,7 @@ import (
 
 // onlyRekeyed reports whether a backup stays at its place, and has other keys.
 func onlyRekeyed(was, now catalog.Backup) bool {
-	return !was.IsZero() && was.To == now.To && was.Endpoint == now.Endpoint && !slices.Equal(was.Recipients, now.Recipients)
+	return !was.IsZero() && placeOf(was) == placeOf(now) && !slices.Equal(was.Recipients, now.Recipients)
 }
 
 // rekey begins a series in which the keyspaces keep their positions, but lack a base. The other groups are saved anew.

@@ -31,6 +31,8 @@ type State struct {
 	Time time.Time
 	// Latest says that the backup has nothing later of this group.
 	Latest bool
+	// Complete is up to when the state is known to have been the keyspace's, if it is the Latest. A later write may never have been shipped.
+	Complete time.Time
 	// Avoided has a sentence for each object that could not be used, and for which others have stood in.
 	Avoided []string
 
@@ -42,6 +44,8 @@ type State struct {
 	term       flotilla.Term
 	batch      []flotilla.Command
 	batchBytes int
+	// tie is that of the entry at index.
+	tie tie
 }
 
 // WriteTo writes the state as a stream of package mvcc/state, which Client.RestoreKeyspace takes.
@@ -67,7 +71,11 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		return nil, err
 	}
 	err = reread(ctx, func() error {
+		reaches, _, _ := readRolls(ctx, r.bucket, r.cluster) // without them, less counts as complete
 		lives, err := r.lives(ctx, name)
+		if err == nil {
+			lives, err = r.unmixed(ctx, lives, m)
+		}
 		if err != nil {
 			return err
 		}
@@ -86,6 +94,9 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		}
 		if err := r.unreadableSince(c.end.Last); err != nil {
 			return errors.Join(fmt.Errorf("%w; it may have later changes, so take what is there with --revision %d, or move it away", err, s.Revision), s.Close())
+		}
+		if s.Complete, err = reaches.complete(c); err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
+			return errors.Join(err, s.Close())
 		}
 		return nil
 	})
@@ -130,7 +141,10 @@ func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
 	}
 	if err == nil {
 		s.machine = machine.(*mvcc.Machine)
-		err = r.readPieces(ctx, []piece{base}, func(_ extent, content io.Reader) error { return s.machine.Restore(base.To, content) })
+		err = r.readPieces(ctx, []piece{base}, func(_ extent, content io.Reader) error {
+			s.tie = tieIn(content)
+			return s.machine.Restore(base.To, content)
+		})
 	}
 	if err != nil {
 		return nil, errors.Join(scratchFault(err), s.Close())
@@ -145,8 +159,10 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 		if e.From > have {
 			return fmt.Errorf("%w after index %d", errHole, have)
 		}
+		seam, last := newSeam(have, s.tie, e, content), flotilla.Command{}
 		err := readChanges(content, func(c change) error {
 			if c.Index <= have {
+				seam.pass(c)
 				return nil
 			}
 			if goOn, err := wanted(c); err != nil {
@@ -154,16 +170,22 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 			} else if !goOn {
 				return errEnough
 			}
-			s.batch, s.batchBytes = append(s.batch, c.Command), s.batchBytes+len(c.Data)
+			if err := seam.check(); err != nil {
+				return err
+			}
+			s.batch, s.batchBytes, last = append(s.batch, c.Command), s.batchBytes+len(c.Data), c.Command
 			if s.index, s.term, s.Time = c.Index, c.Term, time.UnixMilli(c.time); len(s.batch) < maxBatch && s.batchBytes < maxBatchBytes {
 				return nil
 			}
 			return errors.Join(ctx.Err(), s.flush())
 		})
-		if err == nil {
-			s.index = max(s.index, e.To)
+		if err != nil || e.To <= have {
+			return err
 		}
-		return err
+		if s.index, s.tie = e.To, (tie{}); last.Index == e.To {
+			s.tie = tieOf(last)
+		}
+		return seam.check()
 	})
 	if err != nil {
 		return err

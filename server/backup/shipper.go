@@ -3,24 +3,21 @@ package backup
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"log/slog"
 	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"filippo.io/age"
-	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/client/protocol"
 	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/keyspaces"
-	"flotilla/server/survey"
 )
 
 const (
@@ -45,8 +42,13 @@ type Shipper struct {
 	series    atomic.Uint64
 	followed  catalog.Backup
 	following sync.Mutex
-	// bygone has the keyspaces that were replaced already when this node saw the series begin. following guards it.
+	// firstSeries is the one that the node has started with, and lastSeries the last one that was not 0.
+	firstSeries uint64
+	lastSeries  atomic.Uint64
+	// bygone has the keyspaces that were replaced before the series began. named has when this node saw a restored keyspace get its
+	// name, in Unix milliseconds. following guards both.
 	bygone map[flotilla.GroupID]bool
+	named  map[flotilla.GroupID]int64
 	// shipments counts the packs and bases of all nodes that this one has heard of, and requests its own requests to the bucket.
 	shipments atomic.Uint64
 	requests  atomic.Int64
@@ -58,18 +60,23 @@ type Shipper struct {
 	// gaps has the index after which a gap was last logged for a keyspace. Every round of an outage finds it again.
 	gaps map[flotilla.GroupID]flotilla.Index
 
-	jobs     jobs
-	troubles troubles
+	jobs      jobs
+	troubles  troubles
+	history   history
+	audits    audits
+	farewells farewells
 
-	life  context.Context
-	end   context.CancelFunc
-	stop  chan struct{} // closed to ask for a last round
-	tasks sync.WaitGroup
+	life    context.Context
+	end     context.CancelFunc
+	stop    chan struct{} // closed to ask for a last round
+	hurries chan func()   // asks for a round, and is called after it
+	tasks   sync.WaitGroup
 }
 
 // target is the settings of a backup, ready for use.
 type target struct {
-	settings   catalog.Backup
+	settings catalog.Backup
+	// cluster is the id of the cluster's present life, which names the folder.
 	cluster    wire.ClusterID
 	bucket     bucket.Bucket
 	recipients []age.Recipient
@@ -88,15 +95,24 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.life, s.end = context.WithCancel(context.Background())
 	s.troubles.log, s.gaps = s.log, map[flotilla.GroupID]flotilla.Index{}
 	s.ledger.reset(0)
-	if s.followSeries() != 0 {
-		s.bygone = nil // the series began earlier
-		s.loadPositions()
-	}
+	s.named, s.hurries = map[flotilla.GroupID]int64{}, make(chan func(), 1)
+	s.audits.results, s.farewells.of = map[flotilla.GroupID]result{}, map[flotilla.GroupID]*farewell{}
+	s.firstSeries = s.followSeries()
+	s.loadPositions()
+	s.recallBygone()
+	s.learn(historyNews{}) // it wakes now, before it takes commands
+	historyService.Serve(s.host, s.serveHistory)
+	standingService.Serve(s.host, s.serveStanding)
+	auditService.Serve(s.host, s.serveAudit)
+	standInService.Serve(s.host, s.serveStandIn)
+	farewellService.Serve(s.host, s.serveFarewell)
+	hurryService.Serve(s.host, s.serveHurry)
 	gossipService.Serve(s.host, s.serveGossip)
 	probeService.Serve(s.host, s.serveProbe)
 	node.SetShipper(tap{s})
 	node.SetBackupFigures(s.figures)
 	s.tasks.Go(s.run)
+	s.tasks.Go(s.watchCatalog)
 	s.tasks.Go(s.keepTidying)
 	return s
 }
@@ -114,7 +130,7 @@ func (t tap) Applied(g flotilla.GroupID, index flotilla.Index, revision int64) {
 // writes the first base.
 func (t tap) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
 	if index, known := t.ledger.neededAfter(g); known {
-		return index, true
+		return max(index, 1) - 1, true // the last entry that was shipped gives the tie
 	}
 	view := t.host.View()
 	return 0, view.Backup().Series != 0 && view.NameOf(g) != ""
@@ -141,9 +157,52 @@ func (s *Shipper) followSeries() uint64 {
 			}
 		}
 		s.series.Store(now.Series)
+		s.lastSeries.Store(cmp.Or(now.Series, s.lastSeries.Load()))
+		s.audits.forget(func(flotilla.GroupID) bool { return true })
 	}
 	s.followed = now
 	return now.Series
+}
+
+// recallBygone corrects bygone after a restart, at which the series did not begin. A keyspace has had its name during the series if an
+// earlier one of that name was shipped.
+func (s *Shipper) recallBygone() {
+	_, positions := s.ledger.all()
+	maps.DeleteFunc(s.bygone, func(id flotilla.GroupID, _ bool) bool {
+		g, _ := s.host.View().FindGroup(id)
+		return slices.ContainsFunc(positions, func(p position) bool { return p.Name == g.FormerName && p.Group <= id })
+	})
+}
+
+// watchCatalog notes what the next round would see too late: when a restored keyspace gets its name, and that one is deleted.
+func (s *Shipper) watchCatalog() {
+	was := s.host.View()
+	for view := range s.host.Topology(s.life) {
+		for g := range view.ChangedSince(was) {
+			old, _ := was.FindGroup(g.ID)
+			s.following.Lock()
+			if g.Deleted {
+				delete(s.named, g.ID)
+			} else if old.Until != 0 && g.Until == 0 && s.host.Serving() {
+				s.named[g.ID] = time.Now().UnixMilli()
+			}
+			s.following.Unlock()
+			if g.Deleted && s.farewells.any.Load() {
+				select {
+				case s.hurries <- func() {}:
+				default:
+				}
+			}
+		}
+		was = view
+	}
+}
+
+// namedAt returns when this node saw a restored keyspace get its name, or 0.
+func (s *Shipper) namedAt(g flotilla.GroupID) int64 {
+	s.following.Lock()
+	defer s.following.Unlock()
+	return s.named[g]
 }
 
 // hadItsName reports whether a keyspace that stands aside has had a real name during the series. Any other must get no base, which
@@ -186,8 +245,10 @@ func (s *Shipper) run() {
 	defer ticks.Stop()
 	file := stored{version: s.ledger.version()}
 	for last := false; !last; {
+		done := func() {}
 		select {
 		case <-ticks.C:
+		case done = <-s.hurries:
 		case <-s.stop:
 			last = true
 		case <-s.life.Done():
@@ -195,6 +256,7 @@ func (s *Shipper) run() {
 		}
 		for began := time.Now(); s.round(s.life) && time.Since(began) < storeEvery && pause.For(s.life, time.Millisecond) == nil; {
 		}
+		done()
 		file = s.storePositions(file, last)
 	}
 }
@@ -215,7 +277,9 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		s.target.close()
 		s.target, s.seen, s.seenAt = nil, &catalog.View{}, 0
 	}
+	farewells := s.dueFarewells(view)
 	if view.Backup().IsZero() {
+		s.learn(historyNews{}) // it forgets the folder
 		s.troubles.clear()
 		return false
 	}
@@ -227,6 +291,13 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		}
 		s.target = t
 	}
+	if err := s.checkHistory(ctx, s.target); err != nil && ctx.Err() == nil {
+		s.troubles.note(troubleShipping, err)
+	}
+	if !s.ownsFolder() || !s.host.View().Backup().Equal(s.target.settings) {
+		return false
+	}
+	s.troubles.note(troubleFarewells, s.shipFarewells(ctx, s.target, farewells))
 	s.saveOtherGroups(s.target, view)
 	return s.shipPack(ctx, s.target, view)
 }
@@ -241,6 +312,7 @@ func (s *Shipper) findNew(view *catalog.View) {
 	}
 	if s.seen, s.seenAt = view, now; deleted {
 		s.ledger.forget(func(id flotilla.GroupID) bool { return isDeleted(view, id) })
+		s.audits.forget(func(id flotilla.GroupID) bool { return isDeleted(view, id) })
 		maps.DeleteFunc(s.gaps, func(id flotilla.GroupID, _ flotilla.Index) bool { return isDeleted(view, id) })
 	}
 }
@@ -248,137 +320,4 @@ func (s *Shipper) findNew(view *catalog.View) {
 func isDeleted(v *catalog.View, id flotilla.GroupID) bool {
 	g, _ := v.FindGroup(id)
 	return g.Deleted || v.Swept(id)
-}
-
-// figures returns how far the backup of a keyspace has come, or nil unless there is a backup and this node leads the keyspace. A replica
-// that knows no leader answers too, because a restore can tell only from this that the last objects are missing.
-func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
-	if s.followSeries() == 0 {
-		return nil
-	}
-	placed, _ := s.host.View().FindGroup(g)
-	p, known, since := s.ledger.position(g)
-	r, here := s.host.Replica(g)
-	if answers := r.Leader == s.host.NodeID() || here && known && r.Leader == wire.NoNode; !answers || placed.Until != 0 {
-		return nil
-	}
-	f := &protocol.KeyspaceBackup{Revision: p.Revision}
-	if known {
-		f.Shipped = time.UnixMilli(p.Shipped).UTC()
-	}
-	if !known && since == 0 { // no round has looked at it yet
-		since = time.Now().UnixMilli()
-		s.ledger.touch(g, since)
-	}
-	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
-		if index, _ := m.Latest(); !known || index > p.Index || p.lacksBase() {
-			f.BehindSeconds, f.Error = max(time.Since(time.UnixMilli(since)).Seconds(), 0.001), s.troubles.first(troubleShipping, troubleBases)
-		}
-	}
-	return f
-}
-
-// late returns the names of the keyspaces led here whose backup is lateAfter behind, and how far the latest of all is.
-func (s *Shipper) late() (names []string, worst float64) {
-	for _, id := range s.ledger.openGroups() {
-		if f := s.figures(id); f != nil {
-			if worst = max(worst, f.BehindSeconds); f.BehindSeconds >= lateAfter.Seconds() {
-				g, _ := s.host.View().FindGroup(id)
-				names = append(names, g.Name)
-			}
-		}
-	}
-	return names, worst
-}
-
-// Findings returns the warnings about the backup, for server.Config.Findings.
-func (s *Shipper) Findings() (list []protocol.Finding) {
-	self := s.host.NodeID()
-	warn := func(code, text, next string) {
-		list = append(list, protocol.Finding{Level: protocol.LevelWarning, Code: code, Text: text, Next: next, Node: self})
-	}
-	if names, worst := s.late(); len(names) > 0 {
-		behind := time.Duration(worst) * time.Second
-		warn("backup_behind", fmt.Sprintf("the backup is up to %v behind in %s", behind, survey.Names("keyspace", names)),
-			fmt.Sprintf("check the way from node %d to the bucket; writes go on meanwhile", self))
-	}
-	if why := s.troubles.first(troubleShipping, troubleBases, troubleCatalog, troubleSnapshots, troubleTidying); why != "" {
-		warn("backup_failing", fmt.Sprintf("node %d: %s", self, why), "mend the cause, or change the place with `flotilla backup configure`; the node keeps trying")
-	}
-	return list
-}
-
-// Collectors returns the metrics of the backup.
-func (s *Shipper) Collectors() []prometheus.Collector {
-	gauge := func(name, help string, value func() float64) prometheus.Collector {
-		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "flotilla_backup_" + name, Help: help}, value)
-	}
-	oneIf := map[bool]float64{true: 1}
-	return []prometheus.Collector{
-		gauge("configured", "1 if the cluster has a continuous backup.", func() float64 { return oneIf[s.series.Load() != 0] }),
-		gauge("behind_seconds", "The age of the oldest change that the backup lacks, among the keyspaces led here.", func() float64 {
-			_, worst := s.late()
-			return worst
-		}),
-		gauge("failing", "1 while some work of this node for the backup fails.", func() float64 { return oneIf[s.troubles.any()] }),
-		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "flotilla_backup_requests_total", Help: "Requests to the backup's bucket."},
-			func() float64 { return float64(s.requests.Load()) }),
-	}
-}
-
-// The kinds of work that can fail, as messages name them.
-const (
-	troubleShipping  = "shipping changes"
-	troubleBases     = "shipping a base"
-	troubleCatalog   = "saving the catalog"
-	troubleSnapshots = "saving a group"
-	troubleTidying   = "tidying the bucket"
-)
-
-// troubles has the last error of each kind of work, and logs when one begins or ends.
-type troubles struct {
-	log *slog.Logger
-	mu  sync.Mutex
-	of  map[string]error
-}
-
-func (t *troubles) note(work string, err error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	switch was := t.of[work]; {
-	case err == nil && was != nil:
-		t.log.Info("the backup no longer fails", "at", work)
-		delete(t.of, work)
-	case err != nil:
-		if t.of == nil {
-			t.of = map[string]error{}
-		}
-		if t.of[work] = err; was == nil {
-			t.log.Warn("the backup fails", "at", work, "error", err)
-		}
-	}
-}
-
-func (t *troubles) clear() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	t.of = nil
-}
-
-func (t *troubles) any() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return len(t.of) > 0
-}
-
-// first describes the first of the works that fails, or returns "".
-func (t *troubles) first(works ...string) string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, work := range works {
-		if err := t.of[work]; err != nil {
-			return fmt.Sprintf("%s fails: %.300s", work, err)
-		}
-	}
-	return ""
 }

@@ -38,7 +38,7 @@ const (
 	tidyPatience = time.Hour
 )
 
-// chore is work that is repeated at an interval, but only if it has a cause. So a cluster at rest makes no request.
+// chore is work that is repeated at an interval, but only if it has a cause.
 type chore struct {
 	last time.Time
 	// cause is a number that has changed if there is work, as of the last success. done says that there was one.
@@ -50,10 +50,11 @@ func (c *chore) due(every time.Duration, cause uint64) bool {
 	return time.Since(c.last) >= every && (!c.done || cause != c.cause)
 }
 
-// keepTidying sorts packs and applies the retention while this node leads group 0. A new leader does each once, because it does not know
-// what the old one has left.
+// keepTidying sorts packs, applies the retention and audits while this node leads group 0. A new leader does each once, because it does
+// not know what the old one has left.
 func (s *Shipper) keepTidying() {
 	var sorting, sweeping chore
+	var audits auditing
 	var expiry time.Time
 	var settings catalog.Backup
 	for pause.For(s.life, shipEvery) == nil {
@@ -64,6 +65,12 @@ func (s *Shipper) keepTidying() {
 			early := time.Now().Add(-sortEvery * 5 / 6)
 			sorting, sweeping, settings = chore{last: early}, chore{last: time.Now().Add(sortEvery/6 - sweepEvery)}, b
 			s.troubles.note(troubleTidying, nil)
+			s.troubles.note(troubleAuditing, nil)
+			s.audits.setLacking(nil)
+			audits = auditing{chore: sweeping}
+			continue
+		}
+		if !s.ownsFolder() {
 			continue
 		}
 		quarter, shipments := time.Duration(settings.KeepSeconds)*time.Second/4, s.shipments.Load()
@@ -79,20 +86,25 @@ func (s *Shipper) keepTidying() {
 				return err
 			})}
 		}
+		s.auditIfDue(&audits, settings, min(sweepEvery, quarter))
 	}
 }
 
 // tidy does one chore, and reports whether it has succeeded.
 func (s *Shipper) tidy(settings catalog.Backup, do func(context.Context, *target) error) bool {
+	return s.attempt(troubleTidying, settings, do)
+}
+
+func (s *Shipper) attempt(work string, settings catalog.Backup, do func(context.Context, *target) error) bool {
 	t, err := s.open(settings)
 	if err == nil {
 		defer t.close()
-		ctx, cancel := context.WithTimeout(s.life, tidyPatience)
+		ctx, cancel := s.whileFollowed(s.life, settings)
 		defer cancel()
 		err = do(ctx, t)
 	}
-	if s.life.Err() == nil {
-		s.troubles.note(troubleTidying, err)
+	if s.life.Err() == nil && s.host.View().Backup().Equal(settings) {
+		s.troubles.note(work, err)
 	}
 	return err == nil
 }

@@ -1,10 +1,10 @@
 package keyspaces
 
 import (
-"context"
+	"context"
 
-"flotilla"
-"flotilla/internal/hooks"
+	"flotilla"
+	"flotilla/internal/hooks"
 )
 
 // Shipper is the continuous backup, as a node's keyspaces see it. Package server/backup implements it. Its methods must not block.

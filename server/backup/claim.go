@@ -1,0 +1,103 @@
+package backup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	mathrand "math/rand/v2"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/level"
+	"flotilla/raft/wire"
+)
+
+// wayToALife is the next step for a cluster that needs a folder of its own, and may still get nodes that would not ship there.
+const wayToALife = "configure another directory or prefix, or run `flotilla cluster upgrade --finalize`, after which the cluster gets a folder of its own"
+
+// place is the folder that a backup goes to.
+type place struct{ to, endpoint, life string }
+
+func placeOf(b catalog.Backup) place { return place{b.To, b.Endpoint, b.Life} }
+
+func newSeries() uint64 { return mathrand.Uint64()>>1 | 1 }
+
+func (s *Shipper) mayBeginLife() bool { return s.host.View().Level() >= level.Numbered }
+
+// claim chooses the folder of a backup that starts, or moves to another place. That is the one to which the cluster has shipped last if it
+// is there, or else that of the cluster's id if no life has had that id, or else a new one.
+func (s *Shipper) claim(ctx context.Context, t *target) error {
+	lives, err := findLives(ctx, t.bucket)
+	if err != nil {
+		return err
+	}
+	peers, taken := historyService.Gather(ctx, s.host, s.host.Reached(), historyNews{}), false
+	for id, l := range lives {
+		taken = taken || l.cluster == s.cluster() && id != l.cluster
+		for _, peer := range peers {
+			if slices.Contains(l.series, peer.LastSeries) {
+				s.moveTo(t, id)
+				return nil
+			}
+		}
+	}
+	has, err := hasHistory(ctx, t.bucket, s.cluster())
+	switch {
+	case err != nil || !has && !taken:
+		return err
+	case !s.mayBeginLife():
+		return fmt.Errorf("%s has a backup under this cluster's id, which may be that of an earlier life: %s", t.settings.To, wayToALife)
+	}
+	s.moveTo(t, newLife())
+	return nil
+}
+
+func newLife() (id wire.ClusterID) {
+	_, _ = rand.Read(id[:]) // it never fails
+	return id
+}
+
+func (s *Shipper) moveTo(t *target, life wire.ClusterID) {
+	if t.cluster, t.settings.Life = life, life.String(); life == s.cluster() {
+		t.settings.Life = ""
+	}
+}
+
+// enter stores the marker and the entry by which readers find the backup, where they are missing. It reports whether one was.
+func (s *Shipper) enter(ctx context.Context, t *target) (missing bool, _ error) {
+	lives, err := findLives(ctx, t.bucket)
+	if err != nil {
+		return false, err
+	}
+	var keys []string
+	if !slices.Contains(lives[t.cluster].series, t.settings.Series) {
+		keys = append(keys, entry{t.cluster, s.cluster(), t.settings.Series, time.Now().UnixMilli()}.key())
+	}
+	if !lives[t.cluster].marked {
+		keys = append(keys, clustersFolder+t.cluster.String())
+	}
+	for _, key := range keys {
+		err = errors.Join(err, t.bucket.Put(ctx, key, strings.NewReader(s.host.View().Identity.ClusterName)))
+	}
+	return len(keys) > 0, err
+}
+
+// beginLife leaves the folder of t to the other history that was found there, and has the backup go on in a new one.
+func (s *Shipper) beginLife(ctx context.Context, t target) error {
+	ctx, cancel := context.WithTimeout(ctx, probePatience)
+	defer cancel()
+	if _, err := s.host.Admin().Settings(ctx); err != nil || !s.host.View().Backup().Equal(t.settings) {
+		return err
+	}
+	s.moveTo(&t, newLife())
+	t.settings.Series = newSeries()
+	if err := s.host.Admin().SetBackup(ctx, t.settings); err != nil {
+		return err
+	}
+	s.log.Warn("the backup goes on as a new life, and the earlier one stays as it is", "life", t.settings.Life)
+	_, err := s.enter(ctx, &t) // otherwise the audit does it
+	return err
+}

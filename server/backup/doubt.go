@@ -1,0 +1,125 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/mvcc/mvccwire"
+)
+
+// doubt is the last piece that the folder had of a group, after a node had woken at that time in Unix milliseconds. Positions are stored
+// only now and then, so after a crash of all nodes it is usual that none remembers that piece.
+type doubt struct {
+	Last extent
+	Woke int64
+}
+
+// settleDoubts holds the doubts against the replicas here. It drops those that are dispelled, and describes the first fork that it finds.
+func (s *Shipper) settleDoubts(ctx context.Context, t *target, doubts []doubt) (fork string) {
+	ctx, cancel := context.WithTimeout(ctx, shipEvery)
+	defer cancel()
+	for _, d := range doubts {
+		e := d.Last
+		at, known, _ := s.ledger.position(e.Group)
+		switch r, here := s.host.Replica(e.Group); {
+		case known && at.Index >= e.To || isDeleted(s.host.View(), e.Group):
+		case !here || r.Err != nil:
+			continue
+		case s.isBefore(e):
+			if s.leads(e.Group) && s.hasAllCommitted(ctx, e) && s.leads(e.Group) && s.isBefore(e) {
+				return fmt.Sprintf("its %s was further at %s than it is now", e.subject(), clock(e.Last))
+			}
+			continue
+		case e.Name == "":
+		case s.wroteAnew(d) || known && s.wroteLess(e, at):
+			return fmt.Sprintf("its %s had other commands at %s", e.subject(), clock(e.Last))
+		case !known && t.settings.Series == s.firstSeries:
+			s.resume(t, e)
+		}
+		s.history.mu.Lock()
+		delete(s.history.doubts, e.Group)
+		s.history.mu.Unlock()
+	}
+	return ""
+}
+
+// isBefore reports whether the replica here has not come as far as a piece.
+func (s *Shipper) isBefore(e extent) bool {
+	r, _ := s.host.Replica(e.Group)
+	if m := s.node.Store().Lookup(e.Group); m != nil {
+		if _, revision := m.Latest(); revision < e.Revision {
+			return true
+		}
+	}
+	return r.Commit < e.To
+}
+
+// hasAllCommitted reports whether the leader here has applied all that its group had committed before the call.
+func (s *Shipper) hasAllCommitted(ctx context.Context, e extent) bool {
+	g := s.host.Group(e.Group)
+	if e.Name == "" { // no query suits every machine, but an export is linearizable too
+		var export firstWrite
+		if _, _ = g.Export(ctx, &export); !export.came {
+			return false
+		}
+	} else if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
+		return false
+	}
+	soon, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	_ = g.Wait(soon, e.To) // the replica's status may follow the read
+	return ctx.Err() == nil
+}
+
+// firstWrite ends an export as soon as it begins.
+type firstWrite struct{ came bool }
+
+// Write implements io.Writer.
+func (w *firstWrite) Write([]byte) (int, error) {
+	w.came = true
+	return 0, io.ErrClosedPipe
+}
+
+// wroteAnew reports whether the log reaches the end of a piece from before the node woke with commands that were taken afterwards.
+func (s *Shipper) wroteAnew(d doubt) bool {
+	const lookBack = 16 // the last entries may be those of elections
+	for index := d.Last.To; index > 0 && index+lookBack > d.Last.To; index-- {
+		if commands, _, _ := s.host.Group(d.Last.Group).Commands(index-1, index, 1); len(commands) > 0 {
+			taken, _ := mvccwire.ReadTime(commands[0].Data)
+			return d.Last.Last < d.Woke && taken >= d.Woke
+		}
+	}
+	return false
+}
+
+// wroteLess reports whether the log has too few commands between a position and the end of a piece, and none as late as that. The
+// entries of elections have then taken the places of the lost ones.
+func (s *Shipper) wroteLess(e extent, at position) bool {
+	commands, last, err := s.host.Group(e.Group).Commands(at.Index, e.To, maxShareBytes)
+	return err == nil && last == e.To && int64(len(commands)) < e.Revision-at.Revision && !slices.ContainsFunc(commands, func(c flotilla.Command) bool {
+		taken, found := mvccwire.ReadTime(c.Data)
+		return !found || taken >= e.Last
+	})
+}
+
+// resume has a keyspace whose position all nodes have lost go on from its last piece, so that a crash leaves no gap. It gets a base
+// too, because the keys may have changed.
+func (s *Shipper) resume(t *target, e extent) {
+	r, _ := s.host.Replica(e.Group)
+	g, _ := s.host.View().FindGroup(e.Group)
+	if commands, last, err := s.host.Group(e.Group).Commands(e.To, r.Commit, maxPackBytes); err == nil && last >= r.Commit && allTimed(commands) && g.Name == e.Name {
+		s.ledger.merge(t.settings.Series, []position{{Group: e.Group, Name: e.Name, Index: e.To, Revision: e.Revision, Shipped: e.Last}})
+	}
+}
+
+// allTimed reports whether each command has its leader's time. Those from while there was no backup have none, and would count from too late.
+func allTimed(commands []flotilla.Command) bool {
+	return !slices.ContainsFunc(commands, func(c flotilla.Command) bool {
+		_, found := mvccwire.ReadTime(c.Data)
+		return !found
+	})
+}

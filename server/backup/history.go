@@ -1,0 +1,220 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/calls"
+	"flotilla/raft/wire"
+)
+
+// historyService tells a node that the folder has another history, and answers with what that node knows of the folder.
+var historyService = calls.NewService("backup.history", calls.Record[historyNews](&codec), calls.Record[historyNews](&codec))
+
+// longestLeap is by how much the time of day may outrun the node's own timers. A machine that is reverted with its memory sees more.
+const longestLeap = 10 * time.Second
+
+// historyNews is a call of historyService, and its answer.
+type historyNews struct {
+	Series uint64
+	// LastSeries is the last one that the node has followed, even if the backup was stopped since.
+	LastSeries uint64
+	Listed     bool
+	Doubts     []doubt
+	Fork       string `cut:"text"`
+}
+
+// history keeps a cluster whose disks were all reverted from shipping into the future that it has lost. Nothing on such disks looks
+// wrong, so the folder is the only witness.
+//
+//  1. A node ships and tidies nothing until it has listed the folder, or has taken over the result from a running peer.
+//  2. A group of which the folder has more than any node remembers is in doubt. It waits until its log proves to have that too.
+//  3. Once a node has found a fork, it never writes to that folder again.
+type history struct {
+	mu sync.Mutex
+	of place
+	// woke is when the node began to follow that place, or last saw the time leap. pulse is when it last looked for a leap.
+	woke, pulse time.Time
+	listed      time.Time
+	doubts      map[flotilla.GroupID]doubt
+	// fork says what shows that the folder has another history.
+	fork string
+}
+
+// lockHistory returns the present settings, and the history of their folder. The caller unlocks that.
+func (s *Shipper) lockHistory() (*history, catalog.Backup) {
+	h := &s.history
+	h.mu.Lock()
+	b, now := s.host.View().Backup(), time.Now()
+	if placeOf(b) != h.of {
+		h.of, h.fork, h.pulse = placeOf(b), "", time.Time{}
+	}
+	if h.pulse.IsZero() || now.Round(0).Sub(h.pulse)-now.Sub(h.pulse) > longestLeap {
+		h.woke, h.listed, h.doubts = now, time.Time{}, map[flotilla.GroupID]doubt{}
+	}
+	h.pulse = now
+	return h, b
+}
+
+// learn takes what is news of the present series, and returns all that this node knows.
+func (s *Shipper) learn(news historyNews) historyNews {
+	h, b := s.lockHistory()
+	defer h.mu.Unlock()
+	if news.Series == b.Series {
+		if h.fork = cmp.Or(h.fork, news.Fork); news.Listed && h.listed.IsZero() {
+			h.listed = time.Now()
+			for _, d := range news.Doubts {
+				h.doubts[d.Last.Group] = d
+			}
+		}
+	}
+	return historyNews{b.Series, s.lastSeries.Load(), !h.listed.IsZero(), slices.Collect(maps.Values(h.doubts)), h.fork}
+}
+
+func (s *Shipper) serveHistory(_ context.Context, _ flotilla.NodeID, news historyNews) (historyNews, error) {
+	s.followSeries()
+	return s.learn(news), nil
+}
+
+func (s *Shipper) exchangeHistory(ctx context.Context, news historyNews) historyNews {
+	ctx, cancel := context.WithTimeout(ctx, gossipPatience)
+	defer cancel()
+	for _, answer := range historyService.Gather(ctx, s.host, s.host.Reached(), news) {
+		s.learn(answer)
+	}
+	return s.learn(news)
+}
+
+// ownsFolder reports whether this node may write to the folder. For a while a doubt about one replica holds up all, because a fork in one
+// group is a fork in all. After that, a group without a majority must not keep the others from their backup.
+func (s *Shipper) ownsFolder() bool {
+	h, _ := s.lockHistory()
+	defer h.mu.Unlock()
+	for g := range h.doubts {
+		if _, here := s.host.Replica(g); here && time.Since(h.listed) < doubtAfter {
+			return false
+		}
+	}
+	return !h.listed.IsZero() && h.fork == ""
+}
+
+func (s *Shipper) inDoubt(g flotilla.GroupID) bool {
+	s.history.mu.Lock()
+	defer s.history.mu.Unlock()
+	_, found := s.history.doubts[g]
+	return found
+}
+
+// checkHistory does what is left to do for ownsFolder. After a fork it has the cluster begin another life, if its level allows that.
+func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
+	known := s.learn(historyNews{})
+	if known.Series != t.settings.Series {
+		return nil
+	}
+	if !known.Listed && known.Fork == "" {
+		s.askForAll(ctx, t)
+		if known = s.exchangeHistory(ctx, historyNews{}); !known.Listed && known.Fork == "" {
+			news, err := s.listHistory(ctx, t)
+			if err != nil {
+				return err
+			}
+			known = s.learn(news)
+		}
+		s.loadRoll(ctx, t)
+	}
+	if known.Fork == "" {
+		if known.Fork = s.settleDoubts(ctx, t, known.Doubts); known.Fork == "" {
+			return nil
+		}
+	}
+	s.exchangeHistory(ctx, historyNews{Series: t.settings.Series, Fork: known.Fork})
+	err := fmt.Errorf("the backup has another history of this cluster: %s", known.Fork)
+	if s.leads(wire.MetadataGroup) && s.mayBeginLife() {
+		err = errors.Join(err, s.beginLife(ctx, *t))
+	}
+	return err
+}
+
+func (s *Shipper) leads(g flotilla.GroupID) bool {
+	r, _ := s.host.Replica(g)
+	return r.Leader == s.host.NodeID() && r.Err == nil
+}
+
+// listHistory finds the last piece of each group in the folder, and looks for groups that the catalog cannot have had.
+func (s *Shipper) listHistory(ctx context.Context, t *target) (historyNews, error) {
+	ctx, cancel := s.whileFollowed(ctx, t.settings)
+	defer cancel()
+	h, _ := s.lockHistory()
+	woke := h.woke.UnixMilli()
+	h.mu.Unlock()
+	news := historyNews{Series: t.settings.Series, Listed: true}
+	var strangers []extent
+	err := t.eachGroup(ctx, func(l *life) error {
+		last := slices.MaxFunc(l.pieces, func(a, b piece) int { return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last)) })
+		news.Doubts = append(news.Doubts, doubt{last.extent, woke})
+		for _, p := range append(l.ofKind(kindEnded), last) {
+			if isStranger(s.host.View(), p.extent) {
+				strangers = append(strangers, p.extent)
+			}
+		}
+		if l.checkRevisions() != nil {
+			news.Fork = "it is mixed in keyspace " + last.Name
+		}
+		return nil
+	})
+	if err == nil && len(strangers) > 0 {
+		bounded, cancel := context.WithTimeout(ctx, shipEvery)
+		defer cancel()
+		_, err = s.host.Admin().Settings(bounded) // the catalog here may only be behind
+	}
+	for _, e := range strangers {
+		if isStranger(s.host.View(), e) {
+			news.Fork = fmt.Sprintf("its %s is not that of the catalog", e.subject())
+		}
+	}
+	return news, err
+}
+
+// isStranger reports whether no past of the catalog can have led to a piece.
+func isStranger(view *catalog.View, e extent) bool {
+	g, found := view.FindGroup(e.Group)
+	passing := g.Until != 0 || strings.Contains(e.Name, "-restoring-")
+	return !isDeleted(view, e.Group) && (!found || e.Kind == kindEnded || g.Name != e.Name && !passing)
+}
+
+func (e extent) subject() string {
+	if e.Name == "" {
+		return fmt.Sprint("group ", e.Group)
+	}
+	return "keyspace " + e.Name
+}
+
+// eachGroup visits what the folder has of each group, in packs or sorted, as a restore would find it.
+func (t *target) eachGroup(ctx context.Context, visit func(*life) error) error {
+	if err := (&Reader{bucket: t.bucket, cluster: t.cluster}).eachKeyspace(ctx, "", visit); err != nil {
+		return err
+	}
+	return eachLife(ctx, t.bucket, t.cluster, groupsFolder(t.cluster), visit)
+}
+
+// whileFollowed returns a context for long work, which ends when the settings change. So a bucket that hangs can be left for another.
+func (s *Shipper) whileFollowed(ctx context.Context, b catalog.Backup) (context.Context, context.CancelFunc) {
+	ctx, cancel := context.WithTimeout(ctx, tidyPatience)
+	s.tasks.Go(func() {
+		for view := range s.host.Topology(ctx) {
+			if !view.Backup().Equal(b) {
+				cancel()
+			}
+		}
+	})
+	return ctx, cancel
+}

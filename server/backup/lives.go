@@ -1,0 +1,214 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
+)
+
+const (
+	// livesFolder has an entry for each series of each life.
+	livesFolder = "lives/"
+	// maxNameBytes bounds what is read of a cluster's name.
+	maxNameBytes = 1024
+)
+
+// LatestLife is the Source.Life that stands for the life which began last.
+const LatestLife = "latest"
+
+// Life is one history of a cluster, with a folder of its own in the backup. A cluster that is founded again with the same settings and
+// authority, or whose disks are all reverted, keeps its id and begins another life.
+type Life struct {
+	// ID and Cluster are in hexadecimal. They are alike for the first life at a place.
+	ID      string `json:"life"`
+	Cluster string `json:"cluster_id"`
+	Name    string `json:"name"`
+	// Began is when the life's backup was configured. Last is about when it was last written to. Either is zero if nothing says it.
+	Began time.Time `json:"began,omitzero"`
+	Last  time.Time `json:"last,omitzero"`
+}
+
+// entry says that a series of a cluster goes to the folder of a life. It says all by its key, and holds the cluster's name.
+type entry struct {
+	life, cluster wire.ClusterID
+	series        uint64
+	time          int64
+}
+
+func (e entry) key() string {
+	return fmt.Sprintf("%s%s-%s-%d-%d", livesFolder, e.life, e.cluster, e.series, e.time)
+}
+
+func parseEntry(key string) (e entry, ok bool) {
+	fields := strings.Split(path.Base(key), "-")
+	if len(fields) != 4 {
+		return e, false
+	}
+	e.life, _ = parseID(fields[0]) // a wrong field gives another key
+	e.cluster, _ = parseID(fields[1])
+	e.series, _ = strconv.ParseUint(fields[2], 10, 64)
+	e.time, _ = strconv.ParseInt(fields[3], 10, 64)
+	return e, e.key() == key
+}
+
+func parseID(text string) (id wire.ClusterID, ok bool) {
+	b, err := hex.DecodeString(text)
+	if err != nil || len(b) != len(id) {
+		return id, false
+	}
+	return wire.ClusterID(b), true
+}
+
+// foundLife is a life as the listings show it. Its marker or any of its entries is enough to find it.
+type foundLife struct {
+	id, cluster wire.ClusterID
+	// named is an object that holds the cluster's name, and marked says that the one in clustersFolder is there.
+	named  bucket.Object
+	marked bool
+	series []uint64
+	began  int64
+}
+
+func findLives(ctx context.Context, b bucket.Bucket) (map[wire.ClusterID]foundLife, error) {
+	lives := map[wire.ClusterID]foundLife{}
+	for _, folder := range []string{clustersFolder, livesFolder} {
+		for o, err := range b.List(ctx, folder) {
+			if err != nil {
+				return nil, err
+			}
+			if id, ok := parseID(strings.TrimPrefix(o.Key, clustersFolder)); ok {
+				lives[id] = foundLife{id: id, cluster: id, named: o, marked: true}
+			} else if e, ok := parseEntry(o.Key); ok {
+				l := lives[e.life]
+				lives[e.life] = foundLife{e.life, e.cluster, o, l.marked, append(l.series, e.series), min(cmp.Or(l.began, e.time), e.time)}
+			}
+		}
+	}
+	return lives, nil
+}
+
+// hasHistory reports whether anything was shipped to the folder of a life.
+func hasHistory(ctx context.Context, b bucket.Bucket, id wire.ClusterID) (bool, error) {
+	for _, folder := range []string{groupsFolder(id), packsFolder(id), keyspacesFolder(id, "")} {
+		for _, err := range b.List(ctx, folder) {
+			return err == nil, err
+		}
+	}
+	return false, nil
+}
+
+// Lives returns the lives of all clusters that have a backup at a place, oldest first.
+func Lives(ctx context.Context, at bucket.Location) ([]Life, error) {
+	b, err := bucket.Open(at, nil)
+	if err != nil {
+		return nil, err
+	}
+	defer b.Close()
+	found, err := findLives(ctx, b)
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", at.URL, err)
+	}
+	return describeLives(ctx, b, found)
+}
+
+func describeLives(ctx context.Context, b bucket.Bucket, found map[wire.ClusterID]foundLife) (lives []Life, _ error) {
+	for _, f := range found {
+		l := Life{ID: f.id.String(), Cluster: f.cluster.String(), Name: f.name(ctx, b)}
+		times, err := f.times(ctx, b)
+		if err != nil {
+			return nil, err
+		}
+		if len(times) > 0 {
+			l.Began, l.Last = timeAt(slices.Min(times)), timeAt(slices.Max(times))
+		}
+		lives = append(lives, l)
+	}
+	slices.SortFunc(lives, func(a, b Life) int { return cmp.Or(a.Began.Compare(b.Began), cmp.Compare(a.ID, b.ID)) })
+	return lives, nil
+}
+
+// name returns the cluster's name. It is only a label, so its loss stops nothing.
+func (f *foundLife) name(ctx context.Context, b bucket.Bucket) string {
+	if f.named.Size > 0 {
+		if name, err := fetch(ctx, b, f.named.Key, 0, min(f.named.Size, maxNameBytes)); err == nil {
+			return string(name)
+		}
+	}
+	return "unknown"
+}
+
+// times returns when the objects of a life were made. It leaves out the folders of the keyspaces, whose listing takes long.
+func (f *foundLife) times(ctx context.Context, b bucket.Bucket) (times []int64, _ error) {
+	if f.began != 0 {
+		times = append(times, f.began)
+	}
+	for _, folder := range []string{groupsFolder(f.id), packsFolder(f.id), rollsFolder(f.id)} {
+		for o, err := range b.List(ctx, folder) {
+			if err != nil {
+				return nil, fmt.Errorf("list %s: %w", folder, err)
+			}
+			if e, ok := parseKey(f.id, o.Key); ok {
+				times = append(times, e.Last)
+			} else if made, ok := packTime(o.Key); ok {
+				times = append(times, made)
+			}
+		}
+	}
+	return times, nil
+}
+
+// chooseLife returns the one life that s names. It never guesses, because another life restores just as well, to other data.
+func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, error) {
+	all, err := findLives(ctx, b)
+	if err != nil {
+		return foundLife{}, fmt.Errorf("read %s: %w", s.URL, err)
+	}
+	if id, whole := parseID(cmp.Or(s.Life, s.Cluster)); whole && all[id].id != id { // its marker and its entries may be lost
+		if has, err := hasHistory(ctx, b, id); err != nil {
+			return foundLife{}, fmt.Errorf("read %s: %w", s.URL, err)
+		} else if has {
+			all[id] = foundLife{id: id, cluster: id}
+		}
+	}
+	if len(all) == 0 {
+		return foundLife{}, fmt.Errorf("%w: %s has no backup; if it has a folder of 32 digits, give those with --life", ErrNoMoment, s.URL)
+	}
+	fits := func(id wire.ClusterID, prefix string) bool {
+		return strings.HasPrefix(id.String(), strings.ToLower(prefix))
+	}
+	fitting := maps.Clone(all)
+	maps.DeleteFunc(fitting, func(id wire.ClusterID, l foundLife) bool {
+		return !fits(l.cluster, s.Cluster) && !fits(id, s.Cluster) || s.Life != LatestLife && !fits(id, s.Life)
+	})
+	if len(fitting) == 1 {
+		return slices.Collect(maps.Values(fitting))[0], nil
+	}
+	offered, fault := fitting, "several clusters, or several lives of one"
+	if len(fitting) == 0 {
+		offered, fault = all, "no such cluster or life"
+	}
+	lives, err := describeLives(ctx, b, offered)
+	if err != nil {
+		return foundLife{}, err
+	}
+	last := lives[len(lives)-1]
+	if s.Life == LatestLife && len(fitting) > 0 && !slices.ContainsFunc(lives, func(l Life) bool { return l.Name != last.Name }) {
+		id, _ := parseID(last.ID)
+		return fitting[id], nil
+	}
+	var offers []string
+	for _, l := range lives {
+		offers = append(offers, fmt.Sprintf("%s (%q, %s to %s)", l.ID, l.Name, l.Began.Format(time.RFC3339), l.Last.Format(time.RFC3339)))
+	}
+	return foundLife{}, fmt.Errorf("%w: %s has %s; choose one with --life: %s", ErrNoMoment, s.URL, fault, strings.Join(offers, ", "))
+}

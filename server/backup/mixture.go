@@ -1,0 +1,148 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"flotilla"
+)
+
+// ErrMixed says that a folder has two histories of one keyspace. Version 0.3 let a cluster that was founded again ship into the folder of
+// the lost one. It is the cause of an ObjectError.
+var ErrMixed = errors.New("the backup mixes two histories of this keyspace")
+
+// leastBump is less than what a restore adds to a revision, and more than the revision of an extent can be too low.
+const leastBump = 500_000_000
+
+func mixed(p, q piece) error {
+	return &ObjectError{p.object.Key, fmt.Errorf("%w: the other has %s; --at with a time before the second began restores the first", ErrMixed, q.object.Key)}
+}
+
+// seam checks that the changes of one section continue what a replay has applied before.
+type seam struct {
+	// have is the index of the replay, and want its tie there.
+	have flotilla.Index
+	want tie
+	// got is the section's tie at that index. overlaps says that it has that entry itself, so that no tie means no command.
+	got      tie
+	overlaps bool
+}
+
+func newSeam(have flotilla.Index, want tie, e extent, content io.Reader) *seam {
+	if e.From < have {
+		return &seam{have: have, want: want, overlaps: true}
+	}
+	return &seam{have: have, want: want, got: tieIn(content)}
+}
+
+// pass takes note of a command that the replay has had.
+func (s *seam) pass(c change) {
+	if c.Index == s.have {
+		s.got = tieOf(c.Command)
+	}
+}
+
+// check is called once all of those have passed.
+func (s *seam) check() error {
+	if s.want != (tie{}) && s.got != s.want && (s.overlaps || s.got != tie{}) {
+		return fmt.Errorf("%w: this object continues another command at index %d than the one before it has", ErrMixed, s.have)
+	}
+	return nil
+}
+
+// history returns the bases and the changes of l, by the index at which they end.
+func (l *life) history() []piece {
+	pieces := append(l.ofKind(kindChanges), l.ofKind(kindBase)...)
+	slices.SortStableFunc(pieces, func(a, b piece) int { return cmp.Compare(a.To, b.To) })
+	return pieces
+}
+
+// checkRevisions looks for a mixture in the names of the objects. Within one group the revision never falls, and never leaps.
+func (l *life) checkRevisions() error {
+	pieces := l.history()
+	for i := 1; i < len(pieces); i++ {
+		p, q := pieces[i-1], pieces[i]
+		if rise := q.Revision - p.Revision; rise < 0 && q.Kind == kindBase || -rise > leastBump || rise/leastBump > int64(q.To-p.To)>>10 {
+			return mixed(q, p)
+		}
+	}
+	return nil
+}
+
+// unmixed returns the lives of one name, unless they are mixed. For a time before the second history began, it returns those of the first.
+func (r *Reader) unmixed(ctx context.Context, lives []*life, m Moment) (earlier []*life, _ error) {
+	if err := r.checkUnmixed(ctx, lives...); err == nil || m.Time.IsZero() {
+		return lives, err
+	}
+	for _, l := range lives {
+		if pieces := slices.DeleteFunc(slices.Clone(l.pieces), m.precedes); len(pieces) > 0 {
+			earlier = append(earlier, &life{pieces})
+		}
+	}
+	return earlier, r.checkUnmixed(ctx, earlier...)
+}
+
+// checkUnmixed looks for a second history among the lives of one name, oldest first. A seam sees only the pieces of one chain, and would let
+// a restore follow the longer history although the shorter one is the later.
+func (r *Reader) checkUnmixed(ctx context.Context, lives ...*life) error {
+	var before []piece
+	for _, l := range lives {
+		pieces := l.history()
+		if err := l.checkRevisions(); err != nil {
+			return err
+		}
+		if err := r.checkOverlaps(ctx, l); err != nil {
+			return err
+		}
+		if len(pieces) == 0 {
+			continue
+		}
+		// The ids of groups rise, and a restored revision is the time of the restore in microseconds.
+		for _, p := range before {
+			const longestRestore = dayMillis
+			restored, last := p.Revision/1000, pieces[len(pieces)-1]
+			if last.Last < restored && restored <= p.Last && p.Last < restored+longestRestore && last.Revision < p.Revision {
+				return mixed(p, last)
+			}
+		}
+		before = append(before, pieces[0])
+	}
+	return nil
+}
+
+// checkOverlaps compares changes that overlap in the log but not in time. Clocks can cause that too, so only their commands decide.
+func (r *Reader) checkOverlaps(ctx context.Context, l *life) error {
+	var furthest piece
+	for _, p := range l.ofKind(kindChanges) {
+		if p.From < furthest.To && (p.First > furthest.Last || furthest.First > p.Last) {
+			end := min(p.To, furthest.To)
+			one, err := r.lastTie(ctx, p, p.From, end)
+			other, otherErr := r.lastTie(ctx, furthest, p.From, end)
+			if err == nil && otherErr == nil && one != other { // a piece that cannot be read matters only to a replay that needs it
+				return mixed(p, furthest)
+			}
+		}
+		if p.To > furthest.To {
+			furthest = p
+		}
+	}
+	return ctx.Err()
+}
+
+// lastTie returns the tie of the last command that a piece has after from, up to to.
+func (r *Reader) lastTie(ctx context.Context, p piece, from, to flotilla.Index) (tie, error) {
+	var last flotilla.Command
+	err := r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) error {
+		return readChanges(content, func(c change) error {
+			if from < c.Index && c.Index <= to {
+				last = c.Command
+			}
+			return nil
+		})
+	})
+	return tieOf(last), err
+}

@@ -1,0 +1,155 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/calls"
+)
+
+// standInService asks a follower to ship a keyspace from a position on, because the leader's log begins later. It fails if it cannot.
+var standInService = calls.NewService("backup.standin", calls.Record[gossip](&codec), calls.Empty)
+
+// audits is what a node has heard from the audits of the present series, and has yet to do about it.
+type audits struct {
+	// wanted asks the leader of group 0 for an audit. losses counts the groups that its audits have newly found incomplete.
+	wanted atomic.Bool
+	losses atomic.Int64
+
+	mu      sync.Mutex
+	results map[flotilla.GroupID]result
+	// lacking names the groups that this node's last audit has found incomplete, sorted.
+	lacking []string
+}
+
+func (r *result) asksForWork() bool { return r.Baseless || len(r.Holes) > 0 }
+
+func (a *audits) take(r result) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	r.Seen = max(r.Seen, a.results[r.Group].Seen)
+	a.results[r.Group] = r
+}
+
+func (a *audits) of(g flotilla.GroupID) *result {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	r := a.results[g]
+	r.Holes = slices.Clone(r.Holes)
+	return &r
+}
+
+// done drops the work for a group. If something is still missing, the next audit asks again.
+func (a *audits) done(g flotilla.GroupID) { a.take(result{Group: g}) }
+
+func (a *audits) forget(gone func(flotilla.GroupID) bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	maps.DeleteFunc(a.results, func(g flotilla.GroupID, _ result) bool { return gone(g) })
+}
+
+// setLacking reports whether one of the names is new.
+func (a *audits) setLacking(names []string) (news bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, name := range names {
+		if _, known := slices.BinarySearch(a.lacking, name); !known {
+			news = true
+			a.losses.Add(1)
+		}
+	}
+	a.lacking = names
+	return news
+}
+
+func (a *audits) lackingNow() []string {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.lacking
+}
+
+func firstOf(names []string) string {
+	const most = 4
+	if len(names) > most {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	}
+	return strings.Join(names, ", ")
+}
+
+// refill adds to the pack what an audit has found missing of a keyspace: the commands if the log still has them, and otherwise a base.
+func (s *Shipper) refill(p *pack, t *target, d due) error {
+	r := s.audits.of(d.group.ID)
+	at, known, _ := s.ledger.position(d.group.ID)
+	if !known || !r.asksForWork() {
+		return nil
+	}
+	defer func() { s.audits.take(*r) }()
+	for least := max(p.room-maxShareBytes, 0); len(r.Holes) > 0; {
+		if p.room <= least {
+			p.more = true
+			return nil
+		}
+		h := &r.Holes[0]
+		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.room-least)
+		if err != nil || last == h.From || !allTimed(commands) {
+			r.Baseless, r.Holes = r.Baseless || h.Needed, r.Holes[1:]
+			continue
+		}
+		e := extent{Kind: kindChanges, Group: at.Group, Name: at.Name, From: h.From, To: last, Revision: h.Before, First: h.Time, Last: h.Time}
+		if h.From = last; last == h.To {
+			e.Revision, r.Holes = h.After, r.Holes[1:]
+		}
+		content := encodeChanges(&e, commands, nil)
+		if err := p.addSmall(e, s.tieAt(e.Group, e.From), content); err != nil {
+			return err
+		}
+		p.room, p.positions = p.room-len(content), append(p.positions, at)
+	}
+	if r.Baseless = r.Baseless && at.BaseAt <= r.BaseAt; r.Baseless {
+		return s.addBase(p, t, d, at, false)
+	}
+	return nil
+}
+
+// findStandIn reports whether another replica has the commands after a position, and will ship them. A leader that was just rebuilt from
+// a snapshot lacks them, and a new base would leave a gap.
+func (s *Shipper) findStandIn(t *target, d due, at position) bool {
+	ctx, cancel := context.WithTimeout(s.life, gossipPatience)
+	defer cancel()
+	for a := range standInService.Each(ctx, s.host, s.reachedMembers(&d.group), gossip{Series: t.settings.Series, Tell: []position{at}}) {
+		if a.Err == nil {
+			s.ask(ctx, t, []flotilla.GroupID{at.Group}) // the position here may be outdated too
+			return true
+		}
+	}
+	return false
+}
+
+func (s *Shipper) serveStandIn(_ context.Context, _ flotilla.NodeID, g gossip) (none calls.None, _ error) {
+	refusal := &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the replica here lacks those commands too"}
+	if g.Series != s.followSeries() || len(g.Tell) != 1 {
+		return none, refusal
+	}
+	s.ledger.merge(g.Series, g.Tell)
+	at, _, _ := s.ledger.position(g.Tell[0].Group)
+	if at.Index > g.Tell[0].Index {
+		return none, nil
+	}
+	m := s.node.Store().Lookup(at.Group)
+	if m == nil {
+		return none, refusal
+	}
+	latest, _ := m.Latest()
+	if _, last, err := s.host.Group(at.Group).Commands(at.Index, latest, 1); err != nil || last == at.Index {
+		return none, refusal
+	}
+	s.ledger.standIn(at.Group, time.Now().UnixMilli())
+	return none, nil
+}

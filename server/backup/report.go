@@ -1,0 +1,166 @@
+package backup
+
+import (
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+// figures returns how far the backup of a keyspace has come, or nil unless there is a backup and this node leads the keyspace. A replica
+// that knows no leader answers too, because a restore can tell only from this that the last objects are missing.
+func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
+	if s.followSeries() == 0 {
+		return nil
+	}
+	placed, _ := s.host.View().FindGroup(g)
+	p, known, since := s.ledger.position(g)
+	r, here := s.host.Replica(g)
+	if answers := r.Leader == s.host.NodeID() || here && known && r.Leader == wire.NoNode; !answers || placed.Until != 0 {
+		return nil
+	}
+	f := &protocol.KeyspaceBackup{Revision: p.Revision}
+	if known {
+		f.Shipped = time.UnixMilli(p.Shipped).UTC()
+	}
+	if seen := s.audits.of(g).Seen; seen != 0 {
+		f.Whole = timeAt(seen)
+	}
+	if !known && since == 0 { // no round has looked at it yet
+		since = time.Now().UnixMilli()
+		s.ledger.touch(g, since)
+	}
+	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
+		if index, _ := m.Latest(); !known || index > p.Index || p.lacksBase() {
+			f.BehindSeconds, f.Error = max(time.Since(time.UnixMilli(since)).Seconds(), 0.001), s.troubles.first(troubleShipping, troubleBases)
+		}
+	}
+	if f.Error == "" && !s.audits.of(g).whole() {
+		f.Error = "the bucket has lost objects, which are shipped again"
+	}
+	return f
+}
+
+// late returns the names of the keyspaces led here whose backup is lateAfter behind, and how far the latest of all is.
+func (s *Shipper) late() (names []string, worst float64) {
+	for _, id := range s.ledger.openGroups() {
+		if f := s.figures(id); f != nil {
+			if worst = max(worst, f.BehindSeconds); f.BehindSeconds >= lateAfter.Seconds() {
+				g, _ := s.host.View().FindGroup(id)
+				names = append(names, g.Name)
+			}
+		}
+	}
+	return names, worst
+}
+
+// Findings returns the warnings about the backup, for server.Config.Findings.
+func (s *Shipper) Findings() (list []protocol.Finding) {
+	self := s.host.NodeID()
+	warn := func(code, text, next string) {
+		list = append(list, protocol.Finding{Level: protocol.LevelWarning, Code: code, Text: text, Next: next, Node: self})
+	}
+	if names, worst := s.late(); len(names) > 0 {
+		behind := time.Duration(worst) * time.Second
+		warn("backup_behind", fmt.Sprintf("the backup is up to %v behind in %s", behind, survey.Names("keyspace", names)),
+			fmt.Sprintf("check the way from node %d to the bucket; writes go on meanwhile", self))
+	}
+	if names := s.audits.lackingNow(); len(names) > 0 {
+		warn("backup_incomplete", "the bucket has lost objects, so the backup cannot restore "+firstOf(names),
+			"find what deletes them, such as a rule of the bucket; the nodes ship them again")
+	}
+	if fork := s.learn(historyNews{}).Fork; fork != "" && !s.mayBeginLife() {
+		warn("backup_failing", fmt.Sprintf("node %d ships nothing, because the backup has another history of this cluster: %s", self, fork), wayToALife)
+	} else if why := s.troubles.first(troubleShipping, troubleBases, troubleCatalog, troubleSnapshots, troubleTidying, troubleAuditing, troubleFarewells); why != "" {
+		warn("backup_failing", fmt.Sprintf("node %d: %s", self, why), "mend the cause, or change the place with `flotilla backup configure`; the node keeps trying")
+	}
+	return list
+}
+
+// Collectors returns the metrics of the backup.
+func (s *Shipper) Collectors() []prometheus.Collector {
+	gauge := func(name, help string, value func() float64) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "flotilla_backup_" + name, Help: help}, value)
+	}
+	oneIf := map[bool]float64{true: 1}
+	return []prometheus.Collector{
+		gauge("configured", "1 if the cluster has a continuous backup.", func() float64 { return oneIf[s.series.Load() != 0] }),
+		gauge("behind_seconds", "The age of the oldest change that the backup lacks, among the keyspaces led here.", func() float64 {
+			_, worst := s.late()
+			return worst
+		}),
+		gauge("failing", "1 while some work of this node for the backup fails.", func() float64 { return oneIf[s.troubles.any()] }),
+		gauge("incomplete", "Keyspaces and other groups whose newest state the bucket lacked at the last audit, at the leader of group 0.",
+			func() float64 { return float64(len(s.audits.lackingNow())) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "flotilla_backup_losses_total", Help: "How often a group was found incomplete in the bucket."},
+			func() float64 { return float64(s.audits.losses.Load()) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "flotilla_backup_requests_total", Help: "Requests to the backup's bucket."},
+			func() float64 { return float64(s.requests.Load()) }),
+	}
+}
+
+// The kinds of work that can fail, as messages name them.
+const (
+	troubleShipping  = "shipping changes"
+	troubleBases     = "shipping a base"
+	troubleCatalog   = "saving the catalog"
+	troubleSnapshots = "saving a group"
+	troubleTidying   = "tidying the bucket"
+	troubleAuditing  = "checking the bucket"
+	troubleFarewells = "shipping a deleted keyspace"
+)
+
+// troubles has the last error of each kind of work, and logs when one begins or ends.
+type troubles struct {
+	log *slog.Logger
+	mu  sync.Mutex
+	of  map[string]error
+}
+
+func (t *troubles) note(work string, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	switch was := t.of[work]; {
+	case err == nil && was != nil:
+		t.log.Info("the backup no longer fails", "at", work)
+		delete(t.of, work)
+	case err != nil:
+		if t.of == nil {
+			t.of = map[string]error{}
+		}
+		if t.of[work] = err; was == nil {
+			t.log.Warn("the backup fails", "at", work, "error", err)
+		}
+	}
+}
+
+func (t *troubles) clear() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.of = nil
+}
+
+func (t *troubles) any() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.of) > 0
+}
+
+// first describes the first of the works that fails, or returns "".
+func (t *troubles) first(works ...string) string {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, work := range works {
+		if err := t.of[work]; err != nil {
+			return fmt.Sprintf("%s fails: %.300s", work, err)
+		}
+	}
+	return ""
+}

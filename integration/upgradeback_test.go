@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/fstest"
 	"time"
 )
 
@@ -58,7 +59,7 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 		}
 		c.surveysAll(t, 1)
 	}
-	c.finalize(t)
+	c.finalizeForAnotherLife(t)
 	c.awaitWrites(t, keys, 30)
 	stop()
 	wg.Wait()
@@ -125,10 +126,31 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 	c.mustCommand(t, "keyspace", "set", k.name, "audit-writes", "on")
 	c.mustCommand(t, "keyspace", "copy", k.name, "doomed")
 	c.mustCommand(t, "keyspace", "delete", "doomed", "--revoke", "--yes")
+	c.mustCommand(t, "backup", "configure", "--to", c.path("backup")) // from 0.4 on, this stores an entry and asks for an audit
 	c.mustCommand(t, "snapshot", "save", c.path(k.name+".snap"))
 	c.mustCommand(t, "group", "snapshot", strconv.FormatUint(k.group, 10))
 	tenant.addUser(t, k.name)
 	tenant.grow(t, 3) // beyond the threshold, so this version has made the newest snapshot
+}
+
+// finalizeForAnotherLife is finalize. Before it, a place that has a history under the cluster's id must be refused, because an older
+// node would not ship to another folder. Neither the restarts nor the changes of version may have begun a life.
+func (c *testCluster) finalizeForAnotherLife(t *testing.T) {
+	t.Helper()
+	markers, err := os.ReadDir(c.path("backup/clusters"))
+	if err != nil || len(markers) != 1 {
+		t.Fatalf("the markers are %v, %v", markers, err)
+	}
+	if err := os.CopyFS(c.path("ancestor"), fstest.MapFS{markers[0].Name() + "/groups/0/snapshot-0-9-0-1-1": {}}); err != nil {
+		t.Fatal(err)
+	}
+	if out, err := c.Command("backup", "configure", "--to", c.path("ancestor")); err == nil || !strings.Contains(out+err.Error(), "earlier life") {
+		t.Fatalf("the place of an ancestor: %s, %v", out, err)
+	}
+	if status := c.mustCommand(t, "status", "-o", "json"); strings.Contains(status, "another history") {
+		t.Error(status)
+	}
+	c.finalize(t)
 }
 
 // finalize checks that nothing but the operator's command has raised the level, and gives that command.

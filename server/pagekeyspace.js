@@ -104,6 +104,7 @@ function backupFacts(k, g) {
   if (!b) return [el("p", "soft", g.leader ? "No backup is configured." : "Not known while the keyspace has no leader.")];
   return [el("dl", "", fact("State", b.error ? "failing, " + backupLag(b) : backupLag(b), b.error ? "bad" : ""),
     fact("Has revision", `${count(b.revision)} of ${count(Math.max(k.revision, b.revision))}`),
+    fact("Last seen whole", b.whole ? ago(Date.parse(b.whole)) : "–"),
     fact("Last shipped", b.shipped ? ago(Date.parse(b.shipped)) : "–")), el("p", "soft", b.error ?? "")];
 }
 

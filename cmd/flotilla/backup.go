@@ -44,7 +44,7 @@ func backupCommand(sh *shell) *cli.Command {
 					cmdline.Repeatable("encrypt-to", "public `KEY[,KEY]` of age; any of their private keys opens the backup"),
 					cmdline.Text("keep", "30d", "how far back a keyspace can be restored, a `DURATION`"),
 					cmdline.Text("every", "1h", "how often the groups that are no keyspaces are saved, a `DURATION`"),
-					cmdline.Toggle("anew", "give every keyspace a new base, as after objects were lost"),
+					cmdline.Toggle("anew", "give every keyspace a new base, as after objects were damaged"),
 					cmdline.Toggle("unencrypted", "confirm that a backup which was encrypted no longer is"),
 				)...),
 				Action: cmdline.Action(sh.backupConfigure),
@@ -54,6 +54,10 @@ func backupCommand(sh *shell) *cli.Command {
 			{
 				Name: "list", ArgsUsage: "[NAME]", Usage: "show from when to when each keyspace can be restored",
 				Flags: sourceFlags(from), Action: cmdline.Action(sh.backupList),
+			},
+			{
+				Name: "lives", Usage: "show the clusters that have a backup at a place, with each life that they have had",
+				Flags: patientFlags(reach, append(s3Flags("on this machine"), cmdline.Text("from", "", from))...), Action: cmdline.Action(sh.backupLives),
 			},
 			{
 				Name: "verify", ArgsUsage: "[NAME]", Usage: "restore on this machine, and compare hashes with later bases and with the running keyspaces",

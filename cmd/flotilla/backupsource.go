@@ -31,6 +31,7 @@ func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
 	return patientFlags(reach, append(append(more, s3Flags("on this machine")...),
 		cmdline.Text("from", "", from),
 		cmdline.Text("cluster-id", "", "the `ID` of the cluster whose backup is read, if the place has several"),
+		cmdline.Text("life", "", "the `ID` of the life that is read, its beginning, or 'latest'; see 'flotilla backup lives'"),
 		cmdline.Repeatable("identity", "`FILE[,FILE]` with the private keys of age that open an encrypted backup"),
 	)...)
 }
@@ -46,35 +47,37 @@ func absolute(place string) string {
 func readSource(s *cmdline.Settings) backup.Source {
 	return backup.Source{
 		Location: bucket.Location{URL: absolute(s.Text("from")), Endpoint: s.Text("s3-endpoint"), Region: s.Text("s3-region"), Credentials: s.Text("credentials")},
-		Cluster:  s.Text("cluster-id"), IdentityFiles: s.Items(s.Find("identity")),
+		Cluster:  s.Text("cluster-id"), Life: s.Text("life"), IdentityFiles: s.Items(s.Find("identity")),
 	}
 }
 
-// openOwnBackup opens the backup that source names. Without a place, it is that of the cluster. Its credentials are then those of the nodes,
-// if this machine has that file too.
-func (c connection) openOwnBackup(ctx context.Context, source backup.Source) (*backup.Reader, error) {
-	if source.URL != "" {
-		return openBackup(c.base, source)
+// openOwnBackup opens the backup that source names. Without a place, it is that of the cluster.
+func (c connection) openOwnBackup(ctx context.Context, source backup.Source) (_ *backup.Reader, err error) {
+	if source.URL == "" {
+		if source, err = c.ownSource(ctx, source); err != nil {
+			return nil, err
+		}
 	}
+	return openBackup(c.base, source)
+}
+
+// ownSource completes source from the cluster's settings. The credentials are those of the nodes, if this machine has that file too.
+func (c connection) ownSource(ctx context.Context, source backup.Source) (backup.Source, error) {
 	b, err := c.BackupSettings(ctx)
 	if err != nil {
-		return nil, err
+		return source, err
 	}
 	if b.IsZero() {
-		return nil, fail(exitPrecondition, errors.New("the cluster has no continuous backup"), "start one with 'flotilla backup configure', or name a backup with --from")
+		return source, fail(exitPrecondition, errors.New("the cluster has no continuous backup"), "start one with 'flotilla backup configure', or name a backup with --from")
 	}
 	source.URL, source.Endpoint, source.Region = b.To, cmp.Or(source.Endpoint, b.Endpoint), cmp.Or(source.Region, b.Region)
 	if _, err := os.Stat(b.Credentials); err == nil && b.Credentials != bucket.Metadata {
 		source.Credentials = cmp.Or(source.Credentials, b.Credentials)
 	}
-	if source.Cluster == "" {
-		st, err := c.Status(ctx)
-		if err != nil {
-			return nil, err
-		}
-		source.Cluster = st.ClusterID
+	if source.Cluster == "" && source.Life == "" {
+		source.Life, err = c.ownLife(ctx)
 	}
-	return openBackup(c.base, source)
+	return source, err
 }
 
 func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, error) {
@@ -85,7 +88,8 @@ func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, erro
 	return r, backupFault(err)
 }
 
-// withBackup calls fn with the backup of --from, which needs no cluster, or else with that of the cluster. Only then is c.Client set.
+// withBackup calls fn with the backup of --from, which needs no cluster, or else with that of the cluster. c.Client is set only for
+// the life that the cluster ships to.
 func withBackup(ctx context.Context, sh *shell, s *cmdline.Settings, fn func(c connection, r *backup.Reader) error) error {
 	source, opened := readSource(s), false
 	use := func(ctx context.Context, c connection) error {
@@ -94,7 +98,9 @@ func withBackup(ctx context.Context, sh *shell, s *cmdline.Settings, fn func(c c
 			return err
 		}
 		defer r.Close()
-		opened = true
+		if opened = true; !c.shipsTo(r, source) {
+			c.Client = nil
+		}
 		return backupFault(fn(c, r))
 	}
 	if source.URL == "" {

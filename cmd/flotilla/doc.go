@@ -27,6 +27,7 @@
 //
 //	keyspace.go       manages keyspaces, with keyspaceaccess.go (who may come in) and keyspacefile.go (import and export)
 //	keyspaceusage.go  shows how keyspaces are used: keyspace show and top
+//	backuplives.go    lists the lives in a backup, and knows the cluster's own
 //	backup.go         configures, lists, verifies and assembles the continuous backup; backupsource.go finds it, and
 //	                  keyspacerestore.go restores and copies keyspaces; keyspaceterms.go gives them back their trust, and
 //	                  backuppurge.go removes them from the backup

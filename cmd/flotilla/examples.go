@@ -97,6 +97,7 @@ var examples = map[string][]string{
 	"backup show":     {"flotilla backup show"},
 	"backup stop":     {"flotilla backup stop"},
 	"backup list":     {"flotilla backup list team-a"},
+	"backup lives":    {"flotilla backup lives --from /mnt/backups"},
 	"backup verify":   {"flotilla backup verify --identity key.txt"},
 	"backup purge":    {"flotilla backup purge team-a"},
 	"backup assemble": {"flotilla backup assemble cluster.snap --from /mnt/backups"},

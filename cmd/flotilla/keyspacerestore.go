@@ -140,7 +140,7 @@ func (sh *shell) keyspaceRestore(ctx context.Context, s *cmdline.Settings) error
 			return err
 		}
 		defer r.Close()
-		return backupFault(x.fromBackup(r, moment, source.URL == "" && source.Cluster == ""))
+		return backupFault(x.fromBackup(r, moment, c.shipsTo(r, source)))
 	})
 }
 
@@ -179,6 +179,12 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		if lagsBehind(live.Backup, wanted) {
 			x.sh.tellNotes([]string{fmt.Sprintf("the backup is %.0f s behind, and ends before that moment", live.Backup.BehindSeconds)})
 		}
+	}
+	// Only a leader can say that nothing is left to ship.
+	vouched := state.Group == live.Group && live.Backup != nil && live.State == protocol.GroupOK
+	if state.Latest && m.Time.After(state.Complete) && !vouched {
+		x.sh.tellNotes([]string{fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and that moment would be missing",
+			x.name, state.Complete.Format(time.RFC3339Nano))})
 	}
 	x.saved, x.options.State = keyspaceResult{SavedRevision: state.Revision, Time: state.Time.UTC()}, true
 	x.saved.Notes = append(x.saved.Notes, state.Avoided...)

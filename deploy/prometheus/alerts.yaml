@@ -126,6 +126,11 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: Some work of the node for the backup keeps failing; flotilla status says why.
+      - alert: FlotillaBackupLostObjects
+        expr: flotilla_backup_incomplete > 0 or increase(flotilla_backup_losses_total[6h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The bucket has lost objects. The nodes ship the newest state again, but earlier moments may be gone. Find what deletes them.
       - alert: FlotillaUpgradePending
         expr: max without (instance) (flotilla_upgrade_top_level - flotilla_upgrade_level) > 0
         for: 14d

@@ -169,12 +169,14 @@ tests:
     input_series:
       - {series: 'flotilla_backup_behind_seconds{instance="bad"}', values: 0+60x30}
       - {series: 'flotilla_backup_behind_seconds{instance="good"}', values: 5+0x30}
+      - {series: 'flotilla_backup_losses_total{instance="bad"}', values: 0+0x10 2+0x19}
+      - {series: 'flotilla_backup_losses_total{instance="good"}', values: 0+0x30}
       - {series: 'flotilla_backup_failing{instance="bad"}', values: 1+0x30}
       - {series: 'flotilla_backup_failing{instance="good"}', values: 0+0x25 1+0x4}
     promql_expr_test:
-      - expr: count by (instance) (ALERTS{alertname=~"FlotillaBackup(Behind|Failing)",alertstate="firing"})
+      - expr: count by (instance) (ALERTS{alertname=~"FlotillaBackup(Behind|Failing|LostObjects)",alertstate="firing"})
         eval_time: 30m
-        exp_samples: [{labels: '{instance="bad"}', value: 2}]
+        exp_samples: [{labels: '{instance="bad"}', value: 3}]
   - interval: 4m
     input_series:
       - {series: 'flotilla_upgrade_top_level{cluster="bad",instance="1"}', values: 4+0x5100}

@@ -3,6 +3,8 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -23,7 +25,7 @@ func sweep(ctx context.Context, t *target, view func() *catalog.View, now time.T
 // sweepOnce goes on if it cannot write a mark, and then deletes all that does not depend on one.
 func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, _ error) {
 	var doomed []string
-	var unmarked error
+	var unmarked, unread error
 	mark := func(e extent) bool {
 		if unmarked == nil {
 			unmarked = putEmpty(ctx, t, e)
@@ -39,7 +41,8 @@ func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now ti
 				l.pieces = append(l.pieces, piece{extent: ended})
 			}
 		}
-		expired, due := l.expired(deleted, now.UnixMilli(), t.keep().Milliseconds())
+		expired, due, err := l.safelyExpired(ctx, t, deleted, now)
+		unread = cmp.Or(unread, err)
 		if len(expired) > 0 && len(expired) < len(l.pieces) && expired[0].Kind == kindBase && len(l.ofKind(kindBegan)) == 0 {
 			began := expired[0].extent // without it, the moments that go would seem to be those of an earlier keyspace of this name
 			began.Kind = kindBegan
@@ -60,12 +63,35 @@ func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now ti
 			return next, err
 		}
 	}
-	return next, cmp.Or(t.bucket.Delete(ctx, doomed), unmarked)
+	return next, cmp.Or(t.bucket.Delete(ctx, doomed), unmarked, unread)
 }
 
 // putEmpty stores an object that says all by its name.
 func putEmpty(ctx context.Context, t *target, e extent) error {
 	return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(*objectWriter) error { return nil })
+}
+
+// safelyExpired is expired, but reads a base back before it lets the older ones go. A damaged one counts as absent.
+func (l *life) safelyExpired(ctx context.Context, t *target, deleted bool, now time.Time) (expired []piece, due int64, _ error) {
+	expired, due = l.expired(deleted, now.UnixMilli(), t.keep().Milliseconds())
+	bases, going := l.ofKind(kindBase), len((&life{expired}).ofKind(kindBase))
+	if going == 0 || going == len(bases) {
+		return expired, due, nil
+	}
+	next, r := bases[going].object, &Reader{bucket: patient{t.bucket}, cluster: t.cluster}
+	var bad []placed
+	sections, err := r.indexOf(ctx, next)
+	if err == nil {
+		bad, err = badSections(ctx, r.bucket, next.Key, sections)
+	}
+	switch {
+	case len(bad) > 0 || errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
+		rest := slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool { return p.object == next })
+		return (&life{rest}).safelyExpired(ctx, t, deleted, now)
+	case err != nil:
+		return nil, due, fmt.Errorf("read %s: %w", next.Key, err)
+	}
+	return expired, due, nil
 }
 
 // expired returns the pieces that can go at the time now, in the order in which to delete them, and when more can. due is 0 for never.

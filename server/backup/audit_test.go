@@ -1,0 +1,218 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/testenv"
+)
+
+func (c *cluster) remove(files ...string) {
+	for _, file := range files {
+		check(c.t, os.RemoveAll(file))
+	}
+}
+
+// complete returns up to when the latest state of a keyspace is known to hold.
+func (c *cluster) complete(name string) time.Time {
+	c.t.Helper()
+	s, err := c.reader().Restore(c.t.Context(), name, Moment{})
+	check(c.t, err)
+	defer s.Close()
+	return s.Complete
+}
+
+func TestEmptiedBucketIsReportedAndFilledAgain(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g, quiet := c.create("busy"), c.apply(c.create("quiet"), put("large", strings.Repeat("x", 2*maxPackedBase), 0))
+		c.configure(catalog.Backup{KeepSeconds: 60})
+		c.remove(c.files("*")...)
+		emptied, busy, warned := time.Now(), c.apply(g, put("k", "1", 0)), false
+		for range 12 {
+			c.wait(shipEvery)
+			warned = warned || slices.Contains(c.findings(), "backup_incomplete")
+		}
+		if f := c.leader(g).figures(g); !warned || c.findings() != nil || !f.Whole.After(emptied) || f.Error != "" {
+			t.Errorf("warned: %v, and now %v with %+v", warned, c.findings(), f)
+		}
+		c.expect("busy", Moment{}, busy)
+		c.expect("quiet", Moment{}, quiet)
+		if saved := c.files("groups/*"); len(saved) != 2 || !c.complete("quiet").After(emptied) {
+			t.Errorf("saved are %v, and the quiet keyspace is complete up to %v", saved, c.complete("quiet"))
+		}
+	})
+}
+
+func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		past := c.threeRuns(catalog.Backup{})
+		c.startAll()
+		c.wait(2 * shipEvery)
+		c.configure(catalog.Backup{}) // this asks for an audit
+		changes := c.files("keyspaces/a/*/changes-*")
+		c.remove(append(c.files("packs/*"), changes[2])...)
+		if got, err := c.restored("a", Moment{}); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("without its end, the backup gives revision %d, %v", got.revision, err)
+		}
+		c.remove(changes[0])
+		c.configure(catalog.Backup{})
+		for _, m := range past {
+			c.expect("a", Moment{Time: m.time}, m)
+			c.expect("a", Moment{Revision: m.revision}, m)
+		}
+	})
+}
+
+// Objects vanish and all nodes crash under load. The newest state comes back in the same life, and no moment restores wrongly.
+func TestBackupBecomesWholeAgain(t *testing.T) {
+	for seed := range uint64(testenv.Rounds(20)) {
+		simulate(t, 1+2*int(seed%2), func(t *testing.T, c *cluster) {
+			r := rand.New(rand.NewPCG(seed, 1))
+			c.startAll()
+			g := c.create("a")
+			c.configure(catalog.Backup{KeepSeconds: 120})
+			var past []moment
+			for range 40 {
+				if files := slices.Concat(c.files("packs/*"), c.files("keyspaces/*/*/*"), c.files("whole/*")); r.IntN(6) == 0 && len(files) > 0 {
+					c.remove(files[r.IntN(len(files))])
+				} else if r.IntN(12) == 0 {
+					c.killAll()
+					c.startAll()
+				}
+				past = append(past, c.apply(g, randomCommand(r)))
+			}
+			c.wait(time.Minute)
+			c.lives(1)
+			c.expect("a", Moment{}, past[len(past)-1])
+			for _, m := range past {
+				if got, err := c.restored("a", Moment{Time: m.time}); got.sum != m.sum && !errors.Is(err, ErrNoMoment) {
+					t.Errorf("seed %d: revision %d for %d, %v", seed, got.revision, m.revision, err)
+				}
+			}
+		})
+	}
+}
+
+func TestDeletedKeyspaceIsShippedToItsEnd(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g, s := c.create("a"), c.nodes[1]
+		c.configure(catalog.Backup{})
+		c.setBucketUp(false)
+		before := c.apply(g, put("k", "1", 0))
+		check(t, s.node.BeforeDelete(t.Context(), g))
+		between := c.apply(g, put("k", "2", 0))
+		check(t, s.host.Admin().ForceDeleteKeyspace(t.Context(), "a")) // the second half of a deletion
+		c.wait(2 * shipEvery)
+		c.setBucketUp(true)
+		last := c.apply(c.create("b"), put("k", "1", 0))
+		check(t, s.host.Admin().DeleteKeyspace(t.Context(), "b"))
+		c.wait(shipEvery)
+		c.expect("a", Moment{Time: before.time}, before)
+		c.expect("a", Moment{}, between)
+		if c.expect("b", Moment{}, last); c.complete("b").Before(last.time) {
+			t.Errorf("complete up to %v, and deleted after %v", c.complete("b"), last.time)
+		}
+	})
+}
+
+func TestStoppedBackupIsCompleteOnlyUntilThen(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		last := c.apply(g, put("k", "1", 0))
+		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		stopped, unshipped := time.Now(), c.apply(g, put("k", "2", 0))
+		if c.expect("a", Moment{}, last); c.complete("a").After(stopped) {
+			t.Errorf("complete up to %v, and stopped at %v", c.complete("a"), stopped)
+		}
+		for range 2 {
+			c.configure(catalog.Backup{})
+		}
+		if got, err := c.restored("a", Moment{Time: unshipped.time}); !errors.Is(err, ErrNoMoment) {
+			t.Errorf("while it was stopped: revision %d, %v", got.revision, err)
+		}
+	})
+}
+
+func TestMomentJustBeforeARestore(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		m := c.apply(g, put("k", "1", 0))
+		c.replace(c.nodes[1], "a", g)
+		c.wait(2 * shipEvery)
+		c.expect("a", Moment{Time: m.time}, m)
+	})
+}
+
+func TestLostPositionsLeaveNoGap(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		old := c.create("a")
+		c.leader(old)
+		g := c.replace(c.nodes[1], "a", old).Group
+		c.configure(catalog.Backup{})
+		m := c.apply(g, put("k", "1", 0))
+		c.killAll()
+		c.remove(filepath.Join(c.dir, "1", positionsFile))
+		c.startAll()
+		c.wait(3 * shipEvery)
+		c.expect("a", Moment{Time: m.time}, m)
+		if spans, err := c.reader().List(t.Context(), ""); err != nil || len(spans) != 1 {
+			t.Errorf("the keyspace that was replaced before the backup began must stay out: %+v, %v", spans, err)
+		}
+	})
+}
+
+func TestFollowerShipsWhatTheLeadersLogLacks(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 64 << 10 }
+		c.startAll()
+		g, s := c.create("a"), c.nodes[1]
+		c.configure(catalog.Backup{})
+		c.lead(g, 2)
+		c.setBucketUp(false)
+		first := c.apply(g, put("k", "1", 0))
+		s.ledger.setBasing(g, 1<<30, true) // node 1 keeps no log for the backup, like one that is rebuilt from a snapshot
+		for range 16 {
+			c.apply(g, put("k", strings.Repeat("v", 32<<10), 0))
+		}
+		s.ledger.setBasing(g, 0, false)
+		at, _, _ := s.ledger.position(g)
+		if _, _, err := s.host.Group(g).Commands(at.Index, at.Index+1, 1); !errors.Is(err, flotilla.ErrCompacted) {
+			t.Fatalf("node 1 still has its log: %v", err)
+		}
+		c.lead(g, 1)
+		c.setBucketUp(true)
+		c.wait(3 * shipEvery)
+		c.expect("a", Moment{Revision: first.revision}, first)
+	})
+}
+
+func TestRetentionKeepsTheBaseBeforeADamagedOne(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{KeepSeconds: 60})
+		c.wait(20 * time.Second)
+		m := c.apply(g, put("k", "1", 0))
+		c.wait(shipEvery)
+		c.sort()
+		check(t, os.WriteFile(c.files(fmt.Sprintf("keyspaces/a/*/base-0-*-%d-*", m.revision))[0], []byte("damaged"), 0o600))
+		c.wait(90 * time.Second)
+		c.expect("a", Moment{}, m)
+	})
+}

@@ -1,0 +1,163 @@
+package backup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/testenv"
+)
+
+// replaceDisks gives the stopped nodes the directories below image, or empty ones without it.
+func (c *cluster) replaceDisks(image string) {
+	for id := range c.addrs {
+		dir := filepath.Join(c.dir, fmt.Sprint(id))
+		if check(c.t, os.RemoveAll(dir)); image != "" {
+			check(c.t, os.CopyFS(dir, os.DirFS(filepath.Join(image, fmt.Sprint(id)))))
+		}
+	}
+}
+
+func (c *cluster) lives(want int) []Life {
+	c.t.Helper()
+	lives, err := Lives(c.t.Context(), c.source.Location)
+	if err != nil || len(lives) != want {
+		c.t.Fatalf("want %d lives: %+v, %v", want, lives, err)
+	}
+	return lives
+}
+
+func TestClusterThatIsFoundedAgainLeavesItsAncestorAlone(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		var past []moment
+		for life := range 2 {
+			c.replaceDisks("")
+			c.startAll()
+			g := c.create("a")
+			c.configure(catalog.Backup{})
+			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+			c.configure(catalog.Backup{KeepSeconds: 60}) // a stop begins no life
+			past = append(past, c.apply(g, put("k", fmt.Sprint(life), 0)))
+			c.wait(shipEvery)
+			c.source.Life = LatestLife
+			if c.expect("a", Moment{}, past[life]); life == 1 {
+				check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
+				c.wait(2 * time.Minute)
+			}
+			c.killAll()
+		}
+		lives := c.lives(2)
+		_, err := Open(t.Context(), Source{Location: c.source.Location, Cluster: lives[0].Cluster})
+		if !errors.Is(err, ErrNoMoment) || !strings.Contains(err.Error(), lives[1].ID+` ("test", 20`) {
+			t.Errorf("without a choice: %v", err)
+		}
+		for _, lost := range []string{clustersFolder, livesFolder} {
+			check(t, os.RemoveAll(filepath.Join(c.source.URL, lost)))
+			c.source.Life = lives[0].ID
+			c.expect("a", Moment{}, past[0])
+		}
+	})
+}
+
+// When the nodes look at the bucket, the new log may be shorter than the lost one, longer, or have an election in the place of its end.
+func TestRevertedClusterBeginsAnotherLife(t *testing.T) {
+	cases := []struct{ nodes, lost, written int }{{1, 6, 1}, {1, 3, 6}, {1, 1, 2}, {3, 6, 1}, {3, 3, 6}}
+	for _, x := range cases[:2+testenv.Rounds(3)] {
+		simulate(t, x.nodes, func(t *testing.T, c *cluster) {
+			c.startAll()
+			g, image := c.create("a"), t.TempDir()
+			c.configure(catalog.Backup{})
+			write := func(value string, n int) (m moment) {
+				for range n {
+					m = c.apply(g, put("k", value, 0))
+				}
+				return m
+			}
+			c.killAll()
+			check(t, os.CopyFS(image, os.DirFS(c.dir)))
+			c.startAll()
+			lost := write("lost", x.lost)
+			c.wait(2 * shipEvery)
+			c.killAll()
+			c.replaceDisks(image)
+			c.setBucketUp(false)
+			for range 2 {
+				c.killAll()
+				c.startAll()
+				c.leader(g)
+			}
+			written := write("new", x.written)
+			c.setBucketUp(true)
+			c.wait(6 * shipEvery)
+			for i, want := range []moment{lost, written} {
+				c.source.Life = c.lives(2)[i].ID
+				c.expect("a", Moment{}, want)
+			}
+			if c.findings() != nil {
+				t.Errorf("%+v: %v", x, c.findings())
+			}
+		})
+	}
+}
+
+// The objects of a reverted cluster are put into the folder of its first life, as version 0.3 would have shipped them.
+func TestMixtureIsRefused(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		past := c.threeRuns(catalog.Backup{})
+		r := c.reader()
+		lives, err := r.lives(t.Context(), "a")
+		check(t, err)
+		to, end := &target{bucket: r.bucket, cluster: r.cluster}, lives[0].chains()[0].end
+		for name, x := range map[string]struct {
+			from, to flotilla.Index
+			revision int64
+			after    tie
+		}{
+			"it follows another command":   {end.To, end.To + 1, end.Revision + 1, tie{1}},
+			"it overlaps, without a tie":   {end.To - 1, end.To + 1, end.Revision + 1, tie{}},
+			"it is shorter":                {end.To - 2, end.To - 1, end.Revision - 1, tie{}},
+			"it is of a restored keyspace": {end.To, end.To + 1, time.Now().UnixMicro(), tie{}},
+		} {
+			e := extent{Kind: kindChanges, Group: end.Group, Name: "a", From: x.from, To: x.to, Revision: x.revision}
+			var commands []flotilla.Command
+			for index := x.from + 1; index <= x.to; index++ {
+				commands = append(commands, flotilla.Command{Index: index, Term: 1, Data: put("k", "other", 0)})
+			}
+			content := encodeChanges(&e, commands, nil)
+			check(t, putObject(t.Context(), to.bucket, e.key(to.cluster), to.writer(), func(w *objectWriter) error { return w.addSmall(e, x.after, content) }))
+			if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrMixed) || !strings.Contains(err.Error(), e.key(to.cluster)) {
+				t.Errorf("%s: %v", name, err)
+			}
+			c.expect("a", Moment{Time: past[2].time}, past[2])
+			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.cluster)}))
+		}
+		check(t, r.readPieces(t.Context(), lives[0].ofKind(kindChanges)[1:], func(e extent, content io.Reader) error {
+			if tieIn(content) == (tie{}) {
+				t.Errorf("the node has shipped %+v without a tie", e)
+			}
+			return nil
+		}))
+	})
+}
+
+// Version 0.3 hands a section to the decoder as it is.
+func TestDecoderSkipsATie(t *testing.T) {
+	var stored bytes.Buffer
+	check(t, (&objectWriter{out: &stored}).addSmall(sampleExtent, tie{1}, []byte("content")))
+	d, err := zstd.NewReader(&stored, zstd.WithDecoderConcurrency(1))
+	check(t, err)
+	defer d.Close()
+	if got, err := io.ReadAll(d); err != nil || string(got) != "content" {
+		t.Errorf("%q, %v", got, err)
+	}
+}

@@ -31,11 +31,10 @@ func (sh *shell) backupPurge(ctx context.Context, s *cmdline.Settings) error {
 	if force && (earlier || s.Text("from") == "") {
 		s.Refuse("--force is for the backup of a cluster that is gone: it needs --from, and does not go with --earlier")
 	}
-	own := isOwn(readSource(s))
 	return withBackup(ctx, sh, s, func(c connection, r *backup.Reader) error {
 		all, err := r.Groups(c.base, name)
 		ids := all
-		if err == nil && !force && own {
+		if err == nil && !force && c.Client != nil {
 			ids, err = c.deletedAmong(all)
 		} else if err == nil && !force {
 			ids, err = r.Deleted(c.base, all)
@@ -77,6 +76,3 @@ func (c connection) deletedAmong(ids []wire.GroupID) ([]wire.GroupID, error) {
 		return slices.ContainsFunc(live, func(k protocol.KeyspaceStatus) bool { return k.Group == id })
 	}), nil
 }
-
-// isOwn reports whether source stands for the backup that the cluster is shipping now.
-func isOwn(source backup.Source) bool { return source.URL == "" && source.Cluster == "" }

@@ -95,16 +95,13 @@ func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, poli
 }
 
 func (a *assembly) write(ctx context.Context, path string, policy archive.Policy, program string, tell func(done, all int)) error {
-	name, err := a.fetch(ctx, a.marker.Key, 0, min(max(a.marker.Size, 1), 1024))
-	if err != nil {
-		return fmt.Errorf("read %s: %w", a.marker.Key, err)
-	}
+	name := a.found.name(ctx, a.bucket)
 	first, err := a.catalog.without(a.leftOut())
 	if err != nil {
 		return err
 	}
 	saved := time.Now().UTC().Truncate(time.Second)
-	f, err := archive.Create(path, archive.Manifest{ClusterID: a.cluster, Cluster: string(name), Epoch: a.catalog.Epoch, Saved: saved, Program: program}, policy)
+	f, err := archive.Create(path, archive.Manifest{ClusterID: a.Cluster(), Cluster: name, Epoch: a.catalog.Epoch, Saved: saved, Program: program}, policy)
 	if err != nil {
 		return err
 	}

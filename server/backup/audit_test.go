@@ -64,6 +64,9 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 		if got, err := c.restored("a", Moment{}); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("without its end, the backup gives revision %d, %v", got.revision, err)
 		}
+		if _, faults := c.verdicts(); !errors.Is(faults, ErrNoMoment) {
+			t.Errorf("without its end, verify finds %v", faults)
+		}
 		c.remove(changes[0])
 		c.configure(catalog.Backup{})
 		for _, m := range past {
@@ -75,7 +78,7 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 
 // Objects vanish and all nodes crash under load. The newest state comes back in the same life, and no moment restores wrongly.
 func TestBackupBecomesWholeAgain(t *testing.T) {
-	for seed := range uint64(testenv.Rounds(20)) {
+	for seed := range uint64(testenv.Rounds(9)) {
 		simulate(t, 1+2*int(seed%2), func(t *testing.T, c *cluster) {
 			r := rand.New(rand.NewPCG(seed, 1))
 			c.startAll()

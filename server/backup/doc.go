@@ -56,6 +56,7 @@
 //	reader.go     Reader: finding a cluster and the pieces of a keyspace
 //	life.go       which pieces lead to a moment
 //	mixture.go    refusing pieces of two histories
+//	soundness.go  mixtures and lost ends among all keyspaces
 //	replay.go     Restore
 //	patient.go    downloads and listings that go on where they broke off
 //	faults.go     telling a damaged piece from a passing error

@@ -16,6 +16,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/testenv"
+	"flotilla/snapshotstream/archive"
 )
 
 // replaceDisks gives the stopped nodes the directories below image, or empty ones without it.
@@ -72,7 +73,7 @@ func TestClusterThatIsFoundedAgainLeavesItsAncestorAlone(t *testing.T) {
 // When the nodes look at the bucket, the new log may be shorter than the lost one, longer, or have an election in the place of its end.
 func TestRevertedClusterBeginsAnotherLife(t *testing.T) {
 	cases := []struct{ nodes, lost, written int }{{1, 6, 1}, {1, 3, 6}, {1, 1, 2}, {3, 6, 1}, {3, 3, 6}}
-	for _, x := range cases[:2+testenv.Rounds(3)] {
+	for _, x := range cases[:3+testenv.Rounds(2)] {
 		simulate(t, x.nodes, func(t *testing.T, c *cluster) {
 			c.startAll()
 			g, image := c.create("a"), t.TempDir()
@@ -137,6 +138,12 @@ func TestMixtureIsRefused(t *testing.T) {
 			check(t, putObject(t.Context(), to.bucket, e.key(to.cluster), to.writer(), func(w *objectWriter) error { return w.addSmall(e, x.after, content) }))
 			if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrMixed) || !strings.Contains(err.Error(), e.key(to.cluster)) {
 				t.Errorf("%s: %v", name, err)
+			}
+			if _, faults := c.verdicts(); !errors.Is(faults, ErrMixed) {
+				t.Errorf("%s: verify finds %v", name, faults)
+			}
+			if _, err := c.reader().Assemble(t.Context(), filepath.Join(c.dir, "all.snap"), archive.Replace, "test", nil); !errors.Is(err, ErrMixed) {
+				t.Errorf("%s: assemble says %v", name, err)
 			}
 			c.expect("a", Moment{Time: past[2].time}, past[2])
 			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.cluster)}))

@@ -48,6 +48,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
+	reaches, _, _ := readRolls(ctx, r.bucket, r.cluster) // without them, less counts as complete
 	lives, err := r.lives(ctx, "")
 	if err != nil {
 		return nil, err
@@ -59,9 +60,13 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 			p.note("%v", err)
 		}
 	}
+	lives, mixtures := r.withoutMixtures(ctx, lives, p.moment)
+	for _, name := range slices.Sorted(maps.Keys(mixtures)) {
+		p.blame(fmt.Errorf("keyspace %s is left out: %w", name, mixtures[name]))
+	}
 	byName := p.byName(lives)
 	for g := range p.catalog.Live() {
-		if g.Name != "" && g.Until == 0 {
+		if g.Name != "" && g.Until == 0 && mixtures[g.Name] == nil {
 			p.findKeyspace(g.ID, g.Name, byName[g.Name])
 		} else if g.Name == "" && g.ID != wire.MetadataGroup {
 			if err := p.findSnapshot(ctx, g.ID, snapshots[g.ID]); err != nil {
@@ -72,6 +77,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 	if !at.IsZero() && len(p.keyspaces) == 0 && savedBy(snapshots[wire.MetadataGroup], at) == 0 {
 		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, clock(at.UnixMilli()))
 	}
+	p.checkEnds(reaches)
 	return p, nil
 }
 

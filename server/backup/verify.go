@@ -62,11 +62,15 @@ func (x *verification) run(ctx context.Context) error {
 	if err := reread(ctx, func() (err error) { others, err = x.verifyGroups(ctx); return err }); err != nil {
 		return err
 	}
+	reaches, _, err := readRolls(ctx, x.bucket, x.cluster)
+	if err != nil {
+		return err
+	}
 	lives, err := x.awaitLives(ctx)
 	if err != nil {
 		return err
 	}
-	if others = append(x.missing(lives), others...); x.latest {
+	if others = slices.Concat(x.mixedOrCut(ctx, lives, reaches), x.missing(lives), others); x.latest {
 		lives = x.current(lives)
 	}
 	var chains []chain

@@ -247,6 +247,7 @@ func TestPredecessorDoesNotStandInBeforeTheFirstBase(t *testing.T) {
 		old := c.apply(g, put("k", "old", 0))
 		c.wait(2 * shipEvery)
 		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
+		c.wait(time.Millisecond) // the deletion begins a round
 		c.setBucketUp(false)
 		unshipped := c.apply(c.create("a"), put("k", "new", 0))
 		c.wait(2 * shipEvery)

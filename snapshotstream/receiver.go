@@ -3,6 +3,7 @@ package snapshotstream
 import (
 	"errors"
 	"fmt"
+	"io"
 
 	"flotilla/internal/crashpoint"
 	"flotilla/raft/wire"
@@ -115,7 +116,7 @@ func (r *Receiver) FinishPaced(trailer []byte, did func(bytes int)) (Header, err
 	if err != nil {
 		return Header{}, err
 	}
-	bad := verify(pacedFile{part, did}, &r.header) // long, and without the lock: a session that takes over meanwhile wins
+	bad := verify(pacedReader{fromDisk(part, &r.header), did}, &r.header) // long, and without the lock: a session that takes over meanwhile wins
 	err = r.do("install", func(st *staging) error {
 		if bad != nil {
 			return r.fail(st, bad)
@@ -132,15 +133,15 @@ func (r *Receiver) FinishPaced(trailer []byte, did func(bytes int)) (Header, err
 	return r.header, nil
 }
 
-// pacedFile reports its reads.
-type pacedFile struct {
-	File
-	did func(bytes int)
+// pacedReader reports its reads.
+type pacedReader struct {
+	from io.Reader
+	did  func(bytes int)
 }
 
-// ReadAt implements io.ReaderAt.
-func (f pacedFile) ReadAt(p []byte, at int64) (int, error) {
-	n, err := f.File.ReadAt(p, at)
+// Read implements io.Reader.
+func (f pacedReader) Read(p []byte) (int, error) {
+	n, err := f.from.Read(p)
 	f.did(n)
 	return n, err
 }

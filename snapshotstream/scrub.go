@@ -132,7 +132,7 @@ func verifyFile(path string, h *Header, m mark) error {
 	}
 	defer f.Close()
 	if m.state == sealed {
-		return verify(f, h)
+		return verify(fromDisk(f, h), h)
 	}
 	_, err = intactIn(f, h, 0, m.offset)
 	return err

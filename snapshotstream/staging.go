@@ -3,6 +3,7 @@ package snapshotstream
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"slices"
 
@@ -237,8 +238,8 @@ func (g *group) clears(h *Header) {
 }
 
 // verify reads a file of h to its end.
-func verify(part File, h *Header) error {
-	got, err := Verify(fromDisk(part, h))
+func verify(part io.Reader, h *Header) error {
+	got, err := Verify(part)
 	if err == nil && !got.equal(h) {
 		err = corrupt("header", 0, ErrPlace)
 	}

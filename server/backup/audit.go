@@ -85,6 +85,7 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 	err = t.eachGroup(ctx, func(l *life) error {
 		e := l.pieces[0].extent
 		if at, known := shipped[e.Group]; known && at.Name == e.Name {
+			l.pieces = slices.DeleteFunc(l.pieces, s.audits.isDamaged)
 			results[e.Group] = l.compareWith(at, t)
 		}
 		stored[e.Group] = true

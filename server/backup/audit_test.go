@@ -219,3 +219,30 @@ func TestRetentionKeepsTheBaseBeforeADamagedOne(t *testing.T) {
 		c.expect("a", Moment{}, m)
 	})
 }
+
+func TestDamageThatSortingMeetsIsShippedAgain(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		m := c.apply(c.create("a"), put("k", "1", 0))
+		c.configure(catalog.Backup{})
+		pack := c.files("packs/*")[0]
+		content, err := os.ReadFile(pack)
+		check(t, err)
+		content[0] ^= 1
+		check(t, os.WriteFile(pack, content, 0o600))
+		c.sort()
+		c.wait(3 * shipEvery)
+		c.expect("a", Moment{}, m)
+	})
+}
+
+func TestMarkOfAForkOutlivesARestart(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.threeRuns(catalog.Backup{})
+		r := c.reader()
+		check(t, r.bucket.Put(t.Context(), forksFolder(r.cluster)+"1", strings.NewReader("")))
+		c.startAll()
+		c.wait(3 * shipEvery)
+		c.lives(2)
+	})
+}

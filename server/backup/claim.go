@@ -27,22 +27,26 @@ func newSeries() uint64 { return mathrand.Uint64()>>1 | 1 }
 
 func (s *Shipper) mayBeginLife() bool { return s.host.View().Level() >= level.Numbered }
 
-// claim chooses the folder of a backup that starts, or moves to another place. That is the one to which the cluster has shipped last if it
-// is there, or else that of the cluster's id if no life has had that id, or else a new one.
+// claim chooses the folder of a backup that starts, or moves to another place. That is the last one there that a node remembers
+// shipping to, or else that of the cluster's id if no life has had that id, or else a new one.
 func (s *Shipper) claim(ctx context.Context, t *target) error {
 	lives, err := findLives(ctx, t.bucket)
 	if err != nil {
 		return err
 	}
 	peers, taken := historyService.Gather(ctx, s.host, s.host.Reached(), historyNews{}), false
+	var own foundLife
 	for id, l := range lives {
 		taken = taken || l.cluster == s.cluster() && id != l.cluster
 		for _, peer := range peers {
-			if slices.Contains(l.series, peer.LastSeries) {
-				s.moveTo(t, id)
-				return nil
+			if l.began > own.began && slices.ContainsFunc(l.series, func(series uint64) bool { return slices.Contains(peer.Followed, series) }) {
+				own = l
 			}
 		}
+	}
+	if own.began != 0 {
+		s.moveTo(t, own.id)
+		return nil
 	}
 	has, err := hasHistory(ctx, t.bucket, s.cluster())
 	switch {

@@ -49,7 +49,7 @@ func locationOf(b catalog.Backup) bucket.Location {
 
 // open makes a target of settings, without a request.
 func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
-	t = &target{settings: b, cluster: s.cluster()}
+	t = &target{settings: b, cluster: s.cluster(), audits: &s.audits}
 	if life, ok := parseID(b.Life); ok {
 		t.cluster = life
 	} else if b.Life != "" {

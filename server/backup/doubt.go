@@ -11,6 +11,9 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
+// worstSkew is more than the clocks of two nodes differ. A command that is so much later than its piece is another one, whenever the node woke.
+const worstSkew = time.Hour
+
 // doubt is the last piece that the folder had of a group, after a node had woken at that time in Unix milliseconds. Positions are stored
 // only now and then, so after a crash of all nodes it is usual that none remembers that piece.
 type doubt struct {
@@ -90,7 +93,7 @@ func (s *Shipper) wroteAnew(d doubt) bool {
 	for index := d.Last.To; index > 0 && index+lookBack > d.Last.To; index-- {
 		if commands, _, _ := s.host.Group(d.Last.Group).Commands(index-1, index, 1); len(commands) > 0 {
 			taken, _ := mvccwire.ReadTime(commands[0].Data)
-			return d.Last.Last < d.Woke && taken >= d.Woke
+			return d.Last.Last < d.Woke && taken >= min(d.Woke, d.Last.Last+worstSkew.Milliseconds())
 		}
 	}
 	return false

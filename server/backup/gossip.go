@@ -116,7 +116,7 @@ func (s *Shipper) loadPositions() {
 	if err != nil {
 		s.log.Warn("the file with the backup's positions is not used", "file", positionsFile, "error", err)
 	} else if file.Cluster == s.cluster() {
-		s.lastSeries.CompareAndSwap(0, g.Series)
+		s.everFollowed.Store(g.Series, nil)
 		s.ledger.merge(g.Series, g.Tell)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/calls"
 	"flotilla/raft/wire"
+	"flotilla/server/backup/bucket"
 )
 
 // historyService tells a node that the folder has another history, and answers with what that node knows of the folder.
@@ -26,11 +27,11 @@ const longestLeap = 10 * time.Second
 // historyNews is a call of historyService, and its answer.
 type historyNews struct {
 	Series uint64
-	// LastSeries is the last one that the node has followed, even if the backup was stopped since.
-	LastSeries uint64
-	Listed     bool
-	Doubts     []doubt
-	Fork       string `cut:"text"`
+	// Followed has the series that the node has followed since it started, and the last one before.
+	Followed []uint64
+	Listed   bool
+	Doubts   []doubt
+	Fork     string `cut:"text"`
 }
 
 // history keeps a cluster whose disks were all reverted from shipping into the future that it has lost. Nothing on such disks looks
@@ -38,7 +39,7 @@ type historyNews struct {
 //
 //  1. A node ships and tidies nothing until it has listed the folder, or has taken over the result from a running peer.
 //  2. A group of which the folder has more than any node remembers is in doubt. It waits until its log proves to have that too.
-//  3. Once a node has found a fork, it never writes to that folder again.
+//  3. Once a node has found a fork, it ships nothing more to that folder. It leaves a mark there, because the logs show the fork only for a while.
 type history struct {
 	mu sync.Mutex
 	of place
@@ -77,7 +78,11 @@ func (s *Shipper) learn(news historyNews) historyNews {
 			}
 		}
 	}
-	return historyNews{b.Series, s.lastSeries.Load(), !h.listed.IsZero(), slices.Collect(maps.Values(h.doubts)), h.fork}
+	var followed []uint64
+	for series := range s.everFollowed.Range {
+		followed = append(followed, series.(uint64))
+	}
+	return historyNews{b.Series, followed, !h.listed.IsZero(), slices.Collect(maps.Values(h.doubts)), h.fork}
 }
 
 func (s *Shipper) serveHistory(_ context.Context, _ flotilla.NodeID, news historyNews) (historyNews, error) {
@@ -138,6 +143,11 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	}
 	s.exchangeHistory(ctx, historyNews{Series: t.settings.Series, Fork: known.Fork})
 	err := fmt.Errorf("the backup has another history of this cluster: %s", known.Fork)
+	if !t.forkMarked {
+		bounded, cancel := context.WithTimeout(ctx, shipEvery)
+		defer cancel()
+		t.forkMarked = t.bucket.Put(bounded, fmt.Sprint(forksFolder(t.cluster), t.settings.Series), strings.NewReader(clock(time.Now().UnixMilli()))) == nil
+	}
 	if s.leads(wire.MetadataGroup) && s.mayBeginLife() {
 		err = errors.Join(err, s.beginLife(ctx, *t))
 	}
@@ -157,6 +167,10 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyNews, erro
 	woke := h.woke.UnixMilli()
 	h.mu.Unlock()
 	news := historyNews{Series: t.settings.Series, Listed: true}
+	for _, err := range t.bucket.List(ctx, forksFolder(t.cluster)) {
+		news.Fork = "that was found before"
+		return news, err
+	}
 	var strangers []extent
 	err := t.eachGroup(ctx, func(l *life) error {
 		last := slices.MaxFunc(l.pieces, func(a, b piece) int { return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last)) })
@@ -200,7 +214,9 @@ func (e extent) subject() string {
 
 // eachGroup visits what the folder has of each group, in packs or sorted, as a restore would find it.
 func (t *target) eachGroup(ctx context.Context, visit func(*life) error) error {
-	if err := (&Reader{bucket: t.bucket, cluster: t.cluster}).eachKeyspace(ctx, "", visit); err != nil {
+	// If the marker can be read, a pack that cannot counts as absent and stops nothing.
+	r := &Reader{bucket: patient{t.bucket}, cluster: t.cluster, marker: bucket.Object{Key: clustersFolder + t.cluster.String()}}
+	if err := r.eachKeyspace(ctx, "", visit); err != nil {
 		return err
 	}
 	return eachLife(ctx, t.bucket, t.cluster, groupsFolder(t.cluster), visit)

@@ -28,6 +28,9 @@ func keyspacesFolder(c wire.ClusterID, name string) string {
 // groupsFolder has a folder for each group that is no keyspace.
 func groupsFolder(c wire.ClusterID) string { return c.String() + "/groups/" }
 
+// forksFolder has a mark once the cluster has been found to have another history than its folder.
+func forksFolder(c wire.ClusterID) string { return c.String() + "/forks/" }
+
 // packKey begins with the time, so that packs are listed in their order.
 func packKey(c wire.ClusterID, node wire.NodeID, now time.Time) string {
 	return fmt.Sprintf("%s%013d-%d-%s", packsFolder(c), now.UnixMilli(), node, strings.ToLower(rand.Text()[:8]))

@@ -202,7 +202,8 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 		return foundLife{}, err
 	}
 	last := lives[len(lives)-1]
-	if s.Life == LatestLife && len(fitting) > 0 && !slices.ContainsFunc(lives, func(l Life) bool { return l.Name != last.Name }) {
+	isNeighbour := func(l Life) bool { return l.Name != last.Name || l.Cluster != last.Cluster && l.Last.After(last.Began) }
+	if s.Life == LatestLife && len(fitting) > 0 && !slices.ContainsFunc(lives, isNeighbour) {
 		id, _ := parseID(last.ID)
 		return fitting[id], nil
 	}

@@ -47,7 +47,9 @@ func TestClusterThatIsFoundedAgainLeavesItsAncestorAlone(t *testing.T) {
 			g := c.create("a")
 			c.configure(catalog.Backup{})
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
-			c.configure(catalog.Backup{KeepSeconds: 60}) // a stop begins no life
+			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
+			c.wait(shipEvery)
+			c.configure(catalog.Backup{KeepSeconds: 60}) // neither a stop nor a detour begins a life
 			past = append(past, c.apply(g, put("k", fmt.Sprint(life), 0)))
 			c.wait(shipEvery)
 			c.source.Life = LatestLife
@@ -104,7 +106,7 @@ func TestRevertedClusterBeginsAnotherLife(t *testing.T) {
 				c.source.Life = c.lives(2)[i].ID
 				c.expect("a", Moment{}, want)
 			}
-			if c.findings() != nil {
+			if c.findings() != nil || len(c.files("forks/*")) != 1 {
 				t.Errorf("%+v: %v", x, c.findings())
 			}
 		})

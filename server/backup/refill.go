@@ -22,6 +22,8 @@ type audits struct {
 	// wanted asks the leader of group 0 for an audit. losses counts the groups that its audits have newly found incomplete.
 	wanted atomic.Bool
 	losses atomic.Int64
+	// damaged has the pieceID of each piece that sorting or the retention has found damaged.
+	damaged sync.Map
 
 	mu      sync.Mutex
 	results map[flotilla.GroupID]result
@@ -30,6 +32,21 @@ type audits struct {
 }
 
 func (r *result) asksForWork() bool { return r.Baseless || len(r.Holes) > 0 }
+
+// noteDamage asks for an audit, in which that piece counts as missing.
+func (t *target) noteDamage(id pieceID) {
+	if t.audits == nil {
+		return
+	}
+	if _, known := t.audits.damaged.LoadOrStore(id, nil); !known {
+		t.audits.wanted.Store(true)
+	}
+}
+
+func (a *audits) isDamaged(p piece) bool {
+	_, found := a.damaged.Load(p.id())
+	return found || p.object.Size <= int64(trailerBytes)
+}
 
 func (a *audits) take(r result) {
 	a.mu.Lock()

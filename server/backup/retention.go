@@ -86,6 +86,7 @@ func (l *life) safelyExpired(ctx context.Context, t *target, deleted bool, now t
 	}
 	switch {
 	case len(bad) > 0 || errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
+		t.noteDamage(bases[going].id())
 		rest := slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool { return p.object == next })
 		return (&life{rest}).safelyExpired(ctx, t, deleted, now)
 	case err != nil:

@@ -42,9 +42,9 @@ type Shipper struct {
 	series    atomic.Uint64
 	followed  catalog.Backup
 	following sync.Mutex
-	// firstSeries is the one that the node has started with, and lastSeries the last one that was not 0.
-	firstSeries uint64
-	lastSeries  atomic.Uint64
+	// firstSeries is the one that the node has started with, and everFollowed has all that it knows of as its keys.
+	firstSeries  uint64
+	everFollowed sync.Map
 	// bygone has the keyspaces that were replaced before the series began. named has when this node saw a restored keyspace get its
 	// name, in Unix milliseconds. following guards both.
 	bygone map[flotilla.GroupID]bool
@@ -80,6 +80,9 @@ type target struct {
 	cluster    wire.ClusterID
 	bucket     bucket.Bucket
 	recipients []age.Recipient
+	// audits hears of damage, unless it is nil. forkMarked says that the mark of a fork is stored.
+	audits     *audits
+	forkMarked bool
 }
 
 func (t *target) keep() time.Duration { return time.Duration(t.settings.KeepSeconds) * time.Second }
@@ -157,7 +160,7 @@ func (s *Shipper) followSeries() uint64 {
 			}
 		}
 		s.series.Store(now.Series)
-		s.lastSeries.Store(cmp.Or(now.Series, s.lastSeries.Load()))
+		s.everFollowed.Store(now.Series, nil)
 		s.audits.forget(func(flotilla.GroupID) bool { return true })
 	}
 	s.followed = now

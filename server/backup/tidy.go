@@ -203,6 +203,9 @@ func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
 	if errors.Is(err, bucket.ErrMissing) { // an earlier leader has just sorted it
 		return nil
 	}
+	for _, s := range bad {
+		t.noteDamage(pieceID{o.Key, s.offset})
+	}
 	made, _ := packTime(o.Key)
 	old := time.Since(time.UnixMilli(made)) > t.keep()
 	if len(bad) > 0 && !old { // an old one is sorted, because its sound sections may be bases that are still needed

@@ -43,10 +43,17 @@ func New(file *os.File, path string) *Reader { return &Reader{file: file, path: 
 func (r *Reader) ReadAt(b []byte, offset int64) (int, error) {
 	n, err := r.readDirect(b, offset)
 	if unavailable(err) {
-		writeback.Evict(r.file, 0) // all of it, because the system keeps a large page that a range covers only in part
+		r.evict(offset, len(b))
 		return r.file.ReadAt(b, offset)
 	}
 	return n, err
+}
+
+// evict asks the system to drop a range from the page cache. It would keep a huge page that the range covers only in part.
+func (r *Reader) evict(offset int64, n int) {
+	const huge = 2 << 20
+	from := offset / huge * huge
+	writeback.Evict(r.file, from, (offset+int64(n)-from)/huge*huge+huge)
 }
 
 // unavailable reports whether err means that the file cannot be read directly at all.

@@ -7,8 +7,6 @@ import (
 	"io"
 	"os"
 	"syscall"
-
-	"flotilla/internal/writeback"
 )
 
 // RefreshFile is Refresh for the first size bytes of the file at path, which may be in use. A file that is gone is no error.
@@ -104,7 +102,7 @@ func (r *Reader) differs(cached []byte, offset int64) (bool, error) {
 	stored := make([]byte, len(cached))
 	switch _, err := r.readDirect(stored, offset); {
 	case unavailable(err):
-		writeback.Evict(r.file, 0) // so that the next ordinary read comes from the disk
+		r.evict(offset, len(cached)) // so that the next ordinary read comes from the disk
 		return false, nil
 	case errors.Is(err, syscall.EIO):
 		return true, nil

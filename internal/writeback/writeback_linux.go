@@ -11,9 +11,9 @@ func start(f *os.File, offset, length int64) {
 	advise(f, func(fd int) error { return unix.SyncFileRange(fd, offset, length, unix.SYNC_FILE_RANGE_WRITE) })
 }
 
-// Evict takes the synced bytes from offset on out of the page cache.
-func Evict(f *os.File, offset int64) {
-	advise(f, func(fd int) error { return unix.Fadvise(fd, offset, 0, unix.FADV_DONTNEED) })
+// Evict takes a range of synced bytes out of the page cache. A length of 0 reaches to the end.
+func Evict(f *os.File, offset, length int64) {
+	advise(f, func(fd int) error { return unix.Fadvise(fd, offset, length, unix.FADV_DONTNEED) })
 }
 
 // advise makes a call whose failure costs only speed.

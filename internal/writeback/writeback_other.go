@@ -8,4 +8,4 @@ import "os"
 func start(*os.File, int64, int64) {}
 
 // Evict leaves the page cache to the system.
-func Evict(*os.File, int64) {}
+func Evict(*os.File, int64, int64) {}

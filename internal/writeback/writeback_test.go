@@ -31,7 +31,7 @@ func TestStepsAndEvictionChangeNoByte(t *testing.T) {
 	if err := f.Sync(); err != nil {
 		t.Fatal(err)
 	}
-	Evict(f, stepBytes+1)
+	Evict(f, stepBytes+1, 0)
 	if got, err := os.ReadFile(f.Name()); err != nil || !bytes.Equal(got, want) {
 		t.Errorf("the file differs: read %d of %d bytes, %v", len(got), len(want), err)
 	}

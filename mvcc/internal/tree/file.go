@@ -167,7 +167,7 @@ func (f *File) Sync() error {
 }
 
 // Evict takes the last n bytes out of the system's page cache. They must be synced.
-func (f *File) Evict(n int64) { writeback.Evict(f.fd, max(f.end-n, 0)) }
+func (f *File) Evict(n int64) { writeback.Evict(f.fd, max(f.end-n, 0), 0) }
 
 // Revert drops the versions that were merged since the last Commit.
 func (f *File) Revert() {

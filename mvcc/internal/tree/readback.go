@@ -1,6 +1,7 @@
 package tree
 
 import (
+	"errors"
 	"fmt"
 	"syscall"
 
@@ -18,6 +19,9 @@ func (v Version) Settle() error {
 	c := check{file: f, disk: uncached.New(f.fd, f.path)}
 	if err := c.readBack(v.root, new(window)); err != nil {
 		f.Revert()
+		if !errors.Is(err, ErrDamaged) {
+			return err // such as a lack of descriptors, after which the caller tries again
+		}
 		// It is no ErrDamaged, because all that was committed is as sound as before.
 		return fmt.Errorf("read back what was written: %v: %w", err, syscall.EIO)
 	}

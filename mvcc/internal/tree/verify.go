@@ -84,7 +84,8 @@ func (c *check) fetch(at ref, buffer *window) (node, error) {
 		return nil, err
 	}
 	defer c.file.beginRead()()
-	return n, c.file.noteRefresh(c.disk.Refresh(at.offset, len(n)))
+	// A place that the disk cannot read even after it was written again is damage, whatever the cache has.
+	return n, c.file.readError(at, c.file.noteRefresh(c.disk.Refresh(at.offset, len(n))))
 }
 
 func (f *File) noteRefresh(rewritten bool, err error) error {
@@ -132,6 +133,7 @@ func Recheck(path string, earlier error) error {
 		return err
 	}
 	defer fd.Close()
-	_, err = (&File{path: path, fd: fd}).fetch(d.at, new(window))
+	c := check{file: &File{path: path, fd: fd}, disk: uncached.New(fd, path)}
+	_, err = c.fetch(d.at, new(window))
 	return err
 }

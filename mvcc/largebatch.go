@@ -103,7 +103,7 @@ func (d *draft) spillLayer() {
 	}
 	stored, err := o.to.merge(d.data.Stored, layer.Changes(), layer.Bytes)
 	if err == nil {
-		err = stored.File.Sync() // one large sync at the end would delay the syncs of the log
+		err = stored.Settle() // one large sync at the end would delay the syncs of the log
 	}
 	o.before, o.written = new(d.beforeCommand()), o.written+layer.Bytes
 	o.last, o.base, o.staged, o.short = layer.Bytes, 0, 0, false

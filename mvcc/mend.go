@@ -10,7 +10,7 @@ import (
 	"slices"
 
 	"flotilla"
-	"flotilla/internal/hooks"
+	"flotilla/internal/mending"
 	records "flotilla/internal/record"
 )
 
@@ -18,7 +18,7 @@ import (
 var pieceCodec = records.Codec{SkipUnknown: true}
 
 // Mender returns what the node's repair needs to mend the files of this Store, and to help its peers with theirs.
-func (s *Store) Mender() hooks.Mender { return storeMender{s} }
+func (s *Store) Mender() mending.Mender { return storeMender{s} }
 
 type storeMender struct{ *Store }
 
@@ -32,7 +32,7 @@ func (s storeMender) holdings(g flotilla.GroupID, since flotilla.Index, mode int
 	return h
 }
 
-// Testify implements hooks.Mender. It reads the files and not the machine, so damage that it meets takes no replica out of service.
+// Testify implements mending.Mender. It reads the files and not the machine, so damage that it meets takes no replica out of service.
 func (s storeMender) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
 	var q question
 	err := pieceCodec.Unmarshal(encoded, &q)
@@ -61,10 +61,10 @@ func peerWitness(ask func([]byte) ([]byte, error)) witness {
 }
 
 // try calls way for each commit from which the replica could start, until it succeeds.
-func (s storeMender) try(job hooks.Mending, mode int, way func(*Machine, *mender) error) error {
+func (s storeMender) try(job mending.Job, mode int, way func(*Machine, *mender) error) error {
 	machine := s.Lookup(job.Group)
 	if machine == nil {
-		return hooks.ErrNoRemains
+		return mending.ErrNoRemains
 	}
 	h := s.holdings(job.Group, job.Since, mode)
 	defer h.close()
@@ -80,18 +80,18 @@ func (s storeMender) try(job hooks.Mending, mode int, way func(*Machine, *mender
 		}
 		if err := way(machine, m); err == nil {
 			return nil
-		} else if err != hooks.ErrNoRemains {
+		} else if err != mending.ErrNoRemains {
 			failures = errors.Join(failures, fmt.Errorf("%s at entry %d: %w", base.path, base.applied, err))
 		}
 	}
-	return cmp.Or(failures, hooks.ErrNoRemains)
+	return cmp.Or(failures, mending.ErrNoRemains)
 }
 
-// Patch implements hooks.Mender.
-func (s storeMender) Patch(job hooks.Mending) error {
+// Patch implements mending.Mender.
+func (s storeMender) Patch(job mending.Job) error {
 	return s.try(job, os.O_RDWR, func(machine *Machine, m *mender) error {
 		if !m.base.newest || s.isIncoherent(job.Group) {
-			return hooks.ErrNoRemains
+			return mending.ErrNoRemains
 		}
 		mended, left, err := m.patch(s.pool.Sync)
 		if err != nil {
@@ -134,8 +134,8 @@ func (m *Machine) yieldTo(path string) error {
 	return nil
 }
 
-// Stitch implements hooks.Mender. It goes through the state once without writing, because an attempt in vain is repeated.
-func (s storeMender) Stitch(job hooks.Mending) error {
+// Stitch implements mending.Mender. It goes through the state once without writing, because an attempt in vain is repeated.
+func (s storeMender) Stitch(job mending.Job) error {
 	return s.try(job, os.O_RDONLY, func(machine *Machine, m *mender) error {
 		if err := s.checkRoom(m.base.size()); err != nil {
 			return err

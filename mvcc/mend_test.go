@@ -14,7 +14,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/hooks"
+	"flotilla/internal/mending"
 	"flotilla/internal/treetest"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -104,11 +104,11 @@ func (c *trio) harm(change func(i int, file []byte, l *treetest.Layout)) (whole 
 
 // mend has each replica try ways, and apply the rest of the log if one works. It returns nil if any replica is whole then, because
 // the others can borrow from that one.
-func (c *trio) mend(ways ...func(hooks.Mender, hooks.Mending) error) (failures error) {
+func (c *trio) mend(ways ...func(mending.Mender, mending.Job) error) (failures error) {
 	whole := false
 	for i := range 2 * len(c.replicas) {
 		r := c.replicas[i%3]
-		job := hooks.Mending{Group: 1, Least: c.least[i%3], Wait: func(int) error { return nil }}
+		job := mending.Job{Group: 1, Least: c.least[i%3], Wait: func(int) error { return nil }}
 		for _, peer := range []*replica{c.replicas[(i+1)%3], c.replicas[(i+2)%3]} {
 			job.Peers = append(job.Peers, func(q []byte) ([]byte, error) { return peer.store.Mender().Testify(1, 0, q) })
 		}
@@ -142,7 +142,7 @@ func TestReplicasMendEachOther(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
 			c := newTrio(t, random, int(seed%2)*100)
 			whole := c.harm(func(_ int, file []byte, l *treetest.Layout) { copy(file, l.Flip(file, random)) })
-			if err := c.mend(hooks.Mender.Patch, hooks.Mender.Stitch); err != nil && whole {
+			if err := c.mend(mending.Mender.Patch, mending.Mender.Stitch); err != nil && whole {
 				t.Error(err)
 			}
 		})
@@ -159,7 +159,7 @@ func TestReplicasMendEachOther(t *testing.T) {
 					}
 				}
 			})
-			if err := c.mend(hooks.Mender.Patch, hooks.Mender.Stitch); err == nil {
+			if err := c.mend(mending.Mender.Patch, mending.Mender.Stitch); err == nil {
 				back++
 			} else {
 				t.Logf("each entry is intact somewhere: %v; %v", whole, err)
@@ -177,7 +177,7 @@ func TestOneLeafIsHitEverywhereAndMendedWithoutRoom(t *testing.T) {
 		r.options.FreeSpace = func(string) (int64, error) { return 0, nil }
 	}
 	c.harm(func(i int, file []byte, l *treetest.Layout) { clear(l.Leaves[3].Of(file)[1024*i:][:512]) })
-	must(t, c.mend(hooks.Mender.Patch))
+	must(t, c.mend(mending.Mender.Patch))
 	for i, r := range c.replicas {
 		if got, _ := os.ReadFile(r.path()); !bytes.Equal(got, c.files[i]) {
 			t.Errorf("file %d is not what it was", i)
@@ -191,7 +191,7 @@ func TestStateIsStitchedIfNoFileCanBePatched(t *testing.T) {
 		c.harm(func(i int, file []byte, l *treetest.Layout) {
 			clear([]treetest.Span{l.Branches[0], l.Leaves[len(l.Leaves)-1], l.Leaves[len(l.Leaves)/2]}[i].Of(file))
 		})
-		if err := c.mend(hooks.Mender.Stitch); err != nil || c.replicas[0].index == 0 {
+		if err := c.mend(mending.Mender.Stitch); err != nil || c.replicas[0].index == 0 {
 			t.Errorf("seed %d: the replica without a root is at %d: %v", seed, c.replicas[0].index, err)
 		}
 	}
@@ -204,7 +204,7 @@ func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
 			file[bytes.LastIndex(file, []byte("\x0a\x03"+key))+100] ^= 1
 		}
 	})
-	if c.mend(hooks.Mender.Stitch) == nil {
+	if c.mend(mending.Mender.Stitch) == nil {
 		t.Fatal("a replica serves without a record")
 	}
 	path := func(i int) string { return c.replicas[i].path() + ".damaged" }
@@ -224,8 +224,8 @@ func TestFileOfAnEarlierReplicaIsNotUsed(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.apply(put("k", 1))
 	must(t, errors.Join(r.Flush(), r.SetAside()))
-	job := hooks.Mending{Group: 1, Since: 2, Wait: func(int) error { return nil }}
-	if err := r.make(1).store.Mender().Patch(job); err != hooks.ErrNoRemains {
+	job := mending.Job{Group: 1, Since: 2, Wait: func(int) error { return nil }}
+	if err := r.make(1).store.Mender().Patch(job); err != mending.ErrNoRemains {
 		t.Errorf("a state that may have been outvoted: %v", err)
 	}
 	job.Since = 1
@@ -267,7 +267,7 @@ func FuzzTestify(f *testing.F) {
 	asker := start(f, mvcc.Options{})
 	file, err := os.ReadFile(r.path() + ".damaged")
 	must(f, errors.Join(err, os.WriteFile(asker.path()+".damaged", file[:8192], 0o600)))
-	must(f, asker.store.Mender().Stitch(hooks.Mending{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){
+	must(f, asker.store.Mender().Stitch(mending.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){
 		func(q []byte) ([]byte, error) {
 			f.Add(q)
 			return r.store.Mender().Testify(1, 0, q)

@@ -61,7 +61,9 @@ func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
 		}
 		before, err := os.ReadFile(k.file(id))
 		check(t, err)
-		after := treetest.Read(before).Flip(before, random)
+		layout := treetest.Read(before)
+		after := layout.Flip(before, random)
+		t.Logf("node %d is hit in %q", id, layout.Hits(before, after))
 		census.Add(before, after)
 		check(t, os.WriteFile(k.file(id), after, 0o600))
 	})

@@ -11,6 +11,7 @@ import (
 	"errors"
 
 	"flotilla/catalog/steward"
+	"flotilla/internal/mending"
 	"flotilla/raft/wire"
 )
 
@@ -89,6 +90,12 @@ type Deletion interface {
 	BeforeDelete(context.Context, wire.GroupID) error
 }
 
+// Repair gives package repair its access to the keyspaces' files.
+type Repair interface {
+	// Mender returns nil if there are no such files.
+	Mender() mending.Mender
+}
+
 // Resolve returns the parts of Storage that files has, and defaults for the others. files may be nil. The defaults admit everything
 // and keep nothing, and the default Gauge asks room.
 func Resolve(files steward.EtcdFiles, room func() (int64, error)) Storage {
@@ -119,6 +126,7 @@ func part[T any](files steward.EtcdFiles, fallback T) T {
 // defaults is the Storage of a node without keyspaces.
 type defaults struct{ room func() (int64, error) }
 
+func (defaults) Mender() mending.Mender                         { return nil }
 func (defaults) Identify(wire.ClusterID)                        {}
 func (defaults) Scrub(func(int) error) (int64, int, error)      { return 0, 0, nil }
 func (defaults) AdmitKeyspace(context.Context) error            { return nil }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla/internal/calls"
-	"flotilla/internal/hooks"
+	"flotilla/internal/mending"
 	"flotilla/internal/record"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -23,7 +23,7 @@ const (
 	mendStep = 256 << 10
 )
 
-// pieceRequest has a question of hooks.Mender about the files of Group.
+// pieceRequest has a question of mending.Mender about the files of Group.
 type pieceRequest struct {
 	Group    wire.GroupID
 	Question []byte
@@ -51,7 +51,7 @@ func (r *Repairer) servePiece(ctx context.Context, _ wire.NodeID, q pieceRequest
 // regain gets a state for the replica of group id that its log continues, by the cheapest way that works.
 // If none does, attempt says how far it came.
 func (r *reopener) regain(ctx context.Context, id wire.GroupID) (attempt failedLoan, _ error) {
-	patching, unpatched := r.mend(ctx, id, hooks.Mender.Patch)
+	patching, unpatched := r.mend(ctx, id, mending.Mender.Patch)
 	if unpatched == nil {
 		return attempt, nil
 	}
@@ -59,7 +59,7 @@ func (r *reopener) regain(ctx context.Context, id wire.GroupID) (attempt failedL
 	if unlent == nil {
 		return attempt, nil
 	}
-	stitching, unstitched := r.mend(ctx, id, hooks.Mender.Stitch)
+	stitching, unstitched := r.mend(ctx, id, mending.Mender.Stitch)
 	if unstitched == nil {
 		return attempt, nil
 	}
@@ -67,16 +67,16 @@ func (r *reopener) regain(ctx context.Context, id wire.GroupID) (attempt failedL
 	return attempt, errors.Join(unlent, unstitched)
 }
 
-// mend tries one way of hooks.Mender.
-func (r *reopener) mend(ctx context.Context, id wire.GroupID, way func(hooks.Mender, hooks.Mending) error) (took time.Duration, _ error) {
+// mend tries one way of mending.Mender.
+func (r *reopener) mend(ctx context.Context, id wire.GroupID, way func(mending.Mender, mending.Job) error) (took time.Duration, _ error) {
 	if r.cfg.Files == nil || !r.cfg.Catalog.IsKeyspace(id) {
-		return 0, hooks.ErrNoRemains
+		return 0, mending.ErrNoRemains
 	}
 	placed, began, unpaced := r.cfg.Catalog.Placed(id), time.Now(), 0
 	first, _ := r.cfg.LogBounds(id)
 	announce := sync.OnceFunc(func() { r.loans.beginMending(id, r.cfg.ElectionTimeout) })
 	defer r.loans.endMending(id)
-	job := hooks.Mending{Group: id, Least: max(first, 1) - 1, Since: placed.ReplicaSince(r.cfg.Self), Wait: func(bytes int) error {
+	job := mending.Job{Group: id, Least: max(first, 1) - 1, Since: placed.ReplicaSince(r.cfg.Self), Wait: func(bytes int) error {
 		announce()
 		if unpaced += bytes; unpaced < mendStep {
 			return context.Cause(ctx)

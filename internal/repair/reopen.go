@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"time"
 
-	"flotilla/internal/hooks"
+	"flotilla/internal/mending"
 	"flotilla/internal/pace"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
@@ -159,10 +159,10 @@ func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, give
 		}
 	} else {
 		var err error // the replica's own snapshot may be unreadable, or need room that its damaged file has
-		if patching, err = r.mend(ctx, id, hooks.Mender.Patch); err != nil && !multiraft.Passing(why) {
+		if patching, err = r.mend(ctx, id, mending.Mender.Patch); err != nil && !multiraft.Passing(why) {
 			return reopened{id: id, pause: reopenShare * patching}
 		}
-		renew, giveUp = err != hooks.ErrNoRemains, giveUp && err != nil && r.ledElsewhere(ctx, id)
+		renew, giveUp = err != mending.ErrNoRemains, giveUp && err != nil && r.ledElsewhere(ctx, id)
 	}
 	began := time.Now()
 	err := r.cfg.Replicas.RestartGroup(ctx, id, multiraft.Restart{

@@ -8,7 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/calls"
-	"flotilla/internal/hooks"
+	"flotilla/internal/mending"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -85,7 +85,7 @@ type Config struct {
 	Peers     Peers
 	Node      Node
 	// Files is nil on a node without keyspaces.
-	Files hooks.Mender
+	Files mending.Mender
 
 	// LogBounds is logstore.Store.Bounds.
 	LogBounds func(wire.GroupID) (first, last wire.Index)

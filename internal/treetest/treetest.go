@@ -5,7 +5,9 @@ package treetest
 import (
 	"bytes"
 	"encoding/binary"
+	"fmt"
 	"math/rand/v2"
+	"slices"
 )
 
 const (
@@ -78,6 +80,21 @@ func (l *Layout) Flip(file []byte, r *rand.Rand) []byte {
 		in.Of(file)[r.IntN(in.To-in.From)] ^= 1 << r.IntN(8)
 	}
 	return file
+}
+
+// Hits names the bytes in which the file has changed, as "leaf 3+120".
+func (l *Layout) Hits(before, after []byte) (hits []string) {
+	for kind, spans := range map[string][]Span{"header": {l.Header}, "branch": l.Branches, "leaf": l.Leaves} {
+		for i, s := range spans {
+			for at := s.From; at < s.To; at++ {
+				if before[at] != after[at] {
+					hits = append(hits, fmt.Sprintf("%s %d+%d", kind, i, at-s.From))
+				}
+			}
+		}
+	}
+	slices.Sort(hits)
+	return hits
 }
 
 // Census says of each entry of some files whether it is intact in any of them.

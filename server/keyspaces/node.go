@@ -18,6 +18,7 @@ import (
 	"flotilla/internal/diskspace"
 	"flotilla/internal/eventlog"
 	"flotilla/internal/hooks"
+	"flotilla/internal/mending"
 	"flotilla/internal/resources"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -207,7 +208,7 @@ func (n *Node) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err 
 }
 
 // Mender is how the host mends damaged files. A program has no use for it.
-func (n *Node) Mender() hooks.Mender { return n.store.Mender() }
+func (n *Node) Mender() mending.Mender { return n.store.Mender() }
 
 // Store returns the machines of this node's replicas.
 func (n *Node) Store() *mvcc.Store { return n.store }

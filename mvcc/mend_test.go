@@ -185,6 +185,37 @@ func TestOneLeafIsHitEverywhereAndMendedWithoutRoom(t *testing.T) {
 	}
 }
 
+// Two files have the same record wiped. The third has it in a damaged leaf, under a branch that its checksum cannot correct.
+func TestRecordIsFoundBelowADamagedBranch(t *testing.T) {
+	c := plainTrio(t, 200)
+	c.harm(func(i int, file []byte, l *treetest.Layout) {
+		if clear(l.Leaves[3].Of(file)[500+i/2*1000:][:20]); i == 2 {
+			clear(file[l.Branches[0].To-20 : l.Branches[0].To])
+		}
+	})
+	must(t, c.mend(mending.Mender.Patch))
+}
+
+func TestBranchWithManyFlippedBitsIsPatched(t *testing.T) {
+	c := plainTrio(t, 200)
+	c.harm(func(_ int, file []byte, l *treetest.Layout) {
+		for i := range 6 {
+			file[l.Branches[0].To-1-39*i] ^= 4
+		}
+	})
+	must(t, c.mend(mending.Mender.Patch))
+}
+
+func TestTwoDamagedCopiesOfARecordMakeOne(t *testing.T) {
+	c := plainTrio(t, 5000)
+	c.harm(func(i int, file []byte, l *treetest.Layout) {
+		if l.Leaves[9].Of(file)[500+i] ^= 0xff; i == 2 {
+			clear(file)
+		}
+	})
+	must(t, c.mend(mending.Mender.Patch))
+}
+
 func TestStateIsStitchedIfNoFileCanBePatched(t *testing.T) {
 	for seed := range *mendRounds {
 		c := newTrio(t, rand.New(rand.NewPCG(seed, 3)), 0)

@@ -36,12 +36,14 @@ type Remains struct {
 	patches     map[ref]node // nodes that are mended in memory
 }
 
-// place is a node with the keys from first on and below end. A nil bound is not known. The zero place stands for children of a
-// damaged branch that cannot be found.
+// place is a node with the keys from first on and below end. A nil bound is not known. A place with a zero ref stands for children
+// of a damaged branch that cannot be found.
 type place struct {
 	ref
 	level      int
 	first, end []byte
+	// hint is then what the branch says. It may be right, and the child damaged.
+	hint ref
 }
 
 // ReadRemains returns the commits of a file whose headers are intact or can be corrected, the newest first. They read from fd.
@@ -106,7 +108,10 @@ func (r *Remains) Scan(from, to []byte, yield func(key, value []byte) bool) (rea
 // Glean yields whatever looks like an entry with from <= key < to, also in damaged leaves, until yield returns false. Nothing of it
 // is verified. It is good for Patch, which has a checksum to judge it by.
 func (r *Remains) Glean(from, to []byte, yield func(key, value []byte) bool) {
-	r.eachLeaf(from, to, &r.leaves, func(_ place, n node, _ bool) bool {
+	r.eachLeaf(from, to, &r.leaves, func(p place, n node, _ bool) bool {
+		if n == nil {
+			n, _ = r.read(p.hint, &r.leaves)
+		}
 		return !slices.ContainsFunc(n.guessEntries(), func(e Entry) bool { return e.within(from, to) && !yield(e.Key, e.Value) })
 	})
 }
@@ -169,7 +174,10 @@ func (r *Remains) children(p place, n node, intact bool) (all []place) {
 	}
 	if n = slices.Clone(n); !intact {
 		var found int
-		all, found = r.provenChildren(p, n)
+		if all, found = r.provenChildren(p, n); found > 0 && len(all)-found <= 2*maxDoubts {
+			r.correctEntries(p, n)
+			all, found = r.provenChildren(p, n)
+		}
 		if n = r.correctBranch(p, n, found); n != nil {
 			all, r.patches[p.ref] = nil, n
 		} else if found == 0 {
@@ -194,7 +202,7 @@ func (r *Remains) children(p place, n node, intact bool) (all []place) {
 }
 
 // provenChildren returns the children of a damaged branch, and how many it has found. An entry is right if the node that it points
-// to has its checksum and its key. Each other entry gives a zero place.
+// to has its checksum and its key. Each other entry gives a place without a ref.
 func (r *Remains) provenChildren(p place, n node) (all []place, found int) {
 	var buffer window
 	var last []byte
@@ -204,9 +212,10 @@ func (r *Remains) provenChildren(p place, n node) (all []place, found int) {
 			continue
 		}
 		at := readRef(e.Value)
-		if at.offset < firstNode || at.size > maxNode || at.offset > p.offset-int64(at.size) { // a child is written before its parent
+		if !p.mayHave(at) {
 			continue
 		}
+		all[len(all)-1].hint = at
 		if child, intact := r.read(at, &buffer); intact && child.wellFormed() && bytes.Equal(child.key(0), e.Key) {
 			all[len(all)-1], last = place{ref: at, level: child.level(), first: e.Key}, e.Key
 			found++
@@ -216,6 +225,33 @@ func (r *Remains) provenChildren(p place, n node) (all []place, found int) {
 		all = append(all, place{})
 	}
 	return all, found
+}
+
+// mayHave relies on a child being written before its parent.
+func (p place) mayHave(child ref) bool {
+	return child.offset >= firstNode && child.size <= maxNode && child.offset <= p.offset-int64(child.size)
+}
+
+// correctEntries mends those entries of the damaged branch n that lead to an intact child, as they are or with one bit of the ref
+// flipped. That leaves fewer flips for the branch's checksum to locate.
+func (r *Remains) correctEntries(p place, n node) {
+	var buffer window
+	for _, e := range n.guessEntries() {
+		for bit := -1; bit < 8*refBytes && len(e.Value) == refBytes; bit++ {
+			value := e.Value
+			if bit >= 0 {
+				value = flipped(value, []int{bit})
+			}
+			if !p.mayHave(readRef(value)) {
+				continue
+			}
+			if child, intact := r.read(readRef(value), &buffer); intact && child.wellFormed() && len(child.key(0)) == len(e.Key) {
+				copy(e.Key, child.key(0))
+				copy(e.Value, value)
+				break
+			}
+		}
+	}
 }
 
 // correctBranch returns the branch that n was, or nil. Its children are the evidence, of which n leads to found. A wrong correction

@@ -122,6 +122,9 @@ func newSlot(key, own []byte, heard [][]byte, payload func(Entry) int, prefer pr
 	if all = slices.Concat(all, votes, [][]byte{own}); len(heard) == 0 {
 		all = append(all, nil) // the key itself may be damaged
 	}
+	if len(votes) == 1 && payload(Entry{key, own}) > 0 { // two damaged copies of a record have no majority
+		all = append(all, blends(own, votes[0])...)
+	}
 	s := &slot{key: key}
 	for _, v := range append(all, heard...) {
 		if !slices.ContainsFunc(s.readings, func(other []byte) bool { return sameReading(v, other) }) {
@@ -141,6 +144,27 @@ func majority(a []byte, others [][]byte) []byte {
 		most[i] = a[i]&b[i] | a[i]&c[i] | b[i]&c[i]
 	}
 	return most
+}
+
+// blends returns the values that take some bytes from a and some from b, if those are small and differ in two or three.
+func blends(a, b []byte) (all [][]byte) {
+	if len(a) != len(b) || len(a) > maxFlipped {
+		return nil
+	}
+	all = [][]byte{a}
+	for i := range a {
+		if a[i] == b[i] {
+			continue
+		} else if len(all) == 8 {
+			return nil
+		}
+		for _, v := range all {
+			v = bytes.Clone(v)
+			v[i] = b[i]
+			all = append(all, v)
+		}
+	}
+	return all
 }
 
 // search tries choices of readings, those with the fewest departures from the likeliest first.

@@ -19,7 +19,7 @@ var ErrMixed = errors.New("the backup mixes two histories of this keyspace")
 const leastBump = 500_000_000
 
 func mixed(p, q piece) error {
-	return &ObjectError{p.object.Key, fmt.Errorf("%w: the other has %s; --at with a time before the second began restores the first", ErrMixed, q.object.Key)}
+	return &ObjectError{p.object.Key, fmt.Errorf("%w: the other has %s; --from and an --at before the second began restore the first", ErrMixed, q.object.Key)}
 }
 
 // seam checks that the changes of one section continue what a replay has applied before.

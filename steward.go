@@ -216,6 +216,9 @@ func (h stewardHost) StageState(ctx context.Context, state io.Reader) (steward.S
 
 func (h stewardHost) SetQuota(ctx context.Context, id GroupID, bytes int64) error {
 	h.AwaitLeader(ctx, id)
+	if err := h.keyspaces.AdmitEntry(ctx, id); err != nil {
+		return err
+	}
 	return hooks.SetQuota(ctx, h.Group(id), bytes)
 }
 

@@ -50,10 +50,12 @@ type Admission interface {
 	ShortOfRoom() (sizes map[wire.GroupID]int64)
 }
 
-// Arrivals keeps the snapshots that a node receives from filling its disk.
+// Arrivals keeps out the snapshots and entries that a disk has no room for.
 type Arrivals interface {
 	// AdmitSnapshot is AdmitReplica with regard to what the keyspace holds, and to the snapshots that were admitted before.
 	AdmitSnapshot(g wire.GroupID, at wire.Index, size int64) error
+	// AdmitEntry fails if the logs of a keyspace's voters have no room for a command.
+	AdmitEntry(ctx context.Context, g wire.GroupID) error
 	// Advance adds an entry without effect to the log of a keyspace, so that a reference can replace its newest snapshot.
 	Advance(ctx context.Context, g wire.GroupID) error
 }
@@ -64,7 +66,8 @@ type eachAlone struct{ Admission }
 func (a eachAlone) AdmitSnapshot(_ wire.GroupID, _ wire.Index, size int64) error {
 	return a.AdmitReplica(size)
 }
-func (eachAlone) Advance(context.Context, wire.GroupID) error { return errors.ErrUnsupported }
+func (eachAlone) AdmitEntry(context.Context, wire.GroupID) error { return nil }
+func (eachAlone) Advance(context.Context, wire.GroupID) error    { return errors.ErrUnsupported }
 
 // Survey knows the disks of the other nodes.
 type Survey interface {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"flotilla"
@@ -29,6 +30,9 @@ const (
 	fitPatience = 3 * time.Second
 	// entryRoom is what a log must have above its reserve to be sure to take an entry.
 	entryRoom = 2 << 20
+	// The room for a delete stays promised for deleteFor, and a second for each slowestDelete bytes.
+	deleteFor     = 3 * time.Second
+	slowestDelete = 32 << 20
 )
 
 // fitRequest asks a voter whether it has room for commands.
@@ -49,9 +53,19 @@ var (
 		"delete a smaller range and compact, and repeat that"}
 )
 
-// admitEntry fails if the logs of g's voters have no room for a command.
-func (r *room) admitEntry(ctx context.Context, g flotilla.GroupID) error {
-	if !r.logLow.Load() {
+// AdmitEntry fails if the logs of the voters of keyspace g have no room for a command. The host calls it before it sets a quota.
+func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
+	if !n.hosted.Load() {
+		return nil
+	}
+	r, ids := &n.leases.room, n.votersOf(g)
+	r.mu.Lock()
+	if time.Since(r.at) > shortageAge {
+		r.beginSurvey()
+	}
+	offers := r.offers
+	r.mu.Unlock()
+	if !r.logLow.Load() && enough(offers, newKeyspace, ids, func(room int64) bool { return room > entryRoom-slack }) {
 		return nil
 	}
 	return r.askVoters(ctx, g, [][]byte{nil})[0]
@@ -148,9 +162,11 @@ func (r *room) serveFit(ctx context.Context, _ flotilla.NodeID, q fitRequest) (r
 	if err != nil {
 		return reply, err
 	}
-	// Changes of up to entryRoom can wait in memory.
-	spare := max(volumes[slices.IndexFunc(volumes, func(v volume) bool { return v.files })].free-logReserve-entryRoom, entryRoom)
-	if spare > deleteDoubt*m.Summary().Size {
+	spare := volumes[slices.IndexFunc(volumes, func(v volume) bool { return v.files })].free - logReserve - entryRoom
+	if !slices.ContainsFunc(q.Commands, func(command []byte) bool { return len(command) > 0 }) {
+		return reply, nil // only the log was in doubt
+	}
+	if f := m.Footprint(); spare > deleteDoubt*f.Size && r.deletes.take(f.Delete, spare/2) { // the other half is for exact costs
 		return reply, nil
 	}
 	// Silence would let the command pass, so the answer must come in time.
@@ -160,17 +176,45 @@ func (r *room) serveFit(ctx context.Context, _ flotilla.NodeID, q fitRequest) (r
 		if !mvcc.DemandOf(command).DeletesMany {
 			continue
 		}
-		cost, err := m.DeleteCost(ctx, command, spare)
+		cost, err := m.DeleteCost(ctx, command, max(spare, entryRoom))
 		if ctx.Err() != nil {
 			cost = max(cost, m.Footprint().Delete)
 		} else if err != nil {
 			return reply, err
 		}
-		if cost > spare {
+		if !r.deletes.take(cost, spare) {
 			reply.TooLarge = append(reply.TooLarge, int64(i))
-		} else {
-			spare -= cost
 		}
 	}
 	return reply, nil
+}
+
+// deletes has the room that is promised to deletes which may not be applied yet. Several tenants may follow the same advice at once.
+type deletes struct {
+	mu       sync.Mutex
+	promised []promisedBytes
+}
+
+type promisedBytes struct {
+	bytes int64
+	until time.Time
+}
+
+// take promises cost bytes if they fit in spare beside the others. Up to entryRoom always fit, because they can wait in memory.
+func (d *deletes) take(cost, spare int64) bool {
+	if cost <= entryRoom {
+		return true
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	now := time.Now()
+	d.promised = slices.DeleteFunc(d.promised, func(p promisedBytes) bool { return now.After(p.until) })
+	for _, p := range d.promised {
+		spare -= p.bytes
+	}
+	if cost > spare {
+		return false
+	}
+	d.promised = append(d.promised, promisedBytes{cost, now.Add(deleteFor + time.Duration(cost/slowestDelete)*time.Second)})
+	return true
 }

@@ -41,6 +41,9 @@ func TestWhatWouldStopAKeyspaceStaysOutOfItsLog(t *testing.T) {
 			succeeds(kv.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "%02d%30000s", n, ""), Lease: 1}))
 		}
 		leaves(60<<20, 7*time.Second, 2) // the log has no room for an expiry
+		if err := c.Node(1).Host.Admin().SetKeyspaceQuota(t.Context(), "a", 1<<30); err == nil {
+			t.Error("a quota went to a full log")
+		}
 		leaves(68<<20, 2*time.Second, 1) // the file has none for that of the lease with the keys
 		_, err := kv.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		if err == nil || !strings.Contains(err.Error(), "delete a smaller range") {

@@ -58,6 +58,7 @@ type room struct {
 	// logLow says that its log was near the reserve.
 	logLow   atomic.Bool
 	arrivals arrivals
+	deletes  deletes
 
 	mu      sync.Mutex
 	offers  map[flotilla.NodeID]offer // of the last survey; the map is replaced, never changed

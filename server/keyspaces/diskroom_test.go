@@ -111,3 +111,10 @@ func TestRoomIsJudgedForEachVolume(t *testing.T) {
 		t.Errorf("with the keyspaces elsewhere, the volumes are %+v: %v", all, err)
 	}
 }
+
+func TestDeletesUnderWayShareTheRoom(t *testing.T) {
+	var d deletes
+	if first, second, small := d.take(2<<30, 3<<30), d.take(2<<30, 3<<30), d.take(1<<10, 0); !first || second || !small {
+		t.Errorf("admitted: the first %v, the second %v, a small one %v", first, second, small)
+	}
+}

@@ -183,7 +183,7 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 	}
 	ctx, cancel := context.WithTimeout(ctx, catchUpPatience)
 	defer cancel()
-	if err := n.leases.room.admitEntry(ctx, id); err != nil {
+	if err := n.AdmitEntry(ctx, id); err != nil {
 		return nil, err
 	}
 	group := n.Host().Group(id)

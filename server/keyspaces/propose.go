@@ -51,8 +51,10 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 		if err := n.leases.room.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]; err != nil {
 			return flotilla.Result{}, err
 		}
-	} else if err := n.leases.room.admitEntry(ctx, g.ID()); err != nil {
-		return flotilla.Result{}, err
+	} else if size == 0 || n.leases.room.logLow.Load() {
+		if err := n.AdmitEntry(ctx, g.ID()); err != nil {
+			return flotilla.Result{}, err
+		}
 	}
 	if len(kept) > 0 && n.host.View().Level() >= level.Tenants {
 		command = mvccwire.Exact(command)

@@ -1,7 +1,7 @@
 // Command entered names a test for each function that a chaos run has never entered. Start it with scripts/entered.sh.
 //
 // It builds the tests of a package once, and runs each in a process of its own until no function is left for them. It adds the names to
-// the list's file after each package, so a second call looks only for the rest. Programs that a test builds are not counted.
+// the list's file after each test, so a second call looks only for the rest. Programs that a test builds are not counted.
 package main
 
 import (
@@ -131,7 +131,7 @@ func (s *search) tryPackage(pkg, prefix string) error {
 			running.Go(func() error { return s.tryTest(program, pkg, test) })
 		}
 	}
-	return errors.Join(running.Wait(), os.WriteFile(s.file, []byte(s.String()), 0o644))
+	return running.Wait()
 }
 
 // tryTest credits a test with the functions that it enters, if it passes.
@@ -155,5 +155,5 @@ func (s *search) tryTest(program, pkg, test string) error {
 			s.tests[function] = pkg + " " + test
 		}
 	}
-	return err
+	return errors.Join(err, os.WriteFile(s.file, []byte(s.String()), 0o644))
 }

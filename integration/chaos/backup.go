@@ -16,6 +16,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
 	"google.golang.org/grpc"
 
 	"flotilla/integration/chaos/judge"
@@ -31,6 +32,8 @@ const (
 	restorePause = 2 * time.Second
 	// leastRestores is how many restores judge a stretch of the diary.
 	leastRestores = 10
+	// restoresAtOnce shortens the judging, because a restore mostly waits.
+	restoresAtOnce = 3
 )
 
 // page is the state of the diary's keyspace at one time.
@@ -221,6 +224,8 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 		return err
 	}
 	byTime, dice := 0, rand.New(rand.NewPCG(r.Seed, uint64(r.diary.restores)))
+	restoring, ctx := errgroup.WithContext(ctx)
+	restoring.SetLimit(restoresAtOnce)
 	for i := 0; i < restores; {
 		want := pages[dice.IntN(len(pages))]
 		moment := want.byRevision()
@@ -229,14 +234,17 @@ func (r *run) checkRestores(ctx context.Context, restores int) error {
 		} else if !want.byPut {
 			continue
 		}
-		name, err := r.restore(ctx, judgeBackup, diaryName, moment)
-		if err != nil {
-			return err
-		}
-		if err := r.checkPage(ctx, name, moment, want); err != nil {
-			return err
-		}
+		restoring.Go(func() error {
+			name, err := r.restore(ctx, judgeBackup, diaryName, moment)
+			if err != nil {
+				return err
+			}
+			return r.checkPage(ctx, name, moment, want)
+		})
 		i++
+	}
+	if err := restoring.Wait(); err != nil {
+		return err
 	}
 	r.diary.restores += restores
 	r.say("%d restores among %d recorded states, %d of them by time", restores, len(pages), byTime)

@@ -116,8 +116,10 @@ func (r *run) damage(ctx context.Context, x *strike) error {
 const scrubPasses = "flotilla_scrub_passes_total"
 
 func (r *run) awaitScrubs(ctx context.Context, wanted map[*cluster.Node]float64) error {
+	// A scrub yields to commits, down to 0.5 MiB/s. Each of two passes may meet the large keyspace in a file, a snapshot and the log.
+	limit := r.heal + time.Duration(r.sizeMiB)*12*time.Second
 	for n, want := range wanted {
-		err := r.within(ctx, judgeHealing, fmt.Sprintf("node %d checks its files", n.ID), func(ctx context.Context) error {
+		err := r.withinLimit(ctx, limit, judgeHealing, fmt.Sprintf("node %d checks its files", n.ID), func(ctx context.Context) error {
 			if err := r.revive(n); err != nil {
 				return err
 			}

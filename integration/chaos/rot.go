@@ -33,7 +33,7 @@ func (r *run) rot(ctx context.Context, x *strike) (err error) {
 		return nil
 	}
 	x.then = func(ctx context.Context) error {
-		if err := r.awaitRepair(ctx, n); err != nil {
+		if err := r.awaitRepair(ctx, x); err != nil {
 			return err
 		}
 		if err := errors.Join(r.stop(ctx, n), n.Disk.DropCache()); err != nil {
@@ -49,10 +49,14 @@ func (r *run) rot(ctx context.Context, x *strike) (err error) {
 	return err
 }
 
-// awaitRepair waits until each node has made a whole pass of its scrub from now on, and the cluster has healed.
-func (r *run) awaitRepair(ctx context.Context, nodes ...*cluster.Node) error {
+// awaitRepair waits until each node of x has made a whole pass of its scrub since the damage, and the cluster has healed.
+func (r *run) awaitRepair(ctx context.Context, x *strike) error {
 	wanted := map[*cluster.Node]float64{}
-	for _, n := range nodes {
+	for _, n := range x.nodes {
+		if x.Variant == schedule.Down && !r.Spare {
+			wanted[n] = 1
+			continue
+		}
 		err := r.within(ctx, judgeHealing, fmt.Sprintf("node %d has metrics", n.ID), func(ctx context.Context) error {
 			passes, err := n.Metric(ctx, scrubPasses)
 			wanted[n] = passes + 2
@@ -91,7 +95,7 @@ func (r *run) damageAll(ctx context.Context, x *strike) error {
 				return err
 			}
 		}
-		if err := r.awaitRepair(ctx, x.nodes...); err != nil {
+		if err := r.awaitRepair(ctx, x); err != nil {
 			return err
 		}
 		for _, n := range x.nodes {

@@ -330,12 +330,16 @@ func (r *run) keepFaults(faults []judge.Fault) {
 
 // within calls try until it succeeds, and counts that for a judge. If the time for healing passes first, the judge rejects.
 func (r *run) within(ctx context.Context, name judge.Name, what string, try func(context.Context) error) error {
-	err := retry(ctx, r.heal, try)
+	return r.withinLimit(ctx, r.heal, name, what, try)
+}
+
+func (r *run) withinLimit(ctx context.Context, limit time.Duration, name judge.Name, what string, try func(context.Context) error) error {
+	err := retry(ctx, limit, try)
 	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil:
-		r.board.Reject(name, "%s: not within %v: %v", what, r.heal, err)
+		r.board.Reject(name, "%s: not within %v: %v", what, limit, err)
 		return errRejected
 	}
 	r.board.Count(name, 1)

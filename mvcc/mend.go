@@ -40,8 +40,12 @@ func (s storeMender) Testify(g flotilla.GroupID, since flotilla.Index, encoded [
 	if err = cmp.Or(err, malformed); err != nil {
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Group: g, Cause: err}
 	}
-	if m := s.Lookup(g); m != nil && m.Applied() < flotilla.Index(asker.applied) {
-		_ = m.Flush() // without it, the file still has the older records
+	// A Stitch here holds the lock while it asks the asker, so waiting for it would block both.
+	if m := s.Lookup(g); m != nil && m.filing.TryLock() {
+		if m.stored.applied < asker.applied {
+			_ = m.flush() // without it, the file still has the older records
+		}
+		m.filing.Unlock()
 	}
 	h := s.holdings(g, since, os.O_RDONLY)
 	defer h.close()
@@ -137,7 +141,8 @@ func (m *Machine) yieldTo(path string) error {
 // Stitch implements mending.Mender. It goes through the state once without writing, because an attempt in vain is repeated.
 func (s storeMender) Stitch(job mending.Job) error {
 	return s.try(job, os.O_RDONLY, func(machine *Machine, m *mender) error {
-		if err := s.checkRoom(m.base.size()); err != nil {
+		index := max(m.base.Live-m.base.size(), 0) // a restore has it twice for a while
+		if err := s.checkRoom(m.base.Live + index); err != nil {
 			return err
 		}
 		if err := m.writeWhole(io.Discard); err != nil {

@@ -228,6 +228,20 @@ func TestStateIsStitchedIfNoFileCanBePatched(t *testing.T) {
 	}
 }
 
+// Replicas that stitch at the same time ask each other from within their restores. If that blocks, this test never ends.
+func TestReplicaTestifiesWhileItStitches(t *testing.T) {
+	c := plainTrio(t, 5000)
+	c.harm(func(i int, file []byte, l *treetest.Layout) { clear(l.Leaves[90+i].Of(file)) })
+	own, peer := c.replicas[0].store.Mender(), c.replicas[1].store.Mender()
+	ask := func(q []byte) ([]byte, error) {
+		if _, err := own.Testify(1, 0, q); err != nil {
+			return nil, err
+		}
+		return peer.Testify(1, 0, q)
+	}
+	must(t, own.Stitch(mending.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){ask}}))
+}
+
 func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
 	c := plainTrio(t, 5000)
 	c.harm(func(i int, file []byte, _ *treetest.Layout) {
@@ -246,6 +260,12 @@ func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
 	}
 	r := start(t, mvcc.Options{})
 	must(t, r.Restore(c.least[0], &state))
+	r.index = c.least[0]
+	secondVersion := &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("k50"), TargetUnion: &pb.Compare_Version{Version: 2}}}}
+	if !response(t, r.apply(request(mvccwire.OpTxn, secondVersion))[0], new(pb.TxnResponse)).Succeeded {
+		t.Error("a later command of the log takes another branch than it did")
+	}
+	r.apply(loss.Finish...)
 	if got := response(t, r.query(request(mvccwire.OpRange, everything(0))), new(pb.RangeResponse)); got.Count != 99 {
 		t.Errorf("%d keys are left, want all but k50, whose earlier value must not come back", got.Count)
 	}

@@ -9,17 +9,49 @@ import (
 	"os"
 	"slices"
 
+	"flotilla/internal/etcdfield"
+	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
 
 // Loss is what File.Rescue has found in no file. It is zero if the state is whole.
 type Loss struct {
-	// Keys existed, and their values are gone. They are deleted in the state, so that none shows an earlier value. They are sorted.
+	// Keys existed, and their values are gone. They are sorted. The state has a stand-in for each, with the right revisions, version
+	// and lease, so that later commands end as they did unless they compare its value.
 	Keys [][]byte
 	// Notes say in words what is missing. There is one at least, unless the state is whole.
 	Notes []string
 	// Share is the part of the state's size that is missing, from 0 to 1.
 	Share float64
+	// Finish has commands that are to be applied after the rest of the log. They delete the stand-ins that are left.
+	Finish [][]byte
+}
+
+// lostValue is the value of a stand-in.
+const lostValue = "flotilla: this value was lost"
+
+// lostKey is a key whose last change no file has.
+type lostKey struct {
+	key []byte
+	version
+}
+
+func (l lostKey) standIn() state.Record {
+	kv := mvccwire.KeyValue{Key: l.key}
+	if l.exists() {
+		kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease = []byte(lostValue), l.created, l.revision, l.count, l.lease
+	}
+	return state.Record{Revision: l.revision, Sub: l.sub, Deleted: !l.exists(), KV: kv.Append(nil)}
+}
+
+// deleteStandIn returns a command that deletes key if it has lostValue.
+func deleteStandIn(key []byte) []byte {
+	const targetValue = 3 // etcd's Compare.VALUE
+	compare := mvccwire.AppendBytes(mvccwire.AppendInt(nil, etcdfield.CompareTarget, targetValue), etcdfield.CompareKey, key)
+	compare = mvccwire.AppendBytes(compare, etcdfield.CompareValue, []byte(lostValue))
+	op := mvccwire.AppendBytes(nil, etcdfield.RequestOpRequestDeleteRange, mvccwire.AppendBytes(nil, etcdfield.DeleteRangeRequestKey, key))
+	txn := mvccwire.AppendBytes(nil, etcdfield.TxnRequestCompare, compare)
+	return mvccwire.Request(mvccwire.OpTxn, mvccwire.AppendBytes(txn, etcdfield.TxnRequestSuccess, op))
 }
 
 // Rescue is WriteState for a damaged file. It takes what that lacks from the keyspace's files at the paths others, which may be
@@ -97,14 +129,14 @@ func (m *mender) nameLoss() (loss Loss, lost []lostKey, err error) {
 		return loss, nil, nil
 	}
 	last := min(readOrdered(gaps[len(gaps)-1].end[1:]), m.base.Revision)
-	note("changes up to revision %d are missing from the history: compact at revision %d before anybody reads or watches it", last, m.base.Revision)
+	note("changes up to revision %d are missing from the history: compact it before anybody reads or watches it", last)
 	err = m.each(tableKeys, func(key, value []byte) error {
 		v := readVersion(value)
 		at := recordKey(nil, v.position)
 		i, found := slices.BinarySearchFunc(gaps, at, func(gap span, at []byte) int { return bytes.Compare(gap.key, at) })
 		if found || i > 0 && bytes.Compare(at, gaps[i-1].end) < 0 {
 			if lost = append(lost, lostKey{key[1:], v}); v.exists() {
-				loss.Keys = append(loss.Keys, key[1:])
+				loss.Keys, loss.Finish = append(loss.Keys, key[1:]), append(loss.Finish, deleteStandIn(key[1:]))
 			}
 		}
 		return nil

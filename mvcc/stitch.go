@@ -11,7 +11,6 @@ import (
 	"slices"
 
 	"flotilla/mvcc/internal/tree"
-	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
 
@@ -170,19 +169,12 @@ func (m *mender) writeWhole(to io.Writer) error {
 	return w.Close()
 }
 
-// lostKey is a key whose last change no file has.
-type lostKey struct {
-	key []byte
-	version
-}
-
-// writeState writes what the files have of the state, without an end. It adds a deletion for each of lost, which rise by position.
+// writeState writes what the files have of the state, without an end. It adds a stand-in for each of lost, which rise by position.
 func (m *mender) writeState(w *state.Writer, lost []lostKey) error {
 	m.gaps, m.leases, m.authBytes, m.recordBytes = nil, 0, 0, 0
-	deleteBelow := func(key []byte) (err error) {
+	fillBelow := func(key []byte) (err error) {
 		for ; err == nil && len(lost) > 0 && bytes.Compare(recordKey(nil, lost[0].position), key) < 0; lost = lost[1:] {
-			kv := mvccwire.KeyValue{Key: lost[0].key}
-			err = w.Record(state.Record{Revision: lost[0].revision, Sub: lost[0].sub, Deleted: true, KV: kv.Append(nil)})
+			err = w.Record(lost[0].standIn())
 		}
 		return err
 	}
@@ -204,14 +196,14 @@ func (m *mender) writeState(w *state.Writer, lost []lostKey) error {
 		if !r.deleted || r.revision > m.base.Compacted {
 			m.recordBytes += int64(len(r.pair)) + recordOverhead
 		}
-		return cmp.Or(deleteBelow(key), w.Record(state.Record{Revision: r.revision, Sub: r.sub, Deleted: r.deleted, KV: r.pair}))
+		return cmp.Or(fillBelow(key), w.Record(state.Record{Revision: r.revision, Sub: r.sub, Deleted: r.deleted, KV: r.pair}))
 	}
 	for _, table := range []byte{tableUsers, tableRoles, tableLeases, tableRecords} {
 		if err := m.each(table, write); err != nil {
 			return err
 		}
 	}
-	return deleteBelow([]byte{tableRecords + 1})
+	return fillBelow([]byte{tableRecords + 1})
 }
 
 // missing returns how much of the state's size writeState has not found.

@@ -4,6 +4,8 @@ import (
 	"errors"
 	"io"
 	"slices"
+
+	"flotilla"
 )
 
 // maxLostShare is how much of a state may be missing for it to be preferred to an older one that is whole.
@@ -17,6 +19,8 @@ type Loss struct {
 	Notes []string
 	// Share is the part of the state that is missing, from 0 to 1.
 	Share float64
+	// Finish has commands that are to be applied after the rest of the log.
+	Finish [][]byte
 }
 
 // rescue returns k as it is with the help of the group's other states.
@@ -77,5 +81,19 @@ func (j *job) startAtPartial(h *history) bool {
 	for _, key := range k.loss.Keys {
 		j.note("group %d: the key %q is gone, unless an entry after %d writes it again", h.group, key, k.Index)
 	}
+	j.note("group %d: an entry after %d that depends on what is gone may now end otherwise, and so affect other keys", h.group, k.Index)
 	return true
+}
+
+// finish applies Loss.Finish to a machine that is at the end of h.
+func (h *history) finish(machine flotilla.StateMachine) error {
+	if h.kept == nil {
+		return nil
+	}
+	for i, command := range h.kept.loss.Finish {
+		if _, err := machine.Apply([]flotilla.Command{{Index: h.index + 1 + flotilla.Index(i), Term: h.term, Data: command}}); err != nil {
+			return err
+		}
+	}
+	return nil
 }

@@ -16,6 +16,7 @@ func rescuable(state string) salvage.Kept {
 	k.Rescue = func(w io.Writer, _ []string) (loss salvage.Loss, err error) {
 		if n := strings.Count(state, "?"); n > 0 {
 			loss = salvage.Loss{Keys: [][]byte{[]byte("k")}, Notes: []string{"some is gone"}, Share: float64(n) / float64(len(state))}
+			loss.Finish = [][]byte{[]byte("!")}
 		}
 		_, err = io.WriteString(w, state)
 		return loss, err
@@ -31,7 +32,7 @@ func TestSaveRescuesDamagedFiles(t *testing.T) {
 		want  string
 	}{
 		"an older one becomes whole": {gap, []salvage.Kept{rescuable("A?C"), rescuable("AB")}, "ABcd"},
-		"a key is gone":              {gap, []salvage.Kept{rescuable("??C"), rescuable("A?C")}, "A?Cd"},
+		"a key is gone":              {gap, []salvage.Kept{rescuable("??C"), rescuable("A?C")}, "A?Cd!"},
 		"the log's tail has all":     {disk{node: 1, log: "1a 1b 1c", commit: 1}, []salvage.Kept{rescuable("A?C")}, "abc"},
 		"most is gone":               {rotten, []salvage.Kept{rescuable("??C"), file("AB", 1, nil)}, "AB"},
 	} {

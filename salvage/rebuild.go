@@ -114,6 +114,9 @@ func (j *job) writeState(ctx context.Context, w io.Writer, g *catalog.Group, h *
 	if err != nil {
 		return err
 	}
+	if err := h.finish(machine); err != nil {
+		return err
+	}
 	frozen, err := machine.Freeze()
 	if err != nil {
 		return err

@@ -22,8 +22,9 @@ const (
 // Remains is what can still be read of one commit of a file that may be damaged. Unlike a Reader, it goes on after a bad node, and
 // says which keys that hides. It serves one goroutine. The file may be appended to meanwhile.
 type Remains struct {
-	// Note is that of the commit.
+	// Note and Live are those of the commit.
 	Note []byte
+	Live int64
 	// Unread is the last error of the disk. What it has hidden is not damaged, and may be read another time.
 	Unread error
 
@@ -57,7 +58,9 @@ func ReadRemains(fd *os.File) (all []*Remains, err error) {
 			return nil, errors.New(f.path + " has a format that this program does not read")
 		}
 		commit, v, note := decodeHeader(h[4+len(magic):])
-		all = append(all, &Remains{Note: note, file: f, root: v.root, commit: commit, branches: map[ref][]place{}, patches: map[ref]node{}})
+		all = append(all, &Remains{
+			Note: note, Live: v.Live, file: f, root: v.root, commit: commit, branches: map[ref][]place{}, patches: map[ref]node{},
+		})
 	}
 	if len(all) == 0 {
 		return nil, f.damage(ref{}, cmp.Or(err, errors.New("no intact header")))

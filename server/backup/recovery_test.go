@@ -281,6 +281,12 @@ func (x *ruin) tooLittleRoomIsRefused() {
 	if _, err := r.Assemble(x.t.Context(), filepath.Join(out, "file"), archive.Fresh, "test", nil); !diskspace.Full(err) {
 		x.t.Errorf("without room for the archive: %v", err)
 	}
+	files := map[string]bool{}
+	r.freeSpace = func(dir string) (int64, error) { files[dir] = true; return 1 << 40, nil }
+	check(x.t, r.Verify(x.t.Context(), "a", nil, func(v Verdict) { check(x.t, v.Err) }))
+	if delete(files, ""); len(files) < 4 { // the scratch space, its probe, and a store for each base
+		x.t.Errorf("verify lets one file grow through all bases: %v", files)
+	}
 	r.tempDir = filepath.Join(x.dir, "absent")
 	if err := r.Verify(x.t.Context(), "", nil, func(v Verdict) { x.t.Errorf("%+v", v) }); !errors.Is(err, ErrScratch) {
 		x.t.Errorf("without scratch space: %v", err)

@@ -193,12 +193,11 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 	return s.flush()
 }
 
-// flush applies the batch. The store removes compacted history only as it ticks, and would otherwise grow with all that was ever written.
+// flush applies the batch.
 func (s *State) flush() error {
 	_, err := s.machine.Apply(s.batch)
 	s.batch, s.batchBytes = nil, 0
 	_, s.Revision = s.machine.Latest()
-	s.store.Tick()
 	return scratchFault(err)
 }
 

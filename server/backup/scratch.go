@@ -72,7 +72,7 @@ func (r *Reader) checkRoom(ctx context.Context, chains []chain, m Moment, archiv
 		pieces := c.until(m)
 		need := footprint{scratch: scratchReserve + usualRatio*storedBytes(pieces)}
 		if tight || free < ample(storedBytes(pieces)) {
-			if need, err = r.measure(ctx, pieces, m); err != nil {
+			if need, err = r.measure(ctx, c, m); err != nil {
 				return 0, err
 			}
 		}
@@ -118,12 +118,12 @@ func storedBytes(pieces []piece) (n int64) {
 }
 
 // measure reads a base and its changes without storing them. It stops at a piece that cannot be used, which the replay deals with.
-func (r *Reader) measure(ctx context.Context, pieces []piece, m Moment) (footprint, error) {
+func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, error) {
 	f, base := footprint{scratch: scratchReserve}, int64(0)
 	add := func(data []byte) {
 		f.scratch, f.archive = f.scratch+int64(len(data))+recordBytes, f.archive+int64(len(data))
 	}
-	err := r.readPieces(ctx, pieces, func(e extent, content io.Reader) error {
+	err := r.readPieces(ctx, c.until(m), func(e extent, content io.Reader) error {
 		if e.Kind == kindBase {
 			saved, err := state.NewReader(content)
 			if err == nil {
@@ -138,7 +138,7 @@ func (r *Reader) measure(ctx context.Context, pieces []piece, m Moment) (footpri
 			}
 			return nil
 		})
-		if err == nil && m.precedes(piece{extent: e}) {
+		if err == nil && (e.To >= c.end.To || m.precedes(piece{extent: e})) {
 			return errEnough
 		}
 		return err

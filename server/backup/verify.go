@@ -3,7 +3,6 @@ package backup
 import (
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -75,9 +74,7 @@ func (x *verification) run(ctx context.Context) error {
 	}
 	var chains []chain
 	for _, l := range lives {
-		if c, found := l.newestChain(); found {
-			chains = append(chains, c)
-		}
+		chains = append(chains, x.wanted(l).stages()...)
 	}
 	needed, err := x.checkRoom(ctx, chains, Moment{}, "")
 	if err != nil {
@@ -300,16 +297,50 @@ func (r *Reader) compare(ctx context.Context, s *State, p checkpoint, running [3
 		}
 		return nil
 	}
-	want := sha256.New()
-	err = r.readPieces(ctx, []piece{*p.base}, func(_ extent, content io.Reader) error {
-		_, err := io.Copy(want, content)
+	if err := r.rebase(ctx, s, *p.base); err != nil {
 		return err
-	})
-	if err == nil && got != [32]byte(want.Sum(nil)) {
+	}
+	want, err := s.sum()
+	if err == nil && got != want {
 		err = fmt.Errorf("%w: of the changes up to revision %d and of %s", ErrDiffers, s.Revision, p.base.object.Key)
 	}
 	if err == nil {
 		v.Compared++
 	}
 	return err
+}
+
+// rebase has s go on in a new file that is made from a base. The old one has all that was written, so over a whole span it would outgrow
+// any scratch space.
+func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
+	err := s.Close()
+	if s.store = nil; err != nil {
+		return err
+	}
+	fresh, err := r.loadBase(ctx, base)
+	if err == nil {
+		s.dir, s.store, s.machine = fresh.dir, fresh.store, fresh.machine
+	}
+	return err
+}
+
+// stages returns a chain from each base of l to the next, which is what a verification has in the scratch space at once.
+func (l *life) stages() (stages []chain) {
+	bases, changes := l.ofKind(kindBase), l.ofKind(kindChanges)
+	for i, base := range bases {
+		c, reached := chain{base: base}, base.To
+		for _, p := range changes {
+			if p.From > reached || i+1 < len(bases) && reached >= bases[i+1].To {
+				break
+			} else if p.To > reached {
+				p.after, reached = reached, p.To
+				c.changes = append(c.changes, p)
+			}
+		}
+		if c.end.To = reached; i+1 < len(bases) {
+			c.end.To = min(reached, bases[i+1].To)
+		}
+		stages = append(stages, c)
+	}
+	return stages
 }

@@ -23,7 +23,7 @@ unset "${!FLOTILLA_@}"
 fail() { echo "FAIL $way: $*" >&2; exit 1; }
 offline() { timeout 120 "$bin" "$@" 2>>commands.log || fail "flotilla $*: $(tail -5 commands.log)"; }
 ask() { offline "$@" --endpoints "$net.1:17400,$net.2:17400,$net.3:17400" --tls-dir admin --timeout 60s; }
-etcd() { offline etcd "${@:2}" --keyspace "$1" --etcd-endpoints "$net.1:17379" --tls-dir admin --timeout 60s; }
+etcd() { offline etcd "${@:2}" --keyspace "$1" --etcd-endpoints "http://$net.1:17379" --tls-dir admin --timeout 60s; }
 contents() { etcd "$1" get key/ --prefix -o json; }
 
 start_nodes() { # start_nodes [FLAG...]
@@ -38,7 +38,7 @@ start_nodes() { # start_nodes [FLAG...]
 found_cluster() { start_nodes --initial-cluster "$members" --groups 1; }
 
 lose_everything() {
-	{ kill -KILL "${nodes[@]}"; wait; } 2>/dev/null || true
+	{ kill -KILL "${nodes[@]}"; wait "${nodes[@]}"; } 2>/dev/null || true
 	nodes=()
 	rm -rf data-?
 }

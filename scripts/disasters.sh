@@ -23,13 +23,13 @@ unset "${!FLOTILLA_@}"
 fail() { echo "FAIL $way: $*" >&2; exit 1; }
 offline() { timeout 120 "$bin" "$@" 2>>commands.log || fail "flotilla $*: $(tail -5 commands.log)"; }
 ask() { offline "$@" --endpoints "$net.1:17400,$net.2:17400,$net.3:17400" --tls-dir admin --timeout 60s; }
-etcd() { offline etcd "${@:2}" --keyspace "$1" --etcd-endpoints "http://$net.1:17379" --tls-dir admin --timeout 60s; }
+etcd() { offline etcd "${@:2}" --keyspace "$1" --etcd-endpoints "$net.1:17379" --tls-dir admin --timeout 60s; }
 contents() { etcd "$1" get key/ --prefix -o json; }
 
 start_nodes() { # start_nodes [FLAG...]
 	for id in 1 2 3; do
 		"$bin" serve --node-id "$id" --data "data-$id" --tls-dir "tls-$id" --listen "$net.$id:17400" --etcd-listen "$net.$id:17379" \
-			--http "$net.$id:0" "$@" >>"node-$id.log" 2>&1 &
+			--etcd-tls --http "$net.$id:0" "$@" >>"node-$id.log" 2>&1 &
 		nodes+=($!)
 	done
 	ask keyspace list >/dev/null
@@ -70,7 +70,7 @@ recover_assemble() {
 
 recover_tenants() {
 	found_cluster
-	for tenant in a b; do ask keyspace restore "$tenant" --from bucket --life latest >/dev/null; done
+	for tenant in a b; do ask keyspace restore "$tenant" --from bucket --life latest --yes >/dev/null; done
 }
 
 expect() { contents "$1" | diff "$2.keys" - || fail "keyspace $1 is not as $2 was"; }

@@ -60,6 +60,13 @@ func (sh *shell) backupPurge(ctx context.Context, s *cmdline.Settings) error {
 		} else if err != nil {
 			return fail(exitUnavailable, err, "a part may be purged already: check that you may write and delete there, and repeat the command")
 		}
+		others, err := r.OtherLives(c.base)
+		if err != nil {
+			return fail(exitUnavailable, err, "this life is purged; see whether there are others: flotilla backup lives")
+		}
+		for _, life := range others {
+			sh.tellNotes([]string{fmt.Sprintf("the place also has the life %s, which is not purged: see 'flotilla backup list %s --life %.8s'", life, name, life)})
+		}
 		return sh.doneAs(c.mode, fmt.Sprintf("keyspace %s is purged: %s in %d objects and %d packs", name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
 	})
 }

@@ -35,7 +35,7 @@ func restoreCommands(sh *shell) []*cli.Command {
 				cmdline.Text("as", "", "make a new keyspace with this `NAME` and the saved revisions, and replace nothing"),
 				cmdline.Text("quota", "", "another quota than it had, a `SIZE` like 8GiB"),
 				cmdline.Toggle("data-only", "give a keyspace that is gone none of its saved trust, settings and revocations"),
-				cmdline.Toggle("yes", "confirm the replacement; needed where there is no terminal to ask on")),
+				cmdline.Toggle("yes", "confirm the replacement, or the saved trust of a keyspace that is gone; needed where there is no terminal to ask on")),
 			Action: cmdline.Action(sh.keyspaceRestore),
 		},
 		{
@@ -179,6 +179,9 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		if lagsBehind(live.Backup, wanted) {
 			x.sh.tellNotes([]string{fmt.Sprintf("the backup is %.0f s behind, and ends before that moment", live.Backup.BehindSeconds)})
 		}
+	}
+	if state.Successor != 0 {
+		x.sh.tellNotes([]string{fmt.Sprintf("%s was restored or made anew after this state, and the backup has nothing of that group %d", x.name, state.Successor)})
 	}
 	// Only a leader can say that nothing is left to ship.
 	vouched := state.Group == live.Group && live.Backup != nil && live.State == protocol.GroupOK

@@ -151,5 +151,23 @@ func (x *restoring) prepare(h *handback, what string) error {
 		return err
 	}
 	h.terms = terms
+	if !x.yes {
+		h.agree(x.sh)
+	}
 	return h.revoke()
+}
+
+// agree asks a person before anybody is let in again. The access may have been withdrawn after the catalog was saved.
+func (h *handback) agree(sh *shell) {
+	var who []string
+	for _, der := range h.terms.Access.Authorities {
+		who = append(who, fmt.Sprintf("the clients of the authority %.8x", der.Fingerprint()))
+	}
+	if h.terms.Access.Open {
+		who = append(who, "callers without a certificate")
+	}
+	question := fmt.Sprintf("At %s, keyspace %s let in %s. Let them in again?", h.terms.Saved.Format(time.RFC3339), h.name, strings.Join(who, ", and "))
+	if len(who) > 0 && sh.confirm(h.base, question) != nil {
+		h.shut = errors.New("it was not confirmed, as by --yes; use 'flotilla keyspace trust' or 'open'")
+	}
 }

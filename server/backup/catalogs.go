@@ -110,6 +110,29 @@ func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time)
 	return before, faults, err
 }
 
+// lostSuccessor returns the group that has the name in the saved catalog, if that is later than all its lives, and otherwise 0.
+func (r *Reader) lostSuccessor(ctx context.Context, lives []*life) (wire.GroupID, error) {
+	snapshots, err := r.allSnapshots(ctx)
+	if err != nil {
+		return 0, err
+	}
+	c, _, err := r.lastCatalog(ctx, snapshots[wire.MetadataGroup])
+	if isFault(err) || errors.Is(err, errNoCatalog) { // a single keyspace can be restored without one
+		return 0, nil
+	} else if err != nil {
+		return 0, err
+	}
+	for _, l := range slices.Backward(lives) {
+		if bases := l.ofKind(kindBase); len(bases) > 0 {
+			if holder, _ := c.Keyspace(bases[0].Name); holder > bases[0].Group {
+				return holder, nil
+			}
+			break
+		}
+	}
+	return 0, nil
+}
+
 // savedBy returns how many of the snapshots were saved by that time. The zero time stands for now.
 func savedBy(snapshots []piece, at time.Time) int {
 	return sort.Search(len(snapshots), func(i int) bool { return !at.IsZero() && snapshots[i].Last > at.UnixMilli() })

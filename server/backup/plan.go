@@ -67,7 +67,7 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 	byName := p.byName(lives)
 	for g := range p.catalog.Live() {
 		if g.Name != "" && g.Until == 0 && mixtures[g.Name] == nil {
-			p.findKeyspace(g.ID, g.Name, byName[g.Name])
+			p.findKeyspace(g.ID, g.Name, byName[g.Name], reaches[g.ID].To)
 		} else if g.Name == "" && g.ID != wire.MetadataGroup {
 			if err := p.findSnapshot(ctx, g.ID, snapshots[g.ID]); err != nil {
 				return nil, err
@@ -153,19 +153,22 @@ func (p *plan) mayHaveLived(l *life) bool {
 	return p.catalog.saved > at && !slices.ContainsFunc(l.ofKind(kindEnded), func(x piece) bool { return x.Last <= at })
 }
 
-func (p *plan) findKeyspace(id wire.GroupID, name string, lives []*life) {
+// findKeyspace finds the chain of a keyspace. shipped is an index that the backup is known to have had, so less is a loss.
+func (p *plan) findKeyspace(id wire.GroupID, name string, lives []*life, shipped wire.Index) {
 	if len(lives) > 0 && !slices.ContainsFunc(lives, p.hadBegun) {
 		p.note("keyspace %s is left out: its backup begins after that moment", name)
 		return
 	}
 	c, err := p.chainOf(lives)
 	switch {
-	case err != nil && p.moment.Time.IsZero():
+	case err != nil && p.moment.Time.IsZero() && shipped == 0:
 		p.note("keyspace %s is left out: it has no base", name)
 		return
 	case err != nil:
 		p.blame(fmt.Errorf("keyspace %s is left out: %w", name, err))
 		return
+	case c.beyond != nil && p.moment.Time.IsZero() && shipped > c.end.To:
+		p.blame(fmt.Errorf("keyspace %s ends early: %w", name, c.gapError()))
 	case c.beyond != nil && p.moment.Time.IsZero():
 		p.note("keyspace %s ends early: %v", name, c.gapError())
 	}

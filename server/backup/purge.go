@@ -55,6 +55,18 @@ func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 	return slices.DeleteFunc(slices.Clone(ids), func(id wire.GroupID) bool { return !isDeleted(c.View, id) }), nil
 }
 
+// OtherLives returns the ids of the other lives at the same place. A purge leaves them alone, and nothing of an earlier life expires.
+func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
+	found, err := findLives(ctx, r.bucket)
+	for id := range found {
+		if id != r.cluster {
+			ids = append(ids, id.String())
+		}
+	}
+	slices.Sort(ids)
+	return ids, err
+}
+
 // Purge removes the data of keyspaces from the backup for good, under every name that their groups have had. The caller makes sure that
 // they are deleted. It needs no key, and can be repeated after any error. If a pack cannot be read, it removes all else and names that.
 func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ error) {

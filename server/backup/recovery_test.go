@@ -41,7 +41,7 @@ func TestRecovery(t *testing.T) {
 		for i, try := range []func(){
 			x.olderBaseStandsIn, x.overlappingCopyStandsIn, x.damagedEndIsNamed, x.lostTenantsStopNoOther, x.badLineIsNoDamage,
 			x.badSectorIsNoDamage, x.packsAreFetchedOnce, x.verifyMissesWhatIsGone, x.tooLittleRoomIsRefused, x.earlierMomentKeepsRevocations,
-			x.purgeLeavesTheOthers, x.sortingKeepsPacksUntilReadBack,
+			x.purgeLeavesTheOthers, x.sortingKeepsPacksUntilReadBack, x.sortingPassesABadSector, x.predecessorIsNotTheLatest,
 		} {
 			c.source.URL = fmt.Sprint(original, i)
 			check(t, os.CopyFS(c.source.URL, os.DirFS(original)))
@@ -334,6 +334,36 @@ func (x *ruin) purgeLeavesTheOthers() {
 func (x *ruin) sortingKeepsPacksUntilReadBack() {
 	x.says(x.sortThrough(&faulty{truncates: true}), " back: ")
 	x.assembleWhole(x.reader())
+}
+
+func (x *ruin) sortingPassesABadSector() {
+	first := x.files("packs/*")[0]
+	check(x.t, x.sortThrough(&faulty{answer: func(key string, _ int, body []byte) io.Reader {
+		if strings.HasSuffix(first, key) {
+			return iotest.ErrReader(syscall.EIO)
+		}
+		return bytes.NewReader(body)
+	}}))
+	if left := x.files("packs/*"); !slices.Equal(left, []string{first}) {
+		x.t.Errorf("the packs that are left: %v", left)
+	}
+}
+
+// All of b is lost, and an earlier group has a base under that name.
+func (x *ruin) predecessorIsNotTheLatest() {
+	check(x.t, x.sortThrough(&faulty{}))
+	check(x.t, os.RemoveAll(x.files("keyspaces/b")[0]))
+	r, ctx := x.reader(), x.t.Context()
+	s, err := r.Restore(ctx, "a", Moment{})
+	check(x.t, err)
+	defer s.Close()
+	e := extent{Kind: kindBase, Group: 1, Name: "b", To: s.index, Revision: s.Revision, First: 1, Last: 1}
+	check(x.t, putObject(ctx, r.bucket, e.key(r.cluster), objectWriter{index: index{Cluster: r.cluster}}, func(w *objectWriter) error {
+		return w.add(e, tie{}, s.machine.WriteState)
+	}))
+	_, err = x.restored("b", Moment{})
+	x.says(err, "gives the one before")
+	x.expect("b", Moment{Revision: s.Revision}, x.past["a"][2])
 }
 
 // faulty is a bucket that misbehaves, and counts the downloads of each key.

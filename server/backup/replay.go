@@ -33,6 +33,8 @@ type State struct {
 	Latest bool
 	// Complete is up to when the state is known to have been the keyspace's, if it is the Latest. A later write may never have been shipped.
 	Complete time.Time
+	// Successor is a group that has taken the name after the Latest state, and of which the backup has no base. It is 0 without one.
+	Successor wire.GroupID
 	// Avoided has a sentence for each object that could not be used, and for which others have stood in.
 	Avoided []string
 
@@ -96,6 +98,12 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 			return errors.Join(fmt.Errorf("%w; it may have later changes, so take what is there with --revision %d, or move it away", err, s.Revision), s.Close())
 		}
 		if s.Complete, err = reaches.complete(c); err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
+			return errors.Join(err, s.Close())
+		}
+		if s.Successor, err = r.lostSuccessor(ctx, lives); s.Successor != 0 && m.Time.IsZero() {
+			err = fmt.Errorf("%w: it has no base of the keyspace that was last called %s; --revision %d gives the one before", ErrNoMoment, name, s.Revision)
+		}
+		if err != nil {
 			return errors.Join(err, s.Close())
 		}
 		return nil

@@ -32,6 +32,8 @@ const (
 	maxSpoolSections = 1 << 19
 	// singlePacks bounds the packs that one turn sorts alone, because each then costs a request for every keyspace in it.
 	singlePacks = 64
+	// maxUnread is how many packs a batch leaves behind because the bucket does not deliver them. More mean that it is down.
+	maxUnread = 8
 	// putsAtOnce bounds the uploads of one batch.
 	putsAtOnce = 4
 	// tidyPatience bounds one batch, and one sweep.
@@ -173,10 +175,17 @@ func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.
 		return nil, err
 	}
 	b.sections = map[flotilla.GroupID][]placed{}
+	var unread []error
 	for ; len(packs) > 0 && (b.size == 0 || b.size+packs[0].Size <= b.limit && b.count < maxSpoolSections); packs = packs[1:] {
-		if err := b.take(ctx, t, packs[0]); err != nil {
+		if err := b.take(ctx, t, packs[0]); errors.Is(err, errUnread) && len(unread) < maxUnread {
+			b.log("a pack of the backup cannot be read", "object", packs[0].Key, "error", err)
+			unread = append(unread, fmt.Errorf("%s: %w", packs[0].Key, err))
+		} else if err != nil {
 			return nil, fmt.Errorf("%s: %w", packs[0].Key, err)
 		}
+	}
+	if len(b.taken) == 0 && len(unread) > 0 {
+		return nil, unread[0]
 	}
 	putting, failing := errgroup.WithContext(ctx)
 	putting.SetLimit(putsAtOnce)

@@ -35,7 +35,7 @@ func (c connection) shipsTo(r *backup.Reader, source backup.Source) bool {
 }
 
 func (sh *shell) backupLives(ctx context.Context, s *cmdline.Settings) error {
-	source := readSource(s)
+	source := backup.Source{Location: readLocation(s)}
 	if source.URL == "" {
 		return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 			own, err := c.ownSource(ctx, source)

@@ -44,9 +44,13 @@ func absolute(place string) string {
 	return place
 }
 
+func readLocation(s *cmdline.Settings) bucket.Location {
+	return bucket.Location{URL: absolute(s.Text("from")), Endpoint: s.Text("s3-endpoint"), Region: s.Text("s3-region"), Credentials: s.Text("credentials")}
+}
+
 func readSource(s *cmdline.Settings) backup.Source {
 	return backup.Source{
-		Location: bucket.Location{URL: absolute(s.Text("from")), Endpoint: s.Text("s3-endpoint"), Region: s.Text("s3-region"), Credentials: s.Text("credentials")},
+		Location: readLocation(s),
 		Cluster:  s.Text("cluster-id"), Life: s.Text("life"), IdentityFiles: s.Items(s.Find("identity")),
 	}
 }

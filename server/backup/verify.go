@@ -97,7 +97,7 @@ func (x *verification) run(ctx context.Context) error {
 
 // verifyGroups reads the catalog. Without a name it returns the verdicts on all groups that are no keyspaces.
 func (x *verification) verifyGroups(ctx context.Context) (verdicts []Verdict, _ error) {
-	snapshots, err := x.newestSnapshots(ctx)
+	snapshots, err := x.awaitCatalog(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -127,6 +127,19 @@ func (x *verification) verifyGroups(ctx context.Context) (verdicts []Verdict, _ 
 		}
 	}
 	return verdicts, nil
+}
+
+// awaitCatalog returns the newest snapshots. A cluster that runs gets a few rounds to save its first catalog.
+func (x *verification) awaitCatalog(ctx context.Context) (map[wire.GroupID]piece, error) {
+	for began := time.Now(); ; {
+		snapshots, err := x.newestSnapshots(ctx)
+		if _, found := snapshots[wire.MetadataGroup]; found || err != nil || len(x.live) == 0 || time.Since(began) > 2*shipEvery {
+			return snapshots, err
+		}
+		if err := pause.For(ctx, shipEvery/5); err != nil {
+			return nil, err
+		}
+	}
 }
 
 // awaitLives lists the keyspaces. If the catalog was saved just now, it gives the new ones a few rounds for their first bases.

@@ -43,8 +43,8 @@ var snapshotsFaults = []Mutant{
 		Killer: "snapshotstream TestWholeIsVerified",
 		Edits: []Edit{{
 			"snapshotstream/staging.go",
-			"func verify(part File, h *Header) error {",
-			"func verify(part File, h *Header) error { if FAULT { return nil }",
+			"func verify(part io.Reader, h *Header) error {",
+			"func verify(part io.Reader, h *Header) error { if FAULT { return nil }",
 		}},
 	},
 	{

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -217,7 +218,7 @@ func (sh *shell) backupList(ctx context.Context, s *cmdline.Settings) error {
 			return err
 		}
 		if len(spans) == 0 && name != "" {
-			return fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name)
+			return offerOtherLives(c.base, r, name, fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name))
 		}
 		t := newTable("name", "from", "to", "revisions", "size", "note")
 		for i, span := range spans {
@@ -225,6 +226,8 @@ func (sh *shell) backupList(ctx context.Context, s *cmdline.Settings) error {
 			switch k := running[span.Group]; {
 			case span.Gap:
 				note = "a gap follows"
+			case span.Lost || k.Name == span.Name && lost(k, span.ToRevision) != nil:
+				line.Lost, note = true, "later objects were shipped, but are missing"
 			case i+1 < len(spans) && spans[i+1].Name == span.Name:
 				note = "replaced"
 			case span.Deleted || len(running) > 0 && k.Name == "":
@@ -234,7 +237,7 @@ func (sh *shell) backupList(ctx context.Context, s *cmdline.Settings) error {
 			case k.Backup != nil:
 				line.Behind, note = &k.Backup.BehindSeconds, fmt.Sprintf("%.0f s behind", k.Backup.BehindSeconds)
 			}
-			t.row(span.Name, span.From.Format(time.RFC3339), span.To.Format(time.RFC3339),
+			t.row(span.Name, span.From.Format(momentLayout), span.To.Format(momentLayout),
 				fmt.Sprintf("%d to %d", span.FromRevision, span.ToRevision), progress.Size(span.Bytes), note)
 			if c.mode == "json" {
 				err = errors.Join(err, printJSON(sh.out, line))
@@ -274,13 +277,24 @@ func (c connection) awaitShipping(name string, at time.Time) map[wire.GroupID]pr
 	for began := time.Now(); ; {
 		running, waits := c.running(), false
 		for _, k := range running {
-			unreported := k.Backup == nil && k.State == protocol.GroupOK // its leader may not have heard of the backup yet
-			waits = waits || (name == "" || k.Name == name) && (unreported || lagsBehind(k.Backup, at.Add(surveyTime)) && k.Backup.Error == "")
+			waits = waits || (name == "" || k.Name == name) && willShip(k, at)
 		}
 		if !waits || time.Since(began) > shippingPatience || pause.For(c.base, 500*time.Millisecond) != nil {
 			return running
 		}
 	}
+}
+
+// restoringName matches the name that a keyspace has until its restore is done.
+var restoringName = regexp.MustCompile(`-restoring-[a-z2-7]{6}$`)
+
+// willShip reports whether it is worth waiting for changes of a keyspace from before that time.
+func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
+	if k.Backup != nil {
+		return lagsBehind(k.Backup, at.Add(surveyTime)) && k.Backup.Error == ""
+	}
+	// Its leader may not have heard of the backup yet. But what a restore keeps for a day never reports one.
+	return k.State == protocol.GroupOK && !strings.HasSuffix(k.Name, fmt.Sprint("-replaced-", k.Group)) && !restoringName.MatchString(k.Name)
 }
 
 // lagsBehind reports whether a keyspace's backup lacks changes from before that time.
@@ -352,7 +366,7 @@ func describeVerdict(v backup.Verdict) string {
 	case v.Name == "" && v.Bytes == 0:
 		what = "a pack"
 	case v.Name == "":
-		what = fmt.Sprintf("group %d, saved at %s", v.Group, v.To.Format(time.RFC3339))
+		what = fmt.Sprintf("group %d, saved at %s", v.Group, v.To.Format(momentLayout))
 	}
 	if v.Err != nil {
 		return fmt.Sprintf("FAULT  %s: %v", what, v.Err)
@@ -382,7 +396,7 @@ func (sh *shell) backupAssemble(ctx context.Context, s *cmdline.Settings) error 
 		}
 		sh.tellNotes(slices.Concat(made.Avoided, made.Lacking))
 		said := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext: flotilla snapshot restore at each new node, then flotilla backup configure",
-			path, made.Keyspaces, made.Newest.Format(time.RFC3339))
+			path, made.Keyspaces, made.Newest.Format(momentLayout))
 		if shown := sh.doneAs(c.mode, said, made); err == nil {
 			return shown
 		}

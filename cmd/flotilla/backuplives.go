@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
@@ -32,6 +34,20 @@ func (c connection) shipsTo(r *backup.Reader, source backup.Source) bool {
 	defer cancel()
 	own, err := c.ownLife(ctx)
 	return err == nil && own == r.Life()
+}
+
+// offerOtherLives names the other lives of the place if err says that this one lacks a keyspace or a moment. After a rebuild, the
+// present life is the latest too, and what the user looks for is in the one before.
+func offerOtherLives(ctx context.Context, r *backup.Reader, name string, err error) error {
+	if !errors.Is(err, backup.ErrNoMoment) || is[*backup.ObjectError](err) {
+		return err
+	}
+	others, _ := r.OtherLives(ctx) // err is of use without them
+	if len(others) == 0 {
+		return err
+	}
+	return fail(exitPrecondition, err, fmt.Sprintf("only the life %s was read; choose another with --life %s; "+
+		"'flotilla backup lives' has their dates, and 'flotilla backup list %s --life ID' what each can restore", r.Life(), strings.Join(others, " or --life "), name))
 }
 
 func (sh *shell) backupLives(ctx context.Context, s *cmdline.Settings) error {

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/urfave/cli/v2"
 
-	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/raft/wire"
@@ -33,9 +33,9 @@ func (sh *shell) backupPurge(ctx context.Context, s *cmdline.Settings) error {
 	}
 	return withBackup(ctx, sh, s, func(c connection, r *backup.Reader) error {
 		all, err := r.Groups(c.base, name)
-		ids := all
+		ids, left := all, []string(nil)
 		if err == nil && !force && c.Client != nil {
-			ids, err = c.deletedAmong(all)
+			ids, left, err = c.deletedAmong(all)
 		} else if err == nil && !force {
 			ids, err = r.Deleted(c.base, all)
 		}
@@ -43,10 +43,9 @@ func (sh *shell) backupPurge(ctx context.Context, s *cmdline.Settings) error {
 		case err != nil:
 			return err
 		case len(all) == 0:
-			return fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name)
+			return offerOtherLives(c.base, r, name, fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name))
 		case len(ids) == 0 || len(ids) < len(all) && !earlier:
-			return fail(exitRefused, fmt.Errorf("keyspace %s, or a %s-replaced-GROUP, is not deleted", name, name),
-				"delete it first; --earlier takes only the deleted keyspaces of that name, and --force is for the backup of a lost cluster")
+			return notDeleted(name, left, all, ids)
 		case !yes:
 			if err := sh.confirm(c.base, fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, ids)); err != nil {
 				return err
@@ -67,19 +66,35 @@ func (sh *shell) backupPurge(ctx context.Context, s *cmdline.Settings) error {
 		for _, life := range others {
 			sh.tellNotes([]string{fmt.Sprintf("the place also has the life %s, which is not purged: see 'flotilla backup list %s --life %.8s'", life, name, life)})
 		}
-		return sh.doneAs(c.mode, fmt.Sprintf("keyspace %s is purged: %s in %d objects and %d packs", name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
+		return sh.doneAs(c.mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)", name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
 	})
 }
 
-// deletedAmong returns those of the groups that are no keyspaces of the cluster any more.
-func (c connection) deletedAmong(ids []wire.GroupID) ([]wire.GroupID, error) {
+// notDeleted refuses a purge. left has the present names of the groups that are not deleted, if a cluster has told them.
+func notDeleted(name string, left []string, all, deleted []wire.GroupID) error {
+	const earlier = "--earlier takes only the deleted keyspaces of that name"
+	if len(left) > 0 {
+		return fail(exitRefused, fmt.Errorf("the data of keyspace %s is not deleted: the cluster has it as %s", name, strings.Join(left, " and ")),
+			"first run 'flotilla keyspace delete "+strings.Join(left, "' and 'flotilla keyspace delete ")+"'; "+earlier)
+	}
+	ids := slices.DeleteFunc(slices.Clone(all), func(id wire.GroupID) bool { return slices.Contains(deleted, id) })
+	return fail(exitRefused, fmt.Errorf("keyspace %s (groups %v) is not deleted in the saved catalog", name, ids),
+		"delete it first, under the names that 'flotilla keyspace list' shows; "+earlier+", and --force is for the backup of a lost cluster")
+}
+
+// deletedAmong returns those of the groups that are no keyspaces of the cluster any more, and the present names of the others.
+func (c connection) deletedAmong(ids []wire.GroupID) (deleted []wire.GroupID, left []string, _ error) {
 	ctx, cancel := context.WithTimeout(c.base, c.timeout)
 	defer cancel()
 	live, err := c.Keyspaces(ctx)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return slices.DeleteFunc(slices.Clone(ids), func(id wire.GroupID) bool {
-		return slices.ContainsFunc(live, func(k protocol.KeyspaceStatus) bool { return k.Group == id })
-	}), nil
+	deleted = slices.Clone(ids)
+	for _, k := range live {
+		if i := slices.Index(deleted, k.Group); i >= 0 {
+			deleted, left = slices.Delete(deleted, i, i+1), append(left, k.Name)
+		}
+	}
+	return deleted, left, nil
 }

@@ -67,6 +67,9 @@ var (
 	timeLayouts = []string{"2006-01-02T15:04:05Z07:00", "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"}
 )
 
+// momentLayout prints a time of the backup. It has the milliseconds, so that --at leads from it to the same state.
+const momentLayout = "2006-01-02T15:04:05.000Z07:00"
+
 // parseMoment reads the value of --at.
 func parseMoment(text string, now time.Time) (time.Time, bool) {
 	text = strings.Trim(text, " \t\"'“”‘’")
@@ -164,7 +167,7 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 	}
 	state, err := r.Restore(x.base, x.name, m)
 	if err != nil {
-		return err
+		return offerOtherLives(x.base, r, x.name, err)
 	}
 	defer state.Close()
 	if p.End(); live.Group != 0 && state.Group != live.Group {
@@ -187,7 +190,7 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 	vouched := state.Group == live.Group && live.Backup != nil && live.State == protocol.GroupOK
 	if state.Latest && m.Time.After(state.Complete) && !vouched {
 		x.sh.tellNotes([]string{fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and that moment would be missing",
-			x.name, state.Complete.Format(time.RFC3339Nano))})
+			x.name, state.Complete.Format(momentLayout))})
 	}
 	x.saved, x.options.State = keyspaceResult{SavedRevision: state.Revision, Time: state.Time.UTC()}, true
 	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
@@ -205,7 +208,7 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		_, err := state.WriteTo(buffered)
 		to.CloseWithError(cmp.Or(err, buffered.Flush()))
 	}()
-	return x.send(from, 0, fmt.Sprintf("its revision %d, last changed at %s", state.Revision, x.saved.Time.Format(time.RFC3339)))
+	return x.send(from, 0, fmt.Sprintf("its revision %d, last changed at %s", state.Revision, x.saved.Time.Format(momentLayout)))
 }
 
 // checkPredecessor looks at a state of an earlier keyspace of the name. That is right only if the live one had not begun at that moment.

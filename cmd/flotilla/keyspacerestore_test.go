@@ -1,8 +1,11 @@
 package main
 
 import (
+	"strings"
 	"testing"
 	"time"
+
+	"flotilla/client/protocol"
 )
 
 func TestParseMoment(t *testing.T) {
@@ -19,5 +22,20 @@ func TestParseMoment(t *testing.T) {
 		if got, ok := parseMoment(text, now); ok {
 			t.Errorf("%s is read as %v", text, got)
 		}
+	}
+}
+
+func TestNoCommandWaitsForWhatARestoreKeeps(t *testing.T) {
+	for name, want := range map[string]bool{"a": true, "a-replaced-6": true, "a-replaced-7": false, "a-restoring-x2y3z4": false} {
+		if got := willShip(protocol.KeyspaceStatus{Name: name, Group: 7, State: protocol.GroupOK}, time.Now()); got != want {
+			t.Errorf("waiting for %s: %v", name, got)
+		}
+	}
+}
+
+func TestBackupWithLostObjectsIsNotCurrent(t *testing.T) {
+	got := keyspaceFacts(protocol.KeyspaceStatus{Backup: &protocol.KeyspaceBackup{Error: "lost"}}).String()
+	if !strings.Contains(got, "incomplete, has revision 0, not yet seen whole") {
+		t.Error(got)
 	}
 }

@@ -77,7 +77,9 @@ func backupState(b *protocol.KeyspaceBackup) string {
 	if b.BehindSeconds > 0 {
 		state = max(time.Duration(b.BehindSeconds*float64(time.Second)).Round(time.Second), time.Second).String() + " behind"
 	}
-	if b.Error != "" {
+	if b.Error != "" && b.BehindSeconds == 0 { // nothing is left to ship, so the bucket has lost something
+		return "incomplete"
+	} else if b.Error != "" {
 		return "failing, " + state
 	}
 	return state
@@ -184,6 +186,8 @@ func keyspaceFacts(k protocol.KeyspaceStatus) *table {
 		}
 		if !b.Whole.IsZero() {
 			text += ", last seen whole " + b.Whole.Local().Format(time.DateTime)
+		} else {
+			text += ", not yet seen whole by an audit"
 		}
 		t.row("backup", strings.TrimSuffix(text+": "+b.Error, ": "))
 	case k.State == protocol.GroupLeaderless, k.State == protocol.GroupElecting, k.State == protocol.GroupUnknown:

@@ -50,15 +50,16 @@ type assembly struct {
 // Assemble writes an archive with the latest state of the whole cluster to path, as `flotilla snapshot save` would have. flotilla.Restore
 // makes a new cluster of it. program is the caller's version, and tell, which may be nil, hears of each group that is done.
 //
-// A group of which the backup has nothing yet is deleted in the archive. A keyspace with a hole in its changes ends before the hole.
-// Assembled.Lacking names both. The same happens if an object cannot be used and no other stands in for it, but the error is ErrPartial
-// then. After any other error no file is left.
+// A group of which the backup has nothing yet is deleted in the archive. If an object is missing or cannot be used, and no other stands
+// in for it, its keyspace ends before it or is left out, and the error is ErrPartial. Assembled.Lacking names all of these.
+// After any other error no file is left.
 func (r *Reader) Assemble(ctx context.Context, path string, policy archive.Policy, program string, tell func(done, all int)) (Assembled, error) {
 	return r.AssembleAt(ctx, time.Time{}, path, policy, program, tell)
 }
 
 // AssembleAt is Assemble for the keyspaces as they were at a time, or for the latest state if that is zero. Other groups are as they
 // were last saved before it. Certificates that were revoked since stay so, and authorities that were distrusted since stay out.
+// The archive counts as saved at that time.
 func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, policy archive.Policy, program string, tell func(done, all int)) (Assembled, error) {
 	var a *assembly
 	err := reread(ctx, func() error {
@@ -100,7 +101,7 @@ func (a *assembly) write(ctx context.Context, path string, policy archive.Policy
 	if err != nil {
 		return err
 	}
-	saved := time.Now().UTC().Truncate(time.Second)
+	saved := cmp.Or(a.moment.Time.UTC(), time.Now().UTC()).Truncate(time.Second)
 	f, err := archive.Create(path, archive.Manifest{ClusterID: a.Cluster(), Cluster: name, Epoch: a.catalog.Epoch, Saved: saved, Program: program}, policy)
 	if err != nil {
 		return err

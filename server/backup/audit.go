@@ -168,7 +168,7 @@ func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, news auditNew
 		s.audits.wanted.Store(true)
 	}
 	for _, r := range news.Results {
-		if s.audits.take(r); r.asksForWork() && s.node.Store().Lookup(r.Group) != nil {
+		if s.audits.hear(r); r.asksForWork() && s.node.Store().Lookup(r.Group) != nil {
 			s.ledger.touch(r.Group, time.Now().UnixMilli())
 		}
 	}

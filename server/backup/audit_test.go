@@ -67,8 +67,15 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 		if _, faults := c.verdicts(); !errors.Is(faults, ErrNoMoment) {
 			t.Errorf("without its end, verify finds %v", faults)
 		}
+		spans, err := c.reader().List(t.Context(), "a")
+		if err != nil || len(spans) != 1 || !spans[0].Lost {
+			t.Fatalf("without its end, the list is %+v, %v", spans, err)
+		}
 		c.remove(changes[0])
 		c.configure(catalog.Backup{})
+		if f := c.nodes[1].figures(spans[0].Group); f.Error == "" || !slices.Contains(c.findings(), "backup_incomplete") {
+			t.Errorf("until the next audit, the keyspace has %+v, and the status %v", f, c.findings())
+		}
 		for _, m := range past {
 			c.expect("a", Moment{Time: m.time}, m)
 			c.expect("a", Moment{Revision: m.revision}, m)

@@ -117,7 +117,8 @@ var ErrNoMoment = errors.New("the backup does not have that")
 
 func timeAt(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 
-func clock(ms int64) string { return timeAt(ms).Format(time.RFC3339) }
+// clock keeps the milliseconds, so that a time in a message leads to the same state when it is given as a Moment.
+func clock(ms int64) string { return timeAt(ms).Format("2006-01-02T15:04:05.000Z07:00") }
 
 // gapError says that what was asked for lies after the end of c, and before something later.
 func (c *chain) gapError() error {
@@ -190,6 +191,8 @@ type Span struct {
 	ToRevision   int64 `json:"to_revision"`
 	// Gap says that the same group has later changes, to which nothing leads.
 	Gap bool `json:"gap,omitzero"`
+	// Lost says that later changes of the group were shipped, and that none of them is left. Only List sets it.
+	Lost bool `json:"lost,omitzero"`
 	// Deleted says that the group is gone, so the span ends with the retention.
 	Deleted bool `json:"deleted,omitzero"`
 	// Bytes is the stored size of the span's objects.

@@ -23,7 +23,7 @@ const (
 	maxNameBytes = 1024
 )
 
-// LatestLife is the Source.Life that stands for the life which began last.
+// LatestLife is the Source.Life that stands for the life which began last, among those that have any objects.
 const LatestLife = "latest"
 
 // Life is one history of a cluster, with a folder of its own in the backup. A cluster that is founded again with the same settings and
@@ -201,15 +201,31 @@ func chooseLife(ctx context.Context, b bucket.Bucket, s Source) (foundLife, erro
 	if err != nil {
 		return foundLife{}, err
 	}
-	last := lives[len(lives)-1]
-	isNeighbour := func(l Life) bool { return l.Name != last.Name || l.Cluster != last.Cluster && l.Last.After(last.Began) }
-	if s.Life == LatestLife && len(fitting) > 0 && !slices.ContainsFunc(lives, isNeighbour) {
-		id, _ := parseID(last.ID)
-		return fitting[id], nil
+	if s.Life == LatestLife && len(fitting) > 0 {
+		if id, found, err := latestOf(ctx, b, lives); found || err != nil {
+			return fitting[id], err
+		}
 	}
 	var offers []string
 	for _, l := range lives {
 		offers = append(offers, fmt.Sprintf("%s (%q, %s to %s)", l.ID, l.Name, l.Began.Format(time.RFC3339), l.Last.Format(time.RFC3339)))
 	}
 	return foundLife{}, fmt.Errorf("%w: %s has %s; choose one with --life: %s", ErrNoMoment, s.URL, fault, strings.Join(offers, ", "))
+}
+
+// latestOf returns the last life that has any objects, because a Configure that fails can leave an empty one. It finds none if the
+// lives may be those of neighbours: of clusters with different names, or that ran at the same time.
+func latestOf(ctx context.Context, b bucket.Bucket, lives []Life) (id wire.ClusterID, found bool, _ error) {
+	if slices.ContainsFunc(lives, func(l Life) bool { return l.Name != lives[0].Name }) {
+		return id, false, nil
+	}
+	for i, last := range slices.Backward(lives) {
+		id, _ = parseID(last.ID)
+		if has, err := hasHistory(ctx, b, id); err != nil {
+			return id, false, fmt.Errorf("list the life %s: %w", id, err)
+		} else if has {
+			return id, !slices.ContainsFunc(lives[:i], func(l Life) bool { return l.Cluster != last.Cluster && l.Last.After(last.Began) }), nil
+		}
+	}
+	return id, false, nil
 }

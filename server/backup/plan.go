@@ -154,23 +154,23 @@ func (p *plan) mayHaveLived(l *life) bool {
 }
 
 // findKeyspace finds the chain of a keyspace. shipped is an index that the backup is known to have had, so less is a loss.
+// Changes to which nothing leads show a loss too, also before any audit has counted them.
 func (p *plan) findKeyspace(id wire.GroupID, name string, lives []*life, shipped wire.Index) {
 	if len(lives) > 0 && !slices.ContainsFunc(lives, p.hadBegun) {
 		p.note("keyspace %s is left out: its backup begins after that moment", name)
 		return
 	}
 	c, err := p.chainOf(lives)
+	hasChanges := func(l *life) bool { return len(l.ofKind(kindChanges)) > 0 }
 	switch {
-	case err != nil && p.moment.Time.IsZero() && shipped == 0:
+	case err != nil && p.moment.Time.IsZero() && shipped == 0 && !slices.ContainsFunc(lives, hasChanges):
 		p.note("keyspace %s is left out: it has no base", name)
 		return
 	case err != nil:
 		p.blame(fmt.Errorf("keyspace %s is left out: %w", name, err))
 		return
-	case c.beyond != nil && p.moment.Time.IsZero() && shipped > c.end.To:
-		p.blame(fmt.Errorf("keyspace %s ends early: %w", name, c.gapError()))
 	case c.beyond != nil && p.moment.Time.IsZero():
-		p.note("keyspace %s ends early: %v", name, c.gapError())
+		p.blame(fmt.Errorf("keyspace %s ends early: %w", name, c.gapError()))
 	}
 	p.keyspaces[id] = &source{lifeOf(lives, c), c}
 }

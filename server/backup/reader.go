@@ -113,8 +113,13 @@ func (r *Reader) Life() string { return r.cluster.String() }
 
 // List returns what can be restored of the keyspace with that name, or of all if it is empty, by name and then by age. It needs no key.
 func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {
+	reaches, _, _ := readRolls(ctx, r.bucket, r.cluster) // without them, a lost end does not show
 	err = r.eachKeyspace(ctx, name, func(l *life) error {
 		spans = append(spans, l.spans()...)
+		if c, found := l.newestChain(); found && c.beyond == nil {
+			_, lost := reaches.complete(c)
+			spans[len(spans)-1].Lost = lost != nil
+		}
 		return nil
 	})
 	slices.SortStableFunc(spans, func(a, b Span) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Group, b.Group)) })

@@ -42,6 +42,7 @@ func TestRecovery(t *testing.T) {
 			x.olderBaseStandsIn, x.overlappingCopyStandsIn, x.damagedEndIsNamed, x.lostTenantsStopNoOther, x.badLineIsNoDamage,
 			x.badSectorIsNoDamage, x.packsAreFetchedOnce, x.verifyMissesWhatIsGone, x.tooLittleRoomIsRefused, x.earlierMomentKeepsRevocations,
 			x.purgeLeavesTheOthers, x.sortingKeepsPacksUntilReadBack, x.sortingPassesABadSector, x.predecessorIsNotTheLatest,
+			x.lossShowsWithoutAnAudit, x.printedTimesLeadToTheirRevisions, x.emptyLifeIsNotTheLatest,
 		} {
 			c.source.URL = fmt.Sprint(original, i)
 			check(t, os.CopyFS(c.source.URL, os.DirFS(original)))
@@ -121,6 +122,9 @@ func (x *ruin) assemble(r *Reader, at time.Time, wantErr error, want map[string]
 	check(x.t, err)
 	saved, err := archive.NewReader(bytes.NewReader(stored))
 	check(x.t, err)
+	if got := saved.Manifest().Saved; !at.IsZero() && got.Unix() != at.Unix() {
+		x.t.Errorf("the archive of %v counts as saved at %v", at, got)
+	}
 	got := map[string]int{}
 	for group, err := saved.Next(); err != io.EOF; group, err = saved.Next() {
 		check(x.t, err)
@@ -364,6 +368,40 @@ func (x *ruin) predecessorIsNotTheLatest() {
 	_, err = x.restored("b", Moment{})
 	x.says(err, "gives the one before")
 	x.expect("b", Moment{Revision: s.Revision}, x.past["a"][2])
+}
+
+func (x *ruin) lossShowsWithoutAnAudit() {
+	x.remove(x.files("whole")...)
+	r, bases := x.reader(), x.pieces("a", kindBase)
+	lose := func(p piece) {
+		_, err := r.readPacks(x.t.Context())
+		check(x.t, errors.Join(err, r.repack(x.t.Context(), p.object, func(s placed) bool { return s.Extent == p.extent })))
+	}
+	lose(bases[1])
+	lose(x.pieces("a", kindChanges)[1])
+	x.assemble(r, time.Time{}, ErrPartial, map[string]int{"a": 0, "b": 2})
+	lose(bases[0])
+	x.assemble(r, time.Time{}, ErrPartial, map[string]int{"b": 2})
+}
+
+func (x *ruin) printedTimesLeadToTheirRevisions() {
+	spans, err := x.reader().List(x.t.Context(), "b")
+	check(x.t, err)
+	for revision, at := range map[int64]time.Time{spans[0].FromRevision: spans[0].From, spans[0].ToRevision: spans[0].To} {
+		printed, err := time.Parse(time.RFC3339, clock(at.UnixMilli()))
+		check(x.t, err)
+		if got, err := x.restored("b", Moment{Time: printed}); err != nil || got.revision != revision || spans[0].Lost {
+			x.t.Errorf("%v of %+v leads to revision %d, %v", printed, spans[0], got.revision, err)
+		}
+	}
+}
+
+func (x *ruin) emptyLifeIsNotTheLatest() {
+	r := x.reader()
+	check(x.t, r.bucket.Put(x.t.Context(), entry{newLife(), newLife(), 1, time.Now().UnixMilli()}.key(), strings.NewReader("test")))
+	if got, err := chooseLife(x.t.Context(), r.bucket, Source{Life: LatestLife}); err != nil || got.id != r.cluster {
+		x.t.Errorf("the latest is %v, %v", got.id, err)
+	}
 }
 
 // faulty is a bucket that misbehaves, and counts the downloads of each key.

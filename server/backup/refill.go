@@ -27,6 +27,8 @@ type audits struct {
 
 	mu      sync.Mutex
 	results map[flotilla.GroupID]result
+	// failed says when each group was found incomplete, until an audit finds it whole. Its result is whole once the work is done.
+	failed map[flotilla.GroupID]time.Time
 	// lacking names the groups that this node's last audit has found incomplete, sorted.
 	lacking []string
 }
@@ -55,6 +57,27 @@ func (a *audits) take(r result) {
 	a.results[r.Group] = r
 }
 
+// hear takes a result that comes from an audit.
+func (a *audits) hear(r result) {
+	a.take(r)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.failed == nil {
+		a.failed = map[flotilla.GroupID]time.Time{}
+	}
+	if delete(a.failed, r.Group); !r.whole() {
+		a.failed[r.Group] = time.Now()
+	}
+}
+
+// hasFailed reports whether the last audit has found a group incomplete. Another follows within sortEvery, so older news means that this
+// node has missed it.
+func (a *audits) hasFailed(g flotilla.GroupID) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return time.Since(a.failed[g]) < sortEvery
+}
+
 func (a *audits) of(g flotilla.GroupID) *result {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -70,6 +93,7 @@ func (a *audits) forget(gone func(flotilla.GroupID) bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	maps.DeleteFunc(a.results, func(g flotilla.GroupID, _ result) bool { return gone(g) })
+	maps.DeleteFunc(a.failed, func(g flotilla.GroupID, _ time.Time) bool { return gone(g) })
 }
 
 // setLacking reports whether one of the names is new.

@@ -44,6 +44,8 @@ func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	}
 	if f.Error == "" && !s.audits.of(g).whole() {
 		f.Error = "the bucket has lost objects, which are shipped again"
+	} else if f.BehindSeconds == 0 && s.audits.hasFailed(g) { // while it is behind, an error would keep a restore from waiting for the round
+		f.Error = "the bucket had lost objects, and no audit has yet seen that they are back"
 	}
 	return f
 }

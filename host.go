@@ -275,6 +275,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 		return nil, errors.Join(err, closeConn(cfg.Conn))
 	}
 	h := &Host{cfg: cfg, log: cfg.populated().Logger, ready: make(chan struct{}), split: make(chan quictransport.Event, 1)}
+	h.yields = cfg.SnapshotRate == 0
 	h.log = eventlog.Naming(h.log, h.keyspaceName)
 	h.life, h.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.health, h.fail = context.WithCancelCause(context.Background())

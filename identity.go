@@ -55,7 +55,6 @@ func (h *Host) identify(ctx context.Context, view *catalog.View) error {
 	case h.cfg.NodeID == wire.NoNode:
 		return &ConfigError{Text: "no node id: the first start needs one"}
 	}
-	h.yields = h.cfg.SnapshotRate == 0
 	h.cfg = h.cfg.populated()
 	var err error
 	if h.tls, err = h.openCertificate(ctx, !view.Born && len(h.cfg.Join) == 0); err != nil {

@@ -44,6 +44,9 @@ type page struct {
 	sum [32]byte
 	// byPut says that the last command has made the revision, so that a restore to that revision gives this state.
 	byPut bool
+	// keys is like sum, for the keys alone. If keysOnly is set, a restore is judged by that.
+	keys     [32]byte
+	keysOnly bool
 }
 
 func (p page) byRevision() string { return "--revision=" + strconv.FormatInt(p.revision, 10) }
@@ -127,7 +130,8 @@ func (d *diary) write(ctx context.Context, conn *grpc.ClientConn, n int) (err er
 	if err == nil && after == before {
 		d.mu.Lock()
 		defer d.mu.Unlock()
-		d.pages = append(d.pages, page{at, after.revision, after.sum, put.GetHeader().GetRevision() == after.revision})
+		after.time, after.byPut = at, put.GetHeader().GetRevision() == after.revision
+		d.pages = append(d.pages, after)
 	}
 	return err
 }
@@ -152,8 +156,10 @@ func readPage(ctx context.Context, conn *grpc.ClientConn) (page, error) {
 	for _, kv := range keys.Kvs {
 		lines = append(lines, fmt.Sprintln(kv.Key, kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease))
 	}
+	p := page{revision: keys.Header.Revision, keys: sha256.Sum256([]byte(strings.Join(lines[len(lines)-len(keys.Kvs):], "\n")))}
 	slices.Sort(lines)
-	return page{revision: keys.Header.Revision, sum: sha256.Sum256([]byte(strings.Join(lines, "\n")))}, nil
+	p.sum = sha256.Sum256([]byte(strings.Join(lines, "\n")))
+	return p, nil
 }
 
 // takeBucketAway moves the backup's directory for a while, as if it were not mounted.
@@ -308,6 +314,9 @@ func (r *run) checkPage(ctx context.Context, name, moment string, want page) err
 	})
 	if err != nil {
 		return err
+	}
+	if want.keysOnly {
+		got.sum, want.sum = got.keys, want.keys
 	}
 	if got.sum != want.sum || got.revision != want.revision {
 		r.board.Reject(judgeBackup, "restore %s gives revision %d with the hash %.4x, not %d with %.4x", moment, got.revision, got.sum, want.revision, want.sum)

@@ -81,7 +81,7 @@ func (r *run) loseObjects(ctx context.Context, x *strike) error {
 // awaitRefill waits until a busy, a quiet and the large keyspace can be restored, and a whole cluster can be assembled.
 func (r *run) awaitRefill(ctx context.Context) error {
 	var want page
-	var name string
+	var name, moment string
 	loss := time.Now()
 	err := r.within(ctx, judgeRefill, "a state after the loss can be restored", func(ctx context.Context) (err error) {
 		rig.Pause(ctx, restorePause)
@@ -89,17 +89,17 @@ func (r *run) awaitRefill(ctx context.Context) error {
 		if len(pages) == 0 {
 			return errors.New("none is recorded")
 		}
-		want = pages[len(pages)-1]
+		moment, want = r.nearLoss(pages[len(pages)-1])
 		if err := r.awaitShipping(ctx, judgeRefill, diaryName, want.revision); err != nil {
 			return err
 		}
-		name, err = r.tryRestore(ctx, diaryName, want.byRevision())
+		name, err = r.tryRestore(ctx, diaryName, moment)
 		return err
 	})
 	if err != nil {
 		return err
 	}
-	if err := r.checkPage(ctx, name, want.byRevision(), want); err != nil {
+	if err := r.checkPage(ctx, name, moment, want); err != nil {
 		return err
 	}
 	if err := r.checkLatest(ctx, judgeRefill); err != nil {
@@ -119,13 +119,8 @@ func (r *run) awaitRefill(ctx context.Context) error {
 
 // checkLostPages tries each page once, and judges those that are not refused.
 func (r *run) checkLostPages(ctx context.Context, pages []page) error {
-	for _, want := range pages {
-		moment := want.byRevision()
-		if r.clocksAreTrue() {
-			moment = want.byTime()
-		} else if !want.byPut {
-			continue
-		}
+	for _, p := range pages {
+		moment, want := r.nearLoss(p)
 		if name, refusal := r.tryRestore(ctx, diaryName, moment); refusal == nil {
 			if err := r.checkPage(ctx, name, moment, want); err != nil {
 				return err
@@ -134,4 +129,14 @@ func (r *run) checkLostPages(ctx context.Context, pages []page) error {
 		r.board.Count(judgeBackup, 1)
 	}
 	return nil
+}
+
+// nearLoss returns how to ask for p, and what to expect, if the backup may have begun anew at about its time. Leases and users make no
+// revision, so a new base can have p's revision and more of them.
+func (r *run) nearLoss(p page) (moment string, want page) {
+	if r.clocksAreTrue() {
+		return p.byTime(), p
+	}
+	p.keysOnly = true
+	return p.byRevision(), p
 }

@@ -106,8 +106,10 @@ func (s storeMender) Patch(job mending.Job) error {
 		if _, err := s.pool.MendHeaders(m.base.path); err != nil {
 			return err
 		}
-		if _, note, err := s.pool.Load(m.base.path); err != nil || !bytes.Equal(note, m.base.Note) {
+		if v, note, err := s.pool.Load(m.base.path); err != nil || !bytes.Equal(note, m.base.Note) {
 			return cmp.Or(err, errors.New("it opens at another commit"))
+		} else if err := v.File.RefreshHeaders(); err != nil {
+			return err
 		}
 		if err := machine.yieldTo(m.base.path); err != nil {
 			return err

@@ -1,6 +1,7 @@
 package mvcc
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -8,6 +9,8 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"strings"
+	"syscall"
 
 	"flotilla"
 	"flotilla/mvcc/internal/tree"
@@ -22,6 +25,33 @@ type File struct {
 	Aside bool
 
 	cluster wire.ClusterID
+	at      flotilla.Index // see At
+}
+
+// At returns f for a caller that relies on the result of Applied. WriteState and Rescue then write no state of another index, which
+// they might find if a header can be read only now and then.
+func (f File) At(index flotilla.Index) File {
+	f.at = index
+	return f
+}
+
+func (f File) checkIndex(applied int64) error {
+	if f.at == 0 || f.at == flotilla.Index(applied) {
+		return nil
+	}
+	return fmt.Errorf("%s was at entry %d, and is now at %d: %w", f.Path, f.at, applied, syscall.EIO)
+}
+
+// offlineError tells a failed read from damage. A running replica replaces its file after either. But here somebody may give data
+// up because of the answer, and a read may work the next time.
+func offlineError(err error) error {
+	switch {
+	case errors.Is(err, syscall.EIO):
+		return &fileError{text: strings.ReplaceAll(err.Error(), tree.ErrDamaged.Error(), "could not read"), causes: []error{syscall.EIO}}
+	case errors.Is(err, tree.ErrDamaged) || errors.As(err, new(*foreignError)):
+		return &fileError{text: err.Error(), causes: []error{flotilla.ErrDamaged, err}}
+	}
+	return err
 }
 
 // Files lists the files in dir, which are to be of cluster. The zero cluster stands for any. A missing dir has no files.
@@ -41,11 +71,7 @@ func Files(dir string, cluster wire.ClusterID) ([]File, error) {
 
 // look calls use with the file's state. If the file is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.
 func (f File) look(use func(*draft) error) (err error) {
-	defer func() {
-		if errors.Is(err, tree.ErrDamaged) || errors.As(err, new(*foreignError)) {
-			err = &fileError{text: err.Error(), causes: []error{flotilla.ErrDamaged, err}}
-		}
-	}()
+	defer func() { err = offlineError(err) }()
 	stored, note, err := tree.Look(f.Path)
 	if err != nil {
 		return err
@@ -59,8 +85,11 @@ func (f File) look(use func(*draft) error) (err error) {
 	if err := d.name.check(f.Path, name{f.cluster, f.Group}); err != nil {
 		return err
 	}
-	if h, found := f.newestHead(); found && h.applied != d.applied {
+	if h := f.newestCommit(); h != nil && h.applied > d.applied {
 		return fmt.Errorf("%w: the newest header of %s has flipped bits", tree.ErrDamaged, f.Path)
+	}
+	if err := f.checkIndex(d.applied); err != nil {
+		return err
 	}
 	d.data.Stored = stored
 	return use(d)
@@ -68,7 +97,11 @@ func (f File) look(use func(*draft) error) (err error) {
 
 // Applied returns the last entry that the file includes. The term is 0 if the file does not know it. Errors are those of Verify.
 func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
-	if h, found := f.newestHead(); found {
+	h := f.newestCommit()
+	if h == nil || h.Unread != nil {
+		h = cmp.Or(f.newestCommit(), h) // the error may pass
+	}
+	if h != nil {
 		return flotilla.Index(h.applied), flotilla.Term(h.term), nil
 	}
 	err = f.look(func(d *draft) error {
@@ -78,20 +111,21 @@ func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
 	return index, term, err
 }
 
-// newestHead returns that of the last commit, even if its header has flipped bits or the file is cut short.
-func (f File) newestHead() (_ head, found bool) {
+// newestCommit returns nil or the last commit, even if its header has flipped bits or the file is cut short.
+func (f File) newestCommit() *remains {
 	h := openHoldings(name{f.cluster, f.Group}, os.O_RDONLY, f.Path)
 	if h.close(); len(h.all) == 0 {
-		return head{}, false
+		return nil
 	}
-	return h.all[0].head, true
+	return h.all[0]
 }
 
 // Verify reads the whole file. If it is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.
+// If the disk fails a read, it is a syscall.EIO instead.
 func (f File) Verify() error {
 	return f.look(func(d *draft) error {
 		_, _, err := d.data.Stored.Check(nil, math.MaxInt64)
-		return err
+		return cmp.Or(err, d.data.Stored.File.CompareHeaders())
 	})
 }
 
@@ -101,16 +135,17 @@ func (f File) WriteState(w io.Writer) error {
 }
 
 // Verify reads the files of a Store that is not open, and reports each one that is damaged or another group's. It changes nothing.
+// It goes on after a file that it cannot read, and returns the errors of all such files.
 func Verify(dir string, damaged func(flotilla.GroupID, error)) error {
 	files, err := Files(dir, wire.ClusterID{})
 	for _, f := range files {
 		if f.Aside {
 			continue
 		}
-		if err := f.Verify(); errors.Is(err, flotilla.ErrDamaged) {
-			damaged(f.Group, err)
-		} else if err != nil {
-			return err
+		if failure := f.Verify(); errors.Is(failure, flotilla.ErrDamaged) {
+			damaged(f.Group, failure)
+		} else {
+			err = errors.Join(err, failure)
 		}
 	}
 	return err

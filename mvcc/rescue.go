@@ -8,6 +8,7 @@ import (
 	"io"
 	"os"
 	"slices"
+	"syscall"
 
 	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
@@ -25,6 +26,8 @@ type Loss struct {
 	Share float64
 	// Finish has commands that are to be applied after the rest of the log. They delete the stand-ins that are left.
 	Finish [][]byte
+	// Unread is a read that the disk has failed. Another attempt may then find more.
+	Unread error
 }
 
 // lostValue is the value of a stand-in.
@@ -74,7 +77,10 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 		}
 	}
 	if m == nil {
-		return Loss{}, cmp.Or(h.err, os.ErrNotExist)
+		return Loss{}, cmp.Or(offlineError(h.err), os.ErrNotExist)
+	}
+	if err := f.checkIndex(m.base.applied); err != nil {
+		return Loss{}, err
 	}
 	if err := m.writeWhole(io.Discard); err == nil {
 		return Loss{}, m.writeWhole(to)
@@ -82,9 +88,12 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 		return Loss{}, err
 	}
 	loss, err := m.writeRest(to)
+	if errors.Is(h.err, syscall.EIO) {
+		loss.Unread = offlineError(h.err)
+	}
 	for _, r := range h.all {
 		if r.Unread != nil && r.newest {
-			loss.Notes = append(loss.Notes, fmt.Sprintf("another attempt may find more, because the disk has failed a read: %v", r.Unread))
+			loss.Unread = r.Unread
 		}
 	}
 	return loss, err

@@ -49,6 +49,7 @@ type File struct {
 	kept    int64 // no header refers to anything from here on
 	settled int64 // the nodes before this were read back
 	commits uint64
+	looked  bool // Look has opened it, so nothing may write to it
 
 	refreshed atomic.Bool // see Refreshed
 

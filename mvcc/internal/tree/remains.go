@@ -65,6 +65,9 @@ func ReadRemains(fd *os.File) (all []*Remains, err error) {
 	if len(all) == 0 {
 		return nil, f.damage(ref{}, cmp.Or(err, errors.New("no intact header")))
 	}
+	if err != io.EOF {
+		all[0].Unread = err // the other header may be the newer one
+	}
 	slices.SortFunc(all, func(a, b *Remains) int { return cmp.Compare(b.commit, a.commit) })
 	return all, nil
 }

@@ -1,6 +1,8 @@
 package tree
 
 import (
+	"bytes"
+	"cmp"
 	"errors"
 	"io/fs"
 	"os"
@@ -20,12 +22,25 @@ func Look(path string) (Version, []byte, error) {
 		return Version{}, nil, err
 	}
 	pool.open.Add(1)
-	v.File.holders = 1
+	v.File.holders, v.File.looked = 1, true
 	return v, note, nil
+}
+
+// CompareHeaders verifies that the disk has the headers that Look has got from the page cache.
+func (f *File) CompareHeaders() (err error) {
+	cached, stored := make([]byte, firstNode), make([]byte, firstNode)
+	if _, err = f.fd.ReadAt(cached, 0); err == nil {
+		_, err = uncached.New(f.fd, f.path).ReadAt(stored, 0)
+	}
+	if err == nil && !bytes.Equal(cached, stored) {
+		err = errChecksum
+	}
+	return f.readError(ref{}, err)
 }
 
 // Check verifies the nodes of v from the leaf with the key from on, until it has read limit bytes. It reads the disk, and neither
 // uses nor fills a cache. A node that has rotted below the page cache is written again from there; see Refreshed.
+// In a file that Look has opened, it is damage instead.
 // next is the key to go on with, or nil at the end. The caller holds the file.
 func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err error) {
 	c := check{file: v.File, limit: limit}
@@ -80,6 +95,12 @@ func (c *check) fetch(at ref, buffer *window) (node, error) {
 	if end(); err == nil && checksum(n) == at.sum {
 		return n, nil
 	}
+	if c.file.looked {
+		if n, err = new(window).read(c.disk, at); err == nil && checksum(n) == at.sum {
+			return n, nil
+		}
+		return nil, c.file.readError(at, cmp.Or(err, errChecksum))
+	}
 	if n, err = c.file.fetch(at, new(window)); err != nil {
 		return nil, err
 	}
@@ -111,7 +132,13 @@ func (v Version) CheckHeader() error {
 	case found.File.commits < f.commits || found.File.commits == f.commits && found.root != v.root:
 		return f.damage(ref{}, errors.New("the newest header is lost"))
 	}
-	return f.noteRefresh(uncached.RefreshFile(f.path, firstNode, nil, func(int) error { return nil }))
+	return f.RefreshHeaders()
+}
+
+// RefreshHeaders makes sure that the disk has the headers, and not only the page cache. If writing them again does not help, the
+// file is damaged. Nobody may commit meanwhile.
+func (f *File) RefreshHeaders() error {
+	return f.readError(ref{}, f.noteRefresh(uncached.RefreshFile(f.path, firstNode, nil, func(int) error { return nil })))
 }
 
 // Incoherent reports whether err is damage that a caller has found in intact nodes. No checksum shows it.
@@ -120,13 +147,16 @@ func Incoherent(err error) bool {
 }
 
 // Recheck reads once more the node of the file at path that earlier, an ErrDamaged, is about. It returns nil if that node is intact
-// now, or if earlier is about what Load checks. Damage that a caller has found in intact nodes, such as a missing entry, stands.
+// now, or if earlier is about what Load checks and the disk has the headers.
+// Damage that a caller has found in intact nodes, such as a missing entry, stands.
 func Recheck(path string, earlier error) error {
 	d, ok := errors.AsType[*damage](earlier)
 	if Incoherent(earlier) {
 		return earlier
-	} else if !ok || d.at.size == 0 {
+	} else if !ok {
 		return nil
+	} else if d.at.size == 0 {
+		return (&File{path: path}).RefreshHeaders()
 	}
 	fd, err := os.Open(path)
 	if err != nil {

@@ -1,0 +1,108 @@
+package mvcc_test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"testing"
+
+	"flotilla"
+	"flotilla/internal/mending"
+	"flotilla/internal/testenv"
+	"flotilla/internal/treetest"
+	"flotilla/internal/uncached/rottest"
+	"flotilla/mvcc"
+)
+
+func ampleRoom(string) (int64, error) { return 1 << 40, nil }
+
+func TestOfflineVerifyReportsRotAndLeavesIt(t *testing.T) {
+	disk := rottest.New(t)
+	r := (&replica{t: t, dir: disk.Dir + "/keyspaces", options: mvcc.Options{FreeSpace: ampleRoom}}).open()
+	r.apply(put("a key that rots", 5000))
+	must(t, r.Flush())
+	left := disk.Rot("a key that rots")
+	before := left()
+	if err := (mvcc.File{Path: r.path(), Group: 1}).Verify(); !errors.Is(err, flotilla.ErrDamaged) || left() != before {
+		t.Errorf("%d of %d bits are still flipped: %v", left(), before, err)
+	}
+}
+
+func TestOfflineStateIsOfTheIndexThatWasListed(t *testing.T) {
+	r := start(t, mvcc.Options{})
+	r.apply(put("a", 1), put("b", 1))
+	must(t, r.Flush())
+	f := mvcc.File{Path: r.path(), Group: 1}
+	must(t, f.At(2).WriteState(io.Discard))
+	if _, err := f.At(1).Rescue(io.Discard, nil); err == nil || f.At(1).WriteState(io.Discard) == nil {
+		t.Error("the state at entry 2 passes for that at 1")
+	}
+}
+
+// withDeadBlock returns a copy of dir in which one block of 1.tree can be neither read nor written. That block is mapped to the
+// end of a loop device, which is then shortened. If cached is set, the page cache still has its bytes.
+func withDeadBlock(t *testing.T, dir string, block int, cached bool) string {
+	const script = `mkfs.ext4 -q -b 4096 -O ^has_journal,^extent,^64bit -d "$1" "$2" 2048
+		debugfs -w -R "bmap 1.tree $4 2047" "$2"
+		e2fsck -fy "$2" || test $? = 1
+		dd if="$1/1.tree" of="$2" bs=4096 skip=$4 seek=2047 count=1 conv=notrunc
+		mount -o loop "$2" "$3"
+		if $5; then cksum "$3/1.tree"; fi
+		truncate -s -4096 "$2"
+		losetup -c "$(findmnt -no SOURCE "$3")"`
+	mounted := t.TempDir()
+	defer func() { _ = exec.Command("umount", "--lazy", mounted).Run() }() // the descriptor keeps the file system
+	if out, err := exec.Command("sh", "-ec", script, "sh", dir, t.TempDir()+"/image", mounted, fmt.Sprint(block), fmt.Sprint(cached)).CombinedOutput(); err != nil {
+		t.Skipf("this needs root, e2fsprogs and loop devices: %v: %s", err, out)
+	}
+	root, err := os.Open(mounted)
+	must(t, err)
+	t.Cleanup(func() { _ = root.Close() })
+	return fmt.Sprintf("/proc/self/fd/%d", root.Fd())
+}
+
+func TestDeadSectorEndsWithASoundReplica(t *testing.T) {
+	places := []string{"leaf", "cached header"}
+	if !testenv.Quick() {
+		places = append(places, "header", "branch", "cached leaf")
+	}
+	for _, place := range places {
+		t.Run(place, func(t *testing.T) {
+			place, cached := strings.CutPrefix(place, "cached ")
+			c := plainTrio(t, 2000)
+			r, l := c.replicas[0], treetest.Read(c.files[0])
+			at := map[string]int{"header": 4096, "leaf": l.Leaves[9].From, "branch": l.Branches[0].From}[place]
+			r.store.Abandon()
+			r.dir = withDeadBlock(t, r.dir, at/4096, cached)
+			file := mvcc.File{Path: r.path(), Group: 1}
+			err := file.Verify()
+			if !errors.Is(err, syscall.EIO) || errors.Is(err, flotilla.ErrDamaged) || strings.Contains(err.Error(), "damaged") {
+				t.Fatalf("offline, a failed read is: %v", err)
+			}
+			r.store, err = mvcc.Open(r.dir, mvcc.Options{NoSync: true, FreeSpace: ampleRoom})
+			must(t, err)
+			t.Cleanup(r.store.Abandon)
+			if _, err := r.store.Machine(1); err == nil {
+				_, _, err = r.store.Scrub(func(int) error { return nil })
+				must(t, err)
+			}
+			r.make(1)
+			if must(t, c.mend(mending.Mender.Patch)); r.index != 0 {
+				t.Fatal("the file with the dead sector is in use")
+			}
+			if place == "header" { // nothing leads to the nodes, so the replica has to borrow
+				must(t, r.Restore(c.least[1], bytes.NewReader(c.replicas[1].state())))
+			} else {
+				must(t, c.mend(mending.Mender.Stitch))
+			}
+			if must(t, file.Verify()); !bytes.Equal(r.state(), c.want) {
+				t.Error("the new file has another state")
+			}
+		})
+	}
+}

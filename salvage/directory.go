@@ -59,7 +59,7 @@ func (j *job) open(ctx context.Context) error {
 			return fmt.Errorf("%w: %s is of cluster %s, %s of cluster %s",
 				ErrMismatch, first.path, first.view.Identity.ClusterID, path, view.Identity.ClusterID)
 		}
-		if err := errors.Join(j.openFiles(d), j.listKept(d, view.Identity.ClusterID), j.dropDiverged(d)); err != nil {
+		if err := errors.Join(j.openFiles(d), j.listKept(ctx, d, view.Identity.ClusterID), j.dropDiverged(d)); err != nil {
 			return err
 		}
 	}

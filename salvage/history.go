@@ -59,12 +59,12 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 		}
 		h.committed = max(h.committed, r.commit)
 		if r.Err != nil {
-			j.note("group %d: the log in %s is not used: %v", g, d.path, r.Err)
+			j.note("group %d: the log in %s is not used: %v", g, d.path, j.explain(r.Err))
 			continue
 		}
 		h.replicas = append(h.replicas, r)
 	}
-	j.startAtSnapshot(h)
+	j.startAtSnapshot(ctx, h)
 	if err := h.checkAgreement(); err != nil {
 		return nil, fmt.Errorf("%w; %s; choosing one history drops the writes that only the other has", err, h.extents())
 	}
@@ -74,8 +74,9 @@ func (j *job) trace(ctx context.Context, g wire.GroupID) (*history, error) {
 	before := len(j.report.Notes)
 	j.followCommitted(h)
 	after := len(j.report.Notes)
-	trusted, doubtful := func(h *history) bool { return j.startAtKept(h, false) }, func(h *history) bool { return j.startAtKept(h, true) }
-	for _, start := range []func(*history) bool{trusted, doubtful, j.startAtRescued, j.startAtPartial} {
+	trusted, doubtful := func(h *history) bool { return j.startAtKept(ctx, h, false) }, func(h *history) bool { return j.startAtKept(ctx, h, true) }
+	rescued := func(h *history) bool { return j.startAtRescued(ctx, h) }
+	for _, start := range []func(*history) bool{trusted, doubtful, rescued, j.startAtPartial} {
 		if start(h) {
 			j.report.Notes = slices.Delete(j.report.Notes, before, after) // the logs that were left out may continue the new base
 			before = len(j.report.Notes)
@@ -114,7 +115,7 @@ func (j *job) followTail(h *history) {
 }
 
 // startAtSnapshot makes the newest readable snapshot the base. Any node's will do, since snapshots hold committed entries only.
-func (j *job) startAtSnapshot(h *history) {
+func (j *job) startAtSnapshot(ctx context.Context, h *history) {
 	var all []snapshot
 	for _, d := range j.dirs {
 		all = append(all, d.snapshots[h.group]...)
@@ -124,8 +125,8 @@ func (j *job) startAtSnapshot(h *history) {
 		if s.Header.Group == h.group {
 			h.committed = max(h.committed, s.Header.Index)
 		}
-		if err := s.read(func(io.Reader) error { return nil }); err != nil {
-			j.note("group %d: %s is not used: %v", h.group, s.Path, err)
+		if err := retryRead(ctx, func() error { return s.read(func(io.Reader) error { return nil }) }); err != nil {
+			j.note("group %d: %s is not used: %v", h.group, s.Path, j.explain(err))
 			continue
 		}
 		h.snapshot, h.index, h.term, h.from, h.written = &s, s.Header.Index, s.Header.Term, s.dir.path, modified(s.Path)

@@ -2,6 +2,8 @@ package salvage
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"io"
 	"slices"
 
@@ -31,20 +33,30 @@ type Kept struct {
 type kept struct {
 	Kept
 	dir  *directory
-	loss Loss // what Write leaves out
+	loss Loss  // what Write leaves out
+	size tally // of what Write writes
 }
 
-func (j *job) listKept(d *directory, cluster wire.ClusterID) error {
+func (j *job) listKept(ctx context.Context, d *directory, cluster wire.ClusterID) error {
 	if j.cfg.Kept == nil {
 		return nil
 	}
 	if j.kept == nil {
 		j.kept = map[wire.GroupID][]kept{}
 	}
-	states, err := j.cfg.Kept(d.path, cluster)
+	var states []Kept
+	var err error
+	_ = retryRead(ctx, func() error { // the errors of the last attempt are dealt with below
+		states, err = j.cfg.Kept(d.path, cluster)
+		all := err
+		for _, k := range states {
+			all = errors.Join(all, k.Err)
+		}
+		return all
+	})
 	for _, k := range states {
 		if k.Err != nil {
-			j.note("group %d: %s is not used: %v", k.Group, k.Path, k.Err)
+			j.note("group %d: %s is not used: %v", k.Group, k.Path, j.explain(k.Err))
 		} else if k.Group != wire.MetadataGroup {
 			j.kept[k.Group] = append(j.kept[k.Group], kept{Kept: k, dir: d})
 		}
@@ -54,7 +66,7 @@ func (j *job) listKept(d *directory, cluster wire.ClusterID) error {
 
 // startAtKept makes the newest intact state of a machine the base, if it is ahead of the committed entries in h. It reports whether it
 // has done so. It looks either at the doubtful states or at the others.
-func (j *job) startAtKept(h *history, doubtful bool) bool {
+func (j *job) startAtKept(ctx context.Context, h *history, doubtful bool) bool {
 	all := j.kept[h.group]
 	slices.SortStableFunc(all, func(a, b kept) int { return cmp.Compare(b.Index, a.Index) })
 	for _, k := range all {
@@ -62,8 +74,12 @@ func (j *job) startAtKept(h *history, doubtful bool) bool {
 			continue
 		}
 		h.committed = max(h.committed, k.Index)
-		if err := k.Write(io.Discard); err != nil {
-			j.note("group %d: %s is not used as it is: %v", h.group, k.Path, err)
+		err := retryRead(ctx, func() error {
+			k.size = 0
+			return k.Write(&k.size)
+		})
+		if err != nil {
+			j.note("group %d: %s is not used as it is: %v", h.group, k.Path, j.explain(err))
 			continue
 		}
 		j.startAt(h, k)

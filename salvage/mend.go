@@ -1,6 +1,8 @@
 package salvage
 
 import (
+	"cmp"
+	"context"
 	"errors"
 	"io"
 	"slices"
@@ -21,17 +23,26 @@ type Loss struct {
 	Share float64
 	// Finish has commands that are to be applied after the rest of the log.
 	Finish [][]byte
+	// Unread is a read that the disk has failed. Another attempt may then find more.
+	Unread error
 }
 
 // rescue returns k as it is with the help of the group's other states.
-func (j *job) rescue(k kept) (_ kept, err error) {
+func (j *job) rescue(ctx context.Context, k kept) (_ kept, err error) {
 	var others []string
 	for _, other := range j.kept[k.Group] {
 		if other.Path != k.Path {
 			others = append(others, other.Path)
 		}
 	}
-	k.loss, err = k.Rescue(io.Discard, others)
+	unread := retryRead(ctx, func() error {
+		k.size = 0
+		k.loss, err = k.Rescue(&k.size, others)
+		return cmp.Or(err, k.loss.Unread)
+	})
+	if err == nil && unread != nil {
+		j.note("group %d: another attempt may find more of %s: %v", k.Group, k.Path, j.explain(unread))
+	}
 	k.Write = func(w io.Writer) error {
 		loss, err := k.Rescue(w, others)
 		if err == nil && !slices.Equal(loss.Notes, k.loss.Notes) { // the caller has accepted only the first
@@ -44,14 +55,14 @@ func (j *job) rescue(k kept) (_ kept, err error) {
 
 // startAtRescued is startAtKept for the states that are damaged. It takes the newest that the others make whole. It keeps the newest
 // that they do not for startAtPartial.
-func (j *job) startAtRescued(h *history) bool {
+func (j *job) startAtRescued(ctx context.Context, h *history) bool {
 	for _, k := range j.kept[h.group] {
 		if k.Rescue == nil || !j.leadsFurther(h, &k) {
 			continue
 		}
-		switch k, err := j.rescue(k); {
+		switch k, err := j.rescue(ctx, k); {
 		case err != nil:
-			j.note("group %d: %s cannot be mended: %v", h.group, k.Path, err)
+			j.note("group %d: %s cannot be mended: %v", h.group, k.Path, j.explain(err))
 		case len(k.loss.Notes) == 0:
 			j.note("group %d: the damage in %s is made up for, and nothing of it is lost", h.group, k.Path)
 			j.startAt(h, k)

@@ -34,6 +34,9 @@ type Config struct {
 	// what the snapshots and logs give, as when those are damaged. Large keyspaces need it, because they have no snapshot files.
 	// It must not write to dir.
 	Kept func(dir string, cluster wire.ClusterID) ([]Kept, error)
+	// FreeSpace, if set, returns the free bytes in the archive's directory. Save then refuses an archive that does not fit before it
+	// begins to write it. It expects the scratch files of keyspaces on that disk too, and may call NewMachine twice for a group.
+	FreeSpace func(dir string) (int64, error)
 	// AcceptLoss allows groups that are Uncertain or Incomplete. AcceptEmpty allows groups that are Missing.
 	AcceptLoss, AcceptEmpty bool
 	// CommittedOnly leaves out the entries that no directory knows to be committed. Acknowledged writes can be among them,
@@ -99,8 +102,10 @@ type Report struct {
 	Nodes []flotilla.NodeID
 	// Groups is sorted by id and begins with group 0, the catalog.
 	Groups []Group
-	// Notes name what was damaged or left out.
+	// Notes name what was left out, and the damage that Save has met. It does not read the states that it does not need.
 	Notes []string
+	// Unreadable says that a disk has failed a read several times. That may pass, and another Save may then lose less.
+	Unreadable bool
 	// Bytes and Sum are the archive's length and checksum; zero if none was written.
 	Bytes uint64
 	Sum   [32]byte
@@ -118,7 +123,7 @@ func Save(ctx context.Context, cfg Config) (Report, error) {
 	}
 	j := &job{cfg: cfg}
 	defer j.close()
-	for _, step := range []func(context.Context) error{j.open, j.findOlder, j.survey, j.consent, j.write} {
+	for _, step := range []func(context.Context) error{j.open, j.findOlder, j.survey, j.consent, j.checkRoom, j.write} {
 		if err := step(ctx); err != nil {
 			return j.report, err
 		}

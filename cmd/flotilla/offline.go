@@ -42,9 +42,11 @@ func offlineCommand(sh *shell) *cli.Command {
 const offlineLock = 200 * time.Millisecond
 
 func (sh *shell) offlineVerify(mode, dir string) error {
-	bad := 0
+	bad, unread := 0, 0
 	report := func(f autopsy.Finding) {
-		if !f.Harmless {
+		if f.Unreadable {
+			unread++
+		} else if !f.Harmless {
 			bad++
 		}
 		_ = sh.show(mode, f.String(), f) // fails only if the reader is gone
@@ -58,6 +60,10 @@ func (sh *shell) offlineVerify(mode, dir string) error {
 			what = "finding"
 		}
 		return fail(exitCorrupt, fmt.Errorf("%d %s in %s", bad, what, dir), "start the node while its peers run: what is damaged is never served, and made good from its peers; a damaged catalog is not: move the directory away and let the node --join")
+	}
+	if unread > 0 {
+		err := fmt.Errorf("%d of the files in %s could not be read; no damage was found in the rest", unread, dir)
+		return &exitError{exitUnavailable, "file", err, "that may pass: check the disk, and verify again"}
 	}
 	if mode != "json" {
 		fmt.Fprintf(sh.out, "%s: nothing wrong\n", dir)

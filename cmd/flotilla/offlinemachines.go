@@ -30,7 +30,9 @@ func (m *salvageMachines) next(id flotilla.GroupID, kind string) (_ flotilla.Sta
 		if m.dir, err = os.MkdirTemp(m.beside, "flotilla-scratch-"); err != nil {
 			return nil, err
 		}
-		if m.store, err = mvcc.Open(m.dir, mvcc.Options{NoSync: true}); err != nil {
+		// A Store keeps a reserve for its node's log. Here that would refuse a save that fits.
+		unlimited := func(string) (int64, error) { return 1 << 60, nil }
+		if m.store, err = mvcc.Open(m.dir, mvcc.Options{NoSync: true, FreeSpace: unlimited}); err != nil {
 			return nil, err
 		}
 		return m.store.Machine(id)
@@ -52,8 +54,10 @@ func (m *salvageMachines) discard() {
 func keyspaceFiles(dir string, cluster wire.ClusterID) (states []salvage.Kept, err error) {
 	files, err := mvcc.Files(filepath.Join(dir, flotilla.KeyspaceDir), cluster)
 	for _, f := range files {
-		k := salvage.Kept{Path: f.Path, Group: f.Group, Doubtful: f.Aside, Write: f.WriteState}
+		k := salvage.Kept{Path: f.Path, Group: f.Group, Doubtful: f.Aside}
 		k.Index, k.Term, k.Err = f.Applied()
+		f = f.At(k.Index)
+		k.Write = f.WriteState
 		k.Rescue = func(w io.Writer, others []string) (salvage.Loss, error) {
 			loss, err := f.Rescue(w, others)
 			return salvage.Loss(loss), err

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -16,6 +17,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/internal/diskspace"
 	"flotilla/salvage"
 )
 
@@ -41,7 +43,7 @@ func (sh *shell) offlineSave(ctx context.Context, s *cmdline.Settings) error {
 	cfg := salvage.Config{
 		Dirs: strings.Split(strings.TrimSuffix(s.Text("data"), ","), ","), Archive: s.Args[0], Replace: s.On("force"), NewMachine: machines.next, Kept: keyspaceFiles,
 		AcceptLoss: s.On("accept-loss"), AcceptEmpty: s.On("accept-empty"), CommittedOnly: s.On("committed-only"),
-		Version: versionInfo().Version,
+		Version: versionInfo().Version, FreeSpace: diskspace.Free,
 	}
 	if slices.Contains(cfg.Dirs, "") {
 		s.Fault(s.Find("data"), "name the directories that are left: DIR[,DIR]")
@@ -80,6 +82,9 @@ func (sh *shell) offlineSave(ctx context.Context, s *cmdline.Settings) error {
 // consentHint is the advice before the flags of consentFlags. A voter also counts as absent if its log is damaged, and then no
 // further directory helps.
 func consentHint(r *salvage.Report) string {
+	if r.Unreadable {
+		return "a file is unreadable, which may pass: check its disk, and save again with the directories of all voters; only if that does not help, repeat with"
+	}
 	unread := func(voter flotilla.NodeID) bool { return !slices.Contains(r.Nodes, voter) }
 	for _, g := range r.Groups {
 		if g.Verdict != salvage.Complete && slices.ContainsFunc(g.Absent, unread) {
@@ -104,6 +109,11 @@ func salvageFault(err error) error {
 	switch {
 	case errors.Is(err, salvage.ErrMismatch):
 		return &exitError{exitRefused, "mismatch", err, "leave one of the two out of --data"}
+	case diskspace.Full(err):
+		const hint = "make room, or put FILE on another disk: it needs room for the archive, and about twice the largest group beside it"
+		return &exitError{exitUnhealthy, "no_space", fmt.Errorf("nothing was saved: %w", err), hint}
+	case errors.Is(err, syscall.EIO):
+		return &exitError{exitUnavailable, "file", fmt.Errorf("nothing was saved: %w", err), "an I/O error may pass: check that disk, and save again"}
 	case is[*flotilla.ConfigError](err):
 		return fail(exitUsage, err, "see: flotilla offline save --help")
 	case is[*catalog.CorruptionError](err):

@@ -12,6 +12,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 	"time"
 
 	"flotilla"
@@ -23,7 +24,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Finding is one piece of damage.
+// Finding is one piece of damage, or a keyspace's file that could not be read.
 type Finding struct {
 	// Part is "catalog", "starts", "log", "keyspaces" or "snapshots".
 	Part string `json:"part"`
@@ -34,6 +35,8 @@ type Finding struct {
 	// Harmless is set if no needed data is lost.
 	Harmless bool   `json:"harmless"`
 	Message  string `json:"message"`
+	// Unreadable is set if the disk has failed a read. The file may be intact.
+	Unreadable bool `json:"unreadable,omitempty"`
 }
 
 // String is a line for people.
@@ -111,6 +114,8 @@ func verifyKeyspaces(dir string, cluster wire.ClusterID, report func(Finding)) e
 			report(Finding{Part: "keyspaces", Group: &f.Group, Harmless: true, Message: f.Path + " was set aside and is not in use"})
 		} else if err := f.Verify(); errors.Is(err, flotilla.ErrDamaged) {
 			report(Finding{Part: "keyspaces", Group: &f.Group, Message: err.Error()})
+		} else if errors.Is(err, syscall.EIO) {
+			report(Finding{Part: "keyspaces", Group: &f.Group, Unreadable: true, Message: "unreadable, may pass: " + err.Error()})
 		} else if err != nil {
 			return err
 		}

@@ -1,0 +1,95 @@
+package salvage
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"path/filepath"
+
+	"flotilla"
+	"flotilla/internal/diskspace"
+)
+
+// A disk with ampleTimes the input and ampleBytes more needs no trial. A keyspace's file can have a key seven times, a restore has
+// most of that twice, and the spool and the archive have it once each.
+const (
+	ampleTimes = 16
+	ampleBytes = 1 << 20
+)
+
+// tally counts the bytes that are written to it.
+type tally int64
+
+func (t *tally) Write(b []byte) (int, error) {
+	*t += tally(len(b))
+	return len(b), nil
+}
+
+// baseBytes is the size of the state at which h begins.
+func (h *history) baseBytes() int64 {
+	switch {
+	case h.kept != nil:
+		return int64(h.kept.size)
+	case h.snapshot != nil:
+		return int64(h.snapshot.Header.BodyLength)
+	}
+	return 0
+}
+
+// checkRoom refuses a save that does not fit. One entry of a log can remove most of a state, so an estimate would refuse some that
+// do. It therefore decides only the clear cases, and leaves the others to a trial.
+func (j *job) checkRoom(ctx context.Context) error {
+	if j.cfg.FreeSpace == nil {
+		return nil
+	}
+	dir := filepath.Dir(j.cfg.Archive)
+	free, err := j.cfg.FreeSpace(dir)
+	if err != nil {
+		return nil // if the directory is of no use, the creation of the archive says why
+	}
+	var input int64
+	for _, h := range j.histories {
+		base := h.baseBytes()
+		if base > free && j.catalog.NameOf(h.group) != "" {
+			return fmt.Errorf("for the scratch copy of group %d alone: %w", h.group, &diskspace.LowError{Dir: dir, Free: free, Need: base})
+		}
+		input += base
+		err := h.replay(ctx, func(batch []flotilla.Command) error {
+			for _, c := range batch {
+				input += int64(len(c.Data))
+			}
+			return nil
+		})
+		if err != nil {
+			return fmt.Errorf("group %d: %w", h.group, err)
+		}
+	}
+	if free >= ampleTimes*input+ampleBytes {
+		return nil
+	}
+	need, err := j.measureRoom(ctx, dir, free)
+	if err == nil && need > free {
+		return &diskspace.LowError{Dir: dir, Free: free, Need: need}
+	}
+	return err
+}
+
+// measureRoom rebuilds each group, and returns the most that write will have in dir at once: the archive so far, the spool and the
+// machine's files. free is the room before any of those.
+func (j *job) measureRoom(ctx context.Context, dir string, free int64) (need int64, _ error) {
+	var archived int64
+	for _, h := range j.histories {
+		var size tally
+		g, _ := j.catalog.FindGroup(h.group)
+		if err := cmp.Or(j.writeState(ctx, &size, &g, h), context.Cause(ctx)); err != nil {
+			return 0, fmt.Errorf("rebuild group %d on trial: %w", h.group, err)
+		}
+		left, err := j.cfg.FreeSpace(dir)
+		if err != nil {
+			return 0, err
+		}
+		archived += int64(size)
+		need = max(need, archived+int64(size)+free-left)
+	}
+	return need, nil
+}

@@ -1,6 +1,7 @@
 package flotilla
 
 import (
+	"path/filepath"
 	"bytes"
 	"log/slog"
 	"testing"
@@ -40,5 +41,22 @@ func TestClientConnPanicIsContained(t *testing.T) {
 	}
 	if !bytes.Contains(log.Bytes(), []byte("broken handler")) {
 		t.Errorf("the log lacks the panic: %q", &log)
+	}
+}
+
+// A node that replaces a lost one is at its first start, which fills in the defaults twice.
+func TestOnlyAGivenRateLimitsTransfersAtTheFirstStart(t *testing.T) {
+	for _, rate := range []int64{0, defaultRate} {
+		dir := t.TempDir()
+		h, err := Open(t.Context(), Config{
+			NodeID: 1, Bootstrap: true, Listen: "127.0.0.1:0", Dir: filepath.Join(dir, "data"), CADir: filepath.Join(dir, "ca"), SnapshotRate: rate,
+			NewMachine: func(GroupID) StateMachine { return struct{ StateMachine }{} }, // it gets no command
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := h.Close(t.Context()); err != nil || h.yields != (rate == 0) {
+			t.Errorf("rate %d: transfers adapt to the load: %v; Close: %v", rate, h.yields, err)
+		}
 	}
 }

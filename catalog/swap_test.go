@@ -72,7 +72,7 @@ func TestDiscardSparesWhatHasTheRealName(t *testing.T) {
 }
 
 func someBackup() Backup {
-	return Backup{"s3://b/p", "https://s3.test", "r", "/c", []string{"age1x", "age1y"}, 86400, 3600, 1 << 63}
+	return Backup{"s3://b/p", "https://s3.test", "r", "/c", []string{"age1x", "age1y"}, 86400, 3600, 1 << 63, ""}
 }
 
 func TestTheBackupIsKeptAfterTheGate(t *testing.T) {

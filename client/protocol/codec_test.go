@@ -46,7 +46,7 @@ func replies() []Reply {
 			Name: "a", Group: 1, State: GroupOK, Watches: 2, Measured: true, SizeBytes: 3, QuotaBytes: 4, Keys: 5, Revision: 6,
 			WritesPerSecond: 0.7, Alarm: AlarmNoSpace, Leases: 8,
 			Usage:   KeyspaceUsage{Connections: 9, Recent: Load{1, 2, 3, 4, 5, 6, 7, 8, 9}, Refused: Refusals{1, 2, 3, 4, 5, 6, 7, 8, 9}},
-			Backup:  &KeyspaceBackup{5, 1.5, time.UnixMilli(1 << 40), "the bucket is full"},
+			Backup:  &KeyspaceBackup{5, 1.5, time.UnixMilli(1 << 40), "the bucket is full", time.Time{}},
 			History: &KeyspaceHistory{[]Load{{}, {Reads: 1}}, []KeyspaceEvent{{1 << 40, "created", "made"}}},
 		}, {Name: "b", Backup: &KeyspaceBackup{}}},
 		KeyspaceTotals: KeyspaceTotals{1, 2, 0.3, 4, 5},

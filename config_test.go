@@ -1,9 +1,9 @@
 package flotilla
 
 import (
-	"path/filepath"
 	"bytes"
 	"log/slog"
+	"path/filepath"
 	"testing"
 
 	"github.com/quic-go/quic-go"

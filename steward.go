@@ -30,11 +30,23 @@ func (h *Host) newSteward() *steward.Steward {
 		Close: h.afterBackup(closer.Close), AdmitKeyspace: h.keyspaces.AdmitKeyspace, Full: h.keyspaces.FullNodes, Overdue: h.logOverdue, Raised: h.logRaised,
 		Upgraded:     func(n catalog.Node) bool { return h.profileOf(n).Upgraded },
 		TopLevel:     func(n catalog.Node) catalog.Level { return catalog.Level(h.profileOf(n).Level) },
+		Incarnations: h.incarnations,
 		Gauge:        hostGauge{h},
 		NodeOfSerial: h.transport.NodeOfSerial,
 	})
 	h.Handle(weighService, s.ServeWeighing)
 	return s
+}
+
+// incarnations is steward.Config.Incarnations.
+func (h *Host) incarnations() map[NodeID]wire.Incarnation {
+	up := map[NodeID]wire.Incarnation{}
+	for _, p := range h.transport.Peers() {
+		if p.Connected {
+			up[p.ID] = p.Incarnation
+		}
+	}
+	return up
 }
 
 // stewardHost is the node as the steward sees it. The steward decides what is to be done and knows neither engine nor files, so that

@@ -15,6 +15,11 @@ type Conditions struct {
 	Down, Full []wire.NodeID
 	// Overdue are those of Down that have been down for catalog.View.ReplaceAfter. Their voters are replaced, unless they are Held.
 	Overdue []wire.NodeID
+	// Absent are those of Down that have been down for longer than a restart takes. Like the Overdue ones, they lose their votes in group 0.
+	Absent []wire.NodeID
+	// Unsteady are the nodes that keep failing. Early are those that are back from an outage before the others that it took down.
+	// Neither kind gets a replica that could stay where it is.
+	Unsteady, Early []wire.NodeID
 	// Tight are the nodes whose disks are filling, or close to that. They get further replicas only if the spread needs them.
 	Tight []wire.NodeID
 	// Shifts are those of the last Relief.
@@ -26,6 +31,7 @@ type Conditions struct {
 // Equal reports whether c and o lead to the same plans.
 func (c Conditions) Equal(o Conditions) bool {
 	return slices.Equal(c.Down, o.Down) && slices.Equal(c.Full, o.Full) && slices.Equal(c.Overdue, o.Overdue) &&
+		slices.Equal(c.Absent, o.Absent) && slices.Equal(c.Unsteady, o.Unsteady) && slices.Equal(c.Early, o.Early) &&
 		slices.Equal(c.Tight, o.Tight) && slices.Equal(c.Shifts, o.Shifts) && c.Load == o.Load
 }
 
@@ -50,7 +56,7 @@ func (c Conditions) Held(v *catalog.View) []wire.NodeID {
 	r, wanted := newRoster(v, c), map[wire.NodeID]bool{}
 	for g := range v.Live() {
 		for _, n := range g.Voters {
-			wanted[n] = wanted[n] || g.ID != wire.MetadataGroup // that keeps a dead voter if all nodes vote in it
+			wanted[n] = wanted[n] || g.ID != wire.MetadataGroup // a vote in group 0 moves without a copy
 		}
 	}
 	missed := filter(c.Down, func(n wire.NodeID) bool {
@@ -72,4 +78,10 @@ func (c Conditions) dead(v *catalog.View) []wire.NodeID {
 	}
 	spared := slices.Concat(c.Held(v), v.Wishes().Maintenance)
 	return filter(c.Overdue, func(n wire.NodeID) bool { return !slices.Contains(spared, n) })
+}
+
+// absent reports whether node n is to lose its vote in group 0. Every node has a replica of that group, so a vote moves without a copy,
+// and there is no reason to spare the Held nodes.
+func (c Conditions) absent(v *catalog.View, n wire.NodeID) bool {
+	return (slices.Contains(c.Absent, n) || slices.Contains(c.Overdue, n)) && !slices.Contains(v.Wishes().Maintenance, n)
 }

@@ -44,7 +44,7 @@ func (p *planner) mayLead(g *placed, s *seat) bool {
 }
 
 // rank orders nodes. The first element that differs decides.
-type rank [6]int
+type rank [7]int
 
 func (a rank) below(b rank) bool { return slices.Compare(a[:], b[:]) < 0 }
 
@@ -68,7 +68,10 @@ func (p *planner) newcomer(g *placed, members []wire.NodeID, without wire.NodeID
 			continue
 		}
 		reads := !g.meta && p.v.Upgraded && slices.Contains(g.learners, s.id)
-		r := rank{one(s.down), one(s.full && !g.meta), p.cost(g, members, without, s), one(!s.holds(g) && !g.meta), one(reads), g.replicasOn(s)}
+		r := rank{
+			one(s.down), one(s.full && !g.meta), p.cost(g, members, without, s),
+			one(s.waiting), one(!s.holds(g) && !g.meta), one(reads), g.replicasOn(s),
+		}
 		if best == nil || r.below(lowest) {
 			best, lowest = s, r
 		}
@@ -80,24 +83,27 @@ func (p *planner) newcomer(g *placed, members []wire.NodeID, without wire.NodeID
 // when the node is back, and meanwhile the group needs voters that work. In a tie, the leader stays.
 func (p *planner) weakness(g *placed, voters []wire.NodeID, n wire.NodeID) rank {
 	s := p.roster.find(n)
-	return rank{one(s.dead), one(s.down), p.cost(g, voters, n, s), one(!g.Members.IsVoter(n)), g.replicasOn(s), one(n != g.leader)}
+	return rank{one(s.deadFor(g)), one(s.down), p.cost(g, voters, n, s), one(!g.Members.IsVoter(n)), g.replicasOn(s), one(n != g.leader)}
 }
 
 // swap returns a voter of g that should give its place to another node, and that node. It is nil if there is none. All voters must be
 // eligible. A group without a majority could not move, and would only take the turn of another.
 func (p *planner) swap(g *placed, voters []wire.NodeID) (from wire.NodeID, to *seat) {
-	if !p.zoned && !p.anyDead || p.roster.margin(g.Members.Voters) <= 0 {
+	if !p.zoned && !p.anyDead && !g.meta || p.roster.margin(g.Members.Voters) <= 0 {
 		return wire.NoNode, nil
 	}
 	var highest rank
 	for _, n := range voters {
 		s := p.roster.find(n)
 		cost := p.cost(g, voters, n, s)
-		if !s.dead && cost == 0 {
+		if !s.deadFor(g) && cost == 0 {
 			continue
 		}
 		other := p.newcomer(g, voters, n)
-		if other == nil || other.down || other.full && !g.meta || !s.dead && p.cost(g, voters, n, other) >= cost {
+		if other == nil || other.down || other.full && !g.meta {
+			continue
+		}
+		if !s.deadFor(g) && (other.waiting && !g.meta || p.cost(g, voters, n, other) >= cost) {
 			continue
 		}
 		if r := p.weakness(g, voters, n); to == nil || !r.below(highest) {

@@ -15,11 +15,9 @@ func (p *planner) planMeta() {
 		return // the cluster is not founded yet
 	}
 	voters := filter(g.voters, p.roster.eligible)
-	g.want = p.metaSize()
-	if !p.zoned && len(voters) > g.want { // they were placed by hand
-		g.want = len(voters)
-	}
-	if _, to := p.swap(g, voters); !g.moving || len(voters) < len(g.voters) || to != nil {
+	g.want = p.metaSize(voters)
+	shrinks := len(voters) > g.want && slices.ContainsFunc(voters, func(n wire.NodeID) bool { return p.roster.find(n).absent })
+	if _, to := p.swap(g, voters); !g.moving || len(voters) < len(g.voters) || to != nil || shrinks {
 		voters = p.refill(g)
 	}
 	// A joiner becomes a learner at once, because it has no catalog until then. A leaving node stays a learner while it is busy.
@@ -45,22 +43,34 @@ func (p *planner) planMeta() {
 	p.change(g)
 }
 
-// metaSize returns how many voters group 0 is to have: metaVoters, or all eligible nodes. But four or five voters may put a majority
-// into one zone where three would not. It then has three, unless the cluster's replication asks for more.
-func (p *planner) metaSize() int {
+// metaSize returns how many voters group 0 is to have, given the eligible ones that it wants now: metaVoters, or all living nodes.
+// A dead voter only raises the quorum. The size does not fall below three for that reason, because two voters of two survive no more
+// than two of three.
+//
+// Four or five voters may put a majority into one zone where three would not. It then has three, unless the cluster's replication asks
+// for more.
+func (p *planner) metaSize(voters []wire.NodeID) int {
 	const few = 3
-	size := min(p.eligible, metaVoters)
-	if size > few && p.v.Replication() <= few && !p.canSurviveZone(size) && p.canSurviveZone(few) {
+	// A node that is down may keep a vote, but gets none. A leader that has just started does not know for how long it has been down.
+	living := slices.DeleteFunc(slices.Clone(p.roster), func(s seat) bool {
+		return !s.eligible || s.absent || s.down && !slices.Contains(voters, s.id)
+	})
+	most := metaVoters
+	if !p.zoned {
+		most = max(most, len(voters)) // further ones were placed by hand
+	}
+	size := min(max(len(living), few), p.eligible, most)
+	if size > few && p.v.Replication() <= few && !living.canSurviveZone(size) && living.canSurviveZone(few) {
 		return few
 	}
 	return size
 }
 
-// canSurviveZone reports whether so many voters can be spread in such a way that the loss of any one zone leaves their majority.
-func (p *planner) canSurviveZone(voters int) bool {
+// canSurviveZone reports whether so many voters can be spread over r in such a way that the loss of any one zone leaves their majority.
+func (r roster) canSurviveZone(voters int) bool {
 	perZone, room := map[string]int{}, 0
-	for _, s := range p.roster {
-		if s.eligible && (s.zone == "" || perZone[s.zone] < (voters-1)/2) {
+	for _, s := range r {
+		if s.zone == "" || perZone[s.zone] < (voters-1)/2 {
 			perZone[s.zone]++
 			room++
 		}

@@ -16,7 +16,7 @@ type View struct {
 	Members wire.Membership
 	// Alive reports whether a node was heard lately and serves the group. It is not called for Self. It must not be nil.
 	Alive func(wire.NodeID) bool
-	// Unfit are the followers that decline the leadership.
+	// Unfit are the followers that decline the leadership, or have yet to earn it back.
 	Unfit []wire.NodeID
 	// Behind are the members that are known to be behind.
 	Behind []wire.NodeID

@@ -19,6 +19,8 @@ type seat struct {
 	// down, full and tight are as in Conditions. dead: it is down, and its voters are to be replaced.
 	down, full, tight, dead bool
 	zone                    string
+	// absent: it is down, and is to lose its vote in group 0. waiting: it is Unsteady or Early.
+	absent, waiting bool
 	// replicas and leads count the data groups that want the node as a member and as their leader, and load adds up their weights.
 	replicas, leads int
 	load            [measures]int64
@@ -52,7 +54,10 @@ func (s *seat) leadsMore(other *seat) bool {
 }
 
 // open reports whether a replica may move to s although it could stay where it is.
-func (s *seat) open() bool { return s.eligible && !s.down && !s.full }
+func (s *seat) open() bool { return s.eligible && !s.down && !s.full && !s.waiting }
+
+// deadFor reports whether a voter of g on s is to be replaced.
+func (s *seat) deadFor(g *placed) bool { return s.dead || g.meta && s.absent }
 
 // sharesZone reports whether s and other may fail together. A node without a zone fails alone.
 func (s *seat) sharesZone(other *seat) bool { return s.zone != "" && s.zone == other.zone }
@@ -66,6 +71,7 @@ func newRoster(v *catalog.View, c Conditions) roster {
 		r[i] = seat{
 			id: n.ID, state: n.State, registered: n.Generation != 0, eligible: v.Eligible(n), zone: n.Zone,
 			down: slices.Contains(c.Down, n.ID), full: slices.Contains(c.Full, n.ID), tight: slices.Contains(c.Tight, n.ID),
+			absent: c.absent(v, n.ID), waiting: slices.Contains(c.Unsteady, n.ID) || slices.Contains(c.Early, n.ID),
 		}
 	}
 	if !v.Wishes().CountOnly {

@@ -204,7 +204,7 @@ func TestWhichDeadNodesAreReplaced(t *testing.T) {
 			}
 		}
 		copies := settle(t, v, placement.Conditions{Down: c.down, Overdue: c.overdue})
-		// Group 0 keeps a dead voter while all nodes vote in it.
+		// Group 0 keeps a dead voter among three.
 		if replaced := only(c.down, func(n wire.NodeID) bool { return votesOn(v, n) <= 1 }); !slices.Equal(replaced, c.replaced) || len(replaced) == 0 && copies > 0 {
 			t.Errorf("%s: %v were replaced by %d copies, want %v", c.why, replaced, copies, c.replaced)
 		}

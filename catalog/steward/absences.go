@@ -11,7 +11,21 @@ import (
 )
 
 // Absences knows since when each node has been out of this one's reach. Its zero value is ready for use. It is not safe for concurrent use.
-type Absences struct{ since map[wire.NodeID]time.Time }
+type Absences struct {
+	down map[wire.NodeID]absence
+	// early has the nodes that are back from an outage before the others that it took down.
+	early map[wire.NodeID]earlyReturn
+}
+
+type absence struct {
+	// since is when the node was first missed. The time for its replacement runs from counted, which is later if it was held meanwhile.
+	since, counted time.Time
+}
+
+type earlyReturn struct {
+	at     time.Time
+	others []wire.NodeID
+}
 
 // Observe returns the conditions at the time now. While this node reaches no majority of group 0, it may be the one that is cut off,
 // so that time counts against nobody.
@@ -19,22 +33,62 @@ func (a *Absences) Observe(v *catalog.View, alive func(wire.NodeID) bool, now ti
 	c := placement.Conditions{Down: placement.Down(v, alive)}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	if len(c.Down) == 0 || !c.Decides(meta.Members.Voters) {
-		a.since = nil
+		*a = Absences{}
 		return c
 	}
-	if a.since == nil {
-		a.since = map[wire.NodeID]time.Time{}
+	if a.down == nil {
+		a.down, a.early = map[wire.NodeID]absence{}, map[wire.NodeID]earlyReturn{}
 	}
-	maps.DeleteFunc(a.since, func(n wire.NodeID, _ time.Time) bool { return alive(n) })
+	a.noteReturns(v, alive, now)
 	after := v.ReplaceAfter()
 	for _, n := range c.Down {
-		if since, known := a.since[n]; !known {
-			a.since[n] = now
-		} else if after > 0 && now.Sub(since) >= after {
+		if _, known := a.down[n]; !known {
+			a.down[n] = absence{now, now}
+		}
+		if after > 0 && now.Sub(a.down[n].since) >= min(after, absentAfter) {
+			c.Absent = append(c.Absent, n)
+		}
+		if after > 0 && now.Sub(a.down[n].counted) >= after {
 			c.Overdue = append(c.Overdue, n)
 		}
 	}
+	awaited := func(n wire.NodeID) bool { return slices.Contains(c.Down, n) && !slices.Contains(c.Overdue, n) }
+	maps.DeleteFunc(a.early, func(_ wire.NodeID, r earlyReturn) bool {
+		return now.Sub(r.at) >= maxEarly || !slices.ContainsFunc(r.others, awaited)
+	})
+	c.Early = slices.Sorted(maps.Keys(a.early))
 	return c
+}
+
+// noteReturns forgets the absences that have ended. The nodes of a zone never return at the same moment, and the first one ends the hold
+// on the others (placement.Conditions.Held). So the time for which they were down together does not count towards their replacement.
+// Their time is not simply started again, or a neighbour in a crash loop would put off the replacement of a dead node for ever.
+func (a *Absences) noteReturns(v *catalog.View, alive func(wire.NodeID) bool, now time.Time) {
+	before := placement.Conditions{Down: slices.Sorted(maps.Keys(a.down))}
+	if !slices.ContainsFunc(before.Down, alive) {
+		return
+	}
+	held := before.Held(v)
+	others := slices.DeleteFunc(slices.Clone(held), alive)
+	var together time.Duration
+	for _, n := range before.Down {
+		if !alive(n) {
+			continue
+		}
+		node, _ := v.Topology.Find(n)
+		sameZone := func(id wire.NodeID) bool {
+			other, _ := v.Topology.Find(id)
+			return node.Zone != "" && other.Zone == node.Zone
+		}
+		if slices.Contains(held, n) || slices.ContainsFunc(others, sameZone) {
+			together, a.early[n] = max(together, now.Sub(a.down[n].since)), earlyReturn{now, others}
+		}
+		delete(a.down, n)
+	}
+	for _, n := range others {
+		was := a.down[n]
+		a.down[n] = absence{was.since, was.counted.Add(min(together, now.Sub(was.counted)))}
+	}
 }
 
 // full returns the nodes that are known to have no room for a new replica.

@@ -185,7 +185,7 @@ func (o *Observation) importTasks() (tasks []Task) {
 func (o *Observation) leaderTasks(r *Replica) []Task {
 	serves := func(n wire.NodeID) bool { return o.Alive(n) && !slices.Contains(r.Refusing, n) }
 	step := placement.Next(o.View, r.Group, placement.View{
-		Self: o.Self, Members: r.Members, Alive: serves, Unfit: r.Unfit, Behind: r.Behind, Settled: r.Settled,
+		Self: o.Self, Members: r.Members, Alive: serves, Unfit: slices.Concat(r.Unfit, o.Conditions.Unsteady), Behind: r.Behind, Settled: r.Settled,
 	})
 	switch step.Kind {
 	case placement.Report:

@@ -7,6 +7,7 @@
 //   - task.go, steward.go: tasks, and the loop that runs them.
 //   - admin.go, create.go, import.go, keyspace.go, restore.go, settings.go: administrative commands.
 //   - absences.go: which nodes are down, and for how long. zone.go: telling the cluster this node's zone.
+//   - probation.go: which nodes keep failing, and must earn their leaderships back.
 //   - weighing.go: asking the nodes for their load, and answering that.
 //   - welcome.go: the member's side of a join. joiner.go, enter.go: the joiner's side. replace.go: replacing a disk.
 //

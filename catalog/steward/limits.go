@@ -30,6 +30,15 @@ const (
 	// commit of the catalog copies the table of groups, so a larger table needs larger batches.
 	gatherPerGroup = 4 * time.Microsecond
 
+	// absentAfter is how long a node may be down before it loses its vote in group 0, unless replace-after is shorter.
+	absentAfter = time.Minute
+	// maxEarly is how long the first nodes that are back from an outage wait for the others before replicas move to them.
+	maxEarly = 5 * time.Minute
+	// A node that has failed twice must stay up for firstProbation times Config.Silence. That doubles with each further failure, up to
+	// maxProbation times. A node that stays up for that long has a clean record again.
+	firstProbation = 30
+	maxProbation   = 600
+
 	// ImportPause is how long an import waits before it repeats a step. It is short compared with an election.
 	ImportPause = 50 * time.Millisecond
 

@@ -21,6 +21,8 @@ type Config struct {
 	Meta   Meta
 	// Peers returns the connected nodes with the generations of their data directories.
 	Peers func() map[wire.NodeID]wire.Generation
+	// Incarnations returns the connected nodes with the numbers of their starts. If it is nil, no node is put on probation.
+	Incarnations func() map[wire.NodeID]wire.Incarnation
 	// Silence is how long the connection of a dead peer may still stand.
 	Silence time.Duration
 	// Administrable returns an error if this node must not act for the cluster, because its epoch is behind.
@@ -80,6 +82,7 @@ type Steward struct {
 	births     births
 	precedence precedence
 	weighing   weighing
+	probation  probation
 	// balanced is the last Decision.Balanced, and conditions are those under which it was found. Only Run uses them, and absences.
 	balanced   uint64
 	conditions placement.Conditions
@@ -184,6 +187,9 @@ func (s *Steward) observe() *Observation {
 		}
 	}
 	o.Conditions = s.absences.Observe(o.View, o.Alive, time.Now())
+	if s.cfg.Incarnations != nil {
+		o.Conditions.Unsteady = s.probation.observe(s.cfg.Incarnations(), s.cfg.Silence, time.Now())
+	}
 	s.weighing.observe(o)
 	if o.Conditions.Full = s.full(); !o.Conditions.Equal(s.conditions) {
 		s.tellOverdue(s.conditions.Overdue, o.Conditions.Overdue)

@@ -1,0 +1,55 @@
+package placement_test
+
+import (
+	"slices"
+	"testing"
+
+	"flotilla/catalog/placement"
+)
+
+func TestGroupZeroIsSizedByTheLiving(t *testing.T) {
+	for _, c := range []struct {
+		why, zones                string
+		absent, maintenance, want ids
+	}{
+		{"one of four", "----", ids{4}, nil, ids{1, 2, 3}},
+		{"two of five, which are held", "-----", ids{1, 2}, nil, ids{3, 4, 5}},
+		{"learners take over", "-------", ids{1, 2}, nil, ids{3, 4, 5, 6, 7}},
+		{"a whole zone", "aabbcc", ids{1, 2}, nil, ids{3, 4, 5, 6}},
+		{"four would not survive a zone", "aabbc", ids{4}, nil, ids{1, 3, 5}},
+		{"never fewer than three", "---", ids{3}, nil, ids{1, 2, 3}},
+		{"maintenance", "----", ids{4}, ids{4}, ids{1, 2, 3, 4}},
+	} {
+		v := region(3, c.zones, 12)
+		meta := &v.Groups[0]
+		meta.Wishes.Maintenance = c.maintenance
+		settle(t, v, placement.Conditions{})
+		before := meta.Voters
+		if settle(t, v, placement.Conditions{Down: c.absent}); !slices.Equal(meta.Voters, before) {
+			t.Errorf("%s: a restart changes the voters to %v", c.why, meta.Voters)
+		}
+		if copies := settle(t, v, placement.Conditions{Down: c.absent, Absent: c.absent}); !slices.Equal(meta.Voters, c.want) || copies > 0 {
+			t.Errorf("%s: the voters are %v after %d copies, want %v", c.why, meta.Voters, copies, c.want)
+		}
+		if settle(t, v, placement.Conditions{Down: c.absent}); !slices.Equal(meta.Voters, c.want) {
+			t.Errorf("%s: a leader that has just started changes the voters to %v", c.why, meta.Voters)
+		}
+		if settle(t, v, placement.Conditions{}); len(meta.Voters) != len(before) {
+			t.Errorf("%s: all nodes are back, and the voters are %v", c.why, meta.Voters)
+		}
+	}
+}
+
+func TestNodesThatWaitGetOnlyTheReplicasOfTheDead(t *testing.T) {
+	for _, c := range []placement.Conditions{{Unsteady: ids{1}}, {Early: ids{1}}} {
+		v := region(3, "abbc", 12)
+		settle(t, v, placement.Conditions{Down: ids{1}, Overdue: ids{1}})
+		if copies := settle(t, v, c); copies > 0 {
+			t.Errorf("%+v: %d copies", c, copies)
+		}
+		c.Down, c.Overdue = ids{2}, ids{2}
+		if settle(t, v, c); votesOn(v, 2) > 0 {
+			t.Errorf("%+v: the dead node still votes in %d groups", c, votesOn(v, 2))
+		}
+	}
+}

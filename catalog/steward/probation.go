@@ -1,0 +1,84 @@
+package steward
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+// probation finds the peers that keep failing. Each leadership that such a node gets ends in an election, and each new leader gives the
+// leases their time again. So a peer that has failed twice must stay up for a while before this node hands it a leadership.
+//
+// Every node judges by what it sees itself, so this needs no group 0. It is safe for concurrent use.
+type probation struct {
+	mu    sync.Mutex
+	peers map[wire.NodeID]*conduct
+}
+
+// conduct is what this node has seen of one peer.
+type conduct struct {
+	incarnation wire.Incarnation
+	up          bool
+	upSince     time.Time
+	// excused says that this node has reached no peer at all since it lost this one. The fault may then have been its own.
+	excused bool
+	// failures counts the restarts and lost connections since the peer last stayed up for long.
+	failures int
+	unsteady bool
+}
+
+// observe notes which peers are connected at the time now, and returns those that are on probation, sorted.
+func (p *probation) observe(connected map[wire.NodeID]wire.Incarnation, silence time.Duration, now time.Time) (unsteady []wire.NodeID) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.peers == nil {
+		p.peers = map[wire.NodeID]*conduct{}
+	}
+	for n, incarnation := range connected {
+		if p.peers[n] == nil {
+			p.peers[n] = &conduct{incarnation: incarnation, up: true, upSince: now}
+		}
+	}
+	for n, c := range p.peers {
+		incarnation, up := connected[n]
+		switch {
+		case !up:
+			c.up, c.excused = false, c.excused || len(connected) == 0
+		case incarnation != c.incarnation || !c.up && !c.excused:
+			*c = conduct{incarnation: incarnation, up: true, upSince: now, failures: c.failures + 1}
+		case !c.up:
+			c.up, c.excused = true, false
+		case now.Sub(c.upSince) >= maxProbation*silence:
+			c.failures = 0
+		}
+		if c.unsteady = up && now.Sub(c.upSince) < c.term(silence); c.unsteady {
+			unsteady = append(unsteady, n)
+		}
+	}
+	slices.Sort(unsteady)
+	return unsteady
+}
+
+// term returns how long the peer must stay up. A single restart costs nothing.
+func (c *conduct) term(silence time.Duration) time.Duration {
+	if c.failures < 2 {
+		return 0
+	}
+	const enoughDoublings = 10
+	return min((firstProbation*silence)<<min(c.failures-2, enoughDoublings), maxProbation*silence)
+}
+
+// Flapping returns the peers that are on probation after three failures or more, sorted. Two may well be an operator's restarts.
+func (s *Steward) Flapping() (nodes []wire.NodeID) {
+	s.probation.mu.Lock()
+	defer s.probation.mu.Unlock()
+	for n, c := range s.probation.peers {
+		if c.unsteady && c.failures > 2 {
+			nodes = append(nodes, n)
+		}
+	}
+	slices.Sort(nodes)
+	return nodes
+}

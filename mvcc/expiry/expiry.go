@@ -20,8 +20,10 @@ import (
 )
 
 const (
-	// Grace is the least time that a new leader leaves a lease, so that its holder can reconnect. A shorter lease gets its full time.
+	// Grace is the time that a new leader leaves a lease, so that its holder can reconnect. A shorter lease gets its full time.
 	Grace = time.Minute
+	// A long lease that is not renewed gets half as much each further time that this node becomes the leader, up to maxHalvings times.
+	maxHalvings = 4
 	// MaxBatch is the most leases in a Batch. It bounds how long an expiry delays the keyspace's other commands.
 	MaxBatch = 128
 	// retryPause is the wait after a Batch that failed.
@@ -66,6 +68,8 @@ type timed struct {
 	// dueIn is the last term in which a Batch had the lease with this stamp. That expiry may be applied at any time in that term, even
 	// after its proposal has failed.
 	dueIn wire.Term
+	// graces counts how often this node has given the lease with this stamp its grace, up to maxHalvings.
+	graces uint8
 }
 
 // entry is an id and its time in a schedule.
@@ -196,7 +200,9 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 	q.schedule(first.id, g)
 	b := Batch{Group: first.id, Term: q.terms[first.id], Leases: g.dueBy(now, MaxBatch), from: g}
 	for _, l := range b.Leases {
-		g.leases[l.ID] = timed{l, g.leases[l.ID].deadline, b.Term}
+		due := g.leases[l.ID]
+		due.dueIn = b.Term
+		g.leases[l.ID] = due
 	}
 	return b, true
 }
@@ -236,7 +242,7 @@ func (q *Queue) schedule(id wire.GroupID, g *group) {
 func (g *group) set(l Lease, deadline time.Duration) {
 	next := timed{Lease: l, deadline: deadline}
 	if was := g.leases[l.ID]; was.Lease == l {
-		next.dueIn = was.dueIn
+		next.dueIn, next.graces = was.dueIn, was.graces
 	}
 	g.remove(l.ID)
 	g.leases[l.ID] = next
@@ -262,10 +268,20 @@ func (g *group) dueBy(t time.Duration, limit int) (due []Lease) {
 	return due
 }
 
-// grantGrace gives every lease its Grace.
+// grantGrace gives every lease its Grace. A short lease needs its full time, because the last leader may have renewed it in memory.
+// All renewals of a long lease are in the log, so its grace can safely shrink. Otherwise leaders that keep changing would never end it.
 func (g *group) grantGrace(now time.Duration) {
 	for _, l := range g.dueBy(now+Grace, len(g.leases)) {
-		g.set(l, min(fullTime(l, now), now+Grace))
+		if InMemory(l.TTL) {
+			g.set(l, fullTime(l, now))
+			continue
+		}
+		was := g.leases[l.ID]
+		if deadline := now + Grace>>was.graces; deadline > was.deadline {
+			was.graces = min(was.graces+1, maxHalvings)
+			g.leases[l.ID] = was
+			g.set(l, deadline)
+		}
 	}
 }
 

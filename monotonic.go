@@ -100,9 +100,11 @@ func (g *Group) queryAt(ctx context.Context, at NodeID, request []byte, stale bo
 		return nil, &Error{Code: CodeUnreachable, Group: g.id, Detail: "the replica on node " + at.String() + " is behind what this node has shown"}
 	}
 	if g.seen.note(result.Index, result.Term); stale { // that index is from before the answer, which may show more
-		if p, err := g.positionAt(ctx, at); err == nil {
-			g.seen.note(p.Applied, p.Term)
+		p, err := g.positionAt(ctx, at)
+		if err != nil {
+			return nil, &Error{Code: CodeUnreachable, Group: g.id, Cause: err}
 		}
+		g.seen.note(p.Applied, p.Term)
 	}
 	return result.Value, nil
 }

@@ -15,6 +15,7 @@ const lastingElections = 10
 // have changed or are in doubt.
 type catchUp struct {
 	self            NodeID
+	founding        bool // this is the cluster's first start, so a group without a term has no history
 	election        time.Duration
 	leaderlessTicks int                   // leaderlessElections in ticks
 	since           map[GroupID]time.Time // when each was first seen behind; zero for one that only awaits its leader's word
@@ -39,7 +40,7 @@ func (c *catchUp) update(changed []GroupID, local func(GroupID) (GroupStatus, bo
 			if doubted[id] = since; !ready || time.Since(since) >= lastingElections*c.election {
 				behind = append(behind, id)
 			}
-		case s.Leader == wire.NoNode && !ready && s.Term > 0:
+		case s.Leader == wire.NoNode && !ready && (s.Term > 0 || !c.founding):
 			doubted[id], unheard = since, true
 		}
 	}

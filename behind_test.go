@@ -12,7 +12,7 @@ import (
 func TestReplicaThatIsBehindHoldsReadiness(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := catchUp{self: 3, election: time.Second, since: map[GroupID]time.Time{}}
-		s := GroupStatus{ID: 1, Term: 2, Members: wire.Membership{Voters: []NodeID{1, 2, 3}}}
+		s := GroupStatus{ID: 1, Members: wire.Membership{Voters: []NodeID{1, 2, 3}}}
 		for i, step := range []struct {
 			after                 time.Duration
 			leader, behind        NodeID

@@ -33,7 +33,7 @@ func (h *Host) watchReadiness() {
 		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), unlent: h.repairer.Unlent,
 	}
 	catching := catchUp{
-		self: h.identity.NodeID, election: h.cfg.ElectionTimeout, since: map[GroupID]time.Time{},
+		self: h.identity.NodeID, founding: h.founder, election: h.cfg.ElectionTimeout, since: map[GroupID]time.Time{},
 		leaderlessTicks: leaderlessElections * h.cfg.electionTicks(),
 	}
 	servedTicks := 0

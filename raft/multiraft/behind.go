@@ -30,13 +30,26 @@ func (g *group) tickDue() {
 		d.index, d.next, g.sleep.dueTicks = max(d.index, d.next), applied, 0
 	}
 	if g.view.Load().role == raft.Leader {
-		d.index = max(d.index, min(applied, g.snaps.log.before(behindBytes)))
+		d.index = max(d.index, min(applied, max(g.snaps.log.before(behindBytes), g.compactedPastFollower())))
 		g.core.SetRecent(g.handed)
 	}
 	g.tellBehind()
 	if s := &g.snaps; s.catching && len(s.sends)+len(g.ailingPeers().behind) == 0 {
 		s.catching, s.compact = false, true
 	}
+}
+
+// compactedPastFollower returns the last index that has left the leader's log if a follower lacks it, or else 0. The core asks for a
+// snapshot only after the follower has answered, and by then a node that has just started would have called itself ready.
+func (g *group) compactedPastFollower() wire.Index {
+	for _, match := range g.core.Matches() {
+		if match < g.snaps.applied {
+			if first, _ := g.e.cfg.Log.Bounds(g.id); match+1 < first {
+				return first - 1
+			}
+		}
+	}
+	return 0
 }
 
 // isBehind reports whether this replica's machine lacks the due index.
@@ -59,8 +72,8 @@ func (g *group) whoIsBehind() (nodes []wire.NodeID) {
 
 func (g *group) tellBehind() {
 	if now, told := g.whoIsBehind(), g.ailingPeers(); !slices.Equal(now, told.behind) {
-		g.ailing.Store(&ailingPeers{refusing: told.refusing, unfit: told.unfit, behind: now})
-		g.changed()
+		told.behind = now
+		g.tellAiling(told)
 	}
 }
 

@@ -198,3 +198,27 @@ func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
 		})
 	}
 }
+
+// A follower that returns learns from the first heartbeat that it needs a snapshot, before its leader has heard from it.
+func TestBehindByCompaction(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := withSnapshots(newCluster(t, 3, 1), 4<<10)
+		c.startAll()
+		defer c.killAll()
+		leader := c.leader(1)
+		late := c.other(leader)
+		held := mustPropose(t, leader.engine, 1, "a").Index
+		c.waitApplied(1, held)
+		c.net.lose(func(from, to wire.NodeID, m *wire.Message) bool {
+			return from == late.id || to == late.id && m.Type != wire.MsgHeartbeat
+		})
+		for first := held; first <= held+1; first, _ = leader.engine.cfg.Log.Bounds(1) {
+			mustPropose(t, leader.engine, 1, string(make([]byte, 4<<10)))
+			time.Sleep(10 * time.Millisecond)
+		}
+		time.Sleep(300 * time.Millisecond)
+		if !leader.takesForBehind(late) || !late.takesForBehind(late) {
+			t.Error("it does not count as behind")
+		}
+	})
+}

@@ -122,8 +122,8 @@ func (w *worker) heedCondition(g *group) {
 		g.changed()
 	}
 	if now, told := g.core.UnfitFollowers(), g.ailingPeers(); !slices.Equal(now, told.unfit) {
-		g.ailing.Store(&ailingPeers{refusing: told.refusing, unfit: now, behind: told.behind})
-		g.changed()
+		told.unfit = now
+		g.tellAiling(told)
 	}
 	g.sleep.unfit = w.unfit(g)
 	g.core.SetUnfit(g.sleep.unfit)

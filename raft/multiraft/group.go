@@ -142,6 +142,12 @@ func (g *group) ailingPeers() ailingPeers {
 	return ailingPeers{}
 }
 
+// tellAiling publishes p for Status. Only g's worker calls it.
+func (g *group) tellAiling(p ailingPeers) {
+	g.ailing.Store(new(p))
+	g.changed()
+}
+
 // logReader is one group's part of the log store.
 type logReader struct {
 	store LogStore

@@ -112,12 +112,12 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 
 // tellRefusing publishes g.refused for Status.
 func (g *group) tellRefusing() {
-	peers := slices.Sorted(maps.Keys(g.refused))
-	if len(peers) == 0 {
+	peers := g.ailingPeers()
+	peers.refusing = slices.Sorted(maps.Keys(g.refused))
+	if len(peers.refusing) == 0 {
 		g.refused = nil // an empty map keeps its memory
 	}
-	g.ailing.Store(&ailingPeers{refusing: peers, unfit: g.ailingPeers().unfit, behind: g.ailingPeers().behind})
-	g.changed()
+	g.tellAiling(peers)
 }
 
 // isStranger reports whether this node leads g and m is a vote request from a non-member. Such a node is told that it was

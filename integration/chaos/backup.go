@@ -28,7 +28,7 @@ const (
 	diaryName = "diary"
 	// diaryPause lies before and after each recorded time. It is more than the precision of a restore.
 	diaryPause = 200 * time.Millisecond
-	// restorePause lies between the tries of a restore, each of which is a process that reads the bucket.
+	// restorePause is the wait before a restore is tried again. It is long because each try starts a process that reads the bucket.
 	restorePause = 2 * time.Second
 	// leastRestores is how many restores judge a stretch of the diary.
 	leastRestores = 10

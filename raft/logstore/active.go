@@ -125,9 +125,9 @@ func (a *active) append(seq uint64, blob []byte, leaving bool) error {
 	}
 	err := a.toJournal(seq, blob)
 	if errors.Is(err, journal.ErrFull) {
-		a.feeding <- struct{}{} // wait for the transaction under way, which frees room in the journal
+		release := a.excludeTransactions() // waits for the transaction under way, which frees room in the journal
 		err = a.toJournal(seq, blob)
-		<-a.feeding
+		release()
 	}
 	if errors.Is(err, journal.ErrFull) {
 		return a.pastJournal(seq, blob)

@@ -8,9 +8,9 @@ import (
 	"flotilla/internal/uncached"
 )
 
-// Settle syncs the file, and reads back from the disk the nodes of v that were written since the last call. A commit lets older
-// copies go: the log, a snapshot, or the file that this one replaces. So Commit settles first. Whoever writes much calls Settle in
-// between, which keeps the commit short. If it fails, it calls Revert. Only the file's writer may call it.
+// Settle syncs the file, and reads back from the disk the nodes of v that were written since the last call. Commit does that
+// first, because older copies are deleted after it: the log, a snapshot, or the file that this one replaces. A large write calls
+// Settle as it goes, which keeps the commit short. After a failure Settle calls Revert. Only the file's writer may call it.
 func (v Version) Settle() error {
 	f := v.File
 	if err := f.Sync(); err != nil || !f.pool.ReadBack {

@@ -260,8 +260,9 @@ func (r *Remains) correctEntries(p place, n node) {
 	}
 }
 
-// correctBranch returns the branch that n was, or nil. Its children are the evidence, of which n leads to found. A wrong correction
-// spoils another entry. A right one gains none if the child is damaged too, and only one bit is believed then.
+// correctBranch returns the damaged branch n with its flipped bits restored, or nil. found is how many intact children n points to
+// as it is. A wrong correction can match the checksum by chance, but then it breaks a pointer. So a correction of one bit must not
+// lose a child, and each further bit must gain one.
 func (r *Remains) correctBranch(p place, n node, found int) node {
 	for c, bits := range n.corrections(p.sum) {
 		if _, now := r.provenChildren(p, c); c.level() > 0 && now >= found+len(bits)-1 {

@@ -15,7 +15,7 @@ const (
 	maxDoubts = 10
 	// maxTrials bounds the checksums of one search. A wrong leaf passes one with odds of 1 in 2^32.
 	maxTrials = 256
-	// maxSteps bounds the choices of one search, most of which have the wrong size.
+	// maxSteps bounds the combinations of readings that one search tries. Most give a leaf of the wrong size, and cost no checksum.
 	maxSteps = 1 << 16
 )
 

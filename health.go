@@ -32,6 +32,11 @@ type Health struct {
 	Borrowing []GroupID
 	// Leaderless are the groups whose replica on this node has known no leader for ten election timeouts.
 	Leaderless []GroupID
+	// Isolated is set while the node reaches the leader of no group at all.
+	Isolated bool
+	// Frozen is set while the node has known no leader of group 0 for five election timeouts. Other groups go on, but the cluster
+	// cannot be changed from here, and no replica is replaced.
+	Frozen bool
 	// Awaited are the nodes of the initial cluster that a first start still waits for.
 	Awaited []NodeID
 	// Foreign are the members at whose address a node of another cluster answers.
@@ -54,6 +59,7 @@ func (h *Host) Health() Health {
 	health.SlowDisk, health.Filling = h.engine.DiskSlow(), h.steward.Filling()
 	health.Foreign, health.Reverted = h.estranged()
 	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.Spared(), h.checker.Disputed()
+	health.Isolated, health.Frozen = !h.relay.ReachesLeader(), h.catalogLeaderless()
 	health.Borrowing = h.repairer.Borrowing()
 	if h.founding.Load() {
 		health.Awaited = h.unmet()

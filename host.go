@@ -28,6 +28,7 @@ import (
 	"flotilla/internal/pause"
 	"flotilla/internal/probe"
 	"flotilla/internal/reclaim"
+	"flotilla/internal/relay"
 	"flotilla/internal/repair"
 	"flotilla/internal/restorenotes"
 	"flotilla/internal/scrub"
@@ -76,6 +77,7 @@ type Host struct {
 	checker   *crosscheck.Checker
 	restores  *restorenotes.File
 	repairer  *repair.Repairer
+	relay     *relay.Relay
 	directory *repair.Directory
 	bursts    eventlog.Bursts
 	events    fanout.Topic[Event]
@@ -130,6 +132,7 @@ func (h *Host) Administrable() error { return h.fence.Administrable() }
 func (h *Host) Addr() string { return h.cfg.Listen }
 
 // Ready is closed when this node serves and the replicas that it has lost vote again. Health names the groups that it waits for.
+// Lost replicas cannot come back while group 0 has no leader, so it does not wait for them then.
 func (h *Host) Ready() <-chan struct{} { return h.ready }
 
 // WaitReady blocks until Ready is closed. It returns an error if the node fails or is closed first, or if ctx ends. A node that has
@@ -155,8 +158,9 @@ func (h *Host) WaitReady(ctx context.Context) error {
 	}
 }
 
-// Serving reports whether the node takes requests: group 0 has applied an entry of the present leader's term here, the cluster
-// knows this data directory, and the node is neither closing nor failed. A node that rebuilds replicas serves before it is ready.
+// Serving reports whether the node takes requests: it has caught up with group 0, the cluster knows this data directory, and the
+// node is neither closing nor failed. If group 0 has no leader but another group has, it is enough to have caught up with the peers
+// in reach. A node that rebuilds replicas serves before it is ready.
 func (h *Host) Serving() bool {
 	return h.hasServed() && h.Err() == nil && h.starts.Err() == nil && !h.closing.Load()
 }
@@ -180,8 +184,22 @@ func (h *Host) watch() {
 	}
 }
 
-// settle registers this data directory and its new address, if any, with the cluster, then waits for the readiness latch.
+// settle registers this data directory and its new address, if any, with the cluster, then lets the node serve.
+// A directory that has registered before needs no group 0 to serve. What is new about it is registered when that is back.
 func (h *Host) settle() {
+	starting, started := context.WithCancel(h.life)
+	defer started()
+	serve := sync.OnceFunc(func() { h.tasks.Go(h.watchReadiness) })
+	h.tasks.Go(func() {
+		for h.relay.AwaitLeaderless(starting) == nil {
+			if h.meta.generation(h.identity.NodeID) == h.identity.Generation {
+				h.log.Warn("group 0 has no leader: this node serves the groups that have one, and the cluster cannot be changed",
+					"next", "start the nodes that are down; 'flotilla status' names them")
+				serve()
+				return
+			}
+		}
+	})
 	checkAddress := sync.OnceFunc(h.checkAddress)
 	h.tasks.Go(func() {
 		if pause.For(h.life, catchUpElections*h.cfg.ElectionTimeout) == nil {
@@ -209,7 +227,7 @@ func (h *Host) settle() {
 		checkAddress()
 		h.logLevel("the cluster's upgrade level")
 		h.tasks.Go(h.registerZone)
-		h.watchReadiness()
+		serve()
 	case <-h.life.Done():
 	}
 }
@@ -391,6 +409,10 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		return err
 	}
 	h.repairer = h.newRepairer()
+	h.relay = relay.New(relay.Config{
+		Self: h.identity.NodeID, ElectionTimeout: h.cfg.ElectionTimeout, Engine: h.engine, Courier: h.courier, Calls: h.calls,
+		Peers: h.connected, Log: h.log,
+	}, h.calls)
 	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: restoring group 0 wakes the steward
 	for _, g := range h.store.Groups() {
 		if err := h.engine.AddGroup(h.groupConfig(h.placed(g.Group))); err != nil {
@@ -418,6 +440,7 @@ func (h *Host) startUp(context.Context) error {
 	h.tasks.Go(h.watchExpiry)
 	h.tasks.Go(func() { h.steward.Run(stewardship) })
 	h.tasks.Go(func() { h.repairer.Run(stewardship) })
+	h.tasks.Go(func() { h.relay.Run(stewardship) })
 	h.tasks.Go(func() { h.starts.Run(h.life) })
 	h.tasks.Go(func() { h.directory.Run(h.life) })
 	if h.founding.Load() {

@@ -10,6 +10,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/repair"
 	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 )
 
 const (
@@ -22,7 +23,7 @@ const (
 
 // watchReadiness lets the node serve, closes h.ready when no vote is missing, and keeps h.missingVotes up to date until the node closes.
 //
-// A node serves once it has caught up with group 0. It is ready once its lost replicas vote again and none is behind, because
+// A node serves once it has caught up (see settle). It is ready once its lost replicas vote again and none is behind, because
 // operators take "ready" as permission to stop the next node. Nothing of it is stored.
 // The catalog shows which votes are missing, also after a restart.
 func (h *Host) watchReadiness() {
@@ -46,6 +47,9 @@ func (h *Host) watchReadiness() {
 		if !ready && h.Serving() {
 			servedTicks++
 		}
+		if h.catalogLeaderless() {
+			missing = nil // only group 0 can give a vote back
+		}
 		switch awaited := slices.Concat(missing, behind); {
 		case unheard && len(awaited) == 0 && servedTicks <= h.cfg.electionTicks(): // a group that has a leader hears it within that time
 		case len(awaited) == 0:
@@ -66,6 +70,12 @@ func (h *Host) watchReadiness() {
 			return
 		}
 	}
+}
+
+// catalogLeaderless reports whether this node has known no leader of group 0 for longer than an ordinary election takes.
+func (h *Host) catalogLeaderless() bool {
+	s, _ := h.engine.GroupStatus(wire.MetadataGroup)
+	return s.Err == nil && s.Leader == wire.NoNode && s.SteadyTicks > stoppedElections*h.cfg.electionTicks()
 }
 
 // voteCount finds the groups that lack this node's vote. It visits only those that have changed, lacked the vote or are out of service.

@@ -65,6 +65,33 @@ func (c *Core) followSnapshot(m wire.Message) error {
 	return nil
 }
 
+// AnnounceCommitted takes the place of Step for a MsgSnapshot whose sender need not lead. A snapshot holds only committed entries, so
+// a replica that has no leader can catch up with any other. The sender does not become its leader, and gets no reply.
+//
+// m.Term must be the sender's current term, which the replica adopts if it is higher. The leader of an earlier term may lack the
+// snapshot's entries, and would take their acknowledgement for one of its own. Errors are those of Step.
+func (c *Core) AnnounceCommitted(m wire.Message) error {
+	if c.err != nil {
+		return c.err
+	}
+	if m.Type != wire.MsgSnapshot {
+		return refuse(&m, ErrMalformed, "announces no snapshot")
+	}
+	if err := c.admit(&m); err != nil || c.leader != wire.NoNode || m.Index <= c.commit {
+		return err
+	}
+	c.Wake()
+	if m.Term > c.term {
+		c.become(m.Term, wire.NoNode)
+	}
+	if held, err := c.learn(m.Index, m.LogTerm); err != nil {
+		c.fail(err)
+	} else if !held {
+		c.install.announced = max(c.install.announced, m.Index)
+	}
+	return c.err
+}
+
 // learn records that the entry of term t at i is committed, and reports whether our log holds it. If so, the log is correct up to i
 // and its later entries stay.
 func (c *Core) learn(i wire.Index, t wire.Term) (bool, error) {

@@ -6,6 +6,7 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/ops"
+	"flotilla/internal/relay"
 	"flotilla/raft/wire"
 )
 
@@ -57,6 +58,9 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 	s := t.conn.server
 	if refusal := s.requireLevel(ctx, t.op); refusal != nil {
 		return protocol.Reply{}, refusal
+	}
+	if t.op.Retry == ops.Read {
+		ctx = relay.BestEffort(ctx)
 	}
 	h, known := handlers[t.op]
 	_, isNode := s.host.(node) // true of a Server that New has made

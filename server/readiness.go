@@ -3,7 +3,6 @@ package server
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	"flotilla"
@@ -15,12 +14,12 @@ import (
 
 // healthOf turns a node's condition into the checks of /livez and /readyz. replicas need not have those that sleep.
 //
-// A keyspace fails a check only if it waits for its replica on this node. Any other trouble of a keyspace is only named: it would
-// turn all the keyspace's nodes unready at once, and so take them from the other tenants.
+// A group fails a check only if it waits for its replica on this node, and waiting helps. Any other trouble of a group is only named:
+// it could turn all nodes unready at once, and so take them from the other tenants. Server.whole fails for it.
 func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multiraft.Totals, expiry pki.Expiry, isKeyspace func(wire.GroupID) bool) Health {
 	leaders := leadersKnown(replicas, totals.Asleep)
-	if overdue := slices.DeleteFunc(slices.Clone(h.Leaderless), isKeyspace); leaders.Err == nil && len(overdue) > 0 {
-		leaders.Err = fmt.Errorf("none known of %s for longer than an election takes", groupNames(overdue))
+	if leaders.Err != nil && !h.Isolated { // it forwards to the leaders of other groups
+		leaders.Note, leaders.Err = leaders.Err.Error(), nil
 	}
 	if len(h.Awaited) > 0 {
 		leaders.Err = fmt.Errorf("the first start waits for every node of the initial cluster; missing: %v", h.Awaited)
@@ -29,31 +28,27 @@ func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multira
 	if len(h.Behind) > 0 {
 		votes.Err = fmt.Errorf("this node is behind in %s: keep the other nodes running", groupNames(h.Behind))
 	}
-	if len(h.Rebuilding) > 0 {
+	if len(h.Rebuilding) > 0 && h.Frozen {
+		votes.Note = "until group 0 has a leader, this node cannot vote in " + groupNames(h.Rebuilding)
+	} else if len(h.Rebuilding) > 0 {
 		votes.Err = fmt.Errorf("this node does not vote yet in %s: keep the other nodes running", groupNames(h.Rebuilding))
 	}
 	return Health{Alive: h.Alive, Checks: []Check{leaders, ledProgress(replicas, totals.Led, isKeyspace), votes, {Name: "disk", Err: h.Disk}, certificateValid(expiry)}}
 }
 
-// inService checks that no group goes on without its replica here, because stopping another node could cost it the majority.
-// A group that has stopped on other nodes too is only named: its fault is not this node's, and would turn every node unready.
+// inService names the replicas that are out of service. The node forwards their requests, so only that of group 0 fails the check.
 func inService(replicas []flotilla.GroupStatus) Check {
 	c := Check{Name: "replicas"}
-	var out, left []wire.GroupID
+	var out []wire.GroupID
 	for _, g := range replicas {
-		if errors.Is(g.Err, multiraft.ErrGroupClosed) { // it is being deleted
-			continue
-		}
-		if g.Err != nil {
+		if g.Err != nil && !errors.Is(g.Err, multiraft.ErrGroupClosed) { // a closed one is being deleted
 			out = append(out, g.ID)
 		}
-		if g.LeftBehind {
-			left = append(left, g.ID)
+		if g.LeftBehind && g.ID == wire.MetadataGroup {
+			c.Err = errors.New("this node is out of service in group 0, and hears of no change: keep the other nodes running")
 		}
 	}
-	if len(left) > 0 {
-		c.Err = fmt.Errorf("this node is out of service in %s: keep the other nodes running", groupNames(left))
-	} else if len(out) > 0 {
+	if len(out) > 0 {
 		c.Note = "out of service in " + groupNames(out)
 	}
 	return c

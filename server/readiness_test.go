@@ -76,7 +76,7 @@ func TestChecksNameTheTrouble(t *testing.T) {
 		health flotilla.Health
 		left   time.Duration
 	}{
-		"-leaders: none known of group 2 for longer":            {flotilla.Health{Leaderless: []wire.GroupID{2}}, pki.NodeValidity},
+		"+replicas: until group 0 has a leader":                 {flotilla.Health{Rebuilding: []wire.GroupID{2}, Frozen: true}, pki.NodeValidity},
 		"-replicas: this node does not vote yet in groups 0, 2": {flotilla.Health{Rebuilding: []wire.GroupID{0, 2}}, pki.NodeValidity},
 		"-disk: full": {flotilla.Health{Disk: errors.New("full")}, pki.NodeValidity},
 		"+certificate: the certificate of node 1 expires": {left: time.Hour},
@@ -106,12 +106,22 @@ func TestKeyspaceWithoutALeaderIsOnlyNamed(t *testing.T) {
 	}
 }
 
-// A replica that is out of service is always named. It fails the node only if its group goes on without it.
+// A replica that is out of service is always named. Only that of group 0 takes the traffic from its node.
 func TestReplicaOutOfServiceIsNotHidden(t *testing.T) {
-	for _, left := range []bool{false, true} {
-		c := inService([]flotilla.GroupStatus{{ID: 1}, {ID: 3, Err: errors.New("quarantined"), LeftBehind: left}})
-		if (c.Err != nil) != left || !strings.Contains(fmt.Sprint(c.Err, c.Note), "out of service in group 3") {
-			t.Errorf("left behind: %v, and the check is %+v", left, c)
+	for _, id := range []wire.GroupID{0, 3} {
+		c := inService([]flotilla.GroupStatus{{ID: 1}, {ID: id, Err: errors.New("quarantined"), LeftBehind: true}})
+		if (c.Err != nil) != (id == 0) || c.Note != fmt.Sprint("out of service in group ", id) {
+			t.Errorf("group %d: the check is %+v", id, c)
+		}
+	}
+}
+
+func TestGroupsWithoutAMajorityFailOnlyAnIsolatedNode(t *testing.T) {
+	for _, isolated := range []bool{false, true} {
+		health := flotilla.Health{Leaderless: []wire.GroupID{0, 1}, Frozen: true, Isolated: isolated}
+		c := healthOf(health, []flotilla.GroupStatus{{ID: 0}, {ID: 1}}, multiraft.Totals{}, pki.Expiry{}, isKeyspace).Checks[0]
+		if (c.Err != nil) != isolated || !strings.Contains(fmt.Sprint(c.Err, c.Note), "none known of groups 0, 1") {
+			t.Errorf("isolated: %v, and the check is %+v", isolated, c)
 		}
 	}
 }

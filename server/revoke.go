@@ -16,6 +16,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/internal/ops"
+	"flotilla/internal/relay"
 	"flotilla/internal/revocation"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -26,7 +27,7 @@ import (
 // guard begins the work that keeps a node's ports from serving callers who have lost their access.
 func (s *Server) guard(host *flotilla.Host) {
 	s.view = host.View
-	s.contact = &revocation.Contact{Limit: s.cfg.CutOffAfter, View: host.View, CatchUp: func(ctx context.Context) error {
+	s.contact = &revocation.Contact{Limit: s.cfg.CutOffAfter, View: host.View, Relax: relay.BestEffort, CatchUp: func(ctx context.Context) error {
 		_, err := host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}
@@ -174,7 +175,7 @@ func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 		list = append(list, protocol.Finding{
 			Level: protocol.LevelFault, Code: "node_cut_off", Node: self,
 			Text: fmt.Sprintf("node %d refuses clients, because it has had no news of the cluster for too long", self),
-			Next: "bring a majority back, or check its network and disk; to serve regardless, restart it with --cut-off-after 0",
+			Next: "bring other nodes back, or check its network and disk; to serve regardless, restart it with --cut-off-after 0",
 		})
 	}
 	return list

@@ -90,6 +90,8 @@ type Server struct {
 	view    func() *catalog.View
 	contact *revocation.Contact
 
+	wholeChecks wholeChecks
+
 	// life ends when the server closes; tasks are the goroutines that Close joins.
 	life  context.Context
 	end   context.CancelCauseFunc

@@ -108,6 +108,7 @@ var storeys = map[string]int{
 	"internal/restorenotes":      4,
 	"internal/hooks":             4,
 	"internal/reclaim":           4,
+	"internal/relay":             4,
 	"internal/repair":            4,
 	"raft/multiraft/machinetest": 5,
 	"integration/hostsim/replay": 3,

@@ -20,14 +20,16 @@ const (
 	probeTimeout = 10 * time.Second
 )
 
-// Contact bounds how long a node serves on a catalog that may lack a revocation or a suspension. A node that is cut off from the
-// majority learns of none, and neither does one whose disk hangs or is full. A nil Contact is never lost.
+// Contact bounds how long a node serves on a catalog that may lack a revocation or a suspension. A node that is cut off from all
+// its peers learns of none, and neither does one whose disk hangs or is full. A nil Contact is never lost.
 type Contact struct {
 	// Limit is the bound. A negative one is none. Zero is DefaultLimit, or none in a cluster that may still go back to version 0.2.
 	Limit time.Duration
 	// View returns the node's catalog. CatchUp returns nil once that has all changes that were acknowledged before the call.
 	View    func() *catalog.View
 	CatchUp func(context.Context) error
+	// Relax, if set, returns a context under which CatchUp accepts the word of any peer. It is used only if Limit is zero.
+	Relax func(context.Context) context.Context
 	// OnLoss, if set, is called in a goroutine of its own when Err begins to fail.
 	OnLoss func()
 
@@ -54,6 +56,9 @@ func (c *Contact) Run(ctx context.Context) {
 	limit := c.limit()
 	if limit < 0 {
 		return
+	}
+	if c.Limit == 0 && c.Relax != nil {
+		ctx = c.Relax(ctx)
 	}
 	timer := time.AfterFunc(limit, func() {
 		if c.overdue.Store(true); c.OnLoss != nil && c.Err() != nil {

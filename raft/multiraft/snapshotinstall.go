@@ -60,6 +60,10 @@ func (w *worker) offered(g *group, m wire.Message, then func(error)) {
 	}
 	wanted := false
 	w.visit(g, func(core *raft.Core) {
+		if m.Reject { // only the catalog is passed on without a leader
+			wanted = g.id == wire.MetadataGroup && core.AnnounceCommitted(m) == nil && core.WantsSnapshot(m.Index)
+			return
+		}
 		wanted = w.stepCore(g, &m) && core.WantsSnapshot(m.Index)
 	})
 	if g.snaps.machine == nil {

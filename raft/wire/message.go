@@ -38,6 +38,7 @@ const (
 	MsgGroupRefused MessageType = 12
 	// MsgSnapshot says that the leader is sending a snapshot whose last entry is (Index, LogTerm). The data
 	// travels on a stream of its own.
+	// On that stream, Reject says that the sender does not claim to lead (raft.Core.AnnounceCommitted).
 	MsgSnapshot MessageType = 13
 	// MsgSleep says that the leader falls asleep: it has nothing beyond Commit, and knows that the receiver has it.
 	// Context names the sender's process (Beacon.Boot), and Hint counts its wake-ups so far (Beacon.Alarms).

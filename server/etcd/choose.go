@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/relay"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 )
@@ -199,7 +200,14 @@ func (c *call) find(name string) (*keyspace, error) {
 			return nil, statusOf(err)
 		}
 	}
-	g, err := retry(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) { return s.host.Keyspace(ctx, name) })
+	g, err := retry(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) {
+		// Without group 0 a tenant is told to try again, since its keyspace may be new. But a health check must go on to the node, and
+		// a stranger must not learn which names exist.
+		if c.diagnoses || c.conn.isStranger() {
+			ctx = relay.BestEffort(ctx)
+		}
+		return s.host.Keyspace(ctx, name)
+	})
 	switch {
 	case errors.Is(err, flotilla.ErrNoKeyspace):
 		return nil, noSuchKeyspace(name)

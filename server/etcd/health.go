@@ -16,15 +16,16 @@ import (
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
+	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
-// healthOf is gRPC's health check, which is about the node. Group 0 has a replica on every node, and it shares the log with all others.
+// healthOf is gRPC's health check, which is about the node.
 func (s *Server) healthOf(service string) *healthpb.HealthCheckResponse {
 	switch {
 	case service != "":
 		return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVICE_UNKNOWN}
-	case s.host.Serving() && s.host.Group(wire.MetadataGroup).Condition().Serves():
+	case s.host.Serving() && s.logWorks():
 		return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_SERVING}
 	}
 	return &healthpb.HealthCheckResponse{Status: healthpb.HealthCheckResponse_NOT_SERVING}
@@ -105,13 +106,26 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 	return nil, err
 }
 
-// reachesMajority makes a linearizable read of group 0. A load balancer in front of clients with passwords has no login, so it may
-// learn nothing of a keyspace, but it must give up a node that is cut off.
+// reachesMajority reports whether group 0 answers a linearizable read, or else another group has a leader in reach. A load balancer
+// in front of clients with passwords has no login, so it may learn nothing of a keyspace, but it must give up a node that is cut off.
 func (s *Server) reachesMajority(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, 3*s.cfg.ElectionTimeout)
-	defer cancel()
-	_, err := s.host.Group(wire.MetadataGroup).Query(ctx, nil)
-	return err == nil
+	meta, _ := s.host.Replica(wire.MetadataGroup)
+	if meta.Leader != wire.NoNode {
+		ctx, cancel := context.WithTimeout(ctx, 3*s.cfg.ElectionTimeout)
+		defer cancel()
+		if _, err := s.host.Group(wire.MetadataGroup).Query(ctx, nil); err == nil {
+			return true
+		}
+		meta, _ = s.host.Replica(wire.MetadataGroup)
+	}
+	return meta.Leader == wire.NoNode && s.logWorks() && s.contact.Err() == nil && !s.host.Health().Isolated
+}
+
+// logWorks goes by group 0, which has a replica on every node and shares the log with all others. After a start without a leader
+// that replica may go on replaying, because nobody commits the end of its log.
+func (s *Server) logWorks() bool {
+	c := s.host.Group(wire.MetadataGroup).Condition()
+	return c.Serves() || c == multiraft.Replaying && s.host.Health().Disk == nil
 }
 
 // health serves /health, with etcd's parameters serializable and exclude.

@@ -17,6 +17,7 @@ import (
 	"flotilla"
 	"flotilla/internal/activity"
 	"flotilla/internal/budget"
+	"flotilla/internal/relay"
 	"flotilla/internal/revocation"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
@@ -96,7 +97,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}
 	s.listener.view = s.host.View
 	s.listener.catchUp = func(ctx context.Context) { _, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace) } // only the wait matters
-	s.contact = &revocation.Contact{Limit: cfg.CutOffAfter, View: s.host.View, OnLoss: s.endShutOut, CatchUp: func(ctx context.Context) error {
+	s.contact = &revocation.Contact{Limit: cfg.CutOffAfter, View: s.host.View, OnLoss: s.endShutOut, Relax: relay.BestEffort, CatchUp: func(ctx context.Context) error {
 		_, err := s.host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}

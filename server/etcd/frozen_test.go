@@ -1,0 +1,93 @@
+package etcd_test
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/codes"
+	healthpb "google.golang.org/grpc/health/grpc_health_v1"
+
+	"flotilla"
+	"flotilla/internal/revocation"
+	"flotilla/internal/testenv"
+	"flotilla/quictransport/pki"
+	"flotilla/server/etcd"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// Three of six nodes start again, and group 0 has no majority among them. Two have a replica of the keyspace. One of those, and the
+// node that only forwards, have missed an epoch and a revocation.
+func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		c := etcdtest.Simulate(t, etcdtest.Options{
+			Nodes: 6, TLS: true, Server: func(c *etcd.Config) { c.Passwords = true },
+			Host: func(c *flotilla.Config) { c.Heartbeat, c.ElectionTimeout = time.Second, 5*time.Second }, // so that minutes cost little
+		})
+		c.Create("a")
+		placed, _ := c.Node(c.Leader("a")).Host.View().FindGroup(c.Create("a"))
+		informed, late, forwarder := placed.Voters[0], placed.Voters[1], flotilla.NodeID(6)
+		if slices.Contains(placed.Voters, forwarder) {
+			t.Fatalf("the learner of group 0 is among the keyspace's voters %v", placed.Voters)
+		}
+		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(late, "a"), "k", "v") })
+		missed, host, leaked := c.Node(late).Host.Epoch(), c.Node(informed).Host, c.ClientTLS(pki.AllRights())
+		c.Kill(late)
+		c.Kill(forwarder)
+		for _, to := range []flotilla.NodeID{placed.Voters[2], informed} {
+			comesTo(t, nil, func() error { return host.Admin().TransferLeader(ctx, 0, to) })
+		}
+		comesTo(t, nil, func() error { return host.Admin().RevokeCertificate(ctx, leaked.Certificates[0].Leaf) })
+		for id := range flotilla.NodeID(7) {
+			if c.Node(id) != nil {
+				c.Kill(id)
+			}
+		}
+
+		survivors := []flotilla.NodeID{informed, late, forwarder}
+		for _, id := range survivors {
+			c.Restart(id)
+		}
+		for _, id := range survivors {
+			wantError(t, c.Node(id).Host.WaitReady(ctx), nil)
+			if now := c.Node(id).Host.Epoch(); now != host.Epoch() || now <= missed {
+				t.Fatalf("node %d is ready at epoch %d; the cluster went from %d to %d", id, now, missed, host.Epoch())
+			}
+			wantCode(t, tryPut(ctx, c.Dial(id, "a", etcdtest.WithTLS(leaked)), "k", "v"), codes.Unauthenticated, "was revoked")
+		}
+		conn := c.Dial(forwarder, "a")
+		sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 3600}))
+		renewals, watch := sure(idleStream(ctx, conn)), sure(pb.NewWatchClient(conn).Watch(ctx))
+		wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
+		sure(watch.Recv())
+
+		time.Sleep(revocation.DefaultLimit + time.Second)
+		wantError(t, renews(renewals), nil)
+		for _, id := range survivors {
+			wantError(t, tryPut(ctx, c.Dial(id, "a"), "k", "v"), nil)
+			events := sure(watch.Recv()).Events
+			health := sure(healthpb.NewHealthClient(c.Dial(id, "a")).Check(ctx, &healthpb.HealthCheckRequest{}))
+			probe := sure(c.HTTPClient(c.AnonymousTLS()).Get(c.URL(id) + "/readyz"))
+			wantError(t, probe.Body.Close(), nil)
+			if frozen := c.Node(id).Host.Health().Frozen; len(events) != 1 || health.Status != healthpb.HealthCheckResponse_SERVING || probe.StatusCode != http.StatusOK || !frozen {
+				t.Errorf("node %d: events %v, health %v, /readyz %s, frozen %v", id, events, health, probe.Status, frozen)
+			}
+		}
+
+		// The bound stays for a node that is alone. What it was sent is on its disk, and the log goes on from there.
+		c.Kill(informed)
+		c.Kill(late)
+		time.Sleep(revocation.DefaultLimit + time.Minute/2)
+		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.Unavailable, "no news of the cluster")
+		for _, id := range placed.Voters {
+			c.Restart(id)
+		}
+		comesTo(t, nil, func() error { return c.Node(late).Host.Admin().SetKeyspaceOpen(ctx, "a", true) })
+		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(forwarder, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v") })
+	})
+}

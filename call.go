@@ -39,6 +39,7 @@ func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byt
 
 func (h *Host) openCalls(context.Context) error {
 	h.calls = calls.New(h.identity.NodeID, h.transport.Forward)
+	h.calls.Guard = h.guard
 	positionService.Serve(h.calls, h.servePosition)
 	return nil
 }

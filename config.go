@@ -121,6 +121,9 @@ type Config struct {
 	// Keyspaces says that Kinds has the machine of keyspaces, as catalog.KeyspaceKind. Groups of that kind are then made only with
 	// a name, and take commands of up to MaxKeyspaceCommand bytes. Its Vet must not block. Package server/keyspaces sets it.
 	Keyspaces bool
+	// LeaveClosed names keyspaces that this node does not open, for a bug that ends the process although panics are caught. Their
+	// replicas here are out of service and keep their files, and the etcd port refuses their clients. They can still be deleted.
+	LeaveClosed []string
 	// EtcdFiles imports and exports keyspaces. Package server/keyspaces sets it.
 	EtcdFiles EtcdFiles
 	// KeyspaceMemory returns the account in which a keyspace's replies to other nodes count. Package server/keyspaces sets it.
@@ -196,6 +199,10 @@ func (c Config) Validate() error {
 	}
 	_, hasKind := c.Kinds[catalog.KeyspaceKind]
 	faults.If(c.Keyspaces && !hasKind, "keyspaces need the kind %q of state machines", catalog.KeyspaceKind)
+	for _, name := range c.LeaveClosed {
+		err = catalog.CheckKeyspaceName(name)
+		faults.If(err != nil, "keyspace to leave closed: %v", err)
+	}
 	faults = append(faults, birth.CheckNodes(c.InitialCluster)...)
 	faults.If(c.Groups < 0 || c.Groups > maxGroups, "%d groups: 1 to %d", c.Groups, maxGroups)
 	faults.If(c.Replication < 0 || c.Replication > maxReplicas, "replication %d: 1 to %d", c.Replication, maxReplicas)
@@ -238,6 +245,7 @@ func (c Config) populated() Config {
 // HandshakeFailed and ClientConn can no longer end the process.
 func (c *Config) detach() error {
 	c.InitialCluster, c.Kinds, c.Join = maps.Clone(c.InitialCluster), maps.Clone(c.Kinds), slices.Clone(c.Join)
+	c.LeaveClosed = slices.Clone(c.LeaveClosed)
 	if c.Logger != nil {
 		c.Logger = slog.New(guardedHandler{c.Logger.Handler()})
 	}

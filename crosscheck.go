@@ -34,7 +34,8 @@ var errCondemned = fmt.Errorf("%w: %w", ErrDamaged, crosscheck.ErrDiverged)
 
 func (h *Host) openChecker(context.Context) (err error) {
 	h.checker, err = crosscheck.Open(crosscheck.Config{
-		Self: h.identity.NodeID, Generation: h.identity.Generation, Dir: h.cfg.Dir, Interval: h.cfg.CheckInterval,
+		Guard: h.guard,
+		Self:  h.identity.NodeID, Generation: h.identity.Generation, Dir: h.cfg.Dir, Interval: h.cfg.CheckInterval,
 		ElectionTimeout: h.cfg.ElectionTimeout, Node: checkedHost{h}, Log: h.log,
 	})
 	return err

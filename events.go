@@ -23,7 +23,11 @@ func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, nodelog.Level(
 func (h *Host) engineEvent(e multiraft.Event) {
 	h.bursts.Write(h.log, nodelog.Level(e), "raft", uint64(nodelog.BurstGroup(e)), e)
 	h.events.Tell(e)
-	switch e.(type) {
+	switch e := e.(type) {
+	case multiraft.RequestPanicked:
+		h.guard.Note(e.Group, "the state machine's "+e.Method, e.Err)
+	case multiraft.GroupQuarantined:
+		h.guard.Note(e.Group, "the state machine", e.Err)
 	case multiraft.MembershipChanged, multiraft.LeaderChanged:
 		if h.steward != nil { // nil while the engine is made
 			h.steward.Wake()

@@ -22,6 +22,7 @@ import (
 	"flotilla/internal/crosscheck"
 	"flotilla/internal/eventlog"
 	"flotilla/internal/fanout"
+	"flotilla/internal/guard"
 	"flotilla/internal/hooks"
 	"flotilla/internal/latency"
 	"flotilla/internal/level"
@@ -55,6 +56,7 @@ type Host struct {
 	tls      *pki.Source
 	move     *birth.Move // nil unless this start has a new list of addresses
 
+	guard     *guard.Guard
 	keyspaces hooks.Storage // what Config.EtcdFiles offers; never nil
 	catalog   *catalog.Catalog
 	naming    atomic.Pointer[catalog.Catalog] // catalog, for the goroutines that log
@@ -295,6 +297,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	h := &Host{cfg: cfg, log: cfg.populated().Logger, ready: make(chan struct{}), split: make(chan quictransport.Event, 1)}
 	h.yields = cfg.SnapshotRate == 0
 	h.log = eventlog.Naming(h.log, h.keyspaceName)
+	h.guard = hooks.GuardOf(cfg.EtcdFiles, h.log)
 	h.life, h.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.health, h.fail = context.WithCancelCause(context.Background())
 	h.keyspaces = hooks.Resolve(cfg.EtcdFiles, func() (int64, error) { return reclaim.Headroom(h.logPath()) })
@@ -329,7 +332,9 @@ func closeConn(c net.PacketConn) error {
 
 func (h *Host) openCatalog(ctx context.Context) (err error) {
 	h.catalog, err = catalog.Open(h.catalogPath(), catalog.Options{FreeBytes: probe.From(ctx).CatalogSpace})
-	h.naming.Store(h.catalog)
+	if h.naming.Store(h.catalog); err == nil {
+		h.leaveClosed()
+	}
 	return err
 }
 
@@ -365,7 +370,10 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		Profile:  h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
 		Level:    func() uint8 { return uint8(h.catalog.View().Finalized) },
 		Upgraded: func() bool { return h.catalog.View().Upgraded },
-		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) { h.courier.Serve(ctx, from, s) },
+		Snapshot: func(ctx context.Context, from NodeID, s *quictransport.Stream) {
+			defer h.guard.Recover(guard.NoGroup, "receiving a snapshot", nil)
+			h.courier.Serve(ctx, from, s)
+		},
 		// A silent peer is given up when an election would be due, and dialled again well before the next.
 		Limits: quictransport.Limits{
 			Beacon: h.cfg.Heartbeat, Silence: h.cfg.ElectionTimeout, Dial: h.cfg.ElectionTimeout * 7 / 10,
@@ -446,13 +454,13 @@ func (h *Host) startUp(context.Context) error {
 	if h.founding.Load() {
 		h.tasks.Go(h.awaitFounders)
 	}
-	h.tasks.Go(func() { h.scrub.Run(h.life) })
+	h.tasks.Go(func() { h.guard.Keep(h.life, "the scrub", func() { h.scrub.Run(h.life) }) })
 	h.tasks.Go(func() { h.checker.Run(stewardship) })
 	reclaimer := &reclaim.Reclaimer{
 		Dir: h.logPath(), Log: h.store, Snapshots: h.snapshots, Shelf: h.shelf, Engine: h.engine,
 		ShortOfRoom: h.keyspaces.ShortOfRoom, Advance: h.keyspaces.Advance, Reverted: h.starts.Err,
 	}
-	h.tasks.Go(func() { reclaimer.Run(stewardship) })
+	h.tasks.Go(func() { h.guard.Keep(stewardship, "freeing disk space", func() { reclaimer.Run(stewardship) }) })
 	h.tasks.Go(h.watchSplit)
 	if h.cfg.EtcdAddr != "" {
 		h.tasks.Go(h.keepEtcdPeers)

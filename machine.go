@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 	"reflect"
+	"slices"
 	"time"
 
 	"flotilla/catalog"
@@ -172,7 +173,13 @@ func (h *Host) groupConfig(g *catalog.Group) multiraft.GroupConfig {
 		c.Machine, c.Vet, c.Applied = h.meta, h.vetMetadata, h.meta.Applied()
 		return c
 	}
-	c.Fault = h.makeMachine(&c, g.Kind)
+	if slices.Contains(h.cfg.LeaveClosed, g.Name) {
+		h.guard.LeaveClosed(g.ID)
+	}
+	// The store of keyspaces is asked even for one that is left closed. It opens nothing then, but learns that it must keep the file.
+	if c.Fault = h.makeMachine(&c, g.Kind); h.guard.LeftClosed(g.ID) {
+		c.Fault = guard.ErrLeftClosed
+	}
 	if c.Fault == nil && h.checker.Condemned(g.ID, c.Since) { // it has a machine all the same, whose Close removes the state
 		c.Fault = errCondemned
 	}
@@ -196,4 +203,21 @@ func (h *Host) placed(id GroupID) *catalog.Group {
 	}
 	g.ID = id
 	return &g
+}
+
+// leaveClosed ties the names of Config.LeaveClosed to the groups that have them at the start, or had them until a restore. So a
+// keyspace that is made under such a name afterwards is opened. Names that the catalog here lacks stay in the list, for groupConfig.
+func (h *Host) leaveClosed() {
+	h.cfg.LeaveClosed = slices.DeleteFunc(h.cfg.LeaveClosed, func(name string) (found bool) {
+		for g := range h.catalog.View().Live() {
+			if g.Name == name || g.FormerName == name {
+				h.guard.LeaveClosed(g.ID)
+				found = true
+			}
+		}
+		if !found {
+			h.log.Warn("a keyspace that is to be left closed is not known here", "keyspace", name, "next", "check its spelling")
+		}
+		return found
+	})
 }

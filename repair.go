@@ -7,6 +7,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/eventlog"
+	"flotilla/internal/guard"
 	"flotilla/internal/nodelog"
 	"flotilla/internal/repair"
 	"flotilla/internal/scrub"
@@ -26,7 +27,10 @@ var ErrReopen = multiraft.ErrReopen
 // ReportDamage says that the stored state of a group's machine is corrupt. It has the effect of ErrDamaged, or of ErrReopen if cause
 // is one. It does not block.
 func (h *Host) ReportDamage(id GroupID, cause error) {
-	h.quarantine(id, fmt.Errorf("%w: %w", ErrDamaged, cause))
+	if !guard.Aborted(cause) { // a panic in a keyspace says nothing about its data
+		cause = fmt.Errorf("%w: %w", ErrDamaged, cause)
+	}
+	h.quarantine(id, cause)
 }
 
 func (h *Host) quarantine(id GroupID, cause error) {
@@ -51,7 +55,7 @@ func (h *Host) newRepairer() *repair.Repairer {
 	return repair.New(h.life, repair.Config{
 		Self: h.identity.NodeID, Heartbeat: h.cfg.Heartbeat, ElectionTimeout: h.cfg.ElectionTimeout, Rate: h.cfg.SnapshotRate,
 		Busy: h.engine.Busy, Log: h.log, Replicas: h.engine, Snapshots: h.engine, Shelf: h.shelf, Catalog: node, Peers: node, Node: node,
-		LogBounds: h.store.Bounds, Staged: h.snapshots.Staged, Send: h.courier.Send, Files: h.keyspaces.Mender(),
+		LogBounds: h.store.Bounds, Staged: h.snapshots.Staged, Send: h.courier.Send, Files: h.keyspaces.Mender(), Guard: h.guard,
 	})
 }
 

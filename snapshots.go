@@ -42,9 +42,9 @@ func (h *Host) openCourier(context.Context) error {
 		Open:  func(ctx context.Context, to NodeID) (courier.Stream, error) { return h.transport.OpenSnapshot(ctx, to) },
 		Offer: func(ctx context.Context, m wire.Message) error { return h.repairer.OfferSnapshot(ctx, m) },
 		Install: func(ctx context.Context, id GroupID, s wire.Snapshot) error {
-			return h.repairer.InstallSnapshot(ctx, id, s)
+			return h.guard.Do(id, "installing a snapshot", func() error { return h.repairer.InstallSnapshot(ctx, id, s) })
 		},
-		Events: h.courierEvent, Hurry: h.hurries, Yield: yield,
+		Events: h.courierEvent, Hurry: h.hurries, Yield: yield, Guard: h.guard,
 	})
 	return nil
 }

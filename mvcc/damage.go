@@ -10,6 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/diskspace"
+	"flotilla/internal/guard"
 	"flotilla/mvcc/internal/tree"
 )
 
@@ -95,4 +96,27 @@ func (s *Store) doubt(g flotilla.GroupID) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	return s.doubts[g]
+}
+
+// contain calls f, which works on the machine's file. If f panics, nobody knows what it has left in memory, so the machine ends.
+// The file is as after a crash. It is not in doubt, and the next start of the node uses it.
+func (m *Machine) contain(work string, f func() error) error {
+	o := &m.store.options
+	fault := o.Guard.Do(m.group, work, f)
+	if !guard.Aborted(fault) {
+		return fault
+	}
+	first := false
+	_ = o.Guard.Do(m.group, "closing the file", func() error {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if first = m.err == nil; first {
+			m.failLocked(&flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: fault})
+		}
+		return nil
+	})
+	if first && o.Damaged != nil {
+		o.Damaged(m.group, fault)
+	}
+	return m.failure()
 }

@@ -19,7 +19,9 @@ func (m *Machine) Flush() error {
 
 // flush writes the layers to the file while Apply goes on. The comment on Machine has the invariants that it keeps. Like all
 // functions below, it needs m.filing.
-func (m *Machine) flush() error {
+func (m *Machine) flush() error { return m.contain("the flush", m.flushLayers) }
+
+func (m *Machine) flushLayers() error {
 	if m.sealed != nil { // an earlier flush has failed
 		if err := m.fileSealed(); err != nil {
 			return err

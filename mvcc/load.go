@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"syscall"
 
+	"flotilla/internal/guard"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/mvcc/state"
 )
@@ -14,6 +15,9 @@ import (
 // it is set aside first. The caller holds Store.making.
 func (m *Machine) load() error {
 	s, own := m.store, &name{m.store.cluster, m.group}
+	if s.options.Guard.LeftClosed(m.group) {
+		return guard.ErrLeftClosed
+	}
 	if err := removeFile(m.newPath()); err != nil {
 		return err
 	}
@@ -45,6 +49,7 @@ func (m *Machine) load() error {
 		v.name, m.nameless = own, true
 	}
 	m.view.Store(v)
+	m.active = m.unflushed() || m.wasteful() || !m.view.Load().sweep.reached(m.stored.Compacted)
 	s.setDoubt(m.group, nil)
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"flotilla"
+	"flotilla/internal/guard"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/raft/multiraft"
 )
@@ -192,11 +193,13 @@ var drafts = sync.Pool{New: func() any { return new(draft) }}
 
 // begin returns a draft of the current view, which holds the file until end.
 func (m *Machine) begin() (*draft, error) {
-	m.mu.Lock()
-	v, failure := m.view.Load(), m.err
-	err := v.data.Stored.File.Hold() // after a failure, there is no file
-	m.touchLocked()
-	m.mu.Unlock()
+	var v *view
+	var failure, err error
+	guard.Locked(&m.mu, func() {
+		v, failure = m.view.Load(), m.err
+		err = v.data.Stored.File.Hold() // after a failure, there is no file
+		m.touchLocked()
+	})
 	if failure != nil {
 		return nil, failure
 	} else if err != nil {

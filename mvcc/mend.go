@@ -10,6 +10,7 @@ import (
 	"slices"
 
 	"flotilla"
+	"flotilla/internal/guard"
 	"flotilla/internal/mending"
 	records "flotilla/internal/record"
 )
@@ -34,6 +35,9 @@ func (s storeMender) holdings(g flotilla.GroupID, since flotilla.Index, mode int
 
 // Testify implements mending.Mender. It reads the files and not the machine, so damage that it meets takes no replica out of service.
 func (s storeMender) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
+	if s.options.Guard.LeftClosed(g) {
+		return nil, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: g, Cause: guard.ErrLeftClosed}
+	}
 	var q question
 	err := pieceCodec.Unmarshal(encoded, &q)
 	asker, _, malformed := readNote(q.Note)
@@ -151,10 +155,11 @@ func (s storeMender) Stitch(job mending.Job) error {
 			return err
 		}
 		r, w := io.Pipe()
+		defer r.Close() // in case Restore panics
 		written := make(chan struct{})
 		go func() {
 			defer close(written)
-			w.CloseWithError(m.writeWhole(w))
+			w.CloseWithError(s.options.Guard.Do(job.Group, "mending the file", func() error { return m.writeWhole(w) }))
 		}()
 		err := machine.Restore(flotilla.Index(m.base.applied), r)
 		r.CloseWithError(err)

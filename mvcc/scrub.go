@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"flotilla"
+	"flotilla/internal/guard"
 	"flotilla/mvcc/internal/tree"
 )
 
@@ -25,9 +26,11 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 			continue
 		}
 		var stop error
-		failed := m.scrub(func(n int64) bool {
-			bytes, stop = bytes+n, wait(int(n))
-			return stop == nil
+		failed := s.options.Guard.Attempt(g, "the scrub", func() error {
+			return m.scrub(func(n int64) bool {
+				bytes, stop = bytes+n, wait(int(n))
+				return stop == nil
+			})
 		})
 		switch {
 		case stop != nil:
@@ -77,12 +80,12 @@ func (m *Machine) scrubHeader() error {
 // scrubFrom checks one slice. Unlike read, it does not count as a use, so a keyspace at rest stays at rest.
 func (m *Machine) scrubFrom(from []byte) (next []byte, bytes int64, err error) {
 	var stored tree.Version
-	m.mu.Lock()
-	if err = m.err; err == nil {
-		stored = m.view.Load().data.Stored
-		err = stored.File.Hold()
-	}
-	m.mu.Unlock()
+	guard.Locked(&m.mu, func() {
+		if err = m.err; err == nil {
+			stored = m.view.Load().data.Stored
+			err = stored.File.Hold()
+		}
+	})
 	if err == nil {
 		defer stored.File.Release()
 		next, bytes, err = stored.Check(from, scrubSlice)

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"flotilla"
+	"flotilla/internal/guard"
 	"flotilla/mvcc/internal/tree"
 )
 
@@ -33,7 +34,7 @@ func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
 
 // SetAside is Close for a replica that is to be made anew. Its file becomes one of the Leftovers, even if that is intact.
 func (m *Machine) SetAside() error {
-	if m.failure() == nil { // otherwise it is closed, or the file is in doubt already
+	if err := m.failure(); err == nil || guard.Aborted(err) { // otherwise it is closed, or the file is in doubt already
 		m.store.setDoubt(m.group, errors.New("its replica is made anew"))
 	}
 	return m.Close()

@@ -54,6 +54,7 @@ func (s *source) Hold() (release func(), err error) {
 
 // AppendPiece implements snapshotstream.Source. If the file is damaged, the machine ends as after any other read.
 func (s *source) AppendPiece(dst, from []byte) (piece, next []byte, err error) {
+	defer s.machine.store.options.Guard.Recover(s.machine.group, "reading a snapshot", &err)
 	d, to := &draft{head: s.view.head, sweep: s.view.sweep}, bytes.NewBuffer(dst)
 	d.data.Map = s.view.data
 	if next, err = d.writePiece(to, from, pieceBytes); d.data.Err != nil {

@@ -17,6 +17,7 @@ import (
 	"flotilla"
 	"flotilla/internal/atomicfile"
 	"flotilla/internal/diskspace"
+	"flotilla/internal/guard"
 	"flotilla/internal/resources"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/raft/wire"
@@ -40,8 +41,11 @@ type Options struct {
 	// Logger hears of trouble with files.
 	Logger *slog.Logger
 	// Damaged is called once for a machine that has found its file damaged and serves no more. The error is a flotilla.ErrReopen:
-	// making the machine again repairs it. It must not block or call the machine.
+	// making the machine again repairs it. It is also called for a machine that a panic has ended. That error is no ErrReopen, and
+	// Host.ReportDamage does not take it for damage. It must not block or call the machine.
 	Damaged func(flotilla.GroupID, error)
+	// Guard hears of panics. Package server/keyspaces sets it.
+	Guard *guard.Guard
 	// Memory is the memory of the node, in bytes. On a small node it lowers the size of the caches and the defaults below.
 	// Package server/keyspaces derives its budget from it, and finds it out if it is 0.
 	Memory int64
@@ -103,6 +107,7 @@ func Open(dir string, o Options) (*Store, error) {
 		return nil, err
 	}
 	o.Logger = cmp.Or(o.Logger, slog.New(slog.DiscardHandler))
+	o.Guard = cmp.Or(o.Guard, &guard.Guard{Log: o.Logger})
 	memory := cmp.Or(o.Memory, math.MaxInt64)
 	o.FlushBytes, o.MaxDirtyBytes = cmp.Or(o.FlushBytes, min(8<<20, memory/256+1)), cmp.Or(o.MaxDirtyBytes, min(256<<20, memory/16))
 	o.FlushBytes = min(o.FlushBytes, maxFlushBytes)
@@ -136,14 +141,13 @@ func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
 		earlier.stop()
 	}
 	m := &Machine{store: s, group: g}
-	if err := m.load(); err != nil {
+	if err := s.options.Guard.Do(g, "opening the file", m.load); err != nil {
 		if s.leftovers[g] = true; earlier != nil {
 			s.forget(earlier)
 			s.tellEnded(g)
 		}
 		return nil, s.discreet(fmt.Errorf("keyspace of group %d: %w", g, m.classify(err)))
 	}
-	m.active = m.unflushed() || m.wasteful() || !m.view.Load().sweep.reached(m.stored.Compacted)
 	s.mu.Lock()
 	s.machines[g] = m
 	if m.active {
@@ -196,7 +200,7 @@ func (s *Store) Abandon() {
 	s.closed = true
 	for _, g := range s.Groups() {
 		if m := s.Lookup(g); m != nil {
-			m.stop()
+			_ = s.options.Guard.Do(g, "closing the file", func() error { m.stop(); return nil })
 			s.forget(m)
 		}
 	}

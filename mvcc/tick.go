@@ -1,6 +1,10 @@
 package mvcc
 
-import "slices"
+import (
+	"slices"
+
+	"flotilla/internal/guard"
+)
 
 // TicksPerSecond is how often Store.Tick expects to be called.
 const TicksPerSecond = 10
@@ -17,6 +21,9 @@ const (
 	// overfullShare is how many times Options.FlushBytes a machine may hold before Apply waits for the disk.
 	overfullShare = 4
 )
+
+// upkeep names the chores in the report of a panic.
+const upkeep = "the upkeep of the file"
 
 // plan has the ticks at which a machine's chores are due, or 0.
 type plan struct {
@@ -43,21 +50,33 @@ func (s *Store) Tick() {
 	s.mu.Unlock()
 	var served []*Machine // they go to the end of the line
 	average := s.dirty.Load() / int64(max(len(s.active), 1))
-	s.active = slices.DeleteFunc(s.active, func(m *Machine) bool {
+	s.active = slices.DeleteFunc(s.active, func(m *Machine) (leaves bool) {
 		if !m.filing.TryLock() {
 			return false
 		}
 		defer m.filing.Unlock()
-		dirty := m.view.Load().dirty()
-		urgent := dirty >= s.options.FlushBytes || dirty >= average && s.dirty.Load() > s.options.MaxDirtyBytes/2
-		if m.schedule(now, urgent) && (urgent || len(served) < choresPerTick) && m.failure() == nil {
-			m.doChores(now)
-			served = append(served, m)
+		if m.contain(upkeep, func() error {
+			dirty := m.view.Load().dirty()
+			urgent := dirty >= s.options.FlushBytes || dirty >= average && s.dirty.Load() > s.options.MaxDirtyBytes/2
+			if m.schedule(now, urgent) && (urgent || len(served) < choresPerTick && !m.paused()) && m.failure() == nil {
+				m.doChores(now)
+				served, leaves = append(served, m), true
+			} else {
+				leaves = m.rest(now)
+			}
+			return nil
+		}) != nil {
+			_ = m.contain(upkeep, func() error { m.dropRewrite(); return nil })
 			return true
 		}
-		return m.rest(now)
+		return leaves
 	})
 	s.active = append(s.active, served...)
+}
+
+// paused reports whether the chores wait because the keyspace is suspended. They do not if the disk needs the room that they free.
+func (m *Machine) paused() bool {
+	return m.store.options.Guard.Suspended(m.group) && !m.store.squeezed.Load()
 }
 
 // overfull reports whether Tick has fallen so far behind that Apply must flush. A keyspace with few changes is spared until the
@@ -80,7 +99,7 @@ func (m *Machine) catchUp() error {
 		return err
 	}
 	if now := m.store.ticks.Load(); m.schedule(now, false) {
-		m.doChores(now)
+		return m.contain(upkeep, func() error { m.doChores(now); return nil })
 	}
 	return nil
 }
@@ -117,7 +136,9 @@ func (m *Machine) doChores(now int64) {
 	p := &m.plan
 	var err error
 	if due(p.flush, now) {
-		err = m.flush()
+		if err = m.flush(); guard.Aborted(err) {
+			return
+		}
 	}
 	if err == nil && due(p.sweep, now) && !m.copySweeps(now) {
 		err = m.advanceSweep()

@@ -12,6 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/guard"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -154,6 +155,7 @@ func (s *Server) showKeyspace(ctx context.Context, host *flotilla.Host, name str
 type keyspaceCollector struct {
 	figures  func() []protocol.KeyspaceStatus
 	findings func() []protocol.Finding // may be nil
+	guard    *guard.Guard
 }
 
 // Describe implements prometheus.Collector.
@@ -167,6 +169,7 @@ func (keyspaceCollector) Describe(ch chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
+	defer c.guard.Recover(guard.NoGroup, "the metrics", nil)
 	list := c.figures()
 	if len(list) == 0 {
 		return

@@ -97,7 +97,7 @@ func (t task) run() {
 	err := t.unread() // spares the group a read whose answer would be dropped
 	if err == nil {
 		ctx, cancel := context.WithTimeout(c.ctx, t.timeout)
-		reply, err = t.execute(ctx)
+		reply, err = t.executeGuarded(ctx)
 		cancel()
 		t.audit(&reply, err)
 	}
@@ -137,6 +137,18 @@ func (t *task) unread() *wire.Error {
 		return nil
 	}
 	return &wire.Error{Code: wire.CodeOverloaded, Group: t.group, Detail: "earlier replies are not read yet"}
+}
+
+// executeGuarded is execute. After a panic, nobody knows whether the request has had its effect.
+func (t *task) executeGuarded(ctx context.Context) (reply protocol.Reply, refusal *wire.Error) {
+	s, group := t.conn.server, t.group
+	if t.keyspace.Name != "" && s.view != nil {
+		group, _ = s.view().Keyspace(t.keyspace.Name)
+	}
+	if err := s.cfg.guard.Do(group, "a native request", func() error { reply, refusal = t.execute(ctx); return nil }); err != nil {
+		return reply, &wire.Error{Code: wire.CodeUnknownOutcome, Group: group, Detail: err.Error()}
+	}
+	return reply, refusal
 }
 
 // execute asks the host. If the error is not nil, it is sent instead of the reply.

@@ -13,6 +13,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/guard"
 	"flotilla/internal/revocation"
 	"flotilla/server/audit"
 )
@@ -57,6 +58,9 @@ type Config struct {
 	// CutOffAfter is how long the node serves data without news of the cluster, and so of revocations. A negative value is for ever.
 	// Zero is five minutes, or for ever in a cluster that version 0.2 has founded and that has not reached upgrade level 3.
 	CutOffAfter time.Duration
+
+	// guard hears of panics. Open sets it.
+	guard *guard.Guard
 }
 
 // Version is the answer to GET /version.
@@ -120,7 +124,7 @@ func newServer(host Host, cfg Config, l limits) *Server {
 		return protocol.Welcome{Node: status.Node, Cluster: status.Cluster, ClusterID: status.ClusterID}
 	})
 	if cfg.Registerer != nil && cfg.Keyspaces != nil {
-		cfg.Registerer.MustRegister(keyspaceCollector{cfg.Keyspaces, cfg.Findings})
+		cfg.Registerer.MustRegister(keyspaceCollector{cfg.Keyspaces, cfg.Findings, cfg.guard})
 	}
 	if cfg.Registerer != nil && cfg.Audit != nil {
 		cfg.Registerer.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{

@@ -18,6 +18,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/hooks"
 	hostmetrics "flotilla/server/metrics"
 	"flotilla/snapshotstream/archive"
 )
@@ -66,6 +67,7 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 	// The node takes connections before there is a Server for them.
 	var serving atomic.Pointer[Server]
 	node.RestrictedClients = true
+	cfg.guard = hooks.GuardOf(node.EtcdFiles, node.Logger)
 	node.ClientConn = func(conn *quic.Conn) {
 		if s := serving.Load(); s != nil {
 			s.ServeClientConn(conn)

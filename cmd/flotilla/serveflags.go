@@ -24,7 +24,7 @@ const defaultHTTP = "127.0.0.1:7480"
 
 // serveSubjects groups the flags of serve in its help and in the manual.
 var serveSubjects = map[string][]string{
-	"the node":                 {"node-id", "data", "listen", "advertise", "zone", "tls-dir", "memory", "drain-timeout", "config"},
+	"the node":                 {"node-id", "data", "listen", "advertise", "zone", "tls-dir", "memory", "drain-timeout", "leave-closed", "config"},
 	"HTTP":                     {"http", "http-tls", "http-token-file", "debug"},
 	"the first start":          {"cluster", "initial-cluster", "bootstrap", "join", "join-token-file", "groups", "replication"},
 	"elections":                {"heartbeat", "election-timeout"},
@@ -72,6 +72,7 @@ func serveFlags() []cli.Flag {
 		cmdline.Text("scrub-interval", "1h", "time between two passes over all files that look for damage, a `DURATION`; 0 is never"),
 		cmdline.Text("check-interval", "1h", "time between two comparisons of a changed group's replicas, a `DURATION`; 0 is off"),
 		cmdline.Text("drain-timeout", "10s", "how long SIGTERM or SIGINT may take, a `DURATION`; a second signal stops at once"),
+		cmdline.Text("leave-closed", "", "keyspaces that this node neither opens nor serves, `NAME[,NAME]`; their data stays"),
 		cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
 		cmdline.Text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),
 		cmdline.Text("cut-off-after", "auto",
@@ -134,7 +135,7 @@ func readServe(s *cmdline.Settings) serveOptions {
 	o.http = httpOptions{
 		addr: o.node.HTTPAddr, tls: s.On("http-tls"), debug: s.On("debug"), tokenFile: s.Text("http-token-file"),
 	}
-	o.memory = readMemory(s)
+	o.memory, o.node.LeaveClosed = readMemory(s), readLeaveClosed(s)
 	readAccessOptions(s, &o)
 	o.node.SnapshotThreshold = s.Bytes("snapshot-threshold", 64<<10, 1<<40)
 	o.node.SnapshotChunk = s.Bytes("snapshot-chunk", 4<<10, 4<<20)
@@ -243,4 +244,15 @@ func refuseExposedHTTP(s *cmdline.Settings, h httpOptions) {
 func isLoopback(addr string) bool {
 	host := dialableHost(addr)
 	return host == "localhost" || net.ParseIP(host).IsLoopback()
+}
+
+func readLeaveClosed(s *cmdline.Settings) []string {
+	x := s.Find("leave-closed")
+	names := strings.Fields(strings.ReplaceAll(x.Value, ",", " "))
+	for _, name := range names {
+		if err := catalog.CheckKeyspaceName(name); err != nil {
+			s.Fault(x, "%v", err)
+		}
+	}
+	return names
 }

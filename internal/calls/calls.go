@@ -34,6 +34,9 @@ type Func = func(ctx context.Context, peer wire.NodeID, request []byte) ([]byte,
 
 // Exchange makes and serves the calls of one node. It is safe for concurrent use.
 type Exchange struct {
+	// Guard hears of the panics of handlers. It may be set before the first call.
+	Guard *guard.Guard
+
 	self     wire.NodeID
 	forward  Func
 	services sync.Map // of Func by name
@@ -144,6 +147,7 @@ func (x *Exchange) run(ctx context.Context, from wire.NodeID, service string, re
 		return nil, noService(x.self, service)
 	}
 	err = guard.Call(func() (err error) {
+		defer x.Guard.Recover(guard.NoGroup, "the call "+service, &err)
 		reply, err = handler.(Func)(ctx, from, request)
 		return err
 	})

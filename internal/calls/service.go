@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"iter"
+	"reflect"
 	"sync"
 
+	"flotilla/internal/guard"
 	"flotilla/raft/wire"
 )
 
@@ -52,7 +54,14 @@ func (s Service[Request, Reply]) Serve(at Server, handler func(ctx context.Conte
 		if err != nil {
 			return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
 		}
-		reply, err := handler(ctx, from, request)
+		var reply Reply
+		err = guard.Catch(func() (err error) {
+			reply, err = handler(ctx, from, request)
+			return err
+		})
+		if fault, ok := err.(*guard.Fault); ok && fault.Work == "" {
+			fault.Group = groupOf(reflect.ValueOf(request))
+		}
 		if err != nil {
 			return nil, err
 		}
@@ -117,9 +126,24 @@ func (s Service[Request, Reply]) decodeReply(encoded []byte, err error) (zero Re
 	if err != nil {
 		return zero, err
 	}
-	reply, err := s.Reply.Decode(encoded)
+	var reply Reply
+	err = guard.Catch(func() (err error) { // Each calls this in goroutines of its own
+		reply, err = s.Reply.Decode(encoded)
+		return err
+	})
 	if err != nil {
 		return zero, &wire.Error{Code: wire.CodeInternal, Detail: fmt.Sprintf("the reply of %q cannot be read", s.Name), Cause: err}
 	}
 	return reply, nil
+}
+
+// groupOf returns the first group that a request names, so that a panic can be reported with its keyspace.
+func groupOf(request reflect.Value) (id wire.GroupID) {
+	if request.Type() == reflect.TypeFor[wire.GroupID]() {
+		return wire.GroupID(request.Uint())
+	}
+	for i := 0; request.Kind() == reflect.Struct && i < request.NumField() && id == guard.NoGroup; i++ {
+		id = groupOf(request.Field(i))
+	}
+	return id
 }

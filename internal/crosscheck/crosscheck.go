@@ -35,6 +35,7 @@ import (
 	"time"
 
 	"flotilla/internal/calls"
+	"flotilla/internal/guard"
 	"flotilla/internal/pace"
 	"flotilla/internal/pause"
 	"flotilla/raft/wire"
@@ -55,6 +56,9 @@ const (
 	// tidyEvery is how often the notes are written if they have changed, and kept evidence is looked at.
 	tidyEvery = 10 * time.Second
 )
+
+// comparison names the work of this package in the report of a panic.
+const comparison = "the comparison of replicas"
 
 // Replica is what a check needs to know of a replica on this node.
 type Replica struct {
@@ -102,7 +106,7 @@ type Node interface {
 	Busy() bool
 }
 
-// Config configures a Checker. All fields are required.
+// Config configures a Checker. All fields but Guard are required.
 type Config struct {
 	Self       wire.NodeID
 	Generation wire.Generation
@@ -113,6 +117,7 @@ type Config struct {
 	ElectionTimeout time.Duration
 	Node            Node
 	Log             *slog.Logger
+	Guard           *guard.Guard
 }
 
 // Stats are the counters of a Checker since its start, and what it has found.
@@ -195,22 +200,24 @@ func (c *Checker) Run(ctx context.Context) {
 
 // pass checks the groups that are led here, one after the other.
 func (c *Checker) pass(ctx context.Context) {
+	defer c.cfg.Guard.Recover(guard.NoGroup, comparison, nil)
 	maps.DeleteFunc(c.rests, func(_ wire.GroupID, until time.Time) bool { return time.Now().After(until) })
 	clear(c.laggards)
 	led := c.cfg.Node.Led()
 	rand.Shuffle(len(led), func(i, j int) { led[i], led[j] = led[j], led[i] }) // so that a laggard is not left out of the same groups each time
 	for _, g := range led {
 		if _, rests := c.rests[g]; !rests && ctx.Err() == nil {
-			c.check(ctx, g)
+			_ = c.cfg.Guard.Attempt(g, comparison, func() error { c.check(ctx, g); return nil })
 		}
 	}
 }
 
 // tidy forgets what concerns replicas and groups that are gone, and writes the notes.
 func (c *Checker) tidy() {
-	c.mu.Lock()
-	maps.DeleteFunc(c.doubts, func(_ wire.GroupID, d doubt) bool { return !d.sample.InService() })
-	c.mu.Unlock()
+	defer c.cfg.Guard.Recover(guard.NoGroup, comparison, nil)
+	guard.Locked(&c.mu, func() {
+		maps.DeleteFunc(c.doubts, func(_ wire.GroupID, d doubt) bool { return !d.sample.InService() })
+	})
 	if err := c.evidence.tidy(c.cfg.Node.Deleted); err != nil {
 		c.cfg.Log.Warn("the evidence of diverged replicas cannot be looked after", "error", err)
 	}
@@ -218,6 +225,7 @@ func (c *Checker) tidy() {
 }
 
 func (c *Checker) saveNotes() {
+	defer c.cfg.Guard.Recover(guard.NoGroup, comparison, nil)
 	if err := c.notes.save(c.isHere); err != nil {
 		c.cfg.Log.Debug("the notes of checks are not written", "error", err) // whatever ails the disk is reported elsewhere
 	}

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"hash"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -144,6 +145,9 @@ func (s *session) end(votes []vote) {
 
 // attend carries out a session, and frees the slot.
 func (c *Checker) attend(life context.Context, s *session) {
+	defer c.cfg.Guard.Recover(s.group, comparison, nil)
+	over := sync.OnceFunc(func() { close(s.over) })
+	defer over()
 	defer func() { <-c.slot }()
 	ctx, stop := context.WithCancel(life)
 	defer stop()
@@ -153,13 +157,13 @@ func (c *Checker) attend(life context.Context, s *session) {
 	}
 	sample, err := c.cfg.Node.Sample(ctx, s.group, s.after, w)
 	if err != nil {
-		close(s.over)
+		over()
 		return
 	}
 	s.sample = sample
 	close(s.waiting)
 	votes := c.await(ctx, s, sample, w)
-	close(s.over)
+	over()
 	stop()
 	select {
 	case <-sample.Done():

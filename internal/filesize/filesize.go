@@ -4,9 +4,11 @@ package filesize
 
 import (
 	"bufio"
+	"cmp"
 	"io"
 	"sync"
 
+	"flotilla/internal/guard"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -26,16 +28,18 @@ const (
 // the beginning, and leaves the verdict to whoever restores it.
 func OfState(write func(io.Writer) error) (file int64, err error) {
 	from, to := io.Pipe()
+	defer to.Close() // in case write panics
+	var fault error
 	var reading sync.WaitGroup
 	reading.Go(func() {
-		file = measure(bufio.NewReaderSize(from, handOverBytes))
+		fault = guard.Catch(func() error { file = measure(bufio.NewReaderSize(from, handOverBytes)); return nil })
 		_, _ = io.Copy(io.Discard, from) // so no write fails or blocks
 	})
 	buffered := bufio.NewWriterSize(to, handOverBytes)
 	err = write(buffered)
 	to.CloseWithError(buffered.Flush())
 	reading.Wait()
-	return file, err
+	return file, cmp.Or(err, fault)
 }
 
 func measure(from io.Reader) (file int64) {

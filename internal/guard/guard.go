@@ -1,4 +1,14 @@
-// Package guard calls code of the embedding program and turns a panic or a runtime.Goexit in it into an error.
+// Package guard keeps a bug that one group meets from ending the node.
+//
+// [Call] and [Run] call code of the embedding program, and turn a panic or a runtime.Goexit in it into an error.
+//
+// A node's [Guard] does that for panics in flotilla's own work for keyspaces, and reports them in log, status and metrics. The rules:
+//
+//   - Each goroutine and timer that works for a keyspace begins with [Guard.Recover] or [Guard.Do], or hands the result of [Catch]
+//     to one that does.
+//   - A loop over all keyspaces guards each of them alone, so that the others get their turn.
+//   - Locks, memory, slots and waiters are released by deferred calls.
+//   - State that the work may have left half changed is not used again: a replica goes out of service, and a watch feed is replaced.
 package guard
 
 import (

@@ -7,10 +7,13 @@
 package hooks
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"log/slog"
 
 	"flotilla/catalog/steward"
+	"flotilla/internal/guard"
 	"flotilla/internal/mending"
 	"flotilla/raft/wire"
 )
@@ -20,6 +23,7 @@ type Keyspaces interface {
 	steward.EtcdFiles
 	steward.Restorer
 	Storage
+	Guarded
 }
 
 // Storage is what the node calls itself; the rest of Keyspaces is for its steward. Any goroutine may call the methods.
@@ -143,4 +147,17 @@ func (defaults) BeforeDelete(context.Context, wire.GroupID) error { return nil }
 func (d defaults) Room() (int64, map[wire.GroupID]int64, error) {
 	room, err := d.room()
 	return room, map[wire.GroupID]int64{}, err
+}
+
+// Guarded shares the guard of the keyspaces with the parts of the node that also work for them.
+type Guarded interface {
+	Guard() *guard.Guard
+}
+
+// GuardOf returns the guard of files. If that has none, it returns a new one that writes to log.
+func GuardOf(files steward.EtcdFiles, log *slog.Logger) *guard.Guard {
+	if own, ok := files.(Guarded); ok {
+		return own.Guard()
+	}
+	return &guard.Guard{Log: cmp.Or(log, slog.New(slog.DiscardHandler))}
 }

@@ -92,6 +92,9 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 		return err
 	}
 	registry := prometheus.NewRegistry()
+	registry.MustRegister(prometheus.NewCounterFunc(
+		prometheus.CounterOpts{Name: "flotilla_panics_total", Help: "Panics that were caught. Status and the log name the keyspace and the work."},
+		func() float64 { return float64(n.Keyspaces.Guard().Total()) }))
 	if err := n.openHost(ctx, cfg, registry); err != nil {
 		return errors.Join(err, n.Keyspaces.Close())
 	}

@@ -101,7 +101,10 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 	c := &copyCheck{done: make(chan struct{})}
 	all.of[id] = c
 	all.running.Go(func() {
-		c.index, c.err = r.checkCopy(r.life, id, all.pacer)
+		c.err = r.cfg.Guard.Attempt(id, "the check of a snapshot", func() (err error) {
+			c.index, err = r.checkCopy(r.life, id, all.pacer)
+			return err
+		})
 		close(c.done)
 		if c.err == nil {
 			_ = pause.For(r.life, copyCheckLasts) // it fails only if the node closes

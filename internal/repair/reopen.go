@@ -41,6 +41,8 @@ type reopened struct {
 	id wire.GroupID
 	// pause is the least time until the next attempt, in view of what this one has cost.
 	pause time.Duration
+	// panicked says that a bug has ended it.
+	panicked bool
 }
 
 // reopener starts again the replicas that are out of service for a cause that may pass. Its run owns it.
@@ -107,6 +109,9 @@ func (r *reopener) longestPause() time.Duration { return reopenElections * r.cfg
 func (r *reopener) rest(end reopened) {
 	record := r.records[end.id]
 	r.running--
+	if end.panicked { // that says nothing about the replica, so it must not lead to giving it up
+		record.vain = 0
+	}
 	record.running, record.pause = false, min(2*record.pause, r.longestPause())
 	record.due = time.Now().Add(max(record.pause, end.pause))
 }
@@ -136,7 +141,11 @@ func (r *reopener) startDue(ctx context.Context) {
 		record.running = true
 		r.running++
 		giveUp := record.vain > vainAttempts && r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Placed(id), r.cfg.Self, r.cfg.Peers.Connected)
-		r.attempts.Go(func() { r.ended <- r.attempt(ctx, id, s.Err, giveUp) })
+		r.attempts.Go(func() {
+			end := reopened{id: id}
+			end.panicked = r.cfg.Guard.Attempt(id, "the repair", func() error { end = r.attempt(ctx, id, s.Err, giveUp); return nil }) != nil
+			r.ended <- end
+		})
 	}
 }
 

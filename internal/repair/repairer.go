@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/calls"
+	"flotilla/internal/guard"
 	"flotilla/internal/mending"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -71,6 +72,8 @@ type Node interface {
 
 // Config configures a Repairer. All fields are required, and all ports are called concurrently.
 type Config struct {
+	// Guard hears of panics. It may be nil.
+	Guard                      *guard.Guard
 	Self                       wire.NodeID
 	Heartbeat, ElectionTimeout time.Duration
 	// Rate, in bytes per second, and Busy pace the reading of snapshots; see pace.Hurried.

@@ -1,6 +1,9 @@
 package multiraft
 
 import (
+	"errors"
+
+	"flotilla/internal/guard"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -69,8 +72,13 @@ func (e *Engine) refer(g *group, state wire.Snapshot, frozen Frozen) bool {
 	if !ok {
 		return false
 	}
-	source := r.Source()
-	if e.small(source.Size()) {
+	var source snapshotstream.Source
+	var size int64
+	if err := guard.Catch(func() error { source = r.Source(); size = source.Size(); return nil }); err != nil {
+		g.quarantine(errors.Unwrap(err))
+		return false
+	}
+	if e.small(size) {
 		return false
 	}
 	e.remover.put(errand{

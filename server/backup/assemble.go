@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"flotilla/internal/guard"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -239,7 +240,7 @@ func piped(produce func(io.Writer) error, consume func(io.Reader) error) error {
 	defer from.Close()
 	producing.Go(func() {
 		buffered := bufio.NewWriterSize(to, chunkBytes)
-		to.CloseWithError(cmp.Or(produce(buffered), buffered.Flush()))
+		to.CloseWithError(cmp.Or(guard.Catch(func() error { return produce(buffered) }), buffered.Flush()))
 	})
 	return consume(from)
 }

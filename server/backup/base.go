@@ -57,7 +57,7 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, patience time.Durati
 	s.tasks.Go(func() {
 		ctx, cancel := context.WithTimeout(s.life, patience)
 		defer cancel()
-		err := do(ctx)
+		err := s.guard.Attempt(g, work, func() error { return do(ctx) })
 		if s.life.Err() == nil {
 			s.troubles.note(work, err)
 		}

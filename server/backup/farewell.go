@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/calls"
+	"flotilla/internal/guard"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
@@ -99,6 +101,7 @@ func (t tap) Commands(g flotilla.GroupID, batch []flotilla.Command) {
 	if f == nil || f.full || len(batch) > 0 && batch[len(batch)-1].Index <= f.extent.To {
 		return
 	}
+	f.full = true // if a panic loses this batch, no later one may follow
 	kept, _ := fs.copyLocked(f, batch)
 	if f.full = len(kept) == 0 || m == nil || batch[0].Index <= f.extent.To; !f.full {
 		f.commands, f.extent.To = append(f.commands, kept...), batch[len(batch)-1].Index
@@ -202,11 +205,18 @@ func (s *Shipper) shipFarewells(ctx context.Context, t *target, list []farewell)
 	ctx, cancel := context.WithTimeout(ctx, putPatience)
 	defer cancel()
 	reaches := roll{}
+	var panicked error
 	for _, f := range list {
 		if e := f.extent; e.To > e.From {
 			e.First, e.Last = f.began.UnixMilli(), f.began.UnixMilli()
-			content := encodeChanges(&e, f.commands, nil)
-			if err := putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error { return w.addSmall(e, f.tie, content) }); err != nil {
+			err := s.guard.Attempt(e.Group, troubleFarewells, func() error {
+				content := encodeChanges(&e, f.commands, nil)
+				return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error { return w.addSmall(e, f.tie, content) })
+			})
+			if guard.Aborted(err) {
+				panicked = err
+				continue
+			} else if err != nil {
 				return err
 			}
 		}
@@ -215,9 +225,9 @@ func (s *Shipper) shipFarewells(ctx context.Context, t *target, list []farewell)
 		}
 	}
 	if len(reaches) == 0 {
-		return nil
+		return panicked
 	}
-	return s.putRoll(ctx, t, reaches)
+	return cmp.Or(s.putRoll(ctx, t, reaches), panicked)
 }
 
 // hurry has a round done now, and waits a while for its end.

@@ -17,6 +17,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/counting"
+	"flotilla/internal/guard"
 	"flotilla/internal/record"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -182,9 +183,9 @@ func putObject(ctx context.Context, b bucket.Bucket, key string, w objectWriter,
 	defer from.Close()
 	filling.Go(func() {
 		w.out = to
-		err := fill(&w)
+		err := guard.Catch(func() error { return fill(&w) })
 		if err == nil {
-			err = w.close()
+			err = guard.Catch(w.close)
 		}
 		to.CloseWithError(err)
 	})

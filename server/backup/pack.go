@@ -9,6 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/guard"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 )
@@ -55,14 +56,19 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 	if p.out = &p.bytes; s.troubles.first(troubleShipping) != "" {
 		p.room = probeBytes
 	}
-	var failures []error
+	var failures, panics []error
 	for _, d := range s.findDue(ctx, t, view) {
 		if p.room <= 0 {
 			p.more = true
 			break
 		}
-		failures = append(failures, s.addKeyspace(p, t, d), s.refill(p, t, d))
+		if err := s.addGuarded(p, t, d); guard.Aborted(err) {
+			panics = append(panics, err)
+		} else {
+			failures = append(failures, err)
+		}
 	}
+	s.troubles.note(troubleKeyspace, errors.Join(panics...)) // as troubleShipping, it would make the packs of all others small
 	var err error
 	if len(p.positions) > 0 {
 		bounded, cancel := context.WithTimeout(ctx, putPatience)
@@ -80,26 +86,38 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 	return p.more && err == nil
 }
 
+// addGuarded adds all that is due of one keyspace. After a panic the pack is as it was before, so the others are still shipped.
+func (s *Shipper) addGuarded(p *pack, t *target, d due) error {
+	size, sections, positions, room, more := p.bytes.Len(), p.index.Sections, p.positions, p.room, p.more
+	err := s.guard.Attempt(d.group.ID, theBackup, func() error { return errors.Join(s.addKeyspace(p, t, d), s.refill(p, t, d)) })
+	if guard.Aborted(err) {
+		p.bytes.Truncate(size)
+		p.index.Sections, p.positions, p.room, p.more = sections, positions, room, more
+	}
+	return err
+}
+
 // findDue returns the keyspaces that this node is to ship, in random order, and takes those with nothing to ship off the open ones.
 func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (list []due) {
 	var doubtful []flotilla.GroupID
-	for _, id := range s.ledger.openGroups() {
+	consider := func(id flotilla.GroupID) {
+		defer s.guard.Recover(id, theBackup, nil)
 		g, _ := view.FindGroup(id)
 		machine := s.node.Store().Lookup(id)
 		p, known, since := s.ledger.position(id)
 		if machine == nil && g.Hosted(s.host.NodeID()) || g.Name == "" && machine != nil && !isDeleted(view, id) {
-			continue // the replica is being made, or the keyspace is being imported
+			return // the replica is being made, or the keyspace is being imported
 		}
 		if machine == nil || g.Name == "" || !known && g.Until != 0 && !s.hadItsName(&g) {
 			s.ledger.settle(id, wire.MaxNumber)
-			continue
+			return
 		}
 		if !s.leads(id) {
 			s.audits.done(id)
 		}
 		if index, _ := machine.Latest(); known && index <= p.Index && !renamed(&g, p) && !p.lacksBase() && !s.audits.of(id).asksForWork() {
 			s.ledger.settle(id, p.Index)
-			continue
+			return
 		}
 		r, _ := s.host.Replica(id)
 		leads, old := r.Leader == s.host.NodeID(), time.Since(time.UnixMilli(since)) > doubtAfter
@@ -110,6 +128,9 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		if old || ships && !known {
 			doubtful = append(doubtful, id)
 		}
+	}
+	for _, id := range s.ledger.openGroups() {
+		consider(id)
 	}
 	s.ask(ctx, t, doubtful)
 	return list

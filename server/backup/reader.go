@@ -15,6 +15,7 @@ import (
 	"filippo.io/age"
 	"golang.org/x/sync/errgroup"
 
+	"flotilla/internal/guard"
 	"flotilla/internal/pause"
 	"flotilla/internal/textfile"
 	"flotilla/raft/wire"
@@ -181,26 +182,28 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 	reading, failing := errgroup.WithContext(ctx)
 	reading.SetLimit(fetchesAtOnce)
 	for _, o := range packs {
-		reading.Go(func() (err error) {
-			sections := known[o.Key]
-			if sections == nil {
-				sections, err = r.indexOf(failing, o)
-			}
-			if errors.Is(err, ErrDamaged) { // perhaps only on the way
-				sections, err = r.indexOf(failing, o)
-			}
-			alone := errors.Is(err, errUnread) && r.answers(failing)
-			mu.Lock()
-			defer mu.Unlock()
-			switch r.packs[o.Key] = sections; {
-			case errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
-				r.unreadable[o.Key] = &ObjectError{o.Key, err}
-			case alone:
-				r.unreadable[o.Key] = fmt.Errorf("read %s: %w", o.Key, err)
-			case err != nil && !errors.Is(err, bucket.ErrMissing):
-				return fmt.Errorf("read %s: %w", o.Key, err)
-			}
-			return nil
+		reading.Go(func() error {
+			return guard.Catch(func() (err error) {
+				sections := known[o.Key]
+				if sections == nil {
+					sections, err = r.indexOf(failing, o)
+				}
+				if errors.Is(err, ErrDamaged) { // perhaps only on the way
+					sections, err = r.indexOf(failing, o)
+				}
+				alone := errors.Is(err, errUnread) && r.answers(failing)
+				mu.Lock()
+				defer mu.Unlock()
+				switch r.packs[o.Key] = sections; {
+				case errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
+					r.unreadable[o.Key] = &ObjectError{o.Key, err}
+				case alone:
+					r.unreadable[o.Key] = fmt.Errorf("read %s: %w", o.Key, err)
+				case err != nil && !errors.Is(err, bucket.ErrMissing):
+					return fmt.Errorf("read %s: %w", o.Key, err)
+				}
+				return nil
+			})
 		})
 	}
 	return packs, reading.Wait()
@@ -270,7 +273,11 @@ func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent
 		for next := i; next < min(i+fetchesAtOnce, len(pieces)); next++ {
 			if ahead[next] == nil {
 				ahead[next] = make(chan opened, 1)
-				fetching.Go(func() { ahead[next] <- r.open(ctx, pieces[next]) })
+				fetching.Go(func() {
+					if err := guard.Catch(func() error { ahead[next] <- r.open(ctx, pieces[next]); return nil }); err != nil {
+						ahead[next] <- opened{err: err}
+					}
+				})
 			}
 		}
 		switch err := r.readPiece(ctx, p, <-ahead[i], use); {

@@ -17,6 +17,7 @@ import (
 // figures returns how far the backup of a keyspace has come, or nil unless there is a backup and this node leads the keyspace. A replica
 // that knows no leader answers too, because a restore can tell only from this that the last objects are missing.
 func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
+	defer s.guard.Recover(g, "the status of the backup", nil)
 	if s.followSeries() == 0 {
 		return nil
 	}
@@ -80,7 +81,7 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 	}
 	if fork := s.learn(historyNews{}).Fork; fork != "" && !s.mayBeginLife() {
 		warn("backup_failing", fmt.Sprintf("node %d ships nothing, because the backup has another history of this cluster: %s", self, fork), wayToALife)
-	} else if why := s.troubles.first(troubleShipping, troubleBases, troubleCatalog, troubleSnapshots, troubleTidying, troubleAuditing, troubleFarewells); why != "" {
+	} else if why := s.troubles.first(troubleShipping, troubleKeyspace, troubleBases, troubleCatalog, troubleSnapshots, troubleTidying, troubleAuditing, troubleFarewells); why != "" {
 		warn("backup_failing", fmt.Sprintf("node %d: %s", self, why), "mend the cause, or change the place with `flotilla backup configure`; the node keeps trying")
 	}
 	return list
@@ -111,6 +112,7 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 // The kinds of work that can fail, as messages name them.
 const (
 	troubleShipping  = "shipping changes"
+	troubleKeyspace  = "shipping a keyspace"
 	troubleBases     = "shipping a base"
 	troubleCatalog   = "saving the catalog"
 	troubleSnapshots = "saving a group"

@@ -14,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/guard"
 	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -27,15 +28,18 @@ const (
 	lateAfter = time.Minute
 	// closePatience is how long Close tries to ship the last changes, and then how long it waits for a directory that hangs.
 	closePatience = 2 * time.Second
+	// theBackup names the work of this package in the report of a panic.
+	theBackup = "the backup"
 )
 
 // Shipper carries out the continuous backup at one node. It does nothing while the cluster has none. It only reads what is committed, so a
 // bucket that is slow or down delays no write. Its methods are safe for concurrent use.
 type Shipper struct {
-	node *keyspaces.Node
-	host *flotilla.Host
-	dir  string
-	log  *slog.Logger
+	node  *keyspaces.Node
+	host  *flotilla.Host
+	dir   string
+	log   *slog.Logger
+	guard *guard.Guard
 
 	ledger ledger
 	// series is the ledger's, and 0 without a backup. following is held while it changes, and guards the settings that it is of.
@@ -94,7 +98,7 @@ func (t *target) writer() objectWriter {
 // Start begins to follow the backup of the cluster that node belongs to. dir is the node's data directory, and log may be nil. Call it at
 // every node, right after keyspaces.Node.Start.
 func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
-	s := &Shipper{node: node, host: node.Host(), dir: dir, log: cmp.Or(log, slog.New(slog.DiscardHandler)), stop: make(chan struct{})}
+	s := &Shipper{node: node, guard: node.Guard(), host: node.Host(), dir: dir, log: cmp.Or(log, slog.New(slog.DiscardHandler)), stop: make(chan struct{})}
 	s.life, s.end = context.WithCancel(context.Background())
 	s.troubles.log, s.gaps = s.log, map[flotilla.GroupID]flotilla.Index{}
 	s.ledger.reset(0)
@@ -115,8 +119,8 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	node.SetShipper(tap{s})
 	node.SetBackupFigures(s.figures)
 	s.tasks.Go(s.run)
-	s.tasks.Go(s.watchCatalog)
-	s.tasks.Go(s.keepTidying)
+	s.tasks.Go(func() { s.guard.Keep(s.life, theBackup, s.watchCatalog) })
+	s.tasks.Go(func() { s.guard.Keep(s.life, theBackup, s.keepTidying) })
 	return s
 }
 
@@ -260,7 +264,7 @@ func (s *Shipper) run() {
 		for began := time.Now(); s.round(s.life) && time.Since(began) < storeEvery && pause.For(s.life, time.Millisecond) == nil; {
 		}
 		done()
-		file = s.storePositions(file, last)
+		_ = s.guard.Do(guard.NoGroup, theBackup, func() error { file = s.storePositions(file, last); return nil })
 	}
 }
 
@@ -272,6 +276,7 @@ func (t *target) close() {
 
 // round ships what is due, and reports whether there is more.
 func (s *Shipper) round(ctx context.Context) (more bool) {
+	defer s.guard.Recover(guard.NoGroup, theBackup, nil)
 	view := s.host.View()
 	if s.followSeries() != view.Backup().Series || !s.host.Serving() {
 		return false

@@ -16,6 +16,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/diskspace"
+	"flotilla/internal/guard"
 	"flotilla/internal/pause"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
@@ -103,7 +104,7 @@ func (s *Shipper) attempt(work string, settings catalog.Backup, do func(context.
 		defer t.close()
 		ctx, cancel := s.whileFollowed(s.life, settings)
 		defer cancel()
-		err = do(ctx, t)
+		err = s.guard.Do(guard.NoGroup, work, func() error { return do(ctx, t) })
 	}
 	if s.life.Err() == nil && s.host.View().Backup().Equal(settings) {
 		s.troubles.note(work, err)
@@ -191,11 +192,11 @@ func (b *batch) sort(ctx context.Context, t *target, dir string, packs []bucket.
 	putting.SetLimit(putsAtOnce)
 	for sections := range maps.Values(b.sections) {
 		for _, run := range runsOf(sections) {
-			putting.Go(func() error { return b.put(failing, t, run) })
+			putting.Go(func() error { return guard.Catch(func() error { return b.put(failing, t, run) }) })
 		}
 	}
 	for _, s := range b.damaged {
-		putting.Go(func() error { return b.put(failing, t, []placed{s}) })
+		putting.Go(func() error { return guard.Catch(func() error { return b.put(failing, t, []placed{s}) }) })
 	}
 	if err := putting.Wait(); err != nil {
 		return nil, err

@@ -18,6 +18,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"flotilla/internal/guard"
 )
 
 // What one answer of the browser holds at most, so that it stays below a MiB whatever the keyspace has.
@@ -80,7 +82,8 @@ func (s *Server) Browse(w http.ResponseWriter, r *http.Request) {
 	}{refusal.Message(), login})
 }
 
-func (s *Server) browse(r *http.Request) (any, error) {
+func (s *Server) browse(r *http.Request) (_ any, err error) {
+	defer s.guard.Recover(guard.NoGroup, "the browser of keys", &err)
 	if !s.enter() {
 		return nil, rpctypes.ErrGRPCStopped
 	}

@@ -11,6 +11,8 @@ import (
 
 	"flotilla/internal/activity"
 	"flotilla/internal/budget"
+	"flotilla/internal/guard"
+	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 )
@@ -22,6 +24,9 @@ const (
 	maxUnassignedBytes = 64 << 10
 	unassignedPatience = 10 * time.Second
 )
+
+// aRequest names the work for a call in the report of a panic.
+const aRequest = "a request"
 
 // transport carries the messages of one call. A blocked recv or send ends once call.serve has returned.
 type transport interface {
@@ -135,7 +140,10 @@ func (c *call) admitUnassigned(size int, memory int64) error {
 
 // serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
 func (c *call) serve(m *method) (err error) {
+	defer c.server.guard.Recover(guard.NoGroup, "the audit of a request", &err)
 	defer func() { c.auditEnd(m, err) }()
+	defer func() { err = statusOf(err) }()
+	defer c.server.guard.Recover(guard.NoGroup, aRequest, &err)
 	if c.readOnly = c.conn.rights.ReadOnly; c.readOnly && m.writes {
 		return rpctypes.ErrGRPCPermissionDenied
 	}
@@ -163,7 +171,10 @@ func (c *call) serve(m *method) (err error) {
 	}
 	c.needsSlot = m.needsSlot
 	if m.lasts() {
-		return statusOf(c.serveLasting(m))
+		if err = c.serveLasting(m); guard.Aborted(err) { // clients open their streams again at once, and may meet the same bug
+			_ = pause.For(c.conn.life, c.server.cfg.ElectionTimeout/2)
+		}
+		return statusOf(err)
 	}
 	if !c.requests().take(1) {
 		return c.tooMany(activity.Requests)
@@ -173,7 +184,8 @@ func (c *call) serve(m *method) (err error) {
 }
 
 // run calls the handler of m.
-func (c *call) run(m *method) error {
+func (c *call) run(m *method) (err error) {
+	defer c.server.guard.Recover(c.keyspace.id, aRequest, &err)
 	c.memory = c.keyspace.tenant.Memory.Hold()
 	defer func() {
 		c.requestBytes().add(-c.received)

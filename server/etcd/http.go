@@ -10,6 +10,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"flotilla/internal/guard"
 )
 
 // The release of etcd whose API is served. Clients choose paths and features by it.
@@ -54,13 +56,13 @@ func (s *Server) newHTTP() *http.Server {
 		}{serverVersion, clusterVersion, clusterVersion})
 	})
 	return &http.Server{
-		Handler: s.guard(mux), MaxHeaderBytes: maxHeaderBytes, ReadTimeout: bodyTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
+		Handler: s.screen(mux), MaxHeaderBytes: maxHeaderBytes, ReadTimeout: bodyTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelWarn),
 	}
 }
 
-// guard refuses the requests of web pages, and all requests once Close has begun.
-func (s *Server) guard(next http.Handler) http.HandlerFunc {
+// screen refuses the requests of web pages, and all requests once Close has begun.
+func (s *Server) screen(next http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
@@ -70,7 +72,9 @@ func (s *Server) guard(next http.Handler) http.HandlerFunc {
 		case s.enter():
 			defer s.running.Done()
 			if r.Method != http.MethodOptions { // etcd answers that with 200 for any path, and it is HAProxy's default check
-				next.ServeHTTP(w, r)
+				if err := s.guard.Do(guard.NoGroup, aRequest, func() error { next.ServeHTTP(w, r); return nil }); err != nil {
+					panic(http.ErrAbortHandler) // a part of the answer may be written, so net/http must cut it off
+				}
 			}
 		default:
 			writeStatus(w, rpctypes.ErrGRPCStopped)

@@ -85,9 +85,12 @@ func (s *Server) noKeyspace(role pki.Rights) *keyspace {
 func (s *Server) followDeletions(was *catalog.View) {
 	for view := range s.host.Topology(s.life) {
 		for g := range view.ChangedSince(was) {
-			s.mu.Lock()
-			s.endIfRenamed(g.ID, s.host.View()) // view may be older than the keyspace's name
-			s.mu.Unlock()
+			_ = s.guard.Do(g.ID, "ending its clients", func() error {
+				s.mu.Lock()
+				defer s.mu.Unlock()
+				s.endIfRenamed(g.ID, s.host.View()) // view may be older than the keyspace's name
+				return nil
+			})
 		}
 		was = view
 	}

@@ -110,6 +110,7 @@ func (c *call) leaseKeepAlive() error {
 	var ended error
 	c.server.running.Go(func() {
 		defer close(k.renewals)
+		defer c.server.guard.Recover(c.keyspace.id, aRequest, &ended)
 		for ended == nil {
 			ended = k.beginNext()
 		}
@@ -186,7 +187,11 @@ func (k *keepAlives) roomToRenew(r *renewal) bool {
 }
 
 func (k *keepAlives) carryOut(r *renewal) {
-	if r.response, r.err = k.reply(k.renew(r.lease)); r.done != nil {
+	r.err = k.server.guard.Do(k.keyspace.id, aRequest, func() (err error) {
+		r.response, err = k.reply(k.renew(r.lease))
+		return err
+	})
+	if r.done != nil {
 		close(r.done)
 	}
 	if r.room != nil {

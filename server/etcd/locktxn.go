@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla/internal/bell"
+	"flotilla/internal/guard"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 	"flotilla/server/keyspaces"
@@ -75,6 +76,7 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 	woken, done := make(chan struct{}, 1), false
 	queue := c.openQueue(feed, claimQueueBytes, func() { bell.Ring(woken) })
 	defer queue.hold.Close()
+	defer context.AfterFunc(feed.Life(), func() { bell.Ring(woken) })()
 	feed.Do(func(*watch.Hub) { queue.stream.Create(r, watch.Position{Revision: r.Start - 1}) })
 	defer feed.Do(func(*watch.Hub) { queue.stream.Close() })
 	handleAll := func(responses []watch.Response) (err error) {
@@ -96,7 +98,9 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 			return err
 		}
 		if behind {
-			_ = feed.CatchUp(c.ctx, queue.stream, from) // fails only with c.ctx
+			if err := feed.CatchUp(c.ctx, queue.stream, from); guard.Aborted(err) { // any other is that of c.ctx
+				return err
+			}
 			continue
 		}
 		select {

@@ -73,11 +73,11 @@ func countParts(txn []byte, depth int) (n int64) {
 // memory until it sends the answer, gets another, or ends.
 func (c *call) holdingAnswer(ctx context.Context, ask func(context.Context) ([]byte, error)) ([]byte, error) {
 	hold := c.keyspace.tenant.Memory.Hold()
+	defer func() { hold.Close() }()
 	answer, err := ask(budget.With(ctx, hold))
 	if len(answer) >= minCounted {
 		hold = c.answer.Swap(hold)
 	}
-	hold.Close()
 	return answer, err
 }
 

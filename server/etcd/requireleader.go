@@ -30,7 +30,7 @@ func (s *Server) whileLed(k *keyspace) context.Context {
 		l.life, l.end = life, end
 		s.running.Go(func() {
 			for pause.For(life, s.cfg.ElectionTimeout) == nil {
-				if err := s.checkLeader(life, k); err != nil {
+				if err := s.guard.Do(k.id, aRequest, func() error { return s.checkLeader(life, k) }); err != nil {
 					end(err)
 				}
 			}

@@ -17,6 +17,7 @@ import (
 	"flotilla"
 	"flotilla/internal/activity"
 	"flotilla/internal/budget"
+	"flotilla/internal/guard"
 	"flotilla/internal/relay"
 	"flotilla/internal/revocation"
 	"flotilla/quictransport/pki"
@@ -27,9 +28,10 @@ import (
 type Server struct {
 	// Set by Serve, and never changed.
 
-	cfg  Config
-	host *flotilla.Host
-	node *keyspaces.Node
+	cfg   Config
+	host  *flotilla.Host
+	node  *keyspaces.Node
+	guard *guard.Guard
 	// propose is node.Propose. Tests wrap it to lose outcomes and to delay commands.
 	propose  func(context.Context, *flotilla.Group, []byte) (flotilla.Result, error)
 	listener *listener
@@ -82,7 +84,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, host: node.Host(), node: node, propose: node.Propose, methods: methodsByName(), usage: nodeUsage(cfg.Limits),
+		cfg: cfg, host: node.Host(), node: node, guard: node.Guard(), propose: node.Propose, methods: methodsByName(), usage: nodeUsage(cfg.Limits),
 		keyspaces: map[flotilla.GroupID]*keyspace{}, roles: map[pki.Rights]*keyspace{}, administrable: node.Host().Administrable,
 	}
 	processors := runtime.GOMAXPROCS(0)
@@ -105,11 +107,11 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	refuser := newRefuser()
 	context.AfterFunc(s.life, func() { _ = refuser.Close() })
 	s.running.Go(func() { _ = refuser.Serve(s.listener.refused) })
-	s.running.Go(s.followAccess)
+	s.running.Go(func() { s.guard.Keep(s.life, "following changes of access", s.followAccess) })
 	s.grpc, s.http = s.newGRPC(), s.newHTTP()
 	view := s.host.View()
 	s.running.Go(func() { s.followDeletions(view) })
-	s.running.Go(s.followEpoch)
+	s.running.Go(func() { s.guard.Keep(s.life, "following the epoch", s.followEpoch) })
 	s.running.Go(s.listener.run)
 	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) }) // a queue fails only by being closed
 	s.running.Go(func() { _ = s.http.Serve(s.listener.http) })

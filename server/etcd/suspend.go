@@ -19,6 +19,9 @@ func errSuspended(name string) error {
 // shutOut returns why this node serves no client of k now, or nil. The error is a gRPC status. It tells that k exists, so ask only
 // for a caller who may know that.
 func (s *Server) shutOut(k *keyspace) error {
+	if s.guard.LeftClosed(k.id) {
+		return status.Errorf(codes.Unavailable, "flotilla: keyspace %s is left closed at node %d (--leave-closed)", k.name, s.host.NodeID())
+	}
 	if view := s.host.View(); view.IsSuspended(k.id) {
 		if view.NameOf(k.id) != k.name { // a restore suspends what it replaces, but its clients are to come back
 			return errReplaced

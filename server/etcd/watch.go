@@ -1,6 +1,7 @@
 package etcd
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -47,6 +48,8 @@ type watchCall struct {
 	encoder watch.Encoder
 	// watches pays for the watches themselves.
 	watches *budget.Hold
+	// weight is what they count in the keyspace's limit.
+	weight int
 	// asked is the answer to the last linearizable read, which came at askedAt. Both belong to the goroutine that receives.
 	asked   watch.Position
 	askedAt time.Time
@@ -66,9 +69,11 @@ func (c *call) watch() error {
 	w.paidQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.Hold()
 	defer w.watches.Close()
 	defer w.hold.Close()
+	defer func() { c.keyspace.watches.add(-w.weight) }() // some is left only after a panic
 	defer w.change(w.stream.Close)
+	defer context.AfterFunc(feed.Life(), w.wake)()
 	c.server.running.Go(func() {
-		if err := w.receive(); !errors.Is(err, io.EOF) { // watches outlive the client's last request
+		if err := c.server.guard.Do(c.keyspace.id, aRequest, w.receive); !errors.Is(err, io.EOF) { // watches outlive the client's last request
 			c.abort(err)
 		}
 	})
@@ -85,9 +90,9 @@ func (w *watchCall) wake() { bell.Ring(w.woken) }
 // change runs do on the stream, and counts the watches that it has added or removed.
 func (w *watchCall) change(do func()) {
 	w.feed.Do(func(*watch.Hub) {
-		before := w.stream.Weight()
 		do()
-		w.keyspace.watches.add(w.stream.Weight() - before)
+		w.keyspace.watches.add(w.stream.Weight() - w.weight)
+		w.weight = w.stream.Weight()
 		w.watches.Shrink(int64(w.stream.Weight()) * watchMemory)
 	})
 }
@@ -236,11 +241,12 @@ func (w *watchCall) timed(send func() error) error {
 	} else {
 		w.stall.Reset(patience)
 	}
-	err := send()
-	if !w.stall.Stop() {
-		w.keyspace.stalled.add(-<-w.stalled)
-	}
-	return err
+	defer func() {
+		if !w.stall.Stop() {
+			w.keyspace.stalled.add(-<-w.stalled)
+		}
+	}()
+	return send()
 }
 
 func (w *watchCall) countStalled() {

@@ -1,6 +1,8 @@
 package etcd
 
 import (
+	"context"
+
 	"flotilla/internal/budget"
 	"flotilla/mvcc/watch"
 	"flotilla/server/keyspaces"
@@ -46,6 +48,9 @@ func (q *paidQueue) drain(use func([]watch.Response) error) (from int64, behind 
 		from, behind = q.stream.Behind()
 		taken, q.owed = q.owed, 0
 	})
+	if life := q.feed.Life(); life.Err() != nil {
+		return 0, false, context.Cause(life)
+	}
 	if err = use(responses); taken > 0 {
 		q.hold.Split(taken).Close()
 	}

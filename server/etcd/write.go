@@ -26,7 +26,8 @@ func (c *call) write(command []byte) ([]byte, error) {
 	command = c.withCaller(command)
 	began, timeout := time.Now(), c.server.cfg.requestTimeout()
 	c.keyspace.traffic.proposing.Add(1)
-	answer, err := retry(c, timeout, func(ctx context.Context) ([]byte, error) {
+	answer, err := retry(c, timeout, func(ctx context.Context) (_ []byte, err error) {
+		defer c.server.guard.Recover(c.keyspace.id, aRequest, &err) // the write may have landed, so it is still counted and audited
 		if c.needsSlot {
 			return c.proposeInSlot(ctx, command, began.Add(timeout))
 		}

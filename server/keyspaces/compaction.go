@@ -16,6 +16,8 @@ const (
 	maxCompacting = 8
 	// compactTimeout bounds one proposal. The next round repeats it.
 	compactTimeout = 5 * time.Second
+	// autoCompaction names this work in the report of a panic.
+	autoCompaction = "the automatic compaction"
 )
 
 // Retention is the history that AutoCompact keeps. If both fields are set, it keeps what either asks for.
@@ -51,10 +53,11 @@ func (n *Node) compactAll(r Retention, before map[flotilla.GroupID]timeline) map
 	proposals.SetLimit(maxCompacting)
 	for _, g := range n.store.Groups() {
 		machine, line := n.store.Lookup(g), before[g]
-		if machine == nil || n.life.Err() != nil {
+		if machine == nil || n.life.Err() != nil || n.guard.Suspended(g) {
 			continue
 		}
-		revision := line.due(r, machine.Summary(), time.Now())
+		var revision int64
+		_ = n.guard.Attempt(g, autoCompaction, func() error { revision = line.due(r, machine.Summary(), time.Now()); return nil })
 		after[g] = line
 		if replica, _ := n.host.Replica(g); revision > 0 && replica.Leader == n.host.NodeID() {
 			proposals.Go(func() error { return n.compact(g, revision) })
@@ -67,11 +70,12 @@ func (n *Node) compactAll(r Retention, before map[flotilla.GroupID]timeline) map
 }
 
 // compact ignores the keyspace's answer, because a client may have compacted further in the meantime.
-func (n *Node) compact(g flotilla.GroupID, revision int64) error {
+func (n *Node) compact(g flotilla.GroupID, revision int64) (err error) {
+	defer n.guard.Recover(g, autoCompaction, &err)
 	ctx, cancel := context.WithTimeout(n.life, compactTimeout)
 	defer cancel()
 	request := mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision)
-	_, err := n.Propose(ctx, n.host.Group(g), mvccwire.Request(mvccwire.OpCompact, request))
+	_, err = n.Propose(ctx, n.host.Group(g), mvccwire.Request(mvccwire.OpCompact, request))
 	return err
 }
 

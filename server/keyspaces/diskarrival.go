@@ -90,7 +90,8 @@ func (n *Node) AdmitReplica(size int64) error {
 
 // AdmitSnapshot fails unless this node can store a snapshot of keyspace g at that index, which has size bytes, and the file that is built
 // from it, beside those that it has admitted before. The host calls it before it receives the snapshot.
-func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) error {
+func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) (err error) {
+	defer n.guard.Recover(g, measuringRoom, &err)
 	r := &n.leases.room
 	r.arrivals.settle(func(id flotilla.GroupID, p promise) bool {
 		m := n.store.Lookup(id)
@@ -119,11 +120,12 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 
 // Advance adds an entry without effect to the log of keyspace g, and waits until it is applied here. The host calls it to get rid of
 // a snapshot that it has received.
-func (n *Node) Advance(ctx context.Context, g flotilla.GroupID) error {
+func (n *Node) Advance(ctx context.Context, g flotilla.GroupID) (err error) {
+	defer n.guard.Recover(g, "freeing disk space", &err)
 	if !n.hosted.Load() {
 		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: "the node is starting"}
 	}
-	_, err := n.caughtUp(ctx, g)
+	_, err = n.caughtUp(ctx, g)
 	return err
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/calls"
+	"flotilla/internal/guard"
 	"flotilla/internal/voters"
 	"flotilla/mvcc"
 )
@@ -59,12 +60,13 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 		return nil
 	}
 	r, ids := &n.leases.room, n.votersOf(g)
-	r.mu.Lock()
-	if time.Since(r.at) > shortageAge {
-		r.beginSurvey()
-	}
-	offers := r.offers
-	r.mu.Unlock()
+	var offers map[flotilla.NodeID]offer
+	guard.Locked(&r.mu, func() {
+		if time.Since(r.at) > shortageAge {
+			r.beginSurvey()
+		}
+		offers = r.offers
+	})
 	if !r.logLow.Load() && enough(offers, newKeyspace, ids, func(room int64) bool { return room > entryRoom-slack }) {
 		return nil
 	}

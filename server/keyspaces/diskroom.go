@@ -15,6 +15,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/calls"
+	"flotilla/internal/guard"
 	"flotilla/internal/voters"
 	"flotilla/mvcc"
 )
@@ -39,6 +40,9 @@ const (
 	roomPatience = 250 * time.Millisecond
 	// fullFor is for how long a node counts as full if nothing is written that would lead to another survey.
 	fullFor = 10 * time.Minute
+
+	// measuringRoom names this work in the report of a panic.
+	measuringRoom = "measuring the room on the disks"
 
 	makeRoom = "delete keys and compact, delete a keyspace, or enlarge the disk"
 )
@@ -135,9 +139,16 @@ func (r *room) beginSurvey() {
 
 // survey asks all nodes. Their answers account for the growth that was spent before.
 func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
+	defer r.node.guard.Recover(guard.NoGroup, measuringRoom, nil)
 	ctx, cancel := context.WithTimeout(r.node.life, roomPatience)
 	defer cancel()
 	nodes, offers := r.nodes(), map[flotilla.NodeID]offer{}
+	defer func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		close(r.running)
+		r.offers, r.askers, r.spent, r.at, r.running = offers, int64(len(nodes)), r.spent-spent, time.Now(), nil
+	}()
 	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the answers. The survey must end all the same.
 	answers := make(chan calls.Answer[offer], len(nodes))
 	go func() {
@@ -158,10 +169,6 @@ func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
 		case <-late.Done():
 		}
 	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	close(r.running)
-	r.offers, r.askers, r.spent, r.at, r.running = offers, int64(len(nodes)), r.spent-spent, time.Now(), nil
 }
 
 func (r *room) serve(context.Context, flotilla.NodeID, calls.None) (offer, error) {
@@ -170,7 +177,8 @@ func (r *room) serve(context.Context, flotilla.NodeID, calls.None) (offer, error
 }
 
 // measure returns this node's room, and the sizes of its keyspaces.
-func (r *room) measure() (least int64, sizes map[flotilla.GroupID]int64, _ error) {
+func (r *room) measure() (least int64, sizes map[flotilla.GroupID]int64, err error) {
+	defer r.node.guard.Recover(guard.NoGroup, measuringRoom, &err)
 	volumes, err := r.volumes()
 	if err != nil {
 		return 0, nil, err
@@ -180,7 +188,8 @@ func (r *room) measure() (least int64, sizes map[flotilla.GroupID]int64, _ error
 	sizes = map[flotilla.GroupID]int64{}
 	for _, g := range r.node.store.Groups() {
 		if m := r.node.store.Lookup(g); m != nil {
-			f := m.Footprint()
+			var f mvcc.Footprint
+			_ = r.node.guard.Attempt(g, measuringRoom, func() error { f = m.Footprint(); return nil })
 			keyspaces, sizes[g], largest = append(keyspaces, f), f.Size, max(largest, f.Size)
 		}
 	}

@@ -21,8 +21,13 @@ const (
 	namedLargest = 3
 )
 
-// Findings returns the fault growth_refused while a keyspace may not grow for lack of room on the disks. It does not block.
+// Findings returns what is wrong with the keyspaces at this node. It does not block.
 func (n *Node) Findings() []protocol.Finding {
+	return append(n.shortageFindings(), n.guardFindings()...)
+}
+
+// shortageFindings returns the fault growth_refused while a keyspace may not grow for lack of room on the disks.
+func (n *Node) shortageFindings() []protocol.Finding {
 	r := &n.leases.room
 	r.mu.Lock()
 	offers, at := r.offers, r.at
@@ -88,7 +93,7 @@ func mostAnswered(offers map[flotilla.NodeID]offer, ids []flotilla.NodeID) bool 
 func (r *room) watchShortage() func() {
 	var seen time.Time // when growth was last found refused; zero outside a shortage
 	return func() {
-		if findings := r.node.Findings(); findings != nil {
+		if findings := r.node.shortageFindings(); findings != nil {
 			if seen.IsZero() {
 				r.node.log.Warn("keyspaces may not grow", "cause", findings[0].Text, "next", findings[0].Next)
 			}

@@ -129,6 +129,7 @@ func (e *events) noteSettings(g, old *catalog.Group) {
 // noteLeader notes it if this node has become the leader of g, so each election is noted by one node only. noted has the terms in
 // which it is known to lead, because a replica also changes within a term, as when it falls asleep.
 func (n *Node) noteLeader(g flotilla.GroupID, noted map[flotilla.GroupID]flotilla.Term) {
+	defer n.guard.Recover(g, "noting events", nil)
 	if name, term := n.ledHere(g); name == "" {
 		delete(noted, g)
 	} else if noted[g] != term {

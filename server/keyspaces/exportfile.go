@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
+	"flotilla/internal/guard"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
@@ -165,7 +166,14 @@ func (n *Node) makeExport(ctx context.Context, id flotilla.GroupID, find finder)
 	if err != nil {
 		return madeExport{}, err
 	}
-	db, err := n.makeFile(ctx, id, find)
+	var db *etcdfile.Database
+	err = n.guard.Do(id, "an export", func() (err error) {
+		db, err = n.makeFile(ctx, id, find)
+		return err
+	})
+	if guard.Aborted(err) { // with this code, other replicas are asked once
+		err = &wire.Error{Code: wire.CodeStorage, Group: id, Detail: err.Error()}
+	}
 	if err != nil {
 		n.files.free(ticket)
 		return madeExport{}, err
@@ -211,7 +219,7 @@ func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID, find finder) (
 	var writing sync.WaitGroup
 	defer writing.Wait()
 	defer from.Close()
-	writing.Go(func() { to.CloseWithError(machine.WriteState(to)) })
+	writing.Go(func() { to.CloseWithError(n.guard.Do(id, "an export", func() error { return machine.WriteState(to) })) })
 	db, err := etcdfile.FromState(ctx, from, n.files.dir)
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeStorage, Group: id, Detail: "make the export: " + err.Error()}

@@ -10,6 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/budget"
+	"flotilla/internal/guard"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/watch"
 )
@@ -32,6 +33,8 @@ const (
 	startWait = time.Second
 	// warnAfter is the number of failed reads in a row at which the log is told, after about a minute.
 	warnAfter = 64
+	// feeding names this work in the report of a panic.
+	feeding = "the watch feed"
 )
 
 // feeds has a Feed for each keyspace with a watch stream at this node.
@@ -51,7 +54,8 @@ type Feed struct {
 	// The goroutine that runs follow lives for as long as the feed has users.
 
 	users   int // under feeds.mu
-	stop    context.CancelFunc
+	life    context.Context
+	stop    context.CancelCauseFunc
 	running sync.WaitGroup
 
 	// What the streams share, so that many of them cost few reads. Each is safe for concurrent use.
@@ -82,12 +86,12 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	n.feeds.mu.Lock()
 	defer n.feeds.mu.Unlock()
 	f := n.feeds.of[g]
-	if f == nil {
-		life, stop := context.WithCancel(context.Background())
-		f = &Feed{source: s, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
+	if f == nil || f.life.Err() != nil {
+		life, stop := context.WithCancelCause(context.Background())
+		f = &Feed{source: s, life: life, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
 		f.memory, f.shared.of, f.asked.asking = n.Tenant(g).Memory, map[batchKey]*sharedBatch{}, semaphore.NewWeighted(1)
 		f.replicas = n.Host().Group(g).Monotonic()
-		f.running.Go(func() { f.follow(life, now.Revision) })
+		f.running.Go(func() { stop(n.guard.Do(g, feeding, func() error { return f.follow(life, now.Revision) })) })
 		n.feeds.of[g] = f
 	}
 	f.users++
@@ -110,34 +114,41 @@ func (f *Feed) Release() {
 	all.mu.Lock()
 	f.users--
 	last := f.users == 0
-	if last {
+	if last && all.of[f.group] == f {
 		delete(all.of, f.group)
 	}
 	all.mu.Unlock()
 	if last {
-		f.stop()
+		f.stop(nil)
 		f.running.Wait()
 	}
 }
+
+// Life returns a context that ends when the feed has failed after a panic. Its queues may then have a part of a revision, so its
+// streams must end without sending them. Later streams get a new feed.
+func (f *Feed) Life() context.Context { return f.life }
 
 // Do runs use, which must not block, as the only user of the hub and its streams.
 func (f *Feed) Do(use func(*watch.Hub)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	use(f.hub)
+	if err := f.node.guard.Do(f.group, feeding, func() error { use(f.hub); return nil }); err != nil {
+		f.stop(err)
+		panic(err) // the caller cannot go on either, and has a guard of its own
+	}
 	f.watches.Store(int64(f.hub.Watches()))
 	f.wantsPrev.Store(f.hub.WantsPrev())
 }
 
 // follow publishes the history after revision until ctx ends. When it has published everything, its read waits in
 // Node.awaitChange for the next Apply, or at another node if no replica serves here.
-func (f *Feed) follow(ctx context.Context, revision int64) {
+func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
 	hold := f.memory.Hold()
 	defer hold.Close()
 	hold.Count(feedMemory) // never refused: the first stream has just been granted more than this
 	read := func(ctx context.Context, q historyRequest, _ *budget.Hold) (history, error) { return f.read(ctx, q) }
-	for backlog := false; ctx.Err() == nil; {
-		_ = f.withBatch(ctx, revision+1, backlog, read, func(b history) { // fails only with ctx
+	for backlog := false; err == nil; {
+		err = f.withBatch(ctx, revision+1, backlog, read, func(b history) {
 			f.Do(func(h *watch.Hub) {
 				if b.large() {
 					h.Skip(b.From)
@@ -149,9 +160,10 @@ func (f *Feed) follow(ctx context.Context, revision int64) {
 			backlog = revision < b.revision
 		})
 	}
+	return err
 }
 
-// CatchUp gives s one batch of the history that begins at from. It fails only if ctx ends.
+// CatchUp gives s one batch of the history that begins at from. It fails only if ctx ends or a read panics.
 // If the stream's watches want more of one revision than a batch holds, it cancels them.
 func (f *Feed) CatchUp(ctx context.Context, s *watch.Stream, from int64) error {
 	return f.CatchUpSending(ctx, s, from, nil)
@@ -175,7 +187,7 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 // readFunc reads history whose memory is in hold.
 type readFunc = func(ctx context.Context, q historyRequest, hold *budget.Hold) (history, error)
 
-// withBatch calls use with a batch that begins at from, and holds its memory meanwhile. It fails only if ctx ends.
+// withBatch calls use with a batch that begins at from, and holds its memory meanwhile. It fails only if ctx ends or a read panics.
 //
 // Nobody knows the size of a batch before it is read, and thousands of feeds wait for one. So it first asks for leastBatch, which
 // needs no memory of its own, and pays for more only if revision from does not fit. With a backlog it begins with a whole batch,
@@ -207,10 +219,12 @@ func (f *Feed) withBatch(ctx context.Context, from int64, backlog bool, read rea
 }
 
 // retry calls try, which reads the history at a revision, until it succeeds and does not ask to be called again. It pauses after
-// each error, and fails only if ctx ends.
+// each error, and fails only if ctx ends or a read panics.
 func (f *Feed) retry(ctx context.Context, revision int64, try func() (again bool, err error)) error {
 	for delay, failures := firstRetry, 0; ctx.Err() == nil; {
 		switch again, err := try(); {
+		case guard.Aborted(err):
+			return err
 		case err != nil:
 			if failures++; failures == warnAfter {
 				f.node.log.Warn("watches wait: no replica gives a keyspace's history", "group", f.group, "revision", revision, "error", err)

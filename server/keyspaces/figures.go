@@ -23,27 +23,32 @@ func (n *Node) Figures() []protocol.KeyspaceStatus {
 	all := n.host.View().Keyspaces()
 	list := make([]protocol.KeyspaceStatus, len(all))
 	for i, named := range all {
-		k := &list[i]
-		k.Name, k.Group, k.Watches = named.Name, named.Group, int64(n.Watches(named.Group))
-		if meter := n.tenants.meter(k.Group); meter != nil {
-			k.Usage = meter.Usage()
-		}
-		machine := n.store.Lookup(k.Group)
-		if machine == nil {
-			continue
-		}
-		if replica, _ := n.host.Replica(k.Group); errors.Is(replica.Err, multiraft.ErrNoState) { // its machine is empty
-			continue
-		}
-		s := machine.Summary()
-		k.Measured, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision = true, s.Size, s.Quota, s.Keys, s.Revision
-		k.Leases, k.WritesPerSecond, k.Backup = s.Leases, n.meters.rate(k.Group), n.backupOf(k.Group)
-		// A tenant can raise the alarm at will. It concerns the operator only if a command may really not fit.
-		if s.NoSpace && s.Quota-s.Size < MaxCommand {
-			k.Alarm = protocol.AlarmNoSpace
-		}
+		list[i].Name, list[i].Group = named.Name, named.Group
+		n.addFigures(&list[i])
 	}
 	return list
+}
+
+func (n *Node) addFigures(k *protocol.KeyspaceStatus) {
+	defer n.guard.Recover(k.Group, "the status", nil)
+	k.Watches = int64(n.Watches(k.Group))
+	if meter := n.tenants.meter(k.Group); meter != nil {
+		k.Usage = meter.Usage()
+	}
+	machine := n.store.Lookup(k.Group)
+	if machine == nil {
+		return
+	}
+	if replica, _ := n.host.Replica(k.Group); errors.Is(replica.Err, multiraft.ErrNoState) { // its machine is empty
+		return
+	}
+	s := machine.Summary()
+	k.Measured, k.SizeBytes, k.QuotaBytes, k.Keys, k.Revision = true, s.Size, s.Quota, s.Keys, s.Revision
+	k.Leases, k.WritesPerSecond, k.Backup = s.Leases, n.meters.rate(k.Group), n.backupOf(k.Group)
+	// A tenant can raise the alarm at will. It concerns the operator only if a command may really not fit.
+	if s.NoSpace && s.Quota-s.Size < MaxCommand {
+		k.Alarm = protocol.AlarmNoSpace
+	}
 }
 
 // SetBackupFigures has Figures ask f how far the backup of each keyspace with a replica here has come. f must not block. It returns

@@ -9,6 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/guard"
 	"flotilla/internal/highest"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/watch"
@@ -57,7 +58,7 @@ func (s *source) position(ctx context.Context) (watch.Position, error) {
 func (s *source) read(ctx context.Context, q historyRequest) (history, error) {
 	q.group = s.group
 	s.node.awaitChange(ctx, q)
-	if h, err := s.node.readHistory(ctx, q); err == nil || ctx.Err() != nil {
+	if h, err := s.node.readHistory(ctx, q); err == nil || ctx.Err() != nil || guard.Aborted(err) {
 		return h, err
 	}
 	h, err := s.poll(ctx, q)

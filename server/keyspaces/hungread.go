@@ -49,6 +49,7 @@ func (n *Node) abandonable(ctx context.Context, g flotilla.GroupID, m *mvcc.Mach
 	returned, done := context.WithCancel(context.Background())
 	go func() {
 		defer done()
+		defer n.guard.Recover(g, "reading the history", &failed)
 		slice, failed = read()
 	}()
 	abandon := func(sick int) {

@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/diskspace"
+	"flotilla/internal/guard"
 	"flotilla/internal/level"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/etcdfile"
@@ -49,16 +50,22 @@ func (n *Node) create(ctx context.Context, name string, replace bool, produce pr
 		fault     error
 	)
 	from, to := io.Pipe()
+	defer from.Close() // these two release the producer if adopt panics
+	defer cancel()
 	share := n.tenants.scheduler.Share() // the keyspace has no group yet
 	producing.Go(func() {
+		defer n.guard.Recover(guard.NoGroup, "an import", nil)
 		buffered := bufio.NewWriterSize(share.Writer(ctx, to), handOverBytes)
 		// The size is known only in the end, and the group is not made before the stream ends.
-		if summary, fault = n.leases.room.admitted(produce)(ctx, buffered); fault == nil {
-			fault = buffered.Flush()
-		}
-		if fault == nil && summary.HasAuth { // a node of 0.2 could not restore the state
-			fault = n.Host().Admin().RequireLevel(ctx, level.Tenants, "an import with users")
-		}
+		fault = n.guard.Do(guard.NoGroup, "an import", func() (err error) {
+			if summary, err = n.leases.room.admitted(produce)(ctx, buffered); err == nil {
+				err = buffered.Flush()
+			}
+			if err == nil && summary.HasAuth { // a node of 0.2 could not restore the state
+				err = n.Host().Admin().RequireLevel(ctx, level.Tenants, "an import with users")
+			}
+			return err
+		})
 		to.CloseWithError(fault)
 		if fault == nil {
 			n.awaitStall(ctx, name, summary.Size)

@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/guard"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
 	"flotilla/mvcc/mvccwire"
@@ -25,6 +26,8 @@ const (
 	expireTimeout = 5 * time.Second
 	// rereadPause is the wait after the leases of a machine could not be read.
 	rereadPause = 10 * time.Second
+	// expiringLeases names this work in the report of a panic.
+	expiringLeases = "the expiry of leases"
 )
 
 // leases keeps the deadlines of the node's replicas, and proposes the expiries of the keyspaces that it leads.
@@ -112,16 +115,20 @@ func (l *leases) readAll() {
 		if _, replaced := l.unread[g]; replaced {
 			continue
 		}
-		if !ok {
+		err := l.node.guard.Do(g, "reading the leases", func() error {
+			for _, lease := range found {
+				l.queue.Adopt(g, lease, l.now())
+			}
+			return nil
+		})
+		if !ok || err != nil {
 			l.unread[g] = l.now() + rereadPause
-		}
-		for _, lease := range found {
-			l.queue.Adopt(g, lease, l.now())
 		}
 	}
 }
 
 func (l *leases) read(g flotilla.GroupID) (found []mvcc.Lease, ok bool) {
+	defer l.node.guard.Recover(g, "reading the leases", nil)
 	m := l.node.store.Lookup(g)
 	if m == nil || m.Summary().Leases == 0 {
 		return nil, true
@@ -136,6 +143,7 @@ func (l *leases) read(g flotilla.GroupID) (found []mvcc.Lease, ok bool) {
 // noteLeader tells the queue whether this node leads g. It returns the leader that a replica in service knows, and the term if
 // this node is in charge of the leases, or else 0.
 func (l *leases) noteLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term) {
+	defer l.node.guard.Recover(g, expiringLeases, nil)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s, _ := l.node.host.Replica(g) // under the lock, so that an older status never follows a newer one
@@ -158,9 +166,10 @@ func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
 			continue
 		}
 		if !g.Access.Suspended {
-			l.mu.Lock()
-			l.queue.RenewAll(g.ID, l.now())
-			l.mu.Unlock()
+			_ = l.node.guard.Do(g.ID, expiringLeases, func() error {
+				guard.Locked(&l.mu, func() { l.queue.RenewAll(g.ID, l.now()) })
+				return nil
+			})
 		}
 		l.noteLeader(g.ID)
 	}
@@ -191,6 +200,18 @@ func (l *leases) expireDue() {
 
 // expire proposes a batch, then begins the next.
 func (l *leases) expire(b expiry.Batch) {
+	defer l.node.guard.Recover(b.Group, expiringLeases, nil)
+	var appliedIn flotilla.Term
+	_ = l.node.guard.Attempt(b.Group, expiringLeases, func() error { appliedIn = l.proposeExpiries(b); return nil })
+	guard.Locked(&l.mu, func() {
+		l.expiring--
+		l.queue.Done(b, appliedIn, l.now())
+	})
+	l.expireDue()
+}
+
+// proposeExpiries returns the term in which all of b was applied, or 0.
+func (l *leases) proposeExpiries(b expiry.Batch) flotilla.Term {
 	ctx, cancel := context.WithTimeout(l.node.life, expireTimeout)
 	defer cancel()
 	commands := make([][]byte, len(b.Leases))
@@ -214,11 +235,7 @@ func (l *leases) expire(b expiry.Batch) {
 			appliedIn = 0
 		}
 	}
-	l.mu.Lock()
-	l.queue.Done(b, appliedIn, l.now())
-	l.expiring--
-	l.mu.Unlock()
-	l.expireDue()
+	return appliedIn
 }
 
 // expired reports whether the answer to an expiry settles it: the lease has ended, or was renewed or revoked before. Any other

@@ -107,6 +107,7 @@ func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, erro
 	if meter.hold == nil {
 		defer func() { meter.hold.Close() }()
 	}
+	defer meter.slot.End(ctx) // in case the query panics
 	for {
 		answer, err := m.QueryMetered(request, meter)
 		meter.slot.End(ctx)

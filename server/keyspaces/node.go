@@ -17,6 +17,7 @@ import (
 	"flotilla/internal/budget"
 	"flotilla/internal/diskspace"
 	"flotilla/internal/eventlog"
+	"flotilla/internal/guard"
 	"flotilla/internal/hooks"
 	"flotilla/internal/mending"
 	"flotilla/internal/resources"
@@ -34,6 +35,7 @@ type Node struct {
 
 	store   *mvcc.Store
 	log     *slog.Logger
+	guard   *guard.Guard
 	files   *files
 	leases  *leases
 	meters  *meters
@@ -95,6 +97,8 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n := &Node{used: make(chan struct{}), feeds: feeds{of: map[flotilla.GroupID]*Feed{}}}
 	o.Logger = eventlog.Naming(o.Logger, n.nameOf)
 	n.log = o.Logger
+	n.guard = &guard.Guard{Log: n.log, Name: n.nameOf, IsSuspended: n.isSuspended}
+	o.Guard = n.guard
 	if n.freeSpace = o.FreeSpace; n.freeSpace == nil {
 		n.freeSpace = diskspace.Free
 	}
@@ -157,10 +161,10 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.started()
 	n.leases.start()
 	historyService.Serve(host, n.serveHistory)
-	n.tasks.Go(n.signalOutages)
+	n.keep("following the replicas", n.signalOutages)
 	recentService.Serve(host, n.serveRecent)
-	n.tasks.Go(n.followCatalog)
-	n.tasks.Go(func() { n.tenants.sampler.Run(n.life) })
+	n.keep("following the catalog", n.followCatalog)
+	n.keep("measuring the load", func() { n.tenants.sampler.Run(n.life) })
 	claimService.Serve(host, n.claims.serve)
 	makeService.Serve(host, n.serveMake)
 	remainsService.Serve(host, n.serveRemains)
@@ -173,9 +177,14 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)
 }
 
+// keep runs loop in a goroutine of its own, and again after a panic.
+func (n *Node) keep(work string, loop func()) {
+	n.tasks.Go(func() { n.guard.Keep(n.life, work, loop) })
+}
+
 // every calls do at intervals in a goroutine of its own, from the first replica of a keyspace until the node ends.
 func (n *Node) every(interval time.Duration, do func()) {
-	n.tasks.Go(func() {
+	n.keep("periodic work", func() {
 		select {
 		case <-n.used:
 		case <-n.life.Done():

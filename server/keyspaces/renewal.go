@@ -51,19 +51,16 @@ type renewal struct {
 
 // renewInMemory returns the answer to a command of mvccwire.OpLeaseRenew, or nothing if that must go through the log.
 func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command []byte) []byte {
-	l.mu.Lock()
-	ttl := l.queue.TTL(g.ID(), leaseOf(command))
-	l.mu.Unlock()
+	var ttl int64
+	guard.Locked(&l.mu, func() {
+		ttl = l.queue.TTL(g.ID(), leaseOf(command))
+	})
 	// A node without a replica learns the term for its answers from the log.
 	if !expiry.InMemory(ttl) || len(command) > maxRenewalBytes || g.Term() == 0 {
 		return nil
 	}
 	r := renewal{slices.Clone(command), make(chan []byte, 1), time.Now()} // the caller may leave first
-	l.renewals.mu.Lock()
-	others, sending := l.renewals.waiting[g.ID()]
-	l.renewals.waiting[g.ID()] = append(others, r)
-	delay := l.renewals.gathering.delay(g.ID(), r.since)
-	l.renewals.mu.Unlock()
+	delay, sending := l.renewals.add(g.ID(), r)
 	if !sending && delay == 0 {
 		go l.sendRenewals(g)
 	} else if !sending {
@@ -81,6 +78,16 @@ func leaseOf(command []byte) int64 {
 	var fields [etcdfield.LeaseKeepAliveRequestID + 1]int64
 	_ = mvccwire.Decode(command[1:], fields[:], nil) // the machine refuses a malformed one
 	return fields[etcdfield.LeaseKeepAliveRequestID]
+}
+
+// add queues a keep-alive. It returns how long that is to wait, and whether g has a sender already.
+func (r *renewals) add(g flotilla.GroupID, one renewal) (delay time.Duration, sending bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delay = r.gathering.delay(g, one.since)
+	others, sending := r.waiting[g]
+	r.waiting[g] = append(others, one)
+	return delay, sending
 }
 
 // take returns the next keep-alives of g. If there are none, the caller's turn as the sender is over. Those that have waited too long
@@ -110,17 +117,17 @@ func (r *renewals) dropWaiting(g flotilla.GroupID) {
 }
 
 func (l *leases) sendRenewals(g *flotilla.Group) {
+	defer l.node.guard.Recover(g.ID(), "renewing leases", nil)
 	for batch := l.renewals.take(g.ID()); len(batch) > 0; batch = l.renewals.take(g.ID()) {
 		commands := make([][]byte, len(batch))
 		for i, r := range batch {
 			commands[i] = r.command
 		}
 		var answers [][]byte
-		var err error
-		guard.Run(func() (err error) { // as in the engine, a query that panics fails alone
+		err := l.node.guard.Do(g.ID(), "renewing leases", func() (err error) {
 			answers, err = l.askLeader(g, commands)
 			return err
-		}, &err)
+		})
 		if err != nil || len(answers) != len(batch) {
 			answers = make([][]byte, len(batch))
 			l.renewals.dropWaiting(g.ID()) // or a long queue would wait for one failure after the other

@@ -16,6 +16,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/internal/calls"
 	"flotilla/internal/counting"
+	"flotilla/internal/guard"
 	"flotilla/internal/pause"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
@@ -121,13 +122,14 @@ func piped(ctx context.Context, produce producer, consume func(io.Reader) error)
 	var producing sync.WaitGroup
 	producing.Go(func() {
 		buffered := bufio.NewWriterSize(to, handOverBytes)
-		var err error
-		if s, err = produce(ctx, buffered); err == nil {
-			err = buffered.Flush()
-		}
-		to.CloseWithError(err)
+		to.CloseWithError(guard.Catch(func() (err error) {
+			if s, err = produce(ctx, buffered); err == nil {
+				err = buffered.Flush()
+			}
+			return err
+		}))
 	})
-	err := consume(from)
+	err := guard.Catch(func() error { return consume(from) })
 	from.CloseWithError(context.Canceled)
 	producing.Wait()
 	return s, err
@@ -149,7 +151,11 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flot
 	}
 	made.Notes = append(made.Notes, fmt.Sprintf("what it has replaced is kept for a day, suspended, as the keyspace %s", oldName))
 	retired := make(chan bool, 1)
-	go func() { retired <- n.retire(ctx, old) }()
+	go func() {
+		defer close(retired)
+		defer n.guard.Recover(old, "a restore", nil)
+		retired <- n.retire(ctx, old)
+	}()
 	late := n.awaitSwapped(ctx)
 	if len(late) == 0 { // no node is left that would send a write there
 		cancel()

@@ -58,12 +58,7 @@ func (f *Feed) readShared(ctx context.Context, q historyRequest, hold *budget.Ho
 	}
 	all.mu.Unlock()
 	if !found {
-		if b.err = f.catchUps.Acquire(ctx, 1); b.err == nil {
-			b.history, b.err = f.read(ctx, q)
-			f.catchUps.Release(1)
-		}
-		all.settle(b, f.payToKeep(b, hold))
-		close(b.read)
+		f.fill(ctx, b, hold)
 	}
 	select {
 	case <-b.read:
@@ -71,6 +66,19 @@ func (f *Feed) readShared(ctx context.Context, q historyRequest, hold *budget.Ho
 	case <-ctx.Done():
 		return history{}, ctx.Err()
 	}
+}
+
+// fill reads b, and releases the streams that wait for it.
+func (f *Feed) fill(ctx context.Context, b *sharedBatch, hold *budget.Hold) {
+	var kept *budget.Hold
+	defer close(b.read)
+	defer func() { f.shared.settle(b, kept) }()
+	defer f.node.guard.Recover(f.group, "reading the history", &b.err)
+	if b.err = f.catchUps.Acquire(ctx, 1); b.err == nil {
+		defer f.catchUps.Release(1)
+		b.history, b.err = f.read(ctx, b.key.historyRequest)
+	}
+	kept = f.payToKeep(b, hold)
 }
 
 // payToKeep returns the hold with which b may stay, or nil.

@@ -6,6 +6,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/etcdfield"
+	"flotilla/internal/guard"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -34,9 +35,11 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	if leader, _ := l.noteLeader(g); leader != l.node.host.NodeID() {
 		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
 	}
-	l.mu.Lock()
-	left, known := l.queue.Remaining(g, lease, l.now())
-	l.mu.Unlock()
+	var left time.Duration
+	var known bool
+	guard.Locked(&l.mu, func() {
+		left, known = l.queue.Remaining(g, lease, l.now())
+	})
 	if known && !l.importing(g) {
 		return new(uint64(left)), nil
 	}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
+	"flotilla/internal/guard"
 	"flotilla/internal/pace"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
@@ -27,6 +28,8 @@ type Stream interface {
 
 // Config configures a Courier.
 type Config struct {
+	// Guard hears of panics. It may be nil.
+	Guard *guard.Guard
 	Store *snapshotstream.Store
 	// Open opens a stream to a node; ctx bounds the opening.
 	Open func(ctx context.Context, to wire.NodeID) (Stream, error)

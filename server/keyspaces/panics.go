@@ -1,0 +1,59 @@
+package keyspaces
+
+import (
+	"fmt"
+	"time"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/internal/guard"
+	"flotilla/server/survey"
+)
+
+const (
+	// panicIsFault is for how long status shows a panic as a fault, and not as a warning. It outlasts the longest rest of work
+	// that keeps panicking.
+	panicIsFault = 2 * time.Minute
+	// maxPanicFindings bounds those of one node, because one bug may hit a thousand keyspaces.
+	maxPanicFindings = 8
+)
+
+// Guard returns the guard under which all work for this node's keyspaces runs. It is exported for the host and the servers, and of
+// no use to other programs.
+func (n *Node) Guard() *guard.Guard { return n.guard }
+
+func (n *Node) isSuspended(g flotilla.GroupID) bool {
+	return n.hosted.Load() && n.host.View().IsSuspended(g)
+}
+
+// guardFindings names the keyspaces that are left closed, and the work that has panicked. Deleted keyspaces are left out.
+func (n *Node) guardFindings() (list []protocol.Finding) {
+	if !n.hosted.Load() {
+		return nil
+	}
+	self := n.host.NodeID()
+	for _, r := range n.guard.Records() {
+		if len(list) == maxPanicFindings || r.Fault.Group != guard.NoGroup && n.nameOf(r.Fault.Group) == "" {
+			continue
+		}
+		list = append(list, protocol.Finding{
+			Level: either(time.Since(r.Last) < panicIsFault, protocol.LevelFault, protocol.LevelWarning), Code: "panic", Node: self,
+			Text: fmt.Sprintf("node %d: %v (%d so far)", self, r.Fault, r.Count),
+			Next: `this is a bug: report it with the stack in that node's log (docs/recovery.md, "A bug that one keyspace meets")`,
+		})
+	}
+	var closed []string
+	for _, g := range n.guard.AllLeftClosed() {
+		if name := n.nameOf(g); name != "" {
+			closed = append(closed, name)
+		}
+	}
+	if closed != nil {
+		list = append(list, protocol.Finding{
+			Level: protocol.LevelFault, Code: "left_closed", Node: self,
+			Text: fmt.Sprintf("node %d has left closed %s", self, survey.Names("keyspace", closed)),
+			Next: "once the cause is mended, start the node without --leave-closed; or restore or delete the keyspace",
+		})
+	}
+	return list
+}

@@ -1,0 +1,82 @@
+package backup
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/testenv"
+)
+
+// With the default retention the next audit is hours away, so only the missing marker shows the loss.
+func TestLostMarkerStartsAnAudit(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		c.wait(sortEvery)
+		c.remove(c.files("*")...)
+		check(t, os.RemoveAll(filepath.Join(c.source.URL, clustersFolder)))
+		last := c.apply(g, put("k", "1", 0))
+		c.wait(glanceEvery + time.Minute)
+		c.expect("a", Moment{}, last)
+	})
+}
+
+// A cluster that is founded again with another CA has another id. Its marker's name shows that it is the successor.
+func TestLatestLifeIsFoundAcrossClusterIDs(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		source := Source{Location: newCluster(t, 1).source.Location, Life: LatestLife}
+		for _, value := range []string{"old", "new"} {
+			func() {
+				c := newCluster(t, 1)
+				defer c.killAll()
+				c.source.Location, c.source.Life = source.Location, source.Life
+				c.startAll()
+				last := c.apply(c.create("a"), put("k", value, 0))
+				c.configure(catalog.Backup{})
+				c.expect("a", Moment{}, last)
+			}()
+			time.Sleep(time.Hour)
+		}
+	})
+}
+
+func TestStoppedBackupForgetsItsTroubles(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		c.setBucketUp(false)
+		c.apply(g, put("k", "1", 0))
+		c.wait(3 * shipEvery)
+		failing := c.nodes[1].troubles.any()
+		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
+		if c.wait(3 * shipEvery); !failing || c.nodes[1].troubles.any() {
+			t.Errorf("failing before the stop: %v, and after it: %v", failing, c.findings())
+		}
+	})
+}
+
+// Only the catalog shows that the disks were reverted, because the lost history had nothing but settings.
+func TestRevertedCatalogBeginsAnotherLife(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		c.configure(catalog.Backup{})
+		c.killAll()
+		image := t.TempDir()
+		check(t, os.CopyFS(image, os.DirFS(c.dir)))
+		c.startAll()
+		for i := range int64(10) {
+			c.configure(catalog.Backup{KeepSeconds: 3600 + i})
+		}
+		c.wait(2 * time.Minute)
+		c.killAll()
+		c.replaceDisks(image)
+		c.startAll()
+		c.wait(6 * shipEvery)
+		c.lives(2)
+	})
+}

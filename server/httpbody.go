@@ -7,14 +7,13 @@ import (
 	"io"
 	"net/http"
 
-	"golang.org/x/sync/semaphore"
-
+	"flotilla/internal/fair"
 	"flotilla/raft/wire"
 )
 
 // share is one request's part of the memory for bodies.
 type share struct {
-	of   *semaphore.Weighted
+	of   *fair.Gate
 	held int64
 }
 

@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sync/semaphore"
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/fair"
 	"flotilla/internal/guard"
 	"flotilla/internal/revocation"
 	"flotilla/server/audit"
@@ -81,13 +81,13 @@ type Server struct {
 	cfg     Config
 	limits  limits
 	pool    pool
-	exports *semaphore.Weighted // bounds concurrent exports
+	exports *fair.Gate // bounds concurrent exports
 	metrics metrics
 	surveys surveys
 	handler http.Handler
 	born    time.Time
 	// uploads and downloads bound the bytes of large HTTP bodies. They are apart, so that stalled writers delay no reader.
-	uploads, downloads *semaphore.Weighted
+	uploads, downloads *fair.Gate
 	// identity returns the node and its cluster, which never change.
 	identity func() protocol.Welcome
 	// view returns the node's catalog. Over any other Host it is empty, and contact is nil.
@@ -115,8 +115,8 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	s.limits.leaderWait = cmp.Or(cfg.LeaderWait, l.leaderWait)
 	s.life, s.end = context.WithCancelCause(context.Background())
 	s.mu.conns = make(map[*clientConn]struct{})
-	s.exports = semaphore.NewWeighted(l.exports)
-	s.uploads, s.downloads = semaphore.NewWeighted(bodyBytes), semaphore.NewWeighted(bodyBytes)
+	s.exports = fair.NewGate(l.exports)
+	s.uploads, s.downloads = fair.NewGate(bodyBytes), fair.NewGate(bodyBytes)
 	s.born = time.Now()
 	s.pool = pool{work: make(chan task), done: s.life.Done(), max: int64(l.workers)}
 	s.identity = sync.OnceValue(func() protocol.Welcome {

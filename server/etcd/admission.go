@@ -10,9 +10,6 @@ import (
 	"slices"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
 	"flotilla"
 	"flotilla/internal/activity"
 	"flotilla/internal/budget"
@@ -202,7 +199,7 @@ func (c *conn) settle(k *keyspace) error {
 		return nil
 	}
 	if err := l.seat(c, place{shares: true, keyspace: k.name}); err != nil {
-		return status.Error(codes.ResourceExhausted, "flotilla: "+err.Error())
+		return shortage(err)
 	}
 	c.settled.Store(true)
 	return nil

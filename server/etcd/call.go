@@ -141,6 +141,7 @@ func (c *call) admitUnassigned(size int, memory int64) error {
 // serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
 func (c *call) serve(m *method) (err error) {
 	defer c.server.guard.Recover(guard.NoGroup, "the audit of a request", &err)
+	defer func(needsLeader bool) { err = m.forClient(err, needsLeader) }(c.needsLeader)
 	defer func() { c.auditEnd(m, err) }()
 	defer func() { err = statusOf(err) }()
 	defer c.server.guard.Recover(guard.NoGroup, aRequest, &err)

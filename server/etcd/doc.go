@@ -35,7 +35,7 @@
 //
 // The password is checked by call.checkPassword (login.go), at the node that gets the Authenticate call or a scrape of /metrics.
 // That node reads the user's hash from the keyspace, compares with bcrypt, and answers with a token that it signs with its TLS
-// key (token.go).
+// key (token.go). Logins with the same password share the comparison (passwordchecks.go), also between nodes (passwordpeers.go).
 //
 // The token is checked with each later call, by call.checkToken (login.go), which call.choose (choose.go) calls. Any node can verify
 // the signature. The result is a mvccwire.Caller, which goes to the keyspace with every command and query. A client certificate
@@ -99,6 +99,7 @@
 //	stranded.go       sending clients away from a node that has fallen behind the cluster
 //	header.go         the header of a response
 //	errors.go         our errors as etcd's status codes
+//	overload.go       wording passing failures so that clients try again
 //
 // Limits:
 //
@@ -116,7 +117,11 @@
 //	lease.go          granting, renewing and revoking leases
 //	auth.go           users and roles
 //	login.go          Authenticate; checking passwords and tokens
-//	token.go          the format and signature of a token; the tokens in use
+//	token.go          the format and signature of a token
+//	tokensinuse.go    the tokens that were just issued, and those in use
+//	tokenpeers.go     telling other nodes of the tokens in use
+//	passwordchecks.go one hash for all logins of a user
+//	passwordpeers.go  one hash for all nodes
 //	permit.go         asking the keyspace for a caller's rights
 //	lock.go           Lock and Unlock; the queue of claims
 //	election.go       Campaign, Proclaim, Resign, Leader, Observe

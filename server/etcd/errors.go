@@ -25,6 +25,9 @@ func statusOf(err error) error {
 		return statusOfHost(e)
 	}
 	if refusal, ok := errors.AsType[*budget.Error](err); ok {
+		if !refusal.Final() {
+			return shortage(refusal)
+		}
 		return exhausted(refusal.Error())
 	}
 	if _, ok := status.FromError(err); ok {

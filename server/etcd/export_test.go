@@ -16,6 +16,15 @@ type Proposer = func(context.Context, *flotilla.Group, []byte) (flotilla.Result,
 // ProposeThrough replaces that way. Call it before the first request.
 func (s *Server) ProposeThrough(p Proposer) { s.propose = p }
 
+// BeforeEachHash has f called before a password is compared with its hash. Call it before the first login.
+func (s *Server) BeforeEachHash(f func()) {
+	compare := s.compareHash
+	s.compareHash = func(hash, password []byte) error {
+		f()
+		return compare(hash, password)
+	}
+}
+
 // Held adds up the requests, streams and bytes that clients hold.
 func (s *Server) Held() int64 {
 	u := &s.usage

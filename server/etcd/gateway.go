@@ -257,7 +257,7 @@ func (t *jsonTransport) finish(err error) {
 	case err == nil:
 	case t.method.stream != nil:
 		if !t.sent {
-			t.w.WriteHeader(gateway.HTTPStatusFromCode(status.Code(err)))
+			t.w.WriteHeader(httpStatusOf(err))
 		}
 		_ = json.NewEncoder(t.w).Encode(map[string]streamError{"error": streamErrorOf(err)})
 	case !t.sent:
@@ -306,7 +306,7 @@ func writeStatus(w http.ResponseWriter, err error) {
 	if body.Code == codes.Unauthenticated { // HTTP demands the header with status 401, and etcd fills it with the reason
 		w.Header().Set("WWW-Authenticate", body.Message)
 	}
-	writeJSON(w, gateway.HTTPStatusFromCode(body.Code), body)
+	writeJSON(w, httpStatusOf(err), body)
 }
 
 func writeJSON(w http.ResponseWriter, code int, v any) {

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-
 	"flotilla/internal/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -102,7 +100,7 @@ func TestGatewayStreamsBothWaysUntilTheClientLeaves(t *testing.T) {
 	wantError(t, requests.Close(), nil)
 	wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
 	expect(`"value":"dg=="`)
-	wantError(t, errOf(idleStream(t.Context(), conn)), rpctypes.ErrGRPCRequestTooManyRequests)
+	wantError(t, errOf(idleStream(t.Context(), conn)), errBusy)
 	wantError(t, response.Body.Close(), nil)
 	comesTo(t, nil, func() error { return errOf(idleStream(t.Context(), conn)) })
 }

@@ -5,9 +5,11 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"sync/atomic"
+	"time"
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/fair"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
 )
@@ -30,9 +32,15 @@ type keyspace struct {
 	tenant  *keyspaces.Tenant
 	traffic traffic
 	tokens  tokensInUse
+	issued  issuedTokens
 	led     leaderCheck
 	// written is the highest revision with which this node has answered a write.
 	written atomic.Int64
+
+	// asking admits one call of askForTokens at a time. It guards asked, the nodes that were asked since askedAt.
+	asking  *fair.Gate
+	asked   []flotilla.NodeID
+	askedAt time.Time
 
 	// Under Server.mu.
 
@@ -60,7 +68,8 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 		cluster := view.Identity.ClusterID
 		sum := sha256.Sum256(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
 		k = &keyspace{name: name, id: id, group: s.host.Group(id).Monotonic(), clusterID: binary.BigEndian.Uint64(sum[:]) | 1, usage: s.keyspaceUsage()}
-		k.tenant = s.node.Tenant(id)
+		k.tenant, k.asking = s.node.Tenant(id), fair.NewGate(1)
+		k.tokens.room = s.tokens.part(maxTokensInUse)
 		k.life, k.end = context.WithCancelCause(s.life)
 		s.keyspaces[id] = k
 	}

@@ -231,5 +231,5 @@ func (c *call) renew(id int64) (mvccwire.Answer, error) {
 // mayPass reports whether the same request may succeed at this node a moment after it has failed with err.
 func mayPass(err error) bool {
 	code := status.Code(err)
-	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
+	return code == codes.Unavailable || code == codes.DeadlineExceeded || isOverload(err)
 }

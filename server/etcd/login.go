@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"time"
 
@@ -21,7 +22,10 @@ const (
 	// Passwords may keep half of the processors busy, and the signatures of tokens an eighth.
 	passwordShare, signatureShare = 0.5, 0.125
 	// waitingPasswords and waitingSignatures bound one queue. A client may send many requests at once with a new token.
-	waitingPasswords, waitingSignatures = 512, 4096
+	waitingPasswords, waitingSignatures = 1024, 4096
+	// loginPatience is how long a login waits for its hash. It is longer than a request's timeout, because etcd's Go client does not
+	// repeat its first login.
+	loginPatience = 30 * time.Second
 	// decoyHash is a hash of cost 10 that no password has. A login without a user is checked against it, to take as long as others.
 	decoyHash = "$2a$10$....................................................."
 )
@@ -63,14 +67,12 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 			return nil, rpctypes.ErrGRPCAuthNotEnabled
 		}
 	} else {
-		if err := c.checkPassword(q, state.Credentials, r.Password); err != nil {
+		if err := c.checkPassword(k, r.Name, state.Credentials, r.Password); err != nil {
 			return nil, err
 		}
-		t.user, t.login, t.issued = user, state.Revision, time.Now()
-		if err := t.sign(c.server.host.TLS().Current(), c.server.host.View().Identity.ClusterID, k.id); err != nil {
+		if t, err = c.server.issue(k, user, state.Revision); err != nil {
 			return nil, err
 		}
-		k.tokens.add(digestOf(t.text()), t.issued)
 	}
 	if err := c.enter(k); err != nil {
 		return nil, err
@@ -78,9 +80,23 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	return encode(&pb.AuthenticateResponse{Header: owner.header(state.keyRevision), Token: t.text()})
 }
 
+// issue returns a token for a user whose password was right at the Auth revision login.
+func (s *Server) issue(k *keyspace, user string, login uint64) (token, error) {
+	t, found := k.issued.find(user, login)
+	if !found {
+		t = token{keyspace: k.name, clusterID: k.clusterID, user: user, login: login, issued: time.Now()}
+		if err := t.sign(s.host.TLS().Current(), s.host.View().Identity.ClusterID, k.id); err != nil {
+			return token{}, err
+		}
+		k.issued.keep(t)
+	}
+	k.tokens.add(digestOf(t.text()), time.Now())
+	return t, nil
+}
+
 // chooseByPassword is choose for a scrape of /metrics that brings a name and a password, since Prometheus cannot ask for a token.
-// A replica's own state decides, because a scrape must succeed without a leader. A password that was right is remembered like a
-// token, together with its hash, so that thousands of tenants' scrapes cost no bcrypt and a new password ends the old one.
+// A replica's own state decides, because a scrape must succeed without a leader. Scrapes come every few seconds, so
+// a series of them counts like a token in use, and is audited as one login.
 func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	c.keyspace = c.server.noKeyspace(c.conn.rights)
 	to, err := c.chooseForLogin(name)
@@ -102,13 +118,16 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	if err != nil {
 		return nil, err
 	}
-	known, now := digestOf(string(state.Hash)+" "+password), time.Now()
-	if !c.needsNoPassword(k, state) && (!state.Enabled || !k.tokens.use(known, now)) {
-		err := c.checkPassword(q, state.Credentials, password)
+	if c.needsNoPassword(k, state) {
+		return k, c.enter(k)
+	}
+	err = c.checkPassword(k, name, state.Credentials, password)
+	series := digestOf("scrape " + string(state.Hash)) // no token begins so
+	if err != nil || !k.tokens.use(series, time.Now()) {
 		if c.auditLogin(scrapeAction, k, user, state, err); err != nil {
 			return nil, err
 		}
-		k.tokens.add(known, now)
+		k.tokens.add(series, time.Now())
 	}
 	return k, c.enter(k)
 }
@@ -132,7 +151,7 @@ func (c *call) findUser(whole, short string, stale bool) (user string, state aut
 }
 
 // checkPassword fails unless Auth is on and password is the user's. Neither the error nor the time tells a stranger why.
-func (c *call) checkPassword(q *workQueue, user mvccwire.Credentials, password string) error {
+func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials, password string) error {
 	cost, err := bcrypt.Cost(user.Hash)
 	hash, usable := user.Hash, user.Enabled && !user.NoPassword && err == nil && cost <= maxCost
 	switch {
@@ -144,29 +163,28 @@ func (c *call) checkPassword(q *workQueue, user mvccwire.Credentials, password s
 	default:
 		hash = []byte(decoyHash)
 	}
-	matches := false
-	if err := c.compute(q, func() { matches = bcrypt.CompareHashAndPassword(hash, []byte(password)) == nil }); err != nil {
-		return err
-	}
-	if !usable || !matches {
+	ctx, cancel := context.WithTimeout(c.ctx, loginPatience)
+	defer cancel()
+	digest := sha256.Sum256([]byte(name))
+	matches, err := c.server.verify(ctx, passwordQuestion{k.id, c.conn.isStranger(), digest[:], hash, []byte(password)})
+	switch {
+	case err == nil && (!usable || !matches):
 		return rpctypes.ErrGRPCAuthFailed
+	case err != nil && c.server.life.Err() != nil:
+		return rpctypes.ErrGRPCStopped
+	case err != nil && ctx.Err() != nil:
+		return c.waitedTooLong()
 	}
-	return nil
+	return err
 }
 
 // checkToken reports whether a node has issued t for k, and t has not ended. It verifies the signature only when this node first
 // sees the token. Whether the login still counts, and what its user may do, the keyspace decides with each request.
 func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (proven bool, _ error) {
 	s := c.server
-	if c.tokenDigest = digest; k.tokens.use(digest, time.Now()) {
-		if k.tokens.dueForRecheck(digest, time.Now()) && c.hasEnded(k, t) {
-			k.tokens.forget(digest)
-			return false, nil
-		}
-		return true, nil
-	}
-	if time.Since(t.issued).Abs() > tokenLife {
-		return false, nil
+	c.tokenDigest = digest
+	if found, counts := c.useToken(k, t); found {
+		return counts, nil
 	}
 	q, err := s.signatures.join(queueName{k.id, c.conn.isStranger()})
 	if err != nil {
@@ -176,13 +194,34 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (proven bool
 	if err := c.window.open(c.conn.account.Load()); err != nil {
 		return false, statusOf(err)
 	}
-	err = c.compute(q, func() {
-		now := time.Now()
-		if proven = k.tokens.use(digest, now) || t.proves(s.host.TLS().Current(), s.host.View(), k.id); proven {
-			k.tokens.add(digest, now)
+	if time.Since(t.issued).Abs() <= tokenLife {
+		err = c.compute(q, func() {
+			now := time.Now()
+			if proven = k.tokens.use(digest, now) || t.proves(s.host.TLS().Current(), s.host.View(), k.id); proven {
+				k.tokens.add(digest, now)
+			}
+		})
+		if proven || err != nil {
+			return proven, err
 		}
-	})
-	return proven, err
+	}
+	if err := c.askForTokens(k); err != nil { // a token in use outlasts its five minutes, and also its signer's certificate
+		return false, err
+	}
+	_, proven = c.useToken(k, t)
+	return proven, nil
+}
+
+// useToken looks for the call's token t among those in use. counts is false if it is not found, or its login has ended.
+func (c *call) useToken(k *keyspace, t token) (found, counts bool) {
+	if !k.tokens.use(c.tokenDigest, time.Now()) {
+		return false, false
+	}
+	if k.tokens.dueForRecheck(c.tokenDigest, time.Now()) && c.hasEnded(k, t) {
+		k.tokens.forget(c.tokenDigest)
+		return true, false
+	}
+	return true, true
 }
 
 // hasEnded asks k whether the login of t has ended, as it does with a new password. The keyspace would refuse each request with

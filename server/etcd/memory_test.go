@@ -85,7 +85,7 @@ func TestWatchesCountInTheBudget(t *testing.T) {
 			if r, err := stream.Recv(); n > 21 {
 				t.Fatalf("%d watches of 1 MiB were created", n)
 			} else if err != nil {
-				wantOverBudget(t, err)
+				wantCode(t, err, codes.Unavailable, "--memory")
 				break
 			} else if strings.Contains(r.CancelReason, "--memory") {
 				break

@@ -46,7 +46,7 @@ func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ erro
 	query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, key, end))
 	state, err := c.askAuth(query, true)
 	if isRefusalOfCaller(err) {
-		if _, latest := c.askAuth(query, false); latest == nil || isRefusalOfCaller(latest) {
+		if _, latest := c.askAuth(query, false); latest == nil || isRefusalOfCaller(latest) || isOverload(latest) {
 			err = latest
 		}
 		return true, err

@@ -32,7 +32,7 @@ func TestUsageAndRefusalsCountForTheirKeyspace(t *testing.T) {
 			wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
 			sure(watch.Recv())
 		}
-		wantError(t, errOf(sure(pb.NewWatchClient(conn).Watch(ctx)).Recv()), rpctypes.ErrGRPCRequestTooManyRequests)
+		wantError(t, errOf(sure(pb.NewWatchClient(conn).Watch(ctx)).Recv()), errBusy)
 		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 17<<10)), rpctypes.ErrGRPCRequestTooLarge)
 		wantError(t, node.Host.Admin().SetKeyspaceQuota(ctx, "busy", 4<<10), nil)
 		wantError(t, tryPut(ctx, conn, "k", strings.Repeat("v", 8<<10)), rpctypes.ErrGRPCNoSpace)

@@ -11,12 +11,13 @@ import (
 	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"golang.org/x/sync/semaphore"
+	"golang.org/x/crypto/bcrypt"
 	"google.golang.org/grpc"
 
 	"flotilla"
 	"flotilla/internal/activity"
 	"flotilla/internal/budget"
+	"flotilla/internal/fair"
 	"flotilla/internal/guard"
 	"flotilla/internal/relay"
 	"flotilla/internal/revocation"
@@ -33,11 +34,13 @@ type Server struct {
 	node  *keyspaces.Node
 	guard *guard.Guard
 	// propose is node.Propose. Tests wrap it to lose outcomes and to delay commands.
-	propose  func(context.Context, *flotilla.Group, []byte) (flotilla.Result, error)
-	listener *listener
-	grpc     *grpc.Server
-	http     *http.Server
-	contact  *revocation.Contact
+	propose func(context.Context, *flotilla.Group, []byte) (flotilla.Result, error)
+	// compareHash is bcrypt's. Tests wrap it to count hashes and to make them take simulated time.
+	compareHash func(hash, password []byte) error
+	listener    *listener
+	grpc        *grpc.Server
+	http        *http.Server
+	contact     *revocation.Contact
 	// methods are found by their gRPC name.
 	methods map[string]*method
 
@@ -48,8 +51,12 @@ type Server struct {
 	unassigned unassignedCalls
 	// passwords hashes and checks passwords, and signatures checks the proofs of tokens.
 	passwords, signatures *slowWork
+	// checks lets logins share their hashes.
+	checks *passwordChecks
+	// tokens counts the tokens in use.
+	tokens gauge
 	// browsing bounds the reads of the status page's browser of keys.
-	browsing *semaphore.Weighted
+	browsing *fair.Gate
 
 	// The server's lifetime. Close ends life under mu, so enter admits no request that Close would not wait for.
 
@@ -93,7 +100,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.listener = newListener(s.life, l, &s.cfg, s.host.TLS())
 	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }
 	s.listener.meter = func(id flotilla.GroupID) *activity.Meter { return node.Tenant(id).Meter }
-	s.browsing = semaphore.NewWeighted(maxBrowsing)
+	s.browsing = fair.NewGate(maxBrowsing)
 	connections, calls := roomForStrangers(node.Tenant(strangersGroup).Memory)
 	s.listener.maxStrangers = min(s.listener.maxStrangers, connections)
 	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}
@@ -112,10 +119,21 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	view := s.host.View()
 	s.running.Go(func() { s.followDeletions(view) })
 	s.running.Go(func() { s.guard.Keep(s.life, "following the epoch", s.followEpoch) })
+	s.shareLogins()
 	s.running.Go(s.listener.run)
 	s.running.Go(func() { _ = s.grpc.Serve(s.listener.grpc) }) // a queue fails only by being closed
 	s.running.Go(func() { _ = s.http.Serve(s.listener.http) })
 	return s, nil
+}
+
+// shareLogins begins to share the checks of passwords and the uses of tokens with the other nodes.
+func (s *Server) shareLogins() {
+	s.checks, s.compareHash = newPasswordChecks(s.life), bcrypt.CompareHashAndPassword
+	s.tokens.limit = maxNodeTokens
+	passwordService.Serve(s.host, s.servePassword)
+	tokenNewsService.Serve(s.host, s.serveTokenNews)
+	tokenListService.Serve(s.host, s.serveTokenList)
+	s.running.Go(func() { s.guard.Keep(s.life, "telling of the tokens in use", s.tellTokenUses) })
 }
 
 // Addr is the address that the server listens on.
@@ -135,6 +153,7 @@ func (s *Server) Close(ctx context.Context) (err error) {
 			s.listener.cutAll()
 		}
 		s.running.Wait()
+		s.checks.wait()
 	})
 	return err
 }

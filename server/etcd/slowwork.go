@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla"
+	"flotilla/internal/fair"
 )
 
 // slowWork runs computations that anybody can ask for and that cost far more than the request: hashes of passwords, and checks of
@@ -20,9 +21,11 @@ import (
 // One processor is always left free. Go looks at its sockets only every 10 ms while all processors are busy, and each step of
 // every tenant's write would wait for that.
 type slowWork struct {
-	slots chan struct{}
-	// computing has an element for each slot whose computation runs. Only on two processors or fewer is that a further bound.
-	computing chan struct{}
+	slots *fair.Gate
+	// half is half of the slots.
+	half int64
+	// computing admits the slots whose computations run. Only on two processors or fewer is that a further bound.
+	computing *fair.Gate
 	// rest is how long a slot stays taken after a computation, as a multiple of the time that it took.
 	rest float64
 	// places bounds the calls in one queue.
@@ -42,8 +45,8 @@ type queueName struct {
 type workQueue struct {
 	work *slowWork
 	name queueName
-	// permits has an element for each call that has a slot or is next to get one. Its capacity is the queue's half of the slots.
-	permits chan struct{}
+	// permits admits the calls that have a slot or are next to get one. Its size is the queue's half of the slots.
+	permits *fair.Gate
 	// users counts the calls and the resting slots. It is under slowWork.mu.
 	users int
 }
@@ -53,7 +56,7 @@ func newSlowWork(share float64, processors, places int) *slowWork {
 	allowed := share * float64(processors)
 	slots := max(2, math.Floor(allowed))
 	return &slowWork{
-		slots: make(chan struct{}, int(slots)), computing: make(chan struct{}, max(processors-1, 1)),
+		slots: fair.NewGate(int64(slots)), half: int64(slots) / 2, computing: fair.NewGate(int64(max(processors-1, 1))),
 		rest: max(slots/allowed-1, 0), places: places, queues: map[queueName]*workQueue{},
 	}
 }
@@ -64,7 +67,7 @@ func (w *slowWork) join(name queueName) (*workQueue, error) {
 	defer w.mu.Unlock()
 	q := w.queues[name]
 	if q == nil {
-		q = &workQueue{work: w, name: name, permits: make(chan struct{}, cap(w.slots)/2)}
+		q = &workQueue{work: w, name: name, permits: fair.NewGate(w.half)}
 		w.queues[name] = q
 	}
 	if q.users >= w.places {
@@ -86,27 +89,31 @@ func (q *workQueue) count(n int) {
 
 // run calls compute once it has a slot. It reports false if ctx has ended before.
 func (q *workQueue) run(ctx context.Context, compute func()) bool {
-	select {
-	case q.permits <- struct{}{}:
-	case <-ctx.Done():
+	w := q.work
+	if q.permits.Acquire(ctx, 1) != nil {
 		return false
 	}
-	select {
-	case q.work.slots <- struct{}{}:
-	case <-ctx.Done():
-		<-q.permits
+	if w.slots.Acquire(ctx, 1) != nil {
+		q.permits.Release(1)
 		return false
 	}
-	q.work.computing <- struct{}{} // waits for one computation at most
-	began := time.Now()
+	release := func() {
+		w.slots.Release(1)
+		q.permits.Release(1)
+	}
+	if w.computing.Acquire(ctx, 1) != nil { // waits for one computation at most
+		release()
+		return false
+	}
+	defer func(began time.Time) {
+		w.computing.Release(1)
+		q.count(1)
+		time.AfterFunc(time.Duration(w.rest*float64(time.Since(began))), func() {
+			release()
+			q.leave()
+		})
+	}(time.Now())
 	compute()
-	<-q.work.computing
-	q.count(1)
-	time.AfterFunc(time.Duration(q.work.rest*float64(time.Since(began))), func() {
-		<-q.work.slots
-		<-q.permits
-		q.leave()
-	})
 	return true
 }
 

@@ -13,7 +13,6 @@ import (
 	"fmt"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"flotilla"
@@ -28,12 +27,12 @@ const (
 	tokenStart = "flotilla1."
 	// signedStart begins what a node signs for a token. What TLS and X.509 have a key sign begins otherwise.
 	signedStart = "flotilla etcd token 1\x00"
-	// tokenLife is how long a node accepts a token after it was issued, or last used at that node. It is etcd's default.
+	// tokenLife is how long a node accepts a token after it was issued, or last used at any node. It is etcd's default.
 	tokenLife = 5 * time.Minute
 	// tokenRecheck is how often the keyspace is asked whether a token in use still counts.
 	tokenRecheck = time.Minute
-	// maxTokensInUse bounds the tokens that a node remembers for one keyspace.
-	maxTokensInUse = 1 << 14
+	// maxTokensInUse bounds the tokens that a node remembers for one keyspace, and maxNodeTokens for all.
+	maxTokensInUse, maxNodeTokens = 1 << 14, 1 << 17
 	// maxTokenChain bounds the certificates in a token.
 	maxTokenChain = 5
 )
@@ -201,72 +200,4 @@ func (c *conn) readToken(header string) *shownToken {
 	shown.token, shown.ours = parseToken(text)
 	c.shown.Store(shown)
 	return shown
-}
-
-// tokensInUse are the proven tokens of one keyspace that this node has seen within tokenLife. They need no second check, and last
-// for as long as they are used. No token is pushed out by others: if there is no room for a new one, that is checked with each
-// request and ends tokenLife after it was issued.
-type tokensInUse struct {
-	mu    sync.Mutex
-	times map[tokenDigest]tokenTimes
-}
-
-type tokenTimes struct{ used, checked time.Time }
-
-// use reports whether a token is in use, and then gives it its full time again.
-func (u *tokensInUse) use(d tokenDigest, now time.Time) bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	last, found := u.times[d]
-	if !found || now.Sub(last.used) > tokenLife {
-		return false
-	}
-	u.times[d] = tokenTimes{now, last.checked}
-	return true
-}
-
-// dueForRecheck reports true for a token once in each tokenRecheck.
-func (u *tokensInUse) dueForRecheck(d tokenDigest, now time.Time) bool {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	last, found := u.times[d]
-	if !found || now.Sub(last.checked) < tokenRecheck {
-		return false
-	}
-	u.times[d] = tokenTimes{last.used, now}
-	return true
-}
-
-func (u *tokensInUse) forget(d tokenDigest) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	delete(u.times, d)
-}
-
-func (u *tokensInUse) add(d tokenDigest, now time.Time) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.times == nil {
-		u.times = map[tokenDigest]tokenTimes{}
-		time.AfterFunc(tokenLife/5, u.sweep)
-	}
-	if len(u.times) < maxTokensInUse {
-		u.times[d] = tokenTimes{now, now}
-	}
-}
-
-// sweep forgets the tokens that have ended, and comes back while there are others.
-func (u *tokensInUse) sweep() {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	for d, last := range u.times {
-		if time.Since(last.used) > tokenLife {
-			delete(u.times, d)
-		}
-	}
-	if len(u.times) == 0 {
-		u.times = nil
-		return
-	}
-	time.AfterFunc(tokenLife/5, u.sweep)
 }

@@ -87,7 +87,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 
 func TestATokenLastsWhileItIsUsed(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		var u tokensInUse
+		u := tokensInUse{room: gauge{limit: maxTokensInUse}}
 		used, idle := digestOf("used"), digestOf("idle")
 		u.add(used, time.Now())
 		u.add(idle, time.Now())
@@ -108,7 +108,7 @@ func TestATokenLastsWhileItIsUsed(t *testing.T) {
 		time.Sleep(2 * tokenLife)
 		u.mu.Lock()
 		defer u.mu.Unlock()
-		if u.times != nil {
+		if u.times != nil || u.room.amount.Load() != 0 {
 			t.Error("a keyspace at rest keeps tokens")
 		}
 	})

@@ -31,6 +31,7 @@ type methodCounts struct {
 // tally is the transport of a call whose keyspace is known. It counts the call, and its messages as protobuf whatever the transport.
 type tally struct {
 	transport
+	method *method
 	call   *call
 	meter  *activity.Meter
 	counts *methodCounts
@@ -44,7 +45,7 @@ func (c *call) count(m *method) *tally {
 	if !found {
 		counts, _ = all.methods.LoadOrStore(m, new(methodCounts))
 	}
-	t := &tally{transport: c.transport, call: c, meter: c.keyspace.tenant.Meter, counts: counts.(*methodCounts), began: time.Now()}
+	t := &tally{transport: c.transport, call: c, method: m, meter: c.keyspace.tenant.Meter, counts: counts.(*methodCounts), began: time.Now()}
 	t.counts.started.Add(1)
 	c.transport = t
 	c.conn.countIn(t.meter)
@@ -53,7 +54,7 @@ func (c *call) count(m *method) *tally {
 
 // end counts the outcome of the call, which is nil or a gRPC status.
 func (t *tally) end(err error) {
-	code := status.Code(err)
+	code := status.Code(t.method.forClient(err, t.call.needsLeader))
 	if int(code) >= len(t.counts.handled) {
 		code = codes.Unknown
 	}

@@ -49,7 +49,7 @@ func TestLoginsThatNeverArriveKeepNoOtherMachineOut(t *testing.T) {
 				_, _ = conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true}, pb.Auth_Authenticate_FullMethodName)
 			}
 		}
-		if status.Code(check(flood[0])) != codes.ResourceExhausted {
+		if !errors.Is(check(flood[0]), errBusy) {
 			return errors.New("there is still room")
 		}
 		return nil

@@ -4,9 +4,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"flotilla/internal/activity"
+	"flotilla/internal/fair"
 	"flotilla/internal/pause"
 )
 
@@ -29,9 +28,9 @@ type usage struct {
 	// watches is the weight of all watches. stalled are the bytes of watch streams that nobody reads.
 	watches, stalled gauge
 	// scans bounds the reads of many keys.
-	scans *semaphore.Weighted
+	scans *fair.Gate
 	// writes bounds the changes of keys that are being proposed. It is nil without Limits.KeyspaceWrites.
-	writes *semaphore.Weighted
+	writes *fair.Gate
 }
 
 func nodeUsage(l Limits) usage {
@@ -44,15 +43,15 @@ func nodeUsage(l Limits) usage {
 
 func (s *Server) keyspaceUsage() usage {
 	l, all := s.cfg.Limits, &s.usage
-	var writes *semaphore.Weighted
+	var writes *fair.Gate
 	if l.KeyspaceWrites > 0 {
-		writes = semaphore.NewWeighted(int64(l.KeyspaceWrites))
+		writes = fair.NewGate(int64(l.KeyspaceWrites))
 	}
 	return usage{
 		requests: all.requests.part(l.KeyspaceRequests), streams: all.streams.part(l.KeyspaceStreams), watches: all.watches.part(l.KeyspaceWatches),
 		requestBytes: all.requestBytes.part(l.KeyspaceBytes), unread: all.unread.part(l.KeyspaceBytes), stalled: all.stalled.part(l.KeyspaceBytes),
 		unreadLists: all.unreadLists.part(l.KeyspaceBytes), lookups: all.requests.part(l.KeyspaceRequests),
-		scans: semaphore.NewWeighted(maxScans), writes: writes,
+		scans: fair.NewGate(maxScans), writes: writes,
 	}
 }
 

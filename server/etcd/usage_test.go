@@ -30,7 +30,7 @@ func TestStreamsAndConnectionsAreLimitedPerKeyspace(t *testing.T) {
 		dial := func(name string) *grpc.ClientConn { return dialAs(c, c.ClientTLS(tenantOf(name)), etcdtest.Domain) }
 		greedy, other := dial("default"), dial("other")
 		sure(idleStream(ctx, greedy))
-		wantError(t, errOf(idleStream(ctx, greedy)), rpctypes.ErrGRPCRequestTooManyRequests)
+		wantError(t, errOf(idleStream(ctx, greedy)), errBusy)
 		refusals := make(chan error, 2)
 		for range 2 { // requests whose message never comes
 			request := sure(greedy.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Put_FullMethodName))
@@ -72,7 +72,7 @@ func TestUnreadAnswersStopOnlyTheirKeyspace(t *testing.T) {
 			}
 			switch relief {
 			case "read":
-				wantError(t, list(conn), rpctypes.ErrGRPCRequestTooManyRequests)
+				wantError(t, list(conn), errBusy)
 				wantError(t, errors.Join(tryPut(ctx, conn, "k", "v"), tryPut(ctx, slow[0], "k", "v"), list(c.Dial(1, "other"))), nil)
 				for _, request := range requests {
 					wantError(t, request.RecvMsg(&pb.RangeResponse{}), nil)
@@ -113,7 +113,7 @@ func TestAHangingClientLeavesRoomInItsKeyspace(t *testing.T) {
 		}
 		wantError(t, <-refusals, rpctypes.ErrGRPCRequestTooManyRequests)
 		wantError(t, tryPut(ctx, other, "k", "v"), nil)
-		wantError(t, errOf(idleStream(ctx, hanging)), rpctypes.ErrGRPCRequestTooManyRequests)
+		wantError(t, errOf(idleStream(ctx, hanging)), errBusy)
 		sure(idleStream(ctx, other))
 	})
 }
@@ -127,10 +127,10 @@ func TestAFullNodeServesModestKeyspaces(t *testing.T) {
 		}
 		wantError(t, open("greedy"), nil)
 		wantError(t, open("greedy"), nil)
-		wantError(t, open("greedy"), rpctypes.ErrGRPCRequestTooManyRequests)
+		wantError(t, open("greedy"), errBusy)
 		wantError(t, open("a"), nil)
 		wantError(t, open("b"), nil)
-		wantError(t, open("c"), rpctypes.ErrGRPCRequestTooManyRequests)
+		wantError(t, open("c"), errBusy)
 		wantError(t, c.Node(1).Host.Admin().DeleteKeyspace(t.Context(), "greedy"), nil)
 		comesTo(t, nil, func() error { return open("c") })
 	})

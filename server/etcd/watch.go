@@ -27,6 +27,8 @@ const (
 	// and its queue.
 	stallElections = 5
 	stalledBytes   = 2 * watchQueueBytes
+	// maxPutOff is the weight of watches up to which a stream is ended when there is no room for its next one.
+	maxPutOff = 1024
 	// positionLife is how long the watches of a stream share one linearizable read.
 	positionLife = 100 * time.Millisecond
 )
@@ -183,15 +185,31 @@ func watchRequest(r *pb.WatchCreateRequest) watch.Request {
 func (w *watchCall) create(r watch.Request, now watch.Position) {
 	if all := &w.keyspace.watches; !all.fits(r.Weight()) {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Watches)
-		w.stream.Refuse(fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one", all.limit), now)
+		why := fmt.Sprintf("flotilla: too many watches: a keyspace may have %d at one node, and fewer at a crowded one", all.limit)
+		if int(all.amount.Load())+r.Weight() > all.limit {
+			w.stream.Refuse(why, now)
+		} else {
+			w.putOff(r, why, now)
+		}
 		return
 	}
 	if err := w.watches.TryTake(int64(r.Weight()) * watchMemory); err != nil {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Memory)
-		w.stream.Refuse("flotilla: too many watches: "+err.Error(), now)
+		w.putOff(r, "flotilla: too many watches: "+err.Error(), now)
 		return
 	}
 	w.stream.Create(r, now)
+}
+
+// putOff answers a watch for which the node has no room now. Clients take a cancelled watch as final, so the stream ends instead,
+// and they resume it later or at another node. But a stream with very many watches is itself a cause of the shortage, and would
+// create them all again and again. It keeps those, and only the new one is cancelled.
+func (w *watchCall) putOff(r watch.Request, why string, now watch.Position) {
+	if w.stream.Weight()+r.Weight() > maxPutOff {
+		w.stream.Refuse(why, now)
+		return
+	}
+	w.abort(overloadError{codes.Unavailable, why})
 }
 
 func (w *watchCall) run() error {
@@ -205,6 +223,9 @@ func (w *watchCall) run() error {
 				return err
 			}
 		case request := <-w.requests:
+			if err := w.ctx.Err(); err != nil { // after a request that got no answer, the client would take the next answer for it
+				return err
+			}
 			w.change(request)
 		case <-progress.C:
 			w.change(w.stream.Tick)

@@ -7,9 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"flotilla"
+	"flotilla/internal/fair"
 	"flotilla/internal/guard"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
@@ -45,8 +44,8 @@ type pieceRequest struct {
 // files has the temporary files of a node's imports and exports.
 type files struct {
 	dir     string
-	imports *semaphore.Weighted
-	making  *semaphore.Weighted // exports are made one at a time, which bounds their share of processor and disk
+	imports *fair.Gate
+	making  *fair.Gate // exports are made one at a time, which bounds their share of processor and disk
 	mu      sync.Mutex
 	exports map[uint64]*export // by ticket; nil after close
 }
@@ -61,7 +60,7 @@ type export struct {
 var errGivenUp = &wire.Error{Code: wire.CodeStorage, Detail: "the export was given up: it was not read for a minute, or its node has stopped"}
 
 func newFiles(dir string) *files {
-	return &files{dir: dir, imports: semaphore.NewWeighted(maxImports), making: semaphore.NewWeighted(1), exports: map[uint64]*export{}}
+	return &files{dir: dir, imports: fair.NewGate(maxImports), making: fair.NewGate(1), exports: map[uint64]*export{}}
 }
 
 // reserve returns the ticket for an export of a group. Tickets are random, so that none outlives a restart.

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"time"
@@ -10,6 +11,8 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
 // loginEvery is the time between the logins of the tenant that knows its password.
@@ -85,13 +88,13 @@ func (c *cluster) measureGuesses(ctx context.Context, quiet, logins load, floode
 	return c.calm()
 }
 
-// guessPasswords is clients that log in as root with a wrong password. Being turned away is what they expect.
+// guessPasswords is clients that log in as root with ever new wrong passwords. Being turned away is what they expect.
 func guessPasswords(client *clientv3.Client, clients int) load {
 	return load{clients: clients, op: func(ctx context.Context, _ int) error {
-		switch _, err := client.Authenticate(ctx, "root", "wrong"); {
+		switch _, err := client.Authenticate(ctx, "root", rand.Text()); {
 		case err == nil:
 			return errors.New("a wrong password was accepted")
-		case errors.Is(err, rpctypes.ErrAuthFailed), errors.Is(err, rpctypes.ErrTooManyRequests):
+		case errors.Is(err, rpctypes.ErrAuthFailed), status.Code(err) == codes.Unavailable:
 			return nil
 		default:
 			return err

@@ -1,0 +1,120 @@
+package etcd
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+)
+
+var (
+	coldKeyspaces = flag.Int("cold-keyspaces", 2, "keyspaces of TestColdStartWithLogins, each with one user")
+	coldClients   = flag.Int("cold-clients", 20, "its clients, each connected to all three nodes")
+	coldWithin    = flag.Duration("cold-within", 0, "the time in which they must be back; if it is given, elections take their default time")
+)
+
+// TestColdStartWithLogins kills all nodes under clients that have only a password, and starts them again. A client is back when it
+// has written a key, and the watch that it opened before the kill has shown that write.
+func TestColdStartWithLogins(t *testing.T) {
+	onlyFlotilla(t)
+	t.Parallel()
+	c := start(t, rig.Options{Server: subject, Nodes: 3, Secure: true, Brisk: *coldWithin == 0, Flags: []string{"--etcd-passwords"}})
+	for i := range *coldKeyspaces {
+		addPasswordTenant(t, c, fmt.Sprint("t", i))
+	}
+	var clients []passwordClient
+	for i := range *coldClients {
+		clients = append(clients, newPasswordClient(t, c, fmt.Sprint("t", i%*coldKeyspaces), fmt.Sprint("client-", i)))
+	}
+	for _, m := range c.Members {
+		must(t, m.Kill())
+	}
+	ctx, began := patient(t), time.Now()
+	for _, m := range c.Members {
+		must(t, m.Start())
+	}
+	outcomes := make(chan error, len(clients))
+	for _, client := range clients {
+		go func() { outcomes <- client.comeBack(ctx) }()
+	}
+	var took []time.Duration
+	for range clients {
+		must(t, <-outcomes)
+		took = append(took, time.Since(began).Round(100*time.Millisecond))
+	}
+	last := slices.Max(took)
+	t.Logf("%d clients of %d keyspaces: the first was back after %v, half after %v, all after %v", len(took), *coldKeyspaces, took[0], took[len(took)/2], last)
+	if *coldWithin > 0 && last > *coldWithin {
+		t.Errorf("want all back within %v", *coldWithin)
+	}
+}
+
+func addPasswordTenant(t *testing.T, c *rig.Cluster, keyspace string) {
+	ctx := patient(t)
+	_, err := c.Admin(ctx, "keyspace", "create", keyspace)
+	must(t, err)
+	owner, err := c.Connect("", "", keyspace, c.Endpoints()...)
+	must(t, err)
+	defer owner.Close()
+	must(t, rig.Eventually(ctx, func(ctx context.Context) error {
+		// An election may leave the outcome of a step unknown. The last one fails unless the others have taken effect.
+		_, _ = owner.UserAdd(ctx, "root", "password of "+keyspace)
+		_, _ = owner.UserGrantRole(ctx, "root", "root")
+		_, err := owner.AuthEnable(ctx)
+		return err
+	}))
+}
+
+// passwordClient watches a key of its own.
+type passwordClient struct {
+	*clientv3.Client
+	key    string
+	events clientv3.WatchChan
+}
+
+// newPasswordClient connects over TLS without a certificate. Unlike the rig's clients, it keeps gRPC's pauses between reconnects.
+func newPasswordClient(t *testing.T, c *rig.Cluster, keyspace, key string) passwordClient {
+	secure, err := rig.ClientTLS(c.AdminCertificate(), "")
+	must(t, err)
+	secure.Certificates, secure.GetClientCertificate = nil, nil
+	client, err := clientv3.New(clientv3.Config{
+		Endpoints: c.Endpoints(), TLS: secure, Username: "root@" + keyspace, Password: "password of " + keyspace,
+		DialTimeout: rig.Patience, DialOptions: []grpc.DialOption{grpc.WithNoProxy()}, Logger: zap.NewNop(),
+	})
+	must(t, err)
+	t.Cleanup(func() { _ = client.Close() })
+	events := client.Watch(t.Context(), key, clientv3.WithCreatedNotify(), clientv3.WithRev(1))
+	created := <-events
+	must(t, created.Err())
+	return passwordClient{client, key, events}
+}
+
+func (p passwordClient) comeBack(ctx context.Context) error {
+	for {
+		try, cancel := context.WithTimeout(ctx, 5*time.Second)
+		_, err := p.Put(try, p.key, "back")
+		if cancel(); err == nil {
+			break
+		}
+		if !rig.Pause(ctx, time.Second) {
+			return fmt.Errorf("%s cannot write: %w", p.key, err)
+		}
+	}
+	select {
+	case response := <-p.events:
+		if len(response.Events) == 0 {
+			return fmt.Errorf("the watch of %s has ended: %v", p.key, response.Err())
+		}
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("the watch of %s stays silent", p.key)
+	}
+}

@@ -1,0 +1,75 @@
+package etcd
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+
+	gateway "github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// This file words passing failures so that clients try again. The rules are those of etcd's Go client:
+//
+//   - It repeats a read and resumes a watch after Unavailable, but not after ResourceExhausted.
+//   - It logs in before it opens a stream. If that fails with any of etcd's own texts, such as "etcdserver: request timed out",
+//     it loses the code and closes its watches for good.
+//   - It also closes them if their stream ends with the text "etcdserver: no leader".
+//   - It repeats no write that a server has refused. There Unavailable means that the outcome is unknown, so a write keeps
+//     ResourceExhausted, which tells the program that it can safely send the write again.
+
+// overloadError refuses a call for want of something that others are using now.
+type overloadError struct {
+	code codes.Code
+	text string
+}
+
+func shortage(why error) error {
+	return overloadError{codes.ResourceExhausted, "flotilla: " + why.Error()}
+}
+
+func (e overloadError) Error() string { return e.GRPCStatus().String() }
+
+// GRPCStatus makes the error a gRPC status.
+func (e overloadError) GRPCStatus() *status.Status { return status.New(e.code, e.text) }
+
+// httpStatusOf returns the HTTP status for the gRPC status err. HTTP has one for overload, after which its clients try again.
+func httpStatusOf(err error) int {
+	if isOverload(err) {
+		return http.StatusTooManyRequests
+	}
+	return gateway.HTTPStatusFromCode(status.Code(err))
+}
+
+// isOverload reports whether the gRPC status err refuses a call that may succeed when the node is less busy.
+func isOverload(err error) bool {
+	_, short := errors.AsType[overloadError](err)
+	return short || errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
+}
+
+// repeatable reports whether a client can call m again without knowing the outcome of its last call.
+func (m *method) repeatable() bool { return m.stream != nil || !m.writes && !m.needsSlot }
+
+// forClient returns what the client is told if a call of m ends with the gRPC status err. needsLeader says that it has asked to be
+// told of a missing leader.
+func (m *method) forClient(err error, needsLeader bool) error {
+	if err == nil || !m.repeatable() {
+		return err
+	}
+	s := status.Convert(err)
+	text := strings.Replace(s.Message(), "etcdserver: ", "flotilla: ", 1)
+	switch {
+	case isOverload(err):
+		return overloadError{codes.Unavailable, text}
+	case m.name != pb.Auth_Authenticate_FullMethodName && m.name != pb.Watch_Watch_FullMethodName:
+		return err
+	case s.Code() != codes.Unavailable, needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader):
+		return err
+	case m.stream != nil && !errors.Is(err, rpctypes.ErrGRPCNoLeader):
+		return err
+	}
+	return status.Error(codes.Unavailable, text)
+}

@@ -1,0 +1,224 @@
+package etcd
+
+import (
+	"cmp"
+	"context"
+	"crypto/hmac"
+	"crypto/rand"
+	"crypto/sha256"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+)
+
+const (
+	// verifiedLife is how long a password that was right is remembered after its last use.
+	verifiedLife = 5 * time.Minute
+	// maxVerified bounds the passwords that a node remembers for one keyspace, and maxNodeVerified for all. Further ones are
+	// hashed at each login.
+	maxVerified, maxNodeVerified = 1024, 1 << 14
+	// checksPerUser is the number of a user's latest checks that a login can share.
+	checksPerUser = 4
+)
+
+// passwordQuestion asks whether a password matches a hash. It is also the request of passwordService.
+type passwordQuestion struct {
+	Group    flotilla.GroupID
+	Stranger bool
+	// Name is the SHA-256 of the name in the login. Missing users all have the same Hash, and would be recognized if they shared checks.
+	Name           []byte
+	Hash, Password []byte
+}
+
+func (q passwordQuestion) queue() queueName { return queueName{q.Group, q.Stranger} }
+
+// checkedUser is whom a check is for. It includes the hash, which each login reads from the keyspace, so the checks of an old
+// password are never found once it is changed.
+type checkedUser struct {
+	queue      queueName
+	name, hash string
+}
+
+// passwordChecks lets the logins of one user with one password share a hash: while it is computed and, if the password was right,
+// for as long as it is used.
+//
+// That must not make guessing cheap. A guesser need not wait for the hash, since the lack of a prompt answer already says that the
+// guess was wrong. So every guess takes one of the user's few places, and gives it back only when it has been hashed. Guesses that
+// wait or were abandoned push the right password out, and it then has to be hashed like any other.
+type passwordChecks struct {
+	// life ends all checks, and running counts their goroutines.
+	life    context.Context
+	running sync.WaitGroup
+	// key is that of the HMAC which stands for a password. It never leaves the process.
+	key []byte
+
+	mu sync.Mutex
+	// latest has the checks of each user, oldest first. At least one of them is under way or remembered.
+	latest map[checkedUser][]*passwordCheck
+	// verified counts the remembered passwords of each keyspace that has any, as parts of allVerified.
+	verified    map[flotilla.GroupID]*gauge
+	allVerified gauge
+	// underWay counts the checks that have no outcome yet.
+	underWay int
+}
+
+// passwordCheck is one comparison of a password with a hash.
+type passwordCheck struct {
+	// mac stands for the password. closeCheck sets it to nil, under passwordChecks.mu.
+	mac []byte
+	// elsewhere says that another node has been asked.
+	elsewhere bool
+	cancel    context.CancelFunc
+	// matches and err are set when done is closed.
+	done    chan struct{}
+	matches bool
+	err     error
+
+	// Under passwordChecks.mu.
+
+	// open says that further logins may share the check.
+	open    bool
+	waiters int
+	// expiry is set while the password is remembered.
+	expiry *time.Timer
+}
+
+// comparer computes the outcome of a check. Its context ends when no login waits for it any more. It catches its own panics.
+type comparer func(context.Context) (matches bool, _ error)
+
+func newPasswordChecks(life context.Context) *passwordChecks {
+	return &passwordChecks{
+		life: life, key: []byte(rand.Text()), latest: map[checkedUser][]*passwordCheck{},
+		verified: map[flotilla.GroupID]*gauge{}, allVerified: gauge{limit: maxNodeVerified},
+	}
+}
+
+// checkPlan says how a check is made if there is none to share.
+type checkPlan struct {
+	compare comparer
+	// elsewhere says that compare asks another node. forPeer says that another node is asking. That shares no check which waits
+	// for a node, because two nodes could then wait for each other.
+	elsewhere, forPeer bool
+}
+
+// answer reports whether the password of q is right.
+func (p *passwordChecks) answer(ctx context.Context, q passwordQuestion, plan checkPlan) (bool, error) {
+	mac := hmac.New(sha256.New, p.key)
+	mac.Write(q.Hash)
+	mac.Write(q.Password)
+	check, err := p.join(checkedUser{q.queue(), string(q.Name), string(q.Hash)}, mac.Sum(nil), plan)
+	if err != nil {
+		return false, err
+	}
+	defer p.leave(check)
+	select {
+	case <-check.done:
+		return check.matches, check.err
+	case <-ctx.Done():
+		return false, ctx.Err()
+	}
+}
+
+// join returns an open check of this password, which it begins if there is none. The caller must call leave.
+func (p *passwordChecks) join(user checkedUser, mac []byte, plan checkPlan) (*passwordCheck, error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if err := p.life.Err(); err != nil {
+		return nil, err
+	}
+	latest := p.latest[user]
+	for _, check := range latest {
+		if check.open && hmac.Equal(check.mac, mac) && (check.expiry != nil || !check.elsewhere || !plan.forPeer) {
+			if check.waiters++; check.expiry != nil {
+				check.expiry.Reset(verifiedLife)
+			}
+			return check, nil
+		}
+	}
+	if len(latest) == checksPerUser {
+		p.closeCheck(user, latest[0])
+		latest = slices.Delete(latest, 0, 1)
+	}
+	ctx, cancel := context.WithCancel(p.life)
+	check := &passwordCheck{mac: mac, elsewhere: plan.elsewhere, cancel: cancel, done: make(chan struct{}), open: true, waiters: 1}
+	p.latest[user] = append(latest, check)
+	p.underWay++
+	p.running.Go(func() {
+		defer cancel()
+		check.matches, check.err = plan.compare(ctx)
+		p.finish(user, check)
+	})
+	return check, nil
+}
+
+// leave abandons a check when its last login has left. If the hash has begun, its outcome still serves that client's next try.
+func (p *passwordChecks) leave(check *passwordCheck) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if check.waiters--; check.waiters == 0 && check.expiry == nil {
+		check.open = false
+		check.cancel()
+	}
+}
+
+// finish publishes the outcome of a check, and remembers a password that was right.
+func (p *passwordChecks) finish(user checkedUser, check *passwordCheck) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	defer close(check.done)
+	p.underWay--
+	place := slices.Index(p.latest[user], check)
+	switch {
+	case place < 0 || check.err != nil:
+	case check.matches && p.countVerified(user.queue.keyspace):
+		check.open, check.expiry = true, time.AfterFunc(verifiedLife, func() {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.closeCheck(user, check)
+		})
+		return
+	default:
+		p.latest[user] = slices.Delete(p.latest[user], place, place+1)
+	}
+	p.closeCheck(user, check)
+}
+
+// countVerified counts one more remembered password of a keyspace, if there is room for it. p.mu is held.
+func (p *passwordChecks) countVerified(id flotilla.GroupID) bool {
+	count := cmp.Or(p.verified[id], &gauge{limit: maxVerified, sum: &p.allVerified})
+	if !count.take(1) {
+		return false
+	}
+	p.verified[id] = count
+	return true
+}
+
+// closeCheck ends the sharing of a check, and forgets a user who has only closed ones. p.mu is held.
+func (p *passwordChecks) closeCheck(user checkedUser, check *passwordCheck) {
+	if id := user.queue.keyspace; check.expiry != nil {
+		check.expiry.Stop()
+		if p.verified[id].add(-1); p.verified[id].amount.Load() == 0 {
+			delete(p.verified, id)
+		}
+	}
+	check.open, check.expiry, check.mac = false, nil, nil
+	if !slices.ContainsFunc(p.latest[user], func(other *passwordCheck) bool { return other.mac != nil }) {
+		delete(p.latest, user)
+	}
+}
+
+// pending returns the number of checks that have no outcome yet.
+func (p *passwordChecks) pending() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.underWay
+}
+
+// wait returns when all checks have ended. p.life must have ended, so once pending has had the lock, no further check begins.
+func (p *passwordChecks) wait() {
+	if p.pending() > 0 {
+		p.running.Wait()
+	}
+}

@@ -1,0 +1,104 @@
+package etcd
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"fmt"
+	"slices"
+	"sync"
+
+	"golang.org/x/crypto/bcrypt"
+
+	"flotilla"
+	"flotilla/internal/calls"
+	"flotilla/internal/pause"
+	"flotilla/internal/record"
+)
+
+// After a cold start the clients of one user log in at all nodes, and each node would hash the same password. So a node that is
+// already busy with a password passes further ones to a node that follows from the user's name. No login depends on that node: if
+// it fails, is silent or has an older version, the password is hashed here.
+
+const (
+	// maxPassedOn bounds the checks that wait for other nodes, which leaves most calls between nodes to other work.
+	maxPassedOn = calls.PerPeer / 4
+	// maxPasswordBytes is how much of a password bcrypt reads. Longer ones are not passed on.
+	maxPasswordBytes = 72
+)
+
+var (
+	callCodec record.Codec
+	// passwordService answers whether the password is right. A question without a hash only asks for a sign of life.
+	passwordService = calls.NewService("etcd.password", calls.Record[passwordQuestion](&callCodec), calls.Record[bool](&callCodec))
+)
+
+// verify reports whether the password of a login at this node is right.
+func (s *Server) verify(ctx context.Context, q passwordQuestion) (bool, error) {
+	plan := checkPlan{compare: s.compareHere(q)}
+	if n := s.checks.pending(); n > 0 && n < maxPassedOn && len(q.Password) <= maxPasswordBytes {
+		if node := q.checker(s.host.Reached()); node != s.host.NodeID() {
+			plan = checkPlan{compare: s.compareAt(node, q), elsewhere: true}
+		}
+	}
+	return s.checks.answer(ctx, q, plan)
+}
+
+// checker chooses one of nodes by rendezvous hashing, so nodes that reach different peers still agree on most users.
+func (q passwordQuestion) checker(nodes []flotilla.NodeID) flotilla.NodeID {
+	rank := func(node flotilla.NodeID) []byte {
+		sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %x", node, q.Group, q.Name))
+		return sum[:]
+	}
+	return slices.MaxFunc(nodes, func(a, b flotilla.NodeID) int { return bytes.Compare(rank(a), rank(b)) })
+}
+
+func (s *Server) compareHere(q passwordQuestion) comparer {
+	return func(ctx context.Context) (matches bool, err error) {
+		defer s.guard.Recover(q.Group, "a login", &err)
+		queue, err := s.passwords.join(q.queue())
+		if err != nil {
+			return false, err
+		}
+		defer queue.leave()
+		if !queue.run(ctx, func() { matches = s.compareHash(q.Hash, q.Password) == nil }) {
+			return false, ctx.Err()
+		}
+		return matches, nil
+	}
+}
+
+func (s *Server) compareAt(node flotilla.NodeID, q passwordQuestion) comparer {
+	return func(ctx context.Context) (_ bool, err error) {
+		defer s.guard.Recover(q.Group, "a login", &err)
+		if matches, err := s.askWhileAlive(ctx, node, q); err == nil {
+			return matches, nil
+		}
+		return s.compareHere(q)(ctx)
+	}
+}
+
+// askWhileAlive puts q to a node. Its queue may be long, so the wait ends only when the node gives no sign of life.
+func (s *Server) askWhileAlive(ctx context.Context, node flotilla.NodeID, q passwordQuestion) (bool, error) {
+	var probing sync.WaitGroup
+	defer probing.Wait()
+	ctx, giveUp := context.WithCancel(ctx)
+	defer giveUp()
+	probing.Go(func() {
+		for pause.For(ctx, s.cfg.ElectionTimeout) == nil {
+			probe, cancel := context.WithTimeout(ctx, 2*s.cfg.ElectionTimeout)
+			_, err := passwordService.Call(probe, s.host, node, passwordQuestion{})
+			if cancel(); err != nil {
+				giveUp()
+			}
+		}
+	})
+	return passwordService.Call(ctx, s.host, node, q)
+}
+
+func (s *Server) servePassword(ctx context.Context, _ flotilla.NodeID, q passwordQuestion) (bool, error) {
+	if cost, err := bcrypt.Cost(q.Hash); err != nil || cost > maxCost {
+		return false, nil
+	}
+	return s.checks.answer(ctx, q, checkPlan{compare: s.compareHere(q), forPeer: true})
+}

@@ -1,0 +1,178 @@
+package etcd
+
+import (
+	"sync"
+	"time"
+
+	"flotilla"
+)
+
+const (
+	// reissueFor is how long the logins of one user at one node get the same token, and maxIssued for how many users of a keyspace.
+	reissueFor = 10 * time.Second
+	maxIssued  = 64
+)
+
+// issuedTokens has the tokens of one keyspace that this node has just signed, by user. etcd's Go client logs in for every stream,
+// and every try to open one. With a token for each, a crowd would fill tokensInUse and the other nodes' queues of signatures.
+type issuedTokens struct {
+	mu sync.Mutex
+	of map[string]token
+}
+
+// find returns a token that was just issued to the user at this Auth revision.
+func (i *issuedTokens) find(user string, login uint64) (_ token, found bool) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	t, found := i.of[user]
+	return t, found && t.login == login && time.Since(t.issued.Round(0)).Abs() < reissueFor // others judge it by the wall clock
+}
+
+func (i *issuedTokens) keep(t token) {
+	i.mu.Lock()
+	defer i.mu.Unlock()
+	if i.of == nil {
+		i.of = map[string]token{}
+		time.AfterFunc(reissueFor, func() {
+			i.mu.Lock()
+			defer i.mu.Unlock()
+			i.of = nil
+		})
+	}
+	if len(i.of) < maxIssued {
+		i.of[t.user] = t
+	}
+}
+
+// tokensInUse are the proven tokens of one keyspace that any node has seen within tokenLife. They need no second check, and last
+// for as long as they are used. No token is pushed out by others: if there is no room for a new one, that is checked with each
+// request and ends tokenLife after it was issued.
+type tokensInUse struct {
+	// room counts them, as a part of the node's.
+	room gauge
+
+	mu    sync.Mutex
+	times map[tokenDigest]tokenTimes
+	// untold are those of them that were used here since the other nodes were last told.
+	untold map[tokenDigest]struct{}
+}
+
+type tokenTimes struct{ used, checked, told time.Time }
+
+// use reports whether a token is in use, and then gives it its full time again.
+func (u *tokensInUse) use(d tokenDigest, now time.Time) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	last, found := u.times[d]
+	if !found || now.Sub(last.used) > tokenLife {
+		return false
+	}
+	u.times[d], u.untold[d] = tokenTimes{now, last.checked, last.told}, struct{}{}
+	return true
+}
+
+// dueForRecheck reports true for a token once in each tokenRecheck.
+func (u *tokensInUse) dueForRecheck(d tokenDigest, now time.Time) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	last, found := u.times[d]
+	if !found || now.Sub(last.checked) < tokenRecheck {
+		return false
+	}
+	u.times[d] = tokenTimes{last.used, now, last.told}
+	return true
+}
+
+func (u *tokensInUse) forget(d tokenDigest) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.remove(d)
+}
+
+// add notes a token that this node has just issued or proven.
+func (u *tokensInUse) add(d tokenDigest, now time.Time) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.set(d, tokenTimes{now, now, u.times[d].told}) {
+		u.untold[d] = struct{}{}
+	}
+}
+
+// learn notes a use at another node. A token that is new here is due for a recheck, so one that has ended does not come back.
+func (u *tokensInUse) learn(use tokenUse) {
+	if len(use.Digest) != len(tokenDigest{}) {
+		return
+	}
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	d, used := tokenDigest(use.Digest), time.Now().Add(-time.Duration(use.IdleMillis)*time.Millisecond)
+	if last := u.times[d]; used.After(last.used) {
+		u.set(d, tokenTimes{used, last.checked, last.told})
+	}
+}
+
+// set reports false if there is no room for the token. u.mu is held.
+func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
+	if u.times == nil {
+		u.times, u.untold = map[tokenDigest]tokenTimes{}, map[tokenDigest]struct{}{}
+		time.AfterFunc(tokenLife/5, u.sweep)
+	}
+	if _, known := u.times[d]; !known && !u.room.take(1) {
+		return false
+	}
+	u.times[d] = times
+	return true
+}
+
+// remove forgets a token, if it is known. u.mu is held.
+func (u *tokensInUse) remove(d tokenDigest) {
+	if _, known := u.times[d]; known {
+		delete(u.times, d)
+		delete(u.untold, d)
+		u.room.add(-1)
+	}
+}
+
+// takeNews returns the uses that the other nodes are now to be told of. id is that of the keyspace.
+func (u *tokensInUse) takeNews(id flotilla.GroupID) (uses []tokenUse) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for d := range u.untold {
+		if last := u.times[d]; time.Since(last.told) >= retellAfter {
+			uses = append(uses, last.asUse(id, d))
+			u.times[d] = tokenTimes{last.used, last.checked, time.Now()}
+			delete(u.untold, d)
+		}
+	}
+	return uses
+}
+
+// list returns the last use of every token.
+func (u *tokensInUse) list(id flotilla.GroupID) (uses []tokenUse) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for d, last := range u.times {
+		uses = append(uses, last.asUse(id, d))
+	}
+	return uses
+}
+
+func (t tokenTimes) asUse(id flotilla.GroupID, d tokenDigest) tokenUse {
+	return tokenUse{id, d[:], uint32(time.Since(t.used).Milliseconds())}
+}
+
+// sweep forgets the tokens that have ended, and comes back while there are others.
+func (u *tokensInUse) sweep() {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	for d, last := range u.times {
+		if time.Since(last.used) > tokenLife {
+			u.remove(d)
+		}
+	}
+	if len(u.times) == 0 {
+		u.times, u.untold = nil, nil
+		return
+	}
+	time.AfterFunc(tokenLife/5, u.sweep)
+}

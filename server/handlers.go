@@ -57,6 +57,7 @@ var handlers = byRow(
 	streaming(ops.BackupSettings, readBackupSettings),
 	streaming(ops.ConfigureBackup, configureBackup).naming(backupText),
 
+	command(ops.Confirm, confirmCatalog, nil),
 	command(ops.ShowUpgrade, showUpgrade, nil),
 	command(ops.FinalizeUpgrade, finalizeUpgrade, nil),
 )

@@ -157,6 +157,16 @@ func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error)
 	return protocol.Reply{Kind: protocol.ReplyAccess, Value: revocation.Encode(list...)}, nil
 }
 
+// confirmCatalog needs a leader of group 0. Without one, the newest change may be known only to nodes that are out of reach.
+func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation, error) {
+	if err := t.conn.server.contact.CatchUp(relay.Strict(ctx)); err != nil {
+		return ops.Confirmation{}, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportPatience)
+	defer cancel()
+	return ops.Confirmation{Unconfirmed: relay.Unconfirmed(ctx, t.host(), t.host().View())}, nil
+}
+
 // accessFindings names the keyspaces that are suspended, and says if the node has stopped serving for lack of news.
 func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 	var suspended []string

@@ -29,6 +29,10 @@ func clusterCommand(sh *shell) *cli.Command {
 				Flags: clientFlags(), Action: cmdline.Action(sh.clusterSet),
 			},
 			{
+				Name: "confirm", Usage: "check that every node knows of all revocations and other changes: exit code 5 if not",
+				Flags: clientFlags(), Action: cmdline.Action(sh.clusterConfirm),
+			},
+			{
 				Name: "upgrade", Usage: "show the upgrade level, each node's version and what waits; --finalize raises the level",
 				Flags:  clientFlags(cmdline.Toggle("finalize", "turn on the features of the new version; no node can go back to an older one afterwards")),
 				Action: cmdline.Action(sh.clusterUpgrade),

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net"
@@ -18,6 +19,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -36,6 +38,9 @@ func healthCommand(sh *shell) *cli.Command {
 func healthFlags() []cli.Flag {
 	flags := []cli.Flag{
 		cmdline.Toggle("live", "ask only whether the process works, regardless of its peers"),
+		cmdline.Toggle("whole", "ask also whether the cluster is whole, so that the next node may be stopped"),
+		cmdline.Text("wait", "0s", "ask again for up to this `DURATION`, until the answer is yes"),
+		cmdline.Toggle("before-stop", "as --whole, for a hook that precedes this node's stop: a node that is not ready ends the wait"),
 		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the node's HTTP side"),
 		cmdline.Toggle("http-tls", "the node serves HTTPS"),
 		cmdline.Text("http-token-file", "", "`FILE` with the node's bearer token; without it the checks are not listed"),
@@ -67,14 +72,18 @@ type nodeHealth struct {
 }
 
 func (sh *shell) health(ctx context.Context, s *cmdline.Settings) error {
-	mode, live, timeout := readOutput(s, sh), s.On("live"), s.Duration("timeout", time.Millisecond, time.Hour)
+	mode, q := readOutput(s, sh), healthQuestion{
+		live: s.On("live"), whole: s.On("whole") || s.On("before-stop"), beforeStop: s.On("before-stop"),
+		timeout: s.Duration("timeout", time.Millisecond, time.Hour), wait: s.Duration("wait", 0, 24*time.Hour),
+	}
+	if q.live && q.whole {
+		return fail(exitUsage, errors.New("--live does not look at the cluster"), "leave out --live, or --whole and --before-stop")
+	}
 	p, err := newHealthProbe(s)
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, protocol.NoAnswer(timeout))
-	defer cancel()
-	h, err := p.ask(ctx, live)
+	h, err := q.await(ctx, p.ask)
 	if err != nil {
 		return err
 	}
@@ -85,6 +94,41 @@ func (sh *shell) health(ctx context.Context, s *cmdline.Settings) error {
 	failed := slices.DeleteFunc(h.Checks, func(line string) bool { return strings.HasPrefix(line, "[+]") })
 	return fail(exitUnhealthy, fmt.Errorf("the node at %s is unhealthy: %s", p.base.Host, strings.Join(failed, "; ")),
 		"read the node's log; 'flotilla status' shows the whole cluster")
+}
+
+const (
+	// healthPause lies between two questions of --wait.
+	healthPause = time.Second
+	// stopLinger is how long --before-stop keeps a node running after a yes. If all nodes are stopped together, as by an uninstall, the
+	// others get their yes in that time, and do not wait for this one to come back.
+	stopLinger = 3 * time.Second
+)
+
+// healthQuestion is what the flags of the health command ask.
+type healthQuestion struct {
+	live, whole, beforeStop bool
+	timeout, wait           time.Duration
+}
+
+// await asks until the answer is yes or q.wait has passed, and returns the last answer.
+func (q healthQuestion) await(ctx context.Context, ask func(context.Context, healthQuestion) (nodeHealth, error)) (nodeHealth, error) {
+	for end := time.Now().Add(q.wait); ; {
+		h, err := ask(ctx, q)
+		if h.Healthy {
+			if q.beforeStop {
+				_ = pause.For(ctx, stopLinger) // the answer stands
+			}
+			return h, nil
+		}
+		if q.beforeStop { // the restart may be what mends this node
+			if own, err := ask(ctx, healthQuestion{timeout: q.timeout}); !own.Healthy {
+				return own, err
+			}
+		}
+		if !time.Now().Before(end) || pause.For(ctx, healthPause) != nil {
+			return h, err
+		}
+	}
 }
 
 // healthProbe asks one node over HTTP. It uses no proxy and follows no redirect.
@@ -136,15 +180,19 @@ func anyCredentials(dir string) (*pki.Credentials, error) {
 }
 
 // ask returns the node's verdict on itself. An error means that there is none.
-func (p *healthProbe) ask(ctx context.Context, live bool) (nodeHealth, error) {
+func (p *healthProbe) ask(ctx context.Context, q healthQuestion) (nodeHealth, error) {
 	const hint = "is the node running? Give the --config, or the --http and --http-tls, that it was started with"
-	path := "/readyz?verbose"
-	if live {
+	ctx, cancel := context.WithTimeoutCause(ctx, q.timeout, protocol.NoAnswer(q.timeout))
+	defer cancel()
+	path, terse := "/readyz?verbose", "/readyz"
+	if q.live {
 		path = "/livez"
+	} else if q.whole {
+		path, terse = "/readyz?whole&verbose", "/readyz?whole"
 	}
 	code, body, err := p.get(ctx, path)
-	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && !live { // only the list of checks needs authorization
-		code, body, err = p.get(ctx, "/readyz")
+	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && !q.live { // only the list of checks needs authorization
+		code, body, err = p.get(ctx, terse)
 	}
 	if is[*pki.Error](err) {
 		return nodeHealth{}, err

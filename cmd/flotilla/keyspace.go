@@ -120,8 +120,9 @@ type keyspaceResult struct {
 // missing does not stop the others. After any other failure no more are begun.
 func (c connection) eachKeyspace(sh *shell, names []string, state string, do func(context.Context, *keyspaceResult) error) error {
 	var (
-		mu       sync.Mutex
-		failures []error
+		mu        sync.Mutex
+		failures  []error
+		withdrawn bool
 	)
 	running, going := errgroup.WithContext(c.base)
 	running.SetLimit(keyspacesAtOnce)
@@ -137,6 +138,7 @@ func (c connection) eachKeyspace(sh *shell, names []string, state string, do fun
 				fmt.Fprintln(sh.err, "flotilla: warning:", escape.Line(result.Warning))
 			}
 			if err == nil {
+				withdrawn = withdrawn || result.takesAccessAway()
 				return sh.doneAs(c.mode, "keyspace "+result.Name+" is "+state, result)
 			}
 			if failures = append(failures, err); gravity(err) == 0 {
@@ -146,6 +148,9 @@ func (c connection) eachKeyspace(sh *shell, names []string, state string, do fun
 		})
 	}
 	_ = running.Wait() // its error is among the failures
+	if withdrawn {
+		c.warnUnconfirmed(sh)
+	}
 	// The first failure decides the exit code.
 	slices.SortStableFunc(failures, func(a, b error) int { return gravity(b) - gravity(a) })
 	failures = condensed(failures)
@@ -217,6 +222,10 @@ func quotaUnset(name string, err error) error {
 	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
 	p.Message, p.Hint = "it is made, but may have the default quota: "+err.Error(), "set it with: flotilla keyspace quota NAME SIZE"
 	return &client.Error{Op: "create keyspace", Key: name, Problem: p}
+}
+
+func (r *keyspaceResult) takesAccessAway() bool {
+	return r.Deleted || r.Suspended != nil && *r.Suspended || r.Open != nil && !*r.Open
 }
 
 func (sh *shell) keyspaceList(ctx context.Context, s *cmdline.Settings) error {

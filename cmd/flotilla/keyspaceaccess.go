@@ -170,9 +170,13 @@ func (sh *shell) keyspaceDistrust(ctx context.Context, s *cmdline.Settings) erro
 				}
 			}
 		}
+		if slices.Contains(s.Args[1:], "all") {
+			fingerprints = nil // also those that the node which was asked has not heard of
+		}
 		if err := c.DistrustAuthorities(ctx, name, fingerprints...); err != nil {
 			return err
 		}
+		defer c.warnUnconfirmed(sh)
 		return sh.doneWithAuthorities(c.mode, name, "distrusted", gone)
 	})
 }

@@ -126,6 +126,9 @@ func (sh *shell) memberRemove(ctx context.Context, s *cmdline.Settings) error {
 		if err != nil {
 			return err
 		}
+		if force || wait { // otherwise the node is still a member
+			defer c.warnUnconfirmed(sh)
+		}
 		return c.printNode(ctx, sh, id, said)
 	})
 }

@@ -17,8 +17,11 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/internal/ops"
 	"flotilla/internal/revocation"
 	"flotilla/internal/textfile"
+	"flotilla/server/survey"
 )
 
 // revokeCommands are the subcommands of cert that talk to a cluster.
@@ -143,12 +146,19 @@ func (sh *shell) certUnrevoke(ctx context.Context, s *cmdline.Settings) error {
 
 // eachRevocation calls change for one after the other, and prints each success.
 func (c connection) eachRevocation(sh *shell, all []catalog.Revocation, revoked bool, change func(context.Context, catalog.Revocation) error) error {
+	withdrawn := false
+	defer func() {
+		if withdrawn {
+			c.warnUnconfirmed(sh)
+		}
+	}()
 	for _, r := range all {
 		ctx, cancel := c.operation()
 		err := change(ctx, r)
 		if cancel(); err != nil {
 			return fmt.Errorf("%s: %w", r, err)
 		}
+		withdrawn = revoked
 		said := r.String() + " is revoked"
 		if !revoked {
 			said = r.String() + " is no longer revoked"
@@ -181,4 +191,33 @@ func (sh *shell) certRevoked(ctx context.Context, s *cmdline.Settings) error {
 		}
 		return eachOr(sh, c.mode, results, t)
 	})
+}
+
+const unconfirmedNext = "a node that runs and is cut off may still let the clients in: stop or reconnect it, then run `flotilla cluster confirm`"
+
+func (sh *shell) clusterConfirm(ctx context.Context, s *cmdline.Settings) error {
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		r, err := ops.Confirm.Call(ctx, c, ops.None{})
+		if err != nil {
+			return err
+		}
+		if len(r.Unconfirmed) > 0 {
+			return fail(exitUnhealthy, errors.New("not confirmed by "+survey.Names("node", r.Unconfirmed)), unconfirmedNext)
+		}
+		return sh.doneAs(c.mode, "all nodes know of all changes", map[string]bool{"confirmed": true})
+	})
+}
+
+// warnUnconfirmed follows a change that takes access away, and names the nodes that may not know of it. The change holds either way,
+// so the exit code stays.
+func (c connection) warnUnconfirmed(sh *shell) {
+	ctx, cancel := c.operation()
+	defer cancel()
+	switch r, err := ops.Confirm.Call(ctx, c, ops.None{}); {
+	case errors.Is(err, client.ErrUsage): // the nodes are older than 0.4, and stop by themselves when they are cut off
+	case err != nil:
+		sh.tellNotes([]string{"warning: no node has confirmed this (" + escape.Line(err.Error()) + "): run `flotilla cluster confirm`"})
+	case len(r.Unconfirmed) > 0:
+		sh.tellNotes([]string{"warning: not confirmed by " + survey.Names("node", r.Unconfirmed) + "; " + unconfirmedNext})
+	}
 }

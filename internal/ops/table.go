@@ -88,3 +88,13 @@ type UpgradeNode struct {
 	Level   level.Level `json:"top_level"`
 	Up      bool        `json:"up"`
 }
+
+// Confirm asks every node whether it has all acknowledged changes of the catalog. The commands that take access away end with it.
+var Confirm = NewCommand[None, Confirmation](Op{
+	Name: "cluster confirm", Action: "ask the nodes to confirm", Level: level.Base, Rights: StatusReaders, Retry: Read, Audit: Quiet,
+})
+
+// Confirmation is the result of Confirm.
+type Confirmation struct {
+	Unconfirmed []wire.NodeID `json:"unconfirmed" max:"nodes"`
+}

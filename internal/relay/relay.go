@@ -37,6 +37,7 @@ type Engine interface {
 	GroupStatus(wire.GroupID) (multiraft.GroupStatus, bool)
 	Totals() multiraft.Totals
 	DiskErr() error
+	Watch(wire.GroupID) (*multiraft.Watcher, error)
 	MakeSnapshot(context.Context, wire.GroupID) (wire.Snapshot, error)
 }
 
@@ -89,6 +90,7 @@ type Relay struct {
 func New(cfg Config, server calls.Server) *Relay {
 	r := &Relay{cfg: cfg, heard: map[wire.NodeID]heard{}, sending: map[wire.NodeID]bool{}}
 	reportService.Serve(server, r.answer)
+	appliedService.Serve(server, r.awaitApplied)
 	return r
 }
 

@@ -61,6 +61,9 @@ func BestEffort(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, true)
 }
 
+// Strict undoes BestEffort.
+func Strict(ctx context.Context) context.Context { return context.WithValue(ctx, bestEffortKey{}, nil) }
+
 // Excuse takes the result of a linearizable read of group 0. It returns nil in place of CodeNoLeader if ctx comes from BestEffort,
 // this node hears a peer, and its catalog has caught up with those that its peers offer now.
 func (r *Relay) Excuse(ctx context.Context, err error) error {

@@ -44,8 +44,6 @@ var (
 	copyService = calls.NewService("keyspace.copy", recordOf[copyRequest](), recordOf[flotilla.Imported]())
 	// hashService has a replica hash its state.
 	hashService = calls.NewService("keyspace.hash", calls.GroupID, recordOf[flotilla.StateHash]())
-	// swappedService takes an index of group 0, and answers once the node has applied it.
-	swappedService = calls.NewService("keyspace.swapped", recordOf[flotilla.Index](), calls.Empty)
 	// retireService answers once the group is retired.
 	retireService = calls.NewService("keyspace.retire", calls.GroupID, calls.Empty)
 )

@@ -171,7 +171,6 @@ func (n *Node) Start(host *flotilla.Host) {
 	standingService.Serve(host, n.serveStanding)
 	copyService.Serve(host, n.serveCopy)
 	hashService.Serve(host, n.serveHash)
-	swappedService.Serve(host, n.serveSwapped)
 	retireService.Serve(host, n.serveRetire)
 	readService.Serve(host, n.files.serveRead)
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)

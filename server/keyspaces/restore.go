@@ -7,17 +7,15 @@ import (
 	"crypto/sha256"
 	"fmt"
 	"io"
-	"slices"
 	"sync"
 	"time"
 
 	"flotilla"
-	"flotilla/catalog"
 	"flotilla/catalog/steward"
-	"flotilla/internal/calls"
 	"flotilla/internal/counting"
 	"flotilla/internal/guard"
 	"flotilla/internal/pause"
+	"flotilla/internal/relay"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
@@ -146,7 +144,7 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flot
 	defer cancel()
 	old, replaced := n.host.View().Keyspace(oldName)
 	if !replaced {
-		n.awaitSwapped(ctx)
+		relay.Unconfirmed(ctx, n.host, n.host.View())
 		return made, nil
 	}
 	made.Notes = append(made.Notes, fmt.Sprintf("what it has replaced is kept for a day, suspended, as the keyspace %s", oldName))
@@ -167,30 +165,13 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flot
 }
 
 func lateNote(late []flotilla.NodeID, retired bool) string {
-	const until = "until it hears of the restore, or its --cut-off-after has passed"
+	const until = "until it hears of the restore, or --cut-off-after stops it"
 	who := "no word from " + survey.Names("node", late)
 	if retired {
 		return who + ": the old keyspace takes no more writes, but a node that runs and is cut off may answer reads from it " + until
 	}
 	return who + ", nor from a majority of the old keyspace: a node that runs and is cut off may acknowledge writes " + until +
 		", and those are in the kept keyspace only"
-}
-
-// awaitSwapped returns the nodes that do not confirm that they have the catalog which this one has.
-func (n *Node) awaitSwapped(ctx context.Context) (late []flotilla.NodeID) {
-	view := n.host.View()
-	var nodes []flotilla.NodeID
-	for _, node := range view.Topology.Nodes {
-		if node.State != catalog.NodeRemoved && node.State != catalog.NodeListed {
-			nodes = append(nodes, node.ID)
-		}
-	}
-	replies := swappedService.Gather(ctx, n.host, nodes, view.Applied)
-	return slices.DeleteFunc(nodes, func(id flotilla.NodeID) bool { _, answered := replies[id]; return answered })
-}
-
-func (n *Node) serveSwapped(ctx context.Context, _ flotilla.NodeID, index flotilla.Index) (calls.None, error) {
-	return calls.None{}, n.host.Group(wire.MetadataGroup).Wait(ctx, index)
 }
 
 // copyRequest asks a node with a replica of From to make a keyspace of it.

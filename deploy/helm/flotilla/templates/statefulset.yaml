@@ -3,8 +3,9 @@
   "join-token-file" "http" "http-tls" "etcd-listen" "etcd-advertise" "drain-timeout" }}
 {{- $scratch := true }}
 {{- range .Values.extraVolumeMounts }}{{ if eq (clean .mountPath) "/tmp" }}{{ $scratch = false }}{{ end }}{{ end }}
-{{- /* With --reuse-values, a release of an earlier chart lacks this value. */}}
+{{- /* With --reuse-values, a release of an earlier chart lacks these values. */}}
 {{- $account := .Values.serviceAccount | default dict }}
+{{- $wholeWait := hasKey .Values "waitForWholeSeconds" | ternary .Values.waitForWholeSeconds 600 | int }}
 {{- $accountName := $account.name }}
 {{- if $account.create }}
 {{- $accountName = $accountName | default (print $name "-node") }}
@@ -45,7 +46,7 @@ spec:
       serviceAccountName: {{ quote . }}
       {{- end }}
       automountServiceAccountToken: false
-      terminationGracePeriodSeconds: 30 # above --drain-timeout
+      terminationGracePeriodSeconds: {{ add $wholeWait 30 }} # what is left after preStop is above --drain-timeout
       {{- if .Values.affinity }}
       affinity: {{ toJson .Values.affinity }}
       {{- else if .Values.onePodPerMachine }}
@@ -107,6 +108,13 @@ spec:
           startupProbe: {httpGet: {path: /livez, port: https, scheme: HTTPS}, periodSeconds: 3, timeoutSeconds: 3, failureThreshold: 1200}
           livenessProbe: {httpGet: {path: /livez, port: https, scheme: HTTPS}, periodSeconds: 10, timeoutSeconds: 5, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: https, scheme: HTTPS}, periodSeconds: 3, timeoutSeconds: 3}
+          {{- if $wholeWait }}
+          # Readiness only says "send me traffic". A pod that an update or a drain ends goes on voting until the cluster is whole.
+          lifecycle:
+            preStop:
+              exec:
+                command: [flotilla, health, --before-stop, "--wait={{ $wholeWait }}s", --timeout=5s, "--http=127.0.0.1:7480", --http-tls, --tls-dir=/tls/admin]
+          {{- end }}
           resources: {{ toJson .Values.resources }}
           volumeMounts:
             - {name: data, mountPath: /data}

@@ -30,7 +30,7 @@
 #   for n in 1 2 3; do
 #     until docker compose run --rm cli member can-stop $n; do sleep 2; done
 #     docker compose up -d node$n
-#     until docker compose exec -T node$n flotilla health; do sleep 2; done
+#     until docker compose exec -T node$n flotilla health --whole; do sleep 2; done
 #   done
 #
 # To back up to a volume of this machine:

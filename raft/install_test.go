@@ -311,3 +311,27 @@ func TestContradictingSnapshot(t *testing.T) {
 		t.Fatalf("%v", b.core.Err())
 	}
 }
+
+// A peer that does not lead can bring a replica without a leader up to what is committed. It becomes no leader by that.
+func TestAnnounceCommitted(t *testing.T) {
+	from3 := func(b *bench, i wire.Index, term wire.Term) *bench {
+		m := wire.Message{Type: wire.MsgSnapshot, Group: b.core.group, From: 3, To: 2, Term: 5, Index: i, LogTerm: term}
+		if err := b.core.AnnounceCommitted(m); err != nil {
+			t.Fatal(err)
+		}
+		return b.take().sync()
+	}
+	b := from3(behind(t), 6, 3)
+	if b.wantRole(Follower, 4, 1); b.core.WantsSnapshot(6) {
+		t.Error("a replica with a leader wants the snapshot of another peer")
+	}
+
+	b.core.become(4, wire.NoNode)
+	from3(b.clear(), 3, 1).wantCommit(3) // the log has that entry
+	from3(b, 6, 3).wantCommit(3)         // it has another one there
+	b.begin(snapshotAt(6, 3)).core.Installed()
+	b.take().sync().wantCommit(6)
+	if b.wantRole(Follower, 5, wire.NoNode); len(b.out) != 0 {
+		t.Errorf("said %v", b.out)
+	}
+}

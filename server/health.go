@@ -11,6 +11,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/pause"
+	"flotilla/server/survey"
 )
 
 // livez reports whether the process works, regardless of its peers.
@@ -80,24 +81,39 @@ func (s *Server) whole() error {
 		view := s.survey()
 		s.wholeChecks.next = time.Now().Add(min(restPerWork*time.Since(began), maxRest))
 		return view
-	}).Findings)
+	}))
 }
 
-// missingParts are the codes of the faults which say that a node, a link or a voter is missing, or may be.
+// missingParts are the codes of the findings which say that a node or a link is missing, or may be.
 var missingParts = []string{
-	"node_down", "node_foreign", "node_reverted", "node_silent", "node_failed", "link_down", "certificate_refused", "disk", "rebuilding",
-	"replica_out_of_service", "replica_stuck", "replica_lagging", "group_electing", "group_short", "group_unknown", "catalog_frozen",
+	"founders_awaited", "node_down", "node_foreign", "node_reverted", "node_silent", "node_failed", "link_down", "certificate_refused",
+	"disk", "rebuilding",
 }
 
-// whyNotWhole returns the first finding because of which no further node should be stopped, or nil.
-func whyNotWhole(findings []protocol.Finding) error {
-	for _, f := range findings {
-		if f.Level == protocol.LevelOutage || f.Level == protocol.LevelFault && slices.Contains(missingParts, f.Code) {
+// whyNotWhole returns the first thing in a survey because of which no further node should be stopped, or nil.
+func whyNotWhole(st *protocol.Status) error {
+	for _, f := range st.Findings {
+		if slices.Contains(missingParts, f.Code) {
 			return errors.New(f.Text)
+		}
+	}
+	for _, g := range st.Groups {
+		ailingVoter := func(r protocol.ReplicaStatus) bool {
+			return r.State != protocol.ReplicaOK && slices.Contains(g.Voters, r.Node)
+		}
+		switch {
+		case g.State == "", g.State == protocol.GroupOK:
+		case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, ailingVoter):
+		case slices.ContainsFunc(g.Replicas, leftClosed): // or the flag could not be given to one node after the other
+		default:
+			return errors.New(survey.NameGroups(fmt.Sprintf("group %d is %s", g.ID, g.State), st.Names()))
 		}
 	}
 	return nil
 }
+
+// leftClosed reports whether r is out of service because the operator has asked for it. A survey has that only in words.
+func leftClosed(r protocol.ReplicaStatus) bool { return strings.Contains(r.Reason, "--leave-closed") }
 
 func writeText(w http.ResponseWriter, code int, text string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

@@ -96,11 +96,6 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		find(protocol.LevelOutage, "founders_awaited", "the first start waits for "+survey.Names("node", h.Awaited),
 			"start every node of the initial cluster with the same list")
 	}
-	if h.Frozen && !h.Isolated && len(h.Awaited) == 0 {
-		find(protocol.LevelFault, "catalog_frozen", // the text names no node, so that the survey has it once
-			"nodes serve without a leader of group 0: keyspaces with a majority work, but nothing can be changed, revoked or replaced there",
-			"start the nodes that are down, or mend the network; if a majority of group 0 is gone for good, use `flotilla cluster recover`")
-	}
 	for _, id := range h.Foreign {
 		list = append(list, survey.Foreign(id))
 	}

@@ -57,6 +57,7 @@ type Config struct {
 	Audit *audit.Log
 	// CutOffAfter is how long the node serves data without news of the cluster, and so of revocations. A negative value is for ever.
 	// Zero is five minutes, or for ever in a cluster that version 0.2 has founded and that has not reached upgrade level 3.
+	// With zero, news may come from any peer. With a positive value, only a leader of group 0 counts.
 	CutOffAfter time.Duration
 
 	// guard hears of panics. Open sets it.

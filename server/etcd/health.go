@@ -109,16 +109,14 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 // reachesMajority reports whether group 0 answers a linearizable read, or else another group has a leader in reach. A load balancer
 // in front of clients with passwords has no login, so it may learn nothing of a keyspace, but it must give up a node that is cut off.
 func (s *Server) reachesMajority(ctx context.Context) bool {
-	meta, _ := s.host.Replica(wire.MetadataGroup)
-	if meta.Leader != wire.NoNode {
+	if meta, _ := s.host.Replica(wire.MetadataGroup); meta.Leader != wire.NoNode {
 		ctx, cancel := context.WithTimeout(ctx, 3*s.cfg.ElectionTimeout)
 		defer cancel()
 		if _, err := s.host.Group(wire.MetadataGroup).Query(ctx, nil); err == nil {
 			return true
 		}
-		meta, _ = s.host.Replica(wire.MetadataGroup)
 	}
-	return meta.Leader == wire.NoNode && s.logWorks() && s.contact.Err() == nil && !s.host.Health().Isolated
+	return s.awaitsGroup0() && s.contact.Err() == nil
 }
 
 // logWorks goes by group 0, which has a replica on every node and shares the log with all others. After a start without a leader

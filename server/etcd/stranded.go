@@ -11,6 +11,7 @@ import (
 
 	"flotilla/epoch"
 	"flotilla/internal/pause"
+	"flotilla/raft/wire"
 )
 
 // A node whose replica does not serve gets a keyspace's news from other nodes. But if its disk hangs or is full, it cannot apply
@@ -46,12 +47,19 @@ func (c *call) endIfStranded(m *method, cancel context.CancelCauseFunc) (stop fu
 func (s *Server) followEpoch() {
 	for was := (*epoch.BehindError)(nil); pause.For(s.life, s.cfg.ElectionTimeout) == nil; {
 		now := s.behind()
-		stuck := now != nil && was != nil && now.Applied == was.Applied
+		stuck := now != nil && was != nil && now.Applied == was.Applied && !s.awaitsGroup0()
 		if s.stuck.Store(stuck); stuck {
 			s.endStranded()
 		}
 		was = now
 	}
+}
+
+// awaitsGroup0 reports whether only a leader of group 0 is missing here. The last one may have announced an epoch that no survivor
+// has applied, and then no fence refuses this node. If a peer has applied it, that peer sends its catalog.
+func (s *Server) awaitsGroup0() bool {
+	meta, _ := s.host.Replica(wire.MetadataGroup)
+	return meta.Leader == wire.NoNode && s.logWorks() && !s.host.Health().Isolated
 }
 
 // behind returns nil if the node has applied the newest epoch that it knows of.

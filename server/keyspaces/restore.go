@@ -154,7 +154,7 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flot
 		defer n.guard.Recover(old, "a restore", nil)
 		retired <- n.retire(ctx, old)
 	}()
-	late := n.awaitSwapped(ctx)
+	late := relay.Unconfirmed(ctx, n.host, n.host.View())
 	if len(late) == 0 { // no node is left that would send a write there
 		cancel()
 	}

@@ -51,6 +51,9 @@ service:
   type: ClusterIP
   annotations: {}
 
+# How long a pod that an update or a drain ends goes on running while the cluster is not whole. 0 stops it at once.
+waitForWholeSeconds: 600
+
 # Two nodes on one machine fail together. Set this to false only to try the chart on fewer machines than replicas.
 onePodPerMachine: true
 # Replaces the affinity that onePodPerMachine gives.

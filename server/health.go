@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/guard"
 	"flotilla/internal/pause"
 	"flotilla/server/survey"
 )
@@ -113,7 +114,9 @@ func whyNotWhole(st *protocol.Status) error {
 }
 
 // leftClosed reports whether r is out of service because the operator has asked for it. A survey has that only in words.
-func leftClosed(r protocol.ReplicaStatus) bool { return strings.Contains(r.Reason, "--leave-closed") }
+func leftClosed(r protocol.ReplicaStatus) bool {
+	return strings.Contains(r.Reason, guard.ErrLeftClosed.Error())
+}
 
 func writeText(w http.ResponseWriter, code int, text string) {
 	w.Header().Set("Content-Type", "text/plain; charset=utf-8")

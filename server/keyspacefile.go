@@ -35,7 +35,7 @@ func longRunning(op *ops.Op, do func(*task, *pieces) (protocol.Reply, *wire.Erro
 // streaming is longRunning for an operation that may write a file to the client.
 func streaming(op *ops.Op, do func(context.Context, *task, io.Writer) (revision int64, _ error)) handler {
 	return longRunning(op, func(t *task, out *pieces) (protocol.Reply, *wire.Error) {
-		revision, err := do(out.ctx, t, out)
+		revision, err := do(contextFor(out.ctx, op), t, out)
 		if err == nil {
 			err = out.push()
 		}

@@ -59,9 +59,7 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 	if refusal := s.requireLevel(ctx, t.op); refusal != nil {
 		return protocol.Reply{}, refusal
 	}
-	if t.op.Retry == ops.Read {
-		ctx = relay.BestEffort(ctx)
-	}
+	ctx = contextFor(ctx, t.op)
 	h, known := handlers[t.op]
 	_, isNode := s.host.(node) // true of a Server that New has made
 	switch {
@@ -73,6 +71,14 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{}, badRequest("unknown operation")
 	}
 	return h.serve(ctx, t)
+}
+
+// contextFor lets an operation that only reads do without a leader of group 0.
+func contextFor(ctx context.Context, op *ops.Op) context.Context {
+	if op.Retry == ops.Read {
+		return relay.BestEffort(ctx)
+	}
+	return ctx
 }
 
 // requireLevel refuses an operation that needs a higher level than the cluster has. The node catches up before it refuses, because

@@ -12,6 +12,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"flotilla"
+	"flotilla/epoch"
 	"flotilla/internal/revocation"
 	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
@@ -66,6 +67,8 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		wantError(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("k")}}}), nil)
 		sure(watch.Recv())
 
+		// The last leader may have announced an epoch that nobody has applied.
+		c.Node(forwarder).Server.AskForEpoch(func() error { return &epoch.BehindError{Applied: host.Epoch(), Observed: host.Epoch() + 1} })
 		time.Sleep(revocation.DefaultLimit + time.Second)
 		wantError(t, renews(renewals), nil)
 		for _, id := range survivors {
@@ -79,7 +82,8 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 			}
 		}
 
-		// The bound stays for a node that is alone. What it was sent is on its disk, and the log goes on from there.
+		// The bound stays for a node that is alone. When group 0 is back, its log goes on from the snapshot.
+		c.Node(forwarder).Server.AskForEpoch(func() error { return nil })
 		c.Kill(informed)
 		c.Kill(late)
 		time.Sleep(revocation.DefaultLimit + time.Minute/2)

@@ -43,6 +43,8 @@ type Health struct {
 	Foreign []NodeID
 	// Reverted are the peers that run but take no part, because their data directory went back in time.
 	Reverted []NodeID
+	// Flapping are the peers that keep restarting or losing their connection. This node hands them no leadership until they stay up.
+	Flapping []NodeID
 	// Diverged are the groups whose replica on this node has differed from a majority, and is or was made anew (see Comparable).
 	// A group is listed until its files are removed from the directory "diverged" in Config.Dir.
 	Diverged []GroupID
@@ -60,6 +62,7 @@ func (h *Host) Health() Health {
 	health.Foreign, health.Reverted = h.estranged()
 	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.Spared(), h.checker.Disputed()
 	health.Isolated, health.Frozen = !h.relay.ReachesLeader(), h.catalogLeaderless()
+	health.Flapping = h.steward.Flapping()
 	health.Borrowing = h.repairer.Borrowing()
 	if h.founding.Load() {
 		health.Awaited = h.unmet()

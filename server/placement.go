@@ -39,6 +39,10 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
 		warn("maintenance", "in maintenance, and not replaced if down: "+survey.Names("node", nodes), "afterwards: flotilla cluster set maintenance none")
 	}
+	list = append(list, redundancyFindings(v)...)
+	if v.Wishes().ReplaceAfter == catalog.Never {
+		warn("replacement_off", "the replicas of a dead node are not replaced", "flotilla cluster set replace-after 15m")
+	}
 	if v.ReplaceAfter() == 0 {
 		return list
 	}
@@ -46,6 +50,55 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 	if held := conditions.Held(v); len(held) > 0 && conditions.Decides(meta.Members.Voters) {
 		warn("replacement_held", "down together with others, and so not replaced: "+survey.Names("node", held),
 			"start them; remove those that are gone for good with `flotilla member remove`")
+	}
+	return list
+}
+
+// redundancyFindings warns of groups that a setting or the departure of nodes leaves with few voters. Such groups are not short, since
+// they have all the voters that are due. A cluster that never had a second node has given up nothing.
+func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
+	var ever, eligible uint64
+	for _, n := range v.Topology.Nodes {
+		if v.Eligible(n) {
+			eligible++
+		}
+		if v.Eligible(n) || n.Generation != 0 {
+			ever++
+		}
+	}
+	var single, pairs, reduced []wire.GroupID
+	for g := range v.Live() {
+		switch voters := min(v.ReplicationOf(g), eligible); {
+		case g.ID == wire.MetadataGroup || ever < 2:
+		case voters == 1:
+			single = append(single, g.ID)
+		case voters == 2:
+			pairs = append(pairs, g.ID)
+		case voters < min(v.ReplicationOf(g), ever):
+			reduced = append(reduced, g.ID)
+		}
+	}
+	warn := func(groups []wire.GroupID, text, next string) {
+		if len(groups) > 0 {
+			list = append(list, protocol.Finding{Level: protocol.LevelWarning, Code: "low_redundancy", Text: text + tenantNames(v, groups), Next: next})
+		}
+	}
+	const three = "have three nodes that take replicas, and set replication to 3"
+	warn(single, "with one voter, the loss of one disk would lose the data of ", three)
+	warn(pairs, "with two voters, the loss of one node would cost the majority of ", three)
+	warn(reduced, fmt.Sprintf("%d nodes are left to take replicas, fewer than the replication of ", eligible),
+		"let more nodes join, or lower the setting replication")
+	return list
+}
+
+// flappingFindings warns of the nodes in flotilla.Health.Flapping.
+func flappingFindings(nodes []wire.NodeID) (list []protocol.Finding) {
+	for _, id := range nodes {
+		list = append(list, protocol.Finding{
+			Level: protocol.LevelWarning, Code: "node_flapping", Node: id,
+			Text: fmt.Sprintf("node %d keeps restarting or losing its connections, and is handed no leaderships until it stays up", id),
+			Next: "see its log, its memory limit and its network",
+		})
 	}
 	return list
 }

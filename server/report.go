@@ -32,7 +32,7 @@ func (n node) report() *protocol.Status {
 	health, disk, expiry := n.host.Health(), n.host.DiskUsage(), n.host.TLS().Current().Expiry()
 	s := n.statusOf(from)
 	s.Findings = findingsOf(s.Node, health, disk.Free, expiry, time.Now())
-	s.Findings = slices.Concat(s.Findings, placementFindings(view, reached), upgradeFindings(view.Level()))
+	s.Findings = slices.Concat(s.Findings, placementFindings(view, reached), flappingFindings(health.Flapping), upgradeFindings(view.Level()))
 	s.Verdict = survey.Verdict(s.Findings)
 	for i := range s.Nodes {
 		to := &s.Nodes[i]

@@ -47,11 +47,12 @@ func backupCommand(sh *shell) *cli.Command {
 					cmdline.Text("every", "1h", "how often the groups that are no keyspaces are saved, a `DURATION`"),
 					cmdline.Toggle("anew", "give every keyspace a new base, as after objects were damaged"),
 					cmdline.Toggle("unencrypted", "confirm that a backup which was encrypted no longer is"),
+					yesFlag(),
 				)...),
 				Action: cmdline.Action(sh.backupConfigure),
 			},
 			{Name: "show", Usage: "show the settings", Flags: clientFlags(), Action: cmdline.Action(sh.backupShow)},
-			{Name: "stop", Usage: "end the continuous backup; what it has shipped stays", Flags: clientFlags(), Action: cmdline.Action(sh.backupStop)},
+			{Name: "stop", Usage: "end the continuous backup; what it has shipped stays", Flags: clientFlags(yesFlag()), Action: cmdline.Action(sh.backupStop)},
 			{
 				Name: "list", ArgsUsage: "[NAME]", Usage: "show from when to when each keyspace can be restored",
 				Flags: sourceFlags(from), Action: cmdline.Action(sh.backupList),
@@ -94,6 +95,7 @@ func (sh *shell) backupConfigure(ctx context.Context, s *cmdline.Settings) error
 	if s.On("anew") {
 		b.Series = 1
 	}
+	yes := s.On("yes")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		was, err := c.BackupSettings(ctx)
 		if err == nil && len(was.Recipients) > 0 && len(b.Recipients) == 0 && !s.On("unencrypted") {
@@ -101,7 +103,8 @@ func (sh *shell) backupConfigure(ctx context.Context, s *cmdline.Settings) error
 		}
 		_, before := os.Stat(b.To)
 		if err == nil {
-			if err = c.ConfigureBackup(c.base, b); errors.Is(err, client.ErrPrecondition) {
+			l := loss{question: "Change the backup?", costs: backupCosts(was, b), yes: yes}
+			if err = sh.giveUp(c.base, l, func() error { return c.ConfigureBackup(c.base, b) }); errors.Is(err, client.ErrPrecondition) {
 				err = fail(exitPrecondition, err, "mend that at every node, and repeat the command")
 			}
 		}
@@ -168,10 +171,12 @@ func (sh *shell) backupShow(ctx context.Context, s *cmdline.Settings) error {
 }
 
 func (sh *shell) backupStop(ctx context.Context, s *cmdline.Settings) error {
+	yes := s.On("yes")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		was, err := c.BackupSettings(ctx)
 		if err == nil { // also if there is none, because the node that says so may be behind
-			err = c.ConfigureBackup(ctx, catalog.Backup{})
+			l := loss{question: "Stop the backup?", costs: backupCosts(was, catalog.Backup{}), yes: yes}
+			err = c.giveUp(sh, l, func(ctx context.Context) error { return c.ConfigureBackup(ctx, catalog.Backup{}) })
 		}
 		if err != nil {
 			return err

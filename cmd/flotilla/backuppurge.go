@@ -47,7 +47,9 @@ func (sh *shell) backupPurge(ctx context.Context, s *cmdline.Settings) error {
 		case len(ids) == 0 || len(ids) < len(all) && !earlier:
 			return notDeleted(name, left, all, ids)
 		case !yes:
-			if err := sh.confirm(c.base, fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, ids)); err != nil {
+			l := loss{question: fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, ids)}
+			l.costs = purgeCosts(c.base, r, name, ids)
+			if err := sh.ask(c.base, l); err != nil {
 				return err
 			}
 		}
@@ -68,6 +70,21 @@ func (sh *shell) backupPurge(ctx context.Context, s *cmdline.Settings) error {
 		}
 		return sh.doneAs(c.mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)", name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
 	})
+}
+
+// purgeCosts describes the history that the backup has of the groups ids, which had that name.
+func purgeCosts(ctx context.Context, r *backup.Reader, name string, ids []wire.GroupID) (costs []string) {
+	spans, err := r.List(ctx, name)
+	if err != nil {
+		return unknownCost(err)
+	}
+	for _, span := range spans {
+		if slices.Contains(ids, span.Group) {
+			costs = append(costs, fmt.Sprintf("this deletes the history from %s to %s, %s",
+				span.From.Format(momentLayout), span.To.Format(momentLayout), progress.Size(span.Bytes)))
+		}
+	}
+	return costs
 }
 
 // notDeleted refuses a purge. left has the present names of the groups that are not deleted, if a cluster has told them.

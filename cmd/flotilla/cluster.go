@@ -26,7 +26,7 @@ func clusterCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "set", ArgsUsage: "SETTING VALUE", Usage: "change replication, leader-zones, replace-after, maintenance or balance",
-				Flags: clientFlags(), Action: cmdline.Action(sh.clusterSet),
+				Flags: clientFlags(yesFlag()), Action: cmdline.Action(sh.clusterSet),
 			},
 			{
 				Name: "confirm", Usage: "check that every node knows of all revocations and other changes: exit code 5 if not",
@@ -50,7 +50,7 @@ func keyspaceSettingCommands(sh *shell) []*cli.Command {
 		},
 		{
 			Name: "set", ArgsUsage: "NAME SETTING VALUE", Usage: "change replication, leader-zones, read-replicas or audit-writes of a keyspace",
-			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceSet),
+			Flags: clientFlags(yesFlag()), Action: cmdline.Action(sh.keyspaceSet),
 		},
 	}
 }
@@ -94,9 +94,10 @@ func (sh *shell) showSettings(mode string, settings map[string]string, chosen []
 }
 
 func (sh *shell) clusterSet(ctx context.Context, s *cmdline.Settings) error {
-	name, value := s.Args[0], s.Args[1]
+	name, value, yes := s.Args[0], s.Args[1], s.On("yes")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-		if err := c.Set(ctx, name, value); err != nil {
+		l := loss{question: fmt.Sprintf("Set %s to %s?", name, value), costs: c.settingCosts(ctx, "", name, value), yes: yes}
+		if err := c.giveUp(sh, l, func(ctx context.Context) error { return c.Set(ctx, name, value) }); err != nil {
 			return err
 		}
 		return sh.doneAs(c.mode, fmt.Sprintf("%s is %s; 'status' shows what moves", name, value), map[string]string{name: value})
@@ -104,9 +105,10 @@ func (sh *shell) clusterSet(ctx context.Context, s *cmdline.Settings) error {
 }
 
 func (sh *shell) keyspaceSet(ctx context.Context, s *cmdline.Settings) error {
-	keyspace, name, value := readKeyspaceNames(s, 1)[0], s.Args[1], s.Args[2]
+	keyspace, name, value, yes := readKeyspaceNames(s, 1)[0], s.Args[1], s.Args[2], s.On("yes")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-		if err := c.SetKeyspace(ctx, keyspace, name, value); err != nil {
+		l := loss{question: fmt.Sprintf("Set %s to %s?", name, value), costs: c.settingCosts(ctx, keyspace, name, value), yes: yes}
+		if err := c.giveUp(sh, l, func(ctx context.Context) error { return c.SetKeyspace(ctx, keyspace, name, value) }); err != nil {
 			return err
 		}
 		said := fmt.Sprintf("%s of keyspace %s is %s; 'status' shows what moves", name, keyspace, value)

@@ -6,7 +6,68 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
 )
+
+// loss is the redundancy, data or history that a command is about to give up.
+type loss struct {
+	question string
+	// costs say how much is lost, a sentence each. A loss without costs is none, unless it is strict.
+	costs []string
+	// strict is for a command that needs --yes where there is no terminal. It cannot be added to a released command, whose scripts
+	// must keep working.
+	strict bool
+	// yes says that the user has agreed on the command line.
+	yes bool
+}
+
+// yesFlag is the flag of a command whose loss is not strict.
+func yesFlag() cli.Flag {
+	return cmdline.Toggle("yes", "do not ask before redundancy, data or history is given up; nothing is asked without a terminal")
+}
+
+// giveUp runs do, which causes the loss l. A person is told the costs and asked first. Otherwise the costs are printed as warnings
+// afterwards, so that a script finds only the error on stderr if do fails. ctx is as for confirm.
+func (sh *shell) giveUp(ctx context.Context, l loss, do func() error) error {
+	asks := !l.yes && (l.strict || sh.attended && len(l.costs) > 0)
+	if asks {
+		if err := sh.ask(ctx, l); err != nil {
+			return err
+		}
+	}
+	err := do()
+	if err == nil && !asks {
+		sh.warn(l.costs)
+	}
+	return err
+}
+
+// ask tells a person the costs of l and puts its question. A command whose result says what it gave up needs only this step of giveUp.
+func (sh *shell) ask(ctx context.Context, l loss) error {
+	if sh.attended {
+		sh.warn(l.costs)
+	}
+	return sh.confirm(ctx, l.question)
+}
+
+func (sh *shell) warn(warnings []string) {
+	for _, warning := range warnings {
+		fmt.Fprintln(sh.err, "flotilla: warning:", escape.Line(warning))
+	}
+}
+
+// giveUp is shell.giveUp for an operation on the cluster, which gets the whole timeout however long the person has thought.
+func (c connection) giveUp(sh *shell, l loss, do func(context.Context) error) error {
+	return sh.giveUp(c.base, l, func() error {
+		ctx, cancel := c.operation()
+		defer cancel()
+		return do(ctx)
+	})
+}
 
 // maxAnswer bounds what is read of an answer: a line typed by a person.
 const maxAnswer = 256

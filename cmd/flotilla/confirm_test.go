@@ -50,3 +50,31 @@ func TestConfirmInterrupted(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestGiveUpAsksPeopleAndWarnsScripts(t *testing.T) {
+	const warning, question = "flotilla: warning: much\n", "really? [y/N] "
+	costs := []string{"much"}
+	for _, c := range []struct {
+		why, answer string // without an answer there is no terminal
+		loss        loss
+		failure     error
+		runs        bool
+		said        string
+	}{
+		{"a person agrees", "y", loss{costs: costs}, nil, true, warning + question},
+		{"a person declines", "n", loss{costs: costs}, nil, false, warning + question},
+		{"nothing is lost", "n", loss{}, nil, true, ""},
+		{"--yes", "n", loss{costs: costs, yes: true}, nil, true, warning},
+		{"a script", "", loss{costs: costs}, nil, true, warning},
+		{"a script whose command fails", "", loss{costs: costs}, io.EOF, true, ""},
+		{"a script that needs --yes", "", loss{costs: costs, strict: true}, nil, false, ""},
+	} {
+		var said bytes.Buffer
+		sh, ran := &shell{in: strings.NewReader(c.answer), err: &said, attended: c.answer != ""}, false
+		c.loss.question = "really?"
+		err := sh.giveUp(t.Context(), c.loss, func() error { ran = true; return c.failure })
+		if ran != c.runs || said.String() != c.said || (err == nil) != (c.runs && c.failure == nil) {
+			t.Errorf("%s: ran %t, said %q: %v", c.why, ran, &said, err)
+		}
+	}
+}

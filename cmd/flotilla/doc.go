@@ -13,6 +13,7 @@
 //	output.go         tables and JSON; done.go prints the result of a change
 //	exit.go           gives each error its exit code and a next step
 //	confirm.go        asks before something is given up
+//	costs.go          says how much that is
 //
 // Running nodes:
 //

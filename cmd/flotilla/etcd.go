@@ -38,7 +38,7 @@ func etcdCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "del", ArgsUsage: "KEY", Usage: "delete KEY",
-				Flags:  etcdClientFlags(once, prefix, cmdline.Toggle("yes", "confirm the deletion of all keys; needed where there is no terminal to ask on")),
+				Flags:  etcdClientFlags(once, prefix, cmdline.Toggle("yes", "do not ask before a prefix is deleted; an empty one needs it where there is no terminal to ask on")),
 				Action: cmdline.Action(sh.etcdDel),
 			},
 			{
@@ -160,12 +160,19 @@ func (sh *shell) etcdList(ctx context.Context, k *keyspaceClient, request *pb.Ra
 func (sh *shell) etcdDel(ctx context.Context, s *cmdline.Settings) error {
 	keys, yes := readKeyRange(s), s.On("yes")
 	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
-		if s.Args[0] == "" && !yes { // an empty prefix is often an unset variable
-			if err := sh.confirm(ctx, "Delete all keys of keyspace "+k.name+"?"); err != nil {
-				return err
-			}
+		l := loss{question: "Delete them?", yes: yes}
+		if s.Args[0] == "" { // an empty prefix is often an unset variable
+			l.question, l.strict = "Delete all keys of keyspace "+k.name+"?", true
 		}
-		r, err := etcdWrite(ctx, k, pb.NewKVClient, pb.KVClient.DeleteRange, &pb.DeleteRangeRequest{Key: keys.key, RangeEnd: keys.end})
+		if keys.end != nil && sh.attended && !yes { // a script finds the number in the result
+			found, err := etcdRead(ctx, k, pb.NewKVClient, pb.KVClient.Range, &pb.RangeRequest{Key: keys.key, RangeEnd: keys.end, CountOnly: true})
+			l.costs = k.keyCosts(found.GetCount(), err)
+		}
+		var r *pb.DeleteRangeResponse
+		err := sh.giveUp(ctx, l, func() (err error) {
+			r, err = etcdWrite(ctx, k, pb.NewKVClient, pb.KVClient.DeleteRange, &pb.DeleteRangeRequest{Key: keys.key, RangeEnd: keys.end})
+			return err
+		})
 		switch {
 		case err != nil:
 			return err

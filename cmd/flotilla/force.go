@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// confirmForcedRemoval prints the consequences of a forced removal and, unless yes is set, asks for confirmation.
-func (c connection) confirmForcedRemoval(ctx context.Context, sh *shell, id wire.NodeID, yes bool) error {
+// tellForcedRemoval prints the consequences of a forced removal.
+func (c connection) tellForcedRemoval(ctx context.Context, sh *shell, id wire.NodeID) error {
 	st, err := c.Survey(ctx)
 	if err != nil {
 		return err
@@ -22,10 +22,7 @@ func (c connection) confirmForcedRemoval(ctx context.Context, sh *shell, id wire
 	if st.Verdict == "" {
 		fmt.Fprintf(sh.err, "node %d gave no report on the replicas of others: if some are out of service, more groups may lose their majority\n", st.Node)
 	}
-	if yes {
-		return nil
-	}
-	return sh.confirm(c.base, fmt.Sprintf("remove node %d by force?", id))
+	return nil
 }
 
 // losses returns a line for each group that has a replica on node id, which says what a forced removal of that node costs it.
@@ -50,18 +47,13 @@ func losses(st client.Status, id wire.NodeID) (lines []string) {
 	return lines
 }
 
-// drain drains a node. Unless force is set, it refuses if groups would be short of replicas.
-func (c connection) drain(ctx context.Context, id wire.NodeID, force bool) error {
-	if !force {
-		st, err := c.Status(ctx)
-		if err == nil {
-			err = refuseShortage(st, id)
-		}
-		if err != nil {
-			return err
-		}
+// checkDrain fails if draining a node would leave groups short of replicas.
+func (c connection) checkDrain(ctx context.Context, id wire.NodeID) error {
+	st, err := c.Status(ctx)
+	if err != nil {
+		return err
 	}
-	return c.DrainNode(ctx, id)
+	return refuseShortage(st, id)
 }
 
 // refuseShortage fails if a data group on node id wants more voters than other nodes are up.

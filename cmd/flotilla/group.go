@@ -43,7 +43,7 @@ func groupCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "delete", ArgsUsage: "GROUP", Usage: "end a group that no keys are routed to; its id never comes back",
-				Flags: clientFlags(cmdline.Toggle("unsafe-force", forcedDeletion)), Action: cmdline.Action(sh.groupDelete),
+				Flags: clientFlags(cmdline.Toggle("unsafe-force", forcedDeletion), yesFlag()), Action: cmdline.Action(sh.groupDelete),
 			},
 			{
 				Name: "snapshot", ArgsUsage: "GROUP", Usage: "have each replica of a group write a snapshot now, one after the other",
@@ -147,12 +147,14 @@ func readNodeIDs(s *cmdline.Settings, name string) (ids []wire.NodeID) {
 const forcedDeletion = "also if the group has no majority: replicas that run but are cut off may go on taking writes, which are lost"
 
 func (sh *shell) groupDelete(ctx context.Context, s *cmdline.Settings) error {
-	group, remove := readGroupID(s, 0), (*client.Client).DeleteGroup
+	group, yes, remove := readGroupID(s, 0), s.On("yes"), (*client.Client).DeleteGroup
 	if s.On("unsafe-force") {
 		remove = (*client.Client).ForceDeleteGroup
 	}
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-		if err := remove(c.Client, ctx, group); err != nil {
+		l := loss{question: fmt.Sprintf("Delete group %d for good?", group), yes: yes}
+		l.costs = c.costs(ctx, func(st *client.Status) []string { return groupCosts(st, group) })
+		if err := c.giveUp(sh, l, func(ctx context.Context) error { return remove(c.Client, ctx, group) }); err != nil {
 			return err
 		}
 		return sh.doneAs(c.mode, fmt.Sprintf("group %d is deleted", group), struct {

@@ -250,14 +250,12 @@ func (sh *shell) keyspaceDelete(ctx context.Context, s *cmdline.Settings) error 
 		remove = (*client.Client).ForceDeleteKeyspace
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
-		if !yes {
-			if err := sh.confirm(c.base, "Delete "+list(names)+", with all keys, for good?"); err != nil {
-				return err
-			}
-		}
-		return c.eachKeyspace(sh, names, state, func(ctx context.Context, r *keyspaceResult) error {
-			r.Deleted, r.Revoked = true, revoke
-			return remove(c.Client, ctx, r.Name)
+		l := loss{question: "Delete " + list(names) + ", with all keys, for good?", costs: c.contentCosts("deletes", names...), strict: true, yes: yes}
+		return sh.giveUp(c.base, l, func() error {
+			return c.eachKeyspace(sh, names, state, func(ctx context.Context, r *keyspaceResult) error {
+				r.Deleted, r.Revoked = true, revoke
+				return remove(c.Client, ctx, r.Name)
+			})
 		})
 	})
 }

@@ -137,7 +137,8 @@ func (x *restoring) prepare(h *handback, what string) error {
 	}
 	switch err := h.ask(func(ctx context.Context) error { _, err := x.KeyspaceSettings(ctx, x.name); return err }); {
 	case err == nil && !x.yes:
-		return x.sh.confirm(x.base, fmt.Sprintf("Replace keyspace %s by %s?", x.name, what))
+		l := loss{question: fmt.Sprintf("Replace keyspace %s by %s?", x.name, what), costs: x.contentCosts("replaces", x.name)}
+		return x.sh.ask(x.base, l)
 	case !errors.Is(err, client.ErrNotFound):
 		return err
 	case x.terms == nil || x.dataOnly:

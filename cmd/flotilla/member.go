@@ -31,9 +31,9 @@ func memberCommand(sh *shell) *cli.Command {
 			node("add", "ID HOST:PORT", "announce a node before it joins with serve --join; one with a certificate needs no announcement",
 				sh.memberAddress((*client.Client).AddNode, "node %d may join from %s")),
 			node("drain", "ID", "take leaderships and replicas from a node, which stays a member; --undo ends it, and a removal under way", sh.memberDrain,
-				cmdline.Toggle("undo", "let the node have replicas again"), cmdline.Toggle("force", "although groups are left with fewer replicas than wanted"), wait),
+				cmdline.Toggle("undo", "let the node have replicas again"), cmdline.Toggle("force", "although groups are left with fewer replicas than wanted"), yesFlag(), wait),
 			node("remove", "ID", "take a node out of the cluster for good, its replicas first", sh.memberRemove,
-				cmdline.Toggle("unsafe-force", "at once: groups that lose their majority by it stay without, with what only they had"), cmdline.Toggle("yes", "confirm --unsafe-force; needed where there is no terminal to ask on"), wait),
+				cmdline.Toggle("unsafe-force", "at once: groups that lose their majority by it stay without, with what only they had"), cmdline.Toggle("yes", "do not ask; --unsafe-force needs it where there is no terminal to ask on"), wait),
 			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on",
 				sh.memberAddress((*client.Client).MoveNode, "node %d is dialled at %s from now on; start it with --advertise %[2]s, or --listen there")),
 			node("can-stop", "[ID...]", "exit with 0 only if no group loses its majority without these nodes", sh.memberCanStop,
@@ -65,7 +65,7 @@ func (sh *shell) memberAddress(do func(*client.Client, context.Context, wire.Nod
 }
 
 func (sh *shell) memberDrain(ctx context.Context, s *cmdline.Settings) error {
-	id, undo, force, wait := readNodeID(s, 0), s.On("undo"), s.On("force"), s.On("wait")
+	id, undo, force, yes, wait := readNodeID(s, 0), s.On("undo"), s.On("force"), s.On("yes"), s.On("wait")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		if undo {
 			if err := c.UndrainNode(ctx, id); err != nil {
@@ -74,7 +74,16 @@ func (sh *shell) memberDrain(ctx context.Context, s *cmdline.Settings) error {
 			return c.printNode(ctx, sh, id, fmt.Sprintf("node %d takes replicas again", id))
 		}
 		said := fmt.Sprintf("node %d is draining; 'member list' shows what is left on it", id)
-		err := c.drain(ctx, id, force)
+		if !force {
+			if err := c.checkDrain(ctx, id); err != nil {
+				return err
+			}
+		}
+		l := loss{question: fmt.Sprintf("Drain node %d?", id), yes: yes || force}
+		l.costs = c.costs(ctx, func(st *client.Status) []string { return departureCosts(st, id) })
+		err := c.giveUp(sh, l, func(ctx context.Context) error { return c.DrainNode(ctx, id) })
+		ctx, cancel := c.operation() // the time to think does not count
+		defer cancel()
 		if err == nil && wait {
 			said = fmt.Sprintf("node %d is drained, and stays a member; 'member drain %d --undo' ends that", id, id)
 			err = c.follow(ctx, sh, func(st client.Status) (string, bool) { return drained(st, id) })
@@ -109,16 +118,19 @@ func drained(st client.Status, id wire.NodeID) (string, bool) {
 func (sh *shell) memberRemove(ctx context.Context, s *cmdline.Settings) error {
 	id, force, yes, wait := readNodeID(s, 0), s.On("unsafe-force"), s.On("yes"), s.On("wait")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		l := loss{question: fmt.Sprintf("Remove node %d?", id), strict: force, yes: yes}
 		remove, said := c.RemoveNode, fmt.Sprintf("node %d is on its way out; 'member list' shows how far", id)
 		if force {
-			if err := c.confirmForcedRemoval(ctx, sh, id, yes); err != nil {
+			if err := c.tellForcedRemoval(ctx, sh, id); err != nil {
 				return err
 			}
-			again, cancel := c.operation() // the time to think does not count
-			defer cancel()
-			ctx, remove, said = again, c.ForceRemoveNode, fmt.Sprintf("node %d is out of the cluster", id)
+			l.question, remove, said = fmt.Sprintf("remove node %d by force?", id), c.ForceRemoveNode, fmt.Sprintf("node %d is out of the cluster", id)
+		} else {
+			l.costs = c.costs(ctx, func(st *client.Status) []string { return departureCosts(st, id) })
 		}
-		err := remove(ctx, id)
+		err := c.giveUp(sh, l, func(ctx context.Context) error { return remove(ctx, id) })
+		ctx, cancel := c.operation() // the time to think does not count
+		defer cancel()
 		if err == nil && wait {
 			said = fmt.Sprintf("node %d has left the cluster", id)
 			err = c.follow(ctx, sh, func(st client.Status) (string, bool) { return removed(st, id) })

@@ -19,7 +19,7 @@ import (
 func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (_ *node.Node, err error) {
 	cfg := node.Config{
 		Host: o.node, Memory: o.memory.bytes, Retention: o.etcd.retention, HTTPTLS: o.http.tls, Etcd: o.etcd.config,
-		AuditDir: o.auditDir, Audit: o.audit,
+		AuditDir: o.auditDir, Audit: o.audit, ChecksOff: o.checksOff,
 	}
 	cfg.Host.Logger, cfg.Host.Version = log, versionInfo().Version
 	if o.etcd.certFile != "" {

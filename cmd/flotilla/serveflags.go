@@ -87,6 +87,9 @@ func serveFlags() []cli.Flag {
 
 // serveOptions are serve's settings, parsed.
 type serveOptions struct {
+	// checksOff is node.Config.ChecksOff.
+	checksOff []string
+
 	node      flotilla.Config
 	http      httpOptions
 	etcd      etcdOptions
@@ -143,9 +146,11 @@ func readServe(s *cmdline.Settings) serveOptions {
 		o.node.SnapshotRate = s.Bytes("snapshot-rate", 64<<10, 1<<40)
 	}
 	if o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour); o.node.ScrubInterval == 0 {
-		o.node.ScrubInterval = -1
+		o.node.ScrubInterval, o.checksOff = -1, append(o.checksOff, "--scrub-interval")
 	}
-	o.node.CheckInterval = s.Duration("check-interval", 0, 10_000*time.Hour)
+	if o.node.CheckInterval = s.Duration("check-interval", 0, 10_000*time.Hour); o.node.CheckInterval == 0 {
+		o.checksOff = append(o.checksOff, "--check-interval")
+	}
 	if o.node.Dir == "" {
 		s.Refuse("--data is empty")
 	}

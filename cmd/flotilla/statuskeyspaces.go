@@ -23,6 +23,9 @@ func keyspaceParts(sh *shell, st *client.Status) []string {
 		shown = survey.TroubledFirst(shown, keyspacesShown)
 	}
 	totals := fmt.Sprintf("keyspaces: %d, size: %s, writes/s: %.1f, watches: %d", all.Count, progress.Size(all.SizeBytes), all.WritesPerSecond, all.Watches)
+	if sh.terminal && !slices.ContainsFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Backup != nil }) {
+		totals += "; none is being backed up"
+	}
 	text := keyspaceTable(shown).String()
 	if more := all.Count - int64(len(shown)); more > 0 {
 		text += fmt.Sprintf("\nand %d more: flotilla keyspace list", more)

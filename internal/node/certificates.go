@@ -1,20 +1,55 @@
 package node
 
-import "errors"
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+
+	"flotilla/client/protocol"
+	"flotilla/quictransport/pki"
+)
 
 // ReloadCertificates reads the node's certificate and that of its etcd port from their files again, and logs the outcome.
 // A certificate whose files are refused stays as it was, and the node's status has a warning until a reload succeeds.
 func (n *Node) ReloadCertificates() error {
+	before := n.Host.TLS().Current()
 	err := n.Host.TLS().Reload()
 	if err != nil {
 		n.log.Error("certificates not reloaded, the old ones stay", "error", err)
 	} else {
 		n.log.Info("certificates reloaded", "expires", n.Host.TLS().Current().Expires())
+		n.compareTrust(before)
 	}
 	err = errors.Join(err, n.reloadEtcdCertificate())
 	n.warnOfEtcdCertificate()
 	n.reloadFailed.Store(err != nil)
 	return err
+}
+
+// compareTrust warns if a reload has replaced every trusted authority. Open connections stay, so a wrong file would otherwise show only
+// at the next restart of a peer. The reload is not refused, because it is the right answer to a stolen key.
+func (n *Node) compareTrust(before *pki.Credentials) {
+	before = cmp.Or(n.formerTrust.Load(), before)
+	for _, now := range n.Host.TLS().Current().CAs {
+		for _, was := range before.CAs {
+			if bytes.Equal(now.RawSubjectPublicKeyInfo, was.RawSubjectPublicKeyInfo) && bytes.Equal(now.RawSubject, was.RawSubject) {
+				n.formerTrust.Store(nil)
+				return
+			}
+		}
+	}
+	n.formerTrust.Store(before)
+	f := n.trustReplaced()
+	n.log.Warn(f.Text, "next", f.Next)
+}
+
+func (n *Node) trustReplaced() protocol.Finding {
+	return protocol.Finding{
+		Level: protocol.LevelWarning, Code: "authorities_replaced", Node: n.Host.NodeID(),
+		Text: fmt.Sprintf("a reload has replaced every authority that node %d trusted: nodes and clients of the old ones cannot connect to it again", n.Host.NodeID()),
+		Next: "put the old authority back into its ca.crt; if you meant it, give all nodes and clients new certificates, then restart the node",
+	}
 }
 
 func (n *Node) reloadEtcdCertificate() error {

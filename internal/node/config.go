@@ -12,6 +12,9 @@ import (
 
 // Config describes a node. Only Host is required.
 type Config struct {
+	// ChecksOff names the flags with which the operator has switched off checks for damage. The log and the status warn of them.
+	ChecksOff []string
+
 	// Host is the host's configuration, and its Logger is that of all parts. Without NewMachine, the groups run package kv.
 	Host flotilla.Config
 	// Memory is the budget of the keyspaces in bytes, as in mvcc.Options.

@@ -20,6 +20,16 @@ func (n *Node) findings() []protocol.Finding {
 	if s := n.Etcd(); s != nil {
 		list = append(list, s.Findings()...)
 	}
+	if n.formerTrust.Load() != nil {
+		list = append(list, n.trustReplaced())
+	}
+	for _, flag := range n.checksOff {
+		list = append(list, protocol.Finding{
+			Level: protocol.LevelWarning, Code: "checks_off", Node: n.Host.NodeID(),
+			Text: fmt.Sprintf("node %d runs with %s 0, so damage to its replicas may go unnoticed", n.Host.NodeID(), flag),
+			Next: "restart it without that setting",
+		})
+	}
 	if n.reloadFailed.Load() {
 		list = append(list, protocol.Finding{
 			Level: protocol.LevelWarning, Code: "certificate_not_reloaded", Node: n.Host.NodeID(),

@@ -42,6 +42,7 @@ func (n *Node) AutoCompact(r Retention) {
 	if r.Age <= 0 && r.Revisions <= 0 {
 		return
 	}
+	n.log.Info("automatic compaction discards older history of every keyspace that this node leads", "age", r.Age, "revisions", r.Revisions)
 	var timelines map[flotilla.GroupID]timeline
 	n.every(r.interval(), func() { timelines = n.compactAll(r, timelines) })
 }

@@ -1,0 +1,53 @@
+package node
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/internal/testenv"
+	"flotilla/quictransport/pki"
+	"flotilla/quictransport/quictest"
+)
+
+func TestReloadThatReplacesEveryAuthorityWarns(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		check := func(err error) {
+			t.Helper()
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		const addr = "127.0.0.1:1"
+		ca, udp := filepath.Join(t.TempDir(), "ca"), quictest.NewNetwork(time.Millisecond)
+		defer udp.Close()
+		n, err := Start(t.Context(), Config{Host: flotilla.Config{
+			NodeID: 1, Cluster: "c", Bootstrap: true, Groups: 1, Listen: addr, Conn: udp.Listen(t, addr), Dir: t.TempDir(), CADir: ca,
+		}})
+		check(err)
+		defer func() { check(n.Kill()) }()
+		warnsAfterReload := func() bool {
+			check(n.ReloadCertificates())
+			return slices.ContainsFunc(n.findings(), func(f protocol.Finding) bool { return f.Code == "authorities_replaced" })
+		}
+		if warnsAfterReload() {
+			t.Error("a renewal warns")
+		}
+		check(os.Rename(ca, ca+".old"))
+		check(pki.EnsureCA(ca, "c"))
+		for i := range 2 {
+			if !warnsAfterReload() {
+				t.Errorf("reload %d with another authority leaves no warning", i+1)
+			}
+		}
+		check(os.RemoveAll(ca))
+		check(os.Rename(ca+".old", ca))
+		if warnsAfterReload() {
+			t.Error("the old authority is back, and the warning stays")
+		}
+	})
+}

@@ -3,8 +3,9 @@ package main
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 func TestTheHookBeforeAStopWaitsForAWholeCluster(t *testing.T) {
@@ -16,7 +17,7 @@ func TestTheHookBeforeAStopWaitsForAWholeCluster(t *testing.T) {
 		"never whole":       {time.Hour, time.Minute, true, false},
 		"this node is sick": {time.Hour, 0, false, false},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			began, q := time.Now(), healthQuestion{whole: true, beforeStop: true, wait: time.Minute}
 			h, err := q.await(t.Context(), func(_ context.Context, q healthQuestion) (nodeHealth, error) {
 				return nodeHealth{Healthy: c.ready && (!q.whole || time.Since(began) >= c.wholeAfter)}, nil

@@ -3,11 +3,11 @@ package relay
 import (
 	"context"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla/internal/calls"
 	"flotilla/internal/calls/callstest"
+	"flotilla/internal/testenv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -49,7 +49,7 @@ func TestOnlyANodeThatIsLevelWithAPeerDoesWithoutALeader(t *testing.T) {
 		"behind and full":      {peer: report{Applied: 11, CanSend: true}, disk: wire.ErrNoSpace},
 		"the peer cannot send": {peer: report{Applied: 11}, excused: true},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			r, ctx := over(engine{disk: c.disk}), BestEffort(context.Background())
 			if c.strict {
 				ctx = Strict(ctx)

@@ -72,9 +72,10 @@ func (d *diary) since(t time.Time) []page {
 
 func (r *run) bucketPath() string { return filepath.Join(r.dir, workDir, "bucket") }
 
-// startDiary starts the backup and the writer, if the run has a fault of the bucket.
+// startDiary starts the backup and the writer, if the run has a fault of the bucket or an outage.
 func (r *run) startDiary(ctx context.Context) error {
-	if !r.has(schedule.BucketDown) && !r.has(schedule.BucketLoses) || r.diary.started {
+	hasOutage := slices.ContainsFunc(r.Kinds, schedule.Kind.IsOutage)
+	if !r.has(schedule.BucketDown) && !r.has(schedule.BucketLoses) && !hasOutage || r.diary.started {
 		return nil
 	}
 	if err := r.insist(ctx, "keyspace", "create", diaryName); err != nil {

@@ -31,19 +31,7 @@ func build(ctx context.Context, o options, dir string) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	fmt.Printf("building %s; the first time takes minutes\n", o.subject)
-	if o.subject == cluster.Etcd {
-		return linkEtcd(o.source, filepath.Join(dir, programFile))
-	}
-	overlay, err := writeOverlay(ctx, o, filepath.Join(dir, "overlay"))
-	if err != nil {
-		return err
-	}
-	flags := []string{"-tags=crashpoints"}
-	if o.cover {
-		flags = cover.BuildFlags()
-	}
-	if err := compile(ctx, o.source, filepath.Join(dir, programFile), append(flags, "-overlay="+overlay)...); err != nil {
+	if err := buildProgram(ctx, o, dir); err != nil {
 		return err
 	}
 	if !o.has(schedule.Upgrade) {
@@ -58,6 +46,29 @@ func build(ctx context.Context, o options, dir string) error {
 		return fmt.Errorf("build version %s: %w", o.from, err)
 	}
 	return os.Symlink(release, filepath.Join(dir, releaseFile))
+}
+
+func buildProgram(ctx context.Context, o options, dir string) error {
+	if o.program != "" {
+		content, err := os.ReadFile(o.program)
+		if err != nil {
+			return err
+		}
+		return os.WriteFile(filepath.Join(dir, programFile), content, 0o700)
+	}
+	fmt.Printf("building %s; the first time takes minutes\n", o.subject)
+	if o.subject == cluster.Etcd {
+		return linkEtcd(o.source, filepath.Join(dir, programFile))
+	}
+	overlay, err := writeOverlay(ctx, o, filepath.Join(dir, "overlay"))
+	if err != nil {
+		return err
+	}
+	flags := []string{"-tags=crashpoints"}
+	if o.cover {
+		flags = cover.BuildFlags()
+	}
+	return compile(ctx, o.source, filepath.Join(dir, programFile), append(flags, "-overlay="+overlay)...)
 }
 
 func compile(ctx context.Context, source, out string, flags ...string) error {

@@ -4,8 +4,8 @@
 // schedule one by one: it ranks the nodes, injects the step's faults, ends them, and waits until the cluster has healed. At the end
 // it reads everything back. The first rejection by any judge ends the run, so that the evidence is fresh.
 //
-// Package schedule plans, cluster runs the nodes, disk, clock and the rig's network make the faults, load and judge are the clients and their
-// judges, report draws the page, and cover reads the counters of coverage.
+// Package schedule plans, cluster runs the nodes, disk, clock, nameserver and the rig's network make the faults, load and judge are the
+// clients and their judges, report draws the page, and cover reads the counters of coverage.
 //
 // # Files
 //
@@ -18,6 +18,9 @@
 //	links.go     faults of the network
 //	machine.go   faults of disks and clocks
 //	members.go   nodes that join, drain and leave
+//	outages.go   events that could stop all tenants: group 0 without a majority, dead name servers, a crash loop
+//	logins.go    a cold start under clients with passwords, and its judge
+//	majority.go  judges that a keyspace with its majority serves, is backed up and can be exported
 //	tenants.go   keyspaces that are made, imported and deleted, and their judge
 //	backup.go    a keyspace whose past is recorded, the bucket's fault, and the judge of restores
 //	ballast.go   a writer that keeps snapshots, flushes, sweeps and rewrites going

@@ -14,12 +14,13 @@ import (
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig/network"
 	"flotilla/internal/mutant"
+	"flotilla/raft/wire"
 )
 
 func TestPrintedCommandRepeatsTheSchedule(t *testing.T) {
 	for _, args := range []string{
 		"", "--seed 2 --nodes 7 --spare", "--faults disk,-eio,upgrade --alone --time 90s", "--subject etcd", "--plant no-fsync --from 0.2",
-		"--cover --size 40",
+		"--cover --size 40", "--program old",
 	} {
 		first, err := parseOptions(strings.Fields(args), "")
 		if err != nil {
@@ -44,7 +45,7 @@ func TestWrongFlagsAreRefused(t *testing.T) {
 	for _, args := range []string{
 		"--nodes 2", "--time 0s", "--faults kil", "--replication 7", "--subject zookeeper", "--plant weed", "--from 0.9",
 		"--faults kill --from 0.1", "--subject etcd --plant no-fsync", "--subject etcd --replication 3", "10m",
-		"--size 1", "--cover --subject etcd",
+		"--size 1", "--program old --cover", "--cover --subject etcd",
 	} {
 		if _, err := parseOptions(strings.Fields(args), ""); err == nil {
 			t.Errorf("%q is taken", args)
@@ -79,6 +80,25 @@ func TestShapesOfPartitions(t *testing.T) {
 		x := &strike{Fault: schedule.Fault{Kind: c.kind, Variant: c.variant}, rand: rand.New(rand.NewPCG(1, 1))}
 		if fault, links := linkFault(x, []int{1, 2}, []int{3}); !fault.Cut || !slices.Equal(links, c.want) {
 			t.Errorf("%s: %+v on %v, want a cut of %v", x.Name(), fault, links, c.want)
+		}
+	}
+}
+
+func TestVictimsCostOnlyTheCatalogItsMajority(t *testing.T) {
+	nodes := []*cluster.Node{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}, {ID: 5}}
+	group := func(voters ...wire.NodeID) protocol.GroupStatus { return protocol.GroupStatus{Voters: voters} }
+	for _, c := range []struct {
+		mortal            int
+		catalog, keyspace protocol.GroupStatus
+		want              []int
+	}{
+		{5, group(1, 2, 3, 4, 5), group(1, 2, 3), []int{1, 4, 5}},
+		{5, group(1, 2, 3), group(1, 2, 4), []int{1, 3}},
+		{5, group(1, 2, 3), group(1, 2, 3), nil},
+		{4, group(1, 2, 3, 4, 5), group(1, 2, 3), nil},
+	} {
+		if got := cluster.IDs(victims(nodes, nodes[:c.mortal], c.catalog, c.keyspace)); !slices.Equal(got, c.want) {
+			t.Errorf("group 0 at %v, a keyspace at %v, %d mortal nodes: %v, want %v", c.catalog.Voters, c.keyspace.Voters, c.mortal, got, c.want)
 		}
 	}
 }

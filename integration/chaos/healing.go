@@ -30,7 +30,7 @@ func (r *run) awaitHealing(ctx context.Context) error {
 			errs = append(errs, r.searchLog(n), r.revive(n))
 		}
 		for _, n := range r.cluster.Members() {
-			errs = append(errs, n.Ready(ctx))
+			errs = append(errs, n.Ready(ctx), n.Whole(ctx))
 		}
 		return errors.Join(append(errs, r.observer.servedSince(since))...)
 	}

@@ -32,6 +32,7 @@ const help = `Runs real nodes under load and faults, and judges what their clien
   --alone            one fault at a time and at a leader, all kinds equally often: this measures their gaps in service
   --spare            never end the last founder's process, so that a soak can show a leak
   --subject NAME     flotilla, or etcd 3.7 under kills, pauses and faults of the network (default flotilla)
+  --program FILE     run this build of flotilla and not the working tree; that leaves out crash points and false clocks
   --plant NAME       build flotilla with a fault, which must then be found: %s
   --rate N           requests per second of the clients whose histories are checked (default 100); with 0, only the
                      writers run that measure gaps
@@ -43,7 +44,8 @@ const help = `Runs real nodes under load and faults, and judges what their clien
 
 The faults, by family:
 %s
-Faults of the network need root and ip(8). Power cuts, rot and slow, hung, full or failing disks need root and /dev/fuse.
+Faults of the network and of name servers need root and ip(8).
+Power cuts, rot and slow, hung, full or failing disks need root and /dev/fuse.
 A run names what it leaves out. It ends at the first rejection, and then keeps histories, logs and data in its folder.
 Exit codes: 0 passed, 1 failed, 2 wrong usage, 3 the run itself broke, 130 interrupted. With --plant, 0 means that the fault was found.
 `
@@ -55,6 +57,7 @@ var releases = map[string]string{"0.1": "9afe1c3", "0.2": "36900b6"}
 type options struct {
 	schedule.Config
 	faults, from, subject, plant string
+	program                      string
 	cover                        bool
 	rate, sizeMiB                int
 	heal                         time.Duration
@@ -99,6 +102,7 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 	flags.BoolVar(&o.Alone, "alone", false, "")
 	flags.BoolVar(&o.Spare, "spare", false, "")
 	flags.StringVar(&o.subject, "subject", "flotilla", "")
+	flags.StringVar(&o.program, "program", "", "")
 	flags.StringVar(&o.plant, "plant", "", "")
 	flags.IntVar(&o.rate, "rate", 100, "")
 	flags.DurationVar(&o.heal, "heal", time.Minute, "")
@@ -141,6 +145,9 @@ func (o *options) fillDefaults() {
 			return k == schedule.Upgrade || k.Family() != "process" && k.Family() != "network"
 		})
 	}
+	if o.program != "" {
+		o.leaveOut("they need a build of their own", func(k schedule.Kind) bool { return k.Family() == "crash" || k.Family() == "clock" })
+	}
 	if o.plant == divergingApply {
 		o.Kinds, o.faults = nil, "none"
 	}
@@ -179,6 +186,7 @@ func (o *options) validate() error {
 	refuse(o.plant != "" && plants[o.plant].row == "", "--plant must be one of %s", names(plants))
 	refuse(o.plant != "" && isEtcd, "--plant needs flotilla")
 	refuse(o.cover && (isEtcd || o.plant != ""), "--cover needs flotilla without a planted fault")
+	refuse(o.program != "" && (isEtcd || o.plant != "" || o.cover), "--program goes with none of --subject etcd, --plant and --cover")
 	refuse(o.sizeMiB < leastSizeMiB || o.sizeMiB > 256, "--size must be from %d to 256", leastSizeMiB)
 	return errors.Join(faults...)
 }
@@ -213,6 +221,7 @@ func (o *options) command() string {
 	add(o.Alone, "alone")
 	add(o.Spare, "spare")
 	add(o.subject != "flotilla", "subject "+o.subject)
+	add(o.program != "", "program "+o.program)
 	add(o.plant != "", "plant "+o.plant)
 	add(o.rate != 100, fmt.Sprint("rate ", o.rate))
 	add(o.heal != time.Minute, fmt.Sprint("heal ", o.heal))

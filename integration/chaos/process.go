@@ -23,12 +23,7 @@ func (r *run) restartLater(ctx context.Context, x *strike) error {
 	if err := r.hold(ctx, x); err != nil {
 		return err
 	}
-	for _, n := range x.nodes {
-		if err := n.Start(); err != nil {
-			return err
-		}
-	}
-	return nil
+	return cluster.Start(x.nodes...)
 }
 
 func (r *run) pause(ctx context.Context, x *strike) error {

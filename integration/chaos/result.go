@@ -29,7 +29,7 @@ type record struct {
 
 var colours = map[string]report.Family{
 	"process": report.Process, "crash": report.Process, "network": report.Network, "disk": report.Disk, "clock": report.Clock,
-	"members": report.Members, "placement": report.Members, "keyspaces": report.Members,
+	"members": report.Members, "placement": report.Members, "keyspaces": report.Members, "outage": report.Process,
 }
 
 // add records a fault that has ended. leads says that one of its nodes led a group whose gaps are measured.
@@ -194,7 +194,7 @@ func (r *run) conclude(cause error, abandoned bool) (code int, err error) {
 	if keep {
 		err = r.keepEvidence()
 	}
-	if closed := errors.Join(r.cluster.Close(), r.network.Close()); closed != nil {
+	if closed := errors.Join(r.cluster.Close(), r.nameServers.Close(), r.network.Close()); closed != nil {
 		err = errors.Join(err, closed)
 	} else if !keep {
 		err = os.RemoveAll(filepath.Join(r.dir, workDir))

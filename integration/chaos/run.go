@@ -15,6 +15,7 @@ import (
 	"flotilla/integration/chaos/disk"
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/chaos/load"
+	"flotilla/integration/chaos/nameserver"
 	"flotilla/integration/chaos/report"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig"
@@ -31,6 +32,8 @@ const (
 	judgeFiles     judge.Name = "offline verify is clean"
 	judgeTenants   judge.Name = "keyspaces come and go whole"
 	judgePlacement judge.Name = "zones and dead nodes are survived"
+	judgeMajority  judge.Name = "a keyspace needs only its own majority"
+	judgeLogins    judge.Name = "password clients survive a cold start"
 	judgeBackup    judge.Name = "the backup brings back what was"
 	judgeBulk      judge.Name = "the large keyspace keeps every value"
 	judgeCatchUp   judge.Name = "a replica catches up on slow disks"
@@ -61,6 +64,8 @@ type run struct {
 	cluster *cluster.Cluster
 	board   *judge.Board
 	samples report.Samples
+	// nameServers is empty unless the nodes know each other by name.
+	nameServers nameserver.Servers
 	// load is nil while none runs. verdicts are those of the loads that have ended, and loads counts all.
 	load     *load.Load
 	verdicts []judge.Verdict
@@ -128,7 +133,7 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 		return err
 	}
 	if why := r.network.LeftOut(); why != "" {
-		r.leaveOut(why, func(k schedule.Kind) bool { return k.Family() == "network" })
+		r.leaveOut(why, func(k schedule.Kind) bool { return k.Family() == "network" || k == schedule.DeadNameServer })
 	}
 	if err := r.prepareCoverage(); err != nil {
 		return err
@@ -156,6 +161,13 @@ func (r *run) setUp(ctx context.Context, isolation network.Isolation) (err error
 	}
 	if r.has(schedule.KillZone) {
 		cfg.Zones = zones
+	}
+	if r.has(schedule.DeadNameServer) {
+		if r.nameServers, err = nameserver.Install(r.network, work); err != nil {
+			r.leaveOut(err.Error(), func(k schedule.Kind) bool { return k == schedule.DeadNameServer })
+		} else {
+			cfg.HostName = nameserver.Name
+		}
 	}
 	cfg.Env = r.plantedEnv
 	cfg.Founder = cluster.Program{Path: filepath.Join(work, releaseFile), Version: r.from}

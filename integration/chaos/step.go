@@ -55,6 +55,9 @@ var injectors = map[schedule.Kind]func(*run, context.Context, *strike) error{
 
 	schedule.KillZone: (*run).killZone, schedule.DeadNode: (*run).killForLong,
 
+	schedule.CatalogDown: (*run).takeCatalogDown, schedule.DeadNameServer: (*run).silenceNameServers,
+	schedule.CrashLoop: (*run).crashInLoop, schedule.ColdLogins: (*run).restartUnderLogins,
+
 	schedule.CreateKeyspace: (*run).createTenant, schedule.DeleteKeyspace: (*run).deleteTenant, schedule.ImportKeyspace: (*run).importTenant,
 	schedule.BucketDown: (*run).takeBucketAway, schedule.BucketLoses: (*run).loseObjects, schedule.LargeWrite: (*run).writeLarge,
 }

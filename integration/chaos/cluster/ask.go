@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"errors"
@@ -15,7 +16,10 @@ import (
 	"syscall"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 
 	"flotilla/client/protocol"
@@ -25,6 +29,9 @@ import (
 
 // answerTime bounds a request over HTTP. A survey waits two seconds for a silent peer.
 const answerTime = 5 * time.Second
+
+// connectTime bounds the handshake and the first login of etcd's client.
+const connectTime = 20 * time.Second
 
 // bearer adds the nodes' token to requests.
 type bearer struct {
@@ -67,6 +74,32 @@ func (n *Node) Get(ctx context.Context, path string) (string, error) {
 func (n *Node) Ready(ctx context.Context) error {
 	_, err := n.Get(ctx, "/readyz?verbose")
 	return err
+}
+
+// Whole returns nil if the node says that a rolling restart may go on. Released versions and etcd answer as for Ready.
+func (n *Node) Whole(ctx context.Context) error {
+	_, err := n.Get(ctx, "/readyz?verbose&whole")
+	return err
+}
+
+// Catalog is the name under which Node.Groups returns group 0. No keyspace can have it.
+const Catalog = "group 0"
+
+// Groups returns group 0 and the groups of all keyspaces by name, as the node sees them.
+func (n *Node) Groups(ctx context.Context) (map[string]protocol.GroupStatus, error) {
+	status, err := n.Survey(ctx)
+	if err != nil {
+		return nil, err
+	}
+	groups := map[string]protocol.GroupStatus{}
+	for _, g := range status.Groups {
+		if g.ID == wire.MetadataGroup {
+			groups[Catalog] = g
+		} else if g.Keyspace != "" {
+			groups[g.Keyspace] = g
+		}
+	}
+	return groups, nil
 }
 
 // Survey returns the status of the whole cluster, as the node sees it. Version 0.1 gives no verdict.
@@ -194,6 +227,38 @@ func (n *Node) Dial(keyspace string) (*grpc.ClientConn, error) {
 	return grpc.NewClient("passthrough:///"+n.Etcd(), grpc.WithNoProxy(), grpc.WithAuthority(rig.ServerName(keyspace)),
 		grpc.WithTransportCredentials(credentials.NewTLS(n.cluster.EtcdTLS)))
 }
+
+// Connect returns etcd's own client for a keyspace at the given nodes. It logs in, unless user is empty.
+func (c *Cluster) Connect(at []*Node, keyspace, user, password string) (*clientv3.Client, error) {
+	secure := c.EtcdTLS.Clone()
+	secure.ServerName = rig.ServerName(keyspace)
+	redial := grpc.ConnectParams{
+		Backoff:           backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1.5, Jitter: 0.2, MaxDelay: time.Second},
+		MinConnectTimeout: connectTime,
+	}
+	return clientv3.New(clientv3.Config{
+		Endpoints: strings.Split(list(at, (*Node).Etcd), ","), TLS: secure, Username: user, Password: password,
+		DialTimeout: connectTime, Logger: zap.NewNop(),
+		DialOptions: []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(secure.ServerName), grpc.WithConnectParams(redial)},
+	})
+}
+
+// Export exports a keyspace through the given nodes, and returns nil if the file has the value.
+func (c *Cluster) Export(ctx context.Context, at []*Node, keyspace, value string) error {
+	path := c.path("export-" + keyspace)
+	defer os.Remove(path)
+	if err := c.Command(ctx, at, "keyspace", "export", keyspace, path, "--force"); err != nil {
+		return err
+	}
+	content, err := os.ReadFile(path)
+	if err == nil && !bytes.Contains(content, []byte(value)) { // etcd's file has values as they are
+		err = fmt.Errorf("%w: that of %s lacks the value %s", ErrStaleExport, keyspace, value)
+	}
+	return err
+}
+
+// ErrStaleExport says that an export has succeeded, but lacks a write that was acknowledged before.
+var ErrStaleExport = errors.New("an export is stale")
 
 // Run runs a command of the program under test, and returns what it printed. ExitCode reads the error.
 func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {

@@ -9,12 +9,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"sync"
 
+	"flotilla/client/protocol"
 	"flotilla/integration/chaos/clock"
 	"flotilla/integration/chaos/disk"
 	"flotilla/integration/etcd/rig"
@@ -43,6 +45,10 @@ type Config struct {
 	// Zones is the number of zones, or 0.
 	Zones   int
 	Network *network.Network
+	// HostName returns the name by which the others know the node at an address. If it is nil, they know the address.
+	HostName func(netip.Addr) string
+	// Defaults leaves the nodes their default memory, thresholds and intervals. Otherwise those are as small as possible.
+	Defaults bool
 	// Disk makes a node's disk: disk.Mount or disk.Plain.
 	Disk func(dir string, seed uint64) (*disk.Disk, error)
 	Seed uint64
@@ -188,6 +194,22 @@ func (c *Cluster) Close() error {
 	}
 	c.HTTP.CloseIdleConnections()
 	return errors.Join(errs...)
+}
+
+// Without returns the members that are not among nodes.
+func (c *Cluster) Without(nodes ...*Node) []*Node {
+	return slices.DeleteFunc(c.Members(), func(n *Node) bool { return slices.Contains(nodes, n) })
+}
+
+// Among returns those of nodes that have one of the ids.
+func Among(nodes []*Node, ids []wire.NodeID) []*Node {
+	return slices.DeleteFunc(slices.Clone(nodes), func(n *Node) bool { return !slices.Contains(ids, wire.NodeID(n.ID)) })
+}
+
+// HaveMajority reports whether nodes are a majority of the voters of g. While g moves, they must be one of its wanted voters too.
+func HaveMajority(nodes []*Node, g protocol.GroupStatus) bool {
+	of := func(voters []wire.NodeID) bool { return 2*len(Among(nodes, voters)) > len(voters) }
+	return of(g.Voters) && (!g.Moving || of(g.WantedVoters))
 }
 
 // IDs returns the ids of nodes.

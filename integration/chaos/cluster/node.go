@@ -64,6 +64,14 @@ const Killed = 128 + int(syscall.SIGKILL)
 // Peer returns the address for peers and native clients.
 func (n *Node) Peer() string { return n.at(peerPort) }
 
+// advertised returns the address that the other nodes dial.
+func (n *Node) advertised() string {
+	if n.cluster.HostName == nil {
+		return n.Peer()
+	}
+	return fmt.Sprintf("%s:%d", n.cluster.HostName(n.place.Addr()), peerPort)
+}
+
 // Etcd returns the address of etcd's API.
 func (n *Node) Etcd() string { return n.at(etcdPort) }
 
@@ -128,8 +136,10 @@ func (n *Node) Start() error {
 	}
 	cmd := exec.Command(n.mu.program.Path, args...)
 	cmd.Stdout, cmd.Stderr = log, log
-	// The released versions know no flag for the interval of checks, and pass over the variable.
-	cmd.Env = append(environment(), n.Clock.Env(), crashpoint.FileVariable+"="+n.path("crash"), "FLOTILLA_CHECK_INTERVAL=5s")
+	cmd.Env = append(environment(), n.Clock.Env(), crashpoint.FileVariable+"="+n.path("crash"))
+	if !n.cluster.Defaults { // the released versions know no flag for the interval of checks, and pass over the variable
+		cmd.Env = append(cmd.Env, "FLOTILLA_CHECK_INTERVAL=5s")
+	}
 	cmd.Env = append(cmd.Env, n.cluster.Env(n.ID)...)
 	// In a process group of its own, the node does not get the terminal's Ctrl-C.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
@@ -147,21 +157,24 @@ func (n *Node) flotillaArgs(members []*Node) []string {
 	args := []string{
 		"serve", "--node-id", strconv.Itoa(n.ID), "--data", n.DataDir(), "--tls-dir", n.path("tls"), "--listen", n.Peer(),
 		"--http", n.at(httpPort), "--http-token-file", c.path("token"), "--debug",
-		"--snapshot-threshold", "128KiB", "--snapshot-chunk", "16KiB", "--scrub-interval", "2s",
+	}
+	if !c.Defaults {
+		args = append(args, "--snapshot-threshold", "128KiB", "--snapshot-chunk", "16KiB", "--scrub-interval", "2s")
 	}
 	if n.mu.program.Version != "0.1" {
 		args = append(args, "--etcd-listen", n.Etcd(), "--etcd-tls")
 	}
-	if n.mu.program.Version == "" {
+	if n.mu.program.Version == "" && !c.Defaults {
 		args = append(args, "--memory", fmt.Sprint(MemoryMiB, "MiB"))
 	}
 	if n.Zone != "" && n.mu.program.Version == "" {
 		args = append(args, "--zone", n.Zone)
 	}
 	if !n.mu.founder {
-		return append(args, "--join", list(slices.DeleteFunc(members, func(m *Node) bool { return m == n }), (*Node).Peer))
+		others := slices.DeleteFunc(members, func(m *Node) bool { return m == n })
+		return append(args, "--advertise", n.advertised(), "--join", list(others, (*Node).advertised))
 	}
-	founders := list(c.founders, func(m *Node) string { return fmt.Sprintf("%d=%s", m.ID, m.Peer()) })
+	founders := list(c.founders, func(m *Node) string { return fmt.Sprintf("%d=%s", m.ID, m.advertised()) })
 	return append(args, "--initial-cluster", founders, "--groups", strconv.Itoa(Groups), "--replication", strconv.Itoa(c.Replication))
 }
 
@@ -246,6 +259,16 @@ func (n *Node) Signal(sig syscall.Signal) {
 	if p := n.current(); p != nil {
 		_ = p.cmd.Process.Signal(sig) // fails only if the process has ended
 	}
+}
+
+// Start starts those of the nodes that do not run.
+func Start(nodes ...*Node) error {
+	for _, n := range nodes {
+		if err := n.Start(); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // Kill is kill -9. All nodes get the signal before any is waited for.

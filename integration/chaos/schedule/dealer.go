@@ -10,7 +10,7 @@ import (
 var reported = []Kind{Kill, Pause, Partition, HungDisk, FullDisk}
 
 // solitary are the faults whose judges wait for the cluster's own remedy, which another fault could hold up or stand in for.
-var solitary = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses}
+var solitary = []Kind{SlowSyncs, Rot, DamageAll, BucketLoses, CatalogDown, DeadNameServer, CrashLoop, ColdLogins}
 
 // dealer makes one step after the other.
 type dealer struct {
@@ -158,7 +158,7 @@ func (d *dealer) ranks(s *Step, f Fault) ([]int, bool) {
 		d.rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	}
 	switch class := f.Kind.traits().class; {
-	case f.Kind == Join, f.Kind == DamageAll, f.Kind.Family() == "keyspaces":
+	case f.Kind == Join, f.Kind == DamageAll, f.Kind == CatalogDown, f.Kind.Family() == "keyspaces":
 		return nil, true
 	case f.Kind == Bridge:
 		return all[:1+(s.Members-1)/2], true
@@ -178,7 +178,7 @@ func (d *dealer) ranks(s *Step, f Fault) ([]int, bool) {
 	switch f.Kind {
 	case KillMajority:
 		n = s.Members/2 + 1
-	case KillAll, PowerCutAll:
+	case KillAll, PowerCutAll, DeadNameServer, ColdLogins:
 		n = mortal
 	case FlipBit, CutFile:
 		// Two nodes must be a minority of every group. A keyspace's file is exempt: a node rebuilds it from its own log.

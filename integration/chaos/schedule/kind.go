@@ -59,6 +59,11 @@ const (
 	KillZone Kind = "kill-zone" // the nodes of rank 0's zone
 	DeadNode Kind = "dead-node" // a node stays down until the cluster has replaced it
 
+	CatalogDown    Kind = "catalog-down"     // group 0 loses its majority, and some keyspace keeps its own
+	DeadNameServer Kind = "dead-name-server" // in a run that has it, the nodes know each other by name
+	CrashLoop      Kind = "crash-loop"       // a node is killed a few seconds after each start
+	ColdLogins     Kind = "cold-logins"      // all nodes restart under many clients with passwords
+
 	CreateKeyspace Kind = "create-keyspace"
 	DeleteKeyspace Kind = "delete-keyspace"
 	ImportKeyspace Kind = "import-keyspace"
@@ -95,6 +100,19 @@ const (
 	AllObjects  = "all"
 	OldObjects  = "old" // the older half, as by a rule of the bucket
 	SomeObjects = "some"
+)
+
+// The variants of CatalogDown say what happens to the voters of group 0.
+const (
+	VotersKilled = "killed"
+	VotersCutOff = "cut off"
+	ColdStart    = "cold start" // they are killed, and the other nodes restart without them
+)
+
+// The variants of DeadNameServer say which of the two servers are dead, and why the nodes must dial each other again.
+const (
+	FirstServer = "first, links cut"
+	BothServers = "both, cold start"
 )
 
 // The variants of LargeWrite.
@@ -178,6 +196,11 @@ var table = []traits{
 	{KillZone, "placement", stops, 1, 0.1, 2, nil},
 	{DeadNode, "placement", moves, 1, 0.1, 1, nil},
 
+	{CatalogDown, "outage", stops, 1, 14, 15, []string{VotersKilled, ColdStart, VotersCutOff}},
+	{DeadNameServer, "outage", stops, 1, 3, 4, []string{BothServers, FirstServer}},
+	{CrashLoop, "outage", stops, 1, 8, 10, nil},
+	{ColdLogins, "outage", stops, 1, 0.1, 1, nil},
+
 	{CreateKeyspace, "keyspaces", mild, 2, 0, 0, nil},
 	{DeleteKeyspace, "keyspaces", mild, 3, 0, 0, nil},
 	{ImportKeyspace, "keyspaces", mild, 1, 0, 0, nil},
@@ -201,6 +224,9 @@ func (k Kind) traits() traits {
 
 // Family returns the name under which --faults takes k and its like.
 func (k Kind) Family() string { return k.traits().family }
+
+// IsOutage reports whether k is held until the keyspaces that have their majority have been judged.
+func (k Kind) IsOutage() bool { return k.Family() == "outage" }
 
 // Destroys reports whether k loses data that the node had made durable.
 func (k Kind) Destroys() bool { return k.traits().class == destroy }

@@ -5,7 +5,8 @@
 //
 // Who leads is known only during the run. So a fault names its nodes by rank. The driver ranks the members at the start of each step.
 //
-// Kinds are dealt from a shuffled deck, not drawn one by one, so that every long run has enough of each.
+// Kinds are dealt from a shuffled deck, not drawn one by one, so that every long run has enough of each. Outages take long,
+// so they have a deck of their own and come at even distances.
 package schedule
 
 import (
@@ -74,6 +75,8 @@ const (
 	stagger = 2 * time.Second
 	// maxFaults bounds the faults of a step.
 	maxFaults = 6
+	// outageEvery says which steps are outages. It is above the number of steps that an upgrade takes.
+	outageEvery = 15
 )
 
 // Plan returns the steps that begin within c.Time. A longer time only adds steps.
@@ -82,8 +85,22 @@ func Plan(c Config) (steps []Step) {
 	if slices.Contains(c.Kinds, Upgrade) {
 		d.old = c.Nodes
 	}
+	outages := dealer{Config: c, rand: rand.New(rand.NewPCG(c.Seed, 1)), turns: d.turns}
+	outages.Kinds = nil
+	if !c.Alone {
+		d.Kinds = slices.DeleteFunc(slices.Clone(c.Kinds), Kind.IsOutage)
+		outages.Kinds = slices.DeleteFunc(slices.Clone(c.Kinds), func(k Kind) bool { return !k.IsOutage() && k != Sleep })
+	}
 	for at := warmUp; at < c.Time; {
-		s, ok := d.step()
+		outages.members = d.members
+		first, second := &d, &outages
+		if (len(steps)+1)%outageEvery == 0 {
+			first, second = second, first
+		}
+		s, ok := first.step()
+		if !ok {
+			s, ok = second.step()
+		}
 		if !ok {
 			break
 		}

@@ -41,7 +41,7 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 				onTwo += one(f.Kind.Destroys() && len(f.Ranks) == 2)
 			}
 			steps, atLeader, asleep = steps+1, atLeader+one(s.AtLeader), asleep+one(s.Asleep)
-			witnessed, alone = witnessed+one(s.Witness), alone+one(len(s.Faults) == 1)
+			witnessed, alone = witnessed+one(s.Witness), alone+one(len(s.Faults) == 1 && !s.Faults[0].Kind.IsOutage())
 		}
 		atLeast := func(want int, kinds ...Kind) {
 			got := 0
@@ -55,6 +55,9 @@ func TestAnHourHasEnoughOfEachFault(t *testing.T) {
 		atLeast(200, Kill, KillMajority, KillAll)
 		atLeast(100, Partition, OneWay, Bridge)
 		atLeast(50, PowerCut, PowerCutAll)
+		for _, k := range []Kind{CatalogDown, DeadNameServer, CrashLoop, ColdLogins} {
+			atLeast(5, k)
+		}
 		atLeast(10, Join, Drain, Leave)
 		for _, k := range []Kind{SlowDisk, HungDisk, FullDisk, EIO, FlipBit, CutFile} {
 			atLeast(20, k)
@@ -106,6 +109,8 @@ func TestFaultsStayWithinThePromises(t *testing.T) {
 			}
 			slices.Sort(ended)
 			switch {
+			case len(s.Faults) > 1 && slices.ContainsFunc(s.Faults, func(f Fault) bool { return f.Kind.IsOutage() }):
+				t.Errorf("seed %d: another fault may take a majority that an outage's judge counts on: %v", seed, s)
 			case 2*len(lost) >= c.Replication:
 				t.Errorf("seed %d: half of %d replicas may lose data: %v", seed, c.Replication, s)
 			case destroys && len(ended) > max(len(lost), 2*one(len(lost) == 0)):

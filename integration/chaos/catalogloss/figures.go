@@ -1,0 +1,125 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"text/tabwriter"
+	"time"
+)
+
+// keptFaults bounds the faults in the verdict. One cause tends to strike all keyspaces.
+const keptFaults = 20
+
+// demand says whether requests may fail in a phase.
+type demand int
+
+const (
+	someMayFail demand = iota
+	noneMayFail
+)
+
+// longest is the greatest of some durations, and whose it was.
+type longest struct {
+	time.Duration
+	of string
+}
+
+func (l *longest) note(d time.Duration, of string) {
+	if d > l.Duration {
+		*l = longest{d, of}
+	}
+}
+
+// phase has the figures of one part of the run. They count a keyspace only while a majority of its voters runs.
+type phase struct {
+	name             string
+	demand           demand
+	began            time.Time
+	requests, failed int
+	firstFailure     error
+	// gap is how long a client has waited for a turn to succeed, or for an event.
+	gap, unready longest
+	// age is that of the oldest acknowledged write that the bucket lacks. lag is the part of it since the majority last returned.
+	age, lag longest
+}
+
+// figures collects the phases and the faults. It is safe for concurrent use.
+type figures struct {
+	mu     sync.Mutex
+	phases []*phase
+	faults []error
+}
+
+func say(format string, args ...any) {
+	fmt.Printf("%s  %s\n", time.Now().Format(time.TimeOnly), fmt.Sprintf(format, args...))
+}
+
+func (f *figures) begin(name string, d demand) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.phases = append(f.phases, &phase{name: name, demand: d, began: time.Now()})
+	say("%s", name)
+}
+
+// update changes the present phase. Before the first, it does nothing.
+func (f *figures) update(change func(*phase)) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if len(f.phases) > 0 {
+		change(f.phases[len(f.phases)-1])
+	}
+}
+
+// reject makes err a fault of the run, unless it is nil.
+func (f *figures) reject(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err != nil && len(f.faults) < keptFaults {
+		f.faults = append(f.faults, err)
+		say("FAULT: %v", err)
+	}
+}
+
+func (f *figures) print(w io.Writer) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	fmt.Fprintln(table, "\nphase\tlength\trequests\tfailed\tlongest gap\tunready\tbackup behind\twith time without majority")
+	for i, p := range f.phases {
+		end := time.Now()
+		if i+1 < len(f.phases) {
+			end = f.phases[i+1].began
+		}
+		fmt.Fprintf(table, "%s\t%.0f s\t%d\t%d\t%.1f s\t%.1f s\t%.1f s\t%.1f s\n", p.name, end.Sub(p.began).Seconds(), p.requests, p.failed,
+			p.gap.Seconds(), p.unready.Seconds(), p.lag.Seconds(), p.age.Seconds())
+	}
+	_ = table.Flush() // the verdict does not depend on it
+	for _, p := range f.phases {
+		if p.failed > 0 {
+			fmt.Fprintf(w, "%s: the first failure: %v\n", p.name, p.firstFailure)
+		}
+	}
+}
+
+// verdict joins the faults and the bounds that were missed.
+func (f *figures) verdict(o options) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	err := errors.Join(f.faults...)
+	for _, p := range f.phases {
+		bound := func(l longest, limit time.Duration, what string) {
+			if l.Duration > limit {
+				err = errors.Join(err, fmt.Errorf("%s: %s %s %.1f s, which is above %v", p.name, l.of, what, l.Seconds(), limit))
+			}
+		}
+		bound(p.gap, o.gap, "did not work for")
+		bound(p.unready, o.gap, "was unready for")
+		bound(p.lag, o.lag, "was behind in the backup by")
+		if p.requests == p.failed || p.demand == noneMayFail && p.failed > 0 {
+			err = errors.Join(err, fmt.Errorf("%s: %d of %d requests failed", p.name, p.failed, p.requests))
+		}
+	}
+	return err
+}

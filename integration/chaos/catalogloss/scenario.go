@@ -1,0 +1,359 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/etcd/rig"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+)
+
+// tryTime bounds one try of a command or a request that is repeated.
+const tryTime = time.Minute
+
+// scenario is one run. One goroutine plays it, and the lists do not change once others read them.
+type scenario struct {
+	options
+	cluster *cluster.Cluster
+	bucket  string
+	figures figures
+
+	gone, survivors []*cluster.Node
+	up              atomic.Pointer[[]*cluster.Node]
+	// kept are the tenants that have a majority among the survivors, and lost are the others.
+	tenants, kept, lost []*tenant
+
+	background sync.WaitGroup
+}
+
+// play returns an error if the run cannot go on. Other faults go to the figures.
+func (s *scenario) play(ctx context.Context) error {
+	for _, part := range []func(context.Context) error{s.found, s.startClients, s.startMonitors, s.outage, s.recoverCatalog, s.bringBack} {
+		if err := part(ctx); err != nil {
+			return err
+		}
+	}
+	s.audit(ctx)
+	return ctx.Err()
+}
+
+// insist repeats try until it succeeds, for as long as --wait allows.
+func (s *scenario) insist(ctx context.Context, what string, try func(context.Context) error) error {
+	for end := time.Now().Add(s.wait); ; {
+		bounded, cancel := context.WithTimeout(ctx, tryTime)
+		err := try(bounded)
+		if cancel(); err == nil {
+			return nil
+		}
+		if time.Now().After(end) || errors.Is(err, cluster.ErrStaleExport) || !rig.Pause(ctx, lookEvery) {
+			return fmt.Errorf("%s: %w", what, err)
+		}
+	}
+}
+
+// insistOnEach stops at the first of the tenants for which insist fails.
+func (s *scenario) insistOnEach(ctx context.Context, tenants []*tenant, what string, try func(context.Context, *tenant) error) error {
+	for _, t := range tenants {
+		if err := s.insist(ctx, what+" "+t.name, func(ctx context.Context) error { return try(ctx, t) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func tenantName(i int) string { return fmt.Sprint("tenant-", i) }
+
+// found starts the cluster with its keyspaces and its backup, and chooses the nodes that will die. The leader of group 0 is among them.
+func (s *scenario) found(ctx context.Context) error {
+	all := s.cluster.Members()
+	if err := cluster.Start(all...); err != nil {
+		return err
+	}
+	for _, n := range all {
+		if err := s.insist(ctx, "found the cluster", n.Whole); err != nil {
+			return err
+		}
+	}
+	err := s.insist(ctx, "create the keyspaces", func(ctx context.Context) error {
+		groups, err := all[0].Groups(ctx)
+		var missing []string
+		for i := range s.keyspaces {
+			if _, made := groups[tenantName(i)]; !made {
+				missing = append(missing, tenantName(i))
+			}
+		}
+		if err != nil || len(missing) == 0 {
+			return err
+		}
+		return s.cluster.Command(ctx, all, append([]string{"keyspace", "create"}, missing...)...)
+	})
+	if err != nil {
+		return err
+	}
+	return s.insist(ctx, "start the backup", func(ctx context.Context) error {
+		groups, err := all[0].Groups(ctx)
+		g := groups[cluster.Catalog]
+		voters, leader := cluster.Among(all, g.Voters), slices.Index(slices.Sorted(slices.Values(g.Voters)), g.Leader)
+		if err != nil || g.Moving || len(voters) != 5 || leader < 0 {
+			return errors.Join(err, fmt.Errorf("group 0 has the voters %v and the leader %d", g.Voters, g.Leader))
+		}
+		s.gone = []*cluster.Node{voters[leader], voters[(leader+2)%5], voters[(leader+4)%5]}
+		s.survivors = s.cluster.Without(s.gone...)
+		return s.cluster.Command(ctx, all, "backup", "configure", "--to", s.bucket)
+	})
+}
+
+// startClients gives each keyspace a client at two survivors, whether those have its replicas or not.
+func (s *scenario) startClients(ctx context.Context) (err error) {
+	for i := range s.keyspaces {
+		t := &tenant{name: tenantName(i), figures: &s.figures}
+		at := []*cluster.Node{s.survivors[i%len(s.survivors)], s.survivors[(i+1)%len(s.survivors)]}
+		if t.client, err = s.cluster.Connect(at, t.name, "", ""); err != nil {
+			return err
+		}
+		s.tenants = append(s.tenants, t)
+		err = s.insist(ctx, "take a lease in "+t.name, func(ctx context.Context) (err error) {
+			t.lease, err = t.putLeased(ctx, heldKey, heldSeconds)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		s.background.Go(func() { t.watch(ctx) })
+		s.background.Go(func() { t.work(ctx, s.pace) })
+	}
+	return nil
+}
+
+// startMonitors measures a whole cluster for a while, for comparison.
+func (s *scenario) startMonitors(ctx context.Context) error {
+	if err := errors.Join(s.verifyBackup(ctx), s.learnGroups(ctx)); err != nil {
+		return err
+	}
+	reader, err := backup.Open(ctx, backup.Source{Location: bucket.Location{URL: s.bucket}})
+	if err != nil {
+		return err
+	}
+	s.expect(s.cluster.Members())
+	s.figures.begin("all nodes run", someMayFail)
+	s.background.Go(func() { s.followTenants(ctx, reader) })
+	for _, n := range s.survivors {
+		s.background.Go(func() { s.followReadiness(ctx, n) })
+	}
+	s.settle(ctx)
+	return s.learnGroups(ctx)
+}
+
+// settle lets the clients work for so long that a backup which has stopped would miss its bound.
+func (s *scenario) settle(ctx context.Context) { rig.Pause(ctx, s.pace+s.lag+2*lookEvery) }
+
+// learnGroups waits until no keyspace moves, and notes which will keep their majority.
+func (s *scenario) learnGroups(ctx context.Context) error {
+	return s.insist(ctx, "wait for the replicas", func(ctx context.Context) error {
+		groups, err := s.survivors[0].Groups(ctx)
+		if err != nil {
+			return err
+		}
+		s.kept, s.lost = nil, nil
+		for _, t := range s.tenants {
+			switch t.group = groups[t.name]; {
+			case t.group.Moving || len(t.group.Voters) != s.cluster.Replication:
+				return fmt.Errorf("%s has the voters %v, and wants %v", t.name, t.group.Voters, t.group.WantedVoters)
+			case cluster.HaveMajority(s.survivors, t.group):
+				s.kept = append(s.kept, t)
+			default:
+				s.lost = append(s.lost, t)
+			}
+		}
+		return nil
+	})
+}
+
+// outage is the time without group 0. Nothing restarts in its first two fifths, nor in its last two. At the full length, each of those
+// is more than the five minutes after which a node that is alone stops serving.
+func (s *scenario) outage(ctx context.Context) error {
+	if len(s.kept) == 0 {
+		return errors.New("no keyspace would keep its majority; raise --keyspaces")
+	}
+	s.figures.begin(fmt.Sprint("kill -9 of nodes ", cluster.IDs(s.gone)), someMayFail)
+	s.expect(s.survivors)
+	cluster.Kill(s.gone...)
+	began := time.Now()
+	say("%d of %d keyspaces keep their majority", len(s.kept), len(s.tenants))
+	s.settle(ctx)
+	s.figures.begin("without group 0", someMayFail)
+	rig.Pause(ctx, max(s.pace, time.Until(began.Add(s.length*2/5))))
+	s.export(ctx, s.kept[:min(len(s.kept), 10)])
+	for _, n := range s.survivors {
+		s.figures.begin(fmt.Sprint("SIGTERM and start of node ", n.ID), someMayFail)
+		s.expect(s.cluster.Without(append([]*cluster.Node{n}, s.gone...)...))
+		bounded, cancel := context.WithTimeout(ctx, s.wait)
+		err := n.Stop(bounded)
+		if cancel(); err != nil {
+			return err
+		}
+		if err := s.startSurvivors(ctx); err != nil {
+			return err
+		}
+	}
+	s.figures.begin("kill -9 and start of all", someMayFail)
+	s.expect(nil)
+	cluster.Kill(s.survivors...)
+	if err := s.startSurvivors(ctx); err != nil {
+		return err
+	}
+	s.figures.begin("still without group 0", someMayFail)
+	s.figures.reject(s.insistOnEach(ctx, s.kept, "abandon a lease in", func(ctx context.Context, t *tenant) error {
+		_, err := t.putLeased(ctx, orphanKey, orphanSeconds)
+		return err
+	}))
+	s.export(ctx, s.kept)
+	rig.Pause(ctx, time.Until(began.Add(s.length)))
+	s.audit(ctx)
+	if s.cluster.Command(ctx, s.survivors, "keyspace", "create", "too-early") == nil {
+		return errors.New("a keyspace was created, so group 0 has not lost its majority")
+	}
+	say("group 0 has been without a majority for %v", time.Since(began).Round(time.Second))
+	return ctx.Err()
+}
+
+// startSurvivors starts those that are down, and waits until every keyspace with a majority has taken a write.
+func (s *scenario) startSurvivors(ctx context.Context) error {
+	if err := cluster.Start(s.survivors...); err != nil {
+		return err
+	}
+	for _, n := range s.survivors {
+		err := s.insist(ctx, "start a survivor", func(ctx context.Context) error {
+			if err := n.Ready(ctx); !errors.Is(err, cluster.ErrRefused) {
+				return err
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	s.expect(s.survivors)
+	started := time.Now()
+	s.settle(ctx)
+	return s.insistOnEach(ctx, s.kept, "write to", func(_ context.Context, t *tenant) error {
+		if t.last().at.Before(started) {
+			return errors.New("nothing is acknowledged since the restart")
+		}
+		return nil
+	})
+}
+
+// export demands that the export of each tenant has its latest write.
+func (s *scenario) export(ctx context.Context, tenants []*tenant) {
+	began, tries := time.Now(), 0
+	err := s.insistOnEach(ctx, tenants, "export", func(ctx context.Context, t *tenant) error {
+		tries++
+		return s.cluster.Export(ctx, s.survivors, t.name, t.last().key)
+	})
+	if s.figures.reject(err); err == nil {
+		say("%d keyspaces were exported in %d tries and %.1f s", len(tenants), tries, time.Since(began).Seconds())
+	}
+}
+
+// verifyBackup rebuilds all keyspaces from the bucket alone.
+func (s *scenario) verifyBackup(ctx context.Context) error {
+	return s.insist(ctx, "verify the backup", func(context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, s.wait) // one try may take longer than tryTime
+		defer cancel()
+		_, err := s.cluster.Run(ctx, "backup", "verify", "--latest", "--from", s.bucket)
+		return err
+	})
+}
+
+// audit reads back the keyspaces and the backup.
+func (s *scenario) audit(ctx context.Context) {
+	var revisions int64
+	err := s.insistOnEach(ctx, s.kept, "read back", func(ctx context.Context, t *tenant) error {
+		last := t.last().revision
+		err := t.readBack(ctx, last)
+		if err == nil {
+			revisions += last
+		}
+		return err
+	})
+	err = errors.Join(err, s.verifyBackup(ctx))
+	if s.figures.reject(err); err == nil {
+		say("%d keyspaces with %d revisions have every write, event and lease, and the backup is sound", len(s.kept), revisions)
+	}
+}
+
+// recoverCatalog takes the manual's one step, and waits until the cluster has replaced the dead voters of the keyspaces.
+func (s *scenario) recoverCatalog(ctx context.Context) error {
+	s.figures.begin("cluster recover", noneMayFail)
+	began, ids := time.Now(), strings.ReplaceAll(strings.Trim(fmt.Sprint(cluster.IDs(s.gone)), "[]"), " ", ",")
+	bounded, cancel := context.WithTimeout(ctx, s.wait)
+	defer cancel()
+	if err := s.cluster.Command(bounded, s.survivors, "cluster", "recover", "--gone", ids, "--yes"); err != nil {
+		return err
+	}
+	say("the command took %.1f s", time.Since(began).Seconds())
+	if err := s.useNewKeyspace(ctx, "after-recovery"); err != nil {
+		return err
+	}
+	say("a new keyspace took a write after %.1f s", time.Since(began).Seconds())
+	err := s.insist(ctx, "replace the dead voters", func(ctx context.Context) error {
+		groups, err := s.survivors[0].Groups(ctx)
+		for _, t := range s.kept {
+			if g := groups[t.name]; err == nil && (g.Moving || len(cluster.Among(s.survivors, g.Voters)) != s.cluster.Replication) {
+				err = fmt.Errorf("%s has the voters %v, and wants %v", t.name, g.Voters, g.WantedVoters)
+			}
+		}
+		return err
+	})
+	if s.figures.reject(err); err == nil {
+		say("%d keyspaces had all their voters again after %.1f s", len(s.kept), time.Since(began).Seconds())
+	}
+	s.settle(ctx)
+	return ctx.Err()
+}
+
+func (s *scenario) useNewKeyspace(ctx context.Context, name string) error {
+	if err := s.cluster.Command(ctx, s.survivors, "keyspace", "create", name); err != nil {
+		return err
+	}
+	client, err := s.cluster.Connect(s.survivors, name, "", "")
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	return s.insist(ctx, "write to "+name, func(ctx context.Context) error {
+		_, err := client.Put(ctx, "key", "value")
+		return err
+	})
+}
+
+// bringBack starts the dead nodes with their disks. Together they are a majority of the old group 0, and of the lost keyspaces.
+func (s *scenario) bringBack(ctx context.Context) error {
+	s.figures.begin("the dead nodes return", noneMayFail)
+	began := time.Now()
+	if err := cluster.Start(s.gone...); err != nil {
+		return err
+	}
+	s.figures.reject(s.insist(ctx, "shut the dead nodes out", func(context.Context) error {
+		if i := slices.IndexFunc(s.gone, (*cluster.Node).Running); i >= 0 {
+			return fmt.Errorf("node %d still runs", s.gone[i].ID)
+		}
+		return nil
+	}))
+	s.settle(ctx)
+	for _, t := range s.lost {
+		if t.last().at.After(began) {
+			s.figures.reject(fmt.Errorf("%s has taken a write with the vote of a node that is gone", t.name))
+		}
+	}
+	return s.useNewKeyspace(ctx, "after-return")
+}

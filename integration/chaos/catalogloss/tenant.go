@@ -1,0 +1,219 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sort"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"flotilla/client/protocol"
+	"flotilla/integration/etcd/rig"
+)
+
+const (
+	requestTime = 10 * time.Second
+	// retryPause lies between a failure and the next try.
+	retryPause = time.Second
+	// heldKey has a lease that the client renews at each turn, and orphanKey one that nobody renews.
+	heldKey, heldSeconds     = "held", 60
+	orphanKey, orphanSeconds = "orphan", 5
+)
+
+// write is an acknowledged put. Each has a key of its own, which is also its value.
+type write struct {
+	key      string
+	revision int64
+	at       time.Time
+}
+
+// tenant is a keyspace and its client.
+type tenant struct {
+	name    string
+	client  *clientv3.Client
+	figures *figures
+	lease   clientv3.LeaseID
+	// group is the keyspace's group when the voters of group 0 were killed. Only the scenario's goroutine uses it.
+	group protocol.GroupStatus
+
+	mu     sync.Mutex
+	writes []write
+	// events has the key of each revision that the watch has brought. The first is that of revision 2.
+	events []string
+	// majority is since when a majority of the voters runs, or zero. waiting is since when the client waits for a turn to succeed.
+	majority, waiting time.Time
+}
+
+// putLeased puts a key with a new lease.
+func (t *tenant) putLeased(ctx context.Context, key string, seconds int64) (clientv3.LeaseID, error) {
+	lease, err := t.client.Grant(ctx, seconds)
+	if err != nil {
+		return 0, err
+	}
+	_, err = t.client.Put(ctx, key, "", clientv3.WithLease(lease.ID))
+	return lease.ID, err
+}
+
+// watch follows all keys until ctx ends. Each revision has one event, so a lost or repeated one shows at the next.
+func (t *tenant) watch(ctx context.Context) {
+	var news clientv3.WatchResponse
+	for news = range t.client.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(1)) {
+		for _, e := range news.Events {
+			t.mu.Lock()
+			t.events = append(t.events, string(e.Kv.Key))
+			want := int64(len(t.events)) + 1
+			t.mu.Unlock()
+			if e.Kv.ModRevision != want {
+				t.figures.reject(fmt.Errorf("the watch of %s brings revision %d in place of %d", t.name, e.Kv.ModRevision, want))
+				return
+			}
+		}
+	}
+	if ctx.Err() == nil {
+		t.figures.reject(fmt.Errorf("the watch of %s has ended: %v", t.name, news.Err()))
+	}
+}
+
+// work takes turns until ctx ends.
+func (t *tenant) work(ctx context.Context, pace time.Duration) {
+	for n, pause := 0, rand.N(pace); rig.Pause(ctx, pause); n++ {
+		t.mu.Lock()
+		if t.waiting.IsZero() {
+			t.waiting = time.Now()
+		}
+		t.mu.Unlock()
+		key := fmt.Sprintf("write-%08d", n)
+		if pause = retryPause; t.request(ctx, key, t.renew) && t.request(ctx, key, t.put) && t.request(ctx, key, t.get) {
+			t.mu.Lock()
+			t.waiting, pause = time.Time{}, pace
+			t.mu.Unlock()
+		}
+	}
+}
+
+// request reports whether send succeeds, and counts it if the keyspace had its majority all the while. The requests use the bare
+// connection, because etcd's client would hide a failed read or renewal by repeating it.
+func (t *tenant) request(ctx context.Context, key string, send func(context.Context, string) error) bool {
+	began := time.Now()
+	bounded, cancel := context.WithTimeout(ctx, requestTime)
+	defer cancel()
+	err := send(bounded, key)
+	t.mu.Lock()
+	counts := !t.majority.IsZero() && t.majority.Before(began) && ctx.Err() == nil
+	t.mu.Unlock()
+	if counts {
+		t.figures.update(func(p *phase) {
+			if p.requests++; err == nil {
+				return
+			}
+			if p.failed++; p.failed == 1 {
+				p.firstFailure = fmt.Errorf("%s at %s: %w", t.name, time.Now().Format(time.TimeOnly), err)
+			}
+		})
+	}
+	return err == nil
+}
+
+func (t *tenant) put(ctx context.Context, key string) error {
+	put, err := pb.NewKVClient(t.client.ActiveConnection()).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(key)})
+	if err != nil {
+		return fmt.Errorf("put: %w", err)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.writes = append(t.writes, write{key, put.Header.Revision, time.Now()})
+	return nil
+}
+
+func (t *tenant) get(ctx context.Context, key string) error {
+	got, err := pb.NewKVClient(t.client.ActiveConnection()).Range(ctx, &pb.RangeRequest{Key: []byte(key)})
+	if err != nil {
+		return fmt.Errorf("get: %w", err)
+	}
+	if got.Count != 1 {
+		t.figures.reject(fmt.Errorf("a read of %s lacks the acknowledged %s", t.name, key))
+	}
+	return nil
+}
+
+func (t *tenant) renew(ctx context.Context, _ string) error {
+	stream, err := pb.NewLeaseClient(t.client.ActiveConnection()).LeaseKeepAlive(ctx)
+	if err != nil {
+		return fmt.Errorf("renew: %w", err)
+	}
+	_ = stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(t.lease)}) // Recv has the reason of a failure
+	answer, err := stream.Recv()
+	if err != nil {
+		return fmt.Errorf("renew: %w", err)
+	}
+	if answer.TTL <= 0 {
+		return errors.New("the lease has ended")
+	}
+	return nil
+}
+
+// last returns the latest write, or the zero value.
+func (t *tenant) last() write {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.writes) == 0 {
+		return write{}
+	}
+	return t.writes[len(t.writes)-1]
+}
+
+// delays returns the figures of a phase at a time when the bucket ended at the revision shipped.
+func (t *tenant) delays(now time.Time, shipped int64) (gap, lag, age time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.majority.IsZero() {
+		return 0, 0, 0
+	}
+	ageAfter := func(revision int64) time.Duration {
+		if i := sort.Search(len(t.writes), func(i int) bool { return t.writes[i].revision > revision }); i < len(t.writes) {
+			return now.Sub(t.writes[i].at)
+		}
+		return 0
+	}
+	gap, age = ageAfter(int64(len(t.events))+1), ageAfter(shipped)
+	if !t.waiting.IsZero() {
+		gap = max(gap, now.Sub(t.waiting))
+	}
+	return min(gap, now.Sub(t.majority)), min(age, now.Sub(t.majority)), age
+}
+
+// readBack returns nil if the keyspace and the watch have every write up to the revision, and only the renewed lease is left.
+func (t *tenant) readBack(ctx context.Context, revision int64) error {
+	all, err := t.client.Get(ctx, "", clientv3.WithPrefix())
+	if err != nil {
+		return err
+	}
+	revisions := map[string]int64{}
+	for _, kv := range all.Kvs {
+		revisions[string(kv.Key)] = kv.ModRevision
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, w := range t.writes {
+		switch {
+		case w.revision > revision:
+		case revisions[w.key] != w.revision:
+			return fmt.Errorf("%s of revision %d is lost", w.key, w.revision)
+		case int64(slices.Index(t.events, w.key))+2 != w.revision:
+			return fmt.Errorf("the watch has not brought %s at revision %d", w.key, w.revision)
+		}
+	}
+	if revisions[heldKey] == 0 {
+		return errors.New("the lease that was renewed has ended")
+	}
+	if revisions[orphanKey] != 0 {
+		return errors.New("the lease that nobody renews has not ended")
+	}
+	return nil
+}

@@ -1,0 +1,125 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"flotilla/integration/chaos/cluster"
+)
+
+const (
+	// A cold start meets so many keyspaces with Auth on, each with one user and so many of etcd's own clients.
+	loginKeyspaces, clientsPerKeyspace = 4, 25
+	loginUser, loginPassword           = "root", "for tests only"
+	// loginPatience is how long such a client waits for an answer before it tries again.
+	loginPatience = 5 * time.Second
+)
+
+// passwordClient is a client that has logged in, and watches a key of its own.
+type passwordClient struct {
+	*clientv3.Client
+	key   string
+	watch clientv3.WatchChan
+}
+
+// restartUnderLogins kills and starts the nodes under a crowd of password clients. Each must come back with the watch that it had,
+// and keyspaces without passwords must work beside them.
+func (r *run) restartUnderLogins(ctx context.Context, x *strike) error {
+	names, err := r.makeCanaries(ctx, x, 1+loginKeyspaces)
+	if err != nil {
+		return err
+	}
+	plain, guarded := names[:1], names[1:]
+	if err := each(ctx, guarded, r.enableAuth); err != nil {
+		return err
+	}
+	var clients []*passwordClient
+	for i, members := 0, r.cluster.Members(); i < loginKeyspaces*clientsPerKeyspace; i++ {
+		name, n := guarded[i/clientsPerKeyspace], members[i%len(members)]
+		c := &passwordClient{key: fmt.Sprintf("client %d of %s at node %d", i, name, n.ID)}
+		err := r.within(ctx, judgeHealing, c.key+" logs in", func(context.Context) (err error) {
+			c.Client, err = r.cluster.Connect([]*cluster.Node{n}, name, loginUser, loginPassword)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		clients = append(clients, c)
+	}
+	err = each(ctx, clients, func(try context.Context, c *passwordClient) error {
+		defer time.AfterFunc(r.heal, func() { _ = c.Watcher.Close() }).Stop() // Watch waits for the node's answer
+		c.watch = c.Watch(ctx, c.key, clientv3.WithRev(1))
+		return r.checkClient(try, c)
+	})
+	if err != nil {
+		return err
+	}
+	if err := r.kill(ctx, x); err != nil {
+		return err
+	}
+	started, judged := time.Now(), make(chan error, 1)
+	go func() { judged <- r.checkMajorities(ctx, x, r.cluster.Members(), plain) }()
+	err = each(ctx, clients, r.checkClient)
+	took := time.Since(started)
+	if err := errors.Join(err, <-judged); err != nil {
+		return err
+	}
+	x.detail += fmt.Sprintf("; %d clients were back after %.1f s", len(clients), took.Seconds())
+	return nil
+}
+
+// enableAuth can repeat each of its steps after an unknown outcome.
+func (r *run) enableAuth(ctx context.Context, name string) error {
+	return r.within(ctx, judgeHealing, "Auth is switched on in "+name, func(ctx context.Context) error {
+		c, err := r.cluster.Connect(r.cluster.Members()[:1], name, loginUser, loginPassword)
+		if err != nil {
+			return err
+		}
+		defer c.Close()
+		if _, err := c.UserAdd(ctx, loginUser, loginPassword); err != nil && !errors.Is(err, rpctypes.ErrUserAlreadyExist) {
+			return err
+		}
+		if _, err := c.UserGrantRole(ctx, loginUser, "root"); err != nil {
+			return err
+		}
+		_, err = c.AuthEnable(ctx)
+		return err
+	})
+}
+
+// checkClient demands that c can put a value, and that its watch brings it. An answer that a program takes as final is rejected at once.
+func (r *run) checkClient(ctx context.Context, c *passwordClient) error {
+	value := rand.Text()
+	return r.within(ctx, judgeLogins, c.key+" writes and watches", func(bounded context.Context) error {
+		bounded, cancel := context.WithTimeout(bounded, loginPatience)
+		defer cancel()
+		_, err := c.Put(bounded, c.key, value)
+		if errors.Is(err, rpctypes.ErrAuthFailed) || errors.Is(err, rpctypes.ErrPermissionDenied) {
+			r.board.Reject(judgeLogins, "%s is refused: %v", c.key, err)
+		}
+		for err == nil {
+			select {
+			case <-bounded.Done():
+				err = errors.New("its watch is silent")
+			case news, open := <-c.watch:
+				if (!open || news.Canceled) && ctx.Err() == nil {
+					r.board.Reject(judgeLogins, "the watch of %s has ended: %v", c.key, news.Err())
+					return errRejected
+				}
+				for _, e := range news.Events {
+					if string(e.Kv.Value) == value {
+						return nil
+					}
+				}
+			}
+		}
+		return err
+	})
+}

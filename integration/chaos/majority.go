@@ -1,0 +1,196 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+
+	"flotilla/client/protocol"
+	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/etcd/rig"
+)
+
+const (
+	// canaries is how many keyspaces an outage makes for its judge. They have three voters, whatever the run's replication is, so that
+	// they can keep a majority that group 0 loses. They are deleted within the step, because the next may damage two nodes.
+	canaries = 3
+	// probeTime bounds one try of a few requests.
+	probeTime = 10 * time.Second
+)
+
+// makeCanaries makes keyspaces that last until the faults of x's step have ended, and waits until they serve at all nodes.
+func (r *run) makeCanaries(ctx context.Context, x *strike, count int) (names []string, _ error) {
+	for range count {
+		name := "canary-" + r.tenants.newName()
+		if err := r.insist(ctx, "keyspace", "create", name); err != nil {
+			return nil, err
+		}
+		if r.Replication != 3 {
+			if err := r.insist(ctx, "keyspace", "set", name, "replication", "3"); err != nil {
+				return nil, err
+			}
+		}
+		names = append(names, name)
+	}
+	x.then = func(ctx context.Context) error {
+		return each(ctx, names, r.discard)
+	}
+	return names, each(ctx, names, func(ctx context.Context, name string) error {
+		return r.within(ctx, judgeHealing, "keyspace "+name+" is in its place", func(ctx context.Context) error {
+			groups, err := r.cluster.Members()[0].Groups(ctx)
+			if g := groups[name]; err != nil || g.Moving || len(g.Voters) != 3 {
+				return errors.Join(err, fmt.Errorf("its voters are %v", g.Voters))
+			}
+			return each(ctx, r.cluster.Members(), func(ctx context.Context, n *cluster.Node) error {
+				_, err := probe(ctx, n, name)
+				return err
+			})
+		})
+	})
+}
+
+// each calls do for all items at once, and ends the other calls at the first error.
+func each[T any](ctx context.Context, items []T, do func(context.Context, T) error) error {
+	calls, ctx := errgroup.WithContext(ctx)
+	for _, item := range items {
+		calls.Go(func() error { return do(ctx, item) })
+	}
+	return calls.Wait()
+}
+
+// groupsAt asks n for the groups, until it names the keyspaces.
+func (r *run) groupsAt(ctx context.Context, n *cluster.Node, names []string) (groups map[string]protocol.GroupStatus, _ error) {
+	err := r.within(ctx, judgeTruth, fmt.Sprintf("node %d gives its status", n.ID), func(ctx context.Context) (err error) {
+		if groups, err = n.Groups(ctx); err == nil && slices.ContainsFunc(names, func(name string) bool { return len(groups[name].Voters) == 0 }) {
+			err = fmt.Errorf("it lacks the voters of one of %v", names)
+		}
+		return err
+	})
+	return groups, err
+}
+
+// checkMajorities judges those of the named keyspaces and the ballast that have a majority among the working nodes. If there is
+// none, x has missed. The caller keeps its fault in force meanwhile. So a slow machine has all the time for healing, and a cluster
+// that needs the fault to end never passes.
+func (r *run) checkMajorities(ctx context.Context, x *strike, working []*cluster.Node, names []string) error {
+	began := time.Now()
+	names = append(slices.Clone(names), ballastName)
+	groups, err := r.groupsAt(ctx, working[0], names)
+	if err != nil {
+		return err
+	}
+	names = slices.DeleteFunc(names, func(name string) bool { return !cluster.HaveMajority(working, groups[name]) })
+	err = each(ctx, names, func(ctx context.Context, name string) error { return r.checkMajority(ctx, x, working, groups[name]) })
+	x.missed = x.missed || len(names) == 0
+	x.detail += fmt.Sprintf("%d keyspaces were judged at the nodes %v in %.1f s", len(names), cluster.IDs(working), time.Since(began).Seconds())
+	return err
+}
+
+// checkMajority demands that a keyspace serves at each working node, that its voters among them ask for traffic, and that a write
+// which is made now gets into an export and into the bucket.
+func (r *run) checkMajority(ctx context.Context, x *strike, working []*cluster.Node, g protocol.GroupStatus) error {
+	name := g.Keyspace
+	demand := func(what string, try func(context.Context) error) error {
+		return r.within(ctx, judgeMajority, fmt.Sprintf("during %s, %s with the voters %v %s", x.Name(), name, g.Voters, what), try)
+	}
+	var last written
+	for _, n := range working {
+		err := demand(fmt.Sprint("serves at node ", n.ID), func(ctx context.Context) (err error) {
+			last, err = probe(ctx, n, name)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	for _, n := range cluster.Among(working, g.Voters) {
+		if err := demand(fmt.Sprint("gets traffic at node ", n.ID), n.Ready); err != nil {
+			return err
+		}
+	}
+	err := demand("can be exported", func(ctx context.Context) error {
+		err := r.cluster.Export(ctx, working, name, last.value)
+		if errors.Is(err, cluster.ErrStaleExport) {
+			r.board.Reject(judgeMajority, "during %s: %v", x.Name(), err)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	return demand("is backed up", func(ctx context.Context) error {
+		rig.Pause(ctx, restorePause)
+		return r.inBucket(ctx, name, last.revision)
+	})
+}
+
+// written is an acknowledged put.
+type written struct {
+	value    string
+	revision int64
+}
+
+// probe grants a lease, puts a new value, and gets that back from a linearizable read and from a watch, all at one node.
+func probe(ctx context.Context, n *cluster.Node, name string) (written, error) {
+	w, key := written{value: rand.Text()}, fmt.Append(nil, "probe-", n.ID)
+	err := callNode(ctx, n, name, probeTime, func(ctx context.Context, conn *grpc.ClientConn) error {
+		if _, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 2}); err != nil {
+			return fmt.Errorf("grant a lease: %w", err)
+		}
+		put, err := pb.NewKVClient(conn).Put(ctx, &pb.PutRequest{Key: key, Value: []byte(w.value)})
+		if err != nil {
+			return fmt.Errorf("put: %w", err)
+		}
+		w.revision = put.Header.Revision
+		got, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: key})
+		if err != nil || len(got.Kvs) != 1 || string(got.Kvs[0].Value) != w.value {
+			return errors.Join(fmt.Errorf("a read gives %v", got), err)
+		}
+		watch, err := pb.NewWatchClient(conn).Watch(ctx)
+		if err != nil {
+			return err
+		}
+		create := &pb.WatchCreateRequest{Key: key, StartRevision: w.revision}
+		err = watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
+		var news *pb.WatchResponse
+		for err == nil && len(news.GetEvents()) == 0 && !news.GetCanceled() {
+			news, err = watch.Recv()
+		}
+		if err != nil || news.Canceled || string(news.Events[0].Kv.Value) != w.value {
+			return errors.Join(fmt.Errorf("a watch gives %v", news), err)
+		}
+		return nil
+	})
+	return w, err
+}
+
+// inBucket returns nil if the keyspace can be rebuilt up to the revision from the bucket alone. It asks no node.
+func (r *run) inBucket(ctx context.Context, name string, revision int64) error {
+	list, err := r.cluster.Run(ctx, "backup", "list", name, "--from", r.bucketPath(), "--output", "json")
+	if err != nil {
+		return err
+	}
+	var shipped int64
+	for line := range strings.Lines(list) {
+		var span struct {
+			To int64 `json:"to_revision"`
+		}
+		if json.Unmarshal([]byte(line), &span) == nil { // other lines are notes
+			shipped = max(shipped, span.To)
+		}
+	}
+	if shipped < revision {
+		return fmt.Errorf("the bucket ends at revision %d, before %d", shipped, revision)
+	}
+	_, err = r.cluster.Run(ctx, "backup", "verify", name, "--latest", "--from", r.bucketPath())
+	return err
+}

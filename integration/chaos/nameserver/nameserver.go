@@ -1,0 +1,139 @@
+// Package nameserver gives an isolated network two name servers that can be silenced. They know a name for every IPv4 address, and
+// never ask another server.
+package nameserver
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/net/dns/dnsmessage"
+	"golang.org/x/sys/unix"
+
+	"flotilla/integration/etcd/rig/network"
+)
+
+const (
+	domain = ".nodes.test"
+	// firstPlace is the number of the first server in the network. No cluster gets that far.
+	firstPlace = 65_000
+)
+
+// Name returns the name that the servers resolve to addr.
+func Name(addr netip.Addr) string { return strings.ReplaceAll(addr.String(), ".", "-") + domain }
+
+// Server is one name server.
+type Server struct {
+	// Silent makes it drop all questions, as a dead machine does. Dropped counts them.
+	Silent  atomic.Bool
+	Dropped atomic.Int64
+
+	conn    net.PacketConn
+	serving sync.WaitGroup
+}
+
+// Servers are in the order in which resolvers ask them.
+type Servers []*Server
+
+// Install starts two servers, and has all processes in this mount namespace use them and no others. It writes files into dir.
+// It refuses a network that has no namespaces of its own, so the machine's settings never change.
+func Install(n *network.Network, dir string) (servers Servers, err error) {
+	if why := n.LeftOut(); why != "" {
+		return nil, errors.New(why)
+	}
+	settings := ""
+	for i := range 2 {
+		s := new(Server)
+		place, err := n.Add(firstPlace + i)
+		if err == nil {
+			err = place.Do(func() error { return s.listen(netip.AddrPortFrom(place.Addr(), 53)) })
+		}
+		if err != nil {
+			return nil, errors.Join(fmt.Errorf("start a name server: %w", err), servers.Close())
+		}
+		servers, settings = append(servers, s), settings+fmt.Sprintln("nameserver", place.Addr())
+	}
+	// The machine's nsswitch.conf may name a resolver that is reached by a Unix socket, outside the namespaces.
+	if err = cover(dir, "nsswitch.conf", "hosts: files dns\n"); err == nil || errors.Is(err, fs.ErrNotExist) {
+		err = cover(dir, "resolv.conf", settings)
+	}
+	if err != nil {
+		return nil, errors.Join(err, servers.Close())
+	}
+	return servers, nil
+}
+
+// cover mounts a file with the content over the one of that name in /etc.
+func cover(dir, name, content string) error {
+	path := filepath.Join(dir, name)
+	if err := os.WriteFile(path, []byte(content), 0o644); err != nil {
+		return err
+	}
+	if err := unix.Mount(path, "/etc/"+name, "", unix.MS_BIND, ""); err != nil {
+		return fmt.Errorf("mount over /etc/%s: %w", name, err)
+	}
+	return nil
+}
+
+// Close ends the servers. The mounts end with the namespace.
+func (servers Servers) Close() (err error) {
+	for _, s := range servers {
+		err = errors.Join(err, s.conn.Close())
+		s.serving.Wait()
+	}
+	return err
+}
+
+func (s *Server) listen(at netip.AddrPort) (err error) {
+	if s.conn, err = net.ListenUDP("udp4", net.UDPAddrFromAddrPort(at)); err == nil {
+		s.serving.Go(s.serve)
+	}
+	return err
+}
+
+func (s *Server) serve() {
+	for packet := make([]byte, 1500); ; {
+		size, from, err := s.conn.ReadFrom(packet)
+		if err != nil {
+			return
+		}
+		if s.Silent.Load() {
+			s.Dropped.Add(1)
+		} else if reply, err := answer(packet[:size]); err == nil {
+			_, _ = s.conn.WriteTo(reply, from) // the resolver asks again
+		}
+	}
+}
+
+func answer(packet []byte) ([]byte, error) {
+	var parser dnsmessage.Parser
+	header, err := parser.Start(packet)
+	if err != nil {
+		return nil, err
+	}
+	q, err := parser.Question()
+	if err != nil {
+		return nil, err
+	}
+	reply := dnsmessage.Message{
+		Header:    dnsmessage.Header{ID: header.ID, Response: true, Authoritative: true, RecursionAvailable: true},
+		Questions: []dnsmessage.Question{q},
+	}
+	host, ours := strings.CutSuffix(q.Name.String(), domain+".")
+	switch addr, _ := netip.ParseAddr(strings.ReplaceAll(host, "-", ".")); {
+	case !ours || !addr.Is4():
+		reply.RCode = dnsmessage.RCodeNameError
+	case q.Type == dnsmessage.TypeA:
+		reply.Answers = []dnsmessage.Resource{{
+			Header: dnsmessage.ResourceHeader{Name: q.Name, Class: q.Class}, Body: &dnsmessage.AResource{A: addr.As4()},
+		}}
+	}
+	return reply.Pack()
+}

@@ -165,6 +165,9 @@ var givingUp = regexp.MustCompile(`contradicts what it stored|the log cannot be 
 // differing finds the lines with which a node reports that logs or hashes differ, be it in one round only.
 var differing = regexp.MustCompile(`replicas have diverged|replicas of a group differ|differs from a majority`)
 
+// caughtPanic is in the line with which a node reports a panic that it has survived.
+const caughtPanic = "a bug has made work fail"
+
 // searchLog judges what n has logged since the last search. A node repairs a divergence or a loss within seconds, so status may
 // never show it.
 func (r *run) searchLog(n *cluster.Node) error {
@@ -177,6 +180,7 @@ func (r *run) searchLog(n *cluster.Node) error {
 		return err
 	}
 	r.board.Count(judgeKept, 1)
+	r.board.Count(judgePanics, 1)
 	for lines := bufio.NewReader(log); ; {
 		line, err := lines.ReadString('\n')
 		if err == io.EOF { // the rest of that line comes later
@@ -188,6 +192,9 @@ func (r *run) searchLog(n *cluster.Node) error {
 		switch line = strings.TrimSpace(line); {
 		case differing.MatchString(line):
 			r.board.Reject(judgeDiverged, "node %d logged: %s", n.ID, line)
+			return errRejected
+		case strings.Contains(line, caughtPanic):
+			r.board.Reject(judgePanics, "node %d logged: %s", n.ID, line)
 			return errRejected
 		case givingUp.MatchString(line) && !r.exits.isDamaged(n):
 			r.board.Reject(judgeKept, "node %d logged: %s", n.ID, line)

@@ -25,6 +25,7 @@ import (
 // The driver's own judges. Those of the clients are in package judge.
 const (
 	judgeExits     judge.Name = "no node ends without a cause"
+	judgePanics    judge.Name = "no work panics"
 	judgeKept      judge.Name = "only damage costs a directory"
 	judgeHealing   judge.Name = "the cluster heals in time"
 	judgeTruth     judge.Name = "status and health tell the truth"

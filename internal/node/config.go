@@ -38,6 +38,8 @@ type Config struct {
 	// AuditDir is the directory of the audit log, or empty for none.
 	AuditDir string
 	Audit    audit.Options
+	// LogStalled reports whether the lines of Host.Logger are not being read. It may be nil.
+	LogStalled func() bool
 
 	// Bare leaves out the native server and the backup, for users of package etcdtest who attach their own. HTTPListener must be nil.
 	Bare bool

@@ -30,6 +30,13 @@ func (n *Node) findings() []protocol.Finding {
 			Next: "restart it without that setting",
 		})
 	}
+	if n.logStalled != nil && n.logStalled() {
+		list = append(list, protocol.Finding{
+			Level: protocol.LevelWarning, Code: "log_stalled", Node: n.Host.NodeID(),
+			Text: fmt.Sprintf("the log of node %d is not being read", n.Host.NodeID()),
+			Next: "check what reads its stderr; the node goes on serving, and counts the lines that it drops",
+		})
+	}
 	if n.reloadFailed.Load() {
 		list = append(list, protocol.Finding{
 			Level: protocol.LevelWarning, Code: "certificate_not_reloaded", Node: n.Host.NodeID(),

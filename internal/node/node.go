@@ -52,12 +52,14 @@ type Node struct {
 	formerTrust atomic.Pointer[pki.Credentials]
 	// checksOff is that of the Config.
 	checksOff []string
+	// logStalled is Config.LogStalled.
+	logStalled func() bool
 }
 
 // Start opens a node, and does not wait until it is ready. HTTP is served at once; paths that need readiness answer 503 until then.
 // The node owns the listeners of cfg, and closes them also if Start fails.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
-	n := &Node{log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)), etcdCert: cfg.Etcd.Certificate}
+	n := &Node{log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)), etcdCert: cfg.Etcd.Certificate, logStalled: cfg.LogStalled}
 	if n.checksOff = cfg.ChecksOff; len(n.checksOff) > 0 {
 		n.log.Warn("checks for damage are off, so it may go unnoticed until no sound replica is left", "flags", n.checksOff)
 	}

@@ -1,6 +1,7 @@
 package audit
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"encoding/json"
@@ -13,10 +14,12 @@ import (
 	"path/filepath"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
+	"flotilla/internal/pause"
 	"flotilla/internal/testenv"
 )
 
@@ -137,5 +140,35 @@ func TestRotationKeepsTheNewestLines(t *testing.T) {
 		if got, _ := os.ReadFile(f.part(n)); string(got) != want {
 			t.Errorf("part %d has %q, want %q", n, got, want)
 		}
+	}
+}
+
+func TestFailingDiskDoesNotStopAStart(t *testing.T) {
+	for _, fault := range []error{errHung, syscall.EIO, syscall.ENOSPC, syscall.EROFS} {
+		testenv.Bubble(t, func(t *testing.T) {
+			mended, mend := context.WithCancel(t.Context())
+			defer mend()
+			var stored atomic.Int64
+			store := func(lines []byte) error {
+				if fault == errHung {
+					<-mended.Done()
+				} else if mended.Err() == nil {
+					return fault
+				}
+				stored.Add(int64(len(lines)))
+				return nil
+			}
+			l, err := open(func() error { return store(nil) }, [3]func([]byte) error{store, store, store})
+			if err != nil || !errors.Is(l.Err(), fault) {
+				t.Fatalf("%v: Open says %v, and the log %v", fault, err, l.Err())
+			}
+			l.Write(Event{Kind: Admin})
+			_ = pause.For(t.Context(), time.Minute)
+			mend()
+			_ = pause.For(t.Context(), 2*retryPause)
+			if err := l.Close(); err != nil || stored.Load() == 0 {
+				t.Errorf("after %v, %d bytes are stored: %v", fault, stored.Load(), err)
+			}
+		})
 	}
 }

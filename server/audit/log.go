@@ -5,12 +5,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"flotilla/internal/abspath"
+	"flotilla/internal/pause"
 )
 
 // The defaults of Options.
@@ -26,8 +31,8 @@ const (
 	// handshakeBytes is the same for all refused handshakes together. Anybody can cause them, so they must not soon rotate other
 	// lines away.
 	handshakeBytes = 1 << 10
-	// closePatience is how long Close waits for the disk.
-	closePatience = 2 * time.Second
+	// diskPatience is how long Open and Close wait for the disk.
+	diskPatience = 2 * time.Second
 )
 
 // Options of Open. The zero value is usable.
@@ -40,33 +45,81 @@ type Options struct {
 // Log is an audit log. Its methods are safe for concurrent use. A nil Log takes every event and keeps none.
 type Log struct {
 	admin, access, writes *stream
+	life                  context.Context
 	stop                  context.CancelFunc
 	stopped               chan struct{}
+	// unprepared says why the directory and its files have not been made yet. It points to nil once they are.
+	unprepared atomic.Pointer[error]
 }
 
 // Open returns the log in dir, which it makes if need be. Each node needs a directory of its own.
+//
+// It fails for a mistake in the setup, such as a directory that may not be written. A disk that is full, broken or hung must not keep
+// a node from starting, so then it returns a Log that keeps trying, and whose Err says what is wrong.
 func Open(dir string, o Options) (*Log, error) {
-	if err := errors.Join(abspath.Pin(&dir), os.MkdirAll(dir, 0o700)); err != nil {
+	if err := abspath.Pin(&dir); err != nil {
 		return nil, fmt.Errorf("open the audit log: %w", err)
 	}
 	var stores [3]func([]byte) error
 	for i, name := range []string{"admin.jsonl", "access.jsonl", "writes.jsonl"} {
 		f := file{path: filepath.Join(dir, name), limit: cmp.Or(o.FileBytes, DefaultFileBytes), kept: cmp.Or(o.Files, DefaultFiles), synced: i == 0}
-		if err := f.append(nil); err != nil {
-			return nil, fmt.Errorf("open the audit log: %w", err)
-		}
 		stores[i] = f.append
 	}
-	return start(stores[0], stores[1], stores[2]), nil
+	return open(func() error {
+		err := os.MkdirAll(dir, 0o700)
+		for i := 0; i < len(stores) && err == nil; i++ {
+			err = stores[i](nil)
+		}
+		if errors.Is(err, syscall.EROFS) { // if the log has been written before, the kernel has stopped writing to a failing disk
+			if _, missing := os.Stat(filepath.Join(dir, "admin.jsonl")); missing != nil {
+				return fmt.Errorf("%w: %w", fs.ErrPermission, err)
+			}
+		}
+		return err
+	}, stores)
+}
+
+// open starts a log whose files prepare makes. It waits for the first call of that for diskPatience.
+func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
+	l, first := start(stores[0], stores[1], stores[2]), make(chan error, 1)
+	l.unprepared.Store(&errHung)
+	go func() { // nobody waits for it, because the disk may hang for good
+		for {
+			err := prepare()
+			l.unprepared.Store(&err)
+			select {
+			case first <- err:
+			default:
+			}
+			if err == nil || pause.For(l.life, retryPause) != nil {
+				return
+			}
+		}
+	}()
+	select {
+	case err := <-first:
+		if isMistake(err) {
+			_ = l.Close() // it has no lines
+			return nil, fmt.Errorf("open the audit log: %w", err)
+		}
+	case <-time.After(diskPatience):
+	}
+	return l, nil
+}
+
+// isMistake reports whether err is about the path or its rights, and not about the disk.
+func isMistake(err error) bool {
+	mistakes := []error{fs.ErrPermission, fs.ErrNotExist, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL}
+	return slices.ContainsFunc(mistakes, func(mistake error) bool { return errors.Is(err, mistake) })
 }
 
 func start(admin, access, writes func([]byte) error) *Log {
 	l := &Log{admin: newStream(admin, 0), access: newStream(access, accessBytes), writes: newStream(writes, writeBytes), stopped: make(chan struct{})}
-	var life context.Context
-	life, l.stop = context.WithCancel(context.Background())
+	l.unprepared.Store(new(error))
+	l.life, l.stop = context.WithCancel(context.Background())
 	var writers sync.WaitGroup
 	for _, s := range l.streams() {
-		writers.Go(func() { s.run(life) })
+		writers.Go(func() { s.run(l.life) })
 	}
 	go func() {
 		writers.Wait()
@@ -103,6 +156,7 @@ func (l *Log) Lost() (n uint64) {
 // Err returns why lines do not reach the disk at present, or nil.
 func (l *Log) Err() (err error) {
 	if l != nil {
+		err = *l.unprepared.Load()
 		for _, s := range l.streams() {
 			err = cmp.Or(err, s.trouble())
 		}
@@ -118,7 +172,7 @@ func (l *Log) Close() error {
 	l.stop()
 	select {
 	case <-l.stopped:
-	case <-time.After(closePatience):
+	case <-time.After(diskPatience):
 		return errors.New("close the audit log: its disk does not answer")
 	}
 	if err := l.Err(); err != nil {

@@ -95,6 +95,7 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	h.heedRefusal(e)
 	if e.Kind == quictransport.EventConnected {
 		bell.Ring(h.peerMet)
+		h.names.Met()
 	}
 }
 

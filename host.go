@@ -27,6 +27,7 @@ import (
 	"flotilla/internal/latency"
 	"flotilla/internal/level"
 	"flotilla/internal/pause"
+	"flotilla/internal/peeraddr"
 	"flotilla/internal/probe"
 	"flotilla/internal/reclaim"
 	"flotilla/internal/relay"
@@ -69,6 +70,7 @@ type Host struct {
 	shelf     *snapshotstream.Shelf // snapshots as the engine and exports use them
 	transport *quictransport.Transport
 	calls     *calls.Exchange
+	names     *peeraddr.Keeper
 	etcdPeers []etcdPeer    // as stored at the start
 	peerMet   chan struct{} // wakes keepEtcdPeers
 	removed   birth.Verdict // peers say that this node was removed
@@ -253,7 +255,7 @@ func steps() []step {
 		{name: "empty a superseded directory", open: (*Host).startOver},
 		{name: "catalog", open: (*Host).openCatalog, close: func(h *Host, _ ctx) error { return h.catalog.Close() }},
 		{name: "identity", open: func(h *Host, c ctx) error { return h.identify(c, h.catalog.View()) }},
-		{name: "socket", open: (*Host).openSocket},
+		{name: "socket", open: (*Host).openSocket, close: func(h *Host, _ ctx) error { h.names.Book.Close(); return nil }},
 		{name: "log", open: (*Host).openLog, close: func(h *Host, _ ctx) error { return h.store.Close() }},
 		{name: "snapshots", open: (*Host).openSnapshots},
 		{name: "discard an unused first start", open: (*Host).undoBirth},
@@ -366,7 +368,7 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		Incarnation: h.start, Generation: h.identity.Generation, Conn: h.cfg.Conn, TLS: h.tls, Fence: h.fence,
 		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
 		RestrictedClients: h.cfg.RestrictedClients, HandshakeFailed: h.cfg.HandshakeFailed,
-		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration,
+		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration, Names: &h.names.Book,
 		Profile:  h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
 		Level:    func() uint8 { return uint8(h.catalog.View().Finalized) },
 		Upgraded: func() bool { return h.catalog.View().Upgraded },
@@ -387,9 +389,11 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 }
 
 // openSocket comes before the birth, which may need to know the port. Open closes it until the transport owns it.
-func (h *Host) openSocket(context.Context) (err error) {
+func (h *Host) openSocket(ctx context.Context) (err error) {
+	h.names = peeraddr.Load(ctx, h.cfg.Dir)
 	if h.cfg.Conn == nil {
-		if h.cfg.Conn, err = net.ListenPacket("udp", h.cfg.Listen); err != nil {
+		if h.cfg.Conn, err = h.names.ListenUDP(ctx, h.cfg.Listen); err != nil {
+			h.names.Book.Close()
 			return err
 		}
 	}
@@ -462,6 +466,7 @@ func (h *Host) startUp(context.Context) error {
 	}
 	h.tasks.Go(func() { h.guard.Keep(stewardship, "freeing disk space", func() { reclaimer.Run(stewardship) }) })
 	h.tasks.Go(h.watchSplit)
+	h.tasks.Go(func() { h.names.Run(h.life, h.calls, h.transport.Peers) })
 	if h.cfg.EtcdAddr != "" {
 		h.tasks.Go(h.keepEtcdPeers)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/udpaddr"
 	"flotilla/raft/wire"
 )
 
@@ -22,6 +23,8 @@ type Client struct {
 	tls       *tls.Config
 	socket    net.PacketConn
 	transport *quic.Transport
+	// names remembers where the nodes' names have led.
+	names udpaddr.Book
 
 	// life ends when the client closes; tasks are the goroutines that Close joins.
 	life  context.Context
@@ -56,6 +59,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
+	c.names.Add(udpaddr.EntriesOf(ctx))
 	r, err := c.firstView(ctx, protocol.KindRoutes)
 	if err != nil {
 		_ = c.Close() // what failed first is what matters
@@ -142,6 +146,7 @@ func (c *Client) Close() error {
 			}
 		}
 		c.tasks.Wait() // a pending dial is cancelled by life, and cannot start a connection once closed is set
+		c.names.Close()
 		c.err = errors.Join(c.transport.Close(), ignoreClosed(c.socket.Close()))
 	})
 	return c.err

@@ -133,11 +133,25 @@ func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
 	if p == nil {
 		return nil, errors.New("no address to try")
 	}
+	c.hintFromEndpoints()
 	l, err := c.connect(ctx, p.addr)
 	if err != nil {
+		for _, addr := range c.endpoints { // for the hints of the next try
+			c.warm(c.peer(addr))
+		}
 		return nil, fmt.Errorf("connect to %s: %w", p.addr, err)
 	}
 	return l, nil
+}
+
+// hintFromEndpoints notes the address of each connected endpoint under the name of the node that answers there. So with endpoints that
+// are IP addresses, an export reaches the leaders while their names cannot be looked up.
+func (c *Client) hintFromEndpoints() {
+	for _, addr := range c.endpoints {
+		if cn := c.peer(addr).connected(); cn != nil {
+			c.names.Hint(c.routes.Load().addrs[cn.node], cn.qc.RemoteAddr().String())
+		}
+	}
 }
 
 // pieces reads a snapshot from a series of replies. If the reader is slow, QUIC's flow control holds the node back.

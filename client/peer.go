@@ -251,17 +251,14 @@ func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
 			l.close()
 			return nil, err
 		}
+		c.names.Reached(addr, to)
 		return l, nil
 	})
 }
 
 // race dials the addresses of HOST:PORT and keeps the first link.
 func (c *Client) race(ctx context.Context, addr string, dial func(context.Context, *net.UDPAddr) (*link, error)) (*link, error) {
-	addrs, err := udpaddr.Resolve(ctx, c.socket.LocalAddr(), addr)
-	if err != nil {
-		return nil, err
-	}
-	return udpaddr.Race(ctx, addrs, dial, (*link).close)
+	return udpaddr.Dial(ctx, &c.names, c.socket.LocalAddr(), addr, dial, (*link).close)
 }
 
 func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error) {

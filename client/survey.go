@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/udpaddr"
 )
 
 // Report is what one node says of itself, or why it said nothing.
@@ -21,6 +22,7 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 		return nil, err
 	}
 	c.anyCluster = true
+	c.names.Add(udpaddr.EntriesOf(ctx))
 	reports := make([]Report, len(cfg.Endpoints))
 	var asking sync.WaitGroup
 	for i, addr := range cfg.Endpoints {

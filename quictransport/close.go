@@ -84,6 +84,7 @@ func (t *Transport) finish() error {
 		errs = append(errs, fmt.Errorf("close QUIC: %w", err))
 	}
 	t.wg.Wait()
+	t.cfg.Names.Close()
 	if err := t.cfg.Conn.Close(); err != nil && !errors.Is(err, net.ErrClosed) {
 		errs = append(errs, fmt.Errorf("close socket: %w", err))
 	}

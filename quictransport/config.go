@@ -9,6 +9,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/epoch"
+	"flotilla/internal/udpaddr"
 	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -26,6 +27,9 @@ type Config struct {
 	// Conn is the UDP socket, or a simulated one. The Transport owns it from New on and closes it. On Linux, a
 	// *net.UDPConn gets IP_RECVERR, by which the death of a peer's process is noticed at once.
 	Conn net.PacketConn
+	// Names remembers where the peers' names have led. A Host sets it, to keep that over a restart. If it is nil, the Transport makes
+	// its own. The Transport closes it.
+	Names *udpaddr.Book
 	// TLS holds this node's credentials; each handshake uses the current ones.
 	TLS *pki.Source
 	// Fence stamps and admits frames. It belongs to the node, which raises it.

@@ -2,7 +2,6 @@ package quictransport
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"maps"
@@ -121,16 +120,12 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 	t.counters.dials.Add(1)
 	ctx, cancel := context.WithTimeout(ctx, t.limits.Dial)
 	defer cancel()
-	addrs, err := resolve(ctx, t.Addr(), addr)
-	if err != nil {
-		return nil, fmt.Errorf("resolve %s: %w", addr, err)
-	}
-	t.mu.Lock()
-	for _, udp := range addrs {
-		t.exemptLocked(udp.AddrPort())
-	}
-	t.mu.Unlock()
-	qc, err := dialAny(ctx, t.qt, addrs, t.cfg.TLS.DialNode(pki.PeerProtocol, p.id), t.peerConfig())
+	qc, err := udpaddr.Dial(ctx, t.cfg.Names, t.Addr(), addr, func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
+		t.mu.Lock()
+		t.exemptLocked(to.AddrPort())
+		t.mu.Unlock()
+		return t.qt.Dial(ctx, to, t.cfg.TLS.DialNode(pki.PeerProtocol, p.id), t.peerConfig())
+	}, hangUpSecond)
 	if errors.As(err, new(*quic.ApplicationError)) {
 		err = closeErrorOf(err)
 	}
@@ -158,22 +153,7 @@ func checkAddr(addr string) error {
 	return nil
 }
 
-// resolve finds the UDP addresses of a node.
-func resolve(ctx context.Context, from net.Addr, addr string) ([]*net.UDPAddr, error) {
-	if err := checkAddr(addr); err != nil {
-		return nil, err
-	}
-	return udpaddr.Resolve(ctx, from, addr)
-}
-
-// dialAny connects to whichever address completes a handshake first.
-func dialAny(ctx context.Context, qt *quic.Transport, addrs []*net.UDPAddr, secure *tls.Config, conf *quic.Config) (*quic.Conn, error) {
-	return udpaddr.Race(ctx, addrs,
-		func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
-			return qt.Dial(ctx, to, secure, conf.Clone())
-		},
-		func(qc *quic.Conn) { hangUp(qc, ReasonDuplicate, "another address answered first") })
-}
+func hangUpSecond(qc *quic.Conn) { hangUp(qc, ReasonDuplicate, "another address answered first") }
 
 // exemptLocked frees a peer's address from the limit on handshakes under way: a node dials from the socket it listens on.
 func (t *Transport) exemptLocked(addr netip.AddrPort) {

@@ -14,6 +14,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/internal/sized"
+	"flotilla/internal/udpaddr"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -153,22 +154,25 @@ func AskJoin(ctx context.Context, conn net.PacketConn, conf *tls.Config, addr st
 	}
 	qt := &quic.Transport{Conn: conn}
 	defer func() { err = errors.Join(err, qt.Close(), conn.SetReadDeadline(time.Time{})) }()
-	return askJoin(ctx, qt, conf, addr, request)
+	var names udpaddr.Book
+	defer names.Close()
+	return askJoin(ctx, qt, &names, conf, addr, request)
 }
 
 // AskJoin is the function AskJoin for a running node. It dials from the node's socket, also after Withdraw.
 func (t *Transport) AskJoin(ctx context.Context, addr string, request []byte) ([]byte, error) {
-	return askJoin(ctx, t.qt, t.cfg.TLS.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)
+	return askJoin(ctx, t.qt, t.cfg.Names, t.cfg.TLS.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)
 }
 
-func askJoin(ctx context.Context, qt *quic.Transport, conf *tls.Config, addr string, request []byte) ([]byte, error) {
-	to, err := resolve(ctx, qt.Conn.LocalAddr(), addr)
-	if err != nil {
+func askJoin(ctx context.Context, qt *quic.Transport, names *udpaddr.Book, conf *tls.Config, addr string, request []byte) ([]byte, error) {
+	if err := checkAddr(addr); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	qc, err := dialAny(ctx, qt, to, conf, quicConfig())
+	qc, err := udpaddr.Dial(ctx, names, qt.Conn.LocalAddr(), addr, func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
+		return qt.Dial(ctx, to, conf, quicConfig())
+	}, hangUpSecond)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}

@@ -255,9 +255,9 @@ func TestCloseEndsJoiners(t *testing.T) {
 
 func mustResolve(t *testing.T, addr string) net.Addr {
 	t.Helper()
-	to, err := resolve(t.Context(), &net.UDPAddr{}, addr)
+	to, err := net.ResolveUDPAddr("udp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return to[0]
+	return to
 }

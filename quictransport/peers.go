@@ -58,6 +58,8 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	if c := p.conn; c != nil {
 		if end := expected.refuse(c.hello); end != nil {
 			c.fail(end.Reason, end.Text)
+		} else {
+			t.cfg.Names.Reached(addr, c.qc.RemoteAddr())
 		}
 	}
 	if literal, err := netip.ParseAddrPort(addr); err == nil {
@@ -209,6 +211,7 @@ func (t *Transport) adopt(c *conn) error {
 	}
 	p.conn, p.lastErr, c.stood = c, nil, time.Now()
 	p.hello = c.hello
+	t.cfg.Names.Reached(p.addr, c.qc.RemoteAddr()) // a node dials from the socket that it listens on
 	c.heard()
 	t.counters.connected.Add(1)
 	t.publishLocked()

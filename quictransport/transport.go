@@ -13,6 +13,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
+	"flotilla/internal/udpaddr"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -68,6 +69,9 @@ func New(cfg Config) (*Transport, error) {
 	}
 	if cfg.versions == (framing.Versions{}) {
 		cfg.versions = framing.Versions{Min: WireMin, Max: WireMax}
+	}
+	if cfg.Names == nil {
+		cfg.Names = new(udpaddr.Book)
 	}
 	t := &Transport{
 		cfg: cfg, limits: cfg.Limits.withDefaults(), born: time.Now(),

@@ -13,6 +13,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/level"
+	"flotilla/internal/peeraddr"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -189,7 +190,7 @@ func (n node) ask(ctx context.Context, addrs []string) ([]client.Report, error) 
 	if err != nil {
 		return nil, err
 	}
-	return client.Reports(ctx, cfg)
+	return client.Reports(peeraddr.Lend(ctx, n.host, n.host.NodeID()), cfg)
 }
 
 // asClient returns the configuration with which a node dials others as a client. It has a new socket, which the client closes.

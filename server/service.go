@@ -19,6 +19,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/hooks"
+	"flotilla/internal/peeraddr"
 	hostmetrics "flotilla/server/metrics"
 	"flotilla/snapshotstream/archive"
 )
@@ -123,7 +124,7 @@ func (s *Service) Backup(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	c, err := client.Dial(ctx, cfg)
+	c, err := client.Dial(peeraddr.Lend(ctx, s.Host, s.NodeID()), cfg)
 	if err != nil {
 		return err
 	}

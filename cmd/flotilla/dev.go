@@ -55,7 +55,7 @@ func devCommand(sh *shell) *cli.Command {
 			etcdPort := int(s.Number("etcd-port", 1, 65535-maxDevNodes))
 			var level slog.Level
 			_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error")))
-			d.log = newLogger(sh.err, "text", level)
+			d.log, _ = sh.queuedLogger("text", level)
 			if err := s.Err(); err != nil {
 				return err
 			}

@@ -10,6 +10,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/internal/logpipe"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
@@ -34,6 +35,8 @@ type shell struct {
 	live bool
 	// attended is set if a person can be prompted: in and err are both terminals.
 	attended bool
+	// queues are those that a long-running command has put in front of out and err.
+	queues []*logpipe.Writer
 }
 
 // progress returns a reporter on stderr, because stdout has the result.
@@ -48,6 +51,11 @@ func isTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 
 // run executes one command line and returns the exit code.
 func run(args []string, sh *shell) int {
+	defer func() {
+		for _, q := range sh.queues {
+			q.Flush()
+		}
+	}()
 	call, err := cmdline.Run(context.Background(), newApp(sh), args)
 	if err == nil {
 		return exitOK

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"flotilla/internal/node"
+	"flotilla/internal/peeraddr"
 	"flotilla/quictransport/pki"
 	"flotilla/server"
 )
@@ -19,7 +20,7 @@ import (
 func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (_ *node.Node, err error) {
 	cfg := node.Config{
 		Host: o.node, Memory: o.memory.bytes, Retention: o.etcd.retention, HTTPTLS: o.http.tls, Etcd: o.etcd.config,
-		AuditDir: o.auditDir, Audit: o.audit, ChecksOff: o.checksOff,
+		AuditDir: o.auditDir, Audit: o.audit, ChecksOff: o.checksOff, LogStalled: o.logStalled,
 	}
 	cfg.Host.Logger, cfg.Host.Version = log, versionInfo().Version
 	if o.etcd.certFile != "" {
@@ -35,7 +36,12 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (_ *node.N
 		Token: token, Debug: o.http.debug, Version: versionInfo(), CutOffAfter: o.cutOffAfter,
 		ClientCerts: o.http.tls && !isLoopback(o.http.addr), LocalNames: !o.http.tls && len(token) == 0,
 	}
-	if cfg.HTTPListener, err = net.Listen("tcp", o.http.addr); err != nil {
+	names := peeraddr.Load(ctx, o.node.Dir)
+	defer names.Book.Close()
+	if o.etcd.addr != "" {
+		o.etcd.listen = func() (net.Listener, error) { return names.ListenTCP(ctx, o.etcd.addr) }
+	}
+	if cfg.HTTPListener, err = names.ListenTCP(ctx, o.http.addr); err != nil {
 		return nil, fmt.Errorf("listen for HTTP on %s: %w", o.http.addr, err)
 	}
 	if o.etcd.listen != nil {
@@ -44,7 +50,7 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (_ *node.N
 		}
 		cfg.Host.EtcdAddr = o.etcd.url(cfg.EtcdListener.Addr().String(), o.node)
 	}
-	return node.Start(ctx, cfg)
+	return node.Start(names.Pass(ctx), cfg)
 }
 
 // readyLine is the first line on stdout that scripts wait for.

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"strings"
+	"time"
 
 	"golang.org/x/sys/unix"
 )
@@ -76,6 +77,7 @@ func (d *systemd) send(state string) {
 	}
 	conn, err := net.Dial("unixgram", path)
 	if err == nil {
+		_ = conn.SetWriteDeadline(time.Now().Add(time.Second)) // a manager that does not read must not hold the node up
 		_, err = conn.Write([]byte(state))
 		err = errors.Join(err, conn.Close())
 	}

@@ -17,6 +17,7 @@ import (
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/timerslack"
+	"flotilla/internal/logpipe"
 	"flotilla/internal/node"
 	"flotilla/quictransport/pki"
 )
@@ -45,7 +46,8 @@ func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 	timerslack.Widen()
 	level := new(slog.LevelVar)
 	level.Set(o.logLevel)
-	log := newLogger(sh.err, o.logFormat, level)
+	log, stalled := sh.queuedLogger(o.logFormat, level)
+	o.logStalled, sh.out = stalled, sh.queue(sh.out, nil)
 	captureLibraries(log)
 	for _, warning := range s.StrayVariables() {
 		log.Warn(warning)
@@ -154,6 +156,21 @@ func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.L
 		log.Error("log level not reloaded, the old one stays", "error", err)
 	}
 	return errors.Join(certErr, err)
+}
+
+// queue returns a writer to w that never blocks. The process flushes it before it ends.
+func (sh *shell) queue(w io.Writer, dropped func(lines int)) *logpipe.Writer {
+	q := logpipe.New(w, dropped)
+	sh.queues = append(sh.queues, q)
+	return q
+}
+
+// queuedLogger returns a logger on stderr that never waits for its reader, and a function that reports whether the reader has stalled.
+// The command's error takes the same way, so that a node that has failed can exit.
+func (sh *shell) queuedLogger(format string, level slog.Leveler) (log *slog.Logger, stalled func() bool) {
+	q := sh.queue(sh.err, func(lines int) { log.Error("lines of this log were dropped, because it was not read", "lines", lines) })
+	sh.err = q
+	return newLogger(q, format, level), q.Stalled
 }
 
 // newLogger writes to w in one of the formats.

@@ -52,7 +52,8 @@ func etcdFlags() []cli.Flag {
 
 // etcdOptions say how a node serves etcd's API.
 type etcdOptions struct {
-	// listen is nil if it does not.
+	// addr is where it listens. Without one, listen opens the port. If that is nil too, the node does not serve them.
+	addr      string
 	listen    func() (net.Listener, error)
 	advertise string
 	config    etcd.Config
@@ -79,7 +80,7 @@ func readEtcdOptions(s *cmdline.Settings) etcdOptions {
 	}}
 	readEtcdWaysIn(s, addr, &o)
 	if addr != "" {
-		o.listen = func() (net.Listener, error) { return net.Listen("tcp", addr) }
+		o.addr = addr
 	}
 	switch x := s.Find("etcd-advertise"); {
 	case o.advertise == "":

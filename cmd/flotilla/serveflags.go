@@ -89,6 +89,8 @@ func serveFlags() []cli.Flag {
 type serveOptions struct {
 	// checksOff is node.Config.ChecksOff.
 	checksOff []string
+	// logStalled is node.Config.LogStalled.
+	logStalled func() bool
 
 	node      flotilla.Config
 	http      httpOptions

@@ -59,6 +59,7 @@ var storeys = map[string]int{
 	"internal/httplimit":  0,
 	"internal/voters":     0,
 	"internal/udpaddr":    0,
+	"internal/logpipe":    0,
 
 	"kv/kvwire":              1,
 	"mvcc/state":             1,
@@ -104,6 +105,7 @@ var storeys = map[string]int{
 
 	"internal/probe":             4,
 	"internal/closing":           4,
+	"internal/peeraddr":          4,
 	"internal/nodelog":           4,
 	"internal/restorenotes":      4,
 	"internal/hooks":             4,

@@ -61,6 +61,6 @@ var table = [Top + 1]additions{
 		release: "0.4", summary: "a backup beside that of an earlier life of the cluster",
 		commands: []string{"RaiseLevel"},
 		fields:   []string{"Backup.Life"},
-		formats:  map[string]uint64{"catalog": 6},
+		formats:  map[string]uint64{"resolved": 1, "catalog": 6},
 	},
 }

@@ -1,4 +1,7 @@
-// Package udpaddr resolves a name within a context, which net.ResolveUDPAddr cannot do, and dials all of its addresses.
+// Package udpaddr turns HOST:PORT into a connection, also while the name servers are slow, dead or out of date.
+//
+// Resolve looks a name up within a context, which net.ResolveUDPAddr cannot do, and Race dials all of its addresses. Dial and Listen
+// add a Book, which remembers where each name has led. The caller makes the connections, so they may be TCP as well.
 package udpaddr
 
 import (
@@ -15,7 +18,7 @@ import (
 const headStart = 250 * time.Millisecond
 
 // Resolve returns the addresses of HOST:PORT for a socket that is bound to local; at least one, or an error. An empty host means
-// 0.0.0.0. IPv4 comes first, because nodes listen there by default. Nothing is cached, because names move.
+// 0.0.0.0. IPv4 comes first, because nodes listen there by default. Nothing is cached.
 func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error) {
 	host, service, err := net.SplitHostPort(addr)
 	if err != nil {
@@ -28,7 +31,7 @@ func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, 
 	ip, err := netip.ParseAddr(cmp.Or(host, "0.0.0.0"))
 	ips := []netip.Addr{ip}
 	if err != nil {
-		if ips, err = net.DefaultResolver.LookupNetIP(ctx, family(local), host); err != nil {
+		if ips, err = lookUp(ctx, family(local), host); err != nil {
 			return nil, err
 		}
 	}

@@ -3,29 +3,39 @@ package bucket
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
 	"io"
+	"net"
 	"net/http"
 	"net/netip"
 	"net/url"
 	"sync/atomic"
+	"time"
 
 	"github.com/minio/minio-go/v7"
+
+	"flotilla/internal/udpaddr"
 )
 
 // maxPageBytes bounds a page of a listing, which has 1,000 keys of at most 1 KiB.
 const maxPageBytes = 16 << 20
 
+// namePatience is how long a new connection waits for the name servers before it goes by their last answer. It is long, because the
+// addresses of a provider change often.
+const namePatience = 2 * time.Second
+
 // transport carries the requests. After a server was not trusted it reads the authorities again, so that a new one needs no restart.
 type transport struct {
 	secure  bool
 	current atomic.Pointer[http.Transport]
+	names   udpaddr.Book
 }
 
 func newTransport(secure bool) (*transport, error) {
-	t := &transport{secure: secure}
+	t := &transport{secure: secure, names: udpaddr.Book{Patience: namePatience}}
 	return t, t.renew()
 }
 
@@ -35,6 +45,12 @@ func (t *transport) renew() error {
 		return err
 	}
 	next.Proxy = proxyFor
+	dial := next.DialContext
+	next.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		return udpaddr.Dial(ctx, &t.names, nil, addr,
+			func(ctx context.Context, to *net.UDPAddr) (net.Conn, error) { return dial(ctx, network, to.String()) },
+			func(second net.Conn) { _ = second.Close() })
+	}
 	if t.secure {
 		system, _ := x509.SystemCertPool() // it is nil if the system's cannot be read
 		if next.TLSClientConfig.RootCAs, err = authorities(cmp.Or(next.TLSClientConfig.RootCAs, system)); err != nil {

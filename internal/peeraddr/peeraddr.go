@@ -1,0 +1,173 @@
+// Package peeraddr keeps a node's udpaddr.Book over a restart, and fills it from the node's peers.
+//
+// With the file, a cluster starts while its name servers are dead. With the peers' help, two nodes that have both moved find each
+// other while their names are out of date, if each reaches a third. Every address is only a guess, which the handshake checks.
+package peeraddr
+
+import (
+	"bytes"
+	"context"
+	"math/rand/v2"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla/internal/atomicfile"
+	"flotilla/internal/bell"
+	"flotilla/internal/calls"
+	"flotilla/internal/level"
+	"flotilla/internal/pause"
+	"flotilla/internal/record"
+	"flotilla/internal/udpaddr"
+	"flotilla/quictransport"
+	"flotilla/raft/wire"
+)
+
+const (
+	// File is the name of the file in the data directory.
+	File = "resolved"
+	// askEvery is how often a node that misses a peer asks one other node for it, and how long it waits for the answer.
+	askEvery = time.Second
+)
+
+var (
+	// fileFormat is written at every upgrade level, because older versions ignore the file.
+	fileFormat = level.Numbered.Format(File)
+
+	codec = record.Codec{Limits: record.Limits{"addr": 1024}}
+	// service returns the entries of the peers that a node is connected to.
+	service = calls.NewService("flotilla.resolved", calls.Empty, calls.Record[entries](&codec))
+)
+
+// entries is the content of File, and the answer of service.
+type entries struct {
+	Format uint64
+	Of     []udpaddr.Entry
+}
+
+// Keeper looks after the book of one node.
+type Keeper struct {
+	Book udpaddr.Book
+
+	path string
+	// own are the names that the node listens on.
+	own []string
+	met chan struct{}
+}
+
+// Load returns a Keeper with what the file in dir has. A file that is missing or malformed counts as empty. If ctx is from Pass, the
+// Keeper takes over those names. Load writes nothing. The caller closes the Book.
+func Load(ctx context.Context, dir string) *Keeper {
+	k := &Keeper{path: filepath.Join(dir, File), met: make(chan struct{}, 1)}
+	var stored entries
+	if b, err := os.ReadFile(k.path); err == nil && codec.Unmarshal(b, &stored) == nil && stored.Format == fileFormat {
+		k.Book.Add(stored.Of)
+	}
+	k.Book.Add(udpaddr.EntriesOf(ctx))
+	for _, e := range udpaddr.EntriesOf(ctx) {
+		k.own = append(k.own, e.Name)
+	}
+	return k
+}
+
+// ListenUDP opens a socket of the node, where it was the last time if its name cannot be looked up. Call it before Run.
+func (k *Keeper) ListenUDP(ctx context.Context, addr string) (net.PacketConn, error) {
+	k.own = append(k.own, addr)
+	return udpaddr.Listen(ctx, &k.Book, "udp", addr, net.ListenPacket)
+}
+
+// ListenTCP is ListenUDP for TCP.
+func (k *Keeper) ListenTCP(ctx context.Context, addr string) (net.Listener, error) {
+	k.own = append(k.own, addr)
+	return udpaddr.Listen(ctx, &k.Book, "tcp", addr, net.Listen)
+}
+
+// Pass returns a context for opening the node, which then stores the names that k has listened on. It is for a caller that listens
+// before the data directory is locked.
+func (k *Keeper) Pass(ctx context.Context) context.Context {
+	return udpaddr.WithEntries(ctx, k.Book.Entries(k.own...))
+}
+
+// Met says that a peer has connected, so its address is stored at once. It does not block.
+func (k *Keeper) Met() { bell.Ring(k.met) }
+
+// Exchange carries the calls of a node.
+type Exchange interface {
+	calls.Server
+	calls.Caller
+}
+
+// Run stores the book when it changes, and asks for the peers that are missing, until ctx ends.
+func (k *Keeper) Run(ctx context.Context, via Exchange, peers func() []quictransport.PeerStatus) {
+	service.Serve(via, func(context.Context, wire.NodeID, calls.None) (entries, error) {
+		connected := slices.DeleteFunc(peers(), func(p quictransport.PeerStatus) bool { return !p.Connected })
+		return entries{fileFormat, k.Book.Entries(namesOf(connected)...)}, nil
+	})
+	var storing sync.WaitGroup
+	defer storing.Wait()
+	storing.Go(func() { k.keepStoring(ctx, peers) })
+	for pause.For(ctx, askEvery) == nil {
+		bell.Ring(k.met) // an answer may have changed, or the last write may have failed
+		k.askForMissing(ctx, via, peers())
+	}
+}
+
+func namesOf(peers []quictransport.PeerStatus) (names []string) {
+	for _, p := range peers {
+		names = append(names, p.Addr)
+	}
+	return names
+}
+
+func (k *Keeper) keepStoring(ctx context.Context, peers func() []quictransport.PeerStatus) {
+	stored, _ := os.ReadFile(k.path) // if it cannot be read, it is written anew
+	for {
+		if known := k.Book.Entries(append(namesOf(peers()), k.own...)...); len(known) > 0 {
+			for i := range known { // name servers rotate their answers
+				known[i].Answer = slices.Sorted(slices.Values(known[i].Answer))
+			}
+			b := codec.Marshal(&entries{fileFormat, known})
+			if !bytes.Equal(b, stored) && atomicfile.Write(k.path, b) == nil { // the host reports a disk that fails
+				stored = b
+			}
+		}
+		select {
+		case <-k.met:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// askForMissing asks a random peer where it reaches those that this node does not.
+func (k *Keeper) askForMissing(ctx context.Context, via calls.Caller, peers []quictransport.PeerStatus) {
+	var connected []wire.NodeID
+	var missing []string
+	for _, p := range peers {
+		if p.Connected {
+			connected = append(connected, p.ID)
+		} else if udpaddr.IsName(p.Addr) {
+			missing = append(missing, p.Addr)
+		}
+	}
+	if len(connected) == 0 || len(missing) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, askEvery)
+	defer cancel()
+	theirs, _ := service.Call(ctx, via, connected[rand.N(len(connected))], calls.None{}) // the next turn asks again
+	for _, e := range theirs.Of {
+		if slices.Contains(missing, e.Name) {
+			k.Book.Hint(e.Name, e.Reached)
+		}
+	}
+}
+
+// Lend returns a context with which a new client starts out knowing where the node self reaches its peers.
+func Lend(ctx context.Context, via calls.Caller, self wire.NodeID) context.Context {
+	known, _ := service.Call(ctx, via, self, calls.None{}) // without them, the client looks the names up
+	return udpaddr.WithEntries(ctx, known.Of)
+}

@@ -10,7 +10,6 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/calls"
-	"flotilla/raft/wire"
 )
 
 var (
@@ -164,7 +163,7 @@ func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, news auditNew
 	if news.Series != s.followSeries() {
 		return none, nil
 	}
-	if news.Wanted && s.leads(wire.MetadataGroup) {
+	if news.Wanted && s.isCaretaker() {
 		s.audits.wanted.Store(true)
 	}
 	for _, r := range news.Results {
@@ -220,7 +219,7 @@ func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotil
 	return latest
 }
 
-// auditing is the schedule of the audits at the leader of group 0.
+// auditing is the schedule of the audits at the caretaker.
 type auditing struct {
 	chore
 	glance chore

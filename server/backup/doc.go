@@ -47,6 +47,7 @@
 //	refill.go     shipping again what is missing
 //	farewell.go   the last commands of a deleted keyspace
 //	rekey.go      going on under other keys
+//	caretaker.go  which node looks after the whole folder
 //	tidy.go       sorting packs into folders
 //	readback.go   reading an object back before those that it replaces go
 //	retention.go  removing what no kept moment needs

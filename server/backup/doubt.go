@@ -2,9 +2,11 @@ package backup
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
+	"sync"
 	"time"
 
 	"flotilla"
@@ -25,8 +27,15 @@ type doubt struct {
 func (s *Shipper) settleDoubts(ctx context.Context, t *target, doubts []doubt) (fork string) {
 	ctx, cancel := context.WithTimeout(ctx, shipEvery)
 	defer cancel()
+	confirmed := sync.OnceValue(func() bool { return s.confirmCatalog(ctx) })
 	for _, d := range doubts {
 		e := d.Last
+		if isStranger(s.host.View(), e) {
+			if confirmed() && isStranger(s.host.View(), e) { // the catalog here may only have been behind
+				return fmt.Sprintf("its %s is not that of the catalog", e.subject())
+			}
+			continue
+		}
 		at, known, _ := s.ledger.position(e.Group)
 		switch r, here := s.host.Replica(e.Group); {
 		case known && at.Index >= e.To || isDeleted(s.host.View(), e.Group):
@@ -40,7 +49,7 @@ func (s *Shipper) settleDoubts(ctx context.Context, t *target, doubts []doubt) (
 		case e.Name == "":
 		case s.wroteAnew(d) || known && s.wroteLess(e, at):
 			return fmt.Sprintf("its %s had other commands at %s", e.subject(), clock(e.Last))
-		case !known && t.settings.Series == s.firstSeries:
+		case (!known || s.hasCompacted(at)) && t.settings.Series == s.firstSeries:
 			s.resume(t, e)
 		}
 		s.history.mu.Lock()
@@ -48,6 +57,23 @@ func (s *Shipper) settleDoubts(ctx context.Context, t *target, doubts []doubt) (
 		s.history.mu.Unlock()
 	}
 	return ""
+}
+
+// confirmCatalog reports whether the catalog here has every change that was acknowledged before the call.
+func (s *Shipper) confirmCatalog(ctx context.Context) bool {
+	if !s.catalogHasLeader() {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, gossipPatience)
+	defer cancel()
+	_, err := s.host.Admin().Settings(ctx)
+	return err == nil
+}
+
+// hasCompacted reports whether the log here begins after a position. That happens if a later one was not stored before a crash.
+func (s *Shipper) hasCompacted(at position) bool {
+	_, _, err := s.host.Group(at.Group).Commands(at.Index, at.Index+1, 1)
+	return errors.Is(err, flotilla.ErrCompacted)
 }
 
 // isBefore reports whether the replica here has not come as far as a piece.
@@ -109,8 +135,8 @@ func (s *Shipper) wroteLess(e extent, at position) bool {
 	})
 }
 
-// resume has a keyspace whose position all nodes have lost go on from its last piece, so that a crash leaves no gap. It gets a base
-// too, because the keys may have changed.
+// resume has a keyspace whose last position all nodes have lost go on from its last piece, so that a crash leaves no gap. If it had
+// no position at all, it gets a base too, because the keys may have changed.
 func (s *Shipper) resume(t *target, e extent) {
 	r, _ := s.host.Replica(e.Group)
 	g, _ := s.host.View().FindGroup(e.Group)

@@ -39,6 +39,7 @@ type historyNews struct {
 //
 //  1. A node ships and tidies nothing until it has listed the folder, or has taken over the result from a running peer.
 //  2. A group of which the folder has more than any node remembers is in doubt. It waits until its log proves to have that too.
+//     A group that the catalog here cannot have had is in doubt until group 0 confirms that catalog.
 //  3. Once a node has found a fork, it ships nothing more to that folder. It leaves a mark there, because the logs show the fork only for a while.
 type history struct {
 	mu sync.Mutex
@@ -74,7 +75,9 @@ func (s *Shipper) learn(news historyNews) historyNews {
 		if h.fork = cmp.Or(h.fork, news.Fork); news.Listed && h.listed.IsZero() {
 			h.listed = time.Now()
 			for _, d := range news.Doubts {
-				h.doubts[d.Last.Group] = d
+				if was, twice := h.doubts[d.Last.Group]; !twice || !isStranger(s.host.View(), was.Last) { // a group may have two names
+					h.doubts[d.Last.Group] = d
+				}
 			}
 		}
 	}
@@ -100,16 +103,30 @@ func (s *Shipper) exchangeHistory(ctx context.Context, news historyNews) history
 }
 
 // ownsFolder reports whether this node may write to the folder. For a while a doubt about one replica holds up all, because a fork in one
-// group is a fork in all. After that, a group without a majority must not keep the others from their backup.
+// group is a fork in all. A group whose majority is out of reach cannot settle its doubt, so it holds up no other.
 func (s *Shipper) ownsFolder() bool {
+	reached := s.host.Reached()
 	h, _ := s.lockHistory()
 	defer h.mu.Unlock()
-	for g := range h.doubts {
-		if _, here := s.host.Replica(g); here && time.Since(h.listed) < doubtAfter {
+	for g, d := range h.doubts {
+		if isStranger(s.host.View(), d.Last) {
+			g = wire.MetadataGroup
+		}
+		if r, here := s.host.Replica(g); here && r.Err == nil && hasMajority(r.Voters, reached) && time.Since(h.listed) < doubtAfter {
 			return false
 		}
 	}
 	return !h.listed.IsZero() && h.fork == ""
+}
+
+func hasMajority(voters, reached []flotilla.NodeID) bool {
+	n := 0
+	for _, id := range voters {
+		if slices.Contains(reached, id) {
+			n++
+		}
+	}
+	return 2*n > len(voters)
 }
 
 func (s *Shipper) inDoubt(g flotilla.GroupID) bool {
@@ -159,7 +176,7 @@ func (s *Shipper) leads(g flotilla.GroupID) bool {
 	return r.Leader == s.host.NodeID() && r.Err == nil
 }
 
-// listHistory finds the last piece of each group in the folder, and looks for groups that the catalog cannot have had.
+// listHistory finds the last piece of each group in the folder. If the catalog cannot have led to a group's end, it takes that instead.
 func (s *Shipper) listHistory(ctx context.Context, t *target) (historyNews, error) {
 	ctx, cancel := s.whileFollowed(ctx, t.settings)
 	defer cancel()
@@ -171,30 +188,17 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyNews, erro
 		news.Fork = "that was found before"
 		return news, err
 	}
-	var strangers []extent
 	err := t.eachGroup(ctx, func(l *life) error {
 		last := slices.MaxFunc(l.pieces, func(a, b piece) int { return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last)) })
-		news.Doubts = append(news.Doubts, doubt{last.extent, woke})
-		for _, p := range append(l.ofKind(kindEnded), last) {
-			if isStranger(s.host.View(), p.extent) {
-				strangers = append(strangers, p.extent)
-			}
+		if ends := l.ofKind(kindEnded); len(ends) > 0 && isStranger(s.host.View(), ends[0].extent) {
+			last = ends[0]
 		}
+		news.Doubts = append(news.Doubts, doubt{last.extent, woke})
 		if l.checkRevisions() != nil {
 			news.Fork = "it is mixed in keyspace " + last.Name
 		}
 		return nil
 	})
-	if err == nil && len(strangers) > 0 {
-		bounded, cancel := context.WithTimeout(ctx, shipEvery)
-		defer cancel()
-		_, err = s.host.Admin().Settings(bounded) // the catalog here may only be behind
-	}
-	for _, e := range strangers {
-		if isStranger(s.host.View(), e) {
-			news.Fork = fmt.Sprintf("its %s is not that of the catalog", e.subject())
-		}
-	}
 	return news, err
 }
 

@@ -124,6 +124,8 @@ func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (l
 		ships := r.Err == nil && !g.Spreading && !s.inDoubt(id) && (leads || old && r.Leader == wire.NoNode || s.ledger.standsIn(id, time.Now().UnixMilli()))
 		if ships {
 			list = append(list, due{group: g, machine: machine})
+		} else if !leads {
+			s.left = append(s.left, id)
 		}
 		if old || ships && !known {
 			doubtful = append(doubtful, id)

@@ -24,6 +24,8 @@ import (
 const (
 	// shipEvery is the time between two packs of a node. The loss of all nodes costs about that many seconds of writes.
 	shipEvery = 5 * time.Second
+	// lookEvery is how often a node checks whether a round should come early.
+	lookEvery = shipEvery / 10
 	// lateAfter is from when status says that a keyspace's backup is behind.
 	lateAfter = time.Minute
 	// closePatience is how long Close tries to ship the last changes, and then how long it waits for a directory that hangs.
@@ -61,6 +63,10 @@ type Shipper struct {
 	target *target
 	seen   *catalog.View
 	seenAt int64
+	// waiting says that the last round could not ship yet, for a reason that passes quickly. left has the keyspaces with a backlog
+	// that it has left to another leader.
+	waiting bool
+	left    []flotilla.GroupID
 	// gaps has the index after which a gap was last logged for a keyspace. Every round of an outage finds it again.
 	gaps map[flotilla.GroupID]flotilla.Index
 
@@ -244,16 +250,26 @@ func (s *Shipper) Abandon() {
 	}
 }
 
-// run does a round every shipEvery, and at once if the last has left something over.
+// run does a round every shipEvery, and at once if the last has left something over. A round comes early after a start, and when this
+// node takes over a keyspace with a backlog. Otherwise the changes from before a failure would wait for a second interval.
 func (s *Shipper) run() {
 	defer s.end()
 	defer func() { s.target.close() }()
 	ticks := time.NewTicker(shipEvery)
 	defer ticks.Stop()
 	file := stored{version: s.ledger.version()}
+	s.waiting = s.series.Load() != 0
 	for last := false; !last; {
 		done := func() {}
+		var look <-chan time.Time
+		if s.waiting || len(s.left) > 0 {
+			look = time.After(lookEvery)
+		}
 		select {
+		case <-look:
+			if !s.waiting && !slices.ContainsFunc(s.left, s.leads) {
+				continue
+			}
 		case <-ticks.C:
 		case done = <-s.hurries:
 		case <-s.stop:
@@ -278,7 +294,9 @@ func (t *target) close() {
 func (s *Shipper) round(ctx context.Context) (more bool) {
 	defer s.guard.Recover(guard.NoGroup, theBackup, nil)
 	view := s.host.View()
+	s.waiting, s.left = false, nil
 	if s.followSeries() != view.Backup().Series || !s.host.Serving() {
+		s.waiting = !view.Backup().IsZero()
 		return false
 	}
 	if s.target == nil || !s.target.settings.Equal(view.Backup()) {
@@ -299,10 +317,12 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		}
 		s.target = t
 	}
-	if err := s.checkHistory(ctx, s.target); err != nil && ctx.Err() == nil {
+	err := s.checkHistory(ctx, s.target)
+	if err != nil && ctx.Err() == nil {
 		s.troubles.note(troubleShipping, err)
 	}
 	if !s.ownsFolder() || !s.host.View().Backup().Equal(s.target.settings) {
+		s.waiting = err == nil
 		return false
 	}
 	s.troubles.note(troubleFarewells, s.shipFarewells(ctx, s.target, farewells))

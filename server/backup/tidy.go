@@ -53,7 +53,7 @@ func (c *chore) due(every time.Duration, cause uint64) bool {
 	return time.Since(c.last) >= every && (!c.done || cause != c.cause)
 }
 
-// keepTidying sorts packs, applies the retention and audits while this node leads group 0. A new leader does each once, because it does
+// keepTidying sorts packs, applies the retention and audits while this node is the caretaker. A new one does each once, because it does
 // not know what the old one has left.
 func (s *Shipper) keepTidying() {
 	var sorting, sweeping chore
@@ -62,8 +62,7 @@ func (s *Shipper) keepTidying() {
 	var settings catalog.Backup
 	for pause.For(s.life, shipEvery) == nil {
 		view := s.host.View()
-		meta, _ := s.host.Replica(wire.MetadataGroup)
-		if b := view.Backup(); meta.Leader != s.host.NodeID() || b.IsZero() || !b.Equal(settings) {
+		if b := view.Backup(); !s.isCaretaker() || b.IsZero() || !b.Equal(settings) {
 			// The first turn comes early, or frequent elections would put it off for ever.
 			early := time.Now().Add(-sortEvery * 5 / 6)
 			sorting, sweeping, settings = chore{last: early}, chore{last: time.Now().Add(sortEvery/6 - sweepEvery)}, b
@@ -83,7 +82,7 @@ func (s *Shipper) keepTidying() {
 		if !expiry.IsZero() && time.Now().After(expiry) {
 			sweeping.done = false
 		}
-		if sorting.done && sweeping.due(min(sweepEvery, quarter), shipments) { // a deletion counts as a shipment, of the catalog
+		if sorting.done && s.maySweep() && sweeping.due(min(sweepEvery, quarter), shipments) { // a deletion counts as a shipment, of the catalog
 			sweeping = chore{time.Now(), shipments, s.tidy(settings, func(ctx context.Context, t *target) (err error) {
 				expiry, err = sweep(ctx, t, s.host.View, time.Now())
 				return err
@@ -118,7 +117,10 @@ func (s *Shipper) sortOrMakeRoom(ctx context.Context, t *target) error {
 	if s.sortPacks(ctx, t) == nil {
 		return nil
 	}
-	_, swept := sweep(ctx, t, s.host.View, time.Now())
+	var swept error
+	if s.maySweep() {
+		_, swept = sweep(ctx, t, s.host.View, time.Now())
+	}
 	packs, err := listPacks(ctx, t.bucket, t.cluster)
 	for i := 0; i < singlePacks && len(packs) > 0 && err == nil; i++ {
 		packs, err = (&batch{log: s.log.Warn}).sort(ctx, t, s.dir, packs)

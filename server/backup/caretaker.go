@@ -1,0 +1,32 @@
+package backup
+
+import (
+	"slices"
+
+	"flotilla/raft/wire"
+)
+
+// One node, the caretaker, does the work that concerns the whole folder: it saves the catalog, sorts the packs and audits. That is the
+// leader of group 0. While there is none, the node with the lowest id stands in. Otherwise the packs would pile up, and every restore
+// and every cold start reads the index of each.
+//
+// A partition can give each side a caretaker, which costs only requests. A stand-in never applies the retention, because it cannot
+// know that its settings are the newest.
+
+// isCaretaker reports whether this node is the caretaker. One that is alone never stands in.
+func (s *Shipper) isCaretaker() bool {
+	if s.leads(wire.MetadataGroup) {
+		return true
+	}
+	reached := s.host.Reached()
+	return len(reached) > 1 && reached[0] == s.host.NodeID() && !s.catalogHasLeader() && s.host.Serving()
+}
+
+// catalogHasLeader reports whether this node reaches a leader of group 0.
+func (s *Shipper) catalogHasLeader() bool {
+	meta, _ := s.host.Replica(wire.MetadataGroup)
+	return slices.Contains(s.host.Reached(), meta.Leader)
+}
+
+// maySweep reports whether this node may apply the retention.
+func (s *Shipper) maySweep() bool { return s.leads(wire.MetadataGroup) }

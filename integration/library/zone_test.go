@@ -48,13 +48,22 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 			add(t, c.hosts[1], g+1, 1)
 		}
 		pauseFor(t, 5*time.Second)
-		for g := range c.hosts[1].View().Live() {
-			if was, _ := before.FindGroup(g.ID); !slices.Equal(g.Voters, was.Voters) {
-				t.Errorf("the loss of a zone has moved group %d from %v to %v", g.ID, was.Voters, g.Voters)
+		wantNoCopies := func(event string) {
+			for g := range c.hosts[1].View().Live() {
+				if was, _ := before.FindGroup(g.ID); g.ID != 0 && !slices.Equal(g.Voters, was.Voters) {
+					t.Errorf("%s has moved group %d from %v to %v", event, g.ID, was.Voters, g.Voters)
+				}
 			}
 		}
+		wantNoCopies("the loss of a zone")
+		eventually(t, "only the living vote in group 0", func() bool {
+			meta, _ := c.hosts[1].View().FindGroup(0)
+			return slices.Equal(meta.Members.Voters, []flotilla.NodeID{1, 2, 5, 6})
+		})
 
 		c.open(3)
+		pauseFor(t, 2*time.Second)
+		wantNoCopies("the return of the zone's first node")
 		c.restsWith(3, func(_ flotilla.GroupID, voters []flotilla.NodeID) bool { return !slices.Contains(voters, 4) })
 		if risks := (placement.Conditions{}).Unmet(c.hosts[1].View()).AtRisk; len(risks) > 0 {
 			t.Errorf("after node 4 was replaced, at risk are %v", risks)

@@ -25,8 +25,8 @@ var placingFaults = []Mutant{
 		Killer: "catalog/placement TestNewGroupsAvoidNodesThatAreDownOrFull",
 		Edits: []Edit{{
 			"catalog/placement/members.go",
-			"r := rank{one(s.down), one(s.full",
-			"r := rank{one(s.down && !FAULT), one(s.full",
+			"one(s.down), one(s.full",
+			"one(s.down && !FAULT), one(s.full",
 		}},
 	},
 	{

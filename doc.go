@@ -79,7 +79,7 @@
 //	snapshots.go     the snapshot store and courier; Export
 //	restore.go       a new cluster from a backup
 //	repair.go        reporting damage; what the scrub and package internal/repair may do to this node
-//	rejoin.go        giving up a data directory that is unreadable, went back in time or is refused
+//	rejoin.go        giving up a data directory that is unreadable, went back in time or is refused; shutting out lost nodes
 //	crosscheck.go    Comparable; what the comparison of replicas may do to this node
 //
 // Reporting:

@@ -275,6 +275,7 @@ func steps() []step {
 			close: func(h *Host, c ctx) error { return h.engine.Close(c) },
 			kill:  func(h *Host, _ ctx) error { h.engine.Kill(); return nil },
 		},
+		{name: "recovery", open: (*Host).openRecovery},
 		{name: "traffic", open: (*Host).startUp, close: func(h *Host, _ ctx) error { h.tasks.Wait(); h.repairer.Close(); return nil }},
 	}
 }

@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/starts"
+	"flotilla/internal/recovery"
 	"flotilla/internal/repair"
 	"flotilla/quictransport"
 	"flotilla/raft/logstore"
@@ -101,6 +103,11 @@ func (h *Host) heedRefusal(e quictransport.Event) {
 	switch self := h.identity.NodeID; { // one peer's word is not enough: it may lie
 	case e.Said() == quictransport.ReasonGeneration && h.meta.generation(self) != h.identity.Generation:
 		h.giveUp(birth.RefusedGeneration(self))
+	case e.Said() == quictransport.ReasonShutOut:
+		// Here one member's word must do. The lost nodes may be the majority, and would go on as a second cluster.
+		if n, known := h.meta.View().Topology.Find(e.Peer); known && n.State != catalog.NodeRemoved {
+			h.fail(fmt.Errorf("node %d says that group 0 was recovered without node %d: %w", e.Peer, self, ErrRemoved))
+		}
 	case e.Said() == quictransport.ReasonRemoved:
 		h.removed.Note(e.Peer)
 		if h.removed.Reached(self, h.meta.View()) {
@@ -119,3 +126,30 @@ func (h rejoiner) Withdraw(why string) <-chan struct{} { return h.transport.With
 func (h rejoiner) StandStill(why error)                { h.standStill(why) }
 func (h rejoiner) Rejoin(ctx context.Context) error    { return h.replaceDisk(ctx) }
 func (h rejoiner) Fail(why error)                      { h.fail(why) }
+
+// meetingElections is how many election timeouts a node that starts is given to meet the peers that run.
+const meetingElections = 3
+
+// openRecovery shuts out the nodes that a recovery of group 0 has named, before any can connect, and serves further recoveries.
+func (h *Host) openRecovery(context.Context) error {
+	gone, err := recovery.LoadGone(h.cfg.Dir, h.identity.Generation)
+	if err != nil {
+		return err
+	}
+	h.transport.ShutOut(gone)
+	survivor := &recovery.Survivor{
+		Engine: h.engine, Log: h.store, Fence: h.fence, View: h.catalog.View, Gone: gone,
+		Connected: func() []NodeID { return slices.Collect(maps.Keys(h.connected())) },
+		Starting:  func() bool { return time.Since(h.began) < meetingElections*h.cfg.ElectionTimeout },
+		Store: func(gone []NodeID) error {
+			if err := recovery.StoreGone(h.cfg.Dir, h.identity.Generation, gone); err != nil {
+				return err
+			}
+			h.transport.ShutOut(gone)
+			h.log.Warn("group 0 is being recovered, and the nodes that are gone are shut out for good", "gone", gone)
+			return nil
+		},
+	}
+	survivor.Serve(h)
+	return nil
+}

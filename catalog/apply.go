@@ -63,6 +63,7 @@ func (s *View) after(d *draft, through wire.Index, cmds []Command) (View, [][]by
 		if err != nil {
 			return *s, nil, &CommandError{Index: cmd.Index, Cause: err}
 		}
+		d.index = cmd.Index
 		results[i] = change.apply(d, cmd.Term).Append(nil)
 	}
 	next.Applied = through

@@ -57,6 +57,7 @@ const (
 	kindDiscard      = 35
 
 	kindRaiseLevel = 36
+	kindRecover    = 37
 )
 
 // readers has the function that decodes each kind.
@@ -72,7 +73,7 @@ var readers = map[uint64]func(*wire.Reader, int) Change{
 	kindSetWishes: read[SetWishes], kindSetZone: read[SetZone],
 	kindRevoke: read[Revoke], kindUnrevoke: read[Unrevoke], kindSetSuspended: read[SetSuspended],
 	kindPrepareSwap: read[PrepareSwap], kindSwap: read[Swap], kindSetBackup: read[SetBackup], kindDiscard: read[Discard],
-	kindRaiseLevel: read[RaiseLevel],
+	kindRaiseLevel: read[RaiseLevel], kindRecover: read[Recover],
 }
 
 // Change is one metadata command, a type of this package.

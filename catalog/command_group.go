@@ -102,6 +102,9 @@ func (c CreateGroup) apply(s *draft, _ wire.Term) Result {
 	if _, reserved := s.FindImport(id); reserved || s.Swept(id) {
 		return Result{RefusedInvalid, uint64(id)}
 	}
+	if id < s.Recovery().FirstFree {
+		return Result{RefusedInvalid, uint64(id)}
+	}
 	if !s.makeRoom() {
 		return Result{RefusedInvalid, maxGroups}
 	}

@@ -10,8 +10,9 @@ import (
 // draft is a view that a batch of commands is changing. A batch that alters groups copies their table once.
 type draft struct {
 	*View
-	owned     bool // no other view shares Groups
-	ownsNames bool // nor Names
+	index     wire.Index // of the command that is being applied
+	owned     bool       // no other view shares Groups
+	ownsNames bool       // nor Names
 	// table is the slice that groups were last appended to. If Groups is a prefix of it, the next group is appended in place.
 	// That is safe because no published view is longer than Groups.
 	table []Group
@@ -78,7 +79,7 @@ func (g *Group) equal(o *Group) bool {
 		equalLists(g.Voters, o.Voters) && equalLists(g.Learners, o.Learners) && equalMembers(&g.Origin, &o.Origin) &&
 		equalMembers(&g.Members, &o.Members) && equalLists(g.Since, o.Since) && equalLists(g.Lost, o.Lost) && equalLists(g.Left, o.Left) &&
 		g.Access.Equal(o.Access) && g.Wishes.Equal(o.Wishes) && g.Until == o.Until && g.Backup.Equal(o.Backup) &&
-		g.FormerName == o.FormerName
+		g.FormerName == o.FormerName && g.Recovery.equal(&o.Recovery)
 }
 
 // equalMembers compares memberships that are not joint.

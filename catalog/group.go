@@ -46,6 +46,8 @@ type Group struct {
 	Backup Backup `record:",optional"`
 	// FormerName is the name that a Swap has taken from a keyspace.
 	FormerName string `max:"name" record:",optional"`
+	// Recovery is set only in group 0.
+	Recovery Recovery `record:",optional"`
 }
 
 // Since says that Node became a member not after Index.

@@ -59,6 +59,14 @@ const (
 	// maxClaims bounds the runs of one AssignShards: each shard could be its own run.
 	maxClaims = 1024
 
+	// A recovery moves the counters by these leaps, which must exceed what the lost nodes did without any survivor hearing of it.
+	// That of the epoch is well below the lag at which a node is no longer heard (epoch.MaxJump/2), and that of the routing well
+	// below the lead by which clients recognize a restored cluster.
+	recoveryEpochLeap    = 10_000
+	recoveryGroupLeap    = 1_000_000
+	recoveryTopologyLeap = 100_000
+	recoveryRoutingLeap  = 10_000
+
 	// reserveBytes is the free space below which changes are refused with wire.ErrNoSpace. ENOSPC during a commit would halt the
 	// catalog. It is less than the log's reserve (64 MiB), so entries that the log accepted can still be applied.
 	reserveBytes = 16 << 20

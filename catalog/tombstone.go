@@ -18,7 +18,7 @@ func (s *View) Swept(id wire.GroupID) bool {
 	}
 	_, listed := s.searchGroup(id)
 	_, importing := s.searchImport(id)
-	return !listed && !importing
+	return !listed && !importing && !slices.Contains(s.Recovery().Kept, id)
 }
 
 // RoomForGroups returns how many more groups can be created. Until the first keyspace is made, deleted groups keep their places.
@@ -47,16 +47,17 @@ func (s *draft) makeRoom() bool {
 	return s.freeRows() > 0
 }
 
-// freeGroup returns the lowest id that no group or import has ever had.
+// freeGroup returns the lowest id that no group or import can ever have had.
 func (s *View) freeGroup() wire.GroupID {
 	rowsBelow := func(id wire.GroupID) int {
 		groups, _ := s.searchGroup(id)
 		imports, _ := s.searchImport(id)
 		return groups + imports
 	}
-	skipped := rowsBelow(s.Spent)
+	first := max(s.Spent, s.Recovery().FirstFree)
+	skipped := rowsBelow(first)
 	// Ids are distinct, so one of the first n+1 is free exactly if at most n rows are in that range.
-	return s.Spent + wire.GroupID(sort.Search(len(s.Groups)+len(s.Imports), func(n int) bool {
-		return rowsBelow(s.Spent+wire.GroupID(n+1))-skipped <= n
+	return first + wire.GroupID(sort.Search(len(s.Groups)+len(s.Imports), func(n int) bool {
+		return rowsBelow(first+wire.GroupID(n+1))-skipped <= n
 	}))
 }

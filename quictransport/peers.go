@@ -91,6 +91,22 @@ func (t *Transport) RemovePeer(id wire.NodeID) {
 	t.tidyLocked(p)
 }
 
+const shutOutText = "group 0 was recovered without that node"
+
+// ShutOut sets the nodes whose current and future connections are closed with ReasonShutOut. SetPeer does not undo it.
+func (t *Transport) ShutOut(ids []wire.NodeID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.shutOut = slices.Clone(ids)
+	for _, id := range ids {
+		if p := t.peers[id]; p != nil {
+			for _, c := range p.conns {
+				c.fail(ReasonShutOut, shutOutText)
+			}
+		}
+	}
+}
+
 // Peers returns what is known of every peer, by id.
 func (t *Transport) Peers() []PeerStatus {
 	t.mu.Lock()
@@ -230,6 +246,8 @@ func (t *Transport) vetLocked(c *conn) error {
 	switch {
 	case t.closing:
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
+	case slices.Contains(t.shutOut, c.peer):
+		return &CloseError{Reason: ReasonShutOut, Text: shutOutText}
 	case t.removed[c.peer]:
 		return &CloseError{Reason: ReasonRemoved, Text: fmt.Sprintf("node %d was removed from the cluster", c.peer)}
 	}

@@ -44,6 +44,8 @@ const (
 	ReasonReverted Reason = 17
 	// ReasonClone: another process of the other side's node is connected, and has proved to be alive.
 	ReasonClone Reason = 18
+	// ReasonShutOut: the operator has declared the other side gone for good, and the cluster goes on without it.
+	ReasonShutOut Reason = 19
 )
 
 // The reasons that are only seen locally.
@@ -57,7 +59,7 @@ const (
 	// ReasonOther: anything else, network errors above all.
 	ReasonOther Reason = 16
 
-	numReasons = 19
+	numReasons = 20
 )
 
 // Reasons returns all reasons.
@@ -74,7 +76,7 @@ var reasonText = [numReasons]string{
 	ReasonDuplicate: "duplicate", ReasonBadFrame: "bad frame", ReasonOverload: "overload", ReasonRemoved: "removed",
 	ReasonVersion: "version", ReasonGeneration: "generation", ReasonIdentity: "identity", ReasonSilence: "silence",
 	ReasonRefused: "refused", ReasonIdle: "idle", ReasonReset: "reset", ReasonKilled: "killed", ReasonOther: "other",
-	ReasonReverted: "reverted", ReasonClone: "clone",
+	ReasonReverted: "reverted", ReasonClone: "clone", ReasonShutOut: "shut out",
 }
 
 // String returns the reason in words, as it is labelled in metrics.
@@ -87,7 +89,7 @@ func (r Reason) String() string {
 
 // travels reports whether r may be sent to a peer.
 func (r Reason) travels() bool {
-	return r >= ReasonShutdown && r <= ReasonRefused || r == ReasonReverted || r == ReasonClone
+	return r >= ReasonShutdown && r <= ReasonRefused || r == ReasonReverted || r == ReasonClone || r == ReasonShutOut
 }
 
 // reasonOf reads a QUIC error code. It returns fallback if the code is not that of a reason that travels.

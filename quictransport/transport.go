@@ -52,6 +52,7 @@ type Transport struct {
 	closing  bool
 	peers    map[wire.NodeID]*peer
 	removed  map[wire.NodeID]bool
+	shutOut  []wire.NodeID
 	clients  map[*quic.Conn]struct{}
 	joiners  map[*quic.Conn]Joiner
 	hushes   map[wire.NodeID]*hush

@@ -106,6 +106,10 @@ func (c *Core) decide() {
 	if c.votes.own != 0 {
 		return // our own vote is not on disk; nobody honest can have answered
 	}
+	if c.rescue != nil {
+		c.decideRescue()
+		return
+	}
 	switch c.votes.tally.Verdict(c.membership.Voters, c.membership.Outgoing) {
 	case quorum.Won:
 		switch {

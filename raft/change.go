@@ -31,6 +31,9 @@ func (c *Core) ProposeChange(set wire.ChangeSet) (wire.Index, wire.Term, error) 
 	if err := c.refusal(); err != nil {
 		return 0, 0, err
 	}
+	if c.rescue != nil {
+		return 0, 0, c.deny(wire.CodeOverloaded, duringRescue)
+	}
 	next, err := c.legal(&set)
 	if err != nil {
 		return 0, 0, err
@@ -188,6 +191,8 @@ func (c *Core) adopt(m wire.Membership) {
 // reviseRole re-evaluates the role and everything that waits for a quorum, after the membership has changed.
 func (c *Core) reviseRole() {
 	switch {
+	case c.role == Leader && c.rescue != nil: // it leads even if it is no voter yet
+		c.enlist()
 	case c.role == Leader && !c.membership.IsVoter(c.self):
 		// We are removed or demoted. The others should know that it is committed before we fall silent (thesis section 4.2.2).
 		c.enlist()

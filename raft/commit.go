@@ -28,6 +28,9 @@ func (c *Core) advanceCommit() {
 // agreed returns the highest mark that a majority of voters has reached; a joint configuration needs a majority of each half. A
 // mark is a number such as a log index or a read round: own is the leader's, and mark returns a follower's.
 func (c *Core) agreed(own uint64, mark func(*progress.Follower) uint64) uint64 {
+	if c.rescue != nil {
+		return c.agreedBySurvivors(own, mark)
+	}
 	marks := c.lead.marks[:0]
 	for _, half := range [...][]wire.NodeID{c.membership.Voters, c.membership.Outgoing} {
 		for _, n := range half {

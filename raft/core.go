@@ -41,6 +41,7 @@ type Core struct {
 	lead    leadership
 	install install
 	reads   reads
+	rescue  *rescue // nil unless this replica stands or leads in one (rescue.go)
 
 	// Time, in ticks.
 	ticks           uint64 // since New
@@ -148,6 +149,7 @@ func (c *Core) Tick() {
 	c.log.shrink()
 	c.persist.tick()
 	c.expireReads()
+	c.tickRescue()
 	if c.role == Leader {
 		c.tickLeader()
 		return
@@ -171,6 +173,9 @@ func (c *Core) become(term wire.Term, leader wire.NodeID) {
 // setRole changes the role within the current term. It resets timers, the tally, reads and the leader's state.
 func (c *Core) setRole(r Role, leader wire.NodeID) {
 	c.role, c.leader = r, leader
+	if r != Leader {
+		c.rescue = nil
+	}
 	if leader != wire.NoNode {
 		c.hurry = 0
 	}

@@ -44,6 +44,7 @@
 //	follower.go     appends, heartbeats, votes given
 //	candidate.go    elections
 //	succession.go   the election that follows a leader's death at once
+//	rescue.go       a leader for a group whose majority is lost for good
 //	leader.go       taking office, proposals, heartbeats
 //	commit.go       the commit rule
 //	replicate.go    what is sent to whom, acknowledgements, refusals

@@ -167,6 +167,7 @@ func (c *Core) giveVote(m wire.Message) error {
 	free := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
 	reply := to(m.From, wire.MsgVoteReply)
 	reply.Reject = !free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm)
+	reply.Reject = reply.Reject || c.installsBeyond(&m)
 	if reply.Reject {
 		c.tellCommit(&reply)
 		c.send(reply)

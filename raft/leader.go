@@ -75,6 +75,9 @@ func (c *Core) takeOffice() {
 	c.setRole(Leader, c.self)
 	c.lead.start = c.log.last() + 1
 	c.enlist()
+	if c.rescue != nil { // nothing may be committed without this entry
+		c.appendOwn(wire.EntryData, c.rescue.first)
+	}
 	c.appendOwn(wire.EntryEmpty, nil)
 }
 

@@ -8,6 +8,12 @@ const (
 	// with the largest term would end a group's elections forever.
 	maxTermJump = 1 << 40
 
+	// rescueTermLeap is how far a rescue raises the term. The lost nodes may have used the next terms, and an index and a term must
+	// never name two different entries.
+	rescueTermLeap = 1 << 20
+	// rescueVoters is how many voters a rescue leaves if it can, so that the group survives the next failure at once.
+	rescueVoters = 3
+
 	// maxIndex bounds the indexes in messages, so that adding a length cannot overflow and the entries after a snapshot stay within
 	// wire.MaxNumber. A higher index would put the log store out of service for all groups.
 	maxIndex wire.Index = wire.MaxNumber / 2

@@ -72,6 +72,9 @@ func (c *Core) setHard(term wire.Term, vote wire.NodeID) {
 	if term > c.term {
 		c.persist.drop(func(m *wire.Message) bool { return m.Term < term })
 	}
+	if term-c.term > rescueTermLeap/2 {
+		c.install.announced = 0 // that snapshot may have entries which the rescue gives up
+	}
 	c.term, c.vote = term, vote
 	c.persist.dirty = true
 }

@@ -123,7 +123,7 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 		c.leaveSnapshot(f, m.Index)
 	}
 	if f.Acked(m.Index) {
-		if f.Kind() == voter {
+		if f.Kind() == voter || c.rescue != nil {
 			c.advanceCommit()
 		}
 		c.continueTransfer(f)

@@ -29,6 +29,8 @@ func (c *Core) TransferTo(to wire.NodeID) error {
 	}
 	f := c.lead.follower(to)
 	switch {
+	case c.rescue != nil:
+		return c.deny(wire.CodeOverloaded, duringRescue)
 	case f == nil || f.Kind() != voter:
 		return c.deny(wire.CodeBadRequest, "leadership goes to voters only")
 	case c.silent(f) || f.State() == progress.Snapshot:

@@ -7,6 +7,7 @@ import (
 	"flotilla"
 	"flotilla/internal/level"
 	"flotilla/internal/ops"
+	"flotilla/internal/recovery"
 	"flotilla/raft/wire"
 )
 
@@ -60,6 +61,8 @@ var handlers = byRow(
 	command(ops.Confirm, confirmCatalog, nil),
 	command(ops.ShowUpgrade, showUpgrade, nil),
 	command(ops.FinalizeUpgrade, finalizeUpgrade, nil),
+	command(ops.PlanRecovery, planRecovery, goneText),
+	command(ops.Recover, recoverCatalog, goneText),
 )
 
 // showUpgrade catches up with group 0 if it can. Without a quorum it answers all the same, since an upgrade may be what has cost it.
@@ -87,3 +90,13 @@ func finalizeUpgrade(ctx context.Context, t *task, q ops.None) (ops.Upgrade, err
 	}
 	return showUpgrade(ctx, t, q)
 }
+
+func planRecovery(ctx context.Context, t *task, q ops.Gone) (ops.Recovery, error) {
+	return recovery.Plan(ctx, t.host(), q.Nodes)
+}
+
+func recoverCatalog(ctx context.Context, t *task, q ops.Gone) (ops.Recovery, error) {
+	return recovery.Run(ctx, t.host(), q.Nodes)
+}
+
+func goneText(q ops.Gone) (keyspace, target string) { return "", fmt.Sprint("gone ", q.Nodes) }

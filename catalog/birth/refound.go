@@ -63,6 +63,7 @@ func (r *Refounding) Groups() []catalog.Group {
 	out := []catalog.Group{plan.meta()}
 	meta, _ := r.Old.FindGroup(wire.MetadataGroup)
 	out[0].Access = meta.Access // the new cluster may have the same authority
+	out[0].Recovery.FirstFree = meta.Recovery.FirstFree
 	out[0].Wishes = r.Old.Wishes()
 	out[0].Wishes.Maintenance = nil                  // it names nodes of the old cluster
 	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 { // or the default of a new cluster would apply

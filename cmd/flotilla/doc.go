@@ -35,6 +35,7 @@
 //	member.go         manages nodes, with force.go (what a removal costs), canstop.go, token.go and follow.go (--wait)
 //	revoke.go         revokes certificates, and suspends keyspaces
 //	cluster.go        shows and changes the settings of the cluster and of keyspaces
+//	clusterrecover.go recovers group 0 after the loss of its majority
 //	group.go, kv.go, status*.go, snapshotsave.go, bench.go
 //
 // Commands that speak etcd's API:

@@ -71,6 +71,7 @@ var examples = map[string][]string{
 	"cluster get":     {"flotilla cluster get", "flotilla cluster get replication"},
 	"cluster set":     {"flotilla cluster set replication 5", "flotilla cluster set replace-after 1h", "flotilla cluster set leader-zones eu-west-1a"},
 	"cluster confirm": {"flotilla cluster confirm"},
+	"cluster recover": {"flotilla cluster recover --gone 1,2,3 --dry-run", "flotilla cluster recover --gone 1,2,3"},
 	"cluster upgrade": {"flotilla cluster upgrade", "flotilla cluster upgrade --finalize"},
 
 	"bench put":   {"flotilla bench put --clients 64 --value-size 1024"},

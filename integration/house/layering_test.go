@@ -111,6 +111,7 @@ var storeys = map[string]int{
 	"internal/hooks":             4,
 	"internal/reclaim":           4,
 	"internal/relay":             4,
+	"internal/recovery":          4,
 	"internal/repair":            4,
 	"raft/multiraft/machinetest": 5,
 	"integration/hostsim/replay": 3,

@@ -59,8 +59,8 @@ var table = [Top + 1]additions{
 	},
 	Numbered: {
 		release: "0.4", summary: "a backup beside that of an earlier life of the cluster",
-		commands: []string{"RaiseLevel"},
-		fields:   []string{"Backup.Life"},
-		formats:  map[string]uint64{"resolved": 1, "catalog": 6},
+		commands: []string{"RaiseLevel", "Recover"},
+		fields:   []string{"Backup.Life", "Group.Recovery"},
+		formats:  map[string]uint64{"resolved": 1, "catalog": 6, "gone": 1},
 	},
 }

@@ -98,3 +98,46 @@ var Confirm = NewCommand[None, Confirmation](Op{
 type Confirmation struct {
 	Unconfirmed []wire.NodeID `json:"unconfirmed" max:"nodes"`
 }
+
+// The commands that recover group 0. They work at any level, because the level cannot be raised without that group.
+var (
+	PlanRecovery = NewCommand[Gone, Recovery](Op{
+		Name: "cluster recover --dry-run", Action: "plan the recovery", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTry,
+	})
+	Recover = NewCommand[Gone, Recovery](Op{
+		Name: "cluster recover", Action: "recover group 0", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange, Traits: LongTry,
+	})
+)
+
+// Gone names the nodes that are gone for good, sorted.
+type Gone struct{ Nodes []wire.NodeID }
+
+// Recovery describes a recovery of group 0 that is planned, or Done.
+type Recovery struct {
+	Done      bool          `json:"done"`
+	Gone      []wire.NodeID `json:"gone"`
+	Survivors []wire.NodeID `json:"survivors"`
+	// Source is the node with the furthest replica, in a plan. Changes after the entry KeptUpTo of its log may be missing.
+	Source   wire.NodeID `json:"source,omitzero"`
+	KeptUpTo wire.Index  `json:"kept_up_to"`
+	// NewestKeyspace is the one that was created last among those that are kept.
+	NewestKeyspace string `json:"newest_keyspace,omitzero" cut:"text"`
+	Epoch          uint64 `json:"epoch"`
+	// FirstFree is the lowest id for new groups, once the recovery is done.
+	FirstFree wire.GroupID `json:"first_free_group,omitzero"`
+	// Finalizes says that the recovery raises the upgrade level.
+	Finalizes bool `json:"finalizes_upgrade"`
+	// Serving counts the data groups that have their majority. Stranded are the others, and MoreStranded counts those that did not fit.
+	Serving      uint64          `json:"groups_with_majority"`
+	Stranded     []StrandedGroup `json:"without_majority,omitzero" max:"groups"`
+	MoreStranded uint64          `json:"more_without_majority,omitzero"`
+	// Unknown are the groups that a survivor has a replica of although the catalog does not know them.
+	Unknown []wire.GroupID `json:"unknown_groups,omitzero" cut:"groups"`
+}
+
+// StrandedGroup is a data group without its majority. Left are the survivors that have a replica of it.
+type StrandedGroup struct {
+	ID       wire.GroupID  `json:"group"`
+	Keyspace string        `json:"keyspace,omitzero" cut:"text"`
+	Left     []wire.NodeID `json:"replicas_left,omitzero"`
+}

@@ -86,6 +86,7 @@
 //	diverged.go         a replica whose history is proven to differ from its group's
 //	restart.go          bringing a replica back into service without a restart of the node
 //	closegroup.go       the last entry of a group that is being deleted
+//	rescue.go           a leader for a group whose majority is lost for good
 //	shutdown.go         Close and Kill
 //
 // Reporting:

@@ -65,6 +65,7 @@ func (m *merger) judge() {
 	m.judgeNodes()
 	m.judgeReplicas()
 	nameOf := m.view.Names()
+	m.judgeCatalog()
 	m.judgeMajorities(nameOf)
 	m.judgeKeyspaces()
 	byState := map[string][]wire.GroupID{}
@@ -106,6 +107,22 @@ func (m *merger) find(level, code, text, next string) {
 func (m *merger) add(f protocol.Finding) {
 	if !slices.ContainsFunc(m.view.Findings, func(old protocol.Finding) bool { return old.Text == f.Text }) {
 		m.view.Findings = append(m.view.Findings, f)
+	}
+}
+
+// judgeCatalog names the way out if the nodes that are down leave group 0 without a majority.
+func (m *merger) judgeCatalog() {
+	var absent []wire.NodeID
+	for _, n := range m.view.Nodes {
+		if !n.Reached || n.State == "removed" {
+			absent = append(absent, n.ID)
+		}
+	}
+	for _, g := range m.view.Groups {
+		if g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) {
+			m.find(protocol.LevelOutage, "catalog_without_majority", "group 0 has no majority: the cluster cannot be changed, but keyspaces with their own majority go on",
+				"start the nodes that are down; if they are gone for good, use `flotilla cluster recover --gone IDS` (docs/recovery.md, \"Group 0 has lost its majority\")")
+		}
 	}
 }
 

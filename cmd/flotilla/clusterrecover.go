@@ -1,0 +1,129 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/internal/ops"
+	"flotilla/raft/wire"
+)
+
+func recoverCommand(sh *shell) *cli.Command {
+	flags := clientFlags(
+		cmdline.Text("gone", "", "the nodes that are gone for good, `ID[,ID]`; they can never return"),
+		cmdline.Toggle("dry-run", "only check, and show what would be kept and lost"),
+		cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"),
+	)
+	timeout := slices.IndexFunc(flags, func(f cli.Flag) bool { return f.Names()[0] == "timeout" })
+	flags[timeout] = cmdline.Text("timeout", "1m", "`DURATION` to wait for the checks, and again for the recovery")
+	return &cli.Command{
+		Name: "recover", Usage: "bring group 0 back after it has lost its majority for good, while the keyspaces go on",
+		Flags: flags, Action: cmdline.Action(sh.clusterRecover),
+	}
+}
+
+func readGone(s *cmdline.Settings) (gone ops.Gone) {
+	x := s.Find("gone")
+	if x.Value == "" {
+		s.Refuse("--gone is required: name the nodes that are gone for good, such as --gone 1,2,3")
+	}
+	for _, item := range s.Items(x) {
+		id, err := strconv.ParseUint(item, 10, 64)
+		if err != nil || id == 0 || id > uint64(wire.MaxNodeID) {
+			s.Fault(x, "%.40q is not the id of a node", item)
+		}
+		gone.Nodes = append(gone.Nodes, wire.NodeID(id))
+	}
+	slices.Sort(gone.Nodes)
+	gone.Nodes = slices.Compact(gone.Nodes)
+	return gone
+}
+
+// recoveryReport is the output in JSON.
+type recoveryReport struct {
+	ops.Recovery
+	MayBeMissing string   `json:"may_be_missing"`
+	Next         []string `json:"next"`
+}
+
+func (sh *shell) clusterRecover(ctx context.Context, s *cmdline.Settings) error {
+	gone, dryRun, yes := readGone(s), s.On("dry-run"), s.On("yes")
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		plan, err := ops.PlanRecovery.Call(ctx, c, gone)
+		if err != nil {
+			return err
+		}
+		r := plan
+		if !dryRun && !plan.Done {
+			if !yes {
+				fmt.Fprintf(sh.err, "%s\n\n", recoveryText(&plan))
+				if err := sh.confirm(c.base, fmt.Sprintf("Shut out nodes %v for ever, and recover group 0 without them?", plan.Gone)); err != nil {
+					return err
+				}
+			}
+			again, cancel := c.operation() // the time to think does not count
+			defer cancel()
+			if r, err = ops.Recover.Call(again, c, gone); err != nil {
+				return err
+			}
+			r.Source, r.Finalizes = plan.Source, plan.Finalizes
+		}
+		return sh.show(c.mode, recoveryText(&r), recoveryReport{r, mayBeMissing(&r), afterRecovery(&r)})
+	})
+}
+
+func recoveryText(r *ops.Recovery) string {
+	lines := []string{fmt.Sprintf("group 0 can be recovered from node %d: nodes %v would go on, and nodes %v be shut out", r.Source, r.Survivors, r.Gone)}
+	if r.Done {
+		lines[0] = fmt.Sprintf("group 0 is recovered: nodes %v are shut out, the epoch is %d, and new groups are numbered from %d", r.Gone, r.Epoch, r.FirstFree)
+	}
+	if r.Finalizes {
+		lines = append(lines, "this finalizes the upgrade: no node can go back to a version before 0.4")
+	}
+	lines = append(lines, "may be missing: "+mayBeMissing(r),
+		fmt.Sprintf("keyspaces and other groups: %d with their majority, %d without", r.Serving, uint64(len(r.Stranded))+r.MoreStranded))
+	if len(r.Stranded) > 0 {
+		t := newTable("group", "keyspace", "replicas left at")
+		for _, g := range r.Stranded {
+			t.row(g.ID, cmp.Or(g.Keyspace, "-"), cmp.Or(strings.Trim(fmt.Sprint(g.Left), "[]"), "-"))
+		}
+		lines = append(lines, "", t.String(), "")
+	}
+	for _, step := range afterRecovery(r) {
+		lines = append(lines, "next: "+step)
+	}
+	return strings.Join(lines, "\n")
+}
+
+func mayBeMissing(r *ops.Recovery) string {
+	text := fmt.Sprintf("changes after entry %d of group 0, which no survivor has received: keyspaces that were created, restored, suspended or "+
+		"deleted, revocations, trust, settings and members", r.KeptUpTo)
+	if r.NewestKeyspace != "" {
+		text += "; the newest keyspace that is kept is " + escape.Line(r.NewestKeyspace)
+	}
+	return text
+}
+
+// afterRecovery returns what the operator has to do once group 0 is back.
+func afterRecovery(r *ops.Recovery) []string {
+	steps := []string{"after the recovery, check 'keyspace list', 'cert revoked' and 'cluster get', and repeat the changes that are missing"}
+	if slices.ContainsFunc(r.Stranded, func(g ops.StrandedGroup) bool { return g.Keyspace != "" }) {
+		steps = append(steps, "bring back each keyspace without a majority from the backup with 'keyspace restore NAME', or from a replica that is left "+
+			"with 'keyspace export NAME FILE --stale' and 'keyspace restore NAME --from FILE'")
+	}
+	if slices.ContainsFunc(r.Stranded, func(g ops.StrandedGroup) bool { return g.Keyspace == "" }) {
+		steps = append(steps, "a group without a majority that is no keyspace comes back only in a new cluster (docs/recovery.md, \"A majority is gone\")")
+	}
+	if len(r.Unknown) > 0 {
+		steps = append(steps, fmt.Sprintf("the catalog does not know groups %v, whose replicas stay on the disks: 'offline dump' shows them", r.Unknown))
+	}
+	return steps
+}

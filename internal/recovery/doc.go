@@ -1,0 +1,18 @@
+// Package recovery brings group 0 back after it has lost its majority for good, while the nodes and all other groups go on (ADR 0033).
+//
+// The node that the operator asks collects a [Report] from every survivor, takes the [Step] that [Next] derives from them, and repeats
+// that until none is left. It remembers nothing between steps, so a recovery can be interrupted anywhere and continued by any node.
+//
+//  1. Every survivor durably shuts out the nodes that are gone.
+//  2. The survivor with the furthest log is elected by all others (raft.Core.Rescue). It commits catalog.Recover, and takes the votes
+//     away from the lost nodes.
+//  3. The stewards replace the lost replicas, as after any removal of a node.
+//
+// The files:
+//
+//	survivor.go   what a node reports and does when it is asked; it has no clock, so the simulator runs it too
+//	next.go       the checks and the next step, as a pure function
+//	run.go        the calls between nodes, and the loop
+//	summary.go    what the operator is told
+//	gonefile.go   the stored list of the nodes that are shut out
+package recovery

@@ -1,0 +1,80 @@
+package recovery
+
+import (
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"flotilla/raft/wire"
+)
+
+type ids = []wire.NodeID
+
+// running returns the reports of some nodes of a cluster with the voters 1 to 3 and the learners 4 and 5.
+func running(nodes ...wire.NodeID) (reports []Report) {
+	for _, n := range nodes {
+		reports = append(reports, Report{
+			Node: n, Members: wire.Membership{Voters: ids{1, 2, 3}, Learners: ids{4, 5}}, Expected: ids{1, 2, 3, 4, 5}, Connected: without(nodes, ids{n}),
+		})
+	}
+	return reports
+}
+
+func TestRefusals(t *testing.T) {
+	first := func(reports []Report, edit func(*Report)) []Report { edit(&reports[0]); return reports }
+	for want, c := range map[string]struct {
+		gone    ids
+		reports []Report
+	}{
+		"has its majority":        {ids{1}, running(2, 3, 4, 5)},
+		"no nodes [9]":            {ids{1, 2, 9}, running(3, 4, 5)},
+		"[3] are named as gone":   {ids{1, 2, 3}, running(3, 4, 5)},
+		"[5] are named as gone":   {ids{1, 2, 5}, running(3, 4, 5)[:2]},
+		"[5] do not answer":       {ids{1, 2}, running(3, 4)},
+		"needs flotilla 0.4":      {ids{1, 2}, running(3, 4, 5)[:2]},
+		"[6] do not answer":       {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.Expected = append(r.Expected, 6) })},
+		"has shut out nodes [5]":  {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.ShutOut = ids{1, 2, 5} })},
+		"cannot work at node 2":   {ids{1}, first(running(2, 3, 4, 5), func(r *Report) { r.Fault = "damaged" })},
+		"3 does not reach nodes ": {ids{1, 2}, first(running(3, 4, 5), func(r *Report) { r.Connected = ids{4} })},
+	} {
+		if step, err := Next(c.gone, c.reports); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %+v and %v, want a refusal with %q", step, err, want)
+		}
+	}
+}
+
+func TestFurthestLeadsOnceAllHaveShutOut(t *testing.T) {
+	gone, reports := ids{1, 2}, running(3, 4, 5)
+	reports[0].LastTerm, reports[0].Last, reports[0].ShutOut = 1, 9, gone
+	reports[1].LastTerm, reports[1].Last, reports[1].ShutOut = 2, 7, gone
+	if step, err := Next(gone, reports); err != nil || step.Leader != wire.NoNode || !slices.Equal(step.ShutOutAt, ids{5}) {
+		t.Errorf("while node 5 hears the lost nodes: %+v, %v", step, err)
+	}
+	reports[2].ShutOut = gone
+	if step, err := Next(gone, reports); err != nil || step.Leader != 4 || step.Done {
+		t.Errorf("afterwards: %+v, %v", step, err)
+	}
+}
+
+func TestGoneFile(t *testing.T) {
+	dir := t.TempDir()
+	if err := StoreGone(dir, 7, ids{1, 2}); err != nil {
+		t.Fatal(err)
+	}
+	for generation, want := range map[wire.Generation]ids{7: {1, 2}, 8: nil} {
+		if got, err := LoadGone(dir, generation); err != nil || !slices.Equal(got, want) {
+			t.Errorf("generation %d: %v, %v", generation, got, err)
+		}
+	}
+	path := filepath.Join(dir, goneFile)
+	b, _ := os.ReadFile(path)
+	b[len(b)-1]++
+	if err := os.WriteFile(path, b, 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := LoadGone(dir, 7); err == nil {
+		t.Errorf("a damaged file is read as %v", got)
+	}
+}

@@ -1,0 +1,134 @@
+package raft
+
+import (
+	"slices"
+
+	"flotilla/raft/progress"
+	"flotilla/raft/quorum"
+	"flotilla/raft/wire"
+)
+
+// A rescue gives a leader to a group that has lost its majority for good. For one term, one replica uses another quorum: all
+// survivors, voters and learners alike. They elect it, it commits ordinary changes of the membership that remove the other voters, and
+// then it goes back to majorities. The other replicas follow the usual rules, and no disk knows of the rescue.
+//
+// That quorum overlaps every majority that has a survivor in it. So all invariants hold among the survivors: the winner has every
+// entry that one of them has applied, and of two rescues only one wins a term. Entries that no survivor holds are lost, even if they
+// were committed. The nodes that hold those must never be heard again, which the caller ensures (docs/adr/0033).
+
+// rescue is the state of the candidate or leader of a rescue. Any other role ends it.
+type rescue struct {
+	survivors []wire.NodeID
+	first     []byte
+}
+
+// Rescue has this replica stand for election once, with all survivors as its quorum. They must include this node, and each must
+// durably refuse every other node of the group. If it wins, its term begins with an entry that has first as its data.
+//
+// It does nothing if this replica hears a leader or is in the same rescue already, or while it cannot be sure of its log and its
+// membership. Repeat the call until the survivors are a majority. The caller must not modify the arguments afterwards.
+func (c *Core) Rescue(survivors []wire.NodeID, first []byte) {
+	c.Wake()
+	switch {
+	case c.err != nil, !slices.Contains(survivors, c.self), c.term >= wire.MaxNumber-rescueTermLeap:
+	case c.rescue != nil && slices.Equal(c.rescue.survivors, survivors):
+	case c.role != Leader && c.leaderAlive(), !c.mayRescue():
+	default:
+		c.setHard(c.term+rescueTermLeap, c.self)
+		c.setRole(Candidate, wire.NoNode)
+		c.rescue, c.votes.own = &rescue{survivors, first}, c.persist.issued+1
+		m := c.voteRequest(wire.MsgVote)
+		m.Context = byOrder
+		for _, m.To = range survivors {
+			if m.To != c.self {
+				c.send(m)
+			}
+		}
+	}
+}
+
+// mayRescue is electable for a rescue, whose candidate need not be a voter.
+func (c *Core) mayRescue() bool { return !(c.diskHangs() || c.unappliedChange() || c.install.active) }
+
+// installsBeyond reports whether a snapshot that is being installed here has entries that the candidate of m lacks. In an ordinary
+// election a majority would refuse that candidate. In a rescue this replica may be the only one that knows.
+func (c *Core) installsBeyond(m *wire.Message) bool {
+	s := c.install.snap
+	return s != nil && (m.LogTerm < s.Term || m.Index < s.Index)
+}
+
+// decideRescue is decide for a rescue. One refusal loses the election, because that survivor may have a longer log.
+func (c *Core) decideRescue() {
+	won := true
+	for i := range c.rescue.survivors {
+		switch c.votes.tally.Verdict(c.rescue.survivors[i:i+1], nil) {
+		case quorum.Won:
+		case quorum.Lost:
+			c.setRole(Follower, wire.NoNode)
+			return
+		default:
+			won = false
+		}
+	}
+	if won && c.mayRescue() {
+		c.takeOffice()
+	}
+}
+
+// agreedBySurvivors is agreed for a rescue. A survivor that is no member gets no entries, and is in no majority either.
+func (c *Core) agreedBySurvivors(own uint64, mark func(*progress.Follower) uint64) uint64 {
+	for _, n := range c.rescue.survivors {
+		if f := c.lead.follower(n); f != nil {
+			own = min(own, mark(f))
+		}
+	}
+	return own
+}
+
+// duringRescue is why a leader keeps its members and its leadership for now.
+const duringRescue = "the group is being recovered: try again"
+
+// tickRescue gives up an election that takes too long, and has the leader of a rescue take its next step.
+func (c *Core) tickRescue() {
+	switch {
+	case c.rescue == nil:
+	case c.role != Leader:
+		if c.elapsed >= c.electionTimeout {
+			c.setRole(Follower, wire.NoNode)
+		}
+	case c.membership.Joint(), c.changeGuard() != "": // the last step is under way
+	default:
+		if set := c.rescueChanges(); len(set.Changes) > 0 {
+			c.appendChange(&set)
+		} else {
+			c.rescue = nil
+		}
+	}
+}
+
+// rescueChanges returns what is left to do until only survivors vote: this node, and rescueVoters in all if there are so many.
+func (c *Core) rescueChanges() (set wire.ChangeSet) {
+	add := func(kind wire.ChangeKind, n wire.NodeID) {
+		if len(set.Changes) < wire.MaxChanges {
+			set.Changes = append(set.Changes, wire.Change{Kind: kind, Node: n})
+		}
+	}
+	voters := len(c.membership.Voters)
+	if !slices.Contains(c.membership.Voters, c.self) {
+		add(wire.ChangePromote, c.self)
+		voters++
+	}
+	for _, n := range c.membership.Voters {
+		if !slices.Contains(c.rescue.survivors, n) {
+			add(wire.ChangeRemove, n)
+			voters--
+		}
+	}
+	for _, n := range c.membership.Learners { // each has caught up, or the term's first entry would not be committed
+		if voters < rescueVoters && n != c.self && slices.Contains(c.rescue.survivors, n) {
+			add(wire.ChangePromote, n)
+			voters++
+		}
+	}
+	return set
+}

@@ -39,6 +39,7 @@ run() {
 	spin "${switches[@]}" -a "$models/$spec.pml" >/dev/null
 	local optimize=-O1
 	[ "$want" = PASS ] || [ "$spec" = anew ] || optimize=-O0 # these searches end sooner than an optimizing compiler
+	[ "$spec" != recovery ] || optimize=-O0
 	gcc -w $optimize "${build[@]}" -DMEMLIM=2048 -o pan pan.c
 	out=$(./pan -m100000 "${check[@]}" || true)
 	states=$(sed -n 's/^ *\([0-9.e+]*\) states, stored.*/\1/p' <<<"$out")
@@ -72,6 +73,10 @@ if [ "$mode" = --bite ]; then
 	run fence HealsInOneRoundTrip LIAR BUG_REFUSE_BY_OBSERVED ENTRIES=2
 	run fence HealsInOneRoundTrip LIAR BUG_NO_LEAD ENTRIES=2
 	run fence CatchesUp LIAR BUG_AUTHORITY_AGAINST_OBSERVED TERMS=1 ENTRIES=2 CRASHES=1 -N CatchesUp
+	run recovery OneHistory BUG_FORGETFUL
+	run recovery OneHistory BUG_MAJORITY_SHUTS_OUT
+	run recovery OneHistory BUG_ANY_SURVIVOR
+	run recovery Administrable LIMIT_LEAP ONLY_SHUT_OUT BUG_OBSERVED_IGNORED
 	run generation OneLeaderPerTerm BUG_NOT_COMPARED
 	run generation OneLeaderPerTerm BUG_FORGOTTEN
 	run generation OneLeaderPerTerm BUG_LOG_LOST
@@ -88,6 +93,9 @@ else
 	run fence PASS LIAR TERMS=1 ENTRIES=2 CRASHES=1 -N CatchesUp
 	run fence HealsInOneRoundTrip LIMIT_LAG ENTRIES=2
 	run fence Administrable LIAR TERMS=1 ENTRIES=2 CRASHES=1 -N Administrable
+	run recovery PASS
+	run recovery PASS LIMIT_LEAP ONLY_SHUT_OUT
+	run recovery LostAreStale LIMIT_LEAP
 	run generation PASS
 	run generation PASS REJOIN TERMS=2
 	run generation PASS MEET TERMS=2 ENTRIES=1 WIPES=2

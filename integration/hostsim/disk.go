@@ -114,7 +114,7 @@ func (s *Sim) stored(h *host, batch []wire.LogUpdate) {
 			continue
 		}
 		state, held := h.disk.State(u.Group)
-		if held {
+		if held && !h.forked(u.Group) {
 			s.broken("snapshots", s.checks.snapshots.Held(h.id, u.Group, state.Membership.Index, state.First))
 		}
 		s.checks.durability.Synced(h.id, u.Group, state.HardState, state.Last)

@@ -117,7 +117,9 @@ func (s *Sim) write(h *host, f *frame) {
 	}
 	f.stamp = h.fence.Stamp()
 	s.stats.Frames++
-	s.broken("epochs", s.checks.epochs.Stamped(h.id, f.stamp))
+	if !h.lost() {
+		s.broken("epochs", s.checks.epochs.Stamped(h.id, f.stamp))
+	}
 	s.trace.words(uint64(f.from.id)<<32|uint64(f.to.id), uint64(f.kind), uint64(f.stamp.Observed), uint64(f.stamp.Applied))
 	for i := range f.msgs {
 		s.trace.message(&f.msgs[i])

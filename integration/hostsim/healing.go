@@ -97,6 +97,9 @@ func (s *Sim) probe() {
 
 // ailing returns what is still wrong, "" when nothing is.
 func (s *Sim) ailing() string {
+	if s.plan.Disaster && !s.disaster.over {
+		return "group 0 is not recovered"
+	}
 	var calm strings.Builder
 	for _, h := range s.hosts {
 		switch {

@@ -178,7 +178,9 @@ func (s *Sim) start(h *host) {
 	s.openStore(h)
 	h.watchers = make([]*multiraft.Watcher, s.plan.groups())
 	for _, st := range h.disk.Groups() {
-		s.effect(st.Group, &st.Membership)
+		if !h.forked(st.Group) {
+			s.effect(st.Group, &st.Membership)
+		}
 		err := h.engine().AddGroup(h.groupConfig(st.Group))
 		s.broken("engine", err)
 		s.watchGroup(h, st.Group)
@@ -423,6 +425,9 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 		}
 	case multiraft.MembershipChanged:
 		s.tell("node %d: group %d has %s", h.id, e.Group, rafttest.FormatMembership(&e.Membership))
+		if h.forked(e.Group) {
+			return
+		}
 		s.effect(e.Group, &e.Membership)
 		if m := &s.memberships[e.Group]; m.Index < e.Membership.Index {
 			*m = e.Membership
@@ -458,7 +463,7 @@ func (s *Sim) restart(h *host, within time.Duration) {
 }
 
 func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
-	if e.Leader == wire.NoNode {
+	if e.Leader == wire.NoNode || h.forked(e.Group) {
 		return
 	}
 	known := s.checks.elections.Leader(e.Group, e.Term)

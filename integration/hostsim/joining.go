@@ -64,7 +64,7 @@ func (s *Sim) empty(h *host, after time.Duration) {
 // knows reports whether h accepts node n with the generation came, as quictransport does.
 func (h *host) knows(n wire.NodeID, came wire.Generation, says wire.Registration) bool {
 	known, _ := h.catalog.Topology.Find(n)
-	return known.State != catalog.NodeRemoved &&
+	return known.State != catalog.NodeRemoved && !h.misses(n) &&
 		(known.Generation == 0 || known.Generation == came || says.Overrules(h.catalog.Applied, h.catalog.Identity.Generation))
 }
 
@@ -89,7 +89,7 @@ func (s *Sim) living() []*host {
 
 // newest returns the most advanced catalog, even if its node is down.
 func (s *Sim) newest() *catalog.View {
-	return &slices.MaxFunc(s.hosts, func(a, b *host) int { return cmp.Compare(a.catalog.Applied, b.catalog.Applied) }).catalog
+	return &slices.MaxFunc(s.survivors(), func(a, b *host) int { return cmp.Compare(a.catalog.Applied, b.catalog.Applied) }).catalog
 }
 
 // member picks a random node. It returns nil if that node cannot act for the cluster.

@@ -34,8 +34,9 @@ type directory struct {
 	disk      *disk
 	depot     *depot.Depot
 	catalog   catalog.View
-	kept      []keptState // by group
-	metaCount int         // commands in the catalog
+	kept      []keptState   // by group
+	metaCount int           // commands in the catalog
+	shutOut   []wire.NodeID // by a recovery
 }
 
 // planLoss begins to wait for a time when a disk may be lost.

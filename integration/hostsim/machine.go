@@ -74,6 +74,9 @@ func withoutSessions(batch []multiraft.Command) []multiraft.Command {
 
 // applied reports a command to the checkers. fresh says that no node has applied it before.
 func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, result []byte) (fresh bool) {
+	if h.forked(g) {
+		return false
+	}
 	a := check.Applied{Index: c.Index, Term: c.Term, Command: check.Sum(c.Data), Result: check.Sum(result)}
 	s.trace.words(uint64(h.id)<<32|uint64(g), uint64(n), uint64(a.Index), a.Command, a.Result)
 	st := h.status(g)
@@ -171,11 +174,16 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 // advance makes next the host's catalog.
 func (m *metadata) advance(next catalog.View) {
 	h, s := m.h, m.h.s
+	if next.Recovery().FirstFree != h.catalog.Recovery().FirstFree {
+		s.checks.epochs.Leap(next.Epoch, next.EpochTerm)
+	}
 	moved := h.catalog.Topology.Version != next.Topology.Version
 	if h.catalog = next; moved {
 		s.learnTopology(h)
 	}
-	s.broken("epochs", s.checks.epochs.Applied(h.id, next.Epoch, next.EpochTerm))
+	if !h.lost() {
+		s.broken("epochs", s.checks.epochs.Applied(h.id, next.Epoch, next.EpochTerm))
+	}
 }
 
 // commit ends the catalog's transaction. Only a known success raises the fence.

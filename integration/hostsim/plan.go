@@ -57,6 +57,9 @@ type Plan struct {
 	// Keyspace makes group 1 a keyspace. It needs Durable.
 	Keyspace bool
 
+	// Disaster has group 0 lose its majority. DrawDisaster sets what that needs.
+	Disaster bool
+
 	// Sleepless is a node that knows no beacons, like one of an older version, or NoNode.
 	Sleepless wire.NodeID
 
@@ -97,6 +100,8 @@ const (
 	hastyImport
 	// abandonedImport: interrupted imports are never cancelled.
 	abandonedImport
+	// openDoor: the nodes that a recovery has shut out are heard.
+	openDoor
 )
 
 // Draw returns the plan of a seed.

@@ -45,6 +45,7 @@ type Sim struct {
 	generations int
 	// keyspace is nil unless the plan has one.
 	keyspace *keyspace
+	disaster disaster
 }
 
 // checks are the checkers of a run.
@@ -145,6 +146,9 @@ func (s *Sim) open() {
 	s.openClients()
 	s.beginPhase()
 	s.beginRound()
+	if s.plan.Disaster {
+		s.awaitDisaster()
+	}
 }
 
 // broken ends the run if err is not nil.

@@ -80,7 +80,7 @@ func (s *Sim) openDepot(h *host) bool {
 		sum := check.Sum(state)
 		s.trace.words(uint64(h.id)<<32|uint64(g), uint64(snap.Index), sum)
 		n, _, err := openState(state)
-		if err == nil {
+		if err == nil && !h.forked(g) {
 			err = s.checks.snapshots.Made(h.id, g, &snap, sum, n, s.checks.machines.CountTo(g, snap.Index))
 		}
 		s.broken("snapshots", err)

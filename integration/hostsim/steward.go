@@ -189,7 +189,7 @@ func (s *Sim) submit(h *host, what string, g wire.GroupID, command []byte, then 
 	var result multiraft.Result
 	s.ask(h, what, func(done func(error)) *multiraft.Call {
 		return h.stepper.Propose(g, command, func(r multiraft.Result, err error) {
-			if result = r; err == nil {
+			if result = r; err == nil && !h.forked(g) {
 				s.broken("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
 			}
 			done(err)

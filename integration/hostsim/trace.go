@@ -108,6 +108,8 @@ type Stats struct {
 	SnapshotBytes                                                             int64
 	// Reverted counts disks that went back in time, and were found out.
 	Reverted int
+	// Forked counts the nodes that were lost in a disaster and went on to create a group.
+	Forked int
 	// Sleeps counts the replicas that fell asleep. Of the Sampled replicas of data groups, Asleep slept.
 	Sleeps, Sampled, Asleep int
 	// The keyspace: revisions, starts that found commands missing from its file, leases that expired, outlived a proposed expiry

@@ -116,11 +116,11 @@ var storeys = map[string]int{
 	"raft/multiraft/machinetest": 5,
 	"integration/hostsim/replay": 3,
 	"raft/rafttest":              4,
-	"integration/fencemodel":     4,
 	"client/protocol":            4,
 
 	".":                        5,
 	"internal/voters/reported": 5,
+	"integration/fencemodel":   5,
 	"raft/rafttest/script":     5,
 
 	"kv":                6,

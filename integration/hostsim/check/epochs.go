@@ -11,6 +11,7 @@ import (
 // before it is allocated.
 type Epochs struct {
 	terms []wire.Term // by epoch; that of epoch 0 is 0
+	lost  epoch.Epoch // the last one that Forget has dropped; a node may still have observed it
 }
 
 // Applied checks a node's epoch and its term after a metadata command.
@@ -34,11 +35,21 @@ func (c *Epochs) Applied(node wire.NodeID, e epoch.Epoch, term wire.Term) error 
 
 // Stamped checks an outgoing stamp.
 func (c *Epochs) Stamped(node wire.NodeID, s epoch.Stamp) error {
-	last := c.Allocated()
+	last := max(c.Allocated(), c.lost)
 	if s.Applied > s.Observed || s.Observed > last {
 		return fmt.Errorf("node %d stamps a frame with applied epoch %d, observed %d; the last one allocated is %d", node, s.Applied, s.Observed, last)
 	}
 	return nil
+}
+
+// Forget drops the epochs after e, which were lost with a majority of group 0.
+func (c *Epochs) Forget(e epoch.Epoch) { c.lost, c.terms = c.Allocated(), c.terms[:e+1] }
+
+// Leap allocates all epochs up to e at once, as a recovery does.
+func (c *Epochs) Leap(e epoch.Epoch, term wire.Term) {
+	for c.Allocated() < e {
+		c.terms = append(c.terms, term)
+	}
 }
 
 // Allocated returns the last epoch allocated.

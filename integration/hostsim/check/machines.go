@@ -82,6 +82,12 @@ func (c *Machines) Elected(node wire.NodeID, g wire.GroupID, term wire.Term, ter
 	return nil
 }
 
+// Forget drops the commands of group g after index, which may have been lost with its majority.
+func (c *Machines) Forget(g wire.GroupID, index wire.Index) {
+	h, n := at(&c.groups, g), c.CountTo(g, index)
+	h.applied, h.knownIn = h.applied[:n], h.knownIn[:n]
+}
+
 // Count returns how many commands of group g are known to have been applied.
 func (c *Machines) Count(g wire.GroupID) int { return len(at(&c.groups, g).applied) }
 

@@ -2,6 +2,7 @@ package check
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 
 	"flotilla/raft/wire"
@@ -37,6 +38,11 @@ func (c *Snapshots) Effect(g wire.GroupID, m *wire.Membership) {
 		return
 	}
 	k.memberships = slices.Insert(k.memberships, i, *m)
+}
+
+// Forget drops the snapshots of group g after index, which may have been lost with its majority.
+func (c *Snapshots) Forget(g wire.GroupID, index wire.Index) {
+	maps.DeleteFunc(at(&c.groups, g).made, func(i wire.Index, _ *made) bool { return i > index })
 }
 
 // Held checks that the stored membership, from index change, includes all changes before the log's first index.

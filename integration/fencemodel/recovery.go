@@ -1,0 +1,134 @@
+package fencemodel
+
+import (
+	"fmt"
+
+	"flotilla/catalog"
+	"flotilla/epoch"
+	"flotilla/internal/recovery"
+	"flotilla/raft/wire"
+)
+
+// RecoveryCode is the code that ExploreRecovery drives. Tests plant faults in it.
+type RecoveryCode struct {
+	Next func(gone []wire.NodeID, reports []recovery.Report) (recovery.Step, error)
+	// Apply returns the epoch after the command.
+	Apply func(epoch.Epoch, catalog.Recover) epoch.Epoch
+	// Forgetful has a restart forget who is shut out.
+	Forgetful bool
+}
+
+// RealRecovery is the code as it is.
+var RealRecovery = RecoveryCode{
+	Next: recovery.Next,
+	Apply: func(e epoch.Epoch, c catalog.Recover) epoch.Epoch {
+		return apply(Disk{Epoch: e}, catalog.Command{Index: 1, Term: 1, Data: c.Append(nil)}).Epoch
+	},
+}
+
+// The lost node is the only voter, and stands for a majority. Each of its entries raises the epoch, so an epoch is also an index.
+const (
+	lostNode   = nodes + 1
+	lostEpochs = 3
+)
+
+// split is one state of the world of docs/model/recovery.pml.
+type split struct {
+	survivors [nodes]survivor
+	// lost is the epoch of the lost node, kept the last one that the recovery keeps, and recovered the one after it, or 0 before.
+	lost, kept, recovered epoch.Epoch
+}
+
+type survivor struct {
+	fence   epoch.Stamp
+	shutOut bool
+}
+
+// ExploreRecovery visits every order in which three survivors can hear a lost majority that goes on, restart, and take the steps of a
+// recovery. It returns the number of states, and the first property of docs/model/recovery.pml that is broken.
+func ExploreRecovery(code RecoveryCode) (states int, broken *Broken) {
+	seen, queue := map[split]bool{{}: true}, []split{{}}
+	for ; len(queue) > 0; queue = queue[1:] {
+		if property := queue[0].broken(); property != "" {
+			return len(seen), &Broken{Property: property, Detail: fmt.Sprintf("%+v", queue[0])}
+		}
+		for _, next := range queue[0].successors(&code) {
+			if !seen[next] {
+				seen[next], queue = true, append(queue, next)
+			}
+		}
+	}
+	return len(seen), nil
+}
+
+func (s split) successors(code *RecoveryCode) (all []split) {
+	with := func(n int, v survivor) {
+		next := s
+		next.survivors[n] = v
+		all = append(all, next)
+	}
+	if next := s; s.lost < lostEpochs {
+		next.lost++
+		all = append(all, next)
+	}
+	for n, v := range s.survivors {
+		with(n, survivor{epoch.NewHolder(v.fence.Applied).Stamp(), v.shutOut && !code.Forgetful}) // a restart
+		if f := v.holder(); !v.shutOut && f.Admit(epoch.Stamp{Observed: s.lost, Applied: s.lost}) == nil {
+			with(n, survivor{fence: f.Stamp()})
+			f.Apply(min(v.fence.Applied+1, s.lost))
+			with(n, survivor{fence: f.Stamp()})
+		}
+		f := v.holder()
+		f.Apply(s.recovered)
+		with(n, survivor{f.Stamp(), v.shutOut})
+	}
+	step, _ := code.Next([]wire.NodeID{lostNode}, s.reports()) // a refusal has no step
+	for _, id := range step.ShutOutAt {
+		with(int(id-1), survivor{s.survivors[id-1].fence, true})
+	}
+	if step.Leader != wire.NoNode && s.recovered == 0 {
+		s.kept = s.survivors[step.Leader-1].fence.Applied
+		s.recovered = code.Apply(s.kept, step.Order.Command)
+		all = append(all, s)
+	}
+	return all
+}
+
+func (v survivor) holder() *epoch.Holder {
+	f := epoch.NewHolder(v.fence.Applied)
+	_, _ = f.Observe(v.fence.Observed) // it was plausible before
+	return f
+}
+
+func (s split) reports() (reports []recovery.Report) {
+	for n, v := range s.survivors {
+		r := recovery.Report{
+			Node: wire.NodeID(n + 1), Members: wire.Membership{Voters: []wire.NodeID{lostNode}}, Last: wire.Index(v.fence.Applied),
+			Observed: v.fence.Observed, Expected: []wire.NodeID{1, 2, 3, lostNode}, Connected: []wire.NodeID{1, 2, 3},
+		}
+		if v.shutOut {
+			r.ShutOut = []wire.NodeID{lostNode}
+		}
+		reports = append(reports, r)
+	}
+	return reports
+}
+
+// broken returns the property that does not hold in s, or "".
+func (s split) broken() string {
+	if s.recovered == 0 {
+		return ""
+	}
+	for _, v := range s.survivors {
+		f := v.holder()
+		switch f.Apply(s.recovered); {
+		case v.fence.Applied > s.kept && v.fence.Applied != s.recovered:
+			return "OneHistory"
+		case f.Admit(epoch.Stamp{Observed: s.lost}) == nil:
+			return "LostAreStale"
+		case f.Admit(v.fence) != nil && v.holder().Admit(f.Stamp()) != nil, f.Administrable() != nil:
+			return "Administrable"
+		}
+	}
+	return ""
+}

@@ -1,0 +1,177 @@
+package hostsim
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/epoch"
+	"flotilla/internal/recovery"
+	"flotilla/raft/wire"
+)
+
+// disaster is the loss of three of group 0's five voters, in a cluster of seven nodes whose data groups all keep their majority.
+//
+// The lost nodes are only cut off. They go on with group 0 among themselves, and are within reach again as soon as all survivors have
+// shut them out. Meanwhile two operators run the recovery, and the other faults of the plan interrupt it.
+type disaster struct {
+	gone []wire.NodeID
+	// apart says that the network separates the lost nodes from the others.
+	apart           bool
+	recovered, over bool
+}
+
+// DrawDisaster returns the plan of a seed in which group 0 loses its majority for good, and is recovered.
+func DrawDisaster(seed uint64) Plan {
+	p := Draw(seed)
+	p.Disaster, p.Peaceful, p.Keyspace, p.Nodes, p.Replicas, p.Groups, p.Clients = true, false, false, 7, 7, 1, 1
+	p.Rounds, p.Length, p.CrashEvery, p.DownMax, p.ChangeEvery = 1, 40*time.Second, 4*time.Second, time.Second, 0
+	p.Membership, p.Placing, p.Imports, p.RotEvery = Membership{Managed: true, Spare: 1}, Placing{}, Imports{}, 0
+	return p
+}
+
+// lost reports whether h is one of the nodes that the disaster has taken.
+func (h *host) lost() bool { return slices.Contains(h.s.disaster.gone, h.id) }
+
+// forked reports whether h has a history of group g of its own, which the checkers must not compare with the others.
+func (h *host) forked(g wire.GroupID) bool { return g == wire.MetadataGroup && h.lost() }
+
+// misses reports whether the disaster or the recovery keeps h from hearing node n.
+func (h *host) misses(n wire.NodeID) bool {
+	d := &h.s.disaster
+	return d.apart && h.lost() != slices.Contains(d.gone, n) || slices.Contains(h.shutOut, n) && h.s.plan.sabotage != openDoor
+}
+
+// awaitDisaster makes learners of two founders, and then has the disaster strike.
+func (s *Sim) awaitDisaster() {
+	m := s.memberships[wire.MetadataGroup]
+	if meta, _ := s.newest().FindGroup(wire.MetadataGroup); len(m.Voters) != 5 || !meta.Settled() {
+		if h, all := s.member(), ids(s.hosts); h != nil && len(meta.Voters) != 5 {
+			s.propose(h, catalog.PlaceGroup{Voters: all[:5], Learners: all[5:]}, func(catalog.Result, error) {})
+		}
+		s.after(s.plan.Election, s.awaitDisaster)
+		return
+	}
+	d := &s.disaster
+	for _, i := range s.rng.Perm(5)[:3] {
+		d.gone = append(d.gone, m.Voters[i])
+	}
+	slices.Sort(d.gone)
+	s.tell("nodes %v are lost", d.gone)
+	s.setApart(true)
+	s.goOnAlone()
+	pause := between(s.rng, 0, 8*s.plan.Election)
+	for range 2 {
+		s.after(pause, s.operateRecovery)
+	}
+}
+
+func (s *Sim) setApart(apart bool) {
+	s.disaster.apart = apart
+	for _, h := range s.hosts {
+		s.reviewLinks(h)
+	}
+}
+
+func (s *Sim) survivors() []*host { return slices.DeleteFunc(slices.Clone(s.hosts), (*host).lost) }
+
+// goOnAlone has the lost nodes use up terms, epochs and a group's id.
+func (s *Sim) goOnAlone() {
+	if s.disaster.over {
+		return
+	}
+	if h := s.hosts[pick(s.rng, s.disaster.gone...)-1]; h.up && !h.paused() {
+		s.propose(h, catalog.CreateGroup{ID: s.plan.groups() - 1, Voters: ids(s.survivors())}, func(catalog.Result, error) {})
+		s.transfer(h)
+	}
+	s.after(s.plan.Election, s.goOnAlone)
+}
+
+// survivor returns the part of h in a recovery.
+func (h *host) survivor() *recovery.Survivor {
+	return &recovery.Survivor{
+		Engine: h.engine(), Log: h.disk, Fence: h.fence, Gone: h.shutOut,
+		View: func() *catalog.View { return &h.catalog }, Starting: func() bool { return false },
+		Store: func(gone []wire.NodeID) error { h.shutOut = gone; return nil },
+		Connected: func() (peers []wire.NodeID) {
+			for _, l := range h.links {
+				if l.up {
+					peers = append(peers, l.other(h).id)
+				}
+			}
+			return peers
+		},
+	}
+}
+
+// operateRecovery is one round of recovery.Run, which an operator repeats after every refusal. Its calls are late or lost.
+func (s *Sim) operateRecovery() {
+	d := &s.disaster
+	if d.recovered {
+		return
+	}
+	s.after(between(s.rng, 0, s.plan.Election), s.operateRecovery)
+	var reports []recovery.Report
+	for _, h := range s.survivors() {
+		if h.up && !h.paused() {
+			reports = append(reports, h.survivor().Report())
+		}
+	}
+	if len(reports) == 0 {
+		return
+	}
+	step, err := recovery.Next(d.gone, reports)
+	s.note("recovery: %+v, %v", step, err)
+	call := func(n wire.NodeID, do func(*recovery.Survivor) error) {
+		if h := s.hosts[n-1]; chance(s.rng, 700) {
+			h.work(between(s.rng, 0, s.plan.Election), func() { s.note("node %d answers the recovery: %v", n, do(h.survivor())) })
+		}
+	}
+	for _, n := range step.ShutOutAt {
+		call(n, func(at *recovery.Survivor) error { return at.ShutOut(d.gone) })
+	}
+	if step.Leader != wire.NoNode {
+		if d.apart {
+			s.forgetLostHistory()
+			s.setApart(false)
+		}
+		if chance(s.rng, 300) { // as after reports that are out of date
+			step.Leader = pick(s.rng, step.Order.Survivors...)
+		}
+		call(step.Leader, func(at *recovery.Survivor) error { return at.Lead(step.Order) })
+	}
+	if d.recovered = step.Done; step.Done {
+		s.after(3*s.plan.Election, s.endDisaster)
+	}
+}
+
+// forgetLostHistory has the checkers drop what no survivor has applied. They still hold the recovery to everything else.
+func (s *Sim) forgetLostHistory() {
+	var applied wire.Index
+	var highest epoch.Epoch
+	for _, h := range s.survivors() {
+		applied, highest = max(applied, h.catalog.Applied), max(highest, h.catalog.Epoch)
+	}
+	s.tell("what group 0 has committed after %d may be lost", applied)
+	s.checks.machines.Forget(wire.MetadataGroup, applied)
+	s.checks.snapshots.Forget(wire.MetadataGroup, applied)
+	s.checks.epochs.Forget(highest)
+}
+
+// endDisaster checks that the survivors use no number that the lost nodes have used, and switches those off.
+func (s *Sim) endDisaster() {
+	r := s.newest().Recovery()
+	for _, n := range s.disaster.gone {
+		h := s.hosts[n-1]
+		last := h.catalog.Groups[len(h.catalog.Groups)-1].ID
+		if h.catalog.Epoch >= r.Epoch || last >= r.FirstFree {
+			s.broken("recovery", fmt.Errorf("the lost node %d has epoch %d and group %d, and the recovery is %+v", n, h.catalog.Epoch, last, r))
+		}
+		if last >= r.FirstSkipped {
+			s.stats.Forked++
+		}
+		s.switchOff(h)
+	}
+	s.disaster.over = true
+}

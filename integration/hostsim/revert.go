@@ -80,7 +80,7 @@ func (s *Sim) takeImage(h *host) bool {
 	s.crash(h)
 	was := h.disk
 	h.disk = was.crash()
-	image := &directory{was.crash(), h.depot.Image(), h.catalog, slices.Clone(h.kept), h.metaCount}
+	image := &directory{was.crash(), h.depot.Image(), h.catalog, slices.Clone(h.kept), h.metaCount, h.shutOut}
 	s.start(h)
 	if chance(s.rng, 500) {
 		image.catalog.Incarnation, image.disk.starts = h.catalog.Incarnation, h.disk.starts

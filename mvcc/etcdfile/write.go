@@ -16,6 +16,9 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
+// entryMemory is what bbolt keeps for each key of an open transaction. It is several times the size of a lease.
+const entryMemory = 128
+
 // buckets are all that etcd has. Its tools expect some that a keyspace leaves empty.
 var buckets = []string{keyBucket, leaseBucket, metaBucket, alarmBucket, userBucket, roleBucket, authBucket, "cluster", "members", "members_removed"}
 
@@ -128,7 +131,7 @@ func (b *builder) put(bucket string, key, value []byte) error {
 	if err := to.Put(key, value); err != nil {
 		return err
 	}
-	if b.pending += len(key) + len(value); b.pending < stepBytes {
+	if b.pending += len(key) + len(value) + entryMemory; b.pending < stepBytes {
 		return nil
 	}
 	return b.next()

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"crypto/sha256"
 	"io"
 	"maps"
 	"math"
@@ -74,18 +75,20 @@ func LostLeases(from io.Reader, revision, ttl int64) (lost []Lease, _ error) {
 	if err != nil {
 		return nil, err
 	}
-	known, orphans := map[int64]bool{0: true}, map[string]int64{}
+	// There may be millions of leases, and keys may be long. So the ids are in a sorted list, and a key is known by its hash.
+	var ids []int64
+	orphans := map[[sha256.Size]byte]int64{}
 	err = r.Each(func(l Lease) error {
-		known[l.ID] = true
+		ids = append(ids, l.ID)
 		return nil
 	}, func(c Record) error {
 		kv, err := mvccwire.ReadKeyValue(c.KV)
-		switch {
+		switch _, known := slices.BinarySearch(ids, kv.Lease); {
 		case err != nil || c.Revision > revision:
-		case c.Deleted || known[kv.Lease]:
-			delete(orphans, string(kv.Key))
+		case c.Deleted || kv.Lease == 0 || known:
+			delete(orphans, sha256.Sum256(kv.Key))
 		default:
-			orphans[string(kv.Key)] = kv.Lease
+			orphans[sha256.Sum256(kv.Key)] = kv.Lease
 		}
 		return err
 	})

@@ -1,5 +1,7 @@
 package watch
 
+import "maps"
+
 // NoID stands for the watch in a refusal, and for all watches in the answer to a progress request.
 const NoID = -1
 
@@ -19,6 +21,7 @@ type Stream struct {
 	queue
 	hub     *Hub
 	watches map[int64]*watch
+	peak    int // the most entries that this map has had
 	behind  index
 	nextID  int64
 	weight  int
@@ -80,6 +83,7 @@ func (s *Stream) Create(r Request, now Position) {
 		w.next = s.current(now) + 1
 	}
 	s.watches[w.id] = w
+	s.peak = max(s.peak, len(s.watches))
 	s.weight += w.weight
 	s.push(Response{ID: w.id, Revision: s.current(now), Created: true})
 	switch {
@@ -102,6 +106,9 @@ func (s *Stream) Cancel(id int64, now Position) {
 	if w := s.watches[id]; w != nil {
 		w.moveTo(nil)
 		delete(s.watches, id)
+		if len(s.watches) < s.peak/8 { // a map keeps the memory of deleted entries, for which nobody pays
+			s.watches, s.peak = maps.Collect(maps.All(s.watches)), len(s.watches)
+		}
 		s.weight -= w.weight
 		s.push(Response{ID: id, Revision: s.current(now), Canceled: true})
 	}

@@ -25,7 +25,8 @@ func (r Request) keys() (key string, end bound) {
 	}
 	switch string(r.End) {
 	case "":
-		return key, bound(key + "\x00")
+		next := key + "\x00"
+		return next[:len(key)], bound(next) // they share their bytes, which Weight counts once
 	case "\x00":
 		return key, ""
 	}

@@ -234,8 +234,10 @@ func (d *draft) setLease(l Lease) {
 	d.set(leaseKey(d.key[:0], l.ID), d.value)
 }
 
-func (d *draft) eachLease(yield func(Lease) bool) {
-	d.data.Scan([]byte{tableLeases}, []byte{tableLeases + 1}, func(key, value []byte) bool {
+func (d *draft) eachLease(yield func(Lease) bool) { d.eachLeaseFrom(math.MinInt64, yield) }
+
+func (d *draft) eachLeaseFrom(id int64, yield func(Lease) bool) {
+	d.data.Scan(leaseKey(nil, id), []byte{tableLeases + 1}, func(key, value []byte) bool {
 		d.step()
 		return yield(readLease(readOrdered(key[1:]), value))
 	})

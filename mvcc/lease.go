@@ -1,7 +1,7 @@
 package mvcc
 
 import (
-	"slices"
+	"math"
 
 	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
@@ -10,11 +10,20 @@ import (
 
 // Leases returns all leases by rising id. If there are none, it leaves the file closed.
 func (m *Machine) Leases() (leases []Lease, err error) {
-	if m.view.Load().leases == 0 {
+	return m.LeasesFrom(math.MinInt64, math.MaxInt)
+}
+
+// LeasesFrom is Leases for at most limit leases, from an id on.
+func (m *Machine) LeasesFrom(id int64, limit int) (leases []Lease, err error) {
+	if m.view.Load().leases == 0 || limit <= 0 {
 		return nil, m.failure()
 	}
 	err = m.read(func(d *draft) error {
-		leases = slices.Collect(d.eachLease)
+		leases = make([]Lease, 0, min(int64(limit), d.leases))
+		d.eachLeaseFrom(id, func(l Lease) bool {
+			leases = append(leases, l)
+			return len(leases) < limit
+		})
 		return nil
 	})
 	if err != nil {

@@ -115,6 +115,21 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Disks are nearly full, so a keyspace takes no puts; flotilla status names both. Make room, or delete keys and compact.
+      - alert: FlotillaMemoryBudgetFull
+        expr: flotilla_memory_budget_full > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The node refuses clients because other keyspaces hold its memory budget. Have those close watches and connections, or raise --memory.
+          description: >-
+            The largest holders:{{ range printf "topk(3, flotilla_keyspace_memory_bytes{instance=%q})" $labels.instance | query }}
+            {{ .Labels.keyspace }} ({{ .Value | humanize1024 }}B){{ end }}
+      - alert: FlotillaLeasesOverflow
+        expr: flotilla_leases_overflow > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A keyspace has so many leases that some may expire late; flotilla status names it. Look for a leak, or raise --memory.
       - alert: FlotillaBackupBehind
         expr: flotilla_backup_behind_seconds > 300
         labels: {severity: warning}

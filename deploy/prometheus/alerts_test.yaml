@@ -177,6 +177,26 @@ tests:
       - expr: count by (instance) (ALERTS{alertname=~"FlotillaBackup(Behind|Failing|LostObjects)",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{labels: '{instance="bad"}', value: 3}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_memory_budget_full{instance="bad"}', values: 1+0x30}
+      - {series: 'flotilla_memory_budget_full{instance="good"}', values: 0+0x29 1}
+      - {series: 'flotilla_keyspace_memory_bytes{instance="bad",keyspace="a"}', values: 1048576+0x30}
+      - {series: 'flotilla_keyspace_memory_bytes{instance="good",keyspace="b"}', values: 1048576+0x30}
+      - {series: 'flotilla_leases_overflow{instance="bad"}', values: 9+0x30}
+      - {series: 'flotilla_leases_overflow{instance="good"}', values: 0+0x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname=~"Flotilla(MemoryBudgetFull|LeasesOverflow)",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 2}]
+    alert_rule_test:
+      - alertname: FlotillaMemoryBudgetFull
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {instance: bad, severity: critical}
+            exp_annotations:
+              summary: The node refuses clients because other keyspaces hold its memory budget. Have those close watches and connections, or raise --memory.
+              description: "The largest holders: a (1MiB)"
   - interval: 4m
     input_series:
       - {series: 'flotilla_upgrade_top_level{cluster="bad",instance="1"}', values: 4+0x5100}

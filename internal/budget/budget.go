@@ -8,6 +8,9 @@
 // keyspace's large answers do not stop its own puts. The last eighth of the budget is kept for accounts that hold next to
 // nothing.
 //
+// Connections, streams and watches last for as long as their clients like. They are shared out in the same way, but end below that
+// last eighth, and do not count against their keyspace's requests. So idle clients stop nobody's puts. purpose.go has their limits.
+//
 // Hold.fits is that rule. A request gets memory now if it fits and, unless it is small, no earlier one of its keyspace is waiting
 // (Hold.takeNow). What happens otherwise is the caller's choice:
 // Hold.Take waits, Hold.TryTake refuses, and Hold.Count takes the memory regardless. The package comment of server/etcd says which
@@ -18,6 +21,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"time"
 )
 
 const (
@@ -40,6 +44,7 @@ type Budget struct {
 
 	mu      sync.Mutex // guards the accounts and holds too
 	used    int64
+	lasting int64     // the part of used whose Purpose lasts
 	waiting []*waiter // oldest first
 }
 
@@ -59,13 +64,19 @@ func (b *Budget) Used() int64 {
 // shared returns the part of the budget that is not reserved.
 func (b *Budget) shared() int64 { return b.limit - b.limit/reservePart }
 
-// modest returns the size up to which an account may use the reserve.
-func (b *Budget) modest() int64 { return b.limit / reservePart / modestPart }
+// modest returns the size up to which an account may use the reserve. On a small node it still covers a few calls.
+func (b *Budget) modest() int64 {
+	return max(b.limit/reservePart/modestPart, min(Small, b.parts(1)/4))
+}
 
 // Account is what one keyspace holds. It needs no closing.
 type Account struct {
-	budget *Budget
-	used   int64
+	budget  *Budget
+	used    int64
+	usedFor [purposes]int64
+	// refused is why a request last failed, at refusedAt.
+	refused   Shortage
+	refusedAt time.Time
 	// overdrawn is the part of used that was granted beyond the rule.
 	overdrawn int64
 	// queued counts its large holds that wait. Later large ones line up behind them, or the largest would never be served.
@@ -101,10 +112,16 @@ func (a *Account) Crowds() bool {
 // fits reports whether the rule of the package lets h grow by n. The caller holds the lock.
 func (h *Hold) fits(n int64) bool {
 	a, b := h.account, h.account.budget
-	own, free := a.used+n, b.shared()-b.used-n
-	switch {
-	case own <= b.modest():
+	own, free := a.passing()+n, b.shared()-b.used-n
+	switch p := h.purpose; {
+	case p.lasts():
+		own = a.usedFor[p] + n
+		mayUseReserve := p == Operator || own <= b.modest()
+		return a.mayKeep(p, n) && (own <= smallFactor*free || mayUseReserve && b.used+n <= b.parts(beforeCallParts))
+	case p == Call && a.usedFor[Call]+n <= b.modest():
 		return b.used+n <= b.limit
+	case own <= b.modest():
+		return b.used+n <= b.parts(beforeCallParts)
 	case h.small(n):
 		return own <= smallFactor*free
 	}
@@ -116,10 +133,10 @@ func (h *Hold) fits(n int64) bool {
 func (a *Account) mayOverdraw(n int64) bool {
 	b, debt := a.budget, a.overdrawn+n
 	switch {
-	case a.used+n > b.shared()/4*3:
+	case a.passing()+n > b.shared()/4*3:
 		return false
 	case debt <= b.modest():
-		return b.used+n <= b.limit
+		return b.used+n <= b.parts(beforeCallParts)
 	}
 	return debt <= b.shared()-b.used-n && (a.overdrawn == 0 || debt <= a.Most()/overdraftPart)
 }
@@ -130,7 +147,11 @@ func (h *Hold) small(more int64) bool { return h.size+more <= Small }
 func (h *Hold) add(n int64) {
 	h.size += n
 	h.account.used += n
+	h.account.usedFor[h.purpose] += n
 	h.account.budget.used += n
+	if h.purpose.lasts() {
+		h.account.budget.lasting += n
+	}
 	h.setOverdrawn(min(h.overdrawn, h.size))
 }
 
@@ -181,6 +202,9 @@ func (w *waiter) leave() {
 type Error struct {
 	// Needed is the size that the hold was to have, and Most is Account.Most.
 	Needed, Most int64
+	// Held is what the keyspace held. NodeFull says that others held more, so the keyspace is not the cause.
+	Held     int64
+	NodeFull bool
 }
 
 // Final reports whether the request can never be served at this node.
@@ -193,5 +217,10 @@ func (e *Error) Error() string {
 		return fmt.Sprintf("the request needs at least %d MiB of memory, and the node's memory budget (--memory) allows one keyspace %d MiB: "+
 			"ask for fewer keys at a time", (e.Needed+mib-1)/mib, e.Most/mib)
 	}
-	return fmt.Sprintf("the keyspace's share of the node's memory budget (--memory), %d MiB at most, is in use: try again", e.Most/mib)
+	held := float64(e.Held) / mib
+	if e.NodeFull {
+		return fmt.Sprintf("the node's memory budget (--memory) is full, and this keyspace holds %.1f MiB of it: try again, or at another node", held)
+	}
+	return fmt.Sprintf("the keyspace's share of the node's memory budget (--memory) is in use, with %.1f MiB: "+
+		"try again, or close watches and connections", held)
 }

@@ -16,13 +16,17 @@ const overdrawPause = 250 * time.Millisecond
 // built, calls Shrink, and waits for the whole.
 type Hold struct {
 	account   *Account
+	purpose   Purpose
 	size      int64
 	overdrawn int64 // the part of size that Overdraw has granted
 	closed    bool
 }
 
-// Hold returns an empty hold on a.
-func (a *Account) Hold() *Hold { return &Hold{account: a} }
+// Hold returns an empty hold on a, for Work.
+func (a *Account) Hold() *Hold { return a.HoldFor(Work) }
+
+// HoldFor returns an empty hold on a.
+func (a *Account) HoldFor(p Purpose) *Hold { return &Hold{account: a, purpose: p} }
 
 // Account returns the account that h counts in.
 func (h *Hold) Account() *Account { return h.account }
@@ -43,6 +47,9 @@ func (h *Hold) TryTake(n int64) error {
 	if h.takeNow(n) {
 		return nil
 	}
+	if h.purpose == Call && !h.closed { // Work may still wait, or do without
+		h.account.noteRefusal(n)
+	}
 	return h.refusal(n)
 }
 
@@ -51,7 +58,7 @@ func (h *Hold) TrySpare(n int64) bool {
 	a, b := h.account, h.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	return a.used+n <= max(b.modest(), b.shared()-b.used-n) && h.takeNow(n)
+	return a.passing()+n <= max(b.modest(), b.shared()-b.used-n) && h.takeNow(n)
 }
 
 // Overdraw is TryTake for what an admitted stream or a committed command needs for a moment in order to go on. It grants a little
@@ -86,14 +93,21 @@ func (h *Hold) TakeOrOverdraw(ctx context.Context, n int64) error {
 }
 
 func (h *Hold) takeNow(n int64) bool {
-	if h.closed || h.account.queued > 0 && !h.small(n) || !h.fits(n) {
+	if h.closed || h.account.queued > 0 && !h.small(n) && !h.purpose.lasts() || !h.fits(n) {
 		return false
 	}
 	h.add(n)
 	return true
 }
 
-func (h *Hold) refusal(n int64) *Error { return &Error{Needed: h.size + n, Most: h.account.Most()} }
+func (h *Hold) refusal(n int64) *Error {
+	a := h.account
+	e := &Error{Needed: h.size + n, Most: a.Most(), Held: a.used, NodeFull: a.cause(n) == NodeFull}
+	if h.purpose.lasts() { // the hold is the sum of many requests
+		e.Needed = n
+	}
+	return e
+}
 
 // Take adds n bytes to h, and waits for room until ctx ends. It is the only place where anything waits for the budget, and fits has
 // the rule. It returns an *Error if ctx has ended, and at once if there can never be enough.
@@ -112,6 +126,7 @@ func (h *Hold) Take(ctx context.Context, n int64) error {
 	if b.waiting = append(b.waiting, w); w.large {
 		h.account.queued++
 	}
+	began := time.Now()
 	b.mu.Unlock()
 	select {
 	case <-w.done:
@@ -124,6 +139,9 @@ func (h *Hold) Take(ctx context.Context, n int64) error {
 		b.grant() // smaller ones may have waited behind it
 	}
 	if !w.got {
+		if time.Since(began) >= longWait {
+			h.account.noteRefusal(n)
+		}
 		return refusal
 	}
 	return nil
@@ -155,7 +173,7 @@ func (h *Hold) Split(n int64) *Hold {
 	b := h.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	part, overdrawn := h.account.Hold(), min(n, h.overdrawn)
+	part, overdrawn := h.account.HoldFor(h.purpose), min(n, h.overdrawn)
 	h.setOverdrawn(h.overdrawn - overdrawn)
 	h.add(-min(n, h.size))
 	part.add(n)

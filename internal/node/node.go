@@ -123,6 +123,7 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 		return err
 	}
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	registry.MustRegister(n.Keyspaces.Collector())
 	c := cfg.Server
 	c.Metrics, c.Registerer, c.Audit = registry, registry, n.audit
 	c.Keyspaces, c.KeyspaceHistory = n.Keyspaces.Figures, n.Keyspaces.Recent

@@ -4,6 +4,8 @@
 // Every replica counts a lease's time from the moment at which it applied the last grant or renewal. That moment comes after
 // the holder's request, so no replica's deadline is early. Only a leader acts on its deadlines. A short lease can also be
 // renewed at the leader alone (Queue.Extend). ADR 0014 has the reasons.
+//
+// A queue from NewWithin has bounded memory. The leases that find no room in it still expire, but may be late (overflow.go).
 package expiry
 
 import (
@@ -39,6 +41,11 @@ type Batch struct {
 	Term   wire.Term
 	Leases []Lease
 	from   *group
+
+	// These are set in a Batch that searches the machine for its leases.
+	isSearch, searching bool
+	searchFrom          int64
+	searched            int
 }
 
 // Command returns the command that ends l, unless l was renewed or the leader has changed.
@@ -52,10 +59,15 @@ type Queue struct {
 	terms  map[wire.GroupID]wire.Term // only groups that this node leads
 	// agenda orders the groups that this node leads and that have no Batch under way.
 	agenda *btree.BTreeG[entry[wire.GroupID]]
+	// held is the number of leases in all groups, and room is its limit.
+	held, room int64
+	// searchedUntil is the time that the searches so far have used up, at searchPace.
+	searchedUntil time.Duration
 }
 
 type group struct {
-	leases    map[int64]timed
+	leases    btree.Map[int64, timed] // a built-in map would keep the memory of the leases that have ended
+	overflow  *overflow               // nil while all leases have found room
 	deadlines *btree.BTreeG[entry[int64]]
 	due       time.Duration // its place in Queue.agenda
 	notBefore time.Duration
@@ -83,20 +95,38 @@ func newSchedule[ID cmp.Ordered]() *btree.BTreeG[entry[ID]] {
 	return btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
 }
 
-// New returns an empty queue.
-func New() *Queue {
-	return &Queue{groups: map[wire.GroupID]*group{}, terms: map[wire.GroupID]wire.Term{}, agenda: newSchedule[wire.GroupID]()}
+// New returns an empty queue that has room for any number of leases.
+func New() *Queue { return NewWithin(math.MaxInt64) }
+
+// NewWithin returns an empty queue whose leases take at most so many bytes. Its caller must heed Batch.Wants.
+func NewWithin(bytes int64) *Queue {
+	return &Queue{
+		groups: map[wire.GroupID]*group{}, terms: map[wire.GroupID]wire.Term{}, agenda: newSchedule[wire.GroupID](), room: bytes / leaseBytes,
+	}
 }
 
 // Renew gives a lease its full time. Call it when a grant or a renewal was applied.
 func (q *Queue) Renew(id wire.GroupID, l Lease, now time.Duration) {
+	g := q.groupOf(id)
+	switch {
+	case g.has(l.ID):
+		g.set(l, fullTime(l, now))
+	case q.hasRoom(g, l) && !g.overflow.covers(l):
+		q.add(g, l, now)
+	default:
+		g.leaveOut(l, now)
+		g.overflow.sealed = true
+	}
+	q.schedule(id, g)
+}
+
+func (q *Queue) groupOf(id wire.GroupID) *group {
 	g := q.groups[id]
 	if g == nil {
-		g = &group{leases: map[int64]timed{}, deadlines: newSchedule[int64]()}
+		g = &group{deadlines: newSchedule[int64]()}
 		q.groups[id] = g
 	}
-	g.set(l, fullTime(l, now))
-	q.schedule(id, g)
+	return g
 }
 
 // InMemory reports whether a lease with that TTL in seconds may be renewed without the log: every new leader gives it its full time.
@@ -113,7 +143,7 @@ func (q *Queue) Extend(id wire.GroupID, lease int64, term wire.Term, now time.Du
 	if g == nil || term == 0 || q.terms[id] != term {
 		return false
 	}
-	l, known := g.leases[lease]
+	l, known := g.leases.Get(lease)
 	if !known || !InMemory(l.TTL) || l.dueIn == term {
 		return false
 	}
@@ -125,7 +155,7 @@ func (q *Queue) Extend(id wire.GroupID, lease int64, term wire.Term, now time.Du
 // TTL returns the seconds that a lease was granted for, or 0 if the queue does not know it.
 func (q *Queue) TTL(id wire.GroupID, lease int64) int64 {
 	if g := q.groups[id]; g != nil {
-		return g.leases[lease].TTL
+		return g.get(lease).TTL
 	}
 	return 0
 }
@@ -133,8 +163,11 @@ func (q *Queue) TTL(id wire.GroupID, lease int64) int64 {
 // RenewAll gives every lease of a group its full time.
 func (q *Queue) RenewAll(id wire.GroupID, now time.Duration) {
 	if g := q.groups[id]; g != nil {
-		for _, l := range g.dueBy(math.MaxInt64, len(g.leases)) {
+		for _, l := range g.dueBy(math.MaxInt64, g.leases.Len()) {
 			g.set(l, fullTime(l, now))
+		}
+		if g.overflow != nil {
+			g.overflow.renewAll(now)
 		}
 		q.schedule(id, g)
 	}
@@ -143,14 +176,20 @@ func (q *Queue) RenewAll(id wire.GroupID, now time.Duration) {
 // Adopt is Renew for a lease that was read from the machine after Forget. If Renew has named the lease since, Adopt does nothing.
 func (q *Queue) Adopt(id wire.GroupID, l Lease, now time.Duration) {
 	if _, known := q.Remaining(id, l.ID, now); !known {
-		q.Renew(id, l, now)
+		g := q.groupOf(id)
+		if q.hasRoom(g, l) && (g.overflow == nil || !g.overflow.sealed) {
+			q.add(g, l, now)
+		} else {
+			g.leaveOut(l, now)
+		}
+		q.schedule(id, g)
 	}
 }
 
 // End removes a lease.
 func (q *Queue) End(id wire.GroupID, lease int64) {
 	if g := q.groups[id]; g != nil {
-		g.remove(lease)
+		q.remove(g, lease)
 		q.schedule(id, g)
 	}
 }
@@ -158,7 +197,8 @@ func (q *Queue) End(id wire.GroupID, lease int64) {
 // Forget removes all leases of a group.
 func (q *Queue) Forget(id wire.GroupID) {
 	if g := q.groups[id]; g != nil {
-		clear(g.leases)
+		q.held -= int64(g.leases.Len())
+		*g = group{due: g.due}
 		q.schedule(id, g)
 	}
 }
@@ -185,7 +225,7 @@ func (q *Queue) Remaining(id wire.GroupID, lease int64, now time.Duration) (time
 	if g == nil {
 		return 0, false
 	}
-	l, known := g.leases[lease]
+	l, known := g.leases.Get(lease)
 	return max(l.deadline-now, 0), known
 }
 
@@ -198,11 +238,16 @@ func (q *Queue) Due(now time.Duration) (Batch, bool) {
 	g := q.groups[first.id]
 	g.busy = true
 	q.schedule(first.id, g)
-	b := Batch{Group: first.id, Term: q.terms[first.id], Leases: g.dueBy(now, MaxBatch), from: g}
+	b := Batch{Group: first.id, Term: q.terms[first.id], from: g}
+	if g.overflow.searchAt() < g.firstDeadline() {
+		g.overflow.beginSearch(&b)
+		return b, true
+	}
+	b.Leases = g.dueBy(now, MaxBatch)
 	for _, l := range b.Leases {
-		due := g.leases[l.ID]
+		due := g.get(l.ID)
 		due.dueIn = b.Term
-		g.leases[l.ID] = due
+		g.leases.Set(l.ID, due)
 	}
 	return b, true
 }
@@ -215,11 +260,14 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 		return
 	}
 	g.busy, g.notBefore = false, now+retryPause
+	if b.isSearch {
+		q.endSearch(b, appliedIn, now)
+	}
 	if appliedIn == b.Term {
 		g.notBefore = now
 		for _, l := range b.Leases {
-			if g.leases[l.ID].Lease == l { // it had ended before it was adopted
-				g.remove(l.ID)
+			if g.get(l.ID).Lease == l { // it had ended before it was adopted
+				q.remove(g, l.ID)
 			}
 		}
 	}
@@ -230,30 +278,53 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 func (q *Queue) schedule(id wire.GroupID, g *group) {
 	q.agenda.Delete(entry[wire.GroupID]{g.due, id})
 	switch {
-	case len(g.leases) == 0:
+	case g.leases.Len() == 0 && g.overflow == nil:
 		delete(q.groups, id)
 	case q.terms[id] != 0 && !g.busy:
-		first, _ := g.deadlines.Min()
-		g.due = max(first.at, g.notBefore)
+		g.due = max(min(g.firstDeadline(), g.overflow.searchAt()), g.notBefore)
 		q.agenda.Set(entry[wire.GroupID]{g.due, id})
 	}
 }
 
+func (q *Queue) add(g *group, l Lease, now time.Duration) {
+	q.held++
+	g.set(l, fullTime(l, now))
+}
+
+func (q *Queue) remove(g *group, lease int64) {
+	if l, known := g.leases.Delete(lease); known {
+		g.deadlines.Delete(entry[int64]{l.deadline, lease})
+		q.held--
+	}
+}
+
+func (g *group) has(lease int64) bool {
+	_, known := g.leases.Get(lease)
+	return known
+}
+
+// get returns the zero value for a lease that is not in the queue.
+func (g *group) get(lease int64) timed {
+	l, _ := g.leases.Get(lease)
+	return l
+}
+
 func (g *group) set(l Lease, deadline time.Duration) {
 	next := timed{Lease: l, deadline: deadline}
-	if was := g.leases[l.ID]; was.Lease == l {
-		next.dueIn, next.graces = was.dueIn, was.graces
+	if was, known := g.leases.Get(l.ID); known {
+		if g.deadlines.Delete(entry[int64]{was.deadline, l.ID}); was.Lease == l {
+			next.dueIn, next.graces = was.dueIn, was.graces
+		}
 	}
-	g.remove(l.ID)
-	g.leases[l.ID] = next
+	g.leases.Set(l.ID, next)
 	g.deadlines.Set(entry[int64]{deadline, l.ID})
 }
 
-func (g *group) remove(lease int64) {
-	if l, known := g.leases[lease]; known {
-		g.deadlines.Delete(entry[int64]{l.deadline, lease})
-		delete(g.leases, lease)
+func (g *group) firstDeadline() time.Duration {
+	if first, found := g.deadlines.Min(); found {
+		return first.at
 	}
+	return never
 }
 
 // dueBy returns up to limit leases whose deadline is not after t, the earliest first.
@@ -262,7 +333,7 @@ func (g *group) dueBy(t time.Duration, limit int) (due []Lease) {
 		if s.at > t {
 			return false
 		}
-		due = append(due, g.leases[s.id].Lease)
+		due = append(due, g.get(s.id).Lease)
 		return len(due) < limit
 	})
 	return due
@@ -271,17 +342,20 @@ func (g *group) dueBy(t time.Duration, limit int) (due []Lease) {
 // grantGrace gives every lease its Grace. A short lease needs its full time, because the last leader may have renewed it in memory.
 // All renewals of a long lease are in the log, so its grace can safely shrink. Otherwise leaders that keep changing would never end it.
 func (g *group) grantGrace(now time.Duration) {
-	for _, l := range g.dueBy(now+Grace, len(g.leases)) {
+	for _, l := range g.dueBy(now+Grace, g.leases.Len()) {
 		if InMemory(l.TTL) {
 			g.set(l, fullTime(l, now))
 			continue
 		}
-		was := g.leases[l.ID]
+		was := g.get(l.ID)
 		if deadline := now + Grace>>was.graces; deadline > was.deadline {
 			was.graces = min(was.graces+1, maxHalvings)
-			g.leases[l.ID] = was
+			g.leases.Set(l.ID, was)
 			g.set(l, deadline)
 		}
+	}
+	if o := g.overflow; o != nil {
+		o.elections = append(o.elections[max(len(o.elections)+1-maxElections, 0):], now)
 	}
 }
 

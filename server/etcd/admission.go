@@ -118,7 +118,11 @@ func (l *listener) holdMemory(c *conn, id flotilla.GroupID) (*budget.Hold, error
 	if l.memory == nil {
 		return nil, nil
 	}
-	hold := l.memory(id).Hold()
+	purpose := budget.Session
+	if id == 0 && c.rights.All() {
+		purpose = budget.Operator
+	}
+	hold := l.memory(id).HoldFor(purpose)
 	if err := hold.TryTake(connMemory); err != nil {
 		return nil, err
 	}

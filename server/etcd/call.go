@@ -81,7 +81,7 @@ type call struct {
 	// What the call counts in the budget and the limits. When the handler returns, run gives back all that was not passed on
 	// with an answer.
 
-	// memory has the call itself and the client's current message. answer has what the latest read or write has returned.
+	// memory has the client's current message. answer has what the latest read or write has returned.
 	memory *budget.Hold
 	answer atomic.Pointer[budget.Hold]
 	// received is the size of the request that recvRequest has counted.
@@ -109,7 +109,7 @@ func (c *call) dropAnswer() { c.answer.Swap(nil).Close() }
 // recv returns the client's next message, or io.EOF if it sends no more.
 // The message counts until the next call.
 func (c *call) recv() ([]byte, error) {
-	c.memory.Shrink(streamMemory)
+	c.memory.Shrink(0)
 	if c.tokenDigest != (tokenDigest{}) { // a client that only renews its lease still uses its token
 		c.keyspace.tokens.use(c.tokenDigest, time.Now())
 	}
@@ -193,11 +193,10 @@ func (c *call) run(m *method) (err error) {
 		c.memory.Close()
 		c.dropAnswer()
 	}()
-	memory := int64(requestMemory)
-	if m.lasts() {
-		memory = streamMemory
-	}
-	if err := c.memory.TryTake(memory); err != nil { // a call that waited would use this memory meanwhile
+	purpose, memory := m.fixedCost()
+	fixed := c.keyspace.tenant.Memory.HoldFor(purpose)
+	defer fixed.Close()
+	if err := fixed.TryTake(memory); err != nil { // a call that waited would use this memory meanwhile
 		return err
 	}
 	if m.stream != nil {

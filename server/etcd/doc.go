@@ -52,6 +52,7 @@
 // keyspace. Whether it waits at all depends on what the memory is for:
 //
 //   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory for the call itself.
+//     Calls have a reserve, which connections, streams and watches cannot use up (internal/budget/purpose.go).
 //   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a request's timeout.
 //   - A query waits for the memory of its answer at the replica that builds it, in allowance.await (server/keyspaces/allowance.go),
 //     for five seconds at a time. If that replica is at another node, a large answer waits again at the client's node before it is

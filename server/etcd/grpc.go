@@ -126,8 +126,8 @@ func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 	case t.method.stream != nil:
 		err = t.awaitEnd(r)
 	// etcd answers a unary call without waiting for the end, so the window stays paid for. To learn of the end takes a goroutine,
-	// which is worth its time only when memory is in demand.
-	case !t.window.hold.Account().Ample():
+	// which is worth its time only when memory is in demand, or the call may wait for long.
+	case t.method.waits || !t.window.hold.Account().Ample():
 		go func() { _ = t.awaitEnd(r) }() // returns with the call at the latest
 	}
 	if err == nil && compressed {

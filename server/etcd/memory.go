@@ -5,6 +5,8 @@ import (
 	"sync"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"flotilla/internal/activity"
 	"flotilla/internal/budget"
 	"flotilla/internal/etcdfield"
@@ -32,6 +34,17 @@ const (
 	// crowdingAfter is how long a client may take to read a large answer before it must make way for other keyspaces.
 	crowdingAfter = 30 * time.Second
 )
+
+// fixedCost returns what a call of m counts in the budget besides its messages.
+func (m *method) fixedCost() (budget.Purpose, int64) {
+	switch {
+	case !m.lasts():
+		return budget.Call, requestMemory
+	case m.waitsForNews() && m.name != pb.Lease_LeaseKeepAlive_FullMethodName:
+		return budget.Waiting, streamMemory
+	}
+	return budget.Session, streamMemory
+}
 
 // admitFunc is asked before a message of size bytes is read, and again before it is parsed, then with size 0. memory is what
 // that will take.

@@ -68,7 +68,7 @@ func (c *call) watch() error {
 	defer feed.Release()
 	w := &watchCall{call: c, requests: make(chan func()), woken: make(chan struct{}, 1), stalled: make(chan int, 1)}
 	w.encoder = watch.Encoder{AppendHeader: w.appendHeader, FragmentBytes: c.server.cfg.messageBytes(), Send: w.sendTimed}
-	w.paidQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.Hold()
+	w.paidQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.HoldFor(budget.Waiting)
 	defer w.watches.Close()
 	defer w.hold.Close()
 	defer func() { c.keyspace.watches.add(-w.weight) }() // some is left only after a panic

@@ -26,7 +26,7 @@ func (w *window) open(memory *budget.Account) error {
 		return nil
 	}
 	w.hold.Close()
-	w.hold = memory.Hold()
+	w.hold = memory.HoldFor(budget.Call)
 	return w.hold.TryTake(streamWindow)
 }
 

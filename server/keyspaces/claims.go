@@ -71,7 +71,7 @@ func (cs *claims) note(m machine, batch []flotilla.Command, results [][]byte) {
 		}
 		known, found := cs.ledgers.Load(m.group)
 		if !found {
-			known = &ledger{room: uncounted, hold: m.tenant.Memory.Hold(), barredHold: m.tenant.Memory.Hold()}
+			known = &ledger{room: uncounted, hold: m.tenant.Memory.HoldFor(budget.Waiting), barredHold: m.tenant.Memory.HoldFor(budget.Waiting)}
 			cs.ledgers.Store(m.group, known)
 		}
 		l := known.(*ledger)

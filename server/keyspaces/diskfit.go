@@ -75,7 +75,7 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 
 // admitDeletes returns for each command, which may delete many keys, why it must not be proposed, or nil.
 func (r *room) admitDeletes(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
-	if !r.logLow.Load() && r.fitsAnyDelete(g) {
+	if len(commands) == 0 || !r.logLow.Load() && r.fitsAnyDelete(g) {
 		return make([]error, len(commands))
 	}
 	return r.askVoters(ctx, g, commands)

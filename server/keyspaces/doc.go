@@ -41,6 +41,7 @@
 //	machine.go        a replica as the engine sees it
 //	tenant.go         a keyspace's account in the memory budget, and its share of the processors
 //	allowance.go      taking memory for one query or batch; where a query waits for it
+//	memoryreport.go   findings and metrics of the memory: who holds it, and who lacks some
 //	leftovers.go      removing damaged files once they are replaced
 //	figures.go        sizes, write rates and usage for status
 //	events.go         noting what happens to each keyspace

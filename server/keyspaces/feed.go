@@ -143,7 +143,7 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 // follow publishes the history after revision until ctx ends. When it has published everything, its read waits in
 // Node.awaitChange for the next Apply, or at another node if no replica serves here.
 func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
-	hold := f.memory.Hold()
+	hold := f.memory.HoldFor(budget.Waiting)
 	defer hold.Close()
 	hold.Count(feedMemory) // never refused: the first stream has just been granted more than this
 	read := func(ctx context.Context, q historyRequest, _ *budget.Hold) (history, error) { return f.read(ctx, q) }

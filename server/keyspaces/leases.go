@@ -3,6 +3,7 @@ package keyspaces
 import (
 	"context"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -28,6 +29,8 @@ const (
 	rereadPause = 10 * time.Second
 	// expiringLeases names this work in the report of a panic.
 	expiringLeases = "the expiry of leases"
+	// leasePage is the number of leases that are read from a machine at a time.
+	leasePage = 1024
 )
 
 // leases keeps the deadlines of the node's replicas, and proposes the expiries of the keyspaces that it leads.
@@ -37,17 +40,23 @@ type leases struct {
 	room  room // admits grants, and all other growth
 
 	renewals  renewals
-	postponed rate.Sometimes // logs the expiries that find no room
+	postponed rate.Sometimes // logs the expiries that must wait
 
 	mu    sync.Mutex
 	queue *expiry.Queue
-	// unread has the groups whose leases must be read from their machine, and from when on.
-	unread   map[flotilla.GroupID]time.Duration
+	// unread has the groups whose leases must be read from their machine.
+	unread   map[flotilla.GroupID]*leaseReading
 	expiring int // goroutines in expire
 }
 
-func newLeases(n *Node) *leases {
-	l := &leases{node: n, began: time.Now(), queue: expiry.New(), unread: map[flotilla.GroupID]time.Duration{}}
+// leaseReading says at which id and when the reading of a machine's leases goes on.
+type leaseReading struct {
+	from      int64
+	notBefore time.Duration
+}
+
+func newLeases(n *Node, memory int64) *leases {
+	l := &leases{node: n, began: time.Now(), queue: expiry.NewWithin(memory / leasesPart), unread: map[flotilla.GroupID]*leaseReading{}}
 	l.room.node, l.renewals.waiting = n, map[flotilla.GroupID][]renewal{}
 	l.postponed.Interval = time.Minute
 	n.store.Observe(mvcc.Observer{Leased: l.leased, LeaseEnded: l.ended, Replaced: l.replaced, Ended: l.replaced})
@@ -97,47 +106,100 @@ func (l *leases) replaced(g flotilla.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.queue.Forget(g)
-	l.unread[g] = 0
+	l.unread[g] = &leaseReading{from: math.MinInt64}
 }
 
-// readAll adopts the leases of the machines that were made or restored. It holds no lock while it reads a file.
+// readAll adopts the leases of the machines that were made or restored. It reads a page of each in turn, so that a keyspace with
+// millions of leases delays no other.
 func (l *leases) readAll() {
+	for due := l.readingsDue(); len(due) > 0; due = l.readingsDue() {
+		for g, r := range due {
+			if l.node.life.Err() != nil {
+				return
+			}
+			err := l.node.guard.Do(g, "reading the leases", func() error {
+				page, err := l.page(g, r.from, leasePage)
+				if err == nil {
+					l.adopt(g, r, page)
+				}
+				return err
+			})
+			if err != nil {
+				l.node.log.Warn("cannot read a keyspace's leases: they do not expire while this node leads", "group", g, "error", err)
+				r.notBefore = l.now() + rereadPause
+			}
+		}
+	}
+}
+
+func (l *leases) readingsDue() map[flotilla.GroupID]*leaseReading {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, g := range slices.Collect(maps.Keys(l.unread)) {
-		if l.unread[g] > l.now() || l.node.life.Err() != nil {
-			continue
+	if len(l.unread) == 0 {
+		return nil
+	}
+	due := map[flotilla.GroupID]*leaseReading{}
+	for g, r := range l.unread {
+		if r.notBefore <= l.now() {
+			due[g] = r
 		}
+	}
+	return due
+}
+
+// adopt gives the queue the next page of r, unless the machine was replaced meanwhile.
+func (l *leases) adopt(g flotilla.GroupID, r *leaseReading, page []mvcc.Lease) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.unread[g] != r {
+		return
+	}
+	now := l.now()
+	for _, lease := range page {
+		l.queue.Adopt(g, lease, now)
+		r.from = lease.ID + 1
+	}
+	if len(page) < leasePage || page[len(page)-1].ID == math.MaxInt64 {
 		delete(l.unread, g)
-		l.mu.Unlock()
-		found, ok := l.read(g)
-		l.mu.Lock()
-		if _, replaced := l.unread[g]; replaced {
-			continue
-		}
-		err := l.node.guard.Do(g, "reading the leases", func() error {
-			for _, lease := range found {
-				l.queue.Adopt(g, lease, l.now())
-			}
-			return nil
-		})
-		if !ok || err != nil {
-			l.unread[g] = l.now() + rereadPause
-		}
 	}
 }
 
-func (l *leases) read(g flotilla.GroupID) (found []mvcc.Lease, ok bool) {
-	defer l.node.guard.Recover(g, "reading the leases", nil)
+// page reads leases from the file of g, so its caller must not hold the lock.
+func (l *leases) page(g flotilla.GroupID, from int64, limit int) ([]mvcc.Lease, error) {
 	m := l.node.store.Lookup(g)
 	if m == nil || m.Summary().Leases == 0 {
-		return nil, true
+		return nil, nil
 	}
-	found, err := m.Leases()
-	if err != nil {
-		l.node.log.Warn("cannot read a keyspace's leases: they do not expire while this node leads", "group", g, "error", err)
+	return m.LeasesFrom(from, limit)
+}
+
+// search finds the leases of b, if it is for those that have no room in the queue.
+func (l *leases) search(b *expiry.Batch) error {
+	sift := func(page []mvcc.Lease) {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.queue.Search(b, page, l.now())
 	}
-	return found, err == nil
+	for from, wants := b.Wants(); wants; from, wants = b.Wants() {
+		page, err := l.page(b.Group, from, leasePage)
+		if err != nil {
+			return err
+		}
+		sift(page)
+	}
+	return nil
+}
+
+// usage returns the memory of the deadlines of g, and the number of its leases that have found no room there.
+func (l *leases) usage(g flotilla.GroupID) (bytes, overflow int64) {
+	m := l.node.store.Lookup(g)
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	bytes, timed, overflows := l.queue.Usage(g)
+	if overflows && m != nil {
+		overflow = max(m.Summary().Leases-timed, 0)
+	}
+	return bytes, overflow
 }
 
 // noteLeader tells the queue whether this node leads g. It returns the leader that a replica in service knows, and the term if
@@ -202,7 +264,7 @@ func (l *leases) expireDue() {
 func (l *leases) expire(b expiry.Batch) {
 	defer l.node.guard.Recover(b.Group, expiringLeases, nil)
 	var appliedIn flotilla.Term
-	_ = l.node.guard.Attempt(b.Group, expiringLeases, func() error { appliedIn = l.proposeExpiries(b); return nil })
+	_ = l.node.guard.Attempt(b.Group, expiringLeases, func() error { appliedIn = l.proposeExpiries(&b); return nil })
 	guard.Locked(&l.mu, func() {
 		l.expiring--
 		l.queue.Done(b, appliedIn, l.now())
@@ -211,7 +273,14 @@ func (l *leases) expire(b expiry.Batch) {
 }
 
 // proposeExpiries returns the term in which all of b was applied, or 0.
-func (l *leases) proposeExpiries(b expiry.Batch) flotilla.Term {
+func (l *leases) proposeExpiries(b *expiry.Batch) flotilla.Term {
+	appliedIn := b.Term
+	if err := l.search(b); err != nil {
+		appliedIn = 0
+		l.postponed.Do(func() {
+			l.node.log.Warn("cannot search a keyspace for leases that are due", "group", b.Group, "error", err)
+		})
+	}
 	ctx, cancel := context.WithTimeout(l.node.life, expireTimeout)
 	defer cancel()
 	commands := make([][]byte, len(b.Leases))
@@ -219,7 +288,6 @@ func (l *leases) proposeExpiries(b expiry.Batch) flotilla.Term {
 		commands[i] = b.Command(lease)
 	}
 	var proposals []*flotilla.Proposal
-	appliedIn := b.Term
 	for i, refusal := range l.room.admitDeletes(ctx, b.Group, commands) {
 		if refusal != nil {
 			appliedIn = 0

@@ -114,7 +114,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 		return nil, fmt.Errorf("keyspaces: %w", err)
 	}
 	n.life, n.end = context.WithCancel(context.Background())
-	n.leases = newLeases(n)
+	n.leases = newLeases(n, o.Memory)
 	n.tenants = newTenants(o.Memory)
 	cfg.KeyspaceMemory = func(id flotilla.GroupID) *budget.Account { return n.Tenant(id).Memory }
 	n.tenants.observe(n.store)

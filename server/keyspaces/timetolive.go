@@ -43,7 +43,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	if known && !l.importing(g) {
 		return new(uint64(left)), nil
 	}
-	// The lease has just ended, its time does not run yet, or the queue has yet to hear of it.
+	// The lease has just ended, its time does not run yet, or the queue has no room for it or has yet to hear of it.
 	reply, err := l.node.host.Group(g).Query(ctx, mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease)))
 	if err != nil {
 		return nil, err
@@ -56,5 +56,22 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	if fields[etcdfield.LeaseTimeToLiveResponseTTL] < 0 {
 		return new(uint64(0)), nil
 	}
-	return nil, err
+	if err != nil || l.importing(g) {
+		return nil, err
+	}
+	return l.estimate(g, lease), nil
+}
+
+// estimate returns the time that a lease outside the queue has left, or nil if that is not known.
+func (l *leases) estimate(g flotilla.GroupID, lease int64) *uint64 {
+	page, err := l.page(g, lease, 1)
+	if err != nil || len(page) == 0 || page[0].ID != lease {
+		return nil
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if left, known := l.queue.Estimate(g, page[0], l.now()); known {
+		return new(uint64(left))
+	}
+	return nil
 }

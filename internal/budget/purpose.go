@@ -1,0 +1,102 @@
+package budget
+
+import "time"
+
+// Purpose is what a hold is for. It decides how far the hold may fill the budget.
+type Purpose uint8
+
+// Work and Call end by themselves. The others are lasting: a client can keep them for as long as it likes, at no cost to itself.
+const (
+	// Work is the bytes of requests, answers and events.
+	Work Purpose = iota
+	// Call is the fixed cost of a call. A small request or a keep-alive needs nothing else.
+	Call
+	// Waiting is watches, and the streams and records of those who wait for a change.
+	Waiting
+	// Session is connections and the other streams. A client needs them to write at all, or to keep its leases.
+	Session
+	// Operator is connections with rights to the whole cluster. They share one account, whichever keyspaces they use.
+	Operator
+
+	purposes
+)
+
+// How far the budget may be filled, in parts of which it has allParts.
+const (
+	allParts = 32
+	// A lasting hold is granted only while all lasting holds together stay within the parts of its purpose.
+	waitingParts  = 26
+	operatorParts = 27
+	sessionParts  = 28
+	// The last lateParts of those are for accounts that hold at most 1/lateFactor of what is left.
+	lateParts  = 4
+	lateFactor = 16
+	// All holds together stay within beforeCallParts, except for those of Call.
+	beforeCallParts = 31
+)
+
+const (
+	// firstSession is what an account may hold for Session while there is any room: two connections and a stream.
+	firstSession = 240 << 10
+	// nextClient is about what one more client needs. An account that cannot get it has a shortage.
+	nextClient = 96 << 10
+	// refusalLife is how long a refused request counts as a shortage.
+	refusalLife = 15 * time.Second
+	// longWait is how long a request must have waited in vain to count as refused.
+	longWait = time.Second
+)
+
+func (p Purpose) lasts() bool { return p >= Waiting }
+
+func (b *Budget) parts(n int64) int64 { return b.limit / allParts * n }
+
+// passing returns what a holds for requests under way. The caller holds the lock.
+func (a *Account) passing() int64 { return a.usedFor[Work] + a.usedFor[Call] }
+
+// mayKeep reports whether the lasting holds of the node leave a room for n more bytes. The caller holds the lock.
+func (a *Account) mayKeep(p Purpose, n int64) bool {
+	b, own := a.budget, a.usedFor[p]+n
+	free := b.parts([purposes]int64{Waiting: waitingParts, Session: sessionParts, Operator: operatorParts}[p]) - b.lasting - n
+	if p == Operator && own <= b.shared()/3*2 || p == Session && own <= firstSession {
+		return free >= 0
+	}
+	return own <= max(smallFactor*(free-b.parts(lateParts)), free/lateFactor)
+}
+
+// Shortage says why an account is refused memory.
+type Shortage uint8
+
+// The shortages, from the least to the worst.
+const (
+	NoShortage Shortage = iota
+	// ShareFull means that the account itself holds most of what is in use.
+	ShareFull
+	// NodeFull means that other accounts do.
+	NodeFull
+)
+
+// cause returns the shortage behind a refusal of n bytes. The caller holds the lock.
+func (a *Account) cause(n int64) Shortage {
+	if a.used+n < a.budget.used-a.used {
+		return NodeFull
+	}
+	return ShareFull
+}
+
+// noteRefusal records that a request has failed for lack of n bytes. The caller holds the lock.
+func (a *Account) noteRefusal(n int64) { a.refused, a.refusedAt = a.cause(n), time.Now() }
+
+// Shortage reports whether the account has no room for another client, or a request of it has just been refused.
+func (a *Account) Shortage() (s Shortage) {
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	if a.refused != NoShortage && time.Since(a.refusedAt) < refusalLife {
+		s = a.refused
+	}
+	for p := Waiting; p < purposes; p++ {
+		if !a.mayKeep(p, nextClient) {
+			return max(s, a.cause(nextClient))
+		}
+	}
+	return s
+}

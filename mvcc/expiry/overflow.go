@@ -1,0 +1,215 @@
+package expiry
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+const (
+	// leaseBytes is what a lease takes in the two trees of its group, whose nodes may be half empty.
+	leaseBytes = 192
+	// The last 1/reservePart of the room is for groups that hold less than 1/modestPart of it.
+	reservePart = 8
+	modestPart  = 2048
+	// maxMarks bounds the marks of one group, markBytes is the size of one, and markSpan is the time that a new one covers.
+	maxMarks  = 256
+	markBytes = 24
+	markSpan  = 250 * time.Millisecond
+	// maxElections bounds the elections that an overflow remembers in order to shrink the grace of long leases.
+	maxElections = 32
+	// All searches of a node together pass one lease per searchPace. They may make up for a delay of searchSlack.
+	searchPace  = time.Microsecond
+	searchSlack = 100 * time.Millisecond
+	// maxSearched is the number of leases after which a Batch ends its search, so that the group's other leases do not wait.
+	maxSearched = 1 << 15
+	// passPause is the wait between two passes over the leases of a group.
+	passPause = 250 * time.Millisecond
+
+	never time.Duration = math.MaxInt64
+)
+
+// overflow stands for all leases of a group that have found no room in the queue. Its size does not depend on their number.
+//
+// The machine has the TTL and the stamp of each lease. Stamps rise with time, so a few marks tell for any stamp a time by which it
+// was applied. That gives a deadline that may be late, but is never early. When the first of these deadlines has come, the leader
+// searches the machine's leases for those that are due.
+//
+// Only a lease in the queue can be extended in memory, and only a lease outside it is found by a search. So a lease never leaves the
+// queue while it lasts, and once a search may have found it, it enters only with a new stamp.
+type overflow struct {
+	marks []mark // by rising stamp; never empty
+	// elections has the last times at which this node became the leader, oldest first.
+	elections []time.Duration
+	// sealed keeps Adopt from putting leases into the queue. They may have been renewed, or found by a search, since they were read.
+	sealed bool
+
+	// next is when the next pass must begin. No deadline is earlier, except those that the running pass has yet to see.
+	next time.Duration
+	// While passing is set, a pass over all leases is under way, and goes on at the id from.
+	passing   bool
+	from      int64
+	notBefore time.Duration
+}
+
+// mark says that the stamps after the previous mark, up to this one, were applied by the time last. The earliest was noted at first.
+type mark struct {
+	stamp       uint64
+	first, last time.Duration
+}
+
+// hasRoom reports whether g may put l into the queue. A group may hold as many leases as it leaves room for. Short leases may go
+// further, because a late expiry and a renewal through the log cost them most.
+func (q *Queue) hasRoom(g *group, l Lease) bool {
+	own, free := int64(g.leases.Len()), q.room-q.room/reservePart-q.held
+	switch {
+	case own <= q.room/modestPart:
+		return q.held < q.room
+	case InMemory(l.TTL):
+		return own < 2*free
+	}
+	return own < free
+}
+
+// Usage returns the memory that a group takes, the number of its leases in the queue, and whether it may have others.
+func (q *Queue) Usage(id wire.GroupID) (bytes, leases int64, overflows bool) {
+	g := q.groups[id]
+	if g == nil {
+		return 0, 0, false
+	}
+	if leases = int64(g.leases.Len()); g.overflow != nil {
+		bytes = int64(cap(g.overflow.marks)) * markBytes
+	}
+	return bytes + leases*leaseBytes, leases, g.overflow != nil
+}
+
+// Estimate is Remaining for a lease that was read from the machine, and may have found no room in the queue.
+func (q *Queue) Estimate(id wire.GroupID, l Lease, now time.Duration) (time.Duration, bool) {
+	if g := q.groups[id]; g != nil && g.overflow != nil && !g.has(l.ID) {
+		return max(g.overflow.deadline(l, now)-now, 0), true
+	}
+	return q.Remaining(id, l.ID, now)
+}
+
+// Wants reports whether b has yet to find its leases. If so, the caller reads some of the machine's leases from that id on, passes
+// them to Queue.Search, and asks again. This happens only with a queue from NewWithin.
+func (b Batch) Wants() (from int64, wants bool) { return b.searchFrom, b.searching }
+
+// Search adds to b the leases of page that are due and not in the queue. page has rising ids, and is empty after the last lease.
+func (q *Queue) Search(b *Batch, page []Lease, now time.Duration) {
+	g := q.groups[b.Group]
+	if g != b.from || q.terms[b.Group] != b.Term {
+		b.searching = false
+		return
+	}
+	o := g.overflow
+	o.passing = len(page) > 0
+	for _, l := range page {
+		switch deadline := o.deadline(l, now); {
+		case deadline > now && deadline >= o.next, g.has(l.ID):
+		case deadline > now:
+			o.next = deadline
+		default:
+			b.Leases = append(b.Leases, l)
+		}
+		o.from, o.passing = l.ID+1, l.ID < math.MaxInt64
+		if b.searched++; len(b.Leases) == MaxBatch {
+			break
+		}
+	}
+	b.searchFrom, b.searching = o.from, o.passing && len(b.Leases) < MaxBatch && b.searched < maxSearched
+}
+
+// beginSearch has b go on with the running pass, or begin the next.
+func (o *overflow) beginSearch(b *Batch) {
+	if !o.passing {
+		o.passing, o.sealed, o.from, o.next = true, true, math.MinInt64, never
+	}
+	b.isSearch, b.searching, b.searchFrom = true, true, o.from
+}
+
+// endSearch is the part of Done for a search. If a whole pass has left no lease outside the queue, the overflow ends.
+func (q *Queue) endSearch(b Batch, appliedIn wire.Term, now time.Duration) {
+	o := b.from.overflow
+	q.searchedUntil = max(q.searchedUntil, now-searchSlack) + time.Duration(b.searched)*searchPace
+	if o.notBefore = q.searchedUntil; appliedIn != b.Term {
+		o.next = min(o.next, now)
+	}
+	if o.passing {
+		return
+	}
+	if o.notBefore = max(o.notBefore, now+passPause); o.next == never {
+		b.from.overflow = nil
+	}
+}
+
+// searchAt returns when the next search is due. o may be nil.
+func (o *overflow) searchAt() time.Duration {
+	switch {
+	case o == nil:
+		return never
+	case o.passing:
+		return o.notBefore
+	}
+	return max(o.next, o.notBefore)
+}
+
+// leaveOut notes a lease that stays outside the queue.
+func (g *group) leaveOut(l Lease, now time.Duration) {
+	if g.overflow == nil {
+		g.overflow = &overflow{marks: []mark{{l.Stamp, now, now}}, next: never}
+	}
+	o := g.overflow
+	switch newest := &o.marks[len(o.marks)-1]; {
+	case o.covers(l):
+	case now-newest.first < markSpan:
+		newest.stamp, newest.last = l.Stamp, now
+	default:
+		if len(o.marks) == maxMarks {
+			o.mergeMarks(now)
+		}
+		o.marks = append(o.marks, mark{l.Stamp, now, now})
+	}
+	o.next = min(o.next, o.deadline(l, now))
+}
+
+// covers reports whether a mark has the stamp of l. o may be nil.
+func (o *overflow) covers(l Lease) bool { return o != nil && l.Stamp <= o.marks[len(o.marks)-1].stamp }
+
+// mergeMarks joins the two neighbours that cover the least time for their age. So a lease is late by a small part of its TTL.
+func (o *overflow) mergeMarks(now time.Duration) {
+	best, least := 0, math.Inf(1)
+	for i, m := range o.marks[:len(o.marks)-1] {
+		if loss := float64(o.marks[i+1].last-m.first) / float64(now-m.first); loss < least {
+			best, least = i, loss
+		}
+	}
+	o.marks[best+1].first = o.marks[best].first
+	o.marks = slices.Delete(o.marks, best, best+1)
+}
+
+// renewAll gives all leases their full time.
+func (o *overflow) renewAll(now time.Duration) {
+	o.marks = []mark{{o.marks[len(o.marks)-1].stamp, now, now}}
+}
+
+// deadline returns when a lease outside the queue is due, as grantGrace would have it. If no mark has its stamp, it is new.
+func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
+	i, _ := slices.BinarySearchFunc(o.marks, l.Stamp, func(m mark, stamp uint64) int { return cmp.Compare(m.stamp, stamp) })
+	renewed := now
+	if i < len(o.marks) {
+		renewed = o.marks[i].last
+	}
+	deadline, graces := fullTime(l, renewed), 0
+	for _, elected := range o.elections {
+		if InMemory(l.TTL) {
+			deadline = max(deadline, fullTime(l, elected))
+		} else if graced := elected + Grace>>graces; graced > deadline {
+			deadline, graces = graced, min(graces+1, maxHalvings)
+		}
+	}
+	return min(deadline, never-1)
+}

@@ -1,0 +1,138 @@
+package keyspaces
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/internal/budget"
+	"flotilla/server/survey"
+)
+
+const (
+	// labelledHolders is how many of the largest holders of memory have a series of their own.
+	labelledHolders = 10
+	// noKeyspace is the holder of what counts for no keyspace, such as operators' connections and logins. It is no valid name.
+	noKeyspace = "(no keyspace)"
+)
+
+// memoryReport says who holds the memory of this node, and who lacks some. What counts for no keyspace is under group 0.
+type memoryReport struct {
+	held     map[flotilla.GroupID]int64 // bytes of the budget
+	nodeFull bool
+	atShare  []string
+	// leaseBytes is the memory of all deadlines. overflow counts the leases that have found no room there.
+	leaseBytes int64
+	overflow   map[flotilla.GroupID]int64
+}
+
+func (n *Node) memoryReport() memoryReport {
+	r := memoryReport{held: map[flotilla.GroupID]int64{}, overflow: map[flotilla.GroupID]int64{}}
+	for id, tenant := range n.tenants.byGroup.Range {
+		g, account := id.(flotilla.GroupID), tenant.(*Tenant).Memory
+		bytes, overflow := n.leases.usage(g)
+		if n.nameOf(g) == "" {
+			g = 0
+		}
+		if r.leaseBytes += bytes; overflow > 0 {
+			r.overflow[g] += overflow
+		}
+		if used := account.Used(); used > 0 {
+			r.held[g] += used
+		}
+		switch account.Shortage() {
+		case budget.NodeFull:
+			r.nodeFull = true
+		case budget.ShareFull:
+			r.atShare = append(r.atShare, n.holderName(g))
+		}
+	}
+	return r
+}
+
+func (n *Node) holderName(g flotilla.GroupID) string {
+	if g == 0 {
+		return noKeyspace
+	} else if name := n.nameOf(g); name != "" {
+		return name
+	}
+	return fmt.Sprint("group ", g) // it was deleted a moment ago
+}
+
+// nameLargest lists the keyspaces with the largest amounts. format gets the name, and the amount in units.
+func (n *Node) nameLargest(amounts map[flotilla.GroupID]int64, format string, unit float64) string {
+	var list []string
+	for _, g := range largest(amounts, namedLargest) {
+		list = append(list, fmt.Sprintf(format, n.holderName(g), float64(amounts[g])/unit))
+	}
+	return strings.Join(list, ", ")
+}
+
+func (n *Node) memoryFindings() (list []protocol.Finding) {
+	if !n.hosted.Load() {
+		return nil
+	}
+	r, self := n.memoryReport(), n.host.NodeID()
+	find := func(level, code, text, next string) {
+		list = append(list, protocol.Finding{Level: level, Code: code, Text: text, Next: next, Node: self})
+	}
+	const relieve = "have them close watches and connections, or use other nodes; or raise --memory"
+	if r.nodeFull {
+		find(protocol.LevelFault, "memory_full", fmt.Sprintf("the memory budget of node %d (%d MiB) is full; the largest holders are %s",
+			self, n.tenants.budget.Limit()>>20, n.nameLargest(r.held, "%s with %.1f MiB", 1<<20)), relieve)
+	} else if r.atShare != nil {
+		find(protocol.LevelWarning, "memory_share", fmt.Sprintf("the clients of %s have used up their share of the memory budget of node %d",
+			survey.Names("keyspace", r.atShare), self), relieve)
+	}
+	if len(r.overflow) > 0 {
+		find(protocol.LevelWarning, "leases_overflow", fmt.Sprintf("node %d has more leases than it can time in memory, so these may expire late: %s",
+			self, n.nameLargest(r.overflow, "%.0[2]f of %[1]s", 1)), "look for a client that leaks leases, and revoke them; or raise --memory")
+	}
+	return list
+}
+
+// Collector returns the metrics of the node's memory budget and of its leases' memory.
+func (n *Node) Collector() prometheus.Collector { return memoryCollector{n} }
+
+type memoryCollector struct{ node *Node }
+
+// Describe implements prometheus.Collector.
+func (c memoryCollector) Describe(ch chan<- *prometheus.Desc) {
+	example := memoryReport{held: map[flotilla.GroupID]int64{0: 1}} // has every metric
+	c.each(example, func(m prometheus.Metric) { ch <- m.Desc() })
+}
+
+// Collect implements prometheus.Collector.
+func (c memoryCollector) Collect(ch chan<- prometheus.Metric) {
+	r := c.node.memoryReport()
+	if len(r.held) == 0 {
+		r.held[0] = 0 // so that an idle node has the metric too
+	}
+	c.each(r, func(m prometheus.Metric) { ch <- m })
+}
+
+func (c memoryCollector) each(r memoryReport, send func(prometheus.Metric)) {
+	gauge := func(name, help string, value int64, keyspace ...string) {
+		d := prometheus.NewDesc("flotilla_"+name, help, []string{"keyspace"}[:len(keyspace)], nil)
+		send(prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(value), keyspace...))
+	}
+	var full, overflow int64
+	if r.nodeFull {
+		full = 1
+	}
+	for _, leases := range r.overflow {
+		overflow += leases
+	}
+	all := c.node.tenants.budget
+	gauge("memory_budget_bytes", "The memory that connections, watches and requests may hold.", all.Limit())
+	gauge("memory_budget_used_bytes", "The part of the memory budget that is in use.", all.Used())
+	gauge("memory_budget_full", "1 while some keyspace is refused memory because others hold it.", full)
+	gauge("leases_memory_bytes", "The memory of the deadlines of leases.", r.leaseBytes)
+	gauge("leases_overflow", "Leases whose deadlines have no room in memory, and that may expire late.", overflow)
+	for _, g := range largest(r.held, labelledHolders) {
+		gauge("keyspace_memory_bytes", "What one of the largest holders has of the memory budget.", r.held[g], c.node.holderName(g))
+	}
+}

@@ -6,6 +6,7 @@ import (
 	"io"
 	"log/slog"
 
+	"flotilla/internal/relay"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/courier"
@@ -69,7 +70,11 @@ func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header,
 		return snapshotstream.Header{}, &Error{Code: CodeNotLeader, Group: g.id, Leader: g.likelyLeader(), Detail: "no replica lives on this node, which can only guess the leader"}
 	}
 	// Once the barrier is applied here, so is everything acknowledged before the call.
-	if _, err := g.host.engine.Barrier(ctx, g.id); err != nil {
+	if g.id == wire.MetadataGroup && relay.IsBestEffort(ctx) { // without a leader, the newest catalog in reach will do
+		if err := g.host.meta.CatchUp(ctx); err != nil {
+			return snapshotstream.Header{}, err
+		}
+	} else if _, err := g.host.engine.Barrier(ctx, g.id); err != nil {
 		return snapshotstream.Header{}, err
 	}
 	var h snapshotstream.Header

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -39,6 +40,9 @@ func (links exportLinks) close() {
 // export is Export over links. likely is a guess at the leader, or NoNode.
 func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, likely wire.NodeID, take func(io.Reader) error) error {
 	op := "export group " + g.String()
+	if g == ops.CatalogInReach {
+		op = "export the catalog"
+	}
 	ctx, heard, end, err := c.beginTransfer(ctx)
 	if err != nil {
 		return certain(op, nil, err)

@@ -34,6 +34,7 @@ type fetcher struct {
 	lanes   [aheadLanes]exportLinks
 	ahead   sync.Map     // wire.GroupID -> []byte, verified
 	through wire.GroupID // the last group that fetchAhead has covered
+	skipped wire.GroupID // a group of the catalog that has no leader to fetch it from, or 0
 }
 
 func newFetcher(c *Client) *fetcher {
@@ -75,7 +76,7 @@ func (f *fetcher) fetchAhead(ctx context.Context, groups []catalog.Group) {
 		running.Go(func() {
 			var err error
 			for i := 0; i < len(groups) && err == nil; i++ {
-				if g := &groups[i]; !g.Deleted && int(g.Leader%aheadLeaders) == lane%aheadLeaders && !taken[i].Swap(true) {
+				if g := &groups[i]; !g.Deleted && g.ID != f.skipped && int(g.Leader%aheadLeaders) == lane%aheadLeaders && !taken[i].Swap(true) {
 					err = f.c.export(ctx, f.lanes[lane], g.ID, g.Leader, func(r io.Reader) error { return f.keep(g.ID, r) })
 				}
 			}

@@ -5,7 +5,9 @@ import (
 	"context"
 	"io"
 	"slices"
+	"strings"
 
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
@@ -32,11 +34,19 @@ func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) (
 	return c.SaveWithout(ctx, f, nil, tell)
 }
 
-// SaveWithout is Save for a cluster in which the groups ids cannot be saved. In the archive they are deleted.
+// SaveWithout is Save for a cluster in which the groups ids cannot be saved. In the archive they are deleted, with two exceptions.
+// For group 0, the archive gets the newest catalog that a node can reach, which may lack the last changes. And the keys of kv must be
+// routed somewhere, so if all their groups are among ids, one of those stays as an empty group of package kv.
 func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.GroupID, tell func(Saving)) ([]snapshotstream.Header, error) {
 	s := &saving{file: f, tell: tell, now: Saving{Of: 1}, without: ids}
+	emptied := wire.MetadataGroup
+	if routed := c.routes.Load().groups; len(routed) > 0 && !slices.ContainsFunc(routed, func(g wire.GroupID) bool { return !slices.Contains(ids, g) }) {
+		emptied = routed[0]
+		s.without = slices.DeleteFunc(slices.Clone(ids), func(g wire.GroupID) bool { return g == emptied })
+	}
 	cluster, fetch := c.clusterID(), newFetcher(c)
 	defer fetch.close()
+	fetch.skipped = emptied
 	for g, more := f.Next(); more; g, more = f.Next() {
 		s.now = Saving{Nth: len(s.groups) + 1, Of: s.now.Of, Done: s.done}
 		s.now.Header.Group = g
@@ -44,7 +54,16 @@ func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.Gr
 			s.now.Keyspace = f.Catalog().NameOf(g)
 		}
 		s.say()
-		if err := fetch.export(ctx, f.Catalog(), g, s.take); err != nil {
+		var err error
+		switch {
+		case !slices.Contains(ids, g):
+			err = fetch.export(ctx, f.Catalog(), g, s.take)
+		case g == wire.MetadataGroup:
+			err = fetch.export(ctx, nil, ops.CatalogInReach, s.take)
+		default:
+			err = s.takeEmpty(g)
+		}
+		if err != nil {
 			return nil, err
 		}
 	}
@@ -92,6 +111,20 @@ func (s *saving) take(r io.Reader) (err error) {
 	now.Done, now.Saved = s.done, true
 	s.say()
 	return nil
+}
+
+// emptyKV is the state of a new machine of package kv, in version 1 of its format (docs/format.md).
+const emptyKV = "\x95\x01\x00\x00\x00\x00"
+
+// takeEmpty adds g to the file as a group of kv without keys.
+func (s *saving) takeEmpty(g wire.GroupID) error {
+	meta := s.groups[0] // a restore replaces the members
+	at := snapshotstream.State{Group: g, Index: 1, Term: 1, Epoch: meta.Epoch, Membership: wire.Membership{Voters: meta.Membership.Voters}}
+	var snapshot bytes.Buffer
+	if err := archive.Encode(&snapshot, at, strings.NewReader(emptyKV)); err != nil {
+		return err
+	}
+	return s.take(&snapshot)
 }
 
 func (s *saving) say() {

@@ -8,7 +8,9 @@ import (
 	"sync/atomic"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/ops"
 	"flotilla/internal/pause"
+	"flotilla/internal/relay"
 	"flotilla/raft/wire"
 )
 
@@ -27,7 +29,11 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	defer c.server.exports.Release(1)
 	out, stop := t.startPieces()
 	defer stop()
-	err := c.server.host.Export(out.ctx, t.group, out)
+	ctx := out.ctx
+	if t.group == ops.CatalogInReach {
+		ctx, t.group = relay.BestEffort(ctx), wire.MetadataGroup
+	}
+	err := c.server.host.Export(ctx, t.group, out)
 	if err == nil {
 		err = out.awaitRoom()
 	}

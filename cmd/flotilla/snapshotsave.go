@@ -81,7 +81,7 @@ func tellSaving(p *progress.Progress, now *client.Saving) {
 // partialMark ends the program's version in the manifest of an archive that lacks groups.
 const partialMark = "+partial"
 
-// leaderless returns the data groups that have no leader and will not soon have one, and all their names.
+// leaderless returns the groups that have no leader and will not soon have one, and all their names.
 func (c connection) leaderless() (ids []wire.GroupID, names string) {
 	ctx, cancel := context.WithTimeout(c.base, c.timeout)
 	defer cancel()
@@ -92,11 +92,13 @@ func (c connection) leaderless() (ids []wire.GroupID, names string) {
 	}
 	var list []string
 	for _, g := range st.Groups {
-		if g.ID == wire.MetadataGroup || g.State != protocol.GroupLeaderless {
+		if g.State != protocol.GroupLeaderless {
 			continue
 		}
 		if ids = append(ids, g.ID); keyspaces[g.ID] != "" {
 			list = append(list, "keyspace "+keyspaces[g.ID])
+		} else if g.ID == wire.MetadataGroup {
+			list = append(list, "group 0 (any changes that the nodes in reach do not know)")
 		} else {
 			list = append(list, "group "+g.ID.String())
 		}

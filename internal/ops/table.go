@@ -5,6 +5,10 @@ import (
 	"flotilla/raft/wire"
 )
 
+// CatalogInReach stands for group 0 in a request for an export that accepts the newest catalog in reach, if that group has no leader.
+// No group gets this number, so a node before 0.4 refuses the request.
+const CatalogInReach wire.GroupID = wire.MaxNumber
+
 // The operations that are sent as a protocol.Admin, by number. The columns are name, action, level, rights, retry, audit, traits, and the
 // first version of the client protocol.
 var (

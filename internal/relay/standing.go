@@ -61,13 +61,16 @@ func BestEffort(ctx context.Context) context.Context {
 	return context.WithValue(ctx, bestEffortKey{}, true)
 }
 
+// IsBestEffort reports whether ctx comes from BestEffort.
+func IsBestEffort(ctx context.Context) bool { return ctx.Value(bestEffortKey{}) != nil }
+
 // Strict undoes BestEffort.
 func Strict(ctx context.Context) context.Context { return context.WithValue(ctx, bestEffortKey{}, nil) }
 
 // Excuse takes the result of a linearizable read of group 0. It returns nil in place of CodeNoLeader if ctx comes from BestEffort,
 // this node hears a peer, and its catalog has caught up with those that its peers offer now.
 func (r *Relay) Excuse(ctx context.Context, err error) error {
-	if wire.CodeOf(err) != wire.CodeNoLeader || ctx.Value(bestEffortKey{}) == nil {
+	if wire.CodeOf(err) != wire.CodeNoLeader || !IsBestEffort(ctx) {
 		return err
 	}
 	peers := r.standing()

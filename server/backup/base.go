@@ -10,6 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/relay"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 )
@@ -101,17 +102,18 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, anew bool) 
 // saveOtherGroups begins to save the groups led here that are no keyspaces: the catalog whenever it has changed in what a restored cluster
 // keeps, and the others at the interval of the settings if they have changed at all.
 func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
+	if !s.isCaretaker() {
+		s.troubles.note(troubleCatalog, nil)
+	} else if s.maySaveCatalog(view) {
+		s.saveCatalog(t, view)
+	}
 	leads := false
 	for g := range view.Live() {
-		if g.Name != "" {
+		if g.Name != "" || g.ID == wire.MetadataGroup {
 			continue
 		}
 		r, _ := s.host.Replica(g.ID)
 		if r.Leader != s.host.NodeID() || r.Err != nil || s.inDoubt(g.ID) {
-			continue
-		}
-		if g.ID == wire.MetadataGroup {
-			s.saveCatalog(t, view)
 			continue
 		}
 		leads = true
@@ -119,9 +121,6 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		if !known || s.audits.of(g.ID).Baseless || r.Applied > at.Index && time.Since(time.UnixMilli(at.BaseAt)).Seconds() >= float64(t.settings.EverySeconds) {
 			s.beginJob(g.ID, troubleSnapshots, snapshotPatience, func(ctx context.Context) error { return s.saveGroup(ctx, t, g.ID) })
 		}
-	}
-	if meta, _ := s.host.Replica(wire.MetadataGroup); meta.Leader != s.host.NodeID() {
-		s.troubles.note(troubleCatalog, nil)
 	}
 	if !leads {
 		s.troubles.note(troubleSnapshots, nil)
@@ -140,6 +139,9 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 		return
 	}
 	s.beginJob(wire.MetadataGroup, troubleCatalog, jobPatience, func(ctx context.Context) error {
+		if !s.leads(wire.MetadataGroup) {
+			ctx = relay.BestEffort(ctx)
+		}
 		err := s.saveGroup(ctx, t, wire.MetadataGroup)
 		if err == nil {
 			j.mu.Lock()

@@ -3,6 +3,7 @@ package backup
 import (
 	"slices"
 
+	"flotilla/catalog"
 	"flotilla/raft/wire"
 )
 
@@ -29,4 +30,14 @@ func (s *Shipper) catalogHasLeader() bool {
 }
 
 // maySweep reports whether this node may apply the retention.
-func (s *Shipper) maySweep() bool { return s.leads(wire.MetadataGroup) }
+func (s *Shipper) maySweep() bool {
+	return s.leads(wire.MetadataGroup) && s.isReconciled(s.host.View())
+}
+
+// maySaveCatalog reports whether the caretaker may save its catalog. A stand-in does so only if the folder has none that is as new.
+func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
+	meta, _ := s.host.Replica(wire.MetadataGroup)
+	at, _, _ := s.ledger.position(wire.MetadataGroup)
+	return meta.Err == nil && !s.inDoubt(wire.MetadataGroup) && s.isReconciled(view) &&
+		(s.leads(wire.MetadataGroup) || meta.Applied > at.Index || s.audits.of(wire.MetadataGroup).Baseless)
+}

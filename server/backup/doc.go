@@ -14,7 +14,7 @@
 //
 // A section is one base or one run of commands, compressed and encrypted by itself. An object is a series of sections with an index in
 // plain text at its end. Every five seconds a node puts the new sections of all keyspaces that it leads into one object, a pack. Later the
-// leader of group 0 sorts the sections of many packs into the folders of their keyspaces. It needs no private key for that.
+// caretaker sorts the sections of many packs into the folders of their keyspaces. It needs no private key for that.
 //
 // Objects never change. Sections may overlap, because a new leader can ship again what the old one has shipped; they agree where they do.
 //
@@ -43,6 +43,7 @@
 //	claim.go      choosing the folder of the cluster's life
 //	history.go    finding another history in that folder
 //	doubt.go      holding its last pieces against the logs
+//	reconcile.go  holding it against a recovered catalog
 //	audit.go      comparing the folder with what was shipped
 //	refill.go     shipping again what is missing
 //	farewell.go   the last commands of a deleted keyspace

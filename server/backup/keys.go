@@ -31,6 +31,9 @@ func groupsFolder(c wire.ClusterID) string { return c.String() + "/groups/" }
 // forksFolder has a mark once the cluster has been found to have another history than its folder.
 func forksFolder(c wire.ClusterID) string { return c.String() + "/forks/" }
 
+// recoveriesFolder has a mark for each recovery of group 0 that has lost nothing which the folder has.
+func recoveriesFolder(c wire.ClusterID) string { return c.String() + "/recoveries/" }
+
 // packKey begins with the time, so that packs are listed in their order.
 func packKey(c wire.ClusterID, node wire.NodeID, now time.Time) string {
 	return fmt.Sprintf("%s%013d-%d-%s", packsFolder(c), now.UnixMilli(), node, strings.ToLower(rand.Text()[:8]))

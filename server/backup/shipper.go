@@ -58,6 +58,8 @@ type Shipper struct {
 	// shipments counts the packs and bases of all nodes that this one has heard of, and requests its own requests to the bucket.
 	shipments atomic.Uint64
 	requests  atomic.Int64
+	// reconciled holds the last reconciliation that this node knows of.
+	reconciled atomic.Value
 
 	// Owned by the goroutine of the rounds: where they ship to, and in which catalog and when they last looked for new keyspaces.
 	target *target

@@ -75,6 +75,10 @@ func (s *Shipper) keepTidying() {
 		if !s.ownsFolder() {
 			continue
 		}
+		if !s.isReconciled(view) {
+			s.attempt(troubleAuditing, settings, func(ctx context.Context, t *target) error { return s.reconcile(ctx, t, view) })
+			continue
+		}
 		quarter, shipments := time.Duration(settings.KeepSeconds)*time.Second/4, s.shipments.Load()
 		if sorting.due(min(sortEvery, quarter), shipments) {
 			sorting = chore{time.Now(), shipments, s.tidy(settings, s.sortOrMakeRoom)}

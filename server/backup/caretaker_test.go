@@ -1,0 +1,155 @@
+package backup
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/recovery"
+	"flotilla/snapshotstream"
+	"flotilla/snapshotstream/archive"
+)
+
+// twoOfFive starts five nodes with a backup. It returns keyspace "a", two of its voters, and the three other nodes.
+func (c *cluster) twoOfFive(b catalog.Backup) (g flotilla.GroupID, stay, gone []flotilla.NodeID) {
+	c.startAll()
+	g = c.create("a")
+	c.configure(b)
+	r, _ := c.leader(g).host.Replica(g)
+	for id := range c.addrs {
+		if stay = r.Voters[:2]; !slices.Contains(stay, id) {
+			gone = append(gone, id)
+		}
+	}
+	return g, stay, gone
+}
+
+func each(ids []flotilla.NodeID, do func(flotilla.NodeID)) {
+	for _, id := range ids {
+		do(id)
+	}
+}
+
+// writeAndExpect writes to keyspace "a" once all nodes serve, and checks that the backup has that a round later.
+func (c *cluster) writeAndExpect(g flotilla.GroupID, value string) moment {
+	c.t.Helper()
+	for _, s := range c.nodes {
+		<-s.host.Ready()
+	}
+	m := c.apply(g, put("k", value, 0))
+	c.wait(shipEvery)
+	c.expect("a", Moment{}, m)
+	return m
+}
+
+func (c *cluster) recoverWithout(gone []flotilla.NodeID) {
+	c.t.Helper()
+	c.retry(func(ctx context.Context, s *Shipper) error {
+		_, err := recovery.Run(ctx, s.host, gone)
+		return err
+	})
+	c.wait(6 * shipEvery)
+}
+
+// expectPartialArchive saves keyspace g as `snapshot save --partial` does when group 0 and the only group of kv have no leader.
+func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
+	c.t.Helper()
+	host := c.nodes[at].host
+	cl, err := client.Dial(c.t.Context(), client.Config{
+		Endpoints: []string{c.addrs[at]}, TLS: host.TLS().DialNode(protocol.ALPN, 0), Conn: c.net.Listen(c.t, "127.0.10.99:7400"),
+	})
+	check(c.t, err)
+	defer cl.Close()
+	m := archive.Manifest{ClusterID: host.View().Identity.ClusterID, Cluster: "test", Epoch: host.Epoch(), Saved: time.Now().Truncate(time.Second)}
+	f, err := archive.Create(filepath.Join(c.dir, "partial.snap"), m, archive.Fresh)
+	check(c.t, err)
+	saved, err := cl.SaveWithout(c.t.Context(), f, []flotilla.GroupID{0, 1}, nil)
+	if err != nil || len(saved) != 3 || saved[2].Group != g {
+		c.t.Fatalf("the archive has %+v: %v", saved, err)
+	}
+	var empty bytes.Buffer
+	check(c.t, writeEmptyKV(&empty))
+	if want, err := snapshotstream.HeaderOf(saved[1].State, &empty, 256<<10); err != nil || want.ID != saved[1].ID {
+		c.t.Errorf("group 1 is no empty group of kv: %v", err)
+	}
+}
+
+func TestBackupGoesOnWithoutGroup0(t *testing.T) {
+	simulate(t, 5, func(t *testing.T, c *cluster) {
+		g, stay, gone := c.twoOfFive(catalog.Backup{KeepSeconds: 300})
+		each(gone, c.kill)
+		past := []moment{c.writeAndExpect(g, "without group 0"), c.apply(g, put("k", "before the crash", 0))}
+		c.killAll()
+		for _, id := range stay { // this puts every group in doubt
+			check(t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprint(id), positionsFile)))
+		}
+		each(stay, c.start)
+		past = append(past, c.writeAndExpect(g, "after a cold start"))
+		c.expectPartialArchive(stay[0], g)
+		if c.wait(2 * shipEvery); len(c.files("keyspaces/a/*/*changes*")) == 0 {
+			t.Error("no node sorts the packs")
+		}
+		c.recoverWithout(gone)
+		c.killAll()
+		each(stay, c.start)
+		past = append(past, c.writeAndExpect(g, "after the recovery"))
+		c.wait(4 * shipEvery)
+		c.lives(1)
+		for _, m := range past {
+			c.expect("a", Moment{Revision: m.revision}, m)
+		}
+		if marks := c.files("recoveries/*"); len(marks) != 1 || c.findings() != nil {
+			t.Errorf("marks %v, findings %v", marks, c.findings())
+		}
+	})
+}
+
+func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
+	for _, coldStart := range []bool{false, true} {
+		simulate(t, 5, func(t *testing.T, c *cluster) {
+			g, stay, gone := c.twoOfFive(catalog.Backup{})
+			each(stay, func(a flotilla.NodeID) {
+				each(gone, func(b flotilla.NodeID) { c.net.Cut(c.addrs[a], c.addrs[b]) })
+			})
+			c.wait(3 * shipEvery)
+			unknown := c.apply(c.create("b"), put("k", "v", 0))
+			c.wait(2 * shipEvery)
+			if each(gone, c.kill); coldStart {
+				c.killAll()
+				each(stay, c.start)
+			}
+			c.writeAndExpect(g, "beside a keyspace that the catalog lacks")
+			c.recoverWithout(gone)
+			lives := c.lives(2)
+			c.source.Life = lives[1].ID
+			c.writeAndExpect(g, "in the new life")
+			c.source.Life = lives[0].ID
+			c.expect("b", Moment{}, unknown)
+		})
+	}
+}
+
+func TestNewLeaderShipsABacklogAtOnce(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		c.startAll()
+		g := c.create("a")
+		c.configure(catalog.Backup{})
+		c.setBucketUp(false)
+		m := c.apply(g, put("k", "v", 0))
+		c.wait(shipEvery)
+		c.kill(c.leader(g).host.NodeID())
+		c.setBucketUp(true)
+		c.leader(g)
+		c.wait(2 * lookEvery)
+		c.expect("a", Moment{}, m)
+	})
+}

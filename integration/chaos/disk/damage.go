@@ -19,7 +19,7 @@ const (
 	Catalog  Kind = "catalog"  // catalog.db
 	Keyspace Kind = "keyspace" // keyspaces/GROUP.tree
 	Snapshot Kind = "snapshot" // snap/GROUP/INDEX-TERM.snap
-	Small    Kind = "small"    // starts, restores, addresses, etcd-peers
+	Small    Kind = "small"    // starts, restores, addresses, etcd-peers, resolved
 )
 
 // Kinds returns all kinds of files.
@@ -35,7 +35,7 @@ var kinds = map[Kind]struct {
 	Catalog:  {regexp.MustCompile(`(^|/)catalog\.db$`), inUseOfBolt},
 	Keyspace: {regexp.MustCompile(`(^|/)keyspaces/\d+\.tree$`), inUseOfTree},
 	Snapshot: {regexp.MustCompile(`(^|/)snap/\d+/\d+-\d+\.snap$`), nil},
-	Small:    {regexp.MustCompile(`(^|/)(starts|restores|addresses|etcd-peers)$`), nil},
+	Small:    {regexp.MustCompile(`(^|/)(starts|restores|addresses|etcd-peers|resolved)$`), nil},
 }
 
 // harm damages the byte at an offset of f, and says how.

@@ -69,7 +69,7 @@ func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	})
 	check(c.t, err)
 	defer cl.Close()
-	m := archive.Manifest{ClusterID: host.View().Identity.ClusterID, Cluster: "test", Epoch: host.Epoch(), Saved: time.Now().Truncate(time.Second)}
+	m := archive.Manifest{ClusterID: host.View().Identity.ClusterID, Cluster: "test", Epoch: host.Epoch(), Saved: time.Now().UTC().Truncate(time.Second)}
 	f, err := archive.Create(filepath.Join(c.dir, "partial.snap"), m, archive.Fresh)
 	check(c.t, err)
 	saved, err := cl.SaveWithout(c.t.Context(), f, []flotilla.GroupID{0, 1}, nil)

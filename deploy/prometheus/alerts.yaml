@@ -32,6 +32,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A replica is out of service and was not repaired. The log of the node says why.
+      - alert: FlotillaPanic
+        expr: increase(flotilla_panics_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: A bug has made work for a keyspace fail. Status names the keyspace, and the log of the node has the stack.
       - alert: FlotillaDamageFound
         expr: sum without (part) (increase(flotilla_scrub_damaged_total[6h])) > 0
         labels: {severity: warning}

@@ -36,6 +36,14 @@ tests:
         exp_samples: [{labels: '{cluster="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'flotilla_panics_total{instance="bad"}', values: 0+0x9 1+0x20}
+      - {series: 'flotilla_panics_total{instance="good"}', values: 1+0x30}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname="FlotillaPanic",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'flotilla_quarantined_groups{instance="bad"}', values: 1+0x30}
       - {series: 'flotilla_quarantined_groups{instance="good"}', values: 0+0x27 1+0x2}
     promql_expr_test:

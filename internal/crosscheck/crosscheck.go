@@ -176,22 +176,23 @@ func (c *Checker) Run(ctx context.Context) {
 	defer tasks.Wait()
 	tasks.Go(func() {
 		for pause.For(ctx, tidyEvery) == nil {
-			c.tidy()
+			c.cfg.Guard.Try(guard.NoGroup, comparison, c.tidy)
 		}
-		c.saveNotes()
+		c.cfg.Guard.Try(guard.NoGroup, comparison, c.saveNotes)
 	})
 	if c.off() {
 		return
 	}
 	tasks.Go(func() {
 		for rest := min(c.cfg.Interval, firstPass); pause.For(ctx, rest) == nil; rest = c.cfg.Interval {
-			c.pass(ctx)
+			c.cfg.Guard.Try(guard.NoGroup, comparison, func() { c.pass(ctx) })
 		}
 	})
 	for {
 		select {
 		case s := <-c.begun:
-			c.attend(ctx, s)
+			c.cfg.Guard.Try(s.group, comparison, func() { c.attend(ctx, s) })
+			<-c.slot
 		case <-ctx.Done():
 			return
 		}
@@ -200,7 +201,6 @@ func (c *Checker) Run(ctx context.Context) {
 
 // pass checks the groups that are led here, one after the other.
 func (c *Checker) pass(ctx context.Context) {
-	defer c.cfg.Guard.Recover(guard.NoGroup, comparison, nil)
 	maps.DeleteFunc(c.rests, func(_ wire.GroupID, until time.Time) bool { return time.Now().After(until) })
 	clear(c.laggards)
 	led := c.cfg.Node.Led()
@@ -214,7 +214,6 @@ func (c *Checker) pass(ctx context.Context) {
 
 // tidy forgets what concerns replicas and groups that are gone, and writes the notes.
 func (c *Checker) tidy() {
-	defer c.cfg.Guard.Recover(guard.NoGroup, comparison, nil)
 	guard.Locked(&c.mu, func() {
 		maps.DeleteFunc(c.doubts, func(_ wire.GroupID, d doubt) bool { return !d.sample.InService() })
 	})
@@ -225,7 +224,6 @@ func (c *Checker) tidy() {
 }
 
 func (c *Checker) saveNotes() {
-	defer c.cfg.Guard.Recover(guard.NoGroup, comparison, nil)
 	if err := c.notes.save(c.isHere); err != nil {
 		c.cfg.Log.Debug("the notes of checks are not written", "error", err) // whatever ails the disk is reported elsewhere
 	}

@@ -145,10 +145,8 @@ func (s *session) end(votes []vote) {
 
 // attend carries out a session, and frees the slot.
 func (c *Checker) attend(life context.Context, s *session) {
-	defer c.cfg.Guard.Recover(s.group, comparison, nil)
 	over := sync.OnceFunc(func() { close(s.over) })
 	defer over()
-	defer func() { <-c.slot }()
 	ctx, stop := context.WithCancel(life)
 	defer stop()
 	w := &hasher{ctx: ctx, checker: c, session: s, hash: sha256.New()}

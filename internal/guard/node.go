@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// After a panic, Attempt leaves the work alone for firstRest. That doubles with each further panic, up to longestRest.
+	// After a panic, Persist leaves the work alone for firstRest. That doubles with each further panic, up to longestRest.
 	firstRest   = time.Second
 	longestRest = time.Minute
 	// logEvery is how often the same work of a group is logged, because clients decide how often a request panics.
@@ -60,6 +60,8 @@ type Record struct {
 
 	logged time.Time
 	rest   time.Duration
+	// failing says that no try has ended without a panic since.
+	failing bool
 }
 
 // Recover must be deferred. It stops a panic, reports it, and stores a *Fault in err unless that is nil. It also reports a Fault that
@@ -82,13 +84,38 @@ func (g *Guard) Do(id wire.GroupID, work string, f func() error) (err error) {
 	return f()
 }
 
-// Attempt is Do for work that the node repeats by itself. While the work rests after a panic, Attempt returns that panic's Fault
-// and does not call f. The rest does not end while the keyspace is suspended.
+// Try is Do for work whose outcome nobody waits for.
+func (g *Guard) Try(id wire.GroupID, work string, f func()) {
+	defer g.Recover(id, work, nil)
+	f()
+}
+
+// Persist is Do for work that the node repeats by itself. While the work rests after a panic, Persist returns that panic's Fault
+// and does not call f.
+func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
+	t := task{id, work}
+	before := g.recordOf(t)
+	if before.failing && time.Since(before.Last) < before.rest {
+		return before.Fault
+	}
+	err := g.Do(id, work, f)
+	if before.failing {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if r := g.records[t]; r.Fault == before.Fault {
+			r.failing = false
+			g.records[t] = r
+		}
+	}
+	return err
+}
+
+// Attempt is Persist, but the rest does not end while the keyspace is suspended. Work that brings replicas back must use Persist.
 func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
-	if r := g.recordOf(task{id, work}); r.Fault != nil && (time.Since(r.Last) < r.rest || g.Suspended(id)) {
+	if r := g.recordOf(task{id, work}); r.failing && g.Suspended(id) {
 		return r.Fault
 	}
-	return g.Do(id, work, f)
+	return g.Persist(id, work, f)
 }
 
 // Keep calls loop, and after each panic calls it again, until it returns or ctx ends. All keyspaces depend on such a loop, so the
@@ -133,6 +160,7 @@ func (g *Guard) record(f *Fault) (count int, log bool) {
 	}
 	r := g.records[task{f.Group, f.Work}]
 	r.Fault, r.Last, r.Count, r.rest = f, time.Now(), r.Count+1, min(max(2*r.rest, firstRest), longestRest)
+	r.failing = true
 	if log = time.Since(r.logged) >= logEvery; log {
 		r.logged = r.Last
 	}

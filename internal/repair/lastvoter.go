@@ -101,7 +101,7 @@ func (r *Repairer) beginCopyCheck(id wire.GroupID) *copyCheck {
 	c := &copyCheck{done: make(chan struct{})}
 	all.of[id] = c
 	all.running.Go(func() {
-		c.err = r.cfg.Guard.Attempt(id, "the check of a snapshot", func() (err error) {
+		c.err = r.cfg.Guard.Persist(id, "the check of a snapshot", func() (err error) {
 			c.index, err = r.checkCopy(r.life, id, all.pacer)
 			return err
 		})

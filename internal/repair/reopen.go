@@ -143,7 +143,7 @@ func (r *reopener) startDue(ctx context.Context) {
 		giveUp := record.vain > vainAttempts && r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Placed(id), r.cfg.Self, r.cfg.Peers.Connected)
 		r.attempts.Go(func() {
 			end := reopened{id: id}
-			end.panicked = r.cfg.Guard.Attempt(id, "the repair", func() error { end = r.attempt(ctx, id, s.Err, giveUp); return nil }) != nil
+			end.panicked = r.cfg.Guard.Persist(id, "the repair", func() error { end = r.attempt(ctx, id, s.Err, giveUp); return nil }) != nil
 			r.ended <- end
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"flotilla/internal/guard"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -222,9 +223,10 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		g.view.Store(&view{term: state.HardState.Term, members: g.core.Status().Membership})
 		g.snaps.wanted = g.lacksOwnCopy(&g.view.Load().members)
 		if m, ok := cfg.Machine.(FileMachine); ok {
-			m.Attach(g.beginRead)
+			guard.Run(func() error { m.Attach(g.beginRead); return nil }, &err)
 		}
-	} else {
+	}
+	if err != nil {
 		g.quarantine(fmt.Errorf("restore group %d: %w", cfg.ID, err)) // the node starts with its other groups
 	}
 	return g, nil

@@ -209,7 +209,7 @@ func (s *Shipper) shipFarewells(ctx context.Context, t *target, list []farewell)
 	for _, f := range list {
 		if e := f.extent; e.To > e.From {
 			e.First, e.Last = f.began.UnixMilli(), f.began.UnixMilli()
-			err := s.guard.Attempt(e.Group, troubleFarewells, func() error {
+			err := s.guard.Persist(e.Group, troubleFarewells, func() error {
 				content := encodeChanges(&e, f.commands, nil)
 				return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error { return w.addSmall(e, f.tie, content) })
 			})

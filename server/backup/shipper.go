@@ -279,10 +279,12 @@ func (s *Shipper) run() {
 		case <-s.life.Done():
 			return
 		}
-		for began := time.Now(); s.round(s.life) && time.Since(began) < storeEvery && pause.For(s.life, time.Millisecond) == nil; {
-		}
+		s.guard.Try(guard.NoGroup, theBackup, func() {
+			for began := time.Now(); s.round(s.life) && time.Since(began) < storeEvery && pause.For(s.life, time.Millisecond) == nil; {
+			}
+		})
 		done()
-		_ = s.guard.Do(guard.NoGroup, theBackup, func() error { file = s.storePositions(file, last); return nil })
+		s.guard.Try(guard.NoGroup, theBackup, func() { file = s.storePositions(file, last) })
 	}
 }
 
@@ -294,7 +296,6 @@ func (t *target) close() {
 
 // round ships what is due, and reports whether there is more.
 func (s *Shipper) round(ctx context.Context) (more bool) {
-	defer s.guard.Recover(guard.NoGroup, theBackup, nil)
 	view := s.host.View()
 	s.waiting, s.left = false, nil
 	if s.followSeries() != view.Backup().Series || !s.host.Serving() {

@@ -140,7 +140,6 @@ func (c *call) admitUnassigned(size int, memory int64) error {
 
 // serve runs m if the client's rights and limits allow it. Errors are gRPC statuses.
 func (c *call) serve(m *method) (err error) {
-	defer c.server.guard.Recover(guard.NoGroup, "the audit of a request", &err)
 	defer func(needsLeader bool) { err = m.forClient(err, needsLeader) }(c.needsLeader)
 	defer func() { c.auditEnd(m, err) }()
 	defer func() { err = statusOf(err) }()
@@ -181,12 +180,11 @@ func (c *call) serve(m *method) (err error) {
 		return c.tooMany(activity.Requests)
 	}
 	defer c.requests().add(-1)
-	return statusOf(c.run(m))
+	return statusOf(c.server.guard.Do(c.keyspace.id, aRequest, func() error { return c.run(m) }))
 }
 
 // run calls the handler of m.
-func (c *call) run(m *method) (err error) {
-	defer c.server.guard.Recover(c.keyspace.id, aRequest, &err)
+func (c *call) run(m *method) error {
 	c.memory = c.keyspace.tenant.Memory.Hold()
 	defer func() {
 		c.requestBytes().add(-c.received)
@@ -246,7 +244,7 @@ func (c *call) serveLasting(m *method) error {
 	done := make(chan error, 1)
 	c.server.running.Go(func() {
 		defer c.streams().add(-1)
-		done <- c.run(m)
+		done <- c.server.guard.Do(c.keyspace.id, aRequest, func() error { return c.run(m) })
 	})
 	select {
 	case err := <-done:

@@ -18,6 +18,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
+
+	"flotilla/internal/guard"
 )
 
 const (
@@ -69,7 +71,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		token:       cmp.Or(incoming(ctx, rpctypes.TokenFieldNameGRPC), incoming(ctx, rpctypes.TokenFieldNameSwagger)),
 		needsLeader: incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}
-	return c.serve(m)
+	return statusOf(s.guard.Do(guard.NoGroup, aRequest, func() error { return c.serve(m) }))
 }
 
 func incoming(ctx context.Context, key string) string {

@@ -80,7 +80,7 @@ func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 	return encode(&r)
 }
 
-// renewal is one keep-alive of a stream. Its outcome is valid once finish has returned.
+// renewal is one keep-alive of a stream. Its outcome is valid once finish has returned nil.
 type renewal struct {
 	lease    int64
 	response encoded
@@ -116,8 +116,8 @@ func (c *call) leaseKeepAlive() error {
 		}
 	})
 	for r := range k.renewals {
-		if k.finish(r); r.err != nil {
-			return r.err
+		if err := k.finish(r); err != nil {
+			return err
 		}
 		if err := c.send(r.response); err != nil {
 			return err
@@ -160,7 +160,11 @@ func (k *keepAlives) beginNext() error {
 		return context.Cause(k.ctx)
 	}
 	if k.roomToRenew(r) {
-		k.server.running.Go(func() { k.carryOut(r) })
+		k.server.running.Go(func() {
+			if err := k.server.guard.Do(k.keyspace.id, aRequest, func() error { k.carryOut(r); return nil }); err != nil {
+				k.abort(err)
+			}
+		})
 		return nil
 	}
 	// Without room the stream slows down, because a refusal could cost the lease.
@@ -200,11 +204,16 @@ func (k *keepAlives) carryOut(r *renewal) {
 	}
 }
 
-func (k *keepAlives) finish(r *renewal) {
+func (k *keepAlives) finish(r *renewal) error {
 	if r.done == nil {
 		k.carryOut(r)
-	} else {
-		<-r.done
+		return r.err
+	}
+	select {
+	case <-r.done:
+		return r.err
+	case <-k.ctx.Done():
+		return context.Cause(k.ctx)
 	}
 }
 

@@ -61,7 +61,9 @@ func (n *Node) compactAll(r Retention, before map[flotilla.GroupID]timeline) map
 		_ = n.guard.Attempt(g, autoCompaction, func() error { revision = line.due(r, machine.Summary(), time.Now()); return nil })
 		after[g] = line
 		if replica, _ := n.host.Replica(g); revision > 0 && replica.Leader == n.host.NodeID() {
-			proposals.Go(func() error { return n.compact(g, revision) })
+			proposals.Go(func() error {
+				return n.guard.Attempt(g, autoCompaction, func() error { return n.compact(g, revision) })
+			})
 		}
 	}
 	if err := proposals.Wait(); err != nil && n.life.Err() == nil {
@@ -71,12 +73,11 @@ func (n *Node) compactAll(r Retention, before map[flotilla.GroupID]timeline) map
 }
 
 // compact ignores the keyspace's answer, because a client may have compacted further in the meantime.
-func (n *Node) compact(g flotilla.GroupID, revision int64) (err error) {
-	defer n.guard.Recover(g, autoCompaction, &err)
+func (n *Node) compact(g flotilla.GroupID, revision int64) error {
 	ctx, cancel := context.WithTimeout(n.life, compactTimeout)
 	defer cancel()
 	request := mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision)
-	_, err = n.Propose(ctx, n.host.Group(g), mvccwire.Request(mvccwire.OpCompact, request))
+	_, err := n.Propose(ctx, n.host.Group(g), mvccwire.Request(mvccwire.OpCompact, request))
 	return err
 }
 

@@ -133,13 +133,13 @@ func (r *room) nodes() (ids []flotilla.NodeID) {
 func (r *room) beginSurvey() {
 	if r.running == nil && r.node.life.Err() == nil {
 		r.running = make(chan struct{})
-		go r.survey(r.offers, r.spent) // it ends within twice roomPatience
+		before, spent := r.offers, r.spent
+		go r.node.guard.Try(guard.NoGroup, measuringRoom, func() { r.survey(before, spent) }) // it ends within twice roomPatience
 	}
 }
 
 // survey asks all nodes. Their answers account for the growth that was spent before.
 func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
-	defer r.node.guard.Recover(guard.NoGroup, measuringRoom, nil)
 	ctx, cancel := context.WithTimeout(r.node.life, roomPatience)
 	defer cancel()
 	nodes, offers := r.nodes(), map[flotilla.NodeID]offer{}
@@ -152,6 +152,7 @@ func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
 	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the answers. The survey must end all the same.
 	answers := make(chan calls.Answer[offer], len(nodes))
 	go func() {
+		defer r.node.guard.Recover(guard.NoGroup, measuringRoom, nil)
 		for a := range roomService.Each(ctx, r.node.host, nodes, calls.None{}) {
 			answers <- a
 		}
@@ -189,7 +190,7 @@ func (r *room) measure() (least int64, sizes map[flotilla.GroupID]int64, err err
 	for _, g := range r.node.store.Groups() {
 		if m := r.node.store.Lookup(g); m != nil {
 			var f mvcc.Footprint
-			_ = r.node.guard.Attempt(g, measuringRoom, func() error { f = m.Footprint(); return nil })
+			_ = r.node.guard.Persist(g, measuringRoom, func() error { f = m.Footprint(); return nil })
 			keyspaces, sizes[g], largest = append(keyspaces, f), f.Size, max(largest, f.Size)
 		}
 	}

@@ -256,24 +256,21 @@ func (l *leases) expireDue() {
 			return
 		}
 		l.expiring++
-		l.node.tasks.Go(func() { l.expire(b) })
+		l.node.tasks.Go(func() {
+			defer l.node.guard.Recover(b.Group, expiringLeases, nil)
+			var appliedIn flotilla.Term
+			_ = l.node.guard.Attempt(b.Group, expiringLeases, func() error { appliedIn = l.expire(&b); return nil })
+			guard.Locked(&l.mu, func() {
+				l.expiring--
+				l.queue.Done(b, appliedIn, l.now())
+			})
+			l.expireDue()
+		})
 	}
 }
 
-// expire proposes a batch, then begins the next.
-func (l *leases) expire(b expiry.Batch) {
-	defer l.node.guard.Recover(b.Group, expiringLeases, nil)
-	var appliedIn flotilla.Term
-	_ = l.node.guard.Attempt(b.Group, expiringLeases, func() error { appliedIn = l.proposeExpiries(&b); return nil })
-	guard.Locked(&l.mu, func() {
-		l.expiring--
-		l.queue.Done(b, appliedIn, l.now())
-	})
-	l.expireDue()
-}
-
-// proposeExpiries returns the term in which all of b was applied, or 0.
-func (l *leases) proposeExpiries(b *expiry.Batch) flotilla.Term {
+// expire proposes a batch. It returns the term in which all of b was applied, or 0.
+func (l *leases) expire(b *expiry.Batch) flotilla.Term {
 	appliedIn := b.Term
 	if err := l.search(b); err != nil {
 		appliedIn = 0

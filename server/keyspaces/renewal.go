@@ -61,10 +61,15 @@ func (l *leases) renewInMemory(ctx context.Context, g *flotilla.Group, command [
 	}
 	r := renewal{slices.Clone(command), make(chan []byte, 1), time.Now()} // the caller may leave first
 	delay, sending := l.renewals.add(g.ID(), r)
+	sendGuarded := func() {
+		if l.node.guard.Do(g.ID(), "renewing leases", func() error { l.sendRenewals(g); return nil }) != nil {
+			l.renewals.abandon(g.ID())
+		}
+	}
 	if !sending && delay == 0 {
-		go l.sendRenewals(g)
+		go sendGuarded()
 	} else if !sending {
-		time.AfterFunc(delay, func() { l.sendRenewals(g) })
+		time.AfterFunc(delay, sendGuarded)
 	}
 	select {
 	case answer := <-r.answer:
@@ -116,8 +121,17 @@ func (r *renewals) dropWaiting(g flotilla.GroupID) {
 	r.waiting[g] = nil
 }
 
+// abandon is dropWaiting for a sender that has panicked. The next keep-alive starts another.
+func (r *renewals) abandon(g flotilla.GroupID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, w := range r.waiting[g] {
+		w.answer <- nil
+	}
+	delete(r.waiting, g)
+}
+
 func (l *leases) sendRenewals(g *flotilla.Group) {
-	defer l.node.guard.Recover(g.ID(), "renewing leases", nil)
 	for batch := l.renewals.take(g.ID()); len(batch) > 0; batch = l.renewals.take(g.ID()) {
 		commands := make([][]byte, len(batch))
 		for i, r := range batch {

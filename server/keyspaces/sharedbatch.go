@@ -72,7 +72,7 @@ func (f *Feed) readShared(ctx context.Context, q historyRequest, hold *budget.Ho
 func (f *Feed) fill(ctx context.Context, b *sharedBatch, hold *budget.Hold) {
 	var kept *budget.Hold
 	defer close(b.read)
-	defer func() { f.shared.settle(b, kept) }()
+	defer func() { f.keepBatch(b, kept) }()
 	defer f.node.guard.Recover(f.group, "reading the history", &b.err)
 	if b.err = f.catchUps.Acquire(ctx, 1); b.err == nil {
 		defer f.catchUps.Release(1)
@@ -96,8 +96,9 @@ func (f *Feed) payToKeep(b *sharedBatch, readers *budget.Hold) *budget.Hold {
 	return nil
 }
 
-// settle keeps a batch that was read, or drops it if it has no hold.
-func (all *sharedBatches) settle(b *sharedBatch, hold *budget.Hold) {
+// keepBatch keeps a batch that was read, or drops it if it has no hold.
+func (f *Feed) keepBatch(b *sharedBatch, hold *budget.Hold) {
+	all := &f.shared
 	all.mu.Lock()
 	defer all.mu.Unlock()
 	if hold == nil {
@@ -106,6 +107,7 @@ func (all *sharedBatches) settle(b *sharedBatch, hold *budget.Hold) {
 	}
 	b.hold, all.kept, all.bytes = hold, append(all.kept, b), all.bytes+hold.Size()
 	b.expiry = time.AfterFunc(shareFor, func() {
+		defer f.node.guard.Recover(f.group, feeding, nil)
 		all.mu.Lock()
 		defer all.mu.Unlock()
 		all.drop(b)

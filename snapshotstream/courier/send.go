@@ -27,7 +27,7 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, least wire.Index, mo
 	c.cfg.Go(func() {
 		defer c.running.Done()
 		ctx, cancel := c.bound(ctx)
-		err := c.cfg.Guard.Attempt(m.Group, "sending a snapshot", func() error { return c.send(ctx, m, least, moved) })
+		err := c.cfg.Guard.Persist(m.Group, "sending a snapshot", func() error { return c.send(ctx, m, least, moved) })
 		cancel(nil)
 		done(err)
 	})

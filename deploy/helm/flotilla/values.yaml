@@ -24,6 +24,7 @@ replicas: 3
 keyspaces: []
 
 # Further flags of `flotilla serve`, such as {etcd-watch-progress-interval: 5s, etcd-passwords: true}.
+# If one keyspace ends the nodes at each start, {leave-closed: "team-a"} starts them without it (docs/recovery.md).
 settings: {}
 
 # The budget of the keyspaces follows the memory limit. See "Sizing" in docs/operations.md.

@@ -60,6 +60,8 @@ type Options struct {
 	Memory int64
 	// FreeSpace, if set, tells the keyspaces how much room a directory has.
 	FreeSpace func(dir string) (int64, error)
+	// Panics allows them. Otherwise a panic that a node has caught fails the test.
+	Panics bool
 	// Complete adds the other parts of "flotilla serve" to each node: the native server, the HTTP port and the backup.
 	// Simulate always does, except for the HTTP port, whose status page asks the other nodes through a real socket.
 	Complete bool
@@ -202,6 +204,9 @@ func (c *Cluster) Kill(id flotilla.NodeID) {
 	n := c.nodes[id]
 	delete(c.nodes, id)
 	c.check(n.running.Kill())
+	if caught := n.Keyspaces.Guard().Records(); len(caught) > 0 && !c.options.Panics {
+		c.t.Errorf("node %d: %s: %v", id, caught[0].Fault.Work, caught[0].Fault.Unwrap())
+	}
 }
 
 // Restart starts a killed node. It does not wait until the node is ready.

@@ -18,6 +18,7 @@ import (
 var (
 	coldKeyspaces = flag.Int("cold-keyspaces", 2, "keyspaces of TestColdStartWithLogins, each with one user")
 	coldClients   = flag.Int("cold-clients", 20, "its clients, each connected to all three nodes")
+	coldMemory    = flag.String("cold-memory", "", "the --memory of its nodes, if not the default")
 	coldWithin    = flag.Duration("cold-within", 0, "the time in which they must be back; if it is given, elections take their default time")
 )
 
@@ -26,7 +27,11 @@ var (
 func TestColdStartWithLogins(t *testing.T) {
 	onlyFlotilla(t)
 	t.Parallel()
-	c := start(t, rig.Options{Server: subject, Nodes: 3, Secure: true, Brisk: *coldWithin == 0, Flags: []string{"--etcd-passwords"}})
+	flags := []string{"--etcd-passwords"}
+	if *coldMemory != "" {
+		flags = append(flags, "--memory", *coldMemory)
+	}
+	c := start(t, rig.Options{Server: subject, Nodes: 3, Secure: true, Brisk: *coldWithin == 0, Flags: flags})
 	for i := range *coldKeyspaces {
 		addPasswordTenant(t, c, fmt.Sprint("t", i))
 	}

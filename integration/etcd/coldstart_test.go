@@ -35,9 +35,16 @@ func TestColdStartWithLogins(t *testing.T) {
 	for i := range *coldKeyspaces {
 		addPasswordTenant(t, c, fmt.Sprint("t", i))
 	}
-	var clients []passwordClient
-	for i := range *coldClients {
-		clients = append(clients, newPasswordClient(t, c, fmt.Sprint("t", i%*coldKeyspaces), fmt.Sprint("client-", i)))
+	clients, outcomes := make([]passwordClient, *coldClients), make(chan error, *coldClients)
+	for i := range clients {
+		client, keyspace := &clients[i], fmt.Sprint("t", i%*coldKeyspaces)
+		client.key = fmt.Sprint("client-", i)
+		go func() {
+			outcomes <- rig.Eventually(t.Context(), func(context.Context) error { return client.connect(t.Context(), c, keyspace) })
+		}()
+	}
+	for range clients {
+		must(t, <-outcomes)
 	}
 	for _, m := range c.Members {
 		must(t, m.Kill())
@@ -46,7 +53,6 @@ func TestColdStartWithLogins(t *testing.T) {
 	for _, m := range c.Members {
 		must(t, m.Start())
 	}
-	outcomes := make(chan error, len(clients))
 	for _, client := range clients {
 		go func() { outcomes <- client.comeBack(ctx) }()
 	}
@@ -85,24 +91,27 @@ type passwordClient struct {
 	events clientv3.WatchChan
 }
 
-// newPasswordClient connects over TLS without a certificate. Unlike the rig's clients, it keeps gRPC's pauses between reconnects.
-func newPasswordClient(t *testing.T, c *rig.Cluster, keyspace, key string) passwordClient {
+// connect uses TLS without a certificate, until ctx ends. Unlike the rig's clients, it keeps gRPC's pauses between reconnects.
+func (p *passwordClient) connect(ctx context.Context, c *rig.Cluster, keyspace string) error {
 	secure, err := rig.ClientTLS(c.AdminCertificate(), "")
-	must(t, err)
+	if err != nil {
+		return err
+	}
 	secure.Certificates, secure.GetClientCertificate = nil, nil
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: c.Endpoints(), TLS: secure, Username: "root@" + keyspace, Password: "password of " + keyspace,
 		DialTimeout: rig.Patience, DialOptions: []grpc.DialOption{grpc.WithNoProxy()}, Logger: zap.NewNop(),
 	})
-	must(t, err)
-	t.Cleanup(func() { _ = client.Close() })
-	events := client.Watch(t.Context(), key, clientv3.WithCreatedNotify(), clientv3.WithRev(1))
-	created := <-events
-	must(t, created.Err())
-	return passwordClient{client, key, events}
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { _ = client.Close() })
+	p.Client, p.events = client, client.Watch(ctx, p.key, clientv3.WithCreatedNotify(), clientv3.WithRev(1))
+	created := <-p.events
+	return created.Err()
 }
 
-func (p passwordClient) comeBack(ctx context.Context) error {
+func (p *passwordClient) comeBack(ctx context.Context) error {
 	for {
 		try, cancel := context.WithTimeout(ctx, 5*time.Second)
 		_, err := p.Put(try, p.key, "back")

@@ -22,6 +22,9 @@ import (
 const (
 	// maxStrangers is the size of that room, unless files or memory are short.
 	maxStrangers = 1024
+	// strangerTurn is the time in which new connections of gRPC may replace a full room, and the longest that one of them waits.
+	// It is below the five seconds that clients usually allow for connecting.
+	strangerTurn = 3 * time.Second
 	// strangersGroup is the id under which the memory of strangers is counted. No group has it.
 	strangersGroup flotilla.GroupID = wire.MaxNumber
 )
@@ -153,6 +156,33 @@ type stranger struct {
 	memory *budget.Hold
 }
 
+// strangerDelay returns how long a new connection of gRPC waits before it pushes another out. A client of gRPC connects to every node,
+// and reconnects at once. Without the wait, a crowd that is larger than the room would keep the node busy with handshakes, and cut
+// off its own logins. A machine that has few connections does not wait behind the flood of another.
+func (l *listener) strangerDelay(from netip.Prefix) time.Duration {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.strangers) < l.maxStrangers {
+		return 0
+	}
+	if counts, most := l.countStrangers(); counts[from] < most/4 {
+		return 0
+	}
+	delay := min(max(time.Until(l.nextPush), 0)+strangerTurn/time.Duration(l.maxStrangers), strangerTurn)
+	l.nextPush = time.Now().Add(delay)
+	return delay
+}
+
+// countStrangers returns the number of strangers of each machine, and the highest of those. l.mu is held.
+func (l *listener) countStrangers() (counts map[netip.Prefix]int, most int) {
+	counts = map[netip.Prefix]int{}
+	for _, s := range l.strangers {
+		counts[s.from]++
+		most = max(most, counts[s.from])
+	}
+	return counts, most
+}
+
 // admitStranger puts c into the room for strangers. l.mu is held.
 func (l *listener) admitStranger(c *conn) error {
 	if len(l.strangers) >= l.maxStrangers {
@@ -171,11 +201,7 @@ func (l *listener) admitStranger(c *conn) error {
 
 // pushOutStranger cuts the oldest stranger of the machine that has most. So a flood from one does not reach a login from another.
 func (l *listener) pushOutStranger() {
-	counts, most := map[netip.Prefix]int{}, 0
-	for _, s := range l.strangers {
-		counts[s.from]++
-		most = max(most, counts[s.from])
-	}
+	counts, most := l.countStrangers()
 	c := l.strangers[slices.IndexFunc(l.strangers, func(s stranger) bool { return counts[s.from] == most })].conn
 	l.unseat(c)
 	c.cut()

@@ -3,10 +3,14 @@ package etcd
 import (
 	"context"
 	"net"
+	"net/netip"
+	"slices"
 	"testing"
+	"time"
 
 	"flotilla"
 	"flotilla/internal/budget"
+	"flotilla/internal/testenv"
 )
 
 // fromMachine is a connection from 10.0.0.last.
@@ -46,4 +50,24 @@ func TestFloodOfStrangersPushesOutItsOwn(t *testing.T) {
 			t.Errorf("%s: %d connections, and the one of another machine: %v", name, n, login.life.Err())
 		}
 	}
+}
+
+func TestACrowdOfStrangersLeavesItselfTimeToLogIn(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		const room = 10
+		crowd, other := netip.MustParsePrefix("127.0.0.1/32"), netip.MustParsePrefix("127.0.0.2/32")
+		l := &listener{maxStrangers: room}
+		if delay := l.strangerDelay(crowd); delay != 0 {
+			t.Errorf("a connection waits %v for an empty room", delay)
+		}
+		l.strangers = slices.Repeat([]stranger{{from: crowd}}, room)
+		for i := range time.Duration(2 * room) {
+			if got, want := l.strangerDelay(crowd), min((i+1)*strangerTurn/room, strangerTurn); got != want {
+				t.Errorf("connection %d waits %v, want %v", int(i), got, want)
+			}
+		}
+		if delay := l.strangerDelay(other); delay != 0 {
+			t.Errorf("another machine waits %v", delay)
+		}
+	})
 }

@@ -64,6 +64,8 @@ type listener struct {
 	restricted map[string]int
 	// strangers are not among admitted. The oldest is first.
 	strangers []stranger
+	// nextPush is when the latest connection that strangerDelay has held up goes on.
+	nextPush time.Time
 }
 
 func newListener(life context.Context, socket net.Listener, cfg *Config, source *pki.Source) *listener {
@@ -112,6 +114,9 @@ func (l *listener) route(raw net.Conn) {
 	c := &conn{Conn: raw, raw: raw, listener: l, unread: make([]byte, len(http2Start)), usage: connUsage(l.cfg)}
 	c.life, c.cut = context.WithCancel(context.Background())
 	err := l.greet(c)
+	if err == nil && c.isStranger() && string(c.unread) == http2Start {
+		_ = pause.For(l.life, l.strangerDelay(originOf(raw))) // admit looks at l.life
+	}
 	l.mu.Lock()
 	l.greeting = slices.DeleteFunc(l.greeting, func(other net.Conn) bool { return other == raw })
 	if err == nil {

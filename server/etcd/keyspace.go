@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"sync/atomic"
-	"time"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -33,14 +32,10 @@ type keyspace struct {
 	traffic traffic
 	tokens  tokensInUse
 	issued  issuedTokens
+	inquiry tokenInquiry
 	led     leaderCheck
 	// written is the highest revision with which this node has answered a write.
 	written atomic.Int64
-
-	// asking admits one call of askForTokens at a time. It guards asked, the nodes that were asked since askedAt.
-	asking  *fair.Gate
-	asked   []flotilla.NodeID
-	askedAt time.Time
 
 	// Under Server.mu.
 
@@ -68,7 +63,7 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 		cluster := view.Identity.ClusterID
 		sum := sha256.Sum256(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
 		k = &keyspace{name: name, id: id, group: s.host.Group(id).Monotonic(), clusterID: binary.BigEndian.Uint64(sum[:]) | 1, usage: s.keyspaceUsage()}
-		k.tenant, k.asking = s.node.Tenant(id), fair.NewGate(1)
+		k.tenant, k.inquiry.turn = s.node.Tenant(id), fair.NewGate(1)
 		k.tokens.room = s.tokens.part(maxTokensInUse)
 		k.life, k.end = context.WithCancelCause(s.life)
 		s.keyspaces[id] = k

@@ -182,9 +182,12 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 // sees the token. Whether the login still counts, and what its user may do, the keyspace decides with each request.
 func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (proven bool, _ error) {
 	s := c.server
-	c.tokenDigest = digest
-	if found, counts := c.useToken(k, t); found {
-		return counts, nil
+	if c.tokenDigest = digest; k.tokens.use(digest, time.Now()) {
+		if k.tokens.dueForRecheck(digest, time.Now()) && c.hasEnded(k, t) {
+			k.tokens.forget(digest)
+			return false, nil
+		}
+		return true, nil
 	}
 	q, err := s.signatures.join(queueName{k.id, c.conn.isStranger()})
 	if err != nil {
@@ -194,34 +197,19 @@ func (c *call) checkToken(k *keyspace, t token, digest tokenDigest) (proven bool
 	if err := c.window.open(c.conn.account.Load()); err != nil {
 		return false, statusOf(err)
 	}
-	if time.Since(t.issued).Abs() <= tokenLife {
-		err = c.compute(q, func() {
-			now := time.Now()
-			if proven = k.tokens.use(digest, now) || t.proves(s.host.TLS().Current(), s.host.View(), k.id); proven {
-				k.tokens.add(digest, now)
-			}
-		})
-		if proven || err != nil {
-			return proven, err
-		}
-	}
-	if err := c.askForTokens(k); err != nil { // a token in use outlasts its five minutes, and also its signer's certificate
+	err = c.compute(q, func() {
+		proven = k.tokens.use(digest, time.Now()) || t.proves(s.host.TLS().Current(), s.host.View(), k.id)
+	})
+	if !proven {
 		return false, err
 	}
-	_, proven = c.useToken(k, t)
-	return proven, nil
-}
-
-// useToken looks for the call's token t among those in use. counts is false if it is not found, or its login has ended.
-func (c *call) useToken(k *keyspace, t token) (found, counts bool) {
-	if !k.tokens.use(c.tokenDigest, time.Now()) {
-		return false, false
+	if time.Since(t.issued).Abs() > tokenLife {
+		if used, err := c.usedElsewhere(k, digest); !used || c.hasEnded(k, t) {
+			return false, err
+		}
 	}
-	if k.tokens.dueForRecheck(c.tokenDigest, time.Now()) && c.hasEnded(k, t) {
-		k.tokens.forget(c.tokenDigest)
-		return true, false
-	}
-	return true, true
+	k.tokens.add(digest, time.Now())
+	return true, nil
 }
 
 // hasEnded asks k whether the login of t has ended, as it does with a new password. The keyspace would refuse each request with

@@ -137,7 +137,7 @@ func (t token) proves(own *pki.Credentials, view *catalog.View, group flotilla.G
 		return false
 	}
 	chain, err := x509.ParseCertificates(fields[proofCertificates])
-	if err != nil || len(chain) == 0 || len(chain) > maxTokenChain || !isNodeOf(own, view, chain) {
+	if err != nil || len(chain) == 0 || len(chain) > maxTokenChain || !isNodeOf(own, view, chain, t.issued) {
 		return false
 	}
 	algorithm := x509.PureEd25519
@@ -151,8 +151,8 @@ func (t token) proves(own *pki.Credentials, view *catalog.View, group flotilla.G
 }
 
 // isNodeOf reports whether chain is that of a node of the same cluster as own. A removed node keeps a valid certificate, but
-// does not count.
-func isNodeOf(own *pki.Credentials, view *catalog.View, chain []*x509.Certificate) bool {
+// does not count. A certificate that has expired since the token was issued still does.
+func isNodeOf(own *pki.Credentials, view *catalog.View, chain []*x509.Certificate, issued time.Time) bool {
 	name, err := pki.NameOf(chain[0])
 	if err != nil || name.Role != pki.RoleNode || name.Cluster != own.Name.Cluster {
 		return false
@@ -167,7 +167,10 @@ func isNodeOf(own *pki.Credentials, view *catalog.View, chain []*x509.Certificat
 	for _, between := range chain[1:] {
 		options.Intermediates.AddCert(between)
 	}
-	_, err = chain[0].Verify(options)
+	if _, err = chain[0].Verify(options); err != nil {
+		options.CurrentTime = issued
+		_, err = chain[0].Verify(options)
+	}
 	return err == nil
 }
 

@@ -91,6 +91,10 @@ func TestATokenLastsWhileItIsUsed(t *testing.T) {
 		used, idle := digestOf("used"), digestOf("idle")
 		u.add(used, time.Now())
 		u.add(idle, time.Now())
+		heard := digestOf("heard")
+		if u.learn(tokenUse{Digest: heard[:]}); !u.lives(heard) || u.use(heard, time.Now()) {
+			t.Error("a use at another node must prolong a token, and must not prove it")
+		}
 		for i := range 2 * maxTokensInUse {
 			u.add(tokenDigest{byte(i), byte(i >> 8)}, time.Now())
 		}

@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/calls"
+	"flotilla/internal/fair"
 	"flotilla/internal/pause"
 )
 
@@ -25,6 +26,8 @@ const (
 	usesPerCall = 2048
 	// askAgainAfter is how long a node is not asked again for the tokens of a keyspace. Its news arrives meanwhile.
 	askAgainAfter = 10 * time.Second
+	// doubtFor is how long a node that does not answer can keep a client with an expired token from being told to log in.
+	doubtFor = 5 * time.Second
 )
 
 // tokenUse says how long ago a token was last used, which needs no agreement of clocks.
@@ -92,33 +95,73 @@ func (s *Server) serveTokenList(_ context.Context, _ flotilla.NodeID, id flotill
 	return tokenUses{k.tokens.list(id)}, nil
 }
 
-// askForTokens learns which tokens of k the other nodes have in use. It asks for all of them, so that any number of unknown tokens
-// cost one call to each node in askAgainAfter. It fails if no node answers although k has voters elsewhere: the client should
-// then take its token to another node, and could not log in here anyway.
-func (c *call) askForTokens(k *keyspace) error {
-	s := c.server
+// tokenInquiry is what a node remembers of asking the others for the tokens of one keyspace.
+type tokenInquiry struct {
+	// turn admits one call of usedElsewhere at a time, and guards the other fields.
+	turn *fair.Gate
+	// settled are the nodes that have answered since began, or that are no longer waited for.
+	settled []flotilla.NodeID
+	began   time.Time
+	// firstFailure and lastFailure span the current series of inquiries that a node has not answered.
+	firstFailure, lastFailure time.Time
+}
+
+// usedElsewhere reports whether another node has a token in use. It asks for all tokens of k, so that any number of unknown ones
+// cost one call to each node in askAgainAfter.
+//
+// Some clients take a refusal as final. So it fails instead while a connected node has not answered, for up to doubtFor, and while
+// no node is connected although k has voters elsewhere.
+func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
+	if k.tokens.lives(d) {
+		return true, nil
+	}
+	s, q := c.server, &k.inquiry
 	waiting, cancel := context.WithTimeout(c.ctx, s.cfg.requestTimeout())
 	defer cancel()
-	if k.asking.Acquire(waiting, 1) != nil {
-		return c.waitedTooLong()
+	if q.turn.Acquire(waiting, 1) != nil {
+		return false, c.waitedTooLong()
 	}
-	defer k.asking.Release(1)
-	if time.Since(k.askedAt) > askAgainAfter {
-		k.asked, k.askedAt = nil, time.Now()
+	defer q.turn.Release(1)
+	if time.Since(q.began) > askAgainAfter {
+		q.settled, q.began = nil, time.Now()
 	}
-	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { return slices.Contains(k.asked, id) })
-	ctx, stop := context.WithTimeout(s.life, s.cfg.ElectionTimeout) // the answers also serve the calls that wait behind this one
-	defer stop()
-	heard := len(k.asked) > 0
+	complete := k.tokens.lives(d) || s.askForTokens(k)
+	g, _ := s.host.View().FindGroup(k.id)
+	switch {
+	case k.tokens.lives(d):
+		return true, nil
+	case !complete, len(q.settled) == 0 && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}):
+		return false, errTokenUnknown
+	}
+	return false, nil
+}
+
+// askForTokens asks the nodes that are not settled, and reports whether all are now. The caller has the inquiry's turn.
+func (s *Server) askForTokens(k *keyspace) (complete bool) {
+	q := &k.inquiry
+	nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { return slices.Contains(q.settled, id) })
+	ctx, cancel := context.WithTimeout(s.life, s.cfg.ElectionTimeout) // the answers also serve the calls that wait behind this one
+	defer cancel()
+	complete = true
 	for answer := range tokenListService.Each(ctx, s.host, nodes, k.id) {
-		heard = heard || answer.Err == nil || flotilla.CodeOf(answer.Err) == flotilla.CodeUnreachable // such a node lacks the service
 		for _, use := range answer.Reply.Uses {
 			k.tokens.learn(use)
 		}
+		lacksService := flotilla.CodeOf(answer.Err) == flotilla.CodeUnreachable && slices.Contains(s.peers(), answer.Node)
+		if answer.Err == nil || lacksService || q.noteFailure() > doubtFor {
+			q.settled = append(q.settled, answer.Node)
+		} else {
+			complete = false
+		}
 	}
-	if g, _ := s.host.View().FindGroup(k.id); !heard && !slices.Equal(g.Voters, []flotilla.NodeID{s.host.NodeID()}) {
-		return errTokenUnknown
+	return complete
+}
+
+// noteFailure returns for how long inquiries have been failing.
+func (q *tokenInquiry) noteFailure() time.Duration {
+	if time.Since(q.lastFailure) > tokenLife {
+		q.firstFailure = time.Now()
 	}
-	k.asked = append(k.asked, nodes...)
-	return nil
+	q.lastFailure = time.Now()
+	return time.Since(q.firstFailure)
 }

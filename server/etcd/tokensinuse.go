@@ -44,7 +44,7 @@ func (i *issuedTokens) keep(t token) {
 	}
 }
 
-// tokensInUse are the proven tokens of one keyspace that any node has seen within tokenLife. They need no second check, and last
+// tokensInUse are the tokens of one keyspace that any node has seen within tokenLife. Once proven here they need no second check, and last
 // for as long as they are used. No token is pushed out by others: if there is no room for a new one, that is checked with each
 // request and ends tokenLife after it was issued.
 type tokensInUse struct {
@@ -57,18 +57,29 @@ type tokensInUse struct {
 	untold map[tokenDigest]struct{}
 }
 
-type tokenTimes struct{ used, checked, told time.Time }
+type tokenTimes struct {
+	used, checked, told time.Time
+	// unproven says that only other nodes have seen the token.
+	unproven bool
+}
 
-// use reports whether a token is in use, and then gives it its full time again.
+// use reports whether a token is proven and in use, and then gives it its full time again.
 func (u *tokensInUse) use(d tokenDigest, now time.Time) bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	last, found := u.times[d]
-	if !found || now.Sub(last.used) > tokenLife {
+	if !found || last.unproven || now.Sub(last.used) > tokenLife {
 		return false
 	}
-	u.times[d], u.untold[d] = tokenTimes{now, last.checked, last.told}, struct{}{}
+	u.times[d], u.untold[d] = tokenTimes{used: now, checked: last.checked, told: last.told}, struct{}{}
 	return true
+}
+
+// lives reports whether a token was used at any node within tokenLife.
+func (u *tokensInUse) lives(d tokenDigest) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return time.Since(u.times[d].used) <= tokenLife
 }
 
 // dueForRecheck reports true for a token once in each tokenRecheck.
@@ -79,7 +90,8 @@ func (u *tokensInUse) dueForRecheck(d tokenDigest, now time.Time) bool {
 	if !found || now.Sub(last.checked) < tokenRecheck {
 		return false
 	}
-	u.times[d] = tokenTimes{last.used, now, last.told}
+	last.checked = now
+	u.times[d] = last
 	return true
 }
 
@@ -93,12 +105,12 @@ func (u *tokensInUse) forget(d tokenDigest) {
 func (u *tokensInUse) add(d tokenDigest, now time.Time) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
-	if u.set(d, tokenTimes{now, now, u.times[d].told}) {
+	if u.set(d, tokenTimes{used: now, checked: now, told: u.times[d].told}) {
 		u.untold[d] = struct{}{}
 	}
 }
 
-// learn notes a use at another node. A token that is new here is due for a recheck, so one that has ended does not come back.
+// learn notes a use at another node. That prolongs the token, but this node still checks its proof.
 func (u *tokensInUse) learn(use tokenUse) {
 	if len(use.Digest) != len(tokenDigest{}) {
 		return
@@ -106,8 +118,9 @@ func (u *tokensInUse) learn(use tokenUse) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	d, used := tokenDigest(use.Digest), time.Now().Add(-time.Duration(use.IdleMillis)*time.Millisecond)
-	if last := u.times[d]; used.After(last.used) {
-		u.set(d, tokenTimes{used, last.checked, last.told})
+	if last, known := u.times[d]; used.After(last.used) {
+		last.used, last.unproven = used, last.unproven || !known
+		u.set(d, last)
 	}
 }
 
@@ -140,7 +153,8 @@ func (u *tokensInUse) takeNews(id flotilla.GroupID) (uses []tokenUse) {
 	for d := range u.untold {
 		if last := u.times[d]; time.Since(last.told) >= retellAfter {
 			uses = append(uses, last.asUse(id, d))
-			u.times[d] = tokenTimes{last.used, last.checked, time.Now()}
+			last.told = time.Now()
+			u.times[d] = last
 			delete(u.untold, d)
 		}
 	}

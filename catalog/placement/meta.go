@@ -55,11 +55,12 @@ func (p *planner) metaSize(voters []wire.NodeID) int {
 	living := slices.DeleteFunc(slices.Clone(p.roster), func(s seat) bool {
 		return !s.eligible || s.absent || s.down && !slices.Contains(voters, s.id)
 	})
-	most := metaVoters
-	if !p.zoned {
-		most = max(most, len(voters)) // further ones were placed by hand
+	// More than metaVoters were placed by hand. That number is stored nowhere else, so it falls only for nodes that are replaced.
+	if !p.zoned && len(voters) > metaVoters {
+		staying := filter(voters, func(n wire.NodeID) bool { return !p.roster.find(n).dead })
+		return min(max(len(living), len(staying), few), len(voters))
 	}
-	size := min(max(len(living), few), p.eligible, most)
+	size := min(max(len(living), few), p.eligible, metaVoters)
 	if size > few && p.v.Replication() <= few && !living.canSurviveZone(size) && living.canSurviveZone(few) {
 		return few
 	}

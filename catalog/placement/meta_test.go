@@ -53,3 +53,14 @@ func TestNodesThatWaitGetOnlyTheReplicasOfTheDead(t *testing.T) {
 		}
 	}
 }
+
+func TestVotersPlacedByHandOutlastAReboot(t *testing.T) {
+	v := region(3, "-------", 0)
+	v.Groups[0] = group(0, 0, eligible(v))
+	if settle(t, v, placement.Conditions{Down: ids{7}, Absent: ids{7}}); len(v.Groups[0].Voters) != 7 {
+		t.Errorf("during a reboot, the voters are %v", v.Groups[0].Voters)
+	}
+	if settle(t, v, placement.Conditions{Down: ids{7}, Overdue: ids{7}}); votesOn(v, 7) > 0 {
+		t.Error("the dead node keeps its vote")
+	}
+}

@@ -34,7 +34,7 @@ func leaseCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "revoke", ArgsUsage: "ID", Usage: "end a lease now, and delete its keys",
-				Flags: etcdClientFlags(once, yesFlag()), Action: cmdline.Action(sh.leaseRevoke),
+				Flags: etcdClientFlags(once), Action: cmdline.Action(sh.leaseRevoke),
 			},
 		},
 	}
@@ -94,18 +94,9 @@ func (sh *shell) leaseGrant(ctx context.Context, s *cmdline.Settings) error {
 }
 
 func (sh *shell) leaseRevoke(ctx context.Context, s *cmdline.Settings) error {
-	id, yes := readLeaseID(s, s.Args[0]), s.On("yes")
+	id := readLeaseID(s, s.Args[0])
 	return withKeyspace(ctx, sh, s, func(ctx context.Context, k *keyspaceClient) error {
-		l := loss{question: "Revoke lease " + id.String() + "?", yes: yes}
-		if sh.attended && !yes { // for a script, this is the ordinary way to release a lock
-			lease, err := etcdRead(ctx, k, pb.NewLeaseClient, pb.LeaseClient.LeaseTimeToLive, &pb.LeaseTimeToLiveRequest{ID: int64(id), Keys: true})
-			l.costs = k.keyCosts(int64(len(lease.GetKeys())), err)
-		}
-		err := sh.giveUp(ctx, l, func() error {
-			_, err := etcdWrite(ctx, k, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(id)})
-			return err
-		})
-		if err != nil {
+		if _, err := etcdWrite(ctx, k, pb.NewLeaseClient, pb.LeaseClient.LeaseRevoke, &pb.LeaseRevokeRequest{ID: int64(id)}); err != nil {
 			return err
 		}
 		return sh.doneAs(k.mode, "lease "+id.String()+" is revoked", leaseJSON{Lease: id.String(), Revoked: true})

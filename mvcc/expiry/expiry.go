@@ -22,10 +22,8 @@ import (
 )
 
 const (
-	// Grace is the time that a new leader leaves a lease, so that its holder can reconnect. A shorter lease gets its full time.
+	// Grace is the least time that a new leader leaves a lease, so that its holder can reconnect. A shorter lease gets its full time.
 	Grace = time.Minute
-	// A long lease that is not renewed gets half as much each further time that this node becomes the leader, up to maxHalvings times.
-	maxHalvings = 4
 	// MaxBatch is the most leases in a Batch. It bounds how long an expiry delays the keyspace's other commands.
 	MaxBatch = 128
 	// retryPause is the wait after a Batch that failed.
@@ -80,8 +78,6 @@ type timed struct {
 	// dueIn is the last term in which a Batch had the lease with this stamp. That expiry may be applied at any time in that term, even
 	// after its proposal has failed.
 	dueIn wire.Term
-	// graces counts how often this node has given the lease with this stamp its grace, up to maxHalvings.
-	graces uint8
 }
 
 // entry is an id and its time in a schedule.
@@ -313,7 +309,7 @@ func (g *group) set(l Lease, deadline time.Duration) {
 	next := timed{Lease: l, deadline: deadline}
 	if was, known := g.leases.Get(l.ID); known {
 		if g.deadlines.Delete(entry[int64]{was.deadline, l.ID}); was.Lease == l {
-			next.dueIn, next.graces = was.dueIn, was.graces
+			next.dueIn = was.dueIn
 		}
 	}
 	g.leases.Set(l.ID, next)
@@ -339,20 +335,10 @@ func (g *group) dueBy(t time.Duration, limit int) (due []Lease) {
 	return due
 }
 
-// grantGrace gives every lease its Grace. A short lease needs its full time, because the last leader may have renewed it in memory.
-// All renewals of a long lease are in the log, so its grace can safely shrink. Otherwise leaders that keep changing would never end it.
+// grantGrace gives every lease its Grace.
 func (g *group) grantGrace(now time.Duration) {
 	for _, l := range g.dueBy(now+Grace, g.leases.Len()) {
-		if InMemory(l.TTL) {
-			g.set(l, fullTime(l, now))
-			continue
-		}
-		was := g.get(l.ID)
-		if deadline := now + Grace>>was.graces; deadline > was.deadline {
-			was.graces = min(was.graces+1, maxHalvings)
-			g.leases.Set(l.ID, was)
-			g.set(l, deadline)
-		}
+		g.set(l, min(fullTime(l, now), now+Grace))
 	}
 	if o := g.overflow; o != nil {
 		o.elections = append(o.elections[max(len(o.elections)+1-maxElections, 0):], now)

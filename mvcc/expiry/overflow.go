@@ -203,13 +203,9 @@ func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
 	if i < len(o.marks) {
 		renewed = o.marks[i].last
 	}
-	deadline, graces := fullTime(l, renewed), 0
+	deadline := fullTime(l, renewed)
 	for _, elected := range o.elections {
-		if InMemory(l.TTL) {
-			deadline = max(deadline, fullTime(l, elected))
-		} else if graced := elected + Grace>>graces; graced > deadline {
-			deadline, graces = graced, min(graces+1, maxHalvings)
-		}
+		deadline = max(deadline, min(fullTime(l, elected), elected+Grace))
 	}
 	return min(deadline, never-1)
 }

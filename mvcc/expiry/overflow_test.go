@@ -77,7 +77,7 @@ func (m *model) act() {
 		m.term, m.elected = m.term+1, m.now
 		m.q.Lead(1, m.term, m.now)
 		for id, l := range m.leases {
-			if m.deadlines[id] = max(m.deadlines[id], m.now+Grace>>maxHalvings); InMemory(l.TTL) {
+			if m.deadlines[id] = max(m.deadlines[id], m.now+Grace); InMemory(l.TTL) {
 				m.deadlines[id] = fullTime(l, m.now)
 			}
 		}

@@ -249,13 +249,17 @@ type step struct {
 func steps() []step {
 	type ctx = context.Context
 	return []step{
+		{
+			name: "names", open: func(h *Host, c ctx) error { h.names = peeraddr.Load(c, h.cfg.Dir); return nil },
+			close: func(h *Host, _ ctx) error { h.names.Book.Close(); return nil },
+		},
 		{name: "first start", open: (*Host).rehearse},
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
 		{name: "founding", open: func(h *Host, _ ctx) error { return birth.CheckSplit(h.cfg.Dir) }},
 		{name: "empty a superseded directory", open: (*Host).startOver},
 		{name: "catalog", open: (*Host).openCatalog, close: func(h *Host, _ ctx) error { return h.catalog.Close() }},
 		{name: "identity", open: func(h *Host, c ctx) error { return h.identify(c, h.catalog.View()) }},
-		{name: "socket", open: (*Host).openSocket, close: func(h *Host, _ ctx) error { h.names.Book.Close(); return nil }},
+		{name: "socket", open: (*Host).openSocket},
 		{name: "log", open: (*Host).openLog, close: func(h *Host, _ ctx) error { return h.store.Close() }},
 		{name: "snapshots", open: (*Host).openSnapshots},
 		{name: "discard an unused first start", open: (*Host).undoBirth},
@@ -391,10 +395,8 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 
 // openSocket comes before the birth, which may need to know the port. Open closes it until the transport owns it.
 func (h *Host) openSocket(ctx context.Context) (err error) {
-	h.names = peeraddr.Load(ctx, h.cfg.Dir)
 	if h.cfg.Conn == nil {
 		if h.cfg.Conn, err = h.names.ListenUDP(ctx, h.cfg.Listen); err != nil {
-			h.names.Book.Close()
 			return err
 		}
 	}

@@ -1,7 +1,9 @@
 package backup
 
 import (
+	"context"
 	"slices"
+	"time"
 
 	"flotilla/catalog"
 	"flotilla/raft/wire"
@@ -40,4 +42,23 @@ func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
 	at, _, _ := s.ledger.position(wire.MetadataGroup)
 	return meta.Err == nil && !s.inDoubt(wire.MetadataGroup) && s.isReconciled(view) &&
 		(s.leads(wire.MetadataGroup) || meta.Applied > at.Index || s.audits.of(wire.MetadataGroup).Baseless)
+}
+
+// sortIfNeglected sorts the packs if the node that should stand in has not, because it runs an older version or cannot reach the bucket.
+// A node waits one more interval for each node with a lower id.
+func (s *Shipper) sortIfNeglected(settings catalog.Backup) {
+	rank := slices.Index(s.host.Reached(), s.host.NodeID())
+	if settings.IsZero() || rank == 0 || s.catalogHasLeader() || !s.ownsFolder() {
+		return
+	}
+	s.tidy(settings, func(ctx context.Context, t *target) error {
+		packs, err := listPacks(ctx, t.bucket, t.cluster)
+		if len(packs) == 0 {
+			return err
+		}
+		if oldest, _ := packTime(packs[0].Key); time.Since(time.UnixMilli(oldest)) < time.Duration(rank)*sortEvery {
+			return nil
+		}
+		return s.sortPacks(ctx, t)
+	})
 }

@@ -153,3 +153,21 @@ func TestNewLeaderShipsABacklogAtOnce(t *testing.T) {
 		c.expect("a", Moment{}, m)
 	})
 }
+
+func TestNextNodeSortsForAStandInThatDoesNot(t *testing.T) {
+	simulate(t, 5, func(t *testing.T, c *cluster) {
+		_, stay, gone := c.twoOfFive(catalog.Backup{})
+		each(gone, c.kill)
+		c.wait(2 * shipEvery)
+		next := c.nodes[stay[1]]
+		next.sortIfNeglected(next.host.View().Backup())
+		packs := c.files("packs/*")
+		if len(packs) == 0 {
+			t.Fatal("it has sorted packs that are new")
+		}
+		check(t, os.Rename(packs[0], filepath.Join(c.source.URL, packKey(next.cluster(), 1, time.Now().Add(-2*sortEvery)))))
+		if next.sortIfNeglected(next.host.View().Backup()); len(c.files("packs/*")) > 0 {
+			t.Error("it has left an old pack")
+		}
+	})
+}

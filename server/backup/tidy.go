@@ -57,11 +57,16 @@ func (c *chore) due(every time.Duration, cause uint64) bool {
 // not know what the old one has left.
 func (s *Shipper) keepTidying() {
 	var sorting, sweeping chore
+	looked := time.Now()
 	var audits auditing
 	var expiry time.Time
 	var settings catalog.Backup
 	for pause.For(s.life, shipEvery) == nil {
 		view := s.host.View()
+		if time.Since(looked) >= sortEvery {
+			looked = time.Now()
+			s.sortIfNeglected(view.Backup())
+		}
 		if b := view.Backup(); !s.isCaretaker() || b.IsZero() || !b.Equal(settings) {
 			// The first turn comes early, or frequent elections would put it off for ever.
 			early := time.Now().Add(-sortEvery * 5 / 6)

@@ -8,12 +8,14 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 func TestAnOverloadedGateWorksForCallersWhoStay(t *testing.T) {
 	const work, patience, period = 100 * time.Millisecond, 5 * time.Second, time.Minute
 	for _, between := range []time.Duration{83 * time.Millisecond, 47 * time.Millisecond, 23 * time.Millisecond} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			gate := NewGate(1)
 			var answered atomic.Int64
 			var callers sync.WaitGroup
@@ -40,7 +42,7 @@ func TestAnOverloadedGateWorksForCallersWhoStay(t *testing.T) {
 }
 
 func TestAnImpatientCallerDoesNotChangeTheOrder(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		gate := NewGate(1)
 		gate.TryAcquire(1)
 		var order []int

@@ -63,15 +63,17 @@ func (sh *shell) clusterRecover(ctx context.Context, s *cmdline.Settings) error 
 		}
 		r := plan
 		if !dryRun && !plan.Done {
-			if !yes {
+			if !yes && sh.attended {
 				fmt.Fprintf(sh.err, "%s\n\n", recoveryText(&plan))
-				if err := sh.confirm(c.base, fmt.Sprintf("Shut out nodes %v for ever, and recover group 0 without them?", plan.Gone)); err != nil {
-					return err
-				}
 			}
-			again, cancel := c.operation() // the time to think does not count
-			defer cancel()
-			if r, err = ops.Recover.Call(again, c, gone); err != nil {
+			question := fmt.Sprintf("Shut out nodes %v for ever, and recover group 0 without them?", plan.Gone)
+			err := c.giveUp(sh, loss{question: question, strict: true, yes: yes}, func(ctx context.Context) (err error) {
+				if r, err = ops.Recover.Call(ctx, c, gone); wire.CodeOf(err) == wire.CodeUnsafe { // the usual hint says that nothing has changed
+					return fail(exitRefused, err, "the named nodes may be shut out already: keep them off, and repeat the command")
+				}
+				return err
+			})
+			if err != nil {
 				return err
 			}
 			r.Source, r.Finalizes = plan.Source, plan.Finalizes

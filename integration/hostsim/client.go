@@ -222,6 +222,9 @@ func (s *Sim) key() []byte { return []byte{'k', byte('0' + s.rng.IntN(s.plan.Key
 
 // administer draws a metadata command.
 func (s *Sim) administer() []byte {
+	if s.plan.Disaster { // a drain would leave the data groups too few voters to survive it
+		return catalog.MoveNode{ID: 1, Addr: fmt.Sprint("node1:", s.rng.IntN(1000))}.Append(nil)
+	}
 	if s.plan.Managed {
 		return s.administerManaged()
 	}
@@ -350,6 +353,7 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	case err != nil && code == 0:
 		s.broken("outcomes", fmt.Errorf("%v is answered with an error without a code: %w", t, err))
 	case t.op.kind == opRead || t.op.kind == opStale || t.op.kind == opFollow:
+	case h.forked(t.c.group):
 	case err == nil:
 		s.broken("machines", s.checks.machines.Acknowledged(t.c.group, r.Index, check.Sum(t.command)))
 		s.broken("imports", s.checks.imports.Acknowledged(t.c.group))

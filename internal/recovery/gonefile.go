@@ -10,13 +10,14 @@ import (
 	"path/filepath"
 
 	"flotilla/internal/atomicfile"
+	"flotilla/internal/level"
 	"flotilla/raft/wire"
 )
 
-const (
-	goneFile   = "gone"
-	goneFormat = 1
-)
+const goneFile = "gone"
+
+// goneFormat is that of level 4 at any level of the cluster, because a recovery takes the cluster there.
+func goneFormat() uint64 { return level.Numbered.Format(goneFile) }
 
 // goneRecord is the content of goneFile, after its checksum. The list holds for one data directory: a node that has joined anew learns
 // from the catalog who was removed.
@@ -37,7 +38,7 @@ func LoadGone(dir string, generation wire.Generation) ([]wire.NodeID, error) {
 		return nil, nil
 	case err != nil:
 		return nil, err
-	case len(b) < crc32.Size || binary.BigEndian.Uint32(b) != checksum(b[crc32.Size:]) || codec.Unmarshal(b[crc32.Size:], &r, goneFormat) != nil:
+	case len(b) < crc32.Size || binary.BigEndian.Uint32(b) != checksum(b[crc32.Size:]) || codec.Unmarshal(b[crc32.Size:], &r, goneFormat()) != nil:
 		return nil, fmt.Errorf("%s is damaged: make sure that the nodes which `flotilla cluster recover` has named are off, then remove the file", path)
 	case r.Generation != generation:
 		return nil, nil
@@ -47,6 +48,6 @@ func LoadGone(dir string, generation wire.Generation) ([]wire.NodeID, error) {
 
 // StoreGone durably replaces the list that LoadGone returns.
 func StoreGone(dir string, generation wire.Generation, nodes []wire.NodeID) error {
-	body := codec.Marshal(&goneRecord{generation, nodes}, goneFormat)
+	body := codec.Marshal(&goneRecord{generation, nodes}, goneFormat())
 	return atomicfile.Write(filepath.Join(dir, goneFile), append(binary.BigEndian.AppendUint32(nil, checksum(body)), body...))
 }

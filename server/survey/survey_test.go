@@ -70,6 +70,17 @@ func (w world) at(self wire.NodeID) *protocol.Status {
 	return Merge(w[self], others, silent)
 }
 
+func TestLostCatalogPointsToItsRecovery(t *testing.T) {
+	w := healthy(1)
+	for _, id := range []wire.NodeID{5, 4, 3} {
+		w.stop(id)
+		points := slices.ContainsFunc(w.at(1).Findings, func(f protocol.Finding) bool { return strings.Contains(f.Next, "cluster recover") })
+		if points != (id == 3) {
+			t.Errorf("with %d of five nodes, a finding names the command: %t", len(w), points)
+		}
+	}
+}
+
 func TestMerge(t *testing.T) {
 	// want has the verdict; state, leader and missing voters of group 1; the findings.
 	for name, c := range map[string]struct {

@@ -7,6 +7,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"net"
+	"net/netip"
 	"strings"
 	"testing"
 	"time"
@@ -255,9 +256,9 @@ func TestCloseEndsJoiners(t *testing.T) {
 
 func mustResolve(t *testing.T, addr string) net.Addr {
 	t.Helper()
-	to, err := net.ResolveUDPAddr("udp", addr)
+	to, err := netip.ParseAddrPort(addr)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return to
+	return net.UDPAddrFromAddrPort(to)
 }

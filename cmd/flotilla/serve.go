@@ -59,7 +59,6 @@ func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 	defer cancel()
 	defer o.memory.limitHeap(log)()
 	go returnMemory(ctx)
-
 	manager := systemd{log: log}
 	manager.waiting()
 	defer func() { err = manager.ended(err) }()

@@ -59,7 +59,7 @@ func Dial[C any](ctx context.Context, b *Book, local net.Addr, addr string,
 	case ended:
 		return c, cmp.Or(q.err, err)
 	}
-	return c, fmt.Errorf("look up %s: %w", addr, cmp.Or(context.Cause(ctx), context.DeadlineExceeded))
+	return c, fmt.Errorf("look up %s: %w", addr, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 }
 
 // raceKnown is Race for the result of Book.candidates, which may be empty.
@@ -93,7 +93,7 @@ func Listen[L any](ctx context.Context, b *Book, network, addr string, listen fu
 		}
 	}
 	if !q.wait(ctx, lookUpTimeout) {
-		return l, fmt.Errorf("look up %s: %w", addr, cmp.Or(context.Cause(ctx), context.DeadlineExceeded))
+		return l, fmt.Errorf("look up %s: %w", addr, cmp.Or(ctx.Err(), context.DeadlineExceeded))
 	}
 	addrs, named := b.candidates(addr)
 	if q.err != nil || named == 0 {

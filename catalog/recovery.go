@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Recovery records the last time that group 0 went on without a majority of its voters (ADR 0033). It is zero if that never happened.
+// Recovery records the last time that group 0 went on without a majority of its voters (ADR 0032). It is zero if that never happened.
 type Recovery struct {
 	// Index is that of the Recover command. The lost nodes may have committed other entries from there on.
 	Index wire.Index

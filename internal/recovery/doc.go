@@ -1,4 +1,4 @@
-// Package recovery brings group 0 back after it has lost its majority for good, while the nodes and all other groups go on (ADR 0033).
+// Package recovery brings group 0 back after it has lost its majority for good, while the nodes and all other groups go on (ADR 0032).
 //
 // The node that the operator asks collects a [Report] from every survivor, takes the [Step] that [Next] derives from them, and repeats
 // that until none is left. It remembers nothing between steps, so a recovery can be interrupted anywhere and continued by any node.

@@ -24,8 +24,15 @@ const (
 // passwordClient is a client that has logged in, and watches a key of its own.
 type passwordClient struct {
 	*clientv3.Client
-	key   string
-	watch clientv3.WatchChan
+	keyspace, key string
+	node          *cluster.Node
+	watch         clientv3.WatchChan
+}
+
+func (c *passwordClient) disconnect() {
+	if c.Client != nil {
+		_ = c.Close() // it has been judged
+	}
 }
 
 // restartUnderLogins kills and starts the nodes under a crowd of password clients. Each must come back with the watch that it had,
@@ -41,19 +48,19 @@ func (r *run) restartUnderLogins(ctx context.Context, x *strike) error {
 	}
 	var clients []*passwordClient
 	for i, members := 0, r.cluster.Members(); i < loginKeyspaces*clientsPerKeyspace; i++ {
-		name, n := guarded[i/clientsPerKeyspace], members[i%len(members)]
-		c := &passwordClient{key: fmt.Sprintf("client %d of %s at node %d", i, name, n.ID)}
-		err := r.within(ctx, judgeHealing, c.key+" logs in", func(context.Context) (err error) {
-			c.Client, err = r.cluster.Connect([]*cluster.Node{n}, name, loginUser, loginPassword)
+		c := &passwordClient{keyspace: guarded[i/clientsPerKeyspace], node: members[i%len(members)]}
+		c.key = fmt.Sprintf("client %d of %s at node %d", i, c.keyspace, c.node.ID)
+		defer c.disconnect()
+		clients = append(clients, c)
+	}
+	err = each(ctx, clients, func(try context.Context, c *passwordClient) error {
+		err := r.within(try, judgeLogins, c.key+" logs in", func(context.Context) (err error) {
+			c.Client, err = r.cluster.Connect([]*cluster.Node{c.node}, c.keyspace, loginUser, loginPassword)
 			return err
 		})
 		if err != nil {
 			return err
 		}
-		defer c.Close()
-		clients = append(clients, c)
-	}
-	err = each(ctx, clients, func(try context.Context, c *passwordClient) error {
 		defer time.AfterFunc(r.heal, func() { _ = c.Watcher.Close() }).Stop() // Watch waits for the node's answer
 		c.watch = c.Watch(ctx, c.key, clientv3.WithRev(1))
 		return r.checkClient(try, c)

@@ -63,7 +63,7 @@ func (a *Admin) restorer() (Restorer, error) {
 
 // RestoreKeyspace is ImportKeyspace with options. With o.Replace, the old keyspace serves until the new one is on its voters. The name then
 // moves in one step, and the old one is kept for a day, suspended, under a name that Imported.Notes gives. That needs every node to run a version
-// after 0.2, and such nodes cannot take part afterwards.
+// after 0.2, and such nodes cannot take part afterwards. An old keyspace whose majority cannot be told is kept until it is deleted.
 func (a *Admin) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	restorer, err := a.restorer()
 	switch {
@@ -194,7 +194,7 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 // swap gives a name to the successor id, and returns the name of the keyspace that had it.
 func (s *Steward) swap(ctx context.Context, id wire.GroupID, name string) (oldName string, _ error) {
 	old, _ := s.cfg.Meta.View().Keyspace(name)
-	oldName = derivedName(name, fmt.Sprint("-replaced-", old))
+	oldName = derivedName(name, replacedSuffix(old))
 	r, err := s.insist(ctx, catalog.Swap{ID: id, Old: old, Name: name, OldName: oldName, Until: time.Now().Add(keepReplaced).Unix()})
 	switch {
 	case err != nil:
@@ -216,11 +216,27 @@ func (s *Steward) keepExpiring(ctx context.Context) {
 		}
 		for _, c := range expired(s.cfg.Meta.View(), time.Now()) {
 			bounded, cancel := context.WithTimeout(ctx, taskTimeout)
-			_, _ = s.propose(bounded, c) // the next round tries again
+			if !s.mayHaveLaterWrites(bounded, c) {
+				_, _ = s.propose(bounded, c) // the next round tries again
+			}
 			cancel()
 		}
 	}
 }
+
+// mayHaveLaterWrites reports whether c would delete a keyspace that a restore has replaced and is not known to have retired. Its
+// majority may have been cut off, and have acknowledged writes that are nowhere else. Only an operator deletes those.
+func (s *Steward) mayHaveLaterWrites(ctx context.Context, c catalog.Discard) bool {
+	if !strings.HasSuffix(c.Name, replacedSuffix(c.ID)) {
+		return false
+	}
+	keyspaces, ok := s.restorer.(interface {
+		Retired(context.Context, wire.GroupID) bool
+	})
+	return !ok || !keyspaces.Retired(ctx, c.ID)
+}
+
+func replacedSuffix(id wire.GroupID) string { return fmt.Sprint("-replaced-", id) }
 
 func expired(v *catalog.View, now time.Time) (due []catalog.Discard) {
 	for g := range v.Live() {

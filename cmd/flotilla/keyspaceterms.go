@@ -11,6 +11,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client"
+	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -138,6 +139,12 @@ func (x *restoring) prepare(h *handback, what string) error {
 	switch err := h.ask(func(ctx context.Context) error { _, err := x.KeyspaceSettings(ctx, x.name); return err }); {
 	case err == nil && !x.yes:
 		l := loss{question: fmt.Sprintf("Replace keyspace %s by %s?", x.name, what), costs: x.contentCosts("replaces", x.name)}
+		for _, k := range x.running() {
+			if k.Name == x.name && k.State == protocol.GroupLeaderless {
+				l.costs = append(l.costs, "it has no leader in reach: if its nodes run and are only cut off, stop them first, "+
+					"or they acknowledge writes that the restored keyspace lacks")
+			}
+		}
 		return x.sh.ask(x.base, l)
 	case !errors.Is(err, client.ErrNotFound):
 		return err

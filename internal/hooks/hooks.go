@@ -22,6 +22,8 @@ import (
 type Keyspaces interface {
 	steward.EtcdFiles
 	steward.Restorer
+	// Retired is a part of its own. Without it, the steward lets no keyspace expire that a restore has replaced.
+	Retired(context.Context, wire.GroupID) bool
 	Storage
 	Guarded
 }

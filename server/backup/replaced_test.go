@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -65,8 +66,9 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 			t.Fatalf("node 3 knows it as %s", name)
 		}
 		addUser := mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u"))))
-		for _, command := range [][]byte{put("k", "later", 0), addUser} {
-			if err := c.write(stale, old, command); err != mvccwire.ErrRetired {
+		// The put comes last. It waits for node 1 to report its room, and node 2 may relay the catalog meanwhile.
+		for _, command := range [][]byte{addUser, put("k", "later", 0)} {
+			if err := c.write(stale, old, command); err != mvccwire.ErrRetired && stale.host.View().NameOf(old) == "a" {
 				t.Errorf("op %d at the node that is cut off: %v", command[0], err)
 			}
 			if err := c.write(c.nodes[2], old, command); err != nil {
@@ -101,6 +103,39 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 		c.wait(2 * time.Minute)
 		if s := c.nodes[1]; !isDeleted(s.host.View(), old) || s.node.Store().Lookup(old) != nil || s.host.View().NameOf(made.Group) != "a" {
 			t.Errorf("after a day there are %v", s.host.View().Keyspaces())
+		}
+	})
+}
+
+func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
+	simulate(t, 5, func(t *testing.T, c *cluster) {
+		c.startAll()
+		old := c.create("a")
+		placed, _ := c.leader(old).host.View().FindGroup(old)
+		near, far := placed.Voters[0], placed.Voters[1:]
+		c.lead(0, near)
+		c.lead(old, far[0])
+		for id, addr := range c.addrs {
+			if !slices.Contains(far, id) {
+				c.net.Cut(addr, c.addrs[far[0]])
+				c.net.Cut(addr, c.addrs[far[1]])
+			}
+		}
+		c.wait(40 * time.Second)
+		notes := strings.Join(c.replace(c.nodes[near], "a", old).Notes, "\n")
+		if !strings.Contains(notes, "kept until you delete it") || !strings.Contains(notes, "stop such nodes") {
+			t.Errorf("the notes: %s", notes)
+		}
+		check(t, c.write(c.nodes[far[0]], old, put("k", "later", 0)))
+		c.killAll()
+		c.net.Heal()
+		c.wait(25 * time.Hour)
+		c.startAll()
+		if c.wait(90 * time.Second); isDeleted(c.nodes[near].host.View(), old) {
+			t.Fatal("the only keyspace with an acknowledged write has expired")
+		}
+		if copied, err := c.leader(old).node.CopyKeyspace(t.Context(), old, "rescued", 0); err != nil || copied.Revision != 2 {
+			t.Errorf("its copy is %+v, %v", copied, err)
 		}
 	})
 }

@@ -147,7 +147,6 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flot
 		relay.Unconfirmed(ctx, n.host, n.host.View())
 		return made, nil
 	}
-	made.Notes = append(made.Notes, fmt.Sprintf("what it has replaced is kept for a day, suspended, as the keyspace %s", oldName))
 	retired := make(chan bool, 1)
 	go func() {
 		defer close(retired)
@@ -155,23 +154,25 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flot
 		retired <- n.retire(ctx, old)
 	}()
 	late := relay.Unconfirmed(ctx, n.host, n.host.View())
-	if len(late) == 0 { // no node is left that would send a write there
-		cancel()
+	isRetired, kept := <-retired, "until you delete it"
+	if isRetired {
+		kept = "for a day"
 	}
-	if isRetired := <-retired; len(late) > 0 {
+	made.Notes = append(made.Notes, fmt.Sprintf("what it has replaced is kept %s, suspended, as the keyspace %s", kept, oldName))
+	if len(late) > 0 {
 		made.Notes = append(made.Notes, lateNote(late, isRetired))
 	}
 	return made, nil
 }
 
 func lateNote(late []flotilla.NodeID, retired bool) string {
-	const until = "until it hears of the restore, or --cut-off-after stops it"
+	const until = "until it hears of the restore"
 	who := "no word from " + survey.Names("node", late)
 	if retired {
 		return who + ": the old keyspace takes no more writes, but a node that runs and is cut off may answer reads from it " + until
 	}
 	return who + ", nor from a majority of the old keyspace: a node that runs and is cut off may acknowledge writes " + until +
-		", and those are in the kept keyspace only"
+		", however long that takes, and those are in the kept keyspace only: stop such nodes now"
 }
 
 // copyRequest asks a node with a replica of From to make a keyspace of it.

@@ -37,6 +37,18 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 	}
 }
 
+// Retired reports whether the majority of keyspace id confirms that a restore has ended its writes. The steward asks before it
+// deletes a keyspace that was replaced.
+func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	answer, err := n.host.Group(id).Query(ctx, mvccwire.Request(mvccwire.OpMayRenew, nil)) // the one query that retirement refuses
+	if err == nil {
+		_, err = mvccwire.ReadAnswer(answer)
+	}
+	return errors.Is(err, mvccwire.ErrRetired)
+}
+
 // proposeUnlessReplaced is Group.Propose, but a retired keyspace takes the command only if it was resumed under its new name.
 func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
 	if n.isResumed(g.ID()) {

@@ -83,6 +83,17 @@ func (h *Host) Health() Health {
 	return health
 }
 
+// Provisional reports whether the node serves although it has not caught up with a leader of group 0 since its start. Its catalog may
+// then lack changes of any age. It is cheap enough to call for each request.
+func (h *Host) Provisional() bool {
+	select {
+	case <-h.engine.Ready():
+		return false
+	default:
+		return h.hasServed()
+	}
+}
+
 // Reverted returns ErrReverted if the data directory went back in time, and nil otherwise.
 // Unlike Health it visits no group, so it is cheap enough to call for each request.
 func (h *Host) Reverted() error { return h.starts.Err() }

@@ -56,6 +56,8 @@ tenant() { etcdctl --endpoints "https://${at:-flotilla.default.svc}:2379" --cace
 members() { admin member list | awk '$3 == "up" { print $1 }' | xargs; }
 pods() { kubectl get pods -l app.kubernetes.io/component=node -o "jsonpath={.items[*]$1}"; }
 processes() { pods '.status.containerStatuses[0].containerID'; }
+uid() { kubectl get pod "$1" -o 'jsonpath={.metadata.uid}'; }
+replaced() { local now && now=$(uid "$1") && [ "$now" != "$2" ]; }
 shown() { openssl s_client -connect "flotilla-$1.flotilla-peers.default.svc.cluster.local:2379" </dev/null 2>/dev/null | openssl x509 -noout -serial; }
 issued() { kubectl get secret "flotilla-node-$1" -o 'go-template={{index .data "tls.crt" | base64decode}}' | openssl x509 -noout -serial; }
 
@@ -63,6 +65,7 @@ issued() { kubectl get secret "flotilla-node-$1" -o 'go-template={{index .data "
 whole() {
 	eventually says "^$*\$" members
 	eventually says "^healthy: $# of $# nodes up" admin status
+	eventually admin health --whole --http 127.0.0.1:7480 --http-tls
 }
 
 # write puts keys through the service while the file "writing" is there, and notes which were acknowledged.
@@ -196,13 +199,18 @@ whole 1 2 3
 
 step "the budget lets one pod be evicted, and no second"
 evict() { kubectl create --raw "/api/v1/namespaces/default/pods/$1/eviction" -f - <<<"{\"apiVersion\": \"policy/v1\", \"kind\": \"Eviction\", \"metadata\": {\"name\": \"$1\"}}"; }
+evicted=$(uid flotilla-2)
 eventually evict flotilla-2
 says 'disruption budget' evict flotilla-1
+eventually replaced flotilla-2 "$evicted" # its node runs on during the preStop hook, so the cluster looks whole at first
+kubectl rollout status statefulset/flotilla
 whole 1 2 3
 
 step "an installation goes on from the volumes of the one before"
 helm uninstall flotilla --wait
+eventually says '^$' pods .metadata.name # pods that stop together must not wait for each other
 manual install >/dev/null
+whole 1 2 3
 eventually nothing_lost
 
 step "pods whose volumes are all empty found no second cluster"
@@ -213,7 +221,7 @@ says 'timed out' kubectl wait pod/flotilla-0 --for condition=Ready --timeout 20s
 
 step "uninstall"
 manual uninstall
-says '^No resources' kubectl get all,pvc,secret,configmap,role,rolebinding,serviceaccount,pdb -l app.kubernetes.io/instance=flotilla
+eventually says '^No resources' kubectl get all,pvc,secret,configmap,role,rolebinding,serviceaccount,pdb -l app.kubernetes.io/instance=flotilla
 
 step "certificates from another issuer, settings, and the objects for monitoring"
 says 'has no Certificates of cert-manager' helm install flotilla deploy/helm/flotilla --set certificates.issuerRef.name=ours

@@ -16,7 +16,10 @@ import (
 
 // New returns a Server in front of a node.
 func New(host *flotilla.Host, cfg Config) *Server {
-	return Over(node{host, cfg.Version.Version, new(kvGroups)}, cfg)
+	started := newProbation(host.Replicas(), host.Replica)
+	s := Over(node{host, cfg.Version.Version, new(kvGroups), started}, cfg)
+	s.tasks.Go(func() { started.run(s.life, host.Ready()) })
+	return s
 }
 
 // node adapts a flotilla.Host to the Host interface.
@@ -24,6 +27,7 @@ type node struct {
 	host    *flotilla.Host
 	version string
 	kv      *kvGroups
+	started *probation
 }
 
 var _ Host = node{}
@@ -165,9 +169,13 @@ func (n node) Health() Health {
 		g, _ := n.host.View().FindGroup(id)
 		return g.Name != ""
 	}
-	h := healthOf(n.host.Health(), n.host.AwakeReplicas(), n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
+	health, replicas := n.host.Health(), n.host.AwakeReplicas()
+	h := healthOf(health, replicas, n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
 	for i := range h.Checks {
 		c, nameOf := &h.Checks[i], n.host.View().NameOf
+		if c.Name == replicasCheck && c.Err == nil && !health.Frozen { // without group 0 no replica is mended, and every node is needed
+			c.Err = n.started.err(replicas)
+		}
 		if c.Note = survey.NameGroups(c.Note, nameOf); c.Err != nil {
 			c.Err = reworded{c.Err, survey.NameGroups(c.Err.Error(), nameOf)}
 		}

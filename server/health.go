@@ -12,6 +12,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/guard"
 	"flotilla/internal/pause"
+	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
 
@@ -25,13 +26,19 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 }
 
 // readyz reports whether the node should get traffic: it serves, is not stopping, and passes every check.
-// With ?whole the cluster must be whole too, which is what a rolling restart waits for.
+// With ?whole the cluster must be whole too, which is what a rolling restart waits for. ?whole=others is for a node that is about
+// to stop, and leaves out its own checks and replicas.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	serving := s.serving() // first: a node knows which votes it lacks only once it serves
 	health := s.host.Health()
 	checks := append([]Check{{Name: "alive", Err: health.Alive}, {Name: "serving", Err: serving}}, health.Checks...)
 	if r.URL.Query().Has("whole") {
-		checks = append(checks, Check{Name: "whole", Err: s.whole()})
+		others := r.URL.Query().Get("whole") == "others"
+		if others {
+			checks = nil
+		}
+		checks = append(checks, Check{Name: "whole", Err: s.whole(others)})
+		w.Header().Set("Flotilla-Checked", "whole") // versions before 0.4 ignore the query, and say "ok" too
 	}
 	code := http.StatusOK
 	var text strings.Builder
@@ -73,28 +80,33 @@ type wholeChecks struct {
 	next time.Time // guarded by surveys.mu
 }
 
-// whole returns nil if a survey that begins after the call finds the cluster whole.
-func (s *Server) whole() error {
+// whole returns nil if a survey that begins after the call finds the cluster whole. With others, the replicas here do not count.
+func (s *Server) whole(others bool) error {
 	const restPerWork, maxRest = 4, time.Second
-	return whyNotWhole(s.wholeChecks.share(func() *protocol.Status {
+	st := s.wholeChecks.share(func() *protocol.Status {
 		_ = pause.For(s.life, time.Until(s.wholeChecks.next)) // a server that closes fails another check
 		began := time.Now()
 		view := s.survey()
 		s.wholeChecks.next = time.Now().Add(min(restPerWork*time.Since(began), maxRest))
 		return view
-	}))
+	})
+	if others {
+		return whyNotWhole(st, st.Node)
+	}
+	return whyNotWhole(st, wire.NoNode)
 }
 
 // missingParts are the codes of the findings which say that a node or a link is missing, or may be.
 var missingParts = []string{
-	"founders_awaited", "node_down", "node_foreign", "node_reverted", "node_silent", "node_failed", "link_down", "certificate_refused",
+	"founders_awaited", "node_foreign", "node_reverted", "node_silent", "node_failed", "link_down", "certificate_refused",
 	"disk", "rebuilding",
 }
 
 // whyNotWhole returns the first thing in a survey because of which no further node should be stopped, or nil.
-func whyNotWhole(st *protocol.Status) error {
+// A group that lacks only its replica on the node stopping loses nothing by that stop.
+func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 	for _, f := range st.Findings {
-		if slices.Contains(missingParts, f.Code) {
+		if slices.Contains(missingParts, f.Code) || f.Code == "node_down" && voterDown(st) {
 			return errors.New(f.Text)
 		}
 	}
@@ -105,12 +117,31 @@ func whyNotWhole(st *protocol.Status) error {
 		switch {
 		case g.State == "", g.State == protocol.GroupOK:
 		case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, ailingVoter):
+		case lacksOnly(&g, stopping):
 		case slices.ContainsFunc(g.Replicas, leftClosed): // or the flag could not be given to one node after the other
 		default:
 			return errors.New(survey.NameGroups(fmt.Sprintf("group %d is %s", g.ID, g.State), st.Names()))
 		}
 	}
 	return nil
+}
+
+// voterDown reports whether a node that is down still votes in a group. One whose replicas were all replaced is not missed.
+func voterDown(st *protocol.Status) bool {
+	for _, n := range st.Nodes {
+		if !n.Reached && slices.ContainsFunc(st.Groups, func(g protocol.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }) {
+			return true
+		}
+	}
+	return false
+}
+
+// lacksOnly reports whether node is the one voter of g that is not at work.
+func lacksOnly(g *protocol.GroupStatus, node wire.NodeID) bool {
+	lacking := slices.DeleteFunc(slices.Clone(g.Voters), func(voter wire.NodeID) bool {
+		return slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return r.Node == voter && r.State == protocol.ReplicaOK })
+	})
+	return slices.Equal(lacking, []wire.NodeID{node})
 }
 
 // leftClosed reports whether r is out of service because the operator has asked for it. A survey has that only in words.

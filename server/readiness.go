@@ -12,6 +12,9 @@ import (
 	"flotilla/server/survey"
 )
 
+// replicasCheck is the name of the check that the replicas on this node are at work.
+const replicasCheck = "replicas"
+
 // healthOf turns a node's condition into the checks of /livez and /readyz. replicas need not have those that sleep.
 //
 // A group fails a check only if it waits for its replica on this node, and waiting helps. Any other trouble of a group is only named:
@@ -38,10 +41,10 @@ func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multira
 
 // inService names the replicas that are out of service. The node forwards their requests, so only that of group 0 fails the check.
 func inService(replicas []flotilla.GroupStatus) Check {
-	c := Check{Name: "replicas"}
+	c := Check{Name: replicasCheck}
 	var out []wire.GroupID
 	for _, g := range replicas {
-		if g.Err != nil && !errors.Is(g.Err, multiraft.ErrGroupClosed) { // a closed one is being deleted
+		if outOfService(g.Err) {
 			out = append(out, g.ID)
 		}
 		if g.LeftBehind && g.ID == wire.MetadataGroup {
@@ -53,6 +56,9 @@ func inService(replicas []flotilla.GroupStatus) Check {
 	}
 	return c
 }
+
+// outOfService reports whether a replica with this error has failed. A closed one is only being deleted.
+func outOfService(err error) bool { return err != nil && !errors.Is(err, multiraft.ErrGroupClosed) }
 
 // certificateValid is the check that peers and clients can still connect. It carries a note once the end is near.
 func certificateValid(expiry pki.Expiry) Check {

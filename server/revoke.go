@@ -31,6 +31,7 @@ func (s *Server) guard(host *flotilla.Host) {
 		_, err := host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}
+	s.contact.Provisional = host.Provisional
 	s.tasks.Go(func() { s.contact.Run(s.life) })
 	s.tasks.Go(func() {
 		var checked []catalog.Revocation

@@ -7,6 +7,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/ops"
+	"flotilla/raft/wire"
 )
 
 func TestAMissingNodeIsNamedAndTakesNoTraffic(t *testing.T) {
@@ -24,8 +25,10 @@ func TestAMissingNodeIsNamedAndTakesNoTraffic(t *testing.T) {
 		})
 	}
 	comesTo("/readyz?whole", "200 ok")
+	comesTo("/readyz?whole=others", "200 ok")
 	f.nodes[3].kill()
 	comesTo("/readyz?whole&verbose", "[-] whole: no contact with node 3")
+	comesTo("/readyz?whole=others", "503")
 	comesTo("/readyz", "200 ok")
 	wantText(t, admin.get("/readyz?whole"), "503 not whole")
 	until(t, func() string {
@@ -34,4 +37,26 @@ func TestAMissingNodeIsNamedAndTakesNoTraffic(t *testing.T) {
 		}
 		return ""
 	})
+}
+
+func TestOnlyTheVotesOfOtherNodesAreMissed(t *testing.T) {
+	st := &protocol.Status{
+		Findings: []protocol.Finding{{Code: "node_down"}},
+		Nodes:    []protocol.NodeStatus{{ID: 1, Reached: true}, {ID: 2, Reached: true}, {ID: 3, Reached: true}, {ID: 4}},
+		Groups:   []protocol.GroupStatus{{Voters: []wire.NodeID{1, 2, 4}}},
+	}
+	want := func(when string, stopping wire.NodeID, whole bool) {
+		if err := whyNotWhole(st, stopping); (err == nil) != whole {
+			t.Errorf("%s: %v", when, err)
+		}
+	}
+	g := &st.Groups[0]
+	want("a voter is dead", wire.NoNode, false)
+	g.Voters[2] = 3
+	want("it was replaced", wire.NoNode, true)
+	g.State = protocol.GroupLagging
+	g.Replicas = []protocol.ReplicaStatus{{Node: 1, State: protocol.ReplicaOK}, {Node: 2, State: protocol.ReplicaOK}, {Node: 3}}
+	want("a voter ails", wire.NoNode, false)
+	want("another is to stop", 2, false)
+	want("it is to stop itself", 3, true)
 }

@@ -40,7 +40,7 @@ func healthFlags() []cli.Flag {
 		cmdline.Toggle("live", "ask only whether the process works, regardless of its peers"),
 		cmdline.Toggle("whole", "ask also whether the cluster is whole, so that the next node may be stopped"),
 		cmdline.Text("wait", "0s", "ask again for up to this `DURATION`, until the answer is yes"),
-		cmdline.Toggle("before-stop", "as --whole, for a hook that precedes this node's stop: a node that is not ready ends the wait"),
+		cmdline.Toggle("before-stop", "as --whole, for a hook that precedes this node's stop: its own replicas do not count"),
 		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the node's HTTP side"),
 		cmdline.Toggle("http-tls", "the node serves HTTPS"),
 		cmdline.Text("http-token-file", "", "`FILE` with the node's bearer token; without it the checks are not listed"),
@@ -102,7 +102,19 @@ const (
 	// stopLinger is how long --before-stop keeps a node running after a yes. If all nodes are stopped together, as by an uninstall, the
 	// others get their yes in that time, and do not wait for this one to come back.
 	stopLinger = 3 * time.Second
+	// stopStrikes is how many times in a row --before-stop must find its node out of action before it gives up.
+	stopStrikes = 10
 )
+
+var errWholeUnknown = errors.New("the node runs a version before 0.4, which cannot tell whether the cluster is whole")
+
+// outOfAction reports whether the node has given no answer, or fails a check without which it is of use to no group.
+func (h nodeHealth) outOfAction() bool {
+	return len(h.Checks) == 0 || slices.ContainsFunc(h.Checks, func(line string) bool {
+		check, _, _ := strings.Cut(line, ":")
+		return slices.Contains([]string{"[-] alive", "[-] leaders", "[-] disk"}, check)
+	})
+}
 
 // healthQuestion is what the flags of the health command ask.
 type healthQuestion struct {
@@ -112,7 +124,7 @@ type healthQuestion struct {
 
 // await asks until the answer is yes or q.wait has passed, and returns the last answer.
 func (q healthQuestion) await(ctx context.Context, ask func(context.Context, healthQuestion) (nodeHealth, error)) (nodeHealth, error) {
-	for end := time.Now().Add(q.wait); ; {
+	for end, strikes := time.Now().Add(q.wait), 0; ; {
 		h, err := ask(ctx, q)
 		if h.Healthy {
 			if q.beforeStop {
@@ -121,11 +133,13 @@ func (q healthQuestion) await(ctx context.Context, ask func(context.Context, hea
 			return h, nil
 		}
 		if q.beforeStop { // the restart may be what mends this node
-			if own, err := ask(ctx, healthQuestion{timeout: q.timeout}); !own.Healthy {
+			if own, err := ask(ctx, healthQuestion{timeout: q.timeout}); !own.outOfAction() {
+				strikes = 0
+			} else if strikes++; strikes == stopStrikes {
 				return own, err
 			}
 		}
-		if !time.Now().Before(end) || pause.For(ctx, healthPause) != nil {
+		if errors.Is(err, errWholeUnknown) || !time.Now().Before(end) || pause.For(ctx, healthPause) != nil {
 			return h, err
 		}
 	}
@@ -187,12 +201,14 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuestion) (nodeHealth, er
 	path, terse := "/readyz?verbose", "/readyz"
 	if q.live {
 		path = "/livez"
+	} else if q.beforeStop {
+		path, terse = "/readyz?whole=others&verbose", "/readyz?whole=others"
 	} else if q.whole {
 		path, terse = "/readyz?whole&verbose", "/readyz?whole"
 	}
-	code, body, err := p.get(ctx, path)
+	code, header, body, err := p.get(ctx, path)
 	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && !q.live { // only the list of checks needs authorization
-		code, body, err = p.get(ctx, terse)
+		code, header, body, err = p.get(ctx, terse)
 	}
 	if is[*pki.Error](err) {
 		return nodeHealth{}, err
@@ -204,22 +220,25 @@ func (p *healthProbe) ask(ctx context.Context, q healthQuestion) (nodeHealth, er
 	if !healthy && code != http.StatusServiceUnavailable {
 		return nodeHealth{}, fail(exitUnavailable, fmt.Errorf("%s does not answer as a node: %d %.80q", &p.base, code, body), hint)
 	}
+	if healthy && q.whole && header.Get("Flotilla-Checked") != "whole" {
+		return nodeHealth{}, fail(exitPrecondition, errWholeUnknown, "ask a node that is upgraded, or go on when 'flotilla status' says healthy")
+	}
 	return nodeHealth{Healthy: healthy, Checks: strings.Split(body, "\n")}, nil
 }
 
-func (p *healthProbe) get(ctx context.Context, path string) (code int, body string, err error) {
+func (p *healthProbe) get(ctx context.Context, path string) (code int, header http.Header, body string, err error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.base.String()+path, nil)
 	if err != nil {
-		return 0, "", err
+		return 0, nil, "", err
 	}
 	if len(p.token) > 0 {
 		request.Header.Set("Authorization", "Bearer "+string(p.token))
 	}
 	response, err := p.transport.RoundTrip(request)
 	if err != nil {
-		return 0, "", err
+		return 0, nil, "", err
 	}
 	defer response.Body.Close()
 	raw, err := io.ReadAll(io.LimitReader(response.Body, maxHealthBytes))
-	return response.StatusCode, strings.TrimSpace(string(raw)), err
+	return response.StatusCode, response.Header, strings.TrimSpace(string(raw)), err
 }

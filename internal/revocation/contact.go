@@ -2,6 +2,7 @@ package revocation
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -30,7 +31,10 @@ type Contact struct {
 	CatchUp func(context.Context) error
 	// Relax, if set, returns a context under which CatchUp accepts the word of any peer. It is used only if Limit is zero.
 	Relax func(context.Context) context.Context
-	// OnLoss, if set, is called in a goroutine of its own when Err begins to fail.
+	// Provisional, if set, reports whether the node has started without group 0 and not heard from it since. With a positive Limit it
+	// must not serve then, or each restart would grant it the limit anew.
+	Provisional func() bool
+	// OnLoss, if set, is called in a goroutine of its own when the limit has passed.
 	OnLoss func()
 
 	overdue atomic.Bool
@@ -45,6 +49,9 @@ func (c *Contact) limit() time.Duration {
 
 // Err returns why the node must not serve, or nil. It is cheap enough to call for each request.
 func (c *Contact) Err() error {
+	if c != nil && c.Limit > 0 && c.Provisional != nil && c.Provisional() {
+		return errors.New("this node has had no news of the cluster since its start, so it cannot tell who may come in: use another")
+	}
 	if c == nil || !c.overdue.Load() || c.Limit == 0 && !c.View().AfterVersion02() {
 		return nil
 	}

@@ -95,3 +95,26 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(forwarder, "a", etcdtest.WithTLS(c.AnonymousTLS())), "k", "v") })
 	})
 }
+
+func TestARestartDoesNotRenewAGivenCutOff(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Minute)
+		defer cancel()
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, Server: func(c *etcd.Config) { c.CutOffAfter = time.Hour }})
+		id := c.Create("a")
+		placed, _ := c.Node(c.Leader("a")).Host.View().FindGroup(id)
+		put := func() error { return tryPut(ctx, c.Dial(placed.Voters[0], "a"), "k", "v") }
+		for _, voter := range placed.Voters {
+			comesTo(t, nil, func() error { return tryPut(ctx, c.Dial(voter, "a"), "k", "v") })
+		}
+		for i := range flotilla.NodeID(5) {
+			c.Kill(i + 1)
+		}
+		c.Restart(placed.Voters[0])
+		c.Restart(placed.Voters[1])
+		wantError(t, c.Node(placed.Voters[0]).Host.WaitReady(ctx), nil)
+		wantCode(t, put(), codes.Unavailable, "no news of the cluster since its start")
+		c.Restart(placed.Voters[2])
+		comesTo(t, nil, put)
+	})
+}

@@ -110,6 +110,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		_, err := s.host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}
+	s.contact.Provisional = s.host.Provisional
 	s.running.Go(func() { s.contact.Run(s.life) })
 	refuser := newRefuser()
 	context.AfterFunc(s.life, func() { _ = refuser.Close() })

@@ -134,6 +134,7 @@ func (r *run) crashInLoop(ctx context.Context, x *strike) error {
 	if err != nil {
 		return err
 	}
+	x.nodes = x.others[:1] // in case the keyspace has no leader, or the spared one
 	for _, n := range r.mortal(r.cluster.Members()) {
 		if n.ID == int(groups[names[0]].Leader) {
 			x.nodes = []*cluster.Node{n}

@@ -158,7 +158,7 @@ func (d *dealer) ranks(s *Step, f Fault) ([]int, bool) {
 		d.rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	}
 	switch class := f.Kind.traits().class; {
-	case f.Kind == Join, f.Kind == DamageAll, f.Kind == CatalogDown, f.Kind.Family() == "keyspaces":
+	case f.Kind == Join, f.Kind == DamageAll, f.Kind == CatalogDown, f.Kind == CrashLoop, f.Kind.Family() == "keyspaces":
 		return nil, true
 	case f.Kind == Bridge:
 		return all[:1+(s.Members-1)/2], true

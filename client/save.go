@@ -3,6 +3,7 @@ package client
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"strings"
@@ -37,6 +38,7 @@ func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) (
 // SaveWithout is Save for a cluster in which the groups ids cannot be saved. In the archive they are deleted, with two exceptions.
 // For group 0, the archive gets the newest catalog that a node can reach, which may lack the last changes. And the keys of kv must be
 // routed somewhere, so if all their groups are among ids, one of those stays as an empty group of package kv.
+// It fails if ids has every data group.
 func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.GroupID, tell func(Saving)) ([]snapshotstream.Header, error) {
 	s := &saving{file: f, tell: tell, now: Saving{Of: 1}, without: ids}
 	emptied := wire.MetadataGroup
@@ -47,6 +49,7 @@ func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.Gr
 	cluster, fetch := c.clusterID(), newFetcher(c)
 	defer fetch.close()
 	fetch.skipped = emptied
+	hasData := false
 	for g, more := f.Next(); more; g, more = f.Next() {
 		s.now = Saving{Nth: len(s.groups) + 1, Of: s.now.Of, Done: s.done}
 		s.now.Header.Group = g
@@ -58,6 +61,7 @@ func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.Gr
 		switch {
 		case !slices.Contains(ids, g):
 			err = fetch.export(ctx, f.Catalog(), g, s.take)
+			hasData = hasData || g != wire.MetadataGroup
 		case g == wire.MetadataGroup:
 			err = fetch.export(ctx, nil, ops.CatalogInReach, s.take)
 		default:
@@ -66,6 +70,9 @@ func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.Gr
 		if err != nil {
 			return nil, err
 		}
+	}
+	if !hasData && len(ids) > 0 {
+		return nil, errors.New("every group with data would be left out, so nothing was saved: start the nodes that are down")
 	}
 	if err := c.stillIn(cluster); err != nil {
 		return nil, certain("save", nil, err)

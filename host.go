@@ -251,7 +251,7 @@ func steps() []step {
 	return []step{
 		{
 			name: "names", open: func(h *Host, c ctx) error { h.names = peeraddr.Load(c, h.cfg.Dir); return nil },
-			close: func(h *Host, _ ctx) error { h.names.Book.Close(); return nil },
+			close: func(h *Host, _ ctx) error { h.names.Close(); return nil },
 		},
 		{name: "first start", open: (*Host).rehearse},
 		{name: "data directory", open: func(h *Host, _ ctx) error { return logstore.MakeDir(h.cfg.Dir) }},
@@ -509,3 +509,6 @@ func (h *Host) stop(ctx context.Context, abruptly bool) error {
 	})
 	return h.closed
 }
+
+// Names is for package backup. It returns the addresses that the node remembers over a restart.
+func (h *Host) Names() *peeraddr.Keeper { return h.names }

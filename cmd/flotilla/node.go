@@ -37,7 +37,7 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (_ *node.N
 		ClientCerts: o.http.tls && !isLoopback(o.http.addr), LocalNames: !o.http.tls && len(token) == 0,
 	}
 	names := peeraddr.Load(ctx, o.node.Dir)
-	defer names.Book.Close()
+	defer names.Close()
 	if o.etcd.addr != "" {
 		o.etcd.listen = func() (net.Listener, error) { return names.ListenTCP(ctx, o.etcd.addr) }
 	}

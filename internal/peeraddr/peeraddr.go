@@ -46,11 +46,15 @@ var (
 type entries struct {
 	Format uint64
 	Of     []udpaddr.Entry
+	// Bucket is only in the file.
+	Bucket []udpaddr.Entry `record:",optional"`
 }
 
-// Keeper looks after the book of one node.
+// Keeper looks after the books of one node.
 type Keeper struct {
 	Book udpaddr.Book
+	// Bucket has the names that the backup dials.
+	Bucket *udpaddr.Book
 
 	path string
 	// own are the names that the node listens on.
@@ -59,18 +63,25 @@ type Keeper struct {
 }
 
 // Load returns a Keeper with what the file in dir has. A file that is missing or malformed counts as empty. If ctx is from Pass, the
-// Keeper takes over those names. Load writes nothing. The caller closes the Book.
+// Keeper takes over those names. Load writes nothing. The caller closes the Keeper.
 func Load(ctx context.Context, dir string) *Keeper {
-	k := &Keeper{path: filepath.Join(dir, File), met: make(chan struct{}, 1)}
+	k := &Keeper{Bucket: udpaddr.NewBucketBook(), path: filepath.Join(dir, File), met: make(chan struct{}, 1)}
 	var stored entries
 	if b, err := os.ReadFile(k.path); err == nil && codec.Unmarshal(b, &stored) == nil && stored.Format == fileFormat {
 		k.Book.Add(stored.Of)
+		k.Bucket.Add(stored.Bucket)
 	}
 	k.Book.Add(udpaddr.EntriesOf(ctx))
 	for _, e := range udpaddr.EntriesOf(ctx) {
 		k.own = append(k.own, e.Name)
 	}
 	return k
+}
+
+// Close ends the look-ups of both books.
+func (k *Keeper) Close() {
+	k.Book.Close()
+	k.Bucket.Close()
 }
 
 // ListenUDP opens a socket of the node, where it was the last time if its name cannot be looked up. Call it before Run.
@@ -104,7 +115,7 @@ type Exchange interface {
 func (k *Keeper) Run(ctx context.Context, via Exchange, peers func() []quictransport.PeerStatus) {
 	service.Serve(via, func(context.Context, wire.NodeID, calls.None) (entries, error) {
 		connected := slices.DeleteFunc(peers(), func(p quictransport.PeerStatus) bool { return !p.Connected })
-		return entries{fileFormat, k.Book.Entries(namesOf(connected)...)}, nil
+		return entries{Format: fileFormat, Of: k.Book.Entries(namesOf(connected)...)}, nil
 	})
 	var storing sync.WaitGroup
 	defer storing.Wait()
@@ -122,14 +133,21 @@ func namesOf(peers []quictransport.PeerStatus) (names []string) {
 	return names
 }
 
+// sortedEntries returns entries that stay the same when name servers only rotate their answers.
+func sortedEntries(b *udpaddr.Book, names []string) []udpaddr.Entry {
+	known := b.Entries(names...)
+	for i := range known {
+		known[i].Answer = slices.Sorted(slices.Values(known[i].Answer))
+	}
+	return known
+}
+
 func (k *Keeper) keepStoring(ctx context.Context, peers func() []quictransport.PeerStatus) {
 	stored, _ := os.ReadFile(k.path) // if it cannot be read, it is written anew
 	for {
-		if known := k.Book.Entries(append(namesOf(peers()), k.own...)...); len(known) > 0 {
-			for i := range known { // name servers rotate their answers
-				known[i].Answer = slices.Sorted(slices.Values(known[i].Answer))
-			}
-			b := codec.Marshal(&entries{fileFormat, known})
+		known := entries{fileFormat, sortedEntries(&k.Book, append(namesOf(peers()), k.own...)), sortedEntries(k.Bucket, k.Bucket.Names())}
+		if len(known.Of)+len(known.Bucket) > 0 {
+			b := codec.Marshal(&known)
 			if !bytes.Equal(b, stored) && atomicfile.Write(k.path, b) == nil { // the host reports a disk that fails
 				stored = b
 			}

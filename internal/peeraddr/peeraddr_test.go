@@ -14,6 +14,7 @@ import (
 	"flotilla/internal/calls"
 	"flotilla/internal/pause"
 	"flotilla/internal/testenv"
+	"flotilla/internal/udpaddr"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
@@ -120,4 +121,25 @@ func TestNodesFindEachOtherWithoutTheirNames(t *testing.T) {
 		f.dead = true
 		f.restart("a cold start with dead name servers", 3, 1, 2, 3)
 	})
+}
+
+func TestBucketsAddressOutlastsRestartsAndTheLossOfItsName(t *testing.T) {
+	dir := t.TempDir()
+	ended, cancel := context.WithCancel(t.Context())
+	cancel()
+	for _, failure := range []error{nil, &net.DNSError{IsNotFound: true}, &net.DNSError{IsTimeout: true}} {
+		k := Load(t.Context(), dir)
+		k.Bucket.Resolve = func(context.Context, net.Addr, string) ([]*net.UDPAddr, error) {
+			if failure != nil {
+				return nil, failure
+			}
+			return []*net.UDPAddr{{IP: net.IP{127, 0, 0, 9}, Port: 443}}, nil
+		}
+		dial := func(_ context.Context, to *net.UDPAddr) (string, error) { return to.String(), nil }
+		if at, err := udpaddr.Dial(t.Context(), k.Bucket, nil, "s3.test:443", dial, func(string) {}); err != nil || at != "127.0.0.9:443" {
+			t.Errorf("after the look-up's error %#v it dials %q: %v", failure, at, err)
+		}
+		k.keepStoring(ended, func() []quictransport.PeerStatus { return nil })
+		k.Close()
+	}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net"
 	"net/netip"
 	"slices"
@@ -14,6 +15,8 @@ import (
 const (
 	// defaultPatience is enough for a name server that works, and a small part of the time for one dial.
 	defaultPatience = 50 * time.Millisecond
+	// bucketPatience is long, because the addresses of a provider change often.
+	bucketPatience = 2 * time.Second
 	// lookUpTimeout bounds a look-up. The system's resolver tries three servers twice, for five seconds each.
 	lookUpTimeout = 35 * time.Second
 	// maxNames bounds the names in a Book, and maxAnswer the addresses that it keeps of one answer.
@@ -39,11 +42,18 @@ type Book struct {
 	// Resolve replaces the function Resolve in tests.
 	Resolve func(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error)
 
+	// keepsAnswers says that the last answer also outlasts the news that its name does not exist.
+	keepsAnswers bool
+
 	mu      sync.Mutex
 	pages   map[string]*page
 	closed  bool
 	queries sync.WaitGroup
 }
+
+// NewBucketBook returns a Book for the servers of a bucket. They may not prove their identity, and one name has many. So it does not
+// depend on Reached: it keeps the last addresses that the name servers gave, until they give others.
+func NewBucketBook() *Book { return &Book{Patience: bucketPatience, keepsAnswers: true} }
 
 // page is an Entry with what is not stored. The Book's mutex guards it.
 type page struct {
@@ -96,6 +106,13 @@ func (b *Book) Add(entries []Entry) {
 	for _, e := range entries {
 		b.edit(e.Name, func(p *page) { p.Entry = e })
 	}
+}
+
+// Names returns all names in the book, sorted.
+func (b *Book) Names() []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Sorted(maps.Keys(b.pages))
 }
 
 // Entries returns those of the names that have any address. The caller must not change their slices.
@@ -172,7 +189,7 @@ func (b *Book) answer(ctx context.Context, q *query, local net.Addr, name string
 	addrs, err := resolve(ctx, local, name)
 	b.edit(name, func(p *page) {
 		p.query, q.err = nil, err
-		if dns, ok := errors.AsType[*net.DNSError](err); err == nil || ok && dns.IsNotFound {
+		if dns, ok := errors.AsType[*net.DNSError](err); err == nil || ok && dns.IsNotFound && !b.keepsAnswers {
 			p.Answer = nil
 		}
 		for _, a := range addrs[:min(len(addrs), maxAnswer)] {

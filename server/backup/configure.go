@@ -63,7 +63,7 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 			return nil, fmt.Errorf("the keys to encrypt to: %w", err)
 		}
 	}
-	if t.bucket, err = bucket.Open(locationOf(b), &s.requests); err != nil {
+	if t.bucket, err = bucket.OpenWithNames(locationOf(b), &s.requests, s.host.Names().Bucket); err != nil {
 		return nil, err
 	}
 	return t, nil

@@ -13,6 +13,8 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
+
+	"flotilla/internal/udpaddr"
 )
 
 // ErrMissing says that there is no object with a key.
@@ -66,17 +68,22 @@ func IsS3(url string) bool { return strings.HasPrefix(strings.ToLower(url), "s3:
 
 // Open returns the bucket at l, and makes no request yet. It adds each request to requests, which may be nil.
 func Open(l Location, requests *atomic.Int64) (Bucket, error) {
-	b, err := open(l, cmp.Or(requests, new(atomic.Int64)))
+	return OpenWithNames(l, requests, udpaddr.NewBucketBook())
+}
+
+// OpenWithNames is Open for a node, which keeps the addresses of the bucket's servers in names.
+func OpenWithNames(l Location, requests *atomic.Int64, names *udpaddr.Book) (Bucket, error) {
+	b, err := open(l, cmp.Or(requests, new(atomic.Int64)), names)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrLocation, err)
 	}
 	return b, nil
 }
 
-func open(l Location, requests *atomic.Int64) (Bucket, error) {
+func open(l Location, requests *atomic.Int64, names *udpaddr.Book) (Bucket, error) {
 	switch {
 	case IsS3(l.URL):
-		return openS3(l, requests)
+		return openS3(l, requests, names)
 	case !filepath.IsAbs(l.URL) && strings.Contains(l.URL, "@"): // a password may come before it
 		return nil, errors.New("the place is neither an absolute directory nor s3://BUCKET/PREFIX")
 	case !filepath.IsAbs(l.URL):

@@ -15,6 +15,8 @@ import (
 
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"flotilla/internal/udpaddr"
 )
 
 const (
@@ -34,7 +36,7 @@ type s3 struct {
 	abortPatience time.Duration
 }
 
-func openS3(l Location, requests *atomic.Int64) (Bucket, error) {
+func openS3(l Location, requests *atomic.Int64, names *udpaddr.Book) (Bucket, error) {
 	name, prefix, _ := strings.Cut(l.URL[len("s3://"):], "/")
 	if err := s3utils.CheckValidBucketName(name); err != nil {
 		return nil, fmt.Errorf("the name of the bucket: %w", err)
@@ -51,7 +53,7 @@ func openS3(l Location, requests *atomic.Int64) (Bucket, error) {
 		return nil, err
 	}
 	secure := endpoint.Scheme == "https"
-	transport, err := newTransport(secure || l.Credentials == Metadata) // a service account's token is exchanged over TLS
+	transport, err := newTransport(secure || l.Credentials == Metadata, names) // a service account's token is exchanged over TLS
 	if err != nil {
 		return nil, err
 	}

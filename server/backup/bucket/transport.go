@@ -13,7 +13,6 @@ import (
 	"net/netip"
 	"net/url"
 	"sync/atomic"
-	"time"
 
 	"github.com/minio/minio-go/v7"
 
@@ -23,19 +22,15 @@ import (
 // maxPageBytes bounds a page of a listing, which has 1,000 keys of at most 1 KiB.
 const maxPageBytes = 16 << 20
 
-// namePatience is how long a new connection waits for the name servers before it goes by their last answer. It is long, because the
-// addresses of a provider change often.
-const namePatience = 2 * time.Second
-
 // transport carries the requests. After a server was not trusted it reads the authorities again, so that a new one needs no restart.
 type transport struct {
 	secure  bool
 	current atomic.Pointer[http.Transport]
-	names   udpaddr.Book
+	names   *udpaddr.Book
 }
 
-func newTransport(secure bool) (*transport, error) {
-	t := &transport{secure: secure, names: udpaddr.Book{Patience: namePatience}}
+func newTransport(secure bool, names *udpaddr.Book) (*transport, error) {
+	t := &transport{secure: secure, names: names}
 	return t, t.renew()
 }
 
@@ -47,7 +42,7 @@ func (t *transport) renew() error {
 	next.Proxy = proxyFor
 	dial := next.DialContext
 	next.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		return udpaddr.Dial(ctx, &t.names, nil, addr,
+		return udpaddr.Dial(ctx, t.names, nil, addr,
 			func(ctx context.Context, to *net.UDPAddr) (net.Conn, error) { return dial(ctx, network, to.String()) },
 			func(second net.Conn) { _ = second.Close() })
 	}

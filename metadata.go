@@ -91,6 +91,7 @@ func (m *metadata) Query([]byte) ([]byte, error) { return nil, nil }
 
 // dialPeers gives the transport the current peers and their addresses.
 func (m *metadata) dialPeers() {
+	m.host.transport.ShutOut(m.host.catalog.View().Recovery().Gone)
 	for _, n := range m.host.catalog.View().Topology.Nodes {
 		switch {
 		case n.ID == m.host.identity.NodeID:

@@ -103,7 +103,7 @@ func (c CreateGroup) apply(s *draft, _ wire.Term) Result {
 		return Result{RefusedInvalid, uint64(id)}
 	}
 	if id < s.Recovery().FirstFree {
-		return Result{RefusedInvalid, uint64(id)}
+		return Result{RefusedSkipped, uint64(s.Recovery().FirstFree)}
 	}
 	if !s.makeRoom() {
 		return Result{RefusedInvalid, maxGroups}

@@ -8,25 +8,41 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Recovery records the last time that group 0 went on without a majority of its voters (ADR 0032). It is zero if that never happened.
+// Recovery records the times that group 0 went on without a majority of its voters (ADR 0032). It is zero if that never happened.
 type Recovery struct {
-	// Index is that of the Recover command. The lost nodes may have committed other entries from there on.
+	// Index is that of the last recovery's first Recover command.
 	Index wire.Index
-	// Epoch is the one that the command has set. The lost nodes know only lower ones.
+	// Epoch is the one that this command has set. The lost nodes know only lower ones.
 	Epoch epoch.Epoch `max:"number"`
-	// The ids in [FirstSkipped, FirstFree) were skipped, because the lost nodes may have given them to groups. They count as unknown,
-	// not as deleted. No new group gets an id below FirstFree.
+	// FirstFree is the lowest id that a new group can get.
+	FirstFree wire.GroupID `max:"spent"`
+	// Gone are the lost nodes of all recoveries, sorted. Every node shuts them out, also one with a disk that is newer than the recovery.
+	Gone []wire.NodeID
+	// Forks has one element for each Recover command, oldest first.
+	Forks []Fork
+}
+
+// Fork says where the history of the lost nodes may differ from that of the survivors.
+type Fork struct {
+	// Epoch is that of the recovery. It is 0 if the recovery was in a cluster from which this one was restored.
+	Epoch epoch.Epoch `max:"number"`
+	// Shared is the last index of group 0 that is certain to be in both histories.
+	Shared wire.Index
+	// The free ids in [FirstSkipped, FirstFree) were skipped, because the lost nodes may have given them to groups. They count as
+	// unknown and never as deleted, so no node removes their files.
 	FirstSkipped, FirstFree wire.GroupID `max:"spent"`
-	// Kept are the groups that a survivor had a replica of although the catalog did not know them, sorted. They are never Swept, so
-	// no node removes their files.
-	Kept []wire.GroupID
 }
 
 func (r *Recovery) equal(o *Recovery) bool {
-	return r.Index == o.Index && r.Epoch == o.Epoch && r.FirstSkipped == o.FirstSkipped && r.FirstFree == o.FirstFree && equalLists(r.Kept, o.Kept)
+	return r.Index == o.Index && r.Epoch == o.Epoch && r.FirstFree == o.FirstFree && slices.Equal(r.Gone, o.Gone) && slices.Equal(r.Forks, o.Forks)
 }
 
-// Recovery returns the record of the last recovery.
+// skipped reports whether id is in a range that a recovery has skipped. An older group with an explicit id may be there too.
+func (s *View) skipped(id wire.GroupID) bool {
+	return slices.ContainsFunc(s.Recovery().Forks, func(f Fork) bool { return f.FirstSkipped <= id && id < f.FirstFree })
+}
+
+// Recovery returns the record of the recoveries.
 func (s *View) Recovery() Recovery {
 	if i, found := s.searchGroup(wire.MetadataGroup); found {
 		return s.Groups[i].Recovery
@@ -44,6 +60,9 @@ type Recover struct {
 	Observed epoch.Epoch `max:"spent"`
 	// Unknown are the groups that a survivor has a replica of, and did not find in its catalog.
 	Unknown []wire.GroupID
+	// Applied is the highest index that a survivor has applied. The recovery also keeps the entries after it, but those may be from a
+	// deposed leader, and the lost nodes may have committed others in their place.
+	Applied wire.Index
 }
 
 // Append implements Change.
@@ -68,16 +87,18 @@ func (c Recover) apply(s *draft, term wire.Term) Result {
 	meta, _ := s.FindGroup(wire.MetadataGroup)
 	r, free := &meta.Recovery, s.freeGroup()
 	if !repeated { // after an interruption, the histories have still parted at the first command
-		r.Index, r.Epoch, r.FirstSkipped = s.index, s.Epoch, free
+		r.Index, r.Epoch = s.index, s.Epoch
 	}
+	highest := free
 	for _, id := range c.Unknown {
 		_, found := s.FindGroup(id)
 		if _, importing := s.FindImport(id); !found && !importing && id < maxSpent/2 {
-			r.Kept, free = append(slices.Clip(r.Kept), id), max(free, id)
+			highest = max(highest, id)
 		}
 	}
-	r.Kept = slices.Compact(slices.Sorted(slices.Values(r.Kept)))
-	r.FirstFree = min(free+recoveryGroupLeap, maxSpent)
+	r.FirstFree = min(highest+recoveryGroupLeap, maxSpent)
+	r.Gone = slices.Compact(slices.Sorted(slices.Values(slices.Concat(r.Gone, c.Gone))))
+	r.Forks = append(slices.Clip(r.Forks), Fork{r.Epoch, c.Applied, free, r.FirstFree})
 	s.putGroup(meta)
 	return Result{Done, uint64(s.Epoch)}
 }

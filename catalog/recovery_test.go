@@ -2,6 +2,7 @@ package catalog
 
 import (
 	"bytes"
+	"slices"
 	"testing"
 
 	"flotilla/internal/level"
@@ -34,10 +35,12 @@ func TestRecover(t *testing.T) {
 		r, _ := ParseResult(results[0])
 		return r
 	}
-	c := Recover{Gone: []wire.NodeID{2, 3}, Observed: 50_000, Unknown: []wire.GroupID{1, 7}}
+	do(CreateGroup{ID: 500, Voters: one})
+	do(DeleteGroup{ID: 500})
+	c := Recover{Applied: 8, Gone: []wire.NodeID{2, 3}, Observed: 50_000, Unknown: []wire.GroupID{1, 7}}
 	do(c)
 	do(c) // as after an interruption
-	if r := v.Recovery(); r.Index != 11 || r.Epoch != 50_001 || r.FirstSkipped != 2 || v.Level() != level.Numbered {
+	if r := v.Recovery(); r.Index != 13 || r.Epoch != 50_001 || r.Forks[1].Epoch != r.Epoch || v.Level() != level.Numbered {
 		t.Errorf("%+v at level %d", r, v.Level())
 	}
 	for _, id := range c.Gone {
@@ -45,13 +48,23 @@ func TestRecover(t *testing.T) {
 			t.Errorf("node %d comes back: %v", id, r)
 		}
 	}
-	if r := do(CreateGroup{ID: 2, Voters: one}); !r.Outcome.Refused() {
-		t.Errorf("a skipped id is given on request: %v", r)
+	if r := do(CreateGroup{ID: 2, Voters: one}); r != (Result{RefusedSkipped, uint64(v.Recovery().FirstFree)}) {
+		t.Errorf("a skipped id on request: %v", r)
 	}
 	if r := do(CreateGroup{Voters: one}); r.Outcome != Done || r.Value < recoveryGroupLeap {
 		t.Errorf("the next group: %v", r)
 	}
-	if v.Spent = v.freeGroup(); v.Swept(7) || !v.Swept(8) {
-		t.Errorf("after a sweep the unknown replica is swept: %t, another skipped id: %t", v.Swept(7), v.Swept(8))
+	between := v.Recovery().FirstFree
+	do(DeleteGroup{ID: between})
+	do(Recover{Gone: []wire.NodeID{4}, Applied: v.Applied})
+	if r := v.Recovery(); r.Index != v.Applied || r.Forks[0] != (Fork{50_001, 8, 2, 7 + recoveryGroupLeap}) || !slices.Equal(r.Gone, nodes(2, 3, 4)) {
+		t.Errorf("after a second recovery: %+v", r)
+	}
+	v.Spent = v.freeGroup()
+	v.Groups = slices.DeleteFunc(v.Groups, func(g Group) bool { return v.sweepable(&g) })
+	for id, deleted := range map[wire.GroupID]bool{2: false, 7: false, 500: true, between - 1: false, between: true, between + 1: false} {
+		if g, _ := v.FindGroup(id); g.Deleted != deleted {
+			t.Errorf("after a sweep, group %d counts as deleted: %t", id, g.Deleted)
+		}
 	}
 }

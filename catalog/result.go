@@ -31,8 +31,10 @@ const (
 	RefusedQuorum Outcome = 9
 	// RefusedName: the keyspace or import in Result.Value has the name.
 	RefusedName Outcome = 10
+	// RefusedSkipped: a recovery of group 0 has skipped the id. Result.Value is the first id after the skipped ones.
+	RefusedSkipped Outcome = 11
 
-	maxOutcome = RefusedName
+	maxOutcome = RefusedSkipped
 )
 
 // String returns the outcome in words.
@@ -45,6 +47,7 @@ func (o Outcome) String() string {
 		RefusedUnknown: "refused: no such node or group, or not any more", RefusedRemoved: "refused: the node was removed from the cluster",
 		RefusedVersion: "refused: changed meanwhile", RefusedTerm: "refused: of another term", RefusedInvalid: "refused: invalid",
 		RefusedQuorum: "refused: too few voters of the group would be left", RefusedName: "refused: the name is taken",
+		RefusedSkipped: "refused: a recovery of group 0 has skipped this id, because the lost nodes may have used it",
 	}[o]
 }
 

@@ -18,8 +18,12 @@ func (s *View) Swept(id wire.GroupID) bool {
 	}
 	_, listed := s.searchGroup(id)
 	_, importing := s.searchImport(id)
-	return !listed && !importing && !slices.Contains(s.Recovery().Kept, id)
+	return !listed && !importing && !s.skipped(id)
 }
+
+// sweepable reports whether g is a tombstone for which View.Spent can stand in. Among skipped ids, only the tombstone tells a deleted
+// group from an unknown one.
+func (s *View) sweepable(g *Group) bool { return g.Deleted && !s.skipped(g.ID) }
 
 // RoomForGroups returns how many more groups can be created. Until the first keyspace is made, deleted groups keep their places.
 func (s *View) RoomForGroups() int {
@@ -27,7 +31,7 @@ func (s *View) RoomForGroups() int {
 	if s.UsesKeyspaces {
 		below, _ := s.searchGroup(s.freeGroup())
 		for i := range below {
-			if s.Groups[i].Deleted {
+			if s.sweepable(&s.Groups[i]) {
 				room++
 			}
 		}
@@ -42,7 +46,7 @@ func (s *draft) makeRoom() bool {
 	if s.freeRows() <= 0 && s.RoomForGroups() > 0 {
 		s.Spent = s.freeGroup()
 		s.ownGroups()
-		s.Groups = slices.Clip(slices.DeleteFunc(s.Groups, func(g Group) bool { return g.Deleted && g.ID < s.Spent }))
+		s.Groups = slices.Clip(slices.DeleteFunc(s.Groups, func(g Group) bool { return s.sweepable(&g) && g.ID < s.Spent }))
 	}
 	return s.freeRows() > 0
 }

@@ -37,3 +37,17 @@ func TestNewerCatalogOverrulesGeneration(t *testing.T) {
 		})
 	}
 }
+
+// The lost node would refuse the survivor's new disk. It must hear all the same that it is shut out.
+func TestShutOutNodeHearsItFromAReplacedDisk(t *testing.T) {
+	simulated(t, func(t *testing.T, w *world) {
+		lost := w.node(1, func(c *Config) { c.Generations = func(wire.NodeID) wire.Generation { return 999 } })
+		survivor := w.node(2, nil)
+		survivor.ShutOut([]wire.NodeID{1})
+		survivor.ShutOut(nil) // as from a catalog that lacks the recovery
+		if err := lost.SetPeer(2, survivor.addr); err != nil {
+			t.Fatal(err)
+		}
+		waitFor(t, "the reason", func() bool { return Event{Err: lost.Peers()[0].LastError}.Said() == ReasonShutOut })
+	})
+}

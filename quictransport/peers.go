@@ -93,18 +93,26 @@ func (t *Transport) RemovePeer(id wire.NodeID) {
 
 const shutOutText = "group 0 was recovered without that node"
 
-// ShutOut sets the nodes whose current and future connections are closed with ReasonShutOut. SetPeer does not undo it.
+// ShutOut adds to the nodes whose current and future connections are closed with ReasonShutOut. Nothing undoes it.
 func (t *Transport) ShutOut(ids []wire.NodeID) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.shutOut = slices.Clone(ids)
 	for _, id := range ids {
+		if !slices.Contains(t.shutOut, id) {
+			t.shutOut = append(t.shutOut, id)
+		}
 		if p := t.peers[id]; p != nil {
 			for _, c := range p.conns {
 				c.fail(ReasonShutOut, shutOutText)
 			}
 		}
 	}
+}
+
+func (t *Transport) isShutOut(id wire.NodeID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.Contains(t.shutOut, id)
 }
 
 // Peers returns what is known of every peer, by id.

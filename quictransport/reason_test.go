@@ -20,7 +20,7 @@ func TestReasonTable(t *testing.T) {
 		ReasonRemoved: {7, "removed", true}, ReasonVersion: {8, "version", true}, ReasonGeneration: {9, "generation", true},
 		ReasonIdentity: {10, "identity", true}, ReasonSilence: {11, "silence", true}, ReasonRefused: {12, "refused", true},
 		ReasonIdle: {13, "idle", false}, ReasonReset: {14, "reset", false}, ReasonKilled: {15, "killed", false}, ReasonOther: {16, "other", false},
-		ReasonReverted: {17, "reverted", true}, ReasonClone: {18, "clone", true},
+		ReasonReverted: {17, "reverted", true}, ReasonClone: {18, "clone", true}, ReasonShutOut: {19, "shut out", true},
 	}
 	if len(numbers) != numReasons-1 {
 		t.Fatalf("%d reasons in the table, want %d", len(numbers), numReasons-1)

@@ -64,6 +64,9 @@ func (r *Refounding) Groups() []catalog.Group {
 	meta, _ := r.Old.FindGroup(wire.MetadataGroup)
 	out[0].Access = meta.Access // the new cluster may have the same authority
 	out[0].Recovery.FirstFree = meta.Recovery.FirstFree
+	for _, f := range meta.Recovery.Forks { // the ids stay skipped, but the nodes and the log are new
+		out[0].Recovery.Forks = append(out[0].Recovery.Forks, catalog.Fork{FirstSkipped: f.FirstSkipped, FirstFree: f.FirstFree})
+	}
 	out[0].Wishes = r.Old.Wishes()
 	out[0].Wishes.Maintenance = nil                  // it names nodes of the old cluster
 	if r.Old.Upgraded && r.Old.ReplaceAfter() == 0 { // or the default of a new cluster would apply

@@ -168,7 +168,7 @@ func (s *Sim) endDisaster() {
 		if h.catalog.Epoch >= r.Epoch || last >= r.FirstFree {
 			s.broken("recovery", fmt.Errorf("the lost node %d has epoch %d and group %d, and the recovery is %+v", n, h.catalog.Epoch, last, r))
 		}
-		if last >= r.FirstSkipped {
+		if last >= r.Forks[0].FirstSkipped {
 			s.stats.Forked++
 		}
 		s.switchOff(h)

@@ -3,6 +3,8 @@ package recovery_test
 import (
 	"context"
 	"errors"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -48,7 +50,7 @@ func eventually(t *testing.T, what string, holds func() bool) {
 	}
 }
 
-// The lost majority has gone on alone, with later terms, epochs and groups. It returns twice: when the recovery was interrupted after
+// The lost majority has gone on alone, with later terms, epochs and groups. It returns when the recovery was interrupted after
 // its first step and the survivor has restarted, and when all is over.
 func TestLostMajorityStaysOut(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
@@ -70,6 +72,9 @@ func TestLostMajorityStaysOut(t *testing.T) {
 			c.Restart(2)
 			for _, id := range gone {
 				eventually(t, "a lost node stops", func() bool { return errors.Is(c.Node(id).Err(), flotilla.ErrRemoved) })
+				if err := c.Node(id).Err(); !strings.Contains(err.Error(), "was recovered without") {
+					t.Errorf("node %d stops with: %v", id, err)
+				}
 				c.Kill(id)
 			}
 			if _, found := c.Node(3).View().FindGroup(lostGroup); found || c.Node(3).Epoch() != before || c.Node(3).Administrable() != nil {
@@ -88,6 +93,12 @@ func TestLostMajorityStaysOut(t *testing.T) {
 		if !sum.Done || sum.KeptUpTo >= lost.Applied || len(sum.Stranded) != 1 || !slices.Equal(sum.Stranded[0].Left, nodes{3}) {
 			t.Errorf("summary %+v; the lost nodes were at entry %d", sum, lost.Applied)
 		}
+		comeBack()
+		c.Kill(3)
+		check(t, os.Remove(filepath.Join(c.Dir(3), "gone"))) // a disk that is newer than the recovery has only the catalog
+		c.Restart(3)
+		c.WaitReady(3)
+		time.Sleep(3 * time.Second) // the new term raises the epoch
 		comeBack()
 		id, err := c.Node(3).Admin().CreateGroup(ctx, "", nil)
 		check(t, err)

@@ -20,7 +20,7 @@ const goneFile = "gone"
 func goneFormat() uint64 { return level.Numbered.Format(goneFile) }
 
 // goneRecord is the content of goneFile, after its checksum. The list holds for one data directory: a node that has joined anew learns
-// from the catalog who was removed.
+// from the catalog who is shut out.
 type goneRecord struct {
 	Generation wire.Generation
 	Nodes      []wire.NodeID

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"flotilla/catalog"
 	"flotilla/internal/voters"
 	"flotilla/raft/wire"
 )
@@ -49,7 +50,7 @@ func Next(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 	}
 	if step.Done = false; len(step.ShutOutAt) == 0 {
 		step.Leader, step.Order.Survivors = furthest(reports).Node, survivors
-		step.Order.Command.Gone, step.Order.Command.Observed, step.Order.Command.Unknown = gone, all.Observed, all.Unknown
+		step.Order.Command = catalog.Recover{Gone: gone, Observed: all.Observed, Unknown: all.Unknown, Applied: all.Applied}
 	}
 	return step, nil
 }

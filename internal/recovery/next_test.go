@@ -52,8 +52,8 @@ func TestFurthestLeadsOnceAllHaveShutOut(t *testing.T) {
 	if step, err := Next(gone, reports); err != nil || step.Leader != wire.NoNode || !slices.Equal(step.ShutOutAt, ids{5}) {
 		t.Errorf("while node 5 hears the lost nodes: %+v, %v", step, err)
 	}
-	reports[2].ShutOut = gone
-	if step, err := Next(gone, reports); err != nil || step.Leader != 4 || step.Done {
+	reports[2].ShutOut, reports[0].Applied, reports[1].Applied, reports[2].Applied = gone, 5, 4, 3
+	if step, err := Next(gone, reports); err != nil || step.Leader != 4 || step.Done || step.Order.Command.Applied != 5 {
 		t.Errorf("afterwards: %+v, %v", step, err)
 	}
 }

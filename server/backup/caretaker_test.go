@@ -70,6 +70,12 @@ func (c *cluster) expectPartialArchive(at flotilla.NodeID, g flotilla.GroupID) {
 	check(c.t, err)
 	defer cl.Close()
 	m := archive.Manifest{ClusterID: host.View().Identity.ClusterID, Cluster: "test", Epoch: host.Epoch(), Saved: time.Now().UTC().Truncate(time.Second)}
+	hollow, err := archive.Create(filepath.Join(c.dir, "hollow.snap"), m, archive.Fresh)
+	check(c.t, err)
+	if _, err := cl.SaveWithout(c.t.Context(), hollow, []flotilla.GroupID{0, 1, g}, nil); err == nil {
+		c.t.Fatal("an archive without any data was saved")
+	}
+	check(c.t, hollow.Abort())
 	f, err := archive.Create(filepath.Join(c.dir, "partial.snap"), m, archive.Fresh)
 	check(c.t, err)
 	saved, err := cl.SaveWithout(c.t.Context(), f, []flotilla.GroupID{0, 1}, nil)
@@ -168,6 +174,43 @@ func TestNextNodeSortsForAStandInThatDoesNot(t *testing.T) {
 		check(t, os.Rename(packs[0], filepath.Join(c.source.URL, packKey(next.cluster(), 1, time.Now().Add(-2*sortEvery)))))
 		if next.sortIfNeglected(next.host.View().Backup()); len(c.files("packs/*")) > 0 {
 			t.Error("it has left an old pack")
+		}
+	})
+}
+
+func TestWhatCountsAsLostAtAFork(t *testing.T) {
+	f := catalog.Fork{Shared: 8, FirstSkipped: 1, FirstFree: 1000}
+	view := &catalog.View{Spent: 1000, Groups: []catalog.Group{{Recovery: catalog.Recovery{Index: 12, Forks: []catalog.Fork{f}}}, {ID: 500}}}
+	for e, lost := range map[extent]bool{{To: 8}: false, {To: 9}: true, {Group: 2}: true, {Group: 500}: false, {Group: 1000}: false} {
+		e.Kind = kindSnapshot
+		if got := lostAt(f, view, e); (got != "") != lost {
+			t.Errorf("group %d at index %d: %q", e.Group, e.To, got)
+		}
+	}
+}
+
+// The folder has a catalog that the first recovery has lost. The second recovery alone would take it for the cluster's own.
+func TestEveryRecoveryIsReconciledOnce(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, c *cluster) {
+		c.startAll()
+		c.create("a")
+		c.configure(catalog.Backup{})
+		c.wait(2 * shipEvery)
+		n := c.nodes[1]
+		folder, err := n.open(n.host.View().Backup())
+		check(t, err)
+		agrees := func(forks ...catalog.Fork) bool {
+			view, last := *n.host.View(), forks[len(forks)-1]
+			view.Groups = append([]catalog.Group(nil), view.Groups...)
+			view.Groups[0].Recovery = catalog.Recovery{Index: last.Shared + 1, Epoch: last.Epoch, Forks: forks}
+			check(t, n.reconcile(t.Context(), folder, &view))
+			return n.isReconciled(&view)
+		}
+		if !agrees(catalog.Fork{Epoch: 10, Shared: 1000}) || !agrees(catalog.Fork{Epoch: 10, Shared: 1}, catalog.Fork{Epoch: 20, Shared: 2000}) {
+			t.Error("a recovery that has its mark is held against later catalogs")
+		}
+		if agrees(catalog.Fork{Epoch: 30, Shared: 1}, catalog.Fork{Epoch: 40, Shared: 3000}) {
+			t.Error("the second recovery hides what the first has lost")
 		}
 	})
 }

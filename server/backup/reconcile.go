@@ -1,12 +1,14 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/epoch"
 	"flotilla/raft/wire"
 )
 
@@ -32,41 +34,58 @@ func (s *Shipper) isReconciled(view *catalog.View) bool {
 	return view.Recovery().Index == 0 || s.reconciled.Load() == reconciliationOf(view)
 }
 
-// reconcile holds the folder against the last recovery in view. The next round acts on a fork that it finds.
+// reconcile holds the folder against the recoveries in view that it has no mark of. The next round acts on a fork that it finds.
 func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) error {
-	mark := fmt.Sprint(recoveriesFolder(t.cluster), uint64(view.Recovery().Epoch))
+	markOf := func(e epoch.Epoch) string { return fmt.Sprint(recoveriesFolder(t.cluster), uint64(e)) }
+	marks := map[string]bool{}
 	for o, err := range t.bucket.List(ctx, recoveriesFolder(t.cluster)) {
 		if err != nil {
 			return err
-		} else if o.Key == mark {
-			s.reconciled.Store(reconciliationOf(view))
-			return nil
+		}
+		marks[o.Key] = true
+	}
+	r := view.Recovery()
+	open := r.Forks
+	for i, f := range r.Forks {
+		if f.Epoch == 0 || marks[markOf(f.Epoch)] { // a mark also covers the recoveries before its own
+			open = r.Forks[i+1:]
 		}
 	}
-	fork, err := t.findLostChanges(ctx, view)
+	if len(open) == 0 {
+		s.reconciled.Store(reconciliationOf(view))
+		return nil
+	}
+	fork, err := t.findLostChanges(ctx, view, open)
 	if err != nil || fork != "" {
 		s.learn(historyNews{Series: t.settings.Series, Fork: fork})
 		return err
 	}
-	if err = t.bucket.Put(ctx, mark, strings.NewReader(clock(time.Now().UnixMilli()))); err == nil {
+	if err = t.bucket.Put(ctx, markOf(r.Epoch), strings.NewReader(clock(time.Now().UnixMilli()))); err == nil {
 		s.reconciled.Store(reconciliationOf(view))
 	}
 	return err
 }
 
-// findLostChanges describes something in the folder that stems from a change which the last recovery has lost, or returns "".
-func (t *target) findLostChanges(ctx context.Context, view *catalog.View) (found string, _ error) {
-	r := view.Recovery()
+// findLostChanges describes something in the folder that stems from a change which was lost at one of forks, or returns "".
+func (t *target) findLostChanges(ctx context.Context, view *catalog.View, forks []catalog.Fork) (found string, _ error) {
 	err := t.eachGroup(ctx, func(l *life) error {
 		for _, p := range l.pieces {
-			switch {
-			case p.Group == wire.MetadataGroup && p.To >= r.Index:
-				found = "its catalog is later than the one from which group 0 was recovered"
-			case p.Group < r.FirstFree && (p.Group >= r.FirstSkipped || isStranger(view, p.extent)):
-				found = fmt.Sprintf("its %s is not that of the recovered catalog", p.subject())
+			for _, f := range forks {
+				found = cmp.Or(found, lostAt(f, view, p.extent))
 			}
 		}
 		return nil
 	})
 	return found, err
+}
+
+// lostAt describes e if it may stem from the lost side of f, or returns "". A skipped id is a stranger, because view never knows it.
+func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
+	switch {
+	case e.Group == wire.MetadataGroup && e.To > f.Shared:
+		return "its catalog is later than the one from which group 0 was recovered"
+	case e.Group < f.FirstFree && isStranger(view, e):
+		return fmt.Sprintf("its %s is not that of the recovered catalog", e.subject())
+	}
+	return ""
 }

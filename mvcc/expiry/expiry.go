@@ -341,7 +341,7 @@ func (g *group) grantGrace(now time.Duration) {
 		g.set(l, min(fullTime(l, now), now+Grace))
 	}
 	if o := g.overflow; o != nil {
-		o.elections = append(o.elections[max(len(o.elections)+1-maxElections, 0):], now)
+		o.elected = now
 	}
 }
 

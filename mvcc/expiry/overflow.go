@@ -19,8 +19,6 @@ const (
 	maxMarks  = 256
 	markBytes = 24
 	markSpan  = 250 * time.Millisecond
-	// maxElections bounds the elections that an overflow remembers in order to shrink the grace of long leases.
-	maxElections = 32
 	// All searches of a node together pass one lease per searchPace. They may make up for a delay of searchSlack.
 	searchPace  = time.Microsecond
 	searchSlack = 100 * time.Millisecond
@@ -42,8 +40,8 @@ const (
 // queue while it lasts, and once a search may have found it, it enters only with a new stamp.
 type overflow struct {
 	marks []mark // by rising stamp; never empty
-	// elections has the last times at which this node became the leader, oldest first.
-	elections []time.Duration
+	// elected is when this node last became the leader, or zero if that was before the overflow began.
+	elected time.Duration
 	// sealed keeps Adopt from putting leases into the queue. They may have been renewed, or found by a search, since they were read.
 	sealed bool
 
@@ -203,9 +201,6 @@ func (o *overflow) deadline(l Lease, now time.Duration) time.Duration {
 	if i < len(o.marks) {
 		renewed = o.marks[i].last
 	}
-	deadline := fullTime(l, renewed)
-	for _, elected := range o.elections {
-		deadline = max(deadline, min(fullTime(l, elected), elected+Grace))
-	}
+	deadline := max(fullTime(l, renewed), min(fullTime(l, o.elected), o.elected+Grace))
 	return min(deadline, never-1)
 }

@@ -158,7 +158,7 @@ func TestALeaseWithoutRoomGetsTheSameGrace(t *testing.T) {
 	with, without, l := New(), NewWithin(0), Lease{ID: 1, TTL: 100, Stamp: 1}
 	with.Renew(1, l, 0)
 	without.Renew(1, l, 0)
-	for term := range wire.Term(2 * maxElections) {
+	for term := range wire.Term(64) {
 		now := time.Duration(term) * 10 * time.Second
 		with.Lead(1, term, now)
 		without.Lead(1, term, now)

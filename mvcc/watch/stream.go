@@ -25,6 +25,7 @@ type Stream struct {
 	behind  index
 	nextID  int64
 	weight  int
+	memory  int64
 	owed    int   // progress requests without an answer
 	wanted  int64 // the lowest revision that answers them
 	waits   bool  // the stream is in hub.waiting
@@ -47,12 +48,15 @@ func (s *Stream) Close() {
 		w.moveTo(nil)
 	}
 	clear(s.watches)
-	s.weight = 0
+	s.weight, s.memory = 0, 0
 	s.stopWaiting()
 }
 
 // Weight is the sum of Request.Weight over the watches that the client has not canceled.
 func (s *Stream) Weight() int { return s.weight }
+
+// Memory is the sum of Request.Memory over the same watches.
+func (s *Stream) Memory() int64 { return s.memory }
 
 // Create begins a watch or refuses it, and queues the answer.
 func (s *Stream) Create(r Request, now Position) {
@@ -76,7 +80,7 @@ func (s *Stream) Create(r Request, now Position) {
 	}
 	s.hub.serial++
 	w := &watch{
-		Options: r.Options, stream: s, id: r.ID, serial: s.hub.serial, weight: r.Weight(),
+		Options: r.Options, stream: s, id: r.ID, serial: s.hub.serial, weight: r.Weight(), memory: r.Memory(),
 		key: key, end: end, start: r.Start, next: r.Start,
 	}
 	if r.Start == 0 {
@@ -85,6 +89,7 @@ func (s *Stream) Create(r Request, now Position) {
 	s.watches[w.id] = w
 	s.peak = max(s.peak, len(s.watches))
 	s.weight += w.weight
+	s.memory += w.memory
 	s.push(Response{ID: w.id, Revision: s.current(now), Created: true})
 	switch {
 	case w.next < now.Compacted:
@@ -110,6 +115,7 @@ func (s *Stream) Cancel(id int64, now Position) {
 			s.watches, s.peak = maps.Collect(maps.All(s.watches)), len(s.watches)
 		}
 		s.weight -= w.weight
+		s.memory -= w.memory
 		s.push(Response{ID: id, Revision: s.current(now), Canceled: true})
 	}
 }

@@ -2,6 +2,7 @@ package watch
 
 import (
 	"fmt"
+	"runtime"
 	"slices"
 	"testing"
 )
@@ -163,5 +164,31 @@ func TestQueueStopsGrowingWithoutMemory(t *testing.T) {
 	s.hub.Publish(put(4, 20<<10))
 	if from, _ := s.Behind(); from != 4 || woken == 0 {
 		t.Errorf("with an empty queue and no memory, the watch needs revision %d and was woken %d times", from, woken)
+	}
+}
+
+func TestMemoryCoversWhatWatchesTake(t *testing.T) {
+	heap := func() int64 {
+		var m runtime.MemStats
+		runtime.GC()
+		runtime.ReadMemStats(&m)
+		return int64(m.HeapAlloc)
+	}
+	const watches = 2000
+	for _, size := range []int{8, 400, 1023, 2047} {
+		s, before := NewHub(1).Open(1<<20, func() {}), heap()
+		for i := range watches {
+			s.Create(Request{Key: fmt.Appendf(nil, "%0*d", size, i)}, Position{})
+			s.Take()
+		}
+		if taken := heap() - before; taken > s.Memory() {
+			t.Errorf("a watch with a key of %d bytes takes %d and counts %d", size, taken/watches, s.Memory()/watches)
+		}
+		for id := range int64(watches) {
+			s.Cancel(id, Position{})
+		}
+		if s.Memory() != 0 {
+			t.Errorf("canceled watches count %d bytes", s.Memory())
+		}
 	}
 }

@@ -19,6 +19,9 @@ type Options struct {
 // Weight is what the watch counts towards a limit on watches: one, and one more for each KiB of its keys.
 func (r Request) Weight() int { return 1 + (len(r.Key)+len(r.End))>>10 }
 
+// Memory is how many bytes to count for the watch: its structures, and its keys as the allocator may round them up.
+func (r Request) Memory() int64 { return max(1<<10, 512+int64(len(r.Key)+len(r.End))*5/4) }
+
 func (r Request) keys() (key string, end bound) {
 	if key = string(r.Key); key == "" {
 		key = "\x00"
@@ -39,6 +42,7 @@ type watch struct {
 	id     int64
 	serial uint64
 	weight int
+	memory int64
 	key    string
 	end    bound
 	start  int64

@@ -19,8 +19,6 @@ const (
 	connMemory    = 96 << 10
 	requestMemory = 16 << 10
 	streamMemory  = 48 << 10
-	// watchMemory is counted for each unit of a watch's weight, which stands for up to 1 KiB of its keys.
-	watchMemory = 1 << 10
 	// minCounted is the size from which a message counts. Smaller ones cost less than their call.
 	minCounted = 4 << 10
 	// requestCopies is how many times a request is in memory: as it arrived, in one piece, and as a command.

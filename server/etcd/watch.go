@@ -95,7 +95,7 @@ func (w *watchCall) change(do func()) {
 		do()
 		w.keyspace.watches.add(w.stream.Weight() - w.weight)
 		w.weight = w.stream.Weight()
-		w.watches.Shrink(int64(w.stream.Weight()) * watchMemory)
+		w.watches.Shrink(w.stream.Memory())
 	})
 }
 
@@ -193,7 +193,7 @@ func (w *watchCall) create(r watch.Request, now watch.Position) {
 		}
 		return
 	}
-	if err := w.watches.TryTake(int64(r.Weight()) * watchMemory); err != nil {
+	if err := w.watches.TryTake(r.Memory()); err != nil {
 		w.server.cfg.refused(w.keyspace.tenant.Meter, activity.Memory)
 		w.putOff(r, "flotilla: too many watches: "+err.Error(), now)
 		return

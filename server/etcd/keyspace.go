@@ -64,7 +64,7 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 		sum := sha256.Sum256(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
 		k = &keyspace{name: name, id: id, group: s.host.Group(id).Monotonic(), clusterID: binary.BigEndian.Uint64(sum[:]) | 1, usage: s.keyspaceUsage()}
 		k.tenant, k.inquiry.turn = s.node.Tenant(id), fair.NewGate(1)
-		k.tokens.room = s.tokens.part(maxTokensInUse)
+		k.tokens.room, k.tokens.learnedRoom = s.tokens.part(maxTokensInUse), s.learnedTokens.part(maxTokensInUse)
 		k.life, k.end = context.WithCancelCause(s.life)
 		s.keyspaces[id] = k
 	}

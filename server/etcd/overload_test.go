@@ -102,6 +102,14 @@ func TestATokenInUseWorksAtTheNextNode(t *testing.T) {
 		time.Sleep(2 * time.Second) // node 1 misses the news of that use
 		c.Restart(1)
 		wantError(t, readAt(used, 1), nil)
+
+		for node := flotilla.NodeID(1); node <= 3; node++ { // a rolling restart between two uses
+			c.Kill(node)
+			c.Restart(node)
+			time.Sleep(3 * time.Second)
+		}
+		wantError(t, readAt(used, 3), nil)
+		wantError(t, readAt(idle, 3), rpctypes.ErrGRPCInvalidAuthToken)
 	})
 }
 

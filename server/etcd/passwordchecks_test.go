@@ -106,4 +106,5 @@ func TestTheCallsForLoginsKeepTheirBytes(t *testing.T) {
 	callstest.Golden(t, passwordService, "etcd.password", passwordQuestion{7, true, []byte{1}, []byte{2}, []byte{3}}, "9507c3c40101c40102c40103", true, "c3")
 	callstest.Golden(t, tokenNewsService, "etcd.tokens.used", uses, "91919307c4010109", calls.None{}, "")
 	callstest.Golden(t, tokenListService, "etcd.tokens", 7, "07", uses, "91919307c4010109")
+	callstest.Golden(t, tokenGroupsService, "etcd.tokens.groups", calls.None{}, "", tokenGroups{[]flotilla.GroupID{7}}, "919107")
 }

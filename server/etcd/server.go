@@ -53,8 +53,8 @@ type Server struct {
 	passwords, signatures *slowWork
 	// checks lets logins share their hashes.
 	checks *passwordChecks
-	// tokens counts the tokens in use.
-	tokens gauge
+	// tokens counts the tokens in use here, and learnedTokens those in use only at other nodes.
+	tokens, learnedTokens gauge
 	// browsing bounds the reads of the status page's browser of keys.
 	browsing *fair.Gate
 
@@ -130,10 +130,12 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 // shareLogins begins to share the checks of passwords and the uses of tokens with the other nodes.
 func (s *Server) shareLogins() {
 	s.checks, s.compareHash = newPasswordChecks(s.life), bcrypt.CompareHashAndPassword
-	s.tokens.limit = maxNodeTokens
+	s.tokens.limit, s.learnedTokens.limit = maxNodeTokens, maxNodeTokens
 	passwordService.Serve(s.host, s.servePassword)
 	tokenNewsService.Serve(s.host, s.serveTokenNews)
 	tokenListService.Serve(s.host, s.serveTokenList)
+	tokenGroupsService.Serve(s.host, s.serveTokenGroups)
+	s.running.Go(func() { s.guard.Keep(s.life, "fetching the tokens in use", s.fetchTokenUses) })
 	s.running.Go(func() { s.guard.Keep(s.life, "telling of the tokens in use", s.tellTokenUses) })
 }
 

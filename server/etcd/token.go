@@ -32,6 +32,7 @@ const (
 	// tokenRecheck is how often the keyspace is asked whether a token in use still counts.
 	tokenRecheck = time.Minute
 	// maxTokensInUse bounds the tokens that a node remembers for one keyspace, and maxNodeTokens for all.
+	// Tokens that it has only learned of have the same room again.
 	maxTokensInUse, maxNodeTokens = 1 << 14, 1 << 17
 	// maxTokenChain bounds the certificates in a token.
 	maxTokenChain = 5

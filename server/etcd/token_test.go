@@ -87,7 +87,7 @@ func TestOnlyANodeOfTheClusterCanSignAToken(t *testing.T) {
 
 func TestATokenLastsWhileItIsUsed(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		u := tokensInUse{room: gauge{limit: maxTokensInUse}}
+		u := tokensInUse{room: gauge{limit: maxTokensInUse}, learnedRoom: gauge{limit: 1}}
 		used, idle := digestOf("used"), digestOf("idle")
 		u.add(used, time.Now())
 		u.add(idle, time.Now())
@@ -98,7 +98,7 @@ func TestATokenLastsWhileItIsUsed(t *testing.T) {
 		for i := range 2 * maxTokensInUse {
 			u.add(tokenDigest{byte(i), byte(i >> 8)}, time.Now())
 		}
-		if len(u.times) > maxTokensInUse {
+		if len(u.times) > maxTokensInUse+1 {
 			t.Errorf("%d tokens are kept", len(u.times))
 		}
 		for range 5 {
@@ -123,4 +123,44 @@ func TestTheDecoyTakesAsLongAsAPassword(t *testing.T) {
 	if err := bcrypt.CompareHashAndPassword([]byte(decoyHash), nil); cost != bcrypt.DefaultCost || !errors.Is(err, bcrypt.ErrMismatchedHashAndPassword) {
 		t.Errorf("cost %d, %v", cost, err)
 	}
+}
+
+func TestLearnedTokensLeaveRoomForLocalOnes(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		u := tokensInUse{room: gauge{limit: 2}, learnedRoom: gauge{limit: 2}}
+		for i := range byte(9) {
+			d := tokenDigest{i}
+			u.learn(tokenUse{Digest: d[:]})
+		}
+		for _, d := range []tokenDigest{digestOf("local"), {0}} {
+			if u.add(d, time.Now()); !u.use(d, time.Now()) {
+				t.Errorf("token %x has found no room", d)
+			}
+		}
+		time.Sleep(tokenLife - time.Second)
+		u.add(tokenDigest{1}, time.Now())
+		if time.Sleep(time.Minute); !u.lives(tokenDigest{1}) {
+			t.Error("a use at a full node has not prolonged a learned token")
+		}
+		time.Sleep(2 * tokenLife)
+		if local, learned := u.room.amount.Load(), u.learnedRoom.amount.Load(); local != 0 || learned != 0 {
+			t.Errorf("%d local and %d learned tokens are still counted", local, learned)
+		}
+	})
+}
+
+func TestASecondTimeoutRefusesNoToken(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		var q tokenInquiry
+		for i, step := range []struct {
+			node              wire.NodeID
+			answered, settles bool
+		}{
+			{1, false, false}, {1, false, false}, {2, false, false}, {1, true, true}, {1, false, false}, {1, false, false}, {1, false, true},
+		} {
+			if time.Sleep(time.Minute); q.settles(step.node, step.answered) != step.settles {
+				t.Errorf("step %d: want %+v", i, step)
+			}
+		}
+	})
 }

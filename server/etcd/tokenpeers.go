@@ -16,8 +16,8 @@ import (
 )
 
 // A token lasts while it is used at any node, because some clients never log in again. Each node tells all others which tokens its
-// clients use, so that the knowledge outlives it. A node that has missed this, as by a restart, asks the others before it refuses
-// a token. Only digests travel, and nothing is stored or goes through a log.
+// clients use, so that the knowledge outlives it. A node that starts fetches what the others know, and asks them again before it
+// refuses a token. Only digests travel, and nothing is stored or goes through a log.
 
 const (
 	// tellPause is the time between two rounds of news. One token is in them once in each retellAfter at most.
@@ -26,8 +26,11 @@ const (
 	usesPerCall = 2048
 	// askAgainAfter is how long a node is not asked again for the tokens of a keyspace. Its news arrives meanwhile.
 	askAgainAfter = 10 * time.Second
-	// doubtFor is how long a node that does not answer can keep a client with an expired token from being told to log in.
-	doubtFor = 5 * time.Second
+	// A node that does not answer keeps a client with an expired token from being told to log in. That ends when it has failed
+	// doubtTries times in a row, over more than doubtFor.
+	doubtFor, doubtTries = 5 * time.Second, 3
+	// fetchPause is how often a node that has just started looks for nodes whose tokens it has yet to fetch.
+	fetchPause = 250 * time.Millisecond
 )
 
 // tokenUse says how long ago a token was last used, which needs no agreement of clocks.
@@ -39,9 +42,13 @@ type tokenUse struct {
 
 type tokenUses struct{ Uses []tokenUse }
 
+// tokenGroups are the keyspaces of which a node knows tokens.
+type tokenGroups struct{ Groups []flotilla.GroupID }
+
 var (
-	tokenNewsService = calls.NewService("etcd.tokens.used", calls.Record[tokenUses](&callCodec), calls.Empty)
-	tokenListService = calls.NewService("etcd.tokens", calls.GroupID, calls.Record[tokenUses](&callCodec))
+	tokenGroupsService = calls.NewService("etcd.tokens.groups", calls.Empty, calls.Record[tokenGroups](&callCodec))
+	tokenNewsService   = calls.NewService("etcd.tokens.used", calls.Record[tokenUses](&callCodec), calls.Empty)
+	tokenListService   = calls.NewService("etcd.tokens", calls.GroupID, calls.Record[tokenUses](&callCodec))
 
 	errTokenUnknown = status.Error(codes.Unavailable, "flotilla: this node cannot ask another whether the token is still in use: try again")
 )
@@ -95,6 +102,66 @@ func (s *Server) serveTokenList(_ context.Context, _ flotilla.NodeID, id flotill
 	return tokenUses{k.tokens.list(id)}, nil
 }
 
+func (s *Server) serveTokenGroups(context.Context, flotilla.NodeID, calls.None) (reply tokenGroups, _ error) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	for id, k := range s.keyspaces {
+		if !k.tokens.isEmpty() {
+			reply.Groups = append(reply.Groups, id)
+		}
+	}
+	return reply, nil
+}
+
+// fetchTokenUses learns the uses from before this node's start, once from each node that connects. Otherwise a rolling restart
+// between two uses of a token would leave no node that knows it. After tokenLife those uses no longer matter.
+func (s *Server) fetchTokenUses() {
+	fetching, stop := context.WithTimeout(s.life, tokenLife)
+	defer stop()
+	left := map[flotilla.NodeID][]flotilla.GroupID{} // has an entry for each node that has named its keyspaces
+	for pause.For(fetching, fetchPause) == nil {
+		nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { _, named := left[id]; return named })
+		ctx, cancel := context.WithTimeout(fetching, s.cfg.ElectionTimeout)
+		for answer := range tokenGroupsService.Each(ctx, s.host, nodes, calls.None{}) {
+			if answer.Err == nil || s.lacksService(answer.Node, answer.Err) {
+				left[answer.Node] = s.fetchTokensFrom(answer.Node, answer.Reply.Groups)
+			}
+		}
+		cancel()
+		for _, node := range s.peers() {
+			if len(left[node]) > 0 {
+				left[node] = s.fetchTokensFrom(node, left[node])
+			}
+		}
+	}
+}
+
+// fetchTokensFrom learns a node's tokens of these keyspaces, and returns the keyspaces to try again.
+func (s *Server) fetchTokensFrom(node flotilla.NodeID, groups []flotilla.GroupID) (left []flotilla.GroupID) {
+	for i, id := range groups {
+		k, err := s.keyspaceOf(s.host.View().NameOf(id), id)
+		if err != nil { // this node's catalog may be behind
+			left = append(left, id)
+			continue
+		}
+		ctx, cancel := context.WithTimeout(s.life, s.cfg.requestTimeout())
+		reply, err := tokenListService.Call(ctx, s.host, node, id)
+		cancel()
+		if err != nil {
+			return slices.Concat(left, groups[i+1:], []flotilla.GroupID{id})
+		}
+		for _, use := range reply.Uses {
+			k.tokens.learn(use)
+		}
+	}
+	return left
+}
+
+// lacksService reports whether err comes from a node that runs an older version, or has no etcd port.
+func (s *Server) lacksService(node flotilla.NodeID, err error) bool {
+	return flotilla.CodeOf(err) == flotilla.CodeUnreachable && slices.Contains(s.peers(), node)
+}
+
 // tokenInquiry is what a node remembers of asking the others for the tokens of one keyspace.
 type tokenInquiry struct {
 	// turn admits one call of usedElsewhere at a time, and guards the other fields.
@@ -102,14 +169,20 @@ type tokenInquiry struct {
 	// settled are the nodes that have answered since began, or that are no longer waited for.
 	settled []flotilla.NodeID
 	began   time.Time
-	// firstFailure and lastFailure span the current series of inquiries that a node has not answered.
-	firstFailure, lastFailure time.Time
+	// failures has the nodes that did not answer when they were last asked.
+	failures map[flotilla.NodeID]failureSeries
+}
+
+// failureSeries describes the inquiries that a node has failed in a row.
+type failureSeries struct {
+	first, last time.Time
+	count       int
 }
 
 // usedElsewhere reports whether another node has a token in use. It asks for all tokens of k, so that any number of unknown ones
 // cost one call to each node in askAgainAfter.
 //
-// Some clients take a refusal as final. So it fails instead while a connected node has not answered, for up to doubtFor, and while
+// Some clients take a refusal as final. So it fails instead while a connected node has not answered, until settles gives up, and while
 // no node is connected although k has voters elsewhere.
 func (c *call) usedElsewhere(k *keyspace, d tokenDigest) (bool, error) {
 	if k.tokens.lives(d) {
@@ -147,8 +220,7 @@ func (s *Server) askForTokens(k *keyspace) (complete bool) {
 		for _, use := range answer.Reply.Uses {
 			k.tokens.learn(use)
 		}
-		lacksService := flotilla.CodeOf(answer.Err) == flotilla.CodeUnreachable && slices.Contains(s.peers(), answer.Node)
-		if answer.Err == nil || lacksService || q.noteFailure() > doubtFor {
+		if q.settles(answer.Node, answer.Err == nil || s.lacksService(answer.Node, answer.Err)) {
 			q.settled = append(q.settled, answer.Node)
 		} else {
 			complete = false
@@ -157,11 +229,20 @@ func (s *Server) askForTokens(k *keyspace) (complete bool) {
 	return complete
 }
 
-// noteFailure returns for how long inquiries have been failing.
-func (q *tokenInquiry) noteFailure() time.Duration {
-	if time.Since(q.lastFailure) > tokenLife {
-		q.firstFailure = time.Now()
+// settles notes whether a node has answered, and reports whether the wait for it is over.
+func (q *tokenInquiry) settles(node flotilla.NodeID, answered bool) bool {
+	if answered {
+		delete(q.failures, node)
+		return true
 	}
-	q.lastFailure = time.Now()
-	return time.Since(q.firstFailure)
+	if q.failures == nil {
+		q.failures = map[flotilla.NodeID]failureSeries{}
+	}
+	f, now := q.failures[node], time.Now()
+	if now.Sub(f.last) > tokenLife {
+		f = failureSeries{first: now}
+	}
+	f.last, f.count = now, f.count+1
+	q.failures[node] = f
+	return f.count >= doubtTries && now.Sub(f.first) > doubtFor
 }

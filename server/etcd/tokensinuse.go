@@ -48,8 +48,8 @@ func (i *issuedTokens) keep(t token) {
 // for as long as they are used. No token is pushed out by others: if there is no room for a new one, that is checked with each
 // request and ends tokenLife after it was issued.
 type tokensInUse struct {
-	// room counts them, as a part of the node's.
-	room gauge
+	// room counts the proven ones and learnedRoom the others, so neither kind can crowd out the other. Each is a part of the node's.
+	room, learnedRoom gauge
 
 	mu    sync.Mutex
 	times map[tokenDigest]tokenTimes
@@ -130,19 +130,35 @@ func (u *tokensInUse) set(d tokenDigest, times tokenTimes) bool {
 		u.times, u.untold = map[tokenDigest]tokenTimes{}, map[tokenDigest]struct{}{}
 		time.AfterFunc(tokenLife/5, u.sweep)
 	}
-	if _, known := u.times[d]; !known && !u.room.take(1) {
-		return false
+	switch last, known := u.times[d]; {
+	case !known:
+		if !u.roomFor(times).take(1) {
+			return false
+		}
+	case last.unproven && !times.unproven:
+		if u.room.take(1) {
+			u.learnedRoom.add(-1)
+		} else {
+			times.unproven = true // it keeps its place, and is checked with each request
+		}
 	}
 	u.times[d] = times
 	return true
 }
 
+func (u *tokensInUse) roomFor(t tokenTimes) *gauge {
+	if t.unproven {
+		return &u.learnedRoom
+	}
+	return &u.room
+}
+
 // remove forgets a token, if it is known. u.mu is held.
 func (u *tokensInUse) remove(d tokenDigest) {
-	if _, known := u.times[d]; known {
+	if last, known := u.times[d]; known {
 		delete(u.times, d)
 		delete(u.untold, d)
-		u.room.add(-1)
+		u.roomFor(last).add(-1)
 	}
 }
 
@@ -159,6 +175,12 @@ func (u *tokensInUse) takeNews(id flotilla.GroupID) (uses []tokenUse) {
 		}
 	}
 	return uses
+}
+
+func (u *tokensInUse) isEmpty() bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return len(u.times) == 0
 }
 
 // list returns the last use of every token.

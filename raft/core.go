@@ -26,6 +26,16 @@ type Core struct {
 	vote wire.NodeID
 	log  raftLog
 
+	// Time, in ticks. The flags share a word with the next two fields.
+	ticks           uint64 // since New
+	elapsed         int    // since a leader was heard or the last election began
+	electionTimeout int    // drawn anew at each change of role
+	asleep          bool   // time does not pass (sleep.go)
+	woken           bool   // no leader was heard since the last sleep
+	unfit           bool   // it avoids the leadership (unfit.go)
+	ordered         bool   // no leader is known because the last one has ordered an election (transfer.go)
+	hurry           uint8  // ticks for which the election after a leader's death is still hurried (succession.go)
+
 	// State that is learned from peers and from the log.
 	role       Role
 	assured    bool // a leader has shown that it knows what made this replica a member (anew.go)
@@ -42,16 +52,6 @@ type Core struct {
 	install install
 	reads   reads
 	rescue  *rescue // nil unless this replica stands or leads in one (rescue.go)
-
-	// Time, in ticks.
-	ticks           uint64 // since New
-	elapsed         int    // since a leader was heard or the last election began
-	electionTimeout int    // drawn anew at each change of role
-	asleep          bool   // time does not pass (sleep.go)
-	woken           bool   // no leader was heard since the last sleep
-	unfit           bool   // it avoids the leadership (unfit.go)
-	ordered         bool   // no leader is known because the last one has ordered an election (transfer.go)
-	hurry           uint8  // ticks for which the election after a leader's death is still hurried (succession.go)
 
 	out  []wire.Message // may leave at once
 	told soft           // what the last Ready said

@@ -348,7 +348,7 @@ func (c *countdown) Err() error {
 func TestOpenUndoesEachStep(t *testing.T) {
 	c := newCluster(t, 1)
 	before := leak.Running()
-	for steps := range 20 {
+	for steps := range 40 {
 		h, err := flotilla.Open(&countdown{t.Context(), steps}, c.config(1))
 		if err == nil {
 			if steps < 8 {

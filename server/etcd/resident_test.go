@@ -66,11 +66,11 @@ func TestIdleWatchersStopNoPutAndAreReported(t *testing.T) {
 		registry.MustRegister(c.Node(1).Keyspaces.Collector())
 		for _, family := range sure(registry.Gather()) {
 			for _, m := range family.Metric {
-				name := family.GetName()
+				name := []string{family.GetName()}
 				for _, label := range m.Label {
-					name += " " + label.GetValue()
+					name = append(name, label.GetValue())
 				}
-				values[name] = m.Gauge.GetValue()
+				values[strings.Join(name, " ")] = m.Gauge.GetValue()
 			}
 		}
 		if values["flotilla_memory_budget_full"] != 1 || values["flotilla_keyspace_memory_bytes w0"] < 16<<20 {

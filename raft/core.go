@@ -159,6 +159,11 @@ func (c *Core) Tick() {
 	if c.elapsed >= c.electionTimeout+c.campaignDelay() && c.electable() {
 		c.campaign(byTimeout)
 	}
+	// A voter forgets a silent leader by campaigning. A learner never campaigns, and would wait for that leader for ever.
+	if c.elapsed >= c.electionTimeout && c.leader != wire.NoNode && !c.membership.IsVoter(c.self) {
+		c.leader = wire.NoNode
+		c.refuseReads(nil)
+	}
 }
 
 // become makes the core a follower of term and leader. Going to a higher term forgets the vote (I16).

@@ -326,8 +326,22 @@ func TestMadeAnewDoesNotElectItself(t *testing.T) {
 	m.Entries = append([]wire.Entry{{Index: 1, Term: 3, Kind: wire.EntryEmpty}}, m.Entries[:3]...)
 	b.step(m).sync()
 	b.tick(200)
-	b.take().wantRole(Follower, 3, 2) // it votes by what it knows, and it does not know enough
+	b.take().wantRole(Follower, 3, wire.NoNode) // it votes by what it knows, and it does not know enough
 	b.step(wire.Message{Type: wire.MsgAppend, From: 2, Term: 3, Commit: 6, Index: 4, LogTerm: 3, Entries: rest}).sync()
 	b.core.Campaign()
 	b.take().wantRole(PreCandidate, 3, wire.NoNode)
+}
+
+// A learner holds no election, but must notice too that its leader is cut off. Otherwise its reads would wait for ever.
+func TestLearnerForgetsASilentLeader(t *testing.T) {
+	b := behind(t)
+	b.core.membership.Voters, b.core.membership.Learners = []wire.NodeID{1, 3}, []wire.NodeID{2}
+	for range b.core.cfg.ElectionTicks - 1 {
+		b.core.Tick()
+	}
+	b.wantRole(Follower, 4, 1)
+	for range 2 * b.core.cfg.ElectionTicks {
+		b.core.Tick()
+	}
+	b.wantRole(Follower, 4, wire.NoNode)
 }

@@ -30,6 +30,10 @@ var (
 		"advised-not-to-stand", "any node that learns by such advice of a change that has not taken effect gives the election up (here: the reference loses it)",
 		"not standing is always safe; with the older membership it could win a majority that decides nothing",
 	)
+	depLearnerForgets = depart(
+		"learner-forgets", "a node that is no voter forgets a silent leader at its election timeout; the reference keeps it (here: it is told to forget)",
+		"a restart forgets the leader too",
+	)
 	depRemovedYields = depart("removed-yields", "a candidate that learns that it is no voter any more becomes follower; the reference stands on (here: it loses)", "not standing is always safe")
 	depCountAtChange = depart("count-at-change", "a change of the voters counts a candidate's votes anew at once; the reference at the next answer (here: counts again)", "the votes are counted by the membership in effect, and electable is asked again")
 	depHeldLonger    = depart(

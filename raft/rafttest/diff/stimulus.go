@@ -131,8 +131,13 @@ func (w *world) tick(p *pair) {
 		p.heard[n]++
 	}
 	w.act(p, &cause{kind: doTick}, func() {
+		was := p.ours.core.Status()
 		p.ours.core.Tick()
 		p.theirs.node.Tick()
+		if was.Role == raft.Follower && !was.Membership.IsVoter(p.id) && p.ours.core.Status().Leader != was.Leader {
+			w.note(depLearnerForgets)
+			_ = p.theirs.node.ForgetLeader() // if it fails, the states differ
+		}
 	})
 }
 

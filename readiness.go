@@ -41,14 +41,14 @@ func (h *Host) watchReadiness() {
 	for feed := h.engine.Follow(); ; {
 		changed := feed.Take()
 		missing := votes.update(h.catalog.View(), changed, h.engine.GroupStatus, ready)
+		if h.catalogLeaderless() {
+			missing = nil // only group 0 can give a vote back
+		}
 		h.missingVotes.Store(&missing)
 		behind, unheard := catching.update(changed, h.engine.GroupStatus, ready)
 		h.behind.Store(&behind)
 		if !ready && h.Serving() {
 			servedTicks++
-		}
-		if h.catalogLeaderless() {
-			missing = nil // only group 0 can give a vote back
 		}
 		switch awaited := slices.Concat(missing, behind); {
 		case unheard && len(awaited) == 0 && servedTicks <= h.cfg.electionTicks(): // a group that has a leader hears it within that time

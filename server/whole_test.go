@@ -59,4 +59,8 @@ func TestOnlyTheVotesOfOtherNodesAreMissed(t *testing.T) {
 	want("a voter ails", wire.NoNode, false)
 	want("another is to stop", 2, false)
 	want("it is to stop itself", 3, true)
+	st.Nodes[2] = protocol.NodeStatus{ID: 3, State: "removed"}
+	want("it was removed, and can be replaced", wire.NoNode, false)
+	st.Nodes[1], g.State = protocol.NodeStatus{ID: 2, State: "removed"}, protocol.GroupLeaderless
+	want("the majority was removed", wire.NoNode, true)
 }

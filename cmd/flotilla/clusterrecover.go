@@ -116,13 +116,14 @@ func mayBeMissing(r *ops.Recovery) string {
 
 // afterRecovery returns what the operator has to do once group 0 is back.
 func afterRecovery(r *ops.Recovery) []string {
-	steps := []string{"after the recovery, check 'keyspace list', 'cert revoked' and 'cluster get', and repeat the changes that are missing"}
+	steps := []string{"after the recovery, check 'keyspace list', 'keyspace access', 'cert revoked' and 'cluster get', and repeat the changes that are missing"}
 	if slices.ContainsFunc(r.Stranded, func(g ops.StrandedGroup) bool { return g.Keyspace != "" }) {
 		steps = append(steps, "bring back each keyspace without a majority from the backup with 'keyspace restore NAME', or from a replica that is left "+
 			"with 'keyspace export NAME FILE --stale' and 'keyspace restore NAME --from FILE'")
 	}
 	if slices.ContainsFunc(r.Stranded, func(g ops.StrandedGroup) bool { return g.Keyspace == "" }) {
-		steps = append(steps, "a group without a majority that is no keyspace comes back only in a new cluster (docs/recovery.md, \"A majority is gone\")")
+		steps = append(steps, "a group without a majority that is no keyspace comes back only in a new cluster, from 'backup assemble' or "+
+			"'offline save'; until then status says unavailable (docs/recovery.md, \"A majority is gone\")")
 	}
 	if len(r.Unknown) > 0 {
 		steps = append(steps, fmt.Sprintf("the catalog does not know groups %v, whose replicas stay on the disks: 'offline dump' shows them", r.Unknown))

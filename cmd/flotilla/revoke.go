@@ -193,7 +193,7 @@ func (sh *shell) certRevoked(ctx context.Context, s *cmdline.Settings) error {
 	})
 }
 
-const unconfirmedNext = "a node that runs and is cut off may still let the clients in: stop or reconnect it, then run `flotilla cluster confirm`"
+const unconfirmedNext = "a node that runs and is cut off may still let the clients in: stop it, or reconnect it and run `flotilla cluster confirm`"
 
 func (sh *shell) clusterConfirm(ctx context.Context, s *cmdline.Settings) error {
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {

@@ -67,6 +67,8 @@ func (c *testCluster) outrun(t *testing.T, s Store, down int) {
 			return nil
 		})
 	}
+	// A closed port shows at once, but the leader keeps its log until the follower has been silent for an election timeout.
+	<-time.After(1200 * time.Millisecond)
 	c.snapshotPastCommit(t, 1, write)
 }
 

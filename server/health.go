@@ -103,7 +103,7 @@ var missingParts = []string{
 	"disk", "rebuilding",
 }
 
-// whyNotWhole returns the first thing in a survey because of which no further node should be stopped, or nil.
+// whyNotWhole returns the first reason in a survey not to stop another node, or nil.
 // A group that lacks only its replica on the node stopping loses nothing by that stop.
 func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 	for _, f := range st.Findings {

@@ -21,7 +21,7 @@ const (
 	purposes
 )
 
-// How far the budget may be filled, in parts of which it has allParts.
+// These limits on filling the budget are fractions of it, with allParts as their denominator.
 const (
 	allParts = 32
 	// A lasting hold is granted only while all lasting holds together stay within the parts of its purpose.

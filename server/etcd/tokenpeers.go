@@ -42,7 +42,7 @@ type tokenUse struct {
 
 type tokenUses struct{ Uses []tokenUse }
 
-// tokenGroups are the keyspaces of which a node knows tokens.
+// tokenGroups lists the keyspaces for which a node remembers at least one token.
 type tokenGroups struct{ Groups []flotilla.GroupID }
 
 var (

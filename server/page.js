@@ -15,9 +15,12 @@ const $ = id => document.getElementById(id);
 const count = n => n.toLocaleString("en");
 let heard = null, typing = 0, allGroups = false, opened = "", token = sessionStorage.getItem("flotilla-token") ?? "";
 
+// visible spells out the characters that have no shape or would reorder the text, because events and findings quote users.
+const visible = text => text.replace(/(?![\n\t\ufe0f])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{DI}]/gu, c => `\\u{${c.codePointAt(0).toString(16).padStart(4, "0")}}`);
+
 function el(tag, className, ...children) {
   const e = Object.assign(document.createElement(tag), { className });
-  e.append(...children);
+  e.append(...children.map(child => typeof child === "string" ? visible(child) : child));
   return e;
 }
 

@@ -60,6 +60,7 @@ var storeys = map[string]int{
 	"internal/voters":     0,
 	"internal/udpaddr":    0,
 	"internal/logpipe":    0,
+	"internal/visible":    0,
 
 	"kv/kvwire":              1,
 	"mvcc/state":             1,

@@ -10,6 +10,7 @@ import (
 
 	"flotilla/internal/bell"
 	"flotilla/internal/pause"
+	"flotilla/internal/visible"
 )
 
 const (
@@ -97,7 +98,7 @@ func bounded(counts map[source]int, from source) source {
 
 func appendLine(dst []byte, v any) []byte {
 	line, _ := json.Marshal(v) // it has only texts, numbers and the present time
-	return append(append(dst, line...), '\n')
+	return append(visible.Append(dst, line, ""), '\n')
 }
 
 // run stores what is queued until life ends, and then once more. It keeps lines that the disk has refused, and offers them again.

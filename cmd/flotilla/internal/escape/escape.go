@@ -1,15 +1,13 @@
 // Package escape keeps text from outside from being taken for commands by a terminal.
-// Control characters and marks that reorder text become \uXXXX, which means
-// the same inside a JSON string. Bytes that are not UTF-8 become \xXX.
+// It applies package visible to the output of commands, to cells of tables and to words of a shell.
 package escape
 
 import (
-	"fmt"
 	"io"
 	"regexp"
 	"strings"
-	"unicode"
-	"unicode/utf8"
+
+	"flotilla/internal/visible"
 )
 
 // Line escapes s, including its tabs and line feeds.
@@ -49,21 +47,4 @@ func Bypass(w io.Writer) io.Writer {
 	return w
 }
 
-func escaped(p []byte, keep string) []byte {
-	out := make([]byte, 0, len(p))
-	for len(p) > 0 {
-		r, size := utf8.DecodeRune(p)
-		switch {
-		case ' ' <= r && r <= '~':
-			out = append(out, p[0])
-		case r == utf8.RuneError && size == 1:
-			out = fmt.Appendf(out, `\x%02x`, p[0])
-		case unicode.In(r, unicode.Cc, unicode.Bidi_Control) && !strings.ContainsRune(keep, r):
-			out = fmt.Appendf(out, `\u%04x`, r)
-		default:
-			out = append(out, p[:size]...)
-		}
-		p = p[size:]
-	}
-	return out
-}
+func escaped(p []byte, keep string) []byte { return visible.Append(make([]byte, 0, len(p)), p, keep) }

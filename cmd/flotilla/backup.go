@@ -42,7 +42,7 @@ func backupCommand(sh *shell) *cli.Command {
 				Name: "configure", Usage: "start the continuous backup, or replace its settings",
 				Flags: patientFlags(reach, append(s3Flags("at each node"),
 					cmdline.Text("to", "", "the `PLACE`: a directory that all nodes share, or s3://BUCKET/PREFIX"),
-					cmdline.Repeatable("encrypt-to", "public `KEY[,KEY]` of age; any of their private keys opens the backup"),
+					cmdline.Text("encrypt-to", "", "public `KEY[,KEY]` of age; any of their private keys opens the backup"),
 					cmdline.Text("keep", "30d", "how far back a keyspace can be restored, a `DURATION`"),
 					cmdline.Text("every", "1h", "how often the groups that are no keyspaces are saved, a `DURATION`"),
 					cmdline.Toggle("anew", "give every keyspace a new base, as after objects were damaged"),

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
 	"github.com/urfave/cli/v2"
 
@@ -32,7 +33,7 @@ func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
 		cmdline.Text("from", "", from),
 		cmdline.Text("cluster-id", "", "the `ID` of the cluster whose backup is read, if the place has several"),
 		cmdline.Text("life", "", "the `ID` of the life that is read, its beginning, or 'latest'; see 'flotilla backup lives'"),
-		cmdline.Repeatable("identity", "`FILE[,FILE]` with the private keys of age that open an encrypted backup"),
+		cmdline.Text("identity", "", "`FILE[,FILE]` with the private keys of age that open an encrypted backup"),
 	)...)
 }
 
@@ -51,7 +52,8 @@ func readLocation(s *cmdline.Settings) bucket.Location {
 func readSource(s *cmdline.Settings) backup.Source {
 	return backup.Source{
 		Location: readLocation(s),
-		Cluster:  s.Text("cluster-id"), Life: s.Text("life"), IdentityFiles: s.Items(s.Find("identity")),
+		Cluster:  s.Text("cluster-id"), Life: s.Text("life"),
+		IdentityFiles: slices.DeleteFunc(s.Paths("identity"), func(path string) bool { return path == "" }),
 	}
 }
 

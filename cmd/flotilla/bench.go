@@ -28,7 +28,7 @@ func benchCommand(sh *shell) *cli.Command {
 				cmdline.Text("value-size", "128", "`BYTES` of a value"),
 				cmdline.Text("duration", "10s", "how long to measure, a `DURATION`"),
 				cmdline.Text("keys", "1000", "`N` keys to work on"),
-				cmdline.Text("groups", "all", "`GROUPS`: all, or a list of group ids"),
+				cmdline.Text("groups", "all", "the groups to work on, `ID[,ID]`, or all"),
 			),
 			Action: cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
 				b := bench{
@@ -50,7 +50,7 @@ func benchCommand(sh *shell) *cli.Command {
 // readGroups reads --groups; nil means all.
 func readGroups(s *cmdline.Settings) []uint64 {
 	x := s.Find("groups")
-	if x.Value == "all" {
+	if slices.Contains(cmdline.SplitList(x.Value), "all") {
 		return nil
 	}
 	readRequired(s, "groups")

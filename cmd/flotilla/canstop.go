@@ -22,19 +22,23 @@ type stopVerdict struct {
 }
 
 func (sh *shell) memberCanStop(ctx context.Context, s *cmdline.Settings) error {
-	zone, ids := s.Text("zone"), []wire.NodeID{}
+	zones, ids := s.Items(s.Find("zone")), []wire.NodeID{}
+	if slices.ContainsFunc(s.Args, func(arg string) bool { return len(cmdline.SplitList(arg)) == 0 }) {
+		s.Refuse("an argument is blank: want the id of a node")
+	}
+	s.Args = cmdline.SplitList(strings.Join(s.Args, ",")) // other commands print ids as 1,2
 	for i := range s.Args {
 		ids = append(ids, readNodeID(s, i))
 	}
 	// FLOTILLA_ZONE may be set for serve, as in a node's container, so ids win over a zone that is not on the command line.
 	if len(ids) > 0 && s.Find("zone").Origin != cmdline.FromFlag {
-		zone = ""
+		zones = nil
 	}
-	if len(ids) == 0 && zone == "" {
+	if len(ids) == 0 && len(zones) == 0 {
 		s.Refuse("name the nodes, or --zone")
 	}
 	return statusAction(sh, func(c connection, st client.Status) error {
-		ids, err := stopping(st, ids, zone)
+		ids, err := stopping(st, ids, zones...)
 		if err != nil {
 			return err
 		}
@@ -52,8 +56,8 @@ func (sh *shell) memberCanStop(ctx context.Context, s *cmdline.Settings) error {
 	})(ctx, s)
 }
 
-// stopping returns ids and the nodes of zone, sorted. A name that fits no node is an error, because a typing mistake must not look safe.
-func stopping(st client.Status, ids []wire.NodeID, zone string) ([]wire.NodeID, error) {
+// stopping returns ids and the nodes of zones, sorted. A name that fits no node is an error, because a typing mistake must not look safe.
+func stopping(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.NodeID, error) {
 	const next = "see which there are: flotilla member list"
 	if st.Verdict == "" {
 		return nil, fail(exitPrecondition, fmt.Errorf("node %d is too old to report on the replicas of others", st.Node), "ask a node that is upgraded")
@@ -67,14 +71,16 @@ func stopping(st client.Status, ids []wire.NodeID, zone string) ([]wire.NodeID, 
 			return nil, fail(exitPrecondition, fmt.Errorf("node %d was removed; what runs in its place has another id", id), next)
 		}
 	}
-	named := len(ids)
-	for _, n := range st.Nodes {
-		if zone != "" && n.Zone == zone && n.State != "removed" {
-			ids = append(ids, n.ID)
+	for _, zone := range zones {
+		named := len(ids)
+		for _, n := range st.Nodes {
+			if n.Zone == zone && n.State != "removed" {
+				ids = append(ids, n.ID)
+			}
 		}
-	}
-	if zone != "" && len(ids) == named {
-		return nil, fail(exitPrecondition, fmt.Errorf("no node is in zone %.80q", zone), next)
+		if len(ids) == named {
+			return nil, fail(exitPrecondition, fmt.Errorf("no node is in zone %.80q", zone), next)
+		}
 	}
 	slices.Sort(ids)
 	return slices.Compact(ids), nil

@@ -51,7 +51,17 @@ func TestOnlySoundVotersKeepAMajority(t *testing.T) {
 // A pod that comes back has a new id. A yes for its old one would be a yes to stopping a node that nobody has asked about.
 func TestRemovedNodeGetsNoYes(t *testing.T) {
 	st := client.Status{Verdict: "healthy", Nodes: []client.NodeStatus{{ID: 4, State: "removed"}, {ID: 104, State: "up"}}}
-	if ids, err := stopping(st, []wire.NodeID{4}, ""); err == nil {
+	if ids, err := stopping(st, []wire.NodeID{4}); err == nil {
 		t.Errorf("it goes on with %v", ids)
+	}
+}
+
+func TestZonesStopTogether(t *testing.T) {
+	st := client.Status{Verdict: "healthy", Nodes: []client.NodeStatus{{ID: 1, Zone: "a"}, {ID: 2, Zone: "b"}, {ID: 3, Zone: "c"}}}
+	if ids, err := stopping(st, nil, "a", "c"); err != nil || list(ids) != "1 3" {
+		t.Errorf("zones a and c have the nodes %v: %v", ids, err)
+	}
+	if _, err := stopping(st, nil, "a", "typo"); err == nil {
+		t.Error("an unknown zone passes beside a known one")
 	}
 }

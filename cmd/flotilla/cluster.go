@@ -7,11 +7,13 @@ import (
 	"maps"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/units"
 	"flotilla/internal/level"
 	"flotilla/internal/ops"
 )
@@ -94,11 +96,21 @@ func (sh *shell) showSettings(mode string, settings map[string]string, chosen []
 	return sh.show(mode, t.String(), settings)
 }
 
+// settingValue returns value as nodes of every version read it. They know only Go's durations, while flags also take 2d.
+func settingValue(name, value string) string {
+	if _, err := time.ParseDuration(value); err != nil && name == "replace-after" {
+		if d, ok := units.Duration(value); ok {
+			return d.String()
+		}
+	}
+	return value
+}
+
 func (sh *shell) clusterSet(ctx context.Context, s *cmdline.Settings) error {
 	name, value, yes := s.Args[0], s.Args[1], s.On("yes")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		l := loss{question: fmt.Sprintf("Set %s to %s?", name, value), costs: c.settingCosts(ctx, "", name, value), yes: yes}
-		if err := c.giveUp(sh, l, func(ctx context.Context) error { return c.Set(ctx, name, value) }); err != nil {
+		if err := c.giveUp(sh, l, func(ctx context.Context) error { return c.Set(ctx, name, settingValue(name, value)) }); err != nil {
 			return err
 		}
 		return sh.doneAs(c.mode, fmt.Sprintf("%s is %s; 'status' shows what moves", name, value), map[string]string{name: value})

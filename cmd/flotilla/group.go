@@ -37,7 +37,7 @@ func groupCommand(sh *shell) *cli.Command {
 				Flags: clientFlags(
 					cmdline.Text("kind", "", "`NAME` of a kind of state machines that the nodes know (default: the key-value store)"),
 					cmdline.Text("voters", "",
-						"`IDS` of the first nodes, 1,2,3 (default: those with the fewest replicas); placement goes on from there"),
+						"the first nodes, `ID[,ID]` (default: those with the fewest replicas); placement goes on from there"),
 				),
 				Action: cmdline.Action(sh.groupCreate),
 			},

@@ -8,9 +8,7 @@ import (
 	"io"
 	"math"
 	"os"
-	"regexp"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -61,30 +59,8 @@ func (sh *shell) keyspaceCopy(ctx context.Context, s *cmdline.Settings) error {
 	})
 }
 
-var (
-	timeUnit = regexp.MustCompile(`\s*(?:(s)ec(?:ond)?|(m)in(?:ute)?|(h)(?:ou)?r|(d)ay|(w)eek)s?\b\s*`)
-	// timeLayouts are the forms of --at. One without a zone is in this machine's.
-	timeLayouts = []string{"2006-01-02T15:04:05Z07:00", "2006-01-02T15:04Z07:00", "2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02"}
-)
-
 // momentLayout prints a time of the backup. It has the milliseconds, so that --at leads from it to the same state.
 const momentLayout = "2006-01-02T15:04:05.000Z07:00"
-
-// parseMoment reads the value of --at.
-func parseMoment(text string, now time.Time) (time.Time, bool) {
-	text = strings.Trim(text, " \t\"'“”‘’")
-	if before, relative := strings.CutSuffix(strings.ToLower(text), "ago"); relative {
-		d, ok := units.Duration(strings.ReplaceAll(timeUnit.ReplaceAllString(before, "$1$2$3$4$5"), " ", ""))
-		return now.Add(-d), ok && d >= 0
-	}
-	text = strings.Replace(strings.Replace(strings.ToUpper(text), " UTC", "Z", 1), " ", "T", 1)
-	for _, layout := range timeLayouts {
-		if t, err := time.ParseInLocation(layout, strings.ReplaceAll(text, " ", ""), now.Location()); err == nil {
-			return t, true
-		}
-	}
-	return time.Time{}, false
-}
 
 func readMoment(s *cmdline.Settings) (m backup.Moment) {
 	m.Revision = int64(s.Number("revision", 1, math.MaxInt64))
@@ -99,12 +75,12 @@ func readAt(s *cmdline.Settings) time.Time {
 	if !s.Given("at") {
 		return time.Time{}
 	}
-	at, ok := parseMoment(s.Text("at"), time.Now())
+	at, ok := units.Time(s.Text("at"), time.Now())
 	switch {
 	case !ok || at.IsZero():
-		s.Refuse("--at %.60q: a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00' or '10 minutes ago'", s.Text("at"))
+		s.Refuse("--at %.60q: a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400 or '10 minutes ago'", s.Text("at"))
 	case at.After(time.Now()):
-		s.Refuse("--at %s is in the future", at.Format(time.RFC3339))
+		s.Refuse("--at %s is in the future: this machine's clock says %s", at.Format(time.RFC3339), time.Now().In(at.Location()).Format(time.RFC3339))
 	}
 	return at
 }

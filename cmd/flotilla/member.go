@@ -37,7 +37,7 @@ func memberCommand(sh *shell) *cli.Command {
 			node("replace-address", "ID HOST:PORT", "tell the cluster where a node is dialled from now on",
 				sh.memberAddress((*client.Client).MoveNode, "node %d is dialled at %s from now on; start it with --advertise %[2]s, or --listen there")),
 			node("can-stop", "[ID...]", "exit with 0 only if no group loses its majority without these nodes", sh.memberCanStop,
-				cmdline.Text("zone", "", "ask for all nodes of the zone of this `NAME`")),
+				cmdline.Text("zone", "", "ask for all nodes of these zones, `NAME[,NAME]`")),
 			node("token", "", "make a token that lets one node join without a certificate, once, within ten minutes", sh.memberToken),
 		},
 	}

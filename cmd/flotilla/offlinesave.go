@@ -25,7 +25,7 @@ func offlineSaveCommand(sh *shell) *cli.Command {
 	return &cli.Command{
 		Name: "save", ArgsUsage: "FILE", Usage: "make a FILE for 'snapshot restore' from the data directories that are left, and say what may be missing",
 		Flags: []cli.Flag{
-			cmdline.Repeatable("data", "data directories of stopped nodes, `DIR[,DIR]`; give all that are left"),
+			cmdline.Text("data", "", "data directories of stopped nodes, `DIR[,DIR]`; give all that are left"),
 			cmdline.Toggle("accept-loss", "save although acknowledged writes may be missing"),
 			cmdline.Toggle("accept-empty", "save groups that have no usable replica as empty ones"),
 			cmdline.Toggle("committed-only",
@@ -41,11 +41,11 @@ func (sh *shell) offlineSave(ctx context.Context, s *cmdline.Settings) error {
 	machines := &salvageMachines{beside: filepath.Dir(s.Args[0])}
 	defer machines.discard()
 	cfg := salvage.Config{
-		Dirs: strings.Split(strings.TrimSuffix(s.Text("data"), ","), ","), Archive: s.Args[0], Replace: s.On("force"), NewMachine: machines.next, Kept: keyspaceFiles,
+		Dirs: s.Paths("data"), Archive: s.Args[0], Replace: s.On("force"), NewMachine: machines.next, Kept: keyspaceFiles,
 		AcceptLoss: s.On("accept-loss"), AcceptEmpty: s.On("accept-empty"), CommittedOnly: s.On("committed-only"),
 		Version: versionInfo().Version, FreeSpace: diskspace.Free,
 	}
-	if slices.Contains(cfg.Dirs, "") {
+	if len(cfg.Dirs) == 0 || slices.Contains(cfg.Dirs, "") {
 		s.Fault(s.Find("data"), "name the directories that are left: DIR[,DIR]")
 	}
 	if err := s.Err(); err != nil {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"crypto/sha256"
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
@@ -65,8 +66,11 @@ func readRevocations(args []string) (all []catalog.Revocation, _ error) {
 	for _, which := range args {
 		_, err := os.Stat(which)
 		missing := errors.Is(err, os.ErrNotExist)
-		if missing && serialLike.MatchString(which) {
-			which = catalog.RevokedSerial + ":" + which
+		if serial := strings.TrimPrefix(which, "serial="); missing && serialLike.MatchString(serial) { // openssl prints serial=HEX
+			if len(strings.ReplaceAll(serial, ":", "")) == 2*sha256.Size { // a serial has 20 bytes at most
+				return nil, cmdline.Usagef(hint)("%s is a SHA-256 fingerprint, not a serial", which)
+			}
+			which = catalog.RevokedSerial + ":" + serial
 		}
 		kind, name, prefixed := strings.Cut(which, ":")
 		r := catalog.Revocation{Kind: kind, Name: name}

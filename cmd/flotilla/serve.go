@@ -49,7 +49,7 @@ func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 	log, stalled := sh.queuedLogger(o.logFormat, level)
 	o.logStalled, sh.out = stalled, sh.queue(sh.out, nil)
 	captureLibraries(log)
-	for _, warning := range s.StrayVariables() {
+	for _, warning := range s.Warnings() {
 		log.Warn(warning)
 	}
 	signals := make(chan os.Signal, 4)

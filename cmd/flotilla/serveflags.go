@@ -255,7 +255,7 @@ func isLoopback(addr string) bool {
 
 func readLeaveClosed(s *cmdline.Settings) []string {
 	x := s.Find("leave-closed")
-	names := strings.Fields(strings.ReplaceAll(x.Value, ",", " "))
+	names := cmdline.SplitList(x.Value)
 	for _, name := range names {
 		if err := catalog.CheckKeyspaceName(name); err != nil {
 			s.Fault(x, "%v", err)

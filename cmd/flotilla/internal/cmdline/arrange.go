@@ -14,8 +14,7 @@ import (
 	"flotilla/cmd/flotilla/internal/units"
 )
 
-// Invocation is a command line whose flags stand before its arguments, as urfave/cli wants them; people
-// write them in any order.
+// Invocation is a command line whose flags are set apart from its arguments; people write them in any order.
 type Invocation struct {
 	args []string
 	cmd  *cli.Command
@@ -23,7 +22,15 @@ type Invocation struct {
 	given []string
 	// help is set if the line asks for the help of cmd.
 	help bool
+	// flags go to Action through the context, because urfave/cli would keep only the last value of each.
+	flags typedFlags
 }
+
+// typedFlags has the values of the command line's flags by name, in the order in which they were given.
+type typedFlags map[string][]string
+
+// typedFlagsKey is the context key of typedFlags.
+type typedFlagsKey struct{}
 
 // Run executes the command line args, which begins with the program's name. The Invocation is of use after an error too, to find out
 // in which form the user wants to see it.
@@ -38,7 +45,7 @@ func Run(ctx context.Context, app *cli.App, args []string) (Invocation, error) {
 	case v.help: // urfave/cli lists the subcommands
 		return v, app.RunContext(ctx, append(v.args, "--help"))
 	}
-	return v, app.RunContext(ctx, v.args)
+	return v, app.RunContext(context.WithValue(ctx, typedFlagsKey{}, v.flags), v.args)
 }
 
 // HasFlag reports whether the line names a command that has this flag.
@@ -65,7 +72,7 @@ func (v Invocation) Said(name string) string {
 	return value
 }
 
-// arrange finds the command in args, checks that its flags exist, and moves them before its arguments.
+// arrange finds the command in args, checks that its flags exist, and sets them apart from its arguments.
 // Everything after "--" is an argument.
 func arrange(app *cli.App, args []string) (Invocation, error) {
 	words := args[1:]
@@ -85,7 +92,7 @@ func arrange(app *cli.App, args []string) (Invocation, error) {
 		return v, Usagef("see: flotilla %s --help", v.path())("%s needs a subcommand: one of %s", v.cmd.Name, names(r.below))
 	}
 	v.cmd.HideHelpCommand = true // else urfave/cli takes the arguments "h" and "help" for a subcommand
-	return v.permute(r.rest)
+	return v.separate(r.rest)
 }
 
 // route is how far the words of a command line lead into the tree of commands.
@@ -134,8 +141,9 @@ func visible(commands []*cli.Command) []*cli.Command {
 	return slices.DeleteFunc(slices.Clone(commands), func(c *cli.Command) bool { return c.Hidden || c.Name == "help" })
 }
 
-func (v Invocation) permute(rest []string) (Invocation, error) {
-	var flags, positional []string
+func (v Invocation) separate(rest []string) (Invocation, error) {
+	var positional []string
+	v.flags = typedFlags{}
 	for i := 0; i < len(rest); i++ {
 		arg := rest[i]
 		if arg == "--" {
@@ -167,10 +175,9 @@ func (v Invocation) permute(rest []string) (Invocation, error) {
 			}
 			value = rest[i]
 		}
-		flags = append(flags, "--"+f.Names()[0]+"="+value)
+		v.flags[f.Names()[0]] = append(v.flags[f.Names()[0]], value)
 	}
-	v.args = append(append(v.args, flags...), "--")
-	v.args = append(v.args, positional...)
+	v.args = append(append(v.args, "--"), positional...)
 	return v, nil
 }
 

@@ -47,32 +47,38 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 		if overridden(f) || slices.ContainsFunc(entries[i+1:], func(later yamlflags.Entry) bool { return later.Key == e.Key }) {
 			continue
 		}
-		if pathKind(describeFlag(f).placeholder) != nil {
-			if err := checkPath(e); err != nil {
-				return nil, malformed("configuration file %s: %s: %q %w", at, e.Key, e.Value, err)
+		parts := []string{e.Value}
+		if isList(f) && e.Items != nil {
+			parts, e.Compound = e.Items, false
+		}
+		if isPath(f) {
+			for _, part := range parts {
+				if err := checkPath(part, e.Compound); err != nil {
+					return nil, malformed("configuration file %s: %s: %q %w", at, e.Key, part, err)
+				}
 			}
 		}
 		if dir := misreadDataDir(e); dir != "" {
 			return nil, Usagef("move it to %s if it is this node's data, else out of the way", e.Value)(
 				"configuration file %s: an earlier version misread this line and kept its data in the directory %q", at, "./"+dir)
 		}
-		file[e.Key] = Setting{e.Key, e.Value, FromFile, e.Key + " in " + at}
+		file[e.Key] = Setting{Name: e.Key, Value: e.Value, Origin: FromFile, Where: e.Key + " in " + at, parts: parts}
 	}
 	return file, nil
 }
 
 // checkPath refuses a path that was hardly meant as it stands, unless it exists. Any text is a valid path, so nothing else would.
-func checkPath(e yamlflags.Entry) error {
+func checkPath(path string, compound bool) error {
 	switch {
-	case exists(e.Value):
+	case exists(path):
 		return nil
-	case e.Compound:
+	case compound:
 		return errors.New("comes from a list or mapping: give one path")
-	case strings.IndexAny(e.Value, "~$") == 0 || strings.Contains(e.Value, "${"):
+	case strings.IndexAny(path, "~$") == 0 || strings.Contains(path, "${"):
 		return errors.New("is not expanded as in a shell: write the path out")
-	case strings.IndexAny(e.Value, "“”„‘’") == 0:
+	case strings.IndexAny(path, "“”„‘’") == 0:
 		return errors.New("is in typographic quotes: use straight ones")
-	case strings.ContainsFunc(e.Value, invisible) || strings.TrimSpace(e.Value) != e.Value:
+	case strings.ContainsFunc(path, invisible) || strings.TrimSpace(path) != path:
 		return errors.New("has a line break, an invisible character or a space at its edge")
 	}
 	return nil

@@ -7,7 +7,7 @@
 //
 // # Adding a command
 //
-// Declare every flag with Text, Toggle or Repeatable, whatever its type, and wrap the function that does the work in Action:
+// Declare every flag with Text or Toggle, whatever its type, and wrap the function that does the work in Action:
 //
 //	&cli.Command{
 //		Name: "ping", ArgsUsage: "NODE", Usage: "ask a node whether it is there",
@@ -26,14 +26,17 @@
 // completes paths. The flag above is also FLOTILLA_COUNT, and the key count in the file. A toggle that gives up data or overrides a
 // safety check belongs in the list dangerous, which the environment cannot turn on.
 //
+// A placeholder with a comma, like ID[,ID] or FILE[,FILE], makes the flag a list. Read it with Items, or with Paths if it names files.
+//
 // Then list the command in the cli.App that Run gets, and give it an example with SetExamples.
 //
 // # Files
 //
-//	arrange.go      Run: finds the command, checks its flags, and orders the words for urfave/cli
+//	arrange.go      Run: finds the command, checks its flags, and sets them apart from the arguments
 //	nearest.go      suggestions for a mistyped command, flag or key
 //	settings.go     declares flags, resolves them, and reads plain values
-//	values.go       reads sizes, lists and addresses
+//	values.go       reads sizes and addresses
+//	lists.go        repeated flags, lists, and lists of paths
 //	environment.go  the names of variables, the dangerous toggles, and warnings of stray variables
 //	configfile.go   the YAML file
 //	usage.go        the error of a wrong command line

@@ -1,7 +1,6 @@
 package cmdline
 
 import (
-	"os"
 	"regexp"
 	"slices"
 	"strings"
@@ -53,19 +52,4 @@ func strayVariables(app *cli.App, environ []string, all bool) (warnings []string
 		}
 	}
 	return warnings
-}
-
-// StrayVariables returns a warning for each FLOTILLA_ variable that no command reads.
-func (s *Settings) StrayVariables() []string {
-	return strayVariables(s.context.App, os.Environ(), true)
-}
-
-// warnOfStrayVariables writes to stderr. serve has a log and warns there.
-func (s *Settings) warnOfStrayVariables() {
-	if s.Command == "serve" {
-		return
-	}
-	for _, warning := range strayVariables(s.context.App, os.Environ(), s.Command == "config print") {
-		s.Warn(warning)
-	}
 }

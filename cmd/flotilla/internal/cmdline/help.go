@@ -26,8 +26,6 @@ func GroupFlags(subjects map[string][]string, flags []cli.Flag) []cli.Flag {
 				f.Category = subject
 			case *cli.BoolFlag:
 				f.Category = subject
-			case *cli.GenericFlag:
-				f.Category = subject
 			default:
 				panic("flag " + name + " of " + subject + " is not declared")
 			}

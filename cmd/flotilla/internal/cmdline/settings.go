@@ -32,6 +32,9 @@ type Setting struct {
 	Name, Value string
 	Origin      Origin
 	Where       string // what to call it in an error: the flag, the variable, or file:line
+
+	parts      []string // what Value was joined from: each use of the flag, or each item of a list in the file
+	overridden []string // values on the command line that lost against a later one
 }
 
 // Settings are the resolved flags and arguments of one command. The typed readers collect faults, so that
@@ -49,7 +52,8 @@ type Settings struct {
 }
 
 // Text declares a flag with a value. Whatever its type, it is read as text and parsed by Settings, so that a
-// wrong value is reported the same way from wherever it came.
+// wrong value is reported the same way from wherever it came. If the placeholder in usage has a comma, like `ID[,ID]`, the flag is a
+// list, and adds up when it is repeated.
 func Text(name, value, usage string) cli.Flag {
 	f := &cli.StringFlag{Name: name, Value: value, Usage: usage + " [$" + EnvName(name) + "]"}
 	if name == "output" {
@@ -57,23 +61,6 @@ func Text(name, value, usage string) cli.Flag {
 	}
 	return f
 }
-
-// Repeatable declares a flag whose value is a list with commas. If the flag is repeated, the lists add up.
-func Repeatable(name, usage string) cli.Flag {
-	return &cli.GenericFlag{Name: name, Value: &commaList{}, Usage: usage + " [$" + EnvName(name) + "]"}
-}
-
-// commaList is the flag.Getter of a repeatable flag.
-type commaList []string
-
-func (l *commaList) Set(value string) error {
-	*l = append(*l, value)
-	return nil
-}
-
-func (l *commaList) String() string { return strings.Join(*l, ",") }
-
-func (l *commaList) Get() any { return l.String() }
 
 // Toggle declares a flag without a value.
 func Toggle(name, usage string) cli.Flag {
@@ -94,7 +81,11 @@ func Action(fn func(ctx context.Context, s *Settings) error) cli.ActionFunc {
 		if err != nil {
 			return err
 		}
-		s.warnOfStrayVariables()
+		if s.Command != "serve" { // serve has a log and warns there
+			for _, warning := range s.Warnings() {
+				s.Warn(warning)
+			}
+		}
 		if err := fn(c.Context, s); err != nil {
 			return &RunError{err, s}
 		}
@@ -116,7 +107,7 @@ func resolve(c *cli.Context) (*Settings, error) {
 	if err := checkArgs(s.Command, c.Command.ArgsUsage, s.Args); err != nil {
 		return nil, err
 	}
-	given := c.LocalFlagNames()
+	given, _ := c.Context.Value(typedFlagsKey{}).(typedFlags)
 	var file configFile
 	if f := flagNamed(c.Command.Flags, "config"); f != nil {
 		path := valueOf(c, f, given, nil).Value
@@ -134,18 +125,19 @@ func resolve(c *cli.Context) (*Settings, error) {
 	return s, nil
 }
 
-func valueOf(c *cli.Context, f cli.Flag, given []string, file configFile) Setting {
+func valueOf(c *cli.Context, f cli.Flag, given typedFlags, file configFile) Setting {
 	name := f.Names()[0]
-	if slices.ContainsFunc(f.Names(), func(n string) bool { return slices.Contains(given, n) }) {
-		return Setting{name, fmt.Sprint(c.Value(name)), FromFlag, "--" + name}
+	if values := given[name]; len(values) > 0 {
+		value, overridden := combine(f, values)
+		return Setting{Name: name, Value: value, Origin: FromFlag, Where: "--" + name, parts: values, overridden: overridden}
 	}
 	if v := os.Getenv(EnvName(name)); v != "" {
-		return Setting{name, v, FromEnv, EnvName(name)}
+		return Setting{Name: name, Value: v, Origin: FromEnv, Where: EnvName(name), parts: []string{v}}
 	}
 	if x, ok := file[name]; ok {
 		return x
 	}
-	return Setting{name, fmt.Sprint(c.Value(name)), FromDefault, "--" + name}
+	return Setting{Name: name, Value: fmt.Sprint(c.Value(name)), Origin: FromDefault, Where: "--" + name}
 }
 
 // checkArgs counts args against a usage like "KEY VALUE" or "NAME...".
@@ -180,6 +172,17 @@ func (s *Settings) Refuse(format string, args ...any) {
 
 // Warn writes a line to stderr about a setting that is used all the same.
 func (s *Settings) Warn(text string) { fmt.Fprintln(s.context.App.ErrWriter, "flotilla:", text) }
+
+// Warnings names what the user gave and the command ignores: overridden values of flags, and variables that no command reads.
+func (s *Settings) Warnings() []string {
+	warnings := strayVariables(s.context.App, os.Environ(), s.Command == "serve" || s.Command == "config print")
+	for _, x := range s.All {
+		for _, value := range x.overridden {
+			warnings = append(warnings, fmt.Sprintf("%s is given more than once: %q is ignored, and %q is used", x.Where, value, x.Value))
+		}
+	}
+	return warnings
+}
 
 // Fault notes that x is wrong. The message begins with where x came from.
 func (s *Settings) Fault(x Setting, format string, args ...any) {

@@ -21,16 +21,6 @@ func (s *Settings) Bytes(name string, lo, hi int64) int64 {
 	return v
 }
 
-// Items returns the items of a list, which commas or white space separate. Separators alone are a fault: they are
-// what is left of "$A,$B" if both are unset.
-func (s *Settings) Items(x Setting) []string {
-	list := strings.FieldsFunc(x.Value, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
-	if len(list) == 0 && x.Value != "" {
-		s.Fault(x, "%q is an empty list", x.Value)
-	}
-	return list
-}
-
 // Address returns a setting of the form HOST:PORT, or "" if it is empty.
 func (s *Settings) Address(name string) string {
 	x := s.Find(name)

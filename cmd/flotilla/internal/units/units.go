@@ -1,4 +1,4 @@
-// Package units reads sizes, durations and truth values as people type them.
+// Package units reads sizes, durations, times and truth values as people type them.
 package units
 
 import (
@@ -50,13 +50,16 @@ func FormatSize(n int64) string {
 
 var (
 	durationPart = regexp.MustCompile(`([\d.]+)\pZ*(\pL+)\pZ*`)
+	unitWord     = regexp.MustCompile(`^(?:(s)ec(?:ond)?|(m)in(?:ute)?|(h)(?:ou)?r|(d)ay|(w)eek|(y)ear)s?$`)
 	hoursIn      = map[string]float64{"d": 24, "w": 7 * 24, "y": 365 * 24}
 )
 
 // Duration is time.ParseDuration with spaces around units, and with the units d (24h), w (7d) and y (365d).
+// A unit may be a word, as in "10 minutes".
 func Duration(text string) (time.Duration, bool) {
 	d, err := time.ParseDuration(durationPart.ReplaceAllStringFunc(strings.TrimSpace(text), func(part string) string {
 		m := durationPart.FindStringSubmatch(part)
+		m[2] = unitWord.ReplaceAllString(m[2], "$1$2$3$4$5$6")
 		if n, err := strconv.ParseFloat(m[1], 64); err == nil && hoursIn[m[2]] != 0 {
 			return strconv.FormatFloat(n*hoursIn[m[2]], 'f', -1, 64) + "h"
 		}

@@ -26,6 +26,8 @@ const maxDepth = 4
 type Entry struct {
 	Key, Value string
 	Line       int
+	// Items are the values of a list, which may have commas of their own.
+	Items []string
 	// Compound is set if Value was made from a mapping, or from a list of several values.
 	Compound bool
 	// Marked is set if the value is a block scalar or an alias, or has an anchor or a tag.
@@ -204,6 +206,9 @@ func (r *reader) flatten(e *Entry, n *yaml.Node, depth int) (string, error) {
 			b.WriteByte(',')
 		}
 		b.WriteString(part)
+		if n.Kind == yaml.SequenceNode && depth == 0 {
+			e.Items = append(e.Items, part)
+		}
 	}
 	e.Compound = e.Compound || len(n.Content) > 1
 	return b.String(), nil

@@ -1,0 +1,113 @@
+package cmdline
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"unicode"
+
+	"github.com/urfave/cli/v2"
+)
+
+// isList reports whether the placeholder of f has a comma, like HOST[,HOST]. The help and the parser thus cannot disagree.
+func isList(f cli.Flag) bool { return strings.Contains(describeFlag(f).placeholder, ",") }
+
+// isPath reports whether the placeholder of f names files or directories.
+func isPath(f cli.Flag) bool { return pathKind(describeFlag(f).placeholder) != nil }
+
+// SplitList returns the items of text, which commas or white space separate.
+func SplitList(text string) []string {
+	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || unicode.IsSpace(r) })
+}
+
+// combine returns the value of a flag that was given once for each of values, and the values that it overrides. Lists add up.
+// Otherwise the last value wins, because scripts put their defaults first. So does the last item KEY=VALUE of each key.
+func combine(f cli.Flag, values []string) (value string, overridden []string) {
+	last := values[len(values)-1]
+	if len(values) == 1 || !isList(f) {
+		return last, slices.DeleteFunc(slices.Clone(values), func(v string) bool { return v == last })
+	}
+	if isPath(f) {
+		return strings.Join(values, ","), nil
+	}
+	var all []string
+	for _, v := range values {
+		items := SplitList(v)
+		for _, item := range items {
+			key, _, _ := strings.Cut(item, "=")
+			all = slices.DeleteFunc(all, func(earlier string) bool {
+				replaced := earlier != item && strings.HasPrefix(earlier, key+"=")
+				if replaced {
+					overridden = append(overridden, earlier)
+				}
+				return replaced || earlier == item
+			})
+		}
+		all = append(all, items...)
+	}
+	if len(all) == 0 { // the separators stay, so that Items refuses them
+		return strings.Join(values, ""), nil
+	}
+	return strings.Join(all, ","), overridden
+}
+
+// mustBeList panics unless the flag is declared as it is read: as a list of paths, or as a list of something else.
+func (s *Settings) mustBeList(name string, ofPaths bool) {
+	if f := flagNamed(s.context.Command.Flags, name); !isList(f) || isPath(f) != ofPaths {
+		panic(fmt.Sprintf("flag %s of %s: Items needs a placeholder like ID[,ID], and Paths one like FILE[,FILE]", name, s.Command))
+	}
+}
+
+// Items returns the items of a list, which commas or white space separate. Separators alone are a fault: they are
+// what is left of "$A,$B" if both are unset.
+func (s *Settings) Items(x Setting) []string {
+	s.mustBeList(x.Name, false)
+	list := SplitList(x.Value)
+	if len(list) == 0 && x.Value != "" {
+		s.Fault(x, "%q is an empty list", x.Value)
+	}
+	return list
+}
+
+// Paths returns a list of files or directories that are to be read. A blank item is returned as "", except at the end.
+func (s *Settings) Paths(name string) (paths []string) {
+	s.mustBeList(name, true)
+	for _, part := range s.Find(name).parts {
+		paths = append(paths, splitPaths(part)...)
+	}
+	if n := len(paths); n > 0 && paths[n-1] == "" {
+		return paths[:n-1]
+	}
+	return paths
+}
+
+// maxCommas is the most commas that splitPaths finds within one of several paths. It bounds the work for a long list.
+const maxCommas = 8
+
+// splitPaths returns the paths in text. Commas and spaces may separate paths or belong to one, so the file system decides: the
+// longest path that exists wins. If none exists, text stays whole, and the error names what the user typed.
+func splitPaths(text string) (paths []string) {
+	if exists(text) {
+		return []string{text}
+	}
+	for pieces := strings.Split(text, ","); len(pieces) > 0; {
+		n := min(len(pieces), maxCommas+1)
+		for n > 1 && !exists(strings.TrimSpace(strings.Join(pieces[:n], ","))) {
+			n--
+		}
+		path := strings.Join(pieces[:n], ",")
+		switch trimmed, words := strings.TrimSpace(path), strings.Fields(path); {
+		case exists(path):
+			paths = append(paths, path)
+		case trimmed == "" || exists(trimmed) || slices.ContainsFunc(words, func(w string) bool { return !exists(w) }):
+			paths = append(paths, trimmed)
+		default:
+			paths = append(paths, words...)
+		}
+		pieces = pieces[n:]
+	}
+	if !slices.ContainsFunc(paths, exists) {
+		return []string{text}
+	}
+	return paths
+}

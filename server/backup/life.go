@@ -128,7 +128,7 @@ func (c *chain) gapError() error {
 
 // choose returns the chain that leads to m most quickly. lives are those of one name, oldest first.
 func choose(lives []*life, m Moment) (chain, error) {
-	for _, l := range slices.Backward(lives) {
+	for at, l := range slices.Backward(lives) {
 		bases := l.ofKind(kindBase)
 		if len(bases) == 0 && m == (Moment{}) && len(l.ofKind(kindChanges)) > 0 {
 			return chain{}, fmt.Errorf("%w: the base that %s follows is missing", ErrNoMoment, l.ofKind(kindChanges)[0].object.Key)
@@ -153,7 +153,7 @@ func choose(lives []*life, m Moment) (chain, error) {
 			}
 			break // an earlier life may have had the revision
 		}
-		if l.hasLost(m) {
+		if l.hasLost(m) && !slices.ContainsFunc(lives[:at], m.isListedFor) {
 			return chain{}, fmt.Errorf("%w: the base for that moment has expired, is missing, or was not made yet; it has %s", ErrNoMoment, describe([]*life{l}))
 		}
 	}
@@ -168,6 +168,12 @@ func (m Moment) precedes(p piece) bool {
 		return m.Time.UnixMilli() < p.First
 	}
 	return m.Revision > 0 && m.Revision < p.Revision
+}
+
+// isListedFor reports whether m is, to the millisecond, the beginning or the end of a span of l. Such a time was copied from the list
+// and names that state, even if a successor had the name by then: a replaced keyspace applies its last command just after the swap.
+func (m Moment) isListedFor(l *life) bool {
+	return slices.ContainsFunc(l.spans(), func(s Span) bool { return m.Time.Equal(s.From) || m.Time.Equal(s.To) })
 }
 
 // hasLost reports whether l had begun by m, but has no base that early. An earlier life must not stand in for it then.

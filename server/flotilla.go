@@ -16,7 +16,7 @@ import (
 
 // New returns a Server in front of a node.
 func New(host *flotilla.Host, cfg Config) *Server {
-	started := newProbation(host.Replicas(), host.Replica)
+	started := newStartCheck(host.Replicas(), host.Replica)
 	s := Over(node{host, cfg.Version.Version, new(kvGroups), started}, cfg)
 	s.tasks.Go(func() { started.run(s.life, host.Ready()) })
 	return s
@@ -27,7 +27,7 @@ type node struct {
 	host    *flotilla.Host
 	version string
 	kv      *kvGroups
-	started *probation
+	started *startCheck
 }
 
 var _ Host = node{}

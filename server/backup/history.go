@@ -14,6 +14,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/calls"
+	"flotilla/internal/voters"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -119,14 +120,8 @@ func (s *Shipper) ownsFolder() bool {
 	return !h.listed.IsZero() && h.fork == ""
 }
 
-func hasMajority(voters, reached []flotilla.NodeID) bool {
-	n := 0
-	for _, id := range voters {
-		if slices.Contains(reached, id) {
-			n++
-		}
-	}
-	return 2*n > len(voters)
+func hasMajority(ids, reached []flotilla.NodeID) bool {
+	return voters.Count(ids, func(id flotilla.NodeID) voters.Facts { return voters.Facts{Down: !slices.Contains(reached, id)} }).HasQuorum()
 }
 
 func (s *Shipper) inDoubt(g flotilla.GroupID) bool {

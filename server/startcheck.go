@@ -1,0 +1,78 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/guard"
+	"flotilla/internal/pause"
+	"flotilla/raft/wire"
+)
+
+// startCheckTime is for how long after a node is ready the failure of a replica is blamed on the start. It covers the chart's
+// minReadySeconds and one probe, after which Kubernetes ends the next pod.
+const startCheckTime = 15 * time.Second
+
+// startCheck keeps a node unready if its start has taken a replica out of service while the group goes on elsewhere. A new version or
+// setting may be the cause, and a rolling update must stop before it does the same to a majority. A replica that fails later leaves
+// its node ready.
+type startCheck struct {
+	replica func(wire.GroupID) (flotilla.GroupStatus, bool)
+
+	mu sync.Mutex
+	// unproven are the replicas that the node has started with, until they are seen in service after startCheckTime.
+	unproven map[wire.GroupID]bool
+}
+
+func newStartCheck(atStart []flotilla.GroupStatus, replica func(wire.GroupID) (flotilla.GroupStatus, bool)) *startCheck {
+	c := &startCheck{replica: replica, unproven: map[wire.GroupID]bool{}}
+	for _, g := range atStart {
+		c.unproven[g.ID] = true
+	}
+	return c
+}
+
+// run returns once all replicas have proven themselves, or ctx has ended.
+func (c *startCheck) run(ctx context.Context, ready <-chan struct{}) {
+	select {
+	case <-ready:
+	case <-ctx.Done():
+	}
+	for pause.For(ctx, startCheckTime) == nil {
+		if c.release() == 0 {
+			return
+		}
+	}
+}
+
+// release forgets the replicas that are in service or gone, and returns how many are left.
+func (c *startCheck) release() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for id := range c.unproven {
+		if g, here := c.replica(id); !here || g.Err == nil {
+			delete(c.unproven, id)
+		}
+	}
+	return len(c.unproven)
+}
+
+// err names those of replicas that keep the node unready. It is nil if there are none.
+func (c *startCheck) err(replicas []flotilla.GroupStatus) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var failed []wire.GroupID
+	for _, g := range replicas {
+		if g.LeftBehind && c.unproven[g.ID] && outOfService(g.Err) && !errors.Is(g.Err, guard.ErrLeftClosed) {
+			failed = append(failed, g.ID)
+		}
+	}
+	if len(failed) == 0 {
+		return nil
+	}
+	return fmt.Errorf("since its start, this node is out of service in %s: keep the other nodes running, and read its log", groupNames(failed))
+}

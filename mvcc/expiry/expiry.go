@@ -61,6 +61,8 @@ type Queue struct {
 	held, room int64
 	// searchedUntil is the time that the searches so far have used up, at searchPace.
 	searchedUntil time.Duration
+	// abandoned has the groups that Abandon was called for.
+	abandoned map[wire.GroupID]bool
 }
 
 type group struct {
@@ -98,6 +100,7 @@ func New() *Queue { return NewWithin(math.MaxInt64) }
 func NewWithin(bytes int64) *Queue {
 	return &Queue{
 		groups: map[wire.GroupID]*group{}, terms: map[wire.GroupID]wire.Term{}, agenda: newSchedule[wire.GroupID](), room: bytes / leaseBytes,
+		abandoned: map[wire.GroupID]bool{},
 	}
 }
 
@@ -136,7 +139,7 @@ func InMemory(ttl int64) bool { return ttl <= int64(Grace/time.Second) }
 // request, and counts the full time from then. What remains is an expiry of this term, which Extend knows of.
 func (q *Queue) Extend(id wire.GroupID, lease int64, term wire.Term, now time.Duration) bool {
 	g := q.groups[id]
-	if g == nil || term == 0 || q.terms[id] != term {
+	if g == nil || term == 0 || q.terms[id] != term || q.abandoned[id] {
 		return false
 	}
 	l, known := g.leases.Get(lease)
@@ -199,6 +202,22 @@ func (q *Queue) Forget(id wire.GroupID) {
 	}
 }
 
+// Abandon is Forget for a group whose state a panic may have left half changed, so it reads nothing of that state. The queue then
+// no longer knows which expiries were proposed, so Extend refuses the group's leases from now on.
+func (q *Queue) Abandon(id wire.GroupID) {
+	delete(q.groups, id)
+	q.abandoned[id] = true
+	for _, e := range q.agenda.Items() {
+		if e.id == id {
+			q.agenda.Delete(e)
+		}
+	}
+	q.held = 0
+	for _, g := range q.groups {
+		q.held += int64(g.leases.Len())
+	}
+}
+
 // Lead notes the term in which this node leads a group, or 0 if it does not. A new term gives the leases their Grace.
 func (q *Queue) Lead(id wire.GroupID, term wire.Term, now time.Duration) {
 	if q.terms[id] == term {
@@ -225,16 +244,22 @@ func (q *Queue) Remaining(id wire.GroupID, lease int64, now time.Duration) (time
 	return max(l.deadline-now, 0), known
 }
 
+// NextDue returns the group whose Batch Due would return, if there is one. It reads no group's state.
+func (q *Queue) NextDue(now time.Duration) (wire.GroupID, bool) {
+	first, found := q.agenda.Min()
+	return first.id, found && first.at <= now
+}
+
 // Due returns leases whose expiry this node should propose, if there are any. Their group yields no further Batch until Done.
 func (q *Queue) Due(now time.Duration) (Batch, bool) {
-	first, found := q.agenda.Min()
-	if !found || first.at > now {
+	id, due := q.NextDue(now)
+	if !due {
 		return Batch{}, false
 	}
-	g := q.groups[first.id]
+	g := q.groups[id]
 	g.busy = true
-	q.schedule(first.id, g)
-	b := Batch{Group: first.id, Term: q.terms[first.id], from: g}
+	q.schedule(id, g)
+	b := Batch{Group: id, Term: q.terms[id], from: g}
 	if g.overflow.searchAt() < g.firstDeadline() {
 		g.overflow.beginSearch(&b)
 		return b, true

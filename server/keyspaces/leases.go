@@ -25,7 +25,7 @@ const (
 	maxExpiring = 64
 	// expireTimeout bounds one batch of expiries. It is repeated afterwards.
 	expireTimeout = 5 * time.Second
-	// rereadPause is the wait after the leases of a machine could not be read.
+	// rereadPause is the wait after the leases of a machine could not be read, or their deadlines were dropped after a panic.
 	rereadPause = 10 * time.Second
 	// expiringLeases names this work in the report of a panic.
 	expiringLeases = "the expiry of leases"
@@ -90,22 +90,36 @@ func (l *leases) start() {
 
 func (l *leases) now() time.Duration { return time.Since(l.began) }
 
+// changeLocked makes a change to the deadlines of g. If that panics, they may be half changed, and could end a lease early or block
+// the queue. So they are dropped, and read from the machine again after a pause. The panic goes on to the caller's guard.
+func (l *leases) changeLocked(g flotilla.GroupID, change func()) {
+	returned := false
+	defer func() {
+		if !returned {
+			l.queue.Abandon(g)
+			l.unread[g] = &leaseReading{from: math.MinInt64, notBefore: l.now() + rereadPause}
+		}
+	}()
+	change()
+	returned = true
+}
+
 func (l *leases) leased(g flotilla.GroupID, lease mvcc.Lease) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.queue.Renew(g, lease, l.now())
+	l.changeLocked(g, func() { l.queue.Renew(g, lease, l.now()) })
 }
 
 func (l *leases) ended(g flotilla.GroupID, id int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.queue.End(g, id)
+	l.changeLocked(g, func() { l.queue.End(g, id) })
 }
 
 func (l *leases) replaced(g flotilla.GroupID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.queue.Forget(g)
+	l.changeLocked(g, func() { l.queue.Forget(g) })
 	l.unread[g] = &leaseReading{from: math.MinInt64}
 }
 
@@ -156,7 +170,7 @@ func (l *leases) adopt(g flotilla.GroupID, r *leaseReading, page []mvcc.Lease) {
 	}
 	now := l.now()
 	for _, lease := range page {
-		l.queue.Adopt(g, lease, now)
+		l.changeLocked(g, func() { l.queue.Adopt(g, lease, now) })
 		r.from = lease.ID + 1
 	}
 	if len(page) < leasePage || page[len(page)-1].ID == math.MaxInt64 {
@@ -178,7 +192,7 @@ func (l *leases) search(b *expiry.Batch) error {
 	sift := func(page []mvcc.Lease) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.queue.Search(b, page, l.now())
+		l.changeLocked(b.Group, func() { l.queue.Search(b, page, l.now()) })
 	}
 	for from, wants := b.Wants(); wants; from, wants = b.Wants() {
 		page, err := l.page(b.Group, from, leasePage)
@@ -215,7 +229,7 @@ func (l *leases) noteLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term)
 	if s.Leader != l.node.host.NodeID() || l.importing(g) || l.node.host.View().IsSuspended(g) {
 		s.Term = 0
 	}
-	l.queue.Lead(g, s.Term, l.now())
+	l.changeLocked(g, func() { l.queue.Lead(g, s.Term, l.now()) })
 	return s.Leader, s.Term
 }
 
@@ -228,9 +242,10 @@ func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
 			continue
 		}
 		if !g.Access.Suspended {
-			_ = l.node.guard.Do(g.ID, expiringLeases, func() error {
-				guard.Locked(&l.mu, func() { l.queue.RenewAll(g.ID, l.now()) })
-				return nil
+			l.node.guard.Try(g.ID, expiringLeases, func() {
+				l.mu.Lock()
+				defer l.mu.Unlock()
+				l.changeLocked(g.ID, func() { l.queue.RenewAll(g.ID, l.now()) })
 			})
 		}
 		l.noteLeader(g.ID)
@@ -251,7 +266,7 @@ func (l *leases) expireDue() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for l.expiring < maxExpiring && l.node.life.Err() == nil {
-		b, due := l.queue.Due(l.now())
+		b, due := l.nextBatchLocked()
 		if !due {
 			return
 		}
@@ -262,11 +277,25 @@ func (l *leases) expireDue() {
 			_ = l.node.guard.Attempt(b.Group, expiringLeases, func() error { appliedIn = l.expire(&b); return nil })
 			guard.Locked(&l.mu, func() {
 				l.expiring--
-				l.queue.Done(b, appliedIn, l.now())
+				l.changeLocked(b.Group, func() { l.queue.Done(b, appliedIn, l.now()) })
 			})
 			l.expireDue()
 		})
 	}
+}
+
+// nextBatchLocked returns a batch that is due, if there is one. It passes over a keyspace for which the queue panics.
+func (l *leases) nextBatchLocked() (b expiry.Batch, found bool) {
+	for now := l.now(); !found; {
+		g, due := l.queue.NextDue(now)
+		if !due {
+			break
+		}
+		l.node.guard.Try(g, expiringLeases, func() {
+			l.changeLocked(g, func() { b, found = l.queue.Due(now) })
+		})
+	}
+	return b, found
 }
 
 // expire proposes a batch. It returns the term in which all of b was applied, or 0.

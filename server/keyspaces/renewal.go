@@ -215,10 +215,12 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 	defer l.mu.Unlock()
 	for i, command := range commands {
 		ttl, refusal := readRenewal(answers[i])
-		// Only the proposing node knows whether a retired keyspace was resumed.
-		if refusal == mvccwire.ErrRetired || ttl > 0 && !l.queue.Extend(g, leaseOf(command), term, l.now()) {
-			answers[i] = nil
-		}
+		l.changeLocked(g, func() {
+			// Only the proposing node knows whether a retired keyspace was resumed.
+			if refusal == mvccwire.ErrRetired || ttl > 0 && !l.queue.Extend(g, leaseOf(command), term, l.now()) {
+				answers[i] = nil
+			}
+		})
 	}
 	return answers, nil
 }

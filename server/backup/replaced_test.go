@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/client/protocol"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -88,6 +89,12 @@ func TestRetiredKeyspaceThatHasItsNameTakesWrites(t *testing.T) {
 	})
 }
 
+func warnsOfReplaced(s *Shipper) bool {
+	return slices.ContainsFunc(s.node.Findings(), func(f protocol.Finding) bool {
+		return f.Code == "replaced_kept" && strings.Contains(f.Text, "a-replaced-")
+	})
+}
+
 func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
@@ -99,6 +106,9 @@ func TestReplacedKeyspaceGoesAfterADay(t *testing.T) {
 		c.startAll()
 		if c.wait(90 * time.Second); isDeleted(c.nodes[1].host.View(), old) {
 			t.Error("it went early")
+		}
+		if warnsOfReplaced(c.nodes[1]) {
+			t.Error("status warns of a keyspace that was retired")
 		}
 		c.wait(2 * time.Minute)
 		if s := c.nodes[1]; !isDeleted(s.host.View(), old) || s.node.Store().Lookup(old) != nil || s.host.View().NameOf(made.Group) != "a" {
@@ -136,6 +146,16 @@ func TestWritesOfAMajorityThatMissesARestoreAreKept(t *testing.T) {
 		}
 		if copied, err := c.leader(old).node.CopyKeyspace(t.Context(), old, "rescued", 0); err != nil || copied.Revision != 2 {
 			t.Errorf("its copy is %+v, %v", copied, err)
+		}
+		for id, s := range c.nodes {
+			if !warnsOfReplaced(s) {
+				t.Errorf("node %d finds only %v", id, s.node.Findings())
+			}
+		}
+		s := c.nodes[near]
+		check(t, s.host.Admin().DeleteKeyspace(t.Context(), s.host.View().NameOf(old)))
+		if c.wait(time.Second); warnsOfReplaced(s) {
+			t.Error("status warns of a keyspace that was deleted")
 		}
 	})
 }

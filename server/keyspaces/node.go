@@ -72,6 +72,8 @@ type Node struct {
 
 	events        events
 	backupFigures atomic.Pointer[func(flotilla.GroupID) *protocol.KeyspaceBackup]
+	// retired has the last answer of Retired, by group, for the keyspaces that a restore has replaced.
+	retired sync.Map
 
 	// What proposals consult. Likewise safe for concurrent use.
 
@@ -172,6 +174,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	copyService.Serve(host, n.serveCopy)
 	hashService.Serve(host, n.serveHash)
 	retireService.Serve(host, n.serveRetire)
+	n.keep("checking the replaced keyspaces", n.watchReplaced)
 	readService.Serve(host, n.files.serveRead)
 	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)
 }

@@ -3,17 +3,25 @@ package keyspaces
 import (
 	"context"
 	"errors"
+	"fmt"
+	"strings"
+	"time"
 
 	"flotilla"
+	"flotilla/client/protocol"
 	"flotilla/internal/calls"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
+	"flotilla/server/survey"
 )
 
 // A restore moves a name in group 0, but the group that had the name commits without group 0. So a node that is cut off from there
 // would go on acknowledging writes that the restored keyspace lacks. To end that, the old group is retired through its own log. It then
 // takes writes only from nodes that know it under its new name (ADR 0026).
+
+// askRetiredEvery is how often a node asks a replaced keyspace that has not yet confirmed its retirement.
+const askRetiredEvery = 15 * time.Second
 
 // retire reports whether group id was retired before ctx has ended. It asks all members, because any may be the only way to the leader.
 func (n *Node) retire(ctx context.Context, id flotilla.GroupID) bool {
@@ -47,6 +55,45 @@ func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 		_, err = mvccwire.ReadAnswer(answer)
 	}
 	return errors.Is(err, mvccwire.ErrRetired)
+}
+
+// watchReplaced keeps n.retired up to date until the node ends. Every node asks, also one without a replica, because the nodes of
+// such a keyspace may all be out of reach.
+func (n *Node) watchReplaced() {
+	for pause.For(n.life, askRetiredEvery) == nil {
+		for id := range n.retired.Range {
+			if n.nameOf(id.(flotilla.GroupID)) == "" {
+				n.retired.Delete(id)
+			}
+		}
+		for g := range n.host.View().Live() {
+			if g.Until == 0 || !strings.HasSuffix(g.Name, fmt.Sprint("-replaced-", g.ID)) || n.guard.LeftClosed(g.ID) {
+				continue
+			}
+			if retired, asked := n.retired.Load(g.ID); !asked || !retired.(bool) {
+				n.guard.Try(g.ID, "the check of a replaced keyspace", func() { n.retired.Store(g.ID, n.Retired(n.life, g.ID)) })
+			}
+		}
+	}
+}
+
+// replacedFindings names the replaced keyspaces that the steward does not delete. The text names no node, so that a survey has it once.
+func (n *Node) replacedFindings() []protocol.Finding {
+	var kept []string
+	for id, retired := range n.retired.Range {
+		if name := n.nameOf(id.(flotilla.GroupID)); name != "" && !retired.(bool) {
+			kept = append(kept, name)
+		}
+	}
+	if kept == nil {
+		return nil
+	}
+	return []protocol.Finding{{
+		Level: protocol.LevelWarning, Code: "replaced_kept",
+		Text: "no majority has confirmed the restore, so later acknowledged writes may be only in " + survey.Names("keyspace", kept),
+		Next: "stop or reconnect its nodes that are cut off; once it has a leader, use `flotilla keyspace copy` and look for such writes " +
+			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it (docs/backup.md)",
+	}}
 }
 
 // proposeUnlessReplaced is Group.Propose, but a retired keyspace takes the command only if it was resumed under its new name.

@@ -237,6 +237,8 @@ func (sh *shell) backupList(ctx context.Context, s *cmdline.Settings) error {
 				note = "replaced"
 			case span.Deleted || len(running) > 0 && k.Name == "":
 				note = "deleted"
+			case backupLagUnknown(k):
+				note = "no leader: later writes may be missing"
 			case k.Backup != nil && k.Backup.BehindSeconds == 0:
 				line.Behind, note = new(0.0), "up to date"
 			case k.Backup != nil:

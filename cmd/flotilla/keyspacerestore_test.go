@@ -22,3 +22,11 @@ func TestBackupWithLostObjectsIsNotCurrent(t *testing.T) {
 		t.Error(got)
 	}
 }
+
+func TestBackupWithoutALeaderIsNotCurrent(t *testing.T) {
+	for state, want := range map[string]string{protocol.GroupLeaderless: "unknown", protocol.GroupShort: "current"} {
+		if got := backupState(protocol.KeyspaceStatus{State: state, Backup: &protocol.KeyspaceBackup{}}); got != want {
+			t.Errorf("the backup of a keyspace that is %s is %s, want %s", state, got, want)
+		}
+	}
+}

@@ -47,7 +47,7 @@ func withUsage(t *table, keyspaces []protocol.KeyspaceStatus) *table {
 		more.row(columns[any](backups, []any{
 			perSecond(l.Reads), bytesPerSecond(l.ReceivedBytes + l.SentBytes), meanTime(l.ReadUS+l.WriteUS, l.Reads+l.Writes),
 			k.Leases, k.Usage.Connections, k.Usage.Refused.Sum(),
-		}, backupState(k.Backup))...)
+		}, backupState(k))...)
 	}
 	for i := range t.lines {
 		t.lines[i] += "\t" + more.lines[i]
@@ -69,12 +69,22 @@ func meanTime(micros, count int64) string {
 	return (time.Duration(micros/count) * time.Microsecond).Round(time.Millisecond).String()
 }
 
-func backupState(b *protocol.KeyspaceBackup) string {
+// backupLagUnknown reports whether only a replica without a leader says that nothing of k is left to ship. The replicas that are out
+// of reach may have acknowledged later writes.
+func backupLagUnknown(k protocol.KeyspaceStatus) bool {
+	leaderless := k.State == protocol.GroupLeaderless || k.State == protocol.GroupElecting
+	return leaderless && k.Backup != nil && k.Backup.BehindSeconds == 0
+}
+
+func backupState(k protocol.KeyspaceStatus) string {
+	b := k.Backup
 	if b == nil {
 		return "-"
 	}
 	state := "current"
-	if b.BehindSeconds > 0 {
+	if backupLagUnknown(k) {
+		state = "unknown"
+	} else if b.BehindSeconds > 0 {
 		state = max(time.Duration(b.BehindSeconds*float64(time.Second)).Round(time.Second), time.Second).String() + " behind"
 	}
 	if b.Error != "" && b.BehindSeconds == 0 { // nothing is left to ship, so the bucket has lost something
@@ -180,7 +190,7 @@ func keyspaceFacts(k protocol.KeyspaceStatus) *table {
 	t.row("refused", refusalsByLimit(k.Usage.Refused))
 	switch b := k.Backup; {
 	case b != nil:
-		text := fmt.Sprintf("%s, has revision %d", backupState(b), b.Revision)
+		text := fmt.Sprintf("%s, has revision %d", backupState(k), b.Revision)
 		if !b.Shipped.IsZero() {
 			text += ", last shipped " + b.Shipped.Local().Format(time.DateTime)
 		}

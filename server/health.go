@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/guard"
 	"flotilla/internal/pause"
 	"flotilla/internal/voters"
 	"flotilla/raft/wire"
@@ -153,9 +152,9 @@ func lacksOnly(g *protocol.GroupStatus, node wire.NodeID) bool {
 	return slices.Equal(lacking, []wire.NodeID{node})
 }
 
-// leftClosed reports whether r is out of service because the operator has asked for it. A survey has that only in words.
+// leftClosed reports whether r is out of service because the operator has asked for it.
 func leftClosed(r protocol.ReplicaStatus) bool {
-	return strings.Contains(r.Reason, guard.ErrLeftClosed.Error())
+	return r.Reason == protocol.ReasonLeftClosed
 }
 
 func writeText(w http.ResponseWriter, code int, text string) {

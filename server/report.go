@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/guard"
 	"flotilla/internal/level"
 	"flotilla/internal/peeraddr"
 	"flotilla/quictransport/pki"
@@ -23,7 +24,7 @@ const (
 	// lowDiskBytes is the free space below which a node warns. It is well above the reserves of log and snapshots.
 	lowDiskBytes = 1 << 30
 	// maxReasons bounds the replicas for which a report gives a reason. One broken disk can affect thousands.
-	// ReasonBorrowing is always given, because the advice of a survey depends on it.
+	// ReasonBorrowing and ReasonLeftClosed are always given, because the advice of a survey depends on them.
 	maxReasons = 16
 )
 
@@ -57,7 +58,8 @@ func (n node) report() *protocol.Status {
 		}
 		to.Replicas = troubles(s.Node, &from.Groups[i], health.Borrowing)
 		for j := range to.Replicas {
-			if reasons++; reasons > maxReasons && to.Replicas[j].Reason != protocol.ReasonBorrowing {
+			reason := to.Replicas[j].Reason
+			if reasons++; reasons > maxReasons && reason != protocol.ReasonBorrowing && reason != protocol.ReasonLeftClosed {
 				to.Replicas[j].Reason = ""
 			}
 		}
@@ -74,6 +76,8 @@ func (n node) report() *protocol.Status {
 // troubles returns the replicas of g that node self knows to be stuck or out of service. borrowing is its Health.Borrowing.
 func troubles(self wire.NodeID, g *flotilla.GroupStatus, borrowing []wire.GroupID) (list []protocol.ReplicaStatus) {
 	switch {
+	case errors.Is(g.Err, guard.ErrLeftClosed):
+		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaOutOfService, Reason: protocol.ReasonLeftClosed})
 	case g.Err != nil && slices.Contains(borrowing, g.ID):
 		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaOutOfService, Reason: protocol.ReasonBorrowing})
 	case g.Err != nil:

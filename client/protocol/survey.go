@@ -61,6 +61,9 @@ const (
 // ReasonBorrowing is the ReplicaStatus.Reason of a replica that is out of service until it has rebuilt its state from a peer's.
 const ReasonBorrowing = "it has lost its state, and is getting that of a peer"
 
+// ReasonLeftClosed is the ReplicaStatus.Reason of a replica that is out of service because the operator has asked for it.
+const ReasonLeftClosed = "it is left closed (--leave-closed)"
+
 // The position in these lists is a state's number on the wire. An unknown number reads as "".
 var (
 	groupStates   = []string{"", GroupLeaderless, GroupStuck, GroupElecting, GroupShort, GroupUnknown, GroupLagging, GroupOK, GroupSuspended}

@@ -52,7 +52,8 @@ func (n *Node) guardFindings() (list []protocol.Finding) {
 		list = append(list, protocol.Finding{
 			Level: protocol.LevelFault, Code: "left_closed", Node: self,
 			Text: fmt.Sprintf("node %d has left closed %s", self, survey.Names("keyspace", closed)),
-			Next: "once the cause is mended, start the node without --leave-closed; or restore or delete the keyspace",
+			Next: "its replica there does not vote, so keep the other nodes running; " +
+				"once the cause is mended, start the node without --leave-closed; or restore or delete the keyspace",
 		})
 	}
 	return list

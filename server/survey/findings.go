@@ -70,7 +70,9 @@ func (m *merger) judge() {
 	m.judgeKeyspaces()
 	byState := map[string][]wire.GroupID{}
 	for _, g := range m.view.Groups {
-		byState[g.State] = append(byState[g.State], g.ID)
+		if g.State != protocol.GroupShort || g.Short > m.votersLeftClosed(&g) {
+			byState[g.State] = append(byState[g.State], g.ID)
+		}
 	}
 	for _, f := range groupFindings {
 		if ids := byState[f.Code]; len(ids) > 0 {
@@ -205,7 +207,7 @@ func (m *merger) judgeReplicas() {
 	groups, reasons := map[key][]wire.GroupID{}, map[key]string{}
 	for _, g := range m.view.Groups {
 		for _, r := range g.Replicas {
-			if k := (key{r.Node, r.State}); ailments[r.State].Code != "" {
+			if k := (key{r.Node, r.State}); ailments[r.State].Code != "" && !m.reportedLeftClosed(r) {
 				if groups[k] == nil {
 					order = append(order, k)
 				}
@@ -235,7 +237,7 @@ func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 	onlyKeyspaces := true
 	for _, g := range m.view.Groups {
 		out, unaided := m.votersOutOfService(&g)
-		if len(out) == 0 || quorumWithout(&g, out) {
+		if len(out) <= m.votersLeftClosed(&g) || quorumWithout(&g, out) {
 			continue
 		}
 		if name := nameOf(g.ID); strings.HasSuffix(name, fmt.Sprint("-replaced-", g.ID)) { // a restore names it so

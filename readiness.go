@@ -41,16 +41,17 @@ func (h *Host) watchReadiness() {
 	for feed := h.engine.Follow(); ; {
 		changed := feed.Take()
 		missing := votes.update(h.catalog.View(), changed, h.engine.GroupStatus, ready)
-		if h.catalogLeaderless() {
-			missing = nil // only group 0 can give a vote back
-		}
 		h.missingVotes.Store(&missing)
 		behind, unheard := catching.update(changed, h.engine.GroupStatus, ready)
 		h.behind.Store(&behind)
 		if !ready && h.Serving() {
 			servedTicks++
 		}
-		switch awaited := slices.Concat(missing, behind); {
+		awaited := behind
+		if !h.catalogLeaderless() { // only group 0 can give a vote back
+			awaited = slices.Concat(missing, behind)
+		}
+		switch {
 		case unheard && len(awaited) == 0 && servedTicks <= h.cfg.electionTicks(): // a group that has a leader hears it within that time
 		case len(awaited) == 0:
 			reminded = time.Now()

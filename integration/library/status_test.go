@@ -83,8 +83,19 @@ func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 		if health := c.hosts[left].Health(); !slices.Contains(health.Leaderless, 1) || slices.Contains(health.Leaderless, 0) {
 			t.Errorf("the last voter: %+v", health)
 		}
-		c.open(down)
+		// Without a leader of group 0, the node still names the vote that it lacks, but does not wait for it.
+		stopped := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3, 4, 5}, func(id flotilla.NodeID) bool { return slices.Contains(g.Voters, id) })
+		for _, id := range stopped {
+			c.close(id)
+		}
 		c.await(lost)
+		if health := c.hosts[lost].Health(); !health.Frozen || !slices.Contains(health.Rebuilding, 1) {
+			t.Errorf("without group 0: %+v", health)
+		}
+		for _, id := range append(stopped, down) {
+			c.open(id)
+		}
+		eventually(t, "the node votes again", func() bool { return len(c.hosts[lost].Health().Rebuilding) == 0 })
 		if health := c.hosts[left].Health(); len(health.Leaderless) > 0 {
 			t.Errorf("with all nodes back: %+v", health)
 		}

@@ -137,7 +137,8 @@ func (w *worker) saved(g *group, state wire.Snapshot, err error) {
 	}
 	w.e.stats.snapshotsMade.Add(1)
 	s.refresh(w.e, g)
-	w.e.emit(SnapshotMade{Group: g.id, Snapshot: state, Bytes: s.bytes})
+	first, _ := w.e.cfg.Log.Bounds(g.id)
+	w.e.emit(SnapshotMade{Group: g.id, Snapshot: state, Bytes: s.bytes, LogFirst: first})
 	s.compact = true
 	s.serve(state, !s.refers)
 	w.activate(g)

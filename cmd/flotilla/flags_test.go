@@ -160,3 +160,11 @@ func TestFingerprintIsNoSerial(t *testing.T) {
 		t.Errorf("openssl's serial is read as %v: %v", got, err)
 	}
 }
+
+func TestRestoreUnderAnEmptyNameReplacesNothing(t *testing.T) {
+	var out strings.Builder
+	args := []string{"flotilla", "keyspace", "restore", "prod", "--as", "", "--yes", "--insecure"}
+	if code := run(args, &shell{out: &out, err: &out}); code != exitUsage || !strings.Contains(out.String(), "the name is empty") {
+		t.Errorf("exit %d: %s", code, &out)
+	}
+}

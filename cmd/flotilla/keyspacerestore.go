@@ -104,6 +104,9 @@ func (sh *shell) keyspaceRestore(ctx context.Context, s *cmdline.Settings) error
 	if err := catalog.CheckKeyspaceName(x.as); err != nil && x.as != x.name {
 		s.Refuse("--as: %w", err)
 	}
+	if as := s.Find("as"); as.Origin == cmdline.FromFlag && as.Value == "" { // what is left of --as "$NEW" if NEW is unset
+		s.Fault(as, "the name is empty; to replace %s itself, leave the flag out", x.name)
+	}
 	moment, source := readMoment(s), readSource(s)
 	info, err := os.Stat(source.URL)
 	fromFile := source.URL != "" && !bucket.IsS3(source.URL) && (err != nil || !info.IsDir())

@@ -8,6 +8,7 @@ import (
 	"flotilla/internal/level"
 	"flotilla/internal/ops"
 	"flotilla/internal/recovery"
+	"flotilla/kv"
 	"flotilla/raft/wire"
 )
 
@@ -63,6 +64,8 @@ var handlers = byRow(
 	command(ops.FinalizeUpgrade, finalizeUpgrade, nil),
 	command(ops.PlanRecovery, planRecovery, goneText),
 	command(ops.Recover, recoverCatalog, goneText),
+	command(ops.PlanGroupRecovery, planGroupRecovery, lostGroupText),
+	command(ops.RecoverGroup, recoverGroup, lostGroupText),
 )
 
 // showUpgrade catches up with group 0 if it can. Without a quorum it answers all the same, since an upgrade may be what has cost it.
@@ -97,6 +100,39 @@ func planRecovery(ctx context.Context, t *task, q ops.Gone) (ops.Recovery, error
 
 func recoverCatalog(ctx context.Context, t *task, q ops.Gone) (ops.Recovery, error) {
 	return recovery.Run(ctx, t.host(), q.Nodes)
+}
+
+func planGroupRecovery(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
+	if _, err := t.host().Group(wire.MetadataGroup).Query(ctx, nil); err != nil { // brings the catalog here up to date
+		return ops.GroupRecovery{}, err
+	}
+	plan, err := recovery.PlanGroup(ctx, t.host(), q.Group)
+	if err == nil && plan.Source != wire.NoNode { // the recovery writes a command of kv
+		err = new(kvGroups).check(ctx, t.host().Group(q.Group))
+	}
+	return plan, err
+}
+
+func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
+	plan, err := planGroupRecovery(ctx, t, q)
+	switch {
+	case err != nil, plan.Done:
+	case plan.Source != wire.NoNode: // the new term must begin with a command, and opening a session changes no key
+		err = recovery.RunGroup(ctx, t.host(), plan, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}))
+	case q.AcceptEmpty:
+		plan.Successor, err = t.host().Admin().ForceReplaceGroup(ctx, q.Group)
+	default:
+		err = &wire.Error{Code: wire.CodeUnsafe, Group: q.Group, Detail: "no replica is left: only --accept-empty replaces it by an empty group"}
+	}
+	plan.Done = err == nil
+	return plan, err
+}
+
+func lostGroupText(q ops.LostGroup) (keyspace, target string) {
+	if q.AcceptEmpty {
+		return "", fmt.Sprintf("group %d, accept empty", q.Group)
+	}
+	return "", fmt.Sprintf("group %d", q.Group)
 }
 
 func goneText(q ops.Gone) (keyspace, target string) { return "", fmt.Sprint("gone ", q.Nodes) }

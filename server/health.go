@@ -11,7 +11,6 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/pause"
-	"flotilla/internal/voters"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -118,7 +117,7 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 		case g.State == "", g.State == protocol.GroupOK:
 		case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, ailingVoter):
 		case lacksOnly(&g, stopping):
-		case majorityRemoved(st, &g): // no wait mends it
+		case survey.MajorityRemoved(st, &g): // no wait mends it
 		case slices.ContainsFunc(g.Replicas, leftClosed): // or the flag could not be given to one node after the other
 		default:
 			return errors.New(survey.NameGroups(fmt.Sprintf("group %d is %s", g.ID, g.State), st.Names()))
@@ -135,13 +134,6 @@ func voterDown(st *protocol.Status) bool {
 		}
 	}
 	return false
-}
-
-// majorityRemoved reports whether so many voters of g were removed from the cluster that it can never have a quorum again.
-func majorityRemoved(st *protocol.Status, g *protocol.GroupStatus) bool {
-	return len(g.Voters) > 0 && !voters.Count(g.Voters, func(id wire.NodeID) voters.Facts {
-		return voters.Facts{Down: slices.ContainsFunc(st.Nodes, func(n protocol.NodeStatus) bool { return n.ID == id && n.State == "removed" })}
-	}).HasQuorum()
 }
 
 // lacksOnly reports whether node is the one voter of g that is not at work.

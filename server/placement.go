@@ -8,6 +8,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/client/protocol"
+	"flotilla/internal/voters"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -66,15 +67,22 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 			ever++
 		}
 	}
+	lost := func(g *catalog.Group) bool {
+		return len(g.Members.Voters) > 0 && !voters.CountMembers(&g.Members, func(id wire.NodeID) voters.Facts {
+			n, _ := v.Topology.Find(id)
+			return voters.Facts{Removed: n.State == catalog.NodeRemoved}
+		}).HasQuorum()
+	}
 	var single, pairs, reduced []wire.GroupID
 	for g := range v.Live() {
-		switch voters := min(v.ReplicationOf(g), eligible); {
+		switch due := min(v.ReplicationOf(g), eligible); {
 		case g.ID == wire.MetadataGroup || ever < 2:
-		case voters == 1:
+		case lost(g): // it has a finding of its own
+		case due == 1:
 			single = append(single, g.ID)
-		case voters == 2:
+		case due == 2:
 			pairs = append(pairs, g.ID)
-		case voters < min(v.ReplicationOf(g), ever):
+		case due < min(v.ReplicationOf(g), ever):
 			reduced = append(reduced, g.ID)
 		}
 	}

@@ -3,6 +3,7 @@ package steward
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"flotilla/catalog"
@@ -23,6 +24,46 @@ func (a *Admin) DeleteGroup(ctx context.Context, id wire.GroupID) error {
 // from group 0 may go on acknowledging writes, and these are lost.
 func (a *Admin) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
 	return a.unlessClosed(id, a.deleteGroup(ctx, id, Force))
+}
+
+// ForceReplaceGroup routes the keys of a group to a new, empty group of the same kind, and returns that one's id. It then deletes the
+// old group with all its data, as ForceDeleteGroup does. It is meant for a group that has no replica left.
+//
+// It is not atomic. After CodeUnknownOutcome one of the two groups may be left without shards, and can be deleted.
+func (a *Admin) ForceReplaceGroup(ctx context.Context, id wire.GroupID) (wire.GroupID, error) {
+	v := a.s.cfg.Meta.View()
+	if _, err := handOverShards(v, id, id); err != nil {
+		return 0, err
+	}
+	old, _ := v.FindGroup(id)
+	successor, err := a.CreateGroup(ctx, old.Kind, nil)
+	if err != nil {
+		return 0, err
+	}
+	err = a.s.again(ctx, func() error {
+		return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) { return handOverShards(v, id, successor) })
+	})
+	if err == nil {
+		err = a.s.again(ctx, func() error { return a.ForceDeleteGroup(ctx, id) })
+	}
+	if err != nil {
+		return successor, &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Detail: fmt.Sprintf("group %d was made to replace it, but then: %v", successor, err)}
+	}
+	return successor, nil
+}
+
+// handOverShards returns the change that routes all keys of one group to another.
+func handOverShards(v *catalog.View, from, to wire.GroupID) (catalog.Change, error) {
+	change := catalog.AssignShards{IfVersion: v.Routing.Version}
+	for shard := range wire.Shard(wire.Shards) {
+		if v.Routing.Shards[shard] == from {
+			change.Claims = append(change.Claims, catalog.Claim{From: shard, To: shard + 1, Group: to})
+		}
+	}
+	if len(change.Claims) == 0 {
+		return nil, &wire.Error{Code: wire.CodeConflict, Group: from, Detail: "no keys are routed to it, so it needs no successor: use `flotilla group delete --unsafe-force`"}
+	}
+	return change, nil
 }
 
 // DeleteKeyspace deletes a keyspace as DeleteGroup does, or cancels its import. The name is free again afterwards.

@@ -93,7 +93,7 @@ func judgeStop(st client.Status, ids []wire.NodeID) stopVerdict {
 	for _, g := range st.Groups {
 		now := slices.ContainsFunc(g.Voters, stops) && !going.Count(&g).SureOfQuorum()
 		soon := slices.ContainsFunc(g.WantedVoters, stops) && !going.CountWanted(&g).SureOfQuorum()
-		if now || soon {
+		if (now || soon) && !survey.MajorityRemoved(&st, &g) { // such a group has no majority to lose, and no wait mends it
 			v.Groups = append(v.Groups, g.ID)
 		}
 	}

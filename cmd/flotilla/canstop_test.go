@@ -49,6 +49,18 @@ func TestOnlySoundVotersKeepAMajority(t *testing.T) {
 }
 
 // A pod that comes back has a new id. A yes for its old one would be a yes to stopping a node that nobody has asked about.
+func TestRemovedMajorityHoldsUpNoStop(t *testing.T) {
+	for _, state := range []string{"down", "removed"} {
+		st := client.Status{
+			Nodes:  []client.NodeStatus{{ID: 1, State: "removed"}, {ID: 2, State: state}, {ID: 3, Reached: true}},
+			Groups: []client.GroupStatus{{ID: 1, Voters: []wire.NodeID{1, 2, 3}}},
+		}
+		if v := judgeStop(st, []wire.NodeID{3}); v.CanStop != (state == "removed") {
+			t.Errorf("node 2 is %s: %+v", state, v)
+		}
+	}
+}
+
 func TestRemovedNodeGetsNoYes(t *testing.T) {
 	st := client.Status{Verdict: "healthy", Nodes: []client.NodeStatus{{ID: 4, State: "removed"}, {ID: 104, State: "up"}}}
 	if ids, err := stopping(st, []wire.NodeID{4}); err == nil {

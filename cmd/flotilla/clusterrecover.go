@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strconv"
@@ -10,20 +11,27 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
 
-func recoverCommand(sh *shell) *cli.Command {
+// recoveryFlags are the flags of a command that recovers a group, with one of its own.
+func recoveryFlags(own cli.Flag) []cli.Flag {
 	flags := clientFlags(
-		cmdline.Text("gone", "", "the nodes that are gone for good, `ID[,ID]`; they can never return"),
+		own,
 		cmdline.Toggle("dry-run", "only check, and show what would be kept and lost"),
 		cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"),
 	)
 	timeout := slices.IndexFunc(flags, func(f cli.Flag) bool { return f.Names()[0] == "timeout" })
 	flags[timeout] = cmdline.Text("timeout", "1m", "`DURATION` to wait for the checks, and again for the recovery")
+	return flags
+}
+
+func recoverCommand(sh *shell) *cli.Command {
+	flags := recoveryFlags(cmdline.Text("gone", "", "the nodes that are gone for good, `ID[,ID]`; they can never return"))
 	return &cli.Command{
 		Name: "recover", Usage: "bring group 0 back after it has lost its majority for good, while the keyspaces go on",
 		Flags: flags, Action: cmdline.Action(sh.clusterRecover),
@@ -58,6 +66,9 @@ func (sh *shell) clusterRecover(ctx context.Context, s *cmdline.Settings) error 
 	gone, dryRun, yes := readGone(s), s.On("dry-run"), s.On("yes")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		plan, err := ops.PlanRecovery.Call(ctx, c, gone)
+		if e, ok := errors.AsType[*client.Error](err); ok && e.Hint == "" {
+			e.Hint = "see which nodes there are: flotilla member list"
+		}
 		if err != nil {
 			return err
 		}
@@ -66,8 +77,9 @@ func (sh *shell) clusterRecover(ctx context.Context, s *cmdline.Settings) error 
 			if !yes && sh.attended {
 				fmt.Fprintf(sh.err, "%s\n\n", recoveryText(&plan))
 			}
-			question := fmt.Sprintf("Shut out nodes %v for ever, and recover group 0 without them?", plan.Gone)
-			err := c.giveUp(sh, loss{question: question, strict: true, yes: yes}, func(ctx context.Context) (err error) {
+			l := loss{strict: true, yes: yes, costs: []string{fmt.Sprintf("group 0 loses any change after entry %d", plan.KeptUpTo)}}
+			l.question = fmt.Sprintf("Shut out nodes %s for ever, and recover group 0 without them?", ops.NodeList(plan.Gone))
+			err := c.giveUp(sh, l, func(ctx context.Context) (err error) {
 				if r, err = ops.Recover.Call(ctx, c, gone); wire.CodeOf(err) == wire.CodeUnsafe { // the usual hint says that nothing has changed
 					return fail(exitRefused, err, "the named nodes may be shut out already: keep them off, and repeat the command")
 				}
@@ -83,9 +95,11 @@ func (sh *shell) clusterRecover(ctx context.Context, s *cmdline.Settings) error 
 }
 
 func recoveryText(r *ops.Recovery) string {
-	lines := []string{fmt.Sprintf("group 0 can be recovered from node %d: nodes %v would go on, and nodes %v be shut out", r.Source, r.Survivors, r.Gone)}
+	lines := []string{fmt.Sprintf("group 0 can be recovered from node %d: nodes %s would go on, and nodes %s be shut out", r.Source,
+		ops.NodeList(r.Survivors), ops.NodeList(r.Gone))}
 	if r.Done {
-		lines[0] = fmt.Sprintf("group 0 is recovered: nodes %v are shut out, the epoch is %d, and new groups are numbered from %d", r.Gone, r.Epoch, r.FirstFree)
+		lines[0] = fmt.Sprintf("group 0 is recovered: nodes %s are shut out, the epoch is %d, and new groups are numbered from %d",
+			ops.NodeList(r.Gone), r.Epoch, r.FirstFree)
 	}
 	if r.Finalizes {
 		lines = append(lines, "this finalizes the upgrade: no node can go back to a version before 0.4")
@@ -95,7 +109,7 @@ func recoveryText(r *ops.Recovery) string {
 	if len(r.Stranded) > 0 {
 		t := newTable("group", "keyspace", "replicas left at")
 		for _, g := range r.Stranded {
-			t.row(g.ID, cmp.Or(g.Keyspace, "-"), cmp.Or(strings.Trim(fmt.Sprint(g.Left), "[]"), "-"))
+			t.row(g.ID, cmp.Or(g.Keyspace, "-"), cmp.Or(ops.NodeList(g.Left), "-"))
 		}
 		lines = append(lines, "", t.String(), "")
 	}
@@ -122,8 +136,7 @@ func afterRecovery(r *ops.Recovery) []string {
 			"with 'keyspace export NAME FILE --stale' and 'keyspace restore NAME --from FILE'")
 	}
 	if slices.ContainsFunc(r.Stranded, func(g ops.StrandedGroup) bool { return g.Keyspace == "" }) {
-		steps = append(steps, "a group without a majority that is no keyspace comes back only in a new cluster, from 'backup assemble' or "+
-			"'offline save'; until then status says unavailable (docs/recovery.md, \"A majority is gone\")")
+		steps = append(steps, "bring back the groups of kv without a majority with 'group recover'; until then status says unavailable, even if you do not use kv")
 	}
 	if len(r.Unknown) > 0 {
 		steps = append(steps, fmt.Sprintf("the catalog does not know groups %v, whose replicas stay on the disks: 'offline dump' shows them", r.Unknown))

@@ -36,6 +36,7 @@
 //	revoke.go         revokes certificates, and suspends keyspaces
 //	cluster.go        shows and changes the settings of the cluster and of keyspaces
 //	clusterrecover.go recovers group 0 after the loss of its majority
+//	grouprecover.go   does the same for the groups of kv
 //	group.go, kv.go, status*.go, snapshotsave.go, bench.go
 //
 // Commands that speak etcd's API:

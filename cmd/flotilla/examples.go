@@ -57,6 +57,7 @@ var examples = map[string][]string{
 	"group list":     {"flotilla group list"},
 	"group transfer": {"flotilla group transfer 2 3"},
 	"group create":   {"flotilla group create --voters 1,2,3"},
+	"group recover":  {"flotilla group recover --dry-run", "flotilla group recover", "flotilla group recover 3 --accept-empty"},
 	"group delete":   {"flotilla group delete 7"},
 	"group snapshot": {"flotilla group snapshot 2"},
 

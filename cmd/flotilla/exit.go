@@ -149,11 +149,14 @@ func classify(err error) *exitError {
 // askedFault converts a client error, with hints for the command line.
 func askedFault(err error, e *client.Error) *exitError {
 	hint := e.Hint
+	cause, _ := errors.AsType[*wire.Error](e.Err)
 	switch {
 	case errors.Is(e, client.ErrBadFile):
 		return &exitError{exitCorrupt, e.Code, err, hint}
 	case errors.Is(e, client.ErrNotFound) && hint == "":
 		hint = "see what there is: flotilla kv scan PREFIX ('' for all keys)"
+	case cause != nil && cause.Code == wire.CodeNoLeader && cause.Group == wire.MetadataGroup:
+		hint += "; if most voters of group 0 are gone for good, use flotilla cluster recover"
 	case e.Code == "timeout" && e.Class == protocol.ClassUnavailable:
 		hint = "are --endpoints UDP addresses (--listen, not --http) of running nodes? more time: --timeout"
 	}

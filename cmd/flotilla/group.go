@@ -45,6 +45,7 @@ func groupCommand(sh *shell) *cli.Command {
 				Name: "delete", ArgsUsage: "GROUP", Usage: "end a group that no keys are routed to; its id never comes back",
 				Flags: clientFlags(cmdline.Toggle("unsafe-force", forcedDeletion), yesFlag()), Action: cmdline.Action(sh.groupDelete),
 			},
+			groupRecoverCommand(sh),
 			{
 				Name: "snapshot", ArgsUsage: "GROUP", Usage: "have each replica of a group write a snapshot now, one after the other",
 				Flags: patientFlags("how long to try for each replica, a `DURATION`"), Action: cmdline.Action(sh.groupSnapshot),

@@ -1,6 +1,9 @@
 package ops
 
 import (
+	"fmt"
+	"strings"
+
 	"flotilla/internal/level"
 	"flotilla/raft/wire"
 )
@@ -116,6 +119,11 @@ var (
 // Gone names the nodes that are gone for good, sorted.
 type Gone struct{ Nodes []wire.NodeID }
 
+// NodeList writes ids as the flag --gone takes them: 1,2,3.
+func NodeList(ids []wire.NodeID) string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
+}
+
 // Recovery describes a recovery of group 0 that is planned, or Done.
 type Recovery struct {
 	Done      bool          `json:"done"`
@@ -137,6 +145,34 @@ type Recovery struct {
 	MoreStranded uint64          `json:"more_without_majority,omitzero"`
 	// Unknown are the groups that a survivor has a replica of although the catalog does not know them.
 	Unknown []wire.GroupID `json:"unknown_groups,omitzero" cut:"groups"`
+}
+
+// The commands that recover a group of kv whose majority was removed. They store nothing that an earlier version cannot read.
+var (
+	PlanGroupRecovery = NewCommand[LostGroup, GroupRecovery](Op{
+		Name: "group recover --dry-run", Action: "plan the recovery of a group", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTry,
+	})
+	RecoverGroup = NewCommand[LostGroup, GroupRecovery](Op{
+		Name: "group recover", Action: "recover group", Level: level.Base, Rights: Admins, Retry: Once, Audit: LogChange, Traits: LongTry,
+	})
+)
+
+// LostGroup names the group to recover. With AcceptEmpty, an empty group replaces it if no replica is left.
+type LostGroup struct {
+	Group       wire.GroupID
+	AcceptEmpty bool
+}
+
+// GroupRecovery describes the recovery of a data group. Done says that the group, or its Successor, has a majority.
+type GroupRecovery struct {
+	Group wire.GroupID  `json:"group"`
+	Done  bool          `json:"done"`
+	Left  []wire.NodeID `json:"replicas_left,omitzero"`
+	// Source is the node with the furthest replica, if one is needed and left. Writes after the entry KeptUpTo of its log are lost.
+	Source   wire.NodeID `json:"source,omitzero"`
+	KeptUpTo wire.Index  `json:"kept_up_to,omitzero"`
+	// Successor is the empty group that has taken over the shards.
+	Successor wire.GroupID `json:"successor,omitzero"`
 }
 
 // StrandedGroup is a data group without its majority. Left are the survivors that have a replica of it.

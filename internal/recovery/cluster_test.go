@@ -15,6 +15,7 @@ import (
 	"flotilla/integration/clustertest"
 	"flotilla/internal/recovery"
 	"flotilla/internal/testenv"
+	"flotilla/kv"
 	"flotilla/raft/wire"
 )
 
@@ -151,5 +152,56 @@ func TestLearnersRecoverTwice(t *testing.T) {
 		if err != nil || second.FirstFree <= first.Recovery().FirstFree || second.KeptUpTo < first.Applied {
 			t.Errorf("the second recovery: %+v, %v; the first was %+v", second, err, first.Recovery())
 		}
+	})
+}
+
+// The survivor has the last acknowledged write in its log, but is killed before it can learn that the write is committed.
+func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+		defer cancel()
+		c := clustertest.Start(t, 3, flotilla.Config{
+			Groups: 2, Heartbeat: 200 * time.Millisecond, ElectionTimeout: time.Second,
+			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
+		})
+		leader := c.Leader(1)
+		left := leader%3 + 1
+		other := 6 - leader - left
+		if plan, err := recovery.PlanGroup(ctx, c.Node(left), 1); err != nil || !plan.Done {
+			t.Fatalf("a sound group has the plan %+v, %v", plan, err)
+		}
+		c.Kill(other)
+		put := kv.AppendCommand(nil, &kv.Command{Op: kv.OpPut, Key: []byte("a"), Value: []byte("1")})
+		_, err := c.Node(leader).Group(1).Propose(ctx, put)
+		check(t, err)
+		c.Kill(left)
+		c.Kill(leader)
+		c.Restart(left)
+		at := c.Node(left)
+		if plan, err := recovery.PlanGroup(ctx, at, 1); err == nil {
+			t.Fatalf("nodes that are only down are given up: %+v", plan)
+		}
+		_, err = recovery.Run(ctx, at, nodes{leader, other})
+		check(t, err)
+
+		plan, err := recovery.PlanGroup(ctx, at, 1)
+		check(t, err)
+		check(t, recovery.RunGroup(ctx, at, plan, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})))
+		successor, err := at.Admin().ForceReplaceGroup(ctx, 2)
+		check(t, err)
+		if old, _ := at.View().FindGroup(2); !old.Deleted || at.Routing().Shards[0] != 1 || at.Routing().Shards[1] != successor {
+			t.Errorf("group 2 is %+v, and the shards begin with %v", old, at.Routing().Shards[:2])
+		}
+		joined := c.Join()
+		eventually(t, "both groups grow again", func() bool {
+			kept, _ := at.View().FindGroup(1)
+			made, _ := at.View().FindGroup(successor)
+			return kept.Members.IsVoter(joined) && made.Members.IsVoter(joined)
+		})
+		eventually(t, "the new node has the write", func() bool {
+			answer, _ := c.Node(joined).Group(1).QueryStale(ctx, kv.AppendGet(nil, []byte("a")))
+			_, found, _ := kv.DecodeValue(answer)
+			return found
+		})
 	})
 }

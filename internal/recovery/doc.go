@@ -14,5 +14,6 @@
 //	next.go       the checks and the next step, as a pure function
 //	run.go        the calls between nodes, and the loop
 //	summary.go    what the operator is told
+//	datagroup.go  the same election for a group of kv whose majority was removed
 //	gonefile.go   the stored list of the nodes that are shut out
 package recovery

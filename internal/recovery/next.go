@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/ops"
 	"flotilla/internal/voters"
 	"flotilla/raft/wire"
 )
@@ -58,7 +59,7 @@ func Next(gone []wire.NodeID, reports []Report) (step Step, _ error) {
 // check returns why the cluster must not be recovered without the nodes gone, or nil.
 func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 	if unknown := without(gone, union(all.Expected, all.Announced, all.Removed, all.ShutOut, all.Connected)); len(unknown) > 0 {
-		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the cluster has no nodes %v", unknown)}
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the cluster has no nodes %s", ops.NodeList(unknown))}
 	}
 	running := union(survivors, all.Connected)
 	working := slices.DeleteFunc(without(running, all.ShutOut), func(n wire.NodeID) bool {
@@ -71,13 +72,13 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 		return stillRunning(named)
 	}
 	if omitted := without(all.ShutOut, union(gone, all.Removed)); len(omitted) > 0 {
-		return refusal("a recovery that has not ended has shut out nodes %v for good: name them in --gone too", omitted)
+		return refusal("a recovery that has not ended has shut out nodes %s for good: name them in --gone too", ops.NodeList(omitted))
 	}
 	silent := without(toAsk(gone, all), survivors)
 	if mute := common(silent, all.Connected); len(mute) > 0 {
-		return refusal("nodes %v run but do not answer: every survivor needs flotilla 0.4 or later, and must reach all others", mute)
+		return refusal("nodes %s run but do not answer: every survivor needs flotilla 0.4 or later, and must reach all others", ops.NodeList(mute))
 	} else if len(silent) > 0 {
-		return refusal("nodes %v do not answer, and may have later changes: start them, or name them in --gone if they are gone for good", silent)
+		return refusal("nodes %s do not answer, and may have later changes: start them, or name them in --gone if they are gone for good", ops.NodeList(silent))
 	}
 	for i := range reports {
 		r := &reports[i]
@@ -85,7 +86,7 @@ func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
 			return refusal("group 0 cannot work at node %d (%.200s): mend that, or stop the node for good and name it in --gone", r.Node, r.Fault)
 		}
 		if apart := without(survivors, union(r.Connected, []wire.NodeID{r.Node})); len(apart) > 0 {
-			return refusal("node %d does not reach nodes %v: mend the network between the survivors", r.Node, apart)
+			return refusal("node %d does not reach nodes %s: mend the network between the survivors", r.Node, ops.NodeList(apart))
 		}
 	}
 	return nil
@@ -133,7 +134,7 @@ func refusal(format string, args ...any) error {
 }
 
 func stillRunning(nodes []wire.NodeID) error {
-	return refusal("nodes %v are named as gone, but answer: leave them out of --gone, or stop them for good", nodes)
+	return refusal("nodes %s are named as gone, but answer: leave them out of --gone, or stop them for good", ops.NodeList(nodes))
 }
 
 // union returns a new sorted list with each element of the lists once.

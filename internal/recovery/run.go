@@ -32,13 +32,14 @@ var (
 	leadService    = calls.NewService("flotilla.recovery.lead", calls.Record[Order](&codec), calls.Empty)
 )
 
-// Serve has s answer the calls of Plan and Run.
+// Serve has s answer the calls of Plan, Run, PlanGroup and RunGroup.
 func (s *Survivor) Serve(at calls.Server) {
 	type none = calls.None
 	reportService.Serve(at, func(context.Context, wire.NodeID, none) (Report, error) { return s.Report(), nil })
 	groupsService.Serve(at, func(context.Context, wire.NodeID, none) (groupList, error) { return s.groups(), nil })
 	shutOutService.Serve(at, func(_ context.Context, _ wire.NodeID, q ops.Gone) (none, error) { return none{}, s.ShutOut(q.Nodes) })
 	leadService.Serve(at, func(_ context.Context, _ wire.NodeID, o Order) (none, error) { return none{}, s.Lead(o) })
+	s.serveDataGroups(at)
 }
 
 // Node is the survivor that directs a recovery. A *flotilla.Host is one.
@@ -118,7 +119,7 @@ func decide(ctx context.Context, at Node, gone []wire.NodeID) (Step, []Report, e
 func survey(ctx context.Context, at Node, gone []wire.NodeID) (reports []Report) {
 	var asked []wire.NodeID
 	for next := []wire.NodeID{at.NodeID()}; len(next) > 0; {
-		for _, r := range gather(ctx, at, reportService, next) {
+		for _, r := range gather(ctx, at, reportService, next, calls.None{}) {
 			reports = append(reports, r)
 		}
 		all, _ := merge(reports)
@@ -130,13 +131,13 @@ func survey(ctx context.Context, at Node, gone []wire.NodeID) (reports []Report)
 }
 
 // gather is Service.Gather within callPatience. It asks again where this node has yet to apply the epoch that the other has.
-func gather[Reply any](ctx context.Context, at Node, service calls.Service[calls.None, Reply], nodes []wire.NodeID) map[wire.NodeID]Reply {
+func gather[Request, Reply any](ctx context.Context, at Node, service calls.Service[Request, Reply], nodes []wire.NodeID, q Request) map[wire.NodeID]Reply {
 	ctx, cancel := context.WithTimeout(ctx, callPatience)
 	defer cancel()
 	replies := map[wire.NodeID]Reply{}
 	for {
 		var again []wire.NodeID
-		for a := range service.Each(ctx, at, nodes, calls.None{}) {
+		for a := range service.Each(ctx, at, nodes, q) {
 			if a.Err == nil {
 				replies[a.Node] = a.Reply
 			} else if wire.CodeOf(a.Err) == wire.CodeStaleEpoch {

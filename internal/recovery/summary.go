@@ -3,6 +3,7 @@ package recovery
 import (
 	"context"
 
+	"flotilla/internal/calls"
 	"flotilla/internal/level"
 	"flotilla/internal/ops"
 	"flotilla/raft/wire"
@@ -46,7 +47,7 @@ func summarize(ctx context.Context, at Node, gone []wire.NodeID, reports []Repor
 	if done && all.Recovery.Index > 0 {
 		sum.Source, sum.KeptUpTo, sum.FirstFree = wire.NoNode, all.Recovery.Index-1, all.Recovery.FirstFree
 	}
-	lists := gather(ctx, at, groupsService, survivors)
+	lists := gather(ctx, at, groupsService, survivors, calls.None{})
 	if len(lists) < len(survivors) {
 		return sum, &wire.Error{Code: wire.CodeUnreachable, Detail: "a survivor has not listed its groups: repeat the command"}
 	}

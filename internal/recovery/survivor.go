@@ -8,6 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
+	"flotilla/internal/ops"
 	"flotilla/raft"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -63,12 +64,15 @@ type Report struct {
 }
 
 // Report describes the node as it is now.
-func (s *Survivor) Report() Report {
+func (s *Survivor) Report() Report { return s.reportOn(wire.MetadataGroup) }
+
+// reportOn is Report with the replica of any group in the place of that of group 0.
+func (s *Survivor) reportOn(group wire.GroupID) Report {
 	replicas := s.Engine.Status() // before the view, which then knows every replica that it has caused
 	v := s.View()
 	meta, _ := v.FindGroup(wire.MetadataGroup)
-	status, _ := s.Engine.GroupStatus(wire.MetadataGroup)
-	log, _ := s.Log.State(wire.MetadataGroup)
+	status, _ := s.Engine.GroupStatus(group)
+	log, _ := s.Log.State(group)
 	r := Report{
 		Node: v.Identity.NodeID, Starting: s.Starting(), Leads: status.Role == raft.Leader, Members: status.Members, Last: log.Last,
 		Applied: v.Applied, Epoch: v.Epoch, Level: v.Level(), Recovery: v.Recovery(), Voters: meta.Members.Voters,
@@ -76,7 +80,7 @@ func (s *Survivor) Report() Report {
 		Observed: s.Fence.Observed(), Connected: union(s.Connected()), ShutOut: s.shutOut(),
 	}
 	var err error
-	r.LastTerm, err = s.Log.Term(wire.MetadataGroup, log.Last)
+	r.LastTerm, err = s.Log.Term(group, log.Last)
 	if errors.Is(err, wire.ErrCompacted) || errors.Is(err, wire.ErrUnavailable) {
 		err = nil // the log has just moved, and the next report has its end
 	}
@@ -135,7 +139,7 @@ type Order struct {
 func (s *Survivor) Lead(o Order) error {
 	r := s.Report()
 	if open := without(o.Command.Gone, r.ShutOut); len(open) > 0 {
-		return refusal("node %d has not shut out nodes %v: repeat the command", r.Node, open)
+		return refusal("node %d has not shut out nodes %s: repeat the command", r.Node, ops.NodeList(open))
 	}
 	if r.rescued(o.Command.Gone, o.Survivors) {
 		return nil

@@ -195,7 +195,9 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 	}
 	group := n.Host().Group(id)
 	mark, err := group.Propose(ctx, mvccwire.Request(mvccwire.OpLeaseRenew, nil)) // renews no lease
-	if err != nil {
+	if flotilla.CodeOf(err) == wire.CodeNoLeader {
+		return nil, err
+	} else if err != nil {
 		return nil, &wire.Error{Code: wire.CodeNoLeader, Group: id, Detail: err.Error()}
 	}
 	if group.Wait(ctx, mark.Index) != nil || n.Store().Lookup(id) != machine {

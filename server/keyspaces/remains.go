@@ -82,7 +82,8 @@ func exportFurthest(ctx context.Context, via calls.Caller, nodes []flotilla.Node
 		best := furthest(r.standings)
 		if len(best) == 0 {
 			return madeExport{}, &wire.Error{
-				Code: wire.CodeConflict, Group: id, Detail: "no replica is in service at a node in reach: see flotilla offline save",
+				Code: wire.CodeConflict, Group: id,
+				Detail: "no replica is in service at a node in reach: bring it back from the backup with flotilla keyspace restore, or see flotilla offline save",
 			}
 		}
 		hopeful := slices.DeleteFunc(slices.Clone(best), func(node flotilla.NodeID) bool {

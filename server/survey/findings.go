@@ -66,6 +66,7 @@ func (m *merger) judge() {
 	m.judgeReplicas()
 	nameOf := m.view.Names()
 	m.judgeCatalog()
+	m.judgeRemovals(nameOf)
 	m.judgeMajorities(nameOf)
 	m.judgeKeyspaces()
 	byState := map[string][]wire.GroupID{}
@@ -126,6 +127,44 @@ func (m *merger) judgeCatalog() {
 				"start the nodes that are down; if they are gone for good, use `flotilla cluster recover --gone IDS` (docs/recovery.md, \"Group 0 has lost its majority\")")
 		}
 	}
+}
+
+// judgeRemovals names the way out for each data group whose majority was removed.
+func (m *merger) judgeRemovals(nameOf func(wire.GroupID) string) {
+	byNext := map[string][]wire.GroupID{}
+	for _, g := range m.view.Groups {
+		var next string
+		switch {
+		case g.ID == wire.MetadataGroup, g.State == protocol.GroupOK, !MajorityRemoved(m.view, &g):
+			continue
+		case g.Kind != catalog.KeyspaceKind:
+			next = "for groups of kv, use `flotilla group recover` (docs/recovery.md, \"A group of kv has lost its majority\")"
+		case isReplaced(nameOf(g.ID), g.ID):
+			next = "a restore has replaced it; when you no longer need it, use `flotilla keyspace delete NAME --unsafe-force`"
+		default:
+			next = "use `flotilla keyspace restore NAME`; without a backup, add --from FILE after `flotilla keyspace export NAME FILE --stale`"
+		}
+		byNext[next] = append(byNext[next], g.ID)
+	}
+	for _, next := range slices.Sorted(maps.Keys(byNext)) {
+		m.find(protocol.LevelOutage, "majority_removed", "removed nodes had the majority of "+Names("group", byNext[next]), next)
+	}
+}
+
+// MajorityRemoved reports whether so many voters of g were removed from the cluster that no wait gives it a quorum again.
+func MajorityRemoved(st *protocol.Status, g *protocol.GroupStatus) bool {
+	var removed []wire.NodeID
+	for _, n := range st.Nodes {
+		if n.State == "removed" {
+			removed = append(removed, n.ID)
+		}
+	}
+	return len(g.Voters) > 0 && !quorumWithout(g, removed)
+}
+
+// isReplaced reports whether a keyspace has the name that a restore gives to the one it replaces.
+func isReplaced(name string, id wire.GroupID) bool {
+	return strings.HasSuffix(name, fmt.Sprint("-replaced-", id))
 }
 
 func (m *merger) judgeNodes() {
@@ -240,7 +279,7 @@ func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 		if len(out) <= m.votersLeftClosed(&g) || quorumWithout(&g, out) {
 			continue
 		}
-		if name := nameOf(g.ID); strings.HasSuffix(name, fmt.Sprint("-replaced-", g.ID)) { // a restore names it so
+		if name := nameOf(g.ID); isReplaced(name, g.ID) {
 			replaced = append(replaced, name)
 		} else if quorumWithout(&g, unaided) {
 			mending = append(mending, g.ID)

@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
+	"flotilla/catalog"
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
 )
@@ -68,6 +69,23 @@ func (w world) at(self wire.NodeID) *protocol.Status {
 		}
 	}
 	return Merge(w[self], others, silent)
+}
+
+func TestRemovedMajorityPointsToItsWayOut(t *testing.T) {
+	for name, want := range map[string]string{"": "group recover", "a": "keyspace restore", "a-replaced-7": "keyspace delete"} {
+		g := protocol.GroupStatus{ID: 7, State: protocol.GroupLeaderless, Voters: []wire.NodeID{1, 2, 3}}
+		if name != "" {
+			g.Kind = catalog.KeyspaceKind
+		}
+		m := merger{view: &protocol.Status{Groups: []protocol.GroupStatus{g}}}
+		for i, id := range g.Voters[:2] {
+			m.view.Nodes = append(m.view.Nodes, protocol.NodeStatus{ID: id, State: "removed"})
+			m.judgeRemovals(func(wire.GroupID) string { return name })
+			if found := m.view.Findings; len(found) != i || i == 1 && !strings.Contains(found[0].Next, want) {
+				t.Errorf("%q with %d removed voters: %+v", name, i+1, found)
+			}
+		}
+	}
 }
 
 func TestLostCatalogPointsToItsRecovery(t *testing.T) {

@@ -1,0 +1,29 @@
+package recovery
+
+import (
+	"strings"
+	"testing"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+func TestGroupPlanPassesOverNoReplica(t *testing.T) {
+	for want, spoil := range map[string]func(g *catalog.Group, second *Report){
+		"":                          func(*catalog.Group, *Report) {},
+		"nodes 5 do not answer":     func(_ *catalog.Group, r *Report) { r.Node = 9 },
+		"at node 5 does not work":   func(_ *catalog.Group, r *Report) { r.Fault = "damaged" },
+		"does not refuse nodes 2,3": func(_ *catalog.Group, r *Report) { r.Removed = ids{1} },
+		"does not refuse nodes 1":   func(_ *catalog.Group, r *Report) { r.Connected = ids{1} },
+		"last change of members":    func(g *catalog.Group, _ *Report) { g.Members.Index = 30 },
+	} {
+		g := catalog.Group{ID: 1, Members: wire.Membership{Voters: ids{1, 2, 3, 4, 5}}}
+		longer := Report{Node: 4, Members: g.Members, Removed: ids{1, 2, 3}, LastTerm: 1, Last: 20}
+		newer := Report{Node: 5, Members: g.Members, Removed: ids{1, 2, 3}, LastTerm: 2, Last: 10}
+		spoil(&g, &newer)
+		plan, err := planGroup(&g, ids{4, 5}, map[wire.NodeID]replicaReport{4: {true, longer}, newer.Node: {true, newer}})
+		if want == "" && (err != nil || plan.Source != 5) || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+			t.Errorf("want %q, got %+v, %v", want, plan, err)
+		}
+	}
+}

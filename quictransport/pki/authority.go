@@ -150,7 +150,8 @@ func (a *Authority) issueFor(name Name, rights Rights, hosts []string, validity 
 		common = fmt.Sprintf("%.64s", "flotilla "+rights.String()) // X.509 allows a common name 64 characters
 	}
 	tmpl := template(common, validity)
-	if rights.Scope == ScopeKeyspace { // etcd's grpc-proxy refuses a common name, which etcd would take for a user
+	// etcd's grpc-proxy starts only with a certificate that has no common name, and relies on it having no rights of its own.
+	if rights.Proxy {
 		tmpl.Subject = pkix.Name{OrganizationalUnit: []string{common}}
 	}
 	tmpl.URIs = []*url.URL{rights.uri(name)}

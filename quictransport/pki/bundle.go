@@ -53,12 +53,12 @@ func (b *Bundle) WriteNew(dir string) error {
 	return b.Replace(dir)
 }
 
-// Replace is WriteNew for a directory that may hold an earlier key and certificate. It refuses if those are another node's.
+// Replace is WriteNew for a directory that may hold an earlier key and certificate. It refuses if those are another node's or cluster's.
 func (b *Bundle) Replace(dir string) error {
 	certFile, _ := fileNames(b.Name.Role)
 	earlier, _ := readCertificates(filepath.Join(dir, certFile)) // one that is missing or damaged may be replaced
 	for _, c := range earlier {
-		if name, err := NameOf(c); err == nil && name != b.Name {
+		if name, _, err := RightsOf(c); err == nil && name != b.Name {
 			return &Error{Fault: FaultExists, Path: filepath.Join(dir, certFile), Detail: "it is that of " + name.String()}
 		}
 	}

@@ -44,11 +44,26 @@ func TestAuthoritiesAreReadAsPeopleSaveThem(t *testing.T) {
 }
 
 // etcd's grpc-proxy refuses to start with a client certificate that has a common name.
-func TestKeyspaceCertificateHasNoCommonName(t *testing.T) {
+func TestOnlyAProxyHasNoCommonName(t *testing.T) {
 	a, _ := CreateCA("a")
-	b, err := a.IssueClientWithRights("a", Rights{Scope: ScopeKeyspace, Keyspace: "k"}, time.Hour)
-	if err != nil || b.Certificate.Subject.String() != "OU=flotilla keyspace k" {
-		t.Errorf("%v, %v", b.Certificate.Subject, err)
+	for _, name := range []string{"k", "proxy", "read-only"} {
+		for i := range 4 {
+			rights := Rights{Scope: ScopeKeyspace, Keyspace: name, ReadOnly: i&1 != 0, Proxy: i&2 != 0}
+			b, err := a.IssueClientWithRights("a", rights, time.Hour)
+			if err != nil {
+				t.Fatal(err)
+			}
+			c := b.Certificate
+			if _, got, _ := RightsOf(c); got != rights || (c.Subject.CommonName == "") != rights.Proxy || describe(c).UnsafeForProxy {
+				t.Errorf("%s: issued as %s, with the subject %s", rights, got, c.Subject)
+			}
+			if c.Subject.CommonName = ""; describe(c).UnsafeForProxy == rights.Proxy {
+				t.Errorf("%s without a common name: unsafe is %t", rights, rights.Proxy)
+			}
+		}
+	}
+	if (Rights{Scope: ScopeCluster, Proxy: true}).Validate() == nil {
+		t.Error("a proxy needs no keyspace")
 	}
 }
 

@@ -26,6 +26,9 @@ type Info struct {
 	Algorithm string    `json:"algorithm"`
 	// SHA256 is the fingerprint of the whole certificate, in hex.
 	SHA256 string `json:"sha256"`
+	// UnsafeForProxy says that the certificate has rights to keys but no common name, as those of keyspaces from version 0.3 do.
+	// etcd grpc-proxy accepts such a certificate, and lends its rights to every caller who has not logged in.
+	UnsafeForProxy bool `json:"unsafe_for_proxy,omitempty"`
 }
 
 // Inspect describes each certificate of a PEM file. It checks nothing but the form. Errors are *Error.
@@ -54,6 +57,7 @@ func describe(c *x509.Certificate) Info {
 	}
 	if n, r, err := RightsOf(c); err == nil {
 		info.Name = r.uri(n).String()
+		info.UnsafeForProxy = c.Subject.CommonName == "" && n.Role == RoleClient && !r.Proxy && r.Scope != ScopeMetrics
 	}
 	for _, ip := range c.IPAddresses {
 		info.Hosts = append(info.Hosts, ip.String())

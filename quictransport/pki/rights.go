@@ -33,6 +33,9 @@ type Rights struct {
 	Keyspace string
 	// ReadOnly forbids every change. It is false for ScopeMetrics.
 	ReadOnly bool
+	// Proxy marks a holder that passes on the calls of others, such as etcd grpc-proxy. While the keyspace has Auth on, a call
+	// has only the rights of its login. It is false unless the scope is ScopeKeyspace.
+	Proxy bool
 }
 
 // AllRights are those of nodes, and of certificates from IssueClient.
@@ -49,11 +52,14 @@ func (r Rights) MayRead(keyspace string) bool {
 // MayWrite reports whether r allows changing the keyspace of this name.
 func (r Rights) MayWrite(keyspace string) bool { return r.MayRead(keyspace) && !r.ReadOnly }
 
-// String returns "all", "read-only", "metrics", "keyspace NAME", "keyspace NAME, read-only" or "none".
+// String returns "all", "read-only", "metrics", "keyspace NAME", "keyspace NAME, read-only" or "none". For a proxy, ", proxy" follows.
 func (r Rights) String() string {
 	switch {
 	case r.Validate() != nil:
 		return "none"
+	case r.Proxy:
+		r.Proxy = false
+		return r.String() + ", proxy"
 	case r.Scope == ScopeMetrics:
 		return "metrics"
 	case r.Scope == ScopeKeyspace && r.ReadOnly:
@@ -98,6 +104,9 @@ func (r Rights) uri(name Name) *url.URL {
 	if r.ReadOnly {
 		u.Path += "/read-only"
 	}
+	if r.Proxy {
+		u.Path += "/proxy"
+	}
 	return u
 }
 
@@ -122,6 +131,7 @@ func parseRights(u *url.URL) (Name, Rights, error) {
 	name, r := ClientName(u.Host), Rights{Scope: ScopeCluster, ReadOnly: true}
 	if rest, ok := strings.CutPrefix(role, "keyspace/"); ok {
 		r.Scope = ScopeKeyspace
+		rest, r.Proxy = strings.CutSuffix(rest, "/proxy")
 		r.Keyspace, r.ReadOnly = strings.CutSuffix(rest, "/read-only")
 	} else if role == "metrics" {
 		r = Rights{Scope: ScopeMetrics}

@@ -38,6 +38,11 @@ var authAPI = []method{
 	authQuery("RoleList", "role/list", mvccwire.RoleList, nil),
 }
 
+// errWouldLockOut refuses an AuthDisable that its caller could not undo. etcd's API has no way to warn or to ask.
+var errWouldLockOut = status.Error(codes.FailedPrecondition,
+	"flotilla: Auth stays on, because switching it off would lock out you and every other client that has only a password: "+
+		"do it with a client certificate, or have the operator run `flotilla keyspace open` first, which then lets anyone in")
+
 func authMethod(name, path string) method {
 	m := method{name: "/etcdserverpb.Auth/" + name, paths: []string{"/v3/auth/" + path}}
 	if path != "enable" && path != "disable" {
@@ -56,6 +61,9 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 	m.unary = func(c *call, request []byte) (_ encoded, err error) {
 		defer func(asked []byte) { c.auditUsers(name, which, asked, err) }(request)
 		err = c.permitLatest(mvccwire.NeedAdmin)
+		if err == nil && which == mvccwire.AuthDisable && c.needsAuth(c.keyspace) {
+			err = errWouldLockOut
+		}
 		if err == nil && hash != nil {
 			request, err = hash(c, request)
 		}

@@ -54,14 +54,15 @@ func (c *call) choose() (*keyspace, error) {
 			return nil, err
 		}
 	}
-	switch admitted := c.admittedTo(k); {
+	switch {
 	case proven:
-		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: !admitted}
-	case !admitted: // not left to the keyspace, whose replicas of version 0.2 would not refuse
+		c.conn.noteLogin(k.id)
+		c.caller = &mvccwire.Caller{User: t.user, Login: t.login, NeedsAuth: c.needsAuth(k)}
+	case !c.admittedTo(k): // not left to the keyspace, whose replicas of version 0.2 would not refuse
 		return nil, c.loginNeeded()
 	case c.token != "":
 		c.caller = &unprovenLogin
-	case c.conn.credential.kind == ownCertificate:
+	case c.conn.credential.kind == ownCertificate && !c.conn.rights.Proxy:
 		c.caller = nil
 	default:
 		c.caller = &mvccwire.Caller{User: c.conn.credential.commonName}
@@ -168,7 +169,7 @@ func (c *call) trusting(name string) (*keyspace, error) {
 
 // admittedTo reports whether the caller may use k without a password while its Auth is off. k has come from keyspaceFor.
 func (c *call) admittedTo(k *keyspace) bool {
-	return !c.conn.isStranger() || c.conn.entersOpen(k.id)
+	return !c.conn.isStranger() || c.conn.entersOpen(k.id, c.ctx.Done())
 }
 
 // known is Server.keyspaceOf, without its lock if the connection has used the keyspace last.

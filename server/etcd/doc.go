@@ -71,6 +71,7 @@
 //	admission.go      the limits on connections; the room for those that belong to nobody yet
 //	certificate.go    which certificate a client is shown
 //	credential.go     the TLS handshake, and what a client's certificate is worth
+//	open.go           which connections rely on a keyspace being open
 //	trust.go          which keyspaces accept a certificate of a foreign authority
 //	refuser.go        telling a client why its connection is refused
 //	suspend.go        revoked certificates, suspended keyspaces, and a node without news of either

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla/internal/etcdfield"
+	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
 
@@ -81,6 +82,9 @@ func (c *call) observe() error {
 func (c *call) observeOne(name []byte) error {
 	claims := oldestClaim(name)
 	seen, err := c.transact(nil, rangeOp(claims))
+	if err == nil && c.conn.isStranger() { // as for a watch, so that the stream ends if it relies on the keyspace being open
+		_, err = c.permit(mvccwire.NeedRead, claims.Key, claims.RangeEnd)
+	}
 	if err != nil {
 		return err
 	}

@@ -218,7 +218,7 @@ type conn struct {
 	mu sync.Mutex
 	// verdict has those that trust its foreign certificate, and entered those that are open to all.
 	verdict atomic.Pointer[verdict]
-	entered []flotilla.GroupID
+	entered []*openUse
 }
 
 func (c *conn) Read(p []byte) (int, error) {

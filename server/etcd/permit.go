@@ -14,7 +14,9 @@ func (c *call) withCaller(request []byte) []byte {
 	if c.caller == nil {
 		return request
 	}
-	return mvccwire.RequestAs(mvccwire.Op(request[0]), *c.caller, request[1:])
+	caller := *c.caller
+	caller.NeedsAuth = caller.NeedsAuth || c.needsAuth(c.keyspace) // the keyspace may have been closed since a stream began
+	return mvccwire.RequestAs(mvccwire.Op(request[0]), caller, request[1:])
 }
 
 // loginIsUnknown reports whether answer refuses a token that a node has really issued.
@@ -46,12 +48,16 @@ func (c *call) permit(need mvccwire.Need, key, end []byte) (checked bool, _ erro
 	query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, key, end))
 	state, err := c.askAuth(query, true)
 	if isRefusalOfCaller(err) {
-		if _, latest := c.askAuth(query, false); latest == nil || isRefusalOfCaller(latest) || isOverload(latest) {
-			err = latest
+		if now, latest := c.askAuth(query, false); latest == nil || isRefusalOfCaller(latest) || isOverload(latest) {
+			state, err = now, latest
 		}
-		return true, err
+		checked = true
 	}
-	return state.Enabled, err
+	// While Auth is off a token proves nothing, so the call must end when the keyspace is closed. admittedTo records that.
+	if err == nil && !state.Enabled && !c.admittedTo(c.keyspace) {
+		return true, c.loginNeeded()
+	}
+	return checked || state.Enabled, err
 }
 
 // permitLatest is permit with a linearizable read. It is for calls that must never be allowed by a right that was just revoked,

@@ -242,27 +242,11 @@ func (l *listener) awaitTrust(ctx context.Context, c *conn) (ends time.Time, _ e
 	}
 }
 
-// entersOpen reports whether a keyspace is open to callers without a certificate. If so, the connection is cut when that ends.
-func (c *conn) entersOpen(id flotilla.GroupID) bool {
-	c.mu.Lock() // before the view is read, so that recheck misses nothing
-	defer c.mu.Unlock()
-	open := c.listener.view().IsOpen(id)
-	if open && !slices.Contains(c.entered, id) {
-		c.entered = append(c.entered, id)
-	}
-	return open
-}
-
 // recheck cuts the connection if a keyspace that has let it in no longer would.
 func (c *conn) recheck() {
 	c.cutIfRevoked()
 	c.trustedBy(c.listener.view())
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	view := c.listener.view()
-	if slices.ContainsFunc(c.entered, func(id flotilla.GroupID) bool { g, _ := view.FindGroup(id); return !g.Deleted && !g.Access.Open }) {
-		c.cut()
-	}
+	c.cutIfClosed()
 }
 
 // followAccess has all connections and streams checked again whenever an Access has changed.

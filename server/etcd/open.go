@@ -1,0 +1,93 @@
+package etcd
+
+import (
+	"slices"
+
+	"flotilla"
+)
+
+// openUse records how a connection without a certificate has used an open keyspace. It decides whether closing that keyspace
+// cuts the connection. conn.mu guards it.
+type openUse struct {
+	keyspace flotilla.GroupID
+	loggedIn bool
+	// calls has the Done channels of the calls that were let in only because the keyspace is open. Some may have ended.
+	calls []<-chan struct{}
+}
+
+// forgetEnded drops the calls that have ended.
+func (u *openUse) forgetEnded() {
+	u.calls = slices.DeleteFunc(u.calls, func(done <-chan struct{}) bool {
+		select {
+		case <-done:
+			return true
+		default:
+			return false
+		}
+	})
+}
+
+// useOf returns the record for a keyspace, or nil. The caller holds c.mu.
+func (c *conn) useOf(id flotilla.GroupID) *openUse {
+	if i := slices.IndexFunc(c.entered, func(u *openUse) bool { return u.keyspace == id }); i >= 0 {
+		return c.entered[i]
+	}
+	return nil
+}
+
+// entersOpen reports whether a keyspace is open to callers without a certificate. If so, it records that a call relies on that
+// until done is closed.
+func (c *conn) entersOpen(id flotilla.GroupID, done <-chan struct{}) bool {
+	c.mu.Lock() // before the view is read, so that cutIfClosed misses nothing
+	defer c.mu.Unlock()
+	if !c.listener.view().IsOpen(id) {
+		return false
+	}
+	u := c.useOf(id)
+	if u == nil {
+		u = &openUse{keyspace: id}
+		c.entered = append(c.entered, u)
+	}
+	if len(u.calls) == cap(u.calls) {
+		u.forgetEnded()
+	}
+	if !slices.Contains(u.calls, done) {
+		u.calls = append(u.calls, done)
+	}
+	return true
+}
+
+// noteLogin records that the connection has shown a token of the keyspace.
+func (c *conn) noteLogin(id flotilla.GroupID) {
+	if !c.isStranger() {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if u := c.useOf(id); u != nil {
+		u.loggedIn = true
+	} else if c.listener.view().IsOpen(id) {
+		c.entered = append(c.entered, &openUse{keyspace: id, loggedIn: true})
+	}
+}
+
+// cutIfClosed cuts the connection if it relies on a keyspace that is no longer open. A connection that has logged in relies on
+// it only while a call that came in without a login still runs.
+func (c *conn) cutIfClosed() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	view := c.listener.view()
+	for _, u := range c.entered {
+		if g, _ := view.FindGroup(u.keyspace); g.Deleted || g.Access.Open {
+			continue
+		}
+		if u.forgetEnded(); !u.loggedIn || len(u.calls) > 0 {
+			c.cut()
+		}
+	}
+}
+
+// needsAuth reports whether a password is the caller's only way into k, so that it may do nothing there while Auth is off.
+func (c *call) needsAuth(k *keyspace) bool {
+	return c.conn.isStranger() && !c.server.host.View().IsOpen(k.id)
+}

@@ -7,9 +7,9 @@ import (
 	"encoding/json"
 	"net"
 	"net/http"
-	"net/http/pprof"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
@@ -24,7 +24,8 @@ const kvPrefix = "/v1/kv/"
 const browsePrefix = "/v1/keyspaces/"
 
 // Handler returns the HTTP handler for the key-value API, status, health, metrics and live page. The http.Server must limit
-// headers, times and connections.
+// headers, times and connections. Mount it on a mux of your own: imported packages add unguarded routes, such as /debug/vars,
+// to http.DefaultServeMux.
 func (s *Server) Handler() http.Handler { return s.handler }
 
 // routes puts the handlers together.
@@ -39,11 +40,7 @@ func (s *Server) routes() http.Handler {
 		mux.Handle("GET /metrics", promhttp.HandlerFor(s.cfg.Metrics, promhttp.HandlerOpts{}))
 	}
 	if s.cfg.Debug {
-		mux.HandleFunc("GET /debug/pprof/", pprof.Index)
-		mux.HandleFunc("GET /debug/pprof/cmdline", pprof.Cmdline)
-		mux.HandleFunc("GET /debug/pprof/profile", pprof.Profile)
-		mux.HandleFunc("GET /debug/pprof/symbol", pprof.Symbol)
-		mux.HandleFunc("GET /debug/pprof/trace", pprof.Trace)
+		mux.HandleFunc("GET "+profilerPrefix, serveProfile)
 	}
 	if s.cfg.Browse != nil {
 		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)
@@ -54,7 +51,9 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("OPTIONS /readyz", s.readyz)
 	mux.Handle("/", unrouted(mux))
 	keys, token := s.refusing(s.kv), sha256.Sum256(s.cfg.Token)
+	var first sync.Once
 	root := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		first.Do(func() { s.warnOfDefaultMux(r) })
 		r.Body = http.MaxBytesReader(w, r.Body, maxBody)
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		w.Header().Set("Cache-Control", "no-store")

@@ -29,16 +29,17 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	http.HandleFunc("POST /counters/{name}", func(w http.ResponseWriter, r *http.Request) {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /counters/{name}", func(w http.ResponseWriter, r *http.Request) {
 		result, err := node.Group(1).ProposeWait(r.Context(), []byte(r.PathValue("name")))
 		reply(w, result.Value, err)
 	})
-	http.HandleFunc("GET /counters/{name}", func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("GET /counters/{name}", func(w http.ResponseWriter, r *http.Request) {
 		count, err := node.Group(1).Query(r.Context(), []byte(r.PathValue("name")))
 		reply(w, count, err)
 	})
-	http.Handle("/", node.Handler()) // the status page, /readyz and /metrics
-	log.Fatal(http.ListenAndServe(addr(*id), nil))
+	mux.Handle("/", node.Handler()) // the status page, /readyz and /metrics
+	log.Fatal(http.ListenAndServe(addr(*id), mux))
 }
 
 func reply(w http.ResponseWriter, count []byte, err error) {

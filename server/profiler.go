@@ -1,0 +1,107 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"html"
+	"io"
+	"log/slog"
+	"net/http"
+	"os"
+	"runtime"
+	"runtime/pprof"
+	"runtime/trace"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla/internal/pause"
+)
+
+const profilerPrefix = "/debug/pprof/"
+
+// serveProfile serves the routes of net/http/pprof. A library must not import that package, because the import alone publishes
+// the profiler on http.DefaultServeMux, where no token guards it. If the program has imported it, its handlers answer.
+func serveProfile(w http.ResponseWriter, r *http.Request) {
+	if standard, pattern := http.DefaultServeMux.Handler(r); strings.HasPrefix(pattern, "GET "+profilerPrefix) && !delegated(r) {
+		standard.ServeHTTP(w, delegate(r))
+		return
+	}
+	switch name := strings.TrimPrefix(r.URL.Path, profilerPrefix); name {
+	case "":
+		fmt.Fprintln(w, `<!DOCTYPE html><a href="profile">profile</a><br><a href="trace">trace</a><br><a href="cmdline">cmdline</a>`)
+		for _, p := range pprof.Profiles() {
+			fmt.Fprintf(w, "<br><a href=\"%s?debug=1\">%[1]s</a> %d\n", html.EscapeString(p.Name()), p.Count())
+		}
+	case "cmdline":
+		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+		fmt.Fprint(w, strings.Join(os.Args, "\x00"))
+	case "symbol":
+		fmt.Fprintln(w, "num_symbols: 1")
+		for word := range strings.SplitSeq(r.URL.RawQuery, "+") {
+			pc, _ := strconv.ParseUint(word, 0, 64) // no function is at address 0
+			if f := runtime.FuncForPC(uintptr(pc)); f != nil {
+				fmt.Fprintf(w, "%#x %s\n", pc, f.Name())
+			}
+		}
+	case "profile":
+		recordProfile(w, r, 30*time.Second, pprof.StartCPUProfile, pprof.StopCPUProfile)
+	case "trace":
+		recordProfile(w, r, time.Second, trace.Start, trace.Stop)
+	default:
+		writeProfile(w, r, name)
+	}
+}
+
+// delegatedKey marks a request that serveProfile has passed on. It comes back if the program has mounted the node itself under
+// the profiler's pattern.
+type delegatedKey struct{}
+
+func delegated(r *http.Request) bool { return r.Context().Value(delegatedKey{}) != nil }
+
+func delegate(r *http.Request) *http.Request {
+	return r.WithContext(context.WithValue(r.Context(), delegatedKey{}, true))
+}
+
+// recordProfile records for the seconds that r asks for, or else for length.
+func recordProfile(w http.ResponseWriter, r *http.Request, length time.Duration, start func(io.Writer) error, stop func()) {
+	if asked, err := time.ParseDuration(r.FormValue("seconds") + "s"); err == nil && asked > 0 {
+		length = asked
+	}
+	if web, ok := r.Context().Value(http.ServerContextKey).(*http.Server); ok && web.WriteTimeout > 0 {
+		_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(length + web.WriteTimeout)) // if it fails, the server's deadline holds
+	}
+	w.Header().Set("Content-Type", "application/octet-stream")
+	if err := start(w); err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	defer stop()
+	_ = pause.For(r.Context(), length) // a client that leaves ends the recording
+}
+
+// writeProfile answers with a profile that the runtime keeps all the time, such as heap.
+func writeProfile(w http.ResponseWriter, r *http.Request, name string) {
+	switch p := pprof.Lookup(name); {
+	case p == nil:
+		http.Error(w, "Unknown profile", http.StatusNotFound)
+	case r.FormValue("seconds") != "":
+		http.Error(w, "a delta profile needs a program that imports net/http/pprof; or fetch two profiles and use pprof -base", http.StatusBadRequest)
+	default:
+		if gc, _ := strconv.Atoi(r.FormValue("gc")); gc > 0 && name == "heap" {
+			runtime.GC()
+		}
+		debug, _ := strconv.Atoi(r.FormValue("debug"))
+		_ = p.WriteTo(w, debug) // a client that is gone is the only error
+	}
+}
+
+// warnOfDefaultMux logs a warning if r has come through http.DefaultServeMux. Prometheus's client imports expvar, and gRPC imports
+// x/net/trace. Both add routes to that mux, which a library can neither guard nor remove.
+func (s *Server) warnOfDefaultMux(r *http.Request) {
+	guarded := len(s.cfg.Token) > 0 || s.cfg.ClientCerts
+	if _, pattern := http.DefaultServeMux.Handler(r); guarded && pattern != "" && pattern == r.Pattern {
+		slog.Warn("flotilla: the node is mounted on http.DefaultServeMux, where /debug/vars shows the command line and memory statistics " +
+			"without a token: mount it on http.NewServeMux()")
+	}
+}

@@ -59,6 +59,7 @@ var handlers = byRow(
 	streaming(ops.BackupSettings, readBackupSettings),
 	streaming(ops.ConfigureBackup, configureBackup).naming(backupText),
 
+	command(ops.ShowEntry, showEntry, nil),
 	command(ops.Confirm, confirmCatalog, nil),
 	command(ops.ShowUpgrade, showUpgrade, nil),
 	command(ops.FinalizeUpgrade, finalizeUpgrade, nil),

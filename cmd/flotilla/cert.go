@@ -22,7 +22,7 @@ func certCommand(sh *shell) *cli.Command {
 	ca := cmdline.Text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init")
 	out := cmdline.Text("out", "", "`DIR` to write to; made with mode 0700")
 	validity := cmdline.Text("validity", pki.NodeValidity.String(), "how long the certificate lives, a `DURATION`")
-	force := cmdline.Toggle("force", "replace the key and the certificate in --out, to renew them")
+	force := cmdline.Toggle("force", "replace the key and the certificate in --out, to renew them; rights and hosts stay unless a flag changes them")
 	return &cli.Command{
 		Name: "cert", Usage: "make, look at and revoke certificates; private keys are written with mode 0600",
 		Subcommands: append([]*cli.Command{
@@ -36,15 +36,15 @@ func certCommand(sh *shell) *cli.Command {
 					ca, cmdline.Text("node-id", "", "the node's `ID`"),
 					cmdline.Text("host", "",
 						"`HOST[,HOST]`: names and addresses of its HTTP side and etcd port; *.DOMAIN covers a name per keyspace"),
-					cluster, validity, out, force, outputFlag(),
+					cluster, validity, out, force, yesFlag(), outputFlag(),
 				},
 				Action: cmdline.Action(sh.certNode),
 			}, {
 				Name: "client", Usage: "issue a client's certificate: ca.crt, client.crt, client.key",
 				Flags: []cli.Flag{
-					ca, cmdline.Text("role", "", "what it may do, `all|read-only|metrics|keyspace` (default: all that the next two flags leave)"),
+					ca, cmdline.Text("role", "", "what it may do, `all|read-only|metrics|keyspace|proxy` (default: all that the next two flags leave)"),
 					cmdline.Text("keyspace", "", "reach only the keyspace of this `NAME`, at the etcd port"), cmdline.Toggle("read-only", "change nothing"),
-					cluster, validity, out, force, outputFlag(),
+					cluster, validity, out, force, yesFlag(), outputFlag(),
 				},
 				Action: cmdline.Action(sh.certClient),
 			}, {
@@ -126,14 +126,28 @@ func (sh *shell) certInit(_ context.Context, s *cmdline.Settings) error {
 	if err == nil {
 		err = ca.WriteDir(dir)
 	}
-	return wrote(sh, mode, dir, err, pki.CAFile, pki.CAKeyFile)
+	if err != nil {
+		return err
+	}
+	return wrote(sh, mode, dir, grant{Role: "authority", NotAfter: ca.Certificate.NotAfter}, pki.CAFile, pki.CAKeyFile)
 }
 
-func (sh *shell) certNode(_ context.Context, s *cmdline.Settings) error {
+func (sh *shell) certNode(ctx context.Context, s *cmdline.Settings) error {
 	dir, mode := readRequired(s, "out"), readOutput(s, sh)
-	readRequired(s, "node-id")
-	id := wire.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID)))
-	hosts := readHosts(s, "host")
+	var id wire.NodeID
+	var hosts []string
+	old, _ := readReplaced(s, pki.NodeFile, pki.NodeKeyFile) // if it is unreadable, the flags are required
+	if old != nil {
+		id, hosts = old.name.Node, old.Hosts
+	}
+	if old == nil || s.Given("node-id") {
+		readRequired(s, "node-id")
+		id = wire.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID)))
+	}
+	if old == nil || s.Given("host") {
+		hosts = readHosts(s, "host")
+	}
+	yes := s.On("yes")
 	life := s.Duration("validity", time.Minute, pki.CAValidity)
 	ca, cluster, err := loadAuthority(s)
 	if err != nil {
@@ -141,35 +155,17 @@ func (sh *shell) certNode(_ context.Context, s *cmdline.Settings) error {
 	}
 	b, err := ca.IssueNode(cluster, id, hosts, life)
 	if err == nil {
-		err = writeBundle(s, b, dir)
+		err = sh.giveUp(ctx, loss{question: "Replace it?", rights: lostHosts(old, b), yes: yes}, func() error { return writeBundle(s, b, dir) })
 	}
-	return wrote(sh, mode, dir, err, pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
+	if err != nil {
+		return err
+	}
+	return wrote(sh, mode, dir, grantOf(b.Name, pki.AllRights(), b.Certificate.NotAfter), pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
 }
 
-// readRights reads what a client certificate may do. An empty flag is a fault, so that a script's unset variable widens nothing.
-func readRights(s *cmdline.Settings) pki.Rights {
-	role, rights := "", pki.AllRights()
-	if s.Given("role") {
-		role = s.OneOf("role", "all", "read-only", "metrics", "keyspace")
-	}
-	rights.ReadOnly = s.On("read-only") || role == "read-only"
-	if s.Given("keyspace") || role == "keyspace" {
-		rights.Scope, rights.Keyspace = pki.ScopeKeyspace, readRequired(s, "keyspace")
-		if err := rights.Validate(); err != nil && rights.Keyspace != "" {
-			s.Fault(s.Find("keyspace"), "%v", err)
-		}
-	}
-	if (role == "all" || role == "metrics") && !rights.All() {
-		s.Fault(s.Find("role"), "%s goes with neither --keyspace nor --read-only", role)
-	}
-	if role == "metrics" {
-		return pki.Rights{Scope: pki.ScopeMetrics}
-	}
-	return rights
-}
-
-func (sh *shell) certClient(_ context.Context, s *cmdline.Settings) error {
-	dir, mode, rights := readRequired(s, "out"), readOutput(s, sh), readRights(s)
+func (sh *shell) certClient(ctx context.Context, s *cmdline.Settings) error {
+	dir, mode, yes := readRequired(s, "out"), readOutput(s, sh), s.On("yes")
+	rights, changes := readClientRights(s)
 	life := s.Duration("validity", time.Minute, pki.CAValidity)
 	ca, cluster, err := loadAuthority(s)
 	if err != nil {
@@ -177,9 +173,12 @@ func (sh *shell) certClient(_ context.Context, s *cmdline.Settings) error {
 	}
 	b, err := ca.IssueClientWithRights(cluster, rights, life)
 	if err == nil {
-		err = writeBundle(s, b, dir)
+		err = sh.giveUp(ctx, loss{question: "Replace it?", rights: changes, yes: yes}, func() error { return writeBundle(s, b, dir) })
 	}
-	return wrote(sh, mode, dir, err, pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
+	if err != nil {
+		return err
+	}
+	return wrote(sh, mode, dir, grantOf(b.Name, rights, b.Certificate.NotAfter), pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
 }
 
 func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
@@ -193,15 +192,13 @@ func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
 	return err
 }
 
-// wrote prints the files written to dir, or returns err if that is not nil.
-func wrote(sh *shell, mode, dir string, err error, files ...string) error {
-	if err != nil {
-		return err
-	}
-	return sh.doneAs(mode, fmt.Sprintf("wrote %s to %s", strings.Join(files, ", "), dir), struct {
+// wrote prints the files written to dir, and what their certificate allows.
+func wrote(sh *shell, mode, dir string, g grant, files ...string) error {
+	return sh.doneAs(mode, fmt.Sprintf("wrote %s to %s\n%s", strings.Join(files, ", "), dir, g), struct {
 		Dir   string   `json:"dir"`
 		Files []string `json:"files"`
-	}{dir, files})
+		grant
+	}{dir, files, g})
 }
 
 func (sh *shell) certInspect(s *cmdline.Settings, mode string) error {
@@ -213,9 +210,9 @@ func (sh *shell) certInspect(s *cmdline.Settings, mode string) error {
 		return err
 	}
 	for _, c := range infos {
-		role := ""
-		if name, rights, err := pki.ParseRights(c.Name); err == nil && name.Role == pki.RoleClient {
-			role = rights.String()
+		var g grant
+		if name, rights, err := pki.ParseRights(c.Name); err == nil {
+			g = grantOf(name, rights, c.NotAfter)
 		}
 		t := newTable("field", "value")
 		t.row("name", orDash(c.Name))
@@ -228,13 +225,18 @@ func (sh *shell) certInspect(s *cmdline.Settings, mode string) error {
 		t.row("key", c.Algorithm)
 		t.row("sha256", c.SHA256)
 		t.row("serial", c.Serial)
-		if role != "" {
-			t.row("role", role)
+		if g.Role != "" {
+			t.row("role", g.Role)
+			t.row("keyspace", g.reach())
+		}
+		if c.UnsafeForProxy {
+			t.row("warning", "behind etcd grpc-proxy, every caller has these rights: give a proxy a certificate of --role proxy")
 		}
 		err = errors.Join(err, sh.show(mode, t.String(), struct {
 			pki.Info
-			Role string `json:"role,omitempty"`
-		}{c, role}))
+			Role     string `json:"role,omitempty"`
+			Keyspace string `json:"keyspace,omitempty"`
+		}{c, g.Role, g.Keyspace}))
 	}
 	return err
 }

@@ -13,11 +13,13 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 )
 
-// loss is the redundancy, data or history that a command is about to give up.
+// loss is the redundancy, data or history that a command is about to give up, and the rights that it changes on the way.
 type loss struct {
 	question string
-	// costs say how much is lost, a sentence each. A loss without costs is none, unless it is strict.
+	// costs say how much is lost, a sentence each. A loss without costs or rights is none, unless it is strict.
 	costs []string
+	// rights say who gains or loses a right as a side effect, a sentence each. They are always printed before the command acts.
+	rights []string
 	// strict is for a command that needs --yes where there is no terminal. It cannot be added to a released command, whose scripts
 	// must keep working.
 	strict bool
@@ -27,17 +29,19 @@ type loss struct {
 
 // yesFlag is the flag of a command whose loss is not strict.
 func yesFlag() cli.Flag {
-	return cmdline.Toggle("yes", "do not ask before redundancy, data or history is given up; nothing is asked without a terminal")
+	return cmdline.Toggle("yes", "do not ask before redundancy, data or history is given up, or rights change; nothing is asked without a terminal")
 }
 
 // giveUp runs do, which causes the loss l. A person is told the costs and asked first. Otherwise the costs are printed as warnings
 // afterwards, so that a script finds only the error on stderr if do fails. ctx is as for confirm.
 func (sh *shell) giveUp(ctx context.Context, l loss, do func() error) error {
-	asks := !l.yes && (l.strict || sh.attended && len(l.costs) > 0)
+	asks := !l.yes && (l.strict || sh.attended && len(l.costs)+len(l.rights) > 0)
 	if asks {
 		if err := sh.ask(ctx, l); err != nil {
 			return err
 		}
+	} else {
+		sh.warn(l.rights)
 	}
 	err := do()
 	if err == nil && !asks {
@@ -50,8 +54,14 @@ func (sh *shell) giveUp(ctx context.Context, l loss, do func() error) error {
 func (sh *shell) ask(ctx context.Context, l loss) error {
 	if sh.attended {
 		sh.warn(l.costs)
+		sh.warn(l.rights)
 	}
 	return sh.confirm(ctx, l.question)
+}
+
+// announce is giveUp for a command that only changes rights. If it returns nil, the command may act.
+func (sh *shell) announce(ctx context.Context, question string, rights []string, yes bool) error {
+	return sh.giveUp(ctx, loss{question: question, rights: rights, yes: yes}, func() error { return nil })
 }
 
 func (sh *shell) warn(warnings []string) {

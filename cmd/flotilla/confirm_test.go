@@ -67,6 +67,8 @@ func TestGiveUpAsksPeopleAndWarnsScripts(t *testing.T) {
 		{"--yes", "n", loss{costs: costs, yes: true}, nil, true, warning},
 		{"a script", "", loss{costs: costs}, nil, true, warning},
 		{"a script whose command fails", "", loss{costs: costs}, io.EOF, true, ""},
+		{"a person declines a change of rights", "n", loss{rights: costs}, nil, false, warning + question},
+		{"a script hears of rights beforehand", "", loss{rights: costs}, io.EOF, true, warning},
 		{"a script that needs --yes", "", loss{costs: costs, strict: true}, nil, false, ""},
 	} {
 		var said bytes.Buffer

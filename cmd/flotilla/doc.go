@@ -33,6 +33,7 @@
 //	                  keyspacerestore.go restores and copies keyspaces; keyspaceterms.go gives them back their trust, and
 //	                  backuppurge.go removes them from the backup
 //	member.go         manages nodes, with force.go (what a removal costs), canstop.go, token.go and follow.go (--wait)
+//	sideeffects.go    says how a command changes who may do what in a keyspace
 //	revoke.go         revokes certificates, and suspends keyspaces
 //	cluster.go        shows and changes the settings of the cluster and of keyspaces
 //	clusterrecover.go recovers group 0 after the loss of its majority
@@ -45,7 +46,7 @@
 //	etcdconnect.go    finds the nodes, names the keyspace and verifies certificates
 //	etcdclient.go     goes from node to node; etcderrors.go says when that is safe
 //
-// The rest works on files (cert.go, offline*.go, snapshot*.go, config.go) or asks a node over HTTP (health.go).
+// The rest works on files (cert.go, certrights.go, offline*.go, snapshot*.go, config.go) or asks a node over HTTP (health.go).
 // kubernetes.go has the jobs of the Helm chart, whose work is in internal/chart.
 // version.go names the release, and latencies.go keeps the times that bench prints.
 //

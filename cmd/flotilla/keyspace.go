@@ -39,7 +39,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 		Subcommands: append([]*cli.Command{
 			{
 				Name: "create", ArgsUsage: "NAME...", Usage: "make empty keyspaces; a NAME is a DNS label, like team-a",
-				Flags: patientFlags(each, quota), Action: cmdline.Action(sh.keyspaceCreate),
+				Flags: patientFlags(each, quota, yesFlag()), Action: cmdline.Action(sh.keyspaceCreate),
 			},
 			{
 				Name: "list", Usage: "list the keyspaces with size, quota, revision and load",
@@ -53,7 +53,8 @@ func keyspaceCommand(sh *shell) *cli.Command {
 			},
 			{
 				Name: "import", ArgsUsage: "NAME FILE", Usage: "make a keyspace from a FILE of 'etcdctl snapshot save'; - is standard input",
-				Flags:  patientFlags(reach, quota, cmdline.Text("bump-revision", "", "raise the revision by `N` and compact there, so that watchers list again")),
+				Flags: patientFlags(reach, quota, yesFlag(),
+					cmdline.Text("bump-revision", "", "raise the revision by `N` and compact there, so that watchers list again")),
 				Action: cmdline.Action(sh.keyspaceImport),
 			},
 			{
@@ -197,11 +198,14 @@ func gravity(err error) int {
 var sizeLike = regexp.MustCompile(`(?i)^[\d.]+[kmgt]i?b?$|^\d{4,}b$`)
 
 func (sh *shell) keyspaceCreate(ctx context.Context, s *cmdline.Settings) error {
-	names, quota := readKeyspaceNames(s, len(s.Args)), readQuota(s)
+	names, quota, yes := readKeyspaceNames(s, len(s.Args)), readQuota(s), s.On("yes")
 	if i := slices.IndexFunc(names, sizeLike.MatchString); i >= 0 && len(names) > 1 {
 		s.Refuse("%s reads as a size: use --quota SIZE, or create a keyspace of this name by itself", names[i])
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		if err := sh.announce(c.base, "Create "+list(names)+"?", c.reusedNames(sh, yes, names...), yes); err != nil {
+			return err
+		}
 		return c.eachKeyspace(sh, names, "made", func(ctx context.Context, r *keyspaceResult) (err error) {
 			if r.Group, r.Warning, err = c.CreateKeyspaceWithWarning(ctx, r.Name); err != nil || quota == 0 {
 				return err

@@ -40,9 +40,9 @@ func accessCommands(sh *shell) []*cli.Command {
 		},
 		{
 			Name: "open", ArgsUsage: "NAME...", Usage: "let anyone without a certificate in while the keyspace has Auth off",
-			Flags: clientFlags(), Action: setOpen(true),
+			Flags: clientFlags(yesFlag()), Action: setOpen(true),
 		},
-		{Name: "close", ArgsUsage: "NAME...", Usage: "undo open, and cut its connections", Flags: clientFlags(), Action: setOpen(false)},
+		{Name: "close", ArgsUsage: "NAME...", Usage: "undo open, and cut the clients that have not logged in", Flags: clientFlags(yesFlag()), Action: setOpen(false)},
 		{
 			Name: "access", ArgsUsage: "NAME", Usage: "show whether a keyspace is open, and which authorities it trusts",
 			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceAccess),
@@ -182,8 +182,15 @@ func (sh *shell) keyspaceDistrust(ctx context.Context, s *cmdline.Settings) erro
 }
 
 func (sh *shell) keyspaceSetOpen(ctx context.Context, s *cmdline.Settings, open bool) error {
-	names := readKeyspaceNames(s, len(s.Args))
+	names, yes := readKeyspaceNames(s, len(s.Args)), s.On("yes")
+	verb, describe := "Close ", effectOfClose
+	if open {
+		verb, describe = "Open ", effectOfOpen
+	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		if err := sh.announce(c.base, verb+list(names)+"?", c.effects(describe, names...), yes); err != nil {
+			return err
+		}
 		return c.eachKeyspace(sh, names, openOrClosed(open), func(ctx context.Context, r *keyspaceResult) error {
 			r.Open = &open
 			return c.SetKeyspaceOpen(ctx, r.Name, open)

@@ -44,6 +44,7 @@ func sizeOf(f *os.File) int64 {
 func (sh *shell) keyspaceImport(ctx context.Context, s *cmdline.Settings) error {
 	name, path, quota := readKeyspaceNames(s, 1)[0], s.Args[1], readQuota(s)
 	bump := int64(s.Number("bump-revision", 0, restore.MaxBumpRevision))
+	yes := s.On("yes")
 	readOutput(s, sh)
 	if err := s.Err(); err != nil {
 		return err
@@ -58,6 +59,9 @@ func (sh *shell) keyspaceImport(ctx context.Context, s *cmdline.Settings) error 
 		in, sent.total = f, sizeOf(f)
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		if err := sh.announce(c.base, "Import it?", c.reusedNames(sh, yes, name), yes); err != nil {
+			return err
+		}
 		var made client.Imported
 		var err error
 		if in := io.TeeReader(interruptible(c.base, in), sent); bump > 0 {

@@ -18,6 +18,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/mvcc/state"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"
@@ -38,7 +39,7 @@ func restoreCommands(sh *shell) []*cli.Command {
 		},
 		{
 			Name: "copy", ArgsUsage: "NAME NEW", Usage: "make a twin of a keyspace, with its history, leases, users and quota",
-			Flags:  patientFlags(reach, cmdline.Text("revision", "", "with the keys as they were at revision `N`")),
+			Flags:  patientFlags(reach, yesFlag(), cmdline.Text("revision", "", "with the keys as they were at revision `N`")),
 			Action: cmdline.Action(sh.keyspaceCopy),
 		},
 	}
@@ -46,7 +47,12 @@ func restoreCommands(sh *shell) []*cli.Command {
 
 func (sh *shell) keyspaceCopy(ctx context.Context, s *cmdline.Settings) error {
 	names, revision := readKeyspaceNames(s, 2), int64(s.Number("revision", 1, math.MaxInt64))
+	yes := s.On("yes")
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		rights := append(c.effects(effectOfCopy, names[0]), c.reusedNames(sh, yes, names[1])...)
+		if err := sh.announce(c.base, "Copy it?", rights, yes); err != nil {
+			return err
+		}
 		p := sh.progress()
 		p.Waits("the cluster copies it")
 		made, err := c.CopyKeyspace(c.base, names[0], names[1], revision)
@@ -96,6 +102,8 @@ type restoring struct {
 	terms func() (backup.Terms, error)
 	// saved describes what is restored, as far as that is known.
 	saved keyspaceResult
+	// head is that of the saved state. It is nil for a snapshot of etcd, which only the cluster reads.
+	head *state.Head
 }
 
 func (sh *shell) keyspaceRestore(ctx context.Context, s *cmdline.Settings) error {
@@ -237,7 +245,12 @@ func (x *restoring) fromFile(path string) error {
 }
 
 // send has the cluster restore what in has, after a person has agreed to what it replaces.
-func (x *restoring) send(in io.Reader, size int64, what string) error {
+func (x *restoring) send(in io.Reader, size int64, what string) (err error) {
+	if x.options.State {
+		if x.head, in, err = peekHead(in); err != nil {
+			return err
+		}
+	}
 	back := &handback{connection: x.connection, name: x.name}
 	if err := x.prepare(back, what); err != nil {
 		x.sh.tellNotes(back.notes())

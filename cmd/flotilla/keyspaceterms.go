@@ -134,11 +134,15 @@ func (h *handback) notes() (notes []string) {
 // prepare has a person agree if the restore replaces a keyspace. If it brings one back whose name is free, it begins the handback.
 func (x *restoring) prepare(h *handback, what string) error {
 	if !x.options.Replace {
-		return nil
+		return x.announceNew(x.reusedNames(x.sh, x.yes, x.as))
 	}
 	switch err := h.ask(func(ctx context.Context) error { _, err := x.KeyspaceSettings(ctx, x.name); return err }); {
-	case err == nil && !x.yes:
+	case err == nil && x.yes:
+		x.sh.warn(x.effects(effectOfRestore(x.head), x.name))
+		return nil
+	case err == nil:
 		l := loss{question: fmt.Sprintf("Replace keyspace %s by %s?", x.name, what), costs: x.contentCosts("replaces", x.name)}
+		l.rights = x.effects(effectOfRestore(x.head), x.name)
 		for _, k := range x.running() {
 			if k.Name == x.name && k.State == protocol.GroupLeaderless {
 				l.costs = append(l.costs, "it has no leader in reach: if its nodes run and are only cut off, stop them first, "+
@@ -148,8 +152,9 @@ func (x *restoring) prepare(h *handback, what string) error {
 		return x.sh.ask(x.base, l)
 	case !errors.Is(err, client.ErrNotFound):
 		return err
-	case x.terms == nil || x.dataOnly:
-		return nil
+	}
+	if err := x.announceNew(nil); err != nil || x.terms == nil || x.dataOnly {
+		return err
 	}
 	terms, err := x.terms()
 	if backup.IsUnsound(err) { // the data is of use without them
@@ -163,6 +168,14 @@ func (x *restoring) prepare(h *handback, what string) error {
 		h.agree(x.sh)
 	}
 	return h.revoke()
+}
+
+// announceNew says who gets into a restored keyspace that replaces none.
+func (x *restoring) announceNew(rights []string) error {
+	if x.head != nil && x.head.Auth.Enabled {
+		rights = append(rights, fmt.Sprintf("the saved passwords open keyspace %s, also those that were changed or removed since", x.as))
+	}
+	return x.sh.announce(x.base, "Restore it?", rights, x.yes)
 }
 
 // agree asks a person before anybody is let in again. The access may have been withdrawn after the catalog was saved.

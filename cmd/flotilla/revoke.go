@@ -125,7 +125,7 @@ func (sh *shell) certRevoke(ctx context.Context, s *cmdline.Settings) error {
 				sh.tellNotes([]string{"there is no keyspace " + r.Name + " now: check the name"})
 			}
 		}
-		return c.eachRevocation(sh, all, true, c.Revoke)
+		return c.eachRevocation(sh, s.Args, all, true, c.Revoke)
 	})
 }
 
@@ -144,19 +144,19 @@ func (sh *shell) certUnrevoke(ctx context.Context, s *cmdline.Settings) error {
 				return fail(exitPrecondition, fmt.Errorf("%s is not revoked", r), "see what is: flotilla cert revoked")
 			}
 		}
-		return c.eachRevocation(sh, all, false, c.Unrevoke)
+		return c.eachRevocation(sh, s.Args, all, false, c.Unrevoke)
 	})
 }
 
-// eachRevocation calls change for one after the other, and prints each success.
-func (c connection) eachRevocation(sh *shell, all []catalog.Revocation, revoked bool, change func(context.Context, catalog.Revocation) error) error {
+// eachRevocation calls change for one after the other, and prints each success. args are the arguments that named them.
+func (c connection) eachRevocation(sh *shell, args []string, all []catalog.Revocation, revoked bool, change func(context.Context, catalog.Revocation) error) error {
 	withdrawn := false
 	defer func() {
 		if withdrawn {
 			c.warnUnconfirmed(sh)
 		}
 	}()
-	for _, r := range all {
+	for i, r := range all {
 		ctx, cancel := c.operation()
 		err := change(ctx, r)
 		if cancel(); err != nil {
@@ -167,7 +167,15 @@ func (c connection) eachRevocation(sh *shell, all []catalog.Revocation, revoked 
 		if !revoked {
 			said = r.String() + " is no longer revoked"
 		}
-		_ = sh.doneAs(c.mode, said, map[string]any{"which": r.String(), "revoked": revoked}) // it never fails
+		g, known := grantIn(args[i])
+		if known {
+			said += "\n" + g.String()
+		}
+		_ = sh.doneAs(c.mode, said, struct { // it never fails
+			Revoked bool   `json:"revoked"`
+			Which   string `json:"which"`
+			grant
+		}{revoked, r.String(), g})
 	}
 	return nil
 }

@@ -49,6 +49,9 @@ func (sh *shell) snapshotRestore(ctx context.Context, s *cmdline.Settings) error
 			fmt.Fprintln(sh.err, "flotilla: the keyspaces will reuse the revisions given out since the save, so watchers that resume (Kubernetes) can miss events")
 			fmt.Fprintln(sh.err, "  -> restart all their clients, or restore every node to an empty directory with --bump-revision 1000000000")
 		}
+		if r.Keyspaces > 0 {
+			sh.warn([]string{"the cluster will start with the saved users, passwords, trust and revocations: take away again any access that was withdrawn since"})
+		}
 		if strings.HasSuffix(r.From.Program, partialMark) {
 			sh.tellNotes([]string{"the archive was saved with --partial, and lacks the groups that had no leader"})
 		}

@@ -106,6 +106,25 @@ type Confirmation struct {
 	Unconfirmed []wire.NodeID `json:"unconfirmed" max:"nodes"`
 }
 
+// ShowEntry tells a command who gets into a keyspace now, so that it can say what it is about to change.
+var ShowEntry = NewCommand[EntryRequest, Entry](Op{
+	Name: "keyspace entry", Action: "ask who gets into a keyspace", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
+})
+
+// EntryRequest names a keyspace, which need not exist.
+type EntryRequest struct {
+	Keyspace string `max:"text"`
+}
+
+// Entry is the result of ShowEntry.
+type Entry struct {
+	Exists, Open bool
+	// AuthOn and AuthOff are both false if the keyspace has not answered.
+	AuthOn, AuthOff bool
+	// NameWarning is set if the name is free, but certificates of an earlier keyspace may still open it.
+	NameWarning string `cut:"text"`
+}
+
 // The commands that recover group 0. They work at any level, because the level cannot be raised without that group.
 var (
 	PlanRecovery = NewCommand[Gone, Recovery](Op{

@@ -1,0 +1,38 @@
+package server
+
+import (
+	"context"
+
+	"flotilla"
+	"flotilla/internal/ops"
+	"flotilla/mvcc/mvccwire"
+)
+
+// showEntry says who gets into the keyspace of a name, or would get into a new one.
+func showEntry(ctx context.Context, t *task, q ops.EntryRequest) (ops.Entry, error) {
+	view := t.host().View()
+	id, found := view.Keyspace(q.Keyspace)
+	if !found {
+		return ops.Entry{NameWarning: t.host().Admin().NameWarning(q.Keyspace)}, nil
+	}
+	g, _ := view.FindGroup(id)
+	e := ops.Entry{Exists: true, Open: g.Access.Open}
+	ctx, cancel := context.WithTimeout(ctx, reportPatience)
+	defer cancel()
+	if summary, err := summaryOf(ctx, t.host().Group(id)); err == nil { // a keyspace without a quorum must still be restored or closed
+		e.AuthOn, e.AuthOff = summary.AuthEnabled, !summary.AuthEnabled
+	}
+	return e, nil
+}
+
+func summaryOf(ctx context.Context, g *flotilla.Group) (mvccwire.Summary, error) {
+	result, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
+	if err != nil {
+		return mvccwire.Summary{}, err
+	}
+	answer, err := mvccwire.ReadAnswer(result)
+	if err != nil {
+		return mvccwire.Summary{}, err
+	}
+	return mvccwire.ReadSummary(answer.Message)
+}

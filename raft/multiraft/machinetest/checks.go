@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
 )
 
 // sameLog checks that results and snapshot bytes do not depend on how a log is cut into batches.
@@ -23,6 +24,54 @@ func sameLog(t *trial) {
 	state := t.stateOf(one)
 	t.isState(one, state, "written twice (a map has no order, also in gob: write its keys sorted)")
 	t.isState(other, state, "the same log in other batches")
+}
+
+// sharedIndex checks that every command of an entry counts. A machine that takes the index for a command's identity keeps only the
+// first or the last. It does so on all replicas alike, so no comparison of replicas shows it.
+func sharedIndex(t *trial) {
+	for _, kept := range []int{0, perEntry - 1} {
+		one, other := t.next(probedEntries*perEntry), t.next(probedEntries*perEntry)
+		for i := kept; i < len(one); i += perEntry {
+			other[i].Data = one[i].Data
+		}
+		if !t.tellsApart(one, other, perEntry) && t.tellsApart(one, other, 1) {
+			t.Fatalf("of %d commands with the same Index, only number %d has an effect. A node packs concurrent commands into one entry, "+
+				"and never repeats one: do not skip a command because its Index was seen, and do not use Index as a key", perEntry, kept+1)
+		}
+	}
+}
+
+// tellsApart reports whether two lists of commands ever lead to different states, if each entry holds packed of them.
+func (t *trial) tellsApart(one, other []multiraft.Command, packed int) bool {
+	a, b := t.machine(nil), t.machine(nil)
+	for i := range one {
+		one[i].Index, one[i].Term = wire.Index(2+i/packed), 1
+		other[i].Index, other[i].Term = one[i].Index, 1
+	}
+	for i := 0; i < len(one); i += perEntry {
+		t.apply(a, one[i:i+perEntry])
+		t.apply(b, other[i:i+perEntry])
+		if !bytes.Equal(t.stateOf(a), t.stateOf(b)) {
+			return true
+		}
+	}
+	return false
+}
+
+// restoredLater checks a snapshot whose index is above that of its last command, as after an election. The machine must take the
+// index from the argument of Restore, and not from the state.
+func restoredLater(t *trial) {
+	m := t.machine(t.next(onward))
+	t.last += 2
+	twin := t.restored(t.stateOf(m))
+	if t.Reopen != nil {
+		var at wire.Index
+		if twin, at = t.Reopen(t.TB, twin); at != t.last {
+			t.Fatalf("reopened at %d after Restore was called with %d: store that index, and none that is part of the snapshot", at, t.last)
+		}
+	}
+	rest := t.next(onward)
+	t.must(sameResults(t.apply(m, rest), t.apply(twin, rest)), "restored and gone on")
 }
 
 // compared checks that sound replicas of a Comparable machine give the same bytes and format, whether they have applied the log in
@@ -70,8 +119,8 @@ func queries(t *trial) {
 	twin := t.restored(state)
 	for range onward {
 		request := t.Query(t.rng)
-		want, wantErr := m.Query(bytes.Clone(request))
-		got, gotErr := twin.Query(request)
+		want, wantErr := query(m, request)
+		got, gotErr := query(twin, request)
 		if !bytes.Equal(want, got) || (wantErr == nil) != (gotErr == nil) {
 			t.Fatalf("query %x: %x, %v; the restored machine: %x, %v", request, want, wantErr, got, gotErr)
 		}

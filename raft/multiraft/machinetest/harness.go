@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"flotilla/raft/multiraft"
@@ -62,6 +63,8 @@ func checks() []check {
 		{name: "errors of the writer", run: writeErrors},
 		{name: "reopened where it was", run: reopened, onDisk: true},
 		{name: "crash leaves a state that was", run: crashes, onDisk: true},
+		{name: "commands share an index", run: sharedIndex},
+		{name: "restored after entries without commands", run: restoredLater},
 	}
 }
 
@@ -89,6 +92,11 @@ func (t *trial) must(err error, format string, args ...any) {
 // machine returns a new machine that has applied cmds.
 func (t *trial) machine(cmds []multiraft.Command) multiraft.Snapshotter {
 	m := t.New(t.TB)
+	if d, durable := m.(interface{ Applied() wire.Index }); durable {
+		if at := d.Applied(); at != 0 {
+			t.Fatalf("a new machine has applied %d", at)
+		}
+	}
 	t.apply(m, cmds)
 	return m
 }
@@ -112,22 +120,57 @@ func (t *trial) freeze(m multiraft.Snapshotter) multiraft.Frozen {
 	return f
 }
 
-// next returns n commands. Indexes have gaps, as entries without a command are in the log too, and terms rise.
+// next returns n commands. Those of one entry share its index. Indexes have gaps, as entries without a command are in the log
+// too, and terms rise.
 func (t *trial) next(n int) []multiraft.Command {
 	batch := make([]multiraft.Command, n)
 	for i := range batch {
-		t.last += 1 + wire.Index(t.rng.IntN(3)/2)
-		batch[i] = multiraft.Command{Index: t.last, Term: 1 + wire.Term(t.last/100), Data: t.Command(t.rng)}
+		if i == 0 || t.rng.IntN(2) == 0 {
+			t.last += 1 + wire.Index(t.rng.IntN(3)/2)
+		}
+		batch[i] = multiraft.Command{Index: t.last, Term: 1 + wire.Term(t.last/100), Data: t.command()}
 	}
 	return batch
 }
 
-// apply applies cmds in batches of up to most and returns all results.
+// command returns a copy of a random command. As on a node, an empty one is not nil.
+func (t *trial) command() []byte { return append([]byte{}, t.Command(t.rng)...) }
+
+// applyBatch calls Apply as the engine does: the batch is cleared afterwards, and the data still belongs to the log.
+func applyBatch(m multiraft.StateMachine, cmds []multiraft.Command) ([][]byte, error) {
+	lent, data := slices.Clone(cmds), make([][]byte, len(cmds))
+	for i, c := range cmds {
+		data[i] = bytes.Clone(c.Data)
+	}
+	results, err := m.Apply(lent)
+	clear(lent)
+	for i, c := range cmds {
+		if !bytes.Equal(c.Data, data[i]) {
+			return nil, errors.New("the machine has changed a command's Data, which it shares with the log: copy it first")
+		}
+	}
+	return results, err
+}
+
+// query calls the method that the engine would, with a copy of the request, and copies the answer.
+func query(m multiraft.StateMachine, request []byte) ([]byte, error) {
+	ask := m.Query
+	if c, concurrent := m.(multiraft.ConcurrentQuerier); concurrent {
+		ask = c.QueryConcurrent
+	}
+	answer, err := ask(bytes.Clone(request))
+	return bytes.Clone(answer), err
+}
+
+// apply applies cmds and returns all results. A batch ends with the entry in which it reaches most commands.
 func apply(m multiraft.StateMachine, cmds []multiraft.Command, most int) ([][]byte, error) {
 	var all [][]byte
 	for len(cmds) > 0 {
 		n := min(most, len(cmds))
-		results, err := m.Apply(cmds[:n:n])
+		for n < len(cmds) && cmds[n].Index == cmds[n-1].Index {
+			n++
+		}
+		results, err := applyBatch(m, cmds[:n])
 		if err != nil {
 			return nil, fmt.Errorf("apply %d commands from %d on: %w", n, cmds[0].Index, err)
 		}

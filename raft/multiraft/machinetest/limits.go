@@ -10,6 +10,8 @@ const (
 	onward = 200
 	// batch is how many commands are applied at once where it does not matter.
 	batch = 64
+	// probedEntries entries of perEntry commands each show whether all commands of an entry count.
+	probedEntries, perEntry = 50, 4
 	// places is the number of offsets at which a state is truncated or damaged.
 	places = 100
 	// patience is how long Apply may take while a frozen state is written. It only has to detect a deadlock.

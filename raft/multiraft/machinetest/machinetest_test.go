@@ -38,7 +38,14 @@ func (c *cells) Apply(batch []multiraft.Command) ([][]byte, error) {
 	defer c.lock.Unlock()
 	results := make([][]byte, len(batch))
 	for i, cmd := range batch {
+		if c.fault == "skips seen indexes" && i > 0 && batch[i-1].Index == cmd.Index ||
+			c.fault == "keyed by index" && i+1 < len(batch) && batch[i+1].Index == cmd.Index {
+			continue
+		}
 		k, v := cmd.Data[0], cmd.Data[1]
+		if c.fault == "changes the command" {
+			cmd.Data[1] = 0
+		}
 		results[i] = []byte{c.set[k]}
 		if c.fault == "results of the batch" {
 			results[i] = []byte{byte(i)}
@@ -211,6 +218,9 @@ func TestFaultyMachines(t *testing.T) {
 		"drops a result":              "same log, same state",
 		"unordered":                   "same log, same state",
 		"counts wrongly":              "same log, same state",
+		"changes the command":         "same log, same state",
+		"skips seen indexes":          "commands share an index",
+		"keyed by index":              "commands share an index",
 		"query writes":                "queries change nothing",
 		"not frozen":                  "frozen state stays",
 		"compares what is not frozen": "sound replicas compare equal",

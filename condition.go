@@ -11,7 +11,14 @@ import (
 type Condition = multiraft.Condition
 
 // Progressor is a StateMachine that shows that a long call is still at work. Without that, a call that takes two election
-// timeouts counts as stuck. Its method is Progress() *atomic.Uint64; see package raft/multiraft.
+// timeouts counts as stuck.
+//
+//	interface {
+//		StateMachine
+//		// Progress returns a counter that the machine raises whenever it has done a part of its work, but not while it waits
+//		// and not in concurrent queries. It is called once.
+//		Progress() *atomic.Uint64
+//	}
 type Progressor = multiraft.Progressor
 
 // Condition returns the condition of this node's replica. It takes no lock and does not wake the group, so it is cheap enough to

@@ -100,6 +100,7 @@ type Config struct {
 	CheckInterval time.Duration
 
 	// NewMachine makes the state machine of a data group, and OpenMachine is for a constructor that can fail. Exactly one is required.
+	// It is called for each group, four by default, and must return a separate machine for each (but see Shared).
 	// After an error, a panic or a nil machine the group is out of service on this node until its next start, and its data stays.
 	// After an error that may pass (see ErrReopen), the constructor is called again.
 	NewMachine  func(GroupID) StateMachine
@@ -137,6 +138,7 @@ type Config struct {
 	// are concurrent. It must not block. May be nil.
 	HandshakeFailed func(from net.Addr, why error)
 	// Logger gets the node's events; default none. For its metrics, see package server/metrics.
+	// Without one, slog.Default is told of a machine that groups share or that began with state, because those lose data.
 	Logger *slog.Logger
 }
 

@@ -9,9 +9,40 @@
 // A command that succeeded is never lost while a majority of its group keep their disks. One that failed with [CodeUnknownOutcome]
 // may have been applied. After any other error it was not, and never will be.
 //
+// # What you implement
+//
+// Each group needs a machine of its own. Every machine is a [StateMachine]:
+//
+//	Apply(batch []Command) (results [][]byte, err error) // a Command has Data, Term and an Index that others may share
+//	Query(request []byte) ([]byte, error)
+//
+// A [Snapshotter] lets the log be shortened:
+//
+//	Freeze() (Frozen, error)
+//	Restore(at Index, state io.Reader) error
+//
+// The [Frozen] state that it returns has:
+//
+//	WriteTo(w io.Writer) (int64, error)
+//	Close() error
+//
+// A Snapshotter that keeps its state on disk must be [Durable]:
+//
+//	Applied() Index
+//	HasState() bool // optional: see StateReporter
+//	Close() error   // removes the state when the replica leaves this node
+//
+// A [ConcurrentQuerier], a [Comparable] and a [Progressor] add one method each:
+//
+//	QueryConcurrent(request []byte) ([]byte, error)
+//	FreezeToCompare() (state Frozen, format string, err error)
+//	Progress() *atomic.Uint64
+//
+// If you come from hashicorp/raft or have existing data, read docs/from-hashicorp-raft.md first.
+//
 // # Starting a node
 //
-// Implement [StateMachine], or better [Snapshotter], and call [Open] on each node:
+// Call [Open] on each node:
 //
 //	node, err := flotilla.Open(ctx, flotilla.Config{
 //		NodeID: 1, Listen: "10.0.0.1:7400", Dir: "data", CADir: "ca", NewMachine: newCounter,
@@ -59,6 +90,8 @@
 // Groups and machines:
 //
 //	machine.go       StateMachine and its kin; making a group's machine
+//	sharedmachine.go noticing one machine that serves several groups
+//	foreignstate.go  protecting state that the node did not write
 //	group.go         Group: proposals and queries, here or at another member
 //	leader.go        waiting for a leader, and working while this node is one
 //	condition.go     reads that avoid a sick replica

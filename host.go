@@ -97,6 +97,11 @@ type Host struct {
 
 	// machineTypes has the types of the machines made so far.
 	machineTypes sync.Map
+	machineUsers machineUsers
+	// initialStates has the initialState of each group that has yet to be compared with those of the peers.
+	initialStates sync.Map
+	// alarms is log, or the default logger if the program has set none. It is for mistakes of the program that lose data.
+	alarms *slog.Logger
 
 	givenUp sync.Once
 	// successor is the generation that replaces this data directory if it is lost. All tries name the same, so that they count as one.
@@ -304,6 +309,9 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 	h := &Host{cfg: cfg, log: cfg.populated().Logger, ready: make(chan struct{}), split: make(chan quictransport.Event, 1)}
 	h.yields = cfg.SnapshotRate == 0
 	h.log = eventlog.Naming(h.log, h.keyspaceName)
+	if h.alarms = h.log; cfg.Logger == nil {
+		h.alarms = slog.Default()
+	}
 	h.guard = hooks.GuardOf(cfg.EtcdFiles, h.log)
 	h.life, h.end = context.WithCancelCause(context.WithoutCancel(ctx))
 	h.health, h.fail = context.WithCancelCause(context.Background())
@@ -430,7 +438,11 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	}, h.calls)
 	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: restoring group 0 wakes the steward
 	for _, g := range h.store.Groups() {
-		if err := h.engine.AddGroup(h.groupConfig(h.placed(g.Group))); err != nil {
+		c := h.groupConfig(h.placed(g.Group))
+		if (errors.Is(c.Fault, ErrForeignState) || errors.Is(c.Fault, ErrSharedMachine)) && h.newborn() {
+			return errors.Join(c.Fault, h.engine.Close(ctx))
+		}
+		if err := h.engine.AddGroup(c); err != nil {
 			return errors.Join(fmt.Errorf("add group %d: %w", g.Group, err), h.engine.Close(ctx))
 		}
 	}
@@ -469,6 +481,7 @@ func (h *Host) startUp(context.Context) error {
 	}
 	h.tasks.Go(func() { h.guard.Keep(stewardship, "freeing disk space", func() { reclaimer.Run(stewardship) }) })
 	h.tasks.Go(h.watchSplit)
+	h.tasks.Go(h.watchInitialStates)
 	h.tasks.Go(func() { h.names.Run(h.life, h.calls, h.transport.Peers) })
 	if h.cfg.EtcdAddr != "" {
 		h.tasks.Go(h.keepEtcdPeers)

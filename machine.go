@@ -28,7 +28,8 @@ import (
 // everything that was acknowledged.
 type StateMachine interface {
 	// Apply applies commands in log order and returns one result for each, which its caller gets; results may be
-	// nil. Commands of one entry share its index and come in one batch. The batch is valid during the call, its commands' data for ever.
+	// nil. Commands of one entry share its index and come in one batch, so never skip a command because its index was seen.
+	// The batch is valid during the call, its commands' data for ever.
 	// That data is shared with the log and must never be changed. Results are copied, so they may be part of the state.
 	Apply(batch []Command) (results [][]byte, err error)
 	// Query answers a request from the present state and changes nothing. An error or a panic is its caller's alone.
@@ -70,10 +71,11 @@ type Snapshotter interface {
 //   - The state lives and ends with the replica. A machine that is an io.Closer is closed when its replica was taken away from this
 //     node, and removes what it keeps; made anew, it begins at 0. Host.Close does not close it, and a machine may be made
 //     and never used. So the program should own the files, and close them after Host.Close.
+//   - A new replica begins empty. State that the node did not write is refused: see ErrForeignState and StateReporter.
 //   - If the state is lost, Applied returns 0 and the node rebuilds it. If it turns out to be corrupt, see ErrReopen,
 //     ErrDamaged and Host.ReportDamage.
 //
-// Package kv/ledger is an example.
+// Packages examples/boltcounter and kv/ledger are examples.
 type Durable interface {
 	Snapshotter
 	// Applied returns the last index that the state on disk includes, 0 for none. It is called once, before any other method.
@@ -120,14 +122,38 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 		return err
 	}
 	h.warnOfMethods(c.ID, m)
-	c.Machine, c.Vet = m, k.Vet
+	if err := h.admitMachine(c, kind, m); err != nil {
+		return err
+	}
+	c.Vet = k.Vet
 	if own, has := m.(interface{ Vet(command []byte) error }); has && k.Vet == nil && h.cfg.isKeyspace(kind) {
 		c.Vet = own.Vet // unlike that of the kind, it knows its group
 	}
-	if d, durable := m.(Durable); durable {
-		return h.callMachine(c.ID, "Applied", func() error { c.Applied = d.Applied(); return nil })
-	}
 	return nil
+}
+
+// admitMachine fills in c.Machine and c.Applied. An embedder's machine that is refused stays out of c, because the engine would
+// close it when the replica ends, and so erase its state.
+func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachine) (err error) {
+	keyspace := h.cfg.isKeyspace(kind)
+	if keyspace {
+		c.Machine = m
+	} else if err := h.checkShared(c.ID, m); err != nil {
+		return err
+	}
+	var applied Index
+	if d, durable := m.(Durable); durable {
+		err = h.callMachine(c.ID, "Applied", func() error { applied = d.Applied(); return nil })
+		if err == nil && !keyspace {
+			err = h.takeCustody(c.ID, d, applied)
+		}
+	}
+	if multiraft.Obstacle(err) {
+		return fmt.Errorf("%w: %w", ErrReopen, err)
+	} else if err == nil {
+		c.Machine, c.Applied = m, applied
+	}
+	return err
 }
 
 // warnOfMethods logs, once for each type, that m has some methods of Snapshotter or Durable and yet is neither. The compiler cannot

@@ -11,6 +11,7 @@ import (
 	"flotilla/catalog/placement"
 	"flotilla/catalog/steward"
 	"flotilla/internal/closing"
+	"flotilla/internal/custody"
 	"flotilla/internal/hooks"
 	"flotilla/internal/repair"
 	"flotilla/raft/multiraft"
@@ -31,10 +32,12 @@ func (h *Host) newSteward() *steward.Steward {
 		Upgraded:     func(n catalog.Node) bool { return h.profileOf(n).Upgraded },
 		TopLevel:     func(n catalog.Node) catalog.Level { return catalog.Level(h.profileOf(n).Level) },
 		Incarnations: h.incarnations,
+		StageState:   stewardHost{h}.StageState,
 		Gauge:        hostGauge{h},
 		NodeOfSerial: h.transport.NodeOfSerial,
 	})
 	h.Handle(weighService, s.ServeWeighing)
+	initialService.Serve(h.calls, h.serveInitial)
 	return s
 }
 
@@ -109,7 +112,7 @@ func (h stewardHost) Create(ctx context.Context, g *catalog.Group) error {
 }
 
 // fresh returns the configuration of a new replica. If a Durable machine still has the state of an earlier replica, it is closed
-// and made again, because that state is useless without its log.
+// and made again, because that state is useless without its log. A machine with any other state is refused by takeCustody.
 func (h stewardHost) fresh(g *catalog.Group) (multiraft.GroupConfig, error) {
 	_, held := h.store.State(g.ID)
 	if !held {
@@ -134,7 +137,15 @@ func (h stewardHost) fresh(g *catalog.Group) (multiraft.GroupConfig, error) {
 }
 
 func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
-	return h.engine.RemoveGroup(ctx, g)
+	s, here := h.engine.GroupStatus(g)
+	if err := h.engine.RemoveGroup(ctx, g); err != nil {
+		return err
+	}
+	h.machineUsers.remove(g)
+	if !here || s.Err != nil { // there may have been no machine to close, so the state may still be there
+		return nil
+	}
+	return custody.In(h.cfg.Dir).Release(g)
 }
 
 func (h stewardHost) Change(ctx context.Context, g GroupID, set wire.ChangeSet) error {

@@ -19,13 +19,6 @@ type (
 	Epoch   = epoch.Epoch  // the cluster's fence token
 	Shard   = wire.Shard   // one of the 1024 slots of the key space
 
-	// Command is a proposed command (Data) with the Index and Term of its log entry. It must not be modified.
-	Command = multiraft.Command
-	// Frozen is a Snapshotter's state at one moment, unchanged until its Close() error. WriteTo(io.Writer) (int64, error) writes
-	// it; equal states must give equal bytes on all replicas. One goroutine calls it, concurrently with the machine's methods.
-	Frozen = multiraft.Frozen
-	// Result is the outcome of a command that was applied: Value is the machine's, Index and Term the entry's.
-	Result = multiraft.Result
 	// GroupStatus is one replica: Role, Leader, Term, Commit, Applied, members, and in Err why it is out of service.
 	GroupStatus = multiraft.GroupStatus
 	// Error describes a failed request. With CodeNotLeader, Leader is the node to ask. Ambiguous reports whether the request may
@@ -34,6 +27,35 @@ type (
 	// Code classifies an Error. Every code but CodeUnknownOutcome means that the request was not applied.
 	Code = wire.Code
 )
+
+// Command is a proposed command, as Apply gets it. It must not be modified.
+//
+//	struct {
+//		Index Index  // of the log entry; several commands can share one
+//		Term  Term   // of the log entry
+//		Data  []byte // what was proposed
+//	}
+type Command = multiraft.Command
+
+// Frozen is a Snapshotter's state at one moment, which later commands do not change. One goroutine calls it, concurrently with the
+// machine's methods.
+//
+//	interface {
+//		// WriteTo writes the state and returns the number of bytes. Equal states must give equal bytes on all replicas.
+//		WriteTo(w io.Writer) (int64, error)
+//		// Close releases the state. It is called once, whether or not WriteTo was.
+//		Close() error
+//	}
+type Frozen = multiraft.Frozen
+
+// Result is the outcome of a command that was applied.
+//
+//	struct {
+//		Index Index  // of the log entry
+//		Term  Term   // of the log entry
+//		Value []byte // what Apply returned for the command
+//	}
+type Result = multiraft.Result
 
 // The codes of an Error; see wire.Code for what each says about the request.
 const (

@@ -120,6 +120,11 @@ func (s *Steward) importState(ctx context.Context, i *catalog.Import, until int6
 	}
 	crashpoint.Here(crashpoint.ImportReserved)
 	i.ID = id
+	if _, only := state.(founding); only {
+		if err := s.awaitTurn(ctx, i.Kind, id); err != nil {
+			return err
+		}
+	}
 	if err := s.cfg.Imports.Make(ctx, i, state); err != nil {
 		if i.Name != "" { // free the name for the caller's next attempt; if this fails, Decide does it a moment later
 			_, _ = s.propose(ctx, catalog.EndImport{ID: i.ID, Token: i.Token})

@@ -3,6 +3,7 @@ package steward
 import (
 	"cmp"
 	"context"
+	"io"
 	"sync"
 	"time"
 
@@ -38,6 +39,8 @@ type Config struct {
 	Replace func(context.Context) error
 	// Imports creates groups from exported states.
 	Imports Importer
+	// StageState is Importer.Stage for a machine's bare state. Admin.FoundGroup needs it.
+	StageState func(ctx context.Context, state io.Reader) (Staged, error)
 	// Events receives failed steps. It is called concurrently and must not block. May be nil.
 	Events func(StepFailed)
 	// Keyspaces is nil if the program has none.

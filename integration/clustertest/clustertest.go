@@ -35,7 +35,7 @@ const (
 // Cluster is a running cluster. Its methods belong to the test's goroutine, and fail the test on an error.
 type Cluster struct {
 	t        testing.TB
-	template flotilla.Config
+	config   func(flotilla.NodeID) flotilla.Config
 	dir      string
 	network  *quictest.Network
 	founders map[flotilla.NodeID]string
@@ -54,11 +54,17 @@ type link struct{ from, to flotilla.NodeID }
 // addresses and its certificate. If cfg has a Logger, each line gets the node's id.
 func Start(t testing.TB, n int, cfg flotilla.Config) *Cluster {
 	t.Helper()
+	return StartEach(t, n, func(flotilla.NodeID) flotilla.Config { return cfg })
+}
+
+// StartEach is Start for machines on disk, which need other files at each node. It calls config at every start of a node.
+func StartEach(t testing.TB, n int, config func(flotilla.NodeID) flotilla.Config) *Cluster {
+	t.Helper()
 	if n < 1 {
 		t.Fatalf("a cluster of %d nodes", n)
 	}
 	c := &Cluster{
-		t: t, template: cfg, dir: t.TempDir(), network: quictest.NewNetwork(delay), size: flotilla.NodeID(n),
+		t: t, config: config, dir: t.TempDir(), network: quictest.NewNetwork(delay), size: flotilla.NodeID(n),
 		founders: map[flotilla.NodeID]string{}, running: map[flotilla.NodeID]*flotilla.Host{}, cut: map[link]bool{},
 	}
 	t.Cleanup(func() {
@@ -86,7 +92,7 @@ func addr(id flotilla.NodeID) string { return fmt.Sprintf("127.0.%d.%d:7400", id
 
 func (c *Cluster) open(id flotilla.NodeID) {
 	c.t.Helper()
-	cfg := c.template
+	cfg := c.config(id)
 	cfg.NodeID, cfg.Dir, cfg.CADir = id, c.Dir(id), filepath.Join(c.dir, "ca")
 	cfg.Listen, cfg.Conn = addr(id), c.network.Listen(c.t, addr(id))
 	if c.founders[id] != "" {

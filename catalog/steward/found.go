@@ -1,0 +1,116 @@
+package steward
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"flotilla/catalog"
+	"flotilla/catalog/placement"
+	"flotilla/internal/guard"
+	"flotilla/raft/wire"
+)
+
+// errFounded ends an import because another one has made the group meanwhile.
+var errFounded = errors.New("the group has been founded")
+
+// FoundGroup returns the group of the given kind, and first makes it from an application's existing state if the cluster has none.
+// The kind is a name in Config.Kinds that is used for this group alone. write writes the state as the machine's Restore reads it.
+// A node that does not have the state passes nil, and waits until another one has founded the group.
+//
+// Call it on every node at every start, once the node is ready. If the group exists, write is not called. After an error or a
+// crash there is the whole group or none, so the call can be repeated. If several nodes offer a state at once, one of them is taken.
+// When the call succeeds, the state no longer depends on one disk, unless the group is to have a single voter. Errors are those
+// of ImportGroup.
+func (a *Admin) FoundGroup(ctx context.Context, kind string, write func(io.Writer) error) (wire.GroupID, error) {
+	s := a.s
+	if kind == "" {
+		return 0, &wire.Error{Code: wire.CodeBadRequest, Detail: "a founded group is found again by its kind: give it one of its own in Config.Kinds"}
+	}
+	if err := s.cfg.Imports.Knows(kind); err != nil {
+		return 0, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+	}
+	// An ordinary start must wait neither for group 0 nor for a voter that is being replaced.
+	g, exists := groupOfKind(s.cfg.Meta.View(), kind)
+	if len(g.Members.Voters) > 1 {
+		return g.ID, nil
+	}
+	if !exists && write != nil {
+		if err := a.found(ctx, kind, write); err != nil && !errors.Is(err, errFounded) {
+			return 0, err
+		}
+	}
+	err := s.again(ctx, func() error {
+		v := s.cfg.Meta.View()
+		if g, exists = groupOfKind(v, kind); !exists {
+			return &wire.Error{Code: wire.CodeNoLeader, Detail: fmt.Sprintf("no node has founded the group of kind %q yet", kind)}
+		}
+		if !placement.Placed(v, &g) {
+			return &wire.Error{Code: wire.CodeNoLeader, Group: g.ID, Detail: "founded; not all of its voters have it yet"}
+		}
+		return nil
+	})
+	return g.ID, err
+}
+
+// found imports the state, unless another import of the kind gets there first.
+func (a *Admin) found(ctx context.Context, kind string, write func(io.Writer) error) error {
+	if err := a.s.awaitTurn(ctx, kind, wire.MaxNumber); err != nil {
+		return err
+	}
+	if err := a.s.cfg.Administrable(); err != nil {
+		return err
+	}
+	r, w := io.Pipe()
+	written := make(chan struct{})
+	go func() {
+		defer close(written)
+		err := guard.Call(func() error { return write(w) })
+		if err != nil { // a bare io.EOF would pass for the end of the state
+			err = fmt.Errorf("write the existing state: %w", err)
+		}
+		w.CloseWithError(err)
+	}()
+	state, err := a.s.cfg.StageState(ctx, r)
+	r.CloseWithError(err)
+	<-written
+	if err != nil {
+		return unstaged(err)
+	}
+	_, err = a.importStaged(ctx, catalog.Import{Kind: kind}, 0, founding{state}, func(wire.GroupID) error { return nil })
+	return err
+}
+
+// founding marks a state that may become a group only if there is none of its kind.
+type founding struct{ Staged }
+
+// awaitTurn waits until no import of the kind has an id below id. It returns errFounded if there is a group of the kind.
+// Group 0 reserves ids in rising order, so of two imports the later one sees the earlier one, or the group that it has become.
+func (s *Steward) awaitTurn(ctx context.Context, kind string, id wire.GroupID) error {
+	if err := s.again(ctx, func() error { return s.cfg.Meta.CatchUp(ctx) }); err != nil {
+		return err
+	}
+	return s.again(ctx, func() error {
+		v := s.cfg.Meta.View()
+		if _, exists := groupOfKind(v, kind); exists {
+			return errFounded
+		}
+		for _, i := range v.Imports {
+			if i.Kind == kind && i.ID < id {
+				return &wire.Error{Code: wire.CodeNoLeader, Group: i.ID, Detail: fmt.Sprintf("node %d is founding it; if that node is gone, delete this group", i.Node)}
+			}
+		}
+		return nil
+	})
+}
+
+// groupOfKind returns the group of that kind with the lowest id.
+func groupOfKind(v *catalog.View, kind string) (catalog.Group, bool) {
+	for g := range v.Live() {
+		if g.Kind == kind {
+			return v.FindGroup(g.ID)
+		}
+	}
+	return catalog.Group{}, false
+}

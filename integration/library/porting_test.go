@@ -1,0 +1,247 @@
+package library_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog/birth"
+)
+
+// reporting is a Durable machine that can tell whether it is empty.
+type reporting struct{ *kept }
+
+func (r reporting) HasState() bool { return r.sum != 0 }
+
+// withMachine gives one group at one node the machine m, and all others an empty Durable one.
+func withMachine(node flotilla.NodeID, group flotilla.GroupID, m flotilla.StateMachine) func(*flotilla.Config) {
+	return func(cfg *flotilla.Config) {
+		cfg.NewMachine = func(g flotilla.GroupID) flotilla.StateMachine {
+			if cfg.NodeID == node && g == group {
+				return m
+			}
+			return &kept{}
+		}
+	}
+}
+
+// errorLog returns a logger, and a function that returns the errors that it has been given.
+func errorLog(t *testing.T) (*slog.Logger, func() string) {
+	f, err := os.Create(filepath.Join(t.TempDir(), "log"))
+	check(t, err)
+	t.Cleanup(func() { _ = f.Close() })
+	return slog.New(slog.NewTextHandler(f, &slog.HandlerOptions{Level: slog.LevelError})), func() string {
+		text, err := os.ReadFile(f.Name())
+		check(t, err)
+		return string(text)
+	}
+}
+
+func wantFault(t *testing.T, h *flotilla.Host, group flotilla.GroupID, want error) {
+	t.Helper()
+	time.Sleep(5 * time.Second) // a repair would have erased the state by then
+	if !slices.ContainsFunc(h.Replicas(), func(s flotilla.GroupStatus) bool { return s.ID == group && errors.Is(s.Err, want) }) {
+		t.Fatalf("group %d is not out of service because %v: %+v", group, want, h.Replicas())
+	}
+}
+
+func TestForeignStateIsNeverErased(t *testing.T) {
+	for _, index := range []flotilla.Index{0, 1, 500} {
+		simulated(t, 3, func(t *testing.T, c *testCluster) {
+			old := reporting{&kept{counter: counter{sum: 999}, applied: index}}
+			c.change = withMachine(1, 1, old)
+			for range 2 {
+				if _, err := flotilla.Open(t.Context(), c.config(1)); !errors.Is(err, flotilla.ErrForeignState) {
+					t.Fatalf("a founder with state at index %d: %v", index, err)
+				}
+			}
+			c.change = withMachine(0, 0, nil)
+			c.openAll()
+
+			c.close(2) // the state is put in place after the first start
+			c.change = withMachine(2, 2, old)
+			wantFault(t, c.open(2), 2, flotilla.ErrForeignState)
+
+			c.change = func(cfg *flotilla.Config) {
+				cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[1]}
+				withMachine(4, 3, old)(cfg)
+			}
+			c.join(4)
+			id, err := c.hosts[1].Admin().CreateGroup(t.Context(), "", []flotilla.NodeID{1, 3, 4})
+			check(t, err)
+			add(t, c.hosts[1], id, 1)
+			wantFault(t, c.hosts[4], id, flotilla.ErrForeignState)
+			check(t, c.hosts[1].Admin().DeleteGroup(t.Context(), id))
+			time.Sleep(3 * time.Second)
+			if old.sum != 999 || old.applied != index {
+				t.Errorf("the state at index %d has become %+v", index, *old.kept)
+			}
+		})
+	}
+}
+
+// A node that joins anew has dropped its logs. What its machines have kept is still its own, and is replaced from the peers.
+func TestLeftoverOfAnEarlierReplica(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		own := &kept{}
+		c.change = withMachine(3, 1, own)
+		c.openAll()
+		add(t, c.hosts[3], 1, 5)
+		sum(t, c.hosts[3], 1)
+		view := c.hosts[3].View()
+		c.close(3)
+		own.sum = 999
+		check(t, birth.MarkSuperseded(c.dirOf(3), view))
+		time.Sleep(2 * time.Second)
+		c.open(3)
+		c.await(3)
+		sum(t, c.hosts[3], 1)
+		if c.close(3); own.sum != 5 {
+			t.Errorf("the sum is %d, want 5", own.sum)
+		}
+	})
+}
+
+// unindexed is a Durable machine that cannot tell whether it is empty.
+type unindexed struct{ notes }
+
+func (*unindexed) Applied() flotilla.Index { return 0 }
+
+func TestStateWithoutAnIndexIsCopiedAndNamed(t *testing.T) {
+	logger, logged := errorLog(t)
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		const old = "the data of an earlier program"
+		c.change = func(cfg *flotilla.Config) {
+			cfg.Logger, cfg.Groups = logger, 1
+			withMachine(1, 1, &unindexed{notes{lines: []string{old}}})(cfg)
+		}
+		c.openAll()
+		time.Sleep(3 * time.Second)
+		copies, _ := filepath.Glob(filepath.Join(c.dirOf(1), "machines", "found-*"))
+		if len(copies) != 1 || strings.Count(logged(), "began with more state") != 1 {
+			t.Fatalf("copies %v, log %q", copies, logged())
+		}
+		if got, err := os.ReadFile(copies[0]); string(got) != old {
+			t.Errorf("the copy is %q, %v", got, err)
+		}
+	})
+}
+
+type meantToBeShared struct{ counter }
+
+func (*meantToBeShared) SharedByGroups() {}
+
+func TestSharedMachineIsNamed(t *testing.T) {
+	for _, groups := range []int{1, 2} { // with one, the second group is made later
+		for _, m := range []flotilla.StateMachine{&counter{}, &meantToBeShared{}, &kept{}} {
+			logger, logged := errorLog(t)
+			simulated(t, 1, func(t *testing.T, c *testCluster) {
+				c.change = func(cfg *flotilla.Config) {
+					cfg.Logger, cfg.Groups = logger, groups
+					cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return m }
+				}
+				_, durable := m.(flotilla.Durable)
+				if durable && groups == 2 {
+					if _, err := flotilla.Open(t.Context(), c.config(1)); !errors.Is(err, flotilla.ErrSharedMachine) {
+						t.Fatal(err)
+					}
+					return
+				}
+				c.openAll()
+				id, err := c.hosts[1].Admin().CreateGroup(t.Context(), "", nil)
+				check(t, err)
+				if durable {
+					wantFault(t, c.hosts[1], id, flotilla.ErrSharedMachine)
+					return
+				}
+				add(t, c.hosts[1], id, 1)
+				if _, meant := m.(flotilla.Shared); strings.Contains(logged(), "for several groups") == meant {
+					t.Errorf("%T: the log is %q", m, logged())
+				}
+			})
+		}
+	}
+}
+
+func existingState(state string, failure error) func(io.Writer) error {
+	return func(w io.Writer) error {
+		if _, err := io.WriteString(w, state); err != nil {
+			return err
+		}
+		return failure
+	}
+}
+
+func TestGroupIsFoundedOnce(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		c.change = withNotes
+		c.openAll()
+		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+		defer cancel()
+		for _, bad := range []func(io.Writer) error{existingState("half", io.EOF), existingState("poison", nil), func(io.Writer) error { panic("bug") }} {
+			if id, err := c.hosts[1].Admin().FoundGroup(ctx, "notes", bad); id != 0 || err == nil {
+				t.Fatalf("a bad state makes group %d, %v", id, err)
+			}
+		}
+		time.Sleep(time.Second)
+		var ids [3]flotilla.GroupID
+		var errs [3]error
+		var calls sync.WaitGroup
+		for i, write := range []func(io.Writer) error{nil, existingState("old", nil), existingState("old", nil)} {
+			calls.Go(func() { ids[i], errs[i] = c.hosts[flotilla.NodeID(i+1)].Admin().FoundGroup(ctx, "notes", write) })
+		}
+		calls.Wait()
+		check(t, errors.Join(errs[:]...))
+		for _, id := range ids {
+			wantOnlyNotes(t, c, id)
+		}
+		checkImported(t, c, ids[0], "old")
+		if id, err := c.hosts[2].Admin().FoundGroup(ctx, "notes", existingState("", io.EOF)); id != ids[0] || err != nil {
+			t.Errorf("repeated: group %d, %v", id, err)
+		}
+	})
+}
+
+func wantOnlyNotes(t *testing.T, c *testCluster, id flotilla.GroupID) {
+	t.Helper()
+	for g := range c.hosts[1].View().Live() {
+		if (g.Kind == "notes") != (g.ID == id) {
+			t.Fatalf("group %d was founded, and group %d has the kind %q", id, g.ID, g.Kind)
+		}
+	}
+}
+
+func TestFoundingIsRepeatedAfterAKill(t *testing.T) {
+	for _, after := range []time.Duration{3, 7, 11, 40, 150} {
+		t.Run(fmt.Sprint(after*time.Millisecond), func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, c *testCluster) {
+				c.change = withNotes
+				c.openAll()
+				ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+				defer cancel()
+				var first sync.WaitGroup
+				first.Go(func() { _, _ = c.hosts[2].Admin().FoundGroup(ctx, "notes", existingState("old", nil)) })
+				time.Sleep(after * time.Millisecond)
+				check(t, c.hosts[2].Kill())
+				first.Wait()
+				c.open(2)
+				c.await(2)
+				id, err := c.hosts[2].Admin().FoundGroup(ctx, "notes", existingState("old", nil))
+				check(t, err)
+				time.Sleep(2 * time.Second)
+				wantOnlyNotes(t, c, id)
+				checkImported(t, c, id, "old")
+			})
+		})
+	}
+}

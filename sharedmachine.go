@@ -1,0 +1,116 @@
+package flotilla
+
+import (
+	"errors"
+	"fmt"
+	"reflect"
+	"sync"
+)
+
+// Shared is a StateMachine that is made to serve several groups as one object. Those call it concurrently, each with indexes and
+// snapshots of its own. If a constructor returns any other machine with state for a second group, the node logs an error, and
+// refuses a Durable one with ErrSharedMachine.
+type Shared interface {
+	StateMachine
+	// SharedByGroups is never called.
+	SharedByGroups()
+}
+
+// ErrSharedMachine says that a constructor has returned one Durable machine for two groups. Open returns it when a cluster is
+// founded. Later, the second group is out of service on this node.
+var ErrSharedMachine = errors.New("one state machine was returned for several groups")
+
+const unshare = "have the constructor return a separate machine for each group, or found the cluster with Config.Groups = 1 in an empty directory"
+
+// machineUsers knows which groups use which object as their machine.
+type machineUsers struct {
+	mu      sync.Mutex
+	objects map[GroupID]any
+	groups  map[any]map[GroupID]bool
+}
+
+// add records that group id uses object. It returns one of the other groups that do, and their number.
+func (u *machineUsers) add(id GroupID, object any) (other GroupID, others int) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	if u.objects == nil {
+		u.objects, u.groups = map[GroupID]any{}, map[any]map[GroupID]bool{}
+	}
+	if u.groups[object] == nil {
+		u.groups[object] = map[GroupID]bool{}
+	}
+	for other = range u.groups[object] {
+		break
+	}
+	u.objects[id], u.groups[object][id] = object, true
+	return other, len(u.groups[object]) - 1
+}
+
+// remove forgets the machine of group id, which may then be collected or serve another group.
+func (u *machineUsers) remove(id GroupID) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	object := u.objects[id]
+	delete(u.objects, id)
+	if delete(u.groups[object], id); len(u.groups[object]) == 0 {
+		delete(u.groups, object)
+	}
+}
+
+// checkShared reports a machine that another group has already. A machine in memory may be shared on purpose by a program that
+// predates Shared, so it is only named. A Durable one has a single applied index, which the second group would take for damage.
+func (h *Host) checkShared(id GroupID, m StateMachine) error {
+	h.machineUsers.remove(id)
+	object := objectOf(reflect.ValueOf(m), maxWrappers)
+	if _, meant := m.(Shared); meant || object == nil {
+		return nil
+	}
+	other, others := h.machineUsers.add(id, object)
+	if _, durable := m.(Durable); durable && others > 0 {
+		h.machineUsers.remove(id)
+		return fmt.Errorf("%w: groups %d and %d have the same %T: %s", ErrSharedMachine, other, id, m, unshare)
+	}
+	if others == 1 {
+		h.alarms.Error("one state machine was returned for several groups: they call it concurrently, and a snapshot of one replaces the state of all",
+			"groups", []GroupID{other, id}, "type", fmt.Sprintf("%T", m), "next", unshare+"; if it is made to be shared, implement flotilla.Shared")
+	}
+	return nil
+}
+
+// maxWrappers bounds how deep objectOf looks, because pointers can form a cycle.
+const maxWrappers = 8
+
+// objectOf returns a map key that is equal for two machines if they have their state in the same memory. It returns nil for a
+// machine without state. An adapter whose only field has a method Apply counts as that field.
+func objectOf(v reflect.Value, depth int) any {
+	if depth == 0 {
+		return nil
+	}
+	switch v.Kind() {
+	case reflect.Interface:
+		return objectOf(v.Elem(), depth)
+	case reflect.Map:
+		if !v.IsNil() {
+			return v.UnsafePointer()
+		}
+	case reflect.Pointer:
+		if v.IsNil() || v.Type().Elem().Size() == 0 {
+			return nil
+		}
+		if s := v.Elem(); s.Kind() == reflect.Struct && s.NumField() == 1 && s.Field(0).Kind() != reflect.Struct {
+			if _, wraps := s.Field(0).Type().MethodByName("Apply"); wraps {
+				return objectOf(s.Field(0), depth-1)
+			}
+		}
+		return v.UnsafePointer()
+	case reflect.Struct:
+		for i := range v.NumField() {
+			if key := objectOf(v.Field(i), depth-1); key != nil && v.NumField() == 1 {
+				return key
+			} else if key != nil && v.CanInterface() && v.Comparable() {
+				return v.Interface() // another field, such as the group's id, may tell two machines apart
+			}
+		}
+	}
+	return nil
+}

@@ -123,6 +123,10 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 	}
 	h.warnOfMethods(c.ID, m)
 	if err := h.admitMachine(c, kind, m); err != nil {
+		h.machineUsers.remove(c.ID)
+		if misused(err) && h.alarms != h.log { // a program with a Logger is told by the engine
+			h.alarms.Error("a state machine is refused", "group", c.ID, "error", err)
+		}
 		return err
 	}
 	c.Vet = k.Vet
@@ -130,6 +134,11 @@ func (h *Host) makeMachine(c *multiraft.GroupConfig, kind string) error {
 		c.Vet = own.Vet // unlike that of the kind, it knows its group
 	}
 	return nil
+}
+
+// misused reports whether a machine was refused because using it would lose data.
+func misused(err error) bool {
+	return errors.Is(err, ErrForeignState) || errors.Is(err, ErrSharedMachine)
 }
 
 // admitMachine fills in c.Machine and c.Applied. An embedder's machine that is refused stays out of c, because the engine would

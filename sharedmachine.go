@@ -67,7 +67,6 @@ func (h *Host) checkShared(id GroupID, m StateMachine) error {
 	}
 	other, others := h.machineUsers.add(id, object)
 	if _, durable := m.(Durable); durable && others > 0 {
-		h.machineUsers.remove(id)
 		return fmt.Errorf("%w: groups %d and %d have the same %T: %s", ErrSharedMachine, other, id, m, unshare)
 	}
 	if others == 1 {

@@ -36,7 +36,7 @@ var quotedCode = regexp.MustCompile("(?ms)^```go (\\S+)\n(.*?)^```")
 
 // A block of Go in the manual names the file that it quotes. Its lines must stand there in the same order, so they compile.
 func TestManualQuotesRealCode(t *testing.T) {
-	for _, page := range []string{"README.md", "docs/embedding.md"} {
+	for _, page := range []string{"README.md", "docs/embedding.md", "docs/from-hashicorp-raft.md"} {
 		text, err := os.ReadFile(page)
 		check(t, err)
 		blocks := quotedCode.FindAllStringSubmatch(string(text), -1)

@@ -56,7 +56,7 @@ func wantFault(t *testing.T, h *flotilla.Host, group flotilla.GroupID, want erro
 }
 
 func TestForeignStateIsNeverErased(t *testing.T) {
-	for _, index := range []flotilla.Index{0, 1, 500} {
+	for _, index := range []flotilla.Index{0, 500} {
 		simulated(t, 3, func(t *testing.T, c *testCluster) {
 			old := reporting{&kept{counter: counter{sum: 999}, applied: index}}
 			c.change = withMachine(1, 1, old)
@@ -108,6 +108,27 @@ func TestLeftoverOfAnEarlierReplica(t *testing.T) {
 		sum(t, c.hosts[3], 1)
 		if c.close(3); own.sum != 5 {
 			t.Errorf("the sum is %d, want 5", own.sum)
+		}
+	})
+}
+
+func TestStateAheadOfTheLogIsCopiedAndRepaired(t *testing.T) {
+	simulated(t, 3, func(t *testing.T, c *testCluster) {
+		m := reporting{&kept{}}
+		c.change = func(cfg *flotilla.Config) {
+			cfg.Groups = 1
+			withMachine(3, 1, m)(cfg)
+		}
+		c.openAll()
+		add(t, c.hosts[3], 1, 5)
+		sum(t, c.hosts[3], 1)
+		c.close(3)
+		m.sum, m.applied = 999, 500
+		c.open(3)
+		time.Sleep(5 * time.Second)
+		c.close(3)
+		if copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*")); len(copies) != 1 || m.sum != 5 {
+			t.Errorf("copies %v, and the sum is %d; want one, and 5", copies, m.sum)
 		}
 	})
 }

@@ -61,6 +61,6 @@ var table = [Top + 1]additions{
 		release: "0.4", summary: "a backup beside that of an earlier life of the cluster",
 		commands: []string{"RaiseLevel", "Recover"},
 		fields:   []string{"Backup.Life", "Group.Recovery"},
-		formats:  map[string]uint64{"resolved": 1, "catalog": 6, "gone": 1},
+		formats:  map[string]uint64{"resolved": 1, "catalog": 6, "gone": 1, "machines": 1},
 	},
 }

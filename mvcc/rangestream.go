@@ -46,6 +46,13 @@ func StreamRange(message []byte, ask func(query []byte) ([]byte, error), send fu
 		return mvccwire.ErrStreamSorted
 	case r.filtered():
 		return mvccwire.ErrStreamFiltered
+	case r.sorts():
+		// A sort target without an order means ascending. A chunk can only continue after a key, so this answer is not split.
+		c, err := askChunk(&r, ask)
+		if err != nil {
+			return err
+		}
+		return send(mvccwire.Answer{Revision: c.revision, Message: appendMoreAndCount(c.pairs, c.more, c.count)}, true)
 	}
 	var first, count int64
 	for {
@@ -88,7 +95,7 @@ type chunk struct {
 
 func askChunk(r *rangeRequest, ask func([]byte) ([]byte, error)) (c chunk, err error) {
 	op := mvccwire.OpRangeChunk
-	if r.countOnly {
+	if r.countOnly || r.sorts() {
 		op = mvccwire.OpRange
 	}
 	q := mvccwire.AppendBytes([]byte{byte(op)}, etcdfield.RangeRequestKey, r.key)

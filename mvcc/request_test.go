@@ -114,6 +114,24 @@ func TestStreamIsTheRangeAtOneRevision(t *testing.T) {
 	}
 }
 
+func TestStreamWithASortTargetIsSorted(t *testing.T) {
+	r := start(t, mvcc.Options{})
+	r.apply(put("d", 400<<10), put("b", 400<<10), put("a", 400<<10), put("c", 400<<10))
+	for _, q := range []*pb.RangeRequest{{}, {Limit: 2}, {KeysOnly: true}, {CountOnly: true}, {Revision: 3}} {
+		proto.Merge(q, everything(0))
+		q.SortTarget = pb.RangeRequest_MOD
+		query := request(mvccwire.OpRange, q)
+		var got []byte
+		must(t, mvcc.StreamRange(query[1:], r.Query, func(c mvccwire.Answer, _ bool) error {
+			got = append(got, c.Message...)
+			return nil
+		}))
+		if !bytes.Equal(got, r.query(query)[mvccwire.AnswerHead:]) {
+			t.Errorf("%v: the stream differs from the range", q)
+		}
+	}
+}
+
 func TestNoSpaceClearsItself(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.apply(mvccwire.SetQuota(2500), grant(1), put("a", 1000), put("b", 1000))

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Holds keyspaces against real etcd and its clients, as processes on loopback.
 #   scripts/etcd.sh [short] [FLAG]...   every test at its small size; flags go to go test
+#   scripts/etcd.sh common [FLAG]...    only etcd's own tests/common, on open and closed keyspaces; -only REGEXP chooses among them
 #   scripts/etcd.sh long [FLAG]...      20 new seeds, and ten minutes with a kill every ten seconds, on a real disk
 #   scripts/etcd.sh heavy [FLAG]...     a tenant with a million keys and 1.5 GiB beside 50 quiet ones, on nodes of 1 GiB
 #   scripts/etcd.sh placement [FLAG]... zones and a dead node under 1,000 keyspaces, a new replication, a skewed load; 15 minutes
@@ -10,11 +11,12 @@
 # A failure keeps the nodes' data and logs and says where.
 set -euo pipefail
 module=$(dirname "$0")/../integration/etcd
-usage() { sed -n '2,10s/^# //p' "$0"; }
+usage() { sed -n '2,11s/^# //p' "$0"; }
 case "${1:-short}" in
 --help | -h) usage ;;
-short) exec go test -C "$module" -count=1 . ./check "${@:2}" ;;
+short) exec go test -C "$module" -count=1 . ./check ./common "${@:2}" ;;
 -*) exec go test -C "$module" -count=1 . "$@" ;;
+common) exec go test -C "$module" -count=1 -v ./common "${@:2}" ;;
 long)
 	export TMPDIR=${TMPDIR:-/tmp}
 	exec go test -C "$module" -count=1 -v -timeout 3h -parallel 3 . -seed "$RANDOM" -seeds 20 -steps 10000 -kill-for 10m -kill-every 10s "${@:2}"

@@ -56,9 +56,14 @@ func (c *Cluster) Connect(user, password, keyspace string, endpoints ...string) 
 }
 
 func newClient(secure *tls.Config, user, password, keyspace string, endpoints []string) (*clientv3.Client, error) {
-	return clientv3.New(clientv3.Config{
-		Endpoints: endpoints, TLS: secure, Username: user, Password: password, DialOptions: dialOptions(keyspace), Logger: zap.NewNop(),
-	})
+	cfg := Config(secure, keyspace, endpoints...)
+	cfg.Username, cfg.Password = user, password
+	return clientv3.New(cfg)
+}
+
+// Config aims etcd's client at a keyspace. secure is nil for a port without TLS.
+func Config(secure *tls.Config, keyspace string, endpoints ...string) clientv3.Config {
+	return clientv3.Config{Endpoints: endpoints, TLS: secure, DialOptions: dialOptions(keyspace), Logger: zap.NewNop()}
 }
 
 // AddUser adds a user with a role of the same name, which has the given right to the keys below prefix. An empty prefix grants

@@ -33,6 +33,8 @@ type Options struct {
 	// Secure gives either system certificates, which Cluster.Connect uses. Clients and etcd's peers then speak TLS, as flotilla's
 	// peers always do. It needs neither TLS nor Flags.
 	Secure bool
+	// Plaintext makes flotilla treat its clients as strangers, although they are on loopback. The keyspace Default is then opened.
+	Plaintext bool
 	// Places has one for each node, or is empty for loopback. Flotilla then needs Secure.
 	Places []Place
 	// Zones has a letter for each node of flotilla, which names its zone. It may be empty.
@@ -112,6 +114,11 @@ func (c *Cluster) start(ctx context.Context) error {
 			return err
 		}
 	}
+	if c.Plaintext {
+		if _, err := c.Admin(ctx, "keyspace", "open", Default); err != nil {
+			return err
+		}
+	}
 	if c.TLS { // the creation has waited for a leader, and only the caller knows how to reach an etcd with TLS
 		return nil
 	}
@@ -180,6 +187,9 @@ func (c *Cluster) prepareFlotilla() {
 		}
 		if c.TLS || c.Secure {
 			m.args = append(m.args, "--etcd-tls")
+		}
+		if c.Plaintext {
+			m.args = append(m.args, "--etcd-unsafe-plaintext")
 		}
 		if c.Brisk {
 			m.args = append(m.args, "--heartbeat", "50ms", "--election-timeout", "400ms")

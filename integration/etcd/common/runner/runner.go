@@ -1,0 +1,132 @@
+// Package runner implements the runner interface of etcd's tests. A test process has one cluster of flotilla, and each test that
+// asks for a cluster of etcd gets a new keyspace in it. The tests of a process run one at a time, so each may stop nodes.
+package runner
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"flotilla/client"
+	"flotilla/integration/etcd/rig"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/tests/v3/framework/config"
+	"go.etcd.io/etcd/tests/v3/framework/interfaces"
+)
+
+// Nodes is the size of the cluster. No test asks for more members.
+const Nodes = 3
+
+const clusterName = "flotilla"
+
+// Runner is an [interfaces.TestRunner].
+type Runner struct {
+	// Adapt turns etcd's client into the one that the tests call.
+	Adapt func(*clientv3.Client) interfaces.Client
+
+	closed    bool
+	cluster   *rig.Cluster
+	admin     *client.Client
+	keyspaces int
+}
+
+// TestMain starts the cluster before the first test, whose deadline would otherwise include that.
+func (r *Runner) TestMain(m *testing.M) {
+	dir := flag.String("dir", "", "the directory for the nodes' data and logs")
+	flag.BoolVar(&r.closed, "closed", false, "closed keyspaces over TLS, instead of open ones in plain text")
+	flag.Parse()
+	if flag.Lookup("test.list").Value.String() != "" {
+		m.Run()
+		return
+	}
+	if err := r.start(*dir); err != nil {
+		log.Panic(err) // exit code 1 would only say that a test has failed
+	}
+	m.Run()
+	if err := errors.Join(r.admin.Close(), r.cluster.Close()); err != nil {
+		log.Panic(err)
+	}
+}
+
+func (r *Runner) start(dir string) (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), rig.Patience)
+	defer cancel()
+	o := rig.Options{Server: rig.Flotilla, Nodes: Nodes, Plaintext: true}
+	if r.closed {
+		o = rig.Options{Server: rig.Flotilla, Nodes: Nodes, Secure: true, Flags: []string{"--etcd-passwords"}}
+	}
+	if r.cluster, err = rig.Start(ctx, dir, o); err != nil {
+		return err
+	}
+	source, err := pki.OpenClient(r.cluster.AdminCertificate(), clusterName)
+	if err != nil {
+		return err
+	}
+	r.admin, err = client.Dial(ctx, client.Config{Endpoints: r.cluster.Peers(), TLS: source.DialNode(pki.ClientProtocol, wire.NoNode)})
+	return err
+}
+
+// BeforeTest has nothing to prepare.
+func (*Runner) BeforeTest(testing.TB) {}
+
+// NewCluster creates a keyspace with a replica at every node. A test that asks for fewer members is shown only that many nodes.
+// Of the other options only the quota counts, since the rest are flags of etcd.
+func (r *Runner) NewCluster(ctx context.Context, t testing.TB, options ...config.ClusterOption) interfaces.Cluster {
+	cfg := config.NewClusterConfig(options...)
+	r.keyspaces++
+	k := &keyspace{runner: r, t: t, name: fmt.Sprint("test-", r.keyspaces)}
+	t.Logf("keyspace %s in %s", k.name, r.cluster.Dir)
+	for _, node := range r.cluster.Members[:cfg.ClusterSize] {
+		k.members = append(k.members, &member{keyspace: k, node: node})
+	}
+	t.Cleanup(k.startStoppedNodes)
+
+	_, err := r.admin.CreateKeyspace(ctx, k.name)
+	must(t, err)
+	if cfg.QuotaBackendBytes > 0 {
+		must(t, r.admin.SetKeyspaceQuota(ctx, k.name, cfg.QuotaBackendBytes))
+	}
+	if r.closed {
+		k.owner = r.issueCertificate(t, k.name)
+	} else {
+		must(t, r.admin.SetKeyspaceOpen(ctx, k.name, true))
+	}
+	for _, m := range k.members {
+		m.client, err = k.connect(rig.Config(k.owner, k.name, m.node.Addr))
+		must(t, err)
+		must(t, rig.Eventually(ctx, func(ctx context.Context) error {
+			_, err := m.client.Get(ctx, "health")
+			return err
+		}))
+	}
+	return k
+}
+
+// issueCertificate does what `flotilla cert client --keyspace` does, without the cost of a process for each test.
+func (r *Runner) issueCertificate(t testing.TB, keyspace string) *tls.Config {
+	ca, err := pki.LoadCA(filepath.Join(r.cluster.Dir, "ca"))
+	must(t, err)
+	bundle, err := ca.IssueClientWithRights(clusterName, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: keyspace}, time.Hour)
+	must(t, err)
+	dir := filepath.Join(r.cluster.Dir, "tls-"+keyspace)
+	must(t, bundle.WriteDir(dir))
+	secure, err := rig.ClientTLS(dir, rig.ServerName(keyspace))
+	must(t, err)
+	return secure
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

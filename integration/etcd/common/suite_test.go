@@ -1,0 +1,200 @@
+package common
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"flotilla/integration/etcd/rig"
+	"flotilla/internal/testenv"
+)
+
+var (
+	only   = flag.String("only", ".", "run only those of etcd's top-level tests that match this regular expression")
+	shards = flag.Int("shards", 2, "how many clusters run side by side for each kind of keyspace; the tests mostly sleep")
+)
+
+// The kinds of keyspace.
+const (
+	open   = "open"
+	closed = "closed"
+)
+
+// result is the end of one of etcd's tests or subtests.
+type result struct {
+	outcome string // pass, fail or skip; empty if the test never ended
+	output  string
+}
+
+func TestEtcdsOwnSuite(t *testing.T) {
+	s := build(t)
+	for _, kind := range []string{open, closed} {
+		t.Run(kind, func(t *testing.T) {
+			t.Parallel()
+			dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-etcd-")
+			must(t, err)
+			results := s.run(t, kind, dir)
+			counts, surprises := compare(results, differences, kind)
+			t.Logf("%d passed, %d failed, %d skipped", counts[pass], counts[fail], counts[skip])
+			for _, surprise := range surprises {
+				t.Error(surprise)
+			}
+			if t.Failed() {
+				t.Logf("data and logs are kept in %s", dir)
+				return
+			}
+			must(t, os.RemoveAll(dir))
+		})
+	}
+}
+
+// suite is etcd's tests, compiled with our runner.
+type suite struct {
+	binary   string
+	source   string // the tests find their fixtures from here
+	flotilla string
+	tests    []string
+}
+
+func build(t *testing.T) suite {
+	// Unlike go list -m, this downloads the module if it is missing.
+	source := output(t, "go", "list", "-f", "{{.Dir}}", "go.etcd.io/etcd/tests/v3/common")
+	files := map[string]string{}
+	for _, dir := range []string{source, filepath.Join(source, "../framework/integration")} {
+		entries, err := os.ReadDir(dir)
+		must(t, err)
+		for _, e := range entries {
+			if name := e.Name(); filepath.Ext(name) == ".go" && name != "unit_test.go" {
+				files[filepath.Join("testdata", filepath.Base(dir), name)] = filepath.Join(dir, name)
+			}
+		}
+	}
+	text, err := json.Marshal(map[string]any{"Replace": files})
+	must(t, err)
+	overlay := filepath.Join(t.TempDir(), "overlay.json")
+	must(t, os.WriteFile(overlay, text, 0o600))
+
+	s := suite{binary: filepath.Join(t.TempDir(), "common.test"), source: source}
+	output(t, "go", "test", "-c", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", s.binary, "./testdata/common")
+	s.flotilla, err = rig.Flotilla.Path()
+	must(t, err)
+	requireListedTests(t, strings.Fields(output(t, s.binary, "-test.list", ".")))
+	if s.tests = strings.Fields(output(t, s.binary, "-test.list", *only)); len(s.tests) == 0 {
+		t.Fatalf("none of etcd's tests matches %q", *only)
+	}
+	return s
+}
+
+// run deals the tests out to the shards, and returns the results by name.
+func (s suite) run(t *testing.T, kind, dir string) map[string]result {
+	dealt := make([][]string, min(*shards, len(s.tests)))
+	for i, name := range s.tests {
+		dealt[i%len(dealt)] = append(dealt[i%len(dealt)], name)
+	}
+	parts := make(chan map[string]result)
+	for i, tests := range dealt {
+		go func() { parts <- s.runShard(t, kind, filepath.Join(dir, fmt.Sprint("shard-", i)), tests) }()
+	}
+	results := map[string]result{}
+	for range dealt {
+		maps.Copy(results, <-parts)
+	}
+	return results
+}
+
+// outOfTime is in the output of a test that has missed one of etcd's deadlines, which we cannot lengthen for a busy machine.
+var outOfTime = regexp.MustCompile(`test timed out after|context deadline exceeded`)
+
+// runShard runs tests one after another, and gives each that runs out of time one more try. Such a test often leaves a goroutine
+// behind that makes the process panic, so the tests that have not ended go on in a new process.
+func (s suite) runShard(t *testing.T, kind, dir string, tests []string) map[string]result {
+	results, repeated := map[string]result{}, map[string]bool{}
+	for round := 0; len(tests) > 0; round++ {
+		log, err := s.runProcess(t.Context(), kind, fmt.Sprint(dir, "-", round), tests)
+		got := parse(log)
+		var late, unfinished []string
+		for _, test := range tests {
+			own := withSubtests(got, test)
+			_, surprises := compare(own, differences, kind)
+			maps.Copy(results, own)
+			if slices.ContainsFunc(surprises, outOfTime.MatchString) && !repeated[test] {
+				t.Logf("%s ran out of time, and gets one more try", test)
+				late, repeated[test] = append(late, test), true
+			} else if own[test].outcome == "" {
+				unfinished = append(unfinished, test)
+			}
+		}
+		leftBehind := outOfTime.MatchString(log) && strings.Contains(log, " in goroutine after Test")
+		if err != nil && !leftBehind || len(unfinished) == len(tests) {
+			t.Errorf("%s: %v; its output ends with:\n%s", dir, err, log[max(0, len(log)-4096):])
+			break
+		}
+		tests = append(late, unfinished...)
+	}
+	return results
+}
+
+// runProcess runs tests in a process with a cluster of its own, and returns what it printed. A test that fails is no error.
+func (s suite) runProcess(ctx context.Context, kind, dir string, tests []string) (string, error) {
+	cmd := exec.CommandContext(ctx, s.binary, "-test.v=test2json", "-test.timeout=8m",
+		"-test.run=^("+strings.Join(tests, "|")+")$", "-dir="+dir, fmt.Sprint("-closed=", kind == closed))
+	cmd.Dir, cmd.Env = s.source, append(os.Environ(), "FLOTILLA_BIN="+s.flotilla)
+	log, err := cmd.CombinedOutput()
+	if cmd.ProcessState.ExitCode() == 1 {
+		err = nil
+	}
+	return string(log), errors.Join(err, os.WriteFile(dir+".log", log, 0o600))
+}
+
+// marker matches the lines with which -test.v=test2json begins, resumes and ends a test.
+var marker = regexp.MustCompile(`^\x16(?:=== \w+|--- (\w+):) *(\S*)`)
+
+// parse reads the output of a test process. go tool test2json could do so, but it would have to be compiled first.
+func parse(log string) map[string]result {
+	results, test := map[string]result{}, ""
+	for line := range strings.Lines(log) {
+		if m := marker.FindStringSubmatch(line); m != nil {
+			test = m[2]
+			results[test] = result{cmp.Or(m[1], results[test].outcome), results[test].output}
+		} else {
+			results[test] = result{results[test].outcome, results[test].output + line}
+		}
+	}
+	return results
+}
+
+// withSubtests returns the result of a test, which is empty if it did not run, and those of its subtests.
+func withSubtests(results map[string]result, test string) map[string]result {
+	own := map[string]result{test: results[test]}
+	for name, r := range results {
+		if strings.HasPrefix(name, test+"/") {
+			own[name] = r
+		}
+	}
+	return own
+}
+
+func output(t *testing.T, program string, args ...string) string {
+	t.Helper()
+	out, err := rig.Output(exec.CommandContext(t.Context(), program, args...))
+	must(t, err)
+	return strings.TrimSpace(out)
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}

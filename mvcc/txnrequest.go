@@ -113,6 +113,10 @@ func (t *txnRequest) weigh(branch []any) {
 			writes++
 		case *txnRequest:
 			writes, cost = writes+op.writes, cost+op.cost
+			if op.traits.ReadOnly {
+				t.traits.Serializable = false // etcd puts every nested transaction through its log, so its reads are linearizable
+				continue
+			}
 		}
 		t.traits = Traits{}
 	}

@@ -145,16 +145,15 @@ func (c *call) auditWrite(command, result []byte, err error) {
 		return
 	}
 	answer, err := answerOf(result, err)
-	var asked, answered [3]int64
-	_, _ = mvccwire.Decode(message, asked[:], nil), mvccwire.Decode(answer.Message, answered[:], nil) // the line has the error
+	var asked [3]int64
+	_ = mvccwire.Decode(message, asked[:], nil) // the line has the error
 	switch op {
 	case mvccwire.OpPut:
 		e.Keys = appendKey(nil, "put", message)
 	case mvccwire.OpDeleteRange:
 		e.Keys = appendKey(nil, "delete", message)
 	case mvccwire.OpTxn:
-		succeeded := answered[etcdfield.TxnResponseSucceeded] != 0
-		e.Keys = appendTxnKeys(nil, message, succeeded || err != nil, !succeeded)
+		e.Keys = appendTxnKeys(nil, message, answer.Message, err == nil)
 	case mvccwire.OpLeaseGrant:
 		e.Target = fmt.Sprintf("lease %x", asked[etcdfield.LeaseGrantRequestID])
 	case mvccwire.OpLeaseRevoke:
@@ -169,25 +168,44 @@ func (c *call) auditWrite(command, result []byte, err error) {
 	c.audit(e, err)
 }
 
-// appendTxnKeys appends the keys that the chosen branches of a transaction write. Of a nested one it takes both branches.
-// mvcc.Check has bounded the depth.
-func appendTxnKeys(keys []audit.Key, txn []byte, success, failure bool) []audit.Key {
-	for branch := (mvccwire.Fields{Rest: txn}); len(keys) <= maxAuditedKeys && branch.Next(); {
-		if (branch.Number != etcdfield.TxnRequestSuccess || !success) && (branch.Number != etcdfield.TxnRequestFailure || !failure) {
+// appendTxnKeys appends the keys that a transaction has written. Its response says which branch ran at each depth. If it was not
+// answered, the keys are those of both branches. mvcc.Check has bounded the depth.
+func appendTxnKeys(keys []audit.Key, txn, response []byte, answered bool) []audit.Key {
+	var numbers [etcdfield.TxnResponseSucceeded + 1]int64
+	_ = mvccwire.Decode(response, numbers[:], nil) // the keyspace has encoded it
+	succeeded, results := numbers[etcdfield.TxnResponseSucceeded] != 0, mvccwire.Fields{Rest: response}
+	for op := (mvccwire.Fields{Rest: txn}); len(keys) <= maxAuditedKeys && op.Next(); {
+		inSuccess := op.Number == etcdfield.TxnRequestSuccess
+		if op.Bytes == nil || !inSuccess && op.Number != etcdfield.TxnRequestFailure || answered && inSuccess != succeeded {
 			continue
 		}
-		for op := (mvccwire.Fields{Rest: branch.Bytes}); len(keys) <= maxAuditedKeys && op.Next(); {
-			switch op.Number {
-			case etcdfield.RequestOpRequestPut:
-				keys = appendKey(keys, "put", op.Bytes)
-			case etcdfield.RequestOpRequestDeleteRange:
-				keys = appendKey(keys, "delete", op.Bytes)
-			case etcdfield.RequestOpRequestTxn:
-				keys = appendTxnKeys(keys, op.Bytes, true, true)
+		var result []byte
+		for results.Next() {
+			if results.Number == etcdfield.TxnResponseResponses {
+				_, result = operationOf(results.Bytes)
+				break
 			}
+		}
+		switch field, request := operationOf(op.Bytes); field {
+		case etcdfield.RequestOpRequestPut:
+			keys = appendKey(keys, "put", request)
+		case etcdfield.RequestOpRequestDeleteRange:
+			keys = appendKey(keys, "delete", request)
+		case etcdfield.RequestOpRequestTxn:
+			keys = appendTxnKeys(keys, request, result, answered)
 		}
 	}
 	return keys
+}
+
+// operationOf returns the field that is set in a RequestOp or ResponseOp. If there are several, the last counts, as in the keyspace.
+func operationOf(op []byte) (field int, message []byte) {
+	for f := (mvccwire.Fields{Rest: op}); f.Next(); {
+		if f.Bytes != nil && f.Number <= etcdfield.RequestOpRequestTxn {
+			field, message = f.Number, f.Bytes
+		}
+	}
+	return field, message
 }
 
 // appendKey appends the key of a PutRequest or the range of a DeleteRangeRequest. Both have their key in the same field.

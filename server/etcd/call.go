@@ -58,6 +58,8 @@ type call struct {
 	keyspace *keyspace
 	// caller goes to the keyspace with every command and query. It is nil for the keyspace's owner.
 	caller *mvccwire.Caller
+	// loginError is why a method with beforeLogin runs without a keyspace. It tells the client to log in.
+	loginError error
 	// wanted is the name of the keyspace that the call is for, also if it is not let in.
 	wanted string
 	// hostKeyspace is the name of the keyspace if the dialled host has selected it.
@@ -151,6 +153,7 @@ func (c *call) serve(m *method) (err error) {
 		if c.keyspace, err = c.choose(); err != nil && !(m.beforeLogin && asksForLogin(err)) {
 			return statusOf(err)
 		}
+		c.loginError = err
 	}
 	if c.keyspace != nil {
 		counted := c.count(m)

@@ -17,8 +17,8 @@ const inflaterMemory = 64 << 10
 // inflate returns the message that a client has sent compressed. Its size shows only by reading, so memory is taken step by step.
 func inflate(name string, compressed []byte, limit int, admit admitFunc) ([]byte, error) {
 	compressor := encoding.GetCompressor(name)
-	if compressor == nil { // gRPC has refused the names that it does not know
-		return nil, malformed(errors.New("it is compressed, but the call names no encoding"))
+	if compressor == nil {
+		return nil, malformed(errors.New("it is compressed, but the call names no encoding that is known here"))
 	}
 	if err := admit(0, inflaterMemory); err != nil {
 		return nil, err

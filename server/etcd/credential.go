@@ -10,6 +10,7 @@ import (
 	"io"
 	"net"
 	"regexp"
+	"slices"
 	"time"
 
 	"flotilla/internal/revocation"
@@ -90,6 +91,7 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 	if err != nil {
 		return nil, err
 	}
+	c.offersHTTP1 = slices.Contains(hello.SupportedProtos, "http/1.1")
 	// Clients hold back a certificate whose issuer is not in ClientCAs, and a list of all would tell strangers who the tenants are.
 	conf.ClientAuth, conf.ClientCAs = tls.RequestClientCert, nil
 	node, verifyOwn := conf.Certificates[0].Leaf, conf.VerifyConnection

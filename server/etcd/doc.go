@@ -82,6 +82,8 @@
 //	linkpings.go      sparing quiet clients the ping that follows every answer
 //	compressed.go     requests that arrive compressed
 //	http.go           the routes of HTTP
+//	grpcoverhttp.go   gRPC on a connection that may also carry JSON
+//	httpreply.go      writing the messages of a call to an HTTP response
 //	gateway.go        the JSON gateway
 //	jsonslices.go     writing a large message as JSON in little memory
 //	websocket.go      the gateway over a WebSocket

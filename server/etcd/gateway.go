@@ -3,7 +3,6 @@ package etcd
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -26,11 +25,8 @@ import (
 )
 
 const (
-	// bodyTimeout bounds the reading of a unary request, and writeTimeout the writing of one message.
-	bodyTimeout  = 30 * time.Second
-	writeTimeout = time.Minute
-	// lastWriteTimeout is what remains of writeTimeout once the call has ended.
-	lastWriteTimeout = time.Second
+	// bodyTimeout bounds the reading of a unary request.
+	bodyTimeout = 30 * time.Second
 	// jsonCopies is how many times the length of its text a request takes in memory, on its way to a command.
 	jsonCopies = 4
 	// jsonPiece is the text that is written at a time, and maxJSONChunk bounds the buffer for a stream's message.
@@ -44,7 +40,7 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 		writeStatus(w, status.Error(codes.Unimplemented, http.StatusText(http.StatusMethodNotAllowed)))
 		return
 	}
-	t := &jsonTransport{method: m, w: w, control: http.NewResponseController(w), limit: s.cfg.messageBytes()}
+	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, m.stream != nil), limit: s.cfg.messageBytes()}
 	t.arriving.from, t.body.R = r.Body, &t.arriving
 	if m.stream != nil {
 		_ = t.control.EnableFullDuplex() // HTTP/1 has it
@@ -53,6 +49,10 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 	}
 	c := s.httpCall(r)
 	c.transport, t.call, t.declared = t, c, r.ContentLength
+	if r.ProtoMajor == 2 {
+		c.window = &t.window
+		defer t.window.close()
+	}
 	t.finish(c.serve(m))
 }
 
@@ -68,14 +68,13 @@ func (s *Server) httpCall(r *http.Request) *call {
 
 // jsonTransport is the transport of one HTTP request.
 type jsonTransport struct {
-	call    *call
-	method  *method
-	w       http.ResponseWriter
-	control *http.ResponseController
+	call   *call
+	method *method
+	*httpReply
 	// limit is the size of a message as protobuf. Its JSON may be twice as long.
 	limit int
-	// finished keeps goroutines that outlive the handler away from the request.
-	finished atomic.Bool
+	// window is used over HTTP/2, until the body has been read.
+	window window
 
 	reading  sync.Mutex
 	body     io.LimitedReader
@@ -85,9 +84,6 @@ type jsonTransport struct {
 	// decoder splits the body of a stream into messages.
 	decoder  *json.Decoder
 	received bool
-
-	writing sync.Mutex
-	sent    bool
 }
 
 func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
@@ -99,6 +95,9 @@ func (t *jsonTransport) recv(admit admitFunc) ([]byte, error) {
 	}
 	t.arriving.begin(func() error { return admit(min(int(size), t.limit), jsonCopies*size) })
 	text, err := t.read()
+	if t.arriving.ended.Load() {
+		t.window.close()
+	}
 	if t.arriving.refusal != nil {
 		return nil, t.arriving.refusal
 	}
@@ -221,20 +220,6 @@ func (o *jsonOutput) grow(size int) bool {
 	return true
 }
 
-func (t *jsonTransport) write(text []byte) error {
-	t.writing.Lock()
-	defer t.writing.Unlock()
-	if t.finished.Load() {
-		return context.Canceled
-	}
-	t.sent = true
-	_ = t.control.SetWriteDeadline(time.Now().Add(writeTimeout))
-	if _, err := t.w.Write(text); err != nil || t.method.stream == nil {
-		return err
-	}
-	return t.control.Flush()
-}
-
 // finish ends blocked reads and writes, and tells the client of err.
 func (t *jsonTransport) finish(err error) {
 	t.finished.Store(true)
@@ -242,15 +227,10 @@ func (t *jsonTransport) finish(err error) {
 	if unread {
 		_ = t.control.SetReadDeadline(time.Now())
 	}
-	if t.method.lasts() {
-		_ = t.control.SetWriteDeadline(time.Now().Add(lastWriteTimeout))
-	}
+	t.stopWrites()
 	t.reading.Lock()
 	defer t.reading.Unlock()
-	t.writing.Lock()
-	defer t.writing.Unlock()
-	_ = t.control.SetWriteDeadline(time.Now().Add(writeTimeout))
-	if unread { // ending a blocked read spoils the connection
+	if unread { // ending a blocked read spoils a connection of HTTP/1
 		closeAfterReply(t.w)
 	}
 	switch {

@@ -57,10 +57,10 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	name, _ := grpc.Method(ctx)
 	m := s.methods[name]
 	if m == nil {
-		return status.Errorf(codes.Unimplemented, "unknown method %.200q", name)
+		return unknownMethod(name)
 	}
 	from, _ := peer.FromContext(ctx)
-	t := &grpcTransport{stream: stream, conn: from.LocalAddr.(connAddr).conn, limit: s.cfg.messageBytes(), method: m}
+	t := &grpcTransport{stream: stream, conn: from.LocalAddr.(connAddr).conn, grpcReceiver: grpcReceiver{ctx: ctx, limit: s.cfg.messageBytes(), method: m}}
 	defer t.window.close()
 	if r, ok := grpc.ServerTransportStreamFromContext(ctx).(messageReader); ok && r.RecvCompress() != "" {
 		// gRPC would answer in kind, and its compressed copy would wait for the client without being counted.
@@ -74,6 +74,10 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	return statusOf(s.guard.Do(guard.NoGroup, aRequest, func() error { return c.serve(m) }))
 }
 
+func unknownMethod(name string) error {
+	return status.Errorf(codes.Unimplemented, "unknown method %.200q", name)
+}
+
 func incoming(ctx context.Context, key string) string {
 	if values := metadata.ValueFromIncomingContext(ctx, key); len(values) > 0 {
 		return values[0]
@@ -85,6 +89,12 @@ func incoming(ctx context.Context, key string) string {
 type grpcTransport struct {
 	stream grpc.ServerStream
 	conn   *conn
+	grpcReceiver
+}
+
+// grpcReceiver reads the messages of one gRPC stream, and has each admitted before it is in memory.
+type grpcReceiver struct {
+	ctx    context.Context
 	limit  int     // of a message's size
 	header [5]byte // of the current message: whether it is compressed, and its size
 	window window
@@ -107,6 +117,10 @@ func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 		}
 		return message, admit(len(message), requestCopies*int64(len(message)))
 	}
+	return t.recvFrom(r, admit)
+}
+
+func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error) {
 	if err := t.awaitMessage(r); err != nil {
 		return nil, readFailure(err)
 	}
@@ -139,7 +153,7 @@ func (t *grpcTransport) recv(admit admitFunc) (message []byte, err error) {
 }
 
 // awaitMessage reads the header of the next message.
-func (t *grpcTransport) awaitMessage(r messageReader) error {
+func (t *grpcReceiver) awaitMessage(r messageReader) error {
 	if !t.method.converses { // the message is about to come
 		return r.ReadMessageHeader(t.header[:])
 	}
@@ -147,11 +161,11 @@ func (t *grpcTransport) awaitMessage(r messageReader) error {
 	if err := r.ReadMessageHeader(t.header[:]); err != nil {
 		return err
 	}
-	return t.window.filling(t.stream.Context())
+	return t.window.filling(t.ctx)
 }
 
 // awaitEnd reads the end of the client's stream, which usually follows its only message at once. gRPC takes no more bytes then.
-func (t *grpcTransport) awaitEnd(r messageReader) error {
+func (t *grpcReceiver) awaitEnd(r messageReader) error {
 	switch err := r.ReadMessageHeader(t.header[:]); {
 	case err == nil:
 		return malformed(errors.New("it is the second of a call that takes one"))

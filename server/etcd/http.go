@@ -20,7 +20,19 @@ const (
 	clusterVersion = "3.7.0"
 )
 
-const idleTimeout = 5 * time.Minute
+const (
+	idleTimeout = 5 * time.Minute
+	// maxHTTP2Streams bounds the requests on one connection of the HTTP server. Proxies and HTTP clients open a further connection
+	// when one is full.
+	maxHTTP2Streams = 250
+)
+
+func bothHTTPVersions() *http.Protocols {
+	var protocols http.Protocols
+	protocols.SetHTTP1(true)
+	protocols.SetUnencryptedHTTP2(true) // the listener has taken TLS off
+	return &protocols
+}
 
 func (s *Server) newHTTP() *http.Server {
 	mux := http.NewServeMux()
@@ -55,20 +67,35 @@ func (s *Server) newHTTP() *http.Server {
 			Storage string `json:"storage"`
 		}{serverVersion, clusterVersion, clusterVersion})
 	})
+	route := func(w http.ResponseWriter, r *http.Request) {
+		if isGRPC(r) {
+			s.serveGRPCOverHTTP(w, r)
+			return
+		}
+		if r.ProtoMajor == 2 && r.Method != http.MethodPost {
+			_ = r.Body.Close() // nothing reads or counts such a body, so net/http must not buffer it
+		}
+		mux.ServeHTTP(w, r)
+	}
 	return &http.Server{
-		Handler: s.screen(mux), MaxHeaderBytes: maxHeaderBytes, ReadTimeout: bodyTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
+		Protocols: bothHTTPVersions(),
+		HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams: maxHTTP2Streams, MaxReadFrameSize: 16 << 10, SendPingTimeout: pingAfter, PingTimeout: pingTimeout,
+			MaxReceiveBufferPerStream: streamWindow, MaxReceiveBufferPerConnection: maxHTTP2Streams * streamWindow, // no request blocks another
+		},
+		Handler: s.screen(route), MaxHeaderBytes: maxHeaderBytes, ReadTimeout: bodyTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelWarn),
 	}
 }
 
 // screen refuses the requests of web pages, and all requests once Close has begun.
-func (s *Server) screen(next http.Handler) http.HandlerFunc {
+func (s *Server) screen(next http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("X-Content-Type-Options", "nosniff")
 		switch {
 		case fromPage(r):
-			writeStatus(w, status.Error(codes.PermissionDenied, "flotilla: web pages may not use etcd's API"))
+			refuseRequest(w, r, status.Error(codes.PermissionDenied, "flotilla: web pages may not use etcd's API"))
 		case s.enter():
 			defer s.running.Done()
 			if r.Method != http.MethodOptions { // etcd answers that with 200 for any path, and it is HAProxy's default check
@@ -77,9 +104,19 @@ func (s *Server) screen(next http.Handler) http.HandlerFunc {
 				}
 			}
 		default:
-			writeStatus(w, rpctypes.ErrGRPCStopped)
+			refuseRequest(w, r, rpctypes.ErrGRPCStopped)
 		}
 	}
+}
+
+// refuseRequest answers r with a gRPC status, in gRPC or JSON as r has asked.
+func refuseRequest(w http.ResponseWriter, r *http.Request, err error) {
+	if !isGRPC(r) {
+		writeStatus(w, err)
+		return
+	}
+	w.Header().Set("Content-Type", grpcContentType)
+	setGRPCStatus(w.Header(), false, err)
 }
 
 // fromPage reports whether a web page sent r. Only POST reaches keys, and browsers send an Origin with every POST.

@@ -33,7 +33,8 @@ const (
 	http2Start = "PRI "
 )
 
-// listener authenticates and counts the connections of a socket. It queues HTTP/2 for gRPC, and the rest for the HTTP server.
+// listener authenticates and counts the connections of a socket. It queues those of gRPC's clients for gRPC's server, and the rest
+// for the HTTP server.
 type listener struct {
 	life         context.Context
 	socket       net.Listener
@@ -72,7 +73,7 @@ func newListener(life context.Context, socket net.Listener, cfg *Config, source 
 	addr, files := socket.Addr(), resources.OpenFiles()
 	return &listener{
 		life: life, socket: socket, cfg: cfg, grpc: newConnQueue(addr), http: newConnQueue(addr), refused: newConnQueue(addr),
-		tls:      source.EtcdConfig("http/1.1", "h2"), // gRPC offers only h2; curl offers both and wants the gateway
+		tls:      source.EtcdConfig(),
 		warnings: rate.Sometimes{Interval: 10 * time.Second}, admitted: map[*conn]place{}, restricted: map[string]int{},
 		maxGreetings: min(maxGreetings, max(files/8, 1)), maxStrangers: min(maxStrangers, max(files/16, 1)),
 		view: func() *catalog.View { return &catalog.View{} }, catchUps: rate.NewLimiter(20, 100),
@@ -114,7 +115,7 @@ func (l *listener) route(raw net.Conn) {
 	c := &conn{Conn: raw, raw: raw, listener: l, unread: make([]byte, len(http2Start)), usage: connUsage(l.cfg)}
 	c.life, c.cut = context.WithCancel(context.Background())
 	err := l.greet(c)
-	if err == nil && c.isStranger() && string(c.unread) == http2Start {
+	if err == nil && c.isStranger() && c.onlyGRPC() {
 		_ = pause.For(l.life, l.strangerDelay(originOf(raw))) // admit looks at l.life
 	}
 	l.mu.Lock()
@@ -135,7 +136,7 @@ func (l *listener) route(raw net.Conn) {
 		_ = raw.Close()
 	case c.refusal != nil:
 		l.refused.put(c)
-	case string(c.unread) == http2Start:
+	case c.onlyGRPC():
 		c.Conn = &linkPings{Conn: c.Conn}
 		l.grpc.put(c)
 	default:
@@ -187,6 +188,8 @@ type conn struct {
 	// refusal is why the client is turned away. Only the refuser sees such a connection.
 	refusal    error
 	serverName string
+	// offersHTTP1 says that the client has offered HTTP/1.1 in its TLS handshake.
+	offersHTTP1 bool
 	// expires is when the client's certificate ends, and the connection with it.
 	expires time.Time
 
@@ -220,6 +223,10 @@ type conn struct {
 	verdict atomic.Pointer[verdict]
 	entered []*openUse
 }
+
+// onlyGRPC reports whether the client speaks HTTP/2 and has offered nothing else, as gRPC's libraries do. A client that has also
+// offered HTTP/1.1, such as curl or a proxy, may send both JSON and gRPC over this connection.
+func (c *conn) onlyGRPC() bool { return string(c.unread) == http2Start && !c.offersHTTP1 }
 
 func (c *conn) Read(p []byte) (int, error) {
 	if len(c.unread) == 0 {

@@ -56,7 +56,7 @@ var api = []method{
 	{name: pb.KV_Txn_FullMethodName, paths: []string{"/v3/kv/txn"}, unary: (*call).kvTxn, needsSlot: true},
 	{name: pb.KV_Compact_FullMethodName, paths: []string{"/v3/kv/compaction"}, unary: (*call).kvCompact, writes: true, messages: "Compaction"},
 
-	{name: pb.Watch_Watch_FullMethodName, paths: []string{"/v3/watch"}, stream: (*call).watch, converses: true},
+	{name: pb.Watch_Watch_FullMethodName, paths: []string{"/v3/watch"}, stream: (*call).watch, converses: true, beforeLogin: true},
 
 	{name: pb.Lease_LeaseGrant_FullMethodName, paths: []string{"/v3/lease/grant"}, unary: (*call).leaseGrant, writes: true},
 	{name: pb.Lease_LeaseRevoke_FullMethodName, paths: []string{"/v3/lease/revoke", "/v3/kv/lease/revoke"}, unary: (*call).leaseRevoke, writes: true},

@@ -141,7 +141,11 @@ func TestTheAuditLogSaysWhoDidWhatAndKeepsNoSecret(t *testing.T) {
 		put := func(key string) []*pb.RequestOp {
 			return []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: []byte("secret")}}}}
 		}
-		sure(pb.NewKVClient(stranger).Txn(asRoot, &pb.TxnRequest{Success: put("k\xff"), Failure: put("unlogged")}))
+		fails := &pb.TxnRequest{
+			Compare: []*pb.Compare{{Key: []byte("none"), Result: pb.Compare_GREATER}}, Success: put("unlogged"),
+			Failure: nested(&pb.TxnRequest{Success: put("k\xff"), Failure: put("unlogged too")}),
+		}
+		sure(pb.NewKVClient(stranger).Txn(asRoot, &pb.TxnRequest{Success: append(nested(&pb.TxnRequest{}), nested(fails)...), Failure: put("unlogged")}))
 		sure(pb.NewKVClient(owner).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}))
 		if err := tryPut(ctx, stranger, "unlogged", "secret"); status.Code(err) == codes.OK {
 			t.Error("a stranger has written")

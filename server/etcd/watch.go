@@ -61,6 +61,9 @@ type watchCall struct {
 
 // watch serves etcd's Watch. Its events come from the keyspace's keyspaces.Feed, which queues them and calls watchCall.wake.
 func (c *call) watch() error {
+	if c.loginError != nil {
+		return c.refuseWatches()
+	}
 	feed, err := c.server.node.Feed(c.ctx, c.keyspace.id)
 	if err != nil {
 		return status.Errorf(codes.Unavailable, "flotilla: cannot watch at this node: %v", err)
@@ -80,6 +83,42 @@ func (c *call) watch() error {
 		}
 	})
 	return w.run()
+}
+
+// refuseWatches serves the stream of a caller who has to log in first. As in etcd, each watch is cancelled with the reason, and the
+// stream does not fail: jetcd logs in again after the former, and gives up after the latter. The answers say nothing about any keyspace.
+//
+// The stream shares its limits with logins, so it must not stay. It ends after the client's last request, or else after
+// unassignedPatience, with a code after which clients open a new one.
+func (c *call) refuseWatches() error {
+	c.auditRefusal("Watch", c.loginError)
+	timeUp := status.Error(codes.Unavailable, "flotilla: this watch stream has no valid token: log in and open another")
+	defer time.AfterFunc(unassignedPatience, func() { c.abort(timeUp) }).Stop()
+	refusal, err := encode(&pb.WatchResponse{
+		Header:  &pb.ResponseHeader{MemberId: uint64(c.server.host.NodeID())},
+		WatchId: watch.NoID, Created: true, Canceled: true, CancelReason: c.loginError.Error(),
+	})
+	for err == nil {
+		var message []byte
+		var request pb.WatchRequest
+		c.memory.Shrink(0)
+		message, err = c.transport.recv(func(size int, memory int64) error {
+			if size > maxUnassignedBytes {
+				return c.loginError
+			}
+			return c.awaitMemory(memory)
+		})
+		if err == nil {
+			err = decode(message, &request)
+		}
+		if err == nil && request.GetCreateRequest() != nil {
+			err = c.send(refusal)
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
 }
 
 // appendHeader also knows the term of the replicas that the events come from.

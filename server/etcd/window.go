@@ -17,7 +17,7 @@ const windowPatience = 5 * time.Second
 // or not, and does not tell how many it has. But it has none while the server waits for the next message, or once it has seen the
 // stream's end. So a stream pays for its whole window at all other times, and an idle one pays nothing.
 //
-// A call over JSON has a nil window, because there the kernel keeps what is not read.
+// A call over HTTP/1 has a nil window, because there the kernel keeps what is not read.
 type window struct{ hold *budget.Hold }
 
 // open begins to pay from memory, in place of an earlier account.

@@ -1,0 +1,109 @@
+package etcd
+
+import (
+	"context"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/emptypb"
+)
+
+var agedTokens = flag.Bool("aged-tokens", false, "let TestRefusalsSameAsEtcd wait six minutes for a token to end")
+
+// TestRefusalsSameAsEtcd compares what callers are told who have no valid token, or too few rights. The keyspace is closed, so the
+// node refuses most of them itself. In TestSameAsEtcd every caller reaches the keyspace.
+func TestRefusalsSameAsEtcd(t *testing.T) {
+	t.Parallel()
+	onlyFlotilla(t)
+	g := &game{pair: startPair(t), draw: &requests{Rand: rand.New(rand.NewPCG(1, 1)), revision: 1}}
+	if *agedTokens {
+		g.etcd.node.AddFlags("--auth-token-ttl", "300")
+		g.restartEtcd()
+	}
+	g.startUsers()
+	g.subject.node.AddFlags("--etcd-unsafe-plaintext") // loopback then gives no rights
+	g.restart(false)
+	const ended, limited, idle = "alice", "bob", "carol@example.com"
+	g.changePassword(ended, true)
+	for user, why := range map[string]error{
+		nobody: rpctypes.ErrUserEmpty, forger: rpctypes.ErrInvalidAuthToken, ended: rpctypes.ErrInvalidAuthToken, limited: rpctypes.ErrPermissionDenied,
+	} {
+		g.compareRefusals(user, why)
+	}
+	if *agedTokens {
+		for range 6 {
+			time.Sleep(time.Minute)
+			g.compareRefusals(limited, rpctypes.ErrPermissionDenied) // a token in use does not end
+		}
+		g.compareRefusals(idle, rpctypes.ErrInvalidAuthToken)
+	}
+}
+
+// compareRefusals makes calls of each service as user, who is refused a read for the reason why.
+func (g *game) compareRefusals(user string, why error) {
+	defer g.become(user)()
+	read := &pb.RangeRequest{Key: []byte("z")}
+	if _, err := call[*pb.RangeResponse](g.pair, pb.KV_Range_FullMethodName, read); fmt.Sprint(rpctypes.Error(err)) != why.Error() {
+		g.t.Errorf("etcd answers %q with %v, want %v", user, err, why)
+	}
+	flat := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: read}}}}
+	for _, c := range []struct {
+		method, path string
+		request      proto.Message
+	}{
+		{pb.KV_Put_FullMethodName, "kv/put", &pb.PutRequest{Key: read.Key}},
+		{pb.KV_DeleteRange_FullMethodName, "kv/deleterange", &pb.DeleteRangeRequest{Key: read.Key}},
+		{pb.KV_Txn_FullMethodName, "kv/txn", flat},
+		{pb.KV_Txn_FullMethodName, "kv/txn", &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestTxn{RequestTxn: flat}}}}},
+		{pb.KV_Compact_FullMethodName, "kv/compaction", &pb.CompactionRequest{Revision: 1}},
+		{pb.Lease_LeaseRevoke_FullMethodName, "lease/revoke", &pb.LeaseRevokeRequest{ID: 7}},
+		{pb.Maintenance_HashKV_FullMethodName, "maintenance/hashkv", &pb.HashKVRequest{}},
+		{pb.Auth_UserList_FullMethodName, "auth/user/list", &pb.AuthUserListRequest{}},
+		{pb.Auth_RoleAdd_FullMethodName, "auth/role/add", &pb.AuthRoleAddRequest{Name: "new"}},
+	} {
+		_, _ = call[*emptypb.Empty](g.pair, c.method, c.request) // call reports any difference
+		g.post("/v3/"+c.path, g.json(c.request))
+	}
+	_, _ = call[*pb.LeaseKeepAliveResponse](g.pair, pb.Lease_LeaseKeepAlive_FullMethodName, &pb.LeaseKeepAliveRequest{ID: 7})
+	create := createWatch(&pb.WatchCreateRequest{Key: read.Key})
+	_, _ = both(g.pair, create, func(ctx context.Context, s *side) (r *pb.WatchResponse, _ error) {
+		w, err := openWatchStream(ctx, s.conn)
+		for i := 0; i < 2 && err == nil; i++ { // the stream outlasts a refusal
+			if r, err = w.control(ctx, create); err == nil {
+				r.Header = nil // a closed keyspace does not tell its revision
+			}
+		}
+		return r, err
+	})
+}
+
+func (p *pair) restartEtcd() {
+	m := p.etcd.node
+	p.etcd.disconnect()
+	must(p.t, m.Stop(patient(p.t)))
+	must(p.t, m.Start())
+	p.moveTo(0)
+}
+
+// Until it restarts, etcd answers for the revision of a compaction from a cache, with the hash from before that compaction.
+func TestHashAtACompactionIsThatOfARestartedEtcd(t *testing.T) {
+	t.Parallel()
+	onlyFlotilla(t)
+	p := startPair(t)
+	for _, s := range p.sides() {
+		client := connect(t, rig.Default, s.Endpoints()...)
+		put(t, client, "key", "old")
+		put(t, client, "key", "new")
+	}
+	must(t, errorOf(call[*pb.CompactionResponse](p, pb.KV_Compact_FullMethodName, &pb.CompactionRequest{Revision: 3, Physical: true})))
+	p.restartEtcd()
+	must(t, errorOf(call[*pb.HashKVResponse](p, pb.Maintenance_HashKV_FullMethodName, &pb.HashKVRequest{Revision: 3})))
+}

@@ -1,0 +1,113 @@
+package etcd
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"io"
+	"math"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/status"
+)
+
+const grpcContentType = "application/grpc"
+
+func isGRPC(r *http.Request) bool {
+	return r.ProtoMajor == 2 && r.Method == http.MethodPost && strings.HasPrefix(r.Header.Get("Content-Type"), grpcContentType)
+}
+
+// serveGRPCOverHTTP serves a gRPC call on a connection that may also carry JSON; see conn.onlyGRPC. It does not use
+// grpc.Server.ServeHTTP, because that reads all that a client sends into memory, whether or not the call has been admitted.
+func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
+	m := s.methods[r.URL.Path]
+	if m == nil {
+		refuseRequest(w, r, unknownMethod(r.URL.Path))
+		return
+	}
+	c := s.httpCall(r)
+	c.token = cmp.Or(r.Header.Get(rpctypes.TokenFieldNameGRPC), r.Header.Get(rpctypes.TokenFieldNameSwagger))
+	c.needsLeader = r.Header.Get(rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader
+	if timeout, ok := parseGRPCTimeout(r.Header.Get("Grpc-Timeout")); ok {
+		ctx, cancel := context.WithTimeout(c.ctx, timeout)
+		defer cancel()
+		c.ctx = ctx
+	}
+	t := &grpcOverHTTP{
+		httpReply: newHTTPReply(w, true), grpcReceiver: grpcReceiver{ctx: c.ctx, limit: s.cfg.messageBytes(), method: m},
+		body: grpcBody{r.Body, r.Header.Get("Grpc-Encoding")},
+	}
+	defer t.window.close()
+	if m.lasts() {
+		_ = t.control.SetReadDeadline(time.Time{})
+	}
+	c.transport, c.window = t, &t.window
+	w.Header().Set("Content-Type", grpcContentType)
+	err := c.serve(m)
+	t.stopWrites()
+	setGRPCStatus(w.Header(), t.sent, err)
+}
+
+var grpcTimeUnits = map[string]time.Duration{
+	"H": time.Hour, "M": time.Minute, "S": time.Second, "m": time.Millisecond, "u": time.Microsecond, "n": time.Nanosecond,
+}
+
+// parseGRPCTimeout reads a timeout like "250m". One that is malformed or too long for a Duration counts as none.
+func parseGRPCTimeout(text string) (_ time.Duration, ok bool) {
+	last := max(len(text)-1, 0)
+	n, err := strconv.ParseUint(text[:last], 10, 32)
+	unit := grpcTimeUnits[text[last:]]
+	return time.Duration(n) * unit, err == nil && unit != 0 && time.Duration(n) <= math.MaxInt64/unit
+}
+
+// setGRPCStatus sets the outcome of a call: in the trailer if a message was sent, and otherwise in the header.
+func setGRPCStatus(header http.Header, sent bool, err error) {
+	prefix, s := "", status.Convert(err)
+	if sent {
+		prefix = http.TrailerPrefix
+	}
+	header.Set(prefix+"Grpc-Status", strconv.Itoa(int(s.Code())))
+	header.Set(prefix+"Grpc-Message", strings.ReplaceAll(url.PathEscape(s.Message()), "%20", " "))
+}
+
+// grpcOverHTTP is the transport of a gRPC stream that the HTTP server has received.
+type grpcOverHTTP struct {
+	*httpReply
+	grpcReceiver
+	body grpcBody
+}
+
+func (t *grpcOverHTTP) recv(admit admitFunc) ([]byte, error) { return t.recvFrom(t.body, admit) }
+
+func (t *grpcOverHTTP) send(message encoded, gone func()) error {
+	if gone != nil {
+		defer gone()
+	}
+	header := binary.BigEndian.AppendUint32([]byte{0}, uint32(message.size())) // the zero means not compressed
+	return t.write(append(encoded{header}, message...)...)
+}
+
+// grpcBody is the messageReader of an HTTP request.
+type grpcBody struct {
+	from        io.Reader
+	compression string
+}
+
+func (b grpcBody) RecvCompress() string { return b.compression }
+
+func (b grpcBody) ReadMessageHeader(header []byte) error {
+	_, err := io.ReadFull(b.from, header)
+	return err
+}
+
+func (b grpcBody) Read(n int) (mem.BufferSlice, error) {
+	data := make(mem.SliceBuffer, n)
+	n, err := io.ReadFull(b.from, data)
+	return mem.BufferSlice{data[:n]}, err
+}

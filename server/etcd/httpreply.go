@@ -1,0 +1,67 @@
+package etcd
+
+import (
+	"context"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// writeTimeout bounds the writing of one message.
+	writeTimeout = time.Minute
+	// lastWriteTimeout is what remains of writeTimeout once the call has ended.
+	lastWriteTimeout = time.Second
+)
+
+// httpReply writes the messages of a call that the HTTP server has received. The write deadline is set only during a write,
+// because over HTTP/2 it would also end a call that is merely quiet, such as a watch or a lock.
+type httpReply struct {
+	w       http.ResponseWriter
+	control *http.ResponseController
+	// flushes says that each write must reach the client at once.
+	flushes bool
+	// finished keeps goroutines that outlive the handler away from the request.
+	finished atomic.Bool
+
+	writing sync.Mutex
+	sent    bool
+}
+
+func newHTTPReply(w http.ResponseWriter, flushes bool) *httpReply {
+	r := &httpReply{w: w, control: http.NewResponseController(w), flushes: flushes}
+	_ = r.control.SetWriteDeadline(time.Time{})
+	return r
+}
+
+func (r *httpReply) write(parts ...[]byte) error {
+	r.writing.Lock()
+	defer r.writing.Unlock()
+	if r.finished.Load() {
+		return context.Canceled
+	}
+	r.sent = true
+	_ = r.control.SetWriteDeadline(time.Now().Add(writeTimeout))
+	defer func() { _ = r.control.SetWriteDeadline(time.Time{}) }()
+	for _, part := range parts {
+		if _, err := r.w.Write(part); err != nil {
+			return err
+		}
+	}
+	if !r.flushes {
+		return nil
+	}
+	return r.control.Flush()
+}
+
+// stopWrites ends a blocked write and refuses later ones. Afterwards only the handler uses r.w.
+func (r *httpReply) stopWrites() {
+	r.finished.Store(true)
+	if !r.writing.TryLock() {
+		_ = r.control.SetWriteDeadline(time.Now().Add(lastWriteTimeout))
+		r.writing.Lock()
+	}
+	defer r.writing.Unlock()
+	_ = r.control.SetWriteDeadline(time.Now().Add(writeTimeout))
+}

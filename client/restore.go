@@ -23,13 +23,16 @@ type RestoreOptions struct {
 	// rises above all that the name has had, so every watcher is told to list again. The old keyspace is kept for a day, suspended, under a name
 	// that Imported.Notes gives. If its majority cannot be told, it is kept until it is deleted: see docs/backup.md.
 	Replace bool
+	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter ones in the same order. The revision
+	// then falls even with Replace, so all clients of the keyspace must be restarted.
+	Renumber bool
 }
 
 // RestoreKeyspace is ImportKeyspace with options. It needs a node later than version 0.2.
 func (c *Client) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o RestoreOptions) (Imported, error) {
 	return c.makeKeyspace(ctx, &move{
 		ask:   protocol.Keyspace{Op: protocol.KeyspaceRestore, Name: name, Quota: o.Quota},
-		value: protocol.Restoring{State: o.State, Replace: o.Replace, Bump: max(o.Bump, 0)}.Marshal(), from: r, to: io.Discard,
+		value: protocol.Restoring{State: o.State, Replace: o.Replace, Bump: max(o.Bump, 0), Renumber: o.Renumber}.Marshal(), from: r, to: io.Discard,
 	})
 }
 

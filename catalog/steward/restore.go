@@ -37,6 +37,9 @@ type RestoreOptions struct {
 	// Replace lets the result take the place of the keyspace with that name, whether that has a majority, or exists at all. The revision
 	// rises above all that the name has had, so every watcher is told to list again.
 	Replace bool
+	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter ones in the same order. The revision
+	// then falls even with Replace, so all clients of the keyspace must be restarted.
+	Renumber bool
 }
 
 // Restorer is implemented by the EtcdFiles of package server/keyspaces. It carries out the methods of Admin with these names.

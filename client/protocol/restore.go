@@ -10,6 +10,8 @@ type Restoring struct {
 	// From is the keyspace that is copied, and Revision its revision, 0 for the present one.
 	From     string `cut:"text"`
 	Revision int64
+	// Renumber is as in flotilla.RestoreOptions. A node before version 0.4 refuses it.
+	Renumber bool `record:",optional"`
 }
 
 // Marshal returns r as a Request.Value.

@@ -33,6 +33,7 @@ func restoreCommands(sh *shell) []*cli.Command {
 				cmdline.Text("revision", "", "as it was at revision `N`"),
 				cmdline.Text("as", "", "make a new keyspace with this `NAME` and the saved revisions, and replace nothing"),
 				cmdline.Text("quota", "", "another quota than it had, a `SIZE` like 8GiB"),
+				cmdline.Toggle("renumber", "shorten revisions of more than 14 digits, which Lua rounds; all clients must then be restarted"),
 				cmdline.Toggle("data-only", "give a keyspace that is gone none of its saved trust, settings and revocations"),
 				cmdline.Toggle("yes", "confirm the replacement, or the saved trust of a keyspace that is gone; needed where there is no terminal to ask on")),
 			Action: cmdline.Action(sh.keyspaceRestore),
@@ -108,7 +109,7 @@ type restoring struct {
 
 func (sh *shell) keyspaceRestore(ctx context.Context, s *cmdline.Settings) error {
 	x := restoring{sh: sh, name: readKeyspaceNames(s, 1)[0], yes: s.On("yes"), dataOnly: s.On("data-only")}
-	x.as, x.options = cmp.Or(s.Text("as"), x.name), client.RestoreOptions{Quota: readQuota(s), Replace: s.Text("as") == ""}
+	x.as, x.options = cmp.Or(s.Text("as"), x.name), client.RestoreOptions{Quota: readQuota(s), Replace: s.Text("as") == "", Renumber: s.On("renumber")}
 	if err := catalog.CheckKeyspaceName(x.as); err != nil && x.as != x.name {
 		s.Refuse("--as: %w", err)
 	}

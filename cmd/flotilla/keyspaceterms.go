@@ -143,6 +143,9 @@ func (x *restoring) prepare(h *handback, what string) error {
 	case err == nil:
 		l := loss{question: fmt.Sprintf("Replace keyspace %s by %s?", x.name, what), costs: x.contentCosts("replaces", x.name)}
 		l.rights = x.effects(effectOfRestore(x.head), x.name)
+		if x.options.Renumber {
+			l.costs = append(l.costs, "its revision may fall: restart all its clients, or their watches stay silent")
+		}
 		for _, k := range x.running() {
 			if k.Name == x.name && k.State == protocol.GroupLeaderless {
 				l.costs = append(l.costs, "it has no leader in reach: if its nodes run and are only cut off, stop them first, "+

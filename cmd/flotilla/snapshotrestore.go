@@ -12,6 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/epoch"
+	"flotilla/internal/revisions"
 	"flotilla/raft/wire"
 )
 
@@ -51,6 +52,9 @@ func (sh *shell) snapshotRestore(ctx context.Context, s *cmdline.Settings) error
 		}
 		if r.Keyspaces > 0 {
 			sh.warn([]string{"the cluster will start with the saved users, passwords, trust and revocations: take away again any access that was withdrawn since"})
+		}
+		if r.Keyspaces > 0 && revisions.Long(cfg.BumpRevision+1) {
+			sh.tellNotes([]string{revisions.Warning})
 		}
 		if strings.HasSuffix(r.From.Program, partialMark) {
 			sh.tellNotes([]string{"the archive was saved with --partial, and lacks the groups that had no leader"})

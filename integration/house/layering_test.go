@@ -30,6 +30,7 @@ var storeys = map[string]int{
 	"internal/etcdfield":        -1,
 	"internal/ownfield":         -1,
 	"internal/bell":             -1,
+	"internal/revisions":        -1,
 	"internal/highest":          -1,
 	"internal/pause":            -1,
 	"raft/wire":                 -1,

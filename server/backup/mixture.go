@@ -101,7 +101,7 @@ func (r *Reader) checkUnmixed(ctx context.Context, lives ...*life) error {
 		if len(pieces) == 0 {
 			continue
 		}
-		// The ids of groups rise, and a restored revision is the time of the restore in microseconds.
+		// The ids of groups rise, and a revision that version 0.3 has restored is the time of the restore in microseconds.
 		for _, p := range before {
 			const longestRestore = dayMillis
 			restored, last := p.Revision/1000, pieces[len(pieces)-1]

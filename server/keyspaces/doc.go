@@ -89,6 +89,7 @@
 // Backups:
 //
 //	restore.go        restoring, copying and hashing a keyspace
+//	renumber.go       the revisions of a restored keyspace, and shortening those that are too long
 //	retire.go         ending the writes to a keyspace that a restore has replaced
 //	shipping.go       what package server/backup hears and holds back
 package keyspaces

@@ -14,6 +14,7 @@ import (
 	"flotilla/internal/guard"
 	"flotilla/internal/level"
 	"flotilla/internal/pause"
+	"flotilla/internal/revisions"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
@@ -83,6 +84,9 @@ func (n *Node) create(ctx context.Context, name string, replace bool, produce pr
 		return flotilla.Imported{}, err
 	}
 	made.Revision, made.Notes = summary.Revision, append(made.Notes, summary.Notes...)
+	if revisions.Long(made.Revision) {
+		made.Notes = append(made.Notes, revisions.Warning)
+	}
 	return made, nil
 }
 

@@ -28,8 +28,6 @@ const (
 	// swappedPatience is how long a restore waits for the nodes to learn of it, and askPatience for the keyspace that it replaces.
 	swappedPatience = 5 * time.Second
 	askPatience     = 2 * time.Second
-	// revisionLead allows for the writes that a keyspace takes while its successor is built, if its revision is ahead of the clock.
-	revisionLead = 1_000_000_000
 	// revivedTTL is the seconds of a lease that a copy at an earlier revision grants again. Its own TTL is no longer known.
 	revivedTTL = 60
 )
@@ -45,35 +43,19 @@ func (n *Node) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o 
 	if !o.State {
 		o.Quota = cmp.Or(o.Quota, live.Quota)
 	}
-	edit := func(h *state.Head) error {
-		h.Quota = cmp.Or(o.Quota, h.Quota)
-		if o.Replace {
-			return h.Bump(max(freshRevision(live.Revision, time.Now())-h.Revision, o.Bump, 1))
-		} else if o.Bump > 0 {
-			return h.Bump(o.Bump)
-		}
-		return nil
+	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
+		return n.copyRestored(ctx, w, r, live.Revision, o)
 	}
 	convert := func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
 		return etcdfile.ToState(ctx, w, n.tenants.scheduler.Share().Reader(ctx, r), n.files.dir, o.Quota)
 	}
 	switch {
 	case o.State:
-		return n.create(ctx, name, o.Replace, func(_ context.Context, w io.Writer) (etcdfile.Summary, error) { return copyState(w, r, edit) })
-	case o.Replace || o.Bump > 0:
-		return n.create(ctx, name, o.Replace, edited(convert, edit))
+		return n.create(ctx, name, o.Replace, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) { return rewrite(ctx, w, r) })
+	case o.Replace || o.Bump > 0 || o.Renumber:
+		return n.create(ctx, name, o.Replace, rewritten(convert, rewrite))
 	}
 	return n.create(ctx, name, false, convert)
-}
-
-// freshRevision returns a revision above all that a name has had. live is that of the keyspace which has the name, or 0 if there is none
-// or it cannot be asked. Nothing remembers the revisions of deleted keyspaces or lost clusters, so the clock stands in for them: each
-// restore begins at the microseconds since 1970, and no keyspace makes a million revisions a second.
-func freshRevision(live int64, now time.Time) int64 {
-	if live >= now.UnixMicro() {
-		return live + revisionLead
-	}
-	return now.UnixMicro()
 }
 
 // summaryOf returns the figures of a keyspace, from the most advanced replica that answers. They are zero if none does.
@@ -104,12 +86,19 @@ func copyState(w io.Writer, r io.Reader, edit func(*state.Head) error, added ...
 
 // edited returns a producer of the state that produce writes, with another head and further leases.
 func edited(produce producer, edit func(*state.Head) error, added ...state.Lease) producer {
+	return rewritten(produce, func(_ context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
+		return copyState(w, r, edit, added...)
+	})
+}
+
+// rewritten returns a producer of what rewrite makes of the state that produce writes.
+func rewritten(produce producer, rewrite func(context.Context, io.Writer, io.Reader) (etcdfile.Summary, error)) producer {
 	return func(ctx context.Context, w io.Writer) (s etcdfile.Summary, _ error) {
 		first, err := piped(ctx, produce, func(r io.Reader) (err error) {
-			s, err = copyState(w, r, edit, added...)
+			s, err = rewrite(ctx, w, r)
 			return err
 		})
-		s.Notes = first.Notes
+		s.Notes = append(first.Notes, s.Notes...)
 		return s, err
 	}
 }

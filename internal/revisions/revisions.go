@@ -1,0 +1,35 @@
+// Package revisions chooses the revision at which a restored keyspace goes on. ADR 0035 has the reasons.
+package revisions
+
+import "time"
+
+// Warning is for an operator whose keyspace has got a long revision.
+const Warning = "revisions have more than 14 digits, so clients in Lua, such as APISIX, round them and miss changes: " +
+	"`flotilla keyspace restore --renumber` shortens them, see docs/backup.md"
+
+const (
+	// tick is the time that one revision stands for. Counted from origin, revisions stay short until 2056.
+	tick = 10 * time.Microsecond
+	// lead allows for the writes that a keyspace has taken since its revision was read, if that is ahead of the clock.
+	lead = 1_000_000_000
+)
+
+var origin = time.Date(2025, time.January, 1, 0, 0, 0, 0, time.UTC)
+
+// Long reports whether a revision has more than the 14 digits with which Lua prints a number.
+func Long(revision int64) bool { return revision >= 1e14 }
+
+// Fresh returns a revision above all that a keyspace's name has had. known is the highest that the caller knows of.
+//
+// Nothing remembers the revisions of deleted keyspaces or lost clusters, so the clock stands in for them. That is right unless a
+// keyspace has made more than one revision a tick, on average since its last restore.
+func Fresh(known int64, now time.Time) int64 {
+	clock := max(int64(now.Sub(origin)/tick), now.UnixMilli()) // the milliseconds keep a clock rising that is set to before origin
+	if Long(known) {
+		clock = now.UnixMicro() // version 0.3 has restored to this clock
+	}
+	if known >= clock {
+		return known + lead
+	}
+	return clock
+}

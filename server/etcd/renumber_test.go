@@ -1,0 +1,69 @@
+package etcd_test
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/internal/revisions"
+	"flotilla/internal/testenv"
+	"flotilla/server/etcd/etcdtest"
+)
+
+func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{})
+		node, id, conn := c.Node(1), c.Create("a"), c.Dial(1, "a")
+		admin, kv := node.Host.Admin(), pb.NewKVClient(conn)
+		restore := func(saved []byte, o flotilla.RestoreOptions, long bool) int64 {
+			t.Helper()
+			made := sure(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(saved), o))
+			if id = made.Group; (made.Revision >= 1e14) != long || slices.Contains(made.Notes, revisions.Warning) != long {
+				t.Fatalf("%+v gives %+v", o, made)
+			}
+			return made.Revision
+		}
+		put := func(key string) { comesTo(t, nil, func() error { return tryPut(ctx, conn, key, key) }) }
+		bumping := flotilla.RestoreOptions{State: true, Replace: true, Bump: 1e15}
+		put("a")
+		short := restore(savedState(t, node, id), replacing, false)
+		restore(savedState(t, node, id), bumping, true)
+		put("b")
+		put("c")
+		restore(savedState(t, node, id), bumping, true)
+		put("b")
+		restore(savedState(t, node, id), replacing, true) // it drops the record that created b
+		put("deleted")
+		sure(kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("deleted")}))
+		lease := sure(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 1000})).ID
+		sure(kv.Put(ctx, &pb.PutRequest{Key: []byte("d"), Lease: lease}))
+		sure(pb.NewAuthClient(conn).RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "kept"}))
+		old := savedState(t, node, id)
+		wantRenumbered := func(above int64) {
+			t.Helper()
+			wantValue(t, conn, "b", "b")
+			all := sure(kv.Range(ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}))
+			k := all.Kvs
+			order := []int64{above, k[1].CreateRevision, k[2].CreateRevision, k[1].ModRevision, k[3].ModRevision, all.Header.Revision}
+			if len(k) != 4 || k[0].ModRevision != 2 || k[1].Version != 2 || k[3].Lease != lease || !slices.IsSorted(order) || len(slices.Compact(order)) != 6 {
+				t.Errorf("above %d: %v", above, all)
+			}
+			sure(pb.NewAuthClient(conn).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: "kept"}))
+		}
+
+		// These are the steps of docs/backup.md.
+		var file bytes.Buffer
+		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", true), nil)
+		sure(admin.ExportKeyspace(ctx, "a", &file))
+		lowered := restore(file.Bytes(), flotilla.RestoreOptions{Replace: true, Renumber: true}, false)
+		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", false), nil)
+		wantRenumbered(short)
+
+		wantError(t, errOf(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(old[:len(old)-1]), replacing)), flotilla.ErrBadFile)
+		restore(old, replacing, false)
+		wantRenumbered(lowered)
+	})
+}

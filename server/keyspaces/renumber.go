@@ -1,0 +1,145 @@
+package keyspaces
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"io"
+	"maps"
+	"os"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/revisions"
+	"flotilla/mvcc/etcdfile"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+	"flotilla/raft/wire"
+)
+
+// copyRestored copies a saved state, and gives it the quota and the revisions that it has after a restore. live is the revision of the
+// keyspace that it replaces, or 0 if there is none or it cannot be asked.
+func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, live int64, o flotilla.RestoreOptions) (etcdfile.Summary, error) {
+	var peeked bytes.Buffer
+	saved, err := state.NewReader(io.TeeReader(r, &peeked))
+	if err != nil {
+		return etcdfile.Summary{}, err
+	}
+	r = io.MultiReader(&peeked, r)
+	// If the live keyspace has short revisions, an old backup must not bring long ones back. Its clients only see the revision rise.
+	renumbers := revisions.Long(saved.Head().Revision) && (o.Renumber || live > 0 && !revisions.Long(live))
+	if o.Renumber && revisions.Long(live) {
+		live = 0
+	}
+	edit := func(h *state.Head) error {
+		h.Quota = cmp.Or(o.Quota, h.Quota)
+		switch {
+		case renumbers:
+			return h.Bump(max(o.Bump, 1))
+		case o.Replace:
+			return h.Bump(max(revisions.Fresh(max(live, h.Revision), time.Now())-h.Revision, o.Bump))
+		case o.Bump > 0:
+			return h.Bump(o.Bump)
+		}
+		return nil
+	}
+	if !renumbers {
+		return copyState(w, r, edit)
+	}
+	return edited(func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
+		const note = "keys whose revisions had more than 14 digits have got shorter ones, in the same order: restart any client that has seen the long ones"
+		return etcdfile.Summary{Notes: []string{note}}, renumber(w, r, n.files.dir, live)
+	}, edit)(ctx, w)
+}
+
+// renumber copies a state, with fresh short revisions above live in place of its long ones. It reads the state twice, so it keeps it
+// in a temporary file in dir.
+func renumber(w io.Writer, r io.Reader, dir string, live int64) error {
+	file, err := os.CreateTemp(dir, ".renumber-*")
+	if err != nil {
+		return err
+	}
+	if os.Remove(file.Name()) != nil { // where an open file can be removed, not even a crash leaves it behind
+		defer os.Remove(file.Name())
+	}
+	defer file.Close()
+	m, err := planRenumbering(io.TeeReader(r, file), live)
+	if err != nil {
+		return err
+	}
+	if _, err := file.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	return m.copy(w, file)
+}
+
+// revisionBlock is how many consecutive revisions are moved together. It keeps a renumbering small: a billion writes make 250,000 blocks.
+const revisionBlock = 4096
+
+// renumbering maps long revisions to short ones. It keeps their order, on which locks, elections and queues depend. Each restore has
+// left a wide gap, so one offset for all would not do.
+type renumbering struct {
+	// blocks are the sorted numbers of the blocks that the state refers to. They are placed one after the other, from first on.
+	blocks []int64
+	first  int64
+}
+
+func planRenumbering(r io.Reader, highestShort int64) (renumbering, error) {
+	saved, err := state.NewReader(r)
+	if err != nil {
+		return renumbering{}, err
+	}
+	blocks := map[int64]bool{}
+	note := func(revision int64) {
+		if revisions.Long(revision) {
+			blocks[revision/revisionBlock] = true
+		} else {
+			highestShort = max(highestShort, revision)
+		}
+	}
+	note(saved.Head().Revision)
+	err = saved.Each(func(state.Lease) error { return nil }, func(c state.Record) error {
+		kv, err := mvccwire.ReadKeyValue(c.KV)
+		note(c.Revision)
+		note(kv.CreateRevision)
+		return err
+	})
+	m := renumbering{slices.Sorted(maps.Keys(blocks)), revisions.Fresh(highestShort, time.Now())}
+	if err == nil && revisions.Long(m.of(saved.Head().Revision)) {
+		err = &wire.Error{Code: wire.CodeConflict, Detail: "the keyspace has used up the revisions of 14 digits, so it cannot be renumbered"}
+	}
+	return m, err
+}
+
+func (m renumbering) of(revision int64) int64 {
+	if !revisions.Long(revision) {
+		return revision
+	}
+	place, _ := slices.BinarySearch(m.blocks, revision/revisionBlock)
+	return m.first + int64(place)*revisionBlock + revision%revisionBlock
+}
+
+// copy copies the state for which m was planned, renumbered and compacted.
+func (m renumbering) copy(w io.Writer, r io.Reader) error {
+	saved, err := state.NewReader(r)
+	if err != nil {
+		return err
+	}
+	head := saved.Head()
+	head.Revision = m.of(head.Revision)
+	head.Compacted = head.Revision
+	out := state.NewWriter(w, head)
+	record := func(c state.Record) error {
+		if c.Revision = m.of(c.Revision); !c.Deleted {
+			kv, _ := mvccwire.ReadKeyValue(c.KV) // the reader has checked it
+			kv.CreateRevision, kv.ModRevision = m.of(kv.CreateRevision), c.Revision
+			c.KV = kv.Append(nil)
+		}
+		return out.Record(c)
+	}
+	if err := saved.Visit(state.Visitor{User: out.User, Role: out.Role, Lease: out.Lease, Record: record}); err != nil {
+		return err
+	}
+	return out.Close()
+}

@@ -19,7 +19,7 @@ short) exec go test -C "$module" -count=1 . ./check ./common "${@:2}" ;;
 common) exec go test -C "$module" -count=1 -v ./common "${@:2}" ;;
 long)
 	export TMPDIR=${TMPDIR:-/tmp}
-	exec go test -C "$module" -count=1 -v -timeout 3h -parallel 3 . -seed "$RANDOM" -seeds 20 -steps 10000 -kill-for 10m -kill-every 10s "${@:2}"
+	exec go test -C "$module" -count=1 -v -timeout 3h -parallel 3 . -seed "$RANDOM" -seeds 20 -steps 10000 -aged-tokens -kill-for 10m -kill-every 10s "${@:2}"
 	;;
 heavy)
 	export TMPDIR=${TMPDIR:-/tmp}

@@ -46,6 +46,11 @@ var differences = []difference{
 		why: "it tests a header that etcd's client sends, and needs a server that records its requests",
 	},
 	{
+		tests:   []string{"TestVerifyHashKVAfterCompactAndDefrag"},
+		outcome: fail, says: "Not equal",
+		why: "after a compaction etcd answers with the earlier hash from a cache, and a keyspace hashes what is left",
+	},
+	{
 		tests: []string{"TestAuthDisable", "TestAuthGracefulDisable"}, kind: closed,
 		outcome: fail, says: "Auth stays on",
 		why: "a client with only a password may not switch Auth off, which would lock it out",

@@ -4,9 +4,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
+	"fmt"
 	"slices"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/binding"
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
 
@@ -16,6 +19,33 @@ func trust(ctx context.Context, t *task) error {
 		return badRequest(err.Error())
 	}
 	return t.host().Admin().TrustAuthorities(ctx, t.keyspace.Name, authorities...)
+}
+
+func planTrust(ctx context.Context, t *task, q ops.Trusting) (ops.TrustPlan, error) {
+	ca, err := x509.ParseCertificate(q.Authority)
+	if err != nil {
+		return ops.TrustPlan{}, badRequest(err.Error())
+	}
+	if _, err := t.host().Admin().FindKeyspace(ctx, q.Keyspace); err != nil { // this also catches up with group 0
+		return ops.TrustPlan{}, err
+	}
+	return ops.TrustPlan{Warnings: binding.Warnings(t.host().View(), q.Keyspace, ca, q.Move)}, nil
+}
+
+func moveClients(ctx context.Context, t *task, q ops.Trusting) (ops.None, error) {
+	ca, err := x509.ParseCertificate(q.Authority)
+	if err != nil {
+		return ops.None{}, badRequest(err.Error())
+	}
+	return ops.None{}, t.host().Admin().MoveClients(ctx, q.Keyspace, ca)
+}
+
+func trustingText(q ops.Trusting) (keyspace, target string) {
+	return q.Keyspace, fmt.Sprintf("%.8x", sha256.Sum256(q.Authority))
+}
+
+func forgetName(ctx context.Context, t *task, q ops.EntryRequest) (ops.None, error) {
+	return ops.None{}, t.host().Admin().ForgetKeyspaceName(ctx, q.Keyspace)
 }
 
 func distrust(ctx context.Context, t *task) error {

@@ -27,6 +27,8 @@ func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access
 // TrustAuthorities makes a keyspace accept the client certificates of further authorities at the etcd port. pki.ParseAuthorities reads
 // them from a file. The call is safe to repeat. It is refused with CodeConflict while a node may run version 0.2 or older, and such
 // nodes cannot take part afterwards.
+//
+// Clients that name no keyspace land in this one only if no other trusts their authority yet. MoveClients changes that.
 func (a *Admin) TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error {
 	if len(authorities) == 0 || len(authorities) > catalog.MaxAuthorities {
 		return badRequest("%d authorities: a keyspace trusts 1 to %d", len(authorities), catalog.MaxAuthorities)
@@ -38,7 +40,9 @@ func (a *Admin) TrustAuthorities(ctx context.Context, name string, authorities .
 		}
 		added = append(added, catalog.Authority(c.Raw))
 	}
-	return a.changeAccess(ctx, name, func(g *catalog.Group) catalog.Change { return catalog.Trust{ID: g.ID, Authorities: added} })
+	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
+		return catalog.Trust{ID: g.ID, Authorities: added}, a.bindBeforeTrust(ctx, name, authorities)
+	})
 }
 
 func (a *Admin) vetAuthority(c *x509.Certificate) error {
@@ -62,27 +66,27 @@ func (a *Admin) DistrustAuthorities(ctx context.Context, name string, fingerprin
 	if len(fingerprints) > catalog.MaxAuthorities {
 		return badRequest("%d authorities: a keyspace trusts %d at most", len(fingerprints), catalog.MaxAuthorities)
 	}
-	return a.changeAccess(ctx, name, func(g *catalog.Group) catalog.Change {
+	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if len(g.Access.Authorities) == 0 {
-			return nil
+			return nil, nil
 		}
-		return catalog.Distrust{ID: g.ID, Fingerprints: fingerprints}
+		return catalog.Distrust{ID: g.ID, Fingerprints: fingerprints}, a.pinClients(ctx, g.ID)
 	})
 }
 
 // SetKeyspaceOpen says whether callers without a certificate may use a keyspace while it has Auth off. Only ports that hear such callers
 // are concerned. Opening is refused like TrustAuthorities, and closing cuts connections like DistrustAuthorities.
 func (a *Admin) SetKeyspaceOpen(ctx context.Context, name string, open bool) error {
-	return a.changeAccess(ctx, name, func(g *catalog.Group) catalog.Change {
+	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Open == open {
-			return nil
+			return nil, nil
 		}
-		return catalog.SetOpen{ID: g.ID, Open: open}
+		return catalog.SetOpen{ID: g.ID, Open: open}, nil
 	})
 }
 
 // changeAccess proposes what decide returns for a keyspace. If that is nil, the cluster stays open to older versions.
-func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*catalog.Group) catalog.Change) error {
+func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*catalog.Group) (catalog.Change, error)) error {
 	if err := a.administersKeyspaces(); err != nil {
 		return err
 	}
@@ -91,9 +95,9 @@ func (a *Admin) changeAccess(ctx context.Context, name string, decide func(*cata
 		return err
 	}
 	g, _ := a.s.cfg.Meta.View().FindGroup(id)
-	change := decide(&g)
-	if change == nil {
-		return nil
+	change, err := decide(&g)
+	if err != nil || change == nil {
+		return err
 	}
 	switch r, err := a.s.propose(ctx, change); {
 	case err != nil || !r.Outcome.Refused():

@@ -108,7 +108,12 @@ func closedOnly(id wire.GroupID, cause error) error {
 }
 
 func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) error {
-	decide := func(v *catalog.View) (catalog.Change, error) { return catalog.DeleteGroup{ID: id}, deletable(v, id) }
+	decide := func(v *catalog.View) (catalog.Change, error) {
+		if err := deletable(v, id); err != nil {
+			return nil, err
+		}
+		return catalog.DeleteGroup{ID: id}, a.pinClients(ctx, id)
+	}
 	if how == Force || a.s.cfg.Close == nil {
 		return a.carry(ctx, decide)
 	}
@@ -125,6 +130,9 @@ func (a *Admin) deleteGroup(ctx context.Context, id wire.GroupID, how Removal) e
 	}
 	if g, found := v.FindGroup(id); !found || g.Deleted { // an import has acknowledged nothing
 		return a.carry(ctx, decide)
+	}
+	if err := a.pinClients(ctx, id); err != nil {
+		return err
 	}
 	if err := a.s.cfg.Close(ctx, id); err != nil {
 		return err

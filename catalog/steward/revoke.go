@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/binding"
 	"flotilla/internal/pause"
 	"flotilla/internal/revocation"
 	"flotilla/raft/wire"
@@ -78,6 +79,9 @@ func (a *Admin) vetNodeCertificate(ctx context.Context, r catalog.Revocation) er
 
 // Unrevoke takes back the revocation with the Kind and Name of r. It is safe to repeat.
 func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
+	if err := a.bindIfRoom(ctx, func(v *catalog.View) []catalog.Change { return binding.BeforeUnrevoke(v, r) }); err != nil {
+		return err
+	}
 	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if _, found := v.FindRevocation(r.Kind, r.Name); !found {
 			return nil, nil
@@ -92,17 +96,19 @@ func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 		return nil, err
 	}
 	now := uint64(time.Now().Unix())
-	return slices.DeleteFunc(slices.Clone(a.s.cfg.Meta.View().Revocations()), func(r catalog.Revocation) bool { return r.Until < now }), nil
+	return slices.DeleteFunc(slices.Clone(a.s.cfg.Meta.View().Revocations()), func(r catalog.Revocation) bool {
+		return r.Until < now || binding.IsRecord(r)
+	}), nil
 }
 
 // SetKeyspaceSuspended suspends or resumes a keyspace. While it is suspended, the etcd port refuses all its clients, and its leases do
 // not expire. They get their full time when it resumes. Suspending is refused like TrustAuthorities.
 func (a *Admin) SetKeyspaceSuspended(ctx context.Context, name string, suspended bool) error {
-	return a.changeAccess(ctx, name, func(g *catalog.Group) catalog.Change {
+	return a.changeAccess(ctx, name, func(g *catalog.Group) (catalog.Change, error) {
 		if g.Access.Suspended == suspended {
-			return nil
+			return nil, nil
 		}
-		return catalog.SetSuspended{ID: g.ID, Suspended: suspended}
+		return catalog.SetSuspended{ID: g.ID, Suspended: suspended}, nil
 	})
 }
 
@@ -127,7 +133,7 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 	return nil
 }
 
-// NameWarning returns what the creator of a keyspace should know of earlier tenants of its name, or "".
+// NameWarning returns what the creator of a keyspace should know of earlier uses of its name, or "".
 func (a *Admin) NameWarning(name string) string {
 	v := a.s.cfg.Meta.View()
 	next := "to end them, run `flotilla cert revoke keyspace:" + name + "` before you issue new ones"
@@ -136,6 +142,10 @@ func (a *Admin) NameWarning(name string) string {
 		return "an earlier keyspace had the name " + name + ", and its certificates open this one too: " + next
 	case !v.Upgraded && (v.Spent > 0 || slices.ContainsFunc(v.Groups, func(g catalog.Group) bool { return g.Deleted })):
 		return "this cluster has not recorded which names it has deleted; if " + name + " is one, the old certificates open it: " + next
+	}
+	if host := a.hostOfKeyspace(name); host != "" && name != "default" {
+		return "clients that dial " + host + " now name keyspace " + name + ", unless that is the host of --etcd-advertise; " +
+			"if it is the name of the whole cluster, delete the keyspace and run `flotilla keyspace forget " + name + "`"
 	}
 	return ""
 }

@@ -16,8 +16,10 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/internal/ops"
 	"flotilla/quictransport/pki"
 )
 
@@ -32,7 +34,11 @@ func accessCommands(sh *shell) []*cli.Command {
 	return []*cli.Command{
 		{
 			Name: "trust", ArgsUsage: "NAME FILE...", Usage: "accept client certificates of the authorities in a FILE; - is standard input",
-			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceTrust),
+			Flags: append(clientFlags(),
+				cmdline.Toggle("move-clients", "also take over those of their clients that name no keyspace, wherever they land now"),
+				cmdline.Toggle("dry-run", "only show what would change for the clients of other keyspaces"),
+				yesFlag()),
+			Action: cmdline.Action(sh.keyspaceTrust),
 		},
 		{
 			Name: "distrust", ArgsUsage: "NAME WHICH...", Usage: "take trust back and cut its connections; WHICH is a file, a fingerprint or all",
@@ -46,6 +52,11 @@ func accessCommands(sh *shell) []*cli.Command {
 		{
 			Name: "access", ArgsUsage: "NAME", Usage: "show whether a keyspace is open, and which authorities it trusts",
 			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceAccess),
+		},
+		{
+			Name: "forget", ArgsUsage: "NAME", Usage: "stop refusing the clients that dial the host name of a deleted keyspace",
+			Flags:  append(clientFlags(), cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on")),
+			Action: cmdline.Action(sh.keyspaceForget),
 		},
 	}
 }
@@ -107,11 +118,55 @@ func (sh *shell) keyspaceTrust(ctx context.Context, s *cmdline.Settings) error {
 		}
 		all = append(all, slices.DeleteFunc(authorities, func(c *x509.Certificate) bool { return slices.ContainsFunc(all, c.Equal) })...)
 	}
+	move, dryRun, yes := s.On("move-clients"), s.On("dry-run"), s.On("yes")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
-		if err := c.TrustAuthorities(ctx, name, all...); err != nil {
+		warnings := []string{}
+		for _, ca := range all {
+			plan, err := ops.PlanTrust.Call(ctx, c, ops.Trusting{Keyspace: name, Authority: ca.Raw, Move: move})
+			if errors.Is(err, client.ErrUsage) && !move && !dryRun { // the nodes are older than 0.4
+				break
+			} else if err != nil {
+				return err
+			}
+			warnings = append(warnings, plan.Warnings...)
+		}
+		if dryRun {
+			sh.warn(warnings)
+			return sh.show(c.mode, "nothing was changed", map[string]any{"name": name, "warnings": warnings})
+		}
+		l := loss{question: "Have keyspace " + name + " trust them?", rights: warnings, yes: yes}
+		if err := c.giveUp(sh, l, func(ctx context.Context) error { return c.trust(ctx, name, all, move) }); err != nil {
 			return err
 		}
 		return sh.doneWithAuthorities(c.mode, name, "trusted", all)
+	})
+}
+
+func (c connection) trust(ctx context.Context, name string, authorities []*x509.Certificate, move bool) error {
+	if err := c.TrustAuthorities(ctx, name, authorities...); err != nil || !move {
+		return err
+	}
+	for _, ca := range authorities {
+		if _, err := ops.MoveClients.Call(ctx, c, ops.Trusting{Keyspace: name, Authority: ca.Raw}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (sh *shell) keyspaceForget(ctx context.Context, s *cmdline.Settings) error {
+	name := readKeyspaceNames(s, 1)[0]
+	l := loss{
+		question: "Forget the name " + name + "?", strict: true, yes: s.On("yes"),
+		rights: []string{"clients that still dial the host name of " + name + " may then read and write another keyspace"},
+	}
+	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		return c.giveUp(sh, l, func(ctx context.Context) error {
+			if _, err := ops.ForgetName.Call(ctx, c, ops.EntryRequest{Keyspace: name}); err != nil {
+				return err
+			}
+			return sh.doneAs(c.mode, "the name "+name+" is forgotten", map[string]any{"name": name, "forgotten": true})
+		})
 	})
 }
 

@@ -12,6 +12,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/binding"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -80,7 +81,7 @@ func (h *handback) concerns(r catalog.Revocation) bool {
 	case catalog.RevokedKeyspace:
 		return r.Name == h.name
 	case catalog.RevokedForeign:
-		return len(h.terms.Access.Authorities) > 0
+		return len(h.terms.Access.Authorities) > 0 && !binding.IsRecord(r)
 	}
 	return r.Node == wire.NoNode
 }

@@ -83,6 +83,7 @@ var storeys = map[string]int{
 	"internal/calls":         1,
 	"internal/testenv":       1,
 
+	"internal/binding":         2,
 	"internal/revocation":      2,
 	"internal/calls/callstest": 2,
 	"catalog/birth":            2,

@@ -119,4 +119,22 @@ var keyspaceFaults = []Mutant{
 			"now); !known && !FAULT {",
 		}},
 	},
+	{
+		Name: "keyspace-deleted-host-ignored", Breaks: "leads clients that dial a deleted keyspace to another that trusts their CA",
+		Killer: "server/etcd TestClientsKeepTheirKeyspaceAndRights",
+		Edits: []Edit{{
+			"server/etcd/choose.go",
+			"!binding.IsKeyspaceName(view, name)",
+			"(!binding.IsKeyspaceName(view, name) || FAULT && !slices.ContainsFunc(view.Names, func(k catalog.Keyspace) bool { return k.Name == name }))",
+		}},
+	},
+	{
+		Name: "keyspace-binding-ignored", Breaks: "leads clients that name no keyspace to whichever trusts their CA now",
+		Killer: "server/etcd TestTrustFromBeforeBindingsLeadsWhereItDid",
+		Edits: []Edit{{
+			"server/etcd/trust.go",
+			"bound.LeadsTo(x.view.NameOf(id))",
+			"bound.LeadsTo(x.view.NameOf(id)) || FAULT && len(v.groups) == 1",
+		}},
+	},
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
+	"flotilla/internal/binding"
 )
 
 // CatalogChanged logs what an operator needs to know of the difference between two states of the catalog. Every node does.
@@ -54,7 +55,7 @@ func logRevocations(log *slog.Logger, before, now *catalog.View) {
 		}
 	}
 	for _, r := range before.Revocations() {
-		if _, kept := now.FindRevocation(r.Kind, r.Name); !kept {
+		if _, kept := now.FindRevocation(r.Kind, r.Name); !kept && !binding.IsRecord(r) {
 			log.Info("a revocation was taken back, or its certificate has ended", "revoked", r.String(), "note", r.Note)
 		}
 	}

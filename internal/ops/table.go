@@ -125,6 +125,31 @@ type Entry struct {
 	NameWarning string `cut:"text"`
 }
 
+// The commands about the clients of a trusted CA that name no keyspace (ADR 0033). Like Trust, MoveClients reaches its level by itself.
+var (
+	PlanTrust = NewCommand[Trusting, TrustPlan](Op{
+		Name: "keyspace trust --dry-run", Action: "plan the trust", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
+	})
+	MoveClients = NewCommand[Trusting, None](Op{
+		Name: "keyspace trust --move-clients", Action: "move clients to keyspace", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+	})
+)
+
+// Trusting names a keyspace and the certificate of a CA, in DER. Move asks PlanTrust for the effects of MoveClients.
+type Trusting struct {
+	Keyspace  string `max:"text"`
+	Authority []byte
+	Move      bool
+}
+
+// TrustPlan says what a trust would do to the clients of other keyspaces.
+type TrustPlan struct{ Warnings []string }
+
+// ForgetName lets host names that begin with the name of a deleted keyspace stand for the cluster again.
+var ForgetName = NewCommand[EntryRequest, None](Op{
+	Name: "keyspace forget", Action: "forget the name of keyspace", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+})
+
 // The commands that recover group 0. They work at any level, because the level cannot be raised without that group.
 var (
 	PlanRecovery = NewCommand[Gone, Recovery](Op{

@@ -33,7 +33,8 @@ func (s *Server) certifiedNames() []string {
 	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
 }
 
-// Findings says what keeps clients from verifying the certificate that they are shown, now or soon.
+// Findings says what keeps clients from verifying the certificate that they are shown, now or soon, and which clients dial one
+// keyspace with the certificate of another.
 func (s *Server) Findings() (found []protocol.Finding) {
 	if s.cfg.Plain {
 		return nil
@@ -59,5 +60,5 @@ func (s *Server) Findings() (found []protocol.Finding) {
 				"the certificate that node %d shows to etcd clients ends on %s", self, leaf.NotAfter.UTC().Format(time.RFC3339))
 		}
 	}
-	return found
+	return append(found, s.misdialFindings()...)
 }

@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/binding"
 	"flotilla/internal/relay"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
@@ -29,6 +30,8 @@ var (
 		"flotilla: this keyspace does not trust the authority of your certificate: check the host name and the login, or see `flotilla keyspace trust`")
 	errTrustedBySeveral = status.Error(codes.InvalidArgument,
 		"flotilla: several keyspaces trust the authority of your certificate: name one in the host name, or log in as USER@KEYSPACE")
+	errNoHome = status.Error(codes.PermissionDenied, "flotilla: the keyspace that the authority of your certificate is bound to is gone or "+
+		"does not trust it: name a keyspace in the host name, log in as USER@KEYSPACE, or see `flotilla keyspace trust --move-clients`")
 	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the login and the certificate name different keyspaces")
 )
 
@@ -93,7 +96,8 @@ type loginTarget struct {
 	keyspace *keyspace
 	// short is the name without @KEYSPACE, if it ends in that of this keyspace. The whole name may be that of a user too.
 	short string
-	// contradicts says that the name ends in @KEYSPACE for another keyspace than the certificate's. So it can only be a user's.
+	// contradicts says that the name ends in @KEYSPACE for another keyspace than the certificate's or the host's. So it can only
+	// be a user's.
 	contradicts bool
 }
 
@@ -107,7 +111,7 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	to.keyspace, err = c.keyspaceFor(named)
 	if named != "" && (errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)) {
 		to.keyspace, err = c.keyspaceFor("")
-		to.short, to.contradicts = "", c.hostKeyspace == ""
+		to.short, to.contradicts = "", c.hostKeyspace == "" || binding.IsKeyspaceName(c.server.host.View(), named)
 	}
 	if c.conn.isStranger() && isMismatch(err) {
 		to.keyspace, err = c.keyspace, nil
@@ -117,7 +121,7 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 
 // isMismatch reports whether an error of keyspaceFor says that the caller has no such keyspace.
 func isMismatch(err error) bool {
-	return status.Code(err) == codes.NotFound || errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)
+	return status.Code(err) == codes.NotFound || errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted) || errors.Is(err, errNoHome)
 }
 
 // keyspaceFor returns the keyspace on which the certificate, the host name and named agree. named comes from a token or a login,
@@ -128,14 +132,16 @@ func (c *call) keyspaceFor(named string) (*keyspace, error) {
 		return nil, status.Error(codes.PermissionDenied, "flotilla: "+rights.Refusal("use a keyspace"))
 	}
 	name := rights.Keyspace
-	if rights.Scope != pki.ScopeKeyspace {
+	if rights.Scope == pki.ScopeKeyspace {
+		c.noteMisdial()
+	} else {
 		var err error
 		if name, err = c.namedByHost(); err != nil {
 			return nil, err
 		}
-		// A name that is no keyspace's is just the server's if something else chooses. Otherwise it may be mistyped.
+		// A name that was never a keyspace's is just the server's if something else chooses. Otherwise it may be mistyped.
 		view := c.server.host.View()
-		if _, exists := view.Keyspace(name); !exists && (named != "" || len(c.conn.trustedBy(view)) == 1) {
+		if name != "" && (named != "" || len(c.conn.trustedBy(view)) == 1) && !binding.IsKeyspaceName(view, name) {
 			name = ""
 		}
 		c.hostKeyspace = name
@@ -149,22 +155,21 @@ func (c *call) keyspaceFor(named string) (*keyspace, error) {
 	return c.find(cmp.Or(name, DefaultKeyspace))
 }
 
-// trusting returns the keyspace of this name if it trusts the caller's certificate. Without a name it returns the only one that does.
+// trusting returns the keyspace of this name if it trusts the caller's certificate. Without a name it returns the one that the
+// certificate's authority is bound to, and never another in its place.
 func (c *call) trusting(name string) (*keyspace, error) {
 	view := c.server.host.View()
-	trusted := c.conn.trustedBy(view)
-	if name == "" && len(trusted) == 1 {
-		g, _ := view.FindGroup(trusted[0])
-		name = g.Name
-	}
-	id, found := view.Keyspace(cmp.Or(name, DefaultKeyspace))
-	switch {
-	case found && slices.Contains(trusted, id):
-		return c.known(cmp.Or(name, DefaultKeyspace), id)
-	case name == "" && len(trusted) > 1:
+	v := c.conn.verdictAt(view)
+	name = cmp.Or(name, v.home)
+	switch id, found := view.Keyspace(name); {
+	case found && slices.Contains(v.groups, id):
+		return c.known(name, id)
+	case name != "" || len(v.groups) == 0:
+		return nil, errNotTrusted
+	case len(v.groups) > 1:
 		return nil, errTrustedBySeveral
 	}
-	return nil, errNotTrusted
+	return nil, errNoHome
 }
 
 // admittedTo reports whether the caller may use k without a password while its Auth is off. k has come from keyspaceFor.
@@ -184,6 +189,13 @@ func (c *call) known(name string, id flotilla.GroupID) (*keyspace, error) {
 
 // find returns the keyspace of this name, even if another node has only just created it.
 func (c *call) find(name string) (*keyspace, error) {
+	// Without group 0 a tenant is told to try again, since its keyspace may be new. But a health check must go on to the node, and
+	// a stranger must not learn which names exist.
+	return c.lookUp(name, c.diagnoses || c.conn.isStranger())
+}
+
+// lookUp is find. With bestEffort, the newest catalog in reach decides while group 0 has no leader.
+func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 	s := c.server
 	if id, found := s.host.View().Keyspace(name); found {
 		return c.known(name, id)
@@ -202,9 +214,7 @@ func (c *call) find(name string) (*keyspace, error) {
 		}
 	}
 	g, err := retry(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) {
-		// Without group 0 a tenant is told to try again, since its keyspace may be new. But a health check must go on to the node, and
-		// a stranger must not learn which names exist.
-		if c.diagnoses || c.conn.isStranger() {
+		if bestEffort {
 			ctx = relay.BestEffort(ctx)
 		}
 		return s.host.Keyspace(ctx, name)

@@ -9,6 +9,8 @@ import (
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"flotilla/internal/binding"
 )
 
 // hostChoice is the keyspace that an authority has named on one connection, or "" if it names none.
@@ -20,12 +22,18 @@ func (c *call) namedByHost() (string, error) {
 		return last.keyspace, nil
 	}
 	name, ifItExists := c.server.keyspaceIn(c.dialled())
+	var err error
 	if ifItExists {
-		if _, err := c.find(name); status.Code(err) == codes.NotFound {
-			name = ""
-		} else if err != nil {
-			return "", err
-		}
+		_, err = c.find(name)
+	} else if name != "" && c.conn.credential.kind == foreignCertificate {
+		// If this node has not yet heard of a new keyspace, it would take the name for its own, and lead the client to another keyspace.
+		_, err = c.lookUp(name, true)
+	}
+	if err != nil && status.Code(err) != codes.NotFound {
+		return "", err
+	}
+	if ifItExists && !binding.IsKeyspaceName(c.server.host.View(), name) {
+		name = ""
 	}
 	c.conn.named.Store(&hostChoice{c.authority, name})
 	return name, nil
@@ -40,7 +48,7 @@ func (c *call) dialled() string {
 }
 
 // keyspaceIn returns the keyspace that a host name selects, or "". A name that is spelled out in the node's certificate may be that
-// of a load balancer, so it counts only if there is such a keyspace. Any other name always counts, because it may be mistyped.
+// of a load balancer, so it counts only if there is or was such a keyspace. Any other name always counts, because it may be mistyped.
 func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
 	if !hostName.MatchString(host) || isAddress(host) || host == "localhost" || host == hostOf(s.advertised(s.host.NodeID()).Host) {
 		return "", false

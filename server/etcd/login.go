@@ -104,7 +104,9 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !c.conn.isStranger() {
+	// A trusted certificate that asks for a keyspace which it cannot reach must not get the metrics of another.
+	misled := to.contradicts && c.conn.credential.kind == foreignCertificate
+	if !c.conn.isStranger() && !misled {
 		return k, c.server.shutOut(k)
 	}
 	q, err := c.server.passwords.join(queueName{k.id, true})
@@ -119,6 +121,9 @@ func (c *call) chooseByPassword(name, password string) (*keyspace, error) {
 		return nil, err
 	}
 	if c.needsNoPassword(k, state) {
+		if to.contradicts {
+			return nil, errTwoKeyspaces
+		}
 		return k, c.enter(k)
 	}
 	err = c.checkPassword(k, name, state.Credentials, password)

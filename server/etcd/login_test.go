@@ -203,7 +203,7 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 			{foreign, "", "u@b", "u", "b"},
 			{foreign, "b.etcd.test", "u", "u", "b"},
 			{foreign, "typo.etcd.test", "u", "u", "does not trust"},
-			{foreign, "", "u", "u", "several keyspaces trust"},
+			{foreign, "", "u", "u", "a"},
 			{foreign, "c.etcd.test", "u", "u", "does not trust"},
 			{inC, "", "u@c", "u", "c"},
 			{inC, "", "u@example.com", "u", "c"},

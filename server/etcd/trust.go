@@ -13,6 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/binding"
 )
 
 const (
@@ -35,6 +36,8 @@ type trustIndex struct {
 	// groups are the keyspaces that trust each authority.
 	groups map[*authority][]flotilla.GroupID
 	serial uint64
+	// view is the one that the index was made from.
+	view *catalog.View
 }
 
 // trustState is the newest view that anyone has asked about, and its index. Views that differ in no Access share one index.
@@ -62,7 +65,7 @@ func (t *trust) at(view *catalog.View) *trustState {
 	defer t.mu.Unlock()
 	was := t.state.Load()
 	if was == nil {
-		was = &trustState{&catalog.View{}, &trustIndex{}}
+		was = &trustState{&catalog.View{}, &trustIndex{view: view}}
 	} else if was.view.Topology.Version >= view.Topology.Version {
 		return was
 	}
@@ -81,7 +84,7 @@ func (t *trust) at(view *catalog.View) *trustState {
 func (x *trustIndex) next(view *catalog.View) *trustIndex {
 	n := &trustIndex{
 		byDER: map[catalog.Authority]*authority{}, bySubject: map[string][]*authority{},
-		groups: map[*authority][]flotilla.GroupID{}, serial: x.serial,
+		groups: map[*authority][]flotilla.GroupID{}, serial: x.serial, view: view,
 	}
 	for g := range view.Live() {
 		for _, der := range g.Access.Authorities {
@@ -110,6 +113,8 @@ type verdict struct {
 	// signers are the authorities to which the certificate has a valid chain. groups are the keyspaces that trust one, sorted.
 	signers []*authority
 	groups  []flotilla.GroupID
+	// home is the name of the one among them that the holder reaches without naming any, or "".
+	home string
 	// ends is when the first of those chains expires.
 	ends time.Time
 	// fault is why a chain to an authority was not valid.
@@ -139,7 +144,34 @@ func (t *trust) judge(x *trustIndex, chain []*x509.Certificate, was *verdict) *v
 	}
 	slices.Sort(v.groups)
 	v.groups = slices.Compact(v.groups)
+	bound := x.bindingOf(chain, v.signers)
+	if i := slices.IndexFunc(v.groups, func(id flotilla.GroupID) bool { return bound.LeadsTo(x.view.NameOf(id)) }); i >= 0 {
+		v.home = x.view.NameOf(v.groups[i])
+	}
 	return v
+}
+
+// bindingOf returns the binding of a certificate. Authorities of its chain that nobody trusts any more count too, or the clients of a
+// deleted keyspace would fall to one that trusts a parent or an intermediate. That part of the chain is unproven, which is safe: a
+// binding only chooses among the keyspaces that the client could name anyway.
+func (x *trustIndex) bindingOf(chain []*x509.Certificate, signers []*authority) (bound binding.Binding) {
+	for _, a := range signers {
+		b, stored := binding.Find(x.view, binding.IDOf(a.cert))
+		if !stored {
+			var names []string
+			for _, id := range x.groups[a] {
+				names = append(names, x.view.NameOf(id))
+			}
+			b = binding.Inherited(names)
+		}
+		bound = bound.Merge(b)
+	}
+	for _, cert := range chain {
+		own, _ := binding.Find(x.view, binding.IDOf(cert))
+		issuer, _ := binding.Find(x.view, binding.IssuerOf(cert))
+		bound = bound.Merge(own).Merge(issuer)
+	}
+	return bound
 }
 
 // candidate is an authority that may have signed one certificate of a chain.
@@ -193,14 +225,20 @@ func (v *verdict) try(c candidate, chain []*x509.Certificate) {
 }
 
 // trustedBy returns the keyspaces that trust the connection's foreign certificate, as of view or later. They are sorted, and must
-// not be changed. If a keyspace has taken its trust back, it also cuts the connection, which ends the streams that it had let in.
+// not be changed.
 func (c *conn) trustedBy(view *catalog.View) []flotilla.GroupID {
 	if c.credential.kind != foreignCertificate {
 		return nil
 	}
+	return c.verdictAt(view).groups
+}
+
+// verdictAt returns the verdict on the connection's foreign certificate, as of view or later. If a keyspace has taken its trust back,
+// or the operator has moved the clients, it also cuts the connection, which ends the streams in the former keyspace.
+func (c *conn) verdictAt(view *catalog.View) *verdict {
 	t := &c.listener.trust
 	if v := c.verdict.Load(); v != nil && v.index == t.at(view).index {
-		return v.groups
+		return v
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -220,7 +258,10 @@ func (c *conn) trustedBy(view *catalog.View) []flotilla.GroupID {
 			c.cut()
 		}
 	}
-	return v.groups
+	if was.home != "" && v.home != "" && v.home != was.home {
+		c.cut()
+	}
+	return v
 }
 
 // awaitTrust returns when the foreign certificate of a new connection ends, or why no keyspace accepts it.

@@ -1,0 +1,112 @@
+package steward
+
+import (
+	"context"
+	"crypto/x509"
+	"slices"
+	"strings"
+
+	"flotilla/catalog"
+	"flotilla/internal/binding"
+	"flotilla/raft/wire"
+)
+
+var errNoRoomForBinding = cannotBeMet("the cluster keeps %d revocations and bindings of CAs at most: "+
+	"`flotilla cert unrevoke` those whose certificates have ended", catalog.MaxRevocations)
+
+// MoveClients is TrustAuthorities, and also binds the authorities to this keyspace: their clients that name no keyspace land in this
+// one from then on, wherever they landed before. The call is safe to repeat.
+func (a *Admin) MoveClients(ctx context.Context, name string, authorities ...*x509.Certificate) error {
+	if err := a.TrustAuthorities(ctx, name, authorities...); err != nil {
+		return err
+	}
+	for _, ca := range authorities {
+		if err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return binding.Move(v, name, ca) }); err != nil {
+			return err
+		}
+		if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+			return err
+		}
+		if b, _ := binding.Find(a.s.cfg.Meta.View(), binding.IDOf(ca)); !b.LeadsTo(name) {
+			return cannotBeMet("the clients of %.100q were moved to another keyspace at the same time", ca.Subject)
+		}
+	}
+	return nil
+}
+
+// ForgetKeyspaceName ends the refusal of clients that dial the host name of a deleted keyspace. They then land where they would if it
+// had never existed, which may be in another keyspace. Revocations stay. The call is safe to repeat.
+func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
+	if err := catalog.CheckKeyspaceName(name); err != nil {
+		return badRequest("%v", err)
+	}
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+		return err
+	}
+	if _, exists := a.s.cfg.Meta.View().NameHolder(name); exists {
+		return cannotBeMet("keyspace %s exists: only the name of a deleted keyspace can be forgotten", name)
+	}
+	return a.bind(ctx, func(v *catalog.View) []catalog.Change { return binding.Forget(v, name) })
+}
+
+// bind proposes, in order, the changes that plan returns for the current catalog.
+func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
+	if err := a.s.cfg.Administrable(); err != nil {
+		return err
+	}
+	if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
+		return err
+	}
+	for _, change := range plan(a.s.cfg.Meta.View()) {
+		switch r, err := a.s.propose(ctx, change); {
+		case err != nil:
+			return err
+		case r.Outcome.Refused() && r.Value == catalog.MaxRevocations:
+			return errNoRoomForBinding
+		case r.Outcome.Refused():
+			return cannotBeMet("%v", r.Outcome)
+		}
+	}
+	return nil
+}
+
+// bindIfRoom is bind before an operation that a full list of revocations must not prevent: one that takes access away, or makes room.
+func (a *Admin) bindIfRoom(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
+	if err := a.bind(ctx, plan); err != errNoRoomForBinding { // errors.Is would match every error with the same code
+		return err
+	}
+	return nil
+}
+
+// bindBeforeTrust stores the bindings of authorities that a keyspace is about to trust.
+func (a *Admin) bindBeforeTrust(ctx context.Context, name string, authorities []*x509.Certificate) error {
+	for _, ca := range authorities {
+		if err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return binding.BeforeTrust(v, name, ca) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// pinClients comes before a keyspace is deleted or takes trust back. The caller has caught up with group 0.
+func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
+	plan := func(v *catalog.View) []catalog.Change {
+		g, _ := v.FindGroup(id)
+		return binding.BeforeLeaving(v, &g)
+	}
+	if len(plan(a.s.cfg.Meta.View())) == 0 {
+		return nil
+	}
+	return a.bindIfRoom(ctx, plan)
+}
+
+// hostOfKeyspace returns a host that this node's certificate spells out and that selects the keyspace of this name, or "".
+func (a *Admin) hostOfKeyspace(name string) string {
+	hosts := a.s.cfg.TLS.Current().Certificate.Leaf.DNSNames
+	for _, host := range hosts {
+		if label, _, _ := strings.Cut(host, "."); strings.EqualFold(label, name) && host != "localhost" && !slices.Contains(hosts, "*."+host) {
+			return host
+		}
+	}
+	return ""
+}

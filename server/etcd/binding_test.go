@@ -1,0 +1,182 @@
+package etcd_test
+
+import (
+	"crypto/tls"
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/binding"
+	"flotilla/internal/testenv"
+	"flotilla/quictransport/pki"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// dropBinding leaves the trust in ca as version 0.3 has stored it.
+func dropBinding(t *testing.T, c *etcdtest.Cluster, ca *etcdtest.Authority) {
+	for _, r := range c.Node(1).Host.View().Revocations() {
+		if strings.Contains(r.Name, string(binding.IDOf(ca.Certificate))) {
+			wantError(t, c.Node(1).Host.Admin().Unrevoke(t.Context(), r), nil)
+		}
+	}
+}
+
+// namedKeyspaces is a node whose keyspaces hold their names.
+type namedKeyspaces struct {
+	*etcdtest.Cluster
+	t     *testing.T
+	admin *flotilla.Admin
+}
+
+func startNamed(t *testing.T, names ...string) namedKeyspaces {
+	c := etcdtest.Simulate(unfinalized{t}, etcdtest.Options{TLS: true})
+	for _, name := range append(names, "default") {
+		c.Create(name)
+		wantError(t, tryPut(t.Context(), c.Dial(1, name), nameKey, name), nil)
+	}
+	return namedKeyspaces{c, t, c.Node(1).Host.Admin()}
+}
+
+// wantLanding checks where a new client lands. An empty host is the node's address, and an empty keyspace is a refusal.
+func (c namedKeyspaces) wantLanding(conf *tls.Config, host, login, keyspace string) {
+	c.t.Helper()
+	var got reach
+	l := grpcLine(c.t, door{c.Cluster, c.Node(1).Addr, conf}, host)
+	err := l.logIn(login)
+	if err == nil {
+		got, err = l.explore()
+	}
+	if got.keyspace != keyspace {
+		c.t.Errorf("host %q and login %q lead to %q, want %q (%v)", host, login, got.keyspace, keyspace, err)
+	}
+}
+
+func TestTheHostOfADeletedKeyspaceLeadsNowhereUntilItIsForgotten(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c, ca := t.Context(), startNamed(t, "prod", "staging"), etcdtest.NewAuthority(t, "theirs")
+		spellOut(t, c.Cluster, 1, "staging.test")
+		wantError(t, equal(strings.Contains(c.admin.NameWarning("staging"), "dial staging.test"), true), nil)
+		c.Trust("prod", ca)
+		c.Trust("staging", ca)
+		foreign, all := c.ForeignTLS(ca, "app"), c.ClientTLS(pki.AllRights())
+		c.wantLanding(foreign, "staging.etcd.test", "app@prod", "")
+		revocation := catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "staging"}
+		for _, step := range []func() error{
+			func() error { return c.admin.DeleteKeyspace(ctx, "staging") },
+			func() error { return c.admin.Revoke(ctx, revocation) },
+			func() error { return c.admin.Unrevoke(ctx, revocation) },
+		} {
+			wantError(t, step(), nil)
+			c.wantLanding(foreign, "staging.etcd.test", "", "")
+			c.wantLanding(foreign, "staging.etcd.test", "app@prod", "")
+			c.wantLanding(all, "staging.test", "", "")
+			c.wantLanding(foreign, "service.etcd.test", "", "prod")
+		}
+		r := sure(httpRequest(c.Cluster, "GET /metrics", ""))
+		r.SetBasicAuth("app@staging", "any")
+		response := sure(c.HTTPClient(foreign.Clone()).Do(r))
+		wantError(t, response.Body.Close(), nil)
+		wantError(t, equal(response.StatusCode, http.StatusForbidden), nil)
+
+		wantError(t, c.admin.ForgetKeyspaceName(ctx, "staging"), nil)
+		c.wantLanding(all, "staging.test", "", "default")
+		c.Create("staging")
+		wantError(t, c.admin.DeleteKeyspace(ctx, "staging"), nil)
+		c.wantLanding(all, "staging.test", "", "")
+		wantError(t, equal(len(sure(c.admin.Revocations(ctx))), 0), nil)
+	})
+}
+
+func TestTrustFromBeforeBindingsLeadsWhereItDid(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := startNamed(t, "a", "b")
+		inherit := func(names ...string) (*etcdtest.Authority, *tls.Config) {
+			ca := etcdtest.NewAuthority(t, "theirs")
+			for _, name := range names {
+				c.Trust(name, ca)
+			}
+			dropBinding(t, c.Cluster, ca)
+			return ca, c.ForeignTLS(ca, "app")
+		}
+		ca, sole := inherit("a")
+		_, withDefault := inherit("a", "default")
+		_, ambiguous := inherit("a", "b")
+		c.Trust("default", ca)
+		c.wantLanding(sole, "", "", "a")
+		c.wantLanding(withDefault, "", "", "default")
+		c.wantLanding(ambiguous, "", "", "")
+
+		// A client that syncs its endpoints must not be given the address, which leads to a.
+		members := sure(pb.NewClusterClient(dialAs(c.Cluster, sole, "default.etcd.test")).MemberList(t.Context(), &pb.MemberListRequest{})).Members
+		c.wantLanding(sole, strings.TrimPrefix(members[0].ClientURLs[0], "https://"), "", "default")
+
+		c.Distrust("default")
+		wantError(t, c.admin.ForceDeleteKeyspace(t.Context(), "b"), nil)
+		c.wantLanding(withDefault, "", "", "")
+		c.wantLanding(ambiguous, "", "", "")
+	})
+}
+
+func TestARootAndItsIntermediateTakeNoClientsFromEachOther(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		long := strings.Repeat("n", 62)
+		first, second := long+"1", long+"2"
+		c := startNamed(t, first, second)
+		for older := range 2 {
+			root := etcdtest.NewAuthority(t, "root")
+			cas := []*etcdtest.Authority{root, root.Intermediate("between")}
+			client := c.ForeignTLS(cas[1], "app")
+			c.Trust(first, cas[older])
+			c.Trust(second, cas[1-older])
+			c.wantLanding(client, "", "", first)
+			c.Distrust(first)
+			c.wantLanding(client, "", "", "")
+			wantError(t, c.admin.MoveClients(t.Context(), second, cas[1-older].Certificate), nil)
+			c.wantLanding(client, "", "", second)
+		}
+	})
+}
+
+func TestACertificateThatDialsAnotherKeyspaceIsReported(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := startNamed(t, "a", "a-events")
+		for _, host := range []string{"", "a.etcd.test", "service.etcd.test", "a-events.etcd.test", "a-events.etcd.test"} {
+			c.wantLanding(c.ClientTLS(tenantOf("a")), host, "", "a")
+		}
+		s := c.Node(1).Server
+		if found := s.Findings(); len(found) != 1 || !strings.Contains(fmt.Sprint(found), "keyspace a-events with a certificate for keyspace a,") {
+			t.Errorf("the findings are %v", found)
+		}
+		c.Kill(1) // an hour of a running node takes a while even on simulated time
+		time.Sleep(time.Hour + time.Second)
+		wantError(t, equal(len(s.Findings()), 0), nil)
+	})
+}
+
+func TestANodeThatHasMissedAKeyspaceLeadsItsClientsToNoOther(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		var link severable
+		ctx, ca := t.Context(), etcdtest.NewAuthority(t, "theirs")
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, TLS: true, Host: func(cfg *flotilla.Config) {
+			if cfg.NodeID == 3 {
+				link.PacketConn, cfg.Conn = cfg.Conn, &link
+			}
+		}})
+		c.Trust("default", ca)
+		link.severed.Store(true)
+		time.Sleep(5 * time.Second) // for elections
+		admin := c.Node(1).Host.Admin()
+		sure(admin.CreateKeyspace(ctx, "staging"))
+		wantError(t, admin.TrustAuthorities(ctx, "staging", ca.Certificate), nil)
+		link.severed.Store(false)
+		client := c.Dial(3, "staging", etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
+		comesTo(t, nil, func() error { return tryPut(ctx, client, "k", "v") })
+		wantValue(t, c.Dial(1, "default"), "k", "")
+	})
+}

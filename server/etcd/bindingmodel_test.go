@@ -1,0 +1,427 @@
+package etcd_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/binding"
+	"flotilla/internal/level"
+	"flotilla/internal/probe"
+	"flotilla/internal/testenv"
+	"flotilla/quictransport/pki"
+	"flotilla/server/etcd"
+	"flotilla/server/etcd/etcdtest"
+)
+
+var (
+	firstBindingSeed = flag.Uint64("binding-seed", 1, "first seed of TestClientsKeepTheirKeyspaceAndRights")
+	bindingSeeds     = flag.Uint64("binding-seeds", 0, "how many seeds it runs; 0 means one, or five with FULL_TESTS")
+	bindingRounds    = flag.Int("binding-rounds", 1, "how often each of its seeds goes through all kinds of steps")
+
+	tenantNames = []string{"default", "prod", "staging"}
+)
+
+// The model gives each client one keyspace name when the client is made. What the client may do follows from that keyspace alone, so
+// any influence of another keyspace fails the test. Only a trust that has warned of it may give a client another name.
+// Odd seeds run at the upgrade level of version 0.3.
+func TestClientsKeepTheirKeyspaceAndRights(t *testing.T) {
+	seeds := *bindingSeeds
+	if seeds == 0 {
+		seeds = uint64(testenv.Rounds(5))
+	}
+	for seed := *firstBindingSeed; seed < *firstBindingSeed+seeds; seed++ {
+		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
+			testenv.Bubble(t, func(t *testing.T) { newTenancy(t, seed).play() })
+		})
+	}
+}
+
+// modelKeyspace is what the model knows of one name.
+type modelKeyspace struct {
+	exists, open, suspended, hasUsers, auth bool
+	trusts                                  [2]bool
+}
+
+type credentialOf string
+
+const (
+	ofAdministrator credentialOf = "an administrator's certificate"
+	ofTenant        credentialOf = "a keyspace's certificate"
+	ofReader        credentialOf = "a read-only certificate"
+	ofProxy         credentialOf = "a proxy's certificate"
+	ofTrustedCA     credentialOf = "a foreign certificate"
+	ofNobody        credentialOf = "no certificate"
+	ofPlainText     credentialOf = "plain text"
+	ofLoopback      credentialOf = "loopback"
+)
+
+func (c credentialOf) namesKeyspace() bool { return c == ofTenant || c == ofReader || c == ofProxy }
+
+type modelClient struct {
+	credential            credentialOf
+	ca                    int
+	keyspace, host, login string
+	// namesNone says that only the CA of its certificate leads it to its keyspace.
+	namesNone            bool
+	revoked, nameRevoked bool
+
+	tls   *tls.Config
+	lines [len(protocols)]*line
+}
+
+// due is the model's rule: the first table of docs/access.md.
+func (c *modelClient) due(k modelKeyspace) reach {
+	ours := c.credential == ofAdministrator || c.credential == ofTenant || c.credential == ofReader
+	stranger := c.credential == ofNobody || c.credential == ofPlainText
+	switch {
+	case !k.exists, k.suspended, c.revoked, c.nameRevoked, c.credential == ofTrustedCA && !k.trusts[c.ca],
+		!k.auth && stranger && !k.open, k.auth && c.login == "" && (stranger || c.credential == ofLoopback || c.credential == ofProxy):
+		return reach{}
+	}
+	return reach{keyspace: c.keyspace, writes: c.credential != ofReader, readsAll: !k.auth || ours && c.login == ""}
+}
+
+// tenancy is a cluster of two nodes and its model. Each keyspace has a replica at only one of them.
+type tenancy struct {
+	t       *testing.T
+	random  *rand.Rand
+	cluster *etcdtest.Cluster
+	cas     [2]*etcdtest.Authority
+	// plain are the ports without TLS. They are at node 1, and only node 2 restarts.
+	plain map[credentialOf]door
+
+	keyspaces map[string]*modelKeyspace
+	homes     [2]string
+	clients   []*modelClient
+	history   []string
+}
+
+// unfinalized makes a cluster that stays at the upgrade level of version 0.3.
+type unfinalized struct{ testing.TB }
+
+func (u unfinalized) Context() context.Context {
+	return probe.With(u.TB.Context(), &probe.Node{TopLevel: level.Tenants})
+}
+
+func newTenancy(t *testing.T, seed uint64) *tenancy {
+	w := &tenancy{t: t, random: rand.New(rand.NewPCG(seed, 0)), keyspaces: map[string]*modelKeyspace{}, plain: map[credentialOf]door{}}
+	w.cluster = etcdtest.Simulate([]testing.TB{t, unfinalized{t}}[seed%2], etcdtest.Options{
+		Nodes: 2, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 1 }, Server: func(c *etcd.Config) { c.Passwords = true },
+	})
+	w.prepare(1)
+	w.prepare(2)
+	for credential, cfg := range map[credentialOf]etcd.Config{ofLoopback: {Plain: true}, ofPlainText: {UnsafePlain: true}} {
+		s := sure(etcd.Serve(w.cluster.Listen(), w.cluster.Node(1).Keyspaces, cfg))
+		s.SkipDecoyHashes()
+		t.Cleanup(func() { _ = s.Close(t.Context()) })
+		w.plain[credential] = door{cluster: w.cluster, addr: s.Addr()}
+	}
+	for _, name := range tenantNames {
+		w.cluster.Create(name)
+		w.made(name, modelKeyspace{})
+	}
+	for ca := range w.cas { // the faults of interest need a shared CA, so both begin that way
+		w.cas[ca] = etcdtest.NewAuthority(t, "etcd-ca")
+		for _, i := range w.random.Perm(len(tenantNames))[:2] {
+			w.trust(tenantNames[i], ca, false)
+			w.add(&modelClient{credential: ofTrustedCA, ca: ca, keyspace: tenantNames[i], host: tenantNames[i] + ".etcd.test"})
+		}
+		w.add(&modelClient{credential: ofTrustedCA, ca: ca, keyspace: w.homes[ca], namesNone: true})
+	}
+	return w
+}
+
+// spellOut gives a node a certificate that lists further hosts.
+func spellOut(t *testing.T, c *etcdtest.Cluster, id flotilla.NodeID, hosts ...string) {
+	address, _, _ := net.SplitHostPort(c.Node(id).Addr)
+	bundle := sure(c.CA.IssueNode("test", id, append(hosts, address, "etcd.test", "*.etcd.test"), time.Hour))
+	wantError(t, c.Node(id).Host.TLS().Swap(sure(bundle.Credentials())), nil)
+}
+
+func (w *tenancy) prepare(id flotilla.NodeID) {
+	spellOut(w.t, w.cluster, id, "balancer.test", "default.test", "prod.test", "staging.test")
+	w.cluster.Node(id).Server.SkipDecoyHashes()
+}
+
+func oneOf[T any](w *tenancy, all ...T) T { return all[w.random.IntN(len(all))] }
+
+func (w *tenancy) anyNode() *etcdtest.Node { return w.cluster.Node(oneOf[flotilla.NodeID](w, 1, 2)) }
+
+func (w *tenancy) must(err error) {
+	if w.t.Helper(); err != nil {
+		w.t.Fatalf("%v\nafter: %s", err, strings.Join(w.history, "; "))
+	}
+}
+
+// settle waits until both nodes know of every change.
+func (w *tenancy) settle() {
+	for id := range flotilla.NodeID(2) {
+		comesTo(w.t, nil, func() error { return errOf(w.cluster.Node(id + 1).Host.Admin().Revocations(w.t.Context())) })
+	}
+	time.Sleep(10 * time.Millisecond)
+}
+
+// made notes a new keyspace, and writes its name into it.
+func (w *tenancy) made(name string, k modelKeyspace) {
+	k.exists, w.keyspaces[name] = true, &k
+	w.settle()
+	owner := w.cluster.Dial(1, name)
+	defer owner.Close()
+	comesTo(w.t, nil, func() error { return tryPut(w.t.Context(), owner, nameKey, name) })
+}
+
+func (w *tenancy) add(c *modelClient) {
+	switch c.credential {
+	case ofAdministrator:
+		c.tls = w.cluster.ClientTLS(pki.AllRights())
+	case ofTenant, ofReader, ofProxy:
+		c.tls = w.cluster.ClientTLS(pki.Rights{
+			Scope: pki.ScopeKeyspace, Keyspace: c.keyspace, ReadOnly: c.credential == ofReader, Proxy: c.credential == ofProxy,
+		})
+	case ofTrustedCA:
+		c.tls = w.cluster.ForeignTLS(w.cas[c.ca], "app")
+	case ofNobody:
+		c.tls = w.cluster.AnonymousTLS()
+	}
+	if c.tls != nil { // the handshakes take most of the test's time
+		c.tls.InsecureSkipVerify, c.tls.CurvePreferences = true, []tls.CurveID{tls.CurveP256}
+	}
+	w.clients = append(w.clients, c)
+}
+
+// addAny makes a client with the next kind of credential, and a random way to choose its keyspace.
+func (w *tenancy) addAny() {
+	kinds := []credentialOf{ofAdministrator, ofTrustedCA, ofPlainText, ofReader, ofLoopback, ofTrustedCA, ofTenant, ofNobody, ofProxy}
+	c := &modelClient{
+		credential: kinds[len(w.clients)%len(kinds)], ca: oneOf(w, 0, 1), keyspace: oneOf(w, tenantNames...),
+		host: oneOf(w, "", "etcd.test", "balancer.test"), login: oneOf(w, "", "app"),
+	}
+	switch by := oneOf(w, "host", "host", "login", "nothing"); {
+	case by == "login":
+		c.host, c.login = oneOf(w, c.host, "service.etcd.test", c.keyspace+".etcd.test"), "app@"+c.keyspace
+	case c.credential.namesKeyspace():
+		c.host = oneOf(w, c.host, oneOf(w, tenantNames...)+".etcd.test")
+	case by == "host":
+		c.host = c.keyspace + oneOf(w, ".etcd.test", ".test")
+	case c.credential == ofTrustedCA:
+		c.keyspace, c.namesNone = w.homes[c.ca], true
+	default:
+		c.keyspace = "default"
+	}
+	w.add(c)
+}
+
+func (w *tenancy) play() {
+	steps := slices.Repeat([]string{
+		"create", "delete", "delete", "delete --revoke", "copy", "restore", "trust", "trust", "trust", "move", "distrust", "open", "close",
+		"suspend", "resume", "revoke one", "revoke all", "unrevoke", "auth on", "auth on", "auth off", "restart", "inherit", "create",
+	}, *bindingRounds)
+	w.random.Shuffle(len(steps), func(i, j int) { steps[i], steps[j] = steps[j], steps[i] })
+	w.check(func(*modelClient) bool { return false })
+	for waiting := 0; waiting < len(steps); { // a step that fits no keyspace waits until it does
+		step := steps[waiting]
+		names := slices.DeleteFunc(slices.Clone(tenantNames), func(name string) bool { return !w.fits(step, *w.keyspaces[name]) })
+		if len(names) == 0 {
+			waiting++
+			continue
+		}
+		steps, waiting = slices.Delete(steps, waiting, waiting+1), 0
+		name := oneOf(w, names...)
+		if w.history = append(w.history, step+" "+name); len(w.history)%2 == 1 {
+			w.addAny()
+		}
+		trusted := w.keyspaces[name].trusts
+		w.do(step, name)
+		w.check(func(c *modelClient) bool {
+			// A connection may have streams in every keyspace that trusts its certificate, so it is cut when any of them stops.
+			return c.keyspace == name || step == "restart" ||
+				c.credential == ofTrustedCA && (step == "move" || trusted[c.ca] && (step == "distrust" || step == "restore"))
+		})
+	}
+}
+
+func (w *tenancy) where(is func(*modelKeyspace) bool) []string {
+	return slices.DeleteFunc(slices.Clone(tenantNames), func(name string) bool { return !is(w.keyspaces[name]) })
+}
+
+func (k *modelKeyspace) serves() bool { return k.exists && !k.suspended }
+
+func (w *tenancy) fits(step string, k modelKeyspace) bool {
+	switch step {
+	case "create":
+		return !k.exists
+	case "copy":
+		return !k.exists && len(w.where((*modelKeyspace).serves)) > 0
+	case "restore":
+		return !k.suspended && len(w.where((*modelKeyspace).serves)) > 0
+	case "close":
+		return k.open
+	case "resume":
+		return k.suspended
+	case "auth on", "auth off":
+		return k.serves() && k.auth == (step == "auth off")
+	case "revoke all", "unrevoke":
+		return true
+	}
+	return k.exists
+}
+
+func (w *tenancy) do(step, name string) {
+	ctx, admin, k, ca := w.t.Context(), w.anyNode().Host.Admin(), w.keyspaces[name], oneOf(w, 0, 1)
+	switch step {
+	case "create":
+		w.must(errOf(admin.CreateKeyspace(ctx, name)))
+		w.made(name, modelKeyspace{})
+	case "delete", "delete --revoke":
+		w.must(admin.DeleteKeyspace(ctx, name))
+		if *k = (modelKeyspace{}); step != "delete" {
+			w.revokeName(name, true)
+		}
+	case "copy", "restore":
+		from := oneOf(w, w.where((*modelKeyspace).serves)...)
+		if step == "copy" {
+			w.must(errOf(admin.CopyKeyspace(ctx, from, name, 0)))
+		} else {
+			saved := savedState(w.t, w.cluster.Node(w.cluster.Leader(from)), w.cluster.Create(from))
+			w.must(errOf(admin.RestoreKeyspace(ctx, name, bytes.NewReader(saved), replacing)))
+		}
+		k.hasUsers, k.auth = w.keyspaces[from].hasUsers, w.keyspaces[from].auth
+		w.made(name, *k)
+	case "trust", "move":
+		w.trust(name, ca, step == "move")
+	case "distrust":
+		k.trusts[ca] = false
+		w.must(admin.DistrustAuthorities(ctx, name, sha256.Sum256(w.cas[ca].Certificate.Raw)))
+	case "open", "close":
+		k.open = step == "open"
+		w.must(admin.SetKeyspaceOpen(ctx, name, k.open))
+	case "suspend", "resume":
+		k.suspended = step == "suspend"
+		w.must(admin.SetKeyspaceSuspended(ctx, name, k.suspended))
+	case "revoke one":
+		c := oneOf(w, slices.DeleteFunc(slices.Clone(w.clients), func(c *modelClient) bool { return c.tls == nil || c.credential == ofNobody })...)
+		c.revoked = true
+		w.must(admin.RevokeCertificate(ctx, sure(x509.ParseCertificate(c.tls.Certificates[0].Certificate[0]))))
+	case "revoke all", "unrevoke":
+		w.revokeName(name, step == "revoke all")
+	case "auth on", "auth off":
+		w.switchAuth(name)
+	case "restart":
+		w.cluster.Kill(2)
+		w.cluster.Restart(2)
+		w.prepare(2)
+		time.Sleep(5 * time.Second)
+	case "inherit": // where the rule of version 0.3 gives the same home, the catalog becomes as that version would have left it
+		trusting := w.where(func(k *modelKeyspace) bool { return k.trusts[ca] })
+		if slices.Contains(trusting, w.homes[ca]) && (len(trusting) == 1 || w.homes[ca] == "default") {
+			dropBinding(w.t, w.cluster, w.cas[ca])
+		}
+	}
+}
+
+func (w *tenancy) trust(name string, ca int, move bool) {
+	w.settle()
+	host, cert := w.anyNode().Host, w.cas[ca].Certificate
+	said := strings.Join(binding.Warnings(host.View(), name, cert, move), "\n")
+	moves := w.homes[ca] != name && (move || len(w.where(func(k *modelKeyspace) bool { return k.trusts[ca] })) == 0)
+	if warned := strings.Contains(said, "were bound to "+w.homes[ca]+", and then read and write "+name); warned != (moves && w.homes[ca] != "") {
+		w.must(fmt.Errorf("the clients of %q move: %t, but trust says %q", w.homes[ca], moves, said))
+	}
+	if w.keyspaces[name].trusts[ca] = true; move {
+		w.must(host.Admin().MoveClients(w.t.Context(), name, cert))
+	} else {
+		w.must(host.Admin().TrustAuthorities(w.t.Context(), name, cert))
+	}
+	if !moves {
+		return
+	}
+	w.homes[ca] = name
+	for _, c := range w.clients {
+		if c.namesNone && c.ca == ca {
+			if c.keyspace = name; c.login != "" { // a token names its keyspace, so such a client moves at its next login
+				clear(c.lines[:])
+			}
+		}
+	}
+}
+
+func (w *tenancy) revokeName(name string, revoked bool) {
+	change := w.anyNode().Host.Admin().Unrevoke
+	if revoked {
+		change = w.anyNode().Host.Admin().Revoke
+	}
+	w.must(change(w.t.Context(), catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name}))
+	for _, c := range w.clients {
+		if c.keyspace == name && c.credential.namesKeyspace() {
+			c.nameRevoked = revoked
+		}
+	}
+}
+
+func (w *tenancy) switchAuth(name string) {
+	k, auth := w.keyspaces[name], pb.NewAuthClient(w.cluster.Dial(1, name))
+	switch {
+	case k.auth:
+		w.must(errOf(auth.AuthDisable(w.t.Context(), &pb.AuthDisableRequest{})))
+	case k.hasUsers:
+		w.must(errOf(auth.AuthEnable(w.t.Context(), &pb.AuthEnableRequest{})))
+	default:
+		enableAuth(w.t, w.cluster, name, "app")
+	}
+	k.hasUsers, k.auth = true, !k.auth
+}
+
+// check tries every client over every protocol. It first uses the connection and the token that the client has. Those must never
+// give more than is due, and may give less only if the step may interrupt the client. A new connection must give exactly what is due.
+func (w *tenancy) check(mayInterrupt func(*modelClient) bool) {
+	w.settle()
+	for _, c := range w.clients {
+		want := c.due(*w.keyspaces[c.keyspace])
+		for i, protocol := range protocols {
+			fail := func(connection string, got reach, err error) {
+				w.must(fmt.Errorf("a client of %s with %s, host %q and login %q, on %s connection of %s: got %+v, want %+v (%v)",
+					c.keyspace, c.credential, c.host, c.login, connection, protocol.name, got, want, err))
+			}
+			if old := c.lines[i]; old != nil {
+				got, err := old.explore()
+				if got == want && (c.login == "" || want != reach{}) { // a client with a password logs in again when it is refused
+					continue
+				} else if got != want && (!got.within(want) || !mayInterrupt(c)) {
+					fail("its old", got, err)
+				}
+				old.close()
+			}
+			d, isPlain := w.plain[c.credential]
+			if !isPlain { // the same seed takes the same steps, however often a client connects
+				d = door{w.cluster, w.cluster.Node(flotilla.NodeID(1 + (i+len(w.history))%2)).Addr, c.tls}
+			}
+			var got reach
+			l := protocol.connect(w.t, d, c.host)
+			err := l.logIn(c.login)
+			if c.lines[i] = nil; err == nil {
+				c.lines[i] = l
+				got, err = l.explore()
+			} else {
+				l.close()
+			}
+			if got != want {
+				fail("a new", got, err)
+			}
+		}
+	}
+}

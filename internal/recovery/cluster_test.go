@@ -205,3 +205,55 @@ func TestGroupOfKVIsRecoveredInPlace(t *testing.T) {
 		})
 	})
 }
+
+// Two of five replicas survive, and the node that directs the recovery has missed the last write.
+func TestGroupIsRecoveredFromTheFurthestOfItsSurvivors(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Minute)
+		defer cancel()
+		c := clustertest.Start(t, 5, flotilla.Config{
+			Groups: 1, Replication: 5, Heartbeat: 200 * time.Millisecond, ElectionTimeout: time.Second,
+			NewMachine: func(flotilla.GroupID) flotilla.StateMachine { return kv.New() },
+		})
+		put := func(at flotilla.NodeID, key string) {
+			eventually(t, "a write of the key "+key, func() bool {
+				_, err := c.Node(at).Group(1).Propose(ctx, kv.AppendCommand(nil, &kv.Command{Op: kv.OpPut, Key: []byte(key)}))
+				return err == nil
+			})
+		}
+		const behind, ahead = 4, 5
+		gone := nodes{1, 2, 3}
+		put(behind, "early")
+		c.Kill(behind)
+		c.Kill(3) // the next write now needs the node that is ahead
+		put(1, "late")
+		for _, id := range c.Running() {
+			c.Kill(id)
+		}
+		c.Restart(behind)
+		c.Restart(ahead)
+		at := c.Node(behind)
+		eventually(t, "group 0 is recovered", func() bool { _, err := recovery.Run(ctx, at, gone); return err == nil })
+		plan, err := recovery.PlanGroup(ctx, at, 1)
+		if err != nil || plan.Source != ahead || !slices.Equal(plan.Left, nodes{behind, ahead}) {
+			t.Fatalf("the plan is %+v, %v", plan, err)
+		}
+		check(t, recovery.RunGroup(ctx, at, plan, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})))
+		for _, id := range plan.Left { // a restart ends the rescue, so the ordinary rules must do from here on
+			c.Kill(id)
+		}
+		for _, id := range plan.Left {
+			c.Restart(id)
+		}
+		put(behind, "new")
+		for _, id := range plan.Left {
+			for _, key := range []string{"early", "late", "new"} {
+				eventually(t, "each survivor has the key "+key, func() bool {
+					answer, _ := c.Node(id).Group(1).QueryStale(ctx, kv.AppendGet(nil, []byte(key)))
+					_, found, _ := kv.DecodeValue(answer)
+					return found
+				})
+			}
+		}
+	})
+}

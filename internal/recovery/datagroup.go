@@ -16,6 +16,7 @@ import (
 var (
 	replicaService   = calls.NewService("flotilla.recovery.replica", calls.GroupID, calls.Record[replicaReport](&codec))
 	leadGroupService = calls.NewService("flotilla.recovery.lead-group", calls.Record[groupOrder](&codec), calls.Empty)
+	barrierService   = calls.NewService("flotilla.recovery.barrier", calls.GroupID, calls.Empty)
 )
 
 // replicaReport is a Report that describes the node's replica of a data group, if it Holds one.
@@ -36,6 +37,10 @@ func (s *Survivor) serveDataGroups(at calls.Server) {
 		_, runs := s.Engine.GroupStatus(id)
 		_, stored := s.Log.State(id)
 		return replicaReport{runs || stored, s.reportOn(id)}, nil
+	})
+	barrierService.Serve(at, func(ctx context.Context, _ wire.NodeID, id wire.GroupID) (calls.None, error) {
+		_, err := s.Engine.Barrier(ctx, id)
+		return calls.None{}, err
 	})
 	leadGroupService.Serve(at, func(_ context.Context, _ wire.NodeID, o groupOrder) (calls.None, error) {
 		if status, _ := s.Engine.GroupStatus(o.Group); isMajority(o.Survivors, &status.Members) && status.Leader != wire.NoNode {
@@ -77,14 +82,14 @@ func PlanGroup(ctx context.Context, at CatalogNode, id wire.GroupID) (ops.GroupR
 func planGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]replicaReport) (plan ops.GroupRecovery, _ error) {
 	var replicas []Report
 	var silent, removed []wire.NodeID
-	members := g.Members
+	var members wire.Membership // the newest that a replica acts on; after a crash, that can be older than the catalog's
 	for _, n := range nodes {
 		a, answered := answers[n]
 		if removed = union(removed, a.Report.Removed); !answered {
 			silent = append(silent, n)
 		} else if a.Holds && !slices.Contains(g.Lost, n) {
 			replicas, plan.Left = append(replicas, a.Report), append(plan.Left, n)
-			if a.Report.Members.Index > members.Index {
+			if a.Report.Members.Index > members.Index || len(members.Voters) == 0 {
 				members = a.Report.Members
 			}
 		}
@@ -93,7 +98,11 @@ func planGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]re
 		return plan, refusal("nodes %s do not answer, and may have a replica: start them with flotilla 0.4 or later, "+
 			"or if they are gone for good, use `flotilla member remove --unsafe-force`", ops.NodeList(silent))
 	}
-	plan.Group, plan.Done = g.ID, isMajority(without(members.Members(), union(removed, g.Lost)), &members)
+	hasQuorum := func(m *wire.Membership) bool { return isMajority(without(m.Members(), union(removed, g.Lost)), m) }
+	if len(members.Voters) == 0 {
+		members = g.Members
+	}
+	plan.Group, plan.Done = g.ID, hasQuorum(&members) && (members.Index >= g.Members.Index || hasQuorum(&g.Members))
 	if plan.Done || len(replicas) == 0 {
 		return plan, nil
 	}
@@ -122,10 +131,12 @@ func planGroup(g *catalog.Group, nodes []wire.NodeID, answers map[wire.NodeID]re
 // RunGroup carries out a plan that has a Source: the surviving replicas elect the furthest, which takes the votes away from the others.
 // first is a command that does no harm to the group's machine. After an error, plan and run again at any node.
 func RunGroup(ctx context.Context, at CatalogNode, plan ops.GroupRecovery, first []byte) (err error) {
-	for id := plan.Group; !plan.Done; {
-		call, cancel := context.WithTimeout(ctx, callPatience)
-		_, _ = leadGroupService.Call(call, at, plan.Source, groupOrder{id, plan.Left, first}) // the next plan shows what is left to do
-		cancel()
+	for id := plan.Group; !plan.Done || !settle(ctx, at, id, plan.Left); {
+		if !plan.Done {
+			call, cancel := context.WithTimeout(ctx, callPatience)
+			_, _ = leadGroupService.Call(call, at, plan.Source, groupOrder{id, plan.Left, first}) // the next plan shows what is left to do
+			cancel()
+		}
 		if err = pause.For(ctx, stepEvery); err == nil {
 			plan, err = PlanGroup(ctx, at, id)
 		}
@@ -134,4 +145,10 @@ func RunGroup(ctx context.Context, at CatalogNode, plan ops.GroupRecovery, first
 		}
 	}
 	return nil
+}
+
+// settle reports whether a recovered group has committed one more entry. A replica stores its commit index only along with a write.
+// Without that entry, a crash could take the survivors back to the joint membership, which needs the votes of the removed nodes.
+func settle(ctx context.Context, at Node, id wire.GroupID, survivors []wire.NodeID) bool {
+	return len(gather(ctx, at, barrierService, survivors, id)) > 0
 }

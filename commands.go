@@ -22,6 +22,39 @@ func (g *Group) Commands(after, through Index, maxBytes int) (commands []Command
 	if through = min(through, s.Commit); through <= after {
 		return nil, after, nil
 	}
+	return g.readCommands(after, through, maxBytes)
+}
+
+// LogEnd returns the index and the term of the last entry that this node's replica has stored, whether or not it is committed.
+func (g *Group) LogEnd() (Index, Term, error) {
+	log, _ := g.host.store.State(g.id)
+	term, err := g.host.store.Term(g.id, log.Last)
+	return log.Last, term, err
+}
+
+// ReadLogTail passes to visit, in batches, all commands that this node's replica has stored after the index after. Unlike Commands it
+// includes those that are not known to be committed, so it is only for saving what is left of a group that has lost its quorum.
+//
+// It fails if the log is compacted or overwritten meanwhile. After any error, discard what visit has got.
+func (g *Group) ReadLogTail(after Index, visit func([]Command) error) error {
+	const batchBytes = 1 << 20
+	last, term, err := g.LogEnd()
+	for err == nil && after < last {
+		var batch []Command
+		if batch, after, err = g.readCommands(after, last, batchBytes); len(batch) > 0 {
+			err = visit(batch)
+		}
+	}
+	if err != nil {
+		return err
+	}
+	if now, err := g.host.store.Term(g.id, last); err != nil || now != term {
+		return &Error{Code: CodeNotApplied, Group: g.id, Detail: "the log has changed while it was read", Cause: err}
+	}
+	return nil
+}
+
+func (g *Group) readCommands(after, through Index, maxBytes int) (commands []Command, last Index, err error) {
 	entries, err := g.host.store.Entries(g.id, nil, after+1, through+1, maxBytes)
 	if errors.Is(err, wire.ErrCompacted) {
 		return nil, after, ErrCompacted

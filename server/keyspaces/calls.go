@@ -33,12 +33,14 @@ var (
 
 	// makeService has a replica catch up and make an export.
 	makeService = calls.NewService("keyspace.export", calls.GroupID, recordOf[madeExport]())
-	// remainsService is makeService for whatever state the replica has.
+	// remainsService is makeService for whatever the replica has, including the tail of its log.
 	remainsService = calls.NewService("keyspace.export.remains", calls.GroupID, recordOf[madeExport]())
 	// readService answers with a piece of an export. A read at the end frees the file.
 	readService = calls.NewService("keyspace.export.read", recordOf[pieceRequest](), calls.Bytes)
 	// standingService asks how far a replica has come. It needs no quorum.
 	standingService = calls.NewService("keyspace.standing", calls.GroupID, recordOf[standing]())
+	// logEndService asks where the log of a replica ends. Versions before 0.4 lack it.
+	logEndService = calls.NewService("keyspace.log-end", calls.GroupID, recordOf[logEnd]())
 
 	// copyService has a node make a new keyspace from its replica of another.
 	copyService = calls.NewService("keyspace.copy", recordOf[copyRequest](), recordOf[flotilla.Imported]())
@@ -76,7 +78,12 @@ func callReplica[Q, R any](ctx context.Context, host *flotilla.Host, id flotilla
 	reply, err := service.Call(ctx, host, host.NodeID(), request)
 	switch flotilla.CodeOf(err) {
 	case flotilla.CodeUnknownGroup:
-		return service.CallMember(ctx, host.Group(id), request)
+		if reply, err = service.CallMember(ctx, host.Group(id), request); flotilla.CodeOf(err) == flotilla.CodeUnreachable {
+			err = &flotilla.Error{ // the transport's error knows no group
+				Code: flotilla.CodeUnreachable, Group: id,
+				Detail: "no node in reach can serve this keyspace: start its nodes, or if they are gone for good, see flotilla keyspace restore",
+			}
+		}
 	case flotilla.CodeStorage:
 		// If no member has done anything either, the fault here tells the operator more than their refusals.
 		if other, failure := service.CallMember(ctx, host.Group(id), request); failure == nil || flotilla.CodeOf(failure) == flotilla.CodeUnknownOutcome {

@@ -37,6 +37,7 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 	callstest.Golden(t, makeService, "keyspace.export", 300, "cd012c", made, madeHex)
 	callstest.Golden(t, remainsService, "keyspace.export.remains", 300, "cd012c", made, madeHex)
 	callstest.Golden(t, readService, "keyspace.export.read", pieceRequest{7, 300}, "9207cd012c", []byte{1, 2}, "0102")
+	callstest.Golden(t, logEndService, "keyspace.log-end", 300, "cd012c", logEnd{2, 9}, "920209")
 	callstest.Golden(t, standingService, "keyspace.standing", 300, "cd012c", standing{9, 300, 1 << 20}, "9309cd012cce00100000")
 
 	callstest.Golden(t, copyService, "keyspace.copy",

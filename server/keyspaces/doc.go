@@ -85,6 +85,7 @@
 //	export.go         fetching one from a node with a replica
 //	exportfile.go     making one at that node, and holding it until it is read
 //	remains.go        fetching one from what is left of a keyspace without a majority
+//	logtail.go        adding the writes that such a replica has stored but not applied
 //
 // Backups:
 //

@@ -152,22 +152,29 @@ func (f *files) serveRead(_ context.Context, _ flotilla.NodeID, q pieceRequest) 
 // finder returns the machine that an export is made of.
 type finder func(context.Context, flotilla.GroupID) (*mvcc.Machine, error)
 
+// stateWriter writes the state that an export of a machine has.
+type stateWriter func(context.Context, flotilla.GroupID, *mvcc.Machine, io.Writer) error
+
+func writeApplied(_ context.Context, _ flotilla.GroupID, m *mvcc.Machine, w io.Writer) error {
+	return m.WriteState(w)
+}
+
 func (n *Node) serveMake(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
-	return n.makeExport(ctx, id, n.caughtUp)
+	return n.makeExport(ctx, id, n.caughtUp, writeApplied)
 }
 
 func (n *Node) serveRemains(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
-	return n.makeExport(ctx, id, n.asItIs)
+	return n.makeExport(ctx, id, n.asItIs, n.writeWithTail)
 }
 
-func (n *Node) makeExport(ctx context.Context, id flotilla.GroupID, find finder) (madeExport, error) {
+func (n *Node) makeExport(ctx context.Context, id flotilla.GroupID, find finder, write stateWriter) (madeExport, error) {
 	ticket, err := n.files.reserve(id)
 	if err != nil {
 		return madeExport{}, err
 	}
 	var db *etcdfile.Database
 	err = n.guard.Do(id, "an export", func() (err error) {
-		db, err = n.makeFile(ctx, id, find)
+		db, err = n.makeFile(ctx, id, find, write)
 		return err
 	})
 	if guard.Aborted(err) { // with this code, other replicas are asked once
@@ -207,7 +214,7 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 }
 
 // makeFile converts this node's replica.
-func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID, find finder) (*etcdfile.Database, error) {
+func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID, find finder, write stateWriter) (*etcdfile.Database, error) {
 	machine, err := find(ctx, id)
 	if err != nil {
 		return nil, err
@@ -220,7 +227,9 @@ func (n *Node) makeFile(ctx context.Context, id flotilla.GroupID, find finder) (
 	var writing sync.WaitGroup
 	defer writing.Wait()
 	defer from.Close()
-	writing.Go(func() { to.CloseWithError(n.guard.Do(id, "an export", func() error { return machine.WriteState(to) })) })
+	writing.Go(func() {
+		to.CloseWithError(n.guard.Do(id, "an export", func() error { return write(ctx, id, machine, to) }))
+	})
 	db, err := etcdfile.FromState(ctx, from, n.files.dir)
 	if err != nil {
 		return nil, &wire.Error{Code: wire.CodeStorage, Group: id, Detail: "make the export: " + err.Error()}

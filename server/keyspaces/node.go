@@ -161,6 +161,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.host = host
 	n.hosted.Store(true)
 	n.started()
+	n.files.removeScratch() // a crash may have left it
 	n.leases.start()
 	historyService.Serve(host, n.serveHistory)
 	n.keep("following the replicas", n.signalOutages)
@@ -171,6 +172,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	makeService.Serve(host, n.serveMake)
 	remainsService.Serve(host, n.serveRemains)
 	standingService.Serve(host, n.serveStanding)
+	logEndService.Serve(host, n.serveLogEnd)
 	copyService.Serve(host, n.serveCopy)
 	hashService.Serve(host, n.serveHash)
 	retireService.Serve(host, n.serveRetire)

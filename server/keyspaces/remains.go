@@ -67,19 +67,21 @@ type remains struct {
 	group flotilla.GroupID
 	// standings has the last word of each replica. A node that falls silent stays in it.
 	standings map[flotilla.NodeID]standing
+	// ends has where the logs of those replicas end, if their nodes have said so.
+	ends map[flotilla.NodeID]logEnd
 	// failures has the last error of each node that was asked for the export.
 	failures map[flotilla.NodeID]error
 }
 
 // exportFurthest has the most advanced replica among nodes make an export.
 func exportFurthest(ctx context.Context, via calls.Caller, nodes []flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
-	r := remains{via, id, map[flotilla.NodeID]standing{}, map[flotilla.NodeID]error{}}
+	r := remains{via, id, map[flotilla.NodeID]standing{}, map[flotilla.NodeID]logEnd{}, map[flotilla.NodeID]error{}}
 	for since := time.Now(); ; {
 		r.survey(ctx, nodes)
 		if ctx.Err() != nil {
 			return madeExport{}, &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: context.Cause(ctx)}
 		}
-		best := furthest(r.standings)
+		best := r.best()
 		if len(best) == 0 {
 			return madeExport{}, &wire.Error{
 				Code: wire.CodeConflict, Group: id,
@@ -115,9 +117,14 @@ func (r *remains) survey(ctx context.Context, nodes []flotilla.NodeID) {
 		var again []flotilla.NodeID
 		asking, cancel := context.WithTimeout(ctx, askPatience)
 		for a := range standingService.Each(asking, r.via, nodes, r.group) {
-			switch code := flotilla.CodeOf(a.Err); {
-			case a.Err == nil:
+			end, err := logEnd{}, a.Err
+			if err == nil {
 				r.standings[a.Node] = a.Reply
+				end, err = logEndService.Call(asking, r.via, a.Node, r.group)
+			}
+			switch code := flotilla.CodeOf(err); {
+			case err == nil:
+				r.ends[a.Node] = end
 			case code == wire.CodeUnknownGroup:
 				delete(r.standings, a.Node)
 			case code == wire.CodeStaleEpoch || code == wire.CodeOverloaded:
@@ -139,6 +146,24 @@ func (r *remains) exportAt(ctx context.Context, node flotilla.NodeID) (madeExpor
 	}
 	_, _ = readService.Call(ctx, r.via, node, pieceRequest{made.Ticket, made.Size}) // frees the file, as the holder would later
 	return madeExport{}, &wire.Error{Code: wire.CodeUnknownGroup, Group: r.group, Detail: "its replica was replaced"}
+}
+
+// best returns the nodes with the newest log, sorted. A node that has not told the end of its log, as one before 0.4, exports only
+// what it has applied. It is among the best only if no other log goes beyond that.
+func (r *remains) best() []flotilla.NodeID {
+	var newest logEnd
+	for node := range r.standings {
+		if r.ends[node].compare(newest) > 0 {
+			newest = r.ends[node]
+		}
+	}
+	offers := map[flotilla.NodeID]standing{}
+	for node, s := range r.standings {
+		if end, told := r.ends[node]; !told || end == newest {
+			offers[node] = standing{Index: max(s.Index, end.Index)}
+		}
+	}
+	return furthest(offers)
 }
 
 // furthest returns the nodes whose replicas have applied most, sorted.

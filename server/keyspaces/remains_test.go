@@ -71,3 +71,20 @@ func TestRemainsComeFromTheFurthestReplicaThatIsLeft(t *testing.T) {
 		})
 	}
 }
+
+func TestRemainsAreRankedByTheirLogs(t *testing.T) {
+	for name, c := range map[string]struct {
+		ends map[flotilla.NodeID]logEnd
+		want flotilla.NodeID
+	}{
+		"longer log":            {map[flotilla.NodeID]logEnd{1: {1, 8}, 2: {1, 9}}, 2},
+		"later term":            {map[flotilla.NodeID]logEnd{1: {1, 20}, 2: {2, 9}}, 2},
+		"old version is behind": {map[flotilla.NodeID]logEnd{2: {1, 9}}, 2},
+		"old version is ahead":  {map[flotilla.NodeID]logEnd{2: {1, 7}}, 1},
+	} {
+		r := remains{standings: map[flotilla.NodeID]standing{1: {Index: 8}, 2: {}}, ends: c.ends}
+		if got := r.best(); len(got) != 1 || got[0] != c.want {
+			t.Errorf("%s: the best are %v", name, got)
+		}
+	}
+}

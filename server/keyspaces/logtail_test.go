@@ -1,0 +1,73 @@
+package keyspaces_test
+
+import (
+	"bytes"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/testenv"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// The survivor is killed before it can learn that the last write is committed.
+func TestRemainsHaveTheTailOfTheLog(t *testing.T) {
+	for _, snapshot := range []bool{false, true} {
+		testenv.Bubble(t, func(t *testing.T) {
+			c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})
+			id := c.Create("a")
+			time.Sleep(5 * time.Second)
+			leader := c.Leader("a")
+			left := leader%3 + 1
+			put := func(key string) {
+				command := mvccwire.Request(mvccwire.OpPut, mvccwire.AppendBytes(nil, 1, []byte(key)))
+				if _, err := c.Node(leader).Host.Group(id).Propose(t.Context(), command); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if put("first-key"); snapshot {
+				time.Sleep(time.Second)
+				if _, err := c.Node(left).Host.Group(id).Snapshot(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			c.Kill(6 - leader - left)
+			put("last-key")
+			c.Kill(left)
+			c.Kill(leader)
+			c.Restart(left)
+			time.Sleep(time.Second)
+			for range 2 {
+				var file bytes.Buffer
+				revision, err := c.Node(left).Host.Admin().ExportRemains(t.Context(), "a", &file)
+				if err != nil || revision != 3 || !strings.Contains(file.String(), "first-key") || !strings.Contains(file.String(), "last-key") {
+					t.Fatalf("the export lacks a write: revision %d, %v", revision, err)
+				}
+			}
+			if _, revision := c.Node(left).Keyspaces.Store().Lookup(id).Latest(); revision >= 3 {
+				t.Error("the replica itself has applied the tail")
+			}
+		})
+	}
+}
+
+func TestExportWithoutAReplicaNamesTheCause(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
+		id := c.Create("a")
+		time.Sleep(5 * time.Second)
+		g, _ := c.Node(1).Host.View().FindGroup(id)
+		left := flotilla.NodeID(1 + 2 + 3 + 4)
+		for _, voter := range g.Voters {
+			c.Kill(voter)
+			left -= voter
+		}
+		time.Sleep(time.Minute)
+		if _, err := c.Node(left).Keyspaces.Export(t.Context(), id, io.Discard); err == nil || !strings.Contains(err.Error(), "can serve this keyspace") {
+			t.Error(err)
+		}
+	})
+}

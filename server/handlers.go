@@ -121,7 +121,13 @@ func recoverGroup(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecov
 	plan, err := planGroupRecovery(ctx, t, q)
 	switch {
 	case err != nil, plan.Done:
-	case plan.Source != wire.NoNode: // the new term must begin with a command, and opening a session changes no key
+	case plan.Source != wire.NoNode:
+		if prepare := t.conn.server.cfg.PrepareRecovery; prepare != nil {
+			if plan.NewLife, err = prepare(ctx, q.Group, plan.KeptUpTo); err != nil {
+				return plan, err
+			}
+		}
+		// The new term must begin with a command, and opening a session changes no key.
 		err = recovery.RunGroup(ctx, t.host(), plan, kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen}))
 	case q.AcceptEmpty:
 		plan.Successor, err = t.host().Admin().ForceReplaceGroup(ctx, q.Group)

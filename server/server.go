@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/fair"
 	"flotilla/internal/guard"
 	"flotilla/internal/revocation"
+	"flotilla/raft/wire"
 	"flotilla/server/audit"
 )
 
@@ -53,6 +54,8 @@ type Config struct {
 	Findings func() []protocol.Finding
 	// ConfigureBackup carries out `flotilla backup configure`. It is meant for Shipper.Configure of package server/backup, and may be nil.
 	ConfigureBackup func(context.Context, catalog.Backup) error
+	// PrepareRecovery is called before `flotilla group recover` changes a group. It is meant for Shipper.PrepareRecovery, and may be nil.
+	PrepareRecovery func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)
 	// Audit, if set, is told of administrative operations, exports and refusals. The caller closes it.
 	Audit *audit.Log
 	// CutOffAfter is how long the node serves data without news of the cluster, and so of revocations. A negative value is for ever.

@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"flotilla/catalog"
+	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/internal/ops"
 	"flotilla/raft/wire"
@@ -68,8 +70,11 @@ func (c connection) planGroups(ctx context.Context, ids []wire.GroupID) ([]ops.G
 		if err != nil {
 			return nil, err
 		}
+		anyRemoved := slices.ContainsFunc(st.Nodes, func(n protocol.NodeStatus) bool { return n.State == "removed" })
 		for _, g := range st.Groups {
-			if g.Kind != catalog.KeyspaceKind && survey.MajorityRemoved(&st, &g) {
+			// An interrupted recovery can leave a group that shows only survivors as its voters, but still needs the outgoing ones.
+			interrupted := anyRemoved && g.ID != wire.MetadataGroup && (g.State == protocol.GroupLeaderless || g.State == protocol.GroupElecting)
+			if g.Kind != catalog.KeyspaceKind && (interrupted || survey.MajorityRemoved(&st, &g)) {
 				ids = append(ids, g.ID)
 			}
 		}
@@ -122,6 +127,9 @@ func groupRecoveryText(groups []ops.GroupRecovery) string {
 			text = "has no replica left: --accept-empty replaces it by an empty group"
 		}
 		lines = append(lines, fmt.Sprintf("group %d %s", g.Group, text))
+		if g.NewLife {
+			lines = append(lines, "the backup may have later writes, so it stays as it is and a new life begins: see 'flotilla backup lives'")
+		}
 	}
 	return strings.Join(lines, "\n")
 }

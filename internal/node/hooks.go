@@ -64,3 +64,10 @@ func (n *Node) configureBackup(ctx context.Context, b catalog.Backup) error {
 	}
 	return &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
 }
+
+func (n *Node) prepareRecovery(ctx context.Context, id flotilla.GroupID, keptUpTo flotilla.Index) (newLife bool, _ error) {
+	if s := n.Shipper(); s != nil {
+		return s.PrepareRecovery(ctx, id, keptUpTo)
+	}
+	return false, &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
+}

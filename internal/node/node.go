@@ -127,7 +127,7 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 	c := cfg.Server
 	c.Metrics, c.Registerer, c.Audit = registry, registry, n.audit
 	c.Keyspaces, c.KeyspaceHistory = n.Keyspaces.Figures, n.Keyspaces.Recent
-	c.Findings, c.Browse, c.ConfigureBackup = n.findings, n.browse, n.configureBackup
+	c.Findings, c.Browse, c.ConfigureBackup, c.PrepareRecovery = n.findings, n.browse, n.configureBackup, n.prepareRecovery
 	service, err := server.Open(ctx, cfg.Host, c)
 	if err != nil {
 		return err

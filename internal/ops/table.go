@@ -217,6 +217,8 @@ type GroupRecovery struct {
 	KeptUpTo wire.Index  `json:"kept_up_to,omitzero"`
 	// Successor is the empty group that has taken over the shards.
 	Successor wire.GroupID `json:"successor,omitzero"`
+	// NewLife says that the backup has begun another life, because it may have been ahead of Source.
+	NewLife bool `json:"new_backup_life,omitzero"`
 }
 
 // StrandedGroup is a data group without its majority. Left are the survivors that have a replica of it.

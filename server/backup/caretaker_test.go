@@ -15,6 +15,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/recovery"
+	"flotilla/kv"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
 )
@@ -142,6 +143,56 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 			c.expect("b", Moment{}, unknown)
 		})
 	}
+}
+
+func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, c *cluster) {
+		ctx, command := t.Context(), kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
+		saved := func() flotilla.Index {
+			newest, err := c.reader().newestSnapshots(ctx)
+			check(t, err)
+			return newest[1].To
+		}
+		c.startAll()
+		c.configure(catalog.Backup{EverySeconds: 60})
+		left := c.nodes[1] // it leads neither group, so that the folder gets ahead of it in group 1 alone
+		for left.leads(0) || left.leads(1) {
+			left = c.nodes[left.host.NodeID()+1]
+		}
+		self := left.host.NodeID()
+		gone := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3}, func(id flotilla.NodeID) bool { return id == self })
+		last, _, err := left.host.Group(1).LogEnd()
+		check(t, err)
+		if began, err := left.PrepareRecovery(ctx, 1, last); began || err != nil {
+			t.Fatalf("a backup that is not ahead begins a life: %v, %v", began, err)
+		}
+		each(gone, func(id flotilla.NodeID) { c.net.Cut(c.addrs[self], c.addrs[id]) })
+		for range 20 {
+			_, err := c.nodes[gone[0]].host.Group(1).Propose(ctx, command)
+			check(t, err)
+		}
+		c.wait(time.Minute + 2*shipEvery)
+		lost := saved()
+		each(gone, c.kill)
+		c.recoverWithout(gone)
+		c.lives(1)
+		plan, err := recovery.PlanGroup(ctx, left.host, 1)
+		check(t, err)
+		for _, want := range []bool{true, false} { // the command may be repeated
+			if began, err := left.PrepareRecovery(ctx, 1, plan.KeptUpTo); began != want || err != nil {
+				t.Fatalf("a new life: %v, %v; want %v", began, err, want)
+			}
+		}
+		check(t, recovery.RunGroup(ctx, left.host, plan, command))
+		c.wait(4 * shipEvery)
+		lives := c.lives(2)
+		if c.source.Life = lives[0].ID; saved() != lost {
+			t.Errorf("the old life ends at %d, not at %d", saved(), lost)
+		}
+		if c.source.Life = lives[1].ID; saved() <= plan.KeptUpTo || saved() >= lost {
+			t.Errorf("the new life ends at %d, not between %d and %d", saved(), plan.KeptUpTo, lost)
+		}
+	})
 }
 
 func TestNewLeaderShipsABacklogAtOnce(t *testing.T) {

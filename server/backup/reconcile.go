@@ -3,6 +3,7 @@ package backup
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"time"
@@ -88,4 +89,44 @@ func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 		return fmt.Sprintf("its %s is not that of the recovered catalog", e.subject())
 	}
 	return ""
+}
+
+// PrepareRecovery must precede the recovery of a data group whose log is kept up to an index. If the folder has a later state of the
+// group, or cannot be listed, the backup begins another life, and PrepareRecovery reports that. In the old folder, the lost state would
+// count as the newest until the log had passed its index, and would then expire although it is the last copy of some writes.
+func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error) {
+	settings := s.host.View().Backup()
+	if settings.IsZero() {
+		return false, nil
+	}
+	refusal := func(why any) error {
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
+			"the backup may be ahead of the surviving replicas, and cannot begin a new life (%v): mend that, or give the backup another place", why)}
+	}
+	t, err := s.open(settings)
+	if err != nil {
+		return false, refusal(err)
+	}
+	defer t.close()
+	if !s.mayBeAhead(ctx, t, id, keptUpTo) {
+		return false, nil
+	}
+	if !s.mayBeginLife() {
+		return false, refusal("the upgrade is not finalized")
+	}
+	// Once the catalog has the new life, a bucket that is down must not hold up the recovery.
+	if err := s.beginLife(ctx, *t); placeOf(s.host.View().Backup()) == placeOf(settings) {
+		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))
+	}
+	return true, nil
+}
+
+// mayBeAhead reports whether the folder may have a snapshot of a group after an index. The survivors may not have heard of the last one.
+func (s *Shipper) mayBeAhead(ctx context.Context, t *target, id wire.GroupID, index wire.Index) bool {
+	ctx, cancel := context.WithTimeout(ctx, 2*shipEvery)
+	defer cancel()
+	s.followSeries()
+	at, _, _ := s.ledger.position(id)
+	saved, err := (&Reader{bucket: patient{t.bucket}, cluster: t.cluster}).newestSnapshots(ctx)
+	return err != nil || max(at.Index, saved[id].To) > index
 }

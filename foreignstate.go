@@ -15,13 +15,18 @@ import (
 )
 
 // ErrForeignState says that a Durable machine has state that this node did not write. The machine is not called again and not
-// closed, so the state stays as it is. Open returns the error when a cluster is founded. Later, the group is out of service on
-// this node. Admin.FoundGroup brings existing state into a cluster.
+// closed, so the state stays as it is, and the group is out of service on this node. When a cluster is founded, Open returns the
+// error if the machine is a StateReporter or the node is the only one. Admin.FoundGroup brings existing state into a cluster.
 var ErrForeignState = errors.New("the state machine has state that this node did not write")
+
+// errMayBeOwn accompanies ErrForeignState at a founder that may turn out to be a member that has lost its data directory. Only its
+// peers can tell it so, and therefore Open must not fail.
+var errMayBeOwn = errors.New("if this node has only lost its data directory, it joins again and replaces the state by itself")
 
 // StateReporter is a Durable machine that can tell whether it is empty. Implement it if its files may hold data without an applied
 // index, such as that of an earlier program. Without it, a node cannot refuse such data. It can only keep a copy in Dir/machines,
-// and log an error if other replicas began with less.
+// and log an error if other replicas began with less. A StateReporter is also refused if its state has outlived the data directory,
+// where that of another machine is copied and replaced.
 type StateReporter interface {
 	Durable
 	// HasState reports whether the machine held any data when it was made. It is called after Applied has returned 0.
@@ -29,29 +34,37 @@ type StateReporter interface {
 }
 
 // takeCustody decides whether the node may write, and so also erase, the state of m, which includes the log up to applied.
-func (h *Host) takeCustody(id GroupID, m Durable, applied Index) error {
+// shared says that another group has the same machine.
+func (h *Host) takeCustody(id GroupID, m Durable, applied Index, shared bool) error {
 	owned := custody.In(h.cfg.Dir)
 	log, held := h.store.State(id)
 	taken := owned.Has(id)
 	unwritten := !held && !taken || held && h.neverApplied(&log)
-	foreign := unwritten && applied > 0
-	reporter, reports := m.(StateReporter)
-	if reports && applied == 0 {
-		if err := h.callMachine(id, "HasState", func() error { foreign = reporter.HasState(); return nil }); err != nil {
-			return err
-		}
-	}
-	if foreign {
-		return errors.Join(fmt.Errorf("%w (%T of group %d, applied index %d), and it is left untouched: move it away and start the node again; "+
-			"to bring it into the cluster, pass it to Admin.FoundGroup", ErrForeignState, m, id, applied), owned.Release(id))
-	}
-	// The origin of these states is in doubt, but refusing them would stop sound programs and repairs. One that is ahead of the
-	// log may be so because the disk has lost writes. At the first start, only a directory made by Restore has used logs.
-	restored := !taken && h.start == 1
 	snapshot, _, _ := h.shelf.Newest(id)
 	ahead := held && log.Err == nil && applied > max(log.Last, snapshot.Index)
-	if applied == 0 && !reports && (unwritten || restored) || applied > 0 && (restored || ahead) {
-		return h.copyState(id, m, applied)
+	restored := !taken && h.start == 1 // at the first start, only a directory made by Restore has used logs
+	reporter, reports := m.(StateReporter)
+	switch {
+	case shared && applied > 0 && (!held || unwritten || ahead):
+		return fmt.Errorf("%w: the %T of group %d has the applied index of another group: %s", ErrSharedMachine, m, id, unshare)
+	case shared: // its state was judged for the first group
+	case applied == 0 && reports:
+		var has bool
+		if err := h.callMachine(id, "HasState", func() error { has = reporter.HasState(); return nil }); err != nil {
+			return err
+		} else if has {
+			return h.refuseState(id, m, applied)
+		}
+	case applied > 0 && unwritten:
+		// An earlier replica on this node, whose log is lost, has ended before the group added this one.
+		if applied > h.placed(id).SinceOf(h.NodeID()) || reports && !taken {
+			return h.refuseState(id, m, applied)
+		}
+		return h.copyState(id, m, applied, true)
+	case unwritten || restored || ahead:
+		// The origin of these states is in doubt, but refusing them would stop sound programs and repairs. One that is ahead of
+		// the log may be so because the disk has lost writes.
+		return h.copyState(id, m, applied, false)
 	}
 	if !taken { // a full disk must not stop the replica: without the record, less is erased and never more
 		if err := owned.Take(id, custody.Unknown); err != nil {
@@ -59,6 +72,16 @@ func (h *Host) takeCustody(id GroupID, m Durable, applied Index) error {
 		}
 	}
 	return nil
+}
+
+// refuseState returns ErrForeignState with advice. It gives up custody, so that no later replica erases the state as a leftover.
+func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
+	err := fmt.Errorf("%w (%T of group %d, applied index %d), and it is left untouched: if groups share a file, give each its own; "+
+		"otherwise move it away and start the node again; to bring it into the cluster, pass it to Admin.FoundGroup", ErrForeignState, m, id, applied)
+	if _, reports := m.(StateReporter); !reports && h.newborn() && len(h.unmet()) > 0 {
+		err = fmt.Errorf("%w; %w", err, errMayBeOwn)
+	}
+	return errors.Join(err, custody.In(h.cfg.Dir).Release(id))
 }
 
 // neverApplied reports whether a replica's files prove that its machine was never given a command or a snapshot.
@@ -76,8 +99,8 @@ func (h *Host) neverApplied(log *wire.GroupState) bool {
 	return true
 }
 
-// copyState keeps a copy of m's state, and takes the machine into custody.
-func (h *Host) copyState(id GroupID, m Durable, applied Index) error {
+// copyState keeps a copy of m's state, and takes the machine into custody. If a required copy fails, the machine is refused.
+func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) error {
 	owned := custody.In(h.cfg.Dir)
 	var path string
 	var size int64
@@ -92,11 +115,13 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index) error {
 	switch {
 	case multiraft.Obstacle(err):
 		return err
+	case err != nil && required: // err is not wrapped, because ErrDamaged in it would start a repair
+		return fmt.Errorf("%w; no copy of it could be kept: %v", h.refuseState(id, m, applied), err)
 	case err != nil: // a damaged machine must still be repaired
 		h.log.Warn("no copy could be kept of the state that a machine began with", "group", id, "error", err)
 		size = custody.Unknown
 	case applied > 0:
-		h.log.Warn("a state machine has state that the log here does not account for: a copy is kept", "group", id, "applied", applied, "copy", path,
+		h.alarms.Warn("a state machine has state that the log here does not account for: a copy is kept", "group", id, "applied", applied, "copy", path,
 			"next", "delete the copy if you do not need it")
 		size = custody.Unknown
 	case size > 0:

@@ -439,7 +439,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 	h.steward, h.scrub = h.newSteward(), h.newScrubber() // before groups are added: restoring group 0 wakes the steward
 	for _, g := range h.store.Groups() {
 		c := h.groupConfig(h.placed(g.Group))
-		if misused(c.Fault) && h.newborn() {
+		if misused(c.Fault) && !errors.Is(c.Fault, errMayBeOwn) && h.newborn() {
 			return errors.Join(c.Fault, h.engine.Close(ctx))
 		}
 		if err := h.engine.AddGroup(c); err != nil {

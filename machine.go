@@ -147,14 +147,13 @@ func (h *Host) admitMachine(c *multiraft.GroupConfig, kind string, m StateMachin
 	keyspace := h.cfg.isKeyspace(kind)
 	if keyspace {
 		c.Machine = m
-	} else if err := h.checkShared(c.ID, m); err != nil {
-		return err
 	}
+	shared := !keyspace && h.noteShared(c.ID, m)
 	var applied Index
 	if d, durable := m.(Durable); durable {
 		err = h.callMachine(c.ID, "Applied", func() error { applied = d.Applied(); return nil })
 		if err == nil && !keyspace {
-			err = h.takeCustody(c.ID, d, applied)
+			err = h.takeCustody(c.ID, d, applied, shared)
 		}
 	}
 	if multiraft.Obstacle(err) {

@@ -8,16 +8,15 @@ import (
 )
 
 // Shared is a StateMachine that is made to serve several groups as one object. Those call it concurrently, each with indexes and
-// snapshots of its own. If a constructor returns any other machine with state for a second group, the node logs an error, and
-// refuses a Durable one with ErrSharedMachine.
+// snapshots of its own. If a constructor returns any other machine with state for a second group, the node logs an error.
 type Shared interface {
 	StateMachine
 	// SharedByGroups is never called.
 	SharedByGroups()
 }
 
-// ErrSharedMachine says that a constructor has returned one Durable machine for two groups. Open returns it when a cluster is
-// founded. Later, the second group is out of service on this node.
+// ErrSharedMachine says that a constructor has returned one Durable machine for two groups, and that its applied index cannot be
+// that of the second. That group is out of service on this node, because repairing it would erase the state of both.
 var ErrSharedMachine = errors.New("one state machine was returned for several groups")
 
 const unshare = "have the constructor return a separate machine for each group, or found the cluster with Config.Groups = 1 in an empty directory"
@@ -57,23 +56,20 @@ func (u *machineUsers) remove(id GroupID) {
 	}
 }
 
-// checkShared reports a machine that another group has already. A machine in memory may be shared on purpose by a program that
-// predates Shared, so it is only named. A Durable one has a single applied index, which the second group would take for damage.
-func (h *Host) checkShared(id GroupID, m StateMachine) error {
+// noteShared reports whether another group has m already, and logs that unless m is Shared. It refuses nothing, because a program
+// that predates Shared may share a machine on purpose.
+func (h *Host) noteShared(id GroupID, m StateMachine) bool {
 	h.machineUsers.remove(id)
 	object := objectOf(reflect.ValueOf(m), maxWrappers)
-	if _, meant := m.(Shared); meant || object == nil {
-		return nil
+	if object == nil {
+		return false
 	}
 	other, others := h.machineUsers.add(id, object)
-	if _, durable := m.(Durable); durable && others > 0 {
-		return fmt.Errorf("%w: groups %d and %d have the same %T: %s", ErrSharedMachine, other, id, m, unshare)
-	}
-	if others == 1 {
+	if _, meant := m.(Shared); others == 1 && !meant {
 		h.alarms.Error("one state machine was returned for several groups: they call it concurrently, and a snapshot of one replaces the state of all",
 			"groups", []GroupID{other, id}, "type", fmt.Sprintf("%T", m), "next", unshare+"; if it is made to be shared, implement flotilla.Shared")
 	}
-	return nil
+	return others > 0
 }
 
 // maxWrappers bounds how deep objectOf looks, because pointers can form a cycle.

@@ -1,6 +1,7 @@
 package library_test
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -112,6 +113,81 @@ func TestLeftoverOfAnEarlierReplica(t *testing.T) {
 	})
 }
 
+// unfreezable is a Durable machine whose state cannot be copied.
+type unfreezable struct{ *kept }
+
+func (unfreezable) Freeze() (flotilla.Frozen, error) { return nil, errors.New("an unknown format") }
+
+// A node whose machines keep their files on another disk comes back by itself after the loss of its data directory.
+func TestMachineOutlivesTheDataDirectory(t *testing.T) {
+	for _, state := range []string{"its own", "ahead of the group", "impossible to copy"} {
+		t.Run(state, func(t *testing.T) {
+			simulated(t, 3, func(t *testing.T, c *testCluster) {
+				own := &kept{}
+				c.change = withMachine(3, 1, own)
+				c.openAll()
+				add(t, c.hosts[3], 1, 5)
+				sum(t, c.hosts[3], 1)
+				c.close(3)
+				check(t, os.RemoveAll(c.dirOf(3)))
+				own.sum = 999
+				switch state {
+				case "ahead of the group":
+					own.applied = 500
+				case "impossible to copy":
+					c.change = withMachine(3, 1, unfreezable{own})
+				}
+				time.Sleep(2 * time.Second)
+				wantFailure(t, c.open(3), flotilla.ErrSuperseded)
+				c.close(3)
+				c.open(3)
+				if state != "its own" {
+					wantFault(t, c.hosts[3], 1, flotilla.ErrForeignState)
+					if c.close(3); own.sum != 999 {
+						t.Errorf("the refused state has become %d", own.sum)
+					}
+					return
+				}
+				c.await(3)
+				sum(t, c.hosts[3], 1)
+				c.close(3)
+				copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*"))
+				copied := slices.ContainsFunc(copies, func(path string) bool {
+					data, err := os.ReadFile(path)
+					var m kept
+					return err == nil && m.Restore(1, bytes.NewReader(data)) == nil && m.sum == 999
+				})
+				if !copied || own.sum != 5 {
+					t.Errorf("the sum is %d, want 5; the earlier state was copied: %v", own.sum, copied)
+				}
+			})
+		})
+	}
+}
+
+// Each file costs several syncs, and a node may have thousands of idle groups.
+func TestRestartRewritesNoRecordOfCustody(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		c.change = withMachine(0, 0, nil)
+		c.openAll()
+		c.close(1)
+		files, _ := filepath.Glob(filepath.Join(c.dirOf(1), "machines", "*"))
+		if len(files) != 3 {
+			t.Fatalf("want two records and one copy: %v", files)
+		}
+		old := time.Unix(1e6, 0)
+		for _, path := range files {
+			check(t, os.Chtimes(path, old, old))
+		}
+		c.open(1)
+		for _, path := range files {
+			if info, err := os.Stat(path); err != nil || !info.ModTime().Equal(old) {
+				t.Errorf("%s was written again: %v", path, err)
+			}
+		}
+	})
+}
+
 func TestStateAheadOfTheLogIsCopiedAndRepaired(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		m := reporting{&kept{}}
@@ -171,20 +247,9 @@ func TestSharedMachineIsNamed(t *testing.T) {
 					cfg.Logger, cfg.Groups = logger, groups
 					cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return m }
 				}
-				_, durable := m.(flotilla.Durable)
-				if durable && groups == 2 {
-					if _, err := flotilla.Open(t.Context(), c.config(1)); !errors.Is(err, flotilla.ErrSharedMachine) {
-						t.Fatal(err)
-					}
-					return
-				}
 				c.openAll()
 				id, err := c.hosts[1].Admin().CreateGroup(t.Context(), "", nil)
 				check(t, err)
-				if durable {
-					wantFault(t, c.hosts[1], id, flotilla.ErrSharedMachine)
-					return
-				}
 				add(t, c.hosts[1], id, 1)
 				if _, meant := m.(flotilla.Shared); strings.Contains(logged(), "for several groups") == meant {
 					t.Errorf("%T: the log is %q", m, logged())
@@ -192,6 +257,24 @@ func TestSharedMachineIsNamed(t *testing.T) {
 			})
 		}
 	}
+}
+
+// A second group would take the applied index of the first for damage, and its repair would erase the state of both.
+func TestSharedMachineWithAnotherGroupsIndexIsRefused(t *testing.T) {
+	simulated(t, 1, func(t *testing.T, c *testCluster) {
+		m := &kept{}
+		c.change = func(cfg *flotilla.Config) {
+			cfg.Groups, cfg.NewMachine = 1, func(flotilla.GroupID) flotilla.StateMachine { return m }
+		}
+		c.openAll()
+		add(t, c.hosts[1], 1, 5)
+		id, err := c.hosts[1].Admin().CreateGroup(t.Context(), "", nil)
+		check(t, err)
+		wantFault(t, c.hosts[1], id, flotilla.ErrSharedMachine)
+		if got := sum(t, c.hosts[1], 1); got != 5 {
+			t.Errorf("the sum is %d, want 5", got)
+		}
+	})
 }
 
 func existingState(state string, failure error) func(io.Writer) error {

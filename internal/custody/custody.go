@@ -29,7 +29,9 @@ func (r Record) path(id wire.GroupID) string {
 }
 
 func (r Record) create() error {
-	if err := os.MkdirAll(r.dir, 0o700); err != nil {
+	if err := os.Mkdir(r.dir, 0o700); errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
 		return err
 	}
 	return atomicfile.SyncDir(filepath.Dir(r.dir))
@@ -44,6 +46,9 @@ func (r Record) Has(id wire.GroupID) bool {
 // Take durably records that flotilla writes the group's state from now on. initial is the size in bytes of the state that the
 // machine began with, or Unknown.
 func (r Record) Take(id wire.GroupID, initial int64) error {
+	if was, err := r.Initial(id); err == nil && was == initial {
+		return nil
+	}
 	if err := r.create(); err != nil {
 		return err
 	}
@@ -87,12 +92,19 @@ func (r Record) Copy(id wire.GroupID, state io.WriterTo) (path string, size int6
 	hash := sha256.New()
 	w := bufio.NewWriter(io.MultiWriter(f, hash))
 	size, err = state.WriteTo(w)
-	if err := errors.Join(err, w.Flush(), f.Sync(), f.Close()); err != nil {
+	if err := errors.Join(err, w.Flush()); err != nil {
 		return "", 0, err
 	}
 	path = filepath.Join(r.dir, fmt.Sprintf("found-%x", hash.Sum(nil)[:16]))
+	if _, err := os.Stat(path); err == nil && r.Has(id) { // an idle group comes here at every start
+		return path, size, nil
+	}
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		return "", 0, err
+	}
 	if err := os.Rename(f.Name(), path); err != nil {
 		return "", 0, err
 	}
-	return path, size, atomicfile.SyncDir(r.dir)
+	// Another call may have made the directory, and not synced its parent yet.
+	return path, size, errors.Join(atomicfile.SyncDir(r.dir), atomicfile.SyncDir(filepath.Dir(r.dir)))
 }

@@ -29,6 +29,13 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
+	reply := func(w http.ResponseWriter, count []byte, err error) {
+		if err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintf(w, "%s\n", count)
+	}
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST /counters/{name}", func(w http.ResponseWriter, r *http.Request) {
 		result, err := node.Group(1).ProposeWait(r.Context(), []byte(r.PathValue("name")))
@@ -40,12 +47,4 @@ func main() {
 	})
 	mux.Handle("/", node.Handler()) // the status page, /readyz and /metrics
 	log.Fatal(http.ListenAndServe(addr(*id), mux))
-}
-
-func reply(w http.ResponseWriter, count []byte, err error) {
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusServiceUnavailable)
-		return
-	}
-	fmt.Fprintf(w, "%s\n", count)
 }

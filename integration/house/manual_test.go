@@ -57,7 +57,7 @@ func TestManualQuotesRealCode(t *testing.T) {
 	}
 }
 
-// The README promises a whole service in 51 lines.
+// The README promises a whole service in 50 lines.
 func TestExampleServiceIsShort(t *testing.T) {
 	lines := 0
 	for _, f := range sources(t) {
@@ -65,7 +65,7 @@ func TestExampleServiceIsShort(t *testing.T) {
 			lines += f.lines
 		}
 	}
-	if lines == 0 || lines > 51 {
+	if lines == 0 || lines > 50 {
 		t.Errorf("examples/service has %d lines", lines)
 	}
 }

@@ -38,7 +38,7 @@ func permitConn(rights pki.Rights) *closing {
 	if rights.Scope == pki.ScopeCluster {
 		return nil
 	}
-	only := map[pki.Scope]string{pki.ScopeKeyspace: ", only the etcd port", pki.ScopeMetrics: ", only /metrics"}
+	only := map[pki.Scope]string{pki.ScopeKeyspace: ", only the etcd port", pki.ScopeProxy: ", only the etcd port", pki.ScopeMetrics: ", only /metrics"}
 	return &closing{protocol.CloseForbidden, rights.Refusal("use the native protocol" + only[rights.Scope])}
 }
 

@@ -65,11 +65,13 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 		rights.ReadOnly = s.On("read-only") || role == "read-only"
 	}
 	ofKeyspace := role == "keyspace" || role == "proxy"
-	if ofKeyspace {
-		rights.Proxy = role == "proxy"
+	if role == "proxy" {
+		rights.Scope = pki.ScopeProxy
+	} else if role == "keyspace" || s.Given("keyspace") && rights.Scope != pki.ScopeProxy {
+		rights.Scope = pki.ScopeKeyspace
 	}
 	if s.Given("keyspace") || ofKeyspace && rights.Keyspace == "" {
-		rights.Scope, rights.Keyspace = pki.ScopeKeyspace, readRequired(s, "keyspace")
+		rights.Keyspace = readRequired(s, "keyspace")
 		if err := rights.Validate(); err != nil && rights.Keyspace != "" {
 			s.Fault(s.Find("keyspace"), "%v", err)
 		}
@@ -95,7 +97,7 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 			}
 		}
 	}
-	if old.UnsafeForProxy && !rights.Proxy {
+	if old.UnsafeForProxy && rights.Scope != pki.ScopeProxy {
 		changes = append(changes, "etcd grpc-proxy took the old certificate, and will not start with the new one: for a proxy, use --role proxy")
 	}
 	return rights, changes

@@ -45,7 +45,7 @@ func Check(view *catalog.View, c *x509.Certificate) error {
 	if r, found := view.FindRevocation(identify(c)); found {
 		return fmt.Errorf("the certificate of serial %s was revoked on %s", c.SerialNumber.Text(16), date(r.At))
 	}
-	if _, rights, err := pki.RightsOf(c); err == nil && rights.Scope == pki.ScopeKeyspace {
+	if _, rights, err := pki.RightsOf(c); err == nil && rights.Keyspace != "" {
 		if r, found := view.FindRevocation(catalog.RevokedKeyspace, rights.Keyspace); found && pki.IssuedAt(c).Unix() <= int64(r.At) {
 			return fmt.Errorf("the certificates of keyspace %s were revoked on %s, and that of serial %s is older", r.Name, date(r.At), c.SerialNumber.Text(16))
 		}

@@ -151,7 +151,7 @@ func (a *Authority) issueFor(name Name, rights Rights, hosts []string, validity 
 	}
 	tmpl := template(common, validity)
 	// etcd's grpc-proxy starts only with a certificate that has no common name, and relies on it having no rights of its own.
-	if rights.Proxy {
+	if rights.Scope == ScopeProxy {
 		tmpl.Subject = pkix.Name{OrganizationalUnit: []string{common}}
 	}
 	tmpl.URIs = []*url.URL{rights.uri(name)}

@@ -8,6 +8,7 @@
 // part in who a node is; they are in a node's certificate for browsers and HTTP clients only.
 //
 // A restricted client's URI goes on with its Rights: /read-only, /metrics, /keyspace/NAME or /keyspace/NAME/read-only.
+// A proxy's is one of the last two, followed by /proxy.
 // Only EtcdConfig and the configurations named WithRights admit such a certificate.
 //
 //	ca, err := pki.CreateCA("flotilla")

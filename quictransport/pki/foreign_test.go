@@ -47,22 +47,25 @@ func TestAuthoritiesAreReadAsPeopleSaveThem(t *testing.T) {
 func TestOnlyAProxyHasNoCommonName(t *testing.T) {
 	a, _ := CreateCA("a")
 	for _, name := range []string{"k", "proxy", "read-only"} {
-		for i := range 4 {
-			rights := Rights{Scope: ScopeKeyspace, Keyspace: name, ReadOnly: i&1 != 0, Proxy: i&2 != 0}
+		for i, scope := range []Scope{ScopeKeyspace, ScopeKeyspace, ScopeProxy, ScopeProxy} {
+			rights, proxy := Rights{scope, name, i%2 == 1}, scope == ScopeProxy
+			if rights.MayRead(name) == proxy { // a handler that knows no proxies must grant them nothing
+				t.Errorf("%s: MayRead is %t", rights, proxy)
+			}
 			b, err := a.IssueClientWithRights("a", rights, time.Hour)
 			if err != nil {
 				t.Fatal(err)
 			}
 			c := b.Certificate
-			if _, got, _ := RightsOf(c); got != rights || (c.Subject.CommonName == "") != rights.Proxy || describe(c).UnsafeForProxy {
+			if _, got, _ := RightsOf(c); got != rights || (c.Subject.CommonName == "") != proxy || describe(c).UnsafeForProxy {
 				t.Errorf("%s: issued as %s, with the subject %s", rights, got, c.Subject)
 			}
-			if c.Subject.CommonName = ""; describe(c).UnsafeForProxy == rights.Proxy {
-				t.Errorf("%s without a common name: unsafe is %t", rights, rights.Proxy)
+			if c.Subject.CommonName = ""; describe(c).UnsafeForProxy == proxy {
+				t.Errorf("%s without a common name: unsafe is %t", rights, proxy)
 			}
 		}
 	}
-	if (Rights{Scope: ScopeCluster, Proxy: true}).Validate() == nil {
+	if (Rights{Scope: ScopeProxy}).Validate() == nil {
 		t.Error("a proxy needs no keyspace")
 	}
 }

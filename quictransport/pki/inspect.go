@@ -57,7 +57,7 @@ func describe(c *x509.Certificate) Info {
 	}
 	if n, r, err := RightsOf(c); err == nil {
 		info.Name = r.uri(n).String()
-		info.UnsafeForProxy = c.Subject.CommonName == "" && n.Role == RoleClient && !r.Proxy && r.Scope != ScopeMetrics
+		info.UnsafeForProxy = c.Subject.CommonName == "" && n.Role == RoleClient && r.MayRead(r.Keyspace)
 	}
 	for _, ip := range c.IPAddresses {
 		info.Hosts = append(info.Hosts, ip.String())

@@ -23,19 +23,19 @@ const (
 	ScopeKeyspace Scope = 2
 	// ScopeMetrics is the metrics, health and version of nodes.
 	ScopeMetrics Scope = 3
+	// ScopeProxy is one keyspace, for a holder that passes on the calls of others, such as etcd grpc-proxy. While the keyspace has
+	// Auth on, a call has only the rights of its login. MayRead and MayWrite know of no login, so they report false.
+	ScopeProxy Scope = 4
 )
 
 // Rights say what the holder of a certificate may do. The zero value allows nothing.
 // A certificate with less than AllRights is called restricted.
 type Rights struct {
 	Scope Scope
-	// Keyspace is the keyspace's name for ScopeKeyspace, and empty otherwise.
+	// Keyspace is the keyspace's name for ScopeKeyspace and ScopeProxy, and empty otherwise.
 	Keyspace string
 	// ReadOnly forbids every change. It is false for ScopeMetrics.
 	ReadOnly bool
-	// Proxy marks a holder that passes on the calls of others, such as etcd grpc-proxy. While the keyspace has Auth on, a call
-	// has only the rights of its login. It is false unless the scope is ScopeKeyspace.
-	Proxy bool
 }
 
 // AllRights are those of nodes, and of certificates from IssueClient.
@@ -57,8 +57,8 @@ func (r Rights) String() string {
 	switch {
 	case r.Validate() != nil:
 		return "none"
-	case r.Proxy:
-		r.Proxy = false
+	case r.Scope == ScopeProxy:
+		r.Scope = ScopeKeyspace
 		return r.String() + ", proxy"
 	case r.Scope == ScopeMetrics:
 		return "metrics"
@@ -83,7 +83,7 @@ func (r Rights) Validate() error {
 	case Rights{Scope: ScopeCluster, ReadOnly: r.ReadOnly}, Rights{Scope: ScopeMetrics}:
 		return nil
 	}
-	if r.Scope != ScopeKeyspace {
+	if r.Scope != ScopeKeyspace && r.Scope != ScopeProxy {
 		return errors.New("rights: want the cluster or a keyspace, either perhaps read-only, or metrics alone")
 	}
 	if ValidateCluster(r.Keyspace) != nil || strings.Contains(r.Keyspace, ".") {
@@ -96,7 +96,7 @@ func (r Rights) Validate() error {
 func (r Rights) uri(name Name) *url.URL {
 	u := name.uri()
 	switch r.Scope {
-	case ScopeKeyspace:
+	case ScopeKeyspace, ScopeProxy:
 		u.Path += "/keyspace/" + r.Keyspace
 	case ScopeMetrics:
 		u.Path += "/metrics"
@@ -104,7 +104,7 @@ func (r Rights) uri(name Name) *url.URL {
 	if r.ReadOnly {
 		u.Path += "/read-only"
 	}
-	if r.Proxy {
+	if r.Scope == ScopeProxy {
 		u.Path += "/proxy"
 	}
 	return u
@@ -131,7 +131,9 @@ func parseRights(u *url.URL) (Name, Rights, error) {
 	name, r := ClientName(u.Host), Rights{Scope: ScopeCluster, ReadOnly: true}
 	if rest, ok := strings.CutPrefix(role, "keyspace/"); ok {
 		r.Scope = ScopeKeyspace
-		rest, r.Proxy = strings.CutSuffix(rest, "/proxy")
+		if before, ok := strings.CutSuffix(rest, "/proxy"); ok {
+			r.Scope, rest = ScopeProxy, before
+		}
 		r.Keyspace, r.ReadOnly = strings.CutSuffix(rest, "/read-only")
 	} else if role == "metrics" {
 		r = Rights{Scope: ScopeMetrics}

@@ -120,9 +120,9 @@ func TestRightsHaveOneSpelling(t *testing.T) {
 
 func TestRightsToAKeyspace(t *testing.T) {
 	for r, want := range map[Rights][2]bool{
-		{}: {}, {Scope: ScopeMetrics}: {}, {Scope: ScopeKeyspace, Keyspace: "ab", ReadOnly: false}: {},
-		{Scope: ScopeKeyspace, Keyspace: "a", ReadOnly: true}: {true, false}, {Scope: ScopeCluster, Keyspace: "", ReadOnly: true}: {true, false},
-		{Scope: ScopeKeyspace, Keyspace: "a", ReadOnly: false}: {true, true}, AllRights(): {true, true},
+		{}: {}, {Scope: ScopeMetrics}: {}, {ScopeKeyspace, "ab", false}: {},
+		{ScopeKeyspace, "a", true}: {true, false}, {ScopeCluster, "", true}: {true, false},
+		{ScopeKeyspace, "a", false}: {true, true}, AllRights(): {true, true},
 	} {
 		if got := [2]bool{r.MayRead("a"), r.MayWrite("a")}; got != want {
 			t.Errorf("%v may read and write: %v", r, got)
@@ -161,7 +161,7 @@ func TestStoredRestrictedCertificate(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, r, err := RightsOf(certs[0])
-	if usages := withClientAuth(certs[0]).ExtKeyUsage; r != (Rights{Scope: ScopeKeyspace, Keyspace: "a", ReadOnly: true}) || len(usages) != 1 {
+	if usages := withClientAuth(certs[0]).ExtKeyUsage; r != (Rights{ScopeKeyspace, "a", true}) || len(usages) != 1 {
 		t.Errorf("rights %v, usages %v, error %v", r, usages, err)
 	}
 }

@@ -189,10 +189,10 @@ func (w *tenancy) add(c *modelClient) {
 	switch c.credential {
 	case ofAdministrator:
 		c.tls = w.cluster.ClientTLS(pki.AllRights())
-	case ofTenant, ofReader, ofProxy:
-		c.tls = w.cluster.ClientTLS(pki.Rights{
-			Scope: pki.ScopeKeyspace, Keyspace: c.keyspace, ReadOnly: c.credential == ofReader, Proxy: c.credential == ofProxy,
-		})
+	case ofTenant, ofReader:
+		c.tls = w.cluster.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: c.keyspace, ReadOnly: c.credential == ofReader})
+	case ofProxy:
+		c.tls = w.cluster.ClientTLS(pki.Rights{Scope: pki.ScopeProxy, Keyspace: c.keyspace})
 	case ofTrustedCA:
 		c.tls = w.cluster.ForeignTLS(w.cas[c.ca], "app")
 	case ofNobody:

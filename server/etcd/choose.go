@@ -65,7 +65,7 @@ func (c *call) choose() (*keyspace, error) {
 		return nil, c.loginNeeded()
 	case c.token != "":
 		c.caller = &unprovenLogin
-	case c.conn.credential.kind == ownCertificate && !c.conn.rights.Proxy:
+	case c.conn.credential.kind == ownCertificate && c.conn.rights.Scope != pki.ScopeProxy:
 		c.caller = nil
 	default:
 		c.caller = &mvccwire.Caller{User: c.conn.credential.commonName}
@@ -132,7 +132,7 @@ func (c *call) keyspaceFor(named string) (*keyspace, error) {
 		return nil, status.Error(codes.PermissionDenied, "flotilla: "+rights.Refusal("use a keyspace"))
 	}
 	name := rights.Keyspace
-	if rights.Scope == pki.ScopeKeyspace {
+	if name != "" {
 		c.noteMisdial()
 	} else {
 		var err error

@@ -93,7 +93,7 @@ func TestAuthDisableDoesNotLockItsCallerOut(t *testing.T) {
 func TestAProxyHasOnlyTheRightsOfALogin(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c, _ := passwordCluster(t)
-		rights := pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "default", Proxy: true}
+		rights := pki.Rights{Scope: pki.ScopeProxy, Keyspace: "default"}
 		ctx, proxy := t.Context(), c.Dial(1, "default", etcdtest.WithTLS(c.ClientTLS(rights)))
 		comesTo(t, nil, func() error { return tryPut(ctx, proxy, "k", "v") })
 		enableAuth(t, c, "default", "app")

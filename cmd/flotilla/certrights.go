@@ -82,7 +82,8 @@ func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
 // readClientRights returns the rights of the certificate that cert client issues, and how it differs from the one that it replaces.
 func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string) {
 	old, err := readReplaced(s, pki.ClientFile, pki.ClientKeyFile)
-	if err != nil && !s.Given("role") && !s.Given("keyspace") {
+	// A variable does not count, because it may have been set for another command.
+	if err != nil && s.Find("role").Origin != cmdline.FromFlag && s.Find("keyspace").Origin != cmdline.FromFlag {
 		s.Refuse("%v, so its rights cannot be kept: name them with --role or --keyspace", err)
 	}
 	if old == nil {
@@ -96,6 +97,9 @@ func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string)
 				s.Fault(s.Find(flag), "%s: unset the variable, and give --%s if you mean it", change, flag)
 			}
 		}
+	}
+	if !s.Given("validity") && old.NotAfter.Sub(old.NotBefore) < pki.NodeValidity {
+		changes = append(changes, "the old certificate was valid for less than the default time, which the new one gets: to keep it short, give --validity")
 	}
 	if old.UnsafeForProxy && rights.Scope != pki.ScopeProxy {
 		changes = append(changes, "etcd grpc-proxy took the old certificate, and will not start with the new one: for a proxy, use --role proxy")

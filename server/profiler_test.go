@@ -1,6 +1,7 @@
 package server
 
 import (
+	"log"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -19,6 +20,37 @@ func TestProfilerIsOnlyAtTheNodesHandler(t *testing.T) {
 	} {
 		if _, body, _ := w.do(t, "GET", profilerPrefix+path, ""); !strings.Contains(body, want) {
 			t.Errorf("%s: %.100q, want %q", path, body, want)
+		}
+	}
+}
+
+// This test replaces the default mux and the default log, so it must not be parallel.
+func TestAGuardedNodeWarnsOfTheDefaultMux(t *testing.T) {
+	defer func(mux *http.ServeMux) { http.DefaultServeMux = mux }(http.DefaultServeMux)
+	defer log.SetOutput(log.Writer())
+	for name, c := range map[string]struct {
+		cfg      Config
+		ownMux   bool
+		warnings int
+	}{
+		"token":        {Config{Token: []byte("secret")}, false, 1},
+		"certificates": {Config{ClientCerts: true}, false, 1},
+		"no guard":     {Config{}, false, 0},
+		"its own mux":  {Config{ClientCerts: true}, true, 0},
+	} {
+		var said strings.Builder
+		log.SetOutput(&said)
+		http.DefaultServeMux = http.NewServeMux()
+		mux := http.DefaultServeMux
+		if c.ownMux {
+			mux = http.NewServeMux()
+		}
+		mux.Handle("/", newWeb(t, c.cfg).server.Handler())
+		for range 2 {
+			mux.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("GET", "/version", nil))
+		}
+		if got := strings.Count(said.String(), "/debug/vars"); got != c.warnings {
+			t.Errorf("%s: %d warnings, want %d", name, got, c.warnings)
 		}
 	}
 }

@@ -61,8 +61,11 @@ func authCommand(name, path string, which mvccwire.AuthCall, hash func(*call, []
 	m.unary = func(c *call, request []byte) (_ encoded, err error) {
 		defer func(asked []byte) { c.auditUsers(name, which, asked, err) }(request)
 		err = c.permitLatest(mvccwire.NeedAdmin)
-		if err == nil && which == mvccwire.AuthDisable && c.needsAuth(c.keyspace) {
-			err = errWouldLockOut
+		if err == nil && which == mvccwire.AuthDisable {
+			if c.needsAuth(c.keyspace) {
+				return nil, errWouldLockOut
+			}
+			c.warnOfLockout()
 		}
 		if err == nil && hash != nil {
 			request, err = hash(c, request)

@@ -33,13 +33,13 @@ func (s *Server) certifiedNames() []string {
 	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
 }
 
-// Findings says what keeps clients from verifying the certificate that they are shown, now or soon, and which clients dial one
-// keyspace with the certificate of another.
+// Findings says what keeps clients from verifying the certificate that they are shown, now or soon, and whose access is set
+// up wrongly.
 func (s *Server) Findings() (found []protocol.Finding) {
-	if s.cfg.Plain {
-		return nil
-	}
 	self := s.host.NodeID()
+	if s.cfg.Plain {
+		return s.notices.findings(self)
+	}
 	warn := func(code, next, format string, args ...any) {
 		found = append(found, protocol.Finding{Level: protocol.LevelWarning, Code: code, Text: fmt.Sprintf(format, args...), Next: next, Node: self})
 	}
@@ -60,5 +60,5 @@ func (s *Server) Findings() (found []protocol.Finding) {
 				"the certificate that node %d shows to etcd clients ends on %s", self, leaf.NotAfter.UTC().Format(time.RFC3339))
 		}
 	}
-	return append(found, s.misdialFindings()...)
+	return append(found, s.notices.findings(self)...)
 }

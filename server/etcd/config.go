@@ -43,7 +43,7 @@ type Config struct {
 	// The methods of server.Server with these names fit. They must not block.
 	Read    func(took time.Duration)
 	Refused func(limit string)
-	// Logger is told of refused connections. If it is nil, nothing is logged.
+	// Logger is told of refused connections, and of clients whose access is set up wrongly. If it is nil, nothing is logged.
 	Logger *slog.Logger
 	// Audit, if set, is told of logins, changes of users, snapshots, refusals, and the writes of keyspaces that ask for it.
 	Audit *audit.Log

@@ -94,7 +94,7 @@
 //	call.go           one request or stream, from its admission to its end
 //	choose.go         which keyspace a call is for, and as whom
 //	hostname.go       the keyspace that a host name selects
-//	misdialled.go     reporting clients that dial one keyspace with the certificate of another
+//	notices.go        reporting clients that dial the wrong keyspace, are locked out, or use an unsafe proxy
 //	keyspace.go       what the server keeps of each keyspace
 //	write.go          proposing a command
 //	read.go           running a query

@@ -58,6 +58,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	if err != nil {
 		return nil, err
 	}
+	c.noteLockout(k, state)
 	t := token{keyspace: k.name, clusterID: k.clusterID}
 	if c.needsNoPassword(k, state) {
 		switch {
@@ -70,6 +71,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		if err := c.checkPassword(k, r.Name, state.Credentials, r.Password); err != nil {
 			return nil, err
 		}
+		c.noteUnsafeProxy(k)
 		if t, err = c.server.issue(k, user, state.Revision); err != nil {
 			return nil, err
 		}

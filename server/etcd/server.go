@@ -68,8 +68,8 @@ type Server struct {
 
 	// stuck says that the node stays behind the cluster's epoch. Only followEpoch writes it.
 	stuck atomic.Bool
-	// misdials are reported by Findings.
-	misdials misdials
+	// notices are reported by Findings.
+	notices notices
 
 	// mu guards the fields below, and the contexts of each keyspace that say so.
 	mu sync.RWMutex

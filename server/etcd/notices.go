@@ -1,0 +1,168 @@
+package etcd
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/client/protocol"
+)
+
+// Some calls show that a client's access is set up wrongly, and the client cannot be told. This file tells the operator, in the log
+// and in status.
+
+const (
+	// noticeMemory is how long a finding stays after the last call that caused it.
+	noticeMemory = time.Hour
+	// maxNotices bounds a node's findings of one code, and maxNoticesOfOne those among them that concern one keyspace.
+	maxNotices, maxNoticesOfOne = 16, 2
+)
+
+// The codes of the findings.
+const (
+	keyspaceMismatch   = "keyspace_mismatch"
+	passwordsLockedOut = "passwords_locked_out"
+	unsafeForProxy     = "unsafe_for_proxy"
+)
+
+// notice identifies one finding.
+type notice struct {
+	code, keyspace string
+	// detail is the dialled keyspace for keyspaceMismatch, and the certificate's serial for unsafeForProxy.
+	detail string
+}
+
+type recentNotice struct {
+	notice
+	last time.Time
+}
+
+// notices are the recent ones at this node. The zero value is ready, and safe for concurrent use.
+type notices struct {
+	mu   sync.Mutex
+	list []recentNotice
+}
+
+// noteMisdial records the call if it has dialled another keyspace than that of its certificate. The certificate wins,
+// so the data goes where nobody looks for it.
+func (c *call) noteMisdial() {
+	if c.conn.serverName == "" {
+		return
+	}
+	host := c.conn.named.Load()
+	if host == nil {
+		name, _ := c.server.keyspaceIn(c.dialled())
+		host = &hostChoice{c.authority, name}
+		c.conn.named.Store(host)
+	}
+	if certified := c.conn.rights.Keyspace; host.keyspace != certified {
+		if _, exists := c.server.host.View().Keyspace(host.keyspace); exists {
+			c.server.note(notice{keyspaceMismatch, certified, host.keyspace})
+		}
+	}
+}
+
+// noteLockout records whether a login with only a password must fail because k is closed and has Auth off. The client gets the
+// error of a wrong password, since a stranger must not learn that the keyspace exists.
+func (c *call) noteLockout(k *keyspace, state authState) {
+	if n := (notice{code: passwordsLockedOut, keyspace: k.name}); !state.Enabled && state.HasUsers && c.needsAuth(k) {
+		c.server.note(n)
+	} else if state.Enabled || c.conn.isStranger() {
+		c.server.notices.forget(n)
+	}
+}
+
+// warnOfLockout logs whom an AuthDisable is about to lock out, if anybody.
+func (c *call) warnOfLockout() {
+	s, k := c.server, c.keyspace
+	if (s.cfg.Passwords || s.cfg.UnsafePlain) && !s.host.View().IsOpen(k.id) {
+		s.cfg.Logger.Warn("auth disable locks out the clients that have only a password", "keyspace", k.name, "next", endLockout(k.name))
+	}
+}
+
+func endLockout(keyspace string) string {
+	return fmt.Sprintf("run `etcdctl auth enable` with a certificate of `flotilla cert client --keyspace %s`, "+
+		"or let anyone in with `flotilla keyspace open %[1]s`", keyspace)
+}
+
+// noteUnsafeProxy records a successful login over a certificate that etcd grpc-proxy accepts and that has rights of its own.
+// Its holder needs no login, so it is likely to be a proxy.
+func (c *call) noteUnsafeProxy(k *keyspace) {
+	if conn := c.conn; conn.credential.kind == ownCertificate && conn.leaf.Subject.CommonName == "" && conn.rights.MayRead(k.name) {
+		c.server.note(notice{unsafeForProxy, k.name, conn.leaf.SerialNumber.Text(16)})
+	}
+}
+
+// note adds n to the findings, and logs it if it is new.
+func (s *Server) note(n notice) {
+	if s.notices.add(n) {
+		f := n.finding(s.host.NodeID())
+		s.cfg.Logger.Warn(f.Text, "next", f.Next)
+	}
+}
+
+func (m *notices) add(n notice) (isNew bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expire()
+	ofCode, ofKeyspace := 0, 0
+	for i, old := range m.list {
+		if old.notice == n {
+			m.list[i].last = time.Now()
+			return false
+		}
+		if old.code != n.code {
+			continue
+		}
+		if ofCode++; old.keyspace == n.keyspace {
+			ofKeyspace++
+		}
+	}
+	if isNew = ofCode < maxNotices && ofKeyspace < maxNoticesOfOne; isNew {
+		m.list = append(m.list, recentNotice{n, time.Now()})
+	}
+	return isNew
+}
+
+func (m *notices) forget(n notice) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.list = slices.DeleteFunc(m.list, func(old recentNotice) bool { return old.notice == n })
+}
+
+// expire drops the old entries. The caller holds m.mu.
+func (m *notices) expire() {
+	m.list = slices.DeleteFunc(m.list, func(n recentNotice) bool { return time.Since(n.last) > noticeMemory })
+}
+
+func (m *notices) findings(node flotilla.NodeID) (found []protocol.Finding) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.expire()
+	for _, n := range m.list {
+		found = append(found, n.finding(node))
+	}
+	return found
+}
+
+func (n notice) finding(node flotilla.NodeID) protocol.Finding {
+	f := protocol.Finding{Level: protocol.LevelWarning, Code: n.code, Node: node}
+	switch n.code {
+	case keyspaceMismatch:
+		f.Text = fmt.Sprintf("a client of node %d dials keyspace %s with a certificate for keyspace %s, so it reads and writes %[3]s",
+			node, n.detail, n.keyspace)
+		f.Next = fmt.Sprintf("have it dial the host name of %s, or copy its keys and give it a certificate of `flotilla cert client --keyspace %s`",
+			n.keyspace, n.detail)
+	case passwordsLockedOut:
+		f.Text = fmt.Sprintf("node %d has refused a client with only a password, because keyspace %s had Auth off and was not open", node, n.keyspace)
+		f.Next = endLockout(n.keyspace)
+	case unsafeForProxy:
+		f.Text = fmt.Sprintf("users of keyspace %s log in at node %d over the certificate of serial %s: if it is a proxy's, "+
+			"callers who do not log in have all its rights", n.keyspace, node, n.detail)
+		f.Next = fmt.Sprintf("give a proxy a certificate of `flotilla cert client --role proxy --keyspace %s` and revoke this one; "+
+			"for any other client, renew it", n.keyspace)
+	}
+	return f
+}

@@ -70,6 +70,23 @@ func TestAWatchWithoutAValidTokenIsCancelledAndItsStreamGoesOn(t *testing.T) {
 	})
 }
 
+// jetcd opens a stream for each watch, and all of them come back at once with the same ended token.
+func TestRefusedWatchesLeaveRoomForTheLogin(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ctx, c := t.Context(), simulateWithPasswords(t)
+		enableAuth(t, c, "default")
+		conn := c.Dial(1, "default", etcdtest.WithTLS(c.AnonymousTLS()))
+		for range 70 {
+			stream := sure(pb.NewWatchClient(conn).Watch(withToken(ctx, "ofEtcd.3")))
+			_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{}}}) // Recv has the error
+			if _, err := stream.Recv(); err != nil {
+				wantCode(t, err, codes.Unavailable, "log in")
+			}
+		}
+		wantError(t, errOf(logIn(ctx, conn, "root", passwordOf("root"))), nil)
+	})
+}
+
 func TestAClientThatOffersBothVersionsOfHTTPGetsGRPCAndJSON(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := simulateWithPasswords(t)

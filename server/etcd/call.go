@@ -161,12 +161,14 @@ func (c *call) serve(m *method) (err error) {
 	} else {
 		c.keyspace, c.needsLeader = c.server.noKeyspace(c.conn.rights), false
 		if c.conn.rights == (pki.Rights{}) {
-			from := originOf(c.conn.raw)
-			defer c.conn.unassigned.Add(-1)
-			if c.conn.unassigned.Add(1) > maxUnassignedCalls || !c.server.unassigned.take(from) {
-				return rpctypes.ErrGRPCRequestTooManyRequests
+			most, refusal := int32(maxUnassignedCalls), rpctypes.ErrGRPCRequestTooManyRequests
+			if c.loginError != nil && m.lasts() { // refused watches must leave room for the login that they ask for
+				most, refusal = most/2, errWatchNeedsLogin
 			}
-			defer c.server.unassigned.release(from)
+			if !c.server.unassigned.takeFor(c.conn, most) {
+				return refusal
+			}
+			defer c.server.unassigned.releaseFor(c.conn)
 		}
 	}
 	if err := c.window.open(c.keyspace.tenant.Memory); err != nil {

@@ -82,6 +82,7 @@
 //	linkpings.go      sparing quiet clients the ping that follows every answer
 //	compressed.go     requests that arrive compressed
 //	http.go           the routes of HTTP
+//	http2.go          the limits of a connection of HTTP/2 that the HTTP server has
 //	grpcoverhttp.go   gRPC on a connection that may also carry JSON
 //	httpreply.go      writing the messages of a call to an HTTP response
 //	gateway.go        the JSON gateway

@@ -40,7 +40,8 @@ func (s *Server) serveJSON(m *method, w http.ResponseWriter, r *http.Request) {
 		writeStatus(w, status.Error(codes.Unimplemented, http.StatusText(http.StatusMethodNotAllowed)))
 		return
 	}
-	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, m.stream != nil), limit: s.cfg.messageBytes()}
+	flushes := m.stream != nil || r.ProtoMajor == 2 // an answer must leave while its call counts; see limitUnread
+	t := &jsonTransport{method: m, httpReply: newHTTPReply(w, flushes), limit: s.cfg.messageBytes()}
 	t.arriving.from, t.body.R = r.Body, &t.arriving
 	if m.stream != nil {
 		_ = t.control.EnableFullDuplex() // HTTP/1 has it

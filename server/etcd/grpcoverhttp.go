@@ -44,11 +44,18 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 		body: grpcBody{r.Body, r.Header.Get("Grpc-Encoding")},
 	}
 	defer t.window.close()
-	if m.lasts() {
-		_ = t.control.SetReadDeadline(time.Time{})
-	}
 	c.transport, c.window = t, &t.window
 	w.Header().Set("Content-Type", grpcContentType)
+	if m.lasts() {
+		_ = t.control.SetReadDeadline(time.Time{})
+		defer c.conn.lasting.Add(-1)
+		if c.conn.lasting.Add(1) >= maxHTTP2Streams {
+			// A gRPC library would now queue all further calls for good. net/http turns this header into a GOAWAY, after which
+			// the open streams go on, and new calls take a new connection.
+			w.Header().Set("Connection", "close")
+			_ = t.write() // the call notices a broken stream
+		}
+	}
 	err := c.serve(m)
 	t.stopWrites()
 	setGRPCStatus(w.Header(), t.sent, err)

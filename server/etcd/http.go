@@ -20,12 +20,7 @@ const (
 	clusterVersion = "3.7.0"
 )
 
-const (
-	idleTimeout = 5 * time.Minute
-	// maxHTTP2Streams bounds the requests on one connection of the HTTP server. Proxies and HTTP clients open a further connection
-	// when one is full.
-	maxHTTP2Streams = 250
-)
+const idleTimeout = 5 * time.Minute
 
 func bothHTTPVersions() *http.Protocols {
 	var protocols http.Protocols
@@ -72,18 +67,11 @@ func (s *Server) newHTTP() *http.Server {
 			s.serveGRPCOverHTTP(w, r)
 			return
 		}
-		if r.ProtoMajor == 2 && r.Method != http.MethodPost {
-			_ = r.Body.Close() // nothing reads or counts such a body, so net/http must not buffer it
-		}
 		mux.ServeHTTP(w, r)
 	}
 	return &http.Server{
-		Protocols: bothHTTPVersions(),
-		HTTP2: &http.HTTP2Config{
-			MaxConcurrentStreams: maxHTTP2Streams, MaxReadFrameSize: 16 << 10, SendPingTimeout: pingAfter, PingTimeout: pingTimeout,
-			MaxReceiveBufferPerStream: streamWindow, MaxReceiveBufferPerConnection: maxHTTP2Streams * streamWindow, // no request blocks another
-		},
-		Handler: s.screen(route), MaxHeaderBytes: maxHeaderBytes, ReadTimeout: bodyTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
+		Protocols: bothHTTPVersions(), HTTP2: http2Limits(), Handler: s.limitUnread(s.screen(route)),
+		MaxHeaderBytes: maxHeaderBytes, ReadTimeout: bodyTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout,
 		ErrorLog: slog.NewLogLogger(s.cfg.Logger.Handler(), slog.LevelWarn),
 	}
 }

@@ -3,14 +3,16 @@ package etcd
 import (
 	"context"
 	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
 const (
-	// writeTimeout bounds the writing of one message.
+	// writeTimeout bounds the writing of writePiece bytes, so a large message may take longer on a slow link.
 	writeTimeout = time.Minute
+	writePiece   = 256 << 10
 	// lastWriteTimeout is what remains of writeTimeout once the call has ended.
 	lastWriteTimeout = time.Second
 )
@@ -45,8 +47,13 @@ func (r *httpReply) write(parts ...[]byte) error {
 	_ = r.control.SetWriteDeadline(time.Now().Add(writeTimeout))
 	defer func() { _ = r.control.SetWriteDeadline(time.Time{}) }()
 	for _, part := range parts {
-		if _, err := r.w.Write(part); err != nil {
-			return err
+		for piece := range slices.Chunk(part, writePiece) {
+			if _, err := r.w.Write(piece); err != nil {
+				return err
+			}
+			if len(piece) == writePiece && !r.finished.Load() {
+				_ = r.control.SetWriteDeadline(time.Now().Add(writeTimeout))
+			}
 		}
 	}
 	if !r.flushes {

@@ -204,6 +204,8 @@ type conn struct {
 	usage usage
 	// unassigned counts the calls under way that count for no keyspace.
 	unassigned atomic.Int32
+	// unreadReplies counts the replies that wait in limitUnread, and lasting the streams and locks in serveGRPCOverHTTP.
+	unreadReplies, lasting atomic.Int32
 	// wrote says that a write was answered on this connection.
 	wrote atomic.Bool
 	// counted is the meter that has the connection among its own, if any.

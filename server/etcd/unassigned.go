@@ -27,6 +27,20 @@ func roomForStrangers(memory *budget.Account) (connections, calls int) {
 	return int(min(max(most/4/connMemory, 1), maxStrangers)), int(min(max(most/2/(streamWindow+streamMemory), 2), maxUnassigned))
 }
 
+// takeFor counts a call of c if c has fewer than most, and its machine has room. The caller must then call releaseFor.
+func (u *unassignedCalls) takeFor(c *conn, most int32) bool {
+	if c.unassigned.Add(1) <= most && u.take(originOf(c.raw)) {
+		return true
+	}
+	c.unassigned.Add(-1)
+	return false
+}
+
+func (u *unassignedCalls) releaseFor(c *conn) {
+	u.release(originOf(c.raw))
+	c.unassigned.Add(-1)
+}
+
 // take counts a call if there is room for it. The caller must then call release.
 func (u *unassignedCalls) take(from netip.Prefix) bool {
 	u.mu.Lock()

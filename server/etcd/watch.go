@@ -85,6 +85,8 @@ func (c *call) watch() error {
 	return w.run()
 }
 
+var errWatchNeedsLogin = status.Error(codes.Unavailable, "flotilla: this watch stream has no valid token: log in and open another")
+
 // refuseWatches serves the stream of a caller who has to log in first. As in etcd, each watch is cancelled with the reason, and the
 // stream does not fail: jetcd logs in again after the former, and gives up after the latter. The answers say nothing about any keyspace.
 //
@@ -92,8 +94,7 @@ func (c *call) watch() error {
 // unassignedPatience, with a code after which clients open a new one.
 func (c *call) refuseWatches() error {
 	c.auditRefusal("Watch", c.loginError)
-	timeUp := status.Error(codes.Unavailable, "flotilla: this watch stream has no valid token: log in and open another")
-	defer time.AfterFunc(unassignedPatience, func() { c.abort(timeUp) }).Stop()
+	defer time.AfterFunc(unassignedPatience, func() { c.abort(errWatchNeedsLogin) }).Stop()
 	refusal, err := encode(&pb.WatchResponse{
 		Header:  &pb.ResponseHeader{MemberId: uint64(c.server.host.NodeID())},
 		WatchId: watch.NoID, Created: true, Canceled: true, CancelReason: c.loginError.Error(),

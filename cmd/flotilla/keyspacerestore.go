@@ -18,6 +18,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/internal/revisions"
 	"flotilla/mvcc/state"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -180,6 +181,9 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		x.sh.tellNotes([]string{fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and that moment would be missing",
 			x.name, state.Complete.Format(momentLayout))})
 	}
+	if err := x.stayAboveBackup(r, state.Revision); err != nil {
+		return err
+	}
 	x.saved, x.options.State = keyspaceResult{SavedRevision: state.Revision, Time: state.Time.UTC()}, true
 	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
 	x.terms = func() (backup.Terms, error) {
@@ -197,6 +201,27 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		to.CloseWithError(cmp.Or(err, buffered.Flush()))
 	}()
 	return x.send(from, 0, fmt.Sprintf("its revision %d, last changed at %s", state.Revision, x.saved.Time.Format(momentLayout)))
+}
+
+// stayAboveBackup makes the restored revision rise above the last one that the backup has of the name. The cluster cannot know that
+// one if the keyspace is deleted or lost, and its clock is below the revisions that version 0.3 or a large bump has given out.
+func (x *restoring) stayAboveBackup(r *backup.Reader, saved int64) error {
+	if !x.options.Replace || x.options.Renumber {
+		return nil
+	}
+	for _, k := range x.running() {
+		if k.Name == x.name && revisions.FromClock(k.Revision) { // it may be renumbered, which the backup need not know yet
+			return nil
+		}
+	}
+	spans, err := r.List(x.base, x.name)
+	for _, s := range slices.Backward(spans) {
+		x.options.Bump = max(x.options.Bump, revisions.Floor(s.ToRevision, s.To)-saved)
+		if revisions.FromClock(s.ToRevision) { // any long revisions before this span have been brought down
+			break
+		}
+	}
+	return err
 }
 
 // checkPredecessor looks at a state of an earlier keyspace of the name. That is right only if the live one had not begun at that moment.

@@ -14,6 +14,7 @@ import (
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
 	"flotilla/internal/pause"
+	"flotilla/internal/revisions"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -163,6 +164,9 @@ func (sh *shell) keyspaceShow(ctx context.Context, s *cmdline.Settings) error {
 		k, g, err := c.ShowKeyspace(ctx, name)
 		if err != nil {
 			return err
+		}
+		if revisions.Long(k.Revision) {
+			defer sh.tellNotes([]string{revisions.Warning})
 		}
 		parts := []string{keyspaceFacts(k).String(), loadTable(k).String(), replicaTable(g).String()}
 		if k.History != nil && len(k.History.Events) > 0 {

@@ -3,6 +3,7 @@ package etcd_test
 import (
 	"bytes"
 	"slices"
+	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -65,5 +66,26 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 		wantError(t, errOf(admin.RestoreKeyspace(ctx, "a", bytes.NewReader(old[:len(old)-1]), replacing)), flotilla.ErrBadFile)
 		restore(old, replacing, false)
 		wantRenumbered(lowered)
+	})
+}
+
+func TestARevisionFallsOnlyOnRequestAndWithANote(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{})
+		node := c.Node(1)
+		restore := func(name string, saved []byte, o flotilla.RestoreOptions) flotilla.Imported {
+			return sure(node.Host.Admin().RestoreKeyspace(t.Context(), name, bytes.NewReader(saved), o))
+		}
+		id := c.Create("anew")
+		wantError(t, tryPut(t.Context(), c.Dial(1, "anew"), "k", "v"), nil)
+		short := savedState(t, node, id)
+		lost := restore("lost", short, flotilla.RestoreOptions{State: true, Bump: 1e15})
+		if made := restore("anew", savedState(t, node, lost.Group), replacing); made.Revision <= lost.Revision {
+			t.Errorf("a restore over a new keyspace falls from %d to %d", lost.Revision, made.Revision)
+		}
+		made := restore("lost", short, flotilla.RestoreOptions{State: true, Replace: true, Renumber: true})
+		if revisions.Long(made.Revision) || !strings.Contains(strings.Join(made.Notes, " "), "restart") {
+			t.Errorf("a short state over a long one gives %+v", made)
+		}
 	})
 }

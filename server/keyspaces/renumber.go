@@ -27,9 +27,11 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, live 
 		return etcdfile.Summary{}, err
 	}
 	r = io.MultiReader(&peeked, r)
-	// If the live keyspace has short revisions, an old backup must not bring long ones back. Its clients only see the revision rise.
-	renumbers := revisions.Long(saved.Head().Revision) && (o.Renumber || live > 0 && !revisions.Long(live))
-	if o.Renumber && revisions.Long(live) {
+	// Once a restore has given the name short revisions, an old backup must not bring long ones back. A keyspace that was merely
+	// created anew is different: the clients of the lost one may still remember long revisions.
+	renumbers := revisions.Long(saved.Head().Revision) && (o.Renumber || revisions.FromClock(live))
+	falls := o.Renumber && revisions.Long(live)
+	if falls {
 		live = 0
 	}
 	edit := func(h *state.Head) error {
@@ -45,7 +47,11 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, live 
 		return nil
 	}
 	if !renumbers {
-		return copyState(w, r, edit)
+		summary, err := copyState(w, r, edit)
+		if falls {
+			summary.Notes = append(summary.Notes, "the revision has fallen: restart all clients of the keyspace, or their watches stay silent")
+		}
+		return summary, err
 	}
 	return edited(func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
 		const note = "keys whose revisions had more than 14 digits have got shorter ones, in the same order: restart any client that has seen the long ones"

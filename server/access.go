@@ -29,7 +29,8 @@ func planTrust(ctx context.Context, t *task, q ops.Trusting) (ops.TrustPlan, err
 	if _, err := t.host().Admin().FindKeyspace(ctx, q.Keyspace); err != nil { // this also catches up with group 0
 		return ops.TrustPlan{}, err
 	}
-	return ops.TrustPlan{Warnings: binding.Warnings(t.host().View(), q.Keyspace, ca, q.Move)}, nil
+	view := t.host().View()
+	return ops.TrustPlan{Warnings: binding.Warnings(view, q.Keyspace, ca, q.Move), Bound: binding.IsBound(view, ca)}, nil
 }
 
 func moveClients(ctx context.Context, t *task, q ops.Trusting) (ops.None, error) {

@@ -28,7 +28,7 @@ func (a *Admin) KeyspaceAccess(ctx context.Context, name string) (catalog.Access
 // them from a file. The call is safe to repeat. It is refused with CodeConflict while a node may run version 0.2 or older, and such
 // nodes cannot take part afterwards.
 //
-// Clients that name no keyspace land in this one only if no other trusts their authority yet. MoveClients changes that.
+// Clients that name no keyspace land in this one only if no other has trusted their authority before. MoveClients changes that.
 func (a *Admin) TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error {
 	if len(authorities) == 0 || len(authorities) > catalog.MaxAuthorities {
 		return badRequest("%d authorities: a keyspace trusts 1 to %d", len(authorities), catalog.MaxAuthorities)

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/internal/binding"
 	"flotilla/quictransport/pki"
 )
 
@@ -36,5 +37,33 @@ func TestAccessWaitsForTheUpgradeGate(t *testing.T) {
 	}
 	if m.count() != 0 {
 		t.Errorf("%d proposals", m.count())
+	}
+}
+
+func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
+	s, m := member(t)
+	s.cfg.Keyspaces = someKeyspaces{}
+	ca, err := pki.CreateCA("theirs")
+	if err != nil {
+		t.Fatal(err)
+	}
+	full := []catalog.Revocation{{Kind: catalog.RevokedKeyspace, Name: "gone"}}
+	for i := range catalog.MaxRevocations - 1 {
+		full = append(full, catalog.Revocation{Kind: catalog.RevokedSerial, Name: fmt.Sprint(100_000 + i)})
+	}
+	m.view.Upgraded, m.view.Names = true, []catalog.Keyspace{{Name: "a", Group: 1}}
+	m.view.Groups[0].Access.Revoked = full
+	m.view.Groups[1].Name, m.view.Groups[1].Access.Authorities = "a", []catalog.Authority{catalog.Authority(ca.Certificate.Raw)}
+	ctx, a := t.Context(), s.Admin()
+	if err := a.DistrustAuthorities(ctx, "a"); !strings.Contains(fmt.Sprint(err), "cert unrevoke") {
+		t.Errorf("distrust without room for the binding: %v", err)
+	}
+	if err := a.Unrevoke(ctx, full[0]); err != nil || !binding.IsKeyspaceName(m.View(), "gone") {
+		t.Errorf("the deleted name went with its revocation: %v", err)
+	}
+	for _, err := range []error{a.Unrevoke(ctx, full[1]), a.DistrustAuthorities(ctx, "a")} {
+		if err != nil {
+			t.Errorf("with room: %v", err)
+		}
 	}
 }

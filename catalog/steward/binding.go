@@ -12,7 +12,7 @@ import (
 )
 
 var errNoRoomForBinding = cannotBeMet("the cluster keeps %d revocations and bindings of CAs at most: "+
-	"`flotilla cert unrevoke` those whose certificates have ended", catalog.MaxRevocations)
+	"`flotilla cert unrevoke` those whose certificates have ended; `flotilla keyspace suspend` needs no room", catalog.MaxRevocations)
 
 // MoveClients is TrustAuthorities, and also binds the authorities to this keyspace: their clients that name no keyspace land in this
 // one from then on, wherever they landed before. The call is safe to repeat.
@@ -70,14 +70,6 @@ func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Cha
 	return nil
 }
 
-// bindIfRoom is bind before an operation that a full list of revocations must not prevent: one that takes access away, or makes room.
-func (a *Admin) bindIfRoom(ctx context.Context, plan func(*catalog.View) []catalog.Change) error {
-	if err := a.bind(ctx, plan); err != errNoRoomForBinding { // errors.Is would match every error with the same code
-		return err
-	}
-	return nil
-}
-
 // bindBeforeTrust stores the bindings of authorities that a keyspace is about to trust.
 func (a *Admin) bindBeforeTrust(ctx context.Context, name string, authorities []*x509.Certificate) error {
 	for _, ca := range authorities {
@@ -97,7 +89,7 @@ func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
 	if len(plan(a.s.cfg.Meta.View())) == 0 {
 		return nil
 	}
-	return a.bindIfRoom(ctx, plan)
+	return a.bind(ctx, plan)
 }
 
 // hostOfKeyspace returns a host that this node's certificate spells out and that selects the keyspace of this name, or "".

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"flotilla/catalog"
@@ -79,15 +80,25 @@ func (a *Admin) vetNodeCertificate(ctx context.Context, r catalog.Revocation) er
 
 // Unrevoke takes back the revocation with the Kind and Name of r. It is safe to repeat.
 func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
-	if err := a.bindIfRoom(ctx, func(v *catalog.View) []catalog.Change { return binding.BeforeUnrevoke(v, r) }); err != nil {
+	var keepName []catalog.Change
+	err := a.bind(ctx, func(v *catalog.View) []catalog.Change {
+		keepName = binding.BeforeUnrevoke(v, r)
+		return keepName
+	})
+	full := err == errNoRoomForBinding // errors.Is would match every error with the same code
+	if err != nil && !full {
 		return err
 	}
-	return a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
+	err = a.carry(ctx, func(v *catalog.View) (catalog.Change, error) {
 		if _, found := v.FindRevocation(r.Kind, r.Name); !found {
 			return nil, nil
 		}
 		return catalog.Unrevoke{Kind: r.Kind, Name: r.Name}, nil
 	})
+	if err != nil || !full {
+		return err
+	}
+	return a.bind(ctx, func(*catalog.View) []catalog.Change { return keepName }) // the name takes the place of its revocation
 }
 
 // Revocations returns those whose certificates have not ended, sorted. It sees every change that was acknowledged before the call.
@@ -136,16 +147,17 @@ func (a *Admin) DeleteKeyspaceAndRevoke(ctx context.Context, name string, how Re
 // NameWarning returns what the creator of a keyspace should know of earlier uses of its name, or "".
 func (a *Admin) NameWarning(name string) string {
 	v := a.s.cfg.Meta.View()
+	var all []string
 	next := "to end them, run `flotilla cert revoke keyspace:" + name + "` before you issue new ones"
 	switch {
 	case v.HadTenant(name):
-		return "an earlier keyspace had the name " + name + ", and its certificates open this one too: " + next
+		all = append(all, "an earlier keyspace had the name "+name+", and its certificates open this one too: "+next)
 	case !v.Upgraded && (v.Spent > 0 || slices.ContainsFunc(v.Groups, func(g catalog.Group) bool { return g.Deleted })):
-		return "this cluster has not recorded which names it has deleted; if " + name + " is one, the old certificates open it: " + next
+		all = append(all, "this cluster has not recorded which names it has deleted; if "+name+" is one, the old certificates open it: "+next)
 	}
 	if host := a.hostOfKeyspace(name); host != "" && name != "default" {
-		return "clients that dial " + host + " now name keyspace " + name + ", unless that is the host of --etcd-advertise; " +
-			"if it is the name of the whole cluster, delete the keyspace and run `flotilla keyspace forget " + name + "`"
+		all = append(all, "clients that dial "+host+" now name keyspace "+name+", unless that is the host of --etcd-advertise; "+
+			"if it is the name of the whole cluster, delete the keyspace and run `flotilla keyspace forget "+name+"`")
 	}
-	return ""
+	return strings.Join(all, "; ")
 }

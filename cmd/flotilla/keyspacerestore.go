@@ -18,6 +18,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/internal/binding"
 	"flotilla/internal/revisions"
 	"flotilla/mvcc/state"
 	"flotilla/server/backup"
@@ -256,7 +257,10 @@ func (x *restoring) fromFile(path string) error {
 	}
 	x.terms = func() (backup.Terms, error) {
 		g, _ := saved.Catalog().FindGroup(id)
-		return backup.Terms{Access: g.Access, Wishes: g.Wishes, Saved: saved.Manifest().Saved, Revoked: saved.Catalog().Revocations()}, nil
+		return backup.Terms{
+			Access: g.Access, Wishes: g.Wishes, Saved: saved.Manifest().Saved,
+			Revoked: saved.Catalog().Revocations(), Shared: binding.Shared(saved.Catalog(), &g),
+		}, nil
 	}
 	for {
 		g, err := saved.Next() // the catalog promises the group, so the end does not come first

@@ -13,6 +13,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/internal/binding"
+	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -25,6 +26,8 @@ type handback struct {
 	terms backup.Terms
 	// given and withheld say what was done, and what was not and why.
 	given, withheld []string
+	// warnings say what the trust that was given back does to the clients of other keyspaces.
+	warnings []string
 	// shut is the reason why nobody more is let in, or nil.
 	shut error
 }
@@ -108,11 +111,30 @@ func (h *handback) finish() {
 			continue
 		}
 		h.widen(fmt.Sprintf("trust in the authority %.8x, %q", der.Fingerprint(), authority.Subject.String()),
-			func(ctx context.Context) error { return h.TrustAuthorities(ctx, h.name, authority) })
+			func(ctx context.Context) error { return h.trustAgain(ctx, authority) })
 	}
 	if access.Open {
 		h.widen("access without a certificate", func(ctx context.Context) error { return h.SetKeyspaceOpen(ctx, h.name, true) })
 	}
+}
+
+// trustAgain gives back the trust in a CA, unless that would bind a shared one. A cluster that does not know the CA does not know the
+// other keyspaces either, so their clients would land in whichever is restored first.
+func (h *handback) trustAgain(ctx context.Context, ca *x509.Certificate) error {
+	plan, err := ops.PlanTrust.Call(ctx, h.connection, ops.Trusting{Keyspace: h.name, Authority: ca.Raw})
+	switch {
+	case errors.Is(err, client.ErrUsage): // the nodes are older than 0.4, and have no bindings
+	case err != nil:
+		return err
+	case !plan.Bound && slices.Contains(h.terms.Shared, catalog.Authority(ca.Raw)):
+		return errors.New("other keyspaces shared it, and their clients would land in this one: restore them too, " +
+			"then run 'flotilla keyspace trust' for each, first for the one whose clients name no keyspace")
+	}
+	if err := h.TrustAuthorities(ctx, h.name, ca); err != nil {
+		return err
+	}
+	h.warnings = append(h.warnings, plan.Warnings...)
+	return nil
 }
 
 func (h *handback) widen(what string, request func(context.Context) error) {
@@ -129,7 +151,7 @@ func (h *handback) notes() (notes []string) {
 	for _, what := range h.withheld {
 		notes = append(notes, "not given back: "+what)
 	}
-	return notes
+	return append(notes, h.warnings...)
 }
 
 // prepare has a person agree if the restore replaces a keyspace. If it brings one back whose name is free, it begins the handback.

@@ -36,6 +36,24 @@ func current(v *catalog.View, ca *x509.Certificate) (b Binding, trusting []strin
 	return Inherited(trusting), trusting
 }
 
+// IsBound reports whether a CA has a binding, stored or inherited. If not, the next keyspace that trusts it becomes its home.
+func IsBound(v *catalog.View, ca *x509.Certificate) bool {
+	b, _ := current(v, ca)
+	return b.rank != 0
+}
+
+// Shared returns those of a keyspace's CAs that another keyspace trusts too, or that are not bound to this one.
+func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
+	for _, der := range g.Access.Authorities {
+		if ca, err := x509.ParseCertificate([]byte(der)); err == nil {
+			if b, trusting := current(v, ca); len(trusting) > 1 || !b.LeadsTo(g.Name) {
+				shared = append(shared, der)
+			}
+		}
+	}
+	return shared
+}
+
 // idOfDER returns "" for a certificate that this version cannot read.
 func idOfDER(der catalog.Authority) ID {
 	ca, err := x509.ParseCertificate([]byte(der))
@@ -45,18 +63,19 @@ func idOfDER(der catalog.Authority) ID {
 	return IDOf(ca)
 }
 
-// BeforeTrust returns the changes to make before a keyspace trusts a CA. The keyspace becomes the home only if no other trusts the CA.
+// BeforeTrust returns the changes to make before a keyspace trusts a CA. The keyspace becomes the home only if the CA has none.
+// A home that is deleted still counts, because its clients may still run.
 func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
-	b, trusting := current(v, ca)
+	b, _ := current(v, ca)
 	switch {
 	case b.LeadsTo(keyspace):
 		return nil
-	case len(trusting) > 0:
+	case b.rank != 0:
 		return pin(v, ca)
-	case b.generation == 0 && len(records(v, caPrefix)) >= maxEager:
+	case len(records(v, caPrefix)) >= maxEager:
 		return nil
 	}
-	b.home, b.rank = shorten(keyspace), cmp.Or(b.rank, inheritedRank+v.Topology.Version)
+	b.home, b.rank = shorten(keyspace), inheritedRank+v.Topology.Version
 	return store(v, caPrefix+string(IDOf(ca)), b)
 }
 
@@ -145,18 +164,19 @@ func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool)
 		}
 		warn("all %s can then reach %s as well as %s, and are refused under a wildcard host name that is no keyspace's", clients, keyspace, others)
 	}
-	moves := move || len(trusting) == 0
 	if parent, found := Find(v, IssuerOf(ca)); found && b.rank == 0 { // the parent's binding is older, so it wins
-		b, moves = parent, move
+		b = parent
 	}
 	switch {
 	case b.rank == 0 || b.LeadsTo(keyspace):
-	case moves && b.home != "":
+	case move && b.home != "":
 		warn("%s that name no keyspace were bound to %s, and then read and write %s", clients, b.home, keyspace)
-	case moves:
+	case move:
 		warn("%s that name no keyspace were refused, and then read and write %s", clients, keyspace)
 	case isNew && b.home != "":
 		warn("%s that name no keyspace stay bound to %s: --move-clients binds them to %s", clients, b.home, keyspace)
+	case isNew:
+		warn("%s that name no keyspace stay refused: --move-clients binds them to %s", clients, keyspace)
 	}
 	return all
 }

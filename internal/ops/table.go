@@ -143,7 +143,11 @@ type Trusting struct {
 }
 
 // TrustPlan says what a trust would do to the clients of other keyspaces.
-type TrustPlan struct{ Warnings []string }
+type TrustPlan struct {
+	Warnings []string
+	// Bound says that the CA has a binding in this cluster already, which a trust leaves as it is.
+	Bound bool
+}
 
 // ForgetName lets host names that begin with the name of a deleted keyspace stand for the cluster again.
 var ForgetName = NewCommand[EntryRequest, None](Op{

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/binding"
 	"flotilla/raft/wire"
 )
 
@@ -20,6 +21,8 @@ type Terms struct {
 	Saved time.Time
 	// Revoked are the last revocations of the whole cluster.
 	Revoked []catalog.Revocation
+	// Shared are the trusted CAs that also had clients of other keyspaces.
+	Shared []catalog.Authority
 }
 
 // Terms returns the last ones of the keyspace that was the group id, as State.Group names it. They are never those of an earlier moment,
@@ -88,7 +91,7 @@ func (r *Reader) lastTerms(ctx context.Context, catalogs []piece, c savedCatalog
 		return Terms{}, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d", ErrNoMoment, name, id)
 	}
 	g, _ := c.FindGroup(holder)
-	return Terms{Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.saved)}, nil
+	return Terms{Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.saved), Shared: binding.Shared(c.View, &g)}, nil
 }
 
 // narrowed returns the access that lets in only those whom both a and b let in.

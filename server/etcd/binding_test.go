@@ -88,6 +88,10 @@ func TestTheHostOfADeletedKeyspaceLeadsNowhereUntilItIsForgotten(t *testing.T) {
 		c.wantLanding(all, "staging.test", "", "default")
 		c.Create("staging")
 		wantError(t, c.admin.DeleteKeyspace(ctx, "staging"), nil)
+		wantError(t, c.admin.ForgetKeyspaceName(ctx, "staging"), nil)
+		wantError(t, equal(strings.Contains(c.admin.NameWarning("staging"), "dial staging.test"), true), nil)
+		c.Create("staging")
+		wantError(t, c.admin.DeleteKeyspace(ctx, "staging"), nil)
 		c.wantLanding(all, "staging.test", "", "")
 		wantError(t, equal(len(sure(c.admin.Revocations(ctx))), 0), nil)
 	})
@@ -178,5 +182,43 @@ func TestANodeThatHasMissedAKeyspaceLeadsItsClientsToNoOther(t *testing.T) {
 		client := c.Dial(3, "staging", etcdtest.WithTLS(c.ForeignTLS(ca, "app")))
 		comesTo(t, nil, func() error { return tryPut(ctx, client, "k", "v") })
 		wantValue(t, c.Dial(1, "default"), "k", "")
+	})
+}
+
+func TestTrustTakesOverNoClientsOfADeletedKeyspace(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c, ca := startNamed(t, "prod", "staging"), etcdtest.NewAuthority(t, "theirs")
+		client := c.ForeignTLS(ca, "app")
+		c.Trust("staging", ca)
+		wantError(t, c.admin.DeleteKeyspace(t.Context(), "staging"), nil)
+		c.Trust("prod", ca)
+		c.wantLanding(client, "", "", "")
+		c.wantLanding(client, "service.etcd.test", "", "")
+		c.wantLanding(client, "prod.etcd.test", "", "prod")
+		wantError(t, c.admin.MoveClients(t.Context(), "prod", ca.Certificate), nil)
+		c.wantLanding(client, "", "", "prod")
+	})
+}
+
+// Without a leader of group 0, a node cannot tell whether a keyspace was created beyond a partition.
+func TestWithoutGroup0OnlyAConfirmedHostStandsForTheCluster(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c, ca := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, TLS: true, Host: func(c *flotilla.Config) { c.Replication = 5 }}), etcdtest.NewAuthority(t, "theirs")
+		c.Trust("default", ca)
+		read := func(host string) error {
+			kv := pb.NewKVClient(dialAs(c, c.ForeignTLS(ca, "app"), host))
+			return errOf(kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("k"), Serializable: true}))
+		}
+		wantError(t, read("service.etcd.test"), nil)
+		for id := range flotilla.NodeID(3) {
+			c.Kill(3 + id)
+		}
+		time.Sleep(10 * time.Second)
+		if read("staging.etcd.test") == nil {
+			t.Error("a client that dials staging reads default")
+		}
+		c.Kill(2)
+		time.Sleep(10 * time.Second)
+		wantError(t, read("service.etcd.test"), nil)
 	})
 }

@@ -37,7 +37,7 @@ var (
 )
 
 // The model gives each client one keyspace name when the client is made. What the client may do follows from that keyspace alone, so
-// any influence of another keyspace fails the test. Only a trust that has warned of it may give a client another name.
+// any influence of another keyspace fails the test. Only --move-clients may give a client another name.
 // Odd seeds run at the upgrade level of version 0.3.
 func TestClientsKeepTheirKeyspaceAndRights(t *testing.T) {
 	seeds := *bindingSeeds
@@ -103,7 +103,8 @@ type tenancy struct {
 	cluster *etcdtest.Cluster
 	cas     [2]*etcdtest.Authority
 	// plain are the ports without TLS. They are at node 1, and only node 2 restarts.
-	plain map[credentialOf]door
+	plain        map[credentialOf]door
+	plainServers map[credentialOf]*etcd.Server
 
 	keyspaces map[string]*modelKeyspace
 	homes     [2]string
@@ -125,11 +126,13 @@ func newTenancy(t *testing.T, seed uint64) *tenancy {
 	})
 	w.prepare(1)
 	w.prepare(2)
+	w.plainServers = map[credentialOf]*etcd.Server{}
 	for credential, cfg := range map[credentialOf]etcd.Config{ofLoopback: {Plain: true}, ofPlainText: {UnsafePlain: true}} {
 		s := sure(etcd.Serve(w.cluster.Listen(), w.cluster.Node(1).Keyspaces, cfg))
 		s.SkipDecoyHashes()
 		t.Cleanup(func() { _ = s.Close(t.Context()) })
 		w.plain[credential] = door{cluster: w.cluster, addr: s.Addr()}
+		w.plainServers[credential] = s
 	}
 	for _, name := range tenantNames {
 		w.cluster.Create(name)
@@ -176,13 +179,14 @@ func (w *tenancy) settle() {
 	time.Sleep(10 * time.Millisecond)
 }
 
-// made notes a new keyspace, and writes its name into it.
+// made notes a new keyspace, and marks it with its name and its quota.
 func (w *tenancy) made(name string, k modelKeyspace) {
 	k.exists, w.keyspaces[name] = true, &k
 	w.settle()
 	owner := w.cluster.Dial(1, name)
 	defer owner.Close()
 	comesTo(w.t, nil, func() error { return tryPut(w.t.Context(), owner, nameKey, name) })
+	w.must(w.cluster.Node(1).Host.Admin().SetKeyspaceQuota(w.t.Context(), name, quotaOf(name)))
 }
 
 func (w *tenancy) add(c *modelClient) {
@@ -338,7 +342,7 @@ func (w *tenancy) trust(name string, ca int, move bool) {
 	w.settle()
 	host, cert := w.anyNode().Host, w.cas[ca].Certificate
 	said := strings.Join(binding.Warnings(host.View(), name, cert, move), "\n")
-	moves := w.homes[ca] != name && (move || len(w.where(func(k *modelKeyspace) bool { return k.trusts[ca] })) == 0)
+	moves := w.homes[ca] != name && (move || w.homes[ca] == "")
 	if warned := strings.Contains(said, "were bound to "+w.homes[ca]+", and then read and write "+name); warned != (moves && w.homes[ca] != "") {
 		w.must(fmt.Errorf("the clients of %q move: %t, but trust says %q", w.homes[ca], moves, said))
 	}
@@ -423,5 +427,7 @@ func (w *tenancy) check(mayInterrupt func(*modelClient) bool) {
 				fail("a new", got, err)
 			}
 		}
+		w.checkMetrics(c)
+		w.checkBrowser(c)
 	}
 }

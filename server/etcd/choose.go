@@ -139,6 +139,11 @@ func (c *call) keyspaceFor(named string) (*keyspace, error) {
 		if name, err = c.namedByHost(); err != nil {
 			return nil, err
 		}
+		if name != "" && named == "" && c.conn.credential.kind == foreignCertificate {
+			if err := c.confirmHost(name); err != nil {
+				return nil, err
+			}
+		}
 		// A name that was never a keyspace's is just the server's if something else chooses. Otherwise it may be mistyped.
 		view := c.server.host.View()
 		if name != "" && (named != "" || len(c.conn.trustedBy(view)) == 1) && !binding.IsKeyspaceName(view, name) {
@@ -189,13 +194,6 @@ func (c *call) known(name string, id flotilla.GroupID) (*keyspace, error) {
 
 // find returns the keyspace of this name, even if another node has only just created it.
 func (c *call) find(name string) (*keyspace, error) {
-	// Without group 0 a tenant is told to try again, since its keyspace may be new. But a health check must go on to the node, and
-	// a stranger must not learn which names exist.
-	return c.lookUp(name, c.diagnoses || c.conn.isStranger())
-}
-
-// lookUp is find. With bestEffort, the newest catalog in reach decides while group 0 has no leader.
-func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 	s := c.server
 	if id, found := s.host.View().Keyspace(name); found {
 		return c.known(name, id)
@@ -214,7 +212,9 @@ func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 		}
 	}
 	g, err := retry(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) {
-		if bestEffort {
+		// Without group 0 a tenant is told to try again, since its keyspace may be new. But a health check must go on to the node, and
+		// a stranger must not learn which names exist.
+		if c.diagnoses || c.conn.isStranger() {
 			ctx = relay.BestEffort(ctx)
 		}
 		return s.host.Keyspace(ctx, name)

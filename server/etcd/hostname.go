@@ -6,10 +6,12 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"sync"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/catalog"
 	"flotilla/internal/binding"
 )
 
@@ -22,21 +24,56 @@ func (c *call) namedByHost() (string, error) {
 		return last.keyspace, nil
 	}
 	name, ifItExists := c.server.keyspaceIn(c.dialled())
-	var err error
 	if ifItExists {
-		_, err = c.find(name)
-	} else if name != "" && c.conn.credential.kind == foreignCertificate {
-		// If this node has not yet heard of a new keyspace, it would take the name for its own, and lead the client to another keyspace.
-		_, err = c.lookUp(name, true)
-	}
-	if err != nil && status.Code(err) != codes.NotFound {
-		return "", err
-	}
-	if ifItExists && !binding.IsKeyspaceName(c.server.host.View(), name) {
-		name = ""
+		if _, err := c.find(name); err != nil && status.Code(err) != codes.NotFound {
+			return "", err
+		}
+		if !binding.IsKeyspaceName(c.server.host.View(), name) {
+			name = ""
+		}
 	}
 	c.conn.named.Store(&hostChoice{c.authority, name})
 	return name, nil
+}
+
+// maxClusterNames bounds a node's clusterNames, because clients choose them.
+const maxClusterNames = 1024
+
+// clusterNames are first labels of dialled hosts that group 0 has confirmed to be no keyspace's, such as that of a load balancer
+// under a wildcard. Their clients can connect again while group 0 is out of reach. The zero value is ready, and safe for concurrent use.
+type clusterNames struct {
+	mu  sync.RWMutex
+	set map[string]bool
+}
+
+func (n *clusterNames) has(name string) bool {
+	n.mu.RLock()
+	defer n.mu.RUnlock()
+	return n.set[name]
+}
+
+func (n *clusterNames) add(name string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.set == nil || len(n.set) >= maxClusterNames { // those in use are confirmed again by their next call
+		n.set = map[string]bool{}
+	}
+	n.set[strings.Clone(name)] = true
+}
+
+// confirmHost catches up with group 0 before this node first ignores a dialled name. The name may be that of a keyspace which the node
+// has not heard of, and its clients would then land in the one that their CA is bound to.
+func (c *call) confirmHost(name string) error {
+	if _, exists := c.server.host.View().Keyspace(name); exists || c.server.clusterNames.has(name) || catalog.CheckKeyspaceName(name) != nil {
+		return nil
+	}
+	if _, err := c.find(name); status.Code(err) != codes.NotFound {
+		return err
+	}
+	if !c.diagnoses { // for a health check, find does not insist on group 0
+		c.server.clusterNames.add(name)
+	}
+	return nil
 }
 
 // dialled returns the host that the client has asked for, or "" if it has named none.

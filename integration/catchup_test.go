@@ -36,7 +36,7 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	if long {
 		c.settleSnapshots(t, victim)
 	} else {
-		c.outrun(t, stores[0])
+		c.outrun(t, stores[0], victim)
 	}
 	t.Logf("snapshots settled after another %v", time.Since(began).Round(time.Second))
 

@@ -12,7 +12,6 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
-	"regexp"
 	"strconv"
 	"strings"
 	"sync"
@@ -40,14 +39,14 @@ func (c *testCluster) fillBehind(t *testing.T, ledger *Ledger, id, n int, name s
 	}
 	stores := c.storesWithout(t, id)
 	ledger.Fill(t.Context(), stores, *workers, name, n)
-	c.outrun(t, stores[0])
+	c.outrun(t, stores[0], id)
 	for _, s := range stores {
 		_ = s.(kvStore).c.Close() // an idle client keeps its connections busy
 	}
 }
 
-// outrun writes until the running nodes have dropped entries of group 1 that a node which is down lacks.
-func (c *testCluster) outrun(t *testing.T, s Store) {
+// outrun writes until the running nodes have dropped entries of group 1 that node down lacks.
+func (c *testCluster) outrun(t *testing.T, s Store, down int) {
 	t.Helper()
 	value := make([]byte, 64<<10)
 	write := func() { // the same keys each time: the state does not grow, and a window of it is some chunks
@@ -60,37 +59,32 @@ func (c *testCluster) outrun(t *testing.T, s Store) {
 		}
 	}
 	write()
-	// A snapshot is not enough, because a leader keeps its log until the follower has been silent for an election timeout.
-	c.writePastCommit(t, 1, "the start of the log", write, func(id int) (first uint64) {
-		if all := logFirst.FindAllStringSubmatch(c.said(t, id), -1); all != nil {
-			_, _ = fmt.Sscan(all[len(all)-1][1], &first) // it has only digits
-		}
-		return first
-	})
+	for _, id := range c.Running() { // a leader keeps its log for a follower that answers
+		c.eventually(t, "the node is known to be down", func() error {
+			if state := c.status(t, id).Nodes[down-1].State; state != "down" {
+				return fmt.Errorf("node %d is %s to node %d", down, state, id)
+			}
+			return nil
+		})
+	}
+	// A closed port shows at once, but the leader keeps its log until the follower has been silent for an election timeout.
+	<-time.After(1200 * time.Millisecond)
+	c.snapshotPastCommit(t, 1, write)
 }
-
-// logFirst finds where the log of group 1 began when a node made a snapshot.
-var logFirst = regexp.MustCompile(`"raft: snapshot made" group=1 .* log_first=(\d+)`)
 
 // snapshotPastCommit calls write until every running node has made a snapshot beyond the group's present commit index.
 func (c *testCluster) snapshotPastCommit(t *testing.T, group uint64, write func()) {
-	t.Helper()
-	c.writePastCommit(t, group, "the last snapshot", write, func(id int) uint64 { return c.lastSnapshot(t, id, group, "made") })
-}
-
-// writePastCommit calls write until indexAt is beyond the group's present commit index for every running node. what names that index.
-func (c *testCluster) writePastCommit(t *testing.T, group uint64, what string, write func(), indexAt func(node int) uint64) {
 	t.Helper()
 	var commit uint64
 	for _, id := range c.Running() {
 		commit = max(commit, c.status(t, id).Groups[group].Commit)
 	}
 	for _, id := range c.Running() {
-		c.eventually(t, fmt.Sprintf("at node %d, %s of group %d is beyond %d", id, what, group, commit), func() error {
-			if index := indexAt(id); index <= commit {
+		c.eventually(t, fmt.Sprintf("node %d makes a snapshot of group %d beyond %d", id, group, commit), func() error {
+			if index := c.lastSnapshot(t, id, group, "made"); index <= commit {
 				write()
 				time.Sleep(100 * time.Millisecond) // writes slow a snapshot down
-				return fmt.Errorf("it is at %d", index)
+				return fmt.Errorf("its last is at %d", index)
 			}
 			return nil
 		})

@@ -95,8 +95,6 @@ type SnapshotMade struct {
 	Group    wire.GroupID
 	Snapshot wire.Snapshot
 	Bytes    int64
-	// LogFirst is the first index in the log, before the compaction that this snapshot allows.
-	LogFirst wire.Index
 }
 
 // SnapshotInstalled says that a snapshot took the place of this node's state of Group.

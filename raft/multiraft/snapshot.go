@@ -137,8 +137,7 @@ func (w *worker) saved(g *group, state wire.Snapshot, err error) {
 	}
 	w.e.stats.snapshotsMade.Add(1)
 	s.refresh(w.e, g)
-	first, _ := w.e.cfg.Log.Bounds(g.id)
-	w.e.emit(SnapshotMade{Group: g.id, Snapshot: state, Bytes: s.bytes, LogFirst: first})
+	w.e.emit(SnapshotMade{Group: g.id, Snapshot: state, Bytes: s.bytes})
 	s.compact = true
 	s.serve(state, !s.refers)
 	w.activate(g)

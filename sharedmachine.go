@@ -99,8 +99,8 @@ func objectOf(v reflect.Value, depth int) any {
 		}
 		return v.UnsafePointer()
 	case reflect.Struct:
-		for i := range v.NumField() {
-			if key := objectOf(v.Field(i), depth-1); key != nil && v.NumField() == 1 {
+		for _, field := range v.Fields() {
+			if key := objectOf(field, depth-1); key != nil && v.NumField() == 1 {
 				return key
 			} else if key != nil && v.CanInterface() && v.Comparable() {
 				return v.Interface() // another field, such as the group's id, may tell two machines apart

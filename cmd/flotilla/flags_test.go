@@ -163,7 +163,7 @@ func TestFingerprintIsNoSerial(t *testing.T) {
 
 func TestRestoreUnderAnEmptyNameReplacesNothing(t *testing.T) {
 	var out strings.Builder
-	args := []string{"flotilla", "keyspace", "restore", "prod", "--as", "", "--yes", "--insecure"}
+	args := []string{"flotilla", "keyspace", "restore", "prod", "--as", "", "--yes"}
 	if code := run(args, &shell{out: &out, err: &out}); code != exitUsage || !strings.Contains(out.String(), "the name is empty") {
 		t.Errorf("exit %d: %s", code, &out)
 	}

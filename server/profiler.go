@@ -1,6 +1,7 @@
 package server
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"html"
@@ -14,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/google/pprof/profile"
 
 	"flotilla/internal/pause"
 )
@@ -37,8 +40,9 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Content-Type", "text/plain; charset=utf-8")
 		fmt.Fprint(w, strings.Join(os.Args, "\x00"))
 	case "symbol":
+		posted, _ := io.ReadAll(io.LimitReader(r.Body, 1<<20)) // what has arrived is answered
 		fmt.Fprintln(w, "num_symbols: 1")
-		for word := range strings.SplitSeq(r.URL.RawQuery, "+") {
+		for word := range strings.SplitSeq(r.URL.RawQuery+"+"+string(posted), "+") {
 			pc, _ := strconv.ParseUint(word, 0, 64) // no function is at address 0
 			if f := runtime.FuncForPC(uintptr(pc)); f != nil {
 				fmt.Fprintf(w, "%#x %s\n", pc, f.Name())
@@ -86,7 +90,7 @@ func writeProfile(w http.ResponseWriter, r *http.Request, name string) {
 	case p == nil:
 		http.Error(w, "Unknown profile", http.StatusNotFound)
 	case r.FormValue("seconds") != "":
-		http.Error(w, "a delta profile needs a program that imports net/http/pprof; or fetch two profiles and use pprof -base", http.StatusBadRequest)
+		recordDelta(w, r, p)
 	default:
 		if gc, _ := strconv.Atoi(r.FormValue("gc")); gc > 0 && name == "heap" {
 			runtime.GC()
@@ -94,6 +98,39 @@ func writeProfile(w http.ResponseWriter, r *http.Request, name string) {
 		debug, _ := strconv.Atoi(r.FormValue("debug"))
 		_ = p.WriteTo(w, debug) // a client that is gone is the only error
 	}
+}
+
+// recordDelta answers with the change of p during the seconds that r asks for.
+func recordDelta(w http.ResponseWriter, r *http.Request, p *pprof.Profile) {
+	var before bytes.Buffer
+	recordProfile(w, r, time.Second, func(io.Writer) error { return p.WriteTo(&before, 0) }, func() {
+		if err := writeDelta(w, p, &before); err != nil {
+			http.Error(w, err.Error(), http.StatusInternalServerError)
+		}
+	})
+}
+
+// writeDelta writes p without the samples of an earlier copy of it.
+func writeDelta(w io.Writer, p *pprof.Profile, before io.Reader) error {
+	var now bytes.Buffer
+	if err := p.WriteTo(&now, 0); err != nil {
+		return err
+	}
+	earlier, err := profile.Parse(before)
+	if err != nil {
+		return err
+	}
+	later, err := profile.Parse(&now)
+	if err != nil {
+		return err
+	}
+	earlier.Scale(-1)
+	delta, err := profile.Merge([]*profile.Profile{earlier, later})
+	if err != nil {
+		return err
+	}
+	delta.TimeNanos, delta.DurationNanos = later.TimeNanos, later.TimeNanos-earlier.TimeNanos
+	return delta.Write(w)
 }
 
 // warnOfDefaultMux logs a warning if r has come through http.DefaultServeMux. Prometheus's client imports expvar, and gRPC imports

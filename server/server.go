@@ -36,7 +36,7 @@ type Config struct {
 	LocalNames bool
 	// LeaderWait bounds how long a request waits for its group to have a leader: three election timeouts. Zero means 3 s.
 	LeaderWait time.Duration
-	// Debug serves profiles under /debug/pprof/. Delta profiles need a program that imports net/http/pprof.
+	// Debug serves profiles under /debug/pprof/.
 	Debug bool
 	// Version is what GET /version says, beside the versions of the protocols.
 	Version Version

@@ -5,7 +5,7 @@ import (
 	_ "embed"
 	"io"
 	"log"
-	_ "net/http/pprof" // gives --debug its delta profiles; this program never serves http.DefaultServeMux
+	_ "net/http/pprof" // gives --debug the standard index page; this program never serves http.DefaultServeMux
 	"os"
 
 	"flotilla/cmd/flotilla/internal/cmdline"

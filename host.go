@@ -523,5 +523,5 @@ func (h *Host) stop(ctx context.Context, abruptly bool) error {
 	return h.closed
 }
 
-// Names is for package backup. It returns the addresses that the node remembers over a restart.
+// Names is for packages backup and etcd. It returns the names and addresses that the node remembers over a restart.
 func (h *Host) Names() *peeraddr.Keeper { return h.names }

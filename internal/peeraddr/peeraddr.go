@@ -1,4 +1,4 @@
-// Package peeraddr keeps a node's udpaddr.Book over a restart, and fills it from the node's peers.
+// Package peeraddr keeps a node's udpaddr.Book and Aliases over a restart, and fills the book from the node's peers.
 //
 // With the file, a cluster starts while its name servers are dead. With the peers' help, two nodes that have both moved find each
 // other while their names are out of date, if each reaches a third. Every address is only a guess, which the handshake checks.
@@ -46,8 +46,9 @@ var (
 type entries struct {
 	Format uint64
 	Of     []udpaddr.Entry
-	// Bucket is only in the file.
-	Bucket []udpaddr.Entry `record:",optional"`
+	// Bucket and Aliases are only in the file.
+	Bucket  []udpaddr.Entry `record:",optional"`
+	Aliases []string        `record:",optional"`
 }
 
 // Keeper looks after the books of one node.
@@ -55,6 +56,8 @@ type Keeper struct {
 	Book udpaddr.Book
 	// Bucket has the names that the backup dials.
 	Bucket *udpaddr.Book
+	// Aliases are filled by the etcd port.
+	Aliases Aliases
 
 	path string
 	// own are the names that the node listens on.
@@ -70,6 +73,9 @@ func Load(ctx context.Context, dir string) *Keeper {
 	if b, err := os.ReadFile(k.path); err == nil && codec.Unmarshal(b, &stored) == nil && stored.Format == fileFormat {
 		k.Book.Add(stored.Of)
 		k.Bucket.Add(stored.Bucket)
+		for _, name := range stored.Aliases {
+			k.Aliases.Add(name)
+		}
 	}
 	k.Book.Add(udpaddr.EntriesOf(ctx))
 	for _, e := range udpaddr.EntriesOf(ctx) {
@@ -145,8 +151,10 @@ func sortedEntries(b *udpaddr.Book, names []string) []udpaddr.Entry {
 func (k *Keeper) keepStoring(ctx context.Context, peers func() []quictransport.PeerStatus) {
 	stored, _ := os.ReadFile(k.path) // if it cannot be read, it is written anew
 	for {
-		known := entries{fileFormat, sortedEntries(&k.Book, append(namesOf(peers()), k.own...)), sortedEntries(k.Bucket, k.Bucket.Names())}
-		if len(known.Of)+len(known.Bucket) > 0 {
+		known := entries{
+			fileFormat, sortedEntries(&k.Book, append(namesOf(peers()), k.own...)), sortedEntries(k.Bucket, k.Bucket.Names()), k.Aliases.sorted(),
+		}
+		if len(known.Of)+len(known.Bucket)+len(known.Aliases) > 0 {
 			b := codec.Marshal(&known)
 			if !bytes.Equal(b, stored) && atomicfile.Write(k.path, b) == nil { // the host reports a disk that fails
 				stored = b

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 
 	"flotilla"
 	"flotilla/catalog"
@@ -220,5 +221,43 @@ func TestWithoutGroup0OnlyAConfirmedHostStandsForTheCluster(t *testing.T) {
 		c.Kill(2)
 		time.Sleep(10 * time.Second)
 		wantError(t, read("service.etcd.test"), nil)
+	})
+}
+
+func TestALoadBalancersHostWorksAfterAColdStartWithoutGroup0(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c, ca := etcdtest.Simulate(t, etcdtest.Options{Nodes: 5, TLS: true}), etcdtest.NewAuthority(t, "theirs")
+		c.Trust("default", ca)
+		time.Sleep(10 * time.Second) // until group 0 has five voters
+		view := c.Node(1).Host.View()
+		id, _ := view.Keyspace("default")
+		g, _ := view.FindGroup(id)
+		survivors := g.Members.Voters[:2]
+		write := func(host string) error {
+			spellOut(t, c, survivors[0], "balancer.test", "new.test")
+			conf := c.ForeignTLS(ca, "app")
+			conf.ServerName = host
+			return tryPut(t.Context(), c.Dial(survivors[0], "default", etcdtest.WithTLS(conf), grpc.WithAuthority(host)), "k", "v")
+		}
+		hosts := []string{"service.etcd.test", "balancer.test"}
+		for _, host := range hosts {
+			wantError(t, write(host), nil)
+		}
+		time.Sleep(2 * time.Second) // until the names are stored
+		for id := range flotilla.NodeID(5) {
+			c.Kill(1 + id)
+		}
+		for _, id := range survivors {
+			c.Restart(id)
+		}
+		time.Sleep(20 * time.Second)
+		for _, host := range hosts {
+			if err := write(host); err != nil {
+				t.Errorf("%s: %v", host, err)
+			}
+		}
+		if write("new.test") == nil {
+			t.Error("a host that group 0 has never confirmed leads to default")
+		}
 	})
 }

@@ -193,7 +193,14 @@ func (c *call) known(name string, id flotilla.GroupID) (*keyspace, error) {
 }
 
 // find returns the keyspace of this name, even if another node has only just created it.
-func (c *call) find(name string) (*keyspace, error) {
+func (c *call) find(name string) (*keyspace, error) { return c.lookUp(name, c.acceptsStaleNames()) }
+
+// acceptsStaleNames reports whether the call can do without group 0 to learn that a keyspace is missing. A tenant is told to try
+// again, since its keyspace may be new. But a health check must go on to the node, and a stranger must not learn which names exist.
+func (c *call) acceptsStaleNames() bool { return c.diagnoses || c.conn.isStranger() }
+
+// lookUp is find. With bestEffort, the newest catalog in reach decides while group 0 has no leader.
+func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 	s := c.server
 	if id, found := s.host.View().Keyspace(name); found {
 		return c.known(name, id)
@@ -212,9 +219,7 @@ func (c *call) find(name string) (*keyspace, error) {
 		}
 	}
 	g, err := retry(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) {
-		// Without group 0 a tenant is told to try again, since its keyspace may be new. But a health check must go on to the node, and
-		// a stranger must not learn which names exist.
-		if c.diagnoses || c.conn.isStranger() {
+		if bestEffort {
 			ctx = relay.BestEffort(ctx)
 		}
 		return s.host.Keyspace(ctx, name)

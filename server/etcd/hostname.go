@@ -6,7 +6,6 @@ import (
 	"regexp"
 	"slices"
 	"strings"
-	"sync"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -25,7 +24,7 @@ func (c *call) namedByHost() (string, error) {
 	}
 	name, ifItExists := c.server.keyspaceIn(c.dialled())
 	if ifItExists {
-		if _, err := c.find(name); err != nil && status.Code(err) != codes.NotFound {
+		if err := c.catchUpOnHost(name); err != nil {
 			return "", err
 		}
 		if !binding.IsKeyspaceName(c.server.host.View(), name) {
@@ -36,42 +35,25 @@ func (c *call) namedByHost() (string, error) {
 	return name, nil
 }
 
-// maxClusterNames bounds a node's clusterNames, because clients choose them.
-const maxClusterNames = 1024
-
-// clusterNames are first labels of dialled hosts that group 0 has confirmed to be no keyspace's, such as that of a load balancer
-// under a wildcard. Their clients can connect again while group 0 is out of reach. The zero value is ready, and safe for concurrent use.
-type clusterNames struct {
-	mu  sync.RWMutex
-	set map[string]bool
-}
-
-func (n *clusterNames) has(name string) bool {
-	n.mu.RLock()
-	defer n.mu.RUnlock()
-	return n.set[name]
-}
-
-func (n *clusterNames) add(name string) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.set == nil || len(n.set) >= maxClusterNames { // those in use are confirmed again by their next call
-		n.set = map[string]bool{}
-	}
-	n.set[strings.Clone(name)] = true
-}
-
 // confirmHost catches up with group 0 before this node first ignores a dialled name. The name may be that of a keyspace which the node
 // has not heard of, and its clients would then land in the one that their CA is bound to.
 func (c *call) confirmHost(name string) error {
-	if _, exists := c.server.host.View().Keyspace(name); exists || c.server.clusterNames.has(name) || catalog.CheckKeyspaceName(name) != nil {
+	if _, exists := c.server.host.View().Keyspace(name); exists || c.server.host.Names().Aliases.Has(name) || catalog.CheckKeyspaceName(name) != nil {
 		return nil
 	}
-	if _, err := c.find(name); status.Code(err) != codes.NotFound {
+	return c.catchUpOnHost(name)
+}
+
+// catchUpOnHost makes sure that this node knows the keyspace of a dialled name, if there is one. If group 0 says that there is none,
+// the name is remembered as an alias of the cluster. For an alias, the newest catalog in reach will do while group 0 has no leader.
+func (c *call) catchUpOnHost(name string) error {
+	aliases := &c.server.host.Names().Aliases
+	bestEffort := c.acceptsStaleNames() || aliases.Has(name)
+	if _, err := c.lookUp(name, bestEffort); status.Code(err) != codes.NotFound {
 		return err
 	}
-	if !c.diagnoses { // for a health check, find does not insist on group 0
-		c.server.clusterNames.add(name)
+	if !bestEffort {
+		aliases.Add(name)
 	}
 	return nil
 }

@@ -70,8 +70,6 @@ type Server struct {
 	stuck atomic.Bool
 	// notices are reported by Findings.
 	notices notices
-	// clusterNames are kept by confirmHost.
-	clusterNames clusterNames
 
 	// mu guards the fields below, and the contexts of each keyspace that say so.
 	mu sync.RWMutex

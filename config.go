@@ -52,7 +52,7 @@ type Config struct {
 
 	// InitialCluster is the fixed set of nodes a new cluster is born with, the same at each of them. Bootstrap is
 	// the same with this node alone. Either is needed on the first start from Dir. At a later start, a list of
-	// the same nodes at other addresses moves them there (docs/recovery.md).
+	// the same nodes at other addresses moves them there (docs/reference/recovery.md).
 	InitialCluster map[NodeID]string
 	Bootstrap      bool
 	// FoundingWait is how long a node that founds a cluster alone listens before it is ready. If a member of an earlier cluster

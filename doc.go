@@ -38,7 +38,7 @@
 //	FreezeToCompare() (state Frozen, format string, err error)
 //	Progress() *atomic.Uint64
 //
-// If you come from hashicorp/raft or have existing data, read docs/from-hashicorp-raft.md first.
+// If you come from hashicorp/raft or have existing data, read docs/reference/from-hashicorp-raft.md first.
 //
 // # Starting a node
 //
@@ -74,7 +74,7 @@
 //
 // # Files
 //
-// For those who read the source. This package assembles a node from the packages in docs/ARCHITECTURE.md, and its tests of whole
+// For those who read the source. This package assembles a node from the packages in docs/internals/architecture.md, and its tests of whole
 // clusters are in integration/library. A node's life:
 //
 //	config.go        Config and its defaults

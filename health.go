@@ -49,7 +49,7 @@ type Health struct {
 	// A group is listed until its files are removed from the directory "diverged" in Config.Dir.
 	Diverged []GroupID
 	// Spared are the groups whose replica on this node differs from a majority and still serves, because it cannot safely be discarded.
-	// The log says why, and docs/recovery.md what to do.
+	// The log says why, and docs/reference/recovery.md what to do.
 	Spared []GroupID
 	// Disputed are the groups with a replica on this node whose replicas differ, while no majority of them agrees.
 	Disputed []GroupID

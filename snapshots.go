@@ -62,7 +62,7 @@ const exportTries = 3
 
 // Export writes a snapshot of the group to w. It includes everything acknowledged before the call. Call it on the group's leader;
 // the machine must be a Snapshotter. It holds one chunk in memory at a time. A snapshotstream.Decoder reads the output
-// (docs/format.md), and package snapshotstream/archive combines the snapshots of all groups in one file.
+// (docs/internals/format.md), and package snapshotstream/archive combines the snapshots of all groups in one file.
 //
 // Errors are *Error or come from w; discard the output then. With CodeNotLeader, Error.Leader is the node to ask next.
 func (g *Group) Export(ctx context.Context, w io.Writer) (snapshotstream.Header, error) {

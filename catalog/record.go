@@ -17,7 +17,7 @@ var (
 	castagnoli = crc32.MakeTable(crc32.Castagnoli)
 )
 
-// The records of the newest format; docs/format.md has the bodies.
+// The records of the newest format; docs/internals/format.md has the bodies.
 const (
 	keyFormat      = "format"
 	keyIdentity    = "identity"

@@ -12,7 +12,7 @@ import (
 // stateName is what errors call a state that comes from a snapshot.
 const stateName = "group 0's state in a snapshot"
 
-// WriteState writes group 0's part of s as the body of a snapshot (docs/format.md, "group 0's state"). Equal states give equal
+// WriteState writes group 0's part of s as the body of a snapshot (docs/internals/format.md, "group 0's state"). Equal states give equal
 // bytes. The applied index is left out: the snapshot's header has it, and nodes differ in how they count entries without commands.
 func (s *View) WriteState(w io.Writer) (int64, error) {
 	shared := *s

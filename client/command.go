@@ -13,7 +13,7 @@ import (
 )
 
 // Command sends an administrative command by its name, and retries as Administer does. The request and the result are the records that
-// docs/format.md lists for the name. If a node is too old for the command, the others are asked. If all that can be reached are too
+// docs/internals/format.md lists for the name. If a node is too old for the command, the others are asked. If all that can be reached are too
 // old, the error is ErrUsage.
 func (c *Client) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
 	op := ops.Named(name).Action

@@ -120,7 +120,7 @@ func (s *saving) take(r io.Reader) (err error) {
 	return nil
 }
 
-// emptyKV is the state of a new machine of package kv, in version 1 of its format (docs/format.md).
+// emptyKV is the state of a new machine of package kv, in version 1 of its format (docs/internals/format.md).
 const emptyKV = "\x95\x01\x00\x00\x00\x00"
 
 // takeEmpty adds g to the file as a group of kv without keys.

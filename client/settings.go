@@ -18,7 +18,7 @@ func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
 }
 
 // Set changes a setting of the cluster: replication, leader-zones, replace-after, maintenance or balance.
-// docs/placement.md has their values.
+// docs/reference/placement.md has their values.
 // A wrong name or value is ErrUsage, and one that the present nodes cannot meet is ErrPrecondition. It needs every node to run a version
 // after 0.2, and older ones cannot take part afterwards.
 func (c *Client) Set(ctx context.Context, name, value string) error {

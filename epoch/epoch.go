@@ -27,7 +27,7 @@ const MaxJump = 1 << 20
 
 // maxLead is how far the observed epoch may rise above the applied one. A node repeats its observed epoch in every stamp, so the
 // limit is well below MaxJump: otherwise a claim accepted here would be implausible to a node one epoch behind, and honest nodes
-// would disconnect. A node that lags by more than maxLead is no longer heard (docs/model/fence.pml, LIMIT_LAG).
+// would disconnect. A node that lags by more than maxLead is no longer heard (docs/internals/model/fence.pml, LIMIT_LAG).
 const maxLead = MaxJump / 2
 
 // ErrImplausible says that an epoch lies more than MaxJump above the one this node has applied.
@@ -101,7 +101,7 @@ func (h *Holder) Apply(e Epoch) {
 // MaxJump/2 above the applied one. An implausible epoch changes nothing and returns ErrImplausible.
 //
 // A member that lies can block administration this way, but not data groups. Honest nodes repeat the claim, so it lasts until that
-// epoch is applied or all nodes have been down at once (docs/model/fence.pml, LIAR).
+// epoch is applied or all nodes have been down at once (docs/internals/model/fence.pml, LIAR).
 func (h *Holder) Observe(e Epoch) (rose bool, err error) {
 	applied := h.Applied()
 	if e <= applied {

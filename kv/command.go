@@ -39,7 +39,7 @@ type Command struct {
 	Value    []byte
 }
 
-// AppendCommand appends c's encoding to dst: docs/format.md, "kv commands".
+// AppendCommand appends c's encoding to dst: docs/internals/format.md, "kv commands".
 func AppendCommand(dst []byte, c *Command) []byte {
 	switch c.Op {
 	case OpPut, OpDelete:

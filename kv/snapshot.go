@@ -53,7 +53,7 @@ func (f *frozen) Close() error {
 	return nil
 }
 
-// WriteTo implements io.WriterTo; see docs/format.md, "kv state". Equal states encode to equal bytes.
+// WriteTo implements io.WriterTo; see docs/internals/format.md, "kv state". Equal states encode to equal bytes.
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	// out keeps its first error. The wrapper keeps bufio from adopting a w that is a bufio.Writer itself.
 	out := bufio.NewWriterSize(struct{ io.Writer }{w}, flushBytes)

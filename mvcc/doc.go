@@ -4,7 +4,7 @@
 // of package state. The package starts no goroutine and reads no clock: its owner calls Store.Tick.
 //
 // A machine's state is one ordered map (layout.go). Recent changes are in memory and the rest is in a file. Each Apply publishes
-// an immutable view of both, so readers and snapshots delay no write. docs/adr/0013-keyspace-storage.md gives the reasons.
+// an immutable view of both, so readers and snapshots delay no write. docs/internals/adr/0013-keyspace-storage.md gives the reasons.
 //
 // # A Put
 //

@@ -200,7 +200,7 @@ func (s *Stream) Read(p []byte) (int, error) {
 // Write writes p; it waits while the peer does not read.
 func (s *Stream) Write(p []byte) (int, error) {
 	// The plain Write of quic-go v0.65.0 buffers its last bytes even if the peer has stopped reading. The stream then never
-	// completes and its credit is lost. WriteWithLimit does not buffer. See docs/upstream/quic-go-credit.md.
+	// completes and its credit is lost. WriteWithLimit does not buffer. See docs/internals/upstream/quic-go-credit.md.
 	n, err := s.qs.WriteWithLimit(p, func(n int) int { return n })
 	s.c.t.counters.lanes[framing.LaneSnapshot].sentBytes.Add(uint64(n))
 	return n, streamError(err)

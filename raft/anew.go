@@ -11,7 +11,7 @@ import "flotilla/raft/wire"
 //
 // So until the replica knows that the change which added it (Config.Since) is committed, it acknowledges, confirms reads and votes
 // only for nodes whose commit index has reached that change. Such a node no longer counts the former member, and every leader of a
-// later term holds the change too. docs/adr/0006 has the full argument.
+// later term holds the change too. docs/internals/adr/0006 has the full argument.
 
 // unsure reports whether another node might mistake this replica for the former member with its id.
 func (c *Core) unsure() bool { return c.commit < c.cfg.Since }

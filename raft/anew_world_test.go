@@ -12,7 +12,7 @@ import (
 )
 
 // anewWorld is a small cluster of real cores in which one node loses its disk, is taken out, added again and made anew, for an
-// exploration of all that can happen (anew_explore_test.go): the twin of docs/model/anew.pml. A step is a whole conversation of two
+// exploration of all that can happen (anew_explore_test.go): the twin of docs/internals/model/anew.pml. A step is a whole conversation of two
 // nodes, or the beginning of one; all the others stand still meanwhile, and what is said to them is lost.
 type anewWorld struct {
 	t     testing.TB

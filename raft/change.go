@@ -20,7 +20,7 @@ import (
 //     the previous one is committed, even after a restart.
 //   - A node does not campaign while it knows of a committed change that it has not applied (electable).
 //
-// docs/adr/0004 has the full argument.
+// docs/internals/adr/0004 has the full argument.
 
 // ProposeChange appends set to the leader's log and returns the entry's index and term. The set takes effect on each node in
 // ApplyChange. If it moves more than one voter, it enters a joint configuration, which the leader then leaves by itself.

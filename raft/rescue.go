@@ -14,7 +14,7 @@ import (
 //
 // That quorum overlaps every majority that has a survivor in it. So all invariants hold among the survivors: the winner has every
 // entry that one of them has applied, and of two rescues only one wins a term. Entries that no survivor holds are lost, even if they
-// were committed. The nodes that hold those must never be heard again, which the caller ensures (docs/adr/0032).
+// were committed. The nodes that hold those must never be heard again, which the caller ensures (docs/internals/adr/0032).
 
 // rescue is the state of the candidate or leader of a rescue. Any other role ends it.
 type rescue struct {

@@ -6,7 +6,7 @@
 #     BENCH=     its benchmarks (default those of proposals and queries)
 #     RUNS=      runs of each side (default 10)
 #     BENCHTIME= length of one benchmark (default 300ms)
-# To compare flotilla with other systems, see docs/performance.md.
+# To compare flotilla with other systems, see docs/reference/performance.md.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 ref=${1:-HEAD} package=${PACKAGE:-raft/multiraft} runs=${RUNS:-10}

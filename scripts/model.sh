@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# model.sh checks the specifications of docs/model with spin: every state of small worlds, safety and liveness. It demands
+# model.sh checks the specifications of docs/internals/model with spin: every state of small worlds, safety and liveness. It demands
 # also that each known limit is found. With --bite it breaks one rule at a time, and each must be found by the property it belongs to.
 #
 #   scripts/model.sh           what holds, and the limits
@@ -9,7 +9,7 @@
 # Needs spin and gcc; as root on Debian it installs what is missing. A run that found something it should not have found
 # leaves a trail: the commands to read it are printed.
 set -euo pipefail
-cd "$(dirname "$0")/../docs/model"
+cd "$(dirname "$0")/../docs/internals/model"
 
 mode=${1:-}
 usage() { sed -n '2,10s/^# \{0,1\}//p' ../../scripts/model.sh; }

@@ -6,7 +6,7 @@
 // snapshot is either complete or absent.
 //
 // A snapshot's ID is derived from its content. If two nodes write equal bytes for equal states, they hold the same snapshot, and
-// one can resume a transfer that the other began. DESIGN.md has the steps, docs/format.md the bytes.
+// one can resume a transfer that the other began. DESIGN.md has the steps, docs/internals/format.md the bytes.
 //
 //	enc, err := snapshotstream.NewEncoder(w, header) // the header of a finished snapshot
 //	_, err = io.Copy(enc, body)

@@ -1,4 +1,4 @@
-// Package placement decides which nodes replicate which group, and how a group gets there (docs/adr/0006). Its rules are pure
+// Package placement decides which nodes replicate which group, and how a group gets there (docs/internals/adr/0006). Its rules are pure
 // functions of the catalog, so a new leader continues where the old one stopped. steward.Decide calls them.
 //
 // A replica reaches a node in three steps:
@@ -7,8 +7,8 @@
 //   - Next (next.go): the leader of each group changes its membership towards the wanted one and reports each change.
 //   - Replicas (replicas.go): each node creates and destroys replicas to match the reported memberships.
 //
-// members.go chooses the members of one group by zones and numbers, and conditions.go says which nodes are down or dead (docs/adr/0022).
-// load.go turns the readings of the nodes into weights, and Relieve (relieve.go) moves replicas and leaders by them (docs/adr/0023).
+// members.go chooses the members of one group by zones and numbers, and conditions.go says which nodes are down or dead (docs/internals/adr/0022).
+// load.go turns the readings of the nodes into weights, and Relieve (relieve.go) moves replicas and leaders by them (docs/internals/adr/0023).
 // The first members of a new group come from a Chooser, and those of a new cluster from package birth.
 //
 // The rules guarantee:

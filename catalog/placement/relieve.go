@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// This file moves replicas and leaders by what was measured (docs/adr/0023). Plan evens out their numbers, and so would move others back
+// This file moves replicas and leaders by what was measured (docs/internals/adr/0023). Plan evens out their numbers, and so would move others back
 // for each move made here. That is prevented by the shifts, which say by how much the numbers differ on purpose.
 //
 // With a constant load, all moves end:

@@ -4,7 +4,7 @@
 // keeps its own starts, and the latest point at which it has seen each peer. When two nodes connect, each tells the other that
 // point. A directory whose own history lacks the point is reverted, and takes no further part.
 //
-// Record holds the rules and does no I/O. File keeps a Record in a data directory. docs/adr/0009-reverted-directories.md has the
+// Record holds the rules and does no I/O. File keeps a Record in a data directory. docs/internals/adr/0009-reverted-directories.md has the
 // reasons and the limits.
 package starts
 

@@ -12,7 +12,7 @@ import (
 // Class sorts errors by what a caller can do about them. Its number is the exit code of the command line.
 type Class uint8
 
-// The classes. docs/INTERFACES.md lists them as exit codes.
+// The classes. docs/reference/interfaces.md lists them as exit codes.
 const (
 	// ClassInternal: a fault of this software.
 	ClassInternal Class = 1
@@ -80,7 +80,7 @@ var codeKinds = map[wire.Code]struct {
 	wire.CodeUnreachable:    {"unreachable", ClassUnavailable, "check endpoints and network, then try again"},
 	wire.CodeNotApplied:     {"not_applied", ClassUnavailable, "the leader changed: try again"},
 	wire.CodeStorage:        {"storage", ClassUnavailable, "the node's disk refuses writes: see its log"},
-	wire.CodeBadRequest:     {"bad_request", ClassUsage, "docs/INTERFACES.md lists paths, parameters and limits"},
+	wire.CodeBadRequest:     {"bad_request", ClassUsage, "docs/reference/interfaces.md lists paths, parameters and limits"},
 	wire.CodeTimeout:        {"timeout", ClassUnavailable, "try again, with a longer timeout"},
 	wire.CodeConflict:       {"conflict", ClassPrecondition, "the cluster's present state rules this out: see flotilla status"},
 	wire.CodeUnsafe:         {"unsafe", ClassFenced, "this request changed nothing; the message names the risk or a safe way"},

@@ -56,7 +56,7 @@ func (l *Load) Add(o Load) {
 	}
 }
 
-// Refusals counts what each limit has refused. docs/status.md names the flag or setting behind each.
+// Refusals counts what each limit has refused. docs/reference/status.md names the flag or setting behind each.
 type Refusals struct {
 	Connections int64 `json:"connections,omitzero"`
 	Requests    int64 `json:"requests,omitzero"`

@@ -1,7 +1,7 @@
 // Command flotilla runs the nodes of a cluster and talks to them.
 //
 // Only this program reads flags, the environment and the configuration file; the library packages take everything from their
-// Config. docs/INTERFACES.md specifies the flags, outputs and exit codes that scripts depend on, and testdata/script tests them.
+// Config. docs/reference/interfaces.md specifies the flags, outputs and exit codes that scripts depend on, and testdata/script tests them.
 //
 // # Files
 //
@@ -56,7 +56,7 @@
 //  2. To talk to a cluster, take clientFlags and do the work inside withClient, which first reports wrong settings.
 //  3. Print what was read with shell.show, and what was changed with shell.doneAs. Return errors as they are: classify gives them
 //     their exit codes.
-//  4. Add an example to examples.go, a test to testdata/script, and the command to docs/INTERFACES.md.
+//  4. Add an example to examples.go, a test to testdata/script, and the command to docs/reference/interfaces.md.
 //
 // If the nodes must learn a new operation, whether on the cluster or on a keyspace, give it a row in internal/ops/table.go and a handler
 // in server/handlers.go. Package server has an example. Inside withClient, pass the connection to the row's Call. For a command that

@@ -22,7 +22,7 @@ func isTransient(err error) bool {
 }
 
 // mayBeApplied reports whether a write that has failed with err may have taken effect, or may yet. Only a refusal by the node
-// proves that it has not (docs/keyspaces.md#serving).
+// proves that it has not (docs/reference/keyspaces.md#serving).
 func mayBeApplied(err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.NotFound, codes.OutOfRange, codes.FailedPrecondition, codes.ResourceExhausted,

@@ -1,5 +1,5 @@
 // Package boltcounter is a state machine that keeps named counters in a bbolt file. It takes over the data of an earlier program,
-// and counts a command once however often it is sent. docs/from-hashicorp-raft.md explains it.
+// and counts a command once however often it is sent. docs/reference/from-hashicorp-raft.md explains it.
 package boltcounter
 
 import (

@@ -8,7 +8,7 @@ import (
 	"flotilla/integration/chaos/cluster"
 )
 
-// The exit codes of flotilla that matter here; see docs/INTERFACES.md.
+// The exit codes of flotilla that matter here; see docs/reference/interfaces.md.
 const (
 	exitPrecondition = 4
 	exitUnhealthy    = 5
@@ -23,7 +23,7 @@ type remedy int
 
 const (
 	restart     remedy = iota + 1
-	wipeAndJoin        // docs/recovery.md, for a damaged catalog
+	wipeAndJoin        // docs/reference/recovery.md, for a damaged catalog
 	stayDown
 )
 

@@ -40,7 +40,7 @@ func (r *run) hangDisk(ctx context.Context, x *strike) error {
 	return err
 }
 
-// fillDisk leaves either less than the reserve of the log, or nothing. Only the second may halt the node: see docs/limits.md.
+// fillDisk leaves either less than the reserve of the log, or nothing. Only the second may halt the node: see docs/reference/limits.md.
 func (r *run) fillDisk(ctx context.Context, x *strike) error {
 	n, leave := x.nodes[0], int64(20<<20)
 	if x.rand.IntN(2) == 0 {

@@ -21,7 +21,7 @@ type World struct {
 	Liar bool
 }
 
-// Properties are what every state is held against; docs/model/fence.pml says what each means.
+// Properties are what every state is held against; docs/internals/model/fence.pml says what each means.
 var Properties = []string{
 	"OneHolder", "RisesByOne", "SavedTogether", "NeverFalls", "NothingStale", "NoStaleAuthority", "HealsInOneRoundTrip",
 	"CatchesUp", "Administrable",

@@ -71,7 +71,7 @@ func TestPlantedFaults(t *testing.T) {
 
 // The specification and the exploration speak of the same properties.
 func TestSpecificationAgrees(t *testing.T) {
-	raw, err := os.ReadFile("../../docs/model/fence.pml")
+	raw, err := os.ReadFile("../../docs/internals/model/fence.pml")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ const (
 	lostEpochs = 3
 )
 
-// split is one state of the world of docs/model/recovery.pml.
+// split is one state of the world of docs/internals/model/recovery.pml.
 type split struct {
 	survivors [nodes]survivor
 	// lost is the epoch of the lost node, kept the last one that the recovery keeps, and recovered the one after it, or 0 before.
@@ -45,7 +45,7 @@ type survivor struct {
 }
 
 // ExploreRecovery visits every order in which three survivors can hear a lost majority that goes on, restart, and take the steps of a
-// recovery. It returns the number of states, and the first property of docs/model/recovery.pml that is broken.
+// recovery. It returns the number of states, and the first property of docs/internals/model/recovery.pml that is broken.
 func ExploreRecovery(code RecoveryCode) (states int, broken *Broken) {
 	seen, queue := map[split]bool{{}: true}, []split{{}}
 	for ; len(queue) > 0; queue = queue[1:] {

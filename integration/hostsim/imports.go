@@ -16,7 +16,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Imports is the part of a plan about Admin.ImportGroup (docs/adr/0008).
+// Imports is the part of a plan about Admin.ImportGroup (docs/internals/adr/0008).
 type Imports struct {
 	// Imported is how many imports there are at most: each takes an id.
 	Imported int

@@ -15,7 +15,7 @@ import (
 )
 
 // storeys is the map of the house: a package may import only packages of a lower storey
-// (docs/ARCHITECTURE.md). A package that is not listed fails the test, so that nobody adds a room without
+// (docs/internals/architecture.md). A package that is not listed fails the test, so that nobody adds a room without
 // saying where it stands.
 var storeys = map[string]int{
 	"internal/bulk":      -2,

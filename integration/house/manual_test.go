@@ -13,9 +13,9 @@ import (
 
 var testName = regexp.MustCompile(`\b(?:Test|Fuzz)[A-Z]\w+`)
 
-// TestPromisesNameTests checks that every test named in docs/promises.md exists.
+// TestPromisesNameTests checks that every test named in docs/internals/promises.md exists.
 func TestPromisesNameTests(t *testing.T) {
-	page, err := os.ReadFile("docs/promises.md")
+	page, err := os.ReadFile("docs/internals/promises.md")
 	check(t, err)
 	declared := map[string]bool{}
 	for _, f := range sources(t) {
@@ -27,7 +27,7 @@ func TestPromisesNameTests(t *testing.T) {
 	}
 	for _, name := range testName.FindAllString(string(page), -1) {
 		if !declared[name] {
-			t.Errorf("docs/promises.md names %s, which does not exist", name)
+			t.Errorf("docs/internals/promises.md names %s, which does not exist", name)
 		}
 	}
 }
@@ -36,7 +36,7 @@ var quotedCode = regexp.MustCompile("(?ms)^```go (\\S+)\n(.*?)^```")
 
 // A block of Go in the manual names the file that it quotes. Its lines must stand there in the same order, so they compile.
 func TestManualQuotesRealCode(t *testing.T) {
-	for _, page := range []string{"README.md", "docs/embedding.md", "docs/from-hashicorp-raft.md"} {
+	for _, page := range []string{"README.md", "docs/embedding.md", "docs/reference/from-hashicorp-raft.md"} {
 		text, err := os.ReadFile(page)
 		check(t, err)
 		blocks := quotedCode.FindAllStringSubmatch(string(text), -1)

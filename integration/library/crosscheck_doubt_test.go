@@ -45,7 +45,7 @@ func (c *checked) condemnAndKill() {
 	c.kill(3)
 }
 
-// The way out that docs/recovery.md gives.
+// The way out that docs/reference/recovery.md gives.
 func TestCondemnedReplicaCanBeCalledBack(t *testing.T) {
 	checking(t, 3, "keyspace", nil, func(t *testing.T, c *checked) {
 		c.condemnAndKill()

@@ -330,7 +330,7 @@ func testDispute(t *testing.T, c *checked) {
 		}
 	}
 
-	// The way out that docs/recovery.md gives.
+	// The way out that docs/reference/recovery.md gives.
 	check(t, c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1))
 	c.stop(2)
 	check(t, os.MkdirAll(filepath.Dir(c.evidence(2, "")), 0o700))

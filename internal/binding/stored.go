@@ -10,7 +10,7 @@ import (
 )
 
 // Bindings must work before an upgrade is finalized, so nodes of version 0.3 have to replicate and store them. They are therefore
-// records in the list of revocations, where they look like foreign certificates that nobody has. docs/format.md has the layout.
+// records in the list of revocations, where they look like foreign certificates that nobody has. docs/internals/format.md has the layout.
 //
 // A repeated Revoke keeps the note of the first. So if two nodes bind one CA at the same time, the first in the log wins.
 

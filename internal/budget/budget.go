@@ -14,7 +14,7 @@
 // Hold.fits is that rule. A request gets memory now if it fits and, unless it is small, no earlier one of its keyspace is waiting
 // (Hold.takeNow). What happens otherwise is the caller's choice:
 // Hold.Take waits, Hold.TryTake refuses, and Hold.Count takes the memory regardless. The package comment of server/etcd says which
-// request does which. docs/adr/0015-memory-budget.md gives the reasons.
+// request does which. docs/internals/adr/0015-memory-budget.md gives the reasons.
 package budget
 
 import (

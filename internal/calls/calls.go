@@ -1,5 +1,5 @@
 // Package calls carries named calls between nodes on the transport's forward lane. Calls have a budget of their own, and large
-// replies travel in pieces, so that neither takes the lane from forwarded writes. docs/format.md has the bytes.
+// replies travel in pieces, so that neither takes the lane from forwarded writes. docs/internals/format.md has the bytes.
 //
 // Exchange moves the bytes. The rest of flotilla declares each call as a Service, which gives it types.
 package calls

@@ -1,5 +1,5 @@
 // Package closing ends a group with a last entry in its own log, before the catalog deletes it. Otherwise replicas that are cut off
-// from group 0 could go on acknowledging writes to a deleted group (docs/adr/0017-closing-a-group.md).
+// from group 0 could go on acknowledging writes to a deleted group (docs/internals/adr/0017-closing-a-group.md).
 package closing
 
 import (

@@ -41,7 +41,7 @@ const (
 	RewriteRenamed   Point = "rewrite-renamed"   // it is renamed, but the directory is not synced
 )
 
-// The steps of an import; see docs/adr/0008-import-of-one-group.md.
+// The steps of an import; see docs/internals/adr/0008-import-of-one-group.md.
 const (
 	ImportStaged   Point = "import-staged"   // the state is on the disk, and belongs to no group
 	ImportReserved Point = "import-reserved" // the catalog has given it an id

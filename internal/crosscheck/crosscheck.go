@@ -1,5 +1,5 @@
 // Package crosscheck has the replicas of a group compare a hash of their state at one index, so that one which differs is found.
-// docs/adr/0021-replicas-check-each-other.md gives the reasons.
+// docs/internals/adr/0021-replicas-check-each-other.md gives the reasons.
 //
 // The leader of a group runs a round, by calls to all members and to itself:
 //

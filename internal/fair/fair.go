@@ -6,7 +6,7 @@
 // are at work. Then all lanes get the same narrow window, and long computations rest between their slices.
 //
 // No request waits for a request of another keyspace, so a keyspace whose file hangs holds up nobody else.
-// docs/adr/0016-fair-shares.md gives the reasons.
+// docs/internals/adr/0016-fair-shares.md gives the reasons.
 package fair
 
 import (

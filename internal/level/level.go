@@ -9,7 +9,7 @@
 //  3. The level never falls. It rises only when every node knows the new one, and from then on older programs are refused.
 //  4. Above LastAutomatic, only the operator raises the level of a cluster that has served. A new cluster begins at Top.
 //
-// docs/adr/0018-upgrade-levels.md has the reasons, and CONTRIBUTING.md the steps for adding a level.
+// docs/internals/adr/0018-upgrade-levels.md has the reasons, and CONTRIBUTING.md the steps for adding a level.
 package level
 
 import "fmt"

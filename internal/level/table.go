@@ -11,7 +11,7 @@ type additions struct {
 	settings []string
 	// keyspaceOps has the number and the name of each mvccwire.Op.
 	keyspaceOps map[byte]string
-	// formats has the highest number of each stored format that may be written (docs/format.md). One without a number counts as 1.
+	// formats has the highest number of each stored format that may be written (docs/internals/format.md). One without a number counts as 1.
 	formats map[string]uint64
 }
 

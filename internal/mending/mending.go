@@ -11,7 +11,7 @@ import (
 // ErrNoRemains says that a replica has no file from which it could start, even if that were mended.
 var ErrNoRemains = errors.New("no file here reaches the log")
 
-// Mender mends the files of keyspaces piece by piece (docs/adr/0030-replicas-mend-each-other.md). Its methods wait for the disk.
+// Mender mends the files of keyspaces piece by piece (docs/internals/adr/0030-replicas-mend-each-other.md). Its methods wait for the disk.
 // Patch and Stitch are for a replica that is out of service, one call at a time. After either, the replica needs a new machine.
 type Mender interface {
 	// Patch reads the replica's file again, mends its damaged nodes in place, and puts it back into use. It needs no room.

@@ -1,5 +1,5 @@
 // Package record writes and reads Go structs as msgpack arrays, with github.com/vmihailenco/msgpack/v5. It serves the records off
-// the hot path. Messages, entries and log blobs use package wire directly (docs/adr/0001-dependencies.md).
+// the hot path. Messages, entries and log blobs use package wire directly (docs/internals/adr/0001-dependencies.md).
 //
 //	var codec = record.Codec{Limits: record.Limits{"text": 512, "tags": 16}}
 //

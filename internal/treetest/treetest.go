@@ -1,5 +1,5 @@
 // Package treetest finds the parts of a keyspace's file, so that tests can aim damage at them and tell what it has hit. It follows
-// docs/format.md, and shares no code with package mvcc.
+// docs/internals/format.md, and shares no code with package mvcc.
 package treetest
 
 import (

@@ -13,5 +13,5 @@
 //	r := wire.NewReader(frame)
 //	stamp, withNotice, err := framing.ReadHead(r) // the fence looks at the stamp before anything else is read
 //
-// The tables of bytes are in docs/format.md.
+// The tables of bytes are in docs/internals/format.md.
 package framing

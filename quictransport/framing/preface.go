@@ -17,7 +17,7 @@ const (
 	prefaceFields      = 11
 )
 
-// Preface is what each side says first on each lane stream. Layout in docs/format.md.
+// Preface is what each side says first on each lane stream. Layout in docs/internals/format.md.
 type Preface struct {
 	Cluster     wire.ClusterID
 	Node        wire.NodeID

@@ -9,7 +9,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A blob is what one commit wrote for all groups; docs/format.md has the byte table. Numbers are big endian.
+// A blob is what one commit wrote for all groups; docs/internals/format.md has the byte table. Numbers are big endian.
 //
 //	header (32)  magic u32, version u32, edition u64, sequence u64, count u32, CRC32C u32 of header and directory
 //	directory    count times {group u64, length u32}

@@ -13,7 +13,7 @@ import (
 // Bucket "s" of an edition holds the state of every group as it was when the edition began: one record
 // for each group and a marker that lists them. All are written by the transaction of the edition's first
 // blob, so they are there together or not at all. A value is {CRC32C u32, payload}; the scope of the checksum
-// begins with edition and key. docs/format.md has the fields.
+// begins with edition and key. docs/internals/format.md has the fields.
 
 const (
 	// formatVersion stands in the marker. A program that knows no journal refuses it, and so cannot overlook one.

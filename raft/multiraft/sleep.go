@@ -10,7 +10,7 @@ import (
 // A node may hold thousands of groups, most of them idle, and ticking them all would cost processor time and heartbeats for
 // nothing. So an idle group sleeps: its replicas send nothing, and most are not ticked. In their place, each node sends each other node
 // one beacon per tick (beacon.go). Sleep is never needed for safety, because a woken leader still needs a majority for every
-// read and write. The rules of a single core are in raft/sleep.go, and the reasons in docs/adr/0010-sleep.md.
+// read and write. The rules of a single core are in raft/sleep.go, and the reasons in docs/internals/adr/0010-sleep.md.
 //
 // # When a group sleeps
 //

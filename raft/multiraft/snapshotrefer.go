@@ -9,7 +9,7 @@ import (
 )
 
 // A machine on disk has made its state durable when Freeze returns, so the log can be compacted without a copy of that state. For a
-// large state, the engine then stores only a reference to it, from which transfers and exports read. docs/adr/0028 has the reasons.
+// large state, the engine then stores only a reference to it, from which transfers and exports read. docs/internals/adr/0028 has the reasons.
 //
 // A reference is no second copy, so it cannot rebuild a damaged machine. That takes the state of a peer (ErrNoState), and a group
 // with one voter always gets a file. A reference also lapses when the machine replaces its file. The log may still be compacted up

@@ -2,7 +2,7 @@ package wire
 
 import "unicode/utf8"
 
-// Number of fields of each array; docs/format.md has them one by one.
+// Number of fields of each array; docs/internals/format.md has them one by one.
 const (
 	messageFields    = 13
 	entryFields      = 4

@@ -5,5 +5,5 @@
 // once the value has been passed on.
 //
 // The codec is a bounded subset of msgpack, without reflection. Each declared length is compared with the bytes left before
-// anything is allocated. It serves the hot path; other records are structs that the library encodes. docs/format.md has the byte tables.
+// anything is allocated. It serves the hot path; other records are structs that the library encodes. docs/internals/format.md has the byte tables.
 package wire

@@ -1,4 +1,4 @@
-// Package audit writes a node's audit log: who did what, from where, and what came of it. docs/access.md describes its lines.
+// Package audit writes a node's audit log: who did what, from where, and what came of it. docs/reference/access.md describes its lines.
 //
 // Log.Write never waits, so a disk that hangs or is full delays no request. What cannot be kept is counted, and a later line says how
 // much. The log has three files, each with a queue and a rotation of its own, so that no client can push an administrator's

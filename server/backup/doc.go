@@ -1,5 +1,5 @@
 // Package backup ships the changes of all keyspaces to a directory or a bucket as they happen, and brings any keyspace back to any moment
-// from there. docs/backup.md is the manual, and docs/adr/0026-continuous-backup.md gives the reasons.
+// from there. docs/backup.md is the manual, and docs/internals/adr/0026-continuous-backup.md gives the reasons.
 //
 //	shipper := backup.Start(node, dir, logger) // at every node, after keyspaces.Node.Start
 //	defer shipper.Close()
@@ -18,7 +18,7 @@
 //
 // Objects never change. Sections may overlap, because a new leader can ship again what the old one has shipped; they agree where they do.
 //
-// Each Life of a cluster has a folder of its own (docs/adr/0029-lives-and-audits-of-the-backup.md).
+// Each Life of a cluster has a folder of its own (docs/internals/adr/0029-lives-and-audits-of-the-backup.md).
 //
 // # Files
 //

@@ -217,7 +217,7 @@ func stateOf(t *testing.T, owner *grpc.ClientConn) string {
 	return fmt.Sprint(hash.Hash, hash.Header.Revision, auth.Enabled, auth.AuthRevision, len(leases.Leases))
 }
 
-// everyVisitor returns the rows of the tables in docs/access.md, at one node. The keyspaces "on" and "other" have Auth on, "open" is
+// everyVisitor returns the rows of the tables in docs/reference/access.md, at one node. The keyspaces "on" and "other" have Auth on, "open" is
 // marked as open, and "off" is neither. "on" and "off" trust the same authority.
 func everyVisitor(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID, ca *etcdtest.Authority, tokens map[string]string) []visitor {
 	n := c.Node(node)

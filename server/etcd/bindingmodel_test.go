@@ -84,7 +84,7 @@ type modelClient struct {
 	lines [len(protocols)]*line
 }
 
-// due is the model's rule: the first table of docs/access.md.
+// due is the model's rule: the first table of docs/reference/access.md.
 func (c *modelClient) due(k modelKeyspace) reach {
 	ours := c.credential == ofAdministrator || c.credential == ofTenant || c.credential == ofReader
 	stranger := c.credential == ofNobody || c.credential == ofPlainText

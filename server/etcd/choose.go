@@ -19,7 +19,7 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// This file answers the two questions of every call: which keyspace, and as whom. docs/access.md has the answers as tables.
+// This file answers the two questions of every call: which keyspace, and as whom. docs/reference/access.md has the answers as tables.
 // What the caller may then do is for the keyspace to say, where it applies or answers the request.
 //
 // A stranger is a caller without a certificate who is not on a plain loopback port. Strangers get the same refusal whether a

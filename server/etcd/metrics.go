@@ -21,7 +21,7 @@ import (
 const scrapeMemory = 2 << 20
 
 // metrics serves /metrics: the figures of the client's keyspace under etcd's names, so that alerts and dashboards made for etcd work.
-// It wakes no sleeping group. docs/keyspaces.md lists the names.
+// It wakes no sleeping group. docs/reference/keyspaces.md lists the names.
 func (s *Server) metrics(w http.ResponseWriter, r *http.Request) {
 	c := s.httpCall(r)
 	c.needsLeader = false

@@ -64,7 +64,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	r.collect(ch)
 }
 
-// sendFunc sends one series. labels holds pairs of a name and a value. Scripts rely on all names (docs/INTERFACES.md).
+// sendFunc sends one series. labels holds pairs of a name and a value. Scripts rely on all names (docs/reference/interfaces.md).
 type sendFunc func(name, help string, value float64, labels ...string)
 
 func sender(ch chan<- prometheus.Metric, kind prometheus.ValueType) sendFunc {

@@ -124,7 +124,7 @@ func (m *merger) judgeCatalog() {
 	for _, g := range m.view.Groups {
 		if g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) {
 			m.find(protocol.LevelOutage, "catalog_without_majority", "group 0 has no majority: the cluster cannot be changed, but keyspaces with their own majority go on",
-				"start the nodes that are down; if they are gone for good, use `flotilla cluster recover --gone IDS` (docs/recovery.md, \"Group 0 has lost its majority\")")
+				"start the nodes that are down; if they are gone for good, use `flotilla cluster recover --gone IDS` (docs/reference/recovery.md, \"Group 0 has lost its majority\")")
 		}
 	}
 }
@@ -138,7 +138,7 @@ func (m *merger) judgeRemovals(nameOf func(wire.GroupID) string) {
 		case g.ID == wire.MetadataGroup, g.State == protocol.GroupOK, !MajorityRemoved(m.view, &g):
 			continue
 		case g.Kind != catalog.KeyspaceKind:
-			next = "for groups of kv, use `flotilla group recover` (docs/recovery.md, \"A group of kv has lost its majority\")"
+			next = "for groups of kv, use `flotilla group recover` (docs/reference/recovery.md, \"A group of kv has lost its majority\")"
 		case isReplaced(nameOf(g.ID), g.ID):
 			next = "a restore has replaced it; when you no longer need it, use `flotilla keyspace delete NAME --unsafe-force`"
 		default:
@@ -291,7 +291,7 @@ func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 		m.find(protocol.LevelOutage, "majority_out_of_service", "a majority is out of service and is being mended in "+Names("group", mending),
 			"wait for the transfers and the rebuilding after them; keep the other nodes running, because one may have the only sound replica")
 	}
-	const wayOut = "stop all nodes and use `flotilla offline save` (docs/recovery.md, \"A majority is gone\")"
+	const wayOut = "stop all nodes and use `flotilla offline save` (docs/reference/recovery.md, \"A majority is gone\")"
 	var next string
 	switch {
 	case len(lost) == 0:

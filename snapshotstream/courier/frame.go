@@ -28,7 +28,7 @@ const (
 // errFrame reports a malformed greeting.
 var errFrame = errors.New("not a frame of the snapshot protocol")
 
-// call is the sender's greeting: its epochs, its Raft message and the snapshots it can send. docs/format.md has the layout.
+// call is the sender's greeting: its epochs, its Raft message and the snapshots it can send. docs/internals/format.md has the layout.
 type call struct {
 	stamp  epoch.Stamp
 	m      wire.Message

@@ -1,4 +1,4 @@
-# docs/operations.md takes a release through its life. values.schema.json checks these values.
+# docs/reference/operations.md takes a release through its life. values.schema.json checks these values.
 
 # Begins the name of every object. The default is the name of the release. It cannot change later.
 name: ""
@@ -24,10 +24,10 @@ replicas: 3
 keyspaces: []
 
 # Further flags of `flotilla serve`, such as {etcd-watch-progress-interval: 5s, etcd-passwords: true}.
-# If one keyspace ends the nodes at each start, {leave-closed: "team-a"} starts them without it (docs/recovery.md).
+# If one keyspace ends the nodes at each start, {leave-closed: "team-a"} starts them without it (docs/reference/recovery.md).
 settings: {}
 
-# The budget of the keyspaces follows the memory limit. See "Sizing" in docs/operations.md.
+# The budget of the keyspaces follows the memory limit. See "Sizing" in docs/reference/operations.md.
 resources:
   requests: {cpu: 250m}
   limits: {memory: 2Gi}

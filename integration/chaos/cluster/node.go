@@ -109,7 +109,7 @@ func (n *Node) Upgrade() {
 	n.mu.program = n.cluster.Program
 }
 
-// Wipe empties the disk of a node that is down. From then on the node starts with --join, as docs/recovery.md demands.
+// Wipe empties the disk of a node that is down. From then on the node starts with --join, as docs/reference/recovery.md demands.
 func (n *Node) Wipe() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

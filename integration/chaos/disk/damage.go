@@ -9,7 +9,7 @@ import (
 	"slices"
 )
 
-// Kind is a kind of file in a data directory. docs/format.md describes them all.
+// Kind is a kind of file in a data directory. docs/internals/format.md describes them all.
 type Kind string
 
 // The kinds of files. None includes files that are being built or were set aside.

@@ -2,7 +2,7 @@
 //
 //	go run ./bench [flags] [SCENARIO]...
 //
-// docs/performance.md lists the scenarios. Without a name it runs all but loss, large, replace and chart.
+// docs/reference/performance.md lists the scenarios. Without a name it runs all but loss, large, replace and chart.
 // CPU and memory are those of the three nodes together.
 package main
 

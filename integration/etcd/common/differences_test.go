@@ -28,7 +28,7 @@ type difference struct {
 	why      string
 }
 
-// differences is the whole list. docs/verification.md names those that fail.
+// differences is the whole list. docs/internals/verification.md names those that fail.
 var differences = []difference{
 	{
 		tests:   []string{"TestMemberAdd", "TestMemberRemove", "TestAuthMemberAdd", "TestAuthMemberRemove"},
@@ -121,7 +121,7 @@ func requireListedTests(t *testing.T, all []string) {
 }
 
 func TestDocsNameTheTestsThatFail(t *testing.T) {
-	page, err := os.ReadFile("../../../docs/verification.md")
+	page, err := os.ReadFile("../../../docs/internals/verification.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(page), "### etcd's own tests\n")
 	section, _, _ = strings.Cut(section, "\n#")
@@ -134,7 +134,7 @@ func TestDocsNameTheTestsThatFail(t *testing.T) {
 		}
 	}
 	if got := regexp.MustCompile("`Test\\w+`").FindAllString(section, -1); !slices.Equal(got, want) {
-		t.Errorf("docs/verification.md names %v, want %v", got, want)
+		t.Errorf("docs/internals/verification.md names %v, want %v", got, want)
 	}
 }
 

@@ -6,5 +6,5 @@
 // Every sector ends in a stamp that names its record. A torn write leaves an intact stamp of an older record; rot does not. That
 // is how Scan tells the two apart, even in the last record. Only stamps have checksums: the caller must verify the data.
 //
-// The package has no clock and no goroutine, so a simulator can run it. docs/format.md has the bytes.
+// The package has no clock and no goroutine, so a simulator can run it. docs/internals/format.md has the bytes.
 package journal

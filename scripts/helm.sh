@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Takes the Helm chart through its life on real pods, with the commands of "In Kubernetes" in docs/reference/operations.md, while a tenant writes.
+# Takes the Helm chart through its life on real pods, with the commands of docs/reference/helm.md, while a tenant writes.
 #   scripts/helm.sh   takes about ten minutes, and removes its cluster unless KEEP is set
 # integration/kubernetes/cluster/cluster.sh makes the cluster, and says what that needs.
 set -Eeuo pipefail
@@ -30,7 +30,7 @@ step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
 # manual NAME runs the block of the manual that is marked with NAME.
 manual() {
 	local block
-	block=$(sed -n "/^\`\`\`sh $1\$/,/^\`\`\`/{/^\`\`\`/!p}" "$root/docs/reference/operations.md")
+	block=$(sed -n "/^\`\`\`sh $1\$/,/^\`\`\`/{/^\`\`\`/!p}" "$root/docs/reference/helm.md")
 	[ -n "$block" ]
 	bash -e -c "$block"
 }

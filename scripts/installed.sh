@@ -164,7 +164,7 @@ check_smoke() {
 	FLOTILLA_ETCD_ENDPOINTS=http://${BASH_REMATCH[0]} FLOTILLA_ENDPOINTS=${client[1]} FLOTILLA_TLS_DIR=client FLOTILLA_TIMEOUT=1m rewinds from-s3 $program
 }
 
-# by_replace, by_workspace and by_git are the commands of docs/embedding.md.
+# by_replace, by_workspace and by_git are the commands of docs/embedding.md and docs/reference/library.md.
 by_replace() { go mod edit -replace "flotilla=$root" && go mod tidy; }
 by_workspace() { go work init . "$root"; }
 by_git() {
@@ -211,7 +211,7 @@ check_tar() {
 	unit_backup /root/client single
 }
 
-# new_authority and lost_disk_and_restore follow docs/reference/operations.md on the nodes of check_deb.
+# new_authority and lost_disk_and_restore follow docs/security.md, docs/troubleshooting.md and docs/backup.md on the nodes of check_deb.
 new_authority() {
 	echo "the authority is replaced in three steps"
 	mkdir next joined
@@ -321,7 +321,7 @@ shown() { openssl s_client -connect "127.0.0.1:$1" </dev/null 2>/dev/null | open
 renewed() { local now && now=$(shown "$1") && [ "$now" != "$2" ]; }
 started() { compose ps -q node1 node2 node3 | xargs docker inspect --format '{{.State.StartedAt}}' | xargs; }
 
-# image_dev runs dev as docs/reference/operations.md does, and in the image's own working directory, which it cannot write.
+# image_dev runs dev as docs/install.md does, and in the image's own working directory, which it cannot write.
 image_dev() {
 	at_exit docker rm --force --volumes "$run-dev" "$run-bare"
 	docker run --detach --name "$run-dev" --network none --workdir /tmp "$run" dev

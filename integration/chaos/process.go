@@ -32,7 +32,7 @@ func (r *run) pause(ctx context.Context, x *strike) error {
 	return r.hold(ctx, x)
 }
 
-// upgrade replaces one node's program as docs/reference/operations.md says.
+// upgrade replaces one node's program as docs/upgrading.md says.
 func (r *run) upgrade(ctx context.Context, x *strike) error {
 	n := x.nodes[0]
 	x.detail = "from " + n.Version()

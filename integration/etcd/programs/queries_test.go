@@ -24,7 +24,7 @@ import (
 )
 
 // TestQueries runs every query of the alert rules and of the dashboard against a Prometheus that scrapes a node as
-// docs/reference/operations.md says. A wrong name is no error to Prometheus, so each metric and label is also looked up by itself.
+// docs/install.md says. A wrong name is no error to Prometheus, so each metric and label is also looked up by itself.
 func TestQueries(t *testing.T) {
 	t.Parallel()
 	isolated(t, func(w *world) {

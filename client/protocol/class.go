@@ -80,7 +80,7 @@ var codeKinds = map[wire.Code]struct {
 	wire.CodeUnreachable:    {"unreachable", ClassUnavailable, "check endpoints and network, then try again"},
 	wire.CodeNotApplied:     {"not_applied", ClassUnavailable, "the leader changed: try again"},
 	wire.CodeStorage:        {"storage", ClassUnavailable, "the node's disk refuses writes: see its log"},
-	wire.CodeBadRequest:     {"bad_request", ClassUsage, "docs/reference/interfaces.md lists paths, parameters and limits"},
+	wire.CodeBadRequest:     {"bad_request", ClassUsage, "docs/reference/http.md lists paths and parameters, and limits.md the limits"},
 	wire.CodeTimeout:        {"timeout", ClassUnavailable, "try again, with a longer timeout"},
 	wire.CodeConflict:       {"conflict", ClassPrecondition, "the cluster's present state rules this out: see flotilla status"},
 	wire.CodeUnsafe:         {"unsafe", ClassFenced, "this request changed nothing; the message names the risk or a safe way"},

@@ -40,6 +40,6 @@
 //	environment.go  the names of variables, the dangerous toggles, and warnings of stray variables
 //	configfile.go   the YAML file
 //	usage.go        the error of a wrong command line
-//	help.go, man.go, completion.go
-//	                --help, the manual page, and the answers to Tab
+//	help.go, man.go, markdown.go, completion.go
+//	                --help, the manual page, the reference pages of docs, and the answers to Tab
 package cmdline

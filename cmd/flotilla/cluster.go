@@ -13,9 +13,9 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
-	"flotilla/cmd/flotilla/internal/units"
 	"flotilla/internal/level"
 	"flotilla/internal/ops"
+	"flotilla/internal/units"
 )
 
 func clusterCommand(sh *shell) *cli.Command {

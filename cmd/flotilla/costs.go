@@ -13,7 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/internal/units"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/units"
 	"flotilla/internal/pause"
+	"flotilla/internal/units"
 )
 
 // renewalsPerTTL is how often keep-alive renews a lease within its TTL. As with etcd's client, one renewal may fail without harm.

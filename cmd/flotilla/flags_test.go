@@ -15,7 +15,7 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/internal/units"
 )
 
 // probe resolves command lines of one command without running it.

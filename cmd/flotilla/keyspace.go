@@ -17,7 +17,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
-	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/internal/units"
 	"flotilla/raft/wire"
 )
 

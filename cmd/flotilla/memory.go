@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/units"
 	"flotilla/internal/pause"
 	"flotilla/internal/resources"
+	"flotilla/internal/units"
 )
 
 const (

@@ -151,9 +151,9 @@ var storeys = map[string]int{
 	"server/backup/internal/s3test":    2,
 	"internal/textfile":                0,
 	"cmd/flotilla/internal/timerslack": 7,
-	"cmd/flotilla/internal/units":      7,
-	"cmd/flotilla/internal/yamlflags":  7,
-	"cmd/flotilla/internal/typo":       7,
+	"internal/units":                   0,
+	"internal/yamlflags":               0,
+	"internal/typo":                    0,
 	"cmd/flotilla/internal/kubeapi":    7,
 
 	"integration/hostsim": 8,

@@ -11,7 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/internal/units"
 )
 
 // Invocation is a command line whose flags are set apart from its arguments; people write them in any order.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"flotilla/cmd/flotilla/internal/yamlflags"
 	"flotilla/internal/textfile"
+	"flotilla/internal/yamlflags"
 )
 
 // configFile holds a YAML file's settings by flag name.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"flotilla/cmd/flotilla/internal/typo"
+	"flotilla/internal/typo"
 )
 
 const envPrefix = "FLOTILLA_"

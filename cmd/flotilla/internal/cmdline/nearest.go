@@ -3,7 +3,7 @@ package cmdline
 import (
 	"slices"
 
-	"flotilla/cmd/flotilla/internal/typo"
+	"flotilla/internal/typo"
 )
 
 // synonyms are what other stores and tools call our commands.

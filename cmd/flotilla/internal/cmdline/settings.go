@@ -13,7 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/internal/units"
 )
 
 // Origin says where a setting's value came from.

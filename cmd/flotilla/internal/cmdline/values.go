@@ -7,7 +7,7 @@ import (
 	"strings"
 	"unicode"
 
-	"flotilla/cmd/flotilla/internal/units"
+	"flotilla/internal/units"
 )
 
 // Bytes returns a size like 64MiB, 256KiB/s or 4096 within [lo, hi].

@@ -1,229 +1,201 @@
 package integration
 
 import (
-	"bytes"
-	"context"
 	"fmt"
-	"io"
-	"net/http"
 	"os"
-	"os/exec"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
-	"sync"
 	"testing"
 	"time"
 
-	"flotilla/internal/gobuild"
 	"flotilla/internal/testenv"
 )
 
-// The pages that teach by example are run as a reader would run them. In a block marked "console", a line that begins with "$ " is
-// a command. The lines below it must appear in its output, in that order. In them, "..." stands for anything, and ports and the
-// width of spaces may differ. Further words in the block's first line say how it is run:
+// firstPages start their own cluster and need only Go and bash, so every run of the tests follows them.
+var firstPages = []string{"README.md", "docs/tutorial.md", "examples/README.md"}
+
+// The guide is run as a reader would run it: each page from top to bottom, in a shell, against real nodes. Pages other than firstPages
+// need FULL_TESTS=1, and begin with the cluster that docs/install.md leaves. The first line of a block says how it is run:
 //
-//	console                    each command runs once, and must succeed
-//	console eventually         each command is repeated until its output fits, whatever its exit code
+//	sh                         each command runs once, and must succeed
+//	console                    the same for each line that begins with "$ ", whose output must have the lines below it (see shows)
+//	console fails              each command must fail with that output
+//	console eventually         each command is repeated until its output fits, or until it succeeds if no output is shown
 //	console background [NAME]  the command keeps running until the page ends
 //	console output NAME        no command: more output of the one that runs under that name
+//	yaml FILE                  the block is saved as that file
+//	sh SCRIPT.sh NAME          not run here, because the part NAME of that script in scripts/ takes these steps
+//	sh unrun, console unrun    not run; TestManualNamesRealCommands in cmd/flotilla still checks its commands and flags
+//
+// A line <!-- test: COMMAND --> is a step that readers do not see. It can also be "start-node ID..." or "kill-node ID...".
 func TestManual(t *testing.T) {
 	if testing.Short() {
 		t.Skip("real processes: left out of -short, which the race pass uses") // go test ./... runs it
 	}
-	for _, page := range []string{"README.md", "docs/tutorial.md", "examples/README.md"} {
+	for _, page := range guidePages(t) {
 		t.Run(page, func(t *testing.T) {
-			t.Parallel()
-			text, err := os.ReadFile(filepath.Join("..", page))
-			if err != nil {
-				t.Fatal(err)
+			text, first := readSource(t, page), slices.Contains(firstPages, page)
+			if testenv.Quick() {
+				text = regexp.MustCompile(`\b1000\b`).ReplaceAllString(text, "10") // the tutorial's tenants
 			}
-			r, blocks := newReader(t), consoleBlock.FindAllStringSubmatch(string(text), -1)
-			if len(blocks) == 0 {
+			blocks := blocksToRun(t, page, text)
+			switch {
+			case first && len(blocks) == 0:
 				t.Fatal("the page has no commands")
+			case !slices.ContainsFunc(blocks, func(b block) bool { return b.language != "yaml" }):
+				return
+			case !first && testenv.Quick():
+				t.Skip("needs FULL_TESTS=1")
 			}
-			for _, block := range blocks {
-				r.follow(strings.Fields(block[1]), block[2])
+			t.Parallel()
+			r := newReader(t)
+			if !first && page != "docs/install.md" {
+				r.follow(blocksToRun(t, "docs/install.md", readSource(t, "docs/install.md")))
+			}
+			if page == "docs/migrate-from-etcd.md" {
+				r.migrate(blocks)
+			} else {
+				r.follow(blocks)
 			}
 		})
 	}
 }
 
-var (
-	consoleBlock = regexp.MustCompile("(?ms)^```console([^\n]*)\n(.*?)^```")
-	assignment   = regexp.MustCompile(`^(\w+)=\$\((.*)\)$`)
-	servicePort  = regexp.MustCompile(`:840(\d)\b`)
-)
-
-// reader follows one page, in a directory and on ports of its own.
-type reader struct {
-	t    *testing.T
-	dir  string
-	port int
-	// variables are those that commands have set, and running the outputs of the commands in the background.
-	variables map[string]string
-	running   map[string]*transcript
+func guidePages(t *testing.T) []string {
+	paths, err := filepath.Glob("../docs/*.md")
+	if err != nil || len(paths) == 0 {
+		t.Fatalf("found no guide: %v", err)
+	}
+	pages := slices.Clone(firstPages)
+	for _, path := range paths {
+		if page := strings.TrimPrefix(path, "../"); !slices.Contains(pages, page) {
+			pages = append(pages, page)
+		}
+	}
+	return pages
 }
 
-func newReader(t *testing.T) *reader {
-	dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-manual-")
+func readSource(t *testing.T, path string) string {
+	text, err := os.ReadFile(filepath.Join("..", path))
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = os.RemoveAll(dir) })
-	return &reader{t: t, dir: dir, port: testenv.PortBlock(t), variables: map[string]string{}, running: map[string]*transcript{}}
+	return string(text)
 }
 
-// follow runs one block. how are the words after "console".
-func (r *reader) follow(how []string, block string) {
-	how = append(how, "", "")
-	if how[0] == "output" {
-		r.await(how[1], block, r.running[how[1]].String)
-		return
-	}
-	for _, step := range strings.Split("\n"+block, "\n$ ")[1:] {
-		line, want, _ := strings.Cut(step, "\n")
-		switch how[0] {
-		case "background":
-			r.running[how[1]] = r.start(line)
-			r.await(line, want, r.running[how[1]].String)
-		case "eventually":
-			r.await(line, want, func() string { out, err := r.run(line); return fmt.Sprintln(out, "\n", err) })
-		case "":
-			if out, err := r.run(line); err != nil || !shows(out, want) {
-				r.t.Fatalf("$ %s\n%s\nerror: %v; the page says:\n%s", line, out, err, want)
+// block is a fenced block or a hidden step. Its first three fields are the words after the fence.
+type block struct{ language, how, name, text string }
+
+var blockOrHiddenStep = regexp.MustCompile("(?m)^( *)```(.*)\n((?s:.*?))^ *```|^ *<!-- test: (.*) -->")
+
+// blocksToRun returns the blocks of a page that this test runs, and checks the marks of the others.
+func blocksToRun(t *testing.T, page, text string) (blocks []block) {
+	for _, m := range blockOrHiddenStep.FindAllStringSubmatch(text, -1) {
+		words := append(strings.Fields(m[2]), "", "", "")
+		b := block{words[0], words[1], words[2], strings.ReplaceAll("\n"+m[3], "\n"+m[1], "\n")[1:]}
+		switch {
+		case m[4] != "":
+			blocks = append(blocks, block{language: "sh", text: m[4]})
+		case strings.HasSuffix(b.how, ".sh"):
+			script := readSource(t, "scripts/"+b.how)
+			if b.name == "" || !strings.Contains(script, page) || !strings.Contains(script, b.name) {
+				t.Errorf("scripts/%s does not name both this page and its block %q", b.how, b.name)
 			}
+		case b.how == "unrun", b.language == "text", b.language == "go", b.language == "yaml" && b.how == "":
+		case b.language == "sh", b.language == "console", b.language == "yaml":
+			blocks = append(blocks, b)
 		default:
-			r.t.Fatalf("no kind of block is called %q", how[0])
+			t.Errorf("this block does not say how it is run:\n%s", m[0])
+		}
+	}
+	return blocks
+}
+
+// step is one command, and the output that the page shows for it.
+type step struct{ command, want string }
+
+var hereDocument = regexp.MustCompile(`<<-?['"]?([A-Z]+)`)
+
+// steps splits a block into its commands. A block of sh is one step, so that it may have loops.
+func (b block) steps() (steps []step) {
+	if b.language == "sh" {
+		return []step{{command: b.text}}
+	}
+	for _, text := range strings.Split("\n"+b.text, "\n$ ")[1:] {
+		lines, last := strings.Split(text, "\n"), 0
+		for strings.HasSuffix(lines[last], `\`) {
+			last++
+		}
+		if m := hereDocument.FindStringSubmatch(lines[last]); m != nil {
+			last = max(last, slices.Index(lines, m[1]))
+		}
+		steps = append(steps, step{strings.Join(lines[:last+1], "\n"), strings.Join(lines[last+1:], "\n")})
+	}
+	return steps
+}
+
+func (r *reader) follow(blocks []block) {
+	for _, b := range blocks {
+		b.text = r.localize(b.text)
+		switch {
+		case b.language == "yaml":
+			r.write(b.how, b.text)
+		case b.how == "output":
+			r.await(step{b.name, b.text}, r.running[b.name].output)
+		default:
+			for _, s := range b.steps() {
+				r.take(b, s)
+			}
 		}
 	}
 }
 
-func (r *reader) await(what, want string, output func() string) {
-	for deadline := time.Now().Add(2 * recovery); ; time.Sleep(100 * time.Millisecond) {
-		if out := output(); shows(out, want) {
+func (r *reader) take(b block, s step) {
+	switch b.how {
+	case "background":
+		r.running[b.name] = r.start(s.command)
+		r.await(s, r.running[b.name].output)
+	case "eventually":
+		r.await(s, func() (string, error) { return r.run(s.command) })
+	case "", "fails":
+		if r.controlNodes(s.command) {
 			return
-		} else if time.Now().After(deadline) {
-			r.t.Fatalf("$ %s\n%s\nthe page says:\n%s", what, out, want)
 		}
+		if out, err := r.run(s.command); (err != nil) != (b.how == "fails") || !shows(out, s.want) {
+			r.t.Fatal(s.mismatch(out, err))
+		}
+	default:
+		r.t.Fatalf("no kind of block is called %q", b.how)
 	}
 }
 
-// shows reports whether out has the lines of want, in order.
+func (r *reader) await(s step, output func() (string, error)) {
+	start := time.Now()
+	for {
+		out, err := output()
+		if shows(out, s.want) && (err == nil || s.want != "") {
+			return
+		}
+		if time.Since(start) > recovery {
+			r.t.Fatal(s.mismatch(out, err))
+		}
+		time.Sleep(100*time.Millisecond + time.Since(start)/4) // each try may start a process
+	}
+}
+
+func (s step) mismatch(out string, err error) string {
+	return fmt.Sprintf("$ %s\n%s\nerror: %v; the page says:\n%s", s.command, out, err, s.want)
+}
+
+// shows reports whether out has the lines of want, in order. In want, "..." stands for anything, and ports and the width of spaces may differ.
 func shows(out, want string) bool {
 	var lines []string
 	for line := range strings.Lines(want) {
 		line = regexp.QuoteMeta(strings.Join(strings.Fields(line), " "))
-		line = regexp.MustCompile(`:\d{4}\b`).ReplaceAllLiteralString(line, `:\d+`)
+		line = regexp.MustCompile(`:\d{4,5}\b`).ReplaceAllLiteralString(line, `:\d+`)
 		lines = append(lines, "^ *"+strings.NewReplacer(`\.\.\.`, ".*", " ", " +").Replace(line)+" *$")
 	}
 	return regexp.MustCompile("(?m)" + strings.Join(lines, "(?s:.*)")).MatchString(out)
-}
-
-// run runs a command to its end.
-func (r *reader) run(line string) (string, error) {
-	if m := assignment.FindStringSubmatch(line); m != nil {
-		out, err := r.run(m[2])
-		r.variables[m[1]] = strings.TrimSpace(out)
-		return "", err
-	}
-	words := r.words(line)
-	ctx, cancel := context.WithTimeout(r.t.Context(), 2*recovery)
-	defer cancel()
-	if words[0] == "curl" {
-		return curl(ctx, words[1:])
-	}
-	out, err := r.command(ctx, words).CombinedOutput()
-	return string(out), err
-}
-
-// start runs a command until the test ends.
-func (r *reader) start(line string) *transcript {
-	cmd, out := r.command(r.t.Context(), r.words(line)), &transcript{}
-	cmd.Stdout, cmd.Stderr = out, out
-	if err := cmd.Start(); err != nil {
-		r.t.Fatal(err)
-	}
-	r.t.Cleanup(func() {
-		if _ = cmd.Wait(); r.t.Failed() { // it was killed
-			r.t.Logf("in the background: $ %s\n%s", line, out)
-		}
-	})
-	return out
-}
-
-// words splits a command, with the reader's variables and ports filled in, and a program in the place of "go run".
-func (r *reader) words(line string) []string {
-	line = servicePort.ReplaceAllStringFunc(line, func(port string) string { return fmt.Sprint(":", r.port+int(port[4]-'0')) })
-	words := strings.Fields(os.Expand(line, func(name string) string { return r.variables[name] }))
-	if words[0] == "go" && words[1] == "run" {
-		words = words[2:]
-	}
-	var err error
-	switch program := words[0]; {
-	case path.Base(program) == "flotilla":
-		words[0], err = Binary()
-	case strings.HasPrefix(program, "./examples/"):
-		words[0] = filepath.Join(r.dir, path.Base(program))
-		if _, missing := os.Stat(words[0]); missing != nil {
-			err = gobuild.BuildPackage(path.Join("flotilla", program), words[0])
-		}
-		if program == "./examples/service" {
-			words = append(words, "-port", strconv.Itoa(r.port))
-		}
-	}
-	if err != nil {
-		r.t.Fatal(err)
-	}
-	return words
-}
-
-func (r *reader) command(ctx context.Context, words []string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, words[0], words[1:]...)
-	cmd.Dir, cmd.SysProcAttr = r.dir, endWithParent
-	port := strconv.Itoa(r.port)
-	// The developer's own settings could name a real cluster. A reader has a terminal, and so gets tables.
-	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool { return strings.HasPrefix(v, "FLOTILLA_") })
-	cmd.Env = append(cmd.Env, "TMPDIR="+r.dir, "FLOTILLA_OUTPUT=table", "FLOTILLA_BASE_PORT="+port, "FLOTILLA_ETCD_PORT="+port)
-	return cmd
-}
-
-// curl stands in for the program, which a machine with only Go lacks. It takes [-X METHOD] URL.
-func curl(ctx context.Context, args []string) (string, error) {
-	method := http.MethodGet
-	if args[0] == "-X" {
-		method, args = args[1], args[2:]
-	}
-	request, err := http.NewRequestWithContext(ctx, method, args[0], nil)
-	if err != nil {
-		return "", err
-	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return "", err
-	}
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	return string(body), err
-}
-
-// transcript is what a running command has printed so far.
-type transcript struct {
-	mu   sync.Mutex
-	text bytes.Buffer
-}
-
-func (t *transcript) Write(p []byte) (int, error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.text.Write(p)
-}
-
-func (t *transcript) String() string {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.text.String()
 }

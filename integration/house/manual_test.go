@@ -6,7 +6,6 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -36,7 +35,7 @@ var quotedCode = regexp.MustCompile("(?ms)^```go (\\S+)\n(.*?)^```")
 
 // A block of Go in the manual names the file that it quotes. Its lines must stand there in the same order, so they compile.
 func TestManualQuotesRealCode(t *testing.T) {
-	for _, page := range []string{"README.md", "docs/embedding.md", "docs/reference/from-hashicorp-raft.md"} {
+	for _, page := range []string{"README.md", "docs/embedding.md", "docs/reference/library.md", "docs/reference/from-hashicorp-raft.md"} {
 		text, err := os.ReadFile(page)
 		check(t, err)
 		blocks := quotedCode.FindAllStringSubmatch(string(text), -1)
@@ -78,18 +77,14 @@ var (
 )
 
 func TestLinksLeadSomewhere(t *testing.T) {
-	var pages []string
-	for _, pattern := range []string{"*.md", "*/*.md", "*/*/*.md"} {
-		found, _ := filepath.Glob(pattern)
-		pages = append(pages, slices.DeleteFunc(found, func(p string) bool { return strings.HasPrefix(p, ".") || strings.HasPrefix(p, "dist") })...)
-	}
-	for _, page := range pages {
-		text, err := os.ReadFile(page)
-		check(t, err)
-		for _, m := range link.FindAllStringSubmatch(string(text), -1) {
+	for _, page := range filesOfModule(t) {
+		if filepath.Ext(page) != ".md" {
+			continue
+		}
+		for _, m := range link.FindAllStringSubmatch(read(t, page), -1) {
 			file, anchor, _ := strings.Cut(m[1], "#")
 			target := filepath.Join(filepath.Dir(page), cmp.Or(file, filepath.Base(page)))
-			if _, err := os.Stat(target); err != nil || anchor != "" && !slices.Contains(anchors(t, target), anchor) {
+			if !leadsSomewhere(t, target, anchor) {
 				t.Errorf("%s: the link %s leads nowhere", page, m[1])
 			}
 		}

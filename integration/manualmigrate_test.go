@@ -1,0 +1,90 @@
+package integration
+
+import (
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+)
+
+// oldEtcdPorts is where the ports of etcd begin in a reader's block: three for clients, then three for peers.
+const oldEtcdPorts = 30
+
+// migrate follows the page on migration with an etcd of three members, and with a client that nobody stops. Every write that etcd
+// has acknowledged to it must be in the keyspace.
+func (r *reader) migrate(blocks []block) {
+	r.startOldEtcd()
+	ctx, stop := context.WithCancel(r.t.Context())
+	defer stop()
+	client, began, written := r.oldEtcdClient(), make(chan struct{}), make(chan []string, 1)
+	go func() { written <- keepPutting(ctx, client, r.address(oldEtcdPorts+1), began) }()
+	select {
+	case <-began:
+	case <-time.After(recovery):
+		r.t.Fatal("etcd takes no writes")
+	}
+	r.follow(blocks)
+	stop()
+
+	r.must("flotilla keyspace resume prod; flotilla cluster confirm") // the page ends with the way back
+	moved, acknowledged := strings.Fields(r.must("etcdctl get forgotten/ --prefix --keys-only")), <-written
+	lost := slices.DeleteFunc(slices.Clone(acknowledged), func(key string) bool { return slices.Contains(moved, key) })
+	if len(lost) > 0 {
+		r.t.Errorf("%d of %d acknowledged writes were left behind, the first being %s", len(lost), len(acknowledged), lost[0])
+	}
+	r.t.Logf("etcd acknowledged %d writes", len(acknowledged))
+}
+
+// startOldEtcd starts three members with mTLS, and leaves a client's certificate in the directory etcd.
+func (r *reader) startOldEtcd() {
+	r.must(`etcd --version
+		flotilla cert init --out etcd-ca
+		flotilla cert node --ca etcd-ca --node-id 1 --host 127.0.0.1 --out etcd-server
+		flotilla cert client --ca etcd-ca --out etcd`)
+	peer := func(i int) string { return "http://" + r.address(oldEtcdPorts+3+i) }
+	for i := range 3 {
+		r.start(fmt.Sprintf(`etcd --name m%d --listen-client-urls %s --advertise-client-urls %[2]s \
+			--listen-peer-urls %s --initial-advertise-peer-urls %[3]s --initial-cluster m0=%s,m1=%s,m2=%s \
+			--client-cert-auth --trusted-ca-file etcd/ca.crt --cert-file etcd-server/node.crt --key-file etcd-server/node.key`,
+			i, "https://"+r.address(oldEtcdPorts+i), peer(i), peer(0), peer(1), peer(2)))
+	}
+	r.follow([]block{{
+		language: "sh", how: "eventually",
+		text: "etcdctl --endpoints https://old-etcd:2379 --cacert etcd/ca.crt --cert etcd/client.crt --key etcd/client.key endpoint health",
+	}})
+}
+
+func (r *reader) oldEtcdClient() *http.Client {
+	certificate, err := tls.LoadX509KeyPair(r.path("etcd/client.crt"), r.path("etcd/client.key"))
+	r.check(err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM([]byte(r.must("cat etcd/ca.crt")))
+	return &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{certificate}}}}
+}
+
+// keepPutting puts new keys until ctx ends, and returns those that were acknowledged. It closes began after the first 50.
+func keepPutting(ctx context.Context, client *http.Client, address string, began chan<- struct{}) (acknowledged []string) {
+	for i := 0; ctx.Err() == nil; i++ {
+		time.Sleep(10 * time.Millisecond)
+		key := fmt.Sprint("forgotten/", i)
+		body := fmt.Sprintf(`{"key":%q}`, base64.StdEncoding.EncodeToString([]byte(key)))
+		response, err := client.Post("https://"+address+"/v3/kv/put", "application/json", strings.NewReader(body))
+		if err != nil {
+			continue
+		}
+		_, _ = io.Copy(io.Discard, response.Body)
+		_ = response.Body.Close()
+		if response.StatusCode == http.StatusOK {
+			if acknowledged = append(acknowledged, key); len(acknowledged) == 50 {
+				close(began)
+			}
+		}
+	}
+	return acknowledged
+}

@@ -43,6 +43,9 @@ func etcdFlags() []cli.Flag {
 		cmdline.Text("etcd-keyspace-watches", strconv.Itoa(d.KeyspaceWatches), "`N` watches per keyspace"),
 		cmdline.Text("etcd-watch-progress-interval", etcd.DefaultProgressInterval.String(),
 			"`DURATION` between progress notifications to an idle watch"),
+		cmdline.Text("etcd-slow-request-threshold", etcd.DefaultSlowRequest.String(),
+			"`DURATION` from which a request is logged as slow and listed by keyspace show"),
+		cmdline.Toggle("etcd-log-no-keys", "leave the keys of slow requests out of the log"),
 		cmdline.Text("etcd-keyspace-bytes", fmt.Sprintf("%dMiB", d.KeyspaceBytes>>20), "`SIZE` of requests under way, and of unread answers, per keyspace"),
 		cmdline.Text("etcd-auto-compaction-mode", "periodic", "`MODE` of the retention: periodic or revision"),
 		cmdline.Text("etcd-auto-compaction-retention", "0",
@@ -68,6 +71,8 @@ func readEtcdOptions(s *cmdline.Settings) etcdOptions {
 	addr := s.Address("etcd-listen")
 	o := etcdOptions{advertise: s.Address("etcd-advertise"), retention: readRetention(s), config: etcd.Config{
 		ProgressInterval: s.Duration("etcd-watch-progress-interval", 100*time.Millisecond, 24*time.Hour),
+		SlowRequest:      s.Duration("etcd-slow-request-threshold", time.Millisecond, time.Hour),
+		LogNoKeys:        s.On("etcd-log-no-keys"),
 		Limits: etcd.Limits{
 			RequestBytes: int(s.Bytes("etcd-max-request-bytes", 1<<10, etcd.MaxRequestBytes)), TxnOps: count("etcd-max-txn-ops"),
 			Connections: count("etcd-max-connections"), KeyspaceConnections: count("etcd-keyspace-connections"),

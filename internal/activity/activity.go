@@ -15,6 +15,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/internal/bell"
+	"flotilla/internal/callers"
 	"flotilla/internal/highest"
 	"flotilla/internal/pause"
 )
@@ -45,6 +46,8 @@ const (
 type Meter struct {
 	// Connections is raised and lowered by whoever holds the connections.
 	Connections atomic.Int64
+	// Applying runs while the replica at this node applies writes.
+	Applying callers.ApplyClock
 
 	reads, writes            timings
 	received, sent, refusals atomic.Int64

@@ -24,7 +24,11 @@ type Question struct {
 
 // Serve makes a node answer Gather with what local returns.
 func Serve(at calls.Server, local func(wire.GroupID) Report) {
-	reportService.Serve(at, func(_ context.Context, _ wire.NodeID, g wire.GroupID) (Report, error) { return local(g), nil })
+	reportService.Serve(at, func(_ context.Context, _ wire.NodeID, g wire.GroupID) (Report, error) {
+		r := local(g)
+		r.trimCertificates()
+		return r, nil
+	})
 }
 
 // Gather asks nodes, which should be all members of the cluster, and merges their answers. It needs no quorum, wakes no group and
@@ -110,7 +114,19 @@ func (r *Report) trim() {
 		r.Slow = r.Slow[:maxSlow]
 	}
 	slices.SortStableFunc(r.Slow, newestFirst)
-	r.Certificates = mergeCertificates(r.Certificates)
+	r.trimCertificates()
+}
+
+func (r *Report) trimCertificates() {
+	var overdue, rest []Certificate
+	for _, c := range mergeCertificates(r.Certificates) {
+		if c.Overdue {
+			overdue = append(overdue, c)
+		} else {
+			rest = append(rest, c)
+		}
+	}
+	r.Certificates = append(overdue, rest...)
 	r.Certificates = r.Certificates[:min(len(r.Certificates), shownCertificates)]
 }
 

@@ -19,7 +19,7 @@ type Report struct {
 	// Slow has slow requests of the last hour, the newest first. ThresholdUS is the lowest threshold of any node.
 	Slow        []SlowRequest `json:"slow_requests,omitzero"`
 	ThresholdUS int64         `json:"slow_threshold_us"`
-	// Certificates are in use and expire soon, the earliest first.
+	// Certificates are in use and expire within 30 days: the overdue ones first, and then the earliest.
 	Certificates []Certificate `json:"certificates,omitzero"`
 	// Missing are the nodes that have not answered, because they are down, hung or of an older version.
 	Missing []wire.NodeID `json:"missing_nodes,omitzero"`
@@ -168,6 +168,8 @@ type Certificate struct {
 	EndsUnixMS int64  `json:"ends_unix_ms"`
 	// Connections counts those that are open. It is 0 for a client that has disconnected a short while ago.
 	Connections int64 `json:"connections"`
+	// Overdue says that it is in the last quarter of its lifetime. Only then is there a finding and an alert.
+	Overdue bool `json:"overdue"`
 }
 
 // rangeText describes one of etcd's ranges.

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"flotilla"
+	"flotilla/internal/callers"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
@@ -34,7 +35,8 @@ type Node struct {
 	// HTTPAddr is the address of the HTTP port, or empty if there is none.
 	HTTPAddr string
 
-	log *slog.Logger
+	log      *slog.Logger
+	registry *prometheus.Registry
 
 	// The remaining parts are nil if the configuration leaves them out.
 
@@ -82,6 +84,8 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 		if err := n.serveEtcd(cfg); err != nil {
 			return nil, errors.Join(err, n.Close(ctx))
 		}
+	} else { // the node has no clients to report, and must not be named as missing
+		callers.Serve(n.Host, func(flotilla.GroupID) callers.Report { return callers.Report{} })
 	}
 	return n, nil
 }
@@ -101,6 +105,7 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 		return err
 	}
 	registry := prometheus.NewRegistry()
+	n.registry = registry
 	registry.MustRegister(prometheus.NewCounterFunc(
 		prometheus.CounterOpts{Name: "flotilla_panics_total", Help: "Panics that were caught. Status and the log name the keyspace and the work."},
 		func() float64 { return float64(n.Keyspaces.Guard().Total()) }))
@@ -151,6 +156,7 @@ func (n *Node) serveEtcd(cfg Config) error {
 	if c.UnsafePlain {
 		n.log.Warn("etcd's API is served without TLS: the network can read and change keys, passwords and tokens")
 	}
+	n.registry.MustRegister(s.Collector())
 	n.etcd.Store(s)
 	n.warnOfEtcdCertificate()
 	return nil

@@ -62,8 +62,10 @@ func (l *listener) admit(c *conn) (err error) {
 	}
 	context.AfterFunc(c.life, func() {
 		l.mu.Lock()
+		p := l.admitted[c]
 		l.unseat(c)
 		l.mu.Unlock()
+		l.noteClosed(c, p)
 		c.countIn(nil)
 		_ = c.raw.Close() // without a TLS alert, which could block
 	})

@@ -11,6 +11,7 @@ import (
 
 	"flotilla/internal/activity"
 	"flotilla/internal/budget"
+	"flotilla/internal/callers"
 	"flotilla/internal/guard"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
@@ -79,6 +80,9 @@ type call struct {
 	audited bool
 	// diagnoses says that the call reports on the node, so it takes any state that a cut-off replica has.
 	diagnoses bool
+	// stopwatch says where the call's time goes, and keysRead how many keys it has read.
+	stopwatch callers.Stopwatch
+	keysRead  atomic.Int64
 
 	// What the call counts in the budget and the limits. When the handler returns, run gives back all that was not passed on
 	// with an answer.
@@ -146,6 +150,7 @@ func (c *call) serve(m *method) (err error) {
 	defer func() { c.auditEnd(m, err) }()
 	defer func() { err = statusOf(err) }()
 	defer c.server.guard.Recover(guard.NoGroup, aRequest, &err)
+	c.stopwatch.Start()
 	if c.readOnly = c.conn.rights.ReadOnly; c.readOnly && m.writes {
 		return rpctypes.ErrGRPCPermissionDenied
 	}

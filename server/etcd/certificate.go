@@ -33,8 +33,8 @@ func (s *Server) certifiedNames() []string {
 	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
 }
 
-// Findings says what keeps clients from verifying the certificate that they are shown, now or soon, and whose access is set
-// up wrongly.
+// Findings says what keeps clients from verifying the certificate that they are shown, now or soon, whose own certificate is
+// due for renewal, and whose access is set up wrongly.
 func (s *Server) Findings() (found []protocol.Finding) {
 	self := s.host.NodeID()
 	if s.cfg.Plain {
@@ -60,5 +60,5 @@ func (s *Server) Findings() (found []protocol.Finding) {
 				"the certificate that node %d shows to etcd clients ends on %s", self, leaf.NotAfter.UTC().Format(time.RFC3339))
 		}
 	}
-	return append(found, s.notices.findings(self)...)
+	return slices.Concat(found, s.clientCertificateFindings(), s.notices.findings(self))
 }

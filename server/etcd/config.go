@@ -19,6 +19,9 @@ const DefaultKeyspace = "default"
 // DefaultProgressInterval is etcd's.
 const DefaultProgressInterval = 10 * time.Minute
 
+// DefaultSlowRequest is the duration from which etcd, too, warns of a request.
+const DefaultSlowRequest = 100 * time.Millisecond
+
 // Config says how a Server serves. The zero value serves TLS within DefaultLimits.
 type Config struct {
 	// Plain serves without TLS, so that every process of the machine reaches every keyspace. It needs a loopback listener.
@@ -43,12 +46,16 @@ type Config struct {
 	// The methods of server.Server with these names fit. They must not block.
 	Read    func(took time.Duration)
 	Refused func(limit string)
-	// Logger is told of refused connections, and of clients whose access is set up wrongly. If it is nil, nothing is logged.
+	// Logger is told of slow requests, of refused connections, and of clients whose access is set up wrongly. If it is nil, nothing is logged.
 	Logger *slog.Logger
 	// Audit, if set, is told of logins, changes of users, snapshots, refusals, and the writes of keyspaces that ask for it.
 	Audit *audit.Log
 	// CutOffAfter is how long the node serves without news of the cluster, as in server.Config.
 	CutOffAfter time.Duration
+	// SlowRequest is the duration from which a request is recorded and logged as slow, by default DefaultSlowRequest.
+	SlowRequest time.Duration
+	// LogNoKeys leaves the keys of slow requests out of the log.
+	LogNoKeys bool
 }
 
 // Limits bound what one node does for its clients. A zero field has the value of DefaultLimits.
@@ -116,6 +123,9 @@ func (c *Config) complete() error {
 	l.fitFiles(resources.OpenFiles())
 	if c.ElectionTimeout <= 0 {
 		c.ElectionTimeout = time.Second
+	}
+	if c.SlowRequest <= 0 {
+		c.SlowRequest = DefaultSlowRequest
 	}
 	c.ProgressInterval = max(cmp.Or(c.ProgressInterval, DefaultProgressInterval), 100*time.Millisecond)
 	c.Logger = cmp.Or(c.Logger, slog.New(slog.DiscardHandler))

@@ -83,6 +83,7 @@ func (l *listener) judge(ctx context.Context, c *conn, chain []*x509.Certificate
 	if c.refusal == nil {
 		c.refusal = revocation.Check(l.view(), c.leaf)
 	}
+	l.noteCertificate(c)
 }
 
 // configFor returns the configuration of one handshake. It takes the node's own, and lets c.identify judge the client.

@@ -145,6 +145,9 @@
 //	metrics.go        /metrics of one keyspace, under etcd's names
 //	traffic.go        the counters of calls behind it
 //	refusals.go       counting refusals by limit, and connections by keyspace
+//	clients.go        recording the busiest clients and the slow requests
+//	requestkind.go    the kind and the range of a request, for those records
+//	clientcerts.go    client certificates that expire soon: the finding and the metrics
 //	browse.go         the status page's browser of keys
 //	visitor.go        who its caller would be at the etcd port
 //	audit.go          the lines of the audit log

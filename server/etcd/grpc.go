@@ -66,6 +66,9 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		// gRPC would answer in kind, and its compressed copy would wait for the client without being counted.
 		_ = grpc.SetSendCompressor(ctx, encoding.Identity) // every client takes that
 	}
+	if t.conn.peer.Load() == nil { // reading a header allocates
+		s.peerOf(t.conn, incoming(ctx, "user-agent"))
+	}
 	c := &call{
 		ctx: ctx, server: s, conn: t.conn, transport: t, window: &t.window, authority: incoming(ctx, ":authority"),
 		token:       cmp.Or(incoming(ctx, rpctypes.TokenFieldNameGRPC), incoming(ctx, rpctypes.TokenFieldNameSwagger)),

@@ -8,6 +8,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
+	"flotilla/internal/callers"
 	"flotilla/internal/fair"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
@@ -30,6 +31,7 @@ type keyspace struct {
 	usage
 	tenant  *keyspaces.Tenant
 	traffic traffic
+	clients *callers.Table
 	tokens  tokensInUse
 	issued  issuedTokens
 	inquiry tokenInquiry
@@ -65,6 +67,7 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 		k = &keyspace{name: name, id: id, group: s.host.Group(id).Monotonic(), clusterID: binary.BigEndian.Uint64(sum[:]) | 1, usage: s.keyspaceUsage()}
 		k.tenant, k.inquiry.turn = s.node.Tenant(id), fair.NewGate(1)
 		k.tokens.room, k.tokens.learnedRoom = s.tokens.part(maxTokensInUse), s.learnedTokens.part(maxTokensInUse)
+		k.clients = s.recorder.NewTable(name)
 		k.life, k.end = context.WithCancelCause(s.life)
 		s.keyspaces[id] = k
 	}
@@ -111,5 +114,6 @@ func (s *Server) endIfRenamed(id flotilla.GroupID, view *catalog.View) {
 		cause = errReplaced
 	}
 	k.end(cause)
+	k.clients.Clear()
 	delete(s.keyspaces, id)
 }

@@ -47,10 +47,14 @@ func (c *call) serveOp(op mvccwire.Op, message []byte) (encoded, error) {
 		return c.reply(answerOf(c.write(request)))
 	}
 	defer c.countRead(time.Now())
+	var answer mvccwire.Answer
 	if op == mvccwire.OpTxn || op == mvccwire.OpRange && hasRangeEnd(message) {
-		return c.reply(answerOf(c.scan(request, traits.Serializable)))
+		answer, err = answerOf(c.scan(request, traits.Serializable))
+	} else {
+		answer, err = answerOf(c.read(request, traits.Serializable, 0))
 	}
-	return c.reply(answerOf(c.read(request, traits.Serializable, 0)))
+	c.keysRead.Add(keysIn(op, answer.Message))
+	return c.reply(answer, err)
 }
 
 // countRead counts a client's read of keys that ends now.
@@ -82,6 +86,7 @@ func (c *call) rangeStream() error {
 		return c.scan(query, traits.Serializable)
 	}
 	return mvcc.StreamRange(message, ask, func(chunk mvccwire.Answer, last bool) error {
+		c.keysRead.Add(keysIn(mvccwire.OpRange, chunk.Message))
 		var header []byte
 		if last {
 			header = c.appendHeader(nil, chunk.Revision)

@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/budget"
+	"flotilla/internal/callers"
 	"flotilla/internal/etcdfield"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
@@ -68,6 +69,7 @@ func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 		return nil, err
 	}
 	if r.TTL > 0 {
+		c.stopwatch.Enter(callers.Quorum)
 		left, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (time.Duration, error) {
 			return c.server.node.TimeToLive(ctx, c.keyspace.id, r.ID, time.Duration(r.GrantedTTL)*time.Second)
 		})

@@ -19,6 +19,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/internal/activity"
 	"flotilla/internal/budget"
+	"flotilla/internal/callers"
 	"flotilla/internal/pause"
 	"flotilla/internal/resources"
 	"flotilla/quictransport/pki"
@@ -55,6 +56,8 @@ type listener struct {
 	catchUp  func(context.Context)
 	catchUps *rate.Limiter
 	trust    trust
+	// certificates remembers those of closed connections that expire soon.
+	certificates callers.Certificates
 
 	// mu guards the places of all connections. Each is in greeting, admitted or strangers, and in only one of them.
 	mu sync.Mutex
@@ -192,6 +195,8 @@ type conn struct {
 	offersHTTP1 bool
 	// expires is when the client's certificate ends, and the connection with it.
 	expires time.Time
+	// certificate describes leaf if that was accepted, and is nil otherwise.
+	certificate *callers.Use
 
 	// What the latest request has looked up. The next one uses it only if it asks the same, so concurrent calls may overwrite it.
 
@@ -208,6 +213,8 @@ type conn struct {
 	unreadReplies, lasting atomic.Int32
 	// wrote says that a write was answered on this connection.
 	wrote atomic.Bool
+	// peer is under whom its calls are recorded. The first one sets it.
+	peer atomic.Pointer[callers.Peer]
 	// counted is the meter that has the connection among its own, if any.
 	counted atomic.Pointer[activity.Meter]
 

@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/callers"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -51,6 +52,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	defer q.leave()
 	owner := c.asOwner(k)
 	defer owner.dropAnswer()
+	owner.stopwatch.Start()
 	counted := owner.count(c.server.methods[pb.Auth_Authenticate_FullMethodName])
 	defer func() { counted.end(statusOf(err)) }()
 	user, state, err := owner.findUser(r.Name, to.short, false)
@@ -58,6 +60,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	if err != nil {
 		return nil, err
 	}
+	owner.stopwatch.Enter(callers.Execution)
 	c.noteLockout(k, state)
 	t := token{keyspace: k.name, clusterID: k.clusterID}
 	if c.needsNoPassword(k, state) {
@@ -71,6 +74,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 		if err := c.checkPassword(k, r.Name, state.Credentials, r.Password); err != nil {
 			return nil, err
 		}
+		counted.login = user // only now, because people type passwords into the wrong field
 		c.noteUnsafeProxy(k)
 		if t, err = c.server.issue(k, user, state.Revision); err != nil {
 			return nil, err

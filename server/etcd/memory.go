@@ -9,6 +9,7 @@ import (
 
 	"flotilla/internal/activity"
 	"flotilla/internal/budget"
+	"flotilla/internal/callers"
 	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
@@ -54,6 +55,8 @@ func (c *call) awaitMemory(memory int64) error {
 	if memory < minCounted*requestCopies || c.memory.TryTake(memory) == nil {
 		return nil
 	}
+	was := c.stopwatch.Enter(callers.Admission)
+	defer c.stopwatch.Enter(was)
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.requestTimeout()/2)
 	defer cancel()
 	return c.memory.Take(ctx, memory)
@@ -85,6 +88,7 @@ func countParts(txn []byte, depth int) (n int64) {
 func (c *call) holdingAnswer(ctx context.Context, ask func(context.Context) ([]byte, error)) ([]byte, error) {
 	hold := c.keyspace.tenant.Memory.Hold()
 	defer func() { hold.Close() }()
+	c.stopwatch.AwaitQuorum(&c.keyspace.tenant.Meter.Applying)
 	answer, err := ask(budget.With(ctx, hold))
 	if len(answer) >= minCounted {
 		hold = c.answer.Swap(hold)

@@ -43,6 +43,8 @@ type method struct {
 	beforeLogin bool
 	// secret marks a method whose request may have a password.
 	secret bool
+	// kind says how its requests count for their client.
+	kind requestKind
 }
 
 const clusterMatter = "members are a matter of the whole cluster: "
@@ -122,6 +124,7 @@ func methodsByName() map[string]*method {
 			stem := protoreflect.Name(cmp.Or(m.messages, path.Base(m.name)))
 			m.request, m.response = emptyMessage(stem+"Request"), emptyMessage(stem+"Response")
 		}
+		m.kind = kindOfMethod[m.name]
 		methods[m.name] = &m
 	}
 	return methods
@@ -129,6 +132,9 @@ func methodsByName() map[string]*method {
 
 // lasts reports whether a call of m can last for as long as its client likes.
 func (m *method) lasts() bool { return m.stream != nil || m.waits }
+
+// blocks reports whether a call of m takes long by design, and so is never a slow request. A streamed range is a list like any other.
+func (m *method) blocks() bool { return m.lasts() && m.kind != rangeKind }
 
 // encoded is a protobuf message in parts. They must not change once they are sent.
 type encoded [][]byte

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/callers"
 	"flotilla/internal/fair"
 )
 
@@ -33,9 +34,11 @@ func (c *call) query(lane *fair.Lane, bare []byte, stale bool, extra time.Durati
 		ask = func(ctx context.Context) ([]byte, error) { return c.readSerializable(ctx, query) }
 	}
 	if stale && c.needsLeader {
+		c.stopwatch.Enter(callers.Quorum)
 		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {
 			return nil, err
 		}
+		c.stopwatch.Enter(callers.Admission)
 	}
 	answer, err := retry(c, c.server.cfg.requestTimeout()+extra, func(ctx context.Context) ([]byte, error) {
 		weight := fair.Weight(len(query))
@@ -43,7 +46,7 @@ func (c *call) query(lane *fair.Lane, bare []byte, stale bool, extra time.Durati
 			return nil, c.waitedTooLong()
 		}
 		defer lane.Leave(weight)
-		return c.holdingAnswer(ctx, ask)
+		return c.holdingAnswer(callers.WithStopwatch(ctx, &c.stopwatch), ask)
 	})
 	if stale && err == nil && c.loginIsUnknown(answer) { // the replica may be older than the login, so the leader decides
 		if lane == &c.keyspace.tenant.Share.StaleReads {
@@ -60,6 +63,7 @@ func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	if err := c.awaitReaders(c.unreadLists()); err != nil {
 		return nil, err
 	}
+	c.stopwatch.Enter(callers.Admission)
 	if err := c.keyspace.scans.Acquire(c.ctx, 1); err != nil {
 		return nil, err
 	}

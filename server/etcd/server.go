@@ -17,6 +17,7 @@ import (
 	"flotilla"
 	"flotilla/internal/activity"
 	"flotilla/internal/budget"
+	"flotilla/internal/callers"
 	"flotilla/internal/fair"
 	"flotilla/internal/guard"
 	"flotilla/internal/relay"
@@ -55,6 +56,8 @@ type Server struct {
 	checks *passwordChecks
 	// tokens counts the tokens in use here, and learnedTokens those in use only at other nodes.
 	tokens, learnedTokens gauge
+	// recorder has the memory and the log for the records of clients.
+	recorder *callers.Recorder
 	// browsing bounds the reads of the status page's browser of keys.
 	browsing *fair.Gate
 
@@ -112,6 +115,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 		_, err := s.host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}
+	s.recordClients()
 	s.contact.Provisional = s.host.Provisional
 	s.running.Go(func() { s.contact.Run(s.life) })
 	refuser := newRefuser()

@@ -3,12 +3,12 @@ package etcd
 import (
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/activity"
+	"flotilla/internal/callers"
 	"flotilla/internal/latency"
 )
 
@@ -35,7 +35,18 @@ type tally struct {
 	call   *call
 	meter  *activity.Meter
 	counts *methodCounts
-	began  time.Time
+
+	// What is recorded of the call for its client. The handler of a method that lasts may still run when the call ends.
+
+	// login is the user who has logged in, if any.
+	login string
+	// request is the client's only message. It may be read once hasRequest is set.
+	request    []byte
+	hasRequest atomic.Bool
+	// sent are the bytes that are not recorded yet.
+	sent atomic.Int64
+	// download is set if a method that does not last has sent a large answer.
+	download *download
 }
 
 // count begins to count c as a call of m. The caller must call end.
@@ -45,7 +56,10 @@ func (c *call) count(m *method) *tally {
 	if !found {
 		counts, _ = all.methods.LoadOrStore(m, new(methodCounts))
 	}
-	t := &tally{transport: c.transport, call: c, method: m, meter: c.keyspace.tenant.Meter, counts: counts.(*methodCounts), began: time.Now()}
+	t := &tally{transport: c.transport, call: c, method: m, meter: c.keyspace.tenant.Meter, counts: counts.(*methodCounts)}
+	if c.caller != nil && c.caller.Login != 0 {
+		t.login = c.caller.User
+	}
 	t.counts.started.Add(1)
 	c.transport = t
 	c.conn.countIn(t.meter)
@@ -59,7 +73,15 @@ func (t *tally) end(err error) {
 		code = codes.Unknown
 	}
 	t.counts.handled[code].Add(1)
-	t.counts.took.Observe(time.Since(t.began))
+	timing := t.call.stopwatch.Timing(&t.meter.Applying)
+	t.counts.took.Observe(timing.Total())
+	switch {
+	case t.call.keyspace.group == nil: // a login to a keyspace that does not exist
+	case t.method.blocks():
+		t.recordProgress(callers.Counts{})
+	default:
+		t.recordEnd(&timing, err)
+	}
 	if err == nil {
 		return
 	}
@@ -69,13 +91,33 @@ func (t *tally) end(err error) {
 }
 
 func (t *tally) recv(admit admitFunc) ([]byte, error) {
+	t.call.stopwatch.Enter(callers.Receiving)
 	message, err := t.transport.recv(admit)
+	t.call.stopwatch.Enter(callers.Admission)
 	t.meter.Received(len(message))
+	switch {
+	case err != nil:
+	case t.method.blocks():
+		t.recordMessage(len(message))
+	default:
+		t.request = message
+		t.hasRequest.Store(true)
+	}
 	return message, err
 }
 
 func (t *tally) send(message encoded, gone func()) error {
-	t.meter.Sent(message.size())
+	size := message.size()
+	t.meter.Sent(size)
+	if unrecorded := t.sent.Add(int64(size)); !t.method.blocks() {
+		t.call.stopwatch.Enter(callers.Sending)
+	} else if unrecorded >= streamBatch {
+		t.recordProgress(callers.Counts{})
+	}
+	if gone != nil && !t.method.lasts() {
+		d, release := new(download), gone
+		t.download, gone = d, func() { release(); d.finish() }
+	}
 	return t.transport.send(message, gone)
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/budget"
+	"flotilla/internal/callers"
 	"flotilla/internal/fair"
 )
 
@@ -17,6 +18,8 @@ type allowance struct {
 	hold    *budget.Hold // nil until it is needed
 	changes *budget.Hold // likewise, for the changes of a batch
 	slot    fair.Slot
+	// stopwatch is that of a query whose client is at this node, and otherwise nil.
+	stopwatch *callers.Stopwatch
 	// copies is how many times the answer will be in memory.
 	copies int64
 	// Totals, as mvcc counts them: what is never refused, what the hold covers, and what was refused last.
@@ -62,7 +65,11 @@ func (m *allowance) Stage(total int64) (room bool) {
 	return room
 }
 
-func (m *allowance) Yield() error { return m.slot.Yield(m.ctx) }
+func (m *allowance) Yield() error {
+	m.stopwatch.Enter(callers.Admission)
+	defer m.stopwatch.Enter(callers.Execution)
+	return m.slot.Yield(m.ctx)
+}
 
 func (m *allowance) shrink(total int64) {
 	if total < m.covered {
@@ -74,6 +81,7 @@ func (m *allowance) shrink(total int64) {
 // await is where a query waits for memory, for queryWait at most. It first gives back what the query had, so that two queries
 // never wait for each other, and then asks for the whole amount that was refused.
 func (m *allowance) await() error {
+	m.stopwatch.Enter(callers.Admission)
 	m.shrink(0)
 	ctx, cancel := context.WithTimeout(m.ctx, queryWait)
 	defer cancel()

@@ -8,6 +8,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/budget"
+	"flotilla/internal/callers"
 	"flotilla/mvcc"
 	"flotilla/raft/multiraft"
 )
@@ -50,6 +51,8 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 		meter.hold.Close()
 		meter.changes.Close() // those that stay in memory are the store's now
 	}()
+	m.tenant.Meter.Applying.Start()
+	defer m.tenant.Meter.Applying.Stop()
 	before := m.Summary()
 	results, err := m.ApplyMetered(batch, meter)
 	m.node.noteApplied(m.group, before, m.Summary())
@@ -103,12 +106,14 @@ func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, erro
 	growStack(0)
 	meter := &allowance{
 		ctx: ctx, account: m.tenant.Memory, hold: budget.From(ctx), slot: m.tenant.Share.Slot(), copies: budget.Copies(ctx),
+		stopwatch: callers.StopwatchOf(ctx),
 	}
 	if meter.hold == nil {
 		defer func() { meter.hold.Close() }()
 	}
 	defer meter.slot.End(ctx) // in case the query panics
 	for {
+		meter.stopwatch.Enter(callers.Execution)
 		answer, err := m.QueryMetered(request, meter)
 		meter.slot.End(ctx)
 		if !errors.Is(err, mvcc.ErrNoMemory) {

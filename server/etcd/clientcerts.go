@@ -1,0 +1,158 @@
+package etcd
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/callers"
+	"flotilla/internal/guard"
+	"flotilla/internal/revocation"
+	"flotilla/server/survey"
+)
+
+const (
+	// ownBackdate is how long before their issue package pki lets certificates begin. It is not a part of their lifetime.
+	ownBackdate = time.Hour
+	// labelledExpiries bounds the keyspaces that have a series for the expiry of a client certificate.
+	labelledExpiries = 100
+)
+
+// noteCertificate describes the certificate of a connection that has just been judged.
+func (l *listener) noteCertificate(c *conn) {
+	if c.leaf == nil {
+		return
+	}
+	host, _ := c.remote()
+	serial := c.leaf.SerialNumber.Text(16)
+	if c.refusal != nil {
+		l.certificates.Refused(serial, host)
+		return
+	}
+	use := &callers.Use{Name: c.leaf.Subject.CommonName, Serial: serial, Host: host, Issued: c.leaf.NotBefore, Ends: c.expires, Connected: time.Now()}
+	if use.Name == "" {
+		use.Name = c.leaf.Subject.String()
+	}
+	if issued := use.Issued.Add(ownBackdate); c.credential.kind == ownCertificate && !issued.After(use.Connected) {
+		use.Issued = issued
+	}
+	c.certificate = use
+}
+
+// certificateUse returns c.certificate with the keyspace that c has used last, or else with that of its place.
+func (c *conn) certificateUse(p place) callers.Use {
+	use := *c.certificate
+	use.Keyspace = p.keyspace
+	if k := c.chosen.Load(); k != nil {
+		use.Keyspace = k.name
+	}
+	return use
+}
+
+// noteClosed remembers the certificate of a connection that has left its place. Nobody needs to renew one that was revoked.
+func (l *listener) noteClosed(c *conn, p place) {
+	if c.certificate != nil && revocation.Check(l.view(), c.leaf) == nil {
+		l.certificates.Closed(c.certificateUse(p))
+	}
+}
+
+// expiringCertificates returns the client certificates in use that expire soon, the earliest first. It looks at connections and not
+// at requests, so it also finds a client that has been idle for weeks.
+func (l *listener) expiringCertificates() []callers.Certificate {
+	l.mu.Lock()
+	open := make([]callers.Use, 0, len(l.admitted))
+	for c, p := range l.admitted {
+		if c.certificate != nil {
+			open = append(open, c.certificateUse(p))
+		}
+	}
+	l.mu.Unlock()
+	view := l.view()
+	return slices.DeleteFunc(l.certificates.Expiring(open), func(c callers.Certificate) bool {
+		_, exists := view.Keyspace(c.Keyspace)
+		return !exists && c.Keyspace != ""
+	})
+}
+
+// overdueCertificates returns the earliest overdue certificate of each keyspace, the earliest first, and the number of all.
+func (l *listener) overdueCertificates() (earliest []callers.Certificate, count int) {
+	listed := map[string]bool{}
+	for _, c := range l.expiringCertificates() {
+		if !c.Overdue {
+			continue
+		}
+		if count++; !listed[c.Keyspace] {
+			earliest, listed[c.Keyspace] = append(earliest, c), true
+		}
+	}
+	return earliest, count
+}
+
+// clientCertificateFindings returns at most one finding. It names no user and no address, because more roles may read the status
+// than may see a keyspace's clients.
+func (s *Server) clientCertificateFindings() []protocol.Finding {
+	earliest, count := s.listener.overdueCertificates()
+	if count == 0 {
+		return nil
+	}
+	first, self := earliest[0], s.host.NodeID()
+	of, verb, ends := "the cluster", "expires", time.UnixMilli(first.EndsUnixMS)
+	next := "renew it and have the client reconnect"
+	if first.Keyspace != "" {
+		of = "keyspace " + first.Keyspace
+		next += fmt.Sprintf("; `flotilla keyspace show %s` names the client", first.Keyspace)
+	}
+	if time.Until(ends) <= 0 {
+		verb = "expired"
+	}
+	text := fmt.Sprintf("a client of %s uses node %d with a certificate that %s on %s (serial %.40s)", of, self, verb, ends.UTC().Format(time.RFC3339), first.Serial)
+	if count > 1 {
+		var names []string
+		for _, c := range earliest {
+			names = append(names, cmp.Or(c.Keyspace, "(none)"))
+		}
+		text += fmt.Sprintf("; %d certificates are due for renewal, in %s", count, survey.Names("keyspace", names))
+	}
+	return []protocol.Finding{{Level: protocol.LevelWarning, Code: "client_certificate", Text: text, Next: next, Node: self}}
+}
+
+// Collector returns the node's metrics of slow requests, and of client certificates that are due for renewal.
+func (s *Server) Collector() prometheus.Collector {
+	return &clientCollector{
+		server: s,
+		slow: prometheus.NewDesc("flotilla_slow_requests_total",
+			"Requests of etcd clients that have exceeded --etcd-slow-request-threshold or timed out.", nil, nil),
+		ending: prometheus.NewDesc("flotilla_client_certificates_ending",
+			"Client certificates in use at the etcd port that are in the last quarter of their lifetime and expire within 30 days.", nil, nil),
+		expiry: prometheus.NewDesc("flotilla_client_certificate_expiry_seconds",
+			"Unix time at which a keyspace's first client certificate that is due for renewal expires, for the 100 earliest keyspaces.",
+			[]string{"keyspace"}, nil),
+	}
+}
+
+type clientCollector struct {
+	server               *Server
+	slow, ending, expiry *prometheus.Desc
+}
+
+// Describe implements prometheus.Collector.
+func (c *clientCollector) Describe(ch chan<- *prometheus.Desc) {
+	ch <- c.slow
+	ch <- c.ending
+	ch <- c.expiry
+}
+
+// Collect implements prometheus.Collector.
+func (c *clientCollector) Collect(ch chan<- prometheus.Metric) {
+	defer c.server.guard.Recover(guard.NoGroup, "the metrics", nil)
+	earliest, count := c.server.listener.overdueCertificates()
+	ch <- prometheus.MustNewConstMetric(c.slow, prometheus.CounterValue, float64(c.server.recorder.SlowRequests()))
+	ch <- prometheus.MustNewConstMetric(c.ending, prometheus.GaugeValue, float64(count))
+	for _, cert := range earliest[:min(len(earliest), labelledExpiries)] {
+		ch <- prometheus.MustNewConstMetric(c.expiry, prometheus.GaugeValue, float64(cert.EndsUnixMS/1000), cert.Keyspace)
+	}
+}

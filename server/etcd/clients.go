@@ -1,0 +1,209 @@
+package etcd
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+	"path"
+	"strings"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/status"
+
+	"flotilla"
+	"flotilla/internal/callers"
+)
+
+// This file feeds package callers, which keeps the busiest clients and the slow requests of each keyspace.
+
+const (
+	// recordsGroup is the id under which the memory of those records is counted. No group has it.
+	recordsGroup = strangersGroup - 1
+	// recordsPart limits them to this part of what one keyspace may hold, which is about half of the budget.
+	recordsPart = 8
+	// streamBatch is how many bytes a stream sends before they are added to its client. It keeps the table's lock away from
+	// most watch events.
+	streamBatch = 4 << 10
+	// deadlineSlack allows for a client whose deadline passes a moment before the server's copy of it, so that it cancels the call.
+	deadlineSlack = 5 * time.Millisecond
+)
+
+// recordClients begins to record clients, and to answer other nodes' questions about them.
+func (s *Server) recordClients() {
+	account := s.node.Tenant(recordsGroup).Memory
+	memory := account.Hold()
+	context.AfterFunc(s.life, memory.Close)
+	s.recorder = callers.NewRecorder(callers.Config{
+		Memory: memory, MaxBytes: account.Most() / recordsPart, Log: s.cfg.Logger, LogNoKeys: s.cfg.LogNoKeys,
+	})
+	callers.Serve(s.host, s.reportClients)
+	s.running.Go(func() { s.guard.Keep(s.life, "expiring the records of clients", func() { s.recorder.Run(s.life) }) })
+}
+
+// reportClients returns this node's part of the report on a keyspace.
+func (s *Server) reportClients(id flotilla.GroupID) (r callers.Report) {
+	s.mu.RLock()
+	k := s.keyspaces[id]
+	s.mu.RUnlock()
+	if k != nil {
+		r = k.clients.Report()
+	}
+	r.ThresholdUS = s.cfg.SlowRequest.Microseconds()
+	if name := s.host.View().NameOf(id); name != "" {
+		for _, c := range s.listener.expiringCertificates() {
+			if c.Keyspace == name {
+				r.Certificates = append(r.Certificates, c)
+			}
+		}
+	}
+	return r
+}
+
+// remote returns the client's IP address and port.
+func (c *conn) remote() (host string, port uint16) {
+	text := c.raw.RemoteAddr().String()
+	addr, err := netip.ParseAddrPort(text)
+	if err != nil { // a program may serve on a listener that is not TCP
+		return text, 0
+	}
+	return addr.Addr().Unmap().String(), addr.Port()
+}
+
+// peerOf describes the client of a connection. The User-Agent of its first request stands for all.
+func (s *Server) peerOf(c *conn, agent string) *callers.Peer {
+	if c.peer.Load() == nil {
+		host, port := c.remote()
+		id := callers.Identity{Host: host, Agent: agent}
+		if use := c.certificate; use != nil {
+			id.User, id.Serial = use.Name, use.Serial
+		}
+		c.peer.CompareAndSwap(nil, s.recorder.NewPeer(id, port))
+	}
+	return c.peer.Load()
+}
+
+// describe fills in who has made the call.
+func (t *tally) describe(r *callers.Request) {
+	c := t.call
+	r.Peer = c.server.peerOf(c.conn, "flotilla status page") // the other transports have named their agent already
+	r.Login = t.login
+}
+
+// recordMessage counts a message that has arrived on a call that blocks by design. Such a call may last for days, so its client
+// cannot wait for the end to be counted.
+func (t *tally) recordMessage(size int) {
+	counts := callers.Counts{Other: 1, ReceivedBytes: int64(size)}
+	if t.method.kind == watchKind {
+		counts.Other, counts.Watches = 0, 1
+	}
+	t.recordProgress(counts)
+}
+
+// recordProgress counts a part of such a call, with the bytes that it has sent since the last part.
+func (t *tally) recordProgress(counts callers.Counts) {
+	if counts.SentBytes = t.sent.Swap(0); counts != (callers.Counts{}) {
+		r := callers.Request{Counts: counts, Ended: time.Now()}
+		t.describe(&r)
+		t.call.keyspace.clients.Count(&r)
+	}
+}
+
+// recordEnd counts a call that has ended with the gRPC status err, and records it if it was slow.
+func (t *tally) recordEnd(timing *callers.Timing, err error) {
+	c, took := t.call, timing.Total()
+	r := callers.Request{Ended: c.stopwatch.Began().Add(took)}
+	t.describe(&r)
+	var message []byte
+	if t.hasRequest.Load() {
+		message = t.request
+	}
+	t.method.kind.classify(message, &r)
+	r.Keys, r.SentBytes, r.ReceivedBytes = c.keysRead.Load(), t.sent.Load(), int64(len(message))
+	if r.TimeUS = took.Microseconds(); r.Gets+r.Lists > 0 {
+		r.ExecutionUS = timing[callers.Execution].Microseconds()
+	}
+	if err != nil {
+		r.Failed = 1
+	}
+	c.keyspace.clients.Count(&r)
+	r.Method = path.Base(t.method.name)
+	if t.download != nil && err == nil {
+		c.server.recordAfter(t.download, c.keyspace, r, *timing)
+	} else if took >= c.server.cfg.SlowRequest || c.timedOut(err) {
+		c.server.recordSlow(c.keyspace, &r, timing, c.failureOf(err))
+	}
+}
+
+// recordAfter decides whether a request was slow once its client has taken the answer.
+func (s *Server) recordAfter(d *download, k *keyspace, r callers.Request, timing callers.Timing) {
+	r.Detach()
+	d.then(func() {
+		defer s.guard.Recover(k.id, aRequest, nil)
+		now := time.Now()
+		timing[callers.Sending] += now.Sub(r.Ended)
+		if r.Ended = now; timing.Total() >= s.cfg.SlowRequest {
+			s.recordSlow(k, &r, &timing, "")
+		}
+	})
+}
+
+func (s *Server) recordSlow(k *keyspace, r *callers.Request, timing *callers.Timing, failure string) {
+	if replica, _ := s.host.Replica(k.id); !replica.Condition.HasState() {
+		timing[callers.Quorum], timing[callers.Forwarded] = 0, timing[callers.Quorum]
+	}
+	k.clients.Slow(r, timing, failure)
+}
+
+// timedOut reports whether a call has ended with err because the client's deadline or the server's has passed.
+func (c *call) timedOut(err error) bool {
+	if err == nil {
+		return false
+	}
+	deadline, has := c.ctx.Deadline()
+	return has && time.Until(deadline) < deadlineSlack || c.ctx.Err() == nil && errors.Is(err, rpctypes.ErrGRPCTimeout)
+}
+
+// failureOf returns the text of etcd's fixed errors, and only the code of others, because those may quote the request.
+func (c *call) failureOf(err error) string {
+	switch s := status.Convert(err); {
+	case err == nil:
+		return ""
+	case c.ctx.Err() != nil && c.timedOut(err):
+		return context.DeadlineExceeded.Error()
+	case strings.HasPrefix(s.Message(), "etcdserver: "):
+		return s.Message()
+	default:
+		return s.Code().String()
+	}
+}
+
+// download is a large answer on its way to the client. gRPC only queues an answer, so it may leave before or after its call ends.
+type download struct {
+	mu    sync.Mutex
+	gone  bool
+	after func()
+}
+
+// finish says that the answer is written or lost. It may be called more than once.
+func (d *download) finish() {
+	d.mu.Lock()
+	after := d.after
+	d.gone, d.after = true, nil
+	d.mu.Unlock()
+	if after != nil {
+		after()
+	}
+}
+
+// then calls f once the answer is written or lost.
+func (d *download) then(f func()) {
+	d.mu.Lock()
+	gone := d.gone
+	d.after = f
+	d.mu.Unlock()
+	if gone {
+		d.finish()
+	}
+}

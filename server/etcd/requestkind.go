@@ -1,0 +1,117 @@
+package etcd
+
+import (
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/internal/callers"
+	"flotilla/internal/etcdfield"
+	"flotilla/mvcc/mvccwire"
+)
+
+// requestKind says where the requests of a method have their keys. Only those fields are read, so no value or password is recorded.
+type requestKind uint8
+
+const (
+	otherKind requestKind = iota
+	rangeKind
+	putKind
+	deleteKind
+	txnKind
+	watchKind
+)
+
+// kindOfMethod is by gRPC's name, and kindOfOperation by the field of a RequestOp.
+var (
+	kindOfMethod = map[string]requestKind{
+		pb.KV_Range_FullMethodName: rangeKind, pb.KV_RangeStream_FullMethodName: rangeKind, pb.KV_Put_FullMethodName: putKind,
+		pb.KV_DeleteRange_FullMethodName: deleteKind, pb.KV_Txn_FullMethodName: txnKind, pb.Watch_Watch_FullMethodName: watchKind,
+	}
+	kindOfOperation = [...]requestKind{
+		etcdfield.RequestOpRequestRange: rangeKind, etcdfield.RequestOpRequestPut: putKind,
+		etcdfield.RequestOpRequestDeleteRange: deleteKind, etcdfield.RequestOpRequestTxn: txnKind,
+	}
+)
+
+// classify sets the range of r, and counts it as one request of its kind. message may be malformed.
+func (k requestKind) classify(message []byte, r *callers.Request) {
+	var f footprint
+	f.add(k, message, 0)
+	switch r.Key, r.End = f.key, f.end; {
+	case k == otherKind:
+		r.Other = 1
+	case f.writes:
+		r.Writes = 1
+	case len(f.end) > 0:
+		r.Lists = 1
+	default:
+		r.Gets = 1
+	}
+}
+
+// footprint is what a request touches. For a transaction it has the first range of several keys, or else the first key.
+type footprint struct {
+	key, end []byte
+	writes   bool
+}
+
+func (f *footprint) add(k requestKind, message []byte, depth int) {
+	const noField = 0
+	switch f.writes = f.writes || k == putKind || k == deleteKind; k {
+	case rangeKind:
+		f.addRange(message, etcdfield.RangeRequestKey, etcdfield.RangeRequestRangeEnd)
+	case putKind:
+		f.addRange(message, etcdfield.PutRequestKey, noField)
+	case deleteKind:
+		f.addRange(message, etcdfield.DeleteRangeRequestKey, etcdfield.DeleteRangeRequestRangeEnd)
+	case txnKind:
+		for part := (mvccwire.Fields{Rest: message}); depth < maxDepth && part.Next(); {
+			switch part.Number {
+			case etcdfield.TxnRequestCompare:
+				f.addRange(part.Bytes, etcdfield.CompareKey, etcdfield.CompareRangeEnd)
+			case etcdfield.TxnRequestSuccess, etcdfield.TxnRequestFailure:
+				field, request := operationOf(part.Bytes)
+				f.add(kindOfOperation[field], request, depth+1)
+			}
+		}
+	}
+}
+
+func (f *footprint) addRange(message []byte, keyField, endField int) {
+	var key, end []byte
+	for field := (mvccwire.Fields{Rest: message}); field.Next(); {
+		switch field.Number {
+		case keyField:
+			key = field.Bytes
+		case endField:
+			end = field.Bytes
+		}
+	}
+	if len(f.key) == 0 || len(f.end) == 0 && len(end) > 0 {
+		f.key, f.end = key, end
+	}
+}
+
+// keysIn returns the number of keys that the response to a read has returned. Without any, it is the number that it has counted.
+// The count of a page is not used, because it includes all later pages.
+func keysIn(op mvccwire.Op, response []byte) (keys int64) {
+	var counted int64
+	for f := (mvccwire.Fields{Rest: response}); f.Next(); {
+		switch {
+		case op == mvccwire.OpRange && f.Number == etcdfield.RangeResponseKvs:
+			keys++
+		case op == mvccwire.OpRange && f.Number == etcdfield.RangeResponseCount:
+			counted = f.Int
+		case op == mvccwire.OpTxn && f.Number == etcdfield.TxnResponseResponses:
+			switch field, inner := operationOf(f.Bytes); field {
+			case etcdfield.ResponseOpResponseRange:
+				keys += keysIn(mvccwire.OpRange, inner)
+			case etcdfield.ResponseOpResponseTxn:
+				keys += keysIn(mvccwire.OpTxn, inner)
+			}
+		}
+	}
+	if keys == 0 {
+		return counted
+	}
+	return keys
+}

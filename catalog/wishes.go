@@ -27,10 +27,14 @@ type Wishes struct {
 	CountOnly bool `record:",optional"`
 	// AuditWrites has the nodes put the writes of a keyspace into their audit logs. Group 0 does not have it.
 	AuditWrites bool `record:",optional"`
+	// HistorySeconds is the age from which a keyspace's history is compacted, or Never.
+	HistorySeconds uint64 `max:"seconds" record:",optional"`
+	// HistoryRevisions is the number of earlier revisions that a keyspace keeps. It excludes HistorySeconds.
+	HistoryRevisions uint64 `max:"number" record:",optional"`
 }
 
 const (
-	// Never is the Wishes.ReplaceAfter with which no node is ever replaced.
+	// Never is the Wishes.ReplaceAfter with which no node is ever replaced, and the Wishes.HistorySeconds that keeps all history.
 	Never = 1<<32 - 1
 	// defaultReplaceAfter outlasts a reboot, and a slow start after it.
 	defaultReplaceAfter = 15 * time.Minute
@@ -42,7 +46,8 @@ func (w Wishes) IsZero() bool { return w.Equal(Wishes{}) }
 // Equal reports whether w and o ask for the same.
 func (w Wishes) Equal(o Wishes) bool {
 	return w.Replication == o.Replication && w.ReadReplicas == o.ReadReplicas && w.ReplaceAfter == o.ReplaceAfter && w.CountOnly == o.CountOnly &&
-		equalLists(w.LeaderZones, o.LeaderZones) && equalLists(w.Maintenance, o.Maintenance) && w.AuditWrites == o.AuditWrites
+		equalLists(w.LeaderZones, o.LeaderZones) && equalLists(w.Maintenance, o.Maintenance) && w.AuditWrites == o.AuditWrites &&
+		w.HistorySeconds == o.HistorySeconds && w.HistoryRevisions == o.HistoryRevisions
 }
 
 // Wishes returns those for the whole cluster.
@@ -179,6 +184,8 @@ func (s *View) validWishes(g *Group) error {
 		return fmt.Errorf("group %d has wishes, but is neither group 0 nor a keyspace of an upgraded cluster", g.ID)
 	case cluster && (w.ReadReplicas > 0 || w.AuditWrites), !cluster && (w.ReplaceAfter > 0 || len(w.Maintenance) > 0 || w.CountOnly):
 		return fmt.Errorf("group %d has a wish that does not apply to it", g.ID)
+	case w.HistorySeconds > 0 && w.HistoryRevisions > 0:
+		return fmt.Errorf("group %d is to be compacted both by age and by revisions", g.ID)
 	case !slices.IsSorted(w.LeaderZones) || slices.ContainsFunc(w.LeaderZones, func(zone string) bool { return CheckZone(zone) != nil }):
 		return fmt.Errorf("group %d: its leader zones are out of order, or have invalid names", g.ID)
 	}

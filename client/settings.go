@@ -17,7 +17,7 @@ func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
 	return parseSettings(r.Text), nil
 }
 
-// Set changes a setting of the cluster: replication, leader-zones, replace-after, maintenance or balance.
+// Set changes a setting of the cluster: compaction, replication, leader-zones, replace-after, maintenance or balance.
 // docs/reference/placement.md has their values.
 // A wrong name or value is ErrUsage, and one that the present nodes cannot meet is ErrPrecondition. It needs every node to run a version
 // after 0.2, and older ones cannot take part afterwards.
@@ -42,7 +42,7 @@ func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[str
 	return parseSettings(r.Text), nil
 }
 
-// SetKeyspace is Set for one keyspace, which has the settings replication, leader-zones, read-replicas and audit-writes.
+// SetKeyspace is Set for one keyspace, which has the settings compaction, replication, leader-zones, read-replicas and audit-writes.
 func (c *Client) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
 	text, err := settingText(ops.SetKeyspace.Action, name, value)
 	if err != nil {

@@ -60,6 +60,7 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 		c.surveysAll(t, 1)
 	}
 	c.finalizeForAnotherLife(t)
+	c.compactBySetting(t, keyspace{name: "round-2"})
 	c.awaitWrites(t, keys, 30)
 	stop()
 	wg.Wait()
@@ -124,6 +125,9 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k")})
 	c.etcd(t, 1, k, "kv/put", fields{"key": []byte("k"), "ignore_value": true})
 	c.mustCommand(t, "keyspace", "set", k.name, "audit-writes", "on")
+	if out, err := c.Command("keyspace", "set", k.name, "compaction", "1s"); err == nil || c.bin != *oldBinary && !strings.Contains(out+err.Error(), "--finalize") {
+		t.Errorf("the setting compaction before the upgrade is finalized: %s, %v", out, err)
+	}
 	c.mustCommand(t, "keyspace", "copy", k.name, "doomed")
 	c.mustCommand(t, "keyspace", "delete", "doomed", "--revoke", "--yes")
 	c.mustCommand(t, "backup", "configure", "--to", c.path("backup")) // from 0.4 on, this stores an entry and asks for an audit
@@ -131,6 +135,23 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 	c.mustCommand(t, "group", "snapshot", strconv.FormatUint(k.group, 10))
 	tenant.addUser(t, k.name)
 	tenant.grow(t, 3) // beyond the threshold, so this version has made the newest snapshot
+}
+
+// compactBySetting checks that the upgrade has left the history of k alone, and then has all keyspaces compacted beside the backup.
+func (c *testCluster) compactBySetting(t *testing.T, k keyspace) {
+	t.Helper()
+	c.etcd(t, 1, k, "kv/range", fields{"key": []byte("k"), "revision": 2})
+	size := func() string {
+		return regexp.MustCompile(`"size_bytes":\d+`).FindString(c.mustCommand(t, "keyspace", "show", k.name, "-o", "json"))
+	}
+	before := size()
+	c.mustCommand(t, "cluster", "set", "compaction", "1s")
+	c.eventually(t, "the history is compacted", func() error {
+		if size() == before {
+			return fmt.Errorf("still %s", before)
+		}
+		return nil
+	})
 }
 
 // finalizeForAnotherLife is finalize. Before it, a place that has a history under the cluster's id must be refused, because an older

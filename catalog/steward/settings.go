@@ -10,10 +10,11 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/retention"
 	"flotilla/raft/wire"
 )
 
-// Limits of settings. With them, all settings as text fit one reply of the client protocol.
+// Limits of settings. With them and checkLength, all settings as text fit one reply of the client protocol.
 const (
 	// maxReplication is that of a cluster's first start: larger quorums only cost.
 	maxReplication  = 9
@@ -30,6 +31,7 @@ const (
 	wordOff     = "off"
 	wordOn      = "on"
 	wordDefault = "default" // a keyspace follows the cluster
+	wordUnset   = "unset"   // the cluster leaves it to the flags of each node
 )
 
 // setting turns one field of catalog.Wishes into text and back. g is group 0 or a keyspace.
@@ -43,12 +45,14 @@ var (
 	clusterSettings = map[string]setting{
 		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
 		"replace-after": {showReplaceAfter, setReplaceAfter}, "maintenance": {showMaintenance, setMaintenance},
-		"balance": either("balance", "load", "count", func(w *catalog.Wishes) *bool { return &w.CountOnly }),
+		"balance":    either("balance", "load", "count", func(w *catalog.Wishes) *bool { return &w.CountOnly }),
+		"compaction": {showCompaction, setCompaction},
 	}
 	keyspaceSettings = map[string]setting{
 		"replication": {showReplication, setReplication}, "leader-zones": {showLeaderZones, setLeaderZones},
 		"read-replicas": {showReadReplicas, setReadReplicas},
 		"audit-writes":  either("audit-writes", wordOff, wordOn, func(w *catalog.Wishes) *bool { return &w.AuditWrites }),
+		"compaction":    {showCompaction, setCompaction},
 	}
 )
 
@@ -67,6 +71,7 @@ func (a *Admin) Settings(ctx context.Context) (map[string]string, error) {
 //	replace-after  how long a node may be down before its replicas grow again elsewhere, such as 15m, or off
 //	maintenance    the ids of up to eight nodes that are not replaced however long they are down, or none
 //	balance        load, to even out measured work and bytes too, or count
+//	compaction     the history that keyspaces keep: a duration, a number of revisions, off for all, or unset for the nodes' flags
 //
 // A wrong name or value is CodeBadRequest, and one that the present nodes cannot meet is CodeConflict. So is any change while a node may
 // run version 0.2 or older, and such nodes cannot take part afterwards.
@@ -83,7 +88,7 @@ func (a *Admin) KeyspaceSettings(ctx context.Context, keyspace string) (map[stri
 	return a.show(id, keyspaceSettings), nil
 }
 
-// SetKeyspace is Set for one keyspace. It has replication and leader-zones, where the value default stands for the cluster's, and
+// SetKeyspace is Set for one keyspace. It has replication, leader-zones and compaction, where the value default stands for the cluster's, and
 // read-replicas: the number of its replicas that serve reads and watches and never vote, 0 to 9.
 // With audit-writes on, the nodes put its writes into their audit logs.
 func (a *Admin) SetKeyspace(ctx context.Context, keyspace, name, value string) error {
@@ -121,8 +126,23 @@ func (a *Admin) set(ctx context.Context, id wire.GroupID, table map[string]setti
 		if g.Wishes.Equal(was) || !v.Upgraded && s.show(v, &g) == shown {
 			return nil, nil
 		}
+		if err := checkLength(v, &g, table); err != nil {
+			return nil, err
+		}
 		return catalog.SetWishes{ID: id, Was: was, Wishes: g.Wishes}, requireSetting(v, name)
 	})
+}
+
+// checkLength refuses settings that a client could not read back. That takes nearly the longest value of every one of them.
+func checkLength(v *catalog.View, g *catalog.Group, table map[string]setting) error {
+	size := 0
+	for name, s := range table {
+		size += len(name + "=" + s.show(v, g) + "\n")
+	}
+	if size > maxText {
+		return cannotBeMet("all settings together would have %d bytes, and %d fit: list fewer leader zones, or fewer nodes in maintenance", size, maxText)
+	}
+	return nil
 }
 
 func cannotBeMet(format string, args ...any) error {
@@ -266,6 +286,29 @@ func setMaintenance(v *catalog.View, g *catalog.Group, value string) error {
 	}
 	slices.Sort(ids)
 	g.Wishes.Maintenance = slices.Compact(ids)
+	return nil
+}
+
+func showCompaction(_ *catalog.View, g *catalog.Group) string {
+	switch p, set := retention.Stored(g.Wishes); {
+	case set:
+		return p.String()
+	case g.ID == wire.MetadataGroup:
+		return wordUnset
+	}
+	return wordDefault
+}
+
+func setCompaction(_ *catalog.View, g *catalog.Group, value string) error {
+	if retention.Inherits(value) {
+		g.Wishes.HistorySeconds, g.Wishes.HistoryRevisions = 0, 0
+		return nil
+	}
+	p, err := retention.Parse(value)
+	if err != nil {
+		return badRequest("%v", err)
+	}
+	p.Store(&g.Wishes)
 	return nil
 }
 

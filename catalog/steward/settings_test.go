@@ -71,16 +71,16 @@ func TestValuesOfSettings(t *testing.T) {
 func TestLongestSettingsFitAReply(t *testing.T) {
 	v := fiveNodes()
 	v.Groups[0].Wishes = catalog.Wishes{
-		Replication: maxReplication, ReplaceAfter: uint64(maxReplaceAfter/time.Second) - 1,
+		Replication: maxReplication, CountOnly: true, ReplaceAfter: uint64(maxReplaceAfter/time.Second) - 1,
 		LeaderZones: slices.Repeat([]string{strings.Repeat("z", 63)}, catalog.MaxLeaderZones),
 		Maintenance: slices.Repeat([]wire.NodeID{wire.MaxNodeID}, maxMaintenance),
 	}
-	size := 0
-	for name, s := range clusterSettings {
-		size += len(name + "=" + s.show(v, &v.Groups[0]) + "\n")
+	if err := checkLength(v, &v.Groups[0], clusterSettings); err != nil {
+		t.Errorf("what a cluster may have before its upgrade: %v", err)
 	}
-	if size > maxText {
-		t.Errorf("they have %d bytes", size)
+	v.Groups[0].Wishes.HistoryRevisions = 1_000_000
+	if checkLength(v, &v.Groups[0], clusterSettings) == nil {
+		t.Error("settings that exceed a reply are accepted")
 	}
 }
 

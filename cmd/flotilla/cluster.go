@@ -27,7 +27,7 @@ func clusterCommand(sh *shell) *cli.Command {
 				Flags: clientFlags(), Action: cmdline.Action(sh.clusterGet),
 			},
 			{
-				Name: "set", ArgsUsage: "SETTING VALUE", Usage: "change replication, leader-zones, replace-after, maintenance or balance",
+				Name: "set", ArgsUsage: "SETTING VALUE", Usage: "change compaction, replication, leader-zones, replace-after, maintenance or balance",
 				Flags: clientFlags(yesFlag()), Action: cmdline.Action(sh.clusterSet),
 			},
 			{
@@ -52,7 +52,7 @@ func keyspaceSettingCommands(sh *shell) []*cli.Command {
 			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceGet),
 		},
 		{
-			Name: "set", ArgsUsage: "NAME SETTING VALUE", Usage: "change replication, leader-zones, read-replicas or audit-writes of a keyspace",
+			Name: "set", ArgsUsage: "NAME SETTING VALUE", Usage: "change compaction, replication, leader-zones, read-replicas or audit-writes of a keyspace",
 			Flags: clientFlags(yesFlag()), Action: cmdline.Action(sh.keyspaceSet),
 		},
 	}
@@ -98,12 +98,20 @@ func (sh *shell) showSettings(mode string, settings map[string]string, chosen []
 
 // settingValue returns value as nodes of every version read it. They know only Go's durations, while flags also take 2d.
 func settingValue(name, value string) string {
-	if _, err := time.ParseDuration(value); err != nil && name == "replace-after" {
+	if _, err := time.ParseDuration(value); err != nil && (name == "replace-after" || name == "compaction") {
 		if d, ok := units.Duration(value); ok {
 			return d.String()
 		}
 	}
 	return value
+}
+
+// whereItShows names the command that shows the effect of a setting.
+func whereItShows(name string) string {
+	if name == "compaction" {
+		return "'keyspace show' says what history is kept"
+	}
+	return "'status' shows what moves"
 }
 
 func (sh *shell) clusterSet(ctx context.Context, s *cmdline.Settings) error {
@@ -113,7 +121,7 @@ func (sh *shell) clusterSet(ctx context.Context, s *cmdline.Settings) error {
 		if err := c.giveUp(sh, l, func(ctx context.Context) error { return c.Set(ctx, name, settingValue(name, value)) }); err != nil {
 			return err
 		}
-		return sh.doneAs(c.mode, fmt.Sprintf("%s is %s; 'status' shows what moves", name, value), map[string]string{name: value})
+		return sh.doneAs(c.mode, fmt.Sprintf("%s is %s; %s", name, value, whereItShows(name)), map[string]string{name: value})
 	})
 }
 
@@ -121,10 +129,10 @@ func (sh *shell) keyspaceSet(ctx context.Context, s *cmdline.Settings) error {
 	keyspace, name, value, yes := readKeyspaceNames(s, 1)[0], s.Args[1], s.Args[2], s.On("yes")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		l := loss{question: fmt.Sprintf("Set %s to %s?", name, value), costs: c.settingCosts(ctx, keyspace, name, value), yes: yes}
-		if err := c.giveUp(sh, l, func(ctx context.Context) error { return c.SetKeyspace(ctx, keyspace, name, value) }); err != nil {
+		if err := c.giveUp(sh, l, func(ctx context.Context) error { return c.SetKeyspace(ctx, keyspace, name, settingValue(name, value)) }); err != nil {
 			return err
 		}
-		said := fmt.Sprintf("%s of keyspace %s is %s; 'status' shows what moves", name, keyspace, value)
+		said := fmt.Sprintf("%s of keyspace %s is %s; %s", name, keyspace, value, whereItShows(name))
 		return sh.doneAs(c.mode, said, map[string]string{"name": keyspace, name: value})
 	})
 }

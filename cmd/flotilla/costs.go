@@ -13,6 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/internal/retention"
 	"flotilla/internal/units"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -107,7 +108,7 @@ func departureCosts(st *client.Status, id wire.NodeID) []string {
 // nothing, because the cluster refuses it.
 func (c connection) settingCosts(ctx context.Context, keyspace, name, value string) []string {
 	value = strings.TrimSpace(value)
-	if name != "replication" && name != "read-replicas" && value != "off" {
+	if name != "replication" && name != "read-replicas" && name != "compaction" && value != "off" {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, costPatience)
@@ -130,6 +131,11 @@ func (c connection) settingCosts(ctx context.Context, keyspace, name, value stri
 	next, err := number(value)
 	switch {
 	case own[name] == "" || own[name] == value:
+		return nil
+	case name == "compaction":
+		if lost := retention.Loss(keyspace, own[name], settingValue(name, value), cluster[name]); lost != "" {
+			return []string{lost}
+		}
 		return nil
 	case name == "replace-after":
 		return []string{"the replicas of a dead node are no longer replaced after " + own[name] + ": its groups stay a voter short until you remove it"}

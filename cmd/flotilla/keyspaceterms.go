@@ -14,6 +14,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/binding"
 	"flotilla/internal/ops"
+	"flotilla/internal/retention"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -101,6 +102,8 @@ func (h *handback) finish() {
 		}
 	}
 	set(wishes.AuditWrites, "audit-writes", "on")
+	history, own := retention.Stored(wishes)
+	set(own, "compaction", history.String())
 	set(wishes.Replication > 0, "replication", fmt.Sprint(wishes.Replication))
 	set(wishes.ReadReplicas > 0, "read-replicas", fmt.Sprint(wishes.ReadReplicas))
 	set(len(wishes.LeaderZones) > 0, "leader-zones", strings.Join(wishes.LeaderZones, ","))

@@ -49,7 +49,7 @@ func etcdFlags() []cli.Flag {
 		cmdline.Text("etcd-keyspace-bytes", fmt.Sprintf("%dMiB", d.KeyspaceBytes>>20), "`SIZE` of requests under way, and of unread answers, per keyspace"),
 		cmdline.Text("etcd-auto-compaction-mode", "periodic", "`MODE` of the retention: periodic or revision"),
 		cmdline.Text("etcd-auto-compaction-retention", "0",
-			"`HISTORY` that keyspaces keep: a duration, hours or revisions; 0 keeps all; set it on every node"),
+			"`HISTORY` that keyspaces keep: a duration, hours or revisions; 0 keeps all; the setting compaction overrides it"),
 	}
 }
 

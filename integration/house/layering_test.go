@@ -84,6 +84,7 @@ var storeys = map[string]int{
 	"internal/testenv":       1,
 
 	"internal/binding":         2,
+	"internal/retention":       2,
 	"internal/callers":         2,
 	"internal/revocation":      2,
 	"internal/calls/callstest": 2,

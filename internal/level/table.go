@@ -58,9 +58,10 @@ var table = [Top + 1]additions{
 		},
 	},
 	Numbered: {
-		release: "0.4", summary: "a backup beside that of an earlier life of the cluster",
+		release: "0.4", summary: "a backup beside that of an earlier life of the cluster, the setting compaction",
 		commands: []string{"RaiseLevel", "Recover"},
-		fields:   []string{"Backup.Life", "Group.Recovery"},
-		formats:  map[string]uint64{"resolved": 1, "catalog": 6, "gone": 1, "machines": 1},
+		fields:   []string{"Backup.Life", "Group.Recovery", "Wishes.HistorySeconds", "Wishes.HistoryRevisions"},
+		settings: []string{"compaction"},
+		formats:  map[string]uint64{"resolved": 1, "catalog": 6, "gone": 1, "machines": 1, "history-ages": 1},
 	},
 }

@@ -6,6 +6,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/internal/binding"
+	"flotilla/internal/retention"
 )
 
 // CatalogChanged logs what an operator needs to know of the difference between two states of the catalog. Every node does.
@@ -17,8 +18,12 @@ func CatalogChanged(log *slog.Logger, before, now *catalog.View) {
 // logPlacing logs the changes of the cluster's settings and of zones, which explain the moves that follow.
 func logPlacing(log *slog.Logger, before, now *catalog.View) {
 	if w := now.Wishes(); !w.Equal(before.Wishes()) {
+		compaction := "unset"
+		if p, set := retention.Stored(w); set {
+			compaction = p.String()
+		}
 		log.Info("the cluster's settings have changed", "replication", now.Replication(), "leader_zones", w.LeaderZones,
-			"replace_after", now.ReplaceAfter(), "maintenance", w.Maintenance)
+			"replace_after", now.ReplaceAfter(), "maintenance", w.Maintenance, "compaction", compaction)
 	}
 	for _, n := range now.Topology.Nodes {
 		if was, _ := before.Topology.Find(n.ID); was.Zone != n.Zone {

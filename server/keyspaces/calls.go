@@ -7,6 +7,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/internal/calls"
 	"flotilla/internal/record"
+	"flotilla/internal/retention"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -23,6 +24,11 @@ var (
 	// historyService gives a node without a replica the events for its watches. The reply is an encoded history: the handler must
 	// encode it while it holds the memory for it, and decodeHistory needs the request to check it.
 	historyService = calls.NewService("keyspace.history", historyRequestCodec, calls.Bytes)
+
+	// agesService answers with the timelines that a node has of some keyspaces. Versions before 0.4 lack it, and the next one.
+	agesService = calls.NewService("keyspace.ages", calls.Record[agesRequest](&agesCodec), calls.Record[[]keyspaceAges](&agesCodec))
+	// flagsService answers with the retention in a node's flags.
+	flagsService = calls.NewService("keyspace.retention", calls.Empty, recordOf[retention.Policy]())
 
 	// renewService carries out keep-alives at the keyspace's leader.
 	renewService = calls.NewService("keyspace.renew", recordOf[renewRequest](), recordOf[renewReply]())

@@ -2,20 +2,28 @@ package keyspaces
 
 import (
 	"context"
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client/protocol"
 	"flotilla/internal/etcdfield"
+	"flotilla/internal/retention"
 	"flotilla/mvcc/mvccwire"
 )
 
 const (
 	// maxCompacting is the number of keyspaces whose compactions may be under way at once.
 	maxCompacting = 8
-	// compactTimeout bounds one proposal. The next round repeats it.
+	// compactTimeout bounds one proposal. A later round repeats it.
 	compactTimeout = 5 * time.Second
+	// shortestRound and longestRound bound the time between two visits of all replicas.
+	shortestRound = time.Second
+	longestRound  = 10 * time.Second
 	// autoCompaction names this work in the report of a panic.
 	autoCompaction = "the automatic compaction"
 )
@@ -28,80 +36,194 @@ type Retention struct {
 	Revisions int64
 }
 
-// interval is the time between two rounds of compactions.
-func (r Retention) interval() time.Duration {
-	if r.Age <= 0 {
-		return 5 * time.Minute
-	}
-	return min(max(r.Age/10, 100*time.Millisecond), time.Hour)
-}
-
-// AutoCompact has the node compact the keyspaces that it leads. With a zero Retention it does nothing.
-// Call it once, after Start, and alike on every node.
+// AutoCompact sets the retention of the keyspaces that this node leads, unless they or the cluster have the setting compaction.
+// A zero Retention keeps all history. Call it once, after Start, and alike on every node.
 func (n *Node) AutoCompact(r Retention) {
-	if r.Age <= 0 && r.Revisions <= 0 {
+	p := retention.Policy{Age: max(r.Age, 0), Revisions: max(r.Revisions, 0)}
+	if p.IsOff() {
 		return
 	}
-	n.log.Info("automatic compaction discards older history of every keyspace that this node leads", "age", r.Age, "revisions", r.Revisions)
-	var timelines map[flotilla.GroupID]timeline
-	n.every(r.interval(), func() { timelines = n.compactAll(r, timelines) })
+	n.log.Info("automatic compaction discards older history of every keyspace that this node leads, unless the setting compaction applies to it",
+		"age", r.Age, "revisions", r.Revisions)
+	n.compactor.flags.Store(&p)
+	n.every(compareFlagsEvery, n.compactor.compareFlags)
 }
 
-// compactAll is one round. Followers keep timelines too, so that a change of leader delays nothing.
-func (n *Node) compactAll(r Retention, before map[flotilla.GroupID]timeline) map[flotilla.GroupID]timeline {
-	after := make(map[flotilla.GroupID]timeline, len(before))
+// retentionOf returns the history that keyspace g keeps while this node leads it, and whose value that is.
+func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Source) {
+	return retention.Of(n.host.View(), g, *n.compactor.flags.Load())
+}
+
+// compactor compacts the keyspaces that this node leads.
+//
+// A revision carries no time, and writing times to a keyspace would wake it. So each replica notes when it has seen some of the
+// revisions (timeline.go). These rules hold:
+//
+//  1. No age is overestimated. Ages come from the monotonic clock alone, so the time for which a node is down does not count.
+//  2. Ages outlast a leader, a process and a replica: followers note them too, nodes store them, and a new replica asks for them.
+//  3. A keyspace with nothing to free has no timeline, and gets no proposal.
+//  4. Group 0 is never asked. The settings are those of the node's own catalog, once the node has caught up after its start.
+//
+// The continuous backup ships commands from the Raft log and does not read the history, so no compaction waits for it.
+type compactor struct {
+	node *Node
+	// flags is the policy of AutoCompact. It is never nil.
+	flags atomic.Pointer[retention.Policy]
+	// flagsDiffer is the result of the last comparison with the other nodes, or nil.
+	flagsDiffer atomic.Pointer[protocol.Finding]
+
+	// mu guards timelines and what it points to. Only the goroutine of tick changes the map, so it reads that without mu.
+	mu        sync.Mutex
+	timelines map[flotilla.GroupID]*timeline
+
+	// The rest belongs to the goroutine of tick.
+
+	file      timelineFile
+	lastRound time.Time
+	// finest is the shortest step of the settings in view, or 0 if none of them compacts.
+	view   *catalog.View
+	finest time.Duration
+}
+
+// compaction is one that is due under a policy.
+type compaction struct {
+	revision int64
+	policy   retention.Policy
+}
+
+func newCompactor(n *Node, dataDir string) *compactor {
+	c := &compactor{node: n, timelines: map[flotilla.GroupID]*timeline{}, file: timelineFile{dir: dataDir}}
+	c.flags.Store(new(retention.Policy))
+	return c
+}
+
+func (c *compactor) start() {
+	c.load()
+	agesService.Serve(c.node.host, c.serveAges)
+	flagsService.Serve(c.node.host, c.serveFlags)
+	c.node.every(shortestRound, c.tick)
+}
+
+// tick runs a round if it is time for one. While nothing asks for compaction, it visits no replica.
+func (c *compactor) tick() {
+	step := c.finestStep()
+	early := time.Since(c.lastRound).Round(shortestRound) < min(step, longestRound)
+	if step == 0 && len(c.timelines) == 0 || early || !c.node.host.Serving() {
+		return
+	}
+	c.lastRound = time.Now()
+	c.compactAll(c.observeAll())
+	c.inheritAges()
+	if c.file.isDue(step) {
+		c.save()
+	}
+}
+
+// finestStep returns the shortest step of all policies, or 0 if all are off.
+func (c *compactor) finestStep() time.Duration {
+	finer := func(step time.Duration, p retention.Policy) time.Duration {
+		if p.IsOff() || step != 0 && step < stepOf(p) {
+			return step
+		}
+		return stepOf(p)
+	}
+	if v := c.node.host.View(); v != c.view {
+		c.view, c.finest = v, 0
+		for g := range v.Live() {
+			p, _ := retention.Stored(g.Wishes)
+			c.finest = finer(c.finest, p)
+		}
+	}
+	return finer(c.finest, *c.flags.Load())
+}
+
+// observeAll brings the timelines up to date, and returns the compactions that this node is to propose.
+func (c *compactor) observeAll() map[flotilla.GroupID]compaction {
+	n, due := c.node, map[flotilla.GroupID]compaction{}
+	kept := make(map[flotilla.GroupID]*timeline, len(c.timelines))
+	for _, g := range n.store.Groups() {
+		_ = n.guard.Attempt(g, autoCompaction, func() error { // the guard reports a panic
+			line, next := c.observe(g)
+			if line != nil {
+				kept[g] = line
+			}
+			if next.revision > 0 {
+				due[g] = next
+			}
+			return nil
+		})
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.timelines = kept
+	return due
+}
+
+// observe returns the timeline of g if it needs one, and its compaction if one is due.
+func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
+	n, line := c.node, c.timelines[g]
+	machine := n.store.Lookup(g)
+	if machine == nil {
+		return nil, compaction{}
+	}
+	s := machine.Summary()
+	if line == nil && s.Size == s.SizeInUse {
+		return nil, compaction{}
+	}
+	p, _ := n.retentionOf(g)
+	if p.IsOff() {
+		return nil, compaction{}
+	}
+	replica, _ := n.host.Replica(g)
+	leads, suspended := replica.Leader == n.host.NodeID(), n.guard.Suspended(g)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	switch {
+	case line == nil:
+		line = new(timeline)
+	case !leads && s.Revision < line.newest().revision: // the replica has yet to catch up
+		return line, compaction{}
+	case s.Size == s.SizeInUse:
+		return nil, compaction{}
+	}
+	now := time.Now() // after Summary, so that the revision is at least this old
+	line.note(p, s.Revision, now)
+	if !leads || suspended {
+		return line, compaction{}
+	}
+	return line, compaction{line.due(s, now), p}
+}
+
+// compactAll begins proposals for longestRound at most. The order is random, so keyspaces without a quorum starve no other.
+func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
+	n, began := c.node, time.Now()
 	var proposals errgroup.Group
 	proposals.SetLimit(maxCompacting)
-	for _, g := range n.store.Groups() {
-		machine, line := n.store.Lookup(g), before[g]
-		if machine == nil || n.life.Err() != nil || n.guard.Suspended(g) {
-			continue
+	for g, next := range due {
+		if n.life.Err() != nil || time.Since(began) > longestRound {
+			break
 		}
-		var revision int64
-		_ = n.guard.Attempt(g, autoCompaction, func() error { revision = line.due(r, machine.Summary(), time.Now()); return nil })
-		after[g] = line
-		if replica, _ := n.host.Replica(g); revision > 0 && replica.Leader == n.host.NodeID() {
-			proposals.Go(func() error {
-				return n.guard.Attempt(g, autoCompaction, func() error { return n.compact(g, revision) })
-			})
-		}
+		proposals.Go(func() error { return n.guard.Attempt(g, autoCompaction, func() error { return c.compact(g, next) }) })
 	}
 	if err := proposals.Wait(); err != nil && n.life.Err() == nil {
 		n.log.Warn("an automatic compaction failed and will be repeated", "error", err)
 	}
-	return after
 }
 
 // compact ignores the keyspace's answer, because a client may have compacted further in the meantime.
-func (n *Node) compact(g flotilla.GroupID, revision int64) error {
+func (c *compactor) compact(g flotilla.GroupID, next compaction) error {
+	n := c.node
+	if p, _ := n.retentionOf(g); p != next.policy { // it was changed while the proposal waited for a slot
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(n.life, compactTimeout)
 	defer cancel()
-	request := mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision)
-	_, err := n.Propose(ctx, n.host.Group(g), mvccwire.Request(mvccwire.OpCompact, request))
-	return err
-}
-
-// timeline says when a replica was first seen at some of its revisions, oldest first.
-type timeline []sighting
-
-type sighting struct {
-	at       time.Time
-	revision int64
-}
-
-// due notes the revision of s, and returns the one to compact at. If a compaction cannot free anything, it returns 0.
-func (t *timeline) due(r Retention, s mvccwire.Summary, now time.Time) int64 {
-	line := *t
-	if len(line) == 0 || line[len(line)-1].revision != s.Revision {
-		line = append(line, sighting{now, s.Revision})
+	request := mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, next.revision)
+	if _, err := n.Propose(ctx, n.host.Group(g), mvccwire.Request(mvccwire.OpCompact, request)); err != nil {
+		return err
 	}
-	for len(line) > 1 && now.Sub(line[1].at) >= r.Age {
-		line = line[1:]
-	}
-	*t = line
-	revision := min(line[0].revision, s.Revision-r.Revisions)
-	if now.Sub(line[0].at) < r.Age || revision <= max(s.Compacted, 1) || s.Size == s.SizeInUse {
-		return 0
-	}
-	return revision
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.timelines[g].proposed = sighting{time.Now(), next.revision}
+	return nil
 }

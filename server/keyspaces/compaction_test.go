@@ -1,10 +1,15 @@
 package keyspaces
 
 import (
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"reflect"
 	"slices"
 	"testing"
 	"time"
 
+	"flotilla/internal/retention"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -24,11 +29,68 @@ func TestAutoCompactionKeepsItsRetention(t *testing.T) {
 		var got []int64
 		s, now := mvccwire.Summary{Size: 100 + x.obsolete, SizeInUse: 100}, time.Now()
 		for _, s.Revision = range hourly {
-			got = append(got, line.due(x.retention, s, now))
+			line.note(retention.Policy(x.retention), s.Revision, now)
+			got = append(got, line.due(s, now))
 			s.Compacted, now = slices.Max(got), now.Add(time.Hour)
 		}
-		if !slices.Equal(got, x.want) || len(line) != 1 {
-			t.Errorf("%+v: compactions at %v, and %d sightings left", x, got, len(line))
+		if !slices.Equal(got, x.want) || len(line.sightings) != 1 {
+			t.Errorf("%+v: compactions at %v, and %d sightings left", x, got, len(line.sightings))
+		}
+	}
+}
+
+// The retention changes, and the timeline is handed on as over a restart or to another replica, at random moments.
+func TestNoRevisionIsCompactedEarlyOrMuchTooLate(t *testing.T) {
+	for seed := range uint64(20) {
+		rng, now, line := rand.New(rand.NewPCG(seed, 0)), time.Now(), new(timeline)
+		s, made := mvccwire.Summary{Revision: 1, Size: 2, SizeInUse: 1}, []time.Time{now, now}
+		const longest = 200 * time.Second
+		p := retention.Policy{Age: longest}
+		for range 2000 {
+			now = now.Add(time.Second)
+			switch n := rng.IntN(100); {
+			case n < 30:
+				s.Revision, made = s.Revision+1, append(made, now)
+			case n < 35:
+				ages := line.ages(now)
+				if line = new(timeline); n < 33 {
+					line.note(p, s.Revision, now)
+				}
+				line.adopt(ages, now)
+			case n == 35:
+				p.Age = longest >> rng.IntN(4)
+			}
+			line.note(p, s.Revision, now)
+			if revision := line.due(s, now); revision > 0 {
+				if s.Compacted = revision; now.Sub(made[revision]) < p.Age {
+					t.Fatalf("seed %d: history of %v is compacted under a retention of %v", seed, now.Sub(made[revision]), p.Age)
+				}
+			}
+			if next := max(s.Compacted, 1) + 1; next <= s.Revision && now.Sub(made[next]) > p.Age+longest/10+time.Second {
+				t.Fatalf("seed %d: history of %v is left under a retention of %v", seed, now.Sub(made[next]), p.Age)
+			}
+		}
+	}
+}
+
+func TestDamagedOrForeignAgesAreNotUsed(t *testing.T) {
+	f, ages := timelineFile{dir: t.TempDir()}, []keyspaceAges{{7, []revisionAge{{5000, 9}}}}
+	if err := f.write(ages); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := f.read(); !reflect.DeepEqual(got, ages) {
+		t.Fatalf("read %v, %v", got, err)
+	}
+	path := filepath.Join(f.dir, agesFile)
+	sound, _ := os.ReadFile(path)
+	for i := range sound { // some of these bytes are the cluster's id
+		damaged := slices.Clone(sound)
+		damaged[i] ^= 2
+		if err := os.WriteFile(path, damaged, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got, _ := f.read(); got != nil {
+			t.Errorf("with byte %d changed, read %v", i, got)
 		}
 	}
 }

@@ -23,7 +23,7 @@ const (
 
 // Findings returns what is wrong with the keyspaces at this node. It does not block.
 func (n *Node) Findings() []protocol.Finding {
-	return slices.Concat(n.shortageFindings(), n.guardFindings(), n.memoryFindings(), n.replacedFindings())
+	return slices.Concat(n.shortageFindings(), n.guardFindings(), n.memoryFindings(), n.replacedFindings(), n.compactor.findings())
 }
 
 // shortageFindings returns the fault growth_refused while a keyspace may not grow for lack of room on the disks.

@@ -56,7 +56,13 @@
 //	diskfit.go        refusing the other commands if they would stop a keyspace for lack of room
 //	diskarrival.go    admitting received snapshots and imports
 //	diskshortage.go   reporting that growth is refused
-//	compaction.go     automatic compaction
+//
+// Automatic compaction:
+//
+//	compaction.go     the rounds that visit the replicas and propose compactions
+//	timeline.go       how old a keyspace's revisions are, and which compaction is due
+//	timelinekeep.go   keeping those ages over a restart, or the move of a replica
+//	retentionflags.go warning of nodes whose flags differ
 //
 // Watches:
 //

@@ -13,6 +13,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/retention"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -120,7 +121,13 @@ func (e *events) noteSettings(g, old *catalog.Group) {
 	if !reflect.DeepEqual(g.Access.Authorities, old.Access.Authorities) {
 		e.note(g.Name, "access", "the trusted authorities have changed, and are now %d", len(g.Access.Authorities))
 	}
-	if w := g.Wishes; !reflect.DeepEqual(w, old.Wishes) {
+	w := g.Wishes
+	if w.HistorySeconds != old.Wishes.HistorySeconds || w.HistoryRevisions != old.Wishes.HistoryRevisions {
+		p, set := retention.Stored(w)
+		e.note(g.Name, "settings", "settings changed: compaction %s", either(set, p.String(), "default"))
+		w.HistorySeconds, w.HistoryRevisions = old.Wishes.HistorySeconds, old.Wishes.HistoryRevisions
+	}
+	if !w.Equal(old.Wishes) {
 		e.note(g.Name, "settings", "settings changed: replication %s, leader-zones %s, read-replicas %d",
 			either(w.Replication > 0, fmt.Sprint(w.Replication), "default"), cmp.Or(strings.Join(w.LeaderZones, ","), "default"), w.ReadReplicas)
 	}

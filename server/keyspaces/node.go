@@ -33,13 +33,14 @@ const MaxCommand = flotilla.MaxKeyspaceCommand
 type Node struct {
 	// Set by Open, and never changed.
 
-	store   *mvcc.Store
-	log     *slog.Logger
-	guard   *guard.Guard
-	files   *files
-	leases  *leases
-	meters  *meters
-	tenants *tenants
+	store     *mvcc.Store
+	log       *slog.Logger
+	guard     *guard.Guard
+	files     *files
+	leases    *leases
+	meters    *meters
+	tenants   *tenants
+	compactor *compactor
 	// freeSpace is mvcc.Options.FreeSpace.
 	freeSpace func(dir string) (int64, error)
 
@@ -124,6 +125,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n.meters = newMeters()
 	n.meters.observe(n.store)
 	n.files, cfg.EtcdFiles = newFiles(filepath.Dir(dir)), n
+	n.compactor = newCompactor(n, filepath.Dir(dir))
 	n.register(cfg)
 	n.changes.observe(n.store) // the link from Apply to the watches
 	return n, nil
@@ -163,6 +165,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.started()
 	n.files.removeScratch() // a crash may have left it
 	n.leases.start()
+	n.compactor.start()
 	historyService.Serve(host, n.serveHistory)
 	n.keep("following the replicas", n.signalOutages)
 	recentService.Serve(host, n.serveRecent)
@@ -208,6 +211,7 @@ var _ hooks.Keyspaces = (*Node)(nil)
 // Identify implements flotilla.KeyspaceFiles. It also has Start begin the removal of the files that were set aside.
 func (n *Node) Identify(cluster wire.ClusterID) {
 	n.store.Identify(cluster)
+	n.compactor.file.cluster = cluster
 	started := n.started
 	n.started = sync.OnceFunc(func() {
 		started()
@@ -232,6 +236,7 @@ func (n *Node) Host() *flotilla.Host { return n.host }
 // Close flushes and closes the keyspaces' files. Call it after Host.Close, or after a flotilla.Open that failed.
 func (n *Node) Close() error {
 	n.stop()
+	n.compactor.save()
 	return n.store.Close()
 }
 

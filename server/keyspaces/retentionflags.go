@@ -1,0 +1,68 @@
+package keyspaces
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/internal/retention"
+)
+
+// compareFlagsEvery is how often a node with a retention in its flags asks for the others'. If any differ, one node has a retention.
+const compareFlagsEvery = 15 * time.Second
+
+func (c *compactor) serveFlags(context.Context, flotilla.NodeID, struct{}) (retention.Policy, error) {
+	return *c.flags.Load(), nil
+}
+
+// flagsApply reports whether any keyspace follows the nodes' flags.
+func (c *compactor) flagsApply() bool {
+	v := c.node.host.View()
+	if _, set := retention.Stored(v.Wishes()); set {
+		return false
+	}
+	for g := range v.Live() {
+		if _, set := retention.Stored(g.Wishes); g.Name != "" && !set {
+			return true
+		}
+	}
+	return false
+}
+
+// compareFlags leaves out the nodes that are down, and those before version 0.4, which do not answer.
+func (c *compactor) compareFlags() {
+	var flags map[flotilla.NodeID]retention.Policy
+	if n := c.node; c.flagsApply() {
+		ctx, cancel := context.WithTimeout(n.life, peerPatience)
+		defer cancel()
+		flags = flagsService.Gather(ctx, n.host, n.host.Reached(), struct{}{})
+	}
+	c.flagsDiffer.Store(differenceOf(flags))
+}
+
+// differenceOf names the first two nodes that differ. The text is the same at every node, so a survey has it once.
+func differenceOf(flags map[flotilla.NodeID]retention.Policy) *protocol.Finding {
+	ids := slices.Sorted(maps.Keys(flags))
+	for _, id := range ids {
+		if first := ids[0]; flags[id] != flags[first] {
+			return &protocol.Finding{
+				Level: protocol.LevelWarning, Code: "compaction_differs",
+				Text: fmt.Sprintf("the nodes differ in --etcd-auto-compaction-retention: a keyspace keeps %s while node %d leads it, and %s while node %d does",
+					flags[first].Kept(), first, flags[id].Kept(), id),
+				Next: "choose one value with `flotilla cluster set compaction`, which overrides the flags, or start all nodes with the same flags",
+			}
+		}
+	}
+	return nil
+}
+
+func (c *compactor) findings() []protocol.Finding {
+	if f := c.flagsDiffer.Load(); f != nil && c.flagsApply() {
+		return []protocol.Finding{*f}
+	}
+	return nil
+}

@@ -1,0 +1,167 @@
+package keyspaces
+
+import (
+	"context"
+	"errors"
+	"hash/crc32"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/atomicfile"
+	"flotilla/internal/level"
+	"flotilla/internal/record"
+	"flotilla/raft/wire"
+)
+
+const (
+	// agesFile keeps the timelines over a restart. Without it, nodes that restart more often than the retention would never compact.
+	agesFile = "history-ages"
+	// saveAgesEvery is the most running time that a crash takes off the ages, unless the file is large.
+	saveAgesEvery = time.Minute
+	// agesBytesPerSecond bounds the mean rate at which the file is written.
+	agesBytesPerSecond = 64 << 10
+	// maxInheriting is the number of keyspaces whose ages one round asks for.
+	maxInheriting = 512
+	// peerPatience bounds a question to the other nodes.
+	peerPatience = time.Second
+)
+
+// agesCodec refuses an age above a century, which could overflow a time.Duration.
+var agesCodec = record.Codec{Limits: record.Limits{"millis": 100 * 365 * 24 * 3600 * 1000, "groups": maxInheriting}}
+
+type agesRequest struct {
+	Groups []flotilla.GroupID `max:"groups"`
+}
+
+type keyspaceAges struct {
+	Group flotilla.GroupID
+	Ages  []revisionAge
+}
+
+// storedAges is the content of agesFile. A damaged age could discard history early, hence the checksum.
+type storedAges struct {
+	Format  uint64
+	Cluster wire.ClusterID
+	Ages    []byte // an encoded []keyspaceAges
+	CRC     uint32
+}
+
+// timelineFile is agesFile, and what is known of its last writing.
+type timelineFile struct {
+	dir     string
+	cluster wire.ClusterID
+	savedAt time.Time
+	bytes   int
+	failing bool
+}
+
+func (f *timelineFile) isDue(step time.Duration) bool {
+	return time.Since(f.savedAt) >= max(min(step, saveAgesEvery), time.Duration(f.bytes/agesBytesPerSecond)*time.Second)
+}
+
+// read returns nothing if the file is missing or of another cluster.
+func (f *timelineFile) read() (all []keyspaceAges, err error) {
+	b, err := os.ReadFile(filepath.Join(f.dir, agesFile))
+	var file storedAges
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case agesCodec.Unmarshal(b, &file) != nil, file.Format != level.Numbered.Format(agesFile),
+		file.CRC != crc32.ChecksumIEEE(file.Ages), agesCodec.Unmarshal(file.Ages, &all) != nil:
+		return nil, errors.New("it is damaged")
+	case file.Cluster != f.cluster:
+		return nil, nil
+	}
+	return all, nil
+}
+
+func (f *timelineFile) write(all []keyspaceAges) error {
+	ages := agesCodec.Marshal(&all)
+	f.savedAt, f.bytes = time.Now(), len(ages)
+	file := storedAges{level.Numbered.Format(agesFile), f.cluster, ages, crc32.ChecksumIEEE(ages)}
+	return atomicfile.Write(filepath.Join(f.dir, agesFile), agesCodec.Marshal(&file))
+}
+
+// load runs before any other use of the timelines.
+func (c *compactor) load() {
+	all, err := c.file.read()
+	if err != nil {
+		c.node.log.Warn("the file with the ages of revisions is not used, so automatic compaction may come late", "file", agesFile, "error", err)
+	}
+	for _, k := range all {
+		c.timelines[k.Group] = new(timeline)
+		c.timelines[k.Group].adopt(k.Ages, time.Now())
+	}
+}
+
+// save stores the timelines while history waits to grow old. An outdated file may stay, because it only understates ages.
+func (c *compactor) save() {
+	waiting := false
+	for _, line := range c.timelines {
+		waiting = waiting || line.policy.Age > 0 && c.file.savedAt.Sub(line.newest().at) < line.policy.Age
+	}
+	if !waiting || c.node.host.View().Level() < level.Numbered {
+		return
+	}
+	err := c.file.write(c.agesOf(slices.Sorted(maps.Keys(c.timelines))))
+	if err != nil && !c.file.failing {
+		c.node.log.Warn("the ages of revisions cannot be stored, so automatic compaction may come late after a restart", "error", err)
+	}
+	c.file.failing = err != nil
+}
+
+func (c *compactor) agesOf(groups []flotilla.GroupID) (all []keyspaceAges) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, g := range groups {
+		if line := c.timelines[g]; line != nil {
+			all = append(all, keyspaceAges{g, line.ages(time.Now())})
+		}
+	}
+	return all
+}
+
+func (c *compactor) serveAges(_ context.Context, _ flotilla.NodeID, q agesRequest) ([]keyspaceAges, error) {
+	return c.agesOf(q.Groups), nil
+}
+
+// inheritAges asks the other voters once about each new timeline. They know older sightings if the replica has just moved here, or
+// if this node was down.
+func (c *compactor) inheritAges() {
+	n, peers := c.node, map[flotilla.NodeID]bool{}
+	var q agesRequest
+	for g, line := range c.timelines {
+		if !line.inherited && line.policy.Age > 0 && len(q.Groups) < maxInheriting {
+			q.Groups = append(q.Groups, g)
+			for _, id := range n.votersOf(g) {
+				peers[id] = true
+			}
+		}
+	}
+	if len(q.Groups) == 0 {
+		return
+	}
+	delete(peers, n.host.NodeID())
+	ctx, cancel := context.WithTimeout(n.life, peerPatience)
+	defer cancel()
+	replies := agesService.Gather(ctx, n.host, slices.Collect(maps.Keys(peers)), q)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, g := range q.Groups {
+		c.timelines[g].inherited = len(replies) > 0 || len(peers) == 0
+	}
+	for _, reply := range replies {
+		for _, k := range reply {
+			if line := c.timelines[k.Group]; line != nil {
+				line.adopt(k.Ages, time.Now())
+			}
+		}
+	}
+}

@@ -3,9 +3,8 @@ package server
 import (
 	"context"
 
-	"flotilla"
 	"flotilla/internal/ops"
-	"flotilla/mvcc/mvccwire"
+	"flotilla/internal/rehearsal"
 )
 
 // showEntry says who gets into the keyspace of a name, or would get into a new one.
@@ -19,20 +18,12 @@ func showEntry(ctx context.Context, t *task, q ops.EntryRequest) (ops.Entry, err
 	e := ops.Entry{Exists: true, Open: g.Access.Open}
 	ctx, cancel := context.WithTimeout(ctx, reportPatience)
 	defer cancel()
-	if summary, err := summaryOf(ctx, t.host().Group(id)); err == nil { // a keyspace without a quorum must still be restored or closed
+	if summary, err := rehearsal.Summary(ctx, t.host().Group(id)); err == nil { // a keyspace without a quorum must still be restored or closed
 		e.AuthOn, e.AuthOff = summary.AuthEnabled, !summary.AuthEnabled
 	}
 	return e, nil
 }
 
-func summaryOf(ctx context.Context, g *flotilla.Group) (mvccwire.Summary, error) {
-	result, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
-	if err != nil {
-		return mvccwire.Summary{}, err
-	}
-	answer, err := mvccwire.ReadAnswer(result)
-	if err != nil {
-		return mvccwire.Summary{}, err
-	}
-	return mvccwire.ReadSummary(answer.Message)
+func describeDeclared(ctx context.Context, t *task, q ops.Declaration) (ops.Description, error) {
+	return rehearsal.Describe(ctx, t.host(), q)
 }

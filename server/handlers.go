@@ -60,6 +60,7 @@ var handlers = byRow(
 	streaming(ops.ConfigureBackup, configureBackup).naming(backupText),
 
 	command(ops.ShowEntry, showEntry, nil),
+	command(ops.Describe, describeDeclared, nil),
 	command(ops.Confirm, confirmCatalog, nil),
 	command(ops.ShowUpgrade, showUpgrade, nil),
 	command(ops.FinalizeUpgrade, finalizeUpgrade, nil),

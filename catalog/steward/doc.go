@@ -6,6 +6,7 @@
 //   - agenda.go: which groups Decide looks at: those that changed or are unfinished.
 //   - task.go, steward.go: tasks, and the loop that runs them.
 //   - admin.go, create.go, import.go, found.go, keyspace.go, restore.go, settings.go: administrative commands.
+//   - rehearsal.go: their checks alone, for a dry run.
 //   - binding.go: keeping clients with their keyspace when trust changes or a keyspace is deleted.
 //   - absences.go: which nodes are down, and for how long. zone.go: telling the cluster this node's zone.
 //   - probation.go: which nodes keep failing, and must earn their leaderships back.

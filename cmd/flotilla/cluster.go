@@ -39,7 +39,7 @@ func clusterCommand(sh *shell) *cli.Command {
 				Flags:  clientFlags(cmdline.Toggle("finalize", "turn on the features of the new version; no node can go back to an older one afterwards")),
 				Action: cmdline.Action(sh.clusterUpgrade),
 			},
-			recoverCommand(sh),
+			dumpCommand(sh), recoverCommand(sh),
 		},
 	}
 }

@@ -26,10 +26,15 @@ func clientFlags(more ...cli.Flag) []cli.Flag {
 
 // patientFlags is clientFlags with a different help text for --timeout.
 func patientFlags(timeout string, more ...cli.Flag) []cli.Flag {
+	return flagsWithTimeout("5s", timeout, more...)
+}
+
+// flagsWithTimeout is patientFlags with a different default too.
+func flagsWithTimeout(preset, timeout string, more ...cli.Flag) []cli.Flag {
 	return append(more,
 		cmdline.Text("endpoints", "", "UDP addresses of nodes, `h:p[,h:p]` (default: those of a running dev in this directory)"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key (default: that of a running dev)"),
-		cmdline.Text("timeout", "5s", timeout),
+		cmdline.Text("timeout", preset, timeout),
 		outputFlag(), cmdline.ConfigFlag(),
 	)
 }

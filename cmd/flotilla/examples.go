@@ -23,6 +23,9 @@ var examples = map[string][]string{
 	"etcd lease keep-alive": {"flotilla etcd lease keep-alive 68d1e4c82e66309c"},
 	"etcd lease revoke":     {"flotilla etcd lease revoke 68d1e4c82e66309c"},
 
+	"apply":        {"flotilla apply -f tenants.yaml --dry-run", "flotilla apply -f tenants.yaml"},
+	"cluster dump": {"flotilla cluster dump", "flotilla cluster dump -o json"},
+
 	"keyspace create": {"flotilla keyspace create team-a team-b --quota 8GiB"},
 	"keyspace list":   {"flotilla keyspace list", "flotilla keyspace list --endpoints 10.0.0.1:7400 --tls-dir admin"},
 	"keyspace show":   {"flotilla keyspace show team-a"},

@@ -17,6 +17,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/internal/declared"
 	"flotilla/internal/units"
 	"flotilla/raft/wire"
 )
@@ -24,9 +25,6 @@ import (
 const (
 	// keyspacesAtOnce bounds the creations or deletions under way. Concurrent ones share the commits of the catalog.
 	keyspacesAtOnce = 32
-	// minQuota catches a size whose unit was left out.
-	minQuota = 4 << 10
-	maxQuota = 1 << 40
 	// reach describes --timeout for the commands that move files.
 	reach = "how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s"
 )
@@ -88,7 +86,7 @@ func readQuota(s *cmdline.Settings) int64 {
 	if !s.Given("quota") {
 		return 0
 	}
-	return s.Bytes("quota", minQuota, maxQuota)
+	return s.Bytes("quota", declared.MinQuota, declared.MaxQuota)
 }
 
 // keyspaceResult is the JSON form of what a command did to a keyspace.
@@ -266,9 +264,9 @@ func (sh *shell) keyspaceDelete(ctx context.Context, s *cmdline.Settings) error 
 
 func (sh *shell) keyspaceQuota(ctx context.Context, s *cmdline.Settings) error {
 	name := readKeyspaceNames(s, 1)[0]
-	quota, ok := units.Size(s.Args[1])
-	if !ok || quota < minQuota || quota > maxQuota {
-		s.Refuse("%q is not a size from %s to %s (like 8GiB)", s.Args[1], units.FormatSize(minQuota), units.FormatSize(maxQuota))
+	quota, err := declared.ParseQuota(s.Args[1])
+	if err != nil {
+		s.Refuse("%w", err)
 	}
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		if err := c.SetKeyspaceQuota(ctx, name, quota); err != nil {

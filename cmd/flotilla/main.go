@@ -86,7 +86,7 @@ Short forms: flotilla put, get, del, scan stand for flotilla kv ...`,
 		ExitErrHandler: func(*cli.Context, error) {}, // run prints and returns the code
 		Commands: []*cli.Command{
 			serveCommand(sh), devCommand(sh),
-			etcdCommand(sh), keyspaceCommand(sh), kvCommand(sh),
+			etcdCommand(sh), keyspaceCommand(sh), applyCommand(sh), kvCommand(sh),
 			statusCommand(sh), healthCommand(sh), groupCommand(sh), memberCommand(sh), clusterCommand(sh), benchCommand(sh),
 			certCommand(sh), offlineCommand(sh), snapshotCommand(sh), backupCommand(sh),
 			configCommand(sh), kubernetesCommand(sh), versionCommand(sh),

@@ -36,6 +36,8 @@ func readOutput(s *cmdline.Settings, sh *shell) string {
 	formats := []string{"table", "json"}
 	if s.Command == "kv get" || s.Command == "etcd get" || s.Command == "etcd lease grant" {
 		formats = append(formats, "raw")
+	} else if s.Command == "cluster dump" {
+		formats = append(formats, "yaml")
 	}
 	if s.Given("output") {
 		s.OneOf("output", formats...)

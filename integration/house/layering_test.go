@@ -157,6 +157,9 @@ var storeys = map[string]int{
 	"internal/typo":                    0,
 	"cmd/flotilla/internal/kubeapi":    7,
 
+	"internal/rehearsal": 6,
+	"internal/declared":  7,
+
 	"integration/hostsim": 8,
 
 	"cmd/flotilla/internal/cmdline": 8,

@@ -42,6 +42,14 @@ func IsBound(v *catalog.View, ca *x509.Certificate) bool {
 	return b.rank != 0
 }
 
+// IsHome reports whether a keyspace that trusts a CA is its home whichever others trust it. Unlike IsBound, it visits no other keyspace.
+func IsHome(v *catalog.View, keyspace string, ca *x509.Certificate) bool {
+	if b, found := Find(v, IDOf(ca)); found {
+		return b.LeadsTo(keyspace)
+	}
+	return keyspace == defaultKeyspace
+}
+
 // Shared returns those of a keyspace's CAs that another keyspace trusts too, or that are not bound to this one.
 func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
 	for _, der := range g.Access.Authorities {

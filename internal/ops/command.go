@@ -96,3 +96,6 @@ func CheckRequestSize(encoded []byte) error {
 	}
 	return nil
 }
+
+// EncodedSize returns the bytes that a part of a request or a reply takes.
+func EncodedSize[Record any](part *Record) int { return len(strict.Marshal(part)) }

@@ -8,6 +8,7 @@
 //
 //	op.go       the columns of a row, and how rows are found
 //	table.go    the rows, with the records of the commands
+//	describe.go the row and the records behind `flotilla apply`
 //	command.go  encodes and sends the typed request and reply of a command
 package ops
 

@@ -36,15 +36,34 @@ type Entry struct {
 
 // Parse returns the entries of all documents of text, in order. Errors begin with name.
 func Parse(name, text string) ([]Entry, error) {
-	entries, err := parse(name, text)
-	if err == nil {
-		return entries, nil
+	documents, err := Documents(name, text)
+	if err != nil {
+		return nil, err
 	}
-	spoiled := func(e Entry) bool { return strings.ContainsRune(e.Key+e.Value, utf8.RuneError) }
-	if entries, again := parse(name, respell(strings.Map(legible, text))); again == nil && !slices.ContainsFunc(entries, spoiled) {
-		return entries, nil
+	var r reader
+	for _, body := range documents {
+		if line, err := r.document(body); err != nil {
+			return nil, fmt.Errorf("%s:%d: %w", name, line, err)
+		}
+	}
+	return r.entries, nil
+}
+
+// Documents returns the body of each document of text, for a reader with a structure of its own. Errors begin with name.
+func Documents(name, text string) ([]*yaml.Node, error) {
+	documents, err := parse(name, text)
+	if err == nil {
+		return documents, nil
+	}
+	if documents, again := parse(name, respell(strings.Map(legible, text))); again == nil && !slices.ContainsFunc(documents, spoiled) {
+		return documents, nil
 	}
 	return nil, err
+}
+
+// spoiled reports whether legible has changed more than comments.
+func spoiled(n *yaml.Node) bool {
+	return strings.ContainsRune(n.Value, utf8.RuneError) || slices.ContainsFunc(n.Content, spoiled)
 }
 
 // legible replaces what the parser refuses even in a comment. strings.Map does the same to bytes that are not UTF-8.
@@ -80,18 +99,15 @@ func respell(text string) string {
 	})
 }
 
-func parse(name, text string) ([]Entry, error) {
-	var r reader
+func parse(name, text string) (documents []*yaml.Node, _ error) {
 	for d := yaml.NewDecoder(strings.NewReader(normalize(text))); ; {
 		var doc yaml.Node
 		if err := d.Decode(&doc); err == io.EOF {
-			return r.entries, nil
+			return documents, nil
 		} else if err != nil {
 			return nil, explain(name, text, err)
 		}
-		if line, err := r.document(doc.Content[0]); err != nil {
-			return nil, fmt.Errorf("%s:%d: %w", name, line, err)
-		}
+		documents = append(documents, doc.Content[0])
 	}
 }
 
@@ -175,6 +191,11 @@ func (r *reader) document(body *yaml.Node) (line int, err error) {
 // plainTags leave the text of a value as it is written.
 var plainTags = []string{"!!str", "!!int", "!!float", "!!bool", "!!null", "!!seq", "!!map"}
 
+// IsPlain reports whether n has no tag that would change its meaning, such as !!binary or !include.
+func IsPlain(n *yaml.Node) bool {
+	return n.Style&yaml.TaggedStyle == 0 || slices.Contains(plainTags, n.Tag)
+}
+
 func (r *reader) flatten(e *Entry, n *yaml.Node, depth int) (string, error) {
 	if n.Alias != nil {
 		n = n.Alias
@@ -185,7 +206,7 @@ func (r *reader) flatten(e *Entry, n *yaml.Node, depth int) (string, error) {
 		return "", fmt.Errorf("nested deeper than %d levels", maxDepth)
 	case r.size > MaxBytes:
 		return "", fmt.Errorf("aliases expand to more than %d bytes", MaxBytes)
-	case n.Style&yaml.TaggedStyle != 0 && !slices.Contains(plainTags, n.Tag):
+	case !IsPlain(n):
 		return "", fmt.Errorf("the tag %s is not supported", n.Tag)
 	case n.Tag == "!!null":
 		return "", nil

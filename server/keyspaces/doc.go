@@ -44,6 +44,7 @@
 //	memoryreport.go   findings and metrics of the memory: who holds it, and who lacks some
 //	leftovers.go      removing damaged files once they are replaced
 //	figures.go        sizes, write rates and usage for status
+//	sizes.go          quotas and sizes for `flotilla apply`
 //	events.go         noting what happens to each keyspace
 //	recent.go         one keyspace's events and recent load, from all nodes
 //	filling.go        the log lines that say that a keyspace fills

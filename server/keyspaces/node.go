@@ -20,6 +20,7 @@ import (
 	"flotilla/internal/guard"
 	"flotilla/internal/hooks"
 	"flotilla/internal/mending"
+	"flotilla/internal/rehearsal"
 	"flotilla/internal/resources"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -175,6 +176,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	makeService.Serve(host, n.serveMake)
 	remainsService.Serve(host, n.serveRemains)
 	standingService.Serve(host, n.serveStanding)
+	rehearsal.SizesService.Serve(host, n.serveSizes)
 	logEndService.Serve(host, n.serveLogEnd)
 	copyService.Serve(host, n.serveCopy)
 	hashService.Serve(host, n.serveHash)

@@ -58,6 +58,8 @@ func Text(name, value, usage string) cli.Flag {
 	f := &cli.StringFlag{Name: name, Value: value, Usage: usage + " [$" + EnvName(name) + "]"}
 	if name == "output" {
 		f.Aliases = []string{"o"}
+	} else if name == "filename" {
+		f.Aliases = []string{"f"}
 	}
 	return f
 }
@@ -191,6 +193,12 @@ func (s *Settings) Fault(x Setting, format string, args ...any) {
 
 // Given reports whether name was set by a flag, the environment or the file.
 func (s *Settings) Given(name string) bool { return s.Find(name).Origin != FromDefault }
+
+// Repeated reports whether the command line has a flag more than once.
+func (s *Settings) Repeated(name string) bool {
+	typed, _ := s.context.Context.Value(typedFlagsKey{}).(typedFlags)
+	return len(typed[name]) > 1
+}
 
 // Elsewhere reports whether the command has the setting name and took it from the environment or the file.
 func (s *Settings) Elsewhere(name string) bool {

@@ -1,0 +1,41 @@
+package steward
+
+import (
+	"crypto/x509"
+	"strings"
+
+	"flotilla/catalog"
+	"flotilla/raft/wire"
+)
+
+func tableOf(g *catalog.Group) map[string]setting {
+	if g.ID == wire.MetadataGroup {
+		return clusterSettings
+	}
+	return keyspaceSettings
+}
+
+// SettingsOf returns the settings of g by name. g is group 0, which stands for the cluster, or a keyspace. It need not be part of v.
+func SettingsOf(v *catalog.View, g *catalog.Group) map[string]string {
+	values := map[string]string{}
+	for name, s := range tableOf(g) {
+		values[name] = s.show(v, g)
+	}
+	return values
+}
+
+// TrySetting makes the checks of Admin.Set or Admin.SetKeyspace, and proposes nothing. It returns g with the new value.
+func TrySetting(v *catalog.View, g catalog.Group, name, value string) (catalog.Group, error) {
+	s, found := tableOf(&g)[name]
+	if !found {
+		return g, badRequest("%.40q is no setting here", name)
+	}
+	shown := s.show(v, &g)
+	if err := s.set(v, &g, strings.TrimSpace(value)); err != nil || s.show(v, &g) == shown {
+		return g, err
+	}
+	return g, requireSetting(v, name)
+}
+
+// TryAuthority makes the checks of TrustAuthorities on one certificate, and proposes nothing.
+func (a *Admin) TryAuthority(c *x509.Certificate) error { return a.vetAuthority(c) }

@@ -1,0 +1,18 @@
+// Package declared makes a cluster match a description of its settings and keyspaces. It is the code behind `flotilla apply`,
+// `flotilla cluster dump` and the Kubernetes controller (ADR 0037).
+//
+//	file, err := declared.Parse("tenants.yaml", text, ".")
+//	plan, err := declared.Prepare(ctx, c, file)
+//	err = plan.Apply(ctx, c, declared.Options{})
+//
+// What a description omits stays as it is, and no keyspace is ever deleted. Nothing is stored about a run: the next plan is made from
+// the cluster's state, so it finishes an interrupted one.
+//
+// # Files
+//
+//	file.go    the description, and the checks that need no cluster
+//	parse.go   reads it from YAML or JSON; dump.go writes a cluster's state as one
+//	state.go   asks the cluster for its state, and for its verdict on the declared values
+//	plan.go    compares the two, as a pure function; trust.go does that for CAs, and costs.go says what is given up
+//	apply.go   carries a plan out
+package declared

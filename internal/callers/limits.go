@@ -6,8 +6,10 @@ import "time"
 const (
 	// minutes is the length of the window in which clients are counted, including the minute under way.
 	minutes = 5
-	// maxClients bounds the clients. One that causes more than 1/maxClients of the load is always among them.
+	// maxClients bounds the clients. One that has more than 1/maxClients of the weight is always among them.
 	maxClients = 64
+	// listWeight is added to the load of each list, so that a client with cheap lists is not displaced by a crowd of writers.
+	listWeight = 2500
 	// maxLists and maxGets bound the ranges and the single keys that are tracked for one client.
 	maxLists, maxGets = 4, 2
 	// maxSlow bounds the slow requests, here and in a Report. The keptSlowest are not displaced by newer ones, so the victims

@@ -55,7 +55,7 @@ func (t *Table) Count(r *Request) {
 	}
 	slot := int(t.records.minute % minutes)
 	if c := t.find(hash, r); c != nil {
-		c.weight += load
+		c.weight += load + listWeight*r.Lists
 		c.count(r, slot, load)
 	} else {
 		t.records.others[slot].add(&r.Counts)
@@ -128,7 +128,7 @@ func (t *Table) advance(now time.Time) {
 	all.minute = minute
 	for i := range all.clients {
 		sum := total(&all.clients[i].counts)
-		all.clients[i].weight = sum.load()
+		all.clients[i].weight = sum.load() + listWeight*sum.Lists
 	}
 	all.clients = slices.DeleteFunc(all.clients, func(c ranked) bool { return c.weight == 0 })
 	all.slow = slices.DeleteFunc(all.slow, func(s *slowRecord) bool { return minute-s.minute > int64(slowRetention/time.Minute) })

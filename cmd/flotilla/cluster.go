@@ -98,7 +98,7 @@ func (sh *shell) showSettings(mode string, settings map[string]string, chosen []
 
 // settingValue returns value as nodes of every version read it. They know only Go's durations, while flags also take 2d.
 func settingValue(name, value string) string {
-	if _, err := time.ParseDuration(value); err != nil && (name == "replace-after" || name == "compaction") {
+	if _, err := time.ParseDuration(value); err != nil && name == "replace-after" {
 		if d, ok := units.Duration(value); ok {
 			return d.String()
 		}
@@ -129,7 +129,7 @@ func (sh *shell) keyspaceSet(ctx context.Context, s *cmdline.Settings) error {
 	keyspace, name, value, yes := readKeyspaceNames(s, 1)[0], s.Args[1], s.Args[2], s.On("yes")
 	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
 		l := loss{question: fmt.Sprintf("Set %s to %s?", name, value), costs: c.settingCosts(ctx, keyspace, name, value), yes: yes}
-		if err := c.giveUp(sh, l, func(ctx context.Context) error { return c.SetKeyspace(ctx, keyspace, name, settingValue(name, value)) }); err != nil {
+		if err := c.giveUp(sh, l, func(ctx context.Context) error { return c.SetKeyspace(ctx, keyspace, name, value) }); err != nil {
 			return err
 		}
 		said := fmt.Sprintf("%s of keyspace %s is %s; %s", name, keyspace, value, whereItShows(name))

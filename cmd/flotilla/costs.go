@@ -133,7 +133,7 @@ func (c connection) settingCosts(ctx context.Context, keyspace, name, value stri
 	case own[name] == "" || own[name] == value:
 		return nil
 	case name == "compaction":
-		if lost := retention.Loss(keyspace, own[name], settingValue(name, value), cluster[name]); lost != "" {
+		if lost := retention.Loss(keyspace, own[name], value, cluster[name]); lost != "" {
 			return []string{lost}
 		}
 		return nil

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/units"
 	"flotilla/raft/wire"
 )
 
@@ -81,12 +82,8 @@ func Parse(value string) (Policy, error) {
 	if n, err := strconv.ParseInt(value, 10, 64); err == nil && n >= 1 && n <= maxRevisions {
 		return Policy{Revisions: n}, nil
 	}
-	age, _ := time.ParseDuration(value) // 0 after an error
-	if number, found := strings.CutSuffix(value, "d"); found {
-		days, _ := strconv.ParseUint(number, 10, 16) // 0 or too many after an error
-		age = time.Duration(days) * day
-	}
-	if age < time.Second || age > maxAge || age%time.Second != 0 {
+	age, ok := units.Duration(value)
+	if !ok || age < time.Second || age > maxAge || age%time.Second != 0 {
 		return Policy{}, fmt.Errorf("compaction %.40q: a duration in whole seconds up to %dd, such as 1h; "+
 			"a number of revisions, such as 10000; off, to keep all history; or default", value, maxAge/day)
 	}

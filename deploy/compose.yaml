@@ -38,7 +38,7 @@
 #   docker compose run --rm cli backup configure --to /backups
 #
 # For S3, set S3_ACCESS_KEY_ID and S3_SECRET_ACCESS_KEY in the file .env before `docker compose up`. If the server has a private
-# authority, set S3_CA_BUNDLE to the absolute path of its certificate, which every user must be able to read. See docs/backup.md.
+# authority, set S3_CA_BUNDLE to the absolute path of its certificate, which every user must be able to read. See docs/reference/backup.md.
 #
 # `docker compose down` keeps the data. `docker compose --profile tools down --volumes` deletes it, and /backups too.
 

@@ -5,7 +5,7 @@ import "time"
 
 // Warning is for an operator whose keyspace has got a long revision.
 const Warning = "revisions have more than 14 digits, so clients in Lua, such as APISIX, round them and miss changes: " +
-	"`flotilla keyspace restore --renumber` shortens them, see docs/backup.md"
+	"`flotilla keyspace restore --renumber` shortens them, see docs/reference/backup.md"
 
 const (
 	// tick is the time that one revision stands for. Counted from origin, revisions stay short until 2056.

@@ -55,7 +55,7 @@ func TestRevisionsStayShortAndLongOnesComeDown(t *testing.T) {
 			sure(pb.NewAuthClient(conn).RoleGet(ctx, &pb.AuthRoleGetRequest{Role: "kept"}))
 		}
 
-		// These are the steps of docs/backup.md.
+		// These are the steps of docs/reference/backup.md.
 		var file bytes.Buffer
 		wantError(t, admin.SetKeyspaceSuspended(ctx, "a", true), nil)
 		sure(admin.ExportKeyspace(ctx, "a", &file))

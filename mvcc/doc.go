@@ -67,6 +67,7 @@
 //	growth.go       how much a command would add, judged before it is proposed
 //	deletecost.go   how much a delete would write, judged likewise
 //	footprint.go    the room that a keyspace takes on a disk
+//	prefixes.go     which prefixes the size comes from, counted or estimated
 //
 // Users and rights:
 //

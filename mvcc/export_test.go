@@ -1,6 +1,10 @@
 package mvcc
 
-import "os"
+import (
+	"os"
+
+	"flotilla/internal/prefixes"
+)
 
 // Load returns the store's open files, the machines that Tick visits, and the bytes that wait for a flush.
 func (s *Store) Load() [3]int {
@@ -32,3 +36,18 @@ func (s *Store) ReadBack() { s.pool.ReadBack = true }
 
 // Live returns the bytes of the file that are no garbage.
 func (m *Machine) Live() int64 { return m.view.Load().data.Stored.Live }
+
+func (m *Machine) LargestPrefixesWithin(steps int64, samples int) (prefixes.Listing, bool, error) {
+	return m.largestPrefixes(nil, steps, samples)
+}
+
+func (m *Machine) UsageOfAllKeys() (sum prefixes.Usage) {
+	_ = m.read(func(d *draft) error {
+		d.data.Scan([]byte{tableKeys}, []byte{tableKeys + 1}, func(key, value []byte) bool {
+			sum.Add(d.usageOf(key[1:], readVersion(value), maxCountSteps))
+			return true
+		})
+		return nil
+	})
+	return sum
+}

@@ -65,6 +65,7 @@ var storeys = map[string]int{
 
 	"kv/kvwire":              1,
 	"mvcc/state":             1,
+	"internal/prefixes":      1,
 	"internal/filesize":      2,
 	"internal/mending":       2,
 	"mvcc/expiry":            2,

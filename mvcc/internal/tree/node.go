@@ -8,6 +8,7 @@
 // The map:
 //
 //	reader.go  Map and Reader: lookups and scans over two layers and a version of the file
+//	sample.go  a random sample of a table, by size
 //
 // A layer:
 //

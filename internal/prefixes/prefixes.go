@@ -1,0 +1,221 @@
+// Package prefixes finds the prefixes under which most of a keyspace's bytes are, in one pass over its sorted keys.
+//
+// No fixed depth suits all keyspaces: /registry/ says nothing about a Kubernetes cluster, and a list of its pods says too much. So the
+// result is a small tree, like that of du, which goes deeper only where a part stands out from its siblings.
+package prefixes
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"slices"
+	"unicode/utf8"
+
+	"flotilla/internal/visible"
+)
+
+const (
+	// MaxLength is the longest prefix. Keys that differ only after it count as one prefix.
+	MaxLength = 256
+	// maxRows keeps the result on one screen.
+	maxRows = 12
+	// separators end a part of a path. Dots and dashes do not, because they are common within names.
+	separators = "/:|#\\"
+)
+
+// Usage is what some keys add to the size of their keyspace.
+type Usage struct {
+	// Keys and LiveBytes count the current versions. Versions and HistoryBytes count replaced versions and deletions.
+	Keys         int64 `json:"keys"`
+	LiveBytes    int64 `json:"live_bytes"`
+	Versions     int64 `json:"old_versions"`
+	HistoryBytes int64 `json:"history_bytes"`
+}
+
+// Bytes returns live data and history together.
+func (u Usage) Bytes() int64 { return u.LiveBytes + u.HistoryBytes }
+
+// Add adds other to u.
+func (u *Usage) Add(other Usage) {
+	*u = Usage{u.Keys + other.Keys, u.LiveBytes + other.LiveBytes, u.Versions + other.Versions, u.HistoryBytes + other.HistoryBytes}
+}
+
+// Row is the usage of all keys that begin with Prefix or, with SingleKey, of that key alone.
+type Row struct {
+	Prefix    []byte `json:"prefix_base64"`
+	SingleKey bool   `json:"single_key,omitzero"`
+	// Depth is the number of earlier rows that include this one.
+	Depth uint8 `json:"depth"`
+	Usage
+}
+
+// MarshalJSON adds the prefix as text, in which bytes that are not printable are spelled out.
+func (r Row) MarshalJSON() ([]byte, error) {
+	type fields Row
+	return json.Marshal(struct {
+		Text string `json:"prefix"`
+		fields
+	}{string(visible.Append(nil, r.Prefix, "")), fields(r)})
+}
+
+// Listing has the largest prefixes of a keyspace at one revision.
+type Listing struct {
+	Revision int64 `json:"revision"`
+	// TotalBytes is the size of all keys and their history. It is always exact.
+	TotalBytes int64 `json:"total_bytes"`
+	// Estimated says that the rows come from a random sample.
+	Estimated bool  `json:"estimated"`
+	Rows      []Row `json:"rows,omitzero"`
+}
+
+// Finder walks the radix tree of the keys without building it.
+//
+// Because keys arrive in order, only the nodes on the path to the latest key can still grow. A node that is left behind is added
+// to its parent, and forgotten unless it has 1 % of the total. So the memory does not depend on the number of keys.
+type Finder struct {
+	total int64
+	last  []byte // the latest key, cut at MaxLength
+	path  []node // from the root to last, by rising length
+}
+
+// node stands for the keys that begin with last[:length]. With a length of len(last)+1, it stands for that key alone.
+type node struct {
+	length int
+	Usage
+	parts []part
+}
+
+// part is a possible row, with the possible rows within it.
+type part struct {
+	Row
+	parts []part
+}
+
+// NewFinder returns a Finder for keys whose Usage.Bytes add up to total.
+func NewFinder(total int64) *Finder { return &Finder{total: total, path: []node{{}}} }
+
+// Add counts a key, which must not sort before the previous one. It does not keep the slice.
+func (f *Finder) Add(key []byte, u Usage) {
+	key = key[:min(len(key), MaxLength)]
+	if !bytes.Equal(key, f.last) {
+		shared := 0
+		for shared < min(len(key), len(f.last)) && key[shared] == f.last[shared] {
+			shared++
+		}
+		f.leave(shared)
+		f.last = append(f.last[:0], key...)
+		f.path = append(f.path, node{length: len(key) + 1})
+	}
+	f.path[len(f.path)-1].Add(u)
+}
+
+// leave closes the nodes that are longer than length.
+func (f *Finder) leave(length int) {
+	for f.path[len(f.path)-1].length > length {
+		n := f.path[len(f.path)-1]
+		if f.path = f.path[:len(f.path)-1]; f.path[len(f.path)-1].length < length {
+			f.path = append(f.path, node{length: length})
+		}
+		parent := &f.path[len(f.path)-1]
+		parent.Add(n.Usage)
+		if n.Bytes() > 0 && n.Bytes()*100 >= f.total {
+			parent.parts = append(parent.parts, f.partsOf(n, parent.length)...)
+		}
+	}
+}
+
+// partsOf returns n as one part if it has a name that a person would use, and otherwise the parts within it.
+// Only a name that is longer than its parent's stands for the same keys as n.
+func (f *Finder) partsOf(n node, parentLength int) []part {
+	if n.length > len(f.last) {
+		return []part{{Row: Row{Prefix: bytes.Clone(f.last), SingleKey: len(f.last) < MaxLength, Usage: n.Usage}}}
+	}
+	end := bytes.LastIndexAny(f.last[:n.length], separators) + 1
+	if end <= 1 { // a leading slash separates nothing
+		end = f.wordEnd(n, parentLength)
+	}
+	if end <= parentLength {
+		return n.parts
+	}
+	return []part{{Row{Prefix: bytes.Clone(f.last[:end]), Usage: n.Usage}, n.parts}}
+}
+
+// wordEnd returns the length of the name of a node without a separator, such as "user" for user0001 to user0999, or 0 if it has none.
+func (f *Finder) wordEnd(n node, parentLength int) int {
+	var named int64
+	for _, p := range n.parts {
+		if !p.SingleKey {
+			named += p.Bytes()
+		}
+	}
+	if named*2 > n.Bytes() { // "/re" adds nothing to /registry/ and /reports/
+		return 0
+	}
+	end := cmp.Or(len(bytes.TrimRight(f.last[:n.length], "0123456789")), n.length)
+	for end < len(f.last) && !utf8.RuneStart(f.last[end]) && utf8.Valid(f.last) {
+		end--
+	}
+	if parentLength > 0 && end <= parentLength+1 { // the next digit of a number or a hash
+		return 0
+	}
+	return end
+}
+
+// Rows ends the pass. Each row is followed by those within it, and siblings are sorted by size, the largest first.
+func (f *Finder) Rows() []Row {
+	f.leave(0)
+	rows := flatten(nil, f.choose(f.path[0].parts, 0), 0)
+	for len(rows) > maxRows {
+		smallest := 0
+		for i, r := range rows {
+			if r.Bytes() <= rows[smallest].Bytes() { // the last of equals has no row within it
+				smallest = i
+			}
+		}
+		rows = slices.Delete(rows, smallest, smallest+1)
+	}
+	return rows
+}
+
+// choose returns the parts that stand out among siblings of so many bytes together. Such a part has over 5 % of the keyspace, or
+// over a tenth of what its larger siblings leave.
+func (f *Finder) choose(parts []part, together int64) (chosen []part) {
+	slices.SortStableFunc(parts, largerFirst)
+	for _, p := range parts {
+		if p.Bytes()*20 <= f.total && p.Bytes()*10 <= together {
+			break
+		}
+		together -= p.Bytes()
+		if p.parts = f.choose(p.parts, p.Bytes()); f.redundant(p) {
+			chosen = append(chosen, p.parts...)
+		} else {
+			chosen = append(chosen, p)
+		}
+	}
+	slices.SortStableFunc(chosen, largerFirst)
+	return chosen
+}
+
+// redundant reports whether the parts of p say all that p would: one of them is nearly all of it, or p is the common root of the
+// keyspace and they account for most of it.
+func (f *Finder) redundant(p part) bool {
+	var listed int64
+	onlyKeys := true
+	for _, within := range p.parts {
+		if within.Bytes()*100 >= p.Bytes()*95 {
+			return true
+		}
+		listed, onlyKeys = listed+within.Bytes(), onlyKeys && within.SingleKey
+	}
+	return !onlyKeys && p.Bytes()*100 >= f.total*99 && listed*100 >= p.Bytes()*80
+}
+
+func largerFirst(a, b part) int { return cmp.Compare(b.Bytes(), a.Bytes()) }
+
+func flatten(rows []Row, parts []part, depth uint8) []Row {
+	for _, p := range parts {
+		p.Depth = depth
+		rows = flatten(append(rows, p.Row), p.parts, depth+1)
+	}
+	return rows
+}

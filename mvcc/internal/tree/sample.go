@@ -1,0 +1,104 @@
+package tree
+
+import (
+	"bytes"
+	"math/rand/v2"
+)
+
+const (
+	// sampleReadBytes bounds the leaves that a sample is expected to read. A leaf with a large value must be read whole for its checksum.
+	sampleReadBytes = 256 << 20
+	// sampleReach is the size of a map up to which a sample reads all lowest branches, which are about 1 % of it.
+	sampleReach = 8 << 30
+)
+
+// Sample yields at most about count random entries of a table, which is the keys with that first byte. An entry's chance grows with
+// its size, and weight is the number of entries that it stands for. So a weighted sum is an unbiased estimate of the sum over the
+// table. Key and value are valid only during the call. Sample calls pause between its steps, and ends once r.Err is set.
+//
+// The table's entries must never be changed by a layer, only added.
+func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, value []byte, weight float64)) {
+	size := float64(max(r.Stored.Live+r.Recent.Bytes+r.Sealed.Bytes, 1))
+	dice := rand.New(rand.NewPCG(1, 1)) // the same file gives the same estimate
+	s := sampler{
+		Reader: r, from: []byte{table}, to: []byte{table + 1}, pause: pause, yield: yield, dice: dice,
+		perByte: float64(count) / size, maxChance: sampleReadBytes / size, branchChance: sampleReach / size,
+		leaves: lottery{dice: dice, next: dice.Float64()}, branches: lottery{dice: dice, next: dice.Float64()},
+	}
+	s.descend(r.node(r.Stored.root, nil), 1)
+	layers := Reader{Map: Map{Recent: r.Recent, Sealed: r.Sealed}}
+	layers.Scan(s.from, s.to, func(key, value []byte) bool {
+		if weight := s.leaves.draw(float64(len(key)+len(value)) * s.perByte); weight > 0 {
+			yield(key, value, weight)
+			pause()
+		}
+		return r.Err == nil
+	})
+}
+
+// sampler is the state of one Sample. A branch has the sizes of its leaves, so they can be drawn by size without being read.
+type sampler struct {
+	*Reader
+	from, to []byte
+	pause    func()
+	yield    func(key, value []byte, weight float64)
+
+	dice                             *rand.Rand
+	perByte, maxChance, branchChance float64
+	leaves, branches                 lottery
+	buffers                          [2]window // by level; they keep the sample out of the cache
+}
+
+// descend samples the entries under n, which stands for weight nodes.
+func (s *sampler) descend(n node, weight float64) {
+	if s.pause(); n == nil {
+		return
+	}
+	if n.level() == 0 {
+		s.pick(n, weight)
+		return
+	}
+	for i, _ := n.search(s.from); i < n.count() && bytes.Compare(n.key(i), s.to) < 0 && s.Err == nil; i++ {
+		child, drawn := n.child(i), 1.0
+		var buffer *window
+		switch n.level() {
+		case 1:
+			drawn, buffer = s.leaves.draw(weight*min(float64(child.size)*s.perByte, s.maxChance)), &s.buffers[0]
+		case 2:
+			drawn, buffer = s.branches.draw(s.branchChance), &s.buffers[1]
+		}
+		if drawn > 0 {
+			s.descend(s.node(child, buffer), weight*drawn)
+		}
+	}
+}
+
+// pick yields the entry at a random byte of a leaf.
+func (s *sampler) pick(leaf node, weight float64) {
+	size := leaf.offset(leaf.count()) - leaf.offset(0)
+	at, i := leaf.offset(0)+s.dice.IntN(size), 0
+	for leaf.offset(i+1) <= at {
+		i++
+	}
+	if key, value := leaf.entry(i); bytes.HasPrefix(key, s.from) {
+		s.yield(key, value, weight*float64(size)/float64(leaf.offset(i+1)-leaf.offset(i)))
+	}
+}
+
+// lottery is stratified sampling: the chances of the items are laid end to end, and one random point wins in each unit of that
+// line. That spreads the winners evenly, and unlike a fixed stride it cannot fall into step with a client that writes in a pattern.
+type lottery struct {
+	dice         *rand.Rand
+	passed, next float64
+}
+
+// draw returns the weight of the next item, which is 1 on average, and 0 if the item is not drawn.
+func (l *lottery) draw(chance float64) (weight float64) {
+	if chance >= 1 {
+		return 1
+	}
+	for l.passed += chance; l.next < l.passed; l.next = float64(int(l.next)+1) + l.dice.Float64() {
+		weight += 1 / chance
+	}
+	return weight
+}

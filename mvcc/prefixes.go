@@ -1,0 +1,151 @@
+package mvcc
+
+import (
+	"bytes"
+	"math"
+	"slices"
+
+	"flotilla/internal/prefixes"
+	"flotilla/mvcc/internal/tree"
+)
+
+const (
+	// maxCountSteps bounds an exact count of the prefixes, in entries of the index. A seek counts as seekSteps of them.
+	maxCountSteps = 1 << 20
+	seekSteps     = 4
+	// prefixSamples gives an estimated share a standard error below 1 % of the keyspace.
+	prefixSamples = 8192
+	// prefixMemory covers the keys of a sample, and the leaf of one large value.
+	prefixMemory = 6 << 20
+)
+
+// LargestPrefixes says where the size of the keyspace comes from. It counts exactly, from the index alone, if that is small enough,
+// and otherwise estimates from a sample of the records. settled is false if a later call would estimate the same revision better,
+// because compacted history is still in the file. The errors are those of QueryMetered.
+//
+// It is exported for package server/keyspaces.
+func (m *Machine) LargestPrefixes(meter Meter) (_ prefixes.Listing, settled bool, _ error) {
+	return m.largestPrefixes(meter, maxCountSteps, prefixSamples)
+}
+
+func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (l prefixes.Listing, settled bool, err error) {
+	err = m.read(func(d *draft) error {
+		d.meter, d.isQuery = meter, true
+		l = prefixes.Listing{Revision: d.Revision, TotalBytes: d.written - d.reclaimed}
+		if err := d.require(min(prefixMemory, l.TotalBytes)); err != nil {
+			return err
+		}
+		if f := prefixes.NewFinder(l.TotalBytes); d.keys <= steps && d.countPrefixes(f, steps) {
+			l.Rows = f.Rows()
+		} else {
+			l.Rows, l.Estimated = d.estimatePrefixes(samples), true
+		}
+		settled = !l.Estimated || d.sweep.reached(d.Compacted)
+		if d.stopped != nil {
+			d.data.Err = nil // the file is not at fault
+		}
+		return d.stopped
+	})
+	return l, settled, err
+}
+
+// countPrefixes adds every key to f, and reports whether that took no more than so many steps.
+func (d *draft) countPrefixes(f *prefixes.Finder, steps int64) bool {
+	keys := tree.Reader{Map: d.data.Map, Once: true}
+	keys.Scan([]byte{tableKeys}, []byte{tableKeys + 1}, func(key, value []byte) bool {
+		d.stepOver(len(key))
+		d.work += 1 + int64(len(key)/maxHistoryKey)
+		f.Add(key[1:], d.usageOf(key[1:], readVersion(value), steps))
+		return d.work <= steps && d.data.Err == nil
+	})
+	if d.data.Err == nil {
+		d.data.Err = keys.Err
+	}
+	return d.work <= steps
+}
+
+// usageOf returns what a key adds to the size, by the rules of draft.index and draft.compact: a deletion counts until it is
+// compacted, and a replaced version until the change that has replaced it is. It gives up once d.work exceeds steps.
+func (d *draft) usageOf(key []byte, latest version, steps int64) prefixes.Usage {
+	u := latest.liveUsage()
+	if latest.revision <= d.Compacted || d.obsolete == d.reclaimed {
+		return u
+	}
+	if !latest.exists() {
+		u.Add(prefixes.Usage{Versions: 1, HistoryBytes: latest.size + recordOverhead})
+	}
+	d.work += seekSteps
+	d.key, d.value = historyKey(d.key[:0], key, latest.position), historyKey(d.value[:0], key, position{})
+	d.data.Scan(d.key, d.value, func(_, value []byte) bool {
+		d.step()
+		d.work++
+		v := readVersion(value)
+		if v.exists() || v.revision > d.Compacted {
+			u.Add(prefixes.Usage{Versions: 1, HistoryBytes: v.size + recordOverhead})
+		}
+		return v.revision > d.Compacted && d.work <= steps
+	})
+	return u
+}
+
+func (v version) liveUsage() prefixes.Usage {
+	if !v.exists() {
+		return prefixes.Usage{}
+	}
+	return prefixes.Usage{Keys: 1, LiveBytes: v.size + recordOverhead}
+}
+
+// sampledRecord stands for count records of so many bytes together.
+type sampledRecord struct {
+	key          []byte
+	live         bool
+	count, bytes float64
+}
+
+// sampleRecords returns a sample of the records that count in the size, sorted by key. Records are drawn by size, and not keys by
+// number, so that neither a few large values nor one key with a long history is missed.
+func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
+	d.data.Sample(tableRecords, samples, d.yield, func(at, value []byte, weight float64) {
+		r := readRecord(at, value)
+		key := r.decode().Key
+		latest := readVersion(d.borrow(latestKey(d.key[:0], key)))
+		if r.revision > d.Compacted || !r.deleted && d.versionAt(key, latest, d.Compacted).position == r.position {
+			sample = append(sample, sampledRecord{
+				key: bytes.Clone(key[:min(len(key), prefixes.MaxLength)]), live: !r.deleted && latest.position == r.position,
+				count: weight, bytes: weight * float64(len(r.pair)+recordOverhead),
+			})
+		}
+	})
+	slices.SortFunc(sample, func(a, b sampledRecord) int { return bytes.Compare(a.key, b.key) })
+	return sample
+}
+
+// estimatePrefixes scales a sample so that its live data and its history add up to the totals, which are known exactly.
+func (d *draft) estimatePrefixes(samples int) []prefixes.Row {
+	sample, sampled := d.sampleRecords(samples), map[bool]float64{}
+	for _, s := range sample {
+		sampled[s.live] += s.bytes
+	}
+	known := map[bool]int64{true: d.written - d.obsolete, false: d.obsolete - d.reclaimed}
+	f := prefixes.NewFinder(d.written - d.reclaimed)
+	var carried float64 // rounding each count by itself would add up to a bias
+	for _, s := range sample {
+		scale := float64(known[s.live]) / sampled[s.live]
+		var count float64
+		count, carried = math.Modf(carried + s.count*scale)
+		if size := int64(s.bytes * scale); s.live {
+			f.Add(s.key, prefixes.Usage{Keys: int64(count), LiveBytes: size})
+		} else {
+			f.Add(s.key, prefixes.Usage{Versions: int64(count), HistoryBytes: size})
+		}
+	}
+	rows := f.Rows()
+	for i := range rows {
+		r := &rows[i]
+		if r.Keys = min(r.Keys, d.keys); r.SingleKey {
+			live := d.latest(r.Prefix).liveUsage()
+			r.Keys, r.LiveBytes = live.Keys, live.LiveBytes
+		}
+	}
+	return rows
+}

@@ -1,0 +1,77 @@
+package mvcc_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/internal/prefixes"
+	"flotilla/mvcc"
+)
+
+func TestPrefixesAddUpToTheSizeAndToWhatACompactionFrees(t *testing.T) {
+	r, random := start(t, mvcc.Options{FlushBytes: 4 << 10}), rand.New(rand.NewPCG(1, 2))
+	for round := range 100 {
+		for range 12 {
+			key := fmt.Sprintf("%0*d", 1+random.IntN(2)*200, random.IntN(4)) // the history has only the hash of a long key
+			if r.apply(put(key, random.IntN(100))); random.IntN(3) == 0 {
+				r.apply(txn(&pb.DeleteRangeRequest{Key: []byte(key)}))
+			}
+		}
+		r.apply(compact(r.Summary().Revision - random.Int64N(30)))
+		r.tick(random.IntN(20))
+		got, before := r.UsageOfAllKeys(), r.Summary()
+		if got.Bytes() != before.Size || got.LiveBytes != before.SizeInUse || got.Keys != before.Keys {
+			t.Fatalf("round %d: the keys have %+v, and the keyspace %+v", round, got, before)
+		}
+		if round%10 == 0 {
+			if r.apply(compact(before.Revision)); before.Size-r.Summary().Size != got.HistoryBytes {
+				t.Fatalf("round %d: %d bytes were freed, and not %d", round, before.Size-r.Summary().Size, got.HistoryBytes)
+			}
+		}
+	}
+}
+
+// endingMeter allows all memory, and no time.
+type endingMeter struct{ mvcc.Meter }
+
+func (endingMeter) Reserve(int64) bool { return true }
+func (endingMeter) Yield() error       { return context.Canceled }
+
+func TestAnEstimateOfThePrefixesIsCloseToTheCount(t *testing.T) {
+	r := start(t, mvcc.Options{FlushBytes: 1 << 20})
+	for i := range 3000 {
+		r.apply(put(fmt.Sprint("/a/small/", i), 100), put("/m/hot", 500), put(fmt.Sprint("/n/gone/", i), 200))
+		if i%100 == 0 {
+			r.apply(put(fmt.Sprint("/z/large/", i), 40<<10))
+			r.tick(1)
+		}
+	}
+	r.apply(txn(&pb.DeleteRangeRequest{Key: []byte("/n/"), RangeEnd: []byte("/n0")}), compact(3000))
+	exact, settled, err := r.LargestPrefixes(nil)
+	if err != nil || !settled || exact.Estimated || len(exact.Rows) != 4 {
+		t.Fatalf("counted %+v, %t, %v", exact, settled, err)
+	}
+	estimate, settled, err := r.LargestPrefixesWithin(4000, 1500)
+	if err != nil || settled || !estimate.Estimated {
+		t.Fatalf("estimated %+v, %t, %v", estimate, settled, err)
+	}
+	near := func(a, b int64) bool { return math.Abs(float64(a-b)) < 0.03*float64(exact.TotalBytes) }
+	for _, want := range exact.Rows {
+		if !slices.ContainsFunc(estimate.Rows, func(got prefixes.Row) bool {
+			return string(got.Prefix) == string(want.Prefix) && near(got.LiveBytes, want.LiveBytes) && near(got.HistoryBytes, want.HistoryBytes)
+		}) {
+			t.Errorf("%s has %+v, but the estimate is %+v", want.Prefix, want.Usage, estimate.Rows)
+		}
+	}
+	if _, _, err := r.LargestPrefixes(endingMeter{}); !errors.Is(err, context.Canceled) {
+		t.Errorf("a count without time has ended with %v", err)
+	}
+	r.expect(nil, put("still in service", 1))
+}

@@ -61,6 +61,8 @@ var handlers = byRow(
 
 	command(ops.ShowEntry, showEntry, nil),
 	command(ops.Describe, describeDeclared, nil),
+	command(ops.Diagnose, diagnoseKeyspace, nil),
+	command(ops.Compact, compactKeyspace, compactText),
 	command(ops.Confirm, confirmCatalog, nil),
 	command(ops.ShowUpgrade, showUpgrade, nil),
 	command(ops.FinalizeUpgrade, finalizeUpgrade, nil),

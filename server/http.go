@@ -42,6 +42,9 @@ func (s *Server) routes() http.Handler {
 	if s.cfg.Debug {
 		mux.HandleFunc("GET "+profilerPrefix, serveProfile)
 	}
+	if s.cfg.keyspaces != nil {
+		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/diagnosis", s.httpDiagnosis)
+	}
 	if s.cfg.Browse != nil {
 		mux.HandleFunc("GET "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)
 		mux.HandleFunc("POST "+browsePrefix+"{keyspace}/{what}", s.cfg.Browse)

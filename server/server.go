@@ -65,6 +65,8 @@ type Config struct {
 
 	// guard hears of panics. Open sets it.
 	guard *guard.Guard
+	// keyspaces is nil for a node without keyspaces. Open sets it.
+	keyspaces keyspaceNode
 }
 
 // Version is the answer to GET /version.

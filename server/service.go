@@ -69,6 +69,7 @@ func Open(ctx context.Context, node flotilla.Config, cfg Config) (*Service, erro
 	var serving atomic.Pointer[Server]
 	node.RestrictedClients = true
 	cfg.guard = hooks.GuardOf(node.EtcdFiles, node.Logger)
+	cfg.keyspaces, _ = node.EtcdFiles.(keyspaceNode)
 	node.ClientConn = func(conn *quic.Conn) {
 		if s := serving.Load(); s != nil {
 			s.ServeClientConn(conn)

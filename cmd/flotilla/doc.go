@@ -28,6 +28,8 @@
 //
 //	keyspace.go       manages keyspaces, with keyspaceaccess.go (who may come in) and keyspacefile.go (import and export)
 //	keyspaceusage.go  shows how keyspaces are used: keyspace show and top
+//	keyspacespace.go  why a keyspace is full, for keyspace show; keyspace compact
+//	keyspacecallers.go  its clients, slow requests and expiring certificates, for keyspace show
 //	backuplives.go    lists the lives in a backup, and knows the cluster's own
 //	backup.go         configures, lists, verifies and assembles the continuous backup; backupsource.go finds it, and
 //	                  keyspacerestore.go restores and copies keyspaces; keyspaceterms.go gives them back their trust, and

@@ -13,19 +13,21 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/internal/callers"
 	"flotilla/internal/pause"
 	"flotilla/internal/revisions"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
 
-// usageCommands are the subcommands of keyspace that show how keyspaces are used.
+// usageCommands are the subcommands of keyspace that show how keyspaces are used, and the one that show recommends.
 func usageCommands(sh *shell) []*cli.Command {
 	return []*cli.Command{
 		{
-			Name: "show", ArgsUsage: "NAME", Usage: "show a keyspace's load, refusals, replicas, backup and recent events",
+			Name: "show", ArgsUsage: "NAME", Usage: "show why a keyspace is full or slow: prefixes, history, clients, slow requests, replicas and events",
 			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceShow),
 		},
+		compactCommand(sh),
 		{
 			Name: "top", Usage: "show the busiest keyspaces; on a terminal, again every two seconds",
 			Flags: clientFlags(
@@ -156,6 +158,8 @@ type shownKeyspace struct {
 	protocol.KeyspaceStatus
 	Leader   wire.NodeID              `json:"leader,string"`
 	Replicas []protocol.ReplicaStatus `json:"replicas"`
+	Space    shownSpace               `json:"space"`
+	Callers  callers.Report           `json:"callers,omitzero"`
 }
 
 func (sh *shell) keyspaceShow(ctx context.Context, s *cmdline.Settings) error {
@@ -168,7 +172,19 @@ func (sh *shell) keyspaceShow(ctx context.Context, s *cmdline.Settings) error {
 		if revisions.Long(k.Revision) {
 			defer sh.tellNotes([]string{revisions.Warning})
 		}
-		parts := []string{keyspaceFacts(k).String(), loadTable(k).String(), replicaTable(g).String()}
+		d, answered := c.diagnose(name)
+		if err := c.base.Err(); err != nil {
+			return err
+		}
+		space := withCompactCommand(d.Space, name, s)
+		if space.Node != 0 { // newer than the status, and the size must be the sum of its parts
+			k.SizeBytes, k.Revision, k.Keys = space.LiveBytes+space.HistoryBytes, space.Revision, space.Keys
+		}
+		parts := []string{keyspaceFacts(k, space).String(), space.prefixSection(), space.advice(k), loadTable(k).String()}
+		if answered {
+			parts = append(parts, clientSection(&d.Callers), slowSection(&d.Callers), expiringSection(&d.Callers))
+		}
+		parts = append(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), replicaTable(g).String())
 		if k.History != nil && len(k.History.Events) > 0 {
 			t := newTable("when", "event")
 			for _, e := range k.History.Events {
@@ -176,16 +192,17 @@ func (sh *shell) keyspaceShow(ctx context.Context, s *cmdline.Settings) error {
 			}
 			parts = append(parts, t.String())
 		}
-		return sh.show(c.mode, strings.Join(parts, "\n\n"), shownKeyspace{k, g.Leader, g.Replicas})
+		return sh.show(c.mode, strings.Join(parts, "\n\n"), shownKeyspace{k, g.Leader, g.Replicas, space, d.Callers})
 	})
 }
 
-func keyspaceFacts(k protocol.KeyspaceStatus) *table {
+func keyspaceFacts(k protocol.KeyspaceStatus, space shownSpace) *table {
 	t := &table{}
 	t.row("keyspace", fmt.Sprintf("%s, group %d", k.Name, k.Group))
 	t.row("state", strings.TrimSpace(k.State+" "+k.Alarm))
 	if k.Measured {
 		t.row("size", fmt.Sprintf("%s of %s (%.0f%%)", progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), 100*survey.QuotaUsed(k)))
+		space.addFacts(t)
 		t.row("keys", fmt.Sprintf("%d, at revision %d", k.Keys, k.Revision))
 		t.row("leases", k.Leases)
 	}

@@ -10,6 +10,7 @@
 //	table.go    the rows, with the records of the commands
 //	describe.go the row and the records behind `flotilla apply`
 //	command.go  encodes and sends the typed request and reply of a command
+//	diagnosis.go  the rows and records that explain a keyspace, and that compact it
 package ops
 
 import (
@@ -75,7 +76,7 @@ const (
 	LogChange Audit = iota + 1
 	// LogExport logs that data has left the cluster.
 	LogExport
-	// Quiet is for an operation that changes nothing and shows no keys or values.
+	// Quiet is for an operation that changes nothing and exports no data.
 	Quiet
 )
 

@@ -19,7 +19,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"flotilla/internal/callers"
 	"flotilla/internal/guard"
+	"flotilla/mvcc/mvccwire"
 )
 
 // What one answer of the browser holds at most, so that it stays below a MiB whatever the keyspace has.
@@ -105,6 +107,9 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 	if what == "POST login" { // not within maxBrowsing, where a client that never sends its body would keep others out
 		return v.login(r.Body)
 	}
+	if what == "GET diagnosis" { // not within maxBrowsing either: it is small, and may wait for a node that is down
+		return v.diagnosis()
+	}
 	if err := s.browsing.Acquire(ctx, 1); err != nil {
 		return nil, err
 	}
@@ -115,7 +120,7 @@ func (s *Server) browse(r *http.Request) (_ any, err error) {
 	case "GET history":
 		return v.history([]byte(query.Get("key")), int64(revision))
 	}
-	return nil, status.Error(codes.NotFound, "flotilla: the browser has GET keys, GET history and POST login")
+	return nil, status.Error(codes.NotFound, "flotilla: the browser has GET keys, GET history, GET diagnosis and POST login")
 }
 
 // login exchanges a name and a password for a token.
@@ -127,6 +132,24 @@ func (v *visitor) login(body io.Reader) (any, error) {
 	var answer pb.AuthenticateResponse
 	err := v.ask(pb.Auth_Authenticate_FullMethodName, &pb.AuthenticateRequest{Name: given.Name, Password: given.Password}, &answer)
 	return map[string]string{"token": answer.Token}, err
+}
+
+// diagnosis returns the diagnosis with its keys, if the visitor may read every key. It makes no call of etcd's API, because an open
+// page would then keep the keyspace awake and be one of its busiest clients.
+func (v *visitor) diagnosis() (_ any, err error) {
+	c := &call{ctx: v.ctx, server: v.server, conn: v.conn, token: v.token}
+	if c.keyspace, err = c.choose(); err == nil && c.keyspace.name != v.keyspace {
+		err = errTwoKeyspaces
+	}
+	if err == nil && c.caller != nil {
+		query := mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(mvccwire.NeedRead, []byte{0}, []byte{0}))
+		_, err = answerOf(v.server.node.AskPermit(v.ctx, c.keyspace.id, c.withCaller(query)))
+	}
+	if err != nil {
+		c.auditRefusal("Diagnosis", statusOf(err))
+		return nil, err
+	}
+	return v.server.node.Diagnose(v.ctx, callers.Question{Group: c.keyspace.id, Keys: true}), nil
 }
 
 // keys returns a page of the keys with a prefix, without their values.

@@ -17,6 +17,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/ops"
 	"flotilla/internal/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
@@ -34,6 +35,7 @@ type browsed struct {
 	Older          int64
 	Compacted      bool
 	Token, Message string
+	Space          ops.Space
 }
 
 // browse asks as a local caller of the HTTP port, unless an edit changes that. A body makes the request a POST.
@@ -106,6 +108,12 @@ func TestTheBrowserShowsNoMoreThanTheEtcdPort(t *testing.T) {
 			got := browse(row.port, row.path, "", row.caller)
 			if !strings.Contains(got.Message, row.refusal) || (len(got.Keys) == 1) != (row.refusal == "") {
 				t.Errorf("row %d: got %+v, want %q", i, got, row.refusal)
+			}
+			if keyspace, listsAll := strings.CutSuffix(row.path, "/keys"); listsAll {
+				got = browse(row.port, keyspace+"/diagnosis", "", row.caller)
+				if !strings.Contains(got.Message, row.refusal) || (len(got.Space.Prefixes.Rows) == 1) != (row.refusal == "") {
+					t.Errorf("row %d: the diagnosis is %+v, want %q", i, got, row.refusal)
+				}
 			}
 		}
 		if got := browse(passwords, "locked/login", `{"name":"ann","password":"wrong"}`); got.Token != "" || !strings.Contains(got.Message, "authentication failed") {

@@ -24,6 +24,10 @@ var (
 	// historyService gives a node without a replica the events for its watches. The reply is an encoded history: the handler must
 	// encode it while it holds the memory for it, and decodeHistory needs the request to check it.
 	historyService = calls.NewService("keyspace.history", historyRequestCodec, calls.Bytes)
+	// spaceService says what the size of a replica consists of. It needs no quorum.
+	spaceService = calls.NewService("keyspace.space", recordOf[spaceRequest](), calls.Record[spaceReply](&record.Codec{SkipUnknown: true}))
+	// permitService has a replica say from its own state whether a caller has a right.
+	permitService = calls.NewService("keyspace.permit", recordOf[permitRequest](), calls.Bytes)
 
 	// agesService answers with the timelines that a node has of some keyspaces. Versions before 0.4 lack it, and the next one.
 	agesService = calls.NewService("keyspace.ages", calls.Record[agesRequest](&agesCodec), calls.Record[[]keyspaceAges](&agesCodec))

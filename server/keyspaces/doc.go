@@ -47,6 +47,8 @@
 //	sizes.go          quotas and sizes for `flotilla apply`
 //	events.go         noting what happens to each keyspace
 //	recent.go         one keyspace's events and recent load, from all nodes
+//	diagnosis.go      why a keyspace is full or slow: choosing a replica, and asking it
+//	prefixcounts.go   counting the largest prefixes, and when a count is reused
 //	filling.go        the log lines that say that a keyspace fills
 //
 // Writes, and room on the disks:
@@ -55,6 +57,7 @@
 //	diskroom.go       measuring the room here, asking the other nodes, and admitting growth
 //	diskoffer.go      what a node says of its room, and how much of that a keyspace may use
 //	diskfit.go        refusing the other commands if they would stop a keyspace for lack of room
+//	compactnow.go     a compaction that an administrator asks for
 //	diskarrival.go    admitting received snapshots and imports
 //	diskshortage.go   reporting that growth is refused
 //

@@ -73,6 +73,7 @@ type Node struct {
 	// What the status shows besides the meters. Likewise safe for concurrent use.
 
 	events        events
+	counts        *prefixCounts
 	backupFigures atomic.Pointer[func(flotilla.GroupID) *protocol.KeyspaceBackup]
 	// retired has the last answer of Retired, by group, for the keyspaces that a restore has replaced.
 	retired sync.Map
@@ -107,6 +108,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 		n.freeSpace = diskspace.Free
 	}
 	n.slice = (*mvcc.Machine).Slice
+	n.counts = newPrefixCounts()
 	var unstarted context.Context
 	unstarted, n.started = context.WithCancel(context.Background())
 	if o.Damaged == nil {
@@ -170,6 +172,8 @@ func (n *Node) Start(host *flotilla.Host) {
 	historyService.Serve(host, n.serveHistory)
 	n.keep("following the replicas", n.signalOutages)
 	recentService.Serve(host, n.serveRecent)
+	spaceService.Serve(host, n.serveSpace)
+	permitService.Serve(host, n.servePermit)
 	n.keep("following the catalog", n.followCatalog)
 	n.keep("measuring the load", func() { n.tenants.sampler.Run(n.life) })
 	claimService.Serve(host, n.claims.serve)

@@ -81,15 +81,7 @@ func (f *Feed) LocalPosition() watch.Position {
 }
 
 func queryPosition(ctx context.Context, g *flotilla.Group) (watch.Position, error) {
-	reply, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
-	if err != nil {
-		return watch.Position{}, err
-	}
-	answer, err := mvccwire.ReadAnswer(reply)
-	if err != nil {
-		return watch.Position{}, err
-	}
-	summary, err := mvccwire.ReadSummary(answer.Message)
+	summary, err := latestSummary(ctx, g)
 	return positionOf(summary), err
 }
 

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/internal/callers"
+)
+
+// withDetails returns t with an indented line under each row that has details. As a column, long keys would make the table too wide.
+func withDetails(t *table, details []string) string {
+	lines := strings.Split(t.String(), "\n")
+	for i, text := range details {
+		if text != "" {
+			lines[i+1] += "\n  " + escape.Line(text)
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+func clientSection(r *callers.Report) string {
+	t := newTable("busiest clients, last 5m", "address", "requests/s", "gets", "lists", "writes", "failed", "sent", "agent")
+	var details []string
+	for _, c := range r.Clients {
+		t.row(userText(c.Identity), c.Address(c.Port), fmt.Sprintf("%.1f", float64(c.Requests())/float64(max(c.Seconds, 1))),
+			c.Gets, c.Lists, c.Writes, c.Failed, progress.Size(c.SentBytes), orDash(c.Agent))
+		most := ""
+		if len(c.Reads) > 0 {
+			read := c.Reads[0]
+			most = fmt.Sprintf("reads most: %s (requests: %d, keys: %d, from port %d)", read.Range, read.Times, read.Keys, read.Port)
+		}
+		details = append(details, most)
+	}
+	if o := r.Others; o.Requests() > 0 {
+		t.row("(all others)", "-", "-", o.Gets, o.Lists, o.Writes, o.Failed, progress.Size(o.SentBytes), "-")
+	}
+	text := "No client has made a request in the last 5 minutes."
+	if t.hasRows() {
+		text = withDetails(t, details)
+	}
+	if len(r.Missing) > 0 {
+		text += "\nClients and slow requests are missing for nodes that are down or older than 0.4: " + list(r.Missing)
+	}
+	return text
+}
+
+func userText(i callers.Identity) string {
+	if i.User == "" {
+		return "(no user)"
+	}
+	return i.User
+}
+
+func slowSection(r *callers.Report) string {
+	if len(r.Slow) == 0 && r.ThresholdUS == 0 {
+		return ""
+	} else if len(r.Slow) == 0 {
+		return fmt.Sprintf("No request has taken longer than %v in the last hour.", time.Duration(r.ThresholdUS)*time.Microsecond)
+	}
+	t := newTable("slow requests, last 1h", "took", "user", "address", "node", "request")
+	var details []string
+	for _, s := range r.Slow {
+		t.row(time.UnixMilli(s.UnixMS).Format(time.DateTime), meanTime(s.TookUS, 1), userText(s.Identity), s.Address(s.Port), s.Node,
+			strings.TrimSpace(s.Method+" "+s.Range))
+		text := s.Breakdown()
+		if s.Keys > 1 {
+			text += fmt.Sprintf("; %d keys, %s", s.Keys, progress.Size(s.SentBytes))
+		}
+		if s.Similar > 0 {
+			text += fmt.Sprintf("; %d more like it", s.Similar)
+		}
+		if s.Error != "" {
+			text += "; failed: " + s.Error
+		}
+		details = append(details, text)
+	}
+	return withDetails(t, details)
+}
+
+func expiringSection(r *callers.Report) string {
+	if len(r.Certificates) == 0 {
+		return ""
+	}
+	t := newTable("certificates that expire soon", "expires", "used from", "connections", "serial")
+	for _, c := range r.Certificates {
+		expires := time.UnixMilli(c.EndsUnixMS).Format(time.DateTime)
+		if c.Overdue {
+			expires += " (renew it now)"
+		}
+		t.row(c.Name, expires, c.Host, c.Connections, c.Serial)
+	}
+	return t.String()
+}

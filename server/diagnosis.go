@@ -1,0 +1,70 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/internal/callers"
+	"flotilla/internal/ops"
+)
+
+// keyspaceNode is what the commands of this file need of package server/keyspaces, which a program without keyspaces must not compile.
+// Its Node describes the methods. They block, and are called concurrently.
+type keyspaceNode interface {
+	Diagnose(context.Context, callers.Question) ops.Diagnosis
+	CompactNow(ctx context.Context, g *flotilla.Group, revision int64) (ops.Compaction, error)
+}
+
+// findKeyspace needs no quorum of group 0 for a name that this node knows.
+func (t *task) findKeyspace(ctx context.Context, name string) (keyspaceNode, *flotilla.Group, error) {
+	keyspaces := t.conn.server.cfg.keyspaces
+	if keyspaces == nil {
+		return nil, nil, badRequest("this node has no keyspaces")
+	}
+	g, err := t.host().Keyspace(ctx, name)
+	return keyspaces, g, err
+}
+
+func diagnoseKeyspace(ctx context.Context, t *task, q ops.EntryRequest) (ops.Diagnosis, error) {
+	keyspaces, g, err := t.findKeyspace(ctx, q.Keyspace)
+	if err != nil {
+		return ops.Diagnosis{}, err
+	}
+	return keyspaces.Diagnose(ctx, callers.Question{Group: g.ID(), Keys: t.conn.rights.MayRead(q.Keyspace)}), nil
+}
+
+func compactKeyspace(ctx context.Context, t *task, q ops.CompactRequest) (ops.Compaction, error) {
+	keyspaces, g, err := t.findKeyspace(ctx, q.Keyspace)
+	if err != nil {
+		return ops.Compaction{}, err
+	}
+	return keyspaces.CompactNow(ctx, g, q.Revision)
+}
+
+func compactText(q ops.CompactRequest) (keyspace, target string) {
+	if q.Revision == 0 {
+		return q.Keyspace, "the current revision"
+	}
+	return q.Keyspace, fmt.Sprint("revision ", q.Revision)
+}
+
+// httpDiagnosis serves the diagnosis without keys to all who may see the status. With the parameter "keys" it is a request to the
+// browser of keys, which checks the caller's rights in the keyspace.
+func (s *Server) httpDiagnosis(w http.ResponseWriter, r *http.Request) {
+	if r.URL.Query().Has("keys") && s.cfg.Browse != nil {
+		r.SetPathValue("what", "diagnosis")
+		s.cfg.Browse(w, r)
+		return
+	}
+	id, found := s.view().Keyspace(r.PathValue("keyspace"))
+	if !found {
+		writeProblem(w, http.StatusNotFound, protocol.Problem{
+			Code: "no_such_keyspace", Class: protocol.ClassUsage, Message: "there is no keyspace of this name", Hint: "/v1/status lists them",
+		})
+		return
+	}
+	writeJSON(w, http.StatusOK, s.cfg.keyspaces.Diagnose(r.Context(), callers.Question{Group: id}))
+}

@@ -1,0 +1,51 @@
+package etcd_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/callers"
+	"flotilla/internal/testenv"
+	"flotilla/server/etcd/etcdtest"
+)
+
+func TestADiagnosisNeedsNoReplicaOrQuorumAndWakesNothing(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 4})
+		id := c.Create("default")
+		for range 2 {
+			wantError(t, tryPut(t.Context(), c.Dial(1, "default"), "hot", "value"), nil)
+		}
+		time.Sleep(time.Minute)
+		placed, _ := c.Node(1).Host.View().FindGroup(id)
+		voters, outsider := placed.Members.Voters, flotilla.NodeID(1)
+		for slices.Contains(voters, outsider) {
+			outsider++
+		}
+		check := func(when string) {
+			got := browse(c.Node(outsider).Server, "default/diagnosis", "")
+			if rows := got.Space.Prefixes.Rows; len(rows) != 1 || string(rows[0].Prefix) != "hot" || rows[0].HistoryBytes != got.Space.HistoryBytes {
+				t.Errorf("%s: got %+v", when, got)
+			}
+		}
+		check("asleep")
+		for _, voter := range voters {
+			if r, _ := c.Node(voter).Host.Replica(id); !r.Asleep {
+				t.Errorf("the replica at node %d is awake", voter)
+			}
+		}
+		if s := c.Node(outsider).Keyspaces.Diagnose(t.Context(), callers.Question{Group: id}).Space; s.HistoryBytes == 0 || s.Prefixes.Rows != nil {
+			t.Errorf("without the right to keys: %+v", s)
+		}
+		c.Kill(voters[0])
+		c.Kill(voters[1])
+		time.Sleep(10 * time.Second)
+		check("without a quorum")
+		c.Kill(voters[2])
+		if s := c.Node(outsider).Keyspaces.Diagnose(t.Context(), callers.Question{Group: id, Keys: true}).Space; s.Problem == "" {
+			t.Errorf("without any replica: %+v", s)
+		}
+	})
+}

@@ -1,0 +1,61 @@
+package keyspaces
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+
+	"flotilla"
+	"flotilla/internal/etcdfield"
+	"flotilla/internal/ops"
+	"flotilla/mvcc/mvccwire"
+)
+
+// CompactNow carries out `flotilla keyspace compact`: it discards the history before a revision, or before the current one if that
+// is 0. A keyspace that is compacted that far already is left as it is. It is exported for package server.
+func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64) (ops.Compaction, error) {
+	if !n.hosted.Load() {
+		return ops.Compaction{}, &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
+	}
+	before, err := latestSummary(ctx, g)
+	if err != nil {
+		return ops.Compaction{}, err
+	}
+	if revision = cmp.Or(revision, before.Revision); revision > before.Revision {
+		return ops.Compaction{}, &flotilla.Error{
+			Code: flotilla.CodeBadRequest, Detail: fmt.Sprintf("revision %d is in the future: the keyspace is at revision %d", revision, before.Revision),
+		}
+	}
+	after := before
+	if revision > before.Compacted {
+		result, err := n.Propose(ctx, g, mvccwire.Request(mvccwire.OpCompact, mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, revision)))
+		if err == nil {
+			_, err = mvccwire.ReadAnswer(result.Value)
+		}
+		if err == nil || errors.Is(err, mvccwire.ErrCompacted) { // a client may have compacted in the meantime
+			after, err = latestSummary(ctx, g)
+		} else if refusal, refused := errors.AsType[mvccwire.Refusal](err); refused {
+			err = &flotilla.Error{Code: flotilla.CodeConflict, Group: g.ID(), Detail: refusal.Error()}
+		}
+		if err != nil {
+			return ops.Compaction{}, err
+		}
+	}
+	return ops.Compaction{
+		Compacted: after.Compacted, FreedBytes: max(before.Size-after.Size, 0), SizeBytes: after.Size, QuotaBytes: after.Quota, NoSpace: after.NoSpace,
+	}, nil
+}
+
+// latestSummary is a linearizable read of a keyspace's figures.
+func latestSummary(ctx context.Context, g *flotilla.Group) (mvccwire.Summary, error) {
+	encoded, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
+	if err != nil {
+		return mvccwire.Summary{}, err
+	}
+	answer, err := mvccwire.ReadAnswer(encoded)
+	if err != nil {
+		return mvccwire.Summary{}, err
+	}
+	return mvccwire.ReadSummary(answer.Message)
+}

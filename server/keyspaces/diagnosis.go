@@ -1,0 +1,135 @@
+package keyspaces
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/callers"
+	"flotilla/internal/ops"
+	"flotilla/mvcc/mvccwire"
+)
+
+// replicaPatience is how long a diagnosis waits for figures that a replica has in memory.
+const replicaPatience = time.Second
+
+var errNoReplicaAnswers = errors.New("no replica has answered: their nodes are down, are starting, or run a version before 0.4")
+
+type spaceRequest struct {
+	Group    flotilla.GroupID
+	Prefixes bool
+}
+
+type spaceReply struct {
+	Space         ops.Space
+	Serves, Leads bool
+}
+
+type permitRequest struct {
+	Group flotilla.GroupID
+	// Message is that of a query of mvccwire.OpPermit, with its caller.
+	Message []byte
+}
+
+// Diagnose says why a keyspace is full or slow. It needs no quorum and wakes no group. If q.Keys is not set, the result names no key
+// and no file is read. It is exported for packages server and server/etcd, which check the caller's rights.
+func (n *Node) Diagnose(ctx context.Context, q callers.Question) (d ops.Diagnosis) {
+	if !n.hosted.Load() {
+		return ops.Diagnosis{Space: ops.Space{Problem: "the node is starting"}}
+	}
+	var gathering sync.WaitGroup
+	gathering.Go(func() {
+		defer n.guard.Recover(q.Group, "the diagnosis", nil)
+		d.Callers = callers.Gather(ctx, n.host, n.leases.room.nodes(), q)
+	})
+	d.Space = n.space(ctx, q)
+	gathering.Wait()
+	return d
+}
+
+func (n *Node) space(ctx context.Context, q callers.Question) ops.Space {
+	totals, err := n.bestReplica(ctx, q.Group)
+	if err == nil && q.Keys {
+		ctx, cancel := context.WithTimeout(ctx, countPatience+replicaPatience)
+		defer cancel()
+		var whole spaceReply
+		if whole, err = spaceService.Call(ctx, n.host, totals.Node, spaceRequest{q.Group, true}); err == nil {
+			return whole.Space
+		}
+	}
+	if err != nil {
+		totals.Problem = err.Error()
+	}
+	return totals
+}
+
+// bestReplica returns the totals of the leader, so that they are current and all nodes share one count of the prefixes. Without
+// a leader it prefers a replica that serves, and then the most advanced.
+func (n *Node) bestReplica(ctx context.Context, g flotilla.GroupID) (ops.Space, error) {
+	ctx, cancel := context.WithTimeout(ctx, replicaPatience)
+	defer cancel()
+	var serving, stalled []ops.Space
+	for a := range spaceService.Each(ctx, n.host, n.votersOf(g), spaceRequest{Group: g}) {
+		switch {
+		case a.Err != nil:
+		case !a.Reply.Serves:
+			stalled = append(stalled, a.Reply.Space)
+		case a.Reply.Leads:
+			return a.Reply.Space, nil
+		default:
+			serving = append(serving, a.Reply.Space)
+		}
+	}
+	for _, candidates := range [][]ops.Space{serving, stalled} {
+		if len(candidates) > 0 {
+			return slices.MaxFunc(candidates, func(a, b ops.Space) int {
+				return cmp.Or(cmp.Compare(a.Revision, b.Revision), cmp.Compare(a.Compacted, b.Compacted), cmp.Compare(a.Node, b.Node))
+			}), nil
+		}
+	}
+	return ops.Space{}, errNoReplicaAnswers
+}
+
+func (n *Node) serveSpace(ctx context.Context, _ flotilla.NodeID, q spaceRequest) (spaceReply, error) {
+	m := n.stalled(q.Group)
+	if m == nil {
+		return spaceReply{}, notServing(q.Group)
+	}
+	replica, _ := n.host.Replica(q.Group)
+	space := ops.Space{Node: n.host.NodeID()}
+	if q.Prefixes {
+		var err error
+		if space.Prefixes, space.Pending, err = n.largestPrefixes(ctx, q.Group, m); err != nil {
+			space.Problem = "the prefixes were not counted: " + err.Error()
+		}
+	}
+	s := m.Summary()
+	space.Revision, space.Keys, space.Compacted = s.Revision, s.Keys, s.Compacted
+	space.LiveBytes, space.HistoryBytes = s.SizeInUse, s.Size-s.SizeInUse
+	policy, source := n.retentionOf(q.Group)
+	space.Retention = ops.Retention{Value: policy.String(), Source: string(source), Keeps: policy.Kept()}
+	return spaceReply{space, replica.Condition.Serves(), replica.Leader == space.Node}, nil
+}
+
+// AskPermit answers a query of mvccwire.OpPermit at the replica that Diagnose reads. Unlike a query of the group, it never wakes it.
+// It is exported for package server/etcd.
+func (n *Node) AskPermit(ctx context.Context, g flotilla.GroupID, query []byte) ([]byte, error) {
+	at, err := n.bestReplica(ctx, g)
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, replicaPatience)
+	defer cancel()
+	return permitService.Call(ctx, n.host, at.Node, permitRequest{g, query[1:]})
+}
+
+func (n *Node) servePermit(ctx context.Context, _ flotilla.NodeID, q permitRequest) ([]byte, error) {
+	if n.stalled(q.Group) == nil {
+		return nil, notServing(q.Group)
+	}
+	return n.host.Group(q.Group).QueryStale(ctx, mvccwire.Request(mvccwire.OpPermit, q.Message))
+}

@@ -1,0 +1,152 @@
+package keyspaces
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
+
+	"flotilla"
+	"flotilla/internal/prefixes"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// countPatience is how long a caller waits for a count of the prefixes. The count goes on without it, until countTimeout.
+	countPatience = 1500 * time.Millisecond
+	countTimeout  = 2 * time.Minute
+	// maxCounting bounds the counts that run at once, and so those that a hung disk can hold.
+	maxCounting = 2
+	// maxCounts bounds the keyspaces whose last count is kept, at up to 4 KiB each.
+	maxCounts = 256
+	// countReuse is how many times its own duration a count is reused while the keyspace changes little. So watching a busy keyspace
+	// takes at most 1 % of a core.
+	countReuse = 100
+)
+
+var errTooManyCounts = errors.New("too many keyspaces are being counted, so try again")
+
+// prefixCounts has the latest count of each keyspace that somebody has asked about. All callers share it.
+type prefixCounts struct {
+	running *semaphore.Weighted
+	mu      sync.Mutex
+	of      map[flotilla.GroupID]*prefixCount
+}
+
+func newPrefixCounts() *prefixCounts {
+	return &prefixCounts{running: semaphore.NewWeighted(maxCounting), of: map[flotilla.GroupID]*prefixCount{}}
+}
+
+// prefixCount is one run of mvcc.Machine.LargestPrefixes.
+type prefixCount struct {
+	// previous is shown until done is closed.
+	previous prefixes.Listing
+	done     chan struct{}
+
+	// These belong to the goroutine of the count until done is closed, and then never change.
+	state      mvccwire.Summary
+	listing    prefixes.Listing
+	settled    bool
+	err        error
+	reuseUntil time.Time
+}
+
+func (c *prefixCount) ended() bool {
+	select {
+	case <-c.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// describes reports whether a count that has ended will do for the state s. It does not once a tenth of the data has changed, so
+// that an operator sees the effect of a deletion or a compaction at once.
+func (c *prefixCount) describes(s mvccwire.Summary, now time.Time) bool {
+	if c.err != nil || s.Compacted != c.state.Compacted {
+		return false
+	}
+	near := func(a, b int64) bool { return max(a-b, b-a) <= s.Size/10 }
+	return c.settled && s.Revision == c.listing.Revision ||
+		now.Before(c.reuseUntil) && near(s.Size, c.state.Size) && near(s.SizeInUse, c.state.SizeInUse)
+}
+
+// find returns the count for the state s of g. If isNew is set, the caller must carry it out.
+func (cs *prefixCounts) find(g flotilla.GroupID, s mvccwire.Summary) (_ *prefixCount, isNew bool, _ error) {
+	cs.mu.Lock()
+	defer cs.mu.Unlock()
+	last := cs.of[g]
+	if last != nil && (!last.ended() || last.describes(s, time.Now())) {
+		return last, false, nil
+	}
+	c := &prefixCount{done: make(chan struct{})}
+	if last != nil {
+		c.previous = last.listing
+	} else if len(cs.of) >= maxCounts && !cs.evict() {
+		return nil, false, errTooManyCounts
+	}
+	cs.of[g] = c
+	return c, true, nil
+}
+
+// evict forgets any count that has ended, and reports whether there was one.
+func (cs *prefixCounts) evict() bool {
+	for g, c := range cs.of {
+		if c.ended() {
+			delete(cs.of, g)
+			return true
+		}
+	}
+	return false
+}
+
+// largestPrefixes returns the prefixes of the replica m. If counting them takes long, it returns the previous ones and pending.
+func (n *Node) largestPrefixes(ctx context.Context, g flotilla.GroupID, m *mvcc.Machine) (_ prefixes.Listing, pending bool, _ error) {
+	c, isNew, err := n.counts.find(g, m.Summary())
+	if err != nil {
+		return prefixes.Listing{}, false, err
+	}
+	if isNew {
+		go func() { // not one of n.tasks, because Close must not wait for a disk that hangs
+			defer close(c.done)
+			defer n.guard.Recover(g, "counting the prefixes", &c.err)
+			c.err = n.countPrefixes(c, n.Tenant(g), m)
+		}()
+	}
+	ctx, cancel := context.WithTimeout(ctx, countPatience)
+	defer cancel()
+	select {
+	case <-c.done:
+		return c.listing, false, c.err
+	case <-ctx.Done():
+		return c.previous, true, nil
+	}
+}
+
+// countPrefixes fills c, within the tenant's share of memory and CPU.
+func (n *Node) countPrefixes(c *prefixCount, t *Tenant, m *mvcc.Machine) error {
+	ctx, cancel := context.WithTimeout(n.life, countTimeout)
+	defer cancel()
+	if err := n.counts.running.Acquire(ctx, 1); err != nil {
+		return errTooManyCounts
+	}
+	defer n.counts.running.Release(1)
+	meter := &allowance{ctx: ctx, account: t.Memory, hold: t.Memory.Hold(), slot: t.Share.Slot(), copies: 1}
+	defer meter.hold.Close()
+	defer meter.slot.End(ctx)
+	for {
+		began, state := time.Now(), m.Summary()
+		listing, settled, err := m.LargestPrefixes(meter)
+		if err == nil {
+			c.state, c.listing, c.settled, c.reuseUntil = state, listing, settled, time.Now().Add(countReuse*time.Since(began))
+			return nil
+		} else if !errors.Is(err, mvcc.ErrNoMemory) {
+			return err
+		} else if err := meter.await(); err != nil {
+			return err
+		}
+	}
+}

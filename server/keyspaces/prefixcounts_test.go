@@ -1,0 +1,45 @@
+package keyspaces
+
+import (
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/prefixes"
+	"flotilla/mvcc/mvccwire"
+)
+
+func TestACountOfPrefixesIsReusedUntilItMisleads(t *testing.T) {
+	now, counted := time.Now(), mvccwire.Summary{Revision: 5, Size: 100, SizeInUse: 100}
+	c := prefixCount{state: counted, listing: prefixes.Listing{Revision: 5}, settled: true, reuseUntil: now.Add(time.Second)}
+	for name, row := range map[string]struct {
+		state  mvccwire.Summary
+		after  time.Duration
+		reused bool
+	}{
+		"unchanged":    {counted, time.Hour, true},
+		"a put":        {mvccwire.Summary{Revision: 6, Size: 101, SizeInUse: 101}, 0, true},
+		"a put, later": {mvccwire.Summary{Revision: 6, Size: 101, SizeInUse: 101}, time.Minute, false},
+		"a deletion":   {mvccwire.Summary{Revision: 6, Size: 101, SizeInUse: 50}, 0, false},
+		"a compaction": {mvccwire.Summary{Revision: 5, Compacted: 5, Size: 100, SizeInUse: 100}, 0, false},
+	} {
+		if got := c.describes(row.state, now.Add(row.after)); got != row.reused {
+			t.Errorf("%s: reused is %t", name, got)
+		}
+	}
+}
+
+func TestCountsOfPrefixesAreSharedAndBounded(t *testing.T) {
+	cs := newPrefixCounts()
+	for g := range flotilla.GroupID(maxCounts) {
+		_, _, _ = cs.find(g, mvccwire.Summary{})
+	}
+	running, isNew, _ := cs.find(1, mvccwire.Summary{Revision: 9})
+	if _, _, err := cs.find(maxCounts, mvccwire.Summary{}); isNew || err == nil {
+		t.Fatalf("a second count: %t; one too many: %v", isNew, err)
+	}
+	close(running.done)
+	if _, isNew, _ := cs.find(maxCounts, mvccwire.Summary{}); !isNew || len(cs.of) != maxCounts {
+		t.Errorf("after one has ended: %t, with %d counts", isNew, len(cs.of))
+	}
+}

@@ -70,7 +70,8 @@ function announce(tone, verdict, meaning) {
 }
 
 function finding(f) {
-  return el("li", "", badge(f.level), el("div", "", el("p", "", f.text), el("p", "soft", ...prose(f.next))));
+  const runbook = f.runbook ? [" ", Object.assign(el("a", "runbook", "What to do"), { href: f.runbook, target: "_blank" })] : [];
+  return el("li", "", badge(f.level), el("div", "", el("p", "", f.text), el("p", "soft", ...prose(f.next), ...runbook)));
 }
 
 // chart draws series, which maps the class of a path to one value a second. NaN leaves a gap.
@@ -166,7 +167,7 @@ function summary(n) {
   fill("counts",
     fact("Nodes up", `${n.nodes_up} / ${n.nodes}`, n.nodes_up < n.nodes ? "warn" : ""),
     fact("Groups led", `${count(n.groups_led)} / ${count(n.groups)}`, n.groups_led < n.groups ? "bad" : ""),
-    fact("Short of replicas", count(n.groups_short), n.groups_short ? "warn" : ""));
+    fact("Under-replicated", count(n.groups_short), n.groups_short ? "warn" : ""));
 }
 
 // show displays a survey, or the plain status of a host that makes none.
@@ -239,6 +240,7 @@ function navigate() {
     scrollTo(0, 0);
   }
   opened = keyspace;
+  resetDiagnosis();
   fill("tabs", link("Overview", { keyspace }, keys ? "" : "current"), link("Keys", { keyspace, view: "keys" }, keys ? "current" : ""));
   [$("overview").hidden, $("keys").hidden] = [keys, !keys];
   if (keyspace && keys) browse();

@@ -32,7 +32,7 @@ async function askKeys(keyspace, what, parameters, request = {}) {
     const r = await fetch(`/v1/keyspaces/${encodeURIComponent(keyspace)}/${what}?${encodeQuery(parameters)}`,
       { ...request, headers, signal: AbortSignal.timeout(4 * patienceMS) });
     const body = parse(await r.text());
-    return r.ok ? body : { ...body, failed: true, message: body.code === "no_such_path" ? "This node shows no keys." : body.message };
+    return r.ok ? body : { ...body, failed: true, status: r.status, message: body.code === "no_such_path" ? "This node shows no keys." : body.message };
   } catch {
     return { failed: true, message: "This node does not answer." };
   }

@@ -1,5 +1,5 @@
 // The list of keyspaces, and the page of one. Both display /v1/status, like page.js, whose functions they use.
-const loadSeconds = 10, stepSeconds = 2;
+const loadSeconds = 10, stepSeconds = 2, nearlyFull = 0.8;
 const rate = n => n >= 100 ? count(Math.round(n)) : count(+n.toFixed(1));
 const loadOf = k => k.usage?.last_10s ?? {};
 const perSecond = (k, ...figures) => figures.reduce((sum, f) => sum + (loadOf(k)[f] ?? 0), 0) / loadSeconds;
@@ -15,13 +15,14 @@ function span(seconds) {
 const ago = ms => Date.now() - ms < 2000 ? "just now" : span((Date.now() - ms) / 1000) + " ago";
 
 function gauge(k) {
-  const used = k.size_bytes / k.quota_bytes || 0, bar = el("span", "gauge " + (k.alarm ? "bad" : used >= 0.8 ? "warn" : ""));
+  const used = k.size_bytes / k.quota_bytes || 0, bar = el("span", "gauge " + (k.alarm ? "bad" : used >= nearlyFull ? "warn" : ""));
   bar.style.setProperty("--used", `${Math.round(100 * used)}%`);
   return bar;
 }
 
 function badges(k) {
   const marks = [k.state !== "ok" && badge(k.state), k.alarm && badge(k.alarm, "bad"),
+    !k.alarm && k.size_bytes / k.quota_bytes >= nearlyFull && badge(percent(k.size_bytes, k.quota_bytes) + " full"),
     loadOf(k).refusals > 0 && badge("at a limit"), k.backup?.error && badge("backup fails")].filter(Boolean);
   return marks.length ? marks.flatMap(mark => [mark, " "]) : [badge("ok")];
 }
@@ -96,7 +97,7 @@ function tenantCharts(k) {
 const limitHints = {
   connections: "`--etcd-keyspace-connections`", requests: "`--etcd-keyspace-requests`", streams: "`--etcd-keyspace-streams`",
   watches: "`--etcd-keyspace-watches`", bytes: "`--etcd-keyspace-bytes`", size: "one request or answer was too large",
-  memory: "its share of `--memory`", space: "its quota, or room on the disks", queue: "no turn in time",
+  memory: "its share of `--memory`", space: "its quota, or disk space", queue: "no turn in time",
 };
 
 function backupFacts(k, g) {
@@ -127,6 +128,7 @@ function tenant(s, name) {
   const silent = s.nodes.filter(n => n.state !== "removed" && !n.report).map(n => n.id);
   fill("tenant-partial", silent.length ? `These figures lack the clients of ${silent.length > 1 ? "nodes" : "node"} ${silent.join(", ")}.` : "");
   tenantCharts(k);
+  diagnose(k);
   const zoneOf = r => s.nodes.find(n => n.id_text === r.node)?.zone;
   fill("tenant-replicas", ...(g.replicas ?? []).map(r => el("div", "spread",
     el("span", "", `Node ${r.node} `, quiet([roleOf(r, g), zoneOf(r), r.lag && `behind by ${count(r.lag)}`, r.reason].filter(Boolean).join(" · "))),
@@ -134,8 +136,7 @@ function tenant(s, name) {
   fill("tenant-backup", ...backupFacts(k, g));
   fill("tenant-refused", ...refusedOf(k).map(([limit, n]) => el("div", "row", el("span", "", limit, " ", el("span", "soft", ...prose(limitHints[limit] ?? ""))), el("b", "", count(n)))),
     el("p", "soft", refusedOf(k).length ? "Since each node's start." : "Nothing since each node's start."));
-  const events = (k.history?.events ?? []).map(e => el("li", "",
-    Object.assign(el("time", "soft", ago(e.unix_ms)), { title: new Date(e.unix_ms).toLocaleString() }), el("p", "", e.text)));
+  const events = (k.history?.events ?? []).map(e => el("li", "", when(e.unix_ms), el("p", "", e.text)));
   fill("tenant-events", ...events.length ? events : [el("li", "soft", "None")]);
 }
 

@@ -67,6 +67,8 @@ func (c connection) openOwnBackup(ctx context.Context, source backup.Source) (_ 
 	return openBackup(c.base, source)
 }
 
+var errNoBackup = errors.New("the cluster has no continuous backup")
+
 // ownSource completes source from the cluster's settings. The credentials are those of the nodes, if this machine has that file too.
 func (c connection) ownSource(ctx context.Context, source backup.Source) (backup.Source, error) {
 	b, err := c.BackupSettings(ctx)
@@ -74,7 +76,7 @@ func (c connection) ownSource(ctx context.Context, source backup.Source) (backup
 		return source, err
 	}
 	if b.IsZero() {
-		return source, fail(exitPrecondition, errors.New("the cluster has no continuous backup"), "start one with 'flotilla backup configure', or name a backup with --from")
+		return source, fail(exitPrecondition, errNoBackup, "start one with 'flotilla backup configure', or name a backup with --from")
 	}
 	source.URL, source.Endpoint, source.Region = b.To, cmp.Or(source.Endpoint, b.Endpoint), cmp.Or(source.Region, b.Region)
 	if _, err := os.Stat(b.Credentials); err == nil && b.Credentials != bucket.Metadata {

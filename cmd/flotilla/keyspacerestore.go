@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math"
@@ -129,12 +130,30 @@ func (sh *shell) keyspaceRestore(ctx context.Context, s *cmdline.Settings) error
 			return fileFault(x.fromFile(s.Text("from")))
 		}
 		r, err := c.openOwnBackup(ctx, source)
+		if errors.Is(err, errNoBackup) {
+			return fail(exitPrecondition, err, "name a backup or a file with --from; if the keyspace has lost its quorum, "+fromSurvivor(x.name))
+		}
 		if err != nil {
 			return err
 		}
 		defer r.Close()
 		return backupFault(x.fromBackup(r, moment, c.shipsTo(r, source)))
 	})
+}
+
+// fromSurvivor returns the commands that bring a keyspace back from a replica that is left.
+func fromSurvivor(name string) string {
+	return fmt.Sprintf("run 'flotilla keyspace export %s FILE --stale', then 'flotilla keyspace restore %[1]s --from FILE'", name)
+}
+
+// survivorNotes warns if the latest state of the backup would lose writes that a replica without a quorum still has. Such a keyspace
+// has no leader that could say how far its backup is behind.
+func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) []string {
+	if m != (backup.Moment{}) || live.State != protocol.GroupLeaderless || live.Revision <= saved {
+		return nil
+	}
+	return []string{fmt.Sprintf("the backup ends at revision %d, but a surviving replica has revision %d; to lose less, %s "+
+		"(once this restore is done, export %s-replaced-%d instead)", saved, live.Revision, fromSurvivor(live.Name), live.Name, live.Group)}
 }
 
 // fromBackup restores from the continuous backup. If that is the cluster's own, the cluster says whether its end is there.
@@ -169,6 +188,7 @@ func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) erro
 		if err := lost(live, state.Revision); err != nil {
 			return fail(exitCorrupt, err, fmt.Sprintf("nothing was changed; take what is there with --revision %d", state.Revision))
 		}
+		x.sh.tellNotes(survivorNotes(live, m, state.Revision))
 		if lagsBehind(live.Backup, wanted) {
 			x.sh.tellNotes([]string{fmt.Sprintf("the backup is %.0f s behind, and ends before that moment", live.Backup.BehindSeconds)})
 		}

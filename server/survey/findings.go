@@ -37,13 +37,13 @@ func Reverted(id wire.NodeID) protocol.Finding {
 	}
 }
 
-// groupFindings has the finding for groups in a state. Their names follow the text.
+// groupFindings has the finding for groups in the state that its code ends with. Their names follow the text.
 var groupFindings = []protocol.Finding{
-	{Level: protocol.LevelOutage, Code: protocol.GroupLeaderless, Text: "no leader in ", Next: "a group takes writes while a majority of its voters works"},
-	{Level: protocol.LevelOutage, Code: protocol.GroupStuck, Text: "no progress in ", Next: "see the leader's log, and check its disk"},
-	{Level: protocol.LevelFault, Code: protocol.GroupElecting, Text: "an election is under way in ", Next: "ask again in a few seconds"},
-	{Level: protocol.LevelFault, Code: protocol.GroupShort, Text: "too few working replicas in ", Next: "stop no further node until this has passed"},
-	{Level: protocol.LevelFault, Code: protocol.GroupUnknown, Text: "no report from any replica of ", Next: "ask a node that has a replica"},
+	{Level: protocol.LevelOutage, Code: "group_leaderless", Text: "no leader in "},
+	{Level: protocol.LevelOutage, Code: "group_stuck", Text: "no progress in ", Next: "see the leader's log, and check its disk"},
+	{Level: protocol.LevelFault, Code: "group_electing", Text: "an election is under way in ", Next: "ask again in a few seconds"},
+	{Level: protocol.LevelFault, Code: "group_short", Text: "too few working replicas in ", Next: "stop no further node until this has passed"},
+	{Level: protocol.LevelFault, Code: "group_unknown", Text: "no report from any replica of ", Next: "ask a node that has a replica"},
 }
 
 // ailments has the finding for a node's replicas in a state.
@@ -76,8 +76,11 @@ func (m *merger) judge() {
 		}
 	}
 	for _, f := range groupFindings {
-		if ids := byState[f.Code]; len(ids) > 0 {
-			m.find(f.Level, "group_"+f.Code, f.Text+Names("group", ids), f.Next)
+		if ids := byState[strings.TrimPrefix(f.Code, "group_")]; len(ids) > 0 {
+			if f.Code == "group_leaderless" {
+				f.Next = m.wayToALeader(nameOf)
+			}
+			m.find(f.Level, f.Code, f.Text+Names("group", ids), f.Next)
 		}
 	}
 	for i := range m.view.Findings {
@@ -113,18 +116,62 @@ func (m *merger) add(f protocol.Finding) {
 	}
 }
 
-// judgeCatalog names the way out if the nodes that are down leave group 0 without a majority.
-func (m *merger) judgeCatalog() {
-	var absent []wire.NodeID
+// absent returns the nodes that are down or removed.
+func (m *merger) absent() (absent []wire.NodeID) {
 	for _, n := range m.view.Nodes {
 		if !n.Reached || n.State == "removed" {
 			absent = append(absent, n.ID)
 		}
 	}
+	return absent
+}
+
+// The ways out for a keyspace whose quorum is gone for good. A surviving replica comes first, because it is usually ahead of the backup.
+const (
+	restoreKeyspace = "use `flotilla keyspace export NAME FILE --stale`, then `flotilla keyspace restore NAME --from FILE`; " +
+		"or from the backup, `flotilla keyspace restore NAME`"
+	deleteReplaced = "a restore has replaced it; when you no longer need it, use `flotilla keyspace delete NAME --unsafe-force`"
+)
+
+// wayToALeader returns the most urgent step for the groups without a leader. It suggests a recovery only if absent nodes are the cause.
+func (m *merger) wayToALeader(nameOf func(wire.GroupID) string) string {
+	var metadata, keyspace, replaced, other bool
+	absent := m.absent()
+	for _, g := range m.view.Groups {
+		switch {
+		case g.State != protocol.GroupLeaderless, quorumWithout(&g, absent):
+		case MajorityRemoved(m.view, &g): // judgeRemovals names the way out
+		case g.ID == wire.MetadataGroup:
+			metadata = true
+		case g.Kind != catalog.KeyspaceKind:
+			other = true
+		case isReplaced(nameOf(g.ID), g.ID):
+			replaced = true
+		default:
+			keyspace = true
+		}
+	}
+	const ifGone = "start the nodes that are down, which loses nothing; if they are gone for good, "
+	switch {
+	case metadata:
+		return ifGone + "recover group 0 first"
+	case keyspace:
+		return ifGone + "make sure that they are off, and for each keyspace " + restoreKeyspace
+	case other:
+		return ifGone + "use `flotilla member remove ID --unsafe-force`, then for groups of kv `flotilla group recover`"
+	case replaced:
+		return deleteReplaced
+	}
+	return "a group takes writes while a majority of its voters works"
+}
+
+// judgeCatalog names the way out if the nodes that are down leave group 0 without a majority.
+func (m *merger) judgeCatalog() {
+	absent := m.absent()
 	for _, g := range m.view.Groups {
 		if g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) {
 			m.find(protocol.LevelOutage, "catalog_without_majority", "group 0 has no majority: the cluster cannot be changed, but keyspaces with their own majority go on",
-				"start the nodes that are down; if they are gone for good, use `flotilla cluster recover --gone IDS` (docs/reference/recovery.md, \"Group 0 has lost its majority\")")
+				"start the nodes that are down; if they are gone for good, use `flotilla cluster recover --gone IDS`")
 		}
 	}
 }
@@ -138,11 +185,11 @@ func (m *merger) judgeRemovals(nameOf func(wire.GroupID) string) {
 		case g.ID == wire.MetadataGroup, g.State == protocol.GroupOK, !MajorityRemoved(m.view, &g):
 			continue
 		case g.Kind != catalog.KeyspaceKind:
-			next = "for groups of kv, use `flotilla group recover` (docs/reference/recovery.md, \"A group of kv has lost its majority\")"
+			next = "for groups of kv, use `flotilla group recover`"
 		case isReplaced(nameOf(g.ID), g.ID):
-			next = "a restore has replaced it; when you no longer need it, use `flotilla keyspace delete NAME --unsafe-force`"
+			next = deleteReplaced
 		default:
-			next = "use `flotilla keyspace restore NAME`; without a backup, add --from FILE after `flotilla keyspace export NAME FILE --stale`"
+			next = restoreKeyspace
 		}
 		byNext[next] = append(byNext[next], g.ID)
 	}
@@ -291,7 +338,7 @@ func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 		m.find(protocol.LevelOutage, "majority_out_of_service", "a majority is out of service and is being mended in "+Names("group", mending),
 			"wait for the transfers and the rebuilding after them; keep the other nodes running, because one may have the only sound replica")
 	}
-	const wayOut = "stop all nodes and use `flotilla offline save` (docs/reference/recovery.md, \"A majority is gone\")"
+	const wayOut = "stop all nodes and use `flotilla offline save`"
 	var next string
 	switch {
 	case len(lost) == 0:

@@ -68,7 +68,7 @@ func (m *merger) judgeKeyspaces() {
 			filling = append(filling, k.Name)
 		}
 	}
-	const next = "delete keys and compact, or raise the quota with `flotilla keyspace quota`"
+	const next = "see what fills it with `flotilla keyspace show NAME`; delete keys and compact, or raise the quota with `flotilla keyspace quota`"
 	if len(full) > 0 {
 		m.find(protocol.LevelWarning, "keyspace_full", "no space for puts in "+Names("keyspace", full), next)
 	}

@@ -216,7 +216,7 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 		return cmp.Compare(b.Backup.BehindSeconds, a.Backup.BehindSeconds)
 	})
 	for _, k := range backedUp[:min(len(backedUp), labelledKeyspaces)] {
-		gauge("keyspace_backup_behind_seconds", "Age of the oldest change that the backup lacks, of a keyspace that this node leads.", k.Backup.BehindSeconds, k.Name)
+		gauge("keyspace_backup_behind_seconds", "Age of the oldest change that the backup lacks, for the hundred keyspaces led here that are most behind.", k.Backup.BehindSeconds, k.Name)
 	}
 }
 
@@ -236,7 +236,7 @@ func collectUsage(ch chan<- prometheus.Metric, k *protocol.KeyspaceStatus) {
 	counter("bytes_total", bytes, "direction", "sent", total.SentBytes)
 	for limit, count := range k.Usage.Refused.ByLimit() {
 		if *count > 0 {
-			counter("refusals_total", "What a limit of this node has refused to one of the busiest keyspaces.", "limit", limit, *count)
+			counter("refusals_total", "What a limit of this node has refused to one of the busiest keyspaces, from its first refusal on.", "limit", limit, *count)
 		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/findings"
 	"flotilla/raft/wire"
 )
 
@@ -22,6 +23,9 @@ const kvPrefix = "/v1/kv/"
 
 // browsePrefix is where the paths of Config.Browse begin.
 const browsePrefix = "/v1/keyspaces/"
+
+// manualPrefix is where the paths of Config.Manual begin.
+const manualPrefix = "/docs/"
 
 // Handler returns the HTTP handler for the key-value API, status, health, metrics and live page. The http.Server must limit
 // headers, times and connections. Mount it on a mux of your own: imported packages add unguarded routes, such as /debug/vars,
@@ -34,6 +38,7 @@ func (s *Server) routes() http.Handler {
 	mux.HandleFunc("GET /livez", s.livez)
 	mux.HandleFunc("GET /readyz", s.readyz)
 	mux.HandleFunc("GET /{$}", s.page)
+	mux.HandleFunc("GET "+manualPrefix, s.manual)
 	mux.HandleFunc("GET /version", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, http.StatusOK, s.cfg.Version) })
 	mux.HandleFunc("GET /v1/status", s.refusing(s.status))
 	if s.cfg.Metrics != nil {
@@ -74,6 +79,14 @@ func (s *Server) routes() http.Handler {
 	return http.NewCrossOriginProtection().Handler(root) // a web page elsewhere must not write through a browser
 }
 
+func (s *Server) manual(w http.ResponseWriter, r *http.Request) {
+	if s.cfg.Manual == nil {
+		http.Error(w, "This program does not hold the manual. Read "+findings.Page+" in flotilla's source, or run: flotilla explain", http.StatusNotFound)
+		return
+	}
+	s.cfg.Manual.ServeHTTP(w, r)
+}
+
 // refusing makes a handler of serve, which either answers or returns the error to answer with.
 func (s *Server) refusing(serve func(http.ResponseWriter, *http.Request) *wire.Error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -107,7 +120,7 @@ func otherMethod(w http.ResponseWriter, r *http.Request, allowed string) {
 	}
 }
 
-// open reports whether r needs no authorization. Terse health checks and the static page reveal nothing.
+// open reports whether r needs no authorization. Terse health checks, the static page and the manual reveal nothing.
 func open(r *http.Request) bool {
 	switch r.URL.Path {
 	case "/", "/livez":
@@ -115,7 +128,7 @@ func open(r *http.Request) bool {
 	case "/readyz":
 		return !r.URL.Query().Has("verbose")
 	}
-	return false
+	return strings.HasPrefix(r.URL.EscapedPath(), manualPrefix)
 }
 
 // authorize requires the bearer token of this hash, a client certificate or a local Host header, as configured.

@@ -256,7 +256,7 @@ func TestStatusVersionMetricsAndPage(t *testing.T) {
 // like.
 func TestTokenGuardsEveryPath(t *testing.T) {
 	registry := prometheus.NewRegistry()
-	w := newWeb(t, Config{Token: []byte("secret"), Metrics: registry, Debug: true})
+	w := newWeb(t, Config{Token: []byte("secret"), Metrics: registry, Debug: true, Manual: http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})})
 	for _, p := range []struct{ method, path string }{
 		{"GET", "/v1/status"},
 		{"GET", "/v1/keys"},
@@ -273,6 +273,7 @@ func TestTokenGuardsEveryPath(t *testing.T) {
 		{"GET", "/debug/pprof/"},
 		{"GET", "/debug/pprof/heap"},
 		{"GET", "/anything"},
+		{"GET", "/docs%2f../metrics"},
 		{"POST", "/v1/status"},
 	} {
 		for name, header := range map[string][]string{
@@ -287,7 +288,7 @@ func TestTokenGuardsEveryPath(t *testing.T) {
 			t.Errorf("%s %s with the token: %d", p.method, p.path, status)
 		}
 	}
-	for _, path := range []string{"/", "/livez", "/readyz"} {
+	for _, path := range []string{"/", "/livez", "/readyz", "/docs/troubleshooting.md"} {
 		if status, _, _ := w.do(t, "GET", path, ""); status != 200 {
 			t.Errorf("%s: %d", path, status)
 		}

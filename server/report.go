@@ -131,11 +131,11 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 	}
 	if len(h.Disputed) > 0 { // the text names no node, so that the survey has it once
 		find(protocol.LevelFault, "replicas_disagree", "the replicas differ, and no majority of them agrees, in "+groupNames(h.Disputed),
-			`start the members that are down; if all run, choose a replica to keep (docs/reference/recovery.md, "Replicas that differ")`)
+			`start the members that are down; if all run, choose a replica to keep`)
 	}
 	if len(h.Spared) > 0 {
 		find(protocol.LevelFault, "replica_outvoted", fmt.Sprintf("node %d differs from a majority, and still serves, in %s", self, groupNames(h.Spared)),
-			`its log says why; move earlier files out of its diverged/, make room, or start missing voters (docs/reference/recovery.md, "Replicas that differ")`)
+			`its log says why; move earlier files out of its diverged/, make room, or start missing voters`)
 	}
 	if len(h.Diverged) > 0 {
 		find(protocol.LevelWarning, "replica_diverged", fmt.Sprintf("node %d has differed from a majority in %s", self, groupNames(h.Diverged)),

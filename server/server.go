@@ -49,6 +49,8 @@ type Config struct {
 	// Browse serves /v1/keyspaces/{keyspace}/{what}, the page's browser of keys. It must check the caller's rights in the keyspace
 	// itself. Server.Browse of package server/etcd fits. If it is nil, the page shows no keys.
 	Browse http.HandlerFunc
+	// Manual serves /docs/, where the links of findings lead. It is open to all callers. If it is nil, the answer names the file to read.
+	Manual http.Handler
 	// Findings returns further findings for this node's part of the status. It must not block, and may be nil. Node.Findings of
 	// package server/keyspaces fits.
 	Findings func() []protocol.Finding
@@ -134,7 +136,7 @@ func newServer(host Host, cfg Config, l limits) *Server {
 	}
 	if cfg.Registerer != nil && cfg.Audit != nil {
 		cfg.Registerer.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{
-			Name: "flotilla_audit_lost_total", Help: "Events that got no line in the audit log, because of a flood or of its disk.",
+			Name: "flotilla_audit_lost_total", Help: "Events that got no line in the audit log, because of a flood or of its disk. Only with --audit-log.",
 		}, func() float64 { return float64(cfg.Audit.Lost()) }))
 	}
 	empty := &catalog.View{}

@@ -1,10 +1,12 @@
 package protocol
 
 import (
+	"encoding/json"
 	"math"
 	"slices"
 	"time"
 
+	"flotilla/internal/findings"
 	"flotilla/raft/wire"
 )
 
@@ -81,6 +83,15 @@ type Finding struct {
 	// From and To are the ends of a link that is down, the lower id first. They travel from VersionAccess on.
 	From wire.NodeID `json:"from,string,omitzero" record:",optional"`
 	To   wire.NodeID `json:"to,string,omitzero" record:",optional"`
+}
+
+// MarshalJSON adds the field "runbook", the link to the finding's entry in the manual. It is relative to a node's HTTP address.
+func (f Finding) MarshalJSON() ([]byte, error) {
+	type fields Finding // without this method
+	return json.Marshal(struct {
+		fields
+		Runbook string `json:"runbook,omitzero"`
+	}{fields(f), findings.Runbook(f.Code)})
 }
 
 // Summary counts nodes and groups. Removed nodes do not count.

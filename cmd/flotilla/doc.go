@@ -51,6 +51,7 @@
 //
 // The rest works on files (cert.go, certrights.go, offline*.go, snapshot*.go, config.go) or asks a node over HTTP (health.go).
 // kubernetes.go has the jobs of the Helm chart, whose work is in internal/chart.
+// explain.go prints entries of the manual, which internal/manual finds and also serves as web pages.
 // version.go names the release, and latencies.go keeps the times that bench prints.
 //
 // # Adding a command

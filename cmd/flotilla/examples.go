@@ -11,6 +11,12 @@ var examples = map[string][]string{
 	"dev kill":    {"flotilla dev kill 2"},
 	"dev restart": {"flotilla dev restart 2"},
 
+	"explain": {
+		"flotilla explain group_leaderless",
+		"flotilla explain FlotillaKeyspaceFull",
+		"flotilla explain database space exceeded",
+	},
+
 	"etcd put": {
 		"flotilla etcd put greeting hello",
 		"flotilla etcd put settings - --keyspace team-a < settings.json",

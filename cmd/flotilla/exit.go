@@ -124,7 +124,7 @@ func classify(err error) *exitError {
 	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !diskspace.Full(err):
 		return &exitError{exitUnhealthy, "fenced_log", err, "the disk failed a commit: check it, then start the node again"}
 	case is[*logstore.CorruptionError](err) && errors.Is(err, context.DeadlineExceeded):
-		return fail(exitCorrupt, err, "start the other nodes, then this one again; if they make no majority without it, see docs/reference/recovery.md, \"A majority is gone\"")
+		return fail(exitCorrupt, err, "start the other nodes, then this one again; if they make no majority without it, see: flotilla explain lost quorum")
 	case is[*logstore.CorruptionError](err), is[*catalog.CorruptionError](err):
 		return fail(exitCorrupt, err, "look closer with: flotilla offline verify --data DIR")
 	case errors.As(err, &remote):

@@ -87,7 +87,7 @@ Short forms: flotilla put, get, del, scan stand for flotilla kv ...`,
 		Commands: []*cli.Command{
 			serveCommand(sh), devCommand(sh),
 			etcdCommand(sh), keyspaceCommand(sh), applyCommand(sh), kvCommand(sh),
-			statusCommand(sh), healthCommand(sh), groupCommand(sh), memberCommand(sh), clusterCommand(sh), benchCommand(sh),
+			statusCommand(sh), explainCommand(sh), healthCommand(sh), groupCommand(sh), memberCommand(sh), clusterCommand(sh), benchCommand(sh),
 			certCommand(sh), offlineCommand(sh), snapshotCommand(sh), backupCommand(sh),
 			configCommand(sh), kubernetesCommand(sh), versionCommand(sh),
 			cmdline.CompletionCommand(), cmdline.CandidatesCommand(), cmdline.ManCommand(manFrame),

@@ -10,6 +10,7 @@ import (
 	"syscall"
 	"time"
 
+	"flotilla/cmd/flotilla/internal/manual"
 	"flotilla/internal/node"
 	"flotilla/internal/peeraddr"
 	"flotilla/quictransport/pki"
@@ -33,7 +34,7 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (_ *node.N
 		return nil, err
 	}
 	cfg.Server = server.Config{
-		Token: token, Debug: o.http.debug, Version: versionInfo(), CutOffAfter: o.cutOffAfter,
+		Token: token, Debug: o.http.debug, Version: versionInfo(), CutOffAfter: o.cutOffAfter, Manual: new(manual.Site),
 		ClientCerts: o.http.tls && !isLoopback(o.http.addr), LocalNames: !o.http.tls && len(token) == 0,
 	}
 	names := peeraddr.Load(ctx, o.node.Dir)

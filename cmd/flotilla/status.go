@@ -13,6 +13,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/internal/findings"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -97,6 +98,9 @@ func verdict(st *client.Status) string {
 		fmt.Fprintf(&text, "\n  %-8s %s", f.Level, f.Text)
 		if f.Next != "" {
 			fmt.Fprintf(&text, "\n  %-8s next: %s", "", f.Next)
+		}
+		if findings.Runbook(f.Code) != "" {
+			fmt.Fprintf(&text, "\n  %-8s help: flotilla explain %s", "", f.Code)
 		}
 	}
 	return text.String()

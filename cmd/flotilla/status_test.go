@@ -67,3 +67,15 @@ func TestStatusTables(t *testing.T) {
 	st.Verdict = ""
 	shows(true, "\nno verdict: ", "\n100 1 ")
 }
+
+func TestKnownFindingsLinkToTheirEntries(t *testing.T) {
+	st := client.Status{Verdict: protocol.Degraded, Findings: []protocol.Finding{{Code: "of_a_newer_node"}, {Code: "disk", Node: 2}}}
+	if text := verdict(&st); !strings.HasSuffix(text, "help: flotilla explain disk") || strings.Count(text, "help:") != 1 {
+		t.Errorf("the table has\n%s", text)
+	}
+	var out strings.Builder
+	err := printJSON(&out, st)
+	if text := out.String(); err != nil || !strings.Contains(text, `"node":"2","runbook":"docs/troubleshooting.md#disk"}`) || strings.Count(text, "runbook") != 1 {
+		t.Errorf("the JSON is %s, %v", text, err)
+	}
+}

@@ -205,6 +205,7 @@ tests:
             exp_annotations:
               summary: The node refuses clients because other keyspaces hold its memory budget. Have those close watches and connections, or raise --memory.
               description: "The largest holders: a (1MiB)"
+              runbook_url: http://localhost:7480/docs/troubleshooting.md#memory_full
   - interval: 4m
     input_series:
       - {series: 'flotilla_upgrade_top_level{cluster="bad",instance="1"}', values: 4+0x5100}

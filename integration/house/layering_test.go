@@ -61,6 +61,8 @@ var storeys = map[string]int{
 	"internal/voters":     0,
 	"internal/udpaddr":    0,
 	"internal/logpipe":    0,
+	"internal/findings":   0,
+	"docs":                0,
 	"internal/visible":    0,
 
 	"kv/kvwire":              1,
@@ -147,6 +149,7 @@ var storeys = map[string]int{
 
 	"cmd/flotilla/internal/autopsy":    7,
 	"cmd/flotilla/internal/progress":   7,
+	"cmd/flotilla/internal/manual":     7,
 	"cmd/flotilla/internal/escape":     7,
 	"server/backup/bucket":             1,
 	"server/backup":                    8,

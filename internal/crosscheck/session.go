@@ -244,7 +244,7 @@ func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *state
 	default:
 		c.notes.set(note{Group: s.group, Index: s.own.Index, Disputed: true})
 		c.cfg.Log.Error("the replicas of a group differ and no majority agrees: nothing is discarded", "group", s.group,
-			"hashes", describe(votes), "next", `see docs/reference/recovery.md, "Replicas that differ"`)
+			"hashes", describe(votes), "next", "see docs/reference/recovery.md#replicas-that-differ")
 	}
 }
 
@@ -271,7 +271,7 @@ func (c *Checker) condemn(s *session, sample Sample, votes []vote, members *wire
 		c.mu.Unlock()
 		c.notes.set(note{Group: s.group, Index: s.own.Index, Spared: true})
 		c.cfg.Log.Error("a replica differs from a majority of its group, but stays in service", "group", s.group, "why", err,
-			"hashes", describe(votes), "next", `see docs/reference/recovery.md, "Replicas that differ"`)
+			"hashes", describe(votes), "next", "see docs/reference/recovery.md#replicas-that-differ")
 		return
 	}
 	c.notes.forget(s.group) // it is no longer spared

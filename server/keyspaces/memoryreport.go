@@ -131,8 +131,8 @@ func (c memoryCollector) each(r memoryReport, send func(prometheus.Metric)) {
 	gauge("memory_budget_used_bytes", "The part of the memory budget that is in use.", all.Used())
 	gauge("memory_budget_full", "1 while some keyspace is refused memory because others hold it.", full)
 	gauge("leases_memory_bytes", "The memory of the deadlines of leases.", r.leaseBytes)
-	gauge("leases_overflow", "Leases whose deadlines have no room in memory, and that may expire late.", overflow)
+	gauge("leases_overflow", "Leases whose deadlines do not fit in memory, and that may expire late.", overflow)
 	for _, g := range largest(r.held, labelledHolders) {
-		gauge("keyspace_memory_bytes", "What one of the largest holders has of the memory budget.", r.held[g], c.node.holderName(g))
+		gauge("keyspace_memory_bytes", "What one of the ten largest holders has of the memory budget. '(no keyspace)' is operators' connections and logins.", r.held[g], c.node.holderName(g))
 	}
 }

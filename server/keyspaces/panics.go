@@ -39,7 +39,7 @@ func (n *Node) guardFindings() (list []protocol.Finding) {
 		list = append(list, protocol.Finding{
 			Level: either(time.Since(r.Last) < panicIsFault, protocol.LevelFault, protocol.LevelWarning), Code: "panic", Node: self,
 			Text: fmt.Sprintf("node %d: %v (%d so far)", self, r.Fault, r.Count),
-			Next: `this is a bug: report it with the stack in that node's log (docs/reference/recovery.md, "A bug that one keyspace meets")`,
+			Next: `this is a bug: report it with the stack in that node's log`,
 		})
 	}
 	var closed []string

@@ -92,7 +92,7 @@ func (n *Node) replacedFindings() []protocol.Finding {
 		Level: protocol.LevelWarning, Code: "replaced_kept",
 		Text: "no majority has confirmed the restore, so later acknowledged writes may be only in " + survey.Names("keyspace", kept),
 		Next: "stop or reconnect its nodes that are cut off; once it has a leader, use `flotilla keyspace copy` and look for such writes " +
-			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it (docs/reference/backup.md)",
+			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it",
 	}}
 }
 

@@ -64,7 +64,7 @@ func (c *Collector) Collect(ch chan<- prometheus.Metric) {
 	r.collect(ch)
 }
 
-// sendFunc sends one series. labels holds pairs of a name and a value. Scripts rely on all names (docs/reference/interfaces.md).
+// sendFunc sends one series. labels holds pairs of a name and a value. Scripts rely on all names (docs/reference/metrics.md).
 type sendFunc func(name, help string, value float64, labels ...string)
 
 func sender(ch chan<- prometheus.Metric, kind prometheus.ValueType) sendFunc {
@@ -89,37 +89,37 @@ func (r *reading) collect(ch chan<- prometheus.Metric) {
 	gauge("upgrade_top_level", "The highest upgrade level that this node knows.", float64(level.Top))
 	gauge("certificate_expiry_seconds", "Unix time at which the node's certificate expires.", float64(r.expires.Unix()))
 	if r.expiry.Authority {
-		gauge("authority_expiry_seconds", "Unix time at which the signing authority expires, if that is before the node's certificate.", float64(r.expiry.At.Unix()))
+		gauge("authority_expiry_seconds", "Unix time at which the CA expires, if that is before the node's certificate.", float64(r.expiry.At.Unix()))
 	}
-	gauge("short_groups", "Groups of the cluster with fewer working voters than wanted, as far as this node knows.", float64(r.short))
+	gauge("short_groups", "Under-replicated groups of the cluster. Take the maximum over the nodes: only its own node and its leader know that a replica is out of service.", float64(r.short))
 	gauge("behind_replicas", "Replicas on this node that await a snapshot, or lack what their leader applied a while ago.", float64(r.behind))
 	for kind, n := range map[string]int64{
 		"log": r.disk.Log, "snapshots": r.disk.Snapshots, "catalog": r.disk.Catalog, "keyspaces": r.disk.Keyspaces, "evidence": r.disk.Evidence,
 	} {
-		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog, keyspaces, evidence.", float64(n), "kind", kind)
+		gauge("disk_used_bytes", "Size of the node's files: log, snapshots, catalog, keyspaces, evidence. With many files, it is measured once a minute.", float64(n), "kind", kind)
 	}
 	if r.disk.Free >= 0 {
-		gauge("disk_free_bytes", "Room left on the file system of the data directory.", float64(r.disk.Free))
+		gauge("disk_free_bytes", "Free space on the file system of the data directory.", float64(r.disk.Free))
 	}
 	ch <- histogram("commit_seconds", "Time from a proposal at this node until it was applied.", &r.CommitTimes)
-	ch <- histogram("log_sync_seconds", "Time per durable write of the log.", &r.Engine.CommitTimes)
+	ch <- histogram("log_sync_seconds", "Time per durable write of the log (WAL fsync).", &r.Engine.CommitTimes)
 	count("snapshot_sent_bytes_total", "Bytes of snapshots sent.", float64(r.Snapshots.SentBytes))
 	count("snapshot_received_bytes_total", "Bytes of snapshots received.", float64(r.Snapshots.ReceivedBytes))
 	count("snapshot_resumed_total", "Transfers of snapshots that went on where an earlier one had got to.", float64(r.Snapshots.Resumed))
 	count("log_fdatasyncs_total", "Calls of fdatasync by the log.", float64(r.Log.Fdatasyncs))
 	count("log_commits_total", "Disk commits of the log.", float64(r.Log.Commits))
 	for outcome, n := range map[string]uint64{"applied": r.Proposals.Applied, "not_applied": r.Proposals.NotApplied, "unknown": r.Proposals.Unknown} {
-		count("proposals_total", "Proposals made at this node, by outcome: applied, not_applied, unknown.", float64(n), "outcome", outcome)
+		count("proposals_total", "Proposals made at this node, by outcome: applied, not_applied, unknown. They include its own, which it repeats until group 0 has a leader.", float64(n), "outcome", outcome)
 	}
-	count("scrub_passes_total", "Passes over all files that came to their end.", float64(r.Scrub.Passes))
-	count("scrub_bytes_total", "Bytes of records and states read by such passes.", float64(r.Scrub.Bytes))
-	count("scrub_failed_total", "Passes that ended early.", float64(r.Scrub.Failed))
+	count("scrub_passes_total", "Completed passes of the scrub over all files.", float64(r.Scrub.Passes))
+	count("scrub_bytes_total", "Bytes of records and states read by the scrub.", float64(r.Scrub.Bytes))
+	count("scrub_failed_total", "Passes of the scrub that ended early.", float64(r.Scrub.Failed))
 	for part, n := range map[string]uint64{
 		"log": r.Scrub.DamagedLogs, "snapshots": r.Scrub.DamagedSnapshots, "keyspaces": r.Scrub.DamagedKeyspaces, "catalog": r.Scrub.DamagedCatalogs,
 	} {
-		count("scrub_damaged_total", "Replicas and files found damaged by passes.", float64(n), "part", part)
+		count("scrub_damaged_total", "Replicas and files found damaged by the scrub: log, snapshots, keyspaces, catalog.", float64(n), "part", part)
 	}
-	gauge("scrub_last_pass_seconds", "Unix time at which the last pass was done, 0 before.", float64(max(r.Scrub.Last.Unix(), 0)))
+	gauge("scrub_last_pass_seconds", "Unix time at which the scrub last completed a pass, 0 before.", float64(max(r.Scrub.Last.Unix(), 0)))
 	r.checks(gauge, count)
 	transfers(r.transfers, gauge)
 	engine(&r.Engine, ch, gauge, count)
@@ -129,9 +129,9 @@ func (r *reading) collect(ch chan<- prometheus.Metric) {
 func (r *reading) checks(gauge, count sendFunc) {
 	s := &r.Checks
 	for outcome, n := range map[string]uint64{"agreed": s.Agreed, "outvoted": s.Outvoted, "disputed": s.Disputed, "inconclusive": s.Inconclusive} {
-		count("checks_total", "Comparisons of a replica here with the others of its group, by outcome.", float64(n), "outcome", outcome)
+		count("checks_total", "Comparisons of a replica here with the others of its group, by outcome: agreed, outvoted, disputed, inconclusive.", float64(n), "outcome", outcome)
 	}
-	count("check_bytes_total", "Bytes of state hashed for such comparisons.", float64(s.Bytes))
+	count("check_bytes_total", "Bytes of state hashed to compare replicas.", float64(s.Bytes))
 	gauge("diverged_replicas", "Replicas here that have differed from a majority, until their evidence is removed.", float64(len(r.health.Diverged)))
 	gauge("outvoted_replicas", "Replicas here that differ from a majority and still serve.", float64(len(r.health.Spared)))
 	gauge("disputed_groups", "Groups with a replica here whose replicas differ without a majority.", float64(len(r.health.Disputed)))
@@ -150,19 +150,19 @@ func transfers(moving []flotilla.Transfer, gauge sendFunc) {
 	}
 	for _, d := range []courier.Direction{courier.In, courier.Out} {
 		gauge("snapshot_transfers", "Snapshots on their way from and to this node now.", float64(number[d]), "direction", string(d))
-		gauge("snapshot_transfers_left_bytes", "Bytes that those still lack at their receivers.", float64(left[d]), "direction", string(d))
+		gauge("snapshot_transfers_left_bytes", "Bytes that the running snapshot transfers have yet to deliver.", float64(left[d]), "direction", string(d))
 	}
 }
 
 func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFunc) {
 	gauge("up", "1 while the loop runs and the log takes commits.", map[bool]float64{true: 1}[s.Up])
-	count("turns_total", "Passes of the workers.", float64(s.Turns))
+	count("turns_total", "Passes of the Raft workers over their groups.", float64(s.Turns))
 	buckets, sum := map[float64]uint64{}, uint64(0)
 	for i, bound := range s.TurnBounds {
 		sum += s.TurnTimes[i]
 		buckets[bound.Seconds()] = sum
 	}
-	ch <- prometheus.MustNewConstHistogram(describe("turn_seconds", "Time per turn."), s.Turns, s.TurnTime.Seconds(), buckets)
+	ch <- prometheus.MustNewConstHistogram(describe("turn_seconds", "Time per pass of a Raft worker."), s.Turns, s.TurnTime.Seconds(), buckets)
 	count("metadata_acquisitions_total", "Acquisitions of the leadership of group 0; each raises the epoch by one.", float64(s.Acquisitions))
 	count("work_total", "Commands appended here as the leader, and linearizable reads answered here; large ones count as several. It rises every ten seconds.", float64(s.Work))
 	count("applied_commands_total", "Commands applied by the replicas here.", float64(s.CommandsApplied))
@@ -172,7 +172,7 @@ func engine(s *multiraft.Stats, ch chan<- prometheus.Metric, gauge, count sendFu
 	gauge("groups", "Groups with a replica here.", float64(s.Groups))
 	gauge("leader_groups", "Groups led by this node.", float64(s.Led))
 	gauge("pending_groups", "Groups with callers waiting.", float64(s.Pending))
-	gauge("waiting_bytes", "Room taken by everything that waits.", float64(s.WaitingBytes))
+	gauge("waiting_bytes", "Memory held by the requests that wait in the Raft engine.", float64(s.WaitingBytes))
 	gauge("quarantined_groups", "Groups out of service on this node.", float64(s.Quarantined))
 	gauge("sleeping_groups", "Groups whose replica here sleeps.", float64(s.Asleep))
 	gauge("leaderless_groups", "Groups whose replica here is in service and knows no leader.", float64(s.Leaderless))

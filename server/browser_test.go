@@ -43,6 +43,7 @@ func openBrowser(t *testing.T, program string) *browser {
 	b := &browser{t: t, commands: commands, replies: bufio.NewReader(replies)}
 	tab := b.call("Target.createTarget", params{"url": "about:blank"}).TargetID
 	b.session = b.call("Target.attachToTarget", params{"targetId": tab, "flatten": true}).SessionID
+	b.call("Runtime.enable", params{})
 	return b
 }
 
@@ -65,12 +66,16 @@ func (b *browser) call(method string, p params) browserResult {
 		orFatal(b.t, err)
 		var reply struct {
 			ID     int
+			Method string
 			Error  any
 			Result browserResult
 		}
 		orFatal(b.t, json.Unmarshal(message[:len(message)-1], &reply))
 		if reply.Error != nil && method != "Runtime.evaluate" { // a navigation may interrupt that, and await asks again
 			b.t.Fatalf("%s: %v", method, reply.Error)
+		}
+		if reply.Method == "Runtime.exceptionThrown" {
+			b.t.Errorf("the page has thrown an exception: %s", message)
 		}
 		if reply.ID == b.lastID {
 			return reply.Result

@@ -140,6 +140,9 @@ func TestKeyspacesInBrowser(t *testing.T) {
 	b.sees("totals", "10,000 in all")
 	b.sees("keyspaces", "NOSPACE")
 	b.look("keyspaces", "Healthy")
+	const warnings = `findings([1, 2, 3].map(n => ({level: "warning", code: "same", text: "node " + n, next: ""}))), `
+	b.await(warnings + `$("findings").children.length === 1 && $("findings").innerText.includes("2 more like it")`)
+	b.await(warnings + `$("findings").querySelector("button")?.click(), $("findings").children.length === 3`)
 	b.eval(`$("columns").querySelector("[value=keys]").click()`)
 	b.sees("keyspaces", "team-9980")
 	b.eval(`$("next").click()`)

@@ -13,7 +13,7 @@ const tones = {
 const toneOf = state => tones[state] ?? "warn";
 const $ = id => document.getElementById(id);
 const count = n => n.toLocaleString("en");
-let heard = null, typing = 0, allGroups = false, opened = "", token = sessionStorage.getItem("flotilla-token") ?? "";
+let heard = null, typing = 0, allGroups = false, allFindings = false, opened = "", token = sessionStorage.getItem("flotilla-token") ?? "";
 
 // visible spells out the characters that have no shape or would reorder the text, because events and findings quote users.
 const visible = text => text.replace(/(?![\n\t\ufe0f])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}\p{DI}]/gu, c => `\\u{${c.codePointAt(0).toString(16).padStart(4, "0")}}`);
@@ -72,6 +72,18 @@ function announce(tone, verdict, meaning) {
 function finding(f) {
   const runbook = f.runbook ? [" ", Object.assign(el("a", "runbook", "What to do"), { href: f.runbook, target: "_blank" })] : [];
   return el("li", "", badge(f.level), el("div", "", el("p", "", f.text), el("p", "soft", ...prose(f.next), ...runbook)));
+}
+
+// findings shows only the first of the warnings of one kind until the reader asks, so that one for each node does not push the
+// keyspaces off the screen.
+function findings(all) {
+  fill("findings", ...all.flatMap(f => {
+    const alike = f.level === "warning" && !allFindings ? all.filter(other => other.level === f.level && other.code === f.code) : [f];
+    if (alike[0] !== f) return [];
+    const item = finding(f);
+    if (alike.length > 1) item.querySelector("p").append(" ", el("button", "plain", `and ${alike.length - 1} more like it`));
+    return [item];
+  }));
 }
 
 // chart draws series, which maps the class of a path to one value a second. NaN leaves a gap.
@@ -176,7 +188,7 @@ function show(s) {
   const transfers = s.all_transfers ?? s.transfers.map(x => ({ ...x, node: s.node }));
   announce(...verdicts[s.verdict] ?? ["", "No verdict", "This is what one node knows."]);
   if (s.summary) summary(s.summary);
-  fill("findings", ...(s.findings ?? []).map(finding));
+  findings(s.findings ?? []);
   charts(s.traffic ?? [], members.some(n => !n.report));
   fill("nodes", ...members.map(n => node(n, s)));
   fill("removed", removed.length ? "Removed: " + removed.map(n => n.id).join(", ") : "");
@@ -199,7 +211,7 @@ async function poll() {
     if (asked !== question()) return; // the reader has moved on, and another poll is under way
     $("ask").hidden = !r.headers.has("WWW-Authenticate");
     if (r.ok) {
-      fill("cluster", body.cluster);
+      fill("cluster", body.cluster === "flotilla" ? "" : body.cluster); // the default name would repeat the logo
       fill("pulse", `live from node ${body.node}`);
       fill("identity", `Cluster ${body.cluster_id} · epoch ${body.epoch}`);
       if (opened) tenant(body, opened);
@@ -223,6 +235,12 @@ $("ask").addEventListener("submit", event => {
   token = $("token").value.trim();
   sessionStorage.setItem("flotilla-token", token);
   navigate();
+});
+
+$("findings").addEventListener("click", ({ target }) => {
+  if (target.tagName !== "BUTTON") return;
+  allFindings = true;
+  poll();
 });
 
 $("unfold").addEventListener("click", () => {

@@ -54,6 +54,7 @@ func TestPageInBrowser(t *testing.T) {
 	b.sees("groups", "2 · out of service")
 	b.sees("findings", "checksum mismatch in <table>")
 	b.sees("findings", "certificate of node 2 expires")
+	b.await(`$("findings").querySelector("a").href.includes("/docs/troubleshooting.md#")`)
 	b.await(`$("nodes").querySelector("dd.warn:last-child") !== null`)
 	b.look("degraded", "Degraded")
 

@@ -12,7 +12,7 @@ function resetDiagnosis() {
   inquiry = {};
   fill("space", el("p", "soft", "Measuring…"));
   for (const id of ["prefixes", "prefix-note", "clients", "slow", "callers-note"]) fill(id);
-  $("expiring").hidden = $("compact").hidden = true;
+  $("expiring").hidden = $("compact").hidden = $("callers").hidden = true;
 }
 
 async function diagnose(k) {
@@ -54,7 +54,7 @@ function showSpace(s, k) {
   const legend = (kind, name, bytes) => el("div", "row", el("span", "legend " + kind, name), el("b", "", size(bytes)));
   fill("space", stack(s, Math.max(k.quota_bytes, used)),
     legend("live", "Live data", s.live_bytes), legend("history", "History", s.history_bytes), legend("", "Free", Math.max(0, k.quota_bytes - used)),
-    el("p", "soft below", `Automatic compaction: ${value} (${source === "flags" ? "the default of node " + s.node : "set for the " + source}), which keeps ${keeps}. `,
+    el("p", "soft below", `Automatic compaction: ${value} (${source === "flags" ? "the default of node\u00a0" + s.node : "set for the " + source}), which keeps ${keeps}. `,
       s.compact_revision ? `Last compacted at revision ${count(s.compact_revision)}.` : "Never compacted."),
     el("p", "below", ...k.measured && s.live_bytes >= nearlyFull * k.quota_bytes ?
       prose(`Live data alone takes ${percent(s.live_bytes, k.quota_bytes)} of the quota. Delete keys and then compact, or raise it with \`flotilla keyspace quota\`.`) : []));
@@ -80,7 +80,7 @@ function showPrefixes(s, keyspace, hidden) {
     ["Keys", "number", r => figure(r.keys)])] : [el("h3", "", "Largest prefixes")]);
   let note = [`${estimated ? "Estimated from a random sample" : "Counted"} at revision ${count(revision ?? 0)}.`];
   if (s.node === "0") note = ["Not known."];
-  else if (hidden.login) note = ["Prefixes and ranges are shown only to a user who may read all keys. ", link("Log in", { keyspace, view: "keys" })];
+  else if (hidden?.login) note = ["Prefixes and ranges are shown only to a user who may read all keys. ", link("Log in", { keyspace, view: "keys" })];
   else if (hidden) note = prose("Prefixes and ranges are hidden: " + hidden.message.replace(/^flotilla: /, "") + `. An administrator sees them with \`flotilla keyspace show ${keyspace}\`.`);
   else if (s.problem) note = [s.problem];
   else if (!rows.length) note = [s.prefixes_pending ? "Counting…" : total ? "The keys are spread evenly: no prefix has 1% of the size." : "There are no keys."];
@@ -115,7 +115,7 @@ function showCallers({ clients, other_clients: others, slow_requests: slow, slow
   $("expiring").hidden = !certificates.length;
   fill("expiring", ...certificates.map(c => {
     const left = (c.ends_unix_ms - Date.now()) / 1000;
-    return el("p", "", badge(left > 0 ? "expires in " + span(left) : "expired", left <= 0 ? "bad" : c.overdue ? "warn" : ""), ` Client certificate ${c.name} `,
+    return el("p", "", badge(left > 0 ? "expires in " + span(left) : "expired", left <= 0 ? "bad" : c.overdue ? "warn" : ""), ` Client certificate “${c.name}” `,
       quiet(`used from ${c.host} · ${times(c.connections, "connection")} · serial ${c.serial}`));
   }));
 }

@@ -36,6 +36,11 @@ func CheckKeysInBrowser(t *testing.T, start func() (string, *grpc.ClientConn)) {
 	b.sees("compact", "flotilla keyspace compact default --revision 5")
 	b.sees("clients", "<img src=x")
 	b.await(`document.querySelector("img") === null`)
+	b.await(`getSelection().selectAllChildren($("compact-command")), String(getSelection()).trim() === "flotilla keyspace compact default --revision 5"`)
+	b.await(`showCallers({
+		slow_requests: [{user: "<img>", host: "::1", port: 1, node: "1", method: "Range", took_us: 2e6, unix_ms: 0, spent: [{phase: "quorum", us: 2e6}]}],
+		certificates: [{name: "<img>", ends_unix_ms: 0, connections: 1}],
+	}), /<img>.*quorum 2 s/s.test($("slow").innerText) && /expired.*<img>/.test($("expiring").innerText)`)
 	b.lookAt("keyspace", "tenant-name", "default")
 
 	b.eval(`$("tabs").lastChild.click()`)

@@ -1,0 +1,170 @@
+package tenancy
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/types"
+	"k8s.io/client-go/tools/events"
+	"k8s.io/client-go/util/workqueue"
+	"sigs.k8s.io/controller-runtime/pkg/builder"
+	kube "sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/controller"
+	"sigs.k8s.io/controller-runtime/pkg/event"
+	"sigs.k8s.io/controller-runtime/pkg/handler"
+	"sigs.k8s.io/controller-runtime/pkg/log"
+	"sigs.k8s.io/controller-runtime/pkg/manager"
+	"sigs.k8s.io/controller-runtime/pkg/metrics"
+	"sigs.k8s.io/controller-runtime/pkg/predicate"
+	"sigs.k8s.io/controller-runtime/pkg/reconcile"
+	"sigs.k8s.io/controller-runtime/pkg/source"
+
+	"flotilla/deploy/controller/internal/v1alpha1"
+	"flotilla/internal/crashpoint"
+	"flotilla/internal/pause"
+	"flotilla/quictransport/pki"
+)
+
+// Config describes a controller. The program's flags explain the fields that have no comment.
+type Config struct {
+	// API must not read from a cache. A resource that seems to be missing loses its access.
+	API    kube.Client
+	Events events.EventRecorder
+	// Credentials are those of a flotilla administrator. They are reloaded at each poll.
+	Credentials *pki.Source
+
+	Release        Release
+	Domain         string
+	Endpoints      []string
+	Namespaces     []string
+	DefaultCluster bool
+	Address        string
+	Validity       time.Duration
+	Compaction     string
+	LimitsFile     string
+	ServerCAFile   string
+}
+
+// Controller reconciles the Keyspace resources of one release.
+type Controller struct {
+	Config
+	ledger   ledger
+	observer observer
+	gauges   *gauges
+	// polled is closed after the first poll. Reconciles wait for it, or each new leader would report an unreachable cluster.
+	polled chan struct{}
+	// afterStep is called after each write. Tests stop the controller there.
+	afterStep func(step)
+}
+
+// New checks the files that cfg names. It connects to nothing.
+func New(cfg Config) (*Controller, error) {
+	c := &Controller{
+		Config: cfg, ledger: ledger{api: cfg.API, release: cfg.Release}, gauges: newGauges(),
+		polled: make(chan struct{}), afterStep: crashpoint.Here,
+	}
+	c.observer.cfg = &c.Config
+	var first observation
+	if err := c.observer.readFiles(&first); err != nil {
+		return nil, err
+	}
+	c.observer.latest.Store(&first)
+	return c, nil
+}
+
+// AddTo has the manager run c while it is the leader. Both watches are of metadata only.
+func (c *Controller) AddTo(m manager.Manager) error {
+	c.gauges.register(metrics.Registry)
+	changes := make(chan event.TypedGenericEvent[types.NamespacedName])
+	if err := m.Add(manager.RunnableFunc(func(ctx context.Context) error {
+		c.follow(ctx, changes)
+		return nil
+	})); err != nil {
+		return err
+	}
+	specChanged := predicate.Funcs{UpdateFunc: func(e event.UpdateEvent) bool {
+		was, is := e.ObjectOld, e.ObjectNew
+		return was.GetGeneration() != is.GetGeneration() || was.GetUID() != is.GetUID() || len(is.GetFinalizers()) < len(was.GetFinalizers())
+	}}
+	// Creations of Secrets and updates of records are the controller's own writes.
+	secretChanged := predicate.Funcs{
+		CreateFunc: func(event.CreateEvent) bool { return false },
+		UpdateFunc: func(e event.UpdateEvent) bool { return e.ObjectOld.GetLabels()[recordLabel] == "" },
+	}
+	return builder.ControllerManagedBy(m).
+		For(&v1alpha1.Keyspace{}, builder.OnlyMetadata, builder.WithPredicates(specChanged)).
+		WatchesMetadata(&corev1.Secret{}, handler.EnqueueRequestsFromMapFunc(c.resourceOf), builder.WithPredicates(secretChanged)).
+		WatchesRawSource(source.Channel(changes, handler.TypedEnqueueRequestsFromMapFunc(requestFor))).
+		WithOptions(controller.Options{
+			MaxConcurrentReconciles: workers, ReconciliationTimeout: 2 * workTimeout,
+			RateLimiter: workqueue.NewTypedItemExponentialFailureRateLimiter[reconcile.Request](firstRetry, retryInterval),
+		}).
+		Complete(c)
+}
+
+func requestFor(_ context.Context, resource types.NamespacedName) []reconcile.Request {
+	return []reconcile.Request{{NamespacedName: resource}}
+}
+
+// resourceOf returns the resource that a tenant's Secret or a record was written for.
+func (c *Controller) resourceOf(ctx context.Context, s kube.Object) []reconcile.Request {
+	namespace, name, _ := strings.Cut(s.GetAnnotations()[resourceAnnotation], "/")
+	if name == "" || strings.ContainsAny(name, "/%") || s.GetNamespace() != namespace && s.GetNamespace() != c.Release.Namespace {
+		return nil
+	}
+	return requestFor(ctx, types.NamespacedName{Namespace: namespace, Name: name})
+}
+
+func (c *Controller) watches(namespace string) bool {
+	return len(c.Namespaces) == 0 || slices.Contains(c.Namespaces, namespace)
+}
+
+// follow polls until ctx ends, and sends the resources that need a reconcile. After the first poll those are all that have a record,
+// which includes any that were deleted while no controller ran.
+func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGenericEvent[types.NamespacedName]) {
+	defer c.observer.close()
+	for err := c.ledger.load(ctx); err != nil; err = c.ledger.load(ctx) {
+		log.FromContext(ctx).Error(err, "no resource is reconciled until the records can be read")
+		if pause.For(ctx, pollInterval) != nil {
+			return
+		}
+	}
+	for ctx.Err() == nil {
+		for _, resource := range c.poll(ctx) {
+			select {
+			case changes <- event.TypedGenericEvent[types.NamespacedName]{Object: resource}:
+			case <-ctx.Done():
+			}
+		}
+		interval := pollInterval
+		if !c.observer.latest.Load().reachable {
+			interval = time.Second
+		}
+		_ = pause.For(ctx, interval) // the loop checks ctx
+	}
+}
+
+// poll returns the resources for which something has changed in flotilla or in the mounted files.
+func (c *Controller) poll(ctx context.Context) (resources []types.NamespacedName) {
+	before := c.observer.latest.Load()
+	if err := c.observer.poll(ctx); err == nil {
+		c.gauges.lastPoll.SetToCurrentTime()
+	} else if ctx.Err() == nil {
+		log.FromContext(ctx).Error(err, "poll the cluster and the mounted files")
+	}
+	select {
+	case <-c.polled:
+	default:
+		close(c.polled)
+	}
+	changed := c.observer.latest.Load().changedSince(before)
+	for resource, h := range c.ledger.all() {
+		if changed(h) {
+			resources = append(resources, resource)
+		}
+	}
+	return resources
+}

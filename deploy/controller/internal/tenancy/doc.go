@@ -1,0 +1,28 @@
+// Package tenancy reconciles Keyspace resources with a flotilla cluster (ADR 0038).
+//
+// A tenant controls its resource and its Secrets, so neither proves anything. What a resource owns is in its record, which is a
+// Secret in the controller's namespace. The controller may be killed between any two writes, and these rules make that safe:
+//
+//  1. A keyspace is claimed in the record, and its storage is reserved, before it is created or grows.
+//  2. A keyspace trusts the resource's CA only after its quota is set.
+//  3. A CA signs only after it is trusted and recorded. Any other CA that a controller has made is distrusted.
+//  4. Secrets, settings and the tenant's CAs are listed in the record before they are written, and until they are removed.
+//  5. The finalizer is added before the first claim, and removed after access is revoked.
+//
+// # Files
+//
+//	controller.go  the configuration, and what triggers a reconcile
+//	reconcile.go   the order of the steps for one resource
+//	keyspaces.go   claims, quotas and settings, which package declared applies
+//	trust.go       which CAs the keyspaces trust
+//	secrets.go     the tenant's Secrets; formats.go has their keys
+//	services.go    the addresses of shards
+//	retire.go      revoking access and deleting data
+//	status.go      conditions and events; metrics.go exports them
+//	record.go      what one resource owns; ledger.go stores all records and enforces the limits
+//	policy.go      the operator's limits for each namespace
+//	authority.go   the CA of one resource
+//	observer.go    the connection to flotilla, and the poll that notices changes there
+//	names.go       the names of keyspaces and records
+//	limits.go      intervals and bounds
+package tenancy

@@ -1,0 +1,109 @@
+package tenancy
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"k8s.io/apimachinery/pkg/util/validation"
+
+	"flotilla/deploy/controller/internal/v1alpha1"
+)
+
+// content is what one key of a Secret holds.
+type content int
+
+const (
+	clientCert content = iota
+	clientKey
+	// serverCAs verify the nodes.
+	serverCAs
+	// signingBundle is the resource's CA followed by serverCAs. Kamaji signs with the first certificate, and verifies with all.
+	signingBundle
+	// signingKey is the key of the resource's CA.
+	signingKey
+	endpointURL
+)
+
+// formats has the Secrets of each format, by the suffix of their names.
+var formats = map[string]map[string]map[content]string{
+	v1alpha1.FormatTLS: {
+		"": {serverCAs: "ca.crt", clientCert: "tls.crt", clientKey: "tls.key", endpointURL: "endpoint"},
+	},
+	v1alpha1.FormatHyperShift: {
+		"": {serverCAs: "etcd-client-ca.crt", clientCert: "etcd-client.crt", clientKey: "etcd-client.key", endpointURL: "endpoint"},
+	},
+	v1alpha1.FormatKamaji: {
+		"": {signingBundle: "ca.crt", signingKey: "ca.key", clientCert: "tls.crt", clientKey: "tls.key", endpointURL: "endpoint"},
+	},
+	v1alpha1.FormatClusterAPI: {
+		"-apiserver-etcd-client": {clientCert: "tls.crt", clientKey: "tls.key"},
+		"-etcd":                  {serverCAs: "tls.crt"},
+	},
+}
+
+// clusterAPILabel names the Cluster that a Secret belongs to. Cluster API selects Secrets by it.
+const clusterAPILabel = "cluster.x-k8s.io/cluster-name"
+
+// layout describes one Secret to write.
+type layout struct {
+	name   string
+	keys   map[content]string
+	labels map[string]string
+	// validity is 0 for that of the release.
+	validity time.Duration
+}
+
+// layoutsOf returns the Secrets that a resource asks for. With an error it still returns the valid ones, so that these are renewed.
+func layoutsOf(k *v1alpha1.Keyspace) (all []layout, fault error) {
+	secrets := k.Spec.Secrets
+	if len(secrets) == 0 {
+		secrets = []v1alpha1.Secret{{Name: k.Name + "-etcd-client"}}
+	}
+	for _, s := range secrets {
+		layouts, err := expand(s)
+		fault = cmp.Or(fault, err)
+		for _, l := range layouts {
+			if slices.ContainsFunc(all, func(other layout) bool { return other.name == l.name }) {
+				fault = refuse(reasonInvalid, "spec.secrets has the Secret %s twice", l.name)
+			} else {
+				all = append(all, l)
+			}
+		}
+	}
+	return all, fault
+}
+
+func expand(s v1alpha1.Secret) (layouts []layout, _ error) {
+	format, known := formats[cmp.Or(s.Format, v1alpha1.FormatTLS)]
+	if !known {
+		return nil, refuse(reasonInvalid, "spec.secrets: %q is not a format", s.Format)
+	}
+	var original []string
+	for _, suffix := range slices.Sorted(maps.Keys(format)) {
+		l := layout{name: s.Name + suffix, keys: map[content]string{}, validity: time.Duration(s.ValidityDays) * day}
+		if faults := validation.IsDNS1123Subdomain(l.name); len(faults) > 0 {
+			return nil, refuse(reasonInvalid, "spec.secrets: %q cannot name a Secret: %s", l.name, faults[0])
+		}
+		if s.Format == v1alpha1.FormatClusterAPI {
+			l.labels = map[string]string{clusterAPILabel: s.Name}
+		}
+		for what, key := range format[suffix] {
+			l.keys[what], original = cmp.Or(s.Keys[key], key), append(original, key)
+		}
+		if len(union(slices.Collect(maps.Values(l.keys)))) < len(l.keys) {
+			return nil, refuse(reasonInvalid, "spec.secrets: two keys of %s would have the same name", l.name)
+		}
+		layouts = append(layouts, l)
+	}
+	for _, from := range slices.Sorted(maps.Keys(s.Keys)) {
+		if !slices.Contains(original, from) {
+			return nil, refuse(reasonInvalid, "spec.secrets: %s has no key %q to rename, only %q", s.Name, from, union(original))
+		}
+		if faults := validation.IsConfigMapKey(s.Keys[from]); len(faults) > 0 {
+			return nil, refuse(reasonInvalid, "spec.secrets: %q cannot name a key: %s", s.Keys[from], faults[0])
+		}
+	}
+	return layouts, nil
+}

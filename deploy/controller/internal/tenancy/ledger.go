@@ -1,0 +1,160 @@
+package tenancy
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/types"
+	kube "sigs.k8s.io/controller-runtime/pkg/client"
+)
+
+// recordDataKey is the key of the JSON in a record's Secret.
+const recordDataKey = "record.json"
+
+// ledger stores the records, and decides whether one may grow.
+//
+// Reconciles of one namespace run concurrently, and must not both take the last of its allowance. So the decision is made in memory
+// under one lock. A holding grows in memory before its record is written, and shrinks only afterwards. That is enough because only
+// the leader writes records, it loads them after its election, and one resource is never reconciled twice at a time.
+type ledger struct {
+	api     kube.Client
+	release Release
+
+	mu sync.Mutex
+	// holdings is nil until load has succeeded.
+	holdings map[types.NamespacedName]holding
+}
+
+// load reads all records, unless it has done so before. It must succeed before any other method is called.
+func (l *ledger) load(ctx context.Context) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	holdings := map[types.NamespacedName]holding{}
+	for next := ""; l.holdings == nil; {
+		var page corev1.SecretList
+		err := l.api.List(ctx, &page, kube.InNamespace(l.release.Namespace), kube.MatchingLabels(l.release.Labels()),
+			kube.HasLabels{recordLabel}, kube.Limit(listPage), kube.Continue(next))
+		if err != nil {
+			return fmt.Errorf("list the records: %w", err)
+		}
+		for i := range page.Items {
+			r, err := decodeRecord(&page.Items[i])
+			if err != nil {
+				return err
+			}
+			holdings[r.Resource] = holdingOf(r.Claims)
+		}
+		if next = page.Continue; next == "" {
+			l.holdings = holdings
+		}
+	}
+	return nil
+}
+
+func decodeRecord(s *corev1.Secret) (*record, error) {
+	r := &record{stored: string(s.Data[recordDataKey]), version: s.ResourceVersion}
+	if json.Unmarshal(s.Data[recordDataKey], r) != nil || r.Format != recordFormat || slices.Contains(r.Claims, nil) {
+		return nil, fmt.Errorf("the record in Secret %s/%s is damaged or of a newer version: restore it, or upgrade the controller", s.Namespace, s.Name)
+	}
+	return r, nil
+}
+
+// read returns the record of a resource, or an empty one. It also settles a reservation whose write has failed.
+func (l *ledger) read(ctx context.Context, resource types.NamespacedName) (*record, error) {
+	var s corev1.Secret
+	r := &record{Format: recordFormat, Resource: resource}
+	err := l.api.Get(ctx, l.release.recordKey(resource), &s)
+	if err == nil {
+		r, err = decodeRecord(&s)
+	}
+	if err != nil && !apierrors.IsNotFound(err) {
+		return nil, fmt.Errorf("read the record: %w", err)
+	}
+	l.count(r)
+	return r, nil
+}
+
+// write stores r, or deletes it if it has no claims. It returns the step that it took, or "" if r is unchanged.
+func (l *ledger) write(ctx context.Context, r *record) (step, error) {
+	encoded, err := json.Marshal(r)
+	if err != nil || string(encoded) == r.stored || len(r.Claims) == 0 && r.version == "" {
+		return "", err
+	}
+	key, taken := l.release.recordKey(r.Resource), recordSaved
+	s := &corev1.Secret{Data: map[string][]byte{recordDataKey: encoded}, ObjectMeta: metav1.ObjectMeta{
+		Namespace: key.Namespace, Name: key.Name, ResourceVersion: r.version,
+		Labels: l.release.Labels(), Annotations: map[string]string{resourceAnnotation: r.Resource.String()},
+	}}
+	s.Labels[recordLabel] = r.Resource.Namespace
+	switch {
+	case len(r.Claims) == 0:
+		err = l.api.Delete(ctx, s, kube.Preconditions{ResourceVersion: &r.version})
+		taken, s.ResourceVersion = recordDeleted, ""
+	case r.version == "":
+		err = l.api.Create(ctx, s)
+	default:
+		err = l.api.Update(ctx, s)
+	}
+	if err != nil {
+		return "", fmt.Errorf("write the record: %w", err)
+	}
+	r.stored, r.version = string(encoded), s.ResourceVersion
+	l.count(r)
+	return taken, nil
+}
+
+func (l *ledger) count(r *record) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(r.Claims) == 0 {
+		delete(l.holdings, r.Resource)
+	} else {
+		l.holdings[r.Resource] = holdingOf(r.Claims)
+	}
+}
+
+// reserve gives r these claims, which include its present ones, or refuses. Only growth is refused, so a namespace whose limits were
+// lowered keeps what it has.
+func (l *ledger) reserve(r *record, claims []*claim, limit allowance) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	has, wants := holdingOf(r.Claims), holdingOf(claims)
+	count, storage := len(wants.keyspaces), wants.storageBytes
+	for resource, h := range l.holdings {
+		if resource == r.Resource {
+			continue
+		}
+		for _, name := range h.keyspaces {
+			if slices.Contains(wants.keyspaces, name) {
+				return refuse(reasonKeyspaceTaken, "keyspace %s belongs to another resource, or is retained for one", name)
+			}
+		}
+		if resource.Namespace == r.Resource.Namespace {
+			count, storage = count+len(h.keyspaces), storage+h.storageBytes
+		}
+	}
+	const next = "shards and retained data count too; ask for less, or ask the operator to raise the limit"
+	if count > limit.keyspaces && len(wants.keyspaces) > len(has.keyspaces) {
+		return refuse(reasonLimitExceeded, "the namespace would have %d keyspaces, and may have %d: %s", count, limit.keyspaces, next)
+	}
+	if storage > limit.storageBytes && wants.storageBytes > has.storageBytes {
+		return refuse(reasonLimitExceeded, "the namespace would have %s of storage (quota times replicas), and may have %s: %s",
+			quantity(storage), quantity(limit.storageBytes), next)
+	}
+	r.Claims, l.holdings[r.Resource] = claims, wants
+	return nil
+}
+
+// all returns a copy of the holdings.
+func (l *ledger) all() map[types.NamespacedName]holding {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return maps.Clone(l.holdings)
+}

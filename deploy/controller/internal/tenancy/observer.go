@@ -1,0 +1,193 @@
+package tenancy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"reflect"
+	"slices"
+	"sync/atomic"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/textfile"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+// observer polls what Kubernetes cannot watch: the flotilla cluster and the mounted files. A poll writes nothing and wakes no keyspace.
+// One goroutine calls its methods, and any may load latest.
+type observer struct {
+	cfg    *Config
+	latest atomic.Pointer[observation]
+
+	client *client.Client
+	// dialledWith has the certificates that client uses, in PEM.
+	dialledWith     string
+	polls, failures int
+}
+
+// observation is the result of a poll. It is immutable.
+type observation struct {
+	conditions
+	client    *client.Client
+	keyspaces map[string]vitals
+}
+
+// conditions are the part of an observation that concerns every resource.
+type conditions struct {
+	policy    policy
+	serverCAs string
+	revoked   revocations
+	settings  map[string]string
+	reachable bool
+}
+
+// vitals are the facts about a keyspace whose change calls for a reconcile.
+type vitals struct {
+	group                   wire.GroupID
+	quotaBytes, authorities int64
+	size                    string
+	full, suspended         bool
+	// leaderless describes the last poll, and noQuorum the last two. A keyspace that is being created may be leaderless once.
+	leaderless, noQuorum bool
+}
+
+// revocations has the time of each revocation, by KIND:NAME.
+type revocations map[string]uint64
+
+func readRevocations(ctx context.Context, c *client.Client) (revocations, error) {
+	list, err := c.Revocations(ctx)
+	all := revocations{}
+	for _, r := range list {
+		all[r.String()] = r.At
+	}
+	return all, err
+}
+
+func (all revocations) has(r catalog.Revocation) bool {
+	_, found := all[r.String()]
+	return found
+}
+
+// latest returns when all certificates of one of these keyspaces were last revoked, or 0.
+func (all revocations) latest(claims []*claim) (at uint64) {
+	for _, c := range claims {
+		at = max(at, all[catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: c.Keyspace}.String()])
+	}
+	return at
+}
+
+// poll replaces the latest observation. What it cannot read keeps its previous value.
+func (o *observer) poll(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, pollInterval)
+	defer cancel()
+	next := *o.latest.Load()
+	filesErr := o.readFiles(&next)
+	err := o.readCluster(ctx, &next)
+	if err == nil {
+		o.failures, next.reachable = 0, true
+	} else if o.failures++; o.failures >= pollsUntilUnreachable {
+		next.reachable = false
+		o.close() // a new client starts from the endpoints again, and accepts a restored cluster
+	}
+	o.latest.Store(&next)
+	return errors.Join(filesErr, err)
+}
+
+func (o *observer) readFiles(into *observation) error {
+	limits, limitsErr := readPolicy(o.cfg.LimitsFile)
+	if limitsErr == nil {
+		into.policy = limits
+	}
+	reloadErr := o.cfg.Credentials.Reload()
+	further, caErr := readServerCAs(o.cfg.ServerCAFile)
+	if caErr == nil {
+		into.serverCAs = string(certPEM(o.cfg.Credentials.Current().CAs...)) + further
+	}
+	return errors.Join(limitsErr, reloadErr, caErr)
+}
+
+// readServerCAs returns only the certificates of the file, so that a key in it never reaches a tenant.
+func readServerCAs(path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+	text, err := textfile.Read(path, maxFileBytes)
+	if err != nil {
+		return "", fmt.Errorf("read %s: %w", path, err)
+	}
+	cas, _, err := pki.ParseAuthorities([]byte(text))
+	if err != nil {
+		return "", fmt.Errorf("read the CAs in %s: %w", path, err)
+	}
+	return string(certPEM(cas...)), nil
+}
+
+func (o *observer) readCluster(ctx context.Context, into *observation) error {
+	if err := o.connect(ctx); err != nil {
+		return err
+	}
+	into.client = o.client
+	revoked, err := readRevocations(ctx, o.client)
+	if err != nil {
+		return err
+	}
+	settings, err := o.client.Settings(ctx)
+	if err != nil {
+		return err
+	}
+	list, err := o.client.Keyspaces(ctx)
+	if err != nil {
+		return err
+	}
+	o.polls++
+	keyspaces := make(map[string]vitals, len(list))
+	for _, k := range list {
+		v := into.keyspaces[k.Name]
+		leaderless := k.State == protocol.GroupLeaderless || k.State == protocol.GroupStuck
+		v.leaderless, v.noQuorum = leaderless, leaderless && v.leaderless
+		v.group, v.authorities, v.suspended = k.Group, k.Authorities, k.State == protocol.GroupSuspended
+		if k.Measured {
+			v.quotaBytes, v.full = k.QuotaBytes, k.Alarm != ""
+			if v.size == "" || o.polls%pollsPerSize == 0 {
+				v.size = roundedQuantity(k.SizeBytes)
+			}
+		}
+		keyspaces[k.Name] = v
+	}
+	into.revoked, into.settings, into.keyspaces = revoked, settings, keyspaces
+	return nil
+}
+
+// connect dials if there is no client, or if the certificates have changed. Reconciles that still use the old client fail and are retried.
+func (o *observer) connect(ctx context.Context) error {
+	credentials := o.cfg.Credentials.Current()
+	certificates := string(certPEM(credentials.Certificate.Leaf)) + string(certPEM(credentials.CAs...))
+	if o.client != nil && certificates == o.dialledWith {
+		return nil
+	}
+	c, err := client.Dial(ctx, client.Config{Endpoints: o.cfg.Endpoints, TLS: o.cfg.Credentials.DialNode(pki.ClientProtocol, wire.NoNode)})
+	if err != nil {
+		return err
+	}
+	o.close()
+	o.client, o.dialledWith = c, certificates
+	return nil
+}
+
+func (o *observer) close() {
+	if o.client != nil {
+		_ = o.client.Close() // nothing more is needed of it
+		o.client = nil
+	}
+}
+
+// changedSince returns a function that reports whether anything has changed for the holder of some keyspaces.
+func (o *observation) changedSince(before *observation) func(holding) bool {
+	forAll := !reflect.DeepEqual(o.conditions, before.conditions)
+	return func(h holding) bool {
+		return forAll || slices.ContainsFunc(h.keyspaces, func(name string) bool { return o.keyspaces[name] != before.keyspaces[name] })
+	}
+}

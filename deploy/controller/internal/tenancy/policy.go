@@ -1,0 +1,112 @@
+package tenancy
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+
+	"k8s.io/apimachinery/pkg/api/resource"
+	"sigs.k8s.io/yaml"
+
+	"flotilla/deploy/controller/internal/v1alpha1"
+	"flotilla/internal/textfile"
+)
+
+// policy is what the operator allows the namespaces. It is immutable.
+type policy struct {
+	fallback   allowance
+	namespaces map[string]allowance
+}
+
+// allowance is what one namespace may have.
+type allowance struct {
+	keyspaces int
+	// storageBytes bounds the sum of quota times replicas.
+	storageBytes int64
+	// adopt has the names that spec.existingKeyspace may give.
+	adopt []string
+	// reclaim lets a resource adopt a keyspace that has its derived name and no record, as after the loss of Kubernetes.
+	reclaim bool
+	// trust has the fingerprints of the CAs that spec.trust may give.
+	trust []string
+}
+
+// policyEntry is an allowance as the file has it.
+type policyEntry struct {
+	Keyspaces *uint16         `json:"keyspaces"`
+	Storage   v1alpha1.Scalar `json:"storage"`
+	Adopt     []string        `json:"adopt"`
+	Reclaim   *bool           `json:"reclaim"`
+	Trust     []string        `json:"trust"`
+}
+
+// readPolicy returns the built-in limits if path is empty.
+func readPolicy(path string) (p policy, err error) {
+	var text string
+	if path != "" {
+		text, err = textfile.Read(path, maxFileBytes)
+	}
+	if err == nil {
+		p, err = parsePolicy(text)
+	}
+	if err != nil {
+		return p, fmt.Errorf("read the limits in %s: %w", path, err)
+	}
+	return p, nil
+}
+
+func parsePolicy(text string) (p policy, err error) {
+	var file struct {
+		Default    policyEntry            `json:"default"`
+		Namespaces map[string]policyEntry `json:"namespaces"`
+	}
+	if err := yaml.UnmarshalStrict([]byte(text), &file); err != nil {
+		return p, err
+	}
+	if len(file.Default.Adopt)+len(file.Default.Trust) > 0 {
+		return p, errors.New("default: adopt and trust belong under one namespace, or any namespace could claim them")
+	}
+	if p.fallback, err = file.Default.over(allowance{keyspaces: defaultKeyspaces, storageBytes: defaultStorage}); err != nil {
+		return p, fmt.Errorf("default: %w", err)
+	}
+	p.namespaces = map[string]allowance{}
+	for namespace, entry := range file.Namespaces {
+		if p.namespaces[namespace], err = entry.over(p.fallback); err != nil {
+			return p, fmt.Errorf("namespace %s: %w", namespace, err)
+		}
+	}
+	return p, nil
+}
+
+// over returns a with the fields that e sets.
+func (e policyEntry) over(a allowance) (allowance, error) {
+	a.adopt, a.reclaim = e.Adopt, *cmp.Or(e.Reclaim, &a.reclaim)
+	if e.Keyspaces != nil {
+		a.keyspaces = int(*e.Keyspaces)
+	}
+	if e.Storage != "" {
+		size, err := resource.ParseQuantity(strings.TrimSuffix(string(e.Storage), "B"))
+		if err != nil || size.Sign() < 0 {
+			return a, fmt.Errorf("storage %q: want a size such as 64Gi", e.Storage)
+		}
+		a.storageBytes = size.Value()
+	}
+	for _, text := range e.Trust {
+		sum, err := hex.DecodeString(strings.ReplaceAll(text, ":", ""))
+		if err != nil || len(sum) != sha256.Size {
+			return a, fmt.Errorf("trust %q: want the SHA-256 fingerprint of a CA, with all 64 digits", text)
+		}
+		a.trust = append(a.trust, hex.EncodeToString(sum))
+	}
+	return a, nil
+}
+
+func (p policy) of(namespace string) allowance {
+	if a, listed := p.namespaces[namespace]; listed {
+		return a
+	}
+	return p.fallback
+}

@@ -1,0 +1,193 @@
+package tenancy
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	"k8s.io/apimachinery/pkg/util/wait"
+	kube "sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
+	"sigs.k8s.io/controller-runtime/pkg/log"
+	"sigs.k8s.io/controller-runtime/pkg/reconcile"
+
+	"flotilla/deploy/controller/internal/v1alpha1"
+	"flotilla/internal/crashpoint"
+	"flotilla/internal/declared"
+)
+
+// step names a write. Each is logged and counted, and is a crash point.
+type step = crashpoint.Point
+
+const (
+	finalizerAdded   step = "finalizer-added"
+	recordSaved      step = "record-saved"
+	keyspaceChanged  step = "keyspace-changed"
+	trustChanged     step = "trust-changed"
+	serviceCreated   step = "service-created"
+	secretWritten    step = "secret-written"
+	statusWritten    step = "status-written"
+	accessRevoked    step = "access-revoked"
+	secretDeleted    step = "secret-deleted"
+	serviceDeleted   step = "service-deleted"
+	keyspaceDeleted  step = "keyspace-deleted"
+	recordDeleted    step = "record-deleted"
+	finalizerRemoved step = "finalizer-removed"
+)
+
+// pass is one reconcile of one resource name.
+type pass struct {
+	*Controller
+	seen *observation
+	// resource is nil if it is gone or belongs to another release.
+	resource *v1alpha1.Keyspace
+	record   *record
+	// state has the keyspaces of the record and of the spec. It is read again after each change.
+	state *declared.State
+	// ca is the resource's CA, or nil if it needs a new one.
+	ca *keyPair
+	// certificates are those in the Secrets.
+	certificates []*x509.Certificate
+	// compactionWaits says that the retention cannot be set at the cluster's upgrade level.
+	compactionWaits bool
+}
+
+// Reconcile implements reconcile.Reconciler. If all is as declared, it writes nothing.
+func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconcile.Result, error) {
+	if !c.watches(q.Namespace) {
+		return reconcile.Result{}, nil
+	}
+	select {
+	case <-c.polled:
+	case <-ctx.Done():
+		return reconcile.Result{}, context.Cause(ctx)
+	}
+	p := &pass{Controller: c, seen: c.observer.latest.Load(), resource: &v1alpha1.Keyspace{}}
+	err := c.API.Get(ctx, q.NamespacedName, p.resource)
+	if apierrors.IsNotFound(err) || err == nil && !c.serves(p.resource) {
+		p.resource = nil
+	} else if err != nil {
+		return reconcile.Result{}, err
+	}
+	if p.record, err = c.ledger.read(ctx, q.NamespacedName); err != nil {
+		return reconcile.Result{}, err
+	}
+	work, cancel := context.WithTimeout(ctx, workTimeout)
+	defer cancel()
+	if p.resource != nil && p.resource.DeletionTimestamp == nil {
+		err = p.provide(work)
+	} else if err = p.finalize(work); err == nil || p.resource == nil {
+		c.gauges.forget(q.NamespacedName)
+		return reconcile.Result{}, err
+	}
+	if apierrors.IsConflict(err) { // another writer was first, which says nothing about the keyspace
+		return reconcile.Result{RequeueAfter: firstRetry}, nil
+	}
+	if reportErr := p.report(ctx, err); reportErr != nil {
+		return reconcile.Result{}, errors.Join(err, reportErr)
+	}
+	return p.schedule(err)
+}
+
+// serves reports whether a resource is this release's. Among several default releases, the first to add its finalizer has it.
+func (c *Controller) serves(k *v1alpha1.Keyspace) bool {
+	if k.Spec.Cluster != "" {
+		return k.Spec.Cluster == c.Release.String()
+	}
+	if i := slices.IndexFunc(k.Finalizers, func(f string) bool { return strings.HasSuffix(f, finalizerSuffix) }); i >= 0 {
+		return k.Finalizers[i] == c.Release.finalizer()
+	}
+	if k.Status.Cluster != "" { // `kubectl replace` and an uninstall drop the finalizer, and the data has not moved
+		return k.Status.Cluster == c.Release.String()
+	}
+	return c.DefaultCluster
+}
+
+// provide brings a resource to its declared state. If a part of the spec is refused, the rest is still kept up. In particular, a
+// running control plane does not lose its renewals over a quota that is too large.
+func (p *pass) provide(ctx context.Context) error {
+	if err := p.editFinalizer(ctx, controllerutil.AddFinalizer, finalizerAdded); err != nil {
+		return err
+	}
+	if err := p.readState(ctx); err != nil {
+		return err
+	}
+	if p.record.UID != "" && p.record.UID != p.resource.UID { // an earlier resource of this name went without its finalizer
+		if err := p.retireAll(ctx); err != nil {
+			return err
+		}
+	}
+	p.loadCA()
+	fault := p.syncKeyspaces(ctx)
+	if len(p.record.active()) == 0 {
+		return cmp.Or(fault, p.save(ctx))
+	}
+	if err := p.syncCA(ctx); err != nil {
+		return err
+	}
+	// All of these run, in this order, and the first error is reported.
+	return cmp.Or(fault, p.syncServices(ctx), p.syncSecrets(ctx), p.syncTenantCAs(ctx), p.save(ctx), p.health())
+}
+
+func (p *pass) editFinalizer(ctx context.Context, edit func(kube.Object, string) bool, taken step) error {
+	before := p.resource.DeepCopy()
+	if !edit(p.resource, p.Release.finalizer()) {
+		return nil
+	}
+	if err := p.API.Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{})); err != nil {
+		return fmt.Errorf("change the finalizer: %w", err)
+	}
+	p.took(ctx, taken, p.Release.finalizer())
+	return nil
+}
+
+func (p *pass) readState(ctx context.Context) error {
+	if !p.seen.reachable {
+		return errUnreachable
+	}
+	names := holdingOf(p.record.Claims).keyspaces
+	for _, w := range p.wanted() {
+		names = append(names, w.keyspace)
+	}
+	state, err := declared.Read(ctx, p.seen.client, union(names)...)
+	if err == nil {
+		p.state = state
+	}
+	return err
+}
+
+func (p *pass) save(ctx context.Context) error {
+	taken, err := p.ledger.write(ctx, p.record)
+	if taken != "" {
+		p.took(ctx, taken, p.Release.recordKey(p.record.Resource).Name)
+	}
+	return err
+}
+
+func (p *pass) took(ctx context.Context, s step, what string) {
+	log.FromContext(ctx).Info("wrote", "step", string(s), "what", what)
+	p.gauges.writes.WithLabelValues(string(s)).Inc()
+	p.afterStep(s)
+}
+
+// schedule returns when to reconcile again after a pass that ended with err.
+func (p *pass) schedule(err error) (reconcile.Result, error) {
+	if _, refused := errors.AsType[*refusal](err); err != nil && (!refused || errors.Is(err, errUnreachable)) {
+		return reconcile.Result{}, err
+	}
+	after := resyncInterval
+	if err != nil || p.compactionWaits {
+		after = retryInterval
+	}
+	after = wait.Jitter(after/2, 1) // resources that were created together are not checked together
+	for _, c := range p.certificates {
+		after = min(after, time.Until(renewalOf(c)))
+	}
+	return reconcile.Result{RequeueAfter: max(after, firstRetry)}, nil
+}

@@ -1,0 +1,102 @@
+package tenancy
+
+import (
+	"slices"
+
+	"k8s.io/apimachinery/pkg/types"
+)
+
+// recordFormat is the version of a record's JSON. A controller refuses any other.
+const recordFormat = 1
+
+// record is what one resource name owns. It outlives the resource for as long as data is retained.
+type record struct {
+	Format   int                  `json:"format"`
+	Resource types.NamespacedName `json:"resource"`
+	// UID is that of the resource that holds the claims. It is empty once its access is revoked.
+	UID    types.UID `json:"uid,omitempty"`
+	Claims []*claim  `json:"claims"`
+	// CA has the certificate and key of the resource's CA, in PEM.
+	CA string `json:"ca,omitempty"`
+	// RevokedAt is the time of the last `cert revoke keyspace:NAME` before the CA was made. A later one replaces the CA.
+	// Both times come from flotilla, so the controller's clock does not matter.
+	RevokedAt uint64 `json:"revokedAt,omitempty"`
+	// Secrets and Trust have the names and fingerprints that must be removed when the spec no longer has them.
+	Secrets []string `json:"secrets,omitempty"`
+	Trust   []string `json:"trust,omitempty"`
+
+	// stored and version are the JSON and the resourceVersion at the API server. They are empty for a new record.
+	stored, version string
+}
+
+// claim is the ownership of one keyspace.
+type claim struct {
+	Keyspace string `json:"keyspace"`
+	// Shard is empty for the main keyspace.
+	Shard string `json:"shard,omitempty"`
+	Phase phase  `json:"phase"`
+	// Bytes is the larger of quota and size. During a change, Bytes and Replicas are the larger of the old and new values.
+	Bytes    int64 `json:"bytes"`
+	Replicas int64 `json:"replicas"`
+	// Settings names those that must be reset when the spec no longer has them.
+	Settings []string `json:"settings,omitempty"`
+	// Adopted says that the controller did not create the keyspace.
+	Adopted bool `json:"adopted,omitempty"`
+	// Suspended says that the controller has suspended the keyspace, and may therefore resume it.
+	Suspended bool `json:"suspended,omitempty"`
+}
+
+type phase string
+
+const (
+	// pending is a keyspace that may not exist yet, or may lack its quota.
+	pending phase = "pending"
+	// active is a keyspace that the tenant may use.
+	active phase = "active"
+	// retained is a keyspace whose access is revoked.
+	retained phase = "retained"
+)
+
+// claim returns the claim on a keyspace, or nil.
+func (r *record) claim(keyspace string) *claim {
+	if i := slices.IndexFunc(r.Claims, func(c *claim) bool { return c.Keyspace == keyspace }); i >= 0 {
+		return r.Claims[i]
+	}
+	return nil
+}
+
+// active returns the claims that the tenant may use, or none if the main keyspace is not among them. The main keyspace comes first,
+// because a CA is bound to the first keyspace that trusts it.
+func (r *record) active() []*claim {
+	var main, shards []*claim
+	for _, c := range r.Claims {
+		if c.Phase == active && c.Shard == "" {
+			main = append(main, c)
+		} else if c.Phase == active {
+			shards = append(shards, c)
+		}
+	}
+	if len(main) == 0 {
+		return nil
+	}
+	return append(main, shards...)
+}
+
+// holding is what a record counts against the limits of its namespace.
+type holding struct {
+	keyspaces    []string
+	storageBytes int64
+}
+
+func holdingOf(claims []*claim) (h holding) {
+	for _, c := range claims {
+		h.keyspaces = append(h.keyspaces, c.Keyspace)
+		h.storageBytes += c.Bytes * c.Replicas
+	}
+	return h
+}
+
+// union returns the distinct elements of the lists, sorted.
+func union(lists ...[]string) []string {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
+}

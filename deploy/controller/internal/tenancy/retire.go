@@ -1,0 +1,174 @@
+package tenancy
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+
+	"k8s.io/client-go/util/retry"
+	kube "sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/controller/controllerutil"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/deploy/controller/internal/v1alpha1"
+	"flotilla/internal/ops"
+)
+
+// finalize handles a resource that is being deleted or is gone. If it went without its finalizer, its data is retained.
+func (p *pass) finalize(ctx context.Context) error {
+	if len(p.record.Claims) > 0 {
+		if err := p.readState(ctx); err != nil {
+			return err
+		}
+		if p.resource != nil && p.resource.UID == p.record.UID && p.resource.Spec.DeletionPolicy == v1alpha1.PolicyDelete {
+			if err := p.deleteData(ctx); err != nil {
+				return err
+			}
+		}
+		if err := p.retireAll(ctx); err != nil {
+			return err
+		}
+	}
+	if p.resource == nil {
+		return nil
+	}
+	return kube.IgnoreNotFound(p.editFinalizer(ctx, controllerutil.RemoveFinalizer, finalizerRemoved))
+}
+
+// deleteData revokes all access first, because that works without the keyspaces' quorum and the deletion does not.
+func (p *pass) deleteData(ctx context.Context) error {
+	doomed := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
+		_, exists := p.state.Keyspaces[c.Keyspace]
+		return !exists || c.Adopted && c.Phase != active // the operator may have given that one to somebody else
+	})
+	for _, c := range doomed {
+		if err := p.revokeCertificates(ctx, c); err != nil {
+			return err
+		}
+	}
+	for _, c := range doomed {
+		if err := p.seen.client.DeleteKeyspace(ctx, c.Keyspace); err != nil && !errors.Is(err, client.ErrNotFound) {
+			return err
+		}
+		p.took(ctx, keyspaceDeleted, c.Keyspace)
+	}
+	return p.readState(ctx)
+}
+
+// retireAll ends the access of the resource that holds the record, and erases its CA.
+func (p *pass) retireAll(ctx context.Context) error {
+	if err := p.retireExcept(ctx, nil); err != nil {
+		return err
+	}
+	if err := p.deleteSecretsExcept(ctx, nil); err != nil {
+		return err
+	}
+	p.record.UID, p.record.CA, p.record.Trust = "", "", nil
+	p.dropDeleted()
+	return p.save(ctx)
+}
+
+// retireExcept retains all keyspaces of the record but the given ones.
+func (p *pass) retireExcept(ctx context.Context, keep []string) error {
+	for _, c := range p.record.Claims {
+		if slices.Contains(keep, c.Keyspace) {
+			continue
+		}
+		if err := p.retire(ctx, c); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (p *pass) retire(ctx context.Context, c *claim) error {
+	if c.Phase == retained { // a restore of the cluster may have brought an old CA back
+		return p.changeTrust(ctx, c, madeByController)
+	}
+	if c.Adopted && c.Phase == pending { // the adoption did not take effect, so the keyspace's other clients stay
+		own := func(ca *x509.Certificate) bool {
+			return madeByController(ca) || slices.Contains(p.record.Trust, fingerprint(ca))
+		}
+		if err := p.changeTrust(ctx, c, own); err != nil {
+			return err
+		}
+	} else if _, exists := p.state.Keyspaces[c.Keyspace]; exists {
+		if err := p.revokeCertificates(ctx, c); err != nil {
+			return err
+		}
+		if err := p.lockOutPasswords(ctx, c); err != nil {
+			return err
+		}
+	}
+	if err := p.deleteService(ctx, c); err != nil {
+		return err
+	}
+	c.Phase = retained
+	return p.readState(ctx)
+}
+
+// dropDeleted gives up the claims on retained keyspaces that no longer exist.
+func (p *pass) dropDeleted() {
+	p.record.Claims = slices.DeleteFunc(p.record.Claims, func(c *claim) bool {
+		_, exists := p.state.Keyspaces[c.Keyspace]
+		return c.Phase == retained && !exists
+	})
+}
+
+// revokeCertificates distrusts every CA, which takes no place in the cluster's list of revocations. Only an adopted keyspace takes one,
+// because its clients may have certificates of the cluster. The operator chooses those names, so a tenant cannot fill the list.
+func (p *pass) revokeCertificates(ctx context.Context, c *claim) error {
+	err := p.seen.client.DistrustAuthorities(ctx, c.Keyspace)
+	if err == nil && c.Adopted {
+		err = p.seen.client.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: c.Keyspace})
+	}
+	if err == nil {
+		p.took(ctx, accessRevoked, c.Keyspace)
+	}
+	return err
+}
+
+// lockOutPasswords suspends a keyspace that clients may reach without a certificate. Other keyspaces are not suspended, because
+// `flotilla status` warns of each one that is.
+func (p *pass) lockOutPasswords(ctx context.Context, c *claim) error {
+	if p.state.Keyspaces[c.Keyspace].Suspended {
+		return nil
+	}
+	entry, err := ops.ShowEntry.Call(ctx, p.seen.client, ops.EntryRequest{Keyspace: c.Keyspace})
+	if err != nil || entry.AuthOff && !entry.Open {
+		return err
+	}
+	c.Suspended = true
+	if err := p.save(ctx); err != nil {
+		return err
+	}
+	if err := p.seen.client.SetKeyspaceSuspended(ctx, c.Keyspace, true); err != nil {
+		return err
+	}
+	p.took(ctx, accessRevoked, c.Keyspace)
+	return nil
+}
+
+// RemoveFinalizers lets the resources of an uninstalled release be deleted. It changes no keyspace, record or Secret, so a controller
+// that is installed later carries on with them. An empty namespace stands for all.
+func RemoveFinalizers(ctx context.Context, api kube.Client, release Release, namespace string) error {
+	return retry.RetryOnConflict(retry.DefaultRetry, func() error {
+		var list v1alpha1.KeyspaceList
+		if err := api.List(ctx, &list, kube.InNamespace(namespace)); err != nil {
+			return fmt.Errorf("list the Keyspace resources: %w", err)
+		}
+		for _, k := range list.Items {
+			patch := kube.MergeFromWithOptions(k.DeepCopy(), kube.MergeFromWithOptimisticLock{})
+			if !controllerutil.RemoveFinalizer(&k, release.finalizer()) {
+				continue
+			}
+			if err := api.Patch(ctx, &k, patch); kube.IgnoreNotFound(err) != nil {
+				return fmt.Errorf("remove the finalizer of %s/%s: %w", k.Namespace, k.Name, err)
+			}
+		}
+		return nil
+	})
+}

@@ -1,0 +1,169 @@
+package tenancy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	kube "sigs.k8s.io/controller-runtime/pkg/client"
+
+	"flotilla/deploy/controller/internal/v1alpha1"
+	"flotilla/internal/revocation"
+)
+
+// syncSecrets writes the Secrets of the spec, and deletes those that have left it. One that fails does not hold up the others.
+func (p *pass) syncSecrets(ctx context.Context) error {
+	layouts, fault := layoutsOf(p.resource)
+	var names []string
+	for _, l := range layouts {
+		names = append(names, l.name)
+	}
+	p.record.Secrets = union(p.record.Secrets, names)
+	if err := p.save(ctx); err != nil {
+		return err
+	}
+	for _, l := range layouts {
+		fault = cmp.Or(fault, p.syncSecret(ctx, l))
+	}
+	if fault != nil && len(p.record.Secrets) <= maxRecordedSecrets { // clients keep the old Secrets until the new ones are there
+		return fault
+	}
+	return cmp.Or(fault, p.deleteSecretsExcept(ctx, names))
+}
+
+func (p *pass) syncSecret(ctx context.Context, l layout) error {
+	old, err := p.readSecret(ctx, l.name)
+	if err != nil {
+		return err
+	}
+	exists := old.ResourceVersion != ""
+	if exists && !p.owns(old) {
+		return refuse(reasonSecretTaken, "the Secret %s exists and does not belong to this resource: delete it, or give another name in spec.secrets", l.name)
+	}
+	var client *keyPair
+	var why string
+	if _, needed := l.keys[clientCert]; needed {
+		validity := min(cmp.Or(l.validity, p.Validity), maxValidity).Truncate(time.Second)
+		if client, why = p.checkCertificate(old, l, validity); client == nil {
+			if client, err = p.ca.issue(l.name, time.Now(), validity); err != nil {
+				return err
+			}
+		}
+	}
+	if s := p.render(old, l, client); !equality.Semantic.DeepEqual(s, old) {
+		if exists {
+			err = p.API.Update(ctx, s)
+		} else {
+			err = p.API.Create(ctx, s)
+		}
+		if err != nil {
+			return fmt.Errorf("write the Secret %s: %w", l.name, err)
+		}
+		p.took(ctx, secretWritten, l.name)
+		p.event(corev1.EventTypeNormal, "SecretWritten", "wrote the Secret %s, because %s", l.name, cmp.Or(why, "it was missing or out of date"))
+	}
+	if client != nil {
+		p.certificates = append(p.certificates, client.cert)
+	}
+	return nil
+}
+
+// readSecret returns a Secret without a resourceVersion if there is none of that name.
+func (p *pass) readSecret(ctx context.Context, name string) (*corev1.Secret, error) {
+	s := &corev1.Secret{ObjectMeta: metav1.ObjectMeta{Namespace: p.record.Resource.Namespace, Name: name}}
+	if err := p.API.Get(ctx, kube.ObjectKeyFromObject(s), s); kube.IgnoreNotFound(err) != nil {
+		return nil, fmt.Errorf("read the Secret %s: %w", name, err)
+	}
+	return s, nil
+}
+
+// owns reports whether s was written for a resource of this name. The annotation counts too, because a restore may drop owner
+// references.
+func (p *pass) owns(s *corev1.Secret) bool {
+	if _, isRecord := s.Labels[recordLabel]; isRecord {
+		return false
+	}
+	return s.Annotations[resourceAnnotation] == p.record.Resource.String() || slices.ContainsFunc(s.OwnerReferences, p.namesResource)
+}
+
+func (p *pass) namesResource(o metav1.OwnerReference) bool {
+	return o.APIVersion == v1alpha1.Kind.GroupVersion().String() && o.Kind == v1alpha1.Kind.Kind && o.Name == p.record.Resource.Name
+}
+
+// checkCertificate returns the certificate in s, or else why it must be replaced. It checks what a node would check: p.ca is
+// trusted by the keyspace now, and the revocations are the cluster's. A request with the certificate could wake the keyspace.
+func (p *pass) checkCertificate(s *corev1.Secret, l layout, validity time.Duration) (_ *keyPair, why string) {
+	client, err := parseKeyPair(s.Data[l.keys[clientCert]], s.Data[l.keys[clientKey]])
+	switch {
+	case s.ResourceVersion == "":
+		return nil, "it did not exist"
+	case err != nil:
+		return nil, "it had no certificate with a matching key"
+	case !time.Now().Before(renewalOf(client.cert)):
+		return nil, "its certificate was due for renewal"
+	case p.ca.verify(client.cert) != nil:
+		return nil, "its certificate was not from the CA that the keyspace trusts"
+	case p.seen.revoked.has(revocation.Of(client.cert)):
+		return nil, "its certificate was revoked"
+	case validityOf(client.cert) != validity || client.cert.Subject.CommonName != clientUser:
+		return nil, "its certificate had another validity or user"
+	}
+	return client, ""
+}
+
+// render returns old as it should be. Labels, annotations and owners that others have added stay.
+func (p *pass) render(old *corev1.Secret, l layout, client *keyPair) *corev1.Secret {
+	s := old.DeepCopy()
+	s.Labels = labels.Merge(s.Labels, labels.Merge(l.labels, p.Release.Labels()))
+	metav1.SetMetaDataAnnotation(&s.ObjectMeta, resourceAnnotation, p.record.Resource.String())
+	if !slices.ContainsFunc(s.OwnerReferences, func(o metav1.OwnerReference) bool { return o.UID == p.resource.UID }) {
+		s.OwnerReferences = slices.DeleteFunc(s.OwnerReferences, p.namesResource)
+		if metav1.GetControllerOf(s) == nil {
+			s.OwnerReferences = append(s.OwnerReferences, *metav1.NewControllerRef(p.resource, v1alpha1.Kind))
+		}
+	}
+	s.Data = map[string][]byte{}
+	for what, key := range l.keys {
+		switch what {
+		case clientCert:
+			s.Data[key] = certPEM(client.cert)
+		case clientKey:
+			s.Data[key] = client.keyPEM()
+		case serverCAs:
+			s.Data[key] = []byte(p.seen.serverCAs)
+		case signingBundle:
+			s.Data[key] = append(certPEM(p.ca.cert), p.seen.serverCAs...)
+		case signingKey:
+			s.Data[key] = p.ca.keyPEM()
+		case endpointURL:
+			s.Data[key] = []byte("https://" + p.mainAddress())
+		}
+	}
+	return s
+}
+
+func (p *pass) deleteSecretsExcept(ctx context.Context, keep []string) error {
+	for _, name := range p.record.Secrets {
+		if slices.Contains(keep, name) {
+			continue
+		}
+		s, err := p.readSecret(ctx, name)
+		if err != nil {
+			return err
+		}
+		if p.owns(s) {
+			if err := p.API.Delete(ctx, s, kube.Preconditions{ResourceVersion: &s.ResourceVersion}); kube.IgnoreNotFound(err) != nil {
+				return fmt.Errorf("delete the Secret %s: %w", name, err)
+			}
+			p.took(ctx, secretDeleted, name)
+		}
+	}
+	p.record.Secrets = union(keep)
+	return nil
+}

@@ -1,0 +1,68 @@
+package tenancy
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+
+	corev1 "k8s.io/api/core/v1"
+	apierrors "k8s.io/apimachinery/pkg/api/errors"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	kube "sigs.k8s.io/controller-runtime/pkg/client"
+)
+
+// A node chooses the keyspace by the first label of the host that a client dials. So each shard gets a Service with its keyspace's
+// name, which is only a DNS alias of the release's Service. The main keyspace needs none, because the CA is bound to it.
+
+// etcdPort is that of the chart's Service.
+const etcdPort = ":2379"
+
+func (c *Controller) mainAddress() string {
+	return cmp.Or(c.Address, c.Release.host(c.Release.Name)+etcdPort)
+}
+
+func (c *Controller) addressOf(k *claim) string {
+	if k.Shard == "" {
+		return c.mainAddress()
+	}
+	return c.Release.host(k.Keyspace) + etcdPort
+}
+
+func (p *pass) syncServices(ctx context.Context) error {
+	for _, shard := range p.record.active()[1:] {
+		s, err := p.readService(ctx, shard)
+		if apierrors.IsNotFound(err) {
+			s.Labels, s.Annotations = p.Release.Labels(), map[string]string{resourceAnnotation: p.record.Resource.String()}
+			s.Spec = corev1.ServiceSpec{Type: corev1.ServiceTypeExternalName, ExternalName: p.Release.host(p.Release.Name) + "." + p.Domain}
+			if err = p.API.Create(ctx, s); err == nil {
+				p.took(ctx, serviceCreated, s.Name)
+			}
+		}
+		if err != nil {
+			return fmt.Errorf("create the Service of shard %s: %w", shard.Shard, err)
+		}
+	}
+	return nil
+}
+
+func (p *pass) readService(ctx context.Context, c *claim) (*corev1.Service, error) {
+	s := &corev1.Service{ObjectMeta: metav1.ObjectMeta{Namespace: p.Release.Namespace, Name: c.Keyspace}}
+	return s, p.API.Get(ctx, kube.ObjectKeyFromObject(s), s)
+}
+
+// deleteService spares a Service that the operator has put in place of the controller's.
+func (p *pass) deleteService(ctx context.Context, c *claim) error {
+	if c.Shard == "" {
+		return nil
+	}
+	s, err := p.readService(ctx, c)
+	if err == nil && s.Annotations[resourceAnnotation] == p.record.Resource.String() {
+		if err = p.API.Delete(ctx, s); err == nil {
+			p.took(ctx, serviceDeleted, s.Name)
+		}
+	}
+	if kube.IgnoreNotFound(err) != nil {
+		return fmt.Errorf("delete the Service of shard %s: %w", c.Shard, err)
+	}
+	return nil
+}

@@ -1,0 +1,167 @@
+package tenancy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/api/equality"
+	"k8s.io/apimachinery/pkg/api/meta"
+	"k8s.io/apimachinery/pkg/api/resource"
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	kube "sigs.k8s.io/controller-runtime/pkg/client"
+
+	"flotilla/deploy/controller/internal/v1alpha1"
+	"flotilla/internal/visible"
+)
+
+// The types of conditions.
+const (
+	conditionReady      = "Ready"
+	conditionCompaction = "Compaction"
+)
+
+// The reasons of the condition Ready. docs/reference/keyspace-resource.md says what to do about each.
+const (
+	reasonAvailable       = "Available"
+	reasonInvalid         = "InvalidSpec"
+	reasonLimitExceeded   = "LimitExceeded"
+	reasonNotAllowed      = "NotAllowed"
+	reasonKeyspaceTaken   = "KeyspaceTaken"
+	reasonKeyspaceMissing = "KeyspaceMissing"
+	reasonSecretTaken     = "SecretTaken"
+	reasonSuspended       = "Suspended"
+	reasonFull            = "Full"
+	reasonNoQuorum        = "NoQuorum"
+	reasonUnreachable     = "ClusterUnreachable"
+	reasonRetrying        = "Retrying"
+)
+
+// refusal is a known reason why a resource is not ready.
+type refusal struct{ reason, message string }
+
+func (r *refusal) Error() string { return r.message }
+
+func refuse(reason, format string, args ...any) error {
+	return &refusal{reason, fmt.Sprintf(format, args...)}
+}
+
+var errUnreachable = refuse(reasonUnreachable,
+	"the controller cannot reach flotilla, or group 0 has no quorum; the keyspace may still serve: see the controller's log and `flotilla status`")
+
+// health returns why clients cannot use a keyspace although it is as declared.
+func (p *pass) health() error {
+	for _, c := range p.record.active() {
+		switch v := p.seen.keyspaces[c.Keyspace]; {
+		case p.state.Keyspaces[c.Keyspace].Suspended:
+			return refuse(reasonSuspended, "the operator has suspended keyspace %s", c.Keyspace)
+		case v.noQuorum:
+			return refuse(reasonNoQuorum, "keyspace %s has no quorum: see `flotilla status`", c.Keyspace)
+		case v.full:
+			return refuse(reasonFull, "keyspace %s refuses puts with `database space exceeded`: raise its quota, or delete keys and compact", c.Keyspace)
+		}
+	}
+	return nil
+}
+
+// report writes the status of a pass that ended with outcome, if it has changed.
+func (p *pass) report(ctx context.Context, outcome error) error {
+	before, status := p.resource.DeepCopy(), &p.resource.Status
+	status.ObservedGeneration, status.Cluster = p.resource.Generation, p.Release.String()
+	ready := readiness(outcome)
+	ready.ObservedGeneration = p.resource.Generation
+	changed := meta.SetStatusCondition(&status.Conditions, ready)
+	if p.state != nil {
+		p.describe(status)
+	}
+	p.gauges.set(p.resource)
+	if equality.Semantic.DeepEqual(before.Status, *status) {
+		return nil
+	}
+	// The lock keeps this status off a later resource of the same name.
+	if err := p.API.Status().Patch(ctx, p.resource, kube.MergeFromWithOptions(before, kube.MergeFromWithOptimisticLock{})); err != nil {
+		return kube.IgnoreNotFound(fmt.Errorf("write the status: %w", err))
+	}
+	p.took(ctx, statusWritten, ready.Reason)
+	if changed && outcome != nil {
+		p.event(corev1.EventTypeWarning, ready.Reason, "%s", ready.Message)
+	}
+	return nil
+}
+
+func readiness(outcome error) metav1.Condition {
+	if outcome == nil {
+		return metav1.Condition{Type: conditionReady, Status: metav1.ConditionTrue, Reason: reasonAvailable, Message: "the keyspace and its Secrets are as declared"}
+	}
+	c := metav1.Condition{Type: conditionReady, Status: metav1.ConditionUnknown, Reason: reasonRetrying, Message: printable(outcome.Error())}
+	if r, refused := errors.AsType[*refusal](outcome); refused {
+		if c.Reason = r.reason; r.reason != reasonUnreachable {
+			c.Status = metav1.ConditionFalse
+		}
+	}
+	return c
+}
+
+// describe fills in all but the condition Ready. If no replica has answered, the last size and quota stay.
+func (p *pass) describe(status *v1alpha1.Status) {
+	last := map[string]v1alpha1.KeyspaceStatus{status.Keyspace: status.KeyspaceStatus}
+	for _, s := range status.Shards {
+		last[s.Keyspace] = s.KeyspaceStatus
+	}
+	status.KeyspaceStatus, status.Shards = v1alpha1.KeyspaceStatus{}, nil
+	for _, c := range p.record.active() {
+		s := last[c.Keyspace]
+		s.Keyspace, s.Address, s.Endpoint = c.Keyspace, p.addressOf(c), "https://"+p.addressOf(c)
+		if actual := p.state.Keyspaces[c.Keyspace]; actual.Quota > 0 {
+			s.Size, s.Quota = roundedQuantity(actual.Size), quantity(actual.Quota)
+		}
+		if c.Shard == "" {
+			status.KeyspaceStatus = s
+		} else {
+			status.Shards = append(status.Shards, v1alpha1.ShardStatus{Name: c.Shard, KeyspaceStatus: s})
+		}
+	}
+	for i, c := range p.certificates {
+		if i == 0 || c.NotAfter.Before(status.CertificateExpiry.Time) {
+			status.CertificateExpiry = metav1.NewTime(c.NotAfter)
+		}
+	}
+	if !p.compactionWaits {
+		meta.RemoveStatusCondition(&status.Conditions, conditionCompaction)
+		return
+	}
+	meta.SetStatusCondition(&status.Conditions, metav1.Condition{
+		Type: conditionCompaction, Status: metav1.ConditionFalse, Reason: "UpgradeNotFinalized", ObservedGeneration: p.resource.Generation,
+		Message: "the setting compaction takes effect when the operator finalizes the upgrade with the chart's value upgradeLevel",
+	})
+}
+
+// wasReported reports whether the status names a keyspace.
+func (p *pass) wasReported(keyspace string) bool {
+	status := &p.resource.Status
+	return status.Keyspace == keyspace || slices.ContainsFunc(status.Shards, func(s v1alpha1.ShardStatus) bool { return s.Keyspace == keyspace })
+}
+
+func (p *pass) event(kind, reason, format string, args ...any) {
+	p.Events.Eventf(p.resource, nil, kind, reason, "Reconcile", "%s", printable(fmt.Sprintf(format, args...)))
+}
+
+// printable escapes and cuts a message, which may quote the spec.
+func printable(message string) string {
+	text := visible.Append(nil, []byte(strings.ReplaceAll(message, "\n", "; ")), "")
+	return strings.ToValidUTF8(string(text[:min(len(text), maxMessageBytes)]), "")
+}
+
+func quantity(bytes int64) string { return resource.NewQuantity(bytes, resource.BinarySI).String() }
+
+// roundedQuantity rounds up to whole units, so that small changes of size cause no status update.
+func roundedQuantity(bytes int64) string {
+	unit := int64(1 << 10)
+	for bytes >= 10<<10*unit {
+		unit <<= 10
+	}
+	return quantity((bytes + unit - 1) / unit * unit)
+}

@@ -1,0 +1,150 @@
+package tenancy
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"errors"
+	"slices"
+	"time"
+
+	corev1 "k8s.io/api/core/v1"
+
+	"flotilla/client"
+	"flotilla/internal/binding"
+	"flotilla/internal/ops"
+	"flotilla/quictransport/pki"
+)
+
+// loadCA sets p.ca if the recorded CA is still good. A CA that has lost the trust of the main keyspace is never trusted again, because
+// the operator may have distrusted it after a leak.
+func (p *pass) loadCA() {
+	claims := p.record.active()
+	ca, err := parseKeyPair([]byte(p.record.CA), []byte(p.record.CA))
+	switch {
+	case err != nil || len(claims) == 0:
+	case !slices.ContainsFunc(p.state.Keyspaces[claims[0].Keyspace].Trust, ca.hasKeyOf):
+		claims[0].Phase = pending // it may be another keyspace of the same name, which must be admitted again
+	case p.seen.revoked.latest(claims) <= p.record.RevokedAt:
+		p.ca = ca
+	}
+}
+
+// syncCA makes the active keyspaces trust the resource's CA, and no earlier one.
+func (p *pass) syncCA(ctx context.Context) (err error) {
+	claims := p.record.active()
+	revokedAt, replaced := p.record.RevokedAt, p.ca == nil && p.record.CA != ""
+	if p.ca == nil {
+		var revoked revocations // those of the last poll may lack one, which would then replace the new CA too
+		if revoked, err = readRevocations(ctx, p.seen.client); err != nil {
+			return err
+		}
+		revokedAt = revoked.latest(p.record.Claims)
+		p.ca, err = newCA(claims[0].Keyspace, time.Now())
+	} else if time.Until(p.ca.cert.NotAfter) < maxValidity+day {
+		p.ca, err = certifyCA(claims[0].Keyspace, p.ca.key, time.Now())
+	}
+	if err != nil {
+		return err
+	}
+	for _, c := range claims {
+		if err := p.changeTrust(ctx, c, madeByController, p.ca.cert); err != nil {
+			return err
+		}
+	}
+	p.record.CA, p.record.RevokedAt = string(certPEM(p.ca.cert))+string(p.ca.keyPEM()), revokedAt
+	if replaced {
+		p.event(corev1.EventTypeWarning, "CAReplaced", "the keyspace's CA was revoked or no longer trusted: clients must load the new Secrets")
+	}
+	return nil
+}
+
+// syncTenantCAs applies spec.trust. CAs that the operator has trusted by hand stay.
+func (p *pass) syncTenantCAs(ctx context.Context) (fault error) {
+	var cas []*x509.Certificate
+	var wanted []string
+	for i, entry := range p.resource.Spec.Trust {
+		bundle, _, err := pki.ParseAuthorities([]byte(entry.PEM))
+		if err != nil {
+			fault = cmp.Or(fault, refuse(reasonInvalid, "spec.trust[%d]: %v", i, err))
+		}
+		for _, ca := range bundle {
+			if err := p.admitCA(ctx, ca); err != nil {
+				fault = cmp.Or(fault, err)
+			} else if !slices.Contains(wanted, fingerprint(ca)) {
+				cas, wanted = append(cas, ca), append(wanted, fingerprint(ca))
+			}
+		}
+	}
+	p.record.Trust = union(p.record.Trust, wanted)
+	if err := p.save(ctx); err != nil {
+		return err
+	}
+	// A mistake in the list must not lock clients out. Until it is fixed, only CAs that the operator no longer allows are distrusted.
+	obsolete := func(ca *x509.Certificate) bool {
+		return slices.Contains(p.record.Trust, fingerprint(ca)) && (fault == nil || !slices.Contains(p.allowance().trust, fingerprint(ca)))
+	}
+	for _, c := range p.record.active() {
+		if err := p.changeTrust(ctx, c, obsolete, cas...); err != nil {
+			return err
+		}
+	}
+	if fault == nil {
+		p.record.Trust = union(wanted)
+	}
+	return fault
+}
+
+// admitCA decides whether the resource may trust a CA. A CA's certificate is public, and the first keyspace that trusts it or its
+// parent receives its clients (ADR 0033). So only the operator can say whose CA it is.
+func (p *pass) admitCA(ctx context.Context, ca *x509.Certificate) error {
+	if madeByController(ca) {
+		return refuse(reasonNotAllowed, "spec.trust: %.100q is the CA of a Keyspace resource, and cannot be shared", ca.Subject)
+	}
+	if !slices.Contains(p.allowance().trust, fingerprint(ca)) {
+		return refuse(reasonNotAllowed, "spec.trust: to allow the CA %.100q, the operator must add %s to `trust` in the limits of this namespace",
+			ca.Subject, fingerprint(ca))
+	}
+	claims := p.record.active()
+	for _, c := range claims {
+		if slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, func(t *x509.Certificate) bool { return binding.IDOf(t) == binding.IDOf(ca) }) {
+			return nil
+		}
+	}
+	plan, err := ops.PlanTrust.Call(ctx, p.seen.client, ops.Trusting{Keyspace: claims[0].Keyspace, Authority: ca.Raw})
+	if err == nil && len(plan.Warnings) > 0 { // the warnings name other tenants, so they are not passed on
+		return refuse(reasonNotAllowed, "spec.trust: the clients of %.100q belong to another keyspace: the operator can share or move them with "+
+			"`flotilla keyspace trust %s`", ca.Subject, claims[0].Keyspace)
+	}
+	return err
+}
+
+// changeTrust makes a keyspace trust the wanted CAs, and distrust those others that are obsolete. It names each CA, because a complete
+// list could bring back one that the operator has just distrusted.
+func (p *pass) changeTrust(ctx context.Context, c *claim, obsolete func(*x509.Certificate) bool, wanted ...*x509.Certificate) error {
+	trusted := p.state.Keyspaces[c.Keyspace].Trust
+	add := slices.DeleteFunc(slices.Clone(wanted), func(ca *x509.Certificate) bool { return slices.ContainsFunc(trusted, ca.Equal) })
+	var remove [][sha256.Size]byte
+	for _, ca := range trusted {
+		if obsolete(ca) && !slices.ContainsFunc(wanted, ca.Equal) {
+			remove = append(remove, sha256.Sum256(ca.Raw))
+		}
+	}
+	// Adding comes first, so that the clients of a renewed CA stay connected. If a limit refuses it, the removal must still happen.
+	var addErr error
+	if len(add) > 0 {
+		if addErr = p.seen.client.TrustAuthorities(ctx, c.Keyspace, add...); addErr == nil {
+			p.took(ctx, trustChanged, c.Keyspace)
+		} else if !errors.Is(addErr, client.ErrUsage) {
+			return addErr
+		}
+	}
+	if len(remove) > 0 {
+		if err := p.seen.client.DistrustAuthorities(ctx, c.Keyspace, remove...); err != nil {
+			return err
+		}
+		p.took(ctx, trustChanged, c.Keyspace)
+	}
+	return addErr
+}

@@ -1,0 +1,156 @@
+// Package v1alpha1 has the Go types of the Keyspace resource. The schema, with a description of each field, is in
+// deploy/helm/flotilla/files/keyspace-crd.yaml.
+package v1alpha1
+
+import (
+	"encoding/json"
+	"maps"
+	"slices"
+
+	metav1 "k8s.io/apimachinery/pkg/apis/meta/v1"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/apimachinery/pkg/runtime/schema"
+)
+
+// Group is the API group. It is also the prefix of the controller's labels and annotations.
+const Group = "flotilla.dev"
+
+// Kind identifies the resource.
+var Kind = schema.GroupVersionKind{Group: Group, Version: "v1alpha1", Kind: "Keyspace"}
+
+// AddToScheme registers the types.
+func AddToScheme(s *runtime.Scheme) {
+	s.AddKnownTypes(Kind.GroupVersion(), &Keyspace{}, &KeyspaceList{})
+	metav1.AddToGroupVersion(s, Kind.GroupVersion())
+}
+
+// Keyspace declares a keyspace, its shards and the Secrets of its clients.
+type Keyspace struct {
+	metav1.TypeMeta   `json:",inline"`
+	metav1.ObjectMeta `json:"metadata,omitzero"`
+
+	Spec   Spec   `json:"spec"`
+	Status Status `json:"status,omitzero"`
+}
+
+// KeyspaceList is a list of Keyspaces.
+type KeyspaceList struct {
+	metav1.TypeMeta `json:",inline"`
+	metav1.ListMeta `json:"metadata,omitzero"`
+
+	Items []Keyspace `json:"items"`
+}
+
+// Spec is what a tenant asks for. Quota, Settings and Trust are the fields of `flotilla apply`.
+type Spec struct {
+	Cluster          string            `json:"cluster,omitempty"`
+	ExistingKeyspace string            `json:"existingKeyspace,omitempty"`
+	Quota            Scalar            `json:"quota,omitempty"`
+	Settings         map[string]Scalar `json:"settings,omitempty"`
+	Trust            []CA              `json:"trust,omitempty"`
+	DeletionPolicy   string            `json:"deletionPolicy,omitempty"`
+	Shards           []Shard           `json:"shards,omitempty"`
+	Secrets          []Secret          `json:"secrets,omitempty"`
+}
+
+// PolicyDelete is the DeletionPolicy that deletes the data. Any other retains it.
+const PolicyDelete = "Delete"
+
+// CA is a certificate authority of the tenant.
+type CA struct {
+	PEM string `json:"pem"`
+}
+
+// Shard is a further keyspace that the same certificates reach.
+type Shard struct {
+	Name  string `json:"name"`
+	Quota Scalar `json:"quota,omitempty"`
+}
+
+// Secret asks for a client certificate.
+type Secret struct {
+	Name         string            `json:"name"`
+	Format       string            `json:"format,omitempty"`
+	Keys         map[string]string `json:"keys,omitempty"`
+	ValidityDays int               `json:"validityDays,omitempty"`
+}
+
+// The formats of a Secret.
+const (
+	FormatTLS        = "TLS"
+	FormatHyperShift = "HyperShift"
+	FormatClusterAPI = "ClusterAPI"
+	FormatKamaji     = "Kamaji"
+)
+
+// Status is a report only. The controller grants nothing because of it, since a tenant may be able to write it.
+type Status struct {
+	KeyspaceStatus `json:",inline"`
+
+	ObservedGeneration int64              `json:"observedGeneration,omitempty"`
+	Cluster            string             `json:"cluster,omitempty"`
+	CertificateExpiry  metav1.Time        `json:"certificateExpiry,omitzero"`
+	Shards             []ShardStatus      `json:"shards,omitempty"`
+	Conditions         []metav1.Condition `json:"conditions,omitempty"`
+}
+
+// KeyspaceStatus describes the main keyspace or a shard.
+type KeyspaceStatus struct {
+	Keyspace string `json:"keyspace,omitempty"`
+	Endpoint string `json:"endpoint,omitempty"`
+	Address  string `json:"address,omitempty"`
+	Size     string `json:"size,omitempty"`
+	Quota    string `json:"quota,omitempty"`
+}
+
+// ShardStatus describes a shard.
+type ShardStatus struct {
+	KeyspaceStatus `json:",inline"`
+
+	Name string `json:"name"`
+}
+
+// Scalar is text that may also be written as a number or a boolean.
+type Scalar string
+
+// UnmarshalJSON accepts every JSON value, so that a wrong one is reported in the status and does not make the resource unreadable.
+// kubectl turns an unquoted on or off into a boolean, which is turned back here.
+func (s *Scalar) UnmarshalJSON(value []byte) error {
+	switch text := string(value); {
+	case text == "true":
+		*s = "on"
+	case text == "false":
+		*s = "off"
+	case json.Unmarshal(value, (*string)(s)) != nil:
+		*s = Scalar(text)
+	}
+	return nil
+}
+
+// DeepCopy returns a copy that shares nothing with k.
+func (k *Keyspace) DeepCopy() *Keyspace {
+	c := *k
+	k.ObjectMeta.DeepCopyInto(&c.ObjectMeta)
+	c.Spec.Settings = maps.Clone(k.Spec.Settings)
+	c.Spec.Trust = slices.Clone(k.Spec.Trust)
+	c.Spec.Shards = slices.Clone(k.Spec.Shards)
+	c.Spec.Secrets = slices.Clone(k.Spec.Secrets)
+	for i, s := range k.Spec.Secrets {
+		c.Spec.Secrets[i].Keys = maps.Clone(s.Keys)
+	}
+	c.Status.Shards = slices.Clone(k.Status.Shards)
+	c.Status.Conditions = slices.Clone(k.Status.Conditions)
+	return &c
+}
+
+// DeepCopyObject implements runtime.Object.
+func (k *Keyspace) DeepCopyObject() runtime.Object { return k.DeepCopy() }
+
+// DeepCopyObject implements runtime.Object.
+func (l *KeyspaceList) DeepCopyObject() runtime.Object {
+	c := &KeyspaceList{TypeMeta: l.TypeMeta, ListMeta: *l.ListMeta.DeepCopy()}
+	for i := range l.Items {
+		c.Items = append(c.Items, *l.Items[i].DeepCopy())
+	}
+	return c
+}

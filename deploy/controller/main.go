@@ -1,0 +1,116 @@
+// Command flotilla-controller turns Keyspace resources into keyspaces and Secrets. The Helm chart runs it.
+//
+// It is a module of its own, so that neither the node nor a program that embeds flotilla compiles the libraries of Kubernetes.
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"time"
+
+	"github.com/go-logr/logr"
+	corev1 "k8s.io/api/core/v1"
+	"k8s.io/apimachinery/pkg/labels"
+	"k8s.io/apimachinery/pkg/runtime"
+	"k8s.io/klog/v2"
+	"sigs.k8s.io/controller-runtime/pkg/cache"
+	kube "sigs.k8s.io/controller-runtime/pkg/client"
+	"sigs.k8s.io/controller-runtime/pkg/client/config"
+	"sigs.k8s.io/controller-runtime/pkg/healthz"
+	"sigs.k8s.io/controller-runtime/pkg/log"
+	"sigs.k8s.io/controller-runtime/pkg/manager"
+	"sigs.k8s.io/controller-runtime/pkg/manager/signals"
+	metricsserver "sigs.k8s.io/controller-runtime/pkg/metrics/server"
+
+	"flotilla/deploy/controller/internal/tenancy"
+	"flotilla/deploy/controller/internal/v1alpha1"
+	"flotilla/quictransport/pki"
+)
+
+// A leader that is stopped hands its Lease over at once. One that is killed is replaced after leaseDuration.
+const (
+	leaseDuration = 12 * time.Second
+	renewDeadline = 9 * time.Second
+	retryPeriod   = 2 * time.Second
+)
+
+func main() {
+	var o options
+	if err := o.parse(os.Args[1:]); err != nil {
+		fmt.Fprintf(os.Stderr, "flotilla-controller: %v\nsee flotilla-controller --help\n", err)
+		os.Exit(2)
+	}
+	logger := logr.FromSlogHandler(slog.NewTextHandler(os.Stderr, nil))
+	log.SetLogger(logger)
+	klog.SetLogger(logger)
+	if err := run(signals.SetupSignalHandler(), &o); err != nil {
+		fmt.Fprintln(os.Stderr, "flotilla-controller:", err)
+		os.Exit(1)
+	}
+}
+
+func run(ctx context.Context, o *options) error {
+	scheme := runtime.NewScheme()
+	v1alpha1.AddToScheme(scheme)
+	if err := corev1.AddToScheme(scheme); err != nil {
+		return err
+	}
+	apiServer, err := config.GetConfig()
+	if err != nil {
+		return err
+	}
+	if o.API, err = kube.New(apiServer, kube.Options{Scheme: scheme}); err != nil {
+		return err
+	}
+	if o.removeFinalizers {
+		return removeFinalizers(ctx, o)
+	}
+	if o.Credentials, err = pki.OpenClient(o.tlsDir, o.cluster); err != nil {
+		return err
+	}
+	m, err := manager.New(apiServer, manager.Options{
+		Scheme: scheme, Cache: cacheOptions(o), HealthProbeBindAddress: o.healthListen, Metrics: metricsserver.Options{BindAddress: o.metricsListen},
+		LeaderElection: true, LeaderElectionNamespace: o.Release.Namespace, LeaderElectionID: o.Release.Name + "-controller",
+		LeaderElectionReleaseOnCancel: true, LeaseDuration: new(leaseDuration), RenewDeadline: new(renewDeadline), RetryPeriod: new(retryPeriod),
+	})
+	if err != nil {
+		return err
+	}
+	o.Events = m.GetEventRecorder(v1alpha1.Group + "/controller")
+	c, err := tenancy.New(o.Config)
+	if err != nil {
+		return err
+	}
+	// The probes do not depend on flotilla. A restart would not help, and Helm waits for this pod while the nodes still start.
+	if err := errors.Join(c.AddTo(m), m.AddHealthzCheck("ping", healthz.Ping), m.AddReadyzCheck("ping", healthz.Ping)); err != nil {
+		return err
+	}
+	return m.Start(ctx)
+}
+
+// cacheOptions limits the watch of Secrets to those that this release's controller has written.
+func cacheOptions(o *options) cache.Options {
+	all := cache.Options{DefaultTransform: cache.TransformStripManagedFields()}
+	secrets := cache.ByObject{Label: labels.SelectorFromSet(o.Release.Labels())}
+	if len(o.Namespaces) > 0 {
+		all.DefaultNamespaces, secrets.Namespaces = map[string]cache.Config{}, map[string]cache.Config{o.Release.Namespace: {}}
+		for _, namespace := range o.Namespaces {
+			all.DefaultNamespaces[namespace], secrets.Namespaces[namespace] = cache.Config{}, cache.Config{}
+		}
+	}
+	all.ByObject = map[kube.Object]cache.ByObject{&corev1.Secret{}: secrets}
+	return all
+}
+
+func removeFinalizers(ctx context.Context, o *options) (err error) {
+	if len(o.Namespaces) == 0 {
+		return tenancy.RemoveFinalizers(ctx, o.API, o.Release, corev1.NamespaceAll)
+	}
+	for _, namespace := range o.Namespaces {
+		err = errors.Join(err, tenancy.RemoveFinalizers(ctx, o.API, o.Release, namespace))
+	}
+	return err
+}

@@ -13,9 +13,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client"
-	"flotilla/cmd/flotilla/internal/chart"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/cmd/flotilla/internal/kubeapi"
+	"flotilla/internal/chart"
+	"flotilla/internal/kubeapi"
 	"flotilla/quictransport/pki"
 )
 
@@ -41,7 +41,7 @@ func kubernetesCommand(sh *shell) *cli.Command {
 				cmdline.Text("issuer-kind", "Issuer", "`KIND` of that issuer"), cmdline.Text("issuer-group", "cert-manager.io", "API `GROUP` of that issuer")),
 			job("finish", "after pods change: wait for the cluster, forbid founding it again, and make the keyspaces", sh.kubernetesFinish,
 				cmdline.Text("upgrade-level", "0", "upgrade `LEVEL` to raise the cluster to, which ends the way back; 0 leaves it")),
-			job("renew", "issue all certificates anew",
+			job("renew", "renew all certificates of the release now",
 				func(ctx context.Context, s *cmdline.Settings) error {
 					return sh.withRelease(ctx, s, (*chart.Release).Renew)
 				}),

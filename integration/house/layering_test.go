@@ -159,7 +159,7 @@ var storeys = map[string]int{
 	"internal/units":                   0,
 	"internal/yamlflags":               0,
 	"internal/typo":                    0,
-	"cmd/flotilla/internal/kubeapi":    7,
+	"internal/kubeapi":                 7,
 
 	"internal/rehearsal": 6,
 	"internal/declared":  7,
@@ -167,7 +167,7 @@ var storeys = map[string]int{
 	"integration/hostsim": 8,
 
 	"cmd/flotilla/internal/cmdline": 8,
-	"cmd/flotilla/internal/chart":   8,
+	"internal/chart":                8,
 
 	"server/etcd":          8,
 	"internal/node":        9,

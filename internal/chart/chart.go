@@ -1,8 +1,8 @@
 // Package chart is what the jobs of the Helm chart in deploy/helm do. The pods run a plain "flotilla serve". The jobs decide which
 // node each pod is, write that down in the roster, and provide the certificates (ADR 0024).
 //
-// Helm calls Prepare before it changes the StatefulSet, and Finish afterwards. A CronJob calls Renew. Each may be repeated after
-// it was cut short.
+// Helm calls Prepare before it changes the StatefulSet, and Finish afterwards. The controller calls RenewDue, and a release
+// without one has a CronJob that calls Renew. Each may be repeated after it was cut short.
 //
 // The names of objects and the ports must agree with the chart's templates.
 package chart
@@ -17,7 +17,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/cmd/flotilla/internal/kubeapi"
+	"flotilla/internal/kubeapi"
 	"flotilla/internal/level"
 	"flotilla/internal/ops"
 	"flotilla/internal/pause"
@@ -255,24 +255,6 @@ func (r *Release) createKeyspaces(ctx context.Context, nodes Nodes, st client.St
 		if _, err := nodes.CreateKeyspace(ctx, name); err == nil {
 			r.Log.Info("made a keyspace", "name", name)
 		} else if !errors.Is(err, client.ErrPrecondition) {
-			return err
-		}
-	}
-	return nil
-}
-
-// Renew issues all certificates anew. It leaves the roster alone, so it cannot undo a change of size that runs beside it.
-func (r *Release) Renew(ctx context.Context) error {
-	list, err := r.existingRoster(ctx)
-	if err != nil {
-		return err
-	}
-	from, err := r.openAuthority(ctx)
-	if err != nil {
-		return err
-	}
-	for _, c := range append(r.certificates(list), r.admin()) {
-		if err := from.issue(ctx, c); err != nil {
 			return err
 		}
 	}

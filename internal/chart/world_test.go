@@ -19,7 +19,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/cmd/flotilla/internal/kubeapi"
+	"flotilla/internal/kubeapi"
 	"flotilla/internal/level"
 	"flotilla/internal/ops"
 	"flotilla/raft/wire"

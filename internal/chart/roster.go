@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"flotilla/client"
-	"flotilla/cmd/flotilla/internal/kubeapi"
+	"flotilla/internal/kubeapi"
 	"flotilla/raft/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"net"
 
-	"flotilla/cmd/flotilla/internal/kubeapi"
+	"flotilla/internal/kubeapi"
 	"flotilla/quictransport/pki"
 )
 

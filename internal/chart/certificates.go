@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"flotilla/cmd/flotilla/internal/kubeapi"
+	"flotilla/internal/kubeapi"
 	"flotilla/quictransport/pki"
 )
 

@@ -3,15 +3,16 @@ package chart
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"time"
 
-	"flotilla/cmd/flotilla/internal/kubeapi"
+	"flotilla/internal/kubeapi"
 	"flotilla/quictransport/pki"
 )
 
-// authority is the issuer of a release without cert-manager. Its Secret has the files of "flotilla cert init", and only the jobs read it.
+// authority is the issuer of a release without cert-manager. Its Secret has the files of "flotilla cert init", and no node mounts it.
 type authority struct {
 	release *Release
 	signer  *pki.Authority
@@ -70,11 +71,15 @@ func (a *authority) order(ctx context.Context, c certificate) error {
 		return err
 	}
 	leaf, err := c.leafIn(data)
-	if err == nil && time.Until(leaf.NotAfter) > a.release.Validity/2 &&
-		bytes.Equal(data[pki.CAFile], a.trusted) && leaf.CheckSignatureFrom(a.signer.Certificate) == nil {
+	if err == nil && time.Until(leaf.NotAfter) > a.release.Validity/2 && a.vouchesFor(leaf, data) {
 		return nil
 	}
 	return a.issue(ctx, c)
+}
+
+// vouchesFor reports whether today's key has signed leaf, and its Secret has today's ca.crt.
+func (a *authority) vouchesFor(leaf *x509.Certificate, data files) bool {
+	return bytes.Equal(data[pki.CAFile], a.trusted) && leaf.CheckSignatureFrom(a.signer.Certificate) == nil
 }
 
 func (a *authority) issue(ctx context.Context, c certificate) error {

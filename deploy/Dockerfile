@@ -1,7 +1,7 @@
-# Built by `scripts/package.sh image`, which supplies the program, the licences of what it links, and the empty directories in volume/.
-# The program has the public root certificates in it.
+# Built by `scripts/package.sh image`, which supplies the programs, the licences of what they link, and the empty directories in volume/.
+# flotilla has the public root certificates in it. Only the Helm chart runs flotilla-controller.
 FROM scratch
-COPY flotilla LICENSE /
+COPY flotilla flotilla-controller LICENSE /
 COPY licenses /licenses
 COPY --chown=65532:65532 volume /
 USER 65532:65532

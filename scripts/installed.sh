@@ -17,6 +17,8 @@ undo=() machines=()
 to_s3=(backup configure --to s3://backups/flotilla --s3-endpoint)
 # shellcheck source=scripts/backuptrial.sh
 . "$root/scripts/backuptrial.sh"
+# shellcheck source=scripts/links.sh
+. "$root/scripts/links.sh"
 
 cleanup() {
 	local status=$? step name
@@ -53,10 +55,20 @@ eventually() {
 # has_licences PROGRAM DIR succeeds if DIR has the licence of Go and of each module that the program says it links, and gRPC's notice.
 has_licences() {
 	local module modules
-	modules=$(go version -m "$1" | awk '$1 == "dep" { print $2 }')
+	modules=$(go version -m "$1" | awk '$1 == "dep" && $2 != "flotilla" { print $2 }')
 	[ -n "$modules" ] || { echo "$1 names no modules" >&2; return 1; }
 	for module in go $modules; do says '^(LICEN[CS]E|COPYING|[Ll]icen[cs]e)' ls "$2/$module"; done
 	says 'gRPC authors' cat "$2/google.golang.org/grpc/NOTICE.txt"
+}
+
+# links_resolve DIR succeeds if every relative link of the manual in DIR leads to something within DIR.
+links_resolve() {
+	local target targets
+	targets=$(link_targets "$1")
+	says '^docs/tutorial.md$' echo "$targets"
+	while read -r target; do
+		[[ $target != ..* && -e $1/$target ]] || { echo "a link in $1 leads to $target, which is not there" >&2; return 1; }
+	done <<<"$targets"
 }
 
 # certificates PROGRAM writes ca, client and tls-1 to tls-3.
@@ -137,6 +149,8 @@ check_smoke() {
 	cmp bin/flotilla $program
 	has_licences $program share/doc/flotilla/licenses
 	has_licences $program deb/usr/share/doc/flotilla/licenses
+	links_resolve share/doc/flotilla
+	links_resolve deb/usr/share/doc/flotilla
 	dpkg --compare-versions "$(dpkg-deb --field "$deb" Version)" ge 0.4
 	cmp "$root/deploy/grafana/dashboard.json" deb/usr/share/flotilla/dashboard.json
 	cmp "$root/deploy/prometheus/alerts.yaml" deb/usr/share/flotilla/helm/flotilla/files/alerts.yaml
@@ -390,7 +404,9 @@ check_image() {
 	nodes=$(compose ps -q node1 node2 node3)
 	docker cp "$(compose ps -q node1):/flotilla" .
 	docker cp "$(compose ps -q node1):/licenses" .
+	docker cp "$(compose ps -q node1):/flotilla-controller" .
 	has_licences flotilla licenses
+	has_licences flotilla-controller licenses
 	for node in $nodes; do eventually says '^healthy$' docker inspect --format '{{.State.Health.Status}}' "$node"; done
 	eventually says '^hello$' etcdctl get greeting
 	compose stop node2 node3

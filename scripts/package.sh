@@ -5,13 +5,16 @@
 #   OUT           the directory for the files (default: dist)
 #   IMAGE         the image's name (default: flotilla:latest)
 #   BINARY        a program to pack instead of building one; for an image it must be static
+#   CONTROLLER    likewise for the controller of the Keyspace resource, which only the image has
 # Needs GNU tar, dpkg-deb for deb, and docker for image.
 set -euo pipefail
 umask 022
 root=$(cd "$(dirname "$0")/.." && pwd)
 os=$(go env GOOS) arch=$(go env GOARCH) out=${OUT:-$root/dist}
+# shellcheck source=scripts/links.sh
+. "$root/scripts/links.sh"
 
-usage() { sed -n '2,8s/^# //p' "$0"; }
+usage() { sed -n '2,9s/^# //p' "$0"; }
 refuse() { echo "package.sh: $*" >&2; exit 2; }
 commit() { TZ=UTC git -C "$root" log -1 --date=format-local:%Y%m%d%H%M%S --format="$1" 2>/dev/null; } # fails without git
 
@@ -62,7 +65,7 @@ notices() {
 # licensed DIR succeeds if DIR has a licence, and not only a notice.
 licensed() { [ -d "$1" ] && [ -n "$(find "$1" -maxdepth 1 -type f -size +0 \( -iname 'licen[cs]e*' -o -iname 'copying*' \))" ]; }
 
-# licences TO gathers the licences of Go and of each module that the program links on the target system, which ask to be in every
+# licences TO DIR gathers the licences of Go and of each module that the program in DIR links on the target system. They must be in every
 # copy. A module's part that came from elsewhere may have its own, so each directory from a linked package up to the module counts.
 licences() {
 	local goroot module top dir
@@ -70,8 +73,8 @@ licences() {
 	[ -f "$goroot/LICENSE" ] || goroot=$goroot/.. # where Homebrew puts it
 	notices "$goroot" "$1/go"
 	licensed "$1/go" || refuse "this installation of Go has no LICENSE in its GOROOT: use a toolchain as the Go project ships it"
-	CGO_ENABLED=0 go -C "$root" list -deps -f '{{if and .Module (not .Module.Main)}}{{.Module.Path}}|{{.Module.Dir}}|{{.Dir}}{{end}}' \
-		./cmd/flotilla >"$work/packages"
+	CGO_ENABLED=0 go -C "$root/$2" list -deps \
+		-f '{{if and .Module (not .Module.Main) (ne .Module.Path "flotilla")}}{{.Module.Path}}|{{.Module.Dir}}|{{.Dir}}{{end}}' >"$work/packages"
 	while IFS='|' read -r module top dir; do
 		[ -n "$top" ] || refuse "module $module is not in the module cache: build without a vendor directory"
 		licensed "$1/$module" || notices "$top" "$1/$module"
@@ -83,21 +86,40 @@ licences() {
 	done <"$work/packages"
 }
 
+# program TO DIR GIVEN builds the program in DIR, unless the file GIVEN is to be packed instead.
+program() {
+	if [ -n "$3" ]; then
+		install -m 0755 "$3" "$1"
+	else
+		CGO_ENABLED=0 go -C "$root/$2" build -trimpath -ldflags "-s -X main.version=$stamp" -o "$1"
+	fi
+}
+
+# manual TO copies the README, the docs, and what their links lead to, such as examples and design notes. Those have links of their
+# own, so it goes on until a round finds nothing new. Of a linked directory it takes the files, but not the directories below.
+manual() (
+	local targets paths copied=''
+	cd "$root"
+	cp -R README.md LICENSE docs "$1"
+	rm -f "$1"/docs/*.go
+	while targets=$(link_targets "$1") && [ "$targets" != "$copied" ]; do
+		mapfile -t paths <<<"$targets"
+		find -L "${paths[@]}" -maxdepth 1 -type f | sort -u | tar -chT - | tar -C "$1" -x --no-same-owner || refuse "a link of the manual leads nowhere"
+		copied=$targets
+	done
+)
+
 # stage lays out the files as under /usr or /usr/local.
 stage() {
 	local share=$tree/share
 	mkdir -p "$tree"/bin "$share"/{flotilla,doc/flotilla,man/man1,bash-completion/completions,zsh/site-functions,fish/vendor_completions.d}
-	licences "$share/doc/flotilla/licenses"
-	if [ -n "${BINARY:-}" ]; then
-		cp "$BINARY" "$tree/bin/flotilla"
-	else
-		CGO_ENABLED=0 go -C "$root" build -trimpath -ldflags "-s -X main.version=$stamp" -o "$tree/bin/flotilla" ./cmd/flotilla
-	fi
+	licences "$share/doc/flotilla/licenses" cmd/flotilla
+	program "$tree/bin/flotilla" cmd/flotilla "${BINARY:-}"
 	describe man | gzip -9n >"$share/man/man1/flotilla.1.gz"
 	describe completion bash >"$share/bash-completion/completions/flotilla"
 	describe completion zsh >"$share/zsh/site-functions/_flotilla"
 	describe completion fish >"$share/fish/vendor_completions.d/flotilla.fish"
-	cp -R "$root"/{README.md,LICENSE,docs} "$share/doc/flotilla"
+	manual "$share/doc/flotilla"
 	cp "$root"/deploy/{flotilla.yaml,notify-reload.conf,compose.yaml,prometheus/alerts.yaml,grafana/dashboard.json} "$share/flotilla"
 	cp -RL "$root/deploy/helm" "$share/flotilla" # the chart has links to the last two
 	if [ "$os" = linux ]; then
@@ -120,7 +142,7 @@ pack_deb() {
 	mv "$deb/usr/lib" "$deb/lib"
 	mv "$deb/usr/share/flotilla/flotilla.yaml" "$deb/etc/flotilla"
 	mv "$deb"/usr/share/zsh/{site-functions,vendor-completions}
-	mv "$deb"/usr/share/doc/flotilla/{LICENSE,copyright}
+	cp "$deb"/usr/share/doc/flotilla/{LICENSE,copyright}
 	install -m 0755 "$root"/deploy/debian/{postinst,prerm,postrm} "$deb/DEBIAN"
 	echo /etc/flotilla/flotilla.yaml >"$deb/DEBIAN/conffiles"
 	printf '%s: %s\n' Package flotilla Version "$debversion" Architecture "$debarch" Maintainer "$(commit '%cn <%ce>' || echo flotilla)" \
@@ -134,6 +156,8 @@ pack_image() {
 	chmod 0700 "$work"/image/volume/{data,backups}
 	chmod 1777 "$work/image/volume/tmp"
 	cp -R "$tree/bin/flotilla" "$root/LICENSE" "$tree/share/doc/flotilla/licenses" "$root/deploy/Dockerfile" "$work/image"
+	program "$work/image/flotilla-controller" deploy/controller "${CONTROLLER:-}"
+	licences "$work/image/licenses" deploy/controller
 	docker build --quiet --platform "linux/$arch" --tag "${IMAGE:=flotilla:latest}" "$work/image" >/dev/null
 	echo "$IMAGE"
 }

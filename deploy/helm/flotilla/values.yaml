@@ -1,4 +1,4 @@
-# docs/reference/operations.md takes a release through its life. values.schema.json checks these values.
+# docs/reference/helm.md takes a release through its life. values.schema.json checks these values.
 
 # Begins the name of every object. The default is the name of the release. It cannot change later.
 name: ""
@@ -23,6 +23,38 @@ replicas: 3
 # Taking one off the list deletes nothing, but ends the renewals of that Secret, unless cert-manager makes them.
 keyspaces: []
 
+# The controller gives each Keyspace resource a keyspace and Secrets (docs/kubernetes.md), and renews the release's own certificates.
+controller:
+  enabled: true
+  # What the resources of one namespace may take together. Storage is the sum of quota times replication.
+  limits:
+    default: {keyspaces: 10, storage: 64Gi}
+    # Exceptions, such as {shop: {keyspaces: 500, storage: 4Ti}}. See docs/reference/keyspace-resource.md for adopt, reclaim and trust.
+    namespaces: {}
+  # With a list, the controller serves only these namespaces, which must exist, and gets a Role in each instead of a ClusterRole.
+  watchNamespaces: []
+  # Adds Keyspace resources to Kubernetes' roles view, edit and admin, so that the users of a namespace can create their own.
+  selfService: false
+  # Whether this release installs and upgrades the CustomResourceDefinition. auto: unless it exists and is not this release's.
+  crd: auto
+  # Whether this release takes resources without spec.cluster. auto: unless another release already does.
+  defaultCluster: auto
+  # How much history a resource keeps if it sets no compaction: a duration, a number of revisions, or off.
+  compaction: 1h
+  # How long the resources' certificates are valid, such as 720h. The default is certificates.validityDays.
+  validity: ""
+  # The HOST:PORT that tenants are told to dial, if it is not the Service. Add HOST to certificates.hosts.
+  address: ""
+  # If settings.etcd-cert is from another CA, that CA's certificate in PEM, which tenants then get to verify the nodes.
+  serverCA: ""
+  # One is active at a time. Keyspaces keep serving while none runs.
+  replicas: 1
+  resources:
+    requests: {cpu: 50m, memory: 64Mi}
+    limits: {memory: 512Mi}
+  podLabels: {}
+  podAnnotations: {}
+
 # Further flags of `flotilla serve`, such as {etcd-watch-progress-interval: 5s, etcd-passwords: true}.
 # If one keyspace ends the nodes at each start, {leave-closed: "team-a"} starts them without it (docs/reference/recovery.md).
 settings: {}
@@ -42,7 +74,8 @@ certificates:
   # Further names and addresses under which clients reach the nodes, such as that of a load balancer, or *.etcd.example.com.
   hosts: []
   validityDays: 90
-  # When a CronJob issues all certificates anew. That must be more often than every validityDays - 30, or the nodes warn.
+  # The controller renews the release's certificates every week. Without it, or with another schedule here, a CronJob does.
+  # That must be more often than every validityDays - 30, or the nodes warn.
   renewSchedule: "17 3 * * 0"
   # With a name, this issuer of cert-manager makes and renews the certificates. It must put ca.crt into their Secrets, as a CA issuer does.
   issuerRef: {name: "", kind: Issuer, group: cert-manager.io}
@@ -82,7 +115,7 @@ serviceAccount:
   # The default is NAME-node with create, and otherwise the namespace's default account.
   name: ""
 
-# These also hold for the jobs. They meet the Pod Security Standard "restricted".
+# These also hold for the controller and the jobs. They meet the Pod Security Standard "restricted".
 podSecurityContext:
   runAsNonRoot: true
   runAsUser: 65532
@@ -99,6 +132,8 @@ monitoring:
   # These two need the Prometheus Operator. The rules cover every release, so turn them on in one only.
   podMonitor: false
   rules: false
+  # Where the alerts' runbook links find the manual. Every node serves it, so the default works after kubectl port-forward POD 7480.
+  docsURL: https://localhost:7480/docs
   # A ConfigMap with the label grafana_dashboard, which Grafana's sidecar loads.
   dashboard: false
   # Labels by which your Prometheus selects the monitor and the rules.

@@ -1,4 +1,4 @@
-{{/* The names of objects and the ports must agree with cmd/flotilla/internal/chart. */}}
+{{/* The names of objects and the ports must agree with internal/chart. */}}
 
 {{/* The longest name that is made from this one is that of the CronJob, which may have 52 characters. */}}
 {{- define "flotilla.name" -}}
@@ -20,7 +20,7 @@ app.kubernetes.io/instance: {{ include "flotilla.name" . | quote }}
 app.kubernetes.io/component: node
 {{- end -}}
 
-{{/* What the pods of nodes and jobs have in common. */}}
+{{/* What the pods of the nodes, the controller and the jobs have in common. */}}
 {{- define "flotilla.pod" -}}
 enableServiceLinks: false
 securityContext: {{ toJson .Values.podSecurityContext }}
@@ -62,8 +62,8 @@ template:
           - --domain={{ $values.clusterDomain }}
           - --cluster={{ $values.cluster }}
           - --validity={{ int $values.certificates.validityDays }}d
-          {{- with $values.certificates.hosts }}
-          - {{ printf "--host=%s" (join "," .) | quote }}
+          {{- with include "flotilla.hosts" .root }}
+          - {{ print "--host=" . | quote }}
           {{- end }}
           {{- with $values.keyspaces }}
           - --keyspaces={{ join "," . }}

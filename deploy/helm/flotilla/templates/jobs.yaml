@@ -6,7 +6,8 @@
 {{- if $issuer.name }}
 {{- $flags = concat $flags (list (print "--issuer=" $issuer.name) (print "--issuer-kind=" $issuer.kind) (print "--issuer-group=" $issuer.group)) }}
 {{- end }}
-{{- if and (not $issuer.name) (eq .Values.certificates.renewSchedule "17 3 * * 0") (lt (int .Values.certificates.validityDays) 15) }}
+{{- $cronJob := eq (include "flotilla.renewer" .) "cronjob" }}
+{{- if and $cronJob (eq .Values.certificates.renewSchedule "17 3 * * 0") (lt (int .Values.certificates.validityDays) 15) }}
 {{- fail "certificates this short would not outlive one missed weekly renewal: raise certificates.validityDays to 15, or set certificates.renewSchedule" }}
 {{- end }}
 {{- /* A parent chart may hold several clusters in one release, so the name is checked only where this chart is the release. */}}
@@ -52,7 +53,7 @@ spec:
   {{- $level := int .Values.upgradeLevel }}
   {{- $finish := ternary (list (printf "--upgrade-level=%d" $level)) (list) (gt $level 0) }}
   {{- include "flotilla.job" (dict "root" . "command" "finish" "account" (print $name "-jobs") "retries" 2 "flags" $finish) | nindent 2 }}
-{{- if not $issuer.name }}
+{{- if $cronJob }}
 ---
 apiVersion: batch/v1
 kind: CronJob

@@ -25,6 +25,25 @@ spec:
         - {action: replace, targetLabel: release, replacement: {{ quote $name }}}
         - {action: replace, targetLabel: instance, sourceLabels: [__meta_kubernetes_pod_name]}
         - {action: labeldrop, regex: pod}
+{{- if (include "flotilla.controller" . | fromJson).enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+metadata:
+  name: {{ $name }}-controller
+  namespace: {{ quote .Release.Namespace }}
+  labels: {{ toJson $labels }}
+spec:
+  selector:
+    matchLabels:
+      {{- include "flotilla.labels" . | nindent 6 }}
+      app.kubernetes.io/component: controller
+  podMetricsEndpoints:
+    - port: metrics
+      relabelings:
+        - {action: replace, targetLabel: job, replacement: flotilla-controller}
+        - {action: replace, targetLabel: release, replacement: {{ quote $name }}}
+{{- end }}
 {{- end }}
 {{- if .Values.monitoring.rules }}
 ---
@@ -35,7 +54,8 @@ metadata:
   namespace: {{ quote .Release.Namespace }}
   labels: {{ toJson $labels }}
 spec:
-  {{- .Files.Get "files/alerts.yaml" | nindent 2 }}
+  {{- $docs := .Values.monitoring.docsURL | default "https://localhost:7480/docs" | trimSuffix "/" }}
+  {{- .Files.Get "files/alerts.yaml" | replace "http://localhost:7480/docs" $docs | nindent 2 }}
 {{- end }}
 {{- if .Values.monitoring.dashboard }}
 ---

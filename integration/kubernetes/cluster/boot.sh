@@ -18,29 +18,32 @@ network() {
 		--conntrack-max-per-core 0 --conntrack-tcp-timeout-established 0 --conntrack-tcp-timeout-close-wait 0
 }
 
-# names stands in for CoreDNS. Whenever endpoints change, it writes the names of services and of their ready pods for dnsmasq.
-# shellcheck disable=SC2016 # the variables are those of kubectl's template
+# names stands in for CoreDNS. Whenever services or endpoints change, it writes the names of services and of their ready pods for dnsmasq.
+# A service of the type ExternalName gets the address of the service that it names.
+# shellcheck disable=SC2016 # the variables are jq's
 names() {
-	local hosts='{{range .items}}{{$m := .metadata}}
-		{{- if eq .kind "Service"}}{{if ne .spec.clusterIP "None"}}{{.spec.clusterIP}} {{$m.name}}.{{$m.namespace}}.svc.cluster.local{{"\n"}}{{end}}
-		{{- else}}{{range .endpoints}}{{if and .hostname .conditions.ready}}{{index .addresses 0}} {{.hostname}}.
-			{{- index $m.labels "kubernetes.io/service-name"}}.{{$m.namespace}}.svc.cluster.local{{"\n"}}{{end}}{{end}}{{end}}{{end}}'
+	local hosts='def host($name): "\($name).\(.metadata.namespace).svc.cluster.local";
+		(.items | map(select(.kind == "Service" and .spec.clusterIP != "None") | {(host(.metadata.name)): .spec}) | add) as $services
+		| ($services | to_entries[] | "\(.value.clusterIP // $services[.value.externalName | rtrimstr(".")].clusterIP // empty) \(.key)"),
+		(.items[] | host(.metadata.labels["kubernetes.io/service-name"]) as $service
+			| .endpoints[]? | select(.hostname and .conditions.ready) | "\(.addresses[0]) \(.hostname).\($service)")'
 	dnsmasq --keep-in-foreground --user=root --conf-file=/dev/null --pid-file --no-resolv --no-hosts --local=/#/ --addn-hosts=/run/hosts &
 	local dnsmasq=$!
-	while sleep 1; do
-		kubectl get endpointslices --all-namespaces --watch --output name | while read -r; do
-			kubectl get services,endpointslices --all-namespaces --output "go-template=$hosts" >/run/hosts.new && mv /run/hosts.new /run/hosts
-			kill -HUP $dnsmasq
-		done || true
+	for kind in services endpointslices; do
+		while sleep 1; do kubectl get $kind --all-namespaces --watch --output name || true; done &
+	done | while read -r; do
+		while read -r -t 0.1; do :; done # one update serves a burst of changes
+		kubectl get services,endpointslices --all-namespaces --output json | jq -r "$hosts" >/run/hosts.new && mv /run/hosts.new /run/hosts
+		kill -HUP $dnsmasq
 	done
 }
 
-# volumes stands in for a provisioner, with ten local volumes on each node. None is used twice.
+# volumes stands in for a provisioner, with thirty local volumes on each node. None is used twice.
 volumes() {
 	echo '{"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass", "provisioner": "kubernetes.io/no-provisioner", "metadata": {"name": "local",
 		"annotations": {"storageclass.kubernetes.io/is-default-class": "true"}}, "volumeBindingMode": "WaitForFirstConsumer"}'
 	for n in $(seq "$count"); do
-		for v in {0..9}; do
+		for v in {0..29}; do
 			cat <<-END
 				{"apiVersion": "v1", "kind": "PersistentVolume", "metadata": {"name": "node$n-$v"}, "spec": {"storageClassName": "local",
 				"capacity": {"storage": "1Ti"}, "accessModes": ["ReadWriteOnce"], "local": {"path": "/var/volumes/$v"}, "nodeAffinity": {"required":
@@ -83,7 +86,7 @@ node() {
 	mount --bind /proc/sys/net /proc/sys/net
 	for own in /proc/sys/net $(findmnt --list --noheadings --types cgroup,cgroup2 --output TARGET); do mount -o remount,bind,rw "$own"; done
 	mount --make-rshared /
-	mkdir -p /var/volumes/{0..9} /etc/cni/net.d
+	mkdir -p /var/volumes/{0..29} /etc/cni/net.d
 	cat >/etc/cni/net.d/pods.conflist <<-END
 		{"cniVersion": "0.4.0", "name": "pods", "plugins": [{"type": "ptp", "ipam":
 		{"type": "host-local", "subnet": "198.18.$self.0/24", "routes": [{"dst": "198.18.0.0/15"}]}}]}

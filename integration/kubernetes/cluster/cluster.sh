@@ -3,10 +3,11 @@
 #   cluster.sh up              starts it, with this repository's image as flotilla:latest
 #   cluster.sh run COMMAND...  runs a command beside it, with kubectl, helm, flotilla, s3server and etcdctl, in a directory that has deploy/
 #   cluster.sh image NAME      builds the image again, and gives it to the nodes under that name
+#   cluster.sh has NAME        succeeds if it runs, and the nodes have that image
 #   cluster.sh down            removes it, with its volumes
-# Needs root, docker and openssl, and Debian's containerd, containernetworking-plugins, dnsmasq-base, iproute2, nftables and etcd-client.
+# Needs root, docker, jq and openssl, and Debian's containerd, containernetworking-plugins, dnsmasq-base, iproute2, nftables and etcd-client.
 # The first run builds Kubernetes and Helm into KUBERNETES_BIN (/var/cache/flotilla-kubernetes), which takes a quarter of an hour of CPU.
-# BINARY and VERSION are passed to package.sh.
+# BINARY, CONTROLLER and VERSION are passed to package.sh.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 root=$(cd "$here/../../.." && pwd)
@@ -116,5 +117,6 @@ case ${1:-} in
 up | down) "$1" ;;
 run) run "${@:2}" ;;
 image) package && load "$name:image" "${2:?name the image, like flotilla:next}" ;;
-*) sed -n '2,9s/^# //p' "$0" >&2 && exit 2 ;;
+has) docker exec "$name-${nodes[-1]}" ctr --namespace k8s.io images list --quiet 2>/dev/null | grep "/${2:?name the image}\$" >/dev/null ;;
+*) sed -n '2,10s/^# //p' "$0" >&2 && exit 2 ;;
 esac

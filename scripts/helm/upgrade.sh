@@ -1,0 +1,46 @@
+# shellcheck shell=bash
+# A release of the last version is upgraded, rolled back, upgraded again and finalized, while a tenant writes.
+
+credentials() { kubectl get secret flotilla-ca flotilla-keyspace-team-a -o 'jsonpath={.items[*].data}'; }
+
+step "the chart and the image of the last version"
+helm install flotilla /var/released/deploy/helm/flotilla --set 'image=flotilla:released,keyspaces={team-a}' --wait >/dev/null
+manual tenant
+credentials >before
+: >failed
+touch writing
+write &
+
+step "an upgrade brings the definition and the controller, and keeps keyspaces and Secrets"
+helm upgrade flotilla deploy/helm/flotilla --reuse-values --set image=flotilla:latest --wait --timeout 10m >/dev/null
+whole 1 2 3
+credentials | cmp before -
+says NotFound kubectl get cronjob flotilla-renew
+namespaces shop
+keyspace shop prod
+ready shop prod
+says UpgradeNotFinalized condition shop prod
+fetch shop prod-etcd-client prod
+client prod put greeting shop
+
+step "after a rollback, the resource's Secret still works"
+helm rollback flotilla 1 --wait --timeout 10m
+kubectl get cronjob flotilla-renew
+eventually says '^shop$' client prod get greeting
+
+step "upgraded again and finalized, the resource gets its retention"
+upgrade --set image=flotilla:latest,upgradeLevel=4 --timeout 10m >/dev/null
+whole 1 2 3
+eventually says 'compaction.*1h' admin keyspace show "$(field shop prod .status.keyspace)"
+says '^shop$' client prod get greeting
+rm writing
+wait
+nothing_lost
+echo "$(wc -l <acknowledged) puts were acknowledged and are there; $(wc -l <failed) failed"
+
+step "a resource adopts a keyspace of the value keyspaces, if the operator allows it"
+manual adopt >/dev/null
+ready shop team-a
+fetch shop team-a-etcd-client adopted
+says '^hello$' client adopted get greeting
+says '^hello$' tenant get greeting

@@ -14,7 +14,7 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// TestRewind follows "After a mistake" in docs/kubernetes.md. The API server keeps running, with its watch cache.
+// TestRewind follows "Undo a mistake" in docs/kubernetes.md. The API server keeps running, with its watch cache.
 func TestRewind(t *testing.T) {
 	ctx, c := t.Context(), startFlotilla(t)
 	ran := func(_ string, err error) { t.Helper(); must(t, err) }

@@ -28,11 +28,13 @@ inventory() {
 install --set image=flotilla:next,controller.replicas=0
 namespaces shop
 inventory >before
-creation=(finalizer-added record-saved keyspace-changed service-created secret-written status-written)
-deletion=(access-revoked secret-deleted service-deleted keyspace-deleted record-deleted finalizer-removed)
-for n in "${!creation[@]}"; do
-	step "killed after ${creation[n]}"
-	interrupted "${creation[n]}" keyspace shop prod 'quota: 3Gi, deletionPolicy: Delete, shards: [{name: events}]'
+creation=(finalizer-added record-saved keyspace-changed trust-changed service-created secret-written status-written)
+deletion=(access-revoked keyspace-deleted service-deleted secret-deleted record-deleted finalizer-removed)
+
+# created STEP POLICY declares a resource with a shard. It must end with two new keyspaces, and a Secret that reaches both.
+created() {
+	step "killed after $1, in a creation"
+	interrupted "$1" keyspace shop prod "quota: 3Gi, deletionPolicy: $2, shards: [{name: events}]"
 	ready shop prod
 	says '^3Gi' field shop prod .status.quota
 	says '^2$' eval 'inventory | grep -c ^shop-'
@@ -40,9 +42,23 @@ for n in "${!creation[@]}"; do
 	says '^$' client prod get greeting
 	client prod put greeting hello
 	endpoint=$(field shop prod '.status.shards[0].endpoint') eventually client prod put greeting hello
+}
 
-	step "killed after ${deletion[n]}"
-	interrupted "${deletion[n]}" kubectl -n shop delete keyspace prod --wait=false
-	eventually eval 'inventory | diff before -'
+deleted() {
+	step "killed after $1, in a deletion"
+	interrupted "$1" kubectl -n shop delete keyspace prod --wait=false
+	eventually says NotFound kubectl -n shop get keyspace prod
 	refused prod
+}
+
+for n in "${!deletion[@]}"; do
+	created "${creation[n]}" Delete
+	deleted "${deletion[n]}"
+	inventory | diff before -
 done
+created "${creation[-1]}" Retain
+deleted access-revoked
+keyspace shop prod
+ready shop prod
+fetch shop prod-etcd-client again
+says '^hello$' client again get greeting

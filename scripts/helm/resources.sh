@@ -51,7 +51,6 @@ says '^hello$' client third get greeting
 
 step "a renewal, while the API server goes on"
 upgrade --set controller.validity=90s >/dev/null
-kubectl -n shop delete secret prod-etcd-client
 eventually eval 'fetch shop prod-etcd-client brief && ! openssl x509 -in brief/tls.crt -checkend 90'
 eventually differs brief renewed
 says '^hello$' client brief get greeting # so the renewal came before the expiry

@@ -39,7 +39,7 @@ controller:
   crd: auto
   # Whether this release takes resources without spec.cluster. auto: unless another release already does.
   defaultCluster: auto
-  # How much history a resource keeps if it sets no compaction: a duration, a number of revisions, or off.
+  # How much history a resource keeps if neither it nor the cluster sets compaction: a duration, a number of revisions, or off.
   compaction: 1h
   # How long the resources' certificates are valid, such as 720h. The default is certificates.validityDays.
   validity: ""

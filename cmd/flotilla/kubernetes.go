@@ -5,8 +5,6 @@ import (
 	"errors"
 	"log/slog"
 	"math"
-	"net"
-	"os"
 	"time"
 
 	"github.com/urfave/cli/v2"
@@ -88,11 +86,9 @@ func (sh *shell) withRelease(ctx context.Context, s *cmdline.Settings, job func(
 	if err := s.Err(); err != nil {
 		return err
 	}
-	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
-	if host == "" {
-		return cmdline.Usagef("install the Helm chart, which runs this command in its jobs")("this is no pod of Kubernetes")
-	}
-	if r.API, err = kubeapi.Open(net.JoinHostPort(host, port), kubeapi.AccountDir); err != nil {
+	if r.API, err = kubeapi.InPod(); errors.Is(err, kubeapi.ErrNoPod) {
+		return cmdline.Usagef("install the Helm chart, which runs this command in its jobs")("%v", err)
+	} else if err != nil {
 		return err
 	}
 	ctx, stop := untilSignal(ctx)

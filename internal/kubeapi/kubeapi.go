@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"net/http"
 	"os"
 	"path"
@@ -20,14 +21,17 @@ import (
 	"strings"
 )
 
-// AccountDir is where the kubelet puts the files of a pod's service account.
-const AccountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
+// accountDir is where the kubelet puts the files of a pod's service account.
+const accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
 
 // maxAnswerBytes is above the largest object that Kubernetes stores.
 const maxAnswerBytes = 4 << 20
 
 // ErrNotFound says that there is no such object, or no such kind.
 var ErrNotFound = errors.New("not found")
+
+// ErrNoPod says that the process runs outside Kubernetes.
+var ErrNoPod = errors.New("this is no pod of Kubernetes")
 
 // Kind is a kind of object. Its resource must be its name in lower case with an "s".
 type Kind struct{ APIVersion, Name string }
@@ -38,6 +42,15 @@ type Client struct {
 	Namespace string
 	addr, dir string
 	transport *http.Transport
+}
+
+// InPod returns a client with the service account of the pod that this process runs in.
+func InPod() (*Client, error) {
+	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
+	if host == "" {
+		return nil, ErrNoPod
+	}
+	return Open(net.JoinHostPort(host, port), accountDir)
 }
 
 // Open returns a client of the API server at HOST:PORT, with the service account whose files are in dir.

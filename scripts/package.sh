@@ -68,7 +68,7 @@ licensed() { [ -d "$1" ] && [ -n "$(find "$1" -maxdepth 1 -type f -size +0 \( -i
 # licences TO DIR gathers the licences of Go and of each module that the program in DIR links on the target system. They must be in every
 # copy. A module's part that came from elsewhere may have its own, so each directory from a linked package up to the module counts.
 licences() {
-	local goroot module top dir
+	local goroot module top dir seen='|'
 	goroot=$(go -C "$root" env GOROOT)
 	[ -f "$goroot/LICENSE" ] || goroot=$goroot/.. # where Homebrew puts it
 	notices "$goroot" "$1/go"
@@ -77,10 +77,10 @@ licences() {
 		-f '{{if and .Module (not .Module.Main) (ne .Module.Path "flotilla")}}{{.Module.Path}}|{{.Module.Dir}}|{{.Dir}}{{end}}' >"$work/packages"
 	while IFS='|' read -r module top dir; do
 		[ -n "$top" ] || refuse "module $module is not in the module cache: build without a vendor directory"
-		licensed "$1/$module" || notices "$top" "$1/$module"
-		licensed "$1/$module" || refuse "module $module has no licence in $top"
-		while [[ $dir == "$top"/* ]]; do
+		while [[ $dir/ == "$top"/* && $seen != *"|$dir|"* ]]; do
 			notices "$dir" "$1/$module${dir#"$top"}"
+			[ "$dir" != "$top" ] || licensed "$1/$module" || refuse "module $module has no licence in $top"
+			seen+="$dir|"
 			dir=${dir%/*}
 		done
 	done <"$work/packages"
@@ -103,7 +103,7 @@ manual() (
 	cp -R README.md LICENSE docs "$1"
 	rm -f "$1"/docs/*.go
 	while targets=$(link_targets "$1") && [ "$targets" != "$copied" ]; do
-		mapfile -t paths <<<"$targets"
+		IFS=$'\n' read -r -d '' -a paths <<<"$targets" || true # it fails at the end of its input
 		find -L "${paths[@]}" -maxdepth 1 -type f | sort -u | tar -chT - | tar -C "$1" -x --no-same-owner || refuse "a link of the manual leads nowhere"
 		copied=$targets
 	done

@@ -23,6 +23,7 @@ type options struct {
 	tenancy.Config
 	cluster, tlsDir             string
 	healthListen, metricsListen string
+	renewal                     renewal
 	// removeFinalizers is set by the command "release".
 	removeFinalizers bool
 }
@@ -48,6 +49,7 @@ func (o *options) flags() *flag.FlagSet {
 	f.StringVar(&o.ServerCAFile, "server-ca", "", "`FILE` with further CAs that clients need to verify the nodes, as with --etcd-cert")
 	f.StringVar(&o.healthListen, "health-listen", ":8081", "`ADDRESS` of /healthz and /readyz, or 0 for none")
 	f.StringVar(&o.metricsListen, "metrics-listen", ":8080", "`ADDRESS` of /metrics, or 0 for none")
+	o.renewal.addFlags(f)
 	return f
 }
 

@@ -68,7 +68,11 @@ func run(ctx context.Context, o *options) error {
 	if o.removeFinalizers {
 		return removeFinalizers(ctx, o)
 	}
+	if err := o.renewal.open(o); err != nil {
+		return err
+	}
 	if o.Credentials, err = pki.OpenClient(o.tlsDir, o.cluster); err != nil {
+		o.renewal.renewDue(ctx) // if the controller's own certificate has expired, a later start finds the new one
 		return err
 	}
 	m, err := manager.New(apiServer, manager.Options{
@@ -85,7 +89,7 @@ func run(ctx context.Context, o *options) error {
 		return err
 	}
 	// The probes do not depend on flotilla. A restart would not help, and Helm waits for this pod while the nodes still start.
-	if err := errors.Join(c.AddTo(m), m.AddHealthzCheck("ping", healthz.Ping), m.AddReadyzCheck("ping", healthz.Ping)); err != nil {
+	if err := errors.Join(c.AddTo(m), m.Add(&o.renewal), m.AddHealthzCheck("ping", healthz.Ping), m.AddReadyzCheck("ping", healthz.Ping)); err != nil {
 		return err
 	}
 	return m.Start(ctx)

@@ -1,0 +1,63 @@
+package main
+
+import (
+	"context"
+	"flag"
+	"log/slog"
+	"time"
+
+	"github.com/go-logr/logr"
+	"sigs.k8s.io/controller-runtime/pkg/log"
+
+	"flotilla/internal/chart"
+	"flotilla/internal/kubeapi"
+	"flotilla/internal/pause"
+)
+
+const (
+	// renewalInterval bounds how long a Secret of the release stays deleted or damaged.
+	renewalInterval = time.Minute
+	// renewalTimeout keeps a request that hangs from ending all renewals.
+	renewalTimeout = 5 * time.Minute
+)
+
+// renewal keeps the release's own certificates valid: those of the nodes, the administrator, the metrics and the chart's value
+// "keyspaces". It needs only the API server, so it also helps a cluster whose certificates have expired.
+type renewal struct{ release chart.Release }
+
+func (r *renewal) addFlags(f *flag.FlagSet) {
+	f.DurationVar(&r.release.Validity, "renew-validity", 0, "renew the release's own certificates, with this validity; works only in a pod of the release")
+	f.Func("renew-hosts", "`HOST[,...]`: further names and addresses for the nodes' certificates", listInto(&r.release.Hosts))
+	f.Func("renew-keyspaces", "`NAME[,...]` of the keyspaces that have a Secret of the release", listInto(&r.release.Keyspaces))
+}
+
+// open does nothing unless --renew-validity is given, and then neither do the other methods.
+func (r *renewal) open(o *options) (err error) {
+	if r.release.Validity > 0 {
+		r.release.Name, r.release.Domain, r.release.Cluster = o.Release.Name, o.Domain, o.cluster
+		r.release.Log = slog.New(logr.ToSlogHandler(log.Log))
+		r.release.API, err = kubeapi.InPod()
+	}
+	return err
+}
+
+// Start implements manager.Runnable, so only the leader runs it.
+func (r *renewal) Start(ctx context.Context) error {
+	for r.release.API != nil && ctx.Err() == nil {
+		r.renewDue(ctx)
+		_ = pause.For(ctx, renewalInterval) // the loop checks ctx
+	}
+	return nil
+}
+
+// renewDue only logs a failure. If it lasts, the nodes warn of their certificates' expiry.
+func (r *renewal) renewDue(ctx context.Context) {
+	if r.release.API == nil {
+		return
+	}
+	timed, cancel := context.WithTimeout(ctx, renewalTimeout)
+	defer cancel()
+	if err := r.release.RenewDue(timed); err != nil && ctx.Err() == nil {
+		r.release.Log.Error("renew the certificates of the release", "error", err)
+	}
+}

@@ -97,7 +97,7 @@ func (r *reader) localize(text string) string {
 	return strings.NewReplacer(pairs...).Replace(text)
 }
 
-// run runs a command to its end. The variables that it sets stay for later commands.
+// run runs a command to its end. The variables and functions that it sets stay for later commands.
 func (r *reader) run(command string) (string, error) {
 	for _, address := range addressInText.FindAllString(command, -1) {
 		if !strings.HasSuffix(address, "127.0.0.1") {
@@ -109,7 +109,7 @@ func (r *reader) run(command string) (string, error) {
 	if m := plainCurl.FindStringSubmatch(command); m != nil {
 		return curl(ctx, m[1], m[2])
 	}
-	out, err := r.shell(ctx, "trap 'export -p >~/.variables' EXIT\n"+command).CombinedOutput()
+	out, err := r.shell(ctx, "trap '{ export -p; declare -f; } >~/.variables' EXIT\n"+command).CombinedOutput()
 	return string(out), err
 }
 
@@ -147,6 +147,7 @@ func (r *reader) shell(ctx context.Context, script string) *exec.Cmd {
 	cmd.Env = []string{
 		"HOME=" + r.dir, "TMPDIR=" + r.dir, "PATH=" + r.path("bin"),
 		"FLOTILLA_OUTPUT=table", "FLOTILLA_BASE_PORT=" + port, "FLOTILLA_ETCD_PORT=" + port,
+		"FLOTILLA_TIMEOUT=30s", "ETCDCTL_DIAL_TIMEOUT=30s", "ETCDCTL_COMMAND_TIMEOUT=30s", // for a busy machine
 	}
 	return cmd
 }

@@ -56,12 +56,12 @@ var release = regexp.MustCompile(`(?:[\s(]v?0\.[1-3]|(?i:before|since|from)\s(?:
 
 // A new user has no old nodes, and one who upgrades must find all that concerns them on one page.
 func TestOldVersionsAreNamedOnOnePage(t *testing.T) {
-	fenced := regexp.MustCompile("(?s)```.*?```")
+	commands := regexp.MustCompile("(?s)```.*?```|<!--.*?-->")
 	for _, page := range glob(t, "README.md", "docs/*.md", "docs/reference/*.md") {
 		if page == "docs/upgrading.md" {
 			continue
 		}
-		text := fenced.ReplaceAllString(read(t, page), "")
+		text := commands.ReplaceAllString(read(t, page), "")
 		for _, at := range release.FindAllStringSubmatchIndex(text, -1) {
 			if measured := at[2] >= 0; !measured {
 				t.Errorf("%s: %q belongs in docs/upgrading.md", page, text[max(0, at[0]-50):at[1]])

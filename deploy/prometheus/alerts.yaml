@@ -122,6 +122,13 @@ groups:
         annotations:
           summary: Within three days the node can no longer connect. Renew its certificate or CA.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#certificate_expiring
+      - alert: FlotillaClientCertificateEnding
+        expr: max without (instance) (flotilla_client_certificates_ending) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A client certificate in use expires soon; flotilla status names its keyspace. Renew it, and have the client reconnect.
+          runbook_url: http://localhost:7480/docs/troubleshooting.md#client_certificate
       - alert: FlotillaKeyspaceFilling
         expr: max without (instance) (flotilla_keyspaces_fullest_ratio) >= 0.8
         for: 10m

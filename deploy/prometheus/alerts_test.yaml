@@ -162,6 +162,15 @@ tests:
         exp_samples: [{labels: '{instance="bad"}', value: 1}]
   - interval: 1m
     input_series:
+      - {series: 'flotilla_client_certificates_ending{cluster="bad",instance="1"}', values: 1+0x30}
+      - {series: 'flotilla_client_certificates_ending{cluster="bad",instance="2"}', values: 2+0x30}
+      - {series: 'flotilla_client_certificates_ending{cluster="renewed",instance="3"}', values: 1+0x20 0+0x9}
+    promql_expr_test:
+      - expr: count by (cluster) (ALERTS{alertname="FlotillaClientCertificateEnding",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
       - {series: 'flotilla_keyspaces_fullest_ratio{cluster="bad",instance="1"}', values: 0.9+0x30}
       - {series: 'flotilla_keyspaces_fullest_ratio{cluster="bad",instance="2"}', values: 0.9+0x30}
       - {series: 'flotilla_keyspaces_fullest_ratio{cluster="good",instance="3"}', values: 0.7+0x30}

@@ -3,8 +3,9 @@ package callers
 import (
 	"fmt"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 const day = 24 * time.Hour
@@ -28,7 +29,7 @@ func wantListed(t *testing.T, c *Certificates, want string, open ...Use) {
 }
 
 func TestOnlyTheLastQuarterOfACertificateIsOverdue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		wantListed(t, new(Certificates), "[late 1 true][daily 1 false][quarterly 2 true]",
 			connect("daily", day, day/3), connect("late", day, day/5), connect("yearly", 365*day, 40*day),
 			connect("quarterly", 90*day, 20*day), connect("quarterly", 90*day, 20*day))
@@ -36,7 +37,7 @@ func TestOnlyTheLastQuarterOfACertificateIsOverdue(t *testing.T) {
 }
 
 func TestACertificateOfShortConnectionsIsListedUntilItIsRenewed(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		c := new(Certificates)
 		c.Closed(connect("old", 90*day, day))
 		elsewhere := connect("new", 90*day, 90*day)
@@ -52,7 +53,7 @@ func TestACertificateOfShortConnectionsIsListedUntilItIsRenewed(t *testing.T) {
 }
 
 func TestAnExpiredCertificateIsListedWhileItsClientTries(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		c := new(Certificates)
 		c.Closed(connect("old", day, 0))
 		for range 3 {

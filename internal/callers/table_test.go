@@ -8,11 +8,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 	"unsafe"
 
 	"flotilla/internal/budget"
+	"flotilla/internal/testenv"
 )
 
 // node is a running Recorder with its log and its memory.
@@ -94,7 +94,7 @@ func TestMemoryIsBoundedSharedAndReleased(t *testing.T) {
 	if size := unsafe.Sizeof(client{}) + unsafe.Sizeof(Peer{}) + 4*maxNameBytes; size > clientMemory {
 		t.Errorf("a client takes %d bytes, and counts as %d", size, clientMemory)
 	}
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		const limit = 512 << 10
 		n := newNode(t.Context(), limit)
 		peers, first := n.peers(100), n.NewTable("first")
@@ -123,7 +123,7 @@ func TestMemoryIsBoundedSharedAndReleased(t *testing.T) {
 }
 
 func TestCountsCoverTheLastMinutes(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		n := newNode(t.Context(), 1<<20)
 		table, p := n.NewTable("a"), n.peers(1)[0]
 		for range 630 {
@@ -137,7 +137,7 @@ func TestCountsCoverTheLastMinutes(t *testing.T) {
 }
 
 func TestAFloodOfSlowRequestsHidesNeitherItsCauseNorOtherKeyspaces(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		n := newNode(t.Context(), 1<<24)
 		table, peers := n.NewTable("a"), n.peers(40)
 		flood := func(table *Table) {

@@ -126,6 +126,9 @@ func (p *pass) provide(ctx context.Context) error {
 	p.loadCA()
 	fault := p.syncKeyspaces(ctx)
 	if len(p.record.active()) == 0 {
+		for _, c := range p.record.Claims { // the shards must not keep a CA that the main keyspace has lost
+			fault = cmp.Or(fault, p.changeTrust(ctx, c, madeByController))
+		}
 		return cmp.Or(fault, p.save(ctx))
 	}
 	if err := p.syncCA(ctx); err != nil {

@@ -1,6 +1,7 @@
 package tenancy
 
 import (
+	"crypto/x509"
 	"slices"
 
 	"k8s.io/apimachinery/pkg/types"
@@ -80,6 +81,11 @@ func (r *record) active() []*claim {
 		return nil
 	}
 	return append(main, shards...)
+}
+
+// hasTrusted reports whether a CA was trusted for the resource, and not by the operator.
+func (r *record) hasTrusted(ca *x509.Certificate) bool {
+	return madeByController(ca) || slices.Contains(r.Trust, fingerprint(ca))
 }
 
 // holding is what a record counts against the limits of its namespace.

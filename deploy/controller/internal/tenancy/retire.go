@@ -2,7 +2,6 @@ package tenancy
 
 import (
 	"context"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -66,7 +65,7 @@ func (p *pass) retireAll(ctx context.Context) error {
 	if err := p.deleteSecretsExcept(ctx, nil); err != nil {
 		return err
 	}
-	p.record.UID, p.record.CA, p.record.Trust = "", "", nil
+	p.record.UID, p.record.CA = "", ""
 	p.dropDeleted()
 	return p.save(ctx)
 }
@@ -86,13 +85,10 @@ func (p *pass) retireExcept(ctx context.Context, keep []string) error {
 
 func (p *pass) retire(ctx context.Context, c *claim) error {
 	if c.Phase == retained { // a restore of the cluster may have brought an old CA back
-		return p.changeTrust(ctx, c, madeByController)
+		return p.changeTrust(ctx, c, p.record.hasTrusted)
 	}
 	if c.Adopted && c.Phase == pending { // the adoption did not take effect, so the keyspace's other clients stay
-		own := func(ca *x509.Certificate) bool {
-			return madeByController(ca) || slices.Contains(p.record.Trust, fingerprint(ca))
-		}
-		if err := p.changeTrust(ctx, c, own); err != nil {
+		if err := p.changeTrust(ctx, c, p.record.hasTrusted); err != nil {
 			return err
 		}
 	} else if _, exists := p.state.Keyspaces[c.Keyspace]; exists {

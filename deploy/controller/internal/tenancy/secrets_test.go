@@ -119,6 +119,14 @@ func TestPollNoticesWhatTheOperatorHasRevoked(t *testing.T) {
 	w.wantEvent("Recreated")
 }
 
+func TestDistrustReachesTheShardsWhileTheSpecIsRefused(t *testing.T) {
+	w := newWorld(t)
+	s := w.apply("a/r", "shards: [{name: events}]", reasonAvailable)
+	w.check(w.admin().DistrustAuthorities(t.Context(), s.Keyspace))
+	w.apply("a/r", "shards: [{name: events}], quota: lots", reasonInvalid)
+	w.equal("shard", w.swap(w.clientOf("a/r"), s.Shards[0].Keyspace, ""), "refused")
+}
+
 func TestCAThatARestoreBringsBackIsDistrusted(t *testing.T) {
 	w := newWorld(t)
 	name := w.apply("a/r", "", reasonAvailable).Keyspace

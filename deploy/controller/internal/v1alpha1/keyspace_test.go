@@ -1,6 +1,7 @@
 package v1alpha1
 
 import (
+	"encoding/json"
 	"maps"
 	"os"
 	"reflect"
@@ -59,7 +60,10 @@ func compare(t *testing.T, path string, goType reflect.Type, schema property) {
 
 func TestSettingsNeedNoQuotes(t *testing.T) {
 	var spec Spec
-	err := yaml.Unmarshal([]byte("settings: {compaction: off, audit-writes: on, replication: 5, leader-zones: a}"), &spec)
+	sent, err := yaml.YAMLToJSON([]byte("settings: {compaction: off, audit-writes: on, replication: 5, leader-zones: a}")) // as kubectl does
+	if err == nil {
+		err = json.Unmarshal(sent, &spec)
+	}
 	want := map[string]Scalar{"compaction": "off", "audit-writes": "on", "replication": "5", "leader-zones": "a"}
 	if err != nil || !maps.Equal(spec.Settings, want) {
 		t.Errorf("got %v, %v, want %v", spec.Settings, err, want)

@@ -71,7 +71,7 @@ type Counts struct {
 	// SentBytes went to the client, including watch events. ReceivedBytes came from it.
 	SentBytes     int64 `json:"sent_bytes"`
 	ReceivedBytes int64 `json:"received_bytes"`
-	// TimeUS is the duration of the requests, without those that block by design. ExecutionUS is the part spent executing reads.
+	// TimeUS is the duration of the requests, without those that block by design. ExecutionUS is the part spent on reads and logins.
 	TimeUS      int64 `json:"time_us"`
 	ExecutionUS int64 `json:"execution_us"`
 	// Connects is the number of new connections.

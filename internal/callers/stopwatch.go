@@ -21,7 +21,7 @@ const (
 	Quorum
 	// Apply is the part of that wait during which the local replica was applying writes. Timing derives it.
 	Apply
-	// Execution is the work on a read.
+	// Execution is the work on a read, or the check of a password.
 	Execution
 	// Forwarded stands for Quorum, Apply and Execution at a node without a replica, which cannot tell them apart.
 	Forwarded

@@ -26,6 +26,8 @@ const (
 	// streamBatch is how many bytes a stream sends before they are added to its client. It keeps the table's lock away from
 	// most watch events.
 	streamBatch = 4 << 10
+	// hashGrace is added to the threshold of a request with a password, because bcrypt is slow by design.
+	hashGrace = time.Second
 	// deadlineSlack allows for a client whose deadline passes a moment before the server's copy of it, so that it cancels the call.
 	deadlineSlack = 5 * time.Millisecond
 )
@@ -121,9 +123,7 @@ func (t *tally) recordEnd(timing *callers.Timing, err error) {
 	}
 	t.method.kind.classify(message, &r)
 	r.Keys, r.SentBytes, r.ReceivedBytes = c.keysRead.Load(), t.sent.Load(), int64(len(message))
-	if r.TimeUS = took.Microseconds(); r.Gets+r.Lists > 0 {
-		r.ExecutionUS = timing[callers.Execution].Microseconds()
-	}
+	r.TimeUS, r.ExecutionUS = took.Microseconds(), timing[callers.Execution].Microseconds()
 	if err != nil {
 		r.Failed = 1
 	}
@@ -131,9 +131,17 @@ func (t *tally) recordEnd(timing *callers.Timing, err error) {
 	r.Method = path.Base(t.method.name)
 	if t.download != nil && err == nil {
 		c.server.recordAfter(t.download, c.keyspace, r, *timing)
-	} else if took >= c.server.cfg.SlowRequest || c.timedOut(err) {
+	} else if took >= t.threshold() || c.timedOut(err) {
 		c.server.recordSlow(c.keyspace, &r, timing, c.failureOf(err))
 	}
+}
+
+// threshold returns the duration from which the call is slow.
+func (t *tally) threshold() time.Duration {
+	if t.method.secret {
+		return t.call.server.cfg.SlowRequest + hashGrace
+	}
+	return t.call.server.cfg.SlowRequest
 }
 
 // recordAfter decides whether a request was slow once its client has taken the answer.

@@ -54,6 +54,9 @@ func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
 		if text := fmt.Sprint(r); keys != 6 || r.Missing != nil || strings.Contains(text, "secret") || strings.Contains(text, "password") {
 			t.Errorf("want six lists of one key by app, and no secret: %+v", r)
 		}
+		if strings.Contains(fmt.Sprint(r.Slow), "Authenticate") {
+			t.Errorf("an ordinary login counts as slow: %+v", r.Slow)
+		}
 		bare := 3 - c.Leader("default")
 		if slow := reportOn(t, c, bare).Slow; !strings.Contains(fmt.Sprint(slow), "forwarded") || strings.Contains(fmt.Sprint(slow), "quorum") {
 			t.Errorf("the node without a replica reports %+v", slow)

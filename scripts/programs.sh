@@ -9,7 +9,7 @@
 set -euo pipefail
 module=$(dirname "$0")/../integration/etcd
 export FLOTILLA_PROGRAMS=${FLOTILLA_PROGRAMS:-/var/cache/flotilla-programs}
-packages=(patroni python3-etcd postgresql python3-etcd3 python3-etcd3gw etcd-client haproxy prometheus iproute2 nftables)
+packages=(patroni python3-etcd postgresql python3-etcd3 python3-etcd3gw etcd-client etcd-server haproxy prometheus iproute2 nftables)
 
 usage() { sed -n '2,8s/^# //p' "$0"; }
 cannot() {

@@ -72,6 +72,10 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	return c, nil
 }
 
+// Direct returns a client for administrative requests that only its endpoints are to answer. Unlike Dial it learns no routes, and so
+// needs no node that serves. It connects with its first request, and cannot read or write keys.
+func Direct(cfg Config) (*Client, error) { return newClient(cfg) }
+
 // newClient makes a client that knows only its endpoints.
 func newClient(cfg Config) (*Client, error) {
 	if err := cfg.Validate(); err != nil {

@@ -204,7 +204,7 @@ func (c *clientConn) take(q *protocol.Request) error {
 	if refusal := s.informed(); refusal != nil && c.needsNews(q) {
 		return c.refuse(q.ID, refusal)
 	}
-	if err := s.host.Serving(); err != nil && q.Kind != protocol.KindReport && q.Kind != protocol.KindSurvey {
+	if err := s.host.Serving(); err != nil && !answeredAnytime(q) {
 		// A node that waits for a leader still tells its status: operators need it most when there is no quorum.
 		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
 			return c.refuse(q.ID, why)

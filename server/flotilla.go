@@ -18,6 +18,7 @@ import (
 func New(host *flotilla.Host, cfg Config) *Server {
 	started := newStartCheck(host.Replicas(), host.Replica)
 	s := Over(node{host, cfg.Version.Version, new(kvGroups), started}, cfg)
+	s.bundle = s.newBundleSource(host)
 	s.tasks.Go(func() { started.run(s.life, host.Ready()) })
 	return s
 }

@@ -53,6 +53,12 @@ func operationOf(q *protocol.Request) *ops.Op {
 	return nil
 }
 
+// answeredAnytime reports whether even a node that does not serve answers q.
+func answeredAnytime(q *protocol.Request) bool {
+	op := operationOf(q)
+	return q.Kind == protocol.KindReport || q.Kind == protocol.KindSurvey || op != nil && op.Has(ops.Anytime)
+}
+
 // operate carries out an administrative operation. All of them pass here.
 func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 	s := t.conn.server

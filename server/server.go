@@ -12,6 +12,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/bundle"
 	"flotilla/internal/fair"
 	"flotilla/internal/guard"
 	"flotilla/internal/revocation"
@@ -58,6 +59,9 @@ type Config struct {
 	ConfigureBackup func(context.Context, catalog.Backup) error
 	// PrepareRecovery is called before `flotilla group recover` changes a group. It is meant for Shipper.PrepareRecovery, and may be nil.
 	PrepareRecovery func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)
+	// BundleDocuments adds files to this node's part of `flotilla debug bundle`. Each function returns the value for NAME.json, and
+	// must leave out data and secrets. It may be nil.
+	BundleDocuments map[string]func() any
 	// Audit, if set, is told of administrative operations, exports and refusals. The caller closes it.
 	Audit *audit.Log
 	// CutOffAfter is how long the node serves data without news of the cluster, and so of revocations. A negative value is for ever.
@@ -101,6 +105,8 @@ type Server struct {
 	// view returns the node's catalog. Over any other Host it is empty, and contact is nil.
 	view    func() *catalog.View
 	contact *revocation.Contact
+	// bundle is nil over any other Host too.
+	bundle *bundle.Source
 
 	wholeChecks wholeChecks
 

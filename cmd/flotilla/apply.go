@@ -21,6 +21,9 @@ import (
 // eachRequest describes --timeout for the commands whose number of requests grows with the cluster.
 const eachRequest = "how long to try for each request, a `DURATION`"
 
+// maxListedChanges is the most that a finished run lists for people. More would push its warnings off the screen.
+const maxListedChanges = 100
+
 func applyCommand(sh *shell) *cli.Command {
 	return &cli.Command{
 		Name: "apply", Usage: "create and change keyspaces and settings as a file declares them; what it omits stays as it is",
@@ -164,6 +167,9 @@ func (r applyResult) summary() string {
 }
 
 func (r applyResult) String() string {
+	if len(r.Changes) > maxListedChanges && !r.DryRun {
+		return r.summary()
+	}
 	var lines []string
 	for _, c := range r.Changes {
 		lines = append(lines, escape.Line(c.String()))

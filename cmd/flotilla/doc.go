@@ -39,6 +39,7 @@
 //	revoke.go         revokes certificates, and suspends keyspaces
 //	cluster.go        shows and changes the settings of the cluster and of keyspaces
 //	apply.go          makes the cluster match a file, and prints it as one
+//	debug.go          saves the debug bundle
 //	clusterrecover.go recovers group 0 after the loss of its majority
 //	grouprecover.go   does the same for the groups of kv
 //	group.go, kv.go, status*.go, snapshotsave.go, bench.go

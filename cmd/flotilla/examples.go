@@ -30,6 +30,7 @@ var examples = map[string][]string{
 	"etcd lease revoke":     {"flotilla etcd lease revoke 68d1e4c82e66309c"},
 
 	"apply":        {"flotilla apply -f tenants.yaml --dry-run", "flotilla apply -f tenants.yaml"},
+	"debug bundle": {"flotilla debug bundle", "flotilla debug bundle incident.tar.gz --profile-time 20s"},
 	"cluster dump": {"flotilla cluster dump", "flotilla cluster dump -o json"},
 
 	"keyspace create":  {"flotilla keyspace create team-a team-b --quota 8GiB"},

@@ -89,7 +89,7 @@ Short forms: flotilla put, get, del, scan stand for flotilla kv ...`,
 			etcdCommand(sh), keyspaceCommand(sh), applyCommand(sh), kvCommand(sh),
 			statusCommand(sh), explainCommand(sh), healthCommand(sh), groupCommand(sh), memberCommand(sh), clusterCommand(sh), benchCommand(sh),
 			certCommand(sh), offlineCommand(sh), snapshotCommand(sh), backupCommand(sh),
-			configCommand(sh), kubernetesCommand(sh), versionCommand(sh),
+			configCommand(sh), debugCommand(sh), kubernetesCommand(sh), versionCommand(sh),
 			cmdline.CompletionCommand(), cmdline.CandidatesCommand(), cmdline.ManCommand(manFrame),
 		},
 	}

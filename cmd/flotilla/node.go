@@ -21,7 +21,7 @@ import (
 func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (_ *node.Node, err error) {
 	cfg := node.Config{
 		Host: o.node, Memory: o.memory.bytes, Retention: o.etcd.retention, HTTPTLS: o.http.tls, Etcd: o.etcd.config,
-		AuditDir: o.auditDir, Audit: o.audit, ChecksOff: o.checksOff, LogStalled: o.logStalled,
+		AuditDir: o.auditDir, Audit: o.audit, ChecksOff: o.checksOff, LogStalled: o.logStalled, Flags: o.flags,
 	}
 	cfg.Host.Logger, cfg.Host.Version = log, versionInfo().Version
 	if o.etcd.certFile != "" {

@@ -47,7 +47,7 @@ func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 	level := new(slog.LevelVar)
 	level.Set(o.logLevel)
 	log, stalled := sh.queuedLogger(o.logFormat, level)
-	o.logStalled, sh.out = stalled, sh.queue(sh.out, nil)
+	o.flags, o.logStalled, sh.out = flagsDocument(s.All, level), stalled, sh.queue(sh.out, nil)
 	captureLibraries(log)
 	for _, warning := range s.Warnings() {
 		log.Warn(warning)

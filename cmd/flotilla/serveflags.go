@@ -87,6 +87,8 @@ func serveFlags() []cli.Flag {
 
 // serveOptions are serve's settings, parsed.
 type serveOptions struct {
+	// flags is node.Config.Flags.
+	flags func() any
 	// checksOff is node.Config.ChecksOff.
 	checksOff []string
 	// logStalled is node.Config.LogStalled.

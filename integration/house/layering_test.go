@@ -161,8 +161,10 @@ var storeys = map[string]int{
 	"internal/typo":                    0,
 	"internal/kubeapi":                 7,
 
-	"internal/rehearsal": 6,
-	"internal/declared":  7,
+	"internal/bundle":         6,
+	"internal/bundle/collect": 7,
+	"internal/rehearsal":      6,
+	"internal/declared":       7,
 
 	"integration/hostsim": 8,
 

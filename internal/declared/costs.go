@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strconv"
 
-	"flotilla/internal/units"
+	"flotilla/internal/retention"
 	"flotilla/server/survey"
 )
 
@@ -68,19 +68,10 @@ func settingCost(c Change, before, after map[string]string) string {
 		return "the replicas of a dead node are no longer replaced, so its groups stay under-replicated until you remove it"
 	case c.Field == "audit-writes" && c.To == "off":
 		return "the audit log no longer records writes"
-	case c.Field == "compaction" && !keepsAsMuch(c.From, c.To):
-		return fmt.Sprintf("compaction changes from %s to %s, which may discard history for good", c.From, c.To)
+	case c.Field == "compaction" && retention.Inherits(c.To) && c.From != c.To:
+		return "compaction then follows the nodes' --etcd-auto-compaction-retention, which discards older history if it is set"
+	case c.Field == "compaction" && retention.Loss("", c.From, c.To, "") != "":
+		return fmt.Sprintf("compaction changes from %s to %s, so older history is discarded for good", c.From, c.To)
 	}
 	return ""
-}
-
-// keepsAsMuch reports whether the compaction to is certain to keep all history that from keeps.
-func keepsAsMuch(from, to string) bool {
-	if was, ok := units.Duration(from); ok {
-		next, _ := units.Duration(to)
-		return to == "off" || next >= was
-	}
-	was, err := strconv.ParseInt(from, 10, 64)
-	next, _ := strconv.ParseInt(to, 10, 64)
-	return to == "off" || to == from || err == nil && next >= was
 }

@@ -241,6 +241,9 @@ func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
 	switch n = p.resolve(n); {
 	case isNull(n) || p.expanded > maxExpanded:
 		return nil
+	case strings.Contains(n.Value, ":\u00a0"):
+		p.refuse(n, "a no-break space follows the colon: type a plain one")
+		return nil
 	case n.Kind != yaml.MappingNode:
 		p.refuse(n, "%s must be a mapping of `field: value`", what)
 		return nil

@@ -14,6 +14,8 @@ import (
 type Config struct {
 	// ChecksOff names the flags with which the operator has switched off checks for damage. The log and the status warn of them.
 	ChecksOff []string
+	// Flags returns the flags in effect, for the debug bundle. It may be nil.
+	Flags func() any
 
 	// Host is the host's configuration, and its Logger is that of all parts. Without NewMachine, the groups run package kv.
 	Host flotilla.Config

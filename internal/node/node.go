@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"flotilla"
+	"flotilla/internal/bundle"
 	"flotilla/internal/callers"
 	"flotilla/kv"
 	"flotilla/mvcc"
@@ -37,6 +38,8 @@ type Node struct {
 
 	log      *slog.Logger
 	registry *prometheus.Registry
+	// recorder keeps the latest lines of log for the debug bundle.
+	recorder *bundle.Recorder
 
 	// The remaining parts are nil if the configuration leaves them out.
 
@@ -61,7 +64,11 @@ type Node struct {
 // Start opens a node, and does not wait until it is ready. HTTP is served at once; paths that need readiness answer 503 until then.
 // The node owns the listeners of cfg, and closes them also if Start fails.
 func Start(ctx context.Context, cfg Config) (*Node, error) {
-	n := &Node{log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)), etcdCert: cfg.Etcd.Certificate, logStalled: cfg.LogStalled}
+	recorder := new(bundle.Recorder)
+	if cfg.Host.Logger != nil {
+		cfg.Host.Logger = recorder.Tee(cfg.Host.Logger)
+	}
+	n := &Node{recorder: recorder, log: cmp.Or(cfg.Host.Logger, slog.New(slog.DiscardHandler)), etcdCert: cfg.Etcd.Certificate, logStalled: cfg.LogStalled}
 	if n.checksOff = cfg.ChecksOff; len(n.checksOff) > 0 {
 		n.log.Warn("checks for damage are off, so it may go unnoticed until no sound replica is left", "flags", n.checksOff)
 	}
@@ -133,6 +140,10 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 	c.Metrics, c.Registerer, c.Audit = registry, registry, n.audit
 	c.Keyspaces, c.KeyspaceHistory = n.Keyspaces.Figures, n.Keyspaces.Recent
 	c.Findings, c.Browse, c.ConfigureBackup, c.PrepareRecovery = n.findings, n.browse, n.configureBackup, n.prepareRecovery
+	c.BundleDocuments = map[string]func() any{"log": func() any { return n.recorder.Lines() }, "events": func() any { return n.Keyspaces.Events() }}
+	if cfg.Flags != nil {
+		c.BundleDocuments["flags"] = cfg.Flags
+	}
 	service, err := server.Open(ctx, cfg.Host, c)
 	if err != nil {
 		return err

@@ -9,6 +9,7 @@
 //	op.go       the columns of a row, and how rows are found
 //	table.go    the rows, with the records of the commands
 //	describe.go the row and the records behind `flotilla apply`
+//	bundle.go   those behind `flotilla debug bundle`
 //	command.go  encodes and sends the typed request and reply of a command
 //	diagnosis.go  the rows and records that explain a keyspace, and that compact it
 package ops
@@ -90,6 +91,8 @@ const (
 	AtNode
 	// WithValue appends Request.Value to a protocol.Keyspace.
 	WithValue
+	// Anytime lets a node answer that does not serve, because it has failed or has not heard from group 0 since its start.
+	Anytime
 )
 
 // Has reports whether o has the trait t.

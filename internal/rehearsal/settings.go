@@ -7,6 +7,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
 	"flotilla/internal/ops"
+	"flotilla/internal/retention"
 	"flotilla/internal/units"
 	"flotilla/raft/wire"
 )
@@ -34,7 +35,7 @@ func tryCluster(v *catalog.View, wanted []ops.Setting) ([]ops.Trial, *catalog.Vi
 // tryExisting tries the settings of a keyspace that has data. Its own values come before those of the cluster, and a return to the
 // cluster's value comes after them. So it never has a value in between, such as a compaction that the file exempts it from.
 func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
-	own := slices.DeleteFunc(slices.Clone(wanted), func(s ops.Setting) bool { return s.Value == "default" })
+	own := slices.DeleteFunc(slices.Clone(wanted), func(s ops.Setting) bool { return retention.Inherits(s.Value) })
 	for _, t := range tryAll(now, &g, own) {
 		if t.Early = true; t.Refusal == "" {
 			trials = append(trials, t)

@@ -22,6 +22,8 @@ const (
 	eventsKept = 16
 	// goneKept bounds the names that keep their events although no keyspace has them. Such a name may come back, as after a restore.
 	goneKept = 256
+	// eventsListed bounds those of all names in a debug bundle.
+	eventsListed = 40_000
 )
 
 // events has what this node has seen happen to each keyspace. They are kept by name, so that they outlast a change of its group.
@@ -49,6 +51,17 @@ func (e *events) of(name string) []protocol.KeyspaceEvent {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	return slices.Clone(e.byName[name])
+}
+
+// Events returns the latest events that this node has seen, by keyspace. With thousands of keyspaces, each gets fewer.
+func (n *Node) Events() map[string][]protocol.KeyspaceEvent {
+	n.events.mu.Lock()
+	defer n.events.mu.Unlock()
+	all := map[string][]protocol.KeyspaceEvent{}
+	for name, list := range n.events.byName {
+		all[name] = slices.Clone(list[max(len(list)-eventsListed/len(n.events.byName), 0):])
+	}
+	return all
 }
 
 // retire notes that a name is free, and forgets the name that has been free for longest.

@@ -7,11 +7,15 @@ import (
 	"fmt"
 	"net"
 	"net/http"
+	"runtime"
 	"testing"
 	"time"
 
+	"flotilla"
+	"flotilla/client"
 	"flotilla/internal/pause"
 	"flotilla/internal/simtcp"
+	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 )
 
@@ -90,6 +94,19 @@ func (c *Cluster) listen(addr string) net.Listener {
 // DialTCP connects to a port on the cluster's network. It fits grpc.WithContextDialer, and any goroutine may call it.
 func (c *Cluster) DialTCP(ctx context.Context, addr string) (net.Conn, error) {
 	return c.network.Dial(ctx, addr)
+}
+
+// NativeConfig returns the configuration of a client of the native protocol at a running node of a complete cluster. It has a new
+// socket on the cluster's network, which the client closes.
+func (c *Cluster) NativeConfig(id flotilla.NodeID, rights pki.Rights) client.Config {
+	if c.network != (loopback{}) { // package client pools channels, which must neither enter nor leave a bubble
+		emptyPools := func() { runtime.GC(); runtime.GC() }
+		emptyPools()
+		c.t.Cleanup(emptyPools)
+	}
+	conf := c.ClientTLS(rights)
+	conf.ServerName = Domain
+	return client.Config{Endpoints: []string{c.peers[id]}, TLS: conf, Conn: c.network.ListenUDP(c.t, "")}
 }
 
 // HTTPClient returns a client on the cluster's network. conf is for https, and may be nil. Like curl, the client offers HTTP/1.1 and HTTP/2.

@@ -1,0 +1,135 @@
+package bundle
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"reflect"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+)
+
+const (
+	// keptBytes bounds the lines of each level, so that a flood of elections does not displace the error that has caused it.
+	keptBytes = 256 << 10
+	// maxText bounds a message or an attribute, and maxStack a stack trace.
+	maxText, maxStack = 1 << 10, 8 << 10
+)
+
+// textAttributes are those whose text is kept, after Redact. Of any other only numbers are, so a new log line cannot leak by default.
+var textAttributes = []string{
+	"addr", "address", "because", "cause", "direction", "error", "file", "flags", "from", "keyspace", "listen", "method", "next", "path", "reason",
+	"spent", "state", "url", "version", "why", "zone",
+}
+
+// stackArguments are the words that a stack trace shows for a call. They may be a part of a key.
+var stackArguments = regexp.MustCompile(`(?m)\([^()]*\)$`)
+
+// Line is a line of the log, redacted.
+type Line struct {
+	Time    time.Time  `json:"time"`
+	Level   slog.Level `json:"level"`
+	Message string     `json:"message"`
+	// Attributes are of the form name=value.
+	Attributes []string `json:"attributes,omitempty"`
+
+	bytes int
+}
+
+// Recorder keeps the latest lines of a log from level Info up, whatever level is printed. The zero value is ready for concurrent use.
+type Recorder struct {
+	mu     sync.Mutex
+	levels [3]struct { // info, warning and error
+		lines []Line
+		bytes int
+	}
+}
+
+// Tee returns a logger that writes to both log and r.
+func (r *Recorder) Tee(log *slog.Logger) *slog.Logger {
+	return slog.New(slog.NewMultiHandler(recording{to: r}, log.Handler()))
+}
+
+// Lines returns what is kept, oldest first.
+func (r *Recorder) Lines() []Line {
+	r.mu.Lock()
+	all := slices.Concat(r.levels[0].lines, r.levels[1].lines, r.levels[2].lines)
+	r.mu.Unlock()
+	slices.SortStableFunc(all, func(a, b Line) int { return a.Time.Compare(b.Time) })
+	return all
+}
+
+func (r *Recorder) add(l Line) {
+	l.bytes = int(reflect.TypeFor[Line]().Size()) + len(l.Message)
+	for _, a := range l.Attributes {
+		l.bytes += int(reflect.TypeFor[string]().Size()) + len(a)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	kept := &r.levels[min(max(l.Level, slog.LevelInfo), slog.LevelError)/slog.LevelWarn]
+	kept.lines, kept.bytes = append(kept.lines, l), kept.bytes+l.bytes
+	for kept.bytes > keptBytes {
+		kept.bytes -= kept.lines[0].bytes
+		kept.lines[0], kept.lines = Line{}, kept.lines[1:]
+	}
+}
+
+// recording is the slog.Handler of a Recorder.
+type recording struct {
+	to         *Recorder
+	group      string
+	attributes []string
+}
+
+func (recording) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
+
+func (h recording) WithGroup(name string) slog.Handler {
+	h.group += name + "."
+	return h
+}
+
+func (h recording) WithAttrs(attrs []slog.Attr) slog.Handler {
+	h.attributes = appendAttributes(slices.Clip(h.attributes), h.group, attrs...)
+	return h
+}
+
+func (h recording) Handle(_ context.Context, r slog.Record) error {
+	l := Line{Time: r.Time.UTC(), Level: r.Level, Message: cut(Redact(r.Message), maxText), Attributes: slices.Clip(h.attributes)}
+	for a := range r.Attrs {
+		l.Attributes = appendAttributes(l.Attributes, h.group, a)
+	}
+	h.to.add(l)
+	return nil
+}
+
+func appendAttributes(list []string, group string, attrs ...slog.Attr) []string {
+	for _, a := range attrs {
+		text := redacted
+		switch v := a.Value.Resolve(); {
+		case v.Kind() == slog.KindGroup:
+			list = appendAttributes(list, group+a.Key+".", v.Group()...)
+			continue
+		case a.Key == "stack":
+			text = cut(stackArguments.ReplaceAllString(v.String(), "(...)"), maxStack)
+		case v.Kind() == slog.KindTime, isNumeric(reflect.ValueOf(v.Any())), slices.Contains(textAttributes, a.Key):
+			text = cut(Redact(fmt.Sprint(v.Any())), maxText)
+		}
+		list = append(list, group+a.Key+"="+text)
+	}
+	return list
+}
+
+// isNumeric reports whether v is a number, a truth value or a list of ids.
+func isNumeric(v reflect.Value) bool {
+	return v.CanInt() || v.CanUint() || v.CanFloat() || v.Kind() == reflect.Bool || v.Kind() == reflect.Slice && v.Type().Elem().Kind() == reflect.Uint64
+}
+
+func cut(text string, limit int) string {
+	if len(text) <= limit {
+		return text
+	}
+	return strings.ToValidUTF8(text[:limit], "") + "..."
+}

@@ -1,0 +1,30 @@
+package server
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+
+	"flotilla"
+	"flotilla/internal/bundle"
+	"flotilla/internal/ops"
+	"flotilla/raft/wire"
+)
+
+func (s *Server) newBundleSource(host *flotilla.Host) *bundle.Source {
+	documents := map[string]func() any{"status": func() any { return s.report() }, "version": func() any { return s.cfg.Version }}
+	maps.Copy(documents, s.cfg.BundleDocuments)
+	return bundle.NewSource(s.life, host, s.cfg.Metrics, documents)
+}
+
+func debugBundle(ctx context.Context, t *task, q ops.BundleRequest) (ops.BundleFile, error) {
+	return t.conn.server.bundle.Answer(ctx, q), nil
+}
+
+func bundleText(q ops.BundleRequest) (keyspace, target string) {
+	if target = fmt.Sprintf("%.64s", cmp.Or(q.File, "index")); q.Node != wire.NoNode {
+		target += " of node " + q.Node.String()
+	}
+	return "", target
+}

@@ -146,8 +146,8 @@ func fromSurvivor(name string) string {
 	return fmt.Sprintf("run 'flotilla keyspace export %s FILE --stale', then 'flotilla keyspace restore %[1]s --from FILE'", name)
 }
 
-// survivorNotes warns if the latest state of the backup would lose writes that a replica without a quorum still has. Such a keyspace
-// has no leader that could say how far its backup is behind.
+// survivorNotes warns if the latest state of the backup would lose writes that a replica without a quorum still has. That happens if
+// its node cannot reach the bucket.
 func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) []string {
 	if m != (backup.Moment{}) || live.State != protocol.GroupLeaderless || live.Revision <= saved {
 		return nil

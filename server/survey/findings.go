@@ -126,7 +126,7 @@ func (m *merger) absent() (absent []wire.NodeID) {
 	return absent
 }
 
-// The ways out for a keyspace whose quorum is gone for good. A surviving replica comes first, because it is usually ahead of the backup.
+// The ways out for a keyspace whose quorum is gone for good. A surviving replica comes first, because that needs no backup.
 const (
 	restoreKeyspace = "use `flotilla keyspace export NAME FILE --stale`, then `flotilla keyspace restore NAME --from FILE`; " +
 		"or from the backup, `flotilla keyspace restore NAME`"

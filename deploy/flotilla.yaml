@@ -30,5 +30,6 @@ tls-dir: /etc/flotilla/tls
 #etcd-cert: /etc/flotilla/etcd.crt
 #etcd-key: /etc/flotilla/etcd.key
 
-# Keyspaces keep all history until a client compacts it. If yours do not, set this on every node.
+# Keyspaces keep all history until a client compacts it. If yours do not, run `flotilla cluster set compaction 1h`.
+# This key applies only while neither the cluster nor the keyspace has that setting, and must be the same on every node.
 #etcd-auto-compaction-retention: 1h

@@ -85,6 +85,16 @@ func readSource(t *testing.T, path string) string {
 	return string(text)
 }
 
+// readScript returns scripts/NAME.sh together with its parts in scripts/NAME.
+func readScript(t *testing.T, name string) string {
+	texts := []string{readSource(t, "scripts/"+name)}
+	parts, _ := filepath.Glob("../scripts/" + strings.TrimSuffix(name, ".sh") + "/*.sh") // the pattern is valid
+	for _, part := range parts {
+		texts = append(texts, readSource(t, strings.TrimPrefix(part, "../")))
+	}
+	return strings.Join(texts, "\n")
+}
+
 // block is a fenced block or a hidden step. Its first three fields are the words after the fence.
 type block struct{ language, how, name, text string }
 
@@ -99,7 +109,7 @@ func blocksToRun(t *testing.T, page, text string) (blocks []block) {
 		case m[4] != "":
 			blocks = append(blocks, block{language: "sh", text: m[4]})
 		case strings.HasSuffix(b.how, ".sh"):
-			script := readSource(t, "scripts/"+b.how)
+			script := readScript(t, b.how)
 			if b.name == "" || !strings.Contains(script, page) || !strings.Contains(script, b.name) {
 				t.Errorf("scripts/%s does not name both this page and its block %q", b.how, b.name)
 			}

@@ -40,7 +40,7 @@ func newReader(t *testing.T) *reader {
 	}
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	r := &reader{t: t, dir: dir, port: testenv.PortBlock(t), running: map[string]*job{}}
-	r.write(".variables", "")
+	r.write(".variables", `etcdctl() { command etcdctl --dial-timeout 30s --command-timeout 30s "$@"; }`) // for a busy machine
 	r.check(os.Mkdir(r.path("bin"), 0o700))
 	r.check(os.Mkdir(r.path("mnt"), 0o700))
 	program, err := Binary()
@@ -147,7 +147,7 @@ func (r *reader) shell(ctx context.Context, script string) *exec.Cmd {
 	cmd.Env = []string{
 		"HOME=" + r.dir, "TMPDIR=" + r.dir, "PATH=" + r.path("bin"),
 		"FLOTILLA_OUTPUT=table", "FLOTILLA_BASE_PORT=" + port, "FLOTILLA_ETCD_PORT=" + port,
-		"FLOTILLA_TIMEOUT=30s", "ETCDCTL_DIAL_TIMEOUT=30s", "ETCDCTL_COMMAND_TIMEOUT=30s", // for a busy machine
+		"FLOTILLA_TIMEOUT=30s", // for a busy machine
 	}
 	return cmd
 }

@@ -35,7 +35,7 @@ func TestManualNamesRealCommands(t *testing.T) {
 			}
 			for _, line := range commandLinesIn(string(text), root) {
 				checked++
-				if err := lookUpCommandLine(root, strings.Fields(line)); err != nil {
+				if err := lookUpCommandLine(root, strings.Fields(strings.TrimPrefix(line, "help"))); err != nil {
 					t.Errorf("%s: flotilla %s: %v", page, line, err)
 				}
 			}

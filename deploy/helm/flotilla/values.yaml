@@ -59,7 +59,7 @@ controller:
 # If one keyspace ends the nodes at each start, {leave-closed: "team-a"} starts them without it (docs/reference/recovery.md).
 settings: {}
 
-# The budget of the keyspaces follows the memory limit. See "Sizing" in docs/reference/operations.md.
+# The budget of the keyspaces follows the memory limit. See docs/reference/sizing.md.
 resources:
   requests: {cpu: 250m}
   limits: {memory: 2Gi}

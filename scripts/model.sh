@@ -12,7 +12,7 @@ set -euo pipefail
 cd "$(dirname "$0")/../docs/internals/model"
 
 mode=${1:-}
-usage() { sed -n '2,10s/^# \{0,1\}//p' ../../scripts/model.sh; }
+usage() { sed -n '2,10s/^# \{0,1\}//p' ../../../scripts/model.sh; }
 case "$mode" in "" | --bite | --ready) ;; --help | -h) usage; exit ;; *) usage >&2; exit 2 ;; esac
 if ! { command -v spin && command -v gcc; } >/dev/null; then
 	{ apt-get update -qq && apt-get install -qq -y --no-install-recommends spin gcc libc6-dev; } >/dev/null

@@ -184,6 +184,9 @@ func (sh *shell) clusterDump(ctx context.Context, s *cmdline.Settings) error {
 			return err
 		}
 		file := state.File()
+		if n := len(state.Keyspaces) - len(file.Keyspaces); n > 0 {
+			sh.warn([]string{"the file omits " + counted(n, "keyspace") + " that Keyspace resources manage: see `kubectl get keyspaces -A -o wide`"})
+		}
 		var silent []string
 		for _, k := range file.Keyspaces {
 			if k.Quota == "" {

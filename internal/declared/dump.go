@@ -1,6 +1,7 @@
 package declared
 
 import (
+	"crypto/x509"
 	"errors"
 	"io"
 	"maps"
@@ -12,8 +13,19 @@ import (
 	"flotilla/internal/units"
 )
 
+// ControllerOrganization is in the subject of each CA that the controller of the Keyspace resource makes.
+const ControllerOrganization = "flotilla-controller"
+
+// MadeByController tells the CA of a Keyspace resource from those that people have trusted.
+func MadeByController(ca *x509.Certificate) bool {
+	return slices.Contains(ca.Subject.Organization, ControllerOrganization)
+}
+
 // File returns the description whose plan for s is empty. It omits a quota that is unknown. It also omits that no node is in
 // maintenance and that a keyspace is not suspended, so that a pipeline which applies it does not undo an operator's emergency measure.
+//
+// The keyspaces of Keyspace resources are left out. Applied later, their entries would trust a revoked CA, lock out the clients of
+// the current one, and put an empty keyspace in the place of a lost one.
 func (s *State) File() File {
 	f := File{Cluster: Cluster{Settings: maps.Clone(s.Settings)}, Keyspaces: []Keyspace{}}
 	if f.Cluster.Settings["maintenance"] == "none" {
@@ -29,6 +41,9 @@ func (s *State) File() File {
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Keyspaces)) {
 		a := s.Keyspaces[name]
+		if slices.ContainsFunc(a.Trust, MadeByController) {
+			continue
+		}
 		k := Keyspace{Name: name, Settings: a.Settings, Trust: CAs{}, Open: &a.Open}
 		if a.Quota > 0 {
 			k.Quota = units.FormatSize(a.Quota)

@@ -11,16 +11,13 @@ import (
 	"encoding/pem"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
+
+	"flotilla/internal/declared"
 )
 
-const (
-	// caOrganization tells the CAs that a controller has made from those that people have trusted.
-	caOrganization = "flotilla-controller"
-	// clientUser is the common name of client certificates. If the tenant enables etcd's Auth, it is the user that may manage users.
-	clientUser = "root"
-)
+// clientUser is the common name of client certificates. If the tenant enables etcd's Auth, it is the user that may manage users.
+const clientUser = "root"
 
 // keyPair is a certificate with its key: the CA of a resource, or a client certificate of that CA.
 type keyPair struct {
@@ -39,15 +36,11 @@ func newCA(keyspace string, now time.Time) (*keyPair, error) {
 // certifyCA returns a CA with the given key. Certificates that the key has signed for this keyspace stay valid under it.
 func certifyCA(keyspace string, key *ecdsa.PrivateKey, now time.Time) (*keyPair, error) {
 	template := &x509.Certificate{
-		Subject:   pkix.Name{Organization: []string{caOrganization}, CommonName: keyspace},
+		Subject:   pkix.Name{Organization: []string{declared.ControllerOrganization}, CommonName: keyspace},
 		NotBefore: now.Add(-backdate), NotAfter: now.Add(caValidity),
 		IsCA: true, BasicConstraintsValid: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign,
 	}
 	return (&keyPair{template, key}).sign(template, key)
-}
-
-func madeByController(ca *x509.Certificate) bool {
-	return slices.Contains(ca.Subject.Organization, caOrganization)
 }
 
 func parseKeyPair(certPEM, keyPEM []byte) (*keyPair, error) {

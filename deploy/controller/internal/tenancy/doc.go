@@ -8,6 +8,7 @@
 //  3. A CA signs only after it is trusted and recorded. Any other CA that a controller has made is distrusted.
 //  4. Secrets, settings and the tenant's CAs are listed in the record before they are written, and until they are removed.
 //  5. The finalizer is added before the first claim, and removed after access is revoked.
+//  6. A keyspace's group is recorded before a Secret reaches it. From then on, the keyspace is not created again if it goes missing.
 //
 // # Files
 //

@@ -72,6 +72,11 @@ func (p *pass) syncKeyspaces(ctx context.Context) error {
 		return err
 	}
 	names := holdingOf(wanted).keyspaces
+	for _, name := range names { // admit has judged p.state, and the plan is made from a later read
+		if plan.State.Keyspaces[name].Group != p.state.Keyspaces[name].Group {
+			return fmt.Errorf("keyspace %s has just been created, deleted or restored", name)
+		}
+	}
 	others := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool { return slices.Contains(names, c.Keyspace) })
 	if err := p.ledger.reserve(p.record, slices.Concat(wanted, others), p.allowance()); err != nil {
 		return err
@@ -88,7 +93,9 @@ func (p *pass) syncKeyspaces(ctx context.Context) error {
 	}
 	for _, c := range wanted {
 		c.Phase, c.Suspended, c.Settings = active, false, slices.Sorted(maps.Keys(p.resource.Spec.Settings))
-		if actual := p.state.Keyspaces[c.Keyspace]; actual.Quota > 0 {
+		actual := p.state.Keyspaces[c.Keyspace]
+		c.Group = cmp.Or(actual.Group, c.Group)
+		if actual.Quota > 0 {
 			c.Bytes, c.Replicas = max(actual.Quota, actual.Size), p.replicas(actual.Settings)
 		}
 	}
@@ -121,6 +128,10 @@ func (p *pass) admit(w want) (*claim, error) {
 		return nil, refuse(reasonNotAllowed, "to allow spec.existingKeyspace, the operator must add %s to `adopt` in the limits of this namespace", w.keyspace)
 	case w.existing && !exists:
 		return nil, refuse(reasonKeyspaceMissing, "there is no keyspace %s to adopt: the operator must create, import or restore it", w.keyspace)
+	case !exists && (c.Group != 0 || recorded == nil && p.wasReported(w.keyspace)):
+		// A control plane would take an empty keyspace for the truth, and its kubelets would stop all pods.
+		return nil, refuse(reasonKeyspaceMissing, "keyspace %s was in use and no longer exists: the operator can bring it back with "+
+			"`flotilla keyspace restore %[1]s`, or start it without data with `flotilla keyspace create %[1]s`", w.keyspace)
 	case !w.existing && exists && recorded == nil && !p.allowance().reclaim:
 		return nil, refuse(reasonKeyspaceTaken, "keyspace %s exists, but the controller has no record of creating it: "+
 			"if it belongs to this resource, the operator can set `reclaim` in the limits of this namespace", w.keyspace)
@@ -169,7 +180,7 @@ func (p *pass) settingsFor(c *claim) (map[string]string, error) {
 	}
 	has := p.state.Keyspaces[c.Keyspace].Settings
 	unset := cmp.Or(settings[settingCompaction], has[settingCompaction], inherited) == inherited
-	if unset && !c.Adopted && isRetention(p.Compaction) && !isRetention(p.state.Settings[settingCompaction]) {
+	if unset && !c.Adopted && isRetention(p.Compaction) && retention.Inherits(cmp.Or(p.state.Settings[settingCompaction], inherited)) {
 		settings[settingCompaction] = p.Compaction
 	}
 	for name, value := range p.resource.Spec.Settings {
@@ -214,8 +225,6 @@ func (p *pass) apply(ctx context.Context, plan *declared.Plan) error {
 		p.took(ctx, keyspaceChanged, c.String())
 		if _, existed := p.state.Keyspaces[c.Keyspace]; existed {
 			p.event(corev1.EventTypeNormal, "Changed", "keyspace %s: %s is now %s", c.Keyspace, c.Field, c.To)
-		} else if c.Creates() && p.wasReported(c.Keyspace) {
-			p.event(corev1.EventTypeWarning, "Recreated", "keyspace %s was missing in flotilla, and was created again without data", c.Keyspace)
 		}
 	}})
 	return cmp.Or(err, p.readState(ctx))

@@ -118,6 +118,9 @@ func (p *pass) provide(ctx context.Context) error {
 	if err := p.readState(ctx); err != nil {
 		return err
 	}
+	if err := p.followRestores(ctx); err != nil {
+		return err
+	}
 	if p.record.UID != "" && p.record.UID != p.resource.UID { // an earlier resource of this name went without its finalizer
 		if err := p.retireAll(ctx); err != nil {
 			return err
@@ -127,7 +130,7 @@ func (p *pass) provide(ctx context.Context) error {
 	fault := p.syncKeyspaces(ctx)
 	if len(p.record.active()) == 0 {
 		for _, c := range p.record.Claims { // the shards must not keep a CA that the main keyspace has lost
-			fault = cmp.Or(fault, p.changeTrust(ctx, c, madeByController))
+			fault = cmp.Or(fault, p.changeTrust(ctx, c, declared.MadeByController))
 		}
 		return cmp.Or(fault, p.save(ctx))
 	}

@@ -116,6 +116,15 @@ func TestDeletionLocksOutPasswords(t *testing.T) {
 	w.check(w.admin().SetKeyspaceSuspended(t.Context(), name, true))
 	w.remove("a/r")
 	w.apply("a/r", "", reasonSuspended)
+
+	// The deletion of data may be refused for a long time, so passwords are locked out before it.
+	w.check(w.admin().SetKeyspaceSuspended(t.Context(), name, false))
+	w.apply("a/r", "deletionPolicy: Delete", reasonAvailable)
+	w.check(w.cfg.API.Delete(t.Context(), w.resource("a/r")))
+	w.killAfter(3, "a/r")
+	w.equal("suspended before the deletion", w.actual(name).Suspended, true)
+	w.remove("a/r")
+	w.wantNothingLeft()
 }
 
 func TestSettings(t *testing.T) {

@@ -5,6 +5,9 @@ import (
 	"slices"
 
 	"k8s.io/apimachinery/pkg/types"
+
+	"flotilla/internal/declared"
+	"flotilla/raft/wire"
 )
 
 // recordFormat is the version of a record's JSON. A controller refuses any other.
@@ -17,7 +20,7 @@ type record struct {
 	// UID is that of the resource that holds the claims. It is empty once its access is revoked.
 	UID    types.UID `json:"uid,omitempty"`
 	Claims []*claim  `json:"claims"`
-	// CA has the certificate and key of the resource's CA, in PEM.
+	// CA has the certificate and key of the resource's CA, in PEM. The key is erased once the main keyspace distrusts it.
 	CA string `json:"ca,omitempty"`
 	// RevokedAt is the time of the last `cert revoke keyspace:NAME` before the CA was made. A later one replaces the CA.
 	// Both times come from flotilla, so the controller's clock does not matter.
@@ -36,6 +39,9 @@ type claim struct {
 	// Shard is empty for the main keyspace.
 	Shard string `json:"shard,omitempty"`
 	Phase phase  `json:"phase"`
+	// Group is the Raft group that the resource was last given under this name. It is 0 before that, and once the claim is retained.
+	// It tells a lost keyspace from one that is yet to be created, and an adopted keyspace from a later one of the same name.
+	Group wire.GroupID `json:"group,omitempty"`
 	// Bytes is the larger of quota and size. During a change, Bytes and Replicas are the larger of the old and new values.
 	Bytes    int64 `json:"bytes"`
 	Replicas int64 `json:"replicas"`
@@ -50,7 +56,7 @@ type claim struct {
 type phase string
 
 const (
-	// pending is a keyspace that may not exist yet, or may lack its quota.
+	// pending is a keyspace that may not exist, or may lack its quota.
 	pending phase = "pending"
 	// active is a keyspace that the tenant may use.
 	active phase = "active"
@@ -83,9 +89,11 @@ func (r *record) active() []*claim {
 	return append(main, shards...)
 }
 
+func (r *record) parseCA() (*keyPair, error) { return parseKeyPair([]byte(r.CA), []byte(r.CA)) }
+
 // hasTrusted reports whether a CA was trusted for the resource, and not by the operator.
 func (r *record) hasTrusted(ca *x509.Certificate) bool {
-	return madeByController(ca) || slices.Contains(r.Trust, fingerprint(ca))
+	return declared.MadeByController(ca) || slices.Contains(r.Trust, fingerprint(ca))
 }
 
 // holding is what a record counts against the limits of its namespace.

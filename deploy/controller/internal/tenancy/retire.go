@@ -22,6 +22,9 @@ func (p *pass) finalize(ctx context.Context) error {
 		if err := p.readState(ctx); err != nil {
 			return err
 		}
+		if err := p.followRestores(ctx); err != nil {
+			return err
+		}
 		if p.resource != nil && p.resource.UID == p.record.UID && p.resource.Spec.DeletionPolicy == v1alpha1.PolicyDelete {
 			if err := p.deleteData(ctx); err != nil {
 				return err
@@ -37,14 +40,31 @@ func (p *pass) finalize(ctx context.Context) error {
 	return kube.IgnoreNotFound(p.editFinalizer(ctx, controllerutil.RemoveFinalizer, finalizerRemoved))
 }
 
+// followRestores records the new group of a keyspace that a restore has replaced. It is known by the resource's CA, so this must be
+// stored before that CA is distrusted.
+func (p *pass) followRestores(ctx context.Context) error {
+	if ca, err := p.record.parseCA(); err == nil {
+		for _, c := range p.record.Claims {
+			if c.Group != 0 && p.trusts(c, ca) {
+				c.Group = p.state.Keyspaces[c.Keyspace].Group
+			}
+		}
+	}
+	return p.save(ctx)
+}
+
+// holds reports whether a keyspace exists, and is the resource's to lock or delete. Retained data is not. Neither is a keyspace whose
+// adoption did not take effect, or one that the operator has since created under an adopted name, perhaps for somebody else.
+func (p *pass) holds(c *claim) bool {
+	actual, exists := p.state.Keyspaces[c.Keyspace]
+	return exists && c.Phase != retained && (!c.Adopted || c.Group == actual.Group)
+}
+
 // deleteData revokes all access first, because that works without the keyspaces' quorum and the deletion does not.
 func (p *pass) deleteData(ctx context.Context) error {
-	doomed := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool {
-		_, exists := p.state.Keyspaces[c.Keyspace]
-		return !exists || c.Adopted && c.Phase != active // the operator may have given that one to somebody else
-	})
+	doomed := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool { return !p.holds(c) })
 	for _, c := range doomed {
-		if err := p.revokeCertificates(ctx, c); err != nil {
+		if err := p.revokeAccess(ctx, c); err != nil {
 			return err
 		}
 	}
@@ -87,22 +107,17 @@ func (p *pass) retire(ctx context.Context, c *claim) error {
 	if c.Phase == retained { // a restore of the cluster may have brought an old CA back
 		return p.changeTrust(ctx, c, p.record.hasTrusted)
 	}
-	if c.Adopted && c.Phase == pending { // the adoption did not take effect, so the keyspace's other clients stay
-		if err := p.changeTrust(ctx, c, p.record.hasTrusted); err != nil {
+	if p.holds(c) {
+		if err := p.revokeAccess(ctx, c); err != nil {
 			return err
 		}
-	} else if _, exists := p.state.Keyspaces[c.Keyspace]; exists {
-		if err := p.revokeCertificates(ctx, c); err != nil {
-			return err
-		}
-		if err := p.lockOutPasswords(ctx, c); err != nil {
-			return err
-		}
+	} else if err := p.changeTrust(ctx, c, p.record.hasTrusted); err != nil { // the keyspace's other clients stay
+		return err
 	}
 	if err := p.deleteService(ctx, c); err != nil {
 		return err
 	}
-	c.Phase = retained
+	c.Phase, c.Group = retained, 0
 	return p.readState(ctx)
 }
 
@@ -112,6 +127,13 @@ func (p *pass) dropDeleted() {
 		_, exists := p.state.Keyspaces[c.Keyspace]
 		return c.Phase == retained && !exists
 	})
+}
+
+func (p *pass) revokeAccess(ctx context.Context, c *claim) error {
+	if err := p.revokeCertificates(ctx, c); err != nil {
+		return err
+	}
+	return p.lockOutPasswords(ctx, c)
 }
 
 // revokeCertificates distrusts every CA, which takes no place in the cluster's list of revocations. Only an adopted keyspace takes one,

@@ -65,7 +65,7 @@ func TestSecretOfAnotherOwnerStays(t *testing.T) {
 func (w *world) caOf(name string) (*record, *keyPair) {
 	r, err := w.controller.ledger.read(w.Context(), key(name))
 	w.check(err)
-	ca, err := parseKeyPair([]byte(r.CA), []byte(r.CA))
+	ca, err := r.parseCA()
 	w.check(err)
 	return r, ca
 }
@@ -106,7 +106,7 @@ func TestPollNoticesWhatTheOperatorHasRevoked(t *testing.T) {
 			return w.admin().Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: name})
 		},
 		"keyspace distrust": func() error { return w.admin().DistrustAuthorities(ctx, name) },
-		"keyspace delete":   func() error { return w.admin().DeleteKeyspace(ctx, name) },
+		"delete and create": func() error { w.replace(name); return nil },
 	} {
 		old := w.clientOf("a/r")
 		w.check(act())
@@ -116,7 +116,7 @@ func TestPollNoticesWhatTheOperatorHasRevoked(t *testing.T) {
 		w.equal(what+": quota", w.actual(name).Quota, 1<<30)
 		w.poll()
 	}
-	w.wantEvent("Recreated")
+	w.wantEvent("CAReplaced")
 }
 
 func TestDistrustReachesTheShardsWhileTheSpecIsRefused(t *testing.T) {

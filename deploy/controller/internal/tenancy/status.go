@@ -111,7 +111,8 @@ func (p *pass) describe(status *v1alpha1.Status) {
 	for _, s := range status.Shards {
 		last[s.Keyspace] = s.KeyspaceStatus
 	}
-	status.KeyspaceStatus, status.Shards = v1alpha1.KeyspaceStatus{}, nil
+	// The name stays. If the record is lost with the keyspace, nothing else shows that there was data.
+	status.KeyspaceStatus, status.Shards = v1alpha1.KeyspaceStatus{Keyspace: status.Keyspace}, nil
 	for _, c := range p.record.active() {
 		s := last[c.Keyspace]
 		s.Keyspace, s.Address, s.Endpoint = c.Keyspace, p.addressOf(c), "https://"+p.addressOf(c)

@@ -13,22 +13,31 @@ import (
 
 	"flotilla/client"
 	"flotilla/internal/binding"
+	"flotilla/internal/declared"
 	"flotilla/internal/ops"
 	"flotilla/quictransport/pki"
 )
 
 // loadCA sets p.ca if the recorded CA is still good. A CA that has lost the trust of the main keyspace is never trusted again, because
-// the operator may have distrusted it after a leak.
+// the operator may have distrusted it after a leak. A missing keyspace that is restored with its trust keeps the CA, and so its clients.
 func (p *pass) loadCA() {
-	claims := p.record.active()
-	ca, err := parseKeyPair([]byte(p.record.CA), []byte(p.record.CA))
+	given := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool { return c.Group == 0 })
+	main := slices.IndexFunc(given, func(c *claim) bool { return c.Shard == "" })
+	ca, err := p.record.parseCA()
 	switch {
-	case err != nil || len(claims) == 0:
-	case !slices.ContainsFunc(p.state.Keyspaces[claims[0].Keyspace].Trust, ca.hasKeyOf):
-		claims[0].Phase = pending // it may be another keyspace of the same name, which must be admitted again
-	case p.seen.revoked.latest(claims) <= p.record.RevokedAt:
+	case err != nil || main < 0:
+	case !p.trusts(given[main], ca):
+		given[main].Phase = pending // it may be another keyspace of the same name, which must be admitted again
+		if _, exists := p.state.Keyspaces[given[main].Keyspace]; exists {
+			p.record.CA = string(certPEM(ca.cert)) // without its key, no restore can bring it back into use
+		}
+	case p.seen.revoked.latest(given) <= p.record.RevokedAt:
 		p.ca = ca
 	}
+}
+
+func (p *pass) trusts(c *claim, ca *keyPair) bool {
+	return slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, ca.hasKeyOf)
 }
 
 // syncCA makes the active keyspaces trust the resource's CA, and no earlier one.
@@ -49,7 +58,7 @@ func (p *pass) syncCA(ctx context.Context) (err error) {
 		return err
 	}
 	for _, c := range claims {
-		if err := p.changeTrust(ctx, c, madeByController, p.ca.cert); err != nil {
+		if err := p.changeTrust(ctx, c, declared.MadeByController, p.ca.cert); err != nil {
 			return err
 		}
 	}
@@ -99,7 +108,7 @@ func (p *pass) syncTenantCAs(ctx context.Context) (fault error) {
 // admitCA decides whether the resource may trust a CA. A CA's certificate is public, and the first keyspace that trusts it or its
 // parent receives its clients (ADR 0033). So only the operator can say whose CA it is.
 func (p *pass) admitCA(ctx context.Context, ca *x509.Certificate) error {
-	if madeByController(ca) {
+	if declared.MadeByController(ca) {
 		return refuse(reasonNotAllowed, "spec.trust: %.100q is the CA of a Keyspace resource, and cannot be shared", ca.Subject)
 	}
 	if !slices.Contains(p.allowance().trust, fingerprint(ca)) {

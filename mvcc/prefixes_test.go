@@ -75,3 +75,39 @@ func TestAnEstimateOfThePrefixesIsCloseToTheCount(t *testing.T) {
 	}
 	r.expect(nil, put("still in service", 1))
 }
+
+// BenchmarkLargestPrefixes has small keys, a few large values that sort last, and one hot key. It also reports the largest error of a
+// row, in percent of the keyspace.
+func BenchmarkLargestPrefixes(b *testing.B) {
+	for _, keys := range []int{100_000, 3_000_000} {
+		b.Run(fmt.Sprint(keys), func(b *testing.B) {
+			r := start(b, mvcc.Options{})
+			for i := 0; i < keys; i += 10_000 {
+				batch := [][]byte{put(fmt.Sprint("/z/large/", i), 1<<20)}
+				for k := i; k < i+10_000; k++ {
+					if batch = append(batch, put(fmt.Sprintf("/registry/events/ns-%d/%08d", min(k%10, 3), k), 300)); k%10 == 0 {
+						batch = append(batch, put("/hot", 1000))
+					}
+				}
+				r.apply(batch...)
+				r.tick(1)
+			}
+			exact, _, err := r.LargestPrefixesWithin(math.MaxInt64, 0)
+			must(b, err)
+			var got prefixes.Listing
+			for b.Loop() {
+				got, _, err = r.LargestPrefixes(nil)
+				must(b, err)
+			}
+			off, worst := map[string]int64{}, 0.0
+			for _, row := range got.Rows {
+				off[string(row.Prefix)] = row.Bytes()
+			}
+			for _, row := range exact.Rows {
+				worst = max(worst, math.Abs(float64(off[string(row.Prefix)]-row.Bytes())))
+			}
+			b.ReportMetric(100*worst/float64(exact.TotalBytes), "%error")
+			b.ReportMetric(float64(exact.TotalBytes>>20), "MiB")
+		})
+	}
+}

@@ -37,7 +37,7 @@ func (s *Store) ReadBack() { s.pool.ReadBack = true }
 // Live returns the bytes of the file that are no garbage.
 func (m *Machine) Live() int64 { return m.view.Load().data.Stored.Live }
 
-func (m *Machine) LargestPrefixesWithin(steps int64, samples int) (prefixes.Listing, bool, error) {
+func (m *Machine) LargestPrefixesWithin(steps int64, samples int) (prefixes.Listing, error) {
 	return m.largestPrefixes(nil, steps, samples)
 }
 

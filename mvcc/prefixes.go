@@ -20,33 +20,32 @@ const (
 )
 
 // LargestPrefixes says where the size of the keyspace comes from. It counts exactly, from the index alone, if that is small enough,
-// and otherwise estimates from a sample of the records. settled is false if a later call would estimate the same revision better,
-// because compacted history is still in the file. The errors are those of QueryMetered.
+// and otherwise estimates from a sample of the records. The errors are those of QueryMetered.
 //
 // It is exported for package server/keyspaces.
-func (m *Machine) LargestPrefixes(meter Meter) (_ prefixes.Listing, settled bool, _ error) {
+func (m *Machine) LargestPrefixes(meter Meter) (prefixes.Listing, error) {
 	return m.largestPrefixes(meter, maxCountSteps, prefixSamples)
 }
 
-func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (l prefixes.Listing, settled bool, err error) {
+func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (l prefixes.Listing, err error) {
 	err = m.read(func(d *draft) error {
 		d.meter, d.isQuery = meter, true
 		l = prefixes.Listing{Revision: d.Revision, TotalBytes: d.written - d.reclaimed}
 		if err := d.require(min(prefixMemory, l.TotalBytes)); err != nil {
 			return err
 		}
-		if f := prefixes.NewFinder(l.TotalBytes); d.keys <= steps && d.countPrefixes(f, steps) {
+		if f := prefixes.NewFinder(l.TotalBytes); l.TotalBytes == 0 || d.keys <= steps && d.countPrefixes(f, steps) {
 			l.Rows = f.Rows()
 		} else {
 			l.Rows, l.Estimated = d.estimatePrefixes(samples), true
 		}
-		settled = !l.Estimated || d.sweep.reached(d.Compacted)
+		l.Provisional = l.Estimated && !d.sweep.reached(d.Compacted)
 		if d.stopped != nil {
 			d.data.Err = nil // the file is not at fault
 		}
 		return d.stopped
 	})
-	return l, settled, err
+	return l, err
 }
 
 // countPrefixes adds every key to f, and reports whether that took no more than so many steps.
@@ -147,5 +146,6 @@ func (d *draft) estimatePrefixes(samples int) []prefixes.Row {
 			r.Keys, r.LiveBytes = live.Keys, live.LiveBytes
 		}
 	}
-	return rows
+	// In a thin sample, one small key may have stood for many others.
+	return slices.DeleteFunc(rows, func(r prefixes.Row) bool { return r.Bytes()*100 < d.written-d.reclaimed })
 }

@@ -54,13 +54,13 @@ func TestAnEstimateOfThePrefixesIsCloseToTheCount(t *testing.T) {
 		}
 	}
 	r.apply(txn(&pb.DeleteRangeRequest{Key: []byte("/n/"), RangeEnd: []byte("/n0")}), compact(3000))
-	exact, settled, err := r.LargestPrefixes(nil)
-	if err != nil || !settled || exact.Estimated || len(exact.Rows) != 4 {
-		t.Fatalf("counted %+v, %t, %v", exact, settled, err)
+	exact, err := r.LargestPrefixes(nil)
+	if err != nil || exact.Provisional || exact.Estimated || len(exact.Rows) != 4 {
+		t.Fatalf("counted %+v, %v", exact, err)
 	}
-	estimate, settled, err := r.LargestPrefixesWithin(4000, 1500)
-	if err != nil || settled || !estimate.Estimated {
-		t.Fatalf("estimated %+v, %t, %v", estimate, settled, err)
+	estimate, err := r.LargestPrefixesWithin(4000, 1500)
+	if err != nil || !estimate.Provisional || !estimate.Estimated {
+		t.Fatalf("estimated %+v, %v", estimate, err)
 	}
 	near := func(a, b int64) bool { return math.Abs(float64(a-b)) < 0.03*float64(exact.TotalBytes) }
 	for _, want := range exact.Rows {
@@ -70,7 +70,7 @@ func TestAnEstimateOfThePrefixesIsCloseToTheCount(t *testing.T) {
 			t.Errorf("%s has %+v, but the estimate is %+v", want.Prefix, want.Usage, estimate.Rows)
 		}
 	}
-	if _, _, err := r.LargestPrefixes(endingMeter{}); !errors.Is(err, context.Canceled) {
+	if _, err := r.LargestPrefixes(endingMeter{}); !errors.Is(err, context.Canceled) {
 		t.Errorf("a count without time has ended with %v", err)
 	}
 	r.expect(nil, put("still in service", 1))
@@ -92,11 +92,11 @@ func BenchmarkLargestPrefixes(b *testing.B) {
 				r.apply(batch...)
 				r.tick(1)
 			}
-			exact, _, err := r.LargestPrefixesWithin(math.MaxInt64, 0)
+			exact, err := r.LargestPrefixesWithin(math.MaxInt64, 0)
 			must(b, err)
 			var got prefixes.Listing
 			for b.Loop() {
-				got, _, err = r.LargestPrefixes(nil)
+				got, err = r.LargestPrefixes(nil)
 				must(b, err)
 			}
 			off, worst := map[string]int64{}, 0.0

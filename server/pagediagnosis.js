@@ -72,7 +72,7 @@ function prefixCell(row, keyspace) {
 }
 
 function showPrefixes(s, keyspace, hidden) {
-  const { rows = [], total_bytes: total, estimated, revision } = s.prefixes ?? {}, about = estimated ? "~" : "";
+  const { rows = [], total_bytes: total, estimated, provisional, revision } = s.prefixes ?? {}, about = estimated ? "~" : "";
   fill("prefixes", ...rows.length ? [grid(rows,
     ["Largest prefixes", "grows", r => prefixCell(r, keyspace)],
     ["Share", "number kept", r => [stack(r, total), el("span", "share", about + percent(r.live_bytes + r.history_bytes, total))]],
@@ -83,6 +83,7 @@ function showPrefixes(s, keyspace, hidden) {
   else if (hidden?.login) note = ["Prefixes and ranges are shown only to a user who may read all keys. ", link("Log in", { keyspace, view: "keys" })];
   else if (hidden) note = prose("Prefixes and ranges are hidden: " + hidden.message.replace(/^flotilla: /, "") + `. An administrator sees them with \`flotilla keyspace show ${keyspace}\`.`);
   else if (s.problem) note = [s.problem];
+  else if (provisional) note.push(" It is rough until the last compaction has been cleared from the disk.");
   else if (!rows.length) note = [s.prefixes_pending ? "Counting…" : total ? "The keys are spread evenly: no prefix has 1% of the size." : "There are no keys."];
   fill("prefix-note", ...note);
 }

@@ -151,13 +151,16 @@ func (s shownSpace) prefixSection() string {
 			t.row("(all others)", about+percent(rest, l.TotalBytes), progress.Size(rest))
 		}
 		lines = append(lines, t.String())
-	} else if l.TotalBytes > 0 {
+	} else if l.TotalBytes > 0 && !l.Provisional {
 		lines = append(lines, "The keys are spread evenly: no prefix has 1% of the size.")
 	}
 	if l.Estimated {
 		lines = append(lines, fmt.Sprintf("Estimated from a random sample of the whole keyspace, at revision %d.", l.Revision))
 	} else if l.TotalBytes > 0 && l.Revision != s.Revision {
 		lines = append(lines, fmt.Sprintf("Counted at revision %d.", l.Revision))
+	}
+	if l.Provisional {
+		lines = append(lines, "The estimate is rough until the last compaction has been cleared from the disk: ask again in a minute.")
 	}
 	if s.Pending {
 		lines = append(lines, "The prefixes are still being counted: run this again, or give a longer --timeout.")

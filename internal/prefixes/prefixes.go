@@ -64,8 +64,10 @@ type Listing struct {
 	// TotalBytes is the size of all keys and their history. It is always exact.
 	TotalBytes int64 `json:"total_bytes"`
 	// Estimated says that the rows come from a random sample.
-	Estimated bool  `json:"estimated"`
-	Rows      []Row `json:"rows,omitzero"`
+	Estimated bool `json:"estimated"`
+	// Provisional says that part of the sample was lost to compacted history that is still in the file. A later estimate is better.
+	Provisional bool  `json:"provisional,omitzero"`
+	Rows        []Row `json:"rows,omitzero"`
 }
 
 // Finder walks the radix tree of the keys without building it.

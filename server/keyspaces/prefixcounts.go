@@ -49,7 +49,6 @@ type prefixCount struct {
 	// These belong to the goroutine of the count until done is closed, and then never change.
 	state      mvccwire.Summary
 	listing    prefixes.Listing
-	settled    bool
 	err        error
 	reuseUntil time.Time
 }
@@ -70,7 +69,7 @@ func (c *prefixCount) describes(s mvccwire.Summary, now time.Time) bool {
 		return false
 	}
 	near := func(a, b int64) bool { return max(a-b, b-a) <= s.Size/10 }
-	return c.settled && s.Revision == c.listing.Revision ||
+	return !c.listing.Provisional && s.Revision == c.listing.Revision ||
 		now.Before(c.reuseUntil) && near(s.Size, c.state.Size) && near(s.SizeInUse, c.state.SizeInUse)
 }
 
@@ -139,9 +138,9 @@ func (n *Node) countPrefixes(c *prefixCount, t *Tenant, m *mvcc.Machine) error {
 	defer meter.slot.End(ctx)
 	for {
 		began, state := time.Now(), m.Summary()
-		listing, settled, err := m.LargestPrefixes(meter)
+		listing, err := m.LargestPrefixes(meter)
 		if err == nil {
-			c.state, c.listing, c.settled, c.reuseUntil = state, listing, settled, time.Now().Add(countReuse*time.Since(began))
+			c.state, c.listing, c.reuseUntil = state, listing, time.Now().Add(countReuse*time.Since(began))
 			return nil
 		} else if !errors.Is(err, mvcc.ErrNoMemory) {
 			return err

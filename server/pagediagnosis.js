@@ -1,5 +1,5 @@
 // Why a keyspace is full or slow. This displays /v1/keyspaces/NAME/diagnosis, which does not wake the keyspace.
-const diagnosisMS = 5000;
+const diagnosisMS = 5000, manyConnects = 10;
 const percent = (part, whole) => `${Math.round(100 * part / (whole || 1))}%`;
 const hostPort = (host, port) => `${host.includes(":") ? `[${host}]` : host}:${port}`;
 const times = (n, noun) => `${count(n)} ${noun}${n === 1 ? "" : "s"}`;
@@ -104,7 +104,8 @@ function slowRequest(r) {
 
 function showCallers({ clients, other_clients: others, slow_requests: slow, slow_threshold_us: threshold, certificates = [], missing_nodes: missing }) {
   fill("clients", clients ? grid(clients,
-    ["Client", "who", c => [...caller(c), el("div", "soft", c.agent ?? "")]], ["Reads most", "grows", mostRead],
+    ["Client", "who", c => [...caller(c), el("div", "soft", c.agent ?? ""), c.connects >= manyConnects ? quiet(times(c.connects, "new connection")) : ""]],
+    ["Reads most", "grows", mostRead],
     ["Requests/s", "number kept", c => rate(requestsOf(c) / c.seconds)], ["Gets", "number", c => figure(c.gets)], ["Lists", "number", c => figure(c.lists)],
     ["Writes", "number", c => figure(c.writes)], ["Failed", "number", c => figure(c.failed)], ["Sent", "number", c => figure(c.sent_bytes, size)]) : el("p", "soft", "None"),
     el("p", "soft", ...others ? [`All other clients: ${times(requestsOf(others), "request")}.`] : []));

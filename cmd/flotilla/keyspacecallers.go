@@ -10,6 +10,9 @@ import (
 	"flotilla/internal/callers"
 )
 
+// manyConnects marks a client that keeps reconnecting, whose port is therefore only a recent one.
+const manyConnects = 10
+
 // withDetails returns t with an indented line under each row that has details. As a column, long keys would make the table too wide.
 func withDetails(t *table, details []string) string {
 	lines := strings.Split(t.String(), "\n")
@@ -31,6 +34,9 @@ func clientSection(r *callers.Report) string {
 		if len(c.Reads) > 0 {
 			read := c.Reads[0]
 			most = fmt.Sprintf("reads most: %s (requests: %d, keys: %d, from port %d)", read.Range, read.Times, read.Keys, read.Port)
+		}
+		if c.Connects >= manyConnects {
+			most = strings.TrimPrefix(fmt.Sprintf("%s; %d new connections", most, c.Connects), "; ")
 		}
 		details = append(details, most)
 	}

@@ -4,6 +4,7 @@
 // needs neither a quorum nor its disk. A file that does not come is listed, and costs no other.
 //
 //	source.go    makes one file at a time
+//	parts.go     hands out a file that is larger than a reply
 //	profiles.go  the files from Go's profiler
 //	recorder.go  keeps the latest lines of a node's log
 //	redact.go    removes what may be data or a secret from a text

@@ -5,7 +5,6 @@ import (
 	"compress/gzip"
 	"context"
 	"errors"
-	"fmt"
 	"maps"
 	"runtime"
 	"slices"
@@ -25,9 +24,6 @@ import (
 	"flotilla/raft/wire"
 )
 
-// maxPacked bounds a compressed file, so that it fits one reply.
-const maxPacked = ops.MaxReplyBytes - 4<<10
-
 var (
 	codec = record.Codec{SkipUnknown: true}
 	// fileService lets a node answer for a peer that the operator's machine cannot reach.
@@ -41,6 +37,7 @@ type Source struct {
 	files map[string]func() ([]byte, error)
 	// making keeps one goroutine for a file that hangs, however often it is asked for.
 	making singleflight.Group
+	large  largeFiles
 }
 
 // NewSource returns the source of a node, which also serves its peers. Each of documents becomes NAME.json. metrics may be nil.
@@ -83,6 +80,10 @@ func (s *Source) Answer(ctx context.Context, q ops.BundleRequest) ops.BundleFile
 
 func (s *Source) own(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
 	f := ops.BundleFile{Node: s.host.NodeID()}
+	if q.Handle != 0 {
+		s.large.next(&f, q)
+		return f
+	}
 	if q.File == "" {
 		f.Files, f.Recordings = slices.Sorted(maps.Keys(s.files)), slices.Sorted(maps.Keys(recorded))
 		for _, n := range s.host.View().Topology.Nodes {
@@ -103,7 +104,7 @@ func (s *Source) own(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
 	}
 	select {
 	case made := <-shared.DoChan(q.File, func() (any, error) { return pack(write) }):
-		if f.Gzip = made.Val.([]byte); made.Err != nil {
+		if s.large.first(&f, made.Val.([]byte)); made.Err != nil {
 			f.Problem = Redact(made.Err.Error())
 		}
 	case <-ctx.Done():
@@ -122,9 +123,7 @@ func pack(write func() ([]byte, error)) ([]byte, error) {
 	var b bytes.Buffer
 	z := gzip.NewWriter(&b)
 	_, _ = z.Write(content) // a Buffer never fails
-	if _ = z.Close(); b.Len() > maxPacked {
-		return nil, fmt.Errorf("it has %d bytes when compressed, and the limit is %d", b.Len(), maxPacked)
-	}
+	_ = z.Close()
 	return b.Bytes(), err
 }
 

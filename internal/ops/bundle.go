@@ -16,6 +16,8 @@ type BundleRequest struct {
 	File string
 	// ProfileMS is the length of a profile that has to be recorded.
 	ProfileMS uint32
+	// Handle, unless it is 0, asks for the part of a large file that begins at Offset.
+	Handle, Offset uint32
 }
 
 // BundleFile is a file of Node, or its index.
@@ -27,6 +29,8 @@ type BundleFile struct {
 	// The index has the files that are ready at once, those that take ProfileMS, and the members of the cluster.
 	Files, Recordings []string
 	Nodes             []BundleNode
+	// Handle is 0 if Gzip ends the file. Otherwise it belongs into the request for the next part.
+	Handle uint32
 }
 
 // BundleNode is a member of the cluster.

@@ -19,6 +19,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/bundle"
 	"flotilla/internal/ops"
 	"flotilla/raft/wire"
 )
@@ -33,7 +34,7 @@ var fileName = regexp.MustCompile(`^\w[\w.-]{0,63}$`)
 type Options struct {
 	Endpoints []string
 	TLS       *tls.Config
-	// Timeout bounds each request. All nodes are asked at once, in five rounds at most.
+	// Timeout bounds each request. All nodes are asked at once, in five rounds, and one more for each further part of a large file.
 	Timeout time.Duration
 	// Profile is how long CPU time and waits for locks are recorded. Zero leaves them out.
 	Profile time.Duration
@@ -241,9 +242,9 @@ func (c collector) fetch(ctx context.Context, via ops.Sender, folder string, fil
 		asking.Go(func() {
 			q := base
 			q.File = name
-			f, err := c.ask(ctx, via, q)
-			if len(f.Gzip) > 0 {
-				c.addPacked(folder+name, f.Gzip)
+			packed, err := c.download(ctx, via, q)
+			if len(packed) > 0 {
+				c.addPacked(folder+name, packed)
 			}
 			if err != nil {
 				c.lacks(folder+name, err)
@@ -251,6 +252,23 @@ func (c collector) fetch(ctx context.Context, via ops.Sender, folder string, fil
 		})
 	}
 	asking.Wait()
+}
+
+// download returns a compressed file. If the node could make only some of its content, there is an error too.
+func (c collector) download(ctx context.Context, via ops.Sender, q ops.BundleRequest) ([]byte, error) {
+	f, problem := c.ask(ctx, via, q)
+	packed := f.Gzip
+	for f.Handle != 0 {
+		if len(f.Gzip) == 0 || len(packed) > bundle.MaxHeld {
+			return nil, errors.New("the node sends parts without an end")
+		}
+		var err error
+		if f, err = c.ask(ctx, via, ops.BundleRequest{Node: q.Node, File: q.File, Handle: f.Handle, Offset: uint32(len(packed))}); err != nil {
+			return nil, err
+		}
+		packed = slices.Concat(packed, f.Gzip)
+	}
+	return packed, problem
 }
 
 func (c collector) ask(ctx context.Context, via ops.Sender, q ops.BundleRequest) (ops.BundleFile, error) {

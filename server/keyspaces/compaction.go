@@ -171,7 +171,7 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 		return nil, compaction{}
 	}
 	p, _ := n.retentionOf(g)
-	if p.IsOff() {
+	if p.IsOff() || !inService(n.host.View(), g) {
 		return nil, compaction{}
 	}
 	replica, _ := n.host.Replica(g)
@@ -192,6 +192,13 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 		return line, compaction{}
 	}
 	return line, compaction{line.due(s, now), p}
+}
+
+// inService reports whether g has a name of its own. One that is being imported or restored has yet to get its settings, so neither
+// the age of its history nor revisionGrace may begin to run. One that a restore has replaced is kept for what it contains.
+func inService(v *catalog.View, id flotilla.GroupID) bool {
+	g, _ := v.FindGroup(id)
+	return g.Name != "" && g.Until == 0
 }
 
 // compactAll begins proposals for longestRound at most. The order is random, so keyspaces without a quorum starve no other.

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"flotilla"
+	"flotilla/catalog"
 	"flotilla/internal/retention"
 	"flotilla/mvcc/mvccwire"
 )
@@ -35,6 +37,15 @@ func TestAutoCompactionKeepsItsRetention(t *testing.T) {
 		}
 		if !slices.Equal(got, x.want) || len(line.sightings) != 1 {
 			t.Errorf("%+v: compactions at %v, and %d sightings left", x, got, len(line.sightings))
+		}
+	}
+}
+
+func TestAKeyspaceIsNotCompactedBeforeItHasItsName(t *testing.T) {
+	v := &catalog.View{Groups: []catalog.Group{{ID: 0}, {ID: 1, Name: "live"}, {ID: 2}, {ID: 3, Name: "successor", Until: 1}}}
+	for id := range flotilla.GroupID(5) {
+		if got := inService(v, id); got != (id == 1) {
+			t.Errorf("group %d is in service: %v", id, got)
 		}
 	}
 }

@@ -18,9 +18,13 @@ type Use struct {
 // expiresSoon reports whether a certificate with this end is listed.
 func expiresSoon(ends time.Time) bool { return time.Until(ends) < expiryHorizon }
 
-// overdue reports whether u is in the last quarter of its life. Automatic renewal usually comes after two thirds, so a short-lived
-// certificate that is renewed in time is never overdue.
-func (u *Use) overdue() bool { return time.Until(u.Ends) < u.Ends.Sub(u.Issued)/4 }
+// WarningBegins returns when u is both listed and in the last quarter of its life. Automatic renewal usually comes after two thirds,
+// so a short-lived certificate that is renewed in time is never overdue.
+func (u *Use) WarningBegins() time.Time {
+	return u.Ends.Add(-min(u.Ends.Sub(u.Issued)/4, expiryHorizon))
+}
+
+func (u *Use) overdue() bool { return time.Now().After(u.WarningBegins()) }
 
 func (u *Use) certificate(connections int64) Certificate {
 	return Certificate{

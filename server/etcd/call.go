@@ -151,6 +151,10 @@ func (c *call) serve(m *method) (err error) {
 	defer func() { err = statusOf(err) }()
 	defer c.server.guard.Recover(guard.NoGroup, aRequest, &err)
 	c.stopwatch.Start()
+	if !m.resumes() {
+		c.conn.callsBegun.Add(1)
+		defer c.conn.callsEnded.Add(1)
+	}
 	if c.readOnly = c.conn.rights.ReadOnly; c.readOnly && m.writes {
 		return rpctypes.ErrGRPCPermissionDenied
 	}

@@ -97,7 +97,8 @@ func TestConnectionEndsWithItsCertificate(t *testing.T) {
 		var stream pb.Lease_LeaseKeepAliveClient
 		comesTo(t, nil, func() (err error) {
 			config := c.ClientTLS(pki.AllRights())
-			brief, err := sure(c.CA.IssueClient("test", 2*time.Second)).Credentials()
+			brief, err := sure(c.CA.IssueClient("test", 20*time.Second)).Credentials()
+			time.Sleep(16 * time.Second) // an earlier connection would be cut to look for a renewal
 			if err == nil {
 				config.Certificates[0] = brief.Certificate
 				stream, err = idleStream(t.Context(), dialAs(c, config, etcdtest.Domain))

@@ -128,6 +128,8 @@ func TestTheOperatorHearsOfAnIdleClientsCertificate(t *testing.T) {
 		wantNotice(t, c, "")
 		time.Sleep(16 * time.Second)
 		wantNotice(t, c, "a client of keyspace default uses node 1 with a certificate that expires")
+		wantError(t, tryPut(t.Context(), old, "k", "v"), nil) // it comes back with the same certificate, and is not cut again
+		time.Sleep(time.Second)
 		if got := reportOn(t, c, 1).Certificates; len(got) != 1 || got[0].Name != "app" || !got[0].Overdue || got[0].Connections != 1 {
 			t.Errorf("certificates %+v", got)
 		}

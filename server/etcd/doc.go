@@ -148,6 +148,7 @@
 //	clients.go        recording the busiest clients and the slow requests
 //	requestkind.go    the kind and the range of a request, for those records
 //	clientcerts.go    client certificates that expire soon: the finding and the metrics
+//	renewal.go        having a client reconnect, to see whether its certificate was renewed
 //	browse.go         the status page's browser of keys
 //	visitor.go        who its caller would be at the etcd port
 //	audit.go          the lines of the audit log

@@ -141,6 +141,7 @@ func (l *listener) route(raw net.Conn) {
 		l.refused.put(c)
 	case c.onlyGRPC():
 		c.Conn = &linkPings{Conn: c.Conn}
+		c.scheduleRecheck()
 		l.grpc.put(c)
 	default:
 		l.http.put(c)
@@ -211,6 +212,8 @@ type conn struct {
 	unassigned atomic.Int32
 	// unreadReplies counts the replies that wait in limitUnread, and lasting the streams and locks in serveGRPCOverHTTP.
 	unreadReplies, lasting atomic.Int32
+	// callsBegun and callsEnded count the calls that would fail if the connection were cut.
+	callsBegun, callsEnded atomic.Uint32
 	// wrote says that a write was answered on this connection.
 	wrote atomic.Bool
 	// peer is under whom its calls are recorded. The first one sets it.

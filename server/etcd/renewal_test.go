@@ -1,0 +1,39 @@
+package etcd_test
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"testing"
+	"time"
+
+	"flotilla/internal/testenv"
+	"flotilla/server/etcd/etcdtest"
+)
+
+func TestAClientWithRenewedFilesRaisesNoWarningAndLosesNoRequest(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		c, ca := etcdtest.Simulate(t, etcdtest.Options{TLS: true}), etcdtest.NewAuthority(t, "theirs")
+		c.Trust("default", ca)
+		issue := func() *tls.Config {
+			return c.ForeignTLS(ca, "app", func(cert *x509.Certificate) {
+				cert.NotBefore, cert.NotAfter = time.Now(), time.Now().Add(40*time.Second)
+			})
+		}
+		conf := issue()
+		conf.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &issue().Certificates[0], nil }
+		conn := c.Dial(1, "default", etcdtest.WithTLS(conf))
+		wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
+
+		time.Sleep(26 * time.Second)
+		held, resume := holdMachine(c.Node(1), c.Create("default"))
+		go func() { // this put is under way when the connection is due to be cut
+			<-held
+			time.Sleep(4 * time.Second)
+			resume()
+		}()
+		wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
+		time.Sleep(2 * time.Second)
+		wantError(t, tryPut(t.Context(), conn, "k", "v"), nil)
+		wantNotice(t, c, "")
+	})
+}

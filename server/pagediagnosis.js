@@ -88,7 +88,8 @@ function showPrefixes(s, keyspace, hidden) {
   fill("prefix-note", ...note);
 }
 
-const caller = c => [el("div", "", c.user || "no user"), el("div", "soft", hostPort(c.host, c.port))];
+const caller = c => [el("div", "", c.user || "no user"), el("div", "soft", hostPort(c.host, c.port)),
+  ...c.serial ? [el("div", "soft", "serial " + c.serial.replace(/^(.{6}).{3,}(.{4})$/, "$1..$2"))] : []];
 const requestsOf = c => c.gets + c.lists + c.writes + c.watches + c.other;
 
 function mostRead({ reads: [read] = [] }) {

@@ -18,7 +18,7 @@ import (
 )
 
 func certCommand(sh *shell) *cli.Command {
-	cluster := cmdline.Text("cluster", "", "`NAME` of the cluster the certificate is for (default: the authority's)")
+	cluster := cmdline.Text("cluster", "", "`NAME` of the cluster the certificate is for (default: the CA's)")
 	ca := cmdline.Text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init")
 	out := cmdline.Text("out", "", "`DIR` to write to; made with mode 0700")
 	validity := cmdline.Text("validity", pki.NodeValidity.String(), "how long the certificate lives, a `DURATION`")
@@ -27,8 +27,8 @@ func certCommand(sh *shell) *cli.Command {
 		Name: "cert", Usage: "make, look at and revoke certificates; private keys are written with mode 0600",
 		Subcommands: append([]*cli.Command{
 			{
-				Name: "init", Usage: "make a certificate authority: ca.crt and ca.key; keep the key off the nodes",
-				Flags:  []cli.Flag{cmdline.Text("cluster", "flotilla", "`NAME` of the cluster that the authority is for"), out, outputFlag()},
+				Name: "init", Usage: "create a CA: ca.crt and ca.key; keep the key off the nodes",
+				Flags:  []cli.Flag{cmdline.Text("cluster", "flotilla", "`NAME` of the cluster that the CA is for"), out, outputFlag()},
 				Action: cmdline.Action(sh.certInit),
 			}, {
 				Name: "node", Usage: "issue the certificate of one node: ca.crt, node.crt, node.key",

@@ -33,7 +33,7 @@ func recoveryFlags(own cli.Flag) []cli.Flag {
 func recoverCommand(sh *shell) *cli.Command {
 	flags := recoveryFlags(cmdline.Text("gone", "", "the nodes that are gone for good, `ID[,ID]`; they can never return"))
 	return &cli.Command{
-		Name: "recover", Usage: "bring group 0 back after it has lost its majority for good, while the keyspaces go on",
+		Name: "recover", Usage: "bring group 0 back after it has lost its quorum for good, while the keyspaces go on",
 		Flags: flags, Action: cmdline.Action(sh.clusterRecover),
 	}
 }

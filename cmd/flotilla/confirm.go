@@ -45,7 +45,9 @@ func (sh *shell) giveUp(ctx context.Context, l loss, do func() error) error {
 	}
 	err := do()
 	if err == nil && !asks {
-		sh.warn(l.costs)
+		for _, cost := range l.costs {
+			sh.warn([]string{strings.Replace(cost, "this deletes ", "this has deleted ", 1)})
+		}
 	}
 	return err
 }

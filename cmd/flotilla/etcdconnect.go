@@ -55,7 +55,7 @@ func etcdClientFlags(timeout string, more ...cli.Flag) []cli.Flag {
 			"nodes as for other commands, `h:p[,h:p]`; without --etcd-endpoints, their hosts are dialled at --etcd-port"),
 		cmdline.Text("etcd-port", strconv.Itoa(standardEtcdPort), "TCP `PORT` at which the hosts of --endpoints serve etcd's API with TLS"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key"),
-		cmdline.Text("etcd-ca", "", "`FILE` with the authority of the certificate that nodes show if they run with --etcd-cert"),
+		cmdline.Text("etcd-ca", "", "`FILE` with the CA of the certificate that nodes show if they run with --etcd-cert"),
 		cmdline.Text("timeout", "10s", timeout),
 		outputFlag(), cmdline.ConfigFlag(),
 	)

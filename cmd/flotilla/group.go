@@ -145,7 +145,7 @@ func readNodeIDs(s *cmdline.Settings, name string) (ids []wire.NodeID) {
 }
 
 // forcedDeletion describes --unsafe-force of the commands that delete.
-const forcedDeletion = "also if the group has no majority: replicas that run but are cut off may go on taking writes, which are lost"
+const forcedDeletion = "also if the group has no quorum: replicas that run but are cut off may go on taking writes, which are lost"
 
 func (sh *shell) groupDelete(ctx context.Context, s *cmdline.Settings) error {
 	group, yes, remove := readGroupID(s, 0), s.On("yes"), (*client.Client).DeleteGroup

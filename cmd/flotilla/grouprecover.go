@@ -19,7 +19,7 @@ import (
 
 func groupRecoverCommand(sh *shell) *cli.Command {
 	return &cli.Command{
-		Name: "recover", ArgsUsage: "[GROUP]", Usage: "bring back the groups of kv whose majority was removed, from the replicas that are left",
+		Name: "recover", ArgsUsage: "[GROUP]", Usage: "bring back the groups of kv whose quorum was removed, from the replicas that are left",
 		Flags:  recoveryFlags(cmdline.Toggle("accept-empty", "replace a group that has no replica left by an empty one")),
 		Action: cmdline.Action(sh.groupRecover),
 	}

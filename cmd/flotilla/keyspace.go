@@ -58,7 +58,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 			{
 				Name: "export", ArgsUsage: "NAME FILE", Usage: "write a keyspace to a FILE for 'etcdutl snapshot restore'; - is standard output",
 				Flags: patientFlags(reach, cmdline.Toggle("force", "replace FILE if it is there"),
-					cmdline.Toggle("stale", "without a majority, take the most advanced replica in reach; it may lack acknowledged writes")),
+					cmdline.Toggle("stale", "without a quorum, take the most advanced replica in reach; it may lack acknowledged writes")),
 				Action: onFile(sh.keyspaceExport),
 			},
 			{

@@ -33,7 +33,7 @@ func accessCommands(sh *shell) []*cli.Command {
 	}
 	return []*cli.Command{
 		{
-			Name: "trust", ArgsUsage: "NAME FILE...", Usage: "accept client certificates of the authorities in a FILE; - is standard input",
+			Name: "trust", ArgsUsage: "NAME FILE...", Usage: "accept client certificates of the CAs in a FILE; - is standard input",
 			Flags: append(clientFlags(),
 				cmdline.Toggle("move-clients", "also take over those of their clients that name no keyspace, wherever they land now"),
 				cmdline.Toggle("dry-run", "only show what would change for the clients of other keyspaces"),
@@ -50,7 +50,7 @@ func accessCommands(sh *shell) []*cli.Command {
 		},
 		{Name: "close", ArgsUsage: "NAME...", Usage: "undo open, and cut the clients that have not logged in", Flags: clientFlags(yesFlag()), Action: setOpen(false)},
 		{
-			Name: "access", ArgsUsage: "NAME", Usage: "show whether a keyspace is open, and which authorities it trusts",
+			Name: "access", ArgsUsage: "NAME", Usage: "show whether a keyspace is open, and which CAs it trusts",
 			Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceAccess),
 		},
 		{

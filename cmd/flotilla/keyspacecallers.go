@@ -25,10 +25,10 @@ func withDetails(t *table, details []string) string {
 }
 
 func clientSection(r *callers.Report) string {
-	t := newTable("busiest clients, last 5m", "address", "requests/s", "gets", "lists", "writes", "failed", "sent", "agent")
+	t := newTable("busiest clients, last 5m", "serial", "address", "requests/s", "gets", "lists", "writes", "failed", "sent", "agent")
 	var details []string
 	for _, c := range r.Clients {
-		t.row(userText(c.Identity), c.Address(c.Port), fmt.Sprintf("%.1f", float64(c.Requests())/float64(max(c.Seconds, 1))),
+		t.row(userText(c.Identity), shortSerial(c.Serial), c.Address(c.Port), fmt.Sprintf("%.1f", float64(c.Requests())/float64(max(c.Seconds, 1))),
 			c.Gets, c.Lists, c.Writes, c.Failed, progress.Size(c.SentBytes), orDash(c.Agent))
 		most := ""
 		if len(c.Reads) > 0 {
@@ -41,7 +41,7 @@ func clientSection(r *callers.Report) string {
 		details = append(details, most)
 	}
 	if o := r.Others; o.Requests() > 0 {
-		t.row("(all others)", "-", "-", o.Gets, o.Lists, o.Writes, o.Failed, progress.Size(o.SentBytes), "-")
+		t.row("(all others)", "-", "-", "-", o.Gets, o.Lists, o.Writes, o.Failed, progress.Size(o.SentBytes), "-")
 	}
 	text := "No client has made a request in the last 5 minutes."
 	if t.hasRows() {
@@ -60,16 +60,24 @@ func userText(i callers.Identity) string {
 	return i.User
 }
 
+// shortSerial tells apart certificates that have the same name. It keeps both ends, because some CAs count up from a random number.
+func shortSerial(serial string) string {
+	if len(serial) <= 12 {
+		return orDash(serial)
+	}
+	return serial[:6] + ".." + serial[len(serial)-4:]
+}
+
 func slowSection(r *callers.Report) string {
 	if len(r.Slow) == 0 && r.ThresholdUS == 0 {
 		return ""
 	} else if len(r.Slow) == 0 {
 		return fmt.Sprintf("No request has taken longer than %v in the last hour.", time.Duration(r.ThresholdUS)*time.Microsecond)
 	}
-	t := newTable("slow requests, last 1h", "took", "user", "address", "node", "request")
+	t := newTable("slow requests, last 1h", "took", "user", "serial", "address", "node", "request")
 	var details []string
 	for _, s := range r.Slow {
-		t.row(time.UnixMilli(s.UnixMS).Format(time.DateTime), meanTime(s.TookUS, 1), userText(s.Identity), s.Address(s.Port), s.Node,
+		t.row(time.UnixMilli(s.UnixMS).Format(time.DateTime), meanTime(s.TookUS, 1), userText(s.Identity), shortSerial(s.Serial), s.Address(s.Port), s.Node,
 			strings.TrimSpace(s.Method+" "+s.Range))
 		text := s.Breakdown()
 		if s.Keys > 1 {

@@ -18,7 +18,7 @@ func TestNoCommandWaitsForWhatARestoreKeeps(t *testing.T) {
 }
 
 func TestBackupWithLostObjectsIsNotCurrent(t *testing.T) {
-	got := keyspaceFacts(protocol.KeyspaceStatus{Backup: &protocol.KeyspaceBackup{Error: "lost"}}, shownSpace{}).String()
+	got := keyspaceFacts(protocol.KeyspaceStatus{Backup: &protocol.KeyspaceBackup{Error: "lost"}}, shownSpace{}, false).String()
 	if !strings.Contains(got, "incomplete, has revision 0, not yet seen whole") {
 		t.Error(got)
 	}

@@ -110,7 +110,11 @@ func (s shownSpace) addFacts(t *table) {
 	if s.Retention.Source == string(retention.FromFlags) {
 		source = fmt.Sprint("the default of node ", s.Node)
 	}
-	t.row("compaction", fmt.Sprintf("%s (%s): keeps %s", s.Retention.Value, source, s.Retention.Keeps))
+	keeps := s.Retention.Keeps
+	if p, err := retention.Parse(s.Retention.Value); err == nil && p.Revisions > 0 {
+		keeps = "at least " + keeps + "; compacts every 5m, sooner near the quota"
+	}
+	t.row("compaction", fmt.Sprintf("%s (%s): keeps %s", s.Retention.Value, source, keeps))
 }
 
 // advice says how to free space.

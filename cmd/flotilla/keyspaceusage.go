@@ -180,7 +180,7 @@ func (sh *shell) keyspaceShow(ctx context.Context, s *cmdline.Settings) error {
 		if space.Node != 0 { // newer than the status, and the size must be the sum of its parts
 			k.SizeBytes, k.Revision, k.Keys = space.LiveBytes+space.HistoryBytes, space.Revision, space.Keys
 		}
-		parts := []string{keyspaceFacts(k, space).String(), space.prefixSection(), space.advice(k), loadTable(k).String()}
+		parts := []string{keyspaceFacts(k, space, c.backupUnknown(k)).String(), leaderAdvice(k), space.prefixSection(), space.advice(k), loadTable(k).String()}
 		if answered {
 			parts = append(parts, clientSection(&d.Callers), slowSection(&d.Callers), expiringSection(&d.Callers))
 		}
@@ -196,10 +196,42 @@ func (sh *shell) keyspaceShow(ctx context.Context, s *cmdline.Settings) error {
 	})
 }
 
-func keyspaceFacts(k protocol.KeyspaceStatus, space shownSpace) *table {
+// backupUnknown reports whether k may have a backup, but no leader to report on it.
+func (c connection) backupUnknown(k protocol.KeyspaceStatus) bool {
+	if k.State != protocol.GroupLeaderless && k.State != protocol.GroupElecting && k.State != protocol.GroupUnknown {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(c.base, time.Second) // group 0 may have no leader either
+	defer cancel()
+	settings, err := c.BackupSettings(ctx)
+	return err != nil || !settings.IsZero()
+}
+
+// leaderAdvice is the next step for a keyspace without a leader.
+func leaderAdvice(k protocol.KeyspaceStatus) string {
+	switch {
+	case k.State != protocol.GroupLeaderless:
+		return ""
+	case strings.HasSuffix(k.Name, fmt.Sprint("-replaced-", k.Group)):
+		return "A restore has replaced this keyspace, and clients use the restored one. Once you have checked the data there:\n" +
+			"  flotilla keyspace delete " + k.Name + " --unsafe-force"
+	}
+	return "Without a leader, the keyspace takes no writes. `flotilla status` names the cause.\n" +
+		"Start the nodes that are down, which loses nothing. If they are gone for good:\n  flotilla explain lost quorum"
+}
+
+// stateText does not call a full keyspace ok, as its Raft group is.
+func stateText(k protocol.KeyspaceStatus) string {
+	if k.State == protocol.GroupOK && k.Alarm == "NOSPACE" {
+		return "full (alarm NOSPACE): puts fail, reads and deletes work"
+	}
+	return strings.TrimSpace(k.State + " " + k.Alarm)
+}
+
+func keyspaceFacts(k protocol.KeyspaceStatus, space shownSpace, backupUnknown bool) *table {
 	t := &table{}
 	t.row("keyspace", fmt.Sprintf("%s, group %d", k.Name, k.Group))
-	t.row("state", strings.TrimSpace(k.State+" "+k.Alarm))
+	t.row("state", stateText(k))
 	if k.Measured {
 		t.row("size", fmt.Sprintf("%s of %s (%.0f%%)", progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), 100*survey.QuotaUsed(k)))
 		space.addFacts(t)
@@ -221,7 +253,7 @@ func keyspaceFacts(k protocol.KeyspaceStatus, space shownSpace) *table {
 			text += ", not yet seen whole by an audit"
 		}
 		t.row("backup", strings.TrimSuffix(text+": "+b.Error, ": "))
-	case k.State == protocol.GroupLeaderless, k.State == protocol.GroupElecting, k.State == protocol.GroupUnknown:
+	case backupUnknown:
 		t.row("backup", "not known without a leader")
 	default:
 		t.row("backup", "none")

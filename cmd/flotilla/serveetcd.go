@@ -26,7 +26,7 @@ func etcdFlags() []cli.Flag {
 		cmdline.Toggle("etcd-tls", "use TLS and client certificates for --etcd-listen on loopback too"),
 		cmdline.Toggle("etcd-passwords",
 			"use TLS, and also hear etcd clients without a certificate; they reach keyspaces that have Auth on or are open"),
-		cmdline.Text("etcd-cert", "", "use TLS, and show etcd clients the server certificate in this `FILE`; SIGHUP reads it anew"),
+		cmdline.Text("etcd-cert", "", "use TLS, and show etcd clients the server certificate in this `FILE`; SIGHUP reads it again"),
 		cmdline.Text("etcd-key", "", "`FILE` with the key of --etcd-cert"),
 		cmdline.Toggle("etcd-unsafe-plaintext", "serve etcd clients without TLS on any address; the network sees keys and passwords"),
 		cmdline.Text("etcd-advertise", "",

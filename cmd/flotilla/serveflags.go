@@ -76,7 +76,7 @@ func serveFlags() []cli.Flag {
 		cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
 		cmdline.Text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),
 		cmdline.Text("cut-off-after", "auto",
-			"how long to serve without a leader of group 0, a `DURATION`; 0 is for ever; auto: stop only after 5m without news from any peer"),
+			"how long to serve without a leader of group 0, a `DURATION`; 0 is for ever; auto: stop only after 5m without contact with any peer"),
 		cmdline.Text("audit-log", "", "`DIR` for the audit log: administrative changes, logins, changes of users, refusals"),
 		cmdline.Text("audit-log-size", "100MiB", "`SIZE` at which each of its three files is rotated"),
 		cmdline.Text("audit-log-files", strconv.Itoa(audit.DefaultFiles), "`N` parts are kept of each"),

@@ -67,13 +67,15 @@ func effectOfCopy(name string, now ops.Entry) string {
 func effectOfRestore(saved *state.Head) effect {
 	const oldUsers = "users, roles and passwords become the saved ones: those removed since then work again, and newer ones are lost"
 	return func(name string, now ops.Entry) string {
-		withoutAuth := "clients that have only a password are locked out, and those of a trusted authority or a proxy may do everything"
+		withoutAuth := "clients that have only a password are locked out, and those of a trusted CA or a proxy may do everything"
 		if now.Open {
 			withoutAuth = "the keyspace is open, so anyone may read and change all keys without a password"
 		}
 		switch {
 		case saved == nil && now.AuthOff:
 			return fmt.Sprintf("if the file has Auth on, this switches Auth on in keyspace %s, with the file's users and passwords", name)
+		case saved == nil && !now.AuthOn: // neither side is known, as when a keyspace without a quorum is restored from an export
+			return fmt.Sprintf("only if keyspace %s or the file uses etcd's Auth: %s; if the file has Auth off, %s", name, oldUsers, withoutAuth)
 		case saved == nil:
 			return fmt.Sprintf("in keyspace %s, %s; if the file has Auth off, %s", name, oldUsers, withoutAuth)
 		case saved.Auth.Enabled && now.AuthOff:
@@ -85,7 +87,7 @@ func effectOfRestore(saved *state.Head) effect {
 		case now.AuthOff:
 			return ""
 		}
-		return fmt.Sprintf("keyspace %s will have Auth off, whatever it has now: %s", name, withoutAuth)
+		return fmt.Sprintf("keyspace %s will have Auth off, as it had when it was saved; only if Auth was switched on since does that change access: %s", name, withoutAuth)
 	}
 }
 

@@ -24,7 +24,8 @@ func TestARestoreSaysWhoGainsAndLoses(t *testing.T) {
 		{ops.Entry{AuthOn: true}, &off, "only a password are locked out"},
 		{ops.Entry{AuthOn: true, Open: true}, &off, "anyone may read"},
 		{ops.Entry{AuthOn: true}, nil, "if the file has Auth off"},
-		{ops.Entry{}, &off, "whatever it has now"},
+		{ops.Entry{}, nil, "only if keyspace a or the file uses"},
+		{ops.Entry{}, &off, "only if Auth was switched on since"},
 	} {
 		if got := effectOfRestore(c.saved)("a", c.now); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
 			t.Errorf("%+v: %q, want %q", c.now, got, c.want)

@@ -8,6 +8,7 @@ import (
 	"io"
 	"regexp"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"unicode"
@@ -99,13 +100,21 @@ func respell(text string) string {
 	})
 }
 
-func parse(name, text string) (documents []*yaml.Node, _ error) {
+func parse(name, text string) ([]*yaml.Node, error) {
+	documents, err := decode(text)
+	if err != nil {
+		return nil, explain(name, text, err)
+	}
+	return documents, nil
+}
+
+func decode(text string) (documents []*yaml.Node, _ error) {
 	for d := yaml.NewDecoder(strings.NewReader(normalize(text))); ; {
 		var doc yaml.Node
 		if err := d.Decode(&doc); err == io.EOF {
 			return documents, nil
 		} else if err != nil {
-			return nil, explain(name, text, err)
+			return nil, err
 		}
 		documents = append(documents, doc.Content[0])
 	}
@@ -153,7 +162,26 @@ func explain(name, text string, err error) error {
 			}
 		}
 	}
-	return fmt.Errorf("%s: %w", name, err)
+	m := brokenBlock.FindString(err.Error())
+	switch {
+	case m == "":
+		return fmt.Errorf("%s: %w", name, err)
+	case len(text) > MaxBytes: // the search for the line would take too long
+		return fmt.Errorf("%s: %w: check the indentation in the block that begins there", name, err)
+	}
+	return fmt.Errorf("%s: line %d does not fit the lines above it: check its indentation and quotes (yaml: %s)", name, failingLine(text, err), m)
+}
+
+// brokenBlock matches the errors for which the parser names the beginning of a list or mapping, and not the line that breaks it.
+var brokenBlock = regexp.MustCompile(`did not find expected (key|'-' indicator)$`)
+
+// failingLine returns the least number of lines of text that fail with err.
+func failingLine(text string, err error) int {
+	lines := strings.SplitAfter(text, "\n")
+	return sort.Search(len(lines), func(n int) bool {
+		_, got := decode(strings.Join(lines[:n], ""))
+		return got != nil && got.Error() == err.Error()
+	})
 }
 
 type reader struct {

@@ -80,3 +80,16 @@ func TestFormsOfYAML12(t *testing.T) {
 		t.Fatalf("%+v, %v", got, err)
 	}
 }
+
+func TestMisindentedLineIsNamed(t *testing.T) {
+	for _, text := range []string{
+		"keyspaces:\n  - name: a\n   quota: 1Gi\n  - name: b\n",
+		"keyspaces:\r\n  - name: a\r\n  quota: 1Gi",
+		"keyspaces:\n- name: a\n quota: 1Gi\n\n# b\n- name: b\n",
+		"keyspaces:\n- name: a\n    quota: 1Gi\n",
+	} {
+		if _, err := Documents("f", text); err == nil || !strings.Contains(err.Error(), "line 3") {
+			t.Errorf("%q: %v", text, err)
+		}
+	}
+}

@@ -130,23 +130,36 @@ func (m *merger) absent() (absent []wire.NodeID) {
 const (
 	restoreKeyspace = "use `flotilla keyspace export NAME FILE --stale`, then `flotilla keyspace restore NAME --from FILE`; " +
 		"or from the backup, `flotilla keyspace restore NAME`"
-	deleteReplaced = "a restore has replaced it; when you no longer need it, use `flotilla keyspace delete NAME --unsafe-force`"
+	deleteReplaced = "no tenant is affected by this: a restore has replaced it, and clients use the restored keyspace; " +
+		"once you have checked the data there, use `flotilla keyspace delete NAME --unsafe-force`"
 )
+
+// withName fills in the NAME of a next step that is for a single keyspace.
+func withName(next string, keyspaces []string) string {
+	if len(keyspaces) != 1 || keyspaces[0] == "" {
+		return next
+	}
+	return strings.ReplaceAll(next, "NAME", keyspaces[0])
+}
 
 // wayToALeader returns the most urgent step for the groups without a leader. It suggests a recovery only if absent nodes are the cause.
 func (m *merger) wayToALeader(nameOf func(wire.GroupID) string) string {
-	var metadata, keyspace, replaced, other bool
+	var metadata, keyspace, other, removed, unexplained bool
+	var replaced []string
 	absent := m.absent()
 	for _, g := range m.view.Groups {
 		switch {
-		case g.State != protocol.GroupLeaderless, quorumWithout(&g, absent):
+		case g.State != protocol.GroupLeaderless:
+		case quorumWithout(&g, absent):
+			unexplained = true
+		case isReplaced(nameOf(g.ID), g.ID):
+			replaced = append(replaced, nameOf(g.ID))
 		case MajorityRemoved(m.view, &g): // judgeRemovals names the way out
+			removed = true
 		case g.ID == wire.MetadataGroup:
 			metadata = true
 		case g.Kind != catalog.KeyspaceKind:
 			other = true
-		case isReplaced(nameOf(g.ID), g.ID):
-			replaced = true
 		default:
 			keyspace = true
 		}
@@ -159,10 +172,12 @@ func (m *merger) wayToALeader(nameOf func(wire.GroupID) string) string {
 		return ifGone + "make sure that they are off, and for each keyspace " + restoreKeyspace
 	case other:
 		return ifGone + "use `flotilla member remove ID --unsafe-force`, then for groups of kv `flotilla group recover`"
-	case replaced:
-		return deleteReplaced
+	case removed:
+		return "waiting does not help where removed nodes had the quorum: take the steps given for those groups above"
+	case len(replaced) > 0 && !unexplained:
+		return withName(deleteReplaced, replaced)
 	}
-	return "a group takes writes while a majority of its voters works"
+	return "a leader needs a quorum of working voters: follow the other findings, and check the network between the nodes"
 }
 
 // judgeCatalog names the way out if the nodes that are down leave group 0 without a majority.
@@ -194,7 +209,11 @@ func (m *merger) judgeRemovals(nameOf func(wire.GroupID) string) {
 		byNext[next] = append(byNext[next], g.ID)
 	}
 	for _, next := range slices.Sorted(maps.Keys(byNext)) {
-		m.find(protocol.LevelOutage, "majority_removed", "removed nodes had the majority of "+Names("group", byNext[next]), next)
+		var names []string
+		for _, id := range byNext[next] {
+			names = append(names, nameOf(id))
+		}
+		m.find(protocol.LevelOutage, "majority_removed", "removed nodes had the majority of "+Names("group", byNext[next]), withName(next, names))
 	}
 }
 

@@ -68,12 +68,12 @@ func (m *merger) judgeKeyspaces() {
 			filling = append(filling, k.Name)
 		}
 	}
-	const next = "see what fills it with `flotilla keyspace show NAME`; delete keys and compact, or raise the quota with `flotilla keyspace quota`"
+	const next = "see what fills it with `flotilla keyspace show NAME`; delete keys and compact, or raise the quota with `flotilla keyspace quota NAME SIZE`"
 	if len(full) > 0 {
-		m.find(protocol.LevelWarning, "keyspace_full", "no space for puts in "+Names("keyspace", full), next)
+		m.find(protocol.LevelWarning, "keyspace_full", "no space for puts in "+Names("keyspace", full), withName(next, full))
 	}
 	if len(filling) > 0 {
-		m.find(protocol.LevelWarning, "keyspace_filling", "80% of the quota or more is used in "+Names("keyspace", filling), next)
+		m.find(protocol.LevelWarning, "keyspace_filling", "80% of the quota or more is used in "+Names("keyspace", filling), withName(next, filling))
 	}
 }
 

@@ -3,6 +3,7 @@ package survey
 import (
 	"regexp"
 	"strconv"
+	"strings"
 
 	"flotilla/client/protocol"
 	"flotilla/raft/wire"
@@ -13,13 +14,13 @@ var (
 	number       = regexp.MustCompile(`\d+( \()?`)
 )
 
-// NameGroups adds the names of keyspaces to a sentence for people: "groups 1, 7" becomes "groups 1, 7 (team-a)". name returns "" for
+// NameGroups adds the names of keyspaces to a sentence for people: "group 7" becomes "group 7 (team-a)". name returns "" for
 // a group that is no keyspace. Working on the finished text also covers the reasons of lower layers and the findings of older nodes.
 // It adds no name that would take the text beyond protocol.MaxTextBytes, and none before a bracket.
 func NameGroups(text string, name func(wire.GroupID) string) string {
 	room := protocol.MaxTextBytes - len(text)
 	return groupsInText.ReplaceAllStringFunc(text, func(list string) string {
-		return number.ReplaceAllStringFunc(list, func(digits string) string {
+		named := number.ReplaceAllStringFunc(list, func(digits string) string {
 			id, err := strconv.ParseUint(digits, 10, 64)
 			if err != nil {
 				return digits
@@ -31,5 +32,23 @@ func NameGroups(text string, name func(wire.GroupID) string) string {
 			room -= len(found) + len(" ()")
 			return digits + " (" + found + ")"
 		})
+		if apart := setLastApart(named); len(apart)-len(named) <= room {
+			room -= len(apart) - len(named)
+			return apart
+		}
+		return named
 	})
+}
+
+// setLastApart rewrites "groups 3, 4, 7 (a)", which reads as three groups of a, to "groups 3, 4 and group 7 (a)".
+func setLastApart(list string) string {
+	i := strings.LastIndex(list, ", ")
+	if i < 0 || strings.Contains(list[:i], "(") || !strings.HasSuffix(list, ")") {
+		return list
+	}
+	others := list[:i]
+	if !strings.Contains(others, ",") {
+		others = strings.Replace(others, "groups", "group", 1)
+	}
+	return others + " and group " + list[i+len(", "):]
 }

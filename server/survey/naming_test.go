@@ -15,6 +15,8 @@ func TestKeyspacesAreNamedInTexts(t *testing.T) {
 		"node 7 is stuck in group 7: group 8: no leader": "node 7 is stuck in group 7 (a): group 8 (b): no leader",
 		"no leader in groups 0, 7, 8 and 7 more":         "no leader in groups 0, 7 (a), 8 (b) and 7 more",
 		"group 7 (a), group 77, 8 groups":                "group 7 (a), group 77, 8 groups",
+		"in groups 3, 4, 7":                              "in groups 3, 4 and group 7 (a)",
+		"groups 3, 7":                                    "group 3 and group 7 (a)",
 		long + "groups 7, 8":                             long + "groups 7 (a), 8",
 	} {
 		if got := NameGroups(text, name); got != want {

@@ -72,7 +72,7 @@ func (w world) at(self wire.NodeID) *protocol.Status {
 }
 
 func TestRemovedMajorityPointsToItsWayOut(t *testing.T) {
-	for name, want := range map[string]string{"": "group recover", "a": "keyspace restore", "a-replaced-7": "keyspace delete"} {
+	for name, want := range map[string]string{"": "group recover", "a": "keyspace restore", "a-replaced-7": "keyspace delete a-replaced-7"} {
 		g := protocol.GroupStatus{ID: 7, State: protocol.GroupLeaderless, Voters: []wire.NodeID{1, 2, 3}}
 		if name != "" {
 			g.Kind = catalog.KeyspaceKind
@@ -84,6 +84,9 @@ func TestRemovedMajorityPointsToItsWayOut(t *testing.T) {
 			if found := m.view.Findings; len(found) != i || i == 1 && !strings.Contains(found[0].Next, want) {
 				t.Errorf("%q with %d removed voters: %+v", name, i+1, found)
 			}
+		}
+		if next := m.wayToALeader(func(wire.GroupID) string { return name }); strings.Contains(next, "no tenant is affected") != isReplaced(name, 7) {
+			t.Errorf("%q without a leader: %s", name, next)
 		}
 	}
 }

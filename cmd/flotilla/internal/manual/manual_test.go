@@ -5,6 +5,7 @@ import (
 	"net/http/httptest"
 	"net/url"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 
@@ -33,6 +34,24 @@ func TestFind(t *testing.T) {
 		}
 		if got := strings.Join(titles, ", "); got != want {
 			t.Errorf("%q finds %q, want %q", query, got, want)
+		}
+	}
+}
+
+func TestFindKnowsTheWordsOfEtcdOperators(t *testing.T) {
+	for title, queries := range map[string][]string{
+		"database space exceeded": {"NOSPACE"},
+		"A tenant is full":        {"defrag", "db size"},
+		"A tenant is slow":        {"hot key", "polling", "noisy neighbor"},
+		"Lost quorum":             {"force-new-cluster", "quorum loss"},
+		"too many requests":       {"rate limit"},
+		"Collect a debug bundle":  {"support bundle"},
+		"no node in reach":        {"no node in reach can serve this keyspace: start its nodes"},
+	} {
+		for _, query := range queries {
+			if !slices.ContainsFunc(Find(query), func(s *Section) bool { return s.Title == title }) {
+				t.Errorf("%q does not find %q", query, title)
+			}
 		}
 	}
 }

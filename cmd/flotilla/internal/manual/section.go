@@ -26,6 +26,8 @@ type Section struct {
 	Text string `json:"text"`
 
 	depth int
+	// prose is the text without subsections, blocks of code and the targets of links, in one line.
+	prose string
 	// messages are the error texts that the section itself quotes, in blocks marked "text". Three dots stand for a part that varies.
 	messages []string
 }
@@ -67,6 +69,9 @@ func sections(page string) (list []*Section) {
 			open = slices.DeleteFunc(open, func(outer *Section) bool { return outer.depth >= s.depth })
 			open, list = append(open, s), append(list, s)
 		default:
+			if len(open) > 0 {
+				open[len(open)-1].prose += strings.ReplaceAll(link.ReplaceAllString(trimmed, "$1"), "`", "") + " "
+			}
 			line = spellOutLinks(page, line)
 		}
 		for _, s := range open {
@@ -95,7 +100,7 @@ func Titles() (titles []string) {
 
 // Find returns the sections that answer a query. The first of these readings that finds any counts: a link into the manual; the code
 // of a finding, the name of an alert or a title of the troubleshooting guide; a line with an error that the guide quotes; a part of such
-// a title or error.
+// a title or error; words in the text of an entry.
 func Find(query string) []*Section {
 	query = strings.Join(strings.Fields(query), " ")
 	if query == "" {
@@ -117,6 +122,7 @@ func Find(query string) []*Section {
 		func(s *Section) bool { return anchor(s.Title) == anchor(query) },
 		func(s *Section) bool { return slices.ContainsFunc(s.messages, inQuery) },
 		func(s *Section) bool { return hasQuery(s.Title) || slices.ContainsFunc(s.messages, hasQuery) },
+		func(s *Section) bool { return hasQuery(s.prose) },
 	} {
 		if found := slices.DeleteFunc(slices.Clone(guide), func(s *Section) bool { return !fits(s) }); len(found) > 0 {
 			return found

@@ -1,0 +1,26 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/callers"
+	"flotilla/internal/ops"
+)
+
+func TestKeyspaceShowExplainsItself(t *testing.T) {
+	full := protocol.KeyspaceStatus{State: protocol.GroupOK, Alarm: "NOSPACE", Measured: true}
+	facts := keyspaceFacts(full, shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "5"}}}, false).String()
+	for want, got := range map[string]string{
+		"full (alarm NOSPACE)": facts,
+		"compacts every 5m":    facts,
+		"012345..cdef":         clientSection(&callers.Report{Clients: []callers.Client{{Identity: callers.Identity{Serial: "0123456789abcdef"}}}}),
+		"explain lost quorum":  leaderAdvice(protocol.KeyspaceStatus{Name: "a", State: protocol.GroupLeaderless}),
+		"delete a-replaced-7":  leaderAdvice(protocol.KeyspaceStatus{Name: "a-replaced-7", Group: 7, State: protocol.GroupLeaderless}),
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("want %q in:\n%s", want, got)
+		}
+	}
+}

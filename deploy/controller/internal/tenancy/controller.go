@@ -13,6 +13,7 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/builder"
 	kube "sigs.k8s.io/controller-runtime/pkg/client"
 	"sigs.k8s.io/controller-runtime/pkg/controller"
+	"sigs.k8s.io/controller-runtime/pkg/controller/priorityqueue"
 	"sigs.k8s.io/controller-runtime/pkg/event"
 	"sigs.k8s.io/controller-runtime/pkg/handler"
 	"sigs.k8s.io/controller-runtime/pkg/log"
@@ -97,7 +98,7 @@ func (c *Controller) AddTo(m manager.Manager) error {
 	return builder.ControllerManagedBy(m).
 		For(&v1alpha1.Keyspace{}, builder.OnlyMetadata, builder.WithPredicates(specChanged)).
 		WatchesMetadata(&corev1.Secret{}, handler.EnqueueRequestsFromMapFunc(c.resourceOf), builder.WithPredicates(secretChanged)).
-		WatchesRawSource(source.Channel(changes, handler.TypedEnqueueRequestsFromMapFunc(requestFor))).
+		WatchesRawSource(source.Channel(changes, handler.TypedFuncs[types.NamespacedName, reconcile.Request]{GenericFunc: enqueueLast})).
 		WithOptions(controller.Options{
 			MaxConcurrentReconciles: workers, ReconciliationTimeout: 2 * workTimeout,
 			RateLimiter: workqueue.NewTypedItemExponentialFailureRateLimiter[reconcile.Request](firstRetry, retryInterval),
@@ -105,17 +106,24 @@ func (c *Controller) AddTo(m manager.Manager) error {
 		Complete(c)
 }
 
-func requestFor(_ context.Context, resource types.NamespacedName) []reconcile.Request {
-	return []reconcile.Request{{NamespacedName: resource}}
+// enqueueLast puts what a poll has found behind what tenants have changed. A new leader's first poll names every resource, and a new
+// resource should not wait for those.
+func enqueueLast(_ context.Context, e event.TypedGenericEvent[types.NamespacedName], q workqueue.TypedRateLimitingInterface[reconcile.Request]) {
+	request := reconcile.Request{NamespacedName: e.Object}
+	if ordered, ok := q.(priorityqueue.PriorityQueue[reconcile.Request]); ok {
+		ordered.AddWithOpts(priorityqueue.AddOpts{Priority: new(handler.LowPriority)}, request)
+	} else {
+		q.Add(request)
+	}
 }
 
 // resourceOf returns the resource that a tenant's Secret or a record was written for.
-func (c *Controller) resourceOf(ctx context.Context, s kube.Object) []reconcile.Request {
+func (c *Controller) resourceOf(_ context.Context, s kube.Object) []reconcile.Request {
 	namespace, name, _ := strings.Cut(s.GetAnnotations()[resourceAnnotation], "/")
 	if name == "" || strings.ContainsAny(name, "/%") || s.GetNamespace() != namespace && s.GetNamespace() != c.Release.Namespace {
 		return nil
 	}
-	return requestFor(ctx, types.NamespacedName{Namespace: namespace, Name: name})
+	return []reconcile.Request{{NamespacedName: types.NamespacedName{Namespace: namespace, Name: name}}}
 }
 
 func (c *Controller) watches(namespace string) bool {

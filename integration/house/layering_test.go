@@ -89,6 +89,7 @@ var storeys = map[string]int{
 	"internal/binding":         2,
 	"internal/retention":       2,
 	"internal/callers":         2,
+	"internal/source":          2,
 	"internal/revocation":      2,
 	"internal/calls/callstest": 2,
 	"catalog/birth":            2,

@@ -82,36 +82,48 @@ func (s *ServerCertificate) Current() *tls.Certificate { return s.current.Load()
 func (s *ServerCertificate) Reload() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	cert, err := s.load()
+	cert, err := readKeyPair(s.certFile, s.keyFile, "server", x509.ExtKeyUsageServerAuth)
 	if err == nil {
 		s.current.Store(cert)
-	} else if e, ok := errors.AsType[*Error](err); ok && !slices.Contains([]Fault{FaultUnreadable, FaultKeyMode, FaultNotYetValid}, e.Fault) {
-		e.next = "give a valid server certificate and its key, both in PEM" // the usual step is `flotilla cert`, which made neither
+	}
+	return withForeignAdvice(err, "server")
+}
+
+// LoadClientCertificate reads and checks a client certificate of any CA, followed by its intermediates, and its key.
+func LoadClientCertificate(certFile, keyFile string) (*tls.Certificate, error) {
+	cert, err := readKeyPair(certFile, keyFile, "client", x509.ExtKeyUsageClientAuth)
+	return cert, withForeignAdvice(err, "client")
+}
+
+// withForeignAdvice replaces the usual next step, which is `flotilla cert`, for files that another tool has made.
+func withForeignAdvice(err error, side string) error {
+	if e, ok := errors.AsType[*Error](err); ok && !slices.Contains([]Fault{FaultUnreadable, FaultKeyMode, FaultNotYetValid}, e.Fault) {
+		e.next = "give a valid " + side + " certificate and its key, both in PEM"
 	}
 	return err
 }
 
-func (s *ServerCertificate) load() (*tls.Certificate, error) {
-	chain, err := readCertificates(s.certFile)
+func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.Certificate, error) {
+	chain, err := readCertificates(certFile)
 	if err != nil {
 		return nil, err
 	}
-	key, err := readKey(s.keyFile)
+	key, err := readKey(keyFile)
 	if err != nil {
 		return nil, err
 	}
 	i := slices.IndexFunc(chain, func(c *x509.Certificate) bool { return certifies(c, key) })
 	if i < 0 {
-		return nil, withDamage(&Error{Fault: FaultKeyMismatch, Path: s.keyFile}, s.certFile)
+		return nil, withDamage(&Error{Fault: FaultKeyMismatch, Path: keyFile}, certFile)
 	}
 	slices.Reverse(chain[:i+1]) // some tools write the root first
 	leaf := chain[0]
-	if err := checkTime(leaf, s.certFile); err != nil {
+	if err := checkTime(leaf, certFile); err != nil {
 		return nil, err
 	}
-	serves := func(u x509.ExtKeyUsage) bool { return u == x509.ExtKeyUsageServerAuth || u == x509.ExtKeyUsageAny }
+	serves := func(u x509.ExtKeyUsage) bool { return u == usage || u == x509.ExtKeyUsageAny }
 	if len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !slices.ContainsFunc(leaf.ExtKeyUsage, serves) {
-		return nil, &Error{Fault: FaultWrongRole, Path: s.certFile, Detail: "its extended key usage lacks serverAuth"}
+		return nil, &Error{Fault: FaultWrongRole, Path: certFile, Detail: "its extended key usage lacks " + side + "Auth"}
 	}
 	cert := &tls.Certificate{PrivateKey: key, Leaf: leaf}
 	for _, c := range chain {

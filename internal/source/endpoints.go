@@ -1,0 +1,94 @@
+package source
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"net/url"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode"
+)
+
+const defaultPort = "2379"
+
+var hostName = regexp.MustCompile(`^[a-z0-9_][a-z0-9_.-]{0,252}$`)
+
+// ParseEndpoints returns the URLs in typed as SCHEME://HOST:PORT, without duplicates. Commas, semicolons, spaces and quotes separate
+// them. The port defaults to 2379. A missing scheme is that of the other URLs, or else https if withTLS is set.
+func ParseEndpoints(typed []string, withTLS bool) ([]string, error) {
+	all := strings.Join(typed, ",")
+	if strings.ContainsAny(all, "@?") { // before splitting, because a password may contain separators
+		return nil, errors.New("a source's URL cannot have a user, a password or a query: put the files `user` and `password` into the directory of --credentials")
+	}
+	lower, scheme := strings.ToLower(all), "http"
+	switch plain, secure := strings.Contains(lower, "http://"), strings.Contains(lower, "https://"); {
+	case plain && secure:
+		return nil, errors.New("the source's URLs mix http and https: use one scheme for all members")
+	case secure, withTLS && !plain:
+		scheme = "https"
+	}
+	var endpoints []string
+	for word := range strings.FieldsFuncSeq(all, separatesURLs) {
+		if word == "[" || word == "]" { // of a list in JSON or YAML
+			continue
+		}
+		endpoint, err := parseEndpoint(word, scheme)
+		if err != nil {
+			return nil, err
+		}
+		if !slices.Contains(endpoints, endpoint) {
+			endpoints = append(endpoints, endpoint)
+		}
+		if len(endpoints) > maxEndpoints {
+			return nil, fmt.Errorf("a source can have at most %d URLs", maxEndpoints)
+		}
+	}
+	if len(endpoints) == 0 {
+		return nil, errors.New("the source has no URL: name the client URLs of its members, such as https://etcd-1:2379")
+	}
+	return endpoints, nil
+}
+
+func separatesURLs(r rune) bool {
+	return unicode.IsSpace(r) || strings.ContainsRune(",;\"'“”‘’\ufeff", r)
+}
+
+func parseEndpoint(word, scheme string) (string, error) {
+	refuse := func(why string) (string, error) { return "", fmt.Errorf("the source's URL %.100q %s", word, why) }
+	text := word
+	if ip, err := netip.ParseAddr(text); err == nil && ip.Is6() {
+		text = "[" + text + "]"
+	}
+	if !strings.Contains(text, "://") {
+		text = scheme + "://" + text
+	}
+	u, err := url.Parse(text)
+	switch {
+	case strings.Contains(word, "="):
+		return refuse("has a name before it: give only the members' client URLs, as for etcdctl --endpoints")
+	case err != nil:
+		return refuse("is not of the form https://HOST:PORT")
+	case u.Scheme != scheme:
+		return refuse("must begin with http:// or https://, because every node has to reach it over TCP")
+	case strings.Trim(u.Path, "/") != "" || u.Fragment != "":
+		return refuse("has a path: give only https://HOST:PORT")
+	}
+	host := strings.ToLower(u.Hostname())
+	if ip, err := netip.ParseAddr(u.Hostname()); err == nil {
+		if host = ip.String(); ip.IsUnspecified() {
+			return refuse("is an address to listen on: give one at which the nodes reach the member")
+		}
+	} else if !hostName.MatchString(host) {
+		return refuse("has no valid host name")
+	}
+	port, err := strconv.ParseUint(cmp.Or(u.Port(), defaultPort), 10, 16)
+	if err != nil || port == 0 {
+		return refuse("needs a port between 1 and 65535")
+	}
+	return (&url.URL{Scheme: scheme, Host: net.JoinHostPort(host, strconv.FormatUint(port, 10))}).String(), nil
+}

@@ -1,0 +1,103 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// Info describes a source.
+type Info struct {
+	Flotilla bool
+	// Version is that of etcd, or the one that flotilla reports to etcd's clients.
+	Version   string
+	ClusterID uint64
+	Revision  int64
+	// Size is that of the database, in bytes. Quota is 0 before etcd 3.6.
+	Size, Quota int64
+}
+
+// String names the server, as in "etcd 3.4.23".
+func (i Info) String() string {
+	if i.Flotilla {
+		return "flotilla"
+	}
+	return "etcd " + i.Version
+}
+
+// Identify checks that the source can be followed with these credentials. Members may be down, as long as one answers. A fault of any
+// other kind is an error, because it would otherwise show only at a failover.
+func (c *Client) Identify(ctx context.Context) (Info, error) {
+	wasPinned := c.cluster.id.Load() != 0
+	info, err := ask(ctx, c, (*session).describe)
+	if err != nil {
+		return Info{}, err
+	}
+	others, cancel := context.WithTimeout(ctx, failoverTimeout)
+	defer cancel()
+	return info, inParallel(others, len(c.members), func(ctx context.Context, i int) error {
+		_, err := c.members[i].view().Revision(ctx)
+		switch kind := KindOf(err); {
+		case kind == Unreachable, kind == NoLeader:
+			return nil
+		case kind == Replaced && !wasPinned:
+			return c.members[i].errorf(Unsupported, "the URLs name members of different clusters: %w", errors.Unwrap(err))
+		}
+		return err
+	})
+}
+
+func (s *session) describe(ctx context.Context) (Info, error) {
+	status, err := s.status(ctx)
+	if err != nil {
+		return Info{}, err
+	}
+	var major, minor, patch int
+	if n, _ := fmt.Sscanf(status.Version, "%d.%d.%d", &major, &minor, &patch); n < 2 || major != 3 || minor < 4 {
+		return Info{}, s.member.errorf(Unsupported, "it is etcd %.20s: upgrade it to 3.4 or later, or use `flotilla keyspace import`", status.Version)
+	}
+	// Like a snapshot, the list of roles needs the role root.
+	if err := s.call(ctx, pb.Auth_RoleList_FullMethodName, &pb.AuthRoleListRequest{}, &pb.AuthRoleListResponse{}); err != nil {
+		return Info{}, err
+	}
+	revision, err := s.revision(ctx)
+	return Info{
+		Flotilla: s.conn.isFlotilla, Version: fmt.Sprintf("%d.%d.%d", major, minor, patch), ClusterID: s.member.cluster.id.Load(),
+		Revision: revision, Size: status.DbSize, Quota: max(status.DbSizeQuota, 0),
+	}, err
+}
+
+func (s *session) status(ctx context.Context) (*pb.StatusResponse, error) {
+	var status pb.StatusResponse
+	return &status, s.call(ctx, pb.Maintenance_Status_FullMethodName, &pb.StatusRequest{}, &status)
+}
+
+// identifyServer tells the kinds of server apart by their member lists, since all report a version of etcd. The caller holds the
+// connection's turn.
+func (s *session) identifyServer(ctx context.Context) error {
+	var list pb.MemberListResponse
+	if err := s.call(ctx, pb.Cluster_MemberList_FullMethodName, &pb.MemberListRequest{}, &list); err != nil {
+		return err
+	}
+	switch {
+	case list.Header.GetClusterId() != 0:
+	case slices.ContainsFunc(list.Members, func(m *pb.Member) bool { return m.Name == "kine" }):
+		return s.member.errorf(Unsupported, "it is kine, which has no snapshots, no list of leases and no alarm to fence it with")
+	case list.Header == nil:
+		return s.member.errorf(Unsupported, "it is a gRPC proxy, which merges watches and caches reads: name the members of etcd themselves")
+	default:
+		if _, err := s.revision(ctx); err != nil { // flotilla hides its cluster id from a caller who has yet to log in
+			return err
+		}
+		return s.member.errorf(Unsupported, "it has no cluster id, so it only emulates etcd's API, as kine does")
+	}
+	s.conn.identified = true
+	s.conn.isFlotilla = slices.ContainsFunc(list.Members, func(m *pb.Member) bool {
+		return len(m.PeerURLs) > 0 && strings.HasPrefix(m.PeerURLs[0], "quic://")
+	})
+	return nil
+}

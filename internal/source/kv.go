@@ -1,0 +1,112 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// firstKey is the least key. As the end of a range it stands for no end.
+const firstKey = "\x00"
+
+// Revision returns the source's revision, linearizably. It also works under the fence.
+func (c *Client) Revision(ctx context.Context) (int64, error) {
+	return ask(ctx, c, (*session).revision)
+}
+
+func (s *session) revision(ctx context.Context) (int64, error) { return s.readAt(ctx, 0) }
+
+// readAt makes the cheapest linearizable read at a revision, and returns the current one.
+func (s *session) readAt(ctx context.Context, revision int64) (int64, error) {
+	var r pb.RangeResponse
+	if err := s.call(ctx, pb.KV_Range_FullMethodName, &pb.RangeRequest{Key: []byte(firstKey), CountOnly: true, Revision: revision}, &r); err != nil {
+		return 0, err
+	}
+	return r.Header.GetRevision(), nil
+}
+
+// CompactRevision returns the revision of the source's last compaction, or 0 if it has its whole history.
+func (c *Client) CompactRevision(ctx context.Context) (int64, error) {
+	return ask(ctx, c, (*session).compactRevision)
+}
+
+// compactRevision learns the revision from a watch that is refused. A read goes first, because a watch that is accepted would make
+// the member load its whole history.
+func (s *session) compactRevision(ctx context.Context) (int64, error) {
+	if _, err := s.readAt(ctx, 1); KindOf(err) != Compacted {
+		return 0, err
+	}
+	st, err := s.openWatch(ctx, &pb.WatchCreateRequest{Key: []byte(firstKey), StartRevision: 1})
+	if err == nil {
+		defer st.close()
+	}
+	for err == nil {
+		err = st.expectWatching()
+	}
+	if e, ok := errors.AsType[*Error](err); ok && e.Compacted > 0 {
+		return e.Compacted, nil
+	}
+	return 0, err
+}
+
+// Range is etcd's Range. The caller bounds the answer and counts its memory.
+func (c *Client) Range(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return ask(ctx, c, func(s *session, ctx context.Context) (*pb.RangeResponse, error) {
+		if len(request.RangeEnd) > 0 {
+			s = s.within(transferTimeout)
+		}
+		var r pb.RangeResponse
+		if err := s.call(ctx, pb.KV_Range_FullMethodName, request, &r); err != nil {
+			return nil, err
+		}
+		return &r, nil
+	})
+}
+
+// Hash is a member's checksum of its history.
+type Hash struct {
+	Hash uint32
+	// Compacted is where that history begins, or 0. Only hashes with equal compaction can be compared.
+	Compacted int64
+	// Member is the URL of the member, and Leader says whether it led its cluster.
+	Member string
+	Leader bool
+}
+
+// HashKV hashes the history up to revision. A member of etcd applies no writes meanwhile, so the leader is asked only if no follower
+// answers, and a hash that fails is not tried at another member.
+func (c *Client) HashKV(ctx context.Context, revision int64) (Hash, error) {
+	return ask(ctx, c.idlestFollower(ctx), func(s *session, ctx context.Context) (Hash, error) {
+		leads, err := s.leads(ctx)
+		if err != nil {
+			return Hash{}, err
+		}
+		var r pb.HashKVResponse
+		err = s.within(scanTimeout).call(ctx, pb.Maintenance_HashKV_FullMethodName, &pb.HashKVRequest{Revision: revision}, &r)
+		s.sent = KindOf(err) != Credentials
+		return Hash{Hash: r.Hash, Compacted: max(r.CompactRevision, 0), Member: s.member.url.String(), Leader: leads}, err
+	})
+}
+
+// idlestFollower returns a follower, if possible not the one that takes the forwarded writes. Without one it returns c.
+func (c *Client) idlestFollower(ctx context.Context) *Client {
+	views := c.Members()
+	next := (int(c.cluster.preferred.Load()) + 1) % len(views)
+	for _, view := range slices.Concat(views[next:], views[:next]) {
+		if leads, err := ask(ctx, view, (*session).leads); err == nil && !leads {
+			return view
+		}
+	}
+	return c
+}
+
+// leads waits until the member has caught up, and reports whether it is the leader.
+func (s *session) leads(ctx context.Context) (bool, error) {
+	if _, err := s.revision(ctx); err != nil {
+		return false, err
+	}
+	status, err := s.status(ctx)
+	return status.Leader == status.Header.GetMemberId(), err
+}

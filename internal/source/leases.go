@@ -1,0 +1,87 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+)
+
+// Lease is a lease of the source, with its times in seconds. If Granted is 0, it does not exist.
+type Lease struct{ ID, Granted, Remaining int64 }
+
+// Leases returns the ids of all leases in rising order. A member lists them from its own state, so a linearizable read at the same
+// member goes first. The list is at least as new as the revision of that read.
+func (c *Client) Leases(ctx context.Context) (ids []int64, revision int64, err error) {
+	var list pb.LeaseLeasesResponse
+	err = c.do(ctx, func(s *session) (err error) {
+		if revision, err = s.revision(ctx); err != nil {
+			return err
+		}
+		return s.within(transferTimeout).call(ctx, pb.Lease_LeaseLeases_FullMethodName, &pb.LeaseLeasesRequest{}, &list)
+	})
+	if err != nil {
+		return nil, 0, err
+	}
+	for _, l := range list.Leases {
+		ids = append(ids, l.ID)
+	}
+	slices.Sort(ids)
+	return ids, revision, nil
+}
+
+// TimeToLive returns the leases in the order of ids.
+func (c *Client) TimeToLive(ctx context.Context, ids ...int64) ([]Lease, error) {
+	leases := make([]Lease, len(ids))
+	return leases, inParallel(ctx, len(ids), func(ctx context.Context, i int) error {
+		var r pb.LeaseTimeToLiveResponse
+		err := c.do(ctx, func(s *session) error {
+			return s.call(ctx, pb.Lease_LeaseTimeToLive_FullMethodName, &pb.LeaseTimeToLiveRequest{ID: ids[i]}, &r)
+		})
+		if leases[i] = (Lease{ID: ids[i], Granted: r.GrantedTTL, Remaining: r.TTL}); errors.Is(err, rpctypes.ErrGRPCLeaseNotFound) {
+			return nil
+		}
+		return err
+	})
+}
+
+// Renew gives the leases their full time, and returns it in the order of ids. It is 0 for a lease that is gone.
+// etcd serves the keep-alives of a stream one after the other, so many are spread over several streams.
+func (c *Client) Renew(ctx context.Context, ids ...int64) (ttls []int64, err error) {
+	ttls = make([]int64, len(ids))
+	batches := slices.Collect(slices.Chunk(ids, renewalsPerStream))
+	return ttls, inParallel(ctx, len(batches), func(ctx context.Context, i int) error {
+		return c.do(ctx, func(s *session) error { return s.renew(ctx, batches[i], ttls[i*renewalsPerStream:]) })
+	})
+}
+
+func (s *session) renew(ctx context.Context, ids, ttls []int64) error {
+	if err := s.confirm(ctx); err != nil {
+		return err
+	}
+	requests := make([]any, len(ids))
+	for i, id := range ids {
+		requests[i] = &pb.LeaseKeepAliveRequest{ID: id}
+	}
+	st, err := s.open(ctx, pb.Lease_LeaseKeepAlive_FullMethodName, grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, requests...)
+	if err != nil {
+		return err
+	}
+	defer st.close()
+	_ = st.grpc.CloseSend() // it returns no error
+	var r pb.LeaseKeepAliveResponse
+	for i, id := range ids {
+		if err := st.expect(&r, s.timeout); err != nil {
+			return err
+		}
+		if r.ID != id {
+			return s.member.errorf(Failed, "it has renewed lease %x instead of %x", r.ID, id)
+		}
+		ttls[i] = max(r.TTL, 0)
+	}
+	_ = st.receive(&r, s.timeout) // the end of the stream: etcd's metrics count one that is cancelled as a failed request
+	return nil
+}

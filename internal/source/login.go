@@ -1,0 +1,52 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+// login is the outcome of one Authenticate. It belongs to a connection, because each member of etcd expires simple tokens by itself,
+// and forgets them when it restarts.
+type login struct {
+	token string // empty while Auth is off
+	err   error  // the refusal of the password
+	at    time.Time
+}
+
+// logIn gives s the connection's login. If s has that one already, it was refused, and is replaced. So calls that are refused
+// together log in only once. The caller holds the connection's turn.
+func (s *session) logIn(ctx context.Context) error {
+	c := s.conn
+	if c.secrets.user == "" {
+		return nil
+	}
+	if l := c.login; l == nil || l == s.login || l.err != nil && time.Since(l.at) >= loginPause {
+		var response pb.AuthenticateResponse
+		request := &pb.AuthenticateRequest{Name: c.secrets.user, Password: c.secrets.password}
+		err := s.anonymous().within(lastTimeout).call(ctx, pb.Auth_Authenticate_FullMethodName, request, &response)
+		if errors.Is(err, rpctypes.ErrGRPCAuthNotEnabled) || KindOf(err) == Unsupported { // kine has no Auth, and is named later
+			err = nil
+		}
+		if err != nil && KindOf(err) != Credentials {
+			return err
+		}
+		c.login = &login{token: response.Token, err: err, at: time.Now()}
+	}
+	s.login = c.login
+	return s.login.err
+}
+
+// needsNewLogin reports whether another token may help against err. A denial counts too, because when Auth is switched on, a call
+// without a token is taken for one of the certificate's common name.
+func (s *session) needsNewLogin(err error) bool {
+	if s.login == nil || s.login.err != nil {
+		return false
+	}
+	text := statusIn(err).Message()
+	return slices.Contains(loginTexts, text) || slices.Contains(deniedTexts, text) && (s.login.token == "" || time.Since(s.login.at) >= loginPause)
+}

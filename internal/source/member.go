@@ -1,0 +1,114 @@
+package source
+
+import (
+	"context"
+	"fmt"
+	"net"
+	"net/url"
+	"sync"
+)
+
+// member is one endpoint of a source.
+//
+// Its connection is replaced when it breaks or the credentials change. Closing a connection would leave the writes on it with an
+// unknown outcome, so a replaced one stays open until its last user has released it. Being current counts as one user.
+type member struct {
+	cluster *cluster
+	index   int32
+	url     *url.URL
+	dialing turn
+	current *connection // guarded by dialing
+
+	mu    sync.Mutex
+	users map[*connection]int // nil after close
+}
+
+func (m *member) view() *Client { return &Client{cluster: m.cluster, members: []*member{m}} }
+
+func (m *member) errorf(kind Kind, format string, args ...any) *Error {
+	return &Error{Kind: kind, Endpoint: m.url.String(), Err: fmt.Errorf(format, args...)}
+}
+
+// connect returns a connection with the current credentials, which the caller must release.
+func (m *member) connect(ctx context.Context) (*connection, error) {
+	secrets, err := m.cluster.credentials.current()
+	if err != nil {
+		return nil, err
+	}
+	if err := m.dialing.take(ctx); err != nil {
+		return nil, m.errorf(Unreachable, "no connection in time: %w", err)
+	}
+	defer m.dialing.give()
+	if old := m.current; old != nil && (old.secrets != secrets || !old.usable()) {
+		m.current = nil
+		m.release(old)
+	}
+	if m.current == nil && !m.closed() {
+		if m.current, err = m.dial(ctx, secrets); err != nil {
+			return nil, err
+		}
+		if !m.retain(m.current) {
+			m.current.close()
+		}
+	}
+	if !m.retain(m.current) {
+		return nil, m.errorf(Unreachable, "%w", net.ErrClosed)
+	}
+	return m.current, nil
+}
+
+// retain adds a user to c. It returns false if the member is closed.
+func (m *member) retain(c *connection) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.users != nil {
+		m.users[c]++
+	}
+	return m.users != nil
+}
+
+func (m *member) release(c *connection) {
+	m.mu.Lock()
+	users := m.users[c]
+	if users > 1 {
+		m.users[c]--
+	} else {
+		delete(m.users, c)
+	}
+	m.mu.Unlock()
+	if users == 1 {
+		c.close()
+	}
+}
+
+func (m *member) closed() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.users == nil
+}
+
+func (m *member) close() {
+	m.mu.Lock()
+	open := m.users
+	m.users = nil
+	m.mu.Unlock()
+	for c := range open {
+		c.close()
+	}
+}
+
+// turn is a lock that is held across network calls, so waiting for it ends with a context.
+type turn chan struct{}
+
+func newTurn() turn { return make(turn, 1) }
+
+func (t turn) take(ctx context.Context) error {
+	select {
+	case t <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (t turn) give() { <-t }

@@ -1,0 +1,200 @@
+package source
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+)
+
+// session is one attempt of a call, at one member and on one connection. The errors of its methods are of type *Error.
+type session struct {
+	member  *member
+	conn    *connection
+	login   *login
+	timeout time.Duration // of each request
+	// sent says that a request may have had an effect, which rules out another attempt.
+	sent bool
+}
+
+// response is any of etcd's responses.
+type response interface {
+	proto.Message
+	GetHeader() *pb.ResponseHeader
+}
+
+// run connects and calls work. If the token has expired, it logs in and calls work again.
+func (s *session) run(ctx context.Context, work func(*session) error) (err error) {
+	dialing, cancel := context.WithTimeout(ctx, s.timeout)
+	s.conn, err = s.member.connect(dialing)
+	if cancel(); err != nil {
+		return err
+	}
+	defer s.member.release(s.conn)
+	for range 2 {
+		if err = s.greet(ctx); err == nil {
+			err = work(s)
+		}
+		if s.sent || !s.needsNewLogin(err) {
+			break
+		}
+	}
+	return err
+}
+
+// greet logs in and identifies the server, unless that has been done on this connection.
+func (s *session) greet(ctx context.Context) error {
+	waiting, cancel := context.WithTimeout(ctx, s.timeout)
+	defer cancel()
+	if err := s.conn.greeting.take(waiting); err != nil {
+		return s.explain(waiting, err)
+	}
+	defer s.conn.greeting.give()
+	if err := s.logIn(ctx); err != nil || s.conn.identified {
+		return err
+	}
+	return s.identifyServer(ctx)
+}
+
+// suspect makes later calls begin at the next member.
+func (s *session) suspect() {
+	m := s.member
+	m.cluster.preferred.CompareAndSwap(m.index, (m.index+1)%int32(len(m.cluster.members)))
+	if s.conn != nil {
+		s.conn.answered.Store(nil)
+	}
+}
+
+func (s *session) within(timeout time.Duration) *session {
+	return &session{member: s.member, conn: s.conn, login: s.login, timeout: timeout}
+}
+
+func (s *session) anonymous() *session {
+	return &session{member: s.member, conn: s.conn, timeout: s.timeout}
+}
+
+// outgoing adds the token, and asks a member without a leader to refuse at once. It replaces any metadata of the caller.
+func (s *session) outgoing(ctx context.Context) context.Context {
+	md := metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+	if s.login != nil && s.login.token != "" {
+		md.Set(rpctypes.TokenFieldNameGRPC, s.login.token)
+	}
+	return metadata.NewOutgoingContext(ctx, md)
+}
+
+// call sends a request that is safe to repeat.
+func (s *session) call(ctx context.Context, method string, request proto.Message, into response) error {
+	ctx, cancel := context.WithTimeout(s.outgoing(ctx), s.timeout)
+	defer cancel()
+	err := s.conn.grpc.Invoke(ctx, method, request, into)
+	if errors.Is(err, rpctypes.ErrGRPCLeaderChanged) {
+		err = s.conn.grpc.Invoke(ctx, method, request, into)
+	}
+	if err != nil {
+		return s.explain(ctx, err)
+	}
+	return s.checkCluster(into.GetHeader().GetClusterId())
+}
+
+// checkCluster compares an answer's cluster id with the pinned one. Snapshots and the alarms of etcd 3.4 have none.
+func (s *session) checkCluster(id uint64) error {
+	pinned := &s.member.cluster.id
+	if id != 0 && !pinned.CompareAndSwap(0, id) && pinned.Load() != id {
+		return s.member.errorf(Replaced, "its cluster id is %x instead of %x", id, pinned.Load())
+	}
+	s.conn.answered.Store(new(time.Now()))
+	return nil
+}
+
+// explain turns an error of gRPC into an *Error.
+func (s *session) explain(ctx context.Context, err error) error {
+	if errors.Is(err, io.EOF) {
+		return s.member.errorf(Unreachable, "it has ended the stream")
+	}
+	cause := refusal{status.Convert(err)}
+	switch kind, advice := classify(cause.status); {
+	case ended(ctx) && (kind == Unreachable || errors.Is(err, ctx.Err())):
+		return s.member.errorf(Unreachable, "no answer in time: %w", context.DeadlineExceeded)
+	case advice != "":
+		return s.member.errorf(kind, "%w: %s", cause, advice)
+	default:
+		return s.member.errorf(kind, "%w", cause)
+	}
+}
+
+// stream is a gRPC stream. It keeps its connection open, so it may outlive the attempt that has opened it.
+type stream struct {
+	session *session
+	grpc    grpc.ClientStream
+	life    context.Context
+	cancel  context.CancelCauseFunc
+	close   func()
+}
+
+// open starts a stream and sends requests on it. If it fails, no request has left this process.
+func (s *session) open(ctx context.Context, method string, kind grpc.StreamDesc, requests ...any) (_ *stream, err error) {
+	st := &stream{session: s}
+	st.life, st.cancel = context.WithCancelCause(s.outgoing(ctx))
+	s.member.retain(s.conn)
+	st.close = sync.OnceFunc(func() {
+		st.cancel(nil)
+		s.member.release(s.conn)
+	})
+	defer st.limit(s.timeout).Stop()
+	if st.grpc, err = s.conn.grpc.NewStream(st.life, &kind, method); err != nil {
+		defer st.close()
+		return nil, s.explain(st.life, err)
+	}
+	st.grpc.Context() // this call turns off the transparent retries that WithDisableRetry leaves on
+	for _, request := range requests {
+		if st.grpc.SendMsg(request) != nil {
+			break // receiving tells why
+		}
+	}
+	return st, nil
+}
+
+// limit ends the stream unless the timer is stopped in time.
+func (st *stream) limit(timeout time.Duration) *time.Timer {
+	return time.AfterFunc(timeout, func() { st.cancel(context.DeadlineExceeded) })
+}
+
+// receive reads the next message. At the regular end of the stream it returns io.EOF.
+func (st *stream) receive(into response, timeout time.Duration) error {
+	defer st.limit(timeout).Stop()
+	if err := st.grpc.RecvMsg(into); errors.Is(err, io.EOF) {
+		return io.EOF
+	} else if err != nil {
+		return st.session.explain(st.life, err)
+	}
+	return st.session.checkCluster(into.GetHeader().GetClusterId())
+}
+
+// expect is receive for a message that must come.
+func (st *stream) expect(into response, timeout time.Duration) error {
+	err := st.receive(into, timeout)
+	if errors.Is(err, io.EOF) {
+		return st.session.explain(st.life, err)
+	}
+	return err
+}
+
+// fail closes a stream that has outlived its attempt, and returns the error for its reader.
+func (st *stream) fail(err error) error {
+	defer st.close()
+	if errors.Is(st.life.Err(), context.Canceled) && !errors.Is(context.Cause(st.life), context.DeadlineExceeded) {
+		return context.Canceled
+	}
+	if isMemberFault(err) {
+		st.session.suspect()
+	}
+	return err
+}

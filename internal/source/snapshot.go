@@ -1,0 +1,61 @@
+package source
+
+import (
+	"context"
+	"io"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+)
+
+// Snapshot returns a member's database as `etcdctl snapshot save` writes it, with the checksum at its end. It has every write that
+// was acknowledged before the call. Reading ends with ctx, and fails if the member falls silent.
+func (c *Client) Snapshot(ctx context.Context) (io.ReadCloser, error) {
+	return ask(ctx, c, func(s *session, ctx context.Context) (io.ReadCloser, error) {
+		if _, err := s.revision(ctx); err != nil {
+			return nil, err
+		}
+		st, err := s.open(ctx, pb.Maintenance_Snapshot_FullMethodName, grpc.StreamDesc{ServerStreams: true}, &pb.SnapshotRequest{})
+		if err != nil {
+			return nil, err
+		}
+		timeout := transferTimeout
+		if s.conn.isFlotilla {
+			timeout = scanTimeout
+		}
+		var first pb.SnapshotResponse
+		if err := st.expect(&first, timeout); err != nil {
+			st.close()
+			return nil, err
+		}
+		return &snapshotReader{stream: st, unread: first.Blob}, nil
+	})
+}
+
+type snapshotReader struct {
+	stream *stream
+	unread []byte
+	err    error
+}
+
+func (r *snapshotReader) Read(p []byte) (int, error) {
+	for len(r.unread) == 0 {
+		if r.err != nil {
+			return 0, r.err
+		}
+		var piece pb.SnapshotResponse
+		if err := r.stream.receive(&piece, transferTimeout); err != nil {
+			r.err = r.stream.fail(err)
+		} else {
+			r.unread = piece.Blob
+		}
+	}
+	n := copy(p, r.unread)
+	r.unread = r.unread[n:]
+	return n, nil
+}
+
+func (r *snapshotReader) Close() error {
+	r.stream.close()
+	return nil
+}

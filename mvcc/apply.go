@@ -106,14 +106,17 @@ func (d *draft) applyAll(batch []flotilla.Command, maxAnswers int) [][]byte {
 
 // apply carries out all of a command or nothing. Its error is a Refusal.
 func (d *draft) apply(c flotilla.Command) error {
-	before := d.head
+	before, notices := d.head, len(d.notices)
 	err := d.command(c)
 	if err == nil {
 		d.Revision = d.now()
 	} else {
-		d.head = before
+		d.head, d.notices = before, d.notices[:notices]
 		if d.data.Err == nil {
 			d.data = tree.Reader{Map: d.beforeCommand()}
+		}
+		if reason, diverged := err.(divergence); diverged {
+			err = d.noteDivergence(reason, c.Data)
 		}
 	}
 	d.changes, d.undo, d.overflow.before = 0, d.undo[:0], nil
@@ -133,6 +136,12 @@ func (d *draft) command(c flotilla.Command) error {
 		if _, knowing := mvccwire.CutDespiteRetirement(message); !knowing {
 			return mvccwire.ErrRetired
 		}
+	}
+	if err := d.guardCommand(op, message); err != nil {
+		return err
+	}
+	if op == mvccwire.OpLink || op == mvccwire.OpReplay {
+		return d.linkCommand(c)
 	}
 	if op == mvccwire.OpAuth { // neither an alarm nor the quota keeps anybody from changing rights
 		return d.serveAuth(message)

@@ -39,7 +39,14 @@ func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error)
 	return m.wholeRevisions(from, maxBytes, withPrev, (*draft).unswept)
 }
 
-func (d *draft) unswept() int64 { return d.sweep.goal }
+// unswept returns the oldest revision that a watch can go on from. None goes on across a promotion, since its client may have seen
+// revisions at the source that the keyspace lacks.
+func (d *draft) unswept() int64 {
+	if d.link != nil && d.link.Promoted && d.sweep.goal <= d.link.Final {
+		return d.Compacted
+	}
+	return d.sweep.goal
+}
 
 func (m *Machine) wholeRevisions(from int64, maxBytes int, withPrev bool, oldest func(*draft) int64) (Changes, error) {
 	s, err := m.readHistory(from, oldest, func(d *draft, s *Slice, from, oldest int64) {

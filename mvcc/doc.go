@@ -75,6 +75,13 @@
 //	authtables.go   how users, roles and permissions are stored
 //	rights.go       whether a login still counts, and whether its user may make a request
 //
+// Following a source:
+//
+//	link.go         the link's transitions, and what a linked keyspace refuses
+//	replay.go       storing the source's revisions, leases and compactions
+//	replayparts.go  staging a revision that is larger than a log entry
+//	replayusers.go  taking over the source's users and roles
+//
 // Memory:
 //
 //	meter.go        Meter: asking the owner before an allocation

@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"math"
 
+	"flotilla/internal/linkwire"
 	"flotilla/mvcc/state"
 )
 
@@ -19,6 +20,7 @@ const (
 	tableRoles     = 'o' // name: role
 	tableIntervals = 'p' // role, access, end: the first key of an interval that the role allows
 	tableRecords   = 'r' // position: record
+	tableParts     = 's' // index: a staged part of a replay
 )
 
 // What a record and a lease add to the size of a keyspace, besides the record's pair. The quota makes them part of the format.
@@ -60,8 +62,9 @@ func appendOrdered(b []byte, n int64) []byte {
 }
 func readOrdered(b []byte) int64 { return int64(binary.BigEndian.Uint64(b) ^ 1<<63) }
 
-func latestKey(b, key []byte) []byte     { return append(append(b, tableKeys), key...) }
-func leaseKey(b []byte, id int64) []byte { return appendOrdered(append(b, tableLeases), id) }
+func latestKey(b, key []byte) []byte       { return append(append(b, tableKeys), key...) }
+func leaseKey(b []byte, id int64) []byte   { return appendOrdered(append(b, tableLeases), id) }
+func partKey(b []byte, index int64) []byte { return appendOrdered(append(b, tableParts), index) }
 
 func attachedKey(b []byte, lease int64, key []byte) []byte {
 	return append(appendOrdered(append(b, tableAttached), lease), key...)
@@ -139,8 +142,9 @@ type head struct {
 	applied      int64
 	term         int64 // of the entry at applied; 0 if that is not known, as after a Restore
 	keys, leases int64
-	authBytes    int64 // the size of all users and roles
-	name         *name // nil in the header of a file from an earlier version
+	authBytes    int64          // the size of all users and roles
+	name         *name          // nil in the header of a file from an earlier version
+	link         *linkwire.Link // Head.Link, decoded; nil without one
 
 	// These count bytes of records since the last Restore. Only their differences are equal on all replicas.
 	written   int64
@@ -158,6 +162,6 @@ func readNote(b numbers) (h head, s sweep, err error) {
 	h = head{applied: b.next(), keys: b.next(), leases: b.next(), written: b.next(), obsolete: b.next(), reclaimed: b.next()}
 	s = sweep{b.next(), position{b.next(), b.next()}, b.next() != 0, h.reclaimed}
 	h.Head, err = state.ReadHead(b)
-	err = cmp.Or(err, h.readOrigin(b))
+	err = cmp.Or(err, h.readOrigin(b), h.decodeLink())
 	return h, s, err
 }

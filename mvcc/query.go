@@ -1,6 +1,8 @@
 package mvcc
 
 import (
+	"cmp"
+
 	"flotilla/internal/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
@@ -66,7 +68,7 @@ func answerLimit(op mvccwire.Op, message []byte) int {
 }
 
 func (d *draft) query(op mvccwire.Op, message []byte) error {
-	if err := d.identify(op, message); err != nil {
+	if err := cmp.Or(d.identify(op, message), d.guardQuery(op, message)); err != nil {
 		return err
 	}
 	switch op {
@@ -74,6 +76,8 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 		return d.serveAuth(message)
 	case mvccwire.OpCredentials:
 		return d.answerCredentials(message)
+	case mvccwire.OpMayWrite:
+		return d.answerMayWrite(message)
 	case mvccwire.OpPermit:
 		return d.answerPermit(message)
 	case mvccwire.OpRange, mvccwire.OpRangeChunk:
@@ -119,6 +123,8 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 		return d.hash()
 	case op == mvccwire.OpHashKV:
 		return d.hashKV(n[etcdfield.HashKVRequestRevision])
+	case op == mvccwire.OpLinkInfo:
+		d.out = append(d.out, d.Link...)
 	case op == mvccwire.OpSummary:
 		d.out = d.summary().Append(d.out)
 	default:

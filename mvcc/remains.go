@@ -159,6 +159,8 @@ func (r *remains) knows(from, to []byte, asker *head) (end, resume []byte, whole
 	switch from[0] {
 	case tableUsers, tableRoles:
 		whole = r.Auth.Revision == asker.Auth.Revision
+	case tableParts:
+		whole = r.currentLink().Staged == asker.currentLink().Staged
 	case tableKeys:
 		whole = r.Revision == asker.Revision
 	case tableLeases:

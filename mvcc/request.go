@@ -78,12 +78,12 @@ func isExact(command []byte) bool {
 
 func isCommand(op mvccwire.Op) bool {
 	return op >= mvccwire.OpPut && op <= mvccwire.OpLeaseExpire || op == mvccwire.OpAlarm || op == mvccwire.OpSetQuota || op == mvccwire.OpAuth ||
-		op == mvccwire.OpRetire
+		op == mvccwire.OpRetire || op == mvccwire.OpLink || op == mvccwire.OpReplay
 }
 
 func isQuery(op mvccwire.Op) bool {
 	return op == mvccwire.OpTxn || op == mvccwire.OpAlarm || op >= mvccwire.OpAuth && op <= mvccwire.OpPermit || op == mvccwire.OpMayRenew ||
-		op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op)
+		op == mvccwire.OpLinkInfo || op == mvccwire.OpMayWrite || op >= mvccwire.OpRange && op <= mvccwire.OpRangeChunk && !isCommand(op)
 }
 
 // numberFields has the fields of a request that consists of up to three numbers, such as a LeaseGrantRequest or an AlarmRequest.

@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"flotilla/internal/etcdfield"
+	"flotilla/internal/linkwire"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )
@@ -48,13 +49,16 @@ func (l lostKey) standIn() state.Record {
 }
 
 // deleteStandIn returns a command that deletes key if it has lostValue.
-func deleteStandIn(key []byte) []byte {
+func (h *head) deleteStandIn(key []byte) []byte {
 	const targetValue = 3 // etcd's Compare.VALUE
 	compare := mvccwire.AppendBytes(mvccwire.AppendInt(nil, etcdfield.CompareTarget, targetValue), etcdfield.CompareKey, key)
 	compare = mvccwire.AppendBytes(compare, etcdfield.CompareValue, []byte(lostValue))
 	op := mvccwire.AppendBytes(nil, etcdfield.RequestOpRequestDeleteRange, mvccwire.AppendBytes(nil, etcdfield.DeleteRangeRequestKey, key))
 	txn := mvccwire.AppendBytes(nil, etcdfield.TxnRequestCompare, compare)
-	return mvccwire.Request(mvccwire.OpTxn, mvccwire.AppendBytes(txn, etcdfield.TxnRequestSuccess, op))
+	if txn = mvccwire.AppendBytes(txn, etcdfield.TxnRequestSuccess, op); h.link != nil {
+		return linkwire.Amend(txn)
+	}
+	return mvccwire.Request(mvccwire.OpTxn, txn)
 }
 
 // Rescue is WriteState for a damaged file. It takes what that lacks from the keyspace's files at the paths others, which may be
@@ -130,6 +134,9 @@ func (m *mender) nameLoss() (loss Loss, lost []lostKey, err error) {
 	if n := m.base.leases - m.leases; n > 0 {
 		note("%d leases are gone, and their keys no longer expire", n)
 	}
+	if m.parts != m.base.currentLink().Staged.Parts {
+		note("a part of the next revision from the source is gone, so that revision and the later ones may be missing")
+	}
 	if m.authBytes != m.base.authBytes {
 		note("some users or roles are gone")
 	}
@@ -145,7 +152,7 @@ func (m *mender) nameLoss() (loss Loss, lost []lostKey, err error) {
 		i, found := slices.BinarySearchFunc(gaps, at, func(gap span, at []byte) int { return bytes.Compare(gap.key, at) })
 		if found || i > 0 && bytes.Compare(at, gaps[i-1].end) < 0 {
 			if lost = append(lost, lostKey{key[1:], v}); v.exists() {
-				loss.Keys, loss.Finish = append(loss.Keys, key[1:]), append(loss.Finish, deleteStandIn(key[1:]))
+				loss.Keys, loss.Finish = append(loss.Keys, key[1:]), append(loss.Finish, m.base.deleteStandIn(key[1:]))
 			}
 		}
 		return nil

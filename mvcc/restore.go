@@ -38,6 +38,10 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	l := loader{store: m.store, file: empty, scratch: scratchIndex{store: m.store, path: m.newPath() + ".index"}}
 	defer l.scratch.close()
 	l.head = head{Head: r.Head(), applied: int64(at), name: m.view.Load().name}
+	if err := l.decodeLink(); err != nil {
+		return err
+	}
+	r.OnPart(l.loadPart)
 	l.sweep = sweep{goal: max(l.Compacted, 0), next: position{max(l.Compacted, 0), 0}}
 	if err = r.Visit(state.Visitor{User: l.addUser, Role: l.addRole, Lease: l.addLease, Record: l.addRecord}); err == nil {
 		err = l.finish()
@@ -104,6 +108,13 @@ func (l *loader) addRecord(c state.Record) error {
 	}
 	l.key, l.value = recordKey(l.key[:0], r.position), r.append(l.value[:0])
 	l.records.Add(l.key, l.value)
+	return l.spill(l.store.options.FlushBytes)
+}
+
+// loadPart appends a part as it does a record, because their table is the next.
+func (l *loader) loadPart(index int64, body []byte) error {
+	l.key = partKey(l.key[:0], index)
+	l.records.Add(l.key, body)
 	return l.spill(l.store.options.FlushBytes)
 }
 

@@ -50,7 +50,8 @@ func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	switch {
 	case !found:
 		return nil
-	case op == mvccwire.OpCredentials || op == mvccwire.OpSetQuota || op == mvccwire.OpLeaseExpire || op == mvccwire.OpRetire:
+	case op == mvccwire.OpCredentials || op == mvccwire.OpSetQuota || op == mvccwire.OpLeaseExpire || op == mvccwire.OpRetire,
+		op == mvccwire.OpLink || op == mvccwire.OpReplay:
 		return mvccwire.ErrPermissionDenied // these ops are for the owner only
 	case !d.Auth.Enabled && !c.NeedsAuth:
 		return nil
@@ -231,7 +232,7 @@ func (d *draft) permitOther(op mvccwire.Op, n numberFields) (err error) {
 			err = d.permitLease(reading, l.ID)
 			return err == nil
 		})
-	case op == mvccwire.OpLeaseGrant || op == mvccwire.OpLeaseInfo || op == mvccwire.OpSummary:
+	case op == mvccwire.OpLeaseGrant || op == mvccwire.OpLeaseInfo || op == mvccwire.OpSummary || op == mvccwire.OpLinkInfo:
 	case op == mvccwire.OpAlarm && n[etcdfield.AlarmRequestAction] == alarmGet:
 	default:
 		return d.permitAdmin()

@@ -92,7 +92,7 @@ func (d *draft) writeState(to io.Writer) error {
 	return err
 }
 
-// writePiece writes the part of the state that begins at from: the key of a lease or a record in the file, or nil for the head.
+// writePiece writes the part of the state that begins at from: the key of a lease, record or part in the file, or nil for the head.
 // Once it has read limit bytes of those, it returns the key of the next one. At the end of the state it returns nil.
 func (d *draft) writePiece(to io.Writer, from []byte, limit int) (next []byte, err error) {
 	d.data.Once = true
@@ -111,6 +111,8 @@ func (d *draft) writePiece(to io.Writer, from []byte, limit int) (next []byte, e
 		limit -= len(key) + len(value)
 		if key[0] == tableLeases {
 			err = w.Lease(readLease(readOrdered(key[1:]), value))
+		} else if key[0] == tableParts {
+			err = w.Part(readOrdered(key[1:]), value)
 		} else if r := readRecord(key, value); d.survives(r, d.Compacted) {
 			err = w.Record(state.Record{Revision: r.revision, Sub: r.sub, Deleted: r.deleted, KV: r.pair})
 		}
@@ -121,7 +123,7 @@ func (d *draft) writePiece(to io.Writer, from []byte, limit int) (next []byte, e
 		from = []byte{tableRecords}
 	}
 	if err == nil && next == nil {
-		d.data.Scan(from, []byte{tableRecords + 1}, visit)
+		d.data.Scan(from, []byte{tableParts + 1}, visit)
 	}
 	switch err = cmp.Or(d.data.Err, err); {
 	case err != nil:

@@ -20,7 +20,7 @@ const (
 	// gleanExtra is how much more than a leaf's size a witness is asked for, since it may have keys that the leaf lacks.
 	gleanExtra = 32 << 10
 
-	recordKeyBytes, leaseKeyBytes = 17, 9
+	recordKeyBytes, leaseKeyBytes, partKeyBytes = 17, 9, 9
 )
 
 // errIncomplete says that the files in reach do not add up to a state.
@@ -41,7 +41,7 @@ type mender struct {
 
 	gaps []span // the ranges of the map that no file had, in the order in which they were met
 	// What writeState has found.
-	leases, authBytes, recordBytes int64
+	leases, parts, authBytes, recordBytes int64
 }
 
 // patch is tree.Remains.Patch.
@@ -59,6 +59,9 @@ func payload(e tree.Entry) int {
 
 func (m *mender) glean(from, to []byte, size int) iter.Seq[[]tree.Entry] {
 	q := question{From: from, To: lesser(to, revisionKey(m.base.Revision+1)), Note: m.base.Note, Glean: uint32(size + gleanExtra)}
+	if parts := m.base.currentLink().Staged.Parts; parts > 0 {
+		q.To = lesser(to, partKey(nil, parts))
+	}
 	return func(yield func([]tree.Entry) bool) {
 		for _, ask := range m.witnesses {
 			for _, p := range ask(q) {
@@ -139,7 +142,8 @@ func (m *mender) sift(p piece, q question) piece {
 			break
 		}
 		table := q.From[0]
-		if bytes.Compare(e.Key, q.From) < 0 || table == tableRecords && len(e.Key) != recordKeyBytes || table == tableLeases && len(e.Key) != leaseKeyBytes {
+		if bytes.Compare(e.Key, q.From) < 0 || table == tableRecords && len(e.Key) != recordKeyBytes || table == tableLeases && len(e.Key) != leaseKeyBytes ||
+			table == tableParts && len(e.Key) != partKeyBytes {
 			return piece{}
 		}
 		if e.Unsifted && table == tableRecords {
@@ -171,7 +175,7 @@ func (m *mender) writeWhole(to io.Writer) error {
 
 // writeState writes what the files have of the state, without an end. It adds a stand-in for each of lost, which rise by position.
 func (m *mender) writeState(w *state.Writer, lost []lostKey) error {
-	m.gaps, m.leases, m.authBytes, m.recordBytes = nil, 0, 0, 0
+	m.gaps, m.leases, m.parts, m.authBytes, m.recordBytes = nil, 0, 0, 0, 0
 	fillBelow := func(key []byte) (err error) {
 		for ; err == nil && len(lost) > 0 && bytes.Compare(recordKey(nil, lost[0].position), key) < 0; lost = lost[1:] {
 			err = w.Record(lost[0].standIn())
@@ -203,7 +207,13 @@ func (m *mender) writeState(w *state.Writer, lost []lostKey) error {
 			return err
 		}
 	}
-	return fillBelow([]byte{tableRecords + 1})
+	if err := fillBelow([]byte{tableRecords + 1}); err != nil || m.base.currentLink().Staged.Parts == 0 {
+		return err
+	}
+	return m.each(tableParts, func(key, value []byte) error {
+		m.parts++
+		return w.Part(readOrdered(key[1:]), value)
+	})
 }
 
 // missing returns how much of the state's size writeState has not found.
@@ -216,5 +226,6 @@ func (m *mender) missing() int64 {
 func (m *mender) whole() bool {
 	first, end := revisionKey(m.base.Compacted), revisionKey(m.base.Compacted+1)
 	uncounted := func(gap span) bool { return bytes.Compare(gap.key, end) < 0 && bytes.Compare(gap.end, first) > 0 }
-	return m.missing() == 0 && m.leases == m.base.leases && (m.base.Compacted <= 0 || !slices.ContainsFunc(m.gaps, uncounted))
+	return m.missing() == 0 && m.leases == m.base.leases && m.parts == m.base.currentLink().Staged.Parts &&
+		(m.base.Compacted <= 0 || !slices.ContainsFunc(m.gaps, uncounted))
 }

@@ -66,6 +66,7 @@ var storeys = map[string]int{
 	"internal/visible":    0,
 
 	"kv/kvwire":              1,
+	"internal/linkwire":      1,
 	"mvcc/state":             1,
 	"internal/prefixes":      1,
 	"internal/filesize":      2,

@@ -58,10 +58,11 @@ var table = [Top + 1]additions{
 		},
 	},
 	Numbered: {
-		release: "0.4", summary: "a backup beside that of an earlier life of the cluster, the setting compaction",
-		commands: []string{"RaiseLevel", "Recover"},
-		fields:   []string{"Backup.Life", "Group.Recovery", "Wishes.HistorySeconds", "Wishes.HistoryRevisions"},
-		settings: []string{"compaction"},
-		formats:  map[string]uint64{"resolved": 1, "catalog": 6, "gone": 1, "machines": 1, "history-ages": 1},
+		release: "0.4", summary: "a backup beside that of an earlier life of the cluster, the setting compaction, keyspaces that follow a source",
+		commands:    []string{"RaiseLevel", "Recover"},
+		fields:      []string{"Backup.Life", "Group.Recovery", "Wishes.HistorySeconds", "Wishes.HistoryRevisions"},
+		settings:    []string{"compaction"},
+		keyspaceOps: map[byte]string{25: "Link", 26: "Replay", 27: "LinkInfo", 28: "MayWrite"},
+		formats:     map[string]uint64{"resolved": 1, "catalog": 6, "gone": 1, "machines": 1, "history-ages": 1, "keyspace state": 3},
 	},
 }

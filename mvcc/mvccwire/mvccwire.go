@@ -47,6 +47,10 @@ const (
 	OpPermit                    // query; see Permit
 	OpRetire                    // command; see Retire
 	OpMayRenew                  // query; answers as OpLeaseRenew would, and renews nothing
+	OpLink                      // command of the owner; changes the link to a source. Version 0.3 knows neither this op nor the later ones
+	OpReplay                    // command of the owner; stores changes of the source
+	OpLinkInfo                  // query without a message; answers with the link
+	OpMayWrite                  // query; checks the rights to a command without running it
 )
 
 // Request returns the command or query for op and its message.

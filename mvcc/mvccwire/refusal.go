@@ -47,6 +47,13 @@ const (
 	ErrNoPasswordUser
 	ErrAuthTooLarge
 	ErrRetired
+	ErrFollowing
+	ErrDiverged
+	ErrCopying
+	ErrUsersLinked
+	ErrBehindSource
+	ErrLinkChanged
+	ErrOutOfOrder
 )
 
 // Status codes of gRPC.
@@ -110,6 +117,14 @@ var refusals = [...]struct {
 	ErrAuthTooLarge:          {resourceExhausted, "flotilla: too many users, roles or permissions (they may take 16 MiB in a keyspace, 64 KiB for one user, 1 MiB for one role and 1 KiB for a name): remove some"},
 
 	ErrRetired: {unavailable, "flotilla: the keyspace has been restored, and this node has not heard of it: try again, or use another"},
+
+	ErrFollowing:    {failedPrecondition, "flotilla: the keyspace follows a source, and serves only serializable reads and watches: use the source until `flotilla keyspace switch`, or follow with --forward"},
+	ErrDiverged:     {failedPrecondition, "flotilla: the keyspace has diverged from the source that it followed: use the source, and see `flotilla keyspace show`"},
+	ErrCopying:      {unavailable, "flotilla: the keyspace is still being copied from its source"},
+	ErrUsersLinked:  {failedPrecondition, "flotilla: users and roles come from the keyspace's source, and cannot be changed here until `flotilla keyspace finish`"},
+	ErrBehindSource: {unavailable, "flotilla: the keyspace has not caught up with its source: try again"},
+	ErrLinkChanged:  {failedPrecondition, "flotilla: the keyspace's leader or the state of its link has changed"},
+	ErrOutOfOrder:   {failedPrecondition, "flotilla: the replayed changes do not continue where the keyspace stands"},
 }
 
 func (r Refusal) known() bool { return r > 0 && int(r) < len(refusals) }

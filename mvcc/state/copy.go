@@ -61,6 +61,12 @@ func Copy(to io.Writer, from io.Reader, edit func(*Head) error, added ...Lease) 
 		}
 		return w.Record(c)
 	}
+	if h.Link == r.Head().Link { // staged parts belong to the link that counts them
+		r.OnPart(func(index int64, body []byte) error {
+			addThrough(math.MaxInt64)
+			return w.Part(index, body)
+		})
+	}
 	if err := r.Visit(Visitor{w.User, w.Role, lease, record}); err != nil {
 		return err
 	}

@@ -14,6 +14,7 @@ type Reader struct {
 	r     *bufio.Reader
 	rules rules
 	body  []byte
+	part  func(index int64, body []byte) error
 }
 
 // NewReader reads the head of a stream.
@@ -23,8 +24,8 @@ func NewReader(from io.Reader) (*Reader, error) {
 		return nil, err
 	}
 	format := string(r.body)
-	if format != magic && format != magicAuth {
-		return nil, invalid("it begins with %q, and this program reads %q and %q", format, magic, magicAuth)
+	if format != magic && format != magicAuth && format != magicLink {
+		return nil, invalid("it begins with %q, and this program reads %q to %q", format, magic, magicLink)
 	}
 	kind, err := r.frame()
 	if err != nil {
@@ -53,6 +54,9 @@ type Visitor struct {
 	Lease  func(Lease) error
 	Record func(Record) error
 }
+
+// OnPart has Visit pass the staged parts of a linked keyspace to use. Otherwise it skips them.
+func (r *Reader) OnPart(use func(index int64, body []byte) error) { r.part = use }
 
 // Each is Visit for leases and records alone.
 func (r *Reader) Each(lease func(Lease) error, record func(Record) error) error {
@@ -88,6 +92,10 @@ func (r *Reader) Visit(v Visitor) error {
 		case frameRecord:
 			c := Record{n[recordRevision], n[recordSub], n[recordDeleted] != 0, b[recordKV]}
 			err = pass(c, r.rules.admitRecord(c), v.Record)
+		case framePart:
+			if err = r.rules.admitPart(n[partIndex], b[partBody]); err == nil && r.part != nil {
+				err = r.part(n[partIndex], b[partBody])
+			}
 		case frameEnd:
 			if _, err = r.r.ReadByte(); err == io.EOF {
 				return r.rules.admitEnd()

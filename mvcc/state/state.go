@@ -1,5 +1,5 @@
 // Package state writes and reads the snapshot of a keyspace: a head, the users and then the roles by rising name, the leases by
-// rising id, and the records by rising revision.
+// rising id, and the records by rising revision. A keyspace that follows a source may end with the parts of an unfinished replay.
 //
 // Equal states give equal bytes. Writer and Reader enforce the same rules, so a stream that was written can be restored. The
 // stream has no checksum, because snapshot files and archives have their own.
@@ -10,6 +10,7 @@ import (
 	"fmt"
 
 	"flotilla/internal/etcdfield"
+	"flotilla/internal/level"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -20,6 +21,9 @@ const (
 	magicAuth = "FLKS\x02"
 )
 
+// magicLink begins the stream of a keyspace that has a link. Version 0.3 refuses it instead of letting that take writes.
+var magicLink = "FLKS" + string(rune(level.Numbered.Format("keyspace state")))
+
 // The types of frames.
 const (
 	frameHead = iota + 1
@@ -28,6 +32,7 @@ const (
 	frameEnd
 	frameUser
 	frameRole
+	framePart
 )
 
 // The fields of an encoded Head. The header of a keyspace's file has them too, and adds its own from number 12 on.
@@ -41,6 +46,7 @@ const (
 	headAuthEnabled
 	headAuthEnabledAt
 	headRetired
+	headLink
 )
 
 // The fields of a lease's frame.
@@ -56,6 +62,12 @@ const (
 	recordSub
 	recordDeleted
 	recordKV
+)
+
+// The fields of a part's frame.
+const (
+	partIndex = iota + 1
+	partBody
 )
 
 // Limits of a state.
@@ -86,9 +98,14 @@ type Head struct {
 	Alarms    []Alarm
 	Auth      Auth
 	Retired   bool // see mvccwire.Retire
+	// Link is the encoded tie to a source that the keyspace follows, or empty. A copy that is to be a keyspace of its own must clear it.
+	Link string
 }
 
 func (h Head) magic() string {
+	if h.Link != "" {
+		return magicLink
+	}
 	if h.Auth.Revision != 0 {
 		return magicAuth
 	}
@@ -127,7 +144,7 @@ func (h Head) Append(b []byte) []byte {
 	b = mvccwire.AppendInt(b, headAuthRevision, int64(h.Auth.Revision))
 	b = mvccwire.AppendBool(b, headAuthEnabled, h.Auth.Enabled)
 	b = mvccwire.AppendInt(b, headAuthEnabledAt, int64(h.Auth.EnabledAt))
-	return mvccwire.AppendBool(b, headRetired, h.Retired)
+	return appendUnlessEmpty(mvccwire.AppendBool(b, headRetired, h.Retired), headLink, []byte(h.Link))
 }
 
 // Append appends a as etcd's AlarmMember.
@@ -139,12 +156,14 @@ func (a Alarm) Append(b []byte) []byte {
 // ReadHead decodes what Head.Append wrote.
 func ReadHead(b []byte) (Head, error) {
 	var n [headRetired + 1]int64
-	if mvccwire.Decode(b, n[:], nil) != nil {
+	var blobs [headLink + 1][]byte
+	if mvccwire.Decode(b, n[:], blobs[:]) != nil {
 		return Head{}, invalid("malformed head")
 	}
 	h := Head{
 		Revision: n[headRevision], Compacted: n[headCompacted], Quota: n[headQuota], Stamp: uint64(n[headStamp]),
 		Auth: Auth{uint64(n[headAuthRevision]), n[headAuthEnabled] != 0, uint64(n[headAuthEnabledAt])}, Retired: n[headRetired] != 0,
+		Link: string(blobs[headLink]),
 	}
 	for f := (mvccwire.Fields{Rest: b}); f.Next() && len(h.Alarms) <= MaxAlarms; {
 		if f.Number != headAlarm {
@@ -177,7 +196,16 @@ func (h Head) check() error {
 type rules struct {
 	head                 Head
 	lease, revision, sub int64 // the last seen
+	parts                int64 // the least index that the next part may have
 	authRules
+}
+
+func (r *rules) admitPart(index int64, body []byte) error {
+	if r.head.Link == "" || index < r.parts || index > maxRevision || len(body) == 0 || len(body) > MaxRecord {
+		return invalid("part %d is out of place or too large", index)
+	}
+	r.parts, r.revision = index+1, maxRevision+1 // only parts may follow
+	return nil
 }
 
 func (r *rules) admitLease(l Lease) error {

@@ -60,6 +60,12 @@ func (w *Writer) Record(r Record) error {
 	return w.frame(frameRecord, r.KV, w.rules.admitRecord(r))
 }
 
+// Part writes the next staged part of a linked keyspace. Indexes rise.
+func (w *Writer) Part(index int64, body []byte) error {
+	w.body = mvccwire.AppendLength(mvccwire.AppendInt(w.body, partIndex, index), partBody, len(body))
+	return w.frame(framePart, body, w.rules.admitPart(index, body))
+}
+
 // Close ends the stream. It leaves the underlying writer open.
 func (w *Writer) Close() error {
 	var fault error

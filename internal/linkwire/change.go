@@ -1,0 +1,193 @@
+package linkwire
+
+import (
+	"slices"
+	"strings"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+// Step names a transition of a link.
+type Step uint8
+
+// The steps, each with the fields of Change that it uses.
+const (
+	Begin     Step = iota + 1 // Attempt: from Following to Switching
+	Abort                     // Attempt: back to Following. Only after this has succeeded may the alarm be lifted
+	Commit                    // Attempt, Revision: to Switched, if the keyspace is exactly at Revision
+	Promote                   // Attempt, Bump: to Switched without the source; the keyspace raises its revision and compacts
+	Fenced                    // Attempt: the source of a promoted keyspace has been fenced
+	Lifted                    // Attempt: the alarm of an aborted attempt is gone
+	Diverge                   // Cause, Reason: to Diverged, which also aborts a switch
+	Breach                    // Attempt, Cause, Reason: the fence has not held after the switch
+	Compared                  // Revision: a comparison has found no difference
+	Configure                 // Source
+	Finish                    // Attempt: from Switched to no link
+	Seal                      // Successor: see Link.Successor
+	Unseal                    // Successor: that group can no longer take the name
+)
+
+// Change is a transition of a link. It takes effect only in the state that it expects, so one that arrives late does no harm.
+// Repeating one that has just taken effect succeeds and changes nothing.
+type Change struct {
+	Step               Step
+	Attempt, Successor uint64
+	Revision, Bump     int64
+	Time               int64 // Unix milliseconds
+	Cause, Reason      string
+	Source             Source
+}
+
+// The fields of a Change, after ItemTerm.
+const (
+	changeStep = iota + 2
+	changeAttempt
+	changeSuccessor
+	changeRevision
+	changeBump
+	changeTime
+	changeCause
+	changeReason
+	changeSource
+)
+
+// Command returns the command for c. It is answered with the Link after it.
+func (c Change) Command() []byte {
+	b := appendInts([]byte{byte(mvccwire.OpLink)}, []int64{
+		changeStep: int64(c.Step), changeAttempt: int64(c.Attempt), changeSuccessor: int64(c.Successor),
+		changeRevision: c.Revision, changeBump: c.Bump, changeTime: c.Time,
+	})
+	b = appendText(appendText(b, changeCause, c.Cause), changeReason, cut(c.Reason, maxReason))
+	return appendText(b, changeSource, string(c.Source.append(nil)))
+}
+
+// ReadChange decodes the message of mvccwire.OpLink.
+func ReadChange(message []byte) (Change, error) {
+	var n [changeTime + 1]int64
+	var b [changeSource + 1][]byte
+	if mvccwire.Decode(message, n[:], b[:]) != nil || n[changeStep] < int64(Begin) || n[changeStep] > int64(Unseal) {
+		return Change{}, mvccwire.ErrMalformed
+	}
+	source, err := readSource(b[changeSource])
+	c := Change{
+		Step: Step(n[changeStep]), Attempt: uint64(n[changeAttempt]), Successor: uint64(n[changeSuccessor]), Revision: n[changeRevision],
+		Bump: n[changeBump], Time: n[changeTime], Cause: string(b[changeCause]), Reason: string(b[changeReason]), Source: source,
+	}
+	if err != nil || c.Step <= Promote && c.Attempt == 0 || c.Step == Configure && source.Check() != nil {
+		return Change{}, mvccwire.ErrMalformed
+	}
+	return c, nil
+}
+
+func cut(text string, size int) string { return strings.ToValidUTF8(text[:min(len(text), size)], "") }
+
+// After returns the link after c, for a keyspace at a revision. The error is mvccwire.ErrLinkChanged.
+func (l Link) After(c Change, revision int64) (Link, error) {
+	next, allowed := l, false
+	switch {
+	case l.State == None:
+		allowed = c.Step == Finish
+	case c.Step == Begin:
+		allowed = next.begin(c.Attempt)
+	case c.Step == Abort:
+		allowed = next.abort(c.Attempt)
+	case c.Step == Commit:
+		allowed = next.commit(c, revision)
+	case c.Step == Promote:
+		allowed = next.promote(c.Attempt, revision)
+	case c.Step == Diverge:
+		allowed = next.diverge(c)
+	default:
+		allowed = next.note(c)
+	}
+	if !allowed {
+		return l, mvccwire.ErrLinkChanged
+	}
+	if next.State != l.State && next.State != None {
+		next.Since = c.Time
+	}
+	return next, nil
+}
+
+func (l *Link) is(s State, attempt uint64) bool { return l.State == s && l.Attempt == attempt }
+
+func (l *Link) begin(attempt uint64) bool {
+	if l.State == Following && l.Successor == 0 && len(l.Unlifted) < MaxUnlifted && !slices.Contains(l.Unlifted, attempt) {
+		l.State, l.Attempt = Switching, attempt
+	}
+	return l.is(Switching, attempt)
+}
+
+// abort also lists an attempt that has not begun, because its Begin may still be on its way.
+func (l *Link) abort(attempt uint64) bool {
+	if l.is(Switching, attempt) {
+		l.endAttempt()
+	} else if l.State == Following && len(l.Unlifted) < MaxUnlifted && !slices.Contains(l.Unlifted, attempt) {
+		l.Unlifted = append(slices.Clip(l.Unlifted), attempt)
+	}
+	return slices.Contains(l.Unlifted, attempt)
+}
+
+// endAttempt aborts the switch that is under way, if there is one. begin has left a place for it in Unlifted.
+func (l *Link) endAttempt() {
+	if l.State == Switching {
+		l.State, l.Attempt, l.Unlifted = Following, 0, append(slices.Clip(l.Unlifted), l.Attempt)
+	}
+}
+
+func (l *Link) commit(c Change, revision int64) bool {
+	if l.is(Switching, c.Attempt) && c.Revision == revision {
+		l.State, l.Final, l.Fenced = Switched, revision, true
+	}
+	return l.is(Switched, c.Attempt) && !l.Promoted && l.Final == c.Revision
+}
+
+func (l *Link) promote(attempt uint64, revision int64) bool {
+	if l.State == Switched {
+		return l.Promoted && (l.Attempt == attempt || l.Attempt == 0)
+	}
+	if l.endAttempt(); l.State == Copying || l.Successor != 0 || slices.Contains(l.Unlifted, attempt) {
+		return false
+	}
+	if l.Cause == CauseInherited { // this may be a rehearsal, and the source in production
+		attempt = 0
+	}
+	l.State, l.Attempt, l.Final, l.Promoted, l.Cause, l.Reason = Switched, attempt, revision, true, "", ""
+	return true
+}
+
+// diverge keeps the first cause.
+func (l *Link) diverge(c Change) bool {
+	if l.Follows() && l.State != Diverged {
+		l.endAttempt()
+		l.State, l.Cause, l.Reason = Diverged, cut(c.Cause, maxCause), cut(c.Reason, maxReason)
+	}
+	return l.State == Diverged
+}
+
+// note makes the changes that leave the writes where they are.
+func (l *Link) note(c Change) bool {
+	switch switched := l.is(Switched, c.Attempt); {
+	case c.Step == Fenced && switched:
+		l.Fenced = true
+	case c.Step == Breach && switched:
+		l.Cause, l.Reason = cut(c.Cause, maxCause), cut(c.Reason, maxReason)
+	case c.Step == Finish && switched:
+		*l = Link{}
+	case c.Step == Lifted:
+		l.Unlifted = slices.DeleteFunc(slices.Clone(l.Unlifted), func(attempt uint64) bool { return attempt == c.Attempt })
+	case c.Step == Compared:
+		l.Compared, l.ComparedAt = c.Revision, c.Time
+	case c.Step == Configure && l.State != Switching && l.Successor == 0:
+		l.Source = c.Source
+	case l.Successor != 0 && l.Successor != c.Successor:
+		return false
+	case c.Step == Seal && l.Follows() && l.State != Switching:
+		l.Successor = c.Successor
+	case c.Step == Unseal:
+		l.Successor = 0
+	default:
+		return false
+	}
+	return true
+}

@@ -1,0 +1,228 @@
+package linkwire
+
+import (
+	"errors"
+	"fmt"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+// A Link is stored in the header of the keyspace's file, which holds 4,000 bytes in all. These limits keep it below MaxLink.
+const (
+	MaxLink     = 3200
+	MaxSource   = 2 << 10 // bytes of an encoded Source
+	MaxUnlifted = 16      // from so many on, no switch begins
+	maxCause    = 32
+	maxReason   = 400
+)
+
+// The causes of divergence that are found without asking the source.
+const (
+	CauseReplay    = "replay"    // an event of the source does not fit the copy
+	CauseInherited = "inherited" // the keyspace came with a restored cluster; see Link.Inherit
+)
+
+// State says who takes the writes of a linked keyspace.
+type State uint8
+
+// The states.
+const (
+	None      State = iota // there is no link
+	Copying                // the source; the keyspace is empty and waits for its first copy
+	Following              // the source
+	Switching              // nobody, once the source is fenced
+	Switched               // the keyspace
+	Diverged               // the source; the copy is not to be trusted
+)
+
+func (s State) String() string {
+	if s > Diverged {
+		return fmt.Sprintf("state %d", uint8(s))
+	}
+	return [...]string{"", "copying", "following", "switching", "switched", "diverged"}[s]
+}
+
+// Source is what an administrator has said about the cluster that a keyspace follows.
+type Source struct {
+	Endpoints   []string
+	Credentials string // a directory at the nodes
+	Forward     bool
+	Options     []byte // opaque to the keyspace
+}
+
+// Link ties a keyspace to its source. The zero Link stands for none. Its slices are replaced, never changed in place.
+type Link struct {
+	Source
+	State     State
+	ClusterID uint64
+	// AuthRevision is the source's Auth revision that the users and roles stem from. The keyspace's own may be higher.
+	AuthRevision uint64
+	// Attempt is the member id of the alarm that fences the source, in Switching and Switched. If it is 0, there must be no fence.
+	Attempt uint64
+	// Unlifted has the aborted attempts whose alarms may still stand, or arrive late.
+	Unlifted []uint64
+	// Final is the last revision that a switched keyspace has taken from the source.
+	Final int64
+	// Promoted says that the switch was made without the source, and Fenced that the alarm of Attempt has been seen there.
+	Promoted, Fenced bool
+	// Since is the time of the last change of State, in Unix milliseconds.
+	Since int64
+	// Cause is a code for what is wrong in Diverged or Switched, and Reason a sentence.
+	Cause, Reason string
+	// Compared and ComparedAt are the revision and time of the last comparison that found no difference.
+	Compared, ComparedAt int64
+	// Successor is the group of a newer copy that may take the keyspace's name at any moment. No switch can begin meanwhile.
+	Successor uint64
+	Staged    Staged
+}
+
+// Staged describes the parts that a keyspace holds of a message which is too large for one command.
+type Staged struct {
+	Parts, Bytes int64
+	Sum          uint64 // that of the last part
+}
+
+// Follows reports whether the keyspace is linked and takes no writes of its own.
+func (l Link) Follows() bool { return l.State != None && l.State != Switched }
+
+// Replays reports whether the keyspace takes the changes of its source.
+func (l Link) Replays() bool { return l.State == Following || l.State == Switching }
+
+// Inherit returns what becomes of l in a cluster that is restored from a snapshot. The original may still run, or may have switched
+// since. So the result has no attempt with which to fence or unfence the source, and takes no writes unless l did.
+func (l Link) Inherit() Link {
+	if !l.Follows() {
+		return Link{}
+	}
+	return Link{
+		Source: l.Source, State: Diverged, ClusterID: l.ClusterID, Since: l.Since, Cause: CauseInherited,
+		Reason: "the cluster was restored from a snapshot in which this keyspace had not switched, so it is not known which side has the latest writes",
+	}
+}
+
+// The fields of a Source.
+const (
+	sourceEndpoint = iota + 1 // repeated
+	sourceCredentials
+	sourceForward
+	sourceOptions
+)
+
+// Check returns why s cannot be stored, or nil.
+func (s Source) Check() error {
+	if len(s.Endpoints) == 0 {
+		return errors.New("the source has no endpoint")
+	}
+	if size := len(s.append(nil)); size > MaxSource {
+		return fmt.Errorf("the source's endpoints and the path of its credentials take %d bytes, and the limit is %d: name fewer endpoints", size, MaxSource)
+	}
+	return nil
+}
+
+func (s Source) append(b []byte) []byte {
+	for _, e := range s.Endpoints {
+		b = mvccwire.AppendBytes(b, sourceEndpoint, []byte(e))
+	}
+	b = appendText(b, sourceCredentials, s.Credentials)
+	return appendText(mvccwire.AppendBool(b, sourceForward, s.Forward), sourceOptions, string(s.Options))
+}
+
+func appendText(b []byte, number int, text string) []byte {
+	if text == "" {
+		return b
+	}
+	return mvccwire.AppendBytes(b, number, []byte(text))
+}
+
+func readSource(message []byte) (s Source, _ error) {
+	if len(message) > MaxSource {
+		return s, mvccwire.ErrMalformed
+	}
+	f := mvccwire.Fields{Rest: message}
+	for f.Next() {
+		switch f.Number {
+		case sourceEndpoint:
+			s.Endpoints = append(s.Endpoints, string(f.Bytes))
+		case sourceCredentials:
+			s.Credentials = string(f.Bytes)
+		case sourceForward:
+			s.Forward = f.Int != 0
+		case sourceOptions:
+			s.Options = append([]byte(nil), f.Bytes...)
+		}
+	}
+	return s, f.Err
+}
+
+// The fields of a Link.
+const (
+	linkState = iota + 1
+	linkClusterID
+	linkAuthRevision
+	linkAttempt
+	linkFinal
+	linkSince
+	linkCompared
+	linkComparedAt
+	linkSuccessor
+	linkStagedParts
+	linkStagedBytes
+	linkStagedSum
+	linkPromoted
+	linkFenced
+	linkUnlifted // repeated
+	linkSource
+	linkCause
+	linkReason
+)
+
+// appendInts appends each number as the field of its index.
+func appendInts(b []byte, numbers []int64) []byte {
+	for field, n := range numbers {
+		b = mvccwire.AppendInt(b, field, n)
+	}
+	return b
+}
+
+// Append appends the encoding of l, which is empty for the zero Link.
+func (l Link) Append(b []byte) []byte {
+	b = appendInts(b, []int64{
+		linkState: int64(l.State), linkClusterID: int64(l.ClusterID), linkAuthRevision: int64(l.AuthRevision), linkAttempt: int64(l.Attempt),
+		linkFinal: l.Final, linkSince: l.Since, linkCompared: l.Compared, linkComparedAt: l.ComparedAt, linkSuccessor: int64(l.Successor),
+		linkStagedParts: l.Staged.Parts, linkStagedBytes: l.Staged.Bytes, linkStagedSum: int64(l.Staged.Sum),
+	})
+	b = mvccwire.AppendBool(mvccwire.AppendBool(b, linkPromoted, l.Promoted), linkFenced, l.Fenced)
+	for _, attempt := range l.Unlifted {
+		b = mvccwire.AppendInt(b, linkUnlifted, int64(attempt))
+	}
+	b = appendText(b, linkSource, string(l.append(nil)))
+	return appendText(appendText(b, linkCause, l.Cause), linkReason, l.Reason)
+}
+
+// Read decodes what Link.Append wrote. The result shares no memory with message.
+func Read(message []byte) (Link, error) {
+	var n [linkFenced + 1]int64
+	var b [linkReason + 1][]byte
+	if len(message) == 0 {
+		return Link{}, nil
+	}
+	if len(message) > MaxLink || mvccwire.Decode(message, n[:], b[:]) != nil || n[linkState] < int64(Copying) || n[linkState] > int64(Diverged) {
+		return Link{}, mvccwire.ErrMalformed
+	}
+	source, err := readSource(b[linkSource])
+	l := Link{
+		Source: source, State: State(n[linkState]), ClusterID: uint64(n[linkClusterID]), AuthRevision: uint64(n[linkAuthRevision]),
+		Attempt: uint64(n[linkAttempt]), Final: n[linkFinal], Promoted: n[linkPromoted] != 0, Fenced: n[linkFenced] != 0, Since: n[linkSince],
+		Cause: string(b[linkCause]), Reason: string(b[linkReason]), Compared: n[linkCompared], ComparedAt: n[linkComparedAt],
+		Successor: uint64(n[linkSuccessor]), Staged: Staged{n[linkStagedParts], n[linkStagedBytes], uint64(n[linkStagedSum])},
+	}
+	for f := (mvccwire.Fields{Rest: message}); f.Next(); {
+		if f.Number == linkUnlifted {
+			l.Unlifted = append(l.Unlifted, uint64(f.Int))
+		}
+	}
+	if err != nil || len(l.Unlifted) > MaxUnlifted || len(l.Cause) > maxCause || len(l.Reason) > maxReason {
+		return Link{}, mvccwire.ErrMalformed
+	}
+	return l, nil
+}

@@ -1,0 +1,195 @@
+package linkwire
+
+import (
+	"encoding/binary"
+	"hash/crc64"
+	"slices"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+// PlaceholderTTL is the TTL in seconds of a lease that the keyspace grants by itself, because a replayed put names it.
+const PlaceholderTTL = 61
+
+// The message of mvccwire.OpReplay is a list of these fields. They are applied in order, and all or none of them.
+const (
+	ItemTerm    = iota + 1 // see InTerm
+	ItemGrant              // a Lease
+	ItemDrop               // the id of a lease
+	ItemCompact            // a revision
+	ItemWhole              // a Piece that is whole
+	ItemPart               // a Piece of a larger message
+	ItemAmend              // see Amend
+	ItemTime               // of the proposal, in Unix milliseconds; it becomes Link.Since if the command diverges
+)
+
+// The fields of the message of a revision, in the order of its events.
+const (
+	EventPut    = iota + 1 // etcd's KeyValue
+	EventDelete            // a key
+)
+
+// The fields of the message that replaces users and roles.
+const (
+	UsersRevision = iota + 1
+	UsersEnabled
+	UsersUser // repeated
+	UsersRole // repeated
+)
+
+// Lease is a lease of the source, with the TTL that it was granted.
+type Lease struct{ ID, TTL int64 }
+
+// The fields of a Lease.
+const (
+	leaseID = iota + 1
+	leaseTTL
+)
+
+// ReadLease decodes an ItemGrant.
+func ReadLease(item []byte) (Lease, error) {
+	var n [leaseTTL + 1]int64
+	err := mvccwire.Decode(item, n[:], nil)
+	return Lease{n[leaseID], n[leaseTTL]}, err
+}
+
+// Piece carries the message of a revision or of the users, or a part of it. Parts may be cut anywhere, even inside a value.
+type Piece struct {
+	Revision int64 // 0 for the users
+	Body     []byte
+	// Growth is about the bytes that applying the piece writes. It serves the admission before the log, and has no effect.
+	Growth int64
+
+	// Only a part has these.
+	Index int64
+	Sum   uint64 // see SumAfter
+	Last  bool
+}
+
+// The fields of a Piece.
+const (
+	pieceRevision = iota + 1
+	pieceGrowth
+	pieceIndex
+	pieceSum
+	pieceLast
+	pieceBody
+)
+
+// SumAfter returns the checksum of the message up to the end of p, given that of the part before. It keeps the parts of two
+// messages from being joined.
+func (p Piece) SumAfter(previous uint64) uint64 {
+	if p.Index == 0 {
+		previous = uint64(p.Revision)
+	}
+	return crc64.Update(previous, crc64.MakeTable(crc64.ECMA), p.Body)
+}
+
+func (p Piece) appendAs(b []byte, item int) []byte {
+	var buffer [64]byte
+	head := appendInts(buffer[:0], []int64{pieceRevision: p.Revision, pieceGrowth: p.Growth, pieceIndex: p.Index, pieceSum: int64(p.Sum)})
+	head = mvccwire.AppendLength(mvccwire.AppendBool(head, pieceLast, p.Last), pieceBody, len(p.Body))
+	return append(append(mvccwire.AppendLength(b, item, len(head)+len(p.Body)), head...), p.Body...)
+}
+
+// ReadPiece decodes an ItemWhole or ItemPart. Body is part of item.
+func ReadPiece(item []byte) (Piece, error) {
+	var n [pieceLast + 1]int64
+	var b [pieceBody + 1][]byte
+	err := mvccwire.Decode(item, n[:], b[:])
+	return Piece{
+		Revision: n[pieceRevision], Body: b[pieceBody], Growth: n[pieceGrowth], Index: n[pieceIndex], Sum: uint64(n[pieceSum]), Last: n[pieceLast] != 0,
+	}, err
+}
+
+// Leases returns the commands that drop and grant leases, without making a revision. Granting a known lease corrects its TTL.
+// A lease that has keys is not dropped, since the source's deletes are yet to come.
+func Leases(grant []Lease, drop []int64) [][]byte {
+	var e Encoder
+	for _, id := range drop {
+		e.command = mvccwire.AppendInt(e.open(), ItemDrop, id)
+	}
+	for _, l := range grant {
+		e.Lease(l.ID, l.TTL)
+	}
+	return e.Flush()
+}
+
+// Compact returns the command that compacts at a revision, unless the keyspace is compacted that far.
+func Compact(revision int64) []byte {
+	return binary.AppendUvarint([]byte{byte(mvccwire.OpReplay), ItemCompact << 3}, uint64(revision)) // also 0, which shows in HashKV
+}
+
+// Users returns the commands that replace all users and roles at once. Those are encoded as etcd stores them. A user whose password
+// stays the same stays logged in. The commands do nothing if sourceRevision is not 0 and lies before Link.AuthRevision.
+func Users(sourceRevision uint64, enabled bool, users, roles [][]byte) [][]byte {
+	var e Encoder
+	body := mvccwire.AppendBool(mvccwire.AppendInt(nil, UsersRevision, int64(sourceRevision)), UsersEnabled, enabled)
+	for _, u := range users {
+		body = mvccwire.AppendBytes(body, UsersUser, u)
+	}
+	for _, r := range roles {
+		body = mvccwire.AppendBytes(body, UsersRole, r)
+	}
+	e.piece.Body = body
+	e.cutParts()
+	e.endPiece()
+	return e.Flush()
+}
+
+// Amend returns a command that runs the message of a Txn whatever the state of the link. Salvage removes its stand-ins with it.
+func Amend(txn []byte) []byte {
+	return mvccwire.AppendBytes([]byte{byte(mvccwire.OpReplay)}, ItemAmend, txn)
+}
+
+// InTerm returns a command of this package that counts only in a log entry of that term, unless the term is 0. Otherwise
+// a deposed leader, whose proposals are forwarded, could bring back a lease or a password.
+func InTerm(command []byte, term uint64) []byte {
+	return mvccwire.AppendInt(slices.Clip(command), ItemTerm, int64(term))
+}
+
+// items returns the fields of a replay command, and none of any other.
+func items(command []byte) mvccwire.Fields {
+	if len(command) == 0 || mvccwire.Op(command[0]) != mvccwire.OpReplay {
+		return mvccwire.Fields{}
+	}
+	return mvccwire.Fields{Rest: command[1:]}
+}
+
+// Growth returns about how many bytes a replay command adds to the keyspace's file.
+func Growth(command []byte) (size int64) {
+	for f := items(command); f.Next(); {
+		switch f.Number {
+		case ItemGrant:
+			size += entryBytes
+		case ItemWhole, ItemPart:
+			p, _ := ReadPiece(f.Bytes) // the keyspace refuses a malformed one
+			size += p.Growth
+		}
+	}
+	return size
+}
+
+// Compacts reports whether Compact has made a command.
+func Compacts(command []byte) bool {
+	f := items(command)
+	return f.Next() && f.Number == ItemCompact
+}
+
+// Leaps reports whether a command may raise the revision by more than one.
+func Leaps(command []byte) bool {
+	return len(command) > 0 && (mvccwire.Op(command[0]) == mvccwire.OpReplay || mvccwire.Op(command[0]) == mvccwire.OpLink)
+}
+
+// Through returns a command without the revisions after last that it replays, and whether it had any.
+func Through(command []byte, last int64) (_ []byte, shortened bool) {
+	f := items(command)
+	for rest := f.Rest; f.Next(); rest = f.Rest {
+		if p, _ := ReadPiece(f.Bytes); f.Number == ItemWhole && p.Revision > last {
+			var n [ItemTerm + 1]int64
+			_ = mvccwire.Decode(rest, n[:], nil) // the leader has checked it
+			return InTerm(command[:len(command)-len(rest)], uint64(n[ItemTerm])), true
+		}
+	}
+	return command, false
+}

@@ -1,0 +1,191 @@
+package mvcc
+
+import (
+	"cmp"
+	"fmt"
+
+	"flotilla"
+	"flotilla/internal/linkwire"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+)
+
+// A keyspace that follows a source must stay equal to it. What a node believes about the link may be out of date, so the machine
+// itself refuses whatever would make the two differ, in the order of the log. No command makes a link: a keyspace gets it with its
+// first state, and so never takes a client's write before it.
+
+// Link returns the keyspace's link from memory. It is exported for flotilla's own packages.
+func (m *Machine) Link() linkwire.Link { return m.view.Load().currentLink() }
+
+func (h *head) currentLink() linkwire.Link {
+	if h.link == nil {
+		return linkwire.Link{}
+	}
+	return *h.link
+}
+
+func (h *head) setLink(l linkwire.Link) {
+	if h.Link, h.link = string(l.Append(nil)), nil; l.State != linkwire.None {
+		h.link = &l
+	}
+}
+
+// decodeLink completes a head that was read from a file or a snapshot.
+func (h *head) decodeLink() error {
+	l, err := linkwire.Read([]byte(h.Link))
+	if err != nil {
+		return fmt.Errorf("%w: malformed link", state.ErrInvalid)
+	}
+	h.setLink(l)
+	return nil
+}
+
+// linkRefusal returns why a linked keyspace cannot serve a client by itself, or nil.
+func (h *head) linkRefusal() error {
+	switch h.link.State {
+	case linkwire.Switched:
+		return nil
+	case linkwire.Copying:
+		return mvccwire.ErrCopying
+	case linkwire.Diverged:
+		return mvccwire.ErrDiverged
+	}
+	return mvccwire.ErrFollowing
+}
+
+// guardCommand refuses the commands that only the source may carry out.
+func (h *head) guardCommand(op mvccwire.Op, message []byte) error {
+	switch {
+	case h.link == nil:
+	case op == mvccwire.OpAuth:
+		return mvccwire.ErrUsersLinked
+	case isClientWrite(op, message) || op == mvccwire.OpCompact || op == mvccwire.OpLeaseExpire:
+		return h.linkRefusal()
+	}
+	return nil
+}
+
+// guardQuery refuses the queries to which the source might give a later answer, unless they allow a stale one.
+func (h *head) guardQuery(op mvccwire.Op, message []byte) error {
+	if h.link == nil || !h.link.Follows() {
+		return nil
+	}
+	var stale bool
+	switch op {
+	case mvccwire.OpRange, mvccwire.OpRangeChunk, mvccwire.OpTxn:
+		traits, err := Check(mvccwire.Request(op, message), MaxTxnOps)
+		if err != nil {
+			return err
+		}
+		stale = traits.Serializable
+	case mvccwire.OpLeaseInfo, mvccwire.OpLeases:
+		stale = !h.link.Forward // a standby has no other way to show its leases
+	case mvccwire.OpMayRenew:
+		if h.Retired {
+			return mvccwire.ErrRetired
+		}
+		return h.linkRefusal()
+	default:
+		return nil
+	}
+	switch barrier, inspects := linkwire.ReadBarrier(message); {
+	case inspects:
+	case !h.link.Replays() || barrier == 0 && !stale:
+		return h.linkRefusal()
+	case barrier > h.Revision:
+		return mvccwire.ErrBehindSource
+	}
+	return nil
+}
+
+// linkCommand carries out OpLink or OpReplay.
+func (d *draft) linkCommand(c flotilla.Command) error {
+	op, message := split(c.Data)
+	var n [linkwire.ItemTerm + 1]int64
+	var b [linkwire.ItemAmend + 1][]byte
+	if err := mvccwire.Decode(message, n[:], b[:]); err != nil {
+		return err
+	}
+	switch term := flotilla.Term(n[linkwire.ItemTerm]); {
+	case term != 0 && term != c.Term:
+		return mvccwire.ErrLinkChanged
+	case op == mvccwire.OpReplay && b[linkwire.ItemAmend] != nil:
+		d.exact = false
+		return d.writeKeys(mvccwire.OpTxn, b[linkwire.ItemAmend])
+	case op == mvccwire.OpReplay:
+		return d.replay(message)
+	}
+	change, err := linkwire.ReadChange(message)
+	if err == nil {
+		err = d.changeLink(change)
+	}
+	d.out = append(d.out, d.Link...)
+	return err
+}
+
+func (d *draft) changeLink(c linkwire.Change) error {
+	before := d.currentLink()
+	next, err := before.After(c, d.Revision)
+	switch takesOver := next.State != before.State && (c.Step == linkwire.Begin || c.Step == linkwire.Commit || c.Step == linkwire.Promote); {
+	case err != nil:
+		return err
+	case !takesOver:
+	case d.Retired: // here and under the alarm, neither side would take writes afterwards
+		return mvccwire.ErrRetired
+	case d.alarmed(alarmCorrupt):
+		return mvccwire.ErrCorrupt
+	case c.Step == linkwire.Promote:
+		if d.Bump(c.Bump) != nil {
+			return mvccwire.ErrMalformed
+		}
+		d.reclaimed = d.obsolete
+	}
+	if d.setLink(next); d.link != nil && !next.Replays() {
+		d.dropParts()
+	}
+	return nil
+}
+
+// answerMayWrite answers OpMayWrite. The caller is that of the command, or else that of the query.
+func (d *draft) answerMayWrite(message []byte) error {
+	var b [linkwire.MayWriteCommand + 1][]byte
+	err := mvccwire.Decode(message, nil, b[:])
+	op, request := split(b[linkwire.MayWriteCommand])
+	if _, _, found := mvccwire.CutCaller(request); found && !d.caller.limited {
+		err = cmp.Or(err, d.identify(op, request))
+	}
+	switch {
+	case err != nil:
+		return err
+	case d.Retired:
+		return mvccwire.ErrRetired
+	case d.link != nil && d.link.Follows() && !d.link.Replays():
+		return d.linkRefusal()
+	case d.alarmed(alarmCorrupt) && isCommand(op) && op != mvccwire.OpLeaseRenew:
+		return mvccwire.ErrCorrupt
+	}
+	d.out = append(d.out, d.Link...)
+	return d.permitRequest(op, request)
+}
+
+// permitRequest checks the form of a request that can be forwarded, and the caller's rights to all of it.
+func (d *draft) permitRequest(op mvccwire.Op, message []byte) error {
+	switch op {
+	case mvccwire.OpPut:
+		p, err := parsePut(message)
+		return cmp.Or(err, d.permitPut(&p))
+	case mvccwire.OpDeleteRange:
+		r, err := parseDelete(message)
+		return cmp.Or(err, d.permitDelete(&r))
+	case mvccwire.OpTxn:
+		t, err := parseTxn(message, MaxTxnOps)
+		if err != nil {
+			return err
+		}
+		return d.permitTxn(&t)
+	case mvccwire.OpCompact, mvccwire.OpLeaseGrant, mvccwire.OpLeaseRevoke, mvccwire.OpLeaseRenew, mvccwire.OpLeaseInfo, mvccwire.OpLeases:
+		n, err := parseNumbers(message)
+		return cmp.Or(err, d.permitOther(op, n))
+	}
+	return mvccwire.ErrMalformed
+}

@@ -1,0 +1,184 @@
+package mvcc
+
+import (
+	"fmt"
+
+	"flotilla/internal/linkwire"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+)
+
+// divergence says which event of the source does not fit the copy. Its text becomes part of the state.
+type divergence string
+
+func (d divergence) Error() string { return string(d) }
+
+// diverges names the key in ASCII, because what %q prints depends on the Unicode tables of the Go version.
+func (d *draft) diverges(key []byte, what string) error {
+	const shown = 60
+	name := fmt.Sprintf("%+q", key[:min(len(key), shown)])
+	if len(key) > shown {
+		name += "..."
+	}
+	return divergence(fmt.Sprintf("at revision %d the key %s %s", d.Revision+1, name, what))
+}
+
+// noteDivergence ends the replay for good. The command that has met the divergence must have been undone.
+func (d *draft) noteDivergence(reason divergence, command []byte) error {
+	var n [linkwire.ItemTime + 1]int64
+	_ = mvccwire.Decode(command[1:], n[:], nil) // linkCommand has checked it
+	c := linkwire.Change{Step: linkwire.Diverge, Cause: linkwire.CauseReplay, Reason: string(reason), Time: n[linkwire.ItemTime]}
+	_ = d.changeLink(c) // a link that replays can always diverge
+	return mvccwire.ErrDiverged
+}
+
+// replay carries out OpReplay. Its error is a Refusal or a divergence.
+func (d *draft) replay(message []byte) (err error) {
+	if !d.currentLink().Replays() {
+		return mvccwire.ErrLinkChanged
+	} else if d.alarmed(alarmCorrupt) {
+		return mvccwire.ErrCorrupt
+	}
+	for f := (mvccwire.Fields{Rest: message}); err == nil && d.data.Err == nil && f.Next(); {
+		switch f.Number {
+		case linkwire.ItemTerm, linkwire.ItemTime:
+		case linkwire.ItemGrant:
+			var l linkwire.Lease
+			if l, err = linkwire.ReadLease(f.Bytes); err == nil {
+				err = d.replayGrant(l.ID, l.TTL)
+			}
+		case linkwire.ItemDrop:
+			d.replayDrop(f.Int)
+		case linkwire.ItemCompact:
+			if f.Int > d.Compacted {
+				err = d.compact(f.Int)
+			}
+		case linkwire.ItemWhole, linkwire.ItemPart:
+			err = d.replayPiece(f)
+		default:
+			err = mvccwire.ErrMalformed
+		}
+		d.spillIfFull()
+	}
+	return err
+}
+
+// fieldSource calls use with each field of a message, and stops at the first error. A field's bytes are valid during that call.
+type fieldSource func(use func(mvccwire.Fields) error) error
+
+func fieldsOf(message []byte) fieldSource {
+	return func(use func(mvccwire.Fields) error) error {
+		f := mvccwire.Fields{Rest: message}
+		for f.Next() {
+			if err := use(f); err != nil {
+				return err
+			}
+		}
+		return f.Err
+	}
+}
+
+func (d *draft) replayPiece(item mvccwire.Fields) error {
+	p, err := linkwire.ReadPiece(item.Bytes)
+	apply := d.replayRevision
+	switch {
+	case err != nil || p.Revision < 0:
+		return mvccwire.ErrMalformed
+	case p.Revision == 0:
+		apply = d.replaceUsers
+	case p.Revision <= d.Revision:
+		return nil
+	case p.Revision > d.Revision+1:
+		return mvccwire.ErrOutOfOrder
+	}
+	if item.Number == linkwire.ItemWhole {
+		return apply(fieldsOf(p.Body))
+	}
+	if err := d.addPart(p); err != nil || !p.Last {
+		return err
+	}
+	if err := apply(d.stagedFields); err != nil {
+		return err
+	}
+	d.dropParts()
+	return nil
+}
+
+// replayRevision stores events as the next revision, in the order and with the bytes that etcd has. So HashKV is equal.
+func (d *draft) replayRevision(events fieldSource) error {
+	if err := events(d.replayEvent); err != nil {
+		return err
+	} else if d.changes == 0 {
+		return mvccwire.ErrMalformed
+	}
+	d.Revision, d.changes = d.Revision+1, 0
+	return nil
+}
+
+func (d *draft) replayEvent(f mvccwire.Fields) error {
+	if len(f.Bytes) == 0 || len(f.Bytes) > state.MaxRecord || d.data.Err != nil {
+		return mvccwire.ErrMalformed
+	}
+	if f.Number == linkwire.EventDelete {
+		old := d.latest(f.Bytes)
+		if !old.exists() {
+			return d.diverges(f.Bytes, "is deleted at the source, and does not exist in the copy")
+		}
+		d.change(old, mvccwire.KeyValue{Key: f.Bytes})
+		return nil
+	}
+	kv, err := mvccwire.ReadKeyValue(f.Bytes)
+	if err != nil || f.Number != linkwire.EventPut || len(kv.Key) == 0 || kv.ModRevision != d.Revision+1 {
+		return mvccwire.ErrMalformed
+	}
+	return d.replayPut(kv)
+}
+
+func (d *draft) replayPut(kv mvccwire.KeyValue) error {
+	old, created := d.replaced(kv.Key), kv.ModRevision
+	if old.exists() {
+		created = old.created
+	}
+	if kv.Version != old.count+1 || kv.CreateRevision != created {
+		return d.diverges(kv.Key, fmt.Sprintf("has version %d and create revision %d at the source, and would have %d and %d in the copy",
+			kv.Version, kv.CreateRevision, old.count+1, created))
+	}
+	if kv.Lease != 0 {
+		if _, found := d.lease(kv.Lease); !found {
+			d.leases++
+			d.stamp(Lease{ID: kv.Lease, TTL: linkwire.PlaceholderTTL})
+		}
+	}
+	if d.change(old, kv); d.head.room() < 0 {
+		return mvccwire.ErrNoSpace
+	}
+	return nil
+}
+
+func (d *draft) replayGrant(id, ttl int64) error {
+	ttl = max(ttl, 1)
+	switch l, found := d.lease(id); {
+	case id == 0 || ttl > state.MaxTTL:
+		return mvccwire.ErrMalformed
+	case !found && d.head.room() < leaseOverhead:
+		return mvccwire.ErrNoSpace
+	case !found:
+		d.leases++
+	case l.TTL == ttl:
+		return nil
+	}
+	d.stamp(Lease{ID: id, TTL: ttl})
+	return nil
+}
+
+// replayDrop leaves a lease that has keys, because deleting them would spend a revision.
+func (d *draft) replayDrop(id int64) {
+	hasKeys := false
+	d.eachAttached(id, nil, func([]byte) bool {
+		hasKeys = true
+		return false
+	})
+	if !hasKeys {
+		_ = d.revoke(id) // it may be gone already
+	}
+}

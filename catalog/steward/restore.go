@@ -147,6 +147,46 @@ func successorName(name string) string {
 // ReplaceKeyspaceState is ImportKeyspaceState for a name that may be taken; see RestoreOptions.Replace. It returns the new group, and the
 // name under which the old one is kept, if there was one. After an error the name is as it was, except perhaps with CodeUnknownOutcome.
 func (a *Admin) ReplaceKeyspaceState(ctx context.Context, name string, state io.Reader) (id wire.GroupID, oldName string, err error) {
+	return a.replaceState(ctx, name, state, func(context.Context, wire.GroupID) (wire.GroupID, error) {
+		old, _ := a.s.cfg.Meta.View().Keyspace(name)
+		return old, nil
+	})
+}
+
+// SucceedKeyspace is ReplaceKeyspaceState, but takes the name only from the group old, and only if confirm agrees once the successor
+// is ready. It is exported for package server/keyspaces, as is DiscardKeyspace.
+func (a *Admin) SucceedKeyspace(ctx context.Context, name string, old wire.GroupID, state io.Reader,
+	confirm func(ctx context.Context, successor wire.GroupID) error,
+) (wire.GroupID, error) {
+	id, _, err := a.replaceState(ctx, name, state, func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error) {
+		if err := confirm(ctx, successor); err != nil {
+			return 0, &wire.Error{Code: wire.CodeConflict, Cause: err, Detail: "nothing was replaced"}
+		}
+		return old, nil
+	})
+	return id, err
+}
+
+// DiscardKeyspace deletes a keyspace that was replaced, or a successor that has not got its name yet. It refuses any other.
+func (a *Admin) DiscardKeyspace(ctx context.Context, id wire.GroupID) error {
+	if _, err := a.Settings(ctx); err != nil { // this brings the catalog here up to date
+		return err
+	}
+	name := a.s.cfg.Meta.View().NameOf(id)
+	if name == "" {
+		return nil
+	}
+	r, err := a.s.propose(ctx, catalog.Discard{ID: id, Name: name})
+	if err == nil && r.Outcome.Refused() {
+		return &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the keyspace has been replaced meanwhile: try again"}
+	}
+	return err
+}
+
+// replaceState asks holder which group is to lose the name, just before that happens.
+func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
+	holder func(ctx context.Context, successor wire.GroupID) (wire.GroupID, error),
+) (id wire.GroupID, oldName string, err error) {
 	staged, err := a.s.cfg.Keyspaces.StageState(ctx, state)
 	if err != nil {
 		return 0, "", unstaged(err)
@@ -161,8 +201,12 @@ func (a *Admin) ReplaceKeyspaceState(ctx context.Context, name string, state io.
 	}
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapPatience)
 	defer cancel()
+	var old wire.GroupID
 	if err == nil {
-		oldName, err = a.s.swap(ctx, id, name)
+		old, err = holder(ctx, id)
+	}
+	if err == nil {
+		oldName, err = a.s.swap(ctx, id, old, name)
 	}
 	if err != nil && wire.CodeOf(err) != wire.CodeUnknownOutcome {
 		_, _ = a.s.propose(ctx, catalog.Discard{ID: id, Name: successor.Name}) // otherwise it goes after a day
@@ -194,9 +238,8 @@ func (s *Steward) prepareSwap(ctx context.Context, id wire.GroupID, name string)
 	return nil
 }
 
-// swap gives a name to the successor id, and returns the name of the keyspace that had it.
-func (s *Steward) swap(ctx context.Context, id wire.GroupID, name string) (oldName string, _ error) {
-	old, _ := s.cfg.Meta.View().Keyspace(name)
+// swap moves a name from old, which may be 0, to the successor id. It returns the name that old has then.
+func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (oldName string, _ error) {
 	oldName = derivedName(name, replacedSuffix(old))
 	r, err := s.insist(ctx, catalog.Swap{ID: id, Old: old, Name: name, OldName: oldName, Until: time.Now().Add(keepReplaced).Unix()})
 	switch {

@@ -188,7 +188,7 @@ func (c *compactor) observe(g flotilla.GroupID) (*timeline, compaction) {
 	}
 	now := time.Now() // after Summary, so that the revision is at least this old
 	line.note(p, s.Revision, now)
-	if !leads || suspended {
+	if !leads || suspended || machine.Link().Follows() { // a follower takes the compactions of its source
 		return line, compaction{}
 	}
 	return line, compaction{line.due(s, now), p}

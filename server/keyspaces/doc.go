@@ -97,6 +97,12 @@
 //	remains.go        fetching one from what is left of a keyspace without a majority
 //	logtail.go        adding the writes that such a replica has stored but not applied
 //
+// Following a source:
+//
+//	link.go           reading and changing a keyspace's link, and proposing replays
+//	linkleader.go     starting the work for each linked keyspace that this node leads
+//	linkcopy.go       making a linked keyspace from a snapshot, and replacing it by a newer copy
+//
 // Backups:
 //
 //	restore.go        restoring, copying and hashing a keyspace

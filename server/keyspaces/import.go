@@ -11,6 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/diskspace"
+	"flotilla/internal/fair"
 	"flotilla/internal/guard"
 	"flotilla/internal/level"
 	"flotilla/internal/pause"
@@ -38,8 +39,25 @@ func (n *Node) Import(ctx context.Context, name string, r io.Reader, quota int64
 // producer writes the state of a new keyspace to w.
 type producer func(ctx context.Context, w io.Writer) (etcdfile.Summary, error)
 
+// converted returns the producer of the state in a snapshot of etcd.
+func (n *Node) converted(share *fair.Share, snapshot io.Reader, quota int64) producer {
+	return func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
+		return etcdfile.ToState(ctx, w, share.Reader(ctx, snapshot), n.files.dir, quota)
+	}
+}
+
 // create makes a keyspace of what produce writes. With replace it takes the name from the keyspace that has it.
 func (n *Node) create(ctx context.Context, name string, replace bool, produce producer) (flotilla.Imported, error) {
+	share := n.tenants.scheduler.Share() // the keyspace has no group yet
+	return n.createBy(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (flotilla.Imported, error) {
+		return n.adopt(ctx, name, replace, r)
+	})
+}
+
+// createBy has adopt make a keyspace of what produce writes.
+func (n *Node) createBy(ctx context.Context, name string, share *fair.Share, produce producer,
+	adopt func(context.Context, io.Reader) (flotilla.Imported, error),
+) (flotilla.Imported, error) {
 	if err := n.files.imports.Acquire(ctx, 1); err != nil {
 		return flotilla.Imported{}, err
 	}
@@ -53,7 +71,6 @@ func (n *Node) create(ctx context.Context, name string, replace bool, produce pr
 	from, to := io.Pipe()
 	defer from.Close() // these two release the producer if adopt panics
 	defer cancel()
-	share := n.tenants.scheduler.Share() // the keyspace has no group yet
 	producing.Go(func() {
 		defer n.guard.Recover(guard.NoGroup, "an import", nil)
 		buffered := bufio.NewWriterSize(share.Writer(ctx, to), handOverBytes)
@@ -73,7 +90,7 @@ func (n *Node) create(ctx context.Context, name string, replace bool, produce pr
 			cancel()
 		}
 	})
-	made, err := n.adopt(ctx, name, replace, share.Reader(ctx, bufio.NewReaderSize(from, handOverBytes)))
+	made, err := adopt(ctx, share.Reader(ctx, bufio.NewReaderSize(from, handOverBytes)))
 	cancel()
 	from.CloseWithError(context.Canceled)
 	producing.Wait()

@@ -13,6 +13,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/guard"
+	"flotilla/internal/linkwire"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
 	"flotilla/mvcc/mvccwire"
@@ -47,6 +48,8 @@ type leases struct {
 	// unread has the groups whose leases must be read from their machine.
 	unread   map[flotilla.GroupID]*leaseReading
 	expiring int // goroutines in expire
+	// following has the groups whose leases expire at a source. Those in switched have stopped following, and wait for noteLeader.
+	following, switched map[flotilla.GroupID]bool
 }
 
 // leaseReading says at which id and when the reading of a machine's leases goes on.
@@ -58,6 +61,7 @@ type leaseReading struct {
 func newLeases(n *Node, memory int64) *leases {
 	l := &leases{node: n, began: time.Now(), queue: expiry.NewWithin(memory / leasesPart), unread: map[flotilla.GroupID]*leaseReading{}}
 	l.room.node, l.renewals.waiting = n, map[flotilla.GroupID][]renewal{}
+	l.following, l.switched = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]bool{}
 	l.postponed.Interval = time.Minute
 	n.store.Observe(mvcc.Observer{Leased: l.leased, LeaseEnded: l.ended, Replaced: l.replaced, Ended: l.replaced})
 	return l
@@ -76,7 +80,7 @@ func (l *leases) start() {
 	imports, seen := map[flotilla.GroupID]bool{}, l.node.host.View()
 	l.node.every(expireEvery, func() {
 		seen = l.followSuspensions(seen)
-		for _, g := range append(changes().Take(), slices.Collect(maps.Keys(imports))...) {
+		for _, g := range slices.Concat(changes().Take(), slices.Collect(maps.Keys(imports)), l.justSwitched()) {
 			if l.importing(g) { // the feed does not tell when that ends
 				imports[g] = true
 			} else {
@@ -226,11 +230,35 @@ func (l *leases) noteLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term)
 	if s.Err != nil {
 		s.Leader = 0
 	}
-	if s.Leader != l.node.host.NodeID() || l.importing(g) || l.node.host.View().IsSuspended(g) {
+	if l.switched[g] {
+		delete(l.switched, g)
+		l.changeLocked(g, func() { l.queue.RenewAll(g, l.now()) })
+	}
+	if s.Leader != l.node.host.NodeID() || l.following[g] || l.importing(g) || l.node.host.View().IsSuspended(g) {
 		s.Term = 0
 	}
 	l.changeLocked(g, func() { l.queue.Lead(g, s.Term, l.now()) })
 	return s.Leader, s.Term
+}
+
+// noteLink keeps the leases of g from expiring while it follows a source. No keep-alive reaches them meanwhile, so they get their full
+// time afterwards. Every replica does that, because any may lead next.
+func (l *leases) noteLink(g flotilla.GroupID, link linkwire.Link) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if link.Follows() {
+		l.following[g] = true
+		l.changeLocked(g, func() { l.queue.Lead(g, 0, l.now()) })
+	} else if l.following[g] {
+		delete(l.following, g)
+		l.switched[g] = true
+	}
+}
+
+func (l *leases) justSwitched() []flotilla.GroupID {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return slices.Collect(maps.Keys(l.switched))
 }
 
 // followSuspensions stops the expiries of the keyspaces that were suspended since was, and gives the leases of those that were

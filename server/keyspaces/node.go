@@ -81,6 +81,7 @@ type Node struct {
 	// What proposals consult. Likewise safe for concurrent use.
 
 	claims claims
+	links  links
 
 	// shipper is nil without a continuous backup.
 	shipper atomic.Pointer[Shipper]
@@ -130,6 +131,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n.files, cfg.EtcdFiles = newFiles(filepath.Dir(dir)), n
 	n.compactor = newCompactor(n, filepath.Dir(dir))
 	n.register(cfg)
+	n.observeLinks()
 	n.changes.observe(n.store) // the link from Apply to the watches
 	return n, nil
 }

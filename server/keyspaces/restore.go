@@ -38,6 +38,9 @@ var _ steward.Restorer = (*Node)(nil)
 func (n *Node) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o flotilla.RestoreOptions) (flotilla.Imported, error) {
 	var live mvccwire.Summary
 	if o.Replace {
+		if err := n.refuseFollower(ctx, name); err != nil {
+			return flotilla.Imported{}, err
+		}
 		live = n.summaryOf(ctx, name)
 	}
 	if !o.State {
@@ -46,9 +49,7 @@ func (n *Node) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o 
 	rewrite := func(ctx context.Context, w io.Writer, r io.Reader) (etcdfile.Summary, error) {
 		return n.copyRestored(ctx, w, r, live.Revision, o)
 	}
-	convert := func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
-		return etcdfile.ToState(ctx, w, n.tenants.scheduler.Share().Reader(ctx, r), n.files.dir, o.Quota)
-	}
+	convert := n.converted(n.tenants.scheduler.Share(), r, o.Quota)
 	switch {
 	case o.State:
 		return n.create(ctx, name, o.Replace, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) { return rewrite(ctx, w, r) })
@@ -75,7 +76,10 @@ func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) 
 func copyState(w io.Writer, r io.Reader, edit func(*state.Head) error, added ...state.Lease) (s etcdfile.Summary, err error) {
 	counted := &counting.Writer{To: w}
 	err = state.Copy(counted, r, func(h *state.Head) error {
-		h.Retired = false // that holds for the group which had the state
+		if h.Link != "" {
+			s.Notes = []string{"the original was linked to a source; this keyspace is not, and takes writes of its own"}
+		}
+		h.Retired, h.Link = false, "" // these hold for the group which had the state
 		err := edit(h)
 		s.Revision, s.HasAuth = h.Revision, h.Auth.Revision != 0
 		return err

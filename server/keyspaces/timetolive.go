@@ -35,6 +35,9 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	if leader, _ := l.noteLeader(g); leader != l.node.host.NodeID() {
 		return nil, &flotilla.Error{Code: flotilla.CodeNotLeader, Group: g, Leader: leader}
 	}
+	if l.node.follows(g) { // the time runs at the source
+		return nil, nil
+	}
 	var left time.Duration
 	var known bool
 	guard.Locked(&l.mu, func() {

@@ -1,0 +1,124 @@
+package keyspaces
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/linkwire"
+	"flotilla/mvcc/mvccwire"
+)
+
+// The methods that deal with links are exported for flotilla's own packages. A program has no use for them.
+
+var errNoSpaceToReplay = &flotilla.Error{Code: flotilla.CodeStorage, Detail: "the disks of the keyspace's voters are nearly full: " + makeRoom}
+
+// LocalLink returns the link that the replica here has applied, from memory, and whether there is such a replica.
+func (n *Node) LocalLink(g flotilla.GroupID) (_ linkwire.Link, here bool) {
+	if m := n.store.Lookup(g); m != nil {
+		return m.Link(), true
+	}
+	return linkwire.Link{}, false
+}
+
+// follows reports whether the replica here follows a source.
+func (n *Node) follows(g flotilla.GroupID) bool {
+	l, _ := n.LocalLink(g)
+	return l.Follows()
+}
+
+// LinkChanged returns a channel that is closed when LocalLink may have changed. Take it before reading that.
+func (n *Node) LinkChanged(g flotilla.GroupID) <-chan struct{} { return n.links.signals.next(g) }
+
+// ReadLink is a linearizable read of a keyspace's link and revision, at any node.
+func (n *Node) ReadLink(ctx context.Context, g flotilla.GroupID) (_ linkwire.Link, revision int64, _ error) {
+	l, revision, err := linkIn(n.host.Group(g).Query(ctx, linkwire.Ask()))
+	if errors.Is(err, mvccwire.ErrMalformed) { // a replica of version 0.3 has answered, so the cluster has no links
+		err = nil
+	}
+	return l, revision, err
+}
+
+func linkIn(encoded []byte, err error) (l linkwire.Link, revision int64, _ error) {
+	if err != nil {
+		return l, 0, err
+	}
+	answer, err := mvccwire.ReadAnswer(encoded)
+	if err == nil {
+		l, err = linkwire.Read(answer.Message)
+	}
+	return l, answer.Revision, err
+}
+
+// ChangeLink commits a transition, and returns the link and the revision after it. Unless term is 0, it counts only in that term.
+// The error may be a mvccwire.Refusal.
+func (n *Node) ChangeLink(ctx context.Context, g flotilla.GroupID, term flotilla.Term, c linkwire.Change) (_ linkwire.Link, revision int64, _ error) {
+	if c.Step == linkwire.Begin || c.Step == linkwire.Promote || c.Step == linkwire.Configure || c.Step == linkwire.Seal {
+		if err := n.unseal(ctx, g); err != nil {
+			return linkwire.Link{}, 0, err
+		}
+	}
+	c.Time = time.Now().UnixMilli()
+	return linkIn(n.proposeInTerm(ctx, g, term, c.Command()))
+}
+
+// Replay commits replay commands one after the other, and returns the keyspace's revision after the last. It stops at the first
+// error, which may be a mvccwire.Refusal. If the disks have too little space, that has flotilla.CodeStorage.
+func (n *Node) Replay(ctx context.Context, g flotilla.GroupID, term flotilla.Term, commands ...[]byte) (revision int64, _ error) {
+	for _, command := range commands {
+		size := linkwire.Growth(command)
+		if size > 0 && !n.leases.room.admit(ctx, g, n.votersOf(g), size) {
+			if err := ctx.Err(); err != nil {
+				return revision, err
+			}
+			return revision, errNoSpaceToReplay
+		}
+		if size == 0 || n.leases.room.logLow.Load() {
+			if err := n.AdmitEntry(ctx, g); err != nil {
+				return revision, err
+			}
+		}
+		command = mvccwire.AppendInt(slices.Clip(command), linkwire.ItemTime, time.Now().UnixMilli())
+		encoded, err := n.proposeInTerm(ctx, g, term, command)
+		if err != nil {
+			return revision, err
+		}
+		answer, err := mvccwire.ReadAnswer(encoded)
+		if revision = answer.Revision; err != nil {
+			return revision, err
+		}
+	}
+	return revision, nil
+}
+
+func (n *Node) proposeInTerm(ctx context.Context, g flotilla.GroupID, term flotilla.Term, command []byte) ([]byte, error) {
+	if err := n.requireLevel(command); err != nil {
+		return nil, err
+	}
+	result, err := n.host.Group(g).Propose(ctx, linkwire.InTerm(command, uint64(term)))
+	return result.Value, err
+}
+
+// AwaitRevision waits until the replica here has a revision. It fails with mvccwire.ErrLinkChanged once that replays no more.
+func (n *Node) AwaitRevision(ctx context.Context, g flotilla.GroupID, revision int64) error {
+	for {
+		advanced, changed := n.changes.next(g), n.LinkChanged(g)
+		m := n.store.Lookup(g)
+		if m == nil {
+			return notServing(g)
+		}
+		if replays := m.Link().Replays(); m.Summary().Revision >= revision {
+			return nil
+		} else if !replays {
+			return mvccwire.ErrLinkChanged
+		}
+		select {
+		case <-advanced:
+		case <-changed:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}

@@ -1,0 +1,75 @@
+package keyspaces_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"testing"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/testenv"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// atEOF calls a function when a reader is first used up.
+type atEOF func()
+
+func (f atEOF) Read([]byte) (int, error) { f(); return 0, io.EOF }
+
+func TestLifeOfALinkedKeyspace(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		node := etcdtest.Simulate(t, etcdtest.Options{Nodes: 1}).Node(1)
+		n, admin, ctx := node.Keyspaces, node.Host.Admin(), t.Context()
+		check := func(_ any, err error) {
+			if t.Helper(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		runs := make(chan context.Context, 10)
+		n.RunLinks(func(ctx context.Context, _ flotilla.GroupID, _ flotilla.Term) { runs <- ctx; <-ctx.Done() })
+		var saved bytes.Buffer
+		check(admin.ExportKeyspace(ctx, "default", &saved))
+		snapshot := func() io.Reader { return bytes.NewReader(saved.Bytes()) }
+		empty, err := n.ImportLinked(ctx, "copy", nil, 0, linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}}, 7)
+		check(nil, err)
+		first := <-runs
+		made, err := n.CopyAgain(first, empty.Group, snapshot(), 7)
+		check(nil, err)
+		g, second := made.Group, <-runs
+		change := func(c linkwire.Change) {
+			if _, _, err := n.ChangeLink(ctx, g, 0, c); err != nil {
+				t.Errorf("%+v: %v", c, err)
+			}
+		}
+		users, err := n.UsersOf(ctx, g, snapshot(), 5)
+		check(nil, err)
+		check(n.Replay(ctx, g, 0, append(users, linkwire.Leases([]linkwire.Lease{{ID: 1, TTL: 20}}, nil)...)...))
+		time.Sleep(30 * time.Second)
+
+		twin, err := admin.CopyKeyspace(ctx, "copy", "twin", 0)
+		if l, _ := n.LocalLink(twin.Group); err != nil || l.State != linkwire.None {
+			t.Errorf("a copy has the link %+v: %v", l, err)
+		}
+		if _, err := admin.RestoreKeyspace(ctx, "copy", snapshot(), flotilla.RestoreOptions{Replace: true}); flotilla.CodeOf(err) != flotilla.CodeConflict {
+			t.Errorf("a restore over a follower: %v", err)
+		}
+		change(linkwire.Change{Step: linkwire.Seal, Successor: 999}) // as a leader leaves it that dies while it copies
+		promote := atEOF(func() { change(linkwire.Change{Step: linkwire.Promote, Attempt: 1, Bump: 10}) })
+		if _, err := n.CopyAgain(ctx, g, io.MultiReader(snapshot(), promote), 7); !errors.Is(err, mvccwire.ErrLinkChanged) {
+			t.Errorf("a copy that a promotion overtakes: %v", err)
+		}
+		if view := node.Host.View(); view.NameOf(g) != "copy" || len(view.Keyspaces()) != 3 || first.Err() == nil || second.Err() != nil {
+			t.Fatalf("keyspaces %v; the runs: %v, %v", view.Keyspaces(), first.Err(), second.Err())
+		}
+		change(linkwire.Change{Step: linkwire.Finish, Attempt: 1})
+		for _, want := range []int64{1, 0} {
+			if time.Sleep(15 * time.Second); n.Store().Lookup(g).Summary().Leases != want || second.Err() == nil {
+				t.Errorf("want %d leases, and the run ended: %+v, %v", want, n.Store().Lookup(g).Summary(), second.Err())
+			}
+		}
+	})
+}

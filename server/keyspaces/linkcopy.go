@@ -1,0 +1,162 @@
+package keyspaces
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/level"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/relay"
+	"flotilla/mvcc/etcdfile"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/mvcc/state"
+)
+
+// ImportLinked makes a keyspace that follows a source, from a snapshot of it. The link is part of the keyspace's first state.
+// Without a snapshot the keyspace is empty, and in the state linkwire.Copying until CopyAgain replaces it.
+func (n *Node) ImportLinked(ctx context.Context, name string, snapshot io.Reader, quota int64, source linkwire.Source, clusterID uint64) (flotilla.Imported, error) {
+	if err := source.Check(); err != nil {
+		return flotilla.Imported{}, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
+	}
+	if err := n.host.Admin().RequireLevel(ctx, level.Numbered, "following a source"); err != nil {
+		return flotilla.Imported{}, err
+	}
+	l, produce := linkwire.Link{Source: source, State: linkwire.Following, ClusterID: clusterID}, n.converted(n.tenants.scheduler.Share(), snapshot, quota)
+	if snapshot == nil {
+		l.State, produce = linkwire.Copying, func(_ context.Context, w io.Writer) (etcdfile.Summary, error) {
+			return etcdfile.Summary{}, state.NewWriter(w, state.Head{Revision: 1, Compacted: -1, Quota: quota}).Close()
+		}
+	}
+	return n.create(ctx, name, false, withLink(produce, l, 0))
+}
+
+// withLink adds a link to the state that produce writes, and refuses a state whose revision is below least.
+func withLink(produce producer, l linkwire.Link, least int64) producer {
+	return edited(produce, func(h *state.Head) error {
+		if h.Revision < least {
+			return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
+				"the source's snapshot has revision %d, and the copy has %d already: the source may have been restored", h.Revision, least)}
+		}
+		l.AuthRevision, l.Since = max(h.Auth.Revision, 1), time.Now().UnixMilli()
+		h.Link = string(l.Append(nil))
+		return nil
+	})
+}
+
+// CopyAgain replaces keyspace g, which has not begun to switch, by a new group that is made from a snapshot of its source.
+//
+// The name moves in group 0, and a switch is committed in g. If both happened, the writes after the switch would be lost. So g is
+// sealed through its own log just before the name moves, and is unsealed only after group 0 has deleted the new group.
+func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, clusterID uint64) (flotilla.Imported, error) {
+	old, _, err := n.ReadLink(ctx, g)
+	if err != nil {
+		return flotilla.Imported{}, err
+	} else if !old.Follows() || old.State == linkwire.Switching {
+		return flotilla.Imported{}, mvccwire.ErrLinkChanged
+	}
+	summary, err := latestSummary(ctx, n.host.Group(g))
+	if err != nil {
+		return flotilla.Imported{}, err
+	}
+	kept := func(l linkwire.Link) linkwire.Link {
+		return linkwire.Link{Source: l.Source, State: linkwire.Following, ClusterID: clusterID, Unlifted: l.Unlifted}
+	}
+	seal := func(ctx context.Context, successor flotilla.GroupID) error {
+		now, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Seal, Successor: uint64(successor)})
+		if err == nil && !bytes.Equal(kept(now).Append(nil), kept(old).Append(nil)) {
+			return mvccwire.ErrLinkChanged
+		}
+		return err
+	}
+	name, share := n.nameOf(g), n.Tenant(g).Share
+	produce := withLink(n.converted(share, snapshot, summary.Quota), kept(old), summary.Revision)
+	return n.createBy(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (made flotilla.Imported, err error) {
+		if made.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal); err == nil {
+			n.discardCopy(g)
+		}
+		return made, err
+	})
+}
+
+// discardCopy deletes a copy that a newer one has replaced, once the nodes know of that.
+func (n *Node) discardCopy(g flotilla.GroupID) {
+	told, cancel := context.WithTimeout(n.life, swappedPatience)
+	defer cancel()
+	n.retire(told, g) // so that it expires by itself if the deletion fails
+	relay.Unconfirmed(told, n.host, n.host.View())
+	ctx, cancel := context.WithTimeout(n.life, swappedPatience)
+	defer cancel()
+	if err := n.host.Admin().DiscardKeyspace(ctx, g); err != nil {
+		n.log.Warn("cannot delete a copy that a newer one has replaced", "group", g, "error", err)
+	}
+}
+
+// unseal gives up the newer copy for which the replica here is sealed, if there is one. It fails if that has taken the name.
+func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
+	l, _ := n.LocalLink(g)
+	if l.Successor == 0 {
+		return nil
+	}
+	if err := n.host.Admin().DiscardKeyspace(ctx, flotilla.GroupID(l.Successor)); err != nil {
+		return err
+	} else if !n.hasItsName(ctx, g) {
+		return mvccwire.ErrLinkChanged
+	}
+	_, _, err := n.ChangeLink(ctx, g, 0, linkwire.Change{Step: linkwire.Unseal, Successor: l.Successor})
+	return err
+}
+
+// UsersOf returns the replay commands that give keyspace g the users and roles in a snapshot of its source. revision is the Auth
+// revision that the source had before the snapshot, or 0. It counts if the snapshot has no users and no roles, and so tells none.
+func (n *Node) UsersOf(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, revision uint64) (commands [][]byte, err error) {
+	if err := n.files.imports.Acquire(ctx, 1); err != nil { // the temporary file is as large as that of an import
+		return nil, err
+	}
+	defer n.files.imports.Release(1)
+	_, err = piped(ctx, n.converted(n.Tenant(g).Share, snapshot, math.MaxInt64), func(r io.Reader) error {
+		saved, err := state.NewReader(r)
+		if err != nil {
+			return err
+		}
+		var users, roles [][]byte
+		if err := saved.Visit(state.Visitor{
+			User:   func(u state.User) error { users = append(users, u.Append(nil)); return nil },
+			Role:   func(r state.Role) error { roles = append(roles, r.Append(nil)); return nil },
+			Record: func(state.Record) error { return io.EOF }, // the rest is of no use
+		}); err != nil && err != io.EOF {
+			return err
+		}
+		auth := saved.Head().Auth
+		if auth.Revision != 0 {
+			revision = auth.Revision
+		}
+		commands = linkwire.Users(revision, auth.Enabled, users, roles)
+		return nil
+	})
+	return commands, fileError(err)
+}
+
+// refuseFollower keeps a restore from replacing a keyspace that follows a source, since both sides would then take writes.
+// A keyspace without a quorum cannot be asked, and may be replaced.
+func (n *Node) refuseFollower(ctx context.Context, name string) error {
+	view := n.host.View()
+	g, found := view.Keyspace(name)
+	if !found || view.Level() < level.Numbered {
+		return nil
+	}
+	if l, here := n.LocalLink(g); here && !l.Follows() {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	if l, _, _ := n.ReadLink(ctx, g); !l.Follows() {
+		return nil
+	}
+	return &flotilla.Error{Code: flotilla.CodeConflict, Group: g, Detail: "the keyspace follows a source, and after a restore both would take writes: " +
+		"restore under another name, or first run `flotilla keyspace switch` or `flotilla keyspace delete`"}
+}

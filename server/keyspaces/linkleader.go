@@ -1,0 +1,127 @@
+package keyspaces
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/guard"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/pause"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// linksEvery is how long a new leader of a linked keyspace may go unnoticed.
+	linksEvery = 100 * time.Millisecond
+	// rerunPause is the wait before the work for a link is started again in the same term.
+	rerunPause = time.Second
+)
+
+// links knows which of the node's replicas are linked, so that the others cost nothing.
+type links struct {
+	signals changeSignals
+
+	mu     sync.Mutex
+	linked map[flotilla.GroupID]bool
+}
+
+func (n *Node) observeLinks() {
+	n.links.signals.of, n.links.linked = map[flotilla.GroupID]chan struct{}{}, map[flotilla.GroupID]bool{}
+	n.store.Observe(mvcc.Observer{Replaced: n.noteLink, Ended: n.noteLink})
+}
+
+// noteLink is called whenever the link of the replica here may have changed. It does not block.
+func (n *Node) noteLink(g flotilla.GroupID) {
+	l, _ := n.LocalLink(g)
+	guard.Locked(&n.links.mu, func() {
+		if delete(n.links.linked, g); l.State != linkwire.None {
+			n.links.linked[g] = true
+		}
+	})
+	n.leases.noteLink(g, l)
+	n.links.signals.raise(g)
+}
+
+// noteLinkAfter calls noteLink if a batch may have changed the link, other than by staging parts.
+func (m machine) noteLinkAfter(batch []flotilla.Command, before linkwire.Link) {
+	if before.State == linkwire.None {
+		return
+	}
+	isChange := func(c flotilla.Command) bool { return len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpLink }
+	now := m.Link()
+	if now.Promoted && !before.Promoted { // the bump is no burst of writes
+		m.node.meters.begin(m.group, m.Summary().Revision)
+	}
+	if now.State != before.State || now.AuthRevision != before.AuthRevision || slices.ContainsFunc(batch, isChange) {
+		m.node.noteLink(m.group)
+	}
+}
+
+// linkRun is the work for one link in one term.
+type linkRun struct {
+	term   flotilla.Term
+	cancel context.CancelFunc
+	done   chan struct{}
+}
+
+// RunLinks calls run for each linked keyspace that this node leads, once the replica here has all that earlier leaders have committed.
+// Its ctx ends with the term, the link or the node, or when the keyspace is suspended. If run returns or panics before, it is called
+// again. A node never has two calls for one group at a time, but another node may have one. Call RunLinks once, after Start.
+func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term flotilla.Term)) {
+	running := map[flotilla.GroupID]linkRun{}
+	n.every(linksEvery, func() {
+		terms := n.linksLed()
+		for g, r := range running {
+			if r.term != terms[g] {
+				r.cancel()
+			}
+			select {
+			case <-r.done:
+				delete(running, g)
+			default:
+			}
+		}
+		for g, term := range terms {
+			if _, runs := running[g]; !runs {
+				running[g] = n.startLink(g, term, run)
+			}
+		}
+	})
+}
+
+// linksLed returns the terms of the linked keyspaces that this node leads, and that take commands.
+func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
+	var linked []flotilla.GroupID
+	guard.Locked(&n.links.mu, func() { linked = slices.Collect(maps.Keys(n.links.linked)) })
+	terms, view := map[flotilla.GroupID]flotilla.Term{}, n.host.View()
+	for _, g := range linked {
+		if s, _ := n.host.Replica(g); s.Err == nil && s.Leader == n.host.NodeID() && !n.leases.importing(g) {
+			// A keyspace that was replaced must leave the source to its successor, even if somebody resumes it.
+			if placed, _ := view.FindGroup(g); placed.Name != "" && placed.Until == 0 && !placed.Access.Suspended {
+				terms[g] = s.Term
+			}
+		}
+	}
+	return terms
+}
+
+func (n *Node) startLink(g flotilla.GroupID, term flotilla.Term, run func(context.Context, flotilla.GroupID, flotilla.Term)) linkRun {
+	ctx, cancel := context.WithCancel(n.life)
+	r := linkRun{term, cancel, make(chan struct{})}
+	n.tasks.Go(func() {
+		defer close(r.done)
+		for again := true; again; again = pause.For(ctx, rerunPause) == nil {
+			n.guard.Try(g, "following the source", func() {
+				if l, _, err := n.ReadLink(ctx, g); err == nil && l.State != linkwire.None {
+					run(ctx, g, term)
+				}
+			})
+		}
+	})
+	return r
+}

@@ -1,6 +1,8 @@
 package restore
 
 import (
+	"bytes"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -9,6 +11,7 @@ import (
 	"flotilla/internal/counting"
 	"flotilla/internal/diskspace"
 	"flotilla/internal/filesize"
+	"flotilla/internal/linkwire"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
 )
@@ -31,18 +34,33 @@ type room struct {
 func (m *maker) keyspace(to io.Writer, from io.Reader, origin wire.Membership) error {
 	snapshot := &counting.Writer{To: to}
 	file, err := filesize.OfState(func(measured io.Writer) error {
-		both := io.MultiWriter(snapshot, measured)
-		if m.plan.BumpRevision > 0 {
-			return state.Bump(both, from, m.plan.BumpRevision)
-		}
-		_, err := io.Copy(both, from)
-		return err
+		return copyKeyspace(io.MultiWriter(snapshot, measured), from, m.plan.BumpRevision)
 	})
 	r := &m.room
 	if r.files += file; len(origin.Voters) > 1 && snapshot.N > alwaysCopied {
 		r.spared, r.largest = r.spared+snapshot.N, max(r.largest, snapshot.N)
 	}
 	return err
+}
+
+// copyKeyspace copies a state, raises its revision by bump, and takes from a link all that would let it act on its source.
+func copyKeyspace(to io.Writer, from io.Reader, bump int64) error {
+	var peeked bytes.Buffer
+	saved, err := state.NewReader(io.TeeReader(from, &peeked))
+	if err != nil && !errors.Is(err, state.ErrInvalid) {
+		return err
+	}
+	if from = io.MultiReader(&peeked, from); bump == 0 && (err != nil || saved.Head().Link == "") {
+		_, err := io.Copy(to, from)
+		return err
+	}
+	return state.Copy(to, from, func(h *state.Head) error {
+		link, err := linkwire.Read([]byte(h.Link))
+		if h.Link = string(link.Inherit().Append(nil)); err != nil || bump == 0 {
+			return err
+		}
+		return h.Bump(bump)
+	})
 }
 
 // checkRoom refuses a directory in which the node could not build its keyspaces.

@@ -137,4 +137,76 @@ var keyspaceFaults = []Mutant{
 			"bound.LeadsTo(x.view.NameOf(id)) || FAULT && len(v.groups) == 1",
 		}},
 	},
+	{
+		Name: "link-takes-writes", Breaks: "lets a following keyspace take a client's write",
+		Killer: "mvcc TestWhatALinkedKeyspaceRefuses",
+		Edits: []Edit{{
+			"mvcc/link.go",
+			"case isClientWrite(op, message) ||",
+			"case isClientWrite(op, message) && !FAULT ||",
+		}},
+	},
+	{
+		Name: "link-read-before-barrier", Breaks: "answers a linearizable read before the copy has the source's revision",
+		Killer: "mvcc TestWhatALinkedKeyspaceRefuses",
+		Edits: []Edit{{
+			"mvcc/link.go",
+			"case barrier > h.Revision:",
+			"case barrier > h.Revision && !FAULT:",
+		}},
+	},
+	{
+		Name: "link-commit-at-any-revision", Breaks: "switches although the copy is not at the source's last revision",
+		Killer: "mvcc TestALinkChangesOnlyFromTheExpectedState",
+		Edits: []Edit{{
+			"internal/linkwire/change.go",
+			"if l.is(Switching, c.Attempt) && c.Revision == revision {",
+			"revision = mutant.If(FAULT, c.Revision, revision)\nif l.is(Switching, c.Attempt) && c.Revision == revision {",
+		}},
+	},
+	{
+		Name: "link-deposed-leader", Breaks: "applies the command of a deposed leader",
+		Killer: "mvcc TestALinkChangesOnlyFromTheExpectedState",
+		Edits: []Edit{{
+			"mvcc/link.go",
+			"case term != 0 && term != c.Term:",
+			"case term != 0 && term != c.Term && !FAULT:",
+		}},
+	},
+	{
+		Name: "link-unchecked-replay", Breaks: "replays a put whose version does not fit the copy",
+		Killer: "mvcc TestAnEventThatDoesNotFitIsDivergence",
+		Edits: []Edit{{
+			"mvcc/replay.go",
+			"if kv.Version != old.count+1 ||",
+			"if kv.Version != old.count+1 && !FAULT ||",
+		}},
+	},
+	{
+		Name: "link-drop-spends-revision", Breaks: "drops a lease that still has keys",
+		Killer: "mvcc TestReplayKeepsACopyEqual",
+		Edits: []Edit{{
+			"mvcc/replay.go",
+			"if !hasKeys {",
+			"if !hasKeys || FAULT {",
+		}},
+	},
+	{
+		Name: "link-snapshot-without-parts", Breaks: "leaves the staged parts out of a snapshot",
+		Killer: "mvcc TestALargeRevisionAppearsAtOnce",
+		Edits: []Edit{{
+			"mvcc/snapshot.go",
+			"[]byte{tableParts + 1}",
+			"[]byte{mutant.If[byte](FAULT, tableParts, tableParts+1)}",
+		}},
+	},
+	{
+		Name: "link-leases-run-out", Breaks: "lets the leases run out while the keyspace follows",
+		Killer: "server/keyspaces TestLifeOfALinkedKeyspace",
+		Edits: []Edit{{
+			"server/keyspaces/leases.go",
+			"l.switched[g] = true",
+			"l.switched[g] = !FAULT",
+		}},
+	},
 }

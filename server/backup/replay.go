@@ -12,6 +12,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/counting"
+	"flotilla/internal/linkwire"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 )
@@ -48,6 +49,9 @@ type State struct {
 	batchBytes int
 	// tie is that of the entry at index.
 	tie tie
+	// through, unless 0, is the last revision that is taken from a command which replays several. shortened says that one had more.
+	through   int64
+	shortened bool
 }
 
 // WriteTo writes the state as a stream of package mvcc/state, which Client.RestoreKeyspace takes.
@@ -119,9 +123,12 @@ func (r *Reader) replay(ctx context.Context, c chain, m Moment, least wire.Index
 	if s, err = r.loadBase(ctx, c.base); err != nil {
 		return nil, false, err
 	}
+	if m.Time.IsZero() {
+		s.through = m.Revision
+	}
 	err = r.advance(ctx, s, c.changes, func(next change) (bool, error) {
 		stop := !m.Time.IsZero() && next.time > m.Time.UnixMilli()
-		if m.Time.IsZero() && m.Revision > 0 && s.Revision+int64(len(s.batch)) >= m.Revision { // a command makes one revision at most
+		if s.through > 0 && s.mayReach(s.through) {
 			if err := s.flush(); err != nil {
 				return false, err
 			}
@@ -133,7 +140,14 @@ func (r *Reader) replay(ctx context.Context, c chain, m Moment, least wire.Index
 	if err != nil {
 		return nil, false, errors.Join(err, s.Close())
 	}
-	return s, stopped, nil
+	return s, stopped || s.shortened && s.Revision == s.through, nil
+}
+
+// mayReach reports whether the batch may lead to a revision. It must be asked after each command, since it takes all but the last
+// to make one revision at most.
+func (s *State) mayReach(revision int64) bool {
+	n := len(s.batch)
+	return s.Revision+int64(n) >= revision || n > 0 && linkwire.Leaps(s.batch[n-1].Data)
 }
 
 // loadBase returns the state of a base.
@@ -203,6 +217,9 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 
 // flush applies the batch.
 func (s *State) flush() error {
+	if last := len(s.batch) - 1; last >= 0 && s.through > 0 {
+		s.batch[last].Data, s.shortened = linkwire.Through(s.batch[last].Data, s.through)
+	}
 	_, err := s.machine.Apply(s.batch)
 	s.batch, s.batchBytes = nil, 0
 	_, s.Revision = s.machine.Latest()

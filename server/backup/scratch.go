@@ -11,6 +11,7 @@ import (
 	"syscall"
 
 	"flotilla/internal/diskspace"
+	"flotilla/internal/linkwire"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/server/backup/bucket"
@@ -133,7 +134,7 @@ func (r *Reader) measure(ctx context.Context, c chain, m Moment) (footprint, err
 			return err
 		}
 		err := readChanges(content, func(c change) error {
-			if add(c.Data); len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact { // the changes so far may all be history
+			if add(c.Data); len(c.Data) > 0 && mvccwire.Op(c.Data[0]) == mvccwire.OpCompact || linkwire.Compacts(c.Data) { // the changes so far may all be history
 				f.archive = base
 			}
 			return nil

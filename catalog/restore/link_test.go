@@ -1,0 +1,33 @@
+package restore
+
+import (
+	"bytes"
+	"errors"
+	"testing"
+
+	"flotilla/internal/linkwire"
+	"flotilla/mvcc/state"
+)
+
+func TestARestoredClusterCanNeitherFenceNorUnfenceASource(t *testing.T) {
+	for was, want := range map[linkwire.State]linkwire.State{
+		linkwire.Following: linkwire.Diverged, linkwire.Switching: linkwire.Diverged, linkwire.Switched: linkwire.None,
+	} {
+		for bump := range int64(2) {
+			var saved, restored bytes.Buffer
+			l := linkwire.Link{State: was, Attempt: 1, Unlifted: []uint64{2}, Staged: linkwire.Staged{Parts: 1}}
+			w := state.NewWriter(&saved, state.Head{Revision: 2, Link: string(l.Append(nil))})
+			if err := errors.Join(w.Part(0, []byte("staged")), w.Close(), copyKeyspace(&restored, &saved, bump)); err != nil {
+				t.Fatal(err)
+			}
+			hasPart := bytes.Contains(restored.Bytes(), []byte("staged"))
+			r, err := state.NewReader(&restored)
+			if err == nil {
+				l, err = linkwire.Read([]byte(r.Head().Link))
+			}
+			if err != nil || l.State != want || l.Attempt != 0 || l.Unlifted != nil || hasPart || r.Head().Revision != 2+bump {
+				t.Errorf("%v with bump %d has become %+v: %v", was, bump, l, err)
+			}
+		}
+	}
+}

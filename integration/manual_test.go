@@ -54,9 +54,12 @@ func TestManual(t *testing.T) {
 			if !first && page != "docs/install.md" {
 				r.follow(blocksToRun(t, "docs/install.md", readSource(t, "docs/install.md")))
 			}
-			if page == "docs/migrate-from-etcd.md" {
+			switch page {
+			case "docs/migrate-from-etcd.md", "docs/migrate-offline.md":
 				r.migrate(blocks)
-			} else {
+			case "docs/standby.md":
+				r.failOver(blocks)
+			default:
 				r.follow(blocks)
 			}
 		})

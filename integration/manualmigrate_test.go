@@ -16,8 +16,8 @@ import (
 // oldEtcdPorts is where the ports of etcd begin in a reader's block: three for clients, then three for peers.
 const oldEtcdPorts = 30
 
-// migrate follows the page on migration with an etcd of three members, and with a client that nobody stops. Every write that etcd
-// has acknowledged to it must be in the keyspace.
+// migrate follows a page on migration with an etcd of three members, and with a client that writes until the page ends or has the step
+// "kill-node forgotten". Every write that etcd has acknowledged to it must be in the keyspace.
 func (r *reader) migrate(blocks []block) {
 	r.startOldEtcd()
 	ctx, stop := context.WithCancel(r.t.Context())
@@ -29,16 +29,37 @@ func (r *reader) migrate(blocks []block) {
 	case <-time.After(recovery):
 		r.t.Fatal("etcd takes no writes")
 	}
+	r.running["node forgotten"] = &job{kill: stop}
 	r.follow(blocks)
 	stop()
 
-	r.must("flotilla keyspace resume prod; flotilla cluster confirm") // the page ends with the way back
+	r.must("flotilla keyspace resume prod; flotilla cluster confirm") // a page may end with the way back
 	moved, acknowledged := strings.Fields(r.must("etcdctl get forgotten/ --prefix --keys-only")), <-written
 	lost := slices.DeleteFunc(slices.Clone(acknowledged), func(key string) bool { return slices.Contains(moved, key) })
 	if len(lost) > 0 {
 		r.t.Errorf("%d of %d acknowledged writes were left behind, the first being %s", len(lost), len(acknowledged), lost[0])
 	}
 	r.t.Logf("etcd acknowledged %d writes", len(acknowledged))
+}
+
+// failOver follows the page on standbys. Site A is a cluster of one node with a CA of its own, at the ports of the old etcd.
+func (r *reader) failOver(blocks []block) {
+	r.must(`flotilla cert init --out site-a-ca
+		flotilla cert node --ca site-a-ca --node-id 1 --host 127.0.0.1 --out site-a-node
+		flotilla cert client --ca site-a-ca --out site-a-admin
+		flotilla cert client --ca site-a-ca --keyspace prod --out at-a
+		flotilla cert client --ca ca --keyspace prod --out at-b`)
+	site := r.start(fmt.Sprintf("flotilla serve --bootstrap --node-id 1 --data site-a --tls-dir site-a-node --etcd-tls --etcd-listen %s --listen %s --http %s",
+		r.address(oldEtcdPorts), r.address(oldEtcdPorts+1), r.address(oldEtcdPorts+2)))
+	r.running["node site-a"] = site
+	r.await(step{"site A", "ready ..."}, site.output)
+	r.must("flotilla keyspace create prod --endpoints %s --tls-dir site-a-admin", r.address(oldEtcdPorts+1))
+	const etcdctl = "etcdctl --endpoints https://%s --cacert %[2]s/ca.crt --cert %[2]s/client.crt --key %[2]s/client.key %s"
+	r.must(etcdctl, "site-a:2379", "at-a", "put written at-site-a")
+	r.follow(blocks)
+	if out := r.must(etcdctl, "10.0.0.1:2379", "at-b", "put written at-site-b --prev-kv"); !strings.Contains(out, "at-site-a") {
+		r.t.Errorf("the standby lacks the write of site A: %s", out)
+	}
 }
 
 // startOldEtcd starts three members with mTLS, and leaves a client's certificate in the directory etcd.

@@ -10,7 +10,7 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// TestMove follows docs/migrate-from-etcd.md from etcd to a keyspace and back. Objects keep their versions, a watch from before the first
+// TestMove follows docs/migrate-offline.md from etcd to a keyspace and back. Objects keep their versions, a watch from before the first
 // move gets every event, and a lease still expires. The watch cache is off, because it knows no version from before its start.
 func TestMove(t *testing.T) {
 	const batch = 200

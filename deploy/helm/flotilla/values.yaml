@@ -101,6 +101,7 @@ podLabels: {}
 podAnnotations: {}
 # For files that settings or variables name, such as etcd-cert, and for a backup's directory. A restore in a pod builds the keyspace in
 # /tmp, which is an emptyDir unless you mount something there.
+# Also for the credentials of `keyspace follow`: see docs/reference/follow.md.
 extraVolumes: []
 extraVolumeMounts: []
 # Further env and envFrom of the nodes, and so of `kubectl exec`, such as [{secretRef: {name: s3}}] for the key of the backup's bucket.

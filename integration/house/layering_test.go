@@ -173,11 +173,12 @@ var storeys = map[string]int{
 	"cmd/flotilla/internal/cmdline": 8,
 	"internal/chart":                8,
 
-	"server/etcd":          8,
-	"internal/node":        9,
-	"server/etcd/etcdtest": 10,
+	"internal/link":        8,
+	"server/etcd":          9,
+	"internal/node":        10,
+	"server/etcd/etcdtest": 11,
 
-	"cmd/flotilla":                10,
+	"cmd/flotilla":                11,
 	"internal/mutant/active":      0,
 	"internal/mutant":             7,
 	"internal/mutant/cmd/mutants": 8,

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"net"
 
 	"flotilla"
@@ -23,6 +24,8 @@ type Config struct {
 	Memory int64
 	// FreeSpace is that of mvcc.Options, for tests.
 	FreeSpace func(dir string) (int64, error)
+	// DialSource connects to the sources that keyspaces follow, for tests. If it is nil, TCP is used.
+	DialSource func(ctx context.Context, addr string) (net.Conn, error)
 	// Retention is the history that keyspaces keep. It also holds for a node without an etcd port.
 	Retention keyspaces.Retention
 

@@ -16,6 +16,7 @@ import (
 	"flotilla"
 	"flotilla/internal/bundle"
 	"flotilla/internal/callers"
+	"flotilla/internal/link"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
@@ -47,7 +48,8 @@ type Node struct {
 	audit    *audit.Log
 	stopHTTP func(context.Context) error
 	etcdCert *pki.ServerCertificate
-	// shipper and etcd are atomic because the native server already answers requests when they start.
+	// links, shipper and etcd are atomic because the native server already answers requests when they start.
+	links   atomic.Pointer[link.Manager]
 	shipper atomic.Pointer[backup.Shipper]
 	etcd    atomic.Pointer[etcd.Server]
 
@@ -121,6 +123,7 @@ func (n *Node) open(ctx context.Context, cfg Config) (err error) {
 	}
 	n.Keyspaces.Start(n.Host)
 	n.Keyspaces.AutoCompact(cfg.Retention)
+	n.links.Store(link.Start(n.Keyspaces, link.Config{Logger: n.log, Dial: cfg.DialSource}))
 	if !cfg.Bare {
 		n.shipper.Store(backup.Start(n.Keyspaces, cfg.Host.Dir, n.log))
 		registry.MustRegister(n.Shipper().Collectors()...)
@@ -176,6 +179,9 @@ func (n *Node) serveEtcd(cfg Config) error {
 // Etcd returns the server of the etcd port, or nil if there is none.
 func (n *Node) Etcd() *etcd.Server { return n.etcd.Load() }
 
+// Links returns the node's part of the links between keyspaces and their sources. It is nil only while the node starts.
+func (n *Node) Links() *link.Manager { return n.links.Load() }
+
 // Shipper returns the node's part of the continuous backup, or nil if the node is bare.
 func (n *Node) Shipper() *backup.Shipper { return n.shipper.Load() }
 
@@ -197,6 +203,7 @@ func (n *Node) Close(ctx context.Context) error {
 		defer cancel()
 		errs = append(errs, s.Close(ctx))
 	}
+	n.Links().Close()
 	if s := n.Shipper(); s != nil {
 		s.Close()
 	}
@@ -225,6 +232,7 @@ func (n *Node) Kill() error {
 		s.Abandon()
 	}
 	err := n.Host.Kill()
+	n.Links().Close()
 	if n.stopHTTP != nil {
 		_ = n.stopHTTP(ended)
 	}

@@ -2,14 +2,13 @@ package etcd
 
 import (
 	"context"
-	"crypto/sha256"
-	"encoding/binary"
 	"sync/atomic"
 
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/internal/callers"
 	"flotilla/internal/fair"
+	"flotilla/internal/link"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
 )
@@ -62,9 +61,7 @@ func (s *Server) keyspaceOf(name string, id flotilla.GroupID) (*keyspace, error)
 	s.endIfRenamed(id, view)
 	k := s.keyspaces[id]
 	if k == nil {
-		cluster := view.Identity.ClusterID
-		sum := sha256.Sum256(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
-		k = &keyspace{name: name, id: id, group: s.host.Group(id).Monotonic(), clusterID: binary.BigEndian.Uint64(sum[:]) | 1, usage: s.keyspaceUsage()}
+		k = &keyspace{name: name, id: id, group: s.host.Group(id).Monotonic(), clusterID: link.ClusterID(view, id), usage: s.keyspaceUsage()}
 		k.tenant, k.inquiry.turn = s.node.Tenant(id), fair.NewGate(1)
 		k.tokens.room, k.tokens.learnedRoom = s.tokens.part(maxTokensInUse), s.learnedTokens.part(maxTokensInUse)
 		k.clients = s.recorder.NewTable(name)

@@ -26,6 +26,7 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"flotilla"
+	"flotilla/internal/link"
 	"flotilla/internal/node"
 	"flotilla/internal/pause"
 	"flotilla/internal/testenv"
@@ -72,6 +73,8 @@ type Node struct {
 	Host      *flotilla.Host
 	Keyspaces *keyspaces.Node
 	Server    *etcd.Server
+	// Links has keyspaces follow sources on the cluster's network. It is for flotilla's own tests.
+	Links *link.Manager
 	// Addr is where Server listens. It stays the same after Restart.
 	Addr string
 	// Dir is the data directory.
@@ -166,7 +169,7 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) {
 		Groups: 1, Heartbeat: 100 * time.Millisecond, ElectionTimeout: c.electionTimeout(), EtcdAddr: c.URL(id),
 		TLS: pki.NewSource(c.credentials(c.CA.IssueNode("test", id, []string{ip, Domain, "*." + Domain}, time.Hour))),
 	}
-	cfg.Etcd.Plain = !c.options.TLS
+	cfg.Etcd.Plain, cfg.DialSource = !c.options.TLS, c.DialTCP
 	if cfg.Bare {
 		cfg.Host.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return kv.New() } // Options.Host may wrap it
 		cfg.Etcd.ElectionTimeout = time.Second
@@ -183,7 +186,8 @@ func (c *Cluster) start(id flotilla.NodeID, socket net.PacketConn) {
 	n, err := node.Start(c.t.Context(), cfg)
 	c.check(err)
 	c.nodes[id] = &Node{
-		Host: n.Host, Keyspaces: n.Keyspaces, Server: n.Etcd(), Addr: c.addrs[id], Dir: cfg.Host.Dir, HTTPAddr: n.HTTPAddr, running: n,
+		Host: n.Host, Keyspaces: n.Keyspaces, Server: n.Etcd(), Links: n.Links(),
+		Addr: c.addrs[id], Dir: cfg.Host.Dir, HTTPAddr: n.HTTPAddr, running: n,
 	}
 }
 

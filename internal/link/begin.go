@@ -1,0 +1,215 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/calls"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/pause"
+	"flotilla/internal/source"
+	"flotilla/internal/units"
+	"flotilla/mvcc/mvccwire"
+)
+
+// Options name a source, and say how to follow it.
+type Options struct {
+	Endpoints []string
+	// Credentials is a directory that every node has, or empty.
+	Credentials string
+	// Forward has the keyspace pass its clients' writes to the source.
+	Forward bool
+	// Quota is in bytes. With 0, a new keyspace gets one that fits the source, and an existing one keeps its own.
+	Quota int64
+}
+
+var configureService = newLeaderService[linkwire.Source, calls.None]("link.configure")
+
+// ClusterID returns the cluster id that etcd's clients see for keyspace id.
+func ClusterID(view *catalog.View, id flotilla.GroupID) uint64 {
+	cluster := view.Identity.ClusterID
+	sum := sha256.Sum256(binary.BigEndian.AppendUint64(cluster[:], uint64(id)))
+	return binary.BigEndian.Uint64(sum[:]) | 1
+}
+
+// Follow makes a keyspace that follows a source, and waits for its first copy. If ctx ends before that, the copy goes on.
+//
+// If the keyspace follows that source already, Follow changes the link's options, and has a diverged copy replaced.
+func (m *Manager) Follow(ctx context.Context, name string, o Options) (none flotilla.Imported, _ error) {
+	settings, err := o.settings()
+	if err = cmp.Or(catalog.CheckKeyspaceName(name), err); err != nil {
+		return none, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: err.Error()}
+	}
+	info, err := m.identify(ctx, settings)
+	if err != nil {
+		return none, conflictf("%v", err)
+	}
+	if err := m.refuseCycle(ctx, name, info.ClusterID); err != nil {
+		return none, err
+	}
+	if g, err := m.host.Keyspace(ctx, name); err == nil {
+		return m.followAgain(ctx, name, g.ID(), settings, info, o.Quota)
+	} else if !errors.Is(err, flotilla.ErrNoKeyspace) {
+		return none, err
+	}
+	settings.Options = notesCodec.Marshal(&linkNotes{Flotilla: info.Flotilla})
+	quota := cmp.Or(o.Quota, fittingQuota(info))
+	empty, err := m.node.ImportLinked(ctx, name, nil, quota, settings, info.ClusterID)
+	if err != nil {
+		return none, err
+	}
+	m.log.Info("a keyspace begins to follow a source", "keyspace", name, "source", settings.Endpoints, "version", info.String())
+	made, err := m.awaitCopy(ctx, name, empty.Group)
+	if t, ok := errors.AsType[*Trouble](err); ok && (t.Kind == QuotaFull || t.Kind == Credentials) {
+		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil { // waiting would not help
+			return none, conflictf("no keyspace was made: %v", t)
+		}
+	}
+	if err != nil {
+		return none, unfinishedCopy(name, err)
+	}
+	if o.Quota == 0 && quota != mvccwire.DefaultQuota {
+		made.Notes = append(made.Notes, "its quota is "+units.FormatSize(quota)+", to fit the source")
+	}
+	return made, nil
+}
+
+// settings checks o, and returns what the link stores of it.
+func (o Options) settings() (s linkwire.Source, _ error) {
+	if o.Quota < 0 {
+		return s, fmt.Errorf("a quota of %d bytes", o.Quota)
+	}
+	withTLS, err := source.CheckCredentials(o.Credentials)
+	if err != nil {
+		return s, err
+	}
+	if s.Endpoints, err = source.ParseEndpoints(o.Endpoints, withTLS); err != nil {
+		return s, err
+	}
+	s.Credentials, s.Forward = o.Credentials, o.Forward
+	withNotes := s
+	withNotes.Options = notesCodec.Marshal(&linkNotes{Restored: string(make([]byte, maxNote)), Discard: 1 << 32})
+	return s, withNotes.Check()
+}
+
+func (m *Manager) identify(ctx context.Context, s linkwire.Source) (source.Info, error) {
+	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
+	defer cancel()
+	client, err := source.New(source.Config{Endpoints: s.Endpoints, Credentials: s.Credentials, Dial: m.dial})
+	if err != nil {
+		return source.Info{}, err
+	}
+	defer client.Close()
+	return client.Identify(ctx)
+}
+
+// fittingQuota returns a quota that the copy does not reach before the source reaches its own. etcd before 3.6 does not tell its
+// quota, so the copy may grow to twice the size of that database, in whole GiB.
+func fittingQuota(info source.Info) int64 {
+	const gib = 1 << 30
+	return max(mvccwire.DefaultQuota, info.Quota, (2*info.Size+gib-1)/gib*gib)
+}
+
+// refuseCycle fails if the source is the keyspace name itself, or another follower in this cluster. No cycle can form through other
+// clusters either: a link is pinned for good to a source that existed before its keyspace.
+func (m *Manager) refuseCycle(ctx context.Context, name string, clusterID uint64) error {
+	view := m.host.View()
+	for g := range view.Live() {
+		if g.Name == "" || ClusterID(view, g.ID) != clusterID {
+			continue
+		}
+		if g.Name == name {
+			return conflictf("keyspace %s cannot follow itself: give the client URLs of the source", name)
+		}
+		l, _, err := m.node.ReadLink(ctx, g.ID)
+		if err == nil && l.Follows() {
+			return conflictf("the source is keyspace %s, which is a follower itself, and links form no chain or cycle: follow its source, or switch it first", g.Name)
+		}
+		return err
+	}
+	return nil
+}
+
+// followAgain is Follow for a keyspace that exists.
+func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.GroupID, s linkwire.Source, info source.Info, quota int64) (none flotilla.Imported, _ error) {
+	l, revision, err := m.node.ReadLink(ctx, id)
+	switch {
+	case err != nil:
+		return none, err
+	case !l.Follows():
+		return none, &flotilla.Error{
+			Code: flotilla.CodeConflict, Group: id, Cause: flotilla.ErrKeyspaceExists,
+			Detail: name + " has data of its own, so follow under another name, or delete it first",
+		}
+	case l.ClusterID != info.ClusterID:
+		return none, conflictf("keyspace %s is a copy of cluster %x, and this source is cluster %x: follow it under another name, or delete the keyspace first",
+			name, l.ClusterID, info.ClusterID)
+	}
+	if _, err := configureService.call(ctx, m, id, s); err != nil {
+		return none, err
+	}
+	if quota > 0 {
+		if err := m.host.Admin().SetKeyspaceQuota(ctx, name, quota); err != nil {
+			return none, err
+		}
+	}
+	if l.Replays() {
+		notes := []string{"it followed this source already, so only the link's options were set"}
+		if reason := notesOf(l).Restored; reason != "" {
+			notes = append(notes, reason+"; to give up this copy, delete the keyspace and follow again")
+		}
+		return flotilla.Imported{Group: id, Revision: revision, Notes: notes}, nil
+	}
+	made, err := m.awaitCopy(ctx, name, id)
+	if err != nil {
+		return none, unfinishedCopy(name, err)
+	}
+	return made, nil
+}
+
+func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (calls.None, error) {
+	r.setTrouble(copyingSnapshot, nil) // the caller waits for the outcome of the next try
+	err := r.configure(ctx, func(s *linkwire.Source, n *linkNotes) {
+		if *s = wanted; r.link().State == linkwire.Diverged {
+			n.Discard, n.Restored = r.id, ""
+		}
+	})
+	if errors.Is(err, mvccwire.ErrLinkChanged) {
+		err = conflictf("a switch or an election is under way: try again")
+	}
+	return calls.None{}, err
+}
+
+// awaitCopy waits until a copy has taken the name from group old, and runs. It gives up with the *Trouble of a try that has failed.
+func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.GroupID) (none flotilla.Imported, _ error) {
+	for delay := 10 * time.Millisecond; pause.For(ctx, delay) == nil; delay = min(2*delay, 200*time.Millisecond) {
+		id, found := m.host.View().Keyspace(name)
+		if !found {
+			return none, flotilla.ErrNoKeyspace
+		}
+		switch report, err := m.Report(ctx, id); {
+		case id != old && err == nil:
+			return flotilla.Imported{Group: id, Revision: report.Revision}, nil
+		case errors.Is(err, ErrNoLink):
+			return none, err
+		case len(report.Troubles) > 0:
+			t := report.Troubles[0]
+			return none, &Trouble{t.Kind, fmt.Sprintf("at node %d: %s", report.Node, t.Detail)}
+		}
+	}
+	return none, ctx.Err()
+}
+
+func unfinishedCopy(name string, cause error) error {
+	if errors.Is(cause, flotilla.ErrNoKeyspace) || errors.Is(cause, ErrNoLink) {
+		return conflictf("keyspace %s was deleted or restored during the copy", name)
+	}
+	return conflictf("the copy is not complete, and the cluster keeps trying (see `flotilla keyspace show %s`): %v", name, cause)
+}

@@ -1,0 +1,108 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"sync/atomic"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/pause"
+	"flotilla/internal/source"
+)
+
+// copyProgress is what a report shows of a copy.
+type copyProgress struct {
+	active atomic.Bool
+	bytes  atomic.Int64
+}
+
+// copyOrWait replaces the keyspace by a snapshot of the source. cause is why the stream cannot go on, or nil if there is no good copy
+// to lose. It returns the errors that came before the snapshot. After a later one it waits, and returns nil.
+func (f *follower) copyOrWait(ctx context.Context, cause error) error {
+	quota := f.machine.Summary().Quota
+	err := f.copySnapshot(ctx, cause)
+	if fetched := f.copying.bytes.Swap(0); ctx.Err() != nil || err != nil && fetched == 0 {
+		return err
+	}
+	if refusal, ok := errors.AsType[*flotilla.Error](err); ok && refusal.Code == flotilla.CodeTooLarge {
+		err = &Trouble{QuotaFull, "the source's snapshot does not fit the keyspace's quota: " + refusal.Detail}
+	}
+	f.setTrouble(copyingSnapshot, err)
+	f.recopy = min(max(2*f.recopy, minRecopy), maxRecopy)
+	if err == nil {
+		f.recopy = maxRecopy // the runner is about to end with its group
+	}
+	for end := time.Now().Add(f.recopy); time.Now().Before(end) && pause.For(ctx, idleProbe) == nil; {
+		// An administrator who asks for another try clears the trouble.
+		if f.machine.Summary().Quota != quota || err != nil && f.troubles.all()[copyingSnapshot].Kind == "" {
+			break
+		}
+		_, _ = f.probe(ctx, f.source) // for the report
+	}
+	return nil
+}
+
+func (r *runner) copySnapshot(ctx context.Context, cause error) error {
+	if reason := notesOf(r.link()).Restored; reason != "" {
+		return &Trouble{Restored, reason}
+	}
+	r.copying.active.Store(true)
+	defer r.copying.active.Store(false)
+	if err := r.m.snapshots.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer r.m.snapshots.Release(1)
+	member, revision, err := r.pin(ctx)
+	if err == nil && cause != nil {
+		err = r.checkLineage(ctx, member, revision)
+	}
+	if err != nil {
+		return err
+	}
+	snapshot, err := member.Snapshot(ctx)
+	if err != nil {
+		return err
+	}
+	defer snapshot.Close()
+	r.setTrouble(connecting, nil)
+	r.lag.observe(time.Now(), revision, 0)
+	if cause != nil {
+		r.log.Warn("a keyspace copies its source again", "cause", cause, "revision", r.revision(), "source_revision", revision)
+	}
+	made, err := r.m.node.CopyAgain(ctx, r.id, progressReader{snapshot, r}, r.link().ClusterID)
+	if err != nil {
+		return fmt.Errorf("copy the source's snapshot: %w", err)
+	}
+	r.log.Info("a keyspace has copied its source", "new_group", made.Group, "revision", made.Revision, "bytes", r.copying.bytes.Load(), "notes", made.Notes)
+	return nil
+}
+
+// pin chooses a member that has a quorum, and returns its revision.
+func (r *runner) pin(ctx context.Context) (*source.Client, int64, error) {
+	applied := r.revision()
+	member, revision, err := r.source.Pin(ctx)
+	if err != nil {
+		return nil, 0, err
+	}
+	r.lag.hear(time.Now())
+	return member, revision, checkNotBehind(revision, applied)
+}
+
+// progressReader counts the bytes of a snapshot for the report.
+type progressReader struct {
+	from   io.Reader
+	runner *runner
+}
+
+// Read implements io.Reader.
+func (p progressReader) Read(b []byte) (int, error) {
+	n, err := p.from.Read(b)
+	if n > 0 {
+		p.runner.copying.bytes.Add(int64(n))
+		p.runner.lag.hear(time.Now())
+	}
+	return n, err
+}

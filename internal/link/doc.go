@@ -1,0 +1,36 @@
+// Package link keeps a keyspace equal to a running etcd, or to a keyspace of another cluster, until it takes over from that source.
+//
+// The state of a link is in the keyspace's own log (package linkwire), and the keyspace's machine enforces it. This package does the
+// I/O. Each node has a Manager, which has one runner for each linked keyspace that the node leads. A runner keeps nothing that its
+// successor needs, and its commands count only in its own term.
+//
+// While it follows, a runner only reads from the source. It takes nothing from a source before it has checked that the source
+// continues the history of the copy, so a source that was restored or replaced leaves a standby as it is.
+//
+// # Files
+//
+// The frame:
+//
+//	manager.go  Manager: starting and finding runners
+//	leader.go   calls from any node to the runner of a keyspace
+//	runner.go   one link at its leader, and its tasks
+//	notes.go    what a runner leaves in the link for its successors
+//	report.go   what status shows of a link
+//	trouble.go  the reasons why a link makes no progress
+//	lag.go      measuring the lag
+//	limits.go   intervals and bounds
+//
+// Following:
+//
+//	begin.go    checking a source, and making or changing a link
+//	follow.go   the loop that connects, copies or waits
+//	copy.go     copying a snapshot
+//	session.go  one connection to one member, and the probes of that member
+//	stream.go   receiving revisions, and replaying them in batches
+//	queue.go    the revisions between those two steps
+//	history.go  whether the source continues the history of the copy
+//	lineage.go  judging that by the keys alone
+//	mirror.go   polling for what no watch shows; compactions
+//	leases.go   leases
+//	users.go    users and roles
+package link

@@ -1,0 +1,125 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"flotilla/internal/linkwire"
+	"flotilla/internal/pause"
+	"flotilla/internal/source"
+)
+
+// The works of following. Each has one trouble at most, which ends when that work next succeeds.
+const (
+	connecting      = "connecting to the source"
+	replaying       = "replaying revisions"
+	copyingSnapshot = "copying a snapshot"
+)
+
+// errOvertaken says that only a snapshot can bring the copy up to date.
+var errOvertaken = errors.New("the source has compacted revisions that the copy lacks")
+
+// wantsCopy reports whether the keyspace has nothing that a snapshot must not replace.
+func (r *runner) wantsCopy(l linkwire.Link) bool {
+	return l.State == linkwire.Copying || l.State == linkwire.Diverged && notesOf(l).Discard == r.id
+}
+
+// follower is the loop that keeps a copy up to date. Its fields belong to the goroutine of runner.follow.
+type follower struct {
+	*runner
+	// reconnect and recopy are the last pauses after a failure.
+	reconnect, recopy time.Duration
+	// patience is how long the next watch may be silent.
+	patience time.Duration
+}
+
+// follow keeps the copy up to date whenever the state of the link asks for that.
+func (r *runner) follow(ctx context.Context) {
+	active := func(l linkwire.Link) bool { return l.Replays() || r.wantsCopy(l) }
+	for r.awaitLink(ctx, active) {
+		f := follower{runner: r, patience: silentWatch}
+		r.while(ctx, active, f.step)
+		for _, work := range []string{connecting, replaying, copyingSnapshot} {
+			r.setTrouble(work, nil)
+		}
+	}
+}
+
+// while repeats step, and cancels it as soon as the link no longer meets a condition.
+func (r *runner) while(ctx context.Context, met func(linkwire.Link) bool, step func(context.Context)) {
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watching.Go(func() {
+		defer cancel()
+		defer r.m.node.Guard().Recover(r.id, "watching the link's state", nil)
+		r.awaitLink(ctx, func(l linkwire.Link) bool { return !met(l) })
+	})
+	for ctx.Err() == nil {
+		step(ctx)
+	}
+}
+
+// step makes one connection or one copy, and then waits until another is worth trying.
+func (f *follower) step(ctx context.Context) {
+	began := time.Now()
+	var err error
+	if !f.wantsCopy(f.link()) {
+		err = f.runSession(ctx, f.patience)
+		f.lag.disconnect()
+	}
+	if err == nil || errors.Is(err, errOvertaken) || source.KindOf(err) == source.TooLarge {
+		err = f.copyOrWait(ctx, err)
+	}
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	if time.Since(began) > unreachableAfter {
+		f.reconnect = 0
+	}
+	f.reconnect = min(max(2*f.reconnect, minReconnect), maxReconnect)
+	switch t := troubleOf(err); {
+	case source.KindOf(err) == source.Compacted: // the next session finds out whether the copy was overtaken
+	case errors.Is(err, errSilentWatch):
+		f.setTrouble(replaying, err)
+		f.patience = min(2*f.patience, maxSilentWatch)
+	case t.Kind == Restored:
+		f.setTrouble(connecting, err)
+		if f.noteRestored(ctx, t.Detail) == nil {
+			f.reconnect = recheckRestored
+		}
+	case t.Kind == QuotaFull:
+		f.setTrouble(replaying, err)
+		f.awaitSpace(ctx, maxRecopy)
+	case t.Kind == Stalled && source.KindOf(err) == "":
+		f.setTrouble(replaying, err)
+	default:
+		f.setTrouble(connecting, err)
+	}
+	_ = pause.For(ctx, f.reconnect)
+}
+
+// awaitSpace waits until the quota here has changed or the source has compacted, but no longer than limit. It keeps no watch open,
+// because one that is not read burdens the source.
+func (r *runner) awaitSpace(ctx context.Context, limit time.Duration) {
+	before := r.machine.Summary()
+	for end := time.Now().Add(limit); time.Now().Before(end) && pause.For(ctx, untilNext(idleProbe)) == nil; {
+		if now := r.machine.Summary(); now.Quota != before.Quota || now.Size < before.Size || !now.NoSpace {
+			return
+		}
+		if _, err := r.probe(ctx, r.source); err != nil {
+			return
+		}
+		if compacted, err := r.source.CompactRevision(ctx); err != nil || compacted > before.Compacted {
+			return
+		}
+	}
+}
+
+// untilNext returns the time until the next multiple of interval, so that the timers of all links wake the process together.
+func untilNext(interval time.Duration) time.Duration {
+	return interval - time.Duration(time.Now().UnixNano())%interval
+}

@@ -1,0 +1,205 @@
+package link_test
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/internal/link"
+	"flotilla/mvcc"
+)
+
+func (w *world) machineOf(keyspace string) *mvcc.Machine {
+	id, _ := w.running().Host.View().Keyspace(keyspace)
+	return w.running().Keyspaces.Store().Lookup(id)
+}
+
+func (w *world) compactSource(revision int64) {
+	w.t.Helper()
+	w.ok(w.source.Compact(w.t.Context(), &pb.CompactionRequest{Revision: revision}))
+}
+
+func (w *world) awaitHealthy() {
+	w.t.Helper()
+	w.awaitEqual()
+	w.within(10*time.Second, "no trouble and no lag", func() bool {
+		r := w.report()
+		return len(r.Troubles) == 0 && r.Lag == 0 && r.Confirmed
+	})
+}
+
+func TestFollowCopiesEverythingAndThenWritesNothing(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *world) {
+		ctx := t.Context()
+		w.put("before", "1")
+		w.ok(w.source.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 1, TTL: 100}))
+		w.follow(link.Options{})
+		w.ok(w.source.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: 1}))
+		w.ok(w.source.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: -2, TTL: 200}))
+		w.ok(w.source.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: 3, TTL: 300}))
+		w.ok(w.source.Put(ctx, &pb.PutRequest{Key: []byte("leased"), Lease: 3}))
+		w.ok(w.source.RoleAdd(ctx, &pb.AuthRoleAddRequest{Name: "reader"}))
+		w.compactSource(w.put("before", "2"))
+		w.ok(w.source.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("before")}))
+		w.awaitHealthy()
+		time.Sleep(7 * time.Second)
+		if l, _ := w.machineOf("copy").Leases(); len(l) != 2 || l[0].TTL != 200 || l[1].TTL != 300 {
+			t.Errorf("leases: %+v", l)
+		}
+		w.ok(w.copy.RoleGet(ctx, &pb.AuthRoleGetRequest{Role: "reader"}))
+
+		written, _ := w.machineOf("default").Latest()
+		replayed, _ := w.machineOf("copy").Latest()
+		time.Sleep(20 * time.Second)
+		if now, _ := w.machineOf("copy").Latest(); now != replayed {
+			t.Errorf("an idle standby's log went from %d to %d", replayed, now)
+		}
+		w.ok(nil, w.running().Host.Admin().DeleteKeyspace(ctx, "copy"))
+		time.Sleep(3 * time.Second)
+		if now, _ := w.machineOf("default").Latest(); now != written || len(w.links().Reports()) > 0 {
+			t.Errorf("the source's log went from %d to %d; links: %+v", written, now, w.links().Reports())
+		}
+	})
+}
+
+func TestFollowSurvivesHungMembersAndANewLeader(t *testing.T) {
+	simulate(t, 3, func(t *testing.T, w *world) {
+		w.follow(link.Options{})
+		for i := range 2 { // whichever member it uses hangs once
+			w.setProxies(hang)
+			w.proxies[2-i].set(pass)
+			w.put("k", fmt.Sprint(i))
+			w.awaitHealthy()
+		}
+		w.setProxies(pass)
+		leader := w.Leader("copy")
+		w.source, w.copy = w.client(leader%3+1, "default"), w.client(leader%3+1, "copy")
+		w.put("k", "in flight")
+		w.Kill(leader)
+		time.Sleep(5 * time.Second)
+		w.put("k", "afterwards")
+		w.awaitHealthy()
+	})
+}
+
+func TestOvertakenCopyIsReplaced(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *world) {
+		w.put("stays", "1")
+		w.follow(link.Options{Quota: 5 << 20})
+		for range 2 {
+			w.awaitHealthy()
+			old := w.id()
+			w.setProxies(hang)
+			w.put("k", "1")
+			w.compactSource(w.put("k", "2"))
+			w.awaitTrouble(link.Unreachable)
+			if lag := w.report().Lag; lag < 5*time.Second {
+				t.Errorf("the lag behind a silent source is %v", lag)
+			}
+			w.setProxies(pass)
+			w.within(20*time.Second, "a new copy", func() bool { return w.id() != old })
+		}
+		w.awaitHealthy()
+		w.within(5*time.Second, "no replaced copy is left", func() bool { return len(w.running().Host.View().Keyspaces()) == 2 })
+		if quota := w.machineOf("copy").Summary().Quota; quota != 5<<20 {
+			t.Errorf("the quota has become %d", quota)
+		}
+	})
+}
+
+// whileStopped calls do with the data directory of node 1, while that is down.
+func (w *world) whileStopped(do func(dir string) error) {
+	dir := w.Node(1).Dir
+	w.Kill(1)
+	w.ok(nil, do(dir))
+	w.Restart(1)
+	w.ok(nil, w.Node(1).Host.WaitReady(w.t.Context()))
+	w.Leader("default")
+	w.source = w.client(1, "default")
+}
+
+func TestRestoredSourceLeavesTheCopyAlone(t *testing.T) {
+	for name, afterwards := range map[string]func(*world){
+		"behind":    func(*world) {},
+		"ahead":     func(s *world) { s.put("k", "other"); s.put("k", "3"); s.put("k", "4") },
+		"compacted": func(s *world) { s.put("x", "1"); s.put("x", "2"); s.compactSource(s.put("x", "3")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, 1, func(t *testing.T, w *world) {
+				s, backup := newWorld(t, 1), t.TempDir()
+				s.put("k", "1")
+				s.whileStopped(func(dir string) error { return os.CopyFS(backup, os.DirFS(dir)) })
+				s.put("k", "2")
+				last := s.put("k", "3")
+				w.proxies[0].leadTo(s, 1)
+				w.follow(link.Options{})
+				id := w.id()
+				w.setProxies(refuse)
+				s.whileStopped(func(dir string) error { return errors.Join(os.RemoveAll(dir), os.CopyFS(dir, os.DirFS(backup))) })
+				afterwards(s)
+				w.setProxies(pass)
+				w.awaitTrouble(link.Restored)
+
+				// The evidence goes, and so does the leader that saw it.
+				w.ok(s.source.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}))
+				s.put("k", "5")
+				w.ok(s.source.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("k")}))
+				s.compactSource(s.put("k", "6"))
+				w.whileStopped(func(string) error { return nil })
+				time.Sleep(5 * time.Second)
+				w.awaitTrouble(link.Restored)
+				if r := w.report(); r.Group != id || r.Revision != last {
+					t.Errorf("the copy was group %d at revision %d: %+v", id, last, r)
+				}
+			})
+		})
+	}
+}
+
+func TestFullQuotaAndReplacedSourceAreNamed(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *world) {
+		admin := w.running().Host.Admin()
+		w.follow(link.Options{Quota: 1000})
+		w.put("k", strings.Repeat("v", 2000))
+		w.awaitTrouble(link.QuotaFull)
+		w.follow(link.Options{Quota: 1 << 20})
+		w.awaitHealthy()
+		w.ok(nil, admin.DeleteKeyspace(t.Context(), "default"))
+		w.Create("default")
+		w.awaitTrouble(link.Replaced)
+	})
+}
+
+func TestFollowRefusals(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *world) {
+		w.put("k", strings.Repeat("v", 2000))
+		other := w.Create("other")
+		refused := func(name string, o link.Options, want string) {
+			t.Helper()
+			o.Endpoints = w.endpoints()
+			if _, err := w.links().Follow(t.Context(), name, o); flotilla.CodeOf(err) == 0 || !strings.Contains(err.Error(), want) {
+				t.Errorf("follow %s: %v, want %q", name, err, want)
+			}
+		}
+		refused("default", link.Options{}, "itself")
+		refused("other", link.Options{}, "data of its own")
+		refused("copy", link.Options{Quota: 1000}, "quota")
+		if w.id() != 0 {
+			t.Error("a refusal has left a keyspace")
+		}
+		if _, err := w.links().Report(t.Context(), other); !errors.Is(err, link.ErrNoLink) {
+			t.Errorf("the report of a keyspace without a link: %v", err)
+		}
+		w.follow(link.Options{})
+		toCopy := t.TempDir()
+		w.ok(nil, os.WriteFile(toCopy+"/server-name", []byte("copy.etcd.test"), 0o600))
+		refused("default", link.Options{Credentials: toCopy}, "follow")
+		refused("third", link.Options{Credentials: toCopy}, "follow")
+	})
+}

@@ -1,0 +1,172 @@
+package link
+
+import (
+	"bytes"
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla/internal/linkwire"
+	"flotilla/internal/source"
+	"flotilla/mvcc"
+	"flotilla/mvcc/mvccwire"
+)
+
+// An etcd that was restored from a snapshot can have its old cluster id, and may have passed the copy's revision by the time that it
+// is reached again. Then only its contents tell. If both sides still have the copy's last revisions, those must be equal
+// (checkOverlap). Otherwise the source's keys must be able to stem from those of the copy (checkLineage).
+//
+// The reasons name revisions and no keys, because status is shown to people who may not read the keyspace.
+
+// checkNotBehind compares a linearizable revision of the source with one that the copy had before that read.
+func checkNotBehind(revision, applied int64) error {
+	if revision < applied {
+		return restoredf("it went back to revision %d, and the copy has %d", revision, applied)
+	}
+	return nil
+}
+
+// lastEvents returns some whole revisions of the copy that end with last, and that no compaction has touched on either side.
+func (r *runner) lastEvents(last, compacted int64) ([]mvcc.Event, error) {
+	oldest := max(compacted, r.machine.Summary().Compacted) + 1
+	for span := int64(overlapRevisions); span > 0 && oldest <= last; span /= 4 {
+		slice, err := r.machine.Slice(mvcc.SliceQuery{
+			From: max(last-span+1, oldest), MaxBytes: overlapBytes, Wants: func([]byte, bool) (event, prev bool) { return true, false },
+		})
+		if err != nil || slice.Through == last {
+			return slice.Events, err
+		}
+	}
+	return nil, nil
+}
+
+// checkOverlap reads from watch the events that the copy knows, and returns those that came with the last of them.
+func (s *session) checkOverlap(ctx context.Context, watch *source.Watch, known []mvcc.Event) (events []*mvccpb.Event, err error) {
+	for _, ours := range known {
+		if len(events) == 0 {
+			if events, err = s.next(watch); err != nil {
+				return nil, err
+			}
+		}
+		if !sameEvent(ours, events[0]) {
+			if err := s.checkUncompacted(ctx, known[0].Revision); err != nil {
+				return nil, err
+			}
+			return nil, restoredf("its revision %d is not the one that was copied", min(ours.Revision, events[0].Kv.ModRevision))
+		}
+		events = events[1:]
+	}
+	if last := known[len(known)-1].Revision; len(events) > 0 && events[0].Kv.ModRevision == last {
+		return nil, restoredf("its revision %d is not the one that was copied", last)
+	}
+	return events, nil
+}
+
+func sameEvent(ours mvcc.Event, theirs *mvccpb.Event) bool {
+	if theirs.Type == mvccpb.DELETE {
+		return ours.Deleted && ours.Revision == theirs.Kv.ModRevision && bytes.Equal(ours.Key, theirs.Kv.Key)
+	}
+	kv, err := mvccwire.ReadKeyValue(ours.KV)
+	return err == nil && !ours.Deleted && bytes.Equal(kv.Append(nil), pairOf(theirs.Kv).Append(nil))
+}
+
+// checkLineage reads the keys of both sides without their values. revision is the source's. This is weaker evidence than an
+// overlap, so it never clears a source that was found restored.
+func (r *runner) checkLineage(ctx context.Context, member *source.Client, revision int64) error {
+	if reason := notesOf(r.link()).Restored; reason != "" {
+		return &Trouble{Restored, reason}
+	}
+	compacted, err := member.CompactRevision(ctx)
+	if err != nil {
+		return err
+	}
+	l := lineage{copied: r.revision(), compacted: compacted}
+	var at int64 // the latest, which no compaction can take away during the check
+	if compacted <= l.copied && revision >= l.copied {
+		at, l.exact = l.copied, true
+	}
+	for from, more := []byte{0}, true; more; {
+		ours, err := r.rangeOfCopy(ctx, &pb.RangeRequest{Key: from, RangeEnd: []byte{0}, Limit: lineagePage, KeysOnly: true, Revision: l.copied})
+		if err != nil {
+			return err
+		}
+		end := []byte{0}
+		if more = ours.More; more {
+			end = keyAfter(ours.Kvs)
+		}
+		page := &pb.RangeRequest{Key: from, RangeEnd: end, Limit: 4 * lineagePage, KeysOnly: true, Serializable: true, Revision: at}
+		if err := r.checkPage(ctx, member, &l, ours.Kvs, page); err != nil {
+			return err
+		}
+		from = end
+	}
+	if err := l.verdict(); err != nil || l.newest == nil {
+		return err
+	}
+	return r.checkValue(ctx, member, l.newest)
+}
+
+// checkPage shows l the keys of both sides in one range.
+func (r *runner) checkPage(ctx context.Context, member *source.Client, l *lineage, ours []*mvccpb.KeyValue, page *pb.RangeRequest) error {
+	unmatched := make(map[string]*mvccpb.KeyValue, len(ours))
+	for _, kv := range ours {
+		unmatched[string(kv.Key)] = kv
+	}
+	for {
+		theirs, err := member.Range(ctx, page)
+		if err != nil {
+			return err
+		}
+		r.lag.hear(time.Now())
+		for _, kv := range theirs.Kvs {
+			if err := l.present(unmatched[string(kv.Key)], kv); err != nil {
+				return err
+			}
+			delete(unmatched, string(kv.Key))
+		}
+		if !theirs.More || len(theirs.Kvs) == 0 {
+			break
+		}
+		page.Key = keyAfter(theirs.Kvs)
+	}
+	for _, kv := range unmatched {
+		l.missing(kv)
+	}
+	return nil
+}
+
+// checkValue compares the value of a key that has the same revisions on both sides.
+func (r *runner) checkValue(ctx context.Context, member *source.Client, kv *mvccpb.KeyValue) error {
+	request := &pb.RangeRequest{Key: kv.Key, Serializable: true, MaxModRevision: kv.ModRevision}
+	ours, err := r.rangeOfCopy(ctx, request)
+	if err != nil {
+		return err
+	}
+	theirs, err := member.Range(ctx, request)
+	if err == nil && len(ours.Kvs) == 1 && len(theirs.Kvs) == 1 && !bytes.Equal(ours.Kvs[0].Value, theirs.Kvs[0].Value) {
+		return restoredf("its revision %d is not the one that was copied", kv.ModRevision)
+	}
+	return err
+}
+
+func keyAfter(page []*mvccpb.KeyValue) []byte { return append(bytes.Clone(page[len(page)-1].Key), 0) }
+
+func (r *runner) rangeOfCopy(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
+	message, err := proto.Marshal(request)
+	if err != nil {
+		return nil, err
+	}
+	encoded, err := r.group.QueryStale(ctx, linkwire.Inspect(mvccwire.Request(mvccwire.OpRange, message)))
+	if err != nil {
+		return nil, err
+	}
+	answer, err := mvccwire.ReadAnswer(encoded)
+	if err != nil {
+		return nil, err
+	}
+	response := new(pb.RangeResponse)
+	return response, proto.Unmarshal(answer.Message, response)
+}

@@ -1,0 +1,92 @@
+package link
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+// lagMeter measures the age of the oldest write that the copy may lack. etcd's events carry no time, and a watch that delivers
+// nothing may be idle or stuck. So the meter relies on linearizable reads of the source's revision, and on this node's clock alone.
+//
+// A revision counts from the probe that first saw it. After a time without answers it counts from the last answer, since it may have
+// been written right then. While answers are missing, the lag grows for the same reason.
+type lagMeter struct {
+	mu sync.Mutex
+	// pending has the revisions that the copy had not reached when last looked at, in rising order.
+	pending []observation
+	// latest is the last probe that was answered, or the runner's start.
+	latest observation
+	// heard is when the source last answered anything.
+	heard time.Time
+	// connected says that no connection has failed since latest. confirmed says that the copy has reached some probe's revision.
+	connected, confirmed bool
+}
+
+type observation struct {
+	revision int64
+	at       time.Time
+}
+
+func (m *lagMeter) start(now time.Time) { m.latest.at, m.heard = now, now }
+
+// observe notes the answer to a probe that was sent at asked. applied is the revision of the copy.
+func (m *lagMeter) observe(asked time.Time, revision, applied int64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if asked.Before(m.latest.at) {
+		return
+	}
+	seen := observation{revision, asked}
+	if m.blind(asked) {
+		seen.at = m.latest.at
+	}
+	if n := len(m.pending); n == maxObservations {
+		m.pending[n-1].revision = revision // this overstates the lag
+	} else if n == 0 || revision > m.pending[n-1].revision {
+		m.pending = append(m.pending, seen)
+	}
+	m.latest, m.connected = observation{revision, asked}, true
+	m.settle(applied)
+}
+
+// blind reports whether the source may have taken writes that the probes should have shown by now.
+func (m *lagMeter) blind(now time.Time) bool {
+	return !m.connected || now.Sub(m.latest.at) > idleProbe+time.Second
+}
+
+func (m *lagMeter) settle(applied int64) {
+	before := len(m.pending)
+	m.pending = slices.DeleteFunc(m.pending, func(o observation) bool { return o.revision <= applied })
+	m.confirmed = m.confirmed || len(m.pending) < before
+}
+
+func (m *lagMeter) disconnect() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.connected = false
+}
+
+func (m *lagMeter) hear(now time.Time) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.heard = now
+}
+
+func (m *lagMeter) silence(now time.Time) time.Duration {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return max(now.Sub(m.heard), 0)
+}
+
+// read returns the lag of a copy at revision applied, and the highest revision that the source is known to have had.
+func (m *lagMeter) read(now time.Time, applied int64) (lag time.Duration, revision int64, confirmed bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.settle(applied); len(m.pending) > 0 {
+		lag = now.Sub(m.pending[0].at)
+	} else if m.blind(now) {
+		lag = now.Sub(m.latest.at)
+	}
+	return max(lag, 0), max(m.latest.revision, applied), m.confirmed
+}

@@ -1,0 +1,138 @@
+package link
+
+import (
+	"context"
+	"math"
+	"slices"
+	"sync"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"flotilla/internal/fair"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/source"
+)
+
+// leaseMirror is what a runner remembers between two lists of the source's leases. No watch shows a grant. The machine grants a
+// placeholder when a put names an unknown lease, and the next list brings its TTL, and the leases without keys.
+type leaseMirror struct {
+	// turn is held from a list until its changes are committed, so that an older list never undoes a newer one.
+	turn *fair.Gate
+	// genuine has the sorted ids of the leases whose true TTL is that of a placeholder. It belongs to the holder of turn.
+	genuine []int64
+
+	mu sync.Mutex
+	// used has up to leasesAtOnce leases that have got a new key. Their ids may have been granted again, with another TTL.
+	used map[int64]bool
+}
+
+func (m *leaseMirror) noteUses(events []*mvccpb.Event) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, e := range events {
+		if e.Kv.Lease != 0 && e.Kv.Version == 1 && len(m.used) < leasesAtOnce {
+			if m.used == nil {
+				m.used = map[int64]bool{}
+			}
+			m.used[e.Kv.Lease] = true
+		}
+	}
+}
+
+func (m *leaseMirror) takeUsed() (used map[int64]bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	used, m.used = m.used, nil
+	return used
+}
+
+// reconcileLeases gives the copy the leases that the source has. It takes one list, and one more call for each lease that differs.
+func (r *runner) reconcileLeases(ctx context.Context) error { return r.withMember(ctx, r.mirrorLeases) }
+
+func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error {
+	if err := r.leases.turn.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer r.leases.turn.Release(1)
+	ids, revision, err := member.Leases(ctx)
+	if err != nil {
+		return err
+	}
+	hold := r.tenant.Memory.Hold()
+	defer hold.Close()
+	hold.Count(24 * int64(len(ids)))                       // each id, and its place among the doubtful
+	if err := r.awaitRevision(ctx, revision); err != nil { // a lease that is gone has lost its keys by then
+		return err
+	}
+	doubtful, gone, err := r.diffLeases(ids)
+	if err == nil && len(gone) > 0 {
+		err = r.replayCommands(ctx, linkwire.Leases(nil, gone)...)
+	}
+	if err != nil {
+		return err
+	}
+	for some := range slices.Chunk(doubtful, leasesAtOnce) {
+		if err := r.copyTTLs(ctx, member, some); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// diffLeases holds the sorted ids of the source against the copy. The doubtful leases have their TTL here, or 0 if they are missing.
+func (r *runner) diffLeases(ids []int64) (doubtful []linkwire.Lease, gone []int64, _ error) {
+	used := r.leases.takeUsed()
+	var genuine []int64
+	for from, more := int64(math.MinInt64), r.machine.Summary().Leases > 0; more; {
+		page, err := r.machine.LeasesFrom(from, leasesAtOnce)
+		if err != nil {
+			return nil, nil, err
+		}
+		for _, ours := range page {
+			for from = ours.ID + 1; len(ids) > 0 && ids[0] < ours.ID; ids = ids[1:] {
+				doubtful = append(doubtful, linkwire.Lease{ID: ids[0]})
+			}
+			if len(ids) == 0 || ids[0] != ours.ID {
+				gone = append(gone, ours.ID)
+				continue
+			}
+			ids = ids[1:]
+			if _, known := slices.BinarySearch(r.leases.genuine, ours.ID); used[ours.ID] || ours.TTL == linkwire.PlaceholderTTL && !known {
+				doubtful = append(doubtful, linkwire.Lease{ID: ours.ID, TTL: ours.TTL})
+			} else if known {
+				genuine = append(genuine, ours.ID)
+			}
+		}
+		more = len(page) == leasesAtOnce && from != math.MinInt64
+	}
+	for _, id := range ids {
+		doubtful = append(doubtful, linkwire.Lease{ID: id})
+	}
+	r.leases.genuine = genuine
+	return doubtful, gone, nil
+}
+
+// copyTTLs asks the source about leases, and grants those whose TTL here is another.
+func (r *runner) copyTTLs(ctx context.Context, member *source.Client, ours []linkwire.Lease) error {
+	ids := make([]int64, len(ours))
+	for i, l := range ours {
+		ids[i] = l.ID
+	}
+	theirs, err := member.TimeToLive(ctx, ids...)
+	if err != nil {
+		return err
+	}
+	var grants []linkwire.Lease
+	for i, l := range theirs {
+		if l.Granted == linkwire.PlaceholderTTL {
+			r.leases.genuine = append(r.leases.genuine, ids[i])
+		}
+		if l.Granted > 0 && l.Granted != ours[i].TTL {
+			grants = append(grants, linkwire.Lease{ID: ids[i], TTL: l.Granted})
+		}
+	}
+	if slices.Sort(r.leases.genuine); len(grants) == 0 {
+		return nil
+	}
+	return r.replayCommands(ctx, linkwire.Leases(grants, nil)...)
+}

@@ -1,0 +1,69 @@
+package link
+
+import "time"
+
+const (
+	// A runner asks for the source's revision every busyProbe while that changes, which bounds the error of the lag. Otherwise it
+	// asks every idleProbe, which is most of what an idle standby costs.
+	busyProbe = 250 * time.Millisecond
+	idleProbe = 2 * time.Second
+	// probeTimeout is how long a member may take to answer before the runner tries the others.
+	probeTimeout = 2500 * time.Millisecond
+	// unreachableAfter is the silence after which a source is reported. It outlasts an election there, or leaving a hung member.
+	unreachableAfter = 7 * time.Second
+	// silentWatch is how long a watch may deliver nothing although the source is ahead. It doubles each time, up to maxSilentWatch,
+	// because a large response on a slow network looks the same.
+	silentWatch    = 5 * time.Second
+	maxSilentWatch = 10 * time.Minute
+
+	// The pause before another connection doubles from minReconnect to maxReconnect.
+	minReconnect = 50 * time.Millisecond
+	maxReconnect = 2 * time.Second
+	// recheckRestored is the pause before a restored source is checked again.
+	recheckRestored = 10 * time.Second
+	// The pause after a failed copy doubles from minRecopy to maxRecopy, because each try costs the source a snapshot.
+	minRecopy = 2 * time.Second
+	maxRecopy = 10 * time.Minute
+	// maxSnapshots bounds the snapshots that a node fetches at once.
+	maxSnapshots = 2
+
+	// mirrorEvery is how often leases, users and compactions are polled. It is a multiple of idleProbe, so both share a wake-up.
+	mirrorEvery = 3 * idleProbe
+	// mirrorRest is how many times its own duration a poll rests, up to maxMirrorRest. So a million leases are listed less often.
+	mirrorRest    = 10
+	maxMirrorRest = 5 * time.Minute
+	// etcd 3.4 has no Auth revision. Its users are listed every listUsersEvery, and their passwords copied every copyUsersEvery.
+	listUsersEvery = 30 * time.Second
+	copyUsersEvery = time.Hour
+	// leasesAtOnce is the number of leases that are read from the copy, or granted, in one step.
+	leasesAtOnce = 1024
+
+	// maxQueuedBytes and maxQueuedResponses bound what waits to be replayed. A larger response waits alone.
+	maxQueuedBytes     = 4 << 20
+	maxQueuedResponses = 1024
+	// eventBytes is the memory of a decoded event besides its key and value.
+	eventBytes = 200
+	// replayEvery is the least time between two batches unless clients are forwarded, so that a busy source causes few fsyncs here.
+	replayEvery = 10 * time.Millisecond
+	// replayTimeout bounds one command.
+	replayTimeout = 30 * time.Second
+
+	// A new watch repeats up to overlapRevisions of the copy's last revisions, as long as those fit in overlapBytes.
+	overlapRevisions = 64
+	overlapBytes     = 2 << 20
+	// lineagePage is the number of keys in one read of the source. So few do not delay its writes.
+	lineagePage = 500
+	// leastBump is the number of revisions without a trace from which they count as skipped by a restore.
+	// leastLossyBump is that number if the newest key of the copy is gone as well.
+	leastBump      = 500_000
+	leastLossyBump = 100
+
+	// leaderPatience is how long a call looks for a keyspace's runner.
+	leaderPatience = 10 * time.Second
+	// identifyTimeout bounds the check of a new source.
+	identifyTimeout = 9 * time.Second
+	// maxObservations bounds the times that are kept for the lag.
+	maxObservations = 1024
+	// maxNote bounds a sentence that is stored in the link.
+	maxNote = 300
+)

@@ -1,0 +1,68 @@
+package link
+
+import "go.etcd.io/etcd/api/v3/mvccpb"
+
+// lineage judges whether the keys of a source can stem from those of the copy, when the revisions between them are compacted.
+//
+// What a key says of the time up to the copy's revision must agree with the copy, or the histories differ for certain. But a key that a
+// restore has lost looks like one that was deleted. A restore that bumps the revision skips those in between, so lineage also
+// refuses a source in which the compacted revisions have left no trace, if they are very many or the copy's newest key is gone.
+// A wrong refusal costs an administrator a command. A wrong approval costs the only good copy.
+type lineage struct {
+	// copied is the revision of the copy, and compacted the source's compact revision.
+	copied, compacted int64
+	// exact says that the source's keys are those at revision copied, so none may be missing.
+	exact bool
+
+	// newest is the last written of the keys that are unchanged.
+	newest *mvccpb.KeyValue
+	// shared is the last revision that both sides are known to have in common.
+	shared int64
+	// lost is the last revision that created a key which is gone, and which no lease can have taken.
+	lost int64
+	// traced says that a key was written in the compacted revisions that the copy lacks.
+	traced bool
+	// puts counts the writes since the copy's revision that the versions show.
+	puts int64
+}
+
+// present takes a key of the source. ours is nil if the copy lacks it.
+func (l *lineage) present(ours, theirs *mvccpb.KeyValue) error {
+	for _, revision := range []int64{theirs.CreateRevision, theirs.ModRevision} {
+		l.traced = l.traced || l.copied < revision && revision <= l.compacted
+	}
+	switch {
+	case theirs.CreateRevision > l.copied:
+		if l.puts += theirs.Version; ours != nil {
+			l.missing(ours)
+		}
+	case ours == nil || ours.CreateRevision != theirs.CreateRevision:
+		return restoredf("it has a key from revision %d that did not exist at revision %d of the copy", theirs.CreateRevision, l.copied)
+	case theirs.ModRevision > l.copied && theirs.Version > ours.Version:
+		l.puts, l.shared = l.puts+theirs.Version-ours.Version, max(l.shared, ours.CreateRevision)
+	case theirs.ModRevision != ours.ModRevision || theirs.Version != ours.Version:
+		return restoredf("the key that was written at revision %d has another history there", ours.ModRevision)
+	case ours.ModRevision > l.newest.GetModRevision():
+		l.newest, l.shared = ours, max(l.shared, ours.ModRevision)
+	}
+	return nil
+}
+
+// missing takes a key of the copy that the source lacks.
+func (l *lineage) missing(ours *mvccpb.KeyValue) {
+	if ours.Lease == 0 || l.exact {
+		l.lost = max(l.lost, ours.CreateRevision)
+	}
+}
+
+// verdict follows the last key.
+func (l *lineage) verdict() error {
+	unexplained := l.compacted - l.copied - l.puts
+	switch {
+	case l.exact && l.lost > 0:
+		return restoredf("it lacks a key that was created at revision %d", l.lost)
+	case !l.traced && (unexplained >= leastBump || unexplained >= leastLossyBump && l.lost > l.shared):
+		return restoredf("it seems to have skipped the revisions from %d to %d, since none of its keys was written in them", l.copied+1, l.compacted)
+	}
+	return nil
+}

@@ -1,0 +1,121 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+
+	"flotilla"
+	"flotilla/server/keyspaces"
+)
+
+// Config has the settings of a Manager. The zero value is usable.
+type Config struct {
+	Logger *slog.Logger
+	// Dial connects to a member of a source. If it is nil, TCP is used.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
+}
+
+// Manager is one node's part of all links. It is safe for concurrent use.
+type Manager struct {
+	node *keyspaces.Node
+	host *flotilla.Host
+	log  *slog.Logger
+	dial func(ctx context.Context, addr string) (net.Conn, error)
+	// snapshots has a slot for each snapshot that is being fetched.
+	snapshots *semaphore.Weighted
+
+	// life ends with Close, which waits for running.
+	life    context.Context
+	end     context.CancelFunc
+	running sync.WaitGroup
+
+	mu      sync.Mutex
+	runners map[flotilla.GroupID]*runner
+}
+
+// Start runs the links of the keyspaces that n leads, from now on. Call it once, after n.Start.
+func Start(n *keyspaces.Node, cfg Config) *Manager {
+	m := &Manager{
+		node: n, host: n.Host(), log: cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler)), dial: cfg.Dial,
+		snapshots: semaphore.NewWeighted(maxSnapshots), runners: map[flotilla.GroupID]*runner{},
+	}
+	m.life, m.end = context.WithCancel(context.Background())
+	m.serve()
+	n.RunLinks(m.lead)
+	return m
+}
+
+// serve registers the calls that other nodes make.
+func (m *Manager) serve() {
+	reportService.serve(m, (*runner).serveReport)
+	configureService.serve(m, (*runner).serveConfigure)
+}
+
+// Close ends the runners and waits for them. The links go on at the next leaders.
+func (m *Manager) Close() {
+	m.mu.Lock()
+	m.end()
+	m.mu.Unlock()
+	m.running.Wait()
+}
+
+// lead runs the link of a keyspace for one term. If it returns earlier, the node calls it again.
+func (m *Manager) lead(ctx context.Context, id flotilla.GroupID, term flotilla.Term) {
+	r, err := newRunner(ctx, m, id, term)
+	if err != nil {
+		m.log.Warn("cannot run the link of a keyspace", "group", id, "error", err)
+		return
+	}
+	defer r.source.Close()
+	defer r.end()
+	defer context.AfterFunc(m.life, r.end)()
+	if m.add(r) {
+		defer m.remove(r)
+		r.run()
+	}
+}
+
+// add reports whether r may run, which it may not after Close.
+func (m *Manager) add(r *runner) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.life.Err() != nil {
+		return false
+	}
+	m.running.Add(1)
+	m.runners[r.id] = r
+	return true
+}
+
+// remove waits for the calls that r still serves.
+func (m *Manager) remove(r *runner) {
+	defer m.running.Done()
+	m.mu.Lock()
+	delete(m.runners, r.id)
+	m.mu.Unlock()
+	r.calls.Wait()
+}
+
+// runnerOf returns the runner of a keyspace, or nil unless it runs here.
+func (m *Manager) runnerOf(id flotilla.GroupID) *runner {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.runners[id]
+}
+
+// enter is runnerOf for a call, which must end with r.calls.Done.
+func (m *Manager) enter(id flotilla.GroupID) *runner {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	r := m.runners[id]
+	if r == nil || r.life.Err() != nil {
+		return nil
+	}
+	r.calls.Add(1)
+	return r
+}

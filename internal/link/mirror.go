@@ -1,0 +1,69 @@
+package link
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/internal/linkwire"
+	"flotilla/internal/pause"
+	"flotilla/internal/source"
+)
+
+// keepMirroring polls for compactions, leases and users until ctx ends. Each has its own goroutine, because users may need a
+// snapshot. A poll that finds no change writes nothing.
+func (s *session) keepMirroring(ctx context.Context) error {
+	var polls errgroup.Group
+	polls.Go(func() error { return s.poll(ctx, "copying compactions", s.r.mirrorCompaction) })
+	polls.Go(func() error { return s.poll(ctx, "copying leases", s.r.mirrorLeases) })
+	polls.Go(func() error { return s.poll(ctx, "copying users", s.r.mirrorUsers) })
+	return polls.Wait()
+}
+
+func (s *session) poll(ctx context.Context, work string, mirror func(context.Context, *source.Client) error) error {
+	defer s.r.setTrouble(work, nil)
+	for failures := 0; ctx.Err() == nil; _ = pause.For(ctx, untilNext(mirrorEvery)) {
+		if s.r.link().State != linkwire.Following {
+			continue
+		}
+		began := time.Now()
+		err := s.r.m.node.Guard().Persist(s.r.id, work, func() error { return mirror(ctx, s.member) })
+		if failures++; err == nil {
+			failures = 0
+			s.r.setTrouble(work, nil)
+		} else if kind := troubleOf(err).Kind; ctx.Err() == nil && (failures > 1 || kind == Credentials || kind == QuotaFull) {
+			s.r.setTrouble(work, fmt.Errorf("%s: %w", work, err))
+		}
+		if rest := mirrorRest * time.Since(began); rest > mirrorEvery {
+			_ = pause.For(ctx, min(rest, maxMirrorRest))
+		}
+	}
+	return ctx.Err()
+}
+
+// reconcileCompaction gives the copy the source's compact revision, without which their hashes differ.
+func (r *runner) reconcileCompaction(ctx context.Context) error {
+	if _, err := r.catchUp(ctx); err != nil {
+		return err
+	}
+	return r.withMember(ctx, r.mirrorCompaction)
+}
+
+func (r *runner) mirrorCompaction(ctx context.Context, member *source.Client) error {
+	compacted, err := member.CompactRevision(ctx)
+	if err != nil {
+		return err
+	}
+	return r.compactTo(ctx, compacted)
+}
+
+// compactTo compacts the copy at a revision, or as near to it as the copy has come.
+func (r *runner) compactTo(ctx context.Context, revision int64) error {
+	now := r.machine.Summary()
+	if revision = min(revision, now.Revision); revision <= now.Compacted {
+		return nil
+	}
+	return r.replayCommands(ctx, linkwire.Compact(revision))
+}

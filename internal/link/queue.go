@@ -1,0 +1,74 @@
+package link
+
+import (
+	"context"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"golang.org/x/sync/semaphore"
+
+	"flotilla/internal/budget"
+)
+
+// eventQueue passes responses from one goroutine to one other, and counts them in their keyspace's memory.
+type eventQueue struct {
+	account   *budget.Account
+	space     *semaphore.Weighted
+	responses chan queuedEvents
+}
+
+// queuedEvents is whole revisions.
+type queuedEvents struct {
+	events []*mvccpb.Event
+	hold   *budget.Hold
+}
+
+func newEventQueue(account *budget.Account) *eventQueue {
+	return &eventQueue{account, semaphore.NewWeighted(maxQueuedBytes), make(chan queuedEvents, maxQueuedResponses)}
+}
+
+// queueWeight is the space that a response of size bytes takes. Its lower bound keeps the channel from filling.
+func queueWeight(size int64) int64 {
+	return min(max(size, maxQueuedBytes/maxQueuedResponses), maxQueuedBytes)
+}
+
+// push waits for space. The memory exists already, so it is counted and not asked for.
+func (q *eventQueue) push(ctx context.Context, events []*mvccpb.Event) error {
+	var size int64
+	for _, e := range events {
+		size += int64(eventBytes + len(e.Kv.Key) + len(e.Kv.Value))
+	}
+	if err := q.space.Acquire(ctx, queueWeight(size)); err != nil {
+		return err
+	}
+	hold := q.account.Hold()
+	hold.Count(size)
+	q.responses <- queuedEvents{events, hold}
+	return nil
+}
+
+// take waits for a response, and returns all that are queued. release must follow.
+func (q *eventQueue) take(ctx context.Context) ([]queuedEvents, error) {
+	select {
+	case first := <-q.responses:
+		return q.drain([]queuedEvents{first}), nil
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+}
+
+func (q *eventQueue) drain(batch []queuedEvents) []queuedEvents {
+	for range len(q.responses) {
+		batch = append(batch, <-q.responses)
+	}
+	return batch
+}
+
+func (q *eventQueue) release(batch []queuedEvents) {
+	for _, response := range batch {
+		q.space.Release(queueWeight(response.hold.Size()))
+		response.hold.Close()
+	}
+}
+
+// close frees what is left, once both goroutines have ended.
+func (q *eventQueue) close() { q.release(q.drain(nil)) }

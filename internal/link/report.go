@@ -1,0 +1,69 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/calls"
+	"flotilla/internal/linkwire"
+)
+
+// Report is a link as the keyspace's leader sees it.
+type Report struct {
+	Group flotilla.GroupID
+	Name  string
+	Node  flotilla.NodeID
+	Link  linkwire.Link
+	// Copying says that a snapshot is being copied or awaited, of which CopiedBytes have arrived.
+	Copying     bool
+	CopiedBytes int64
+	// Revision is the keyspace's, and SourceRevision the highest that the source is known to have had.
+	Revision, SourceRevision int64
+	// Lag is the age of the oldest write that the copy may lack. It grows while the source is silent, and is 0 after a switch.
+	Lag time.Duration
+	// Contact is the time since the source last answered, or else since this leader began. It is 0 after a switch.
+	Contact time.Duration
+	// Confirmed says that this leader has seen the copy catch up. Until then Lag is only a lower bound.
+	Confirmed bool
+	// Troubles has the gravest first.
+	Troubles []Trouble
+}
+
+var reportService = newLeaderService[calls.None, Report]("link.report")
+
+// Report asks the leader of a keyspace. Without a link, the error is ErrNoLink.
+func (m *Manager) Report(ctx context.Context, id flotilla.GroupID) (Report, error) {
+	return reportService.call(ctx, m, id, calls.None{})
+}
+
+// Reports describes the links that this node leads, by name. It does no I/O.
+func (m *Manager) Reports() (list []Report) {
+	m.mu.Lock()
+	runners := slices.Collect(maps.Values(m.runners))
+	m.mu.Unlock()
+	for _, r := range runners {
+		if report := r.report(); report.Name != "" && report.Link.State != linkwire.None {
+			list = append(list, report)
+		}
+	}
+	slices.SortFunc(list, func(a, b Report) int { return cmp.Compare(a.Name, b.Name) })
+	return list
+}
+
+func (r *runner) serveReport(context.Context, calls.None) (Report, error) { return r.report(), nil }
+
+func (r *runner) report() Report {
+	report := Report{Group: r.id, Name: r.name(), Node: r.m.host.NodeID(), Link: r.link(), Revision: r.revision(), Troubles: r.presentTroubles()}
+	report.Copying, report.CopiedBytes = r.copying.active.Load() || report.Link.State == linkwire.Copying, r.copying.bytes.Load()
+	if now := time.Now(); report.Link.Follows() {
+		report.Lag, report.SourceRevision, report.Confirmed = r.lag.read(now, report.Revision)
+		report.Contact = r.lag.silence(now)
+	} else {
+		report.SourceRevision, report.Confirmed = report.Link.Final, true
+	}
+	return report
+}

@@ -1,0 +1,157 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/fair"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/source"
+	"flotilla/mvcc"
+	"flotilla/server/keyspaces"
+)
+
+// runner works for one link, in any state, at the keyspace's leader during one term. It is not a lock: a deposed leader's runner may
+// still be at work, but the machine refuses its commands.
+type runner struct {
+	m       *Manager
+	id      flotilla.GroupID
+	term    flotilla.Term
+	group   *flotilla.Group
+	machine *mvcc.Machine
+	tenant  *keyspaces.Tenant
+	log     *slog.Logger
+	source  *source.Client
+	// dialed has the settings from which source was made.
+	dialed linkwire.Source
+
+	life context.Context
+	end  context.CancelFunc
+	// calls counts the handlers of leaderServices.
+	calls sync.WaitGroup
+	// configuring is held from reading the link's Source until its replacement is committed.
+	configuring sync.Mutex
+
+	// Each of these is safe for concurrent use.
+
+	troubles troubles
+	lag      lagMeter
+	copying  copyProgress
+	verified atomic.Pointer[session] // the last one whose source continued the copy's history
+	leases   leaseMirror
+	users    userMirror
+}
+
+// task is work that has a goroutine for the life of a runner. Its name appears in the report of a panic.
+type task struct {
+	name string
+	run  func(context.Context)
+}
+
+func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotilla.Term) (_ *runner, err error) {
+	r := &runner{m: m, id: id, term: term, group: m.host.Group(id), machine: m.node.Store().Lookup(id), tenant: m.node.Tenant(id)}
+	if r.machine == nil {
+		return nil, errors.New("its replica has left this node")
+	}
+	l := r.link()
+	r.source, err = source.New(source.Config{Endpoints: l.Endpoints, Credentials: l.Credentials, ClusterID: l.ClusterID, Account: r.tenant.Memory, Dial: m.dial})
+	if err != nil {
+		return nil, err
+	}
+	r.dialed, r.log = l.Source, m.log.With("keyspace", r.name(), "group", id)
+	r.leases.turn, r.users.turn = fair.NewGate(1), fair.NewGate(1)
+	r.lag.start(time.Now())
+	r.life, r.end = context.WithCancel(ctx)
+	return r, nil
+}
+
+func (r *runner) tasks() []task {
+	return []task{
+		{"following the source", r.follow},
+		{"watching the link's settings", r.watchSettings},
+	}
+}
+
+// run returns when the runner has ended. A panic ends it, because the tasks share its state.
+func (r *runner) run() {
+	var tasks sync.WaitGroup
+	for _, t := range r.tasks() {
+		tasks.Go(func() {
+			if r.m.node.Guard().Persist(r.id, t.name, func() error { t.run(r.life); return nil }) != nil {
+				r.end()
+			}
+		})
+	}
+	tasks.Wait()
+}
+
+// watchSettings ends the runner when its client is out of date.
+func (r *runner) watchSettings(ctx context.Context) {
+	r.awaitLink(ctx, func(l linkwire.Link) bool {
+		return l.State != linkwire.None && (!slices.Equal(l.Endpoints, r.dialed.Endpoints) || l.Credentials != r.dialed.Credentials)
+	})
+	r.configuring.Lock() // the call that made the change gets its answer first
+	defer r.configuring.Unlock()
+	r.end()
+}
+
+func (r *runner) name() string        { return r.m.host.View().NameOf(r.id) }
+func (r *runner) link() linkwire.Link { return r.machine.Link() }
+func (r *runner) revision() int64     { return r.machine.Summary().Revision }
+
+// linkChanged returns a channel that the next change of the link closes. Take it before reading the link.
+func (r *runner) linkChanged() <-chan struct{} { return r.m.node.LinkChanged(r.id) }
+
+// awaitLink reports whether the link has met a condition before ctx ended.
+func (r *runner) awaitLink(ctx context.Context, met func(linkwire.Link) bool) bool {
+	for ctx.Err() == nil {
+		changed := r.linkChanged()
+		if met(r.link()) {
+			return true
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+	return false
+}
+
+// change commits a transition in the runner's term.
+func (r *runner) change(ctx context.Context, c linkwire.Change) (linkwire.Link, error) {
+	l, _, err := r.m.node.ChangeLink(ctx, r.id, r.term, c)
+	return l, err
+}
+
+// diverge commits that the copy differs from its source.
+func (r *runner) diverge(ctx context.Context, kind Kind, detail string) error {
+	r.log.Error("a keyspace differs from its source", "cause", kind, "detail", detail)
+	_, err := r.change(ctx, linkwire.Change{Step: linkwire.Diverge, Cause: string(kind), Reason: detail})
+	return err
+}
+
+// awaitRevision waits until the replica here has a revision.
+func (r *runner) awaitRevision(ctx context.Context, revision int64) error {
+	if err := r.m.node.AwaitRevision(ctx, r.id, revision); err != nil {
+		return r.explained(fmt.Errorf("the copy is at revision %d, and the source at %d: %w", r.revision(), revision, err))
+	}
+	return nil
+}
+
+// catchUp waits until the copy has all that the source had acknowledged before the call, and returns the source's revision.
+func (r *runner) catchUp(ctx context.Context) (revision int64, err error) {
+	err = r.withMember(ctx, func(ctx context.Context, member *source.Client) (err error) {
+		if revision, err = r.probe(ctx, member); err != nil {
+			return err
+		}
+		return r.awaitRevision(ctx, revision)
+	})
+	return revision, err
+}

@@ -1,0 +1,170 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/internal/pause"
+	"flotilla/internal/source"
+	"flotilla/mvcc/mvccwire"
+)
+
+var errSilentWatch = errors.New("the source has later revisions, but its watch delivers none")
+
+// session is one watch at one member of the source. A member cannot be restored without breaking its watches. So the source's history
+// is checked once in each session, and what the member says can be believed for as long as the session lasts.
+type session struct {
+	r      *runner
+	member *source.Client
+	life   context.Context
+	// first is the source's revision when the session began.
+	first int64
+	// checked is closed once the source is known to continue the history of the copy.
+	checked chan struct{}
+	queue   *eventQueue
+
+	// responses counts those of the watch, and through is their last revision.
+	responses, through atomic.Int64
+	// listening says that the session waits for the watch, and not for this cluster.
+	listening atomic.Bool
+	// stirred rings at each response.
+	stirred chan struct{}
+}
+
+// runSession follows the source through one member until that fails. It never returns nil.
+func (r *runner) runSession(ctx context.Context, patience time.Duration) error {
+	member, revision, err := r.pin(ctx)
+	if err != nil {
+		return err
+	}
+	work, ctx := errgroup.WithContext(ctx)
+	s := &session{
+		r: r, member: member, life: ctx, first: revision,
+		checked: make(chan struct{}), queue: newEventQueue(r.tenant.Memory), stirred: make(chan struct{}, 1),
+	}
+	defer s.queue.close()
+	start := func(name string, loop func(context.Context) error) {
+		work.Go(func() error { return r.m.node.Guard().Persist(r.id, name, func() error { return loop(ctx) }) })
+	}
+	start("receiving revisions", s.receive)
+	start(replaying, s.replay)
+	start("probing the source", func(ctx context.Context) error { return s.keepProbing(ctx, patience) })
+	start("polling the source", s.offer)
+	return work.Wait()
+}
+
+// offer lets others use the session once it is checked, and then polls for what the watch does not show.
+func (s *session) offer(ctx context.Context) error {
+	select {
+	case <-s.checked:
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if notesOf(s.r.link()).Restored != "" { // the right source is back only if its later revisions fit too
+		if err := s.r.m.node.AwaitRevision(ctx, s.r.id, s.first); err != nil {
+			return err
+		}
+		if err := s.r.noteRestored(ctx, ""); err != nil {
+			return err
+		}
+	}
+	s.r.setTrouble(connecting, nil)
+	s.r.setTrouble(copyingSnapshot, nil)
+	if s.r.revision() >= s.first {
+		s.r.setTrouble(replaying, nil)
+	}
+	s.r.verified.Store(s)
+	if _, err := s.r.probe(ctx, s.member); err != nil {
+		return err
+	}
+	return s.keepMirroring(ctx)
+}
+
+// keepProbing returns when the member hangs, has lost its quorum, or has a watch that is silent for longer than patience.
+func (s *session) keepProbing(ctx context.Context, patience time.Duration) error {
+	idle := time.NewTimer(idleProbe)
+	defer idle.Stop()
+	for responses, progressed := int64(0), time.Now(); ; {
+		idle.Reset(untilNext(idleProbe))
+		select {
+		case <-idle.C:
+		case <-s.stirred:
+			_ = pause.For(ctx, untilNext(busyProbe))
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		before := s.responses.Load()
+		limited, cancel := context.WithTimeout(ctx, probeTimeout)
+		revision, err := s.r.probe(limited, s.member)
+		cancel()
+		now := s.responses.Load()
+		if err != nil && (now == before || source.KindOf(err) != source.Unreachable) { // an answer may be stuck behind many events
+			return err
+		}
+		if now != responses || !s.listening.Load() || revision <= s.through.Load() {
+			responses, progressed = now, time.Now()
+		} else if time.Since(progressed) > patience {
+			return errSilentWatch
+		}
+	}
+}
+
+// probe reads the source's revision linearizably, and notes it for the lag.
+func (r *runner) probe(ctx context.Context, at *source.Client) (int64, error) {
+	asked, applied := time.Now(), r.revision()
+	revision, err := at.Revision(ctx)
+	if err != nil {
+		return 0, err
+	}
+	r.lag.hear(time.Now())
+	if err := checkNotBehind(revision, applied); err != nil {
+		return 0, err
+	}
+	r.lag.observe(asked, revision, r.revision())
+	return revision, nil
+}
+
+// awaitSession waits for a verified session. It fails at once if the link has a trouble that keeps one from coming.
+func (r *runner) awaitSession(ctx context.Context) (*session, error) {
+	for delay := time.Millisecond; ; delay = min(2*delay, minReconnect) {
+		if s := r.verified.Load(); s != nil && s.life.Err() == nil {
+			return s, nil
+		}
+		if l := r.link(); !l.Replays() {
+			return nil, fmt.Errorf("the link's state is %v: %w", l.State, mvccwire.ErrLinkChanged)
+		}
+		for _, t := range r.presentTroubles() {
+			switch t.Kind {
+			case Restored, Replaced, Credentials, QuotaFull, Unreachable:
+				return nil, &t
+			}
+		}
+		if err := pause.For(ctx, delay); err != nil {
+			return nil, r.explained(fmt.Errorf("wait for a connection to the source: %w", err))
+		}
+	}
+}
+
+// withMember calls do with the member of a verified session. If the member fails, it calls do again in the next session.
+func (r *runner) withMember(ctx context.Context, do func(context.Context, *source.Client) error) (err error) {
+	for range len(r.dialed.Endpoints) + 2 {
+		var s *session
+		if s, err = r.awaitSession(ctx); err != nil {
+			return err
+		}
+		bound, cancel := during(ctx, s.life)
+		if err = do(bound, s.member); err != nil && troubleOf(err).Kind == Unreachable {
+			_ = pause.For(bound, busyProbe) // the session may be about to notice
+		}
+		cancel()
+		if err == nil || ctx.Err() != nil || s.life.Err() == nil && troubleOf(err).Kind != Unreachable {
+			return err
+		}
+	}
+	return r.explained(err)
+}

@@ -1,0 +1,184 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"flotilla/internal/bell"
+	"flotilla/internal/fair"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/pause"
+	"flotilla/internal/source"
+	"flotilla/mvcc/mvccwire"
+)
+
+// receive opens the watch, checks the source's history, and queues the revisions that the copy lacks.
+func (s *session) receive(ctx context.Context) error {
+	compacted, err := s.member.CompactRevision(ctx)
+	if err != nil {
+		return err
+	}
+	last := s.r.revision()
+	if compacted > last {
+		return errOvertaken
+	}
+	known, err := s.r.lastEvents(last, compacted)
+	if err != nil {
+		return err
+	}
+	from := last + 1
+	if len(known) > 0 {
+		from = known[0].Revision
+	}
+	s.through.Store(from - 1)
+	watch, err := s.member.Watch(ctx, from)
+	if err != nil {
+		return err
+	}
+	defer watch.Close()
+	var events []*mvccpb.Event
+	if len(known) > 0 {
+		events, err = s.checkOverlap(ctx, watch, known)
+	} else {
+		err = s.r.checkLineage(ctx, s.member, s.first)
+	}
+	if err == nil {
+		err = s.r.compactTo(ctx, compacted) // first, because the quota may be full
+	}
+	if err != nil {
+		return err
+	}
+	close(s.checked)
+	return s.relay(ctx, watch, last, events)
+}
+
+// relay queues events, and then all that the watch delivers. last is the revision before them.
+func (s *session) relay(ctx context.Context, watch *source.Watch, last int64, events []*mvccpb.Event) (err error) {
+	for wasBehind := true; err == nil; events, err = s.next(watch) {
+		if len(events) == 0 {
+			continue
+		}
+		// A watch of etcd that has caught up has one revision in each response. One that has not reads the history, where etcd 3.4
+		// leaves out the deletes at the compact revision without a word.
+		through, gap := consecutive(last, events)
+		behind := through > last+1
+		if gap != 0 || (behind || wasBehind) && !notesOf(s.r.link()).Flotilla {
+			if err := s.checkUncompacted(ctx, last+1); err != nil {
+				return err
+			}
+		}
+		if gap != 0 {
+			return restoredf("its revision %d comes right after %d", gap, through)
+		}
+		s.r.received(events)
+		if err := s.queue.push(ctx, events); err != nil {
+			return err
+		}
+		last, wasBehind = through, behind
+	}
+	return err
+}
+
+// next returns the events of the watch's next response.
+func (s *session) next(watch *source.Watch) ([]*mvccpb.Event, error) {
+	s.listening.Store(true)
+	defer s.listening.Store(false)
+	events, err := watch.Next()
+	if err != nil {
+		return nil, err
+	}
+	s.responses.Add(1)
+	s.through.Store(events[len(events)-1].Kv.ModRevision)
+	s.r.lag.hear(time.Now())
+	bell.Ring(s.stirred)
+	return events, nil
+}
+
+// consecutive returns up to which revision events continue revision last, and the first revision that does not, or 0.
+func consecutive(last int64, events []*mvccpb.Event) (through, gap int64) {
+	for i, e := range events {
+		if revision := e.Kv.ModRevision; revision == last+1 {
+			last = revision
+		} else if revision != last || i == 0 {
+			return last, revision
+		}
+	}
+	return last, 0
+}
+
+// checkUncompacted fails if a compaction of the source has reached a revision.
+func (s *session) checkUncompacted(ctx context.Context, revision int64) error {
+	compacted, err := s.member.CompactRevision(ctx)
+	if err == nil && compacted >= revision {
+		return &source.Error{Kind: source.Compacted, Endpoint: s.member.String(), Compacted: compacted, Err: errors.New("a compaction has reached the watch")}
+	}
+	return err
+}
+
+// received sees the events of each response before they are replayed.
+func (r *runner) received(events []*mvccpb.Event) {
+	r.leases.noteUses(events)
+}
+
+// replay proposes what is queued. All that arrives during one proposal goes into the next.
+func (s *session) replay(ctx context.Context) error {
+	for {
+		batch, err := s.queue.take(ctx)
+		if err != nil {
+			return err
+		}
+		began := time.Now()
+		if err := s.replayBatch(ctx, batch); err != nil {
+			return err
+		}
+		s.r.setTrouble(replaying, nil)
+		if l := s.r.link(); !l.Forward && l.State == linkwire.Following {
+			_ = pause.For(ctx, replayEvery-time.Since(began))
+		}
+	}
+}
+
+func (s *session) replayBatch(ctx context.Context, batch []queuedEvents) error {
+	defer s.queue.release(batch)
+	var encoder linkwire.Encoder
+	for _, response := range batch {
+		for _, e := range response.events {
+			encoder.Event(pairOf(e.Kv), e.Type == mvccpb.DELETE)
+			if err := s.r.replayCommands(ctx, encoder.Take()...); err != nil {
+				return err
+			}
+		}
+	}
+	return s.r.replayCommands(ctx, encoder.Flush()...)
+}
+
+func pairOf(kv *mvccpb.KeyValue) mvccwire.KeyValue {
+	return mvccwire.KeyValue{Key: kv.Key, Value: kv.Value, CreateRevision: kv.CreateRevision, ModRevision: kv.ModRevision, Version: kv.Version, Lease: kv.Lease}
+}
+
+// replayCommands commits commands of package linkwire in order. They take turns with other keyspaces as clients' writes do.
+func (r *runner) replayCommands(ctx context.Context, commands ...[]byte) error {
+	for _, command := range commands {
+		if err := r.replayCommand(ctx, command); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *runner) replayCommand(ctx context.Context, command []byte) error {
+	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
+	defer cancel()
+	// Forwarded writes have had their turn, and may fill the lane while they wait for this command.
+	if lane, weight := &r.tenant.Share.Writes, fair.Weight(len(command)); !r.link().Forward {
+		if err := lane.Enter(ctx, weight); err != nil {
+			return err
+		}
+		defer lane.Leave(weight)
+	}
+	_, err := r.m.node.Replay(ctx, r.id, r.term, command)
+	return err
+}

@@ -49,6 +49,27 @@ const (
 	ImportEnded    Point = "import-ended"    // the group exists, on this disk alone
 )
 
+// The steps of switching a keyspace from its source; see docs/internals/adr/0040-following-a-source.md.
+const (
+	SwitchRenewed    Point = "switch-renewed"    // the source's leases are renewed, and nothing is committed
+	SwitchBegun      Point = "switch-begun"      // the attempt is committed, but the source is not fenced
+	SwitchFenced     Point = "switch-fenced"     // the source is fenced, and its last revision is not read
+	SwitchDrained    Point = "switch-drained"    // the keyspace has that revision
+	SwitchReconciled Point = "switch-reconciled" // it has the source's leases too
+	SwitchRechecked  Point = "switch-rechecked"  // the fence was seen again, and the commit is not proposed
+	SwitchCommitted  Point = "switch-committed"  // the keyspace takes writes, and nobody has been told
+	SwitchAborted    Point = "switch-aborted"    // the abort is committed, but the source is still fenced
+	SwitchLifted     Point = "switch-lifted"     // the fence is lifted, but the keyspace has not recorded that
+)
+
+// Switch returns the points that a successful switch passes, in their order.
+func Switch() []Point {
+	return []Point{SwitchRenewed, SwitchBegun, SwitchFenced, SwitchDrained, SwitchReconciled, SwitchRechecked, SwitchCommitted}
+}
+
+// Stop, appended to the name of a point, makes the process stop there once, until it gets SIGCONT.
+const Stop = ":stop"
+
 // Install returns the points that an install passes, in their order.
 func Install() []Point {
 	return []Point{

@@ -28,10 +28,17 @@ func follow() *atomic.Value {
 	return point
 }
 
-// Here kills the process if Variable, or the file of FileVariable, names p.
+// Here kills or stops the process if Variable, or the file of FileVariable, names p.
 func Here(p Point) {
 	if p == deadly.Load() {
 		_ = syscall.Kill(os.Getpid(), syscall.SIGKILL)
 		select {} // nothing runs after it
+	}
+	if deadly.CompareAndSwap(p+Stop, Point("")) {
+		continued := make(chan os.Signal, 1)
+		signal.Notify(continued, syscall.SIGCONT)
+		defer signal.Stop(continued)
+		_ = syscall.Kill(os.Getpid(), syscall.SIGSTOP)
+		<-continued // this thread may run on for a moment before the signal stops it
 	}
 }

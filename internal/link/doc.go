@@ -33,4 +33,12 @@
 //	mirror.go   polling for what no watch shows; compactions
 //	leases.go   leases
 //	users.go    users and roles
+//
+// Comparing:
+//
+//	compare.go        the steps of a comparison, and telling a difference from a race
+//	comparekeys.go    keys, by ranges
+//	compareleases.go  leases
+//	compareusers.go   users and roles
+//	comparehash.go    the history, by its hash
 package link

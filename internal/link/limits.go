@@ -58,6 +58,17 @@ const (
 	leastBump      = 500_000
 	leastLossyBump = 100
 
+	// comparePageKeys bounds one read of a comparison, which also ends at 1 MiB. maxCompareRest bounds the pause after it.
+	comparePageKeys = 500
+	maxCompareRest  = 50 * time.Millisecond
+	// compareTries is how often a step of a comparison is tried while the source changes. A page of keys is cheap, and gets more tries.
+	compareTries     = 3
+	comparePageTries = 20
+	// compareCatchUp is how long a comparison waits for a copy that lags.
+	compareCatchUp = 30 * time.Second
+	// maxNamedKey bounds the bytes of a key that a difference shows.
+	maxNamedKey = 1024
+
 	// leaderPatience is how long a call looks for a keyspace's runner.
 	leaderPatience = 10 * time.Second
 	// identifyTimeout bounds the check of a new source.

@@ -53,6 +53,7 @@ func Start(n *keyspaces.Node, cfg Config) *Manager {
 // serve registers the calls that other nodes make.
 func (m *Manager) serve() {
 	reportService.serve(m, (*runner).serveReport)
+	compareService.serve(m, (*runner).serveCompare)
 	configureService.serve(m, (*runner).serveConfigure)
 }
 

@@ -21,6 +21,8 @@ type Report struct {
 	// Copying says that a snapshot is being copied or awaited, of which CopiedBytes have arrived.
 	Copying     bool
 	CopiedBytes int64
+	// ComparedKeys is the progress of a comparison that is under way, or 0.
+	ComparedKeys int64
 	// Revision is the keyspace's, and SourceRevision the highest that the source is known to have had.
 	Revision, SourceRevision int64
 	// Lag is the age of the oldest write that the copy may lack. It grows while the source is silent, and is 0 after a switch.
@@ -59,6 +61,7 @@ func (r *runner) serveReport(context.Context, calls.None) (Report, error) { retu
 func (r *runner) report() Report {
 	report := Report{Group: r.id, Name: r.name(), Node: r.m.host.NodeID(), Link: r.link(), Revision: r.revision(), Troubles: r.presentTroubles()}
 	report.Copying, report.CopiedBytes = r.copying.active.Load() || report.Link.State == linkwire.Copying, r.copying.bytes.Load()
+	report.ComparedKeys = r.comparing.keys.Load()
 	if now := time.Now(); report.Link.Follows() {
 		report.Lag, report.SourceRevision, report.Confirmed = r.lag.read(now, report.Revision)
 		report.Contact = r.lag.silence(now)

@@ -38,6 +38,8 @@ type runner struct {
 	calls sync.WaitGroup
 	// configuring is held from reading the link's Source until its replacement is committed.
 	configuring sync.Mutex
+	// comparing is safe for concurrent use.
+	comparing compareProgress
 
 	// Each of these is safe for concurrent use.
 
@@ -67,6 +69,7 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 	}
 	r.dialed, r.log = l.Source, m.log.With("keyspace", r.name(), "group", id)
 	r.leases.turn, r.users.turn = fair.NewGate(1), fair.NewGate(1)
+	r.comparing.turn = fair.NewGate(1)
 	r.lag.start(time.Now())
 	r.life, r.end = context.WithCancel(ctx)
 	return r, nil

@@ -1,0 +1,260 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"flotilla"
+	"flotilla/internal/fair"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/source"
+	"flotilla/mvcc/mvccwire"
+)
+
+// Differs is the cause of a divergence that a comparison has found.
+const Differs Kind = "link_differs"
+
+// CompareOptions say how much to compare.
+type CompareOptions struct {
+	// Hash also compares the history. The member of etcd that hashes it applies no writes meanwhile.
+	Hash bool
+}
+
+// Comparison is the result of comparing a keyspace with its source.
+type Comparison struct {
+	Revision int64
+	// These count what was found equal. Bytes is the size of the keys and their values.
+	Keys, Bytes          int64
+	Leases, Users, Roles int
+	// Hashed says that both histories have the checksum Hash.
+	Hashed bool
+	Hash   uint32
+	Took   time.Duration
+	// Notes tell the operator what was left out or corrected.
+	Notes []string
+	// Difference is the first one, or nil if both sides are equal.
+	Difference *Difference
+}
+
+// Difference is something in which a keyspace differs from its source.
+type Difference struct {
+	// Kind is missing, extra, value, revisions or lease for a key, and otherwise leases, users, roles, hash or diverged.
+	Kind string
+	Key  []byte
+	// Detail is a sentence. It may name a key, but never shows a value.
+	Detail string
+}
+
+var compareService = newLeaderService[CompareOptions, Comparison]("link.compare")
+
+// Compare compares a keyspace with its source, and records the result in a link that follows. A difference is not an error.
+func (m *Manager) Compare(ctx context.Context, id flotilla.GroupID, o CompareOptions) (Comparison, error) {
+	return compareService.call(ctx, m, id, o)
+}
+
+func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (Comparison, error) {
+	c, err := r.compare(ctx, o)
+	switch {
+	case err == nil:
+		return c, nil
+	case r.life.Err() != nil:
+		return c, conflictf("the keyspace's leader or link changed during the comparison: run it again")
+	}
+	return c, conflictf("the comparison has no result: %v", err)
+}
+
+// compareProgress lets one comparison of a link run at a time, and counts its keys.
+type compareProgress struct {
+	turn *fair.Gate
+	keys atomic.Int64
+}
+
+// comparer is one comparison.
+//
+// A link that has diverged serves no reads, so a false alarm is an outage. Both sides keep changing, and three things look like a
+// difference without being one:
+//
+//   - A read that overlaps a compaction can miss keys. The same read is then refused, so each difference must show twice.
+//   - A source that was just restored has another history, but the copy is good. So both reads must fall into one verified session.
+//   - Leases and users have no revision to read at, and reach the copy by polling. They are brought up to date first, and differ only
+//     if the source has provably stood still.
+//
+// Whatever stays in doubt is an error. That blocks a switch too, but changes nothing.
+type comparer struct {
+	r *runner
+	// live says that the copy follows. Otherwise there is only one revision to compare at.
+	live   bool
+	result Comparison
+}
+
+// errRaced says that a step of a comparison met a change, and can be repeated.
+var errRaced = errors.New("the source kept changing")
+
+func (r *runner) compare(ctx context.Context, o CompareOptions) (Comparison, error) {
+	if err := r.comparing.turn.Acquire(ctx, 1); err != nil {
+		return Comparison{}, fmt.Errorf("wait for another comparison: %w", err)
+	}
+	defer r.comparing.turn.Release(1)
+	defer r.comparing.keys.Store(0)
+	began, l := time.Now(), r.link()
+	c := &comparer{r: r, live: l.State == linkwire.Following}
+	var err error
+	switch l.State {
+	case linkwire.Following:
+		err = c.compareFollowing(ctx, o)
+	case linkwire.Switched, linkwire.Diverged:
+		err = c.compareStopped(ctx, o, l)
+	default:
+		err = fmt.Errorf("the keyspace is %v: try again when `flotilla keyspace show` says that it follows", l.State)
+	}
+	if err != nil {
+		return Comparison{}, err
+	}
+	c.result.Took = time.Since(began)
+	return c.result, nil
+}
+
+func (c *comparer) compareFollowing(ctx context.Context, o CompareOptions) (err error) {
+	if c.result.Revision, err = c.catchUp(ctx); err != nil {
+		return err
+	}
+	steps := []compareStep{c.compareKeys, c.compareLeases, c.compareUsers}
+	if o.Hash {
+		steps = append(steps, c.compareHashes)
+	}
+	for _, step := range steps {
+		d, err := step(ctx)
+		if err != nil {
+			return err
+		} else if d != nil {
+			return c.recordDifference(ctx, d)
+		}
+	}
+	_, err = c.r.change(ctx, linkwire.Change{Step: linkwire.Compared, Revision: c.result.Revision})
+	return err
+}
+
+// recordDifference keeps the key out of the link, because status is shown to people who may not read the keyspace.
+func (c *comparer) recordDifference(ctx context.Context, d *Difference) error {
+	c.result.Difference = d
+	reason := d.Detail
+	if d.Kind != "hash" {
+		reason = fmt.Sprintf("a comparison at revision %d found a difference (%s)", c.result.Revision, d.Kind)
+	}
+	if err := c.r.diverge(ctx, Differs, reason); err != nil {
+		return fmt.Errorf("%s, but the link could not be marked as diverged: %w", d.Detail, err)
+	}
+	return nil
+}
+
+// compareStopped compares the keys at the last revision that was copied, and records nothing.
+func (c *comparer) compareStopped(ctx context.Context, o CompareOptions, l linkwire.Link) (err error) {
+	if c.result.Revision = l.Final; l.State == linkwire.Diverged {
+		c.result.Revision = c.r.revision()
+	}
+	c.notef("the keyspace has %v, so leases, users and later revisions were not compared", l.State)
+	d, err := c.compareKeys(ctx)
+	if d == nil && err == nil && o.Hash {
+		d, err = c.compareHashes(ctx)
+	}
+	switch {
+	case l.State == linkwire.Diverged && d == nil && (err == nil || isCompacted(err)):
+		d, err = &Difference{Kind: "diverged", Detail: "the keyspace has diverged from its source: " + l.Reason}, nil
+	case isCompacted(err):
+		err = fmt.Errorf("the keyspace has switched, and revision %d, the last that both sides had, is compacted", l.Final)
+	}
+	c.result.Difference = d
+	return err
+}
+
+// compareStep returns the first difference in some part, or nil.
+type compareStep func(context.Context) (*Difference, error)
+
+// confirmed runs step, and returns a difference only if a second run in the same session finds it too.
+func (c *comparer) confirmed(ctx context.Context, step compareStep) (*Difference, error) {
+	s := c.r.verified.Load()
+	first, err := step(ctx)
+	if first == nil || err != nil {
+		return nil, err
+	}
+	if _, err := c.catchUp(ctx); err != nil { // a session whose watch is broken does not survive this
+		return nil, err
+	}
+	second, err := step(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if second == nil || second.Detail != first.Detail || c.live && (s == nil || s.life.Err() != nil) {
+		return nil, errRaced
+	}
+	return second, nil
+}
+
+// settled is confirmed, repeated after a race.
+func (c *comparer) settled(ctx context.Context, what string, step compareStep) (*Difference, error) {
+	for range compareTries {
+		if d, err := c.confirmed(ctx, step); !c.raced(err) {
+			return d, err
+		}
+	}
+	return nil, fmt.Errorf("%w while its %s were compared: try again", errRaced, what)
+}
+
+func (c *comparer) raced(err error) bool {
+	return errors.Is(err, errRaced) || c.live && isCompacted(err)
+}
+
+func isCompacted(err error) bool {
+	return errors.Is(err, mvccwire.ErrCompacted) || source.KindOf(err) == source.Compacted
+}
+
+// catchUp returns the latest revision that both sides have.
+func (c *comparer) catchUp(ctx context.Context) (int64, error) {
+	if !c.live {
+		return c.result.Revision, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, compareCatchUp)
+	defer cancel()
+	return c.r.catchUp(ctx)
+}
+
+// withSource calls do with the member whose history is verified, or with any if the copy no longer follows.
+func (c *comparer) withSource(ctx context.Context, do func(context.Context, *source.Client) error) error {
+	if c.live {
+		return c.r.withMember(ctx, do)
+	}
+	return do(ctx, c.r.source)
+}
+
+// askCopy has the replica here answer one of etcd's requests, in any state of the link.
+func (r *runner) askCopy(ctx context.Context, op mvccwire.Op, request, into proto.Message) error {
+	message, err := proto.Marshal(request)
+	if err != nil {
+		return err
+	}
+	return r.queryCopy(ctx, linkwire.Inspect(mvccwire.Request(op, message)), into)
+}
+
+func (r *runner) queryCopy(ctx context.Context, query []byte, into proto.Message) error {
+	encoded, err := r.group.QueryStale(ctx, query)
+	if err != nil {
+		return err
+	}
+	answer, err := mvccwire.ReadAnswer(encoded)
+	if err != nil {
+		return err
+	}
+	return proto.Unmarshal(answer.Message, into)
+}
+
+func (c *comparer) notef(format string, args ...any) {
+	if note := fmt.Sprintf(format, args...); !slices.Contains(c.result.Notes, note) {
+		c.result.Notes = append(c.result.Notes, note)
+	}
+}

@@ -1,0 +1,85 @@
+package link
+
+import (
+	"context"
+	"fmt"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/mvcc/mvccwire"
+)
+
+// compareHashes compares the checksums of both histories, from the compact revision on.
+func (c *comparer) compareHashes(ctx context.Context) (*Difference, error) {
+	revision := c.result.Revision
+	return c.settled(ctx, "hashes", func(ctx context.Context) (_ *Difference, err error) {
+		if c.live {
+			if err := c.r.reconcileCompaction(ctx); err != nil {
+				return nil, err
+			}
+		}
+		if revision <= c.r.machine.Summary().Compacted {
+			if revision, err = c.catchUp(ctx); err != nil {
+				return nil, err
+			}
+		}
+		return c.compareHashesAt(ctx, revision)
+	})
+}
+
+// compareHashesAt asks the source last, and only if its answer can be used, because hashing stalls the member.
+func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Difference, error) {
+	c.result.Hashed = false
+	var ours pb.HashKVResponse
+	if err := c.r.askCopy(ctx, mvccwire.OpHashKV, &pb.HashKVRequest{Revision: revision}, &ours); err != nil {
+		return nil, err
+	}
+	if obstacle, err := c.hashObstacle(ctx, revision, ours.CompactRevision); err != nil {
+		return nil, err
+	} else if obstacle != "" {
+		c.notef("the history was not hashed, because %s", obstacle)
+		return nil, nil
+	}
+	theirs, err := c.r.source.HashKV(ctx, revision)
+	switch {
+	case err != nil:
+		return nil, err
+	case !sameCompaction(theirs.Compacted, ours.CompactRevision):
+		return nil, errRaced
+	case theirs.Hash != ours.Hash:
+		return &Difference{Kind: "hash", Detail: fmt.Sprintf("the keys are equal, but the history up to revision %d has the hash %d in the keyspace, and %d at %s",
+			revision, ours.Hash, theirs.Hash, theirs.Member)}, nil
+	}
+	if c.result.Hashed, c.result.Hash = true, ours.Hash; revision != c.result.Revision {
+		c.notef("the source was compacted meanwhile, so the hash is that of revision %d", revision)
+	}
+	if theirs.Leader && len(c.r.dialed.Endpoints) > 1 {
+		c.notef("no follower of the source answered, so its leader %s computed the hash", theirs.Member)
+	}
+	return nil, nil
+}
+
+// hashObstacle returns why equal histories could have different hashes at revision, or "". compacted is the copy's compact revision.
+func (c *comparer) hashObstacle(ctx context.Context, revision, compacted int64) (string, error) {
+	var first pb.RangeResponse
+	request := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Limit: 1, KeysOnly: true, Revision: revision}
+	if err := c.r.askCopy(ctx, mvccwire.OpRangeChunk, request, &first); err != nil {
+		return "", err
+	}
+	switch theirs, err := c.r.source.CompactRevision(ctx); {
+	case err != nil:
+		return "", err
+	case c.live && theirs > compacted:
+		return "", errRaced
+	case !sameCompaction(theirs, compacted):
+		return fmt.Sprintf("the keyspace is compacted at revision %d, and the source at %d", compacted, theirs), nil
+	case revision == compacted: // there etcd 3.4 refuses, and later versions answer with a hash from before the compaction
+		return "there is none: both sides are compacted at this revision", nil
+	case len(first.Kvs) == 0 && compacted > 0:
+		return "no key exists, and etcd's hash then depends on how far its compaction has come", nil
+	}
+	return "", nil
+}
+
+// sameCompaction compares compact revisions. A compaction at revision 1 removes nothing.
+func sameCompaction(a, b int64) bool { return max(a, 1) == max(b, 1) }

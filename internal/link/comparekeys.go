@@ -1,0 +1,129 @@
+package link
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla/internal/budget"
+	"flotilla/internal/pause"
+	"flotilla/internal/source"
+	"flotilla/mvcc/mvccwire"
+)
+
+// keyPage is a range of keys that is compared in one read of each side.
+type keyPage struct {
+	from  []byte
+	limit int64
+
+	// comparePage sets these. next is nil after the last page.
+	next        []byte
+	keys, bytes int64
+}
+
+// compareKeys compares all keys in their order. If a compaction takes its revision away, it goes on from the same key at a newer one.
+// Starting over would never end for a keyspace that takes longer to read than its source keeps history.
+func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
+	first := c.result.Revision
+	for p, races := (keyPage{from: []byte{0}, limit: comparePageKeys}), 0; p.from != nil; {
+		d, err := c.confirmed(ctx, func(ctx context.Context) (*Difference, error) { return c.comparePage(ctx, &p) })
+		switch {
+		case source.KindOf(err) == source.TooLarge && p.limit > 1: // the source has larger values than the copy
+			p.limit /= 2
+		case c.raced(err) && races < comparePageTries:
+			races++
+			if c.result.Revision, err = c.catchUp(ctx); err != nil {
+				return nil, err
+			}
+		case d != nil || err != nil:
+			return d, err
+		default:
+			c.result.Keys, c.result.Bytes = c.r.comparing.keys.Add(p.keys), c.result.Bytes+p.bytes
+			p.from, races = p.next, 0
+		}
+		if c.result.Keys == 0 {
+			first = c.result.Revision
+		}
+	}
+	if first != c.result.Revision {
+		c.notef("a compaction or a failover at the source interrupted the comparison, so the first keys were compared at revision %d, and the last at %d",
+			first, c.result.Revision)
+	}
+	return nil, nil
+}
+
+// comparePage takes the end of its range from the copy, which stops at a number of keys or of bytes. A limit alone would not spare the
+// source: etcd walks its index to the end of the range in order to count, and has no limit in bytes.
+func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, error) {
+	hold := c.r.tenant.Memory.Hold()
+	defer hold.Close()
+	request := &pb.RangeRequest{Key: p.from, RangeEnd: []byte{0}, Limit: p.limit, Revision: c.result.Revision}
+	var ours pb.RangeResponse
+	if err := c.r.askCopy(budget.WithCopy(ctx, hold), mvccwire.OpRangeChunk, request, &ours); err != nil {
+		return nil, err
+	}
+	if p.next = nil; ours.More {
+		p.next = keyAfter(ours.Kvs)
+		request.RangeEnd = p.next
+	}
+	p.keys, p.bytes = int64(len(ours.Kvs)), 0
+	for _, kv := range ours.Kvs {
+		p.bytes += int64(len(kv.Key) + len(kv.Value))
+	}
+	request.Limit = p.keys + 1 // one more shows a key that the copy lacks
+	var theirs *pb.RangeResponse
+	asked := time.Now()
+	if err := c.withSource(ctx, func(ctx context.Context, member *source.Client) (err error) {
+		theirs, err = member.Range(ctx, request)
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	hold.Count(2 * int64(proto.Size(theirs))) // encoded and decoded
+	d := firstDifference(ours.Kvs, theirs.Kvs)
+	if hold.Close(); d != nil {
+		d.Detail = fmt.Sprintf("at revision %d, %s", request.Revision, d.Detail)
+	}
+	return d, restSource(ctx, asked)
+}
+
+// restSource waits as long as a request to the source has taken, so a busy source is read more slowly.
+func restSource(ctx context.Context, asked time.Time) error {
+	return pause.For(ctx, min(time.Since(asked), maxCompareRest))
+}
+
+// firstDifference compares the sorted keys of the copy with those of the source.
+func firstDifference(ours, theirs []*mvccpb.KeyValue) *Difference {
+	for i := range max(len(ours), len(theirs)) {
+		switch {
+		case i == len(ours) || i < len(theirs) && bytes.Compare(theirs[i].Key, ours[i].Key) < 0:
+			return keyDiffers("missing", theirs[i].Key, "exists at the source, but is missing in the keyspace")
+		case i == len(theirs) || !bytes.Equal(ours[i].Key, theirs[i].Key):
+			return keyDiffers("extra", ours[i].Key, "exists in the keyspace, but not at the source")
+		}
+		switch a, b := ours[i], theirs[i]; {
+		case !bytes.Equal(a.Value, b.Value):
+			return keyDiffers("value", a.Key, "has another value in the keyspace (%d bytes, from revision %d) than at the source (%d bytes, from revision %d)",
+				len(a.Value), a.ModRevision, len(b.Value), b.ModRevision)
+		case a.CreateRevision != b.CreateRevision || a.ModRevision != b.ModRevision || a.Version != b.Version:
+			return keyDiffers("revisions", a.Key, "has create revision %d, mod revision %d and version %d in the keyspace, but %d, %d and %d at the source",
+				a.CreateRevision, a.ModRevision, a.Version, b.CreateRevision, b.ModRevision, b.Version)
+		case a.Lease != b.Lease:
+			return keyDiffers("lease", a.Key, "has lease %x in the keyspace, but %x at the source", a.Lease, b.Lease)
+		}
+	}
+	return nil
+}
+
+func keyDiffers(kind string, key []byte, format string, args ...any) *Difference {
+	name := fmt.Sprintf("the key %q ", key[:min(len(key), maxNamedKey)])
+	if len(key) > maxNamedKey {
+		key, name = key[:maxNamedKey], name+fmt.Sprintf("(the beginning of its %d bytes) ", len(key))
+	}
+	return &Difference{Kind: kind, Key: key, Detail: name + fmt.Sprintf(format, args...)}
+}

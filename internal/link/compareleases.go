@@ -1,0 +1,87 @@
+package link
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/internal/linkwire"
+	"flotilla/internal/source"
+	"flotilla/mvcc/mvccwire"
+)
+
+// compareLeases checks every lease against the source. Leases come and go between two polls, and an id can return with another TTL,
+// so what can be corrected is corrected. The difference that remains is a lease that only the copy has, and that has keys.
+func (c *comparer) compareLeases(ctx context.Context) (*Difference, error) {
+	return c.settled(ctx, "leases", func(ctx context.Context) (d *Difference, err error) {
+		if err := c.r.reconcileLeases(ctx); err != nil {
+			return nil, err
+		}
+		err = c.withSource(ctx, func(ctx context.Context, member *source.Client) (err error) {
+			d, err = c.walkLeases(ctx, member)
+			return err
+		})
+		return d, err
+	})
+}
+
+func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Difference, error) {
+	ids, listed, err := member.Leases(ctx)
+	if err != nil {
+		return nil, err
+	}
+	hold := c.r.tenant.Memory.Hold()
+	defer hold.Close()
+	hold.Count(8 * int64(cap(ids)))
+	c.result.Leases = 0
+	for from, more := int64(math.MinInt64), true; more; {
+		page, err := c.r.machine.LeasesFrom(from, leasesAtOnce)
+		if err != nil {
+			return nil, err
+		}
+		var common []linkwire.Lease
+		for _, ours := range page {
+			from = ours.ID + 1
+			if _, found := slices.BinarySearch(ids, ours.ID); found {
+				common = append(common, linkwire.Lease{ID: ours.ID, TTL: ours.TTL})
+			} else if d, err := c.findOrphan(ctx, member, ours.ID, listed); d != nil || err != nil {
+				return d, err
+			}
+		}
+		asked := time.Now()
+		if err := c.correctTTLs(ctx, member, common); err != nil {
+			return nil, err
+		}
+		if err := restSource(ctx, asked); err != nil {
+			return nil, err
+		}
+		c.result.Leases += len(common)
+		more = len(page) == leasesAtOnce && from != math.MinInt64
+	}
+	return nil, nil
+}
+
+func (c *comparer) correctTTLs(ctx context.Context, member *source.Client, ours []linkwire.Lease) error {
+	if err := c.r.leases.turn.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer c.r.leases.turn.Release(1)
+	return c.r.copyTTLs(ctx, member, ours)
+}
+
+// findOrphan examines a lease that was missing in a list which the source made after revision listed. If the lease was revoked, its
+// keys are gone there. If it was granted later, they are newer. An older key that still exists has lost its lease at the source.
+func (c *comparer) findOrphan(ctx context.Context, member *source.Client, id, listed int64) (*Difference, error) {
+	var ours pb.LeaseTimeToLiveResponse
+	if err := c.r.askCopy(ctx, mvccwire.OpLeaseInfo, &pb.LeaseTimeToLiveRequest{ID: id, Keys: true}, &ours); err != nil || len(ours.Keys) == 0 {
+		return nil, err
+	}
+	theirs, err := member.Range(ctx, &pb.RangeRequest{Key: ours.Keys[0]})
+	if err != nil || len(theirs.Kvs) == 0 || theirs.Kvs[0].Lease != id || theirs.Kvs[0].ModRevision > listed {
+		return nil, err
+	}
+	return keyDiffers("leases", ours.Keys[0], "has lease %x, which the source has lost, so it would expire only in the keyspace", id), nil
+}

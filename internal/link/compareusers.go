@@ -1,0 +1,107 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla/internal/source"
+	"flotilla/mvcc/mvccwire"
+)
+
+// compareUsers compares users, roles and whether Auth is on. No API shows passwords, so the Auth revision stands in for them.
+func (c *comparer) compareUsers(ctx context.Context) (*Difference, error) {
+	return c.settled(ctx, "users and roles", func(ctx context.Context) (d *Difference, err error) {
+		if err := c.r.users.turn.Acquire(ctx, 1); err != nil {
+			return nil, err
+		}
+		defer c.r.users.turn.Release(1)
+		err = c.withSource(ctx, func(ctx context.Context, member *source.Client) (err error) {
+			d, err = c.compareAccess(ctx, member)
+			return err
+		})
+		return d, err
+	})
+}
+
+// compareAccess copies the users again if they differ. It reports a difference only if that does not help, and the source's Auth
+// revision has stayed the same throughout.
+func (c *comparer) compareAccess(ctx context.Context, member *source.Client) (*Difference, error) {
+	auth, err := member.Auth(ctx)
+	if err != nil {
+		return nil, err
+	}
+	theirs, err := member.Access(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if c.result.Users, c.result.Roles = len(theirs.Users), len(theirs.Roles); !auth.Known && len(theirs.Users) > 0 {
+		c.notef("etcd 3.4 does not show whether a password has changed, so passwords were not compared; a switch copies them again")
+	}
+	current := !auth.Known || max(auth.Revision, 1) == max(c.r.link().AuthRevision, 1) // etcd begins at 1
+	if d, err := c.accessDifference(ctx, auth, theirs); err != nil || d == nil && current {
+		return nil, err
+	}
+	if err := c.r.copyUsers(ctx, member, auth); err != nil {
+		return nil, err
+	}
+	d, err := c.accessDifference(ctx, auth, theirs)
+	if d == nil || err != nil {
+		return nil, err
+	}
+	if after, err := member.Auth(ctx); err != nil || !auth.Known || after != auth {
+		return nil, cmp.Or(err, errRaced)
+	}
+	return d, nil
+}
+
+var authQueries = map[string]mvccwire.AuthCall{
+	pb.Auth_UserList_FullMethodName: mvccwire.UserList, pb.Auth_UserGet_FullMethodName: mvccwire.UserGet,
+	pb.Auth_RoleList_FullMethodName: mvccwire.RoleList, pb.Auth_RoleGet_FullMethodName: mvccwire.RoleGet,
+}
+
+func (c *comparer) accessDifference(ctx context.Context, auth source.Auth, theirs source.Access) (*Difference, error) {
+	if auth.Enabled != c.r.machine.Summary().AuthEnabled {
+		return &Difference{Kind: "users", Detail: "Auth is enabled on only one side"}, nil
+	}
+	ours, err := source.ReadAccess(ctx, func(ctx context.Context, method string, request, into proto.Message) error {
+		message, err := proto.Marshal(request)
+		if err != nil {
+			return err
+		}
+		return c.r.queryCopy(ctx, mvccwire.Request(mvccwire.OpAuth, authQueries[method].Message(message)), into)
+	})
+	if err != nil {
+		return nil, err
+	}
+	return cmp.Or(grantsDifference("user", ours.Users, theirs.Users), grantsDifference("role", ours.Roles, theirs.Roles)), nil
+}
+
+// grantsDifference returns the first user or role that differs.
+func grantsDifference(noun string, ours, theirs map[string][]string) *Difference {
+	names := slices.AppendSeq(slices.Collect(maps.Keys(ours)), maps.Keys(theirs))
+	slices.Sort(names)
+	for _, name := range names {
+		a, here := ours[name]
+		b, there := theirs[name]
+		var how string
+		switch {
+		case !here:
+			how = "exists at the source, but is missing in the keyspace"
+		case !there:
+			how = "exists in the keyspace, but not at the source"
+		case !slices.Equal(a, b):
+			how = fmt.Sprintf("is granted %#.200q in the keyspace, but %#.200q at the source", strings.Join(a, ", "), strings.Join(b, ", "))
+		default:
+			continue
+		}
+		return &Difference{Kind: noun + "s", Detail: fmt.Sprintf("the %s %.200q %s", noun, name, how)}
+	}
+	return nil
+}

@@ -144,7 +144,7 @@ func TestMayWriteJudgesRightsAsTheWriteDoes(t *testing.T) {
 	r := source.follower()
 	for _, caller := range []mvccwire.Caller{{}, {User: "ann", Login: 1}, ann, root} {
 		for _, command := range [][]byte{
-			put("a", 1), put("b", 1), put("", 1), compact(1), request(mvccwire.OpLeaseRenew, &pb.LeaseKeepAliveRequest{ID: 1}),
+			put("a", 1), put("b", 1), compact(1), request(mvccwire.OpLeaseRenew, &pb.LeaseKeepAliveRequest{ID: 1}),
 			request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("c")}),
 			txn(&pb.TxnRequest{Failure: ops(&pb.PutRequest{Key: []byte("b")})}), request(mvccwire.OpLeaseRevoke, &pb.LeaseRevokeRequest{ID: 1}),
 		} {

@@ -35,6 +35,7 @@ const (
 	Diverged               // the source; the copy is not to be trusted
 )
 
+// String returns the word that status shows.
 func (s State) String() string {
 	if s > Diverged {
 		return fmt.Sprintf("state %d", uint8(s))

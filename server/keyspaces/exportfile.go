@@ -10,6 +10,7 @@ import (
 	"flotilla"
 	"flotilla/internal/fair"
 	"flotilla/internal/guard"
+	"flotilla/internal/linkwire"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
@@ -209,6 +210,9 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 	}
 	if group.Wait(ctx, mark.Index) != nil || n.Store().Lookup(id) != machine {
 		return nil, absent
+	}
+	if machine.Link().State == linkwire.Copying { // an empty snapshot would pass for a backup
+		return nil, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the keyspace is still being copied from its source"}
 	}
 	return machine, nil
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -22,7 +23,9 @@ func (f atEOF) Read([]byte) (int, error) { f(); return 0, io.EOF }
 
 func TestLifeOfALinkedKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
-		node := etcdtest.Simulate(t, etcdtest.Options{Nodes: 1}).Node(1)
+		var free atomic.Int64
+		free.Store(1 << 40)
+		node := etcdtest.Simulate(t, etcdtest.Options{Nodes: 1, FreeSpace: func(string) (int64, error) { return free.Load(), nil }}).Node(1)
 		n, admin, ctx := node.Keyspaces, node.Host.Admin(), t.Context()
 		check := func(_ any, err error) {
 			if t.Helper(); err != nil {
@@ -37,6 +40,9 @@ func TestLifeOfALinkedKeyspace(t *testing.T) {
 		empty, err := n.ImportLinked(ctx, "copy", nil, 0, linkwire.Source{Endpoints: []string{"http://127.0.0.1:1"}}, 7)
 		check(nil, err)
 		first := <-runs
+		if _, err := admin.ExportKeyspace(ctx, "copy", io.Discard); flotilla.CodeOf(err) != flotilla.CodeConflict {
+			t.Errorf("an export before the first copy: %v", err)
+		}
 		made, err := n.CopyAgain(first, empty.Group, snapshot(), 7)
 		check(nil, err)
 		g, second := made.Group, <-runs
@@ -48,7 +54,13 @@ func TestLifeOfALinkedKeyspace(t *testing.T) {
 		users, err := n.UsersOf(ctx, g, snapshot(), 5)
 		check(nil, err)
 		check(n.Replay(ctx, g, 0, append(users, linkwire.Leases([]linkwire.Lease{{ID: 1, TTL: 20}}, nil)...)...))
-		time.Sleep(30 * time.Second)
+		free.Store(1 << 20)
+		time.Sleep(15 * time.Second)
+		if _, err := n.Replay(ctx, g, 0, linkwire.Leases([]linkwire.Lease{{ID: 2, TTL: 20}}, nil)...); flotilla.CodeOf(err) != flotilla.CodeStorage {
+			t.Errorf("a replay on a full disk: %v", err)
+		}
+		free.Store(1 << 40)
+		time.Sleep(15 * time.Second)
 
 		twin, err := admin.CopyKeyspace(ctx, "copy", "twin", 0)
 		if l, _ := n.LocalLink(twin.Group); err != nil || l.State != linkwire.None {

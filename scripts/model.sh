@@ -39,7 +39,7 @@ run() {
 	spin "${switches[@]}" -a "$models/$spec.pml" >/dev/null
 	local optimize=-O1
 	[ "$want" = PASS ] || [ "$spec" = anew ] || optimize=-O0 # these searches end sooner than an optimizing compiler
-	[ "$spec" != recovery ] || optimize=-O0
+	case "$spec" in recovery | switch) optimize=-O0 ;; esac
 	gcc -w $optimize "${build[@]}" -DMEMLIM=2048 -o pan pan.c
 	out=$(./pan -m100000 "${check[@]}" || true)
 	states=$(sed -n 's/^ *\([0-9.e+]*\) states, stored.*/\1/p' <<<"$out")
@@ -85,6 +85,14 @@ if [ "$mode" = --bite ]; then
 	run anew NoStaleRead BUG_FOLLOW ONLY_READS ENTRIES=5
 	run anew OneLeaderPerTerm BUG_ELECT
 	run anew OneLeaderPerTerm BUG_STAND
+	run switch OneWriter BUG_ONE_ID
+	run switch OneWriter BUG_DISARM_UNKNOWN
+	run switch OneWriter BUG_ANY_ATTEMPT
+	run switch OneWriter EARLY_DISARM BUG_NO_RECHECK
+	run switch NothingLost BUG_READ_FIRST
+	run switch NothingLost BUG_NO_DRAIN
+	run switch SomeWriter BUG_NO_ABORT
+	run switch SomeWriter BUG_FORGET_UNSEEN
 else
 	run fence PASS
 	run fence PASS LIAR ENTRIES=2 CRASHES=1
@@ -105,6 +113,8 @@ else
 	run generation NothingLost LIMIT_TWO ONLY_LOSS TERMS=2 ENTRIES=3 WIPES=2
 	run generation OneLeaderPerTerm LIMIT_CLONE TERMS=2
 	run anew PASS "ENTRIES=${ANEW_ENTRIES:-5}" # five million states; the gate takes 4
+	run switch PASS EARLY_DISARM
+	run switch OneWriter LIMIT_DISARM
 fi
 [ "$failed" = 0 ] || exit 1
 printf 'done in %ss\n' "$SECONDS"

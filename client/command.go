@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"errors"
+	"io"
 	"slices"
 	"strings"
 	"sync"
@@ -19,6 +20,11 @@ func (c *Client) Command(ctx context.Context, name string, request []byte) ([]by
 	op := ops.Named(name).Action
 	if err := ops.CheckRequestSize(request); err != nil {
 		return nil, certain(op, nil, err)
+	}
+	if ops.Named(name).Has(ops.Untimed) {
+		m := &move{command: name, value: request, to: io.Discard}
+		err := c.moveFile(ctx, m)
+		return m.reply.Value, err
 	}
 	r, err := c.change(ctx, &protocol.Request{Kind: protocol.KindCommand, Command: name, Value: request}, protocol.ReplyCommand)
 	if err != nil {

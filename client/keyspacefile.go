@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"io"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -50,17 +51,33 @@ func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (
 
 // move is an import or an export of a keyspace, or another operation that may take long.
 type move struct {
-	ask   protocol.Keyspace
-	value []byte // of the request
-	from  io.Reader
-	to    io.Writer
-	reply protocol.Reply // the latest
-	begun bool           // from or to was used, so there is no other try
-	sent  bool           // the node may have all of from
-	own   error          // of from or to
+	ask protocol.Keyspace
+	// command names an ops.Untimed command, which is sent in place of ask.
+	command string
+	value   []byte // of the request
+	from    io.Reader
+	to      io.Writer
+	reply   protocol.Reply // the latest
+	begun   bool           // from or to was used, so there is no other try
+	sent    bool           // the node may have all of from
+	own     error          // of from or to
 }
 
-func (m *move) row() *ops.Op { return ops.Keyspace(uint8(m.ask.Op)) }
+func (m *move) request() *protocol.Request {
+	if m.command != "" {
+		return &protocol.Request{Kind: protocol.KindCommand, ID: 1, Command: m.command, Value: m.value}
+	}
+	return &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.ask, Value: m.value}
+}
+
+func (m *move) row() *ops.Op { return operationOf(m.request()) }
+
+// isFinal reports whether a command was refused for a reason other than the state of the node that was asked. Such a command has
+// waited and retried at the node already, so another try would only delay the message.
+func (m *move) isFinal(refusal *wire.Error) bool {
+	return m.command != "" && refusal != nil &&
+		!slices.Contains([]wire.Code{wire.CodeNoLeader, wire.CodeStopped, wire.CodeStaleEpoch, wire.CodeOverloaded}, refusal.Code)
+}
 
 // moveFile tries nodes until one begins m.
 func (c *Client) moveFile(ctx context.Context, m *move) error {
@@ -89,7 +106,7 @@ func (c *Client) moveFile(ctx context.Context, m *move) error {
 		if refusal != nil && refusal.Code == wire.CodeStorage {
 			diskFaults[at]++
 		}
-		if !m.begun && diskFaults[at] < maxDiskFaults && time.Since(began) < exportPatience {
+		if !m.begun && !m.isFinal(refusal) && diskFaults[at] < maxDiskFaults && time.Since(began) < exportPatience {
 			err = c.again(ctx, wire.MetadataGroup, &p, err)
 		}
 		if err != nil {
@@ -108,11 +125,11 @@ func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) e
 	defer sending.Wait()
 	defer l.close()
 	defer context.AfterFunc(ctx, l.close)()
-	if !m.ask.Op.AllowedIn(l.version) {
+	if !m.row().AllowedIn(uint16(l.version)) {
 		return tooOld(p, 0)
 	}
 	m.sent = m.row().Retry == ops.Once // the request alone makes the change
-	if err := l.send(ctx, &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.ask, Value: m.value}); err != nil {
+	if err := l.send(ctx, m.request()); err != nil {
 		return err
 	}
 	for ; ; heard() {
@@ -122,7 +139,10 @@ func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) e
 			return err
 		case r.Kind == protocol.ReplyError:
 			return r.Err
-		case r.Kind == protocol.ReplyKeyspace && !r.More:
+		case lacksCommand(r):
+			m.sent = false
+			return tooOld(p, 0)
+		case r.Kind == protocol.ReplyKeyspace && !r.More, r.Kind == protocol.ReplyCommand && m.command != "":
 			return nil
 		case r.Kind == protocol.ReplyKeyspace && m.from != nil && !m.begun:
 			m.begun = true

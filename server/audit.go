@@ -112,6 +112,8 @@ func (t *task) audit(reply *protocol.Reply, err *wire.Error) {
 		e.Outcome, e.Error = audit.Unknown, err.Error()
 	case err != nil:
 		e.Outcome, e.Error = audit.Failed, err.Error()
+	case t.failure != nil:
+		e.Outcome, e.Error = audit.Failed, t.failure.Error()
 	case reply.Kind == protocol.ReplyCommand && reply.Outcome == protocol.OutcomeInvalid:
 		e.Outcome, e.Error = audit.Failed, ops.ErrNewerRequest.Error()
 	case (reply.Kind == protocol.ReplyKeyspace || reply.Kind == protocol.ReplyCommand) && reply.Outcome != protocol.OutcomeOK:

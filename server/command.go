@@ -20,24 +20,31 @@ func command[Request, Reply any](
 	if c.Retry == ops.Read {
 		typed = queryError
 	}
-	h := direct(c.Op, func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
+	serve := func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		q, err := c.DecodeRequest(t.payload)
 		if errors.Is(err, ops.ErrNewerRequest) {
 			return tooOldReply(t.id), nil
 		} else if err != nil {
 			return protocol.Reply{}, typed(wire.MetadataGroup, err)
 		}
-		encoded, err := t.conn.server.led(ctx, redirectsWaited, func() ([]byte, error) {
+		encoded, err := t.tryCommand(ctx, func() ([]byte, error) {
 			r, err := do(ctx, t, q)
 			if err != nil {
 				return nil, err
+			}
+			if verdict, ok := any(r).(ops.Verdict); ok {
+				t.failure = verdict.Failure()
 			}
 			return c.EncodeReply(r)
 		})
 		reply, refusal := keyspaceReply(protocol.Reply{Value: encoded}, err, typed)
 		reply.Kind = protocol.ReplyCommand
 		return reply, refusal
-	})
+	}
+	h := direct(c.Op, serve)
+	if c.Has(ops.Untimed) {
+		h = longRunning(c.Op, func(t *task, out *pieces) (protocol.Reply, *wire.Error) { return serve(out.ctx, t) })
+	}
 	h.subject = func(t *task) (keyspace, target string) {
 		if q, err := c.DecodeRequest(t.payload); err == nil && subject != nil {
 			return subject(q)
@@ -45,6 +52,14 @@ func command[Request, Reply any](
 		return "", ""
 	}
 	return h
+}
+
+// tryCommand calls do until its group has a leader. A command that is ops.Untimed is called once, and waits for leaders by itself.
+func (t *task) tryCommand(ctx context.Context, do func() ([]byte, error)) ([]byte, error) {
+	if t.op.Has(ops.Untimed) {
+		return do()
+	}
+	return t.conn.server.led(ctx, redirectsWaited, do)
 }
 
 // unknownCommand reports whether q is a command that this node lacks.

@@ -28,6 +28,7 @@ func forVersion(st protocol.Status, v protocol.Version) *protocol.Status {
 	if v < protocol.VersionCommands {
 		st.Keyspaces = slices.Clone(st.Keyspaces)
 		for i, k := range st.Keyspaces {
+			st.Keyspaces[i].Link = nil
 			if b := k.Backup; b != nil {
 				st.Keyspaces[i].Backup = &protocol.KeyspaceBackup{Revision: b.Revision, BehindSeconds: b.BehindSeconds, Shipped: b.Shipped, Error: b.Error}
 			}

@@ -37,9 +37,9 @@ var handlers = byRow(
 	direct(ops.ReadAccess, readAccess),
 	onKeyspace(ops.CreateKeyspace, createKeyspace),
 	onKeyspace(ops.KeyspaceSettings, readKeyspaceSettings),
-	keyspaceChange(ops.DeleteKeyspace, deleteKeyspace),
+	keyspaceChange(ops.DeleteKeyspace, settled(ops.Links.BeforeDelete, deleteKeyspace)),
 	keyspaceChange(ops.ForceDeleteKeyspace, forceDeleteKeyspace),
-	keyspaceChange(ops.DeleteAndRevoke, deleteAndRevoke(flotilla.Gently)),
+	keyspaceChange(ops.DeleteAndRevoke, settled(ops.Links.BeforeDelete, deleteAndRevoke(flotilla.Gently))),
 	keyspaceChange(ops.ForceDeleteAndRevoke, deleteAndRevoke(flotilla.Force)),
 	keyspaceChange(ops.SetQuota, setQuota).naming(quotaText),
 	keyspaceChange(ops.SetKeyspace, changeKeyspaceSetting).naming(payloadText),
@@ -47,7 +47,7 @@ var handlers = byRow(
 	keyspaceChange(ops.Distrust, distrust).naming(distrustedText),
 	keyspaceChange(ops.OpenKeyspace, openKeyspace),
 	keyspaceChange(ops.CloseKeyspace, closeKeyspace),
-	keyspaceChange(ops.Suspend, suspendKeyspace),
+	keyspaceChange(ops.Suspend, settled(ops.Links.BeforeSuspend, suspendKeyspace)),
 	keyspaceChange(ops.Resume, resumeKeyspace),
 
 	importing(ops.Import, importKeyspace),
@@ -74,6 +74,13 @@ var handlers = byRow(
 	command(ops.Recover, recoverCatalog, goneText),
 	command(ops.PlanGroupRecovery, planGroupRecovery, lostGroupText),
 	command(ops.RecoverGroup, recoverGroup, lostGroupText),
+
+	command(ops.Follow, onLinks(ops.Links.Follow), followText),
+	command(ops.Compare, onLinks(ops.Links.Compare), compareText),
+	command(ops.PlanSwitch, onLinks(ops.Links.PlanSwitch), switchText),
+	command(ops.Switch, onLinks(ops.Links.Switch), switchText),
+	command(ops.Finish, onLinks(ops.Links.Finish), finishText),
+	command(ops.ShowLink, onLinks(ops.Links.Show), nil),
 )
 
 // showUpgrade catches up with group 0 if it can. Without a quorum it answers all the same, since an upgrade may be what has cost it.

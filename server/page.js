@@ -50,6 +50,7 @@ function size(bytes) {
 const duration = us => us >= 1e6 ? `${+(us / 1e6).toPrecision(2)} s` : `${+(us / 1e3).toPrecision(2)} ms`;
 const badge = (state, tone = toneOf(state)) => el("span", "badge " + tone, state);
 const fact = (name, value, tone = "") => el("div", "", el("dt", "", name), el("dd", tone, value));
+const runbookLink = href => Object.assign(el("a", "runbook", "What to do"), { href, target: "_blank" });
 const prose = text => text.split("`").map((part, i) => i % 2 ? el("code", "", part) : part);
 
 // The address after # says what is shown, such as #keyspace=team-a&view=keys. Its values have one character for each byte,
@@ -70,7 +71,7 @@ function announce(tone, verdict, meaning) {
 }
 
 function finding(f) {
-  const runbook = f.runbook ? [" ", Object.assign(el("a", "runbook", "What to do"), { href: f.runbook, target: "_blank" })] : [];
+  const runbook = f.runbook ? [" ", runbookLink(f.runbook)] : [];
   return el("li", "", badge(f.level), el("div", "", el("p", "", f.text), el("p", "soft", ...prose(f.next), ...runbook)));
 }
 

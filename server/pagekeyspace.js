@@ -23,8 +23,17 @@ function gauge(k) {
 function badges(k) {
   const marks = [k.state !== "ok" && badge(k.state), k.alarm && badge(k.alarm, "bad"),
     !k.alarm && k.size_bytes / k.quota_bytes >= nearlyFull && badge(percent(k.size_bytes, k.quota_bytes) + " full"),
-    loadOf(k).refusals > 0 && badge("at a limit"), k.backup?.error && badge("backup fails")].filter(Boolean);
+    loadOf(k).refusals > 0 && badge("at a limit"), k.backup?.error && badge("backup fails"), k.link && linkBadge(k.link)].filter(Boolean);
   return marks.length ? marks.flatMap(mark => [mark, " "]) : [badge("ok")];
+}
+
+const problemBadge = p => badge(p.code.replaceAll("_", " "), p.code === "link_behind" ? "warn" : "bad");
+const linkBadge = l => l.problems ? problemBadge(l.problems[0]) : badge(l.state, l.measured ? toneOf("ok") : "warn");
+
+function linkLag(l) {
+  if (l.state !== "following" && l.state !== "switching") return "–";
+  if (!l.measured) return "unknown";
+  return (l.lag_confirmed ? "" : "over ") + (l.lag_ms < 1000 ? `${l.lag_ms} ms` : span(l.lag_ms / 1000));
 }
 
 const backupLag = b => b.behind_seconds ? span(b.behind_seconds) + " behind" : "current";
@@ -44,6 +53,7 @@ const columns = [
   ["connections", "Conns", k => [figure(k.usage?.connections)]],
   ["refused", "Refused", k => [figure(refusedOf(k).reduce((sum, [, n]) => sum + n, 0))]],
   ["backup", "Backup", k => [figure(k.backup, backupLag)]],
+  ["lag", "Lag", k => [figure(k.link, linkLag)]],
 ];
 
 // listing is how the list is sorted, and where its page begins. Without an order, those in trouble come first, then the busiest.
@@ -61,7 +71,8 @@ function keyspaces({ keyspaces: rows = [], keyspace_totals: all, keyspaces_match
   if (!all) return;
   const total = sought() ? matched : all.count, sorted = listing.sort.replace("-", "");
   if (!rows.length && listing.offset) return list({});
-  const shown = columns.filter(([name]) => name !== "backup" || name === sorted || rows.some(k => k.backup));
+  const empty = { backup: !rows.some(k => k.backup), lag: !rows.some(k => k.link) };
+  const shown = columns.filter(([name]) => name === sorted || !empty[name]);
   // A phone has room for one figure: the one that the list is sorted by, or else the size.
   const kept = ["", "name", "state"].includes(sorted) ? "size" : sorted;
   const classOf = name => ["name", "state"].includes(name) ? name : `${name === "size" ? "size" : "number"} ${name === kept ? "kept" : "wide"}`;
@@ -109,6 +120,23 @@ function backupFacts(k, g) {
     fact("Last shipped", b.shipped ? ago(Date.parse(b.shipped)) : "–")), el("p", "soft", b.error ?? "")];
 }
 
+// linkPanels displays the link between a keyspace and its source.
+function linkPanels({ link: l, revision }) {
+  $("link").hidden = !l;
+  if (!l) return;
+  const switched = l.state === "switched", forwarding = { following: "forwarded to the source", switching: "held" }[l.state];
+  const problems = (l.problems ?? []).map(p => el("p", "below", problemBadge(p), " ", ...prose(p.text), " ", runbookLink("docs/troubleshooting.md#" + p.code)));
+  fill("link-source", ...l.source.map(url => el("p", "", url)), ...problems);
+  fill("link-state", el("dl", "", ...[
+    fact("State", (l.promoted ? "switched without its source" : l.state) + (l.since_unix_ms ? ", for " + span((Date.now() - l.since_unix_ms) / 1000) : "")),
+    fact("Writes", switched ? "taken here, after revision " + count(l.final_revision) : l.forward && forwarding || "refused"),
+    !switched && fact("Lag", linkLag(l), l.problems ? "bad" : ""),
+    !switched && l.source_revision && fact("Has revision", `${count(revision)} of ${count(Math.max(revision, l.source_revision))}`),
+    l.copied_bytes && fact("Copied", size(l.copied_bytes)),
+    fact("Last found equal", l.compared_unix_ms ? `${ago(l.compared_unix_ms)}, at revision ${count(l.compared_revision)}` : "never"),
+  ].filter(Boolean)));
+}
+
 // tenant displays a status that has only the keyspace of this name, or none.
 function tenant(s, name) {
   const k = s.keyspaces?.[0], g = s.groups[0];
@@ -127,6 +155,7 @@ function tenant(s, name) {
     fact("Watches", count(k.watches)), fact("Connections", count(k.usage?.connections ?? 0)));
   const silent = s.nodes.filter(n => n.state !== "removed" && !n.report).map(n => n.id);
   fill("tenant-partial", silent.length ? `These figures lack the clients of ${silent.length > 1 ? "nodes" : "node"} ${silent.join(", ")}.` : "");
+  linkPanels(k);
   tenantCharts(k);
   diagnose(k);
   const zoneOf = r => s.nodes.find(n => n.id_text === r.node)?.zone;

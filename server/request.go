@@ -29,6 +29,8 @@ type task struct {
 	// payload is the command or the query for the group's machine, or the Value of an operation.
 	payload []byte
 	cost    int64
+	// failure is that of a reply which is an ops.Verdict.
+	failure error
 }
 
 // prepare checks q, which comes from DecodeRequest, and turns it into a task with a payload for the group's machine.

@@ -15,6 +15,7 @@ import (
 	"flotilla/internal/bundle"
 	"flotilla/internal/fair"
 	"flotilla/internal/guard"
+	"flotilla/internal/ops"
 	"flotilla/internal/revocation"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
@@ -59,6 +60,8 @@ type Config struct {
 	ConfigureBackup func(context.Context, catalog.Backup) error
 	// PrepareRecovery is called before `flotilla group recover` changes a group. It is meant for Shipper.PrepareRecovery, and may be nil.
 	PrepareRecovery func(ctx context.Context, group wire.GroupID, keptUpTo wire.Index) (newLife bool, _ error)
+	// Links carries out `flotilla keyspace follow` and the commands after it. Only `flotilla serve` can set it.
+	Links ops.Links
 	// BundleDocuments adds files to this node's part of `flotilla debug bundle`. Each function returns the value for NAME.json, and
 	// must leave out data and secrets. It may be nil.
 	BundleDocuments map[string]func() any

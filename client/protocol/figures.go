@@ -41,6 +41,8 @@ type KeyspaceStatus struct {
 	// Only the answer to KeyspaceList has these two, from VersionAccess on.
 	Open        bool  `json:"open,omitzero"`
 	Authorities int64 `json:"authorities,omitzero"`
+	// Link is nil unless the keyspace has a source. It needs VersionCommands.
+	Link *KeyspaceLink `json:"link,omitzero"`
 }
 
 // HasAccess reports whether k lets anyone in besides the holders of the cluster's certificates.

@@ -130,9 +130,10 @@ type usageRecord struct {
 	Row    int `max:"groups"`
 	Leases int64
 	Usage  KeyspaceUsage
-	// Backup and History have one element or none.
+	// Backup, History and Link have one element or none.
 	Backup  []backupRecord    `max:"one" record:",optional"`
 	History []KeyspaceHistory `max:"one" record:",optional"`
+	Link    []KeyspaceLink    `max:"one" record:",optional"`
 }
 
 type backupRecord struct {
@@ -155,7 +156,10 @@ func usageRecords(list []KeyspaceStatus) (records []usageRecord) {
 		if k.History != nil {
 			u.History = []KeyspaceHistory{*k.History}
 		}
-		if u.Leases != 0 || u.Usage != (KeyspaceUsage{}) || k.Backup != nil || k.History != nil {
+		if k.Link != nil {
+			u.Link = []KeyspaceLink{*k.Link}
+		}
+		if u.Leases != 0 || u.Usage != (KeyspaceUsage{}) || k.Backup != nil || k.History != nil || k.Link != nil {
 			records = append(records, u)
 		}
 	}
@@ -197,6 +201,9 @@ func readUsage(r *wire.Reader, list []KeyspaceStatus) {
 			if b.ShippedUnixMS > 0 {
 				k.Backup.Shipped = time.UnixMilli(min(b.ShippedUnixMS, endMS)).UTC()
 			}
+		}
+		for _, l := range u.Link {
+			k.Link = &l
 		}
 		for _, h := range u.History {
 			k.History = &KeyspaceHistory{orEmpty(h.Steps), orEmpty(h.Events)}

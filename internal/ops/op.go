@@ -12,6 +12,7 @@
 //	bundle.go   those behind `flotilla debug bundle`
 //	command.go  encodes and sends the typed request and reply of a command
 //	diagnosis.go  the rows and records that explain a keyspace, and that compact it
+//	link.go     those with which a keyspace follows a source and takes over from it
 package ops
 
 import (
@@ -93,6 +94,9 @@ const (
 	WithValue
 	// Anytime lets a node answer that does not serve, because it has failed or has not heard from group 0 since its start.
 	Anytime
+	// Untimed lets a Command outlast the longest timeout. Like an import, it has a connection of its own, on which the node gives signs
+	// of life. Closing that connection cancels it.
+	Untimed
 )
 
 // Has reports whether o has the trait t.

@@ -121,7 +121,7 @@ func trouble(k protocol.KeyspaceStatus) int {
 	switch {
 	case k.State == protocol.GroupLeaderless, k.State == protocol.GroupStuck:
 		return 4
-	case k.Alarm != "":
+	case k.Alarm != "", k.Link != nil && len(k.Link.Problems) > 0:
 		return 3
 	case QuotaUsed(k) >= nearlyFull, k.Usage.Recent.Refusals > 0, k.Backup != nil && k.Backup.Error != "":
 		return 2

@@ -30,6 +30,12 @@ var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 		l := &k.Usage.Recent
 		return float64(l.ReadUS+l.WriteUS) / float64(max(l.Reads+l.Writes, 1))
 	},
+	"lag": func(k *protocol.KeyspaceStatus) float64 {
+		if k.Link == nil {
+			return -1
+		}
+		return float64(k.Link.LagMS)
+	},
 	"backup": func(k *protocol.KeyspaceStatus) float64 {
 		if k.Backup == nil {
 			return -1

@@ -1,0 +1,61 @@
+package server
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"flotilla/internal/bundle"
+	"flotilla/internal/ops"
+)
+
+// onLinks makes a handler of a method of Config.Links.
+func onLinks[Request, Reply any](do func(ops.Links, context.Context, Request) (Reply, error)) func(context.Context, *task, Request) (Reply, error) {
+	return func(ctx context.Context, t *task, q Request) (none Reply, _ error) {
+		if links := t.conn.server.cfg.Links; links != nil {
+			return do(links, ctx, q)
+		}
+		return none, badRequest("this program cannot follow a source: ask a node of `flotilla serve`")
+	}
+}
+
+// settled guards an operation that stops a keyspace. In the middle of a switch, nobody would be left to lift the fence of its source.
+func settled(settle func(ops.Links, context.Context, string) error, do func(context.Context, *task) error) func(context.Context, *task) error {
+	return func(ctx context.Context, t *task) error {
+		if links := t.conn.server.cfg.Links; links != nil {
+			if err := settle(links, ctx, t.keyspace.Name); err != nil {
+				return err
+			}
+		}
+		return do(ctx, t)
+	}
+}
+
+// followText leaves out what stands before an @, which may be a password in a refused URL.
+func followText(q ops.FollowRequest) (keyspace, target string) {
+	from := strings.Join(q.Source.Endpoints, ",")
+	target = fmt.Sprintf("from %.1024s", bundle.Redact(from[strings.LastIndex(from, "@")+1:]))
+	target += textIf(q.Source.Credentials != "", fmt.Sprintf(" --credentials %.512s", q.Source.Credentials))
+	return q.Keyspace, target + textIf(q.Source.Forward, " --forward") + textIf(q.Quota != 0, fmt.Sprint(" --quota ", q.Quota))
+}
+
+func compareText(q ops.CompareRequest) (keyspace, target string) {
+	return q.Keyspace, textIf(q.Hash, "--hash")
+}
+
+func switchText(q ops.SwitchRequest) (keyspace, target string) {
+	return q.Keyspace, textIf(q.SourceLost, " --source-lost") + textIf(q.Bump != 0, fmt.Sprint(" --bump-revision ", q.Bump)) +
+		textIf(q.IgnoreWriters, " --ignore-writers") + textIf(q.QuietMS != 0, fmt.Sprint(" --quiet-period ", time.Duration(q.QuietMS)*time.Millisecond))
+}
+
+func finishText(q ops.FinishRequest) (keyspace, target string) {
+	return q.Keyspace, textIf(q.Force, "--force")
+}
+
+func textIf(wanted bool, text string) string {
+	if wanted {
+		return text
+	}
+	return ""
+}

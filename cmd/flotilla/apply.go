@@ -187,6 +187,9 @@ func (sh *shell) clusterDump(ctx context.Context, s *cmdline.Settings) error {
 		if n := len(state.Keyspaces) - len(file.Keyspaces); n > 0 {
 			sh.warn([]string{"the file omits " + counted(n, "keyspace") + " that Keyspace resources manage: see `kubectl get keyspaces -A -o wide`"})
 		}
+		if err := c.omitFollowers(sh, &file); err != nil {
+			return err
+		}
 		var silent []string
 		for _, k := range file.Keyspaces {
 			if k.Quota == "" {

@@ -184,6 +184,9 @@ func (c connection) contentCosts(verb string, names ...string) []string {
 		var keys, bytes int64
 		var measured, silent []string
 		for _, k := range st.Keyspaces {
+			if slices.Contains(names, k.Name) {
+				costs = append(costs, linkCosts(k)...)
+			}
 			switch {
 			case !slices.Contains(names, k.Name):
 			case k.Measured:

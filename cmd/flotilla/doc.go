@@ -30,6 +30,8 @@
 //	keyspaceusage.go  shows how keyspaces are used: keyspace show and top
 //	keyspacespace.go  why a keyspace is full, for keyspace show; keyspace compact
 //	keyspacecallers.go  its clients, slow requests and expiring certificates, for keyspace show
+//	keyspacefollow.go follows a running etcd and compares with it; keyspaceswitch.go takes over and finishes, and keyspacelink.go
+//	                  shows the link
 //	backuplives.go    lists the lives in a backup, and knows the cluster's own
 //	backup.go         configures, lists, verifies and assembles the continuous backup; backupsource.go finds it, and
 //	                  keyspacerestore.go restores and copies keyspaces; keyspaceterms.go gives them back their trust, and

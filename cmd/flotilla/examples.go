@@ -41,6 +41,13 @@ var examples = map[string][]string{
 	"keyspace delete":  {"flotilla keyspace delete team-b --revoke"},
 	"keyspace import":  {"flotilla keyspace import team-c etcd.db"},
 	"keyspace export":  {"flotilla keyspace export team-a team-a.db"},
+	"keyspace follow": {
+		"flotilla keyspace follow prod --from https://etcd-1:2379,https://etcd-2:2379 --credentials /etc/flotilla/sources/prod",
+		"flotilla keyspace follow prod --forward",
+	},
+	"keyspace compare": {"flotilla keyspace compare prod"},
+	"keyspace switch":  {"flotilla keyspace switch prod --dry-run", "flotilla keyspace switch prod", "flotilla keyspace switch prod --source-lost"},
+	"keyspace finish":  {"flotilla keyspace finish prod"},
 	"keyspace restore": {
 		"flotilla keyspace restore team-a --at 2026-03-01T12:00:00Z",
 		"flotilla keyspace restore team-a --from night.snap --as team-a-old",

@@ -65,7 +65,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the most that a keyspace may hold, like 8GiB",
 				Flags: clientFlags(), Action: cmdline.Action(sh.keyspaceQuota),
 			},
-		}, slices.Concat(restoreCommands(sh), usageCommands(sh), keyspaceSettingCommands(sh), accessCommands(sh), suspendCommands(sh))...),
+		}, slices.Concat(restoreCommands(sh), linkCommands(sh), usageCommands(sh), keyspaceSettingCommands(sh), accessCommands(sh), suspendCommands(sh))...),
 	}
 }
 
@@ -236,7 +236,7 @@ func (sh *shell) keyspaceList(ctx context.Context, s *cmdline.Settings) error {
 		if err != nil {
 			return err
 		}
-		return eachOr(sh, c.mode, all, withUsage(keyspaceTable(all), all))
+		return eachOr(sh, c.mode, all, withLinks(withUsage(keyspaceTable(all), all), all))
 	})
 }
 

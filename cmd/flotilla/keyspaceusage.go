@@ -31,7 +31,7 @@ func usageCommands(sh *shell) []*cli.Command {
 		{
 			Name: "top", Usage: "show the busiest keyspaces; on a terminal, again every two seconds",
 			Flags: clientFlags(
-				cmdline.Text("sort", "load", "the `FIGURE` to sort by: load, reads, writes, bytes, latency, watches, leases, connections, refused, size, keys or backup"),
+				cmdline.Text("sort", "load", "the `FIGURE` to sort by: load, reads, writes, bytes, latency, watches, leases, connections, refused, size, keys, backup or lag"),
 				cmdline.Text("limit", "20", "show `N` keyspaces"),
 				cmdline.Toggle("once", "print once, also on a terminal"),
 			),
@@ -52,10 +52,7 @@ func withUsage(t *table, keyspaces []protocol.KeyspaceStatus) *table {
 			k.Leases, k.Usage.Connections, k.Usage.Refused.Sum(),
 		}, backupState(k))...)
 	}
-	for i := range t.lines {
-		t.lines[i] += "\t" + more.lines[i]
-	}
-	return t
+	return t.beside(more)
 }
 
 func perSecond(n int64) string      { return fmt.Sprintf("%.1f", float64(n)/protocol.LoadSeconds) }
@@ -173,6 +170,7 @@ func (sh *shell) keyspaceShow(ctx context.Context, s *cmdline.Settings) error {
 			defer sh.tellNotes([]string{revisions.Warning})
 		}
 		d, answered := c.diagnose(name)
+		link := c.linkDetails(k)
 		if err := c.base.Err(); err != nil {
 			return err
 		}
@@ -180,7 +178,10 @@ func (sh *shell) keyspaceShow(ctx context.Context, s *cmdline.Settings) error {
 		if space.Node != 0 { // newer than the status, and the size must be the sum of its parts
 			k.SizeBytes, k.Revision, k.Keys = space.LiveBytes+space.HistoryBytes, space.Revision, space.Keys
 		}
-		parts := []string{keyspaceFacts(k, space, c.backupUnknown(k)).String(), leaderAdvice(k), space.prefixSection(), space.advice(k), loadTable(k).String()}
+		parts := []string{
+			keyspaceFacts(k, space, c.backupUnknown(k)).String(), leaderAdvice(k), linkSection(k, link),
+			space.prefixSection(), space.advice(k), loadTable(k).String(),
+		}
 		if answered {
 			parts = append(parts, clientSection(&d.Callers), slowSection(&d.Callers), expiringSection(&d.Callers))
 		}

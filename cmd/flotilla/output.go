@@ -100,6 +100,14 @@ func (t *table) row(cells ...any) {
 	t.lines = append(t.lines, strings.Join(texts, "\t"))
 }
 
+// beside appends the columns of more, which has as many rows, and returns t.
+func (t *table) beside(more *table) *table {
+	for i := range t.lines {
+		t.lines[i] += "\t" + more.lines[i]
+	}
+	return t
+}
+
 func (t *table) hasRows() bool { return len(t.lines) > 1 }
 
 func (t *table) print(out io.Writer) error {

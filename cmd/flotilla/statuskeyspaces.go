@@ -26,7 +26,7 @@ func keyspaceParts(sh *shell, st *client.Status) []string {
 	if sh.terminal && !slices.ContainsFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Backup != nil }) {
 		totals += "; none is being backed up"
 	}
-	text := keyspaceTable(shown).String()
+	text := withLinks(keyspaceTable(shown), shown).String()
 	if more := all.Count - int64(len(shown)); more > 0 {
 		text += fmt.Sprintf("\nand %d more: flotilla keyspace list", more)
 	}

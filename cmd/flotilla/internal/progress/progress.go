@@ -62,6 +62,14 @@ func (p *Progress) Waits(text string) {
 	}
 }
 
+// Works shows the state of work that is no transfer. Unlike Waits, it also prints a line now and then where there is no terminal.
+func (p *Progress) Works(text string) {
+	if now := p.now(); p.live || now.Sub(p.told) >= linesEvery {
+		p.told = now
+		p.say(text)
+	}
+}
+
 // Step prints a permanent line at once.
 func (p *Progress) Step(text string) {
 	p.End()

@@ -1,0 +1,194 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/ops"
+	"flotilla/internal/pause"
+	"flotilla/internal/source"
+)
+
+// linkPoll is how often a command that waits for a link asks for its progress.
+const linkPoll = time.Second
+
+// linkCommands are the subcommands of keyspace for a live migration or a standby, in the order of their use.
+func linkCommands(sh *shell) []*cli.Command {
+	return []*cli.Command{
+		{
+			Name: "follow", ArgsUsage: "NAME", Usage: "make a keyspace that follows a running etcd, or change how it follows",
+			Flags: patientFlags(reach,
+				cmdline.Text("from", "", "client URLs of the source's members, `URL[,URL]`; the source is etcd, or a keyspace of flotilla"),
+				cmdline.Text("credentials", "", "absolute `PATH` of a directory on every node, with ca.crt and client.crt, client.key or user, password"),
+				cmdline.Toggle("forward", "send clients' writes to the source, so that they can move before the switch; --forward=false ends that"),
+				cmdline.Text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: enough for the source)"), yesFlag()),
+			Action: cmdline.Action(sh.keyspaceFollow),
+		},
+		{
+			Name: "compare", ArgsUsage: "NAME", Usage: "check that a keyspace has the keys, leases and users of its source",
+			Flags:  patientFlags(reach, cmdline.Toggle("hash", "also compare the history by HashKV, which stalls the writes at one member of etcd")),
+			Action: cmdline.Action(sh.keyspaceCompare),
+		},
+		switchCommand(sh),
+		finishCommand(sh),
+	}
+}
+
+// readLinkSource returns a function that applies the flags of keyspace follow to a link's settings. A flag that is not given changes nothing.
+func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
+	from, credentials, forward := s.Items(s.Find("from")), s.Text("credentials"), s.On("forward")
+	if _, err := source.ParseEndpoints(from, false); err != nil && s.Given("from") { // here, so that a password in a URL is not sent
+		s.Fault(s.Find("from"), "%v", err)
+	}
+	if credentials != "" && !path.IsAbs(credentials) {
+		s.Fault(s.Find("credentials"), "%q is not an absolute path: the nodes read this directory, not this command", credentials)
+	}
+	return func(now ops.Source) ops.Source {
+		if s.Given("from") {
+			now.Endpoints = from
+		}
+		if s.Given("credentials") {
+			now.Credentials = credentials
+		}
+		if s.Given("forward") {
+			now.Forward = forward
+		}
+		return now
+	}
+}
+
+func (sh *shell) keyspaceFollow(ctx context.Context, s *cmdline.Settings) error {
+	name, withFlags, quota, yes := readKeyspaceNames(s, 1)[0], readLinkSource(s), readQuota(s), s.On("yes")
+	return withClient(ctx, sh, s, func(ctx context.Context, c connection) error {
+		was, err := ops.ShowLink.Call(ctx, c, ops.EntryRequest{Keyspace: name})
+		q := ops.FollowRequest{Keyspace: name, Source: withFlags(was.Source), Quota: quota}
+		switch {
+		case err != nil && !errors.Is(err, client.ErrNotFound):
+			return err
+		case err == nil && (was.State == "" || was.State == linkwire.Switched.String()):
+			return fail(exitPrecondition, fmt.Errorf("keyspace %s exists, and takes writes of its own", name),
+				"this command creates the keyspace: choose another name, or delete that keyspace first")
+		case len(q.Source.Endpoints) == 0:
+			return cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]", name)("there is no keyspace %s yet, and --from is missing", name)
+		}
+		var made ops.Followed
+		l := loss{question: "Go on?", rights: append(c.reusedNames(sh, yes, name), effectsOfForwarding(name, was, q.Source)...), yes: yes}
+		if was.State == linkwire.Diverged.String() {
+			l.costs = []string{"this replaces the diverged data of keyspace " + name + " by a new copy of the source"}
+		}
+		if err := sh.giveUp(c.base, l, func() (err error) {
+			made, err = callLink(sh, c, ops.Follow, name, q, "the cluster copies the source")
+			return err
+		}); err != nil {
+			return err
+		}
+		sh.tellNotes(made.Notes)
+		return sh.doneAs(c.mode, followedText(q, made), struct {
+			Name string `json:"name"`
+			ops.Source
+			ops.Followed
+		}{name, q.Source, made})
+	})
+}
+
+// effectsOfForwarding says who gains or loses the right to write when --forward changes.
+func effectsOfForwarding(name string, was ops.Link, next ops.Source) []string {
+	switch {
+	case was.Source.Forward == next.Forward:
+		return nil
+	case next.Forward:
+		return []string{fmt.Sprintf("whoever may write to keyspace %s will then write to its source", name)}
+	}
+	return []string{fmt.Sprintf("keyspace %s will refuse writes, lease renewals and linearizable reads: move its clients back to the source first", name)}
+}
+
+func followedText(q ops.FollowRequest, made ops.Followed) string {
+	from := strings.Join(q.Source.Endpoints, ",")
+	said := fmt.Sprintf("keyspace %s follows %s, and is at revision %d", q.Keyspace, from, made.Revision)
+	if q.Source.Forward {
+		return said + "\nwrites are forwarded; move the clients, then run: flotilla keyspace switch " + q.Keyspace + " --dry-run"
+	}
+	return said + "\nit is read-only; check it with: flotilla keyspace compare " + q.Keyspace
+}
+
+func (sh *shell) keyspaceCompare(ctx context.Context, s *cmdline.Settings) error {
+	name, hash := readKeyspaceNames(s, 1)[0], s.On("hash")
+	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
+		r, err := callLink(sh, c, ops.Compare, name, ops.CompareRequest{Keyspace: name, Hash: hash}, "the cluster compares")
+		if err != nil {
+			return err
+		}
+		sh.tellNotes(r.Notes)
+		err = sh.show(c.mode, comparisonText(name, r), struct {
+			Name string `json:"name"`
+			ops.Comparison
+		}{name, r})
+		if failure := r.Failure(); failure != nil {
+			return &exitError{exitCorrupt, "link_diverged", failure, "see: flotilla explain link_diverged"}
+		}
+		return err
+	})
+}
+
+func comparisonText(name string, r ops.Comparison) string {
+	if !r.Equal {
+		return fmt.Sprintf("keyspace %s differs from its source: %s", name, escape.Line(r.Difference.Detail))
+	}
+	said := fmt.Sprintf("keyspace %s equals its source at revision %d: %s (%s), %s, %s, %s", name, r.Revision,
+		counted(r.Keys, "key"), progress.Size(r.Bytes), counted(r.Leases, "lease"), counted(r.Users, "user"), counted(r.Roles, "role"))
+	if r.Hashed {
+		said += fmt.Sprint(", and the history with hash ", r.Hash)
+	}
+	return said
+}
+
+// callLink runs a command about the link of a keyspace for as long as it takes, and shows its progress. work says what it does.
+func callLink[Request, Reply any](sh *shell, c connection, command ops.Command[Request, Reply], name string, q Request, work string) (Reply, error) {
+	var showing sync.WaitGroup
+	ctx, stop := context.WithCancel(c.base)
+	showing.Go(func() { c.showLinkProgress(ctx, sh.progress(), name, work) })
+	reply, err := command.Call(c.base, c, q)
+	stop()
+	showing.Wait()
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		switch e.Key = name; {
+		case e.Ambiguous():
+			e.Hint = "it may have taken effect: see 'flotilla keyspace show " + name + "', or run this command again, which is safe"
+		case e.Class == protocol.ClassPrecondition && !errors.Is(e, client.ErrNotFound):
+			e.Hint = "" // the message has the next step
+		}
+	}
+	return reply, err
+}
+
+// showLinkProgress polls until ctx ends. It ignores errors, which the command itself reports.
+func (c connection) showLinkProgress(ctx context.Context, p *progress.Progress, name, work string) {
+	defer p.End()
+	began, copied := time.Now(), int64(0)
+	for pause.For(ctx, linkPoll) == nil {
+		l, _ := ops.ShowLink.Call(ctx, c, ops.EntryRequest{Keyspace: name})
+		switch {
+		case ctx.Err() != nil:
+		case l.CopiedBytes > copied:
+			p.Moved("copied", l.CopiedBytes, 0)
+		case l.ComparedKeys > 0:
+			p.Works("compared: " + counted(l.ComparedKeys, "key"))
+		default:
+			p.Works(fmt.Sprintf("%s (%v)", work, time.Since(began).Round(time.Second)))
+		}
+		copied = l.CopiedBytes
+	}
+}

@@ -104,6 +104,15 @@ func ClientTLS(dir, serverName string) (*tls.Config, error) {
 // Dial returns a bare connection to a keyspace, which retries no call and rewrites no error. Calls wait until it is up.
 func Dial(keyspace, endpoint string) (*grpc.ClientConn, error) { return dial(nil, keyspace, endpoint) }
 
+// Dial is the function Dial, with the administrator's certificate if the cluster is Secure.
+func (c *Cluster) Dial(keyspace, endpoint string) (*grpc.ClientConn, error) {
+	secure, err := c.clientTLS(keyspace)
+	if err != nil {
+		return nil, err
+	}
+	return dial(secure, keyspace, endpoint)
+}
+
 func dial(secure *tls.Config, keyspace, endpoint string) (*grpc.ClientConn, error) {
 	security := insecure.NewCredentials()
 	if secure != nil {

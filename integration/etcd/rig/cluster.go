@@ -2,6 +2,7 @@
 package rig
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,9 +12,11 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"flotilla/integration"
+	"flotilla/internal/crashpoint"
 )
 
 // Patience bounds every wait. It only ends a run that hangs, so it is far above what a busy machine needs.
@@ -25,7 +28,9 @@ const Default = "default"
 // Options describe a cluster.
 type Options struct {
 	Server *Program // Flotilla or Etcd
-	Nodes  int
+	// Build is another build of Server for the nodes, such as Crashpoints or DebianEtcd. It may be nil.
+	Build *Program
+	Nodes int
 	// Brisk shortens elections, for tests that restart nodes.
 	Brisk bool
 	// TLS makes flotilla ask etcd's clients for certificates. Etcd then needs Flags that name its certificate.
@@ -81,7 +86,7 @@ func (c *Cluster) start(ctx context.Context) error {
 	}
 	for i := range c.Nodes {
 		id := strconv.Itoa(i + 1)
-		m := &Member{ID: id, Data: c.path("node-" + id), server: c.Server, place: loopback{}}
+		m := &Member{ID: id, Data: c.path("node-" + id), server: cmp.Or(c.Build, c.Server), place: loopback{}}
 		if err := errors.Join(c.reserve(&m.Addr, "tcp"), c.reserve(&m.Peer, peerNetwork), c.reserve(&m.HTTP, "tcp")); err != nil {
 			return err
 		}
@@ -237,11 +242,31 @@ func (m *Member) Start() error {
 	if err != nil {
 		return err
 	}
+	var env []string
+	if m.server == Crashpoints {
+		env = []string{crashpoint.FileVariable + "=" + m.crashFile()}
+	}
 	return m.place.Do(func() (err error) {
-		m.proc, err = integration.StartProcess(bin, m.Log(), nil, m.args...)
+		m.proc, err = integration.StartProcess(bin, m.Log(), env, m.args...)
 		return err
 	})
 }
+
+// Running reports whether the node was started, and neither Kill nor Stop has been called since.
+func (m *Member) Running() bool { return m.proc != nil }
+
+// Signal sends a signal to the running node.
+func (m *Member) Signal(sig syscall.Signal) error { return m.proc.Signal(sig) }
+
+// CrashAt makes a running node of the build Crashpoints crash when it reaches the point. A restart forgets the point.
+func (m *Member) CrashAt(point crashpoint.Point) error {
+	if err := os.WriteFile(m.crashFile(), []byte(point), 0o600); err != nil {
+		return err
+	}
+	return m.Signal(syscall.SIGUSR1)
+}
+
+func (m *Member) crashFile() string { return m.Data + ".crash" }
 
 // WaitReady blocks until a node of flotilla has printed its ready line.
 func (m *Member) WaitReady(ctx context.Context) error { return m.proc.WaitReady(ctx) }

@@ -1,11 +1,13 @@
 package rig
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 )
@@ -19,10 +21,15 @@ type Program struct {
 
 // The programs. Flotilla is built in the root module, with the versions that it ships with.
 var (
-	Flotilla = program("flotilla", buildFlotilla)
+	Flotilla = program("flotilla", flotillaWith())
 	Etcd     = program("etcd", tool("go.etcd.io/etcd/server/v3"))
 	Etcdctl  = program("etcdctl", tool("go.etcd.io/etcd/etcdctl/v3"))
 	Etcdutl  = program("etcdutl", tool("go.etcd.io/etcd/etcdutl/v3"))
+
+	// Crashpoints is flotilla with the crash points that Member.CrashAt arms.
+	Crashpoints = program("crashpoints", flotillaWith("-tags=crashpoints"))
+	// DebianEtcd is the etcd that scripts/programs.sh has unpacked, or else the installed one. Debian 12 has version 3.4.
+	DebianEtcd = program("debian_etcd", findDebianEtcd)
 )
 
 func program(name string, build func() (string, error)) *Program {
@@ -38,12 +45,23 @@ func tool(pkg string) func() (string, error) {
 	return func() (string, error) { return cached("tool", "-n", pkg) }
 }
 
-func buildFlotilla() (string, error) {
-	root, err := Output(exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "flotilla"))
-	if err != nil {
-		return "", err
+func flotillaWith(flags ...string) func() (string, error) {
+	return func() (string, error) {
+		root, err := Output(exec.Command("go", "list", "-m", "-f", "{{.Dir}}", "flotilla"))
+		if err != nil {
+			return "", err
+		}
+		return cached(slices.Concat([]string{"run", "-C", strings.TrimSpace(root)}, flags, []string{"-exec", "echo", "./cmd/flotilla"})...)
 	}
-	return cached("run", "-C", strings.TrimSpace(root), "-exec", "echo", "./cmd/flotilla")
+}
+
+func findDebianEtcd() (string, error) {
+	const installed = "/usr/bin/etcd"
+	unpacked := filepath.Join(cmp.Or(os.Getenv("FLOTILLA_PROGRAMS"), "/var/cache/flotilla-programs"), "root", installed)
+	if path, err := exec.LookPath(unpacked); err == nil {
+		return path, nil
+	}
+	return exec.LookPath(installed)
 }
 
 // cached runs a go command that prints the path of an executable. The run that links it may name a temporary file.

@@ -27,8 +27,11 @@ func (c *Cluster) certificateOf(m *Member) string { return c.path("tls-" + m.ID)
 
 // secureEtcdFlags make a member show its certificate to clients and peers, and ask for theirs.
 func (c *Cluster) secureEtcdFlags(m *Member) []string {
-	// With TLS, a port that also serves HTTP takes gRPC through net/http, which is slower.
-	flags := []string{"--listen-client-http-urls", "http://" + m.HTTP, "--enable-grpc-gateway=false"}
+	flags := []string{"--enable-grpc-gateway=false"}
+	// With TLS, a port that also serves HTTP takes gRPC through net/http, which is slower. Debian's etcd cannot separate them.
+	if c.Build != DebianEtcd {
+		flags = append(flags, "--listen-client-http-urls", "http://"+m.HTTP)
+	}
 	dir := c.certificateOf(m)
 	for _, side := range []string{"--", "--peer-"} {
 		flags = append(flags, side+"client-cert-auth", side+"trusted-ca-file", filepath.Join(dir, "ca.crt"),

@@ -1,0 +1,13 @@
+// Package moving tries the migration from a live source with real processes: keyspace follow, compare, switch and finish.
+// The sources are Debian's etcd 3.4, etcd 3.7 and a second flotilla cluster. scripts/moving.sh runs the trials, which are small
+// unless the flag -full is given.
+//
+// The harness:
+//
+//	main_test.go      flags, programs and namespaces
+//	world_test.go     a source beside a target, partitions, and waiting
+//	site_test.go      one cluster: its clients, and killing and pausing its nodes
+//	commands_test.go  the commands and what they print
+//
+// The trials:
+package moving

@@ -1,0 +1,158 @@
+package moving
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+	"flotilla/integration/etcd/rig/network"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// name is the keyspace that follows the source.
+const name = "moved"
+
+// A kind is a server that can be a source.
+type kind struct {
+	name          string
+	server, build *rig.Program
+}
+
+var (
+	etcd34        = kind{"etcd-3.4", rig.Etcd, rig.DebianEtcd}
+	etcd37        = kind{"etcd-3.7", rig.Etcd, rig.Etcd}
+	otherFlotilla = kind{"flotilla", rig.Flotilla, rig.Flotilla}
+	kinds         = []kind{etcd34, etcd37, otherFlotilla}
+)
+
+// A setup describes a world. Only source is required.
+type setup struct {
+	source             kind
+	sourceNodes, nodes int  // 0 means one
+	secure             bool // both clusters require mTLS
+	partitions         bool // each node has a network namespace, which world.cut needs; implies secure
+	crashpoints        bool // site.crashAt works at the target
+	defaultTimings     bool // otherwise elections are short
+	sourceFlags, flags []string
+}
+
+// A world is a source and the flotilla cluster that is to follow it. Both end with the test.
+type world struct {
+	t              *testing.T
+	source, target *site
+	credentials    string // the directory for --credentials
+	places         map[*rig.Member]int
+}
+
+func newWorld(t *testing.T, s setup) *world {
+	t.Helper()
+	if _, err := s.source.build.Path(); err != nil {
+		t.Skipf("%v; scripts/programs.sh --ready fetches it", err)
+	}
+	if s.partitions && fabric.LeftOut() != "" {
+		t.Skip(fabric.LeftOut())
+	}
+	w := &world{t: t, credentials: filepath.Join(t.TempDir(), "credentials"), places: map[*rig.Member]int{}}
+	target := rig.Options{Server: rig.Flotilla, Nodes: s.nodes, Flags: s.flags}
+	if s.crashpoints {
+		target.Build = rig.Crashpoints
+	}
+	w.source = w.addSite(s, rig.Default, rig.Options{Server: s.source.server, Build: s.source.build, Nodes: s.sourceNodes, Flags: s.sourceFlags})
+	w.target = w.addSite(s, name, target)
+	if w.source.Secure {
+		for _, file := range []string{"ca.crt", "client.crt", "client.key"} {
+			content, err := os.ReadFile(filepath.Join(w.source.AdminCertificate(), file))
+			must(t, err)
+			w.writeCredential(file, string(content))
+		}
+	}
+	return w
+}
+
+func (w *world) addSite(s setup, keyspace string, o rig.Options) *site {
+	w.t.Helper()
+	o.Nodes, o.Brisk, o.Secure = max(o.Nodes, 1), !s.defaultTimings, s.secure || s.partitions
+	var numbers []int
+	for s.partitions && len(numbers) < o.Nodes {
+		number := int(lastPlace.Add(1))
+		place, err := fabric.Add(number)
+		must(w.t, err)
+		numbers, o.Places = append(numbers, number), append(o.Places, place)
+	}
+	added := startSite(w, keyspace, o)
+	for i, number := range numbers {
+		w.places[added.Members[i]] = number
+	}
+	return added
+}
+
+// writeCredential writes one file of the link's credentials.
+func (w *world) writeCredential(file, content string) {
+	w.t.Helper()
+	must(w.t, os.MkdirAll(w.credentials, 0o700))
+	must(w.t, os.WriteFile(filepath.Join(w.credentials, file), []byte(content), 0o600))
+}
+
+// cut drops all packets between m and the nodes of the given sites. Clients and commands still reach m.
+func (w *world) cut(m *rig.Member, from ...*site) (heal func()) {
+	w.t.Helper()
+	if len(w.places) == 0 {
+		w.t.Fatal("cut needs a setup with partitions")
+	}
+	var others []int
+	for _, s := range from {
+		for _, other := range s.Members {
+			others = append(others, w.places[other])
+		}
+	}
+	undo, err := fabric.Inject(network.Fault{Cut: true}, network.Between([]int{w.places[m]}, others))
+	must(w.t, err)
+	return func() { must(w.t, undo()) }
+}
+
+// patient returns a context that ends a call which hangs.
+func (w *world) patient() context.Context {
+	ctx, cancel := context.WithTimeout(w.t.Context(), rig.Patience)
+	w.t.Cleanup(cancel)
+	return ctx
+}
+
+// within calls try until it succeeds, and returns how long that took. After limit the test fails.
+func (w *world) within(limit time.Duration, what string, try func(context.Context) error) time.Duration {
+	w.t.Helper()
+	began := time.Now()
+	ctx, cancel := context.WithTimeout(w.t.Context(), limit)
+	defer cancel()
+	for wait := 20 * time.Millisecond; ; wait = min(2*wait, 400*time.Millisecond) {
+		err := try(ctx)
+		if err == nil {
+			return time.Since(began)
+		}
+		if !rig.Pause(ctx, wait) {
+			w.t.Fatalf("waited %v for %s: %v", limit, what, err)
+		}
+	}
+}
+
+// awaitRevision waits until every running node of the target has the source's present revision, and returns that.
+func (w *world) awaitRevision() int64 {
+	w.t.Helper()
+	want := w.source.revision()
+	for _, m := range w.target.running() {
+		client := w.target.client(m)
+		w.within(rig.Patience, "the copy at node "+m.ID, func(ctx context.Context) error {
+			r, err := client.Get(ctx, "any", clientv3.WithSerializable())
+			if err == nil && r.Header.Revision < want {
+				err = fmt.Errorf("it has revision %d of %d", r.Header.Revision, want)
+			}
+			return err
+		})
+		_ = client.Close()
+	}
+	return want
+}

@@ -53,7 +53,7 @@ func TestLifeOfALinkedKeyspace(t *testing.T) {
 		}
 		users, err := n.UsersOf(ctx, g, snapshot(), 5)
 		check(nil, err)
-		check(n.Replay(ctx, g, 0, append(users, linkwire.Leases([]linkwire.Lease{{ID: 1, TTL: 20}}, nil)...)...))
+		check(n.Replay(ctx, g, 0, append(users, linkwire.Leases([]linkwire.Lease{{ID: 1, TTL: 100}}, nil)...)...)) // longer than the grace after an election
 		free.Store(1 << 20)
 		time.Sleep(15 * time.Second)
 		if _, err := n.Replay(ctx, g, 0, linkwire.Leases([]linkwire.Lease{{ID: 2, TTL: 20}}, nil)...); flotilla.CodeOf(err) != flotilla.CodeStorage {
@@ -79,7 +79,7 @@ func TestLifeOfALinkedKeyspace(t *testing.T) {
 		}
 		change(linkwire.Change{Step: linkwire.Finish, Attempt: 1})
 		for _, want := range []int64{1, 0} {
-			if time.Sleep(15 * time.Second); n.Store().Lookup(g).Summary().Leases != want || second.Err() == nil {
+			if time.Sleep(80 * time.Second); n.Store().Lookup(g).Summary().Leases != want || second.Err() == nil {
 				t.Errorf("want %d leases, and the run ended: %+v, %v", want, n.Store().Lookup(g).Summary(), second.Err())
 			}
 		}

@@ -41,4 +41,13 @@
 //	compareleases.go  leases
 //	compareusers.go   users and roles
 //	comparehash.go    the history, by its hash
+//
+// Forwarding:
+//
+//	forwarder.go       Forwarder: a request at the client's node, from the check of its rights to its acknowledgement
+//	forwardrequest.go  which requests go to the source, and their bytes
+//	forward.go         sending them, at the leader
+//	barrier.go         what a linearizable read waits for
+//	writers.go         finding the clients that still write to the source directly
+//	writerlog.go       the leader's record of what it has forwarded
 package link

@@ -26,6 +26,8 @@ type Manager struct {
 	host *flotilla.Host
 	log  *slog.Logger
 	dial func(ctx context.Context, addr string) (net.Conn, error)
+	// largeRequests has the forwarded requests that a leader is to fetch from this node, by ticket.
+	largeRequests sync.Map
 	// snapshots has a slot for each snapshot that is being fetched.
 	snapshots *semaphore.Weighted
 
@@ -52,6 +54,7 @@ func Start(n *keyspaces.Node, cfg Config) *Manager {
 
 // serve registers the calls that other nodes make.
 func (m *Manager) serve() {
+	m.serveForwarding()
 	reportService.serve(m, (*runner).serveReport)
 	compareService.serve(m, (*runner).serveCompare)
 	configureService.serve(m, (*runner).serveConfigure)

@@ -44,6 +44,8 @@ type runner struct {
 	// Each of these is safe for concurrent use.
 
 	troubles troubles
+	writers  writerLog
+	overdue  atomic.Int64 // the last revision for which a forwarded write has waited in vain
 	lag      lagMeter
 	copying  copyProgress
 	verified atomic.Pointer[session] // the last one whose source continued the copy's history
@@ -78,6 +80,7 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 func (r *runner) tasks() []task {
 	return []task{
 		{"following the source", r.follow},
+		{"observing the source's writers", r.observeWriters},
 		{"watching the link's settings", r.watchSettings},
 	}
 }

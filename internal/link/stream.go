@@ -121,6 +121,7 @@ func (s *session) checkUncompacted(ctx context.Context, revision int64) error {
 // received sees the events of each response before they are replayed.
 func (r *runner) received(events []*mvccpb.Event) {
 	r.leases.noteUses(events)
+	r.writers.noteEvents(events, time.Now())
 }
 
 // replay proposes what is queued. All that arrives during one proposal goes into the next.

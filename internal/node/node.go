@@ -162,6 +162,7 @@ func (n *Node) serveEtcd(cfg Config) error {
 	if n.native != nil && c.Wrote == nil && c.Read == nil && c.Refused == nil {
 		c.Wrote, c.Read, c.Refused = n.native.Wrote, n.native.Read, n.native.Refused
 	}
+	c.Links = n.Links()
 	s, err := etcd.Serve(cfg.EtcdListener, n.Keyspaces, c)
 	if err != nil {
 		return err

@@ -157,8 +157,7 @@ func (v *visitor) keys(query url.Values, revision int64) (browsed, error) {
 	prefix := []byte(query.Get("prefix"))
 	from := []byte(max(string(prefix), query.Get("from"), "\x00"))
 	var answer pb.RangeResponse
-	err := v.ask(pb.KV_Range_FullMethodName,
-		&pb.RangeRequest{Key: from, RangeEnd: prefixEnd(prefix), Limit: browsedKeys, KeysOnly: true, Revision: revision}, &answer)
+	err := v.askRange(&pb.RangeRequest{Key: from, RangeEnd: prefixEnd(prefix), Limit: browsedKeys, KeysOnly: true, Revision: revision}, &answer)
 	page := browsed{Revision: cmp.Or(revision, answer.GetHeader().GetRevision()), Count: answer.Count, Keys: []browsedKey{}}
 	for _, kv := range answer.Kvs {
 		page.Keys = append(page.Keys, browsedKeyOf(kv))
@@ -177,7 +176,7 @@ func (v *visitor) history(key []byte, revision int64) (browsed, error) {
 	page := browsed{Keys: []browsedKey{}, Older: revision}
 	for len(page.Keys) < browsedVersions {
 		var answer pb.RangeResponse
-		err := v.ask(pb.KV_Range_FullMethodName, &pb.RangeRequest{Key: key, Revision: page.Older}, &answer)
+		err := v.askRange(&pb.RangeRequest{Key: key, Revision: page.Older}, &answer)
 		page.Revision, page.Older = cmp.Or(page.Revision, revision, answer.GetHeader().GetRevision()), 0
 		if page.Compacted = errors.Is(err, rpctypes.ErrGRPCCompacted); page.Compacted {
 			return page, nil
@@ -192,6 +191,15 @@ func (v *visitor) history(key []byte, revision int64) (browsed, error) {
 		page.Older = kv.ModRevision - 1
 	}
 	return page, nil
+}
+
+// askRange reads linearizably. A standby refuses that, and shows its copy instead.
+func (v *visitor) askRange(request *pb.RangeRequest, answer *pb.RangeResponse) error {
+	err := v.ask(pb.KV_Range_FullMethodName, request, answer)
+	if request.Serializable = errors.Is(err, statusOf(mvccwire.ErrFollowing)); request.Serializable {
+		return v.ask(pb.KV_Range_FullMethodName, request, answer)
+	}
+	return err
 }
 
 func browsedKeyOf(kv *mvccpb.KeyValue) browsedKey {

@@ -80,6 +80,8 @@ type call struct {
 	audited bool
 	// diagnoses says that the call reports on the node, so it takes any state that a cut-off replica has.
 	diagnoses bool
+	// answeredBySource says that the source which the keyspace follows has answered a query about leases.
+	answeredBySource bool
 	// stopwatch says where the call's time goes, and keysRead how many keys it has read.
 	stopwatch callers.Stopwatch
 	keysRead  atomic.Int64

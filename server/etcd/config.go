@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"time"
 
+	"flotilla/internal/link"
 	"flotilla/internal/resources"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
@@ -56,6 +57,8 @@ type Config struct {
 	SlowRequest time.Duration
 	// LogNoKeys leaves the keys of slow requests out of the log.
 	LogNoKeys bool
+	// Links forwards the requests of keyspaces that follow a source. The flotilla program sets it. If it is nil, they are refused.
+	Links *link.Manager
 }
 
 // Limits bound what one node does for its clients. A zero field has the value of DefaultLimits.

@@ -94,7 +94,10 @@ func (s *Server) probe(r *http.Request, stale bool) (alarms []string, err error)
 	c.needsLeader, c.diagnoses = !stale, true
 	if c.keyspace, err = c.choose(); err == nil {
 		c.caller = nil // as in etcd, a check of health needs no login
-		return c.alarms(stale)
+		if alarms, err = c.alarms(stale); err == nil {
+			err = c.linkHealth(stale)
+		}
+		return alarms, err
 	}
 	scope, unknown := c.conn.rights.Scope, c.conn.isStranger() && asksForLogin(err)
 	noDefault := errors.Is(err, noSuchKeyspace(DefaultKeyspace)) || errors.Is(err, errSuspended(DefaultKeyspace))

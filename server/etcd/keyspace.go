@@ -36,7 +36,8 @@ type keyspace struct {
 	inquiry tokenInquiry
 	led     leaderCheck
 	// written is the highest revision with which this node has answered a write.
-	written atomic.Int64
+	written   atomic.Int64
+	following following
 
 	// Under Server.mu.
 

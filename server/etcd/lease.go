@@ -68,7 +68,7 @@ func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 	if err := decode(answer.Message, &r); err != nil {
 		return nil, err
 	}
-	if r.TTL > 0 {
+	if r.TTL > 0 && !c.answeredBySource {
 		c.stopwatch.Enter(callers.Quorum)
 		left, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (time.Duration, error) {
 			return c.server.node.TimeToLive(ctx, c.keyspace.id, r.ID, time.Duration(r.GrantedTTL)*time.Second)

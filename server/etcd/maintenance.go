@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"flotilla/internal/link"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -51,6 +52,9 @@ func (c *call) status([]byte) (encoded, error) {
 	}
 	if condition := c.keyspace.group.Condition(); condition != multiraft.Absent && !condition.Serves() {
 		response.Errors = append(response.Errors, "flotilla: the replica on this node is "+condition.String())
+	}
+	if l := c.knownLink(); l.Follows() && link.Refusal(l) != nil {
+		response.Errors = append(response.Errors, link.Refusal(l).Error())
 	}
 	return encode(response)
 }

@@ -29,10 +29,6 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 // query is read in a given lane.
 func (c *call) query(lane *fair.Lane, bare []byte, stale bool, extra time.Duration) ([]byte, error) {
 	query := c.withCaller(bare)
-	ask := func(ctx context.Context) ([]byte, error) { return c.readLatest(ctx, query) }
-	if stale {
-		ask = func(ctx context.Context) ([]byte, error) { return c.readSerializable(ctx, query) }
-	}
 	if stale && c.needsLeader {
 		c.stopwatch.Enter(callers.Quorum)
 		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {
@@ -41,12 +37,10 @@ func (c *call) query(lane *fair.Lane, bare []byte, stale bool, extra time.Durati
 		c.stopwatch.Enter(callers.Admission)
 	}
 	answer, err := retry(c, c.server.cfg.requestTimeout()+extra, func(ctx context.Context) ([]byte, error) {
-		weight := fair.Weight(len(query))
-		if lane.Enter(ctx, weight) != nil {
-			return nil, c.waitedTooLong()
+		if stale {
+			return c.askInLane(ctx, lane, query, c.readSerializable)
 		}
-		defer lane.Leave(weight)
-		return c.holdingAnswer(callers.WithStopwatch(ctx, &c.stopwatch), ask)
+		return c.readBehindSource(ctx, query, func(query []byte) ([]byte, error) { return c.askInLane(ctx, lane, query, c.readLatest) })
 	})
 	if stale && err == nil && c.loginIsUnknown(answer) { // the replica may be older than the login, so the leader decides
 		if lane == &c.keyspace.tenant.Share.StaleReads {
@@ -55,6 +49,16 @@ func (c *call) query(lane *fair.Lane, bare []byte, stale bool, extra time.Durati
 		return c.query(lane, bare, false, extra)
 	}
 	return answer, readError(err)
+}
+
+// askInLane calls ask once the query has its turn.
+func (c *call) askInLane(ctx context.Context, lane *fair.Lane, query []byte, ask func(context.Context, []byte) ([]byte, error)) ([]byte, error) {
+	weight := fair.Weight(len(query))
+	if lane.Enter(ctx, weight) != nil {
+		return nil, c.waitedTooLong()
+	}
+	defer lane.Leave(weight)
+	return c.holdingAnswer(callers.WithStopwatch(ctx, &c.stopwatch), func(ctx context.Context) ([]byte, error) { return ask(ctx, query) })
 }
 
 // scan is read for a query that may visit many keys. Its answer counts as a list, so a slow download holds up only further lists.

@@ -16,6 +16,7 @@ import (
 	"flotilla/internal/activity"
 	"flotilla/internal/bell"
 	"flotilla/internal/budget"
+	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
@@ -63,6 +64,10 @@ type watchCall struct {
 func (c *call) watch() error {
 	if c.loginError != nil {
 		return c.refuseWatches()
+	}
+	if err := c.copyRefusal(); err != nil {
+		_ = pause.For(c.ctx, c.server.cfg.ElectionTimeout/2) // clients open their streams again at once
+		return err
 	}
 	feed, err := c.server.node.Feed(c.ctx, c.keyspace.id)
 	if err != nil {
@@ -175,7 +180,7 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 		now := w.afterOwnWrites(w.feed.LocalPosition())
 		return func() { w.stream.Cancel(r.CancelRequest.WatchId, now) }
 	case *pb.WatchRequest_ProgressRequest:
-		now := w.afterOwnWrites(w.feed.Position(w.ctx))
+		now := w.afterOwnWrites(w.latestPosition())
 		return func() { w.stream.RequestProgress(now) }
 	}
 	return func() {}
@@ -185,7 +190,7 @@ func (w *watchCall) prepare(request *pb.WatchRequest) func() {
 // it shares a recent linearizable read. A client resumes its watches one after the other, and each would cost a round trip.
 func (w *watchCall) positionFor(r watch.Request) watch.Position {
 	if r.Start == 0 || time.Since(w.askedAt) > positionLife {
-		w.asked = w.feed.Position(w.ctx)
+		w.asked = w.latestPosition()
 		w.askedAt = time.Now()
 	}
 	here := w.feed.LocalPosition()

@@ -28,10 +28,12 @@ func (c *call) write(command []byte) ([]byte, error) {
 	c.keyspace.traffic.proposing.Add(1)
 	answer, err := retry(c, timeout, func(ctx context.Context) (_ []byte, err error) {
 		defer c.server.guard.Recover(c.keyspace.id, aRequest, &err) // the write may have landed, so it is still counted and audited
-		if c.needsSlot {
-			return c.proposeInSlot(ctx, command, began.Add(timeout))
-		}
-		return c.proposeNow(ctx, command)
+		return c.writeOrForward(ctx, command, func() ([]byte, error) {
+			if c.needsSlot {
+				return c.proposeInSlot(ctx, command, began.Add(timeout))
+			}
+			return c.proposeNow(ctx, command)
+		})
 	})
 	c.keyspace.traffic.proposed(err)
 	c.keyspace.tenant.Meter.Wrote(time.Since(began))

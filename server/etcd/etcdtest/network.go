@@ -118,3 +118,12 @@ func (c *Cluster) HTTPClient(conf *tls.Config) *http.Client {
 	c.t.Cleanup(transport.CloseIdleConnections)
 	return &http.Client{Transport: transport}
 }
+
+// Isolate cuts a node of a simulated cluster off from its peers. Its clients still reach it.
+func (c *Cluster) Isolate(id flotilla.NodeID) (heal func()) {
+	udp := c.network.(*simulated).udp
+	for _, peer := range c.peers {
+		udp.Cut(c.peers[id], peer)
+	}
+	return udp.Heal
+}

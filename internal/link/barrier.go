@@ -1,0 +1,112 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"golang.org/x/sync/semaphore"
+
+	"flotilla"
+	"flotilla/internal/linkwire"
+)
+
+// barrierService has the leader read the source's revision, and wait until the copy has it.
+var barrierService = newLeaderService[struct{}, barrierReply]("link.barrier")
+
+// barrierReply has a revision, or why there is none.
+type barrierReply struct {
+	Revision int64
+	Held     heldError
+}
+
+// Barrier returns a revision that includes every write which the source had acknowledged before the call. The keyspace's leader has
+// applied it. Deadline and errors are those of Send.
+//
+// The leader that answers may have been deposed, and its source fenced long ago. So the revision is only a lower bound, and the read
+// that follows must itself be a linearizable read of the keyspace (linkwire.AfterBarrier).
+func (f *Forwarder) Barrier(ctx context.Context) (revision int64, err error) {
+	err = whileHeld(ctx, func() error {
+		revision, err = f.barrier.pass(ctx, f.askBarrier)
+		return err
+	})
+	return revision, err
+}
+
+func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
+	// With a replica that knows of forwarding, the usual case, the link is read only after a failure.
+	if l, here := f.m.node.LocalLink(f.group.ID()); !here || Refusal(l) != nil {
+		if err := f.refusal(ctx); err != nil {
+			return 0, err
+		}
+	}
+	limited, cancel := context.WithTimeout(ctx, askPatience+mostHold)
+	defer cancel()
+	reply, err := barrierService.call(limited, f.m, f.group.ID(), struct{}{})
+	switch {
+	case err == nil && reply.Held == "":
+		return reply.Revision, nil
+	case errors.Is(err, ErrNoLink):
+		err = errHeldBySwitch
+	case err == nil:
+		err = reply.Held
+	}
+	if refusal := f.refusal(ctx); refusal != nil && ctx.Err() == nil {
+		return 0, refusal
+	}
+	return 0, withoutEffect(err)
+}
+
+// refusal is Refusal after a linearizable read of the link.
+func (f *Forwarder) refusal(ctx context.Context) error {
+	l, _, err := f.readLink(ctx, linkwire.Ask())
+	if err != nil {
+		return err
+	}
+	return Refusal(l)
+}
+
+func (r *runner) serveBarrier(ctx context.Context, _ struct{}) (barrierReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	if held := r.whyNotForward(); held != "" {
+		return barrierReply{Held: held}, nil
+	}
+	revision, err := r.catchUp(ctx)
+	if err != nil {
+		return barrierReply{Held: heldBy(err)}, nil
+	}
+	return barrierReply{Revision: revision}, nil
+}
+
+// sharedBarrier lets the reads at one node share their questions to the source. One question is under way at a time. It may miss a
+// write that was acknowledged after it began, so the reads that come meanwhile wait, and share the next.
+type sharedBarrier struct {
+	asking *semaphore.Weighted // a lock that can be waited for with a context
+	begun  atomic.Uint64       // counts the questions
+
+	// Under asking.
+	answered uint64 // the number of the question that gave revision and err
+	revision int64
+	err      error
+}
+
+func newSharedBarrier() *sharedBarrier { return &sharedBarrier{asking: semaphore.NewWeighted(1)} }
+
+// pass returns the result of a call of ask that began after pass did.
+func (b *sharedBarrier) pass(ctx context.Context, ask func(context.Context) (int64, error)) (int64, error) {
+	tooOld := b.begun.Load()
+	if err := b.asking.Acquire(ctx, 1); err != nil {
+		return 0, &flotilla.Error{Code: flotilla.CodeTimeout, Cause: err}
+	}
+	defer b.asking.Release(1)
+	if b.answered > tooOld {
+		return b.revision, b.err
+	}
+	number := b.begun.Add(1)
+	revision, err := ask(ctx)
+	if ctx.Err() == nil { // one client's impatience must not fail the others
+		b.answered, b.revision, b.err = number, revision, err
+	}
+	return revision, err
+}

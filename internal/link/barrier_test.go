@@ -1,0 +1,31 @@
+package link
+
+import (
+	"context"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla/internal/testenv"
+)
+
+func TestReadsShareOnlyAQuestionThatBeganAfterThem(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		b, asked := newSharedBarrier(), int64(0)
+		ask := func(context.Context) (int64, error) {
+			asked++
+			time.Sleep(time.Second)
+			return asked, nil
+		}
+		var reads sync.WaitGroup
+		for _, want := range []int64{1, 2, 2, 2, 3} {
+			reads.Go(func() {
+				if got, err := b.pass(t.Context(), ask); got != want || err != nil {
+					t.Errorf("got the answer to question %d (%v), want %d", got, err, want)
+				}
+			})
+			time.Sleep(300 * time.Millisecond)
+		}
+		reads.Wait()
+	})
+}

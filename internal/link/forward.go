@@ -1,0 +1,210 @@
+package link
+
+import (
+	"context"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla"
+	"flotilla/internal/calls"
+	"flotilla/internal/etcdfield"
+	"flotilla/internal/highest"
+	"flotilla/internal/pause"
+	"flotilla/internal/record"
+	"flotilla/internal/source"
+	"flotilla/mvcc/mvccwire"
+)
+
+// This file is the leader's part of forwarding. All requests pass the leader, so that it can tell them from the source's own writers.
+
+const (
+	// writePatience bounds the wait for the source's answer to a write. It is etcd's own timeout.
+	writePatience = 7 * time.Second
+	// drainPatience is how long a runner that ends waits for such answers, so that a transfer of the leadership fails no write.
+	drainPatience = time.Second
+	// forwardMemory is counted for a request at the leader, besides two copies of its bytes.
+	forwardMemory = 16 << 10
+)
+
+var (
+	// forwardService sends a request to the source, at most once with effect. The calling node has checked the client's rights.
+	forwardService = newLeaderService[forwardRequest, forwardReply]("link.forward")
+	// largeRequestService answers a forwardRequest's Ticket with its message.
+	largeRequestService = calls.NewService("link.request", calls.Record[uint64](new(record.Codec)), calls.Bytes)
+)
+
+// forwardRequest has etcd's request of Size bytes in Message, or says at which Node it waits under which Ticket.
+type forwardRequest struct {
+	Op      mvccwire.Op
+	Size    int64
+	Message []byte
+	Node    flotilla.NodeID
+	Ticket  uint64
+}
+
+// forwardReply is one of three outcomes. An unknown outcome is an error of the call.
+type forwardReply struct {
+	// The source has carried out the request. Response lacks its header, which had Revision.
+	Revision int64
+	Response []byte
+	// The source has rejected it with this gRPC status.
+	Code uint32
+	Text string
+	// It has had no effect, and may be sent again.
+	Held heldError
+}
+
+func (m *Manager) serveForwarding() {
+	forwardService.serve(m, (*runner).serveForward)
+	barrierService.serve(m, (*runner).serveBarrier)
+	largeRequestService.Serve(m.host, func(_ context.Context, _ flotilla.NodeID, ticket uint64) ([]byte, error) {
+		if message, found := m.largeRequests.Load(ticket); found {
+			return message.([]byte), nil
+		}
+		return nil, &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: "the request was given up"}
+	})
+}
+
+func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardReply, err error) {
+	op, known := forwardedOps[q.Op]
+	if !known {
+		return forwardReply{}, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: "this operation is not forwarded"}
+	}
+	memory := r.tenant.Memory.Hold()
+	defer memory.Close()
+	if err := memory.TryTake(forwardMemory + 2*q.Size); err != nil {
+		return forwardReply{}, &flotilla.Error{Code: flotilla.CodeOverloaded, Detail: err.Error()}
+	}
+	if q.Node != 0 {
+		if q.Message, err = largeRequestService.Call(ctx, r.m.host, q.Node, q.Ticket); err != nil {
+			return forwardReply{}, withoutEffect(err)
+		}
+	}
+	switch held := r.whyNotForward(); {
+	case held != "":
+		return forwardReply{Held: held}, nil
+	case op.repeatable:
+		return r.askAboutLeases(ctx, q)
+	}
+	if held := r.awaitStream(ctx); held != "" {
+		return forwardReply{Held: held}, nil
+	}
+	reply, err := r.sendWrite(ctx, q)
+	if memory.Count(int64(len(reply.Response))); op.changesKeys && reply.Revision > 0 {
+		// The wait only spares the calling node from polling, so the reply stands whatever becomes of it.
+		limited, cancel := context.WithTimeout(ctx, askPatience)
+		defer cancel()
+		if r.awaitRevision(limited, reply.Revision) != nil && ctx.Err() == nil {
+			highest.Raise(&r.overdue, reply.Revision)
+		}
+	}
+	return reply, err
+}
+
+// whyNotForward returns why this leader asks nothing of the source for clients, or "".
+func (r *runner) whyNotForward() heldError {
+	switch {
+	case Refusal(r.link()) != nil:
+		return errHeldBySwitch // the calling node reads the link again
+	case r.trusted() != nil:
+		return errHeldByDoubt
+	}
+	return ""
+}
+
+// awaitStream returns "" if revisions reach the copy. Otherwise a write would take effect, and could not be acknowledged.
+func (r *runner) awaitStream(ctx context.Context) heldError {
+	ctx, cancel := context.WithTimeout(ctx, mostHold)
+	defer cancel()
+	if _, err := r.awaitSession(ctx); err != nil {
+		return heldBy(err)
+	}
+	if r.revision() < r.overdue.Load() {
+		return errHeldByLag
+	}
+	return ""
+}
+
+// sendWrite waits for the source's answer even if the client has left. Without it, the write would pass for one of a direct writer.
+func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply, error) {
+	defer r.writers.sending()()
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writePatience)
+	defer cancel()
+	defer context.AfterFunc(r.life, func() { _ = pause.For(ctx, drainPatience); cancel() })()
+	before := r.revision()
+	result := r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)
+	made := result.Outcome == source.Done && madeRevision(q.Op, result.Response)
+	switch {
+	case result.Outcome == source.Unknown, made && result.Revision <= before: // the latter: the source has just been restored
+		r.writers.noteUnknown(time.Now())
+		return forwardReply{}, &flotilla.Error{Code: flotilla.CodeUnknownOutcome, Group: r.id, Detail: "the source has not answered"}
+	case result.Outcome != source.Done:
+	case q.Op == mvccwire.OpLeaseGrant:
+		r.writers.noteRenewal(numberIn(result.Response, etcdfield.LeaseGrantResponseID), numberIn(result.Response, etcdfield.LeaseGrantResponseTTL), time.Now())
+	case q.Op == mvccwire.OpLeaseRevoke:
+		r.writers.noteRenewal(numberIn(q.Message, etcdfield.LeaseRevokeRequestID), 0, time.Now())
+	case made:
+		r.writers.noteForwarded(result.Revision)
+	}
+	return replyOf(result), nil
+}
+
+// askAboutLeases forwards a keep-alive, or a question for a lease's time or for all leases.
+func (r *runner) askAboutLeases(ctx context.Context, q forwardRequest) (forwardReply, error) {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	var response proto.Message
+	switch q.Op {
+	case mvccwire.OpLeaseRenew:
+		id := numberIn(q.Message, etcdfield.LeaseKeepAliveRequestID)
+		ttls, err := r.renewOwn(ctx, id)
+		if err != nil {
+			return forwardReply{Held: heldBy(err)}, nil
+		}
+		response = &pb.LeaseKeepAliveResponse{ID: id, TTL: ttls[0]}
+	case mvccwire.OpLeases:
+		ids, _, err := r.source.Leases(ctx)
+		if err != nil {
+			return forwardReply{Held: heldBy(err)}, nil
+		}
+		list := new(pb.LeaseLeasesResponse)
+		for _, id := range ids {
+			list.Leases = append(list.Leases, &pb.LeaseStatus{ID: id})
+		}
+		response = list
+	default:
+		return replyOf(r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)), nil
+	}
+	encoded, err := proto.Marshal(response)
+	return forwardReply{Response: encoded}, err
+}
+
+// replyOf returns the reply for a result whose outcome is known, or does not matter.
+func replyOf(result source.Result) forwardReply {
+	switch result.Outcome {
+	case source.Done:
+		return forwardReply{Revision: result.Revision, Response: withoutHeader(result.Response)}
+	case source.Rejected:
+		s := status.Convert(result.Err)
+		return forwardReply{Code: uint32(s.Code()), Text: s.Message()}
+	case source.Fenced:
+		return forwardReply{Held: errHeldByFence}
+	}
+	return forwardReply{Held: heldBy(result.Err)}
+}
+
+// heldBy returns what a client is told of an error of the source or of the stream.
+func heldBy(err error) heldError {
+	switch kind := troubleOf(err).Kind; {
+	case source.KindOf(err) == source.Corrupt:
+		return errHeldByFence
+	case kind == Restored, kind == Replaced:
+		return errHeldByDoubt
+	case kind == Unreachable, kind == Credentials:
+		return errHeldBySource
+	}
+	return errHeldByLag
+}

@@ -1,0 +1,256 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"golang.org/x/sync/semaphore"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla"
+	"flotilla/internal/etcdfield"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/pause"
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// forwardBytes bounds the requests of one keyspace that a node has under way to the leader, and each counts as leastForward or
+	// more. So a keyspace whose source hangs leaves most of the calls between two nodes to its neighbours.
+	forwardBytes = 512 << 10
+	leastForward = 2 << 10
+	// maxInline is the largest request that travels in a call. The leader fetches a larger one, since only replies go in pieces.
+	maxInline = 64 << 10
+	// askPatience bounds one try of something that can be repeated. It lets the client of the source pass over one hung member.
+	askPatience = 3 * time.Second
+	// A request that is held tries again after an eighth of the time that it has waited, within these bounds.
+	leastHold = 2 * time.Millisecond
+	mostHold  = 250 * time.Millisecond
+)
+
+// ErrSwitched says that the keyspace no longer follows its source, and that the request is to run at the keyspace itself.
+var ErrSwitched = errors.New("the keyspace no longer follows a source")
+
+// heldError is why a request cannot be served at the moment. It has had no effect. Tenants read the text, so it names neither the
+// source's addresses nor files.
+type heldError string
+
+const (
+	errHeldBySwitch = heldError("the switch from its source is taking long")
+	errHeldByFence  = heldError("its source is fenced by the alarm CORRUPT")
+	errHeldByLag    = heldError("it has fallen behind its source")
+	errHeldByDoubt  = heldError("its source was restored or replaced")
+	errHeldBySource = heldError("its source cannot be reached, has no leader, or refuses the link's credentials")
+)
+
+func (e heldError) Error() string {
+	return "flotilla: the keyspace follows another cluster, and " + string(e) + ": the request had no effect; see `flotilla keyspace show`"
+}
+
+// GRPCStatus makes the error a gRPC status.
+func (e heldError) GRPCStatus() *status.Status { return status.New(codes.Unavailable, e.Error()) }
+
+// Forwarder serves the clients that one node has for a keyspace which follows a source. It is safe for concurrent use.
+//
+// Any node may be cut off or paused while the others switch, and that includes the leader, which talks to the source. So the
+// Forwarder takes no node's word for the state of the link, and puts each request between two linearizable reads of the keyspace:
+//
+//  1. The first checks the caller's rights, and that the keyspace follows.
+//  2. The leader sends the request to the source (forward.go). It is sent again only if it has certainly had no effect.
+//  3. The second checks that the keyspace has the request's revision, or for a lease that no switch has missed it.
+//
+// So an acknowledged write is in the copy. Every later read and watch sees it, and it survives the loss of the source.
+type Forwarder struct {
+	m       *Manager
+	group   *flotilla.Group
+	calls   *semaphore.Weighted
+	barrier *sharedBarrier
+}
+
+// Forwarder returns a Forwarder for the keyspace g. If g is monotonic, its serializable reads see the forwarded writes.
+func (m *Manager) Forwarder(g *flotilla.Group) *Forwarder {
+	return &Forwarder{m: m, group: g, calls: semaphore.NewWeighted(forwardBytes), barrier: newSharedBarrier()}
+}
+
+// Send has the source carry out a command or query whose op Forwards accepts, and returns the answer in the machine's form.
+// During a switch it holds the request, until shortly before the deadline that ctx must have.
+// Errors are ErrSwitched, a mvccwire.Refusal, a *flotilla.Error or a gRPC status.
+func (f *Forwarder) Send(ctx context.Context, command []byte) ([]byte, error) {
+	q, err := readClientRequest(command)
+	if err != nil {
+		return nil, err
+	}
+	var reply forwardReply
+	if err := whileHeld(ctx, func() (err error) {
+		if err = f.check(ctx, q); err == nil {
+			reply, err = f.askLeader(ctx, q)
+		}
+		return err
+	}); err != nil {
+		return nil, err
+	}
+	rejection := status.Error(codes.Code(reply.Code), reply.Text)
+	if q.op == mvccwire.OpCompact && (rejection == nil || errors.Is(rejection, rpctypes.ErrGRPCCompacted)) {
+		if untilDone(ctx, func() error { return f.compactCopy(ctx, q) }) != nil {
+			return nil, rpctypes.ErrGRPCTimeout
+		}
+	}
+	if rejection != nil {
+		return nil, rejection
+	}
+	switch err := untilDone(ctx, func() error { return f.confirm(ctx, q, &reply) }); {
+	case err == nil:
+		return machineAnswer(reply.Revision, reply.Response), nil
+	case q.repeatable:
+		return nil, err
+	}
+	return nil, rpctypes.ErrGRPCTimeout // any other error would say that the write has had no effect
+}
+
+// check returns nil if q may go to the source now.
+func (f *Forwarder) check(ctx context.Context, q clientRequest) error {
+	// A compaction that overtook the stream would force a new copy.
+	if q.op == mvccwire.OpCompact || q.hasUser && q.namesLease {
+		if _, err := f.Barrier(ctx); err != nil {
+			return err
+		}
+	}
+	l, _, err := f.readLink(ctx, linkwire.MayWrite(q.command))
+	switch {
+	case err != nil:
+		return err
+	case l.State == linkwire.Switching && l.Forward && !q.repeatable:
+		return errHeldBySwitch
+	}
+	return Refusal(l)
+}
+
+// Refusal returns nil if a keyspace with the link l forwards requests, ErrSwitched if it serves them itself, and else their refusal.
+func Refusal(l linkwire.Link) error {
+	switch {
+	case !l.Follows():
+		return ErrSwitched
+	case l.State == linkwire.Copying:
+		return mvccwire.ErrCopying
+	case l.State == linkwire.Diverged:
+		return mvccwire.ErrDiverged
+	case !l.Forward:
+		return mvccwire.ErrFollowing
+	}
+	return nil
+}
+
+// readLink runs a linearizable query that answers with the link.
+func (f *Forwarder) readLink(ctx context.Context, query []byte) (l linkwire.Link, revision int64, _ error) {
+	reply, err := f.group.Query(ctx, query)
+	if err != nil {
+		return l, 0, withoutEffect(err)
+	}
+	answer, err := mvccwire.ReadAnswer(reply)
+	if err == nil {
+		l, err = linkwire.Read(answer.Message)
+	}
+	return l, answer.Revision, err
+}
+
+// askLeader has the leader send q to the source once.
+func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardReply, error) {
+	weight := int64(min(max(len(q.message), leastForward), maxInline))
+	if f.calls.Acquire(ctx, weight) != nil {
+		return forwardReply{}, rpctypes.ErrGRPCRequestTooManyRequests
+	}
+	defer f.calls.Release(weight)
+	request := forwardRequest{Op: q.op, Size: int64(len(q.message)), Message: q.message}
+	if len(q.message) > maxInline {
+		request.Message, request.Node, request.Ticket = nil, f.m.host.NodeID(), rand.Uint64()
+		f.m.largeRequests.Store(request.Ticket, q.message)
+		defer f.m.largeRequests.Delete(request.Ticket)
+	}
+	reply, err := forwardService.call(ctx, f.m, f.group.ID(), request)
+	switch {
+	case errors.Is(err, ErrNoLink):
+		return reply, errHeldBySwitch // the next check finds out
+	case reply.Held != "":
+		return reply, reply.Held
+	case q.repeatable:
+		return reply, withoutEffect(err)
+	}
+	return reply, err
+}
+
+// compactCopy compacts the copy as q has compacted the source, so that no read gets a revision which the client knows to be gone.
+func (f *Forwarder) compactCopy(ctx context.Context, q clientRequest) error {
+	_, err := f.m.node.Replay(ctx, f.group.ID(), 0, linkwire.Compact(numberIn(q.message, etcdfield.CompactionRequestRevision)))
+	if errors.Is(err, mvccwire.ErrLinkChanged) { // switched meanwhile; if the machine refuses, it has compacted that far
+		_, err = f.m.node.Propose(ctx, f.group, q.command)
+	} else if errors.Is(err, mvccwire.ErrFutureRevision) {
+		return errHeldByLag
+	}
+	return withoutEffect(err)
+}
+
+// confirm returns nil if the client may have the source's reply to q.
+func (f *Forwarder) confirm(ctx context.Context, q clientRequest, reply *forwardReply) error {
+	l, revision, err := f.readLink(ctx, linkwire.Ask())
+	if err != nil {
+		return err
+	}
+	if !q.changesKeys { // the copy may lack the source's revision, and leases must not wait for it
+		reply.Revision = revision
+	}
+	switch {
+	case l.Follows() && revision < reply.Revision:
+		return errHeldByLag
+	case l.Follows(): // a later switch gives every lease its full time
+		return nil
+	case q.repeatable:
+		return ErrSwitched
+	case l.State == linkwire.Switched && q.changesKeys && reply.Revision <= l.Final:
+		return nil
+	case l.State == linkwire.Switched && !q.changesKeys && !l.Promoted: // it came before the fence, after which the leases were copied
+		return nil
+	}
+	return rpctypes.ErrGRPCTimeout
+}
+
+// withoutEffect returns the error of something that can safely be repeated, which therefore has no unknown outcome.
+func withoutEffect(err error) error {
+	if flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome {
+		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: err.Error()}
+	}
+	return err
+}
+
+// whileHeld repeats try while it returns a heldError. Waiting for a leader of the keyspace is left to the caller.
+func whileHeld(ctx context.Context, try func() error) error { return repeatWhile(ctx, isHeld, try) }
+
+// untilDone is whileHeld that also waits for a leader. It is for the steps after the source's answer, which the caller cannot repeat.
+func untilDone(ctx context.Context, try func() error) error {
+	return repeatWhile(ctx, func(err error) bool {
+		e, ok := errors.AsType[*flotilla.Error](err)
+		return ok && e.Retryable() || isHeld(err)
+	}, try)
+}
+
+func isHeld(err error) bool {
+	_, held := errors.AsType[heldError](err)
+	return held
+}
+
+// repeatWhile gives up shortly before the deadline of ctx, because a refusal after that is an unknown outcome to the client.
+func repeatWhile(ctx context.Context, passing func(error) bool, try func() error) error {
+	began := time.Now()
+	deadline, _ := ctx.Deadline()
+	for {
+		err := try()
+		waited := time.Since(began)
+		delay := min(max(waited/8, leastHold), mostHold)
+		if !passing(err) || waited+delay > deadline.Sub(began)/10*9 || pause.For(ctx, delay) != nil {
+			return err
+		}
+	}
+}

@@ -1,0 +1,145 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/internal/etcdfield"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/pause"
+	"flotilla/mvcc/mvccwire"
+)
+
+// This file finds the clients that still write to the source directly. The fence would fail their writes, and it would not even stop
+// their keep-alives, so a forgotten holder of a lock would go on believing that it holds it.
+
+const (
+	// leasesPerLook is the number of leases whose remaining times count as read at one moment.
+	leasesPerLook = 128
+	// renewalSlack allows for the rounding of a lease's time, and for the drift between the source's clock and ours.
+	renewalSlack = 500 * time.Millisecond
+)
+
+// writersFound is what a leader knows of the source's own writers.
+type writersFound struct {
+	// Evidence names a write or a renewal that was not forwarded. It is empty if there was none.
+	Evidence string
+	// Observed is how long this leader has looked.
+	Observed time.Duration
+}
+
+// observeWriters begins the writerLog. Earlier leaders may have forwarded whatever the source has by now, so that is no evidence.
+func (r *runner) observeWriters(ctx context.Context) {
+	var baseline int64
+	for baseline == 0 && r.link().Forward && r.link().Follows() {
+		var err error
+		if baseline, err = r.source.Revision(ctx); err != nil && pause.For(ctx, time.Second) != nil {
+			return
+		}
+	}
+	r.writers.begin(baseline, time.Now())
+}
+
+// renewOwn renews leases at the source, and notes that no direct writer did.
+func (r *runner) renewOwn(ctx context.Context, ids ...int64) (ttls []int64, err error) {
+	defer r.writers.sending()()
+	if ttls, err = r.source.Renew(ctx, ids...); err != nil {
+		r.writers.noteUnknown(time.Now())
+		return nil, err
+	}
+	for i, id := range ids {
+		r.writers.noteRenewal(id, ttls[i], time.Now())
+	}
+	return ttls, nil
+}
+
+// directWriters looks for a write or a renewal within the last quiet period that was not forwarded. It asks the source about each lease.
+func (r *runner) directWriters(ctx context.Context, quiet time.Duration) (found writersFound, err error) {
+	now := time.Now()
+	from := now.Add(-quiet)
+	revision, err := r.catchUp(ctx)
+	if err == nil {
+		err = r.writers.awaitSent(ctx)
+	}
+	seen := r.writers.observed(from, revision)
+	if err != nil || seen.since.IsZero() {
+		return found, err
+	}
+	found.Observed = max(now.Sub(seen.since), 0)
+	if r.link().Forward && seen.since.After(from) {
+		from = seen.since
+	}
+	if found.Evidence, err = r.findEvidence(ctx, seen, from); found.Evidence != "" && seen.unknownAt.After(from) {
+		found.Evidence += " (unless it was a forwarded request whose answer was lost)"
+	}
+	return found, err
+}
+
+func (r *runner) findEvidence(ctx context.Context, seen sightings, from time.Time) (string, error) {
+	if len(seen.puts) > 0 {
+		return seen.puts[len(seen.puts)-1].describe("put"), nil
+	}
+	leases, _, err := r.source.Leases(ctx)
+	if err != nil {
+		return "", err
+	}
+	for _, s := range slices.Backward(seen.deletes) {
+		if expired, err := r.mayBeExpiry(ctx, s, leases); err != nil {
+			return "", err
+		} else if !expired {
+			return s.describe("delete"), nil
+		}
+	}
+	return r.findRenewal(ctx, leases, from)
+}
+
+func (s sighting) describe(what string) string {
+	return fmt.Sprintf("the source took a %s of %.100q (revision %d) %v ago that was not forwarded", what, s.key, s.revision, time.Since(s.at).Round(time.Second))
+}
+
+// mayBeExpiry reports whether the key that s has deleted had a lease which is not among the living ones, or whether the copy cannot tell.
+func (r *runner) mayBeExpiry(ctx context.Context, s sighting, living []int64) (bool, error) {
+	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, s.key)
+	reply, err := r.group.QuerySerializable(ctx, linkwire.Inspect(mvccwire.AppendInt(query, etcdfield.RangeRequestRevision, s.revision-1)))
+	if err != nil {
+		return false, err
+	}
+	var fields [etcdfield.RangeResponseKvs + 1][]byte
+	answer, err := mvccwire.ReadAnswer(reply)
+	if err == nil {
+		err = mvccwire.Decode(answer.Message, nil, fields[:])
+	}
+	pair := fields[etcdfield.RangeResponseKvs]
+	if errors.Is(err, mvccwire.ErrCompacted) || err == nil && pair == nil {
+		return true, nil
+	}
+	lease := numberIn(pair, etcdfield.KeyValueLease)
+	_, lives := slices.BinarySearch(living, lease)
+	return lease != 0 && !lives, err
+}
+
+// findRenewal needs no polling, because the time that a lease has used up tells when it was last renewed. The source rounds the
+// remaining time down, so the result is never too late.
+func (r *runner) findRenewal(ctx context.Context, ids []int64, from time.Time) (string, error) {
+	for part := range slices.Chunk(ids, leasesPerLook) {
+		asked := time.Now()
+		leases, err := r.source.TimeToLive(ctx, part...)
+		if err == nil {
+			err = r.writers.awaitSent(ctx)
+		}
+		if err != nil {
+			return "", err
+		}
+		for _, l := range leases {
+			renewed := asked.Add(-time.Duration(max(l.Granted-l.Remaining, 0)) * time.Second)
+			if l.Granted > 0 && l.Remaining > 0 && !renewed.Before(from) && renewed.After(r.writers.renewedAt(l.ID).Add(renewalSlack)) {
+				return fmt.Sprintf("lease %x was granted or renewed at the source %v ago, by a request that was not forwarded or by an election there",
+					l.ID, time.Since(renewed).Round(time.Second)), nil
+			}
+		}
+	}
+	return "", nil
+}

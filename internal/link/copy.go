@@ -23,6 +23,9 @@ type copyProgress struct {
 // to lose. It returns the errors that came before the snapshot. After a later one it waits, and returns nil.
 func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 	quota := f.machine.Summary().Quota
+	if _, _, caughtUp := f.lag.read(time.Now(), f.revision()); cause != nil && !caughtUp && time.Since(time.UnixMilli(f.link().Since)) < maxRecopy {
+		f.setTrouble(replaying, fmt.Errorf("a new copy is out of date already, so the source may keep less history than a copy takes: %w", cause))
+	}
 	err := f.copySnapshot(ctx, cause)
 	if fetched := f.copying.bytes.Swap(0); ctx.Err() != nil || err != nil && fetched == 0 {
 		return err

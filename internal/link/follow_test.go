@@ -80,10 +80,11 @@ func TestFollowSurvivesHungMembersAndANewLeader(t *testing.T) {
 		w.setProxies(pass)
 		leader := w.Leader("copy")
 		w.source, w.copy = w.client(leader%3+1, "default"), w.client(leader%3+1, "copy")
-		w.put("k", "in flight")
+		time.Sleep(10 * time.Second) // the copy's group falls asleep, and no client wakes it
 		w.Kill(leader)
 		time.Sleep(5 * time.Second)
-		w.put("k", "afterwards")
+		last := w.put("k", "afterwards")
+		w.within(5*time.Second, "a new leader follows", func() bool { return w.machineOf("copy").Summary().Revision == last })
 		w.awaitHealthy()
 	})
 }

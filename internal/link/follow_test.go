@@ -114,6 +114,24 @@ func TestOvertakenCopyIsReplaced(t *testing.T) {
 	})
 }
 
+// Locks come and go without a trace, which must not look like a restore that has lost the last of them.
+func TestCompactedLocksAreNoRestore(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *world) {
+		lock := &pb.PutRequest{Key: []byte("lock"), Lease: 1}
+		w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 100}))
+		w.ok(w.source.Put(t.Context(), lock))
+		w.follow(link.Options{})
+		w.setProxies(refuse)
+		for range 100 {
+			w.ok(w.source.Put(t.Context(), lock))
+		}
+		w.ok(w.source.LeaseRevoke(t.Context(), &pb.LeaseRevokeRequest{ID: 1}))
+		w.compactSource(w.machineOf("default").Summary().Revision)
+		w.setProxies(pass)
+		w.awaitHealthy()
+	})
+}
+
 // whileStopped calls do with the data directory of node 1, while that is down.
 func (w *world) whileStopped(do func(dir string) error) {
 	dir := w.Node(1).Dir

@@ -7,9 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/linkwire"
 	"flotilla/internal/source"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
@@ -125,7 +123,9 @@ func (r *runner) checkPage(ctx context.Context, member *source.Client, l *lineag
 			if err := l.present(unmatched[string(kv.Key)], kv); err != nil {
 				return err
 			}
-			delete(unmatched, string(kv.Key))
+			if kv.CreateRevision <= l.copied {
+				delete(unmatched, string(kv.Key))
+			}
 		}
 		if !theirs.More || len(theirs.Kvs) == 0 {
 			break
@@ -133,7 +133,16 @@ func (r *runner) checkPage(ctx context.Context, member *source.Client, l *lineag
 		page.Key = keyAfter(theirs.Kvs)
 	}
 	for _, kv := range unmatched {
-		l.missing(kv)
+		if kv.CreateRevision <= l.lost {
+			continue
+		}
+		whole, err := r.rangeOfCopy(ctx, &pb.RangeRequest{Key: kv.Key, Revision: l.copied}) // a list of keys has no leases
+		if err != nil {
+			return err
+		}
+		for _, kv := range whole.Kvs {
+			l.missing(kv)
+		}
 	}
 	return nil
 }
@@ -155,18 +164,6 @@ func (r *runner) checkValue(ctx context.Context, member *source.Client, kv *mvcc
 func keyAfter(page []*mvccpb.KeyValue) []byte { return append(bytes.Clone(page[len(page)-1].Key), 0) }
 
 func (r *runner) rangeOfCopy(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
-	message, err := proto.Marshal(request)
-	if err != nil {
-		return nil, err
-	}
-	encoded, err := r.group.QueryStale(ctx, linkwire.Inspect(mvccwire.Request(mvccwire.OpRange, message)))
-	if err != nil {
-		return nil, err
-	}
-	answer, err := mvccwire.ReadAnswer(encoded)
-	if err != nil {
-		return nil, err
-	}
 	response := new(pb.RangeResponse)
-	return response, proto.Unmarshal(answer.Message, response)
+	return response, r.askCopy(ctx, mvccwire.OpRange, request, response)
 }

@@ -33,9 +33,7 @@ func (l *lineage) present(ours, theirs *mvccpb.KeyValue) error {
 	}
 	switch {
 	case theirs.CreateRevision > l.copied:
-		if l.puts += theirs.Version; ours != nil {
-			l.missing(ours)
-		}
+		l.puts += theirs.Version
 	case ours == nil || ours.CreateRevision != theirs.CreateRevision:
 		return restoredf("it has a key from revision %d that did not exist at revision %d of the copy", theirs.CreateRevision, l.copied)
 	case theirs.ModRevision > l.copied && theirs.Version > ours.Version:
@@ -48,7 +46,7 @@ func (l *lineage) present(ours, theirs *mvccpb.KeyValue) error {
 	return nil
 }
 
-// missing takes a key of the copy that the source lacks.
+// missing takes a key of the copy that the source lacks, or has created again.
 func (l *lineage) missing(ours *mvccpb.KeyValue) {
 	if ours.Lease == 0 || l.exact {
 		l.lost = max(l.lost, ours.CreateRevision)

@@ -50,4 +50,13 @@
 //	barrier.go         what a linearizable read waits for
 //	writers.go         finding the clients that still write to the source directly
 //	writerlog.go       the leader's record of what it has forwarded
+//
+// Taking over:
+//
+//	switch.go        Switch: its options and result, and what a caller learns if the leader fails
+//	switchchecks.go  the checks before the pause
+//	attempt.go       the steps of the pause, and the abort
+//	fence.go         lifting the fences of aborted attempts, and watching that of a switch
+//	promote.go       taking over from a lost source
+//	finish.go        ending a link
 package link

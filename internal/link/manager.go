@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
+	"flotilla/internal/crashpoint"
 	"flotilla/server/keyspaces"
 )
 
@@ -30,6 +31,8 @@ type Manager struct {
 	largeRequests sync.Map
 	// snapshots has a slot for each snapshot that is being fetched.
 	snapshots *semaphore.Weighted
+	// afterStep, if set, lets a test act between two steps of a switch.
+	afterStep func(crashpoint.Point)
 
 	// life ends with Close, which waits for running.
 	life    context.Context
@@ -58,6 +61,9 @@ func (m *Manager) serve() {
 	reportService.serve(m, (*runner).serveReport)
 	compareService.serve(m, (*runner).serveCompare)
 	configureService.serve(m, (*runner).serveConfigure)
+	switchService.serve(m, (*runner).serveSwitch)
+	finishService.serve(m, (*runner).serveFinish)
+	settleService.serve(m, (*runner).serveSettle)
 }
 
 // Close ends the runners and waits for them. The links go on at the next leaders.

@@ -38,6 +38,9 @@ type runner struct {
 	calls sync.WaitGroup
 	// configuring is held from reading the link's Source until its replacement is committed.
 	configuring sync.Mutex
+	// fencing is held by an attempt to switch from before its begin to its end. So any other holder who finds the state Switching
+	// knows that the attempt was abandoned.
+	fencing *fair.Gate
 	// comparing is safe for concurrent use.
 	comparing compareProgress
 
@@ -72,6 +75,7 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 	r.dialed, r.log = l.Source, m.log.With("keyspace", r.name(), "group", id)
 	r.leases.turn, r.users.turn = fair.NewGate(1), fair.NewGate(1)
 	r.comparing.turn = fair.NewGate(1)
+	r.fencing = fair.NewGate(1)
 	r.lag.start(time.Now())
 	r.life, r.end = context.WithCancel(ctx)
 	return r, nil
@@ -82,6 +86,7 @@ func (r *runner) tasks() []task {
 		{"following the source", r.follow},
 		{"observing the source's writers", r.observeWriters},
 		{"watching the link's settings", r.watchSettings},
+		{"watching the fence", r.watchFence},
 	}
 }
 

@@ -1,0 +1,240 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"reflect"
+	"time"
+
+	"flotilla/internal/crashpoint"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/pause"
+	"flotilla/internal/source"
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// maxPause is how long an attempt may take before it is aborted. Forwarded writes wait meanwhile, so it is below their timeout.
+	maxPause = 3 * time.Second
+	// abortPatience is how long an attempt tries to commit its abort, and abortRetry the wait between two tries.
+	abortPatience = 2 * time.Second
+	abortRetry    = 100 * time.Millisecond
+)
+
+// attempt is one try to fence the source and take over. Its leader may fail or be deposed at any step, and any request may take
+// effect after its sender has given up. These invariants keep the two sides from both taking writes (ADR 0040, model/switch.pml):
+//
+//  1. The alarm is raised at most once, with the attempt's id, and after the keyspace's log has that id.
+//  2. Only run proposes the commit, after it has seen the alarm stand and the source still at the final revision.
+//  3. The alarm is lifted only if the commit can never take effect: the abort is committed, or the commit was never proposed.
+type attempt struct {
+	*runner
+	id    uint64
+	users sourceUsers
+
+	alarmSent, alarmConfirmed, commitProposed bool
+
+	final int64
+	pause time.Duration
+}
+
+// newAttemptID never returns 0, which stands for no attempt.
+func newAttemptID() uint64 { return rand.Uint64()>>1 | 1 }
+
+// run returns nil if the keyspace has switched.
+func (a *attempt) run(ctx context.Context) error {
+	if err := a.fencing.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer a.fencing.Release(1)
+	deadline, err := a.prepare(ctx)
+	if err != nil {
+		return conflictf("the switch has not begun: %v", err)
+	}
+	crashpoint.Here(crashpoint.SwitchRenewed)
+	began := time.Now()
+	limited, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	if err := a.takeOver(limited); err != nil {
+		if !time.Now().Before(deadline) {
+			err = fmt.Errorf("it took longer than %v or half the shortest TTL of a lease: %w", maxPause, err)
+		}
+		// The source must become writable also if the caller has gone, or the keyspace was deleted.
+		if err := a.undo(context.WithoutCancel(ctx), err); err != nil {
+			a.log.Warn("a switch has failed", "attempt", a.id, "error", err)
+			return err
+		}
+	}
+	a.pause = time.Since(began)
+	a.log.Info("the keyspace has taken over from its source", "attempt", a.id, "revision", a.final, "pause", a.pause)
+	return nil
+}
+
+// prepare renews the source's leases, and returns when the attempt must end. A lease that falls due under the alarm cannot be
+// renewed, and would expire after an abort.
+func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
+	ctx, cancel := context.WithTimeout(ctx, outcomePatience)
+	defer cancel()
+	l := a.link()
+	if l.State != linkwire.Following {
+		return deadline, fmt.Errorf("the keyspace's state has changed to %q", l.State)
+	}
+	if len(l.Unlifted) >= linkwire.MaxUnlifted { // the oldest alarm is the least likely still to arrive
+		if err := a.liftAndForget(ctx, l.Unlifted[0]); err != nil {
+			return deadline, err
+		}
+	}
+	ids, _, err := a.source.Leases(ctx)
+	if err != nil {
+		return deadline, err
+	}
+	began := time.Now()
+	ttls, err := a.renewOwn(ctx, ids...)
+	if err != nil {
+		return deadline, fmt.Errorf("renew the source's leases: %w", err)
+	}
+	limit := time.Since(began) + maxPause
+	for _, ttl := range ttls {
+		if ttl > 0 {
+			limit = min(limit, time.Duration(ttl)*time.Second/2)
+		}
+	}
+	return began.Add(limit), nil
+}
+
+// takeOver runs the steps of the pause. None of them depends on the size of the data.
+func (a *attempt) takeOver(ctx context.Context) error {
+	for _, step := range []struct {
+		what string
+		do   func(context.Context) error
+		done crashpoint.Point
+	}{
+		{"record the attempt", a.begin, crashpoint.SwitchBegun},
+		{"fence the source", a.raise, crashpoint.SwitchFenced},
+		{"replay the last revisions", a.drain, crashpoint.SwitchDrained},
+		{"reconcile the leases", a.reconcileLeases, crashpoint.SwitchReconciled},
+		{"check the fence", a.recheck, crashpoint.SwitchRechecked},
+		{"commit", a.commit, crashpoint.SwitchCommitted},
+	} {
+		err := ctx.Err()
+		if err == nil {
+			err = step.do(ctx)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", step.what, err)
+		}
+		crashpoint.Here(step.done)
+		if a.m.afterStep != nil {
+			a.m.afterStep(step.done)
+		}
+	}
+	return nil
+}
+
+func (a *attempt) begin(ctx context.Context) error {
+	_, err := a.change(ctx, linkwire.Change{Step: linkwire.Begin, Attempt: a.id})
+	return err
+}
+
+func (a *attempt) raise(ctx context.Context) error {
+	err := a.source.Fence(ctx, a.id)
+	a.alarmSent, a.alarmConfirmed = true, err == nil
+	return err
+}
+
+// drain takes the final revision from a linearizable read, because etcd 3.4 answers an alarm without one.
+func (a *attempt) drain(ctx context.Context) (err error) {
+	a.final, err = a.catchUp(ctx)
+	return err
+}
+
+// recheck also keeps two standbys of one source from both taking over. Each lists the alarms after it has raised its own, so at
+// least one sees the other's.
+func (a *attempt) recheck(ctx context.Context) error {
+	users, err := a.readSourceUsers(ctx)
+	if err != nil {
+		return err
+	}
+	if !reflect.DeepEqual(users, a.users) {
+		return errors.New("the source's users or roles have just changed")
+	}
+	alarms, err := a.source.Alarms(ctx)
+	if err != nil {
+		return err
+	}
+	if !hasFence(alarms, a.id) {
+		return errors.New("somebody has disarmed the source's alarm")
+	}
+	if err := foreignFence(alarms, a.link()); err != nil {
+		return err
+	}
+	revision, err := a.source.Revision(ctx)
+	if err != nil {
+		return err
+	}
+	if revision != a.final {
+		return fmt.Errorf("the source went from revision %d to %d despite the alarm", a.final, revision)
+	}
+	return a.trusted()
+}
+
+func (a *attempt) commit(ctx context.Context) error {
+	a.commitProposed = true
+	_, err := a.change(ctx, linkwire.Change{Step: linkwire.Commit, Attempt: a.id, Revision: a.final})
+	return err
+}
+
+// undo ends an attempt that has failed with cause. It returns nil if the commit turns out to have taken effect.
+func (a *attempt) undo(ctx context.Context, cause error) error {
+	switched, abortErr := a.abort(ctx)
+	switch {
+	case switched:
+		return nil
+	case abortErr != nil && a.commitProposed:
+		return fmt.Errorf("the source stays fenced until the outcome of the commit is known: %v", cause)
+	}
+	crashpoint.Here(crashpoint.SwitchAborted)
+	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
+	defer cancel()
+	if a.alarmSent {
+		if err := a.source.Lift(ctx, a.id); err != nil {
+			return conflictf("the switch was aborted (%v), but the source may still be fenced; the keyspace's leader keeps trying to disarm it: %v", cause, err)
+		}
+	}
+	crashpoint.Here(crashpoint.SwitchLifted)
+	if mayComeLate := a.alarmSent && !a.alarmConfirmed; abortErr == nil && !mayComeLate {
+		_, _ = a.change(ctx, linkwire.Change{Step: linkwire.Lifted, Attempt: a.id}) // otherwise watchFence goes on looking for the alarm
+	}
+	return conflictf("the switch was aborted, and has left no fence at the source: %v", cause)
+}
+
+// abort commits the abort, through whichever node leads now. The log orders it with a commit whose outcome is unknown.
+func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, abortPatience)
+	defer cancel()
+	for {
+		_, _, err := a.m.node.ChangeLink(ctx, a.runner.id, 0, linkwire.Change{Step: linkwire.Abort, Attempt: a.id})
+		if errors.Is(err, mvccwire.ErrLinkChanged) {
+			l, _, unread := a.m.node.ReadLink(ctx, a.runner.id)
+			return unread == nil && l.State == linkwire.Switched && l.Attempt == a.id, err
+		}
+		if err == nil || pause.For(ctx, abortRetry) != nil {
+			return false, err
+		}
+	}
+}
+
+// sourceUsers changes when the source's users or roles do, which the alarm does not prevent.
+type sourceUsers struct {
+	auth   source.Auth
+	access source.Access // only for etcd 3.4, which has no Auth revision to ask for
+}
+
+func (r *runner) readSourceUsers(ctx context.Context) (u sourceUsers, err error) {
+	if u.auth, err = r.source.Auth(ctx); err == nil && u.auth.Enabled && !u.auth.Known {
+		u.access, err = r.source.Access(ctx)
+	}
+	return u, err
+}

@@ -1,0 +1,87 @@
+package link
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"flotilla"
+	"flotilla/internal/linkwire"
+)
+
+// FinishOptions are the choices of Manager.Finish.
+type FinishOptions struct {
+	// Force ends the link although the source is not fenced, or has changes that the keyspace lacks.
+	Force bool
+}
+
+type finishReply struct{ Notes []string }
+
+var (
+	finishService = newLeaderService[FinishOptions, finishReply]("link.finish")
+	settleService = newLeaderService[struct{}, struct{}]("link.settle")
+)
+
+// Finish ends the link of a switched keyspace, and returns sentences for the operator. The source keeps its alarm.
+func (m *Manager) Finish(ctx context.Context, id flotilla.GroupID, o FinishOptions) (notes []string, err error) {
+	reply, err := finishService.call(ctx, m, id, o)
+	return reply.Notes, err
+}
+
+func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finishReply, _ error) {
+	l, _, err := r.m.node.ReadLink(ctx, r.id)
+	if err != nil {
+		return reply, err
+	}
+	if l.State != linkwire.Switched {
+		return reply, conflictf("the keyspace has not switched (state: %s): run `flotilla keyspace switch` first, or give up the copy "+
+			"with `flotilla keyspace delete`, which leaves the source as it is", l.State)
+	}
+	var breach *Trouble
+	switch err := r.tendFence(ctx); {
+	case ctx.Err() != nil:
+		return reply, ctx.Err()
+	case err == nil:
+		reply.Notes = []string{"the source keeps its alarm CORRUPT, which is no longer watched: shut the source down, and do not disarm it"}
+	case !errors.As(err, &breach): // an operator may well shut the source down first
+		reply.Notes = []string{fmt.Sprintf("the source was fenced when it last answered, but cannot be checked now: %v", err)}
+	case o.Force:
+		reply.Notes = []string{breach.Detail, "the source is no longer watched or fenced: see that it stays shut down"}
+	default:
+		return reply, conflictf("%s; to end the link all the same, use --force", breach.Detail)
+	}
+	// The end of the link ends the runner, and ctx with it, perhaps before the answer is here.
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), outcomePatience)
+	defer cancel()
+	_, err = r.change(ctx, linkwire.Change{Step: linkwire.Finish, Attempt: l.Attempt})
+	return reply, err
+}
+
+// Settle is called before a keyspace is deleted, suspended or replaced, after which no leader would lift a fence. It waits for an
+// attempt under way, and lifts the alarms of aborted ones. An error means that the source may stay fenced.
+//
+// A keyspace without a quorum must remain deletable. So if nothing shows an attempt, Settle returns nil.
+func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
+	l, here := m.node.LocalLink(id)
+	if !here || l.Follows() {
+		reading, cancel := context.WithTimeout(ctx, abortPatience)
+		defer cancel()
+		if latest, _, err := m.node.ReadLink(reading, id); err == nil {
+			l = latest
+		}
+	}
+	if !l.Follows() || l.State != linkwire.Switching && len(l.Unlifted) == 0 {
+		return nil
+	}
+	if _, err := settleService.call(ctx, m, id, struct{}{}); err != nil {
+		return conflictf("a switch was interrupted, so check the source with `etcdctl alarm list`: %v", err)
+	}
+	return nil
+}
+
+func (r *runner) serveSettle(ctx context.Context, none struct{}) (struct{}, error) {
+	if err := r.tendFence(ctx); err != nil && r.link().Follows() {
+		return none, conflictf("%v", err)
+	}
+	return none, nil
+}

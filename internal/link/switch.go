@@ -1,0 +1,161 @@
+package link
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/linkwire"
+	"flotilla/internal/pause"
+	"flotilla/raft/wire"
+)
+
+// DefaultQuiet is how long a source must have had no writer of its own before a switch.
+const DefaultQuiet = time.Minute
+
+// outcomePatience is how long a node waits for an attempt that it does not drive to end. It allows for an election.
+const outcomePatience = 15 * time.Second
+
+// SwitchOptions are the choices of Manager.Switch.
+type SwitchOptions struct {
+	// DryRun runs the checks and no more.
+	DryRun bool
+	// SourceLost promotes the keyspace without its source. Writes that it has not received are lost.
+	SourceLost bool
+	// Quiet replaces DefaultQuiet, unless it is 0. If it is negative, the source's own writers do not prevent the switch.
+	Quiet time.Duration
+	// Bump is the least amount by which SourceLost raises the revision.
+	Bump int64
+}
+
+// SwitchResult says what a switch has checked and done.
+type SwitchResult struct {
+	Checks []Check
+	// Switched reports that the keyspace takes writes, because of this call or an earlier one.
+	Switched bool
+	// Final is the last revision taken from the source, and Revision is the keyspace's.
+	Final, Revision int64
+	// Fence is the member id of the alarm at the source.
+	Fence uint64
+	// Pause is how long neither side took writes. It is 0 if this call has not measured it.
+	Pause  time.Duration
+	Leases int
+	// Notes are sentences for the operator.
+	Notes []string
+}
+
+// Refusal returns an error that names the failed checks, or nil if there are none.
+func (s SwitchResult) Refusal() error {
+	var failed []string
+	for _, c := range s.Checks {
+		if c.Verdict == Failed {
+			failed = append(failed, c.Name+": "+c.Detail)
+		}
+	}
+	if failed == nil {
+		return nil
+	}
+	return conflictf("the switch is refused: %s", strings.Join(failed, "; "))
+}
+
+func (s *SwitchResult) setSwitched(l linkwire.Link, revision int64) {
+	s.Switched, s.Final, s.Revision, s.Fence = true, l.Final, revision, l.Attempt
+}
+
+// switchRequest is SwitchOptions without a negative Quiet, which a record cannot hold. A Quiet of 0 stands for no check.
+type switchRequest SwitchOptions
+
+var switchService = newLeaderService[switchRequest, SwitchResult]("link.switch")
+
+// Switch makes a keyspace take over from its source. It may be called at any node, and repeated.
+//
+// A failed check is not an error: see SwitchResult.Refusal. An error says which side takes writes, if that is known.
+func (m *Manager) Switch(ctx context.Context, id flotilla.GroupID, o SwitchOptions) (SwitchResult, error) {
+	if o.Bump < 0 || o.Bump > maxBump || o.Bump > 0 && !o.SourceLost {
+		return SwitchResult{}, &wire.Error{Code: wire.CodeBadRequest, Group: id, Detail: fmt.Sprintf(
+			"a revision bump goes with --source-lost, and is from 0 to %d", int64(maxBump))}
+	}
+	o.Quiet = max(cmp.Or(o.Quiet, DefaultQuiet), 0)
+	result, err := switchService.call(ctx, m, id, switchRequest(o))
+	if o.DryRun || flotilla.CodeOf(err) != wire.CodeUnknownOutcome {
+		return result, err
+	}
+	// The leader has failed or was deposed. Its successor ends the attempt.
+	l, revision, unknown := m.awaitOutcome(ctx, id)
+	switch {
+	case unknown != nil:
+		return result, &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err, Detail: "the source may be fenced; " +
+			"do not disarm it, because the keyspace may have switched: `flotilla keyspace show` tells once the keyspace has a quorum"}
+	case l.State != linkwire.Switched:
+		return result, conflictf("the switch was interrupted, and the source remains the writer; run it again: %v", err)
+	}
+	result.setSwitched(l, revision)
+	result.Notes = []string{"the leader's answer was lost, but the switch is committed"}
+	return result, nil
+}
+
+// awaitOutcome returns a keyspace's link and revision as soon as no attempt is under way.
+func (m *Manager) awaitOutcome(ctx context.Context, id flotilla.GroupID) (linkwire.Link, int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, outcomePatience)
+	defer cancel()
+	for {
+		l, revision, err := m.node.ReadLink(ctx, id)
+		if err == nil && l.State != linkwire.Switching {
+			return l, revision, nil
+		}
+		if ended := pause.For(ctx, abortRetry); ended != nil {
+			return l, 0, cmp.Or(err, ended)
+		}
+	}
+}
+
+func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result SwitchResult, err error) {
+	l, revision, err := r.m.node.ReadLink(ctx, r.id)
+	switch {
+	case err != nil:
+		return result, err
+	case l.State == linkwire.Switched:
+		return r.repeatSwitch(ctx, l, revision, o), nil
+	case o.SourceLost:
+		return r.promote(ctx, o)
+	}
+	checks := preflight{runner: r, quiet: o.Quiet, dryRun: o.DryRun}
+	result = SwitchResult{Checks: checks.run(ctx)}
+	result.Revision, result.Leases = r.revision(), checks.leases
+	if result.Refusal() != nil {
+		return result, ctx.Err()
+	}
+	result.Notes = []string{
+		"a fenced source has the alarm CORRUPT and fails its health checks: keep probes from restarting it, and jobs from running `etcdctl alarm disarm`",
+		"clients that only read or watch the source are not detected, and see no further changes there",
+	}
+	if o.DryRun {
+		return result, nil
+	}
+	a := attempt{runner: r, id: newAttemptID(), users: checks.users}
+	if err := a.run(ctx); err != nil {
+		return result, err
+	}
+	result.setSwitched(linkwire.Link{Attempt: a.id, Final: a.final}, a.final)
+	result.Pause = a.pause
+	return result, nil
+}
+
+// repeatSwitch answers for a keyspace that has switched before. It raises the alarm again if somebody has disarmed it.
+func (r *runner) repeatSwitch(ctx context.Context, l linkwire.Link, revision int64, o switchRequest) (result SwitchResult) {
+	result.setSwitched(l, revision)
+	result.Notes = []string{"the keyspace has switched already"}
+	check := passed("the source is fenced at revision %d", l.Final)
+	var err error
+	if !o.DryRun && l.Attempt != 0 {
+		err = r.raiseFence(ctx, l)
+	}
+	if err := cmp.Or(r.tendFence(ctx), err); err != nil {
+		check = warned("%v", err)
+	}
+	result.Checks = []Check{check.named("fence")}
+	return result
+}

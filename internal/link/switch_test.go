@@ -1,0 +1,215 @@
+package link_test
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla/internal/crashpoint"
+	"flotilla/internal/link"
+	"flotilla/internal/linkwire"
+)
+
+var despiteWriters = link.SwitchOptions{Quiet: -1}
+
+// switchable runs a test with a keyspace that has caught up with its source.
+func switchable(t *testing.T, nodes int, test func(*testing.T, *world)) {
+	simulate(t, nodes, func(t *testing.T, w *world) {
+		w.put("a", "1")
+		w.follow(link.Options{})
+		w.awaitEqual()
+		test(t, w)
+	})
+}
+
+// wantSwitch runs a switch, and demands that exactly these checks fail.
+func (w *world) wantSwitch(o link.SwitchOptions, failing ...string) link.SwitchResult {
+	w.t.Helper()
+	result, err := w.links().Switch(w.t.Context(), w.id(), o)
+	var failed []string
+	for _, c := range result.Checks {
+		if c.Verdict == link.Failed {
+			failed = append(failed, c.Name)
+		}
+	}
+	if err != nil || !slices.Equal(failed, failing) || result.Switched != (failing == nil && !o.DryRun) {
+		w.t.Fatalf("got %+v, %v; want the failed checks %v", result, err, failing)
+	}
+	return result
+}
+
+// wantWriter demands that only "source" or only "copy" takes writes. Its writes make no revision.
+func (w *world) wantWriter(side string) {
+	w.t.Helper()
+	for name, c := range map[string]etcdClient{"source": w.source, "copy": w.copy} {
+		if _, err := c.DeleteRange(w.t.Context(), &pb.DeleteRangeRequest{Key: []byte("absent")}); (err == nil) != (name == side) {
+			w.t.Fatalf("only the %s should take writes, but the %s answers %v", side, name, err)
+		}
+	}
+}
+
+func (w *world) sourceAlarm(action pb.AlarmRequest_AlarmAction, member uint64) []*pb.AlarmMember {
+	w.t.Helper()
+	r, err := w.source.Alarm(w.t.Context(), &pb.AlarmRequest{Action: action, MemberID: member, Alarm: pb.AlarmType_CORRUPT})
+	w.ok(r, err)
+	return r.Alarms
+}
+
+func (w *world) awaitUnfenced() {
+	w.t.Helper()
+	w.within(10*time.Second, "no alarm at the source", func() bool { return len(w.sourceAlarm(pb.AlarmRequest_GET, 0)) == 0 })
+}
+
+// interrupt runs a switch, in which the leader calls fault after a step.
+func (w *world) interrupt(ctx context.Context, step crashpoint.Point, fault func()) error {
+	w.t.Helper()
+	leader := w.Node(w.Leader("copy")).Links
+	leader.AfterStep(func(p crashpoint.Point) {
+		if p == step {
+			fault()
+		}
+	})
+	defer leader.AfterStep(nil)
+	result, err := leader.Switch(ctx, w.id(), despiteWriters)
+	w.ok(nil, result.Refusal())
+	return err
+}
+
+func (w *world) wantErrorWith(text string, err error) {
+	w.t.Helper()
+	if err == nil || !strings.Contains(err.Error(), text) {
+		w.t.Fatalf("got %v, want an error with %q", err, text)
+	}
+}
+
+func (w *world) finish(o link.FinishOptions) error {
+	_, err := w.links().Finish(w.t.Context(), w.id(), o)
+	return err
+}
+
+func TestSwitchIsRefusedUntilItsChecksPass(t *testing.T) {
+	switchable(t, 1, func(t *testing.T, w *world) {
+		o := link.SwitchOptions{Quiet: 3 * time.Second}
+		w.wantErrorWith("has not switched", w.finish(link.FinishOptions{Force: true}))
+		last := w.put("direct", "1")
+		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, 0)
+		w.wantSwitch(o, "alarms", "writers")
+		w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, 0)
+		time.Sleep(2 * o.Quiet)
+		w.wantSwitch(link.SwitchOptions{Quiet: o.Quiet, DryRun: true})
+		w.wantWriter("source")
+		if result := w.wantSwitch(o); result.Final != last {
+			t.Errorf("switched at revision %d, want %d", result.Final, last)
+		}
+		w.ok(nil, w.finish(link.FinishOptions{}))
+		w.wantWriter("copy")
+	})
+}
+
+func TestSwitchTakesOverWhatCameJustBeforeTheFence(t *testing.T) {
+	switchable(t, 1, func(t *testing.T, w *world) {
+		w.ok(nil, w.interrupt(t.Context(), crashpoint.SwitchBegun, func() {
+			w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 30}))
+			w.put("late", "1")
+			w.put("late", "2")
+		}))
+		w.wantWriter("copy")
+		w.awaitEqual()
+		if r, err := w.copy.LeaseTimeToLive(t.Context(), &pb.LeaseTimeToLiveRequest{ID: 7}); err != nil || r.GrantedTTL != 30 || r.TTL < 29 {
+			t.Errorf("the lease: %v, %v", r, err)
+		}
+	})
+}
+
+func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
+	switchable(t, 1, func(t *testing.T, w *world) {
+		abort := func(why string, fault func()) {
+			t.Helper()
+			w.wantErrorWith(why, w.interrupt(t.Context(), crashpoint.SwitchDrained, fault))
+		}
+		abort("disarmed", func() { w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, w.report().Link.Attempt) })
+		abort("despite the alarm", func() {
+			w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, w.report().Link.Attempt)
+			w.put("between", "1")
+			w.sourceAlarm(pb.AlarmRequest_ACTIVATE, w.report().Link.Attempt)
+		})
+		abort("users or roles", func() { w.ok(w.source.RoleAdd(t.Context(), &pb.AuthRoleAddRequest{Name: "new"})) })
+		abort("another keyspace", func() { w.sourceAlarm(pb.AlarmRequest_ACTIVATE, 42) })
+		if len(w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, 42)) != 1 {
+			t.Error("the abort has lifted a foreign alarm")
+		}
+		w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{TTL: 3}))
+		abort("shortest TTL", func() { time.Sleep(2 * time.Second) })
+		w.wantWriter("source")
+
+		abort("may still be fenced", func() { w.setProxies(refuse) })
+		w.awaitTrouble(link.StillFenced)
+		w.wantErrorWith("alarm list", w.links().Settle(t.Context(), w.id()))
+		w.setProxies(pass)
+		w.awaitUnfenced()
+		w.wantSwitch(despiteWriters)
+		w.wantWriter("copy")
+	})
+}
+
+func TestAbandonedSwitchIsAbortedAndItsLateAlarmLifted(t *testing.T) {
+	switchable(t, 1, func(t *testing.T, w *world) {
+		for id := range uint64(linkwire.MaxUnlifted) {
+			w.ok(w.running().Host.Group(w.id()).Propose(t.Context(), linkwire.Change{Step: linkwire.Begin, Attempt: id + 1}.Command()))
+			w.within(time.Second, "the abort", func() bool { return w.report().Link.State == linkwire.Following })
+		}
+		w.wantErrorWith("aborted", w.interrupt(t.Context(), crashpoint.SwitchFenced, func() { time.Sleep(5 * time.Second) }))
+		time.Sleep(5 * time.Second)
+		w.sourceAlarm(pb.AlarmRequest_ACTIVATE, 2)
+		w.awaitUnfenced()
+		w.wantWriter("source")
+	})
+}
+
+func TestDeletionDuringASwitchUnfencesTheSource(t *testing.T) {
+	switchable(t, 1, func(t *testing.T, w *world) {
+		w.wantErrorWith("aborted", w.interrupt(t.Context(), crashpoint.SwitchFenced, func() {
+			w.ok(nil, w.running().Host.Admin().DeleteKeyspace(t.Context(), "copy"))
+			time.Sleep(time.Second)
+		}))
+		w.put("a", "2")
+	})
+}
+
+func TestFenceIsWatchedAfterTheSwitch(t *testing.T) {
+	switchable(t, 1, func(t *testing.T, w *world) {
+		fence := w.wantSwitch(despiteWriters).Fence
+		time.Sleep(time.Second)
+		w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, fence)
+		w.awaitTrouble(link.Disarmed)
+		w.put("stray", "1")
+		w.wantSwitch(link.SwitchOptions{})
+		w.wantWriter("copy")
+		w.awaitTrouble(link.Written)
+		w.setProxies(refuse)
+		w.wantErrorWith("revisions 3 to 3", w.finish(link.FinishOptions{}))
+		w.ok(nil, w.finish(link.FinishOptions{Force: true}))
+	})
+}
+
+func TestSwitchWithoutTheSourceFencesItWhenItReturns(t *testing.T) {
+	switchable(t, 1, func(t *testing.T, w *world) {
+		lost := link.SwitchOptions{SourceLost: true}
+		w.wantSwitch(lost, "source")
+		w.setProxies(hang)
+		missed := w.put("missed", "1")
+		w.wantSwitch(despiteWriters, "source")
+		if r := w.wantSwitch(lost); r.Final != missed-1 || r.Revision < 1e9 || !strings.Contains(r.Notes[0], "after revision 2 is missing") {
+			t.Errorf("promoted with %+v", r)
+		}
+		w.awaitTrouble(link.Unfenced)
+		w.wantErrorWith("not fenced", w.finish(link.FinishOptions{}))
+		w.setProxies(pass)
+		w.awaitTrouble(link.Written)
+		w.wantWriter("copy")
+	})
+}

@@ -1,0 +1,248 @@
+package link
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla/internal/linkwire"
+	"flotilla/internal/pause"
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// maxSwitchLag is how long the keyspace may need to catch up. The pause of the switch would be at least as long.
+	maxSwitchLag = 500 * time.Millisecond
+	// lagSamples is how often that is measured, so that one slow sync refuses no switch.
+	lagSamples = 3
+	// writersRetry is how often a switch looks for writers while it waits for the quiet period, so that it refuses early.
+	writersRetry = 10 * time.Second
+	// safeTTL is the shortest TTL, in seconds, that outlasts a fence which a failed leader has left to its successor.
+	safeTTL = 10
+)
+
+// Verdict is the outcome of a Check.
+type Verdict string
+
+// The verdicts. Only Failed prevents a switch.
+const (
+	Passed  Verdict = "ok"
+	Warned  Verdict = "warning"
+	Failed  Verdict = "failed"
+	Skipped Verdict = "skipped"
+)
+
+// Check is one condition of a switch. Detail says what was found, and what to do about it.
+type Check struct {
+	Name    string
+	Verdict Verdict
+	Detail  string
+}
+
+func passed(format string, a ...any) Check { return Check{"", Passed, fmt.Sprintf(format, a...)} }
+func warned(format string, a ...any) Check { return Check{"", Warned, fmt.Sprintf(format, a...)} }
+func failed(format string, a ...any) Check { return Check{"", Failed, fmt.Sprintf(format, a...)} }
+
+func (c Check) named(name string) Check {
+	c.Name = name
+	return c
+}
+
+// preflight runs the checks before a switch. Everything slow happens here, while the source still takes writes.
+type preflight struct {
+	*runner
+	quiet  time.Duration
+	dryRun bool
+
+	users  sourceUsers // as they were before the keyspace last copied them
+	leases int
+}
+
+// run returns a verdict for every check, so that an operator sees all obstacles at once.
+func (p *preflight) run(ctx context.Context) (checks []Check) {
+	blocker := ""
+	for _, step := range []struct {
+		name     string
+		check    func(context.Context) Check
+		required bool // by the checks after it
+	}{
+		{"replicas", p.checkReplicas, false},
+		{"keyspace", p.checkOwnAlarms, false},
+		{"state", p.checkState, true},
+		{"source", p.checkSource, true},
+		{"alarms", p.checkSourceAlarms, false},
+		{"compare", p.checkEqual, true},
+		{"writers", p.checkWriters, false},
+		{"users", p.checkUsers, false},
+		{"leases", p.checkLeases, false},
+		{"lag", p.checkLag, false},
+	} {
+		c := Check{Verdict: Skipped, Detail: fmt.Sprintf("the check %q has failed", blocker)}
+		if blocker == "" {
+			c = step.check(ctx)
+		}
+		if c.Verdict == Failed && step.required {
+			blocker = step.name
+		}
+		checks = append(checks, c.named(step.name))
+	}
+	return checks
+}
+
+func (r *runner) checkReplicas(context.Context) Check {
+	view := r.m.host.View()
+	g, _ := view.FindGroup(r.id)
+	voters, due := len(g.Members.Voters), view.VotersDue()(&g)
+	if voters < due {
+		return warned("the keyspace is under-replicated, with %d of %d voters: see `flotilla status`", voters, due)
+	}
+	return passed("the keyspace has %d of %d voters", voters, due)
+}
+
+func (r *runner) checkOwnAlarms(ctx context.Context) Check {
+	encoded, err := r.group.Query(ctx, mvccwire.Request(mvccwire.OpAlarm, nil))
+	if err != nil {
+		return failed("%v", err)
+	}
+	var raised pb.AlarmResponse
+	answer, err := mvccwire.ReadAnswer(encoded)
+	if err == nil {
+		err = proto.Unmarshal(answer.Message, &raised)
+	}
+	switch {
+	case err != nil:
+		return failed("%v", err)
+	case len(raised.Alarms) == 0:
+		return passed("the keyspace has a quorum and no alarm")
+	case raised.Alarms[0].Alarm == pb.AlarmType_NOSPACE:
+		return failed("the keyspace has the alarm NOSPACE and would refuse writes: raise its quota")
+	}
+	return failed("the keyspace has the alarm %s and would refuse writes: see `etcdctl alarm list` at the keyspace", raised.Alarms[0].Alarm)
+}
+
+func (p *preflight) checkState(context.Context) Check {
+	switch l := p.link(); l.State {
+	case linkwire.Following:
+		return passed("the keyspace follows its source")
+	case linkwire.Diverged:
+		return failed("the keyspace has diverged from its source, so copy it again with `flotilla keyspace follow`: %s", l.Reason)
+	case linkwire.Copying:
+		return failed("the first copy is not complete: wait until `flotilla keyspace show` says following")
+	}
+	return failed("another switch is under way: see `flotilla keyspace show`")
+}
+
+func (p *preflight) checkSource(ctx context.Context) Check {
+	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
+	defer cancel()
+	if err := p.trusted(); err != nil {
+		return failed("%v", err)
+	}
+	revision, err := p.catchUp(ctx)
+	if err != nil {
+		return failed("%v", err)
+	}
+	return passed("the source answers, and the keyspace has its revision %d", revision)
+}
+
+func (p *preflight) checkSourceAlarms(ctx context.Context) Check {
+	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
+	defer cancel()
+	l := p.link()
+	alarms, err := p.source.Alarms(ctx)
+	if err == nil {
+		err = foreignFence(alarms, l)
+	}
+	if err != nil {
+		return failed("%v", err)
+	}
+	for _, a := range alarms {
+		if a.Alarm == pb.AlarmType_NOSPACE {
+			return warned("the source has the alarm NOSPACE, which hides its writers; disarming it after the switch would lift the fence too")
+		}
+	}
+	return passed("the source has no alarm")
+}
+
+func (p *preflight) checkEqual(ctx context.Context) Check {
+	c, err := p.compare(ctx, CompareOptions{})
+	switch {
+	case err != nil:
+		return failed("%v", err)
+	case c.Difference != nil:
+		return failed("%s", c.Difference.Detail)
+	}
+	return passed("both sides are equal at revision %d (keys: %d)", c.Revision, c.Keys)
+}
+
+func (p *preflight) checkWriters(ctx context.Context) Check {
+	if p.quiet == 0 {
+		return warned("not checked: a client that still uses the source gets errors for its writes, but keeps its locks there")
+	}
+	for {
+		found, err := p.directWriters(ctx, p.quiet)
+		switch {
+		case err != nil:
+			return failed("%v", err)
+		case found.Evidence != "":
+			return failed("%s: stop that client or move it to the keyspace, and switch once the source has been quiet for %v", found.Evidence, p.quiet)
+		case found.Observed >= p.quiet:
+			return passed("the source has had no writer of its own for %v", p.quiet)
+		case p.dryRun:
+			return warned("none so far, but this leader has watched for only %v of %v: a switch waits for the rest", found.Observed.Truncate(time.Second), p.quiet)
+		}
+		if err := pause.For(ctx, min(p.quiet-found.Observed, writersRetry)); err != nil {
+			return failed("%v", err)
+		}
+	}
+}
+
+func (p *preflight) checkUsers(ctx context.Context) Check {
+	var err error
+	if p.users, err = p.readSourceUsers(ctx); err == nil {
+		err = p.reconcileUsers(ctx)
+	}
+	if err != nil {
+		return failed("%v", err)
+	}
+	return passed("the keyspace has the source's users and roles")
+}
+
+func (p *preflight) checkLeases(ctx context.Context) Check {
+	if err := p.reconcileLeases(ctx); err != nil {
+		return failed("%v", err)
+	}
+	leases, err := p.machine.Leases()
+	if err != nil {
+		return failed("%v", err)
+	}
+	p.leases = len(leases)
+	shortest := int64(math.MaxInt64)
+	for _, l := range leases {
+		shortest = min(shortest, l.TTL)
+	}
+	if shortest < safeTTL {
+		return warned("the shortest TTL is %d s: such a lease may expire if the keyspace's leader fails during the switch", shortest)
+	}
+	return passed("the keyspace has the source's leases (%d), and each gets its full TTL at the switch", p.leases)
+}
+
+func (p *preflight) checkLag(ctx context.Context) Check {
+	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
+	defer cancel()
+	var took time.Duration
+	for range lagSamples {
+		began := time.Now()
+		if _, err := p.catchUp(ctx); err != nil {
+			return failed("%v", err)
+		}
+		if took = time.Since(began).Round(time.Millisecond); took <= maxSwitchLag {
+			return passed("catching up takes %v", took)
+		}
+	}
+	return failed("catching up takes %v, and the limit is %v: switch when there are fewer writes", took, maxSwitchLag)
+}

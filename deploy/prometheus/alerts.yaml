@@ -186,6 +186,39 @@ groups:
         annotations:
           summary: The bucket has lost objects. The nodes ship the newest state again, but earlier moments may be gone. Find what deletes them.
           runbook_url: http://localhost:7480/docs/troubleshooting.md#backup_incomplete
+      - alert: FlotillaLinkBehind
+        expr: flotilla_keyspace_link_lag_seconds > 30
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: A keyspace lags behind the source that it follows, so promoting it would lose writes; flotilla status says why.
+          runbook_url: http://localhost:7480/docs/troubleshooting.md#link_behind
+      - alert: FlotillaLinkFailing
+        expr: flotilla_link_problems{problem!~"link_behind|link_diverged|source_disarmed|source_still_fenced"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The link between a keyspace and its source has a problem; flotilla status names the keyspace.
+          runbook_url: http://localhost:7480/docs/troubleshooting.md#flotillalinkfailing
+      - alert: FlotillaLinkDiverged
+        expr: flotilla_link_problems{problem="link_diverged"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A keyspace differs from its source, and serves no clients. Move them back to the source.
+          runbook_url: http://localhost:7480/docs/troubleshooting.md#link_diverged
+      - alert: FlotillaSourceDisarmed
+        expr: flotilla_link_problems{problem="source_disarmed"} > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A keyspace and its former source both take writes. Fence the source again with flotilla keyspace switch.
+          runbook_url: http://localhost:7480/docs/troubleshooting.md#source_disarmed
+      - alert: FlotillaSourceStillFenced
+        expr: flotilla_link_problems{problem="source_still_fenced"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: An aborted switch may have left its source read-only, and the node cannot lift the alarm there.
+          runbook_url: http://localhost:7480/docs/troubleshooting.md#source_still_fenced
       - alert: FlotillaUpgradePending
         expr: max without (instance) (flotilla_upgrade_top_level - flotilla_upgrade_level) > 0
         for: 14d

@@ -225,3 +225,19 @@ tests:
       - expr: count by (cluster) (ALERTS{alertname="FlotillaUpgradePending",alertstate="firing"})
         eval_time: 337h
         exp_samples: [{labels: '{cluster="bad"}', value: 1}]
+  - interval: 1m
+    input_series:
+      - {series: 'flotilla_keyspace_link_lag_seconds{instance="bad",keyspace="a"}', values: 0+60x30}
+      - {series: 'flotilla_keyspace_link_lag_seconds{instance="good",keyspace="b"}', values: 0+0x29 45}
+      - {series: 'flotilla_link_problems{instance="bad",problem="source_unreachable"}', values: 1+0x30}
+      - {series: 'flotilla_link_problems{instance="good",problem="source_unreachable"}', values: 0+0x29 1}
+      - {series: 'flotilla_link_problems{instance="bad",problem="link_diverged"}', values: 1+0x30}
+      - {series: 'flotilla_link_problems{instance="good",problem="link_diverged"}', values: 0+0x30}
+      - {series: 'flotilla_link_problems{instance="bad",problem="source_disarmed"}', values: 1+0x30}
+      - {series: 'flotilla_link_problems{instance="good",problem="source_disarmed"}', values: 0+0x30}
+      - {series: 'flotilla_link_problems{instance="bad",problem="source_still_fenced"}', values: 1+0x30}
+      - {series: 'flotilla_link_problems{instance="good",problem="source_still_fenced"}', values: 0+0x29 1}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertname=~"Flotilla(Link(Behind|Failing|Diverged)|Source(Disarmed|StillFenced))",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{labels: '{instance="bad"}', value: 5}]

@@ -174,6 +174,7 @@ var storeys = map[string]int{
 	"internal/chart":                8,
 
 	"internal/link":        8,
+	"internal/linkadmin":   9,
 	"server/etcd":          9,
 	"internal/node":        10,
 	"server/etcd/etcdtest": 11,

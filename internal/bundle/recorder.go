@@ -22,7 +22,7 @@ const (
 // textAttributes are those whose text is kept, after Redact. Of any other only numbers are, so a new log line cannot leak by default.
 var textAttributes = []string{
 	"addr", "address", "because", "cause", "direction", "error", "file", "flags", "from", "keyspace", "listen", "method", "next", "path", "reason",
-	"spent", "state", "url", "version", "why", "zone", "compaction", "leader_zones", "oldest_version",
+	"spent", "state", "url", "version", "why", "zone", "compaction", "leader_zones", "oldest_version", "problem",
 }
 
 // stackArguments are the words that a stack trace shows for a call. They may be a part of a key.

@@ -9,11 +9,16 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/linkadmin"
 )
+
+func (n *Node) linkAdmin() linkadmin.Admin {
+	return linkadmin.Admin{Keyspaces: n.Keyspaces, Manager: n.Links}
+}
 
 // findings are those that the node's keyspaces, its etcd port and its certificate files add to its status.
 func (n *Node) findings() []protocol.Finding {
-	list := n.Keyspaces.Findings()
+	list := append(n.Keyspaces.Findings(), n.linkAdmin().Findings()...)
 	if s := n.Shipper(); s != nil {
 		list = append(list, s.Findings()...)
 	}

@@ -138,10 +138,10 @@ func (n *Node) openHost(ctx context.Context, cfg Config, registry *prometheus.Re
 		return err
 	}
 	registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	registry.MustRegister(n.Keyspaces.Collector())
+	registry.MustRegister(n.Keyspaces.Collector(), n.linkAdmin())
 	c := cfg.Server
 	c.Metrics, c.Registerer, c.Audit = registry, registry, n.audit
-	c.Keyspaces, c.KeyspaceHistory = n.Keyspaces.Figures, n.Keyspaces.Recent
+	c.Keyspaces, c.KeyspaceHistory, c.Links = n.linkAdmin().Figures, n.Keyspaces.Recent, n.linkAdmin()
 	c.Findings, c.Browse, c.ConfigureBackup, c.PrepareRecovery = n.findings, n.browse, n.configureBackup, n.prepareRecovery
 	c.BundleDocuments = map[string]func() any{"log": func() any { return n.recorder.Lines() }, "events": func() any { return n.Keyspaces.Events() }}
 	if cfg.Flags != nil {

@@ -27,6 +27,7 @@
 // Commands that speak the native protocol, through connect.go:
 //
 //	keyspace.go       manages keyspaces, with keyspaceaccess.go (who may come in) and keyspacefile.go (import and export)
+//	keyspaceprefix.go imports one prefix of a shared etcd
 //	keyspaceusage.go  shows how keyspaces are used: keyspace show and top
 //	keyspacespace.go  why a keyspace is full, for keyspace show; keyspace compact
 //	keyspacecallers.go  its clients, slow requests and expiring certificates, for keyspace show

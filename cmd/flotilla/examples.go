@@ -39,7 +39,7 @@ var examples = map[string][]string{
 	"keyspace compact": {"flotilla keyspace compact team-a", "flotilla keyspace compact team-a --revision 41200 --yes"},
 	"keyspace top":     {"flotilla keyspace top", "flotilla keyspace top --sort refused --limit 5 --once"},
 	"keyspace delete":  {"flotilla keyspace delete team-b --revoke"},
-	"keyspace import":  {"flotilla keyspace import team-c etcd.db"},
+	"keyspace import":  {"flotilla keyspace import team-c etcd.db", "flotilla keyspace import team-d shared.db --prefix /team-d/"},
 	"keyspace export":  {"flotilla keyspace export team-a team-a.db"},
 	"keyspace follow": {
 		"flotilla keyspace follow prod --from https://etcd-1:2379,https://etcd-2:2379 --credentials /etc/flotilla/sources/prod",

@@ -52,6 +52,7 @@ func keyspaceCommand(sh *shell) *cli.Command {
 			{
 				Name: "import", ArgsUsage: "NAME FILE", Usage: "make a keyspace from a FILE of 'etcdctl snapshot save'; - is standard input",
 				Flags: patientFlags(reach, quota, yesFlag(),
+					cmdline.Text("prefix", "", "take only the keys that begin with `PREFIX`, with their revisions and leases: one tenant of a shared etcd"),
 					cmdline.Text("bump-revision", "", "raise the revision by `N` and compact there, so that watchers list again")),
 				Action: cmdline.Action(sh.keyspaceImport),
 			},

@@ -44,7 +44,7 @@ func sizeOf(f *os.File) int64 {
 func (sh *shell) keyspaceImport(ctx context.Context, s *cmdline.Settings) error {
 	name, path, quota := readKeyspaceNames(s, 1)[0], s.Args[1], readQuota(s)
 	bump := int64(s.Number("bump-revision", 0, restore.MaxBumpRevision))
-	yes := s.On("yes")
+	yes, prefix := s.On("yes"), readImportPrefix(s)
 	readOutput(s, sh)
 	if err := s.Err(); err != nil {
 		return err
@@ -64,7 +64,9 @@ func (sh *shell) keyspaceImport(ctx context.Context, s *cmdline.Settings) error 
 		}
 		var made client.Imported
 		var err error
-		if in := io.TeeReader(interruptible(c.base, in), sent); bump > 0 {
+		if in := interruptible(c.base, in); prefix != "" {
+			made, err = c.importPrefix(name, prefix, in, client.RestoreOptions{Quota: quota, Bump: bump}, sent)
+		} else if in := io.TeeReader(in, sent); bump > 0 {
 			made, err = c.RestoreKeyspace(c.base, name, in, client.RestoreOptions{Quota: quota, Bump: bump})
 		} else { // a node of version 0.2 knows only this
 			made, err = c.ImportKeyspace(c.base, name, in, quota)

@@ -35,6 +35,10 @@ type Summary struct {
 //
 // Errors are Fault, *QuotaError, and those of ctx, r, w and the disk. After an error w has no complete state.
 func ToState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota int64) (Summary, error) {
+	return toState(ctx, w, r, dir, quota, nil)
+}
+
+func toState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota int64, only *tenant) (Summary, error) {
 	f, err := temporary(dir)
 	if err != nil {
 		return Summary{}, err
@@ -44,7 +48,7 @@ func ToState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 	if err := c.receive(r, dir); err != nil {
 		return Summary{}, err
 	}
-	d := &database{head: state.Head{Compacted: -1, Quota: quota, Stamp: 1}}
+	d := &database{head: state.Head{Compacted: -1, Quota: quota, Stamp: 1}, tenant: only}
 	if !c.summed {
 		d.notes = []string{"the file has no checksum; a copy of member/snap/db may lack the last writes unless etcd was stopped cleanly"}
 	}
@@ -61,22 +65,29 @@ func ToState(ctx context.Context, w io.Writer, r io.Reader, dir string, quota in
 
 // database is etcd's database while it is converted.
 type database struct {
-	file  *boltfile.File
-	head  state.Head
-	notes []string
-	size  int64 // of what was read, as the quota counts it
+	file   *boltfile.File
+	head   state.Head
+	tenant *tenant
+	notes  []string
+	size   int64 // of what was read, as the quota counts it
 }
 
 func (d *database) convert(to io.Writer) error {
 	if err := d.readHead(); err != nil {
 		return err
 	}
-	if err := cmp.Or(d.readAuthHead(), d.noteOmissions()); err != nil {
+	prepare := d.readAuthHead
+	if d.tenant != nil {
+		prepare = d.findTenant
+	}
+	if err := cmp.Or(prepare(), d.noteOmissions()); err != nil {
 		return err
 	}
 	w := state.NewWriter(to, d.head)
-	if err := d.copyAuth(w); err != nil {
-		return err
+	if d.tenant == nil {
+		if err := d.copyAuth(w); err != nil {
+			return err
+		}
 	}
 	for _, negative := range []bool{true, false} { // etcd sorts ids as unsigned numbers
 		if err := d.copyLeases(w, negative); err != nil {
@@ -155,7 +166,7 @@ func (d *database) copyLeases(w *state.Writer, negative bool) error {
 		if mvccwire.Decode(value, field[:], nil) != nil {
 			return faultf("the file is damaged: lease %.8x is malformed", key)
 		}
-		if (field[etcdfield.LeaseID] < 0) != negative {
+		if (field[etcdfield.LeaseID] < 0) != negative || !d.tenant.hasLease(field[etcdfield.LeaseID]) {
 			return nil
 		}
 		d.size += state.LeaseOverhead
@@ -166,10 +177,20 @@ func (d *database) copyLeases(w *state.Writer, negative bool) error {
 // copyRecords stops writing at the quota, and reads on to tell the size.
 func (d *database) copyRecords(w *state.Writer) error {
 	quota := cmp.Or(d.head.Quota, mvccwire.DefaultQuota)
+	var last state.Record
 	err := d.each(keyBucket, func(key, value []byte) error {
 		r, err := readPosition(key)
 		if err != nil || len(value) == 0 { // an empty record only marks a revision, as after --bump-revision
 			return err
+		}
+		if !d.tenant.hasRecord(value) {
+			return nil
+		}
+		if d.tenant != nil { // a revision that lost records to other tenants is numbered from 0 again
+			if r.Sub = 0; r.Revision == last.Revision {
+				r.Sub = last.Sub + 1
+			}
+			last = r
 		}
 		r.KV = value
 		if d.size += int64(len(value)) + state.RecordOverhead; d.size > quota {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"os"
+	"path/filepath"
 	"time"
 
 	"flotilla/internal/bell"
@@ -31,11 +32,18 @@ func watchFiles(ctx context.Context, every time.Duration, paths ...string) <-cha
 }
 
 // sumOfFiles takes a file that cannot be read for an empty one. The reload says what is wrong with it.
+// A directory stands for the names and contents of its files.
 func sumOfFiles(paths []string) [sha256.Size]byte {
 	var all []byte
 	for _, path := range paths {
 		content, _ := os.ReadFile(path)
 		all = append(append(all, content...), 0)
+		files, _ := os.ReadDir(path)
+		for _, file := range files {
+			content, _ := os.ReadFile(filepath.Join(path, file.Name()))
+			sum := sha256.Sum256(content)
+			all = append(append(all, file.Name()...), sum[:]...)
+		}
 	}
 	return sha256.Sum256(all)
 }

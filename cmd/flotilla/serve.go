@@ -126,6 +126,7 @@ func startUnlessStopped(ctx context.Context, o serveOptions, log *slog.Logger) (
 func certificateFiles(s *cmdline.Settings, dir string) []string {
 	return []string{
 		filepath.Join(dir, pki.CAFile), filepath.Join(dir, pki.NodeFile), filepath.Join(dir, pki.NodeKeyFile), s.Text("etcd-cert"), s.Text("etcd-key"),
+		s.Text("etcd-cert-dir"),
 	}
 }
 

@@ -28,6 +28,7 @@ func etcdFlags() []cli.Flag {
 			"use TLS, and also hear etcd clients without a certificate; they reach keyspaces that have Auth on or are open"),
 		cmdline.Text("etcd-cert", "", "use TLS, and show etcd clients the server certificate in this `FILE`; SIGHUP reads it again"),
 		cmdline.Text("etcd-key", "", "`FILE` with the key of --etcd-cert"),
+		cmdline.Text("etcd-cert-dir", "", "use TLS, and give keyspaces their own server certificates: a `DIR` with KEYSPACE.crt and KEYSPACE.key"),
 		cmdline.Toggle("etcd-unsafe-plaintext", "serve etcd clients without TLS on any address; the network sees keys and passwords"),
 		cmdline.Text("etcd-advertise", "",
 			"`HOST:PORT` that etcd clients dial (default: --etcd-listen, with the node's host for a wildcard)"),
@@ -100,10 +101,12 @@ func readEtcdOptions(s *cmdline.Settings) etcdOptions {
 // readEtcdWaysIn reads the flags that say what clients must show, and what they are shown.
 func readEtcdWaysIn(s *cmdline.Settings, addr string, o *etcdOptions) {
 	c, asksTLS := &o.config, s.On("etcd-tls")
-	o.certFile, o.keyFile = s.Text("etcd-cert"), s.Text("etcd-key")
+	o.certFile, o.keyFile, c.CertificateDir = s.Text("etcd-cert"), s.Text("etcd-key"), s.Text("etcd-cert-dir")
 	c.Passwords, c.UnsafePlain = s.On("etcd-passwords"), s.On("etcd-unsafe-plaintext")
-	c.Plain = c.UnsafePlain || isLoopback(addr) && !asksTLS && !c.Passwords && o.certFile == ""
+	c.Plain = c.UnsafePlain || isLoopback(addr) && !asksTLS && !c.Passwords && o.certFile == "" && c.CertificateDir == ""
 	switch {
+	case c.CertificateDir != "" && (addr == "" || c.UnsafePlain):
+		s.Fault(s.Find("etcd-cert-dir"), "it needs --etcd-listen with TLS")
 	case o.certFile != "" && o.keyFile == "":
 		s.Fault(s.Find("etcd-cert"), "it needs --etcd-key")
 	case o.certFile == "" && o.keyFile != "":

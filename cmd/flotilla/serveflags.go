@@ -31,7 +31,7 @@ var serveSubjects = map[string][]string{
 	"snapshots and disks":      {"snapshot-threshold", "snapshot-chunk", "snapshot-rate", "scrub-interval", "check-interval"},
 	"the log on stderr":        {"log-level", "log-format", "etcd-slow-request-threshold", "etcd-log-no-keys"},
 	"access and the audit log": {"cut-off-after", "audit-log", "audit-log-size", "audit-log-files"},
-	"the etcd port":            {"etcd-listen", "etcd-tls", "etcd-passwords", "etcd-cert", "etcd-key", "etcd-unsafe-plaintext", "etcd-advertise"},
+	"the etcd port":            {"etcd-listen", "etcd-tls", "etcd-passwords", "etcd-cert", "etcd-key", "etcd-cert-dir", "etcd-unsafe-plaintext", "etcd-advertise"},
 	"limits of the etcd port":  {"etcd-max-request-bytes", "etcd-max-txn-ops", "etcd-max-connections", "etcd-max-calls", "etcd-max-bytes"},
 	"limits of each keyspace": {
 		"etcd-keyspace-connections", "etcd-keyspace-writes", "etcd-keyspace-requests", "etcd-keyspace-streams",

@@ -57,7 +57,7 @@ var Table = []Kind{
 	{"client_certificate", warning, "A client certificate that is in use expires soon.", []string{"FlotillaClientCertificateEnding"}},
 	{"certificate_not_reloaded", warning, "A node has refused its new certificate files, and keeps the old certificate.", nil},
 	{"authorities_replaced", warning, "A reload has replaced every CA that a node trusted.", nil},
-	{"etcd_certificate", warning, "The server certificate of `--etcd-cert` expires soon.", nil},
+	{"etcd_certificate", warning, "The server certificate of `--etcd-cert` expires soon, or one in `--etcd-cert-dir` does or cannot be used.", nil},
 	{"etcd_host", warning, "A node's certificate lacks the host that it advertises to etcd clients.", nil},
 	{"disk_low", warning, "A node has less than 1 GiB of free disk space.", []string{"FlotillaDiskLow"}},
 	{"disk_filling", warning, "A node has little free disk space for the size of its replicas.", nil},

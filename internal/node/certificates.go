@@ -21,7 +21,7 @@ func (n *Node) ReloadCertificates() error {
 		n.log.Info("certificates reloaded", "expires", n.Host.TLS().Current().Expires())
 		n.compareTrust(before)
 	}
-	err = errors.Join(err, n.reloadEtcdCertificate())
+	err = errors.Join(err, n.reloadEtcdCertificate(), n.reloadCertificateDir())
 	n.warnOfEtcdCertificate()
 	n.reloadFailed.Store(err != nil)
 	return err
@@ -62,6 +62,15 @@ func (n *Node) reloadEtcdCertificate() error {
 	}
 	n.log.Info("--etcd-cert reloaded", "expires", n.etcdCert.Current().Leaf.NotAfter)
 	return nil
+}
+
+func (n *Node) reloadCertificateDir() (err error) {
+	if s := n.Etcd(); s != nil {
+		if err = s.ReloadCertificateDir(); err != nil {
+			n.log.Error("--etcd-cert-dir not reloaded, the old certificates stay", "error", err)
+		}
+	}
+	return err
 }
 
 // warnOfEtcdCertificate logs what is wrong with the certificate that the etcd port shows.

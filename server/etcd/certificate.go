@@ -2,6 +2,7 @@ package etcd
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"slices"
 	"time"
@@ -33,6 +34,11 @@ func (s *Server) certifiedNames() []string {
 	return slices.Concat(names, s.cfg.Certificate.Current().Leaf.DNSNames)
 }
 
+// renewalOverdue reports whether a server certificate expires soon. It may be short-lived, so that also takes its last quarter.
+func renewalOverdue(leaf *x509.Certificate) bool {
+	return time.Until(leaf.NotAfter) < min(pki.WarnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/4)
+}
+
 // Findings says what keeps clients from verifying the certificate that they are shown, now or soon, whose own certificate is
 // due for renewal, and whose access is set up wrongly.
 func (s *Server) Findings() (found []protocol.Finding) {
@@ -53,12 +59,13 @@ func (s *Server) Findings() (found []protocol.Finding) {
 			"node %d tells etcd clients to dial %s, but its certificate lacks that host", self, host)
 	}
 	if s.cfg.Certificate != nil {
-		// Such certificates can be short-lived, so the warning waits for the last quarter, by when a renewal is overdue.
-		leaf := s.cfg.Certificate.Current().Leaf
-		if time.Until(leaf.NotAfter) < min(pki.WarnBefore, leaf.NotAfter.Sub(leaf.NotBefore)/4) {
+		if leaf := s.cfg.Certificate.Current().Leaf; renewalOverdue(leaf) {
 			warn("etcd_certificate", "replace the files of --etcd-cert and --etcd-key, and send SIGHUP",
 				"the certificate that node %d shows to etcd clients ends on %s", self, leaf.NotAfter.UTC().Format(time.RFC3339))
 		}
+	}
+	for _, problem := range s.listener.keyspaceCerts.problems() {
+		warn("etcd_certificate", "correct the files in --etcd-cert-dir, and send SIGHUP", "at node %d, %s", self, problem)
 	}
 	return slices.Concat(found, s.clientCertificateFindings(), s.notices.findings(self))
 }

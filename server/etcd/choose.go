@@ -146,7 +146,7 @@ func (c *call) keyspaceFor(named string) (*keyspace, error) {
 		}
 		// A name that was never a keyspace's is just the server's if something else chooses. Otherwise it may be mistyped.
 		view := c.server.host.View()
-		if name != "" && (named != "" || len(c.conn.trustedBy(view)) == 1) && !binding.IsKeyspaceName(view, name) {
+		if name != "" && c.conn.certifiedFor == "" && (named != "" || len(c.conn.trustedBy(view)) == 1) && !binding.IsKeyspaceName(view, name) {
 			name = ""
 		}
 		c.hostKeyspace = name

@@ -34,6 +34,9 @@ type Config struct {
 	Passwords bool
 	// Certificate, if set, is shown to clients in place of the node's, unless they dial a host that only the node's covers.
 	Certificate *pki.ServerCertificate
+	// CertificateDir, if set, has server certificates of single keyspaces, as KEYSPACE.crt and KEYSPACE.key. A client that dials a host name
+	// of one is shown that certificate, and reaches that keyspace.
+	CertificateDir string
 	// Limits bound what clients may ask for.
 	Limits Limits
 	// ElectionTimeout is that of the host, by default one second. The waits for a leader and for an outcome follow from it.
@@ -120,7 +123,7 @@ func (c *Config) complete() error {
 	if most := min(MaxRequestBytes, l.KeyspaceBytes, l.Bytes/2); l.RequestBytes > most {
 		return fmt.Errorf("etcd: RequestBytes is %d, but MaxRequestBytes, KeyspaceBytes and Bytes allow %d", l.RequestBytes, most)
 	}
-	if c.Plain = c.Plain || c.UnsafePlain; c.Plain && c.Certificate != nil {
+	if c.Plain = c.Plain || c.UnsafePlain; c.Plain && (c.Certificate != nil || c.CertificateDir != "") {
 		return errors.New("etcd: a Certificate needs TLS")
 	}
 	l.fitFiles(resources.OpenFiles())

@@ -96,7 +96,8 @@ func (l *listener) configFor(hello *tls.ClientHelloInfo, c *conn) (*tls.Config, 
 	// Clients hold back a certificate whose issuer is not in ClientCAs, and a list of all would tell strangers who the tenants are.
 	conf.ClientAuth, conf.ClientCAs = tls.RequestClientCert, nil
 	node, verifyOwn := conf.Certificates[0].Leaf, conf.VerifyConnection
-	conf.Certificates = []tls.Certificate{*l.cfg.certificateFor(hello.ServerName, &conf.Certificates[0])}
+	shown, keyspace := l.keyspaceCerts.choose(hostOf(hello.ServerName), l.cfg.certificateFor(hello.ServerName, &conf.Certificates[0]))
+	conf.Certificates, c.certifiedFor = []tls.Certificate{*shown}, keyspace
 	conf.VerifyConnection = func(state tls.ConnectionState) error {
 		if len(state.PeerCertificates) == 0 {
 			return nil

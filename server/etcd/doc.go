@@ -70,6 +70,7 @@
 //	listener.go       accepting connections, and handing each to gRPC or HTTP
 //	admission.go      the limits on connections; the room for those that belong to nobody yet
 //	certificate.go    which certificate a client is shown
+//	keyspacecerts.go  the server certificates of single keyspaces
 //	credential.go     the TLS handshake, and what a client's certificate is worth
 //	open.go           which connections rely on a keyspace being open
 //	trust.go          which keyspaces accept a certificate of a foreign authority

@@ -19,6 +19,9 @@ type hostChoice struct{ authority, keyspace string }
 
 // namedByHost returns the name of the keyspace that the dialled host selects, or "". The keyspace need not exist.
 func (c *call) namedByHost() (string, error) {
+	if c.conn.certifiedFor != "" {
+		return c.conn.certifiedFor, nil
+	}
 	if last := c.conn.named.Load(); last != nil && last.authority == c.authority {
 		return last.keyspace, nil
 	}

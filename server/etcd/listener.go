@@ -47,6 +47,8 @@ type listener struct {
 	maxStrangers int
 	// refused has the connections that are turned away.
 	refused *connQueue
+	// keyspaceCerts are those of Config.CertificateDir.
+	keyspaceCerts keyspaceCertificates
 	// memory returns the account in which the connections of a keyspace count. It may be nil.
 	memory func(flotilla.GroupID) *budget.Account
 	// meter returns where the connections of a keyspace are counted. It may be nil.
@@ -192,6 +194,8 @@ type conn struct {
 	// refusal is why the client is turned away. Only the refuser sees such a connection.
 	refusal    error
 	serverName string
+	// certifiedFor is the keyspace whose own server certificate the client was shown, or "".
+	certifiedFor string
 	// offersHTTP1 says that the client has offered HTTP/1.1 in its TLS handshake.
 	offersHTTP1 bool
 	// expires is when the client's certificate ends, and the connection with it.

@@ -54,6 +54,9 @@ func (c *call) noteMisdial() {
 	host := c.conn.named.Load()
 	if host == nil {
 		name, _ := c.server.keyspaceIn(c.dialled())
+		if c.conn.certifiedFor != "" {
+			name = c.conn.certifiedFor
+		}
 		host = &hostChoice{c.authority, name}
 		c.conn.named.Store(host)
 	}

@@ -103,6 +103,11 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.passwords, s.signatures = newSlowWork(passwordShare, processors, waitingPasswords), newSlowWork(signatureShare, processors, waitingSignatures)
 	s.life, s.stop = context.WithCancelCause(context.Background())
 	s.listener = newListener(s.life, l, &s.cfg, s.host.TLS())
+	if err := s.ReloadCertificateDir(); err != nil {
+		s.stop(err)
+		_ = l.Close()
+		return nil, err
+	}
 	s.listener.memory = func(id flotilla.GroupID) *budget.Account { return node.Tenant(id).Memory }
 	s.listener.meter = func(id flotilla.GroupID) *activity.Meter { return node.Tenant(id).Meter }
 	s.browsing = fair.NewGate(maxBrowsing)

@@ -1,0 +1,141 @@
+package etcd
+
+import (
+	"crypto/tls"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"flotilla/catalog"
+	"flotilla/quictransport/pki"
+	"flotilla/server/survey"
+)
+
+// keyspaceCertificates are the server certificates of Config.CertificateDir. They let a tenant keep the host name and the CA of the
+// etcd that it has left.
+//
+// A host name in such a certificate leads to its keyspace. But the certificates were made for separate etcds, so they often list the
+// same names, and a guess would lead a client to another tenant. So a name that several keyspaces claim belongs to none of them.
+type keyspaceCertificates struct {
+	reloading sync.Mutex
+	current   atomic.Pointer[certificateSet] // nil without a directory
+}
+
+// certificateSet is one reading of the directory. Only contested changes afterwards.
+type certificateSet struct {
+	byKeyspace map[string]*tls.Certificate
+	// claims has the keyspaces that list a host name or a wildcard, which is in lower case.
+	claims map[string][]string
+	// faults has an error for each pair of files that was refused.
+	faults []error
+	// contested is the last key of claims that a client has dialled although several keyspaces have it.
+	contested atomic.Pointer[string]
+}
+
+// ReloadCertificateDir reads Config.CertificateDir again, for new connections. It fails only if the directory cannot be read. One tenant's
+// bad files must not affect the others, so that keyspace keeps the certificate that it had, and Findings names the files.
+func (s *Server) ReloadCertificateDir() error {
+	return s.listener.keyspaceCerts.reload(s.cfg.CertificateDir)
+}
+
+func (k *keyspaceCertificates) reload(dir string) error {
+	if dir == "" {
+		return nil
+	}
+	k.reloading.Lock()
+	defer k.reloading.Unlock()
+	files, err := os.ReadDir(dir)
+	if err != nil {
+		return fmt.Errorf("read the server certificates of keyspaces: %w", err)
+	}
+	old, set := k.current.Load(), &certificateSet{byKeyspace: map[string]*tls.Certificate{}, claims: map[string][]string{}}
+	for _, file := range files {
+		keyspace, isCertificate := strings.CutSuffix(file.Name(), ".crt")
+		if !isCertificate || strings.HasPrefix(keyspace, ".") {
+			continue
+		}
+		cert, err := readKeyspaceCertificate(dir, keyspace)
+		if err != nil && file.Name() == pki.CAFile { // many tools put the CA beside a certificate
+			continue
+		}
+		if err != nil {
+			set.faults = append(set.faults, err)
+			if old == nil || old.byKeyspace[keyspace] == nil {
+				continue
+			}
+			cert = old.byKeyspace[keyspace]
+		}
+		set.byKeyspace[keyspace] = cert
+		for _, name := range cert.Leaf.DNSNames {
+			name = strings.ToLower(name)
+			set.claims[name] = slices.Compact(append(set.claims[name], keyspace))
+		}
+	}
+	k.current.Store(set)
+	return nil
+}
+
+func readKeyspaceCertificate(dir, keyspace string) (*tls.Certificate, error) {
+	path := filepath.Join(dir, keyspace)
+	if err := catalog.CheckKeyspaceName(keyspace); err != nil {
+		return nil, fmt.Errorf("%s.crt is not named after a keyspace: %w", path, err)
+	}
+	pair, err := pki.OpenServerCertificate(path+".crt", path+".key")
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(pair.Current().Leaf.DNSNames, func(name string) bool { return name != "localhost" }) {
+		return nil, fmt.Errorf("%s.crt lists no host name by which clients could ask for it", path)
+	}
+	return pair.Current(), nil
+}
+
+// choose returns the certificate for a client that dials host, and the keyspace whose own it is. If there is none, it returns
+// the certificate shared and "". A host that shared covers has other clients, so only the keyspace that it selects anyway may take it.
+func (k *keyspaceCertificates) choose(host string, shared *tls.Certificate) (_ *tls.Certificate, keyspace string) {
+	set := k.current.Load()
+	if set == nil || host == "" || host == "localhost" {
+		return shared, ""
+	}
+	label, domain, _ := strings.Cut(host, ".")
+	name := host
+	if set.claims[name] == nil {
+		name = "*." + domain
+	}
+	switch claims := set.claims[name]; {
+	case shared.Leaf.VerifyHostname(host) == nil:
+		if slices.Contains(claims, label) {
+			return set.byKeyspace[label], label
+		}
+	case len(claims) == 1:
+		return set.byKeyspace[claims[0]], claims[0]
+	case len(claims) > 1:
+		set.contested.Store(&name)
+	}
+	return shared, ""
+}
+
+// problems says what keeps clients from verifying a keyspace's certificate, now or soon.
+func (k *keyspaceCertificates) problems() (texts []string) {
+	set := k.current.Load()
+	if set == nil {
+		return nil
+	}
+	if len(set.faults) > 0 {
+		texts = append(texts, fmt.Sprintf("server certificates of keyspaces were refused (%d), first %v", len(set.faults), set.faults[0]))
+	}
+	if name := set.contested.Load(); name != nil {
+		texts = append(texts, fmt.Sprintf("clients dial %q, which is in the server certificates of %s, so they get none of these",
+			*name, survey.Names("keyspace", slices.Clone(set.claims[*name]))))
+	}
+	due := slices.DeleteFunc(slices.Sorted(maps.Keys(set.byKeyspace)), func(name string) bool { return !renewalOverdue(set.byKeyspace[name].Leaf) })
+	if len(due) > 0 {
+		texts = append(texts, "the server certificate expires soon, or has expired, for "+survey.Names("keyspace", due))
+	}
+	return texts
+}

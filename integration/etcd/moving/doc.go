@@ -8,6 +8,13 @@
 //	world_test.go     a source beside a target, partitions, and waiting
 //	site_test.go      one cluster: its clients, and killing and pausing its nodes
 //	commands_test.go  the commands and what they print
+//	equal_test.go     a comparison of both sides that does not use keyspace compare
+//	shapes_test.go    random requests for every shape of a revision
 //
 // The trials:
+//
+//	replay_test.go    random revisions under faults at both ends
+//	troubles_test.go  a planted difference, and the troubles that status must name
+//	lost_test.go      --source-lost, and a source that returns
+//	figures_test.go   the lag, the cost to the source, and idle standbys
 package moving

@@ -26,7 +26,7 @@ var (
 func TestMain(m *testing.M) {
 	flag.Parse()
 	// A build may download modules, which is impossible inside the namespaces.
-	for _, p := range []*rig.Program{rig.Flotilla, rig.Etcd} {
+	for _, p := range []*rig.Program{rig.Flotilla, rig.Etcd, rig.Etcdutl} {
 		path, err := p.Path()
 		if err == nil {
 			err = os.Setenv(strings.ToUpper(p.Name)+"_BIN", path)

@@ -1,0 +1,259 @@
+package moving
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// TestRandomRevisions follows each kind of source through random revisions and faults at both ends, and then switches.
+// A new copy would hide a wrong replay, so only the compaction that overtakes may cause one. Its revisions are not counted.
+func TestRandomRevisions(t *testing.T) {
+	forKinds(t, kinds, func(t *testing.T, k kind) {
+		r := newReplay(t, k)
+		r.writeAround(100, func() { r.follow() })
+		if *full || k == etcd34 {
+			r.overtake()
+		}
+		r.checked = r.awaitRevision()
+		first, group, faults := r.checked, r.group(), r.faults()
+		for i, fault := range faults {
+			r.changeUsers(i)
+			r.writeAround(size(300, 100_000)/int64(len(faults)), func() {
+				if *full || k == otherFlotilla { // only flotilla sends a large revision in fragments
+					r.writeLarge(largeShapes[(i+int(*seed))%len(largeShapes)])
+				}
+				fault.inject()
+			})
+			r.checkAndCompact()
+			if now := r.group(); now != group {
+				t.Fatalf("%s: the keyspace was copied again, from group %d to %d", fault.name, group, now)
+			}
+			t.Logf("%s: equal up to revision %d", fault.name, r.checked)
+		}
+		r.switchAndCheck(len(faults) - 1)
+		for _, s := range commonShapes {
+			if r.written[s.name] == 0 {
+				t.Errorf("the source never took the shape %q", s.name)
+			}
+		}
+		t.Logf("seed %d: %d revisions replayed, of the shapes %v", *seed, r.checked-first, r.written)
+	})
+}
+
+// forKinds runs a trial for each kind of source, in parallel.
+func forKinds(t *testing.T, kinds []kind, trial func(*testing.T, kind)) {
+	t.Parallel()
+	for _, k := range kinds {
+		t.Run(k.name, func(t *testing.T) {
+			t.Parallel()
+			trial(t, k)
+		})
+	}
+}
+
+// A replay is a world whose source has Auth on and random writers.
+type replay struct {
+	*world
+	own     *shaper // of the test's goroutine
+	shapers []*shaper
+	checked int64 // the events up to this revision have been compared
+
+	mu      sync.Mutex
+	written map[string]int // how often each shape was acknowledged
+}
+
+func newReplay(t *testing.T, k kind) *replay {
+	s := setup{source: k, sourceNodes: size(1, 3), nodes: size(1, 3), defaultTimings: *full}
+	if k.server == rig.Etcd {
+		s.sourceFlags = []string{"--bcrypt-cost", "4"}
+	}
+	r := &replay{world: newWorld(t, s), written: map[string]int{}}
+	r.source.enableAuth()
+	client := r.source.client()
+	for i := range size[uint64](3, 33) {
+		r.shapers = append(r.shapers, &shaper{client: client, random: rand.New(rand.NewPCG(*seed, i))})
+	}
+	r.own, r.shapers = r.shapers[0], r.shapers[1:]
+	return r
+}
+
+type replayFault struct {
+	name   string
+	inject func()
+}
+
+func (r *replay) faults() []replayFault {
+	both := replayFault{"all nodes of both sides restart", func() {
+		r.target.restart(r.target.Members...)
+		r.source.restart(r.source.Members...)
+	}}
+	if !*full {
+		return []replayFault{both}
+	}
+	depose := func(s *site, stop, revive func(*rig.Member)) func() {
+		return func() {
+			old := s.leader()
+			stop(old)
+			s.leader()
+			r.awaitRevision()
+			revive(old)
+		}
+	}
+	return []replayFault{
+		{"the target's leader is killed", depose(r.target, r.target.kill, func(m *rig.Member) { r.target.start(m) })},
+		{"the source's leader is killed", depose(r.source, r.source.kill, func(m *rig.Member) { r.source.start(m) })},
+		{"the target's leader is paused", depose(r.target, r.target.pause, r.target.resume)},
+		{"the source's leader is paused", depose(r.source, r.source.pause, r.source.resume)},
+		{"all nodes of the target restart", func() { r.target.restart(r.target.Members...) }},
+		{"all members of the source restart", func() { r.source.restart(r.source.Members...) }},
+		{"the members of the source restart in turn", func() {
+			for _, m := range r.source.Members {
+				r.source.kill(m)
+				r.awaitRevision()
+				r.source.start(m)
+			}
+		}},
+		both,
+	}
+}
+
+// writeAround calls event while the shapers write, and returns when they have made at least the given number of revisions.
+func (r *replay) writeAround(revisions int64, event func()) {
+	goal := r.source.revision() + revisions
+	ctx, cancel := context.WithTimeout(r.t.Context(), commandLimit)
+	defer cancel()
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	going, stop := context.WithCancel(ctx) // a request in flight is not cancelled, or it could take effect after the return
+	defer stop()
+	for _, s := range r.shapers {
+		writing.Go(func() {
+			for i := 0; rig.Pause(going, size(10*time.Millisecond, 0)); i++ {
+				next := s.draw()
+				if i < len(commonShapes) {
+					next = commonShapes[i]
+				}
+				if r.write(ctx, s, next) != nil { // requests fail during a fault, and either outcome must be replayed
+					rig.Pause(going, 50*time.Millisecond)
+				}
+			}
+		})
+	}
+	event()
+	r.within(commandLimit, "the writers", func(ctx context.Context) error {
+		got, err := r.own.client.Get(ctx, "any")
+		if err == nil && got.Header.Revision < goal {
+			err = fmt.Errorf("the source has revision %d of %d", got.Header.Revision, goal)
+		}
+		return err
+	})
+}
+
+func (r *replay) write(ctx context.Context, by *shaper, s shape) error {
+	if err := s.write(by, ctx); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.written[s.name]++
+	return nil
+}
+
+func (r *replay) writeLarge(s shape) {
+	r.within(commandLimit, s.name, func(ctx context.Context) error { return r.write(ctx, r.own, s) })
+}
+
+// group changes when the keyspace is copied again.
+func (w *world) group() uint64 {
+	var shown struct{ Group uint64 }
+	w.target.admin("keyspace", "show", w.target.keyspace).decode(w.t, &shown)
+	return shown.Group
+}
+
+func (s *site) compact(revision int64) {
+	s.retry("a compaction", func(ctx context.Context, c *clientv3.Client) error {
+		if _, err := c.Compact(ctx, revision, clientv3.WithCompactPhysical()); !errors.Is(err, rpctypes.ErrCompacted) {
+			return err
+		}
+		return nil
+	})
+}
+
+// overtake compacts revisions that the target has missed. The last of them has a delete, which etcd 3.4 then hides from watches.
+func (r *replay) overtake() {
+	r.source.put("overtaken", "")
+	r.awaitRevision()
+	before := r.group()
+	for _, m := range r.target.Members {
+		r.target.kill(m)
+	}
+	if *full {
+		r.writeAround(1000, func() {})
+	}
+	must(r.t, r.own.commit(r.patient(), clientv3.OpDelete("overtaken"), clientv3.OpPut("overtaking", "")))
+	r.source.compact(r.source.revision())
+	r.writeAround(100, func() { r.target.start(r.target.Members...) })
+	r.requireSame("keys", keysAt(r.awaitRevision()))
+	if r.group() == before {
+		r.t.Fatal("the compaction has caused no new copy")
+	}
+}
+
+// changeUsers adds the user of a round, changes the password of the one before, and deletes the one before that.
+func (r *replay) changeUsers(round int) {
+	ctx, c := r.patient(), r.source.client()
+	must(r.t, rig.AddUser(ctx, c, roundUser(round), "first", "k/", clientv3.PermissionType(round%3)))
+	if round >= 1 {
+		_, err := c.UserChangePassword(ctx, roundUser(round-1), "second")
+		must(r.t, err)
+	}
+	if round >= 2 {
+		_, err := c.UserDelete(ctx, roundUser(round-2))
+		must(r.t, err)
+	}
+}
+
+func roundUser(round int) string { return fmt.Sprint("user-", round) }
+
+// checkAndCompact compares the revisions since its last call, and then compacts the source at one of them.
+func (r *replay) checkAndCompact() {
+	last := r.awaitRevision()
+	r.requireSame("events", eventsOf(r.checked+1, last))
+	r.requireSame("hashes", hashAt(last))
+	r.source.compact(r.checked + 1 + r.own.random.Int64N(last-r.checked-1))
+	r.checked = last
+}
+
+// switchAndCheck changes a password at the last moment. With etcd 3.4, nothing but a snapshot shows that change.
+func (r *replay) switchAndCheck(lastRound int) {
+	r.requireEqual()
+	r.target.admin("keyspace", "compare", name, "--hash")
+	user := roundUser(lastRound)
+	_, err := r.source.client().UserChangePassword(r.patient(), user, "last")
+	must(r.t, err)
+	result := r.switchOver()
+	if final := r.source.revision(); result.Final != final {
+		r.t.Errorf("the switch names the final revision %d, and the source has %d", result.Final, final)
+	}
+	r.requireSame("hashes", hashAt(result.Final))
+	r.requireSame("leases", listLeases)
+	client := r.target.client()
+	for password, want := range map[string]error{"first": rpctypes.ErrAuthFailed, "last": nil} {
+		if _, err := client.Authenticate(r.patient(), user, password); !errors.Is(err, want) {
+			r.t.Errorf("the login with the password %q: %v, want %v", password, err, want)
+		}
+	}
+	if got := r.target.put("after", "the switch"); got != result.Final+1 {
+		r.t.Errorf("the first write has revision %d, want %d", got, result.Final+1)
+	}
+}

@@ -1,0 +1,263 @@
+package moving
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// reportLimit is how soon status must name a trouble. The small trials share their machine, so only the full ones enforce it.
+const reportLimit = 10 * time.Second
+
+// forTroubled runs a trial with a source of one member that has some keys. At the small size it takes only one kind of source.
+func forTroubled(t *testing.T, small kind, trial func(*testing.T, *world)) {
+	forKinds(t, size([]kind{small}, kinds), func(t *testing.T, k kind) {
+		w := newWorld(t, setup{source: k, nodes: size(1, 3), defaultTimings: *full})
+		w.source.putMany("old/", 5)
+		trial(t, w)
+	})
+}
+
+// putMany makes n revisions.
+func (s *site) putMany(prefix string, n int) {
+	s.t.Helper()
+	s.retry("puts", func(ctx context.Context, c *clientv3.Client) (err error) {
+		for i := 0; i < n && err == nil; i++ {
+			_, err = c.Put(ctx, fmt.Sprint(prefix, i), "value")
+		}
+		return err
+	})
+}
+
+func (w *world) requireFinding(code string) {
+	w.t.Helper()
+	took := w.awaitFinding(code)
+	if w.t.Logf("%s was reported after %.1f s", code, took.Seconds()); *full && took > reportLimit {
+		w.t.Errorf("the limit is %v", reportLimit)
+	}
+}
+
+func (w *world) awaitNoProblem() {
+	w.t.Helper()
+	w.within(rig.Patience/2, "the end of the problem", func(context.Context) error {
+		if link := w.link(); !link.Measured || len(link.Problems) > 0 {
+			return fmt.Errorf("the link is %+v", link)
+		}
+		return nil
+	})
+}
+
+// requireRefusedSwitch also checks that the source still takes writes, and that the keyspace does not.
+func (w *world) requireRefusedSwitch(reason string, flags ...string) {
+	w.t.Helper()
+	const exitRefused = 8
+	if result, o := w.trySwitch(flags...); result.Switched || o.exit != exitRefused || !strings.Contains(o.stdout, reason) {
+		w.t.Fatalf("want a switch that is refused with %q: %v", reason, o)
+	}
+	w.source.put("after", "the refusal")
+	if _, err := w.target.client().Put(w.patient(), "after", "the refusal"); err == nil {
+		w.t.Error("the keyspace takes writes after a refused switch")
+	}
+}
+
+func (w *world) requireFenced() {
+	w.t.Helper()
+	if _, err := w.source.client().Put(w.patient(), "forgotten", "writer"); !errors.Is(err, rpctypes.ErrCorrupt) {
+		w.t.Errorf("a put at the source: %v, want %v", err, rpctypes.ErrCorrupt)
+	}
+}
+
+// offline calls change while the site's only member is stopped, and waits until that serves again.
+func (s *site) offline(change func(*rig.Member)) {
+	s.t.Helper()
+	m := s.Members[0]
+	s.kill(m)
+	change(m)
+	s.start(m)
+	s.revision()
+}
+
+// TestPlantedDifference changes one byte in etcd's database, which has no checksums. No watch shows such a change.
+func TestPlantedDifference(t *testing.T) {
+	forKinds(t, size([]kind{etcd34}, []kind{etcd34, etcd37}), func(t *testing.T, k kind) {
+		w := newWorld(t, setup{source: k})
+		w.source.put("old/50/planted", "balance=100")
+		w.source.putMany("old/", size(100, 2000)) // more revisions than a link checks when it reconnects
+		w.follow()
+		w.target.admin("keyspace", "compare", name)
+		w.source.offline(func(m *rig.Member) {
+			file := filepath.Join(m.Data, "member", "snap", "db")
+			content, err := os.ReadFile(file)
+			must(t, err)
+			must(t, os.WriteFile(file, bytes.ReplaceAll(content, []byte("balance=100"), []byte("balance=900")), 0o600))
+		})
+		for what, list := range map[string]listing{"keys": keysAt(0), "hashes": hashAt(0), "events": eventsOf(2, 3)} {
+			if firstDifference(w.target.list(list), w.source.list(list)) == nil {
+				t.Fatalf("the trials' own comparison of %s misses the difference", what)
+			}
+		}
+		w.source.put("new", "")
+		w.awaitRevision()
+		w.requireRefusedSwitch("old/50/planted")
+		w.requireFinding("link_diverged")
+		w.follow()
+		w.requireEqual()
+		w.switchOver()
+	})
+}
+
+// requireCopyKept has lose destroy the source's history. The copy may then be the only good one, so it must not change.
+func (w *world) requireCopyKept(code, reason string, lose func()) {
+	w.t.Helper()
+	w.follow()
+	w.source.putMany("lost/", 20)
+	want := w.source.list(keysAt(w.awaitRevision()))
+	lose()
+	w.requireFinding(code)
+	w.source.putMany("other/", 50)
+	w.requireRefusedSwitch(reason)
+	w.target.restart(w.target.Members...)
+	w.awaitFinding(code)
+	w.switchOver("--source-lost")
+	must(w.t, firstDifference(w.target.list(keysAt(0)), want))
+}
+
+// imageDisk copies the data directory of the site's only member, and returns a function that goes back to that copy.
+func (s *site) imageDisk() (revert func()) {
+	image := filepath.Join(s.Dir, "image")
+	s.offline(func(m *rig.Member) { must(s.t, exec.Command("cp", "-a", m.Data, image).Run()) })
+	return func() {
+		s.offline(func(m *rig.Member) { must(s.t, errors.Join(os.RemoveAll(m.Data), os.Rename(image, m.Data))) })
+	}
+}
+
+func TestSourceRestored(t *testing.T) {
+	forTroubled(t, etcd37, func(_ *testing.T, w *world) { w.requireCopyKept("source_restored", "restored", w.source.imageDisk()) })
+}
+
+// TestSourceRestoredUnseen lets the restored source pass the copy's revision before the link reaches it again.
+func TestSourceRestoredUnseen(t *testing.T) {
+	forTroubled(t, etcd34, func(_ *testing.T, w *world) {
+		revert := w.source.imageDisk()
+		w.requireCopyKept("source_restored", "restored", func() {
+			for _, m := range w.target.Members {
+				w.target.pause(m)
+			}
+			revert()
+			w.source.putMany("unseen/", 50)
+			for _, m := range w.target.Members {
+				w.target.resume(m)
+			}
+		})
+	})
+}
+
+// TestSourceRestoredWithBump restores as is advised for Kubernetes. To a watch, that looks like a compaction that has overtaken it.
+func TestSourceRestoredWithBump(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, setup{source: etcd37})
+	w.source.putMany("old/", 5)
+	stream, err := w.source.client().SnapshotWithVersion(w.patient())
+	must(t, err)
+	snapshot, err := io.ReadAll(stream.Snapshot)
+	file := filepath.Join(w.source.Dir, "snapshot.db")
+	must(t, errors.Join(err, stream.Snapshot.Close(), os.WriteFile(file, snapshot, 0o600)))
+	w.requireCopyKept("source_restored", "restored", func() {
+		w.source.offline(func(m *rig.Member) {
+			must(t, os.RemoveAll(m.Data))
+			_, err := rig.Etcdutl.Run(t.Context(), "snapshot", "restore", file, "--data-dir", m.Data, "--name", m.ID,
+				"--initial-cluster", m.ID+"=http://"+m.Peer, "--initial-advertise-peer-urls", "http://"+m.Peer,
+				"--bump-revision", "1000000000", "--mark-compacted")
+			must(t, err)
+		})
+	})
+}
+
+func TestSourceReplaced(t *testing.T) {
+	forTroubled(t, otherFlotilla, func(t *testing.T, w *world) {
+		w.requireCopyKept("source_replaced", "cluster", func() {
+			if w.source.Server == rig.Flotilla {
+				w.source.admin("keyspace", "delete", rig.Default, "--yes")
+				w.source.admin("keyspace", "create", rig.Default)
+				return
+			}
+			w.source.offline(func(m *rig.Member) {
+				must(t, os.RemoveAll(m.Data))
+				m.AddFlags("--initial-cluster-token", "another")
+			})
+		})
+		w.awaitFinding("source_unfenced")
+		if alarms := w.source.alarms(); len(alarms) > 0 {
+			t.Errorf("another cluster at the source's address was fenced: %v", alarms)
+		}
+	})
+}
+
+func TestSourceDisarmed(t *testing.T) {
+	forTroubled(t, etcd34, func(t *testing.T, w *world) {
+		w.follow()
+		w.switchOver()
+		w.requireFenced()
+		_, err := w.source.client().AlarmDisarm(w.patient(), &clientv3.AlarmMember{}) // all alarms, as etcdctl does
+		must(t, err)
+		w.requireFinding("source_disarmed")
+		if o := w.target.run("keyspace", "finish", name, "--yes"); o.exit == 0 {
+			t.Fatalf("the link to a disarmed source was finished: %v", o)
+		}
+		w.switchOver()
+		w.awaitNoProblem()
+		w.target.admin("keyspace", "finish", name, "--yes")
+		w.requireFenced()
+	})
+}
+
+func TestWrongCredentials(t *testing.T) {
+	forTroubled(t, etcd37, func(t *testing.T, w *world) {
+		w.source.enableAuth()
+		w.writeCredential("password", "mistyped")
+		began := time.Now()
+		o := w.target.run(w.followArgs(name)...)
+		if took := time.Since(began); o.exit == 0 || !strings.Contains(o.stderr, "password") || *full && took > reportLimit {
+			t.Fatalf("follow with a wrong password, after %v: %v", took, o)
+		}
+		w.writeCredential("password", rootPassword)
+		w.follow()
+		_, err := w.source.client().UserChangePassword(w.patient(), "root", "rotated")
+		must(t, err)
+		w.requireFinding("source_credentials")
+		w.source.password, w.target.password = "rotated", "rotated"
+		w.source.putMany("new/", 5)
+		w.writeCredential("password", "rotated")
+		w.awaitNoProblem()
+		w.requireEqual()
+	})
+}
+
+func TestFullQuota(t *testing.T) {
+	forTroubled(t, etcd37, func(_ *testing.T, w *world) {
+		w.follow("--quota", "1MiB")
+		for i := range 8 {
+			w.source.put(fmt.Sprint("large/", i), strings.Repeat("v", 256<<10))
+		}
+		w.requireFinding("link_quota")
+		w.requireRefusedSwitch("quota")
+		w.target.admin("keyspace", "quota", name, "64MiB")
+		w.awaitNoProblem()
+		w.requireEqual()
+		w.switchOver()
+		w.target.put("after", "the switch")
+	})
+}

@@ -41,8 +41,9 @@ func program(name string, build func() (string, error)) *Program {
 	})}
 }
 
+// tool avoids go tool, which ignores -trimpath in GOFLAGS and so would compile every dependency a second time.
 func tool(pkg string) func() (string, error) {
-	return func() (string, error) { return cached("tool", "-n", pkg) }
+	return func() (string, error) { return cached("run", "-exec", "echo", pkg) }
 }
 
 func flotillaWith(flags ...string) func() (string, error) {

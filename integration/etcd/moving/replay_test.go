@@ -28,7 +28,7 @@ func TestRandomRevisions(t *testing.T) {
 		first, group, faults := r.checked, r.group(), r.faults()
 		for i, fault := range faults {
 			r.changeUsers(i)
-			r.writeAround(size(300, 100_000)/int64(len(faults)), func() {
+			r.writeAround(size[int64](300, 100_000)/int64(len(faults)), func() {
 				if *full || k == otherFlotilla { // only flotilla sends a large revision in fragments
 					r.writeLarge(largeShapes[(i+int(*seed))%len(largeShapes)])
 				}

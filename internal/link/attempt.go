@@ -198,10 +198,14 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 	crashpoint.Here(crashpoint.SwitchAborted)
 	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
 	defer cancel()
-	if a.alarmSent {
-		if err := a.source.Lift(ctx, a.id); err != nil {
-			return conflictf("the switch was aborted (%v), but the source may still be fenced; the keyspace's leader keeps trying to disarm it: %v", cause, err)
-		}
+	var err error
+	if lift := func(ctx context.Context) error { return a.source.Lift(ctx, a.id) }; a.alarmSent && abortErr == nil {
+		err = a.orLiftElsewhere(ctx, lift)
+	} else if a.alarmSent { // only this node knows that the attempt is over
+		err = lift(ctx)
+	}
+	if err != nil {
+		return conflictf("the switch was aborted (%v), but the source may still be fenced; the keyspace's leader keeps trying to disarm it: %v", cause, err)
 	}
 	crashpoint.Here(crashpoint.SwitchLifted)
 	if mayComeLate := a.alarmSent && !a.alarmConfirmed; abortErr == nil && !mayComeLate {

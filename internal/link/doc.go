@@ -56,7 +56,8 @@
 //	switch.go        Switch: its options and result, and what a caller learns if the leader fails
 //	switchchecks.go  the checks before the pause
 //	attempt.go       the steps of the pause, and the abort
-//	fence.go         lifting the fences of aborted attempts, and watching that of a switch
+//	fence.go         watching the fence
+//	lift.go          lifting the fences of aborted attempts
 //	promote.go       taking over from a lost source
 //	finish.go        ending a link
 package link

@@ -68,43 +68,6 @@ func (r *runner) tendFence(ctx context.Context) (err error) {
 	return err
 }
 
-// liftAborted aborts an abandoned attempt, and lifts the alarms of aborted ones. An attempt whose alarm it does not find stays on the
-// list, because the request of a paused leader may arrive at any time.
-func (r *runner) liftAborted(ctx context.Context, l linkwire.Link) error {
-	if l.State == linkwire.Switching {
-		if _, err := r.change(ctx, linkwire.Change{Step: linkwire.Abort, Attempt: l.Attempt}); err != nil {
-			return err
-		}
-		r.log.Warn("an interrupted switch was aborted", "attempt", l.Attempt)
-		l = r.link()
-	}
-	if len(l.Unlifted) == 0 {
-		return nil
-	}
-	alarms, err := r.source.Alarms(ctx)
-	if err != nil {
-		return err
-	}
-	for _, id := range l.Unlifted {
-		if !hasFence(alarms, id) {
-			continue
-		}
-		if err := r.liftAndForget(ctx, id); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (r *runner) liftAndForget(ctx context.Context, aborted uint64) error {
-	if err := r.source.Lift(ctx, aborted); err != nil {
-		return err
-	}
-	r.log.Info("the fence of an aborted switch was lifted", "attempt", aborted)
-	_, err := r.change(ctx, linkwire.Change{Step: linkwire.Lifted, Attempt: aborted})
-	return err
-}
-
 // verifyFence checks the source of a switched keyspace. It records a breach in the link, so that the breach is still reported after
 // the source has been shut down.
 func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {

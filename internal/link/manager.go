@@ -64,6 +64,7 @@ func (m *Manager) serve() {
 	switchService.serve(m, (*runner).serveSwitch)
 	finishService.serve(m, (*runner).serveFinish)
 	settleService.serve(m, (*runner).serveSettle)
+	liftService.Serve(m.host, m.serveLift)
 }
 
 // Close ends the runners and waits for them. The links go on at the next leaders.

@@ -68,7 +68,7 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 		return nil, errors.New("its replica has left this node")
 	}
 	l := r.link()
-	r.source, err = source.New(source.Config{Endpoints: l.Endpoints, Credentials: l.Credentials, ClusterID: l.ClusterID, Account: r.tenant.Memory, Dial: m.dial})
+	r.source, err = m.clientOf(id, l)
 	if err != nil {
 		return nil, err
 	}
@@ -79,6 +79,11 @@ func newRunner(ctx context.Context, m *Manager, id flotilla.GroupID, term flotil
 	r.lag.start(time.Now())
 	r.life, r.end = context.WithCancel(ctx)
 	return r, nil
+}
+
+// clientOf returns a client of a link's source, whose memory counts as the keyspace's.
+func (m *Manager) clientOf(id flotilla.GroupID, l linkwire.Link) (*source.Client, error) {
+	return source.New(source.Config{Endpoints: l.Endpoints, Credentials: l.Credentials, ClusterID: l.ClusterID, Account: m.node.Tenant(id).Memory, Dial: m.dial})
 }
 
 func (r *runner) tasks() []task {

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla"
 	"flotilla/internal/crashpoint"
 	"flotilla/internal/link"
 	"flotilla/internal/linkwire"
@@ -17,8 +18,8 @@ import (
 var despiteWriters = link.SwitchOptions{Quiet: -1}
 
 // switchable runs a test with a keyspace that has caught up with its source.
-func switchable(t *testing.T, nodes int, test func(*testing.T, *world)) {
-	simulate(t, nodes, func(t *testing.T, w *world) {
+func switchable(t *testing.T, test func(*testing.T, *world)) {
+	simulate(t, 1, func(t *testing.T, w *world) {
 		w.put("a", "1")
 		w.follow(link.Options{})
 		w.awaitEqual()
@@ -92,7 +93,7 @@ func (w *world) finish(o link.FinishOptions) error {
 }
 
 func TestSwitchIsRefusedUntilItsChecksPass(t *testing.T) {
-	switchable(t, 1, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *world) {
 		o := link.SwitchOptions{Quiet: 3 * time.Second}
 		w.wantErrorWith("has not switched", w.finish(link.FinishOptions{Force: true}))
 		last := w.put("direct", "1")
@@ -111,7 +112,7 @@ func TestSwitchIsRefusedUntilItsChecksPass(t *testing.T) {
 }
 
 func TestSwitchTakesOverWhatCameJustBeforeTheFence(t *testing.T) {
-	switchable(t, 1, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *world) {
 		w.ok(nil, w.interrupt(t.Context(), crashpoint.SwitchBegun, func() {
 			w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 7, TTL: 30}))
 			w.put("late", "1")
@@ -126,7 +127,7 @@ func TestSwitchTakesOverWhatCameJustBeforeTheFence(t *testing.T) {
 }
 
 func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
-	switchable(t, 1, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *world) {
 		abort := func(why string, fault func()) {
 			t.Helper()
 			w.wantErrorWith(why, w.interrupt(t.Context(), crashpoint.SwitchDrained, fault))
@@ -157,7 +158,7 @@ func TestFailedSwitchLeavesTheSourceWritable(t *testing.T) {
 }
 
 func TestAbandonedSwitchIsAbortedAndItsLateAlarmLifted(t *testing.T) {
-	switchable(t, 1, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *world) {
 		for id := range uint64(linkwire.MaxUnlifted) {
 			w.ok(w.running().Host.Group(w.id()).Propose(t.Context(), linkwire.Change{Step: linkwire.Begin, Attempt: id + 1}.Command()))
 			w.within(time.Second, "the abort", func() bool { return w.report().Link.State == linkwire.Following })
@@ -171,8 +172,10 @@ func TestAbandonedSwitchIsAbortedAndItsLateAlarmLifted(t *testing.T) {
 }
 
 func TestDeletionDuringASwitchUnfencesTheSource(t *testing.T) {
-	switchable(t, 1, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *world) {
 		w.wantErrorWith("aborted", w.interrupt(t.Context(), crashpoint.SwitchFenced, func() {
+			_, err := w.running().Host.Admin().RestoreKeyspace(t.Context(), "copy", strings.NewReader(""), flotilla.RestoreOptions{Replace: true})
+			w.wantErrorWith("follow", err)
 			w.ok(nil, w.running().Host.Admin().DeleteKeyspace(t.Context(), "copy"))
 			time.Sleep(time.Second)
 		}))
@@ -181,7 +184,7 @@ func TestDeletionDuringASwitchUnfencesTheSource(t *testing.T) {
 }
 
 func TestFenceIsWatchedAfterTheSwitch(t *testing.T) {
-	switchable(t, 1, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *world) {
 		fence := w.wantSwitch(despiteWriters).Fence
 		time.Sleep(time.Second)
 		w.sourceAlarm(pb.AlarmRequest_DEACTIVATE, fence)
@@ -197,7 +200,7 @@ func TestFenceIsWatchedAfterTheSwitch(t *testing.T) {
 }
 
 func TestSwitchWithoutTheSourceFencesItWhenItReturns(t *testing.T) {
-	switchable(t, 1, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *world) {
 		lost := link.SwitchOptions{SourceLost: true}
 		w.wantSwitch(lost, "source")
 		w.setProxies(hang)

@@ -1,6 +1,7 @@
 package link
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -39,7 +40,7 @@ type Comparison struct {
 	// Notes tell the operator what was left out or corrected.
 	Notes []string
 	// Difference is the first one, or nil if both sides are equal.
-	Difference *Difference
+	Difference *Difference `record:"-"`
 }
 
 // Difference is something in which a keyspace differs from its source.
@@ -51,22 +52,32 @@ type Difference struct {
 	Detail string
 }
 
-var compareService = newLeaderService[CompareOptions, Comparison]("link.compare")
+// compareReply carries the difference by value, because a record has no nil pointers.
+type compareReply struct {
+	Comparison Comparison
+	Difference Difference
+}
+
+var compareService = newLeaderService[CompareOptions, compareReply]("link.compare")
 
 // Compare compares a keyspace with its source, and records the result in a link that follows. A difference is not an error.
 func (m *Manager) Compare(ctx context.Context, id flotilla.GroupID, o CompareOptions) (Comparison, error) {
-	return compareService.call(ctx, m, id, o)
+	reply, err := compareService.call(ctx, m, id, o)
+	if reply.Difference.Kind != "" {
+		reply.Comparison.Difference = &reply.Difference
+	}
+	return reply.Comparison, err
 }
 
-func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (Comparison, error) {
+func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (compareReply, error) {
 	c, err := r.compare(ctx, o)
 	switch {
 	case err == nil:
-		return c, nil
+		return compareReply{c, *cmp.Or(c.Difference, &Difference{})}, nil
 	case r.life.Err() != nil:
-		return c, conflictf("the keyspace's leader or link changed during the comparison: run it again")
+		return compareReply{}, conflictf("the keyspace's leader or link changed during the comparison: run it again")
 	}
-	return c, conflictf("the comparison has no result: %v", err)
+	return compareReply{}, conflictf("the comparison has no result: %v", err)
 }
 
 // compareProgress lets one comparison of a link run at a time, and counts its keys.

@@ -34,7 +34,7 @@ func (c *comparer) compareHashesAt(ctx context.Context, revision int64) (*Differ
 	if err := c.r.askCopy(ctx, mvccwire.OpHashKV, &pb.HashKVRequest{Revision: revision}, &ours); err != nil {
 		return nil, err
 	}
-	if obstacle, err := c.hashObstacle(ctx, revision, ours.CompactRevision); err != nil {
+	if obstacle, err := c.hashObstacle(ctx, revision, max(ours.CompactRevision, 0)); err != nil {
 		return nil, err
 	} else if obstacle != "" {
 		c.notef("the history was not hashed, because %s", obstacle)

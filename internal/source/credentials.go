@@ -1,6 +1,7 @@
 package source
 
 import (
+	"context"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -14,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"flotilla/internal/pause"
 	"flotilla/internal/secretfile"
 	"flotilla/internal/textfile"
 	"flotilla/quictransport/pki"
@@ -58,7 +60,8 @@ type credentialDir struct {
 	path string
 
 	mu           sync.Mutex
-	valid        *secrets // the last that could be read
+	valid        *secrets        // the last that could be read
+	reading      context.Context // ends when the last check of the files does
 	checked      time.Time
 	err          error
 	failingSince time.Time
@@ -68,9 +71,16 @@ type credentialDir struct {
 func (d *credentialDir) current() (*secrets, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if old := d.valid; old == nil || time.Since(d.checked) >= rereadAfter {
-		d.checked = time.Now()
-		d.mu.Unlock() // on a slow disk, the other calls go on with the old secrets
+	if old, reading := d.valid, d.reading; old != nil && reading != nil && reading.Err() == nil {
+		patience := rereadWait - time.Since(d.checked)
+		d.mu.Unlock()
+		_ = pause.For(reading, patience)
+		d.mu.Lock()
+	} else if old == nil || time.Since(d.checked) >= rereadAfter {
+		reading, done := context.WithCancel(context.Background())
+		defer done()
+		d.checked, d.reading = time.Now(), reading
+		d.mu.Unlock()
 		s, err := readSecrets(d.path, old)
 		d.mu.Lock()
 		if err == nil && (d.valid == nil || d.valid.digest != s.digest) {

@@ -29,6 +29,8 @@ const (
 
 	// rereadAfter is how long credentials are used before their files are checked again.
 	rereadAfter = 2 * time.Second
+	// rereadWait is how long other calls wait for that check. On a hung disk, they then go on with the old credentials.
+	rereadWait = 500 * time.Millisecond
 	// renewalGrace is how long the old credentials stay in use while the files are invalid, as between a new key and its certificate.
 	renewalGrace = 3 * time.Second
 	// loginPause separates logins that are unlikely to help. Each costs the source a bcrypt hash.

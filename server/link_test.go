@@ -1,0 +1,77 @@
+package server
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/ops"
+	"flotilla/internal/pause"
+	"flotilla/internal/testenv"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+// slowLinks compares for longer than any timeout, and reaches no source. It reports the end of each call.
+type slowLinks struct {
+	ops.Links
+	ended chan error
+}
+
+func (l slowLinks) Compare(ctx context.Context, _ ops.CompareRequest) (ops.Comparison, error) {
+	err := pause.For(ctx, protocol.MaxTimeout+5*time.Second)
+	l.ended <- err
+	return ops.Comparison{Keys: 7}, err
+}
+
+func (l slowLinks) Follow(context.Context, ops.FollowRequest) (ops.Followed, error) {
+	l.ended <- nil
+	return ops.Followed{}, &wire.Error{Code: wire.CodeUnreachable}
+}
+
+func (slowLinks) BeforeDelete(context.Context, string) error { return badRequest("still fenced") }
+
+func TestCommandsOfALink(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		n, links := startAuditedNode(t), slowLinks{ended: make(chan error, 1000)}
+		n.Server.cfg.Links = links
+		admin, compare := n.dial(pki.AllRights()), ops.CompareRequest{Keyspace: "a"}
+
+		if r, err := ops.Compare.Call(t.Context(), admin, compare); err != nil || r.Keys != 7 {
+			t.Fatalf("a long command: %+v, %v", r, err)
+		}
+		<-links.ended
+		wantText(t, n.newEvents(), `"keyspace compare" keyspace="a" target="" failed`)
+
+		impatient, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := ops.Compare.Call(impatient, admin, compare); !errors.Is(err, client.ErrOutcomeUnknown) || <-links.ended == nil {
+			t.Errorf("an interrupted command must end at the node too: %v", err)
+		}
+
+		follow := ops.FollowRequest{Keyspace: "a", Source: ops.Source{Endpoints: []string{"https://root:hunter2@etcd"}}}
+		if _, err := ops.Follow.Call(t.Context(), n.dial(readOnly), follow); !errors.Is(err, client.ErrAuth) {
+			t.Errorf("a reader names a source: %v", err)
+		}
+		if _, err := ops.Follow.Call(t.Context(), admin, follow); err == nil || len(links.ended) != 1 {
+			t.Errorf("a refused command ran %d times: %v", len(links.ended), err)
+		}
+		if events := n.newEvents(); strings.Contains(events, "hunter2") || !strings.Contains(events, `target="from etcd"`) {
+			t.Errorf("audited: %s", events)
+		}
+		if err := admin.DeleteKeyspace(t.Context(), "a"); !errors.Is(err, client.ErrUsage) {
+			t.Errorf("a deletion did not wait for the link: %v", err)
+		}
+	})
+}
+
+func TestOlderClientsGetNoLink(t *testing.T) {
+	st := protocol.Status{Keyspaces: []protocol.KeyspaceStatus{{Link: &protocol.KeyspaceLink{}}}}
+	if forVersion(st, protocol.VersionAccess).Keyspaces[0].Link != nil || forVersion(st, protocol.VersionCommands).Keyspaces[0].Link == nil {
+		t.Error("a link must be sent from VersionCommands on, and not before")
+	}
+}

@@ -75,7 +75,7 @@ func (r *runner) serveCompare(ctx context.Context, o CompareOptions) (compareRep
 	case err == nil:
 		return compareReply{c, *cmp.Or(c.Difference, &Difference{})}, nil
 	case r.life.Err() != nil:
-		return compareReply{}, conflictf("the keyspace's leader or link changed during the comparison: run it again")
+		return compareReply{}, errInterrupted
 	}
 	return compareReply{}, conflictf("the comparison has no result: %v", err)
 }

@@ -77,10 +77,21 @@ func TestFollowSurvivesHungMembersAndANewLeader(t *testing.T) {
 			w.put("k", fmt.Sprint(i))
 			w.awaitHealthy()
 		}
+		w.setProxies(hang)
+		compared := make(chan error, 1)
+		go func() {
+			_, err := w.links().Compare(t.Context(), w.id(), link.CompareOptions{})
+			compared <- err
+		}()
+		time.Sleep(100 * time.Millisecond)
+		old := w.Leader("copy")
+		w.ok(nil, w.Node(old).Host.Group(w.id()).TransferLeader(t.Context(), old%3+1))
+		time.Sleep(300 * time.Millisecond)
 		w.setProxies(pass)
+		w.ok(nil, <-compared)        // at the next leader
+		time.Sleep(10 * time.Second) // the copy's group falls asleep, and no client wakes it
 		leader := w.Leader("copy")
 		w.source, w.copy = w.client(leader%3+1, "default"), w.client(leader%3+1, "copy")
-		time.Sleep(10 * time.Second) // the copy's group falls asleep, and no client wakes it
 		w.Kill(leader)
 		time.Sleep(5 * time.Second)
 		last := w.put("k", "afterwards")

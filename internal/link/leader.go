@@ -16,6 +16,10 @@ import (
 // ErrNoLink says that a keyspace has no link. It comes with CodeConflict.
 var ErrNoLink = errors.New("the keyspace follows no source")
 
+// errInterrupted is what a handler returns if its runner has ended before the request had any effect. The next runner then gets the
+// request, because leaders also move in a healthy cluster, and most of all right after a copy.
+var errInterrupted = errors.New("the keyspace's leader or link has changed")
+
 var leaderCodec = record.Codec{SkipUnknown: true}
 
 // leaderService is a call from any node to the runner of a keyspace. It needs neither a replica at the caller nor group 0.
@@ -32,6 +36,8 @@ type leaderReply[R any] struct {
 	// Served is false if the node has no runner for the keyspace.
 	Served bool
 	Reply  R
+	// Interrupted stands for errInterrupted.
+	Interrupted bool
 }
 
 func newLeaderService[Q, R any](name string) leaderService[Q, R] {
@@ -49,15 +55,28 @@ func (s leaderService[Q, R]) serve(m *Manager, handle func(*runner, context.Cont
 		ctx, cancel := during(ctx, r.life)
 		defer cancel()
 		reply, err := handle(r, ctx, q.Request)
+		if errors.Is(err, errInterrupted) {
+			return leaderReply[R]{Interrupted: true}, nil
+		}
 		if flotilla.CodeOf(err) == flotilla.CodeUnreachable { // the caller would take it that the handler has not run
 			err = conflictf("%v", err)
 		}
-		return leaderReply[R]{true, reply}, err
+		return leaderReply[R]{Served: true, Reply: reply}, err
 	})
 }
 
-// call has the runner of keyspace id handle a request, at most once. It waits up to leaderPatience for there to be a runner.
+// call has the runner of keyspace id handle a request, which takes effect at most once.
 func (s leaderService[Q, R]) call(ctx context.Context, m *Manager, id flotilla.GroupID, request Q) (none R, _ error) {
+	for range maxInterruptions {
+		if reply, err := s.callOnce(ctx, m, id, request); !errors.Is(err, errInterrupted) {
+			return reply, err
+		}
+	}
+	return none, conflictf("the keyspace's leader keeps changing: see `flotilla status`, and try again")
+}
+
+// callOnce waits up to leaderPatience for there to be a runner.
+func (s leaderService[Q, R]) callOnce(ctx context.Context, m *Manager, id flotilla.GroupID, request Q) (none R, _ error) {
 	search, cancel := context.WithTimeout(ctx, leaderPatience)
 	defer cancel()
 	for delay := 2 * time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
@@ -66,13 +85,18 @@ func (s leaderService[Q, R]) call(ctx context.Context, m *Manager, id flotilla.G
 			return none, err
 		}
 		reply, err := s.service.Call(ctx, m.host, leader, leaderRequest[Q]{id, request})
+		if reply.Interrupted {
+			return none, errInterrupted
+		}
 		if reply.Served || err != nil && flotilla.CodeOf(err) != flotilla.CodeUnreachable {
 			return reply.Reply, err
 		}
 		if l, _, err := m.node.ReadLink(search, id); err == nil && l.State == linkwire.None {
 			return none, &flotilla.Error{Code: flotilla.CodeConflict, Group: id, Cause: ErrNoLink}
 		}
-		if m.host.View().IsSuspended(id) {
+		if g, _ := m.host.View().FindGroup(id); g.FormerName != "" {
+			return none, conflictf("a newer copy has replaced the keyspace: try again")
+		} else if g.Access.Suspended {
 			return none, conflictf("the keyspace is suspended, and so is its link: see `flotilla keyspace resume`")
 		}
 		if pause.For(search, delay) != nil {

@@ -71,6 +71,8 @@ const (
 
 	// leaderPatience is how long a call looks for a keyspace's runner.
 	leaderPatience = 10 * time.Second
+	// maxInterruptions is the number of runners that may end under one call.
+	maxInterruptions = 3
 	// identifyTimeout bounds the check of a new source.
 	identifyTimeout = 9 * time.Second
 	// maxObservations bounds the times that are kept for the lag.

@@ -125,6 +125,9 @@ func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result Switc
 	checks := preflight{runner: r, quiet: o.Quiet, dryRun: o.DryRun}
 	result = SwitchResult{Checks: checks.run(ctx)}
 	result.Revision, result.Leases = r.revision(), checks.leases
+	if r.life.Err() != nil {
+		return result, errInterrupted
+	}
 	if result.Refusal() != nil {
 		return result, ctx.Err()
 	}

@@ -83,6 +83,30 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	return nil
 }
 
+// discardReplaced deletes the earlier copies that a crash, or an election of group 0, has left behind.
+func (r *runner) discardReplaced(ctx context.Context) {
+	for again := true; again && pause.For(ctx, discardEvery) == nil; {
+		again = false
+		name := r.name()
+		for g := range r.m.host.View().Live() {
+			if name != "" && g.FormerName == name && g.Access.Suspended && r.discardIfCopy(ctx, g.ID) != nil {
+				again = true
+			}
+		}
+	}
+}
+
+// discardIfCopy spares a keyspace that a restore has replaced, because that may have writes of its own.
+func (r *runner) discardIfCopy(ctx context.Context, id flotilla.GroupID) error {
+	ctx, cancel := context.WithTimeout(ctx, discardEvery)
+	defer cancel()
+	l, _, err := r.m.node.ReadLink(ctx, id)
+	if err != nil || !l.Follows() || l.Successor == 0 {
+		return err
+	}
+	return r.m.host.Admin().DiscardKeyspace(ctx, id)
+}
+
 // pin chooses a member that has a quorum, and returns its revision.
 func (r *runner) pin(ctx context.Context) (*source.Client, int64, error) {
 	applied := r.revision()

@@ -1,6 +1,8 @@
 package link_test
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/link"
+	"flotilla/internal/linkwire"
 	"flotilla/mvcc"
 )
 
@@ -122,6 +125,23 @@ func TestOvertakenCopyIsReplaced(t *testing.T) {
 		if quota := w.machineOf("copy").Summary().Quota; quota != 5<<20 {
 			t.Errorf("the quota has become %d", quota)
 		}
+	})
+}
+
+func TestCopyThatACrashLeftBehindIsDeleted(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *world) {
+		w.follow(link.Options{})
+		n, old := w.running(), w.id()
+		var state bytes.Buffer
+		w.ok(nil, w.machineOf("copy").WriteState(&state))
+		w.ok(n.Host.Admin().SucceedKeyspace(t.Context(), "copy", old, &state, func(ctx context.Context, next flotilla.GroupID) error {
+			_, _, err := n.Keyspaces.ChangeLink(ctx, old, 0, linkwire.Change{Step: linkwire.Seal, Successor: uint64(next)})
+			return err
+		}))
+		if n.Host.View().NameOf(old) == "" {
+			t.Fatal("nothing was left behind")
+		}
+		w.within(20*time.Second, "the old copy is gone", func() bool { return n.Host.View().NameOf(old) == "" })
 	})
 }
 

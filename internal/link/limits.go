@@ -24,6 +24,8 @@ const (
 	// The pause after a failed copy doubles from minRecopy to maxRecopy, because each try costs the source a snapshot.
 	minRecopy = 2 * time.Second
 	maxRecopy = 10 * time.Minute
+	// discardEvery is the pause before each try to delete replaced copies that were left behind, and bounds that try.
+	discardEvery = 15 * time.Second
 	// maxSnapshots bounds the snapshots that a node fetches at once.
 	maxSnapshots = 2
 

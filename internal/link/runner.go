@@ -90,6 +90,7 @@ func (r *runner) tasks() []task {
 	return []task{
 		{"following the source", r.follow},
 		{"observing the source's writers", r.observeWriters},
+		{"deleting replaced copies", r.discardReplaced},
 		{"watching the link's settings", r.watchSettings},
 		{"watching the fence", r.watchFence},
 	}

@@ -74,7 +74,7 @@ func (r *runner) serveBarrier(ctx context.Context, _ struct{}) (barrierReply, er
 	}
 	revision, err := r.catchUp(ctx)
 	if err != nil {
-		return barrierReply{Held: heldBy(err)}, nil
+		return barrierReply{Held: r.heldBy(err)}, nil
 	}
 	return barrierReply{Revision: revision}, nil
 }

@@ -120,7 +120,7 @@ func (r *runner) awaitStream(ctx context.Context) heldError {
 	ctx, cancel := context.WithTimeout(ctx, mostHold)
 	defer cancel()
 	if _, err := r.awaitSession(ctx); err != nil {
-		return heldBy(err)
+		return r.heldBy(err)
 	}
 	if r.revision() < r.overdue.Load() {
 		return errHeldByLag
@@ -149,7 +149,7 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 	case made:
 		r.writers.noteForwarded(result.Revision)
 	}
-	return replyOf(result), nil
+	return r.replyOf(result), nil
 }
 
 // askAboutLeases forwards a keep-alive, or a question for a lease's time or for all leases.
@@ -162,13 +162,13 @@ func (r *runner) askAboutLeases(ctx context.Context, q forwardRequest) (forwardR
 		id := numberIn(q.Message, etcdfield.LeaseKeepAliveRequestID)
 		ttls, err := r.renewOwn(ctx, id)
 		if err != nil {
-			return forwardReply{Held: heldBy(err)}, nil
+			return forwardReply{Held: r.heldBy(err)}, nil
 		}
 		response = &pb.LeaseKeepAliveResponse{ID: id, TTL: ttls[0]}
 	case mvccwire.OpLeases:
 		ids, _, err := r.source.Leases(ctx)
 		if err != nil {
-			return forwardReply{Held: heldBy(err)}, nil
+			return forwardReply{Held: r.heldBy(err)}, nil
 		}
 		list := new(pb.LeaseLeasesResponse)
 		for _, id := range ids {
@@ -176,14 +176,14 @@ func (r *runner) askAboutLeases(ctx context.Context, q forwardRequest) (forwardR
 		}
 		response = list
 	default:
-		return replyOf(r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)), nil
+		return r.replyOf(r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)), nil
 	}
 	encoded, err := proto.Marshal(response)
 	return forwardReply{Response: encoded}, err
 }
 
 // replyOf returns the reply for a result whose outcome is known, or does not matter.
-func replyOf(result source.Result) forwardReply {
+func (r *runner) replyOf(result source.Result) forwardReply {
 	switch result.Outcome {
 	case source.Done:
 		return forwardReply{Revision: result.Revision, Response: withoutHeader(result.Response)}
@@ -193,17 +193,18 @@ func replyOf(result source.Result) forwardReply {
 	case source.Fenced:
 		return forwardReply{Held: errHeldByFence}
 	}
-	return forwardReply{Held: heldBy(result.Err)}
+	return forwardReply{Held: r.heldBy(result.Err)}
 }
 
 // heldBy returns what a client is told of an error of the source or of the stream.
-func heldBy(err error) heldError {
+func (r *runner) heldBy(err error) heldError {
+	s := r.verified.Load()
 	switch kind := troubleOf(err).Kind; {
 	case source.KindOf(err) == source.Corrupt:
 		return errHeldByFence
 	case kind == Restored, kind == Replaced:
 		return errHeldByDoubt
-	case kind == Unreachable, kind == Credentials:
+	case kind == Unreachable, kind == Credentials, kind != QuotaFull && (s == nil || s.life.Err() != nil):
 		return errHeldBySource
 	}
 	return errHeldByLag

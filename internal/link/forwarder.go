@@ -44,7 +44,7 @@ const (
 	errHeldByFence  = heldError("its source is fenced by the alarm CORRUPT")
 	errHeldByLag    = heldError("it has fallen behind its source")
 	errHeldByDoubt  = heldError("its source was restored or replaced")
-	errHeldBySource = heldError("its source cannot be reached, has no leader, or refuses the link's credentials")
+	errHeldBySource = heldError("it has no working connection to its source")
 )
 
 func (e heldError) Error() string {

@@ -11,6 +11,7 @@ import (
 	"flotilla/internal/level"
 	"flotilla/internal/link"
 	"flotilla/internal/linkwire"
+	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
@@ -22,6 +23,8 @@ const (
 	// barrierWait is how long a watch waits for the source's revision. After a wait in vain, none asks for barrierRest.
 	barrierWait = 2 * time.Second
 	barrierRest = 5 * time.Second
+	// copyCheck is how often a watch stream looks whether its keyspace has diverged.
+	copyCheck = 5 * time.Second
 	// forwardCopies is how many more times a request is in memory when it is forwarded: decoded, encoded again, and as a query.
 	forwardCopies = 3
 )
@@ -122,6 +125,9 @@ func (c *call) knownLink() linkwire.Link {
 	}
 	l, here := c.server.node.LocalLink(k.id)
 	if here && (l.Follows() || k.group.Condition().Serves()) {
+		if l.State == linkwire.Switched {
+			k.following.never.Store(true)
+		}
 		return l
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.ElectionTimeout)
@@ -137,20 +143,40 @@ func (c *call) knownLink() linkwire.Link {
 }
 
 // copyRefusal returns why the keyspace's copy serves not even serializable reads and watches, or nil.
-func (c *call) copyRefusal() error {
-	if l := c.knownLink(); l.State == linkwire.Copying || l.State == linkwire.Diverged {
+func copyRefusal(l linkwire.Link) error {
+	if l.State == linkwire.Copying || l.State == linkwire.Diverged {
 		return statusOf(link.Refusal(l))
 	}
 	return nil
 }
 
+// watchWhileCopyServes refuses a watch stream of a copy that gets no events, and ends the stream if the copy diverges later.
+func (c *call) watchWhileCopyServes() error {
+	l := c.knownLink()
+	if !l.Follows() {
+		return nil
+	}
+	if err := copyRefusal(l); err != nil {
+		_ = pause.For(c.ctx, c.server.cfg.ElectionTimeout/2) // clients open their streams again at once
+		return err
+	}
+	c.server.running.Go(func() {
+		if err := c.server.guard.Do(c.keyspace.id, aRequest, func() (err error) {
+			for err == nil && !c.keyspace.following.never.Load() && pause.For(c.ctx, copyCheck) == nil {
+				err = copyRefusal(c.knownLink())
+			}
+			return err
+		}); err != nil {
+			c.abort(err)
+		}
+	})
+	return nil
+}
+
 // linkHealth returns the error that the keyspace's link gives a read of keys, if any.
 func (c *call) linkHealth(stale bool) error {
-	if stale {
-		return c.copyRefusal()
-	}
-	if !c.knownLink().Follows() {
-		return nil
+	if l := c.knownLink(); stale || !l.Follows() {
+		return copyRefusal(l)
 	}
 	_, err := c.passBarrier(c.server.cfg.leaderWait())
 	return statusOf(err)

@@ -16,7 +16,6 @@ import (
 	"flotilla/internal/activity"
 	"flotilla/internal/bell"
 	"flotilla/internal/budget"
-	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
@@ -65,8 +64,7 @@ func (c *call) watch() error {
 	if c.loginError != nil {
 		return c.refuseWatches()
 	}
-	if err := c.copyRefusal(); err != nil {
-		_ = pause.For(c.ctx, c.server.cfg.ElectionTimeout/2) // clients open their streams again at once
+	if err := c.watchWhileCopyServes(); err != nil {
 		return err
 	}
 	feed, err := c.server.node.Feed(c.ctx, c.keyspace.id)

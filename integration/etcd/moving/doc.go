@@ -13,6 +13,7 @@
 //
 // The trials:
 //
+//	forwarded_test.go switches while clients use the keyspace with --forward
 //	replay_test.go    random revisions under faults at both ends
 //	troubles_test.go  a planted difference, and the troubles that status must name
 //	lost_test.go      --source-lost, and a source that returns

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs kube-apiserver on keyspaces: two control planes while nodes are killed, a move from etcd and back, and a rewind.
+# Runs kube-apiserver on keyspaces: two control planes while nodes are killed, a move from etcd and back, a live switch, and a rewind.
 #   scripts/kubernetes.sh [FLAGS OF GO TEST]
 # The first run builds kube-apiserver, which takes about ten minutes of CPU. APISERVER_BIN names a binary to use instead.
 set -euo pipefail

@@ -4,6 +4,7 @@
 #   scripts/programs.sh [short] [FLAG]...   every program once, Patroni with short timings; flags go to go test
 #   scripts/programs.sh long [FLAG]...      also Patroni with its default timings under each fault, beside the same run on etcd
 #   scripts/programs.sh --ready             only fetch the packages; fails, and says why, if the tests cannot run here
+# The long form, or FULL_TESTS=1, also moves Patroni from a running etcd to a keyspace.
 # The flag -subject=etcd runs the tests against etcd itself. A failure keeps data and logs and says where.
 # The packages are unpacked below FLOTILLA_PROGRAMS (/var/cache/flotilla-programs), not installed, so they start no service.
 set -euo pipefail
@@ -11,7 +12,7 @@ module=$(dirname "$0")/../integration/etcd
 export FLOTILLA_PROGRAMS=${FLOTILLA_PROGRAMS:-/var/cache/flotilla-programs}
 packages=(patroni python3-etcd postgresql python3-etcd3 python3-etcd3gw etcd-client etcd-server haproxy prometheus iproute2 nftables)
 
-usage() { sed -n '2,8s/^# //p' "$0"; }
+usage() { sed -n '2,9s/^# //p' "$0"; }
 cannot() {
 	echo "scripts/programs.sh: $1" >&2
 	exit 1

@@ -41,12 +41,7 @@ func (s *store) pair(r release, timings settings, avoid ...*host) (primary, repl
 	// Patroni takes a node at random and stays with it while that answers. With a password, each refused node costs it 5 s.
 	primary.refuse(avoid...)
 	replica.refuse(avoid...)
-	primary.start(s, r, timings)
-	s.w.until("pg1 is the primary", func() error { return primary.is("primary") })
-	primary.sql("create table notes as select 'first' as note")
-	replica.start(s, r, timings)
-	s.w.until("pg2 follows", func() error { return contains(s.w.log(replica.name), follows) })
-	replica.awaitNotes("first")
+	startPair(primary, replica, r, timings, s.patroniSettings())
 	for _, d := range []database{primary, replica} {
 		d.heal()
 		if n := d.watched(s); slices.Contains(avoid, n) {
@@ -54,6 +49,17 @@ func (s *store) pair(r release, timings settings, avoid ...*host) (primary, repl
 		}
 	}
 	return primary, replica
+}
+
+// startPair starts both with etcd as their section etcd3, and waits until the replica has a row from the primary.
+func startPair(primary, replica database, r release, timings, etcd settings) {
+	w := primary.w
+	primary.start(r, timings, etcd)
+	w.until("pg1 is the primary", func() error { return primary.is("primary") })
+	primary.sql("create table notes as select 'first' as note")
+	replica.start(r, timings, etcd)
+	w.until("pg2 follows", func() error { return contains(w.log(replica.name), follows) })
+	replica.awaitNotes("first")
 }
 
 // watched returns the node to which Patroni has two connections: one for its watch, and one for its requests.
@@ -70,8 +76,8 @@ func (d database) watched(s *store) (node *host) {
 	return node
 }
 
-func (d database) start(s *store, r release, timings settings) {
-	w, dir := d.w, filepath.Join(home, d.name)
+// patroniSettings returns the section etcd3 for the store's way.
+func (s *store) patroniSettings() settings {
 	etcd := settings{"protocol": s.scheme(), "hosts": s.each(func(n *host) string { return n.ip + ":2379" })}
 	if s.tls {
 		etcd["cacert"] = caFile
@@ -83,6 +89,11 @@ func (d database) start(s *store, r release, timings settings) {
 		// Debian's Patroni lists the members before it logs in, which etcd 3.7 refuses. This keeps it to the hosts above.
 		etcd["use_proxies"] = s.server == "etcd"
 	}
+	return etcd
+}
+
+func (d database) start(r release, timings, etcd settings) {
+	w, dir := d.w, filepath.Join(home, d.name)
 	config := w.write(d.name+".yml", settings{
 		"scope": "demo", "name": d.name, "etcd3": etcd,
 		"restapi":   settings{"listen": d.ip + ":8008", "connect_address": d.ip + ":8008"},

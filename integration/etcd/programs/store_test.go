@@ -40,6 +40,9 @@ const (
 	keyFile  = home + "/tenant/client.key"
 )
 
+// serverCertificates is the --etcd-cert-dir of the nodes that ask for client certificates. It is empty when they start.
+const serverCertificates = home + "/server-certificates"
+
 // A store is three nodes of flotilla or etcd with default timings, each on its own host.
 type store struct {
 	way
@@ -119,6 +122,9 @@ func (s *store) startFlotilla() {
 		args := n.on(path(s.w.T, rig.Flotilla), "serve", "--node-id", id(n), "--data", n.name, "--tls-dir", n.name+"-tls", "--groups", "1",
 			"--initial-cluster", initial, "--listen", n.ip+":7400", "--etcd-listen", n.ip+":2379")
 		switch s.way {
+		case byCertificate:
+			s.w.run("mkdir", "-p", serverCertificates)
+			args = append(args, "--etcd-cert-dir", serverCertificates)
 		case byPassword:
 			args = append(args, "--etcd-passwords")
 		case byPlainPassword:
@@ -136,9 +142,12 @@ func (s *store) startFlotilla() {
 }
 
 // admin runs a command of flotilla as the operator.
-func (s *store) admin(args ...string) {
+func (s *store) admin(args ...string) { s.w.run(s.operator(args...)...) }
+
+// operator is the command line that admin runs.
+func (s *store) operator(args ...string) []string {
 	peers := strings.Join(s.each(func(n *host) string { return n.ip + ":7400" }), ",")
-	s.w.run(slices.Concat([]string{path(s.w.T, rig.Flotilla)}, args, []string{"--endpoints", peers, "--tls-dir", "admin", "--timeout", "1m"})...)
+	return slices.Concat([]string{path(s.w.T, rig.Flotilla)}, args, []string{"--endpoints", peers, "--tls-dir", "admin", "--timeout", "1m"})
 }
 
 func (s *store) addUsers() {

@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/calls"
 	"flotilla/internal/etcdfield"
 	"flotilla/internal/highest"
+	"flotilla/internal/linkwire"
 	"flotilla/internal/pause"
 	"flotilla/internal/record"
 	"flotilla/internal/source"
@@ -93,6 +94,9 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 		return forwardReply{Held: held}, nil
 	}
 	reply, err := r.sendWrite(ctx, q)
+	if q.Op == mvccwire.OpLeaseGrant && len(reply.Response) > 0 {
+		r.copyGrant(ctx, reply.Response)
+	}
 	if memory.Count(int64(len(reply.Response))); op.changesKeys && reply.Revision > 0 {
 		// The wait only spares the calling node from polling, so the reply stands whatever becomes of it.
 		limited, cancel := context.WithTimeout(ctx, askPatience)
@@ -102,6 +106,15 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 		}
 	}
 	return reply, err
+}
+
+// copyGrant gives the copy a lease that the source has just granted. If the source were lost before the next poll, the lease would be
+// missing, or have the TTL of a placeholder and expire between two keep-alives. After a failure here, that poll copies it.
+func (r *runner) copyGrant(ctx context.Context, response []byte) {
+	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	defer cancel()
+	granted := linkwire.Lease{ID: numberIn(response, etcdfield.LeaseGrantResponseID), TTL: numberIn(response, etcdfield.LeaseGrantResponseTTL)}
+	_ = r.replayCommands(ctx, linkwire.Leases([]linkwire.Lease{granted}, nil)...)
 }
 
 // whyNotForward returns why this leader asks nothing of the source for clients, or "".

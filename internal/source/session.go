@@ -15,6 +15,10 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
+// LinkHeader marks each request as that of a link. A keyspace that forwards refuses such reads, and so cannot become a source: a fence
+// there would leave its own source taking writes.
+const LinkHeader = "flotilla-link"
+
 // session is one attempt of a call, at one member and on one connection. The errors of its methods are of type *Error.
 type session struct {
 	member  *member
@@ -83,7 +87,7 @@ func (s *session) anonymous() *session {
 
 // outgoing adds the token, and asks a member without a leader to refuse at once. It replaces any metadata of the caller.
 func (s *session) outgoing(ctx context.Context) context.Context {
-	md := metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+	md := metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader, LinkHeader, "true")
 	if s.login != nil && s.login.token != "" {
 		md.Set(rpctypes.TokenFieldNameGRPC, s.login.token)
 	}

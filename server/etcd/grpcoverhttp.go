@@ -14,7 +14,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
+
+	"flotilla/internal/source"
 )
 
 const grpcContentType = "application/grpc"
@@ -34,6 +37,9 @@ func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
 	c := s.httpCall(r)
 	c.token = cmp.Or(r.Header.Get(rpctypes.TokenFieldNameGRPC), r.Header.Get(rpctypes.TokenFieldNameSwagger))
 	c.needsLeader = r.Header.Get(rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader
+	if value := r.Header.Get(source.LinkHeader); value != "" {
+		c.ctx = metadata.NewIncomingContext(c.ctx, metadata.Pairs(source.LinkHeader, value))
+	}
 	if timeout, ok := parseGRPCTimeout(r.Header.Get("Grpc-Timeout")); ok {
 		ctx, cancel := context.WithTimeout(c.ctx, timeout)
 		defer cancel()

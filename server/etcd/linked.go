@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/link"
 	"flotilla/internal/linkwire"
 	"flotilla/internal/pause"
+	"flotilla/internal/source"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
@@ -101,8 +102,13 @@ func (c *call) readBehindSource(ctx context.Context, query []byte, ask func(quer
 		defer cancel()
 		switch mvccwire.Op(query[0]) {
 		case mvccwire.OpRange, mvccwire.OpRangeChunk, mvccwire.OpTxn:
+			if incoming(c.ctx, source.LinkHeader) != "" {
+				break
+			}
 			revision, err := f.Barrier(ctx)
-			if err != nil {
+			if errors.Is(err, mvccwire.ErrFollowing) { // the machine refuses too, but first tells a client to log in again
+				break
+			} else if err != nil {
 				return nil, err
 			}
 			return ask(linkwire.AfterBarrier(query, revision))

@@ -234,7 +234,7 @@ func TestLockIsHeldOverTheSwitch(t *testing.T) {
 }
 
 func TestHealthSaysWhetherReadsWork(t *testing.T) {
-	switchable(t, 1, func(t *testing.T, w *world) {
+	switchable(t, func(t *testing.T, w *world) {
 		w.wantErrorWith("--forward", errorOf(w.copy.Put(t.Context(), putK)))
 		w.wantErrorWith("--forward", errorOf(w.copy.Range(t.Context(), getK)))
 		w.wantErrorWith("--forward", errorOf(w.copy.keepAliveOnce(t.Context(), 1)))

@@ -156,11 +156,11 @@ func comparisonText(name string, r ops.Comparison) string {
 }
 
 // callLink runs a command about the link of a keyspace for as long as it takes, and shows its progress. work says what it does.
-func callLink[Request, Reply any](sh *shell, c connection, command ops.Command[Request, Reply], name string, q Request, work string) (Reply, error) {
+func callLink[Request, Reply any](sh *shell, c connection, op ops.Command[Request, Reply], name string, q Request, work string) (Reply, error) {
 	var showing sync.WaitGroup
 	ctx, stop := context.WithCancel(c.base)
 	showing.Go(func() { c.showLinkProgress(ctx, sh.progress(), name, work) })
-	reply, err := command.Call(c.base, c, q)
+	reply, err := op.Call(c.base, c, q)
 	stop()
 	showing.Wait()
 	if e, ok := errors.AsType[*client.Error](err); ok {

@@ -4,7 +4,7 @@
 //
 // # Files
 //
-//	commands.go  carries out the commands of internal/ops/link.go
+//	commands.go  carries out the commands, as ops.Links
 //	status.go    describes each link, and makes the findings
 //	metrics.go   the metrics
 package linkadmin

@@ -115,6 +115,9 @@ func switchUnderLoad(w *world, leases int) {
 	}
 	t.Logf("pause %v, slowest request %v; %d writes (%d forwarded, %.0f a second), %d requests, %d keep-alives", pause.Round(time.Millisecond),
 		slowest.Round(time.Millisecond), len(l.written), result.Final-l.base, float64(len(l.written))/took.Seconds(), len(l.operations), l.renewals.Load())
+	if *full && float64(len(l.written)) < 90*took.Seconds() {
+		t.Error("the clients stayed below 90 of their 100 writes a second: is the machine busy?")
+	}
 	if result.Leases != leases || *full && (pause >= time.Second || result.Final == l.base) {
 		t.Errorf("want %d leases, forwarded writes and a pause under a second: %+v", leases, result)
 	}

@@ -83,7 +83,7 @@ func measured(r link.Report) *protocol.KeyspaceLink {
 		if !slices.ContainsFunc(problems, func(f protocol.Finding) bool { return f.Code == code }) {
 			code = string(link.Stalled)
 		}
-		if code != string(link.Unreachable) && code != string(link.Credentials) { // these quote errors of the network, and never a key
+		if !slices.Contains([]link.Kind{link.Unreachable, link.Credentials, link.Replaced}, link.Kind(code)) { // these never quote a key
 			text = bundle.Redact(text)
 		}
 		if _, listed := problemOf(l, code); !listed {

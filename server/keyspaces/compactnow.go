@@ -35,6 +35,8 @@ func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64
 		}
 		if err == nil || errors.Is(err, mvccwire.ErrCompacted) { // a client may have compacted in the meantime
 			after, err = latestSummary(ctx, g)
+		} else if errors.Is(err, mvccwire.ErrFollowing) {
+			err = &flotilla.Error{Code: flotilla.CodeConflict, Group: g.ID(), Detail: "it repeats the compactions of the source that it follows: compact there"}
 		} else if refusal, refused := errors.AsType[mvccwire.Refusal](err); refused {
 			err = &flotilla.Error{Code: flotilla.CodeConflict, Group: g.ID(), Detail: refusal.Error()}
 		}

@@ -122,7 +122,9 @@ func readKeyPair(certFile, keyFile, side string, usage x509.ExtKeyUsage) (*tls.C
 		return nil, err
 	}
 	serves := func(u x509.ExtKeyUsage) bool { return u == usage || u == x509.ExtKeyUsageAny }
-	if len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !slices.ContainsFunc(leaf.ExtKeyUsage, serves) {
+	// A client certificate with restricted rights has restrictedUsage in place of clientAuth.
+	restricted := usage == x509.ExtKeyUsageClientAuth && slices.ContainsFunc(leaf.UnknownExtKeyUsage, restrictedUsage.Equal)
+	if len(leaf.ExtKeyUsage)+len(leaf.UnknownExtKeyUsage) > 0 && !restricted && !slices.ContainsFunc(leaf.ExtKeyUsage, serves) {
 		return nil, &Error{Fault: FaultWrongRole, Path: certFile, Detail: "its extended key usage lacks " + side + "Auth"}
 	}
 	cert := &tls.Certificate{PrivateKey: key, Leaf: leaf}

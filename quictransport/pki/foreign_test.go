@@ -82,3 +82,16 @@ func TestACertificateOfVersion1IsAnAuthorityOnlyIfItIsARoot(t *testing.T) {
 		t.Error("a client's certificate passes for an authority")
 	}
 }
+
+// A standby shows such a certificate to the cluster that it follows.
+func TestCertificateOfAKeyspaceLoadsAsAClientCertificate(t *testing.T) {
+	ca, _ := CreateCA("a")
+	client, _ := ca.IssueClientWithRights("a", Rights{Scope: ScopeKeyspace, Keyspace: "prod"}, time.Hour)
+	dir := t.TempDir()
+	if err := client.WriteDir(dir); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := LoadClientCertificate(filepath.Join(dir, "client.crt"), filepath.Join(dir, "client.key")); err != nil {
+		t.Error(err)
+	}
+}

@@ -9,8 +9,10 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/linkwire"
 	"flotilla/internal/pause"
 	"flotilla/internal/source"
+	"flotilla/mvcc/mvccwire"
 )
 
 // copyProgress is what a report shows of a copy.
@@ -83,28 +85,47 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	return nil
 }
 
-// discardReplaced deletes the earlier copies that a crash, or an election of group 0, has left behind.
+// discardReplaced keeps the replaced copies from piling up.
 func (r *runner) discardReplaced(ctx context.Context) {
 	for again := true; again && pause.For(ctx, discardEvery) == nil; {
-		again = false
-		name := r.name()
-		for g := range r.m.host.View().Live() {
-			if name != "" && g.FormerName == name && g.Access.Suspended && r.discardIfCopy(ctx, g.ID) != nil {
-				again = true
-			}
-		}
+		again = r.discardSurplus(ctx) != nil
 	}
 }
 
-// discardIfCopy spares a keyspace that a restore has replaced, because that may have writes of its own.
-func (r *runner) discardIfCopy(ctx context.Context, id flotilla.GroupID) error {
+// discardSurplus deletes the replaced copies that are empty, and of the others all but the oldest and the newest. Those two stay until
+// they expire, because lineage can miss a restore of the source. It spares a keyspace that a restore has replaced, which may have writes of its own.
+func (r *runner) discardSurplus(ctx context.Context) (failed error) {
 	ctx, cancel := context.WithTimeout(ctx, discardEvery)
 	defer cancel()
-	l, _, err := r.m.node.ReadLink(ctx, id)
-	if err != nil || !l.Follows() || l.Successor == 0 {
-		return err
+	var surplus, withData []flotilla.GroupID
+	name := r.name()
+	for g := range r.m.host.View().Live() {
+		if name == "" || g.FormerName != name || !g.Access.Suspended {
+			continue
+		}
+		reading, cancel := context.WithTimeout(ctx, askPatience)
+		l, _, err := r.m.node.ReadLink(reading, g.ID)
+		cancel()
+		switch {
+		case err != nil || !l.Follows() || l.Successor == 0:
+			failed = errors.Join(failed, err)
+		case l.State == linkwire.Copying:
+			surplus = append(surplus, g.ID)
+		default:
+			withData = append(withData, g.ID)
+			if !r.m.node.Retired(ctx, g.ID) { // a crash came in between, and only a retired keyspace expires
+				_, err := r.m.host.Group(g.ID).Propose(ctx, mvccwire.Retire(true))
+				failed = errors.Join(failed, err)
+			}
+		}
 	}
-	return r.m.host.Admin().DiscardKeyspace(ctx, id)
+	if len(withData) > 2 { // ids rise
+		surplus = append(surplus, withData[1:len(withData)-1]...)
+	}
+	for _, id := range surplus {
+		failed = errors.Join(failed, r.m.host.Admin().DiscardKeyspace(ctx, id))
+	}
+	return failed
 }
 
 // pin chooses a member that has a quorum, and returns its revision.

@@ -107,7 +107,8 @@ func TestOvertakenCopyIsReplaced(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *world) {
 		w.put("stays", "1")
 		w.follow(link.Options{Quota: 5 << 20})
-		for range 2 {
+		var names []string
+		for range 3 {
 			w.awaitHealthy()
 			old := w.id()
 			w.setProxies(hang)
@@ -119,16 +120,20 @@ func TestOvertakenCopyIsReplaced(t *testing.T) {
 			}
 			w.setProxies(pass)
 			w.within(20*time.Second, "a new copy", func() bool { return w.id() != old })
+			names = append(names, w.running().Host.View().NameOf(old))
 		}
 		w.awaitHealthy()
-		w.within(5*time.Second, "no replaced copy is left", func() bool { return len(w.running().Host.View().Keyspaces()) == 2 })
+		w.within(20*time.Second, "two replaced copies are left", func() bool { return len(w.running().Host.View().Keyspaces()) == 4 })
+		for _, kept := range []string{names[0], names[2]} {
+			w.ok(w.running().Host.Admin().CopyKeyspace(t.Context(), kept, "from-"+kept, 0))
+		}
 		if quota := w.machineOf("copy").Summary().Quota; quota != 5<<20 {
 			t.Errorf("the quota has become %d", quota)
 		}
 	})
 }
 
-func TestCopyThatACrashLeftBehindIsDeleted(t *testing.T) {
+func TestCopyThatACrashLeftBehindCanExpire(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, w *world) {
 		w.follow(link.Options{})
 		n, old := w.running(), w.id()
@@ -141,7 +146,7 @@ func TestCopyThatACrashLeftBehindIsDeleted(t *testing.T) {
 		if n.Host.View().NameOf(old) == "" {
 			t.Fatal("nothing was left behind")
 		}
-		w.within(20*time.Second, "the old copy is gone", func() bool { return n.Host.View().NameOf(old) == "" })
+		w.within(20*time.Second, "the old copy is retired", func() bool { return n.Keyspaces.Retired(t.Context(), old) })
 	})
 }
 

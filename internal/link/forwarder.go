@@ -23,6 +23,8 @@ const (
 	// more. So a keyspace whose source hangs leaves most of the calls between two nodes to its neighbours.
 	forwardBytes = 512 << 10
 	leastForward = 2 << 10
+	// renewalBytes is the same bound for keep-alives.
+	renewalBytes = 128 << 10
 	// maxInline is the largest request that travels in a call. The leader fetches a larger one, since only replies go in pieces.
 	maxInline = 64 << 10
 	// askPatience bounds one try of something that can be repeated. It lets the client of the source pass over one hung member.
@@ -65,15 +67,17 @@ func (e heldError) GRPCStatus() *status.Status { return status.New(codes.Unavail
 //
 // So an acknowledged write is in the copy. Every later read and watch sees it, and it survives the loss of the source.
 type Forwarder struct {
-	m       *Manager
-	group   *flotilla.Group
-	calls   *semaphore.Weighted
-	barrier *sharedBarrier
+	m     *Manager
+	group *flotilla.Group
+	calls *semaphore.Weighted
+	// renewals is what calls is for other requests, so that stalled writes let no lease expire.
+	renewals *semaphore.Weighted
+	barrier  *sharedBarrier
 }
 
 // Forwarder returns a Forwarder for the keyspace g. If g is monotonic, its serializable reads see the forwarded writes.
 func (m *Manager) Forwarder(g *flotilla.Group) *Forwarder {
-	return &Forwarder{m: m, group: g, calls: semaphore.NewWeighted(forwardBytes), barrier: newSharedBarrier()}
+	return &Forwarder{m: m, group: g, calls: semaphore.NewWeighted(forwardBytes), renewals: semaphore.NewWeighted(renewalBytes), barrier: newSharedBarrier()}
 }
 
 // Send has the source carry out a command or query whose op Forwards accepts, and returns the answer in the machine's form.
@@ -160,10 +164,14 @@ func (f *Forwarder) readLink(ctx context.Context, query []byte) (l linkwire.Link
 // askLeader has the leader send q to the source once.
 func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardReply, error) {
 	weight := int64(min(max(len(q.message), leastForward), maxInline))
-	if f.calls.Acquire(ctx, weight) != nil {
+	calls := f.calls
+	if q.op == mvccwire.OpLeaseRenew {
+		calls = f.renewals
+	}
+	if calls.Acquire(ctx, weight) != nil {
 		return forwardReply{}, rpctypes.ErrGRPCRequestTooManyRequests
 	}
-	defer f.calls.Release(weight)
+	defer calls.Release(weight)
 	request := forwardRequest{Op: q.op, Size: int64(len(q.message)), Message: q.message}
 	if len(q.message) > maxInline {
 		request.Message, request.Node, request.Ticket = nil, f.m.host.NodeID(), rand.Uint64()

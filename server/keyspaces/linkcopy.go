@@ -77,18 +77,22 @@ func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Re
 	produce := withLink(n.converted(share, snapshot, summary.Quota), kept(old), summary.Revision)
 	return n.createBy(ctx, name, share, produce, func(ctx context.Context, r io.Reader) (made flotilla.Imported, err error) {
 		if made.Group, err = n.host.Admin().SucceedKeyspace(ctx, name, g, r, seal); err == nil {
-			n.discardCopy(g)
+			n.retireCopy(g, old.State)
 		}
 		return made, err
 	})
 }
 
-// discardCopy deletes a copy that a newer one has replaced, once the nodes know of that.
-func (n *Node) discardCopy(g flotilla.GroupID) {
+// retireCopy lets a copy that a newer one has replaced expire, as after a restore. Until then it may have the only trace of keys that
+// the source has lost. The empty keyspace from before the first copy is deleted as soon as the nodes know of its successor.
+func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State) {
 	told, cancel := context.WithTimeout(n.life, swappedPatience)
 	defer cancel()
-	n.retire(told, g) // so that it expires by itself if the deletion fails
+	n.retire(told, g)
 	relay.Unconfirmed(told, n.host, n.host.View())
+	if was != linkwire.Copying {
+		return
+	}
 	ctx, cancel := context.WithTimeout(n.life, swappedPatience)
 	defer cancel()
 	if err := n.host.Admin().DiscardKeyspace(ctx, g); err != nil {

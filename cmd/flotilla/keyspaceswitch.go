@@ -116,7 +116,7 @@ func (sh *shell) printSwitch(mode string, r shownSwitch) error {
 	}
 	said := fmt.Sprintf("keyspace %s is ready to switch", r.Name)
 	if r.Switched {
-		said = fmt.Sprintf("keyspace %s has switched, and takes writes from revision %d", r.Name, r.Revision)
+		said = fmt.Sprintf("keyspace %s has switched, and is at revision %d", r.Name, r.Revision)
 	}
 	if r.PauseUS > 0 {
 		said += "; writes paused for " + meanTime(r.PauseUS, 1)

@@ -47,6 +47,8 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 		reply.Notes = []string{fmt.Sprintf("the source was fenced when it last answered, but cannot be checked now: %v", err)}
 	case o.Force:
 		reply.Notes = []string{breach.Detail, "the source is no longer watched or fenced: see that it stays shut down"}
+	case breach.Kind == Disarmed:
+		return reply, conflictf("%s; run `flotilla keyspace switch` to fence it again, or end the link all the same with --force", breach.Detail)
 	default:
 		return reply, conflictf("%s; to end the link all the same, use --force", breach.Detail)
 	}

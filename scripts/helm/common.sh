@@ -81,7 +81,7 @@ fetch() {
 client() { etcdctl --endpoints "${endpoint:-$(<"$1/endpoint")}" --cacert "$1/ca.crt" --cert "$1/tls.crt" --key "$1/tls.key" "${@:2}"; }
 
 # refused DIR succeeds if those credentials reach no keyspace. Callers also show that the cluster serves others.
-refused() { says 'does not trust|tls: (bad|unknown) certificate' client "$1" get greeting --command-timeout 3s; }
+refused() { says 'does not trust|no keyspace trusts' client "$1" get greeting --command-timeout 3s; }
 
 # namespaces NAME... creates namespaces that the function clean will delete.
 namespaces() {

@@ -9,11 +9,12 @@ differs() { fetch shop prod-etcd-client "$2" && ! cmp -s "$1/tls.crt" "$2/tls.cr
 step "ten lines give a Secret within 5 s"
 guide install
 kubectl label namespace shop helm-test=true
+{ kubectl -n shop wait secret/prod-etcd-client --for create --timeout 5m && date +%s%3N >arrived; } &
 whole 1 2 3
 began=$(date +%s%3N)
 guide keyspace
-kubectl -n shop get secret prod-etcd-client
-took=$(($(date +%s%3N) - began))
+wait $!
+took=$(($(<arrived) - began))
 echo "the Secret was there after $took ms"
 [ $took -le 5000 ]
 prod=$(field shop prod .status.keyspace)
@@ -58,6 +59,7 @@ says '^hello$' client renewed get greeting
 upgrade --set controller.validity= >/dev/null
 guest create configmap second
 eventually says '^[1-9][0-9.]*[KM]i' field shop prod .status.size
+disown $apiserver
 kill -KILL $apiserver
 
 step "a name is deleted and made again: the data stays, and the old certificate is refused"

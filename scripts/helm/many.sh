@@ -24,7 +24,8 @@ asleep() {
 	done
 }
 
-install --set "controller.limits.namespaces.shop.keyspaces=$count,controller.limits.namespaces.shop.storage=4Ti"
+# The nodes compare the replicas of each changed group once, which wakes it. That is turned off, so that any waking is the controller's.
+install --set settings.check-interval=0 --set "controller.limits.namespaces.shop.keyspaces=$count,controller.limits.namespaces.shop.storage=4Ti"
 whole 1 2 3
 namespaces shop
 fetch default flotilla-metrics metrics

@@ -98,7 +98,7 @@ clean() {
 	done
 	kubectl delete job,pod --all --grace-period 1
 	kubectl delete pvc,secret,service,configmap,serviceaccount,role,rolebinding,lease -l app.kubernetes.io/name=flotilla
-	kubectl delete secret,crd --all --timeout 2m
-	kubectl delete namespace -l helm-test --timeout 2m
+	kubectl delete secret,crd --all --timeout 5m
+	kubectl delete namespace -l helm-test --timeout 5m
 	rm -rf ~/.kube/cache
 } >/dev/null

@@ -1,0 +1,108 @@
+package moving
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// A ledger has one client at each node of both sides put new keys, and records the acknowledged puts.
+type ledger struct {
+	w      *world
+	prefix string
+	stop   func()
+
+	mu      sync.Mutex
+	entries []ledgerEntry // in the order of acknowledgement
+}
+
+type ledgerEntry struct {
+	node        *rig.Member
+	key         string
+	revision    int64
+	sent, acked time.Time
+}
+
+// startLedger returns once the source has acknowledged a put.
+func (w *world) startLedger() *ledger {
+	ctx, cancel := context.WithCancel(w.t.Context())
+	var clients sync.WaitGroup
+	l := &ledger{w: w, prefix: fmt.Sprint("ledger/", time.Now().UnixNano(), "/"), stop: func() { cancel(); clients.Wait() }}
+	w.t.Cleanup(l.stop)
+	for _, s := range []*site{w.source, w.target} {
+		for _, m := range s.Members {
+			kv := pb.NewKVClient(s.conn(m))
+			clients.Go(func() { l.write(ctx, m, kv) })
+		}
+	}
+	l.awaitWrite(w.source.Members)
+	return l
+}
+
+func (l *ledger) write(ctx context.Context, m *rig.Member, kv pb.KVClient) {
+	for i := 0; rig.Pause(ctx, 50*time.Millisecond); i++ {
+		key, sent := fmt.Sprint(l.prefix, m.Addr, "/", i), time.Now()
+		limited, cancel := context.WithTimeout(ctx, 2*time.Second)
+		r, err := kv.Put(limited, &pb.PutRequest{Key: []byte(key)})
+		if cancel(); err == nil {
+			l.mu.Lock()
+			l.entries = append(l.entries, ledgerEntry{m, key, r.Header.Revision, sent, time.Now()})
+			l.mu.Unlock()
+		}
+	}
+}
+
+// awaitWrite waits until one of the nodes acknowledges a put that is sent from now on.
+func (l *ledger) awaitWrite(nodes []*rig.Member) {
+	l.w.t.Helper()
+	now := time.Now()
+	l.w.within(rig.Patience, "a write in "+l.w.target.keyspace, func(context.Context) error {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if !slices.ContainsFunc(l.entries, func(e ledgerEntry) bool { return e.sent.After(now) && slices.Contains(nodes, e.node) }) {
+			return errors.New("none was acknowledged")
+		}
+		return nil
+	})
+}
+
+// audit stops the clients after a switch at revision final. The keyspace must have each put at its revision, and the source exactly
+// those up to final. Had both sides taken writes, one of the two would fail. outage is the longest time without an acknowledgement.
+func (l *ledger) audit(final int64) (writes int, outage time.Duration) {
+	t := l.w.t
+	t.Helper()
+	l.stop()
+	if revision := l.w.source.revision(); revision != final {
+		t.Errorf("the source is at revision %d, after a switch at %d", revision, final)
+	}
+	theirs, ours := l.stored(l.w.source), l.stored(l.w.target)
+	for i, e := range l.entries {
+		if ours[e.key] != e.revision || (theirs[e.key] == e.revision) != (e.revision <= final) {
+			t.Fatalf("%s was acknowledged at revision %d; the keyspace has it at %d, and the source at %d", e.key, e.revision, ours[e.key], theirs[e.key])
+		}
+		outage = max(outage, e.acked.Sub(l.entries[max(i-1, 0)].acked))
+	}
+	return len(l.entries), outage
+}
+
+// stored returns the revisions of the ledger's keys at a site.
+func (l *ledger) stored(s *site) map[string]int64 {
+	var r *clientv3.GetResponse
+	s.retry("the ledger's keys", func(ctx context.Context, c *clientv3.Client) (err error) {
+		r, err = c.Get(ctx, l.prefix, clientv3.WithPrefix())
+		return err
+	})
+	revisions := map[string]int64{}
+	for _, kv := range r.Kvs {
+		revisions[string(kv.Key)] = kv.ModRevision
+	}
+	return revisions
+}

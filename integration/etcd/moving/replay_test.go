@@ -74,14 +74,10 @@ type replay struct {
 
 func newReplay(t *testing.T, k kind) *replay {
 	s := setup{source: k, sourceNodes: size(1, 3), nodes: size(1, 3), defaultTimings: *full}
-	if k.server == rig.Etcd {
-		s.sourceFlags = []string{"--bcrypt-cost", "4"}
-	}
 	r := &replay{world: newWorld(t, s), written: map[string]int{}}
 	r.source.enableAuth()
-	client := r.source.client()
 	for i := range size[uint64](3, 33) {
-		r.shapers = append(r.shapers, &shaper{client: client, random: rand.New(rand.NewPCG(*seed, i))})
+		r.shapers = append(r.shapers, &shaper{random: rand.New(rand.NewPCG(*seed, i))})
 	}
 	r.own, r.shapers = r.shapers[0], r.shapers[1:]
 	return r
@@ -130,33 +126,45 @@ func (r *replay) faults() []replayFault {
 // writeAround calls event while the shapers write, and returns when they have made at least the given number of revisions.
 func (r *replay) writeAround(revisions int64, event func()) {
 	goal := r.source.revision() + revisions
+	r.writeDuring(func() {
+		event()
+		_ = r.own.client.Close() // etcd's client cannot always log in again at an etcd 3.4 that has restarted
+	})
+	r.writeDuring(func() {
+		r.within(commandLimit, "the writers", func(ctx context.Context) error {
+			got, err := r.own.client.Get(ctx, "any")
+			if err == nil && got.Header.Revision < goal {
+				err = fmt.Errorf("the source has revision %d of %d", got.Header.Revision, goal)
+			}
+			return err
+		})
+	})
+}
+
+// writeDuring gives the shapers a new client. Each writes every common shape once, and then random ones until wait has returned.
+func (r *replay) writeDuring(wait func()) {
+	r.own.client = r.source.client()
 	ctx, cancel := context.WithTimeout(r.t.Context(), commandLimit)
 	defer cancel()
 	var writing sync.WaitGroup
-	defer writing.Wait()
 	going, stop := context.WithCancel(ctx) // a request in flight is not cancelled, or it could take effect after the return
 	defer stop()
 	for _, s := range r.shapers {
+		s.client = r.own.client
 		writing.Go(func() {
-			for i := 0; rig.Pause(going, size(10*time.Millisecond, 0)); i++ {
-				next := s.draw()
-				if i < len(commonShapes) {
-					next = commonShapes[i]
-				}
-				if r.write(ctx, s, next) != nil { // requests fail during a fault, and either outcome must be replayed
+			for _, each := range commonShapes {
+				_ = r.write(ctx, s, each) // requests fail during a fault, and either outcome must be replayed
+			}
+			for rig.Pause(going, size(10*time.Millisecond, 0)) {
+				if r.write(ctx, s, s.draw()) != nil {
 					rig.Pause(going, 50*time.Millisecond)
 				}
 			}
 		})
 	}
-	event()
-	r.within(commandLimit, "the writers", func(ctx context.Context) error {
-		got, err := r.own.client.Get(ctx, "any")
-		if err == nil && got.Header.Revision < goal {
-			err = fmt.Errorf("the source has revision %d of %d", got.Header.Revision, goal)
-		}
-		return err
-	})
+	wait()
+	stop()
+	writing.Wait()
 }
 
 func (r *replay) write(ctx context.Context, by *shaper, s shape) error {

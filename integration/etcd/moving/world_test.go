@@ -62,6 +62,9 @@ func newWorld(t *testing.T, s setup) *world {
 	if s.crashpoints {
 		target.Build = rig.Crashpoints
 	}
+	if s.source.server == rig.Etcd { // the trials log in often
+		s.sourceFlags = append(s.sourceFlags, "--bcrypt-cost", "4")
+	}
 	w.source = w.addSite(s, rig.Default, rig.Options{Server: s.source.server, Build: s.source.build, Nodes: s.sourceNodes, Flags: s.sourceFlags})
 	w.target = w.addSite(s, name, target)
 	if w.source.Secure {

@@ -30,6 +30,9 @@ func (m *Manager) Finish(ctx context.Context, id flotilla.GroupID, o FinishOptio
 
 func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finishReply, _ error) {
 	l, _, err := r.m.node.ReadLink(ctx, r.id)
+	if r.life.Err() != nil {
+		return reply, errInterrupted
+	}
 	if err != nil {
 		return reply, err
 	}
@@ -39,6 +42,8 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 	}
 	var breach *Trouble
 	switch err := r.tendFence(ctx); {
+	case r.life.Err() != nil:
+		return reply, errInterrupted
 	case ctx.Err() != nil:
 		return reply, ctx.Err()
 	case err == nil:
@@ -82,7 +87,10 @@ func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 }
 
 func (r *runner) serveSettle(ctx context.Context, none struct{}) (struct{}, error) {
-	if err := r.tendFence(ctx); err != nil && r.link().Follows() {
+	switch err := r.tendFence(ctx); {
+	case r.life.Err() != nil:
+		return none, errInterrupted
+	case err != nil && r.link().Follows():
 		return none, conflictf("%v", err)
 	}
 	return none, nil

@@ -115,6 +115,8 @@ func (m *Manager) awaitOutcome(ctx context.Context, id flotilla.GroupID) (linkwi
 func (r *runner) serveSwitch(ctx context.Context, o switchRequest) (result SwitchResult, err error) {
 	l, revision, err := r.m.node.ReadLink(ctx, r.id)
 	switch {
+	case r.life.Err() != nil:
+		return result, errInterrupted
 	case err != nil:
 		return result, err
 	case l.State == linkwire.Switched:

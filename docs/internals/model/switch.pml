@@ -19,7 +19,7 @@
 #ifndef ATTEMPTS
 #define ATTEMPTS 2
 #endif
-#define WRITES 1
+#define WRITES 2
 
 #define HOLDS(property, condition) property = (condition); assert(property)
 #define BIT(a) (1 << (a))

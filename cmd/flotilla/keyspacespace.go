@@ -86,13 +86,13 @@ func withCompactCommand(space ops.Space, name string, s *cmdline.Settings) shown
 	if space.HistoryBytes == 0 {
 		return shownSpace{Space: space}
 	}
-	command := fmt.Sprintf("flotilla keyspace compact %s --revision %d", name, space.Revision)
+	command := []string{fmt.Sprintf("flotilla keyspace compact %s --revision %d", name, space.Revision)}
 	for _, flag := range []string{"endpoints", "tls-dir"} {
 		if s.Given(flag) && !s.Inherited(s.Find(flag)) {
-			command += " --" + flag + " " + escape.Word(s.Text(flag))
+			command = append(command, "--"+flag, escape.Word(s.Text(flag)))
 		}
 	}
-	return shownSpace{space, command}
+	return shownSpace{space, strings.Join(command, " ")}
 }
 
 // addFacts adds rows to the first table of keyspace show.

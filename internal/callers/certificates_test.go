@@ -2,6 +2,7 @@ package callers
 
 import (
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
@@ -19,12 +20,12 @@ func connect(serial string, lifetime, left time.Duration) Use {
 
 func wantListed(t *testing.T, c *Certificates, want string, open ...Use) {
 	t.Helper()
-	got := ""
+	var got strings.Builder
 	for _, cert := range c.Expiring(open) {
-		got += fmt.Sprintf("[%s %d %v]", cert.Serial, cert.Connections, cert.Overdue)
+		fmt.Fprintf(&got, "[%s %d %v]", cert.Serial, cert.Connections, cert.Overdue)
 	}
-	if got != want {
-		t.Errorf("listed %q, want %q", got, want)
+	if got.String() != want {
+		t.Errorf("listed %q, want %q", &got, want)
 	}
 }
 

@@ -112,14 +112,7 @@ func (m *Manager) remove(r *runner) {
 	r.calls.Wait()
 }
 
-// runnerOf returns the runner of a keyspace, or nil unless it runs here.
-func (m *Manager) runnerOf(id flotilla.GroupID) *runner {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return m.runners[id]
-}
-
-// enter is runnerOf for a call, which must end with r.calls.Done.
+// enter returns the runner of a keyspace for a call, which must end with r.calls.Done. It returns nil unless the runner is here.
 func (m *Manager) enter(id flotilla.GroupID) *runner {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -88,7 +88,7 @@ func (r *reader) localize(text string) string {
 	pairs := []string{
 		"go run ./examples/service", fmt.Sprint("service -port ", r.port), "go run ./examples/", "", "go run ./cmd/", "",
 		"/etc/flotilla", r.path("machine-1"), "/mnt/", r.path("mnt") + "/", "old-etcd:2379", r.address(oldEtcdPorts),
-		"etcd-1:2379", r.address(oldEtcdPorts), "etcd-2:2379", r.address(oldEtcdPorts+1), "etcd-3:2379", r.address(oldEtcdPorts+2),
+		"etcd-1:2379", r.address(oldEtcdPorts), "etcd-2:2379", r.address(oldEtcdPorts + 1), "etcd-3:2379", r.address(oldEtcdPorts + 2),
 		"site-a:2379", r.address(oldEtcdPorts),
 	}
 	for id := 1; id <= 9; id++ {

@@ -124,17 +124,6 @@ func (w *world) link() linkStatus {
 	return shown.Link
 }
 
-// awaitState waits until the keyspace's leader reports the state.
-func (w *world) awaitState(state string) {
-	w.t.Helper()
-	w.within(rig.Patience, "the state "+state, func(context.Context) error {
-		if link := w.link(); link.State != state || !link.Measured {
-			return fmt.Errorf("the link is %+v", link)
-		}
-		return nil
-	})
-}
-
 // awaitFinding waits until the command status lists a finding, and returns how long that took.
 func (w *world) awaitFinding(code string) time.Duration {
 	w.t.Helper()

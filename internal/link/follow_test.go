@@ -258,3 +258,15 @@ func TestFollowRefusals(t *testing.T) {
 		refused("third", link.Options{Credentials: toCopy}, "follow")
 	})
 }
+
+func TestLeasesArePolledSoonAfterAPollHadToWait(t *testing.T) {
+	simulate(t, 1, func(t *testing.T, w *world) {
+		w.ok(w.source.LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: 1, TTL: 1000}))
+		w.follow(link.Options{})
+		w.awaitHealthy()
+		w.ok(nil, w.running().Links.DelayLeases(w.id(), 20*time.Second))
+		time.Sleep(time.Second)
+		w.ok(w.source.LeaseRevoke(t.Context(), &pb.LeaseRevokeRequest{ID: 1}))
+		w.within(7*time.Second, "the lease is gone", func() bool { return w.machineOf("copy").Summary().Leases == 0 })
+	})
+}

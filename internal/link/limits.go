@@ -34,6 +34,8 @@ const (
 	// mirrorRest is how many times its own duration a poll rests, up to maxMirrorRest. So a million leases are listed less often.
 	mirrorRest    = 10
 	maxMirrorRest = 5 * time.Minute
+	// restPerLease bounds the rest after a list of leases by its length.
+	restPerLease = maxMirrorRest / 1_000_000
 	// etcd 3.4 has no Auth revision. Its users are listed every listUsersEvery, and their passwords copied every copyUsersEvery.
 	listUsersEvery = 30 * time.Second
 	copyUsersEvery = time.Hour

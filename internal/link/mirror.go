@@ -15,14 +15,19 @@ import (
 // keepMirroring polls for compactions, leases and users until ctx ends. Each has its own goroutine, because users may need a
 // snapshot. A poll that finds no change writes nothing.
 func (s *session) keepMirroring(ctx context.Context) error {
+	// A poll of leases or compactions may be slow only because it waited for the copy or the source. It must not rest for that.
+	none := func() time.Duration { return 0 }
+	byLeases := func() time.Duration { return time.Duration(s.r.machine.Summary().Leases) * restPerLease }
+	longest := func() time.Duration { return maxMirrorRest }
 	var polls errgroup.Group
-	polls.Go(func() error { return s.poll(ctx, "copying compactions", s.r.mirrorCompaction) })
-	polls.Go(func() error { return s.poll(ctx, "copying leases", s.r.mirrorLeases) })
-	polls.Go(func() error { return s.poll(ctx, "copying users", s.r.mirrorUsers) })
+	polls.Go(func() error { return s.poll(ctx, "copying compactions", s.r.mirrorCompaction, none) })
+	polls.Go(func() error { return s.poll(ctx, "copying leases", s.r.mirrorLeases, byLeases) })
+	polls.Go(func() error { return s.poll(ctx, "copying users", s.r.mirrorUsers, longest) })
 	return polls.Wait()
 }
 
-func (s *session) poll(ctx context.Context, work string, mirror func(context.Context, *source.Client) error) error {
+// poll calls mirror again and again. After a slow call it rests, for mostRest at most.
+func (s *session) poll(ctx context.Context, work string, mirror func(context.Context, *source.Client) error, mostRest func() time.Duration) error {
 	defer s.r.setTrouble(work, nil)
 	for failures := 0; ctx.Err() == nil; _ = pause.For(ctx, untilNext(mirrorEvery)) {
 		if s.r.link().State != linkwire.Following {
@@ -36,7 +41,7 @@ func (s *session) poll(ctx context.Context, work string, mirror func(context.Con
 		} else if kind := troubleOf(err).Kind; ctx.Err() == nil && (failures > 1 || kind == Credentials || kind == QuotaFull) {
 			s.r.setTrouble(work, fmt.Errorf("%s: %w", work, err))
 		}
-		if rest := mirrorRest * time.Since(began); rest > mirrorEvery {
+		if rest := min(mirrorRest*time.Since(began), mostRest()); rest > mirrorEvery {
 			_ = pause.For(ctx, min(rest, maxMirrorRest))
 		}
 	}

@@ -1,0 +1,19 @@
+package link
+
+import (
+	"time"
+
+	"flotilla"
+)
+
+// DelayLeases keeps the polls of a keyspace's leases waiting for d.
+func (m *Manager) DelayLeases(id flotilla.GroupID, d time.Duration) error {
+	r := m.enter(id)
+	defer r.calls.Done()
+	if err := r.leases.turn.Acquire(r.life, 1); err != nil {
+		return err
+	}
+	defer r.leases.turn.Release(1)
+	time.Sleep(d)
+	return nil
+}

@@ -32,7 +32,7 @@ func TestQueries(t *testing.T) {
 		w.must(err)
 		w.scrapedNode(filepath.Join(deploy, "prometheus/alerts.yaml"))
 		w.until("Prometheus has two samples of a keyspace", func() error {
-			_, err := someSeries("rate(flotilla_keyspace_revision[1m])")
+			_, err := someSeries("rate(flotilla_keyspace_revision[1m]) and on () flotilla_keyspace_link_lag_seconds")
 			return err
 		})
 		alerts, panels := w.alertQueries(), w.dashboardQueries(filepath.Join(deploy, "grafana/dashboard.json"))
@@ -47,7 +47,7 @@ func TestQueries(t *testing.T) {
 	})
 }
 
-// scrapedNode starts a node with a keyspace, and a Prometheus with these rules.
+// scrapedNode starts a node with a keyspace and its standby, and a Prometheus with these rules.
 func (w *world) scrapedNode(rules string) {
 	flotilla := path(w.T, rig.Flotilla)
 	run := func(line string) { w.run(append([]string{flotilla}, strings.Fields(line)...)...) }
@@ -56,7 +56,8 @@ func (w *world) scrapedNode(rules string) {
 	run("cert client --ca ca --out admin")
 	run("cert client --ca ca --role metrics --out metrics")
 	w.shortenAuthority()
-	w.start("node", flotilla, "serve", "--node-id", "1", "--bootstrap", "--data", "data", "--tls-dir", "tls", "--http", ownIP+":7480", "--http-tls")
+	w.start("node", flotilla, "serve", "--node-id", "1", "--bootstrap", "--data", "data", "--tls-dir", "tls", "--http", ownIP+":7480", "--http-tls",
+		"--etcd-listen", ownIP+":2379")
 	config := w.write("prometheus.yml", settings{"rule_files": []string{rules}, "scrape_configs": []settings{{
 		"job_name": "flotilla", "scheme": "https", "scrape_interval": "1s",
 		"tls_config":     settings{"ca_file": "metrics/ca.crt", "cert_file": "metrics/client.crt", "key_file": "metrics/client.key"},
@@ -65,7 +66,10 @@ func (w *world) scrapedNode(rules string) {
 	w.run("promtool", "check", "config", config)
 	w.start("prometheus", "prometheus", "--config.file", config, "--storage.tsdb.path", "prometheus", "--web.listen-address", "127.0.0.1:9090")
 	w.until("the node is ready", func() error { return contains(w.log("node"), "ready node=") })
-	run("keyspace create team-a --endpoints 127.0.0.1:7400 --tls-dir admin --timeout 1m")
+	const admin = " --endpoints 127.0.0.1:7400 --tls-dir admin --timeout 1m"
+	run("keyspace create team-a" + admin)
+	run("cert client --ca ca --keyspace team-a --out team-a")
+	run("keyspace follow standby --from https://" + ownIP + ":2379 --credentials " + home + "/team-a" + admin)
 }
 
 // shortenAuthority makes the node's copy of the authority end before its certificate. Only then is there a metric of that end.

@@ -18,7 +18,7 @@ type Report struct {
 	Name  string
 	Node  flotilla.NodeID
 	Link  linkwire.Link
-	// Copying says that a snapshot is being copied or awaited, of which CopiedBytes have arrived.
+	// Copying says that a snapshot is being copied or awaited. CopiedBytes is how much of it has arrived.
 	Copying     bool
 	CopiedBytes int64
 	// ComparedKeys is the progress of a comparison that is under way, or 0.

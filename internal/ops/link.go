@@ -29,7 +29,7 @@ var (
 	Finish = NewCommand[FinishRequest, Finished](Op{
 		Name: "keyspace finish", Action: "finish", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
 	})
-	// ShowLink may name a key. Whoever may ask for it may also export the keyspace.
+	// ShowLink may name a key. That reveals nothing new, because every role that may call it may also export the keyspace.
 	ShowLink = NewCommand[EntryRequest, Link](Op{
 		Name: "keyspace link", Action: "read the link", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet,
 	})

@@ -202,7 +202,7 @@ func isRetention(value string) bool {
 	return err == nil && !kept.IsOff()
 }
 
-// replicas returns how many copies a keyspace has under some settings, of which later ones override earlier ones.
+// replicas returns how many copies a keyspace has under the given settings. Later settings override earlier ones.
 // A value that is not a number counts as unset: it either inherits, or is refused before it takes effect.
 func (p *pass) replicas(layers ...map[string]string) int64 {
 	settings := map[string]string{}

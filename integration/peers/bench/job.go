@@ -29,6 +29,9 @@ type settings struct {
 // limit bounds a start, and each shape.
 func (s *settings) limit() time.Duration { return s.Patience + s.Rest + max(s.Idle, 3*s.Time) }
 
+// warming is how long a load runs before it is measured.
+func (s *settings) warming() time.Duration { return min(s.Time/5, time.Second) }
+
 // job is the life of one cluster.
 type job struct {
 	settings
@@ -99,7 +102,7 @@ func (j *job) measure(s shape) (sample, error) {
 		time.Sleep(j.Rest - time.Since(j.used))
 	} else if !j.warm {
 		j.warm = true
-		if err := drive(ctx, j.clients(warmUp), j.Time, (*client).write); err != nil {
+		if err := drive(ctx, j.clients(warmUp), j.warming(), (*client).write); err != nil {
 			return nil, err
 		}
 	}

@@ -28,18 +28,23 @@ const (
 	tail   = "p99 ms"
 )
 
+// keptLatencies bounds the latencies that the clients of a load keep together. They share a heap with the nodes, and millions of
+// them would make the nodes' garbage collections rarer than they really are.
+const keptLatencies = 1 << 16
+
 // client owns one key and has one request under way at a time.
 type client struct {
 	cluster     system.Cluster
 	node, group int
 	key         uint64
 	last        []byte    // the last acknowledged command
-	took        []float64 // milliseconds
+	took        []float64 // milliseconds, of a random sample of the requests; its capacity is the size of that sample
+	requests    int
 	retries     int
 }
 
 func (j *job) client(s shape, n int) *client {
-	c := &client{cluster: j.cluster, key: uint64(n), group: n % s.Busy}
+	c := &client{cluster: j.cluster, key: uint64(n), group: n % s.Busy, took: make([]float64, 0, max(2, keptLatencies/s.Clients))}
 	if c.node = j.leaders[c.group]; s.Kind == kindFollower {
 		c.node = (c.node + 1) % system.Nodes
 	}
@@ -84,8 +89,18 @@ func (c *client) timed(ctx context.Context, request func() error) error {
 			return err
 		}
 	}
-	c.took = append(c.took, 1000*time.Since(began).Seconds())
+	c.record(1000 * time.Since(began).Seconds())
 	return nil
+}
+
+// record counts a request. Each has the same chance to be in c.took at the end (reservoir sampling).
+func (c *client) record(ms float64) {
+	c.requests++
+	if len(c.took) < cap(c.took) {
+		c.took = append(c.took, ms)
+	} else if i := rand.IntN(c.requests); i < len(c.took) {
+		c.took[i] = ms
+	}
 }
 
 // drive has all clients repeat op for d, each at least once.
@@ -93,7 +108,7 @@ func drive(ctx context.Context, clients []*client, d time.Duration, op func(*cli
 	all, ctx := errgroup.WithContext(ctx)
 	began := time.Now()
 	for _, c := range clients {
-		c.took, c.retries = c.took[:0], 0
+		c.took, c.requests, c.retries = c.took[:0], 0, 0
 		all.Go(func() error {
 			ctx, cancel := context.WithCancel(ctx) // clients that shared a context would contend for its locks
 			defer cancel()
@@ -116,7 +131,7 @@ func (j *job) load(ctx context.Context, s shape) (sample, error) {
 		}
 		op = (*client).read
 	}
-	if err := drive(ctx, clients, j.Time/5, op); err != nil {
+	if err := drive(ctx, clients, j.warming(), op); err != nil {
 		return nil, err
 	}
 	var err error
@@ -125,12 +140,13 @@ func (j *job) load(ctx context.Context, s shape) (sample, error) {
 		return nil, err
 	}
 	var took []float64
+	var ops float64
 	result := sample{}
 	for _, c := range clients {
 		took = append(took, c.took...)
+		ops += float64(c.requests)
 		result["retries"] += float64(c.retries)
 	}
-	ops := float64(len(took))
 	result[rate], result[median], result[tail] = ops/seconds, quantile(took, 0.5), quantile(took, 0.99)
 	for name, n := range costs {
 		result[name] = n / ops

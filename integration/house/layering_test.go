@@ -91,6 +91,7 @@ var storeys = map[string]int{
 	"internal/retention":       2,
 	"internal/callers":         2,
 	"internal/source":          2,
+	"internal/workload":        2,
 	"internal/revocation":      2,
 	"internal/calls/callstest": 2,
 	"catalog/birth":            2,

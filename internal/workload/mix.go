@@ -1,0 +1,115 @@
+package workload
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+)
+
+// Kind is a kind of request.
+type Kind uint8
+
+// All reads are linearizable. Update, Create and Delete are the transactions of a Kubernetes API server.
+const (
+	Put      Kind = iota // overwrites a stored key
+	Get                  // reads a stored key
+	Update               // overwrites a stored key if its revision is the known one, and else reads it and tries again
+	Create               // writes a new key if it does not exist
+	Delete               // removes the oldest key that Create made; if there is none, a Create is sent in its place
+	List                 // reads a resource in pages, all at one revision
+	Count                // counts the keys of a resource
+	Grant                // grants a lease, which gets no keys and expires
+	Progress             // asks a stream of watches for its revision; it is not timed, because a server need not answer
+	Status               // asks for the status of the member
+	Compact              // discards the history of all keys of the tenant, up to its revision at the Compact before
+	kinds
+)
+
+var kindNames = [kinds]string{"put", "get", "update", "create", "delete", "list", "count", "grant", "progress", "status", "compact"}
+
+func (k Kind) String() string { return kindNames[k] }
+
+// Request is one line of a Mix. Several lines may have the same kind.
+type Request struct {
+	Kind Kind
+	// Rate is the number of requests per second and tenant. At full speed, only the proportions of the rates matter.
+	Rate float64
+	// Bytes is the size of the value of a Put, an Update or a Create. Zero means Mix.ValueBytes.
+	Bytes int
+	// Page is the number of keys in a page of a List. Zero means 500.
+	Page int
+	// KeysOnly leaves the values out of a List.
+	KeysOnly bool
+	// TTL is the life of the lease of a Grant. Zero means 15 s.
+	TTL time.Duration
+}
+
+// Mix is what one tenant holds and sends.
+type Mix struct {
+	// Connections is how many the caller should open for each tenant. They take the requests and the watches in turn.
+	Connections int
+	// Resources is the number of prefixes among which the keys are divided evenly. Zero means one for each watch, and at least one.
+	Resources int
+	// Watches take the resources in turn, and ask for previous values. Those of one connection share a stream.
+	Watches int
+	// Keys are stored before the first request, with values of ValueBytes. All values are random, so they do not compress.
+	Keys, ValueBytes int
+	// Requests may be empty in a paced load, whose tenants then rest.
+	Requests []Request
+}
+
+// Rate returns the number of requests per second and tenant.
+func (m Mix) Rate() (sum float64) {
+	for _, r := range m.Requests {
+		sum += r.Rate
+	}
+	return sum
+}
+
+// AtRate returns the mix with the same proportions and that many requests per second and tenant.
+func (m Mix) AtRate(rate float64) Mix {
+	factor := rate / m.Rate()
+	m.Requests = slices.Clone(m.Requests)
+	for i := range m.Requests {
+		m.Requests[i].Rate = max(m.Requests[i].Rate*factor, minRate)
+	}
+	return m
+}
+
+// Without returns the mix without the requests of one kind.
+func (m Mix) Without(kind Kind) Mix {
+	m.Requests = slices.DeleteFunc(slices.Clone(m.Requests), func(r Request) bool { return r.Kind == kind })
+	return m
+}
+
+// Validate reports all faults of the mix.
+func (m Mix) Validate() error {
+	var faults []error
+	if min(m.Connections, m.Resources, m.Watches, m.Keys, m.ValueBytes) < 0 {
+		faults = append(faults, errors.New("a number of the mix is negative"))
+	}
+	for _, r := range m.Requests {
+		switch {
+		case r.Kind >= kinds:
+			faults = append(faults, fmt.Errorf("there is no request of kind %d", r.Kind))
+		case !(r.Rate >= minRate && r.Rate <= maxRate) || r.Bytes < 0 || r.Page < 0 || r.TTL < 0:
+			faults = append(faults, fmt.Errorf("a number is out of range in %+v", r))
+		case m.Keys == 0 && (r.Kind == Put || r.Kind == Get || r.Kind == Update):
+			faults = append(faults, fmt.Errorf("%s needs stored keys", r.Kind))
+		case m.Watches == 0 && r.Kind == Progress:
+			faults = append(faults, fmt.Errorf("%s needs a watch", r.Kind))
+		}
+	}
+	return errors.Join(faults...)
+}
+
+// pick returns the line in which x falls if the rates are laid end to end.
+func (m Mix) pick(x float64) *Request {
+	for i := range m.Requests {
+		if x -= m.Requests[i].Rate; x < 0 {
+			return &m.Requests[i]
+		}
+	}
+	return &m.Requests[0] // only by rounding
+}

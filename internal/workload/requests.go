@@ -1,0 +1,181 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"math"
+	"math/rand/v2"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+)
+
+var anySize = []grpc.CallOption{grpc.MaxCallRecvMsgSize(math.MaxInt32)}
+
+// call calls a method of a generated client, such as pb.KVClient.Put, over the tenant's next connection.
+func call[C, Q, R any](
+	ctx context.Context, t *tenant, stub func(Conn) C, method func(C, context.Context, Q, ...grpc.CallOption) (R, error), request Q,
+) (R, error) {
+	ctx, cancel := context.WithTimeout(ctx, t.load.cfg.Timeout)
+	defer cancel()
+	return method(stub(t.Conns[t.calls.Add(1)%int64(len(t.Conns))]), ctx, request, anySize...)
+}
+
+// send makes one request, and returns the kind that it turned out to be.
+func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
+	size := cmp.Or(r.Bytes, t.mix.ValueBytes)
+	switch r.Kind {
+	case Put:
+		err = t.write(ctx, Put, rand.IntN(t.mix.Keys), size)
+	case Get:
+		err = t.get(ctx, rand.IntN(t.mix.Keys))
+	case Update:
+		// A prime stride scatters the updates, and comes back to a key only after all others. So conflicts are rare.
+		keys := int64(t.mix.Keys)
+		err = t.write(ctx, Update, int(t.updates.Add(1)%keys*2654435761%keys), size)
+	case Delete:
+		if n, ok := t.takeDeletable(); ok {
+			return Delete, t.write(ctx, Delete, n, 0)
+		}
+		fallthrough
+	case Create:
+		return Create, t.write(ctx, Create, t.mix.Keys+int(t.creates.Add(1))-1, size)
+	case List:
+		from, to := t.bounds(rand.IntN(t.mix.Resources))
+		first := &pb.RangeRequest{Key: from, RangeEnd: to, Limit: int64(cmp.Or(r.Page, defaultPage)), KeysOnly: r.KeysOnly}
+		err = t.list(ctx, first)
+	case Count:
+		from, to := t.bounds(rand.IntN(t.mix.Resources))
+		_, err = t.read(ctx, &pb.RangeRequest{Key: from, RangeEnd: to, CountOnly: true})
+	case Grant:
+		_, err = call(ctx, t, pb.NewLeaseClient, pb.LeaseClient.LeaseGrant, &pb.LeaseGrantRequest{TTL: int64(cmp.Or(r.TTL, defaultTTL).Seconds())})
+	case Progress:
+		err = t.streams[rand.IntN(len(t.streams))].requestProgress()
+	case Status:
+		_, err = call(ctx, t, pb.NewMaintenanceClient, pb.MaintenanceClient.Status, &pb.StatusRequest{})
+	case Compact:
+		err = t.compact(ctx)
+	}
+	return r.Kind, err
+}
+
+// write changes key n, and notes the outcome.
+func (t *tenant) write(ctx context.Context, kind Kind, n, size int) error {
+	if err := t.spend(1, size); err != nil {
+		return err
+	}
+	key, value, before := t.key(n), t.value(size), t.known(n).revision
+	revision, err := t.change(ctx, kind, key, value, before)
+	if err == nil && revision <= before {
+		err = t.wrong("%s was written at revision %d after revision %d", key, revision, before)
+	}
+	if err != nil {
+		t.doubt(n)
+		return err
+	}
+	t.acknowledge(kind, n, versionOf(key, value, revision))
+	return nil
+}
+
+// change sends a write to a key whose revision is thought to be expected, and returns the new revision.
+func (t *tenant) change(ctx context.Context, kind Kind, key, value []byte, expected int64) (int64, error) {
+	if kind == Put {
+		r, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Put, &pb.PutRequest{Key: key, Value: value})
+		return r.GetHeader().GetRevision(), err
+	}
+	for {
+		r, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Txn, guarded(kind, key, value, expected))
+		if err != nil || r.Succeeded {
+			return r.GetHeader().GetRevision(), err
+		}
+		var found []*mvccpb.KeyValue
+		if len(r.Responses) == 1 {
+			found = r.Responses[0].GetResponseRange().GetKvs()
+		}
+		if kind != Update || len(found) != 1 || found[0].ModRevision <= expected {
+			return 0, t.wrong("the %s of %s did not find it at revision %d", kind, key, expected)
+		}
+		expected = found[0].ModRevision
+	}
+}
+
+// guarded returns the transaction with which Kubernetes updates, creates or deletes an object.
+func guarded(kind Kind, key, value []byte, expected int64) *pb.TxnRequest {
+	txn := &pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: expected}}},
+		Success: []*pb.RequestOp{putOp(key, value)},
+	}
+	if kind == Delete {
+		txn.Success[0].Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}
+	}
+	if kind != Create {
+		txn.Failure = []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}}
+	}
+	return txn
+}
+
+func putOp(key, value []byte) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value}}}
+}
+
+func (t *tenant) read(ctx context.Context, request *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return call(ctx, t, pb.NewKVClient, pb.KVClient.Range, request)
+}
+
+func (t *tenant) get(ctx context.Context, n int) error {
+	before := t.known(n)
+	r, err := t.read(ctx, &pb.RangeRequest{Key: t.key(n)})
+	if err != nil {
+		return err
+	}
+	if len(r.Kvs) != 1 {
+		return t.wrong("%s is missing", t.key(n))
+	}
+	return t.checkNotBefore(r.Kvs[0], before)
+}
+
+// list reads all pages at the revision of the first, and holds their keys against its count.
+func (t *tenant) list(ctx context.Context, request *pb.RangeRequest) error {
+	var counted, listed int64
+	err := t.pages(ctx, request, func(page *pb.RangeResponse) error {
+		if request.Revision == 0 {
+			request.Revision, counted = page.GetHeader().GetRevision(), page.Count
+		}
+		listed += int64(len(page.Kvs))
+		return nil
+	})
+	if err == nil && listed != counted {
+		return t.wrong("a list at revision %d has %d keys and a count of %d", request.Revision, listed, counted)
+	}
+	return err
+}
+
+// pages moves request through its range.
+func (t *tenant) pages(ctx context.Context, request *pb.RangeRequest, visit func(*pb.RangeResponse) error) error {
+	for {
+		page, err := t.read(ctx, request)
+		if err == nil {
+			err = visit(page)
+		}
+		if err != nil || !page.More || len(page.Kvs) == 0 {
+			return err
+		}
+		request.Key = append(slices.Clip(page.Kvs[len(page.Kvs)-1].Key), 0)
+	}
+}
+
+func (t *tenant) compact(ctx context.Context) error {
+	t.mu.Lock()
+	revision := t.compactAt
+	t.compactAt = t.revision
+	t.mu.Unlock()
+	_, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Compact, &pb.CompactionRequest{Revision: revision})
+	if errors.Is(rpctypes.Error(err), rpctypes.ErrCompacted) {
+		return nil // nothing was written since, or the server compacts by itself
+	}
+	return err
+}

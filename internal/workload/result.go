@@ -1,0 +1,96 @@
+package workload
+
+import (
+	"maps"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// Result is what one call of Play measured. Latencies are those of the requests that succeeded. In a paced load they begin when the
+// request was due, so a server that stalls is charged for every request that had to wait.
+type Result struct {
+	// Took lasts until the last answer.
+	Took time.Duration
+	// All is of the requests of every kind but Progress, and Writes of Put, Update, Create and Delete.
+	All, Writes Latency
+	// Kinds has the kinds that were sent.
+	Kinds map[Kind]Latency
+	// Events lasts from sending a write until a watch has its event. Deletions and values of less than 8 bytes are not timed.
+	Events Latency
+	// Failed counts the requests that failed and the streams of watches that broke. Causes divides them by the text of the error.
+	Failed int64
+	Causes map[string]int64
+
+	// The rest is zero unless the load is paced.
+
+	// Due counts the requests of the schedule. Missed are those that were never sent, because too many waited before them.
+	Due, Missed int64
+	// Lateness is how late the generator noticed that a request was due. This part of the latencies is not the servers' doing.
+	Lateness Latency
+	// Saturated says that the answers did not keep up with the schedule. The latencies then grow with the length of the run.
+	Saturated bool
+}
+
+// Rate returns the successful requests per second.
+func (r Result) Rate() float64 { return float64(r.All.Count) / max(r.Took, 1).Seconds() }
+
+// tally has the counters of one call of Play. It is safe for concurrent use.
+type tally struct {
+	all, writes, events, lateness histogram
+	kinds                         [kinds]histogram
+	succeeded, failed             atomic.Int64
+
+	mu     sync.Mutex
+	causes map[string]int64
+}
+
+func newTally() *tally { return &tally{causes: map[string]int64{}} }
+
+func (t *tally) succeed(kind Kind, took time.Duration) {
+	switch kind {
+	case Progress:
+		t.kinds[kind].add(0)
+		return
+	case Put, Update, Create, Delete:
+		t.writes.add(took)
+	}
+	t.kinds[kind].add(took)
+	t.all.add(took)
+	t.succeeded.Add(1)
+}
+
+func (t *tally) fail(cause string) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.causes[cause] == 0 && len(t.causes) >= maxCauses {
+		cause = "other causes"
+	}
+	t.causes[cause]++
+	t.failed.Add(1)
+}
+
+func causeOf(err error) string {
+	if status.Code(err) == codes.DeadlineExceeded {
+		return "no answer within the timeout" // gRPC has several texts for it
+	}
+	return status.Convert(err).Message()
+}
+
+func (t *tally) result(took time.Duration) Result {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	r := Result{
+		Took: took, All: t.all.latency(), Writes: t.writes.latency(), Kinds: map[Kind]Latency{}, Events: t.events.latency(),
+		Failed: t.failed.Load(), Causes: maps.Clone(t.causes), Lateness: t.lateness.latency(),
+	}
+	for kind := range kinds {
+		if l := t.kinds[kind].latency(); l.Count > 0 {
+			r.Kinds[kind] = l
+		}
+	}
+	return r
+}

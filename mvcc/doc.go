@@ -23,7 +23,7 @@
 //     Opening the file takes the newer header whose checksum is right, so a commit that was cut off counts entirely or not at all
 //     (mvcc/internal/tree/file.go).
 //  2. The changes that were only in memory are gone. Tick flushes a change after 30 to 90 seconds, or sooner once the keyspace has
-//     Options.FlushBytes of them. While the disk is full, they stay in memory for longer.
+//     one to six times Options.FlushBytes of them (flushsize.go). While the disk is full, they stay in memory for longer.
 //  3. A first file, a rewrite and a restored snapshot are built as GROUP.tree.new, which is renamed only after its commit. So the
 //     old file stays whole until the new one is. Machine.load (load.go) removes a .new file that a crash has left.
 //  4. The node applies the log again, from the index that Machine.Applied reports. The log reaches back that far, because it is
@@ -92,6 +92,7 @@
 //
 //	tick.go         Tick: when a machine flushes, sweeps, rewrites and closes its file
 //	flush.go        writing changes to the file; installing a new file
+//	flushsize.go    how many changes a machine gathers for a flush
 //	load.go         opening the file when a machine is made
 //	rewrite.go      copying a file that is mostly garbage
 //	cramped.go      freeing room on a disk that is nearly full

@@ -53,13 +53,16 @@ func (m *Machine) unnamed() bool {
 
 func (m *Machine) fileSealed() error {
 	return m.withFile(func(d *draft) error {
+		garbage := d.data.Stored.Garbage()
 		if err := m.commit(d.data.Stored, d.data.Sealed, *m.sealed, d.sweep); err != nil {
 			return err
 		}
 		crashpoint.Here(crashpoint.FlushCommitted)
 		m.sealed, m.plan.flush = nil, 0
 		m.oweSweep(d.data.Sealed.Bytes)
-		return m.revise(func(v *view) { v.data.Sealed = tree.Layer{} })
+		err := m.revise(func(v *view) { v.data.Sealed = tree.Layer{} })
+		m.learnFromFlush(d.data.Sealed.Bytes, m.view.Load().data.Stored.Garbage()-garbage)
+		return err
 	})
 }
 

@@ -3,6 +3,7 @@ package mvcc
 import (
 	"errors"
 	"io/fs"
+	"math"
 	"syscall"
 
 	"flotilla/internal/guard"
@@ -49,6 +50,7 @@ func (m *Machine) load() error {
 		v.name, m.nameless = own, true
 	}
 	m.view.Store(v)
+	m.expectGarbage(math.Inf(1)) // so that applying the log again waits for no flush
 	m.active = m.unflushed() || m.wasteful() || !m.view.Load().sweep.reached(m.stored.Compacted)
 	s.setDoubt(m.group, nil)
 	return nil

@@ -44,6 +44,7 @@ type Machine struct {
 	// Read without a lock.
 	view     atomic.Pointer[view]                // replaced only under mu
 	progress atomic.Uint64                       // see Progress
+	gather   atomic.Int64                        // see flushBytes
 	attached atomic.Pointer[func() (end func())] // what Attach was given
 	lastRead atomic.Pointer[readable]
 

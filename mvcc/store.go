@@ -32,7 +32,9 @@ const (
 	reserveBytes = 48 << 20
 	// cacheBytes bounds the cached nodes of all files. It holds the latest versions of two million short keys.
 	cacheBytes = 128 << 20
-	// maxFlushBytes keeps a layer, which may grow to eight times Options.FlushBytes, within the 16 GiB that it can address.
+	// largeFileShare is the size of a file, in Options.FlushBytes, from which small leaves spare enough writing to be worth their reads.
+	largeFileShare = 8
+	// maxFlushBytes keeps a layer, which may grow to 13 times Options.FlushBytes, within the 16 GiB that it can address.
 	maxFlushBytes = 1 << 30
 )
 
@@ -50,7 +52,7 @@ type Options struct {
 	// Package server/keyspaces derives its budget from it, and finds it out if it is 0.
 	Memory int64
 	// FlushBytes is how much a keyspace changes before the next Tick writes it, and the size of a slice of other work. Default: 8 MiB.
-	// More than 1 GiB counts as 1 GiB.
+	// A keyspace whose writes are scattered over many keys gathers up to six times as much. More than 1 GiB counts as 1 GiB.
 	FlushBytes int64
 	// MaxDirtyBytes is how much all keyspaces may have changed in memory before writes wait for the disk. Default: 256 MiB.
 	MaxDirtyBytes int64
@@ -122,6 +124,8 @@ func Open(dir string, o Options) (*Store, error) {
 	s.pool.Hot = func(key []byte) bool { // every write reads these tables
 		return key[0] == tableKeys || key[0] == tableUsers || key[0] == tableIntervals
 	}
+	s.pool.LargeFile = largeFileShare * o.FlushBytes
+	s.pool.Scattered = func(key []byte) bool { return key[0] != tableRecords }
 	if s.syncDir = atomicfile.SyncDir; o.NoSync {
 		s.pool.Sync, s.syncDir = func(*os.File) error { return nil }, func(string) error { return nil }
 	}

@@ -18,7 +18,8 @@ const (
 
 	// choresPerTick bounds the machines that write in one Tick without need of memory, so that the log keeps its share of the disk.
 	choresPerTick = 16
-	// overfullShare is how many times Options.FlushBytes a machine may hold before Apply waits for the disk.
+	// overfullShare is how many times Options.FlushBytes a machine may hold before Apply waits for the disk. A machine that gathers
+	// more for a flush (flushsize.go) may hold as much more.
 	overfullShare = 4
 )
 
@@ -57,7 +58,7 @@ func (s *Store) Tick() {
 		defer m.filing.Unlock()
 		if m.contain(upkeep, func() error {
 			dirty := m.view.Load().dirty()
-			urgent := dirty >= s.options.FlushBytes || dirty >= average && s.dirty.Load() > s.options.MaxDirtyBytes/2
+			urgent := m.gathered() || dirty >= average && s.dirty.Load() > s.options.MaxDirtyBytes/2
 			if m.schedule(now, urgent) && (urgent || len(served) < choresPerTick && !m.paused()) && m.failure() == nil {
 				m.doChores(now)
 				served, leaves = append(served, m), true
@@ -83,7 +84,7 @@ func (m *Machine) paused() bool {
 // node has twice its limit.
 func (m *Machine) overfull() bool {
 	o, own, all := &m.store.options, m.view.Load().dirty(), m.store.dirty.Load()
-	return own >= overfullShare*o.FlushBytes || all > o.MaxDirtyBytes && own >= o.FlushBytes/8 || all > 2*o.MaxDirtyBytes
+	return own >= m.flushBytes()+(overfullShare-1)*o.FlushBytes || all > o.MaxDirtyBytes && own >= o.FlushBytes/8 || all > 2*o.MaxDirtyBytes
 }
 
 func (m *Machine) relieve() error {

@@ -16,7 +16,7 @@ import (
 const (
 	// Entry is about the bytes that an entry of any table takes, beside the tenant's key and value.
 	Entry = 36
-	// Leaf is the usual size of a node of the file. A change of one entry writes at least that.
+	// Leaf is the usual size of a node of the file. A change of one entry writes about that.
 	Leaf = 3 << 10
 	// maxHistoryKey is the longest key that the history spells out.
 	maxHistoryKey = 128

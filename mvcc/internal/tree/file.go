@@ -290,7 +290,7 @@ func (f *File) fetch(r ref, buffer *window) (n node, err error) {
 		if n, err = buffer.read(f.fd, r); err == nil && checksum(n) == r.sum {
 			return n, nil
 		}
-		buffer.data = buffer.data[:0]
+		buffer.empty()
 	}
 	return nil, f.readError(r, cmp.Or(err, errChecksum))
 }

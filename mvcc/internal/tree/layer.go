@@ -44,16 +44,22 @@ func (l Layer) rebuilt() (own Layer) {
 	return own
 }
 
+// Keys returns how many keys were set in l and its copies.
+func (l Layer) Keys() (n int) {
+	if l.memory != nil {
+		for _, t := range l.memory.tablesFrom(nil) {
+			n += int(t.count.Load())
+		}
+	}
+	return n
+}
+
 // Changes returns the layer's content for Merge.
 func (l Layer) Changes() []Entry {
 	if l.memory == nil {
 		return nil
 	}
-	items := 0
-	for _, t := range l.memory.tablesFrom(nil) {
-		items += int(t.count.Load())
-	}
-	changes := make([]Entry, 0, items)
+	changes := make([]Entry, 0, l.Keys())
 	for c := l.seek(nil, nil); c.valid; c.next() {
 		changes = append(changes, c.Entry)
 	}

@@ -14,6 +14,12 @@ const (
 	// maxPending is the size from which the entries of a level are cut. Half a node is then left over, so that an insertion into a
 	// full node leaves no tiny one.
 	maxPending = nodeBytes * 3 / 2
+
+	// smallLeafBytes is the size of the leaves that replace one with up to fewChanges. Below it, the branches cost what the leaves save.
+	smallLeafBytes = 512
+	fewChanges     = 8
+	// minLeafEntries keeps small leaves of long keys from doubling the index, since a branch repeats the first key of each.
+	minLeafEntries = 8
 )
 
 var builders = sync.Pool{New: func() any { return &builder{out: make([]byte, 0, writeBytes+4*nodeBytes)} }}
@@ -40,6 +46,7 @@ func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 			b.add(0, Entry{key, value})
 		} else { // this leaves the right edge of the tree pending
 			b.mergeRoot(v.root, []Entry{{key, value}})
+			b.leaf = nodeBytes
 		}
 		if begun = true; b.err != nil {
 			break
@@ -53,7 +60,7 @@ func (v Version) Append(entries iter.Seq2[[]byte, []byte]) (Version, error) {
 
 func (v Version) newBuilder() *builder {
 	b := builders.Get().(*builder)
-	b.file, b.at, b.live = v.File, v.File.next(), v.Live
+	b.file, b.at, b.live, b.leaf = v.File, v.File.next(), v.Live, nodeBytes
 	return b
 }
 
@@ -84,6 +91,7 @@ type builder struct {
 	height int    // the number of levels that have had an entry
 	out    []byte // nodes that are not written yet
 	at     int64  // where out goes
+	leaf   int    // the size at which leaves are cut for now
 	live   int64
 	err    error
 }
@@ -107,7 +115,8 @@ func (b *builder) release() {
 	size := cap(b.out)
 	for _, l := range b.levels {
 		size += cap(l.pending.data) + cap(l.old.data)
-		*l = level{pending: run{l.pending.data[:0], l.pending.ends[:0]}, old: window{data: l.old.data[:0]}}
+		*l = level{pending: run{l.pending.data[:0], l.pending.ends[:0]}, old: l.old}
+		l.old.empty()
 	}
 	if size <= 4*writeBytes {
 		*b = builder{levels: b.levels, out: b.out[:0]}
@@ -165,6 +174,7 @@ func Below(entries []Entry, key []byte) int {
 }
 
 func (b *builder) mergeLeaf(n node, changes []Entry) {
+	b.leaf = b.leafBytes(n, len(changes))
 	i := 0
 	for _, e := range changes {
 		at, replaces := n.searchFrom(i, e.Key)
@@ -175,6 +185,16 @@ func (b *builder) mergeLeaf(n node, changes []Entry) {
 		}
 	}
 	b.keep(n, i, n.count())
+}
+
+// leafBytes returns the size of the leaves that replace n. A leaf that is written for a few changes is mostly written in vain, and
+// probably will be again, so it is cut into small ones. Those join again when many changes meet them, and in a rewrite.
+func (b *builder) leafBytes(n node, changes int) int {
+	p := b.file.pool
+	if changes > fewChanges || b.live <= p.LargeFile || p.Scattered == nil || !p.Scattered(n.key(0)) {
+		return nodeBytes
+	}
+	return min(max(smallLeafBytes, minLeafEntries*len(n)/n.count()), nodeBytes)
 }
 
 func (b *builder) addAll(changes []Entry) {
@@ -210,9 +230,13 @@ func (b *builder) add(level int, e Entry) {
 func (b *builder) cut(level int) {
 	b.height = max(b.height, level+1)
 	p, least := &b.levels[level].pending, min(level+1, 2)
-	for p.count() >= 2*least && p.size(p.count()) > maxPending {
+	size := nodeBytes
+	if level == 0 {
+		size = b.leaf
+	}
+	for p.count() >= 2*least && p.size(p.count()) > size*maxPending/nodeBytes {
 		n := least
-		for n < p.count()-least && p.size(n+1) <= nodeBytes {
+		for n < p.count()-least && p.size(n+1) <= size {
 			n++
 		}
 		b.emit(level, n)

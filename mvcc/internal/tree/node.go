@@ -43,7 +43,7 @@ import (
 	"hash/crc32"
 )
 
-// nodeBytes is the size at which nodes are cut.
+// nodeBytes is the size at which nodes are cut. Some leaves are smaller: see builder.leafBytes.
 const nodeBytes = 3 << 10
 
 var (

@@ -34,6 +34,9 @@ func (c *check) readBack(at ref, buffer *window) error {
 	if !c.file.isNew(at) {
 		return nil
 	}
+	if buffer != &c.leaves && c.leaves.has(at) { // a branch lies among the leaves, and has come from the disk with them
+		buffer.piece = piece{at.offset, append(buffer.data[:0], c.leaves.data[at.offset-c.leaves.offset:][:at.size]...)}
+	}
 	n, err := c.fetch(at, buffer)
 	if err != nil || n.level() == 0 {
 		return err
@@ -55,7 +58,7 @@ func (c *check) readBack(at ref, buffer *window) error {
 func (c *check) readRun(branch node, i int) {
 	const maxRun = 1 << 20
 	run, w := branch.child(i), &c.leaves
-	if !c.file.isNew(run) || run.offset >= w.offset && run.offset+int64(run.size) <= w.offset+int64(len(w.data)) {
+	if !c.file.isNew(run) || w.has(run) {
 		return
 	}
 	for i++; i < branch.count() && run.size < maxRun; i++ {
@@ -67,6 +70,9 @@ func (c *check) readRun(branch node, i int) {
 			break
 		}
 		run.size = uint32(next.offset-run.offset) + next.size
+	}
+	if i == branch.count() { // those of the next branches probably follow
+		run.size = max(run.size, uint32(min(maxRun/2, c.file.end-run.offset)))
 	}
 	defer c.file.beginRead()()
 	_, _ = w.read(c.disk, run) // fetch meets the error again

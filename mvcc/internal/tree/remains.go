@@ -165,7 +165,7 @@ func (r *Remains) read(at ref, buffer *window) (n node, intact bool) {
 		if n, err = buffer.read(r.file.fd, at); err == nil && checksum(n) == at.sum {
 			return n, true
 		}
-		buffer.data = buffer.data[:0]
+		buffer.empty()
 	}
 	if err != nil && err != io.EOF {
 		r.Unread = err

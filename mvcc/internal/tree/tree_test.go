@@ -54,6 +54,7 @@ func TestTreeIsAnOrderedMap(t *testing.T) {
 	}
 	rng, pool, path := rand.New(rand.NewPCG(1, 2)), &Pool{Sync: func(*os.File) error { return nil }}, filepath.Join(t.TempDir(), "f")
 	pool.MaxCached, pool.Hot = 64<<10, func(key []byte) bool { return key[3]%2 == 0 }
+	pool.Scattered = func(key []byte) bool { return key[1]%2 == 0 }
 	empty, err := pool.Create(path)
 	must(t, err)
 	defer empty.File.Release()

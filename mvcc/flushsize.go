@@ -1,0 +1,41 @@
+package mvcc
+
+// Records are appended, but the keys of a flush may be scattered over the index. Each then has a leaf written again, and the old leaf
+// becomes garbage, which a rewrite pays for a second time. The more changes a flush has, the more of them share a leaf and its branches.
+// So a machine whose flushes leave much garbage gathers more changes first. docs/internals/adr/0042 has the figures.
+
+const (
+	// gatherShare is how many times Options.FlushBytes a machine gathers at most. It bounds the log that is applied again after a crash.
+	gatherShare = 6
+	// leastKeyBytes is what a key of the layer counts as towards that bound, since a small change takes as long to apply as a larger one.
+	leastKeyBytes = 192
+	// garbageShare is how many times larger than its garbage a flush should be.
+	garbageShare = 2
+)
+
+// flushBytes returns the size of the changes that the machine gathers. A disk that is nearly full gets small flushes, which still fit.
+func (m *Machine) flushBytes() int64 {
+	if m.store.squeezed.Load() {
+		return m.store.options.FlushBytes
+	}
+	return max(m.gather.Load(), m.store.options.FlushBytes)
+}
+
+// gathered reports whether the changes are enough for a flush.
+func (m *Machine) gathered() bool {
+	v, least := m.view.Load(), m.store.options.FlushBytes
+	return v.dirty() >= least && (v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*leastKeyBytes >= gatherShare*least)
+}
+
+// learnFromFlush sizes the next flush by one of flushed bytes that has left so much garbage. One that came early is scaled up.
+func (m *Machine) learnFromFlush(flushed, garbage int64) {
+	if flushed > 0 {
+		m.expectGarbage(float64(garbage) * max(1, float64(m.flushBytes())/float64(flushed)))
+	}
+}
+
+// expectGarbage sizes the next flush for that many bytes of garbage, or for the whole index if that is less.
+func (m *Machine) expectGarbage(bytes float64) {
+	garbage := int64(min(bytes, float64(m.Footprint().Index)))
+	m.gather.Store(min(garbageShare*garbage, gatherShare*m.store.options.FlushBytes))
+}

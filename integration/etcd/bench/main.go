@@ -2,7 +2,7 @@
 //
 //	go run ./bench [flags] [SCENARIO]...
 //
-// docs/reference/performance.md lists the scenarios. Without a name it runs all but loss, large, replace and chart.
+// docs/reference/performance.md lists the scenarios. Without a name it runs all but loss, large, growth, replace and chart.
 // CPU and memory are those of the three nodes together.
 package main
 
@@ -48,12 +48,13 @@ var scenarios = []scenario{
 	{"lag", onBoth(lag)},
 	{"loss", loss},
 	{"large", large},
+	{"growth", growth},
 	{"replace", onFlotilla(replacement)},
 	{"chart", chart},
 }
 
 // onlyByName are the scenarios that need root, much disk or the figures of other runs.
-var onlyByName = []string{"loss", "large", "replace", "chart"}
+var onlyByName = []string{"loss", "large", "growth", "replace", "chart"}
 
 func main() {
 	log.SetFlags(0)

@@ -1,0 +1,220 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+var (
+	growthSizes   = flag.String("sizes", "150000,1500000", "growth: numbers of keys, each at least four times the one before")
+	growthPuts    = flag.Int("growth-puts", 400_000, "growth: single puts whose bytes are counted at each size, but no more than it has keys")
+	growthClients = flag.Int("growth-clients", 1000, "growth: clients that make those puts")
+	growthListed  = flag.Int("listed", 1_000_000, "growth: keys of the long list, or all if there are fewer")
+)
+
+// The figures of the scenario growth.
+const (
+	grownBytes   = "bytes written per node and put"
+	grownSlowest = "slowest put, ms"
+	grownPage    = "page with its count over JSON, ms"
+	grownPaged   = "list in pages, ms"
+	grownStream  = "list as one stream, ms"
+	grownRestart = "restart after kill -9, ms"
+)
+
+// growing is a cluster that gets new random keys.
+type growing struct {
+	*cluster
+	keys  atomic.Int64
+	value string
+}
+
+// growth measures the costs that could rise with the number of keys. Measuring adds keys, so each round takes new clusters through
+// all sizes.
+func growth(ctx context.Context) error {
+	sizes, err := parseGrowthSizes()
+	if err != nil {
+		return err
+	}
+	samples := make([][2][]sample, len(sizes))
+	for turn := range 2 * *rounds {
+		i := (turn + turn/2) % 2 // each goes first in every other round
+		err := growThrough(ctx, systems[i], sizes, func(step int, s sample) error {
+			samples[step][i] = append(samples[step][i], s)
+			return record(subject{Scenario: "growth", Load: fmt.Sprint(sizes[step], " keys"), System: systems[i].Name}, samples[step][i]...)
+		})
+		if err != nil {
+			return fmt.Errorf("%s: %w", systems[i].Name, err)
+		}
+	}
+	fmt.Println("| median | keys | flotilla | etcd |\n|---|--:|--:|--:|")
+	for _, name := range []string{grownBytes, grownSlowest, grownPage, grownPaged, grownStream, grownRestart} {
+		for step, both := range samples {
+			fmt.Printf("| %s | %d | %s | %s |\n", name, sizes[step], growthCell(both[0], name), growthCell(both[1], name))
+		}
+	}
+	return nil
+}
+
+func parseGrowthSizes() (sizes []int64, err error) {
+	if min(*growthPuts, *growthClients, *growthListed) < 1 {
+		return nil, errors.New("-growth-puts, -growth-clients and -listed must be positive")
+	}
+	least := int64(2 * growthPageKeys)
+	for text := range strings.SplitSeq(*growthSizes, ",") {
+		size, err := strconv.ParseInt(text, 10, 32)
+		if err != nil || size < least {
+			return nil, fmt.Errorf("-sizes: %q must be a number of at least %d", text, least)
+		}
+		sizes, least = append(sizes, size), 4*size
+	}
+	return sizes, nil
+}
+
+func growthCell(samples []sample, name string) string {
+	var values []float64
+	for _, s := range samples {
+		value, measured := s[name]
+		if !measured {
+			return ""
+		}
+		values = append(values, value)
+	}
+	return fmt.Sprintf("%.1f", quantile(values, 0.5))
+}
+
+func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report func(step int, s sample) error) error {
+	o, mib := options(system), int(sizes[len(sizes)-1]*int64(*valueBytes+128)>>20)
+	if system == rig.Etcd {
+		o.Flags = append(o.Flags, "--quota-backend-bytes", fmt.Sprint(roomyQuota(mib)))
+	}
+	return with(ctx, o, func(ctx context.Context, c *cluster) error {
+		if _, err := c.prepareFill(ctx, mib); err != nil {
+			return err
+		}
+		g := &growing{cluster: c, value: randomValue(*valueBytes)}
+		for step, size := range sizes {
+			s, err := g.measureAt(ctx, size)
+			if err != nil {
+				return fmt.Errorf("%d keys: %w", size, err)
+			}
+			if err := report(step, s); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// measureAt makes half of the single puts before the size is reached and half after it, and times the page between them.
+func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
+	s, half := sample{}, min(size, int64(*growthPuts))/2
+	if g.Server == rig.Etcd {
+		half /= 4 // it commits ten times a second, so fewer puts tell as much
+	}
+	if err := g.fillTo(ctx, size-half); err != nil {
+		return nil, err
+	}
+	cycles := make(flushCycles, g.Nodes)
+	for _, goal := range []int64{size, size + half} {
+		slowest, err := g.putUntil(ctx, func() (bool, error) { return g.keys.Load() >= goal, cycles.observe(g) })
+		if s[grownSlowest] = max(s[grownSlowest], slowest); err == nil && goal == size {
+			s[grownPage], err = g.timePage(ctx)
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	var err error
+	if s[grownBytes], err = cycles.bytesPerPut(); err != nil {
+		return nil, err
+	}
+	if g.Server == rig.Flotilla {
+		if err := g.timeLists(ctx, s); err != nil {
+			return nil, err
+		}
+	}
+	s[grownRestart], err = g.timeRestart(ctx, cycles)
+	return s, err
+}
+
+// growthKey is in the order of n.
+func growthKey(n uint64) string { return fmt.Sprintf("%sobjects/%016x", loadPrefix, n) }
+
+func (g *growing) fillTo(ctx context.Context, keys int64) error {
+	batch := min(125, 1+512<<10/(len(g.value)+1))
+	return inParallel(int(keys-g.keys.Load())/batch, 16, func(i int) error {
+		ops := make([]clientv3.Op, batch)
+		for j := range ops {
+			ops[j] = clientv3.OpPut(growthKey(rand.Uint64()), g.value)
+		}
+		g.keys.Add(int64(batch))
+		return rig.Eventually(ctx, func(ctx context.Context) error {
+			_, err := g.pool.of(i).Txn(ctx).Then(ops...).Commit()
+			return err
+		})
+	})
+}
+
+func (g *growing) put(ctx context.Context, client int) error {
+	_, err := g.pool.of(client).Put(ctx, growthKey(rand.Uint64()), g.value)
+	g.keys.Add(1)
+	return err
+}
+
+// putUntil puts at full speed while it polls done, and returns the longest latency in milliseconds.
+func (g *growing) putUntil(ctx context.Context, done func() (bool, error)) (slowest float64, err error) {
+	running, stop := context.WithCancel(ctx)
+	polled := make(chan error, 1)
+	go func() {
+		defer stop()
+		for {
+			if enough, err := done(); enough || err != nil || !rig.Pause(running, 20*time.Millisecond) {
+				polled <- err
+				return
+			}
+		}
+	}()
+	ms, err := load{clients: *growthClients, op: func(ctx context.Context, client int) error {
+		ctx, cancel := context.WithTimeout(ctx, rig.Patience)
+		defer cancel()
+		return g.put(ctx, client)
+	}}.run(ctx, running)
+	stop()
+	return quantile(ms, 1), errors.Join(err, <-polled, ctx.Err())
+}
+
+// timeRestart kills a follower near the end of a cycle as long as its longest, when it has most to apply again. It returns the
+// milliseconds from its start until it has answered a linearizable read.
+func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64, error) {
+	leader, err := g.leader(ctx, g.root)
+	if err != nil {
+		return 0, err
+	}
+	i := (leader + 1) % g.Nodes
+	m, longest, from := g.Members[i], cycles[i].longest, g.keys.Load()
+	_, err = g.putUntil(ctx, func() (bool, error) {
+		err, keys := cycles.observe(g), g.keys.Load()
+		return keys-cycles[i].last.keys >= longest*9/10 || keys-from >= 3*longest, err
+	})
+	if err := errors.Join(err, m.Kill()); err != nil {
+		return 0, err
+	}
+	began := time.Now()
+	if err := m.Start(); err != nil {
+		return 0, err
+	}
+	err = g.Wait(ctx)
+	return milliseconds(began), err
+}

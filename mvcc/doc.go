@@ -56,6 +56,7 @@
 //	put.go          Put
 //	deleterange.go  DeleteRange
 //	range.go        Range
+//	tally.go        the count of a range, without passing all its keys
 //	sort.go         ranges in another order than that of the keys
 //	rangestream.go  RangeStream, as a series of queries
 //	txn.go          Txn, and the bound on its work
@@ -86,6 +87,7 @@
 //
 //	meter.go        Meter: asking the owner before an allocation
 //	answer.go       building an answer, or only measuring it if there is no memory
+//	tallycache.go   which counts of ranges a node remembers
 //	largebatch.go   a batch whose changes do not fit in memory
 //
 // The file:

@@ -28,6 +28,7 @@ type draft struct {
 	answers
 	metering
 	overflow overflow
+	tallies  tallies
 	notices  []notice                  // for the observers, once the draft is published
 	progress *atomic.Uint64            // the machine's while the draft applies commands, else nil
 	lastRead *atomic.Pointer[readable] // the machine's during a query, else nil
@@ -94,8 +95,8 @@ func (d *draft) eachKey(s span, revision int64, yield func(key []byte, v version
 	})
 }
 
-// countKeys returns how many keys eachKey would yield for a span with an end. Each page of a list counts all the keys after it, so
-// this decodes as little as it can.
+// countKeys returns how many keys eachKey would yield for a span with an end. It passes them all, because the work of a
+// transaction must be equal on all replicas.
 func (d *draft) countKeys(s span, revision int64) (count int64) {
 	d.data.Scan(latestKey(nil, s.key), s.tableEnd(), func(key, value []byte) bool {
 		if existsSince(value, revision) {

@@ -17,6 +17,27 @@ func (s *Store) ReplaceSyncs(file func(*os.File) error, dir func(string) error) 
 
 func (s *Store) LimitBatchAnswers(n int) { s.batchAnswers = n }
 
+func (s *Store) LimitTallies(gap, bytes int64) { s.tallies.gap, s.tallies.maxBytes = gap, bytes }
+
+// TallyBytes adds up the memory of all tallies.
+func (s *Store) TallyBytes() (sum int64) {
+	for shelf := range s.tallies.shelves {
+		for _, k := range shelf.list() {
+			sum += k.memory()
+		}
+	}
+	return sum
+}
+
+// Work returns the steps that a query is charged with.
+func (m *Machine) Work(query []byte) (work int64) {
+	_ = m.read(func(d *draft) error {
+		defer func() { work = d.work }()
+		return d.answerQuery(split(query))
+	})
+	return work
+}
+
 // Swept reports whether the file is rid of all compacted history.
 func (m *Machine) Swept() bool {
 	v := m.view.Load()

@@ -47,6 +47,7 @@ type Machine struct {
 	gather   atomic.Int64                        // see flushBytes
 	attached atomic.Pointer[func() (end func())] // what Attach was given
 	lastRead atomic.Pointer[readable]
+	shelf    shelf
 
 	// The locks, in the order in which they are taken.
 	filing  sync.Mutex // held while a file is written
@@ -162,6 +163,7 @@ func (m *Machine) stop() bool {
 
 func (m *Machine) failLocked(err error) {
 	m.err = err
+	m.store.tallies.clear(&m.shelf)
 	m.swapLocked(&view{head: m.view.Load().head})
 }
 
@@ -195,9 +197,10 @@ var drafts = sync.Pool{New: func() any { return new(draft) }}
 // begin returns a draft of the current view, which holds the file until end.
 func (m *Machine) begin() (*draft, error) {
 	var v *view
+	var known tallies
 	var failure, err error
 	guard.Locked(&m.mu, func() {
-		v, failure = m.view.Load(), m.err
+		v, known, failure = m.view.Load(), m.store.tallies.open(&m.shelf), m.err
 		err = v.data.Stored.File.Hold() // after a failure, there is no file
 		m.touchLocked()
 	})
@@ -207,7 +210,7 @@ func (m *Machine) begin() (*draft, error) {
 		return nil, m.judge(v.data.Stored.File, err)
 	}
 	d := drafts.Get().(*draft)
-	d.head, d.data.Map, d.sweep = v.head, v.data, v.sweep
+	d.head, d.data.Map, d.sweep, d.tallies = v.head, v.data, v.sweep, known
 	return d, nil
 }
 

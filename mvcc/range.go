@@ -52,13 +52,16 @@ func (r *rangeRequest) admits(v version) bool {
 		(r.maxMod == 0 || v.revision <= r.maxMod) && (r.maxCreate == 0 || v.created <= r.maxCreate)
 }
 
+// counter is countKeys in a transaction, and countByTally for a Range by itself.
+type counter func(s span, revision int64) int64
+
 // rangeKeys answers a Range. The count ignores limit and filters. Memory follows the answer, not the range.
-func (d *draft) rangeKeys(r *rangeRequest) error {
+func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	revision, err := d.readAt(r.revision)
 	if err != nil {
 		return err
 	}
-	s := d.survey(r, revision)
+	s := d.survey(r, revision, count)
 	defer d.keepHits(s.hits)
 	switch {
 	case int64(len(s.hits)) == s.candidates:
@@ -97,7 +100,7 @@ func (s *survey) more(r *rangeRequest) bool { return r.limit > 0 && s.candidates
 
 // survey makes the first pass. It counts the work of the whole range here, because the count decides whether a command is refused,
 // and so must not depend on how much memory a replica has for later passes.
-func (d *draft) survey(r *rangeRequest, revision int64) survey {
+func (d *draft) survey(r *rangeRequest, revision int64, count counter) survey {
 	s := survey{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
 	if !r.keysOnly {
 		s.extent = noPairs
@@ -106,7 +109,7 @@ func (d *draft) survey(r *rangeRequest, revision int64) survey {
 	d.eachKey(r.span, revision, func(key []byte, v version) bool {
 		enough := r.countOnly || !needsAll && s.more(r)
 		if enough && len(r.end) > 0 {
-			s.count += d.countKeys(span{key, r.end}, revision)
+			s.count += count(span{key, r.end}, revision)
 			return false
 		}
 		if s.count++; !enough && r.admits(v) {

@@ -30,7 +30,7 @@ const (
 	// reserveBytes is the room on the disk that keyspaces leave to others. It is less than the log's reserve, so that a node
 	// whose log is full can still store what it has applied, and replace a large file by a small one.
 	reserveBytes = 48 << 20
-	// cacheBytes bounds the cached nodes of all files. It holds the latest versions of two million short keys.
+	// cacheBytes bounds the cached nodes of all files, and the tallies. It holds the latest versions of two million short keys.
 	cacheBytes = 128 << 20
 	// largeFileShare is the size of a file, in Options.FlushBytes, from which small leaves spare enough writing to be worth their reads.
 	largeFileShare = 8
@@ -74,6 +74,7 @@ type Store struct {
 
 	// Shared by all machines, and used without a lock of the Store.
 	pool      tree.Pool
+	tallies   tallyCache
 	observers atomic.Pointer[[]Observer]
 	dirty     atomic.Int64 // bytes in the layers of all machines
 	ticks     atomic.Int64
@@ -129,6 +130,8 @@ func Open(dir string, o Options) (*Store, error) {
 	if s.syncDir = atomicfile.SyncDir; o.NoSync {
 		s.pool.Sync, s.syncDir = func(*os.File) error { return nil }, func(string) error { return nil }
 	}
+	s.tallies = tallyCache{maxBytes: s.pool.MaxCached / tallyShare, gap: milestoneKeys, shelves: map[*shelf]bool{}}
+	s.pool.MaxCached -= s.tallies.maxBytes
 	s.observers.Store(new([]Observer))
 	return s, nil
 }

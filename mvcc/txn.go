@@ -105,7 +105,7 @@ func (d *draft) execute(t *txnRequest) (err error) {
 		start, before, field := len(d.out), d.length(), 0
 		switch op := op.(type) {
 		case *rangeRequest:
-			field, err = etcdfield.ResponseOpResponseRange, d.rangeKeys(op)
+			field, err = etcdfield.ResponseOpResponseRange, d.rangeKeys(op, d.countKeys)
 		case *putRequest:
 			field, err = etcdfield.ResponseOpResponsePut, d.put(op)
 		case *deleteRequest:

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+)
+
+// The size of the busy cluster.
+const (
+	nodes   = 50
+	pods    = 500
+	leaders = 4 // the scheduler, the controller manager and two operators
+)
+
+// maxLate is how far a chore may fall behind. The count of a slower API server would be too low.
+const maxLate = 20 * time.Second
+
+// call is a request to the API server.
+type call struct{ method, path, body string }
+
+// chore is what a part of Kubernetes does again and again.
+type chore struct {
+	every time.Duration
+	calls func(turn int) []call
+}
+
+// probes are those that kubeadm gives the API server's pod.
+var probes = []chore{
+	{time.Second, func(int) []call { return []call{{"GET", "/readyz", ""}} }},
+	{10 * time.Second, func(int) []call { return []call{{"GET", "/livez", ""}} }},
+}
+
+// clusterChores renew leases and report nodes at the default periods of Kubernetes. The rates of pods and lists are our choice.
+var clusterChores = []chore{
+	{2 * time.Second / leaders, func(turn int) []call { return []call{renewLease(leaderLeases, turn%leaders)} }},
+	{10 * time.Second / nodes, func(turn int) []call { return []call{renewLease(nodeLeases, turn%nodes)} }},
+	{5 * time.Minute / nodes, func(turn int) []call { return []call{reportNode(turn % nodes)} }},
+	{2 * time.Second, func(turn int) []call { return startPod(pods + turn) }},
+	{2 * time.Second, stopPod},
+	{10 * time.Second, func(turn int) []call {
+		return []call{{"GET", fmt.Sprint(podsPath, "?fieldSelector=spec.nodeName=node-", turn%nodes), ""}}
+	}},
+}
+
+func (c chore) repeat(ctx context.Context, server *rig.APIServer) error {
+	for turn, due := 0, time.Now(); rig.Pause(ctx, time.Until(due)); turn, due = turn+1, due.Add(c.every) {
+		if late := time.Since(due); late > maxLate {
+			return fmt.Errorf("the API server is %v behind its load", late)
+		}
+		if err := send(ctx, server, c.calls(turn)); err != nil {
+			return err
+		}
+	}
+	return ctx.Err()
+}
+
+func send(ctx context.Context, server *rig.APIServer, calls []call) error {
+	for _, c := range calls {
+		if err := server.Send(ctx, c.method, c.path, c.body); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func populate(ctx context.Context, server *rig.APIServer) error {
+	calls := []call{{"POST", "/api/v1/namespaces/default/serviceaccounts", `{"metadata":{"name":"default"}}`}}
+	for i := range leaders {
+		calls = append(calls, createLease(leaderLeases, i))
+	}
+	for i := range nodes {
+		calls = append(calls, createNode(i), reportNode(i), createLease(nodeLeases, i))
+	}
+	for i := range pods {
+		calls = append(calls, createPod(i), bindPod(i), reportPod(i, "Running"))
+	}
+	return send(ctx, server, calls)
+}
+
+// startPod is what the controller, the scheduler and the kubelet send for a new pod. A kubelet reads a pod before each report.
+func startPod(i int) []call {
+	read := call{"GET", podPath(i), ""}
+	return []call{
+		createPod(i), event(i, "SuccessfulCreate"), bindPod(i), event(i, "Scheduled"), read, reportPod(i, "Pending"),
+		event(i, "Pulled"), event(i, "Created"), event(i, "Started"), read, reportPod(i, "Running"),
+	}
+}
+
+func stopPod(i int) []call {
+	return []call{
+		{"DELETE", podPath(i), ""},
+		event(i, "Killing"),
+		{"GET", podPath(i), ""},
+		reportPod(i, "Succeeded"),
+		{"DELETE", podPath(i) + "?gracePeriodSeconds=0", ""},
+	}
+}

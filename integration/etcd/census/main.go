@@ -1,0 +1,120 @@
+// Command census counts what a real kube-apiserver asks of its etcd. The mixes in internal/workload/kubernetes.go come from it.
+//
+//	scripts/kubernetes.sh census [-busy] [-window 5m]
+//
+// The API server has its default timers, and reaches one etcd through a proxy with three addresses, as if that had three members.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"log"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
+)
+
+var (
+	busy   = flag.Bool("busy", false, "act as the kubelets and controllers of a cluster; otherwise only probe the API server's health")
+	window = flag.Duration("window", 5*time.Minute, "length of the count; an API server compacts every five minutes")
+)
+
+// warmUp lets the requests of the start pass.
+const warmUp = 30 * time.Second
+
+func main() {
+	flag.Parse()
+	if flag.NArg() > 0 || *window <= 0 {
+		log.Fatal("census takes only flags, and -window must be positive")
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	dir, err := os.MkdirTemp("", "flotilla-census-")
+	if err != nil {
+		log.Fatal(err)
+	}
+	if err := run(ctx, dir); err != nil {
+		log.Fatalf("%v; the logs are in %s", err, dir)
+	}
+	_ = os.RemoveAll(dir)
+}
+
+func run(ctx context.Context, dir string) error {
+	etcd, err := rig.Start(ctx, dir, rig.Options{Server: rig.Etcd, Nodes: 1})
+	if err != nil {
+		return err
+	}
+	defer etcd.Close()
+	conn, err := rig.Dial(rig.Default, etcd.Members[0].Addr)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	p := newProxy(conn)
+	defer p.server.Stop()
+	urls, err := p.listen(3)
+	if err != nil {
+		return err
+	}
+	// The default reconciler renews a lease in etcd, and refuses a loopback address. This one (RFC 5737) is stored and never dialled.
+	server, err := rig.StartAPIServer(ctx, dir, "--etcd-servers="+strings.Join(urls, ","),
+		"--endpoint-reconciler-type=lease", "--advertise-address=192.0.2.1")
+	if err != nil {
+		return err
+	}
+	defer server.Close()
+	chores := probes
+	if *busy {
+		if err := populate(ctx, server); err != nil {
+			return err
+		}
+		chores = append(chores, clusterChores...)
+	}
+	if err := printStored(ctx, pb.NewKVClient(conn)); err != nil {
+		return err
+	}
+	return count(ctx, server, p, chores)
+}
+
+func count(ctx context.Context, server *rig.APIServer, p *proxy, chores []chore) error {
+	g, ctx := errgroup.WithContext(ctx)
+	for _, c := range chores {
+		g.Go(func() error { return c.repeat(ctx, server) })
+	}
+	counted := errors.New("counted")
+	g.Go(func() error {
+		rig.Pause(ctx, warmUp)
+		p.forgetRequests()
+		if !rig.Pause(ctx, *window) {
+			return ctx.Err()
+		}
+		p.print(*window)
+		return counted
+	})
+	if err := g.Wait(); !errors.Is(err, counted) {
+		return err
+	}
+	return nil
+}
+
+func printStored(ctx context.Context, kv pb.KVClient) error {
+	all, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
+	if err != nil {
+		return err
+	}
+	bytes := 0
+	for _, kv := range all.Kvs {
+		bytes += len(kv.Value)
+	}
+	fmt.Printf("%d keys with values of %d bytes on average\n", len(all.Kvs), bytes/max(1, len(all.Kvs)))
+	return nil
+}

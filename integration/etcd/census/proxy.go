@@ -1,0 +1,197 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"path"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/stats"
+	"google.golang.org/protobuf/proto"
+	"google.golang.org/protobuf/types/known/emptypb"
+)
+
+// proxy passes every call on to etcd, and counts the requests. An Empty keeps the fields that it does not know, so it carries any message.
+type proxy struct {
+	etcd   *grpc.ClientConn
+	server *grpc.Server
+
+	connections, streams, watches, events atomic.Int64
+
+	mu       sync.Mutex
+	requests map[string]tally // by kind
+}
+
+type tally struct{ count, valueBytes int }
+
+func newProxy(etcd *grpc.ClientConn) *proxy {
+	p := &proxy{etcd: etcd, requests: map[string]tally{}}
+	p.server = grpc.NewServer(grpc.UnknownServiceHandler(p.pass), grpc.StatsHandler(p),
+		grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: 5 * time.Second})) // as etcd
+	return p
+}
+
+func (p *proxy) listen(addresses int) (urls []string, err error) {
+	for range addresses {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			return nil, err
+		}
+		go func() { _ = p.server.Serve(l) }()
+		urls = append(urls, "http://"+l.Addr().String())
+	}
+	return urls, nil
+}
+
+func (p *proxy) pass(_ any, client grpc.ServerStream) error {
+	name, _ := grpc.MethodFromServerStream(client)
+	etcd, err := p.etcd.NewStream(client.Context(), &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, name)
+	if err != nil {
+		return err
+	}
+	method := path.Base(name)
+	go func() {
+		for request := requestOf(method); client.RecvMsg(request) == nil; request = requestOf(method) {
+			p.count(describe(method, request))
+			_ = etcd.SendMsg(request) // RecvMsg gets the error too
+		}
+		_ = etcd.CloseSend()
+	}()
+	if method == "Watch" {
+		return p.passEvents(etcd, client)
+	}
+	for err == nil {
+		var answer emptypb.Empty
+		if err = etcd.RecvMsg(&answer); err == nil {
+			err = client.SendMsg(&answer)
+		}
+	}
+	if errors.Is(err, io.EOF) {
+		return nil
+	}
+	return err
+}
+
+func (p *proxy) passEvents(etcd grpc.ClientStream, client grpc.ServerStream) error {
+	var open int64
+	p.streams.Add(1)
+	defer func() { p.streams.Add(-1); p.watches.Add(-open) }()
+	for {
+		var r pb.WatchResponse
+		if err := etcd.RecvMsg(&r); err != nil {
+			return err
+		}
+		if r.Created {
+			open++
+			p.watches.Add(1)
+		}
+		if r.Canceled {
+			open--
+			p.watches.Add(-1)
+		}
+		p.events.Add(int64(len(r.Events)))
+		if err := client.SendMsg(&r); err != nil {
+			return err
+		}
+	}
+}
+
+func requestOf(method string) proto.Message {
+	switch method {
+	case "Range", "RangeStream":
+		return new(pb.RangeRequest)
+	case "Txn":
+		return new(pb.TxnRequest)
+	case "Watch":
+		return new(pb.WatchRequest)
+	case "LeaseGrant":
+		return new(pb.LeaseGrantRequest)
+	}
+	return new(emptypb.Empty)
+}
+
+// describe returns the kind of a request, and the size of the value that it writes.
+func describe(method string, request proto.Message) (kind string, valueBytes int) {
+	switch r := request.(type) {
+	case *pb.RangeRequest:
+		switch {
+		case len(r.RangeEnd) == 0:
+			return "get", 0
+		case r.CountOnly:
+			return "count", 0
+		case r.KeysOnly:
+			return "list of keys", 0
+		}
+		return fmt.Sprintf("list by %s, limit %d", method, r.Limit), 0
+	case *pb.TxnRequest:
+		if len(r.Compare) != 1 || len(r.Success) != 1 {
+			break
+		}
+		resource, _, _ := strings.Cut(strings.TrimPrefix(string(r.Compare[0].Key), "/registry/"), "/")
+		switch put := r.Success[0].GetRequestPut(); {
+		case put == nil:
+			return "delete " + resource, 0
+		case len(r.Failure) == 0:
+			return "create " + resource, len(put.Value)
+		default:
+			return "update " + resource, len(put.Value)
+		}
+	case *pb.WatchRequest:
+		if r.GetProgressRequest() != nil {
+			return "progress", 0
+		}
+	case *pb.LeaseGrantRequest:
+		return fmt.Sprintf("grant of %d s", r.TTL), 0
+	}
+	return strings.ToLower(method), 0
+}
+
+func (p *proxy) count(kind string, valueBytes int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	t := p.requests[kind]
+	p.requests[kind] = tally{t.count + 1, t.valueBytes + valueBytes}
+}
+
+func (p *proxy) forgetRequests() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	clear(p.requests)
+	p.events.Store(0)
+}
+
+func (p *proxy) print(window time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	fmt.Printf("%d connections, %d watches on %d streams, %d events\n\n", p.connections.Load(), p.watches.Load(), p.streams.Load(), p.events.Load())
+	fmt.Printf("| request | in %v | per second | bytes of a value |\n|---|---|---|---|\n", window)
+	for _, kind := range slices.Sorted(maps.Keys(p.requests)) {
+		t := p.requests[kind]
+		fmt.Printf("| %s | %d | %.3f | %d |\n", kind, t.count, float64(t.count)/window.Seconds(), t.valueBytes/t.count)
+	}
+}
+
+// HandleConn counts the open connections. It is the only method of stats.Handler that the proxy needs.
+func (p *proxy) HandleConn(_ context.Context, s stats.ConnStats) {
+	switch s.(type) {
+	case *stats.ConnBegin:
+		p.connections.Add(1)
+	case *stats.ConnEnd:
+		p.connections.Add(-1)
+	}
+}
+
+func (*proxy) HandleRPC(context.Context, stats.RPCStats)                         {}
+func (*proxy) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context   { return ctx }
+func (*proxy) TagConn(ctx context.Context, _ *stats.ConnTagInfo) context.Context { return ctx }

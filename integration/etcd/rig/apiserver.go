@@ -1,0 +1,105 @@
+package rig
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/rsa"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"flotilla/integration"
+)
+
+// APIServer is a kube-apiserver on loopback.
+type APIServer struct {
+	Process *integration.Process
+	// Token is that of an administrator.
+	URL, Token, CAFile string
+
+	port   io.Closer
+	client http.Client
+}
+
+// StartAPIServer runs $APISERVER_BIN with its files in dir, and waits until it is ready. The flags must name its etcd.
+func StartAPIServer(ctx context.Context, dir string, flags ...string) (*APIServer, error) {
+	bin := os.Getenv("APISERVER_BIN")
+	if bin == "" {
+		return nil, errors.New("APISERVER_BIN is not set: run scripts/kubernetes.sh")
+	}
+	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	if err != nil {
+		return nil, err
+	}
+	token, tokens, signer := rand.Text(), filepath.Join(dir, "tokens.csv"), filepath.Join(dir, "signer.key")
+	err = errors.Join(os.WriteFile(tokens, []byte(token+",admin,1,system:masters\n"), 0o600),
+		os.WriteFile(signer, pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}), 0o600))
+	if err != nil {
+		return nil, err
+	}
+	addr, held, err := integration.ReservePort("tcp")
+	if err != nil {
+		return nil, err
+	}
+	host, port, _ := net.SplitHostPort(addr)
+	s := &APIServer{URL: "https://" + addr, Token: token, CAFile: filepath.Join(dir, "apiserver.crt"), port: held}
+	s.Process, err = integration.StartProcess(bin, filepath.Join(dir, "log"), nil, append([]string{
+		"--bind-address=" + host, "--advertise-address=" + host, "--secure-port=" + port, "--endpoint-reconciler-type=none",
+		"--cert-dir=" + dir, "--token-auth-file=" + tokens, "--authorization-mode=RBAC", "--service-account-issuer=" + s.URL,
+		"--service-account-key-file=" + signer, "--service-account-signing-key-file=" + signer,
+	}, flags...)...)
+	if err != nil {
+		return nil, errors.Join(err, held.Close())
+	}
+	if err := Eventually(ctx, s.ready); err != nil {
+		return nil, errors.Join(fmt.Errorf("start kube-apiserver in %s: %w", dir, err), s.Close())
+	}
+	return s, nil
+}
+
+// ready reads the certificate each time, because the server writes it while it starts.
+func (s *APIServer) ready(ctx context.Context) error {
+	ca, err := os.ReadFile(s.CAFile)
+	if err != nil {
+		return err
+	}
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	s.client.CloseIdleConnections()
+	s.client.Transport = &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: true}
+	return s.Send(ctx, http.MethodGet, "/readyz", "")
+}
+
+// Send makes a request with a body of JSON. That of a PATCH is a strategic merge patch.
+func (s *APIServer) Send(ctx context.Context, method, path, body string) error {
+	request, err := http.NewRequestWithContext(ctx, method, s.URL+path, strings.NewReader(body))
+	if err != nil {
+		return err
+	}
+	request.Header.Set("Authorization", "Bearer "+s.Token)
+	request.Header.Set("Content-Type", "application/json")
+	if method == http.MethodPatch {
+		request.Header.Set("Content-Type", "application/strategic-merge-patch+json")
+	}
+	r, err := s.client.Do(request)
+	if err != nil {
+		return err
+	}
+	defer r.Body.Close()
+	answer, err := io.ReadAll(r.Body)
+	if r.StatusCode >= http.StatusMultipleChoices {
+		return fmt.Errorf("%s %s: %s: %s", method, path, r.Status, answer)
+	}
+	return err
+}
+
+// Close kills the server.
+func (s *APIServer) Close() error { return errors.Join(s.Process.Kill(), s.port.Close()) }

@@ -12,6 +12,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"flotilla/integration/etcd/rig/alarm"
+
 	"golang.org/x/sys/unix"
 )
 
@@ -88,9 +90,16 @@ func (d *detour) stop() error {
 }
 
 func (d *detour) run() error {
+	punctual, err := alarm.New()
+	if err != nil {
+		return err
+	}
+	defer punctual.Close()
 	buffer := make([]byte, 1<<16)
 	for {
-		if err := d.device.SetReadDeadline(d.release(time.Now())); err != nil {
+		next := d.release(time.Now())
+		punctual.Set(next)
+		if err := d.device.SetReadDeadline(next); err != nil {
 			return err
 		}
 		n, err := d.device.Read(buffer)

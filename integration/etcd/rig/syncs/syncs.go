@@ -1,0 +1,129 @@
+// Package syncs counts and delays the calls of fsync and fdatasync of programs that know nothing of it. It needs Linux.
+//
+// Counters of tracepoints and a seccomp filter are put on one thread. The processes that this thread starts inherit both, so every
+// program is treated alike, and no other process is touched.
+package syncs
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Parent is a thread that starts processes. Do may be called from any goroutine.
+type Parent struct {
+	work      chan func()
+	counters  []*os.File
+	uncounted error
+	holder    *holder // nil without a delay
+}
+
+// NewParent returns a thread whose syncs, and those of its children, begin late by delay. A delay needs Linux 5.19.
+func NewParent(delay time.Duration) (*Parent, error) {
+	p := &Parent{work: make(chan func())}
+	go func() {
+		runtime.LockOSThread() // never unlocked, because a filter cannot be taken off a thread
+		for f := range p.work {
+			f()
+		}
+	}()
+	err := p.Do(func() (err error) {
+		if p.uncounted = p.count("fsync"); p.uncounted == nil {
+			p.uncounted = p.count("fdatasync")
+		}
+		if delay > 0 {
+			p.holder, err = startHolder(delay)
+		}
+		return err
+	})
+	if err != nil {
+		return nil, errors.Join(err, p.Close())
+	}
+	return p, nil
+}
+
+// Do calls f on the thread.
+func (p *Parent) Do(f func() error) error {
+	done := make(chan error)
+	p.work <- func() { done <- f() }
+	return <-done
+}
+
+func (p *Parent) count(call string) error {
+	text, err := os.ReadFile("/sys/kernel/tracing/events/syscalls/sys_enter_" + call + "/id")
+	if err != nil {
+		return err
+	}
+	id, err := strconv.ParseUint(strings.TrimSpace(string(text)), 10, 64)
+	if err != nil {
+		return err
+	}
+	event := unix.PerfEventAttr{Type: unix.PERF_TYPE_TRACEPOINT, Config: id, Bits: unix.PerfBitInherit}
+	fd, err := unix.PerfEventOpen(&event, 0, -1, -1, unix.PERF_FLAG_FD_CLOEXEC)
+	if err == nil {
+		p.counters = append(p.counters, os.NewFile(uintptr(fd), call))
+	}
+	return err
+}
+
+// Count returns the syncs so far.
+func (p *Parent) Count() (sum uint64, err error) {
+	if p.uncounted != nil {
+		return 0, fmt.Errorf("count syncs, which needs root and a mounted tracefs: %w", p.uncounted)
+	}
+	for _, counter := range p.counters {
+		var n uint64
+		if err := binary.Read(counter, binary.NativeEndian, &n); err != nil {
+			return 0, err
+		}
+		sum += n
+	}
+	return sum, nil
+}
+
+// probes is the number of syncs that Probe makes.
+const probes = 51
+
+// Probe returns the median time that a child would need to sync a page that it has overwritten in dir.
+func (p *Parent) Probe(dir string) (time.Duration, error) {
+	file, err := os.CreateTemp(dir, "sync-probe-")
+	if err != nil {
+		return 0, err
+	}
+	took, page := make([]time.Duration, probes), make([]byte, 4096)
+	err = p.Do(func() error {
+		for i := range took {
+			if _, err := file.WriteAt(page, 0); err != nil {
+				return err
+			}
+			began := time.Now()
+			if err := unix.Fdatasync(int(file.Fd())); err != nil {
+				return err
+			}
+			took[i] = time.Since(began)
+		}
+		return nil
+	})
+	slices.Sort(took)
+	return took[probes/2], errors.Join(err, file.Close(), os.Remove(file.Name()))
+}
+
+// Close ends the thread. Call it once, after the children have ended: their delayed syncs would fail.
+func (p *Parent) Close() (err error) {
+	if p.holder != nil {
+		err = p.holder.stop()
+	}
+	for _, counter := range p.counters {
+		err = errors.Join(err, counter.Close())
+	}
+	close(p.work)
+	return err
+}

@@ -1,14 +1,19 @@
 #!/usr/bin/env bash
 # Runs kube-apiserver on keyspaces: two control planes while nodes are killed, a move from etcd and back, a live switch, and a rewind.
 #   scripts/kubernetes.sh [FLAGS OF GO TEST]
+#   scripts/kubernetes.sh census [-busy]   counts what one asks of its etcd; 12 minutes
 # The first run builds kube-apiserver, which takes about ten minutes of CPU. APISERVER_BIN names a binary to use instead.
 set -euo pipefail
 cd "$(dirname "$0")/../integration"
-case "${1:-}" in --help | -h) sed -n '2,4s/^# //p' ../scripts/kubernetes.sh; exit ;; esac
+case "${1:-}" in --help | -h) sed -n '2,5s/^# //p' ../scripts/kubernetes.sh; exit ;; esac
 bin=$(mktemp -d)
 trap 'rm -rf "$bin"' EXIT
 
 [ -n "${APISERVER_BIN:-}" ] || go build -C kubernetes/apiserver -ldflags=-s -o "$bin/" tool
 go build -C etcd -ldflags=-s -o "$bin/" tool
 export APISERVER_BIN=${APISERVER_BIN:-$bin/kube-apiserver} ETCD_BIN=$bin/server ETCDCTL_BIN=$bin/etcdctl ETCDUTL_BIN=$bin/etcdutl
-go test -C kubernetes -count=1 -v -parallel 2 -timeout 30m "$@"
+if [ "${1:-}" = census ]; then
+	go run -C etcd ./census "${@:2}"
+else
+	go test -C kubernetes -count=1 -v -parallel 2 -timeout 30m "$@"
+fi

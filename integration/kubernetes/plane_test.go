@@ -2,15 +2,8 @@ package kubernetes
 
 import (
 	"context"
-	"crypto/rand"
-	"crypto/rsa"
-	"crypto/x509"
-	"encoding/pem"
-	"fmt"
-	"net"
 	"net/http"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -90,40 +83,11 @@ type plane struct {
 
 // startPlane runs an API server on loopback and waits until it is ready.
 func startPlane(t *testing.T, flags ...string) *plane {
-	bin := os.Getenv("APISERVER_BIN")
-	if bin == "" {
-		t.Fatal("APISERVER_BIN is not set: run scripts/kubernetes.sh")
-	}
-	dir, token := workDir(t), rand.Text()
-	tokens, signer := filepath.Join(dir, "tokens.csv"), filepath.Join(dir, "signer.key")
-	must(t, os.WriteFile(tokens, []byte(token+",admin,1,system:masters\n"), 0o600))
-	key, err := rsa.GenerateKey(rand.Reader, 2048)
+	server, err := rig.StartAPIServer(t.Context(), workDir(t), flags...)
 	must(t, err)
-	must(t, os.WriteFile(signer, pem.EncodeToMemory(&pem.Block{Type: "RSA PRIVATE KEY", Bytes: x509.MarshalPKCS1PrivateKey(key)}), 0o600))
-	addr, held, err := integration.ReservePort("tcp")
+	t.Cleanup(func() { must(t, server.Close()) })
+	trust := rest.TLSClientConfig{CAFile: server.CAFile}
+	client, err := core.NewForConfig(&rest.Config{Host: server.URL, BearerToken: server.Token, QPS: -1, TLSClientConfig: trust, Proxy: http.ProxyURL(nil)})
 	must(t, err)
-	t.Cleanup(func() { must(t, held.Close()) })
-	host, port, err := net.SplitHostPort(addr)
-	must(t, err)
-
-	p := &plane{}
-	p.process, err = integration.StartProcess(bin, filepath.Join(dir, "log"), nil, append([]string{
-		"--bind-address=" + host, "--advertise-address=" + host, "--secure-port=" + port, "--endpoint-reconciler-type=none",
-		"--cert-dir=" + dir, "--token-auth-file=" + tokens, "--authorization-mode=RBAC", "--service-account-issuer=https://" + addr,
-		"--service-account-key-file=" + signer, "--service-account-signing-key-file=" + signer,
-	}, flags...)...)
-	must(t, err)
-	t.Cleanup(func() { must(t, p.process.Kill()) })
-	eventually(t, func(ctx context.Context) error {
-		trust := rest.TLSClientConfig{CAFile: filepath.Join(dir, "apiserver.crt")}
-		config := &rest.Config{Host: "https://" + addr, BearerToken: token, QPS: -1, TLSClientConfig: trust, Proxy: http.ProxyURL(nil)}
-		if p.CoreV1Client, err = core.NewForConfig(config); err != nil {
-			return err
-		}
-		if body, err := p.RESTClient().Get().AbsPath("/readyz").DoRaw(ctx); err != nil {
-			return fmt.Errorf("%w: %s", err, body)
-		}
-		return nil
-	})
-	return p
+	return &plane{client, server.Process}
 }

@@ -28,8 +28,8 @@ var (
 	window = flag.Duration("window", 5*time.Minute, "length of the count; an API server compacts every five minutes")
 )
 
-// warmUp lets the requests of the start pass.
-const warmUp = 30 * time.Second
+// warmUp lets the requests of the start pass. The first compaction comes only after ten minutes, and so falls into the window.
+const warmUp = 6 * time.Minute
 
 func main() {
 	flag.Parse()

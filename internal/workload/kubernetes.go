@@ -1,0 +1,56 @@
+package workload
+
+import "time"
+
+// These mixes are what `scripts/kubernetes.sh census` has counted from kube-apiserver 1.37.2 with three endpoints. Each rate is
+// written as the count over the seconds of that census.
+//
+// They differ from the real requests in three ways. Keys and writes are spread evenly over the resources, so each write has an
+// event. No key is attached to a lease. Lists use Range in place of RangeStream, which etcd lacks before 3.7.
+const (
+	censusSeconds = 300.0
+	// An API server has a client for each resource and a few more, and each client connects to every endpoint.
+	kubernetesConnections = 207
+	kubernetesWatches     = 62
+)
+
+// KubernetesIdle returns the load of an API server that only answers the probes of its health.
+func KubernetesIdle() Mix {
+	return Mix{
+		Connections: kubernetesConnections, Watches: kubernetesWatches, Keys: 192, ValueBytes: 725,
+		Requests: []Request{
+			{Kind: Get, Rate: 792 / censusSeconds},
+			{Kind: Progress, Rate: 299 / censusSeconds},
+			{Kind: List, Rate: 43 / censusSeconds},
+			{Kind: Count, Rate: 5 / censusSeconds},
+			{Kind: Grant, Rate: 58 / censusSeconds},
+			{Kind: Update, Rate: 59 / censusSeconds, Bytes: 100}, // its addresses, and the revision to compact
+			{Kind: Update, Rate: 30 / censusSeconds, Bytes: 719}, // the Lease of its identity
+			{Kind: Compact, Rate: 1 / censusSeconds},
+		},
+	}
+}
+
+// KubernetesBusy returns the load of an API server with 50 nodes, 500 pods and four elected leaders. Every 2 s a pod is replaced,
+// with six events. Every 10 s the pods of a node are listed.
+func KubernetesBusy() Mix {
+	return Mix{
+		Connections: kubernetesConnections, Watches: kubernetesWatches, Keys: 803, ValueBytes: 2389,
+		Requests: []Request{
+			{Kind: Get, Rate: 1579 / censusSeconds},
+			{Kind: Progress, Rate: 372 / censusSeconds},
+			{Kind: List, Rate: 65 / censusSeconds},
+			{Kind: Count, Rate: 6 / censusSeconds},
+			{Kind: Grant, Rate: 60 / censusSeconds},
+			{Kind: Grant, Rate: 5 / censusSeconds, TTL: 61 * time.Minute}, // for events
+			{Kind: Update, Rate: 61 / censusSeconds, Bytes: 100},          // its addresses, and the revision to compact
+			{Kind: Update, Rate: 2129 / censusSeconds, Bytes: 389},        // Leases
+			{Kind: Update, Rate: 50 / censusSeconds, Bytes: 4415},         // nodes
+			{Kind: Update, Rate: 904 / censusSeconds, Bytes: 2892},        // pods
+			{Kind: Create, Rate: 150 / censusSeconds, Bytes: 1916},        // pods
+			{Kind: Create, Rate: 900 / censusSeconds, Bytes: 536},         // events
+			{Kind: Delete, Rate: 261 / censusSeconds},                     // pods, with the tries that met a newer revision
+			{Kind: Compact, Rate: 1 / censusSeconds},
+		},
+	}
+}

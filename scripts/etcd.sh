@@ -14,7 +14,7 @@ module=$(dirname "$0")/../integration/etcd
 usage() { sed -n '2,11s/^# //p' "$0"; }
 case "${1:-short}" in
 --help | -h) usage ;;
-short) exec go test -C "$module" -count=1 . ./check ./common "${@:2}" ;;
+short) exec go test -C "$module" -count=1 . ./check ./common ./bench ./rig/syncs "${@:2}" ;;
 -*) exec go test -C "$module" -count=1 . "$@" ;;
 common) exec go test -C "$module" -count=1 -v ./common "${@:2}" ;;
 long)

@@ -14,7 +14,8 @@ import (
 )
 
 var (
-	svgFile     = flag.String("svg", "", "chart: `file` for the picture of the figures in -json")
+	svgFile     = flag.String("svg", "", "chart: `file` for the picture of beside and loss in -json")
+	fleetSVG    = flag.String("fleet-svg", "", "chart: `file` for the picture of fleets in -json")
 	chartShapes = flag.String("chart-shapes", "put/1,put/100,put/1000,range/100/1,keepalive/64,watch/100/1000",
 		"chart: the shapes of beside that it shows; those of loss follow")
 )
@@ -25,13 +26,29 @@ func chart(context.Context) error {
 	if err != nil {
 		return err
 	}
+	for file, draw := range map[string]func([]row) ([]byte, error){*svgFile: rateChart, *fleetSVG: fleetChart} {
+		if file == "" {
+			continue
+		}
+		picture, err := draw(rows)
+		if err == nil {
+			err = os.WriteFile(file, picture, 0o644)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func rateChart(rows []row) ([]byte, error) {
 	var shown []row
 	for shape := range strings.SplitSeq(*chartShapes, ",") {
 		shown = append(shown, ourRows(rows, func(r row) bool { return r.Scenario == "beside" && r.Load == shape })...)
 	}
 	shown = append(shown, ourRows(rows, func(r row) bool { return r.Scenario == "loss" })...)
 	if len(shown) == 0 {
-		return errors.New("-json has no figures of loss, and none of beside that -chart-shapes names")
+		return nil, errors.New("-json has no figures of loss, and none of beside that -chart-shapes names")
 	}
 	var panels []bars.Panel
 	for _, ours := range shown {
@@ -39,13 +56,13 @@ func chart(context.Context) error {
 		rival.System = rig.Etcd.Name
 		i := slices.IndexFunc(rows, func(r row) bool { return r.subject == rival })
 		if i < 0 {
-			return fmt.Errorf("-json has no figures of etcd for %s", ours.title())
+			return nil, fmt.Errorf("-json has no figures of etcd for %s", ours.title())
 		}
 		panels = append(panels, bars.Panel{Title: ours.title(), Bars: []bars.Bar{ours.bar(), rows[i].bar()}})
 		fmt.Println(ours.title())
 	}
 	caption := "Requests a second (p99 latency) through etcd's client. Three nodes on one machine, syncs on; " + shown[0].Machine
-	return os.WriteFile(*svgFile, bars.SVG(caption, panels), 0o644)
+	return bars.SVG(caption, panels), nil
 }
 
 func ourRows(rows []row, wanted func(row) bool) []row {

@@ -13,7 +13,6 @@ import (
 
 	"flotilla/integration/etcd/rig"
 
-	"github.com/prometheus/procfs"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 )
@@ -87,28 +86,35 @@ func (c *cluster) disconnect() {
 // populate creates n keyspaces with so many keys each.
 func (c *cluster) populate(ctx context.Context, n, keys int) (names []string, err error) {
 	began := time.Now()
-	for i := range n {
-		names = append(names, fmt.Sprint("tenant-", i))
-	}
-	batches := slices.Collect(slices.Chunk(names, 50))
-	err = inParallel(len(batches), 8, func(i int) error {
-		_, err := c.Admin(ctx, append([]string{"keyspace", "create"}, batches[i]...)...)
-		return err
-	})
-	if err != nil {
+	if names, err = c.createTenants(ctx, n); err != nil {
 		return nil, err
 	}
 	created := time.Now()
-	err = inParallel(n, 8, func(i int) error {
-		client, err := rig.Client(names[i], c.Members[i%c.Nodes].Addr)
-		if err != nil {
-			return err
-		}
-		defer client.Close()
-		return fill(ctx, client, keys, *valueBytes)
-	})
+	err = inParallel(n, 8, func(i int) error { return c.fillTenant(ctx, i, keys) })
 	fmt.Printf("%d keyspaces created in %.1f s, and given %d keys each in %.1f s\n", n, created.Sub(began).Seconds(), keys, time.Since(created).Seconds())
 	return names, err
+}
+
+func tenantName(i int) string { return fmt.Sprint("tenant-", i) }
+
+func (c *cluster) createTenants(ctx context.Context, n int) (names []string, err error) {
+	for i := range n {
+		names = append(names, tenantName(i))
+	}
+	batches := slices.Collect(slices.Chunk(names, 50))
+	return names, inParallel(len(batches), 8, func(i int) error {
+		_, err := c.Admin(ctx, append([]string{"keyspace", "create"}, batches[i]...)...)
+		return err
+	})
+}
+
+func (c *cluster) fillTenant(ctx context.Context, i, keys int) error {
+	client, err := c.Connect("", "", tenantName(i), c.Members[i%c.Nodes].Addr)
+	if err != nil {
+		return err
+	}
+	defer client.Close()
+	return fill(ctx, client, keys, *valueBytes)
 }
 
 // inParallel calls f for 0 to n-1, up to the first error.
@@ -145,41 +151,6 @@ func fill(ctx context.Context, kv clientv3.KV, n, size int) error {
 		}
 	}
 	return nil
-}
-
-// usage is what the nodes take together. Anonymous memory is the part of rss that is not mapped files.
-type usage struct {
-	cpuSeconds, rssMiB, anonymousMiB float64
-	// writtenMiB is what they gave the disk to write, less what they deleted before it got there.
-	writtenMiB float64
-	// clientCPUSeconds is the time of this process, which competes with the nodes for the cores.
-	clientCPUSeconds float64
-}
-
-func (c *cluster) usage() (u usage, err error) {
-	for _, m := range c.Members {
-		proc, err := procfs.NewProc(m.Pid())
-		if err != nil {
-			return u, err
-		}
-		stat, statErr := proc.Stat()
-		status, statusErr := proc.NewStatus()
-		io, ioErr := proc.IO()
-		if err := errors.Join(statErr, statusErr, ioErr); err != nil {
-			return u, err
-		}
-		u.writtenMiB += (float64(io.WriteBytes) - float64(io.CancelledWriteBytes)) / (1 << 20)
-		u.cpuSeconds += stat.CPUTime()
-		u.rssMiB += float64(status.VmRSS) / (1 << 20)
-		u.anonymousMiB += float64(status.RssAnon) / (1 << 20)
-	}
-	self, err := procfs.Self()
-	if err != nil {
-		return u, err
-	}
-	stat, err := self.Stat()
-	u.clientCPUSeconds = stat.CPUTime()
-	return u, err
 }
 
 // profile starts the profiles that -profile asks for, unless name is empty.

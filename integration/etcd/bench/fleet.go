@@ -5,8 +5,6 @@ import (
 	"errors"
 	"flag"
 	"fmt"
-	"math/rand/v2"
-	"strconv"
 	"sync/atomic"
 	"time"
 
@@ -20,11 +18,9 @@ var (
 	fleetKeys    = flag.Int("keys", 2000, "fleet, noisy, import: keys of each keyspace")
 	fleetRate    = flag.Int("rate", 3, "fleet, noisy, import: writes per second to each keyspace")
 	fleetWatches = flag.Int("watches", 20, "fleet: watches of each keyspace, which divide its keys among them")
-	resting      = flag.Int("resting", 10_000, "rest: keyspaces")
-	restingKeys  = flag.Int("resting-keys", 10, "rest: keys of each keyspace")
-	settle       = flag.Duration("settle", time.Minute, "fleet, leases, rest: time before the measurement")
-	window       = flag.Duration("window", time.Minute, "fleet, leases, rest: length of the measurement, which should include periodic work")
-	samples      = flag.Int("samples", 50, "rest, create: requests that are timed")
+	settle       = flag.Duration("settle", time.Minute, "fleet, fleets, leases: time before the measurement")
+	window       = flag.Duration("window", time.Minute, "fleet, leases: length of a measurement, which should include periodic work")
+	samples      = flag.Int("samples", 50, "fleets, create: requests that are timed")
 	neighbours   = flag.Int("neighbours", 50, "noisy, import: quiet keyspaces")
 )
 
@@ -42,12 +38,22 @@ func (c *cluster) tenants(ctx context.Context, n int) (pool, load, error) {
 	return clients, l, errors.Join(inParallel(n, 8, func(i int) error { return l.op(ctx, i) }), c.calm())
 }
 
-// steady plays l for -settle, and then measures it for -window.
+// steady plays l for -settle, and then returns the medians of -rounds measurements of -window each.
 func (c *cluster) steady(ctx context.Context, name string, l load) (result, error) {
 	if _, err := c.measure(ctx, name+"-settling", l, lasting(*settle)); err != nil {
 		return result{}, err
 	}
-	return c.measure(ctx, name, l, lasting(*window))
+	var results []result
+	var figures []sample
+	for round := range *rounds {
+		r, err := c.measure(ctx, name, l, lasting(*window))
+		if err != nil {
+			return result{}, err
+		}
+		fmt.Printf("round %d: %s, %s\n", round+1, r.speed(), r.cost())
+		results, figures = append(results, r), append(figures, r.sample())
+	}
+	return median(results), record(subject{Scenario: name, Tenants: l.clients, System: c.Server.Name}, figures...)
 }
 
 // fleet measures what many quiet control planes cost.
@@ -97,42 +103,10 @@ func fleet(ctx context.Context, c *cluster) error {
 	})
 }
 
-// rest measures keyspaces that nobody asks, the first request to one, and as many plain groups.
-func rest(ctx context.Context, c *cluster) error {
-	names, err := c.populate(ctx, *resting, *restingKeys)
-	if err != nil {
-		return err
-	}
-	r, err := c.steady(ctx, "rest", load{})
-	if err != nil {
-		return err
-	}
-	fmt.Println("keyspaces at rest:", r.cost())
-	var ms [2][]float64
-	ops := [2]clientv3.Op{clientv3.OpGet(key(0)), clientv3.OpPut(key(0), randomValue(*valueBytes))}
-	for i, k := range rand.Perm(len(names))[:min(len(names), 2**samples)] {
-		began := time.Now()
-		if err := c.first(ctx, names[k], ops[i%2]); err != nil {
-			return err
-		}
-		ms[i%2] = append(ms[i%2], milliseconds(began))
-	}
-	fmt.Printf("connecting and a first read: %s\nconnecting and a first write: %s\n", spread(ms[0]), spread(ms[1]))
-	if err := c.close(); err != nil {
-		return err
-	}
-	plain, err := start(ctx, options(rig.Flotilla, "--groups", strconv.Itoa(*resting)))
-	if err != nil {
-		return err
-	}
-	if r, err = plain.steady(ctx, "rest-groups", load{}); err == nil {
-		fmt.Println("as many empty groups of kv:", r.cost())
-	}
-	return errors.Join(err, plain.close())
-}
-
 // first connects to a keyspace and makes one request.
 func (c *cluster) first(ctx context.Context, keyspace string, op clientv3.Op) error {
+	ctx, cancel := context.WithTimeout(ctx, rig.Patience)
+	defer cancel()
 	clients, err := c.connect(keyspace)
 	if err == nil {
 		_, err = clients[0].Do(ctx, op)

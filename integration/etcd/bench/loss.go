@@ -37,8 +37,14 @@ func isolate() error {
 	return isolation.Err()
 }
 
-// loss is the scenario beside on a network that loses and delays packets between the nodes. Those of the clients all arrive at once.
-func loss(ctx context.Context) (err error) {
+// nodeIDs and allLinks are those of the network that withNetwork makes.
+var (
+	nodeIDs  = []int{1, 2, 3}
+	allLinks = network.Between(nodeIDs, nodeIDs)
+)
+
+// withNetwork runs f with a place for each node, between which it can inject faults.
+func withNetwork(f func(*network.Network, []rig.Place) error) (err error) {
 	n, err := network.New(isolation, 1)
 	if err != nil {
 		return err
@@ -47,15 +53,23 @@ func loss(ctx context.Context) (err error) {
 	if why := n.LeftOut(); why != "" {
 		return errors.New(why)
 	}
-	ids := []int{1, 2, 3}
 	var places []rig.Place
-	for _, id := range ids {
+	for _, id := range nodeIDs {
 		node, err := n.Add(id)
 		if err != nil {
 			return err
 		}
 		places = append(places, node)
 	}
+	return f(n, places)
+}
+
+// loss is the scenario beside on a network that loses and delays packets between the nodes. Those of the clients all arrive at once.
+func loss(ctx context.Context) error {
+	return withNetwork(func(n *network.Network, places []rig.Place) error { return lossOn(ctx, n, places) })
+}
+
+func lossOn(ctx context.Context, n *network.Network, places []rig.Place) error {
 	var o [2]rig.Options
 	for i, system := range systems {
 		o[i] = options(system)
@@ -63,7 +77,7 @@ func loss(ctx context.Context) (err error) {
 	}
 	return withPair(ctx, o, func(ctx context.Context, both pair) error {
 		fault := network.Fault{Loss: *lossPercent / 100, Delay: *lossDelay}
-		if _, err := n.Inject(fault, network.Between(ids, ids)); err != nil {
+		if _, err := n.Inject(fault, allLinks); err != nil {
 			return err
 		}
 		if err := both.compareShapes(ctx, subject{Scenario: "loss", Setting: setting(inWords(fault))}, *lossShapes); err != nil {

@@ -2,8 +2,8 @@
 //
 //	go run ./bench [flags] [SCENARIO]...
 //
-// docs/reference/performance.md lists the scenarios. Without a name it runs all but loss, large, growth, replace and chart.
-// CPU and memory are those of the three nodes together.
+// docs/reference/performance.md lists the scenarios. Without a name it runs all but fleets, loss, large, growth, replace and chart.
+// CPU and memory are those of all nodes together.
 package main
 
 import (
@@ -38,7 +38,7 @@ var scenarios = []scenario{
 	{"beside", onBoth(beside)},
 	{"fleet", onFlotilla(fleet)},
 	{"leases", onFlotilla(leases)},
-	{"rest", onFlotilla(rest)},
+	{"fleets", fleets},
 	{"noisy", onFlotilla(noisy)},
 	{"guesses", onFlotilla(guesses)},
 	{"create", onFlotilla(create)},
@@ -54,15 +54,15 @@ var scenarios = []scenario{
 }
 
 // onlyByName are the scenarios that need root, much disk or the figures of other runs.
-var onlyByName = []string{"loss", "large", "growth", "replace", "chart"}
+var onlyByName = []string{"fleets", "loss", "large", "growth", "replace", "chart"}
 
 func main() {
 	log.SetFlags(0)
 	chosen := parseArguments()
 	order := os.Getenv(noiseAt)
-	if order == "" && slices.Contains(flag.Args(), "loss") {
+	if order == "" && (*cloud || slices.Contains(flag.Args(), "loss")) {
 		if err := isolate(); err != nil {
-			log.Fatal("loss: ", err)
+			log.Fatal("loss and -cloud: ", err)
 		}
 	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -98,13 +98,13 @@ func parseArguments() (chosen []scenario) {
 		}
 		chosen = append(chosen, scenarios[i])
 	}
-	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *resting, *samples, *neighbours, *noisyClients, *noisyMiB,
+	if min(*rounds, *connections, *fleetSize, *fleetKeys, *fleetRate, *leasesEach, *samples, *neighbours, *noisyClients, *noisyMiB,
 		*importMiB, *importValue, *kills, *diskMiB, *fillValue, *fillClients, *lagRate, *lagWatches, *lagChurn, *largeMiB, *memoryMiB,
-		*replaceMiB, *replaceRate) < 1 || min(*duration, *tryFor, *stillFor) <= 0 {
+		*replaceMiB, *replaceRate) < 1 || min(*duration, *tryFor, *stillFor, *window, *recovery) <= 0 {
 		log.Fatal("counts, sizes and times must be positive")
 	}
-	if slices.Contains(flag.Args(), "chart") && (*jsonFile == "" || *svgFile == "") {
-		log.Fatal("chart needs -json and -svg")
+	if slices.Contains(flag.Args(), "chart") && (*jsonFile == "" || *svgFile+*fleetSVG == "") {
+		log.Fatal("chart needs -json, and -svg or -fleet-svg")
 	}
 	if len(chosen) == 0 {
 		return slices.DeleteFunc(scenarios, func(s scenario) bool { return slices.Contains(onlyByName, s.name) })

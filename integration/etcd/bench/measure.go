@@ -49,7 +49,9 @@ func (l load) run(ctx, running context.Context) (all []float64, err error) {
 	return all, err
 }
 
-func milliseconds(since time.Time) float64 { return time.Since(since).Seconds() * 1e3 }
+func milliseconds(since time.Time) float64 { return inMs(time.Since(since)) }
+
+func inMs(d time.Duration) float64 { return d.Seconds() * 1e3 }
 
 func quantile(values []float64, q float64) float64 {
 	if len(values) == 0 {

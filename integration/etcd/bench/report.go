@@ -9,9 +9,11 @@ import (
 	"os"
 	"runtime"
 	"slices"
+
+	"flotilla/integration/etcd/bench/bars"
 )
 
-var jsonFile = flag.String("json", "", "`file` for the figures of beside, leases, crash, disk, lag, loss and large; its rows of other loads stay")
+var jsonFile = flag.String("json", "", "`file` for the figures of beside, fleet, fleets, leases, crash, disk, lag, loss and large; its rows of other loads stay")
 
 // sample is the figures of one round, by name.
 type sample map[string]float64
@@ -21,6 +23,8 @@ type subject struct {
 	Scenario string
 	Load     string `json:",omitempty"`
 	Setting  string `json:",omitempty"` // what differs from the defaults, in words for a chart
+	Tenants  int    `json:",omitempty"`
+	Active   int    `json:",omitempty"` // the tenants that have the load
 	System   string
 }
 
@@ -29,16 +33,52 @@ type row struct {
 	subject
 	Machine string
 	Median  sample
+	Mean    sample `json:",omitempty"`
 	Samples []sample
 }
 
-// The names of the figures that the chart shows.
-const rateName, p99Name = "per second", "p99 ms"
+func newRow(of subject, samples []sample) row {
+	machine := fmt.Sprintf("%d cores, %s/%s, %s", runtime.GOMAXPROCS(0), runtime.GOOS, runtime.GOARCH, runtime.Version())
+	r := row{subject: of, Machine: machine, Median: sample{}, Mean: sample{}, Samples: samples}
+	for name := range samples[0] {
+		var values []float64
+		for _, s := range samples {
+			values = append(values, s[name])
+			r.Mean[name] += s[name] / float64(len(samples))
+		}
+		r.Median[name] = quantile(values, 0.5)
+	}
+	return r
+}
+
+// The names of the figures that charts and tables show.
+const (
+	rateName         = "per second"
+	p99Name          = "p99 ms"
+	coresName        = "nodes' cores"
+	cpuName          = "nodes' CPU µs"
+	clientCoresName  = "client's cores"
+	anonymousName    = "anonymous MiB"
+	proportionalName = "proportional MiB"
+	syncsName        = "syncs per second"
+	writtenName      = "written KiB per second"
+	deviceName       = "device's written KiB per second"
+	failedName       = "failed"
+	saturatedName    = "saturated" // 1 if the offered rate was missed
+)
+
+// text returns a dash for a figure that was not measured.
+func (s sample) text(name string) string {
+	if value, ok := s[name]; ok {
+		return bars.Number(value)
+	}
+	return "-"
+}
 
 func (r result) sample() sample {
 	return sample{
-		rateName: r[perSecond], "median ms": r[p50], p99Name: r[p99], "p99.9 ms": r[p999], "nodes' cores": r[cores],
-		"nodes' CPU µs": r[cpuPerOp], "client's CPU µs": r[clientCPUPerOp], "anonymous MiB": r[anonymous], "written MiB": r[written],
+		rateName: r[perSecond], "median ms": r[p50], p99Name: r[p99], "p99.9 ms": r[p999], coresName: r[cores],
+		cpuName: r[cpuPerOp], "client's CPU µs": r[clientCPUPerOp], anonymousName: r[anonymous], "written MiB": r[written],
 	}
 }
 
@@ -66,15 +106,7 @@ func record(of subject, samples ...sample) error {
 	if err != nil {
 		return err
 	}
-	machine := fmt.Sprintf("%d cores, %s/%s, %s", runtime.GOMAXPROCS(0), runtime.GOOS, runtime.GOARCH, runtime.Version())
-	added := row{subject: of, Machine: machine, Median: sample{}, Samples: samples}
-	for name := range samples[0] {
-		var values []float64
-		for _, s := range samples {
-			values = append(values, s[name])
-		}
-		added.Median[name] = quantile(values, 0.5)
-	}
+	added := newRow(of, samples)
 	if i := slices.IndexFunc(rows, func(r row) bool { return r.subject == of }); i >= 0 {
 		rows[i] = added
 	} else {

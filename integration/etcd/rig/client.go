@@ -105,20 +105,20 @@ func ClientTLS(dir, serverName string) (*tls.Config, error) {
 func Dial(keyspace, endpoint string) (*grpc.ClientConn, error) { return dial(nil, keyspace, endpoint) }
 
 // Dial is the function Dial, with the administrator's certificate if the cluster is Secure.
-func (c *Cluster) Dial(keyspace, endpoint string) (*grpc.ClientConn, error) {
+func (c *Cluster) Dial(keyspace, endpoint string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	secure, err := c.clientTLS(keyspace)
 	if err != nil {
 		return nil, err
 	}
-	return dial(secure, keyspace, endpoint)
+	return dial(secure, keyspace, endpoint, more...)
 }
 
-func dial(secure *tls.Config, keyspace, endpoint string) (*grpc.ClientConn, error) {
+func dial(secure *tls.Config, keyspace, endpoint string, more ...grpc.DialOption) (*grpc.ClientConn, error) {
 	security := insecure.NewCredentials()
 	if secure != nil {
 		security = credentials.NewTLS(secure)
 	}
-	return grpc.NewClient("passthrough:///"+endpoint, append(dialOptions(keyspace),
+	return grpc.NewClient("passthrough:///"+endpoint, append(append(dialOptions(keyspace), more...),
 		grpc.WithTransportCredentials(security),
 		grpc.WithDefaultCallOptions(grpc.WaitForReady(true), grpc.MaxCallRecvMsgSize(math.MaxInt32)))...)
 }

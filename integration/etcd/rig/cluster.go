@@ -40,7 +40,7 @@ type Options struct {
 	Secure bool
 	// Plaintext makes flotilla treat its clients as strangers, although they are on loopback. The keyspace Default is then opened.
 	Plaintext bool
-	// Places has one for each node, or is empty for loopback. Flotilla then needs Secure.
+	// Places has one for each node, or is empty for loopback. Off loopback, flotilla needs Secure.
 	Places []Place
 	// Zones has a letter for each node of flotilla, which names its zone. It may be empty.
 	Zones string
@@ -86,7 +86,7 @@ func (c *Cluster) start(ctx context.Context) error {
 	}
 	for i := range c.Nodes {
 		id := strconv.Itoa(i + 1)
-		m := &Member{ID: id, Data: c.path("node-" + id), server: cmp.Or(c.Build, c.Server), place: loopback{}}
+		m := &Member{ID: id, Data: c.path("node-" + id), server: cmp.Or(c.Build, c.Server), place: Loopback{}}
 		if err := errors.Join(c.reserve(&m.Addr, "tcp"), c.reserve(&m.Peer, peerNetwork), c.reserve(&m.HTTP, "tcp")); err != nil {
 			return err
 		}

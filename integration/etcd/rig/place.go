@@ -13,11 +13,14 @@ type Place interface {
 	Do(f func() error) error
 }
 
-// loopback is the place of a node that was given none.
-type loopback struct{}
+// Loopback is the place of a node that was given none.
+type Loopback struct{}
 
-func (loopback) Addr() netip.Addr        { return netip.AddrFrom4([4]byte{127, 0, 0, 1}) }
-func (loopback) Do(f func() error) error { return f() }
+// Addr returns 127.0.0.1.
+func (Loopback) Addr() netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, 1}) }
+
+// Do calls f.
+func (Loopback) Do(f func() error) error { return f() }
 
 // moveTo gives the member's ports the address of a place. Metrics and profiles stay on the place's own loopback.
 func (m *Member) moveTo(place Place) {

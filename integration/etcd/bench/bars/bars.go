@@ -4,6 +4,7 @@ package bars
 import (
 	"fmt"
 	"html"
+	"slices"
 )
 
 // The layout of a chart, in pixels.
@@ -18,6 +19,7 @@ const (
 // Panel is the bars of one load.
 type Panel struct {
 	Title string
+	Note  string // a line below the title, if it is not empty
 	Bars  []Bar
 }
 
@@ -31,22 +33,33 @@ type Bar struct {
 
 // SVG returns an image with two panels a row. Each panel has its own scale, from zero.
 func SVG(caption string, panels []Panel) []byte {
-	panelHeight := 0
-	for _, p := range panels {
-		panelHeight = max(panelHeight, (len(p.Bars)+2)*lineHeight)
-	}
-	body := appendText(nil, margin, lineHeight, "normal", caption)
-	for i, p := range panels {
-		body = p.append(body, margin+i%2*panelWidth, 3*lineHeight+i/2*panelHeight)
+	body, top := appendText(nil, margin, lineHeight, "normal", caption), 2*lineHeight
+	for row := range slices.Chunk(panels, 2) {
+		lines := 0
+		for i, p := range row {
+			body, lines = p.append(body, margin+i*panelWidth, top+lineHeight), max(lines, p.lines())
+		}
+		top += (lines + 1) * lineHeight
 	}
 	return fmt.Appendf(nil, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="12">
 <rect width="100%%" height="100%%" fill="white"/>
 %s</svg>
-`, 2*panelWidth+margin, 2*lineHeight+(len(panels)+1)/2*panelHeight, body)
+`, 2*panelWidth+margin, top, body)
+}
+
+func (p Panel) lines() int {
+	if p.Note == "" {
+		return 1 + len(p.Bars)
+	}
+	return 2 + len(p.Bars)
 }
 
 func (p Panel) append(dst []byte, x, y int) []byte {
 	dst = appendText(dst, x, y, "bold", p.Title)
+	if p.Note != "" {
+		y += lineHeight
+		dst = appendText(dst, x, y, "normal", p.Note)
+	}
 	best := 0.0
 	for _, bar := range p.Bars {
 		best = max(best, bar.Value)

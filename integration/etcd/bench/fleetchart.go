@@ -1,0 +1,54 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/integration/etcd/bench/bars"
+	"flotilla/integration/etcd/rig"
+)
+
+// fleetChart draws cores and memory by tenants, with a pair of panels for each of -loads in each setting.
+func fleetChart(rows []row) ([]byte, error) {
+	loads := strings.Split(*fleetLoads, ",")
+	rows = slices.DeleteFunc(slices.Clone(rows), func(r row) bool { return r.Scenario != "fleets" || !slices.Contains(loads, r.Load) })
+	if len(rows) == 0 {
+		return nil, errors.New("-json has no figures of fleets that -loads names")
+	}
+	slices.SortFunc(rows, func(a, b row) int {
+		return cmp.Or(cmp.Compare(a.Setting, b.Setting), slices.Index(loads, a.Load)-slices.Index(loads, b.Load),
+			a.Tenants-b.Tenants, a.Active-b.Active, cmp.Compare(b.System, a.System))
+	})
+	var panels []bars.Panel
+	for i, r := range rows {
+		if i == 0 || r.Load != rows[i-1].Load || r.Setting != rows[i-1].Setting {
+			title := tenantLoads[r.Load].title
+			panels = append(panels, bars.Panel{Title: title + ": cores", Note: r.Setting}, bars.Panel{Title: title + ": MiB of memory", Note: r.Setting})
+		}
+		for k, figure := range []string{coresName, anonymousName} {
+			p := &panels[len(panels)-2+k]
+			p.Bars = append(p.Bars, r.fleetBar(figure))
+		}
+	}
+	return bars.SVG("Keyspaces on three nodes beside etcds of three members. All processes together, syncs on; "+rows[0].Machine, panels), nil
+}
+
+func (r row) fleetBar(figure string) bars.Bar {
+	bar := bars.Bar{Label: fmt.Sprint(r.Tenants, " etcd"), Value: r.Median[figure], Text: r.Median.text(figure)}
+	if r.System == rig.Flotilla.Name {
+		bar.Label, bar.Ours = fmt.Sprint(r.Tenants, " keyspace"), true
+	}
+	if r.Tenants > 1 {
+		bar.Label += "s"
+	}
+	if r.Active > 0 && r.Active < r.Tenants {
+		bar.Text += fmt.Sprintf(", %d active", r.Active)
+	}
+	if r.Median[saturatedName] > 0 {
+		bar.Text += ", saturated"
+	}
+	return bar
+}

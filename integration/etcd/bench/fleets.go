@@ -1,0 +1,160 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla/internal/workload"
+)
+
+var (
+	fleetTenants = flag.String("tenants", "1,10,30", "fleets: numbers of tenants; 1000/50 means that 50 of 1,000 have the load, and the others rest")
+	fleetLoads   = flag.String("loads", "rest,puts,idle,busy", "fleets, chart: loads of a tenant; idle and busy are those of a kube-apiserver")
+	mostEtcds    = flag.Int("etcds", 30, "fleets: with more tenants than this, flotilla is measured alone; an etcd takes 400 MB of the disk")
+	restingKeys  = flag.Int("resting-keys", 10, "fleets: keys of a tenant that rests")
+	recovery     = flag.Duration("recover", 5*time.Second, "fleets: time under load between a pause and a measurement")
+)
+
+// tenantLoads are the values of -loads.
+var tenantLoads = map[string]struct {
+	title string
+	mix   workload.Mix
+}{
+	"rest": {title: "At rest"},
+	"puts": {"10 puts of 1 KiB a second each", workload.Mix{
+		Connections: 1, Keys: 100, ValueBytes: 1024, Requests: []workload.Request{{Kind: workload.Put, Rate: 10}},
+	}},
+	"idle": {"An idle kube-apiserver each", workload.KubernetesIdle()},
+	"busy": {"A busy kube-apiserver each", workload.KubernetesBusy()},
+}
+
+// fleets measures N keyspaces on three nodes beside N etcds of three processes each.
+func fleets(ctx context.Context) error {
+	cells, err := parseCells(*fleetLoads, *fleetTenants)
+	if err != nil {
+		return err
+	}
+	return withSite(func(s *site) error {
+		fmt.Printf("Without load, a sync takes %.2f ms and a round trip between nodes %.2f ms.\n", inMs(s.syncTime), inMs(s.roundTrip))
+		for _, cell := range cells {
+			cell.Setting = s.setting
+			fmt.Printf("\n### %s, %s\n\n", tenantLoads[cell.Load].title, cell.size())
+			if err := compareFleets(ctx, s, cell); err != nil {
+				return fmt.Errorf("%s, %s: %w", cell.Load, cell.size(), err)
+			}
+		}
+		return nil
+	})
+}
+
+// parseCells returns each load at each size.
+func parseCells(loads, sizes string) (cells []subject, err error) {
+	for load := range strings.SplitSeq(loads, ",") {
+		if _, ok := tenantLoads[load]; !ok {
+			return nil, fmt.Errorf("-loads: %q is none of %v", load, slices.Sorted(maps.Keys(tenantLoads)))
+		}
+		for size := range strings.SplitSeq(sizes, ",") {
+			all, some, partly := strings.Cut(size, "/")
+			if !partly {
+				some = all
+			}
+			tenants, tenantsErr := strconv.Atoi(all)
+			active, activeErr := strconv.Atoi(some)
+			if tenantsErr != nil || activeErr != nil || active < 1 || active > tenants {
+				return nil, fmt.Errorf("-tenants: %q is not like 30 or 1000/50", size)
+			}
+			if load == "rest" {
+				active = 0
+			}
+			cells = append(cells, subject{Scenario: "fleets", Load: load, Tenants: tenants, Active: active})
+		}
+	}
+	return cells, nil
+}
+
+// size puts the number of tenants into words.
+func (s subject) size() string {
+	switch {
+	case s.Tenants == 1:
+		return "1 tenant"
+	case s.Active > 0 && s.Active < s.Tenants:
+		return fmt.Sprintf("%d tenants, %d active", s.Tenants, s.Active)
+	}
+	return fmt.Sprint(s.Tenants, " tenants")
+}
+
+// compareFleets measures one cell. Only one system runs at a time, because 30 etcds take a core even at rest. The other is paused
+// and not ended, because a new start would need the time to settle again.
+func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
+	ours, theirs := &hosting{system: systems[0], site: s, cell: cell}, &hosting{system: systems[1], site: s, cell: cell}
+	defer func() { err = errors.Join(err, ours.close(), theirs.close()) }()
+	if err := ours.start(ctx); err != nil {
+		return err
+	}
+	// A keyspace first flushes after 30 to 90 s. Etcd commits every 100 ms, so it has nothing to wait for.
+	if _, err := ours.play(ctx, *settle); err != nil {
+		return err
+	}
+	all := []*hosting{ours}
+	if cell.Tenants <= *mostEtcds {
+		if err := errors.Join(ours.pause(), theirs.start(ctx)); err != nil {
+			return err
+		}
+		all = []*hosting{theirs, ours}
+	}
+	for round := range *rounds {
+		for i, h := range all {
+			if i > 0 {
+				err = all[0].pause()
+			}
+			if err == nil {
+				err = h.round(ctx)
+			}
+			if err == nil && round == *rounds-1 {
+				err = h.finish(ctx)
+			}
+			if err != nil {
+				return fmt.Errorf("%s: %w", h.system.Name, err)
+			}
+		}
+		slices.Reverse(all) // each goes first in every other round, which also halves the pauses
+	}
+	printFleets(ours, theirs)
+	return nil
+}
+
+// printFleets gives medians, and means where a median would leave out work that falls into few of the rounds.
+func printFleets(all ...*hosting) {
+	fmt.Println("\n| system | cores | mean cores | CPU per request, µs | anonymous MiB | proportional MiB | mean syncs/s | mean KiB/s written " +
+		"| requests/s | p99, ms | remarks |\n" + strings.Repeat("|---", 11) + "|")
+	for _, h := range all {
+		if len(h.samples) == 0 {
+			continue
+		}
+		r := newRow(h.cell, h.samples)
+		fmt.Printf("| %s |\n", strings.Join([]string{
+			h.system.Name, r.Median.text(coresName), r.Mean.text(coresName), r.Median.text(cpuName), r.Median.text(anonymousName),
+			r.Median.text(proportionalName), r.Mean.text(syncsName), r.Mean.text(writtenName), r.Median.text(rateName),
+			r.Median.text(p99Name), r.remarks(),
+		}, " | "))
+	}
+}
+
+func (r row) remarks() string {
+	var remarks []string
+	rounds := float64(len(r.Samples))
+	if share := r.Mean[saturatedName]; share > 0 {
+		remarks = append(remarks, fmt.Sprintf("saturated in %.0f of %.0f rounds", share*rounds, rounds))
+	}
+	if failed := r.Mean[failedName]; failed > 0 {
+		remarks = append(remarks, fmt.Sprintf("%.0f requests failed", failed*rounds))
+	}
+	return strings.Join(remarks, ", ")
+}

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"net"
+	"net/netip"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+	"flotilla/integration/etcd/rig/network"
+	"flotilla/integration/etcd/rig/syncs"
+)
+
+var (
+	cloud      = flag.Bool("cloud", false, "fleets: with -cloud-sync, -cloud-delay and TLS; it needs root and ip, and makes its own namespaces")
+	cloudSync  = flag.Duration("cloud-sync", 2*time.Millisecond, "fleets: time of a sync with -cloud")
+	cloudDelay = flag.Duration("cloud-delay", time.Millisecond, "fleets: delay between nodes with -cloud, in each direction")
+)
+
+// site is the three machines on which a fleet runs.
+type site struct {
+	places    []rig.Place
+	syncDelay time.Duration
+	setting   string
+	// What probes have found before any node ran.
+	syncTime, roundTrip time.Duration
+}
+
+// withSite runs f on this machine as it is, or as -cloud changes it.
+func withSite(f func(*site) error) error {
+	s := &site{places: []rig.Place{rig.Loopback{}, rig.Loopback{}, rig.Loopback{}}}
+	if *withTLS {
+		s.setting = "TLS"
+	}
+	if err := s.probe(); err != nil {
+		return err
+	}
+	if !*cloud {
+		return f(s)
+	}
+	return withNetwork(func(n *network.Network, places []rig.Place) error {
+		if _, err := n.Inject(network.Fault{Delay: *cloudDelay}, allLinks); err != nil {
+			return err
+		}
+		s.places, s.setting = places, fmt.Sprintf("syncs of %v, %v between nodes, TLS", *cloudSync, *cloudDelay)
+		if err := s.calibrate(); err != nil {
+			return err
+		}
+		return f(s)
+	})
+}
+
+// calibrate finds the delay with which a sync takes -cloud-sync, to within a tenth.
+func (s *site) calibrate() error {
+	for range 10 {
+		s.syncDelay = max(0, s.syncDelay+*cloudSync-s.syncTime)
+		if err := s.probe(); err != nil || (s.syncTime-*cloudSync).Abs() <= *cloudSync/10 {
+			return err
+		}
+	}
+	return fmt.Errorf("a sync takes %v and not %v: the disk is too slow, or the machine too busy", s.syncTime, *cloudSync)
+}
+
+func (s *site) probe() error {
+	parent, err := syncs.NewParent(s.syncDelay)
+	if err != nil {
+		return err
+	}
+	if s.syncTime, err = parent.Probe(*dir); err == nil {
+		s.roundTrip, err = roundTrip(s.places[0], s.places[1])
+	}
+	return errors.Join(err, parent.Close())
+}
+
+// roundTrip returns the median time of a datagram from a to b and back.
+func roundTrip(a, b rig.Place) (time.Duration, error) {
+	var ends [2]*net.UDPConn
+	for i, place := range []rig.Place{a, b} {
+		if err := place.Do(func() (err error) {
+			ends[i], err = net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.AddrPortFrom(place.Addr(), 0)))
+			return err
+		}); err != nil {
+			return 0, err
+		}
+		defer ends[i].Close()
+	}
+	took, datagram := make([]float64, 51), make([]byte, 100)
+	for n := range took {
+		began := time.Now()
+		for i, from := range ends {
+			to := ends[1-i]
+			_, err := from.WriteTo(datagram, to.LocalAddr())
+			if err = errors.Join(err, to.SetDeadline(began.Add(rig.Patience))); err == nil {
+				_, err = to.Read(datagram)
+			}
+			if err != nil {
+				return 0, fmt.Errorf("time a round trip: %w", err)
+			}
+		}
+		took[n] = float64(time.Since(began))
+	}
+	return time.Duration(quantile(took, 0.5)), nil
+}
+
+// options describes a cluster at the site whose nodes are children of parent.
+func (s *site) options(system *rig.Program, parent *syncs.Parent) rig.Options {
+	o := options(system)
+	o.Secure = *withTLS || *cloud
+	for _, place := range s.places {
+		o.Places = append(o.Places, parentedPlace{place, parent})
+	}
+	return o
+}
+
+type parentedPlace struct {
+	rig.Place
+	parent *syncs.Parent
+}
+
+func (p parentedPlace) Do(f func() error) error {
+	return p.parent.Do(func() error { return p.Place.Do(f) })
+}

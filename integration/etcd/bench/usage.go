@@ -1,0 +1,126 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla/integration/etcd/rig"
+	"flotilla/internal/workload"
+
+	"github.com/prometheus/procfs"
+	"golang.org/x/sys/unix"
+)
+
+// usage is what the nodes take together. Anonymous memory is the part of rss that is not mapped files.
+type usage struct {
+	cpuSeconds, rssMiB, anonymousMiB float64
+	// writtenMiB is what they gave the disk to write, less what they deleted before it got there.
+	writtenMiB float64
+	// clientCPUSeconds is the time of this process, which competes with the nodes for the cores.
+	clientCPUSeconds float64
+}
+
+func (c *cluster) usage() (usage, error) { return usageOf(c.Members) }
+
+func usageOf(members []*rig.Member) (u usage, err error) {
+	for _, m := range members {
+		proc, err := procfs.NewProc(m.Pid())
+		if err != nil {
+			return u, err
+		}
+		cpu, cpuErr := cpuSeconds(m.Pid())
+		status, statusErr := proc.NewStatus()
+		io, ioErr := proc.IO()
+		if err := errors.Join(cpuErr, statusErr, ioErr); err != nil {
+			return u, err
+		}
+		u.writtenMiB += (float64(io.WriteBytes) - float64(io.CancelledWriteBytes)) / (1 << 20)
+		u.cpuSeconds += cpu
+		u.rssMiB += float64(status.VmRSS) / (1 << 20)
+		u.anonymousMiB += float64(status.RssAnon) / (1 << 20)
+	}
+	u.clientCPUSeconds, err = cpuSeconds(os.Getpid())
+	return u, err
+}
+
+// cpuSeconds reads the clock that clock_getcpuclockid(3) names. It counts nanoseconds, where /proc has steps of 10 ms.
+func cpuSeconds(pid int) (float64, error) {
+	var t unix.Timespec
+	err := unix.ClockGettime(int32(^pid<<3|2), &t)
+	return float64(t.Nano()) / 1e9, err
+}
+
+// proportionalMiB is resident memory in which a shared page, such as one of the executable, counts once.
+func proportionalMiB(members []*rig.Member) (sum float64, err error) {
+	for _, m := range members {
+		proc, err := procfs.NewProc(m.Pid())
+		if err != nil {
+			return 0, err
+		}
+		memory, err := proc.ProcSMapsRollup()
+		if err != nil {
+			return 0, err
+		}
+		sum += float64(memory.Pss) / (1 << 20)
+	}
+	return sum, nil
+}
+
+// deviceKiB returns what the device of -dir has written, for any process and for its journal. Not every file system has a device.
+func deviceKiB() (kib float64, ok bool) {
+	const sectorsWritten = 6
+	var stat unix.Stat_t
+	if unix.Stat(*dir, &stat) != nil {
+		return 0, false
+	}
+	text, _ := os.ReadFile(fmt.Sprintf("/sys/dev/block/%d:%d/stat", unix.Major(stat.Dev), unix.Minor(stat.Dev)))
+	fields := strings.Fields(string(text))
+	if len(fields) <= sectorsWritten {
+		return 0, false
+	}
+	sectors, err := strconv.ParseFloat(fields[sectorsWritten], 64)
+	return sectors / 2, err == nil
+}
+
+// reading is the counters of a fleet at one moment. Each has the name of its rate. One that cannot be read here is missing.
+type reading struct {
+	at           time.Time
+	counters     sample
+	anonymousMiB float64
+}
+
+func (h *hosting) read() (reading, error) {
+	at := time.Now()
+	u, err := usageOf(h.members())
+	counters := sample{coresName: u.cpuSeconds, clientCoresName: u.clientCPUSeconds, writtenName: u.writtenMiB * 1024}
+	if n, err := h.parent.Count(); err == nil {
+		counters[syncsName] = float64(n)
+	}
+	if kib, ok := deviceKiB(); ok {
+		counters[deviceName] = kib
+	}
+	return reading{at, counters, u.anonymousMiB}, err
+}
+
+// since returns the figures of the round between two readings.
+func (r reading) since(before reading, played workload.Result) sample {
+	seconds := r.at.Sub(before.at).Seconds()
+	s := sample{"seconds": seconds, anonymousName: r.anonymousMiB, failedName: float64(played.Failed), saturatedName: 0}
+	for name, n := range r.counters {
+		s[name] = (n - before.counters[name]) / seconds
+	}
+	if played.Saturated || played.Failed > played.Due/50 {
+		s[saturatedName] = 1
+	}
+	if played.All.Count > 0 {
+		s[rateName], s["due per second"] = played.Rate(), float64(played.Due)/duration.Seconds()
+		s[cpuName] = s[coresName] * seconds * 1e6 / float64(played.All.Count)
+		s["median ms"], s[p99Name], s["writes' p99 ms"] = inMs(played.All.P50), inMs(played.All.P99), inMs(played.Writes.P99)
+		s["client's lateness p99 ms"] = inMs(played.Lateness.P99)
+	}
+	return s
+}

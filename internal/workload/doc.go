@@ -13,6 +13,7 @@
 // # Files
 //
 //	mix.go        Mix: what one tenant holds and sends
+//	kubernetes.go the mixes of an API server
 //	load.go       Load: preparing, playing and checking for all tenants
 //	pace.go       sending by a schedule
 //	tenant.go     one tenant, and what it was told about its writes

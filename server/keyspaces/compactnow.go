@@ -9,6 +9,7 @@ import (
 	"flotilla"
 	"flotilla/internal/etcdfield"
 	"flotilla/internal/ops"
+	"flotilla/internal/rehearsal"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -18,7 +19,7 @@ func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64
 	if !n.hosted.Load() {
 		return ops.Compaction{}, &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
 	}
-	before, err := latestSummary(ctx, g)
+	before, err := rehearsal.Summary(ctx, g)
 	if err != nil {
 		return ops.Compaction{}, err
 	}
@@ -34,7 +35,7 @@ func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64
 			_, err = mvccwire.ReadAnswer(result.Value)
 		}
 		if err == nil || errors.Is(err, mvccwire.ErrCompacted) { // a client may have compacted in the meantime
-			after, err = latestSummary(ctx, g)
+			after, err = rehearsal.Summary(ctx, g)
 		} else if errors.Is(err, mvccwire.ErrFollowing) {
 			err = &flotilla.Error{Code: flotilla.CodeConflict, Group: g.ID(), Detail: "it repeats the compactions of the source that it follows: compact there"}
 		} else if refusal, refused := errors.AsType[mvccwire.Refusal](err); refused {
@@ -47,17 +48,4 @@ func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64
 	return ops.Compaction{
 		Compacted: after.Compacted, FreedBytes: max(before.Size-after.Size, 0), SizeBytes: after.Size, QuotaBytes: after.Quota, NoSpace: after.NoSpace,
 	}, nil
-}
-
-// latestSummary is a linearizable read of a keyspace's figures.
-func latestSummary(ctx context.Context, g *flotilla.Group) (mvccwire.Summary, error) {
-	encoded, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
-	if err != nil {
-		return mvccwire.Summary{}, err
-	}
-	answer, err := mvccwire.ReadAnswer(encoded)
-	if err != nil {
-		return mvccwire.Summary{}, err
-	}
-	return mvccwire.ReadSummary(answer.Message)
 }

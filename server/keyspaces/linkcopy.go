@@ -11,6 +11,7 @@ import (
 	"flotilla"
 	"flotilla/internal/level"
 	"flotilla/internal/linkwire"
+	"flotilla/internal/rehearsal"
 	"flotilla/internal/relay"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
@@ -59,7 +60,7 @@ func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Re
 	} else if !old.Follows() || old.State == linkwire.Switching {
 		return flotilla.Imported{}, mvccwire.ErrLinkChanged
 	}
-	summary, err := latestSummary(ctx, n.host.Group(g))
+	summary, err := rehearsal.Summary(ctx, n.host.Group(g))
 	if err != nil {
 		return flotilla.Imported{}, err
 	}

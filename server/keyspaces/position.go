@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
+	"flotilla/internal/rehearsal"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
@@ -81,7 +82,7 @@ func (f *Feed) LocalPosition() watch.Position {
 }
 
 func queryPosition(ctx context.Context, g *flotilla.Group) (watch.Position, error) {
-	summary, err := latestSummary(ctx, g)
+	summary, err := rehearsal.Summary(ctx, g)
 	return positionOf(summary), err
 }
 

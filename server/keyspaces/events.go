@@ -103,6 +103,9 @@ func (e *events) noteGroup(g *catalog.Group, was, now *catalog.View) {
 			e.note(old.Name, "renamed", "its group %d is now keyspace %s", g.ID, g.Name)
 		}
 		e.retire(old.Name, now)
+		if strings.HasSuffix(old.Name, fmt.Sprint("-replaced-", g.ID)) {
+			e.noLongerKept(old.Name)
+		}
 	}
 	if g.Name == "" {
 		return
@@ -111,7 +114,7 @@ func (e *events) noteGroup(g *catalog.Group, was, now *catalog.View) {
 	case existed && before != g.ID:
 		text := fmt.Sprintf("replaced: the name now stands for group %d, and no longer for group %d", g.ID, before)
 		if kept, _ := now.FindGroup(before); kept.Name != "" {
-			text += ", which is kept as " + kept.Name
+			text += keptAs + kept.Name
 		}
 		e.note(g.Name, "replaced", "%s", text)
 	case !existed && old.Name != "":
@@ -120,6 +123,22 @@ func (e *events) noteGroup(g *catalog.Group, was, now *catalog.View) {
 		e.note(g.Name, "created", "made as group %d", g.ID)
 	default:
 		e.noteSettings(g, &old)
+	}
+}
+
+// keptAs precedes the name of the replaced keyspace at the end of an event.
+const keptAs = ", which is kept as "
+
+// noLongerKept takes a replaced keyspace that is gone out of the event that offers it. It looks at all names, because a long one is
+// shortened in the name that is derived from it.
+func (e *events) noLongerKept(name string) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	offer := keptAs + name
+	for _, list := range e.byName {
+		for i := range list {
+			list[i].Text = strings.TrimSuffix(list[i].Text, offer)
+		}
 	}
 }
 

@@ -54,6 +54,18 @@ func TestEventsFollowANameToItsNewGroup(t *testing.T) {
 	}
 }
 
+// A first "keyspace follow" deletes the empty keyspace that its copy replaces. After a restore, the replaced one expires.
+func TestNoEventSaysThatADeletedKeyspaceIsKept(t *testing.T) {
+	var e events
+	first := &catalog.View{Groups: []catalog.Group{{ID: 1, Name: "a"}}, Names: []catalog.Keyspace{{Name: "a", Group: 1}}}
+	swapped := &catalog.View{Groups: []catalog.Group{{ID: 1, Name: "a-replaced-1"}, {ID: 2, Name: "a"}}}
+	e.noteGroup(&swapped.Groups[1], first, swapped)
+	e.noteGroup(&catalog.Group{ID: 1, Deleted: true}, swapped, &catalog.View{})
+	if got := textsOf(e.of("a")); !slices.Equal(got, []string{"replaced: the name now stands for group 2, and no longer for group 1"}) {
+		t.Errorf("%q", got)
+	}
+}
+
 func TestEventsAreBounded(t *testing.T) {
 	var e events
 	for i := range 2 * goneKept {

@@ -24,18 +24,17 @@ type Checked struct{ Keys, Events int64 }
 // The error is an ErrWrong if that does not hold, or if an answer during Play was wrong. Any other means that the check is incomplete.
 func (l *Load) Check(ctx context.Context) (Checked, error) {
 	var keys, events atomic.Int64
-	err := l.forTenants(ctx, func(t *tenant, ctx context.Context) error {
-		err := t.checkKeys(ctx, &keys)
-		for _, s := range t.streams {
-			for i := 0; i < len(s.watches) && err == nil; i++ {
-				err = s.checkWatch(ctx, i, &events)
-			}
-		}
+	// The keys of all tenants come first, so that a watch at a lost server does not leave them unchecked.
+	err := l.forTenants(ctx, func(t *tenant, ctx context.Context) error { return t.checkKeys(ctx, &keys) })
+	if err == nil {
+		err = l.forTenants(ctx, func(t *tenant, ctx context.Context) error { return t.checkWatches(ctx, &events) })
+	}
+	for _, t := range l.tenants {
 		if first := t.contradiction.Load(); first != nil {
-			return *first
+			err = fmt.Errorf("%s: %w", t.Name, *first)
+			break
 		}
-		return err
-	})
+	}
 	return Checked{keys.Load(), events.Load()}, err
 }
 
@@ -51,7 +50,7 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	}
 	prefix := t.load.cfg.Prefix // a digit follows it in every key
 	all := &pb.RangeRequest{Key: []byte(prefix + "0"), RangeEnd: []byte(prefix + ":"), Limit: int64(1 + checkPageBytes/(largest+len(t.key(0))))}
-	err := t.pages(ctx, all, func(page *pb.RangeResponse) error {
+	err := pages(ctx, t.readAnywhere, all, func(page *pb.RangeResponse) error {
 		for _, kv := range page.Kvs {
 			var want version
 			if n, err := strconv.ParseUint(string(kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]), 10, 31); err == nil {
@@ -76,6 +75,16 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	return err
 }
 
+// readAnywhere tries several connections, because the keys are most worth checking after a server was lost.
+func (t *tenant) readAnywhere(ctx context.Context, request *pb.RangeRequest) (r *pb.RangeResponse, err error) {
+	for range min(len(t.Conns), checkTries) {
+		if r, err = t.read(ctx, request); err == nil {
+			break
+		}
+	}
+	return r, err
+}
+
 // checkNotBefore accepts a key that holds the acknowledged write, or a later one.
 func (t *tenant) checkNotBefore(kv *mvccpb.KeyValue, acknowledged version) error {
 	switch got := versionOf(kv.Key, kv.Value, kv.ModRevision); {
@@ -83,6 +92,17 @@ func (t *tenant) checkNotBefore(kv *mvccpb.KeyValue, acknowledged version) error
 		return t.wrong("%s has revision %d, but revision %d was acknowledged", kv.Key, got.revision, acknowledged.revision)
 	case got.revision == acknowledged.revision && got.checksum != acknowledged.checksum:
 		return t.wrong("%s has another value than was written at revision %d", kv.Key, got.revision)
+	}
+	return nil
+}
+
+func (t *tenant) checkWatches(ctx context.Context, checked *atomic.Int64) error {
+	for _, s := range t.streams {
+		for i := range s.watches {
+			if err := s.checkWatch(ctx, i, checked); err != nil {
+				return err
+			}
+		}
 	}
 	return nil
 }

@@ -20,6 +20,8 @@ const (
 	batchBytes = 256 << 10
 	// checkPageBytes bounds a page of the check.
 	checkPageBytes = 4 << 20
+	// checkTries gets past the two servers that a cluster of five can lose.
+	checkTries = 3
 
 	// maxBacklog bounds the requests of all tenants that are due and not sent. Each takes 32 bytes.
 	maxBacklog = 1 << 20

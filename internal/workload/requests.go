@@ -141,7 +141,7 @@ func (t *tenant) get(ctx context.Context, n int) error {
 // list reads all pages at the revision of the first, and holds their keys against its count.
 func (t *tenant) list(ctx context.Context, request *pb.RangeRequest) error {
 	var counted, listed int64
-	err := t.pages(ctx, request, func(page *pb.RangeResponse) error {
+	err := pages(ctx, t.read, request, func(page *pb.RangeResponse) error {
 		if request.Revision == 0 {
 			request.Revision, counted = page.GetHeader().GetRevision(), page.Count
 		}
@@ -155,9 +155,11 @@ func (t *tenant) list(ctx context.Context, request *pb.RangeRequest) error {
 }
 
 // pages moves request through its range.
-func (t *tenant) pages(ctx context.Context, request *pb.RangeRequest, visit func(*pb.RangeResponse) error) error {
+func pages(
+	ctx context.Context, read func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error), request *pb.RangeRequest, visit func(*pb.RangeResponse) error,
+) error {
 	for {
-		page, err := t.read(ctx, request)
+		page, err := read(ctx, request)
 		if err == nil {
 			err = visit(page)
 		}

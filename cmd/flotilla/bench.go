@@ -22,7 +22,7 @@ import (
 func benchCommand(sh *shell) *cli.Command {
 	kind := func(name, usage string, reads float64) *cli.Command {
 		return &cli.Command{
-			Name: name, Usage: usage,
+			Name: name, Usage: "load the keys of kv below bench/: " + usage,
 			Flags: clientFlags(
 				cmdline.Text("clients", "16", "`N` callers at a time"),
 				cmdline.Text("value-size", "128", "`BYTES` of a value"),
@@ -40,9 +40,10 @@ func benchCommand(sh *shell) *cli.Command {
 		}
 	}
 	return &cli.Command{
-		Name: "bench", Usage: "measure a cluster with writes and reads of keys below bench/",
+		Name: "bench", Usage: "measure keyspaces, etcds, or the plain key-value store",
 		Subcommands: []*cli.Command{
 			kind("put", "writes only", 0), kind("get", "linearizable reads only", 1), kind("mixed", "half writes, half linearizable reads", 0.5),
+			benchKeyspacesCommand(sh), benchEtcdCommand(sh),
 		},
 	}
 }
@@ -66,7 +67,7 @@ func readGroups(s *cmdline.Settings) []uint64 {
 	return ids
 }
 
-// bench is one measurement.
+// bench is one measurement of kv.
 type bench struct {
 	sh       *shell
 	name     string

@@ -52,6 +52,9 @@
 //	etcd.go           put, get and del; etcdwatch.go and etcdlease.go have the others
 //	etcdconnect.go    finds the nodes, names the keyspace and verifies certificates
 //	etcdclient.go     goes from node to node; etcderrors.go says when that is safe
+//	benchrun.go       plays a load of internal/workload for benchkeyspaces.go and benchetcd.go, whose flags are in benchplan.go
+//	benchtenant.go    connects to a tenant of that load through benchendpoint.go, and removes its keys
+//	benchresult.go    prints what was measured, with benchmeter.go (the servers' metrics) and bencherrors.go
 //
 // The rest works on files (cert.go, certrights.go, offline*.go, snapshot*.go, config.go) or asks a node over HTTP (health.go).
 // kubernetes.go has the jobs of the Helm chart, whose work is in internal/chart.

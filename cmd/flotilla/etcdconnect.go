@@ -47,8 +47,13 @@ const untilBegun = "how long to try to begin, a `DURATION`; after that it looks 
 
 // etcdClientFlags are common to the commands that talk to a keyspace. timeout is the help of --timeout.
 func etcdClientFlags(timeout string, more ...cli.Flag) []cli.Flag {
-	return append(more,
-		cmdline.Text("keyspace", "", "`NAME` of the keyspace (default: that of the certificate, else default)"),
+	more = append(more, cmdline.Text("keyspace", "", "`NAME` of the keyspace (default: that of the certificate, else default)"))
+	return append(append(more, etcdNodeFlags()...), cmdline.Text("timeout", "10s", timeout), outputFlag(), cmdline.ConfigFlag())
+}
+
+// etcdNodeFlags say how the etcd ports of the nodes are reached.
+func etcdNodeFlags() []cli.Flag {
+	return []cli.Flag{
 		cmdline.Text("etcd-endpoints", "",
 			"etcd ports of nodes, `h:p[,h:p]`, with http:// before one that has no TLS (default: those of a running dev)"),
 		cmdline.Text("endpoints", "",
@@ -56,9 +61,7 @@ func etcdClientFlags(timeout string, more ...cli.Flag) []cli.Flag {
 		cmdline.Text("etcd-port", strconv.Itoa(standardEtcdPort), "TCP `PORT` at which the hosts of --endpoints serve etcd's API with TLS"),
 		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, client.crt, client.key"),
 		cmdline.Text("etcd-ca", "", "`FILE` with the CA of the certificate that nodes show if they run with --etcd-cert"),
-		cmdline.Text("timeout", "10s", timeout),
-		outputFlag(), cmdline.ConfigFlag(),
-	)
+	}
 }
 
 // withKeyspace runs fn with a client of the keyspace that the settings name. Faults of the settings found before it are reported

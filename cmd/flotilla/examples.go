@@ -97,6 +97,16 @@ var examples = map[string][]string{
 	"bench put":   {"flotilla bench put --clients 64 --value-size 1024"},
 	"bench get":   {"flotilla bench get --keys 10000"},
 	"bench mixed": {"flotilla bench mixed --duration 5s"},
+	"bench keyspaces": {
+		"flotilla bench keyspaces --clients 1000",
+		"flotilla bench keyspaces --count 30 --load kubernetes-idle",
+		"flotilla bench keyspaces --count 1000 --rate 3 --watches 20",
+		"flotilla bench keyspaces team-a --load get --etcd-endpoints 10.0.0.1:2379 --tls-dir team-a",
+	},
+	"bench etcd": {
+		"flotilla bench etcd http://127.0.0.1:2379 --clients 1000",
+		"flotilla bench etcd a1:2379,a2:2379,a3:2379 b1:2379,b2:2379,b3:2379 --credentials etcd-pki --load kubernetes-idle",
+	},
 
 	"cert init":    {"flotilla cert init --out ca"},
 	"cert node":    {"flotilla cert node --ca ca --node-id 1 --host 10.0.0.1,node1.example.com --out tls-1"},

@@ -53,12 +53,7 @@ func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
 	sock := &socket{Conn: tcp}
 	sock.reading, sock.endReading = context.WithCancelCause(context.Background())
 	if m.url.Scheme == "https" {
-		secured := tls.Client(tcp, &tls.Config{
-			ServerName: name, RootCAs: s.roots, NextProtos: []string{"h2"},
-			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
-				return cmp.Or(s.certificate, &tls.Certificate{}), nil
-			},
-		})
+		secured := tls.Client(tcp, s.tlsConfig(name, "h2"))
 		if err := secured.HandshakeContext(ctx); err != nil {
 			_ = tcp.Close()
 			return nil, m.handshakeError(err, s)

@@ -1,6 +1,7 @@
 package source
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/tls"
@@ -52,7 +53,35 @@ type secrets struct {
 // CheckCredentials reads a directory of credentials, and reports whether it has a CA or a client certificate. dir may be empty.
 func CheckCredentials(dir string) (withTLS bool, err error) {
 	s, err := (&credentialDir{path: dir}).current()
-	return err == nil && (s.roots != nil || s.certificate != nil), err
+	return err == nil && s.wantsTLS(), err
+}
+
+// Identity is the content of a directory of credentials, for a caller that makes its own connections.
+type Identity struct {
+	TLS *tls.Config
+	// WantsTLS says that the directory has a CA or a client certificate.
+	WantsTLS                   bool
+	ServerName, User, Password string
+}
+
+// ReadIdentity reads a directory of credentials once. dir may be empty.
+func ReadIdentity(dir string) (Identity, error) {
+	s, err := readSecrets(dir, nil)
+	if err != nil {
+		return Identity{}, err
+	}
+	return Identity{s.tlsConfig(s.serverName), s.wantsTLS(), s.serverName, s.user, s.password}, nil
+}
+
+func (s *secrets) wantsTLS() bool { return s.roots != nil || s.certificate != nil }
+
+func (s *secrets) tlsConfig(serverName string, protocols ...string) *tls.Config {
+	return &tls.Config{
+		ServerName: serverName, RootCAs: s.roots, NextProtos: protocols,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return cmp.Or(s.certificate, &tls.Certificate{}), nil
+		},
+	}
 }
 
 // credentialDir supplies the secrets in a directory. It checks the files when it is used, so an idle client does no I/O.

@@ -1,0 +1,87 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"path/filepath"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/source"
+)
+
+func benchEtcdCommand(sh *shell) *cli.Command {
+	return &cli.Command{
+		Name: "etcd", ArgsUsage: "URLS...",
+		Usage: "load etcds below a prefix that is removed afterwards; each argument is one tenant, with commas between its members",
+		Flags: benchFlags(cmdline.Text("credentials", "",
+			"`DIR[,DIR]` with ca.crt and client.crt, client.key or user, password; one for all etcds, or one for each")),
+		Action: cmdline.Action(sh.benchEtcd),
+	}
+}
+
+func (sh *shell) benchEtcd(ctx context.Context, s *cmdline.Settings) error {
+	b, identities := newBenchRun(sh, readBenchPlan(s, sh, len(s.Args)), "etcd"), readIdentities(s)
+	b.meter.tls = identities[0].TLS
+	for i, arg := range s.Args {
+		id := identities[i%len(identities)]
+		urls, err := source.ParseEndpoints([]string{arg}, id.WantsTLS)
+		if err != nil {
+			s.Refuse("argument %d: %s", i+1, forBench.Replace(err.Error()))
+			continue
+		}
+		t := &benchTenant{name: urls[0]}
+		for _, url := range urls {
+			scheme, addr, _ := strings.Cut(url, "://")
+			e := &benchEndpoint{addr: addr, authority: cmp.Or(id.ServerName, addr), user: id.User, password: id.Password}
+			if scheme == "https" {
+				e.tls = id.TLS
+			} else if id.WantsTLS {
+				s.Refuse("%s has no TLS, so the certificates of --credentials would be ignored", url)
+			}
+			if t.endpoints = append(t.endpoints, e); b.findMetrics {
+				t.server = b.meter.add(url + "/metrics")
+				t.server.tls = id.TLS
+			}
+		}
+		b.tenants = append(b.tenants, t)
+	}
+	if err := s.Err(); err != nil {
+		return err
+	}
+	return b.conduct(ctx, func(ctx context.Context) error {
+		err := b.forTenants(ctx, "reaching the members", func(ctx context.Context, t *benchTenant) error {
+			return b.reach(ctx, t, func(error) bool { return false })
+		})
+		if err != nil {
+			return err
+		}
+		return b.measure(ctx)
+	})
+}
+
+// forBench takes out of a message of package source what holds only for "keyspace follow".
+var forBench = strings.NewReplacer("a source", "an etcd", "the source", "the etcd", ", because every node has to reach it over TCP", "",
+	"the nodes reach", "this machine reaches", ": the directory must exist at every node", "")
+
+// readIdentities returns the content of each directory of --credentials, or one empty Identity.
+func readIdentities(s *cmdline.Settings) []source.Identity {
+	x, dirs := s.Find("credentials"), s.Paths("credentials")
+	if len(dirs) > 1 && len(dirs) != len(s.Args) {
+		s.Fault(x, "give one directory, or as many as there are arguments")
+	}
+	identities := make([]source.Identity, max(len(dirs), 1))
+	identities[0], _ = source.ReadIdentity("") // it reads no file
+	for i, dir := range dirs {
+		dir, err := filepath.Abs(dir)
+		if err == nil {
+			identities[i], err = source.ReadIdentity(dir)
+		}
+		if err != nil {
+			s.Fault(x, "%s", forBench.Replace(err.Error()))
+		}
+	}
+	return identities
+}

@@ -1,0 +1,233 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"os/signal"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/internal/pause"
+	"flotilla/internal/workload"
+)
+
+// cleanUpPatience is the least time for removing what a run has made in one tenant. A short --timeout must not leave it behind.
+const cleanUpPatience = 30 * time.Second
+
+// benchRun is one run of "bench keyspaces" or "bench etcd".
+//
+// It may run against tenants that hold somebody's data. So it writes only below a prefix that it has seen empty, within a part of
+// the free quota, and compacts only if it is told to. However it ends, it removes what it has made, or says what is left.
+type benchRun struct {
+	benchPlan
+	sh *shell
+	// noun is what a tenant is: a keyspace or an etcd.
+	noun      string
+	tenants   []*benchTenant
+	temporary bool
+	meter     serverMeter
+	progress  *progress.Progress
+
+	notes []string
+	// result is nil until something was measured.
+	result *benchResult
+	// leftovers says what could not be removed.
+	leftovers *exitError
+}
+
+func newBenchRun(sh *shell, plan benchPlan, noun string) *benchRun {
+	b := &benchRun{benchPlan: plan, sh: sh, noun: noun, progress: progress.New(sh.err, sh.terminal)}
+	for _, url := range plan.metrics {
+		b.meter.add(url)
+	}
+	return b
+}
+
+func (b *benchRun) note(format string, args ...any) {
+	b.notes = append(b.notes, fmt.Sprintf(format, args...))
+}
+
+// conduct runs work until a signal, prints whatever was measured, and returns the error that decides the exit code.
+func (b *benchRun) conduct(ctx context.Context, work func(context.Context) error) error {
+	ctx, stop := untilSignal(ctx)
+	defer stop()
+	// Neither a closed terminal nor a closed pipe may end the process before it has cleaned up. Ctrl-C also ends a "| tee".
+	if !signal.Ignored(syscall.SIGHUP) {
+		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+		defer stop()
+	}
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	err := b.explain(work(ctx))
+	signal.Stop(brokenPipe)
+	if ctx.Err() != nil {
+		err = orInterrupted(ctx, ctx.Err())
+	}
+	if r := b.result; r != nil {
+		r.Notes = b.notes
+		err = cmp.Or(err, b.sh.show(b.mode, b.text(r), r), r.verdict())
+	}
+	if b.leftovers == nil {
+		return err
+	}
+	if err != nil {
+		b.leftovers.code, b.leftovers.err = classify(err).code, fmt.Errorf("%w\n%w", err, b.leftovers.err)
+	}
+	return b.leftovers
+}
+
+// measure connects to the tenants, which exist by now, and takes the load through its steps.
+func (b *benchRun) measure(ctx context.Context) error {
+	if !b.temporary {
+		defer b.cleanUp(ctx, "removing keys", b.removeKeys)
+	}
+	defer b.hangUp()
+	b.meter.read(ctx) // a server that is out of reach costs its timeout now, and not after the warmup
+	if err := b.forTenants(ctx, "connecting", b.connect); err != nil {
+		return err
+	}
+	load, err := b.newLoad()
+	if err != nil {
+		return err
+	}
+	defer load.Close()
+	for _, t := range b.tenants {
+		t.touched = true
+	}
+	b.showing(func() string {
+		stored, _, _ := load.Counts()
+		return fmt.Sprintf("storing keys: %d of %d", stored, int64(b.Mix.Keys)*int64(len(b.tenants)))
+	}, func() { err = load.Prepare(ctx) })
+	if err != nil {
+		return err
+	}
+	if warm, err := b.play(ctx, load, "warming up", b.warmup); err != nil {
+		return err
+	} else if warm.Failed > 0 {
+		b.note("errors during the warmup, which are not counted: %d", warm.Failed)
+	}
+	b.meter.read(ctx)
+	own := ownProcessorTime()
+	played, stopped := b.play(ctx, load, "measuring", b.duration)
+	own = ownProcessorTime() - own
+	b.meter.read(context.WithoutCancel(ctx))
+	b.result = b.summarize(played, own)
+	b.showing(func() string { return "checking keys and events" }, func() { err = b.result.Check.run(ctx, load) })
+	return cmp.Or(err, stopped)
+}
+
+// newLoad limits the mix to what the tenants' owners can be assumed to allow.
+func (b *benchRun) newLoad() (*workload.Load, error) {
+	if b.compacts() && !b.temporary && !b.compact {
+		b.Mix = b.Mix.Without(workload.Compact)
+		b.note("the compactions of this load were left out; --compact sends them")
+	}
+	sharing := map[uint64]int64{}
+	for _, t := range b.tenants {
+		sharing[t.clusterID]++
+	}
+	if len(sharing) < len(b.tenants) {
+		b.note("some tenants have the same cluster id; if they are members of one etcd, put commas between them")
+	}
+	tenants := make([]workload.Tenant, len(b.tenants))
+	for i, t := range b.tenants {
+		tenants[i] = workload.Tenant{Name: t.name, Room: b.maxGrowth}
+		if !b.temporary && b.maxGrowth == 0 {
+			tenants[i].Room = max(t.free/2/sharing[t.clusterID], 1)
+		}
+		for _, conn := range t.conns {
+			tenants[i].Conns = append(tenants[i].Conns, conn)
+		}
+	}
+	return workload.New(b.Config, tenants)
+}
+
+func (b *benchRun) play(ctx context.Context, load *workload.Load, step string, d time.Duration) (r workload.Result, err error) {
+	began := time.Now()
+	b.showing(func() string {
+		_, succeeded, failed := load.Counts()
+		took := time.Since(began)
+		return fmt.Sprintf("%s: %v of %v, %.0f ops/s, %d errors", step, took.Round(time.Second), d, float64(succeeded)/took.Seconds(), failed)
+	}, func() { r, err = load.Play(ctx, d) })
+	return r, err
+}
+
+func (b *benchRun) hangUp() {
+	var closing sync.WaitGroup // each may wait for a server that hangs
+	for _, t := range b.tenants {
+		for _, conn := range t.conns {
+			closing.Go(func() { _ = conn.Close() }) // a socket that does not close changes no outcome
+		}
+	}
+	closing.Wait()
+}
+
+// cleanUp removes what the run has made, also after a signal. A further signal ends it.
+func (b *benchRun) cleanUp(ctx context.Context, step string, remove func(context.Context, *benchTenant) error) {
+	if ctx.Err() != nil {
+		// Wrappers such as timeout and sudo deliver one signal twice, and the second must not count as a further one.
+		_ = pause.For(context.WithoutCancel(ctx), roundPause)
+		b.progress.Step(step + "; interrupt again to leave them")
+	}
+	ctx, stop := untilSignal(context.WithoutCancel(ctx))
+	defer stop()
+	var failure atomic.Pointer[error]
+	var inARow atomic.Int64
+	_ = b.forTenants(ctx, step, func(ctx context.Context, t *benchTenant) error { // one failure does not stop the others
+		// If all fail, the cluster is gone, and a timeout for each of a thousand tenants would take a quarter of an hour.
+		if !t.touched || b.noun == "keyspace" && inARow.Load() >= keyspacesAtOnce {
+			return nil
+		}
+		if err := remove(ctx, t); err != nil {
+			failure.CompareAndSwap(nil, &err)
+			inARow.Add(1)
+		} else {
+			t.touched = false
+			inARow.Store(0)
+		}
+		return nil
+	})
+	b.leftovers = b.leftBehind(*cmp.Or(failure.Load(), new(context.Cause(ctx))))
+}
+
+// forTenants runs do for several tenants at a time. After a failure it begins no more.
+func (b *benchRun) forTenants(ctx context.Context, step string, do func(context.Context, *benchTenant) error) (err error) {
+	var done atomic.Int64
+	b.showing(func() string { return fmt.Sprintf("%s: %d of %d", step, done.Load(), len(b.tenants)) }, func() {
+		running, ctx := errgroup.WithContext(ctx)
+		running.SetLimit(keyspacesAtOnce)
+		for _, t := range b.tenants {
+			running.Go(func() error {
+				if ctx.Err() != nil {
+					return ctx.Err()
+				}
+				defer done.Add(1)
+				return do(ctx, t)
+			})
+		}
+		err = running.Wait()
+	})
+	return err
+}
+
+// showing runs work, and meanwhile shows its state once a second.
+func (b *benchRun) showing(state func() string, work func()) {
+	working, done := context.WithCancel(context.Background())
+	var shown sync.WaitGroup
+	shown.Go(func() {
+		for pause.For(working, time.Second) == nil {
+			b.progress.Works(state())
+		}
+		b.progress.End()
+	})
+	work()
+	done()
+	shown.Wait()
+}

@@ -1,0 +1,141 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/pause"
+)
+
+// benchTenant is a keyspace or an etcd under load.
+type benchTenant struct {
+	name      string
+	endpoints []*benchEndpoint
+	// server is a member of an etcd, if its metrics are read.
+	server *meteredServer
+
+	conns     []*grpc.ClientConn
+	clusterID uint64
+	// free is what the quota has left.
+	free int64
+	// touched says that the run may have made something that it must remove.
+	touched bool
+}
+
+// reach reads at each endpoint of t, and refuses endpoints of different clusters. It passes over the errors that are expected.
+func (b *benchRun) reach(ctx context.Context, t *benchTenant, expected func(error) bool) error {
+	for _, e := range t.endpoints {
+		conn, err := e.dial()
+		if err != nil {
+			return err
+		}
+		err = b.probe(ctx, t, conn)
+		_ = conn.Close() // a socket that does not close changes no outcome
+		if err != nil && !expected(err) {
+			return fmt.Errorf("%s: %w", e.addr, err)
+		}
+	}
+	return nil
+}
+
+// probe makes a linearizable read of the run's prefix, which must be empty.
+func (b *benchRun) probe(ctx context.Context, t *benchTenant, conn *grpc.ClientConn) error {
+	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
+	defer cancel()
+	r, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(b.Prefix), RangeEnd: b.prefixEnd(), CountOnly: true})
+	if err != nil {
+		return err
+	}
+	id := r.GetHeader().GetClusterId()
+	if t.clusterID = cmp.Or(t.clusterID, id); t.clusterID != id {
+		return cmdline.Usagef("commas separate the members of one cluster, and spaces separate etcds")(
+			"the endpoints of %s belong to different clusters", t.name)
+	}
+	if r.Count > 0 {
+		return fail(exitPrecondition, fmt.Errorf("%s already has keys below %s", t.name, b.Prefix), "run it again, which takes another prefix")
+	}
+	return nil
+}
+
+func (b *benchRun) prefixEnd() []byte { return []byte(strings.TrimSuffix(b.Prefix, "/") + "0") }
+
+// connect opens the connections of t. Each tenant begins at another endpoint, so that all servers get their share.
+func (b *benchRun) connect(ctx context.Context, t *benchTenant) error {
+	first := slices.Index(b.tenants, t)
+	for i := range b.Mix.Connections {
+		e := t.endpoints[(first+i)%len(t.endpoints)]
+		conn, err := e.dial()
+		if err != nil {
+			return err
+		}
+		t.conns = append(t.conns, conn)
+		if err := b.awaitTenant(ctx, t, conn); err != nil {
+			return fmt.Errorf("%s, connection %d, to %s: %w", t.name, i+1, e.addr, err)
+		}
+	}
+	if b.temporary || b.maxGrowth > 0 {
+		return nil
+	}
+	return b.readFreeQuota(ctx, t)
+}
+
+// awaitTenant is probe, but gives a new keyspace the time to become known and to elect a leader.
+func (b *benchRun) awaitTenant(ctx context.Context, t *benchTenant, conn *grpc.ClientConn) error {
+	patience, cancel := context.WithTimeout(ctx, b.Timeout)
+	defer cancel()
+	for {
+		err := b.probe(ctx, t, conn)
+		if !b.temporary || !isTransient(err) && status.Code(err) != codes.NotFound || pause.For(patience, roundPause) != nil {
+			return err
+		}
+	}
+}
+
+// readFreeQuota asks the status, or else the metrics: an etcd before 3.6 has its quota only there, and may deny a user the status.
+func (b *benchRun) readFreeQuota(ctx context.Context, t *benchTenant) error {
+	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
+	defer cancel()
+	st, err := pb.NewMaintenanceClient(t.conns[0]).Status(ctx, &pb.StatusRequest{})
+	switch {
+	case isTransient(err):
+		return fmt.Errorf("%s: %w", t.name, err)
+	case st.GetDbSizeQuota() > 0:
+		t.free = st.DbSizeQuota - st.DbSize
+	case t.server != nil && t.server.last.quota > 0:
+		t.free = int64(t.server.last.quota - t.server.last.size)
+	default:
+		return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")("%s does not tell its quota, which this load could fill", t.name)
+	}
+	return nil
+}
+
+// removeKeys deletes the run's prefix at the first endpoint that can.
+func (b *benchRun) removeKeys(ctx context.Context, t *benchTenant) error {
+	var failures []error
+	for _, e := range t.endpoints {
+		conn, err := e.dial()
+		if err != nil {
+			return err
+		}
+		timed, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpPatience))
+		_, err = pb.NewKVClient(conn).DeleteRange(timed, &pb.DeleteRangeRequest{Key: []byte(b.Prefix), RangeEnd: b.prefixEnd()})
+		gone := err == nil || b.probe(timed, t, conn) == nil // a caller who may not write has left nothing
+		cancel()
+		_ = conn.Close() // a socket that does not close changes no outcome
+		if gone {
+			return nil
+		}
+		failures = append(failures, fmt.Errorf("%s: %s", e.addr, etcdMessage(err)))
+	}
+	return errors.Join(failures...)
+}

@@ -73,8 +73,9 @@ func newTenant(l *Load, given Tenant) *tenant {
 }
 
 func (t *tenant) prepare(ctx context.Context) error {
-	for range t.Conns {
-		r, err := t.read(ctx, &pb.RangeRequest{Key: t.key(0)})
+	for i := range t.Conns {
+		// Only the last revision is kept, so the other reads need no quorum.
+		r, err := t.read(ctx, &pb.RangeRequest{Key: t.key(0), Serializable: i < len(t.Conns)-1})
 		if err != nil {
 			return err
 		}

@@ -18,10 +18,13 @@ import (
 
 var (
 	growthSizes   = flag.String("sizes", "150000,1500000", "growth: numbers of keys, each at least four times the one before")
-	growthPuts    = flag.Int("growth-puts", 400_000, "growth: single puts whose bytes are counted at each size, but no more than it has keys")
+	growthPuts    = flag.Int("growth-puts", 600_000, "growth: single puts whose bytes are counted at each size: no more than it has keys, but enough for four flushes")
 	growthClients = flag.Int("growth-clients", 1000, "growth: clients that make those puts")
 	growthListed  = flag.Int("listed", 1_000_000, "growth: keys of the long list, or all if there are fewer")
 )
+
+// leastGrowthSize is about the keys that the measurements themselves add to a small keyspace.
+const leastGrowthSize = 100_000
 
 // The figures of the scenario growth.
 const (
@@ -71,7 +74,7 @@ func parseGrowthSizes() (sizes []int64, err error) {
 	if min(*growthPuts, *growthClients, *growthListed) < 1 {
 		return nil, errors.New("-growth-puts, -growth-clients and -listed must be positive")
 	}
-	least := int64(2 * growthPageKeys)
+	least := int64(leastGrowthSize)
 	for text := range strings.SplitSeq(*growthSizes, ",") {
 		size, err := strconv.ParseInt(text, 10, 32)
 		if err != nil || size < least {
@@ -121,14 +124,17 @@ func growThrough(ctx context.Context, system *rig.Program, sizes []int64, report
 func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 	s, half := sample{}, min(size, int64(*growthPuts))/2
 	if g.Server == rig.Etcd {
-		half /= 4 // it commits ten times a second, so fewer puts tell as much
+		half /= 6 // it commits ten times a second, so fewer puts tell as much
 	}
 	if err := g.fillTo(ctx, size-half); err != nil {
 		return nil, err
 	}
 	cycles := make(flushCycles, g.Nodes)
 	for _, goal := range []int64{size, size + half} {
-		slowest, err := g.putUntil(ctx, func() (bool, error) { return g.keys.Load() >= goal, cycles.observe(g) })
+		slowest, err := g.putUntil(ctx, func() (bool, error) {
+			err := cycles.observe(g)
+			return g.keys.Load() >= goal && (goal == size || cycles.enough()), err
+		})
 		if s[grownSlowest] = max(s[grownSlowest], slowest); err == nil && goal == size {
 			s[grownPage], err = g.timePage(ctx)
 		}

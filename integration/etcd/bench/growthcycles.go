@@ -16,8 +16,13 @@ import (
 type flushCycles []struct {
 	headers     []byte // of the keyspace's file; nil before the first look
 	first, last flushEnd
+	ends        int
 	longest     int64 // the most puts between two flushes
 }
+
+// leastCycles is needed because puts go on during a flush, unless it is for a snapshot. So a single cycle may write many more puts
+// than were made during it.
+const leastCycles = 3
 
 type flushEnd struct{ keys, bytes int64 }
 
@@ -44,7 +49,7 @@ func (cycles flushCycles) observe(g *growing) error {
 			return err
 		}
 		end := flushEnd{g.keys.Load(), int64(io.WriteBytes) - io.CancelledWriteBytes}
-		if c.first.keys == 0 {
+		if c.ends++; c.ends == 1 {
 			c.first, c.last = end, end
 		}
 		c.last, c.longest = end, max(c.longest, end.keys-c.last.keys)
@@ -68,12 +73,19 @@ func treeHeaders(m *rig.Member) ([]byte, error) {
 	return headers, err
 }
 
+func (cycles flushCycles) enough() bool {
+	for _, c := range cycles {
+		if c.ends <= leastCycles || c.last.keys == c.first.keys {
+			return false
+		}
+	}
+	return true
+}
+
 // bytesPerPut is the mean over the nodes.
 func (cycles flushCycles) bytesPerPut() (mean float64, err error) {
 	for _, c := range cycles {
-		if c.last.keys == c.first.keys {
-			return 0, errors.New("the puts led to fewer than two flushes: raise -sizes or -growth-puts")
-		} else if c.last.bytes == c.first.bytes {
+		if c.last.bytes == c.first.bytes {
 			return 0, errors.New("the kernel counted no writes: -dir must be on a disk")
 		}
 		mean += float64(c.last.bytes-c.first.bytes) / float64(c.last.keys-c.first.keys) / float64(len(cycles))

@@ -200,7 +200,9 @@ func BenchmarkList(b *testing.B) {
 	for _, keys := range []int{150_000, 1_500_000} {
 		b.Run(fmt.Sprint(keys), func(b *testing.B) {
 			r, random := start(b, mvcc.Options{}), rand.New(rand.NewPCG(1, 1))
-			r.scatter(keys)
+			for _, i := range random.Perm(keys) {
+				r.apply(put(fmt.Sprintf("%06d", i), 256))
+			}
 			var paged, streamed, first time.Duration
 			ask := func(op mvccwire.Op, q *pb.RangeRequest, took *time.Duration) *pb.RangeResponse {
 				began := time.Now()

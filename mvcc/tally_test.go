@@ -194,8 +194,8 @@ func TestTalliesAreBoundedAndLeaveWithTheirKeyspace(t *testing.T) {
 	}
 }
 
-// One operation lists all keys at one revision twice, in pages and as a stream, and then asks for 100 first pages. There are 20 writes for
-// each 500 keys that are read. Only the queries are timed, and the list begins without a tally.
+// One operation lists all keys at one revision twice, in pages and as a stream, and then asks for 100 first pages and counts. There are
+// 20 writes for each 500 keys that are read. Only the queries are timed, and the list begins without a tally.
 func BenchmarkList(b *testing.B) {
 	for _, keys := range []int{150_000, 1_500_000} {
 		b.Run(fmt.Sprint(keys), func(b *testing.B) {
@@ -203,7 +203,7 @@ func BenchmarkList(b *testing.B) {
 			for _, i := range random.Perm(keys) {
 				r.apply(put(fmt.Sprintf("%06d", i), 256))
 			}
-			var paged, streamed, first time.Duration
+			var paged, streamed, first, counted time.Duration
 			ask := func(op mvccwire.Op, q *pb.RangeRequest, took *time.Duration) *pb.RangeResponse {
 				began := time.Now()
 				answer := r.query(request(op, q))
@@ -231,10 +231,13 @@ func BenchmarkList(b *testing.B) {
 				ask(mvccwire.OpRange, page, new(time.Duration))
 				for range 100 {
 					ask(mvccwire.OpRange, page, &first)
+					ask(mvccwire.OpRange, countAll(0), &counted)
+					r.apply(churn(random, keys))
 				}
 			}
 			b.ReportMetric(float64(paged.Microseconds())/float64(b.N*keys/500), "µs/page")
 			b.ReportMetric(float64(first.Microseconds())/float64(b.N*100), "µs/first-page")
+			b.ReportMetric(float64(counted.Microseconds())/float64(b.N*100), "µs/count")
 			b.ReportMetric(float64(paged)/float64(streamed), "pages/stream")
 		})
 	}

@@ -22,38 +22,50 @@ const (
 // Each page of a list has the count of all keys after it. With a tally, a page counts only up to the next milestone. A tally is a
 // fact about the keyspace's history, and not about the file or the layers. So no write, flush, sweep or rewrite makes it wrong.
 type tally struct {
-	end        string // as in a span
-	revision   int64
-	past       bool        // it was used after its revision had ceased to be the newest
-	milestones []milestone // in the order of their keys
+	end      string // as in a span
+	revision int64
+	past     bool // it was used after its revision had ceased to be the newest
+	milestones
 }
 
-type milestone struct {
-	key  []byte // need not exist
-	left int64  // the keys from there to the end
+// milestones has two lists of one length. They are apart so that the tallies of several revisions can share the first.
+type milestones struct {
+	keys [][]byte // in order; they need not exist
+	left []int64  // how many keys the range has from each on
+}
+
+func (m *milestones) add(key []byte, left int64) {
+	m.keys, m.left = append(m.keys, key), append(m.left, left)
 }
 
 // next returns the position of the first milestone after key.
 func (t *tally) next(key []byte) int {
-	i, found := slices.BinarySearchFunc(t.milestones, key, func(m milestone, key []byte) int { return bytes.Compare(m.key, key) })
+	i, found := slices.BinarySearchFunc(t.keys, key, bytes.Compare)
 	return i + int(flag(found))
 }
 
 // memory includes the keys that t shares with other tallies.
 func (t *tally) memory() int64 {
-	size := int(unsafe.Sizeof(keptTally{})) + len(t.end) + cap(t.milestones)*int(unsafe.Sizeof(milestone{}))
-	for _, m := range t.milestones {
-		size += cap(m.key)
+	size := int(unsafe.Sizeof(keptTally{})) + len(t.end) + cap(t.keys)*int(unsafe.Sizeof(t.keys[0])) + cap(t.left)*8
+	for _, key := range t.keys {
+		size += cap(key)
 	}
 	return int64(size)
 }
 
 // thinned returns t without those milestones that are fewer than gap keys from the one before.
 func (t tally) thinned(gap int64) tally {
-	kept := make([]milestone, 0, min(int64(len(t.milestones)), 1+t.milestones[0].left/gap))
-	for _, m := range t.milestones {
-		if len(kept) == 0 || kept[len(kept)-1].left-m.left >= gap {
-			kept = append(kept, m)
+	n := 1
+	for n < len(t.left) && t.left[n-1]-t.left[n] >= gap {
+		n++
+	}
+	if n == len(t.left) {
+		return t
+	}
+	var kept milestones
+	for i, left := range t.left {
+		if i == 0 || kept.left[len(kept.left)-1]-left >= gap {
+			kept.add(t.keys[i], left)
 		}
 	}
 	t.milestones = kept
@@ -64,27 +76,29 @@ func (t tally) thinned(gap int64) tally {
 func (d *draft) countByTally(s span, revision int64) int64 {
 	t, known := d.tallyAt(s.end, revision)
 	i, beyond := t.next(s.key), int64(0)
-	if i < len(t.milestones) {
-		s.end, beyond = t.milestones[i].key, t.milestones[i].left
+	if i < len(t.keys) {
+		s.end, beyond = t.keys[i], t.left[i]
 	}
 	count, added := d.placeMilestones(s, revision, beyond)
-	if len(added) > 0 {
-		t.milestones, known = slices.Concat(t.milestones[:i], added, t.milestones[i:]), nil
+	if len(added.keys) > 0 {
+		t.keys, t.left = slices.Concat(t.keys[:i], added.keys, t.keys[i:]), slices.Concat(t.left[:i], added.left, t.left[i:])
+		known = nil
 	}
-	if t.past = revision < d.Revision; len(t.milestones) > 0 && d.data.Err == nil {
+	if t.past = revision < d.Revision; len(t.keys) > 0 && d.data.Err == nil {
 		d.tallies.keep(t, known)
 	}
 	return count
 }
 
 // placeMilestones counts the keys of s and beyond more that follow it, and returns milestones for s.
-func (d *draft) placeMilestones(s span, revision, beyond int64) (count int64, placed []milestone) {
+func (d *draft) placeMilestones(s span, revision, beyond int64) (count int64, placed milestones) {
 	keys, last := tree.Reader{Map: d.data.Map}, int64(0)
 	visit := func(key, value []byte) bool {
 		d.step()
 		if existsSince(value, revision) || d.versionAt(key[1:], readVersion(value), revision).exists() {
 			if count-last >= d.tallies.cache.gap*int64(1+len(key)/milestoneKeyBytes) {
-				placed, last = append(placed, milestone{bytes.Clone(key[1:]), -count}), count
+				placed.add(bytes.Clone(key[1:]), -count)
+				last = count
 				if !keys.Once {
 					return false
 				}
@@ -94,15 +108,15 @@ func (d *draft) placeMilestones(s span, revision, beyond int64) (count int64, pl
 		return d.data.Err == nil
 	}
 	// The keys up to the first milestone will be counted again. The others will not, so they stay out of the cache of nodes.
-	if keys.Scan(latestKey(nil, s.key), s.tableEnd(), visit); len(placed) > 0 {
+	if keys.Scan(latestKey(nil, s.key), s.tableEnd(), visit); len(placed.keys) > 0 {
 		keys.Once = true
-		keys.Scan(latestKey(nil, placed[0].key), s.tableEnd(), visit)
+		keys.Scan(latestKey(nil, placed.keys[0]), s.tableEnd(), visit)
 	}
 	if d.data.Err == nil {
 		d.data.Err = keys.Err
 	}
-	for i := range placed {
-		placed[i].left += count + beyond
+	for i := range placed.left {
+		placed.left[i] += count + beyond
 	}
 	return count + beyond, placed
 }
@@ -128,14 +142,14 @@ func (t *tally) distance(revision int64) int64 { return max(t.revision-revision,
 
 // carry returns the milestones of t as they are at another revision. It returns none if the changes in between take longer to read
 // than the keys take to count.
-func (d *draft) carry(t *tally, revision int64) []milestone {
-	steps := t.milestones[0].left
+func (d *draft) carry(t *tally, revision int64) milestones {
+	steps := t.left[0]
 	if t.distance(revision) > steps/recordSteps {
-		return nil
+		return milestones{}
 	}
-	gains := make([]int64, 1+len(t.milestones)) // by tally.next; the first is for the keys that no milestone counts
-	var place int                               // of the last record's key
-	var obsolete int64                          // head.obsolete after the last record, if that has replaced no pair
+	gains := make([]int64, 1+len(t.keys)) // by tally.next; the first is for the keys that no milestone counts
+	var place int                         // of the last record's key
+	var obsolete int64                    // head.obsolete after the last record, if that has replaced no pair
 	// A record's own pair does not prove whether its key existed before, because an imported history may have gaps. But draft.index has
 	// then added to head.obsolete, and the next record shows that.
 	settle := func(after int64) { gains[place], place = gains[place]-flag(after > obsolete), 0 }
@@ -153,16 +167,16 @@ func (d *draft) carry(t *tally, revision int64) []milestone {
 		return steps >= 0 && d.data.Err == nil
 	})
 	if settle(d.obsolete); steps < 0 {
-		return nil
+		return milestones{}
 	}
-	carried, gain := slices.Clone(t.milestones), int64(0)
-	for i := range slices.Backward(carried) {
+	left, gain := gains[1:], int64(0) // each gain is read before a count takes its place
+	for i := range slices.Backward(left) {
 		if revision > t.revision {
 			gain += gains[1+i]
 		} else {
 			gain -= gains[1+i]
 		}
-		carried[i].left += gain
+		left[i] = t.left[i] + gain
 	}
-	return carried
+	return milestones{t.keys, left}
 }

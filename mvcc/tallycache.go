@@ -98,7 +98,7 @@ func (c *tallyCache) fit(t tally) *keptTally {
 			k := &keptTally{tally: t, bytes: size}
 			k.used.Store(c.uses.Add(1))
 			return k
-		} else if len(t.milestones) == 1 {
+		} else if len(t.keys) == 1 {
 			return nil
 		}
 	}

@@ -23,8 +23,9 @@ type schedule []beat
 
 // newSchedule gives each beat a random phase, as independent tenants have. Tenants in step would let a server batch their writes.
 func newSchedule(cfg Config, tenants int) (s schedule) {
-	random := rand.New(rand.NewPCG(cfg.Seed, 0))
+	seeds := rand.NewPCG(cfg.Seed, 0)
 	for tenant := range tenants {
+		random := rand.New(rand.NewPCG(seeds.Uint64(), seeds.Uint64())) // so a mix without its last line keeps the other phases
 		for i, r := range cfg.Mix.Requests {
 			period := float64(time.Second) / r.Rate
 			s = append(s, beat{time.Duration(period * random.Float64()), time.Duration(period), tenant, &cfg.Mix.Requests[i]})

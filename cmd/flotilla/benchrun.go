@@ -18,7 +18,7 @@ import (
 	"flotilla/internal/workload"
 )
 
-// cleanUpPatience is the least time for removing what a run has made in one tenant. A short --timeout must not leave it behind.
+// cleanUpPatience is the least time for a request that removes what a run has made. A short --timeout must not leave it behind.
 const cleanUpPatience = 30 * time.Second
 
 // benchRun is one run of "bench keyspaces" or "bench etcd".

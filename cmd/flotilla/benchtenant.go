@@ -1,10 +1,12 @@
 package main
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"slices"
 	"strings"
 
@@ -127,15 +129,31 @@ func (b *benchRun) removeKeys(ctx context.Context, t *benchTenant) error {
 		if err != nil {
 			return err
 		}
-		timed, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpPatience))
-		_, err = pb.NewKVClient(conn).DeleteRange(timed, &pb.DeleteRangeRequest{Key: []byte(b.Prefix), RangeEnd: b.prefixEnd()})
-		gone := err == nil || b.probe(timed, t, conn) == nil // a caller who may not write has left nothing
-		cancel()
+		for more := true; more && err == nil; {
+			more, err = b.removeSome(ctx, pb.NewKVClient(conn))
+		}
 		_ = conn.Close() // a socket that does not close changes no outcome
-		if gone {
+		if err == nil {
 			return nil
 		}
 		failures = append(failures, fmt.Errorf("%s: %s", e.addr, etcdMessage(err)))
 	}
 	return errors.Join(failures...)
+}
+
+// removeSome deletes the first keys of the run. One deletion of millions would stall the server for its other clients.
+func (b *benchRun) removeSome(ctx context.Context, kv pb.KVClient) (more bool, _ error) {
+	const keysAtOnce = 5000
+	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpPatience))
+	defer cancel()
+	from, to := []byte(b.Prefix), b.prefixEnd()
+	page, err := kv.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: to, Limit: keysAtOnce, KeysOnly: true}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	if err != nil || len(page.Kvs) == 0 { // a caller who may not write has left nothing, and may not delete
+		return false, err
+	}
+	if last := page.Kvs[len(page.Kvs)-1].Key; page.More && bytes.HasPrefix(last, from) {
+		to = append(last, 0)
+	}
+	_, err = kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: from, RangeEnd: to})
+	return page.More, err
 }

@@ -28,6 +28,7 @@ const (
 
 var kindNames = [kinds]string{"put", "get", "update", "create", "delete", "list", "count", "grant", "progress", "status", "compact"}
 
+// String returns the name in lower case.
 func (k Kind) String() string { return kindNames[k] }
 
 // Request is one line of a Mix. Several lines may have the same kind.

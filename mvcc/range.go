@@ -64,7 +64,7 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	s := d.survey(r, revision, count)
 	defer d.keepHits(s.hits)
 	switch {
-	case int64(len(s.hits)) == s.candidates:
+	case int64(len(s.hits)) == s.candidates && !d.floodsCache(r, &s):
 		err = d.answerHits(r, d.best(r, s.hits))
 	case r.sorts():
 		err = d.sortedRange(r, &s)
@@ -73,6 +73,13 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	}
 	d.endRange(s.more(r), s.count)
 	return err
+}
+
+// floodsCache reports whether r is a later page of a long list, and the cache is full. Its values would push the index out, and
+// be pushed out themselves before anybody reads them again. So longRange answers it, which does not cache them.
+func (d *draft) floodsCache(r *rangeRequest, s *survey) bool {
+	return d.isQuery && r.revision > 0 && s.more(r) && s.count > maxSurveyed && !r.keysOnly && !r.sorts() &&
+		!d.data.Stored.File.CacheHasRoom()
 }
 
 func (d *draft) endRange(more bool, count int64) {

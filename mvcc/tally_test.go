@@ -145,6 +145,20 @@ func TestAPagedListIsLinear(t *testing.T) {
 	}
 }
 
+func TestAPageIsTheSameWithAFullCache(t *testing.T) {
+	page := everything(1900)
+	page.Limit, page.MinModRevision = 500, 100
+	answer := func(memory int64) []byte {
+		r := start(t, mvcc.Options{Memory: memory, FlushBytes: 1 << 20})
+		r.scatter(2000)
+		must(t, r.Flush())
+		return r.query(request(mvccwire.OpRange, page))
+	}
+	if !bytes.Equal(answer(128<<10), answer(0)) {
+		t.Fatal("the answers differ")
+	}
+}
+
 func TestTransactionsPayForEveryKeyDespiteTallies(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.scatter(3000)

@@ -18,6 +18,7 @@ import (
 
 	"github.com/google/pprof/profile"
 
+	"flotilla/internal/contention"
 	"flotilla/internal/pause"
 )
 
@@ -26,11 +27,18 @@ const profilerPrefix = "/debug/pprof/"
 // serveProfile serves the routes of net/http/pprof. A library must not import that package, because the import alone publishes
 // the profiler on http.DefaultServeMux, where no token guards it. If the program has imported it, its handlers answer.
 func serveProfile(w http.ResponseWriter, r *http.Request) {
+	name := strings.TrimPrefix(r.URL.Path, profilerPrefix)
+	switch name { // these get samples only during a request, so it needs ?seconds=
+	case "mutex":
+		defer contention.SampleMutexes()()
+	case "block":
+		defer contention.SampleBlocks()()
+	}
 	if standard, pattern := http.DefaultServeMux.Handler(r); strings.HasPrefix(pattern, "GET "+profilerPrefix) && !delegated(r) {
 		standard.ServeHTTP(w, delegate(r))
 		return
 	}
-	switch name := strings.TrimPrefix(r.URL.Path, profilerPrefix); name {
+	switch name {
 	case "":
 		fmt.Fprintln(w, `<!DOCTYPE html><a href="profile">profile</a><br><a href="trace">trace</a><br><a href="cmdline">cmdline</a>`)
 		for _, p := range pprof.Profiles() {

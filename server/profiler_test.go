@@ -5,7 +5,11 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"testing"
+	"time"
+
+	"github.com/google/pprof/profile"
 )
 
 func TestProfilerIsOnlyAtTheNodesHandler(t *testing.T) {
@@ -51,6 +55,34 @@ func TestAGuardedNodeWarnsOfTheDefaultMux(t *testing.T) {
 		}
 		if got := strings.Count(said.String(), "/debug/vars"); got != c.warnings {
 			t.Errorf("%s: %d warnings, want %d", name, got, c.warnings)
+		}
+	}
+}
+
+func TestProfilesOfContentionHaveSamples(t *testing.T) {
+	var mu sync.Mutex
+	var rivals sync.WaitGroup
+	t.Cleanup(rivals.Wait)
+	for range 4 {
+		rivals.Go(func() {
+			for t.Context().Err() == nil {
+				mu.Lock()
+				time.Sleep(time.Millisecond)
+				mu.Unlock()
+			}
+		})
+	}
+	for _, name := range []string{"mutex", "block"} {
+		for try := 0; ; try++ {
+			answer := httptest.NewRecorder()
+			serveProfile(answer, httptest.NewRequest("GET", profilerPrefix+name+"?seconds=0.05", nil))
+			p, err := profile.Parse(answer.Body)
+			if err != nil || try == 100 {
+				t.Fatalf("%s has no samples: %v", name, err)
+			}
+			if len(p.Sample) > 0 {
+				break
+			}
 		}
 	}
 }

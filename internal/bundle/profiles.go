@@ -3,21 +3,17 @@ package bundle
 import (
 	"bytes"
 	"context"
-	"runtime"
 	"runtime/pprof"
 	"time"
 
 	"golang.org/x/sync/singleflight"
 
+	"flotilla/internal/contention"
 	"flotilla/internal/pause"
 )
 
-const (
-	// MaxProfile bounds a recording, so that it ends well within one request.
-	MaxProfile = 20 * time.Second
-	// mutexFraction has one in so many waits for a lock recorded.
-	mutexFraction = 100
-)
+// MaxProfile bounds a recording, so that it ends well within one request.
+const MaxProfile = 20 * time.Second
 
 // recorded are the files that take time to make.
 var recorded = map[string]func(context.Context, time.Duration) ([]byte, error){"cpu.pprof": recordCPU, "mutex.pprof": recordMutex}
@@ -36,7 +32,7 @@ func recordCPU(ctx context.Context, length time.Duration) ([]byte, error) {
 }
 
 func recordMutex(ctx context.Context, length time.Duration) ([]byte, error) {
-	defer runtime.SetMutexProfileFraction(runtime.SetMutexProfileFraction(mutexFraction))
+	defer contention.SampleMutexes()()
 	if err := pause.For(ctx, length); err != nil {
 		return nil, err
 	}

@@ -82,7 +82,7 @@ func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 }
 
 func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
-	if placed, found := g.host.catalog.View().FindGroup(g.id); found && !placed.Deleted && len(data) > g.host.cfg.maxCommand(placed.Kind) {
+	if placed, found := g.host.catalog.View().PeekGroup(g.id); found && !placed.Deleted && len(data) > g.host.cfg.maxCommand(placed.Kind) {
 		return Result{}, &Error{Code: CodeTooLarge, Group: g.id}
 	}
 	return elsewhere(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
@@ -129,7 +129,7 @@ func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 }
 
 func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
-	placed, _ := g.host.catalog.View().FindGroup(g.id)
+	placed, _ := g.host.catalog.View().PeekGroup(g.id)
 	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil && s.Applied >= placed.SinceOf(g.host.identity.NodeID) {
 		defer g.noteAnswered()
 		return g.host.engine.Query(ctx, g.id, request)
@@ -324,10 +324,7 @@ func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 	return &Error{Code: CodeNoLeader, Group: g.id, Detail: "its replicas are being made or moved: try again"}
 }
 
-// inCatalog is not inlined, because its copies of a catalog.Group take 2 KiB of stack, and every request passes confirmUnknown.
-//
-//go:noinline
 func (g *Group) inCatalog() bool {
-	placed, found := g.host.catalog.View().FindGroup(g.id)
+	placed, found := g.host.catalog.View().PeekGroup(g.id)
 	return found && !placed.Deleted
 }

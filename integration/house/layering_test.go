@@ -32,6 +32,8 @@ var storeys = map[string]int{
 	"internal/bell":             -1,
 	"internal/revisions":        -1,
 	"internal/highest":          -1,
+	"internal/contention":       -1,
+	"internal/stack":            -1,
 	"internal/pause":            -1,
 	"raft/wire":                 -1,
 

@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/internal/guard"
+	"flotilla/internal/stack"
 )
 
 const (
@@ -53,6 +54,7 @@ func (s *Server) newGRPC() *grpc.Server {
 
 // serveGRPC serves every method. Unlike a generated handler it can refuse a request before reading it.
 func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
+	stack.Grow() // watch streams keep their workers, so a request often has a new goroutine
 	ctx := stream.Context()
 	name, _ := grpc.Method(ctx)
 	m := s.methods[name]

@@ -9,6 +9,7 @@ import (
 	"flotilla"
 	"flotilla/internal/budget"
 	"flotilla/internal/callers"
+	"flotilla/internal/stack"
 	"flotilla/mvcc"
 	"flotilla/raft/multiraft"
 )
@@ -92,19 +93,9 @@ func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
 	return f.Frozen.WriteTo(f.machine.tenant.Share.Writer(f.machine.node.life, w))
 }
 
-// growStack makes room on the stack for a query, which as a rule has a new goroutine. Growing costs time for each frame that is there.
-// So once and now is much cheaper than twice and from deep inside the machine.
-//
-//go:noinline
-func growStack(at int) byte {
-	var room [4 << 10]byte
-	room[at] = 1 // or the compiler would leave it out
-	return room[0]
-}
-
 // QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Hold, that has the answer's memory afterwards.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
-	growStack(0)
+	stack.Grow() // a query has a new goroutine as a rule
 	meter := &allowance{
 		ctx: ctx, account: m.tenant.Memory, hold: budget.From(ctx), slot: m.tenant.Share.Slot(), copies: budget.Copies(ctx),
 		stopwatch: callers.StopwatchOf(ctx),

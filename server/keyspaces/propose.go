@@ -62,12 +62,8 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 	return n.proposeUnlessReplaced(ctx, g, command)
 }
 
-// votersOf is not inlined, because its copies of a catalog.Group take 2 KiB of stack. In the frame of Propose they would stay
-// during the proposal, and the stack of each request would have to grow beyond 8 KiB.
-//
-//go:noinline
 func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
-	placed, _ := n.host.View().FindGroup(id)
+	placed, _ := n.host.View().PeekGroup(id)
 	return placed.Members.Voters
 }
 

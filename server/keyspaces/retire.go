@@ -115,12 +115,9 @@ func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, com
 	return g.Propose(ctx, command)
 }
 
-// isResumed reports whether a keyspace that a restore has replaced serves under its new name. Like votersOf, it keeps a
-// catalog.Group off the stack of a proposal.
-//
-//go:noinline
+// isResumed reports whether a keyspace that a restore has replaced serves under its new name.
 func (n *Node) isResumed(id flotilla.GroupID) bool {
-	placed, _ := n.host.View().FindGroup(id)
+	placed, _ := n.host.View().PeekGroup(id)
 	return placed.Until != 0 && !placed.Access.Suspended
 }
 

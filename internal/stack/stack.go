@@ -4,12 +4,21 @@
 // than twice and from deep inside a request.
 package stack
 
-// Grow makes room for 4 KiB more of frames. The stack then has 8 KiB at least.
-func Grow() { occupy(0) }
+// Grow8KiB gives the goroutine a stack of that size at least.
+func Grow8KiB() { frame[[4 << 10]byte](false) }
+
+// Grow16KiB gives the goroutine a stack of that size at least.
+func Grow16KiB() { frame[[8 << 10]byte](false) }
+
+// frame has room for a T. The compiler cannot know that it is never used, and unused it takes no time to clear.
+//
+//go:noinline
+func frame[T any](used bool) {
+	if used {
+		var room T
+		keep(&room)
+	}
+}
 
 //go:noinline
-func occupy(at int) byte {
-	var room [4 << 10]byte
-	room[at] = 1 // or the compiler would leave it out
-	return room[0]
-}
+func keep[T any](*T) {}

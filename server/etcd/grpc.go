@@ -30,6 +30,9 @@ const (
 	// Fixed windows spare the pings with which gRPC measures the link. It widens a stream's window for a message that is being read.
 	streamWindow = 64 << 10
 	connWindow   = 4 << 20
+	// readBuffer stays with a connection, and one kube-apiserver has two hundred. Larger frames are read past it, and TLS has a
+	// buffer of its own.
+	readBuffer = 4 << 10
 	// maxHeaderBytes leaves room for tokens and tracing.
 	maxHeaderBytes = 16 << 10
 	// A client that is silent for pingAfter is pinged, and cut off after pingTimeout. It may itself ping every minPingPause.
@@ -43,7 +46,7 @@ const (
 func (s *Server) newGRPC() *grpc.Server {
 	limits := s.cfg.Limits
 	return grpc.NewServer(
-		grpc.UnknownServiceHandler(s.serveGRPC), grpc.ForceServerCodecV2(passThrough{}),
+		grpc.UnknownServiceHandler(s.serveGRPC), grpc.ForceServerCodecV2(passThrough{}), grpc.ReadBufferSize(readBuffer),
 		grpc.NumStreamWorkers(streamWorkers), grpc.StaticStreamWindowSize(streamWindow), grpc.StaticConnWindowSize(connWindow),
 		grpc.MaxRecvMsgSize(s.cfg.messageBytes()), grpc.MaxHeaderListSize(maxHeaderBytes), grpc.ConnectionTimeout(greetingTimeout),
 		grpc.MaxConcurrentStreams(uint32(limits.KeyspaceRequests+limits.KeyspaceStreams+1)), // one more, to be refused instead of queued
@@ -54,12 +57,14 @@ func (s *Server) newGRPC() *grpc.Server {
 
 // serveGRPC serves every method. Unlike a generated handler it can refuse a request before reading it.
 func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
-	stack.Grow() // watch streams keep their workers, so a request often has a new goroutine
 	ctx := stream.Context()
 	name, _ := grpc.Method(ctx)
 	m := s.methods[name]
 	if m == nil {
 		return unknownMethod(name)
+	}
+	if !m.lasts() { // streams keep their workers, so a request often has a new goroutine
+		stack.Grow16KiB()
 	}
 	from, _ := peer.FromContext(ctx)
 	t := &grpcTransport{stream: stream, conn: from.LocalAddr.(connAddr).conn, grpcReceiver: grpcReceiver{ctx: ctx, limit: s.cfg.messageBytes(), method: m}}

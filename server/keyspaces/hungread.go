@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/stack"
 	"flotilla/mvcc"
 )
 
@@ -48,6 +49,7 @@ func (n *Node) abandonable(ctx context.Context, g flotilla.GroupID, m *mvcc.Mach
 	)
 	returned, done := context.WithCancel(context.Background())
 	go func() {
+		stack.Grow8KiB()
 		defer done()
 		defer n.guard.Recover(g, "reading the history", &failed)
 		slice, failed = read()

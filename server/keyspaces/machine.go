@@ -95,7 +95,7 @@ func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
 
 // QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Hold, that has the answer's memory afterwards.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
-	stack.Grow() // a query has a new goroutine as a rule
+	stack.Grow8KiB() // a query has a new goroutine as a rule
 	meter := &allowance{
 		ctx: ctx, account: m.tenant.Memory, hold: budget.From(ctx), slot: m.tenant.Share.Slot(), copies: budget.Copies(ctx),
 		stopwatch: callers.StopwatchOf(ctx),

@@ -21,6 +21,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -41,6 +42,8 @@ const (
 // concurrent use.
 type Budget struct {
 	limit int64
+	// inDemand is the opposite of Account.Ample, which every request asks. It changes under mu.
+	inDemand atomic.Bool
 
 	mu      sync.Mutex // guards the accounts and holds too
 	used    int64
@@ -99,7 +102,7 @@ func (a *Account) Used() int64 {
 }
 
 // Ample reports whether so little of the node's budget is in use that giving memory back early helps nobody.
-func (a *Account) Ample() bool { return a.budget.Used() <= a.budget.limit/reservePart }
+func (a *Account) Ample() bool { return !a.budget.inDemand.Load() }
 
 // Crowds reports whether a request of another account waits for memory, and that account holds less than a.
 func (a *Account) Crowds() bool {
@@ -148,9 +151,13 @@ func (h *Hold) add(n int64) {
 	h.size += n
 	h.account.used += n
 	h.account.usedFor[h.purpose] += n
-	h.account.budget.used += n
+	b := h.account.budget
+	b.used += n
+	if inDemand := b.used > b.limit/reservePart; inDemand != b.inDemand.Load() {
+		b.inDemand.Store(inDemand)
+	}
 	if h.purpose.lasts() {
-		h.account.budget.lasting += n
+		b.lasting += n
 	}
 	h.setOverdrawn(min(h.overdrawn, h.size))
 }
@@ -176,7 +183,7 @@ func (b *Budget) grant() {
 	}
 	b.waiting = slices.DeleteFunc(b.waiting, func(w *waiter) bool {
 		a := w.hold.account
-		if !w.hold.closed {
+		if w.hold.open() {
 			if w.got = !(w.large && a.blocked) && w.hold.fits(w.bytes); !w.got {
 				a.blocked = a.blocked || w.large
 				return false

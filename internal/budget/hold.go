@@ -3,6 +3,7 @@ package budget
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 	"time"
 )
 
@@ -19,8 +20,17 @@ type Hold struct {
 	purpose   Purpose
 	size      int64
 	overdrawn int64 // the part of size that Overdraw has granted
-	closed    bool
+	// state has the bits asked and closed. Most holds of a small request never ask for memory, and close without the node's lock.
+	state atomic.Uint32
 }
+
+const (
+	asked = 1 << iota
+	closed
+)
+
+// open reports whether h may still grow. The caller holds the lock. A later Close then waits for it, and gives back what was added.
+func (h *Hold) open() bool { return h.state.Or(asked)&closed == 0 }
 
 // Hold returns an empty hold on a, for Work.
 func (a *Account) Hold() *Hold { return a.HoldFor(Work) }
@@ -47,7 +57,7 @@ func (h *Hold) TryTake(n int64) error {
 	if h.takeNow(n) {
 		return nil
 	}
-	if h.purpose == Call && !h.closed { // Work may still wait, or do without
+	if h.purpose == Call && h.open() { // Work may still wait, or do without
 		h.account.noteRefusal(n)
 	}
 	return h.refusal(n)
@@ -70,7 +80,7 @@ func (h *Hold) Overdraw(n int64) error {
 	if h.takeNow(n) {
 		return nil
 	}
-	if h.closed || !h.account.mayOverdraw(n) {
+	if !h.open() || !h.account.mayOverdraw(n) {
 		return h.refusal(n)
 	}
 	h.add(n)
@@ -93,7 +103,7 @@ func (h *Hold) TakeOrOverdraw(ctx context.Context, n int64) error {
 }
 
 func (h *Hold) takeNow(n int64) bool {
-	if h.closed || h.account.queued > 0 && !h.small(n) && !h.purpose.lasts() || !h.fits(n) {
+	if !h.open() || h.account.queued > 0 && !h.small(n) && !h.purpose.lasts() || !h.fits(n) {
 		return false
 	}
 	h.add(n)
@@ -119,7 +129,7 @@ func (h *Hold) Take(ctx context.Context, n int64) error {
 		return nil
 	}
 	refusal := h.refusal(n)
-	if h.closed || refusal.Final() {
+	if !h.open() || refusal.Final() {
 		return refusal
 	}
 	w := &waiter{hold: h, bytes: n, large: !h.small(n), done: make(chan struct{})}
@@ -152,7 +162,7 @@ func (h *Hold) Count(n int64) {
 	b := h.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if !h.closed {
+	if h.open() {
 		h.add(n)
 	}
 }
@@ -176,6 +186,7 @@ func (h *Hold) Split(n int64) *Hold {
 	part, overdrawn := h.account.HoldFor(h.purpose), min(n, h.overdrawn)
 	h.setOverdrawn(h.overdrawn - overdrawn)
 	h.add(-min(n, h.size))
+	part.state.Store(asked)
 	part.add(n)
 	part.setOverdrawn(overdrawn)
 	return part
@@ -183,44 +194,49 @@ func (h *Hold) Split(n int64) *Hold {
 
 // Close gives everything back, for good. It may be called again, and on a nil Hold.
 func (h *Hold) Close() {
-	if h == nil {
+	if h == nil || h.state.Or(closed)&asked == 0 {
 		return
 	}
 	b := h.account.budget
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	h.closed = true
 	h.add(-h.size)
 	b.grant()
 }
 
 type holdKey struct{}
 
-// carried is what a context carries.
+// carried is a context with a hold. It takes one allocation, where context.WithValue takes two.
 type carried struct {
+	context.Context
 	hold   *Hold
 	copies int64
 }
 
-// With returns a context that carries h to the code that builds or fetches the request's answer.
-func With(ctx context.Context, h *Hold) context.Context {
-	return context.WithValue(ctx, holdKey{}, carried{h, 1})
+func (c *carried) Value(key any) any {
+	if key == (holdKey{}) {
+		return c
+	}
+	return c.Context.Value(key)
 }
 
+// With returns a context that carries h to the code that builds or fetches the request's answer.
+func With(ctx context.Context, h *Hold) context.Context { return &carried{ctx, h, 1} }
+
 // WithCopy is With for an answer that will be copied, as into a reply to another node.
-func WithCopy(ctx context.Context, h *Hold) context.Context {
-	return context.WithValue(ctx, holdKey{}, carried{h, 2})
-}
+func WithCopy(ctx context.Context, h *Hold) context.Context { return &carried{ctx, h, 2} }
 
 // From returns the hold that ctx carries, or nil.
 func From(ctx context.Context) *Hold {
-	c, _ := ctx.Value(holdKey{}).(carried)
-	return c.hold
+	if c, ok := ctx.Value(holdKey{}).(*carried); ok {
+		return c.hold
+	}
+	return nil
 }
 
 // Copies returns how many times the answer's size the hold of ctx must pay. Without one it assumes a copy.
 func Copies(ctx context.Context) int64 {
-	if c, _ := ctx.Value(holdKey{}).(carried); c.hold != nil {
+	if c, ok := ctx.Value(holdKey{}).(*carried); ok && c.hold != nil {
 		return c.copies
 	}
 	return 2

@@ -4,6 +4,7 @@ import (
 	"context"
 	"log/slog"
 	"math"
+	"os"
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
@@ -67,17 +68,43 @@ const (
 	againLooks = 100
 )
 
-// returnMemory gives unused memory to the system whenever the process comes to rest, until ctx ends. By itself the runtime keeps
-// twice the live heap. The library does not do this, because the heap belongs to its caller.
-func returnMemory(ctx context.Context) {
+// tendHeap gives the heap room while the process is busy, and gives unused memory to the system whenever it comes to rest, until ctx
+// ends. By itself the runtime keeps twice the live heap. The library does not do this, because the heap belongs to its caller.
+func (m nodeMemory) tendHeap(ctx context.Context) {
+	percent, chosen := usualPercent, os.Getenv("GOGC") != ""
 	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	var watch restWatch
 	for pause.For(ctx, memoryLook) == nil {
-		if metrics.Read(heap); watch.due(heap[0].Value.Uint64(), heap[1].Value.Uint64()) {
+		metrics.Read(heap)
+		allocated, live := heap[0].Value.Uint64(), heap[1].Value.Uint64()
+		if next := m.gcPercent(allocated-watch.looked, live); next != percent && !chosen {
+			percent = next
+			debug.SetGCPercent(percent)
+		}
+		if watch.due(allocated, live) {
 			runtime.GC() // a sync.Pool keeps its contents through one collection
 			debug.FreeOSMemory()
 		}
 	}
+}
+
+const (
+	// usualPercent is Go's default for GOGC. mostPercent bounds the garbage if the live heap leaps between two looks.
+	usualPercent = 100
+	mostPercent  = 400
+	// A busy process may have maxGarbage between two collections, or a garbagePart of its memory if that is less.
+	maxGarbage  = 128 << 20
+	garbagePart = 16
+	// looksPerCollection is rare enough. A process that collects no more often than that gets no more memory.
+	looksPerCollection = 3
+)
+
+// gcPercent returns GOGC for a process that has allocated so many bytes since the last look. A node's data is in files, so its live
+// heap is small, and under load the runtime would collect many times a second. This aims at one collection in looksPerCollection.
+// Go's memory limit holds regardless. The steps are coarse, because each change stops all goroutines.
+func (m nodeMemory) gcPercent(allocated, live uint64) int {
+	garbage := min(looksPerCollection*allocated, maxGarbage, uint64(m.bytes/garbagePart))
+	return int(min(max(garbage/max(live, 1), 1)*usualPercent, mostPercent))
 }
 
 // restWatch decides when to return memory.

@@ -58,7 +58,7 @@ func (sh *shell) serve(ctx context.Context, s *cmdline.Settings) (err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer o.memory.limitHeap(log)()
-	go returnMemory(ctx)
+	go o.memory.tendHeap(ctx)
 	manager := systemd{log: log}
 	manager.waiting()
 	defer func() { err = manager.ended(err) }()

@@ -9,6 +9,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"sync"
@@ -69,6 +70,7 @@ type Store struct {
 	// Set by Open.
 	dir          string
 	options      Options
+	helpers      int                // the goroutines that do chores beside that of Tick
 	batchAnswers int                // maxBatchAnswers, but for tests
 	syncDir      func(string) error // atomicfile.SyncDir, but for tests
 
@@ -118,6 +120,7 @@ func Open(dir string, o Options) (*Store, error) {
 		o.FreeSpace = diskspace.Free
 	}
 	s := &Store{dir: dir, options: o, batchAnswers: maxBatchAnswers, machines: map[flotilla.GroupID]*Machine{}}
+	s.helpers = int(min(int64(runtime.GOMAXPROCS(0)/helperProcessors), o.Memory/helperMemory))
 	s.leftovers, s.doubts = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]error{}
 	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, min(resources.OpenFiles()/4, 4096)), (*os.File).Sync
 	s.incoherent, s.pool.ReadBack = map[flotilla.GroupID]bool{}, !o.NoSync

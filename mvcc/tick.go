@@ -3,6 +3,8 @@ package mvcc
 import (
 	"slices"
 
+	"golang.org/x/sync/errgroup"
+
 	"flotilla/internal/guard"
 )
 
@@ -18,6 +20,10 @@ const (
 
 	// choresPerTick bounds the machines that write in one Tick without need of memory, so that the log keeps its share of the disk.
 	choresPerTick = 16
+	// Flushes take a twelfth of the processor time of puts, and wait for the disk besides. So Tick gets a further goroutine for
+	// every helperProcessors, as far as the node has helperMemory for each.
+	helperProcessors = 4
+	helperMemory     = 2 << 30
 	// overfullShare is how many times Options.FlushBytes a machine may hold before Apply waits for the disk. A machine that gathers
 	// more for a flush (flushsize.go) may hold as much more.
 	overfullShare = 4
@@ -51,28 +57,45 @@ func (s *Store) Tick() {
 	s.mu.Unlock()
 	var served []*Machine // they go to the end of the line
 	average := s.dirty.Load() / int64(max(len(s.active), 1))
+	var helpers errgroup.Group
+	helpers.SetLimit(s.helpers)
 	s.active = slices.DeleteFunc(s.active, func(m *Machine) (leaves bool) {
 		if !m.filing.TryLock() {
 			return false
 		}
-		defer m.filing.Unlock()
-		if m.contain(upkeep, func() error {
+		hasChores := false
+		survived := m.tend(func() {
 			dirty := m.view.Load().dirty()
 			urgent := m.gathered() || dirty >= average && s.dirty.Load() > s.options.MaxDirtyBytes/2
-			if m.schedule(now, urgent) && (urgent || len(served) < choresPerTick && !m.paused()) && m.failure() == nil {
-				m.doChores(now)
-				served, leaves = append(served, m), true
-			} else {
-				leaves = m.rest(now)
-			}
-			return nil
-		}) != nil {
-			_ = m.contain(upkeep, func() error { m.dropRewrite(); return nil })
-			return true
+			hasChores = m.schedule(now, urgent) && (urgent || len(served) < choresPerTick && !m.paused()) && m.failure() == nil
+			leaves = hasChores || m.rest(now)
+		})
+		if !hasChores {
+			m.filing.Unlock()
+			return leaves || !survived
 		}
-		return leaves
+		served = append(served, m)
+		chores := func() error {
+			defer m.filing.Unlock()
+			m.tend(func() { m.doChores(now) })
+			return nil
+		}
+		if s.squeezed.Load() || !helpers.TryGo(chores) { // chores that run together count on the same free space
+			_ = chores()
+		}
+		return true
 	})
+	_ = helpers.Wait() // chores return no error
 	s.active = append(s.active, served...)
+}
+
+// tend runs a part of Tick, and reports false if a panic in it has ended the machine. The caller holds m.filing.
+func (m *Machine) tend(do func()) bool {
+	if m.contain(upkeep, func() error { do(); return nil }) == nil {
+		return true
+	}
+	_ = m.contain(upkeep, func() error { m.dropRewrite(); return nil })
+	return false
 }
 
 // paused reports whether the chores wait because the keyspace is suspended. They do not if the disk needs the room that they free.

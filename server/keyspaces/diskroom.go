@@ -184,10 +184,11 @@ func (r *room) measure() (least int64, sizes map[flotilla.GroupID]int64, err err
 	if err != nil {
 		return 0, nil, err
 	}
-	var keyspaces []mvcc.Footprint
+	groups := r.node.store.Groups()
+	keyspaces := make([]mvcc.Footprint, 0, len(groups))
 	var largest int64
-	sizes = map[flotilla.GroupID]int64{}
-	for _, g := range r.node.store.Groups() {
+	sizes = make(map[flotilla.GroupID]int64, len(groups))
+	for _, g := range groups {
 		if m := r.node.store.Lookup(g); m != nil {
 			var f mvcc.Footprint
 			_ = r.node.guard.Persist(g, measuringRoom, func() error { f = m.Footprint(); return nil })

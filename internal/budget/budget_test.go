@@ -118,3 +118,16 @@ func TestOverdraftIsBoundedAndComesBack(t *testing.T) {
 		}
 	}
 }
+
+func TestClosingDuringTheFirstTakeLeavesNothing(t *testing.T) {
+	a := New(64 * mib).Account()
+	for range 2000 {
+		h, done := a.Hold(), make(chan struct{})
+		go func() { h.Close(); close(done) }()
+		_ = h.TryTake(1)
+		h.Split(1).Close()
+		if <-done; h.TryTake(1) == nil || a.Used() != 0 {
+			t.Fatalf("a closed hold has left %d bytes", a.Used())
+		}
+	}
+}

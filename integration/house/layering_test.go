@@ -34,6 +34,7 @@ var storeys = map[string]int{
 	"internal/highest":          -1,
 	"internal/contention":       -1,
 	"internal/stack":            -1,
+	"internal/tcpsock":          -1,
 	"internal/pause":            -1,
 	"raft/wire":                 -1,
 

@@ -22,6 +22,7 @@ import (
 	"flotilla/internal/callers"
 	"flotilla/internal/pause"
 	"flotilla/internal/resources"
+	"flotilla/internal/tcpsock"
 	"flotilla/quictransport/pki"
 )
 
@@ -99,6 +100,7 @@ func (l *listener) run() {
 			_ = pause.For(l.life, 50*time.Millisecond)
 			continue
 		}
+		raw = tcpsock.Wrap(raw)
 		l.mu.Lock()
 		if l.greeting = append(l.greeting, raw); len(l.greeting) > l.maxGreetings {
 			_ = l.greeting[0].Close()

@@ -1,0 +1,93 @@
+//go:build !race
+
+package tcpsock
+
+import (
+	"io"
+	"net"
+	"os"
+	"sync"
+	"syscall"
+	"unsafe"
+)
+
+// maxCall bounds the bytes of one system call, because the collector cannot stop the goroutine meanwhile.
+const maxCall = 64 << 10
+
+// conn behaves like its TCPConn, and waits in Go's poller like it.
+type conn struct {
+	*net.TCPConn
+	raw     syscall.RawConn
+	in, out transfer
+}
+
+// transfer is the Read or Write under way. It is a part of conn, so that they allocate nothing.
+type transfer struct {
+	mu    sync.Mutex
+	rest  []byte
+	errno syscall.Errno
+	// try reports false if the socket is not ready.
+	try func(fd uintptr) (done bool)
+}
+
+// Wrap returns a connection to use in place of c. Anything but a *net.TCPConn is returned as it is.
+func Wrap(c net.Conn) net.Conn {
+	tcp, ok := c.(*net.TCPConn)
+	if !ok {
+		return c
+	}
+	raw, err := tcp.SyscallConn()
+	if err != nil {
+		return c
+	}
+	w := &conn{TCPConn: tcp, raw: raw}
+	w.in.try, w.out.try = w.in.readSome, w.out.writeAll
+	return w
+}
+
+func (c *conn) Read(p []byte) (int, error) {
+	n, err := c.run("read", &c.in, c.raw.Read, p)
+	if n == 0 && len(p) > 0 && err == nil {
+		return 0, io.EOF
+	}
+	return n, err
+}
+
+func (c *conn) Write(p []byte) (int, error) { return c.run("write", &c.out, c.raw.Write, p) }
+
+// run has poll repeat t.try until that is done. The errors are those of package net, which net/http looks into.
+func (c *conn) run(op string, t *transfer, poll func(func(uintptr) bool) error, p []byte) (n int, err error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.rest, t.errno = p, 0
+	err = poll(t.try)
+	n, t.rest = len(p)-len(t.rest), nil
+	if failed, ok := err.(*net.OpError); ok {
+		failed.Op = op
+	} else if t.errno != 0 {
+		err = &net.OpError{Op: op, Net: "tcp", Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: os.NewSyscallError(op, t.errno)}
+	}
+	return n, err
+}
+
+func (t *transfer) readSome(fd uintptr) bool {
+	t.call(syscall.SYS_READ, fd)
+	return t.errno != syscall.EAGAIN
+}
+
+func (t *transfer) writeAll(fd uintptr) bool {
+	for t.errno = 0; t.errno == 0 && len(t.rest) > 0; {
+		t.call(syscall.SYS_WRITE, fd)
+	}
+	return t.errno != syscall.EAGAIN
+}
+
+func (t *transfer) call(number, fd uintptr) {
+	var n uintptr
+	for t.errno = syscall.EINTR; t.errno == syscall.EINTR; {
+		n, _, t.errno = syscall.RawSyscall(number, fd, uintptr(unsafe.Pointer(unsafe.SliceData(t.rest))), uintptr(min(len(t.rest), maxCall)))
+	}
+	if t.errno == 0 {
+		t.rest = t.rest[n:]
+	}
+}

@@ -41,7 +41,7 @@ func TestAllocationsPerRequest(t *testing.T) {
 		for try := 0; try < 5 && least > request.most; try++ { // on a starved machine, the node's own work adds to a round
 			least = min(least, testing.AllocsPerRun(200, request.make))
 		}
-		if least > request.most {
+		if t.Logf("%s: %.0f", request.name, least); least > request.most {
 			t.Errorf("a %s takes %.0f allocations, want at most %.0f", request.name, least, request.most)
 		}
 	}

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"slices"
 
+	"flotilla/internal/beat"
 	"flotilla/internal/calls"
 	"flotilla/internal/custody"
-	"flotilla/internal/pause"
 	"flotilla/internal/record"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -151,7 +151,7 @@ func (h *Host) serveInitial(_ context.Context, _ NodeID, id GroupID) (initialRep
 
 // watchInitialStates compares each initial state with those of the other voters, until they have all answered.
 func (h *Host) watchInitialStates() {
-	for pause.For(h.life, 2*h.cfg.ElectionTimeout) == nil {
+	for beat.Pause(h.life, 2*h.cfg.ElectionTimeout) == nil {
 		for id, state := range h.initialStates.Range {
 			if h.compareInitial(id.(GroupID), state.(initialState)) {
 				h.initialStates.CompareAndDelete(id, state)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
+	"flotilla/internal/beat"
 	"flotilla/internal/repair"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -27,8 +28,7 @@ const (
 // operators take "ready" as permission to stop the next node. Nothing of it is stored.
 // The catalog shows which votes are missing, also after a restart.
 func (h *Host) watchReadiness() {
-	look := time.NewTicker(h.cfg.Heartbeat)
-	defer look.Stop()
+	look := h.cfg.Heartbeat
 	ready, reminded := false, time.Now()
 	votes := voteCount{
 		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), unlent: h.repairer.Unlent,
@@ -58,16 +58,14 @@ func (h *Host) watchReadiness() {
 			if !ready && h.Serving() {
 				ready = true
 				close(h.ready)
-				look.Reset(h.cfg.ElectionTimeout)
+				look = h.cfg.ElectionTimeout
 			}
 		case time.Since(reminded) >= remindEvery:
 			reminded = time.Now()
 			h.log.Warn("not ready: replicas on this node do not vote yet, or are behind", "groups", len(awaited), "first", awaited[0],
 				"next", "keep the other nodes running; a group needs a leader to take a replica back, and this node needs room for it")
 		}
-		select {
-		case <-look.C:
-		case <-h.life.Done():
+		if beat.Pause(h.life, look) != nil {
 			return
 		}
 	}

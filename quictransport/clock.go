@@ -1,6 +1,10 @@
 package quictransport
 
-import "time"
+import (
+	"time"
+
+	"flotilla/internal/beat"
+)
 
 // clock is coarse time: nanoseconds since the transport was made, as of the last tick. Reading it costs one load.
 type clock int64
@@ -15,14 +19,9 @@ func (t *Transport) now() clock { return clock(t.coarse.Load()) }
 
 // tick is the transport's one ticker: it moves the coarse time and tends every connection in use.
 func (t *Transport) tick() {
-	ticker := time.NewTicker(t.limits.Beacon)
+	ticker := beat.NewTicker(t.limits.Beacon)
 	defer ticker.Stop()
-	for {
-		select {
-		case <-t.ctx.Done():
-			return
-		case <-ticker.C:
-		}
+	for ticker.Wait(t.ctx) == nil {
 		before := t.now()
 		now := clock(time.Since(t.born)) + 1 // never 0, which means "not set"
 		t.coarse.Store(int64(now))

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"flotilla/internal/atomicfile"
+	"flotilla/internal/beat"
 	"flotilla/internal/bell"
 	"flotilla/raft/wire"
 )
@@ -153,13 +154,14 @@ func (f *File) Save() error {
 
 // Run saves changes until ctx ends. A full or hung disk delays only this goroutine: connections go by the record in memory.
 func (f *File) Run(ctx context.Context) {
-	tick := time.NewTicker(saveEvery)
+	tick := beat.NewTicker(saveEvery)
 	defer tick.Stop()
 	for failing := false; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+			tick.Advance()
 		case <-f.urgent:
 		}
 		err := f.Save()

@@ -112,6 +112,9 @@ func (o *Observation) replicaTasks() (tasks []Task) {
 	for i := range o.Replicas {
 		here[i] = o.Replicas[i].Group
 	}
+	if len(here) == 1 && here[0] == wire.MetadataGroup && slices.Equal(o.Groups, here) {
+		return nil // a node at rest is spared the copy of the view
+	}
 	scope := o.View
 	if o.Groups != nil {
 		scope = scope.Only(o.Groups)

@@ -9,6 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/beat"
 	"flotilla/internal/bell"
 	"flotilla/internal/pause"
 	"flotilla/quictransport/pki"
@@ -135,7 +136,7 @@ func (s *Steward) Run(ctx context.Context) {
 	if s.cfg.Keyspaces != nil {
 		s.tasks.Go(func() { s.keepExpiring(ctx) })
 	}
-	every := time.NewTicker(LookEvery)
+	every := beat.NewTicker(LookEvery)
 	defer every.Stop()
 	for woken := true; ctx.Err() == nil; {
 		s.look(ctx)
@@ -147,6 +148,7 @@ func (s *Steward) Run(ctx context.Context) {
 		case <-s.woken:
 			woken = true
 		case <-every.C:
+			every.Advance()
 			woken = false
 			s.agenda.Tick()
 			s.planned = false

@@ -7,8 +7,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
+	"flotilla/internal/beat"
 	"flotilla/internal/calls"
-	"flotilla/internal/pause"
 	"flotilla/internal/record"
 	"flotilla/raft/wire"
 )
@@ -100,7 +100,7 @@ func (s *Steward) relieve(ctx context.Context, a Relieve) error {
 func (s *Steward) keepWeighing(ctx context.Context) {
 	var scales placement.Scales
 	w := &s.weighing
-	for pause.For(ctx, WeighEvery) == nil {
+	for beat.Pause(ctx, WeighEvery) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
 			scales = placement.Scales{}
 			w.change(func() { w.load, w.fresh = nil, false })

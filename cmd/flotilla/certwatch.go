@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"flotilla/internal/beat"
 	"flotilla/internal/bell"
-	"flotilla/internal/pause"
 )
 
 // certificateLook is the pause between two looks at the files of a node's certificates.
@@ -19,7 +19,7 @@ const certificateLook = 5 * time.Second
 func watchFiles(ctx context.Context, every time.Duration, paths ...string) <-chan struct{} {
 	changed, taken := make(chan struct{}, 1), sumOfFiles(paths)
 	go func() {
-		for last := taken; pause.For(ctx, every) == nil; {
+		for last := taken; beat.Pause(ctx, every) == nil; {
 			now := sumOfFiles(paths)
 			if now == last && now != taken {
 				taken = now

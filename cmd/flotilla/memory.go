@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/pause"
+	"flotilla/internal/beat"
 	"flotilla/internal/resources"
 	"flotilla/internal/units"
 )
@@ -74,7 +74,7 @@ func (m nodeMemory) tendHeap(ctx context.Context) {
 	percent, chosen := usualPercent, os.Getenv("GOGC") != ""
 	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	var watch restWatch
-	for pause.For(ctx, memoryLook) == nil {
+	for beat.Pause(ctx, memoryLook) == nil {
 		metrics.Read(heap)
 		allocated, live := heap[0].Value.Uint64(), heap[1].Value.Uint64()
 		if next := m.gcPercent(allocated-watch.looked, live); next != percent && !chosen {

@@ -38,6 +38,7 @@ var storeys = map[string]int{
 	"internal/pause":            -1,
 	"raft/wire":                 -1,
 
+	"internal/beat":       0,
 	"internal/assert":     0,
 	"internal/atomicfile": 0,
 	"internal/budget":     0,

@@ -34,6 +34,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"flotilla/internal/beat"
 	"flotilla/internal/calls"
 	"flotilla/internal/guard"
 	"flotilla/internal/pace"
@@ -175,7 +176,7 @@ func (c *Checker) Run(ctx context.Context) {
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	tasks.Go(func() {
-		for pause.For(ctx, tidyEvery) == nil {
+		for beat.Pause(ctx, tidyEvery) == nil {
 			c.cfg.Guard.Try(guard.NoGroup, comparison, c.tidy)
 		}
 		c.cfg.Guard.Try(guard.NoGroup, comparison, c.saveNotes)

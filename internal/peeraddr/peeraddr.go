@@ -16,10 +16,10 @@ import (
 	"time"
 
 	"flotilla/internal/atomicfile"
+	"flotilla/internal/beat"
 	"flotilla/internal/bell"
 	"flotilla/internal/calls"
 	"flotilla/internal/level"
-	"flotilla/internal/pause"
 	"flotilla/internal/record"
 	"flotilla/internal/udpaddr"
 	"flotilla/quictransport"
@@ -126,7 +126,7 @@ func (k *Keeper) Run(ctx context.Context, via Exchange, peers func() []quictrans
 	var storing sync.WaitGroup
 	defer storing.Wait()
 	storing.Go(func() { k.keepStoring(ctx, peers) })
-	for pause.For(ctx, askEvery) == nil {
+	for beat.Pause(ctx, askEvery) == nil {
 		bell.Ring(k.met) // an answer may have changed, or the last write may have failed
 		k.askForMissing(ctx, via, peers())
 	}

@@ -6,8 +6,8 @@ import (
 	"context"
 	"time"
 
+	"flotilla/internal/beat"
 	"flotilla/internal/diskspace"
-	"flotilla/internal/pause"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -63,7 +63,7 @@ type Reclaimer struct {
 
 // Run watches the disk until ctx ends.
 func (r *Reclaimer) Run(ctx context.Context) {
-	for rest := reclaimEvery; pause.For(ctx, rest) == nil; {
+	for rest := reclaimEvery; beat.Pause(ctx, rest) == nil; {
 		began := time.Now()
 		sizes := r.ShortOfRoom()
 		headroom, err := Headroom(r.Dir)
@@ -71,7 +71,7 @@ func (r *Reclaimer) Run(ctx context.Context) {
 			r.dropDead(ctx)
 			r.shrinkKeyspaces(ctx, sizes)
 		}
-		rest = min(max(reclaimEvery, reclaimRest*time.Since(began)), maxReclaimRest)
+		rest = min(max(reclaimEvery, reclaimRest*time.Since(began)), maxReclaimRest).Round(beat.Interval)
 	}
 }
 

@@ -15,8 +15,8 @@ import (
 	"sync"
 	"time"
 
+	"flotilla/internal/beat"
 	"flotilla/internal/calls"
-	"flotilla/internal/pause"
 	"flotilla/internal/record"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -98,7 +98,7 @@ func New(cfg Config, server calls.Server) *Relay {
 func (r *Relay) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
-	for pause.For(ctx, r.cfg.ElectionTimeout) == nil {
+	for beat.Pause(ctx, r.cfg.ElectionTimeout) == nil {
 		for _, peer := range r.due() {
 			running.Go(func() { r.call(ctx, peer) })
 		}

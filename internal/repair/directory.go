@@ -11,7 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/starts"
-	"flotilla/internal/pause"
+	"flotilla/internal/beat"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
 )
@@ -81,7 +81,7 @@ func (d *Directory) Heed(e quictransport.Event) {
 // refusal is the only evidence. It counts only while no peer accepts this process.
 func (d *Directory) watchRefusals(ctx context.Context) {
 	for refused := 0; refused <= refusedElections; {
-		if pause.For(ctx, d.ElectionTimeout) != nil {
+		if beat.Pause(ctx, d.ElectionTimeout) != nil {
 			return
 		}
 		refused++

@@ -91,6 +91,8 @@ func (b *beacons) tick() {
 	for _, p := range b.peers {
 		if p.silent++; p.silent > b.e.cfg.electionTicks() {
 			b.setAlive(p, false)
+		} else if p.alive && p.silent > freshBeaconTicks {
+			b.e.expectElection()
 		}
 		out = b.appendBeacons(out, p)
 	}
@@ -172,6 +174,7 @@ func (b *beacons) setAlive(p *peer, alive bool) {
 		return
 	}
 	if p.alive = alive; !alive {
+		b.e.expectElection()
 		b.forAllGroups((*worker).peerLost, p.id)
 	}
 	if alive || p.mute { // a mute one may be back as a version without beacons

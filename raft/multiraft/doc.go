@@ -20,7 +20,8 @@
 //
 // The loop:
 //
-//	engine.go           Engine, New, Start, AddGroup; the ticker
+//	engine.go           Engine, New, Start, AddGroup
+//	ticker.go           the ticks, and when they fall together with those of other nodes
 //	config.go           Config and its defaults
 //	ports.go            what the engine needs from outside: transport, log, state machine, snapshot store
 //	limits.go           the bounds, each with its reason

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"flotilla/raft/wire"
 )
@@ -65,6 +64,7 @@ type Engine struct {
 	// The time, written by the ticker.
 	ticks    atomic.Int64                  // since the start
 	nextTick atomic.Pointer[chan struct{}] // closed and replaced at each tick, so that a waiting read needs no timer of its own
+	electing chan struct{}                 // rings for the ticker: see expectElection
 
 	// Readiness, written once by the worker of group 0: isReady is set, then ready is closed.
 	isReady atomic.Bool
@@ -101,7 +101,7 @@ func New(cfg Config) (*Engine, error) {
 	}
 	e := &Engine{
 		cfg: cfg.populated(), ready: make(chan struct{}), failedCh: make(chan struct{}),
-		hurry: make(chan struct{}), done: make(chan struct{}),
+		hurry: make(chan struct{}), done: make(chan struct{}), electing: make(chan struct{}, 1),
 	}
 	e.life, e.end = context.WithCancelCause(context.Background())
 	e.nextTick.Store(new(make(chan struct{})))
@@ -155,36 +155,6 @@ func (e *Engine) Start() {
 		e.running.Go(func() { e.remover.loop(e.done) })
 		e.looping.Go(e.keepTime)
 	})
-}
-
-// keepTime is the one ticker of the node.
-func (e *Engine) keepTime() {
-	ticker := time.NewTicker(e.cfg.Heartbeat)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-e.done:
-			return
-		case <-ticker.C:
-			e.tick()
-			close(*e.nextTick.Swap(new(make(chan struct{}))))
-			e.watchMachines()
-			e.watchSlowness()
-		}
-	}
-}
-
-// tick sends the beacons, passes a tick to every worker, and has the log writer retry if the disk was full.
-func (e *Engine) tick() {
-	e.ticks.Add(1)
-	e.demand.tick()
-	e.beacons.tick()
-	for _, w := range e.workers {
-		w.inbox.tick()
-	}
-	if e.full.Load() {
-		e.log.ring()
-	}
 }
 
 // workerOf returns the owner of group id.

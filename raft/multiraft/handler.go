@@ -137,6 +137,7 @@ func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
 	if event == wire.PeerUp {
 		return // the next heartbeat finds out by itself
 	}
+	e.expectElection()
 	for _, w := range e.workers {
 		w.inbox.order(func(w *worker) { w.peerLeft(id, event) })
 	}

@@ -73,7 +73,7 @@ const (
 	awakeElections = 2
 	// freeBuffersFactor: a worker frees its buffers when the number of its groups awake has fallen by this factor.
 	freeBuffersFactor = 16
-	// freshBeaconTicks is the greatest age of a peer's last beacon if none was lost. The ticks of two nodes are not aligned.
+	// freshBeaconTicks is the greatest age of a peer's last beacon if none was lost. The ticks of two nodes need not be aligned.
 	freshBeaconTicks = 2
 	// answeringTicks is the longest silence of a follower that answers every heartbeat.
 	answeringTicks = 3

@@ -75,6 +75,7 @@ func (w *worker) tickGroup(g *group) {
 	w.heedCondition(g)
 	w.probeSlowDisk(g)
 	w.tickSleep(g)
+	g.foreseeElection()
 	g.core.Tick()
 	g.campaignEarly(g.core)
 	if g.pending.len() > 0 && g.view.Load().role != raft.Leader {

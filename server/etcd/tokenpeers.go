@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
+	"flotilla/internal/beat"
 	"flotilla/internal/calls"
 	"flotilla/internal/fair"
-	"flotilla/internal/pause"
 )
 
 // A token lasts while it is used at any node, because some clients never log in again. Each node tells all others which tokens its
@@ -30,7 +30,7 @@ const (
 	// doubtTries times in a row, over more than doubtFor.
 	doubtFor, doubtTries = 5 * time.Second, 3
 	// fetchPause is how often a node that has just started looks for nodes whose tokens it has yet to fetch.
-	fetchPause = 250 * time.Millisecond
+	fetchPause = 200 * time.Millisecond
 )
 
 // tokenUse says how long ago a token was last used, which needs no agreement of clocks.
@@ -60,7 +60,7 @@ func (s *Server) peers() []flotilla.NodeID {
 
 // tellTokenUses sends the news until the server closes.
 func (s *Server) tellTokenUses() {
-	for pause.For(s.life, tellPause) == nil {
+	for beat.Pause(s.life, tellPause) == nil {
 		for uses := range slices.Chunk(s.takeTokenNews(), usesPerCall) {
 			ctx, cancel := context.WithTimeout(s.life, s.cfg.ElectionTimeout)
 			tokenNewsService.Gather(ctx, s.host, s.peers(), tokenUses{uses})
@@ -119,7 +119,7 @@ func (s *Server) fetchTokenUses() {
 	fetching, stop := context.WithTimeout(s.life, tokenLife)
 	defer stop()
 	left := map[flotilla.NodeID][]flotilla.GroupID{} // has an entry for each node that has named its keyspaces
-	for pause.For(fetching, fetchPause) == nil {
+	for beat.Pause(fetching, fetchPause) == nil {
 		nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { _, named := left[id]; return named })
 		ctx, cancel := context.WithTimeout(fetching, s.cfg.ElectionTimeout)
 		for answer := range tokenGroupsService.Each(ctx, s.host, nodes, calls.None{}) {

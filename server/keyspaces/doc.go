@@ -36,6 +36,7 @@
 // The node and its replicas:
 //
 //	node.go           Node: Open, Start, Close, and the background work
+//	periodic.go       when the periodic part of that work runs
 //	panics.go         the guard of that work, and what status says of panics and of keyspaces that are left closed
 //	calls.go          the services that nodes call at each other
 //	machine.go        a replica as the engine sees it

@@ -189,29 +189,12 @@ func (n *Node) Start(host *flotilla.Host) {
 	retireService.Serve(host, n.serveRetire)
 	n.keep("checking the replaced keyspaces", n.watchReplaced)
 	readService.Serve(host, n.files.serveRead)
-	n.every(time.Second/mvcc.TicksPerSecond, n.store.Tick)
+	n.withTicker(time.Second/mvcc.TicksPerSecond, n.doChores)
 }
 
 // keep runs loop in a goroutine of its own, and again after a panic.
 func (n *Node) keep(work string, loop func()) {
 	n.tasks.Go(func() { n.guard.Keep(n.life, work, loop) })
-}
-
-// every calls do at intervals in a goroutine of its own, from the first replica of a keyspace until the node ends.
-func (n *Node) every(interval time.Duration, do func()) {
-	n.keep("periodic work", func() {
-		select {
-		case <-n.used:
-		case <-n.life.Done():
-		}
-		for ticks := time.Tick(interval); n.life.Err() == nil; {
-			select {
-			case <-ticks:
-				do()
-			case <-n.life.Done():
-			}
-		}
-	})
 }
 
 var _ hooks.Keyspaces = (*Node)(nil)

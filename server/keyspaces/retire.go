@@ -9,6 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/beat"
 	"flotilla/internal/calls"
 	"flotilla/internal/pause"
 	"flotilla/mvcc/mvccwire"
@@ -60,7 +61,7 @@ func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 // watchReplaced keeps n.retired up to date until the node ends. Every node asks, also one without a replica, because the nodes of
 // such a keyspace may all be out of reach.
 func (n *Node) watchReplaced() {
-	for pause.For(n.life, askRetiredEvery) == nil {
+	for beat.Pause(n.life, askRetiredEvery) == nil {
 		for id := range n.retired.Range {
 			if n.nameOf(id.(flotilla.GroupID)) == "" {
 				n.retired.Delete(id)

@@ -1,0 +1,67 @@
+package multiraft
+
+import (
+	"math/rand/v2"
+
+	"flotilla/internal/beat"
+	"flotilla/internal/bell"
+	"flotilla/raft"
+	"flotilla/raft/wire"
+)
+
+// While all is well, the nodes tick at the same instants, which spares them most wake-ups (package beat). But election timeouts are
+// drawn in whole ticks. One time in ten, two followers would then campaign at the same instant and split the vote. So a node that
+// expects an election moves its ticks to a random phase.
+
+// strayElections is for how many election timeouts that phase outlasts the last sign of an election. An unfit replica campaigns
+// within three.
+const strayElections = 3
+
+// keepTime is the one ticker of the engine.
+func (e *Engine) keepTime() {
+	ticker := beat.NewTicker(e.cfg.Heartbeat)
+	defer ticker.Stop()
+	phases := rand.New(rand.NewPCG(e.beacons.boot, uint64(e.cfg.Self)))
+	for {
+		select {
+		case <-e.done:
+			return
+		case <-e.electing:
+			ticker.Stray(strayElections*e.cfg.electionTicks(), phases.Float64())
+		case <-ticker.C:
+			ticker.Advance()
+			e.tick()
+			close(*e.nextTick.Swap(new(make(chan struct{}))))
+			e.watchMachines()
+			e.watchSlowness()
+		}
+	}
+}
+
+// tick sends the beacons, passes a tick to every worker, and has the log writer retry if the disk was full.
+func (e *Engine) tick() {
+	e.ticks.Add(1)
+	e.demand.tick()
+	e.beacons.tick()
+	// Go first runs the goroutine that was woken last. So group 0's heartbeats usually reach QUIC in time for the beacons' datagrams.
+	last := e.workerOf(wire.MetadataGroup)
+	for _, w := range e.workers {
+		if w != last {
+			w.inbox.tick()
+		}
+	}
+	last.inbox.tick()
+	if e.full.Load() {
+		e.log.ring()
+	}
+}
+
+// expectElection moves the ticks off those of the other nodes. Any goroutine may call it.
+func (e *Engine) expectElection() { bell.Ring(e.electing) }
+
+// foreseeElection expects an election if g is awake and has no leader, or misses its heartbeats. For sleeping groups the beacons do that.
+func (g *group) foreseeElection() {
+	if v := g.view.Load(); v.role != raft.Leader && (v.leader == wire.NoNode || g.core.MissesLeader()) {
+		g.e.expectElection()
+	}
+}

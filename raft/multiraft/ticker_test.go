@@ -1,0 +1,46 @@
+package multiraft
+
+import (
+	"testing"
+	"time"
+
+	"flotilla/raft/wire"
+)
+
+func TestNodesTickTogetherExceptAroundElections(t *testing.T) {
+	for _, trouble := range []string{"silence while asleep", "silence while awake", "goodbye"} {
+		t.Run(trouble, func(t *testing.T) {
+			inBubble(t, func(t *testing.T) {
+				c := newCluster(t, 3, 1)
+				defer c.killAll()
+				c.config = func(cfg *Config) { cfg.NoSleep = trouble == "silence while awake" }
+				for id := range wire.NodeID(3) {
+					c.start(id + 1)
+					time.Sleep(7 * time.Millisecond)
+				}
+				cfg := c.leader(1).engine.cfg
+				a, b := c.nodes[cfg.Self%3+1].engine, c.nodes[(cfg.Self+1)%3+1].engine
+				want := func(together bool, when string) {
+					t.Helper()
+					<-*a.nextTick.Load()
+					first := time.Now()
+					<-*b.nextTick.Load()
+					if gap := time.Since(first) % cfg.Heartbeat; together != (gap == 0) {
+						t.Errorf("%s, the followers tick %v apart", when, gap)
+					}
+				}
+				time.Sleep(10 * cfg.ElectionTimeout)
+				want(true, "at rest")
+				if c.net.isolate(cfg.Self, true); trouble == "goodbye" {
+					a.HandlePeer(cfg.Self, wire.PeerGoodbye)
+					b.HandlePeer(cfg.Self, wire.PeerGoodbye)
+				} else {
+					time.Sleep(cfg.ElectionTimeout / 2)
+				}
+				want(false, "before the election")
+				time.Sleep(10 * cfg.ElectionTimeout)
+				want(true, "after the election")
+			})
+		})
+	}
+}

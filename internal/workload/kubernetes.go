@@ -19,13 +19,13 @@ func KubernetesIdle() Mix {
 	return Mix{
 		Connections: kubernetesConnections, Watches: kubernetesWatches, Keys: 192, ValueBytes: 725,
 		Requests: []Request{
-			{Kind: Get, Rate: 792 / censusSeconds},
-			{Kind: Progress, Rate: 299 / censusSeconds},
-			{Kind: List, Rate: 43 / censusSeconds},
-			{Kind: Count, Rate: 5 / censusSeconds},
-			{Kind: Grant, Rate: 58 / censusSeconds},
-			{Kind: Update, Rate: 59 / censusSeconds, Bytes: 100}, // its addresses, and the revision to compact
-			{Kind: Update, Rate: 30 / censusSeconds, Bytes: 719}, // the Lease of its identity
+			{Kind: Get, Rate: 787 / censusSeconds},
+			{Kind: Progress, Rate: 272 / censusSeconds},
+			{Kind: List, Rate: 67 / censusSeconds},
+			{Kind: Count, Rate: 6 / censusSeconds},
+			{Kind: Grant, Rate: 60 / censusSeconds},
+			{Kind: Update, Rate: 61 / censusSeconds, Bytes: 100}, // its addresses, and the revision to compact
+			{Kind: Update, Rate: 29 / censusSeconds, Bytes: 719}, // the Lease of its identity
 			{Kind: Compact, Rate: 1 / censusSeconds},
 		},
 	}

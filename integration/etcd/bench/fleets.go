@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"syscall"
 	"time"
 
 	"flotilla/internal/workload"
@@ -39,6 +40,9 @@ var tenantLoads = map[string]struct {
 func fleets(ctx context.Context) error {
 	cells, err := parseCells(*fleetLoads, *fleetTenants)
 	if err != nil {
+		return err
+	}
+	if err := checkOpenFiles(cells); err != nil {
 		return err
 	}
 	return withSite(func(s *site) error {
@@ -77,6 +81,25 @@ func parseCells(loads, sizes string) (cells []subject, err error) {
 		}
 	}
 	return cells, nil
+}
+
+// checkOpenFiles refuses at once a cell that would otherwise fail much later, and only with a timeout.
+func checkOpenFiles(cells []subject) error {
+	var limit syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		return err
+	}
+	const spare, perEtcd = 200, 15
+	for _, cell := range cells {
+		files := cell.Active * tenantLoads[cell.Load].mix.Connections
+		if cell.Tenants <= *mostEtcds {
+			files = 2*files + perEtcd*cell.Tenants
+		}
+		if uint64(files+spare) > limit.Cur {
+			return fmt.Errorf("%s, %s: the clients need %d open files and may have %d; raise ulimit -n", cell.Load, cell.size(), files+spare, limit.Cur)
+		}
+	}
+	return nil
 }
 
 // size puts the number of tenants into words.

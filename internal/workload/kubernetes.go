@@ -37,19 +37,19 @@ func KubernetesBusy() Mix {
 	return Mix{
 		Connections: kubernetesConnections, Watches: kubernetesWatches, Keys: 803, ValueBytes: 2389,
 		Requests: []Request{
-			{Kind: Get, Rate: 1579 / censusSeconds},
-			{Kind: Progress, Rate: 372 / censusSeconds},
-			{Kind: List, Rate: 65 / censusSeconds},
+			{Kind: Get, Rate: 1577 / censusSeconds},
+			{Kind: Progress, Rate: 325 / censusSeconds},
+			{Kind: List, Rate: 87 / censusSeconds},
 			{Kind: Count, Rate: 6 / censusSeconds},
 			{Kind: Grant, Rate: 60 / censusSeconds},
 			{Kind: Grant, Rate: 5 / censusSeconds, TTL: 61 * time.Minute}, // for events
 			{Kind: Update, Rate: 61 / censusSeconds, Bytes: 100},          // its addresses, and the revision to compact
-			{Kind: Update, Rate: 2129 / censusSeconds, Bytes: 389},        // Leases
+			{Kind: Update, Rate: 2130 / censusSeconds, Bytes: 389},        // Leases
 			{Kind: Update, Rate: 50 / censusSeconds, Bytes: 4415},         // nodes
-			{Kind: Update, Rate: 904 / censusSeconds, Bytes: 2892},        // pods
+			{Kind: Update, Rate: 902 / censusSeconds, Bytes: 2891},        // pods
 			{Kind: Create, Rate: 150 / censusSeconds, Bytes: 1916},        // pods
-			{Kind: Create, Rate: 900 / censusSeconds, Bytes: 536},         // events
-			{Kind: Delete, Rate: 261 / censusSeconds},                     // pods, with the tries that met a newer revision
+			{Kind: Create, Rate: 900 / censusSeconds, Bytes: 537},         // events
+			{Kind: Delete, Rate: 277 / censusSeconds},                     // pods, of which some take two tries
 			{Kind: Compact, Rate: 1 / censusSeconds},
 		},
 	}

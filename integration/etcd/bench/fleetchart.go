@@ -26,7 +26,7 @@ func fleetChart(rows []row) ([]byte, error) {
 	for i, r := range rows {
 		if i == 0 || r.Load != rows[i-1].Load || r.Setting != rows[i-1].Setting {
 			title := tenantLoads[r.Load].title
-			panels = append(panels, bars.Panel{Title: title + ": cores", Note: r.Setting}, bars.Panel{Title: title + ": MiB of memory", Note: r.Setting})
+			panels = append(panels, bars.Panel{Title: title + ": cores", Note: r.Setting}, bars.Panel{Title: title + ": anonymous MiB", Note: r.Setting})
 		}
 		for k, figure := range []string{coresName, anonymousName} {
 			p := &panels[len(panels)-2+k]

@@ -47,6 +47,9 @@ func (c *Core) followAppend(m wire.Message) error {
 	verified := m.Index + wire.Index(len(m.Entries))
 	c.verified = max(c.verified, verified)
 	c.setCommit(max(c.commit, min(m.Commit, verified)))
+	if m.Reject && len(m.Entries) == 0 {
+		return nil // a commit notice: the entries before it have their own acknowledgement, whose loss a heartbeat reveals
+	}
 	c.acknowledge(m.From, verified)
 	return nil
 }

@@ -3,6 +3,7 @@ package raft
 import (
 	"errors"
 
+	"flotilla/internal/commitnotice"
 	"flotilla/raft/progress"
 	"flotilla/raft/wire"
 )
@@ -37,8 +38,10 @@ func (c *Core) replicateTo(f *progress.Follower) {
 		}
 	}
 	// Everything is sent; does the follower know what of it is committed?
-	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) {
-		c.sendEmpty(f)
+	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) && f.Notices != commitnotice.None {
+		notice := to(f.Node(), wire.MsgAppend)
+		notice.Reject = f.Notices == commitnotice.Unanswered
+		c.sendEmptyAs(f, notice)
 	}
 }
 
@@ -76,14 +79,16 @@ func (c *Core) sendAppend(f *progress.Follower, room int) bool {
 
 // sendEmpty sends f an append without entries, at the probed index or after the last entry sent. It carries the commit index, and
 // the reply shows whether f's log matches up to there.
-func (c *Core) sendEmpty(f *progress.Follower) {
+func (c *Core) sendEmpty(f *progress.Follower) { c.sendEmptyAs(f, to(f.Node(), wire.MsgAppend)) }
+
+// sendEmptyAs is sendEmpty with a message that the caller has begun.
+func (c *Core) sendEmptyAs(f *progress.Follower, m wire.Message) {
 	prev := f.Next() - 1
 	term, err := c.log.term(prev)
 	if err != nil {
 		c.cannotSend(f, err)
 		return
 	}
-	m := to(f.Node(), wire.MsgAppend)
 	m.Index, m.LogTerm, m.Commit, m.Context = prev, term, c.commit, f.Life()
 	c.send(m)
 	f.Sent(prev, 0, min(c.commit, prev))
@@ -119,6 +124,7 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 	if m.Reject {
 		return c.lookBack(f, &m)
 	}
+	f.Notices = commitnotice.Wish(m.HintTerm)
 	if f.State() == progress.Snapshot {
 		c.leaveSnapshot(f, m.Index)
 	}

@@ -3,6 +3,7 @@ package multiraft
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"flotilla/internal/assert"
 	"flotilla/internal/bulk"
@@ -229,9 +230,20 @@ func (a *applier) flush(g *group) error {
 	g.applied.Store(uint64(last.index))
 	a.settle(g, results)
 	a.e.stats.commandsApplied.Add(uint64(len(a.commands)))
-	g.w.inbox.applied(appliedMark{g: g, index: last.index, term: last.term})
+	if mark := (appliedMark{g: g, index: last.index, term: last.term}); a.isRoutine(g) {
+		g.w.inbox.appliedQuietly(mark)
+	} else {
+		g.w.inbox.applied(mark)
+	}
 	a.clear()
 	return nil
+}
+
+// isRoutine reports whether the worker has nothing to do about the batch that was just applied. It may have if the core holds entries
+// back behind a backlog, after an entry without commands, such as the first of a term, and when the node starts or stops.
+func (a *applier) isRoutine(g *group) bool {
+	return a.bytes <= maxRoutineBytes && g.applied.Load() == g.commit.Load() && g.id != wire.MetadataGroup && !a.e.closing.Load() &&
+		!slices.ContainsFunc(a.spans, func(s span) bool { return s.count == 0 })
 }
 
 // apply calls the machine's Apply with the batch.

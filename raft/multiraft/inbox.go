@@ -178,6 +178,16 @@ func (b *inbox) applied(mark appliedMark) {
 	b.put(func(in *mail) { in.applied = append(in.applied, mark) })
 }
 
+// appliedQuietly is applied, but leaves the mark for the worker's next turn. That comes within a tick, because a group is ticked until
+// its worker knows that all is applied.
+func (b *inbox) appliedQuietly(mark appliedMark) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if !b.mu.closed {
+		b.mu.in.applied = append(b.mu.in.applied, mark)
+	}
+}
+
 // swap hands the collected mail to the worker in exchange for empty, which is filled next. awaited is how many of the worker's
 // log batches must be durable before it takes more proposals. If the mail reports fewer, the proposals stay in the inbox.
 func (b *inbox) swap(empty *mail, awaited int) {

@@ -62,6 +62,8 @@ const (
 	// election should wait for its vote.
 	maxCommitBytes = 16 << 20
 
+	// maxRoutineBytes is the largest batch whose end wakes no worker. It is far below the backlog at which a core holds entries back.
+	maxRoutineBytes = 64 << 10
 	// maxApplyBytes bounds one StateMachine.Apply call, so that reads and other groups do not wait long.
 	maxApplyBytes = 4 << 20
 

@@ -86,8 +86,8 @@ func (o *outbox) send(w *worker, b *peerBuffer, lane wire.Lane) {
 	b.lanes[lane] = msgs[:0]
 }
 
-// After a commit, a leader sends each follower an empty append with the new commit index, and the follower replies. In a busy group
-// these are half of all messages, although the next append says the same. So a busy worker lets empty appends linger in its outbox.
+// After a commit, a leader sends each follower an empty append with the new commit index. In a busy group
+// these are a third of all messages, although the next append says the same. So a busy worker lets empty appends linger in its outbox.
 // The same goes for the heartbeats of read rounds that the quicker followers confirm alone (raft.Core.Spare).
 // To the cores that is a network that delays or loses a message.
 const (
@@ -163,6 +163,9 @@ func (o *outbox) overtake(b *peerBuffer, next *wire.Message) {
 
 // supersedes reports whether next says all that m says. The answer to a later heartbeat confirms the earlier read rounds too.
 func supersedes(next, m *wire.Message) bool {
+	if next.Reject && !m.Reject {
+		return false // m asks for an answer, and next would get none
+	}
 	return next.Type == m.Type && next.Term == m.Term && (m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)
 }
 

@@ -72,6 +72,7 @@ func (w *worker) tick() {
 func (w *worker) tickGroup(g *group) {
 	defer w.contain(g)
 	g.tickDue()
+	g.tickAttention()
 	w.heedCondition(g)
 	w.probeSlowDisk(g)
 	w.tickSleep(g)
@@ -176,6 +177,7 @@ func (w *worker) stepMessage(l *letter) {
 	switch {
 	case carriesDue(&l.m):
 		g.hearDue(&l.m)
+		g.attendEvents(l.m.Entries)
 	case l.m.Type == wire.MsgReadIndex:
 		w.e.demand.note(g)
 		g.keepAwake()
@@ -304,11 +306,7 @@ func (w *worker) collectGroup(g *group) {
 		g.core.Ready(rd)
 		w.notice(g, rd)
 		for i := range rd.Messages {
-			if rd.Messages[i].Type == wire.MsgSleep {
-				w.stampSleep(&rd.Messages[i])
-			} else if carriesDue(&rd.Messages[i]) {
-				g.stampDue(&rd.Messages[i])
-			}
+			w.stamp(g, &rd.Messages[i])
 			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
 		}
 		if rd.Token != 0 {
@@ -328,6 +326,18 @@ func (w *worker) collectGroup(g *group) {
 				break
 			}
 		}
+	}
+}
+
+// stamp adds to a message of g's core what only the loop knows.
+func (w *worker) stamp(g *group, m *wire.Message) {
+	switch {
+	case m.Type == wire.MsgSleep:
+		w.stampSleep(m)
+	case carriesDue(m):
+		g.stampDue(m)
+	case m.Type == wire.MsgAppendReply && !m.Reject:
+		m.HintTerm = wire.Term(g.wish())
 	}
 }
 

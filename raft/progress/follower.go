@@ -2,6 +2,7 @@ package progress
 
 import (
 	"flotilla/internal/assert"
+	"flotilla/internal/commitnotice"
 	"flotilla/raft/wire"
 )
 
@@ -29,6 +30,8 @@ type Follower struct {
 	Late bool
 	// Unfit says that its last heartbeat reply declined the leadership.
 	Unfit bool
+	// Notices is how it last asked to be told of commits.
+	Notices commitnotice.Wish
 	// life is how often the node was removed from the group in this term.
 	life uint64
 

@@ -17,10 +17,12 @@ const (
 	MsgVote MessageType = 3
 	// MsgVoteReply answers a MsgVote; held back until the vote is on disk.
 	MsgVoteReply MessageType = 4
-	// MsgAppend carries Entries that follow (Index, LogTerm), and Commit.
+	// MsgAppend carries Entries that follow (Index, LogTerm), and Commit. Without entries, Reject says that it only
+	// tells of a commit and needs no acknowledgement.
 	MsgAppend MessageType = 5
 	// MsgAppendReply acknowledges that the sender's durable log matches the leader's up to Index; when
-	// Reject, Index is the refused previous index and Hint, HintTerm say where to look next.
+	// Reject, Index is the refused previous index and Hint, HintTerm say where to look next. Otherwise HintTerm 1
+	// allows appends that need no acknowledgement, and 2 asks for none that only tell of a commit.
 	MsgAppendReply MessageType = 6
 	// MsgHeartbeat asserts leadership; Commit is bounded by what the receiver is known to hold; Context is
 	// the number of the latest read round, 0 for none.

@@ -1,0 +1,61 @@
+package multiraft
+
+import (
+	"slices"
+
+	"flotilla/internal/commitnotice"
+	"flotilla/raft"
+	"flotilla/raft/wire"
+)
+
+// Where many groups each write now and then, a commit notice has a datagram to itself and wakes the follower's process. But as a rule
+// nobody reads or watches at that follower. It then declines notices, and learns of commits with the next append or heartbeat.
+//
+// group.attention counts the ticks for which a replica still wants notices, or is declined. Only the worker sets declined, and only
+// from 0. Whoever replaces that value has the leader told, so no reader waits for a heartbeat.
+const (
+	declined = -1
+	// readerTicks is for how long a read counts, which is a minute by default. The ticks of a sleeping group do not pass.
+	readerTicks = 600
+	// eventTicks is for how long an entry counts that the node itself acts on, such as a change of the members.
+	eventTicks = 5
+	// fewAwake is the number of awake groups, with group 0, up to which no replica declines. There would be little to save.
+	fewAwake = 4
+)
+
+// attend has g want commit notices for at least so many ticks. Any goroutine may call it.
+func (g *group) attend(ticks int32) {
+	for was := g.attention.Load(); was < ticks; was = g.attention.Load() {
+		if g.attention.CompareAndSwap(was, ticks) && was == declined {
+			g.w.inbox.order(func(w *worker) {
+				if g.core != nil && !g.core.Asleep() { // a replica that sleeps knows of all commits
+					w.visit(g, (*raft.Core).Rouse)
+				}
+			})
+		}
+	}
+}
+
+// attendEvents asks for the notice of entries that are no commands.
+func (g *group) attendEvents(entries []wire.Entry) {
+	if slices.ContainsFunc(entries, func(e wire.Entry) bool { return e.Kind != wire.EntryData || isClosing(&e) }) {
+		g.attend(eventTicks)
+	}
+}
+
+func (g *group) tickAttention() {
+	if g.attention.Load() > 0 {
+		g.attention.Add(-1)
+	}
+}
+
+// wish returns what g's next acknowledgement asks of the leader.
+func (g *group) wish() commitnotice.Wish {
+	m, knows := g.machine.(commitnotice.Wisher)
+	was, stats := g.attention.Load(), &g.e.stats
+	if knows && was <= 0 && stats.groups.Load()-stats.asleep.Load() > fewAwake && m.CommitNotices() == commitnotice.None &&
+		g.attention.CompareAndSwap(was, declined) {
+		return commitnotice.None
+	}
+	return commitnotice.Unanswered
+}

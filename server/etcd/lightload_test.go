@@ -1,0 +1,77 @@
+package etcd_test
+
+import (
+	"fmt"
+	"net"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"flotilla"
+	"flotilla/internal/testenv"
+	"flotilla/server/etcd/etcdtest"
+)
+
+// countedSocket counts the datagrams that it sends.
+type countedSocket struct {
+	net.PacketConn
+	sent *atomic.Int64
+}
+
+func (s countedSocket) WriteTo(p []byte, to net.Addr) (int, error) {
+	s.sent.Add(1)
+	return s.PacketConn.WriteTo(p, to)
+}
+
+// Puts that come one at a time, to several keyspaces, cost few datagrams. A watch at a follower still hears of them at once.
+func TestCostOfLonePuts(t *testing.T) {
+	const keyspaces, puts = 5, 100
+	testenv.Bubble(t, func(t *testing.T) {
+		var datagrams atomic.Int64
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) { cfg.Conn = countedSocket{cfg.Conn, &datagrams} }})
+		var clients []*watchClient
+		for i := range keyspaces {
+			name := fmt.Sprint("tenant-", i)
+			c.Create(name)
+			clients = append(clients, &watchClient{T: t, ctx: t.Context(), kv: pb.NewKVClient(c.Dial(c.Leader(name), name))})
+		}
+		value := string(make([]byte, 512))
+		write := func(n int, pause time.Duration) {
+			for i := range n {
+				clients[i%keyspaces].put("k", value)
+				time.Sleep(pause)
+			}
+		}
+		count := func() (sent, appends, syncs float64) {
+			for id := range flotilla.NodeID(3) {
+				s := c.Node(id + 1).Host.Stats()
+				appends, syncs = appends+float64(s.Transport.Append.SentFrames), syncs+float64(s.Engine.Commits)
+			}
+			return float64(datagrams.Load()) / puts, appends / puts, syncs / puts
+		}
+		write(4*keyspaces, 100*time.Millisecond)
+		sent, appends, syncs := count()
+		write(puts, 2*time.Millisecond)
+		d, a, s := count()
+		// Two appends and two acknowledgements do the work. The other datagrams are heartbeats and QUIC's own acknowledgements.
+		if t.Logf("per put: %.1f datagrams, %.1f append frames, %.1f syncs", d-sent, a-appends, s-syncs); d-sent > 8 || a-appends > 2.5 || s-syncs > 3.2 {
+			t.Error("want at most 8, 2.5 and 3.2")
+		}
+
+		w := clients[0]
+		var err error
+		w.stream, err = pb.NewWatchClient(c.Dial(c.Leader("tenant-0")%3+1, "tenant-0")).Watch(w.ctx)
+		w.check(err)
+		for i := range 5 {
+			revision, answered := w.put("k", ""), time.Now()
+			if i == 0 {
+				w.create(&pb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision})
+			}
+			if w.expectRun(revision-1, revision); time.Since(answered) > 5*time.Millisecond {
+				t.Errorf("event %d came %v after the answer to its put", i, time.Since(answered))
+			}
+		}
+	})
+}

@@ -12,10 +12,12 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/quic-go/quic-go"
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
 	"flotilla/internal/pause"
+	"flotilla/internal/udpsock"
 )
 
 const (
@@ -32,20 +34,37 @@ const (
 // The option has a price: each ICMP error, about whichever address, makes the next read or write fail. QUIC would close the
 // transport or an innocent connection over that. So the calls that QUIC uses take the reports off the error queue and try again.
 type icmpSocket struct {
-	*net.UDPConn
+	udpSocket
 	raw     syscall.RawConn
-	batches *ipv4.PacketConn // reads either family
+	batches batchReader
 	closed  func(netip.AddrPort)
 
 	mu      sync.Mutex    // held while the queue is emptied, so that a report is counted when takeReports returns
 	reports atomic.Uint64 // ICMP errors so far
 }
 
+// udpSocket is what QUIC uses of a *net.UDPConn.
+type udpSocket interface {
+	quic.OOBCapablePacketConn
+	SetWriteBuffer(bytes int) error
+}
+
+// batchReader reads datagrams of either family.
+type batchReader interface {
+	ReadBatch(ms []ipv4.Message, flags int) (int, error)
+}
+
 // hearingICMP returns the socket for QUIC to use in place of conn. It calls closed, which must not block, with each address that
 // is said to have no listener. Anything but a plain UDP socket is returned as it is.
 func hearingICMP(conn net.PacketConn, closed func(netip.AddrPort)) net.PacketConn {
-	udp, ok := conn.(*net.UDPConn)
-	if !ok {
+	var udp udpSocket
+	var batches batchReader
+	switch c := conn.(type) {
+	case *net.UDPConn:
+		udp, batches = c, ipv4.NewPacketConn(c)
+	case *udpsock.Conn:
+		udp, batches = c, c
+	default:
 		return conn
 	}
 	raw, err := udp.SyscallConn()
@@ -60,7 +79,7 @@ func hearingICMP(conn net.PacketConn, closed func(netip.AddrPort)) net.PacketCon
 	if err != nil || v4 != nil && v6 != nil {
 		return conn
 	}
-	return &icmpSocket{UDPConn: udp, raw: raw, batches: ipv4.NewPacketConn(udp), closed: closed}
+	return &icmpSocket{udpSocket: udp, raw: raw, batches: batches, closed: closed}
 }
 
 // ReadBatch is how QUIC reads.
@@ -92,7 +111,7 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 func (s *icmpSocket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, err error) {
 	before := s.reports.Load()
 	for range sendTries {
-		n, oobn, err = s.UDPConn.WriteMsgUDP(b, oob, to)
+		n, oobn, err = s.udpSocket.WriteMsgUDP(b, oob, to)
 		switch {
 		case err == nil:
 			return n, oobn, nil

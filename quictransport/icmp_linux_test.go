@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/net/ipv4"
 
+	"flotilla/internal/udpsock"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
 )
@@ -32,6 +33,11 @@ func TestKernelTellsOfADeath(t *testing.T) {
 
 // A report neither fails nor loses the next write or read, and a write's own error still comes through.
 func TestReportsDoNotDisturbTheSocket(t *testing.T) {
+	t.Run("net", func(t *testing.T) { testReports(t, net.ListenPacket) })
+	t.Run("udpsock", func(t *testing.T) { testReports(t, udpsock.Listen) })
+}
+
+func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn, error)) {
 	for name, addrs := range map[string][2]string{
 		"IPv4": {"127.0.0.1:0", "127.0.0.1"}, "IPv6": {"[::1]:0", "::1"}, "IPv4 on a socket of both": {"[::]:0", "127.0.0.1"},
 	} {
@@ -44,7 +50,7 @@ func TestReportsDoNotDisturbTheSocket(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
-			conn, err := net.ListenPacket("udp", addrs[0])
+			conn, err := listen("udp", addrs[0])
 			needs(err)
 			defer conn.Close()
 			_ = conn.SetDeadline(time.Now().Add(20 * time.Second))

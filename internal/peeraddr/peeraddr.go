@@ -22,6 +22,7 @@ import (
 	"flotilla/internal/level"
 	"flotilla/internal/record"
 	"flotilla/internal/udpaddr"
+	"flotilla/internal/udpsock"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
 )
@@ -93,7 +94,7 @@ func (k *Keeper) Close() {
 // ListenUDP opens a socket of the node, where it was the last time if its name cannot be looked up. Call it before Run.
 func (k *Keeper) ListenUDP(ctx context.Context, addr string) (net.PacketConn, error) {
 	k.own = append(k.own, addr)
-	return udpaddr.Listen(ctx, &k.Book, "udp", addr, net.ListenPacket)
+	return udpaddr.Listen(ctx, &k.Book, "udp", addr, udpsock.Listen)
 }
 
 // ListenTCP is ListenUDP for TCP.

@@ -1,0 +1,112 @@
+package udpsock
+
+import (
+	"encoding/binary"
+	"net"
+	"strconv"
+	"sync"
+	"time"
+	"unsafe"
+
+	"golang.org/x/sys/unix"
+)
+
+// sockaddr is a struct sockaddr_in or sockaddr_in6. Both begin with two bytes each of family and port.
+type sockaddr [unix.SizeofSockaddrInet6]byte
+
+func (a *sockaddr) port() []byte  { return a[2:4] }
+func (a *sockaddr) ipv4() []byte  { return a[4:8] }
+func (a *sockaddr) ipv6() []byte  { return a[8:24] }
+func (a *sockaddr) scope() []byte { return a[24:] }
+
+// header describes one datagram to the kernel. It points buffer at data.
+func header(peer *sockaddr, buffer *unix.Iovec, data, oob []byte) unix.Msghdr {
+	buffer.Base = unsafe.SliceData(data)
+	buffer.SetLen(len(data))
+	h := unix.Msghdr{Name: &peer[0], Namelen: uint32(len(peer)), Iov: buffer, Iovlen: 1, Control: unsafe.SliceData(oob)}
+	h.SetControllen(len(oob))
+	return h
+}
+
+// encode writes to into a, in the socket's family.
+func (c *Conn) encode(a *sockaddr, to *net.UDPAddr) error {
+	if to == nil {
+		return unix.EINVAL
+	}
+	*a = sockaddr{}
+	binary.NativeEndian.PutUint16(a[:], uint16(c.family))
+	binary.BigEndian.PutUint16(a.port(), uint16(to.Port))
+	switch {
+	case len(to.IP) == 0 || to.IP.Equal(net.IPv4zero): // this machine, in either family
+	case c.family == unix.AF_INET:
+		if copy(a.ipv4(), to.IP.To4()) == 0 {
+			return &net.AddrError{Err: "non-IPv4 address", Addr: to.IP.String()}
+		}
+	default:
+		if copy(a.ipv6(), to.IP.To16()) == 0 {
+			return &net.AddrError{Err: "non-IPv6 address", Addr: to.IP.String()}
+		}
+		binary.NativeEndian.PutUint32(a.scope(), uint32(c.zones.index(to.Zone)))
+	}
+	return nil
+}
+
+// decode returns a copy of a, in one allocation.
+func (c *Conn) decode(a *sockaddr) *net.UDPAddr {
+	from := &struct {
+		net.UDPAddr
+		raw sockaddr
+	}{raw: *a}
+	from.IP, from.Port = from.raw.ipv4(), int(binary.BigEndian.Uint16(a.port()))
+	if c.family == unix.AF_INET6 {
+		from.IP, from.Zone = from.raw.ipv6(), c.zones.name(int(binary.NativeEndian.Uint32(a.scope())))
+	}
+	return &from.UDPAddr
+}
+
+// zonesLife is for how long the list of interfaces is believed.
+const zonesLife = time.Second
+
+// zones translates between the names and the numbers of interfaces, which are part of link-local addresses.
+type zones struct {
+	mu     sync.Mutex
+	listed time.Time
+	list   []net.Interface
+}
+
+func (z *zones) interfaces() []net.Interface {
+	z.mu.Lock()
+	defer z.mu.Unlock()
+	if time.Since(z.listed) > zonesLife {
+		z.listed = time.Now()
+		if list, err := net.Interfaces(); err == nil {
+			z.list = list
+		}
+	}
+	return z.list
+}
+
+func (z *zones) index(name string) int {
+	if name == "" {
+		return 0
+	}
+	for _, i := range z.interfaces() {
+		if i.Name == name {
+			return i.Index
+		}
+	}
+	index, _ := strconv.Atoi(name)
+	return index
+}
+
+func (z *zones) name(index int) string {
+	if index == 0 {
+		return ""
+	}
+	for _, i := range z.interfaces() {
+		if i.Index == index {
+			return i.Name
+		}
+	}
+	return strconv.Itoa(index)
+}

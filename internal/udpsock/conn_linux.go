@@ -1,0 +1,139 @@
+package udpsock
+
+import (
+	"cmp"
+	"errors"
+	"net"
+	"os"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// Conn is a net.PacketConn with the further methods that QUIC uses of a *net.UDPConn. It is safe for concurrent use.
+type Conn struct {
+	local  net.Addr
+	family int
+	// socket is in blocking mode, which keeps it out of Go's poller, so each call passes MSG_DONTWAIT.
+	socket descriptor
+	// arrivals is the epoll instance. It has the read deadline.
+	arrivals descriptor
+
+	reader        reader
+	zones         zones
+	writeDeadline atomic.Pointer[time.Time]
+	closed        atomic.Bool
+}
+
+// descriptor is a file whose number stays valid during a call of raw, even if it is closed meanwhile.
+type descriptor struct {
+	file *os.File
+	raw  syscall.RawConn
+}
+
+// own takes over fd. Go's poller watches it only if it is in non-blocking mode.
+func own(fd int, name string) descriptor {
+	file := os.NewFile(uintptr(fd), name)
+	raw, _ := file.SyscallConn() // it fails only for a nil file
+	return descriptor{file, raw}
+}
+
+// Listen is net.ListenPacket for UDP. It returns a *Conn, or the socket of package net if the system cannot nest epoll instances.
+func Listen(network, addr string) (net.PacketConn, error) {
+	plain, err := net.ListenPacket(network, addr)
+	udp, ok := plain.(*net.UDPConn)
+	if !ok {
+		return plain, err
+	}
+	c := &Conn{local: udp.LocalAddr()}
+	c.reader.try = c.tryRead
+	if !c.adopt(udp) {
+		_ = c.Close()
+		return plain, nil
+	}
+	_ = udp.Close() // this takes it out of Go's poller, and the duplicate keeps the port
+	return c, nil
+}
+
+// adopt gives c a duplicate of udp's descriptor. If it returns false, udp is unchanged.
+func (c *Conn) adopt(udp *net.UDPConn) (ok bool) {
+	raw, err := udp.SyscallConn()
+	if err != nil {
+		return false
+	}
+	epoll, err := unix.EpollCreate1(unix.EPOLL_CLOEXEC)
+	if err != nil {
+		return false
+	}
+	err = unix.SetNonblock(epoll, true)
+	c.arrivals = own(epoll, "epoll")
+	if err != nil || c.SetReadDeadline(time.Time{}) != nil { // only a file in Go's poller has deadlines
+		return false
+	}
+	_ = raw.Control(func(original uintptr) {
+		fd, err := unix.FcntlInt(original, unix.F_DUPFD_CLOEXEC, 0)
+		if err != nil {
+			return
+		}
+		c.family, err = unix.GetsockoptInt(fd, unix.SOL_SOCKET, unix.SO_DOMAIN)
+		input := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLET}
+		ok = err == nil && unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, fd, &input) == nil && unix.SetNonblock(fd, false) == nil
+		c.socket, c.reader.socket = own(fd, "udp"), uintptr(fd)
+	})
+	return ok
+}
+
+// Close ends the reads and writes that wait, and frees the port.
+func (c *Conn) Close() error {
+	if c.closed.Swap(true) {
+		return c.failure("close", nil, net.ErrClosed)
+	}
+	return c.failure("close", nil, cmp.Or(c.arrivals.file.Close(), c.socket.file.Close()))
+}
+
+// LocalAddr returns a *net.UDPAddr.
+func (c *Conn) LocalAddr() net.Addr { return c.local }
+
+// SyscallConn gives access to the socket's options. Only its method Control may be used.
+func (c *Conn) SyscallConn() (syscall.RawConn, error) { return c.socket.raw, nil }
+
+// SetDeadline implements net.PacketConn.
+func (c *Conn) SetDeadline(t time.Time) error {
+	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
+}
+
+// SetReadDeadline implements net.PacketConn.
+func (c *Conn) SetReadDeadline(t time.Time) error {
+	return c.failure("set", nil, c.arrivals.file.SetReadDeadline(t))
+}
+
+// SetWriteDeadline implements net.PacketConn.
+func (c *Conn) SetWriteDeadline(t time.Time) error {
+	c.writeDeadline.Store(&t)
+	return nil
+}
+
+// SetReadBuffer sets the size of the receive buffer.
+func (c *Conn) SetReadBuffer(bytes int) error { return c.setOption(unix.SO_RCVBUF, bytes) }
+
+// SetWriteBuffer sets the size of the send buffer.
+func (c *Conn) SetWriteBuffer(bytes int) error { return c.setOption(unix.SO_SNDBUF, bytes) }
+
+func (c *Conn) setOption(option, value int) error {
+	var refused error
+	err := c.socket.raw.Control(func(fd uintptr) { refused = unix.SetsockoptInt(int(fd), unix.SOL_SOCKET, option, value) })
+	return c.failure("set", nil, cmp.Or(err, os.NewSyscallError("setsockopt", refused)))
+}
+
+// failure wraps err, which may be nil, as package net would. QUIC tells errors apart by that form.
+func (c *Conn) failure(op string, peer net.Addr, err error) error {
+	if err == nil {
+		return nil
+	}
+	if c.closed.Load() {
+		err = net.ErrClosed
+	}
+	return &net.OpError{Op: op, Net: "udp", Source: c.local, Addr: peer, Err: err}
+}

@@ -1,0 +1,101 @@
+package udpsock
+
+import (
+	"cmp"
+	"net"
+	"os"
+	"sync"
+	"unsafe"
+
+	"golang.org/x/net/ipv4"
+	"golang.org/x/sys/unix"
+)
+
+// maxBatch is the most datagrams that one read returns. QUIC asks for this many.
+const maxBatch = 8
+
+// reader has the arguments and results of the read under way, so that a read need not allocate them.
+type reader struct {
+	mu      sync.Mutex
+	try     func(epoll uintptr) bool // Conn.tryRead
+	headers [maxBatch]mmsghdr
+	buffers [maxBatch]unix.Iovec
+	senders [maxBatch]sockaddr
+
+	// socket is valid during tryRead, because Close first closes the epoll instance, which waits for that call.
+	socket             uintptr
+	wanted, flags, got int
+	err                error
+	// drained says that the last read left the socket empty. The epoll instance then has an event for whatever has come since.
+	drained bool
+}
+
+// mmsghdr is the struct of recvmmsg(2).
+type mmsghdr struct {
+	unix.Msghdr
+	length uint32
+}
+
+// ReadBatch waits for a datagram, and returns as many as have come and fit in ms. It fills only the first buffer of each message.
+func (c *Conn) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
+	r := &c.reader
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.wanted, r.flags = min(len(ms), maxBatch), flags|unix.MSG_DONTWAIT
+	for i := range r.wanted {
+		r.headers[i].Msghdr = header(&r.senders[i], &r.buffers[i], ms[i].Buffers[0], ms[i].OOB)
+	}
+	if err := cmp.Or(c.arrivals.raw.Read(r.try), r.err); err != nil {
+		return 0, c.failure("read", nil, err)
+	}
+	for i := range r.got {
+		m, h := &ms[i], &r.headers[i]
+		m.N, m.NN, m.Flags, m.Addr = int(h.length), int(h.Controllen), int(h.Flags), c.decode(&r.senders[i])
+	}
+	return r.got, nil
+}
+
+// tryRead returns false if the reader must wait. It does so only after the epoll instance has had no event, since an instance that
+// still has one need not announce the next.
+func (c *Conn) tryRead(epoll uintptr) bool {
+	r := &c.reader
+	for {
+		if r.drained && !takeEvent(epoll) {
+			r.drained = false // the next call follows a wake-up
+			return false
+		}
+		n, _, errno := unix.RawSyscall6(unix.SYS_RECVMMSG, r.socket, uintptr(unsafe.Pointer(&r.headers)), uintptr(r.wanted), uintptr(r.flags), 0, 0)
+		switch errno {
+		case 0:
+			r.got, r.err, r.drained = int(n), nil, int(n) < r.wanted
+			return true
+		case unix.EAGAIN, unix.EINTR:
+			r.drained = errno == unix.EAGAIN
+		default:
+			r.err, r.drained = os.NewSyscallError("recvmmsg", errno), false
+			return true
+		}
+	}
+}
+
+// takeEvent reports whether the socket may have something new. It does not wait.
+func takeEvent(epoll uintptr) bool {
+	var event unix.EpollEvent
+	n, _, _ := unix.RawSyscall6(unix.SYS_EPOLL_PWAIT, epoll, uintptr(unsafe.Pointer(&event)), 1, 0, 0, 0)
+	return n != 0
+}
+
+// ReadMsgUDP is that of *net.UDPConn.
+func (c *Conn) ReadMsgUDP(b, oob []byte) (n, oobn, flags int, from *net.UDPAddr, err error) {
+	ms := []ipv4.Message{{Buffers: [][]byte{b}, OOB: oob}}
+	_, err = c.ReadBatch(ms, 0)
+	from, _ = ms[0].Addr.(*net.UDPAddr)
+	return ms[0].N, ms[0].NN, ms[0].Flags, from, err
+}
+
+// ReadFrom implements net.PacketConn.
+func (c *Conn) ReadFrom(b []byte) (int, net.Addr, error) {
+	ms := []ipv4.Message{{Buffers: [][]byte{b}}}
+	_, err := c.ReadBatch(ms, 0)
+	return ms[0].N, ms[0].Addr, err
+}

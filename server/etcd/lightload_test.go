@@ -67,7 +67,7 @@ func TestCostOfLonePuts(t *testing.T) {
 		for i := range 5 {
 			revision, answered := w.put("k", ""), time.Now()
 			if i == 0 {
-				w.create(&pb.WatchCreateRequest{Key: []byte("k"), StartRevision: revision})
+				w.create(&pb.WatchCreateRequest{Key: []byte("k"), PrevKv: true, StartRevision: revision})
 			}
 			if w.expectRun(revision-1, revision); time.Since(answered) > 5*time.Millisecond {
 				t.Errorf("event %d came %v after the answer to its put", i, time.Since(answered))

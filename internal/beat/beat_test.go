@@ -3,8 +3,9 @@ package beat
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
+
+	"flotilla/internal/testenv"
 )
 
 const ms = time.Millisecond
@@ -13,7 +14,7 @@ func TestPausesEndOnBeatsAndAreNeverLonger(t *testing.T) {
 	for period, want := range map[time.Duration][]time.Duration{
 		time.Second: {1100 * ms, 2100 * ms}, Interval: {200 * ms, 300 * ms}, 250 * ms: {250 * ms, 500 * ms}, 20 * ms: {140 * ms, 160 * ms},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			began := time.Now()
 			time.Sleep(130 * ms)
 			for _, end := range want {
@@ -35,7 +36,7 @@ func ticks(t *testing.T, ticker *Ticker, began time.Time, n int) (at []int64) {
 }
 
 func TestTickerKeepsOneTickForASlowReceiver(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		began := time.Now()
 		time.Sleep(30 * ms)
 		ticker := NewTicker(Interval)
@@ -47,7 +48,7 @@ func TestTickerKeepsOneTickForASlowReceiver(t *testing.T) {
 }
 
 func TestStrayingNeitherAddsNorDelaysATick(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
 		began, ticker := time.Now(), NewTicker(Interval)
 		time.Sleep(80 * ms)
 		ticker.Stray(2, 0.25)

@@ -43,6 +43,15 @@ func (g *group) attendEvents(entries []wire.Entry) {
 	}
 }
 
+// learnCommit lets the result of a forwarded proposal stand in for a declined notice. So the node can show its clients their own
+// writes, even if the leader dies before its next heartbeat. A reader wakes the worker, which then finds this first.
+func (e *Engine) learnCommit(id wire.GroupID, index wire.Index, term wire.Term) {
+	if g := e.lookup(id); g != nil && g.attention.Load() == declined {
+		learn := func(w *worker) { w.visit(g, func(core *raft.Core) { core.LearnCommit(index, term) }) }
+		g.w.inbox.putQuietly(func(in *mail) { in.orders = append(in.orders, learn) })
+	}
+}
+
 func (g *group) tickAttention() {
 	if g.attention.Load() > 0 {
 		g.attention.Add(-1)

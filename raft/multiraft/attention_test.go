@@ -118,6 +118,19 @@ func TestReaderAtAFollowerWaitsForNoHeartbeat(t *testing.T) {
 	}
 }
 
+func TestForwardedWriteIsSeenWithoutTheLeader(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		l := newLightLoad(t, fewAwake+1, newUnwatched)
+		self, leader := l.follows.cfg.Self, l.leads.cfg.Self
+		l.net.lose(func(_, to wire.NodeID, _ *wire.Message) bool { return to != self && to != leader }) // the commit needs this follower
+		written := mustPropose(t, l.follows, 1, "x")
+		l.kill(leader)
+		if err := (&Watcher{l.follows.lookup(1)}).Wait(within(lingerTime/2), written.Index); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
 // An unanswered notice does not repeat a lost acknowledgement, so the heartbeats must.
 func TestLostAcknowledgementsAreAskedForAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T) {

@@ -163,7 +163,11 @@ func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forward
 	}
 	defer e.bytes.Add(-req.cost())
 	reply, err := e.carry(ctx, until, to, encoded)
-	return e.endForward(req.group, reply, err)
+	res, err := e.endForward(req.group, reply, err)
+	if err == nil && req.op == opPropose {
+		e.learnCommit(req.group, res.Index, res.Term)
+	}
+	return res, err
 }
 
 // untilForwarder is a Transport whose Forward can watch a second context. That is much cheaper than merging the two.

@@ -83,13 +83,18 @@ func newInbox(maxBytes int) *inbox {
 
 // put lets f add to the mail and wakes the owner; false after close.
 func (b *inbox) put(f func(in *mail)) bool {
+	defer bell.Ring(b.wake)
+	return b.putQuietly(f)
+}
+
+// putQuietly is put for mail that can wait until something else wakes the owner.
+func (b *inbox) putQuietly(f func(in *mail)) bool {
 	b.mu.Lock()
 	open := !b.mu.closed
 	if open {
 		f(&b.mu.in)
 	}
 	b.mu.Unlock()
-	bell.Ring(b.wake)
 	return open
 }
 
@@ -181,11 +186,7 @@ func (b *inbox) applied(mark appliedMark) {
 // appliedQuietly is applied, but leaves the mark for the worker's next turn. That comes within a tick, because a group is ticked until
 // its worker knows that all is applied.
 func (b *inbox) appliedQuietly(mark appliedMark) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if !b.mu.closed {
-		b.mu.in.applied = append(b.mu.in.applied, mark)
-	}
+	b.putQuietly(func(in *mail) { in.applied = append(in.applied, mark) })
 }
 
 // swap hands the collected mail to the worker in exchange for empty, which is filled next. awaited is how many of the worker's

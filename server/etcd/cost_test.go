@@ -33,9 +33,9 @@ func TestAllocationsPerRequest(t *testing.T) {
 		most float64
 		make func()
 	}{
-		{"put", 190, func() { sure(c.Put(ctx, put)) }},
-		{"range", 187, func() { sure(c.Range(ctx, get)) }},
-		{"keep-alive", 84, func() { sure(0, stream.Send(renewal)); sure(stream.Recv()) }},
+		{"put", 180, func() { sure(c.Put(ctx, put)) }},
+		{"range", 181, func() { sure(c.Range(ctx, get)) }},
+		{"keep-alive", 78, func() { sure(0, stream.Send(renewal)); sure(stream.Recv()) }},
 	} {
 		least := testing.AllocsPerRun(200, request.make)
 		for try := 0; try < 5 && least > request.most; try++ { // on a starved machine, the node's own work adds to a round

@@ -20,7 +20,7 @@ const (
 
 	// choresPerTick bounds the machines that write in one Tick without need of memory, so that the log keeps its share of the disk.
 	choresPerTick = 16
-	// Flushes take a twelfth of the processor time of puts, and wait for the disk besides. So Tick gets a further goroutine for
+	// Flushes take up to a twelfth of the processor time of puts, and wait for the disk besides. So Tick gets a further goroutine for
 	// every helperProcessors, as far as the node has helperMemory for each.
 	helperProcessors = 4
 	helperMemory     = 2 << 30

@@ -3,6 +3,7 @@ package flotilla
 import (
 	"context"
 
+	"flotilla/internal/peek"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -36,7 +37,7 @@ func (g *Group) Condition() Condition {
 // filling reports whether the replica here is no member, or has yet to apply the change that made it one.
 func (g *Group) filling() bool {
 	self := g.host.identity.NodeID
-	placed, _ := g.host.catalog.View().PeekGroup(g.id)
+	placed, _ := peek.Group(g.host.catalog.View(), g.id)
 	s, _ := g.host.engine.GroupStatus(g.id)
 	return !s.Members.Contains(self) || s.Applied < placed.ReplicaSince(self)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"flotilla/internal/pause"
+	"flotilla/internal/peek"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -82,7 +83,7 @@ func (g *Group) ProposeWait(ctx context.Context, data []byte) (Result, error) {
 }
 
 func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, error) {
-	if placed, found := g.host.catalog.View().PeekGroup(g.id); found && !placed.Deleted && len(data) > g.host.cfg.maxCommand(placed.Kind) {
+	if placed, found := peek.Group(g.host.catalog.View(), g.id); found && !placed.Deleted && len(data) > g.host.cfg.maxCommand(placed.Kind) {
 		return Result{}, &Error{Code: CodeTooLarge, Group: g.id}
 	}
 	return elsewhere(g, func(to NodeID) (Result, error) { return g.proposeAt(ctx, to, data) })
@@ -129,7 +130,7 @@ func (g *Group) Query(ctx context.Context, request []byte) ([]byte, error) {
 }
 
 func (g *Group) query(ctx context.Context, request []byte) ([]byte, error) {
-	placed, _ := g.host.catalog.View().PeekGroup(g.id)
+	placed, _ := peek.Group(g.host.catalog.View(), g.id)
 	if s, here := g.host.engine.GroupStatus(g.id); here && s.Err == nil && s.Applied >= placed.SinceOf(g.host.identity.NodeID) {
 		defer g.noteAnswered()
 		return g.host.engine.Query(ctx, g.id, request)
@@ -325,6 +326,6 @@ func (g *Group) confirmUnknown(ctx context.Context, err error) error {
 }
 
 func (g *Group) inCatalog() bool {
-	placed, found := g.host.catalog.View().PeekGroup(g.id)
+	placed, found := peek.Group(g.host.catalog.View(), g.id)
 	return found && !placed.Deleted
 }

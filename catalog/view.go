@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"hash/crc32"
 	"slices"
-	"sort"
 
 	"flotilla/epoch"
 	"flotilla/raft/wire"
@@ -148,37 +147,27 @@ func (s *View) Eligible(n Node) bool {
 	if n.State != NodeListed {
 		return n.State == NodeActive
 	}
-	meta, _ := s.PeekGroup(wire.MetadataGroup)
+	meta, _ := s.FindGroup(wire.MetadataGroup)
 	return meta.Members.Contains(n.ID)
 }
 
 // FindGroup returns the group with id, or its tombstone.
 func (s *View) FindGroup(id wire.GroupID) (Group, bool) {
-	g, found := s.PeekGroup(id)
-	return *g, found
-}
-
-// PeekGroup is FindGroup without a copy, for the path of a request: the copies of a Group take 2 KiB of stack. The result is
-// never nil, and must not be changed.
-func (s *View) PeekGroup(id wire.GroupID) (*Group, bool) {
-	if i, found := s.searchGroup(id); found {
-		return &s.Groups[i], true
+	i, found := s.searchGroup(id)
+	if !found && s.Swept(id) {
+		return Group{ID: id, Deleted: true}, true
 	}
-	if s.Swept(id) {
-		return &Group{ID: id, Deleted: true}, true
+	if !found {
+		return Group{}, false
 	}
-	return &noGroup, false
+	return s.Groups[i], true
 }
-
-// noGroup stands for a group that was not found.
-var noGroup Group
 
 func (s *View) searchGroup(id wire.GroupID) (int, bool) {
 	if id < wire.GroupID(len(s.Groups)) && s.Groups[id].ID == id { // ids seldom have gaps
 		return int(id), true
 	}
-	i := sort.Search(len(s.Groups), func(i int) bool { return s.Groups[i].ID >= id }) // package slices would copy each Group
-	return i, i < len(s.Groups) && s.Groups[i].ID == id
+	return slices.BinarySearchFunc(s.Groups, id, func(g Group, id wire.GroupID) int { return cmp.Compare(g.ID, id) })
 }
 
 // Digest is a checksum of group 0's state but for the applied index: nodes that applied the same commands

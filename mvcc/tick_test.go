@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 
 	"flotilla"
+	"flotilla/internal/testenv"
 	"flotilla/mvcc"
 )
 
@@ -23,7 +24,7 @@ func TestALargeNodeFlushesSeveralKeyspacesAtOnce(t *testing.T) {
 		"little memory":  {16, 1 << 30, false, 1},
 		"a full disk":    {16, 64 << 30, true, 1},
 	} {
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			before := runtime.GOMAXPROCS(c.processors)
 			r := start(t, mvcc.Options{Memory: c.memory, FlushBytes: 16 << 10})
 			runtime.GOMAXPROCS(before)

@@ -105,6 +105,7 @@ var storeys = map[string]int{
 	"internal/ops":             3,
 	"catalog/steward":          3,
 	"catalog/placement":        2,
+	"internal/peek":            2,
 	"raft/logstore":            2,
 	"quictransport":            2,
 	"raft":                     2,

@@ -7,6 +7,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/level"
+	"flotilla/internal/peek"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -63,7 +64,7 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 }
 
 func (n *Node) votersOf(id flotilla.GroupID) []flotilla.NodeID {
-	placed, _ := n.host.View().PeekGroup(id)
+	placed, _ := peek.Group(n.host.View(), id)
 	return placed.Members.Voters
 }
 

@@ -12,6 +12,7 @@ import (
 	"flotilla/internal/beat"
 	"flotilla/internal/calls"
 	"flotilla/internal/pause"
+	"flotilla/internal/peek"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -118,7 +119,7 @@ func (n *Node) proposeUnlessReplaced(ctx context.Context, g *flotilla.Group, com
 
 // isResumed reports whether a keyspace that a restore has replaced serves under its new name.
 func (n *Node) isResumed(id flotilla.GroupID) bool {
-	placed, _ := n.host.View().PeekGroup(id)
+	placed, _ := peek.Group(n.host.View(), id)
 	return placed.Until != 0 && !placed.Access.Suspended
 }
 

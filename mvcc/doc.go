@@ -98,6 +98,7 @@
 //	load.go         opening the file when a machine is made
 //	rewrite.go      copying a file that is mostly garbage
 //	cramped.go      freeing room on a disk that is nearly full
+//	freeze.go       freezing a state for a snapshot while Apply goes on
 //	snapshot.go     Freeze: writing the state as a snapshot, or to compare it with other replicas
 //	source.go       reading a frozen state from the file later, for a snapshot that only refers to it
 //	restore.go      Restore: building a file from a snapshot

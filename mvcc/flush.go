@@ -10,6 +10,9 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
+// flushing names a flush in the report of a panic.
+const flushing = "the flush"
+
 // Flush makes all that was applied durable. Tick does so in time, so only tests and tools need it.
 func (m *Machine) Flush() error {
 	m.filing.Lock()
@@ -19,24 +22,44 @@ func (m *Machine) Flush() error {
 
 // flush writes the layers to the file while Apply goes on. The comment on Machine has the invariants that it keeps. Like all
 // functions below, it needs m.filing.
-func (m *Machine) flush() error { return m.contain("the flush", m.flushLayers) }
+func (m *Machine) flush() error { return m.contain(flushing, m.flushLayers) }
 
 func (m *Machine) flushLayers() error {
-	if m.sealed != nil { // an earlier flush has failed
-		if err := m.fileSealed(); err != nil {
+	for {
+		if all, err := m.flushNext(); all || err != nil {
 			return err
 		}
 	}
-	if !m.unflushed() {
-		return m.failure()
+}
+
+// flushNext commits the current view and reports true. If a freezeOrder waits, it commits that order's view instead.
+func (m *Machine) flushNext() (all bool, err error) {
+	if m.sealed != nil { // an earlier flush has failed
+		if err := m.fileSealed(); err != nil {
+			return false, err
+		}
 	}
-	err := m.revise(func(v *view) {
-		m.sealed, v.data.Sealed, v.data.Recent = new(v.head), v.data.Recent, tree.Layer{}
+	if !m.unflushed() && m.order.Load() == nil {
+		return true, m.failure()
+	}
+	var order *freezeOrder
+	err = m.revise(func(v *view) {
+		at := *v
+		if order = m.order.Swap(nil); order != nil {
+			at, order.at = *order.at, nil // its sealed layer, which is in the file by now, can be freed
+		}
+		m.sealed, v.data.Sealed, v.data.Recent = new(at.head), at.data.Recent, v.data.Recent.Since(at.data.Recent)
 	})
-	if err != nil {
-		return err
+	if err == nil {
+		err = m.fileSealed()
 	}
-	return m.fileSealed()
+	if order == nil {
+		return true, err
+	}
+	if order.err = err; err == nil {
+		order.state, order.err = m.beginStored()
+	}
+	return false, order.err
 }
 
 func (m *Machine) unflushed() bool {

@@ -46,6 +46,7 @@ type Machine struct {
 	progress atomic.Uint64                       // see Progress
 	gather   atomic.Int64                        // see flushBytes
 	attached atomic.Pointer[func() (end func())] // what Attach was given
+	order    atomic.Pointer[freezeOrder]         // nil unless FreezeBeside waits for a flush
 	lastRead atomic.Pointer[readable]
 	shelf    shelf
 

@@ -50,6 +50,7 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 		err = m.install(l.data.Stored, l.head, l.sweep, func(v *view) {
 			*v = view{head: l.head, data: l.data.Map, sweep: l.sweep}
 			m.sealed, m.plan = nil, plan{}
+			m.order.Store(nil)
 			m.store.tallies.clear(&m.shelf) // the same revisions may now have other keys
 		})
 	}

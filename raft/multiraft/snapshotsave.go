@@ -95,13 +95,40 @@ func (s *saver) close() {
 type freezing struct {
 	state    wire.Snapshot
 	mayRefer bool
+
+	kept, given uint64 // group.kept and group.run.given when the applier reached the order
+}
+
+// besideFreezer is a Snapshotter that can make a frozen state durable while it applies further commands, as a keyspace does.
+type besideFreezer interface {
+	// FreezeBeside is Freeze, but may call resume before it returns, once the state is fixed. The group then goes on.
+	FreezeBeside(resume func()) (Frozen, error)
 }
 
 // freeze has the machine freeze its state, which is then written while the machine goes on.
 func (a *applier) freeze(g *group, order *freezing) error {
+	e := a.e
+	order.kept, order.given = g.kept.Load(), g.run.given.Load()
+	m, ok := g.snaps.machine.(besideFreezer)
+	if !ok || !e.started.Load() {
+		return e.freezeBy(g, order, g.snaps.machine.Freeze)
+	}
+	resumed := make(chan error, 2) // for resume and the end; the applier takes the first
+	e.running.Go(func() {
+		err := e.freezeBy(g, order, func() (Frozen, error) { return m.FreezeBeside(sync.OnceFunc(func() { resumed <- nil })) })
+		if err != nil {
+			g.quarantine(err)
+		}
+		resumed <- err
+	})
+	return <-resumed
+}
+
+// freezeBy calls freeze and has the state saved. It returns only errors that must take the replica out of service.
+func (e *Engine) freezeBy(g *group, order *freezing, freeze func() (Frozen, error)) error {
 	var frozen Frozen
-	err := a.e.callIsolated(g.id, "Freeze", func(*machineCall) (err error) {
-		frozen, err = g.snaps.machine.Freeze()
+	err := e.callIsolated(g.id, "Freeze", func(*machineCall) (err error) {
+		frozen, err = freeze()
 		return err
 	})
 	switch {
@@ -112,13 +139,13 @@ func (a *applier) freeze(g *group, order *freezing) error {
 	case err != nil:
 		g.w.inbox.order(func(w *worker) { w.saved(g, order.state, err) })
 	default:
-		g.kept.Store(g.run.given.Load())
-		if order.mayRefer && a.e.refer(g, order.state, frozen) {
+		g.kept.CompareAndSwap(order.kept, order.given) // unless an install has raised it meanwhile
+		if order.mayRefer && e.refer(g, order.state, frozen) {
 			break
 		}
-		a.e.saverOf(g).put(errand{
-			do:     func() { a.e.endSave(g, order.state, frozen, a.e.write(g, order.state, frozen)) },
-			refuse: func() { a.e.discard(g, frozen) },
+		e.saverOf(g).put(errand{
+			do:     func() { e.endSave(g, order.state, frozen, e.write(g, order.state, frozen)) },
+			refuse: func() { e.discard(g, frozen) },
 		})
 	}
 	return nil

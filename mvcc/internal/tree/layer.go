@@ -1,5 +1,7 @@
 package tree
 
+import "bytes"
+
 // Layer holds changes in memory. The zero Layer is empty. It works best if the first byte of a key names one of a few tables.
 //
 // Apply makes a new state with each batch, and readers keep old ones for as long as they like. Copying anything for that would cost
@@ -42,6 +44,19 @@ func (l Layer) rebuilt() (own Layer) {
 		own.Set(c.Key, c.Value)
 	}
 	return own
+}
+
+// Since returns a new layer with what has changed in l since it was earlier. On top of earlier, that reads as l does.
+func (l Layer) Since(earlier Layer) (later Layer) {
+	if l == earlier {
+		return later
+	}
+	for c := l.seek(nil, nil); c.valid; c.next() {
+		if old, found := earlier.get(c.Key); !found || (old == nil) != (c.Value == nil) || !bytes.Equal(old, c.Value) {
+			later.Set(c.Key, c.Value)
+		}
+	}
+	return later
 }
 
 // Keys returns how many keys were set in l and its copies.

@@ -1,0 +1,62 @@
+package mvcc
+
+import (
+	"cmp"
+	"errors"
+
+	"flotilla"
+	"flotilla/internal/guard"
+	"flotilla/mvcc/internal/tree"
+)
+
+var errRestored = errors.New("a snapshot was restored before the frozen state reached the file")
+
+// freezeOrder asks for a commit of exactly one view, although Apply has gone on since.
+//
+// A snapshot may refer to a commit of the file, and all replicas take theirs at the same entry. But a large flush takes too long for
+// Apply to wait, and another may be under way. So the view is noted, and the next flush ends there, whoever runs it.
+//
+// While an order is in Machine.order, the current recent layer is that of its view plus later changes. So whoever replaces that layer
+// must take the order out, under Machine.writing.
+type freezeOrder struct {
+	at *view
+
+	// The outcome, under Machine.filing.
+	state *draft
+	err   error
+}
+
+// FreezeBeside is Freeze for the engine. If it has long to wait for the disk, it first calls resume, after which the machine may be
+// used as if it had returned. The state is that from before resume, and is durable on return. Two calls must not overlap.
+func (m *Machine) FreezeBeside(resume func()) (flotilla.Frozen, error) {
+	// Small flushes keep their caller waiting, or thousands of keyspaces could write their files at once.
+	if m.view.Load().dirty() < m.store.options.FlushBytes && m.filing.TryLock() {
+		m.filing.Unlock()
+		return m.Freeze()
+	}
+	order := new(freezeOrder)
+	guard.Locked(&m.writing, func() {
+		order.at = m.view.Load()
+		m.order.Store(order)
+	})
+	resume()
+	m.filing.Lock()
+	defer m.filing.Unlock()
+	if m.order.Load() == order {
+		order.err = m.contain(flushing, func() error { _, err := m.flushNext(); return err })
+		m.order.Store(nil) // a flush that fails early leaves it there
+	}
+	if order.state == nil {
+		return nil, cmp.Or(order.err, m.failure(), errRestored)
+	}
+	return flushed{&frozen{m, order.state}}, nil
+}
+
+// beginStored is begin for the state of the last commit. The caller holds m.filing.
+func (m *Machine) beginStored() (*draft, error) {
+	d, err := m.begin()
+	if err == nil {
+		d.head, d.data.Map, d.tallies = m.stored, tree.Map{Stored: d.data.Stored}, tallies{}
+	}
+	return d, err
+}

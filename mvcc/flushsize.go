@@ -7,7 +7,8 @@ package mvcc
 const (
 	// gatherShare is how many times Options.FlushBytes a machine gathers at most. It bounds the log that is applied again after a crash.
 	gatherShare = 6
-	// leastKeyBytes is what a key of the layer counts as towards that bound, since a small change takes as long to apply as a larger one.
+	// leastKeyBytes turns that bound into one on the number of keys in the layer, since a small change takes as long to apply as a
+	// larger one.
 	leastKeyBytes = 192
 	// garbageShare is how many times larger than its garbage a flush should be.
 	garbageShare = 2
@@ -27,7 +28,8 @@ func (m *Machine) gathered() bool {
 	return v.dirty() >= least && (v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*leastKeyBytes >= gatherShare*least)
 }
 
-// learnFromFlush sizes the next flush by one of flushed bytes that has left so much garbage. One that came early is scaled up.
+// learnFromFlush sets the size of the next flush from the last one, which wrote flushed bytes of changes and made garbage bytes of the
+// file obsolete. If the last one was smaller than planned, its garbage is extrapolated to the planned size.
 func (m *Machine) learnFromFlush(flushed, garbage int64) {
 	if flushed > 0 {
 		m.expectGarbage(float64(garbage) * max(1, float64(m.flushBytes())/float64(flushed)))

@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// milestoneKeys is how many keys lie between two milestones. Counting them costs a small part of a page of 500.
+	// milestoneKeys is how many keys lie between two milestones. Counting that many is cheap next to reading a page of 500 values.
 	milestoneKeys = 1024
 	// milestoneKeyBytes is the length of key from which milestones lie further apart, so that long keys take no more memory.
 	milestoneKeyBytes = 128
@@ -17,18 +17,19 @@ const (
 	recordSteps = 4
 )
 
-// tally says how many keys a range had at one revision, from each of its milestones on. It never changes.
+// tally is a cached count of a range at one revision. It has a sample of the keys, called milestones, and for each the number of keys
+// from there to the end of the range. It never changes.
 //
 // Each page of a list has the count of all keys after it. With a tally, a page counts only up to the next milestone. A tally is a
 // fact about the keyspace's history, and not about the file or the layers. So no write, flush, sweep or rewrite makes it wrong.
 type tally struct {
 	end      string // as in a span
 	revision int64
-	past     bool // it was used after its revision had ceased to be the newest
+	past     bool // it has served a read at an older revision than the newest, as the later pages of a list are
 	milestones
 }
 
-// milestones has two lists of one length. They are apart so that the tallies of several revisions can share the first.
+// milestones uses parallel slices, so that the tallies of several revisions can share keys.
 type milestones struct {
 	keys [][]byte // in order; they need not exist
 	left []int64  // how many keys the range has from each on
@@ -72,7 +73,8 @@ func (t tally) thinned(gap int64) tally {
 	return t
 }
 
-// countByTally is countKeys for a draft without changes. It does not count the work, which here differs between replicas.
+// countByTally returns what countKeys does, but scans only up to the next milestone. It is for queries alone: the draft must have no
+// changes, and d.work is not raised, because the cost depends on what this replica has cached.
 func (d *draft) countByTally(s span, revision int64) int64 {
 	t, known := d.tallyAt(s.end, revision)
 	i, beyond := t.next(s.key), int64(0)
@@ -90,16 +92,17 @@ func (d *draft) countByTally(s span, revision int64) int64 {
 	return count
 }
 
-// placeMilestones counts the keys of s and beyond more that follow it, and returns milestones for s.
+// placeMilestones scans s, and returns its count and new milestones within it. beyond is the number of keys between the end of s and
+// the end of the whole range, and is included in all counts.
 func (d *draft) placeMilestones(s span, revision, beyond int64) (count int64, placed milestones) {
 	keys, last := tree.Reader{Map: d.data.Map}, int64(0)
 	visit := func(key, value []byte) bool {
 		d.step()
 		if existsSince(value, revision) || d.versionAt(key[1:], readVersion(value), revision).exists() {
 			if count-last >= d.tallies.cache.gap*int64(1+len(key)/milestoneKeyBytes) {
-				placed.add(bytes.Clone(key[1:]), -count)
+				placed.add(bytes.Clone(key[1:]), -count) // the total is added below
 				last = count
-				if !keys.Once {
+				if !keys.Once { // the second scan goes on from here
 					return false
 				}
 			}
@@ -121,7 +124,8 @@ func (d *draft) placeMilestones(s span, revision, beyond int64) (count int64, pl
 	return count + beyond, placed
 }
 
-// tallyAt returns a tally, which may lack milestones. If the cache has that very one, known is its entry.
+// tallyAt returns the cached tally for end and revision, together with its entry. Failing that, it derives one from the tally of the
+// nearest revision, or returns one without milestones; known is then nil.
 func (d *draft) tallyAt(end []byte, revision int64) (t tally, known *keptTally) {
 	var nearest *keptTally
 	for _, k := range d.tallies.kept {
@@ -147,11 +151,12 @@ func (d *draft) carry(t *tally, revision int64) milestones {
 	if t.distance(revision) > steps/recordSteps {
 		return milestones{}
 	}
-	gains := make([]int64, 1+len(t.keys)) // by tally.next; the first is for the keys that no milestone counts
-	var place int                         // of the last record's key
+	gains := make([]int64, 1+len(t.keys)) // net new keys between milestones, indexed by tally.next; gains[0] is ignored
+	var place int                         // the index in gains of the last record's key
 	var obsolete int64                    // head.obsolete after the last record, if that has replaced no pair
-	// A record's own pair does not prove whether its key existed before, because an imported history may have gaps. But draft.index has
-	// then added to head.obsolete, and the next record shows that.
+	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed before. The pair's version does not tell
+	// the latter, because an imported history may have gaps. But draft.index raises head.obsolete when it replaces a pair, and each
+	// record has the value from before its change. So settle makes the subtraction one record late, when that value is known.
 	settle := func(after int64) { gains[place], place = gains[place]-flag(after > obsolete), 0 }
 	defer func(once bool) { d.data.Once = once }(d.data.Once)
 	d.data.Once = true

@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	// tallyShare says which part of the memory for caches goes to tallies, and which part of that one tally may take.
+	// Tallies get 1/tallyShare of the memory for caches, and a single tally at most 1/tallyShare of that.
 	tallyShare = 16
 	// maxTallies bounds the tallies of one keyspace, because each count looks at all of them.
 	maxTallies = 64
@@ -57,7 +57,7 @@ func (s *shelf) list() []*keptTally {
 // open returns what s has now. The caller holds Machine.mu.
 func (c *tallyCache) open(s *shelf) tallies { return tallies{c, s, s.era, s.list()} }
 
-// clear empties s, and shuts out the drafts that have begun. The caller holds Machine.mu.
+// clear empties s, and keeps drafts that began earlier from adding to it. The caller holds Machine.mu.
 func (c *tallyCache) clear(s *shelf) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -78,7 +78,8 @@ func (ts *tallies) keep(t tally, known *keptTally) {
 	if k == nil || s.era != ts.era {
 		return
 	}
-	// A range has one tally for the present. Otherwise a client that counts after each write would push out those of lists under way.
+	// A count at the newest revision replaces the last such count of its range. Otherwise a client that counts after each write would
+	// push out the tallies of paged lists that are under way.
 	c.setLocked(s, append(slices.DeleteFunc(slices.Clone(s.list()), func(old *keptTally) bool {
 		return old.end == k.end && (old.revision == k.revision || !old.past && !k.past)
 	}), k))

@@ -24,8 +24,8 @@ const (
 	// every helperProcessors, as far as the node has helperMemory for each.
 	helperProcessors = 4
 	helperMemory     = 2 << 30
-	// overfullShare is how many times Options.FlushBytes a machine may hold before Apply waits for the disk. A machine that gathers
-	// more for a flush (flushsize.go) may hold as much more.
+	// overfullShare is how many times Options.FlushBytes a machine may hold before Apply waits for the disk. If its flushes are
+	// larger than Options.FlushBytes (flushsize.go), the limit rises by the difference.
 	overfullShare = 4
 )
 
@@ -80,7 +80,7 @@ func (s *Store) Tick() {
 			m.tend(func() { m.doChores(now) })
 			return nil
 		}
-		if s.squeezed.Load() || !helpers.TryGo(chores) { // chores that run together count on the same free space
+		if s.squeezed.Load() || !helpers.TryGo(chores) { // on a full disk, parallel chores would each count on the same free space
 			_ = chores()
 		}
 		return true

@@ -15,7 +15,8 @@ const (
 	// full node leaves no tiny one.
 	maxPending = nodeBytes * 3 / 2
 
-	// smallLeafBytes is the size of the leaves that replace one with up to fewChanges. Below it, the branches cost what the leaves save.
+	// A leaf that a merge writes for at most fewChanges is split into leaves of smallLeafBytes. With still smaller leaves, the larger
+	// branches would cost more than the leaves save.
 	smallLeafBytes = 512
 	fewChanges     = 8
 	// minLeafEntries keeps small leaves of long keys from doubling the index, since a branch repeats the first key of each.

@@ -14,7 +14,7 @@ type Pool struct {
 	Sync      func(*os.File) error  // (*os.File).Sync, but for tests
 	ReadBack  bool                  // see Version.Settle
 
-	// In a file with more than LargeFile live bytes, Merge may make small leaves of those that Scattered picks by their first key.
+	// In a file with more than LargeFile live bytes, Merge may split a leaf into small ones if Scattered is true of its first key.
 	LargeFile int64
 	Scattered func(key []byte) bool // may be nil
 

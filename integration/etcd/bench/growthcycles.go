@@ -20,7 +20,7 @@ type flushCycles []struct {
 	longest     int64 // the most puts between two flushes
 }
 
-// leastCycles is needed because puts go on during a flush, unless it is for a snapshot. So a single cycle may write many more puts
+// leastCycles is needed because puts go on during a flush. So a single cycle may write many more puts
 // than were made during it.
 const leastCycles = 3
 

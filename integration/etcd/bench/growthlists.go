@@ -65,15 +65,20 @@ func (g *growing) timeLists(ctx context.Context, s sample) error {
 	_, err = g.measure(ctx, "", load{clients: 10, every: 10 * time.Millisecond, op: g.put}, func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, 5*rig.Patience)
 		defer cancel()
-		all, err := kv.Range(ctx, &pb.RangeRequest{Key: list.Key, RangeEnd: list.RangeEnd, CountOnly: true})
+		// A count of the range here would spare the first page its own, which belongs to the time of the list.
+		now, err := kv.Range(ctx, &pb.RangeRequest{Key: list.Key})
 		if err != nil {
 			return err
 		}
-		list.Revision = all.Header.Revision
+		list.Revision = now.Header.Revision
 		timed := func(name string, read func(context.Context, pb.KVClient, *pb.RangeRequest) (int64, error)) error {
 			began := time.Now()
 			n, err := read(ctx, kv, list)
-			if s[name] = milliseconds(began); err == nil && n != all.Count {
+			if s[name] = milliseconds(began); err != nil {
+				return err
+			}
+			all, err := kv.Range(ctx, &pb.RangeRequest{Key: list.Key, RangeEnd: list.RangeEnd, Revision: list.Revision, CountOnly: true})
+			if err == nil && n != all.Count {
 				return fmt.Errorf("%s: %d keys in place of %d", name, n, all.Count)
 			}
 			return err

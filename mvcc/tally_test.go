@@ -7,6 +7,8 @@ import (
 	"math"
 	"math/rand/v2"
 	"os"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -89,6 +91,33 @@ func TestTalliesAgreeWithAPlainCount(t *testing.T) {
 				Key: key(d.IntN(keys)), RangeEnd: [][]byte{{0}, key(150), key(280)}[d.IntN(3)], Limit: 1 + d.Int64N(3), CountOnly: d.one(3),
 				Revision: d.Int64N(2) * max(oldest, r.Summary().Revision-d.Int64N(40)),
 			})
+		}
+	}
+}
+
+// The flushes are tiny, so the file has small leaves and is swept and rewritten often. The history has hashes of the long keys.
+func TestTalliesOfLongKeysHoldUnderConcurrentReaders(t *testing.T) {
+	r, random := start(t, mvcc.Options{FlushBytes: 4 << 10}), rand.New(rand.NewPCG(1, 1))
+	r.store.LimitTallies(4, 1<<20)
+	key := func(i int) []byte { return fmt.Appendf(nil, "%03d%s", i, strings.Repeat("x", i%2*200)) }
+	count := func(q *pb.RangeRequest) {
+		got, want := r.query(request(mvccwire.OpRange, q)), r.query(txn(q))
+		if _, err := mvccwire.ReadAnswer(want); err != mvccwire.ErrCompacted &&
+			response(t, got, new(pb.RangeResponse)).Count != response(t, want, new(pb.TxnResponse)).Responses[0].GetResponseRange().Count {
+			t.Errorf("%v: the counts differ", q)
+		}
+	}
+	var readers sync.WaitGroup
+	defer readers.Wait()
+	for i := range 600 {
+		r.apply(put(string(key(random.IntN(300))), 10), txn(&pb.DeleteRangeRequest{Key: key(random.IntN(300))}))
+		if r.tick(1); i%25 == 0 {
+			r.apply(compact(r.Summary().Revision)) // often that of a deletion
+		}
+		q := countAll(max(1, r.Summary().Revision-random.Int64N(4)))
+		q.Key = key(random.IntN(100))
+		if readers.Go(func() { count(q) }); i%4 == 0 {
+			readers.Wait()
 		}
 	}
 }

@@ -21,6 +21,8 @@ type benchEndpoint struct {
 	addr, authority string
 	tls             *tls.Config // nil for plain text
 	user, password  string
+	// metrics is nil unless this is a member of an etcd whose metrics are read at the same URL.
+	metrics *meteredServer
 
 	// token is shared by the connections, because each login costs the server a bcrypt hash. It is empty while Auth is off.
 	token     atomic.Pointer[string]
@@ -41,6 +43,16 @@ func (e *benchEndpoint) dial() (*grpc.ClientConn, error) {
 		options = append(options, grpc.WithUnaryInterceptor(e.callAsUser), grpc.WithStreamInterceptor(e.streamAsUser))
 	}
 	return grpc.NewClient("passthrough:///"+e.addr, options...)
+}
+
+// visit runs do with a connection of its own.
+func (e *benchEndpoint) visit(do func(*grpc.ClientConn) error) error {
+	conn, err := e.dial()
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	return do(conn)
 }
 
 // callAsUser logs in if there is no token, or if the server refuses it. A refused call has had no effect, so it is sent again.

@@ -3,10 +3,13 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"path/filepath"
 	"strings"
 
 	"github.com/urfave/cli/v2"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/internal/source"
@@ -42,8 +45,8 @@ func (sh *shell) benchEtcd(ctx context.Context, s *cmdline.Settings) error {
 				s.Refuse("%s has no TLS, so the certificates of --credentials would be ignored", url)
 			}
 			if t.endpoints = append(t.endpoints, e); b.findMetrics {
-				t.server = b.meter.add(url + "/metrics")
-				t.server.tls = id.TLS
+				e.metrics = b.meter.add(url + "/metrics")
+				e.metrics.tls = id.TLS
 			}
 		}
 		b.tenants = append(b.tenants, t)
@@ -53,13 +56,41 @@ func (sh *shell) benchEtcd(ctx context.Context, s *cmdline.Settings) error {
 	}
 	return b.conduct(ctx, func(ctx context.Context) error {
 		err := b.forTenants(ctx, "reaching the members", func(ctx context.Context, t *benchTenant) error {
-			return b.reach(ctx, t, func(error) bool { return false })
+			if err := b.reach(ctx, t, func(error) bool { return false }); err != nil || !b.findMetrics {
+				return err
+			}
+			return b.countMembers(ctx, t)
 		})
 		if err != nil {
 			return err
 		}
+		b.addUnnamedMembers()
 		return b.measure(ctx)
 	})
+}
+
+func (b *benchRun) countMembers(ctx context.Context, t *benchTenant) error {
+	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
+	defer cancel()
+	return t.endpoints[0].visit(func(conn *grpc.ClientConn) error {
+		r, _ := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{}) // a user who is denied the list may still measure
+		t.members = len(r.GetMembers())
+		return nil
+	})
+}
+
+// addUnnamedMembers counts the members that no argument names as servers without metrics. Otherwise the cost of one member would
+// pass for that of its etcd.
+func (b *benchRun) addUnnamedMembers() {
+	counted := map[uint64]int{}
+	for _, t := range b.tenants {
+		counted[t.clusterID] += len(t.endpoints)
+	}
+	for _, t := range b.tenants {
+		for ; counted[t.clusterID] < t.members; counted[t.clusterID]++ {
+			b.meter.servers = append(b.meter.servers, &meteredServer{name: "another member of " + t.name, err: errors.New("no argument names it")})
+		}
+	}
 }
 
 // forBench takes out of a message of package source what holds only for "keyspace follow".

@@ -120,7 +120,9 @@ func (p *benchPlan) readRate(s *cmdline.Settings, tenants int) {
 	if !s.Given("rate") {
 		return
 	}
-	p.Mix = p.Mix.Without(workload.Compact) // sped up with the rest, compactions would overtake lists and watches
+	// Sped up with the rest, compactions would overtake lists and watches. Leases would pile up and outlive the run, and since an etcd
+	// revokes only so many a second, those of its other clients would expire late.
+	p.Mix = p.Mix.Without(workload.Compact).Without(workload.Grant)
 	x := s.Find("rate")
 	switch rate, err := strconv.ParseFloat(strings.TrimSpace(x.Value), 64); {
 	case p.load == "rest":
@@ -147,9 +149,13 @@ func (p *benchPlan) checkMachine(s *cmdline.Settings, tenants int64) {
 	if need, have := connections+benchSpareFiles, int64(resources.OpenFiles()); need > have {
 		s.Refuse("%d connections need %d open files, and this process may have %d: raise ulimit -n, or lower --connections", connections, need, have)
 	}
-	need := connections*connectionBytes + tenants*int64(p.Mix.Watches*watchBytes+p.Mix.Keys*keyBytes) + 4*int64(p.Clients)*int64(p.Mix.ValueBytes)
+	message := int64(p.Mix.ValueBytes)
+	if p.load == "list" {
+		message *= int64(min(p.Mix.Keys, workload.DefaultPage))
+	}
+	need := connections*connectionBytes + tenants*int64(p.Mix.Watches*watchBytes+p.Mix.Keys*keyBytes) + 4*int64(p.Clients)*message
 	if have, origin := resources.Memory(); need > have {
-		s.Refuse("this load needs about %s of memory here, and may use %s (%s): lower --connections, --keys, --watches or --clients",
+		s.Refuse("this load needs about %s of memory here, and may use %s (%s): lower --connections, --keys, --value-size, --watches or --clients",
 			progress.Size(need), progress.Size(have), origin)
 	}
 }

@@ -3,6 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"os/signal"
@@ -65,10 +66,12 @@ func (b *benchRun) conduct(ctx context.Context, work func(context.Context) error
 	}
 	brokenPipe := make(chan os.Signal, 1)
 	signal.Notify(brokenPipe, syscall.SIGPIPE)
-	err := b.explain(work(ctx))
+	err := work(ctx)
 	signal.Stop(brokenPipe)
-	if ctx.Err() != nil {
+	if ctx.Err() != nil && !errors.Is(err, workload.ErrWrong) { // a signal must not hide a wrong answer
 		err = orInterrupted(ctx, ctx.Err())
+	} else {
+		err = b.explain(err)
 	}
 	if r := b.result; r != nil {
 		r.Notes = b.notes
@@ -142,6 +145,10 @@ func (b *benchRun) newLoad() (*workload.Load, error) {
 		if !b.temporary && b.maxGrowth == 0 {
 			tenants[i].Room = max(t.free/2/sharing[t.clusterID], 1)
 		}
+		// Separate etcds can have the same id, so this is not refused. But in one etcd, the tenants would overwrite each other's keys.
+		if sharing[t.clusterID] > 1 {
+			tenants[i].Subprefix = fmt.Sprintf("%d/", i+1)
+		}
 		for _, conn := range t.conns {
 			tenants[i].Conns = append(tenants[i].Conns, conn)
 		}
@@ -152,6 +159,9 @@ func (b *benchRun) newLoad() (*workload.Load, error) {
 func (b *benchRun) play(ctx context.Context, load *workload.Load, step string, d time.Duration) (r workload.Result, err error) {
 	began := time.Now()
 	b.showing(func() string {
+		if ctx.Err() != nil {
+			return fmt.Sprintf("stopping: waiting up to %v for the requests under way", b.Timeout)
+		}
 		_, succeeded, failed := load.Counts()
 		took := time.Since(began)
 		return fmt.Sprintf("%s: %v of %v, %.0f ops/s, %d errors", step, took.Round(time.Second), d, float64(succeeded)/took.Seconds(), failed)

@@ -23,11 +23,11 @@ import (
 type benchTenant struct {
 	name      string
 	endpoints []*benchEndpoint
-	// server is a member of an etcd, if its metrics are read.
-	server *meteredServer
 
 	conns     []*grpc.ClientConn
 	clusterID uint64
+	// members is how many an etcd says that it has, or zero.
+	members int
 	// free is what the quota has left.
 	free int64
 	// touched says that the run may have made something that it must remove.
@@ -37,12 +37,7 @@ type benchTenant struct {
 // reach reads at each endpoint of t, and refuses endpoints of different clusters. It passes over the errors that are expected.
 func (b *benchRun) reach(ctx context.Context, t *benchTenant, expected func(error) bool) error {
 	for _, e := range t.endpoints {
-		conn, err := e.dial()
-		if err != nil {
-			return err
-		}
-		err = b.probe(ctx, t, conn)
-		_ = conn.Close() // a socket that does not close changes no outcome
+		err := e.visit(func(conn *grpc.ClientConn) error { return b.probe(ctx, t, conn) })
 		if err != nil && !expected(err) {
 			return fmt.Errorf("%s: %w", e.addr, err)
 		}
@@ -103,21 +98,30 @@ func (b *benchRun) awaitTenant(ctx context.Context, t *benchTenant, conn *grpc.C
 	}
 }
 
-// readFreeQuota asks the status, or else the metrics: an etcd before 3.6 has its quota only there, and may deny a user the status.
+// readFreeQuota takes the least of all endpoints. The members of an etcd differ in size and may differ in quota, and the first
+// that is full stops the writes of all.
 func (b *benchRun) readFreeQuota(ctx context.Context, t *benchTenant) error {
-	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
-	defer cancel()
-	st, err := pb.NewMaintenanceClient(t.conns[0]).Status(ctx, &pb.StatusRequest{})
-	switch {
-	case isTransient(err):
-		return fmt.Errorf("%s: %w", t.name, err)
-	case st.GetDbSizeQuota() > 0:
-		t.free = st.DbSizeQuota - st.DbSize
-	case t.server != nil && t.server.last.quota > 0:
-		t.free = int64(t.server.last.quota - t.server.last.size)
-	default:
-		return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")("%s does not tell its quota, which this load could fill", t.name)
+	var free []int64
+	for _, e := range t.endpoints {
+		var st *pb.StatusResponse
+		err := e.visit(func(conn *grpc.ClientConn) (err error) {
+			ctx, cancel := context.WithTimeout(ctx, b.Timeout)
+			defer cancel()
+			st, err = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+			return err
+		})
+		switch {
+		case isTransient(err):
+			return fmt.Errorf("%s: %w", e.addr, err)
+		case st.GetDbSizeQuota() > 0:
+			free = append(free, st.DbSizeQuota-st.DbSize)
+		case e.metrics != nil && e.metrics.last.quota > 0: // an etcd before 3.6 has its quota only there, and may deny a user the status
+			free = append(free, int64(e.metrics.last.quota-e.metrics.last.size))
+		default:
+			return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")("%s does not tell its quota, which this load could fill", e.addr)
+		}
 	}
+	t.free = slices.Min(free)
 	return nil
 }
 
@@ -125,14 +129,12 @@ func (b *benchRun) readFreeQuota(ctx context.Context, t *benchTenant) error {
 func (b *benchRun) removeKeys(ctx context.Context, t *benchTenant) error {
 	var failures []error
 	for _, e := range t.endpoints {
-		conn, err := e.dial()
-		if err != nil {
+		err := e.visit(func(conn *grpc.ClientConn) (err error) {
+			for more := true; more && err == nil; {
+				more, err = b.removeSome(ctx, pb.NewKVClient(conn))
+			}
 			return err
-		}
-		for more := true; more && err == nil; {
-			more, err = b.removeSome(ctx, pb.NewKVClient(conn))
-		}
-		_ = conn.Close() // a socket that does not close changes no outcome
+		})
 		if err == nil {
 			return nil
 		}

@@ -48,7 +48,7 @@ func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
 	for _, r := range t.mix.Requests {
 		largest = max(largest, r.Bytes)
 	}
-	prefix := t.load.cfg.Prefix // a digit follows it in every key
+	prefix := t.prefix // a digit follows it in every key
 	all := &pb.RangeRequest{Key: []byte(prefix + "0"), RangeEnd: []byte(prefix + ":"), Limit: int64(1 + checkPageBytes/(largest+len(t.key(0))))}
 	err := pages(ctx, t.readAnywhere, all, func(page *pb.RangeResponse) error {
 		for _, kv := range page.Kvs {

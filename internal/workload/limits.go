@@ -5,8 +5,8 @@ import "time"
 const (
 	defaultClients = 64
 	defaultTimeout = 10 * time.Second
-	// defaultPage and defaultTTL are those of a Kubernetes API server: for its lists, and for the lease of its own address.
-	defaultPage = 500
+	// DefaultPage and defaultTTL are those of a Kubernetes API server: for its lists, and for the lease of its own address.
+	DefaultPage = 500
 	defaultTTL  = 15 * time.Second
 
 	// minRate and maxRate keep the period of a request within what a time.Duration can say.

@@ -32,6 +32,8 @@ type Tenant struct {
 	// Name appears in errors.
 	Name  string
 	Conns []Conn
+	// Subprefix follows Config.Prefix in the keys. Tenants that may be the same database each need their own.
+	Subprefix string
 	// Room bounds the bytes by which the load lets the tenant's database grow, by a generous estimate. Zero means no bound.
 	Room int64
 }

@@ -46,7 +46,7 @@ func (t *tenant) send(ctx context.Context, r *Request) (_ Kind, err error) {
 		return Create, t.write(ctx, Create, t.mix.Keys+int(t.creates.Add(1))-1, size)
 	case List:
 		from, to := t.bounds(rand.IntN(t.mix.Resources))
-		first := &pb.RangeRequest{Key: from, RangeEnd: to, Limit: int64(cmp.Or(r.Page, defaultPage)), KeysOnly: r.KeysOnly}
+		first := &pb.RangeRequest{Key: from, RangeEnd: to, Limit: int64(cmp.Or(r.Page, DefaultPage)), KeysOnly: r.KeysOnly}
 		err = t.list(ctx, first)
 	case Count:
 		from, to := t.bounds(rand.IntN(t.mix.Resources))

@@ -25,6 +25,7 @@ type tenant struct {
 	Tenant
 	load    *Load
 	mix     *Mix
+	prefix  string
 	streams []*stream
 
 	calls, updates, creates, spent atomic.Int64
@@ -67,7 +68,7 @@ func versionOf(key, value []byte, revision int64) version {
 func newTenant(l *Load, given Tenant) *tenant {
 	mix := &l.cfg.Mix
 	return &tenant{
-		Tenant: given, load: l, mix: mix, stored: make([]version, mix.Keys), created: map[int]version{},
+		Tenant: given, load: l, mix: mix, prefix: l.cfg.Prefix + given.Subprefix, stored: make([]version, mix.Keys), created: map[int]version{},
 		written: make([]history, mix.Resources), unsure: make([]int64, mix.Resources),
 	}
 }
@@ -117,12 +118,12 @@ func (t *tenant) store(ctx context.Context, from, to int) error {
 }
 
 func (t *tenant) key(n int) []byte {
-	return fmt.Appendf(nil, "%s%03d/%08d", t.load.cfg.Prefix, n%t.mix.Resources, n)
+	return fmt.Appendf(nil, "%s%03d/%08d", t.prefix, n%t.mix.Resources, n)
 }
 
 // bounds returns the range of the keys of a resource.
 func (t *tenant) bounds(resource int) (from, to []byte) {
-	return fmt.Appendf(nil, "%s%03d/", t.load.cfg.Prefix, resource), fmt.Appendf(nil, "%s%03d0", t.load.cfg.Prefix, resource)
+	return fmt.Appendf(nil, "%s%03d/", t.prefix, resource), fmt.Appendf(nil, "%s%03d0", t.prefix, resource)
 }
 
 func (t *tenant) value(size int) []byte {
@@ -136,7 +137,7 @@ func (t *tenant) value(size int) []byte {
 // spend takes the room for some writes. It counts each twice, because the pages of a database may be half empty.
 func (t *tenant) spend(writes, valueBytes int) error {
 	const overhead = 80 // the rest of the key, the revisions, and an entry in a page
-	if t.Room > 0 && t.spent.Add(2*int64(writes)*int64(len(t.load.cfg.Prefix)+valueBytes+overhead)) > t.Room {
+	if t.Room > 0 && t.spent.Add(2*int64(writes)*int64(len(t.prefix)+valueBytes+overhead)) > t.Room {
 		return fmt.Errorf("%s: %w", t.Name, ErrNoRoom)
 	}
 	return nil

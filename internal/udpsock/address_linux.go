@@ -64,7 +64,7 @@ func (c *Conn) decode(a *sockaddr) *net.UDPAddr {
 	return &from.UDPAddr
 }
 
-// zonesLife is for how long the list of interfaces is believed.
+// zonesLife is how long the list of interfaces is cached.
 const zonesLife = time.Second
 
 // zones translates between the names and the numbers of interfaces, which are part of link-local addresses.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net"
 	"os"
+	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -18,6 +19,8 @@ type Conn struct {
 	family int
 	// socket is in blocking mode, which keeps it out of Go's poller, so each call passes MSG_DONTWAIT.
 	socket descriptor
+	// calls is read-locked during each use of socket. Close waits on it, because os.File.Close does not wait for a blocking file.
+	calls sync.RWMutex
 	// arrivals is the epoll instance. It has the read deadline.
 	arrivals descriptor
 
@@ -81,6 +84,7 @@ func (c *Conn) adopt(udp *net.UDPConn) (ok bool) {
 		input := unix.EpollEvent{Events: unix.EPOLLIN | unix.EPOLLET}
 		ok = err == nil && unix.EpollCtl(epoll, unix.EPOLL_CTL_ADD, fd, &input) == nil && unix.SetNonblock(fd, false) == nil
 		c.socket, c.reader.socket = own(fd, "udp"), uintptr(fd)
+		c.socket.raw = awaitedConn{c.socket.raw, &c.calls}
 	})
 	return ok
 }
@@ -90,7 +94,22 @@ func (c *Conn) Close() error {
 	if c.closed.Swap(true) {
 		return c.failure("close", nil, net.ErrClosed)
 	}
-	return c.failure("close", nil, cmp.Or(c.arrivals.file.Close(), c.socket.file.Close()))
+	err := cmp.Or(c.arrivals.file.Close(), c.socket.file.Close())
+	c.calls.Lock() // the last call under way closes the descriptor
+	defer c.calls.Unlock()
+	return c.failure("close", nil, err)
+}
+
+// awaitedConn is a RawConn whose calls of Control delay Conn.Close.
+type awaitedConn struct {
+	syscall.RawConn
+	calls *sync.RWMutex
+}
+
+func (a awaitedConn) Control(f func(fd uintptr)) error {
+	a.calls.RLock()
+	defer a.calls.RUnlock()
+	return a.RawConn.Control(f)
 }
 
 // LocalAddr returns a *net.UDPAddr.

@@ -126,3 +126,19 @@ func TestNoPollerAsksWhetherItCanWrite(t *testing.T) {
 		t.Skip("this system does not show what epoll instances watch")
 	}
 }
+
+// A node that restarts within its process listens again as soon as Close has returned.
+func TestCloseFreesThePortDespiteACallUnderWay(t *testing.T) {
+	c := listen(t, "127.0.0.1:0")
+	raw, _ := c.SyscallConn()
+	closed := make(chan struct{})
+	_ = raw.Control(func(uintptr) { // a write holds the descriptor in the same way
+		go func() { _ = c.Close(); close(closed) }()
+		select {
+		case <-closed:
+			listen(t, c.LocalAddr().String())
+		case <-time.After(50 * time.Millisecond):
+		}
+	})
+	<-closed
+}

@@ -27,7 +27,8 @@ func last(t time.Time, period time.Duration) time.Time {
 	return t.Add(wall.Truncate(period).Sub(wall))
 }
 
-// Pause is pause.For in a loop that polls. It ends at the last beat within period, so it is never longer, and may be much shorter.
+// Pause is pause.For in a loop that polls. It ends at the last beat within period, so it is never longer.
+// If that beat is too close, it lasts half the period instead, and the next Pause ends on a beat again.
 func Pause(ctx context.Context, period time.Duration) error {
-	return pause.For(ctx, time.Until(last(time.Now().Add(period), period)))
+	return pause.For(ctx, max(time.Until(last(time.Now().Add(period), period)), period/2))
 }

@@ -12,7 +12,7 @@ const ms = time.Millisecond
 
 func TestPausesEndOnBeatsAndAreNeverLonger(t *testing.T) {
 	for period, want := range map[time.Duration][]time.Duration{
-		time.Second: {1100 * ms, 2100 * ms}, Interval: {200 * ms, 300 * ms}, 250 * ms: {250 * ms, 500 * ms}, 20 * ms: {140 * ms, 160 * ms},
+		time.Second: {1100 * ms, 2100 * ms}, Interval: {200 * ms, 300 * ms}, 250 * ms: {255 * ms, 500 * ms}, 20 * ms: {140 * ms, 160 * ms},
 	} {
 		testenv.Bubble(t, func(t *testing.T) {
 			began := time.Now()
@@ -57,4 +57,20 @@ func TestStrayingNeitherAddsNorDelaysATick(t *testing.T) {
 			t.Errorf("ticks at %v, want %v", got, want)
 		}
 	})
+}
+
+// Some loops act on what they find twice in a row, which means nothing if the second look follows at once.
+func TestPauseJustBeforeABeatStillPauses(t *testing.T) {
+	for _, period := range []time.Duration{Interval, 750 * ms} {
+		testenv.Bubble(t, func(t *testing.T) {
+			time.Sleep(period - ms)
+			began := time.Now()
+			if _ = Pause(t.Context(), period); time.Since(began) < period/2 {
+				t.Errorf("a pause of %v took %v", period, time.Since(began))
+			}
+			if _ = Pause(t.Context(), period); time.Since(began) != period+ms {
+				t.Errorf("the second pause of %v ends after %v, off the beat", period, time.Since(began))
+			}
+		})
+	}
 }

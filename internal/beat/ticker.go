@@ -60,7 +60,8 @@ func (t *Ticker) Advance() {
 func (t *Ticker) Stray(ticks int, share float64) {
 	if t.straying == 0 {
 		t.early = max(t.early, time.Duration(share*float64(t.period)))
-		// The new time of the next tick may be over. If it came at once, nodes that stray for the same reason would tick together.
+		// Subtracting early could put the next tick in the past, and nodes that stray for the same reason would all tick now.
+		// So the remaining wait is shortened in proportion.
 		left := float64(time.Until(t.beat))
 		t.timer.Reset(time.Duration(left - left*float64(t.early)/float64(t.period)))
 	}

@@ -239,8 +239,8 @@ func (a *applier) flush(g *group) error {
 	return nil
 }
 
-// isRoutine reports whether the worker has nothing to do about the batch that was just applied. It may have if the core holds entries
-// back behind a backlog, after an entry without commands, such as the first of a term, and when the node starts or stops.
+// isRoutine reports whether the worker can wait until its next turn to hear of the batch that was just applied. It cannot if the core
+// may be holding back further entries, if an entry had no commands (such as the first of a term), in group 0, or while the node stops.
 func (a *applier) isRoutine(g *group) bool {
 	return a.bytes <= maxRoutineBytes && g.applied.Load() == g.commit.Load() && g.id != wire.MetadataGroup && !a.e.closing.Load() &&
 		!slices.ContainsFunc(a.spans, func(s span) bool { return s.count == 0 })

@@ -144,3 +144,18 @@ func TestLostAcknowledgementsAreAskedForAgain(t *testing.T) {
 		}
 	})
 }
+
+func TestLostRequestForNoticesCostsOneHeartbeat(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		l := newLightLoad(t, fewAwake+1, newUnwatched)
+		last := l.write()
+		var lost atomic.Int64
+		l.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool {
+			return m.Type == wire.MsgHeartbeatReply && m.Hint != 0 && lost.Add(1) > 0
+		})
+		err := (&Watcher{l.follows.lookup(1)}).Wait(within(l.leads.cfg.Heartbeat*3/2), last)
+		if err != nil || lost.Load() == 0 || !l.followerHas(l.write()) {
+			t.Errorf("the follower lags after %d lost requests: %v", lost.Load(), err)
+		}
+	})
+}

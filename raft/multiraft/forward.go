@@ -163,11 +163,7 @@ func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forward
 	}
 	defer e.bytes.Add(-req.cost())
 	reply, err := e.carry(ctx, until, to, encoded)
-	res, err := e.endForward(req.group, reply, err)
-	if err == nil && req.op == opPropose {
-		e.learnCommit(req.group, res.Index, res.Term)
-	}
-	return res, err
+	return e.endForward(&req, reply, err)
 }
 
 // untilForwarder is a Transport whose Forward can watch a second context. That is much cheaper than merging the two.
@@ -210,7 +206,8 @@ func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 }
 
 // endForward turns the transport's reply or error into the outcome of a forwarded request.
-func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, error) {
+func (e *Engine) endForward(req *forwardRequest, reply []byte, err error) (Result, error) {
+	id := req.group
 	if err != nil {
 		failure := typed(id, err, wire.CodeUnknownOutcome)
 		if failure.Group != id { // the transport knows no groups, and may give one error to many requests
@@ -222,6 +219,9 @@ func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, e
 	res, err := readForwardReply(reply)
 	if err != nil {
 		return Result{}, e.failed(&wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err})
+	}
+	if req.op == opPropose {
+		e.learnCommit(id, res.Index, res.Term)
 	}
 	return res, nil
 }

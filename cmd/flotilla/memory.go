@@ -95,7 +95,7 @@ const (
 	// A busy process may have maxGarbage between two collections, or a garbagePart of its memory if that is less.
 	maxGarbage  = 128 << 20
 	garbagePart = 16
-	// looksPerCollection is rare enough. A process that collects no more often than that gets no more memory.
+	// looksPerCollection is the target interval between collections. A process that collects less often keeps usualPercent.
 	looksPerCollection = 3
 )
 

@@ -29,7 +29,8 @@ const (
 	closed
 )
 
-// open reports whether h may still grow. The caller holds the lock. A later Close then waits for it, and gives back what was added.
+// open reports whether h may still grow. The caller holds the lock. It also sets asked, so that a later Close takes the lock and
+// gives back what the caller adds.
 func (h *Hold) open() bool { return h.state.Or(asked)&closed == 0 }
 
 // Hold returns an empty hold on a, for Work.

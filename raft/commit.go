@@ -71,14 +71,6 @@ func (c *Core) tellCommit(m *wire.Message) {
 	m.Commit, m.HintTerm = c.commit, term
 }
 
-// LearnCommit tells a follower that the entry of that index and term is committed, which its host knows from the result of a
-// proposal. It has no effect if the log lacks that entry.
-func (c *Core) LearnCommit(index wire.Index, term wire.Term) {
-	if c.err == nil && c.role == Follower && index <= c.verified {
-		c.learnCommit(&wire.Message{Commit: index, HintTerm: term})
-	}
-}
-
 // learnCommit adopts the commit index sent by tellCommit. That is safe from any sender: if our log holds an entry of that term at
 // that index, the logs are equal up to there.
 func (c *Core) learnCommit(m *wire.Message) {

@@ -5,7 +5,6 @@ import (
 	"slices"
 
 	"flotilla/internal/assert"
-	"flotilla/internal/commitnotice"
 	"flotilla/raft/progress"
 	"flotilla/raft/wire"
 )
@@ -235,9 +234,6 @@ func (c *Core) leadHeartbeatReply(m wire.Message) error {
 	f.AnsweredRound(m.Context)
 	f.Regards(m.Index)
 	c.confirmReads()
-	if m.Hint != 0 && f.Notices == commitnotice.None { // Rouse: somebody there has begun to wait
-		f.Notices = commitnotice.Unanswered
-	}
 	f.Unfit = m.Reject
 	if m.Reject && c.lead.transfer.to == m.From && !c.unfit {
 		c.lead.transfer = transfer{} // it will not stand

@@ -3,7 +3,6 @@ package raft
 import (
 	"errors"
 
-	"flotilla/internal/commitnotice"
 	"flotilla/raft/progress"
 	"flotilla/raft/wire"
 )
@@ -38,9 +37,9 @@ func (c *Core) replicateTo(f *progress.Follower) {
 		}
 	}
 	// Everything is sent; does the follower know what of it is committed?
-	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) && f.Notices != commitnotice.None {
+	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) {
 		notice := to(f.Node(), wire.MsgAppend)
-		notice.Reject = f.Notices == commitnotice.Unanswered
+		notice.Reject = f.QuietNotices
 		c.sendEmptyAs(f, notice)
 	}
 }
@@ -124,7 +123,7 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 	if m.Reject {
 		return c.lookBack(f, &m)
 	}
-	f.Notices = commitnotice.Wish(m.HintTerm)
+	f.QuietNotices = m.HintTerm == 1
 	if f.State() == progress.Snapshot {
 		c.leaveSnapshot(f, m.Index)
 	}

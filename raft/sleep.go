@@ -132,7 +132,6 @@ func (c *Core) Wake() {
 
 // Rouse wakes the whole group from any of its replicas. On a leader it is the same as Wake. A follower also sends its leader a
 // message that wakes it, even if the follower itself was awake already.
-// A leader that has left out commit notices at this follower's wish sends them again.
 func (c *Core) Rouse() {
 	c.Wake()
 	if c.err == nil && c.role == Follower && c.leader != wire.NoNode {

@@ -6,7 +6,6 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/integration/hostsim/check"
-	"flotilla/internal/commitnotice"
 	"flotilla/kv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
@@ -59,15 +58,6 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 
 // Query implements multiraft.StateMachine.
 func (m *machine) Query(request []byte) ([]byte, error) { return m.state.Query(request) }
-
-// CommitNotices implements commitnotice.Wisher. Two replicas in three decline notices whenever the engine lets them.
-func (m *machine) CommitNotices() commitnotice.Wish {
-	if (m.h.s.plan.Seed+uint64(m.h.id)+uint64(m.group))%3 == 0 {
-		return commitnotice.Unanswered
-	}
-	m.h.s.stats.Declined++
-	return commitnotice.None
-}
 
 // withoutSessions is a sabotage: it strips the sessions from commands, so that repetitions take effect.
 func withoutSessions(batch []multiraft.Command) []multiraft.Command {

@@ -25,7 +25,7 @@ func neverHappened(sum *Stats) (missing []string) {
 		"snapshot installed": sum.Installed, "install finished at a start": sum.Finished, "snapshot rotten": sum.Rotten,
 		"chunk damaged": sum.Flipped, "damage found": sum.Corrupt, "power cut": sum.Powerless, "bulk placement": sum.BulkPlaced,
 		"import begun": sum.Begun, "import made": sum.Imported, "import cancelled": sum.TakenBack, "import given up": sum.GivenUp,
-		"move for load": sum.Relieved, "dead node replaced": sum.Funerals, "commit notices declined": sum.Declined,
+		"move for load": sum.Relieved, "dead node replaced": sum.Funerals,
 	} {
 		if times == 0 {
 			missing = append(missing, what)

@@ -112,8 +112,6 @@ type Stats struct {
 	Forked int
 	// Sleeps counts the replicas that fell asleep. Of the Sampled replicas of data groups, Asleep slept.
 	Sleeps, Sampled, Asleep int
-	// Declined counts the acknowledgements that declined commit notices.
-	Declined int
 	// The keyspace: revisions, starts that found commands missing from its file, leases that expired, outlived a proposed expiry
 	// or were renewed in memory. Then events delivered, watches resumed, and watches ended by a compaction.
 	Revisions, Unflushed, Expired, Spared, Extended int
@@ -139,7 +137,7 @@ func (s Stats) String() string {
 		"%d exports unfit, %d imports begun, %d made, %d taken back, %d given up, %d cut off\n"+
 		"%d snapshots made (%d asked for), %d sent (%d bytes; %d gone on with, %d whole, %d taken over), %d taken over by machines, %d by logs (%d at a start, %d named there)\n"+
 		"%d rotten, %d replicas broken by it, %d damaged on the way (%d found, %d twice), %d without space, %d power cuts\n"+
-		"%d replicas fell asleep, and slept %d%% of the time; %d acknowledgements declined commit notices\n"+
+		"%d replicas fell asleep, and slept %d%% of the time\n"+
 		"keyspace: %d revisions, %d starts without the last commands, %d leases expired (%d spared), %d renewed in memory; "+
 		"%d events, %d watches resumed, %d compacted",
 		s.Simulated.Round(time.Second), s.Events, s.Turns, s.Commits, s.Frames, s.Lost, s.Refused, s.Connections, s.Forwards,
@@ -150,6 +148,6 @@ func (s Stats) String() string {
 		s.Unfit, s.Begun, s.Imported, s.TakenBack, s.GivenUp, s.CutOff,
 		s.SnapshotsMade, s.Asked, s.SnapshotsSent, s.SnapshotBytes, s.Resumed, s.Received, s.TakenOver, s.Restored, s.Installed, s.Finished, s.Adopted,
 		s.Rotten, s.Broken, s.Flipped, s.Corrupt, s.Struck, s.Spaceless, s.Powerless,
-		s.Sleeps, 100*s.Asleep/max(s.Sampled, 1), s.Declined,
+		s.Sleeps, 100*s.Asleep/max(s.Sampled, 1),
 		s.Revisions, s.Unflushed, s.Expired, s.Spared, s.Extended, s.Delivered, s.Rewatched, s.Outrun)
 }

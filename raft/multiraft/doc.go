@@ -30,7 +30,6 @@
 //	turn.go             one pass of a worker, phase by phase
 //	inbox.go            how other goroutines hand work to a worker
 //	outbox.go           outgoing messages, batched by peer; those that may wait a millisecond
-//	attention.go        whether a follower wants to hear of each commit at once
 //	handler.go          incoming messages and peer events; refusals; messages that arrive before their replica exists
 //	leadership.go       what follows a change of leader; how long a proposal waits for a leader that was replaced
 //	overload.go         slower ticks for a worker that cannot keep up

@@ -27,7 +27,6 @@ import (
 type Engine struct {
 	// The parts. They are set up before the first use and never replaced; each says what guards its own state.
 	cfg           Config
-	decline       declineRule
 	stepped       bool // driven by a Stepper: no goroutine is started
 	workers       []*worker
 	log           *logWriter
@@ -103,7 +102,6 @@ func New(cfg Config) (*Engine, error) {
 	e := &Engine{
 		cfg: cfg.populated(), ready: make(chan struct{}), failedCh: make(chan struct{}),
 		hurry: make(chan struct{}), done: make(chan struct{}), electing: make(chan struct{}, 1),
-		decline: declineRule{readerTicks: readerTicks, fewAwake: fewAwake},
 	}
 	e.life, e.end = context.WithCancelCause(context.Background())
 	e.nextTick.Store(new(make(chan struct{})))

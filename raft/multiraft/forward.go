@@ -163,7 +163,7 @@ func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forward
 	}
 	defer e.bytes.Add(-req.cost())
 	reply, err := e.carry(ctx, until, to, encoded)
-	return e.endForward(&req, reply, err)
+	return e.endForward(req.group, reply, err)
 }
 
 // untilForwarder is a Transport whose Forward can watch a second context. That is much cheaper than merging the two.
@@ -206,8 +206,7 @@ func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 }
 
 // endForward turns the transport's reply or error into the outcome of a forwarded request.
-func (e *Engine) endForward(req *forwardRequest, reply []byte, err error) (Result, error) {
-	id := req.group
+func (e *Engine) endForward(id wire.GroupID, reply []byte, err error) (Result, error) {
 	if err != nil {
 		failure := typed(id, err, wire.CodeUnknownOutcome)
 		if failure.Group != id { // the transport knows no groups, and may give one error to many requests
@@ -219,9 +218,6 @@ func (e *Engine) endForward(req *forwardRequest, reply []byte, err error) (Resul
 	res, err := readForwardReply(reply)
 	if err != nil {
 		return Result{}, e.failed(&wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Cause: err})
-	}
-	if req.op == opPropose {
-		e.learnCommit(id, res.Index, res.Term)
 	}
 	return res, nil
 }

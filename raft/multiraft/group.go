@@ -91,7 +91,6 @@ type group struct {
 	noSpace atomic.Bool   // the machine has refused a batch for lack of space, and run.held has it
 
 	// Written by any goroutine.
-	attention atomic.Int32  // whether the replica wants commit notices: see attention.go
 	overheard atomic.Uint32 // low bits of Engine.ticks at the last heartbeat that came while out of service; 0 for none
 	work      atomic.Uint32 // requests since the last TakeWork
 	bytes     atomic.Int64  // reserved by waiting requests, within Config.GroupBytes

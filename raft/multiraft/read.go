@@ -75,7 +75,6 @@ func (r *request) beginRead() error {
 	if err := g.take(cost); err != nil { // not reserve: reads go on when the disk is full
 		return err
 	}
-	g.attend(g.e.decline.readerTicks)
 	return r.queueRead(cost)
 }
 

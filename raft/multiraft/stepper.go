@@ -42,7 +42,6 @@ func NewStepper(cfg Config, forward Forwarder) (*Stepper, error) {
 		return nil, err
 	}
 	e.stepped = true
-	e.decline = declineRule{readerTicks: 1} // a simulation has few groups and many reads, so the usual rule would never apply
 	return &Stepper{e: e, forward: forward, applier: applier{e: e}, again: make([]bool, len(e.workers))}, nil
 }
 
@@ -255,7 +254,7 @@ func (c *Call) forward() {
 		if !endHop() {
 			return
 		}
-		if result, err := e.endForward(&req, reply, err); c.r.redirected(err) {
+		if result, err := e.endForward(req.group, reply, err); c.r.redirected(err) {
 			c.proceed()
 		} else {
 			c.finish(result, err)

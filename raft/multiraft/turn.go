@@ -72,7 +72,6 @@ func (w *worker) tick() {
 func (w *worker) tickGroup(g *group) {
 	defer w.contain(g)
 	g.tickDue()
-	g.tickAttention()
 	w.heedCondition(g)
 	w.probeSlowDisk(g)
 	w.tickSleep(g)
@@ -177,7 +176,6 @@ func (w *worker) stepMessage(l *letter) {
 	switch {
 	case carriesDue(&l.m):
 		g.hearDue(&l.m)
-		g.attendEvents(l.m.Entries)
 	case l.m.Type == wire.MsgReadIndex:
 		w.e.demand.note(g)
 		g.keepAwake()
@@ -337,7 +335,7 @@ func (w *worker) stamp(g *group, m *wire.Message) {
 	case carriesDue(m):
 		g.stampDue(m)
 	case m.Type == wire.MsgAppendReply && !m.Reject:
-		m.HintTerm = wire.Term(g.wish())
+		m.HintTerm = 1 // asks for commit notices that need no answer
 	}
 }
 

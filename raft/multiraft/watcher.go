@@ -31,7 +31,6 @@ func (w *Watcher) Wait(ctx context.Context, index wire.Index) error {
 
 // beginWait parks a read without a query at the machine, unless the index is applied already.
 func (r *request) beginWait() error {
-	r.g.attend(r.g.e.decline.readerTicks)
 	if wire.Index(r.g.applied.Load()) >= r.index {
 		return nil
 	}

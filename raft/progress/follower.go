@@ -2,7 +2,6 @@ package progress
 
 import (
 	"flotilla/internal/assert"
-	"flotilla/internal/commitnotice"
 	"flotilla/raft/wire"
 )
 
@@ -30,8 +29,8 @@ type Follower struct {
 	Late bool
 	// Unfit says that its last heartbeat reply declined the leadership.
 	Unfit bool
-	// Notices is how it last asked to be told of commits.
-	Notices commitnotice.Wish
+	// QuietNotices says that it knows the mark of a commit notice that needs no answer. Releases up to 0.3 do not.
+	QuietNotices bool
 	// life is how often the node was removed from the group in this term.
 	life uint64
 

@@ -22,7 +22,7 @@ const (
 	MsgAppend MessageType = 5
 	// MsgAppendReply acknowledges that the sender's durable log matches the leader's up to Index; when
 	// Reject, Index is the refused previous index and Hint, HintTerm say where to look next. Otherwise HintTerm 1
-	// allows appends that need no acknowledgement, and 2 asks for none that only tell of a commit.
+	// allows appends that need no acknowledgement.
 	MsgAppendReply MessageType = 6
 	// MsgHeartbeat asserts leadership; Commit is bounded by what the receiver is known to hold; Context is
 	// the number of the latest read round, 0 for none.

@@ -55,9 +55,9 @@ func TestCostOfLonePuts(t *testing.T) {
 		sent, appends, syncs := count()
 		write(puts, 2*time.Millisecond)
 		d, a, s := count()
-		// Two appends and two acknowledgements do the work. The other datagrams are heartbeats and QUIC's own acknowledgements.
-		if t.Logf("per put: %.1f datagrams, %.1f append frames, %.1f syncs", d-sent, a-appends, s-syncs); d-sent > 8 || a-appends > 2.5 || s-syncs > 3.2 {
-			t.Error("want at most 8, 2.5 and 3.2")
+		// Two appends, two acknowledgements and two commit notices do the work. The other datagrams are heartbeats and QUIC's own acknowledgements.
+		if t.Logf("per put: %.1f datagrams, %.1f append frames, %.1f syncs", d-sent, a-appends, s-syncs); d-sent > 10.5 || a-appends > 4.5 || s-syncs > 3.2 {
+			t.Error("want at most 10.5, 4.5 and 3.2")
 		}
 
 		w := clients[0]

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"flotilla"
-	"flotilla/internal/commitnotice"
 	"flotilla/mvcc"
 )
 
@@ -25,17 +24,6 @@ func (s *changeSignals) next(g flotilla.GroupID) <-chan struct{} {
 		s.of[g] = make(chan struct{})
 	}
 	return s.of[g]
-}
-
-// CommitNotices implements commitnotice.Wisher: a replica wants them while a watch, here or at another node, waits for its next change.
-func (m machine) CommitNotices() commitnotice.Wish {
-	s := &m.node.changes
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.of[m.group] == nil {
-		return commitnotice.None
-	}
-	return commitnotice.Unanswered
 }
 
 // raise wakes all who wait for g.
@@ -86,7 +74,6 @@ func (n *Node) signalOutages() {
 func (n *Node) awaitChange(ctx context.Context, q historyRequest) {
 	if m := n.Store().Lookup(q.group); m != nil && m.Summary().Revision < q.from {
 		changed := n.changes.next(q.group)
-		_ = n.Host().Group(q.group).Wait(ctx, 0) // returns at once, and has a replica that declined commit notices ask for them
 		if m, _ = n.serving(q.group); m != nil && m.Summary().Revision < q.from {
 			select {
 			case <-changed:

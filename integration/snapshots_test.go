@@ -201,7 +201,7 @@ func digest(t *testing.T, file string, group wire.GroupID) (sum [sha256.Size]byt
 // snapshot; its next start has the old state or the new one and goes on to what the others have.
 func TestKilledWhileInstalling(t *testing.T) {
 	c := startCluster(t, snapshotFlags...)
-	ledger := NewLedger()
+	ledger, stores := NewLedger(), c.stores(t)
 	for round := range *installs {
 		for _, point := range crashpoint.Install() {
 			victim := c.leaderOf(t, 1)%c.Size() + 1
@@ -216,6 +216,9 @@ func TestKilledWhileInstalling(t *testing.T) {
 				t.Fatalf("%s: node %d did not come by: %d, %v", point, victim, code, err)
 			}
 			c.startNode(t, victim)
+			// With the snapshot on its disk, the victim may be up to date before the leader has heard of it. The leader would then keep
+			// its log for the broken transfer, and the next step would need no snapshot. A new entry reaches it only after the transfer.
+			ledger.Fill(t.Context(), stores, 1, fmt.Sprintf("%d-after-%s", round, point), 1)
 			c.caughtUp(t, victim)
 		}
 		for id := 1; id <= c.Size(); id++ {
@@ -229,7 +232,7 @@ func TestKilledWhileInstalling(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := ledger.Verify(ctx, c.stores(t)[0]); err != nil {
+	if err := ledger.Verify(ctx, stores[0]); err != nil {
 		t.Fatal(err)
 	}
 	acked, _, _ := ledger.Counts()

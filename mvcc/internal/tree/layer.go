@@ -1,6 +1,9 @@
 package tree
 
-import "bytes"
+import (
+	"bytes"
+	"sync/atomic"
+)
 
 // Layer holds changes in memory. The zero Layer is empty. It works best if the first byte of a key names one of a few tables.
 //
@@ -47,13 +50,21 @@ func (l Layer) rebuilt() (own Layer) {
 }
 
 // Since returns a new layer with what has changed in l since it was earlier. On top of earlier, that reads as l does.
+// Apply waits meanwhile, so Since sorts nothing, and looks up only the keys that may have changed.
 func (l Layer) Since(earlier Layer) (later Layer) {
-	if l == earlier {
+	if l == earlier || l.memory == nil {
 		return later
 	}
-	for c := l.seek(nil, nil); c.valid; c.next() {
-		if old, found := earlier.get(c.Key); !found || (old == nil) != (c.Value == nil) || !bytes.Equal(old, c.Value) {
-			later.Set(c.Key, c.Value)
+	m := l.memory
+	for _, t := range m.tablesFrom(nil) {
+		for _, item := range t.items[:t.count.Load()] {
+			if m == earlier.memory && address(atomic.LoadUint32(m.word(item+itemNewest))) < earlier.moment {
+				continue
+			}
+			value, set := m.valueAt(item, l.moment)
+			if old, found := earlier.get(m.key(item)); set && (!found || (old == nil) != (value == nil) || !bytes.Equal(old, value)) {
+				later.Set(m.key(item), value)
+			}
 		}
 	}
 	return later

@@ -92,6 +92,7 @@ func (m *Machine) fileSealed() error {
 // withFile is like read, but treats an error of f as one of the file: if it shows damage, the machine ends.
 func (m *Machine) withFile(f func(*draft) error) error {
 	defer m.progress.Add(1)
+	defer m.fileSteps.Add(1)
 	return m.read(func(d *draft) error { return m.judge(d.data.Stored.File, f(d)) })
 }
 
@@ -120,6 +121,7 @@ func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err 
 		m.dropRewrite() // its room may be what is missing
 		return err
 	}
+	m.fileSteps.Add(1)
 	crashpoint.Here(crashpoint.FlushMerged)
 	adopt := func(v *view) { v.data.Stored, v.sweep = next, s }
 	if first {

@@ -3,6 +3,7 @@ package mvcc
 import (
 	"cmp"
 	"errors"
+	"sync/atomic"
 
 	"flotilla"
 	"flotilla/internal/guard"
@@ -16,8 +17,8 @@ var errRestored = errors.New("a snapshot was restored before the frozen state re
 // A snapshot may refer to a commit of the file, and all replicas take theirs at the same entry. But a large flush takes too long for
 // Apply to wait, and another may be under way. So the view is noted, and the next flush ends there, whoever runs it.
 //
-// While an order is in Machine.order, the current recent layer is that of its view plus later changes. So whoever replaces that layer
-// must take the order out, under Machine.writing.
+// While an order is in Machine.order, the machine's recent layer must contain all of the order's recent layer. So whoever replaces
+// the machine's recent layer must remove the order, under Machine.writing.
 type freezeOrder struct {
 	at *view
 
@@ -28,7 +29,8 @@ type freezeOrder struct {
 
 // FreezeBeside is Freeze for the engine. If it has long to wait for the disk, it first calls resume, after which the machine may be
 // used as if it had returned. The state is that from before resume, and is durable on return. Two calls must not overlap.
-func (m *Machine) FreezeBeside(resume func()) (flotilla.Frozen, error) {
+// The counter that resume gets rises while the work on the file advances.
+func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.Frozen, error) {
 	// Small flushes keep their caller waiting, or thousands of keyspaces could write their files at once.
 	if m.view.Load().dirty() < m.store.options.FlushBytes && m.filing.TryLock() {
 		m.filing.Unlock()
@@ -39,7 +41,7 @@ func (m *Machine) FreezeBeside(resume func()) (flotilla.Frozen, error) {
 		order.at = m.view.Load()
 		m.order.Store(order)
 	})
-	resume()
+	resume(&m.fileSteps)
 	m.filing.Lock()
 	defer m.filing.Unlock()
 	if m.order.Load() == order {

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"os"
 	"sync"
+	"sync/atomic"
 	"testing"
 
 	"flotilla"
@@ -49,7 +50,7 @@ func TestAFreezeCommitsItsOwnStateWhateverFollows(t *testing.T) {
 		some()
 		both(put("bulk", flushBytes))
 		c, want, index := meanwhile[round%len(meanwhile)], model.state(), r.index
-		frozen, err := r.FreezeBeside(func() { some(); c.do() })
+		frozen, err := r.FreezeBeside(func(*atomic.Uint64) { some(); c.do() })
 		if free = 1 << 40; (err != nil) != c.fails || errors.Is(err, flotilla.ErrReopen) {
 			t.Fatalf("round %d: %v", round, err)
 		} else if err == nil {
@@ -77,7 +78,13 @@ func TestAFreezeResumesWhileAnotherFlushWaitsForTheDisk(t *testing.T) {
 	<-syncing
 	r.apply(put("k", 2))
 	want := r.state()
-	frozen, err := r.FreezeBeside(func() { r.apply(put("k", 3)); close(disk) })
+	frozen, err := r.FreezeBeside(func(progress *atomic.Uint64) {
+		before := progress.Load()
+		if r.apply(put("k", 3)); progress.Load() != before {
+			t.Error("a command counts as progress of the flush that hangs")
+		}
+		close(disk)
+	})
 	must(t, errors.Join(err, <-ended))
 	expectFrozen(t, frozen, want)
 	if r.crash(); r.index != 2 || !bytes.Equal(r.state(), want) {

@@ -42,13 +42,14 @@ type Machine struct {
 	nameless bool // the file lacked its name then
 
 	// Read without a lock.
-	view     atomic.Pointer[view]                // replaced only under mu
-	progress atomic.Uint64                       // see Progress
-	gather   atomic.Int64                        // see flushBytes
-	attached atomic.Pointer[func() (end func())] // what Attach was given
-	order    atomic.Pointer[freezeOrder]         // nil unless FreezeBeside waits for a flush
-	lastRead atomic.Pointer[readable]
-	shelf    shelf
+	view      atomic.Pointer[view]                // replaced only under mu
+	progress  atomic.Uint64                       // see Progress
+	fileSteps atomic.Uint64                       // like progress, but commands do not raise it
+	gather    atomic.Int64                        // see flushBytes
+	attached  atomic.Pointer[func() (end func())] // what Attach was given
+	order     atomic.Pointer[freezeOrder]         // nil unless FreezeBeside waits for a flush
+	lastRead  atomic.Pointer[readable]
+	shelf     shelf
 
 	// The locks, in the order in which they are taken.
 	filing  sync.Mutex // held while a file is written

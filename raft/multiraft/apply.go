@@ -130,6 +130,7 @@ func (a *applier) run(g *group) {
 		switch {
 		case job.last != nil:
 			defer job.last()
+			defer g.run.awaitFreeze() // runs before job.last
 		case fault != nil:
 			job.refuse(fault)
 		case job.read != nil:

@@ -30,10 +30,11 @@ type applyState struct {
 	running   bool       // guarded by the pool
 
 	// Owned by the applier that runs the group.
+	sweepAt int32
 	given   atomic.Uint64 // the index of the last command applied, or of the last snapshot restored; anyone may read it
 	parked  []*read       // by rising index
-	sweepAt int
 	held    heldWork
+	frozen  chan struct{} // closed when the last FreezeBeside has ended; nil before the first
 }
 
 func newApplyPool(e *Engine) *applyPool {
@@ -164,9 +165,9 @@ func (p *applyPool) abandon(g *group) {
 // park keeps r until the applied index reaches r.index. Whenever the number of parked reads has doubled, it removes those whose
 // callers have left.
 func (s *applyState) park(r *read) {
-	if len(s.parked) >= max(s.sweepAt, minSweep) {
+	if len(s.parked) >= max(int(s.sweepAt), minSweep) {
 		s.parked = withoutGone(s.parked)
-		s.sweepAt = 2 * len(s.parked)
+		s.sweepAt = int32(2 * len(s.parked))
 	}
 	at := len(s.parked)
 	if at > 0 && s.parked[at-1].index > r.index { // rare: indexes rise

@@ -15,11 +15,12 @@ import (
 type machineCall struct {
 	group    wire.GroupID
 	method   string
-	reader   *group       // the replica that reads, for methodRead
-	position int          // in its callList, guarded by that lock
-	age      atomic.Int64 // ticks since the call last made progress
-	seen     uint64       // the machine's progress at the last tick; owned by the ticker
-	inside   atomic.Bool  // it has called back into the engine, to read or write a snapshot
+	reader   *group         // the replica that reads, for methodRead
+	progress *atomic.Uint64 // the counter of methodFlush
+	position int            // in its callList, guarded by that lock
+	age      atomic.Int64   // ticks since the call last made progress
+	seen     uint64         // the machine's progress at the last tick; owned by the ticker
+	inside   atomic.Bool    // it has called back into the engine, to read or write a snapshot
 }
 
 // pause stops the call's clock until resume, because time spent in the snapshot store is not the machine's.
@@ -52,6 +53,7 @@ func (g *group) progressed() uint64 {
 const (
 	methodVet         = "Vet"
 	methodQueryBeside = "QueryConcurrent"
+	methodFlush       = "the flush for a snapshot" // FreezeBeside, after it has let the group go on
 	methodWriteTo     = "Frozen.WriteTo"
 	methodCloseFrozen = "Frozen.Close"
 )
@@ -59,7 +61,7 @@ const (
 func bySaver(method string) bool { return method == methodWriteTo || method == methodCloseFrozen }
 
 // holdsApplier reports whether a group applies nothing during a call of method. The empty name stands for no call. A read of the
-// file counts too, because the next command may need the same place.
+// file counts too, because the next command may need the same place. So does a flush, because commands pile up behind it.
 func holdsApplier(method string) bool {
 	return method != "" && method != methodVet && method != methodQueryBeside && !bySaver(method)
 }
@@ -133,6 +135,25 @@ func (l *callList) remove(c *machineCall) {
 	l.calls = l.calls[:n]
 }
 
+// continueBeside turns c into a call of methodFlush. It gets its own counter, because commands raise the machine's even if c hangs.
+func (w *callWatch) continueBeside(c *machineCall, progress *atomic.Uint64) {
+	l := &w.lists[c.group%callShards]
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c.method, c.progress = methodFlush, progress
+}
+
+// progressed returns the counter that shows that c is still at work, or 0 if there is none. g is its group.
+func (c *machineCall) progressed(g *group) uint64 {
+	switch {
+	case c.method == methodFlush:
+		return c.progress.Load()
+	case holdsApplier(c.method) && c.method != methodRead:
+		return g.progressed()
+	}
+	return 0
+}
+
 // each visits every call under way, with its list locked.
 func (w *callWatch) each(visit func(*machineCall)) {
 	for i := range w.lists {
@@ -169,7 +190,7 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 		if c.group != wire.MetadataGroup && bySaver(c.method) {
 			savers++
 		}
-		if done := g.progressed(); done != c.seen && holdsApplier(c.method) && c.method != methodRead {
+		if done := c.progressed(g); done != c.seen {
 			c.seen = done
 			c.age.Store(0)
 		}

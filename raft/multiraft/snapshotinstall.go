@@ -137,6 +137,7 @@ func (w *worker) beginInstall(g *group, t *installation) {
 // data.
 func (a *applier) install(g *group, t *installation) error {
 	crashpoint.Here(crashpoint.InstallBegun)
+	g.run.awaitFreeze()
 	admit := g.excludeReaders()
 	defer admit()
 	err := a.e.noteRestore(g.snaps.machine, g.id, RestoreNote{Index: t.state.Index, Term: t.state.Term})

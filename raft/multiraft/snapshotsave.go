@@ -96,26 +96,35 @@ type freezing struct {
 	state    wire.Snapshot
 	mayRefer bool
 
-	kept, given uint64 // group.kept and group.run.given when the applier reached the order
+	given uint64 // group.run.given when the applier reached the order
 }
 
 // besideFreezer is a Snapshotter that can make a frozen state durable while it applies further commands, as a keyspace does.
 type besideFreezer interface {
-	// FreezeBeside is Freeze, but may call resume before it returns, once the state is fixed. The group then goes on.
-	FreezeBeside(resume func()) (Frozen, error)
+	// FreezeBeside is Freeze, but may call resume once before it returns, when the state is fixed. The group then goes on.
+	// It passes a counter like that of a Progressor, which only its work on the disk raises.
+	FreezeBeside(resume func(progress *atomic.Uint64)) (Frozen, error)
 }
 
 // freeze has the machine freeze its state, which is then written while the machine goes on.
 func (a *applier) freeze(g *group, order *freezing) error {
 	e := a.e
-	order.kept, order.given = g.kept.Load(), g.run.given.Load()
+	order.given = g.run.given.Load()
 	m, ok := g.snaps.machine.(besideFreezer)
 	if !ok || !e.started.Load() {
-		return e.freezeBy(g, order, g.snaps.machine.Freeze)
+		return e.freezeBy(g, order, func(*machineCall) (Frozen, error) { return g.snaps.machine.Freeze() })
 	}
 	resumed := make(chan error, 2) // for resume and the end; the applier takes the first
+	ended := make(chan struct{})
+	g.run.frozen = ended
 	e.running.Go(func() {
-		err := e.freezeBy(g, order, func() (Frozen, error) { return m.FreezeBeside(sync.OnceFunc(func() { resumed <- nil })) })
+		defer close(ended)
+		err := e.freezeBy(g, order, func(c *machineCall) (Frozen, error) {
+			return m.FreezeBeside(func(progress *atomic.Uint64) {
+				e.calls.continueBeside(c, progress)
+				resumed <- nil
+			})
+		})
 		if err != nil {
 			g.quarantine(err)
 		}
@@ -124,11 +133,18 @@ func (a *applier) freeze(g *group, order *freezing) error {
 	return <-resumed
 }
 
+// awaitFreeze waits until no FreezeBeside is under way. The applier does so before the machine is restored, closed or replaced.
+func (s *applyState) awaitFreeze() {
+	if s.frozen != nil {
+		<-s.frozen
+	}
+}
+
 // freezeBy calls freeze and has the state saved. It returns only errors that must take the replica out of service.
-func (e *Engine) freezeBy(g *group, order *freezing, freeze func() (Frozen, error)) error {
+func (e *Engine) freezeBy(g *group, order *freezing, freeze func(*machineCall) (Frozen, error)) error {
 	var frozen Frozen
-	err := e.callIsolated(g.id, "Freeze", func(*machineCall) (err error) {
-		frozen, err = freeze()
+	err := e.callIsolated(g.id, "Freeze", func(c *machineCall) (err error) {
+		frozen, err = freeze(c)
 		return err
 	})
 	switch {
@@ -139,7 +155,7 @@ func (e *Engine) freezeBy(g *group, order *freezing, freeze func() (Frozen, erro
 	case err != nil:
 		g.w.inbox.order(func(w *worker) { w.saved(g, order.state, err) })
 	default:
-		g.kept.CompareAndSwap(order.kept, order.given) // unless an install has raised it meanwhile
+		g.kept.Store(order.given)
 		if order.mayRefer && e.refer(g, order.state, frozen) {
 			break
 		}

@@ -1,6 +1,9 @@
 package multiraft
 
 import (
+	"context"
+	"errors"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -11,25 +14,69 @@ import (
 type slowFreezer struct {
 	hooked
 	disk chan error
+
+	applied, flushed atomic.Uint64
 }
 
-func (m *slowFreezer) FreezeBeside(resume func()) (Frozen, error) {
-	resume()
+func (m *slowFreezer) Progress() *atomic.Uint64 { return &m.applied }
+
+func (m *slowFreezer) FreezeBeside(resume func(*atomic.Uint64)) (Frozen, error) {
+	resume(&m.flushed)
 	if err := <-m.disk; err != nil {
 		return nil, err
 	}
 	return m.Freeze()
 }
 
+// hangInFlush returns a node whose group 1 waits for the disk in FreezeBeside.
+func hangInFlush(t *testing.T) (*cluster, *Engine, *slowFreezer) {
+	c, m := withSnapshots(newCluster(t, 1, 1), 4000), &slowFreezer{hooked: hooked{hook: func(string) {}}, disk: make(chan error)}
+	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return m }
+	e := c.running()
+	t.Cleanup(func() { close(m.disk); c.killAll() })
+	fill(t, e, 1, 100)
+	return c, e, m
+}
+
+func TestCommandsDoNotHideAHungFlush(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		_, e, m := hangInFlush(t)
+		stuckDespite := func(counter *atomic.Uint64) bool {
+			for range 100 {
+				counter.Add(1)
+				<-*e.nextTick.Load()
+			}
+			s, _ := e.GroupStatus(1)
+			return s.Stuck != nil
+		}
+		if !stuckDespite(&m.applied) {
+			t.Error("a flush that hangs is not reported")
+		}
+		if stuckDespite(&m.flushed) {
+			t.Error("a flush that advances is reported")
+		}
+	})
+}
+
+func TestARestartWaitsForTheFlushOfTheEarlierMachine(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		_, e, m := hangInFlush(t)
+		e.lookup(1).quarantine(ErrReopen)
+		restart := Restart{Config: func(*GroupConfig) GroupConfig { return GroupConfig{ID: 1, Machine: new(recorder)} }}
+		if err := e.RestartGroup(within(time.Minute), 1, restart); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("a restart during the flush: %v", err)
+		}
+		m.disk <- wire.ErrNoSpace
+		if err := e.RestartGroup(within(time.Minute), 1, restart); err != nil {
+			t.Errorf("a restart after the flush: %v", err)
+		}
+	})
+}
+
 func TestAGroupGoesOnBesideAFreezeButItsSnapshotWaits(t *testing.T) {
 	for _, outcome := range []error{nil, wire.ErrNoSpace, ErrReopen} {
 		inBubble(t, func(t *testing.T) {
-			c, m := withSnapshots(newCluster(t, 1, 1), 4000), &slowFreezer{hooked{hook: func(string) {}}, make(chan error)}
-			c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return m }
-			e := c.running()
-			defer c.killAll()
-			defer close(m.disk)
-			fill(t, e, 1, 100)
+			c, e, m := hangInFlush(t)
 			time.Sleep(time.Minute)
 			n := c.nodes[1]
 			if s, _ := e.GroupStatus(1); len(n.snaps.saved()) > 0 || n.first(1) > 1 || s.Stuck == nil {

@@ -91,9 +91,14 @@ func (m *Machine) fileSealed() error {
 
 // withFile is like read, but treats an error of f as one of the file: if it shows damage, the machine ends.
 func (m *Machine) withFile(f func(*draft) error) error {
-	defer m.progress.Add(1)
-	defer m.fileSteps.Add(1)
+	defer m.fileAdvanced()
 	return m.read(func(d *draft) error { return m.judge(d.data.Stored.File, f(d)) })
+}
+
+// fileAdvanced shows the engine that the work on the file goes on, so that a long flush does not count as stuck.
+func (m *Machine) fileAdvanced() {
+	m.progress.Add(1)
+	m.fileSteps.Add(1)
 }
 
 // revise publishes a changed copy of the view.
@@ -121,7 +126,6 @@ func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err 
 		m.dropRewrite() // its room may be what is missing
 		return err
 	}
-	m.fileSteps.Add(1)
 	crashpoint.Here(crashpoint.FlushMerged)
 	adopt := func(v *view) { v.data.Stored, v.sweep = next, s }
 	if first {
@@ -159,7 +163,7 @@ func (m *Machine) create() (tree.Version, error) {
 		m.store.dirMade.Store(false) // somebody may have removed it
 		return v, err
 	}
-	v.File.BeginRead = m.beginRead
+	v.File.BeginRead, v.File.Advanced = m.beginRead, m.fileAdvanced
 	return v, nil
 }
 

@@ -91,3 +91,18 @@ func TestAFreezeResumesWhileAnotherFlushWaitsForTheDisk(t *testing.T) {
 		t.Fatalf("the file has another state, at index %d", r.index)
 	}
 }
+
+func TestALongFlushShowsProgressAllAlong(t *testing.T) {
+	const records = 100
+	r := start(t, mvcc.Options{FlushBytes: records << 12})
+	for range records {
+		r.apply(put("k", 4<<10))
+	}
+	var progress *atomic.Uint64
+	frozen, err := r.FreezeBeside(func(p *atomic.Uint64) { progress = p })
+	must(t, err)
+	defer frozen.Close()
+	if steps := progress.Load(); steps < records/2 {
+		t.Errorf("%d steps for %d records that fill a leaf each", steps, records)
+	}
+}

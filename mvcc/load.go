@@ -62,7 +62,7 @@ func (m *Machine) readFile(own name, doubt error) (*view, error) {
 	if err != nil {
 		return nil, err
 	}
-	stored.File.BeginRead = m.beginRead
+	stored.File.BeginRead, stored.File.Advanced = m.beginRead, m.fileAdvanced
 	v := &view{data: tree.Map{Stored: stored}}
 	if v.head, v.sweep, err = readNote(note); err != nil {
 		return nil, err

@@ -42,6 +42,8 @@ var ErrDamaged = errors.New("damaged file")
 type File struct {
 	// BeginRead, if not nil, is called before the file is opened or read, and end afterwards. It is set before the file is shared.
 	BeginRead func() (end func())
+	// Advanced, if not nil, is called for each node that a merge has built. It is set before the file is shared.
+	Advanced func()
 
 	pool    *Pool
 	cache   cache

@@ -259,6 +259,9 @@ func (b *builder) adopt(start int) {
 	r := ref{b.at + int64(start), uint32(len(n)), checksum(n)}
 	b.live += int64(r.size)
 	b.cacheIfHot(r, n)
+	if b.file.Advanced != nil {
+		b.file.Advanced()
+	}
 	var value [refBytes]byte
 	above := n.level() + 1
 	b.level(above).pending.add(Entry{n.key(0), r.append(value[:0])})

@@ -60,8 +60,8 @@ const (
 
 func bySaver(method string) bool { return method == methodWriteTo || method == methodCloseFrozen }
 
-// holdsApplier reports whether a group applies nothing during a call of method. The empty name stands for no call. A read of the
-// file counts too, because the next command may need the same place. So does a flush, because commands pile up behind it.
+// holdsApplier reports whether a call of method that hangs stops the group's applier, at once or soon. The empty name stands for no call.
+// A read of the file does, because the next command may need the same place. So does a flush, because changes pile up behind it.
 func holdsApplier(method string) bool {
 	return method != "" && method != methodVet && method != methodQueryBeside && !bySaver(method)
 }

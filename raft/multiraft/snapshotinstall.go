@@ -138,6 +138,9 @@ func (w *worker) beginInstall(g *group, t *installation) {
 func (a *applier) install(g *group, t *installation) error {
 	crashpoint.Here(crashpoint.InstallBegun)
 	g.run.awaitFreeze()
+	if fault := g.fault.Load(); fault != nil { // the freeze may have broken the machine
+		return fault
+	}
 	admit := g.excludeReaders()
 	defer admit()
 	err := a.e.noteRestore(g.snaps.machine, g.id, RestoreNote{Index: t.state.Index, Term: t.state.Term})

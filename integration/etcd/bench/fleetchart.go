@@ -36,8 +36,9 @@ func fleetChart(rows []row) ([]byte, error) {
 	return bars.SVG("Keyspaces on three nodes beside etcds of three members. All processes together, syncs on; "+rows[0].Machine, panels), nil
 }
 
+// fleetBar shows the mean, because a median would leave out the flushes that fall into few of the rounds.
 func (r row) fleetBar(figure string) bars.Bar {
-	bar := bars.Bar{Label: fmt.Sprint(r.Tenants, " etcd"), Value: r.Median[figure], Text: r.Median.text(figure)}
+	bar := bars.Bar{Label: fmt.Sprint(r.Tenants, " etcd"), Value: r.Mean[figure], Text: r.Mean.text(figure)}
 	if r.System == rig.Flotilla.Name {
 		bar.Label, bar.Ours = fmt.Sprint(r.Tenants, " keyspace"), true
 	}
@@ -47,7 +48,7 @@ func (r row) fleetBar(figure string) bars.Bar {
 	if r.Active > 0 && r.Active < r.Tenants {
 		bar.Text += fmt.Sprintf(", %d active", r.Active)
 	}
-	if r.Median[saturatedName] > 0 {
+	if r.Mean[saturatedName] > 0 {
 		bar.Text += ", saturated"
 	}
 	return bar

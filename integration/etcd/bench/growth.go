@@ -28,12 +28,13 @@ const leastGrowthSize = 100_000
 
 // The figures of the scenario growth.
 const (
-	grownBytes   = "bytes written per node and put"
-	grownSlowest = "slowest put, ms"
-	grownPage    = "page with its count over JSON, ms"
-	grownPaged   = "list in pages, ms"
-	grownStream  = "list as one stream, ms"
-	grownRestart = "restart after kill -9, ms"
+	grownBytes     = "bytes written per node and put"
+	grownSlowest   = "slowest put, ms"
+	grownFirstPage = "page with its first count over JSON, ms"
+	grownPage      = "the same page again, ms"
+	grownPaged     = "list in pages, ms"
+	grownStream    = "list as one stream, ms"
+	grownRestart   = "restart after kill -9, ms"
 )
 
 // growing is a cluster that gets new random keys.
@@ -62,7 +63,7 @@ func growth(ctx context.Context) error {
 		}
 	}
 	fmt.Println("| median | keys | flotilla | etcd |\n|---|--:|--:|--:|")
-	for _, name := range []string{grownBytes, grownSlowest, grownPage, grownPaged, grownStream, grownRestart} {
+	for _, name := range []string{grownBytes, grownSlowest, grownFirstPage, grownPage, grownPaged, grownStream, grownRestart} {
 		for step, both := range samples {
 			fmt.Printf("| %s | %d | %s | %s |\n", name, sizes[step], growthCell(both[0], name), growthCell(both[1], name))
 		}
@@ -136,7 +137,7 @@ func (g *growing) measureAt(ctx context.Context, size int64) (sample, error) {
 			return g.keys.Load() >= goal && (goal == size || cycles.enough()), err
 		})
 		if s[grownSlowest] = max(s[grownSlowest], slowest); err == nil && goal == size {
-			s[grownPage], err = g.timePage(ctx)
+			err = g.timePage(ctx, s)
 		}
 		if err != nil {
 			return nil, err
@@ -201,8 +202,8 @@ func (g *growing) putUntil(ctx context.Context, done func() (bool, error)) (slow
 	return quantile(ms, 1), errors.Join(err, <-polled, ctx.Err())
 }
 
-// timeRestart kills a follower near the end of a cycle as long as its longest, when it has most to apply again. It returns the
-// milliseconds from its start until it has answered a linearizable read.
+// timeRestart kills a follower just before its next flush is expected, when it has most log to replay. It returns the
+// milliseconds from its start until it is ready and has answered a linearizable read.
 func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64, error) {
 	leader, err := g.leader(ctx, g.root)
 	if err != nil {
@@ -221,6 +222,11 @@ func (g *growing) timeRestart(ctx context.Context, cycles flushCycles) (float64,
 	if err := m.Start(); err != nil {
 		return 0, err
 	}
-	err = g.Wait(ctx)
+	err = errors.Join(g.Wait(ctx), rig.Eventually(ctx, func(ctx context.Context) (err error) {
+		if g.Server == rig.Flotilla { // until then it may pass reads on to another node
+			_, err = m.Get(ctx, "/readyz")
+		}
+		return err
+	}))
 	return milliseconds(began), err
 }

@@ -19,11 +19,13 @@ import (
 // growthPageKeys is the size of a page that Kubernetes asks for.
 const growthPageKeys = 500
 
-// timePage returns the median milliseconds of the first page of all keys, over the JSON gateway.
-func (g *growing) timePage(ctx context.Context) (float64, error) {
-	query, err := json.Marshal(map[string]any{"key": []byte(growthKey(0)), "range_end": []byte(growthKey(math.MaxUint64)), "limit": growthPageKeys})
+// timePage times the first page of all keys over the JSON gateway. A keyspace remembers the count, so the first request is given
+// apart from the median of ten repetitions.
+func (g *growing) timePage(ctx context.Context, s sample) error {
+	end := fmt.Sprint(growthKey(math.MaxUint64), g.keys.Load()) // a range that was not counted at an earlier size
+	query, err := json.Marshal(map[string]any{"key": []byte(growthKey(0)), "range_end": []byte(end), "limit": growthPageKeys})
 	if err := errors.Join(err, g.calm()); err != nil {
-		return 0, err
+		return err
 	}
 	client := http.Client{Transport: new(http.Transport), Timeout: rig.Patience}
 	defer client.CloseIdleConnections()
@@ -31,12 +33,12 @@ func (g *growing) timePage(ctx context.Context) (float64, error) {
 	for range 11 {
 		request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+g.Members[0].Addr+"/v3/kv/range", bytes.NewReader(query))
 		if err != nil {
-			return 0, err
+			return err
 		}
 		began := time.Now()
 		r, err := client.Do(request)
 		if err != nil {
-			return 0, err
+			return err
 		}
 		body, err := io.ReadAll(r.Body)
 		ms = append(ms, milliseconds(began))
@@ -45,12 +47,13 @@ func (g *growing) timePage(ctx context.Context) (float64, error) {
 			Count int64 `json:",string"`
 		}
 		if err := errors.Join(err, r.Body.Close(), json.Unmarshal(body, &page)); err != nil || r.StatusCode != http.StatusOK {
-			return 0, errors.Join(fmt.Errorf("page: %s: %.200s", r.Status, body), err)
+			return errors.Join(fmt.Errorf("page: %s: %.200s", r.Status, body), err)
 		} else if len(page.Kvs) != growthPageKeys || page.Count != g.keys.Load() {
-			return 0, fmt.Errorf("a page has %d keys and counts %d of %d", len(page.Kvs), page.Count, g.keys.Load())
+			return fmt.Errorf("a page has %d keys and counts %d of %d", len(page.Kvs), page.Count, g.keys.Load())
 		}
 	}
-	return quantile(ms, 0.5), nil
+	s[grownFirstPage], s[grownPage] = ms[0], quantile(ms[1:], 0.5)
+	return nil
 }
 
 // timeLists lists about -listed keys at one revision in both ways, under 1,000 puts a second.

@@ -50,7 +50,7 @@ func usageOf(members []*rig.Member) (u usage, err error) {
 // cpuSeconds reads the clock that clock_getcpuclockid(3) names. It counts nanoseconds, where /proc has steps of 10 ms.
 func cpuSeconds(pid int) (float64, error) {
 	var t unix.Timespec
-	err := unix.ClockGettime(int32(^pid<<3|2), &t)
+	err := unix.ClockGettime(int32(^pid<<3|2), &t) // the kernel's MAKE_PROCESS_CPUCLOCK(pid, CPUCLOCK_SCHED)
 	return float64(t.Nano()) / 1e9, err
 }
 

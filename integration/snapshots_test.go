@@ -218,7 +218,12 @@ func TestKilledWhileInstalling(t *testing.T) {
 			c.startNode(t, victim)
 			// With the snapshot on its disk, the victim may be up to date before the leader has heard of it. The leader would then keep
 			// its log for the broken transfer, and the next step would need no snapshot. A new entry reaches it only after the transfer.
-			ledger.Fill(t.Context(), stores, 1, fmt.Sprintf("%d-after-%s", round, point), 1)
+			c.eventually(t, "a further write is committed", func() error {
+				ctx, cancel := context.WithTimeout(t.Context(), recovery)
+				defer cancel()
+				_, err := stores[victim%c.Size()].Put(ctx, "after-install", []byte(point), nil)
+				return err
+			})
 			c.caughtUp(t, victim)
 		}
 		for id := 1; id <= c.Size(); id++ {

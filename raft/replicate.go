@@ -123,7 +123,7 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 	if m.Reject {
 		return c.lookBack(f, &m)
 	}
-	f.QuietNotices = m.HintTerm == 1
+	f.QuietNotices = m.HintTerm == 1 // see wire.MsgAppendReply
 	if f.State() == progress.Snapshot {
 		c.leaveSnapshot(f, m.Index)
 	}

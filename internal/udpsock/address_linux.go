@@ -28,7 +28,7 @@ func header(peer *sockaddr, buffer *unix.Iovec, data, oob []byte) unix.Msghdr {
 	return h
 }
 
-// encode writes to into a, in the socket's family.
+// encode stores the destination in a, in the socket's family.
 func (c *Conn) encode(a *sockaddr, to *net.UDPAddr) error {
 	if to == nil {
 		return unix.EINVAL

@@ -137,7 +137,7 @@ func TestCloseFreesThePortDespiteACallUnderWay(t *testing.T) {
 		select {
 		case <-closed:
 			listen(t, c.LocalAddr().String())
-		case <-time.After(50 * time.Millisecond):
+		case <-time.After(50 * time.Millisecond): // Close waits for the descriptor, as it should
 		}
 	})
 	<-closed

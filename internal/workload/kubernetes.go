@@ -49,7 +49,7 @@ func KubernetesBusy() Mix {
 			{Kind: Update, Rate: 902 / censusSeconds, Bytes: 2891},        // pods
 			{Kind: Create, Rate: 150 / censusSeconds, Bytes: 1916},        // pods
 			{Kind: Create, Rate: 900 / censusSeconds, Bytes: 537},         // events
-			{Kind: Delete, Rate: 277 / censusSeconds},                     // pods, of which some take two tries
+			{Kind: Delete, Rate: 277 / censusSeconds},                     // pods; some deletions are sent twice
 			{Kind: Compact, Rate: 1 / censusSeconds},
 		},
 	}

@@ -63,7 +63,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 	if m == nil {
 		return unknownMethod(name)
 	}
-	if !m.lasts() { // streams keep their workers, so a request often has a new goroutine
+	if !m.lasts() { // long streams occupy gRPC's workers, so a request often starts on a new, small stack
 		stack.Grow16KiB()
 	}
 	from, _ := peer.FromContext(ctx)

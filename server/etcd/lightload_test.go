@@ -2,7 +2,6 @@ package etcd_test
 
 import (
 	"fmt"
-	"net"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -14,23 +13,12 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// countedSocket counts the datagrams that it sends.
-type countedSocket struct {
-	net.PacketConn
-	sent *atomic.Int64
-}
-
-func (s countedSocket) WriteTo(p []byte, to net.Addr) (int, error) {
-	s.sent.Add(1)
-	return s.PacketConn.WriteTo(p, to)
-}
-
 // Puts that come one at a time, to several keyspaces, cost few datagrams. A watch at a follower still hears of them at once.
 func TestCostOfLonePuts(t *testing.T) {
 	const keyspaces, puts = 5, 100
 	testenv.Bubble(t, func(t *testing.T) {
 		var datagrams atomic.Int64
-		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) { cfg.Conn = countedSocket{cfg.Conn, &datagrams} }})
+		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) { cfg.Conn = datagramCounter{cfg.Conn, &datagrams} }})
 		var clients []*watchClient
 		for i := range keyspaces {
 			name := fmt.Sprint("tenant-", i)

@@ -97,8 +97,9 @@ func TestNodesAtRestWakeOnlyOnBeats(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		time.Sleep(15 * time.Second)
+		time.Sleep(15 * time.Second) // the groups fall asleep
 		runtime.SetBlockProfileRate(1)
+		// Waits that began before the profile must end first. The count then starts just before a beat.
 		time.Sleep(time.Until(time.Now().Add(3*time.Second).Truncate(beat.Interval)) - time.Microsecond)
 
 		const answered = 10 * time.Millisecond // by then the answers to a beat's messages have come

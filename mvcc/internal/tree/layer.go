@@ -49,7 +49,7 @@ func (l Layer) rebuilt() (own Layer) {
 	return own
 }
 
-// Since returns a new layer with what has changed in l since it was earlier. On top of earlier, that reads as l does.
+// Since returns a new layer with the changes of l that earlier lacks. On top of earlier, that reads as l does.
 // Apply waits meanwhile, so Since sorts nothing, and looks up only the keys that may have changed.
 func (l Layer) Since(earlier Layer) (later Layer) {
 	if l == earlier || l.memory == nil {

@@ -1,17 +1,31 @@
 package syncs
 
 import (
+	"errors"
+	"io/fs"
 	"os/exec"
+	"syscall"
 	"testing"
 	"time"
 )
 
+// needKernel skips the test if err comes from missing rights or a missing feature of the kernel. Other errors fail it.
+func needKernel(t *testing.T, err error) {
+	t.Helper()
+	for _, lack := range []error{fs.ErrPermission, fs.ErrNotExist, errors.ErrUnsupported, syscall.EINVAL, syscall.ENODEV} {
+		if errors.Is(err, lack) {
+			t.Skip("this needs root, tracepoints and the seccomp of Linux 5.19: ", err)
+		}
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
 func TestSyncsOfChildrenAreDelayedAndCounted(t *testing.T) {
 	const delay = 100 * time.Millisecond
 	p, err := NewParent(delay)
-	if err != nil {
-		t.Skip(err)
-	}
+	needKernel(t, err)
 	defer p.Close()
 	dir := t.TempDir()
 	for _, args := range [][]string{{dir}, {"--data", dir}} {
@@ -26,9 +40,8 @@ func TestSyncsOfChildrenAreDelayedAndCounted(t *testing.T) {
 	if err := exec.Command("sync", dir).Run(); err != nil { // not a child of p
 		t.Fatal(err)
 	}
-	if n, err := p.Count(); err != nil {
-		t.Skip(err)
-	} else if n != 2 {
+	n, err := p.Count()
+	if needKernel(t, err); n != 2 {
 		t.Errorf("counted %d syncs, want 2", n)
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"regexp"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -254,6 +255,9 @@ func (sh *shell) keyspaceDelete(ctx context.Context, s *cmdline.Settings) error 
 	}
 	return withClient(ctx, sh, s, func(_ context.Context, c connection) error {
 		l := loss{question: "Delete " + list(names) + ", with all keys, for good?", costs: c.contentCosts("deletes", names...), strict: true, yes: yes}
+		if yes && c.mode == "json" { // scripts written for 0.3 take output on stderr for an error, so only a link's warnings remain
+			l.costs = slices.DeleteFunc(l.costs, func(cost string) bool { return strings.HasPrefix(cost, "this deletes ") })
+		}
 		return sh.giveUp(c.base, l, func() error {
 			return c.eachKeyspace(sh, names, state, func(ctx context.Context, r *keyspaceResult) error {
 				r.Deleted, r.Revoked = true, revoke

@@ -17,8 +17,8 @@ var errRestored = errors.New("a snapshot was restored before the frozen state re
 // A snapshot may refer to a commit of the file, and all replicas take theirs at the same entry. But a large flush takes too long for
 // Apply to wait, and another may be under way. So the view is noted, and the next flush ends there, whoever runs it.
 //
-// While an order is in Machine.order, the machine's recent layer must contain all of the order's recent layer. So whoever replaces
-// the machine's recent layer must remove the order, under Machine.writing.
+// That flush splits the recent layer in two: the changes up to the noted view go to the file, and later ones stay in memory. This works
+// only if the layer was not replaced meanwhile. So flushNext and Restore, which replace it, also clear Machine.order, under Machine.writing.
 type freezeOrder struct {
 	at *view
 

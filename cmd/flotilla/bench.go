@@ -186,17 +186,18 @@ func (b *bench) work(ctx context.Context, c connection, pool [][]byte, seed uint
 
 // progress shows the rate once a second until ctx ends.
 func (b *bench) progress(ctx context.Context) {
+	line := b.sh.progress()
+	defer line.End()
 	ticker := time.NewTicker(time.Second)
 	defer ticker.Stop()
 	for last, second := uint64(0), 1; ; second++ {
 		select {
 		case <-ctx.Done():
-			fmt.Fprint(b.sh.err, "\r\x1b[K")
 			return
 		case <-ticker.C:
 		}
 		now := b.ops.Load()
-		fmt.Fprintf(b.sh.err, "\r\x1b[K%3ds  %7d ops/s  %d errors", second, now-last, b.errors.Load())
+		line.Works(fmt.Sprintf("%3ds  %7d ops/s  %d errors", second, now-last, b.errors.Load()))
 		last = now
 	}
 }

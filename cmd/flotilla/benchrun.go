@@ -44,7 +44,7 @@ type benchRun struct {
 }
 
 func newBenchRun(sh *shell, plan benchPlan, noun string) *benchRun {
-	b := &benchRun{benchPlan: plan, sh: sh, noun: noun, progress: progress.New(sh.err, sh.terminal)}
+	b := &benchRun{benchPlan: plan, sh: sh, noun: noun, progress: sh.progress()}
 	for _, url := range plan.metrics {
 		b.meter.add(url)
 	}

@@ -1,0 +1,29 @@
+package main
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/escape"
+)
+
+// Stderr escapes control characters, which must not include the carriage return that redraws a line of progress.
+func TestBenchRedrawsItsProgressOnATerminal(t *testing.T) {
+	for name, show := range map[string]func(context.Context, *shell){
+		"kv":        func(ctx context.Context, sh *shell) { (&bench{sh: sh}).progress(ctx) },
+		"keyspaces": func(_ context.Context, sh *shell) { newBenchRun(sh, benchPlan{}, "keyspace").progress.Works("0 ops/s") },
+	} {
+		var stderr strings.Builder
+		synctest.Test(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
+			defer cancel()
+			show(ctx, &shell{err: escape.Writer{To: &stderr}, terminal: true, live: true})
+		})
+		if got := stderr.String(); !strings.HasPrefix(got, "\r") || !strings.Contains(got, "0 ops/s") || strings.Contains(got, `\u`) {
+			t.Errorf("%s: %q", name, got)
+		}
+	}
+}

@@ -26,7 +26,7 @@ func fleetChart(rows []row) ([]byte, error) {
 	for i, r := range rows {
 		if i == 0 || r.Load != rows[i-1].Load || r.Setting != rows[i-1].Setting {
 			title := tenantLoads[r.Load].title
-			panels = append(panels, bars.Panel{Title: title + ": cores", Note: r.Setting}, bars.Panel{Title: title + ": anonymous MiB", Note: r.Setting})
+			panels = append(panels, bars.Panel{Title: title + ": cores", Note: r.Setting}, bars.Panel{Title: title + ": memory in MiB", Note: r.Setting})
 		}
 		for k, figure := range []string{coresName, anonymousName} {
 			p := &panels[len(panels)-2+k]
@@ -46,10 +46,10 @@ func (r row) fleetBar(figure string) bars.Bar {
 		bar.Label += "s"
 	}
 	if r.Active > 0 && r.Active < r.Tenants {
-		bar.Text += fmt.Sprintf(", %d active", r.Active)
+		bar.Text += fmt.Sprintf(" (%d active)", r.Active)
 	}
 	if r.Mean[saturatedName] > 0 {
-		bar.Text += ", saturated"
+		bar.Text += " (saturated)"
 	}
 	return bar
 }

@@ -4,10 +4,10 @@ import (
 	"context"
 	"strings"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/internal/testenv"
 )
 
 // Stderr escapes control characters, which must not include the carriage return that redraws a line of progress.
@@ -17,7 +17,7 @@ func TestBenchRedrawsItsProgressOnATerminal(t *testing.T) {
 		"keyspaces": func(_ context.Context, sh *shell) { newBenchRun(sh, benchPlan{}, "keyspace").progress.Works("0 ops/s") },
 	} {
 		var stderr strings.Builder
-		synctest.Test(t, func(t *testing.T) {
+		testenv.Bubble(t, func(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
 			defer cancel()
 			show(ctx, &shell{err: escape.Writer{To: &stderr}, terminal: true, live: true})

@@ -2,6 +2,7 @@ package etcd_test
 
 import (
 	"fmt"
+	"runtime"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -13,9 +14,11 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// Puts that come one at a time, to several keyspaces, cost few datagrams. A watch at a follower still hears of them at once.
+// Puts that come one at a time, to several keyspaces, cost few datagrams and wake-ups. A watch at a follower still hears of them at once.
+// The block profile covers the whole process, so this test must not run in parallel with others.
 func TestCostOfLonePuts(t *testing.T) {
-	const keyspaces, puts = 5, 100
+	const keyspaces, puts, mostWakeUps = 5, 100, 24
+	defer runtime.SetBlockProfileRate(0)
 	testenv.Bubble(t, func(t *testing.T) {
 		var datagrams atomic.Int64
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3, Host: func(cfg *flotilla.Config) { cfg.Conn = datagramCounter{cfg.Conn, &datagrams} }})
@@ -39,9 +42,16 @@ func TestCostOfLonePuts(t *testing.T) {
 			}
 			return float64(datagrams.Load()) / puts, appends / puts, syncs / puts
 		}
+		runtime.SetBlockProfileRate(1)
 		write(4*keyspaces, 100*time.Millisecond)
 		sent, appends, syncs := count()
+		woken := wakeUps{}
+		woken.addProfile(-1)
 		write(puts, 2*time.Millisecond)
+		woken.addProfile(1)
+		if got := float64(woken.total()) / puts; got == 0 || got > mostWakeUps {
+			t.Errorf("%.1f wake-ups by timers and channels per put, want at most %d: %v", got, mostWakeUps, woken)
+		}
 		d, a, s := count()
 		// Two appends, two acknowledgements and two commit notices do the work. The other datagrams are heartbeats and QUIC's own acknowledgements.
 		if t.Logf("per put: %.1f datagrams, %.1f append frames, %.1f syncs", d-sent, a-appends, s-syncs); d-sent > 10.5 || a-appends > 4.5 || s-syncs > 3.2 {

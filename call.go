@@ -3,8 +3,8 @@ package flotilla
 import (
 	"context"
 
-	"flotilla/internal/budget"
-	"flotilla/internal/calls"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/tenant/budget"
 	"flotilla/quictransport"
 	"flotilla/raft/multiraft"
 )
@@ -38,7 +38,7 @@ func (g *Group) Call(ctx context.Context, service string, request []byte) ([]byt
 }
 
 func (h *Host) openCalls(context.Context) error {
-	h.calls = calls.New(h.identity.NodeID, h.transport.Forward)
+	h.calls = peerrpc.New(h.identity.NodeID, h.transport.Forward)
 	h.calls.Guard = h.guard
 	positionService.Serve(h.calls, h.servePosition)
 	return nil
@@ -53,12 +53,12 @@ type inbound struct {
 var _ quictransport.ForwardStarter = inbound{}
 
 func (in inbound) HandleForward(ctx context.Context, from NodeID, request []byte) ([]byte, error) {
-	if calls.IsCall(request) {
+	if peerrpc.IsCall(request) {
 		return in.host.calls.Serve(ctx, from, request)
 	}
 	id := multiraft.ForwardedTo(request)
 	if memory := in.host.cfg.KeyspaceMemory; memory != nil && in.host.placed(id).Name != "" {
-		built := memory(id).Hold()
+		built := memory(id).Reservation()
 		defer built.Close() // by then a parked reply counts by itself
 		ctx = budget.WithCopy(ctx, built)
 	}
@@ -77,13 +77,13 @@ func (in inbound) StartForward(from NodeID, request []byte, done func([]byte, er
 // parkLarge replaces a keyspace's large reply by a ticket.
 func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([]byte, error) {
 	// The requests of other groups may come from a version that knows no tickets.
-	if len(reply) <= calls.MaxWhole || in.host.placed(id).Name == "" {
+	if len(reply) <= peerrpc.MaxWhole || in.host.placed(id).Name == "" {
 		return reply, err
 	}
 	if in.host.cfg.KeyspaceMemory == nil {
 		return in.host.calls.Park(from, reply)
 	}
-	hold := in.host.cfg.KeyspaceMemory(id).Hold()
+	hold := in.host.cfg.KeyspaceMemory(id).Reservation()
 	hold.Count(int64(len(reply)))
 	return in.host.calls.ParkCounted(from, reply, hold.Close), nil
 }
@@ -91,7 +91,7 @@ func (in inbound) parkLarge(from NodeID, id GroupID, reply []byte, err error) ([
 // outbound is the transport as the engine sees it. It fetches parked answers.
 type outbound struct {
 	*quictransport.Transport
-	calls *calls.Exchange
+	calls *peerrpc.Exchange
 }
 
 func (out outbound) Forward(ctx context.Context, to NodeID, request []byte) ([]byte, error) {
@@ -100,7 +100,7 @@ func (out outbound) Forward(ctx context.Context, to NodeID, request []byte) ([]b
 
 func (out outbound) ForwardUntil(ctx, until context.Context, to NodeID, request []byte) ([]byte, error) {
 	reply, err := out.Transport.ForwardUntil(ctx, until, to, request)
-	if calls.IsTicket(reply) {
+	if peerrpc.IsTicket(reply) {
 		return out.calls.Fetch(ctx, to, reply)
 	}
 	return reply, err

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"flotilla/catalog/birth"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 )
 
@@ -115,7 +115,7 @@ func (h *Host) watchExpiry() {
 			said, saidAt = warning, now
 			h.log.Log(h.life, level, warning, "next", expiry.Next())
 		}
-		if pause.For(h.life, wait) != nil {
+		if syncutil.Sleep(h.life, wait) != nil {
 			return
 		}
 	}

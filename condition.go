@@ -3,7 +3,7 @@ package flotilla
 import (
 	"context"
 
-	"flotilla/internal/peek"
+	"flotilla/internal/cluster/peek"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )

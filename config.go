@@ -14,9 +14,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
-	"flotilla/internal/abspath"
-	"flotilla/internal/budget"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/tenant/budget"
 	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -263,7 +263,7 @@ func (c *Config) detach() error {
 			}
 		}
 	}
-	return abspath.Pin(&c.Dir, &c.TLSDir, &c.CADir)
+	return fileutil.MakeAbs(&c.Dir, &c.TLSDir, &c.CADir)
 }
 
 // guardedHandler drops a line of the log if the embedder's handler panics on it.

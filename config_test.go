@@ -8,8 +8,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"flotilla/internal/guard"
-	"flotilla/internal/testenv"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestEveryMethodOfTheLoggerIsGuarded(t *testing.T) {

@@ -6,8 +6,8 @@ import (
 	"io"
 	"slices"
 
-	"flotilla/internal/crosscheck"
-	"flotilla/internal/hooks"
+	"flotilla/internal/node/hooks"
+	"flotilla/internal/replica/hashcheck"
 	"flotilla/raft/wire"
 )
 
@@ -30,10 +30,10 @@ type Comparable interface {
 }
 
 // errCondemned is the fault of a replica that an earlier process has found to differ.
-var errCondemned = fmt.Errorf("%w: %w", ErrDamaged, crosscheck.ErrDiverged)
+var errCondemned = fmt.Errorf("%w: %w", ErrDamaged, hashcheck.ErrDiverged)
 
 func (h *Host) openChecker(context.Context) (err error) {
-	h.checker, err = crosscheck.Open(crosscheck.Config{
+	h.checker, err = hashcheck.Open(hashcheck.Config{
 		Guard: h.guard,
 		Self:  h.identity.NodeID, Generation: h.identity.Generation, Dir: h.cfg.Dir, Interval: h.cfg.CheckInterval,
 		ElectionTimeout: h.cfg.ElectionTimeout, Node: checkedHost{h}, Log: h.log,
@@ -41,7 +41,7 @@ func (h *Host) openChecker(context.Context) (err error) {
 	return err
 }
 
-// checkedHost implements crosscheck.Node.
+// checkedHost implements hashcheck.Node.
 type checkedHost struct{ *Host }
 
 func (h checkedHost) Led() (ids []GroupID) {
@@ -53,10 +53,10 @@ func (h checkedHost) Led() (ids []GroupID) {
 	return ids
 }
 
-func (h checkedHost) Replica(id GroupID) (crosscheck.Replica, bool) {
+func (h checkedHost) Replica(id GroupID) (hashcheck.Replica, bool) {
 	s, here := h.engine.GroupStatus(id)
 	changed, can := h.engine.LastCommand(id)
-	return crosscheck.Replica{
+	return hashcheck.Replica{
 		Able: can && s.Condition.Serves(), Leader: s.Leader, Changed: changed, Applied: s.Applied, Members: s.Members,
 	}, here
 }
@@ -66,7 +66,7 @@ func (h checkedHost) Deleted(id GroupID) bool {
 	return !here && h.placed(id).Deleted
 }
 
-func (h checkedHost) Sample(ctx context.Context, id GroupID, after wire.Index, w io.Writer) (crosscheck.Sample, error) {
+func (h checkedHost) Sample(ctx context.Context, id GroupID, after wire.Index, w io.Writer) (hashcheck.Sample, error) {
 	return h.engine.Sample(ctx, id, after, w)
 }
 
@@ -93,7 +93,7 @@ func (h checkedHost) DecidesWithout(id GroupID, others []NodeID) bool {
 	})
 }
 
-func (h checkedHost) Condemn(s crosscheck.Sample, why error) {
+func (h checkedHost) Condemn(s hashcheck.Sample, why error) {
 	s.Quarantine(fmt.Errorf("%w: %w", ErrDamaged, why))
 	h.steward.Wake()
 }

@@ -6,8 +6,8 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/crosscheck"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/replica/hashcheck"
+	"flotilla/internal/sys/fileutil"
 )
 
 // DiskUsage is the room that a node takes and has left, in bytes. Of Durable machines it counts only keyspaces.
@@ -29,8 +29,8 @@ const (
 	// A measurement is reused for usageReuse times as long as it took, up to maxUsageAge. That bounds the cost of many snapshots.
 	usageReuse  = 500
 	maxUsageAge = time.Minute
-	// usagePatience bounds the wait for a measurement, because a node whose disk hangs must still report.
-	usagePatience = 250 * time.Millisecond
+	// usageTimeout bounds the wait for a measurement, because a node whose disk hangs must still report.
+	usageTimeout = 250 * time.Millisecond
 )
 
 // diskMeter holds the latest measurement of the data directory.
@@ -64,7 +64,7 @@ func (h *Host) DiskUsage() DiskUsage {
 		m.mu.Unlock()
 		select {
 		case <-running:
-		case <-time.After(usagePatience):
+		case <-time.After(usageTimeout):
 		}
 		m.mu.Lock()
 	}
@@ -83,8 +83,8 @@ func (h *Host) measureDisk() {
 	for _, dir := range h.cfg.keyspaceDirs() {
 		u.Keyspaces += u.bytesBelow(dir)
 	}
-	u.Evidence = new(DiskUsage).bytesBelow(filepath.Join(h.cfg.Dir, crosscheck.EvidenceDir)) // none of it replaces another file
-	if free, err := diskspace.Free(h.cfg.Dir); err == nil {
+	u.Evidence = new(DiskUsage).bytesBelow(filepath.Join(h.cfg.Dir, hashcheck.EvidenceDir)) // none of it replaces another file
+	if free, err := fileutil.FreeSpace(h.cfg.Dir); err == nil {
 		u.Free = free
 	}
 	m := &h.disk

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestCloseEndsMeasuringTheDisk(t *testing.T) {

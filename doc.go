@@ -111,7 +111,7 @@
 //	load.go          measuring the work and the sizes of the replicas here, for the steward
 //	snapshots.go     the snapshot store and courier; Export
 //	restore.go       a new cluster from a backup
-//	repair.go        reporting damage; what the scrub and package internal/repair may do to this node
+//	repair.go        reporting damage; what the scrub and package internal/replica/repair may do to this node
 //	rejoin.go        giving up a data directory that is unreadable, went back in time or is refused; shutting out lost nodes
 //	crosscheck.go    Comparable; what the comparison of replicas may do to this node
 //

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
@@ -63,7 +63,7 @@ func (h *Host) keepEtcdPeers() {
 			continue
 		}
 		b, _ := json.Marshal(peers) // numbers and strings always encode
-		if err := atomicfile.Write(filepath.Join(h.cfg.Dir, etcdPeersFile), b); err != nil {
+		if err := fileutil.WriteAtomic(filepath.Join(h.cfg.Dir, etcdPeersFile), b); err != nil {
 			h.log.Warn("the peers' addresses for etcd's clients were not stored", "error", err)
 			continue
 		}

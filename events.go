@@ -7,9 +7,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
-	"flotilla/internal/bell"
-	"flotilla/internal/eventlog"
-	"flotilla/internal/nodelog"
+	"flotilla/internal/node/nodelog"
+	"flotilla/internal/util/eventlog"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
@@ -22,7 +22,7 @@ func (h *Host) logEvent(e logstore.Event) { eventlog.Write(h.log, nodelog.Level(
 
 func (h *Host) engineEvent(e multiraft.Event) {
 	h.bursts.Write(h.log, nodelog.Level(e), "raft", uint64(nodelog.BurstGroup(e)), e)
-	h.events.Tell(e)
+	h.events.Publish(e)
 	switch e := e.(type) {
 	case multiraft.RequestPanicked:
 		h.guard.Note(e.Group, "the state machine's "+e.Method, e.Err)
@@ -46,7 +46,7 @@ func (h *Host) courierEvent(e courier.Event) {
 		level = slog.LevelWarn
 	}
 	eventlog.Write(h.log, level, "snapshots", e)
-	h.events.Tell(e)
+	h.events.Publish(e)
 }
 
 // Event is something that happened on this node and ends up in its log: one of the types of the packages raft/multiraft and
@@ -94,8 +94,8 @@ func (h *Host) transportEvent(e quictransport.Event) {
 	h.log.Log(context.Background(), level, "peer "+e.Kind.String(), args...)
 	h.heedRefusal(e)
 	if e.Kind == quictransport.EventConnected {
-		bell.Ring(h.peerMet)
-		h.names.Met()
+		syncutil.Notify(h.peerMet)
+		h.names.PeerConnected()
 	}
 }
 

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/internal/beat"
-	"flotilla/internal/calls"
-	"flotilla/internal/custody"
-	"flotilla/internal/record"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/internal/replica/machinestate"
+	"flotilla/internal/util/ticks"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -36,7 +36,7 @@ type StateReporter interface {
 // takeCustody decides whether the node may write, and so also erase, the state of m, which includes the log up to applied.
 // shared says that another group has the same machine.
 func (h *Host) takeCustody(id GroupID, m Durable, applied Index, shared bool) error {
-	owned := custody.In(h.cfg.Dir)
+	owned := machinestate.OwnershipIn(h.cfg.Dir)
 	log, held := h.store.State(id)
 	taken := owned.Has(id)
 	unwritten := !held && !taken || held && h.neverApplied(&log)
@@ -67,7 +67,7 @@ func (h *Host) takeCustody(id GroupID, m Durable, applied Index, shared bool) er
 		return h.copyState(id, m, applied, false)
 	}
 	if !taken { // a full disk must not stop the replica: without the record, less is erased and never more
-		if err := owned.Take(id, custody.Unknown); err != nil {
+		if err := owned.Take(id, machinestate.UnknownSize); err != nil {
 			h.log.Warn("it could not be recorded that this node writes the state of a group", "group", id, "error", err)
 		}
 	}
@@ -81,7 +81,7 @@ func (h *Host) refuseState(id GroupID, m Durable, applied Index) error {
 	if _, reports := m.(StateReporter); !reports && h.newborn() && len(h.unmet()) > 0 {
 		err = fmt.Errorf("%w; %w", err, errMayBeOwn)
 	}
-	return errors.Join(err, custody.In(h.cfg.Dir).Release(id))
+	return errors.Join(err, machinestate.OwnershipIn(h.cfg.Dir).Release(id))
 }
 
 // neverApplied reports whether a replica's files prove that its machine was never given a command or a snapshot.
@@ -101,7 +101,7 @@ func (h *Host) neverApplied(log *wire.GroupState) bool {
 
 // copyState keeps a copy of m's state, and takes the machine into custody. If a required copy fails, the machine is refused.
 func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) error {
-	owned := custody.In(h.cfg.Dir)
+	owned := machinestate.OwnershipIn(h.cfg.Dir)
 	var path string
 	var size int64
 	err := h.callMachine(id, "Freeze", func() error {
@@ -119,11 +119,11 @@ func (h *Host) copyState(id GroupID, m Durable, applied Index, required bool) er
 		return fmt.Errorf("%w; no copy of it could be kept: %v", h.refuseState(id, m, applied), err)
 	case err != nil: // a damaged machine must still be repaired
 		h.log.Warn("no copy could be kept of the state that a machine began with", "group", id, "error", err)
-		size = custody.Unknown
+		size = machinestate.UnknownSize
 	case applied > 0:
 		h.alarms.Warn("a state machine has state that the log here does not account for: a copy is kept", "group", id, "applied", applied, "copy", path,
 			"next", "delete the copy if you do not need it")
-		size = custody.Unknown
+		size = machinestate.UnknownSize
 	case size > 0:
 		h.initialStates.Store(id, initialState{path, size})
 	}
@@ -137,7 +137,7 @@ type initialState struct {
 }
 
 // initialService answers a group's id with the size of the state that its machine here began with.
-var initialService = calls.NewService("flotilla.initial", calls.GroupID, calls.Record[initialReply](new(record.Codec)))
+var initialService = peerrpc.NewService("flotilla.initial", peerrpc.GroupID, peerrpc.Record[initialReply](new(record.Codec)))
 
 type initialReply struct {
 	Known bool
@@ -145,13 +145,13 @@ type initialReply struct {
 }
 
 func (h *Host) serveInitial(_ context.Context, _ NodeID, id GroupID) (initialReply, error) {
-	size, err := custody.In(h.cfg.Dir).Initial(id)
-	return initialReply{Known: size != custody.Unknown, Bytes: uint64(max(size, 0))}, err
+	size, err := machinestate.OwnershipIn(h.cfg.Dir).Initial(id)
+	return initialReply{Known: size != machinestate.UnknownSize, Bytes: uint64(max(size, 0))}, err
 }
 
 // watchInitialStates compares each initial state with those of the other voters, until they have all answered.
 func (h *Host) watchInitialStates() {
-	for beat.Pause(h.life, 2*h.cfg.ElectionTimeout) == nil {
+	for ticks.Sleep(h.life, 2*h.cfg.ElectionTimeout) == nil {
 		for id, state := range h.initialStates.Range {
 			if h.compareInitial(id.(GroupID), state.(initialState)) {
 				h.initialStates.CompareAndDelete(id, state)

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/pause"
-	"flotilla/internal/peek"
+	"flotilla/internal/cluster/peek"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -94,9 +94,9 @@ func (g *Group) proposeElsewhere(ctx context.Context, data []byte) (Result, erro
 func (g *Group) proposeAt(ctx context.Context, to NodeID, data []byte) (Result, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	every := g.host.cfg.ElectionTimeout
-	defer time.AfterFunc(every, func() {
-		for refusals := 0; ctx.Err() == nil; _ = pause.For(ctx, every) {
+	interval := g.host.cfg.ElectionTimeout
+	defer time.AfterFunc(interval, func() {
+		for refusals := 0; ctx.Err() == nil; _ = syncutil.Sleep(ctx, interval) {
 			if refusals++; g.host.engine.LeadsAt(ctx, to, g.id) == nil {
 				refusals = 0
 			} else if refusals > 2 {
@@ -190,7 +190,7 @@ func (g *Group) inService() bool {
 func elsewhere[T any](g *Group, ask func(NodeID) (T, error)) (T, error) {
 	for delay, waited := time.Millisecond, time.Duration(0); ; delay = min(2*delay, g.host.cfg.Heartbeat) {
 		out, moving, err := askMembers(g, ask)
-		if waited += delay; !moving || waited > g.host.cfg.ElectionTimeout || pause.For(g.host.life, delay) != nil {
+		if waited += delay; !moving || waited > g.host.cfg.ElectionTimeout || syncutil.Sleep(g.host.life, delay) != nil {
 			return out, err
 		}
 	}

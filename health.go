@@ -63,7 +63,7 @@ func (h *Host) Health() Health {
 	health.Diverged, health.Spared, health.Disputed = h.checker.Diverged(), h.checker.Spared(), h.checker.Disputed()
 	health.Isolated, health.Frozen = !h.relay.ReachesLeader(), h.catalogLeaderless()
 	health.Flapping = h.steward.Flapping()
-	health.Borrowing = h.repairer.Borrowing()
+	health.Borrowing = h.repairer.Fetching()
 	if h.founding.Load() {
 		health.Awaited = h.unmet()
 	}

@@ -18,22 +18,21 @@ import (
 	"flotilla/catalog/starts"
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
-	"flotilla/internal/calls"
-	"flotilla/internal/crosscheck"
-	"flotilla/internal/eventlog"
-	"flotilla/internal/fanout"
-	"flotilla/internal/guard"
-	"flotilla/internal/hooks"
-	"flotilla/internal/latency"
-	"flotilla/internal/level"
-	"flotilla/internal/pause"
-	"flotilla/internal/peeraddr"
-	"flotilla/internal/probe"
-	"flotilla/internal/reclaim"
-	"flotilla/internal/relay"
-	"flotilla/internal/repair"
-	"flotilla/internal/restorenotes"
-	"flotilla/internal/scrub"
+	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/cluster/peeraddr"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/level"
+	"flotilla/internal/node/hooks"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/replica/hashcheck"
+	"flotilla/internal/replica/machinestate"
+	"flotilla/internal/replica/reclaim"
+	"flotilla/internal/replica/repair"
+	"flotilla/internal/replica/scrub"
+	"flotilla/internal/testutil/probe"
+	"flotilla/internal/util/eventlog"
+	"flotilla/internal/util/latency"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
@@ -69,7 +68,7 @@ type Host struct {
 	courier   *courier.Courier
 	shelf     *snapshotstream.Shelf // snapshots as the engine and exports use them
 	transport *quictransport.Transport
-	calls     *calls.Exchange
+	calls     *peerrpc.Exchange
 	names     *peeraddr.Keeper
 	etcdPeers []etcdPeer    // as stored at the start
 	peerMet   chan struct{} // wakes keepEtcdPeers
@@ -78,14 +77,14 @@ type Host struct {
 	steward   *steward.Steward
 	changed   *multiraft.Feed // the replicas that the steward must look at again
 	scrub     *scrub.Scrubber
-	checker   *crosscheck.Checker
-	restores  *restorenotes.File
+	checker   *hashcheck.Checker
+	restores  *machinestate.RestoreNotes
 	repairer  *repair.Repairer
-	relay     *relay.Relay
+	relay     *catalogsync.Syncer
 	directory *repair.Directory
 	bursts    eventlog.Bursts
-	events    fanout.Topic[Event]
-	views     fanout.Topic[*catalog.View]
+	events    syncutil.Topic[Event]
+	views     syncutil.Topic[*catalog.View]
 
 	// life is cancelled when the node closes, health when it fails. Close waits for the goroutines in tasks.
 	life, health context.Context
@@ -211,7 +210,7 @@ func (h *Host) settle() {
 	})
 	checkAddress := sync.OnceFunc(h.checkAddress)
 	h.tasks.Go(func() {
-		if pause.For(h.life, catchUpElections*h.cfg.ElectionTimeout) == nil {
+		if syncutil.Sleep(h.life, catchUpElections*h.cfg.ElectionTimeout) == nil {
 			checkAddress()
 		}
 	})
@@ -335,7 +334,7 @@ func open(ctx context.Context, cfg Config) (*Host, error) {
 // expose gives this module's tests what the public API keeps from them.
 func (h *Host) expose(p *probe.Node) {
 	p.Steward, p.MakeSnapshot, p.RestoreMetadata = stewardHost{h}, h.engine.MakeSnapshot, h.meta.Restore
-	p.ScrubPass, p.ResetKey, p.Quarantine, p.Unlent = h.scrub.Pass, h.resetKey, h.quarantine, h.repairer.Unlent
+	p.ScrubPass, p.ResetKey, p.Quarantine, p.FetchFailed = h.scrub.Pass, h.resetKey, h.quarantine, h.repairer.FetchFailed
 }
 
 func closeConn(c net.PacketConn) error {
@@ -381,7 +380,7 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		Incarnation: h.start, Generation: h.identity.Generation, Conn: h.cfg.Conn, TLS: h.tls, Fence: h.fence,
 		ClientConn: h.cfg.ClientConn, Join: h.handleJoin, Generations: h.expectedGeneration, Starts: h.starts,
 		RestrictedClients: h.cfg.RestrictedClients, HandshakeFailed: h.cfg.HandshakeFailed,
-		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration, Names: &h.names.Book,
+		ResetKey: resetKey, Events: h.transportEvent, Registration: h.registration, Names: &h.names.Cache,
 		Profile:  h.cfg.profile(cmp.Or(probe.From(ctx).TopLevel, level.Top)),
 		Level:    func() uint8 { return uint8(h.catalog.View().Finalized) },
 		Upgraded: func() bool { return h.catalog.View().Upgraded },
@@ -392,7 +391,7 @@ func (h *Host) openTransport(ctx context.Context) (err error) {
 		// A silent peer is given up when an election would be due, and dialled again well before the next.
 		Limits: quictransport.Limits{
 			Beacon: h.cfg.Heartbeat, Silence: h.cfg.ElectionTimeout, Dial: h.cfg.ElectionTimeout * 7 / 10,
-			Forwards: 2 * calls.PerPeer, // calls take half at most
+			Forwards: 2 * peerrpc.PerPeer, // calls take half at most
 		},
 	})
 	if err == nil {
@@ -414,7 +413,7 @@ func (h *Host) openSocket(ctx context.Context) (err error) {
 
 // openEngine makes the engine and gives it every group whose log lives here.
 func (h *Host) openEngine(ctx context.Context) (err error) {
-	if h.restores, err = restorenotes.Open(h.cfg.Dir, h.identity.Generation, h.store, h.log); err != nil {
+	if h.restores, err = machinestate.OpenRestoreNotes(h.cfg.Dir, h.identity.Generation, h.store, h.log); err != nil {
 		return err
 	}
 	h.keyspaces.Identify(h.identity.ClusterID)
@@ -432,7 +431,7 @@ func (h *Host) openEngine(ctx context.Context) (err error) {
 		return err
 	}
 	h.repairer = h.newRepairer()
-	h.relay = relay.New(relay.Config{
+	h.relay = catalogsync.New(catalogsync.Config{
 		Self: h.identity.NodeID, ElectionTimeout: h.cfg.ElectionTimeout, Engine: h.engine, Courier: h.courier, Calls: h.calls,
 		Peers: h.connected, Log: h.log,
 	}, h.calls)

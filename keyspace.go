@@ -9,7 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
-	"flotilla/internal/hooks"
+	"flotilla/internal/node/hooks"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -112,7 +112,7 @@ func (h *Host) admitSnapshot(s snapshotstream.Header) error {
 // A rate below the default may stand for a narrow link, so it always holds.
 func (h *Host) hurries(id GroupID, at Index) bool {
 	imported := at == snapshotstream.BareStateIndex && h.placed(id).Name != ""
-	return (imported || h.repairer.OnLoan(id)) && h.cfg.SnapshotRate >= defaultRate
+	return (imported || h.repairer.Transferring(id)) && h.cfg.SnapshotRate >= defaultRate
 }
 
 // keyspaceDirs returns the path of KeyspaceDir, if the program has keyspaces. Otherwise that directory may be the program's own.

@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/beat"
+	"flotilla/internal/util/ticks"
 	"flotilla/raft/wire"
 )
 
@@ -54,7 +54,7 @@ func (g *Group) WhileLeader(ctx context.Context, work func(ctx context.Context))
 	defer cancel()
 	defer context.AfterFunc(g.host.life, cancel)()
 	defer context.AfterFunc(g.host.health, cancel)()
-	for served := Term(0); ctx.Err() == nil; _ = beat.Pause(ctx, g.host.cfg.Heartbeat) {
+	for served := Term(0); ctx.Err() == nil; _ = ticks.Sleep(ctx, g.host.cfg.Heartbeat) {
 		if term := g.ledTerm(); term > served {
 			served = term
 			g.workDuring(ctx, term, work)
@@ -79,7 +79,7 @@ func (g *Group) workDuring(ctx context.Context, term Term, work func(context.Con
 	defer cancel()
 	watcher.Go(func() {
 		defer cancel()
-		for g.ledTerm() == term && beat.Pause(ctx, g.host.cfg.Heartbeat) == nil {
+		for g.ledTerm() == term && ticks.Sleep(ctx, g.host.cfg.Heartbeat) == nil {
 		}
 	})
 	work(ctx)

@@ -12,8 +12,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/catalog/steward"
-	"flotilla/internal/eventlog"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/eventlog"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )

@@ -8,7 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/nodelog"
+	"flotilla/internal/node/nodelog"
 	"flotilla/raft/wire"
 )
 
@@ -72,7 +72,7 @@ func (m *metadata) moved(before *catalog.View) {
 		m.dialPeers()
 		nodelog.CatalogChanged(m.host.log, before, now)
 		m.host.steward.Wake()
-		m.host.views.Tell(now)
+		m.host.views.Publish(now)
 	}
 	if self, _ := now.Topology.Find(m.host.identity.NodeID); self.State == catalog.NodeRemoved {
 		m.host.fail(fmt.Errorf("node %d: %w", self.ID, ErrRemoved))

@@ -4,7 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 
-	"flotilla/internal/highest"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -19,8 +19,8 @@ type seen struct{ index, term atomic.Uint64 }
 
 func (s *seen) note(index Index, term Term) {
 	if s != nil {
-		highest.Raise(&s.index, uint64(index))
-		highest.Raise(&s.term, uint64(term))
+		syncutil.StoreMax(&s.index, uint64(index))
+		syncutil.StoreMax(&s.term, uint64(term))
 	}
 }
 

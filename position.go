@@ -3,8 +3,8 @@ package flotilla
 import (
 	"context"
 
-	"flotilla/internal/calls"
-	"flotilla/internal/record"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
 )
 
 // Position is how far one replica has come. Leader is 0 if it knows none.
@@ -22,7 +22,7 @@ type positionReply struct {
 }
 
 // positionService asks a node for the position of its replica of a group.
-var positionService = calls.NewService("flotilla.position", calls.GroupID, calls.Record[positionReply](new(record.Codec)))
+var positionService = peerrpc.NewService("flotilla.position", peerrpc.GroupID, peerrpc.Record[positionReply](new(record.Codec)))
 
 // Position returns the position of this node's replica. If none serves here, it asks a member. It wakes no sleeping group.
 func (g *Group) Position(ctx context.Context) (Position, error) {

@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/beat"
-	"flotilla/internal/repair"
+	"flotilla/internal/replica/repair"
+	"flotilla/internal/util/ticks"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
 
 const (
-	// remindEvery is how often the log repeats which groups keep a node from being ready.
-	remindEvery = 30 * time.Second
+	// remindInterval is how often the log repeats which groups keep a node from being ready.
+	remindInterval = 30 * time.Second
 	// stoppedElections is after how many election timeouts a replica that is out of service and hears no leader takes its group for
 	// stopped. The other voters have had time to elect one by then.
 	stoppedElections = 5
@@ -31,7 +31,7 @@ func (h *Host) watchReadiness() {
 	look := h.cfg.Heartbeat
 	ready, reminded := false, time.Now()
 	votes := voteCount{
-		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), unlent: h.repairer.Unlent,
+		view: &catalog.View{}, held: map[GroupID]bool{}, stoppedTicks: stoppedElections * h.cfg.electionTicks(), unlent: h.repairer.FetchFailed,
 	}
 	catching := catchUp{
 		self: h.identity.NodeID, founding: h.founder, election: h.cfg.ElectionTimeout, since: map[GroupID]time.Time{},
@@ -60,12 +60,12 @@ func (h *Host) watchReadiness() {
 				close(h.ready)
 				look = h.cfg.ElectionTimeout
 			}
-		case time.Since(reminded) >= remindEvery:
+		case time.Since(reminded) >= remindInterval:
 			reminded = time.Now()
 			h.log.Warn("not ready: replicas on this node do not vote yet, or are behind", "groups", len(awaited), "first", awaited[0],
 				"next", "keep the other nodes running; a group needs a leader to take a replica back, and this node needs room for it")
 		}
-		if beat.Pause(h.life, look) != nil {
+		if ticks.Sleep(h.life, look) != nil {
 			return
 		}
 	}

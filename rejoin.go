@@ -11,8 +11,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/starts"
-	"flotilla/internal/recovery"
-	"flotilla/internal/repair"
+	"flotilla/internal/cluster/recovery"
+	"flotilla/internal/replica/repair"
 	"flotilla/quictransport"
 	"flotilla/raft/logstore"
 )
@@ -114,7 +114,7 @@ func (h *Host) heedRefusal(e quictransport.Event) {
 			h.fail(fmt.Errorf("node %d: %w", self, ErrRemoved))
 		}
 	default:
-		h.directory.Heed(e)
+		h.directory.HandleEvent(e)
 	}
 }
 

@@ -6,11 +6,11 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/eventlog"
-	"flotilla/internal/guard"
-	"flotilla/internal/nodelog"
-	"flotilla/internal/repair"
-	"flotilla/internal/scrub"
+	"flotilla/internal/node/nodelog"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/replica/repair"
+	"flotilla/internal/replica/scrub"
+	"flotilla/internal/util/eventlog"
 	"flotilla/raft/multiraft"
 )
 

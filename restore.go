@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"flotilla/catalog/restore"
-	"flotilla/internal/abspath"
+	"flotilla/internal/sys/fileutil"
 )
 
 type (
@@ -24,7 +24,7 @@ var ErrUnfinished = restore.ErrUnfinished
 // archive, list, certificate authority and epoch. The new cluster has the saved contents, its own id and a higher epoch. Then Open
 // each node without InitialCluster.
 func Restore(ctx context.Context, cfg RestoreConfig) (Restored, error) {
-	if err := abspath.Pin(&cfg.Archive, &cfg.Dir, &cfg.TLSDir, &cfg.CADir); err != nil {
+	if err := fileutil.MakeAbs(&cfg.Archive, &cfg.Dir, &cfg.TLSDir, &cfg.CADir); err != nil {
 		return Restored{}, err
 	}
 	return restore.Run(ctx, cfg)

@@ -6,9 +6,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/crosscheck"
-	"flotilla/internal/latency"
-	"flotilla/internal/scrub"
+	"flotilla/internal/replica/hashcheck"
+	"flotilla/internal/replica/scrub"
+	"flotilla/internal/util/latency"
 	"flotilla/quictransport"
 	"flotilla/raft/logstore"
 	"flotilla/raft/multiraft"
@@ -111,7 +111,7 @@ type Stats struct {
 	Transport quictransport.Stats
 	Log       logstore.Stats
 	Scrub     scrub.Stats
-	Checks    crosscheck.Stats
+	Checks    hashcheck.Stats
 	Snapshots courier.Stats
 	// CommitTimes has how long the applied proposals took.
 	CommitTimes latency.Counts

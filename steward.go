@@ -10,10 +10,10 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/catalog/steward"
-	"flotilla/internal/closing"
-	"flotilla/internal/custody"
-	"flotilla/internal/hooks"
-	"flotilla/internal/repair"
+	"flotilla/internal/cluster/closing"
+	"flotilla/internal/node/hooks"
+	"flotilla/internal/replica/machinestate"
+	"flotilla/internal/replica/repair"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )
@@ -145,7 +145,7 @@ func (h stewardHost) Remove(ctx context.Context, g GroupID) error {
 	if !here || s.Err != nil { // there may have been no machine to close, so the state may still be there
 		return nil
 	}
-	return custody.In(h.cfg.Dir).Release(g)
+	return machinestate.OwnershipIn(h.cfg.Dir).Release(g)
 }
 
 func (h stewardHost) Change(ctx context.Context, g GroupID, set wire.ChangeSet) error {

@@ -5,7 +5,7 @@ import (
 
 	"flotilla/catalog/birth"
 	"flotilla/epoch"
-	"flotilla/internal/repair"
+	"flotilla/internal/replica/repair"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )

@@ -5,7 +5,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/steward"
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/multiraft"
 )

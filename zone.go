@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 )
 
 // zoneElections is after how many election timeouts a node says that its zone is not registered yet. One attempt may take as long.
@@ -14,15 +14,15 @@ const zoneElections = 10
 
 // registerZone tells the cluster Config.Zone. It keeps trying, because in a rolling upgrade that is refused until the last node has its turn.
 func (h *Host) registerZone() {
-	patience := zoneElections * h.cfg.ElectionTimeout
+	timeout := zoneElections * h.cfg.ElectionTimeout
 	began, warned := time.Now(), false
-	for rest := h.cfg.Heartbeat; ; rest = min(2*rest, patience) {
-		ctx, cancel := context.WithTimeout(h.life, patience)
+	for rest := h.cfg.Heartbeat; ; rest = min(2*rest, timeout) {
+		ctx, cancel := context.WithTimeout(h.life, timeout)
 		err := h.steward.RegisterZone(ctx, h.cfg.Zone)
-		if cancel(); err == nil || pause.For(h.life, rest) != nil {
+		if cancel(); err == nil || syncutil.Sleep(h.life, rest) != nil {
 			return
 		}
-		if !warned && time.Since(began) > patience {
+		if !warned && time.Since(began) > timeout {
 			warned = true
 			h.log.Warn("the cluster does not know this node's zone yet", "zone", h.cfg.Zone, "error", err)
 		}

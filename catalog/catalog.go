@@ -12,9 +12,8 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"flotilla/internal/abspath"
-	"flotilla/internal/assert"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 
@@ -49,14 +48,14 @@ type Catalog struct {
 // Open opens the catalog at path, whose directory must exist, and makes an empty one where there is none.
 // Errors: *InUseError, *FormatError, *CorruptionError, or what the file system said.
 func Open(path string, opts Options) (*Catalog, error) {
-	if err := abspath.Pin(&path); err != nil {
+	if err := fileutil.MakeAbs(&path); err != nil {
 		return nil, err
 	}
 	if opts.LockTimeout <= 0 {
 		opts.LockTimeout = defaultLockTimeout
 	}
 	if opts.FreeBytes == nil {
-		opts.FreeBytes = diskspace.Free
+		opts.FreeBytes = fileutil.FreeSpace
 	}
 	if err := createFile(path, currentFormat); err != nil {
 		return nil, fmt.Errorf("create catalog %s: %w", path, err)
@@ -219,7 +218,7 @@ func assertRises(was, now *View) {
 // checkSpace returns wire.ErrNoSpace if the disk may be too full to write u.
 func (c *Catalog) checkSpace(u update) error {
 	need := reserveBytes + copiesPerCommit*u.size(os.Getpagesize())
-	if _, err := diskspace.Check(c.opts.FreeBytes, filepath.Dir(c.path), need); err != nil {
+	if _, err := fileutil.CheckSpace(c.opts.FreeBytes, filepath.Dir(c.path), need); err != nil {
 		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	return nil
@@ -228,7 +227,7 @@ func (c *Catalog) checkSpace(u update) error {
 // foundNoRoom reports whether transaction id failed in a write for lack of room, before its meta page changed. Until then bbolt
 // touches only free pages, so the last commit is whole. A failed sync gives no such assurance.
 func (c *Catalog) foundNoRoom(id int, err error) bool {
-	if failed, ok := errors.AsType[*fs.PathError](err); !ok || failed.Op != "write" || !diskspace.Full(err) {
+	if failed, ok := errors.AsType[*fs.PathError](err); !ok || failed.Op != "write" || !fileutil.IsDiskFull(err) {
 		return false
 	}
 	last := id

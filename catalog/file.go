@@ -13,8 +13,8 @@ import (
 	"go.etcd.io/bbolt"
 	bbolterrors "go.etcd.io/bbolt/errors"
 
-	"flotilla/internal/assert"
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/logstore/boltfile"
 )
 
@@ -51,7 +51,7 @@ func createFile(path string, format uint64) error {
 			return err
 		}
 	}
-	return atomicfile.SyncDir(dir)
+	return fileutil.SyncDir(dir)
 }
 
 // removeLeftovers removes the temporary files of interrupted createFile calls. The caller holds path's lock.

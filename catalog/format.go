@@ -3,7 +3,7 @@ package catalog
 import (
 	"fmt"
 
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 

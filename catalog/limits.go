@@ -3,8 +3,8 @@ package catalog
 import (
 	"time"
 
-	"flotilla/internal/level"
-	"flotilla/internal/record"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/record"
 	"flotilla/raft/wire"
 )
 

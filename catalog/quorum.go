@@ -3,7 +3,7 @@ package catalog
 import (
 	"slices"
 
-	"flotilla/internal/voters"
+	"flotilla/internal/cluster/voters"
 	"flotilla/raft/wire"
 )
 
@@ -21,7 +21,7 @@ const (
 	Departed
 )
 
-// QuorumWithout reports whether g still has a quorum when node n is absent. Package internal/voters has the rule. If n is no voter,
+// QuorumWithout reports whether g still has a quorum when node n is absent. Package internal/cluster/voters has the rule. If n is no voter,
 // the answer is true.
 //
 // Commands are refused by this answer when they are applied, so it must be the same in every version for each group that a catalog can

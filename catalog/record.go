@@ -8,7 +8,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

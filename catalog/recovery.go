@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"flotilla/epoch"
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 

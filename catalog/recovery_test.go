@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 

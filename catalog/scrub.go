@@ -6,8 +6,8 @@ import (
 	"os"
 	"path/filepath"
 
-	"flotilla/internal/atomicfile"
-	"flotilla/internal/uncached"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/sys/pagecache"
 )
 
 // Scrub makes sure that the next start can read the file, and reports whether it had to mend it for that. A running node reads
@@ -15,7 +15,7 @@ import (
 // the disk, and may sleep without delaying changes.
 func (c *Catalog) Scrub(wait func(bytes int) error) (mended bool, err error) {
 	if mended, err = c.replaceIfDamaged(); err == nil && !mended {
-		mended, err = uncached.RefreshFile(c.path, maxFileBytes, func() func() {
+		mended, err = pagecache.RefreshFile(c.path, maxFileBytes, func() func() {
 			c.mu.Lock()
 			return c.mu.Unlock
 		}, wait)
@@ -65,7 +65,7 @@ func (c *Catalog) replaceFile() error {
 		_, _, err = readFile(fresh.mu.db)
 	}
 	if err == nil {
-		_, err = uncached.RefreshFile(path, maxFileBytes, nil, func(int) error { return nil })
+		_, err = pagecache.RefreshFile(path, maxFileBytes, nil, func(int) error { return nil })
 	}
 	if err == nil {
 		err = os.Rename(path, c.path)
@@ -75,7 +75,7 @@ func (c *Catalog) replaceFile() error {
 	}
 	_ = abandon(c.mu.file) // bbolt may have panicked in it, and nothing in it is needed
 	c.mu.db, c.mu.file, c.mu.stored = fresh.mu.db, fresh.mu.file, fresh.mu.stored
-	if err := atomicfile.SyncDir(filepath.Dir(c.path)); err != nil {
+	if err := fileutil.SyncDir(filepath.Dir(c.path)); err != nil {
 		c.mu.halted = fmt.Errorf("%w: %w", ErrFenced, err) // a power cut could bring back the old file, without later changes
 		return c.mu.halted
 	}

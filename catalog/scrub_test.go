@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/uncached/rottest"
+	"flotilla/internal/testutil/disktest"
 )
 
 const anAddress = "127.0.0.1:7402"
@@ -24,7 +24,7 @@ func mendsOnce(t *testing.T, c *Catalog) {
 }
 
 func TestScrubMendsTheDiskFromThePageCache(t *testing.T) {
-	disk := rottest.New(t)
+	disk := disktest.NewDisk(t)
 	c := open(t, filepath.Join(disk.Dir, "catalog.db"), Options{})
 	must(t, c.Bootstrap(someBirth()))
 	left := disk.Rot(anAddress)

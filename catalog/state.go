@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"flotilla/epoch"
-	"flotilla/internal/assert"
-	"flotilla/internal/record"
+	"flotilla/internal/format/record"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"reflect"
 	"slices"
 
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -101,7 +101,7 @@ func TestEveryCommandAndFieldNamesItsLevel(t *testing.T) {
 		case reflect.Struct:
 			for field := range record.Fields() {
 				if _, listed := level.OfField(record, field); !listed {
-					t.Errorf("the field %s.%s has no level in internal/level/table.go", record.Name(), field.Name)
+					t.Errorf("the field %s.%s has no level in internal/format/level/table.go", record.Name(), field.Name)
 				}
 				visit(field.Type)
 			}
@@ -115,7 +115,7 @@ func TestEveryCommandAndFieldNamesItsLevel(t *testing.T) {
 	for _, read := range readers {
 		command := reflect.TypeOf(read(wire.NewReader(nil), 0))
 		if _, listed := level.OfCommand(command.Name()); !listed {
-			t.Errorf("the command %s has no level in internal/level/table.go", command.Name())
+			t.Errorf("the command %s has no level in internal/format/level/table.go", command.Name())
 		}
 		visit(command)
 	}

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"strings"
 
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 )
 
 // A node registers and joins with marks at the end of its program version, as in "0.4+l4+born+c5". Older versions store and pass on

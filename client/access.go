@@ -5,7 +5,7 @@ import (
 	"crypto/x509"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 )
 
 // KeyspaceAccess says who may come into a keyspace besides the holders of the cluster's certificates.

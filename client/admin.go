@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 
@@ -55,8 +55,8 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	if !errors.Is(err, ErrUsage) {
 		return r.Text, err
 	}
-	for _, addr := range c.routes.Load().every {
-		attempt, cancel := context.WithTimeoutCause(ctx, tokenPatience, protocol.NoAnswer(tokenPatience))
+	for _, addr := range c.routes.Load().interval {
+		attempt, cancel := context.WithTimeoutCause(ctx, tokenTimeout, protocol.NoAnswer(tokenTimeout))
 		r, doubt, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, &protocol.Request{Kind: protocol.KindAdmin, Admin: ask})
 		cancel()
 		if refused == nil && r.Kind == protocol.ReplyAdmin {

@@ -13,7 +13,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/udpaddr"
+	"flotilla/internal/sys/dnscache"
 	"flotilla/raft/wire"
 )
 
@@ -24,7 +24,7 @@ type Client struct {
 	socket    net.PacketConn
 	transport *quic.Transport
 	// names remembers where the nodes' names have led.
-	names udpaddr.Book
+	names dnscache.Cache
 
 	// life ends when the client closes; tasks are the goroutines that Close joins.
 	life  context.Context
@@ -59,7 +59,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.names.Add(udpaddr.EntriesOf(ctx))
+	c.names.Add(dnscache.EntriesOf(ctx))
 	r, err := c.firstView(ctx, protocol.KindRoutes)
 	if err != nil {
 		_ = c.Close() // what failed first is what matters

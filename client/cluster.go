@@ -8,8 +8,7 @@ import (
 	"sync"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/bell"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 )
 
 // A client belongs to the cluster of the first node that it reaches. Certificates and addresses do not tell clusters apart,
@@ -35,7 +34,7 @@ func (c *Client) admit(addr, cluster string) error {
 	if c.cluster.CompareAndSwap(nil, cluster); cluster == c.clusterID() {
 		return nil
 	}
-	bell.Ring(c.strangers)
+	syncutil.Notify(c.strangers)
 	return fmt.Errorf("%w: the node at %s belongs to %s, this client to %s", ErrOtherCluster, addr, cluster, c.clusterID())
 }
 
@@ -52,7 +51,7 @@ func (c *Client) withConflict(err error) error {
 	if err == nil || errors.Is(err, ErrOtherCluster) {
 		return err
 	}
-	for _, addr := range c.routes.Load().every {
+	for _, addr := range c.routes.Load().interval {
 		if why := c.failureAt(addr); errors.Is(why, ErrOtherCluster) {
 			return fmt.Errorf("%w; %w", err, why)
 		}
@@ -72,7 +71,7 @@ func (c *Client) followRestores() {
 			c.cluster.Store(next.cluster)
 			c.adopt(newRoutes(next.routes, c.endpoints))
 		}
-		_ = pause.For(c.life, maxBackoff) // life is checked above
+		_ = syncutil.Sleep(c.life, maxBackoff) // life is checked above
 	}
 }
 
@@ -86,12 +85,12 @@ type sighting struct {
 // So a client never goes back to nodes that have outlived a restore.
 func (c *Client) successor() (next sighting) {
 	known := c.routes.Load()
-	if slices.ContainsFunc(known.every, func(addr string) bool { return c.peer(addr).connected() != nil }) {
+	if slices.ContainsFunc(known.interval, func(addr string) bool { return c.peer(addr).connected() != nil }) {
 		return sighting{}
 	}
-	seen := make([]sighting, len(known.every))
+	seen := make([]sighting, len(known.interval))
 	var asking sync.WaitGroup
-	for i, addr := range known.every {
+	for i, addr := range known.interval {
 		asking.Go(func() { seen[i] = c.sight(addr) })
 	}
 	asking.Wait()

@@ -9,7 +9,7 @@ import (
 	"sync"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 
@@ -46,9 +46,9 @@ func (c *Client) tryNewerNodes(ctx context.Context, old *peer, q *protocol.Reque
 	defer dials.Wait()
 	dialling, stop := context.WithCancel(ctx)
 	defer stop()
-	every, pending := c.routes.Load().every, 0
-	dialled := make(chan *peer, len(every))
-	for _, addr := range every {
+	interval, pending := c.routes.Load().interval, 0
+	dialled := make(chan *peer, len(interval))
+	for _, addr := range interval {
 		if p := c.peer(addr); p != nil && p != old {
 			pending++
 			dials.Go(func() {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -85,7 +85,7 @@ func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer 
 	return c.target(g)
 }
 
-// beginTransfer returns the context for moving a file. It ends with the client, or if heard is not called for exportPatience.
+// beginTransfer returns the context for moving a file. It ends with the client, or if heard is not called for exportTimeout.
 // Close waits until end is called.
 func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, heard, end func(), _ error) {
 	ended := make(chan struct{})
@@ -94,8 +94,8 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, heard, e
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	detach := context.AfterFunc(c.life, func() { cancel(ErrClosed) })
-	quiet := time.AfterFunc(exportPatience, func() { cancel(protocol.NoAnswer(exportPatience)) })
-	return ctx, func() { quiet.Reset(exportPatience) }, func() {
+	quiet := time.AfterFunc(exportTimeout, func() { cancel(protocol.NoAnswer(exportTimeout)) })
+	return ctx, func() { quiet.Reset(exportTimeout) }, func() {
 		quiet.Stop()
 		detach()
 		cancel(nil)

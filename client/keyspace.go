@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 

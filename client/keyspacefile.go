@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 
@@ -106,7 +106,7 @@ func (c *Client) moveFile(ctx context.Context, m *move) error {
 		if refusal != nil && refusal.Code == wire.CodeStorage {
 			diskFaults[at]++
 		}
-		if !m.begun && !m.isFinal(refusal) && diskFaults[at] < maxDiskFaults && time.Since(began) < exportPatience {
+		if !m.begun && !m.isFinal(refusal) && diskFaults[at] < maxDiskFaults && time.Since(began) < exportTimeout {
 			err = c.again(ctx, wire.MetadataGroup, &p, err)
 		}
 		if err != nil {

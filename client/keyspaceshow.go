@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 )
 
 // ShowKeyspace returns the figures of one keyspace with its history, and the status of its group. If there is none of that name, the

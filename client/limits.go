@@ -22,29 +22,29 @@ const (
 	shortestTry = 200 * time.Millisecond
 	// avoidFor is how long other nodes are preferred to one that could not help: several elections.
 	avoidFor = 5 * time.Second
-	// surveyPatience is how long the other endpoints are waited for when one knows no leader. Dead ones use all of it.
-	surveyPatience = time.Second
-	// tokenPatience is how long one node may take to make a join token when another one has refused.
-	tokenPatience = time.Second
+	// surveyTimeout is how long the other endpoints are waited for when one knows no leader. Dead ones use all of it.
+	surveyTimeout = time.Second
+	// tokenTimeout is how long one node may take to make a join token when another one has refused.
+	tokenTimeout = time.Second
 	// attemptTimeout bounds one try at one node, so that a request stuck there is tried elsewhere.
 	attemptTimeout = 5 * time.Second
 	// dialTimeout bounds a connection attempt: handshake and hello.
 	dialTimeout = 3 * time.Second
-	// firstPatience is how long Dial waits for one endpoint before it turns to the next; it doubles each time. The earlier dial
+	// firstTimeout is how long Dial waits for one endpoint before it turns to the next; it doubles each time. The earlier dial
 	// continues in the background. Most networks answer within this time.
-	firstPatience = 250 * time.Millisecond
+	firstTimeout = 250 * time.Millisecond
 	// writeTimeout bounds one write: a node that takes nothing for so long is as good as gone.
 	writeTimeout = 10 * time.Second
 	// slowAfter is how long a call waits before another node is asked for its group's leader: far longer than an answer takes, far
-	// shorter than an election. watchEvery is how often calls are checked.
-	slowAfter  = 300 * time.Millisecond
-	watchEvery = 100 * time.Millisecond
+	// shorter than an election. watchInterval is how often calls are checked.
+	slowAfter     = 300 * time.Millisecond
+	watchInterval = 100 * time.Millisecond
 	// idleTimeout closes a connection to a silent node; keepAlive keeps an idle one open. Pending calls react sooner, after slowAfter.
 	idleTimeout = 2 * time.Second
 	keepAlive   = 600 * time.Millisecond
 
-	// exportPatience is how long an export may receive nothing. Nodes send a sign of life every second, and an election is over by then.
-	exportPatience = 30 * time.Second
+	// exportTimeout is how long an export may receive nothing. Nodes send a sign of life every second, and an election is over by then.
+	exportTimeout = 30 * time.Second
 	// maxDiskFaults is how often one node may refuse a file because of its disk. The other nodes are tried in between.
 	maxDiskFaults = 3
 	// exportTries bounds the broken snapshots of one export. Each try starts from the beginning.
@@ -57,11 +57,11 @@ const (
 	firstRedial = 20 * time.Millisecond
 	maxRedial   = time.Second
 
-	// refreshEvery is the interval between routine refreshes of the routes. refreshGap to maxRefreshGap is the least pause between
+	// refreshInterval is the interval between routine refreshes of the routes. refreshGap to maxRefreshGap is the least pause between
 	// two refreshes: the routes of 10,000 groups take 100 KiB, and all clients ask while a group has no leader.
-	refreshEvery  = 15 * time.Second
-	refreshGap    = 50 * time.Millisecond
-	maxRefreshGap = time.Second
+	refreshInterval = 15 * time.Second
+	refreshGap      = 50 * time.Millisecond
+	maxRefreshGap   = time.Second
 	// farewell bounds closing the sessions when the client closes.
 	farewell = 300 * time.Millisecond
 )

@@ -12,7 +12,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/udpaddr"
+	"flotilla/internal/sys/dnscache"
 	"flotilla/raft/wire"
 )
 
@@ -258,7 +258,7 @@ func (c *Client) connect(ctx context.Context, addr string) (*link, error) {
 
 // race dials the addresses of HOST:PORT and keeps the first link.
 func (c *Client) race(ctx context.Context, addr string, dial func(context.Context, *net.UDPAddr) (*link, error)) (*link, error) {
-	return udpaddr.Dial(ctx, &c.names, c.socket.LocalAddr(), addr, dial, (*link).close)
+	return dnscache.Dial(ctx, &c.names, c.socket.LocalAddr(), addr, dial, (*link).close)
 }
 
 func (c *Client) connectTo(ctx context.Context, addr *net.UDPAddr) (*link, error) {

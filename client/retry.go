@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
-	"flotilla/internal/pause"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -37,7 +37,7 @@ func (p *backoff) wait(ctx context.Context, failed error) error {
 	p.refusal = asRefusal(failed)
 	d := p.next
 	p.next = min(2*d, maxBackoff)
-	return wrapEnd(ctx, pause.For(ctx, jitter(d)), failed)
+	return wrapEnd(ctx, syncutil.Sleep(ctx, jitter(d)), failed)
 }
 
 // endedBy reports whether err says only that ctx has ended.

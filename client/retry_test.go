@@ -13,9 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestEndOfPatience: an error tells the caller's own deadline in the caller's words, also when the last try ended by a
+// TestEndOfTimeout: an error tells the caller's own deadline in the caller's words, also when the last try ended by a
 // deadline of its own a moment before.
-func TestEndOfPatience(t *testing.T) {
+func TestEndOfTimeout(t *testing.T) {
 	mine := protocol.NoAnswer(300 * time.Millisecond)
 	ended, cancel := context.WithDeadlineCause(context.Background(), time.Unix(0, 0), mine)
 	defer cancel()

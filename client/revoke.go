@@ -8,7 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/revocation"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
 
@@ -18,7 +18,7 @@ func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) 
 	if cert.IsCA {
 		return badRevocation(protocol.OpRevoke, errors.New("it is an authority: use `flotilla keyspace distrust`, or replace the cluster's authority"))
 	}
-	return c.Revoke(ctx, revocation.Of(cert))
+	return c.Revoke(ctx, certauth.RevocationOf(cert))
 }
 
 // Revoke is RevokeCertificate for a serial, or for all certificates that a keyspace's name has got so far. Give r.Kind and r.Name.
@@ -37,7 +37,7 @@ func (c *Client) orderRevocation(ctx context.Context, op protocol.AdminOp, r cat
 	if err := r.Validate(); err != nil {
 		return badRevocation(op, err)
 	}
-	return c.order(ctx, protocol.Admin{Op: op, Text: base64.StdEncoding.EncodeToString(revocation.Encode(r))})
+	return c.order(ctx, protocol.Admin{Op: op, Text: base64.StdEncoding.EncodeToString(certauth.EncodeRevocations(r))})
 }
 
 func badRevocation(op protocol.AdminOp, why error) error {
@@ -48,7 +48,7 @@ func badRevocation(op protocol.AdminOp, why error) error {
 func (c *Client) Revocations(ctx context.Context) (list []catalog.Revocation, _ error) {
 	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: protocol.OpRevocations}})
 	if err == nil {
-		list, err = revocation.Decode(r.Value)
+		list, err = certauth.DecodeRevocations(r.Value)
 	}
 	if err != nil {
 		return nil, certain(protocol.OpRevocations.Action(), nil, err)

@@ -7,8 +7,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/bell"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -18,8 +17,8 @@ type routes struct {
 	shards  [wire.Shards]wire.GroupID
 	leaders map[wire.GroupID]wire.NodeID
 	addrs   map[wire.NodeID]string
-	// every holds all addresses: the endpoints first, then those learned.
-	every []string
+	// interval holds all addresses: the endpoints first, then those learned.
+	interval []string
 	// groups holds the groups that have shards, in order.
 	groups []wire.GroupID
 }
@@ -27,7 +26,7 @@ type routes struct {
 // newRoutes combines what a node said with the endpoints given.
 func newRoutes(t *protocol.Routes, endpoints []string) *routes {
 	r := &routes{
-		version: t.Version, shards: t.Shards, every: slices.Clone(endpoints),
+		version: t.Version, shards: t.Shards, interval: slices.Clone(endpoints),
 		leaders: make(map[wire.GroupID]wire.NodeID, len(t.Leaders)), addrs: make(map[wire.NodeID]string, len(t.Nodes)),
 	}
 	for _, l := range t.Leaders {
@@ -35,8 +34,8 @@ func newRoutes(t *protocol.Routes, endpoints []string) *routes {
 	}
 	for _, n := range t.Nodes {
 		r.addrs[n.Node] = n.Address
-		if !slices.Contains(r.every, n.Address) && len(r.every) < maxPeers {
-			r.every = append(r.every, n.Address)
+		if !slices.Contains(r.interval, n.Address) && len(r.interval) < maxPeers {
+			r.interval = append(r.interval, n.Address)
 		}
 	}
 	r.groups = slices.Compact(slices.Sorted(slices.Values(t.Shards[:])))
@@ -85,13 +84,13 @@ func (c *Client) leaderPeer(g wire.GroupID) *peer {
 // anyPeer returns the most promising peer, rotating among equally good ones. If all connected peers are avoided, it returns the one that failed
 // longest ago and has one more dialled. That one is not waited for, because it may be dead.
 func (c *Client) anyPeer() *peer {
-	every := c.routes.Load().every
+	interval := c.routes.Load().interval
 	start := c.cursor.Add(1)
 	now := time.Now()
 	var best, spare *peer
 	bestStanding, bestSince := standsPausing+1, now
-	for i := range uint64(len(every)) {
-		p := c.peer(every[(start+i)%uint64(len(every))])
+	for i := range uint64(len(interval)) {
+		p := c.peer(interval[(start+i)%uint64(len(interval))])
 		if p == nil {
 			continue
 		}
@@ -127,12 +126,12 @@ func (c *Client) peer(addr string) *peer {
 // forgetPeers drops unconnected addresses that are no longer in the routes. Otherwise a long-lived client would reach maxPeers
 // as nodes come and go.
 func (c *Client) forgetPeers() {
-	every := c.routes.Load().every
+	interval := c.routes.Load().interval
 	c.mu.Lock()
 	peers := maps.Clone(c.mu.peers)
 	c.mu.Unlock()
 	for addr, p := range peers {
-		if slices.Contains(every, addr) || !p.leave() {
+		if slices.Contains(interval, addr) || !p.leave() {
 			continue
 		}
 		c.mu.Lock()
@@ -150,25 +149,25 @@ func (p *peer) leave() bool {
 }
 
 // wantRoutes asks for fresh routes soon, without waiting.
-func (c *Client) wantRoutes() { bell.Ring(c.stale) }
+func (c *Client) wantRoutes() { syncutil.Notify(c.stale) }
 
 // keepRoutes refreshes the routes from time to time and when asked to.
 func (c *Client) keepRoutes() {
-	every := time.NewTicker(refreshEvery)
-	defer every.Stop()
+	interval := time.NewTicker(refreshInterval)
+	defer interval.Stop()
 	var gap time.Duration
 	for {
 		idle := time.Now()
 		select {
 		case <-c.life.Done():
 			return
-		case <-every.C:
+		case <-interval.C:
 		case <-c.stale:
 		}
 		gap = nextGap(gap, time.Since(idle))
 		_ = c.refresh(attemptTimeout) // the old routes stay; requests find their way by hints
 		c.forgetPeers()
-		if pause.For(c.life, gap) != nil {
+		if syncutil.Sleep(c.life, gap) != nil {
 			return
 		}
 	}
@@ -184,8 +183,8 @@ func nextGap(last, idle time.Duration) time.Duration {
 }
 
 // refresh asks one node for routes and adopts them.
-func (c *Client) refresh(patience time.Duration) error {
-	ctx, cancel := context.WithTimeout(c.life, patience)
+func (c *Client) refresh(timeout time.Duration) error {
+	ctx, cancel := context.WithTimeout(c.life, timeout)
 	defer cancel()
 	r, err := c.view(ctx, c.anyPeer(), protocol.KindRoutes)
 	if err == nil {

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"

@@ -10,7 +10,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"

@@ -5,7 +5,7 @@ import (
 	"strings"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 )
 
 // Settings returns the settings of the cluster by name, as Set takes them. It sees every change that was acknowledged before the call.

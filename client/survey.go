@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/udpaddr"
+	"flotilla/internal/sys/dnscache"
 )
 
 // Report is what one node says of itself, or why it said nothing.
@@ -22,7 +22,7 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 		return nil, err
 	}
 	c.anyCluster = true
-	c.names.Add(udpaddr.EntriesOf(ctx))
+	c.names.Add(dnscache.EntriesOf(ctx))
 	reports := make([]Report, len(cfg.Endpoints))
 	var asking sync.WaitGroup
 	for i, addr := range cfg.Endpoints {
@@ -37,7 +37,7 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 func (c *Client) surveyed(ctx context.Context, own *Status) Status {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	for _, addr := range c.routes.Load().every {
+	for _, addr := range c.routes.Load().interval {
 		p := c.peer(addr)
 		if cn := p.connected(); cn != nil && cn.node == own.Node && cn.version >= protocol.VersionSurvey {
 			if whole, err := c.statusAt(ctx, p, protocol.KindSurvey); err == nil {

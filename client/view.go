@@ -80,8 +80,8 @@ func led(view *protocol.Reply) bool {
 // firstView asks the endpoints until one gives a view. Refused certificates end it once all refuse.
 func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Reply, error) {
 	pause := newBackoff()
-	for patience := firstPatience; ; patience = min(2*patience, attemptTimeout) {
-		attempt, cancel := context.WithTimeoutCause(ctx, patience, protocol.NoAnswer(patience))
+	for timeout := firstTimeout; ; timeout = min(2*timeout, attemptTimeout) {
+		attempt, cancel := context.WithTimeoutCause(ctx, timeout, protocol.NoAnswer(timeout))
 		p := c.anyPeer()
 		r, err := c.view(attempt, p, kind)
 		cancel()
@@ -107,11 +107,11 @@ func (c *Client) bestView(ctx context.Context, kind protocol.Kind, view protocol
 	if led(&view) {
 		return view
 	}
-	patience := surveyPatience
+	timeout := surveyTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		patience = min(patience, time.Until(deadline)/4)
+		timeout = min(timeout, time.Until(deadline)/4)
 	}
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	var (
 		asking sync.WaitGroup

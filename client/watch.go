@@ -16,7 +16,7 @@ var errMoved = errors.New("no answer, and another node leads now")
 // calls wait, watch fetches routes from another node, and calls whose group has a new leader are retried there. Sessions make
 // the repetition safe. A leader that is only slow keeps its calls.
 func (c *Client) watch() {
-	ticker := time.NewTicker(watchEvery)
+	ticker := time.NewTicker(watchInterval)
 	defer ticker.Stop()
 	var (
 		next  time.Time
@@ -37,7 +37,7 @@ func (c *Client) watch() {
 		if now.Before(next) {
 			continue
 		}
-		pause = min(max(2*pause, watchEvery), maxBackoff)
+		pause = min(max(2*pause, watchInterval), maxBackoff)
 		next = now.Add(pause)
 		if c.refresh(slowAfter) != nil {
 			continue

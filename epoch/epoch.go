@@ -14,7 +14,7 @@ import (
 	"fmt"
 	"sync/atomic"
 
-	"flotilla/internal/highest"
+	"flotilla/internal/util/syncutil"
 )
 
 // Epoch is the fence token. It rises by exactly one for each acquisition of leadership of group 0.
@@ -93,8 +93,8 @@ func (h *Holder) Stamp() Stamp {
 // Apply moves the applied epoch to e; a lower or equal e changes nothing. Call it after the catalog's
 // transaction is durable.
 func (h *Holder) Apply(e Epoch) {
-	highest.Raise(&h.observed, uint64(e)) // first: observed is never below applied
-	highest.Raise(&h.applied, uint64(e))
+	syncutil.StoreMax(&h.observed, uint64(e)) // first: observed is never below applied
+	syncutil.StoreMax(&h.applied, uint64(e))
 }
 
 // Observe records an epoch heard from an authenticated peer and reports whether the observed epoch rose. It rises to at most
@@ -110,7 +110,7 @@ func (h *Holder) Observe(e Epoch) (rose bool, err error) {
 	if e-applied > MaxJump {
 		return false, fmt.Errorf("observe epoch %d over %d: %w", e, applied, ErrImplausible)
 	}
-	return highest.Raise(&h.observed, uint64(applied+min(e-applied, maxLead))), nil
+	return syncutil.StoreMax(&h.observed, uint64(applied+min(e-applied, maxLead))), nil
 }
 
 // Admit checks a frame's stamp: nil, *StaleError, or ErrImplausible. An admitted stamp is observed. One that

@@ -58,10 +58,10 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	part := filepath.Join(c.DataDir(victim), "recv", "*.part")
 	began = time.Now()
 	arrived := time.Duration(0)
-	patience := recovery * time.Duration(1+*stateMiB/100)
-	for deadline := time.Now().Add(patience); ; {
+	timeout := recovery * time.Duration(1+*stateMiB/100)
+	for deadline := time.Now().Add(timeout); ; {
 		if time.Now().After(deadline) {
-			t.Fatalf("no snapshot was installed in %v", patience)
+			t.Fatalf("no snapshot was installed in %v", timeout)
 		}
 		sender.add(c.rss(t, leader) - leaderRSS)
 		if staged, _ := filepath.Glob(part); len(staged) > 0 {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/client"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )

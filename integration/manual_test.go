@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // firstPages start their own cluster and need only Go and bash, so every run of the tests follows them.

@@ -15,8 +15,7 @@ import (
 	"sync"
 	"testing"
 
-	"flotilla/internal/gobuild"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // reader is the shell and the machines of somebody who follows one page. It has a directory and a block of loopback ports, to which
@@ -82,7 +81,7 @@ var (
 func (r *reader) localize(text string) string {
 	for _, m := range exampleProgram.FindAllStringSubmatch(text, -1) {
 		if !r.has("bin/" + m[1]) {
-			r.check(gobuild.BuildPackage("flotilla/examples/"+m[1], r.path("bin/"+m[1])))
+			r.check(testenv.BuildPackage("flotilla/examples/"+m[1], r.path("bin/"+m[1])))
 		}
 	}
 	pairs := []string{

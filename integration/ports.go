@@ -5,7 +5,7 @@ import (
 	"io"
 	"math/rand/v2"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/quictest"
 )
 

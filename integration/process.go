@@ -13,7 +13,7 @@ import (
 	"sync"
 	"syscall"
 
-	"flotilla/internal/gobuild"
+	"flotilla/internal/testutil/testenv"
 )
 
 // Process is one running server. Its methods are safe for concurrent use.
@@ -137,7 +137,7 @@ func Binary() (string, error) {
 		if binary.dir, binary.err = os.MkdirTemp("", "flotilla-bin-"); binary.err != nil {
 			return
 		}
-		binary.err = gobuild.Build(binary.dir, "crashpoints")
+		binary.err = testenv.BuildProgram(binary.dir, "crashpoints")
 	})
 	return filepath.Join(binary.dir, "flotilla"), binary.err
 }

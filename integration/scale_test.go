@@ -25,9 +25,9 @@ var (
 )
 
 const (
-	keyedGroups   = 6 // born with the cluster; keys are routed to them
-	creators      = 512
-	scalePatience = 5 * time.Minute
+	keyedGroups  = 6 // born with the cluster; keys are routed to them
+	creators     = 512
+	scaleTimeout = 5 * time.Minute
 )
 
 // fleet is a cluster of many groups.
@@ -131,7 +131,7 @@ func (f fleet) await(id int, wrong func(*client.Status) error) client.Status {
 				return s
 			}
 		}
-		if time.Since(began) > scalePatience {
+		if time.Since(began) > scaleTimeout {
 			f.t.Fatal(err)
 		}
 	}

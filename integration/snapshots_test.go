@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )

@@ -22,7 +22,7 @@ func buildWithNovelSetting(t *testing.T) string {
 	}
 	dir, replaced := t.TempDir(), map[string]string{}
 	for file, edits := range map[string]*strings.Replacer{
-		"../internal/level/table.go": strings.NewReplacer(`3: "DeleteRange",`, "", `15: "SetQuota",`, ""),
+		"../internal/format/level/table.go": strings.NewReplacer(`3: "DeleteRange",`, "", `15: "SetQuota",`, ""),
 		"../catalog/wishes.go": strings.NewReplacer(
 			"AuditWrites bool", "AuditWrites, Novel bool", "w.AuditWrites == o.AuditWrites", "w.AuditWrites == o.AuditWrites && w.Novel == o.Novel"),
 		"../catalog/steward/settings.go": strings.NewReplacer(

@@ -5,7 +5,7 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/multiraft"
 )
 

@@ -8,7 +8,7 @@ import (
 	"math"
 	"strings"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"container/list"
 	"slices"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 )
 
 // outcome is the kept result of one sequence; a zero status means that it has not been applied.

@@ -6,7 +6,7 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/wire"
 )

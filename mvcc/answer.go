@@ -6,7 +6,7 @@ import (
 	"math/bits"
 	"slices"
 
-	"flotilla/internal/bulk"
+	"flotilla/internal/util/byteio"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -106,7 +106,7 @@ func (d *draft) grow(size int) bool {
 	if !d.reserve(int64(size + min(size, maxLeaf))) {
 		return false
 	}
-	d.out = bulk.Append(make([]byte, 0, size), d.out)
+	d.out = byteio.AppendLarge(make([]byte, 0, size), d.out)
 	return true
 }
 

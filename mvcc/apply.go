@@ -4,8 +4,8 @@ import (
 	"cmp"
 
 	"flotilla"
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/ownfield"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/ownfield"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
@@ -58,7 +58,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	before := d.Revision
 	d.meter, d.progress = meter, &m.progress
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
-	d.overflow.base, d.overflow.least = d.data.Recent.Bytes, m.store.options.FlushBytes/leastSpillPart
+	d.overflow.base, d.overflow.least = d.data.Recent.Bytes, m.store.options.FlushBytes/minSpillPart
 	if large {
 		d.overflow.to = m.store
 	}

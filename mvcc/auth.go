@@ -8,7 +8,7 @@ import (
 	"slices"
 	"unicode/utf8"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )

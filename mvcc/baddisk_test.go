@@ -12,17 +12,16 @@ import (
 	"testing"
 
 	"flotilla"
-	"flotilla/internal/mending"
-	"flotilla/internal/testenv"
-	"flotilla/internal/treetest"
-	"flotilla/internal/uncached/rottest"
+	"flotilla/internal/replica/repairapi"
+	"flotilla/internal/testutil/disktest"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 )
 
 func ampleRoom(string) (int64, error) { return 1 << 40, nil }
 
 func TestOfflineVerifyReportsRotAndLeavesIt(t *testing.T) {
-	disk := rottest.New(t)
+	disk := disktest.NewDisk(t)
 	r := (&replica{t: t, dir: disk.Dir + "/keyspaces", options: mvcc.Options{FreeSpace: ampleRoom}}).open()
 	r.apply(put("a key that rots", 5000))
 	must(t, r.Flush())
@@ -75,7 +74,7 @@ func TestDeadSectorEndsWithASoundReplica(t *testing.T) {
 		t.Run(place, func(t *testing.T) {
 			place, cached := strings.CutPrefix(place, "cached ")
 			c := plainTrio(t, 2000)
-			r, l := c.replicas[0], treetest.Read(c.files[0])
+			r, l := c.replicas[0], disktest.ReadLayout(c.files[0])
 			at := map[string]int{"header": 4096, "leaf": l.Leaves[9].From, "branch": l.Branches[0].From}[place]
 			r.store.Abandon()
 			r.dir = withDeadBlock(t, r.dir, at/4096, cached)
@@ -92,13 +91,13 @@ func TestDeadSectorEndsWithASoundReplica(t *testing.T) {
 				must(t, err)
 			}
 			r.make(1)
-			if must(t, c.mend(mending.Mender.Patch)); r.index != 0 {
+			if must(t, c.mend(repairapi.FileRepairer.Patch)); r.index != 0 {
 				t.Fatal("the file with the dead sector is in use")
 			}
 			if place == "header" { // nothing leads to the nodes, so the replica has to borrow
 				must(t, r.Restore(c.least[1], bytes.NewReader(c.replicas[1].state())))
 			} else {
-				must(t, c.mend(mending.Mender.Stitch))
+				must(t, c.mend(repairapi.FileRepairer.Stitch))
 			}
 			if must(t, file.Verify()); !bytes.Equal(r.state(), c.want) {
 				t.Error("the new file has another state")

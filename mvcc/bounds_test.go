@@ -10,7 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )

@@ -1,7 +1,7 @@
 package mvcc
 
 import (
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/mvcc/mvccwire"
 )

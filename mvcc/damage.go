@@ -9,8 +9,8 @@ import (
 	"syscall"
 
 	"flotilla"
-	"flotilla/internal/diskspace"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/mvcc/internal/tree"
 )
 
@@ -45,7 +45,7 @@ func (m *Machine) classify(err error) error {
 	switch {
 	case err == nil || errors.As(err, new(*fileError)):
 		return err
-	case diskspace.Full(err) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE):
+	case fileutil.IsDiskFull(err) || errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE):
 		err, marks = fmt.Errorf("%w: %w", flotilla.ErrNoSpace, err), nil
 	case errors.Is(err, tree.ErrDamaged):
 		code, marks = flotilla.CodeQuarantined, append(marks, flotilla.ErrDamaged)

@@ -4,9 +4,9 @@ import (
 	"context"
 	"math/bits"
 
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/filesize"
-	"flotilla/internal/ownfield"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/ownfield"
+	"flotilla/internal/tenant/filesize"
 	"flotilla/mvcc/mvccwire"
 )
 

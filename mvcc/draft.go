@@ -50,7 +50,7 @@ func (d *draft) get(key []byte) []byte {
 // borrow is get without a place in the cache. The value is valid until the next borrow.
 func (d *draft) borrow(key []byte) []byte {
 	d.key = key
-	return d.data.Borrow(key)
+	return d.data.GetUncached(key)
 }
 
 // advance shows that Apply is still at work.

@@ -3,7 +3,7 @@ package mvcc
 import (
 	"os"
 
-	"flotilla/internal/prefixes"
+	"flotilla/internal/tenant/diagnose"
 )
 
 // Load returns the store's open files, the machines that Tick visits, and the bytes that wait for a flush.
@@ -58,11 +58,11 @@ func (s *Store) ReadBack() { s.pool.ReadBack = true }
 // Live returns the bytes of the file that are no garbage.
 func (m *Machine) Live() int64 { return m.view.Load().data.Stored.Live }
 
-func (m *Machine) LargestPrefixesWithin(steps int64, samples int) (prefixes.Listing, error) {
+func (m *Machine) LargestPrefixesWithin(steps int64, samples int) (diagnose.PrefixListing, error) {
 	return m.largestPrefixes(nil, steps, samples)
 }
 
-func (m *Machine) UsageOfAllKeys() (sum prefixes.Usage) {
+func (m *Machine) UsageOfAllKeys() (sum diagnose.PrefixUsage) {
 	_ = m.read(func(d *draft) error {
 		d.data.Scan([]byte{tableKeys}, []byte{tableKeys + 1}, func(key, value []byte) bool {
 			sum.Add(d.usageOf(key[1:], readVersion(value), maxCountSteps))

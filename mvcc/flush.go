@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"flotilla"
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/mvcc/internal/tree"
 )
 

@@ -7,9 +7,9 @@ package mvcc
 const (
 	// gatherShare is how many times Options.FlushBytes a machine gathers at most. It bounds the log that is applied again after a crash.
 	gatherShare = 6
-	// leastKeyBytes turns that bound into one on the number of keys in the layer, since a small change takes as long to apply as a
+	// minKeyBytes turns that bound into one on the number of keys in the layer, since a small change takes as long to apply as a
 	// larger one.
-	leastKeyBytes = 192
+	minKeyBytes = 192
 	// garbageShare is how many times larger than its garbage a flush should be.
 	garbageShare = 2
 )
@@ -25,7 +25,7 @@ func (m *Machine) flushBytes() int64 {
 // gathered reports whether the changes are enough for a flush.
 func (m *Machine) gathered() bool {
 	v, least := m.view.Load(), m.store.options.FlushBytes
-	return v.dirty() >= least && (v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*leastKeyBytes >= gatherShare*least)
+	return v.dirty() >= least && (v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*minKeyBytes >= gatherShare*least)
 }
 
 // learnFromFlush sets the size of the next flush from the last one, which wrote flushed bytes of changes and made garbage bytes of the

@@ -1,6 +1,6 @@
 package mvcc
 
-import "flotilla/internal/filesize"
+import "flotilla/internal/tenant/filesize"
 
 const (
 	// maxKeyCopies is how often the tables beside the records may have a key: as the latest version and under its lease, each in a

@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/filesize"
+	"flotilla/internal/tenant/filesize"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )

@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 
 	"flotilla"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc/internal/tree"
 )
 

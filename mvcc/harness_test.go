@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )

@@ -5,7 +5,7 @@ import (
 	"slices"
 
 	"flotilla"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/mvcc/internal/tree"
 )
 
@@ -32,9 +32,9 @@ type overflow struct {
 // stageStep is how far the changes of a batch may grow between two calls of Meter.Stage. The first step is not worth a call.
 const stageStep = 64 << 10
 
-// leastSpillPart is the fraction of Options.FlushBytes that a batch keeps in memory however little there is. It is small because
+// minSpillPart is the fraction of Options.FlushBytes that a batch keeps in memory however little there is. It is small because
 // hundreds of keyspaces may apply at once.
-const leastSpillPart = 8
+const minSpillPart = 8
 
 // stage tells the meter of a change of about that many bytes, before it is made.
 func (d *draft) stage(bytes int) {
@@ -76,7 +76,7 @@ func (m *Machine) commitLarge(d *draft) {
 	m.plan.largeNeeds = 0
 	if d.data.Err != nil {
 		reached := m.fileBytes()
-		if d.data.Stored.File.Revert(); diskspace.Full(d.data.Err) {
+		if d.data.Stored.File.Revert(); fileutil.IsDiskFull(d.data.Err) {
 			m.plan.largeNeeds = reached - m.fileBytes() + d.overflow.last
 		}
 		return

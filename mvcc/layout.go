@@ -6,7 +6,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/state"
 )
 

@@ -3,7 +3,7 @@ package mvcc
 import (
 	"math"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"flotilla"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )

@@ -6,7 +6,7 @@ import (
 	"math"
 	"syscall"
 
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/mvcc/state"
 )
@@ -22,7 +22,7 @@ func (m *Machine) load() error {
 	if err := removeFile(m.newPath()); err != nil {
 		return err
 	}
-	if mended, err := s.pool.MendHeaders(m.path()); mended || err != nil {
+	if mended, err := s.pool.RepairHeaders(m.path()); mended || err != nil {
 		s.options.Logger.Warn("a header of a keyspace's file has flipped bits, and is written again", "group", m.group, "error", err)
 	}
 	doubt := s.doubt(m.group)

@@ -8,7 +8,7 @@ import (
 	"sync/atomic"
 
 	"flotilla"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/raft/multiraft"
 )

@@ -10,16 +10,16 @@ import (
 	"slices"
 
 	"flotilla"
-	"flotilla/internal/guard"
-	"flotilla/internal/mending"
-	records "flotilla/internal/record"
+	records "flotilla/internal/format/record"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/replica/repairapi"
 )
 
 // pieceCodec encodes questions and pieces.
 var pieceCodec = records.Codec{SkipUnknown: true}
 
 // Mender returns what the node's repair needs to mend the files of this Store, and to help its peers with theirs.
-func (s *Store) Mender() mending.Mender { return storeMender{s} }
+func (s *Store) Mender() repairapi.FileRepairer { return storeMender{s} }
 
 type storeMender struct{ *Store }
 
@@ -33,7 +33,7 @@ func (s storeMender) holdings(g flotilla.GroupID, since flotilla.Index, mode int
 	return h
 }
 
-// Testify implements mending.Mender. It reads the files and not the machine, so damage that it meets takes no replica out of service.
+// Testify implements repairapi.FileRepairer. It reads the files and not the machine, so damage that it meets takes no replica out of service.
 func (s storeMender) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
 	if s.options.Guard.LeftClosed(g) {
 		return nil, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: g, Cause: guard.ErrLeftClosed}
@@ -69,10 +69,10 @@ func peerWitness(ask func([]byte) ([]byte, error)) witness {
 }
 
 // try calls way for each commit from which the replica could start, until it succeeds.
-func (s storeMender) try(job mending.Job, mode int, way func(*Machine, *mender) error) error {
+func (s storeMender) try(job repairapi.Job, mode int, way func(*Machine, *mender) error) error {
 	machine := s.Lookup(job.Group)
 	if machine == nil {
-		return mending.ErrNoRemains
+		return repairapi.ErrNoRemains
 	}
 	h := s.holdings(job.Group, job.Since, mode)
 	defer h.close()
@@ -88,18 +88,18 @@ func (s storeMender) try(job mending.Job, mode int, way func(*Machine, *mender) 
 		}
 		if err := way(machine, m); err == nil {
 			return nil
-		} else if err != mending.ErrNoRemains {
+		} else if err != repairapi.ErrNoRemains {
 			failures = errors.Join(failures, fmt.Errorf("%s at entry %d: %w", base.path, base.applied, err))
 		}
 	}
-	return cmp.Or(failures, mending.ErrNoRemains)
+	return cmp.Or(failures, repairapi.ErrNoRemains)
 }
 
-// Patch implements mending.Mender.
-func (s storeMender) Patch(job mending.Job) error {
+// Patch implements repairapi.FileRepairer.
+func (s storeMender) Patch(job repairapi.Job) error {
 	return s.try(job, os.O_RDWR, func(machine *Machine, m *mender) error {
 		if !m.base.newest || s.isIncoherent(job.Group) {
-			return mending.ErrNoRemains
+			return repairapi.ErrNoRemains
 		}
 		mended, left, err := m.patch(s.pool.Sync)
 		if err != nil {
@@ -107,7 +107,7 @@ func (s storeMender) Patch(job mending.Job) error {
 		} else if left > 0 {
 			return errors.Join(fmt.Errorf("%d nodes are mended, and %d are not", mended, left), m.base.Unread)
 		}
-		if _, err := s.pool.MendHeaders(m.base.path); err != nil {
+		if _, err := s.pool.RepairHeaders(m.base.path); err != nil {
 			return err
 		}
 		if v, note, err := s.pool.Load(m.base.path); err != nil || !bytes.Equal(note, m.base.Note) {
@@ -144,8 +144,8 @@ func (m *Machine) yieldTo(path string) error {
 	return nil
 }
 
-// Stitch implements mending.Mender. It goes through the state once without writing, because an attempt in vain is repeated.
-func (s storeMender) Stitch(job mending.Job) error {
+// Stitch implements repairapi.FileRepairer. It goes through the state once without writing, because an attempt in vain is repeated.
+func (s storeMender) Stitch(job repairapi.Job) error {
 	return s.try(job, os.O_RDONLY, func(machine *Machine, m *mender) error {
 		index := max(m.base.Live-m.base.size(), 0) // a restore has it twice for a while
 		if err := s.checkRoom(m.base.Live + index); err != nil {

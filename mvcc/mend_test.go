@@ -14,8 +14,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/mending"
-	"flotilla/internal/treetest"
+	"flotilla/internal/replica/repairapi"
+	"flotilla/internal/testutil/disktest"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -87,11 +87,11 @@ func (c *trio) adopt(i int, r *replica) {
 }
 
 // harm replaces each file by a changed copy, and has the scrub look at it. It reports whether each entry is intact somewhere.
-func (c *trio) harm(change func(i int, file []byte, l *treetest.Layout)) (whole bool) {
-	census := treetest.Census{}
+func (c *trio) harm(change func(i int, file []byte, l *disktest.Layout)) (whole bool) {
+	census := disktest.Census{}
 	for i, r := range c.replicas {
 		file := bytes.Clone(c.files[i])
-		change(i, file, treetest.Read(file))
+		change(i, file, disktest.ReadLayout(file))
 		census.Add(c.files[i], file)
 		must(c.t, os.WriteFile(r.path(), file, 0o600))
 		r.crash()
@@ -104,11 +104,11 @@ func (c *trio) harm(change func(i int, file []byte, l *treetest.Layout)) (whole 
 
 // mend has each replica try ways, and apply the rest of the log if one works. It returns nil if any replica is whole then, because
 // the others can borrow from that one.
-func (c *trio) mend(ways ...func(mending.Mender, mending.Job) error) (failures error) {
+func (c *trio) mend(ways ...func(repairapi.FileRepairer, repairapi.Job) error) (failures error) {
 	whole := false
 	for i := range 2 * len(c.replicas) {
 		r := c.replicas[i%3]
-		job := mending.Job{Group: 1, Least: c.least[i%3], Wait: func(int) error { return nil }}
+		job := repairapi.Job{Group: 1, Least: c.least[i%3], Wait: func(int) error { return nil }}
 		for _, peer := range []*replica{c.replicas[(i+1)%3], c.replicas[(i+2)%3]} {
 			job.Peers = append(job.Peers, func(q []byte) ([]byte, error) { return peer.store.Mender().Testify(1, 0, q) })
 		}
@@ -141,15 +141,15 @@ func TestReplicasMendEachOther(t *testing.T) {
 		t.Run(fmt.Sprint("bits ", seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
 			c := newTrio(t, random, int(seed%2)*100)
-			whole := c.harm(func(_ int, file []byte, l *treetest.Layout) { copy(file, l.Flip(file, random)) })
-			if err := c.mend(mending.Mender.Patch, mending.Mender.Stitch); err != nil && whole {
+			whole := c.harm(func(_ int, file []byte, l *disktest.Layout) { copy(file, l.Flip(file, random)) })
+			if err := c.mend(repairapi.FileRepairer.Patch, repairapi.FileRepairer.Stitch); err != nil && whole {
 				t.Error(err)
 			}
 		})
 		t.Run(fmt.Sprint("sectors ", seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 2))
 			c := newTrio(t, random, int(seed%2)*100)
-			whole := c.harm(func(_ int, file []byte, l *treetest.Layout) {
+			whole := c.harm(func(_ int, file []byte, l *disktest.Layout) {
 				nodes := slices.Concat(l.Leaves, l.Branches)
 				for range 1 + random.IntN(3) {
 					in := nodes[random.IntN(len(nodes))]
@@ -159,7 +159,7 @@ func TestReplicasMendEachOther(t *testing.T) {
 					}
 				}
 			})
-			if err := c.mend(mending.Mender.Patch, mending.Mender.Stitch); err == nil {
+			if err := c.mend(repairapi.FileRepairer.Patch, repairapi.FileRepairer.Stitch); err == nil {
 				back++
 			} else {
 				t.Logf("each entry is intact somewhere: %v; %v", whole, err)
@@ -176,8 +176,8 @@ func TestOneLeafIsHitEverywhereAndMendedWithoutRoom(t *testing.T) {
 	for _, r := range c.replicas {
 		r.options.FreeSpace = func(string) (int64, error) { return 0, nil }
 	}
-	c.harm(func(i int, file []byte, l *treetest.Layout) { clear(l.Leaves[3].Of(file)[1024*i:][:512]) })
-	must(t, c.mend(mending.Mender.Patch))
+	c.harm(func(i int, file []byte, l *disktest.Layout) { clear(l.Leaves[3].Of(file)[1024*i:][:512]) })
+	must(t, c.mend(repairapi.FileRepairer.Patch))
 	for i, r := range c.replicas {
 		if got, _ := os.ReadFile(r.path()); !bytes.Equal(got, c.files[i]) {
 			t.Errorf("file %d is not what it was", i)
@@ -188,41 +188,41 @@ func TestOneLeafIsHitEverywhereAndMendedWithoutRoom(t *testing.T) {
 // Two files have the same record wiped. The third has it in a damaged leaf, under a branch that its checksum cannot correct.
 func TestRecordIsFoundBelowADamagedBranch(t *testing.T) {
 	c := plainTrio(t, 200)
-	c.harm(func(i int, file []byte, l *treetest.Layout) {
+	c.harm(func(i int, file []byte, l *disktest.Layout) {
 		if clear(l.Leaves[3].Of(file)[500+i/2*1000:][:20]); i == 2 {
 			clear(file[l.Branches[0].To-20 : l.Branches[0].To])
 		}
 	})
-	must(t, c.mend(mending.Mender.Patch))
+	must(t, c.mend(repairapi.FileRepairer.Patch))
 }
 
 func TestBranchWithManyFlippedBitsIsPatched(t *testing.T) {
 	c := plainTrio(t, 200)
-	c.harm(func(_ int, file []byte, l *treetest.Layout) {
+	c.harm(func(_ int, file []byte, l *disktest.Layout) {
 		for i := range 6 {
 			file[l.Branches[0].To-1-39*i] ^= 4
 		}
 	})
-	must(t, c.mend(mending.Mender.Patch))
+	must(t, c.mend(repairapi.FileRepairer.Patch))
 }
 
 func TestTwoDamagedCopiesOfARecordMakeOne(t *testing.T) {
 	c := plainTrio(t, 5000)
-	c.harm(func(i int, file []byte, l *treetest.Layout) {
+	c.harm(func(i int, file []byte, l *disktest.Layout) {
 		if l.Leaves[9].Of(file)[500+i] ^= 0xff; i == 2 {
 			clear(file)
 		}
 	})
-	must(t, c.mend(mending.Mender.Patch))
+	must(t, c.mend(repairapi.FileRepairer.Patch))
 }
 
 func TestStateIsStitchedIfNoFileCanBePatched(t *testing.T) {
 	for seed := range *mendRounds {
 		c := newTrio(t, rand.New(rand.NewPCG(seed, 3)), 0)
-		c.harm(func(i int, file []byte, l *treetest.Layout) {
-			clear([]treetest.Span{l.Branches[0], l.Leaves[len(l.Leaves)-1], l.Leaves[len(l.Leaves)/2]}[i].Of(file))
+		c.harm(func(i int, file []byte, l *disktest.Layout) {
+			clear([]disktest.Span{l.Branches[0], l.Leaves[len(l.Leaves)-1], l.Leaves[len(l.Leaves)/2]}[i].Of(file))
 		})
-		if err := c.mend(mending.Mender.Stitch); err != nil || c.replicas[0].index == 0 {
+		if err := c.mend(repairapi.FileRepairer.Stitch); err != nil || c.replicas[0].index == 0 {
 			t.Errorf("seed %d: the replica without a root is at %d: %v", seed, c.replicas[0].index, err)
 		}
 	}
@@ -231,7 +231,7 @@ func TestStateIsStitchedIfNoFileCanBePatched(t *testing.T) {
 // Replicas that stitch at the same time ask each other from within their restores. If that blocks, this test never ends.
 func TestReplicaTestifiesWhileItStitches(t *testing.T) {
 	c := plainTrio(t, 5000)
-	c.harm(func(i int, file []byte, l *treetest.Layout) { clear(l.Leaves[90+i].Of(file)) })
+	c.harm(func(i int, file []byte, l *disktest.Layout) { clear(l.Leaves[90+i].Of(file)) })
 	own, peer := c.replicas[0].store.Mender(), c.replicas[1].store.Mender()
 	ask := func(q []byte) ([]byte, error) {
 		if _, err := own.Testify(1, 0, q); err != nil {
@@ -239,17 +239,17 @@ func TestReplicaTestifiesWhileItStitches(t *testing.T) {
 		}
 		return peer.Testify(1, 0, q)
 	}
-	must(t, own.Stitch(mending.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){ask}}))
+	must(t, own.Stitch(repairapi.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){ask}}))
 }
 
 func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
 	c := plainTrio(t, 5000)
-	c.harm(func(i int, file []byte, _ *treetest.Layout) {
+	c.harm(func(i int, file []byte, _ *disktest.Layout) {
 		for _, key := range []string{"k50", fmt.Sprint("k2", i)} {
 			file[bytes.LastIndex(file, []byte("\x0a\x03"+key))+100] ^= 1
 		}
 	})
-	if c.mend(mending.Mender.Stitch) == nil {
+	if c.mend(repairapi.FileRepairer.Stitch) == nil {
 		t.Fatal("a replica serves without a record")
 	}
 	path := func(i int) string { return c.replicas[i].path() + ".damaged" }
@@ -275,8 +275,8 @@ func TestFileOfAnEarlierReplicaIsNotUsed(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.apply(put("k", 1))
 	must(t, errors.Join(r.Flush(), r.SetAside()))
-	job := mending.Job{Group: 1, Since: 2, Wait: func(int) error { return nil }}
-	if err := r.make(1).store.Mender().Patch(job); err != mending.ErrNoRemains {
+	job := repairapi.Job{Group: 1, Since: 2, Wait: func(int) error { return nil }}
+	if err := r.make(1).store.Mender().Patch(job); err != repairapi.ErrNoRemains {
 		t.Errorf("a state that may have been outvoted: %v", err)
 	}
 	job.Since = 1
@@ -318,7 +318,7 @@ func FuzzTestify(f *testing.F) {
 	asker := start(f, mvcc.Options{})
 	file, err := os.ReadFile(r.path() + ".damaged")
 	must(f, errors.Join(err, os.WriteFile(asker.path()+".damaged", file[:8192], 0o600)))
-	must(f, asker.store.Mender().Stitch(mending.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){
+	must(f, asker.store.Mender().Stitch(repairapi.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){
 		func(q []byte) ([]byte, error) {
 			f.Add(q)
 			return r.store.Mender().Testify(1, 0, q)

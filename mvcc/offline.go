@@ -72,7 +72,7 @@ func Files(dir string, cluster wire.ClusterID) ([]File, error) {
 // look calls use with the file's state. If the file is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.
 func (f File) look(use func(*draft) error) (err error) {
 	defer func() { err = offlineError(err) }()
-	stored, note, err := tree.Look(f.Path)
+	stored, note, err := tree.Inspect(f.Path)
 	if err != nil {
 		return err
 	}

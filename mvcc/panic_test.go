@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"flotilla"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc"
 )
 

@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"flotilla/internal/prefixes"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/mvcc/internal/tree"
 )
 
@@ -23,18 +23,18 @@ const (
 // and otherwise estimates from a sample of the records. The errors are those of QueryMetered.
 //
 // It is exported for package server/keyspaces.
-func (m *Machine) LargestPrefixes(meter Meter) (prefixes.Listing, error) {
+func (m *Machine) LargestPrefixes(meter Meter) (diagnose.PrefixListing, error) {
 	return m.largestPrefixes(meter, maxCountSteps, prefixSamples)
 }
 
-func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (l prefixes.Listing, err error) {
+func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (l diagnose.PrefixListing, err error) {
 	err = m.read(func(d *draft) error {
 		d.meter, d.isQuery = meter, true
-		l = prefixes.Listing{Revision: d.Revision, TotalBytes: d.written - d.reclaimed}
+		l = diagnose.PrefixListing{Revision: d.Revision, TotalBytes: d.written - d.reclaimed}
 		if err := d.require(min(prefixMemory, l.TotalBytes)); err != nil {
 			return err
 		}
-		if f := prefixes.NewFinder(l.TotalBytes); l.TotalBytes == 0 || d.keys <= steps && d.countPrefixes(f, steps) {
+		if f := diagnose.NewPrefixFinder(l.TotalBytes); l.TotalBytes == 0 || d.keys <= steps && d.countPrefixes(f, steps) {
 			l.Rows = f.Rows()
 		} else {
 			l.Rows, l.Estimated = d.estimatePrefixes(samples), true
@@ -49,7 +49,7 @@ func (m *Machine) largestPrefixes(meter Meter, steps int64, samples int) (l pref
 }
 
 // countPrefixes adds every key to f, and reports whether that took no more than so many steps.
-func (d *draft) countPrefixes(f *prefixes.Finder, steps int64) bool {
+func (d *draft) countPrefixes(f *diagnose.PrefixFinder, steps int64) bool {
 	keys := tree.Reader{Map: d.data.Map, Once: true}
 	keys.Scan([]byte{tableKeys}, []byte{tableKeys + 1}, func(key, value []byte) bool {
 		d.stepOver(len(key))
@@ -65,13 +65,13 @@ func (d *draft) countPrefixes(f *prefixes.Finder, steps int64) bool {
 
 // usageOf returns what a key adds to the size, by the rules of draft.index and draft.compact: a deletion counts until it is
 // compacted, and a replaced version until the change that has replaced it is. It gives up once d.work exceeds steps.
-func (d *draft) usageOf(key []byte, latest version, steps int64) prefixes.Usage {
+func (d *draft) usageOf(key []byte, latest version, steps int64) diagnose.PrefixUsage {
 	u := latest.liveUsage()
 	if latest.revision <= d.Compacted || d.obsolete == d.reclaimed {
 		return u
 	}
 	if !latest.exists() {
-		u.Add(prefixes.Usage{Versions: 1, HistoryBytes: latest.size + recordOverhead})
+		u.Add(diagnose.PrefixUsage{Versions: 1, HistoryBytes: latest.size + recordOverhead})
 	}
 	d.work += seekSteps
 	d.key, d.value = historyKey(d.key[:0], key, latest.position), historyKey(d.value[:0], key, position{})
@@ -80,18 +80,18 @@ func (d *draft) usageOf(key []byte, latest version, steps int64) prefixes.Usage 
 		d.work++
 		v := readVersion(value)
 		if v.exists() || v.revision > d.Compacted {
-			u.Add(prefixes.Usage{Versions: 1, HistoryBytes: v.size + recordOverhead})
+			u.Add(diagnose.PrefixUsage{Versions: 1, HistoryBytes: v.size + recordOverhead})
 		}
 		return v.revision > d.Compacted && d.work <= steps
 	})
 	return u
 }
 
-func (v version) liveUsage() prefixes.Usage {
+func (v version) liveUsage() diagnose.PrefixUsage {
 	if !v.exists() {
-		return prefixes.Usage{}
+		return diagnose.PrefixUsage{}
 	}
-	return prefixes.Usage{Keys: 1, LiveBytes: v.size + recordOverhead}
+	return diagnose.PrefixUsage{Keys: 1, LiveBytes: v.size + recordOverhead}
 }
 
 // sampledRecord stands for count records of so many bytes together.
@@ -110,7 +110,7 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 		latest := readVersion(d.borrow(latestKey(d.key[:0], key)))
 		if r.revision > d.Compacted || !r.deleted && d.versionAt(key, latest, d.Compacted).position == r.position {
 			sample = append(sample, sampledRecord{
-				key: bytes.Clone(key[:min(len(key), prefixes.MaxLength)]), live: !r.deleted && latest.position == r.position,
+				key: bytes.Clone(key[:min(len(key), diagnose.MaxLength)]), live: !r.deleted && latest.position == r.position,
 				count: weight, bytes: weight * float64(len(r.pair)+recordOverhead),
 			})
 		}
@@ -120,22 +120,22 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 }
 
 // estimatePrefixes scales a sample so that its live data and its history add up to the totals, which are known exactly.
-func (d *draft) estimatePrefixes(samples int) []prefixes.Row {
+func (d *draft) estimatePrefixes(samples int) []diagnose.PrefixRow {
 	sample, sampled := d.sampleRecords(samples), map[bool]float64{}
 	for _, s := range sample {
 		sampled[s.live] += s.bytes
 	}
 	known := map[bool]int64{true: d.written - d.obsolete, false: d.obsolete - d.reclaimed}
-	f := prefixes.NewFinder(d.written - d.reclaimed)
+	f := diagnose.NewPrefixFinder(d.written - d.reclaimed)
 	var carried float64 // rounding each count by itself would add up to a bias
 	for _, s := range sample {
 		scale := float64(known[s.live]) / sampled[s.live]
 		var count float64
 		count, carried = math.Modf(carried + s.count*scale)
 		if size := int64(s.bytes * scale); s.live {
-			f.Add(s.key, prefixes.Usage{Keys: int64(count), LiveBytes: size})
+			f.Add(s.key, diagnose.PrefixUsage{Keys: int64(count), LiveBytes: size})
 		} else {
-			f.Add(s.key, prefixes.Usage{Versions: int64(count), HistoryBytes: size})
+			f.Add(s.key, diagnose.PrefixUsage{Versions: int64(count), HistoryBytes: size})
 		}
 	}
 	rows := f.Rows()
@@ -147,5 +147,5 @@ func (d *draft) estimatePrefixes(samples int) []prefixes.Row {
 		}
 	}
 	// In a thin sample, one small key may have stood for many others.
-	return slices.DeleteFunc(rows, func(r prefixes.Row) bool { return r.Bytes()*100 < d.written-d.reclaimed })
+	return slices.DeleteFunc(rows, func(r diagnose.PrefixRow) bool { return r.Bytes()*100 < d.written-d.reclaimed })
 }

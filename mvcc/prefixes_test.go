@@ -11,7 +11,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/prefixes"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/mvcc"
 )
 
@@ -64,10 +64,10 @@ func TestAnEstimateOfThePrefixesIsCloseToTheCount(t *testing.T) {
 	}
 	near := func(a, b int64) bool { return math.Abs(float64(a-b)) < 0.03*float64(exact.TotalBytes) }
 	for _, want := range exact.Rows {
-		if !slices.ContainsFunc(estimate.Rows, func(got prefixes.Row) bool {
+		if !slices.ContainsFunc(estimate.Rows, func(got diagnose.PrefixRow) bool {
 			return string(got.Prefix) == string(want.Prefix) && near(got.LiveBytes, want.LiveBytes) && near(got.HistoryBytes, want.HistoryBytes)
 		}) {
-			t.Errorf("%s has %+v, but the estimate is %+v", want.Prefix, want.Usage, estimate.Rows)
+			t.Errorf("%s has %+v, but the estimate is %+v", want.Prefix, want.PrefixUsage, estimate.Rows)
 		}
 	}
 	if _, err := r.LargestPrefixes(endingMeter{}); !errors.Is(err, context.Canceled) {
@@ -94,7 +94,7 @@ func BenchmarkLargestPrefixes(b *testing.B) {
 			}
 			exact, err := r.LargestPrefixesWithin(math.MaxInt64, 0)
 			must(b, err)
-			var got prefixes.Listing
+			var got diagnose.PrefixListing
 			for b.Loop() {
 				got, err = r.LargestPrefixes(nil)
 				must(b, err)

@@ -3,7 +3,7 @@ package mvcc
 import (
 	"cmp"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -38,7 +38,7 @@ const busyBytes = 512 << 10
 // replaced returns the version of key that a put replaces. If the cache is full, only a busy keyspace keeps the tree's leaf there,
 // because the leaves of many quiet keyspaces would push the branches out.
 func (d *draft) replaced(key []byte) version {
-	if d.data.Recent.Bytes >= busyBytes || d.data.Stored.File.CacheHasRoom() {
+	if d.data.Recent.Bytes >= busyBytes || d.data.Stored.File.CacheHasSpace() {
 		return d.latest(key)
 	}
 	return readVersion(d.borrow(latestKey(d.key[:0], key)))

@@ -5,7 +5,7 @@ import (
 	"math"
 	"slices"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -79,7 +79,7 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 // be pushed out themselves before anybody reads them again. So longRange answers it, which does not cache them.
 func (d *draft) floodsCache(r *rangeRequest, s *survey) bool {
 	return d.isQuery && r.revision > 0 && s.more(r) && s.count > maxSurveyed && !r.keysOnly && !r.sorts() &&
-		!d.data.Stored.File.CacheHasRoom()
+		!d.data.Stored.File.CacheHasSpace()
 }
 
 func (d *draft) endRange(more bool, count int64) {

@@ -115,7 +115,7 @@ func (h *holdings) answer(q question) (pieces []piece) {
 
 func (r *remains) glean(q question) (p piece) {
 	left := int(min(q.Glean, maxPiece))
-	r.Glean(q.From, q.To, func(key, value []byte) bool {
+	r.ScanUnverified(q.From, q.To, func(key, value []byte) bool {
 		p.Entries = append(p.Entries, pieceEntry{Key: bytes.Clone(key), Value: bytes.Clone(value)})
 		left -= len(key) + len(value)
 		return left > 0

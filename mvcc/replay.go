@@ -3,7 +3,7 @@ package mvcc
 import (
 	"fmt"
 
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )

@@ -13,7 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"

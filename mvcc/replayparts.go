@@ -1,7 +1,7 @@
 package mvcc
 
 import (
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )

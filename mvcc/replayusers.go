@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )

@@ -3,7 +3,7 @@ package mvcc
 import (
 	"fmt"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/ownfield"
+	"flotilla/internal/format/ownfield"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"syscall"
 
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )

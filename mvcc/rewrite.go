@@ -3,7 +3,7 @@ package mvcc
 import (
 	"bytes"
 
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/mvcc/internal/tree"
 )
 

@@ -5,8 +5,8 @@ import (
 	"cmp"
 	"slices"
 
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/ownfield"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/ownfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 )

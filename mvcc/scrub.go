@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"flotilla"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc/internal/tree"
 )
 
@@ -98,6 +98,6 @@ func (m *Machine) closeIdle() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.active {
-		m.view.Load().data.Stored.File.Rest()
+		m.view.Load().data.Stored.File.CloseIfIdle()
 	}
 }

@@ -3,12 +3,12 @@ package mvcc_test
 import (
 	"testing"
 
-	"flotilla/internal/uncached/rottest"
+	"flotilla/internal/testutil/disktest"
 	"flotilla/mvcc"
 )
 
 func TestScrubMendsRotBelowThePageCache(t *testing.T) {
-	disk := rottest.New(t)
+	disk := disktest.NewDisk(t)
 	r := (&replica{t: t, dir: disk.Dir + "/keyspaces", options: mvcc.Options{FreeSpace: func(string) (int64, error) { return 1 << 40, nil }}}).open()
 	r.apply(put("a key that rots", 5000))
 	must(t, r.Flush())

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"flotilla"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc/internal/tree"
 )
 

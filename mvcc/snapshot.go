@@ -7,7 +7,7 @@ import (
 	"math"
 
 	"flotilla"
-	"flotilla/internal/counting"
+	"flotilla/internal/util/byteio"
 	"flotilla/mvcc/state"
 )
 
@@ -69,7 +69,7 @@ type frozen struct {
 
 // WriteTo implements flotilla.Frozen.
 func (f *frozen) WriteTo(w io.Writer) (int64, error) {
-	counted := counting.Writer{To: w}
+	counted := byteio.CountingWriter{To: w}
 	err := f.draft.writeState(&counted)
 	if data := &f.draft.data; data.Err != nil {
 		err = f.machine.judge(data.Stored.File, data.Err)

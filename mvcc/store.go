@@ -16,10 +16,9 @@ import (
 	"sync/atomic"
 
 	"flotilla"
-	"flotilla/internal/atomicfile"
-	"flotilla/internal/diskspace"
-	"flotilla/internal/guard"
-	"flotilla/internal/resources"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/sys/runtimeutil"
 	"flotilla/mvcc/internal/tree"
 	"flotilla/raft/wire"
 )
@@ -72,7 +71,7 @@ type Store struct {
 	options      Options
 	helpers      int                // the goroutines that do chores beside that of Tick
 	batchAnswers int                // maxBatchAnswers, but for tests
-	syncDir      func(string) error // atomicfile.SyncDir, but for tests
+	syncDir      func(string) error // fileutil.SyncDir, but for tests
 
 	// Shared by all machines, and used without a lock of the Store.
 	pool      tree.Pool
@@ -117,12 +116,12 @@ func Open(dir string, o Options) (*Store, error) {
 	o.FlushBytes, o.MaxDirtyBytes = cmp.Or(o.FlushBytes, min(8<<20, memory/256+1)), cmp.Or(o.MaxDirtyBytes, min(256<<20, memory/16))
 	o.FlushBytes = min(o.FlushBytes, maxFlushBytes)
 	if o.FreeSpace == nil {
-		o.FreeSpace = diskspace.Free
+		o.FreeSpace = fileutil.FreeSpace
 	}
 	s := &Store{dir: dir, options: o, batchAnswers: maxBatchAnswers, machines: map[flotilla.GroupID]*Machine{}}
 	s.helpers = int(min(int64(runtime.GOMAXPROCS(0)/helperProcessors), o.Memory/helperMemory))
 	s.leftovers, s.doubts = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]error{}
-	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, min(resources.OpenFiles()/4, 4096)), (*os.File).Sync
+	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, min(runtimeutil.OpenFiles()/4, 4096)), (*os.File).Sync
 	s.incoherent, s.pool.ReadBack = map[flotilla.GroupID]bool{}, !o.NoSync
 	s.pool.MaxCached = min(cacheBytes, memory/16)
 	s.pool.Hot = func(key []byte) bool { // every write reads these tables
@@ -130,7 +129,7 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	s.pool.LargeFile = largeFileShare * o.FlushBytes
 	s.pool.Scattered = func(key []byte) bool { return key[0] != tableRecords }
-	if s.syncDir = atomicfile.SyncDir; o.NoSync {
+	if s.syncDir = fileutil.SyncDir; o.NoSync {
 		s.pool.Sync, s.syncDir = func(*os.File) error { return nil }, func(string) error { return nil }
 	}
 	s.tallies = tallyCache{maxBytes: s.pool.MaxCached / tallyShare, gap: milestoneKeys, shelves: map[*shelf]bool{}}
@@ -239,7 +238,7 @@ func (s *Store) path(g flotilla.GroupID) string {
 }
 
 func (s *Store) checkRoom(size int64) error {
-	_, err := diskspace.Check(s.options.FreeSpace, s.dir, size+reserveBytes)
+	_, err := fileutil.CheckSpace(s.options.FreeSpace, s.dir, size+reserveBytes)
 	return err
 }
 

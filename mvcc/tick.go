@@ -5,7 +5,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 )
 
 // TicksPerSecond is how often Store.Tick expects to be called.
@@ -204,7 +204,7 @@ func (m *Machine) rest(now int64) bool {
 		m.dropRewrite()
 		return true
 	}
-	closed := now-m.used >= quietTicks && m.view.Load().data.Stored.File.Rest()
+	closed := now-m.used >= quietTicks && m.view.Load().data.Stored.File.CloseIfIdle()
 	m.active = !closed || m.unflushed() || m.plan.sweep != 0 || m.rewrite != nil || m.wasteful()
 	return !m.active
 }

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 )
 

@@ -5,7 +5,7 @@ import (
 	"cmp"
 	"slices"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 

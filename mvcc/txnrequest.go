@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"slices"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 

@@ -5,7 +5,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"flotilla/internal/bell"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -61,7 +61,7 @@ func (c *conn) sendAppends(msgs []wire.Message) error {
 	set.mu.Unlock()
 	for i := range touched {
 		if touched[i] {
-			bell.Ring(set.lanes[i].wake)
+			syncutil.Notify(set.lanes[i].wake)
 		}
 	}
 	return nil

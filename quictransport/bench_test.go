@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"flotilla/internal/bell"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -19,7 +19,7 @@ type counter struct {
 
 func (c *counter) HandleMessages(_ wire.NodeID, msgs []wire.Message) {
 	if n := c.n.Add(int64(len(msgs))); n >= c.want.Load() {
-		bell.Ring(c.hit)
+		syncutil.Notify(c.hit)
 	}
 }
 func (c *counter) HandlePeer(wire.NodeID, wire.PeerEvent) {}

@@ -3,7 +3,7 @@ package quictransport
 import (
 	"time"
 
-	"flotilla/internal/beat"
+	"flotilla/internal/util/ticks"
 )
 
 // clock is coarse time: nanoseconds since the transport was made, as of the last tick. Reading it costs one load.
@@ -19,7 +19,7 @@ func (t *Transport) now() clock { return clock(t.coarse.Load()) }
 
 // tick is the transport's one ticker: it moves the coarse time and tends every connection in use.
 func (t *Transport) tick() {
-	ticker := beat.NewTicker(t.limits.Beacon)
+	ticker := ticks.NewTicker(t.limits.Beacon)
 	defer ticker.Stop()
 	for ticker.Wait(t.ctx) == nil {
 		before := t.now()

@@ -10,8 +10,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"flotilla/internal/leak"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/leak"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"

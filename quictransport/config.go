@@ -9,7 +9,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"flotilla/epoch"
-	"flotilla/internal/udpaddr"
+	"flotilla/internal/sys/dnscache"
 	"flotilla/quictransport/framing"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -29,7 +29,7 @@ type Config struct {
 	Conn net.PacketConn
 	// Names remembers where the peers' names have led. A Host sets it, to keep that over a restart. If it is nil, the Transport makes
 	// its own. The Transport closes it.
-	Names *udpaddr.Book
+	Names *dnscache.Cache
 	// TLS holds this node's credentials; each handshake uses the current ones.
 	TLS *pki.Source
 	// Fence stamps and admits frames. It belongs to the node, which raises it.

@@ -182,14 +182,14 @@ func (c *conn) tend(now clock) {
 		return
 	}
 	c.expireServed(now, context.DeadlineExceeded)
-	patience := max(stallTimeout, l.Silence)
-	limit := now - clock(patience)
+	timeout := max(stallTimeout, l.Silence)
+	limit := now - clock(timeout)
 	stuck := c.forward.stall.stuck(limit)
 	for i := range c.appends.lanes {
 		stuck = stuck || c.appends.lanes[i].stall.stuck(limit)
 	}
 	if stuck {
-		c.fail(ReasonOverload, fmt.Sprintf("a lane made no progress for %v", patience))
+		c.fail(ReasonOverload, fmt.Sprintf("a lane made no progress for %v", timeout))
 		return
 	}
 	c.noteLosses(now)

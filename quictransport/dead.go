@@ -5,8 +5,7 @@ import (
 	"net/netip"
 	"time"
 
-	"flotilla/internal/bell"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 )
 
 // When a process dies and its machine lives, the machine answers the next datagram with "port unreachable" (icmp_linux.go). Anybody
@@ -18,7 +17,7 @@ func (t *Transport) portClosed(addr netip.AddrPort) {
 	for _, c := range *t.routes.Load() {
 		udp, ok := c.qc.RemoteAddr().(*net.UDPAddr)
 		if ok && udp.Port == int(addr.Port()) && udp.AddrPort().Addr().Unmap().WithZone("") == addr.Addr() {
-			bell.Ring(c.doubt)
+			syncutil.Notify(c.doubt)
 		}
 	}
 }
@@ -41,13 +40,13 @@ func (c *conn) settleDoubts() {
 func (c *conn) answers() bool {
 	before := c.qc.ConnectionStats()
 	c.ping()
-	patience := max(minDoubt, c.t.limits.Beacon*2/5) + 2*before.SmoothedRTT + 4*before.MeanDeviation
+	timeout := max(minDoubt, c.t.limits.Beacon*2/5) + 2*before.SmoothedRTT + 4*before.MeanDeviation
 	began := time.Now()
-	if pause.For(c.ctx, patience) != nil {
+	if syncutil.Sleep(c.ctx, timeout) != nil {
 		return true // the connection has ended for another reason
 	}
-	if time.Since(began) > 2*patience { // this process was held up, and the answer may wait in the socket
-		_ = pause.For(c.ctx, patience)
+	if time.Since(began) > 2*timeout { // this process was held up, and the answer may wait in the socket
+		_ = syncutil.Sleep(c.ctx, timeout)
 	}
 	return c.qc.ConnectionStats().PacketsReceived != before.PacketsReceived
 }

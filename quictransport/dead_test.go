@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -16,7 +16,7 @@ func TestClosedPortEndsTheConnection(t *testing.T) {
 		a, b := w.node(1, nil), w.node(2, nil)
 		meet(t, a, b)
 		mustSend(t, b, 1, wire.LaneControl, heartbeat(2, 1, 1))
-		_ = pause.For(t.Context(), 500*time.Microsecond) // it is on its way
+		_ = syncutil.Sleep(t.Context(), 500*time.Microsecond) // it is on its way
 		b.Kill()
 		began := time.Now()
 		a.portClosed(netip.MustParseAddrPort(b.addr))
@@ -36,7 +36,7 @@ func TestFalseReportsOfAClosedPort(t *testing.T) {
 		meet(t, a, b)
 		for range 300 {
 			a.portClosed(netip.MustParseAddrPort(b.addr))
-			_ = pause.For(t.Context(), 7*time.Millisecond)
+			_ = syncutil.Sleep(t.Context(), 7*time.Millisecond)
 		}
 		if n := a.rec.count(2, wire.PeerDown); n != 0 {
 			t.Errorf("the connection to a peer that answers ended %d times", n)
@@ -65,7 +65,7 @@ func TestNewProcessTellsOfADeath(t *testing.T) {
 		simulated(t, func(t *testing.T, w *world) {
 			stays, dies := w.node(ids[0], nil), w.node(ids[1], nil)
 			meet(t, stays, dies)
-			_ = pause.For(t.Context(), time.Second) // until no packet is left to acknowledge
+			_ = syncutil.Sleep(t.Context(), time.Second) // until no packet is left to acknowledge
 			dies.Kill()
 			next := dies.again(nil)
 			if err := next.SetPeer(stays.id, stays.addr); err != nil {

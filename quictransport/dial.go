@@ -13,8 +13,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"flotilla/internal/pause"
-	"flotilla/internal/udpaddr"
+	"flotilla/internal/sys/dnscache"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 )
 
@@ -37,7 +37,7 @@ func (p *peer) stop() {
 	}
 }
 
-// keepConnected is the peer's dialling goroutine. The node with the lower id dials at once, the other after dialPatience.
+// keepConnected is the peer's dialling goroutine. The node with the lower id dials at once, the other after dialTimeout.
 func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	var (
 		backoff time.Duration
@@ -58,9 +58,9 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		}
 		up = time.Time{}
 		if backoff > 0 {
-			_ = pause.For(ctx, backoff) // ctx is checked below
+			_ = syncutil.Sleep(ctx, backoff) // ctx is checked below
 		}
-		if p.t.cfg.Self > p.id && rest(ctx, wake, time.After(dialPatience)) {
+		if p.t.cfg.Self > p.id && rest(ctx, wake, time.After(dialTimeout)) {
 			continue
 		}
 		c, err := p.dial(ctx, addr)
@@ -120,7 +120,7 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 	t.counters.dials.Add(1)
 	ctx, cancel := context.WithTimeout(ctx, t.limits.Dial)
 	defer cancel()
-	qc, err := udpaddr.Dial(ctx, t.cfg.Names, t.Addr(), addr, func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
+	qc, err := dnscache.Dial(ctx, t.cfg.Names, t.Addr(), addr, func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
 		t.mu.Lock()
 		t.exemptLocked(to.AddrPort())
 		t.mu.Unlock()

@@ -9,8 +9,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"flotilla/internal/bell"
-	"flotilla/internal/crowd"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -21,7 +20,7 @@ type forwardLane struct {
 	stream  *quic.SendStream
 	wake    chan struct{}
 	stall   stallWatch
-	callers crowd.Crowd
+	callers syncutil.Coalescer
 	// idle holds calls whose result was read. An abandoned call is not reused, because its result may still come.
 	idle sync.Pool
 
@@ -97,7 +96,7 @@ func (l *forwardLane) add(it framing.Item) {
 	l.box.AddItem(&it)
 	l.items++
 	l.bytes += l.box.Len() - before
-	bell.Ring(l.wake)
+	syncutil.Notify(l.wake)
 }
 
 // queued returns the number of items that wait for the writer.
@@ -227,7 +226,7 @@ func (c *conn) resend(seq uint64) {
 	l.box.AddFrame(count, elements)
 	l.bytes += l.box.Len() - before
 	c.t.counters.resent.Add(1)
-	bell.Ring(l.wake)
+	syncutil.Notify(l.wake)
 }
 
 // Forward carries one request to node to and returns its reply. Errors are *wire.Error: CodeUnreachable, CodeOverloaded,

@@ -8,20 +8,20 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"flotilla/internal/sized"
+	"flotilla/internal/util/byteio"
 	"flotilla/raft/wire"
 )
 
 // What a stranger asks is read within its bound, byte for byte, and nothing beyond it.
 func FuzzJoinRequest(f *testing.F) {
-	f.Add(sized.Append(nil, []byte("let me in")))
-	f.Add(sized.Append(nil, nil))
+	f.Add(byteio.AppendFrame(nil, []byte("let me in")))
+	f.Add(byteio.AppendFrame(nil, nil))
 	f.Add(binary.BigEndian.AppendUint32(nil, maxJoinRequest+1))
 	f.Add([]byte{0, 0, 0, 9, 'x'})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		src := bytes.NewReader(b)
 		got, err := readSized(src, maxJoinRequest)
-		if whole := sized.Append(nil, got); err == nil && (len(got) > maxJoinRequest || !bytes.Equal(whole, b[:len(b)-src.Len()])) {
+		if whole := byteio.AppendFrame(nil, got); err == nil && (len(got) > maxJoinRequest || !bytes.Equal(whole, b[:len(b)-src.Len()])) {
 			t.Fatalf("%x was read from %x", got, b)
 		}
 	})
@@ -31,8 +31,8 @@ func FuzzJoinRequest(f *testing.F) {
 func FuzzJoinReply(f *testing.F) {
 	no := wire.AppendError(nil, &wire.Error{Code: wire.CodeUnsafe, Detail: "not you"})
 	for _, kind := range []byte{joinAnswer, joinRefusal, 2} {
-		f.Add(sized.Append([]byte{kind}, no))
-		f.Add(sized.Append([]byte{kind}, append(no, 0)))
+		f.Add(byteio.AppendFrame([]byte{kind}, no))
+		f.Add(byteio.AppendFrame([]byte{kind}, append(no, 0)))
 	}
 	f.Add(binary.BigEndian.AppendUint32([]byte{joinAnswer}, maxJoinReply+1))
 	f.Fuzz(func(t *testing.T, b []byte) {
@@ -41,13 +41,13 @@ func FuzzJoinReply(f *testing.F) {
 		var refused *wire.Error
 		switch read := b[:len(b)-src.Len()]; {
 		case err == nil:
-			if !bytes.Equal(sized.Append([]byte{joinAnswer}, got), read) {
+			if !bytes.Equal(byteio.AppendFrame([]byte{joinAnswer}, got), read) {
 				t.Fatalf("%x was read from %x", got, b)
 			}
 		case got != nil:
 			t.Fatalf("both %x and %v", got, err)
 		case errors.As(err, &refused):
-			again, err := readReply(bytes.NewReader(sized.Append([]byte{joinRefusal}, wire.AppendError(nil, refused))))
+			again, err := readReply(bytes.NewReader(byteio.AppendFrame([]byte{joinRefusal}, wire.AppendError(nil, refused))))
 			if !cmp.Equal(err, error(refused)) || again != nil || read[0] != joinRefusal {
 				t.Fatalf("%v came back as %v", refused, err)
 			}

@@ -21,7 +21,7 @@ func (h *hush) tells(text string, now time.Time) bool {
 		return false
 	case len(h.texts) < hushTexts:
 		h.texts = append(h.texts, text)
-	case now.Sub(h.last) < hushEvery:
+	case now.Sub(h.last) < hushInterval:
 		return false
 	default:
 		h.texts = append(h.texts[1:], text)

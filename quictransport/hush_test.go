@@ -61,7 +61,7 @@ func TestRefusalsAreToldOnce(t *testing.T) {
 		for i := range uint64(200) {
 			version(WireMax + 2 + i)
 		}
-		if got, most := len(log.take()), hushTexts+int(time.Since(start)/hushEvery); got > most || got < hushTexts-2 {
+		if got, most := len(log.take()), hushTexts+int(time.Since(start)/hushInterval); got > most || got < hushTexts-2 {
 			t.Errorf("200 reasons that read differently were told %d times, %d at most", got, most)
 		}
 		qc := r.mustDial(a)

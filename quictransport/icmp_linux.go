@@ -16,8 +16,8 @@ import (
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
 
-	"flotilla/internal/pause"
-	"flotilla/internal/udpsock"
+	"flotilla/internal/sys/udpsock"
+	"flotilla/internal/util/syncutil"
 )
 
 const (
@@ -100,7 +100,7 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 			// If a report comes while the send buffer is full, Go's poller refuses reads until the socket's next event.
 			// The error is not exported.
 			s.takeReports()
-			_ = pause.For(context.Background(), time.Millisecond)
+			_ = syncutil.Sleep(context.Background(), time.Millisecond)
 		default:
 			return n, err
 		}

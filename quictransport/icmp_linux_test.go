@@ -11,7 +11,7 @@ import (
 
 	"golang.org/x/net/ipv4"
 
-	"flotilla/internal/udpsock"
+	"flotilla/internal/sys/udpsock"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
 )

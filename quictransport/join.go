@@ -13,8 +13,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"flotilla/internal/sized"
-	"flotilla/internal/udpaddr"
+	"flotilla/internal/sys/dnscache"
+	"flotilla/internal/util/byteio"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -114,7 +114,7 @@ func (t *Transport) answerJoin(ctx context.Context, qc *quic.Conn, from Joiner) 
 	if err != nil {
 		kind, reply = joinRefusal, wire.AppendError(nil, errorOf(err))
 	}
-	if _, err := s.Write(sized.Append([]byte{kind}, reply)); err != nil {
+	if _, err := s.Write(byteio.AppendFrame([]byte{kind}, reply)); err != nil {
 		return err
 	}
 	return s.Close()
@@ -122,15 +122,15 @@ func (t *Transport) answerJoin(ctx context.Context, qc *quic.Conn, from Joiner) 
 
 // readSized reads one length-prefixed frame of at most limit bytes.
 func readSized(r io.Reader, limit uint32) ([]byte, error) {
-	var head [sized.HeaderBytes]byte
+	var head [byteio.FrameHeaderBytes]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
 		return nil, err
 	}
-	n := sized.Length(head[:])
+	n := byteio.FrameLength(head[:])
 	if n > limit {
 		return nil, fmt.Errorf("%d bytes declared, %d at most", n, limit)
 	}
-	body, err := sized.ReadBody(r, nil, int(n), bytes.MinRead)
+	body, err := byteio.ReadFrameBody(r, nil, int(n), bytes.MinRead)
 	if err == io.ErrUnexpectedEOF { // the counts below say that
 		err = io.EOF
 	}
@@ -154,7 +154,7 @@ func AskJoin(ctx context.Context, conn net.PacketConn, conf *tls.Config, addr st
 	}
 	qt := &quic.Transport{Conn: conn}
 	defer func() { err = errors.Join(err, qt.Close(), conn.SetReadDeadline(time.Time{})) }()
-	var names udpaddr.Book
+	var names dnscache.Cache
 	defer names.Close()
 	return askJoin(ctx, qt, &names, conf, addr, request)
 }
@@ -164,13 +164,13 @@ func (t *Transport) AskJoin(ctx context.Context, addr string, request []byte) ([
 	return askJoin(ctx, t.qt, t.cfg.Names, t.cfg.TLS.DialNode(pki.JoinProtocol, wire.NoNode), addr, request)
 }
 
-func askJoin(ctx context.Context, qt *quic.Transport, names *udpaddr.Book, conf *tls.Config, addr string, request []byte) ([]byte, error) {
+func askJoin(ctx context.Context, qt *quic.Transport, names *dnscache.Cache, conf *tls.Config, addr string, request []byte) ([]byte, error) {
 	if err := checkAddr(addr); err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
-	qc, err := udpaddr.Dial(ctx, names, qt.Conn.LocalAddr(), addr, func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
+	qc, err := dnscache.Dial(ctx, names, qt.Conn.LocalAddr(), addr, func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
 		return qt.Dial(ctx, to, conf, quicConfig())
 	}, hangUpSecond)
 	if err != nil {
@@ -197,7 +197,7 @@ func askOnce(ctx context.Context, qc *quic.Conn, request []byte) ([]byte, error)
 		return nil, err
 	}
 	defer context.AfterFunc(ctx, func() { s.CancelRead(0); s.CancelWrite(0) })()
-	if _, err := s.Write(sized.Append(nil, request)); err != nil {
+	if _, err := s.Write(byteio.AppendFrame(nil, request)); err != nil {
 		return nil, err
 	}
 	if err := s.Close(); err != nil {

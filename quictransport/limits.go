@@ -39,7 +39,7 @@ const (
 	connWindow   = (maxUniStreams + maxBidiStreams) * streamWindow
 	// maxRemoved bounds the ids remembered as removed; a cluster has tens of nodes.
 	maxRemoved = 4096
-	// hushTexts is how many different errors of one peer are reported before hushEvery applies. The bound is needed because the
+	// hushTexts is how many different errors of one peer are reported before hushInterval applies. The bound is needed because the
 	// peer chooses the text. An honest peer has one or two.
 	hushTexts = 8
 	// perIdentity bounds one node's connections as a peer, and also as a joiner. It allows an old one and its replacement.
@@ -70,11 +70,11 @@ const (
 	stallTimeout = 5 * time.Second
 	// refuseTimeout is how long a peer may keep sending stale frames despite refusals. An honest peer stops after a round trip.
 	refuseTimeout = 5 * time.Second
-	// dialPatience is how long the node with the higher id waits for the other to dial before it does itself,
+	// dialTimeout is how long the node with the higher id waits for the other to dial before it does itself,
 	// for networks in which only one direction can be dialled.
-	dialPatience = time.Second
-	// hushEvery is the least time between reports about a peer that has used up hushTexts.
-	hushEvery = time.Minute
+	dialTimeout = time.Second
+	// hushInterval is the least time between reports about a peer that has used up hushTexts.
+	hushInterval = time.Minute
 	// minDoubt is the least time, beyond the round trips, that a peer has to refute a report of a closed port. QUIC may delay an
 	// acknowledgement by 25 ms.
 	minDoubt = 40 * time.Millisecond

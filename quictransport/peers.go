@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/bell"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -68,7 +68,7 @@ func (t *Transport) SetPeer(id wire.NodeID, addr string) error {
 	if t.handler != nil {
 		p.start()
 	}
-	bell.Ring(p.wake)
+	syncutil.Notify(p.wake)
 	return nil
 }
 
@@ -193,7 +193,7 @@ func (t *Transport) begin(c *conn) *CloseError {
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
 	case t.withdrawn != nil:
 		if !c.dialed {
-			bell.Ring(t.dialed)
+			syncutil.Notify(t.dialed)
 		}
 		return t.withdrawn
 	case t.peers[c.peer] == nil && len(t.peers) >= t.limits.Peers:
@@ -239,7 +239,7 @@ func (t *Transport) adopt(c *conn) error {
 	c.heard()
 	t.counters.connected.Add(1)
 	t.publishLocked()
-	bell.Ring(p.wake)
+	syncutil.Notify(p.wake)
 	return nil
 }
 
@@ -318,7 +318,7 @@ func (t *Transport) drop(c *conn, end *CloseError) {
 	if p.conn == nil {
 		p.lastErr = end
 	}
-	bell.Ring(p.wake)
+	syncutil.Notify(p.wake)
 	t.tidyLocked(p)
 	t.mu.Unlock()
 	if tell {
@@ -362,7 +362,7 @@ func (t *Transport) tellDeathLocked(c *conn) {
 // tellLocked queues news for the handler; mu is held. Handshakes bound how fast news can come.
 func (t *Transport) tellLocked(id wire.NodeID, e wire.PeerEvent) {
 	t.news = append(t.news, peerNews{id, e})
-	bell.Ring(t.notify)
+	syncutil.Notify(t.notify)
 }
 
 // tellNews is the goroutine that tells the handler about peers, in order and without a lock.

@@ -4,8 +4,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/bell"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 )
 
 // QUIC sees that a packet is lost once a later one is acknowledged, which takes a round trip. But Raft writes in short bursts and
@@ -44,14 +43,14 @@ func (c *conn) noteLosses(now clock) {
 // noteWrite follows each write of something that a peer waits for.
 func (t *tail) noteWrite() {
 	if t.lossy.Load() {
-		bell.Ring(t.wrote)
+		syncutil.Notify(t.wrote)
 	}
 }
 
 // writeTails is the goroutine that sends the empty frames.
 func (c *conn) writeTails() {
 	for c.await(c.tail.wrote) {
-		for left := tailFrames; left > 0 && pause.For(c.ctx, tailPause) == nil; {
+		for left := tailFrames; left > 0 && syncutil.Sleep(c.ctx, tailPause) == nil; {
 			select {
 			case <-c.tail.wrote:
 				left = tailFrames

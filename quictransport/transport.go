@@ -13,7 +13,7 @@ import (
 
 	"github.com/quic-go/quic-go"
 
-	"flotilla/internal/udpaddr"
+	"flotilla/internal/sys/dnscache"
 	"flotilla/quictransport/framing"
 	"flotilla/raft/wire"
 )
@@ -72,7 +72,7 @@ func New(cfg Config) (*Transport, error) {
 		cfg.versions = framing.Versions{Min: WireMin, Max: WireMax}
 	}
 	if cfg.Names == nil {
-		cfg.Names = new(udpaddr.Book)
+		cfg.Names = new(dnscache.Cache)
 	}
 	t := &Transport{
 		cfg: cfg, limits: cfg.Limits.withDefaults(), born: time.Now(),

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

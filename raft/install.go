@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/membership"
 	"flotilla/raft/wire"
 )

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"slices"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/progress"
 	"flotilla/raft/wire"
 )

@@ -38,9 +38,9 @@ const (
 	// smaller.
 	maxSpentBytes = 1 << 20
 
-	// snapshotPatience is how many election timeouts a leader waits for a report before it regards a transfer as forgotten. Hosts
+	// snapshotTimeout is how many election timeouts a leader waits for a report before it regards a transfer as forgotten. Hosts
 	// report every chunk. If an install takes longer, the snapshot is offered again, which costs one message.
-	snapshotPatience = 10
+	snapshotTimeout = 10
 
 	// maxHurryTicks bounds how often a candidate repeats its requests after a leader's death, however short the ticks are.
 	maxHurryTicks = 50

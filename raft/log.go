@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"sort"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

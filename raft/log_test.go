@@ -9,7 +9,7 @@ import (
 	"testing"
 	"weak"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 

@@ -3,7 +3,7 @@ package raft
 import (
 	"slices"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

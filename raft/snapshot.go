@@ -132,10 +132,10 @@ func (c *Core) remindSnapshots() {
 	}
 }
 
-// sending reports whether a transfer to f is in progress. After snapshotPatience without a report it is false, so that a new
+// sending reports whether a transfer to f is in progress. After snapshotTimeout without a report it is false, so that a new
 // transfer may start. The old one is awaited until then, because the follower may just be slow.
 func (c *Core) sending(f *progress.Follower) bool {
-	return f.Sending() != 0 && f.Silent() < snapshotPatience*c.cfg.ElectionTicks
+	return f.Sending() != 0 && f.Silent() < snapshotTimeout*c.cfg.ElectionTicks
 }
 
 // leaveSnapshot: a follower that needed a snapshot holds our log up to i. If we still have what comes after

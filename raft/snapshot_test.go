@@ -67,7 +67,7 @@ func TestOneSnapshotAtATime(t *testing.T) {
 			b.tick(1).alive(2, 3)
 		}
 	}
-	for range 3 * snapshotPatience {
+	for range 3 * snapshotTimeout {
 		timeout(SnapshotProgress)
 	}
 	if len(b.snapshot) != 0 {
@@ -78,7 +78,7 @@ func TestOneSnapshotAtATime(t *testing.T) {
 		t.Fatalf("named %v after a failed transfer", b.snapshot)
 	}
 	b.clear().mustSend(3, s)
-	for range snapshotPatience + 1 {
+	for range snapshotTimeout + 1 {
 		timeout(0)
 	}
 	if len(b.snapshot) == 0 {

@@ -13,7 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/crosscheck"
+	"flotilla/internal/replica/hashcheck"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -68,13 +68,13 @@ func (j *job) open(ctx context.Context) error {
 
 // dropDiverged leaves out the states of the replicas in d that were found to differ from their group. Their logs are still used.
 func (j *job) dropDiverged(d *directory) error {
-	groups, err := crosscheck.CondemnedIn(d.path, func(id wire.GroupID) wire.Index {
+	groups, err := hashcheck.CondemnedIn(d.path, func(id wire.GroupID) wire.Index {
 		g, _ := d.view.FindGroup(id)
 		return g.ReplicaSince(d.view.Identity.NodeID)
 	})
 	for _, g := range groups {
 		j.note("group %d: the state in %s differed from a majority and is not used; to use it all the same, remove %s",
-			g, d.path, crosscheck.MarkPath(d.path, g))
+			g, d.path, hashcheck.MarkPath(d.path, g))
 		delete(d.snapshots, g)
 		if len(j.kept[g]) > 0 {
 			j.kept[g] = slices.DeleteFunc(j.kept[g], func(k kept) bool { return k.dir == d })

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 
 	"flotilla"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 )
 
 // A disk with ampleTimes the input and ampleBytes more needs no trial. A keyspace's file can have a key seven times, a restore has
@@ -51,7 +51,7 @@ func (j *job) checkRoom(ctx context.Context) error {
 	for _, h := range j.histories {
 		base := h.baseBytes()
 		if base > free && j.catalog.NameOf(h.group) != "" {
-			return fmt.Errorf("for the scratch copy of group %d alone: %w", h.group, &diskspace.LowError{Dir: dir, Free: free, Need: base})
+			return fmt.Errorf("for the scratch copy of group %d alone: %w", h.group, &fileutil.LowSpaceError{Dir: dir, Free: free, Need: base})
 		}
 		input += base
 		err := h.replay(ctx, func(batch []flotilla.Command) error {
@@ -69,7 +69,7 @@ func (j *job) checkRoom(ctx context.Context) error {
 	}
 	need, err := j.measureRoom(ctx, dir, free)
 	if err == nil && need > free {
-		return &diskspace.LowError{Dir: dir, Free: free, Need: need}
+		return &fileutil.LowSpaceError{Dir: dir, Free: free, Need: need}
 	}
 	return err
 }

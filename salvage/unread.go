@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"time"
 
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 )
 
 const (
@@ -18,7 +18,7 @@ const (
 // retryRead calls read again if the disk fails it. Unlike a wrong checksum, that says nothing about the stored bytes.
 func retryRead(ctx context.Context, read func() error) error {
 	for attempt := 1; ; attempt++ {
-		if err := read(); attempt == readAttempts || !errors.Is(err, syscall.EIO) || pause.For(ctx, readPause) != nil {
+		if err := read(); attempt == readAttempts || !errors.Is(err, syscall.EIO) || syncutil.Sleep(ctx, readPause) != nil {
 			return err
 		}
 	}

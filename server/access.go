@@ -8,8 +8,8 @@ import (
 	"slices"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/binding"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
 
@@ -30,7 +30,7 @@ func planTrust(ctx context.Context, t *task, q ops.Trusting) (ops.TrustPlan, err
 		return ops.TrustPlan{}, err
 	}
 	view := t.host().View()
-	return ops.TrustPlan{Warnings: binding.Warnings(view, q.Keyspace, ca, q.Move), Bound: binding.IsBound(view, ca)}, nil
+	return ops.TrustPlan{Warnings: certauth.Warnings(view, q.Keyspace, ca, q.Move), Bound: certauth.IsBound(view, ca)}, nil
 }
 
 func moveClients(ctx context.Context, t *task, q ops.Trusting) (ops.None, error) {

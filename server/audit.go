@@ -12,7 +12,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
 	"flotilla/server/survey"

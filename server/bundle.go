@@ -7,8 +7,8 @@ import (
 	"maps"
 
 	"flotilla"
-	"flotilla/internal/bundle"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/bundle"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 

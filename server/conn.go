@@ -12,7 +12,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/revocation"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -73,8 +73,8 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	}
 	if c.leaf != nil {
 		c.serial = c.leaf.SerialNumber.Text(16)
-		end := revocation.End(state.PeerCertificates)
-		defer time.AfterFunc(time.Until(end), func() { c.turnAway(revocation.Ended(end).Error()) }).Stop()
+		end := certauth.Expiry(state.PeerCertificates)
+		defer time.AfterFunc(time.Until(end), func() { c.turnAway(certauth.ExpiredError(end).Error()) }).Stop()
 	}
 	displaced, refusal := s.enter(c)
 	if refusal != nil {

@@ -15,7 +15,7 @@
 // # Adding an administrative command
 //
 // Given a method of the host that does the work, a command is a row, a handler and a subcommand. Neither the protocol nor the client
-// changes. First, declare the row and its records in internal/ops/table.go:
+// changes. First, declare the row and its records in internal/admin/ops/table.go:
 //
 //	var Trim = NewCommand[TrimRequest, TrimReply](Op{
 //		Name: "keyspace trim", Action: "trim keyspace", Level: level.Numbered, Rights: Admins, Retry: Idempotent, Audit: LogChange,
@@ -28,7 +28,7 @@
 //	type TrimReply struct{ FreedBytes int64 }
 //
 // Level is the level that the cluster must already have. A command that writes nothing new, or that raises the level, has level.Base.
-// Package internal/record says which fields a record may have, and ops.None is the empty record.
+// Package internal/format/record says which fields a record may have, and ops.None is the empty record.
 //
 // Second, write the handler, and bind it in handlers.go. The last argument tells the audit log what the request names, and may be nil:
 //

@@ -3,8 +3,8 @@ package server
 import (
 	"context"
 
-	"flotilla/internal/ops"
-	"flotilla/internal/rehearsal"
+	"flotilla/internal/admin/ops"
+	"flotilla/server/internal/dryrun"
 )
 
 // showEntry says who gets into the keyspace of a name, or would get into a new one.
@@ -16,14 +16,14 @@ func showEntry(ctx context.Context, t *task, q ops.EntryRequest) (ops.Entry, err
 	}
 	g, _ := view.FindGroup(id)
 	e := ops.Entry{Exists: true, Open: g.Access.Open}
-	ctx, cancel := context.WithTimeout(ctx, reportPatience)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	if summary, err := rehearsal.Summary(ctx, t.host().Group(id)); err == nil { // a keyspace without a quorum must still be restored or closed
+	if summary, err := dryrun.Summary(ctx, t.host().Group(id)); err == nil { // a keyspace without a quorum must still be restored or closed
 		e.AuthOn, e.AuthOff = summary.AuthEnabled, !summary.AuthEnabled
 	}
 	return e, nil
 }
 
 func describeDeclared(ctx context.Context, t *task, q ops.Declaration) (ops.Description, error) {
-	return rehearsal.Describe(ctx, t.host(), q)
+	return dryrun.Describe(ctx, t.host(), q)
 }

@@ -8,9 +8,9 @@ import (
 	"sync/atomic"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
-	"flotilla/internal/pause"
-	"flotilla/internal/relay"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -31,7 +31,7 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	defer stop()
 	ctx := out.ctx
 	if t.group == ops.CatalogInReach {
-		ctx, t.group = relay.BestEffort(ctx), wire.MetadataGroup
+		ctx, t.group = catalogsync.BestEffort(ctx), wire.MetadataGroup
 	}
 	err := c.server.host.Export(ctx, t.group, out)
 	if err == nil {
@@ -100,7 +100,7 @@ func (p *pieces) push() error {
 // beat sends an empty piece in each interval without data. This keeps the client waiting while the snapshot is being made or
 // the disk is busy.
 func (p *pieces) beat() {
-	for pause.For(p.ctx, p.c.server.limits.exportBeat) == nil {
+	for syncutil.Sleep(p.ctx, p.c.server.limits.exportBeat) == nil {
 		if !p.told.Swap(false) && p.awaitRoom() == nil {
 			_ = p.c.reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true}) // on failure, reply closes the connection
 		}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla/client"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 

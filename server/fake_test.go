@@ -20,7 +20,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/epoch"
-	"flotilla/internal/leak"
+	"flotilla/internal/testutil/leak"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"

@@ -12,7 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -117,7 +117,7 @@ func (s *Server) narrowed(ctx context.Context, st protocol.Status, name string) 
 	}
 	k := all[i]
 	if s.cfg.KeyspaceHistory != nil {
-		ctx, cancel := context.WithTimeout(ctx, reportPatience)
+		ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 		defer cancel()
 		k.History = new(s.cfg.KeyspaceHistory(ctx, name))
 	}

@@ -23,7 +23,7 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"

@@ -5,9 +5,9 @@ import (
 	"fmt"
 
 	"flotilla"
-	"flotilla/internal/level"
-	"flotilla/internal/ops"
-	"flotilla/internal/recovery"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/recovery"
+	"flotilla/internal/format/level"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 )
@@ -85,7 +85,7 @@ var handlers = byRow(
 
 // showUpgrade catches up with group 0 if it can. Without a quorum it answers all the same, since an upgrade may be what has cost it.
 func showUpgrade(ctx context.Context, t *task, _ ops.None) (ops.Upgrade, error) {
-	ctx, cancel := context.WithTimeout(ctx, reportPatience/2)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout/2)
 	defer cancel()
 	_, behind := t.host().Group(wire.MetadataGroup).Query(ctx, nil)
 	u := t.host().Admin().UpgradeStatus()

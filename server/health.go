@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -83,7 +83,7 @@ type wholeChecks struct {
 func (s *Server) whole(others bool) error {
 	const restPerWork, maxRest = 4, time.Second
 	st := s.wholeChecks.share(func() *protocol.Status {
-		_ = pause.For(s.life, time.Until(s.wholeChecks.next)) // a server that closes fails another check
+		_ = syncutil.Sleep(s.life, time.Until(s.wholeChecks.next)) // a server that closes fails another check
 		began := time.Now()
 		view := s.survey()
 		s.wholeChecks.next = time.Now().Add(min(restPerWork*time.Since(began), maxRest))

@@ -7,7 +7,7 @@ import (
 	"io"
 	"net/http"
 
-	"flotilla/internal/fair"
+	"flotilla/internal/tenant/fair"
 	"flotilla/raft/wire"
 )
 

@@ -9,20 +9,20 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // trickle is a body that comes over a slow link.
 type trickle struct {
-	left  int
-	every time.Duration // a piece
+	left     int
+	interval time.Duration // a piece
 }
 
 func (b *trickle) Read(p []byte) (int, error) {
 	if b.left == 0 {
 		return 0, io.EOF
 	}
-	<-time.After(b.every)
+	<-time.After(b.interval)
 	n := min(len(p), b.left, 64<<10)
 	b.left -= n
 	return n, nil
@@ -34,7 +34,7 @@ func TestSlowUpload(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits())
 		w := httptest.NewRecorder()
-		body := &trickle{left: protocol.MaxValueBytes, every: 2 * httpTimeout / (protocol.MaxValueBytes / (64 << 10))}
+		body := &trickle{left: protocol.MaxValueBytes, interval: 2 * httpTimeout / (protocol.MaxValueBytes / (64 << 10))}
 		s.Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPut, "/v1/kv/a", body))
 		if w.Code != http.StatusOK {
 			t.Errorf("%d %s", w.Code, w.Body)

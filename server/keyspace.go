@@ -9,7 +9,7 @@ import (
 	"flotilla/catalog/steward"
 	"flotilla/client/protocol"
 	"flotilla/epoch"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 

@@ -11,12 +11,12 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 
-// uploadPatience is how long an import waits for the next piece of its file.
-const uploadPatience = time.Minute
+// uploadTimeout is how long an import waits for the next piece of its file.
+const uploadTimeout = time.Minute
 
 // longRunning binds op to do, which has no timeout. The client gets signs of life meanwhile. A connection runs one such operation at a time.
 func longRunning(op *ops.Op, do func(*task, *pieces) (protocol.Reply, *wire.Error)) handler {
@@ -150,7 +150,7 @@ func (u *upload) Read(b []byte) (int, error) {
 			}
 		case <-u.ctx.Done():
 			u.err = u.ctx.Err()
-		case <-time.After(uploadPatience):
+		case <-time.After(uploadTimeout):
 			u.err = &wire.Error{Code: wire.CodeTimeout, Detail: "no more of the file came for a minute"}
 		}
 	}

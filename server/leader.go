@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -30,7 +30,7 @@ func (s *Server) led(ctx context.Context, r redirects, ask func() ([]byte, error
 	for {
 		answer, err := ask()
 		left := time.Until(over)
-		if !leaderless(err, r) || left <= 0 || pause.For(ctx, min(delay, left)) != nil {
+		if !leaderless(err, r) || left <= 0 || syncutil.Sleep(ctx, min(delay, left)) != nil {
 			return answer, err
 		}
 		delay = min(2*delay, maxLeaderPause)

@@ -64,7 +64,7 @@ func TestElectionsAreWaitedOut(t *testing.T) {
 }
 
 // A group that stays without a leader is refused when the patience is over.
-func TestLeaderPatienceEnds(t *testing.T) {
+func TestLeaderTimeoutEnds(t *testing.T) {
 	b := newBackend(1)
 	b.fault = func(wire.NodeID, wire.GroupID) fault { return faultNoLeader }
 	h := newWebOver(t, &fakeHost{id: 1, b: b})

@@ -6,8 +6,8 @@ import (
 	"strings"
 	"time"
 
-	"flotilla/internal/bundle"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/bundle"
+	"flotilla/internal/admin/ops"
 )
 
 // onLinks makes a handler of a method of Config.Links.

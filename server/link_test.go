@@ -9,9 +9,9 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
-	"flotilla/internal/pause"
-	"flotilla/internal/testenv"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -23,7 +23,7 @@ type slowLinks struct {
 }
 
 func (l slowLinks) Compare(ctx context.Context, _ ops.CompareRequest) (ops.Comparison, error) {
-	err := pause.For(ctx, protocol.MaxTimeout+5*time.Second)
+	err := syncutil.Sleep(ctx, protocol.MaxTimeout+5*time.Second)
 	l.ended <- err
 	return ops.Comparison{Keys: 7}, err
 }

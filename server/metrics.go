@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/latency"
+	"flotilla/internal/util/latency"
 	"flotilla/raft/wire"
 )
 

@@ -266,15 +266,15 @@ func TestOutcomes(t *testing.T) {
 // impatientPut puts with a deadline and returns how that failed. When the deadline strikes while a try is on its way the
 // client rightly says that it does not know, whatever the answer would have been, and when it strikes before one was sent
 // that nothing happened: then it tries again with more patience, a few times.
-func impatientPut(t *testing.T, cl *client.Client, patience time.Duration, want error) (err error) {
+func impatientPut(t *testing.T, cl *client.Client, timeout time.Duration, want error) (err error) {
 	for range 8 {
-		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		_, err = cl.Put(ctx, key(2), nil)
 		cancel()
 		if errors.Is(err, want) {
 			break
 		}
-		patience *= 2
+		timeout *= 2
 	}
 	return err
 }

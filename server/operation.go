@@ -5,8 +5,8 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
-	"flotilla/internal/relay"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/catalogsync"
 	"flotilla/raft/wire"
 )
 
@@ -82,7 +82,7 @@ func (t *task) operate(ctx context.Context) (protocol.Reply, *wire.Error) {
 // contextFor lets an operation that only reads do without a leader of group 0.
 func contextFor(ctx context.Context, op *ops.Op) context.Context {
 	if op.Retry == ops.Read {
-		return relay.BestEffort(ctx)
+		return catalogsync.BestEffort(ctx)
 	}
 	return ctx
 }

@@ -10,10 +10,10 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client"
-	"flotilla/internal/level"
-	"flotilla/internal/ops"
-	"flotilla/internal/revocation"
-	"flotilla/internal/testenv"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -104,7 +104,7 @@ func TestANodeCatchesUpBeforeItRefusesALevel(t *testing.T) {
 		{0, context.DeadlineExceeded, wire.CodeTimeout},
 	} {
 		view := new(catalog.View)
-		s := &Server{view: func() *catalog.View { return view }, contact: &revocation.Contact{CatchUp: func(context.Context) error {
+		s := &Server{view: func() *catalog.View { return view }, contact: &certauth.Contact{CatchUp: func(context.Context) error {
 			view.Upgraded, view.Finalized = true, c.cluster
 			return c.failure
 		}}}

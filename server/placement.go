@@ -8,7 +8,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/client/protocol"
-	"flotilla/internal/voters"
+	"flotilla/internal/cluster/voters"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )

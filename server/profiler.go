@@ -18,8 +18,8 @@ import (
 
 	"github.com/google/pprof/profile"
 
-	"flotilla/internal/contention"
-	"flotilla/internal/pause"
+	"flotilla/internal/sys/runtimeutil"
+	"flotilla/internal/util/syncutil"
 )
 
 const profilerPrefix = "/debug/pprof/"
@@ -30,9 +30,9 @@ func serveProfile(w http.ResponseWriter, r *http.Request) {
 	name := strings.TrimPrefix(r.URL.Path, profilerPrefix)
 	switch name { // these get samples only during a request, so it needs ?seconds=
 	case "mutex":
-		defer contention.SampleMutexes()()
+		defer runtimeutil.SampleMutexes()()
 	case "block":
-		defer contention.SampleBlocks()()
+		defer runtimeutil.SampleBlocks()()
 	}
 	if standard, pattern := http.DefaultServeMux.Handler(r); strings.HasPrefix(pattern, "GET "+profilerPrefix) && !delegated(r) {
 		standard.ServeHTTP(w, delegate(r))
@@ -89,7 +89,7 @@ func recordProfile(w http.ResponseWriter, r *http.Request, length time.Duration,
 		return
 	}
 	defer stop()
-	_ = pause.For(r.Context(), length) // a client that leaves ends the recording
+	_ = syncutil.Sleep(r.Context(), length) // a client that leaves ends the recording
 }
 
 // writeProfile answers with a profile that the runtime keeps all the time, such as heap.

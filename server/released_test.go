@@ -21,8 +21,8 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/revocation"
-	"flotilla/internal/testenv"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
@@ -130,7 +130,7 @@ func releasedRequests() (list []protocol.Request) {
 			list = append(list, protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: op, Name: name, Quota: 1 << 24}, Value: value})
 		}
 	}
-	revoked := revocation.Encode(catalog.Revocation{Kind: catalog.RevokedSerial, Name: "ab"})
+	revoked := certauth.EncodeRevocations(catalog.Revocation{Kind: catalog.RevokedSerial, Name: "ab"})
 	admin(protocol.Admin{}, 0, 7, 8, 8, 13, 18, 255)
 	admin(protocol.Admin{Group: 2, Node: 1}, 10, 11, 9)
 	admin(protocol.Admin{Group: 3}, 11, 12)

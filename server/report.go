@@ -12,9 +12,9 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/guard"
-	"flotilla/internal/level"
-	"flotilla/internal/peeraddr"
+	"flotilla/internal/cluster/peeraddr"
+	"flotilla/internal/format/level"
+	"flotilla/internal/replica/guard"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -194,7 +194,7 @@ func (n node) ask(ctx context.Context, addrs []string) ([]client.Report, error) 
 	if err != nil {
 		return nil, err
 	}
-	return client.Reports(peeraddr.Lend(ctx, n.host, n.host.NodeID()), cfg)
+	return client.Reports(peeraddr.WithPeerAddresses(ctx, n.host, n.host.NodeID()), cfg)
 }
 
 // asClient returns the configuration with which a node dials others as a client. It has a new socket, which the client closes.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"

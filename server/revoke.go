@@ -15,9 +15,9 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
-	"flotilla/internal/relay"
-	"flotilla/internal/revocation"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -27,7 +27,7 @@ import (
 // guard begins the work that keeps a node's ports from serving callers who have lost their access.
 func (s *Server) guard(host *flotilla.Host) {
 	s.view = host.View
-	s.contact = &revocation.Contact{Limit: s.cfg.CutOffAfter, View: host.View, Relax: relay.BestEffort, CatchUp: func(ctx context.Context) error {
+	s.contact = &certauth.Contact{Limit: s.cfg.CutOffAfter, View: host.View, Relax: catalogsync.BestEffort, CatchUp: func(ctx context.Context) error {
 		_, err := host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}
@@ -49,14 +49,14 @@ func (s *Server) cutRevoked() {
 	conns := slices.Collect(maps.Keys(s.mu.conns))
 	s.mu.Unlock()
 	for _, c := range conns {
-		if err := revocation.Check(s.view(), c.leaf); err != nil {
+		if err := certauth.CheckRevoked(s.view(), c.leaf); err != nil {
 			s.tasks.Go(func() { c.turnAway(err.Error()) }) // closing waits for the connection's own goroutine
 		}
 	}
 }
 
 func (c *clientConn) turnAwayIfRevoked() bool {
-	err := revocation.Check(c.server.view(), c.leaf)
+	err := certauth.CheckRevoked(c.server.view(), c.leaf)
 	if err != nil {
 		c.turnAway(err.Error())
 	}
@@ -84,9 +84,9 @@ func leafOf(state *tls.ConnectionState) *x509.Certificate {
 // permitCertificate refuses an HTTP request whose certificate was revoked, or has ended since the handshake.
 func (s *Server) permitCertificate(r *http.Request) *wire.Error {
 	leaf := leafOf(r.TLS)
-	err := revocation.Check(s.view(), leaf)
+	err := certauth.CheckRevoked(s.view(), leaf)
 	if leaf != nil && !leaf.NotAfter.IsZero() && time.Now().After(leaf.NotAfter) {
-		err = revocation.Ended(leaf.NotAfter)
+		err = certauth.ExpiredError(leaf.NotAfter)
 	}
 	if err != nil {
 		return &wire.Error{Code: wire.CodeForbidden, Detail: err.Error()}
@@ -124,7 +124,7 @@ func showsData(r *http.Request) bool {
 // revocationOf reads the argument of OpRevoke or OpUnrevoke.
 func revocationOf(a protocol.Admin) (catalog.Revocation, error) {
 	encoded, err := base64.StdEncoding.DecodeString(a.Text)
-	if list, malformed := revocation.Decode(encoded); err == nil && malformed == nil && len(list) == 1 {
+	if list, malformed := certauth.DecodeRevocations(encoded); err == nil && malformed == nil && len(list) == 1 {
 		return list[0], nil
 	}
 	return catalog.Revocation{}, badRequest("the revocation cannot be read")
@@ -147,7 +147,7 @@ func (t *task) revokesItself() bool {
 		return false
 	}
 	r, err := revocationOf(t.admin)
-	return err == nil && r.String() == revocation.Of(t.conn.leaf).String()
+	return err == nil && r.String() == certauth.RevocationOf(t.conn.leaf).String()
 }
 
 func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
@@ -155,17 +155,17 @@ func listRevocations(ctx context.Context, t *task) (protocol.Reply, *wire.Error)
 	if err != nil {
 		return protocol.Reply{}, explained(queryError(wire.MetadataGroup, err))
 	}
-	return protocol.Reply{Kind: protocol.ReplyAccess, Value: revocation.Encode(list...)}, nil
+	return protocol.Reply{Kind: protocol.ReplyAccess, Value: certauth.EncodeRevocations(list...)}, nil
 }
 
 // confirmCatalog needs a leader of group 0. Without one, the newest change may be known only to nodes that are out of reach.
 func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation, error) {
-	if err := t.conn.server.contact.CatchUp(relay.Strict(ctx)); err != nil {
+	if err := t.conn.server.contact.CatchUp(catalogsync.Strict(ctx)); err != nil {
 		return ops.Confirmation{}, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, reportPatience)
+	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
-	return ops.Confirmation{Unconfirmed: relay.Unconfirmed(ctx, t.host(), t.host().View())}, nil
+	return ops.Confirmation{Unconfirmed: catalogsync.Unconfirmed(ctx, t.host(), t.host().View())}, nil
 }
 
 // accessFindings names the keyspaces that are suspended, and says if the node has stopped serving for lack of news.

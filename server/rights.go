@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )

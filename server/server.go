@@ -12,11 +12,11 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/bundle"
-	"flotilla/internal/fair"
-	"flotilla/internal/guard"
-	"flotilla/internal/ops"
-	"flotilla/internal/revocation"
+	"flotilla/internal/admin/bundle"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/tenant/fair"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
 )
@@ -107,7 +107,7 @@ type Server struct {
 	identity func() protocol.Welcome
 	// view returns the node's catalog. Over any other Host it is empty, and contact is nil.
 	view    func() *catalog.View
-	contact *revocation.Contact
+	contact *certauth.Contact
 	// bundle is nil over any other Host too.
 	bundle *bundle.Source
 

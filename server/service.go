@@ -18,8 +18,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/hooks"
-	"flotilla/internal/peeraddr"
+	"flotilla/internal/cluster/peeraddr"
+	"flotilla/internal/node/hooks"
 	hostmetrics "flotilla/server/metrics"
 	"flotilla/snapshotstream/archive"
 )
@@ -125,7 +125,7 @@ func (s *Service) Backup(ctx context.Context, path string) error {
 	if err != nil {
 		return err
 	}
-	c, err := client.Dial(peeraddr.Lend(ctx, s.Host, s.NodeID()), cfg)
+	c, err := client.Dial(peeraddr.WithPeerAddresses(ctx, s.Host, s.NodeID()), cfg)
 	if err != nil {
 		return err
 	}

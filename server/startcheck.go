@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/guard"
-	"flotilla/internal/pause"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -42,7 +42,7 @@ func (c *startCheck) run(ctx context.Context, ready <-chan struct{}) {
 	case <-ready:
 	case <-ctx.Done():
 	}
-	for pause.For(ctx, startCheckTime) == nil {
+	for syncutil.Sleep(ctx, startCheckTime) == nil {
 		if c.release() == 0 {
 			return
 		}

@@ -12,13 +12,13 @@ import (
 
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
 
-// reportPatience bounds the wait for the reports of peers. Only connected peers are asked, so a dead one rarely uses it up.
-const reportPatience = 2 * time.Second
+// reportTimeout bounds the wait for the reports of peers. Only connected peers are asked, so a dead one rarely uses it up.
+const reportTimeout = 2 * time.Second
 
 // secondLook is the pause before a survey that met an unsettled group is repeated. Routine changes end sooner, and are no fault.
 const secondLook = 200 * time.Millisecond
@@ -95,7 +95,7 @@ func (s *Server) survey() *protocol.Status {
 	}
 	return s.surveys.share(func() *protocol.Status {
 		began, view := time.Now(), s.look(host)
-		if slices.ContainsFunc(view.Groups, unsettled) && time.Since(began) < reportPatience/4 && pause.For(s.life, secondLook) == nil {
+		if slices.ContainsFunc(view.Groups, unsettled) && time.Since(began) < reportTimeout/4 && syncutil.Sleep(s.life, secondLook) == nil {
 			return s.look(host)
 		}
 		return view
@@ -110,7 +110,7 @@ func unsettled(g protocol.GroupStatus) bool {
 
 // look collects and merges the reports once.
 func (s *Server) look(host reporter) *protocol.Status {
-	ctx, cancel := context.WithTimeoutCause(s.life, reportPatience, survey.ErrNoAnswer)
+	ctx, cancel := context.WithTimeoutCause(s.life, reportTimeout, survey.ErrNoAnswer)
 	defer cancel()
 	own := s.report()
 	others, silent := gather(ctx, host, own)

@@ -6,7 +6,7 @@ import (
 	"hash"
 	"io"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 )
 
 // chunker cuts a body into chunks and writes them, holding one at a time.

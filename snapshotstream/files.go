@@ -9,9 +9,8 @@ import (
 	"path/filepath"
 	"syscall"
 
-	"flotilla/internal/atomicfile"
-	"flotilla/internal/uncached"
-	"flotilla/internal/writeback"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/sys/pagecache"
 )
 
 // Files is the file system under a Store. It must be safe for concurrent use. Package snapshottest has one in memory that
@@ -48,7 +47,7 @@ type osFiles struct{}
 type osFile struct{ *os.File }
 
 func (f osFile) WriteAt(b []byte, offset int64) (int, error) {
-	return writeback.WriteAt(f.File, b, offset)
+	return pagecache.WriteAt(f.File, b, offset)
 }
 
 func (f osFile) Size() (int64, error) {
@@ -67,7 +66,7 @@ const readAheadBytes = 1 << 20
 func fromDisk(file io.ReaderAt, h *Header) io.Reader {
 	size := h.FileSize() + 1
 	if f, ok := file.(osFile); ok {
-		return bufio.NewReaderSize(io.NewSectionReader(uncached.New(f.File, f.Name()), 0, size), int(min(size, readAheadBytes)))
+		return bufio.NewReaderSize(io.NewSectionReader(pagecache.NewUncachedReader(f.File, f.Name()), 0, size), int(min(size, readAheadBytes)))
 	}
 	return io.NewSectionReader(file, 0, size)
 }
@@ -107,7 +106,7 @@ func (osFiles) Rename(from, to string) error {
 	if err != nil {
 		return errors.Join(err, os.Remove(temp))
 	}
-	if err := atomicfile.SyncDir(filepath.Dir(to)); err != nil {
+	if err := fileutil.SyncDir(filepath.Dir(to)); err != nil {
 		return err
 	}
 	return os.Remove(from)
@@ -120,7 +119,7 @@ func (osFiles) Mkdir(dir string) error {
 	return nil
 }
 
-func (osFiles) SyncDir(dir string) error { return atomicfile.SyncDir(dir) }
+func (osFiles) SyncDir(dir string) error { return fileutil.SyncDir(dir) }
 
 func (osFiles) List(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)

@@ -8,7 +8,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
@@ -92,7 +92,7 @@ func TestStageRefuses(t *testing.T) {
 			t.Errorf("%d bytes of 10: %v", n, err)
 		}
 	}
-	var low *diskspace.LowError
+	var low *fileutil.LowSpaceError
 	if _, err := s.Stage(state, 1<<30); !errors.As(err, &low) {
 		t.Errorf("without room: %v", err)
 	}

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"fmt"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 )
 
 // Writer creates a snapshot from the bytes that a state machine writes. Until Commit, the snapshot is a temporary file that the
@@ -15,7 +15,7 @@ type Writer struct {
 }
 
 // Create begins a snapshot of state. Errors: ErrBusy if the group has a Writer already; ErrHeld or ErrOvertaken if the snapshot
-// is not needed; ErrHeader; *diskspace.LowError; file system errors.
+// is not needed; ErrHeader; *diskspace.LowSpaceError; file system errors.
 func (s *Store) Create(state State) (*Writer, error) {
 	h := Header{State: state, ChunkSize: s.cfg.ChunkSize}
 	w := &Writer{draft{s: s, header: h, path: s.at.file(&h, tmpSuffix)}, s.group(state.Group)}

@@ -9,7 +9,7 @@ import (
 	"syscall"
 	"testing"
 
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
@@ -378,7 +378,7 @@ func TestNoSpaceToReceive(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
 	disk.Limit(200 * chunk) // not enough for lead and trailer
-	var low *diskspace.LowError
+	var low *fileutil.LowSpaceError
 	if _, err := s.Accept(x.Header()); !errors.As(err, &low) || len(disk.Paths()) != 0 {
 		t.Errorf("no room: %v, files %v", err, disk.Paths())
 	}

@@ -9,8 +9,8 @@ import (
 	"slices"
 
 	"flotilla/epoch"
-	"flotilla/internal/diskspace"
-	"flotilla/internal/pace"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/throttle"
 	"flotilla/raft/wire"
 )
 
@@ -29,7 +29,7 @@ type ShelfConfig struct {
 type Shelf struct {
 	store          *Store
 	cfg            ShelfConfig
-	pacer, hurried *pace.Pacer // nil does not limit
+	pacer, hurried *throttle.Pacer // nil does not limit
 }
 
 // NewShelf returns a Shelf on store. The caller may keep using the store.
@@ -37,7 +37,7 @@ func NewShelf(store *Store, cfg ShelfConfig) *Shelf {
 	if cfg.Epoch == nil {
 		cfg.Epoch = func() epoch.Epoch { return 0 }
 	}
-	return &Shelf{store: store, cfg: cfg, pacer: pace.New(cfg.Rate, cfg.Busy), hurried: pace.Hurried(cfg.Rate, cfg.Busy)}
+	return &Shelf{store: store, cfg: cfg, pacer: throttle.New(cfg.Rate, cfg.Busy), hurried: throttle.NewAdaptive(cfg.Rate, cfg.Busy)}
 }
 
 // Newest returns the newest snapshot of group g that has a file, and the bytes of its state.
@@ -90,7 +90,7 @@ func saved(err error) error {
 }
 
 func markNoSpace(err error) error {
-	if diskspace.Full(err) {
+	if fileutil.IsDiskFull(err) {
 		return fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	return err
@@ -121,7 +121,7 @@ func (s *Shelf) Drop(g wire.GroupID) error { return s.store.Drop(g) }
 const pieceBytes = 256 << 10
 
 // paced limits writes to w to the rate of p. If there is a limit, writes fail once ctx has ended.
-func paced(ctx context.Context, p *pace.Pacer, w io.Writer) io.Writer {
+func paced(ctx context.Context, p *throttle.Pacer, w io.Writer) io.Writer {
 	return writer(func(b []byte) (n int, err error) {
 		for piece := range slices.Chunk(b, pieceBytes) {
 			if err := p.Wait(ctx, len(piece)); err != nil {

@@ -5,7 +5,7 @@ import (
 	"io"
 	"sync"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

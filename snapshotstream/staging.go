@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"slices"
 
-	"flotilla/internal/assert"
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/util/assert"
 )
 
 // staging is a group's partly received snapshot. It outlives sessions and restarts.
@@ -25,7 +25,7 @@ type staging struct {
 // part of a different snapshot of the group is deleted. An open session of the group is taken over, because its connection is
 // most likely dead.
 //
-// Errors: ErrHeld, ErrOvertaken, *QuarantinedError, *diskspace.LowError, ErrHeader, or the file system's.
+// Errors: ErrHeld, ErrOvertaken, *QuarantinedError, *diskspace.LowSpaceError, ErrHeader, or the file system's.
 func (s *Store) Accept(h Header) (*Receiver, error) {
 	r := &Receiver{s: s, g: s.group(h.Group), header: h}
 	err := h.Validate()

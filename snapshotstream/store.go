@@ -11,9 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"flotilla/internal/abspath"
-	"flotilla/internal/crashpoint"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/wire"
 )
 
@@ -28,7 +27,7 @@ type Config struct {
 	// ReserveBytes of free space are left alone; 0 is 128 MiB. A small snapshot leaves only three eighths of that, plus its own
 	// size: it may be what lets a long log or a large state go.
 	ReserveBytes int64
-	// Admit may refuse to receive a snapshot, with a *diskspace.LowError. It is not asked when a transfer resumes. May be nil.
+	// Admit may refuse to receive a snapshot, with a *fileutil.LowSpaceError. It is not asked when a transfer resumes. May be nil.
 	Admit func(Header) error
 	// ChunkSize is the chunk size of new snapshots in bytes; 0 means DefaultChunk.
 	ChunkSize uint32
@@ -79,12 +78,12 @@ func Open(cfg Config) (*Store, error) {
 	cfg.ReserveBytes = cmp.Or(cfg.ReserveBytes, defaultReserveBytes)
 	if cfg.Files == nil {
 		cfg.Files = osFiles{}
-		if err := abspath.Pin(&cfg.Dir); err != nil {
+		if err := fileutil.MakeAbs(&cfg.Dir); err != nil {
 			return nil, err
 		}
 	}
 	if cfg.Free == nil {
-		cfg.Free = diskspace.Free
+		cfg.Free = fileutil.FreeSpace
 	}
 	s := &Store{cfg: cfg, files: cfg.Files, at: layout{cfg.Dir}, groups: map[wire.GroupID]*group{}}
 	if err := s.recover(); err != nil {
@@ -332,10 +331,10 @@ func makeDir(files Files, dir string) error {
 	return files.SyncDir(filepath.Dir(dir))
 }
 
-// room checks that need bytes are free in addition to the reserve for a body of length bytes. Errors: *diskspace.LowError.
+// room checks that need bytes are free in addition to the reserve for a body of length bytes. Errors: *fileutil.LowSpaceError.
 func (s *Store) room(need int64, length uint64) error {
 	reserve := min(s.cfg.ReserveBytes, s.cfg.ReserveBytes/8*3+int64(length))
-	_, err := diskspace.Check(s.cfg.Free, s.cfg.Dir, need+reserve)
+	_, err := fileutil.CheckSpace(s.cfg.Free, s.cfg.Dir, need+reserve)
 	return err
 }
 

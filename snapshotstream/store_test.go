@@ -12,7 +12,7 @@ import (
 	"syscall"
 	"testing"
 
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
@@ -397,7 +397,7 @@ func TestNoSpaceToMake(t *testing.T) {
 	s := open(t, disk)
 	mustMake(t, s, 4, 10, 10)
 	disk.Limit(1400)
-	var low *diskspace.LowError
+	var low *fileutil.LowSpaceError
 	if _, err := s.Create(stateAt(4, 11)); !errors.As(err, &low) {
 		t.Errorf("no room to begin: %v", err)
 	}
@@ -428,7 +428,7 @@ func TestSmallSnapshotUsesTheReserve(t *testing.T) {
 	mustMake(t, s, 4, 10, 10)
 	large := source(t, 5, 12, chunk).Header()
 	large.BodyLength = 8 << 20
-	if _, err := s.Accept(large); !diskspace.Full(err) {
+	if _, err := s.Accept(large); !fileutil.IsDiskFull(err) {
 		t.Errorf("a snapshot of 8 MiB: %v", err)
 	}
 }
@@ -436,12 +436,12 @@ func TestSmallSnapshotUsesTheReserve(t *testing.T) {
 func TestAdmitRefusesATransfer(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s, err := snapshotstream.Open(snapshotstream.Config{
-		Dir: "/", Files: disk, Free: disk.Free, Admit: func(snapshotstream.Header) error { return &diskspace.LowError{} },
+		Dir: "/", Files: disk, Free: disk.Free, Admit: func(snapshotstream.Header) error { return &fileutil.LowSpaceError{} },
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := s.Accept(source(t, 5, 12, chunk).Header()); !diskspace.Full(err) || len(disk.Paths()) != 0 {
+	if _, err := s.Accept(source(t, 5, 12, chunk).Header()); !fileutil.IsDiskFull(err) || len(disk.Paths()) != 0 {
 		t.Errorf("%v, files %v", err, disk.Paths())
 	}
 }

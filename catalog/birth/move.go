@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 
 	"flotilla/catalog"
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
@@ -107,5 +107,5 @@ func (m *Move) Remember() error {
 	if m == nil {
 		return nil
 	}
-	return atomicfile.Write(filepath.Join(m.dir, listFile), []byte(ListText(m.nodes)))
+	return fileutil.WriteAtomic(filepath.Join(m.dir, listFile), []byte(ListText(m.nodes)))
 }

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"flotilla/catalog"
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
@@ -34,7 +34,7 @@ func MarkSuperseded(dir string, view *catalog.View) error {
 		}
 	}
 	lines = append(lines, fmt.Sprintf(markedNode, view.Identity.NodeID, view.Identity.ClusterName))
-	if err := atomicfile.Write(filepath.Join(dir, markFile), []byte(strings.Join(lines, "\n")+"\n")); err != nil {
+	if err := fileutil.WriteAtomic(filepath.Join(dir, markFile), []byte(strings.Join(lines, "\n")+"\n")); err != nil {
 		return fmt.Errorf("mark %s superseded: %w", dir, err)
 	}
 	return nil
@@ -86,7 +86,7 @@ func StartOver(dir string, paths ...string) (self string, members []string, err 
 			return "", nil, fmt.Errorf("start over in %s: %w", dir, err)
 		}
 	}
-	return m.addrs[0], m.addrs[1:], atomicfile.SyncDir(dir)
+	return m.addrs[0], m.addrs[1:], fileutil.SyncDir(dir)
 }
 
 // empty removes a file or a link, or a directory. If that is a volume of its own, it is emptied durably and stays, with its
@@ -102,7 +102,7 @@ func empty(path string) error {
 		}
 	}
 	if err == nil && os.Remove(path) != nil { // a mount point refuses
-		return atomicfile.SyncDir(path)
+		return fileutil.SyncDir(path)
 	}
 	return err
 }
@@ -113,7 +113,7 @@ func Unmark(dir string) error {
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
-	return errors.Join(err, atomicfile.SyncDir(dir))
+	return errors.Join(err, fileutil.SyncDir(dir))
 }
 
 // CreateBase makes a joiner's log of group 0, which begins after the entry at index and term. It drops all existing logs, because

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 )
 
 // Between attempts to register: short, because the first election is all that is waited for.
@@ -63,7 +63,7 @@ func insist(ctx context.Context, propose func(context.Context) ([]byte, error)) 
 		if err == nil {
 			return catalog.ParseResult(reply)
 		}
-		if err := pause.For(ctx, registerPause); err != nil {
+		if err := syncutil.Sleep(ctx, registerPause); err != nil {
 			return catalog.Result{}, err
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
@@ -18,7 +18,7 @@ const splitFile = "split"
 // that CheckSplit gives from then on.
 func MarkSplit(dir string, peer wire.NodeID, addr string) error {
 	witness := fmt.Sprintf("node %d at %s", peer, addr)
-	return errors.Join(splitError(dir, witness), atomicfile.Write(filepath.Join(dir, splitFile), []byte(witness)))
+	return errors.Join(splitError(dir, witness), fileutil.WriteAtomic(filepath.Join(dir, splitFile), []byte(witness)))
 }
 
 // CheckSplit refuses a directory that MarkSplit has marked. Only an operator can tell which cluster's writes count.

@@ -4,7 +4,7 @@ import (
 	"slices"
 
 	"flotilla/catalog"
-	"flotilla/internal/voters"
+	"flotilla/internal/cluster/voters"
 	"flotilla/raft/wire"
 )
 

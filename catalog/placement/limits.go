@@ -26,14 +26,14 @@ const (
 
 // Limits of weighing and relieving. Work is in requests a minute.
 const (
-	// A group's work is the median of weighedRounds rounds of readings. It is busy once it has had leastGroupWork, which keeps it awake,
+	// A group's work is the median of weighedRounds rounds of readings. It is busy once it has had minGroupWork, which keeps it awake,
 	// in the last steadyRounds.
-	weighedRounds  = 5
-	steadyRounds   = 3
-	leastGroupWork = 30
-	// A node gives work to another if it has leastNodeWork, and over workTolerance percent more than that one. Requests come at random,
+	weighedRounds = 5
+	steadyRounds  = 3
+	minGroupWork  = 30
+	// A node gives work to another if it has minNodeWork, and over workTolerance percent more than that one. Requests come at random,
 	// so the gap must also be chanceFactor times the root of their sum: about five standard deviations.
-	leastNodeWork = 20 * 60
+	minNodeWork   = 20 * 60
 	workTolerance = 15
 	chanceFactor  = 7
 	// A group that moves may weigh mostOfGap percent of the gap between the two nodes. If it weighed nearly all of it, the next
@@ -41,15 +41,15 @@ const (
 	mostOfGap = 60
 	// worthCopying is how many bytes of a replica are copied for each request a minute that moves with it: 8 MiB for one a second.
 	worthCopying = 8 << 20 / 60
-	// A node gives bytes to another if it has leastBytesGap and over bytesTolerance percent more. The tolerance is wide because sizes
+	// A node gives bytes to another if it has minBytesGap and over bytesTolerance percent more. The tolerance is wide because sizes
 	// rise and fall with each compaction.
-	leastBytesGap  = 256 << 20
+	minBytesGap    = 256 << 20
 	bytesTolerance = 50
-	// A node reports the sizes from leastBytes on, and while it is close to filling, those from leastShedBytes on.
-	leastBytes     = 1 << 20
-	leastShedBytes = 64 << 10
-	// leastCushion is the room below which any node is filling.
-	leastCushion = 256 << 20
+	// A node reports the sizes from minBytes on, and while it is close to filling, those from minShedBytes on.
+	minBytes     = 1 << 20
+	minShedBytes = 64 << 10
+	// minCushion is the room below which any node is filling.
+	minCushion = 256 << 20
 	// footprint is how many times its size a replica may take on disk: once for its state, and twice for snapshots or, in a keyspace, for garbage
 	// and a rewrite.
 	footprint = 3

@@ -41,7 +41,7 @@ func (d Disk) Filling() bool { return d.spare() < 0 }
 func (d Disk) tight() bool { return d.spare() < d.cushion()/2 }
 
 // cushion returns the room that the node is to keep. It does not depend on the size of the disk, which other programs may share.
-func (d Disk) cushion() int64 { return leastCushion + d.Held/2 }
+func (d Disk) cushion() int64 { return minCushion + d.Held/2 }
 
 func (d Disk) spare() int64 { return d.Room - d.cushion() }
 
@@ -67,9 +67,9 @@ func NewReading(room int64, work, sizes map[wire.GroupID]int64) Reading {
 	for _, size := range sizes {
 		r.Held += size
 	}
-	least := int64(leastBytes)
+	least := int64(minBytes)
 	if r.tight() {
-		least = leastShedBytes
+		least = minShedBytes
 	}
 	for id, w := range work {
 		r.Groups = append(r.Groups, GroupReading{id, w, sizes[id] * int64(one(sizes[id] >= least))})
@@ -94,7 +94,7 @@ type Scales struct {
 type rounds [weighedRounds]int64
 
 func (r rounds) weight(bytes int64) Weight {
-	busy := slices.Min(r[:steadyRounds]) >= leastGroupWork
+	busy := slices.Min(r[:steadyRounds]) >= minGroupWork
 	slices.Sort(r[:])
 	return Weight{Work: r[weighedRounds/2], Bytes: bytes, Busy: busy}
 }
@@ -128,7 +128,7 @@ func (s *Scales) Weigh(readings map[wire.NodeID]Reading, complete bool) (load *L
 	maps.DeleteFunc(groups, func(_ wire.GroupID, w Weight) bool { return w == Weight{} })
 	s.recent = recent
 	alike := func(a, b Disk) bool {
-		return max(a.spare()-b.spare(), b.spare()-a.spare()) <= max(a.Room, leastCushion)/16
+		return max(a.spare()-b.spare(), b.spare()-a.spare()) <= max(a.Room, minCushion)/16
 	}
 	switch {
 	case len(groups) == 0 && len(tight) == 0:

@@ -7,14 +7,14 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
 const (
 	topologies = 10_000
-	// patience bounds the rounds that a cluster in which nothing fails any more needs to come to rest.
-	patience = 120
+	// timeout bounds the rounds that a cluster in which nothing fails any more needs to come to rest.
+	timeout = 120
 )
 
 // In random clusters whose nodes join, drain, leave, die, come back with other disks, lose
@@ -67,7 +67,7 @@ func live(seed uint64, tally map[string]int, trace func(string, ...any)) error {
 	}
 	rounds := 0
 	for w.busy = true; w.busy && w.err == nil; rounds++ {
-		if rounds > patience {
+		if rounds > timeout {
 			return fmt.Errorf("no rest after %d rounds", rounds)
 		}
 		w.round()

@@ -42,10 +42,10 @@ func (m measure) of(w Weight) int64 {
 // uneven reports whether a node that has high of m is to give some to one that has low.
 func (m measure) uneven(high, low int64) bool {
 	if m == replicaBytes {
-		return high-low >= leastBytesGap && 100*high > (100+bytesTolerance)*low
+		return high-low >= minBytesGap && 100*high > (100+bytesTolerance)*low
 	}
 	chance := chanceFactor * math.Sqrt(float64(high+low))
-	return high >= leastNodeWork && 100*high > (100+workTolerance)*low && float64(high-low) > chance
+	return high >= minNodeWork && 100*high > (100+workTolerance)*low && float64(high-low) > chance
 }
 
 // Shift says how many replicas and leaderships a node has gained for work or bytes, or lost if they are negative. It travels between nodes, so its

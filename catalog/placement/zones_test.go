@@ -9,7 +9,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -68,20 +68,20 @@ func carryOut(v *catalog.View, plan []catalog.PlaceGroup) (copies int) {
 
 func zoneOf(v *catalog.View, n wire.NodeID) string { return v.Topology.Nodes[n-1].Zone }
 
-// mostInOneZone counts a node without a zone as a zone of its own.
-func mostInOneZone(v *catalog.View, voters ids) (most int) {
+// maxInOneZone counts a node without a zone as a zone of its own.
+func maxInOneZone(v *catalog.View, voters ids) (most int) {
 	for _, n := range voters {
 		most = max(most, len(only(voters, func(o wire.NodeID) bool { return o == n || zoneOf(v, n) != "" && zoneOf(v, o) == zoneOf(v, n) })))
 	}
 	return most
 }
 
-// bestSpread tries all sets of so many nodes, and returns the lowest mostInOneZone.
+// bestSpread tries all sets of so many nodes, and returns the lowest maxInOneZone.
 func bestSpread(v *catalog.View, voters int) int {
 	best := voters
 	for set := range 1 << len(v.Topology.Nodes) {
 		if chosen := only(eligible(v), func(n wire.NodeID) bool { return set>>(n-1)&1 == 1 }); len(chosen) == voters {
-			best = min(best, mostInOneZone(v, chosen))
+			best = min(best, maxInOneZone(v, chosen))
 		}
 	}
 	return best
@@ -149,7 +149,7 @@ func wishesMet(v *catalog.View, g *catalog.Group) error {
 	}
 	mayLead := func(n wire.NodeID) bool { return slices.Contains(leaderZones, zoneOf(v, n)) }
 	switch voters := min(int(v.ReplicationOf(g)), nodes); {
-	case mostInOneZone(v, g.Voters) != bestSpread(v, len(g.Voters)):
+	case maxInOneZone(v, g.Voters) != bestSpread(v, len(g.Voters)):
 		return fmt.Errorf("one zone need have only %d voters", bestSpread(v, len(g.Voters)))
 	case g.ID == wire.MetadataGroup:
 	case len(g.Voters) != voters || len(g.Learners) != min(int(g.Wishes.ReadReplicas), nodes-voters):

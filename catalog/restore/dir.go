@@ -9,7 +9,7 @@ import (
 	"slices"
 	"syscall"
 
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore"
 )
 
@@ -137,7 +137,7 @@ func emptyPart(path string) error {
 	if err != nil || info.IsDir() && os.Remove(path) == nil { // a mount point refuses
 		return err
 	}
-	return atomicfile.SyncDir(path)
+	return fileutil.SyncDir(path)
 }
 
 // namesIn lists a directory; one that is missing is empty.
@@ -159,7 +159,7 @@ func (d *directory) clear() error {
 			return err
 		}
 	}
-	if err := atomicfile.SyncDir(d.path); err != nil {
+	if err := fileutil.SyncDir(d.path); err != nil {
 		return err
 	}
 	names, err := namesIn(d.building)
@@ -171,14 +171,14 @@ func (d *directory) clear() error {
 
 // publish moves the catalog into place durably, once the parts are durable under their names.
 func (d *directory) publish() error {
-	if err := errors.Join(atomicfile.SyncDir(d.building), atomicfile.SyncDir(d.path)); err != nil {
+	if err := errors.Join(fileutil.SyncDir(d.building), fileutil.SyncDir(d.path)); err != nil {
 		return err
 	}
 	if err := os.Rename(filepath.Join(d.building, catalogName), filepath.Join(d.path, catalogName)); err != nil {
 		return err
 	}
 	d.published = true
-	return errors.Join(atomicfile.SyncDir(d.path), atomicfile.SyncDir(d.building))
+	return errors.Join(fileutil.SyncDir(d.path), fileutil.SyncDir(d.building))
 }
 
 // leave removes the building directory. If nothing was published, it also removes everything else that was made.
@@ -191,5 +191,5 @@ func (d *directory) leave() error {
 	if d.made && !d.published {
 		return errors.Join(err, os.Remove(d.path))
 	}
-	return errors.Join(err, atomicfile.SyncDir(d.path))
+	return errors.Join(err, fileutil.SyncDir(d.path))
 }

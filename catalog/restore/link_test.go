@@ -5,7 +5,7 @@ import (
 	"errors"
 	"testing"
 
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/state"
 )
 

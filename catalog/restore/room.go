@@ -8,10 +8,10 @@ import (
 	"os"
 	"path/filepath"
 
-	"flotilla/internal/counting"
-	"flotilla/internal/diskspace"
-	"flotilla/internal/filesize"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/tenant/filesize"
+	"flotilla/internal/util/byteio"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
 )
@@ -32,7 +32,7 @@ type room struct {
 
 // keyspace copies the state of a keyspace, and notes the room that it will need.
 func (m *maker) keyspace(to io.Writer, from io.Reader, origin wire.Membership) error {
-	snapshot := &counting.Writer{To: to}
+	snapshot := &byteio.CountingWriter{To: to}
 	file, err := filesize.OfState(func(measured io.Writer) error {
 		return copyKeyspace(io.MultiWriter(snapshot, measured), from, m.plan.BumpRevision)
 	})
@@ -70,7 +70,7 @@ func (m *maker) checkRoom(dir string) error {
 	}
 	free, need := m.cfg.Free, logReserve+m.room.files
 	if free == nil {
-		free = diskspace.Free
+		free = fileutil.FreeSpace
 	}
 	own := filepath.Join(dir, "keyspaces")
 	if _, err := os.Stat(own); err == nil { // the operator has given them a volume
@@ -78,7 +78,7 @@ func (m *maker) checkRoom(dir string) error {
 	} else {
 		need -= m.room.spared - m.room.largest
 	}
-	if _, err := diskspace.Check(free, dir, need); err != nil {
+	if _, err := fileutil.CheckSpace(free, dir, need); err != nil {
 		return fmt.Errorf("the files of the keyspaces would not fit: %w", err)
 	}
 	return nil

@@ -6,7 +6,7 @@ import (
 	"io"
 	"testing"
 
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
@@ -27,7 +27,7 @@ func TestKeyspacesWhoseFilesWouldNotFitAreRefused(t *testing.T) {
 		if err := m.keyspace(io.Discard, bytes.NewReader(stream.Bytes()), wire.Membership{}); err != nil {
 			t.Fatal(err)
 		}
-		if err := m.checkRoom(t.TempDir()); diskspace.Full(err) != refused {
+		if err := m.checkRoom(t.TempDir()); fileutil.IsDiskFull(err) != refused {
 			t.Errorf("with room for %d times the snapshot: %v", copies, err)
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/epoch"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -43,7 +43,7 @@ func Run(ctx context.Context, cfg Config) (Restored, error) {
 		return Restored{}, err
 	}
 	r, err := run(ctx, &cfg)
-	if diskspace.Full(err) {
+	if fileutil.IsDiskFull(err) {
 		err = fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	if err != nil {

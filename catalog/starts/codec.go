@@ -8,7 +8,7 @@ import (
 	"maps"
 	"slices"
 
-	"flotilla/internal/record"
+	"flotilla/internal/format/record"
 	"flotilla/raft/wire"
 )
 

@@ -12,17 +12,17 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/atomicfile"
-	"flotilla/internal/beat"
-	"flotilla/internal/bell"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/ticks"
 	"flotilla/raft/wire"
 )
 
 // FileName is the name of the record in a data directory.
 const FileName = "starts"
 
-// saveEvery is how long a count of commits may be in memory alone. A peer's new process is saved at once.
-const saveEvery = time.Second
+// saveInterval is how long a count of commits may be in memory alone. A peer's new process is saved at once.
+const saveInterval = time.Second
 
 // Config is what a File is opened with. All fields are required.
 type Config struct {
@@ -132,7 +132,7 @@ func (f *File) announce() {
 	f.saveSoon()
 }
 
-func (f *File) saveSoon() { bell.Ring(f.urgent) }
+func (f *File) saveSoon() { syncutil.Notify(f.urgent) }
 
 // Save makes the record durable. If nothing has changed, nothing is written.
 func (f *File) Save() error {
@@ -145,7 +145,7 @@ func (f *File) Save() error {
 	if bytes.Equal(b, f.saved) {
 		return nil
 	}
-	if err := atomicfile.Write(f.path, b); err != nil {
+	if err := fileutil.WriteAtomic(f.path, b); err != nil {
 		return fmt.Errorf("save the record of starts: %w", err)
 	}
 	f.saved = b
@@ -154,7 +154,7 @@ func (f *File) Save() error {
 
 // Run saves changes until ctx ends. A full or hung disk delays only this goroutine: connections go by the record in memory.
 func (f *File) Run(ctx context.Context) {
-	tick := beat.NewTicker(saveEvery)
+	tick := ticks.NewTicker(saveInterval)
 	defer tick.Stop()
 	for failing := false; ; {
 		select {

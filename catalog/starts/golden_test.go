@@ -5,7 +5,7 @@ import (
 	"reflect"
 	"testing"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 

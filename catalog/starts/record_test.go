@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
@@ -147,7 +147,7 @@ func TestFileOutlivesAKill(t *testing.T) {
 		f.Revert("evidence")
 		synctest.Wait()
 		f.Note(2, at(1, 1, 8))
-		time.Sleep(saveEvery)
+		time.Sleep(saveInterval)
 		synctest.Wait()
 		if next := open(); next.Seen(2) != at(1, 1, 8) || next.Err() == nil || trouble != nil {
 			t.Errorf("seen %+v, verdict %v, trouble %v", next.Seen(2), next.Err(), trouble)

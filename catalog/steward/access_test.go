@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
-	"flotilla/internal/binding"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/quictransport/pki"
 )
 
@@ -58,7 +58,7 @@ func TestAFullListOfRevocationsLosesNoBinding(t *testing.T) {
 	if err := a.DistrustAuthorities(ctx, "a"); !strings.Contains(fmt.Sprint(err), "cert unrevoke") {
 		t.Errorf("distrust without room for the binding: %v", err)
 	}
-	if err := a.Unrevoke(ctx, full[0]); err != nil || !binding.IsKeyspaceName(m.View(), "gone") {
+	if err := a.Unrevoke(ctx, full[0]); err != nil || !certauth.IsKeyspaceName(m.View(), "gone") {
 		t.Errorf("the deleted name went with its revocation: %v", err)
 	}
 	for _, err := range []error{a.Unrevoke(ctx, full[1]), a.DistrustAuthorities(ctx, "a")} {

@@ -10,8 +10,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/level"
-	"flotilla/internal/pause"
+	"flotilla/internal/format/level"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -205,7 +205,7 @@ func (a *Admin) transfer(ctx context.Context, id wire.GroupID, to wire.NodeID) e
 		err := a.s.cfg.Engine.Transfer(ctx, id, to)
 		refusal, refused := errors.AsType[*wire.Error](err)
 		changing := refused && (refusal.Code == wire.CodeNoLeader || refusal.Code == wire.CodeNotLeader)
-		if waited += delay; !changing || waited > a.s.cfg.Silence || pause.For(ctx, delay) != nil {
+		if waited += delay; !changing || waited > a.s.cfg.Silence || syncutil.Sleep(ctx, delay) != nil {
 			return err
 		}
 	}

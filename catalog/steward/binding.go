@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"flotilla/catalog"
-	"flotilla/internal/binding"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
 
@@ -21,13 +21,13 @@ func (a *Admin) MoveClients(ctx context.Context, name string, authorities ...*x5
 		return err
 	}
 	for _, ca := range authorities {
-		if err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return binding.Move(v, name, ca) }); err != nil {
+		if err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.Move(v, name, ca) }); err != nil {
 			return err
 		}
 		if err := a.s.cfg.Meta.CatchUp(ctx); err != nil {
 			return err
 		}
-		if b, _ := binding.Find(a.s.cfg.Meta.View(), binding.IDOf(ca)); !b.LeadsTo(name) {
+		if b, _ := certauth.Find(a.s.cfg.Meta.View(), certauth.IDOf(ca)); !b.LeadsTo(name) {
 			return cannotBeMet("the clients of %.100q were moved to another keyspace at the same time", ca.Subject)
 		}
 	}
@@ -46,7 +46,7 @@ func (a *Admin) ForgetKeyspaceName(ctx context.Context, name string) error {
 	if _, exists := a.s.cfg.Meta.View().NameHolder(name); exists {
 		return cannotBeMet("keyspace %s exists: only the name of a deleted keyspace can be forgotten", name)
 	}
-	return a.bind(ctx, func(v *catalog.View) []catalog.Change { return binding.Forget(v, name) })
+	return a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.Forget(v, name) })
 }
 
 // bind proposes, in order, the changes that plan returns for the current catalog.
@@ -73,7 +73,7 @@ func (a *Admin) bind(ctx context.Context, plan func(*catalog.View) []catalog.Cha
 // bindBeforeTrust stores the bindings of authorities that a keyspace is about to trust.
 func (a *Admin) bindBeforeTrust(ctx context.Context, name string, authorities []*x509.Certificate) error {
 	for _, ca := range authorities {
-		if err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return binding.BeforeTrust(v, name, ca) }); err != nil {
+		if err := a.bind(ctx, func(v *catalog.View) []catalog.Change { return certauth.BeforeTrust(v, name, ca) }); err != nil {
 			return err
 		}
 	}
@@ -84,7 +84,7 @@ func (a *Admin) bindBeforeTrust(ctx context.Context, name string, authorities []
 func (a *Admin) pinClients(ctx context.Context, id wire.GroupID) error {
 	plan := func(v *catalog.View) []catalog.Change {
 		g, _ := v.FindGroup(id)
-		return binding.BeforeLeaving(v, &g)
+		return certauth.BeforeLeaving(v, &g)
 	}
 	if len(plan(a.s.cfg.Meta.View())) == 0 {
 		return nil

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 

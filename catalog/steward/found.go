@@ -8,7 +8,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 )
 

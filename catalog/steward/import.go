@@ -10,7 +10,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/placement"
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )

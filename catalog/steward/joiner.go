@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -141,7 +141,7 @@ func (j *Joiner) try(ctx context.Context, ask func(addr string) error) error {
 		if final != nil && !open {
 			return final
 		}
-		if err := pause.For(ctx, joinPause); err != nil {
+		if err := syncutil.Sleep(ctx, joinPause); err != nil {
 			return errors.Join(err, last)
 		}
 	}

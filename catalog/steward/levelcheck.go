@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"flotilla/catalog"
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 

@@ -2,7 +2,7 @@ package steward
 
 import (
 	"flotilla/catalog"
-	"flotilla/internal/record"
+	"flotilla/internal/format/record"
 	"flotilla/raft/wire"
 )
 

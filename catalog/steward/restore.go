@@ -12,18 +12,18 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/level"
-	"flotilla/internal/pause"
+	"flotilla/internal/format/level"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
 const (
 	// keepReplaced is how long a keyspace stays after a restore has taken its name.
 	keepReplaced = 24 * time.Hour
-	// expireEvery is how often the leader of group 0 looks for such keyspaces.
-	expireEvery = time.Minute
-	// swapPatience bounds the last step of a restore, which goes on even if its caller has left.
-	swapPatience = 30 * time.Second
+	// expireInterval is how often the leader of group 0 looks for such keyspaces.
+	expireInterval = time.Minute
+	// swapTimeout bounds the last step of a restore, which goes on even if its caller has left.
+	swapTimeout = 30 * time.Second
 )
 
 // RestoreOptions say how Admin.RestoreKeyspace reads its input, and what it does to the name.
@@ -199,7 +199,7 @@ func (a *Admin) replaceState(ctx context.Context, name string, state io.Reader,
 	if id == 0 {
 		return 0, "", err
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapPatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swapTimeout)
 	defer cancel()
 	var old wire.GroupID
 	if err == nil {
@@ -256,7 +256,7 @@ func (s *Steward) swap(ctx context.Context, id, old wire.GroupID, name string) (
 // keepExpiring deletes the keyspaces whose catalog.Group.Until has passed, while this node leads group 0. They are suspended, so
 // they need no closing.
 func (s *Steward) keepExpiring(ctx context.Context) {
-	for pause.For(ctx, expireEvery) == nil {
+	for syncutil.Sleep(ctx, expireInterval) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
 			continue
 		}

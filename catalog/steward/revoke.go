@@ -9,9 +9,8 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/binding"
-	"flotilla/internal/pause"
-	"flotilla/internal/revocation"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -21,7 +20,7 @@ func (a *Admin) RevokeCertificate(ctx context.Context, c *x509.Certificate) erro
 	if c.IsCA {
 		return badRequest("%.100q is an authority: use `flotilla keyspace distrust`, or replace the cluster's authority", c.Subject)
 	}
-	return a.Revoke(ctx, revocation.Of(c))
+	return a.Revoke(ctx, certauth.RevocationOf(c))
 }
 
 // Revoke is RevokeCertificate for a serial, or for all certificates that a keyspace's name has got so far. Give r.Kind and r.Name.
@@ -54,7 +53,7 @@ func (a *Admin) Revoke(ctx context.Context, r catalog.Revocation) error {
 		return cannotBeMet("%v", result.Outcome)
 	}
 	if r.Kind == catalog.RevokedKeyspace { // a certificate has only whole seconds, so one that is issued in this second is revoked too
-		_ = pause.For(ctx, time.Until(now.Truncate(time.Second).Add(time.Second))) // the revocation holds either way
+		_ = syncutil.Sleep(ctx, time.Until(now.Truncate(time.Second).Add(time.Second))) // the revocation holds either way
 	}
 	return nil
 }
@@ -82,7 +81,7 @@ func (a *Admin) vetNodeCertificate(ctx context.Context, r catalog.Revocation) er
 func (a *Admin) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	var keepName []catalog.Change
 	err := a.bind(ctx, func(v *catalog.View) []catalog.Change {
-		keepName = binding.BeforeUnrevoke(v, r)
+		keepName = certauth.BeforeUnrevoke(v, r)
 		return keepName
 	})
 	full := err == errNoRoomForBinding // errors.Is would match every error with the same code
@@ -108,7 +107,7 @@ func (a *Admin) Revocations(ctx context.Context) ([]catalog.Revocation, error) {
 	}
 	now := uint64(time.Now().Unix())
 	return slices.DeleteFunc(slices.Clone(a.s.cfg.Meta.View().Revocations()), func(r catalog.Revocation) bool {
-		return r.Until < now || binding.IsRecord(r)
+		return r.Until < now || certauth.IsRecord(r)
 	}), nil
 }
 

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/retention"
+	"flotilla/internal/tenant/retention"
 	"flotilla/raft/wire"
 )
 

@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"flotilla/catalog"
-	"flotilla/internal/level"
-	"flotilla/internal/testenv"
+	"flotilla/internal/format/level"
+	"flotilla/internal/testutil/testenv"
 )
 
 // settingMeanings has what the reference page says of each setting. The rest of its row comes from the tables of settings and levels.

@@ -9,9 +9,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/beat"
-	"flotilla/internal/bell"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/ticks"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -116,7 +115,7 @@ func New(cfg Config) *Steward {
 }
 
 // Wake tells the steward that something has changed, so that it decides again soon.
-func (s *Steward) Wake() { bell.Ring(s.woken) }
+func (s *Steward) Wake() { syncutil.Notify(s.woken) }
 
 // touch has the steward look at a group soon.
 func (s *Steward) touch(id wire.GroupID) {
@@ -136,19 +135,19 @@ func (s *Steward) Run(ctx context.Context) {
 	if s.cfg.Keyspaces != nil {
 		s.tasks.Go(func() { s.keepExpiring(ctx) })
 	}
-	every := beat.NewTicker(LookEvery)
-	defer every.Stop()
+	interval := ticks.NewTicker(LookEvery)
+	defer interval.Stop()
 	for woken := true; ctx.Err() == nil; {
 		s.look(ctx)
-		if v := s.agenda.view; woken && placement.Large(v) && pause.For(ctx, time.Duration(len(v.Groups))*gatherPerGroup) != nil {
+		if v := s.agenda.view; woken && placement.Large(v) && syncutil.Sleep(ctx, time.Duration(len(v.Groups))*gatherPerGroup) != nil {
 			return
 		}
 		select {
 		case <-ctx.Done():
 		case <-s.woken:
 			woken = true
-		case <-every.C:
-			every.Advance()
+		case <-interval.C:
+			interval.Advance()
 			woken = false
 			s.agenda.Tick()
 			s.planned = false

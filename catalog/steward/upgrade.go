@@ -6,8 +6,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
-	"flotilla/internal/level"
-	"flotilla/internal/pause"
+	"flotilla/internal/format/level"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -93,16 +93,16 @@ func (a *Admin) FinalizeUpgrade(ctx context.Context) error {
 //
 // The level cannot be part of the catalog that founders are born with, because they may run different versions.
 func (s *Steward) BeginAtTop(ctx context.Context) error {
-	patience := founderSilences * s.cfg.Silence
+	timeout := founderSilences * s.cfg.Silence
 	for s.isFounding() {
-		if err := pause.For(ctx, joinPoll); err != nil {
+		if err := syncutil.Sleep(ctx, joinPoll); err != nil {
 			return err
 		}
 		if s.cfg.Meta.View().Epoch == 0 { // the first epoch would fence the request off, and it would wait for its timeout
 			continue
 		}
 		if unfit, err := s.proposeTop(ctx); err == nil {
-			if patience -= joinPoll; len(unfit) == 0 || len(s.runningBelow(level.Top)) > 0 || patience <= 0 {
+			if timeout -= joinPoll; len(unfit) == 0 || len(s.runningBelow(level.Top)) > 0 || timeout <= 0 {
 				break
 			}
 		}

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -84,7 +84,7 @@ func TestEverySettingNamesItsLevel(t *testing.T) {
 	for _, table := range []map[string]setting{clusterSettings, keyspaceSettings} {
 		for name := range table {
 			if _, listed := level.OfSetting(name); !listed {
-				t.Errorf("the setting %s has no level in internal/level/table.go", name)
+				t.Errorf("the setting %s has no level in internal/format/level/table.go", name)
 			}
 		}
 	}

@@ -7,9 +7,9 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
-	"flotilla/internal/beat"
-	"flotilla/internal/calls"
-	"flotilla/internal/record"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/internal/util/ticks"
 	"flotilla/raft/wire"
 )
 
@@ -38,7 +38,7 @@ var weighingCodec record.Codec
 
 // weighService answers a bulletin with a reading, unless that is OnlyNews. It has no name here, because the node connects
 // Gauge.Ask to ServeWeighing.
-var weighService = calls.NewService("", calls.Record[bulletin](&weighingCodec), calls.Optional(calls.Record[placement.Reading](&weighingCodec)))
+var weighService = peerrpc.NewService("", peerrpc.Record[bulletin](&weighingCodec), peerrpc.Optional(peerrpc.Record[placement.Reading](&weighingCodec)))
 
 // weighing has what a node knows of the cluster's load.
 type weighing struct {
@@ -100,7 +100,7 @@ func (s *Steward) relieve(ctx context.Context, a Relieve) error {
 func (s *Steward) keepWeighing(ctx context.Context) {
 	var scales placement.Scales
 	w := &s.weighing
-	for beat.Pause(ctx, WeighEvery) == nil {
+	for ticks.Sleep(ctx, WeighEvery) == nil {
 		if meta, _ := s.cfg.Engine.Replica(wire.MetadataGroup); !meta.Leads {
 			scales = placement.Scales{}
 			w.change(func() { w.load, w.fresh = nil, false })
@@ -140,14 +140,14 @@ func (s *Steward) askAll(ctx context.Context, news bulletin) (replies map[wire.N
 	return weighService.Gather(ctx, gaugeCaller{s}, up, news), len(up)
 }
 
-// gaugeCaller is Gauge.Ask as a calls.Caller. A call returns when its context ends, even one to this node, whose disk may hang.
+// gaugeCaller is Gauge.Ask as a peerrpc.Caller. A call returns when its context ends, even one to this node, whose disk may hang.
 type gaugeCaller struct{ s *Steward }
 
 func (c gaugeCaller) Call(ctx context.Context, to wire.NodeID, _ string, request []byte) ([]byte, error) {
-	answer := make(chan calls.Answer[[]byte], 1)
+	answer := make(chan peerrpc.Answer[[]byte], 1)
 	c.s.tasks.Go(func() {
 		reply, err := c.s.cfg.Gauge.Ask(ctx, to, request)
-		answer <- calls.Answer[[]byte]{Reply: reply, Err: err}
+		answer <- peerrpc.Answer[[]byte]{Reply: reply, Err: err}
 	})
 	select {
 	case a := <-answer:

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -61,7 +61,7 @@ func (s *Steward) welcome(ctx context.Context, from wire.NodeID, q *admit) ([]by
 		if reply := Welcome(view, q.Node, q.Generation, s.cfg.Base); reply != nil {
 			return reply, nil
 		}
-		if pause.For(ctx, joinPoll) != nil {
+		if syncutil.Sleep(ctx, joinPoll) != nil {
 			return nil, &wire.Error{
 				Code: wire.CodeOverloaded, Cause: context.Cause(ctx),
 				Detail: fmt.Sprintf("node %d is admitted, but is no member of group 0 yet: has that a leader?", q.Node),
@@ -127,7 +127,7 @@ func (s *Steward) awaitGone(ctx context.Context, id wire.NodeID, old wire.Genera
 		if left <= 0 {
 			return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("node %d is running from another data directory: stop that first", id)}
 		}
-		if pause.For(ctx, joinPoll) != nil {
+		if syncutil.Sleep(ctx, joinPoll) != nil {
 			return &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("node %d is still connected from another data directory", id)}
 		}
 	}
@@ -182,7 +182,7 @@ func (s *Steward) tokenKnown(ctx context.Context, hash [32]byte) bool {
 	ctx, cancel := context.WithTimeout(ctx, tokenWait)
 	defer cancel()
 	for !slices.ContainsFunc(s.cfg.Meta.View().Tokens, func(t catalog.Token) bool { return t.Hash == hash }) {
-		if pause.For(ctx, tokenWait/10) != nil {
+		if syncutil.Sleep(ctx, tokenWait/10) != nil {
 			return false
 		}
 	}

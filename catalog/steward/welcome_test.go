@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )

@@ -1,7 +1,7 @@
 package protocol
 
 import (
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 )
 

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"io"
 
-	"flotilla/internal/sized"
+	"flotilla/internal/util/byteio"
 )
 
 // headerBytes is the length that stands before every frame.
-const headerBytes = sized.HeaderBytes
+const headerBytes = byteio.FrameHeaderBytes
 
 // ErrFrame says that a frame declares a length of 0 or above MaxFrameBytes.
 var ErrFrame = errors.New("frame length out of bounds")
@@ -19,7 +19,7 @@ var ErrFrame = errors.New("frame length out of bounds")
 func AppendFrame(dst []byte, body func(dst []byte) []byte) []byte {
 	from := len(dst)
 	dst = body(append(dst, 0, 0, 0, 0))
-	sized.SetLength(dst[from:])
+	byteio.SetFrameLength(dst[from:])
 	return dst
 }
 
@@ -47,13 +47,13 @@ func (f *FrameReader) Next() ([]byte, error) {
 	if err != nil {
 		return nil, within(err, len(header))
 	}
-	n := sized.Length(header)
+	n := byteio.FrameLength(header)
 	if n == 0 || n > MaxFrameBytes {
 		return nil, fmt.Errorf("frame of %d bytes: %w", n, ErrFrame)
 	}
 	if int(n)+headerBytes > readBufferBytes {
 		_, _ = f.r.Discard(headerBytes)
-		body, err := sized.ReadBody(f.r, spare, int(n), growBytes)
+		body, err := byteio.ReadFrameBody(f.r, spare, int(n), growBytes)
 		if err != nil {
 			return nil, within(err, headerBytes)
 		}

@@ -1,6 +1,6 @@
 package protocol
 
-import "flotilla/internal/ops"
+import "flotilla/internal/admin/ops"
 
 // KeyspaceOp is an operation on a keyspace. The numbers never change. A node refuses an unknown one as a bad request.
 type KeyspaceOp uint8

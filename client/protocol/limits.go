@@ -3,7 +3,7 @@ package protocol
 import (
 	"time"
 
-	"flotilla/internal/record"
+	"flotilla/internal/format/record"
 )
 
 // Limits of the native client protocol, with the reason of each.

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // slowStream is a Stream whose reader takes so many bytes a second.

@@ -1,7 +1,7 @@
 package protocol
 
 import (
-	"flotilla/internal/record"
+	"flotilla/internal/format/record"
 	"flotilla/raft/wire"
 )
 

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/findings"
+	"flotilla/internal/admin/findings"
 	"flotilla/raft/wire"
 )
 

@@ -1,6 +1,6 @@
 package protocol
 
-import "flotilla/internal/ops"
+import "flotilla/internal/admin/ops"
 
 // ALPN is the application protocol that clients ask for in the TLS handshake.
 const ALPN = "flotilla-client/1"

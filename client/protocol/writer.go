@@ -8,7 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/bell"
+	"flotilla/internal/util/syncutil"
 )
 
 // Errors from adding a frame to a Writer.
@@ -60,7 +60,7 @@ func (w *Writer) Reply(p *Reply) error {
 }
 
 func (w *Writer) add(body func(dst []byte) []byte) error {
-	defer bell.Ring(w.wake) // after the unlock
+	defer syncutil.Notify(w.wake) // after the unlock
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	switch {
@@ -163,5 +163,5 @@ func (w *Writer) Close() {
 	w.mu.closed = true
 	w.tell()
 	w.mu.Unlock()
-	bell.Ring(w.wake)
+	syncutil.Notify(w.wake)
 }

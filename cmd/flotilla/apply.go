@@ -13,8 +13,8 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
-	"flotilla/internal/declared"
-	"flotilla/internal/textfile"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/util/textutil"
 	"flotilla/server/survey"
 )
 
@@ -61,9 +61,9 @@ func (sh *shell) readDeclared(path string) (f declared.File, err error) {
 		return f, cmdline.Usagef("flotilla apply -f FILE; 'flotilla cluster dump' prints one to begin with")("no file is given")
 	case "-":
 		path = "stdin"
-		text, err = textfile.ReadFrom(sh.in, declared.MaxBytes)
+		text, err = textutil.ReadAll(sh.in, declared.MaxBytes)
 	default:
-		text, err = textfile.Read(path, declared.MaxBytes)
+		text, err = textutil.ReadFile(path, declared.MaxBytes)
 	}
 	if err != nil {
 		return f, invalidFile("%s: %w", path, err)

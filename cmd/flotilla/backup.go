@@ -19,16 +19,16 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/pause"
-	"flotilla/internal/units"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"
 )
 
-// shippingPatience is how long a command waits for the backup to get what a keyspace has now. That takes one round as a rule.
-const shippingPatience = 12 * time.Second
+// shippingTimeout is how long a command waits for the backup to get what a keyspace has now. That takes one round as a rule.
+const shippingTimeout = 12 * time.Second
 
 // surveyTime allows for the age that the figures of a survey have when they arrive.
 const surveyTime = time.Second
@@ -159,8 +159,8 @@ func (sh *shell) backupShow(ctx context.Context, s *cmdline.Settings) error {
 			{"s3-region", b.Region},
 			{"credentials", b.Credentials},
 			{"encrypt-to", strings.Join(b.Recipients, ",")},
-			{"keep", units.FormatDuration(time.Duration(b.KeepSeconds) * time.Second)},
-			{"every", units.FormatDuration(time.Duration(b.EverySeconds) * time.Second)},
+			{"keep", textutil.FormatDuration(time.Duration(b.KeepSeconds) * time.Second)},
+			{"every", textutil.FormatDuration(time.Duration(b.EverySeconds) * time.Second)},
 		} {
 			if row[1] != "" {
 				t.row(row[0], row[1])
@@ -278,7 +278,7 @@ func (c connection) liveHashes(name string, cluster wire.ClusterID) map[wire.Gro
 	return hashes
 }
 
-// awaitShipping waits until the backup has what the keyspace with that name, or each one, had at a time, for shippingPatience at most.
+// awaitShipping waits until the backup has what the keyspace with that name, or each one, had at a time, for shippingTimeout at most.
 // It returns the keyspaces as it has seen them last.
 func (c connection) awaitShipping(name string, at time.Time) map[wire.GroupID]protocol.KeyspaceStatus {
 	for began := time.Now(); ; {
@@ -286,7 +286,7 @@ func (c connection) awaitShipping(name string, at time.Time) map[wire.GroupID]pr
 		for _, k := range running {
 			waits = waits || (name == "" || k.Name == name) && willShip(k, at)
 		}
-		if !waits || time.Since(began) > shippingPatience || pause.For(c.base, 500*time.Millisecond) != nil {
+		if !waits || time.Since(began) > shippingTimeout || syncutil.Sleep(c.base, 500*time.Millisecond) != nil {
 			return running
 		}
 	}

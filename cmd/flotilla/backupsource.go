@@ -13,7 +13,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 )
@@ -136,7 +136,7 @@ func backupFault(err error) error {
 		return err
 	case errors.Is(err, backup.ErrScratch):
 		return &exitError{exitUnhealthy, "no_space", err, "nothing was changed; set TMPDIR to a directory that this user can write and that has room"}
-	case diskspace.Full(err):
+	case fileutil.IsDiskFull(err):
 		return &exitError{exitUnhealthy, "no_space", err, "nothing was changed; make room, or name a file on another volume"}
 	case errors.Is(err, backup.ErrKey):
 		return fail(exitAuth, err, "nothing was changed; name the file with the right private key: --identity FILE")

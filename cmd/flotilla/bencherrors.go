@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/workload"
+	"flotilla/internal/admin/workload"
 )
 
 // statusError is an error of gRPC.
@@ -31,7 +31,7 @@ func (b *benchRun) explain(err error) error {
 	switch code := status.Code(refusal); {
 	case errors.Is(err, workload.ErrWrong):
 		return &exitError{exitCorrupt, "wrong_answer", err, "unless another client has changed keys below " + b.Prefix + ", a server is at fault"}
-	case errors.Is(err, workload.ErrNoRoom):
+	case errors.Is(err, workload.ErrNoQuota):
 		return &exitError{
 			exitPrecondition, "max_growth", err,
 			"lower --duration, --rate, --keys or --value-size, or raise --max-growth, which by default is half of the free quota",

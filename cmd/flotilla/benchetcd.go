@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/source"
+	"flotilla/internal/link/source"
 )
 
 func benchEtcdCommand(sh *shell) *cli.Command {

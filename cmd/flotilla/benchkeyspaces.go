@@ -151,7 +151,7 @@ func (b *benchRun) createKeyspaces(ctx context.Context, c connection, quota int6
 }
 
 func (b *benchRun) deleteKeyspace(ctx context.Context, c connection, t *benchTenant) error {
-	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpPatience))
+	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpTimeout))
 	defer cancel()
 	if err := c.DeleteKeyspace(ctx, t.name); !errors.Is(err, client.ErrNotFound) {
 		return err

@@ -22,7 +22,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 )
 
-const metricsPatience = 5 * time.Second
+const metricsTimeout = 5 * time.Second
 
 // readMetricsURLs reads --metrics. The scheme defaults to http, and the path to /metrics.
 func readMetricsURLs(s *cmdline.Settings) (urls []string) {
@@ -94,7 +94,7 @@ func (m *serverMeter) read(ctx context.Context) {
 
 // scrape uses no proxy and follows no redirect, so the token goes only where it was meant to.
 func (m *serverMeter) scrape(ctx context.Context, s *meteredServer) (reading, error) {
-	ctx, cancel := context.WithTimeout(ctx, metricsPatience)
+	ctx, cancel := context.WithTimeout(ctx, metricsTimeout)
 	defer cancel()
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, s.name, nil)
 	if err != nil {

@@ -12,8 +12,8 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/resources"
-	"flotilla/internal/workload"
+	"flotilla/internal/admin/workload"
+	"flotilla/internal/sys/runtimeutil"
 )
 
 const (
@@ -146,7 +146,7 @@ func (p *benchPlan) compacts() bool {
 func (p *benchPlan) checkMachine(s *cmdline.Settings, tenants int64) {
 	const connectionBytes, watchBytes, keyBytes = 128 << 10, 512, 32 // with the garbage that the collector allows
 	connections := tenants * int64(p.Mix.Connections)
-	if need, have := connections+benchSpareFiles, int64(resources.OpenFiles()); need > have {
+	if need, have := connections+benchSpareFiles, int64(runtimeutil.OpenFiles()); need > have {
 		s.Refuse("%d connections need %d open files, and this process may have %d: raise ulimit -n, or lower --connections", connections, need, have)
 	}
 	message := int64(p.Mix.ValueBytes)
@@ -154,7 +154,7 @@ func (p *benchPlan) checkMachine(s *cmdline.Settings, tenants int64) {
 		message *= int64(min(p.Mix.Keys, workload.DefaultPage))
 	}
 	need := connections*connectionBytes + tenants*int64(p.Mix.Watches*watchBytes+p.Mix.Keys*keyBytes) + 4*int64(p.Clients)*message
-	if have, origin := resources.Memory(); need > have {
+	if have, origin := runtimeutil.Memory(); need > have {
 		s.Refuse("this load needs about %s of memory here, and may use %s (%s): lower --connections, --keys, --value-size, --watches or --clients",
 			progress.Size(need), progress.Size(have), origin)
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla/cmd/flotilla/internal/escape"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // Stderr escapes control characters, which must not include the carriage return that redraws a line of progress.

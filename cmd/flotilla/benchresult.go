@@ -13,7 +13,7 @@ import (
 
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/workload"
+	"flotilla/internal/admin/workload"
 )
 
 // benchResult is the JSON of "bench keyspaces" and "bench etcd". docs/reference/bench.md describes it.

@@ -15,12 +15,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/pause"
-	"flotilla/internal/workload"
+	"flotilla/internal/admin/workload"
+	"flotilla/internal/util/syncutil"
 )
 
-// cleanUpPatience is the least time for a request that removes what a run has made. A short --timeout must not leave it behind.
-const cleanUpPatience = 30 * time.Second
+// cleanUpTimeout is the least time for a request that removes what a run has made. A short --timeout must not leave it behind.
+const cleanUpTimeout = 30 * time.Second
 
 // benchRun is one run of "bench keyspaces" or "bench etcd".
 //
@@ -183,7 +183,7 @@ func (b *benchRun) hangUp() {
 func (b *benchRun) cleanUp(ctx context.Context, step string, remove func(context.Context, *benchTenant) error) {
 	if ctx.Err() != nil {
 		// Wrappers such as timeout and sudo deliver one signal twice, and the second must not count as a further one.
-		_ = pause.For(context.WithoutCancel(ctx), roundPause)
+		_ = syncutil.Sleep(context.WithoutCancel(ctx), roundPause)
 		b.progress.Step(step + "; interrupt again to leave them")
 	}
 	ctx, stop := untilSignal(context.WithoutCancel(ctx))
@@ -232,7 +232,7 @@ func (b *benchRun) showing(state func() string, work func()) {
 	working, done := context.WithCancel(context.Background())
 	var shown sync.WaitGroup
 	shown.Go(func() {
-		for pause.For(working, time.Second) == nil {
+		for syncutil.Sleep(working, time.Second) == nil {
 			b.progress.Works(state())
 		}
 		b.progress.End()

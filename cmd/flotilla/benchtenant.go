@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 )
 
 // benchTenant is a keyspace or an etcd under load.
@@ -88,11 +88,11 @@ func (b *benchRun) connect(ctx context.Context, t *benchTenant) error {
 
 // awaitTenant is probe, but gives a new keyspace the time to become known and to elect a leader.
 func (b *benchRun) awaitTenant(ctx context.Context, t *benchTenant, conn *grpc.ClientConn) error {
-	patience, cancel := context.WithTimeout(ctx, b.Timeout)
+	timeout, cancel := context.WithTimeout(ctx, b.Timeout)
 	defer cancel()
 	for {
 		err := b.probe(ctx, t, conn)
-		if !b.temporary || !isTransient(err) && status.Code(err) != codes.NotFound || pause.For(patience, roundPause) != nil {
+		if !b.temporary || !isTransient(err) && status.Code(err) != codes.NotFound || syncutil.Sleep(timeout, roundPause) != nil {
 			return err
 		}
 	}
@@ -146,7 +146,7 @@ func (b *benchRun) removeKeys(ctx context.Context, t *benchTenant) error {
 // removeSome deletes the first keys of the run. One deletion of millions would stall the server for its other clients.
 func (b *benchRun) removeSome(ctx context.Context, kv pb.KVClient) (more bool, _ error) {
 	const keysAtOnce = 5000
-	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpPatience))
+	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpTimeout))
 	defer cancel()
 	from, to := []byte(b.Prefix), b.prefixEnd()
 	page, err := kv.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: to, Limit: keysAtOnce, KeysOnly: true}, grpc.MaxCallRecvMsgSize(math.MaxInt32))

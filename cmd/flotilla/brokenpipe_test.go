@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // A node whose log has no reader gets ready and stops in good order.

@@ -8,7 +8,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/voters/reported"
+	"flotilla/internal/cluster/voters/reported"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )

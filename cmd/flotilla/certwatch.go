@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"time"
 
-	"flotilla/internal/beat"
-	"flotilla/internal/bell"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/ticks"
 )
 
 // certificateLook is the pause between two looks at the files of a node's certificates.
@@ -16,14 +16,14 @@ const certificateLook = 5 * time.Second
 
 // watchFiles returns a channel that receives when the files have changed and have then stayed the same for one look, so that a key and its
 // certificate are taken together. It compares contents, because a kubelet swaps a link above the files, and other tools keep their times.
-func watchFiles(ctx context.Context, every time.Duration, paths ...string) <-chan struct{} {
+func watchFiles(ctx context.Context, interval time.Duration, paths ...string) <-chan struct{} {
 	changed, taken := make(chan struct{}, 1), sumOfFiles(paths)
 	go func() {
-		for last := taken; beat.Pause(ctx, every) == nil; {
+		for last := taken; ticks.Sleep(ctx, interval) == nil; {
 			now := sumOfFiles(paths)
 			if now == last && now != taken {
 				taken = now
-				bell.Ring(changed)
+				syncutil.Notify(changed)
 			}
 			last = now
 		}

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // A kubelet writes the files to a new directory, and then swaps the link that their names lead through.

@@ -13,9 +13,9 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
-	"flotilla/internal/level"
-	"flotilla/internal/ops"
-	"flotilla/internal/units"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
+	"flotilla/internal/util/textutil"
 )
 
 func clusterCommand(sh *shell) *cli.Command {
@@ -99,7 +99,7 @@ func (sh *shell) showSettings(mode string, settings map[string]string, chosen []
 // settingValue returns value as nodes of every version read it. They know only Go's durations, while flags also take 2d.
 func settingValue(name, value string) string {
 	if _, err := time.ParseDuration(value); err != nil && name == "replace-after" {
-		if d, ok := units.Duration(value); ok {
+		if d, ok := textutil.ParseDuration(value); ok {
 			return d.String()
 		}
 	}

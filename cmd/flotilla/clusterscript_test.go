@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // TestClusterScriptUsage: wrong calls of scripts/cluster.sh end with usage and 2, or say what is missing; nothing starts.

@@ -6,7 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 const (

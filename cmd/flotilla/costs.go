@@ -13,14 +13,14 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/retention"
-	"flotilla/internal/units"
+	"flotilla/internal/tenant/retention"
+	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
 
-// costPatience bounds the time that a command spends on finding out what it gives up.
-const costPatience = 5 * time.Second
+// costTimeout bounds the time that a command spends on finding out what it gives up.
+const costTimeout = 5 * time.Second
 
 // unknownCost is the cost of a command that could not be measured. That does not stop the command, which may be what mends the cluster.
 func unknownCost(err error) []string {
@@ -29,7 +29,7 @@ func unknownCost(err error) []string {
 
 // costs returns what measure finds in a survey of the cluster.
 func (c connection) costs(ctx context.Context, measure func(*client.Status) []string) []string {
-	ctx, cancel := context.WithTimeout(ctx, costPatience)
+	ctx, cancel := context.WithTimeout(ctx, costTimeout)
 	defer cancel()
 	st, err := c.Survey(ctx)
 	if err != nil {
@@ -111,7 +111,7 @@ func (c connection) settingCosts(ctx context.Context, keyspace, name, value stri
 	if name != "replication" && name != "read-replicas" && name != "compaction" && value != "off" {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, costPatience)
+	ctx, cancel := context.WithTimeout(ctx, costTimeout)
 	defer cancel()
 	cluster, err := c.Settings(ctx)
 	own := cluster
@@ -219,7 +219,7 @@ func groupCosts(st *client.Status, id wire.GroupID) []string {
 
 // backupCosts describes what the change of the backup's settings from was to next gives up.
 func backupCosts(was, next catalog.Backup) (costs []string) {
-	span := func(seconds int64) string { return units.FormatDuration(time.Duration(seconds) * time.Second) }
+	span := func(seconds int64) string { return textutil.FormatDuration(time.Duration(seconds) * time.Second) }
 	switch {
 	case was.IsZero():
 		return nil

@@ -13,9 +13,9 @@ import (
 
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/atomicfile"
-	"flotilla/internal/bundle"
-	"flotilla/internal/bundle/collect"
+	"flotilla/cmd/flotilla/internal/collect"
+	"flotilla/internal/admin/bundle"
+	"flotilla/internal/sys/fileutil"
 )
 
 func debugCommand(sh *shell) *cli.Command {
@@ -57,7 +57,7 @@ func (sh *shell) debugBundle(ctx context.Context, s *cmdline.Settings) error {
 			_, err := write(sh.binary())
 			return err
 		}
-		f, err := atomicfile.Create(path, force)
+		f, err := fileutil.CreatePending(path, force)
 		if err != nil {
 			return err
 		}

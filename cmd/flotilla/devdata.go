@@ -13,7 +13,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -58,7 +58,7 @@ func (d *devCluster) refuseForeign() error {
 const devMark = ".made-by-dev"
 
 func markAsDev(dir string, ca *pki.Authority) error {
-	return atomicfile.WriteMode(filepath.Join(dir, devMark), ca.PEM(), 0o644)
+	return fileutil.WriteAtomicMode(filepath.Join(dir, devMark), ca.PEM(), 0o644)
 }
 
 func markedAsDev(dir string) bool { return trustsOnly(dir, filepath.Join(dir, devMark)) }

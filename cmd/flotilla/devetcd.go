@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/server/etcd"
 )
 
@@ -107,7 +107,7 @@ func createDefaultKeyspace(ctx context.Context, host *flotilla.Host) error {
 		if err == nil || errors.Is(err, flotilla.ErrKeyspaceExists) {
 			return nil
 		}
-		if pause.For(ctx, 50*time.Millisecond) != nil {
+		if syncutil.Sleep(ctx, 50*time.Millisecond) != nil {
 			return err
 		}
 	}

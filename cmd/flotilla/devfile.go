@@ -9,8 +9,8 @@ import (
 	"syscall"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/atomicfile"
-	"flotilla/internal/textfile"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/textutil"
 )
 
 // devFileName is where client commands find a running dev in the working directory.
@@ -74,7 +74,7 @@ func readOwnFile(path string, user int) (string, error) {
 			return "", fmt.Errorf("it belongs to user %d, not to you, so it is not trusted", owner.Uid)
 		}
 	}
-	return textfile.ReadFrom(f, maxDevFileBytes)
+	return textutil.ReadAll(f, maxDevFileBytes)
 }
 
 // running reports whether the process that wrote d is there.
@@ -92,7 +92,7 @@ func (d devFile) write() (holder int, err error) {
 	if err != nil {
 		return 0, err
 	}
-	return 0, atomicfile.WriteMode(devFileName, append(raw, '\n'), 0o600)
+	return 0, fileutil.WriteAtomicMode(devFileName, append(raw, '\n'), 0o600)
 }
 
 // removeDevFile removes the file if it names this process. Another dev may have replaced it.

@@ -52,12 +52,12 @@
 //	etcd.go           put, get and del; etcdwatch.go and etcdlease.go have the others
 //	etcdconnect.go    finds the nodes, names the keyspace and verifies certificates
 //	etcdclient.go     goes from node to node; etcderrors.go says when that is safe
-//	benchrun.go       plays a load of internal/workload for benchkeyspaces.go and benchetcd.go, whose flags are in benchplan.go
+//	benchrun.go       plays a load of internal/admin/workload for benchkeyspaces.go and benchetcd.go, whose flags are in benchplan.go
 //	benchtenant.go    connects to a tenant of that load through benchendpoint.go, and removes its keys
 //	benchresult.go    prints what was measured, with benchmeter.go (the servers' metrics) and bencherrors.go
 //
 // The rest works on files (cert.go, certrights.go, offline*.go, snapshot*.go, config.go) or asks a node over HTTP (health.go).
-// kubernetes.go has the jobs of the Helm chart, whose work is in internal/chart.
+// kubernetes.go has the jobs of the Helm chart, whose work is in internal/admin/helm.
 // explain.go prints entries of the manual, which internal/manual finds and also serves as web pages.
 // version.go names the release, and latencies.go keeps the times that bench prints.
 //
@@ -69,7 +69,7 @@
 //     their exit codes.
 //  4. Add an example to examples.go, a test to testdata/script, and the command to docs/reference/interfaces.md.
 //
-// If the nodes must learn a new operation, whether on the cluster or on a keyspace, give it a row in internal/ops/table.go and a handler
+// If the nodes must learn a new operation, whether on the cluster or on a keyspace, give it a row in internal/admin/ops/table.go and a handler
 // in server/handlers.go. Package server has an example. Inside withClient, pass the connection to the row's Call. For a command that
 // takes the names of several keyspaces, use connection.eachKeyspace.
 //

@@ -15,15 +15,15 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 )
 
 const (
-	// firstPatience is how long a node has to answer before the next is tried. Each round in which all fail adds as much again, up
-	// to maxPatience, so that a slow network still gets through.
-	firstPatience = time.Second
-	maxPatience   = 5 * time.Second
+	// firstTimeout is how long a node has to answer before the next is tried. Each round in which all fail adds as much again, up
+	// to maxTimeout, so that a slow network still gets through.
+	firstTimeout = time.Second
+	maxTimeout   = 5 * time.Second
 	// roundPause keeps the client from spinning while all nodes refuse connections.
 	roundPause = 200 * time.Millisecond
 )
@@ -133,7 +133,7 @@ func (k *keyspaceClient) atAnyNode(ctx context.Context, call func(*etcdNode) err
 			if allDistrusted(reasons) {
 				break
 			}
-			_ = pause.For(ctx, roundPause) // the loop looks at ctx
+			_ = syncutil.Sleep(ctx, roundPause) // the loop looks at ctx
 		}
 	}
 	return k.noNodeAnswers(reasons)
@@ -164,7 +164,7 @@ func (k *keyspaceClient) probe(ctx context.Context, n *etcdNode) error {
 
 // patience is how long a node has for a small request before the next is tried.
 func (k *keyspaceClient) patience() time.Duration {
-	return min(firstPatience*time.Duration(1+k.failures/len(k.nodes)), maxPatience)
+	return min(firstTimeout*time.Duration(1+k.failures/len(k.nodes)), maxTimeout)
 }
 
 // hangUp closes the connection to the node in use.

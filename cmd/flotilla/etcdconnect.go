@@ -23,7 +23,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/textfile"
+	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 	"flotilla/server/etcd"
@@ -156,7 +156,7 @@ func (k *keyspaceClient) loadCertificates(dir, caFile string) (err error) {
 	if caFile == "" {
 		return nil
 	}
-	pem, err := textfile.Read(caFile, maxAuthoritiesBytes)
+	pem, err := textutil.ReadFile(caFile, maxAuthoritiesBytes)
 	if k.etcdCAs = x509.NewCertPool(); err == nil && !k.etcdCAs.AppendCertsFromPEM([]byte(pem)) {
 		err = errors.New("it holds no certificate in PEM")
 	}

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/pause"
-	"flotilla/internal/units"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/textutil"
 )
 
 // renewalsPerTTL is how often keep-alive renews a lease within its TTL. As with etcd's client, one renewal may fail without harm.
@@ -62,7 +62,7 @@ func readLeaseID(s *cmdline.Settings, text string) leaseID {
 // readTTL reads the argument TTL, in seconds.
 func readTTL(s *cmdline.Settings) int64 {
 	seconds, err := strconv.ParseInt(s.Args[0], 10, 64)
-	if d, ok := units.Duration(s.Args[0]); err != nil && ok && d%time.Second == 0 {
+	if d, ok := textutil.ParseDuration(s.Args[0]); err != nil && ok && d%time.Second == 0 {
 		seconds, err = int64(d/time.Second), nil
 	}
 	if err != nil || seconds < 1 {
@@ -116,7 +116,7 @@ func (sh *shell) leaseKeepAlive(ctx context.Context, s *cmdline.Settings) error 
 				if err := sh.show(k.mode, fmt.Sprintf("lease %s is renewed for %ds", id, ttl), leaseJSON{Lease: id.String(), TTL: ttl}); err != nil {
 					return err
 				}
-				if err := pause.For(ctx, time.Duration(ttl)*time.Second/renewalsPerTTL); err != nil {
+				if err := syncutil.Sleep(ctx, time.Duration(ttl)*time.Second/renewalsPerTTL); err != nil {
 					return err
 				}
 			}
@@ -125,8 +125,8 @@ func (sh *shell) leaseKeepAlive(ctx context.Context, s *cmdline.Settings) error 
 }
 
 // renewLease renews a lease once, and returns its TTL in seconds.
-func renewLease(ctx context.Context, conn *grpc.ClientConn, id leaseID, patience time.Duration) (int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+func renewLease(ctx context.Context, conn *grpc.ClientConn, id leaseID, timeout time.Duration) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	stream, err := pb.NewLeaseClient(conn).LeaseKeepAlive(ctx)
 	if err != nil {

@@ -17,7 +17,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
@@ -121,7 +121,7 @@ func classify(err error) *exitError {
 		return &exitError{exitRefused, "format", err, "start it with the flotilla version that wrote it, or a newer one"}
 	case errors.Is(err, flotilla.ErrRemoved):
 		return fail(exitRemoved, err, "a removed node does not come back: give the machine a new node id and an empty directory")
-	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !diskspace.Full(err):
+	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !fileutil.IsDiskFull(err):
 		return &exitError{exitUnhealthy, "fenced_log", err, "the disk failed a commit: check it, then start the node again"}
 	case is[*logstore.CorruptionError](err) && errors.Is(err, context.DeadlineExceeded):
 		return fail(exitCorrupt, err, "start the other nodes, then this one again; if they make no majority without it, see: flotilla explain lost quorum")
@@ -134,7 +134,7 @@ func classify(err error) *exitError {
 		return fail(exitInterrupted, err, "")
 	case errors.Is(err, context.DeadlineExceeded):
 		return &exitError{exitUnavailable, "timeout", err, "raise --timeout, or look at: flotilla status"}
-	case errors.Is(err, wire.ErrNoSpace), diskspace.Full(err):
+	case errors.Is(err, wire.ErrNoSpace), fileutil.IsDiskFull(err):
 		return &exitError{exitUnhealthy, "no_space", err, "make room on that disk or raise the quota, then start it again"}
 	case errors.Is(err, syscall.EADDRINUSE):
 		return &exitError{exitUnavailable, "port_busy", err, "another process listens there: stop it, or choose another port"}

@@ -15,7 +15,7 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/units"
+	"flotilla/internal/util/textutil"
 )
 
 // probe resolves command lines of one command without running it.
@@ -133,13 +133,13 @@ func TestLaterAddressOfANodeWins(t *testing.T) {
 func TestWhatIsPrintedIsRead(t *testing.T) {
 	now := time.Date(2026, 3, 1, 0, 0, 0, 0, time.FixedZone("", -3*3600))
 	for _, layout := range []string{momentLayout, time.RFC3339Nano, time.DateTime, time.DateOnly} {
-		if got, ok := units.Time(now.Format(layout), now); !ok || !got.Equal(now) {
+		if got, ok := textutil.ParseTime(now.Format(layout), now); !ok || !got.Equal(now) {
 			t.Errorf("%s is read as %v", now.Format(layout), got)
 		}
 	}
 	for n := int64(3); n < 1<<45; n <<= 3 {
-		for _, text := range []string{progress.Size(n), units.FormatSize(n)} {
-			if got, _ := units.Size(text); got != n {
+		for _, text := range []string{progress.Size(n), textutil.FormatSize(n)} {
+			if got, _ := textutil.ParseSize(text); got != n {
 				t.Errorf("%s is read as %d", text, got)
 			}
 		}

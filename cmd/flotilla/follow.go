@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"flotilla/client"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
-// followEvery is how often --wait polls the status.
-const followEvery = 200 * time.Millisecond
+// followInterval is how often --wait polls the status.
+const followInterval = 200 * time.Millisecond
 
 // follow polls the status until look reports done or ctx ends, and prints look's line whenever it changes. Lines go to stderr,
 // because stdout has the result.
@@ -34,7 +34,7 @@ func (c connection) follow(ctx context.Context, sh *shell, look func(client.Stat
 		if done {
 			return nil
 		}
-		if err := pause.For(ctx, followEvery); err != nil {
+		if err := syncutil.Sleep(ctx, followInterval); err != nil {
 			return unfinished(last, err)
 		}
 	}

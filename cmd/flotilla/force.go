@@ -6,7 +6,7 @@ import (
 	"slices"
 
 	"flotilla/client"
-	"flotilla/internal/voters/reported"
+	"flotilla/internal/cluster/voters/reported"
 	"flotilla/raft/wire"
 )
 

@@ -82,12 +82,12 @@ func (c connection) namedStatus(ctx context.Context) (client.Status, error) {
 	return st, err
 }
 
-// namePatience bounds the search for a name that only adorns a message.
-const namePatience = 3 * time.Second
+// nameTimeout bounds the search for a name that only adorns a message.
+const nameTimeout = 3 * time.Second
 
 // keyspaceOf returns the name of a group, or "" if it is no keyspace or the cluster does not tell.
 func (c connection) keyspaceOf(id wire.GroupID) string {
-	ctx, cancel := context.WithTimeout(c.base, min(c.timeout, namePatience))
+	ctx, cancel := context.WithTimeout(c.base, min(c.timeout, nameTimeout))
 	defer cancel()
 	st, _ := c.namedStatus(ctx)
 	if i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id }); i >= 0 {

@@ -19,7 +19,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -128,7 +128,7 @@ func (q healthQuestion) await(ctx context.Context, ask func(context.Context, hea
 		h, err := ask(ctx, q)
 		if h.Healthy {
 			if q.beforeStop {
-				_ = pause.For(ctx, stopLinger) // the answer stands
+				_ = syncutil.Sleep(ctx, stopLinger) // the answer stands
 			}
 			return h, nil
 		}
@@ -139,7 +139,7 @@ func (q healthQuestion) await(ctx context.Context, ask func(context.Context, hea
 				return own, err
 			}
 		}
-		if errors.Is(err, errWholeUnknown) || !time.Now().Before(end) || pause.For(ctx, healthPause) != nil {
+		if errors.Is(err, errWholeUnknown) || !time.Now().Before(end) || syncutil.Sleep(ctx, healthPause) != nil {
 			return h, err
 		}
 	}

@@ -18,8 +18,8 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
-	"flotilla/internal/declared"
-	"flotilla/internal/units"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 )
 
@@ -277,6 +277,6 @@ func (sh *shell) keyspaceQuota(ctx context.Context, s *cmdline.Settings) error {
 		if err := c.SetKeyspaceQuota(ctx, name, quota); err != nil {
 			return err
 		}
-		return sh.doneAs(c.mode, "keyspace "+name+" has a quota of "+units.FormatSize(quota), keyspaceResult{Name: name, Quota: quota})
+		return sh.doneAs(c.mode, "keyspace "+name+" has a quota of "+textutil.FormatSize(quota), keyspaceResult{Name: name, Quota: quota})
 	})
 }

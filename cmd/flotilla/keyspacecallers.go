@@ -7,7 +7,7 @@ import (
 
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/callers"
+	"flotilla/internal/tenant/diagnose"
 )
 
 // manyConnects marks a client that keeps reconnecting, whose port is therefore only a recent one.
@@ -24,7 +24,7 @@ func withDetails(t *table, details []string) string {
 	return strings.Join(lines, "\n")
 }
 
-func clientSection(r *callers.Report) string {
+func clientSection(r *diagnose.Report) string {
 	t := newTable("busiest clients, last 5m", "serial", "address", "requests/s", "gets", "lists", "writes", "failed", "sent", "agent")
 	var details []string
 	for _, c := range r.Clients {
@@ -53,7 +53,7 @@ func clientSection(r *callers.Report) string {
 	return text
 }
 
-func userText(i callers.Identity) string {
+func userText(i diagnose.Identity) string {
 	if i.User == "" {
 		return "(no user)"
 	}
@@ -68,7 +68,7 @@ func shortSerial(serial string) string {
 	return serial[:6] + ".." + serial[len(serial)-4:]
 }
 
-func slowSection(r *callers.Report) string {
+func slowSection(r *diagnose.Report) string {
 	if len(r.Slow) == 0 && r.ThresholdUS == 0 {
 		return ""
 	} else if len(r.Slow) == 0 {
@@ -94,7 +94,7 @@ func slowSection(r *callers.Report) string {
 	return withDetails(t, details)
 }
 
-func expiringSection(r *callers.Report) string {
+func expiringSection(r *diagnose.Report) string {
 	if len(r.Certificates) == 0 {
 		return ""
 	}

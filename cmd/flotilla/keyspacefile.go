@@ -12,7 +12,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 )
 
 // meter reports the bytes written to it.
@@ -129,7 +129,7 @@ func (sh *shell) keyspaceExport(ctx context.Context, s *cmdline.Settings) error 
 			_, err := export(sh.binary())
 			return err
 		}
-		f, err := atomicfile.Create(path, force)
+		f, err := fileutil.CreatePending(path, force)
 		if err != nil {
 			return err
 		}

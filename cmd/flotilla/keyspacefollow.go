@@ -16,10 +16,10 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/ops"
-	"flotilla/internal/pause"
-	"flotilla/internal/source"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/util/syncutil"
 )
 
 // linkPoll is how often a command that waits for a link asks for its progress.
@@ -178,7 +178,7 @@ func callLink[Request, Reply any](sh *shell, c connection, op ops.Command[Reques
 func (c connection) showLinkProgress(ctx context.Context, p *progress.Progress, name, work string) {
 	defer p.End()
 	began, copied := time.Now(), int64(0)
-	for pause.For(ctx, linkPoll) == nil {
+	for syncutil.Sleep(ctx, linkPoll) == nil {
 		l, _ := ops.ShowLink.Call(ctx, c, ops.EntryRequest{Keyspace: name})
 		switch {
 		case ctx.Err() != nil:

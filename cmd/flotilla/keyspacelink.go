@@ -9,9 +9,9 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/declared"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/linkwire"
 	"flotilla/server/survey"
 )
 
@@ -61,7 +61,7 @@ func linkLag(l *protocol.KeyspaceLink) string {
 // linkDetails returns what the status leaves out of the link of k, or nothing if the keyspace does not answer.
 func (c connection) linkDetails(k protocol.KeyspaceStatus) (details ops.Link) {
 	if k.Link != nil && k.Link.Measured {
-		ctx, cancel := context.WithTimeout(c.base, min(c.timeout, costPatience))
+		ctx, cancel := context.WithTimeout(c.base, min(c.timeout, costTimeout))
 		defer cancel()
 		details, _ = ops.ShowLink.Call(ctx, c, ops.EntryRequest{Keyspace: k.Name})
 	}

@@ -18,9 +18,9 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/binding"
-	"flotilla/internal/revisions"
-	"flotilla/internal/units"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/state"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
@@ -85,7 +85,7 @@ func readAt(s *cmdline.Settings) time.Time {
 	if !s.Given("at") {
 		return time.Time{}
 	}
-	at, ok := units.Time(s.Text("at"), time.Now())
+	at, ok := textutil.ParseTime(s.Text("at"), time.Now())
 	switch {
 	case !ok || at.IsZero():
 		s.Refuse("--at %.60q: a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400 or '10 minutes ago'", s.Text("at"))
@@ -279,7 +279,7 @@ func (x *restoring) fromFile(path string) error {
 		g, _ := saved.Catalog().FindGroup(id)
 		return backup.Terms{
 			Access: g.Access, Wishes: g.Wishes, Saved: saved.Manifest().Saved,
-			Revoked: saved.Catalog().Revocations(), Shared: binding.Shared(saved.Catalog(), &g),
+			Revoked: saved.Catalog().Revocations(), Shared: certauth.Shared(saved.Catalog(), &g),
 		}, nil
 	}
 	for {

@@ -13,9 +13,9 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/ops"
-	"flotilla/internal/prefixes"
-	"flotilla/internal/retention"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/tenant/retention"
 )
 
 func compactCommand(sh *shell) *cli.Command {
@@ -176,7 +176,7 @@ func (s shownSpace) prefixSection() string {
 }
 
 // prefixText quotes a prefix that could be misread, such as one with spaces or bytes that are not text.
-func prefixText(r prefixes.Row) string {
+func prefixText(r diagnose.PrefixRow) string {
 	text := string(r.Prefix)
 	if quoted := strconv.Quote(text); quoted != `"`+text+`"` || strings.Contains(text, " ") {
 		text = quoted

@@ -9,7 +9,7 @@ import (
 
 	"flotilla/catalog/restore"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 )
 
 const strictYes = "confirm; needed where there is no terminal to ask on"

@@ -12,9 +12,9 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/binding"
-	"flotilla/internal/ops"
-	"flotilla/internal/retention"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/tenant/retention"
 	"flotilla/raft/wire"
 	"flotilla/server/backup"
 )
@@ -85,7 +85,7 @@ func (h *handback) concerns(r catalog.Revocation) bool {
 	case catalog.RevokedKeyspace:
 		return r.Name == h.name
 	case catalog.RevokedForeign:
-		return len(h.terms.Access.Authorities) > 0 && !binding.IsRecord(r)
+		return len(h.terms.Access.Authorities) > 0 && !certauth.IsRecord(r)
 	}
 	return r.Node == wire.NoNode
 }

@@ -13,9 +13,9 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/callers"
-	"flotilla/internal/pause"
-	"flotilla/internal/revisions"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -132,7 +132,7 @@ func (sh *shell) keyspaceTop(ctx context.Context, s *cmdline.Settings) error {
 			}
 			const clearScreen = "\x1b[H\x1b[2J"
 			fmt.Fprintf(escape.Bypass(sh.out), "%s%s  %s\n", clearScreen, time.Now().Format(time.TimeOnly), text)
-			if pause.For(c.base, protocol.StepSeconds*time.Second) != nil {
+			if syncutil.Sleep(c.base, protocol.StepSeconds*time.Second) != nil {
 				return nil
 			}
 		}
@@ -156,7 +156,7 @@ type shownKeyspace struct {
 	Leader   wire.NodeID              `json:"leader,string"`
 	Replicas []protocol.ReplicaStatus `json:"replicas"`
 	Space    shownSpace               `json:"space"`
-	Callers  callers.Report           `json:"callers,omitzero"`
+	Callers  diagnose.Report          `json:"callers,omitzero"`
 }
 
 func (sh *shell) keyspaceShow(ctx context.Context, s *cmdline.Settings) error {

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/callers"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/diagnose"
 )
 
 func TestKeyspaceShowExplainsItself(t *testing.T) {
@@ -15,7 +15,7 @@ func TestKeyspaceShowExplainsItself(t *testing.T) {
 	for want, got := range map[string]string{
 		"full (alarm NOSPACE)": facts,
 		"compacts every 5m":    facts,
-		"012345..cdef":         clientSection(&callers.Report{Clients: []callers.Client{{Identity: callers.Identity{Serial: "0123456789abcdef"}}}}),
+		"012345..cdef":         clientSection(&diagnose.Report{Clients: []diagnose.Client{{Identity: diagnose.Identity{Serial: "0123456789abcdef"}}}}),
 		"explain lost quorum":  leaderAdvice(protocol.KeyspaceStatus{Name: "a", State: protocol.GroupLeaderless}),
 		"delete a-replaced-7":  leaderAdvice(protocol.KeyspaceStatus{Name: "a-replaced-7", Group: 7, State: protocol.GroupLeaderless}),
 	} {

@@ -12,8 +12,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/chart"
-	"flotilla/internal/kubeapi"
+	"flotilla/internal/admin/helm"
 	"flotilla/quictransport/pki"
 )
 
@@ -41,7 +40,7 @@ func kubernetesCommand(sh *shell) *cli.Command {
 				cmdline.Text("upgrade-level", "0", "upgrade `LEVEL` to raise the cluster to, which ends the way back; 0 leaves it")),
 			job("renew", "renew all certificates of the release now",
 				func(ctx context.Context, s *cmdline.Settings) error {
-					return sh.withRelease(ctx, s, (*chart.Release).Renew)
+					return sh.withRelease(ctx, s, (*helm.Release).Renew)
 				}),
 		},
 	}
@@ -49,29 +48,29 @@ func kubernetesCommand(sh *shell) *cli.Command {
 
 func (sh *shell) kubernetesPrepare(ctx context.Context, s *cmdline.Settings) error {
 	readRequired(s, "replicas")
-	replicas := int(s.Number("replicas", 1, chart.MaxReplicas))
-	return sh.withRelease(ctx, s, func(r *chart.Release, ctx context.Context) error {
-		r.Issuer = chart.Issuer{Name: s.Text("issuer"), Kind: s.Text("issuer-kind"), Group: s.Text("issuer-group")}
+	replicas := int(s.Number("replicas", 1, helm.MaxReplicas))
+	return sh.withRelease(ctx, s, func(r *helm.Release, ctx context.Context) error {
+		r.Issuer = helm.Issuer{Name: s.Text("issuer"), Kind: s.Text("issuer-kind"), Group: s.Text("issuer-group")}
 		return r.Prepare(ctx, replicas)
 	})
 }
 
 func (sh *shell) kubernetesFinish(ctx context.Context, s *cmdline.Settings) error {
 	upgradeLevel := catalog.Level(s.Number("upgrade-level", 0, math.MaxUint8))
-	return sh.withRelease(ctx, s, func(r *chart.Release, ctx context.Context) error {
+	return sh.withRelease(ctx, s, func(r *helm.Release, ctx context.Context) error {
 		r.UpgradeLevel = upgradeLevel
 		return r.Finish(ctx)
 	})
 }
 
 // withRelease runs a job within the timeout. Faults of the settings found before it are reported first.
-func (sh *shell) withRelease(ctx context.Context, s *cmdline.Settings, job func(*chart.Release, context.Context) error) (err error) {
+func (sh *shell) withRelease(ctx context.Context, s *cmdline.Settings, job func(*helm.Release, context.Context) error) (err error) {
 	var level slog.Level
 	_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error"))) // OneOf has noted any fault
-	r := &chart.Release{
+	r := &helm.Release{
 		Name: readRequired(s, "name"), Domain: readRequired(s, "domain"), Cluster: readClusterName(s),
 		Keyspaces: s.Items(s.Find("keyspaces")), Validity: s.Duration("validity", time.Hour, pki.CAValidity),
-		Dial: func(ctx context.Context, c client.Config) (chart.Nodes, error) { return client.Dial(ctx, c) },
+		Dial: func(ctx context.Context, c client.Config) (helm.Nodes, error) { return client.Dial(ctx, c) },
 		Log:  newLogger(sh.err, "text", level),
 	}
 	if s.Text("host") != "" {
@@ -86,7 +85,7 @@ func (sh *shell) withRelease(ctx context.Context, s *cmdline.Settings, job func(
 	if err := s.Err(); err != nil {
 		return err
 	}
-	if r.API, err = kubeapi.InPod(); errors.Is(err, kubeapi.ErrNoPod) {
+	if r.API, err = helm.InPod(); errors.Is(err, helm.ErrNoPod) {
 		return cmdline.Usagef("install the Helm chart, which runs this command in its jobs")("%v", err)
 	} else if err != nil {
 		return err
@@ -96,9 +95,9 @@ func (sh *shell) withRelease(ctx context.Context, s *cmdline.Settings, job func(
 	timed, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	err = job(r, timed)
-	if refusal, ok := errors.AsType[*chart.RefusalError](err); ok {
+	if refusal, ok := errors.AsType[*helm.RefusalError](err); ok {
 		err = fail(exitRefused, err, refusal.Next)
-	} else if is[*kubeapi.RefusalError](err) {
+	} else if is[*helm.KubeRefusalError](err) {
 		err = fail(exitUnavailable, err, "the API server of Kubernetes has refused: mend what it names, and run helm again")
 	}
 	return orInterrupted(ctx, err)

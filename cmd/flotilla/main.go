@@ -10,8 +10,8 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/logpipe"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/logpipe"
 
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"

@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"flotilla/cmd/flotilla/internal/cmdline"
-	"flotilla/internal/beat"
-	"flotilla/internal/resources"
-	"flotilla/internal/units"
+	"flotilla/internal/sys/runtimeutil"
+	"flotilla/internal/util/textutil"
+	"flotilla/internal/util/ticks"
 )
 
 const (
@@ -32,22 +32,22 @@ type nodeMemory struct {
 
 func readMemory(s *cmdline.Settings) (m nodeMemory) {
 	if s.Text("memory") == "auto" {
-		m.bytes, m.origin = resources.Memory()
+		m.bytes, m.origin = runtimeutil.Memory()
 		return m
 	}
 	x := s.Find("memory")
-	bytes, ok := units.Size(x.Value)
+	bytes, ok := textutil.ParseSize(x.Value)
 	if !ok || bytes < minMemory {
-		s.Fault(x, "%q is neither auto nor a size of at least %s (like 512MiB, 4GiB or 2GB)", x.Value, units.FormatSize(minMemory))
+		s.Fault(x, "%q is neither auto nor a size of at least %s (like 512MiB, 4GiB or 2GB)", x.Value, textutil.FormatSize(minMemory))
 	}
 	return nodeMemory{bytes, "--memory"}
 }
 
 // limitHeap sets Go's memory limit until restore is called, unless GOMEMLIMIT has set it.
 func (m nodeMemory) limitHeap(log *slog.Logger) (restore func()) {
-	log.Info("memory", "limit", units.FormatSize(m.bytes>>20<<20), "from", m.origin)
+	log.Info("memory", "limit", textutil.FormatSize(m.bytes>>20<<20), "from", m.origin)
 	if m.bytes < minMemory {
-		log.Warn("this is too little memory for the largest requests of a keyspace", "least", units.FormatSize(minMemory))
+		log.Warn("this is too little memory for the largest requests of a keyspace", "least", textutil.FormatSize(minMemory))
 	}
 	before := debug.SetMemoryLimit(-1)
 	if before == math.MaxInt64 {
@@ -74,7 +74,7 @@ func (m nodeMemory) tendHeap(ctx context.Context) {
 	percent, chosen := usualPercent, os.Getenv("GOGC") != ""
 	heap := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
 	var watch restWatch
-	for beat.Pause(ctx, memoryLook) == nil {
+	for ticks.Sleep(ctx, memoryLook) == nil {
 		metrics.Read(heap)
 		allocated, live := heap[0].Value.Uint64(), heap[1].Value.Uint64()
 		if next := m.gcPercent(allocated-watch.looked, live); next != percent && !chosen {
@@ -89,9 +89,9 @@ func (m nodeMemory) tendHeap(ctx context.Context) {
 }
 
 const (
-	// usualPercent is Go's default for GOGC. mostPercent bounds the garbage if the live heap leaps between two looks.
+	// usualPercent is Go's default for GOGC. maxPercent bounds the garbage if the live heap leaps between two looks.
 	usualPercent = 100
-	mostPercent  = 400
+	maxPercent   = 400
 	// A busy process may have maxGarbage between two collections, or a garbagePart of its memory if that is less.
 	maxGarbage  = 128 << 20
 	garbagePart = 16
@@ -104,7 +104,7 @@ const (
 // Go's memory limit holds regardless. The steps are coarse, because each change stops all goroutines.
 func (m nodeMemory) gcPercent(allocated, live uint64) int {
 	garbage := min(looksPerCollection*allocated, maxGarbage, uint64(m.bytes/garbagePart))
-	return int(min(max(garbage/max(live, 1), 1)*usualPercent, mostPercent))
+	return int(min(max(garbage/max(live, 1), 1)*usualPercent, maxPercent))
 }
 
 // restWatch decides when to return memory.

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"flotilla/cmd/flotilla/internal/manual"
+	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/node"
-	"flotilla/internal/peeraddr"
 	"flotilla/quictransport/pki"
 	"flotilla/server"
 )
@@ -51,7 +51,7 @@ func startNode(ctx context.Context, o serveOptions, log *slog.Logger) (_ *node.N
 		}
 		cfg.Host.EtcdAddr = o.etcd.url(cfg.EtcdListener.Addr().String(), o.node)
 	}
-	return node.Start(names.Pass(ctx), cfg)
+	return node.Start(names.WithAddresses(ctx), cfg)
 }
 
 // readyLine is the first line on stdout that scripts wait for.
@@ -60,17 +60,17 @@ func readyLine(n *node.Node) string {
 		n.Host.NodeID(), n.Host.View().Identity.ClusterName, n.Host.Epoch(), n.Host.Addr(), n.HTTPAddr)
 }
 
-const failedPatience = 10 * time.Second
+const failedTimeout = 10 * time.Second
 
 // stopNode closes the node within the drain time; a second signal ends the process at once. If the node has failed, whatever ails it
-// may hang its closing too. So stopNode returns after failedPatience more, and the supervisor can start a new process.
+// may hang its closing too. So stopNode returns after failedTimeout more, and the supervisor can start a new process.
 func stopNode(n *node.Node, drain time.Duration, signals <-chan os.Signal, log *slog.Logger) error {
 	ctx, cancel := context.WithTimeout(context.Background(), drain)
 	defer cancel()
 	done := make(chan error, 1)
 	var overdue <-chan time.Time
 	if n.Host.Err() != nil {
-		overdue = time.After(drain + failedPatience)
+		overdue = time.After(drain + failedTimeout)
 	}
 	go func() { done <- n.Close(ctx) }()
 	for {

@@ -17,7 +17,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/salvage"
 )
 
@@ -43,7 +43,7 @@ func (sh *shell) offlineSave(ctx context.Context, s *cmdline.Settings) error {
 	cfg := salvage.Config{
 		Dirs: s.Paths("data"), Archive: s.Args[0], Replace: s.On("force"), NewMachine: machines.next, Kept: keyspaceFiles,
 		AcceptLoss: s.On("accept-loss"), AcceptEmpty: s.On("accept-empty"), CommittedOnly: s.On("committed-only"),
-		Version: versionInfo().Version, FreeSpace: diskspace.Free,
+		Version: versionInfo().Version, FreeSpace: fileutil.FreeSpace,
 	}
 	if len(cfg.Dirs) == 0 || slices.Contains(cfg.Dirs, "") {
 		s.Fault(s.Find("data"), "name the directories that are left: DIR[,DIR]")
@@ -109,7 +109,7 @@ func salvageFault(err error) error {
 	switch {
 	case errors.Is(err, salvage.ErrMismatch):
 		return &exitError{exitRefused, "mismatch", err, "leave one of the two out of --data"}
-	case diskspace.Full(err):
+	case fileutil.IsDiskFull(err):
 		const hint = "make room, or put FILE on another disk: it needs room for the archive, and about twice the largest group beside it"
 		return &exitError{exitUnhealthy, "no_space", fmt.Errorf("nothing was saved: %w", err), hint}
 	case errors.Is(err, syscall.EIO):

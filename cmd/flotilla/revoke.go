@@ -19,9 +19,9 @@ import (
 	"flotilla/client"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
-	"flotilla/internal/ops"
-	"flotilla/internal/revocation"
-	"flotilla/internal/textfile"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/util/textutil"
 	"flotilla/server/survey"
 )
 
@@ -95,7 +95,7 @@ func readRevocations(args []string) (all []catalog.Revocation, _ error) {
 
 // revocationInFile returns that of the one certificate in a PEM file that is no authority's.
 func revocationInFile(path string) (catalog.Revocation, error) {
-	text, err := textfile.Read(path, maxAuthoritiesFile)
+	text, err := textutil.ReadFile(path, maxAuthoritiesFile)
 	if err != nil {
 		return catalog.Revocation{}, err
 	}
@@ -108,7 +108,7 @@ func revocationInFile(path string) (catalog.Revocation, error) {
 	if len(holders) != 1 {
 		return catalog.Revocation{}, fmt.Errorf("want one certificate in PEM that is no authority's, found %d", len(holders))
 	}
-	return revocation.Of(holders[0]), nil
+	return certauth.RevocationOf(holders[0]), nil
 }
 
 func (sh *shell) certRevoke(ctx context.Context, s *cmdline.Settings) error {

@@ -16,8 +16,8 @@ import (
 
 	"flotilla"
 	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/logpipe"
 	"flotilla/cmd/flotilla/internal/timerslack"
-	"flotilla/internal/logpipe"
 	"flotilla/internal/node"
 	"flotilla/quictransport/pki"
 )

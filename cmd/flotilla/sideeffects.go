@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/mvcc/state"
 )
 
@@ -19,7 +19,7 @@ type effect func(name string, now ops.Entry) string
 // effects returns the sentences of an effect on these keyspaces. If the cluster does not answer, as one before version 0.4 does
 // not, the effect gets an Entry in which nothing is known. The command goes on, and reports a fault of the cluster itself.
 func (c connection) effects(describe effect, names ...string) (sentences []string) {
-	ctx, cancel := context.WithTimeout(c.base, min(c.timeout, costPatience))
+	ctx, cancel := context.WithTimeout(c.base, min(c.timeout, costTimeout))
 	defer cancel()
 	for _, name := range names {
 		now, _ := ops.ShowEntry.Call(ctx, c, ops.EntryRequest{Keyspace: name})

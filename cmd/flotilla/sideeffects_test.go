@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 	"flotilla/mvcc/state"
 )
 

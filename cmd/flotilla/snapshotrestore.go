@@ -12,7 +12,7 @@ import (
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
 	"flotilla/epoch"
-	"flotilla/internal/revisions"
+	"flotilla/internal/tenant/revisions"
 	"flotilla/raft/wire"
 )
 

@@ -13,7 +13,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/progress"
-	"flotilla/internal/findings"
+	"flotilla/internal/admin/findings"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )

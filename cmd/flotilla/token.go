@@ -14,9 +14,8 @@ import (
 
 	"flotilla/cmd/flotilla/internal/cmdline"
 	"flotilla/cmd/flotilla/internal/escape"
-	"flotilla/internal/atomicfile"
-	"flotilla/internal/secretfile"
-	"flotilla/internal/textfile"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
 )
 
@@ -27,7 +26,7 @@ const (
 
 // readSecret returns the trimmed text of a file that others cannot read. what and flag name it in errors.
 func readSecret(what, flag, file string) (string, error) {
-	text, err := textfile.Read(file, maxTokenFileBytes)
+	text, err := textutil.ReadFile(file, maxTokenFileBytes)
 	var info os.FileInfo
 	if err == nil {
 		info, err = os.Stat(file)
@@ -35,7 +34,7 @@ func readSecret(what, flag, file string) (string, error) {
 	if err != nil {
 		return "", fail(exitAuth, fmt.Errorf("%s %s: %w", what, file, err), "check "+flag)
 	}
-	if err := secretfile.Check(info); err != nil {
+	if err := fileutil.CheckSecret(info); err != nil {
 		return "", fail(exitAuth, fmt.Errorf("%s %s: %w lets others read it", what, file, err), "run chmod 600 on it")
 	}
 	return strings.TrimSpace(text), nil
@@ -55,7 +54,7 @@ func (sh *shell) certToken(_ context.Context, s *cmdline.Settings) error {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
 		}
-		if err := atomicfile.WriteMode(path, []byte(rand.Text()+"\n"), 0o600); err != nil {
+		if err := fileutil.WriteAtomicMode(path, []byte(rand.Text()+"\n"), 0o600); err != nil {
 			return err
 		}
 	}

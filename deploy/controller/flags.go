@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"flotilla/deploy/controller/internal/tenancy"
-	"flotilla/internal/retention"
+	"flotilla/internal/tenant/retention"
 	"flotilla/quictransport/pki"
 )
 

@@ -9,9 +9,8 @@ import (
 	"github.com/go-logr/logr"
 	"sigs.k8s.io/controller-runtime/pkg/log"
 
-	"flotilla/internal/chart"
-	"flotilla/internal/kubeapi"
-	"flotilla/internal/pause"
+	"flotilla/internal/admin/helm"
+	"flotilla/internal/util/syncutil"
 )
 
 const (
@@ -23,7 +22,7 @@ const (
 
 // renewal keeps the release's own certificates valid: those of the nodes, the administrator, the metrics and the chart's value
 // "keyspaces". It needs only the API server, so it also helps a cluster whose certificates have expired.
-type renewal struct{ release chart.Release }
+type renewal struct{ release helm.Release }
 
 func (r *renewal) addFlags(f *flag.FlagSet) {
 	f.DurationVar(&r.release.Validity, "renew-validity", 0, "renew the release's own certificates, with this validity; works only in a pod of the release")
@@ -36,7 +35,7 @@ func (r *renewal) open(o *options) (err error) {
 	if r.release.Validity > 0 {
 		r.release.Name, r.release.Domain, r.release.Cluster = o.Release.Name, o.Domain, o.cluster
 		r.release.Log = slog.New(logr.ToSlogHandler(log.Log))
-		r.release.API, err = kubeapi.InPod()
+		r.release.API, err = helm.InPod()
 	}
 	return err
 }
@@ -45,7 +44,7 @@ func (r *renewal) open(o *options) (err error) {
 func (r *renewal) Start(ctx context.Context) error {
 	for r.release.API != nil && ctx.Err() == nil {
 		r.renewDue(ctx)
-		_ = pause.For(ctx, renewalInterval) // the loop checks ctx
+		_ = syncutil.Sleep(ctx, renewalInterval) // the loop checks ctx
 	}
 	return nil
 }

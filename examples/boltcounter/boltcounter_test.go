@@ -13,7 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/integration/clustertest"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/multiraft"
 	"flotilla/raft/multiraft/machinetest"
 )

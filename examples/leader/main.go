@@ -16,11 +16,11 @@ import (
 
 // tick is the work: it counts ten times a second until ctx ends, which it does when the node no longer leads.
 func tick(ctx context.Context, node *flotilla.Host, ticked chan<- flotilla.NodeID) {
-	for every := time.Tick(100 * time.Millisecond); ; {
+	for interval := time.Tick(100 * time.Millisecond); ; {
 		select {
 		case <-ctx.Done():
 			return
-		case <-every:
+		case <-interval:
 		}
 		if _, err := node.Group(1).Propose(ctx, []byte("ticks")); err == nil {
 			select {

@@ -30,8 +30,8 @@ const (
 	diaryPause = 200 * time.Millisecond
 	// restorePause is the wait before a restore is tried again. It is long because each try starts a process that reads the bucket.
 	restorePause = 2 * time.Second
-	// leastRestores is how many restores judge a stretch of the diary.
-	leastRestores = 10
+	// minRestores is how many restores judge a stretch of the diary.
+	minRestores = 10
 	// restoresAtOnce shortens the judging, because a restore mostly waits.
 	restoresAtOnce = 3
 )
@@ -182,7 +182,7 @@ func (r *run) checkBackup(ctx context.Context) error {
 	if !r.diary.started {
 		return nil
 	}
-	restores := leastRestores
+	restores := minRestores
 	if r.Time >= 3*time.Minute {
 		restores = max(restores, 100-r.diary.restores)
 	}

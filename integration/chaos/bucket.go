@@ -44,7 +44,7 @@ func (r *run) listBucket() (objects []object) {
 // loseObjects deletes objects of the backup. With no command after the loss, the present must become restorable again. A moment before
 // it may be refused, but never restored wrongly. The past is judged first, while the backup still has it.
 func (r *run) loseObjects(ctx context.Context, x *strike) error {
-	if err := r.checkRestores(ctx, leastRestores); err != nil {
+	if err := r.checkRestores(ctx, minRestores); err != nil {
 		return err
 	}
 	if err := r.insist(ctx, "backup", "configure", "--to", r.bucketPath(), "--keep", shortKeep.String()); err != nil {

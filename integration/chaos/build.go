@@ -15,8 +15,8 @@ import (
 	"flotilla/integration/chaos/cover"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/gobuild"
-	"flotilla/internal/mutant"
+	"flotilla/internal/testutil/mutant"
+	"flotilla/internal/testutil/testenv"
 )
 
 // The names in a run's folder. What is in workDir matters only while the run lasts, or if it has failed.
@@ -73,7 +73,7 @@ func buildProgram(ctx context.Context, o options, dir string) error {
 
 func compile(ctx context.Context, source, out string, flags ...string) error {
 	args := append([]string{"build", "-C", source, "-buildvcs=false", "-ldflags=-w", "-o", out}, flags...)
-	_, err := rig.Output(exec.CommandContext(ctx, "go", append(args, gobuild.Program)...))
+	_, err := rig.Output(exec.CommandContext(ctx, "go", append(args, testenv.ProgramPackage)...))
 	return err
 }
 

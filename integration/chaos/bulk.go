@@ -23,12 +23,12 @@ const (
 	// bulkValueBytes gives each record a leaf of its own, and makes txnOps of them a batch that does not fit in memory.
 	bulkValueBytes = 40 << 10
 	txnOps         = 128
-	// leastSizeMiB has room for txnOps values.
-	leastSizeMiB = 6
+	// minSizeMiB has room for txnOps values.
+	minSizeMiB = 6
 	// A write of bulkPuts values has about 1 MiB, and an answer of bulkPage values stays below the 4 MiB that gRPC takes.
 	bulkPuts, bulkPage = 25, 64
-	// bulkPatience bounds one request.
-	bulkPatience = 20 * time.Second
+	// bulkTimeout bounds one request.
+	bulkTimeout = 20 * time.Second
 )
 
 // bulk is the large keyspace. A key always gets the same value, and its revision shows whether a write was lost.
@@ -79,7 +79,7 @@ func (r *run) callBulk(ctx context.Context, what string, call func(context.Conte
 			return err
 		}
 		members := r.cluster.Members()
-		err := callNode(ctx, members[r.bulk.turn%len(members)], bulkName, bulkPatience, call)
+		err := callNode(ctx, members[r.bulk.turn%len(members)], bulkName, bulkTimeout, call)
 		if err != nil {
 			r.bulk.turn++
 		}
@@ -165,7 +165,7 @@ func (r *run) checkBulk(ctx context.Context, by judge.Name, name string, n *clus
 		var answer *pb.RangeResponse
 		end := min(first+bulkPage, len(r.bulk.written))
 		err := r.within(ctx, by, fmt.Sprintf("node %d lists %s", n.ID, name), func(ctx context.Context) error {
-			return callNode(ctx, n, name, bulkPatience, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+			return callNode(ctx, n, name, bulkTimeout, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 				answer, err = pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(first), RangeEnd: bulkKey(end)})
 				return err
 			})

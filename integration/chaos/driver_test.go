@@ -13,7 +13,7 @@ import (
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig/network"
-	"flotilla/internal/mutant"
+	"flotilla/internal/testutil/mutant"
 	"flotilla/raft/wire"
 )
 
@@ -61,7 +61,7 @@ func TestTablesAreComplete(t *testing.T) {
 	}
 	for name, plant := range plants {
 		if _, ok := mutant.Find(plant.row); !ok {
-			t.Errorf("--plant %s: internal/mutant has no row %s", name, plant.row)
+			t.Errorf("--plant %s: internal/testutil/mutant has no row %s", name, plant.row)
 		}
 	}
 }
@@ -154,7 +154,7 @@ func TestALeakIsToldFromWarmingUpAndFromSwings(t *testing.T) {
 	} {
 		var samples []usageSample
 		for i := range 100 {
-			samples = append(samples, usageSample{time.Duration(i) * usageEvery, c.usage(float64(i))})
+			samples = append(samples, usageSample{time.Duration(i) * usageInterval, c.usage(float64(i))})
 		}
 		if words, flat := trend(samples); flat != c.flat {
 			t.Errorf("%s: flat is %v for %s", name, flat, words)

@@ -17,8 +17,8 @@ const (
 	// A cold start meets so many keyspaces with Auth on, each with one user and so many of etcd's own clients.
 	loginKeyspaces, clientsPerKeyspace = 4, 25
 	loginUser, loginPassword           = "root", "for tests only"
-	// loginPatience is how long such a client waits for an answer before it tries again.
-	loginPatience = 5 * time.Second
+	// loginTimeout is how long such a client waits for an answer before it tries again.
+	loginTimeout = 5 * time.Second
 )
 
 // passwordClient is a client that has logged in, and watches a key of its own.
@@ -105,7 +105,7 @@ func (r *run) enableAuth(ctx context.Context, name string) error {
 func (r *run) checkClient(ctx context.Context, c *passwordClient) error {
 	value := rand.Text()
 	return r.within(ctx, judgeLogins, c.key+" writes and watches", func(bounded context.Context) error {
-		bounded, cancel := context.WithTimeout(bounded, loginPatience)
+		bounded, cancel := context.WithTimeout(bounded, loginTimeout)
 		defer cancel()
 		_, err := c.Put(bounded, c.key, value)
 		if errors.Is(err, rpctypes.ErrAuthFailed) || errors.Is(err, rpctypes.ErrPermissionDenied) {

@@ -22,10 +22,10 @@ import (
 )
 
 const (
-	// lookEvery is the pause between two rounds of asking the nodes what they lead. A node has as long to answer.
-	lookEvery = 400 * time.Millisecond
-	// usageEvery is the pause between two samples of what the processes hold.
-	usageEvery = 10 * time.Second
+	// lookInterval is the pause between two rounds of asking the nodes what they lead. A node has as long to answer.
+	lookInterval = 400 * time.Millisecond
+	// usageInterval is the pause between two samples of what the processes hold.
+	usageInterval = 10 * time.Second
 )
 
 // observer is what the driver knows of the running cluster. Groups go by the names that the load gives them.
@@ -46,10 +46,10 @@ type observer struct {
 
 // observe follows leaders and samples the processes until ctx ends.
 func (r *run) observe(ctx context.Context) {
-	for sampled := time.Now(); rig.Pause(ctx, lookEvery); {
+	for sampled := time.Now(); rig.Pause(ctx, lookInterval); {
 		members := r.cluster.Members()
 		claims := make([]map[uint64]uint64, len(members))
-		sample := time.Since(sampled) >= usageEvery
+		sample := time.Since(sampled) >= usageInterval
 		if sample {
 			sampled = time.Now()
 			r.observer.noteLoadAverage()
@@ -60,7 +60,7 @@ func (r *run) observe(ctx context.Context) {
 				continue
 			}
 			asking.Go(func() {
-				ctx, cancel := context.WithTimeout(ctx, lookEvery)
+				ctx, cancel := context.WithTimeout(ctx, lookInterval)
 				defer cancel()
 				claims[i], _ = n.Leads(ctx) // a node that does not answer leads nothing
 				r.sizes.noteFiles(n.Disk)

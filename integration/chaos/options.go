@@ -133,7 +133,7 @@ func parseOptions(args []string, chosenSeed string) (o options, err error) {
 // defaultSize is above all thresholds of sizes.go, unless the run is short.
 func (o *options) defaultSize() int {
 	if o.Time < 10*time.Minute {
-		return leastSizeMiB
+		return minSizeMiB
 	}
 	return 20
 }
@@ -187,7 +187,7 @@ func (o *options) validate() error {
 	refuse(o.plant != "" && isEtcd, "--plant needs flotilla")
 	refuse(o.cover && (isEtcd || o.plant != ""), "--cover needs flotilla without a planted fault")
 	refuse(o.program != "" && (isEtcd || o.plant != "" || o.cover), "--program goes with none of --subject etcd, --plant and --cover")
-	refuse(o.sizeMiB < leastSizeMiB || o.sizeMiB > 256, "--size must be from %d to 256", leastSizeMiB)
+	refuse(o.sizeMiB < minSizeMiB || o.sizeMiB > 256, "--size must be from %d to 256", minSizeMiB)
 	return errors.Join(faults...)
 }
 

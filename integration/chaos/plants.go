@@ -12,8 +12,8 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/chaos/report"
-	"flotilla/internal/mutant"
-	"flotilla/internal/mutant/active"
+	"flotilla/internal/testutil/mutant"
+	"flotilla/internal/testutil/mutant/active"
 )
 
 // divergingApply is the plant that the product itself must find and heal. Only divergingNode has it.
@@ -22,7 +22,7 @@ const (
 	divergingNode  = 1
 )
 
-// plants has what --plant takes: a row of internal/mutant, and the judges whose rejection shows that fault. Any other rejection, such as
+// plants has what --plant takes: a row of internal/testutil/mutant, and the judges whose rejection shows that fault. Any other rejection, such as
 // slow healing on a busy machine, is no find.
 var plants = map[string]struct {
 	row     mutant.Name

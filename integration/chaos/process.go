@@ -10,7 +10,7 @@ import (
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
 )
 
 func (r *run) kill(ctx context.Context, x *strike) error {

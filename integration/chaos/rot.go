@@ -140,7 +140,7 @@ func (r *run) spoilRecords(x *strike) error {
 // hashBulk returns a node's hash of the large keyspace at its last acknowledged write.
 func (r *run) hashBulk(ctx context.Context, n *cluster.Node) (hash uint32, _ error) {
 	err := r.within(ctx, judgeMending, fmt.Sprintf("node %d hashes the large keyspace", n.ID), func(ctx context.Context) error {
-		return callNode(ctx, n, bulkName, bulkPatience, func(ctx context.Context, conn *grpc.ClientConn) error {
+		return callNode(ctx, n, bulkName, bulkTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
 			// The hash depends on the last compaction, which a replica has applied once it answers a linearizable read.
 			if _, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: bulkKey(0), CountOnly: true}); err != nil {
 				return err

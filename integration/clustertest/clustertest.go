@@ -21,13 +21,13 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/quictest"
 )
 
 const (
-	// patience bounds every wait, generously enough for a starved machine.
-	patience = 2 * time.Minute
+	// timeout bounds every wait, generously enough for a starved machine.
+	timeout = 2 * time.Minute
 	// delay is how long a datagram takes from one node to another.
 	delay = time.Millisecond
 )
@@ -105,7 +105,7 @@ func (c *Cluster) open(id flotilla.NodeID) {
 	if cfg.Logger != nil {
 		cfg.Logger = cfg.Logger.With("node", id)
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	node, err := flotilla.Open(ctx, cfg)
 	c.check("start", id, err)
@@ -139,7 +139,7 @@ func (c *Cluster) Dir(id flotilla.NodeID) string {
 // WaitReady waits until a node is ready.
 func (c *Cluster) WaitReady(id flotilla.NodeID) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	c.check("wait for", id, c.Node(id).WaitReady(ctx))
 }
@@ -148,16 +148,16 @@ func (c *Cluster) WaitReady(id flotilla.NodeID) {
 // was cut off and has yet to notice.
 func (c *Cluster) Leader(group flotilla.GroupID) flotilla.NodeID {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
-	for ; ctx.Err() == nil; _ = pause.For(ctx, 10*delay) {
+	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, 10*delay) {
 		for _, id := range c.Running() {
 			if c.leads(id, group) {
 				return id
 			}
 		}
 	}
-	c.t.Fatalf("group %d has no leader after %v", group, patience)
+	c.t.Fatalf("group %d has no leader after %v", group, timeout)
 	return 0
 }
 
@@ -178,7 +178,7 @@ func (c *Cluster) leads(id flotilla.NodeID, group flotilla.GroupID) bool {
 // Stop closes a node gracefully: it hands its leaderships over first.
 func (c *Cluster) Stop(id flotilla.NodeID) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
 	node := c.Node(id)
 	delete(c.running, id)

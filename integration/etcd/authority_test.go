@@ -86,7 +86,7 @@ func (a *authority) flotillaFlags() []string {
 
 // connectWith adds nothing to a client's settings but the address.
 func connectWith(t *testing.T, settings clientv3.Config, c *rig.Cluster) (*clientv3.Client, error) {
-	settings.Endpoints, settings.Logger, settings.DialTimeout = c.Endpoints(), zap.NewNop(), rig.Patience
+	settings.Endpoints, settings.Logger, settings.DialTimeout = c.Endpoints(), zap.NewNop(), rig.Timeout
 	client, err := clientv3.New(settings)
 	if err == nil {
 		t.Cleanup(func() { _ = client.Close() })

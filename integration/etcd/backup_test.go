@@ -21,7 +21,7 @@ var fullBackup = flag.Bool("backup", false, "measure the continuous backup, and 
 // A tenant writes numbered keys until all nodes are killed. A new cluster gets the keyspace from the directory alone.
 func TestLossOfAllNodes(t *testing.T) {
 	t.Parallel()
-	const every = 10 * time.Millisecond
+	const interval = 10 * time.Millisecond
 	bucket := filepath.Join(t.TempDir(), "bucket")
 	f := startFleet(t, rig.Options{Nodes: 3}, 1)
 	f.admin("backup", "configure", "--to", bucket)
@@ -29,7 +29,7 @@ func TestLossOfAllNodes(t *testing.T) {
 	writers, disconnect := f.connect(f.names, f.Members)
 	defer disconnect()
 	var acknowledged []time.Time
-	for began := time.Now(); time.Since(began) < 14*time.Second; rig.Pause(t.Context(), every) {
+	for began := time.Now(); time.Since(began) < 14*time.Second; rig.Pause(t.Context(), interval) {
 		must(t, rig.Eventually(t.Context(), func(ctx context.Context) error {
 			_, err := writers[0].kv.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "n%06d", len(acknowledged))})
 			return err

@@ -100,7 +100,7 @@ func (p *passwordClient) connect(ctx context.Context, c *rig.Cluster, keyspace s
 	secure.Certificates, secure.GetClientCertificate = nil, nil
 	client, err := clientv3.New(clientv3.Config{
 		Endpoints: c.Endpoints(), TLS: secure, Username: "root@" + keyspace, Password: "password of " + keyspace,
-		DialTimeout: rig.Patience, DialOptions: []grpc.DialOption{grpc.WithNoProxy()}, Logger: zap.NewNop(),
+		DialTimeout: rig.Timeout, DialOptions: []grpc.DialOption{grpc.WithNoProxy()}, Logger: zap.NewNop(),
 	})
 	if err != nil {
 		return err

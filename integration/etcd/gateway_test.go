@@ -19,7 +19,7 @@ import (
 )
 
 // web keeps no connection, since servers restart.
-var web = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: rig.Patience}
+var web = &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: rig.Timeout}
 
 func request(ctx context.Context, m *rig.Member, method, path, body string) (*http.Response, error) {
 	q, err := http.NewRequestWithContext(ctx, method, "http://"+m.Addr+path, strings.NewReader(body))
@@ -40,7 +40,7 @@ func (s *side) dialWeb(t *testing.T) *webConn {
 	conn, err := net.Dial("tcp", s.node.Addr)
 	must(t, err)
 	t.Cleanup(func() { _ = conn.Close() })
-	must(t, conn.SetDeadline(time.Now().Add(rig.Patience)))
+	must(t, conn.SetDeadline(time.Now().Add(rig.Timeout)))
 	return &webConn{conn, bufio.NewReader(conn)}
 }
 
@@ -51,7 +51,7 @@ func (p *pair) send(s *side, conn *webConn, method, path, body string) (*http.Re
 	if token := s.tokens[p.caller]; token != "" {
 		q.Header.Set("Authorization", token)
 	}
-	if err := errors.Join(conn.SetDeadline(time.Now().Add(rig.Patience)), q.Write(conn)); err != nil {
+	if err := errors.Join(conn.SetDeadline(time.Now().Add(rig.Timeout)), q.Write(conn)); err != nil {
 		return nil, err
 	}
 	return http.ReadResponse(conn.answers, q)

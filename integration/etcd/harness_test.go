@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
@@ -42,7 +42,7 @@ func must(t testing.TB, err error) {
 
 // patient returns a context that ends a test which hangs.
 func patient(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), rig.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), rig.Timeout)
 	t.Cleanup(cancel)
 	return ctx
 }
@@ -98,7 +98,7 @@ func dial(t testing.TB, m *rig.Member) *grpc.ClientConn {
 
 // etcdctlArgs aims a command of etcdctl at the cluster's default keyspace.
 func etcdctlArgs(c *rig.Cluster, args ...string) []string {
-	wait := rig.Patience.String()
+	wait := rig.Timeout.String()
 	return append([]string{"--endpoints", strings.Join(c.Endpoints(), ","), "--dial-timeout", wait, "--command-timeout", wait, "--keepalive-timeout", wait}, args...)
 }
 

@@ -165,7 +165,7 @@ type heavyTenant struct {
 }
 
 func (h *heavyTenant) step(name string, do func(context.Context) error) {
-	ctx, cancel := context.WithTimeout(h.t.Context(), 5*rig.Patience)
+	ctx, cancel := context.WithTimeout(h.t.Context(), 5*rig.Timeout)
 	defer cancel()
 	began := time.Now()
 	if err := do(ctx); err != nil {

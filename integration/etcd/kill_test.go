@@ -22,11 +22,11 @@ import (
 )
 
 var (
-	killFor    = flag.Duration("kill-for", 6*time.Second, "length of TestUnderKills")
-	killEvery  = flag.Duration("kill-every", 2*time.Second, "time between kills; a node stays down for up to half of it")
-	killNodes  = flag.Int("kill-nodes", 3, "nodes of TestUnderKills; beyond three, some have no replica")
-	pace       = flag.Duration("pace", 10*time.Millisecond, "a client's pause between calls")
-	staleReads = flag.Bool("stale-reads", false, "read without the leader, to see TestUnderKills fail")
+	killFor      = flag.Duration("kill-for", 6*time.Second, "length of TestUnderKills")
+	killInterval = flag.Duration("kill-every", 2*time.Second, "time between kills; a node stays down for up to half of it")
+	killNodes    = flag.Int("kill-nodes", 3, "nodes of TestUnderKills; beyond three, some have no replica")
+	pace         = flag.Duration("pace", 10*time.Millisecond, "a client's pause between calls")
+	staleReads   = flag.Bool("stale-reads", false, "read without the leader, to see TestUnderKills fail")
 )
 
 // TestUnderKills kills nodes under clients of every kind: nothing is lost, no watch has a gap or a repetition, and the replicas agree.
@@ -49,15 +49,15 @@ func TestUnderKills(t *testing.T) {
 		}
 	}
 
-	kills := int(*killFor / *killEvery)
-	for i, tick := 0, time.Tick(*killEvery); i < kills && !t.Failed(); i++ {
+	kills := int(*killFor / *killInterval)
+	for i, tick := 0, time.Tick(*killInterval); i < kills && !t.Failed(); i++ {
 		<-tick
 		victim := c.Members[rand.N(len(c.Members))]
 		if i%2 == 0 {
 			victim = l.leader()
 		}
 		must(t, victim.Kill())
-		time.Sleep(rand.N(*killEvery / 2))
+		time.Sleep(rand.N(*killInterval / 2))
 		must(t, victim.Start())
 	}
 	l.forceSnapshot()

@@ -83,7 +83,7 @@ func (p *pair) same(request, want, got any) {
 // both compares what ask returns for the two sides, and returns etcd's answer.
 func both[R proto.Message](p *pair, request any, ask func(context.Context, *side) (R, error)) (R, error) {
 	p.t.Helper()
-	ctx, cancel := context.WithTimeout(p.t.Context(), rig.Patience)
+	ctx, cancel := context.WithTimeout(p.t.Context(), rig.Timeout)
 	defer cancel()
 	want, wantErr := ask(p.etcd.as(ctx, p.caller), p.etcd)
 	got, gotErr := ask(p.subject.as(ctx, p.caller), p.subject)

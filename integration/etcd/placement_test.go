@@ -159,15 +159,15 @@ func (f *fleet) putEverywhere(writers []*writer) {
 }
 
 // keepWriting has each writer put at that interval, until stop is called.
-func (f *fleet) keepWriting(writers []*writer, every time.Duration) (stop func()) {
+func (f *fleet) keepWriting(writers []*writer, interval time.Duration) (stop func()) {
 	running, cancel := context.WithCancel(f.t.Context())
 	var all sync.WaitGroup
 	for i, w := range writers {
 		all.Go(func() {
-			rig.Pause(running, every*time.Duration(i)/time.Duration(len(writers)))
-			for upset, ticks := false, time.Tick(every); running.Err() == nil; <-ticks {
+			rig.Pause(running, interval*time.Duration(i)/time.Duration(len(writers)))
+			for upset, ticks := false, time.Tick(interval); running.Err() == nil; <-ticks {
 				began := time.Now()
-				ctx, cancel := context.WithTimeout(context.Background(), rig.Patience)
+				ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
 				err := w.put(ctx)
 				if cancel(); err != nil {
 					w.failure = err

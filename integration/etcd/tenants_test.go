@@ -107,7 +107,7 @@ func TestCertificatesChoose(t *testing.T) {
 		config, err := rig.ClientTLS(forA, "")
 		must(t, err)
 		read := func() string {
-			client := http.Client{Timeout: rig.Patience, Transport: &http.Transport{TLSClientConfig: config.Clone(), ForceAttemptHTTP2: http2, DisableKeepAlives: true}}
+			client := http.Client{Timeout: rig.Timeout, Transport: &http.Transport{TLSClientConfig: config.Clone(), ForceAttemptHTTP2: http2, DisableKeepAlives: true}}
 			r, err := client.Post("https://"+c.Members[0].Addr+"/v3/kv/range", "application/json", strings.NewReader(`{"key":"a2V5"}`))
 			if err != nil {
 				return "failed: " + err.Error()

@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"flotilla/epoch"
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

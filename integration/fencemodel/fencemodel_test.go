@@ -10,7 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 var (

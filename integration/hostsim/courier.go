@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/courier"
@@ -193,7 +193,7 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 		s.stats.TakenOver++
 	case errors.As(err, new(*epoch.StaleError)):
 		s.stats.Refused++
-	case errors.Is(err, snapshotstream.ErrOvertaken), errors.As(err, new(*diskspace.LowError)):
+	case errors.Is(err, snapshotstream.ErrOvertaken), errors.As(err, new(*fileutil.LowSpaceError)):
 	case errors.Is(err, errStream), errors.Is(err, io.EOF):
 	default:
 		s.broken("courier", err)

@@ -7,7 +7,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/recovery"
+	"flotilla/internal/cluster/recovery"
 	"flotilla/raft/wire"
 )
 

@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// probeEvery is the interval between checks whether the cluster has healed.
-	probeEvery = 500 * time.Millisecond
+	// probeInterval is the interval between checks whether the cluster has healed.
+	probeInterval = 500 * time.Millisecond
 	// calmTimeouts is for how many election timeouts a healed cluster must keep its leaders and terms.
 	calmTimeouts = 10
 	// healTimeouts election timeouts plus healTime is how long healing may take after the last pause has ended.
@@ -61,7 +61,7 @@ func (s *Sim) beginHealing() {
 			s.after(s.clientDelay(), func() { s.think(c) })
 		}
 	}
-	s.after(probeEvery, s.probe)
+	s.after(probeInterval, s.probe)
 }
 
 // beginRound starts a period of faults.
@@ -91,7 +91,7 @@ func (s *Sim) probe() {
 		s.broken("liveness", fmt.Errorf("not healed: %s\n%s", why, s.report()))
 	default:
 		s.note("probe: %s", why)
-		s.after(probeEvery, s.probe)
+		s.after(probeInterval, s.probe)
 	}
 }
 

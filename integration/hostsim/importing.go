@@ -63,11 +63,11 @@ func (s *Sim) importGroup() {
 	h.steward.imports[im.token] = true
 	s.imports = append(s.imports, im)
 	s.tell("node %d is given an export of %d bytes, import %d", h.id, len(x.bytes), im.token)
-	patience := time.Minute
+	timeout := time.Minute
 	if chance(s.rng, 300) {
-		patience = between(s.rng, 0, s.plan.PatienceMax)
+		timeout = between(s.rng, 0, s.plan.PatienceMax)
 	}
-	im.after(patience, func() { im.answer(errDeadline) })
+	im.after(timeout, func() { im.answer(errDeadline) })
 	im.next(im.reserve)
 }
 

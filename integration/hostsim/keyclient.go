@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"flotilla/integration/hostsim/check"
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/ownfield"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/ownfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
 )

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"flotilla/integration/hostsim/check"
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
 	"flotilla/mvcc/mvccwire"

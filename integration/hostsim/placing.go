@@ -190,7 +190,7 @@ func (s *Sim) holdFuneral() bool {
 			case s.now > limit:
 				s.broken("liveness", fmt.Errorf("the dead node %d still votes in group %d\n%s", h.id, g.ID, s.report()))
 			default:
-				s.after(probeEvery, await)
+				s.after(probeInterval, await)
 			}
 			return
 		}

@@ -245,7 +245,7 @@ func (s *Sim) bounded() {
 	}
 	for _, h := range s.living() {
 		for _, st := range h.engine().Status() {
-			s.broken("snapshots", s.checks.snapshots.Bounded(h.id, st.ID, s.logBytes(h, st.ID), s.mostLog(h, st.ID)))
+			s.broken("snapshots", s.checks.snapshots.Bounded(h.id, st.ID, s.logBytes(h, st.ID), s.maxLog(h, st.ID)))
 		}
 	}
 }
@@ -261,9 +261,9 @@ func (s *Sim) logBytes(h *host, g wire.GroupID) (sum int64) {
 	return sum
 }
 
-// mostLog returns the allowed size of a log: the tail, some slack, and twice the distance between snapshots, because a restart
+// maxLog returns the allowed size of a log: the tail, some slack, and twice the distance between snapshots, because a restart
 // resets the count. That distance grows with the state.
-func (s *Sim) mostLog(h *host, g wire.GroupID) int64 {
+func (s *Sim) maxLog(h *host, g wire.GroupID) int64 {
 	const slack = 16 << 10
 	_, bytes, _ := h.depot.Newest(g)
 	worth := s.plan.SnapshotBytes

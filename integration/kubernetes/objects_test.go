@@ -60,7 +60,7 @@ func (p *plane) expect(ctx context.Context, namespace, from string, events []str
 	if err != nil {
 		return err
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*rig.Patience)
+	ctx, cancel := context.WithTimeout(ctx, 3*rig.Timeout)
 	defer cancel()
 	for {
 		w, err := p.ConfigMaps(namespace).Watch(ctx, meta.ListOptions{ResourceVersion: strconv.Itoa(last), AllowWatchBookmarks: true})

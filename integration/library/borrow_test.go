@@ -300,7 +300,7 @@ func TestKeyspaceThatIsLostEverywhereHoldsUpNothing(t *testing.T) {
 			}
 		}
 		check(t, k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a"))
-		eventually(t, "the node forgets that it has asked in vain", func() bool { return !k.probes[1].Unlent(k.id) })
+		eventually(t, "the node forgets that it has asked in vain", func() bool { return !k.probes[1].FetchFailed(k.id) })
 	})
 }
 

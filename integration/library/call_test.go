@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"flotilla"
-	"flotilla/internal/calls"
+	"flotilla/internal/cluster/peerrpc"
 )
 
 func TestCallsLeaveRoomForWrites(t *testing.T) {
@@ -24,10 +24,10 @@ func TestCallsLeaveRoomForWrites(t *testing.T) {
 		var callers sync.WaitGroup
 		defer callers.Wait()
 		defer cancel()
-		for range calls.PerPeer {
+		for range peerrpc.PerPeer {
 			callers.Go(func() { _, _ = c.hosts[1].Call(ctx, 2, "wait", nil) })
 		}
-		eventually(t, "all calls wait", func() bool { return waiting.Load() == calls.PerPeer })
+		eventually(t, "all calls wait", func() bool { return waiting.Load() == peerrpc.PerPeer })
 		_, err := c.hosts[1].Call(ctx, 2, "wait", nil)
 		wantErr(t, err, &flotilla.Error{Code: flotilla.CodeOverloaded})
 		add(t, c.hosts[1], 1, 1)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/leak"
+	"flotilla/internal/testutil/leak"
 	"flotilla/raft/wire"
 )
 

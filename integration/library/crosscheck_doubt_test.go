@@ -107,9 +107,9 @@ func TestReplicaThatCannotBeComparedLetsItsGroupRest(t *testing.T) {
 					}}, format, nil
 				})
 				c.write("k", "good")
-				time.Sleep(30 * checkEvery)
+				time.Sleep(30 * checkInterval)
 				before := c.plants[1].freezes.Load()
-				time.Sleep(15 * checkEvery)
+				time.Sleep(15 * checkInterval)
 				if n := c.plants[1].freezes.Load() - before; n > 0 {
 					t.Fatalf("the unchanged group was read %d more times", n)
 				}

@@ -22,7 +22,7 @@ import (
 	"flotilla/server/keyspaces"
 )
 
-const checkEvery = 2 * time.Second
+const checkInterval = 2 * time.Second
 
 // plant is the faults of one node's machines. It outlasts the node's restarts.
 type plant struct {
@@ -149,7 +149,7 @@ func checking(t *testing.T, n int, kind string, change func(*flotilla.Config), f
 	simulated(t, n, func(t *testing.T, base *testCluster) {
 		c := &checked{base, subjects[kind], 1, map[flotilla.NodeID]*plant{}, map[flotilla.NodeID]*keyspaces.Node{}}
 		c.change = func(cfg *flotilla.Config) {
-			if cfg.CheckInterval = checkEvery; change != nil {
+			if cfg.CheckInterval = checkInterval; change != nil {
 				change(cfg)
 			}
 		}
@@ -170,7 +170,7 @@ func checking(t *testing.T, n int, kind string, change func(*flotilla.Config), f
 			c.group = createKeyspace(t, c.hosts[1], "a")
 		}
 		c.write("first", "value")
-		time.Sleep(2 * checkEvery)
+		time.Sleep(2 * checkInterval)
 		f(t, c)
 	})
 }
@@ -281,7 +281,7 @@ func testHealing(t *testing.T, c *checked, odd flotilla.NodeID) {
 	c.stop(odd)
 	c.start(odd)
 	c.write("last", "value")
-	time.Sleep(5 * checkEvery)
+	time.Sleep(5 * checkInterval)
 	c.wantFindings([]flotilla.NodeID{odd}, nil)
 	if s := c.hosts[odd].Stats().Checks; !c.shows(odd, "good") || s.Agreed == 0 || s.Outvoted > 0 {
 		t.Fatalf("after a restart the new replica does not agree: %+v", s)
@@ -315,11 +315,11 @@ func TestWithoutAMajorityNothingIsDiscarded(t *testing.T) {
 func testDispute(t *testing.T, c *checked) {
 	before, _ := c.hosts[1].Replica(c.group)
 	c.diverge(map[flotilla.NodeID]string{2: "evil", 3: "ugly"})
-	time.Sleep(10 * checkEvery)
+	time.Sleep(10 * checkInterval)
 	c.stop(2)
 	c.start(2)
 	c.wantFindings(nil, []flotilla.NodeID{1, 2, 3})
-	time.Sleep(5 * checkEvery)
+	time.Sleep(5 * checkInterval)
 	after, _ := c.hosts[1].Replica(c.group)
 	if !c.shows(1, "good") || !c.shows(2, "evil") || !c.shows(3, "ugly") || after.Members.Index != before.Members.Index {
 		t.Fatalf("a replica was touched: %+v", after)
@@ -337,14 +337,14 @@ func testDispute(t *testing.T, c *checked) {
 	check(t, os.WriteFile(c.evidence(2, ".out"), nil, 0o600))
 	c.start(2)
 	eventually(t, "all have the chosen state", func() bool { return c.shows(2, "good") && c.shows(3, "good") })
-	time.Sleep(2 * checkEvery)
+	time.Sleep(2 * checkInterval)
 	c.wantFindings([]flotilla.NodeID{3}, nil)
 }
 
 func TestTwoVotersThatDifferBothStay(t *testing.T) {
 	checking(t, 2, "embedder", nil, func(t *testing.T, c *checked) {
 		c.diverge(map[flotilla.NodeID]string{2: "evil"})
-		time.Sleep(10 * checkEvery)
+		time.Sleep(10 * checkInterval)
 		c.wantFindings(nil, []flotilla.NodeID{1, 2})
 		if !c.shows(1, "good") || !c.shows(2, "evil") {
 			t.Fatal("a replica was touched")
@@ -359,14 +359,14 @@ func TestAbsentVoterDecidesWhenItReturns(t *testing.T) {
 		eventually(t, "node 1 leads", func() bool { return c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1) == nil })
 		c.plants[2].swap.Store(new("evil"))
 		c.write("k", "good")
-		time.Sleep(5 * checkEvery)
+		time.Sleep(5 * checkInterval)
 		c.wantFindings(nil, []flotilla.NodeID{1, 2})
 		if _, err := mvccwire.ReadAnswer(c.write("more", "value").Value); err != nil || !c.shows(2, "evil") {
 			t.Fatalf("a put is answered with %v, or a replica was touched", err)
 		}
 		c.start(3)
 		eventually(t, "node 2 is made anew", func() bool { return c.shows(2, "good") })
-		time.Sleep(2 * checkEvery)
+		time.Sleep(2 * checkInterval)
 		c.wantFindings([]flotilla.NodeID{2}, nil)
 	})
 }
@@ -410,7 +410,7 @@ func TestReplicaThatCannotBeComparedIsNotAccused(t *testing.T) {
 				})
 				for range 30 {
 					c.write("k", "good")
-					time.Sleep(checkEvery)
+					time.Sleep(checkInterval)
 				}
 				c.wantFindings(nil, nil)
 				if s, _ := c.hosts[3].Replica(c.group); p.freezes.Load() == frozen || !s.Condition.CanLead() {
@@ -434,7 +434,7 @@ func TestNodeWithoutChecksTakesNoPart(t *testing.T) {
 	checking(t, 3, "embedder", off, func(t *testing.T, c *checked) {
 		check(t, c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1))
 		c.diverge(map[flotilla.NodeID]string{3: "evil"})
-		time.Sleep(10 * checkEvery)
+		time.Sleep(10 * checkInterval)
 		c.wantFindings(nil, nil)
 		if c.plants[3].freezes.Load() > 0 || c.hosts[1].Stats().Checks.Agreed == 0 {
 			t.Fatal("node 3 was read, or the others were not")
@@ -477,11 +477,11 @@ func testChurn(t *testing.T, c *checked) {
 		id := flotilla.NodeID(2 + round%3)
 		audit(id)
 		[]func(flotilla.NodeID){c.kill, c.stop}[round%2](id)
-		time.Sleep(rand.N(2 * checkEvery))
+		time.Sleep(rand.N(2 * checkInterval))
 		c.start(id)
 		voters := slices.DeleteFunc([]flotilla.NodeID{1, 2, 3, 4}, func(n flotilla.NodeID) bool { return n == id })
 		eventually(t, "the group is to move", func() bool { return c.hosts[1].Admin().PlaceGroup(ctx, c.group, voters, nil, 0) == nil })
-		time.Sleep(2 * checkEvery)
+		time.Sleep(2 * checkInterval)
 	}
 	for id := range c.hosts {
 		audit(id)
@@ -500,7 +500,7 @@ func TestUnchangedGroupsAreNeitherWokenNorRead(t *testing.T) {
 					_, err := propose(c.hosts[1], g, string(c.put("k", "good")))
 					check(t, err)
 				}
-				time.Sleep(3 * checkEvery)
+				time.Sleep(3 * checkInterval)
 				freezes := c.plants[3].freezes.Load()
 				if freezes == 0 || c.new != nil && freezes != groups {
 					t.Fatalf("%d states were read", freezes)
@@ -510,15 +510,15 @@ func TestUnchangedGroupsAreNeitherWokenNorRead(t *testing.T) {
 					c.start(id)
 					c.await(id)
 				}
-				time.Sleep(10 * checkEvery)
+				time.Sleep(10 * checkInterval)
 				for range 100 {
 					if awake := c.hosts[3].AwakeReplicas(); len(awake) > 1 { // group 0 never sleeps
 						t.Fatalf("awake: %+v", awake)
 					}
-					time.Sleep(checkEvery / 10)
+					time.Sleep(checkInterval / 10)
 				}
 				c.write("k", "good")
-				time.Sleep(3 * checkEvery)
+				time.Sleep(3 * checkInterval)
 				if n := c.plants[3].freezes.Load() - freezes; n != 1 {
 					t.Fatalf("%d states were read after the restarts and one write, want 1", n)
 				}

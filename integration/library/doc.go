@@ -1,5 +1,5 @@
 // Package library has only tests. They run whole clusters of package flotilla in one process, through its public API, and most of
-// them on simulated time and a simulated network. The few that must reach into a node use package internal/probe.
+// them on simulated time and a simulated network. The few that must reach into a node use package internal/testutil/probe.
 //
 // The long searches have a small size for `go test ./...`, and flags for the full one:
 //

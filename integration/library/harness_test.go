@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/probe"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/probe"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 )

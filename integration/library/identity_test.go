@@ -15,8 +15,8 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
-	"flotilla/internal/leak"
-	"flotilla/internal/probe"
+	"flotilla/internal/testutil/leak"
+	"flotilla/internal/testutil/probe"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )

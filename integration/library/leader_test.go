@@ -10,7 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/integration/clustertest"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // threeCounters runs f on fake time with three nodes and one data group.

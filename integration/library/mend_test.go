@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/treetest"
+	"flotilla/internal/testutil/disktest"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -54,14 +54,14 @@ func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
 		check(t, err)
 		want[string(q)] = answer
 	}
-	census := treetest.Census{}
+	census := disktest.Census{}
 	k.whileStopped(func(id flotilla.NodeID) {
 		for _, path := range k.copies(id) {
 			check(t, os.Remove(path))
 		}
 		before, err := os.ReadFile(k.file(id))
 		check(t, err)
-		layout := treetest.Read(before)
+		layout := disktest.ReadLayout(before)
 		after := layout.Flip(before, random)
 		t.Logf("node %d is hit in %q", id, layout.Hits(before, after))
 		census.Add(before, after)

@@ -13,7 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/probe"
+	"flotilla/internal/testutil/probe"
 )
 
 // TestMetadataByAnotherWay: a node that gets group 0's state as a whole does all that it does when it applies what led there: the

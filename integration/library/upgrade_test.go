@@ -9,8 +9,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/level"
-	"flotilla/internal/probe"
+	"flotilla/internal/format/level"
+	"flotilla/internal/testutil/probe"
 )
 
 // runAs makes node id tell its peers, from its next start on, that it knows only the levels up to top.

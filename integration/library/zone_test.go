@@ -9,7 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog/placement"
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 )
 
 // restsWith waits until node 1 sees every data group settled with so many voters.

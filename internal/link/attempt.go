@@ -8,19 +8,19 @@ import (
 	"reflect"
 	"time"
 
-	"flotilla/internal/crashpoint"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
 const (
 	// maxPause is how long an attempt may take before it is aborted. Forwarded writes wait meanwhile, so it is below their timeout.
 	maxPause = 3 * time.Second
-	// abortPatience is how long an attempt tries to commit its abort, and abortRetry the wait between two tries.
-	abortPatience = 2 * time.Second
-	abortRetry    = 100 * time.Millisecond
+	// abortTimeout is how long an attempt tries to commit its abort, and abortRetry the wait between two tries.
+	abortTimeout = 2 * time.Second
+	abortRetry   = 100 * time.Millisecond
 )
 
 // attempt is one try to fence the source and take over. Its leader may fail or be deposed at any step, and any request may take
@@ -75,7 +75,7 @@ func (a *attempt) run(ctx context.Context) error {
 // prepare renews the source's leases, and returns when the attempt must end. A lease that falls due under the alarm cannot be
 // renewed, and would expire after an abort.
 func (a *attempt) prepare(ctx context.Context) (deadline time.Time, err error) {
-	ctx, cancel := context.WithTimeout(ctx, outcomePatience)
+	ctx, cancel := context.WithTimeout(ctx, outcomeTimeout)
 	defer cancel()
 	l := a.link()
 	if l.State != linkwire.Following {
@@ -196,7 +196,7 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 		return fmt.Errorf("the source stays fenced until the outcome of the commit is known: %v", cause)
 	}
 	crashpoint.Here(crashpoint.SwitchAborted)
-	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	var err error
 	if lift := func(ctx context.Context) error { return a.source.Lift(ctx, a.id) }; a.alarmSent && abortErr == nil {
@@ -216,7 +216,7 @@ func (a *attempt) undo(ctx context.Context, cause error) error {
 
 // abort commits the abort, through whichever node leads now. The log orders it with a commit whose outcome is unknown.
 func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
-	ctx, cancel := context.WithTimeout(ctx, abortPatience)
+	ctx, cancel := context.WithTimeout(ctx, abortTimeout)
 	defer cancel()
 	for {
 		_, _, err := a.m.node.ChangeLink(ctx, a.runner.id, 0, linkwire.Change{Step: linkwire.Abort, Attempt: a.id})
@@ -224,7 +224,7 @@ func (a *attempt) abort(ctx context.Context) (switched bool, _ error) {
 			l, _, unread := a.m.node.ReadLink(ctx, a.runner.id)
 			return unread == nil && l.State == linkwire.Switched && l.Attempt == a.id, err
 		}
-		if err == nil || pause.For(ctx, abortRetry) != nil {
+		if err == nil || syncutil.Sleep(ctx, abortRetry) != nil {
 			return false, err
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 )
 
 // barrierService has the leader read the source's revision, and wait until the copy has it.
@@ -40,7 +40,7 @@ func (f *Forwarder) askBarrier(ctx context.Context) (int64, error) {
 			return 0, err
 		}
 	}
-	limited, cancel := context.WithTimeout(ctx, askPatience+mostHold)
+	limited, cancel := context.WithTimeout(ctx, askTimeout+maxHold)
 	defer cancel()
 	reply, err := barrierService.call(limited, f.m, f.group.ID(), struct{}{})
 	switch {
@@ -67,7 +67,7 @@ func (f *Forwarder) refusal(ctx context.Context) error {
 }
 
 func (r *runner) serveBarrier(ctx context.Context, _ struct{}) (barrierReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	if held := r.whyNotForward(); held != "" {
 		return barrierReply{Held: held}, nil

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestReadsShareOnlyAQuestionThatBeganAfterThem(t *testing.T) {

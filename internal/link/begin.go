@@ -11,11 +11,11 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/calls"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
-	"flotilla/internal/source"
-	"flotilla/internal/units"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/textutil"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -30,7 +30,7 @@ type Options struct {
 	Quota int64
 }
 
-var configureService = newLeaderService[linkwire.Source, calls.None]("link.configure")
+var configureService = newLeaderService[linkwire.Source, peerrpc.None]("link.configure")
 
 // ClusterID returns the cluster id that etcd's clients see for keyspace id.
 func ClusterID(view *catalog.View, id flotilla.GroupID) uint64 {
@@ -67,7 +67,7 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (none flot
 	}
 	m.log.Info("a keyspace begins to follow a source", "keyspace", name, "source", settings.Endpoints, "version", info.String())
 	made, err := m.awaitCopy(ctx, name, empty.Group)
-	if t, ok := errors.AsType[*Trouble](err); ok && (t.Kind == QuotaFull || t.Kind == Credentials) {
+	if t, ok := errors.AsType[*Problem](err); ok && (t.Kind == QuotaFull || t.Kind == Credentials) {
 		if m.host.Admin().DeleteGroup(ctx, empty.Group) == nil { // waiting would not help
 			return none, conflictf("no keyspace was made: %v", t)
 		}
@@ -76,7 +76,7 @@ func (m *Manager) Follow(ctx context.Context, name string, o Options) (none flot
 		return none, unfinishedCopy(name, err)
 	}
 	if o.Quota == 0 && quota != mvccwire.DefaultQuota {
-		made.Notes = append(made.Notes, "its quota is "+units.FormatSize(quota)+", to fit the source")
+		made.Notes = append(made.Notes, "its quota is "+textutil.FormatSize(quota)+", to fit the source")
 	}
 	return made, nil
 }
@@ -174,7 +174,7 @@ func (m *Manager) followAgain(ctx context.Context, name string, id flotilla.Grou
 	return made, nil
 }
 
-func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (calls.None, error) {
+func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (peerrpc.None, error) {
 	r.setTrouble(copyingSnapshot, nil) // the caller waits for the outcome of the next try
 	err := r.configure(ctx, func(s *linkwire.Source, n *linkNotes) {
 		if *s = wanted; r.link().State == linkwire.Diverged {
@@ -184,12 +184,12 @@ func (r *runner) serveConfigure(ctx context.Context, wanted linkwire.Source) (ca
 	if errors.Is(err, mvccwire.ErrLinkChanged) {
 		err = conflictf("a switch or an election is under way: try again")
 	}
-	return calls.None{}, err
+	return peerrpc.None{}, err
 }
 
 // awaitCopy waits until a copy has taken the name from group old, and runs. It gives up with the *Trouble of a try that has failed.
 func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.GroupID) (none flotilla.Imported, _ error) {
-	for delay := 10 * time.Millisecond; pause.For(ctx, delay) == nil; delay = min(2*delay, 200*time.Millisecond) {
+	for delay := 10 * time.Millisecond; syncutil.Sleep(ctx, delay) == nil; delay = min(2*delay, 200*time.Millisecond) {
 		id, found := m.host.View().Keyspace(name)
 		if !found {
 			return none, flotilla.ErrNoKeyspace
@@ -199,9 +199,9 @@ func (m *Manager) awaitCopy(ctx context.Context, name string, old flotilla.Group
 			return flotilla.Imported{Group: id, Revision: report.Revision}, nil
 		case errors.Is(err, ErrNoLink):
 			return none, err
-		case len(report.Troubles) > 0:
-			t := report.Troubles[0]
-			return none, &Trouble{t.Kind, fmt.Sprintf("at node %d: %s", report.Node, t.Detail)}
+		case len(report.Problems) > 0:
+			t := report.Problems[0]
+			return none, &Problem{t.Kind, fmt.Sprintf("at node %d: %s", report.Node, t.Detail)}
 		}
 	}
 	return none, ctx.Err()

@@ -12,9 +12,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/fair"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/fair"
 	"flotilla/mvcc/mvccwire"
 )
 

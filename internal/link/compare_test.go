@@ -12,8 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/internal/link"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
 )
 
 func (w *world) comparison(o link.CompareOptions) link.Comparison {

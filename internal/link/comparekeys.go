@@ -10,9 +10,9 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/budget"
-	"flotilla/internal/pause"
-	"flotilla/internal/source"
+	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -60,7 +60,7 @@ func (c *comparer) compareKeys(ctx context.Context) (*Difference, error) {
 // comparePage takes the end of its range from the copy, which stops at a number of keys or of bytes. A limit alone would not spare the
 // source: etcd walks its index to the end of the range in order to count, and has no limit in bytes.
 func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, error) {
-	hold := c.r.tenant.Memory.Hold()
+	hold := c.r.tenant.Memory.Reservation()
 	defer hold.Close()
 	request := &pb.RangeRequest{Key: p.from, RangeEnd: []byte{0}, Limit: p.limit, Revision: c.result.Revision}
 	var ours pb.RangeResponse
@@ -94,7 +94,7 @@ func (c *comparer) comparePage(ctx context.Context, p *keyPage) (*Difference, er
 
 // restSource waits as long as a request to the source has taken, so a busy source is read more slowly.
 func restSource(ctx context.Context, asked time.Time) error {
-	return pause.For(ctx, min(time.Since(asked), maxCompareRest))
+	return syncutil.Sleep(ctx, min(time.Since(asked), maxCompareRest))
 }
 
 // firstDifference compares the sorted keys of the copy with those of the source.

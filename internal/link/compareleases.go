@@ -8,8 +8,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/linkwire"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -33,7 +33,7 @@ func (c *comparer) walkLeases(ctx context.Context, member *source.Client) (*Diff
 	if err != nil {
 		return nil, err
 	}
-	hold := c.r.tenant.Memory.Hold()
+	hold := c.r.tenant.Memory.Reservation()
 	defer hold.Close()
 	hold.Count(8 * int64(cap(ids)))
 	c.result.Leases = 0

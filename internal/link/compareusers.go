@@ -11,7 +11,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/source"
+	"flotilla/internal/link/source"
 	"flotilla/mvcc/mvccwire"
 )
 

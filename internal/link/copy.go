@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -33,14 +33,14 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 		return err
 	}
 	if refusal, ok := errors.AsType[*flotilla.Error](err); ok && refusal.Code == flotilla.CodeTooLarge {
-		err = &Trouble{QuotaFull, "the source's snapshot does not fit the keyspace's quota: " + refusal.Detail}
+		err = &Problem{QuotaFull, "the source's snapshot does not fit the keyspace's quota: " + refusal.Detail}
 	}
 	f.setTrouble(copyingSnapshot, err)
 	f.recopy = min(max(2*f.recopy, minRecopy), maxRecopy)
 	if err == nil {
 		f.recopy = maxRecopy // the runner is about to end with its group
 	}
-	for end := time.Now().Add(f.recopy); time.Now().Before(end) && pause.For(ctx, idleProbe) == nil; {
+	for end := time.Now().Add(f.recopy); time.Now().Before(end) && syncutil.Sleep(ctx, idleProbe) == nil; {
 		// An administrator who asks for another try clears the trouble.
 		if f.machine.Summary().Quota != quota || err != nil && f.troubles.all()[copyingSnapshot].Kind == "" {
 			break
@@ -52,7 +52,7 @@ func (f *follower) copyOrWait(ctx context.Context, cause error) error {
 
 func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 	if reason := notesOf(r.link()).Restored; reason != "" {
-		return &Trouble{Restored, reason}
+		return &Problem{Restored, reason}
 	}
 	r.copying.active.Store(true)
 	defer r.copying.active.Store(false)
@@ -87,7 +87,7 @@ func (r *runner) copySnapshot(ctx context.Context, cause error) error {
 
 // discardReplaced keeps the replaced copies from piling up.
 func (r *runner) discardReplaced(ctx context.Context) {
-	for again := true; again && pause.For(ctx, discardEvery) == nil; {
+	for again := true; again && syncutil.Sleep(ctx, discardInterval) == nil; {
 		again = r.discardSurplus(ctx) != nil
 	}
 }
@@ -95,7 +95,7 @@ func (r *runner) discardReplaced(ctx context.Context) {
 // discardSurplus deletes the replaced copies that are empty, and of the others all but the oldest and the newest. Those two stay until
 // they expire, because lineage can miss a restore of the source. It spares a keyspace that a restore has replaced, which may have writes of its own.
 func (r *runner) discardSurplus(ctx context.Context) (failed error) {
-	ctx, cancel := context.WithTimeout(ctx, discardEvery)
+	ctx, cancel := context.WithTimeout(ctx, discardInterval)
 	defer cancel()
 	var surplus, withData []flotilla.GroupID
 	name := r.name()
@@ -103,7 +103,7 @@ func (r *runner) discardSurplus(ctx context.Context) (failed error) {
 		if name == "" || g.FormerName != name || !g.Access.Suspended {
 			continue
 		}
-		reading, cancel := context.WithTimeout(ctx, askPatience)
+		reading, cancel := context.WithTimeout(ctx, askTimeout)
 		l, _, err := r.m.node.ReadLink(reading, g.ID)
 		cancel()
 		switch {

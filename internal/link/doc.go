@@ -16,7 +16,7 @@
 //	runner.go   one link at its leader, and its tasks
 //	notes.go    what a runner leaves in the link for its successors
 //	report.go   what status shows of a link
-//	trouble.go  the reasons why a link makes no progress
+//	problem.go  the reasons why a link makes no progress
 //	lag.go      measuring the lag
 //	limits.go   intervals and bounds
 //
@@ -60,4 +60,10 @@
 //	lift.go          lifting the fences of aborted attempts
 //	promote.go       taking over from a lost source
 //	finish.go        ending a link
+//
+// What an operator sees. The status is open to callers who may not read keys, so its texts name none, while the replies of commands may.
+//
+//	admincommands.go  carries out the commands, as ops.Links
+//	adminstatus.go    describes each link, and makes the findings
+//	adminmetrics.go   the metrics
 package link

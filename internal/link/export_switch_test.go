@@ -1,6 +1,6 @@
 package link
 
-import "flotilla/internal/crashpoint"
+import "flotilla/internal/testutil/crashpoint"
 
 // AfterStep has f called after each step of a switch's pause. No switch may be under way.
 func (m *Manager) AfterStep(f func(crashpoint.Point)) { m.afterStep = f }

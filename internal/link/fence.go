@@ -8,7 +8,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 )
 
 // The troubles of a fence.
@@ -24,22 +24,22 @@ const (
 )
 
 const (
-	// fenceEvery is how often the source's alarms are listed while one matters. Each list costs etcd a write to its WAL.
-	fenceEvery = 2 * time.Second
-	// sourcePatience bounds a few small calls to the source. It allows for passing over two hung members.
-	sourcePatience = 6 * time.Second
+	// fenceInterval is how often the source's alarms are listed while one matters. Each list costs etcd a write to its WAL.
+	fenceInterval = 2 * time.Second
+	// sourceTimeout bounds a few small calls to the source. It allows for passing over two hung members.
+	sourceTimeout = 6 * time.Second
 )
 
 // watchFence keeps the source's alarms in line with the link. While the link has no attempt, it has no timer and makes no call.
 func (r *runner) watchFence(ctx context.Context) {
-	timer := time.NewTimer(fenceEvery)
+	timer := time.NewTimer(fenceInterval)
 	defer timer.Stop()
 	for ctx.Err() == nil {
 		changed := r.linkChanged()
 		_ = r.tendFence(ctx) // it has reported the trouble
 		timer.Stop()
 		if l := r.link(); l.Attempt != 0 || len(l.Unlifted) > 0 {
-			timer.Reset(fenceEvery)
+			timer.Reset(fenceInterval)
 		}
 		select {
 		case <-changed:
@@ -55,12 +55,12 @@ func (r *runner) tendFence(ctx context.Context) (err error) {
 		return err
 	}
 	defer r.fencing.Release(1)
-	limited, cancel := context.WithTimeout(ctx, sourcePatience)
+	limited, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	if l := r.link(); l.State == linkwire.Switched {
 		err = r.verifyFence(limited, l)
 	} else if err = r.liftAborted(limited, l); err != nil {
-		err = &Trouble{StillFenced, fmt.Sprintf("an aborted switch may have left the alarm CORRUPT at the source: %v", err)}
+		err = &Problem{StillFenced, fmt.Sprintf("an aborted switch may have left the alarm CORRUPT at the source: %v", err)}
 	}
 	if ctx.Err() == nil {
 		r.setTrouble("fence", err)
@@ -72,16 +72,16 @@ func (r *runner) tendFence(ctx context.Context) (err error) {
 // the source has been shut down.
 func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 	if l.Attempt == 0 {
-		return &Trouble{Unfenced, "the link was restored from a snapshot of a cluster, so this keyspace never fences the source: see that it is shut down"}
+		return &Problem{Unfenced, "the link was restored from a snapshot of a cluster, so this keyspace never fences the source: see that it is shut down"}
 	}
 	if !l.Fenced {
 		if err := r.raiseFence(ctx, l); err != nil {
-			return &Trouble{Unfenced, fmt.Sprintf("the lost source is not fenced yet, and takes writes from any client that reaches it: %v", err)}
+			return &Problem{Unfenced, fmt.Sprintf("the lost source is not fenced yet, and takes writes from any client that reaches it: %v", err)}
 		}
 	}
 	breach, err := r.findBreach(ctx, l)
 	if err != nil {
-		breach = Trouble{Kind(l.Cause), l.Reason}
+		breach = Problem{Kind(l.Cause), l.Reason}
 	} else if string(breach.Kind) != l.Cause || breach.Detail != l.Reason {
 		_, err = r.change(ctx, linkwire.Change{Step: linkwire.Breach, Attempt: l.Attempt, Cause: string(breach.Kind), Reason: breach.Detail})
 	}
@@ -93,7 +93,7 @@ func (r *runner) verifyFence(ctx context.Context, l linkwire.Link) error {
 
 // raiseFence fences the source of a switched keyspace. Nothing lifts that alarm, so it may be sent more than once.
 func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
-	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	member, _, err := r.source.Pin(ctx)
 	if err != nil {
@@ -112,34 +112,34 @@ func (r *runner) raiseFence(ctx context.Context, l linkwire.Link) error {
 }
 
 // findBreach returns the zero Trouble if the source is fenced and unchanged.
-func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Trouble, error) {
+func (r *runner) findBreach(ctx context.Context, l linkwire.Link) (Problem, error) {
 	alarms, err := r.source.Alarms(ctx)
 	if err != nil {
-		return Trouble{}, err
+		return Problem{}, err
 	}
 	revision, err := r.source.Revision(ctx)
 	if err != nil {
-		return Trouble{}, err
+		return Problem{}, err
 	}
 	const disarmed = "somebody has disarmed the source, so both sides take writes (split brain)"
 	lacks := fmt.Sprintf("the source has the revisions %d to %d, which the keyspace lacks: `etcdctl watch --prefix '' --rev %[1]d` there lists them",
 		l.Final+1, revision)
 	switch fenced := hasFence(alarms, l.Attempt); {
 	case !fenced && revision > l.Final:
-		return Trouble{Disarmed, disarmed + "; " + lacks}, nil
+		return Problem{Disarmed, disarmed + "; " + lacks}, nil
 	case !fenced:
-		return Trouble{Disarmed, disarmed}, nil
+		return Problem{Disarmed, disarmed}, nil
 	case revision > l.Final:
-		return Trouble{Written, lacks}, nil
+		return Problem{Written, lacks}, nil
 	case revision < l.Final:
-		return Trouble{Restored, fmt.Sprintf("the source is fenced, but has gone back from revision %d to %d; the keyspace lacks anything "+
+		return Problem{Restored, fmt.Sprintf("the source is fenced, but has gone back from revision %d to %d; the keyspace lacks anything "+
 			"written there after that restore", l.Final, revision)}, nil
 	}
 	auth, err := r.source.Auth(ctx)
 	if err == nil && auth.Known && auth.Revision > max(l.AuthRevision, 1) { // etcd begins at 1, and a keyspace at 0
-		return Trouble{Written, "users or roles were changed at the source, and the keyspace lacks those changes"}, nil
+		return Problem{Written, "users or roles were changed at the source, and the keyspace lacks those changes"}, nil
 	}
-	return Trouble{}, err
+	return Problem{}, err
 }
 
 func hasFence(alarms []*pb.AlarmMember, attempt uint64) bool {

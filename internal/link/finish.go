@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"flotilla"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 )
 
 // FinishOptions are the choices of Manager.Finish.
@@ -40,7 +40,7 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 		return reply, conflictf("the keyspace has not switched (state: %s): run `flotilla keyspace switch` first, or give up the copy "+
 			"with `flotilla keyspace delete`, which leaves the source as it is", l.State)
 	}
-	var breach *Trouble
+	var breach *Problem
 	switch err := r.tendFence(ctx); {
 	case r.life.Err() != nil:
 		return reply, errInterrupted
@@ -58,7 +58,7 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 		return reply, conflictf("%s; to end the link all the same, use --force", breach.Detail)
 	}
 	// The end of the link ends the runner, and ctx with it, perhaps before the answer is here.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), outcomePatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), outcomeTimeout)
 	defer cancel()
 	_, err = r.change(ctx, linkwire.Change{Step: linkwire.Finish, Attempt: l.Attempt})
 	return reply, err
@@ -71,7 +71,7 @@ func (r *runner) serveFinish(ctx context.Context, o FinishOptions) (reply finish
 func (m *Manager) Settle(ctx context.Context, id flotilla.GroupID) error {
 	l, here := m.node.LocalLink(id)
 	if !here || l.Follows() {
-		reading, cancel := context.WithTimeout(ctx, abortPatience)
+		reading, cancel := context.WithTimeout(ctx, abortTimeout)
 		defer cancel()
 		if latest, _, err := m.node.ReadLink(reading, id); err == nil {
 			l = latest

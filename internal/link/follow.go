@@ -6,9 +6,9 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/util/syncutil"
 )
 
 // The works of following. Each has one trouble at most, which ends when that work next succeeds.
@@ -31,15 +31,15 @@ type follower struct {
 	*runner
 	// reconnect and recopy are the last pauses after a failure.
 	reconnect, recopy time.Duration
-	// patience is how long the next watch may be silent.
-	patience time.Duration
+	// timeout is how long the next watch may be silent.
+	timeout time.Duration
 }
 
 // follow keeps the copy up to date whenever the state of the link asks for that.
 func (r *runner) follow(ctx context.Context) {
 	active := func(l linkwire.Link) bool { return l.Replays() || r.wantsCopy(l) }
 	for r.awaitLink(ctx, active) {
-		f := follower{runner: r, patience: silentWatch}
+		f := follower{runner: r, timeout: silentWatch}
 		r.while(ctx, active, f.step)
 		for _, work := range []string{connecting, replaying, copyingSnapshot} {
 			r.setTrouble(work, nil)
@@ -68,7 +68,7 @@ func (f *follower) step(ctx context.Context) {
 	began := time.Now()
 	var err error
 	if !f.wantsCopy(f.link()) {
-		err = f.runSession(ctx, f.patience)
+		err = f.runSession(ctx, f.timeout)
 		f.lag.disconnect()
 	}
 	if err == nil || errors.Is(err, errOvertaken) || source.KindOf(err) == source.TooLarge {
@@ -85,7 +85,7 @@ func (f *follower) step(ctx context.Context) {
 	case source.KindOf(err) == source.Compacted: // the next session finds out whether the copy was overtaken
 	case errors.Is(err, errSilentWatch):
 		f.setTrouble(replaying, err)
-		f.patience = min(2*f.patience, maxSilentWatch)
+		f.timeout = min(2*f.timeout, maxSilentWatch)
 	case t.Kind == Restored:
 		f.setTrouble(connecting, err)
 		if f.noteRestored(ctx, t.Detail) == nil {
@@ -99,14 +99,14 @@ func (f *follower) step(ctx context.Context) {
 	default:
 		f.setTrouble(connecting, err)
 	}
-	_ = pause.For(ctx, f.reconnect)
+	_ = syncutil.Sleep(ctx, f.reconnect)
 }
 
 // awaitSpace waits until the quota here has changed or the source has compacted, but no longer than limit. It keeps no watch open,
 // because one that is not read burdens the source.
 func (r *runner) awaitSpace(ctx context.Context, limit time.Duration) {
 	before := r.machine.Summary()
-	for end := time.Now().Add(limit); time.Now().Before(end) && pause.For(ctx, untilNext(idleProbe)) == nil; {
+	for end := time.Now().Add(limit); time.Now().Before(end) && syncutil.Sleep(ctx, untilNext(idleProbe)) == nil; {
 		if now := r.machine.Summary(); now.Quota != before.Quota || now.Size < before.Size || !now.NoSpace {
 			return
 		}

@@ -14,7 +14,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/link"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc"
 )
 
@@ -33,7 +33,7 @@ func (w *world) awaitHealthy() {
 	w.awaitEqual()
 	w.within(10*time.Second, "no trouble and no lag", func() bool {
 		r := w.report()
-		return len(r.Troubles) == 0 && r.Lag == 0 && r.Confirmed
+		return len(r.Problems) == 0 && r.Lag == 0 && r.Confirmed
 	})
 }
 

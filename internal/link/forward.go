@@ -9,23 +9,22 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/calls"
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/highest"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
-	"flotilla/internal/record"
-	"flotilla/internal/source"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/record"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
 // This file is the leader's part of forwarding. All requests pass the leader, so that it can tell them from the source's own writers.
 
 const (
-	// writePatience bounds the wait for the source's answer to a write. It is etcd's own timeout.
-	writePatience = 7 * time.Second
-	// drainPatience is how long a runner that ends waits for such answers, so that a transfer of the leadership fails no write.
-	drainPatience = time.Second
+	// writeTimeout bounds the wait for the source's answer to a write. It is etcd's own timeout.
+	writeTimeout = 7 * time.Second
+	// drainTimeout is how long a runner that ends waits for such answers, so that a transfer of the leadership fails no write.
+	drainTimeout = time.Second
 	// forwardMemory is counted for a request at the leader, besides two copies of its bytes.
 	forwardMemory = 16 << 10
 )
@@ -34,7 +33,7 @@ var (
 	// forwardService sends a request to the source, at most once with effect. The calling node has checked the client's rights.
 	forwardService = newLeaderService[forwardRequest, forwardReply]("link.forward")
 	// largeRequestService answers a forwardRequest's Ticket with its message.
-	largeRequestService = calls.NewService("link.request", calls.Record[uint64](new(record.Codec)), calls.Bytes)
+	largeRequestService = peerrpc.NewService("link.request", peerrpc.Record[uint64](new(record.Codec)), peerrpc.Bytes)
 )
 
 // forwardRequest has etcd's request of Size bytes in Message, or says at which Node it waits under which Ticket.
@@ -74,7 +73,7 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	if !known {
 		return forwardReply{}, &flotilla.Error{Code: flotilla.CodeBadRequest, Detail: "this operation is not forwarded"}
 	}
-	memory := r.tenant.Memory.Hold()
+	memory := r.tenant.Memory.Reservation()
 	defer memory.Close()
 	if err := memory.TryTake(forwardMemory + 2*q.Size); err != nil {
 		return forwardReply{}, &flotilla.Error{Code: flotilla.CodeOverloaded, Detail: err.Error()}
@@ -99,10 +98,10 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 	}
 	if memory.Count(int64(len(reply.Response))); op.changesKeys && reply.Revision > 0 {
 		// The wait only spares the calling node from polling, so the reply stands whatever becomes of it.
-		limited, cancel := context.WithTimeout(ctx, askPatience)
+		limited, cancel := context.WithTimeout(ctx, askTimeout)
 		defer cancel()
 		if r.awaitRevision(limited, reply.Revision) != nil && ctx.Err() == nil {
-			highest.Raise(&r.overdue, reply.Revision)
+			syncutil.StoreMax(&r.overdue, reply.Revision)
 		}
 	}
 	return reply, err
@@ -111,7 +110,7 @@ func (r *runner) serveForward(ctx context.Context, q forwardRequest) (_ forwardR
 // copyGrant gives the copy a lease that the source has just granted. If the source were lost before the next poll, the lease would be
 // missing, or have the TTL of a placeholder and expire between two keep-alives. After a failure here, that poll copies it.
 func (r *runner) copyGrant(ctx context.Context, response []byte) {
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	granted := linkwire.Lease{ID: numberIn(response, etcdfield.LeaseGrantResponseID), TTL: numberIn(response, etcdfield.LeaseGrantResponseTTL)}
 	_ = r.replayCommands(ctx, linkwire.Leases([]linkwire.Lease{granted}, nil)...)
@@ -130,7 +129,7 @@ func (r *runner) whyNotForward() heldError {
 
 // awaitStream returns "" if revisions reach the copy. Otherwise a write would take effect, and could not be acknowledged.
 func (r *runner) awaitStream(ctx context.Context) heldError {
-	ctx, cancel := context.WithTimeout(ctx, mostHold)
+	ctx, cancel := context.WithTimeout(ctx, maxHold)
 	defer cancel()
 	if _, err := r.awaitSession(ctx); err != nil {
 		return r.heldBy(err)
@@ -144,9 +143,9 @@ func (r *runner) awaitStream(ctx context.Context) heldError {
 // sendWrite waits for the source's answer even if the client has left. Without it, the write would pass for one of a direct writer.
 func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply, error) {
 	defer r.writers.sending()()
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writePatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), writeTimeout)
 	defer cancel()
-	defer context.AfterFunc(r.life, func() { _ = pause.For(ctx, drainPatience); cancel() })()
+	defer context.AfterFunc(r.life, func() { _ = syncutil.Sleep(ctx, drainTimeout); cancel() })()
 	before := r.revision()
 	result := r.source.Forward(ctx, forwardedOps[q.Op].method, q.Message)
 	made := result.Outcome == source.Done && madeRevision(q.Op, result.Response)
@@ -167,7 +166,7 @@ func (r *runner) sendWrite(ctx context.Context, q forwardRequest) (forwardReply,
 
 // askAboutLeases forwards a keep-alive, or a question for a lease's time or for all leases.
 func (r *runner) askAboutLeases(ctx context.Context, q forwardRequest) (forwardReply, error) {
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	var response proto.Message
 	switch q.Op {

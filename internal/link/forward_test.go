@@ -19,9 +19,9 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"flotilla"
-	"flotilla/internal/crashpoint"
 	"flotilla/internal/link"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/testutil/crashpoint"
 )
 
 var (

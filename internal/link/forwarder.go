@@ -12,26 +12,26 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
 const (
-	// forwardBytes bounds the requests of one keyspace that a node has under way to the leader, and each counts as leastForward or
+	// forwardBytes bounds the requests of one keyspace that a node has under way to the leader, and each counts as minForward or
 	// more. So a keyspace whose source hangs leaves most of the calls between two nodes to its neighbours.
 	forwardBytes = 512 << 10
-	leastForward = 2 << 10
+	minForward   = 2 << 10
 	// renewalBytes is the same bound for keep-alives.
 	renewalBytes = 128 << 10
 	// maxInline is the largest request that travels in a call. The leader fetches a larger one, since only replies go in pieces.
 	maxInline = 64 << 10
-	// askPatience bounds one try of something that can be repeated. It lets the client of the source pass over one hung member.
-	askPatience = 3 * time.Second
+	// askTimeout bounds one try of something that can be repeated. It lets the client of the source pass over one hung member.
+	askTimeout = 3 * time.Second
 	// A request that is held tries again after an eighth of the time that it has waited, within these bounds.
-	leastHold = 2 * time.Millisecond
-	mostHold  = 250 * time.Millisecond
+	minHold = 2 * time.Millisecond
+	maxHold = 250 * time.Millisecond
 )
 
 // ErrSwitched says that the keyspace no longer follows its source, and that the request is to run at the keyspace itself.
@@ -163,7 +163,7 @@ func (f *Forwarder) readLink(ctx context.Context, query []byte) (l linkwire.Link
 
 // askLeader has the leader send q to the source once.
 func (f *Forwarder) askLeader(ctx context.Context, q clientRequest) (forwardReply, error) {
-	weight := int64(min(max(len(q.message), leastForward), maxInline))
+	weight := int64(min(max(len(q.message), minForward), maxInline))
 	calls := f.calls
 	if q.op == mvccwire.OpLeaseRenew {
 		calls = f.renewals
@@ -256,8 +256,8 @@ func repeatWhile(ctx context.Context, passing func(error) bool, try func() error
 	for {
 		err := try()
 		waited := time.Since(began)
-		delay := min(max(waited/8, leastHold), mostHold)
-		if !passing(err) || waited+delay > deadline.Sub(began)/10*9 || pause.For(ctx, delay) != nil {
+		delay := min(max(waited/8, minHold), maxHold)
+		if !passing(err) || waited+delay > deadline.Sub(began)/10*9 || syncutil.Sleep(ctx, delay) != nil {
 			return err
 		}
 	}

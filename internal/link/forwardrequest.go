@@ -6,7 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 

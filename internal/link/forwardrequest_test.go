@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 

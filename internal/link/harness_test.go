@@ -12,7 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/link"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -138,7 +138,7 @@ func (w *world) awaitEqual() {
 func (w *world) awaitTrouble(kind link.Kind) {
 	w.t.Helper()
 	w.within(10*time.Second, string(kind), func() bool {
-		return slices.ContainsFunc(w.report().Troubles, func(t link.Trouble) bool { return t.Kind == kind })
+		return slices.ContainsFunc(w.report().Problems, func(t link.Problem) bool { return t.Kind == kind })
 	})
 }
 

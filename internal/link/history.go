@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"flotilla/internal/source"
+	"flotilla/internal/link/source"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -75,7 +75,7 @@ func sameEvent(ours mvcc.Event, theirs *mvccpb.Event) bool {
 // overlap, so it never clears a source that was found restored.
 func (r *runner) checkLineage(ctx context.Context, member *source.Client, revision int64) error {
 	if reason := notesOf(r.link()).Restored; reason != "" {
-		return &Trouble{Restored, reason}
+		return &Problem{Restored, reason}
 	}
 	compacted, err := member.CompactRevision(ctx)
 	if err != nil {

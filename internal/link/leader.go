@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/calls"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
-	"flotilla/internal/record"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/util/syncutil"
 )
 
 // ErrNoLink says that a keyspace has no link. It comes with CodeConflict.
@@ -24,7 +24,7 @@ var leaderCodec = record.Codec{SkipUnknown: true}
 
 // leaderService is a call from any node to the runner of a keyspace. It needs neither a replica at the caller nor group 0.
 type leaderService[Q, R any] struct {
-	service calls.Service[leaderRequest[Q], leaderReply[R]]
+	service peerrpc.Service[leaderRequest[Q], leaderReply[R]]
 }
 
 type leaderRequest[Q any] struct {
@@ -41,7 +41,7 @@ type leaderReply[R any] struct {
 }
 
 func newLeaderService[Q, R any](name string) leaderService[Q, R] {
-	return leaderService[Q, R]{calls.NewService(name, calls.Record[leaderRequest[Q]](&leaderCodec), calls.Record[leaderReply[R]](&leaderCodec))}
+	return leaderService[Q, R]{peerrpc.NewService(name, peerrpc.Record[leaderRequest[Q]](&leaderCodec), peerrpc.Record[leaderReply[R]](&leaderCodec))}
 }
 
 // serve has handle answer the service. Its context also ends with the runner.
@@ -75,9 +75,9 @@ func (s leaderService[Q, R]) call(ctx context.Context, m *Manager, id flotilla.G
 	return none, conflictf("the keyspace's leader keeps changing: see `flotilla status`, and try again")
 }
 
-// callOnce waits up to leaderPatience for there to be a runner.
+// callOnce waits up to leaderTimeout for there to be a runner.
 func (s leaderService[Q, R]) callOnce(ctx context.Context, m *Manager, id flotilla.GroupID, request Q) (none R, _ error) {
-	search, cancel := context.WithTimeout(ctx, leaderPatience)
+	search, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	for delay := 2 * time.Millisecond; ; delay = min(2*delay, 100*time.Millisecond) {
 		leader, err := m.host.Group(id).WaitLeader(search)
@@ -99,7 +99,7 @@ func (s leaderService[Q, R]) callOnce(ctx context.Context, m *Manager, id flotil
 		} else if g.Access.Suspended {
 			return none, conflictf("the keyspace is suspended, and so is its link: see `flotilla keyspace resume`")
 		}
-		if pause.For(search, delay) != nil {
+		if syncutil.Sleep(search, delay) != nil {
 			return none, &flotilla.Error{Code: flotilla.CodeNoLeader, Group: id, Detail: "no leader runs the keyspace's link: see `flotilla status`"}
 		}
 	}

@@ -8,9 +8,9 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"flotilla/internal/fair"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/fair"
 )
 
 // leaseMirror is what a runner remembers between two lists of the source's leases. No watch shows a grant. The machine grants a
@@ -58,7 +58,7 @@ func (r *runner) mirrorLeases(ctx context.Context, member *source.Client) error 
 	if err != nil {
 		return err
 	}
-	hold := r.tenant.Memory.Hold()
+	hold := r.tenant.Memory.Reservation()
 	defer hold.Close()
 	hold.Count(24 * int64(len(ids)))                       // each id, and its place among the doubtful
 	if err := r.awaitRevision(ctx, revision); err != nil { // a lease that is gone has lost its keys by then

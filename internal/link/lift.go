@@ -7,15 +7,15 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/calls"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/link/linkwire"
 )
 
 // liftAlone is how long a leader waits for the source before it has the other nodes lift a fence.
 const liftAlone = time.Second
 
 // liftService has a node lift the alarms of all aborted attempts of a keyspace.
-var liftService = calls.NewService("link.lift", calls.GroupID, calls.Empty)
+var liftService = peerrpc.NewService("link.lift", peerrpc.GroupID, peerrpc.Empty)
 
 // liftAborted aborts an abandoned attempt, and lifts the alarms of aborted ones. An attempt whose alarm it does not find stays on the
 // list, because the request of a paused leader may arrive at any time.
@@ -76,7 +76,7 @@ func (r *runner) orLiftElsewhere(ctx context.Context, call func(context.Context)
 }
 
 // serveLift is safe at any node and any time, because an aborted attempt never commits.
-func (m *Manager) serveLift(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (none calls.None, _ error) {
+func (m *Manager) serveLift(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (none peerrpc.None, _ error) {
 	l, _, err := m.node.ReadLink(ctx, id)
 	if err != nil || !l.Follows() {
 		return none, err

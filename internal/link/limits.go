@@ -24,21 +24,21 @@ const (
 	// The pause after a failed copy doubles from minRecopy to maxRecopy, because each try costs the source a snapshot.
 	minRecopy = 2 * time.Second
 	maxRecopy = 10 * time.Minute
-	// discardEvery is the pause before each try to delete replaced copies that were left behind, and bounds that try.
-	discardEvery = 15 * time.Second
+	// discardInterval is the pause before each try to delete replaced copies that were left behind, and bounds that try.
+	discardInterval = 15 * time.Second
 	// maxSnapshots bounds the snapshots that a node fetches at once.
 	maxSnapshots = 2
 
-	// mirrorEvery is how often leases, users and compactions are polled. It is a multiple of idleProbe, so both share a wake-up.
-	mirrorEvery = 3 * idleProbe
+	// mirrorInterval is how often leases, users and compactions are polled. It is a multiple of idleProbe, so both share a wake-up.
+	mirrorInterval = 3 * idleProbe
 	// mirrorRest is how many times its own duration a poll rests, up to maxMirrorRest. So a million leases are listed less often.
 	mirrorRest    = 10
 	maxMirrorRest = 5 * time.Minute
 	// restPerLease bounds the rest after a list of leases by its length.
 	restPerLease = maxMirrorRest / 1_000_000
-	// etcd 3.4 has no Auth revision. Its users are listed every listUsersEvery, and their passwords copied every copyUsersEvery.
-	listUsersEvery = 30 * time.Second
-	copyUsersEvery = time.Hour
+	// etcd 3.4 has no Auth revision. Its users are listed every listUsersInterval, and their passwords copied every copyUsersInterval.
+	listUsersInterval = 30 * time.Second
+	copyUsersInterval = time.Hour
 	// leasesAtOnce is the number of leases that are read from the copy, or granted, in one step.
 	leasesAtOnce = 1024
 
@@ -47,8 +47,8 @@ const (
 	maxQueuedResponses = 1024
 	// eventBytes is the memory of a decoded event besides its key and value.
 	eventBytes = 200
-	// replayEvery is the least time between two batches unless clients are forwarded, so that a busy source causes few fsyncs here.
-	replayEvery = 10 * time.Millisecond
+	// replayInterval is the least time between two batches unless clients are forwarded, so that a busy source causes few fsyncs here.
+	replayInterval = 10 * time.Millisecond
 	// replayTimeout bounds one command.
 	replayTimeout = 30 * time.Second
 
@@ -57,10 +57,10 @@ const (
 	overlapBytes     = 2 << 20
 	// lineagePage is the number of keys in one read of the source. So few do not delay its writes.
 	lineagePage = 500
-	// leastBump is the number of revisions without a trace from which they count as skipped by a restore.
-	// leastLossyBump is that number if the newest key of the copy is gone as well.
-	leastBump      = 500_000
-	leastLossyBump = 100
+	// minBump is the number of revisions without a trace from which they count as skipped by a restore.
+	// minLossyBump is that number if the newest key of the copy is gone as well.
+	minBump      = 500_000
+	minLossyBump = 100
 
 	// comparePageKeys bounds one read of a comparison, which also ends at 1 MiB. maxCompareRest bounds the pause after it.
 	comparePageKeys = 500
@@ -73,8 +73,8 @@ const (
 	// maxNamedKey bounds the bytes of a key that a difference shows.
 	maxNamedKey = 1024
 
-	// leaderPatience is how long a call looks for a keyspace's runner.
-	leaderPatience = 10 * time.Second
+	// leaderTimeout is how long a call looks for a keyspace's runner.
+	leaderTimeout = 10 * time.Second
 	// maxInterruptions is the number of runners that may end under one call.
 	maxInterruptions = 3
 	// identifyTimeout bounds the check of a new source.

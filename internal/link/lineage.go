@@ -59,7 +59,7 @@ func (l *lineage) verdict() error {
 	switch {
 	case l.exact && l.lost > 0:
 		return restoredf("it lacks a key that was created at revision %d", l.lost)
-	case !l.traced && (unexplained >= leastBump || unexplained >= leastLossyBump && l.lost > l.shared):
+	case !l.traced && (unexplained >= minBump || unexplained >= minLossyBump && l.lost > l.shared):
 		return restoredf("it seems to have skipped the revisions from %d to %d, since none of its keys was written in them", l.copied+1, l.compacted)
 	}
 	return nil

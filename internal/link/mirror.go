@@ -7,9 +7,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/util/syncutil"
 )
 
 // keepMirroring polls for compactions, leases and users until ctx ends. Each has its own goroutine, because users may need a
@@ -26,10 +26,10 @@ func (s *session) keepMirroring(ctx context.Context) error {
 	return polls.Wait()
 }
 
-// poll calls mirror again and again. After a slow call it rests, for mostRest at most.
-func (s *session) poll(ctx context.Context, work string, mirror func(context.Context, *source.Client) error, mostRest func() time.Duration) error {
+// poll calls mirror again and again. After a slow call it rests, for maxRest at most.
+func (s *session) poll(ctx context.Context, work string, mirror func(context.Context, *source.Client) error, maxRest func() time.Duration) error {
 	defer s.r.setTrouble(work, nil)
-	for failures := 0; ctx.Err() == nil; _ = pause.For(ctx, untilNext(mirrorEvery)) {
+	for failures := 0; ctx.Err() == nil; _ = syncutil.Sleep(ctx, untilNext(mirrorInterval)) {
 		if s.r.link().State != linkwire.Following {
 			continue
 		}
@@ -41,8 +41,8 @@ func (s *session) poll(ctx context.Context, work string, mirror func(context.Con
 		} else if kind := troubleOf(err).Kind; ctx.Err() == nil && (failures > 1 || kind == Credentials || kind == QuotaFull) {
 			s.r.setTrouble(work, fmt.Errorf("%s: %w", work, err))
 		}
-		if rest := min(mirrorRest*time.Since(began), mostRest()); rest > mirrorEvery {
-			_ = pause.For(ctx, min(rest, maxMirrorRest))
+		if rest := min(mirrorRest*time.Since(began), maxRest()); rest > mirrorInterval {
+			_ = syncutil.Sleep(ctx, min(rest, maxMirrorRest))
 		}
 	}
 	return ctx.Err()

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	"flotilla"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/record"
+	"flotilla/internal/format/record"
+	"flotilla/internal/link/linkwire"
 )
 
 // linkNotes is what a runner's successors must know, though the machine need not. It is stored in linkwire.Source.Options.

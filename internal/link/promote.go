@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"flotilla/catalog/restore"
-	"flotilla/internal/guard"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
-	"flotilla/internal/revisions"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/util/syncutil"
 )
 
 const (
@@ -70,13 +70,13 @@ func (r *runner) checkPromotable() Check {
 	return passed("the keyspace has the source's data up to revision %d", r.revision())
 }
 
-// checkLost passes if the source's history is gone, or if no member serves it for as long as sourcePatience. So an election at the
+// checkLost passes if the source's history is gone, or if no member serves it for as long as sourceTimeout. So an election at the
 // source is not taken for its loss. Members are asked side by side, so that hung ones cannot hide one that works.
 func (r *runner) checkLost(ctx context.Context) Check {
 	if err := r.trusted(); err != nil {
 		return warned("%v", err)
 	}
-	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	members := r.source.Members()
 	answers := make([]error, len(members))
@@ -97,7 +97,7 @@ func (r *runner) checkLost(ctx context.Context) Check {
 			return failed("the source may be running, and could not be fenced: correct the credentials, or stop the source first: %v", err)
 		}
 	}
-	return passed("no member of the source has served a read for %v: %v", sourcePatience, answers[0])
+	return passed("no member of the source has served a read for %v: %v", sourceTimeout, answers[0])
 }
 
 // awaitAnswer returns nil as soon as member serves a linearizable read. Otherwise it returns the last error from before the end of ctx.
@@ -107,7 +107,7 @@ func awaitAnswer(ctx context.Context, member *source.Client) (last error) {
 		if err == nil || last == nil || ctx.Err() == nil {
 			last = err
 		}
-		if err == nil || source.KindOf(err) == source.Credentials || pause.For(ctx, lostRetry) != nil {
+		if err == nil || source.KindOf(err) == source.Credentials || syncutil.Sleep(ctx, lostRetry) != nil {
 			return last
 		}
 	}

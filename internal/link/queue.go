@@ -6,7 +6,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"golang.org/x/sync/semaphore"
 
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 )
 
 // eventQueue passes responses from one goroutine to one other, and counts them in their keyspace's memory.
@@ -19,7 +19,7 @@ type eventQueue struct {
 // queuedEvents is whole revisions.
 type queuedEvents struct {
 	events []*mvccpb.Event
-	hold   *budget.Hold
+	hold   *budget.Reservation
 }
 
 func newEventQueue(account *budget.Account) *eventQueue {
@@ -40,7 +40,7 @@ func (q *eventQueue) push(ctx context.Context, events []*mvccpb.Event) error {
 	if err := q.space.Acquire(ctx, queueWeight(size)); err != nil {
 		return err
 	}
-	hold := q.account.Hold()
+	hold := q.account.Reservation()
 	hold.Count(size)
 	q.responses <- queuedEvents{events, hold}
 	return nil

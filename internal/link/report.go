@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/calls"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/link/linkwire"
 )
 
 // Report is a link as the keyspace's leader sees it.
@@ -31,15 +31,15 @@ type Report struct {
 	Contact time.Duration
 	// Confirmed says that this leader has seen the copy catch up. Until then Lag is only a lower bound.
 	Confirmed bool
-	// Troubles has the gravest first.
-	Troubles []Trouble
+	// Problems has the gravest first.
+	Problems []Problem
 }
 
-var reportService = newLeaderService[calls.None, Report]("link.report")
+var reportService = newLeaderService[peerrpc.None, Report]("link.report")
 
 // Report asks the leader of a keyspace. Without a link, the error is ErrNoLink.
 func (m *Manager) Report(ctx context.Context, id flotilla.GroupID) (Report, error) {
-	return reportService.call(ctx, m, id, calls.None{})
+	return reportService.call(ctx, m, id, peerrpc.None{})
 }
 
 // Reports describes the links that this node leads, by name. It does no I/O.
@@ -56,10 +56,10 @@ func (m *Manager) Reports() (list []Report) {
 	return list
 }
 
-func (r *runner) serveReport(context.Context, calls.None) (Report, error) { return r.report(), nil }
+func (r *runner) serveReport(context.Context, peerrpc.None) (Report, error) { return r.report(), nil }
 
 func (r *runner) report() Report {
-	report := Report{Group: r.id, Name: r.name(), Node: r.m.host.NodeID(), Link: r.link(), Revision: r.revision(), Troubles: r.presentTroubles()}
+	report := Report{Group: r.id, Name: r.name(), Node: r.m.host.NodeID(), Link: r.link(), Revision: r.revision(), Problems: r.presentTroubles()}
 	report.Copying, report.CopiedBytes = r.copying.active.Load() || report.Link.State == linkwire.Copying, r.copying.bytes.Load()
 	report.ComparedKeys = r.comparing.keys.Load()
 	if now := time.Now(); report.Link.Follows() {

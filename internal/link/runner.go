@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/fair"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/fair"
 	"flotilla/mvcc"
 	"flotilla/server/keyspaces"
 )

@@ -9,8 +9,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"flotilla/internal/pause"
-	"flotilla/internal/source"
+	"flotilla/internal/link/source"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -37,7 +37,7 @@ type session struct {
 }
 
 // runSession follows the source through one member until that fails. It never returns nil.
-func (r *runner) runSession(ctx context.Context, patience time.Duration) error {
+func (r *runner) runSession(ctx context.Context, timeout time.Duration) error {
 	member, revision, err := r.pin(ctx)
 	if err != nil {
 		return err
@@ -53,7 +53,7 @@ func (r *runner) runSession(ctx context.Context, patience time.Duration) error {
 	}
 	start("receiving revisions", s.receive)
 	start(replaying, s.replay)
-	start("probing the source", func(ctx context.Context) error { return s.keepProbing(ctx, patience) })
+	start("probing the source", func(ctx context.Context) error { return s.keepProbing(ctx, timeout) })
 	start("polling the source", s.offer)
 	return work.Wait()
 }
@@ -86,7 +86,7 @@ func (s *session) offer(ctx context.Context) error {
 }
 
 // keepProbing returns when the member hangs, has lost its quorum, or has a watch that is silent for longer than patience.
-func (s *session) keepProbing(ctx context.Context, patience time.Duration) error {
+func (s *session) keepProbing(ctx context.Context, timeout time.Duration) error {
 	idle := time.NewTimer(idleProbe)
 	defer idle.Stop()
 	for responses, progressed := int64(0), time.Now(); ; {
@@ -94,7 +94,7 @@ func (s *session) keepProbing(ctx context.Context, patience time.Duration) error
 		select {
 		case <-idle.C:
 		case <-s.stirred:
-			_ = pause.For(ctx, untilNext(busyProbe))
+			_ = syncutil.Sleep(ctx, untilNext(busyProbe))
 		case <-ctx.Done():
 			return ctx.Err()
 		}
@@ -108,7 +108,7 @@ func (s *session) keepProbing(ctx context.Context, patience time.Duration) error
 		}
 		if now != responses || !s.listening.Load() || revision <= s.through.Load() {
 			responses, progressed = now, time.Now()
-		} else if time.Since(progressed) > patience {
+		} else if time.Since(progressed) > timeout {
 			return errSilentWatch
 		}
 	}
@@ -144,7 +144,7 @@ func (r *runner) awaitSession(ctx context.Context) (*session, error) {
 				return nil, &t
 			}
 		}
-		if err := pause.For(ctx, delay); err != nil {
+		if err := syncutil.Sleep(ctx, delay); err != nil {
 			return nil, r.explained(fmt.Errorf("wait for a connection to the source: %w", err))
 		}
 	}
@@ -159,7 +159,7 @@ func (r *runner) withMember(ctx context.Context, do func(context.Context, *sourc
 		}
 		bound, cancel := during(ctx, s.life)
 		if err = do(bound, s.member); err != nil && troubleOf(err).Kind == Unreachable {
-			_ = pause.For(bound, busyProbe) // the session may be about to notice
+			_ = syncutil.Sleep(bound, busyProbe) // the session may be about to notice
 		}
 		cancel()
 		if err == nil || ctx.Err() != nil || s.life.Err() == nil && troubleOf(err).Kind != Unreachable {

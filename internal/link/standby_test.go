@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"flotilla/internal/link"
-	"flotilla/internal/source"
+	"flotilla/internal/link/source"
 )
 
 func TestKeyspaceThatForwardsIsNoSourceUntilItsSwitch(t *testing.T) {

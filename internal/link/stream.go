@@ -7,11 +7,10 @@ import (
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
-	"flotilla/internal/bell"
-	"flotilla/internal/fair"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -93,7 +92,7 @@ func (s *session) next(watch *source.Watch) ([]*mvccpb.Event, error) {
 	s.responses.Add(1)
 	s.through.Store(events[len(events)-1].Kv.ModRevision)
 	s.r.lag.hear(time.Now())
-	bell.Ring(s.stirred)
+	syncutil.Notify(s.stirred)
 	return events, nil
 }
 
@@ -137,7 +136,7 @@ func (s *session) replay(ctx context.Context) error {
 		}
 		s.r.setTrouble(replaying, nil)
 		if l := s.r.link(); !l.Forward && l.State == linkwire.Following {
-			_ = pause.For(ctx, replayEvery-time.Since(began))
+			_ = syncutil.Sleep(ctx, replayInterval-time.Since(began))
 		}
 	}
 }

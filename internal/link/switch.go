@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
 // DefaultQuiet is how long a source must have had no writer of its own before a switch.
 const DefaultQuiet = time.Minute
 
-// outcomePatience is how long a node waits for an attempt that it does not drive to end. It allows for an election.
-const outcomePatience = 15 * time.Second
+// outcomeTimeout is how long a node waits for an attempt that it does not drive to end. It allows for an election.
+const outcomeTimeout = 15 * time.Second
 
 // SwitchOptions are the choices of Manager.Switch.
 type SwitchOptions struct {
@@ -99,14 +99,14 @@ func (m *Manager) Switch(ctx context.Context, id flotilla.GroupID, o SwitchOptio
 
 // awaitOutcome returns a keyspace's link and revision as soon as no attempt is under way.
 func (m *Manager) awaitOutcome(ctx context.Context, id flotilla.GroupID) (linkwire.Link, int64, error) {
-	ctx, cancel := context.WithTimeout(ctx, outcomePatience)
+	ctx, cancel := context.WithTimeout(ctx, outcomeTimeout)
 	defer cancel()
 	for {
 		l, revision, err := m.node.ReadLink(ctx, id)
 		if err == nil && l.State != linkwire.Switching {
 			return l, revision, nil
 		}
-		if ended := pause.For(ctx, abortRetry); ended != nil {
+		if ended := syncutil.Sleep(ctx, abortRetry); ended != nil {
 			return l, 0, cmp.Or(err, ended)
 		}
 	}

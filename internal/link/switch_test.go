@@ -10,9 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/crashpoint"
 	"flotilla/internal/link"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/testutil/crashpoint"
 )
 
 var despiteWriters = link.SwitchOptions{Quiet: -1}

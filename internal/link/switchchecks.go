@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -137,7 +137,7 @@ func (p *preflight) checkState(context.Context) Check {
 }
 
 func (p *preflight) checkSource(ctx context.Context) Check {
-	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	if err := p.trusted(); err != nil {
 		return failed("%v", err)
@@ -150,7 +150,7 @@ func (p *preflight) checkSource(ctx context.Context) Check {
 }
 
 func (p *preflight) checkSourceAlarms(ctx context.Context) Check {
-	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	l := p.link()
 	alarms, err := p.source.Alarms(ctx)
@@ -195,7 +195,7 @@ func (p *preflight) checkWriters(ctx context.Context) Check {
 		case p.dryRun:
 			return warned("none so far, but this leader has watched for only %v of %v: a switch waits for the rest", found.Observed.Truncate(time.Second), p.quiet)
 		}
-		if err := pause.For(ctx, min(p.quiet-found.Observed, writersRetry)); err != nil {
+		if err := syncutil.Sleep(ctx, min(p.quiet-found.Observed, writersRetry)); err != nil {
 			return failed("%v", err)
 		}
 	}
@@ -232,7 +232,7 @@ func (p *preflight) checkLeases(ctx context.Context) Check {
 }
 
 func (p *preflight) checkLag(ctx context.Context) Check {
-	ctx, cancel := context.WithTimeout(ctx, sourcePatience)
+	ctx, cancel := context.WithTimeout(ctx, sourceTimeout)
 	defer cancel()
 	var took time.Duration
 	for range lagSamples {

@@ -5,8 +5,8 @@ import (
 	"reflect"
 	"time"
 
-	"flotilla/internal/fair"
-	"flotilla/internal/source"
+	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/fair"
 )
 
 // userMirror decides when users and roles are copied. Password hashes are only in snapshots, so each copy costs the source one.
@@ -24,7 +24,7 @@ func (r *runner) reconcileUsers(ctx context.Context) error {
 }
 
 func (r *runner) mirrorUsers(ctx context.Context, member *source.Client) error {
-	return r.refreshUsers(ctx, member, listUsersEvery, copyUsersEvery)
+	return r.refreshUsers(ctx, member, listUsersInterval, copyUsersInterval)
 }
 
 // refreshUsers copies the users if they have changed. With etcd 3.4 it relies on a list and a copy of up to the given ages.

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -36,7 +36,7 @@ func (r *runner) observeWriters(ctx context.Context) {
 	var baseline int64
 	for baseline == 0 && r.link().Forward && r.link().Follows() {
 		var err error
-		if baseline, err = r.source.Revision(ctx); err != nil && pause.For(ctx, time.Second) != nil {
+		if baseline, err = r.source.Revision(ctx); err != nil && syncutil.Sleep(ctx, time.Second) != nil {
 			return
 		}
 	}

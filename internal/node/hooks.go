@@ -9,11 +9,11 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/linkadmin"
+	"flotilla/internal/link"
 )
 
-func (n *Node) linkAdmin() linkadmin.Admin {
-	return linkadmin.Admin{Keyspaces: n.Keyspaces, Manager: n.Links}
+func (n *Node) linkAdmin() link.Admin {
+	return link.Admin{Keyspaces: n.Keyspaces, Manager: n.Links}
 }
 
 // findings are those that the node's keyspaces, its etcd port and its certificate files add to its status.

@@ -12,8 +12,8 @@ import (
 
 	"golang.org/x/time/rate"
 
-	"flotilla/internal/httplimit"
-	"flotilla/internal/resources"
+	"flotilla/internal/sys/httplimit"
+	"flotilla/internal/sys/runtimeutil"
 )
 
 // Limits of the HTTP side, with the reason of each.
@@ -37,7 +37,7 @@ func (n *Node) serveHTTP(cfg Config) (stop func(context.Context) error) {
 		Handler: n.native.Handler(), ReadHeaderTimeout: readHeaderTimeout, ReadTimeout: readTimeout, WriteTimeout: writeTimeout,
 		IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeaderBytes, ErrorLog: log.New(&httpErrors{handshakes: rate.Sometimes{Interval: handshakeLinePause}}, "", 0),
 	}
-	httplimit.Apply(server, min(maxHTTPConns, resources.OpenFiles()/8))
+	httplimit.Apply(server, min(maxHTTPConns, runtimeutil.OpenFiles()/8))
 	limit := server.ConnState
 	server.ConnState = func(c net.Conn, state http.ConnState) {
 		limit(c, state)

@@ -15,7 +15,7 @@ import (
 
 	"flotilla"
 	"flotilla/internal/node"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 )
 
@@ -68,7 +68,7 @@ func TestRefusedHandshakesAreAudited(t *testing.T) {
 		if check(err); count(text, "native") == 2 && count(text, "http") == 1 {
 			return
 		}
-		if pause.For(ctx, 10*time.Millisecond) != nil {
+		if syncutil.Sleep(ctx, 10*time.Millisecond) != nil {
 			t.Fatalf("the log has:\n%s", text)
 		}
 	}

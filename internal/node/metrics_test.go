@@ -18,8 +18,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla"
-	"flotilla/internal/simtcp"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/simtcp"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/quictest"
 	"flotilla/server/etcd"
 )

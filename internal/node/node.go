@@ -14,9 +14,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"flotilla"
-	"flotilla/internal/bundle"
-	"flotilla/internal/callers"
+	"flotilla/internal/admin/bundle"
 	"flotilla/internal/link"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/quictransport/pki"
@@ -94,7 +94,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 			return nil, errors.Join(err, n.Close(ctx))
 		}
 	} else { // the node has no clients to report, and must not be named as missing
-		callers.Serve(n.Host, func(flotilla.GroupID) callers.Report { return callers.Report{} })
+		diagnose.Serve(n.Host, func(flotilla.GroupID) diagnose.Report { return diagnose.Report{} })
 	}
 	return n, nil
 }

@@ -9,8 +9,8 @@ import (
 
 	"flotilla"
 	"flotilla/internal/node"
-	"flotilla/internal/simtcp"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/simtcp"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/quictest"
 )
 

@@ -10,7 +10,7 @@ import (
 	"fmt"
 	"os"
 
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/mvcc/state"
 )
 
@@ -86,6 +86,6 @@ func temporary(dir string) (*os.File, error) {
 
 // room checks that dir can take n more bytes.
 func room(dir string, n int64) error {
-	_, err := diskspace.Check(diskspace.Free, dir, n+reserveBytes)
+	_, err := fileutil.CheckSpace(fileutil.FreeSpace, dir, n+reserveBytes)
 	return err
 }

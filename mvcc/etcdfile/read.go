@@ -7,7 +7,7 @@ import (
 	"fmt"
 	"io"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/raft/logstore/boltfile"

@@ -15,7 +15,7 @@ import (
 
 	"github.com/tidwall/btree"
 
-	"flotilla/internal/ownfield"
+	"flotilla/internal/format/ownfield"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"encoding/binary"
 
-	"flotilla/internal/ownfield"
+	"flotilla/internal/format/ownfield"
 )
 
 // callerField is the number of the mark that names a request's Caller.

@@ -8,8 +8,8 @@ import (
 	"encoding/binary"
 	"errors"
 
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/ownfield"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/ownfield"
 )
 
 // Kind is the kind of group that a keyspace is.

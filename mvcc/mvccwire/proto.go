@@ -3,7 +3,7 @@ package mvccwire
 import (
 	"encoding/binary"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 )
 
 // Wire types of protobuf.

@@ -3,7 +3,7 @@ package mvccwire
 import (
 	"slices"
 
-	"flotilla/internal/ownfield"
+	"flotilla/internal/format/ownfield"
 )
 
 // despiteField is the mark that DespiteRetirement adds. etcd's requests have no field of this number.

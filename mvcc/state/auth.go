@@ -3,7 +3,7 @@ package state
 import (
 	"slices"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 

@@ -9,8 +9,8 @@ import (
 	"errors"
 	"fmt"
 
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/level"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/format/level"
 	"flotilla/mvcc/mvccwire"
 )
 

@@ -4,7 +4,7 @@ import (
 	"iter"
 	"math/bits"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 

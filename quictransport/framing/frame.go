@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"flotilla/epoch"
-	"flotilla/internal/assert"
-	"flotilla/internal/sized"
+	"flotilla/internal/util/assert"
+	"flotilla/internal/util/byteio"
 	"flotilla/raft/wire"
 )
 
@@ -20,7 +20,7 @@ var ErrBadFrame = errors.New("bad frame")
 // in an array of 4, the notice.
 const (
 	// LengthBytes is the size of a frame's length prefix.
-	LengthBytes = sized.HeaderBytes
+	LengthBytes = byteio.FrameHeaderBytes
 	headBytes   = LengthBytes + 1 + 9 + 9 + 5
 
 	codeArray3  = 0x93
@@ -48,7 +48,7 @@ func setCount(frame []byte, n int) {
 func seal(frame []byte, s epoch.Stamp) {
 	assert.That(len(frame) >= headBytes && len(frame) <= LengthBytes+MaxFrame, "frame of %d bytes is about to be written", len(frame))
 	assert.That(s.Applied <= s.Observed, "stamp with applied %d above observed %d", s.Applied, s.Observed)
-	sized.SetLength(frame)
+	byteio.SetFrameLength(frame)
 	binary.BigEndian.PutUint64(frame[LengthBytes+2:], uint64(s.Observed))
 	binary.BigEndian.PutUint64(frame[LengthBytes+11:], uint64(s.Applied))
 }

@@ -11,10 +11,10 @@ import (
 // prefaceMagic are the first bytes of every lane stream, the last of them the preface's own version.
 var prefaceMagic = [4]byte{'F', 'L', 'P', 1}
 
-// Every preface has leastPrefaceFields. This build writes prefaceFields and a Profile if it has one, and skips any that a later one appends.
+// Every preface has minPrefaceFields. This build writes prefaceFields and a Profile if it has one, and skips any that a later one appends.
 const (
-	leastPrefaceFields = 10
-	prefaceFields      = 11
+	minPrefaceFields = 10
+	prefaceFields    = 11
 )
 
 // Preface is what each side says first on each lane stream. Layout in docs/internals/format.md.
@@ -141,7 +141,7 @@ func (p *Preface) Confirms(later *Preface) error {
 func parsePreface(body []byte) (Preface, error) {
 	r := wire.NewReader(body)
 	fields := r.ArrayLen(maxPreface)
-	if fields < leastPrefaceFields && r.Err() == nil {
+	if fields < minPrefaceFields && r.Err() == nil {
 		r.Fail("preface", wire.ErrInvalid)
 	}
 	cluster := r.Bytes()
@@ -157,7 +157,7 @@ func parsePreface(body []byte) (Preface, error) {
 	if p.KeepsStarts = !r.Nil(); p.KeepsStarts {
 		p.Seen = wire.ReadStart(r)
 	}
-	if fields > leastPrefaceFields {
+	if fields > minPrefaceFields {
 		r.Array(2)
 		p.Registration = wire.Registration{Applied: wire.Index(r.Uint()), Peer: wire.Generation(r.Uint())}
 	}

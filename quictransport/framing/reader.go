@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"io"
 
-	"flotilla/internal/sized"
+	"flotilla/internal/util/byteio"
 )
 
 // Reader takes frames off one stream. One goroutine owns it.
@@ -25,11 +25,11 @@ func (f *Reader) Next() ([]byte, error) {
 	if _, err := io.ReadFull(f.src, f.head[:]); err != nil {
 		return nil, err
 	}
-	n := sized.Length(f.head[:])
+	n := byteio.FrameLength(f.head[:])
 	if n > MaxFrame || n == 0 {
 		return nil, fmt.Errorf("frame of %d bytes, want 1 to %d: %w", n, MaxFrame, ErrBadFrame)
 	}
-	buf, err := sized.ReadBody(f.src, f.buf, int(n), readStep)
+	buf, err := byteio.ReadFrameBody(f.src, f.buf, int(n), readStep)
 	if err != nil {
 		return nil, err
 	}

@@ -11,7 +11,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 )
 
 // The names of the files in a TLS directory and in a CA directory.
@@ -136,7 +136,7 @@ func writeFiles(dir string, files ...file) error {
 		return fmt.Errorf("make TLS directory: %w", err)
 	}
 	for _, f := range files {
-		if err := atomicfile.WriteMode(filepath.Join(dir, f.name), f.data, f.mode); err != nil {
+		if err := fileutil.WriteAtomicMode(filepath.Join(dir, f.name), f.data, f.mode); err != nil {
 			return fmt.Errorf("write %s: %w", filepath.Join(dir, f.name), err)
 		}
 	}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestHandshakeSaysWhoseCertificateExpired(t *testing.T) {

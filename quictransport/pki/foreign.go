@@ -10,7 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"flotilla/internal/abspath"
+	"flotilla/internal/sys/fileutil"
 )
 
 // This file reads certificates that were not issued here, and so carry no flotilla name.
@@ -66,7 +66,7 @@ type ServerCertificate struct {
 // OpenServerCertificate reads and checks a certificate, followed by its intermediates, and its key. One file may hold both.
 func OpenServerCertificate(certFile, keyFile string) (*ServerCertificate, error) {
 	s := &ServerCertificate{certFile: certFile, keyFile: keyFile}
-	if err := errors.Join(abspath.Pin(&s.certFile), abspath.Pin(&s.keyFile)); err != nil {
+	if err := errors.Join(fileutil.MakeAbs(&s.certFile), fileutil.MakeAbs(&s.keyFile)); err != nil {
 		return nil, err
 	}
 	if err := s.Reload(); err != nil {

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"syscall"
 
-	"flotilla/internal/secretfile"
+	"flotilla/internal/sys/fileutil"
 )
 
 // toASCII undoes what editors do to ASCII text. Without its zero bytes, UTF-16 is ASCII. Byte-order marks go wherever they stand,
@@ -141,7 +141,9 @@ func readCertificates(path string) ([]*x509.Certificate, error) {
 	return readFile(path, anyMode, parseCertificates)
 }
 
-func readKey(path string) (crypto.Signer, error) { return readFile(path, secretfile.Check, parseKey) }
+func readKey(path string) (crypto.Signer, error) {
+	return readFile(path, fileutil.CheckSecret, parseKey)
+}
 
 // readFile parses a bounded file whose permissions pass checkMode.
 func readFile[T any](path string, checkMode func(fs.FileInfo) error, parse func([]byte) (T, error)) (T, error) {

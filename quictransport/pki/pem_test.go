@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 func sure[T any](v T, err error) T {

@@ -7,8 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
-	"flotilla/internal/abspath"
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
@@ -40,14 +39,14 @@ func EnsureCA(dir, cluster string) error {
 			return fmt.Errorf("make authority: %w", err)
 		}
 	}
-	return atomicfile.SyncDir(parent)
+	return fileutil.SyncDir(parent)
 }
 
 // SelfIssued returns the credentials of a node that has the authority's key in caDir, and so needs no certificate from anybody.
 // They exist only in memory. Each Reload reads caDir again and issues new ones. All authorities in its ca.crt are trusted, so
 // they can be rotated. hosts are those of IssueNode.
 func SelfIssued(caDir, cluster string, id wire.NodeID, hosts ...string) (*Source, error) {
-	if err := abspath.Pin(&caDir); err != nil {
+	if err := fileutil.MakeAbs(&caDir); err != nil {
 		return nil, err
 	}
 	s := &Source{reload: func() (*Credentials, error) {

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"flotilla/internal/abspath"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
@@ -43,7 +43,7 @@ func open(dir string, want Name) (*Source, error) {
 		return nil, err
 	}
 	dir = filepath.Clean(dir) // "" is the working directory
-	if err := abspath.Pin(&dir); err != nil {
+	if err := fileutil.MakeAbs(&dir); err != nil {
 		return nil, err
 	}
 	s := &Source{reload: func() (*Credentials, error) { return load(dir, want) }}

@@ -13,8 +13,8 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"flotilla/internal/crashpoint"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/logstore/boltfile"
 	"flotilla/raft/logstore/journal"
 	"flotilla/raft/wire"
@@ -242,7 +242,7 @@ func (a *active) transact(fill func(*bolt.Tx) error) (size int64, err error) {
 	case err == nil:
 		st := tx.Stats()
 		a.stats.transacted(&st)
-	case untouched && diskspace.Full(err):
+	case untouched && fileutil.IsDiskFull(err):
 		err = fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}
 	return size, err

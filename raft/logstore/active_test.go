@@ -10,7 +10,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/logstore/boltfile"
 	"flotilla/raft/logstore/journal"
 	"flotilla/raft/wire"

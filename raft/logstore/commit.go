@@ -8,8 +8,8 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"flotilla/internal/assert"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 
@@ -123,7 +123,7 @@ func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 	if s.opts.ReserveBytes < 0 {
 		return SpaceLow{}, nil
 	}
-	free, err := diskspace.Check(s.opts.FreeBytes, s.opts.Dir, need)
+	free, err := fileutil.CheckSpace(s.opts.FreeBytes, s.opts.Dir, need)
 	if err != nil {
 		err = fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	}

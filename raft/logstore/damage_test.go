@@ -10,7 +10,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/logstore"
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/wire"

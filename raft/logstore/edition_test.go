@@ -7,7 +7,7 @@ import (
 	"syscall"
 	"testing"
 
-	"flotilla/internal/leak"
+	"flotilla/internal/testutil/leak"
 	"flotilla/raft/wire"
 )
 

@@ -16,7 +16,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"flotilla/internal/leak"
+	"flotilla/internal/testutil/leak"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 )

@@ -12,7 +12,7 @@ import (
 
 	bolt "go.etcd.io/bbolt"
 
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 )
 
 // Names in the directory.
@@ -86,7 +86,7 @@ func (osFiles) settle(path string, off, n int64) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-func (osFiles) syncDir(dir string) error { return atomicfile.SyncDir(dir) }
+func (osFiles) syncDir(dir string) error { return fileutil.SyncDir(dir) }
 
 func (osFiles) list(dir string) ([]string, error) {
 	entries, err := os.ReadDir(dir)

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sort"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

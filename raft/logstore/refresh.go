@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"math"
 
-	"flotilla/internal/uncached"
+	"flotilla/internal/sys/pagecache"
 )
 
 // refresh compares the files on the disk with the page cache, through which a replay has just read them, and rewrites what differs.
@@ -30,7 +30,7 @@ func (f *frozen) refresh(found []Corrupted, wait func(bytes int) error) (paths [
 			if damaged[path] {
 				continue
 			}
-			rewritten, err := uncached.RefreshFile(path, size, exclude, wait)
+			rewritten, err := pagecache.RefreshFile(path, size, exclude, wait)
 			if rewritten {
 				paths = append(paths, path)
 			}

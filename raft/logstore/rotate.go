@@ -8,7 +8,7 @@ import (
 	"slices"
 	"sync"
 
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore/journal"
 	"flotilla/raft/wire"
 )
@@ -124,7 +124,7 @@ func (h *housekeeper) first(s *Store) (*edition, error) {
 		err = h.collect(s)
 	}
 	switch {
-	case diskspace.Full(err):
+	case fileutil.IsDiskFull(err):
 		return nil, fmt.Errorf("%w: %w", wire.ErrNoSpace, err)
 	case err != nil:
 		return nil, s.halt(err)

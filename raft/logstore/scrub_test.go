@@ -13,7 +13,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 )

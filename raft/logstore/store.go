@@ -11,8 +11,7 @@ import (
 	"syscall"
 	"time"
 
-	"flotilla/internal/abspath"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/logstore/boltfile"
 	"flotilla/raft/logstore/journal"
 	"flotilla/raft/wire"
@@ -61,7 +60,7 @@ func (o Options) populate() Options {
 	o.LockTimeout = cmp.Or(o.LockTimeout, defaultLockTimeout)
 	o.ReserveBytes = cmp.Or(o.ReserveBytes, defaultReserveBytes)
 	if o.FreeBytes == nil {
-		o.FreeBytes = diskspace.Cached(diskspace.Free, o.ReserveBytes)
+		o.FreeBytes = fileutil.CachedFreeSpace(fileutil.FreeSpace, o.ReserveBytes)
 	}
 	if o.Events == nil {
 		o.Events = func(Event) {}
@@ -143,7 +142,7 @@ func Open(o Options) (*Store, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
 	}
-	if err := abspath.Pin(&o.Dir); err != nil {
+	if err := fileutil.MakeAbs(&o.Dir); err != nil {
 		return nil, err
 	}
 	o = o.populate()

@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/internal/assert"
-	"flotilla/internal/bulk"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/assert"
+	"flotilla/internal/util/byteio"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -275,7 +275,7 @@ func (a *applier) settle(g *group, results [][]byte) {
 		for n, p := range s.waiting {
 			var value []byte
 			if results != nil && n < s.count {
-				value = bulk.Clone(results[at+n]) // it may be part of the state, or of the log
+				value = byteio.CloneLarge(results[at+n]) // it may be part of the state, or of the log
 			}
 			p.settle(Result{Index: s.index, Term: s.term, Value: value}, nil)
 		}

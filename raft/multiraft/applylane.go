@@ -5,7 +5,7 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/bell"
+	"flotilla/internal/util/syncutil"
 )
 
 // applyLane is a queue of runnable groups and the appliers that serve it. The pool's lock guards it.
@@ -87,11 +87,11 @@ func (p *applyPool) short() bool {
 // wakeGrower has grow look at the data lane if that is short of appliers. The caller holds the lock.
 func (p *applyPool) wakeGrower() {
 	if p.short() {
-		bell.Ring(p.crowded)
+		syncutil.Notify(p.crowded)
 	}
 }
 
-// grow adds an applier whenever a group has waited applierPatience for one, because the present ones are then blocked in their
+// grow adds an applier whenever a group has waited applierTimeout for one, because the present ones are then blocked in their
 // machines. There is one exception. If the timer fired late and the queue did move, the node is short of processors, not of
 // appliers, and more of them would only delay the workers.
 func (p *applyPool) grow() {
@@ -107,7 +107,7 @@ func (p *applyPool) grow() {
 		p.mu.Unlock()
 		began := time.Now()
 		select {
-		case <-time.After(applierPatience):
+		case <-time.After(applierTimeout):
 		case <-p.e.done:
 			return
 		}

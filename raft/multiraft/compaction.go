@@ -8,9 +8,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A group's log keeps up to neededBytes for a reader, and among many groups at least leastNeededBytes. That outlasts minutes of an
+// A group's log keeps up to neededBytes for a reader, and among many groups at least minNeededBytes. That outlasts minutes of an
 // outage for a busy group, and hours for an ordinary one.
-const neededBytes, leastNeededBytes = 256 << 20, 16 << 20
+const neededBytes, minNeededBytes = 256 << 20, 16 << 20
 
 // logMarks estimates how many bytes of log follow an index, from marks at regular distances.
 type logMarks struct {
@@ -105,7 +105,7 @@ func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 		to, forFollowers = min(to, s.log.before(w.tail(s)), w.spareReader(g)), w.keptForFollowers(s)
 	}
 	if !bare && s.catching {
-		forFollowers = max(forFollowers, w.shareOf(neededBytes, leastNeededBytes))
+		forFollowers = max(forFollowers, w.shareOf(neededBytes, minNeededBytes))
 	}
 	least := s.log.before(forFollowers)
 	for _, x := range s.sends {
@@ -126,7 +126,7 @@ func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 func (w *worker) spareReader(g *group) wire.Index {
 	if w.e.cfg.NeededAfter != nil {
 		if index, needed := w.e.cfg.NeededAfter(g.id); needed {
-			return max(index, g.snaps.log.before(w.shareOf(neededBytes, leastNeededBytes)))
+			return max(index, g.snaps.log.before(w.shareOf(neededBytes, minNeededBytes)))
 		}
 	}
 	return wire.MaxNumber

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"flotilla/internal/leak"
+	"flotilla/internal/testutil/leak"
 	"flotilla/raft/wire"
 )
 

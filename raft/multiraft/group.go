@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )

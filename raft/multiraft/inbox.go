@@ -3,8 +3,7 @@ package multiraft
 import (
 	"sync"
 
-	"flotilla/internal/bell"
-	"flotilla/internal/crowd"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -66,7 +65,7 @@ type inbox struct {
 	wake chan struct{} // capacity 1
 	// maxBytes bounds the messages waiting; more of them are dropped, which raft survives.
 	maxBytes int
-	callers  crowd.Crowd
+	callers  syncutil.Coalescer
 
 	mu struct {
 		sync.Mutex
@@ -83,7 +82,7 @@ func newInbox(maxBytes int) *inbox {
 
 // put lets f add to the mail and wakes the owner; false after close.
 func (b *inbox) put(f func(in *mail)) bool {
-	defer bell.Ring(b.wake)
+	defer syncutil.Notify(b.wake)
 	return b.putQuietly(f)
 }
 
@@ -107,7 +106,7 @@ func (b *inbox) propose(p *proposal) bool {
 	}
 	b.mu.Unlock()
 	if !held {
-		bell.Ring(b.wake)
+		syncutil.Notify(b.wake)
 	}
 	return open
 }

@@ -10,10 +10,10 @@ const (
 	minApplyWorkers = 2
 	// defaultMaxApplyWorkers: a machine that blocks in a system call holds a thread, and this many threads are harmless.
 	defaultMaxApplyWorkers = 256
-	// applierPatience is how long a group waits before another applier is started: about one disk commit.
+	// applierTimeout is how long a group waits before another applier is started: about one disk commit.
 	// If that timer takes lateTimer, it had to wait for a processor.
-	applierPatience = time.Millisecond
-	lateTimer       = 5 * time.Millisecond
+	applierTimeout = time.Millisecond
+	lateTimer      = 5 * time.Millisecond
 	// stuckElections is after how many election timeouts without progress a call of a machine counts as stuck.
 	stuckElections = 2
 	// cloggedBytes may wait for a stuck machine before forwarded requests for its group are refused. That is 128 small requests,

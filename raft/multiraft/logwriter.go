@@ -8,8 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/bell"
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -111,7 +111,7 @@ func newLogWriter(e *Engine) *logWriter {
 	return &logWriter{e: e, wake: make(chan struct{}, 1), deliveries: make([]delivery, e.cfg.Workers)}
 }
 
-func (l *logWriter) ring() { bell.Ring(l.wake) }
+func (l *logWriter) ring() { syncutil.Notify(l.wake) }
 
 // submit queues a worker's turn and empties b.
 func (l *logWriter) submit(w *worker, b *logBatch) {

@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 )
 

@@ -5,8 +5,8 @@ import (
 	"context"
 	"slices"
 
-	"flotilla/internal/assert"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

@@ -7,7 +7,7 @@ import (
 	"io"
 	"syscall"
 
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -57,7 +57,7 @@ func Passing(err error) bool {
 // Obstacle reports whether err says nothing about the data: room, descriptors or memory were short, or the disk did not answer.
 func Obstacle(err error) bool {
 	errno, _ := errors.AsType[syscall.Errno](err)
-	return errors.Is(err, wire.ErrNoSpace) || diskspace.Full(err) ||
+	return errors.Is(err, wire.ErrNoSpace) || fileutil.IsDiskFull(err) ||
 		errno == syscall.EMFILE || errno == syscall.ENFILE || errno == syscall.ENOMEM || errno == syscall.EIO
 }
 

@@ -9,7 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"flotilla/internal/leak"
+	"flotilla/internal/testutil/leak"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )

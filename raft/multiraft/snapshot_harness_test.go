@@ -287,14 +287,14 @@ func (f *frozenLog) WriteTo(w io.Writer) (int64, error) {
 func (f *frozenLog) Close() error { return nil }
 
 // withSnapshots gives every node of c a store and a courier; a snapshot is due every so many bytes of log.
-func withSnapshots(c *cluster, every int64) *cluster {
+func withSnapshots(c *cluster, interval int64) *cluster {
 	for id, n := range c.nodes {
 		n.snaps = newMemSnaps()
 		n.runner = &runner{c: c, from: id, time: 100 * time.Millisecond}
 	}
 	c.config = func(cfg *Config) {
 		n := c.nodes[cfg.Self]
-		cfg.Snapshots, cfg.Courier, cfg.SnapshotBytes = n.snaps, n.runner, every
+		cfg.Snapshots, cfg.Courier, cfg.SnapshotBytes = n.snaps, n.runner, interval
 	}
 	return c
 }

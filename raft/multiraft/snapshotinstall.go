@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 
-	"flotilla/internal/crashpoint"
-	"flotilla/internal/pace"
+	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/util/throttle"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -145,12 +145,12 @@ func (a *applier) install(g *group, t *installation) error {
 	defer admit()
 	err := a.e.noteRestore(g.snaps.machine, g.id, RestoreNote{Index: t.state.Index, Term: t.state.Term})
 	if err == nil {
-		var duty *pace.Duty
+		var duty *throttle.Duty
 		if a.e.cfg.YieldInstalls && g.id != wire.MetadataGroup {
-			duty = pace.NewDuty(a.e.Yielding)
+			duty = throttle.NewDuty(a.e.Yielding)
 		}
 		err = a.e.load(g.snaps.machine, g.id, &t.state, func(bytes int) error {
-			duty.Did(a.e.life, bytes)
+			duty.Record(a.e.life, bytes)
 			return a.e.ended(g)
 		})
 	}

@@ -7,7 +7,7 @@ import (
 	"io"
 	"sync"
 
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )

@@ -3,7 +3,7 @@ package multiraft
 import (
 	"errors"
 
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )

@@ -7,8 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"flotilla/internal/bell"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -42,7 +42,7 @@ func (s *saver) put(x errand) {
 		x.refuse()
 		return
 	}
-	bell.Ring(s.wake)
+	syncutil.Notify(s.wake)
 }
 
 // run does the next errand; false when there is none.

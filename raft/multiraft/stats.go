@@ -4,8 +4,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/highest"
-	"flotilla/internal/latency"
+	"flotilla/internal/util/latency"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
@@ -91,7 +91,7 @@ type Stats struct {
 func (c *counters) turn(d time.Duration) {
 	c.turns.Add(1)
 	c.turnNanos.Add(uint64(d))
-	highest.Raise(&c.turnMax, int64(d))
+	syncutil.StoreMax(&c.turnMax, int64(d))
 	i := 0
 	for i < len(turnBounds) && d > turnBounds[i] {
 		i++

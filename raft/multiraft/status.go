@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/bell"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -195,7 +195,7 @@ func (f *Feed) add(id wire.GroupID) {
 	defer f.mu.Unlock()
 	if f.ids == nil {
 		f.ids = map[wire.GroupID]struct{}{}
-		bell.Ring(f.changed)
+		syncutil.Notify(f.changed)
 	}
 	f.ids[id] = struct{}{}
 }

@@ -3,8 +3,8 @@ package multiraft
 import (
 	"math/rand/v2"
 
-	"flotilla/internal/beat"
-	"flotilla/internal/bell"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/ticks"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )
@@ -19,7 +19,7 @@ const strayElections = 3
 
 // keepTime is the one ticker of the engine.
 func (e *Engine) keepTime() {
-	ticker := beat.NewTicker(e.cfg.Heartbeat)
+	ticker := ticks.NewTicker(e.cfg.Heartbeat)
 	defer ticker.Stop()
 	phases := rand.New(rand.NewPCG(e.beacons.boot, uint64(e.cfg.Self)))
 	for {
@@ -27,7 +27,7 @@ func (e *Engine) keepTime() {
 		case <-e.done:
 			return
 		case <-e.electing:
-			ticker.Stray(strayElections*e.cfg.electionTicks(), phases.Float64())
+			ticker.Jitter(strayElections*e.cfg.electionTicks(), phases.Float64())
 		case <-ticker.C:
 			ticker.Advance()
 			e.tick()
@@ -57,7 +57,7 @@ func (e *Engine) tick() {
 }
 
 // expectElection moves the ticks off those of the other nodes. Any goroutine may call it.
-func (e *Engine) expectElection() { bell.Ring(e.electing) }
+func (e *Engine) expectElection() { syncutil.Notify(e.electing) }
 
 // foreseeElection expects an election if g is awake and has no leader, or misses its heartbeats. For sleeping groups the beacons do that.
 func (g *group) foreseeElection() {

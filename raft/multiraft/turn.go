@@ -3,7 +3,7 @@ package multiraft
 import (
 	"slices"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )

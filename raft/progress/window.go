@@ -1,7 +1,7 @@
 package progress
 
 import (
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 )
 

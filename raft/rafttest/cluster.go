@@ -7,7 +7,7 @@ import (
 	"runtime/debug"
 	"slices"
 
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft"
 	"flotilla/raft/wire"
 )

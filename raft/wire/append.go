@@ -4,7 +4,7 @@ import (
 	"encoding/binary"
 	"math"
 
-	"flotilla/internal/bulk"
+	"flotilla/internal/util/byteio"
 )
 
 // The msgpack codes this project writes and reads (https://github.com/msgpack/msgpack/blob/master/spec.md).
@@ -77,7 +77,7 @@ func AppendBytes(dst, b []byte) []byte {
 	default:
 		dst = binary.BigEndian.AppendUint32(append(dst, codeBin32), uint32(n))
 	}
-	return bulk.Append(dst, b)
+	return byteio.AppendLarge(dst, b)
 }
 
 // AppendString appends s, of less than 2^32 bytes, as a string.

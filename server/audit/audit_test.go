@@ -19,8 +19,8 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/pause"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
 )
 
 // disk takes the place of a file.
@@ -163,9 +163,9 @@ func TestFailingDiskDoesNotStopAStart(t *testing.T) {
 				t.Fatalf("%v: Open says %v, and the log %v", fault, err, l.Err())
 			}
 			l.Write(Event{Kind: Admin})
-			_ = pause.For(t.Context(), time.Minute)
+			_ = syncutil.Sleep(t.Context(), time.Minute)
 			mend()
-			_ = pause.For(t.Context(), 2*retryPause)
+			_ = syncutil.Sleep(t.Context(), 2*retryPause)
 			if err := l.Close(); err != nil || stored.Load() == 0 {
 				t.Errorf("after %v, %d bytes are stored: %v", fault, stored.Load(), err)
 			}

@@ -14,8 +14,8 @@ import (
 	"syscall"
 	"time"
 
-	"flotilla/internal/abspath"
-	"flotilla/internal/pause"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/syncutil"
 )
 
 // The defaults of Options.
@@ -31,8 +31,8 @@ const (
 	// handshakeBytes is the same for all refused handshakes together. Anybody can cause them, so they must not soon rotate other
 	// lines away.
 	handshakeBytes = 1 << 10
-	// diskPatience is how long Open and Close wait for the disk.
-	diskPatience = 2 * time.Second
+	// diskTimeout is how long Open and Close wait for the disk.
+	diskTimeout = 2 * time.Second
 )
 
 // Options of Open. The zero value is usable.
@@ -57,7 +57,7 @@ type Log struct {
 // It fails for a mistake in the setup, such as a directory that may not be written. A disk that is full, broken or hung must not keep
 // a node from starting, so then it returns a Log that keeps trying, and whose Err says what is wrong.
 func Open(dir string, o Options) (*Log, error) {
-	if err := abspath.Pin(&dir); err != nil {
+	if err := fileutil.MakeAbs(&dir); err != nil {
 		return nil, fmt.Errorf("open the audit log: %w", err)
 	}
 	var stores [3]func([]byte) error
@@ -79,7 +79,7 @@ func Open(dir string, o Options) (*Log, error) {
 	}, stores)
 }
 
-// open starts a log whose files prepare makes. It waits for the first call of that for diskPatience.
+// open starts a log whose files prepare makes. It waits for the first call of that for diskTimeout.
 func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
 	l, first := start(stores[0], stores[1], stores[2]), make(chan error, 1)
 	l.unprepared.Store(&errHung)
@@ -91,7 +91,7 @@ func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
 			case first <- err:
 			default:
 			}
-			if err == nil || pause.For(l.life, retryPause) != nil {
+			if err == nil || syncutil.Sleep(l.life, retryPause) != nil {
 				return
 			}
 		}
@@ -102,7 +102,7 @@ func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
 			_ = l.Close() // it has no lines
 			return nil, fmt.Errorf("open the audit log: %w", err)
 		}
-	case <-time.After(diskPatience):
+	case <-time.After(diskTimeout):
 	}
 	return l, nil
 }
@@ -172,7 +172,7 @@ func (l *Log) Close() error {
 	l.stop()
 	select {
 	case <-l.stopped:
-	case <-time.After(diskPatience):
+	case <-time.After(diskTimeout):
 		return errors.New("close the audit log: its disk does not answer")
 	}
 	if err := l.Err(); err != nil {

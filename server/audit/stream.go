@@ -8,9 +8,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/bell"
-	"flotilla/internal/pause"
-	"flotilla/internal/visible"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/textutil"
 )
 
 const (
@@ -70,7 +69,7 @@ func (s *stream) add(e Event) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	defer bell.Ring(s.wake)
+	defer syncutil.Notify(s.wake)
 	if now.Unix() != s.second {
 		s.second = now.Unix()
 		clear(s.used)
@@ -98,7 +97,7 @@ func bounded(counts map[source]int, from source) source {
 
 func appendLine(dst []byte, v any) []byte {
 	line, _ := json.Marshal(v) // it has only texts, numbers and the present time
-	return append(visible.Append(dst, line, ""), '\n')
+	return append(textutil.AppendEscaped(dst, line, ""), '\n')
 }
 
 // run stores what is queued until life ends, and then once more. It keeps lines that the disk has refused, and offers them again.
@@ -123,9 +122,9 @@ func (s *stream) run(life context.Context) {
 			batch, rest = nil, batchPause
 		}
 		if len(batch) > 0 || s.pending() {
-			bell.Ring(s.wake)
+			syncutil.Notify(s.wake)
 		}
-		_ = pause.For(life, rest) // the next round notices the end
+		_ = syncutil.Sleep(life, rest) // the next round notices the end
 	}
 }
 

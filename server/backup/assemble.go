@@ -13,7 +13,7 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/kv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"

@@ -9,23 +9,23 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/calls"
+	"flotilla/internal/cluster/peerrpc"
 )
 
 var (
 	// standingService asks a node how far its replicas of keyspaces have come.
-	standingService = calls.NewService("backup.standing", calls.Empty, calls.Record[standings](&codec))
+	standingService = peerrpc.NewService("backup.standing", peerrpc.Empty, peerrpc.Record[standings](&codec))
 	// auditService tells a node what an audit has found.
-	auditService = calls.NewService("backup.audit", calls.Record[auditNews](&codec), calls.Empty)
+	auditService = peerrpc.NewService("backup.audit", peerrpc.Record[auditNews](&codec), peerrpc.Empty)
 )
 
 const (
 	// auditAtRest is how often the folder is audited while nothing is shipped. Otherwise that is done as often as the sweep.
 	auditAtRest = 24 * time.Hour
-	// glanceEvery is how often the marker is looked for while anything is shipped.
-	glanceEvery = 5 * time.Minute
-	// An audit that has failed, or has found something missing, is repeated after auditAgain. The pause doubles up to sortEvery.
-	auditAgain = 3 * shipEvery
+	// glanceInterval is how often the marker is looked for while anything is shipped.
+	glanceInterval = 5 * time.Minute
+	// An audit that has failed, or has found something missing, is repeated after auditAgain. The pause doubles up to sortInterval.
+	auditAgain = 3 * shipInterval
 	// maxHoles bounds the holes of one keyspace that an audit reports, and perAudit is how many results then fit one call.
 	maxHoles = 32
 	perAudit = 512
@@ -154,12 +154,12 @@ func (l *life) compareWith(at position, t *target) result {
 }
 
 func (s *Shipper) tellAudit(ctx context.Context, news auditNews) {
-	ctx, cancel := context.WithTimeout(ctx, gossipPatience)
+	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
 	auditService.Gather(ctx, s.host, s.host.Reached(), news)
 }
 
-func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, news auditNews) (none calls.None, _ error) {
+func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, news auditNews) (none peerrpc.None, _ error) {
 	if news.Series != s.followSeries() {
 		return none, nil
 	}
@@ -185,7 +185,7 @@ type standing struct {
 	Leads          bool
 }
 
-func (s *Shipper) serveStanding(context.Context, flotilla.NodeID, calls.None) (all standings, _ error) {
+func (s *Shipper) serveStanding(context.Context, flotilla.NodeID, peerrpc.None) (all standings, _ error) {
 	for _, r := range s.host.Replicas() {
 		if m := s.node.Store().Lookup(r.ID); m != nil && r.Err == nil && slices.Contains(r.Voters, s.host.NodeID()) {
 			latest, _ := m.Latest()
@@ -199,11 +199,11 @@ func (s *Shipper) serveStanding(context.Context, flotilla.NodeID, calls.None) (a
 // latestIndexes returns the index of the last command of each keyspace whose leader a majority agrees with. A leader alone may be deposed.
 // Unlike a read, this wakes no group.
 func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotilla.Index {
-	ctx, cancel := context.WithTimeout(ctx, shipEvery)
+	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
 	var leaders []standing
 	votes := map[standing]int{}
-	for _, all := range standingService.Gather(ctx, s.host, s.host.Reached(), calls.None{}) {
+	for _, all := range standingService.Gather(ctx, s.host, s.host.Reached(), peerrpc.None{}) {
 		for _, r := range all.Of {
 			if votes[standing{Group: r.Group, Term: r.Term, Commit: r.Commit}]++; r.Leads {
 				leaders = append(leaders, r)
@@ -228,17 +228,17 @@ type auditing struct {
 }
 
 // auditIfDue audits at an interval while anything is shipped, and also when the operator or a missing marker asks for it.
-func (s *Shipper) auditIfDue(a *auditing, settings catalog.Backup, every time.Duration) {
+func (s *Shipper) auditIfDue(a *auditing, settings catalog.Backup, interval time.Duration) {
 	shipments, waited := s.shipments.Load(), time.Since(a.last)
-	if !s.audits.wanted.Swap(false) && !a.due(every, shipments) && waited < auditAtRest && (a.again == 0 || waited < a.again) {
-		if a.done && a.glance.due(glanceEvery, shipments) {
+	if !s.audits.wanted.Swap(false) && !a.due(interval, shipments) && waited < auditAtRest && (a.again == 0 || waited < a.again) {
+		if a.done && a.glance.due(glanceInterval, shipments) {
 			a.glance = chore{time.Now(), shipments, s.attempt(troubleAuditing, settings, s.glance)}
 		}
 		return
 	}
 	a.glance = chore{time.Now(), shipments, true}
 	done := s.attempt(troubleAuditing, settings, s.audit) && len(s.audits.lackingNow()) == 0
-	if a.chore, a.again = (chore{time.Now(), shipments, done}), min(max(2*a.again, auditAgain), sortEvery); done {
+	if a.chore, a.again = (chore{time.Now(), shipments, done}), min(max(2*a.again, auditAgain), sortInterval); done {
 		a.again = 0
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 func (c *cluster) remove(files ...string) {
@@ -39,7 +39,7 @@ func TestEmptiedBucketIsReportedAndFilledAgain(t *testing.T) {
 		c.remove(c.files("*")...)
 		emptied, busy, warned := time.Now(), c.apply(g, put("k", "1", 0)), false
 		for range 12 {
-			c.wait(shipEvery)
+			c.wait(shipInterval)
 			warned = warned || slices.Contains(c.findings(), "backup_incomplete")
 		}
 		if f := c.leader(g).figures(g); !warned || c.findings() != nil || !f.Whole.After(emptied) || f.Error != "" {
@@ -57,7 +57,7 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		past := c.threeRuns(catalog.Backup{})
 		c.startAll()
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		c.configure(catalog.Backup{}) // this asks for an audit
 		changes := c.files("keyspaces/a/*/changes-*")
 		c.remove(append(c.files("packs/*"), changes[2])...)
@@ -123,11 +123,11 @@ func TestDeletedKeyspaceIsShippedToItsEnd(t *testing.T) {
 		check(t, s.node.BeforeDelete(t.Context(), g))
 		between := c.apply(g, put("k", "2", 0))
 		check(t, s.host.Admin().ForceDeleteKeyspace(t.Context(), "a")) // the second half of a deletion
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		c.setBucketUp(true)
 		last := c.apply(c.create("b"), put("k", "1", 0))
 		check(t, s.host.Admin().DeleteKeyspace(t.Context(), "b"))
-		c.wait(shipEvery)
+		c.wait(shipInterval)
 		c.expect("a", Moment{Time: before.time}, before)
 		c.expect("a", Moment{}, between)
 		if c.expect("b", Moment{}, last); c.complete("b").Before(last.time) {
@@ -163,7 +163,7 @@ func TestMomentJustBeforeARestore(t *testing.T) {
 		c.configure(catalog.Backup{})
 		m := c.apply(g, put("k", "1", 0))
 		c.replace(c.nodes[1], "a", g)
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		c.expect("a", Moment{Time: m.time}, m)
 	})
 }
@@ -179,7 +179,7 @@ func TestLostPositionsLeaveNoGap(t *testing.T) {
 		c.killAll()
 		c.remove(filepath.Join(c.dir, "1", positionsFile))
 		c.startAll()
-		c.wait(3 * shipEvery)
+		c.wait(3 * shipInterval)
 		c.expect("a", Moment{Time: m.time}, m)
 		if spans, err := c.reader().List(t.Context(), ""); err != nil || len(spans) != 1 {
 			t.Errorf("the keyspace that was replaced before the backup began must stay out: %+v, %v", spans, err)
@@ -207,7 +207,7 @@ func TestFollowerShipsWhatTheLeadersLogLacks(t *testing.T) {
 		}
 		c.lead(g, 1)
 		c.setBucketUp(true)
-		c.wait(3 * shipEvery)
+		c.wait(3 * shipInterval)
 		c.expect("a", Moment{Revision: first.revision}, first)
 	})
 }
@@ -219,7 +219,7 @@ func TestRetentionKeepsTheBaseBeforeADamagedOne(t *testing.T) {
 		c.configure(catalog.Backup{KeepSeconds: 60})
 		c.wait(20 * time.Second)
 		m := c.apply(g, put("k", "1", 0))
-		c.wait(shipEvery)
+		c.wait(shipInterval)
 		c.sort()
 		check(t, os.WriteFile(c.files(fmt.Sprintf("keyspaces/a/*/base-0-*-%d-*", m.revision))[0], []byte("damaged"), 0o600))
 		c.wait(90 * time.Second)
@@ -238,7 +238,7 @@ func TestDamageThatSortingMeetsIsShippedAgain(t *testing.T) {
 		content[0] ^= 1
 		check(t, os.WriteFile(pack, content, 0o600))
 		c.sort()
-		c.wait(3 * shipEvery)
+		c.wait(3 * shipInterval)
 		c.expect("a", Moment{}, m)
 	})
 }
@@ -249,7 +249,7 @@ func TestMarkOfAForkOutlivesARestart(t *testing.T) {
 		r := c.reader()
 		check(t, r.bucket.Put(t.Context(), forksFolder(r.cluster)+"1", strings.NewReader("")))
 		c.startAll()
-		c.wait(3 * shipEvery)
+		c.wait(3 * shipInterval)
 		c.lives(2)
 	})
 }

@@ -10,7 +10,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/relay"
+	"flotilla/internal/cluster/catalogsync"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 )
@@ -18,13 +18,13 @@ import (
 const (
 	// maxJobs bounds the large objects that a node uploads at once. Each takes up to 64 MiB of memory. The catalog does not wait for them.
 	maxJobs = 2
-	// An upload may take jobPatience, and a second for each slowestUpload bytes.
-	jobPatience   = 2 * time.Minute
+	// An upload may take jobTimeout, and a second for each slowestUpload bytes.
+	jobTimeout    = 2 * time.Minute
 	slowestUpload = 256 << 10
-	// snapshotPatience bounds the export of a group, whose size is not known before.
-	snapshotPatience = time.Hour
+	// snapshotTimeout bounds the export of a group, whose size is not known before.
+	snapshotTimeout = time.Hour
 	// jobRest is how long a group waits after its job has failed, so that it does not keep the others from their turn.
-	jobRest = 4 * shipEvery
+	jobRest = 4 * shipInterval
 )
 
 // jobs has the uploads that run beside the rounds, one for a group at most.
@@ -44,7 +44,7 @@ func (j *jobs) has(g flotilla.GroupID) bool {
 }
 
 // beginJob runs do for a group, unless that or too many others have a job. The next round asks again.
-func (s *Shipper) beginJob(g flotilla.GroupID, work string, patience time.Duration, do func(context.Context) error) {
+func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duration, do func(context.Context) error) {
 	j := &s.jobs
 	j.mu.Lock()
 	defer j.mu.Unlock()
@@ -56,7 +56,7 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, patience time.Durati
 	}
 	j.running[g] = true
 	s.tasks.Go(func() {
-		ctx, cancel := context.WithTimeout(s.life, patience)
+		ctx, cancel := context.WithTimeout(s.life, timeout)
 		defer cancel()
 		err := s.guard.Attempt(g, work, func() error { return do(ctx) })
 		if s.life.Err() == nil {
@@ -73,8 +73,8 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, patience time.Durati
 
 // beginBase has a job ship the base of a large keyspace. The work counts towards the keyspace's share of the processors.
 func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, anew bool) {
-	patience := jobPatience + time.Duration(m.Summary().Size/slowestUpload)*time.Second
-	s.beginJob(at.Group, troubleBases, patience, func(ctx context.Context) error {
+	timeout := jobTimeout + time.Duration(m.Summary().Size/slowestUpload)*time.Second
+	s.beginJob(at.Group, troubleBases, timeout, func(ctx context.Context) error {
 		capture, err := m.Capture()
 		if err != nil {
 			return nil // the replica has left or failed, which is not the backup's trouble
@@ -119,7 +119,7 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 		leads = true
 		at, known, _ := s.ledger.position(g.ID)
 		if !known || s.audits.of(g.ID).Baseless || r.Applied > at.Index && time.Since(time.UnixMilli(at.BaseAt)).Seconds() >= float64(t.settings.EverySeconds) {
-			s.beginJob(g.ID, troubleSnapshots, snapshotPatience, func(ctx context.Context) error { return s.saveGroup(ctx, t, g.ID) })
+			s.beginJob(g.ID, troubleSnapshots, snapshotTimeout, func(ctx context.Context) error { return s.saveGroup(ctx, t, g.ID) })
 		}
 	}
 	if !leads {
@@ -138,9 +138,9 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	if current && !s.audits.of(wire.MetadataGroup).Baseless {
 		return
 	}
-	s.beginJob(wire.MetadataGroup, troubleCatalog, jobPatience, func(ctx context.Context) error {
+	s.beginJob(wire.MetadataGroup, troubleCatalog, jobTimeout, func(ctx context.Context) error {
 		if !s.leads(wire.MetadataGroup) {
-			ctx = relay.BestEffort(ctx)
+			ctx = catalogsync.BestEffort(ctx)
 		}
 		err := s.saveGroup(ctx, t, wire.MetadataGroup)
 		if err == nil {

@@ -5,16 +5,16 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/calls"
-	"flotilla/internal/calls/callstest"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/testutil/peerrpctest"
 )
 
 // The encoders of 0.3 wrote these bytes.
 func TestCallsKeepTheirBytes(t *testing.T) {
 	told, toldHex := gossip{5, []position{{7, "a", 9, 300, 1, 2, 3}}, []flotilla.GroupID{8}}, "9305919707a16109cd012c0102039108"
-	callstest.Golden(t, gossipService, "backup.gossip", told, toldHex, told, toldHex)
+	peerrpctest.Golden(t, gossipService, "backup.gossip", told, toldHex, told, toldHex)
 	settings := catalog.Backup{
 		To: "/b", Endpoint: "e", Region: "r", Credentials: "c", Recipients: []string{"k"}, KeepSeconds: 300, EverySeconds: 60, Series: 5,
 	}
-	callstest.Golden(t, probeService, "backup.probe", probe{settings, "p"}, "9298a22f62a165a172a16391c4016bcd012c3c05a170", calls.None{}, "")
+	peerrpctest.Golden(t, probeService, "backup.probe", probe{settings, "p"}, "9298a22f62a165a172a16391c4016bcd012c3c05a170", peerrpc.None{}, "")
 }

@@ -56,7 +56,7 @@ func (s *Shipper) sortIfNeglected(settings catalog.Backup) {
 		if len(packs) == 0 {
 			return err
 		}
-		if oldest, _ := packTime(packs[0].Key); time.Since(time.UnixMilli(oldest)) < time.Duration(rank)*sortEvery {
+		if oldest, _ := packTime(packs[0].Key); time.Since(time.UnixMilli(oldest)) < time.Duration(rank)*sortInterval {
 			return nil
 		}
 		return s.sortPacks(ctx, t)

@@ -14,7 +14,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/recovery"
+	"flotilla/internal/cluster/recovery"
 	"flotilla/kv"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/archive"
@@ -47,7 +47,7 @@ func (c *cluster) writeAndExpect(g flotilla.GroupID, value string) moment {
 		<-s.host.Ready()
 	}
 	m := c.apply(g, put("k", value, 0))
-	c.wait(shipEvery)
+	c.wait(shipInterval)
 	c.expect("a", Moment{}, m)
 	return m
 }
@@ -58,7 +58,7 @@ func (c *cluster) recoverWithout(gone []flotilla.NodeID) {
 		_, err := recovery.Run(ctx, s.host, gone)
 		return err
 	})
-	c.wait(6 * shipEvery)
+	c.wait(6 * shipInterval)
 }
 
 // expectPartialArchive saves keyspace g as `snapshot save --partial` does when group 0 and the only group of kv have no leader.
@@ -102,14 +102,14 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		each(stay, c.start)
 		past = append(past, c.writeAndExpect(g, "after a cold start"))
 		c.expectPartialArchive(stay[0], g)
-		if c.wait(2 * shipEvery); len(c.files("keyspaces/a/*/*changes*")) == 0 {
+		if c.wait(2 * shipInterval); len(c.files("keyspaces/a/*/*changes*")) == 0 {
 			t.Error("no node sorts the packs")
 		}
 		c.recoverWithout(gone)
 		c.killAll()
 		each(stay, c.start)
 		past = append(past, c.writeAndExpect(g, "after the recovery"))
-		c.wait(4 * shipEvery)
+		c.wait(4 * shipInterval)
 		c.lives(1)
 		for _, m := range past {
 			c.expect("a", Moment{Revision: m.revision}, m)
@@ -127,9 +127,9 @@ func TestRecoveryLeavesWhatItHasLostInTheBucket(t *testing.T) {
 			each(stay, func(a flotilla.NodeID) {
 				each(gone, func(b flotilla.NodeID) { c.net.Cut(c.addrs[a], c.addrs[b]) })
 			})
-			c.wait(3 * shipEvery)
+			c.wait(3 * shipInterval)
 			unknown := c.apply(c.create("b"), put("k", "v", 0))
-			c.wait(2 * shipEvery)
+			c.wait(2 * shipInterval)
 			if each(gone, c.kill); coldStart {
 				c.killAll()
 				each(stay, c.start)
@@ -171,7 +171,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 			_, err := c.nodes[gone[0]].host.Group(1).Propose(ctx, command)
 			check(t, err)
 		}
-		c.wait(time.Minute + 2*shipEvery)
+		c.wait(time.Minute + 2*shipInterval)
 		lost := saved()
 		each(gone, c.kill)
 		c.recoverWithout(gone)
@@ -184,7 +184,7 @@ func TestBackupFollowsAGroupThatIsRecoveredBehindIt(t *testing.T) {
 			}
 		}
 		check(t, recovery.RunGroup(ctx, left.host, plan, command))
-		c.wait(4 * shipEvery)
+		c.wait(4 * shipInterval)
 		lives := c.lives(2)
 		if c.source.Life = lives[0].ID; saved() != lost {
 			t.Errorf("the old life ends at %d, not at %d", saved(), lost)
@@ -202,11 +202,11 @@ func TestNewLeaderShipsABacklogAtOnce(t *testing.T) {
 		c.configure(catalog.Backup{})
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "v", 0))
-		c.wait(shipEvery)
+		c.wait(shipInterval)
 		c.kill(c.leader(g).host.NodeID())
 		c.setBucketUp(true)
 		c.leader(g)
-		c.wait(2 * lookEvery)
+		c.wait(2 * lookInterval)
 		c.expect("a", Moment{}, m)
 	})
 }
@@ -215,14 +215,14 @@ func TestNextNodeSortsForAStandInThatDoesNot(t *testing.T) {
 	simulate(t, 5, func(t *testing.T, c *cluster) {
 		_, stay, gone := c.twoOfFive(catalog.Backup{})
 		each(gone, c.kill)
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		next := c.nodes[stay[1]]
 		next.sortIfNeglected(next.host.View().Backup())
 		packs := c.files("packs/*")
 		if len(packs) == 0 {
 			t.Fatal("it has sorted packs that are new")
 		}
-		check(t, os.Rename(packs[0], filepath.Join(c.source.URL, packKey(next.cluster(), 1, time.Now().Add(-2*sortEvery)))))
+		check(t, os.Rename(packs[0], filepath.Join(c.source.URL, packKey(next.cluster(), 1, time.Now().Add(-2*sortInterval)))))
 		if next.sortIfNeglected(next.host.View().Backup()); len(c.files("packs/*")) > 0 {
 			t.Error("it has left an old pack")
 		}
@@ -246,7 +246,7 @@ func TestEveryRecoveryIsReconciledOnce(t *testing.T) {
 		c.startAll()
 		c.create("a")
 		c.configure(catalog.Backup{})
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		n := c.nodes[1]
 		folder, err := n.open(n.host.View().Backup())
 		check(t, err)

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/raft/wire"
 )
 
@@ -91,7 +91,7 @@ func (s *Shipper) enter(ctx context.Context, t *target) (missing bool, _ error) 
 
 // beginLife leaves the folder of t to the other history that was found there, and has the backup go on in a new one.
 func (s *Shipper) beginLife(ctx context.Context, t target) error {
-	ctx, cancel := context.WithTimeout(ctx, probePatience)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	if _, err := s.host.Admin().Settings(ctx); err != nil || !s.host.View().Backup().Equal(t.settings) {
 		return err

@@ -16,16 +16,16 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/calls"
+	"flotilla/internal/cluster/peerrpc"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
 
 // probeService has a node try the settings in a probe.
-var probeService = calls.NewService("backup.probe", calls.Record[probe](&codec), calls.Empty)
+var probeService = peerrpc.NewService("backup.probe", peerrpc.Record[probe](&codec), peerrpc.Empty)
 
-// probePatience bounds the whole trial.
-const probePatience = 25 * time.Second
+// probeTimeout bounds the whole trial.
+const probeTimeout = 25 * time.Second
 
 // Defaults and limits of the settings.
 const (
@@ -84,9 +84,9 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		if was.IsZero() {
 			return nil
 		}
-		soon, cancel := context.WithTimeout(ctx, hurryPatience)
+		soon, cancel := context.WithTimeout(ctx, hurryTimeout)
 		defer cancel()
-		hurryService.Gather(soon, s.host, s.host.Reached(), calls.None{}) // for the changes since the last round
+		hurryService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{}) // for the changes since the last round
 		return s.host.Admin().SetBackup(ctx, b)
 	}
 	b.KeepSeconds, b.EverySeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds())), cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
@@ -140,7 +140,7 @@ func checkLimits(b catalog.Backup) error {
 
 // try has all nodes that are up use the bucket, chooses the folder of t unless that stays as it was, and enters the cluster there.
 func (s *Shipper) try(ctx context.Context, t *target, was catalog.Backup) error {
-	ctx, cancel := context.WithTimeout(ctx, probePatience)
+	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	key := probeKey(t.cluster)
 	err := bucket.Prepare(t.bucket)
@@ -179,16 +179,16 @@ func (s *Shipper) try(ctx context.Context, t *target, was catalog.Backup) error 
 
 func probeKey(c wire.ClusterID) string { return c.String() + "/probes/" + strings.ToLower(rand.Text()) }
 
-func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (calls.None, error) {
+func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (peerrpc.None, error) {
 	t, err := s.open(p.Settings)
 	if err == nil {
 		defer t.close()
 		err = tryHere(ctx, t, p.Key)
 	}
 	if err != nil {
-		return calls.None{}, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
+		return peerrpc.None{}, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
 	}
-	return calls.None{}, nil
+	return peerrpc.None{}, nil
 }
 
 func tryHere(ctx context.Context, t *target, written string) error {

@@ -25,7 +25,7 @@ type doubt struct {
 
 // settleDoubts holds the doubts against the replicas here. It drops those that are dispelled, and describes the first fork that it finds.
 func (s *Shipper) settleDoubts(ctx context.Context, t *target, doubts []doubt) (fork string) {
-	ctx, cancel := context.WithTimeout(ctx, shipEvery)
+	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
 	confirmed := sync.OnceValue(func() bool { return s.confirmCatalog(ctx) })
 	for _, d := range doubts {
@@ -64,7 +64,7 @@ func (s *Shipper) confirmCatalog(ctx context.Context) bool {
 	if !s.catalogHasLeader() {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(ctx, gossipPatience)
+	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
 	_, err := s.host.Admin().Settings(ctx)
 	return err == nil

@@ -12,22 +12,22 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/calls"
-	"flotilla/internal/guard"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
 
 var (
 	// farewellService tells a member that a keyspace is about to be deleted. CodeConflict refuses that.
-	farewellService = calls.NewService("backup.farewell", calls.GroupID, calls.Empty)
+	farewellService = peerrpc.NewService("backup.farewell", peerrpc.GroupID, peerrpc.Empty)
 	// hurryService has a node do a round now.
-	hurryService = calls.NewService("backup.hurry", calls.Empty, calls.Empty)
+	hurryService = peerrpc.NewService("backup.hurry", peerrpc.Empty, peerrpc.Empty)
 )
 
 const (
-	// hurryPatience is how long a deletion, or the end of the backup, waits for a round.
-	hurryPatience = time.Second
+	// hurryTimeout is how long a deletion, or the end of the backup, waits for a round.
+	hurryTimeout = time.Second
 	// farewellLasts is after how long a keyspace that still serves is no longer expected to be deleted.
 	farewellLasts = 2 * time.Minute
 	// maxFarewellBytes bounds the commands that a node holds for all deleted keyspaces.
@@ -115,7 +115,7 @@ func (t tap) BeforeDelete(ctx context.Context, id flotilla.GroupID) (refusal err
 	if t.followSeries() == 0 || g.Name == "" {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, 3*hurryPatience)
+	ctx, cancel := context.WithTimeout(ctx, 3*hurryTimeout)
 	defer cancel()
 	for a := range farewellService.Each(ctx, t.host, t.reachedMembers(&g), id) {
 		if e, ok := errors.AsType[*wire.Error](a.Err); ok && e.Code == wire.CodeConflict {
@@ -129,14 +129,14 @@ func (s *Shipper) reachedMembers(g *catalog.Group) []flotilla.NodeID {
 	return slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool { return !g.Hosted(node) })
 }
 
-func (s *Shipper) serveFarewell(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (none calls.None, _ error) {
+func (s *Shipper) serveFarewell(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (none peerrpc.None, _ error) {
 	m := s.node.Store().Lookup(id)
 	if r, here := s.host.Replica(id); m == nil || !here || r.Err != nil { // a closed replica keeps the farewell that it has
 		return none, nil
 	}
 	f := &farewell{to: placeOf(s.host.View().Backup()), began: time.Now()}
 	if s.leads(id) {
-		bounded, cancel := context.WithTimeout(ctx, hurryPatience)
+		bounded, cancel := context.WithTimeout(ctx, hurryTimeout)
 		defer cancel()
 		g, _ := s.host.View().FindGroup(id)
 		if _, err := s.host.Group(id).Query(bounded, mvccwire.Request(mvccwire.OpSummary, nil)); err == nil && g.Until == 0 {
@@ -202,7 +202,7 @@ func (s *Shipper) dueFarewells(view *catalog.View) (list []farewell) {
 
 // shipFarewells stores the last commands of deleted keyspaces, and up to when each is complete then.
 func (s *Shipper) shipFarewells(ctx context.Context, t *target, list []farewell) error {
-	ctx, cancel := context.WithTimeout(ctx, putPatience)
+	ctx, cancel := context.WithTimeout(ctx, putTimeout)
 	defer cancel()
 	reaches := roll{}
 	var panicked error
@@ -232,7 +232,7 @@ func (s *Shipper) shipFarewells(ctx context.Context, t *target, list []farewell)
 
 // hurry has a round done now, and waits a while for its end.
 func (s *Shipper) hurry(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, hurryPatience)
+	ctx, cancel := context.WithTimeout(ctx, hurryTimeout)
 	defer cancel()
 	select {
 	case s.hurries <- cancel:
@@ -241,7 +241,7 @@ func (s *Shipper) hurry(ctx context.Context) {
 	}
 }
 
-func (s *Shipper) serveHurry(ctx context.Context, _ flotilla.NodeID, none calls.None) (calls.None, error) {
+func (s *Shipper) serveHurry(ctx context.Context, _ flotilla.NodeID, none peerrpc.None) (peerrpc.None, error) {
 	s.hurry(ctx)
 	return none, nil
 }

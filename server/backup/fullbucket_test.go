@@ -22,7 +22,7 @@ func TestABucketThatTakesNothingCanBeFreed(t *testing.T) {
 		}
 		c.sort()
 		last := c.apply(g, put("k", "in a pack", 0))
-		c.wait(shipEvery + time.Second)
+		c.wait(shipInterval + time.Second)
 		check(t, os.RemoveAll(filepath.Join(c.source.URL, ".partial")))
 		before := len(c.files("keyspaces/a/*/*"))
 		c.configure(catalog.Backup{KeepSeconds: 60})

@@ -91,7 +91,7 @@ func TestGapIsLoggedOnce(t *testing.T) {
 		old, s := c.create("a"), c.nodes[1]
 		c.configure(catalog.Backup{})
 		g := c.replace(s, "a", old).Group
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		var log strings.Builder
 		synctest.Wait()
 		s.log = slog.New(slog.NewTextHandler(&log, nil))
@@ -100,7 +100,7 @@ func TestGapIsLoggedOnce(t *testing.T) {
 		s.ledger.positions[g] = position{Group: g, Name: "a", BaseAt: 1} // the log of a restored keyspace begins later
 		s.ledger.mu.Unlock()
 		c.apply(g, put("k", "1", 0))
-		c.wait(3 * shipEvery)
+		c.wait(3 * shipInterval)
 		if synctest.Wait(); strings.Count(log.String(), "has lost commands") != 1 {
 			t.Errorf("the log: %s", &log)
 		}
@@ -139,7 +139,7 @@ func TestRestartKeepsTheLogForTheBackup(t *testing.T) {
 		}
 		c.lead(g, 1)
 		c.setBucketUp(true)
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		c.expect("a", Moment{Revision: first.revision}, first)
 	})
 }

@@ -11,22 +11,22 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/atomicfile"
-	"flotilla/internal/calls"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
 // gossipService takes a gossip, and answers with one that has the positions which were asked for.
-var gossipService = calls.NewService("backup.gossip", calls.Record[gossip](&codec), calls.Record[gossip](&codec))
+var gossipService = peerrpc.NewService("backup.gossip", peerrpc.Record[gossip](&codec), peerrpc.Record[gossip](&codec))
 
 const (
-	// gossipPatience is how long a node waits for the others, and perGossip how many groups fit one call.
-	gossipPatience = time.Second
-	perGossip      = 4096
+	// gossipTimeout is how long a node waits for the others, and perGossip how many groups fit one call.
+	gossipTimeout = time.Second
+	perGossip     = 4096
 	// positionsFile keeps the positions over a restart of all nodes. Without it, every keyspace would need a new base then.
 	positionsFile = "backup-positions"
-	// storeEvery is how often that file is written while positions change.
-	storeEvery = 30 * time.Second
+	// storeInterval is how often that file is written while positions change.
+	storeInterval = 30 * time.Second
 )
 
 // gossip is a call between two nodes, its answer, and the content of positionsFile.
@@ -62,7 +62,7 @@ func (s *Shipper) askForAll(ctx context.Context, t *target) {
 }
 
 func (s *Shipper) gossip(ctx context.Context, g gossip) {
-	ctx, cancel := context.WithTimeout(ctx, gossipPatience)
+	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
 	others := slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool { return node == s.host.NodeID() })
 	for a := range gossipService.Each(ctx, s.host, others, g) {
@@ -127,11 +127,11 @@ type stored struct {
 	at              time.Time
 }
 
-// storePositions writes positionsFile if it is outdated, and returns what it has then. It waits for storeEvery, unless this is the last call
+// storePositions writes positionsFile if it is outdated, and returns what it has then. It waits for storeInterval, unless this is the last call
 // or the first of a series.
 func (s *Shipper) storePositions(was stored, last bool) stored {
 	now := stored{s.series.Load(), s.ledger.version(), time.Now()}
-	if now.version == was.version || !last && now.series == was.series && time.Since(was.at) < storeEvery {
+	if now.version == was.version || !last && now.series == was.series && time.Since(was.at) < storeInterval {
 		return was
 	}
 	series, positions := s.ledger.all()
@@ -140,7 +140,7 @@ func (s *Shipper) storePositions(was stored, last bool) stored {
 	}
 	body := codec.Marshal(&gossip{Series: series, Tell: positions})
 	b := codec.Marshal(&storedPositions{1, s.cluster(), body, crc32.ChecksumIEEE(body)})
-	if atomicfile.Write(filepath.Join(s.dir, positionsFile), b) != nil { // the host reports a disk that fails
+	if fileutil.WriteAtomic(filepath.Join(s.dir, positionsFile), b) != nil { // the host reports a disk that fails
 		return was
 	}
 	return now

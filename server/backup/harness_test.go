@@ -12,8 +12,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/pause"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
@@ -80,7 +80,7 @@ func check(t testing.TB, err error) {
 	}
 }
 
-func (c *cluster) wait(d time.Duration) { _ = pause.For(c.t.Context(), d) }
+func (c *cluster) wait(d time.Duration) { _ = syncutil.Sleep(c.t.Context(), d) }
 
 func (c *cluster) start(id flotilla.NodeID) {
 	c.t.Helper()
@@ -151,7 +151,7 @@ func (c *cluster) configure(b catalog.Backup) {
 	c.t.Helper()
 	b.To = c.source.URL
 	c.retry(func(ctx context.Context, s *Shipper) error { return s.Configure(ctx, b) })
-	c.wait(2*shipEvery + time.Second)
+	c.wait(2*shipInterval + time.Second)
 }
 
 // leader returns the node that leads a group, once that can serve it.

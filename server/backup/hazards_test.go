@@ -52,7 +52,7 @@ func TestBaseDoesNotVouchForItsPack(t *testing.T) {
 		check(t, err)
 		to.bucket = refusingPacks{to.bucket}
 		s.shipPack(t.Context(), to, s.host.View())
-		c.wait(3 * shipEvery)
+		c.wait(3 * shipInterval)
 		c.expect("a", Moment{Revision: first.revision}, first)
 		c.expect("a", Moment{}, last)
 	})
@@ -66,7 +66,7 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 			old := c.create("a")
 			c.configure(catalog.Backup{KeepSeconds: 60})
 			before := c.apply(old, put("k", "old", 0))
-			c.wait(shipEvery)
+			c.wait(shipInterval)
 			state, err := c.reader().Restore(t.Context(), "a", Moment{})
 			check(t, err)
 			defer state.Close()
@@ -75,13 +75,13 @@ func TestLostMomentIsNotThatOfAnEarlierKeyspace(t *testing.T) {
 			check(t, err)
 			g, _, err := c.nodes[1].host.Admin().ReplaceKeyspaceState(t.Context(), "a", strings.NewReader(saved.String()))
 			check(t, err)
-			c.wait(2 * shipEvery)
+			c.wait(2 * shipInterval)
 			lost := c.apply(g, put("k", "new", 0))
 			for i := 0; i < 12 && how == "expired"; i++ {
 				c.apply(g, put("k", "later", 0))
 				c.wait(9 * time.Second)
 			}
-			c.wait(shipEvery)
+			c.wait(shipInterval)
 			c.sort()
 			c.killAll()
 			for _, file := range c.files("keyspaces/a/*/base-*") {
@@ -110,7 +110,7 @@ func TestNewKeyIsEnough(t *testing.T) {
 			check(t, os.WriteFile(c.source.IdentityFiles[0], []byte(key.String()), 0o600))
 			c.configure(catalog.Backup{Recipients: []string{key.Recipient().String()}})
 			last = c.apply(g, put("k", value, 0))
-			c.wait(shipEvery)
+			c.wait(shipInterval)
 		}
 		c.sort()
 		c.expect("a", Moment{}, last)
@@ -124,7 +124,7 @@ func TestAssembleNamesKeyspacesThatItsCatalogLacks(t *testing.T) {
 		c.configure(catalog.Backup{})
 		early := c.files("groups/0/*")
 		c.create("late")
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		c.killAll()
 		for _, file := range c.files("groups/0/*") {
 			if !slices.Contains(early, file) {
@@ -176,7 +176,7 @@ func TestLeaderWithoutABacklogShips(t *testing.T) {
 		m := c.apply(g, put("k", "1", 0))
 		c.leader(g).ledger.settle(g, wire.MaxNumber)
 		c.setBucketUp(true)
-		c.wait(doubtAfter + 3*shipEvery)
+		c.wait(doubtAfter + 3*shipInterval)
 		c.expect("a", Moment{}, m)
 	})
 }

@@ -13,14 +13,14 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/calls"
-	"flotilla/internal/voters"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/cluster/voters"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
 
 // historyService tells a node that the folder has another history, and answers with what that node knows of the folder.
-var historyService = calls.NewService("backup.history", calls.Record[historyNews](&codec), calls.Record[historyNews](&codec))
+var historyService = peerrpc.NewService("backup.history", peerrpc.Record[historyNews](&codec), peerrpc.Record[historyNews](&codec))
 
 // longestLeap is by how much the time of day may outrun the node's own timers. A machine that is reverted with its memory sees more.
 const longestLeap = 10 * time.Second
@@ -95,7 +95,7 @@ func (s *Shipper) serveHistory(_ context.Context, _ flotilla.NodeID, news histor
 }
 
 func (s *Shipper) exchangeHistory(ctx context.Context, news historyNews) historyNews {
-	ctx, cancel := context.WithTimeout(ctx, gossipPatience)
+	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
 	for _, answer := range historyService.Gather(ctx, s.host, s.host.Reached(), news) {
 		s.learn(answer)
@@ -156,7 +156,7 @@ func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
 	s.exchangeHistory(ctx, historyNews{Series: t.settings.Series, Fork: known.Fork})
 	err := fmt.Errorf("the backup has another history of this cluster: %s", known.Fork)
 	if !t.forkMarked {
-		bounded, cancel := context.WithTimeout(ctx, shipEvery)
+		bounded, cancel := context.WithTimeout(ctx, shipInterval)
 		defer cancel()
 		t.forkMarked = t.bucket.Put(bounded, fmt.Sprint(forksFolder(t.cluster), t.settings.Series), strings.NewReader(clock(time.Now().UnixMilli()))) == nil
 	}
@@ -223,7 +223,7 @@ func (t *target) eachGroup(ctx context.Context, visit func(*life) error) error {
 
 // whileFollowed returns a context for long work, which ends when the settings change. So a bucket that hangs can be left for another.
 func (s *Shipper) whileFollowed(ctx context.Context, b catalog.Backup) (context.Context, context.CancelFunc) {
-	ctx, cancel := context.WithTimeout(ctx, tidyPatience)
+	ctx, cancel := context.WithTimeout(ctx, tidyTimeout)
 	s.tasks.Go(func() {
 		for view := range s.host.Topology(ctx) {
 			if !view.Backup().Equal(b) {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/mvccwire"
 )
 

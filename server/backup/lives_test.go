@@ -15,7 +15,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/snapshotstream/archive"
 )
 
@@ -48,10 +48,10 @@ func TestClusterThatIsFoundedAgainLeavesItsAncestorAlone(t *testing.T) {
 			c.configure(catalog.Backup{})
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
-			c.wait(shipEvery)
+			c.wait(shipInterval)
 			c.configure(catalog.Backup{KeepSeconds: 60}) // neither a stop nor a detour begins a life
 			past = append(past, c.apply(g, put("k", fmt.Sprint(life), 0)))
-			c.wait(shipEvery)
+			c.wait(shipInterval)
 			c.source.Life = LatestLife
 			if c.expect("a", Moment{}, past[life]); life == 1 {
 				check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
@@ -90,7 +90,7 @@ func TestRevertedClusterBeginsAnotherLife(t *testing.T) {
 			check(t, os.CopyFS(image, os.DirFS(c.dir)))
 			c.startAll()
 			lost := write("lost", x.lost)
-			c.wait(2 * shipEvery)
+			c.wait(2 * shipInterval)
 			c.killAll()
 			c.replaceDisks(image)
 			c.setBucketUp(false)
@@ -101,7 +101,7 @@ func TestRevertedClusterBeginsAnotherLife(t *testing.T) {
 			}
 			written := write("new", x.written)
 			c.setBucketUp(true)
-			c.wait(6 * shipEvery)
+			c.wait(6 * shipInterval)
 			for i, want := range []moment{lost, written} {
 				c.source.Life = c.lives(2)[i].ID
 				c.expect("a", Moment{}, want)

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // With the default retention the next audit is hours away, so only the missing marker shows the loss.
@@ -16,11 +16,11 @@ func TestLostMarkerStartsAnAudit(t *testing.T) {
 		c.startAll()
 		g := c.create("a")
 		c.configure(catalog.Backup{})
-		c.wait(sortEvery)
+		c.wait(sortInterval)
 		c.remove(c.files("*")...)
 		check(t, os.RemoveAll(filepath.Join(c.source.URL, clustersFolder)))
 		last := c.apply(g, put("k", "1", 0))
-		c.wait(glanceEvery + time.Minute)
+		c.wait(glanceInterval + time.Minute)
 		c.expect("a", Moment{}, last)
 	})
 }
@@ -51,10 +51,10 @@ func TestStoppedBackupForgetsItsTroubles(t *testing.T) {
 		c.configure(catalog.Backup{})
 		c.setBucketUp(false)
 		c.apply(g, put("k", "1", 0))
-		c.wait(3 * shipEvery)
+		c.wait(3 * shipInterval)
 		failing := c.nodes[1].troubles.any()
 		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
-		if c.wait(3 * shipEvery); !failing || c.nodes[1].troubles.any() {
+		if c.wait(3 * shipInterval); !failing || c.nodes[1].troubles.any() {
 			t.Errorf("failing before the stop: %v, and after it: %v", failing, c.findings())
 		}
 	})
@@ -76,7 +76,7 @@ func TestRevertedCatalogBeginsAnotherLife(t *testing.T) {
 		c.killAll()
 		c.replaceDisks(image)
 		c.startAll()
-		c.wait(6 * shipEvery)
+		c.wait(6 * shipInterval)
 		c.lives(2)
 	})
 }

@@ -15,8 +15,8 @@ import (
 // the lost one. It is the cause of an ObjectError.
 var ErrMixed = errors.New("the backup mixes two histories of this keyspace")
 
-// leastBump is less than what a restore adds to a revision, and more than the revision of an extent can be too low.
-const leastBump = 500_000_000
+// minBump is less than what a restore adds to a revision, and more than the revision of an extent can be too low.
+const minBump = 500_000_000
 
 func mixed(p, q piece) error {
 	return &ObjectError{p.object.Key, fmt.Errorf("%w: the other has %s; --from and an --at before the second began restore the first", ErrMixed, q.object.Key)}
@@ -66,7 +66,7 @@ func (l *life) checkRevisions() error {
 	pieces := l.history()
 	for i := 1; i < len(pieces); i++ {
 		p, q := pieces[i-1], pieces[i]
-		if rise := q.Revision - p.Revision; rise < 0 && q.Kind == kindBase || -rise > leastBump || rise/leastBump > int64(q.To-p.To)>>10 {
+		if rise := q.Revision - p.Revision; rise < 0 && q.Kind == kindBase || -rise > minBump || rise/minBump > int64(q.To-p.To)>>10 {
 			return mixed(q, p)
 		}
 	}

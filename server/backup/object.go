@@ -16,9 +16,9 @@ import (
 	"github.com/klauspost/compress/zstd"
 
 	"flotilla/catalog"
-	"flotilla/internal/counting"
-	"flotilla/internal/guard"
-	"flotilla/internal/record"
+	"flotilla/internal/format/record"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/byteio"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -142,7 +142,7 @@ func (w *objectWriter) addSmall(e extent, after tie, content []byte) error {
 
 func (w *objectWriter) seal(e extent, write func(io.Writer) error) error {
 	sum := sha256.New()
-	stored := &counting.Writer{To: io.MultiWriter(w.out, sum)}
+	stored := &byteio.CountingWriter{To: io.MultiWriter(w.out, sum)}
 	if len(w.recipients) == 0 {
 		if err := write(stored); err != nil {
 			return err

@@ -9,7 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 )
@@ -22,14 +22,14 @@ const (
 	probeBytes    = 64 << 10
 	// maxPackedBase is the size of the largest keyspace whose base goes into a pack.
 	maxPackedBase = 256 << 10
-	// A base is renewed when the commands since are as large as the keyspace, and at least leastRenewal. That bounds the time of a restore.
+	// A base is renewed when the commands since are as large as the keyspace, and at least minRenewal. That bounds the time of a restore.
 	// It is also renewed after a quarter of the retention, or oldestBase, so that the old one can go.
-	leastRenewal = 4 << 20
-	oldestBase   = 7 * 24 * time.Hour
-	// putPatience bounds the upload of a pack.
-	putPatience = time.Minute
+	minRenewal = 4 << 20
+	oldestBase = 7 * 24 * time.Hour
+	// putTimeout bounds the upload of a pack.
+	putTimeout = time.Minute
 	// doubtAfter is after how long a follower asks whether its commands are shipped, and one without a leader ships them itself.
-	doubtAfter = 3 * shipEvery
+	doubtAfter = 3 * shipInterval
 )
 
 // pack is one under construction.
@@ -71,7 +71,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 	s.troubles.note(troubleKeyspace, errors.Join(panics...)) // as troubleShipping, it would make the packs of all others small
 	var err error
 	if len(p.positions) > 0 {
-		bounded, cancel := context.WithTimeout(ctx, putPatience)
+		bounded, cancel := context.WithTimeout(ctx, putTimeout)
 		defer cancel()
 		if err = p.close(); err == nil {
 			err = t.bucket.Put(bounded, packKey(t.cluster, s.host.NodeID(), time.Now()), &p.bytes)
@@ -184,7 +184,7 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 	stored := at
 	at.Index, at.Revision, at.Shipped, at.SinceBase = last, e.Revision, now, at.SinceBase+int64(len(content))
 	p.room, p.positions = p.room-len(content), append(p.positions, at)
-	outgrown := at.SinceBase > max(d.machine.Summary().Size, leastRenewal)
+	outgrown := at.SinceBase > max(d.machine.Summary().Size, minRenewal)
 	if aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, oldestBase); (outgrown || aged) && last == index {
 		return s.addBase(p, t, d, stored, false) // a large base may arrive although this pack does not
 	}

@@ -4,7 +4,7 @@ import (
 	"io"
 	"testing"
 
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 )
 
 type panicsAfterWriting struct{ io.Writer }

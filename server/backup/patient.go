@@ -10,16 +10,16 @@ import (
 	"path"
 	"time"
 
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/server/backup/bucket"
 )
 
 const (
-	// A request that fails is repeated for outagePatience after the last progress, with pauses from firstPause to longestPause.
-	outagePatience           = 30 * time.Second
+	// A request that fails is repeated for outageTimeout after the last progress, with pauses from firstPause to longestPause.
+	outageTimeout            = 30 * time.Second
 	firstPause, longestPause = 50 * time.Millisecond, 4 * time.Second
-	// stallPatience is how long a download may bring no byte before it counts as broken.
-	stallPatience = 30 * time.Second
+	// stallTimeout is how long a download may bring no byte before it counts as broken.
+	stallTimeout = 30 * time.Second
 )
 
 // errUnread marks an object that the bucket has not delivered. That says nothing about its content.
@@ -40,7 +40,7 @@ func (o *outage) outlast(ctx context.Context, err error) bool {
 		o.since = time.Now()
 	}
 	o.pause = min(max(2*o.pause, firstPause), longestPause)
-	return !errors.Is(err, fs.ErrPermission) && time.Since(o.since) < outagePatience && pause.For(ctx, o.pause) == nil
+	return !errors.Is(err, fs.ErrPermission) && time.Since(o.since) < outageTimeout && syncutil.Sleep(ctx, o.pause) == nil
 }
 
 // Get returns a reader of exactly length bytes. Its errors are bucket.ErrMissing, errUnread, and that of ctx.
@@ -91,7 +91,7 @@ func (d *download) try(b []byte) (n int, err error) {
 	if fresh {
 		ctx, d.cancel = context.WithCancel(ctx)
 	}
-	defer time.AfterFunc(stallPatience, d.cancel).Stop()
+	defer time.AfterFunc(stallTimeout, d.cancel).Stop()
 	if fresh {
 		if d.body, err = d.from.Get(ctx, d.key, d.offset, d.end-d.offset); err != nil {
 			return 0, err

@@ -7,7 +7,7 @@ import (
 	"io"
 	"slices"
 
-	"flotilla/internal/counting"
+	"flotilla/internal/util/byteio"
 	"flotilla/server/backup/bucket"
 )
 
@@ -17,7 +17,7 @@ type readingBack struct{ bucket.Bucket }
 // Put implements bucket.Bucket.
 func (b readingBack) Put(ctx context.Context, key string, r io.Reader) error {
 	want, got := sha256.New(), sha256.New()
-	sent := &counting.Writer{To: want}
+	sent := &byteio.CountingWriter{To: want}
 	if err := b.Bucket.Put(ctx, key, io.TeeReader(r, sent)); err != nil {
 		return err
 	}

@@ -15,9 +15,9 @@ import (
 	"filippo.io/age"
 	"golang.org/x/sync/errgroup"
 
-	"flotilla/internal/guard"
-	"flotilla/internal/pause"
-	"flotilla/internal/textfile"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/textutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
@@ -68,7 +68,7 @@ type Reader struct {
 func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 	r := &Reader{tempDir: s.TempDir, place: s.URL}
 	for _, file := range s.IdentityFiles {
-		text, err := textfile.Read(file, maxIdentityBytes)
+		text, err := textutil.ReadFile(file, maxIdentityBytes)
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", bucket.ErrLocation, err)
 		}
@@ -321,7 +321,7 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o opened, use func(exte
 // reread calls do again while it fails for an object that has gone since it was listed, or was garbled on the way.
 func reread(ctx context.Context, do func() error) error {
 	for tries := 0; ; tries++ {
-		if err := do(); !mayPass(err) || tries == rereads || pause.For(ctx, rereadPause) != nil {
+		if err := do(); !mayPass(err) || tries == rereads || syncutil.Sleep(ctx, rereadPause) != nil {
 			return err
 		}
 	}

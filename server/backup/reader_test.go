@@ -26,7 +26,7 @@ func (c *cluster) threeRuns(b catalog.Backup) (past []moment) {
 	c.configure(b)
 	for _, value := range []string{"first secret", "second secret", "third secret"} {
 		past = append(past, c.apply(g, put("k", value, 0)))
-		c.wait(shipEvery)
+		c.wait(shipInterval)
 		c.sort()
 	}
 	c.killAll()
@@ -104,7 +104,7 @@ func TestAssemble(t *testing.T) {
 		c.create("lost")
 		c.configure(catalog.Backup{})
 		want := c.apply(g, put("k", "1", 0))
-		c.wait(shipEvery)
+		c.wait(shipInterval)
 		c.sort()
 		c.killAll()
 		check(t, os.RemoveAll(c.files("keyspaces/lost")[0]))

@@ -123,7 +123,7 @@ func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo
 
 // mayBeAhead reports whether the folder may have a snapshot of a group after an index. The survivors may not have heard of the last one.
 func (s *Shipper) mayBeAhead(ctx context.Context, t *target, id wire.GroupID, index wire.Index) bool {
-	ctx, cancel := context.WithTimeout(ctx, 2*shipEvery)
+	ctx, cancel := context.WithTimeout(ctx, 2*shipInterval)
 	defer cancel()
 	s.followSeries()
 	at, _, _ := s.ledger.position(id)

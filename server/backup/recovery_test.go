@@ -20,7 +20,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/snapshotstream/archive"
@@ -67,14 +67,14 @@ func newRuin(c *cluster) *ruin {
 		for _, name := range names {
 			x.past[name] = append(x.past[name], c.apply(x.groups[name], put("k", fmt.Sprint(name, " secret ", i), 0)))
 		}
-		if c.wait(shipEvery); i == 1 {
+		if c.wait(shipInterval); i == 1 {
 			c.configure(catalog.Backup{Series: 1})
 		}
 	}
 	check(c.t, admin.DeleteKeyspace(ctx, "gone"))
-	c.wait(2 * shipEvery)
+	c.wait(2 * shipInterval)
 	check(c.t, errors.Join(admin.SetKeyspaceOpen(ctx, "a", false), admin.Revoke(ctx, catalog.Revocation{Kind: catalog.RevokedSerial, Name: "abc"})))
-	c.wait(2 * shipEvery)
+	c.wait(2 * shipInterval)
 	target, err := s.open(s.host.View().Backup())
 	check(c.t, err)
 	_, err = sweep(ctx, target, s.host.View, time.Now())
@@ -282,7 +282,7 @@ func (x *ruin) tooLittleRoomIsRefused() {
 	x.says(err, "keyspace a needs 49 MiB")
 	free += 1 << 16
 	x.assembleWhole(r)
-	if _, err := r.Assemble(x.t.Context(), filepath.Join(out, "file"), archive.Fresh, "test", nil); !diskspace.Full(err) {
+	if _, err := r.Assemble(x.t.Context(), filepath.Join(out, "file"), archive.Fresh, "test", nil); !fileutil.IsDiskFull(err) {
 		x.t.Errorf("without room for the archive: %v", err)
 	}
 	files := map[string]bool{}

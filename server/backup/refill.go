@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/calls"
+	"flotilla/internal/cluster/peerrpc"
 )
 
 // standInService asks a follower to ship a keyspace from a position on, because the leader's log begins later. It fails if it cannot.
-var standInService = calls.NewService("backup.standin", calls.Record[gossip](&codec), calls.Empty)
+var standInService = peerrpc.NewService("backup.standin", peerrpc.Record[gossip](&codec), peerrpc.Empty)
 
 // audits is what a node has heard from the audits of the present series, and has yet to do about it.
 type audits struct {
@@ -70,12 +70,12 @@ func (a *audits) hear(r result) {
 	}
 }
 
-// hasFailed reports whether the last audit has found a group incomplete. Another follows within sortEvery, so older news means that this
+// hasFailed reports whether the last audit has found a group incomplete. Another follows within sortInterval, so older news means that this
 // node has missed it.
 func (a *audits) hasFailed(g flotilla.GroupID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return time.Since(a.failed[g]) < sortEvery
+	return time.Since(a.failed[g]) < sortInterval
 }
 
 func (a *audits) of(g flotilla.GroupID) *result {
@@ -162,7 +162,7 @@ func (s *Shipper) refill(p *pack, t *target, d due) error {
 // findStandIn reports whether another replica has the commands after a position, and will ship them. A leader that was just rebuilt from
 // a snapshot lacks them, and a new base would leave a gap.
 func (s *Shipper) findStandIn(t *target, d due, at position) bool {
-	ctx, cancel := context.WithTimeout(s.life, gossipPatience)
+	ctx, cancel := context.WithTimeout(s.life, gossipTimeout)
 	defer cancel()
 	for a := range standInService.Each(ctx, s.host, s.reachedMembers(&d.group), gossip{Series: t.settings.Series, Tell: []position{at}}) {
 		if a.Err == nil {
@@ -173,7 +173,7 @@ func (s *Shipper) findStandIn(t *target, d due, at position) bool {
 	return false
 }
 
-func (s *Shipper) serveStandIn(_ context.Context, _ flotilla.NodeID, g gossip) (none calls.None, _ error) {
+func (s *Shipper) serveStandIn(_ context.Context, _ flotilla.NodeID, g gossip) (none peerrpc.None, _ error) {
 	refusal := &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the replica here lacks those commands too"}
 	if g.Series != s.followSeries() || len(g.Tell) != 1 {
 		return none, refusal

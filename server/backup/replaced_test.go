@@ -169,10 +169,10 @@ func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
 		c.setBucketUp(false)
 		second := c.replace(s, name, first).Group
 		between := c.apply(second, put("k", "1", 0))
-		c.wait(3 * shipEvery)
+		c.wait(3 * shipInterval)
 		c.replace(s, name, first)
 		c.setBucketUp(true)
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		if got, err := c.restored(name, Moment{Revision: between.revision}); err != nil || got.revision != between.revision {
 			t.Errorf("revision %d for %d, %v", got.revision, between.revision, err)
 		}

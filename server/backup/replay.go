@@ -11,8 +11,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/counting"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/util/byteio"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 )
@@ -56,7 +56,7 @@ type State struct {
 
 // WriteTo writes the state as a stream of package mvcc/state, which Client.RestoreKeyspace takes.
 func (s *State) WriteTo(w io.Writer) (int64, error) {
-	counted := &counting.Writer{To: w}
+	counted := &byteio.CountingWriter{To: w}
 	err := s.machine.WriteState(counted)
 	return counted.N, err
 }

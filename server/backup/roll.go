@@ -83,7 +83,7 @@ func (s *Shipper) putRoll(ctx context.Context, t *target, r roll) error {
 
 // loadRoll learns when the keyspaces were last seen whole. If that fails, the next audit tells it.
 func (s *Shipper) loadRoll(ctx context.Context, t *target) {
-	ctx, cancel := context.WithTimeout(ctx, shipEvery)
+	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
 	r, _, _ := readRolls(ctx, t.bucket, t.cluster)
 	for _, x := range r {

@@ -10,8 +10,8 @@ import (
 	"slices"
 	"syscall"
 
-	"flotilla/internal/diskspace"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/server/backup/bucket"
@@ -36,12 +36,12 @@ func (r *Reader) free(dir string) (int64, error) {
 	if r.freeSpace != nil {
 		return r.freeSpace(dir)
 	}
-	return diskspace.Free(dir)
+	return fileutil.FreeSpace(dir)
 }
 
 // scratchFault marks an error of a replay that has run out of room.
 func scratchFault(err error) error {
-	if diskspace.Full(err) && !errors.Is(err, ErrScratch) {
+	if fileutil.IsDiskFull(err) && !errors.Is(err, ErrScratch) {
 		return fmt.Errorf("%w: %w", ErrScratch, err)
 	}
 	return err
@@ -87,7 +87,7 @@ func (r *Reader) checkRoom(ctx context.Context, chains []chain, m Moment, archiv
 		all.scratch = all.archive
 	}
 	if tight && all.archive > archiveFree {
-		return 0, &diskspace.LowError{Dir: archiveDir, Free: archiveFree, Need: all.archive}
+		return 0, &fileutil.LowSpaceError{Dir: archiveDir, Free: archiveFree, Need: all.archive}
 	}
 	return all.scratch, nil
 }

@@ -14,22 +14,22 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/guard"
-	"flotilla/internal/pause"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/keyspaces"
 )
 
 const (
-	// shipEvery is the time between two packs of a node. The loss of all nodes costs about that many seconds of writes.
-	shipEvery = 5 * time.Second
-	// lookEvery is how often a node checks whether a round should come early.
-	lookEvery = shipEvery / 10
+	// shipInterval is the time between two packs of a node. The loss of all nodes costs about that many seconds of writes.
+	shipInterval = 5 * time.Second
+	// lookInterval is how often a node checks whether a round should come early.
+	lookInterval = shipInterval / 10
 	// lateAfter is from when status says that a keyspace's backup is behind.
 	lateAfter = time.Minute
-	// closePatience is how long Close tries to ship the last changes, and then how long it waits for a directory that hangs.
-	closePatience = 2 * time.Second
+	// closeTimeout is how long Close tries to ship the last changes, and then how long it waits for a directory that hangs.
+	closeTimeout = 2 * time.Second
 	// theBackup names the work of this package in the report of a panic.
 	theBackup = "the backup"
 )
@@ -233,7 +233,7 @@ func (s *Shipper) Close() {
 	close(s.stop)
 	select {
 	case <-s.life.Done():
-	case <-time.After(closePatience):
+	case <-time.After(closeTimeout):
 	}
 	s.Abandon()
 }
@@ -248,16 +248,16 @@ func (s *Shipper) Abandon() {
 	}()
 	select {
 	case <-done:
-	case <-time.After(closePatience):
+	case <-time.After(closeTimeout):
 	}
 }
 
-// run does a round every shipEvery, and at once if the last has left something over. A round comes early after a start, and when this
+// run does a round every shipInterval, and at once if the last has left something over. A round comes early after a start, and when this
 // node takes over a keyspace with a backlog. Otherwise the changes from before a failure would wait for a second interval.
 func (s *Shipper) run() {
 	defer s.end()
 	defer func() { s.target.close() }()
-	ticks := time.NewTicker(shipEvery)
+	ticks := time.NewTicker(shipInterval)
 	defer ticks.Stop()
 	file := stored{version: s.ledger.version()}
 	s.waiting = s.series.Load() != 0
@@ -265,7 +265,7 @@ func (s *Shipper) run() {
 		done := func() {}
 		var look <-chan time.Time
 		if s.waiting || len(s.left) > 0 {
-			look = time.After(lookEvery)
+			look = time.After(lookInterval)
 		}
 		select {
 		case <-look:
@@ -280,7 +280,7 @@ func (s *Shipper) run() {
 			return
 		}
 		s.guard.Try(guard.NoGroup, theBackup, func() {
-			for began := time.Now(); s.round(s.life) && time.Since(began) < storeEvery && pause.For(s.life, time.Millisecond) == nil; {
+			for began := time.Now(); s.round(s.life) && time.Since(began) < storeInterval && syncutil.Sleep(s.life, time.Millisecond) == nil; {
 			}
 		})
 		done()

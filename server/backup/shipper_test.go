@@ -12,7 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -61,7 +61,7 @@ func TestEveryMomentComesBack(t *testing.T) {
 			}
 			c.setBucketUp(true)
 			c.leader(g)
-			c.wait(3 * shipEvery)
+			c.wait(3 * shipInterval)
 			c.killAll()
 			for i, m := range past {
 				c.expect("a", Moment{Time: m.time}, m)
@@ -95,7 +95,7 @@ func TestLateReplicaShipsTheRealTimes(t *testing.T) {
 			return nil
 		})
 		c.setBucketUp(true)
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		c.expect("a", Moment{Time: first.time}, first)
 	})
 }
@@ -111,7 +111,7 @@ func TestTimesOutliveACrashOfAllReplicas(t *testing.T) {
 		c.killAll()
 		c.startAll()
 		c.setBucketUp(true)
-		c.wait(3 * shipEvery)
+		c.wait(3 * shipInterval)
 		c.expect("a", Moment{Time: first.time}, first)
 	})
 }
@@ -128,7 +128,7 @@ func TestOutageIsReportedAndCaughtUp(t *testing.T) {
 			t.Errorf("during the outage: %v, %+v", c.findings(), f)
 		}
 		c.setBucketUp(true)
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		if f := c.nodes[1].figures(g); c.findings() != nil || f.BehindSeconds != 0 || f.Revision != m.revision {
 			t.Errorf("after the outage: %v, %+v", c.findings(), f)
 		}
@@ -166,7 +166,7 @@ func TestRestCostsNoRequest(t *testing.T) {
 		was := stored()
 		c.killAll()
 		c.startAll()
-		if c.wait(3 * shipEvery); !slices.Equal(stored(), was) {
+		if c.wait(3 * shipInterval); !slices.Equal(stored(), was) {
 			t.Errorf("a restart has made %v of %v", stored(), was)
 		}
 	})
@@ -180,7 +180,7 @@ func TestLargeBase(t *testing.T) {
 		based := c.apply(g, put("large", strings.Repeat("x", 2*maxPackedBase), 0))
 		c.configure(catalog.Backup{})
 		later := c.apply(g, put("k", "1", 0))
-		c.wait(shipEvery)
+		c.wait(shipInterval)
 		c.expect("a", Moment{Revision: based.revision}, based)
 		c.expect("a", Moment{}, later)
 		if bases := c.files("keyspaces/a/*/base-*"); len(bases) != 1 {
@@ -245,14 +245,14 @@ func TestPredecessorDoesNotStandInBeforeTheFirstBase(t *testing.T) {
 		g := c.create("a")
 		c.configure(catalog.Backup{})
 		old := c.apply(g, put("k", "old", 0))
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		check(t, c.nodes[1].host.Admin().DeleteKeyspace(t.Context(), "a"))
 		c.wait(time.Millisecond) // the deletion begins a round
 		c.setBucketUp(false)
 		unshipped := c.apply(c.create("a"), put("k", "new", 0))
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		c.setBucketUp(true)
-		c.wait(2 * shipEvery)
+		c.wait(2 * shipInterval)
 		if got, err := c.restored("a", Moment{Time: unshipped.time}); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("revision %d with hash %.4x, %v", got.revision, got.sum, err)
 		}
@@ -268,12 +268,12 @@ func TestCommandsThatWereShippedTwice(t *testing.T) {
 		c.configure(catalog.Backup{})
 		outdated, _, _ := l.position(g)
 		c.apply(g, put("k", "1", 0))
-		c.wait(shipEvery)
+		c.wait(shipInterval)
 		l.mu.Lock()
 		l.positions[g] = outdated
 		l.mu.Unlock()
 		last := c.apply(g, put("k", "2", 0))
-		c.wait(shipEvery)
+		c.wait(shipInterval)
 		c.expect("a", Moment{}, last)
 	})
 }

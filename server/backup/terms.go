@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/catalog"
-	"flotilla/internal/binding"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/raft/wire"
 )
 
@@ -91,7 +91,7 @@ func (r *Reader) lastTerms(ctx context.Context, catalogs []piece, c savedCatalog
 		return Terms{}, fmt.Errorf("%w: no saved catalog has keyspace %s as group %d", ErrNoMoment, name, id)
 	}
 	g, _ := c.FindGroup(holder)
-	return Terms{Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.saved), Shared: binding.Shared(c.View, &g)}, nil
+	return Terms{Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.saved), Shared: certauth.Shared(c.View, &g)}, nil
 }
 
 // narrowed returns the access that lets in only those whom both a and b let in.

@@ -15,19 +15,19 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/diskspace"
-	"flotilla/internal/guard"
-	"flotilla/internal/pause"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/backup/bucket"
 )
 
 const (
-	// sortEvery is how often packs are sorted into folders. A restore reads the index of every pack, and sorting costs a request for
-	// each keyspace that has changed. sweepEvery is how often the retention is applied, which lists the whole bucket. With a short
+	// sortInterval is how often packs are sorted into folders. A restore reads the index of every pack, and sorting costs a request for
+	// each keyspace that has changed. sweepInterval is how often the retention is applied, which lists the whole bucket. With a short
 	// retention both are a quarter of that.
-	sortEvery  = 30 * time.Minute
-	sweepEvery = 6 * time.Hour
+	sortInterval  = 30 * time.Minute
+	sweepInterval = 6 * time.Hour
 	// One batch of packs is held in a temporary file. It has up to maxSpoolBytes, an eighth of the free space, and maxSpoolSections.
 	maxSpoolBytes    = 4 << 30
 	maxSpoolSections = 1 << 19
@@ -37,8 +37,8 @@ const (
 	maxUnread = 8
 	// putsAtOnce bounds the uploads of one batch.
 	putsAtOnce = 4
-	// tidyPatience bounds one batch, and one sweep.
-	tidyPatience = time.Hour
+	// tidyTimeout bounds one batch, and one sweep.
+	tidyTimeout = time.Hour
 )
 
 // chore is work that is repeated at an interval, but only if it has a cause.
@@ -49,8 +49,8 @@ type chore struct {
 	done  bool
 }
 
-func (c *chore) due(every time.Duration, cause uint64) bool {
-	return time.Since(c.last) >= every && (!c.done || cause != c.cause)
+func (c *chore) due(interval time.Duration, cause uint64) bool {
+	return time.Since(c.last) >= interval && (!c.done || cause != c.cause)
 }
 
 // keepTidying sorts packs, applies the retention and audits while this node is the caretaker. A new one does each once, because it does
@@ -61,16 +61,16 @@ func (s *Shipper) keepTidying() {
 	var audits auditing
 	var expiry time.Time
 	var settings catalog.Backup
-	for pause.For(s.life, shipEvery) == nil {
+	for syncutil.Sleep(s.life, shipInterval) == nil {
 		view := s.host.View()
-		if time.Since(looked) >= sortEvery {
+		if time.Since(looked) >= sortInterval {
 			looked = time.Now()
 			s.sortIfNeglected(view.Backup())
 		}
 		if b := view.Backup(); !s.isCaretaker() || b.IsZero() || !b.Equal(settings) {
 			// The first turn comes early, or frequent elections would put it off for ever.
-			early := time.Now().Add(-sortEvery * 5 / 6)
-			sorting, sweeping, settings = chore{last: early}, chore{last: time.Now().Add(sortEvery/6 - sweepEvery)}, b
+			early := time.Now().Add(-sortInterval * 5 / 6)
+			sorting, sweeping, settings = chore{last: early}, chore{last: time.Now().Add(sortInterval/6 - sweepInterval)}, b
 			s.troubles.note(troubleTidying, nil)
 			s.troubles.note(troubleAuditing, nil)
 			s.audits.setLacking(nil)
@@ -85,19 +85,19 @@ func (s *Shipper) keepTidying() {
 			continue
 		}
 		quarter, shipments := time.Duration(settings.KeepSeconds)*time.Second/4, s.shipments.Load()
-		if sorting.due(min(sortEvery, quarter), shipments) {
+		if sorting.due(min(sortInterval, quarter), shipments) {
 			sorting = chore{time.Now(), shipments, s.tidy(settings, s.sortOrMakeRoom)}
 		}
 		if !expiry.IsZero() && time.Now().After(expiry) {
 			sweeping.done = false
 		}
-		if sorting.done && s.maySweep() && sweeping.due(min(sweepEvery, quarter), shipments) { // a deletion counts as a shipment, of the catalog
+		if sorting.done && s.maySweep() && sweeping.due(min(sweepInterval, quarter), shipments) { // a deletion counts as a shipment, of the catalog
 			sweeping = chore{time.Now(), shipments, s.tidy(settings, func(ctx context.Context, t *target) (err error) {
 				expiry, err = sweep(ctx, t, s.host.View, time.Now())
 				return err
 			})}
 		}
-		s.auditIfDue(&audits, settings, min(sweepEvery, quarter))
+		s.auditIfDue(&audits, settings, min(sweepInterval, quarter))
 	}
 }
 
@@ -145,7 +145,7 @@ func (s *Shipper) sortOrMakeRoom(ctx context.Context, t *target) error {
 func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
 	packs, err := listPacks(ctx, patient{t.bucket}, t.cluster)
 	for len(packs) > 0 && err == nil {
-		free, _ := diskspace.Free(s.dir)
+		free, _ := fileutil.FreeSpace(s.dir)
 		b := &batch{limit: min(maxSpoolBytes, free/8), log: s.log.Warn}
 		packs, err = b.sort(ctx, t, s.dir, packs)
 	}

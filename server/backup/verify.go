@@ -11,12 +11,12 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
-// firstSavePatience is how long after the catalog a group that is no keyspace may get its first snapshot. A node saves few at a time.
-const firstSavePatience = 10 * time.Minute
+// firstSaveTimeout is how long after the catalog a group that is no keyspace may get its first snapshot. A node saves few at a time.
+const firstSaveTimeout = 10 * time.Minute
 
 // ErrDiffers says that the commands in a backup do not lead to the state that the keyspace had.
 var ErrDiffers = errors.New("the hashes differ")
@@ -119,7 +119,7 @@ func (x *verification) verifyGroups(ctx context.Context) (verdicts []Verdict, _ 
 	if x.name != "" {
 		return nil, nil
 	}
-	if x.catalog.View != nil && time.Since(timeAt(x.catalog.saved)) > firstSavePatience {
+	if x.catalog.View != nil && time.Since(timeAt(x.catalog.saved)) > firstSaveTimeout {
 		for g := range x.catalog.Live() {
 			if _, saved := snapshots[g.ID]; !saved && g.Name == "" {
 				verdicts = append(verdicts, Verdict{Span: Span{Group: g.ID}, Err: fmt.Errorf("%w: group %d has no snapshot", ErrNoMoment, g.ID)})
@@ -133,10 +133,10 @@ func (x *verification) verifyGroups(ctx context.Context) (verdicts []Verdict, _ 
 func (x *verification) awaitCatalog(ctx context.Context) (map[wire.GroupID]piece, error) {
 	for began := time.Now(); ; {
 		snapshots, err := x.newestSnapshots(ctx)
-		if _, found := snapshots[wire.MetadataGroup]; found || err != nil || len(x.live) == 0 || time.Since(began) > 2*shipEvery {
+		if _, found := snapshots[wire.MetadataGroup]; found || err != nil || len(x.live) == 0 || time.Since(began) > 2*shipInterval {
 			return snapshots, err
 		}
-		if err := pause.For(ctx, shipEvery/5); err != nil {
+		if err := syncutil.Sleep(ctx, shipInterval/5); err != nil {
 			return nil, err
 		}
 	}
@@ -146,10 +146,10 @@ func (x *verification) awaitCatalog(ctx context.Context) (map[wire.GroupID]piece
 func (x *verification) awaitLives(ctx context.Context) ([]*life, error) {
 	for {
 		lives, err := x.lives(ctx, x.name)
-		if err != nil || len(x.missing(lives)) == 0 || time.Since(timeAt(x.catalog.saved)).Abs() > 3*shipEvery {
+		if err != nil || len(x.missing(lives)) == 0 || time.Since(timeAt(x.catalog.saved)).Abs() > 3*shipInterval {
 			return lives, err
 		}
-		if err := pause.For(ctx, shipEvery/2); err != nil {
+		if err := syncutil.Sleep(ctx, shipInterval/2); err != nil {
 			return nil, err
 		}
 	}

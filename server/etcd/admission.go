@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/activity"
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 	"flotilla/raft/wire"
+	"flotilla/server/internal/activity"
 )
 
 // Every connection has a place. One that belongs to a role or a keyspace counts in the limits on connections, and keeps its place.
@@ -34,7 +34,7 @@ type place struct {
 	// shares says that it counts in Limits.KeyspaceConnections, with all others of the same keyspace.
 	shares   bool
 	keyspace string
-	memory   *budget.Hold
+	memory   *budget.Reservation
 }
 
 // admit gives c a place, if the limits leave room. l.mu is held.
@@ -119,7 +119,7 @@ func (l *listener) countSeat(c *conn, keyspace string, refusal error) {
 }
 
 // holdMemory counts a connection in the account of a group, which becomes that of the connection.
-func (l *listener) holdMemory(c *conn, id flotilla.GroupID) (*budget.Hold, error) {
+func (l *listener) holdMemory(c *conn, id flotilla.GroupID) (*budget.Reservation, error) {
 	if l.memory == nil {
 		return nil, nil
 	}
@@ -127,7 +127,7 @@ func (l *listener) holdMemory(c *conn, id flotilla.GroupID) (*budget.Hold, error
 	if id == 0 && c.rights.All() {
 		purpose = budget.Operator
 	}
-	hold := l.memory(id).HoldFor(purpose)
+	hold := l.memory(id).ReservationFor(purpose)
 	if err := hold.TryTake(connMemory); err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func (l *listener) unseat(c *conn) {
 type stranger struct {
 	conn   *conn
 	from   netip.Prefix
-	memory *budget.Hold
+	memory *budget.Reservation
 }
 
 // strangerDelay returns how long a new connection of gRPC waits before it pushes another out. A client of gRPC connects to every node,

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/budget"
-	"flotilla/internal/testenv"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/testutil/testenv"
 )
 
 // fromMachine is a connection from 10.0.0.last.

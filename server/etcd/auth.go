@@ -12,7 +12,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )

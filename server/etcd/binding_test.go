@@ -13,8 +13,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/binding"
-	"flotilla/internal/testenv"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -22,7 +22,7 @@ import (
 // dropBinding leaves the trust in ca as version 0.3 has stored it.
 func dropBinding(t *testing.T, c *etcdtest.Cluster, ca *etcdtest.Authority) {
 	for _, r := range c.Node(1).Host.View().Revocations() {
-		if strings.Contains(r.Name, string(binding.IDOf(ca.Certificate))) {
+		if strings.Contains(r.Name, string(certauth.IDOf(ca.Certificate))) {
 			wantError(t, c.Node(1).Host.Admin().Unrevoke(t.Context(), r), nil)
 		}
 	}

@@ -19,10 +19,10 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/binding"
-	"flotilla/internal/level"
-	"flotilla/internal/probe"
-	"flotilla/internal/testenv"
+	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/testutil/probe"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -341,7 +341,7 @@ func (w *tenancy) do(step, name string) {
 func (w *tenancy) trust(name string, ca int, move bool) {
 	w.settle()
 	host, cert := w.anyNode().Host, w.cas[ca].Certificate
-	said := strings.Join(binding.Warnings(host.View(), name, cert, move), "\n")
+	said := strings.Join(certauth.Warnings(host.View(), name, cert, move), "\n")
 	moves := w.homes[ca] != name && (move || w.homes[ca] == "")
 	if warned := strings.Contains(said, "were bound to "+w.homes[ca]+", and then read and write "+name); warned != (moves && w.homes[ca] != "") {
 		w.must(fmt.Errorf("the clients of %q move: %t, but trust says %q", w.homes[ca], moves, said))

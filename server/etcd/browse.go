@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/callers"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -149,7 +149,7 @@ func (v *visitor) diagnosis() (_ any, err error) {
 		c.auditRefusal("Diagnosis", statusOf(err))
 		return nil, err
 	}
-	return v.server.node.Diagnose(v.ctx, callers.Question{Group: c.keyspace.id, Keys: true}), nil
+	return v.server.node.Diagnose(v.ctx, diagnose.Question{Group: c.keyspace.id, Keys: true}), nil
 }
 
 // keys returns a page of the keys with a prefix, without their values.

@@ -17,8 +17,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/ops"
-	"flotilla/internal/testenv"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
 	"flotilla/server/etcd"

@@ -9,13 +9,13 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"flotilla/internal/activity"
-	"flotilla/internal/budget"
-	"flotilla/internal/callers"
-	"flotilla/internal/guard"
-	"flotilla/internal/pause"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
+	"flotilla/server/internal/activity"
 )
 
 // Anybody who can connect can make calls that count for no keyspace, such as logins. These bound how many a connection without
@@ -23,7 +23,7 @@ import (
 const (
 	maxUnassignedCalls = 64
 	maxUnassignedBytes = 64 << 10
-	unassignedPatience = 10 * time.Second
+	unassignedTimeout  = 10 * time.Second
 )
 
 // aRequest names the work for a call in the report of a panic.
@@ -83,15 +83,15 @@ type call struct {
 	// answeredBySource says that the source which the keyspace follows has answered a query about leases.
 	answeredBySource bool
 	// stopwatch says where the call's time goes, and keysRead how many keys it has read.
-	stopwatch callers.Stopwatch
+	stopwatch diagnose.Stopwatch
 	keysRead  atomic.Int64
 
 	// What the call counts in the budget and the limits. When the handler returns, run gives back all that was not passed on
 	// with an answer.
 
 	// memory has the client's current message. answer has what the latest read or write has returned.
-	memory *budget.Hold
-	answer atomic.Pointer[budget.Hold]
+	memory *budget.Reservation
+	answer atomic.Pointer[budget.Reservation]
 	// received is the size of the request that recvRequest has counted.
 	received int
 	// unmarked is the memory of the messages that send has not counted yet.
@@ -129,7 +129,7 @@ func (c *call) recvRequest() ([]byte, error) {
 	admit := c.admitRequest
 	if c.keyspace.group == nil { // the call shares its limits with those of other tenants
 		admit = c.admitUnassigned
-		defer time.AfterFunc(unassignedPatience, c.conn.cut).Stop()
+		defer time.AfterFunc(unassignedTimeout, c.conn.cut).Stop()
 	}
 	request, err := c.transport.recv(admit)
 	if errors.Is(err, io.EOF) {
@@ -188,7 +188,7 @@ func (c *call) serve(m *method) (err error) {
 	c.needsSlot = m.needsSlot
 	if m.lasts() {
 		if err = c.serveLasting(m); guard.Aborted(err) { // clients open their streams again at once, and may meet the same bug
-			_ = pause.For(c.conn.life, c.server.cfg.ElectionTimeout/2)
+			_ = syncutil.Sleep(c.conn.life, c.server.cfg.ElectionTimeout/2)
 		}
 		return statusOf(err)
 	}
@@ -201,14 +201,14 @@ func (c *call) serve(m *method) (err error) {
 
 // run calls the handler of m.
 func (c *call) run(m *method) error {
-	c.memory = c.keyspace.tenant.Memory.Hold()
+	c.memory = c.keyspace.tenant.Memory.Reservation()
 	defer func() {
 		c.requestBytes().add(-c.received)
 		c.memory.Close()
 		c.dropAnswer()
 	}()
 	purpose, memory := m.fixedCost()
-	fixed := c.keyspace.tenant.Memory.HoldFor(purpose)
+	fixed := c.keyspace.tenant.Memory.ReservationFor(purpose)
 	defer fixed.Close()
 	if err := fixed.TryTake(memory); err != nil { // a call that waited would use this memory meanwhile
 		return err

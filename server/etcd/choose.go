@@ -13,8 +13,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/binding"
-	"flotilla/internal/relay"
+	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 )
@@ -111,7 +111,7 @@ func (c *call) chooseForLogin(name string) (to loginTarget, err error) {
 	to.keyspace, err = c.keyspaceFor(named)
 	if named != "" && (errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted)) {
 		to.keyspace, err = c.keyspaceFor("")
-		to.short, to.contradicts = "", c.hostKeyspace == "" || binding.IsKeyspaceName(c.server.host.View(), named)
+		to.short, to.contradicts = "", c.hostKeyspace == "" || certauth.IsKeyspaceName(c.server.host.View(), named)
 	}
 	if c.conn.isStranger() && isMismatch(err) {
 		to.keyspace, err = c.keyspace, nil
@@ -146,7 +146,7 @@ func (c *call) keyspaceFor(named string) (*keyspace, error) {
 		}
 		// A name that was never a keyspace's is just the server's if something else chooses. Otherwise it may be mistyped.
 		view := c.server.host.View()
-		if name != "" && c.conn.certifiedFor == "" && (named != "" || len(c.conn.trustedBy(view)) == 1) && !binding.IsKeyspaceName(view, name) {
+		if name != "" && c.conn.certifiedFor == "" && (named != "" || len(c.conn.trustedBy(view)) == 1) && !certauth.IsKeyspaceName(view, name) {
 			name = ""
 		}
 		c.hostKeyspace = name
@@ -220,7 +220,7 @@ func (c *call) lookUp(name string, bestEffort bool) (*keyspace, error) {
 	}
 	g, err := retry(c, s.cfg.requestTimeout(), func(ctx context.Context) (*flotilla.Group, error) {
 		if bestEffort {
-			ctx = relay.BestEffort(ctx)
+			ctx = catalogsync.BestEffort(ctx)
 		}
 		return s.host.Keyspace(ctx, name)
 	})

@@ -9,9 +9,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/callers"
-	"flotilla/internal/guard"
-	"flotilla/internal/revocation"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/server/survey"
 )
 
@@ -33,7 +33,7 @@ func (l *listener) noteCertificate(c *conn) {
 		l.certificates.Refused(serial, host)
 		return
 	}
-	use := &callers.Use{Name: c.leaf.Subject.CommonName, Serial: serial, Host: host, Issued: c.leaf.NotBefore, Ends: c.expires, Connected: time.Now()}
+	use := &diagnose.Use{Name: c.leaf.Subject.CommonName, Serial: serial, Host: host, Issued: c.leaf.NotBefore, Ends: c.expires, Connected: time.Now()}
 	if use.Name == "" {
 		use.Name = c.leaf.Subject.String()
 	}
@@ -44,7 +44,7 @@ func (l *listener) noteCertificate(c *conn) {
 }
 
 // certificateUse returns c.certificate with the keyspace that c has used last, or else with that of its place.
-func (c *conn) certificateUse(p place) callers.Use {
+func (c *conn) certificateUse(p place) diagnose.Use {
 	use := *c.certificate
 	use.Keyspace = p.keyspace
 	if k := c.chosen.Load(); k != nil {
@@ -55,16 +55,16 @@ func (c *conn) certificateUse(p place) callers.Use {
 
 // noteClosed remembers the certificate of a connection that has left its place. Nobody needs to renew one that was revoked.
 func (l *listener) noteClosed(c *conn, p place) {
-	if c.certificate != nil && revocation.Check(l.view(), c.leaf) == nil {
+	if c.certificate != nil && certauth.CheckRevoked(l.view(), c.leaf) == nil {
 		l.certificates.Closed(c.certificateUse(p))
 	}
 }
 
 // expiringCertificates returns the client certificates in use that expire soon, the earliest first. It looks at connections and not
 // at requests, so it also finds a client that has been idle for weeks.
-func (l *listener) expiringCertificates() []callers.Certificate {
+func (l *listener) expiringCertificates() []diagnose.Certificate {
 	l.mu.Lock()
-	open := make([]callers.Use, 0, len(l.admitted))
+	open := make([]diagnose.Use, 0, len(l.admitted))
 	for c, p := range l.admitted {
 		if c.certificate != nil {
 			open = append(open, c.certificateUse(p))
@@ -72,14 +72,14 @@ func (l *listener) expiringCertificates() []callers.Certificate {
 	}
 	l.mu.Unlock()
 	view := l.view()
-	return slices.DeleteFunc(l.certificates.Expiring(open), func(c callers.Certificate) bool {
+	return slices.DeleteFunc(l.certificates.Expiring(open), func(c diagnose.Certificate) bool {
 		_, exists := view.Keyspace(c.Keyspace)
 		return !exists && c.Keyspace != ""
 	})
 }
 
 // overdueCertificates returns the earliest overdue certificate of each keyspace, the earliest first, and the number of all.
-func (l *listener) overdueCertificates() (earliest []callers.Certificate, count int) {
+func (l *listener) overdueCertificates() (earliest []diagnose.Certificate, count int) {
 	listed := map[string]bool{}
 	for _, c := range l.expiringCertificates() {
 		if !c.Overdue {

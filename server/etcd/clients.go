@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/callers"
+	"flotilla/internal/tenant/diagnose"
 )
 
 // This file feeds package callers, which keeps the busiest clients and the slow requests of each keyspace.
@@ -35,17 +35,17 @@ const (
 // recordClients begins to record clients, and to answer other nodes' questions about them.
 func (s *Server) recordClients() {
 	account := s.node.Tenant(recordsGroup).Memory
-	memory := account.Hold()
+	memory := account.Reservation()
 	context.AfterFunc(s.life, memory.Close)
-	s.recorder = callers.NewRecorder(callers.Config{
-		Memory: memory, MaxBytes: account.Most() / recordsPart, Log: s.cfg.Logger, LogNoKeys: s.cfg.LogNoKeys,
+	s.recorder = diagnose.NewRecorder(diagnose.Config{
+		Memory: memory, MaxBytes: account.MaxReservation() / recordsPart, Log: s.cfg.Logger, LogNoKeys: s.cfg.LogNoKeys,
 	})
-	callers.Serve(s.host, s.reportClients)
+	diagnose.Serve(s.host, s.reportClients)
 	s.running.Go(func() { s.guard.Keep(s.life, "expiring the records of clients", func() { s.recorder.Run(s.life) }) })
 }
 
 // reportClients returns this node's part of the report on a keyspace.
-func (s *Server) reportClients(id flotilla.GroupID) (r callers.Report) {
+func (s *Server) reportClients(id flotilla.GroupID) (r diagnose.Report) {
 	s.mu.RLock()
 	k := s.keyspaces[id]
 	s.mu.RUnlock()
@@ -74,10 +74,10 @@ func (c *conn) remote() (host string, port uint16) {
 }
 
 // peerOf describes the client of a connection. The User-Agent of its first request stands for all.
-func (s *Server) peerOf(c *conn, agent string) *callers.Peer {
+func (s *Server) peerOf(c *conn, agent string) *diagnose.Peer {
 	if c.peer.Load() == nil {
 		host, port := c.remote()
-		id := callers.Identity{Host: host, Agent: agent}
+		id := diagnose.Identity{Host: host, Agent: agent}
 		if use := c.certificate; use != nil {
 			id.User, id.Serial = use.Name, use.Serial
 		}
@@ -87,7 +87,7 @@ func (s *Server) peerOf(c *conn, agent string) *callers.Peer {
 }
 
 // describe fills in who has made the call.
-func (t *tally) describe(r *callers.Request) {
+func (t *tally) describe(r *diagnose.Request) {
 	c := t.call
 	r.Peer = c.server.peerOf(c.conn, "flotilla status page") // the other transports have named their agent already
 	r.Login = t.login
@@ -96,7 +96,7 @@ func (t *tally) describe(r *callers.Request) {
 // recordMessage counts a message that has arrived on a call that blocks by design. Such a call may last for days, so its client
 // cannot wait for the end to be counted.
 func (t *tally) recordMessage(size int) {
-	counts := callers.Counts{Other: 1, ReceivedBytes: int64(size)}
+	counts := diagnose.Counts{Other: 1, ReceivedBytes: int64(size)}
 	if t.method.kind == watchKind {
 		counts.Other, counts.Watches = 0, 1
 	}
@@ -104,18 +104,18 @@ func (t *tally) recordMessage(size int) {
 }
 
 // recordProgress counts a part of such a call, with the bytes that it has sent since the last part.
-func (t *tally) recordProgress(counts callers.Counts) {
-	if counts.SentBytes = t.sent.Swap(0); counts != (callers.Counts{}) {
-		r := callers.Request{Counts: counts, Ended: time.Now()}
+func (t *tally) recordProgress(counts diagnose.Counts) {
+	if counts.SentBytes = t.sent.Swap(0); counts != (diagnose.Counts{}) {
+		r := diagnose.Request{Counts: counts, Ended: time.Now()}
 		t.describe(&r)
 		t.call.keyspace.clients.Count(&r)
 	}
 }
 
 // recordEnd counts a call that has ended with the gRPC status err, and records it if it was slow.
-func (t *tally) recordEnd(timing *callers.Timing, err error) {
+func (t *tally) recordEnd(timing *diagnose.Timing, err error) {
 	c, took := t.call, timing.Total()
-	r := callers.Request{Ended: c.stopwatch.Began().Add(took)}
+	r := diagnose.Request{Ended: c.stopwatch.Began().Add(took)}
 	t.describe(&r)
 	var message []byte
 	if t.hasRequest.Load() {
@@ -123,7 +123,7 @@ func (t *tally) recordEnd(timing *callers.Timing, err error) {
 	}
 	t.method.kind.classify(message, &r)
 	r.Keys, r.SentBytes, r.ReceivedBytes = c.keysRead.Load(), t.sent.Load(), int64(len(message))
-	r.TimeUS, r.ExecutionUS = took.Microseconds(), timing[callers.Execution].Microseconds()
+	r.TimeUS, r.ExecutionUS = took.Microseconds(), timing[diagnose.Execution].Microseconds()
 	if err != nil {
 		r.Failed = 1
 	}
@@ -145,21 +145,21 @@ func (t *tally) threshold() time.Duration {
 }
 
 // recordAfter decides whether a request was slow once its client has taken the answer.
-func (s *Server) recordAfter(d *download, k *keyspace, r callers.Request, timing callers.Timing) {
+func (s *Server) recordAfter(d *download, k *keyspace, r diagnose.Request, timing diagnose.Timing) {
 	r.Detach()
 	d.then(func() {
 		defer s.guard.Recover(k.id, aRequest, nil)
 		now := time.Now()
-		timing[callers.Sending] += now.Sub(r.Ended)
+		timing[diagnose.Sending] += now.Sub(r.Ended)
 		if r.Ended = now; timing.Total() >= s.cfg.SlowRequest {
 			s.recordSlow(k, &r, &timing, "")
 		}
 	})
 }
 
-func (s *Server) recordSlow(k *keyspace, r *callers.Request, timing *callers.Timing, failure string) {
+func (s *Server) recordSlow(k *keyspace, r *diagnose.Request, timing *diagnose.Timing, failure string) {
 	if replica, _ := s.host.Replica(k.id); !replica.Condition.HasState() {
-		timing[callers.Quorum], timing[callers.Forwarded] = 0, timing[callers.Quorum]
+		timing[diagnose.Quorum], timing[diagnose.Forwarded] = 0, timing[diagnose.Quorum]
 	}
 	k.clients.Slow(r, timing, failure)
 }

@@ -15,18 +15,18 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla"
-	"flotilla/internal/callers"
-	"flotilla/internal/testenv"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
 
 // reportOn returns what node 1 gathers on the keyspace "default", with keys.
-func reportOn(t *testing.T, c *etcdtest.Cluster, nodes ...flotilla.NodeID) callers.Report {
+func reportOn(t *testing.T, c *etcdtest.Cluster, nodes ...flotilla.NodeID) diagnose.Report {
 	synctest.Wait()
 	host := c.Node(1).Host
 	id, _ := host.View().Keyspace("default")
-	return callers.Gather(t.Context(), host, nodes, callers.Question{Group: id, Keys: true})
+	return diagnose.Gather(t.Context(), host, nodes, diagnose.Question{Group: id, Keys: true})
 }
 
 func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
@@ -61,7 +61,7 @@ func TestClientsAreGatheredFromAllNodesAndProtocols(t *testing.T) {
 		if slow := reportOn(t, c, bare).Slow; !strings.Contains(fmt.Sprint(slow), "forwarded") || strings.Contains(fmt.Sprint(slow), "quorum") {
 			t.Errorf("the node without a replica reports %+v", slow)
 		}
-		hidden := callers.Gather(t.Context(), c.Node(1).Host, both, callers.Question{Group: c.Create("default")})
+		hidden := diagnose.Gather(t.Context(), c.Node(1).Host, both, diagnose.Question{Group: c.Create("default")})
 		if len(hidden.Slow) == 0 || strings.Contains(fmt.Sprint(hidden), "app/") {
 			t.Errorf("without keys: %+v", hidden)
 		}
@@ -107,7 +107,7 @@ func TestSlowRequestsSayWhereTheTimeWent(t *testing.T) {
 		if want := `reader Range all keys sending ; first Put "a" apply ; hasty Put "b" admission context deadline exceeded; `; got != want {
 			t.Errorf("got  %s\nwant %s", got, want)
 		}
-		if !slices.ContainsFunc(r.Clients, func(c callers.Client) bool { return c.Watches == 1 && c.SentBytes > 0 && c.TimeUS == 0 }) {
+		if !slices.ContainsFunc(r.Clients, func(c diagnose.Client) bool { return c.Watches == 1 && c.SentBytes > 0 && c.TimeUS == 0 }) {
 			t.Errorf("the watcher is missing: %+v", r.Clients)
 		}
 	})

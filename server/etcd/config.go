@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla/internal/link"
-	"flotilla/internal/resources"
+	"flotilla/internal/sys/runtimeutil"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
 	"flotilla/server/keyspaces"
@@ -126,7 +126,7 @@ func (c *Config) complete() error {
 	if c.Plain = c.Plain || c.UnsafePlain; c.Plain && (c.Certificate != nil || c.CertificateDir != "") {
 		return errors.New("etcd: a Certificate needs TLS")
 	}
-	l.fitFiles(resources.OpenFiles())
+	l.fitFiles(runtimeutil.OpenFiles())
 	if c.ElectionTimeout <= 0 {
 		c.ElectionTimeout = time.Second
 	}

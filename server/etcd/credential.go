@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/revocation"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/quictransport/pki"
 )
 
@@ -78,10 +78,10 @@ func (l *listener) judge(ctx context.Context, c *conn, chain []*x509.Certificate
 	case c.credential.kind == foreignCertificate:
 		c.expires, c.refusal = l.awaitTrust(ctx, c)
 	case c.credential.kind == ownCertificate:
-		c.expires = revocation.End(chain)
+		c.expires = certauth.Expiry(chain)
 	}
 	if c.refusal == nil {
-		c.refusal = revocation.Check(l.view(), c.leaf)
+		c.refusal = certauth.CheckRevoked(l.view(), c.leaf)
 	}
 	l.noteCertificate(c)
 }

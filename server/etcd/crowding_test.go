@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/budget"
-	"flotilla/internal/testenv"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/keyspaces"
 )
 
@@ -38,8 +38,8 @@ func TestClientThatDoesNotReadIsCutOnlyIfItCrowdsOthers(t *testing.T) {
 			life, cut := context.WithTimeout(t.Context(), time.Hour)
 			defer cut()
 			call := &call{conn: &conn{life: life, cut: cut}, transport: client, keyspace: &keyspace{tenant: &keyspaces.Tenant{Memory: all.Account()}}}
-			call.keyspace.tenant.Memory.Hold().Count(size) // so that it holds more than the other in any case
-			answer := call.keyspace.tenant.Memory.Hold()
+			call.keyspace.tenant.Memory.Reservation().Count(size) // so that it holds more than the other in any case
+			answer := call.keyspace.tenant.Memory.Reservation()
 			answer.Count(size)
 			if err := call.sendHeld(encoded{make([]byte, size)}, answer, func() {}); err != nil {
 				t.Fatal(err)
@@ -49,7 +49,7 @@ func TestClientThatDoesNotReadIsCutOnlyIfItCrowdsOthers(t *testing.T) {
 			}
 			time.Sleep(c.otherWaits)
 			other := all.Account()
-			if other.Hold().Take(life, other.Most()) == nil || time.Since(began) != c.cutAt {
+			if other.Reservation().Take(life, other.MaxReservation()) == nil || time.Since(began) != c.cutAt {
 				t.Errorf("%s: the connection ended after %v, want %v", c.name, time.Since(began), c.cutAt)
 			}
 		})

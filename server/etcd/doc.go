@@ -47,16 +47,16 @@
 //
 // # Who decides that a request waits for memory
 //
-// Each keyspace has an account in the node's memory budget. Hold.fits (internal/budget/budget.go) decides whether it gets more
+// Each keyspace has an account in the node's memory budget. Hold.fits (internal/tenant/budget/budget.go) decides whether it gets more
 // memory now, and Hold.Take (hold.go) is where a request waits if not; a large one also waits behind earlier ones of its
 // keyspace. Whether it waits at all depends on what the memory is for:
 //
 //   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory for the call itself.
-//     Calls have a reserve, which connections, streams and watches cannot use up (internal/budget/purpose.go).
+//     Calls have a reserve, which connections, streams and watches cannot use up (internal/tenant/budget/purpose.go).
 //   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a request's timeout.
 //   - A query waits for the memory of its answer at the replica that builds it, in allowance.await (server/keyspaces/allowance.go),
 //     for five seconds at a time. If that replica is at another node, a large answer waits again at the client's node before it is
-//     fetched, in Exchange.Fetch (internal/calls/pieces.go).
+//     fetched, in Exchange.Fetch (internal/cluster/peerrpc/pieces.go).
 //   - A stream that is already admitted waits for its next message (window.go) and its next events (server/keyspaces/feed.go), and
 //     may go a little beyond its keyspace's share.
 //   - A committed command never waits for the budget. If its answer finds no memory, it takes effect and the answer is dropped.

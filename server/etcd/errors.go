@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 	"flotilla/mvcc/mvccwire"
 )
 

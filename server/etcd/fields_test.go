@@ -44,7 +44,7 @@ func etcdMessages(t *testing.T) (messages []*descriptorpb.DescriptorProto) {
 // namedFields returns all that package etcdfield declares. It reads the source, so that no new name can escape the test.
 func namedFields(t *testing.T) *types.Scope {
 	t.Helper()
-	paths, _ := filepath.Glob("../../internal/etcdfield/*.go")
+	paths, _ := filepath.Glob("../../internal/format/etcdfield/*.go")
 	positions := gotoken.NewFileSet()
 	var files []*ast.File
 	for _, path := range paths {

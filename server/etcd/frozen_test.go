@@ -13,8 +13,8 @@ import (
 
 	"flotilla"
 	"flotilla/epoch"
-	"flotilla/internal/revocation"
-	"flotilla/internal/testenv"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -69,7 +69,7 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 
 		// The last leader may have announced an epoch that nobody has applied.
 		c.Node(forwarder).Server.AskForEpoch(func() error { return &epoch.BehindError{Applied: host.Epoch(), Observed: host.Epoch() + 1} })
-		time.Sleep(revocation.DefaultLimit + time.Second)
+		time.Sleep(certauth.DefaultLimit + time.Second)
 		wantError(t, renews(renewals), nil)
 		for _, id := range survivors {
 			wantError(t, tryPut(ctx, c.Dial(id, "a"), "k", "v"), nil)
@@ -86,7 +86,7 @@ func TestKeyspacesAreServedWithoutGroup0(t *testing.T) {
 		c.Node(forwarder).Server.AskForEpoch(func() error { return nil })
 		c.Kill(informed)
 		c.Kill(late)
-		time.Sleep(revocation.DefaultLimit + time.Minute/2)
+		time.Sleep(certauth.DefaultLimit + time.Minute/2)
 		wantCode(t, tryPut(ctx, conn, "k", "v"), codes.Unavailable, "no news of the cluster")
 		for _, id := range placed.Voters {
 			c.Restart(id)

@@ -21,7 +21,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 )
 
 const (
@@ -197,7 +197,7 @@ func (t *jsonTransport) send(message encoded, gone func()) error {
 type jsonOutput struct {
 	t    *jsonTransport
 	text []byte
-	hold *budget.Hold
+	hold *budget.Reservation
 }
 
 func (o *jsonOutput) Write(p []byte) (n int, err error) {
@@ -213,7 +213,7 @@ func (o *jsonOutput) grow(size int) bool {
 		return false
 	}
 	if o.hold == nil {
-		o.hold = o.t.call.keyspace.tenant.Memory.Hold()
+		o.hold = o.t.call.keyspace.tenant.Memory.Reservation()
 	}
 	if o.hold.TryTake(int64(size)) != nil {
 		return false

@@ -19,8 +19,8 @@ import (
 	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/guard"
-	"flotilla/internal/stack"
+	"flotilla/internal/replica/guard"
+	"flotilla/server/internal/stack"
 )
 
 const (
@@ -153,7 +153,7 @@ func (t *grpcReceiver) recvFrom(r messageReader, admit admitFunc) ([]byte, error
 		err = t.awaitEnd(r)
 	// etcd answers a unary call without waiting for the end, so the window stays paid for. To learn of the end takes a goroutine,
 	// which is worth its time only when memory is in demand, or the call may wait for long.
-	case t.method.waits || !t.window.hold.Account().Ample():
+	case t.method.waits || !t.window.hold.Account().Uncontended():
 		go func() { _ = t.awaitEnd(r) }() // returns with the call at the latest
 	}
 	if err == nil && compressed {

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -37,7 +37,7 @@ func TestCompressedRequestsCountByTheirWholeSize(t *testing.T) {
 		wantCode(t, tryPut(ctx, conn, "k", strings.Repeat(value, 3)), codes.ResourceExhausted, "after decompression")
 
 		memory := c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
-		for memory.Hold().TryTake(1<<20) == nil {
+		for memory.Reservation().TryTake(1<<20) == nil {
 		}
 		short, cancel := context.WithTimeout(ctx, 200*time.Millisecond)
 		defer cancel()

@@ -8,7 +8,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"flotilla"
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 )
 
 // Clients such as Patroni leave a member whose raft_term is below one that they have seen, so a header must name the real term:

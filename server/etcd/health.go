@@ -13,7 +13,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/beat"
+	"flotilla/internal/util/ticks"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"
@@ -52,7 +52,7 @@ func (c *call) watchHealth() error {
 	if err == nil {
 		err = decode(message, &request)
 	}
-	for told := healthpb.HealthCheckResponse_UNKNOWN; err == nil; err = beat.Pause(c.ctx, c.server.cfg.ElectionTimeout) {
+	for told := healthpb.HealthCheckResponse_UNKNOWN; err == nil; err = ticks.Sleep(c.ctx, c.server.cfg.ElectionTimeout) {
 		if now := c.server.healthOf(request.Service).Status; now != told {
 			told = now
 			response, err := encode(&healthpb.HealthCheckResponse{Status: now})

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"testing"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )

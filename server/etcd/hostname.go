@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/catalog"
-	"flotilla/internal/binding"
+	"flotilla/internal/tenant/certauth"
 )
 
 // hostChoice is the keyspace that an authority has named on one connection, or "" if it names none.
@@ -30,7 +30,7 @@ func (c *call) namedByHost() (string, error) {
 		if err := c.catchUpOnHost(name); err != nil {
 			return "", err
 		}
-		if !binding.IsKeyspaceName(c.server.host.View(), name) {
+		if !certauth.IsKeyspaceName(c.server.host.View(), name) {
 			name = ""
 		}
 	}

@@ -48,7 +48,7 @@ func (s *Server) limitUnread(next http.HandlerFunc) http.HandlerFunc {
 				panic(http.ErrAbortHandler)
 			}
 			defer s.unassigned.releaseFor(c)
-			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(unassignedPatience))
+			_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(unassignedTimeout))
 		}
 		_ = reply.FlushError() // there is nobody to tell of a failure
 	}

@@ -6,9 +6,9 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/callers"
-	"flotilla/internal/fair"
 	"flotilla/internal/link"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/tenant/fair"
 	"flotilla/quictransport/pki"
 	"flotilla/server/keyspaces"
 )
@@ -30,7 +30,7 @@ type keyspace struct {
 	usage
 	tenant  *keyspaces.Tenant
 	traffic traffic
-	clients *callers.Table
+	clients *diagnose.Table
 	tokens  tokensInUse
 	issued  issuedTokens
 	inquiry tokenInquiry

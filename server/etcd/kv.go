@@ -3,7 +3,7 @@ package etcd
 import (
 	"time"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )

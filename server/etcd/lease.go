@@ -14,10 +14,10 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/budget"
-	"flotilla/internal/callers"
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/pause"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -69,7 +69,7 @@ func (c *call) leaseTimeToLive(request []byte) (encoded, error) {
 		return nil, err
 	}
 	if r.TTL > 0 && !c.answeredBySource {
-		c.stopwatch.Enter(callers.Quorum)
+		c.stopwatch.Enter(diagnose.Quorum)
 		left, err := retry(c, c.server.cfg.requestTimeout(), func(ctx context.Context) (time.Duration, error) {
 			return c.server.node.TimeToLive(ctx, c.keyspace.id, r.ID, time.Duration(r.GrantedTTL)*time.Second)
 		})
@@ -88,7 +88,7 @@ type renewal struct {
 	response encoded
 	err      error
 	// room is set while the renewal counts as a request of the keyspace; see roomToRenew.
-	room *budget.Hold
+	room *budget.Reservation
 	// done is closed when the outcome is there. It is nil if the renewal is left to the goroutine that answers it.
 	done chan struct{}
 	// answered is nil if the renewal's memory is paid for. Otherwise it is closed once the response is sent.
@@ -102,12 +102,12 @@ type keepAlives struct {
 	// unanswered counts those in renewals, and the one that is being answered.
 	unanswered atomic.Int32
 	// queued has the memory of those that are paid for.
-	queued *budget.Hold
+	queued *budget.Reservation
 }
 
 // leaseKeepAlive answers in the order of the requests, but renews many leases at once, so that they share the way to the leader.
 func (c *call) leaseKeepAlive() error {
-	k := &keepAlives{call: c, renewals: make(chan *renewal, keepAliveWindow), queued: c.keyspace.tenant.Memory.Hold()}
+	k := &keepAlives{call: c, renewals: make(chan *renewal, keepAliveWindow), queued: c.keyspace.tenant.Memory.Reservation()}
 	defer k.queued.Close()
 	var ended error
 	c.server.running.Go(func() {
@@ -183,7 +183,7 @@ func (k *keepAlives) beginNext() error {
 // roomToRenew counts r as a request if the keyspace has room for that, and reports whether it has. Only then may the stream's next
 // keep-alive be read meanwhile. Keep-alives come in bursts. They leave half of the limit to requests that would be refused.
 func (k *keepAlives) roomToRenew(r *renewal) bool {
-	all, memory := &k.keyspace.requests, k.keyspace.tenant.Memory.Hold()
+	all, memory := &k.keyspace.requests, k.keyspace.tenant.Memory.Reservation()
 	if r.answered != nil || int(all.amount.Load()) >= all.limit/2 || memory.TryTake(renewingMemory) != nil || !all.take(1) {
 		memory.Close()
 		return false
@@ -224,8 +224,8 @@ func (k *keepAlives) finish(r *renewal) error {
 func (c *call) renew(id int64) (mvccwire.Answer, error) {
 	cfg, try := &c.server.cfg, c.under(c.ctx)
 	defer try.dropAnswer()
-	for began, patience := time.Now(), cfg.ElectionTimeout; ; patience *= 2 {
-		ctx, cancel := context.WithTimeout(c.ctx, patience)
+	for began, timeout := time.Now(), cfg.ElectionTimeout; ; timeout *= 2 {
+		ctx, cancel := context.WithTimeout(c.ctx, timeout)
 		try.ctx = ctx
 		answer, err := try.propose(mvccwire.OpLeaseRenew, mvccwire.AppendInt(nil, etcdfield.LeaseKeepAliveRequestID, id))
 		cancel()
@@ -233,7 +233,7 @@ func (c *call) renew(id int64) (mvccwire.Answer, error) {
 		if c.needsLeader && errors.Is(err, rpctypes.ErrGRPCNoLeader) {
 			limit = cfg.leaderWait() - cfg.ElectionTimeout
 		}
-		if !mayPass(err) || time.Since(began) > limit || c.server.life.Err() != nil || pause.For(c.ctx, maxRetryPause) != nil {
+		if !mayPass(err) || time.Since(began) > limit || c.server.life.Err() != nil || syncutil.Sleep(c.ctx, maxRetryPause) != nil {
 			return answer, err
 		}
 	}

@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/pause"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
 	"flotilla/server/etcd"
@@ -43,7 +43,7 @@ func newLeaseClient(t *testing.T, c *etcdtest.Cluster, node flotilla.NodeID) lea
 // until repeats try while it is not done or the keyspace is unavailable.
 func (c leaseClient) until(what string, try func() (done bool, err error)) {
 	c.t.Helper()
-	for began := time.Now(); ; _ = pause.For(c.t.Context(), 10*time.Millisecond) {
+	for began := time.Now(); ; _ = syncutil.Sleep(c.t.Context(), 10*time.Millisecond) {
 		done, err := try()
 		if done && err == nil {
 			return
@@ -249,7 +249,7 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 		defer importing.Wait()
 		defer cancel()
 		importing.Go(func() error {
-			for id := flotilla.GroupID(0); id == 0 && pause.For(ctx, 20*time.Millisecond) == nil; {
+			for id := flotilla.GroupID(0); id == 0 && syncutil.Sleep(ctx, 20*time.Millisecond) == nil; {
 				id, _ = host.Admin().ImportKeyspaceState(ctx, "moved", bytes.NewReader(stream.Bytes()))
 			}
 			return nil
@@ -264,7 +264,7 @@ func TestImportedLeasesWaitForVoters(t *testing.T) {
 			return ttl
 		}
 		left()
-		_ = pause.For(ctx, 1300*time.Millisecond)
+		_ = syncutil.Sleep(ctx, 1300*time.Millisecond)
 		if ttl := left(); ttl < 999 {
 			t.Errorf("%d s are left before a renewal is possible", ttl)
 		}

@@ -10,14 +10,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
 // Puts that come one at a time, to several keyspaces, cost few datagrams and wake-ups. A watch at a follower still hears of them at once.
 // The block profile covers the whole process, so this test must not run in parallel with others.
 func TestCostOfLonePuts(t *testing.T) {
-	const keyspaces, puts, mostWakeUps = 5, 100, 24
+	const keyspaces, puts, maxWakeUps = 5, 100, 24
 	defer runtime.SetBlockProfileRate(0)
 	testenv.Bubble(t, func(t *testing.T) {
 		var datagrams atomic.Int64
@@ -49,8 +49,8 @@ func TestCostOfLonePuts(t *testing.T) {
 		woken.addProfile(-1)
 		write(puts, 2*time.Millisecond)
 		woken.addProfile(1)
-		if got := float64(woken.total()) / puts; got == 0 || got > mostWakeUps {
-			t.Errorf("%.1f wake-ups by timers and channels per put, want at most %d: %v", got, mostWakeUps, woken)
+		if got := float64(woken.total()) / puts; got == 0 || got > maxWakeUps {
+			t.Errorf("%.1f wake-ups by timers and channels per put, want at most %d: %v", got, maxWakeUps, woken)
 		}
 		d, a, s := count()
 		// Two appends, two acknowledgements and two commit notices do the work. The other datagrams are heartbeats and QUIC's own acknowledgements.

@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/callers"
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
 	"flotilla/internal/link"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
-	"flotilla/internal/source"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
@@ -64,7 +64,7 @@ func (c *call) hereOrLinked(here func() ([]byte, error), linked func(*link.Forwa
 			return answer, nil
 		}
 	}
-	c.stopwatch.Enter(callers.Quorum)
+	c.stopwatch.Enter(diagnose.Quorum)
 	answer, err := linked(f)
 	if !errors.Is(err, link.ErrSwitched) {
 		return answer, err
@@ -80,7 +80,7 @@ func (c *call) writeOrForward(ctx context.Context, command []byte, propose func(
 			return propose()
 		}
 		if len(command) >= minCounted {
-			memory := c.keyspace.tenant.Memory.Hold()
+			memory := c.keyspace.tenant.Memory.Reservation()
 			defer memory.Close()
 			if err := memory.Take(ctx, forwardCopies*int64(len(command))); err != nil {
 				return nil, err
@@ -163,12 +163,12 @@ func (c *call) watchWhileCopyServes() error {
 		return nil
 	}
 	if err := copyRefusal(l); err != nil {
-		_ = pause.For(c.ctx, c.server.cfg.ElectionTimeout/2) // clients open their streams again at once
+		_ = syncutil.Sleep(c.ctx, c.server.cfg.ElectionTimeout/2) // clients open their streams again at once
 		return err
 	}
 	c.server.running.Go(func() {
 		if err := c.server.guard.Do(c.keyspace.id, aRequest, func() (err error) {
-			for err == nil && !c.keyspace.following.never.Load() && pause.For(c.ctx, copyCheck) == nil {
+			for err == nil && !c.keyspace.following.never.Load() && syncutil.Sleep(c.ctx, copyCheck) == nil {
 				err = copyRefusal(c.knownLink())
 			}
 			return err
@@ -189,12 +189,12 @@ func (c *call) linkHealth(stale bool) error {
 }
 
 // passBarrier returns the source's revision once the copy has it, or 0 if the keyspace has been switched.
-func (c *call) passBarrier(patience time.Duration) (int64, error) {
+func (c *call) passBarrier(timeout time.Duration) (int64, error) {
 	f := c.forwarder()
 	if f == nil {
 		return 0, mvccwire.ErrFollowing
 	}
-	revision, err := retry(c, patience, f.Barrier)
+	revision, err := retry(c, timeout, f.Barrier)
 	if errors.Is(err, link.ErrSwitched) {
 		return 0, nil
 	}

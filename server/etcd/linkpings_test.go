@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/net/http2"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // recordingConn keeps what is written to it.
@@ -69,7 +69,7 @@ func TestOnlyAnAcknowledgementChangesItsPlace(t *testing.T) {
 func onlyAnAcknowledgementChangesItsPlace(t *testing.T) {
 	for seed := range uint64(50) {
 		rng, client := rand.New(rand.NewPCG(seed, 0)), &recordingConn{}
-		c, owed, mostOwed := &linkPings{Conn: client}, 0, 0
+		c, owed, maxOwed := &linkPings{Conn: client}, 0, 0
 		for i := range 300 {
 			unit := randomUnit(rng)
 			writeInPieces(t, c, rng, unit)
@@ -83,11 +83,11 @@ func onlyAnAcknowledgementChangesItsPlace(t *testing.T) {
 			default:
 				t.Fatalf("seed %d, unit %d: its %d bytes arrived as %d others", seed, i, len(unit), len(got))
 			}
-			if mostOwed = max(mostOwed, owed); owed < 0 || owed > 1 {
+			if maxOwed = max(maxOwed, owed); owed < 0 || owed > 1 {
 				t.Fatalf("seed %d, unit %d: %d acknowledgements are owed", seed, i, owed)
 			}
 		}
-		if mostOwed == 0 {
+		if maxOwed == 0 {
 			t.Fatalf("seed %d: no acknowledgement was held", seed)
 		}
 	}

@@ -17,13 +17,13 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/activity"
-	"flotilla/internal/budget"
-	"flotilla/internal/callers"
-	"flotilla/internal/pause"
-	"flotilla/internal/resources"
-	"flotilla/internal/tcpsock"
+	"flotilla/internal/sys/runtimeutil"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
+	"flotilla/server/internal/activity"
+	"flotilla/server/internal/tcpsock"
 )
 
 const (
@@ -60,7 +60,7 @@ type listener struct {
 	catchUps *rate.Limiter
 	trust    trust
 	// certificates remembers those of closed connections that expire soon.
-	certificates callers.Certificates
+	certificates diagnose.Certificates
 
 	// mu guards the places of all connections. Each is in greeting, admitted or strangers, and in only one of them.
 	mu sync.Mutex
@@ -76,7 +76,7 @@ type listener struct {
 }
 
 func newListener(life context.Context, socket net.Listener, cfg *Config, source *pki.Source) *listener {
-	addr, files := socket.Addr(), resources.OpenFiles()
+	addr, files := socket.Addr(), runtimeutil.OpenFiles()
 	return &listener{
 		life: life, socket: socket, cfg: cfg, grpc: newConnQueue(addr), http: newConnQueue(addr), refused: newConnQueue(addr),
 		tls:      source.EtcdConfig(),
@@ -97,7 +97,7 @@ func (l *listener) run() {
 		}
 		if err != nil { // as when the process is out of files
 			l.warn(l.socket.Addr(), err)
-			_ = pause.For(l.life, 50*time.Millisecond)
+			_ = syncutil.Sleep(l.life, 50*time.Millisecond)
 			continue
 		}
 		raw = tcpsock.Wrap(raw)
@@ -123,7 +123,7 @@ func (l *listener) route(raw net.Conn) {
 	c.life, c.cut = context.WithCancel(context.Background())
 	err := l.greet(c)
 	if err == nil && c.isStranger() && c.onlyGRPC() {
-		_ = pause.For(l.life, l.strangerDelay(originOf(raw))) // admit looks at l.life
+		_ = syncutil.Sleep(l.life, l.strangerDelay(originOf(raw))) // admit looks at l.life
 	}
 	l.mu.Lock()
 	l.greeting = slices.DeleteFunc(l.greeting, func(other net.Conn) bool { return other == raw })
@@ -203,7 +203,7 @@ type conn struct {
 	// expires is when the client's certificate ends, and the connection with it.
 	expires time.Time
 	// certificate describes leaf if that was accepted, and is nil otherwise.
-	certificate *callers.Use
+	certificate *diagnose.Use
 
 	// What the latest request has looked up. The next one uses it only if it asks the same, so concurrent calls may overwrite it.
 
@@ -223,7 +223,7 @@ type conn struct {
 	// wrote says that a write was answered on this connection.
 	wrote atomic.Bool
 	// peer is under whom its calls are recorded. The first one sets it.
-	peer atomic.Pointer[callers.Peer]
+	peer atomic.Pointer[diagnose.Peer]
 	// counted is the meter that has the connection among its own, if any.
 	counted atomic.Pointer[activity.Meter]
 

@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // pipeServer serves gRPC without a host, and returns a function that connects to it.

@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/pause"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 )
@@ -109,7 +109,7 @@ func (c *call) detach() (_ *call, release func()) {
 	detached := c.under(ctx)
 	detached.needsLeader, detached.needsSlot = false, false
 	stop := context.AfterFunc(c.keyspace.life, func() {
-		_ = pause.For(ctx, c.server.cfg.ElectionTimeout)
+		_ = syncutil.Sleep(ctx, c.server.cfg.ElectionTimeout)
 		cancel()
 	})
 	return detached, func() { stop(); cancel(); detached.dropAnswer() }

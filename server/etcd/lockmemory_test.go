@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"flotilla"
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/testenv"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )

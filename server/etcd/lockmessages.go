@@ -13,7 +13,7 @@ import (
 	"google.golang.org/protobuf/types/descriptorpb"
 	"google.golang.org/protobuf/types/dynamicpb"
 
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
 )
 

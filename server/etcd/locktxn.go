@@ -8,8 +8,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/bell"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
 	"flotilla/server/keyspaces"
@@ -74,9 +74,9 @@ func (c *call) watchUntil(r watch.Request, handle func(watch.Event) (done bool, 
 	}
 	defer feed.Release()
 	woken, done := make(chan struct{}, 1), false
-	queue := c.openQueue(feed, claimQueueBytes, func() { bell.Ring(woken) })
+	queue := c.openQueue(feed, claimQueueBytes, func() { syncutil.Notify(woken) })
 	defer queue.hold.Close()
-	defer context.AfterFunc(feed.Life(), func() { bell.Ring(woken) })()
+	defer context.AfterFunc(feed.Life(), func() { syncutil.Notify(woken) })()
 	feed.Do(func(*watch.Hub) { queue.stream.Create(r, watch.Position{Revision: r.Start - 1}) })
 	defer feed.Do(func(*watch.Hub) { queue.stream.Close() })
 	handleAll := func(responses []watch.Response) (err error) {

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/callers"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -24,9 +24,9 @@ const (
 	passwordShare, signatureShare = 0.5, 0.125
 	// waitingPasswords and waitingSignatures bound one queue. A client may send many requests at once with a new token.
 	waitingPasswords, waitingSignatures = 1024, 4096
-	// loginPatience is how long a login waits for its hash. It is longer than a request's timeout, because etcd's Go client does not
+	// loginTimeout is how long a login waits for its hash. It is longer than a request's timeout, because etcd's Go client does not
 	// repeat its first login.
-	loginPatience = 30 * time.Second
+	loginTimeout = 30 * time.Second
 	// decoyHash is a hash of cost 10 that no password has. A login without a user is checked against it, to take as long as others.
 	decoyHash = "$2a$10$....................................................."
 )
@@ -60,7 +60,7 @@ func (c *call) authenticate(message []byte) (_ encoded, err error) {
 	if err != nil {
 		return nil, err
 	}
-	owner.stopwatch.Enter(callers.Execution)
+	owner.stopwatch.Enter(diagnose.Execution)
 	c.noteLockout(k, state)
 	t := token{keyspace: k.name, clusterID: k.clusterID}
 	if c.needsNoPassword(k, state) {
@@ -174,7 +174,7 @@ func (c *call) checkPassword(k *keyspace, name string, user mvccwire.Credentials
 	default:
 		hash = []byte(decoyHash)
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, loginPatience)
+	ctx, cancel := context.WithTimeout(c.ctx, loginTimeout)
 	defer cancel()
 	digest := sha256.Sum256([]byte(name))
 	matches, err := c.server.verify(ctx, passwordQuestion{k.id, c.conn.isStranger(), digest[:], hash, []byte(password)})

@@ -22,7 +22,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"

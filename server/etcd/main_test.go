@@ -3,7 +3,7 @@ package etcd_test
 import (
 	"testing"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestMain(m *testing.M) {

@@ -7,11 +7,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/activity"
-	"flotilla/internal/budget"
-	"flotilla/internal/callers"
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/server/internal/activity"
 )
 
 // What the node's memory budget counts for things whose size does not depend on a message. The figures are goroutine stacks and
@@ -55,7 +55,7 @@ func (c *call) awaitMemory(memory int64) error {
 	if memory < minCounted*requestCopies || c.memory.TryTake(memory) == nil {
 		return nil
 	}
-	was := c.stopwatch.Enter(callers.Admission)
+	was := c.stopwatch.Enter(diagnose.Admission)
 	defer c.stopwatch.Enter(was)
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.cfg.requestTimeout()/2)
 	defer cancel()
@@ -86,7 +86,7 @@ func countParts(txn []byte, depth int) (n int64) {
 // holdingAnswer calls ask with a context in which the answer's memory is taken before it is built or fetched. The call keeps that
 // memory until it sends the answer, gets another, or ends.
 func (c *call) holdingAnswer(ctx context.Context, ask func(context.Context) ([]byte, error)) ([]byte, error) {
-	hold := c.keyspace.tenant.Memory.Hold()
+	hold := c.keyspace.tenant.Memory.Reservation()
 	defer func() { hold.Close() }()
 	c.stopwatch.AwaitQuorum(&c.keyspace.tenant.Meter.Applying)
 	answer, err := ask(budget.With(ctx, hold))
@@ -104,7 +104,7 @@ func (c *call) deliver(message encoded, unread account) error {
 		return c.transport.send(message, nil)
 	}
 	if hold == nil {
-		hold = c.keyspace.tenant.Memory.Hold()
+		hold = c.keyspace.tenant.Memory.Reservation()
 	}
 	hold.Count(max(int64(size)-hold.Size(), 0)) // the answer to a write
 	counted := min(size, unread.conn.limit/2)   // so that one long download stops nothing else
@@ -122,7 +122,7 @@ func (c *call) send(message encoded) error {
 	if c.unmarked += message.size() + queuedMemory; c.unmarked < markBytes || c.window == nil {
 		return c.transport.send(message, nil)
 	}
-	hold, bytes := c.keyspace.tenant.Memory.Hold(), c.unmarked
+	hold, bytes := c.keyspace.tenant.Memory.Reservation(), c.unmarked
 	if c.unmarked = 0; hold.TrySpare(int64(bytes)) {
 		return c.sendHeld(message, hold, func() {})
 	}
@@ -130,7 +130,7 @@ func (c *call) send(message encoded) error {
 }
 
 // sendAndWait is sendHeld that returns when the message is written or lost.
-func (c *call) sendAndWait(message encoded, hold *budget.Hold) error {
+func (c *call) sendAndWait(message encoded, hold *budget.Reservation) error {
 	gone := make(chan struct{})
 	if err := c.sendHeld(message, hold, func() { close(gone) }); err != nil {
 		return err
@@ -144,7 +144,7 @@ func (c *call) sendAndWait(message encoded, hold *budget.Hold) error {
 }
 
 // sendHeld sends a message whose memory is in hold. When it is written or lost, it closes hold and calls gone.
-func (c *call) sendHeld(message encoded, hold *budget.Hold, gone func()) error {
+func (c *call) sendHeld(message encoded, hold *budget.Reservation, gone func()) error {
 	stop := func() {}
 	if message.size() > budget.Small {
 		stop = c.conn.cutIfCrowding(c.keyspace.tenant.Memory, crowdingAfter)
@@ -159,13 +159,13 @@ func (c *call) sendHeld(message encoded, hold *budget.Hold, gone func()) error {
 // cutIfCrowding guards against a client that does not read a large answer, and so would keep its memory for ever. Once patience has
 // passed without a call of stop, it closes the connection as soon as a keyspace that holds less memory waits for some. Nothing
 // else takes an answer back from gRPC.
-func (c *conn) cutIfCrowding(memory *budget.Account, patience time.Duration) (stop func()) {
+func (c *conn) cutIfCrowding(memory *budget.Account, timeout time.Duration) (stop func()) {
 	ctx, stop := context.WithCancel(c.life)
 	go func() {
-		for next := time.NewTimer(patience); ctx.Err() == nil; next.Reset(patience / 30) {
+		for next := time.NewTimer(timeout); ctx.Err() == nil; next.Reset(timeout / 30) {
 			select {
 			case <-next.C:
-				if memory.Crowds() {
+				if memory.StarvesOthers() {
 					c.cut()
 				}
 			case <-ctx.Done():

@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -55,8 +55,8 @@ func TestAListWaitsForMemoryWhilePutsGoOn(t *testing.T) {
 		ctx, c := t.Context(), etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		conn, memory := c.Dial(1, "default"), c.Node(1).Keyspaces.Tenant(c.Create("default")).Memory
 		fillMiB(t, conn, 2)
-		others := memory.Hold()
-		comesTo(t, nil, func() error { return others.TryTake(memory.Most() - 1<<20) })
+		others := memory.Reservation()
+		comesTo(t, nil, func() error { return others.TryTake(memory.MaxReservation() - 1<<20) })
 		listed := make(chan error, 1)
 		go func() { listed <- errOf(pb.NewKVClient(conn).Range(ctx, everyKey())) }()
 		for range 20 {

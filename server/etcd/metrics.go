@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
 
-	"flotilla/internal/latency"
+	"flotilla/internal/util/latency"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
@@ -46,7 +46,7 @@ func (c *call) serveMetrics(w http.ResponseWriter, r *http.Request) (err error) 
 		return rpctypes.ErrGRPCRequestTooManyRequests
 	}
 	defer c.requests().add(-1)
-	c.memory = c.keyspace.tenant.Memory.Hold()
+	c.memory = c.keyspace.tenant.Memory.Reservation()
 	defer c.memory.Close()
 	defer c.dropAnswer()
 	if c.conn.isStranger() { // as in etcd, other callers need no login

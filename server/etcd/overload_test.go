@@ -14,7 +14,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )

@@ -3,7 +3,7 @@ package etcd
 import (
 	"context"
 
-	"flotilla/internal/highest"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 )
@@ -19,7 +19,7 @@ import (
 func (c *call) noteWritten(reply []byte) {
 	c.conn.wrote.Store(true)
 	answer, _ := mvccwire.ReadAnswer(reply) // the caller reports a refusal
-	highest.Raise(&c.keyspace.written, answer.Revision)
+	syncutil.StoreMax(&c.keyspace.written, answer.Revision)
 }
 
 // readSerializable is a read that needs no majority.

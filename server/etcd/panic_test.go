@@ -17,10 +17,10 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/guard"
-	"flotilla/internal/pause"
-	"flotilla/internal/repair"
-	"flotilla/internal/testenv"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/replica/repair"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
 	"flotilla/mvcc/watch"
 	"flotilla/server/etcd/etcdtest"
@@ -102,7 +102,7 @@ func TestAKeyspaceIsLeftClosed(t *testing.T) {
 		for range 100 * mvcc.TicksPerSecond { // the store removes files without a machine after a minute
 			c.Node(1).Keyspaces.Store().Tick()
 		}
-		if _ = pause.For(ctx, 3*time.Second); !bytes.Equal(sure(os.ReadFile(path)), before) {
+		if _ = syncutil.Sleep(ctx, 3*time.Second); !bytes.Equal(sure(os.ReadFile(path)), before) {
 			t.Error("the file has changed")
 		}
 

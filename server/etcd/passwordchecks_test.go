@@ -9,10 +9,10 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/calls"
-	"flotilla/internal/calls/callstest"
-	"flotilla/internal/pause"
-	"flotilla/internal/testenv"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/testutil/peerrpctest"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
 )
 
 // countedChecks stands in for bcrypt. A password is its own hash, and waits a second for its turn.
@@ -21,12 +21,12 @@ type countedChecks struct {
 	hashes atomic.Int64
 }
 
-func (c *countedChecks) try(group flotilla.GroupID, hash, password string, patience time.Duration) bool {
-	ctx, leave := context.WithTimeout(c.life, patience)
+func (c *countedChecks) try(group flotilla.GroupID, hash, password string, timeout time.Duration) bool {
+	ctx, leave := context.WithTimeout(c.life, timeout)
 	defer leave()
 	q := passwordQuestion{Group: group, Hash: []byte(hash), Password: []byte(password)}
 	matches, _ := c.answer(ctx, q, checkPlan{compare: func(ctx context.Context) (bool, error) {
-		if err := pause.For(ctx, time.Second); err != nil {
+		if err := syncutil.Sleep(ctx, time.Second); err != nil {
 			return false, err
 		}
 		c.hashes.Add(1)
@@ -103,8 +103,8 @@ func TestRememberedPasswordsAreBounded(t *testing.T) {
 
 func TestTheCallsForLoginsKeepTheirBytes(t *testing.T) {
 	uses := tokenUses{[]tokenUse{{7, []byte{1}, 9}}}
-	callstest.Golden(t, passwordService, "etcd.password", passwordQuestion{7, true, []byte{1}, []byte{2}, []byte{3}}, "9507c3c40101c40102c40103", true, "c3")
-	callstest.Golden(t, tokenNewsService, "etcd.tokens.used", uses, "91919307c4010109", calls.None{}, "")
-	callstest.Golden(t, tokenListService, "etcd.tokens", 7, "07", uses, "91919307c4010109")
-	callstest.Golden(t, tokenGroupsService, "etcd.tokens.groups", calls.None{}, "", tokenGroups{[]flotilla.GroupID{7}}, "919107")
+	peerrpctest.Golden(t, passwordService, "etcd.password", passwordQuestion{7, true, []byte{1}, []byte{2}, []byte{3}}, "9507c3c40101c40102c40103", true, "c3")
+	peerrpctest.Golden(t, tokenNewsService, "etcd.tokens.used", uses, "91919307c4010109", peerrpc.None{}, "")
+	peerrpctest.Golden(t, tokenListService, "etcd.tokens", 7, "07", uses, "91919307c4010109")
+	peerrpctest.Golden(t, tokenGroupsService, "etcd.tokens.groups", peerrpc.None{}, "", tokenGroups{[]flotilla.GroupID{7}}, "919107")
 }

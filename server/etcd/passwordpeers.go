@@ -11,9 +11,9 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"flotilla"
-	"flotilla/internal/calls"
-	"flotilla/internal/pause"
-	"flotilla/internal/record"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/internal/util/syncutil"
 )
 
 // After a cold start the clients of one user log in at all nodes, and each node would hash the same password. So a node that is
@@ -22,7 +22,7 @@ import (
 
 const (
 	// maxPassedOn bounds the checks that wait for other nodes, which leaves most calls between nodes to other work.
-	maxPassedOn = calls.PerPeer / 4
+	maxPassedOn = peerrpc.PerPeer / 4
 	// maxPasswordBytes is how much of a password bcrypt reads. Longer ones are not passed on.
 	maxPasswordBytes = 72
 )
@@ -30,7 +30,7 @@ const (
 var (
 	callCodec record.Codec
 	// passwordService answers whether the password is right. A question without a hash only asks for a sign of life.
-	passwordService = calls.NewService("etcd.password", calls.Record[passwordQuestion](&callCodec), calls.Record[bool](&callCodec))
+	passwordService = peerrpc.NewService("etcd.password", peerrpc.Record[passwordQuestion](&callCodec), peerrpc.Record[bool](&callCodec))
 )
 
 // verify reports whether the password of a login at this node is right.
@@ -85,7 +85,7 @@ func (s *Server) askWhileAlive(ctx context.Context, node flotilla.NodeID, q pass
 	ctx, giveUp := context.WithCancel(ctx)
 	defer giveUp()
 	probing.Go(func() {
-		for pause.For(ctx, s.cfg.ElectionTimeout) == nil {
+		for syncutil.Sleep(ctx, s.cfg.ElectionTimeout) == nil {
 			probe, cancel := context.WithTimeout(ctx, 2*s.cfg.ElectionTimeout)
 			_, err := passwordService.Call(probe, s.host, node, passwordQuestion{})
 			if cancel(); err != nil {

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/callers"
-	"flotilla/internal/fair"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/tenant/fair"
 )
 
 const (
@@ -30,11 +30,11 @@ func (c *call) read(query []byte, stale bool, extra time.Duration) ([]byte, erro
 func (c *call) query(lane *fair.Lane, bare []byte, stale bool, extra time.Duration) ([]byte, error) {
 	query := c.withCaller(bare)
 	if stale && c.needsLeader {
-		c.stopwatch.Enter(callers.Quorum)
+		c.stopwatch.Enter(diagnose.Quorum)
 		if err := c.server.checkLeader(c.ctx, c.keyspace); err != nil {
 			return nil, err
 		}
-		c.stopwatch.Enter(callers.Admission)
+		c.stopwatch.Enter(diagnose.Admission)
 	}
 	answer, err := retry(c, c.server.cfg.requestTimeout()+extra, func(ctx context.Context) ([]byte, error) {
 		if stale {
@@ -58,7 +58,7 @@ func (c *call) askInLane(ctx context.Context, lane *fair.Lane, query []byte, ask
 		return nil, c.waitedTooLong()
 	}
 	defer lane.Leave(weight)
-	return c.holdingAnswer(callers.WithStopwatch(ctx, &c.stopwatch), func(ctx context.Context) ([]byte, error) { return ask(ctx, query) })
+	return c.holdingAnswer(diagnose.WithStopwatch(ctx, &c.stopwatch), func(ctx context.Context) ([]byte, error) { return ask(ctx, query) })
 }
 
 // scan is read for a query that may visit many keys. Its answer counts as a list, so a slow download holds up only further lists.
@@ -67,7 +67,7 @@ func (c *call) scan(query []byte, stale bool) ([]byte, error) {
 	if err := c.awaitReaders(c.unreadLists()); err != nil {
 		return nil, err
 	}
-	c.stopwatch.Enter(callers.Admission)
+	c.stopwatch.Enter(diagnose.Admission)
 	if err := c.keyspace.scans.Acquire(c.ctx, 1); err != nil {
 		return nil, err
 	}

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/activity"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/server/internal/activity"
 )
 
 // tooMany returns etcd's error for a call that a limit refuses. That error is the same for all limits, so the call keeps which one

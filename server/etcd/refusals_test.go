@@ -11,7 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )

@@ -7,7 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 )
 
 // TLS shows a certificate only in the handshake. etcd's Go client reads its files again for each handshake, but keeps a connection for
@@ -42,7 +42,7 @@ func (c *conn) scheduleRecheck() {
 func (c *conn) cutWhenQuiet() {
 	for {
 		ended := c.callsEnded.Load()
-		if pause.For(c.life, quietTime) != nil {
+		if syncutil.Sleep(c.life, quietTime) != nil {
 			return
 		}
 		if c.usage.unread.amount.Load()+c.usage.unreadLists.amount.Load() == 0 && c.callsBegun.Load() == ended {

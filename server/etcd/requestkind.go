@@ -3,8 +3,8 @@ package etcd
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"flotilla/internal/callers"
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -33,7 +33,7 @@ var (
 )
 
 // classify sets the range of r, and counts it as one request of its kind. message may be malformed.
-func (k requestKind) classify(message []byte, r *callers.Request) {
+func (k requestKind) classify(message []byte, r *diagnose.Request) {
 	var f footprint
 	f.add(k, message, 0)
 	switch r.Key, r.End = f.key, f.end; {

@@ -9,8 +9,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/internal/budget"
-	"flotilla/internal/callers"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/tenant/diagnose"
 )
 
 func TestARequestIsClassifiedByItsKeysAndNeverItsValues(t *testing.T) {
@@ -31,7 +31,7 @@ func TestARequestIsClassifiedByItsKeysAndNeverItsValues(t *testing.T) {
 		{otherKind, &pb.AuthenticateRequest{Name: "n", Password: "secret"}, "- 0001"},
 	} {
 		message, _ := proto.Marshal(c.request)
-		var r callers.Request
+		var r diagnose.Request
 		c.kind.classify(message, &r)
 		if got := fmt.Sprintf("%s-%s %d%d%d%d", r.Key, r.End, r.Gets, r.Lists, r.Writes, r.Other); got != c.want {
 			t.Errorf("%v: got %q, want %q", c.request, got, c.want)
@@ -42,7 +42,7 @@ func TestARequestIsClassifiedByItsKeysAndNeverItsValues(t *testing.T) {
 // putRecording returns all that the records of clients add to a put. The clients take turns.
 func putRecording(clients int) func() {
 	s := &Server{cfg: Config{SlowRequest: time.Hour}}
-	s.recorder = callers.NewRecorder(callers.Config{Memory: budget.New(1 << 30).Account().Hold(), MaxBytes: 1 << 20})
+	s.recorder = diagnose.NewRecorder(diagnose.Config{Memory: budget.New(1 << 30).Account().Reservation(), MaxBytes: 1 << 20})
 	c := &call{server: s, keyspace: &keyspace{clients: s.recorder.NewTable("a")}}
 	t := &tally{call: c, method: methodsByName()[pb.KV_Put_FullMethodName], login: "app"}
 	t.request, _ = proto.Marshal(&pb.PutRequest{Key: []byte("/registry/pods/a"), Value: make([]byte, 256)})
@@ -50,16 +50,16 @@ func putRecording(clients int) func() {
 	for i := range clients {
 		conns = append(conns, &conn{raw: remoteConn{peer: &net.TCPAddr{IP: net.IPv4(10, 0, byte(i>>8), byte(i))}}})
 	}
-	var replica callers.ApplyClock
+	var replica diagnose.ApplyClock
 	turn := 0
 	record := func() {
-		c.conn, c.stopwatch, turn = conns[turn%clients], callers.Stopwatch{}, turn+1
+		c.conn, c.stopwatch, turn = conns[turn%clients], diagnose.Stopwatch{}, turn+1
 		c.stopwatch.Start()
-		c.stopwatch.Enter(callers.Receiving)
-		c.stopwatch.Enter(callers.Admission)
+		c.stopwatch.Enter(diagnose.Receiving)
+		c.stopwatch.Enter(diagnose.Admission)
 		t.hasRequest.Store(true)
 		c.stopwatch.AwaitQuorum(&replica)
-		c.stopwatch.Enter(callers.Sending)
+		c.stopwatch.Enter(diagnose.Sending)
 		timing := c.stopwatch.Timing(&replica)
 		t.recordEnd(&timing, nil)
 	}

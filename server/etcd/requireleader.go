@@ -6,7 +6,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"flotilla/internal/beat"
+	"flotilla/internal/util/ticks"
 	"flotilla/raft/wire"
 )
 
@@ -29,7 +29,7 @@ func (s *Server) whileLed(k *keyspace) context.Context {
 		life, end := context.WithCancelCause(k.life)
 		l.life, l.end = life, end
 		s.running.Go(func() {
-			for beat.Pause(life, s.cfg.ElectionTimeout) == nil {
+			for ticks.Sleep(life, s.cfg.ElectionTimeout) == nil {
 				if err := s.guard.Do(k.id, aRequest, func() error { return s.checkLeader(life, k) }); err != nil {
 					end(err)
 				}

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/metadata"
 
 	"flotilla"
-	"flotilla/internal/beat"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/ticks"
 	"flotilla/server/etcd/etcdtest"
 )
 
@@ -60,7 +60,7 @@ func waiterIn(stack []uintptr) string {
 	for frames := runtime.CallersFrames(stack); ; {
 		frame, _ := frames.Next()
 		switch pkg, _, _ := strings.Cut(frame.Function, "."); {
-		case pkg == "runtime", pkg == "flotilla/internal/pause", pkg == "flotilla/internal/beat":
+		case pkg == "runtime", pkg == "flotilla/internal/util/syncutil", pkg == "flotilla/internal/util/ticks":
 		case strings.HasPrefix(pkg, "flotilla") && !strings.HasSuffix(pkg, "test"):
 			return frame.Function
 		default:
@@ -81,7 +81,7 @@ func TestNodesAtRestWakeOnlyOnBeats(t *testing.T) {
 	const nodes, beats = 3, 20
 	defer runtime.SetBlockProfileRate(0)
 	testenv.Bubble(t, func(t *testing.T) {
-		time.Sleep(beat.Interval / 2) // a plain timer that starts with the node falls between the beats
+		time.Sleep(ticks.Interval / 2) // a plain timer that starts with the node falls between the beats
 		var sent atomic.Int64
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: nodes, Host: func(cfg *flotilla.Config) { cfg.Conn = datagramCounter{cfg.Conn, &sent} }})
 		ctx := metadata.AppendToOutgoingContext(t.Context(), rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
@@ -100,14 +100,14 @@ func TestNodesAtRestWakeOnlyOnBeats(t *testing.T) {
 		time.Sleep(15 * time.Second) // the groups fall asleep
 		runtime.SetBlockProfileRate(1)
 		// Waits that began before the profile must end first. The count then starts just before a beat.
-		time.Sleep(time.Until(time.Now().Add(3*time.Second).Truncate(beat.Interval)) - time.Microsecond)
+		time.Sleep(time.Until(time.Now().Add(3*time.Second).Truncate(ticks.Interval)) - time.Microsecond)
 
 		const answered = 10 * time.Millisecond // by then the answers to a beat's messages have come
 		on, off := wakeUps{}, wakeUps{}
 		sent.Store(0)
 		for range beats {
 			on.during(answered)
-			off.during(beat.Interval - answered)
+			off.during(ticks.Interval - answered)
 		}
 		t.Logf("%d datagrams; %d wake-ups on the beats: %v; between them: %v", sent.Load(), on.total(), on, off)
 		if off.total() > nodes { // work that is done once a minute needs no beat

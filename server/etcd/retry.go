@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 )
 
 // maxRetryPause is the longest pause between two tries, and so the longest that a request takes to notice a new leader.
@@ -32,7 +32,7 @@ func retry[T any](c *call, timeout time.Duration, ask func(context.Context) (T, 
 		if e, ok := errors.AsType[*flotilla.Error](err); !ok || e.Ambiguous() || !e.Retryable() {
 			return out, err
 		}
-		if time.Since(began)+delay > patience || c.server.life.Err() != nil || c.stranded() || pause.For(ctx, delay) != nil {
+		if time.Since(began)+delay > patience || c.server.life.Err() != nil || c.stranded() || syncutil.Sleep(ctx, delay) != nil {
 			return out, err
 		}
 	}

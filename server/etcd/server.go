@@ -15,14 +15,14 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla"
-	"flotilla/internal/activity"
-	"flotilla/internal/budget"
-	"flotilla/internal/callers"
-	"flotilla/internal/fair"
-	"flotilla/internal/guard"
-	"flotilla/internal/relay"
-	"flotilla/internal/revocation"
+	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/tenant/fair"
 	"flotilla/quictransport/pki"
+	"flotilla/server/internal/activity"
 	"flotilla/server/keyspaces"
 )
 
@@ -41,7 +41,7 @@ type Server struct {
 	listener    *listener
 	grpc        *grpc.Server
 	http        *http.Server
-	contact     *revocation.Contact
+	contact     *certauth.Contact
 	// methods are found by their gRPC name.
 	methods map[string]*method
 
@@ -57,7 +57,7 @@ type Server struct {
 	// tokens counts the tokens in use here, and learnedTokens those in use only at other nodes.
 	tokens, learnedTokens gauge
 	// recorder has the memory and the log for the records of clients.
-	recorder *callers.Recorder
+	recorder *diagnose.Recorder
 	// browsing bounds the reads of the status page's browser of keys.
 	browsing *fair.Gate
 
@@ -116,7 +116,7 @@ func Serve(l net.Listener, node *keyspaces.Node, cfg Config) (*Server, error) {
 	s.unassigned.all.limit, s.unassigned.of = calls, map[netip.Prefix]*gauge{}
 	s.listener.view = s.host.View
 	s.listener.catchUp = func(ctx context.Context) { _, _ = s.host.Admin().FindKeyspace(ctx, DefaultKeyspace) } // only the wait matters
-	s.contact = &revocation.Contact{Limit: cfg.CutOffAfter, View: s.host.View, OnLoss: s.endShutOut, Relax: relay.BestEffort, CatchUp: func(ctx context.Context) error {
+	s.contact = &certauth.Contact{Limit: cfg.CutOffAfter, View: s.host.View, OnLoss: s.endShutOut, Relax: catalogsync.BestEffort, CatchUp: func(ctx context.Context) error {
 		_, err := s.host.Admin().Revocations(ctx) // unlike Group.Query, no other node answers this
 		return err
 	}}

@@ -20,8 +20,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/leak"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/leak"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 	"flotilla/server/keyspaces"

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla"
-	"flotilla/internal/fair"
+	"flotilla/internal/tenant/fair"
 )
 
 // slowWork runs computations that anybody can ask for and that cost far more than the request: hashes of passwords, and checks of

@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestSlowWorkKeepsToItsShareAndServesEveryQueue(t *testing.T) {

@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla/epoch"
-	"flotilla/internal/beat"
+	"flotilla/internal/util/ticks"
 	"flotilla/raft/wire"
 )
 
@@ -45,7 +45,7 @@ func (c *call) endIfStranded(m *method, cancel context.CancelCauseFunc) (stop fu
 // followEpoch finds out whether the node is stranded, and ends the streams that it cannot feed then. Every node is behind for a
 // moment when the epoch rises, so that counts only if it is found twice in a row at the same epoch.
 func (s *Server) followEpoch() {
-	for was := (*epoch.BehindError)(nil); beat.Pause(s.life, s.cfg.ElectionTimeout) == nil; {
+	for was := (*epoch.BehindError)(nil); ticks.Sleep(s.life, s.cfg.ElectionTimeout) == nil; {
 		now := s.behind()
 		stuck := now != nil && was != nil && now.Applied == was.Applied && !s.awaitsGroup0()
 		if s.stuck.Store(stuck); stuck {

@@ -13,7 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/epoch"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )

@@ -6,7 +6,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/revocation"
+	"flotilla/internal/tenant/certauth"
 )
 
 // This file takes access away from clients that have been let in (ADR 0025). A revoked certificate costs its holder the
@@ -76,7 +76,7 @@ func (c *conn) cutIfRevoked() {
 	if c.refusal != nil || c.life.Err() != nil {
 		return
 	}
-	if err := revocation.Check(c.listener.view(), c.leaf); err != nil {
+	if err := certauth.CheckRevoked(c.listener.view(), c.leaf); err != nil {
 		c.auditRefusal(err)
 		c.cut()
 	}

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/audit"
 	"flotilla/server/etcd"

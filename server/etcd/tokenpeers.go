@@ -10,9 +10,9 @@ import (
 	"google.golang.org/grpc/status"
 
 	"flotilla"
-	"flotilla/internal/beat"
-	"flotilla/internal/calls"
-	"flotilla/internal/fair"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/ticks"
 )
 
 // A token lasts while it is used at any node, because some clients never log in again. Each node tells all others which tokens its
@@ -22,7 +22,7 @@ import (
 const (
 	// tellPause is the time between two rounds of news. One token is in them once in each retellAfter at most.
 	tellPause, retellAfter = time.Second, 30 * time.Second
-	// usesPerCall keeps a call far below calls.MaxRequest.
+	// usesPerCall keeps a call far below peerrpc.MaxRequest.
 	usesPerCall = 2048
 	// askAgainAfter is how long a node is not asked again for the tokens of a keyspace. Its news arrives meanwhile.
 	askAgainAfter = 10 * time.Second
@@ -46,9 +46,9 @@ type tokenUses struct{ Uses []tokenUse }
 type tokenGroups struct{ Groups []flotilla.GroupID }
 
 var (
-	tokenGroupsService = calls.NewService("etcd.tokens.groups", calls.Empty, calls.Record[tokenGroups](&callCodec))
-	tokenNewsService   = calls.NewService("etcd.tokens.used", calls.Record[tokenUses](&callCodec), calls.Empty)
-	tokenListService   = calls.NewService("etcd.tokens", calls.GroupID, calls.Record[tokenUses](&callCodec))
+	tokenGroupsService = peerrpc.NewService("etcd.tokens.groups", peerrpc.Empty, peerrpc.Record[tokenGroups](&callCodec))
+	tokenNewsService   = peerrpc.NewService("etcd.tokens.used", peerrpc.Record[tokenUses](&callCodec), peerrpc.Empty)
+	tokenListService   = peerrpc.NewService("etcd.tokens", peerrpc.GroupID, peerrpc.Record[tokenUses](&callCodec))
 
 	errTokenUnknown = status.Error(codes.Unavailable, "flotilla: this node cannot ask another whether the token is still in use: try again")
 )
@@ -60,7 +60,7 @@ func (s *Server) peers() []flotilla.NodeID {
 
 // tellTokenUses sends the news until the server closes.
 func (s *Server) tellTokenUses() {
-	for beat.Pause(s.life, tellPause) == nil {
+	for ticks.Sleep(s.life, tellPause) == nil {
 		for uses := range slices.Chunk(s.takeTokenNews(), usesPerCall) {
 			ctx, cancel := context.WithTimeout(s.life, s.cfg.ElectionTimeout)
 			tokenNewsService.Gather(ctx, s.host, s.peers(), tokenUses{uses})
@@ -79,7 +79,7 @@ func (s *Server) takeTokenNews() (uses []tokenUse) {
 	return uses
 }
 
-func (s *Server) serveTokenNews(_ context.Context, _ flotilla.NodeID, news tokenUses) (calls.None, error) {
+func (s *Server) serveTokenNews(_ context.Context, _ flotilla.NodeID, news tokenUses) (peerrpc.None, error) {
 	var k *keyspace
 	for _, use := range news.Uses {
 		if k == nil || k.id != use.Group {
@@ -89,7 +89,7 @@ func (s *Server) serveTokenNews(_ context.Context, _ flotilla.NodeID, news token
 			k.tokens.learn(use)
 		}
 	}
-	return calls.None{}, nil
+	return peerrpc.None{}, nil
 }
 
 func (s *Server) serveTokenList(_ context.Context, _ flotilla.NodeID, id flotilla.GroupID) (tokenUses, error) {
@@ -102,7 +102,7 @@ func (s *Server) serveTokenList(_ context.Context, _ flotilla.NodeID, id flotill
 	return tokenUses{k.tokens.list(id)}, nil
 }
 
-func (s *Server) serveTokenGroups(context.Context, flotilla.NodeID, calls.None) (reply tokenGroups, _ error) {
+func (s *Server) serveTokenGroups(context.Context, flotilla.NodeID, peerrpc.None) (reply tokenGroups, _ error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	for id, k := range s.keyspaces {
@@ -119,10 +119,10 @@ func (s *Server) fetchTokenUses() {
 	fetching, stop := context.WithTimeout(s.life, tokenLife)
 	defer stop()
 	left := map[flotilla.NodeID][]flotilla.GroupID{} // has an entry for each node that has named its keyspaces
-	for beat.Pause(fetching, fetchPause) == nil {
+	for ticks.Sleep(fetching, fetchPause) == nil {
 		nodes := slices.DeleteFunc(s.peers(), func(id flotilla.NodeID) bool { _, named := left[id]; return named })
 		ctx, cancel := context.WithTimeout(fetching, s.cfg.ElectionTimeout)
-		for answer := range tokenGroupsService.Each(ctx, s.host, nodes, calls.None{}) {
+		for answer := range tokenGroupsService.Each(ctx, s.host, nodes, peerrpc.None{}) {
 			if answer.Err == nil || s.lacksService(answer.Node, answer.Err) {
 				left[answer.Node] = s.fetchTokensFrom(answer.Node, answer.Reply.Groups)
 			}

@@ -7,9 +7,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/activity"
-	"flotilla/internal/callers"
-	"flotilla/internal/latency"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/util/latency"
+	"flotilla/server/internal/activity"
 )
 
 // traffic counts what the clients of one keyspace have asked of this node, for the keyspace's /metrics. The zero value is ready.
@@ -78,7 +78,7 @@ func (t *tally) end(err error) {
 	switch {
 	case t.call.keyspace.group == nil: // a login to a keyspace that does not exist
 	case t.method.blocks():
-		t.recordProgress(callers.Counts{})
+		t.recordProgress(diagnose.Counts{})
 	default:
 		t.recordEnd(&timing, err)
 	}
@@ -91,9 +91,9 @@ func (t *tally) end(err error) {
 }
 
 func (t *tally) recv(admit admitFunc) ([]byte, error) {
-	t.call.stopwatch.Enter(callers.Receiving)
+	t.call.stopwatch.Enter(diagnose.Receiving)
 	message, err := t.transport.recv(admit)
-	t.call.stopwatch.Enter(callers.Admission)
+	t.call.stopwatch.Enter(diagnose.Admission)
 	t.meter.Received(len(message))
 	switch {
 	case err != nil:
@@ -110,9 +110,9 @@ func (t *tally) send(message encoded, gone func()) error {
 	size := message.size()
 	t.meter.Sent(size)
 	if unrecorded := t.sent.Add(int64(size)); !t.method.blocks() {
-		t.call.stopwatch.Enter(callers.Sending)
+		t.call.stopwatch.Enter(diagnose.Sending)
 	} else if unrecorded >= streamBatch {
-		t.recordProgress(callers.Counts{})
+		t.recordProgress(diagnose.Counts{})
 	}
 	if gone != nil && !t.method.lasts() {
 		d, release := new(download), gone

@@ -13,7 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/binding"
+	"flotilla/internal/tenant/certauth"
 )
 
 const (
@@ -154,21 +154,21 @@ func (t *trust) judge(x *trustIndex, chain []*x509.Certificate, was *verdict) *v
 // bindingOf returns the binding of a certificate. Authorities of its chain that nobody trusts any more count too, or the clients of a
 // deleted keyspace would fall to one that trusts a parent or an intermediate. That part of the chain is unproven, which is safe: a
 // binding only chooses among the keyspaces that the client could name anyway.
-func (x *trustIndex) bindingOf(chain []*x509.Certificate, signers []*authority) (bound binding.Binding) {
+func (x *trustIndex) bindingOf(chain []*x509.Certificate, signers []*authority) (bound certauth.Binding) {
 	for _, a := range signers {
-		b, stored := binding.Find(x.view, binding.IDOf(a.cert))
+		b, stored := certauth.Find(x.view, certauth.IDOf(a.cert))
 		if !stored {
 			var names []string
 			for _, id := range x.groups[a] {
 				names = append(names, x.view.NameOf(id))
 			}
-			b = binding.Inherited(names)
+			b = certauth.Inherited(names)
 		}
 		bound = bound.Merge(b)
 	}
 	for _, cert := range chain {
-		own, _ := binding.Find(x.view, binding.IDOf(cert))
-		issuer, _ := binding.Find(x.view, binding.IssuerOf(cert))
+		own, _ := certauth.Find(x.view, certauth.IDOf(cert))
+		issuer, _ := certauth.Find(x.view, certauth.IssuerOf(cert))
 		bound = bound.Merge(own).Merge(issuer)
 	}
 	return bound

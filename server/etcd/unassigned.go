@@ -4,7 +4,7 @@ import (
 	"net/netip"
 	"sync"
 
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 )
 
 // maxUnassigned bounds the calls of all connections without rights that count for no keyspace, unless memory is short.
@@ -23,7 +23,7 @@ type unassignedCalls struct {
 
 // roomForStrangers returns how many connections and calls fit into the strangers' account, so that neither leaves the other nothing.
 func roomForStrangers(memory *budget.Account) (connections, calls int) {
-	most := memory.Most()
+	most := memory.MaxReservation()
 	return int(min(max(most/4/connMemory, 1), maxStrangers)), int(min(max(most/2/(streamWindow+streamMemory), 2), maxUnassigned))
 }
 

@@ -4,9 +4,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"flotilla/internal/activity"
-	"flotilla/internal/fair"
-	"flotilla/internal/pause"
+	"flotilla/internal/tenant/fair"
+	"flotilla/internal/util/syncutil"
+	"flotilla/server/internal/activity"
 )
 
 const (
@@ -150,7 +150,7 @@ func (c *call) awaitReaders(unread account) error {
 		if left <= 0 {
 			return c.tooMany(activity.Bytes)
 		}
-		if err := pause.For(c.ctx, step); err != nil {
+		if err := syncutil.Sleep(c.ctx, step); err != nil {
 			return err
 		}
 	}

@@ -13,11 +13,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/activity"
-	"flotilla/internal/bell"
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
+	"flotilla/server/internal/activity"
 )
 
 const (
@@ -49,7 +49,7 @@ type watchCall struct {
 	stalled chan int
 	encoder watch.Encoder
 	// watches pays for the watches themselves.
-	watches *budget.Hold
+	watches *budget.Reservation
 	// weight is what they count in the keyspace's limit.
 	weight int
 	// asked is the answer to the last linearizable read, which came at askedAt. Both belong to the goroutine that receives.
@@ -74,7 +74,7 @@ func (c *call) watch() error {
 	defer feed.Release()
 	w := &watchCall{call: c, requests: make(chan func()), woken: make(chan struct{}, 1), stalled: make(chan int, 1)}
 	w.encoder = watch.Encoder{AppendHeader: w.appendHeader, FragmentBytes: c.server.cfg.messageBytes(), Send: w.sendTimed}
-	w.paidQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.HoldFor(budget.Waiting)
+	w.paidQueue, w.watches = c.openQueue(feed, watchQueueBytes, w.wake), c.keyspace.tenant.Memory.ReservationFor(budget.Waiting)
 	defer w.watches.Close()
 	defer w.hold.Close()
 	defer func() { c.keyspace.watches.add(-w.weight) }() // some is left only after a panic
@@ -94,10 +94,10 @@ var errWatchNeedsLogin = status.Error(codes.Unavailable, "flotilla: this watch s
 // stream does not fail: jetcd logs in again after the former, and gives up after the latter. The answers say nothing about any keyspace.
 //
 // The stream shares its limits with logins, so it must not stay. It ends after the client's last request, or else after
-// unassignedPatience, with a code after which clients open a new one.
+// unassignedTimeout, with a code after which clients open a new one.
 func (c *call) refuseWatches() error {
 	c.auditRefusal("Watch", c.loginError)
-	defer time.AfterFunc(unassignedPatience, func() { c.abort(errWatchNeedsLogin) }).Stop()
+	defer time.AfterFunc(unassignedTimeout, func() { c.abort(errWatchNeedsLogin) }).Stop()
 	refusal, err := encode(&pb.WatchResponse{
 		Header:  &pb.ResponseHeader{MemberId: uint64(c.server.host.NodeID())},
 		WatchId: watch.NoID, Created: true, Canceled: true, CancelReason: c.loginError.Error(),
@@ -130,7 +130,7 @@ func (w *watchCall) appendHeader(dst []byte, revision int64) []byte {
 	return w.appendHeaderOf(dst, revision, max(w.keyspace.group.Term(), w.feed.Term()))
 }
 
-func (w *watchCall) wake() { bell.Ring(w.woken) }
+func (w *watchCall) wake() { syncutil.Notify(w.woken) }
 
 // change runs do on the stream, and counts the watches that it has added or removed.
 func (w *watchCall) change(do func()) {
@@ -289,7 +289,7 @@ func (w *watchCall) flush() error {
 }
 
 // sendEvents sends events of a large revision. The transport may only queue them, so it keeps hold until they are written.
-func (w *watchCall) sendEvents(x *watch.Selection, events []byte, more bool, hold *budget.Hold) error {
+func (w *watchCall) sendEvents(x *watch.Selection, events []byte, more bool, hold *budget.Reservation) error {
 	head := x.AppendHead(w.appendHeader(nil, x.Revision()), more)
 	return w.timed(func() error { return w.sendAndWait(encoded{head, events}, hold) })
 }
@@ -300,10 +300,10 @@ func (w *watchCall) sendTimed(message [][]byte) error {
 
 // timed calls send. While that takes too long, the stream counts as stalled.
 func (w *watchCall) timed(send func() error) error {
-	if patience := stallElections * w.server.cfg.ElectionTimeout; w.stall == nil {
-		w.stall = time.AfterFunc(patience, w.countStalled)
+	if timeout := stallElections * w.server.cfg.ElectionTimeout; w.stall == nil {
+		w.stall = time.AfterFunc(timeout, w.countStalled)
 	} else {
-		w.stall.Reset(patience)
+		w.stall.Reset(timeout)
 	}
 	defer func() {
 		if !w.stall.Stop() {

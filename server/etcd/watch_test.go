@@ -15,8 +15,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/pause"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -55,7 +55,7 @@ func (w *watchClient) check(err error) {
 func (w *watchClient) retry(try func() error) {
 	w.Helper()
 	for err := try(); err != nil; err = try() {
-		if pause.For(w.ctx, 5*time.Millisecond) != nil {
+		if syncutil.Sleep(w.ctx, 5*time.Millisecond) != nil {
 			w.Fatal(err)
 		}
 	}

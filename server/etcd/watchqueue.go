@@ -3,7 +3,7 @@ package etcd
 import (
 	"context"
 
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 	"flotilla/mvcc/watch"
 	"flotilla/server/keyspaces"
 )
@@ -13,13 +13,13 @@ import (
 type paidQueue struct {
 	feed   *keyspaces.Feed
 	stream *watch.Stream
-	hold   *budget.Hold
+	hold   *budget.Reservation
 	owed   int64 // the part of hold that is for the queue, under the feed's lock
 }
 
 // openQueue begins a stream as watch.Hub.Open does. The caller must close the stream, and then the hold.
 func (c *call) openQueue(feed *keyspaces.Feed, maxBytes int, wake func()) *paidQueue {
-	q := &paidQueue{feed: feed, hold: c.keyspace.tenant.Memory.Hold()}
+	q := &paidQueue{feed: feed, hold: c.keyspace.tenant.Memory.Reservation()}
 	feed.Do(func(h *watch.Hub) {
 		q.stream = h.Open(maxBytes, wake)
 		q.stream.Meter(q.pay)

@@ -7,18 +7,18 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 )
 
-// windowPatience is how long an admitted stream waits for the memory of its window.
-const windowPatience = 5 * time.Second
+// windowTimeout is how long an admitted stream waits for the memory of its window.
+const windowTimeout = 5 * time.Second
 
 // window holds budget memory for what gRPC may have buffered of a client's stream. gRPC takes up to streamWindow bytes, read
 // or not, and does not tell how many it has. But it has none while the server waits for the next message, or once it has seen the
 // stream's end. So a stream pays for its whole window at all other times, and an idle one pays nothing.
 //
 // A call over HTTP/1 has a nil window, because there the kernel keeps what is not read.
-type window struct{ hold *budget.Hold }
+type window struct{ hold *budget.Reservation }
 
 // open begins to pay from memory, in place of an earlier account.
 func (w *window) open(memory *budget.Account) error {
@@ -26,7 +26,7 @@ func (w *window) open(memory *budget.Account) error {
 		return nil
 	}
 	w.hold.Close()
-	w.hold = memory.HoldFor(budget.Call)
+	w.hold = memory.ReservationFor(budget.Call)
 	return w.hold.TryTake(streamWindow)
 }
 
@@ -39,7 +39,7 @@ func (w *window) filling(ctx context.Context) error {
 	if w.hold.Overdraw(streamWindow) == nil { // saves a timer
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, windowPatience)
+	ctx, cancel := context.WithTimeout(ctx, windowTimeout)
 	defer cancel()
 	if err := w.hold.TakeOrOverdraw(ctx, streamWindow); err != nil {
 		return status.Error(codes.Unavailable, "flotilla: "+err.Error())

@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/testenv"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -93,7 +93,7 @@ func TestKeepAlivesCountAndGoOnWithoutMemory(t *testing.T) {
 			comesTo(t, nil, func() error { return equal(memory.Used() > burst*8<<10, true) })
 		})
 		comesTo(t, nil, func() error { return equal(memory.Used() < 60<<10, true) })
-		for memory.Hold().TryTake(256) == nil {
+		for memory.Reservation().TryTake(256) == nil {
 		}
 		renew(5, func() {})
 	})
@@ -123,7 +123,7 @@ func TestStreamSurvivesWhileANeighbourExceedsTheBudget(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Memory: smallNode})
 		c.Create("default")
-		debt := c.Node(1).Keyspaces.Tenant(c.Create("neighbour")).Memory.Hold()
+		debt := c.Node(1).Keyspaces.Tenant(c.Create("neighbour")).Memory.Reservation()
 		stream := sure(idleStream(t.Context(), c.Dial(1, "default")))
 		debt.Count(smallNode)
 		wantError(t, stream.Send(&pb.LeaseKeepAliveRequest{ID: 1}), nil)

@@ -9,7 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -49,7 +49,7 @@ func (c *call) withdraw(cl claim, written *mvccpb.KeyValue) {
 func (c *call) withdrawUnknown(cl claim) {
 	const never = -1 // no key has this revision; the delete only makes the transaction go through the log
 	for delay, waited := maxRetryPause, time.Duration(0); ; delay *= 2 {
-		if c.giveUp(cl, never, deleteOp(cl.key)) != nil || waited > c.server.cfg.requestTimeout()/2 || pause.For(c.keyspace.life, delay) != nil {
+		if c.giveUp(cl, never, deleteOp(cl.key)) != nil || waited > c.server.cfg.requestTimeout()/2 || syncutil.Sleep(c.keyspace.life, delay) != nil {
 			return
 		}
 		waited += delay
@@ -86,7 +86,7 @@ func (c *call) insist(mark []byte, t *pb.TxnRequest) (txnOutcome, error) {
 		} else if !mayPass(err) {
 			return out, err
 		}
-		if pause.For(c.ctx, delay) != nil {
+		if syncutil.Sleep(c.ctx, delay) != nil {
 			return out, err
 		}
 	}

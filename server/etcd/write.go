@@ -7,7 +7,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
-	"flotilla/internal/fair"
+	"flotilla/internal/tenant/fair"
 	"flotilla/mvcc/mvccwire"
 )
 

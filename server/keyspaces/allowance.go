@@ -5,9 +5,9 @@ import (
 	"errors"
 
 	"flotilla"
-	"flotilla/internal/budget"
-	"flotilla/internal/callers"
-	"flotilla/internal/fair"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/tenant/fair"
 )
 
 // allowance implements mvcc.Meter for one query or batch: it takes the memory that the machine asks for from the keyspace's
@@ -15,20 +15,20 @@ import (
 type allowance struct {
 	ctx     context.Context
 	account *budget.Account
-	hold    *budget.Hold // nil until it is needed
-	changes *budget.Hold // likewise, for the changes of a batch
+	hold    *budget.Reservation // nil until it is needed
+	changes *budget.Reservation // likewise, for the changes of a batch
 	slot    fair.Slot
 	// stopwatch is that of a query whose client is at this node, and otherwise nil.
-	stopwatch *callers.Stopwatch
+	stopwatch *diagnose.Stopwatch
 	// copies is how many times the answer will be in memory.
 	copies int64
 	// Totals, as mvcc counts them: what is never refused, what the hold covers, and what was refused last.
 	assured, covered, refused int64
 }
 
-func (m *allowance) held() *budget.Hold {
+func (m *allowance) held() *budget.Reservation {
 	if m.hold == nil {
-		m.hold = m.account.Hold()
+		m.hold = m.account.Reservation()
 	}
 	return m.hold
 }
@@ -55,7 +55,7 @@ func (m *allowance) Insist(total int64) {
 // Stage counts changes as a debt if there is no room. That holds back other requests until the batch has written them.
 func (m *allowance) Stage(total int64) (room bool) {
 	if m.changes == nil {
-		m.changes = m.account.Hold()
+		m.changes = m.account.Reservation()
 	}
 	m.changes.Shrink(total * changeCopies)
 	more := total*changeCopies - m.changes.Size()
@@ -66,8 +66,8 @@ func (m *allowance) Stage(total int64) (room bool) {
 }
 
 func (m *allowance) Yield() error {
-	m.stopwatch.Enter(callers.Admission)
-	defer m.stopwatch.Enter(callers.Execution)
+	m.stopwatch.Enter(diagnose.Admission)
+	defer m.stopwatch.Enter(diagnose.Execution)
 	return m.slot.Yield(m.ctx)
 }
 
@@ -81,7 +81,7 @@ func (m *allowance) shrink(total int64) {
 // await is where a query waits for memory, for queryWait at most. It first gives back what the query had, so that two queries
 // never wait for each other, and then asks for the whole amount that was refused.
 func (m *allowance) await() error {
-	m.stopwatch.Enter(callers.Admission)
+	m.stopwatch.Enter(diagnose.Admission)
 	m.shrink(0)
 	ctx, cancel := context.WithTimeout(m.ctx, queryWait)
 	defer cancel()

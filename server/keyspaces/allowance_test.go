@@ -3,7 +3,7 @@ package keyspaces
 import (
 	"testing"
 
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 )
 
 func TestChangesWithoutRoomAreADebtThatHoldsBackOthers(t *testing.T) {
@@ -13,10 +13,10 @@ func TestChangesWithoutRoomAreADebtThatHoldsBackOthers(t *testing.T) {
 	if !meter.Stage(mib) || all.Used() < mib {
 		t.Errorf("1 MiB of changes find no room, or count as %d bytes", all.Used())
 	}
-	if meter.Stage(25*mib) || other.Hold().TryTake(8*mib) == nil {
+	if meter.Stage(25*mib) || other.Reservation().TryTake(8*mib) == nil {
 		t.Errorf("25 MiB of changes find room, or leave 8 MiB to others: %d bytes are used", all.Used())
 	}
-	if !meter.Stage(mib) || other.Hold().TryTake(8*mib) != nil {
+	if !meter.Stage(mib) || other.Reservation().TryTake(8*mib) != nil {
 		t.Errorf("once they are written, %d bytes stay used", all.Used())
 	}
 }

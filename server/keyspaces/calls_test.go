@@ -6,43 +6,43 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/calls"
-	"flotilla/internal/calls/callstest"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/testutil/peerrpctest"
 	"flotilla/mvcc/mvccwire"
 )
 
 // Other versions rely on these bytes. historywire_test.go has those of a history.
 func TestCallsKeepTheirBytes(t *testing.T) {
-	none := calls.None{}
-	callstest.Golden(t, roomService, "flotilla.room", none, "", offer{-5, map[flotilla.GroupID]int64{7: 1 << 20}}, "090780808001")
-	callstest.Golden(t, fitService, "keyspace.fit", fitRequest{7, [][]byte{{1}}}, "920791c40101", fitReply{true, []int64{2}}, "92c39102")
-	callstest.Golden(t, indexService, "keyspace.index", 300, "cd012c", 7, "07")
-	callstest.Golden(t, recentService, "keyspace.recent", []byte("a"), "61", protocol.KeyspaceHistory{
+	none := peerrpc.None{}
+	peerrpctest.Golden(t, roomService, "flotilla.room", none, "", offer{-5, map[flotilla.GroupID]int64{7: 1 << 20}}, "090780808001")
+	peerrpctest.Golden(t, fitService, "keyspace.fit", fitRequest{7, [][]byte{{1}}}, "920791c40101", fitReply{true, []int64{2}}, "92c39102")
+	peerrpctest.Golden(t, indexService, "keyspace.index", 300, "cd012c", 7, "07")
+	peerrpctest.Golden(t, recentService, "keyspace.recent", []byte("a"), "61", protocol.KeyspaceHistory{
 		Steps: []protocol.Load{{Reads: 1, Writes: 2}}, Events: []protocol.KeyspaceEvent{{UnixMS: 300, Code: "c", Text: "t"}},
 	}, "9291990102000000000000009193cd012ca163a174")
-	callstest.Golden(t, historyService, "keyspace.history",
+	peerrpctest.Golden(t, historyService, "keyspace.history",
 		historyRequest{7, 4, true, true, 300, 2}, "080710041801200128ac023002", []byte{8, 4}, "0804")
 
-	callstest.Golden(t, renewService, "keyspace.renew",
+	peerrpctest.Golden(t, renewService, "keyspace.renew",
 		renewRequest{7, [][]byte{{1, 2}}}, "920791c4020102", renewReply{[][]byte{{3}, nil}}, "9192c40103c0")
 	for reply, left := range map[string]*uint64{"": nil, "00": new(uint64(0)), "ce3b9aca00": new(uint64(1e9))} {
-		callstest.Golden(t, timeToLiveService, "keyspace.ttl", leaseRequest{7, -2}, "9207cffffffffffffffffe", left, reply)
+		peerrpctest.Golden(t, timeToLiveService, "keyspace.ttl", leaseRequest{7, -2}, "9207cffffffffffffffffe", left, reply)
 	}
 	claim := mvccwire.KeyValue{Key: []byte("k"), CreateRevision: 2, ModRevision: 3, Version: 1, Lease: 7}
 	for reply, abandoned := range map[string]bool{"": false, "01": true} {
-		callstest.Golden(t, claimService, "keyspace.claim", claim, "0a016b1002180320013007", abandoned, reply)
+		peerrpctest.Golden(t, claimService, "keyspace.claim", claim, "0a016b1002180320013007", abandoned, reply)
 	}
 
 	made, madeHex := madeExport{1, 1 << 63, 1 << 16, 2}, "9401cf8000000000000000ce0001000002"
-	callstest.Golden(t, makeService, "keyspace.export", 300, "cd012c", made, madeHex)
-	callstest.Golden(t, remainsService, "keyspace.export.remains", 300, "cd012c", made, madeHex)
-	callstest.Golden(t, readService, "keyspace.export.read", pieceRequest{7, 300}, "9207cd012c", []byte{1, 2}, "0102")
-	callstest.Golden(t, logEndService, "keyspace.log-end", 300, "cd012c", logEnd{2, 9}, "920209")
-	callstest.Golden(t, standingService, "keyspace.standing", 300, "cd012c", standing{9, 300, 1 << 20}, "9309cd012cce00100000")
+	peerrpctest.Golden(t, makeService, "keyspace.export", 300, "cd012c", made, madeHex)
+	peerrpctest.Golden(t, remainsService, "keyspace.export.remains", 300, "cd012c", made, madeHex)
+	peerrpctest.Golden(t, readService, "keyspace.export.read", pieceRequest{7, 300}, "9207cd012c", []byte{1, 2}, "0102")
+	peerrpctest.Golden(t, logEndService, "keyspace.log-end", 300, "cd012c", logEnd{2, 9}, "920209")
+	peerrpctest.Golden(t, standingService, "keyspace.standing", 300, "cd012c", standing{9, 300, 1 << 20}, "9309cd012cce00100000")
 
-	callstest.Golden(t, copyService, "keyspace.copy",
+	peerrpctest.Golden(t, copyService, "keyspace.copy",
 		copyRequest{7, "b", 300}, "9307a162cd012c", flotilla.Imported{Group: 8, Revision: 300, Notes: []string{"n"}}, "9308cd012c91a16e")
-	callstest.Golden(t, hashService, "keyspace.hash",
+	peerrpctest.Golden(t, hashService, "keyspace.hash",
 		300, "cd012c", flotilla.StateHash{Group: 7, Index: 9, Sum: [32]byte{1, 2}}, "930709c4200102"+strings.Repeat("00", 30))
-	callstest.Golden(t, retireService, "keyspace.retire", 300, "cd012c", none, "")
+	peerrpctest.Golden(t, retireService, "keyspace.retire", 300, "cd012c", none, "")
 }

@@ -8,8 +8,8 @@ import (
 	"sync"
 
 	"flotilla"
-	"flotilla/internal/budget"
-	"flotilla/internal/etcdfield"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/tenant/budget"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/multiraft"
@@ -47,10 +47,10 @@ type ledger struct {
 	writes []claimWrite
 	// Once bytes exceeds room, the ledger is tidied. hold covers the room beyond uncounted.
 	bytes, room int64
-	hold        *budget.Hold
+	hold        *budget.Reservation
 	// barred has the requests that were given up before their write came, oldest first.
 	barred     []uint64
-	barredHold *budget.Hold
+	barredHold *budget.Reservation
 }
 
 type claimWrite struct {
@@ -71,7 +71,7 @@ func (cs *claims) note(m machine, batch []flotilla.Command, results [][]byte) {
 		}
 		known, found := cs.ledgers.Load(m.group)
 		if !found {
-			known = &ledger{room: uncounted, hold: m.tenant.Memory.HoldFor(budget.Waiting), barredHold: m.tenant.Memory.HoldFor(budget.Waiting)}
+			known = &ledger{room: uncounted, hold: m.tenant.Memory.ReservationFor(budget.Waiting), barredHold: m.tenant.Memory.ReservationFor(budget.Waiting)}
 			cs.ledgers.Store(m.group, known)
 		}
 		l := known.(*ledger)

@@ -11,8 +11,8 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/retention"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/tenant/retention"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -46,7 +46,7 @@ func (n *Node) AutoCompact(r Retention) {
 	n.log.Info("automatic compaction discards older history of every keyspace that this node leads, unless the setting compaction applies to it",
 		"age", r.Age, "revisions", r.Revisions)
 	n.compactor.flags.Store(&p)
-	n.every(compareFlagsEvery, n.compactor.compareFlags)
+	n.interval(compareFlagsInterval, n.compactor.compareFlags)
 }
 
 // retentionOf returns the history that keyspace g keeps while this node leads it, and whose value that is.
@@ -101,7 +101,7 @@ func (c *compactor) start() {
 	c.load()
 	agesService.Serve(c.node.host, c.serveAges)
 	flagsService.Serve(c.node.host, c.serveFlags)
-	c.node.every(shortestRound, c.tick)
+	c.node.interval(shortestRound, c.tick)
 }
 
 // tick runs a round if it is time for one. While nothing asks for compaction, it visits no replica.

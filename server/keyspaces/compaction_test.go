@@ -11,7 +11,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/retention"
+	"flotilla/internal/tenant/retention"
 	"flotilla/mvcc/mvccwire"
 )
 

@@ -7,10 +7,10 @@ import (
 	"fmt"
 
 	"flotilla"
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/ops"
-	"flotilla/internal/rehearsal"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/etcdfield"
 	"flotilla/mvcc/mvccwire"
+	"flotilla/server/internal/dryrun"
 )
 
 // CompactNow carries out `flotilla keyspace compact`: it discards the history before a revision, or before the current one if that
@@ -19,7 +19,7 @@ func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64
 	if !n.hosted.Load() {
 		return ops.Compaction{}, &flotilla.Error{Code: flotilla.CodeNoLeader, Detail: "the node is starting"}
 	}
-	before, err := rehearsal.Summary(ctx, g)
+	before, err := dryrun.Summary(ctx, g)
 	if err != nil {
 		return ops.Compaction{}, err
 	}
@@ -35,7 +35,7 @@ func (n *Node) CompactNow(ctx context.Context, g *flotilla.Group, revision int64
 			_, err = mvccwire.ReadAnswer(result.Value)
 		}
 		if err == nil || errors.Is(err, mvccwire.ErrCompacted) { // a client may have compacted in the meantime
-			after, err = rehearsal.Summary(ctx, g)
+			after, err = dryrun.Summary(ctx, g)
 		} else if errors.Is(err, mvccwire.ErrFollowing) {
 			err = &flotilla.Error{Code: flotilla.CodeConflict, Group: g.ID(), Detail: "it repeats the compactions of the source that it follows: compact there"}
 		} else if refusal, refused := errors.AsType[mvccwire.Refusal](err); refused {

@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/callers"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/mvcc/mvccwire"
 )
 
-// replicaPatience is how long a diagnosis waits for figures that a replica has in memory.
-const replicaPatience = time.Second
+// replicaTimeout is how long a diagnosis waits for figures that a replica has in memory.
+const replicaTimeout = time.Second
 
 var errNoReplicaAnswers = errors.New("no replica has answered: their nodes are down, are starting, or run a version before 0.4")
 
@@ -37,24 +37,24 @@ type permitRequest struct {
 
 // Diagnose says why a keyspace is full or slow. It needs no quorum and wakes no group. If q.Keys is not set, the result names no key
 // and no file is read. It is exported for packages server and server/etcd, which check the caller's rights.
-func (n *Node) Diagnose(ctx context.Context, q callers.Question) (d ops.Diagnosis) {
+func (n *Node) Diagnose(ctx context.Context, q diagnose.Question) (d ops.Diagnosis) {
 	if !n.hosted.Load() {
 		return ops.Diagnosis{Space: ops.Space{Problem: "the node is starting"}}
 	}
 	var gathering sync.WaitGroup
 	gathering.Go(func() {
 		defer n.guard.Recover(q.Group, "the diagnosis", nil)
-		d.Callers = callers.Gather(ctx, n.host, n.leases.room.nodes(), q)
+		d.Callers = diagnose.Gather(ctx, n.host, n.leases.room.nodes(), q)
 	})
 	d.Space = n.space(ctx, q)
 	gathering.Wait()
 	return d
 }
 
-func (n *Node) space(ctx context.Context, q callers.Question) ops.Space {
+func (n *Node) space(ctx context.Context, q diagnose.Question) ops.Space {
 	totals, err := n.bestReplica(ctx, q.Group)
 	if err == nil && q.Keys {
-		ctx, cancel := context.WithTimeout(ctx, countPatience+replicaPatience)
+		ctx, cancel := context.WithTimeout(ctx, countPatience+replicaTimeout)
 		defer cancel()
 		var whole spaceReply
 		if whole, err = spaceService.Call(ctx, n.host, totals.Node, spaceRequest{q.Group, true}); err == nil {
@@ -70,7 +70,7 @@ func (n *Node) space(ctx context.Context, q callers.Question) ops.Space {
 // bestReplica returns the totals of the leader, so that they are current and all nodes share one count of the prefixes. Without
 // a leader it prefers a replica that serves, and then the most advanced.
 func (n *Node) bestReplica(ctx context.Context, g flotilla.GroupID) (ops.Space, error) {
-	ctx, cancel := context.WithTimeout(ctx, replicaPatience)
+	ctx, cancel := context.WithTimeout(ctx, replicaTimeout)
 	defer cancel()
 	var serving, stalled []ops.Space
 	for a := range spaceService.Each(ctx, n.host, n.votersOf(g), spaceRequest{Group: g}) {
@@ -122,7 +122,7 @@ func (n *Node) AskPermit(ctx context.Context, g flotilla.GroupID, query []byte) 
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, replicaPatience)
+	ctx, cancel := context.WithTimeout(ctx, replicaTimeout)
 	defer cancel()
 	return permitService.Call(ctx, n.host, at.Node, permitRequest{g, query[1:]})
 }

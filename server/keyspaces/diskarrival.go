@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/calls"
-	"flotilla/internal/diskspace"
-	"flotilla/internal/filesize"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/tenant/filesize"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
 )
@@ -25,8 +25,8 @@ const (
 	slowestArrival = 8 << 20
 	// wantedFor is for how long a node gives back what it can spare after it has refused a snapshot.
 	wantedFor = 15 * time.Second
-	// importRoomPatience is how long an import waits for the room of a node.
-	importRoomPatience = 2 * time.Second
+	// importRoomTimeout is how long an import waits for the room of a node.
+	importRoomTimeout = 2 * time.Second
 )
 
 // arrivals has the room that is promised to the snapshots on their way here. If each were judged alone, those of a node that has lost
@@ -43,7 +43,7 @@ type promise struct {
 	until time.Time
 }
 
-// admit promises the room for a replica of g, or fails with a *diskspace.LowError.
+// admit promises the room for a replica of g, or fails with a *fileutil.LowSpaceError.
 func (a *arrivals) admit(dir string, volumes []volume, g flotilla.GroupID, f promise) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -55,7 +55,7 @@ func (a *arrivals) admit(dir string, volumes []volume, g flotilla.GroupID, f pro
 	for _, v := range volumes {
 		if need := v.needForReplica(all); v.free < need {
 			a.refused = time.Now()
-			return &diskspace.LowError{Dir: dir, Free: v.free, Need: need}
+			return &fileutil.LowSpaceError{Dir: dir, Free: v.free, Need: need}
 		}
 	}
 	if a.promised == nil {
@@ -109,7 +109,7 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 	if n.hosted.Load() && slices.ContainsFunc(volumes, func(v volume) bool { return v.files && v.free < snapshotReserve+size+fileDoubt*size }) {
 		// The length of a snapshot does not tell how much of it is keys, but any other replica does.
 		peers := slices.DeleteFunc(n.membersOf(g), func(id flotilla.NodeID) bool { return id == n.host.NodeID() })
-		askUntil(n.life, n.host, indexService, peers, g, 2*roomPatience, func(_ flotilla.NodeID, index uint64) bool {
+		askUntil(n.life, n.host, indexService, peers, g, 2*roomTimeout, func(_ flotilla.NodeID, index uint64) bool {
 			f.Index = int64(min(index, uint64(fileDoubt/2*size)))
 			f.File += f.Index
 			return index > 0
@@ -154,10 +154,10 @@ func (r *room) admitted(produce producer) producer {
 // admitImport fails unless every node that answers has room for a keyspace: for its snapshot, its file and one more copy of that. Any
 // node may get a replica, and an import ends only when all of them have it. This node has stored the snapshot already.
 func (r *room) admitImport(ctx context.Context, f mvcc.Footprint) error {
-	ctx, cancel := context.WithTimeout(ctx, importRoomPatience)
+	ctx, cancel := context.WithTimeout(ctx, importRoomTimeout)
 	defer cancel()
 	nodes := r.nodes()
-	offers := roomService.Gather(ctx, r.node.host, nodes, calls.None{})
+	offers := roomService.Gather(ctx, r.node.host, nodes, peerrpc.None{})
 	for _, id := range nodes {
 		need := 2 * f.File
 		if id != r.node.host.NodeID() {

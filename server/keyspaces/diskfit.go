@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/calls"
-	"flotilla/internal/guard"
-	"flotilla/internal/voters"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/cluster/voters"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc"
 )
 
@@ -27,8 +27,8 @@ const (
 	// deleteDoubt is the most that a delete writes, as a multiple of the keyspace's size: a leaf for each key that is just long enough
 	// to be hashed.
 	deleteDoubt = 24
-	// fitPatience is how long a command waits for the voters, which may have to pass all keys.
-	fitPatience = 3 * time.Second
+	// fitTimeout is how long a command waits for the voters, which may have to pass all keys.
+	fitTimeout = 3 * time.Second
 	// entryRoom is what a log must have above its reserve to be sure to take an entry.
 	entryRoom = 2 << 20
 	// The room for a delete stays promised for deleteFor, and a second for each slowestDelete bytes.
@@ -111,7 +111,7 @@ func (r *room) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]b
 		}).SureOfQuorum()
 		return sure, doubted
 	}
-	askUntil(ctx, r.node.host, fitService, ids, fitRequest{g, commands}, fitPatience, func(id flotilla.NodeID, reply fitReply) bool {
+	askUntil(ctx, r.node.host, fitService, ids, fitRequest{g, commands}, fitTimeout, func(id flotilla.NodeID, reply fitReply) bool {
 		replies[id] = reply
 		sure, _ := tally(func(f fitReply) bool { return f.LogFull || len(f.TooLarge) > 0 })
 		return sure
@@ -129,12 +129,12 @@ func (r *room) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]b
 }
 
 // askUntil passes the replies of nodes to done until that returns true. It ends after patience even if this node's own call hangs on its disk.
-func askUntil[Q, R any](ctx context.Context, via calls.Caller, service calls.Service[Q, R], nodes []flotilla.NodeID, request Q,
-	patience time.Duration, done func(flotilla.NodeID, R) bool,
+func askUntil[Q, R any](ctx context.Context, via peerrpc.Caller, service peerrpc.Service[Q, R], nodes []flotilla.NodeID, request Q,
+	timeout time.Duration, done func(flotilla.NodeID, R) bool,
 ) {
-	ctx, cancel := context.WithTimeout(ctx, patience)
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	answers := make(chan calls.Answer[R], len(nodes))
+	answers := make(chan peerrpc.Answer[R], len(nodes))
 	go func() {
 		for a := range service.Each(ctx, via, nodes, request) {
 			answers <- a
@@ -172,7 +172,7 @@ func (r *room) serveFit(ctx context.Context, _ flotilla.NodeID, q fitRequest) (r
 		return reply, nil
 	}
 	// Silence would let the command pass, so the answer must come in time.
-	ctx, cancel := context.WithTimeout(ctx, fitPatience*2/3)
+	ctx, cancel := context.WithTimeout(ctx, fitTimeout*2/3)
 	defer cancel()
 	for i, command := range q.Commands {
 		if !mvcc.DemandOf(command).DeletesMany {

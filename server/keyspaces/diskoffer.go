@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"flotilla"
-	"flotilla/internal/calls"
+	"flotilla/internal/cluster/peerrpc"
 )
 
 const (
@@ -55,7 +55,7 @@ func largest(sizes map[flotilla.GroupID]int64, limit int) []flotilla.GroupID {
 }
 
 // offerCodec encodes an offer as varints: the room, then the id and size of each listed keyspace.
-var offerCodec = calls.Codec[offer]{
+var offerCodec = peerrpc.Codec[offer]{
 	Encode: func(o offer) []byte { return appendOffer(nil, o.room, o.sizes) },
 	Decode: func(b []byte) (offer, error) {
 		if o, ok := parseOffer(b); ok {

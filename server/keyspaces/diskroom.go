@@ -14,17 +14,17 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/calls"
-	"flotilla/internal/guard"
-	"flotilla/internal/voters"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/cluster/voters"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc"
 )
 
 const (
-	// logReserve is the free space below which the log takes no entries. A snapshot leaves leastReserve plus its own size, up to
+	// logReserve is the free space below which the log takes no entries. A snapshot leaves minReserve plus its own size, up to
 	// snapshotReserve.
 	logReserve      = 64 << 20
-	leastReserve    = 48 << 20
+	minReserve      = 48 << 20
 	snapshotReserve = 128 << 20
 	// The folders of the log and of the snapshots in a data directory.
 	logFolder, snapshotFolder = "log", "snap"
@@ -35,9 +35,9 @@ const (
 	copies = 14
 	// shortRoom is the room, beside the size of its largest keyspace, below which a node gives back what it can spare.
 	shortRoom = 192 << 20
-	// roomAge is for how long a survey of the nodes is used, and roomPatience how long it waits for one of them.
-	roomAge      = 500 * time.Millisecond
-	roomPatience = 250 * time.Millisecond
+	// roomAge is for how long a survey of the nodes is used, and roomTimeout how long it waits for one of them.
+	roomAge     = 500 * time.Millisecond
+	roomTimeout = 250 * time.Millisecond
 	// fullFor is for how long a node counts as full if nothing is written that would lead to another survey.
 	fullFor = 10 * time.Minute
 
@@ -134,13 +134,13 @@ func (r *room) beginSurvey() {
 	if r.running == nil && r.node.life.Err() == nil {
 		r.running = make(chan struct{})
 		before, spent := r.offers, r.spent
-		go r.node.guard.Try(guard.NoGroup, measuringRoom, func() { r.survey(before, spent) }) // it ends within twice roomPatience
+		go r.node.guard.Try(guard.NoGroup, measuringRoom, func() { r.survey(before, spent) }) // it ends within twice roomTimeout
 	}
 }
 
 // survey asks all nodes. Their answers account for the growth that was spent before.
 func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
-	ctx, cancel := context.WithTimeout(r.node.life, roomPatience)
+	ctx, cancel := context.WithTimeout(r.node.life, roomTimeout)
 	defer cancel()
 	nodes, offers := r.nodes(), map[flotilla.NodeID]offer{}
 	defer func() {
@@ -150,14 +150,14 @@ func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
 		r.offers, r.askers, r.spent, r.at, r.running = offers, int64(len(nodes)), r.spent-spent, time.Now(), nil
 	}()
 	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the answers. The survey must end all the same.
-	answers := make(chan calls.Answer[offer], len(nodes))
+	answers := make(chan peerrpc.Answer[offer], len(nodes))
 	go func() {
 		defer r.node.guard.Recover(guard.NoGroup, measuringRoom, nil)
-		for a := range roomService.Each(ctx, r.node.host, nodes, calls.None{}) {
+		for a := range roomService.Each(ctx, r.node.host, nodes, peerrpc.None{}) {
 			answers <- a
 		}
 	}()
-	late, stop := context.WithTimeout(context.Background(), 2*roomPatience)
+	late, stop := context.WithTimeout(context.Background(), 2*roomTimeout)
 	defer stop()
 	for range nodes {
 		select {
@@ -172,7 +172,7 @@ func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
 	}
 }
 
-func (r *room) serve(context.Context, flotilla.NodeID, calls.None) (offer, error) {
+func (r *room) serve(context.Context, flotilla.NodeID, peerrpc.None) (offer, error) {
 	left, sizes, err := r.measure()
 	return offer{left, sizes}, err
 }
@@ -327,7 +327,7 @@ func (v volume) needForReplica(f mvcc.Footprint) (need int64) {
 		need += f.Size
 	}
 	if v.files || v.snapshots {
-		need += min(leastReserve+f.Size, snapshotReserve)
+		need += min(minReserve+f.Size, snapshotReserve)
 	}
 	return need
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/mvcc"
 )
 
@@ -31,7 +31,7 @@ func TestSnapshotsOnTheirWayShareTheRoom(t *testing.T) {
 	admit := func(g flotilla.GroupID) error {
 		return a.admit("", []volume{{free: 3 << 30, files: true, snapshots: true}}, g, promise{Footprint: ofValues(1, 1<<30)[0]})
 	}
-	if first, again, second := admit(1), admit(1), admit(2); first != nil || again != nil || !diskspace.Full(second) || !a.wanting() {
+	if first, again, second := admit(1), admit(1), admit(2); first != nil || again != nil || !fileutil.IsDiskFull(second) || !a.wanting() {
 		t.Errorf("the first: %v; once more: %v; the second: %v", first, again, second)
 	}
 	a.settle(func(g flotilla.GroupID, _ promise) bool { return g == 1 })
@@ -81,13 +81,13 @@ func TestAVoterThatRefusesGrowthCanStillReceiveASnapshot(t *testing.T) {
 }
 
 func TestAReplicaNeedsRoomForSnapshotAndFile(t *testing.T) {
-	n := &Node{files: newFiles(t.TempDir()), freeSpace: diskspace.Free}
+	n := &Node{files: newFiles(t.TempDir()), freeSpace: fileutil.FreeSpace}
 	defer n.files.close()
-	free, err := diskspace.Free(n.files.dir)
+	free, err := fileutil.FreeSpace(n.files.dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := n.AdmitReplica(free / 4 * 3); !diskspace.Full(err) {
+	if err := n.AdmitReplica(free / 4 * 3); !fileutil.IsDiskFull(err) {
 		t.Errorf("a snapshot that fits only once: %v", err)
 	}
 	if err := n.AdmitReplica(1 << 10); err != nil {
@@ -101,13 +101,13 @@ func TestRoomIsJudgedForEachVolume(t *testing.T) {
 		t.Errorf("the log's volume has %d bytes of room", left)
 	}
 	dir := t.TempDir()
-	if all, err := volumesOf(dir, diskspace.Free); err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {
+	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {
 		t.Errorf("a plain directory has the volumes %+v: %v", all, err)
 	}
 	if err := os.Symlink("/dev", filepath.Join(dir, flotilla.KeyspaceDir)); err != nil { // another file system, which is only looked at
 		t.Fatal(err)
 	}
-	if all, err := volumesOf(dir, diskspace.Free); err != nil || len(all) != 2 || all[0].files || !all[0].snapshots || !all[1].files {
+	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 2 || all[0].files || !all[0].snapshots || !all[1].files {
 		t.Errorf("with the keyspaces elsewhere, the volumes are %+v: %v", all, err)
 	}
 }

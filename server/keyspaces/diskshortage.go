@@ -7,14 +7,14 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/voters"
+	"flotilla/internal/cluster/voters"
 	"flotilla/server/survey"
 )
 
 const (
-	// A node that has little room surveys the others every shortageEvery. Status relies on a survey for shortageAge.
-	shortageEvery = time.Second
-	shortageAge   = 3 * shortageEvery
+	// A node that has little room surveys the others every shortageInterval. Status relies on a survey for shortageAge.
+	shortageInterval = time.Second
+	shortageAge      = 3 * shortageInterval
 	// A shortage has ended when nothing was refused for shortageCalm. Room comes and goes near the mark, and the log should not follow.
 	shortageCalm = 10 * time.Second
 	// namedLargest is how many of the largest keyspaces a finding names.
@@ -47,7 +47,7 @@ func (n *Node) shortageFindings() []protocol.Finding {
 		}
 		// Unless most voters have answered, the verdict is left to other nodes: one that is cut off, or whose disk is too full for a
 		// new epoch, knows only its own room. Before the upgrade silence is normal, because nodes of 0.2 never answer.
-		if upgraded && !mostAnswered(offers, placed.Members.Voters) {
+		if upgraded && !maxAnswered(offers, placed.Members.Voters) {
 			continue
 		}
 		refused = append(refused, k.Name)
@@ -81,14 +81,14 @@ func (n *Node) shortageFindings() []protocol.Finding {
 	return []protocol.Finding{{Level: protocol.LevelFault, Code: "growth_refused", Text: text, Next: makeRoom}}
 }
 
-func mostAnswered(offers map[flotilla.NodeID]offer, ids []flotilla.NodeID) bool {
+func maxAnswered(offers map[flotilla.NodeID]offer, ids []flotilla.NodeID) bool {
 	return voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 		_, answered := offers[id]
 		return voters.Facts{Down: !answered}
 	}).HasQuorum()
 }
 
-// watchShortage returns the work that is due every shortageEvery. It keeps the survey fresh for Findings when no write asks for
+// watchShortage returns the work that is due every shortageInterval. It keeps the survey fresh for Findings when no write asks for
 // one, and logs the beginning and the end of a shortage.
 func (r *room) watchShortage() func() {
 	var seen time.Time // when growth was last found refused; zero outside a shortage

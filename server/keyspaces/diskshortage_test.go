@@ -13,7 +13,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/etcd/etcdtest"
 )
 

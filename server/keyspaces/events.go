@@ -13,7 +13,7 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/retention"
+	"flotilla/internal/tenant/retention"
 	"flotilla/mvcc/mvccwire"
 )
 

@@ -8,15 +8,15 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 )
 
 const (
 	// exportRetry is the pause between two tries of a call.
 	exportRetry = 100 * time.Millisecond
-	// exportPatience is how long tries may fail for another reason than a busy node.
-	exportPatience = 15 * time.Second
+	// exportTimeout is how long tries may fail for another reason than a busy node.
+	exportTimeout = 15 * time.Second
 )
 
 // Snapshot is a keyspace as a file of etcd, held by a node with a replica.
@@ -66,7 +66,7 @@ func (n *Node) Snapshot(ctx context.Context, id flotilla.GroupID) (*Snapshot, er
 		if flotilla.CodeOf(err) == wire.CodeOverloaded {
 			since = time.Now()
 		}
-		if time.Since(since) > exportPatience || pause.For(ctx, exportRetry) != nil {
+		if time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetry) != nil {
 			return nil, err
 		}
 	}
@@ -106,7 +106,7 @@ func (s *Snapshot) read(ctx context.Context, at int64) ([]byte, error) {
 	for since := time.Now(); ; {
 		piece, err := readService.Call(ctx, s.host, s.holder, pieceRequest{s.ticket, at})
 		e, failed := errors.AsType[*wire.Error](err)
-		if !failed || !e.Retryable() || e.Code == wire.CodeStorage || time.Since(since) > exportPatience || pause.For(ctx, exportRetry) != nil {
+		if !failed || !e.Retryable() || e.Code == wire.CodeStorage || time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetry) != nil {
 			return piece, err
 		}
 	}

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/fair"
-	"flotilla/internal/guard"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/fair"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
@@ -25,8 +25,8 @@ const (
 	maxExportsEach = 2
 	// exportIdle is how long a file is held without a read.
 	exportIdle = time.Minute
-	// catchUpPatience is how long an export waits for this node's replica.
-	catchUpPatience = 10 * time.Second
+	// catchUpTimeout is how long an export waits for this node's replica.
+	catchUpTimeout = 10 * time.Second
 )
 
 // madeExport says which node holds an export, and under which ticket.
@@ -196,7 +196,7 @@ func (n *Node) caughtUp(ctx context.Context, id flotilla.GroupID) (*mvcc.Machine
 	if machine == nil {
 		return nil, absent
 	}
-	ctx, cancel := context.WithTimeout(ctx, catchUpPatience)
+	ctx, cancel := context.WithTimeout(ctx, catchUpTimeout)
 	defer cancel()
 	if err := n.AdmitEntry(ctx, id); err != nil {
 		return nil, err

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/state"
 )

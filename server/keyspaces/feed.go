@@ -9,23 +9,23 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
-	"flotilla/internal/budget"
-	"flotilla/internal/guard"
-	"flotilla/internal/pause"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/watch"
 )
 
 const (
 	// maxCatchUps bounds the streams of a keyspace that read its history at one time.
 	maxCatchUps = 4
-	// A batch has leastBatch bytes, or batchGrowth times as many, and so on up to historyBytes. The second size is still a small
+	// A batch has minBatch bytes, or batchGrowth times as many, and so on up to historyBytes. The second size is still a small
 	// hold, so the watches of ordinary values go on while lists wait for memory.
-	leastBatch  = 4 << 10
+	minBatch    = 4 << 10
 	batchGrowth = 16
 	// batchCopies is how many times a batch is in memory: as it was read or received, as a list of events, and as they are passed on.
 	batchCopies = 3
 	// feedMemory is what a feed takes while it waits: its goroutine, and a batch of the least size.
-	feedMemory = 8<<10 + batchCopies*leastBatch
+	feedMemory = 8<<10 + batchCopies*minBatch
 	// The pause after a read of history that has failed grows from firstRetry to lastRetry.
 	firstRetry = 5 * time.Millisecond
 	lastRetry  = time.Second
@@ -77,7 +77,7 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	s := &source{node: n, group: g}
 	began := time.Now()
 	now, err := s.position(ctx)
-	for err != nil && time.Since(began) < startWait && pause.For(ctx, startWait/20) == nil {
+	for err != nil && time.Since(began) < startWait && syncutil.Sleep(ctx, startWait/20) == nil {
 		now, err = s.position(ctx)
 	}
 	if err != nil {
@@ -143,10 +143,12 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 // follow publishes the history after revision until ctx ends. When it has published everything, its read waits in
 // Node.awaitChange for the next Apply, or at another node if no replica serves here.
 func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
-	hold := f.memory.HoldFor(budget.Waiting)
+	hold := f.memory.ReservationFor(budget.Waiting)
 	defer hold.Close()
 	hold.Count(feedMemory) // never refused: the first stream has just been granted more than this
-	read := func(ctx context.Context, q historyRequest, _ *budget.Hold) (history, error) { return f.read(ctx, q) }
+	read := func(ctx context.Context, q historyRequest, _ *budget.Reservation) (history, error) {
+		return f.read(ctx, q)
+	}
 	for backlog := false; err == nil; {
 		err = f.withBatch(ctx, revision+1, backlog, read, func(b history) {
 			f.Do(func(h *watch.Hub) {
@@ -185,16 +187,16 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 }
 
 // readFunc reads history whose memory is in hold.
-type readFunc = func(ctx context.Context, q historyRequest, hold *budget.Hold) (history, error)
+type readFunc = func(ctx context.Context, q historyRequest, hold *budget.Reservation) (history, error)
 
 // withBatch calls use with a batch that begins at from, and holds its memory meanwhile. It fails only if ctx ends or a read panics.
 //
-// Nobody knows the size of a batch before it is read, and thousands of feeds wait for one. So it first asks for leastBatch, which
+// Nobody knows the size of a batch before it is read, and thousands of feeds wait for one. So it first asks for minBatch, which
 // needs no memory of its own, and pays for more only if revision from does not fit. With a backlog it begins with a whole batch,
 // if there is room for that now.
 func (f *Feed) withBatch(ctx context.Context, from int64, backlog bool, read readFunc, use func(history)) error {
 	return f.retry(ctx, from, func() (again bool, err error) {
-		q, hold := historyRequest{from: from, noPrev: !f.wantsPrev.Load(), maxBytes: leastBatch}, f.memory.Hold()
+		q, hold := historyRequest{from: from, noPrev: !f.wantsPrev.Load(), maxBytes: minBatch}, f.memory.Reservation()
 		defer hold.Close()
 		if backlog && hold.TrySpare(batchCopies*historyBytes) {
 			q.maxBytes = historyBytes
@@ -229,7 +231,7 @@ func (f *Feed) retry(ctx context.Context, revision int64, try func() (again bool
 			if failures++; failures == warnAfter {
 				f.node.log.Warn("watches wait: no replica gives a keyspace's history", "group", f.group, "revision", revision, "error", err)
 			}
-			_ = pause.For(ctx, delay)
+			_ = syncutil.Sleep(ctx, delay)
 			delay = min(2*delay, lastRetry)
 		case again:
 			delay, failures = firstRetry, 0

@@ -13,8 +13,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla"
-	"flotilla/internal/pause"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
 )
@@ -44,7 +44,7 @@ func (w watched) check(err error) {
 func (w watched) await(what string, holds func() bool) {
 	w.t.Helper()
 	for !holds() {
-		if pause.For(w.ctx, 5*time.Millisecond) != nil {
+		if syncutil.Sleep(w.ctx, 5*time.Millisecond) != nil {
 			w.t.Fatal("waited in vain for ", what)
 		}
 	}

@@ -7,8 +7,8 @@ import (
 )
 
 const (
-	// gatherEvery is the longest that a keep-alive waits for those of other keyspaces.
-	gatherEvery = 25 * time.Millisecond
+	// gatherInterval is the longest that a keep-alive waits for those of other keyspaces.
+	gatherInterval = 25 * time.Millisecond
 	// gatherFrom is how many keyspaces must renew in that time for the wait to pay.
 	gatherFrom = 4
 )
@@ -26,8 +26,8 @@ type gathering struct {
 
 // delay notes that g has a keep-alive, and returns how long that is to wait.
 func (c *gathering) delay(g flotilla.GroupID, now time.Time) time.Duration {
-	if window := now.Truncate(gatherEvery); !window.Equal(c.window) {
-		if c.previous = c.present; window.Sub(c.window) != gatherEvery {
+	if window := now.Truncate(gatherInterval); !window.Equal(c.window) {
+		if c.previous = c.present; window.Sub(c.window) != gatherInterval {
 			c.previous = nil
 		}
 		c.window, c.present = window, make(map[flotilla.GroupID]bool, len(c.previous))
@@ -36,5 +36,5 @@ func (c *gathering) delay(g flotilla.GroupID, now time.Time) time.Duration {
 	if c.present[g] = true; eager || len(c.previous) < gatherFrom {
 		return 0
 	}
-	return c.window.Add(gatherEvery).Sub(now)
+	return c.window.Add(gatherInterval).Sub(now)
 }

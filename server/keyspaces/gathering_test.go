@@ -18,10 +18,10 @@ func TestOnlyOccasionalKeepAlivesOfManyKeyspacesWait(t *testing.T) {
 	for g := range flotilla.GroupID(gatherFrom) {
 		want("one at a quiet node", g, 0, 0)
 	}
-	want("one at a busy node", 100, gatherEvery+time.Millisecond, gatherEvery-time.Millisecond)
-	want("its next", 100, gatherEvery+2*time.Millisecond, 0)
+	want("one at a busy node", 100, gatherInterval+time.Millisecond, gatherInterval-time.Millisecond)
+	want("its next", 100, gatherInterval+2*time.Millisecond, 0)
 	for g := range flotilla.GroupID(gatherFrom) {
-		want("one that comes in a loop", g, gatherEvery+3*time.Millisecond, 0)
+		want("one that comes in a loop", g, gatherInterval+3*time.Millisecond, 0)
 	}
-	want("one after a pause", 101, 3*gatherEvery, 0)
+	want("one after a pause", 101, 3*gatherInterval, 0)
 }

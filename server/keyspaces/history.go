@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 	"flotilla/mvcc"
 	"flotilla/mvcc/watch"
 	"flotilla/raft/wire"
@@ -103,14 +103,14 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyReq
 
 // readForPeer is readHistory with a hold for the events and their encoding. It begins with the least batch, so that a read that
 // finds little waits for no memory. A node of version 0.2 names no size and needs its revision whole, which it gets if there is room.
-func (n *Node) readForPeer(ctx context.Context, q historyRequest) (h history, hold *budget.Hold, err error) {
+func (n *Node) readForPeer(ctx context.Context, q historyRequest) (h history, hold *budget.Reservation, err error) {
 	most, memory := q.maxBytes, n.Tenant(q.group).Memory
 	if most == 0 {
 		most = maxResponse
 	}
-	hold = memory.Hold()
-	if q.maxBytes = min(most, historyBytes); q.maxBytes > leastBatch && !hold.TrySpare(batchCopies*int64(q.maxBytes)) {
-		q.maxBytes = leastBatch
+	hold = memory.Reservation()
+	if q.maxBytes = min(most, historyBytes); q.maxBytes > minBatch && !hold.TrySpare(batchCopies*int64(q.maxBytes)) {
+		q.maxBytes = minBatch
 	}
 	patient, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()

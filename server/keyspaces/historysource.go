@@ -9,9 +9,8 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/guard"
-	"flotilla/internal/highest"
-	"flotilla/internal/pause"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/watch"
 )
 
@@ -24,9 +23,9 @@ const (
 	// services. Beyond it, a source asks every pollPause.
 	maxPolls  = 3072
 	pollPause = time.Second
-	// goNearEvery is how often a source that gets its news from another zone tries its own again. If the member there lags, each try
+	// goNearInterval is how often a source that gets its news from another zone tries its own again. If the member there lags, each try
 	// delays the watches by historyWait.
-	goNearEvery = time.Minute
+	goNearInterval = time.Minute
 )
 
 // source reads the history of one keyspace from a replica that serves. It prefers the one here, and then one in this zone.
@@ -77,7 +76,7 @@ func (s *source) poll(ctx context.Context, q historyRequest) (history, error) {
 	s.node.polls.Add(-1)
 	h, err := s.askMembers(ctx, q)
 	if err == nil && h.Empty() {
-		err = pause.For(ctx, pollPause)
+		err = syncutil.Sleep(ctx, pollPause)
 	}
 	return h, err
 }
@@ -94,7 +93,7 @@ func (s *source) askMembers(ctx context.Context, q historyRequest) (h history, e
 		switch now := time.Now().Unix(); {
 		case err != nil || h.Empty():
 			s.cursor.CompareAndSwap(cursor, cursor+1)
-		case 0 < near && near <= at && now-s.wentNear.Load() >= int64(goNearEvery/time.Second):
+		case 0 < near && near <= at && now-s.wentNear.Load() >= int64(goNearInterval/time.Second):
 			s.wentNear.Store(now)
 			s.cursor.Store(0)
 		}
@@ -137,7 +136,7 @@ func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyReque
 	}
 	s.doublings.Store(0)
 	h, err := decodeHistory(q.from, reply)
-	highest.Raise(&s.term, uint64(h.term))
+	syncutil.StoreMax(&s.term, uint64(h.term))
 	if h.NoPrev = q.noPrev; err != nil || h.skip == q.skip || h.Through < q.from {
 		return h, err
 	}

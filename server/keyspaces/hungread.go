@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/stack"
 	"flotilla/mvcc"
+	"flotilla/server/internal/stack"
 )
 
 // hungCheck is how often a read of history that takes long looks at the condition of its replica.
@@ -55,7 +55,7 @@ func (n *Node) abandonable(ctx context.Context, g flotilla.GroupID, m *mvcc.Mach
 		slice, failed = read()
 	}()
 	abandon := func(sick int) {
-		hold := n.Tenant(g).Memory.Hold()
+		hold := n.Tenant(g).Memory.Reservation()
 		hold.Count(int64(bytes) + feedMemory)
 		n.hung.add(m, sick)
 		context.AfterFunc(returned, func() {

@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/diskspace"
-	"flotilla/internal/fair"
-	"flotilla/internal/guard"
-	"flotilla/internal/level"
-	"flotilla/internal/pause"
-	"flotilla/internal/revisions"
+	"flotilla/internal/format/level"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/tenant/fair"
+	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/state"
 	"flotilla/raft/wire"
@@ -24,9 +24,9 @@ import (
 const (
 	// maxImports bounds the imports that a node runs at once. Others wait.
 	maxImports = 2
-	// An import that has its file may take importPatience, and a second for each slowestImport bytes.
-	importPatience = 2 * time.Minute
-	slowestImport  = 1 << 20
+	// An import that has its file may take importTimeout, and a second for each slowestImport bytes.
+	importTimeout = 2 * time.Minute
+	slowestImport = 1 << 20
 	// handOverBytes is buffered at each end of the pipe between converting and staging, so that both work at the same time.
 	handOverBytes = 512 << 10
 )
@@ -123,10 +123,10 @@ func (n *Node) adopt(ctx context.Context, name string, replace bool, r io.Reader
 
 // awaitStall returns when an import of size bytes has had its time, or waits only for nodes that are down.
 func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
-	ctx, cancel := context.WithTimeout(ctx, importPatience+time.Duration(size/slowestImport)*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, importTimeout+time.Duration(size/slowestImport)*time.Second)
 	defer cancel()
 	before, _ := n.Host().View().Keyspace(name) // the one that a restore replaces
-	for pause.For(ctx, time.Second) == nil {
+	for syncutil.Sleep(ctx, time.Second) == nil {
 		view, up := n.Host().View(), n.Host().Reached()
 		if id, named := view.Keyspace(name); named && id != before {
 			g, _ := view.FindGroup(id)
@@ -149,7 +149,7 @@ func fileError(err error) error {
 	if quota, ok := errors.AsType[*etcdfile.QuotaError](err); ok {
 		return &wire.Error{Code: wire.CodeTooLarge, Detail: quota.Error()}
 	}
-	if diskspace.Full(err) {
+	if fileutil.IsDiskFull(err) {
 		return &wire.Error{Code: wire.CodeStorage, Detail: "no room for a temporary file: " + err.Error()}
 	}
 	return err

@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"flotilla"
-	"flotilla/internal/level"
-	"flotilla/internal/testenv"
+	"flotilla/internal/format/level"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/state"
 	"flotilla/server/etcd/etcdtest"

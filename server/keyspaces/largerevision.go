@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 	"flotilla/mvcc/watch"
 )
 
@@ -15,7 +15,7 @@ import (
 const memoryWait = time.Minute
 
 // SendEvents sends encoded events to the only watch of x, as a fragment if more follow. It must close hold, which pays for them.
-type SendEvents = func(x *watch.Selection, events []byte, more bool, hold *budget.Hold) error
+type SendEvents = func(x *watch.Selection, events []byte, more bool, hold *budget.Reservation) error
 
 var errTooMany = errors.New("the events of one revision do not fit in the watch's queue")
 
@@ -28,9 +28,9 @@ func (f *Feed) passLarge(ctx context.Context, s *watch.Stream, revision int64, s
 		size   int
 	)
 	f.Do(func(*watch.Hub) { x = s.Select(revision) })
-	kept := f.memory.Hold()
+	kept := f.memory.Reservation()
 	defer kept.Close()
-	err := f.walk(x).each(ctx, func(some []watch.Event, _ bool, _ *budget.Hold) error {
+	err := f.walk(x).each(ctx, func(some []watch.Event, _ bool, _ *budget.Reservation) error {
 		n := memoryOf(some)
 		if size += n; size > historyBytes {
 			return errTooMany
@@ -96,7 +96,7 @@ func tooLarge(revision int64, err error) string {
 // sendFragments sends a fragment for each slice. If the last slice has no event for the watch, an empty message ends the response.
 func (f *Feed) sendFragments(ctx context.Context, x *watch.Selection, send SendEvents) error {
 	begun := false
-	return f.walk(x).each(ctx, func(events []watch.Event, more bool, hold *budget.Hold) error {
+	return f.walk(x).each(ctx, func(events []watch.Event, more bool, hold *budget.Reservation) error {
 		if len(events) == 0 && (more || !begun) {
 			return nil
 		}
@@ -111,9 +111,9 @@ func (f *Feed) sendFragments(ctx context.Context, x *watch.Selection, send SendE
 // sendWhole sends the revision in one response. It measures that first, and builds it once the budget has granted all of it.
 func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvents) error {
 	measuring, size := f.walk(x), int64(0)
-	err := measuring.each(ctx, func(events []watch.Event, _ bool, _ *budget.Hold) error {
+	err := measuring.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		size += int64(encodedSize(events))
-		if needed, most := size+measuring.room(), min(f.memory.Most(), maxResponse); needed > most {
+		if needed, most := size+measuring.room(), min(f.memory.MaxReservation(), maxResponse); needed > most {
 			return &budget.Error{Needed: needed, Most: most}
 		}
 		return nil
@@ -121,7 +121,7 @@ func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvent
 	if err != nil || size == 0 {
 		return err
 	}
-	hold := f.memory.Hold()
+	hold := f.memory.Reservation()
 	defer hold.Close()
 	patient, cancel := context.WithTimeout(ctx, memoryWait)
 	defer cancel()
@@ -130,7 +130,7 @@ func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvent
 	}
 	body, building := make([]byte, 0, size), f.walk(x)
 	building.paid, building.sliceBytes = true, measuring.sliceBytes
-	err = building.each(ctx, func(events []watch.Event, _ bool, _ *budget.Hold) error {
+	err = building.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		body = appendEncoded(body, events)
 		return nil
 	})

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 )
 
 func TestOversizedWatchGetsAdviceThatFitsAWatch(t *testing.T) {

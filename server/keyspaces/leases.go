@@ -12,16 +12,16 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/guard"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
 	"flotilla/mvcc/mvccwire"
 )
 
 const (
-	// expireEvery is how long a due lease may go unnoticed.
-	expireEvery = 100 * time.Millisecond
+	// expireInterval is how long a due lease may go unnoticed.
+	expireInterval = 100 * time.Millisecond
 	// maxExpiring is the number of keyspaces whose expiries may be under way at once.
 	maxExpiring = 64
 	// expireTimeout bounds one batch of expiries. It is repeated afterwards.
@@ -71,14 +71,14 @@ func (l *leases) start() {
 	changes := sync.OnceValue(l.node.host.Follow) // a node without keyspaces follows no group
 	timeToLiveService.Serve(l.node.host, l.serveTimeToLive)
 	renewService.Serve(l.node.host, l.serveRenew)
-	l.node.every(expireEvery, l.readAll)
+	l.node.interval(expireInterval, l.readAll)
 	l.room.scarce.Store(true)
 	roomService.Serve(l.node.host, l.room.serve)
 	fitService.Serve(l.node.host, l.room.serveFit)
 	indexService.Serve(l.node.host, l.node.serveIndex)
-	l.node.every(shortageEvery, l.room.watchShortage())
+	l.node.interval(shortageInterval, l.room.watchShortage())
 	imports, seen := map[flotilla.GroupID]bool{}, l.node.host.View()
-	l.node.every(expireEvery, func() {
+	l.node.interval(expireInterval, func() {
 		seen = l.followSuspensions(seen)
 		for _, g := range slices.Concat(changes().Take(), slices.Collect(maps.Keys(imports)), l.justSwitched()) {
 			if l.importing(g) { // the feed does not tell when that ends

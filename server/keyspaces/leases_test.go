@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc"
 	"flotilla/mvcc/expiry"
 )

@@ -9,8 +9,8 @@ import (
 	"flotilla/mvcc"
 )
 
-// leftoversEvery is how often a node looks whether the files that it has set aside are still needed.
-const leftoversEvery = time.Second
+// leftoversInterval is how often a node looks whether the files that it has set aside are still needed.
+const leftoversInterval = time.Second
 
 // dropLeftovers removes the damaged files of keyspaces whose replica here is whole again, or that have left this node. A file that
 // nothing has replaced stays, because it may be the last copy.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/linkwire"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/mvccwire"
 )
 

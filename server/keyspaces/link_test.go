@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/testenv"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )

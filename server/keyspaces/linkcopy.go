@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/level"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/rehearsal"
-	"flotilla/internal/relay"
+	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/format/level"
+	"flotilla/internal/link/linkwire"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"
+	"flotilla/server/internal/dryrun"
 )
 
 // ImportLinked makes a keyspace that follows a source, from a snapshot of it. The link is part of the keyspace's first state.
@@ -60,7 +60,7 @@ func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Re
 	} else if !old.Follows() || old.State == linkwire.Switching {
 		return flotilla.Imported{}, mvccwire.ErrLinkChanged
 	}
-	summary, err := rehearsal.Summary(ctx, n.host.Group(g))
+	summary, err := dryrun.Summary(ctx, n.host.Group(g))
 	if err != nil {
 		return flotilla.Imported{}, err
 	}
@@ -87,14 +87,14 @@ func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Re
 // retireCopy lets a copy that a newer one has replaced expire, as after a restore. Until then it may have the only trace of keys that
 // the source has lost. The empty keyspace from before the first copy is deleted as soon as the nodes know of its successor.
 func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State) {
-	told, cancel := context.WithTimeout(n.life, swappedPatience)
+	told, cancel := context.WithTimeout(n.life, swappedTimeout)
 	defer cancel()
 	n.retire(told, g)
-	relay.Unconfirmed(told, n.host, n.host.View())
+	catalogsync.Unconfirmed(told, n.host, n.host.View())
 	if was != linkwire.Copying {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.life, swappedPatience)
+	ctx, cancel := context.WithTimeout(n.life, swappedTimeout)
 	defer cancel()
 	if err := n.host.Admin().DiscardKeyspace(ctx, g); err != nil {
 		n.log.Warn("cannot delete a copy that a newer one has replaced", "group", g, "error", err)
@@ -157,7 +157,7 @@ func (n *Node) refuseFollower(ctx context.Context, name string) error {
 	if l, here := n.LocalLink(g); here && !l.Follows() {
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	if l, _, _ := n.ReadLink(ctx, g); !l.Follows() {
 		return nil

@@ -8,16 +8,16 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/guard"
-	"flotilla/internal/linkwire"
-	"flotilla/internal/pause"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
 
 const (
-	// linksEvery is how long a new leader of a linked keyspace may go unnoticed.
-	linksEvery = 100 * time.Millisecond
+	// linksInterval is how long a new leader of a linked keyspace may go unnoticed.
+	linksInterval = 100 * time.Millisecond
 	// rerunPause is the wait before the work for a link is started again in the same term.
 	rerunPause = time.Second
 )
@@ -74,7 +74,7 @@ type linkRun struct {
 // again. A node never has two calls for one group at a time, but another node may have one. Call RunLinks once, after Start.
 func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term flotilla.Term)) {
 	running := map[flotilla.GroupID]linkRun{}
-	n.every(linksEvery, func() {
+	n.interval(linksInterval, func() {
 		terms := n.linksLed()
 		for g, r := range running {
 			if r.term != terms[g] {
@@ -115,7 +115,7 @@ func (n *Node) startLink(g flotilla.GroupID, term flotilla.Term, run func(contex
 	r := linkRun{term, cancel, make(chan struct{})}
 	n.tasks.Go(func() {
 		defer close(r.done)
-		for again := true; again; again = pause.For(ctx, rerunPause) == nil {
+		for again := true; again; again = syncutil.Sleep(ctx, rerunPause) == nil {
 			n.guard.Try(g, "following the source", func() {
 				if l, _, err := n.ReadLink(ctx, g); err == nil && l.State != linkwire.None {
 					run(ctx, g, term)

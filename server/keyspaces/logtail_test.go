@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )

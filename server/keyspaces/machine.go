@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/budget"
-	"flotilla/internal/callers"
-	"flotilla/internal/stack"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/mvcc"
 	"flotilla/raft/multiraft"
+	"flotilla/server/internal/stack"
 )
 
 const (
@@ -93,19 +93,19 @@ func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
 	return f.Frozen.WriteTo(f.machine.tenant.Share.Writer(f.machine.node.life, w))
 }
 
-// QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Hold, that has the answer's memory afterwards.
+// QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Reservation, that has the answer's memory afterwards.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
 	stack.Grow8KiB() // a query has a new goroutine as a rule
 	meter := &allowance{
 		ctx: ctx, account: m.tenant.Memory, hold: budget.From(ctx), slot: m.tenant.Share.Slot(), copies: budget.Copies(ctx),
-		stopwatch: callers.StopwatchOf(ctx),
+		stopwatch: diagnose.StopwatchOf(ctx),
 	}
 	if meter.hold == nil {
 		defer func() { meter.hold.Close() }()
 	}
 	defer meter.slot.End(ctx) // in case the query panics
 	for {
-		meter.stopwatch.Enter(callers.Execution)
+		meter.stopwatch.Enter(diagnose.Execution)
 		answer, err := m.QueryMetered(request, meter)
 		meter.slot.End(ctx)
 		if !errors.Is(err, mvcc.ErrNoMemory) {

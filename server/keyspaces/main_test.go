@@ -3,7 +3,7 @@ package keyspaces_test
 import (
 	"testing"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestMain(m *testing.M) {

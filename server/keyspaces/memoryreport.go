@@ -8,7 +8,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 	"flotilla/server/survey"
 )
 

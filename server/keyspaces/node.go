@@ -14,17 +14,17 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/budget"
-	"flotilla/internal/diskspace"
-	"flotilla/internal/eventlog"
-	"flotilla/internal/guard"
-	"flotilla/internal/hooks"
-	"flotilla/internal/mending"
-	"flotilla/internal/rehearsal"
-	"flotilla/internal/resources"
+	"flotilla/internal/node/hooks"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/replica/repairapi"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/sys/runtimeutil"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/util/eventlog"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
+	"flotilla/server/internal/dryrun"
 )
 
 // MaxCommand is the size of the largest command of a keyspace.
@@ -98,7 +98,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	}
 	o.Logger = cmp.Or(o.Logger, cfg.Logger, slog.New(slog.DiscardHandler))
 	if o.Memory == 0 {
-		o.Memory, _ = resources.Memory()
+		o.Memory, _ = runtimeutil.Memory()
 	}
 	n := &Node{used: make(chan struct{}), feeds: feeds{of: map[flotilla.GroupID]*Feed{}}}
 	o.Logger = eventlog.Naming(o.Logger, n.nameOf)
@@ -106,7 +106,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	n.guard = &guard.Guard{Log: n.log, Name: n.nameOf, IsSuspended: n.isSuspended}
 	o.Guard = n.guard
 	if n.freeSpace = o.FreeSpace; n.freeSpace == nil {
-		n.freeSpace = diskspace.Free
+		n.freeSpace = fileutil.FreeSpace
 	}
 	n.slice = (*mvcc.Machine).Slice
 	n.counts = newPrefixCounts()
@@ -182,7 +182,7 @@ func (n *Node) Start(host *flotilla.Host) {
 	makeService.Serve(host, n.serveMake)
 	remainsService.Serve(host, n.serveRemains)
 	standingService.Serve(host, n.serveStanding)
-	rehearsal.SizesService.Serve(host, n.serveSizes)
+	dryrun.SizesService.Serve(host, n.serveSizes)
 	logEndService.Serve(host, n.serveLogEnd)
 	copyService.Serve(host, n.serveCopy)
 	hashService.Serve(host, n.serveHash)
@@ -206,7 +206,7 @@ func (n *Node) Identify(cluster wire.ClusterID) {
 	started := n.started
 	n.started = sync.OnceFunc(func() {
 		started()
-		n.every(leftoversEvery, n.dropLeftovers)
+		n.interval(leftoversInterval, n.dropLeftovers)
 	})
 }
 
@@ -216,7 +216,7 @@ func (n *Node) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err 
 }
 
 // Mender is how the host mends damaged files. A program has no use for it.
-func (n *Node) Mender() mending.Mender { return n.store.Mender() }
+func (n *Node) Mender() repairapi.FileRepairer { return n.store.Mender() }
 
 // Store returns the machines of this node's replicas.
 func (n *Node) Store() *mvcc.Store { return n.store }

@@ -6,7 +6,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/guard"
+	"flotilla/internal/replica/guard"
 	"flotilla/server/survey"
 )
 

@@ -8,9 +8,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
-	"flotilla/internal/rehearsal"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/watch"
+	"flotilla/server/internal/dryrun"
 )
 
 const (
@@ -82,7 +82,7 @@ func (f *Feed) LocalPosition() watch.Position {
 }
 
 func queryPosition(ctx context.Context, g *flotilla.Group) (watch.Position, error) {
-	summary, err := rehearsal.Summary(ctx, g)
+	summary, err := dryrun.Summary(ctx, g)
 	return positionOf(summary), err
 }
 

@@ -9,7 +9,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"flotilla"
-	"flotilla/internal/prefixes"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
@@ -43,12 +43,12 @@ func newPrefixCounts() *prefixCounts {
 // prefixCount is one run of mvcc.Machine.LargestPrefixes.
 type prefixCount struct {
 	// previous is shown until done is closed.
-	previous prefixes.Listing
+	previous diagnose.PrefixListing
 	done     chan struct{}
 
 	// These belong to the goroutine of the count until done is closed, and then never change.
 	state      mvccwire.Summary
-	listing    prefixes.Listing
+	listing    diagnose.PrefixListing
 	err        error
 	reuseUntil time.Time
 }
@@ -103,10 +103,10 @@ func (cs *prefixCounts) evict() bool {
 }
 
 // largestPrefixes returns the prefixes of the replica m. If counting them takes long, it returns the previous ones and pending.
-func (n *Node) largestPrefixes(ctx context.Context, g flotilla.GroupID, m *mvcc.Machine) (_ prefixes.Listing, pending bool, _ error) {
+func (n *Node) largestPrefixes(ctx context.Context, g flotilla.GroupID, m *mvcc.Machine) (_ diagnose.PrefixListing, pending bool, _ error) {
 	c, isNew, err := n.counts.find(g, m.Summary())
 	if err != nil {
-		return prefixes.Listing{}, false, err
+		return diagnose.PrefixListing{}, false, err
 	}
 	if isNew {
 		go func() { // not one of n.tasks, because Close must not wait for a disk that hangs
@@ -133,7 +133,7 @@ func (n *Node) countPrefixes(c *prefixCount, t *Tenant, m *mvcc.Machine) error {
 		return errTooManyCounts
 	}
 	defer n.counts.running.Release(1)
-	meter := &allowance{ctx: ctx, account: t.Memory, hold: t.Memory.Hold(), slot: t.Share.Slot(), copies: 1}
+	meter := &allowance{ctx: ctx, account: t.Memory, hold: t.Memory.Reservation(), slot: t.Share.Slot(), copies: 1}
 	defer meter.hold.Close()
 	defer meter.slot.End(ctx)
 	for {

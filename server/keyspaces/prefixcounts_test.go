@@ -5,13 +5,13 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/prefixes"
+	"flotilla/internal/tenant/diagnose"
 	"flotilla/mvcc/mvccwire"
 )
 
 func TestACountOfPrefixesIsReusedUntilItMisleads(t *testing.T) {
 	now, counted := time.Now(), mvccwire.Summary{Revision: 5, Size: 100, SizeInUse: 100}
-	c := prefixCount{state: counted, listing: prefixes.Listing{Revision: 5}, reuseUntil: now.Add(time.Second)}
+	c := prefixCount{state: counted, listing: diagnose.PrefixListing{Revision: 5}, reuseUntil: now.Add(time.Second)}
 	for name, row := range map[string]struct {
 		state  mvccwire.Summary
 		after  time.Duration

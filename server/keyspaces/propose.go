@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"flotilla"
-	"flotilla/internal/level"
-	"flotilla/internal/peek"
+	"flotilla/internal/cluster/peek"
+	"flotilla/internal/format/level"
 	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )

@@ -9,7 +9,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/activity"
+	"flotilla/server/internal/activity"
 )
 
 const (

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/calls"
-	"flotilla/internal/pause"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
 	"flotilla/raft/wire"
 )
@@ -63,7 +63,7 @@ func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writ
 // until its node hears of that. Any replica that has come equally far can take its place. But the operator is about to restore from
 // the file, so an older state is taken only after every node with a newer one has said that it no longer has that in service.
 type remains struct {
-	via   calls.Caller
+	via   peerrpc.Caller
 	group flotilla.GroupID
 	// standings has the last word of each replica. A node that falls silent stays in it.
 	standings map[flotilla.NodeID]standing
@@ -74,7 +74,7 @@ type remains struct {
 }
 
 // exportFurthest has the most advanced replica among nodes make an export.
-func exportFurthest(ctx context.Context, via calls.Caller, nodes []flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
+func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
 	r := remains{via, id, map[flotilla.NodeID]standing{}, map[flotilla.NodeID]logEnd{}, map[flotilla.NodeID]error{}}
 	for since := time.Now(); ; {
 		r.survey(ctx, nodes)
@@ -90,7 +90,7 @@ func exportFurthest(ctx context.Context, via calls.Caller, nodes []flotilla.Node
 		}
 		hopeful := slices.DeleteFunc(slices.Clone(best), func(node flotilla.NodeID) bool {
 			err := r.failures[node]
-			return err != nil && (!worthAnotherExport(err) || time.Since(since) > exportPatience)
+			return err != nil && (!worthAnotherExport(err) || time.Since(since) > exportTimeout)
 		})
 		if len(hopeful) == 0 {
 			return madeExport{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
@@ -106,16 +106,16 @@ func exportFurthest(ctx context.Context, via calls.Caller, nodes []flotilla.Node
 				since = time.Now()
 			}
 		}
-		_ = pause.For(ctx, exportRetry) // the next round reports the end of ctx
+		_ = syncutil.Sleep(ctx, exportRetry) // the next round reports the end of ctx
 	}
 }
 
-// survey updates the standings. A node that is overloaded or in another epoch is asked again for twice askPatience, because
+// survey updates the standings. A node that is overloaded or in another epoch is asked again for twice askTimeout, because
 // a silent node takes up the first.
 func (r *remains) survey(ctx context.Context, nodes []flotilla.NodeID) {
 	for since := time.Now(); ; {
 		var again []flotilla.NodeID
-		asking, cancel := context.WithTimeout(ctx, askPatience)
+		asking, cancel := context.WithTimeout(ctx, askTimeout)
 		for a := range standingService.Each(asking, r.via, nodes, r.group) {
 			end, err := logEnd{}, a.Err
 			if err == nil {
@@ -132,7 +132,7 @@ func (r *remains) survey(ctx context.Context, nodes []flotilla.NodeID) {
 			}
 		}
 		cancel()
-		if nodes = again; len(nodes) == 0 || time.Since(since) > 2*askPatience || pause.For(ctx, exportRetry) != nil {
+		if nodes = again; len(nodes) == 0 || time.Since(since) > 2*askTimeout || syncutil.Sleep(ctx, exportRetry) != nil {
 			return
 		}
 	}

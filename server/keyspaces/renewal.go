@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/guard"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc/expiry"
 	"flotilla/mvcc/mvccwire"
 )
@@ -17,9 +17,9 @@ const (
 	// maxRenewals bounds the keep-alives in one call, and maxRenewalBytes each of them.
 	maxRenewals     = 256
 	maxRenewalBytes = 2 << 10
-	// renewPatience bounds one call, and the wait for a place in one. A leader that is silent must not hold up the keep-alives that come
+	// renewTimeout bounds one call, and the wait for a place in one. A leader that is silent must not hold up the keep-alives that come
 	// after its successor's election.
-	renewPatience = 500 * time.Millisecond
+	renewTimeout = 500 * time.Millisecond
 )
 
 // renewRequest has commands of mvccwire.OpLeaseRenew.
@@ -101,7 +101,7 @@ func (r *renewals) take(g flotilla.GroupID) []renewal {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	waiting := r.waiting[g]
-	for ; len(waiting) > 0 && time.Since(waiting[0].since) > renewPatience; waiting = waiting[1:] {
+	for ; len(waiting) > 0 && time.Since(waiting[0].since) > renewTimeout; waiting = waiting[1:] {
 		waiting[0].answer <- nil
 	}
 	n := min(len(waiting), maxRenewals)
@@ -153,7 +153,7 @@ func (l *leases) sendRenewals(g *flotilla.Group) {
 }
 
 func (l *leases) askLeader(g *flotilla.Group, commands [][]byte) (_ [][]byte, err error) {
-	ctx, cancel := context.WithTimeout(l.node.life, renewPatience)
+	ctx, cancel := context.WithTimeout(l.node.life, renewTimeout)
 	defer cancel()
 	host := l.node.host
 	replica, here := host.Replica(g.ID())
@@ -195,7 +195,7 @@ func (l *leases) extend(ctx context.Context, g flotilla.GroupID, commands [][]by
 		return answers, nil
 	}
 	// A tenant can make the check of its rights as costly as it likes. So that counts in its share, and ends when the caller gives up.
-	ctx, cancel := context.WithTimeout(ctx, renewPatience)
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	metered := machine{Machine: stored, tenant: l.node.Tenant(g)}
 	for i, command := range commands {

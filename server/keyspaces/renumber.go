@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/revisions"
+	"flotilla/internal/tenant/revisions"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/mvcc/state"

@@ -12,10 +12,10 @@ import (
 
 	"flotilla"
 	"flotilla/catalog/steward"
-	"flotilla/internal/counting"
-	"flotilla/internal/guard"
-	"flotilla/internal/pause"
-	"flotilla/internal/relay"
+	"flotilla/internal/cluster/catalogsync"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/byteio"
+	"flotilla/internal/util/syncutil"
 	"flotilla/mvcc"
 	"flotilla/mvcc/etcdfile"
 	"flotilla/mvcc/mvccwire"
@@ -25,9 +25,9 @@ import (
 )
 
 const (
-	// swappedPatience is how long a restore waits for the nodes to learn of it, and askPatience for the keyspace that it replaces.
-	swappedPatience = 5 * time.Second
-	askPatience     = 2 * time.Second
+	// swappedTimeout is how long a restore waits for the nodes to learn of it, and askTimeout for the keyspace that it replaces.
+	swappedTimeout = 5 * time.Second
+	askTimeout     = 2 * time.Second
 	// revivedTTL is the seconds of a lease that a copy at an earlier revision grants again. Its own TTL is no longer known.
 	revivedTTL = 60
 )
@@ -61,7 +61,7 @@ func (n *Node) RestoreKeyspace(ctx context.Context, name string, r io.Reader, o 
 
 // summaryOf returns the figures of a keyspace, from the most advanced replica that answers. They are zero if none does.
 func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) {
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	if id, found := n.host.View().Keyspace(name); found {
 		standings := standingService.Gather(ctx, n.host, n.membersOf(id), id)
@@ -74,7 +74,7 @@ func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) 
 
 // copyState copies a state with another head, and describes the result.
 func copyState(w io.Writer, r io.Reader, edit func(*state.Head) error, added ...state.Lease) (s etcdfile.Summary, err error) {
-	counted := &counting.Writer{To: w}
+	counted := &byteio.CountingWriter{To: w}
 	err = state.Copy(counted, r, func(h *state.Head) error {
 		if h.Link != "" {
 			s.Notes = []string{"the original was linked to a source; this keyspace is not, and takes writes of its own"}
@@ -133,11 +133,11 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flot
 		return made, err
 	}
 	n.log.Info("a keyspace was restored", "keyspace", name, "group", made.Group, "replaced", oldName)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swappedPatience)
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), swappedTimeout)
 	defer cancel()
 	old, replaced := n.host.View().Keyspace(oldName)
 	if !replaced {
-		relay.Unconfirmed(ctx, n.host, n.host.View())
+		catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 		return made, nil
 	}
 	retired := make(chan bool, 1)
@@ -146,7 +146,7 @@ func (n *Node) replace(ctx context.Context, name string, r io.Reader) (made flot
 		defer n.guard.Recover(old, "a restore", nil)
 		retired <- n.retire(ctx, old)
 	}()
-	late := relay.Unconfirmed(ctx, n.host, n.host.View())
+	late := catalogsync.Unconfirmed(ctx, n.host, n.host.View())
 	isRetired, kept := <-retired, "until you delete it"
 	if isRetired {
 		kept = "for a day"
@@ -182,7 +182,7 @@ func (n *Node) CopyKeyspace(ctx context.Context, from flotilla.GroupID, name str
 	}
 	for since := time.Now(); ; {
 		made, err = callReplica(ctx, n.host, from, copyService, copyRequest{from, name, revision})
-		if flotilla.CodeOf(err) != wire.CodeNoLeader || time.Since(since) > exportPatience || pause.For(ctx, exportRetry) != nil {
+		if flotilla.CodeOf(err) != wire.CodeNoLeader || time.Since(since) > exportTimeout || syncutil.Sleep(ctx, exportRetry) != nil {
 			return made, err
 		}
 	}

@@ -9,11 +9,11 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/retention"
+	"flotilla/internal/tenant/retention"
 )
 
-// compareFlagsEvery is how often a node with a retention in its flags asks for the others'. If any differ, one node has a retention.
-const compareFlagsEvery = 15 * time.Second
+// compareFlagsInterval is how often a node with a retention in its flags asks for the others'. If any differ, one node has a retention.
+const compareFlagsInterval = 15 * time.Second
 
 func (c *compactor) serveFlags(context.Context, flotilla.NodeID, struct{}) (retention.Policy, error) {
 	return *c.flags.Load(), nil
@@ -37,7 +37,7 @@ func (c *compactor) flagsApply() bool {
 func (c *compactor) compareFlags() {
 	var flags map[flotilla.NodeID]retention.Policy
 	if n := c.node; c.flagsApply() {
-		ctx, cancel := context.WithTimeout(n.life, peerPatience)
+		ctx, cancel := context.WithTimeout(n.life, peerTimeout)
 		defer cancel()
 		flags = flagsService.Gather(ctx, n.host, n.host.Reached(), struct{}{})
 	}

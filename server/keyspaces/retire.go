@@ -9,10 +9,10 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
-	"flotilla/internal/beat"
-	"flotilla/internal/calls"
-	"flotilla/internal/pause"
-	"flotilla/internal/peek"
+	"flotilla/internal/cluster/peek"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/ticks"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -22,8 +22,8 @@ import (
 // would go on acknowledging writes that the restored keyspace lacks. To end that, the old group is retired through its own log. It then
 // takes writes only from nodes that know it under its new name (ADR 0026).
 
-// askRetiredEvery is how often a node asks a replaced keyspace that has not yet confirmed its retirement.
-const askRetiredEvery = 15 * time.Second
+// askRetiredInterval is how often a node asks a replaced keyspace that has not yet confirmed its retirement.
+const askRetiredInterval = 15 * time.Second
 
 // retire reports whether group id was retired before ctx has ended. It asks all members, because any may be the only way to the leader.
 func (n *Node) retire(ctx context.Context, id flotilla.GroupID) bool {
@@ -35,14 +35,14 @@ func (n *Node) retire(ctx context.Context, id flotilla.GroupID) bool {
 	return false
 }
 
-func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (calls.None, error) {
+func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (peerrpc.None, error) {
 	for {
 		result, err := n.host.Group(id).ProposeWait(ctx, mvccwire.Retire(true))
 		if err == nil {
 			_, err = mvccwire.ReadAnswer(result.Value)
 		}
-		if err == nil || flotilla.CodeOf(err) != wire.CodeUnknownOutcome || pause.For(ctx, exportRetry) != nil {
-			return calls.None{}, err
+		if err == nil || flotilla.CodeOf(err) != wire.CodeUnknownOutcome || syncutil.Sleep(ctx, exportRetry) != nil {
+			return peerrpc.None{}, err
 		}
 	}
 }
@@ -50,7 +50,7 @@ func (n *Node) serveRetire(ctx context.Context, _ flotilla.NodeID, id flotilla.G
 // Retired reports whether the majority of keyspace id confirms that a restore has ended its writes. The steward asks before it
 // deletes a keyspace that was replaced.
 func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	answer, err := n.host.Group(id).Query(ctx, mvccwire.Request(mvccwire.OpMayRenew, nil)) // the one query that retirement refuses
 	if err == nil {
@@ -62,7 +62,7 @@ func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 // watchReplaced keeps n.retired up to date until the node ends. Every node asks, also one without a replica, because the nodes of
 // such a keyspace may all be out of reach.
 func (n *Node) watchReplaced() {
-	for beat.Pause(n.life, askRetiredEvery) == nil {
+	for ticks.Sleep(n.life, askRetiredInterval) == nil {
 		for id := range n.retired.Range {
 			if n.nameOf(id.(flotilla.GroupID)) == "" {
 				n.retired.Delete(id)
@@ -125,7 +125,7 @@ func (n *Node) isResumed(id flotilla.GroupID) bool {
 
 // hasItsName reports whether group 0 confirms that no restore has replaced a keyspace.
 func (n *Node) hasItsName(ctx context.Context, id flotilla.GroupID) bool {
-	ctx, cancel := context.WithTimeout(ctx, askPatience)
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	if _, err := n.host.Admin().Settings(ctx); err != nil { // this brings the catalog here up to date
 		return false

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 )
 
 const (
@@ -42,13 +42,13 @@ type sharedBatch struct {
 	history
 	err error
 	// While it is kept.
-	hold   *budget.Hold
+	hold   *budget.Reservation
 	expiry *time.Timer
 }
 
 // readShared is read for a stream. The events must not be changed. The caller has paid for them. If it passes its hold, a batch
 // that stays for others takes its memory from there.
-func (f *Feed) readShared(ctx context.Context, q historyRequest, hold *budget.Hold) (history, error) {
+func (f *Feed) readShared(ctx context.Context, q historyRequest, hold *budget.Reservation) (history, error) {
 	all, key := &f.shared, batchKey{q, f.LocalPosition().Compacted}
 	all.mu.Lock()
 	b, found := all.of[key]
@@ -69,8 +69,8 @@ func (f *Feed) readShared(ctx context.Context, q historyRequest, hold *budget.Ho
 }
 
 // fill reads b, and releases the streams that wait for it.
-func (f *Feed) fill(ctx context.Context, b *sharedBatch, hold *budget.Hold) {
-	var kept *budget.Hold
+func (f *Feed) fill(ctx context.Context, b *sharedBatch, hold *budget.Reservation) {
+	var kept *budget.Reservation
 	defer close(b.read)
 	defer func() { f.keepBatch(b, kept) }()
 	defer f.node.guard.Recover(f.group, "reading the history", &b.err)
@@ -82,22 +82,22 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, hold *budget.Hold) {
 }
 
 // payToKeep returns the hold with which b may stay, or nil.
-func (f *Feed) payToKeep(b *sharedBatch, readers *budget.Hold) *budget.Hold {
+func (f *Feed) payToKeep(b *sharedBatch, readers *budget.Reservation) *budget.Reservation {
 	size := int64(batchOverhead + memoryOf(b.Events))
-	if b.err != nil || b.Empty() || f.memory.Crowds() {
+	if b.err != nil || b.Empty() || f.memory.StarvesOthers() {
 		return nil
 	}
 	if readers != nil {
 		return readers.Split(size)
 	}
-	if hold := f.memory.Hold(); hold.TrySpare(size) {
+	if hold := f.memory.Reservation(); hold.TrySpare(size) {
 		return hold
 	}
 	return nil
 }
 
 // keepBatch keeps a batch that was read, or drops it if it has no hold.
-func (f *Feed) keepBatch(b *sharedBatch, hold *budget.Hold) {
+func (f *Feed) keepBatch(b *sharedBatch, hold *budget.Reservation) {
 	all := &f.shared
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -112,7 +112,7 @@ func (f *Feed) keepBatch(b *sharedBatch, hold *budget.Hold) {
 		defer all.mu.Unlock()
 		all.drop(b)
 	})
-	for all.bytes > hold.Account().Most()/sharePart {
+	for all.bytes > hold.Account().MaxReservation()/sharePart {
 		all.drop(all.kept[0])
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -167,9 +167,9 @@ func TestWatchGoesOnWhenIdleStreamsHoldTheWholeShare(t *testing.T) {
 		stream := w.open(1, &pb.WatchCreateRequest{Key: []byte("other")})
 		memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
 		w.await("the put's memory to come back", func() bool { return memory.Used() < 80<<10 })
-		forTheWatch := memory.Hold()
+		forTheWatch := memory.Reservation()
 		forTheWatch.Count(96 << 10) // the stream may still be paying for its window of 64 KiB when the watch is made
-		for memory.Hold().TryTake(1<<10) == nil {
+		for memory.Reservation().TryTake(1<<10) == nil {
 		}
 		forTheWatch.Close()
 		create := &pb.WatchCreateRequest{RangeEnd: []byte{0}, StartRevision: revision}

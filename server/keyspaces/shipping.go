@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"flotilla"
-	"flotilla/internal/hooks"
+	"flotilla/internal/node/hooks"
 )
 
 // Shipper is the continuous backup, as a node's keyspaces see it. Package server/backup implements it. Its methods must not block.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"flotilla/internal/budget"
+	"flotilla/internal/tenant/budget"
 	"flotilla/mvcc/watch"
 )
 
@@ -42,11 +42,11 @@ func (w *sliceWalk) room() int64 { return batchCopies * int64(w.sliceBytes) }
 
 // each yields the events that the watches want, slice by slice, with the hold that pays for them and for one copy. If the caller
 // has paid, yield gets no hold.
-func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, more bool, hold *budget.Hold) error) (err error) {
+func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, more bool, hold *budget.Reservation) error) (err error) {
 	step := func() (again bool, failed error) {
-		var hold *budget.Hold
+		var hold *budget.Reservation
 		if !w.paid {
-			hold = w.feed.memory.Hold()
+			hold = w.feed.memory.Reservation()
 			defer hold.Close()
 			if err = hold.TakeOrOverdraw(ctx, w.room()); err != nil {
 				return false, nil
@@ -71,7 +71,7 @@ func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, m
 }
 
 // next moves on, and returns the events that it has passed. Unless ok, it has only found out what to read next.
-func (w *sliceWalk) next(ctx context.Context, hold *budget.Hold) (events []watch.Event, ok bool, err error) {
+func (w *sliceWalk) next(ctx context.Context, hold *budget.Reservation) (events []watch.Event, ok bool, err error) {
 	bare, ok, err := w.read(ctx, w.bare, true, hold)
 	// A compaction at this very revision may remove some of its changes, and then the events do not tell their positions.
 	countable := bare.Compacted < bare.From
@@ -102,7 +102,7 @@ func (w *sliceWalk) next(ctx context.Context, hold *budget.Hold) (events []watch
 }
 
 // read returns the slice after skip changes, without the events of later revisions. Unless ok, the step must begin again.
-func (w *sliceWalk) read(ctx context.Context, skip int64, noPrev bool, hold *budget.Hold) (h history, ok bool, err error) {
+func (w *sliceWalk) read(ctx context.Context, skip int64, noPrev bool, hold *budget.Reservation) (h history, ok bool, err error) {
 	q := historyRequest{from: w.x.Revision(), skip: skip, noPrev: noPrev, maxBytes: historyBytes}
 	h, err = w.feed.readShared(ctx, q, hold)
 	if err == nil && h.need > 0 && h.need <= w.sliceBytes {

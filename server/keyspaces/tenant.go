@@ -5,11 +5,11 @@ import (
 	"sync"
 
 	"flotilla"
-	"flotilla/internal/activity"
-	"flotilla/internal/budget"
-	"flotilla/internal/fair"
-	"flotilla/internal/resources"
+	"flotilla/internal/sys/runtimeutil"
+	"flotilla/internal/tenant/budget"
+	"flotilla/internal/tenant/fair"
 	"flotilla/mvcc"
+	"flotilla/server/internal/activity"
 )
 
 // Clients and their requests may hold three eighths of a node's memory, and the deadlines of leases a sixteenth. The store takes up to
@@ -38,7 +38,7 @@ type tenants struct {
 func newTenants(memory int64) *tenants {
 	return &tenants{
 		budget:    budget.New(memory / 8 * budgetEighths),
-		scheduler: fair.New(runtime.GOMAXPROCS(0), resources.NewProcessors().Short),
+		scheduler: fair.New(runtime.GOMAXPROCS(0), runtimeutil.NewCPU().Saturated),
 		sampler:   activity.NewSampler(),
 	}
 }

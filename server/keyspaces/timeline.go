@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/retention"
+	"flotilla/internal/tenant/retention"
 	"flotilla/mvcc/mvccwire"
 )
 

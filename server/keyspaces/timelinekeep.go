@@ -12,23 +12,23 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/atomicfile"
-	"flotilla/internal/level"
-	"flotilla/internal/record"
+	"flotilla/internal/format/level"
+	"flotilla/internal/format/record"
+	"flotilla/internal/sys/fileutil"
 	"flotilla/raft/wire"
 )
 
 const (
 	// agesFile keeps the timelines over a restart. Without it, nodes that restart more often than the retention would never compact.
 	agesFile = "history-ages"
-	// saveAgesEvery is the most running time that a crash takes off the ages, unless the file is large.
-	saveAgesEvery = time.Minute
+	// saveAgesInterval is the most running time that a crash takes off the ages, unless the file is large.
+	saveAgesInterval = time.Minute
 	// agesBytesPerSecond bounds the mean rate at which the file is written.
 	agesBytesPerSecond = 64 << 10
 	// maxInheriting is the number of keyspaces whose ages one round asks for.
 	maxInheriting = 512
-	// peerPatience bounds a question to the other nodes.
-	peerPatience = time.Second
+	// peerTimeout bounds a question to the other nodes.
+	peerTimeout = time.Second
 )
 
 // agesCodec refuses an age above a century, which could overflow a time.Duration.
@@ -61,7 +61,7 @@ type timelineFile struct {
 }
 
 func (f *timelineFile) isDue(step time.Duration) bool {
-	return time.Since(f.savedAt) >= max(min(step, saveAgesEvery), time.Duration(f.bytes/agesBytesPerSecond)*time.Second)
+	return time.Since(f.savedAt) >= max(min(step, saveAgesInterval), time.Duration(f.bytes/agesBytesPerSecond)*time.Second)
 }
 
 // read returns nothing if the file is missing or of another cluster.
@@ -86,7 +86,7 @@ func (f *timelineFile) write(all []keyspaceAges) error {
 	ages := agesCodec.Marshal(&all)
 	f.savedAt, f.bytes = time.Now(), len(ages)
 	file := storedAges{level.Numbered.Format(agesFile), f.cluster, ages, crc32.ChecksumIEEE(ages)}
-	return atomicfile.Write(filepath.Join(f.dir, agesFile), agesCodec.Marshal(&file))
+	return fileutil.WriteAtomic(filepath.Join(f.dir, agesFile), agesCodec.Marshal(&file))
 }
 
 // load runs before any other use of the timelines.
@@ -149,7 +149,7 @@ func (c *compactor) inheritAges() {
 		return
 	}
 	delete(peers, n.host.NodeID())
-	ctx, cancel := context.WithTimeout(n.life, peerPatience)
+	ctx, cancel := context.WithTimeout(n.life, peerTimeout)
 	defer cancel()
 	replies := agesService.Gather(ctx, n.host, slices.Collect(maps.Keys(peers)), q)
 	c.mu.Lock()

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/etcdfield"
-	"flotilla/internal/guard"
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/replica/guard"
 	"flotilla/mvcc/mvccwire"
 )
 

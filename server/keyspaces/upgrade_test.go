@@ -14,9 +14,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
-	"flotilla/internal/level"
-	"flotilla/internal/probe"
-	"flotilla/internal/testenv"
+	"flotilla/internal/format/level"
+	"flotilla/internal/testutil/probe"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/mvcc/mvccwire"
 	"flotilla/server/etcd/etcdtest"
 )

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"flotilla"
-	"flotilla/internal/latency"
-	"flotilla/internal/level"
+	"flotilla/internal/format/level"
+	"flotilla/internal/util/latency"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/multiraft"

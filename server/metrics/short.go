@@ -6,7 +6,7 @@ import (
 
 	"flotilla"
 	"flotilla/catalog"
-	"flotilla/internal/voters"
+	"flotilla/internal/cluster/voters"
 )
 
 // shortGroups counts the groups with fewer voters in reach than wanted. It visits the groups only after the catalog or the

@@ -10,7 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
-	"flotilla/internal/voters"
+	"flotilla/internal/cluster/voters"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )

@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"flotilla/client/protocol"
-	"flotilla/internal/voters"
-	"flotilla/internal/voters/reported"
+	"flotilla/internal/cluster/voters"
+	"flotilla/internal/cluster/voters/reported"
 	"flotilla/raft/wire"
 )
 

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"fmt"
 
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 )
 
 // Policy says what to do if the target file exists.
@@ -23,13 +23,13 @@ const (
 type File struct {
 	*Writer
 	path   string
-	file   *atomicfile.Pending
+	file   *fileutil.PendingFile
 	buffer *bufio.Writer
 }
 
 // Create begins an archive that is to be at path, mode 0600. Errors: fs.ErrExist, ErrManifest, the file system's.
 func Create(path string, m Manifest, policy Policy) (*File, error) {
-	file, err := atomicfile.Create(path, policy == Replace)
+	file, err := fileutil.CreatePending(path, policy == Replace)
 	if err != nil {
 		return nil, err
 	}

@@ -10,7 +10,7 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/record"
+	"flotilla/internal/format/record"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )

@@ -9,7 +9,7 @@ import (
 	"io"
 
 	"flotilla/catalog"
-	"flotilla/internal/assert"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/sized"
+	"flotilla/internal/util/byteio"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -21,11 +21,11 @@ import (
 
 // calls and says write what a sender and a receiver begin with.
 func calls(w io.Writer, c *call) {
-	_, _ = w.Write(sized.Append(nil, appendCall(nil, c)))
+	_, _ = w.Write(byteio.AppendFrame(nil, appendCall(nil, c)))
 }
 
 func says(w io.Writer, p *reply) {
-	_, _ = w.Write(sized.Append(nil, appendReply(nil, p)))
+	_, _ = w.Write(byteio.AppendFrame(nil, appendReply(nil, p)))
 }
 
 func TestCarry(t *testing.T) {

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/guard"
-	"flotilla/internal/pace"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/throttle"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
@@ -69,8 +69,8 @@ var errClosed = errors.New("courier closed")
 type Courier struct {
 	cfg Config
 	// out and in pace the two directions. Without in, the rates of several senders would add up at this node's disk.
-	out, in *pace.Pacer
-	hurried *pace.Pacer
+	out, in *throttle.Pacer
+	hurried *throttle.Pacer
 	life    context.Context
 	end     context.CancelCauseFunc
 	running sync.WaitGroup
@@ -97,19 +97,19 @@ func New(cfg Config) *Courier {
 		cfg.Go = func(f func()) { go f() }
 	}
 	rate := cmp.Or(cfg.Rate, defaultRate)
-	c := &Courier{cfg: cfg, out: pace.New(rate, cfg.Busy), in: pace.New(rate, cfg.Busy), installing: map[wire.GroupID]bool{}}
-	c.hurried, c.transfers = pace.Hurried(rate, cfg.Busy), map[*underway]struct{}{}
+	c := &Courier{cfg: cfg, out: throttle.New(rate, cfg.Busy), in: throttle.New(rate, cfg.Busy), installing: map[wire.GroupID]bool{}}
+	c.hurried, c.transfers = throttle.NewAdaptive(rate, cfg.Busy), map[*underway]struct{}{}
 	c.life, c.end = context.WithCancelCause(context.Background())
 	return c
 }
 
 // pacing returns what limits a pass over a snapshot: a rate or a duty. The other is nil.
-func (c *Courier) pacing(usual *pace.Pacer, g wire.GroupID, at wire.Index) (*pace.Pacer, *pace.Duty) {
+func (c *Courier) pacing(usual *throttle.Pacer, g wire.GroupID, at wire.Index) (*throttle.Pacer, *throttle.Duty) {
 	if c.cfg.Hurry != nil && c.cfg.Hurry(g, at) {
 		return c.hurried, nil
 	}
 	if c.cfg.Yield != nil {
-		return nil, pace.NewDuty(c.cfg.Yield)
+		return nil, throttle.NewDuty(c.cfg.Yield)
 	}
 	return usual, nil
 }

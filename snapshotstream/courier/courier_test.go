@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/leak"
+	"flotilla/internal/testutil/leak"
 	"flotilla/quictransport"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"

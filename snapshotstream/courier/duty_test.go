@@ -4,8 +4,8 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/pace"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/throttle"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"
 )
@@ -34,7 +34,7 @@ func TestSlowSyncsWidenTheWindow(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		idle, began := sessionConfig{Duty: pace.NewDuty(func() bool { return false })}, time.Now()
+		idle, began := sessionConfig{Duty: throttle.NewDuty(func() bool { return false })}, time.Now()
 		res := transfer(t.Context(), source(t, 4, 12, 128*chunk), store, sessionConfig{}, idle, nil, nil)
 		if took := time.Since(began); res.send != nil || res.recv != nil || took > 300*time.Millisecond {
 			t.Errorf("after %v: %v, %v", took, res.send, res.recv)

@@ -6,7 +6,7 @@ import (
 	"io"
 
 	"flotilla/epoch"
-	"flotilla/internal/sized"
+	"flotilla/internal/util/byteio"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -152,13 +152,13 @@ func parseReply(b []byte) (p reply, err error) {
 
 // readFrame reads a frame of at most maxFrame.
 func readFrame(r io.Reader) ([]byte, error) {
-	var lead [sized.HeaderBytes]byte
+	var lead [byteio.FrameHeaderBytes]byte
 	if _, err := io.ReadFull(r, lead[:]); err != nil {
 		return nil, err
 	}
-	n := sized.Length(lead[:])
+	n := byteio.FrameLength(lead[:])
 	if n > maxFrame {
 		return nil, fmt.Errorf("a frame of %d bytes, %d at most: %w", n, maxFrame, errFrame)
 	}
-	return sized.ReadBody(r, nil, int(n), maxFrame)
+	return byteio.ReadFrameBody(r, nil, int(n), maxFrame)
 }

@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/leak"
+	"flotilla/internal/testutil/leak"
 	"flotilla/quictransport"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"flotilla/internal/pause"
-	"flotilla/internal/sized"
+	"flotilla/internal/util/byteio"
+	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -38,7 +38,7 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 	// The call names each snapshot by its ID, which for a reference may take a pass through the whole state to learn.
 	referred, err := c.cfg.Store.OpenReferences(m.Group, least, m.Index, func(bytes int) error {
 		moved()
-		duty.Did(ctx, bytes)
+		duty.Record(ctx, bytes)
 		return cmp.Or(context.Cause(ctx), pacer.Wait(ctx, bytes))
 	})
 	if err != nil {
@@ -111,7 +111,7 @@ func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, leas
 	var answer reply
 	err := talk(ctx, stream, func() error {
 		say.stamp = c.cfg.Fence.Stamp()
-		if _, err := stream.Write(sized.Append(nil, appendCall(nil, &say))); err != nil {
+		if _, err := stream.Write(byteio.AppendFrame(nil, appendCall(nil, &say))); err != nil {
 			return err
 		}
 		b, err := readFrame(stream)
@@ -230,7 +230,7 @@ func (s *sending) window(size uint64) error {
 		}
 		s.offset += uint64(n)
 		s.sent.Bytes += uint64(n)
-		s.cfg.Duty.Did(s.ctx, n)
+		s.cfg.Duty.Record(s.ctx, n)
 	}
 	return nil
 }
@@ -261,7 +261,7 @@ func (s *sending) pulse() (stop func()) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		for pause.For(ctx, verifyPulse) == nil {
+		for syncutil.Sleep(ctx, verifyPulse) == nil {
 			s.cfg.Progress(s.offset)
 		}
 	})

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"flotilla/internal/diskspace"
-	"flotilla/internal/sized"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/byteio"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 )
@@ -51,7 +51,7 @@ func (c *Courier) answer(ctx context.Context, from wire.NodeID, stream Stream) (
 			}
 		}
 		answer.stamp = c.cfg.Fence.Stamp()
-		_, unsent := stream.Write(sized.Append(nil, appendReply(nil, &answer)))
+		_, unsent := stream.Write(byteio.AppendFrame(nil, appendReply(nil, &answer)))
 		return errors.Join(err, unsent)
 	})
 	return asked, want, err
@@ -229,7 +229,7 @@ func (s *session) receive(store *snapshotstream.Store) (h snapshotstream.Header,
 		return h, errors.Join(err, r.Close())
 	}
 	s.cfg.Duty.Resume()
-	h, err = r.FinishPaced(trailer, func(bytes int) { s.cfg.Duty.Did(s.ctx, bytes) })
+	h, err = r.FinishPaced(trailer, func(bytes int) { s.cfg.Duty.Record(s.ctx, bytes) })
 	return h, errors.Join(err, r.Close())
 }
 
@@ -264,7 +264,7 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 		if s.cfg.Duty != nil && r.Durable() == r.Offset() && time.Since(arrived) > max(costlyMark, arrived.Sub(windowBegan)) {
 			r.Widen()
 		}
-		s.cfg.Duty.Did(s.ctx, n)
+		s.cfg.Duty.Record(s.ctx, n)
 	}
 }
 
@@ -285,7 +285,7 @@ func reasonOf(err error) snapshotstream.Reason {
 		return snapshotstream.ReasonOvertaken
 	case errors.As(err, new(*snapshotstream.QuarantinedError)):
 		return snapshotstream.ReasonQuarantined
-	case diskspace.Full(err):
+	case fileutil.IsDiskFull(err):
 		return snapshotstream.ReasonNoSpace
 	case errors.Is(err, snapshotstream.ErrCorrupt):
 		return snapshotstream.ReasonCorrupt

@@ -8,14 +8,14 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/pace"
+	"flotilla/internal/util/throttle"
 	"flotilla/snapshotstream"
 )
 
 const (
-	// defaultPatience is how long either side waits for the next frame to move: longer than any pause of an honest peer,
+	// defaultTimeout is how long either side waits for the next frame to move: longer than any pause of an honest peer,
 	// short enough that a stalled one does not hold a transfer's place for long.
-	defaultPatience = 30 * time.Second
+	defaultTimeout = 30 * time.Second
 	// verifyBytesPerSecond is the slowest verification expected of a receiver. It extends the sender's wait for the last answer.
 	verifyBytesPerSecond = 16 << 20
 	// While the receiver verifies a body of more than verifyBytesPerSecond, the sender reports progress every verifyPulse.
@@ -27,9 +27,9 @@ const (
 // sessionConfig configures one side of a session. Every field is optional.
 type sessionConfig struct {
 	// Pacer limits the rate of chunks. Several sessions may share one.
-	Pacer *pace.Pacer
+	Pacer *throttle.Pacer
 	// Duty has this session rest between its chunks.
-	Duty *pace.Duty
+	Duty *throttle.Duty
 	// Patience is how long the peer may take for one frame; 0 means 30 s.
 	Patience time.Duration
 	// Stamp returns the epochs for each outgoing frame. Admit checks those of each incoming frame.
@@ -80,7 +80,7 @@ func interruptAfter(ctx context.Context, conn link) (stop func() bool) {
 // touch sets the deadline for the next frame to the patience plus more. It checks the context afterwards, because it may have
 // overwritten the deadline that interruptAfter set.
 func (s *session) touch(more time.Duration) error {
-	if err := s.conn.SetDeadline(time.Now().Add(cmp.Or(s.cfg.Patience, defaultPatience) + more)); err != nil {
+	if err := s.conn.SetDeadline(time.Now().Add(cmp.Or(s.cfg.Patience, defaultTimeout) + more)); err != nil {
 		return &linkError{"set deadline", err}
 	}
 	return context.Cause(s.ctx)

@@ -17,8 +17,8 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/assert"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/assert"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"flotilla/epoch"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream"
 	"flotilla/snapshotstream/snapshottest"

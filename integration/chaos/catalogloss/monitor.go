@@ -11,8 +11,8 @@ import (
 	"flotilla/server/backup"
 )
 
-// lookEvery is the pause between two looks at the bucket or at a node. A figure may be too low by about that much.
-const lookEvery = 500 * time.Millisecond
+// lookInterval is the pause between two looks at the bucket or at a node. A figure may be too low by about that much.
+const lookInterval = 500 * time.Millisecond
 
 // expect says which nodes are up. It is called before nodes are stopped, and as soon as started ones listen.
 func (s *scenario) expect(up []*cluster.Node) {
@@ -31,7 +31,7 @@ func (s *scenario) expect(up []*cluster.Node) {
 // followTenants measures the delays of all keyspaces until ctx ends. It reads the bucket itself, and asks no node.
 func (s *scenario) followTenants(ctx context.Context, reader *backup.Reader) {
 	defer reader.Close()
-	for rig.Pause(ctx, lookEvery) {
+	for rig.Pause(ctx, lookInterval) {
 		now := time.Now() // before the listing, so that a slow one is not held against the nodes
 		spans, err := reader.List(ctx, "")
 		if ctx.Err() != nil {
@@ -55,7 +55,7 @@ func (s *scenario) followTenants(ctx context.Context, reader *backup.Reader) {
 
 // followReadiness measures for how long n is up but asks for no traffic, until ctx ends.
 func (s *scenario) followReadiness(ctx context.Context, n *cluster.Node) {
-	for fine := time.Now(); rig.Pause(ctx, lookEvery); {
+	for fine := time.Now(); rig.Pause(ctx, lookInterval); {
 		if n.Ready(ctx) == nil || ctx.Err() != nil || !slices.Contains(*s.up.Load(), n) {
 			fine = time.Now()
 			continue

@@ -53,7 +53,7 @@ func (s *scenario) insist(ctx context.Context, what string, try func(context.Con
 		if cancel(); err == nil {
 			return nil
 		}
-		if time.Now().After(end) || errors.Is(err, cluster.ErrStaleExport) || !rig.Pause(ctx, lookEvery) {
+		if time.Now().After(end) || errors.Is(err, cluster.ErrStaleExport) || !rig.Pause(ctx, lookInterval) {
 			return fmt.Errorf("%s: %w", what, err)
 		}
 	}
@@ -153,7 +153,7 @@ func (s *scenario) startMonitors(ctx context.Context) error {
 }
 
 // settle lets the clients work for so long that a backup which has stopped would miss its bound.
-func (s *scenario) settle(ctx context.Context) { rig.Pause(ctx, s.pace+s.lag+2*lookEvery) }
+func (s *scenario) settle(ctx context.Context) { rig.Pause(ctx, s.pace+s.lag+2*lookInterval) }
 
 // learnGroups waits until no keyspace moves, and notes which will keep their majority.
 func (s *scenario) learnGroups(ctx context.Context) error {

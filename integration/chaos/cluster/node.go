@@ -17,7 +17,7 @@ import (
 	"flotilla/integration/chaos/clock"
 	"flotilla/integration/chaos/disk"
 	"flotilla/integration/etcd/rig/network"
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
 )
 
 // Every node has an address of its own, so all use the same ports. They are not the usual ones, which a server on this machine

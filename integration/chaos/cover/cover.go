@@ -13,7 +13,7 @@ import (
 const module = "flotilla/"
 
 // Roots are the packages that are counted, each with those below it.
-var Roots = []string{"mvcc", "snapshotstream", "raft/logstore", "server/backup", "internal/repair"}
+var Roots = []string{"mvcc", "snapshotstream", "raft/logstore", "server/backup", "internal/replica/repair"}
 
 // BuildFlags returns the flags of go build and go test for a program that counts. Both get the same, so that they share compiled
 // packages. Only atomic counters can be written while a program runs, and only if its main package counts too.

@@ -16,8 +16,8 @@ import (
 const (
 	// role is the environment variable that tells a copy of the test program what to be.
 	role = "CHAOS_DISK_TEST_ROLE"
-	// patience is how long a test waits for what should happen at once.
-	patience = 30 * time.Second
+	// timeout is how long a test waits for what should happen at once.
+	timeout = 30 * time.Second
 )
 
 // TestMain runs the tests in a mount namespace of their own if it may, so that no mount outlives them.
@@ -118,7 +118,7 @@ func onBoth(t *testing.T, test func(*testing.T, *Disk)) {
 // shell prepares a script that runs in the disk's root. Only other processes use a mount, as the package's comment demands.
 func shell(ctx context.Context, d *Disk, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "sh", "-ec", `cd "$0"; `+script, d.Dir())
-	cmd.Env, cmd.WaitDelay = append(os.Environ(), "LC_ALL=C"), patience
+	cmd.Env, cmd.WaitDelay = append(os.Environ(), "LC_ALL=C"), timeout
 	return cmd
 }
 
@@ -155,7 +155,7 @@ func await(t *testing.T, ended <-chan error) error {
 	select {
 	case err := <-ended:
 		return err
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		t.Fatal("the process has not ended")
 		return nil
 	}
@@ -163,7 +163,7 @@ func await(t *testing.T, ended <-chan error) error {
 
 func eventually(t *testing.T, what string, holds func() bool) {
 	t.Helper()
-	for deadline := time.Now().Add(patience); !holds(); time.Sleep(2 * time.Millisecond) {
+	for deadline := time.Now().Add(timeout); !holds(); time.Sleep(2 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("still waiting until %s", what)
 		}

@@ -16,7 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"flotilla/integration"
-	"flotilla/internal/gobuild"
+	"flotilla/internal/testutil/testenv"
 )
 
 // server is a cluster of one real node, with its data on a mounted disk.
@@ -36,7 +36,7 @@ func newServer(t *testing.T, d *Disk) *server {
 	s := &server{t: t, disk: d, dir: t.TempDir(), acknowledged: map[string]string{}}
 	s.bin = filepath.Join(s.dir, "flotilla")
 	t.Chdir("../../..") // the program is built with the dependencies of its own module
-	must(t, gobuild.Build(s.bin))
+	must(t, testenv.BuildProgram(s.bin))
 	s.run("cert", "init", "--out", "ca")
 	s.run("cert", "node", "--ca", "ca", "--node-id", "1", "--host", "127.0.0.1", "--out", "node")
 	s.run("cert", "client", "--ca", "ca", "--out", "client")
@@ -68,7 +68,7 @@ func (s *server) run(args ...string) string {
 
 func (s *server) administer(args ...string) string {
 	s.t.Helper()
-	return s.run(append(args, "--endpoints", s.peer, "--tls-dir", "client", "--timeout", patience.String())...)
+	return s.run(append(args, "--endpoints", s.peer, "--tls-dir", "client", "--timeout", timeout.String())...)
 }
 
 // start has the node make its data directory, so that the directory's own name is at stake too.
@@ -79,7 +79,7 @@ func (s *server) start() {
 		"--data", filepath.Join(s.disk.Dir(), "data"), "--tls-dir", filepath.Join(s.dir, "node"), "--groups", "1",
 		"--listen", s.peer, "--http", s.http, "--etcd-listen", s.etcd, "--heartbeat", "20ms", "--election-timeout", "200ms")
 	must(s.t, err)
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
 	defer cancel()
 	must(s.t, s.process.WaitReady(ctx))
 	s.client, err = clientv3.New(clientv3.Config{Endpoints: []string{s.etcd}, Logger: zap.NewNop()})
@@ -133,7 +133,7 @@ func (s *server) write(round int) (stop func()) {
 
 func (s *server) readBack() {
 	s.t.Helper()
-	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
 	defer cancel()
 	answer, err := s.client.Get(ctx, "k/", clientv3.WithPrefix())
 	must(s.t, err)

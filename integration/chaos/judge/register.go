@@ -25,7 +25,7 @@ type Call struct {
 }
 
 // Register judges all calls on one key of kv that did not exist before them.
-func (b *Board) Register(key string, calls []Call) { b.register(key, calls, patience) }
+func (b *Board) Register(key string, calls []Call) { b.register(key, calls, timeout) }
 
 func (b *Board) register(key string, calls []Call, limit time.Duration) {
 	seen := map[string]Call{} // the first read to return each value

@@ -21,8 +21,8 @@ import (
 	"flotilla/integration/etcd/check"
 )
 
-// patience bounds Porcupine's search through one history.
-const patience = time.Minute
+// timeout bounds Porcupine's search through one history.
+const timeout = time.Minute
 
 // Round is the whole life of one keyspace.
 //
@@ -44,7 +44,7 @@ type Round struct {
 var validating sync.Mutex
 
 // Round judges r.
-func (b *Board) Round(r Round) { b.round(r, patience) }
+func (b *Board) Round(r Round) { b.round(r, timeout) }
 
 func (b *Board) round(r Round, limit time.Duration) {
 	reject := func(judge Name, err error, more ...exhibit) {

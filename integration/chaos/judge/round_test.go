@@ -161,7 +161,7 @@ func TestRound(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			s := goodStory()
 			c.spoil(s)
-			b := s.judged(t, patience)
+			b := s.judged(t, timeout)
 			if wantFault(t, b, c.judge, c.text); c.text == "illegal" {
 				wantFiles(t, b, ".json", ".html")
 			} else if c.judge != "" {

@@ -12,8 +12,8 @@ import (
 	"flotilla/integration/etcd/rig"
 )
 
-// epochEvery is the time between two looks at a node. An epoch that falls in a crash shows only until the node has caught up.
-const epochEvery = 250 * time.Millisecond
+// epochInterval is the time between two looks at a node. An epoch that falls in a crash shows only until the node has caught up.
+const epochInterval = 250 * time.Millisecond
 
 // epochs holds the floor of each node's epoch.
 type epochs struct {
@@ -47,7 +47,7 @@ func (l *Load) startEpochs(context.Context) error {
 		web = &http.Client{Transport: &http.Transport{IdleConnTimeout: refusalTimeout}} // the default would obey a proxy
 	}
 	l.tasks.Go(func() {
-		for rig.Pause(l.running, epochEvery) {
+		for rig.Pause(l.running, epochInterval) {
 			for _, n := range l.cfg.Nodes() {
 				l.tasks.Go(func() {
 					_, _ = l.request(Sample{Workload: Epochs, Group: "group 0", Node: n.ID}, time.Second, func(ctx context.Context) error {

@@ -19,8 +19,8 @@ import (
 const (
 	// adminTimeout bounds one try to create or delete a keyspace.
 	adminTimeout = 5 * time.Second
-	// compactEvery is the time between the compactions of a long-lived keyspace. Each leaves the history since the one before.
-	compactEvery = 20 * time.Second
+	// compactInterval is the time between the compactions of a long-lived keyspace. Each leaves the history since the one before.
+	compactInterval = 20 * time.Second
 )
 
 // keyspace is the way to one keyspace at each node.
@@ -159,7 +159,7 @@ func (l *Load) busy(ctx context.Context, name string) (*keyspace, error) {
 func (k *keyspace) keepCompacting() {
 	r := k.load.random("compact", k.name)
 	var earlier int64
-	for k.load.pace(k.load.running, around(r, compactEvery)) {
+	for k.load.pace(k.load.running, around(r, compactInterval)) {
 		n := k.load.anyNode(r)
 		ctx, cancel := context.WithTimeout(k.load.life, requestTimeout)
 		if ctx, conn, err := k.rootAt(ctx, n); err == nil && earlier > 0 {

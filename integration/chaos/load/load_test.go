@@ -62,7 +62,7 @@ func cluster(t *testing.T, server *rig.Program) (*rig.Cluster, Config) {
 }
 
 func start(t *testing.T, cfg Config) *Load {
-	ctx, cancel := context.WithTimeout(t.Context(), rig.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), rig.Timeout)
 	defer cancel()
 	l, err := Start(ctx, cfg)
 	must(t, err)
@@ -71,7 +71,7 @@ func start(t *testing.T, cfg Config) *Load {
 }
 
 func finish(t *testing.T, l *Load) []judge.Verdict {
-	ctx, cancel := context.WithTimeout(t.Context(), rig.Patience)
+	ctx, cancel := context.WithTimeout(t.Context(), rig.Timeout)
 	defer cancel()
 	return l.Finish(ctx)
 }
@@ -287,7 +287,7 @@ func TestFindsDroppedEvent(t *testing.T) {
 			return lossyStream{stream, &left}, err
 		})
 	l := start(t, cfg)
-	for end := time.Now().Add(rig.Patience); left.Load() > -50 && time.Now().Before(end); {
+	for end := time.Now().Add(rig.Timeout); left.Load() > -50 && time.Now().Before(end); {
 		time.Sleep(100 * time.Millisecond)
 	}
 	wantFault(t, finish(t, l), judge.Watches)

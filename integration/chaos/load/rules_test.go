@@ -14,7 +14,7 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/judge"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestOutcomeOf(t *testing.T) {

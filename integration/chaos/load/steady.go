@@ -17,19 +17,19 @@ const (
 	// moveOnAfter is how long the writer waits for a node before it asks the next. The earlier write stays under way, so a cluster that
 	// is only slow shows no gap.
 	moveOnAfter = 50 * time.Millisecond
-	// steadyTimeout is the patience of most of its writes. Every refusalEvery-th one requires a leader, and waits to be refused.
-	steadyTimeout = time.Second
-	refusalEvery  = 8
+	// steadyTimeout is the patience of most of its writes. Every refusalInterval-th one requires a leader, and waits to be refused.
+	steadyTimeout   = time.Second
+	refusalInterval = 8
 
-	// probeEvery is the time between two probes while writes succeed.
-	probeEvery = 500 * time.Millisecond
+	// probeInterval is the time between two probes while writes succeed.
+	probeInterval = 500 * time.Millisecond
 	// afterGap is how many acknowledgements after a gap are each followed by a probe.
 	afterGap = 3
 
-	// auditEvery is the time between two reads of all keys. It is well below the time in which the hot keys come round.
-	auditEvery = 10 * time.Second
-	// Most writes go round the hot keys. Every coldEvery-th goes to a cold key, which then rests for hours in old files and snapshots.
-	hotKeys, coldKeys, coldEvery = 512, 2048, 50
+	// auditInterval is the time between two reads of all keys. It is well below the time in which the hot keys come round.
+	auditInterval = 10 * time.Second
+	// Most writes go round the hot keys. Every coldInterval-th goes to a cold key, which then rests for hours in old files and snapshots.
+	hotKeys, coldKeys, coldInterval = 512, 2048, 50
 )
 
 // store is one group as its steady writer sees it.
@@ -104,10 +104,10 @@ func (s *steady) keepWriting() {
 // write makes the i-th write, and reports whether it was acknowledged.
 func (s *steady) write(n Node, i int) (key string, ok bool) {
 	slot, timeout := i%hotKeys, steadyTimeout
-	if i%coldEvery == 0 {
-		slot = hotKeys + i/coldEvery%coldKeys
+	if i%coldInterval == 0 {
+		slot = hotKeys + i/coldInterval%coldKeys
 	}
-	if i%refusalEvery == 0 {
+	if i%refusalInterval == 0 {
 		timeout = refusalTimeout
 	}
 	key, value := s.store.key(slot), s.load.value()
@@ -136,7 +136,7 @@ func (s *steady) probeIfDue(key string) {
 		s.mu.probesDue = afterGap
 	}
 	late := waited > steadyPace+moveOnAfter/2 // a hand-over makes no gap, but delays a write
-	due := late || s.mu.probesDue > 0 || now.Sub(s.mu.probed) >= probeEvery
+	due := late || s.mu.probesDue > 0 || now.Sub(s.mu.probed) >= probeInterval
 	if s.mu.acknowledged = now; due {
 		s.mu.probed, s.mu.probesDue = now, max(0, s.mu.probesDue-1)
 	}
@@ -162,12 +162,12 @@ func (s *steady) probeIfDue(key string) {
 func (s *steady) keepAuditing() {
 	l := s.load
 	r := l.random("audit", s.group)
-	for pause := auditEvery; l.pace(l.running, around(r, pause)); {
+	for pause := auditInterval; l.pace(l.running, around(r, pause)); {
 		n := l.anyNode(r)
 		_, err := l.request(Sample{Workload: s.workload, Group: s.group, Node: n.ID}, requestTimeout, func(ctx context.Context) error {
 			return s.audit(ctx, n)
 		})
-		if pause = auditEvery; err != nil {
+		if pause = auditInterval; err != nil {
 			pause = time.Second
 		}
 	}

@@ -13,8 +13,8 @@ import (
 const (
 	// watchSteps is the most requests for progress in the life of a watch. Quiet holds them back, so a watch outlasts its group's sleep.
 	watchSteps = 20
-	// progressEvery is the mean time between requests for progress. The answer shows an event that was dropped with none after it.
-	progressEvery = 400 * time.Millisecond
+	// progressInterval is the mean time between requests for progress. The answer shows an event that was dropped with none after it.
+	progressInterval = 400 * time.Millisecond
 	// logSilence is how long the watch of all keys waits for an event before it goes on at another node.
 	logSilence = time.Second
 )
@@ -38,7 +38,7 @@ func (a *actor) listAndWatch(ctx context.Context) {
 		defer close(asked)
 		defer cancel()
 		progress := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}
-		for left := a.random.IntN(watchSteps); r.load.pace(ctx, around(a.random, progressEvery)); left-- {
+		for left := a.random.IntN(watchSteps); r.load.pace(ctx, around(a.random, progressInterval)); left-- {
 			if left == 0 || stream.Send(progress) != nil {
 				return
 			}

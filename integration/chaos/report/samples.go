@@ -15,7 +15,7 @@ const (
 	joinWithin = 50 * time.Millisecond
 
 	// Latencies are counted in classes that grow by 9 %, from 50 µs to 105 s.
-	leastLatency       = 50 * time.Microsecond
+	minLatency         = 50 * time.Microsecond
 	classesPerDoubling = 8
 	classes            = 21 * classesPerDoubling
 )
@@ -101,7 +101,7 @@ func grown[T any](s []T, i int) []T {
 }
 
 func class(latency time.Duration) int {
-	return min(int(math.Log2(float64(max(latency, leastLatency))/float64(leastLatency))*classesPerDoubling), classes-1)
+	return min(int(math.Log2(float64(max(latency, minLatency))/float64(minLatency))*classesPerDoubling), classes-1)
 }
 
 // quantile returns the latency that the share q of the successes did not exceed, within 5 %. It returns 0 if there are none.
@@ -109,7 +109,7 @@ func (b *bin) quantile(q float64) time.Duration {
 	left := int(math.Ceil(q * float64(b.succeeded)))
 	for i, n := range b.latencies {
 		if left -= int(n); n > 0 && left <= 0 {
-			return time.Duration(float64(leastLatency) * math.Exp2((float64(i)+0.5)/classesPerDoubling))
+			return time.Duration(float64(minLatency) * math.Exp2((float64(i)+0.5)/classesPerDoubling))
 		}
 	}
 	return 0

@@ -15,7 +15,7 @@ import (
 const (
 	plotLeft, plotRight = 130.0, 1180.0
 	rowHeight           = 16.0
-	leastBar            = 2.0
+	minBar              = 2.0
 	stripeHeight        = 5.0
 	letterWidth         = 6.2 // a generous mean, for deciding whether a text fits
 	maxLabel            = 19  // letters of a lane's name
@@ -49,10 +49,10 @@ func (r Run) timeline(window span, outages []outage) *timeline {
 	t.gaps(outages)
 	t.charts(r.Samples)
 	t.axis()
-	const leastShaded = 500 * time.Millisecond // a busy machine has so many shorter gaps that their stripes hide the rest
-	shade := shape{Class: "shade"}             // one path, so that it is no darker where outages overlap
+	const minShaded = 500 * time.Millisecond // a busy machine has so many shorter gaps that their stripes hide the rest
+	shade := shape{Class: "shade"}           // one path, so that it is no darker where outages overlap
 	for _, o := range outages {
-		if !t.dense() && o.Length() >= leastShaded && window.overlaps(o.during) {
+		if !t.dense() && o.Length() >= minShaded && window.overlaps(o.during) {
 			shade.Path += t.bar(o.during, 18, t.Height-18)
 		}
 	}
@@ -73,7 +73,7 @@ func tenths(v float64) float64 { return math.Round(v*10) / 10 }
 
 // bar returns the path of a rectangle, which is wide enough to be seen and pointed at.
 func (t *timeline) bar(during span, top, height float64) string {
-	w := tenths(max(t.x(during.to)-t.x(during.from), leastBar))
+	w := tenths(max(t.x(during.to)-t.x(during.from), minBar))
 	return fmt.Sprintf("M%g %gh%gv%gh%gz", t.x(during.from), tenths(top), w, tenths(height), -w)
 }
 
@@ -91,7 +91,7 @@ func width(s string) float64 { return float64(len(s))*letterWidth + 5 }
 // place puts a fault's name into its bar, or else after it, or else before it. It returns where the name starts, and the
 // stretch of x that name and bar take together.
 func (t *timeline) place(f Fault) (name, left, right float64) {
-	left, right = t.x(f.Start), max(t.x(f.end()), t.x(f.Start)+leastBar)
+	left, right = t.x(f.Start), max(t.x(f.end()), t.x(f.Start)+minBar)
 	switch w := width(f.Kind); {
 	case t.fits(f.Kind, span{f.Start, f.end()}):
 		return left, left, right

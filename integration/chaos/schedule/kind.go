@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
 )
 
 // Kind names a fault, as --faults does.

@@ -75,8 +75,8 @@ const (
 	stagger = 2 * time.Second
 	// maxFaults bounds the faults of a step.
 	maxFaults = 6
-	// outageEvery says which steps are outages. It is above the number of steps that an upgrade takes.
-	outageEvery = 15
+	// outageInterval says which steps are outages. It is above the number of steps that an upgrade takes.
+	outageInterval = 15
 )
 
 // Plan returns the steps that begin within c.Time. A longer time only adds steps.
@@ -94,7 +94,7 @@ func Plan(c Config) (steps []Step) {
 	for at := warmUp; at < c.Time; {
 		outages.members = d.members
 		first, second := &d, &outages
-		if (len(steps)+1)%outageEvery == 0 {
+		if (len(steps)+1)%outageInterval == 0 {
 			first, second = second, first
 		}
 		s, ok := first.step()

@@ -156,9 +156,9 @@ func (p pool) load(ctx context.Context, shape string) (load, error) {
 	return load{}, errors.New("no such shape, or larger than -stored")
 }
 
-func (p pool) puts(clients, keys int, every time.Duration) load {
+func (p pool) puts(clients, keys int, interval time.Duration) load {
 	value := randomValue(*valueBytes)
-	return load{clients: clients, every: every, op: func(ctx context.Context, client int) error {
+	return load{clients: clients, interval: interval, op: func(ctx context.Context, client int) error {
 		_, err := p.of(client).Put(ctx, key(rand.N(keys)), value)
 		return err
 	}}

@@ -11,14 +11,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
-var compactEvery = flag.Duration("compact", 5*time.Second, "beside, lag: time between compactions during a measurement; 0 for none")
+var compactInterval = flag.Duration("compact", 5*time.Second, "beside, lag: time between compactions during a measurement; 0 for none")
 
 // compacting lets -duration pass, and compacts as Kubernetes does: at each turn, up to the revision of the turn before.
 // Its turns are five minutes apart. Ours are closer, so that a measurement pays for removing the history that it writes.
 func (c *cluster) compacting(ctx context.Context) error {
 	began := time.Now()
 	var compacted, previous int64
-	for at := time.Duration(0); *compactEvery > 0 && at < *duration; at += *compactEvery {
+	for at := time.Duration(0); *compactInterval > 0 && at < *duration; at += *compactInterval {
 		if !rig.Pause(ctx, at-time.Since(began)) {
 			break
 		}
@@ -30,7 +30,7 @@ func (c *cluster) compacting(ctx context.Context) error {
 }
 
 func (c *cluster) compactTurn(ctx context.Context, compacted, previous *int64) error {
-	ctx, cancel := context.WithTimeout(ctx, rig.Patience)
+	ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 	defer cancel()
 	now, err := c.root.Get(ctx, "compacted")
 	if err != nil {

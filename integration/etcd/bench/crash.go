@@ -70,7 +70,7 @@ func (c *cluster) leader(ctx context.Context, client *clientv3.Client) (index in
 
 // killLeader kills the leader under writes to keys below prefix, and starts it again once they have gone on.
 func (c *cluster) killLeader(ctx context.Context, prefix string) (gap time.Duration, err error) {
-	ctx, cancel := context.WithTimeout(ctx, *calmed+rig.Patience)
+	ctx, cancel := context.WithTimeout(ctx, *calmed+rig.Timeout)
 	defer cancel()
 	defer c.disconnect()
 	clients, err := c.connect(rig.Default, rig.Default, rig.Default)

@@ -99,7 +99,7 @@ func (c *cluster) putKeys(ctx context.Context, first, end int) (perSecond float6
 			if i >= end {
 				return nil
 			}
-			patient, cancel := context.WithTimeout(ctx, rig.Patience)
+			patient, cancel := context.WithTimeout(ctx, rig.Timeout)
 			_, err := c.pool.of(client).Put(patient, key(i), value)
 			if cancel(); err != nil {
 				taken.Store(int64(end)) // stops the others
@@ -112,7 +112,7 @@ func (c *cluster) putKeys(ctx context.Context, first, end int) (perSecond float6
 
 // wantKeys checks the number of keys.
 func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
-	ctx, cancel := context.WithTimeout(ctx, rig.Patience)
+	ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 	defer cancel()
 	r, err := kv.Get(ctx, loadPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
 	if err == nil && r.Count != int64(keys) {
@@ -123,7 +123,7 @@ func wantKeys(ctx context.Context, kv clientv3.KV, keys int) error {
 
 // awaitStill returns once the nodes have written next to nothing for -still, and says for how long they were busy before.
 func (c *cluster) awaitStill(ctx context.Context) (busy time.Duration, err error) {
-	const nextToNothingMiB, atMost = 1, 10 * rig.Patience
+	const nextToNothingMiB, atMost = 1, 10 * rig.Timeout
 	before, err := c.usage()
 	for began := time.Now(); err == nil && time.Since(began) < busy+*stillFor && rig.Pause(ctx, 100*time.Millisecond); {
 		var now usage
@@ -159,14 +159,14 @@ func keptMiB(nodes ...*rig.Member) (float64, error) {
 }
 
 // highest runs work, and returns the highest value that gauge showed meanwhile and at the end.
-func highest(every time.Duration, gauge func() (float64, error), work func() error) (most float64, err error) {
+func highest(interval time.Duration, gauge func() (float64, error), work func() error) (most float64, err error) {
 	done := make(chan error, 1)
 	go func() { done <- work() }()
 	for ended := false; !ended; {
 		select {
 		case workErr := <-done:
 			err, ended = errors.Join(workErr, err), true
-		case <-time.After(every):
+		case <-time.After(interval):
 		}
 		if err == nil {
 			var now float64

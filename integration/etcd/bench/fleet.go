@@ -105,7 +105,7 @@ func fleet(ctx context.Context, c *cluster) error {
 
 // first connects to a keyspace and makes one request.
 func (c *cluster) first(ctx context.Context, keyspace string, op clientv3.Op) error {
-	ctx, cancel := context.WithTimeout(ctx, rig.Patience)
+	ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 	defer cancel()
 	clients, err := c.connect(keyspace)
 	if err == nil {

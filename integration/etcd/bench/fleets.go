@@ -12,13 +12,13 @@ import (
 	"syscall"
 	"time"
 
-	"flotilla/internal/workload"
+	"flotilla/internal/admin/workload"
 )
 
 var (
 	fleetTenants = flag.String("tenants", "1,10,30", "fleets: numbers of tenants; 1000/50 means that 50 of 1,000 have the load, and the others rest")
 	fleetLoads   = flag.String("loads", "rest,puts,idle,busy", "fleets, chart: loads of a tenant; idle and busy are those of a kube-apiserver")
-	mostEtcds    = flag.Int("etcds", 30, "fleets: with more tenants than this, flotilla is measured alone; an etcd takes 400 MB of the disk")
+	maxEtcds     = flag.Int("etcds", 30, "fleets: with more tenants than this, flotilla is measured alone; an etcd takes 400 MB of the disk")
 	restingKeys  = flag.Int("resting-keys", 10, "fleets: keys of a tenant that rests")
 	recovery     = flag.Duration("recover", 5*time.Second, "fleets: time under load between a pause and a measurement")
 )
@@ -92,7 +92,7 @@ func checkOpenFiles(cells []subject) error {
 	const spare, perEtcd = 200, 15
 	for _, cell := range cells {
 		files := cell.Active * tenantLoads[cell.Load].mix.Connections
-		if cell.Tenants <= *mostEtcds {
+		if cell.Tenants <= *maxEtcds {
 			files = 2*files + perEtcd*cell.Tenants
 		}
 		if uint64(files+spare) > limit.Cur {
@@ -126,7 +126,7 @@ func compareFleets(ctx context.Context, s *site, cell subject) (err error) {
 		return err
 	}
 	all := []*hosting{ours}
-	if cell.Tenants <= *mostEtcds {
+	if cell.Tenants <= *maxEtcds {
 		if err := errors.Join(ours.pause(), theirs.start(ctx)); err != nil {
 			return err
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/workload"
+	"flotilla/internal/admin/workload"
 )
 
 func setFlags(t *testing.T, values map[string]string) {

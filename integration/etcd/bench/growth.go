@@ -23,8 +23,8 @@ var (
 	growthListed  = flag.Int("listed", 1_000_000, "growth: keys of the long list, or all if there are fewer")
 )
 
-// leastGrowthSize is about the keys that the measurements themselves add to a small keyspace.
-const leastGrowthSize = 100_000
+// minGrowthSize is about the keys that the measurements themselves add to a small keyspace.
+const minGrowthSize = 100_000
 
 // The figures of the scenario growth.
 const (
@@ -75,7 +75,7 @@ func parseGrowthSizes() (sizes []int64, err error) {
 	if min(*growthPuts, *growthClients, *growthListed) < 1 {
 		return nil, errors.New("-growth-puts, -growth-clients and -listed must be positive")
 	}
-	least := int64(leastGrowthSize)
+	least := int64(minGrowthSize)
 	for text := range strings.SplitSeq(*growthSizes, ",") {
 		size, err := strconv.ParseInt(text, 10, 32)
 		if err != nil || size < least {
@@ -194,7 +194,7 @@ func (g *growing) putUntil(ctx context.Context, done func() (bool, error)) (slow
 		}
 	}()
 	ms, err := load{clients: *growthClients, op: func(ctx context.Context, client int) error {
-		ctx, cancel := context.WithTimeout(ctx, rig.Patience)
+		ctx, cancel := context.WithTimeout(ctx, rig.Timeout)
 		defer cancel()
 		return g.put(ctx, client)
 	}}.run(ctx, running)

@@ -20,9 +20,9 @@ type flushCycles []struct {
 	longest     int64 // the most puts between two flushes
 }
 
-// leastCycles is needed because puts go on during a flush. So a single cycle may write many more puts
+// minCycles is needed because puts go on during a flush. So a single cycle may write many more puts
 // than were made during it.
-const leastCycles = 3
+const minCycles = 3
 
 type flushEnd struct{ keys, bytes int64 }
 
@@ -75,7 +75,7 @@ func treeHeaders(m *rig.Member) ([]byte, error) {
 
 func (cycles flushCycles) enough() bool {
 	for _, c := range cycles {
-		if c.ends <= leastCycles || c.last.keys == c.first.keys {
+		if c.ends <= minCycles || c.last.keys == c.first.keys {
 			return false
 		}
 	}

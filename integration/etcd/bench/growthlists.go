@@ -27,7 +27,7 @@ func (g *growing) timePage(ctx context.Context, s sample) error {
 	if err := errors.Join(err, g.calm()); err != nil {
 		return err
 	}
-	client := http.Client{Transport: new(http.Transport), Timeout: rig.Patience}
+	client := http.Client{Transport: new(http.Transport), Timeout: rig.Timeout}
 	defer client.CloseIdleConnections()
 	var ms []float64
 	for range 11 {
@@ -65,8 +65,8 @@ func (g *growing) timeLists(ctx context.Context, s sample) error {
 	defer conn.Close()
 	keys, kv := uint64(g.keys.Load()), pb.NewKVClient(conn)
 	list := &pb.RangeRequest{Key: []byte(growthKey(0)), RangeEnd: []byte(growthKey(math.MaxUint64 / keys * min(keys, uint64(*growthListed))))}
-	_, err = g.measure(ctx, "", load{clients: 10, every: 10 * time.Millisecond, op: g.put}, func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, 5*rig.Patience)
+	_, err = g.measure(ctx, "", load{clients: 10, interval: 10 * time.Millisecond, op: g.put}, func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, 5*rig.Timeout)
 		defer cancel()
 		// A count of the range here would spare the first page its own, which belongs to the time of the list.
 		now, err := kv.Range(ctx, &pb.RangeRequest{Key: list.Key})

@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// loginEvery is the time between the logins of the tenant that knows its password.
-const loginEvery = 250 * time.Millisecond
+// loginInterval is the time between the logins of the tenant that knows its password.
+const loginInterval = 250 * time.Millisecond
 
 // guesses measures the writes of quiet keyspaces, and another tenant's logins, while the first node gets a flood of wrong
 // passwords. For comparison the same flood goes to an etcd of its own, which shares only the machine with them.
@@ -42,7 +42,7 @@ func guesses(ctx context.Context, c *cluster) (err error) {
 			return err
 		}
 	}
-	logins := load{clients: 1, every: loginEvery, op: func(ctx context.Context, _ int) error {
+	logins := load{clients: 1, interval: loginInterval, op: func(ctx context.Context, _ int) error {
 		_, err := honest.Authenticate(ctx, "root", loadPassword)
 		return err
 	}}

@@ -124,7 +124,7 @@ func (ch *churn) follow(w clientv3.WatchChan) {
 // writes has each client delete its key and put a new one, in a transaction.
 func (ch *churn) writes() load {
 	padding, made := randomValue(max(0, *valueBytes-8)), make([]int, lagWriters)
-	return load{clients: lagWriters, every: lagWriters * time.Second / time.Duration(*lagRate), op: func(ctx context.Context, client int) error {
+	return load{clients: lagWriters, interval: lagWriters * time.Second / time.Duration(*lagRate), op: func(ctx context.Context, client int) error {
 		name := func(n int) string { return fmt.Sprint(lagPrefix(client), client, "/", n) }
 		made[client]++
 		value := string(binary.BigEndian.AppendUint64(nil, uint64(time.Since(ch.began)))) + padding
@@ -140,7 +140,7 @@ func (ch *churn) writes() load {
 // passingWatches has each client replace its watch twice a second. The last ones end with lasting.
 func (ch *churn) passingWatches(lasting context.Context) load {
 	ends := make([]context.CancelFunc, (*lagChurn+1)/2)
-	return load{clients: len(ends), every: time.Second / 2, op: func(ctx context.Context, client int) error {
+	return load{clients: len(ends), interval: time.Second / 2, op: func(ctx context.Context, client int) error {
 		if ends[client] != nil {
 			ends[client]()
 		}

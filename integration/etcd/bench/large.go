@@ -53,7 +53,7 @@ func large(ctx context.Context) error {
 // step runs work, which must not start or end a node, and prints the time and memory that it took.
 func (k *largeKeyspace) step(name string, work func() error) error {
 	began := time.Now()
-	peak, err := highest(100*time.Millisecond, k.mostAnonymousMiB, work)
+	peak, err := highest(100*time.Millisecond, k.maxAnonymousMiB, work)
 	seconds := time.Since(began).Seconds()
 	kept, keptErr := k.keptMiB()
 	if err := errors.Join(err, keptErr); err != nil {
@@ -68,8 +68,8 @@ func (k *largeKeyspace) record(name string, figures sample) error {
 	return record(subject{Scenario: "large", Load: name, Setting: fmt.Sprint(*largeMiB, " MiB"), System: k.Server.Name}, figures)
 }
 
-// mostAnonymousMiB is of the node that has most. Mapped files do not count, because the kernel can drop them.
-func (k *largeKeyspace) mostAnonymousMiB() (most float64, err error) {
+// maxAnonymousMiB is of the node that has most. Mapped files do not count, because the kernel can drop them.
+func (k *largeKeyspace) maxAnonymousMiB() (most float64, err error) {
 	for _, m := range k.Members {
 		proc, err := procfs.NewProc(m.Pid())
 		if err != nil {
@@ -123,7 +123,7 @@ func (k *largeKeyspace) replace(ctx context.Context) error {
 
 // awaitReturn times a node that has just been started, until it serves.
 func (k *largeKeyspace) awaitReturn(ctx context.Context, name string, m *rig.Member) error {
-	ctx, cancel := context.WithTimeout(ctx, rig.Patience+time.Duration(*largeMiB)*time.Second/4)
+	ctx, cancel := context.WithTimeout(ctx, rig.Timeout+time.Duration(*largeMiB)*time.Second/4)
 	defer cancel()
 	client, err := k.Connect("", "", rig.Default, m.Addr)
 	if err != nil {
@@ -166,7 +166,7 @@ func (k *largeKeyspace) compact(ctx context.Context) error {
 	const atOnce = 1000
 	gone := k.keys / 2
 	err := k.step("delete half and compact", func() error {
-		ctx, cancel := context.WithTimeout(ctx, 10*rig.Patience)
+		ctx, cancel := context.WithTimeout(ctx, 10*rig.Timeout)
 		defer cancel()
 		for first := 0; first < gone; first += atOnce {
 			if _, err := k.root.Delete(ctx, key(first), clientv3.WithRange(key(min(gone, first+atOnce)))); err != nil {

@@ -12,8 +12,8 @@ import (
 
 var leasesEach = flag.Int("leases", 10, "leases: leases of each keyspace")
 
-// renewEvery is about a third of a lease's time, as with etcd's client.
-const renewEvery = 3 * time.Second
+// renewInterval is about a third of a lease's time, as with etcd's client.
+const renewInterval = 3 * time.Second
 
 // leases measures a fleet whose clients only keep their leases alive. Each keyspace has one stream, and its renewals are evenly spread.
 func leases(ctx context.Context, c *cluster) error {
@@ -36,7 +36,7 @@ func leases(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	fmt.Printf("%.0f renewals/s of %.0f that were due, median %.2f ms, p99 %.2f ms\n", r[perSecond], float64(l.clients)/l.every.Seconds(), r[p50], r[p99])
+	fmt.Printf("%.0f renewals/s of %.0f that were due, median %.2f ms, p99 %.2f ms\n", r[perSecond], float64(l.clients)/l.interval.Seconds(), r[p50], r[p99])
 	fmt.Printf("%s, %.0f µs of CPU per renewal\n", r.cost(), r[cpuPerOp])
 	fmt.Printf("in %v: %.0f syncs of the logs, %.2f MiB written to any file\n", *window, after-before, r[written])
 	figures := r.sample()
@@ -60,7 +60,7 @@ func (c *cluster) leaseHolders(ctx context.Context) (load, error) {
 	}
 	// A client's first turns are its grants. If all were granted beforehand, the first could expire before the last exists.
 	var granted atomic.Int64
-	l := load{clients: len(all), every: renewEvery / time.Duration(*leasesEach), op: func(ctx context.Context, client int) error {
+	l := load{clients: len(all), interval: renewInterval / time.Duration(*leasesEach), op: func(ctx context.Context, client int) error {
 		if len(all[client].leases) == *leasesEach {
 			return all[client].renew(ctx)
 		}

@@ -14,9 +14,9 @@ import (
 // load is clients that repeat an operation.
 type load struct {
 	clients int
-	// every is the time between the starts of a client's operations. Zero means full speed.
-	every time.Duration
-	op    func(ctx context.Context, client int) error
+	// interval is the time between the starts of a client's operations. Zero means full speed.
+	interval time.Duration
+	op       func(ctx context.Context, client int) error
 	// tidy, if set, is for each client after its last operation.
 	tidy func(ctx context.Context, client int) error
 }
@@ -28,9 +28,9 @@ func (l load) run(ctx, running context.Context) (all []float64, err error) {
 	began := time.Now()
 	err = inParallel(l.clients, l.clients, func(client int) error {
 		var own []float64
-		for due := began.Add(l.every * time.Duration(client) / time.Duration(l.clients)); running.Err() == nil; due = due.Add(l.every) {
+		for due := began.Add(l.interval * time.Duration(client) / time.Duration(l.clients)); running.Err() == nil; due = due.Add(l.interval) {
 			from := due
-			if wait := time.Until(due); wait > 0 || l.every == 0 {
+			if wait := time.Until(due); wait > 0 || l.interval == 0 {
 				if wait > 0 && !rig.Pause(running, wait) {
 					break
 				}
@@ -123,7 +123,7 @@ func (c *cluster) measure(ctx context.Context, name string, l load, meanwhile fu
 	go func() {
 		defer stop()
 		ended <- meanwhile(ctx)
-		time.AfterFunc(rig.Patience, abort) // ends an operation that hangs
+		time.AfterFunc(rig.Timeout, abort) // ends an operation that hangs
 	}()
 	ms, err := l.run(ctx, running)
 	err = errors.Join(err, <-ended)

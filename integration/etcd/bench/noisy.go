@@ -135,7 +135,7 @@ func makeNoise(ctx context.Context, order string) error {
 		return err
 	}
 	defer client.Close()
-	ctx, abort := context.WithTimeout(ctx, *duration+rig.Patience)
+	ctx, abort := context.WithTimeout(ctx, *duration+rig.Timeout)
 	defer abort()
 	running, stop := context.WithTimeout(ctx, *duration)
 	defer stop()

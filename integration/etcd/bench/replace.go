@@ -100,7 +100,7 @@ func (c *cluster) loseDisk(ctx context.Context) error {
 
 // awaitReplica returns the time until the first node is ready, and checks that it has the keyspace then.
 func (c *cluster) awaitReplica(ctx context.Context, keys int) (seconds float64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, 2*rig.Patience+time.Duration(*replaceMiB)*time.Second/4)
+	ctx, cancel := context.WithTimeout(ctx, 2*rig.Timeout+time.Duration(*replaceMiB)*time.Second/4)
 	defer cancel()
 	m, began := c.Members[0], time.Now()
 	if err := m.WaitReady(ctx); err != nil {

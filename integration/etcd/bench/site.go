@@ -92,7 +92,7 @@ func roundTrip(a, b rig.Place) (time.Duration, error) {
 		for i, from := range ends {
 			to := ends[1-i]
 			_, err := from.WriteTo(datagram, to.LocalAddr())
-			if err = errors.Join(err, to.SetDeadline(began.Add(rig.Patience))); err == nil {
+			if err = errors.Join(err, to.SetDeadline(began.Add(rig.Timeout))); err == nil {
 				_, err = to.Read(datagram)
 			}
 			if err != nil {

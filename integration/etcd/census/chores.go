@@ -23,8 +23,8 @@ type call struct{ method, path, body string }
 
 // chore is what a part of Kubernetes does again and again.
 type chore struct {
-	every time.Duration
-	calls func(turn int) []call
+	interval time.Duration
+	calls    func(turn int) []call
 }
 
 // probes are those that kubeadm gives the API server's pod.
@@ -46,7 +46,7 @@ var clusterChores = []chore{
 }
 
 func (c chore) repeat(ctx context.Context, server *rig.APIServer) error {
-	for turn, due := 0, time.Now(); rig.Pause(ctx, time.Until(due)); turn, due = turn+1, due.Add(c.every) {
+	for turn, due := 0, time.Now(); rig.Pause(ctx, time.Until(due)); turn, due = turn+1, due.Add(c.interval) {
 		if late := time.Since(due); late > maxLate {
 			return fmt.Errorf("the API server is %v behind its load", late)
 		}

@@ -17,7 +17,7 @@ import (
 	"testing"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 var (

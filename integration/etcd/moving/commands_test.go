@@ -38,7 +38,7 @@ func (s *site) run(args ...string) outcome {
 	ctx, cancel := context.WithTimeout(s.t.Context(), commandLimit)
 	defer cancel()
 	cmd := rig.Flotilla.Command(ctx, slices.Concat(args, []string{
-		"--endpoints", strings.Join(s.Peers(), ","), "--tls-dir", s.AdminCertificate(), "--timeout", rig.Patience.String(),
+		"--endpoints", strings.Join(s.Peers(), ","), "--tls-dir", s.AdminCertificate(), "--timeout", rig.Timeout.String(),
 	})...)
 	var stdout, stderr strings.Builder
 	cmd.Stdout, cmd.Stderr = &stdout, &stderr
@@ -127,7 +127,7 @@ func (w *world) link() linkStatus {
 // awaitFinding waits until the command status lists a finding, and returns how long that took.
 func (w *world) awaitFinding(code string) time.Duration {
 	w.t.Helper()
-	return w.within(rig.Patience/2, "the finding "+code, func(context.Context) error {
+	return w.within(rig.Timeout/2, "the finding "+code, func(context.Context) error {
 		var status struct{ Findings []map[string]any }
 		w.target.run("status").decode(w.t, &status)
 		for _, finding := range status.Findings {

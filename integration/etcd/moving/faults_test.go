@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
@@ -149,7 +149,7 @@ func TestSwitchThereAndBack(t *testing.T) {
 
 func (w *world) followWithAllVoters(flags ...string) {
 	w.follow(flags...)
-	w.within(rig.Patience, "all voters", func(context.Context) error {
+	w.within(rig.Timeout, "all voters", func(context.Context) error {
 		if plan, o := w.trySwitch("--dry-run", "--ignore-writers"); o.exit != 0 || plan.Checks[0].Verdict != "ok" {
 			return fmt.Errorf("%v", o)
 		}
@@ -159,7 +159,7 @@ func (w *world) followWithAllVoters(flags ...string) {
 
 // insistOnSwitch repeats a switch that an election or a slow machine has aborted.
 func (w *world) insistOnSwitch() (result switchResult) {
-	w.within(rig.Patience, "a switch", func(context.Context) error {
+	w.within(rig.Timeout, "a switch", func(context.Context) error {
 		var o outcome
 		if result, o = w.trySwitch("--ignore-writers"); o.exit != 0 {
 			w.t.Log(o)
@@ -180,7 +180,7 @@ func (w *world) switchUntil(step crashpoint.Point) (leader *rig.Member, _ <-chan
 	for _, m := range w.target.Members {
 		w.target.crashAt(m, first+crashpoint.Stop)
 	}
-	w.within(rig.Patience, "the step "+string(first), func(context.Context) error {
+	w.within(rig.Timeout, "the step "+string(first), func(context.Context) error {
 		go func() {
 			_, o := w.trySwitch("--ignore-writers")
 			ended <- o

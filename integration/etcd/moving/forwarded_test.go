@@ -21,10 +21,10 @@ import (
 )
 
 const (
-	// forwardedWriters each write once in forwardedEvery, which makes 100 writes a second.
-	forwardedWriters = 12
-	forwardedEvery   = 120 * time.Millisecond
-	forwardedTTL     = 60
+	// forwardedWriters each write once in forwardedInterval, which makes 100 writes a second.
+	forwardedWriters  = 12
+	forwardedInterval = 120 * time.Millisecond
+	forwardedTTL      = 60
 )
 
 var forwardedKeys = []string{"load/a", "load/b", "load/c", "load/d"}
@@ -47,7 +47,7 @@ func TestSwitchUnderForwardedLoad(t *testing.T) {
 					_, _ = rand.Read(value)
 					puts = append(puts, clientv3.OpPut(fmt.Sprint("bulk/", i, "/", j), string(value)))
 				}
-				w.within(rig.Patience, "filling the source", func(ctx context.Context) error { _, err := filler.Txn(ctx).Then(puts...).Commit(); return err })
+				w.within(rig.Timeout, "filling the source", func(ctx context.Context) error { _, err := filler.Txn(ctx).Then(puts...).Commit(); return err })
 			}
 			w.follow("--forward")
 			switchUnderLoad(w, size(40, 1000))
@@ -103,7 +103,7 @@ func switchUnderLoad(w *world, leases int) {
 	took := time.Since(l.began)
 	clients.Wait()
 	w.target.put("end", "")
-	defer time.AfterFunc(rig.Patience, cancel).Stop()
+	defer time.AfterFunc(rig.Timeout, cancel).Stop()
 	if watchers.Wait(); t.Failed() {
 		return
 	}
@@ -170,8 +170,8 @@ func (l *forwardedLoad) write(running context.Context, writer int) error {
 		return clientv3.NewKVFromKVClient(pb.NewKVClient(l.conns[i%len(l.conns)]), nil)
 	}
 	ctx, history := l.t.Context(), model.NewAppendableHistory(l.ids)
-	due := l.began.Add(forwardedEvery / forwardedWriters * time.Duration(writer))
-	for i := writer; rig.Pause(running, time.Until(due)); i, due = i+1, due.Add(forwardedEvery) {
+	due := l.began.Add(forwardedInterval / forwardedWriters * time.Duration(writer))
+	for i := writer; rig.Pause(running, time.Until(due)); i, due = i+1, due.Add(forwardedInterval) {
 		key, value, begin := forwardedKeys[i%len(forwardedKeys)], fmt.Sprint(writer, "/", i), time.Since(l.began)
 		if i%3 > 0 {
 			r, err := at(writer).Put(ctx, key, value)
@@ -264,7 +264,7 @@ func (l *forwardedLoad) judge(watches []check.Watch) {
 	for i, op := range l.operations {
 		l.operations[i].Output = op.Output.(model.MaybeEtcdResponse).EtcdResponse
 	}
-	if verdict := porcupine.CheckOperationsTimeout(etcd, l.operations, rig.Patience); verdict != porcupine.Ok {
+	if verdict := porcupine.CheckOperationsTimeout(etcd, l.operations, rig.Timeout); verdict != porcupine.Ok {
 		l.t.Fatalf("the check for linearizability says %s", verdict)
 	}
 }

@@ -64,7 +64,7 @@ func (l *ledger) write(ctx context.Context, m *rig.Member, kv pb.KVClient) {
 func (l *ledger) awaitWrite(nodes []*rig.Member) {
 	l.w.t.Helper()
 	now := time.Now()
-	l.w.within(rig.Patience, "a write in "+l.w.target.keyspace, func(context.Context) error {
+	l.w.within(rig.Timeout, "a write in "+l.w.target.keyspace, func(context.Context) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if !slices.ContainsFunc(l.entries, func(e ledgerEntry) bool { return e.sent.After(now) && slices.Contains(nodes, e.node) }) {

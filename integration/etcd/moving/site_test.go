@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
-	"flotilla/internal/crashpoint"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/testutil/testenv"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -76,7 +76,7 @@ func (s *site) client(members ...*rig.Member) (client *clientv3.Client) {
 	for _, m := range members {
 		endpoints = append(endpoints, m.Addr)
 	}
-	s.w.within(rig.Patience, "a login", func(context.Context) (err error) {
+	s.w.within(rig.Timeout, "a login", func(context.Context) (err error) {
 		client, err = s.Connect(s.user, s.password, s.keyspace, endpoints...)
 		return err
 	})
@@ -98,7 +98,7 @@ func (s *site) retry(what string, call func(context.Context, *clientv3.Client) e
 	s.t.Helper()
 	client := s.client(s.running()...)
 	defer client.Close()
-	s.w.within(rig.Patience, what, func(ctx context.Context) error { return call(ctx, client) })
+	s.w.within(rig.Timeout, what, func(ctx context.Context) error { return call(ctx, client) })
 }
 
 // put writes a key, perhaps more than once, and returns the revision.
@@ -152,7 +152,7 @@ func (s *site) leader() (leader *rig.Member) {
 		clients[m] = s.client(m)
 		defer clients[m].Close()
 	}
-	s.w.within(rig.Patience, "a leader", func(ctx context.Context) error {
+	s.w.within(rig.Timeout, "a leader", func(ctx context.Context) error {
 		var latest uint64
 		leaders := map[uint64]*rig.Member{}
 		errs := []error{errors.New("no node leads")}

@@ -52,7 +52,7 @@ func (w *world) requireFinding(code string) {
 
 func (w *world) awaitNoProblem() {
 	w.t.Helper()
-	w.within(rig.Patience/2, "the end of the problem", func(context.Context) error {
+	w.within(rig.Timeout/2, "the end of the problem", func(context.Context) error {
 		if link := w.link(); !link.Measured || len(link.Problems) > 0 {
 			return fmt.Errorf("the link is %+v", link)
 		}

@@ -120,7 +120,7 @@ func (w *world) cut(m *rig.Member, from ...*site) (heal func()) {
 
 // patient returns a context that ends a call which hangs.
 func (w *world) patient() context.Context {
-	ctx, cancel := context.WithTimeout(w.t.Context(), rig.Patience)
+	ctx, cancel := context.WithTimeout(w.t.Context(), rig.Timeout)
 	w.t.Cleanup(cancel)
 	return ctx
 }
@@ -148,7 +148,7 @@ func (w *world) awaitRevision() int64 {
 	want := w.source.revision()
 	for _, m := range w.target.running() {
 		client := w.target.client(m)
-		w.within(rig.Patience, "the copy at node "+m.ID, func(ctx context.Context) error {
+		w.within(rig.Timeout, "the copy at node "+m.ID, func(ctx context.Context) error {
 			r, err := client.Get(ctx, "any", clientv3.WithSerializable())
 			if err == nil && r.Header.Revision < want {
 				err = fmt.Errorf("it has revision %d of %d", r.Header.Revision, want)

@@ -161,7 +161,7 @@ func (w *world) command(ctx context.Context, args ...string) *exec.Cmd {
 
 // try runs a program to its end and returns its standard output.
 func (w *world) try(args ...string) (string, error) {
-	ctx, cancel := context.WithTimeout(w.Context(), rig.Patience)
+	ctx, cancel := context.WithTimeout(w.Context(), rig.Timeout)
 	defer cancel()
 	return rig.Output(w.command(ctx, args...))
 }
@@ -193,17 +193,17 @@ func (w *world) log(name string) string {
 	return string(raw)
 }
 
-// until waits for check to pass, and fails the test with its last error after rig.Patience.
+// until waits for check to pass, and fails the test with its last error after rig.Timeout.
 func (w *world) until(what string, check func() error) {
 	w.Helper()
-	for deadline := time.Now().Add(rig.Patience); ; rig.Pause(w.Context(), 300*time.Millisecond) {
+	for deadline := time.Now().Add(rig.Timeout); ; rig.Pause(w.Context(), 300*time.Millisecond) {
 		err := check()
 		if err == nil {
 			w.note("%s", what)
 			return
 		}
 		if time.Now().After(deadline) {
-			w.Fatalf("waited %v in vain until %s: %v", rig.Patience, what, err)
+			w.Fatalf("waited %v in vain until %s: %v", rig.Timeout, what, err)
 		}
 	}
 }

@@ -31,7 +31,7 @@ func dialOptions(keyspace string) []grpc.DialOption {
 		grpc.WithNoProxy(),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 20 * time.Millisecond, Multiplier: 1.5, MaxDelay: 200 * time.Millisecond},
-			MinConnectTimeout: Patience,
+			MinConnectTimeout: Timeout,
 		}),
 	}
 }
@@ -148,7 +148,7 @@ func (c *Cluster) Wait(ctx context.Context) error {
 
 // Eventually calls try until it succeeds. After Patience it returns the last error.
 func Eventually(ctx context.Context, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	for {
 		if err := try(ctx); err == nil || !Pause(ctx, 20*time.Millisecond) {

@@ -16,11 +16,11 @@ import (
 	"time"
 
 	"flotilla/integration"
-	"flotilla/internal/crashpoint"
+	"flotilla/internal/testutil/crashpoint"
 )
 
-// Patience bounds every wait. It only ends a run that hangs, so it is far above what a busy machine needs.
-const Patience = 2 * time.Minute
+// Timeout bounds every wait. It only ends a run that hangs, so it is far above what a busy machine needs.
+const Timeout = 2 * time.Minute
 
 // Default is the keyspace that Start creates. Etcd answers to every name.
 const Default = "default"
@@ -107,7 +107,7 @@ func (c *Cluster) start(ctx context.Context) error {
 			return err
 		}
 	}
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	if c.Server == Flotilla {
 		for _, m := range c.Members {
@@ -214,7 +214,7 @@ func (c *Cluster) AdminCertificate() string { return c.path("tls-admin") }
 
 // Admin runs a command of flotilla against the cluster and returns what it printed.
 func (c *Cluster) Admin(ctx context.Context, args ...string) (string, error) {
-	return Flotilla.Run(ctx, append(args, "--endpoints", strings.Join(c.Peers(), ","), "--tls-dir", c.AdminCertificate(), "--timeout", Patience.String())...)
+	return Flotilla.Run(ctx, append(args, "--endpoints", strings.Join(c.Peers(), ","), "--tls-dir", c.AdminCertificate(), "--timeout", Timeout.String())...)
 }
 
 // Close kills the nodes. The directory stays.

@@ -40,7 +40,7 @@ func (m *Member) dial(ctx context.Context, network, addr string) (conn net.Conn,
 
 // Metric returns the sum over the nodes of a metric without labels. A node that lacks it is an error.
 func (c *Cluster) Metric(ctx context.Context, name string) (sum float64, err error) {
-	ctx, cancel := context.WithTimeout(ctx, Patience)
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
 	defer cancel()
 	for _, m := range c.Members {
 		body, err := m.Get(ctx, "/metrics")

@@ -59,7 +59,7 @@ func whole(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	if want := min(int(v.Settings.Replication), len(active)); g.ID != wire.MetadataGroup && len(g.Voters) != want {
 		return fmt.Errorf("group %d has %d voters, is to have %d", g.ID, len(g.Voters), want)
 	}
-	if most := mostInOneZone(v, g.Voters); most > 1 && fit(v, active, most-1) >= len(g.Voters) {
+	if most := maxInOneZone(v, g.Voters); most > 1 && fit(v, active, most-1) >= len(g.Voters) {
 		return fmt.Errorf("group %d has %d of its voters %v in one zone, and could have fewer", g.ID, most, g.Voters)
 	}
 	for _, n := range active {
@@ -82,7 +82,7 @@ func fit(v *catalog.View, nodes []wire.NodeID, perZone int) (count int) {
 	return count
 }
 
-func mostInOneZone(v *catalog.View, nodes []wire.NodeID) int {
+func maxInOneZone(v *catalog.View, nodes []wire.NodeID) int {
 	most := 1
 	for fit(v, nodes, most) < len(nodes) {
 		most++

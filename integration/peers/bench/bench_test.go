@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"flotilla/integration/peers/system"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestShapes(t *testing.T) {

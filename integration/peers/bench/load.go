@@ -15,7 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"flotilla/integration/peers/system"
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 )
 
 // sample holds the figures of one run of one shape, by name.
@@ -85,7 +85,7 @@ func (c *client) timed(ctx context.Context, request func() error) error {
 	began := time.Now()
 	for err := request(); err != nil; err = request() {
 		c.retries++
-		if pause.For(ctx, 10*time.Millisecond) != nil {
+		if syncutil.Sleep(ctx, 10*time.Millisecond) != nil {
 			return err
 		}
 	}

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"flotilla/internal/pause"
+	"flotilla/internal/util/syncutil"
 )
 
 // The size of a cluster, and of a command: a key followed by its value.
@@ -40,7 +40,7 @@ type Cluster interface {
 // Await polls until ready returns true.
 func Await(ctx context.Context, what string, ready func() bool) error {
 	for !ready() {
-		if err := pause.For(ctx, 100*time.Millisecond); err != nil {
+		if err := syncutil.Sleep(ctx, 100*time.Millisecond); err != nil {
 			return fmt.Errorf("wait for %s: %w", what, err)
 		}
 	}

@@ -26,8 +26,8 @@ func (c *cache) get(r ref) node {
 
 func (n node) memory() int64 { return int64(cap(n)) + cacheOverhead }
 
-// CacheHasRoom reports whether another node can be cached without pushing one out. It is false for a nil File.
-func (f *File) CacheHasRoom() bool {
+// CacheHasSpace reports whether another node can be cached without pushing one out. It is false for a nil File.
+func (f *File) CacheHasSpace() bool {
 	return f != nil && f.pool.cached.Load()+2*maxCacheNode <= f.pool.MaxCached
 }
 

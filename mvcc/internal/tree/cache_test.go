@@ -49,7 +49,7 @@ func TestTheCacheIsBoundedFairAndGivenUp(t *testing.T) {
 	p := hotPool()
 	small, large := fileWithKeys(t, p, 300), fileWithKeys(t, p, 20_000)
 	before := len(small.File.cache.nodes)
-	if !large.File.CacheHasRoom() {
+	if !large.File.CacheHasSpace() {
 		t.Error("writing the large file has filled the cache")
 	}
 	must(t, readAll(large))
@@ -57,7 +57,7 @@ func TestTheCacheIsBoundedFairAndGivenUp(t *testing.T) {
 		t.Errorf("%d bytes are cached, and the small file keeps %d of %d nodes", all, kept, before)
 	}
 	small.File.Release()
-	small.File.Rest()
+	small.File.CloseIfIdle()
 	large.File.Retire()
 	large.File.Release()
 	if p.cached.Load() != 0 || len(p.caches) != 0 {

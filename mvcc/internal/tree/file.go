@@ -12,8 +12,8 @@ import (
 	"sync/atomic"
 	"syscall"
 
-	"flotilla/internal/crashpoint"
-	"flotilla/internal/writeback"
+	"flotilla/internal/sys/pagecache"
+	"flotilla/internal/testutil/crashpoint"
 )
 
 // A file begins with two headers, which commits write alternately. Each has a page to itself, so that a torn write spares the other.
@@ -170,7 +170,7 @@ func (f *File) Sync() error {
 }
 
 // Evict takes the last n bytes out of the system's page cache. They must be synced.
-func (f *File) Evict(n int64) { writeback.Evict(f.fd, max(f.end-n, 0), 0) }
+func (f *File) Evict(n int64) { pagecache.Evict(f.fd, max(f.end-n, 0), 0) }
 
 // Revert drops the versions that were merged since the last Commit.
 func (f *File) Revert() {
@@ -229,8 +229,8 @@ func (f *File) Release() {
 	})
 }
 
-// Rest closes the file and empties its cache unless it is held, and reports whether it is closed.
-func (f *File) Rest() bool {
+// CloseIfIdle closes the file and empties its cache unless it is held, and reports whether it is closed.
+func (f *File) CloseIfIdle() bool {
 	closed := f.closeIf(func() bool { return true })
 	if closed && f != nil {
 		f.pool.forgetAll(&f.cache)

@@ -123,10 +123,10 @@ func readHeader(fd *os.File, offset int64) (h []byte, corrected bool, err error)
 	return h, h != nil, nil
 }
 
-// MendHeaders corrects flipped bits in the headers of a file that nobody writes, and reports whether there were any. Load would
+// RepairHeaders corrects flipped bits in the headers of a file that nobody writes, and reports whether there were any. Load would
 // take such a header for a torn one and go back to the commit before, and the next commit would overwrite it.
 // A file that cannot be read is left to Load.
-func (p *Pool) MendHeaders(path string) (mended bool, _ error) {
+func (p *Pool) RepairHeaders(path string) (mended bool, _ error) {
 	fd, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return false, nil

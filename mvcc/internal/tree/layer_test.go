@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 // model is what a Layer must show. A nil value is a deletion.

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"sync"
 
-	"flotilla/internal/writeback"
+	"flotilla/internal/sys/pagecache"
 )
 
 const (
@@ -276,14 +276,14 @@ func (b *builder) adopt(start int) {
 func (b *builder) cacheIfHot(r ref, n node) {
 	p := b.file.pool
 	hot := p.Hot != nil && (n.level() > 0 || p.Hot(n.key(0)))
-	if hot && len(n) <= maxCacheNode && (b.live <= p.MaxCached/4 || b.levels[n.level()].cached) && b.file.CacheHasRoom() {
+	if hot && len(n) <= maxCacheNode && (b.live <= p.MaxCached/4 || b.levels[n.level()].cached) && b.file.CacheHasSpace() {
 		p.remember(&b.file.cache, r, slices.Clone(n))
 	}
 }
 
 func (b *builder) write() {
 	if b.err == nil {
-		_, b.err = writeback.WriteAt(b.file.fd, b.out, b.at)
+		_, b.err = pagecache.WriteAt(b.file.fd, b.out, b.at)
 	}
 	b.at, b.out = b.at+int64(len(b.out)), b.out[:0]
 }

@@ -7,7 +7,7 @@ import (
 	"iter"
 	"os"
 
-	"flotilla/internal/uncached"
+	"flotilla/internal/sys/pagecache"
 )
 
 const (
@@ -31,7 +31,7 @@ type Witnesses struct {
 // are left. With a nil sync it mends them in memory, for Scan. Otherwise it writes them to the file, and reads them back from
 // the disk. A patch has the checksum that the node's parent asks for, so a crash leaves the node mended or still damaged.
 func (r *Remains) Patch(w Witnesses, sync func(*os.File) error) (mended, left int, err error) {
-	p := patcher{Remains: r, witnesses: w, sync: sync, check: check{file: r.file, disk: uncached.New(r.file.fd, r.file.path)}}
+	p := patcher{Remains: r, witnesses: w, sync: sync, check: check{file: r.file, disk: pagecache.NewUncachedReader(r.file.fd, r.file.path)}}
 	if r.root.size > 0 {
 		err = p.visit(place{ref: r.root, level: unknownLevel, end: []byte{0xff}})
 	}
@@ -103,7 +103,7 @@ func (p *patcher) store() error {
 	if err := p.sync(p.file.fd); err != nil {
 		return err
 	}
-	disk := uncached.New(p.file.fd, p.file.path)
+	disk := pagecache.NewUncachedReader(p.file.fd, p.file.path)
 	for at, want := range p.patches {
 		if got, err := new(window).read(disk, at); err != nil {
 			return err

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"syscall"
 
-	"flotilla/internal/uncached"
+	"flotilla/internal/sys/pagecache"
 )
 
 // Settle syncs the file, and reads back from the disk the nodes of v that were written since the last call. Commit does that
@@ -16,7 +16,7 @@ func (v Version) Settle() error {
 	if err := f.Sync(); err != nil || !f.pool.ReadBack {
 		return err
 	}
-	c := check{file: f, disk: uncached.New(f.fd, f.path)}
+	c := check{file: f, disk: pagecache.NewUncachedReader(f.fd, f.path)}
 	if err := c.readBack(v.root, new(window)); err != nil {
 		f.Revert()
 		if !errors.Is(err, ErrDamaged) {

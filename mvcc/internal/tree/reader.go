@@ -34,8 +34,8 @@ func (r *Reader) Emptied() (next Reader) {
 // Get returns the value of key, or nil.
 func (r *Reader) Get(key []byte) []byte { return r.find(key, &r.got, nil) }
 
-// Borrow is Get for many lookups that would flood the cache. The value is valid until the next Borrow.
-func (r *Reader) Borrow(key []byte) []byte { return r.find(key, &r.borrowed, &r.buffer) }
+// GetUncached is Get for many lookups that would flood the cache. The value is valid until the next Borrow.
+func (r *Reader) GetUncached(key []byte) []byte { return r.find(key, &r.borrowed, &r.buffer) }
 
 func (r *Reader) find(key []byte, leaf *node, buffer *window) []byte {
 	if value, found := r.Recent.get(key); found {

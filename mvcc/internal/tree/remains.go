@@ -111,9 +111,9 @@ func (r *Remains) Scan(from, to []byte, yield func(key, value []byte) bool) (rea
 	return reached, resume
 }
 
-// Glean yields whatever looks like an entry with from <= key < to, also in damaged leaves, until yield returns false. Nothing of it
+// ScanUnverified yields whatever looks like an entry with from <= key < to, also in damaged leaves, until yield returns false. Nothing of it
 // is verified. It is good for Patch, which has a checksum to judge it by.
-func (r *Remains) Glean(from, to []byte, yield func(key, value []byte) bool) {
+func (r *Remains) ScanUnverified(from, to []byte, yield func(key, value []byte) bool) {
 	r.eachLeaf(from, to, &r.leaves, func(p place, n node, _ bool) bool {
 		if n == nil {
 			n, _ = r.read(p.hint, &r.leaves)

@@ -24,7 +24,7 @@ func agree(t *testing.T, m Map, want map[string]string, from string) {
 	var got []string
 	r.Scan([]byte(from), []byte{0xff}, func(key, value []byte) bool {
 		got = append(got, string(key))
-		if v := r.Get(key); v == nil || string(v) != string(r.Borrow(key)) || string(v) != string(value) || string(v) != want[string(key)] {
+		if v := r.Get(key); v == nil || string(v) != string(r.GetUncached(key)) || string(v) != string(value) || string(v) != want[string(key)] {
 			t.Fatalf("key %.20q has %.20q and %.20q, want %.20q", key, value, v, want[string(key)])
 		}
 		return true

@@ -7,12 +7,12 @@ import (
 	"io/fs"
 	"os"
 
-	"flotilla/internal/uncached"
+	"flotilla/internal/sys/pagecache"
 )
 
-// Look returns the newest commit of a file that nobody writes, with its note. It needs no permission to write. The caller holds the
+// Inspect returns the newest commit of a file that nobody writes, with its note. It needs no permission to write. The caller holds the
 // file, and must Retire and Release it.
-func Look(path string) (Version, []byte, error) {
+func Inspect(path string) (Version, []byte, error) {
 	pool := new(Pool)
 	v, note, err := pool.Load(path)
 	if err != nil {
@@ -30,7 +30,7 @@ func Look(path string) (Version, []byte, error) {
 func (f *File) CompareHeaders() (err error) {
 	cached, stored := make([]byte, firstNode), make([]byte, firstNode)
 	if _, err = f.fd.ReadAt(cached, 0); err == nil {
-		_, err = uncached.New(f.fd, f.path).ReadAt(stored, 0)
+		_, err = pagecache.NewUncachedReader(f.fd, f.path).ReadAt(stored, 0)
 	}
 	if err == nil && !bytes.Equal(cached, stored) {
 		err = errChecksum
@@ -46,7 +46,7 @@ func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err 
 	c := check{file: v.File, limit: limit}
 	if v.root.size > 0 {
 		v.File.mu.Lock()
-		c.disk = uncached.New(v.File.fd, v.File.path)
+		c.disk = pagecache.NewUncachedReader(v.File.fd, v.File.path)
 		v.File.mu.Unlock()
 		err = c.node(v.root, from, new(window))
 	}
@@ -55,7 +55,7 @@ func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err 
 
 type check struct {
 	file         *File
-	disk         *uncached.Reader
+	disk         *pagecache.UncachedReader
 	limit, bytes int64
 	leaves       window
 	leaf         bool // whether one was read; a call that ended before would make no progress
@@ -138,7 +138,7 @@ func (v Version) CheckHeader() error {
 // RefreshHeaders makes sure that the disk has the headers, and not only the page cache. If writing them again does not help, the
 // file is damaged. Nobody may commit meanwhile.
 func (f *File) RefreshHeaders() error {
-	return f.readError(ref{}, f.noteRefresh(uncached.RefreshFile(f.path, firstNode, nil, func(int) error { return nil })))
+	return f.readError(ref{}, f.noteRefresh(pagecache.RefreshFile(f.path, firstNode, nil, func(int) error { return nil })))
 }
 
 // Incoherent reports whether err is damage that a caller has found in intact nodes. No checksum shows it.
@@ -163,7 +163,7 @@ func Recheck(path string, earlier error) error {
 		return err
 	}
 	defer fd.Close()
-	c := check{file: &File{path: path, fd: fd}, disk: uncached.New(fd, path)}
+	c := check{file: &File{path: path, fd: fd}, disk: pagecache.NewUncachedReader(fd, path)}
 	_, err = c.fetch(d.at, new(window))
 	return err
 }

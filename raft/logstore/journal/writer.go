@@ -5,8 +5,8 @@ import (
 	"io"
 	"slices"
 
-	"flotilla/internal/crashpoint"
-	"flotilla/internal/diskspace"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/testutil/crashpoint"
 )
 
 const (
@@ -122,7 +122,7 @@ func (w *Writer) place(n int64) (int64, error) {
 	}
 	need := head + n + BlockBytes
 	if need > w.size && need <= w.limit {
-		if err := w.grow(min(w.limit, need+min(w.size, maxStepBytes))); err != nil && !diskspace.Full(err) {
+		if err := w.grow(min(w.limit, need+min(w.size, maxStepBytes))); err != nil && !fileutil.IsDiskFull(err) {
 			w.err = err
 			return 0, err
 		}

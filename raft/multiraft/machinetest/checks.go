@@ -147,7 +147,7 @@ func frozenStays(t *trial) {
 		case err := <-written:
 			t.Fatalf("nothing was written: %v", err)
 		}
-		err := errors.Join(applyMeanwhile(m, t, patience), unused.Close())
+		err := errors.Join(applyMeanwhile(m, t, timeout), unused.Close())
 		close(gate.on)
 		t.must(errors.Join(err, <-written, frozen.Close()), "round %d", round)
 		if !bytes.Equal(got.Bytes(), want) {
@@ -157,7 +157,7 @@ func frozenStays(t *trial) {
 }
 
 // applyMeanwhile applies something and gives up when that waits for the frozen state.
-func applyMeanwhile(m multiraft.Snapshotter, t *trial, patience time.Duration) error {
+func applyMeanwhile(m multiraft.Snapshotter, t *trial, timeout time.Duration) error {
 	applied := make(chan error, 1)
 	cmds := t.next(onward)
 	go func() {
@@ -167,7 +167,7 @@ func applyMeanwhile(m multiraft.Snapshotter, t *trial, patience time.Duration) e
 	select {
 	case err := <-applied:
 		return err
-	case <-time.After(patience):
+	case <-time.After(timeout):
 		return errors.New("apply waits for a frozen state to be written: that lasts for minutes, in which the group stands still")
 	}
 }

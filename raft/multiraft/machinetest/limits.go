@@ -14,6 +14,6 @@ const (
 	probedEntries, perEntry = 50, 4
 	// places is the number of offsets at which a state is truncated or damaged.
 	places = 100
-	// patience is how long Apply may take while a frozen state is written. It only has to detect a deadlock.
-	patience = 20 * time.Second
+	// timeout is how long Apply may take while a frozen state is written. It only has to detect a deadlock.
+	timeout = 20 * time.Second
 )

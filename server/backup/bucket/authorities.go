@@ -6,7 +6,7 @@ import (
 
 	"golang.org/x/crypto/x509roots/fallback/bundle"
 
-	"flotilla/internal/textfile"
+	"flotilla/internal/util/textutil"
 )
 
 const (
@@ -28,7 +28,7 @@ func authorities(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	if path == "" {
 		return pool, nil
 	}
-	text, err := textfile.Read(path, maxBundle)
+	text, err := textutil.ReadFile(path, maxBundle)
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", bundleName, err)
 	}

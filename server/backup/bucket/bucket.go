@@ -14,7 +14,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"flotilla/internal/udpaddr"
+	"flotilla/internal/sys/dnscache"
 )
 
 // ErrMissing says that there is no object with a key.
@@ -68,11 +68,11 @@ func IsS3(url string) bool { return strings.HasPrefix(strings.ToLower(url), "s3:
 
 // Open returns the bucket at l, and makes no request yet. It adds each request to requests, which may be nil.
 func Open(l Location, requests *atomic.Int64) (Bucket, error) {
-	return OpenWithNames(l, requests, udpaddr.NewBucketBook())
+	return OpenWithNames(l, requests, dnscache.NewBucketCache())
 }
 
 // OpenWithNames is Open for a node, which keeps the addresses of the bucket's servers in names.
-func OpenWithNames(l Location, requests *atomic.Int64, names *udpaddr.Book) (Bucket, error) {
+func OpenWithNames(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, error) {
 	b, err := open(l, cmp.Or(requests, new(atomic.Int64)), names)
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrLocation, err)
@@ -80,7 +80,7 @@ func OpenWithNames(l Location, requests *atomic.Int64, names *udpaddr.Book) (Buc
 	return b, nil
 }
 
-func open(l Location, requests *atomic.Int64, names *udpaddr.Book) (Bucket, error) {
+func open(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, error) {
 	switch {
 	case IsS3(l.URL):
 		return openS3(l, requests, names)

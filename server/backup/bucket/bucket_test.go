@@ -18,7 +18,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/server/backup/bucket"
 	"flotilla/server/backup/internal/s3test"
 )
@@ -28,8 +28,8 @@ var (
 	realCredentials = flag.String("s3-credentials", "", "the `FILE` with the key for -s3-endpoint")
 )
 
-// leastPart is the smallest part that S3 accepts.
-const leastPart = 5 << 20
+// minPart is the smallest part that S3 accepts.
+const minPart = 5 << 20
 
 func TestMain(m *testing.M) {
 	testenv.UseFastDir()
@@ -197,11 +197,11 @@ func TestMoreObjectsThanAPage(t *testing.T) {
 
 func TestLargeObjects(t *testing.T) {
 	eachKind(t, func(t *testing.T, b bucket.Bucket) {
-		bucket.SetPartBytes(b, leastPart)
-		for _, size := range []int{leastPart, 2*leastPart + 1} {
+		bucket.SetPartBytes(b, minPart)
+		for _, size := range []int{minPart, 2*minPart + 1} {
 			content := noise(size)
 			must(t, b.Put(t.Context(), "f/a", bytes.NewReader(content)))
-			if got, err := get(t.Context(), b, "f/a", 0, 3*leastPart); got != string(content) || err != nil {
+			if got, err := get(t.Context(), b, "f/a", 0, 3*minPart); got != string(content) || err != nil {
 				t.Errorf("got %d other bytes for %d, %v", len(got), size, err)
 			}
 		}

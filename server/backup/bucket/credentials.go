@@ -11,7 +11,7 @@ import (
 
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"flotilla/internal/textfile"
+	"flotilla/internal/util/textutil"
 )
 
 const (
@@ -71,7 +71,7 @@ func (f *keyFile) RetrieveWithCredContext(*credentials.CredContext) (credentials
 // readKey reads a file in the form of ~/.aws/credentials or of a shell's variables. Of several profiles it takes "default". The client has
 // a reader of the first form, but that one runs the programs which such a file names. No error quotes the file.
 func readKey(path string) (credentials.Value, error) {
-	text, err := textfile.Read(path, maxCredentials)
+	text, err := textutil.ReadFile(path, maxCredentials)
 	if err != nil {
 		return credentials.Value{}, fmt.Errorf("read the credentials: %w", err)
 	}

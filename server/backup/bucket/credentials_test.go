@@ -11,7 +11,7 @@ import (
 	"time"
 	"unicode/utf16"
 
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
 )
 
 const (

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"time"
 
-	"flotilla/internal/atomicfile"
+	"flotilla/internal/sys/fileutil"
 )
 
 const (
@@ -60,7 +60,7 @@ func makeFolder(path string) error {
 	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
 		return err
 	}
-	return atomicfile.SyncDir(filepath.Dir(path))
+	return fileutil.SyncDir(filepath.Dir(path))
 }
 
 // mounted fails if the root is missing or empty, as a mount point is without its volume. Then an object that is not found may well exist.
@@ -99,7 +99,7 @@ func (d directory) Put(ctx context.Context, key string, r io.Reader) error {
 		_ = os.Remove(f.Name()) // otherwise Delete removes it later
 		return err
 	}
-	return atomicfile.SyncDir(filepath.Dir(path))
+	return fileutil.SyncDir(filepath.Dir(path))
 }
 
 func (d directory) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {

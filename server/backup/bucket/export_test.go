@@ -18,7 +18,7 @@ func SetPartBytes(b Bucket, n int64) {
 	}
 }
 
-func SetAbortPatience(b Bucket, d time.Duration) { b.(*s3).abortPatience = d }
+func SetAbortTimeout(b Bucket, d time.Duration) { b.(*s3).abortTimeout = d }
 
 // Authorities returns those that are trusted on a system with the given ones.
 var Authorities = authorities

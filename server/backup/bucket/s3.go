@@ -16,7 +16,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 
-	"flotilla/internal/udpaddr"
+	"flotilla/internal/sys/dnscache"
 )
 
 const (
@@ -32,11 +32,11 @@ type s3 struct {
 	addressing   *addressing
 	name, prefix string
 	// These are the constants of the same names, except in tests.
-	partBytes     int64
-	abortPatience time.Duration
+	partBytes    int64
+	abortTimeout time.Duration
 }
 
-func openS3(l Location, requests *atomic.Int64, names *udpaddr.Book) (Bucket, error) {
+func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, error) {
 	name, prefix, _ := strings.Cut(l.URL[len("s3://"):], "/")
 	if err := s3utils.CheckValidBucketName(name); err != nil {
 		return nil, fmt.Errorf("the name of the bucket: %w", err)
@@ -70,7 +70,7 @@ func openS3(l Location, requests *atomic.Int64, names *udpaddr.Book) (Bucket, er
 	}
 	// By default the client replaces a host of Amazon's by its twin for IPv6, which firewalls and private endpoints do not know.
 	client.SetS3EnableDualstack(strings.Contains(endpoint.Host, ".dualstack."))
-	return &s3{client, transport, addressing, name, prefix, partBytes, abortPatience}, nil
+	return &s3{client, transport, addressing, name, prefix, partBytes, abortTimeout}, nil
 }
 
 // explain gives the server's code with its message, because many servers leave that empty.

@@ -238,7 +238,7 @@ func TestFailedUploadIsAborted(t *testing.T) {
 func TestHangingAbortIsGivenUp(t *testing.T) {
 	s, b := start(t)
 	bucket.SetPartBytes(b, 100)
-	bucket.SetAbortPatience(b, time.Millisecond)
+	bucket.SetAbortTimeout(b, time.Millisecond)
 	ctx, hang := hangAndCancel(t)
 	s.Fail(hang.If(has("uploadId")))
 	wantError(t, "put", b.Put(ctx, "f/a", strings.NewReader(strings.Repeat("x", 250))), "canceled")

@@ -16,7 +16,7 @@ import (
 
 	"github.com/minio/minio-go/v7"
 
-	"flotilla/internal/udpaddr"
+	"flotilla/internal/sys/dnscache"
 )
 
 // maxPageBytes bounds a page of a listing, which has 1,000 keys of at most 1 KiB.
@@ -26,10 +26,10 @@ const maxPageBytes = 16 << 20
 type transport struct {
 	secure  bool
 	current atomic.Pointer[http.Transport]
-	names   *udpaddr.Book
+	names   *dnscache.Cache
 }
 
-func newTransport(secure bool, names *udpaddr.Book) (*transport, error) {
+func newTransport(secure bool, names *dnscache.Cache) (*transport, error) {
 	t := &transport{secure: secure, names: names}
 	return t, t.renew()
 }
@@ -42,7 +42,7 @@ func (t *transport) renew() error {
 	next.Proxy = proxyFor
 	dial := next.DialContext
 	next.DialContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
-		return udpaddr.Dial(ctx, t.names, nil, addr,
+		return dnscache.Dial(ctx, t.names, nil, addr,
 			func(ctx context.Context, to *net.UDPAddr) (net.Conn, error) { return dial(ctx, network, to.String()) },
 			func(second net.Conn) { _ = second.Close() })
 	}

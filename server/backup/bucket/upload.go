@@ -17,8 +17,8 @@ const (
 	partBytes = 32 << 20
 	// maxParts is S3's limit, so an object may have 312 GiB.
 	maxParts = 10_000
-	// abortPatience is how long Put may outlast its context to abort an upload.
-	abortPatience = 3 * time.Second
+	// abortTimeout is how long Put may outlast its context to abort an upload.
+	abortTimeout = 3 * time.Second
 )
 
 // Each request carries an MD5 instead. The server checks it, and buckets with object lock demand it.
@@ -54,7 +54,7 @@ func (b *s3) Put(ctx context.Context, key string, r io.Reader) error {
 		return explain(err)
 	}
 	if err = b.putParts(ctx, key, upload, part, r); err != nil {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.abortPatience)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.abortTimeout)
 		defer cancel()
 		_ = core.AbortMultipartUpload(ctx, b.name, key, upload) // the first error says more
 	}

@@ -28,8 +28,8 @@ import (
 	"flotilla"
 	"flotilla/internal/link"
 	"flotilla/internal/node"
-	"flotilla/internal/pause"
-	"flotilla/internal/testenv"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
 	"flotilla/kv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
@@ -39,8 +39,8 @@ import (
 // Domain is the name below which the nodes' certificates cover every keyspace.
 const Domain = "etcd.test"
 
-// patience bounds every wait, generously enough for a starved machine.
-const patience = 2 * time.Minute
+// timeout bounds every wait, generously enough for a starved machine.
+const timeout = 2 * time.Minute
 
 // electionTimeout also bounds a handshake between nodes. On a starved machine, the race detector makes that take seconds of real time.
 func (c *Cluster) electionTimeout() time.Duration {
@@ -136,7 +136,7 @@ func startOn(t testing.TB, on network, o Options) *Cluster {
 	for _, n := range c.nodes {
 		select {
 		case <-n.Host.Ready():
-		case <-time.After(patience):
+		case <-time.After(timeout):
 			t.Fatalf("node %d is not ready: %v", n.Host.NodeID(), n.Host.Err())
 		}
 	}
@@ -222,10 +222,10 @@ func (c *Cluster) Restart(id flotilla.NodeID) {
 // atAnyNode tries the running nodes until try succeeds.
 func (c *Cluster) atAnyNode(try func(context.Context, *flotilla.Host) error) {
 	c.t.Helper()
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
 	defer cancel()
 	var err error
-	for ; ctx.Err() == nil; _ = pause.For(ctx, 10*time.Millisecond) {
+	for ; ctx.Err() == nil; _ = syncutil.Sleep(ctx, 10*time.Millisecond) {
 		for _, n := range c.nodes {
 			if err = try(ctx, n.Host); err == nil {
 				return

@@ -13,8 +13,8 @@ import (
 
 	"flotilla"
 	"flotilla/client"
-	"flotilla/internal/pause"
-	"flotilla/internal/simtcp"
+	"flotilla/internal/testutil/simtcp"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 	"flotilla/quictransport/quictest"
 )
@@ -67,7 +67,7 @@ func newSimulated(t testing.TB) *simulated {
 	s := &simulated{Network: simtcp.NewNetwork(clientDelay), udp: quictest.NewNetwork(peerDelay)}
 	t.Cleanup(func() {
 		s.udp.Close()
-		_ = pause.For(context.Background(), linger)
+		_ = syncutil.Sleep(context.Background(), linger)
 	})
 	return s
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"flotilla/internal/units"
+	"flotilla/internal/util/textutil"
 )
 
 // Invocation is a command line whose flags are set apart from its arguments; people write them in any order.
@@ -164,7 +164,7 @@ func (v Invocation) separate(rest []string) (Invocation, error) {
 			return v, v.unknownFlag(arg, name)
 		}
 		_, boolean := f.(*cli.BoolFlag)
-		switch on, valid := units.Bool(value); {
+		switch on, valid := textutil.ParseBool(value); {
 		case boolean && hasValue && !valid:
 			return v, Usagef("see: flotilla %s --help", v.path())("--%s: %q is neither true nor false", name, value)
 		case boolean:

@@ -11,8 +11,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"flotilla/internal/textfile"
-	"flotilla/internal/yamlflags"
+	"flotilla/internal/util/textutil"
+	"flotilla/internal/util/yamlflags"
 )
 
 // configFile holds a YAML file's settings by flag name.
@@ -24,7 +24,7 @@ func readConfigFile(path string, flags []cli.Flag, overridden func(cli.Flag) boo
 	if path == "" {
 		return nil, nil
 	}
-	text, err := textfile.Read(path, yamlflags.MaxBytes)
+	text, err := textutil.ReadFile(path, yamlflags.MaxBytes)
 	if err != nil {
 		return nil, Usagef("check --config")("configuration file %s: %w", path, err)
 	}

@@ -7,7 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"flotilla/internal/typo"
+	"flotilla/internal/util/textutil"
 )
 
 const envPrefix = "FLOTILLA_"
@@ -45,7 +45,7 @@ func strayVariables(app *cli.App, environ []string, all bool) (warnings []string
 			continue
 		}
 		warning := name + " is not a setting and is ignored"
-		if meant := typo.Nearest(flag, known); meant != "" && !slices.Contains(dangerous, meant) {
+		if meant := textutil.Nearest(flag, known); meant != "" && !slices.Contains(dangerous, meant) {
 			warnings = append(warnings, warning+": did you mean "+EnvName(meant)+"?")
 		} else if all {
 			warnings = append(warnings, warning)

@@ -3,7 +3,7 @@ package cmdline
 import (
 	"slices"
 
-	"flotilla/internal/typo"
+	"flotilla/internal/util/textutil"
 )
 
 // synonyms are what other stores and tools call our commands.
@@ -14,7 +14,7 @@ var synonyms = map[string]string{
 
 // nearest returns the known word that given is a typo or a synonym for, or "".
 func nearest(given string, known []string) string {
-	word := typo.Nearest(given, known)
+	word := textutil.Nearest(given, known)
 	if s := synonyms[given]; word == "" && slices.Contains(known, s) {
 		return s
 	}

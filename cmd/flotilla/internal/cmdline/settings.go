@@ -13,7 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"flotilla/internal/units"
+	"flotilla/internal/util/textutil"
 )
 
 // Origin says where a setting's value came from.
@@ -213,7 +213,7 @@ func (s *Settings) Text(name string) string { return s.Find(name).Value }
 // On returns a toggle.
 func (s *Settings) On(name string) bool {
 	x := s.Find(name)
-	v, ok := units.Bool(x.Value)
+	v, ok := textutil.ParseBool(x.Value)
 	if !ok {
 		s.Fault(x, "%q is neither true nor false", x.Value)
 	}
@@ -245,9 +245,9 @@ func (s *Settings) Number(name string, lo, hi uint64) uint64 {
 // Duration returns a duration within [lo, hi].
 func (s *Settings) Duration(name string, lo, hi time.Duration) time.Duration {
 	x := s.Find(name)
-	v, ok := units.Duration(x.Value)
+	v, ok := textutil.ParseDuration(x.Value)
 	if !ok || v < lo || v > hi {
-		s.Fault(x, "%q is not a duration from %s to %s (like 250ms, 10s or 30d)", x.Value, units.FormatDuration(lo), units.FormatDuration(hi))
+		s.Fault(x, "%q is not a duration from %s to %s (like 250ms, 10s or 30d)", x.Value, textutil.FormatDuration(lo), textutil.FormatDuration(hi))
 	}
 	return v
 }

@@ -7,15 +7,15 @@ import (
 	"strings"
 	"unicode"
 
-	"flotilla/internal/units"
+	"flotilla/internal/util/textutil"
 )
 
 // Bytes returns a size like 64MiB, 256KiB/s or 4096 within [lo, hi].
 func (s *Settings) Bytes(name string, lo, hi int64) int64 {
 	x := s.Find(name)
-	v, ok := units.Size(strings.TrimSuffix(x.Value, "/s"))
+	v, ok := textutil.ParseSize(strings.TrimSuffix(x.Value, "/s"))
 	if !ok || v < lo || v > hi {
-		s.Fault(x, "%q is not a size from %s to %s (like 256KiB, 64MiB or 100MB)", x.Value, units.FormatSize(lo), units.FormatSize(hi))
+		s.Fault(x, "%q is not a size from %s to %s (like 256KiB, 64MiB or 100MB)", x.Value, textutil.FormatSize(lo), textutil.FormatSize(hi))
 		return lo
 	}
 	return v

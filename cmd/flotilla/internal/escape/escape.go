@@ -7,7 +7,7 @@ import (
 	"regexp"
 	"strings"
 
-	"flotilla/internal/visible"
+	"flotilla/internal/util/textutil"
 )
 
 // Line escapes s, including its tabs and line feeds.
@@ -47,4 +47,6 @@ func Bypass(w io.Writer) io.Writer {
 	return w
 }
 
-func escaped(p []byte, keep string) []byte { return visible.Append(make([]byte, 0, len(p)), p, keep) }
+func escaped(p []byte, keep string) []byte {
+	return textutil.AppendEscaped(make([]byte, 0, len(p)), p, keep)
+}

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/internal/findings"
+	"flotilla/internal/admin/findings"
 )
 
 func TestFind(t *testing.T) {

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"flotilla/docs"
-	"flotilla/internal/findings"
+	"flotilla/internal/admin/findings"
 )
 
 // root is what the path of each page begins with.

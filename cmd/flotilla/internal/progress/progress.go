@@ -16,8 +16,8 @@ import (
 
 // The intervals between updates on a terminal and elsewhere.
 const (
-	liveEvery  = 200 * time.Millisecond
-	linesEvery = 10 * time.Second
+	liveInterval  = 200 * time.Millisecond
+	linesInterval = 10 * time.Second
 )
 
 // Progress reports on a transfer. One goroutine at a time uses it.
@@ -41,14 +41,14 @@ func New(w io.Writer, live bool) *Progress {
 
 // Moved reports that done bytes of about total have been transferred; total is 0 if unknown. what names the current item.
 func (p *Progress) Moved(what string, done, total int64) {
-	now, every := p.now(), linesEvery
+	now, interval := p.now(), linesInterval
 	if what != p.what {
 		p.what, p.since, p.from = what, now, done
 	}
 	if p.live {
-		every = liveEvery
+		interval = liveInterval
 	}
-	if now.Sub(p.told) < every {
+	if now.Sub(p.told) < interval {
 		return
 	}
 	p.told = now
@@ -64,7 +64,7 @@ func (p *Progress) Waits(text string) {
 
 // Works shows the state of work that is no transfer. Unlike Waits, it also prints a line now and then where there is no terminal.
 func (p *Progress) Works(text string) {
-	if now := p.now(); p.live || now.Sub(p.told) >= linesEvery {
+	if now := p.now(); p.live || now.Sub(p.told) >= linesInterval {
 		p.told = now
 		p.say(text)
 	}

@@ -13,7 +13,7 @@ import (
 	"fmt"
 	"time"
 
-	"flotilla/internal/declared"
+	"flotilla/internal/admin/declared"
 )
 
 // clientUser is the common name of client certificates. If the tenant enables etcd's Auth, it is the user that may manage users.

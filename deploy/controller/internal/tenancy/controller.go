@@ -24,8 +24,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/source"
 
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/crashpoint"
-	"flotilla/internal/pause"
+	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/util/syncutil"
 	"flotilla/quictransport/pki"
 )
 
@@ -136,7 +136,7 @@ func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGener
 	defer c.observer.close()
 	for err := c.ledger.load(ctx); err != nil; err = c.ledger.load(ctx) {
 		log.FromContext(ctx).Error(err, "no resource is reconciled until the records can be read")
-		if pause.For(ctx, pollInterval) != nil {
+		if syncutil.Sleep(ctx, pollInterval) != nil {
 			return
 		}
 	}
@@ -151,7 +151,7 @@ func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGener
 		if !c.observer.latest.Load().reachable {
 			interval = time.Second
 		}
-		_ = pause.For(ctx, interval) // the loop checks ctx
+		_ = syncutil.Sleep(ctx, interval) // the loop checks ctx
 	}
 }
 

@@ -12,9 +12,9 @@ import (
 
 	corev1 "k8s.io/api/core/v1"
 
-	"flotilla/internal/declared"
-	"flotilla/internal/level"
-	"flotilla/internal/retention"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/format/level"
+	"flotilla/internal/tenant/retention"
 )
 
 // The settings and values that the controller has to understand. It passes all others through.

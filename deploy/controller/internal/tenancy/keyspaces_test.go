@@ -4,7 +4,7 @@ import (
 	"crypto/x509"
 	"testing"
 
-	"flotilla/internal/declared"
+	"flotilla/internal/admin/declared"
 	"flotilla/quictransport/pki"
 )
 

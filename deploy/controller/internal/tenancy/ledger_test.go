@@ -9,7 +9,7 @@ import (
 	"k8s.io/apimachinery/pkg/util/validation"
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
-	"flotilla/internal/declared"
+	"flotilla/internal/admin/declared"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
 )

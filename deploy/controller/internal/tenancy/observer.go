@@ -11,7 +11,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/internal/textfile"
+	"flotilla/internal/util/textutil"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -114,7 +114,7 @@ func readServerCAs(path string) (string, error) {
 	if path == "" {
 		return "", nil
 	}
-	text, err := textfile.Read(path, maxFileBytes)
+	text, err := textutil.ReadFile(path, maxFileBytes)
 	if err != nil {
 		return "", fmt.Errorf("read %s: %w", path, err)
 	}

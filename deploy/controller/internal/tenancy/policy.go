@@ -12,7 +12,7 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/textfile"
+	"flotilla/internal/util/textutil"
 )
 
 // policy is what the operator allows the namespaces. It is immutable.
@@ -47,7 +47,7 @@ type policyEntry struct {
 func readPolicy(path string) (p policy, err error) {
 	var text string
 	if path != "" {
-		text, err = textfile.Read(path, maxFileBytes)
+		text, err = textutil.ReadFile(path, maxFileBytes)
 	}
 	if err == nil {
 		p, err = parsePolicy(text)

@@ -18,8 +18,8 @@ import (
 	"sigs.k8s.io/controller-runtime/pkg/reconcile"
 
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/crashpoint"
-	"flotilla/internal/declared"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/testutil/crashpoint"
 )
 
 // step names a write. Each is logged and counted, and is a crash point.

@@ -8,8 +8,8 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/declared"
-	"flotilla/internal/level"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/format/level"
 )
 
 // Each round kills the controller one write later, in every stage of a resource's life.

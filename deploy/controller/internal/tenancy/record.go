@@ -6,7 +6,7 @@ import (
 
 	"k8s.io/apimachinery/pkg/types"
 
-	"flotilla/internal/declared"
+	"flotilla/internal/admin/declared"
 	"flotilla/raft/wire"
 )
 

@@ -13,7 +13,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/client"
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/ops"
 )
 
 // finalize handles a resource that is being deleted or is gone. If it went without its finalizer, its data is retained.

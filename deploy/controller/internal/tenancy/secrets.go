@@ -14,7 +14,7 @@ import (
 	kube "sigs.k8s.io/controller-runtime/pkg/client"
 
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/revocation"
+	"flotilla/internal/tenant/certauth"
 )
 
 // syncSecrets writes the Secrets of the spec, and deletes those that have left it. One that fails does not hold up the others.
@@ -109,7 +109,7 @@ func (p *pass) checkCertificate(s *corev1.Secret, l layout, validity time.Durati
 		return nil, "its certificate was due for renewal"
 	case p.ca.verify(client.cert) != nil:
 		return nil, "its certificate was not from the CA that the keyspace trusts"
-	case p.seen.revoked.has(revocation.Of(client.cert)):
+	case p.seen.revoked.has(certauth.RevocationOf(client.cert)):
 		return nil, "its certificate was revoked"
 	case validityOf(client.cert) != validity || client.cert.Subject.CommonName != clientUser:
 		return nil, "its certificate had another validity or user"

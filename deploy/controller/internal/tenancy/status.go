@@ -15,7 +15,7 @@ import (
 	kube "sigs.k8s.io/controller-runtime/pkg/client"
 
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/visible"
+	"flotilla/internal/util/textutil"
 )
 
 // The types of conditions.
@@ -152,7 +152,7 @@ func (p *pass) event(kind, reason, format string, args ...any) {
 
 // printable escapes and cuts a message, which may quote the spec.
 func printable(message string) string {
-	text := visible.Append(nil, []byte(strings.ReplaceAll(message, "\n", "; ")), "")
+	text := textutil.AppendEscaped(nil, []byte(strings.ReplaceAll(message, "\n", "; ")), "")
 	return strings.ToValidUTF8(string(text[:min(len(text), maxMessageBytes)]), "")
 }
 

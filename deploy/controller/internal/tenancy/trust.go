@@ -12,9 +12,9 @@ import (
 	corev1 "k8s.io/api/core/v1"
 
 	"flotilla/client"
-	"flotilla/internal/binding"
-	"flotilla/internal/declared"
-	"flotilla/internal/ops"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/certauth"
 	"flotilla/quictransport/pki"
 )
 
@@ -117,7 +117,7 @@ func (p *pass) admitCA(ctx context.Context, ca *x509.Certificate) error {
 	}
 	claims := p.record.active()
 	for _, c := range claims {
-		if slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, func(t *x509.Certificate) bool { return binding.IDOf(t) == binding.IDOf(ca) }) {
+		if slices.ContainsFunc(p.state.Keyspaces[c.Keyspace].Trust, func(t *x509.Certificate) bool { return certauth.IDOf(t) == certauth.IDOf(ca) }) {
 			return nil
 		}
 	}

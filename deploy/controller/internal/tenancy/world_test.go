@@ -34,7 +34,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/deploy/controller/internal/v1alpha1"
-	"flotilla/internal/declared"
+	"flotilla/internal/admin/declared"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd/etcdtest"
 )

@@ -58,7 +58,7 @@ func (r *Runner) TestMain(m *testing.M) {
 }
 
 func (r *Runner) start(dir string) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), rig.Patience)
+	ctx, cancel := context.WithTimeout(context.Background(), rig.Timeout)
 	defer cancel()
 	o := rig.Options{Server: rig.Flotilla, Nodes: Nodes, Plaintext: true}
 	if r.closed {

@@ -82,7 +82,7 @@ func TestNothingOutlivesAnIsolatedProgram(t *testing.T) {
 			cmd.Env, cmd.Stdout, cmd.Stderr = append(os.Environ(), guestVariable+"="+dir), in, os.Stderr
 			must(t, cmd.Start())
 			must(t, in.Close())
-			must(t, out.SetReadDeadline(time.Now().Add(patience)))
+			must(t, out.SetReadDeadline(time.Now().Add(timeout)))
 
 			if name, err := bufio.NewReader(out).ReadString('\n'); err != nil || name != "sleep\n" {
 				t.Fatalf("/proc calls the guest's child %q (%v), want sleep", name, err)

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	patience = 30 * time.Second // for what must happen
-	clients  = 0                // stands for the router's namespace where a node's number is expected
+	timeout = 30 * time.Second // for what must happen
+	clients = 0                // stands for the router's namespace where a node's number is expected
 )
 
 var all = []int{1, 2, 3}
@@ -117,7 +117,7 @@ func (b bench) send(from, to, count, size int) []arrival {
 		if len(arrivals) >= count+int(c.Duplicated-before.Duplicated)-int(c.Dropped-before.Dropped) {
 			break
 		}
-		if time.Since(began) > patience {
+		if time.Since(began) > timeout {
 			b.t.Fatalf("from %d to %d, %d of %d datagrams arrived; the counts went from %+v to %+v",
 				from, to, len(arrivals), count, before, c)
 		}
@@ -167,7 +167,7 @@ func (b bench) stream(from, to int) (out, in net.Conn) {
 	}))
 	defer listener.Close()
 	must(b.t, b.node(from).Do(func() (err error) {
-		out, err = net.DialTimeout("tcp4", listener.Addr().String(), patience)
+		out, err = net.DialTimeout("tcp4", listener.Addr().String(), timeout)
 		return err
 	}))
 	in, err := listener.Accept()
@@ -264,7 +264,7 @@ func TestSmallMTU(t *testing.T) {
 func TestFlapping(t *testing.T) {
 	b := needFaults(t)
 	heal := b.inject(Fault{Cut: true, Flap: 150 * time.Millisecond}, []Link{{1, 2}})
-	deadline := time.Now().Add(patience)
+	deadline := time.Now().Add(timeout)
 	for _, want := range []int{0, 1, 0, 1} {
 		for len(b.send(1, 2, 1, 100)) != want {
 			if time.Now().After(deadline) {
@@ -286,7 +286,7 @@ func TestTCPStallsWithoutAnErrorAndResumes(t *testing.T) {
 			t.Fatalf("the bytes went through %+v", fault)
 		}
 		heal()
-		if !arrived(patience) {
+		if !arrived(timeout) {
 			t.Errorf("the bytes did not arrive after %+v was healed", fault)
 		}
 	}
@@ -296,7 +296,7 @@ func TestTCPGetsThroughABadLink(t *testing.T) {
 	b := needFaults(t)
 	b.inject(Fault{Loss: 0.03, Duplicate: 0.05, Delay: time.Millisecond, Jitter: time.Millisecond}, Between(all, all))
 	out, in := b.stream(1, 2)
-	if !b.begin(out, in, 1<<20)(patience) {
+	if !b.begin(out, in, 1<<20)(timeout) {
 		t.Error("the bytes did not arrive")
 	}
 	if c := b.Counts(); c.Seen < 1<<20/1500 || c.Dropped == 0 || c.Duplicated == 0 || c.Delayed == 0 {
@@ -309,7 +309,7 @@ func TestClientsAndNewNodesStayOffTheDetour(t *testing.T) {
 	b.inject(Fault{Cut: true}, Between(all, all))
 	for _, from := range []int{clients, 300} {
 		out, in := b.stream(from, 1)
-		if !b.begin(out, in, 100_000)(patience) || !b.begin(in, out, 100_000)(patience) || b.Counts() != (Counts{}) {
+		if !b.begin(out, in, 100_000)(timeout) || !b.begin(in, out, 100_000)(timeout) || b.Counts() != (Counts{}) {
 			t.Errorf("between %d and 1 the bytes did not arrive, or were counted: %+v", from, b.Counts())
 		}
 	}

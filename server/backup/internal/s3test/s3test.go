@@ -18,7 +18,7 @@ import (
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
 	"github.com/minio/minio-go/v7"
 
-	"flotilla/internal/simtcp"
+	"flotilla/internal/testutil/simtcp"
 	"flotilla/server/backup/bucket"
 )
 

@@ -1,0 +1,100 @@
+package collect
+
+import (
+	"archive/tar"
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"encoding/json"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"flotilla/internal/admin/bundle"
+)
+
+// maxFile bounds a file once it is unpacked. It is several times the status of the largest cluster.
+const maxFile = 64 << 20
+
+// Manifest says what an archive has and lacks. It is the file manifest.json.
+type Manifest struct {
+	Time time.Time `json:"time"`
+	// Program is the version that has collected the files.
+	Program string   `json:"program"`
+	Files   []string `json:"files"`
+	Missing []Gap    `json:"missing"`
+}
+
+// Gap is a file, a node or an endpoint that is missing.
+type Gap struct {
+	What string `json:"what"`
+	Why  string `json:"why"`
+}
+
+// archive writes files as they arrive, so only one at a time is in memory unpacked. It is safe for concurrent use.
+type archive struct {
+	mu       sync.Mutex
+	zip      *gzip.Writer
+	tar      *tar.Writer
+	manifest Manifest
+	err      error // the first of writing
+}
+
+func newArchive(w io.Writer, program string) *archive {
+	zip := gzip.NewWriter(w)
+	return &archive{zip: zip, tar: tar.NewWriter(zip), manifest: Manifest{Time: time.Now().UTC().Truncate(time.Second), Program: program, Missing: []Gap{}}}
+}
+
+// Name returns that of the folder in an archive of this time.
+func Name(at time.Time) string { return "flotilla-debug-" + at.UTC().Format("20060102T150405Z") }
+
+func (a *archive) lacks(what string, why error) {
+	a.add(what, func() ([]byte, error) { return nil, why })
+}
+
+func (a *archive) addJSON(name string, v any) {
+	a.add(name, func() ([]byte, error) { return bundle.RedactedJSON(v) })
+}
+
+func (a *archive) addPacked(name string, packed []byte) {
+	a.add(name, func() ([]byte, error) {
+		z, err := gzip.NewReader(bytes.NewReader(packed))
+		if err != nil {
+			return nil, err
+		}
+		content, err := io.ReadAll(io.LimitReader(z, maxFile+1))
+		if len(content) > maxFile {
+			return nil, fmt.Errorf("it has more than %d bytes", maxFile)
+		}
+		return content, err
+	})
+}
+
+func (a *archive) add(name string, read func() ([]byte, error)) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	content, err := read()
+	if err != nil {
+		a.manifest.Missing = append(a.manifest.Missing, Gap{name, bundle.Redact(err.Error())})
+		return
+	}
+	if indented := new(bytes.Buffer); strings.HasSuffix(name, ".json") && json.Indent(indented, content, "", " ") == nil {
+		content = indented.Bytes()
+	}
+	header := tar.Header{Name: Name(a.manifest.Time) + "/" + name, Mode: 0o600, Size: int64(len(content)), ModTime: a.manifest.Time}
+	if a.err = cmp.Or(a.err, a.tar.WriteHeader(&header)); a.err == nil {
+		_, a.err = a.tar.Write(content)
+	}
+	a.manifest.Files = append(a.manifest.Files, name)
+}
+
+// close must follow all other calls.
+func (a *archive) close() (Manifest, error) {
+	slices.Sort(a.manifest.Files)
+	slices.SortFunc(a.manifest.Missing, func(x, y Gap) int { return strings.Compare(x.What, y.What) })
+	a.addJSON("manifest.json", a.manifest)
+	return a.manifest, cmp.Or(a.err, a.tar.Close(), a.zip.Close())
+}

@@ -1,0 +1,282 @@
+// Package collect is the command's side of `flotilla debug bundle`. Package bundle is that of the nodes.
+//
+//	collect.go  finds the nodes and asks them
+//	archive.go  writes the answers and the manifest
+package collect
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/bundle"
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+)
+
+// maxFiles bounds those of one node.
+const maxFiles = 32
+
+// fileName keeps the names that a node gives inside its folder.
+var fileName = regexp.MustCompile(`^\w[\w.-]{0,63}$`)
+
+// Options says how to collect a bundle.
+type Options struct {
+	Endpoints []string
+	TLS       *tls.Config
+	// Timeout bounds each request. All nodes are asked at once, in five rounds, and one more for each further part of a large file.
+	Timeout time.Duration
+	// Profile is how long CPU time and waits for locks are recorded. Zero leaves them out.
+	Profile time.Duration
+	Program string
+}
+
+// contact is what has answered at one address. An old node has only a status, and one that hangs may have only an index.
+type contact struct {
+	ops.BundleNode
+	client *client.Client
+	status *client.Status
+	// index lists the node's files, unless err says why it does not.
+	index ops.BundleFile
+	err   error
+}
+
+type collector struct {
+	Options
+	*archive
+}
+
+// Bundle writes a gzipped tar archive to w. It fails only if no node answers, the caller is no administrator, ctx ends or w fails.
+func Bundle(ctx context.Context, w io.Writer, o Options) (Manifest, error) {
+	c := collector{o, newArchive(w, o.Program)}
+	var endpoints []ops.BundleNode
+	for _, addr := range o.Endpoints {
+		endpoints = append(endpoints, ops.BundleNode{Address: addr})
+	}
+	first := c.contactAll(ctx, endpoints)
+	defer closeAll(first)
+	if err := refusal(first); err != nil {
+		return Manifest{}, err
+	}
+	nodes, unasked := c.identify(first)
+	others := c.contactAll(ctx, unasked)
+	defer closeAll(others)
+	nodes = append(nodes, others...)
+	var asking sync.WaitGroup
+	asking.Go(func() { c.survey(ctx, nodes) })
+	for _, n := range nodes {
+		asking.Go(func() { c.node(ctx, n, nodes) })
+	}
+	asking.Wait()
+	if err := ctx.Err(); err != nil {
+		return Manifest{}, err
+	}
+	return c.close()
+}
+
+func (c collector) config(addrs ...string) client.Config {
+	return client.Config{Endpoints: addrs, TLS: c.TLS}
+}
+
+func (c collector) request(ctx context.Context, extra time.Duration) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, c.Timeout+extra, protocol.NoAnswer(c.Timeout+extra))
+}
+
+func (c collector) contactAll(ctx context.Context, nodes []ops.BundleNode) (all []*contact) {
+	ctx, cancel := c.request(ctx, 0)
+	defer cancel()
+	var asking sync.WaitGroup
+	for _, node := range nodes {
+		n := &contact{BundleNode: node}
+		all = append(all, n)
+		asking.Go(func() {
+			reports, err := client.Reports(ctx, c.config(n.Address))
+			if err == nil && reports[0].Err == nil && (n.ID == wire.NoNode || n.ID == reports[0].Status.Node) {
+				n.status = reports[0].Status
+			}
+		})
+		asking.Go(func() {
+			if n.client, n.err = client.Direct(c.config(n.Address)); n.err == nil {
+				n.index, n.err = c.ask(ctx, n.client, ops.BundleRequest{Node: n.ID})
+			}
+		})
+	}
+	asking.Wait()
+	return all
+}
+
+func closeAll(contacts []*contact) {
+	for _, n := range contacts {
+		if n.client != nil {
+			_ = n.client.Close() // it does not change the answers
+		}
+	}
+}
+
+// refusal returns why there can be no bundle, or nil.
+func refusal(endpoints []*contact) error {
+	if slices.ContainsFunc(endpoints, func(n *contact) bool { return n.err == nil }) {
+		return nil
+	}
+	if i := slices.IndexFunc(endpoints, func(n *contact) bool { return errors.Is(n.err, client.ErrAuth) }); i >= 0 {
+		return endpoints[i].err
+	}
+	if slices.ContainsFunc(endpoints, func(n *contact) bool { return n.status != nil }) {
+		return nil
+	}
+	return endpoints[0].err
+}
+
+// identify returns one contact for each node among the endpoints, and the further nodes that those know.
+func (c collector) identify(endpoints []*contact) (nodes []*contact, unasked []ops.BundleNode) {
+	known := map[wire.NodeID]string{}
+	for _, n := range endpoints {
+		if n.ID = n.index.Node; n.status != nil {
+			n.ID = n.status.Node
+			for _, m := range n.status.Nodes {
+				if m.State != catalog.NodeRemoved.String() {
+					known[m.ID] = m.Address
+				}
+			}
+		}
+		for _, m := range n.index.Nodes {
+			known[m.ID] = m.Address
+		}
+		if n.ID != wire.NoNode && !slices.ContainsFunc(nodes, func(m *contact) bool { return m.ID == n.ID }) {
+			nodes = append(nodes, n)
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(known)) {
+		silent := slices.IndexFunc(endpoints, func(n *contact) bool { return n.ID == wire.NoNode && n.Address == known[id] })
+		switch {
+		case slices.ContainsFunc(nodes, func(n *contact) bool { return n.ID == id }):
+		case silent >= 0: // it is not waited for a second time
+			endpoints[silent].ID, nodes = id, append(nodes, endpoints[silent])
+		default:
+			unasked = append(unasked, ops.BundleNode{ID: id, Address: known[id]})
+		}
+	}
+	for _, n := range endpoints {
+		if n.ID == wire.NoNode {
+			c.lacks("endpoint "+n.Address, n.err)
+		}
+	}
+	return nodes, unasked
+}
+
+// survey adds what `flotilla status` shows.
+func (c collector) survey(ctx context.Context, nodes []*contact) {
+	var addrs []string
+	for _, n := range nodes {
+		if n.status != nil {
+			addrs = append(addrs, n.Address)
+		}
+	}
+	ctx, cancel := c.request(ctx, 0)
+	defer cancel()
+	if len(addrs) == 0 {
+		addrs = c.Endpoints
+	}
+	if st, err := client.StatusOf(ctx, c.config(addrs...)); err != nil {
+		c.lacks("status.json", err)
+	} else {
+		c.addJSON("status.json", st)
+	}
+}
+
+// node adds the folder of n. If n cannot be reached from here, one of its peers is asked to fetch the files.
+func (c collector) node(ctx context.Context, n *contact, peers []*contact) {
+	folder, via, index, err := fmt.Sprintf("node-%d/", n.ID), n.client, n.index, n.err
+	if n.status != nil {
+		c.addJSON(folder+"status.json", n.status)
+	}
+	if errors.Is(err, client.ErrUsage) && n.status != nil {
+		c.oldNode(ctx, folder, n)
+		return
+	}
+	if i := slices.IndexFunc(peers, func(p *contact) bool { return p.err == nil }); err != nil && i >= 0 {
+		via = peers[i].client
+		if index, err = c.ask(ctx, via, ops.BundleRequest{Node: n.ID}); err != nil {
+			err = fmt.Errorf("%w; through node %d: %w", n.err, peers[i].ID, err)
+		}
+	}
+	if err != nil {
+		c.lacks(folder, err)
+		return
+	}
+	files := slices.DeleteFunc(index.Files, func(name string) bool { return name == "status.json" && n.status != nil })
+	c.fetch(ctx, via, folder, files, ops.BundleRequest{Node: n.ID})
+	if c.Profile > 0 { // afterwards, or the profile would show the making of the bundle
+		c.fetch(ctx, via, folder, index.Recordings, ops.BundleRequest{Node: n.ID, ProfileMS: uint32(c.Profile.Milliseconds())})
+	}
+}
+
+func (c collector) oldNode(ctx context.Context, folder string, n *contact) {
+	c.lacks(folder, errors.New("the node is too old to give its flags, log, events, metrics and profiles"))
+	ctx, cancel := c.request(ctx, 0)
+	defer cancel()
+	if settings, err := n.client.Settings(ctx); err != nil {
+		c.lacks(folder+"settings.json", err)
+	} else {
+		c.addJSON(folder+"settings.json", map[string]any{"cluster": settings})
+	}
+}
+
+func (c collector) fetch(ctx context.Context, via ops.Sender, folder string, files []string, base ops.BundleRequest) {
+	var asking sync.WaitGroup
+	for i, name := range files {
+		if i >= maxFiles || !fileName.MatchString(name) {
+			c.lacks(folder+name, fmt.Errorf("a node may have %d files, with plain names", maxFiles))
+			continue
+		}
+		asking.Go(func() {
+			q := base
+			q.File = name
+			packed, err := c.download(ctx, via, q)
+			if len(packed) > 0 {
+				c.addPacked(folder+name, packed)
+			}
+			if err != nil {
+				c.lacks(folder+name, err)
+			}
+		})
+	}
+	asking.Wait()
+}
+
+// download returns a compressed file. If the node could make only some of its content, there is an error too.
+func (c collector) download(ctx context.Context, via ops.Sender, q ops.BundleRequest) ([]byte, error) {
+	f, problem := c.ask(ctx, via, q)
+	packed := f.Gzip
+	for f.Handle != 0 {
+		if len(f.Gzip) == 0 || len(packed) > bundle.MaxHeld {
+			return nil, errors.New("the node sends parts without an end")
+		}
+		var err error
+		if f, err = c.ask(ctx, via, ops.BundleRequest{Node: q.Node, File: q.File, Handle: f.Handle, Offset: uint32(len(packed))}); err != nil {
+			return nil, err
+		}
+		packed = slices.Concat(packed, f.Gzip)
+	}
+	return packed, problem
+}
+
+func (c collector) ask(ctx context.Context, via ops.Sender, q ops.BundleRequest) (ops.BundleFile, error) {
+	ctx, cancel := c.request(ctx, time.Duration(q.ProfileMS)*time.Millisecond)
+	defer cancel()
+	f, err := ops.DebugBundle.Call(ctx, via, q)
+	if err == nil && f.Problem != "" {
+		err = errors.New(f.Problem)
+	}
+	return f, err
+}

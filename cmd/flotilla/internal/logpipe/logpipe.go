@@ -1,0 +1,134 @@
+// Package logpipe keeps a process at work while nobody reads its output.
+//
+// A write to a full pipe, a paused terminal or a hung disk blocks, and with it every goroutine that logs. A Writer queues such lines
+// up to a limit, and then drops and counts them.
+package logpipe
+
+import (
+	"bytes"
+	"io"
+	"sync"
+	"time"
+)
+
+const (
+	// maxQueued bounds the bytes that wait, which are some 5,000 lines.
+	maxQueued = 1 << 20
+	// writeTimeout is how long Write waits for its line. So while the reader keeps up, a crash loses no line that was logged.
+	writeTimeout = 5 * time.Millisecond
+	// stalledAfter is how long one line may take before the reader counts as stalled.
+	stalledAfter = 5 * time.Second
+	// flushTimeout is how long Flush waits.
+	flushTimeout = time.Second
+)
+
+// Writer passes each Write on whole and in order, or drops it whole. Its methods are safe for concurrent use. It has a goroutine only
+// while lines wait.
+type Writer struct {
+	to      io.Writer
+	dropped func(lines int)
+
+	mu     sync.Mutex
+	queue  [][]byte
+	queued int
+	lost   int
+	// drained is closed when the goroutine ends, and is nil while there is none. since is when it began its present line.
+	drained chan struct{}
+	since   time.Time
+	// slow says that a Write has waited in vain. None waits then, until a line has been written quickly.
+	slow bool
+}
+
+// New returns a Writer in front of to. When the reader has caught up after a loss, dropped is called, unless it is nil. It may write.
+func New(to io.Writer, dropped func(lines int)) *Writer { return &Writer{to: to, dropped: dropped} }
+
+// Write implements io.Writer. It never fails, and takes a few milliseconds at most.
+func (w *Writer) Write(line []byte) (int, error) {
+	if drained := w.add(line); !wait(drained, writeTimeout) {
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.slow = true
+	}
+	return len(line), nil
+}
+
+// add queues or drops a line. It returns the channel to wait for, or nil.
+func (w *Writer) add(line []byte) <-chan struct{} {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.queued >= maxQueued {
+		w.lost++
+		return nil
+	}
+	w.queue, w.queued = append(w.queue, bytes.Clone(line)), w.queued+len(line)
+	if w.drained != nil {
+		return nil
+	}
+	w.drained, w.since = make(chan struct{}), time.Now()
+	go w.drain()
+	if w.slow {
+		return nil
+	}
+	return w.drained
+}
+
+func (w *Writer) drain() {
+	for {
+		line, lost, more := w.next()
+		switch {
+		case !more:
+			return
+		case lost == 0:
+			_, _ = w.to.Write(line) // there is nowhere to report that the log fails
+		case w.dropped != nil:
+			w.dropped(lost)
+		}
+	}
+}
+
+// next returns the next line or, after the last one, the number of lost lines. If there is neither, the goroutine must end.
+func (w *Writer) next() (line []byte, lost int, more bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case len(w.queue) > 0:
+		line, w.queue[0] = w.queue[0], nil
+		w.queue, w.queued = w.queue[1:], w.queued-len(line)
+	case w.lost > 0:
+		lost, w.lost = w.lost, 0
+	default:
+		close(w.drained)
+		w.drained, w.queue, w.slow = nil, nil, time.Since(w.since) >= writeTimeout
+		return nil, 0, false
+	}
+	w.since = time.Now()
+	return line, lost, true
+}
+
+// Stalled reports whether the reader has taken nothing for five seconds, or is so slow that lines are being dropped.
+func (w *Writer) Stalled() bool {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.lost > 0 || w.drained != nil && time.Since(w.since) >= stalledAfter
+}
+
+// Flush waits until the queue is empty, for a second at most.
+func (w *Writer) Flush() {
+	w.mu.Lock()
+	drained := w.drained
+	w.mu.Unlock()
+	wait(drained, flushTimeout)
+}
+
+// wait reports whether drained is nil, or is closed within patience.
+func wait(drained <-chan struct{}, timeout time.Duration) bool {
+	if drained == nil {
+		return true
+	}
+	select {
+	case <-drained:
+		return true
+	case <-time.After(timeout):
+		return false
+	}
+}

@@ -1,0 +1,68 @@
+package repocheck_test
+
+import (
+	"go/ast"
+	"go/types"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// worksForKeyspaces has the packages whose goroutines handle what tenants have written.
+var worksForKeyspaces = []string{"mvcc", "server/keyspaces", "server/etcd", "server/backup", "internal/replica/repair", "internal/replica/hashcheck"}
+
+// mayStartUnguarded has the functions that start a goroutine or a timer without a guard.
+var mayStartUnguarded = []string{
+	// These only wait, cancel, count or free.
+	"repair.Repairer.lend", "backup.Shipper.whileFollowed", "backup.download.try", "backup.Shipper.Abandon", "keyspaces.askUntil",
+	"keyspaces.files.hold", "etcd.conn.cutAt", "etcd.call.recvRequest", "etcd.grpcReceiver.recvFrom", "etcd.conn.cutIfCrowding", "etcd.conn.scheduleRecheck",
+	"etcd.passwordChecks.finish", "etcd.Server.askWhileAlive", "etcd.Server.Close", "etcd.workQueue.run", "etcd.issuedTokens.keep",
+	"etcd.tokensInUse.set", "etcd.tokensInUse.sweep", "etcd.watchCall.timed", "etcd.webSocket.Read", "etcd.call.refuseWatches",
+	// These serve connections or the node, before any keyspace is known.
+	"etcd.listener.run", "repair.Directory.Run",
+	// These start work that guards each of its steps.
+	"backup.Start", "etcd.Serve", "etcd.passwordChecks.join",
+}
+
+// A panic in a goroutine without a guard ends the node for all tenants. The test goes by names, because it has no type information.
+func TestGoroutinesForKeyspacesAreGuarded(t *testing.T) {
+	for _, f := range sources(t) {
+		if f.isTest() || !slices.Contains(worksForKeyspaces, f.pkg()) {
+			continue
+		}
+		for _, decl := range f.ast.Decls {
+			fn, ok := decl.(*ast.FuncDecl)
+			if !ok {
+				continue
+			}
+			name := f.ast.Name.Name + "."
+			if fn.Recv != nil {
+				name += strings.TrimPrefix(types.ExprString(fn.Recv.List[0].Type), "*") + "."
+			}
+			name += fn.Name.Name
+			for n := range ast.Preorder(fn) {
+				if startsGoroutine(n) && !namesGuard(n) && !slices.Contains(mayStartUnguarded, name) {
+					t.Errorf("%s: %q starts a goroutine without a guard: see package internal/replica/guard", fset.Position(n.Pos()), name)
+				}
+			}
+		}
+	}
+}
+
+func startsGoroutine(n ast.Node) bool {
+	if call, ok := n.(*ast.CallExpr); ok {
+		callee := types.ExprString(call.Fun)
+		return strings.HasSuffix(callee, ".Go") || callee == "time.AfterFunc"
+	}
+	_, ok := n.(*ast.GoStmt)
+	return ok
+}
+
+func namesGuard(start ast.Node) bool {
+	for n := range ast.Preorder(start) {
+		if name, ok := n.(*ast.Ident); ok && strings.Contains(strings.ToLower(name.Name), "guard") {
+			return true
+		}
+	}
+	return false
+}

@@ -1,0 +1,101 @@
+package repocheck_test
+
+import (
+	"cmp"
+	"go/ast"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+var testName = regexp.MustCompile(`\b(?:Test|Fuzz)[A-Z]\w+`)
+
+// TestPromisesNameTests checks that every test named in docs/internals/promises.md exists.
+func TestPromisesNameTests(t *testing.T) {
+	page, err := os.ReadFile("docs/internals/promises.md")
+	check(t, err)
+	declared := map[string]bool{}
+	for _, f := range sources(t) {
+		for _, decl := range f.ast.Decls {
+			if fn, ok := decl.(*ast.FuncDecl); ok {
+				declared[fn.Name.Name] = true
+			}
+		}
+	}
+	for _, name := range testName.FindAllString(string(page), -1) {
+		if !declared[name] {
+			t.Errorf("docs/internals/promises.md names %s, which does not exist", name)
+		}
+	}
+}
+
+var quotedCode = regexp.MustCompile("(?ms)^```go (\\S+)\n(.*?)^```")
+
+// A block of Go in the manual names the file that it quotes. Its lines must stand there in the same order, so they compile.
+func TestManualQuotesRealCode(t *testing.T) {
+	for _, page := range []string{"README.md", "docs/embedding.md", "docs/reference/library.md", "docs/reference/from-hashicorp-raft.md"} {
+		text, err := os.ReadFile(page)
+		check(t, err)
+		blocks := quotedCode.FindAllStringSubmatch(string(text), -1)
+		if all := strings.Count(string(text), "```go"); all == 0 || len(blocks) != all {
+			t.Errorf("%s: %d of %d blocks of Go name their file", page, len(blocks), all)
+		}
+		for _, block := range blocks {
+			source, err := os.ReadFile(block[1])
+			check(t, err)
+			rest, found := string(source), false
+			for line := range strings.Lines(block[2]) {
+				if _, rest, found = strings.Cut(rest, strings.TrimLeft(line, "\t")); !found {
+					t.Errorf("%s quotes a line that %s does not have there: %s", page, block[1], line)
+					break
+				}
+			}
+		}
+	}
+}
+
+// The README promises a whole service in 50 lines.
+func TestExampleServiceIsShort(t *testing.T) {
+	lines := 0
+	for _, f := range sources(t) {
+		if f.pkg() == "examples/service" {
+			lines += f.lines
+		}
+	}
+	if lines == 0 || lines > 50 {
+		t.Errorf("examples/service has %d lines", lines)
+	}
+}
+
+var (
+	link    = regexp.MustCompile(`\]\(([^)\s:]+)\)`)
+	heading = regexp.MustCompile(`(?m)^#+ (.*)`)
+	// notInAnchor is what GitHub drops from a heading to make its anchor.
+	notInAnchor = regexp.MustCompile(`[^\pL\d_ -]`)
+)
+
+func TestLinksLeadSomewhere(t *testing.T) {
+	for _, page := range filesOfModule(t) {
+		if filepath.Ext(page) != ".md" {
+			continue
+		}
+		for _, m := range link.FindAllStringSubmatch(read(t, page), -1) {
+			file, anchor, _ := strings.Cut(m[1], "#")
+			target := filepath.Join(filepath.Dir(page), cmp.Or(file, filepath.Base(page)))
+			if !leadsSomewhere(t, target, anchor) {
+				t.Errorf("%s: the link %s leads nowhere", page, m[1])
+			}
+		}
+	}
+}
+
+func anchors(t *testing.T, page string) (list []string) {
+	text, err := os.ReadFile(page)
+	check(t, err)
+	for _, m := range heading.FindAllStringSubmatch(string(text), -1) {
+		list = append(list, strings.ReplaceAll(notInAnchor.ReplaceAllString(strings.ToLower(m[1]), ""), " ", "-"))
+	}
+	return list
+}

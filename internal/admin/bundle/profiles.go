@@ -1,0 +1,50 @@
+package bundle
+
+import (
+	"bytes"
+	"context"
+	"runtime/pprof"
+	"time"
+
+	"golang.org/x/sync/singleflight"
+
+	"flotilla/internal/sys/runtimeutil"
+	"flotilla/internal/util/syncutil"
+)
+
+// MaxProfile bounds a recording, so that it ends well within one request.
+const MaxProfile = 20 * time.Second
+
+// recorded are the files that take time to make.
+var recorded = map[string]func(context.Context, time.Duration) ([]byte, error){"cpu.pprof": recordCPU, "mutex.pprof": recordMutex}
+
+// recordings is a package variable because a process has one profiler, which the nodes of `flotilla dev` must share.
+var recordings singleflight.Group
+
+func recordCPU(ctx context.Context, length time.Duration) ([]byte, error) {
+	var b bytes.Buffer
+	if err := pprof.StartCPUProfile(&b); err != nil {
+		return nil, err
+	}
+	err := syncutil.Sleep(ctx, length)
+	pprof.StopCPUProfile()
+	return b.Bytes(), err
+}
+
+func recordMutex(ctx context.Context, length time.Duration) ([]byte, error) {
+	defer runtimeutil.SampleMutexes()()
+	if err := syncutil.Sleep(ctx, length); err != nil {
+		return nil, err
+	}
+	return profile("mutex", 0)()
+}
+
+// profile returns the maker of a profile that the runtime keeps. debug must be 0 or 1: level 2 shows the arguments of calls, and
+// stops the process while it prints every goroutine.
+func profile(name string, debug int) func() ([]byte, error) {
+	return func() ([]byte, error) {
+		var b bytes.Buffer
+		err := pprof.Lookup(name).WriteTo(&b, debug)
+		return b.Bytes(), err
+	}
+}

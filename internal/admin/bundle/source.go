@@ -1,0 +1,158 @@
+package bundle
+
+import (
+	"bytes"
+	"compress/gzip"
+	"context"
+	"errors"
+	"maps"
+	"runtime"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/common/expfmt"
+	"golang.org/x/sync/singleflight"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/catalog/steward"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/internal/replica/guard"
+	"flotilla/raft/wire"
+)
+
+var (
+	codec = record.Codec{SkipUnknown: true}
+	// fileService lets a node answer for a peer that the operator's machine cannot reach.
+	fileService = peerrpc.NewService("flotilla.bundle", peerrpc.Record[ops.BundleRequest](&codec), peerrpc.Record[ops.BundleFile](&codec))
+)
+
+// Source makes the files of one node. It is safe for concurrent use.
+type Source struct {
+	life  context.Context
+	host  *flotilla.Host
+	files map[string]func() ([]byte, error)
+	// making keeps one goroutine for a file that hangs, however often it is asked for.
+	making singleflight.Group
+	large  largeFiles
+}
+
+// NewSource returns the source of a node, which also serves its peers. Each of documents becomes NAME.json. metrics may be nil.
+// Recordings end with life.
+func NewSource(life context.Context, host *flotilla.Host, metrics prometheus.Gatherer, documents map[string]func() any) *Source {
+	started := time.Now().UTC()
+	s := &Source{life: life, host: host, files: map[string]func() ([]byte, error){
+		"goroutines.txt": profile("goroutine", 1), "heap.pprof": profile("heap", 0),
+		"settings.json": func() ([]byte, error) { return RedactedJSON(settingsOf(host.View())) },
+		"process.json": func() ([]byte, error) {
+			return RedactedJSON(map[string]any{
+				"time": time.Now().UTC(), "started": started, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH,
+				"cpus": runtime.NumCPU(), "gomaxprocs": runtime.GOMAXPROCS(0),
+			})
+		},
+	}}
+	if metrics != nil {
+		s.files["metrics.txt"] = func() ([]byte, error) { return metricsText(metrics) }
+	}
+	for name, document := range documents {
+		s.files[name+".json"] = func() ([]byte, error) { return RedactedJSON(document()) }
+	}
+	fileService.Serve(host, func(ctx context.Context, _ wire.NodeID, q ops.BundleRequest) (ops.BundleFile, error) {
+		return s.own(ctx, q), nil
+	})
+	return s
+}
+
+// Answer carries out ops.DebugBundle. A failure is part of the answer, so that the client does not try again.
+func (s *Source) Answer(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
+	if q.Node == wire.NoNode || q.Node == s.host.NodeID() {
+		return s.own(ctx, q)
+	}
+	f, err := fileService.Call(ctx, s.host, q.Node, q)
+	if err != nil {
+		f.Problem = Redact(err.Error())
+	}
+	return f
+}
+
+func (s *Source) own(ctx context.Context, q ops.BundleRequest) ops.BundleFile {
+	f := ops.BundleFile{Node: s.host.NodeID()}
+	if q.Handle != 0 {
+		s.large.next(&f, q)
+		return f
+	}
+	if q.File == "" {
+		f.Files, f.Recordings = slices.Sorted(maps.Keys(s.files)), slices.Sorted(maps.Keys(recorded))
+		for _, n := range s.host.View().Topology.Nodes {
+			if n.State != catalog.NodeRemoved {
+				f.Nodes = append(f.Nodes, ops.BundleNode{ID: n.ID, Address: n.Addr})
+			}
+		}
+		return f
+	}
+	write, shared := s.files[q.File], &s.making
+	if record := recorded[q.File]; record != nil {
+		length := min(time.Duration(q.ProfileMS)*time.Millisecond, MaxProfile)
+		write, shared = func() ([]byte, error) { return record(s.life, length) }, &recordings
+	}
+	if write == nil {
+		f.Problem = "the node has no such file"
+		return f
+	}
+	select {
+	case made := <-shared.DoChan(q.File, func() (any, error) { return pack(write) }):
+		if s.large.first(&f, made.Val.([]byte)); made.Err != nil {
+			f.Problem = Redact(made.Err.Error())
+		}
+	case <-ctx.Done():
+		f.Problem = "the node has not finished it in time"
+	}
+	return f
+}
+
+// pack compresses what write returns. It may return both a part of the file and an error.
+func pack(write func() ([]byte, error)) ([]byte, error) {
+	var content []byte
+	err := guard.Catch(func() (err error) { content, err = write(); return err })
+	if len(content) == 0 {
+		return nil, err
+	}
+	var b bytes.Buffer
+	z := gzip.NewWriter(&b)
+	_, _ = z.Write(content) // a Buffer never fails
+	_ = z.Close()
+	return b.Bytes(), err
+}
+
+func metricsText(from prometheus.Gatherer) ([]byte, error) {
+	var b bytes.Buffer
+	families, err := from.Gather()
+	for _, family := range families {
+		_, failure := expfmt.MetricFamilyToText(&b, family)
+		err = errors.Join(err, failure)
+	}
+	return b.Bytes(), err
+}
+
+// settingsOf returns the settings in one node's catalog. Without a quorum of group 0, nodes may differ.
+func settingsOf(v *catalog.View) map[string]any {
+	type keyspace struct {
+		Settings   map[string]string `json:"settings"`
+		TrustedCAs int               `json:"trusted_cas"`
+		Open       bool              `json:"open"`
+		Suspended  bool              `json:"suspended"`
+	}
+	keyspaces := map[string]keyspace{}
+	for g := range v.Live() {
+		if g.Name != "" {
+			keyspaces[g.Name] = keyspace{steward.SettingsOf(v, g), len(g.Access.Authorities), g.Access.Open, g.Access.Suspended}
+		}
+	}
+	meta, _ := v.FindGroup(wire.MetadataGroup)
+	return map[string]any{
+		"applied_index": v.Applied, "upgrade_level": v.Level(), "cluster": steward.SettingsOf(v, &meta), "backup": v.Backup(), "keyspaces": keyspaces,
+	}
+}

@@ -1,0 +1,171 @@
+package declared
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/util/syncutil"
+)
+
+const (
+	// keyspacesAtOnce bounds the keyspaces that are changed at a time. Concurrent changes share the commits of group 0.
+	keyspacesAtOnce = 32
+	// maxFailures ends a run, because then the cluster is at fault, and each further step would wait for its timeout.
+	maxFailures = keyspacesAtOnce
+	// defaultTimeout outlasts several elections.
+	defaultTimeout = 30 * time.Second
+	// quotaPoll is the pause between two questions for a quota that no replica has told.
+	quotaPoll = 250 * time.Millisecond
+)
+
+// phase orders the steps of a plan. A run may end after any step, and must not leave a keyspace with less protection than it has
+// before or after the whole run.
+type phase int
+
+const (
+	// protecting closes and suspends existing keyspaces, and sets their own values, which exempt them from the cluster's.
+	protecting phase = iota
+	// defaulting changes the settings of the cluster, one at a time.
+	defaulting
+	// creating makes keyspaces with their quota and settings, and lets existing ones inherit again.
+	creating
+	// homing has the trusts that decide where a CA's clients land, one at a time.
+	homing
+	// admitting changes the other trusts, and then opens and resumes.
+	admitting
+	// resizing changes existing quotas. It comes last, because only it needs the quorum of a keyspace.
+	resizing
+	phases
+)
+
+type step struct {
+	Change
+	do func(context.Context, *client.Client) error
+}
+
+// Options says how a plan is carried out. The zero value is fine.
+type Options struct {
+	// Timeout bounds each change. Zero is 30 seconds.
+	Timeout time.Duration
+	// Done is told of each change that was made, by one goroutine at a time.
+	Done func(Change)
+}
+
+// run is one call of Plan.Apply.
+type run struct {
+	Options
+	client *client.Client
+
+	mu       sync.Mutex
+	failed   []string // keyspaces
+	failures []error
+}
+
+// Apply makes the changes. After a failure it leaves that keyspace alone, and goes on with the others unless they depend on it.
+// The error joins those of the client. A new plan has what is left.
+func (p *Plan) Apply(ctx context.Context, c *client.Client, o Options) error {
+	r := run{Options: o, client: c}
+	for when := range phases {
+		steps := p.steps[when]
+		if when != defaulting && when != homing {
+			r.concurrently(ctx, steps)
+		} else if when == defaulting && len(steps) > 0 && len(r.failed) > 0 || !r.inOrder(ctx, steps) {
+			break
+		}
+	}
+	return errors.Join(r.failures...)
+}
+
+// concurrently keeps the order within each keyspace, whose steps are next to each other.
+func (r *run) concurrently(ctx context.Context, steps []step) {
+	var running errgroup.Group
+	running.SetLimit(keyspacesAtOnce)
+	for len(steps) > 0 {
+		n := 1
+		for n < len(steps) && steps[n].Keyspace == steps[0].Keyspace {
+			n++
+		}
+		own := steps[:n]
+		running.Go(func() error { r.inOrder(ctx, own); return nil })
+		steps = steps[n:]
+	}
+	_ = running.Wait() // the failures are in r
+}
+
+// inOrder stops at the first step that fails or must be left out, and reports whether all were made.
+func (r *run) inOrder(ctx context.Context, steps []step) bool {
+	timeout := cmp.Or(r.Timeout, defaultTimeout)
+	for _, s := range steps {
+		if r.skips(ctx, s) {
+			return false
+		}
+		timed, cancel := context.WithTimeoutCause(ctx, timeout, protocol.NoAnswer(timeout))
+		err := s.do(timed, r.client)
+		cancel()
+		if r.note(s, err); err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+func (r *run) skips(ctx context.Context, s step) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return len(r.failed) >= maxFailures || len(r.failed) > 0 && ctx.Err() != nil || slices.Contains(r.failed, s.Keyspace)
+}
+
+func (r *run) note(s step, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if err != nil {
+		r.failed, r.failures = append(r.failed, s.Keyspace), append(r.failures, err)
+	} else if r.Done != nil {
+		r.Done(s.Change)
+	}
+}
+
+// create also succeeds if the keyspace has come into being meanwhile: by a try whose answer was lost, or by another run.
+func create(ctx context.Context, c *client.Client, name string) error {
+	for {
+		_, err := c.CreateKeyspace(ctx, name)
+		doubt := errors.Is(err, client.ErrOutcomeUnknown)
+		if !doubt && !errors.Is(err, client.ErrPrecondition) {
+			return err
+		}
+		state, unread := Read(ctx, c, name)
+		switch {
+		case unread == nil && len(state.Keyspaces) > 0:
+			return nil
+		case unread != nil || !doubt:
+			return err
+		}
+	}
+}
+
+// setUnknownQuota waits until a replica tells the quota, so that a run right after a restart does not set every quota again.
+func setUnknownQuota(c *client.Client, ctx context.Context, name string, quota int64) error {
+	for {
+		state, err := Read(ctx, c, name)
+		if err == nil {
+			if has, exists := state.Keyspaces[name]; has.Quota == quota {
+				return nil
+			} else if has.Quota > 0 || !exists {
+				return c.SetKeyspaceQuota(ctx, name, quota)
+			}
+			err = syncutil.Sleep(ctx, quotaPoll)
+		}
+		if err != nil {
+			return fmt.Errorf("no replica of keyspace %s has told its quota: %w", name, err)
+		}
+	}
+}

@@ -1,0 +1,67 @@
+package declared
+
+import (
+	"crypto/x509"
+	"errors"
+	"io"
+	"maps"
+	"slices"
+
+	"go.yaml.in/yaml/v3"
+
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/util/textutil"
+)
+
+// ControllerOrganization is in the subject of each CA that the controller of the Keyspace resource makes.
+const ControllerOrganization = "flotilla-controller"
+
+// MadeByController tells the CA of a Keyspace resource from those that people have trusted.
+func MadeByController(ca *x509.Certificate) bool {
+	return slices.Contains(ca.Subject.Organization, ControllerOrganization)
+}
+
+// File returns the description whose plan for s is empty. It omits a quota that is unknown. It also omits that no node is in
+// maintenance and that a keyspace is not suspended, so that a pipeline which applies it does not undo an operator's emergency measure.
+//
+// The keyspaces of Keyspace resources are left out. Applied later, their entries would trust a revoked CA, lock out the clients of
+// the current one, and put an empty keyspace in the place of a lost one.
+func (s *State) File() File {
+	f := File{Cluster: Cluster{Settings: maps.Clone(s.Settings)}, Keyspaces: []Keyspace{}}
+	if f.Cluster.Settings["maintenance"] == "none" {
+		delete(f.Cluster.Settings, "maintenance")
+	}
+	elsewhere := map[certauth.ID]bool{} // the CAs that a keyspace trusts without being their home
+	for _, a := range s.Keyspaces {
+		for i, ca := range a.Trust {
+			if !a.home[i] {
+				elsewhere[certauth.IDOf(ca)] = true
+			}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(s.Keyspaces)) {
+		a := s.Keyspaces[name]
+		if slices.ContainsFunc(a.Trust, MadeByController) {
+			continue
+		}
+		k := Keyspace{Name: name, Settings: a.Settings, Trust: CAs{}, Open: &a.Open}
+		if a.Quota > 0 {
+			k.Quota = textutil.FormatSize(a.Quota)
+		}
+		if a.Suspended {
+			k.Suspended = &a.Suspended
+		}
+		for i, ca := range a.Trust {
+			k.Trust = append(k.Trust, CA{PEM: encodePEM(ca), Home: a.home[i] && elsewhere[certauth.IDOf(ca)]})
+		}
+		f.Keyspaces = append(f.Keyspaces, k)
+	}
+	return f
+}
+
+// WriteYAML writes f as Parse reads it.
+func (f File) WriteYAML(w io.Writer) error {
+	e := yaml.NewEncoder(w)
+	e.SetIndent(2)
+	return errors.Join(e.Encode(f), e.Close())
+}

@@ -1,0 +1,247 @@
+package declared
+
+import (
+	"cmp"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"flotilla/catalog"
+	"flotilla/catalog/steward"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/textutil"
+	"flotilla/mvcc/mvccwire"
+)
+
+const (
+	// DefaultQuota is that of a new keyspace.
+	DefaultQuota = mvccwire.DefaultQuota
+	// MinQuota catches a size whose unit was left out.
+	MinQuota = 4 << 10
+	// MaxQuota is the largest quota that an operator can set.
+	MaxQuota = 1 << 40
+
+	// maxSettings and maxSettingBytes are far above what a cluster accepts. With them, any keyspace fits one request.
+	maxSettings, maxSettingBytes = 32, 400
+	// maxFaults bounds the mistakes that one error lists. A generated file repeats the same one for every keyspace.
+	maxFaults = 10
+)
+
+// ErrInvalid says that a description is wrong, or that the cluster cannot meet it. Nothing has been changed.
+var ErrInvalid = errors.New("the description is not valid")
+
+// File describes a cluster, or a part of it.
+type File struct {
+	Cluster   Cluster    `json:"cluster,omitzero" yaml:"cluster,omitempty"`
+	Keyspaces []Keyspace `json:"keyspaces" yaml:"keyspaces"`
+
+	// name and lines say where Parse has found each field.
+	name  string
+	lines map[place]int
+}
+
+// place names a field of a keyspace, or of the cluster if keyspace is empty.
+type place struct{ keyspace, field string }
+
+// Cluster has the settings of `flotilla cluster set`.
+type Cluster struct {
+	Settings map[string]string `json:"settings,omitempty" yaml:"settings,omitempty"`
+}
+
+// Keyspace describes one keyspace. A field that is nil or "" stays as it is.
+type Keyspace struct {
+	Name string `json:"name" yaml:"name"`
+	// Quota is a size like 8GiB.
+	Quota string `json:"quota,omitempty" yaml:"quota,omitempty"`
+	// Settings are those of `flotilla keyspace set`.
+	Settings map[string]string `json:"settings,omitempty" yaml:"settings,omitempty"`
+	// Trust is the complete list of trusted CAs, unless it is nil.
+	Trust     CAs   `json:"trust,omitzero" yaml:"trust,omitempty"`
+	Open      *bool `json:"open,omitempty" yaml:"open,omitempty"`
+	Suspended *bool `json:"suspended,omitempty" yaml:"suspended,omitempty"`
+}
+
+// CAs is a list that is written even if it is empty, because an empty one takes all trust away.
+type CAs []CA
+
+// IsZero tells the encoders to omit a nil list only.
+func (list CAs) IsZero() bool { return list == nil }
+
+// CA is one or more certificates of CAs.
+type CA struct {
+	PEM string `json:"pem,omitempty" yaml:"pem,omitempty"`
+	// File is a path. Only Parse reads files, and it puts their content into PEM.
+	File string `json:"file,omitempty" yaml:"file,omitempty"`
+	// Home moves the clients that name no keyspace to this one, even from another tenant (ADR 0033).
+	Home bool `json:"home,omitempty" yaml:"home,omitempty"`
+}
+
+// WithDefaults returns k with the quota, settings and trust of a new keyspace in place of those that it omits.
+func (k Keyspace) WithDefaults() Keyspace {
+	settings := defaultSettings()
+	maps.Copy(settings, k.Settings)
+	k.Settings, k.Quota = settings, cmp.Or(k.Quota, textutil.FormatSize(DefaultQuota))
+	if k.Trust == nil {
+		k.Trust = CAs{}
+	}
+	return k
+}
+
+func defaultSettings() map[string]string {
+	return steward.SettingsOf(new(catalog.View), &catalog.Group{ID: 1})
+}
+
+// ParseQuota reads a size like 8GiB or 8Gi.
+func ParseQuota(text string) (int64, error) {
+	quota, ok := textutil.ParseSize(text)
+	if !ok || quota < MinQuota || quota > MaxQuota {
+		return 0, fmt.Errorf("%.40q is not a size from %s to %s (like 8GiB)", text, textutil.FormatSize(MinQuota), textutil.FormatSize(MaxQuota))
+	}
+	return quota, nil
+}
+
+// faults are the mistakes in a description.
+type faults []string
+
+func (list faults) Is(target error) bool { return target == ErrInvalid }
+
+func (list faults) Error() string {
+	if len(list) > maxFaults {
+		return fmt.Sprintf("%v\nand %d more", list[:maxFaults], len(list)-maxFaults)
+	}
+	return strings.Join(list, "\n")
+}
+
+func (list faults) orNil() error {
+	if len(list) == 0 {
+		return nil
+	}
+	return list
+}
+
+// checker collects the mistakes in a file.
+type checker struct {
+	file   *File
+	faults faults
+}
+
+func (c *checker) refuse(at place, format string, args ...any) {
+	text := subject(at.keyspace) + ": " + fmt.Sprintf(format, args...)
+	if line := c.file.lines[at]; line > 0 {
+		text = fmt.Sprintf("%s:%d: %s", c.file.name, line, text)
+	}
+	c.faults = append(c.faults, text)
+}
+
+func subject(keyspace string) string {
+	if keyspace == "" {
+		return "cluster"
+	}
+	return "keyspace " + keyspace
+}
+
+// unknown returns the message for a word that is not among the known ones.
+func unknown(kind, word string, known []string) string {
+	if meant := textutil.Nearest(strings.ToLower(fmt.Sprintf("%.40s", word)), known); meant != "" {
+		return fmt.Sprintf("unknown %s %+.40q: did you mean %s?", kind, word, meant)
+	}
+	return fmt.Sprintf("unknown %s %+.40q: there are %s", kind, word, strings.Join(known, ", "))
+}
+
+// declaration checks f, and returns it as the nodes take it, with the keyspaces in the same order.
+func (f *File) declaration() (ops.Declaration, error) {
+	c, seen := checker{file: f}, map[string]bool{}
+	q := ops.Declaration{Settings: c.settings("", f.Cluster.Settings)}
+	for _, k := range f.Keyspaces {
+		if err := catalog.CheckKeyspaceName(k.Name); err != nil {
+			c.faults = append(c.faults, err.Error())
+			continue
+		} else if seen[k.Name] {
+			c.refuse(place{k.Name, "name"}, "it is declared twice")
+		}
+		seen[k.Name] = true
+		q.Keyspaces = append(q.Keyspaces, ops.DeclaredKeyspace{Name: k.Name, Settings: c.settings(k.Name, k.Settings), Trust: c.trust(k)})
+	}
+	return q, c.faults.orNil()
+}
+
+func (c *checker) settings(keyspace string, values map[string]string) (list []ops.Setting) {
+	if len(values) > maxSettings {
+		c.refuse(place{keyspace, "settings"}, "it has %d settings, which is more than there are", len(values))
+		return nil
+	}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		if len(name)+len(values[name]) > maxSettingBytes {
+			c.refuse(place{keyspace, name}, "the setting %.40q has more than %d bytes", name, maxSettingBytes)
+		}
+		list = append(list, ops.Setting{Name: name, Value: strings.TrimSpace(values[name])})
+	}
+	return list
+}
+
+func (c *checker) trust(k Keyspace) (list []ops.TrustedCA) {
+	at := place{k.Name, "trust"}
+	for _, entry := range k.Trust {
+		if entry.File != "" {
+			c.refuse(at, "trust: a file cannot be read here: give its content as pem")
+			continue
+		}
+		certs, err := certificates(entry.PEM)
+		if err != nil {
+			c.refuse(at, "trust: %v", err)
+		}
+		for _, cert := range certs {
+			if i := indexOf(list, cert.Raw); i >= 0 {
+				list[i].Home = list[i].Home || entry.Home
+			} else if list = append(list, ops.TrustedCA{DER: cert.Raw, Home: entry.Home}); len(list) > catalog.MaxAuthorities {
+				c.refuse(at, "trust: a keyspace trusts %d CAs at most", catalog.MaxAuthorities)
+				return nil
+			}
+		}
+	}
+	return list
+}
+
+func indexOf(list []ops.TrustedCA, der []byte) int {
+	return slices.IndexFunc(list, func(ca ops.TrustedCA) bool { return slices.Equal(ca.DER, der) })
+}
+
+// pemMarker finds the lines around a block, also where YAML has folded them into one.
+var pemMarker = regexp.MustCompile(`\s*(-----(?:BEGIN|END) [A-Z0-9 ]+-----)\s*`)
+
+// certificates returns all certificates in a text. Unlike pki.ParseAuthorities it skips none, since to skip one would distrust it.
+func certificates(text string) (certs []*x509.Certificate, _ error) {
+	for block, rest := pem.Decode([]byte(pemMarker.ReplaceAllString(text, "\n$1\n"))); block != nil; block, rest = pem.Decode(rest) {
+		if block.Type != "CERTIFICATE" {
+			continue
+		}
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err != nil {
+			return nil, err
+		}
+		if len(cert.Raw) > catalog.MaxAuthorityBytes {
+			return nil, fmt.Errorf("the certificate of %.100q has more than %d bytes", cert.Subject, catalog.MaxAuthorityBytes)
+		}
+		certs = append(certs, cert)
+	}
+	switch {
+	case len(certs) < max(strings.Count(text, "BEGIN CERTIFICATE"), strings.Count(text, "END CERTIFICATE")):
+		return nil, errors.New("a certificate is damaged or cut off")
+	case len(certs) == 0:
+		return nil, errors.New("there is no certificate: one begins with -----BEGIN CERTIFICATE-----")
+	}
+	return certs, nil
+}
+
+func encodePEM(certs ...*x509.Certificate) string {
+	var text []byte
+	for _, c := range certs {
+		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
+	}
+	return string(text)
+}

@@ -1,0 +1,316 @@
+package declared
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"flotilla/catalog"
+	"flotilla/catalog/steward"
+	"flotilla/internal/util/textutil"
+	"flotilla/internal/util/yamlflags"
+)
+
+const (
+	// MaxBytes bounds a file. The dump of a cluster with as many keyspaces and CAs as it can have is smaller.
+	MaxBytes = 16 << 20
+	// maxExpanded bounds a file with its aliases expanded and its CA files read. Each value counts for nodeBytes more than its text.
+	maxExpanded, nodeBytes = 4 * MaxBytes, 32
+	// maxMergeDepth also ends a mapping that merges itself.
+	maxMergeDepth = 8
+	// maxCAFile is twice the PEM of the most and largest CAs that a keyspace can trust.
+	maxCAFile = 384 << 10
+)
+
+// parser takes every value as the text that was written. So `name: 007` and `compaction: off` mean what they say, whatever type
+// YAML would give them.
+type parser struct {
+	file     File
+	dir      string
+	faults   faults
+	expanded int
+}
+
+// Parse reads a description in YAML or JSON, as package textfile returns it. Messages begin with name. The paths of CAs are relative
+// to dir. Every error is ErrInvalid.
+func Parse(name, text, dir string) (File, error) {
+	documents, err := yamlflags.Documents(name, text)
+	if err != nil {
+		return File{}, faults{err.Error()}
+	}
+	if documents = slices.DeleteFunc(documents, isNull); len(documents) == 0 {
+		return File{}, faults{name + " is empty: to declare nothing, write `keyspaces: []`"}
+	}
+	p := parser{file: File{name: name, lines: map[place]int{}}, dir: dir}
+	for _, d := range documents {
+		p.document(d)
+	}
+	if p.expanded > maxExpanded {
+		return File{}, faults{fmt.Sprintf("%s: its aliases and files expand to more than %s", name, textutil.FormatSize(maxExpanded))}
+	}
+	return p.file, p.faults.orNil()
+}
+
+func isNull(n *yaml.Node) bool { return n.Tag == "!!null" }
+
+func (p *parser) refuse(n *yaml.Node, format string, args ...any) {
+	text := fmt.Sprintf("%s:%d: ", p.file.name, n.Line) + fmt.Sprintf(format, args...)
+	if p.expanded += len(text); !slices.Contains(p.faults[:min(len(p.faults), maxFaults)], text) { // an alias repeats its anchor's mistake
+		p.faults = append(p.faults, text)
+	}
+}
+
+func (p *parser) document(n *yaml.Node) {
+	for _, f := range p.fields(n, "the file", 0) {
+		switch name := f.key.Value; {
+		case name == "cluster":
+			p.cluster(f.value)
+		case name == "keyspaces":
+			for _, item := range p.items(f) {
+				p.keyspace(item)
+			}
+		case name == "apiVersion":
+			p.refuse(f.key, "this is a resource of Kubernetes: give it to kubectl apply")
+			return
+		case !strings.HasPrefix(name, "x-"): // a place for anchors
+			p.unknown(f, nil, "cluster", "keyspaces")
+		}
+	}
+}
+
+func (p *parser) cluster(n *yaml.Node) {
+	for _, f := range p.fields(n, "cluster", 0) {
+		if f.key.Value == "settings" {
+			p.settings(f.value, "", &p.file.Cluster.Settings)
+		} else {
+			p.unknown(f, steward.SettingsOf(new(catalog.View), new(catalog.Group)), "settings")
+		}
+	}
+}
+
+func (p *parser) keyspace(n *yaml.Node) {
+	var k Keyspace
+	fields := p.fields(n, "a keyspace", 0)
+	if i := slices.IndexFunc(fields, func(f field) bool { return f.key.Value == "name" }); i < 0 {
+		p.refuse(n, "this keyspace has no name: begin it with `- name: NAME`")
+	} else if k.Name = p.text(fields[i]); k.Name != "" {
+		if err := catalog.CheckKeyspaceName(k.Name); err != nil {
+			p.refuse(fields[i].key, "%v", err)
+		} else if first := p.file.lines[place{k.Name, "name"}]; first > 0 {
+			p.refuse(n, "keyspace %s is already declared in line %d", k.Name, first)
+			return
+		}
+	}
+	for _, f := range fields {
+		switch p.file.lines[place{k.Name, f.key.Value}] = f.key.Line; f.key.Value {
+		case "name":
+		case "quota":
+			k.Quota = p.text(f)
+		case "settings":
+			p.settings(f.value, k.Name, &k.Settings)
+		case "trust":
+			k.Trust = p.trust(f)
+		case "open":
+			k.Open = new(p.truth(f))
+		case "suspended":
+			k.Suspended = new(p.truth(f))
+		default:
+			p.unknown(f, defaultSettings(), "name", "quota", "settings", "trust", "open", "suspended")
+		}
+	}
+	p.file.Keyspaces = append(p.file.Keyspaces, k)
+}
+
+// settings adds to values. The names are left for the cluster to check, which may be newer than this program.
+func (p *parser) settings(n *yaml.Node, keyspace string, values *map[string]string) {
+	for _, f := range p.fields(n, "settings", 0) {
+		at := place{keyspace, f.key.Value}
+		if _, twice := (*values)[at.field]; twice {
+			p.refuse(f.key, "%.40q is already set in line %d", at.field, p.file.lines[at])
+		}
+		items := []*yaml.Node{f.value}
+		if f.value.Kind == yaml.SequenceNode {
+			items = f.value.Content
+		}
+		var parts []string
+		for _, item := range items {
+			if p.expanded <= maxExpanded {
+				parts = append(parts, p.text(field{f.key, p.resolve(item)}))
+			}
+		}
+		if *values == nil {
+			*values = map[string]string{}
+		}
+		(*values)[at.field], p.file.lines[at] = strings.Join(parts, ","), f.key.Line
+	}
+}
+
+func (p *parser) trust(list field) CAs {
+	if isNull(list.value) {
+		p.refuse(list.key, "trust has no value: write [] to trust no CA, or remove the line to change nothing")
+	}
+	all := CAs{}
+	for _, item := range p.items(list) {
+		var ca CA
+		before := len(p.faults)
+		for _, f := range p.fields(item, "an entry of trust, like `- file: ca.crt`,", 0) {
+			switch f.key.Value {
+			case "pem":
+				ca.PEM = p.text(f)
+			case "file":
+				ca.File = p.text(f)
+			case "home":
+				ca.Home = p.truth(f)
+			default:
+				p.unknown(f, nil, "file", "pem", "home")
+			}
+		}
+		if len(p.faults) > before {
+			continue
+		}
+		if (ca.PEM == "") == (ca.File == "") {
+			p.refuse(item, "an entry of trust needs either file or pem")
+		} else if certs, err := p.certificatesOf(ca); err != nil {
+			p.refuse(item, "%.200s: %v", cmp.Or(ca.File, "pem"), err)
+		} else {
+			all = append(all, CA{PEM: encodePEM(certs...), Home: ca.Home})
+		}
+	}
+	return all
+}
+
+// certificatesOf reads an entry of trust. A file may be in PEM or DER.
+func (p *parser) certificatesOf(ca CA) ([]*x509.Certificate, error) {
+	if ca.File == "" {
+		return certificates(ca.PEM)
+	}
+	if !filepath.IsAbs(ca.File) {
+		ca.File = filepath.Join(p.dir, ca.File)
+	}
+	f, err := os.Open(ca.File)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	raw, err := io.ReadAll(io.LimitReader(f, maxCAFile+1))
+	if p.expanded += len(raw); err != nil {
+		return nil, err
+	}
+	if certs, err := x509.ParseCertificates(raw); err == nil && len(certs) > 0 {
+		return certs, nil
+	}
+	text, err := textutil.ReadAll(bytes.NewReader(raw), maxCAFile)
+	if err != nil {
+		return nil, err
+	}
+	return certificates(text)
+}
+
+// field is an entry of a mapping. Neither node is an alias.
+type field struct{ key, value *yaml.Node }
+
+// unknown refuses f. settings are those that belong one level deeper.
+func (p *parser) unknown(f field, settings map[string]string, known ...string) {
+	if _, found := settings[f.key.Value]; found {
+		p.refuse(f.key, "%s is a setting: put it below `settings:`", f.key.Value)
+	} else if !p.typographic(f.key) {
+		p.refuse(f.key, "%s", unknown("field", f.key.Value, known))
+	}
+}
+
+// resolve follows an alias, and counts the node towards maxExpanded.
+func (p *parser) resolve(n *yaml.Node) *yaml.Node {
+	n = cmp.Or(n.Alias, n)
+	if p.expanded += nodeBytes + len(n.Value); !yamlflags.IsPlain(n) && n.Tag != "!!merge" {
+		p.refuse(n, "the tag %.40s is not supported", n.Tag)
+	}
+	return n
+}
+
+// fields returns the entries of a mapping, followed by the merged ones that it does not override.
+func (p *parser) fields(n *yaml.Node, what string, depth int) (all []field) {
+	switch n = p.resolve(n); {
+	case isNull(n) || p.expanded > maxExpanded:
+		return nil
+	case strings.Contains(n.Value, ":\u00a0"):
+		p.refuse(n, "a no-break space follows the colon: type a plain one")
+		return nil
+	case n.Kind != yaml.MappingNode:
+		p.refuse(n, "%s must be a mapping of `field: value`", what)
+		return nil
+	case depth > maxMergeDepth:
+		p.refuse(n, "merges (<<) are nested deeper than %d levels", maxMergeDepth)
+		return nil
+	}
+	var merged []*yaml.Node
+	lines := map[string]int{}
+	for pair := range slices.Chunk(n.Content, 2) {
+		f := field{p.resolve(pair[0]), p.resolve(pair[1])}
+		switch first := lines[f.key.Value]; {
+		case first > 0:
+			p.refuse(pair[0], "%.40q is already set in line %d", f.key.Value, first)
+		case f.key.Tag != "!!merge":
+			all = append(all, f)
+		case f.value.Kind == yaml.SequenceNode:
+			merged = f.value.Content
+		default:
+			merged = pair[1:]
+		}
+		lines[f.key.Value] = pair[0].Line
+	}
+	for _, source := range merged {
+		for _, f := range p.fields(source, "what << merges", depth+1) {
+			if lines[f.key.Value] == 0 {
+				all, lines[f.key.Value] = append(all, f), f.key.Line
+			}
+		}
+	}
+	return all
+}
+
+func (p *parser) items(f field) []*yaml.Node {
+	if f.value.Kind != yaml.SequenceNode && !isNull(f.value) {
+		p.refuse(f.key, "%s must be a list, whose entries begin with `- `", f.key.Value)
+		return nil
+	}
+	return f.value.Content
+}
+
+// text returns a single value. An empty one is refused, because it is usually a variable that a template has not filled in.
+func (p *parser) text(f field) string {
+	switch value := strings.TrimSpace(f.value.Value); {
+	case f.value.Kind != yaml.ScalarNode:
+		p.refuse(f.key, "%.40s must be a single value", f.key.Value)
+	case isNull(f.value) || value == "":
+		p.refuse(f.key, "%.40s has no value: give one, or remove the line", f.key.Value)
+	case !p.typographic(f.value):
+		return value
+	}
+	return ""
+}
+
+// typographic refuses a text in the quotes of a word processor, and reports whether it has.
+func (p *parser) typographic(n *yaml.Node) bool {
+	found := strings.IndexAny(n.Value, "“”„‘’«»") == 0
+	if found {
+		p.refuse(n, "%.40s is in typographic quotes: use straight ones", n.Value)
+	}
+	return found
+}
+
+func (p *parser) truth(f field) bool {
+	text := p.text(f)
+	value, ok := textutil.ParseBool(text)
+	if !ok && text != "" {
+		p.refuse(f.key, "%s is true or false, not %.40q", f.key.Value, text)
+	}
+	return value
+}

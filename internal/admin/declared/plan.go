@@ -1,0 +1,199 @@
+package declared
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+
+	"flotilla/client"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/util/textutil"
+)
+
+// Plan is the difference between a File and a cluster.
+type Plan struct {
+	// State is what the plan was made from.
+	State *State
+	// Changes are in the order of the file.
+	Changes []Change
+	// Costs say what redundancy or history is given up, and Rights who gains or loses access. Each is a sentence.
+	Costs, Rights []string
+
+	steps [phases][]step
+}
+
+// Change is one difference. Keyspace is empty for a setting of the cluster.
+type Change struct {
+	Keyspace string `json:"keyspace,omitempty"`
+	// Field is quota, trust, home, open, suspended or the name of a setting. It is keyspace for a creation.
+	Field string `json:"field"`
+	// From is empty for what is added, and To for what is removed.
+	From string `json:"from,omitempty"`
+	To   string `json:"to,omitempty"`
+}
+
+// Creates reports whether c is the creation of a keyspace.
+func (c Change) Creates() bool { return c.Field == "keyspace" }
+
+// TakesAccessAway reports whether c locks clients out.
+func (c Change) TakesAccessAway() bool {
+	return c.Field == "trust" && c.To == "" || c.Field == "open" && c.To == "false" || c.Field == "suspended" && c.To == "true"
+}
+
+// String returns c as a line of a diff.
+func (c Change) String() string {
+	switch {
+	case c.Creates():
+		return "+ " + subject(c.Keyspace)
+	case c.From == "":
+		return fmt.Sprintf("+ %s: %s %s", subject(c.Keyspace), c.Field, c.To)
+	case c.To == "":
+		return fmt.Sprintf("- %s: %s %s", subject(c.Keyspace), c.Field, c.From)
+	}
+	return fmt.Sprintf("~ %s: %s %s -> %s", subject(c.Keyspace), c.Field, c.From, c.To)
+}
+
+// Prepare checks all of f, and returns what it would change. It is as cheap and as quiet as Read.
+func Prepare(ctx context.Context, c ops.Sender, f File) (*Plan, error) {
+	q, err := f.declaration()
+	if err != nil {
+		return nil, err
+	}
+	d, err := describe(ctx, c, q)
+	if err != nil {
+		return nil, err
+	}
+	return newPlan(&f, &q, &d)
+}
+
+// planner builds a Plan.
+type planner struct {
+	checker
+	plan Plan
+	// cluster has the settings of the cluster as they will be.
+	cluster       map[string]string
+	costs, rights notices
+	issuers       issuers
+	// created and trustBytes are what the plan adds to the catalog.
+	created, trustBytes int
+}
+
+// newPlan is a pure function. q is the declaration of f, and d the cluster's answer to it.
+func newPlan(f *File, q *ops.Declaration, d *ops.Description) (*Plan, error) {
+	state, err := stateOf(d)
+	if err != nil {
+		return nil, err
+	}
+	p := planner{checker: checker{file: f}, plan: Plan{State: state}, cluster: maps.Clone(state.Settings)}
+	p.findIssuers(q)
+	p.changeSettings("", state.Settings, d.Trials)
+	for i := range d.Keyspaces {
+		p.keyspace(&f.Keyspaces[i], q.Keyspaces[i].Trust, &d.Keyspaces[i])
+	}
+	if p.created > int(d.FreeGroups) {
+		p.refuse(place{}, "%d keyspaces are to be created, but only %d more fit", p.created, d.FreeGroups)
+	}
+	if p.trustBytes > int(d.FreeTrustBytes) {
+		p.refuse(place{}, "the trusted CAs would grow by %d bytes, but only %d more fit", p.trustBytes, d.FreeTrustBytes)
+	}
+	if len(p.faults) > 0 {
+		return nil, p.faults
+	}
+	p.plan.Costs, p.plan.Rights = p.costs.sentences(), append(p.plan.Rights, p.rights.sentences()...)
+	return &p.plan, nil
+}
+
+func (p *planner) exists(keyspace string) bool {
+	_, found := p.plan.State.Keyspaces[keyspace]
+	return found || keyspace == ""
+}
+
+func (p *planner) add(when phase, c Change, do func(context.Context, *client.Client) error) {
+	if !p.exists(c.Keyspace) {
+		c.From, when = "", max(when, creating)
+	}
+	p.plan.Changes, p.plan.steps[when] = append(p.plan.Changes, c), append(p.plan.steps[when], step{c, do})
+}
+
+func (p *planner) keyspace(want *Keyspace, trust []ops.TrustedCA, has *ops.DescribedKeyspace) {
+	name := want.Name
+	if has.NameRefusal != "" {
+		p.refuse(place{name, "name"}, "%s", has.NameRefusal)
+	}
+	if !p.exists(name) {
+		p.created++
+		p.add(creating, Change{Keyspace: name, Field: "keyspace"}, func(ctx context.Context, c *client.Client) error { return create(ctx, c, name) })
+		p.changeQuota(creating, want, DefaultQuota, 0)
+	}
+	p.changeSettings(name, byName(has.Settings), has.Trials)
+	p.passOn(has.Warnings)
+	if want.Trust != nil {
+		p.changeTrust(trust, has)
+	}
+	if want.Open != nil && *want.Open != has.Open {
+		p.toggle(name, "open", *want.Open, (*client.Client).SetKeyspaceOpen)
+	}
+	if want.Suspended != nil && *want.Suspended != has.Suspended {
+		p.toggle(name, "suspended", *want.Suspended, (*client.Client).SetKeyspaceSuspended)
+	}
+	if p.exists(name) {
+		p.changeQuota(resizing, want, has.Quota, has.Size)
+	}
+}
+
+func (p *planner) changeSettings(keyspace string, has map[string]string, trials []ops.Trial) {
+	for _, t := range trials {
+		change, when := Change{keyspace, t.Name, has[t.Name], t.Value}, creating
+		if t.Early {
+			when = protecting
+		}
+		switch _, known := has[t.Name]; {
+		case !known:
+			p.refuse(place{keyspace, t.Name}, "%s", unknown("setting", t.Name, slices.Sorted(maps.Keys(has))))
+		case t.Refusal != "":
+			p.refuse(place{keyspace, t.Name}, "%s", t.Refusal)
+		case keyspace == "":
+			p.cluster[t.Name] = t.Value
+			p.add(defaulting, change, func(ctx context.Context, c *client.Client) error { return c.Set(ctx, t.Name, t.Value) })
+		default:
+			p.add(when, change, func(ctx context.Context, c *client.Client) error {
+				return c.SetKeyspace(ctx, keyspace, t.Name, t.Value)
+			})
+		}
+		if p.exists(keyspace) {
+			p.costs.add(keyspace, settingCost(change, p.plan.State.Settings, p.cluster))
+		}
+	}
+}
+
+func (p *planner) changeQuota(when phase, want *Keyspace, has, size int64) {
+	if n, _ := textutil.ParseSize(want.Quota); want.Quota == "" || n == has && has > 0 { // a library may have set one that ParseQuota refuses
+		return
+	}
+	name := want.Name
+	quota, err := ParseQuota(want.Quota)
+	if err != nil {
+		p.refuse(place{name, "quota"}, "quota %v", err)
+	}
+	change, set := Change{name, "quota", textutil.FormatSize(has), textutil.FormatSize(quota)}, (*client.Client).SetKeyspaceQuota
+	if has == 0 {
+		change.From, set = "unknown", setUnknownQuota
+	}
+	if quota < size {
+		p.costs.add(name, "the quota is below the present size, so puts are refused")
+	}
+	p.add(when, change, func(ctx context.Context, c *client.Client) error { return set(c, ctx, name, quota) })
+}
+
+func (p *planner) toggle(name, field string, to bool, set func(*client.Client, context.Context, string, bool) error) {
+	change, when := Change{name, field, strconv.FormatBool(!to), strconv.FormatBool(to)}, admitting
+	if change.TakesAccessAway() {
+		when = protecting
+	}
+	if p.exists(name) || when == admitting {
+		p.rights.add(name, toggleEffects[field+" "+change.To])
+	}
+	p.add(when, change, func(ctx context.Context, c *client.Client) error { return set(c, ctx, name, to) })
+}

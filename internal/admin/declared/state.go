@@ -1,0 +1,114 @@
+package declared
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// State is what a cluster has of the things that a File can declare.
+type State struct {
+	Level level.Level
+	// Settings are those of the cluster.
+	Settings map[string]string
+	// Keyspaces has those that were asked for and exist.
+	Keyspaces map[string]Actual
+}
+
+// Actual is the state of one keyspace.
+type Actual struct {
+	Group wire.GroupID
+	// Quota and Size are in bytes. Both are 0 if no replica has answered.
+	Quota, Size     int64
+	Settings        map[string]string
+	Trust           []*x509.Certificate
+	Open, Suspended bool
+
+	// home says for each of Trust whether this keyspace is known to be its home.
+	home []bool
+}
+
+// Read returns the state of the cluster and of some keyspaces. It proposes nothing and wakes no keyspace. Its cost does not depend
+// on how many other keyspaces there are.
+func Read(ctx context.Context, c ops.Sender, names ...string) (*State, error) {
+	var q ops.Declaration
+	for _, name := range names {
+		q.Keyspaces = append(q.Keyspaces, ops.DeclaredKeyspace{Name: name})
+	}
+	return read(ctx, c, q)
+}
+
+// ReadAll is Read for all keyspaces, except those that a restore has set aside.
+func ReadAll(ctx context.Context, c ops.Sender) (*State, error) {
+	return read(ctx, c, ops.Declaration{All: true})
+}
+
+func read(ctx context.Context, c ops.Sender, q ops.Declaration) (*State, error) {
+	d, err := describe(ctx, c, q)
+	if err != nil {
+		return nil, err
+	}
+	return stateOf(&d)
+}
+
+// describe sends q in as many requests as it takes, and joins the replies.
+func describe(ctx context.Context, c ops.Sender, q ops.Declaration) (all ops.Description, _ error) {
+	for rest := q.Keyspaces; ; {
+		q.Keyspaces = firstRequest(rest)
+		d, err := ops.Describe.Call(ctx, c, q)
+		if err != nil {
+			return all, err
+		}
+		n := len(d.Keyspaces)
+		if n == 0 && (d.More || len(rest) > 0) || !q.All && n > len(q.Keyspaces) {
+			return all, errors.New("the node has described other keyspaces than it was asked for")
+		}
+		d.FreeGroups, d.FreeTrustBytes = max(d.FreeGroups, all.FreeGroups), max(d.FreeTrustBytes, all.FreeTrustBytes)
+		d.Keyspaces = append(all.Keyspaces, d.Keyspaces...)
+		if all, rest = d, rest[min(n, len(rest)):]; !d.More && len(rest) == 0 {
+			return all, nil
+		}
+		q.After = all.Keyspaces[len(all.Keyspaces)-1].Name
+	}
+}
+
+// firstRequest returns the keyspaces that fill a quarter of a request. The last one and the cluster's settings fit the remainder.
+func firstRequest(list []ops.DeclaredKeyspace) []ops.DeclaredKeyspace {
+	n := 0
+	for bytes := 0; n < len(list) && bytes < ops.MaxRequestBytes/4; n++ {
+		bytes += ops.EncodedSize(&list[n])
+	}
+	return list[:n]
+}
+
+func stateOf(d *ops.Description) (*State, error) {
+	s := &State{Level: d.Level, Settings: byName(d.Settings), Keyspaces: map[string]Actual{}}
+	for _, k := range d.Keyspaces {
+		if k.Group == 0 {
+			continue
+		}
+		a := Actual{Group: k.Group, Quota: k.Quota, Size: k.Size, Settings: byName(k.Settings), Open: k.Open, Suspended: k.Suspended}
+		for _, ca := range k.Trust {
+			cert, err := x509.ParseCertificate(ca.DER)
+			if err != nil {
+				return nil, fmt.Errorf("read a CA of keyspace %s: %w", k.Name, err)
+			}
+			a.Trust, a.home = append(a.Trust, cert), append(a.home, ca.Home)
+		}
+		s.Keyspaces[k.Name] = a
+	}
+	return s, nil
+}
+
+func byName(settings []ops.Setting) map[string]string {
+	values := map[string]string{}
+	for _, s := range settings {
+		values[s.Name] = s.Value
+	}
+	return values
+}

@@ -1,0 +1,120 @@
+package declared
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/certauth"
+)
+
+// issuer says how the keyspaces of a file use one CA. The first keyspace to trust a CA gets the clients that name no keyspace
+// (ADR 0033). So where keyspaces compete, the file must decide which is first, and not a race between concurrent steps.
+type issuer struct {
+	// first is the keyspace that is declared as the home, or else the first in the file.
+	first    string
+	declared bool
+	// shared says that several keyspaces trust the CA, and chained that the file also has its parent or its child.
+	shared, chained bool
+}
+
+type issuers map[certauth.ID]*issuer
+
+// parsed returns a certificate that File.declaration has checked.
+func parsed(ca ops.TrustedCA) *x509.Certificate {
+	cert, _ := x509.ParseCertificate(ca.DER)
+	return cert
+}
+
+func (p *planner) findIssuers(q *ops.Declaration) {
+	p.issuers = issuers{}
+	parents := map[certauth.ID]certauth.ID{}
+	for _, k := range q.Keyspaces {
+		for _, ca := range k.Trust {
+			cert := parsed(ca)
+			id := certauth.IDOf(cert)
+			if p.issuers[id] == nil {
+				p.issuers[id], parents[id] = &issuer{first: k.Name}, certauth.IssuerOf(cert)
+			}
+			use := p.issuers[id]
+			if use.shared = use.shared || use.first != k.Name; ca.Home && use.declared && use.first != k.Name {
+				p.refuse(place{k.Name, "trust"}, "keyspace %s is already the home of %s, and a CA has only one", use.first, nameOf(cert))
+			} else if ca.Home {
+				use.first, use.declared = k.Name, true
+			}
+		}
+	}
+	for id, parent := range parents {
+		if parent != id && p.issuers[parent] != nil {
+			p.issuers[id].chained, p.issuers[parent].chained = true, true
+		}
+	}
+}
+
+func nameOf(ca *x509.Certificate) string {
+	return fmt.Sprintf("%.60q (%.8x)", ca.Subject, sha256.Sum256(ca.Raw))
+}
+
+// passOn adds the cluster's warnings to the plan, with the file's word in place of the command's flag.
+func (p *planner) passOn(warnings []string) {
+	for _, w := range warnings {
+		p.plan.Rights = append(p.plan.Rights, strings.ReplaceAll(w, "--move-clients", "`home: true`"))
+	}
+}
+
+// changeTrust adds CAs before it removes any, so that a rotation locks nobody out. Only as many go first as the limit demands.
+func (p *planner) changeTrust(want []ops.TrustedCA, has *ops.DescribedKeyspace) {
+	if has.TrustRefusal != "" {
+		p.refuse(place{has.Name, "trust"}, "trust: %s", has.TrustRefusal)
+	}
+	for _, ca := range want {
+		i := indexOf(has.Trust, ca.DER)
+		if i < 0 {
+			p.addTrust(has.Name, parsed(ca))
+		}
+		if ca.Home && (i < 0 || !has.Trust[i].Home) {
+			p.add(homing, Change{Keyspace: has.Name, Field: "home", To: nameOf(parsed(ca))}, func(ctx context.Context, c *client.Client) error {
+				_, err := ops.MoveClients.Call(ctx, c, ops.Trusting{Keyspace: has.Name, Authority: ca.DER})
+				return err
+			})
+		}
+	}
+	kept := len(want)
+	for _, cert := range p.plan.State.Keyspaces[has.Name].Trust {
+		if indexOf(want, cert.Raw) >= 0 {
+			continue
+		}
+		when := admitting
+		if kept++; kept > catalog.MaxAuthorities {
+			when = protecting
+		}
+		renewed := slices.ContainsFunc(want, func(ca ops.TrustedCA) bool { return certauth.IDOf(parsed(ca)) == certauth.IDOf(cert) })
+		if !renewed {
+			p.rights.add(has.Name, "the clients of "+nameOf(cert)+" are locked out")
+		}
+		p.trustBytes -= len(cert.Raw)
+		p.add(when, Change{Keyspace: has.Name, Field: "trust", From: nameOf(cert)}, func(ctx context.Context, c *client.Client) error {
+			return c.DistrustAuthorities(ctx, has.Name, sha256.Sum256(cert.Raw))
+		})
+	}
+}
+
+func (p *planner) addTrust(name string, cert *x509.Certificate) {
+	use, when := p.issuers[certauth.IDOf(cert)], admitting
+	if use.first == name && (use.shared || use.chained || use.declared) {
+		when = homing
+	}
+	if use.first != name {
+		p.rights.add(name, fmt.Sprintf("%s is shared with keyspace %s, so all of its clients can reach both", nameOf(cert), use.first))
+	}
+	p.trustBytes += len(cert.Raw)
+	p.add(when, Change{Keyspace: name, Field: "trust", To: nameOf(cert)}, func(ctx context.Context, c *client.Client) error {
+		return c.TrustAuthorities(ctx, name, cert)
+	})
+}

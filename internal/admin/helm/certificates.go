@@ -1,0 +1,188 @@
+package helm
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"flotilla/quictransport/pki"
+)
+
+var secretKind = Kind{APIVersion: "v1", Name: "Secret"}
+
+// The keys of a certificate's Secret are these and pki.CAFile, as cert-manager writes them.
+const (
+	certKey    = "tls.crt"
+	privateKey = "tls.key"
+)
+
+// files is the data of a Secret, or the content of a directory.
+type files map[string][]byte
+
+// certificate is one that the release needs.
+type certificate struct {
+	secret string
+	name   pki.Name
+	rights pki.Rights
+	hosts  []string
+}
+
+// issuer fills the Secrets of certificates. One goroutine calls it.
+type issuer interface {
+	// order sees to it that the Secret has such a certificate, now or soon.
+	order(context.Context, certificate) error
+	// withdraw deletes the Secret, if it is there, and whatever would make it again.
+	withdraw(context.Context, certificate) error
+}
+
+// openIssuer makes an authority only for a fresh release. The nodes of any other would not trust it.
+func (r *Release) openIssuer(ctx context.Context, fresh bool) (issuer, error) {
+	if r.Issuer.Name != "" {
+		return certManager{r}, nil
+	}
+	if fresh {
+		if err := r.createAuthority(ctx); err != nil {
+			return nil, err
+		}
+	}
+	return r.openAuthority(ctx)
+}
+
+func (r *Release) client(suffix string, rights pki.Rights) certificate {
+	return certificate{secret: r.Name + "-" + suffix, name: pki.ClientName(r.Cluster), rights: rights}
+}
+
+func (r *Release) admin() certificate { return r.client("admin", pki.AllRights()) }
+
+// node has loopback among its hosts for "kubectl port-forward".
+func (r *Release) node(l *roster, ordinal int) certificate {
+	service := r.Name + "." + r.API.Namespace
+	hosts := []string{r.host(ordinal), r.Name, service, service + ".svc", service + ".svc." + r.Domain, "localhost", "127.0.0.1"}
+	return certificate{
+		secret: r.nodeSecret(ordinal), name: pki.NodeName(r.Cluster, l.IDs[ordinal]), rights: pki.AllRights(),
+		hosts: append(hosts, r.Hosts...),
+	}
+}
+
+func (r *Release) nodeSecret(ordinal int) string { return fmt.Sprintf("%s-node-%d", r.Name, ordinal) }
+
+// nodeCertificate returns the certificate that a pod has now, or nil if its Secret is missing or holds none of a node.
+func (r *Release) nodeCertificate(ctx context.Context, ordinal int) (*x509.Certificate, pki.Name, error) {
+	data, err := r.readSecret(ctx, r.nodeSecret(ordinal))
+	if err != nil && !errors.Is(err, ErrNotFound) {
+		return nil, pki.Name{}, err
+	}
+	if block, _ := pem.Decode(data[certKey]); block != nil {
+		if leaf, err := x509.ParseCertificate(block.Bytes); err == nil {
+			if name, _, err := pki.RightsOf(leaf); err == nil && name.Role == pki.RoleNode {
+				return leaf, name, nil
+			}
+		}
+	}
+	return nil, pki.Name{}, nil
+}
+
+// certificates returns all but that of admin.
+func (r *Release) certificates(l *roster) []certificate {
+	list := []certificate{r.client("metrics", pki.Rights{Scope: pki.ScopeMetrics})}
+	for ordinal := range l.Replicas {
+		list = append(list, r.node(l, ordinal))
+	}
+	for _, name := range r.Keyspaces {
+		list = append(list, r.client("keyspace-"+name, pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name}))
+	}
+	return list
+}
+
+// provide orders the certificates, and waits until their Secrets have them.
+func (r *Release) provide(ctx context.Context, from issuer, list ...certificate) error {
+	for _, c := range list {
+		if err := from.order(ctx, c); err != nil {
+			return err
+		}
+	}
+	for _, c := range list {
+		err := r.await(ctx, func() error {
+			data, err := r.readSecret(ctx, c.secret)
+			if err == nil {
+				_, err = c.leafIn(data)
+			}
+			return err
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// leafIn returns the certificate in a Secret's data. It fails unless that is one for c, with an authority beside it.
+func (c certificate) leafIn(data files) (*x509.Certificate, error) {
+	block, _ := pem.Decode(data[certKey])
+	if block == nil || len(data[pki.CAFile]) == 0 || len(data[privateKey]) == 0 {
+		return nil, fmt.Errorf("the Secret %s lacks %s, %s or %s", c.secret, certKey, privateKey, pki.CAFile)
+	}
+	leaf, err := x509.ParseCertificate(block.Bytes)
+	if err != nil {
+		return nil, fmt.Errorf("the Secret %s: %w", c.secret, err)
+	}
+	name, rights, err := pki.RightsOf(leaf)
+	lacks := func(host string) bool {
+		return !slices.Contains(leaf.DNSNames, host) && leaf.VerifyHostname(host) != nil
+	}
+	if err != nil || name != c.name || rights != c.rights || slices.ContainsFunc(c.hosts, lacks) {
+		return nil, fmt.Errorf("the Secret %s has a certificate for other names or hosts", c.secret)
+	}
+	return leaf, nil
+}
+
+func (r *Release) readSecret(ctx context.Context, name string) (files, error) {
+	var secret struct{ Data files }
+	err := r.API.Get(ctx, secretKind, name, &secret)
+	return secret.Data, err
+}
+
+func (r *Release) adminCredentials(ctx context.Context) (*pki.Credentials, error) {
+	data, err := r.readSecret(ctx, r.admin().secret)
+	if err != nil {
+		return nil, err
+	}
+	var credentials *pki.Credentials
+	given := files{pki.CAFile: data[pki.CAFile], pki.ClientFile: data[certKey], pki.ClientKeyFile: data[privateKey]}
+	_, err = inDirectory(given, func(dir string) (err error) {
+		credentials, err = pki.LoadClient(dir, r.Cluster)
+		return err
+	})
+	return credentials, err
+}
+
+// inDirectory runs do on a temporary directory with the given files, and returns the files that it has afterwards. Package pki
+// reads and writes only directories. The chart keeps the temporary ones in memory.
+func inDirectory(given files, do func(dir string) error) (after files, err error) {
+	dir, err := os.MkdirTemp("", "flotilla-secret-")
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	for name, content := range given {
+		if err := os.WriteFile(filepath.Join(dir, name), content, 0o600); err != nil {
+			return nil, err
+		}
+	}
+	if err := do(dir); err != nil {
+		return nil, err
+	}
+	entries, err := os.ReadDir(dir)
+	after = files{}
+	for _, e := range entries {
+		if after[e.Name()], err = os.ReadFile(filepath.Join(dir, e.Name())); err != nil {
+			return nil, err
+		}
+	}
+	return after, err
+}

@@ -1,0 +1,70 @@
+package helm
+
+import (
+	"context"
+	"errors"
+	"net"
+
+	"flotilla/quictransport/pki"
+)
+
+var certificateKind = Kind{APIVersion: "cert-manager.io/v1", Name: "Certificate"}
+
+// Issuer is an issuerRef of cert-manager.
+type Issuer struct {
+	Name  string `json:"name"`
+	Kind  string `json:"kind,omitempty"`
+	Group string `json:"group,omitempty"`
+}
+
+// certManager has cert-manager issue and renew the certificates. The chart's templates cannot hold the Certificates, because a
+// node's has its id, which only the roster knows.
+type certManager struct{ release *Release }
+
+func (m certManager) order(ctx context.Context, c certificate) error {
+	r := m.release
+	var names, addresses []string
+	for _, host := range c.hosts {
+		if net.ParseIP(host) != nil {
+			addresses = append(addresses, host)
+		} else {
+			names = append(names, host)
+		}
+	}
+	spec := map[string]any{
+		"secretName": c.secret, "secretTemplate": map[string]any{"labels": r.labels()}, "issuerRef": r.Issuer,
+		"uris": []string{c.uri()}, "usages": []string{"digital signature", "client auth"},
+		"subject":    map[string]any{"organizationalUnits": []string{"flotilla"}},
+		"privateKey": map[string]any{"algorithm": "ECDSA", "size": 256, "rotationPolicy": "Always"},
+		// By default cert-manager renews 90 days at 30, just when the nodes begin to warn.
+		"duration": r.Validity.String(), "renewBefore": (r.Validity / 2).String(),
+	}
+	if c.name.Role == pki.RoleNode {
+		spec["dnsNames"], spec["ipAddresses"], spec["usages"] = names, addresses, []string{"digital signature", "client auth", "server auth"}
+	} else { // without a common name, etcd grpc-proxy would take the certificate and lend its rights to every caller
+		spec["commonName"] = "flotilla-client"
+	}
+	err := r.API.Apply(ctx, certificateKind, c.secret, r.labels(), map[string]any{"spec": spec})
+	if errors.Is(err, ErrNotFound) {
+		return &RefusalError{"this Kubernetes has no Certificates of cert-manager", "install cert-manager, or leave certificates.issuerRef empty"}
+	}
+	return err
+}
+
+func (m certManager) withdraw(ctx context.Context, c certificate) error {
+	if err := m.release.API.Delete(ctx, certificateKind, c.secret); err != nil {
+		return err
+	}
+	return m.release.API.Delete(ctx, secretKind, c.secret)
+}
+
+// uri returns the name and the rights as pki.ParseRights reads them.
+func (c certificate) uri() string {
+	switch c.rights.Scope {
+	case pki.ScopeKeyspace:
+		return c.name.String() + "/keyspace/" + c.rights.Keyspace
+	case pki.ScopeMetrics:
+		return c.name.String() + "/metrics"
+	}
+	return c.name.String()
+}

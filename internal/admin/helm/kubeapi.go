@@ -1,0 +1,149 @@
+package helm
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"os"
+	"path"
+	"path/filepath"
+	"strings"
+)
+
+// accountDir is where the kubelet puts the files of a pod's service account.
+const accountDir = "/var/run/secrets/kubernetes.io/serviceaccount"
+
+// maxAnswerBytes is above the largest object that Kubernetes stores.
+const maxAnswerBytes = 4 << 20
+
+// ErrNotFound says that there is no such object, or no such kind.
+var ErrNotFound = errors.New("not found")
+
+// ErrNoPod says that the process runs outside Kubernetes.
+var ErrNoPod = errors.New("this is no pod of Kubernetes")
+
+// Kind is a kind of object. Its resource must be its name in lower case with an "s".
+type Kind struct{ APIVersion, Name string }
+
+// KubeClient talks to one API server. Safe for concurrent use.
+//
+// The jobs of the Helm chart need no more than single objects of one namespace, so the program does without client-go.
+type KubeClient struct {
+	// Namespace is the pod's.
+	Namespace string
+	addr, dir string
+	transport *http.Transport
+}
+
+// InPod returns a client with the service account of the pod that this process runs in.
+func InPod() (*KubeClient, error) {
+	host, port := os.Getenv("KUBERNETES_SERVICE_HOST"), os.Getenv("KUBERNETES_SERVICE_PORT")
+	if host == "" {
+		return nil, ErrNoPod
+	}
+	return OpenKube(net.JoinHostPort(host, port), accountDir)
+}
+
+// OpenKube returns a client of the API server at HOST:PORT, with the service account whose files are in dir.
+func OpenKube(addr, dir string) (*KubeClient, error) {
+	namespace, err := os.ReadFile(filepath.Join(dir, "namespace"))
+	if err != nil {
+		return nil, err
+	}
+	authority, err := os.ReadFile(filepath.Join(dir, "ca.crt"))
+	if err != nil {
+		return nil, err
+	}
+	pool := x509.NewCertPool()
+	if !pool.AppendCertsFromPEM(authority) {
+		return nil, fmt.Errorf("%s has no certificate", filepath.Join(dir, "ca.crt"))
+	}
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: pool}, DisableKeepAlives: true}
+	return &KubeClient{Namespace: strings.TrimSpace(string(namespace)), addr: addr, dir: dir, transport: transport}, nil
+}
+
+// Get decodes an object's JSON into object.
+func (c *KubeClient) Get(ctx context.Context, kind Kind, name string, object any) error {
+	answer, err := c.call(ctx, http.MethodGet, kind, name, nil)
+	if err == nil {
+		err = json.Unmarshal(answer, object)
+	}
+	if err != nil {
+		return fmt.Errorf("get %s %s: %w", kind.Name, name, err)
+	}
+	return nil
+}
+
+// Apply makes or changes an object so that it has these labels and fields, and no others from an earlier Apply.
+// Unlike a plain creation it has the name in its URL, so a Role can allow it for certain names only.
+func (c *KubeClient) Apply(ctx context.Context, kind Kind, name string, labels map[string]string, fields map[string]any) error {
+	object := map[string]any{"apiVersion": kind.APIVersion, "kind": kind.Name, "metadata": map[string]any{"name": name, "labels": labels}}
+	maps.Copy(object, fields)
+	body, err := json.Marshal(object)
+	if err == nil {
+		_, err = c.call(ctx, http.MethodPatch, kind, name, body)
+	}
+	if err != nil {
+		return fmt.Errorf("write %s %s: %w", kind.Name, name, err)
+	}
+	return nil
+}
+
+// Delete removes an object if it is there.
+func (c *KubeClient) Delete(ctx context.Context, kind Kind, name string) error {
+	if _, err := c.call(ctx, http.MethodDelete, kind, name, nil); err != nil && !errors.Is(err, ErrNotFound) {
+		return fmt.Errorf("delete %s %s: %w", kind.Name, name, err)
+	}
+	return nil
+}
+
+func (c *KubeClient) call(ctx context.Context, method string, kind Kind, name string, body []byte) ([]byte, error) {
+	token, err := os.ReadFile(filepath.Join(c.dir, "token")) // for each call, because the kubelet renews it
+	if err != nil {
+		return nil, err
+	}
+	root := "/api"
+	if strings.Contains(kind.APIVersion, "/") {
+		root = "/apis"
+	}
+	url := "https://" + c.addr + path.Join(root, kind.APIVersion, "namespaces", c.Namespace, strings.ToLower(kind.Name)+"s", name)
+	request, err := http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	request.Header.Set("Authorization", "Bearer "+strings.TrimSpace(string(token)))
+	if method == http.MethodPatch {
+		request.Header.Set("Content-Type", "application/apply-patch+yaml")
+		request.URL.RawQuery = "fieldManager=flotilla&force=true"
+	}
+	response, err := c.transport.RoundTrip(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	answer, err := io.ReadAll(io.LimitReader(response.Body, maxAnswerBytes))
+	switch {
+	case response.StatusCode == http.StatusNotFound:
+		return nil, ErrNotFound
+	case response.StatusCode >= http.StatusMultipleChoices:
+		var status struct{ Message string }
+		_ = json.Unmarshal(answer, &status) // a proxy may answer in plain text
+		return nil, &KubeRefusalError{cmp.Or(status.Message, response.Status)}
+	}
+	return answer, err
+}
+
+// KubeRefusalError is an answer of the API server that is neither a success nor ErrNotFound.
+type KubeRefusalError struct{ Message string }
+
+// Error returns what the API server said.
+func (e *KubeRefusalError) Error() string { return e.Message }

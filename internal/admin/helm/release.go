@@ -1,0 +1,323 @@
+// Package helm is what the jobs of the Helm chart in deploy/helm do. The pods run a plain "flotilla serve". The jobs decide which
+// node each pod is, write that down in the roster, and provide the certificates (ADR 0024).
+//
+// Helm calls Prepare before it changes the StatefulSet, and Finish afterwards. The controller calls RenewDue, and a release
+// without one has a CronJob that calls Renew. Each may be repeated after it was cut short.
+//
+// The names of objects and the ports must agree with the chart's templates.
+package helm
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
+	"flotilla/internal/util/syncutil"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+const (
+	// MaxReplicas is the size of the largest initial cluster.
+	MaxReplicas = 64
+	// answerTimeout is how long a cluster has to answer before it counts as down. That is several elections.
+	answerTimeout = 15 * time.Second
+	// lookInterval is the pause between two looks at something that is awaited.
+	lookInterval = time.Second
+)
+
+// Nodes is the running cluster, as *client.KubeClient shows it. One goroutine calls it.
+type Nodes interface {
+	Status(context.Context) (client.Status, error)
+	Survey(context.Context) (client.Status, error)
+	RemoveNode(context.Context, wire.NodeID) error
+	UndrainNode(context.Context, wire.NodeID) error
+	CreateKeyspace(context.Context, string) (wire.GroupID, error)
+	ops.Sender
+	Close() error
+}
+
+// Release is one installation of the chart.
+type Release struct {
+	// Name is the StatefulSet's, and begins the name of every other object.
+	Name string
+	// Domain is the DNS domain of Kubernetes, like cluster.local.
+	Domain string
+	// Cluster is the name in the certificates.
+	Cluster string
+	// Hosts are further names and addresses under which clients reach the nodes.
+	Hosts []string
+	// Keyspaces are to exist, each with a Secret for its clients.
+	Keyspaces []string
+	// Validity is the life of a certificate.
+	Validity time.Duration
+	// Issuer is the one of cert-manager that makes the certificates. If it has no name, the jobs make them.
+	Issuer Issuer
+	// UpgradeLevel is the level that Finish raises the cluster to. With 0 it leaves the level alone.
+	UpgradeLevel level.Level
+
+	API *KubeClient
+	// Dial connects to the nodes.
+	Dial func(context.Context, client.Config) (Nodes, error)
+	Log  *slog.Logger
+}
+
+// RefusalError says that a job will not go on, and what the operator can do.
+type RefusalError struct{ What, Next string }
+
+// Error returns what is refused.
+func (e *RefusalError) Error() string { return e.What }
+
+// Prepare makes ready for a StatefulSet of this many pods. It removes the nodes of pods that are to go, and gives each of the others
+// its id and certificate. If the number of pods stays, the cluster need not answer, because an upgrade may be what mends it.
+func (r *Release) Prepare(ctx context.Context, replicas int) error {
+	list, err := r.readRoster(ctx)
+	if err != nil {
+		return err
+	}
+	if list.Replicas == 0 {
+		if err := r.recall(ctx, list); err != nil {
+			return err
+		}
+	}
+	_, err = r.readSecret(ctx, r.admin().secret)
+	fresh := list.Replicas == 0 && errors.Is(err, ErrNotFound)
+	from, err := r.openIssuer(ctx, fresh)
+	if err != nil {
+		return err
+	}
+	if err := r.refuseRenaming(ctx, list); err != nil {
+		return err
+	}
+	if err := r.provide(ctx, from, r.admin()); err != nil {
+		return err
+	}
+	if !fresh {
+		if err := r.resize(ctx, list, replicas); err != nil {
+			return err
+		}
+	}
+	first := list.Replicas == 0
+	list.setReplicas(replicas)
+	if first { // before any node has a certificate, or recall would take an installation that was cut short for an old cluster
+		list.Founding = true
+		if err := r.writeRoster(ctx, list); err != nil {
+			return err
+		}
+	}
+	if err := r.provide(ctx, from, r.certificates(list)...); err != nil {
+		return err
+	}
+	for ordinal := replicas; ordinal < len(list.IDs); ordinal++ {
+		if err := from.withdraw(ctx, r.node(list, ordinal)); err != nil {
+			return err
+		}
+	}
+	return r.writeRoster(ctx, list)
+}
+
+// refuseRenaming fails if a founded cluster would get another name or other addresses, as after an upgrade without its values.
+func (r *Release) refuseRenaming(ctx context.Context, list *roster) error {
+	leaf, name, err := r.nodeCertificate(ctx, 0)
+	if leaf == nil || list.Founding || name.Cluster == r.Cluster && slices.Contains(leaf.DNSNames, r.host(0)) {
+		return err
+	}
+	return &RefusalError{
+		fmt.Sprintf("the nodes were not set up as cluster %s at %s: the Secret %s is for cluster %s and %v",
+			r.Cluster, r.host(0), r.nodeSecret(0), name.Cluster, leaf.DNSNames),
+		"give the values 'cluster' and 'clusterDomain' of the installation",
+	}
+}
+
+// resize brings list up to date with the cluster, and removes the nodes of the pods from ordinal replicas on.
+func (r *Release) resize(ctx context.Context, list *roster, replicas int) error {
+	nodes, st, err := r.connect(ctx, max(list.Replicas, replicas))
+	switch {
+	case err == nil:
+		defer nodes.Close()
+	case list.Replicas == 0 || list.Replicas == replicas:
+		r.Log.Warn("the cluster does not answer, so its members are not checked", "error", err)
+		return nil
+	case list.Founding:
+		return &RefusalError{
+			fmt.Sprintf("the cluster is being founded with %d pods, and waits for all of them: %v", list.Replicas, err),
+			"get them running and keep replicas as it was; or, if it has never served, " + r.startOver(),
+		}
+	default:
+		return &RefusalError{
+			fmt.Sprintf("the number of pods changes only while the cluster answers: %v", err),
+			fmt.Sprintf("keep replicas at %d until a majority runs", list.Replicas),
+		}
+	}
+	if err := refuseOlderImage(ctx, nodes); err != nil {
+		return err
+	}
+	list.learn(st, r.address)
+	stay, leave := list.split(st, replicas)
+	if err := refuseShortage(ctx, nodes, st, stay, leave); err != nil {
+		return err
+	}
+	for _, n := range stay {
+		if n.State == "leaving" { // an earlier try to shrink has been given up
+			if err := nodes.UndrainNode(ctx, n.ID); err != nil {
+				return err
+			}
+		}
+	}
+	for _, n := range leave { // all at once, so that no replica moves to a node that is about to go
+		if err := nodes.RemoveNode(ctx, n.ID); err != nil {
+			return err
+		}
+	}
+	return r.await(ctx, func() error {
+		if st, err = nodes.Status(ctx); err != nil {
+			return err
+		}
+		list.learn(st, r.address)
+		if _, leave = list.split(st, replicas); len(leave) > 0 {
+			return fmt.Errorf("node %d is %s, and has %d replicas left", leave[0].ID, leave[0].State, leave[0].Replicas)
+		}
+		return nil
+	})
+}
+
+// refuseShortage fails if nodes are to leave, and a data group wants more voters than the nodes that stay can take. Placement would
+// go on with fewer. A pod whose node is drained, removed or has never started takes none.
+func refuseShortage(ctx context.Context, nodes Nodes, st client.Status, stay, leave []client.NodeStatus) error {
+	takers := 0
+	for _, n := range stay {
+		if n.State != "draining" && n.State != "listed" {
+			takers++
+		}
+	}
+	for _, g := range st.Groups {
+		if len(leave) > 0 && g.ID != wire.MetadataGroup && len(g.WantedVoters) > takers {
+			ctx, cancel := context.WithTimeout(ctx, answerTimeout)
+			surveyed, _ := nodes.Survey(ctx) // only for the name of a keyspace
+			cancel()
+			return &RefusalError{
+				survey.NameGroups(fmt.Sprintf("%d nodes would take replicas, too few for the %d voters of group %d: no node was removed",
+					takers, len(g.WantedVoters), g.ID), surveyed.Names()),
+				"first lower the replication, with 'flotilla cluster set' or 'flotilla keyspace set'; or bring back drained and removed nodes",
+			}
+		}
+	}
+	return nil
+}
+
+// Finish waits until the cluster serves, records that it is founded, makes the keyspaces that are missing, and raises the
+// upgrade level if the operator asks for that.
+func (r *Release) Finish(ctx context.Context) error {
+	list, err := r.existingRoster(ctx)
+	if err != nil {
+		return err
+	}
+	err = r.await(ctx, func() error {
+		nodes, st, err := r.connect(ctx, list.Replicas)
+		if err != nil {
+			return err
+		}
+		defer nodes.Close()
+		if list.Founding {
+			founded := *list
+			founded.Founding = false
+			if err := r.writeRoster(ctx, &founded); err != nil {
+				return err
+			}
+			list = &founded
+		}
+		return r.createKeyspaces(ctx, nodes, st)
+	})
+	if err == nil {
+		return r.finalize(ctx, list.Replicas)
+	}
+	if !list.Founding && ctx.Err() != nil {
+		return &RefusalError{err.Error(), "look at the pods and their logs; if all their volumes were deleted on purpose, " + r.startOver()}
+	}
+	return err
+}
+
+func (r *Release) createKeyspaces(ctx context.Context, nodes Nodes, st client.Status) error {
+	for _, name := range r.Keyspaces {
+		if slices.ContainsFunc(st.Keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Name == name }) {
+			continue
+		}
+		// The status of a large cluster does not list every keyspace, so the name may be taken all the same.
+		if _, err := nodes.CreateKeyspace(ctx, name); err == nil {
+			r.Log.Info("made a keyspace", "name", name)
+		} else if !errors.Is(err, client.ErrPrecondition) {
+			return err
+		}
+	}
+	return nil
+}
+
+// connect asks the first pods for the status. It fails unless group 0 has a leader, because the status could be out of date otherwise.
+func (r *Release) connect(ctx context.Context, pods int) (Nodes, client.Status, error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, answerTimeout, protocol.NoAnswer(answerTimeout))
+	defer cancel()
+	credentials, err := r.adminCredentials(ctx)
+	if err != nil {
+		return nil, client.Status{}, err
+	}
+	config := client.Config{TLS: pki.NewSource(credentials).DialNode(pki.ClientProtocol, wire.NoNode)}
+	for ordinal := range pods {
+		config.Endpoints = append(config.Endpoints, r.address(ordinal))
+	}
+	nodes, err := r.Dial(ctx, config)
+	if err != nil {
+		return nil, client.Status{}, err
+	}
+	st, err := nodes.Status(ctx)
+	if err == nil && !st.Led() {
+		err = fmt.Errorf("node %d knows no leader of group 0", st.Node)
+	}
+	if err != nil {
+		return nil, client.Status{}, errors.Join(err, nodes.Close())
+	}
+	return nodes, st, nil
+}
+
+// await repeats check until it passes or ctx ends, and logs each new reason why it does not.
+func (r *Release) await(ctx context.Context, check func() error) error {
+	for last := ""; ; {
+		err := check()
+		if err == nil {
+			return nil
+		}
+		if err.Error() != last && (ctx.Err() == nil || last == "") {
+			last = err.Error()
+			r.Log.Info("waiting", "because", last)
+		}
+		if err := syncutil.Sleep(ctx, lookInterval); err != nil {
+			return fmt.Errorf("%s: %w", last, err)
+		}
+	}
+}
+
+// startOver names the namespace and both labels. Another namespace may have a release of this name, and other charts this instance.
+func (r *Release) startOver() string {
+	return fmt.Sprintf("uninstall, run 'kubectl -n %s delete pvc,secret,configmap -l %s', and install again",
+		r.API.Namespace, "app.kubernetes.io/name=flotilla,app.kubernetes.io/instance="+r.Name)
+}
+
+func (r *Release) labels() map[string]string {
+	return map[string]string{"app.kubernetes.io/name": "flotilla", "app.kubernetes.io/instance": r.Name}
+}
+
+func (r *Release) pod(ordinal int) string { return fmt.Sprintf("%s-%d", r.Name, ordinal) }
+
+// host returns a pod's name in DNS, which stays when the pod gets another IP address.
+func (r *Release) host(ordinal int) string {
+	return fmt.Sprintf("%s.%s-peers.%s.svc.%s", r.pod(ordinal), r.Name, r.API.Namespace, r.Domain)
+}
+
+func (r *Release) address(ordinal int) string { return r.host(ordinal) + ":7400" }

@@ -1,0 +1,45 @@
+package helm
+
+import (
+	"bytes"
+	"slices"
+	"testing"
+	"time"
+)
+
+func TestOnlyDueCertificatesAreRenewed(t *testing.T) {
+	w := newWorld(t)
+	w.Keyspaces = []string{"a"}
+	w.upgrade(1)
+	all := []string{"f-admin", "f-keyspace-a", "f-metrics", "f-node-0"}
+	renews := func(when string, want ...string) {
+		t.Helper()
+		before := map[string][]byte{}
+		for _, name := range all {
+			before[name] = w.object("secrets/" + name)
+		}
+		w.must(w.RenewDue(t.Context()))
+		got := slices.DeleteFunc(slices.Clone(all), func(name string) bool { return bytes.Equal(before[name], w.object("secrets/"+name)) })
+		if !slices.Equal(got, want) {
+			t.Errorf("%s: renewed %v, want %v", when, got, want)
+		}
+	}
+	renews("after the installation")
+
+	w.Hosts = []string{"old.example"}
+	renews("with other values than the last upgrade had")
+
+	w.put("secrets/f-keyspace-a", nil)
+	mixed := w.secret("f-metrics")
+	mixed[privateKey] = w.secret("f-admin")[privateKey]
+	w.must(w.API.Apply(t.Context(), secretKind, "f-metrics", nil, map[string]any{"data": mixed}))
+	renews("with a deleted Secret and a wrong key", "f-keyspace-a", "f-metrics")
+
+	w.put("secrets/f-ca", nil)
+	w.refuses(w.RenewDue(t.Context()), "f-ca is gone")
+	w.must(w.createAuthority(t.Context()))
+	renews("with a new CA", all...)
+
+	w.Validity = time.Minute // certificates are backdated by more than a third of this
+	renews("when they are old", all...)
+}

@@ -1,0 +1,142 @@
+package helm
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/client"
+	"flotilla/raft/wire"
+)
+
+var configMapKind = Kind{APIVersion: "v1", Name: "ConfigMap"}
+
+// rosterKey has the roster in its ConfigMap. The other keys are the pods' configuration files, which follow from it.
+const rosterKey = "roster.json"
+
+// idStep is added to a pod's id when its node has been removed, because an id is never used again. So pod 3 is node 4, then 104,
+// then 204. The step is above MaxReplicas, so no two pods get the same id.
+const idStep = 100
+
+// roster says which node each pod is. It is the zero value before the first installation.
+type roster struct {
+	// Founding is set until the cluster has been seen to serve. Only then may a pod with an empty volume found it.
+	Founding bool `json:"founding"`
+	Replicas int  `json:"replicas"`
+	// IDs are by ordinal. From Replicas on, they are those that the pods will have if they return.
+	IDs []wire.NodeID `json:"ids"`
+}
+
+func (l *roster) setReplicas(n int) {
+	l.Replicas = n
+	for len(l.IDs) < n {
+		l.IDs = append(l.IDs, wire.NodeID(len(l.IDs)+1))
+	}
+}
+
+// learn corrects l by the status of a cluster that has a leader. Members that are no pods of this release play no part.
+func (l *roster) learn(st client.Status, address func(ordinal int) string) {
+	l.Founding = false
+	for _, n := range st.Nodes {
+		ordinal := int((n.ID - 1) % idStep)
+		if ordinal >= MaxReplicas || n.Address != address(ordinal) {
+			continue
+		}
+		id, replicas := n.ID, max(l.Replicas, ordinal+1)
+		if n.State == "removed" {
+			id, replicas = id+idStep, l.Replicas
+		}
+		l.setReplicas(ordinal + 1)
+		l.IDs[ordinal], l.Replicas = max(l.IDs[ordinal], id), replicas
+	}
+}
+
+// split returns the members that are pods with an ordinal below replicas, and those that are the other pods.
+func (l *roster) split(st client.Status, replicas int) (stay, leave []client.NodeStatus) {
+	for _, n := range st.Nodes {
+		switch ordinal := slices.Index(l.IDs, n.ID); {
+		case ordinal >= replicas:
+			leave = append(leave, n)
+		case ordinal >= 0:
+			stay = append(stay, n)
+		}
+	}
+	return stay, leave
+}
+
+// settings returns the configuration file of a pod. Each id has its own directory, so a volume that is left from a removed node
+// is no obstacle.
+func (r *Release) settings(l *roster, ordinal int) string {
+	key, list := "join", []string{}
+	for other := range l.Replicas {
+		if l.Founding {
+			key, list = "initial-cluster", append(list, fmt.Sprintf("%d=%s", l.IDs[other], r.address(other)))
+		} else {
+			list = append(list, r.address(other))
+		}
+	}
+	return fmt.Sprintf("node-id: %d\ndata: /data/node-%[1]d\nadvertise: %s\netcd-advertise: %s:2379\n%s: %s\n",
+		l.IDs[ordinal], r.address(ordinal), r.host(ordinal), key, strings.Join(list, ","))
+}
+
+func (r *Release) rosterName() string { return r.Name + "-roster" }
+
+func (r *Release) readRoster(ctx context.Context) (*roster, error) {
+	var object struct{ Data map[string]string }
+	l := &roster{}
+	switch err := r.API.Get(ctx, configMapKind, r.rosterName(), &object); {
+	case errors.Is(err, ErrNotFound):
+		return l, nil
+	case err != nil:
+		return nil, err
+	}
+	if json.Unmarshal([]byte(object.Data[rosterKey]), l) != nil || l.Replicas < 1 || l.Replicas > len(l.IDs) || len(l.IDs) > MaxReplicas {
+		return nil, &RefusalError{
+			fmt.Sprintf("%s in ConfigMap %s is damaged", rosterKey, r.rosterName()),
+			"while the cluster runs, delete the ConfigMap and run helm upgrade, which makes it from the cluster's members",
+		}
+	}
+	return l, nil
+}
+
+// recall fills an empty roster from the nodes' certificates. If there are any, a roster has been lost, and the cluster may hold data.
+func (r *Release) recall(ctx context.Context, l *roster) error {
+	for ordinal := range MaxReplicas {
+		leaf, name, err := r.nodeCertificate(ctx, ordinal)
+		if err != nil {
+			return err
+		}
+		if leaf != nil {
+			l.setReplicas(ordinal + 1)
+			l.IDs[ordinal] = name.Node
+		}
+	}
+	return nil
+}
+
+func (r *Release) existingRoster(ctx context.Context) (*roster, error) {
+	l, err := r.readRoster(ctx)
+	if err == nil && l.Replicas == 0 {
+		return nil, &RefusalError{fmt.Sprintf("there is no ConfigMap %s", r.rosterName()), "run helm upgrade, which makes it"}
+	}
+	return l, err
+}
+
+func (r *Release) writeRoster(ctx context.Context, l *roster) error {
+	raw, err := json.Marshal(l)
+	if err != nil {
+		return err
+	}
+	data := map[string]string{rosterKey: string(raw)}
+	for ordinal := range l.Replicas {
+		data[r.pod(ordinal)+".yaml"] = r.settings(l, ordinal)
+	}
+	if err := r.API.Apply(ctx, configMapKind, r.rosterName(), r.labels(), map[string]any{"data": data}); err != nil {
+		return err
+	}
+	r.Log.Info("wrote the roster", "nodes", l.IDs[:l.Replicas], "founding", l.Founding)
+	return nil
+}

@@ -1,0 +1,206 @@
+package helm
+
+import (
+	"context"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// world is a release with an API server that only stores objects, and a cluster that does at once what it is asked.
+// scripts/helm.sh has the real ones.
+type world struct {
+	*testing.T
+	*Release
+	nodes fakeNodes
+
+	mu      sync.Mutex
+	objects map[string][]byte // by "secrets/NAME" and the like
+	// applied is called with each object that is written, and may be nil.
+	applied func(key string, object []byte)
+}
+
+func newWorld(t *testing.T) *world {
+	t.Parallel()
+	w := &world{T: t, objects: map[string][]byte{}}
+	server := httptest.NewTLSServer(w)
+	t.Cleanup(server.Close)
+	dir := t.TempDir()
+	authority := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: server.Certificate().Raw})
+	for name, content := range (files{"namespace": []byte("ns"), "token": []byte("secret\n"), "ca.crt": authority}) {
+		w.must(os.WriteFile(filepath.Join(dir, name), content, 0o600))
+	}
+	api, err := OpenKube(server.Listener.Addr().String(), dir)
+	w.must(err)
+	w.Release = &Release{
+		Name: "f", Domain: "test", Cluster: "flotilla", Validity: 24 * time.Hour, API: api, Log: slog.New(slog.DiscardHandler),
+		Dial: func(context.Context, client.Config) (Nodes, error) { return &w.nodes, nil },
+	}
+	return w
+}
+
+func (w *world) ServeHTTP(out http.ResponseWriter, r *http.Request) {
+	_, key, _ := strings.Cut(r.URL.Path, "/v1/namespaces/ns/")
+	switch object := w.object(key); {
+	case r.Header.Get("Authorization") != "Bearer secret":
+		out.WriteHeader(http.StatusUnauthorized)
+	case r.Method == http.MethodPatch:
+		object, _ = io.ReadAll(r.Body)
+		if w.put(key, object); w.applied != nil {
+			w.applied(key, object)
+		}
+	case object == nil:
+		out.WriteHeader(http.StatusNotFound)
+	case r.Method == http.MethodDelete:
+		w.put(key, nil)
+	default:
+		_, _ = out.Write(object)
+	}
+}
+
+func (w *world) object(key string) []byte {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.objects[key]
+}
+
+// put deletes the object if it is nil.
+func (w *world) put(key string, object []byte) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.objects[key] = object
+}
+
+func (w *world) must(err error) {
+	w.Helper()
+	if err != nil {
+		w.Fatal(err)
+	}
+}
+
+func (w *world) refuses(err error, text string) {
+	w.Helper()
+	if !errors.As(err, new(*RefusalError)) || !strings.Contains(err.Error(), text) {
+		w.Fatalf("got %v, want a refusal with %q", err, text)
+	}
+}
+
+// file returns a pod's configuration, or "" if it has none.
+func (w *world) file(ordinal int) string {
+	var object struct{ Data map[string]string }
+	w.must(json.Unmarshal(w.object("configmaps/f-roster"), &object))
+	return object.Data[w.pod(ordinal)+".yaml"]
+}
+
+func (w *world) secret(name string) files {
+	w.Helper()
+	data, err := w.readSecret(w.Context(), name)
+	w.must(err)
+	return data
+}
+
+// upgrade does what Helm does: the first job, the start of the pods, and the second job.
+func (w *world) upgrade(replicas int) {
+	w.Helper()
+	ctx, cancel := context.WithTimeout(w.Context(), time.Minute) // the jobs wait for ever for what never comes
+	defer cancel()
+	w.must(w.Prepare(ctx, replicas))
+	list, err := w.readRoster(w.Context())
+	w.must(err)
+	for ordinal, id := range list.IDs[:list.Replicas] {
+		if n := w.nodes.find(id); n == nil {
+			w.nodes.members = append(w.nodes.members, client.NodeStatus{ID: id, Address: w.address(ordinal), State: "up"})
+		} else if n.State == "removed" {
+			w.Fatalf("pod %d is the removed node %d", ordinal, id)
+		}
+	}
+	w.must(w.Finish(ctx))
+}
+
+func (w *world) wantUp(want ...wire.NodeID) {
+	w.Helper()
+	var got []wire.NodeID
+	for _, n := range w.nodes.members {
+		if n.State == "up" {
+			got = append(got, n.ID)
+		}
+	}
+	if !slices.Equal(got, want) {
+		w.Fatalf("nodes %v are up, want %v", got, want)
+	}
+}
+
+type fakeNodes struct {
+	members   []client.NodeStatus
+	keyspaces []protocol.KeyspaceStatus
+	// voters is the number that the one data group wants.
+	voters int
+	// leaderless takes group 0's leader away. slow keeps a node that is removed in the state "leaving".
+	leaderless, slow bool
+	level            level.Level
+}
+
+func (f *fakeNodes) find(id wire.NodeID) *client.NodeStatus {
+	if i := slices.IndexFunc(f.members, func(n client.NodeStatus) bool { return n.ID == id }); i >= 0 {
+		return &f.members[i]
+	}
+	return nil
+}
+
+func (f *fakeNodes) Status(context.Context) (client.Status, error) {
+	if len(f.members) == 0 {
+		return client.Status{}, client.ErrUnavailable
+	}
+	groups := []client.GroupStatus{{ID: 0, Leader: 1, WantedVoters: make([]wire.NodeID, 5)}, {ID: 1, WantedVoters: make([]wire.NodeID, f.voters)}}
+	if f.leaderless {
+		groups[0].Leader = wire.NoNode
+	}
+	return client.Status{Nodes: slices.Clone(f.members), Groups: groups, Keyspaces: f.keyspaces}, nil
+}
+
+func (f *fakeNodes) Survey(context.Context) (client.Status, error) {
+	return client.Status{Keyspaces: []protocol.KeyspaceStatus{{Name: "team-a", Group: 1}}}, nil
+}
+
+func (f *fakeNodes) RemoveNode(_ context.Context, id wire.NodeID) error {
+	if f.find(id).State = "removed"; f.slow {
+		f.find(id).State = "leaving"
+	}
+	return nil
+}
+
+func (f *fakeNodes) UndrainNode(_ context.Context, id wire.NodeID) error {
+	f.find(id).State = "up"
+	return nil
+}
+
+func (f *fakeNodes) CreateKeyspace(_ context.Context, name string) (wire.GroupID, error) {
+	f.keyspaces = append(f.keyspaces, protocol.KeyspaceStatus{Name: name})
+	return wire.GroupID(len(f.keyspaces)), nil
+}
+
+func (f *fakeNodes) Command(_ context.Context, name string, _ []byte) ([]byte, error) {
+	if name == ops.FinalizeUpgrade.Name {
+		f.level = level.Top
+	}
+	return ops.ShowUpgrade.EncodeReply(ops.Upgrade{Level: f.level, Top: level.Top})
+}
+
+func (f *fakeNodes) Close() error { return nil }

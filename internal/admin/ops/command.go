@@ -1,0 +1,105 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"flotilla/internal/format/record"
+	"flotilla/raft/wire"
+)
+
+const (
+	// CommandsSince is the first version of the client protocol that has commands.
+	CommandsSince = 6
+	// MaxRequestBytes bounds the record of a request, which holds arguments and never a file.
+	MaxRequestBytes = 256 << 10
+	// MaxReplyBytes bounds the record of a reply, so that it fits a frame.
+	MaxReplyBytes = 1 << 20
+)
+
+// limits are the names that the tags of a command's records may use. The values are those of the client protocol.
+var limits = record.Limits{"text": 512, "nodes": 128, "groups": 20_002, "replicas": 64}
+
+var (
+	strict   = record.Codec{Limits: limits}
+	tolerant = record.Codec{Limits: limits, SkipUnknown: true}
+)
+
+// ErrNewerRequest says that a request sets a field which this program does not know.
+var ErrNewerRequest = errors.New("the request has a field of a newer version")
+
+// Command is an operation that is sent as its name and a record. Request and Reply are structs by the rules of package record.
+//
+// Both may grow by optional fields at the end, which are not sent while they are zero. A client skips the fields of a reply that it
+// does not know. A node does not skip those of a request, because ignoring an option such as "dry run" would do harm. It answers that
+// it is too old, and the client asks another node.
+type Command[Request, Reply any] struct{ *Op }
+
+// None is the record of a command without arguments, or without a result.
+type None struct{}
+
+// Verdict is a reply that can report a failure, because the caller needs its other fields then too. The audit log shows the error, so
+// that names no key.
+type Verdict interface{ Failure() error }
+
+// NewCommand adds a row to the table. Call it only to initialize a package variable. It panics if a type cannot be a record, so
+// that such a mistake fails every test and never reaches a running node.
+func NewCommand[Request, Reply any](o Op) Command[Request, Reply] {
+	strict.Marshal(new(Request))
+	strict.Marshal(new(Reply))
+	o.since = CommandsSince
+	rows, byName[o.Name] = append(rows, &o), &o
+	return Command[Request, Reply]{&o}
+}
+
+// Sender takes an encoded command to a node that knows it, and blocks until it has the encoded reply. A *client.Client is one.
+type Sender interface {
+	Command(ctx context.Context, name string, request []byte) ([]byte, error)
+}
+
+// Call has the cluster carry out c. It returns the errors of s unchanged.
+func (c Command[Request, Reply]) Call(ctx context.Context, s Sender, q Request) (r Reply, _ error) {
+	encoded, err := s.Command(ctx, c.Name, strict.Marshal(&q))
+	if err != nil {
+		return r, err
+	}
+	if err := tolerant.Unmarshal(encoded, &r); err != nil {
+		return r, fmt.Errorf("%s: the node has carried it out, but its reply cannot be read: %w", c.Action, err)
+	}
+	return r, nil
+}
+
+// DecodeRequest reads what Call has sent. The error is ErrNewerRequest or a *wire.Error.
+func (c Command[Request, Reply]) DecodeRequest(encoded []byte) (q Request, _ error) {
+	if err := CheckRequestSize(encoded); err != nil {
+		return q, err
+	}
+	if strict.Unmarshal(encoded, &q) == nil {
+		return q, nil
+	}
+	if err := tolerant.Unmarshal(encoded, new(Request)); err != nil {
+		return q, &wire.Error{Code: wire.CodeBadRequest, Detail: "the arguments cannot be read: " + err.Error()}
+	}
+	return q, ErrNewerRequest
+}
+
+// EncodeReply returns what Call reads. The error is a *wire.Error.
+func (c Command[Request, Reply]) EncodeReply(r Reply) ([]byte, error) {
+	encoded := strict.Marshal(&r)
+	if len(encoded) > MaxReplyBytes {
+		return nil, &wire.Error{Code: wire.CodeInternal, Detail: fmt.Sprintf("the reply has %d bytes, and the limit is %d", len(encoded), MaxReplyBytes)}
+	}
+	return encoded, nil
+}
+
+// CheckRequestSize returns a *wire.Error if the record of a request is over MaxRequestBytes.
+func CheckRequestSize(encoded []byte) error {
+	if len(encoded) > MaxRequestBytes {
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the arguments have %d bytes, and the limit is %d", len(encoded), MaxRequestBytes)}
+	}
+	return nil
+}
+
+// EncodedSize returns the bytes that a part of a request or a reply takes.
+func EncodedSize[Record any](part *Record) int { return len(strict.Marshal(part)) }

@@ -1,0 +1,75 @@
+package ops
+
+import (
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// Describe reads what `flotilla apply` can declare, and tries declared values without setting them (ADR 0037).
+var Describe = NewCommand[Declaration, Description](Op{
+	Name: "apply --dry-run", Action: "read settings and keyspaces", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet,
+})
+
+// Declaration names the keyspaces to describe, with the values to try.
+type Declaration struct {
+	Settings  []Setting          `max:"nodes"`
+	Keyspaces []DeclaredKeyspace `max:"groups"`
+	// All asks instead for the keyspaces whose names sort after After.
+	All   bool
+	After string `max:"text"`
+}
+
+// Setting is one of the cluster or of a keyspace.
+type Setting struct {
+	Name, Value string `cut:"text"`
+}
+
+// DeclaredKeyspace is a keyspace that need not exist.
+type DeclaredKeyspace struct {
+	Name     string      `max:"text"`
+	Settings []Setting   `max:"nodes"`
+	Trust    []TrustedCA `max:"replicas"`
+}
+
+// TrustedCA is a certificate in DER. Home says that its clients land in this keyspace if they name none.
+type TrustedCA struct {
+	DER  []byte
+	Home bool
+}
+
+// Description answers a Declaration.
+type Description struct {
+	Level    level.Level
+	Settings []Setting
+	Trials   []Trial
+	// Keyspaces are in the order of the request. More says that the rest did not fit.
+	Keyspaces []DescribedKeyspace
+	More      bool
+	// FreeGroups is set if a keyspace is missing, and FreeTrustBytes if a CA is.
+	FreeGroups, FreeTrustBytes uint64
+}
+
+// Trial is the result of trying a value that differs from the present one. Trials are listed in an order in which they succeed.
+type Trial struct {
+	// Setting has the value as the cluster would show it.
+	Setting
+	Refusal string `cut:"text"`
+	// Early says that the value of a keyspace does not depend on the declared settings of the cluster.
+	Early bool
+}
+
+// DescribedKeyspace is the state of a keyspace. If it does not exist, Group is 0 and the settings are the defaults.
+type DescribedKeyspace struct {
+	Name  string `max:"text"`
+	Group wire.GroupID
+	// Quota is 0 if no replica has answered.
+	Quota, Size     int64
+	Settings        []Setting
+	Trust           []TrustedCA
+	Open, Suspended bool
+	Trials          []Trial
+	// NameRefusal says why the keyspace cannot be created, and TrustRefusal why a declared CA cannot be trusted.
+	NameRefusal, TrustRefusal string `cut:"text"`
+	// Warnings say whose rights change as a side effect.
+	Warnings []string
+}

@@ -1,0 +1,175 @@
+package ops
+
+import (
+	"context"
+	"errors"
+	"strings"
+
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// The commands about the link between a keyspace and its source. A person may repeat any of them. The client does not repeat a change
+// by itself, because each try of a switch pauses the writes of the source.
+var (
+	Follow = NewCommand[FollowRequest, Followed](Op{
+		Name: "keyspace follow", Action: "follow", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+	})
+	// Compare is a change, because the keyspace records its result.
+	Compare = NewCommand[CompareRequest, Comparison](Op{
+		Name: "keyspace compare", Action: "compare", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+	})
+	// PlanSwitch is a change, because it compares.
+	PlanSwitch = NewCommand[SwitchRequest, Switchover](Op{
+		Name: "keyspace switch --dry-run", Action: "check the switch", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+	})
+	Switch = NewCommand[SwitchRequest, Switchover](Op{
+		Name: "keyspace switch", Action: "switch", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+	})
+	Finish = NewCommand[FinishRequest, Finished](Op{
+		Name: "keyspace finish", Action: "finish", Level: level.Numbered, Rights: Admins, Retry: Once, Audit: LogChange, Traits: Untimed,
+	})
+	// ShowLink may name a key. That reveals nothing new, because every role that may call it may also export the keyspace.
+	ShowLink = NewCommand[EntryRequest, Link](Op{
+		Name: "keyspace link", Action: "read the link", Level: level.Base, Rights: DataReaders, Retry: Read, Audit: Quiet,
+	})
+)
+
+// Links carries out the commands of this file at a node. Package server calls it, and package linkadmin implements it, so that a program
+// without keyspaces compiles no gRPC client. The methods block, and are called concurrently.
+type Links interface {
+	Follow(context.Context, FollowRequest) (Followed, error)
+	Compare(context.Context, CompareRequest) (Comparison, error)
+	PlanSwitch(context.Context, SwitchRequest) (Switchover, error)
+	Switch(context.Context, SwitchRequest) (Switchover, error)
+	Finish(context.Context, FinishRequest) (Finished, error)
+	Show(context.Context, EntryRequest) (Link, error)
+	// BeforeDelete fails if an unfinished switch may have left the keyspace's source fenced.
+	BeforeDelete(ctx context.Context, keyspace string) error
+	// BeforeSuspend fails only during a switch. A source that is out of reach must not keep an operator from locking clients out.
+	BeforeSuspend(ctx context.Context, keyspace string) error
+}
+
+// Source says where a keyspace's source is, and how it is used.
+type Source struct {
+	Endpoints []string `json:"source" max:"replicas"`
+	// Credentials is a directory at the nodes, or empty.
+	Credentials string `json:"credentials,omitzero"`
+	Forward     bool   `json:"forward"`
+}
+
+// FollowRequest makes a keyspace that follows a source, or replaces the Source of one that does. A Quota of 0 is one that fits the source.
+type FollowRequest struct {
+	Keyspace string `max:"text"`
+	Source   Source
+	Quota    int64
+}
+
+// Followed is the result of Follow.
+type Followed struct {
+	Group    wire.GroupID `json:"group"`
+	Revision int64        `json:"revision"`
+	Notes    []string     `json:"notes,omitzero"`
+}
+
+// Link has what the status leaves out of a link. State is empty if the keyspace has no link.
+type Link struct {
+	State  string
+	Source Source
+	// Reason says why the keyspace has diverged.
+	Reason string
+	// CopiedBytes and ComparedKeys are the progress of a copy and of a comparison that are under way.
+	CopiedBytes, ComparedKeys int64
+}
+
+// CompareRequest asks for a comparison. With Hash, it includes the history.
+type CompareRequest struct {
+	Keyspace string `max:"text"`
+	Hash     bool
+}
+
+// Comparison is a link.Comparison.
+type Comparison struct {
+	Equal      bool       `json:"equal"`
+	Revision   int64      `json:"revision"`
+	Keys       int64      `json:"keys"`
+	Bytes      int64      `json:"bytes"`
+	Leases     int        `json:"leases"`
+	Users      int        `json:"users"`
+	Roles      int        `json:"roles"`
+	Hashed     bool       `json:"hashed"`
+	Hash       uint32     `json:"hash,omitzero"`
+	TookMS     int64      `json:"took_ms"`
+	Notes      []string   `json:"notes,omitzero"`
+	Difference Difference `json:"difference,omitzero"`
+}
+
+// Difference is a link.Difference.
+type Difference struct {
+	Kind   string `json:"kind"`
+	Key    []byte `json:"key,omitzero"`
+	Detail string `json:"detail"`
+}
+
+// Failure implements Verdict.
+func (c Comparison) Failure() error {
+	if c.Equal {
+		return nil
+	}
+	return errors.New("the keyspace differs from its source")
+}
+
+// SwitchRequest has the options of a switch.
+type SwitchRequest struct {
+	Keyspace string `max:"text"`
+	// QuietMS is how long the source must have had no writers of its own. 0 is the default.
+	QuietMS       uint32
+	IgnoreWriters bool
+	SourceLost    bool
+	// Bump is the least rise of the revision with SourceLost.
+	Bump int64
+}
+
+// Switchover is a link.SwitchResult.
+type Switchover struct {
+	Switched bool     `json:"switched"`
+	Checks   []Check  `json:"checks,omitzero"`
+	Final    int64    `json:"final_revision"`
+	Revision int64    `json:"revision"`
+	Fence    uint64   `json:"fence,string,omitzero"`
+	PauseUS  int64    `json:"pause_us"`
+	Leases   int      `json:"leases"`
+	Notes    []string `json:"notes,omitzero"`
+}
+
+// Check is one precondition of a switch. Verdict is "ok", "warning", "failed" or "skipped".
+type Check struct {
+	Name    string `json:"name"`
+	Verdict string `json:"verdict"`
+	Detail  string `json:"detail"`
+}
+
+// Failure implements Verdict.
+func (s Switchover) Failure() error {
+	var failed []string
+	for _, c := range s.Checks {
+		if c.Verdict == "failed" {
+			failed = append(failed, c.Name)
+		}
+	}
+	if len(failed) == 0 {
+		return nil
+	}
+	return errors.New("the switch is refused by these checks: " + strings.Join(failed, ", "))
+}
+
+// FinishRequest ends a link. With Force, it does so even if the source is not fenced, or has writes that the keyspace lacks.
+type FinishRequest struct {
+	Keyspace string `max:"text"`
+	Force    bool
+}
+
+// Finished is the result of Finish.
+type Finished struct {
+	Notes []string `json:"notes,omitzero"`
+}

@@ -1,0 +1,233 @@
+package ops
+
+import (
+	"fmt"
+	"strings"
+
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// CatalogInReach stands for group 0 in a request for an export that accepts the newest catalog in reach, if that group has no leader.
+// No group gets this number, so a node before 0.4 refuses the request.
+const CatalogInReach wire.GroupID = wire.MaxNumber
+
+// The operations that are sent as a protocol.Admin, by number. The columns are name, action, level, rights, retry, audit, traits, and the
+// first version of the client protocol.
+var (
+	AddNode          = admin(1, Op{"member add", "add node", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	RemoveNode       = admin(2, Op{"member remove", "remove node", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	ForceRemoveNode  = admin(3, Op{"member remove --unsafe-force", "remove node", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	DrainNode        = admin(4, Op{"member drain", "drain node", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	UndrainNode      = admin(5, Op{"member drain --undo", "undrain node", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	MoveNode         = admin(6, Op{"member replace-address", "move node", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	JoinToken        = admin(7, Op{"member token", "make join token", level.Base, Admins, Once, LogChange, 0, 1})
+	CreateGroup      = admin(8, Op{"group create", "create group", level.Base, Admins, Once, LogChange, 0, 1})
+	DeleteGroup      = admin(9, Op{"group delete", "delete group", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	Transfer         = admin(10, Op{"group transfer", "transfer leadership", level.Base, Admins, Idempotent, LogChange, 0, 1})
+	Snapshot         = admin(11, Op{"group snapshot", "write snapshot", level.Base, Admins, Idempotent, LogChange, AtNode | LongTry, 3})
+	ForceDeleteGroup = admin(12, Op{"group delete --unsafe-force", "delete group", level.Base, Admins, Idempotent, LogChange, 0, 3})
+	Settings         = admin(13, Op{"cluster get", "read settings", level.Base, StatusReaders, Read, Quiet, 0, 5})
+	Set              = admin(14, Op{"cluster set", "change setting", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
+	Revoke           = admin(15, Op{"cert revoke", "revoke certificate", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
+	Unrevoke         = admin(16, Op{"cert unrevoke", "take revocation back", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
+	Revocations      = admin(17, Op{"cert revoked", "list revocations", level.Base, StatusReaders, Read, Quiet, 0, 5})
+)
+
+// The operations that are sent as a protocol.Keyspace, by number.
+var (
+	CreateKeyspace       = keyspace(1, Op{"keyspace create", "create keyspace", level.Keyspaces, Admins, Once, LogChange, LongTry, 4})
+	ListKeyspaces        = keyspace(2, Op{"keyspace list", "list keyspaces", level.Base, DataReaders, Read, Quiet, 0, 4})
+	DeleteKeyspace       = keyspace(3, Op{"keyspace delete", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTry, 4})
+	SetQuota             = keyspace(4, Op{"keyspace quota", "set quota of keyspace", level.Keyspaces, Admins, Idempotent, LogChange, 0, 4})
+	Import               = keyspace(5, Op{"keyspace import", "import keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, 0, 4})
+	Export               = keyspace(6, Op{"keyspace export", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0, 4})
+	ForceDeleteKeyspace  = keyspace(7, Op{"keyspace delete --unsafe-force", "delete keyspace", level.Keyspaces, Admins, Once, LogChange, LongTry, 4})
+	Trust                = keyspace(8, Op{"keyspace trust", "trust authorities in keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5})
+	Distrust             = keyspace(9, Op{"keyspace distrust", "distrust authorities in keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5})
+	OpenKeyspace         = keyspace(10, Op{"keyspace open", "open keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
+	CloseKeyspace        = keyspace(11, Op{"keyspace close", "close keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
+	ReadAccess           = keyspace(12, Op{"keyspace access", "read access of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5})
+	KeyspaceSettings     = keyspace(13, Op{"keyspace get", "read settings of keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5})
+	SetKeyspace          = keyspace(14, Op{"keyspace set", "change setting of keyspace", level.Tenants, Admins, Idempotent, LogChange, WithValue, 5})
+	Suspend              = keyspace(15, Op{"keyspace suspend", "suspend keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
+	Resume               = keyspace(16, Op{"keyspace resume", "resume keyspace", level.Tenants, Admins, Idempotent, LogChange, 0, 5})
+	DeleteAndRevoke      = keyspace(17, Op{"keyspace delete --revoke", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTry, 5})
+	ForceDeleteAndRevoke = keyspace(18, Op{"keyspace delete --revoke --unsafe-force", "delete keyspace", level.Tenants, Admins, Once, LogChange, LongTry, 5})
+	ShowKeyspace         = keyspace(19, Op{"keyspace show", "show keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5})
+	Restore              = keyspace(20, Op{"keyspace restore", "restore keyspace", level.Keyspaces, Admins, UntilUpload, LogChange, WithValue, 5})
+	Copy                 = keyspace(21, Op{"keyspace copy", "copy keyspace", level.Keyspaces, Admins, Once, LogChange, WithValue, 5})
+	ExportRemains        = keyspace(22, Op{"keyspace export --stale", "export keyspace", level.Keyspaces, DataReaders, Read, LogExport, 0, 5})
+	Hash                 = keyspace(23, Op{"backup verify", "hash keyspace", level.Keyspaces, DataReaders, Read, Quiet, 0, 5})
+	BackupSettings       = keyspace(24, Op{"backup show", "read the settings of the backup", level.Base, DataReaders, Read, Quiet, 0, 5})
+	ConfigureBackup      = keyspace(25, Op{"backup configure", "configure the backup", level.Tenants, Admins, Once, LogChange, WithValue, 5})
+)
+
+// No further numbers are given out. Every other operation is a Command: declare it below with NewCommand, beside its records.
+
+// The commands that show and raise the upgrade level. They work at any level, because they are the way to a higher one.
+var (
+	ShowUpgrade = NewCommand[None, Upgrade](Op{
+		Name: "cluster upgrade", Action: "show the upgrade", Level: level.Base, Rights: StatusReaders, Retry: Read, Audit: Quiet,
+	})
+	FinalizeUpgrade = NewCommand[None, Upgrade](Op{
+		Name: "cluster upgrade --finalize", Action: "finalize the upgrade", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+	})
+)
+
+// Upgrade is a flotilla.UpgradeStatus. The node puts it into words, because the client may be of a version that knows fewer levels.
+type Upgrade struct {
+	Level level.Level `json:"level"`
+	Top   level.Level `json:"top_level"`
+	// OldestVersion is the oldest release that a node can run at Level.
+	OldestVersion string        `json:"oldest_version" cut:"text"`
+	Nodes         []UpgradeNode `json:"nodes" max:"nodes"`
+	// Waiting says what each level above Level adds.
+	Waiting []string `json:"waiting,omitzero"`
+	// Obstacle says why the level cannot be raised now.
+	Obstacle string `json:"obstacle,omitzero" cut:"text"`
+}
+
+// UpgradeNode is a steward.NodeVersion.
+type UpgradeNode struct {
+	ID      wire.NodeID `json:"id"`
+	Version string      `json:"version" cut:"text"`
+	Level   level.Level `json:"top_level"`
+	Up      bool        `json:"up"`
+}
+
+// Confirm asks every node whether it has all acknowledged changes of the catalog. The commands that take access away end with it.
+var Confirm = NewCommand[None, Confirmation](Op{
+	Name: "cluster confirm", Action: "ask the nodes to confirm", Level: level.Base, Rights: StatusReaders, Retry: Read, Audit: Quiet,
+})
+
+// Confirmation is the result of Confirm.
+type Confirmation struct {
+	Unconfirmed []wire.NodeID `json:"unconfirmed" max:"nodes"`
+}
+
+// ShowEntry tells a command who gets into a keyspace now, so that it can say what it is about to change.
+var ShowEntry = NewCommand[EntryRequest, Entry](Op{
+	Name: "keyspace entry", Action: "ask who gets into a keyspace", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
+})
+
+// EntryRequest names a keyspace, which need not exist.
+type EntryRequest struct {
+	Keyspace string `max:"text"`
+}
+
+// Entry is the result of ShowEntry.
+type Entry struct {
+	Exists, Open bool
+	// AuthOn and AuthOff are both false if the keyspace has not answered.
+	AuthOn, AuthOff bool
+	// NameWarning is set if the name is free, but certificates of an earlier keyspace may still open it.
+	NameWarning string `cut:"text"`
+}
+
+// The commands about the clients of a trusted CA that name no keyspace (ADR 0033). Like Trust, MoveClients reaches its level by itself.
+var (
+	PlanTrust = NewCommand[Trusting, TrustPlan](Op{
+		Name: "keyspace trust --dry-run", Action: "plan the trust", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet,
+	})
+	MoveClients = NewCommand[Trusting, None](Op{
+		Name: "keyspace trust --move-clients", Action: "move clients to keyspace", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+	})
+)
+
+// Trusting names a keyspace and the certificate of a CA, in DER. Move asks PlanTrust for the effects of MoveClients.
+type Trusting struct {
+	Keyspace  string `max:"text"`
+	Authority []byte
+	Move      bool
+}
+
+// TrustPlan says what a trust would do to the clients of other keyspaces.
+type TrustPlan struct {
+	Warnings []string
+	// Bound says that the CA has a binding in this cluster already, which a trust leaves as it is.
+	Bound bool
+}
+
+// ForgetName lets host names that begin with the name of a deleted keyspace stand for the cluster again.
+var ForgetName = NewCommand[EntryRequest, None](Op{
+	Name: "keyspace forget", Action: "forget the name of keyspace", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange,
+})
+
+// The commands that recover group 0. They work at any level, because the level cannot be raised without that group.
+var (
+	PlanRecovery = NewCommand[Gone, Recovery](Op{
+		Name: "cluster recover --dry-run", Action: "plan the recovery", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTry,
+	})
+	Recover = NewCommand[Gone, Recovery](Op{
+		Name: "cluster recover", Action: "recover group 0", Level: level.Base, Rights: Admins, Retry: Idempotent, Audit: LogChange, Traits: LongTry,
+	})
+)
+
+// Gone names the nodes that are gone for good, sorted.
+type Gone struct{ Nodes []wire.NodeID }
+
+// NodeList writes ids as the flag --gone takes them: 1,2,3.
+func NodeList(ids []wire.NodeID) string {
+	return strings.ReplaceAll(strings.Trim(fmt.Sprint(ids), "[]"), " ", ",")
+}
+
+// Recovery describes a recovery of group 0 that is planned, or Done.
+type Recovery struct {
+	Done      bool          `json:"done"`
+	Gone      []wire.NodeID `json:"gone"`
+	Survivors []wire.NodeID `json:"survivors"`
+	// Source is the node with the furthest replica, in a plan. Changes after the entry KeptUpTo of its log may be missing.
+	Source   wire.NodeID `json:"source,omitzero"`
+	KeptUpTo wire.Index  `json:"kept_up_to"`
+	// NewestKeyspace is the one that was created last among those that are kept.
+	NewestKeyspace string `json:"newest_keyspace,omitzero" cut:"text"`
+	Epoch          uint64 `json:"epoch"`
+	// FirstFree is the lowest id for new groups, once the recovery is done.
+	FirstFree wire.GroupID `json:"first_free_group,omitzero"`
+	// Finalizes says that the recovery raises the upgrade level.
+	Finalizes bool `json:"finalizes_upgrade"`
+	// Serving counts the data groups that have their majority. Stranded are the others, and MoreStranded counts those that did not fit.
+	Serving      uint64          `json:"groups_with_majority"`
+	Stranded     []StrandedGroup `json:"without_majority,omitzero" max:"groups"`
+	MoreStranded uint64          `json:"more_without_majority,omitzero"`
+	// Unknown are the groups that a survivor has a replica of although the catalog does not know them.
+	Unknown []wire.GroupID `json:"unknown_groups,omitzero" cut:"groups"`
+}
+
+// The commands that recover a group of kv whose majority was removed. They store nothing that an earlier version cannot read.
+var (
+	PlanGroupRecovery = NewCommand[LostGroup, GroupRecovery](Op{
+		Name: "group recover --dry-run", Action: "plan the recovery of a group", Level: level.Base, Rights: Admins, Retry: Read, Audit: Quiet, Traits: LongTry,
+	})
+	RecoverGroup = NewCommand[LostGroup, GroupRecovery](Op{
+		Name: "group recover", Action: "recover group", Level: level.Base, Rights: Admins, Retry: Once, Audit: LogChange, Traits: LongTry,
+	})
+)
+
+// LostGroup names the group to recover. With AcceptEmpty, an empty group replaces it if no replica is left.
+type LostGroup struct {
+	Group       wire.GroupID
+	AcceptEmpty bool
+}
+
+// GroupRecovery describes the recovery of a data group. Done says that the group, or its Successor, has a majority.
+type GroupRecovery struct {
+	Group wire.GroupID  `json:"group"`
+	Done  bool          `json:"done"`
+	Left  []wire.NodeID `json:"replicas_left,omitzero"`
+	// Source is the node with the furthest replica, if one is needed and left. Writes after the entry KeptUpTo of its log are lost.
+	Source   wire.NodeID `json:"source,omitzero"`
+	KeptUpTo wire.Index  `json:"kept_up_to,omitzero"`
+	// Successor is the empty group that has taken over the shards.
+	Successor wire.GroupID `json:"successor,omitzero"`
+	// NewLife says that the backup has begun another life, because it may have been ahead of Source.
+	NewLife bool `json:"new_backup_life,omitzero"`
+}
+
+// StrandedGroup is a data group without its majority. Left are the survivors that have a replica of it.
+type StrandedGroup struct {
+	ID       wire.GroupID  `json:"group"`
+	Keyspace string        `json:"keyspace,omitzero" cut:"text"`
+	Left     []wire.NodeID `json:"replicas_left,omitzero"`
+}

@@ -1,0 +1,143 @@
+package workload
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"flotilla/internal/util/syncutil"
+)
+
+// Checked counts what Check found right.
+type Checked struct{ Keys, Events int64 }
+
+// Check reads all keys back, and waits for the last events. Each key must hold its latest acknowledged write. Each watch must have
+// got every acknowledged write of its resource, once and in order. A write that failed may be there or not.
+//
+// The error is an ErrWrong if that does not hold, or if an answer during Play was wrong. Any other means that the check is incomplete.
+func (l *Load) Check(ctx context.Context) (Checked, error) {
+	var keys, events atomic.Int64
+	// The keys of all tenants come first, so that a watch at a lost server does not leave them unchecked.
+	err := l.forTenants(ctx, func(t *tenant, ctx context.Context) error { return t.checkKeys(ctx, &keys) })
+	if err == nil {
+		err = l.forTenants(ctx, func(t *tenant, ctx context.Context) error { return t.checkWatches(ctx, &events) })
+	}
+	for _, t := range l.tenants {
+		if first := t.contradiction.Load(); first != nil {
+			err = fmt.Errorf("%s: %w", t.Name, *first)
+			break
+		}
+	}
+	return Checked{keys.Load(), events.Load()}, err
+}
+
+func (t *tenant) checkKeys(ctx context.Context, checked *atomic.Int64) error {
+	missing, largest := len(t.stored), t.mix.ValueBytes
+	for _, v := range t.created {
+		if v.revision != 0 {
+			missing++
+		}
+	}
+	for _, r := range t.mix.Requests {
+		largest = max(largest, r.Bytes)
+	}
+	prefix := t.prefix // a digit follows it in every key
+	all := &pb.RangeRequest{Key: []byte(prefix + "0"), RangeEnd: []byte(prefix + ":"), Limit: int64(1 + checkPageBytes/(largest+len(t.key(0))))}
+	err := pages(ctx, t.readAnywhere, all, func(page *pb.RangeResponse) error {
+		for _, kv := range page.Kvs {
+			var want version
+			if n, err := strconv.ParseUint(string(kv.Key[bytes.LastIndexByte(kv.Key, '/')+1:]), 10, 31); err == nil {
+				want = t.known(int(n))
+			}
+			if kv.ModRevision > want.revision && !want.unsure {
+				return t.wrong("%s has revision %d, which this load did not write or has deleted", kv.Key, kv.ModRevision)
+			}
+			if err := t.checkNotBefore(kv, want); err != nil {
+				return err
+			}
+			if want.revision != 0 {
+				missing--
+			}
+		}
+		checked.Add(int64(len(page.Kvs)))
+		return nil
+	})
+	if err == nil && missing != 0 {
+		return t.wrong("keys are missing: %d", missing)
+	}
+	return err
+}
+
+// readAnywhere tries several connections, because the keys are most worth checking after a server was lost.
+func (t *tenant) readAnywhere(ctx context.Context, request *pb.RangeRequest) (r *pb.RangeResponse, err error) {
+	for range min(len(t.Conns), checkTries) {
+		if r, err = t.read(ctx, request); err == nil {
+			break
+		}
+	}
+	return r, err
+}
+
+// checkNotBefore accepts a key that holds the acknowledged write, or a later one.
+func (t *tenant) checkNotBefore(kv *mvccpb.KeyValue, acknowledged version) error {
+	switch got := versionOf(kv.Key, kv.Value, kv.ModRevision); {
+	case got.revision < acknowledged.revision:
+		return t.wrong("%s has revision %d, but revision %d was acknowledged", kv.Key, got.revision, acknowledged.revision)
+	case got.revision == acknowledged.revision && got.checksum != acknowledged.checksum:
+		return t.wrong("%s has another value than was written at revision %d", kv.Key, got.revision)
+	}
+	return nil
+}
+
+func (t *tenant) checkWatches(ctx context.Context, checked *atomic.Int64) error {
+	for _, s := range t.streams {
+		for i := range s.watches {
+			if err := s.checkWatch(ctx, i, checked); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (s *stream) checkWatch(ctx context.Context, i int, checked *atomic.Int64) error {
+	t, resource := s.tenant, s.watches[i].resource
+	want, unsure := t.written[resource], t.unsure[resource]
+	seen, err := s.await(ctx, i, want.latest)
+	switch name, _ := t.bounds(resource); {
+	case err != nil:
+		return fmt.Errorf("the watch of %s has %d events for %d writes: %w", name, seen.count, want.count, err)
+	case seen.count < want.count || seen.count > want.count+unsure:
+		return t.wrong("the watch of %s got %d events for %d writes", name, seen.count, want.count)
+	case seen.count == want.count && seen != want:
+		return t.wrong("the events of %s differ from the writes", name)
+	}
+	checked.Add(seen.count)
+	return nil
+}
+
+// await waits until watch i has reached a revision, for as long as the stream gets events.
+func (s *stream) await(ctx context.Context, i int, revision int64) (history, error) {
+	timeout := s.tenant.load.cfg.Timeout
+	for began := time.Now(); ; {
+		s.mu.Lock()
+		seen, broken, silence := s.watches[i].seen, s.broken, min(time.Since(s.lastEvent), time.Since(began))
+		s.mu.Unlock()
+		if seen.latest >= revision {
+			return seen, nil
+		}
+		if silence > timeout {
+			return seen, cmp.Or(broken, fmt.Errorf("no more came in %v", timeout))
+		}
+		if err := syncutil.Sleep(ctx, eventPoll); err != nil {
+			return seen, err
+		}
+	}
+}

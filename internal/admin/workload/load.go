@@ -1,0 +1,181 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+
+	"flotilla/internal/util/syncutil"
+)
+
+var (
+	// ErrNoQuota means that a tenant would exceed its Room.
+	ErrNoQuota = errors.New("the load would write more than it may")
+	// ErrWrong means that an answer or an event contradicts the acknowledged writes.
+	ErrWrong = errors.New("wrong answer")
+)
+
+// Conn carries calls to one tenant, many at a time. It must not repeat a write that may have been applied. A *grpc.ClientConn is
+// one, and so is the ActiveConnection of etcd's client.
+type Conn = grpc.ClientConnInterface
+
+// Tenant is a keyspace or an etcd.
+type Tenant struct {
+	// Name appears in errors.
+	Name  string
+	Conns []Conn
+	// Subprefix follows Config.Prefix in the keys. Tenants that may be the same database each need their own.
+	Subprefix string
+	// Room bounds the bytes by which the load lets the tenant's database grow, by a generous estimate. Zero means no bound.
+	Room int64
+}
+
+// Config says how a mix is played.
+type Config struct {
+	Mix Mix
+	// Prefix begins every key. Nothing else may be stored below it.
+	Prefix string
+	// Paced sends at the rates of the mix. Otherwise each client sends its next request when it has the answer to the last.
+	Paced bool
+	// Clients bounds the requests under way: of all tenants at full speed, and of each tenant in a paced load. Zero means 64.
+	Clients int
+	// Timeout bounds one request, and also its wait for a client. Zero means 10 s.
+	Timeout time.Duration
+	// Seed chooses the phases of a paced load. Equal seeds give equal schedules.
+	Seed uint64
+}
+
+// Load is a mix and its tenants. Call its methods one after another, except Counts.
+type Load struct {
+	cfg      Config
+	tenants  []*tenant
+	born     time.Time
+	schedule schedule
+	tally    atomic.Pointer[tally]
+	stored   atomic.Int64
+
+	life     context.Context // of the watches
+	end      context.CancelFunc
+	watching sync.WaitGroup
+}
+
+// New checks the configuration, and that the stored keys fit. It sends nothing.
+func New(cfg Config, tenants []Tenant) (*Load, error) {
+	if err := cfg.Mix.Validate(); err != nil {
+		return nil, err
+	}
+	if len(tenants) == 0 || cfg.Prefix == "" || cfg.Clients < 0 || !cfg.Paced && len(cfg.Mix.Requests) == 0 {
+		return nil, errors.New("a load needs tenants, a prefix, clients, and at full speed a request")
+	}
+	cfg.Clients, cfg.Timeout = cmp.Or(cfg.Clients, defaultClients), cmp.Or(cfg.Timeout, defaultTimeout)
+	cfg.Mix.Resources = cmp.Or(cfg.Mix.Resources, cfg.Mix.Watches, 1)
+	l := &Load{cfg: cfg, born: time.Now()}
+	for _, given := range tenants {
+		if len(given.Conns) == 0 {
+			return nil, fmt.Errorf("%s has no connection", given.Name)
+		}
+		t := newTenant(l, given)
+		if err := t.spend(cfg.Mix.Keys, cfg.Mix.ValueBytes); err != nil {
+			return nil, err
+		}
+		l.tenants = append(l.tenants, t)
+	}
+	l.schedule = newSchedule(cfg, len(tenants))
+	l.tally.Store(newTally())
+	l.life, l.end = context.WithCancel(context.Background())
+	return l, nil
+}
+
+// Prepare uses every connection once, stores the keys and opens the watches.
+func (l *Load) Prepare(ctx context.Context) error { return l.forTenants(ctx, (*tenant).prepare) }
+
+// Play sends requests for d, and waits for their answers. A further call goes on in the schedule, so a first one can warm up.
+//
+// A request that fails is counted in the result. The error is ErrNoQuota or that of ctx, and the result then covers the time until
+// it. Even then Play waits for the requests under way, so that none is applied after the caller has removed the keys.
+func (l *Load) Play(ctx context.Context, d time.Duration) (Result, error) {
+	ctx, stop := context.WithCancelCause(ctx)
+	defer stop(nil)
+	r := &round{Load: l, counts: newTally(), began: time.Now(), length: d, stop: stop}
+	l.tally.Store(r.counts)
+	play := r.atFullSpeed
+	if l.cfg.Paced {
+		play = r.paced
+	}
+	return play(ctx), context.Cause(ctx)
+}
+
+// Counts returns the keys that Prepare has stored, and the requests of the latest Play so far.
+func (l *Load) Counts() (stored, succeeded, failed int64) {
+	t := l.tally.Load()
+	return l.stored.Load(), t.succeeded.Load(), t.failed.Load()
+}
+
+// Close ends the watches.
+func (l *Load) Close() {
+	l.end()
+	l.watching.Wait()
+}
+
+func (l *Load) forTenants(ctx context.Context, do func(*tenant, context.Context) error) error {
+	group, ctx := errgroup.WithContext(ctx)
+	group.SetLimit(tenantsAtOnce)
+	for _, t := range l.tenants {
+		group.Go(func() error {
+			if err := do(t, ctx); err != nil {
+				return fmt.Errorf("%s: %w", t.Name, err)
+			}
+			return nil
+		})
+	}
+	return group.Wait()
+}
+
+// round is one call of Play.
+type round struct {
+	*Load
+	counts  *tally
+	began   time.Time
+	length  time.Duration
+	stop    context.CancelCauseFunc
+	clients sync.WaitGroup
+}
+
+func (r *round) atFullSpeed(ctx context.Context) Result {
+	rate := r.cfg.Mix.Rate()
+	for client := range r.cfg.Clients {
+		r.clients.Go(func() {
+			for turn := client; ctx.Err() == nil && time.Since(r.began) < r.length; turn += r.cfg.Clients {
+				if !r.send(ctx, r.tenants[turn%len(r.tenants)], r.cfg.Mix.pick(rate*rand.Float64()), time.Now()) {
+					_ = syncutil.Sleep(ctx, failurePause) // the loop looks at ctx
+				}
+			}
+		})
+	}
+	r.clients.Wait()
+	return r.counts.result(time.Since(r.began))
+}
+
+// send makes one request, counts it, and reports whether it succeeded.
+func (r *round) send(ctx context.Context, t *tenant, request *Request, due time.Time) bool {
+	kind, err := t.send(context.WithoutCancel(ctx), request)
+	switch {
+	case err == nil:
+		r.counts.succeed(kind, time.Since(due))
+	case errors.Is(err, ErrNoQuota):
+		r.stop(err)
+	case errors.Is(err, ErrWrong):
+		r.counts.fail(ErrWrong.Error()) // Check has the details
+	default:
+		r.counts.fail(causeOf(err))
+	}
+	return err == nil
+}

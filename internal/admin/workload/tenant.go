@@ -1,0 +1,199 @@
+package workload
+
+import (
+	"context"
+	"encoding/binary"
+	"fmt"
+	"hash/crc32"
+	"math/rand/v2"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// stampBytes begin a value, and say when it was made.
+const stampBytes = 8
+
+// tenant remembers enough of the acknowledged writes to check reads and events, in memory that grows only with the number of keys.
+//
+// Keys have numbers. Those below Mix.Keys are the stored ones, and Create takes the later ones. Key n belongs to resource n modulo
+// Mix.Resources. Writes to one key may overlap, and the one with the highest revision counts. A write that failed may be applied at
+// any later time, so it makes its key and its resource unsure for good.
+type tenant struct {
+	Tenant
+	load    *Load
+	mix     *Mix
+	prefix  string
+	streams []*stream
+
+	calls, updates, creates, spent atomic.Int64
+	// contradiction is the first wrong answer.
+	contradiction atomic.Pointer[error]
+
+	mu        sync.Mutex
+	stored    []version
+	created   map[int]version
+	deletable []int     // the created keys, oldest first
+	written   []history // by resource, since the watches began
+	unsure    []int64   // failed writes by resource
+	// revision is that of the latest write, and compactAt is what it was at the last Compact.
+	revision, compactAt int64
+}
+
+// version is the latest acknowledged write of a key.
+type version struct {
+	revision int64
+	checksum uint32
+	unsure   bool
+}
+
+// history sums up writes, or their events, in a way that does not depend on their order.
+type history struct {
+	count, latest int64
+	digest        uint64
+}
+
+func (h *history) add(v version) {
+	h.count++
+	h.latest = max(h.latest, v.revision)
+	h.digest += uint64(v.revision) * (uint64(v.checksum) + 1)
+}
+
+func versionOf(key, value []byte, revision int64) version {
+	return version{revision: revision, checksum: crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value)}
+}
+
+func newTenant(l *Load, given Tenant) *tenant {
+	mix := &l.cfg.Mix
+	return &tenant{
+		Tenant: given, load: l, mix: mix, prefix: l.cfg.Prefix + given.Subprefix, stored: make([]version, mix.Keys), created: map[int]version{},
+		written: make([]history, mix.Resources), unsure: make([]int64, mix.Resources),
+	}
+}
+
+func (t *tenant) prepare(ctx context.Context) error {
+	for i := range t.Conns {
+		// Only the last revision is kept, so the other reads need no quorum.
+		r, err := t.read(ctx, &pb.RangeRequest{Key: t.key(0), Serializable: i < len(t.Conns)-1})
+		if err != nil {
+			return err
+		}
+		t.revision = r.GetHeader().GetRevision()
+	}
+	batch := min(max(batchBytes/(t.mix.ValueBytes+1), 1), batchKeys)
+	for from := 0; from < t.mix.Keys && ctx.Err() == nil; from += batch {
+		if err := t.store(context.WithoutCancel(ctx), from, min(from+batch, t.mix.Keys)); err != nil {
+			return err
+		}
+	}
+	t.compactAt = t.revision
+	for i := range min(len(t.Conns), t.mix.Watches) {
+		s := newStream(t, i)
+		if err := s.start(ctx); err != nil {
+			return err
+		}
+		t.streams = append(t.streams, s)
+	}
+	return ctx.Err()
+}
+
+// store writes the keys with the numbers in [from, to) in one transaction.
+func (t *tenant) store(ctx context.Context, from, to int) error {
+	var txn pb.TxnRequest
+	for n := from; n < to; n++ {
+		txn.Success = append(txn.Success, putOp(t.key(n), t.value(t.mix.ValueBytes)))
+	}
+	r, err := call(ctx, t, pb.NewKVClient, pb.KVClient.Txn, &txn)
+	if err != nil {
+		return err
+	}
+	t.revision = r.GetHeader().GetRevision()
+	for i, op := range txn.Success {
+		t.stored[from+i] = versionOf(op.GetRequestPut().Key, op.GetRequestPut().Value, t.revision)
+	}
+	t.load.stored.Add(int64(to - from))
+	return nil
+}
+
+func (t *tenant) key(n int) []byte {
+	return fmt.Appendf(nil, "%s%03d/%08d", t.prefix, n%t.mix.Resources, n)
+}
+
+// bounds returns the range of the keys of a resource.
+func (t *tenant) bounds(resource int) (from, to []byte) {
+	return fmt.Appendf(nil, "%s%03d/", t.prefix, resource), fmt.Appendf(nil, "%s%03d0", t.prefix, resource)
+}
+
+func (t *tenant) value(size int) []byte {
+	value := binary.LittleEndian.AppendUint64(make([]byte, 0, size+stampBytes), uint64(time.Since(t.load.born)))
+	for len(value) < size {
+		value = binary.LittleEndian.AppendUint64(value, rand.Uint64())
+	}
+	return value[:size]
+}
+
+// spend takes the room for some writes. It counts each twice, because the pages of a database may be half empty.
+func (t *tenant) spend(writes, valueBytes int) error {
+	const overhead = 80 // the rest of the key, the revisions, and an entry in a page
+	if t.Room > 0 && t.spent.Add(2*int64(writes)*int64(len(t.prefix)+valueBytes+overhead)) > t.Room {
+		return fmt.Errorf("%s: %w", t.Name, ErrNoQuota)
+	}
+	return nil
+}
+
+// known returns the version of key n, which is zero if the key should not exist.
+func (t *tenant) known(n int) version {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if n < len(t.stored) {
+		return t.stored[n]
+	}
+	return t.created[n]
+}
+
+// acknowledge notes a write of key n that succeeded.
+func (t *tenant) acknowledge(kind Kind, n int, v version) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.revision = max(t.revision, v.revision)
+	t.written[n%t.mix.Resources].add(v)
+	switch {
+	case kind == Create:
+		t.created[n], t.deletable = v, append(t.deletable, n)
+	case kind == Delete:
+		delete(t.created, n)
+	case v.revision > t.stored[n].revision:
+		t.stored[n].revision, t.stored[n].checksum = v.revision, v.checksum
+	}
+}
+
+// doubt notes a write of key n that failed.
+func (t *tenant) doubt(n int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.unsure[n%t.mix.Resources]++
+	if n < len(t.stored) {
+		t.stored[n].unsure = true
+	} else {
+		t.created[n] = version{unsure: true}
+	}
+}
+
+func (t *tenant) takeDeletable() (n int, ok bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.deletable) == 0 {
+		return 0, false
+	}
+	n, t.deletable = t.deletable[0], t.deletable[1:]
+	return n, true
+}
+
+// wrong returns an ErrWrong, and keeps the first for Check.
+func (t *tenant) wrong(format string, args ...any) error {
+	err := fmt.Errorf("%w: %s", ErrWrong, fmt.Sprintf(format, args...))
+	t.contradiction.CompareAndSwap(nil, &err)
+	return err
+}

@@ -1,0 +1,166 @@
+package workload
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"flotilla/internal/util/syncutil"
+)
+
+var errCancelled = errors.New("the server cancelled a watch")
+
+// stream carries the watches of one connection. If it breaks, that counts as one failure, and each watch goes on where it was.
+type stream struct {
+	tenant *tenant
+	conn   Conn
+	// progress has the requests for progress that are not sent yet.
+	progress chan struct{}
+
+	mu        sync.Mutex
+	watches   []watch // the id of a watch is its index plus one
+	broken    error   // nil while all watches run
+	lastEvent time.Time
+}
+
+type watch struct {
+	resource int
+	next     int64 // the revision to go on from
+	seen     history
+}
+
+func newStream(t *tenant, conn int) *stream {
+	s := &stream{tenant: t, conn: t.Conns[conn], progress: make(chan struct{}, t.load.cfg.Clients)}
+	for w := conn; w < t.mix.Watches; w += len(t.Conns) {
+		s.watches = append(s.watches, watch{resource: w % t.mix.Resources, next: t.revision + 1})
+	}
+	return s
+}
+
+// start returns when all watches are created. They run until the load is closed.
+func (s *stream) start(ctx context.Context) error {
+	l := s.tenant.load
+	first := make(chan error, 1)
+	var once sync.Once
+	setBroken := func(err error) {
+		once.Do(func() { first <- err })
+		s.mu.Lock()
+		was := s.broken
+		s.broken = err
+		s.mu.Unlock()
+		if was == nil && err != nil {
+			l.tally.Load().fail("watch: " + causeOf(err))
+		}
+	}
+	l.watching.Go(func() {
+		for {
+			err := s.run(l.life, func() { setBroken(nil) })
+			setBroken(err)
+			if errors.Is(err, errCancelled) || syncutil.Sleep(l.life, failurePause) != nil {
+				return
+			}
+		}
+	})
+	select {
+	case err := <-first:
+		return err
+	case <-time.After(l.cfg.Timeout):
+		return status.Error(codes.DeadlineExceeded, "the watches were not created within the timeout")
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// run opens the stream, and receives until it breaks.
+func (s *stream) run(ctx context.Context, allCreated func()) error {
+	var sender sync.WaitGroup
+	defer sender.Wait()
+	ctx, cancel := context.WithCancel(metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
+	defer cancel()
+	client, err := pb.NewWatchClient(s.conn).Watch(ctx, anySize...)
+	if err != nil {
+		return err
+	}
+	creations := s.creations()
+	sender.Go(func() { s.feed(ctx, client, creations) })
+	for created := 0; ; {
+		r, err := client.Recv()
+		switch {
+		case err != nil:
+			return err
+		case r.CompactRevision != 0:
+			return fmt.Errorf("%w: %w", errCancelled, rpctypes.ErrCompacted)
+		case r.Canceled:
+			return fmt.Errorf("%w: %s", errCancelled, r.CancelReason)
+		}
+		s.receive(r)
+		if r.Created {
+			if created++; created == len(creations) {
+				allCreated()
+			}
+		}
+	}
+}
+
+func (s *stream) creations() (requests []*pb.WatchCreateRequest) {
+	for i, w := range s.watches {
+		from, to := s.tenant.bounds(w.resource)
+		requests = append(requests, &pb.WatchCreateRequest{
+			WatchId: int64(i + 1), Key: from, RangeEnd: to, StartRevision: w.next, PrevKv: true, ProgressNotify: true,
+		})
+	}
+	return requests
+}
+
+// feed is the only sender on a stream. It ignores errors, because Recv gets them too.
+func (s *stream) feed(ctx context.Context, client pb.Watch_WatchClient, creations []*pb.WatchCreateRequest) {
+	for _, c := range creations {
+		_ = client.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: c}})
+	}
+	for {
+		select {
+		case <-s.progress:
+			_ = client.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}})
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+func (s *stream) requestProgress() error {
+	select {
+	case s.progress <- struct{}{}:
+		return nil
+	case <-time.After(s.tenant.load.cfg.Timeout):
+		return errors.New("watch: the stream takes no requests")
+	}
+}
+
+func (s *stream) receive(r *pb.WatchResponse) {
+	if r.WatchId < 1 || r.WatchId > int64(len(s.watches)) {
+		return // the answer to a request for progress
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	w, l := &s.watches[r.WatchId-1], s.tenant.load
+	for _, e := range r.Events {
+		key, value, revision := e.Kv.GetKey(), e.Kv.GetValue(), e.Kv.GetModRevision()
+		if revision <= w.seen.latest {
+			_ = s.tenant.wrong("a watch got revision %d of %s after revision %d", revision, key, w.seen.latest) // Check reports it
+		}
+		w.seen.add(versionOf(key, value, revision))
+		w.next, s.lastEvent = revision+1, time.Now()
+		if len(value) >= stampBytes {
+			l.tally.Load().events.add(s.lastEvent.Sub(l.born) - time.Duration(binary.LittleEndian.Uint64(value)))
+		}
+	}
+}

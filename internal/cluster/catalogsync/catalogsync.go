@@ -1,0 +1,199 @@
+// Package catalogsync keeps the catalogs of nodes level while they have no leader of group 0 (ADR 0031).
+//
+// Nodes tell each other how far they have applied group 0. A node that is further sends a snapshot to a peer that knows no leader. A
+// snapshot holds only what was committed, so any replica may send it. Revocations, the epoch and everything else in the catalog
+// travel that way.
+//
+// The node that is further must act, because the fence refuses the calls of a node whose epoch is behind. So a node calls each peer
+// that it does not know to be level, and all its peers while it knows no leader. An idle, healthy cluster makes no calls.
+package catalogsync
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"sync"
+	"time"
+
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/internal/util/ticks"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// These times are in election timeouts. Nodes call each other once in each.
+const (
+	// freshElections is for how long a peer's report counts, and how long a call may take.
+	freshElections = 3
+	// turnElections is for how long a node awaits the snapshot of one peer before it asks another.
+	turnElections = 3
+	// sendElections bounds making and sending one snapshot. The next transfer resumes where it has ended.
+	sendElections = 60
+)
+
+// Engine is the part of multiraft.Engine that a Relay uses.
+type Engine interface {
+	GroupStatus(wire.GroupID) (multiraft.GroupStatus, bool)
+	Totals() multiraft.Totals
+	DiskErr() error
+	Watch(wire.GroupID) (*multiraft.Watcher, error)
+	MakeSnapshot(context.Context, wire.GroupID) (wire.Snapshot, error)
+}
+
+// Config configures a Relay. All fields are required.
+type Config struct {
+	Self            wire.NodeID
+	ElectionTimeout time.Duration
+	Engine          Engine
+	Courier         multiraft.Courier
+	Calls           peerrpc.Caller
+	// Peers returns the nodes that are connected.
+	Peers func() map[wire.NodeID]wire.Generation
+	Log   *slog.Logger
+}
+
+// report is what two nodes tell each other, in the request and in the reply.
+type report struct {
+	// Applied is how far the node has applied group 0. CanSend says that it expects to be able to send a snapshot of that.
+	Applied wire.Index
+	CanSend bool
+	// Leads says that the node leads a group.
+	Leads bool
+	// Wants, in a reply, asks the caller for a snapshot.
+	Wants bool
+}
+
+var (
+	reportCodec   = peerrpc.Record[report](new(record.Codec))
+	reportService = peerrpc.NewService("flotilla.catalog", reportCodec, reportCodec)
+)
+
+// heard is a peer's last report.
+type heard struct {
+	report
+	at time.Time
+}
+
+// Syncer is one node's part. Its methods are safe for concurrent use.
+type Syncer struct {
+	cfg Config
+
+	mu      sync.Mutex
+	heard   map[wire.NodeID]heard
+	sending map[wire.NodeID]bool
+	asked   time.Time // when a peer was last asked for a snapshot
+	failed  time.Time // when a snapshot could last not be made here
+}
+
+// New returns a Relay that answers its peers at server.
+func New(cfg Config, server peerrpc.Server) *Syncer {
+	r := &Syncer{cfg: cfg, heard: map[wire.NodeID]heard{}, sending: map[wire.NodeID]bool{}}
+	reportService.Serve(server, r.answer)
+	appliedService.Serve(server, r.awaitApplied)
+	return r
+}
+
+// Run calls the peers and sends them snapshots until ctx ends.
+func (r *Syncer) Run(ctx context.Context) {
+	var running sync.WaitGroup
+	defer running.Wait()
+	for ticks.Sleep(ctx, r.cfg.ElectionTimeout) == nil {
+		for _, peer := range r.due() {
+			running.Go(func() { r.call(ctx, peer) })
+		}
+	}
+}
+
+func (r *Syncer) replica() multiraft.GroupStatus {
+	s, _ := r.cfg.Engine.GroupStatus(wire.MetadataGroup)
+	return s
+}
+
+func (r *Syncer) within(elections time.Duration, of time.Time) bool {
+	return time.Since(of) < elections*r.cfg.ElectionTimeout
+}
+
+// due returns the peers to call now, and forgets those that are not connected.
+func (r *Syncer) due() (due []wire.NodeID) {
+	peers, own := r.cfg.Peers(), r.replica()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.heard, func(id wire.NodeID, _ heard) bool { _, connected := peers[id]; return !connected })
+	for id := range peers {
+		if own.Leader == wire.NoNode || r.heard[id].Applied < own.Applied {
+			due = append(due, id)
+		}
+	}
+	return due
+}
+
+// writes reports whether the replica of group 0 can store a snapshot, its own or a peer's.
+func (r *Syncer) writes() bool { return r.replica().Err == nil && r.cfg.Engine.DiskErr() == nil }
+
+func (r *Syncer) report() report {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return report{Applied: r.replica().Applied, CanSend: r.writes() && !r.within(sendElections, r.failed), Leads: r.cfg.Engine.Totals().Led > 0}
+}
+
+func (r *Syncer) answer(_ context.Context, from wire.NodeID, theirs report) (report, error) {
+	own := r.report()
+	lacks := theirs.CanSend && theirs.Applied > own.Applied && r.replica().Leader == wire.NoNode && r.writes()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.heard[from] = heard{theirs, time.Now()}
+	if lacks && !r.within(turnElections, r.asked) {
+		own.Wants, r.asked = true, time.Now()
+	}
+	return own, nil
+}
+
+// call exchanges reports with peer, and sends it a snapshot if it asks for one.
+func (r *Syncer) call(ctx context.Context, peer wire.NodeID) {
+	asking, cancel := context.WithTimeout(ctx, freshElections*r.cfg.ElectionTimeout)
+	defer cancel()
+	theirs, err := reportService.Call(asking, r.cfg.Calls, peer, r.report())
+	if err != nil || !r.noteReply(peer, theirs) {
+		return
+	}
+	// CodeNotApplied says that the peer has found all that it lacked in its own log.
+	if err := r.send(ctx, peer); err != nil && ctx.Err() == nil && wire.CodeOf(err) != wire.CodeNotApplied {
+		r.cfg.Log.Warn("the catalog could not be sent to a peer that knows no leader of group 0", "peer", peer, "error", err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.sending, peer)
+}
+
+// noteReply records a reply, and reports whether the caller is to send a snapshot.
+func (r *Syncer) noteReply(peer wire.NodeID, theirs report) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.heard[peer] = heard{theirs, time.Now()}
+	if !theirs.Wants || r.sending[peer] {
+		return false
+	}
+	r.sending[peer] = true
+	return true
+}
+
+func (r *Syncer) send(ctx context.Context, to wire.NodeID) error {
+	ctx, cancel := context.WithTimeout(ctx, sendElections*r.cfg.ElectionTimeout)
+	defer cancel()
+	s, err := r.cfg.Engine.MakeSnapshot(ctx, wire.MetadataGroup)
+	if err != nil {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.failed = time.Now()
+		return err
+	}
+	// The term is read after the snapshot was made, so it is no lower than the one in which the last entry was committed.
+	m := wire.Message{
+		Type: wire.MsgSnapshot, Reject: true, Group: wire.MetadataGroup, From: r.cfg.Self, To: to,
+		Term: max(r.replica().Term, s.Term), Index: s.Index, LogTerm: s.Term,
+	}
+	done := make(chan error, 1)
+	r.cfg.Courier.Send(ctx, m, s.Index, func() {}, func(err error) { done <- err })
+	return <-done
+}

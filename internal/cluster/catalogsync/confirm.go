@@ -1,0 +1,35 @@
+package catalogsync
+
+import (
+	"context"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/raft/wire"
+)
+
+// appliedService takes an index of group 0, and answers once the node has applied it. Version 0.3 has it under this name for restores.
+var appliedService = peerrpc.NewService("keyspace.swapped", peerrpc.Record[wire.Index](new(record.Codec)), peerrpc.Empty)
+
+func (r *Syncer) awaitApplied(ctx context.Context, _ wire.NodeID, index wire.Index) (peerrpc.None, error) {
+	w, err := r.cfg.Engine.Watch(wire.MetadataGroup)
+	if err != nil {
+		return peerrpc.None{}, err
+	}
+	return peerrpc.None{}, w.Wait(ctx, index)
+}
+
+// Unconfirmed returns the nodes that do not confirm, before ctx ends, that their catalog is at least as new as view. It does not wait
+// for nodes that are not connected.
+func Unconfirmed(ctx context.Context, via peerrpc.Caller, view *catalog.View) []wire.NodeID {
+	var nodes []wire.NodeID
+	for _, node := range view.Topology.Nodes {
+		if node.State != catalog.NodeRemoved && node.State != catalog.NodeListed {
+			nodes = append(nodes, node.ID)
+		}
+	}
+	replies := appliedService.Gather(ctx, via, nodes, view.Applied)
+	return slices.DeleteFunc(nodes, func(id wire.NodeID) bool { _, answered := replies[id]; return answered })
+}

@@ -1,0 +1,88 @@
+package catalogsync
+
+import (
+	"context"
+
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+// timeoutElections is for how many election timeouts a starting node waits for a leader of group 0 while other groups have theirs.
+// That is enough for an election, and for the reports of all connected peers.
+const timeoutElections = 3
+
+// standing sums up the fresh reports of the peers.
+type standing struct {
+	accompanied bool       // there is such a report
+	peerLeads   bool       // a peer leads a group
+	furthest    wire.Index // of the peers that can send their catalog
+}
+
+func (r *Syncer) standing() (s standing) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, h := range r.heard {
+		if r.within(freshElections, h.at) {
+			s.accompanied, s.peerLeads = true, s.peerLeads || h.Leads
+			if h.CanSend { // otherwise one full disk could cut all other nodes off
+				s.furthest = max(s.furthest, h.Applied)
+			}
+		}
+	}
+	return s
+}
+
+// ReachesLeader reports whether any group has a leader that this node can reach, with or without a replica of that group.
+func (r *Syncer) ReachesLeader() bool {
+	t := r.cfg.Engine.Totals()
+	return t.Groups > t.Quarantined+t.Leaderless || r.standing().peerLeads
+}
+
+// AwaitLeaderless returns nil once a starting node should serve without group 0: it knows no leader of that group, has reached the
+// leader of another for a while, and no peer offers a newer catalog. It fails only if ctx ends.
+func (r *Syncer) AwaitLeaderless(ctx context.Context) error {
+	const looksPerElection = 4
+	for looks := 0; looks <= timeoutElections*looksPerElection || r.replica().Applied < r.standing().furthest; looks++ {
+		if err := syncutil.Sleep(ctx, r.cfg.ElectionTimeout/looksPerElection); err != nil {
+			return err
+		}
+		if own := r.replica(); own.Err != nil || own.Leader != wire.NoNode || !r.ReachesLeader() {
+			looks = 0
+		}
+	}
+	return nil
+}
+
+type bestEffortKey struct{}
+
+// BestEffort marks the context of work that only uses the cluster. While group 0 has no leader, such work goes by the newest catalog
+// in reach, and does not fail. That catalog may lack a change that was made beyond a partition, so no change may be decided by it.
+func BestEffort(ctx context.Context) context.Context {
+	return context.WithValue(ctx, bestEffortKey{}, true)
+}
+
+// IsBestEffort reports whether ctx comes from BestEffort.
+func IsBestEffort(ctx context.Context) bool { return ctx.Value(bestEffortKey{}) != nil }
+
+// Strict undoes BestEffort.
+func Strict(ctx context.Context) context.Context { return context.WithValue(ctx, bestEffortKey{}, nil) }
+
+// Excuse takes the result of a linearizable read of group 0. It returns nil in place of CodeNoLeader if ctx comes from BestEffort,
+// this node hears a peer, and its catalog has caught up with those that its peers offer now.
+func (r *Syncer) Excuse(ctx context.Context, err error) error {
+	if wire.CodeOf(err) != wire.CodeNoLeader || !IsBestEffort(ctx) {
+		return err
+	}
+	peers := r.standing()
+	if !peers.accompanied {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*turnElections*r.cfg.ElectionTimeout)
+	defer cancel()
+	for r.replica().Applied < peers.furthest {
+		if !r.writes() || syncutil.Sleep(ctx, r.cfg.ElectionTimeout/10) != nil {
+			return err
+		}
+	}
+	return nil
+}

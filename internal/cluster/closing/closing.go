@@ -1,0 +1,157 @@
+// Package closing ends a group with a last entry in its own log, before the catalog deletes it. Otherwise replicas that are cut off
+// from group 0 could go on acknowledging writes to a deleted group (docs/internals/adr/0017-closing-a-group.md).
+package closing
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/cluster/voters"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// closeElections is for how many election timeouts a deletion waits for its group to have a leader.
+const closeElections = 4
+
+// service has the leader of a group close it.
+var service = peerrpc.NewService("flotilla.close", peerrpc.GroupID, peerrpc.Empty)
+
+// Engine is the part of multiraft.Engine that closes a group, or finds it a leader that can.
+type Engine interface {
+	CloseGroup(context.Context, wire.GroupID) error
+	LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error
+	TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error
+}
+
+// Closer closes groups from any node. All fields are required, and the methods are safe for concurrent use.
+type Closer struct {
+	Heartbeat, ElectionTimeout time.Duration
+	Engine                     Engine
+	Peers                      peerrpc.Caller
+	View                       func() *catalog.View
+}
+
+// Serve has this node close the groups that it leads when a Closer asks.
+func (c *Closer) Serve(at peerrpc.Server) { service.Serve(at, c.closeHere) }
+
+func (c *Closer) closeHere(ctx context.Context, _ wire.NodeID, id wire.GroupID) (none peerrpc.None, _ error) {
+	if id == wire.MetadataGroup {
+		return none, &wire.Error{Code: wire.CodeBadRequest, Group: id}
+	}
+	err := c.Engine.CloseGroup(ctx, id)
+	if errors.Is(err, multiraft.ErrNoState) {
+		return none, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the replica waits for the state of a peer"}
+	}
+	if multiraft.Passing(err) && wire.CodeOf(err) == wire.CodeQuarantined { // that code would say that the replica stays out of service
+		return none, &wire.Error{Code: wire.CodeStorage, Group: id, Detail: "the replica is being reopened"}
+	}
+	return none, err
+}
+
+// Close is steward.Config.Close.
+//
+// A leader of an earlier version cannot close its group, so it is asked to hand over to a voter that can. If there is none, the group
+// is deleted unclosed once that leader has kept its place for an election timeout, which shows that it has a majority.
+// A group is also deleted unclosed if so many voters are out of service for good that the others are no majority, or if
+// no member has a state left to lend.
+func (c *Closer) Close(ctx context.Context, id wire.GroupID) error {
+	timeout := closeElections * c.ElectionTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = min(timeout, time.Until(deadline)*4/5) // the caller is to hear the reason
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	doubt, stateless, unledAt := false, false, time.Now()
+	for delay := time.Millisecond; ; delay = min(2*delay, c.Heartbeat) {
+		round := c.askToClose(ctx, id)
+		doubt, stateless = doubt || round.doubt, stateless || round.stateless
+		switch placed, _ := c.View().FindGroup(id); {
+		case round.closed || round.dead || placed.Deleted || c.View().Swept(id):
+			return nil
+		case round.oldLeader == wire.NoNode:
+			unledAt = time.Now()
+		case round.able != wire.NoNode:
+			_ = c.Engine.TransferLeaderAt(ctx, round.oldLeader, id, round.able) // the next round shows the outcome
+		case time.Since(unledAt) > c.ElectionTimeout:
+			return nil
+		}
+		// A round that the deadline cuts short would leave the outcome unknown, so none begins just before it.
+		if end, _ := ctx.Deadline(); time.Until(end) < 2*delay || syncutil.Sleep(ctx, delay) != nil {
+			break
+		}
+	}
+	next := "bring its nodes back, or delete it by force (--unsafe-force) if they are stopped for good"
+	if stateless {
+		next = "a replica has lost its state: bring all nodes back in reach and let transfers end; use --unsafe-force only if that " +
+			"mends nothing, or if the missing nodes are stopped for good"
+	}
+	if doubt {
+		return &wire.Error{Code: wire.CodeUnknownOutcome, Group: id, Detail: "no majority has confirmed its end; it is deleted if one still does: " + next}
+	}
+	// Without a leader, nobody can tell whether the closing entry of an earlier request is committed.
+	const earlier = "an earlier deletion with an unknown outcome may have closed it already, and then ends when a majority is back; "
+	return &wire.Error{Code: wire.CodeUnsafe, Group: id, Detail: "it has no leader, and replicas out of reach could go on taking writes; " + earlier + next}
+}
+
+// closeRound is what the members of a group have answered to a request to close it.
+type closeRound struct {
+	closed bool
+	// dead says that the voters which are out of service leave no majority, or that no member is left to mend the others.
+	dead bool
+	// stateless says that a member is out of service until a peer lends it a state.
+	stateless bool
+	// doubt says that a request has an unknown outcome.
+	doubt bool
+	// oldLeader leads the group but cannot close it. able is a voter that could if it led.
+	oldLeader, able wire.NodeID
+}
+
+// askToClose asks all members at once, so that a silent one delays nothing.
+func (c *Closer) askToClose(ctx context.Context, id wire.GroupID) (round closeRound) {
+	ctx, cancel := context.WithTimeout(ctx, 2*c.ElectionTimeout)
+	defer cancel()
+	placed, _ := c.View().FindGroup(id)
+	members := slices.Compact(slices.Sorted(slices.Values(slices.Concat(placed.Members.Members(), placed.Voters))))
+	voting, out, stateless := placed.Members.Voters, map[wire.NodeID]bool{}, 0
+	var probes sync.WaitGroup
+	var oldLeader atomic.Uint64
+	for a := range service.Each(ctx, c.Peers, members, id) {
+		switch code := wire.CodeOf(a.Err); {
+		case a.Err == nil:
+			round.closed = true
+			cancel()
+		case code == wire.CodeQuarantined && slices.Contains(voting, a.Node):
+			out[a.Node] = true
+		case code == wire.CodeConflict: // no proposal ends with that
+			stateless++
+		case code == wire.CodeUnknownOutcome:
+			round.doubt = true
+		case code == wire.CodeNotLeader && placed.Members.IsVoter(a.Node):
+			round.able = max(round.able, a.Node)
+		case code == wire.CodeUnreachable: // it is down, or its version lacks the service
+			probes.Go(func() {
+				if c.Engine.LeadsAt(ctx, a.Node, id) == nil {
+					syncutil.StoreMax(&oldLeader, uint64(a.Node))
+				}
+			})
+		}
+	}
+	probes.Wait()
+	round.oldLeader, round.stateless = wire.NodeID(oldLeader.Load()), stateless > 0
+	// The catalog learns late of a change of the voters, so none may be under way.
+	settled := !placed.Members.Joint() && slices.Equal(slices.Sorted(slices.Values(voting)), slices.Sorted(slices.Values(placed.Voters)))
+	noneServes := len(members) > 0 && len(out)+stateless == len(members)
+	// A silent voter is not taken for down: it may be serving behind a partition.
+	tally := voters.Count(voting, func(n wire.NodeID) voters.Facts { return voters.Facts{OutOfService: out[n]} })
+	noMajority := len(out) > 0 && settled && !tally.HasQuorum()
+	round.dead = noneServes || noMajority
+	return round
+}

@@ -1,0 +1,73 @@
+package closing
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/testutil/peerrpctest"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/raft/wire"
+)
+
+func TestGoldenService(t *testing.T) {
+	peerrpctest.Golden(t, service, "flotilla.close", 300, "cd012c", peerrpc.None{}, "")
+}
+
+// member is how a node answers a request to close: with code, which is 0 for success.
+type member struct {
+	code wire.Code
+	// leads and hangs say how it answers the question whether it leads.
+	leads, hangs bool
+}
+
+// members are the nodes 1 to 3.
+type members struct {
+	Engine
+	all [3]member
+}
+
+func (m members) Call(_ context.Context, to wire.NodeID, _ string, _ []byte) ([]byte, error) {
+	time.Sleep(time.Duration(to) * time.Millisecond) // of fake time, so that they answer in order
+	if code := m.all[to-1].code; code != 0 {
+		return nil, &wire.Error{Code: code}
+	}
+	return nil, nil
+}
+
+func (m members) LeadsAt(ctx context.Context, at wire.NodeID, _ wire.GroupID) error {
+	if m.all[at-1].hangs {
+		<-ctx.Done()
+	}
+	if m.all[at-1].leads {
+		return ctx.Err()
+	}
+	return &wire.Error{Code: wire.CodeNotLeader}
+}
+
+func TestAnswersMakeARound(t *testing.T) {
+	follower, out, stateless := member{code: wire.CodeNotLeader}, member{code: wire.CodeQuarantined}, member{code: wire.CodeConflict}
+	silent, old := member{code: wire.CodeUnreachable, hangs: true}, member{code: wire.CodeUnreachable, leads: true}
+	view := &catalog.View{Groups: []catalog.Group{{}, catalog.Group{ID: 1, Voters: []wire.NodeID{1, 2, 3}}.Founded()}}
+	for name, row := range map[string]struct {
+		all  [3]member
+		want closeRound
+	}{
+		"closed":        {[3]member{silent, follower, {}}, closeRound{closed: true, able: 2}},
+		"an old leader": {[3]member{silent, old, follower}, closeRound{oldLeader: 2, able: 3}},
+		"in doubt":      {[3]member{out, {code: wire.CodeUnknownOutcome}, silent}, closeRound{doubt: true}},
+		"no quorum":     {[3]member{out, out, silent}, closeRound{dead: true}},
+		"one may lend":  {[3]member{stateless, stateless, silent}, closeRound{stateless: true}},
+		"none can lend": {[3]member{stateless, stateless, out}, closeRound{stateless: true, dead: true}},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			m, began := members{all: row.all}, time.Now()
+			c := Closer{ElectionTimeout: time.Second, Engine: m, Peers: m, View: func() *catalog.View { return view }}
+			if got := c.askToClose(t.Context(), 1); got != row.want || got.closed && time.Since(began) >= c.ElectionTimeout {
+				t.Errorf("%s: %+v after %v, want %+v", name, got, time.Since(began), row.want)
+			}
+		})
+	}
+}

@@ -1,0 +1,162 @@
+// Package peerrpc carries named calls between nodes on the transport's forward lane. Calls have a budget of their own, and large
+// replies travel in pieces, so that neither takes the lane from forwarded writes. docs/internals/format.md has the bytes.
+//
+// Exchange moves the bytes. The rest of flotilla declares each call as a Service, which gives it types.
+package peerrpc
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
+
+	"flotilla/internal/replica/guard"
+	"flotilla/raft/wire"
+)
+
+const (
+	// PerPeer bounds the calls under way to one peer. The transport must allow that many requests beside the forwarded ones.
+	PerPeer = 4096
+	// bytesPerPeer bounds the sum of their requests, at a quarter of what the transport allows.
+	bytesPerPeer = 2 << 20
+	// MaxRequest bounds one request, maxService the name of a service.
+	MaxRequest = 1 << 20
+	maxService = 64
+)
+
+// envelope begins every call. It makes the call a forwarded query of a group that no cluster has, which any version can refuse.
+var envelope = wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 3), wire.MaxNumber), 2)
+
+// Func is one end of a call: peer is the caller for a handler, and the node to ask for a transport.
+type Func = func(ctx context.Context, peer wire.NodeID, request []byte) ([]byte, error)
+
+// Exchange makes and serves the calls of one node. It is safe for concurrent use.
+type Exchange struct {
+	// Guard hears of the panics of handlers. It may be set before the first call.
+	Guard *guard.Guard
+
+	self     wire.NodeID
+	forward  Func
+	services sync.Map // of Func by name
+	parked   parking
+
+	mu    sync.Mutex
+	peers map[wire.NodeID]*budget
+}
+
+// budget is what is under way to one peer.
+type budget struct {
+	calls, bytes int
+	pieces       *semaphore.Weighted // bounds the pieces that are being fetched
+}
+
+// New returns the exchange of node self, which sends its requests through forward.
+func New(self wire.NodeID, forward Func) *Exchange {
+	x := &Exchange{self: self, forward: forward, peers: map[wire.NodeID]*budget{}}
+	x.parked.replies = map[uint64]*parkedReply{}
+	return x
+}
+
+// Handle sets the handler of a service.
+func (x *Exchange) Handle(service string, handler Func) { x.services.Store(service, handler) }
+
+// Call has a service of node to answer request.
+func (x *Exchange) Call(ctx context.Context, to wire.NodeID, service string, request []byte) ([]byte, error) {
+	switch {
+	case service == pieceService || len(service) > maxService:
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the name of a service has 1 to %d bytes", maxService)}
+	case len(request) > MaxRequest:
+		return nil, &wire.Error{Code: wire.CodeTooLarge, Detail: fmt.Sprintf("a call of %d bytes, %d at most", len(request), MaxRequest)}
+	case to == x.self:
+		return x.run(ctx, to, service, request)
+	}
+	b := x.budgetOf(to)
+	if !x.spend(b, 1, len(request)) {
+		return nil, &wire.Error{Code: wire.CodeOverloaded, Detail: fmt.Sprintf("too many calls to node %d are under way", to)}
+	}
+	defer x.spend(b, -1, -len(request))
+	reply, err := x.forward(ctx, to, encode(service, request))
+	if refused, ok := err.(*wire.Error); ok && refused.Group == wire.MaxNumber {
+		return nil, noService(to, service)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if whole, ok := bytes.CutPrefix(reply, []byte{wholeMark}); ok {
+		return whole, nil
+	}
+	return x.Fetch(ctx, to, reply)
+}
+
+func (x *Exchange) budgetOf(peer wire.NodeID) *budget {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if x.peers[peer] == nil {
+		x.peers[peer] = &budget{pieces: semaphore.NewWeighted(piecesPerPeer)}
+	}
+	return x.peers[peer]
+}
+
+// spend adds to b, unless that would exceed its limits.
+func (x *Exchange) spend(b *budget, calls, bytes int) bool {
+	x.mu.Lock()
+	defer x.mu.Unlock()
+	if b.calls+calls > PerPeer || b.bytes+bytes > bytesPerPeer {
+		return false
+	}
+	b.calls, b.bytes = b.calls+calls, b.bytes+bytes
+	return true
+}
+
+func encode(service string, request []byte) []byte {
+	call := wire.AppendBytes(wire.AppendString(wire.AppendArray(nil, 2), service), request)
+	return wire.AppendBytes(bytes.Clone(envelope), call)
+}
+
+// IsCall reports whether a request on the forward lane is for Serve.
+func IsCall(request []byte) bool { return bytes.HasPrefix(request, envelope) }
+
+// Serve answers a peer's call.
+func (x *Exchange) Serve(ctx context.Context, from wire.NodeID, encoded []byte) ([]byte, error) {
+	outer := wire.NewReader(bytes.TrimPrefix(encoded, envelope))
+	r := wire.NewReader(outer.Bytes())
+	r.Array(2)
+	service, request := r.String(maxService), r.Bytes()
+	if outer.Done() != nil || r.Done() != nil {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "the call cannot be read"}
+	}
+	if service == pieceService {
+		return x.parked.piece(from, request)
+	}
+	reply, err := x.run(ctx, from, service, request)
+	switch {
+	case err != nil:
+		return nil, err
+	case len(reply) > MaxWhole:
+		return x.Park(from, reply)
+	}
+	return append([]byte{wholeMark}, reply...), nil
+}
+
+// run calls a handler. Its panic fails only the call.
+func (x *Exchange) run(ctx context.Context, from wire.NodeID, service string, request []byte) (reply []byte, err error) {
+	handler, ok := x.services.Load(service)
+	if !ok {
+		return nil, noService(x.self, service)
+	}
+	err = guard.Call(func() (err error) {
+		defer x.Guard.Recover(guard.NoGroup, "the call "+service, &err)
+		reply, err = handler.(Func)(ctx, from, request)
+		return err
+	})
+	if err != nil && wire.CodeOf(err) == 0 {
+		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: err.Error()}
+	}
+	return reply, err
+}
+
+func noService(node wire.NodeID, service string) error {
+	return &wire.Error{Code: wire.CodeUnreachable, Detail: fmt.Sprintf("node %d does not serve %q", node, service)}
+}

@@ -1,0 +1,168 @@
+package peerrpc
+
+import (
+	"context"
+	"errors"
+	"math"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	memory "flotilla/internal/tenant/budget"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+// A large reply is parked at the node that made it. The caller gets a ticket, and fetches the reply piece by piece.
+const (
+	// MaxWhole is the size above which a reply is worth parking.
+	MaxWhole = 16 << 10
+	// pieceBytes times piecesPerPeer is how much of large replies may be ahead of a small one on the lane.
+	pieceBytes    = 256 << 10
+	piecesPerPeer = 4
+	// maxParked bounds the sum of the parked replies that no memory budget counts, unless there is only one.
+	maxParked = 512 << 20
+	// parkedFor is how long a reply waits for the next fetch.
+	parkedFor = 10 * time.Second
+	// A piece that the fence or a full lane has refused is asked for again, fetchTries times in all.
+	fetchTries = 20
+	fetchPause = 50 * time.Millisecond
+
+	// wholeMark begins a call's reply that was not parked. ticketMark begins a ticket, and no msgpack value.
+	wholeMark  = 0xc0
+	ticketMark = 0xc1
+	// pieceService answers [ticket number, offset] with a piece.
+	pieceService = ""
+)
+
+type parking struct {
+	mu      sync.Mutex
+	replies map[uint64]*parkedReply
+	bytes   int
+}
+
+type parkedReply struct {
+	caller wire.NodeID
+	data   []byte
+	expiry *time.Timer
+	gone   func() // called under parking.mu
+}
+
+// Park keeps reply for caller, and returns the ticket to send in its place.
+func (x *Exchange) Park(caller wire.NodeID, reply []byte) ([]byte, error) {
+	p := &x.parked
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.bytes > 0 && len(reply) > maxParked-p.bytes {
+		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no room for the reply"}
+	}
+	p.bytes += len(reply)
+	return p.add(caller, reply, func() { p.bytes -= len(reply) }), nil
+}
+
+// ParkCounted is Park for a reply that a keyspace's memory budget counts, so that no other's reply is refused for its sake.
+// gone is called when the reply is dropped, and must not block.
+func (x *Exchange) ParkCounted(caller wire.NodeID, reply []byte, gone func()) []byte {
+	p := &x.parked
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.add(caller, reply, gone)
+}
+
+// add returns the ticket of a new reply; mu is held.
+func (p *parking) add(caller wire.NodeID, reply []byte, gone func()) []byte {
+	number := rand.Uint64() // a counter would repeat the tickets of an earlier process
+	p.replies[number] = &parkedReply{caller, reply, time.AfterFunc(parkedFor, func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.drop(number)
+	}), gone}
+	return appendPair([]byte{ticketMark}, number, len(reply))
+}
+
+// drop forgets a reply; mu is held.
+func (p *parking) drop(number uint64) {
+	if r := p.replies[number]; r != nil {
+		r.expiry.Stop()
+		r.gone()
+		delete(p.replies, number)
+	}
+}
+
+// piece serves pieceService. The last piece ends the ticket.
+func (p *parking) piece(from wire.NodeID, request []byte) ([]byte, error) {
+	number, offset, err := readPair(request)
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	r := p.replies[number]
+	if err != nil || r == nil || r.caller != from || offset >= len(r.data) {
+		return nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "no such reply is kept"}
+	}
+	rest := r.data[offset:]
+	if len(rest) <= pieceBytes {
+		p.drop(number)
+		return rest, nil
+	}
+	r.expiry.Reset(parkedFor)
+	return rest[:pieceBytes], nil
+}
+
+// IsTicket reports whether a reply is for Fetch.
+func IsTicket(reply []byte) bool { return len(reply) > 0 && reply[0] == ticketMark }
+
+// Fetch returns the reply that node at has parked. The request was carried out, so every error is CodeUnknownOutcome.
+// If ctx carries a hold on a memory budget, the reply is taken from it first, and a refusal is the cause of the error.
+func (x *Exchange) Fetch(ctx context.Context, at wire.NodeID, ticket []byte) ([]byte, error) {
+	if !IsTicket(ticket) {
+		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "the reply cannot be read"}
+	}
+	number, size, err := readPair(ticket[1:])
+	var reply []byte // without a budget it grows with what arrives, not with what the ticket declares
+	if hold := memory.From(ctx); hold != nil && err == nil {
+		waiting, cancel := context.WithTimeout(ctx, parkedFor/2)
+		defer cancel()
+		if err := hold.Take(waiting, int64(size)); err != nil {
+			_, _ = x.fetchPiece(ctx, at, encode(pieceService, appendPair(nil, number, size-1))) // ends the ticket, as its timer would
+			return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but there is no memory for the reply", Cause: err}
+		}
+		reply = make([]byte, 0, size)
+	}
+	for err == nil && len(reply) < size {
+		var piece []byte
+		piece, err = x.fetchPiece(ctx, at, encode(pieceService, appendPair(nil, number, len(reply))))
+		if err == nil && (len(piece) == 0 || len(piece) > size-len(reply)) {
+			err = errors.New("a piece has the wrong size")
+		}
+		reply = append(reply, piece...)
+	}
+	if err != nil {
+		return nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "done, but the reply was lost: " + err.Error(), Cause: context.Cause(ctx)}
+	}
+	return reply, nil
+}
+
+func (x *Exchange) fetchPiece(ctx context.Context, at wire.NodeID, request []byte) ([]byte, error) {
+	slots := x.budgetOf(at).pieces
+	if slots.Acquire(ctx, 1) != nil {
+		return nil, context.Cause(ctx)
+	}
+	defer slots.Release(1)
+	for try := 1; ; try++ {
+		piece, err := x.forward(ctx, at, request)
+		code := wire.CodeOf(err)
+		if code != wire.CodeStaleEpoch && code != wire.CodeOverloaded || try == fetchTries || syncutil.Sleep(ctx, fetchPause) != nil {
+			return piece, err
+		}
+	}
+}
+
+func appendPair(b []byte, number uint64, bytes int) []byte {
+	return wire.AppendUint(wire.AppendUint(wire.AppendArray(b, 2), number), uint64(bytes))
+}
+
+func readPair(b []byte) (number uint64, bytes int, err error) {
+	r := wire.NewReader(b)
+	r.Array(2)
+	number, bytes = r.Uint(), int(r.UintMax(math.MaxInt32))
+	return number, bytes, r.Done()
+}

@@ -1,0 +1,149 @@
+package peerrpc
+
+import (
+	"context"
+	"fmt"
+	"iter"
+	"reflect"
+	"sync"
+
+	"flotilla/internal/replica/guard"
+	"flotilla/raft/wire"
+)
+
+// Service declares a call between nodes: its name, and the encodings of its request and reply. Both ends use the one declaration.
+//
+//	var hashService = calls.NewService("keyspace.hash", calls.GroupID, calls.Record[StateHash](&codec))
+//
+//	hashService.Serve(host, serveHash)
+//	hash, err := hashService.Call(ctx, host, node, group)
+//
+// Nodes of different versions call each other, so the name and the bytes of a released service never change. A node that lacks a
+// service answers CodeUnreachable, like one that is down.
+type Service[Request, Reply any] struct {
+	Name    string
+	Request Codec[Request]
+	Reply   Codec[Reply]
+}
+
+// NewService returns a Service whose types are inferred from its codecs.
+func NewService[Request, Reply any](name string, request Codec[Request], reply Codec[Reply]) Service[Request, Reply] {
+	return Service[Request, Reply]{name, request, reply}
+}
+
+// Server takes the handlers of a node. Exchange and flotilla.Host implement it.
+type Server interface {
+	Handle(service string, handler Func)
+}
+
+// Caller calls a given node, which may be this one. It is used concurrently. Exchange and flotilla.Host implement it.
+type Caller interface {
+	Call(ctx context.Context, to wire.NodeID, service string, request []byte) ([]byte, error)
+}
+
+// Group calls a member of a group, which it chooses itself. flotilla.Group implements it.
+type Group interface {
+	Call(ctx context.Context, service string, request []byte) ([]byte, error)
+}
+
+// Serve makes handler answer the service. A request that cannot be decoded gets CodeBadRequest and never reaches the handler.
+// If the handler returns an error, its reply is dropped.
+func (s Service[Request, Reply]) Serve(at Server, handler func(ctx context.Context, from wire.NodeID, request Request) (Reply, error)) {
+	at.Handle(s.Name, func(ctx context.Context, from wire.NodeID, encoded []byte) ([]byte, error) {
+		request, err := s.Request.Decode(encoded)
+		if err != nil {
+			return nil, &wire.Error{Code: wire.CodeBadRequest, Cause: err}
+		}
+		var reply Reply
+		err = guard.Catch(func() (err error) {
+			reply, err = handler(ctx, from, request)
+			return err
+		})
+		if fault, ok := err.(*guard.Fault); ok && fault.Work == "" {
+			fault.Group = groupOf(reflect.ValueOf(request))
+		}
+		if err != nil {
+			return nil, err
+		}
+		return s.Reply.Encode(reply), nil
+	})
+}
+
+// Call asks one node. It returns the errors of via unchanged, and CodeInternal for a reply that cannot be decoded. With an error,
+// the reply is zero.
+func (s Service[Request, Reply]) Call(ctx context.Context, via Caller, to wire.NodeID, request Request) (Reply, error) {
+	return s.decodeReply(via.Call(ctx, to, s.Name, s.Request.Encode(request)))
+}
+
+// CallMember is Call at the member that the group chooses.
+func (s Service[Request, Reply]) CallMember(ctx context.Context, of Group, request Request) (Reply, error) {
+	return s.decodeReply(of.Call(ctx, s.Name, s.Request.Encode(request)))
+}
+
+// Answer is what Call would have returned for one node.
+type Answer[Reply any] struct {
+	Node  wire.NodeID
+	Reply Reply
+	Err   error
+}
+
+// Each asks all nodes at once, and yields one Answer for each in the order of arrival, so a silent node delays no other's answer.
+// The calls begin with the loop. Leaving the loop early cancels the remaining calls and waits for them to return.
+func (s Service[Request, Reply]) Each(ctx context.Context, via Caller, nodes []wire.NodeID, request Request) iter.Seq[Answer[Reply]] {
+	return func(yield func(Answer[Reply]) bool) {
+		var calling sync.WaitGroup
+		defer calling.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		encoded := s.Request.Encode(request)
+		answers := make(chan Answer[Reply], len(nodes))
+		for _, node := range nodes {
+			calling.Go(func() {
+				reply, err := s.decodeReply(via.Call(ctx, node, s.Name, encoded))
+				answers <- Answer[Reply]{node, reply, err}
+			})
+		}
+		for range nodes {
+			if !yield(<-answers) {
+				return
+			}
+		}
+	}
+}
+
+// Gather asks all nodes at once, waits for all, and returns the replies of those whose call has succeeded.
+func (s Service[Request, Reply]) Gather(ctx context.Context, via Caller, nodes []wire.NodeID, request Request) map[wire.NodeID]Reply {
+	replies := make(map[wire.NodeID]Reply, len(nodes))
+	for a := range s.Each(ctx, via, nodes, request) {
+		if a.Err == nil {
+			replies[a.Node] = a.Reply
+		}
+	}
+	return replies
+}
+
+func (s Service[Request, Reply]) decodeReply(encoded []byte, err error) (zero Reply, _ error) {
+	if err != nil {
+		return zero, err
+	}
+	var reply Reply
+	err = guard.Catch(func() (err error) { // Each calls this in goroutines of its own
+		reply, err = s.Reply.Decode(encoded)
+		return err
+	})
+	if err != nil {
+		return zero, &wire.Error{Code: wire.CodeInternal, Detail: fmt.Sprintf("the reply of %q cannot be read", s.Name), Cause: err}
+	}
+	return reply, nil
+}
+
+// groupOf returns the first group that a request names, so that a panic can be reported with its keyspace.
+func groupOf(request reflect.Value) (id wire.GroupID) {
+	if request.Type() == reflect.TypeFor[wire.GroupID]() {
+		return wire.GroupID(request.Uint())
+	}
+	for i := 0; request.Kind() == reflect.Struct && i < request.NumField() && id == guard.NoGroup; i++ {
+		id = groupOf(request.Field(i))
+	}
+	return id
+}

@@ -1,0 +1,53 @@
+package recovery
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"flotilla/internal/format/level"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/raft/wire"
+)
+
+const goneFile = "gone"
+
+// goneFormat is that of level 4 at any level of the cluster, because a recovery takes the cluster there.
+func goneFormat() uint64 { return level.Numbered.Format(goneFile) }
+
+// goneRecord is the content of goneFile, after its checksum. The list holds for one data directory: a node that has joined anew learns
+// from the catalog who is shut out.
+type goneRecord struct {
+	Generation wire.Generation
+	Nodes      []wire.NodeID
+}
+
+func checksum(b []byte) uint32 { return crc32.Checksum(b, crc32.MakeTable(crc32.Castagnoli)) }
+
+// LoadGone returns the nodes that the data directory has shut out.
+func LoadGone(dir string, generation wire.Generation) ([]wire.NodeID, error) {
+	path := filepath.Join(dir, goneFile)
+	b, err := os.ReadFile(path)
+	var r goneRecord
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, nil
+	case err != nil:
+		return nil, err
+	case len(b) < crc32.Size || binary.BigEndian.Uint32(b) != checksum(b[crc32.Size:]) || codec.Unmarshal(b[crc32.Size:], &r, goneFormat()) != nil:
+		return nil, fmt.Errorf("%s is damaged: make sure that the nodes which `flotilla cluster recover` has named are off, then remove the file", path)
+	case r.Generation != generation:
+		return nil, nil
+	}
+	return r.Nodes, nil
+}
+
+// StoreGone durably replaces the list that LoadGone returns.
+func StoreGone(dir string, generation wire.Generation, nodes []wire.NodeID) error {
+	body := codec.Marshal(&goneRecord{generation, nodes}, goneFormat())
+	return fileutil.WriteAtomic(filepath.Join(dir, goneFile), append(binary.BigEndian.AppendUint32(nil, checksum(body)), body...))
+}

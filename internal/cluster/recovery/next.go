@@ -1,0 +1,151 @@
+package recovery
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/voters"
+	"flotilla/raft/wire"
+)
+
+// Step is what to do next. If no field is set, the survivors need time.
+type Step struct {
+	// ShutOutAt are the survivors that have yet to shut out the nodes that are gone.
+	ShutOutAt []wire.NodeID
+	// Leader is to get Order.
+	Leader wire.NodeID
+	Order  Order
+	// Done says that group 0 works without the nodes that are gone, and that all its members know it.
+	Done bool
+}
+
+// Next returns the next step of the recovery from the loss of some nodes, or the reason why there must be none. reports are those of
+// all nodes that have answered, and at least one.
+//
+// The reports need not be current or of the same moment. Safety rests on only one thing in them, which never ceases to be true: that
+// every survivor has shut out the nodes that are gone. The election then checks whose log is furthest.
+func Next(gone []wire.NodeID, reports []Report) (step Step, _ error) {
+	all, survivors := merge(reports)
+	if all.Starting {
+		return step, nil
+	}
+	if err := check(gone, survivors, &all, reports); err != nil {
+		return step, err
+	}
+	step.Done = true
+	for i := range reports {
+		r := &reports[i]
+		if len(without(gone, r.ShutOut)) > 0 {
+			step.ShutOutAt = append(step.ShutOutAt, r.Node)
+		}
+		// A leader reports the voters only when a majority of them has stored that they are in effect.
+		if all.Members.Contains(r.Node) && (!r.rescued(gone, survivors) || len(common(gone, r.Voters)) > 0) {
+			step.Done = false
+		}
+	}
+	if all.rescued(gone, survivors) {
+		return Step{Done: step.Done}, nil
+	}
+	if step.Done = false; len(step.ShutOutAt) == 0 {
+		step.Leader, step.Order.Survivors = furthest(reports).Node, survivors
+		step.Order.Command = catalog.Recover{Gone: gone, Observed: all.Observed, Unknown: all.Unknown, Applied: all.Applied}
+	}
+	return step, nil
+}
+
+// check returns why the cluster must not be recovered without the nodes gone, or nil.
+func check(gone, survivors []wire.NodeID, all *Report, reports []Report) error {
+	if unknown := without(gone, union(all.Expected, all.Announced, all.Removed, all.ShutOut, all.Connected)); len(unknown) > 0 {
+		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("the cluster has no nodes %s", ops.NodeList(unknown))}
+	}
+	running := union(survivors, all.Connected)
+	working := slices.DeleteFunc(without(running, all.ShutOut), func(n wire.NodeID) bool {
+		return slices.ContainsFunc(reports, func(r Report) bool { return r.Node == n && r.Fault != "" })
+	})
+	if begun := len(without(gone, all.ShutOut)) == 0; !begun && isMajority(working, &all.Members) {
+		return refusal("group 0 has its majority and needs no recovery: take a lost node out with `flotilla member remove`")
+	}
+	if named := common(gone, running); len(named) > 0 {
+		return stillRunning(named)
+	}
+	if omitted := without(all.ShutOut, union(gone, all.Removed)); len(omitted) > 0 {
+		return refusal("a recovery that has not ended has shut out nodes %s for good: name them in --gone too", ops.NodeList(omitted))
+	}
+	silent := without(toAsk(gone, all), survivors)
+	if mute := common(silent, all.Connected); len(mute) > 0 {
+		return refusal("nodes %s run but do not answer: every survivor needs flotilla 0.4 or later, and must reach all others", ops.NodeList(mute))
+	} else if len(silent) > 0 {
+		return refusal("nodes %s do not answer, and may have later changes: start them, or name them in --gone if they are gone for good", ops.NodeList(silent))
+	}
+	for i := range reports {
+		r := &reports[i]
+		if r.Fault != "" {
+			return refusal("group 0 cannot work at node %d (%.200s): mend that, or stop the node for good and name it in --gone", r.Node, r.Fault)
+		}
+		if apart := without(survivors, union(r.Connected, []wire.NodeID{r.Node})); len(apart) > 0 {
+			return refusal("node %d does not reach nodes %s: mend the network between the survivors", r.Node, ops.NodeList(apart))
+		}
+	}
+	return nil
+}
+
+// merge returns what the nodes know together, and who they are.
+func merge(reports []Report) (all Report, nodes []wire.NodeID) {
+	for i := range reports {
+		r := &reports[i]
+		nodes, all.Starting = append(nodes, r.Node), all.Starting || r.Starting
+		all.Expected, all.Announced, all.Removed = union(all.Expected, r.Expected), union(all.Announced, r.Announced), union(all.Removed, r.Removed)
+		all.Connected, all.ShutOut, all.Unknown = union(all.Connected, r.Connected), union(all.ShutOut, r.ShutOut), union(all.Unknown, r.Unknown)
+		all.Observed = max(all.Observed, r.Observed)
+		if r.Members.Index >= all.Members.Index {
+			all.Members = r.Members
+		}
+		if r.Applied >= all.Applied {
+			all.Node, all.Applied, all.Epoch, all.Level, all.Recovery = r.Node, r.Applied, r.Epoch, r.Level, r.Recovery
+		}
+	}
+	return all, union(nodes)
+}
+
+// toAsk returns the nodes that must take part. A connected one counts even if no catalog knows it: it may have joined last.
+func toAsk(gone []wire.NodeID, all *Report) []wire.NodeID {
+	return without(union(all.Expected, all.Connected), union(gone, all.Removed))
+}
+
+// furthest returns the report of the leader, or else of the node that all others would vote for.
+func furthest(reports []Report) Report {
+	if i := slices.IndexFunc(reports, func(r Report) bool { return r.Leads }); i >= 0 {
+		return reports[i]
+	}
+	return slices.MaxFunc(reports, func(a, b Report) int {
+		return cmp.Or(cmp.Compare(a.LastTerm, b.LastTerm), cmp.Compare(a.Last, b.Last), cmp.Compare(b.Node, a.Node))
+	})
+}
+
+func isMajority(nodes []wire.NodeID, m *wire.Membership) bool {
+	return voters.CountMembers(m, func(n wire.NodeID) voters.Facts { return voters.Facts{Down: !slices.Contains(nodes, n)} }).HasQuorum()
+}
+
+func refusal(format string, args ...any) error {
+	return &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf(format, args...)}
+}
+
+func stillRunning(nodes []wire.NodeID) error {
+	return refusal("nodes %s are named as gone, but answer: leave them out of --gone, or stop them for good", ops.NodeList(nodes))
+}
+
+// union returns a new sorted list with each element of the lists once.
+func union[T cmp.Ordered](lists ...[]T) []T {
+	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(lists...))))
+}
+
+// without returns the nodes of a that are not in b.
+func without(a, b []wire.NodeID) []wire.NodeID {
+	return slices.DeleteFunc(slices.Clone(a), func(n wire.NodeID) bool { return slices.Contains(b, n) })
+}
+
+// common returns the nodes of a that are in b.
+func common(a, b []wire.NodeID) []wire.NodeID { return without(a, without(a, b)) }

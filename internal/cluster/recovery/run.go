@@ -1,0 +1,151 @@
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+const (
+	// stepInterval is the pause between two steps.
+	stepInterval = 100 * time.Millisecond
+	// callTimeout is how long a node may take to answer before it counts as silent.
+	callTimeout = 5 * time.Second
+	// refusalTimeout is how long a reason to refuse must last. The connection of a node that has just died still stands for a moment.
+	refusalTimeout = 2 * time.Second
+)
+
+var codec = record.Codec{Limits: record.Limits{"nodes": 4096, "spent": 1 << 62}, SkipUnknown: true}
+
+var (
+	reportService  = peerrpc.NewService("flotilla.recovery.report", peerrpc.Empty, peerrpc.Record[Report](&codec))
+	groupsService  = peerrpc.NewService("flotilla.recovery.groups", peerrpc.Empty, peerrpc.Record[groupList](&codec))
+	shutOutService = peerrpc.NewService("flotilla.recovery.shut-out", peerrpc.Record[ops.Gone](&codec), peerrpc.Empty)
+	leadService    = peerrpc.NewService("flotilla.recovery.lead", peerrpc.Record[Order](&codec), peerrpc.Empty)
+)
+
+// Serve has s answer the calls of Plan, Run, PlanGroup and RunGroup.
+func (s *Survivor) Serve(at peerrpc.Server) {
+	type none = peerrpc.None
+	reportService.Serve(at, func(context.Context, wire.NodeID, none) (Report, error) { return s.Report(), nil })
+	groupsService.Serve(at, func(context.Context, wire.NodeID, none) (groupList, error) { return s.groups(), nil })
+	shutOutService.Serve(at, func(_ context.Context, _ wire.NodeID, q ops.Gone) (none, error) { return none{}, s.ShutOut(q.Nodes) })
+	leadService.Serve(at, func(_ context.Context, _ wire.NodeID, o Order) (none, error) { return none{}, s.Lead(o) })
+	s.serveDataGroups(at)
+}
+
+// Node is the survivor that directs a recovery. A *flotilla.Host is one.
+type Node interface {
+	peerrpc.Caller
+	NodeID() wire.NodeID
+}
+
+// Plan returns what Run would do, or its refusal. It changes nothing.
+func Plan(ctx context.Context, at Node, gone []wire.NodeID) (ops.Recovery, error) {
+	gone = union(gone)
+	step, reports, err := decide(ctx, at, gone)
+	if err != nil {
+		return ops.Recovery{}, err
+	}
+	return summarize(ctx, at, gone, reports, step.Done)
+}
+
+// Run recovers group 0 without the nodes gone. If that has been done, it only describes the result. Errors are *wire.Error, and
+// after any of them Run may be called again, at any survivor.
+func Run(ctx context.Context, at Node, gone []wire.NodeID) (ops.Recovery, error) {
+	gone = union(gone)
+	for begun := false; ; begun = true {
+		step, reports, err := decide(ctx, at, gone)
+		switch {
+		case err != nil && !begun:
+			return ops.Recovery{}, err
+		case step.Done:
+			return summarize(ctx, at, gone, reports, true)
+		case err == nil:
+			err = cmp.Or(take(ctx, at, gone, &step), syncutil.Sleep(ctx, stepInterval))
+		}
+		if err != nil {
+			return ops.Recovery{}, &wire.Error{Code: wire.CodeUnsafe, Detail: fmt.Sprintf("the recovery has begun, and goes on when you repeat the command: %v", err)}
+		}
+	}
+}
+
+// take carries out a step. It returns only refusals: the next reports show what any other failure has left undone.
+func take(ctx context.Context, at Node, gone []wire.NodeID, step *Step) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	for a := range shutOutService.Each(ctx, at, step.ShutOutAt, ops.Gone{Nodes: gone}) {
+		if wire.CodeOf(a.Err) == wire.CodeUnsafe {
+			return a.Err
+		}
+	}
+	if step.Leader != wire.NoNode {
+		if _, err := leadService.Call(ctx, at, step.Leader, step.Order); wire.CodeOf(err) == wire.CodeUnsafe {
+			return err
+		}
+	}
+	return nil
+}
+
+// decide asks the survivors and calls Next. It waits for those that are starting, and returns only a refusal that lasts.
+func decide(ctx context.Context, at Node, gone []wire.NodeID) (Step, []Report, error) {
+	if len(gone) == 0 {
+		return Step{}, nil, &wire.Error{Code: wire.CodeBadRequest, Detail: "name the nodes that are gone for good"}
+	}
+	var refused error
+	for since := time.Now(); ; {
+		reports := survey(ctx, at, gone)
+		if all, _ := merge(reports); len(reports) > 0 && !all.Starting && ctx.Err() == nil {
+			var step Step
+			if step, refused = Next(gone, reports); refused == nil || time.Since(since) >= refusalTimeout {
+				return step, reports, refused
+			}
+		}
+		if err := syncutil.Sleep(ctx, stepInterval); err != nil {
+			return Step{}, nil, cmp.Or[error](refused, &wire.Error{Code: wire.CodeTimeout, Cause: err, Detail: "the survivors have not all reported"})
+		}
+	}
+}
+
+// survey returns the reports of this node and of every node that a report names, as far as they answer.
+func survey(ctx context.Context, at Node, gone []wire.NodeID) (reports []Report) {
+	var asked []wire.NodeID
+	for next := []wire.NodeID{at.NodeID()}; len(next) > 0; {
+		for _, r := range gather(ctx, at, reportService, next, peerrpc.None{}) {
+			reports = append(reports, r)
+		}
+		all, _ := merge(reports)
+		asked = union(asked, next)
+		next = without(toAsk(gone, &all), asked)
+	}
+	slices.SortFunc(reports, func(a, b Report) int { return cmp.Compare(a.Node, b.Node) })
+	return reports
+}
+
+// gather is Service.Gather within callTimeout. It asks again where this node has yet to apply the epoch that the other has.
+func gather[Request, Reply any](ctx context.Context, at Node, service peerrpc.Service[Request, Reply], nodes []wire.NodeID, q Request) map[wire.NodeID]Reply {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	replies := map[wire.NodeID]Reply{}
+	for {
+		var again []wire.NodeID
+		for a := range service.Each(ctx, at, nodes, q) {
+			if a.Err == nil {
+				replies[a.Node] = a.Reply
+			} else if wire.CodeOf(a.Err) == wire.CodeStaleEpoch {
+				again = append(again, a.Node)
+			}
+		}
+		if nodes = again; len(nodes) == 0 || syncutil.Sleep(ctx, stepInterval) != nil {
+			return replies
+		}
+	}
+}

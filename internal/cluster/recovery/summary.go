@@ -1,0 +1,76 @@
+package recovery
+
+import (
+	"context"
+
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/level"
+	"flotilla/raft/wire"
+)
+
+// maxStranded bounds the groups that a summary lists, so that it fits one reply.
+const maxStranded = 10_000
+
+// groupList has the data groups of a node's catalog, by id.
+type groupList struct{ Groups []group }
+
+type group struct {
+	ID   wire.GroupID
+	Name string
+	// Members are those of the catalog, or of the node's replica if they are newer.
+	Members wire.Membership
+	Lost    []wire.NodeID
+}
+
+func (s *Survivor) groups() (list groupList) {
+	for g := range s.View().Live() {
+		members := g.Members
+		if replica, _ := s.Engine.GroupStatus(g.ID); replica.Members.Index > members.Index {
+			members = replica.Members
+		}
+		if g.ID != wire.MetadataGroup {
+			list.Groups = append(list.Groups, group{g.ID, g.Name, members, g.Lost})
+		}
+	}
+	return list
+}
+
+// summarize describes a recovery that is planned, or done.
+func summarize(ctx context.Context, at Node, gone []wire.NodeID, reports []Report, done bool) (ops.Recovery, error) {
+	all, survivors := merge(reports)
+	source := furthest(reports)
+	sum := ops.Recovery{
+		Done: done, Gone: gone, Survivors: survivors, Source: source.Node, KeptUpTo: source.Last, Epoch: uint64(all.Epoch),
+		Finalizes: all.Level < level.Numbered, Unknown: all.Unknown,
+	}
+	if done && all.Recovery.Index > 0 {
+		sum.Source, sum.KeptUpTo, sum.FirstFree = wire.NoNode, all.Recovery.Index-1, all.Recovery.FirstFree
+	}
+	lists := gather(ctx, at, groupsService, survivors, peerrpc.None{})
+	if len(lists) < len(survivors) {
+		return sum, &wire.Error{Code: wire.CodeUnreachable, Detail: "a survivor has not listed its groups: repeat the command"}
+	}
+	newest := map[wire.GroupID]wire.Membership{}
+	for _, list := range lists {
+		for _, g := range list.Groups {
+			if g.Members.Index >= newest[g.ID].Index {
+				newest[g.ID] = g.Members
+			}
+		}
+	}
+	for _, g := range lists[all.Node].Groups {
+		if g.Name != "" && (sum.FirstFree == 0 || g.ID < sum.FirstFree) {
+			sum.NewestKeyspace = g.Name
+		}
+		switch members, working := newest[g.ID], without(survivors, g.Lost); {
+		case isMajority(working, &members):
+			sum.Serving++
+		case len(sum.Stranded) == maxStranded:
+			sum.MoreStranded++
+		default:
+			sum.Stranded = append(sum.Stranded, ops.StrandedGroup{ID: g.ID, Keyspace: g.Name, Left: common(working, members.Members())})
+		}
+	}
+	return sum, nil
+}

@@ -1,0 +1,64 @@
+package link
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/replica/guard"
+)
+
+// labelledLinks bounds the links that have series of their own in one scrape.
+const labelledLinks = 100
+
+var (
+	linksDesc = prometheus.NewDesc("flotilla_links",
+		"Keyspaces led here that have a source, by the state of their link. Only while there is one.", []string{"state"}, nil)
+	problemsDesc = prometheus.NewDesc("flotilla_link_problems",
+		"Keyspaces led here whose link has a problem, by the code of its finding. Only while one has a source.", []string{"problem"}, nil)
+	lagDesc = prometheus.NewDesc("flotilla_keyspace_link_lag_seconds",
+		"Age of the oldest change of its source that a keyspace may lack, for the hundred led here that are most behind.", []string{"keyspace"}, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (Admin) Describe(ch chan<- *prometheus.Desc) {
+	ch <- linksDesc
+	ch <- problemsDesc
+	ch <- lagDesc
+}
+
+// Collect implements prometheus.Collector.
+func (a Admin) Collect(ch chan<- prometheus.Metric) {
+	defer a.Keyspaces.Guard().Recover(guard.NoGroup, "the metrics", nil)
+	collect(ch, a.led())
+}
+
+func collect(ch chan<- prometheus.Metric, led []protocol.KeyspaceStatus) {
+	if len(led) == 0 {
+		return
+	}
+	byState, byProblem := map[string]float64{}, map[string]float64{}
+	var replaying []protocol.KeyspaceStatus
+	for _, k := range led {
+		byState[k.Link.State]++
+		for _, p := range k.Link.Problems {
+			byProblem[p.Code]++
+		}
+		if k.Link.State == linkwire.Following.String() || k.Link.State == linkwire.Switching.String() {
+			replaying = append(replaying, k)
+		}
+	}
+	for state := linkwire.Copying; state <= linkwire.Diverged; state++ {
+		ch <- prometheus.MustNewConstMetric(linksDesc, prometheus.GaugeValue, byState[state.String()], state.String())
+	}
+	for _, p := range problems {
+		ch <- prometheus.MustNewConstMetric(problemsDesc, prometheus.GaugeValue, byProblem[p.Code], p.Code)
+	}
+	slices.SortStableFunc(replaying, func(a, b protocol.KeyspaceStatus) int { return cmp.Compare(b.Link.LagMS, a.Link.LagMS) })
+	for _, k := range replaying[:min(len(replaying), labelledLinks)] {
+		ch <- prometheus.MustNewConstMetric(lagDesc, prometheus.GaugeValue, float64(k.Link.LagMS)/1000, k.Name)
+	}
+}

@@ -1,0 +1,142 @@
+package link
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla"
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/bundle"
+	"flotilla/internal/link/linkwire"
+	"flotilla/server/survey"
+)
+
+// behindAfter is the lag from which a link has a problem. It outlasts an election at either end.
+const behindAfter = 30 * time.Second
+
+// These problems are not a Kind.
+const (
+	diverged = "link_diverged"
+	behind   = "link_behind"
+)
+
+// problems has the code and the next step of every finding about a link, the gravest first.
+var problems = []protocol.Finding{
+	{Code: "source_disarmed", Next: "fence the source again with `flotilla keyspace switch NAME`, and stop whatever has disarmed it"},
+	{Code: "source_still_fenced", Next: "the source may refuse writes: make it reachable from the nodes, which then lift the alarm"},
+	{Code: "source_written", Next: "copy what you need from the source, shut it down, and run `flotilla keyspace finish NAME --force`"},
+	{Code: "source_unfenced", Next: "keep clients away from the source; if it is gone for good, run `flotilla keyspace finish NAME --force`"},
+	{Code: diverged, Next: "`flotilla keyspace show NAME` names the key; check the source, then copy it again with `flotilla keyspace follow NAME`"},
+	{Code: "source_restored", Next: "the keyspace may have writes that the source has lost: export it before you delete it and follow again"},
+	{Code: "source_replaced", Next: "correct the URLs with `flotilla keyspace follow NAME --from URLS`, or follow the new cluster under another name"},
+	{Code: "source_credentials", Next: "correct the files in the directory of credentials on every node; no restart is needed"},
+	{Code: "link_quota", Next: "raise the quota with `flotilla keyspace quota NAME SIZE`"},
+	{Code: "source_unreachable", Next: "check the source and the network to it; the keyspace goes on by itself once the source answers"},
+	{Code: "link_stalled", Next: "see the node's log; it keeps trying"},
+	{Code: behind, Next: "check the bandwidth to the source, and the disks and CPU of the keyspace's nodes"},
+}
+
+// led describes the links that this node leads, by name.
+func (a Admin) led() (list []protocol.KeyspaceStatus) {
+	if m := a.Manager(); m != nil {
+		for _, r := range m.Reports() {
+			list = append(list, protocol.KeyspaceStatus{Name: r.Name, Group: r.Group, Link: measured(r)})
+		}
+	}
+	return list
+}
+
+// Figures is keyspaces.Node.Figures with the links. Every replica reports its link, so that one without a leader is shown too.
+func (a Admin) Figures() []protocol.KeyspaceStatus {
+	list, led := a.Keyspaces.Figures(), map[flotilla.GroupID]*protocol.KeyspaceLink{}
+	for _, k := range a.led() {
+		led[k.Group] = k.Link
+	}
+	for i := range list {
+		k := &list[i]
+		if k.Link = led[k.Group]; k.Link == nil && k.Measured {
+			if l, _ := a.Keyspaces.LocalLink(k.Group); l.State != linkwire.None {
+				k.Link = stored(l)
+			}
+		}
+	}
+	return list
+}
+
+// stored describes the replicated part of a link.
+func stored(l linkwire.Link) *protocol.KeyspaceLink {
+	return &protocol.KeyspaceLink{
+		State: l.State.String(), SinceUnixMS: max(l.Since, 0), Source: l.Endpoints, Forward: l.Forward,
+		ComparedRevision: l.Compared, ComparedUnixMS: max(l.ComparedAt, 0), FinalRevision: l.Final, Promoted: l.Promoted,
+	}
+}
+
+// measured describes a link as its leader sees it.
+func measured(r Report) *protocol.KeyspaceLink {
+	l := stored(r.Link)
+	l.Measured, l.SourceRevision, l.CopiedBytes = true, r.SourceRevision, r.CopiedBytes
+	l.LagMS, l.LagConfirmed = max(r.Lag.Milliseconds(), 0), r.Confirmed
+	add := func(code, text string) {
+		if !slices.ContainsFunc(problems, func(f protocol.Finding) bool { return f.Code == code }) {
+			code = string(Stalled)
+		}
+		if !slices.Contains([]Kind{Unreachable, Credentials, Replaced}, Kind(code)) { // these never quote a key
+			text = bundle.Redact(text)
+		}
+		if _, listed := problemOf(l, code); !listed {
+			l.Problems = append(l.Problems, protocol.LinkProblem{Code: code, Text: text})
+		}
+	}
+	if r.Link.State == linkwire.Diverged {
+		add(diverged, "it differs from its source: "+r.Link.Reason)
+	}
+	for _, t := range r.Problems {
+		add(string(t.Kind), t.Detail)
+	}
+	if len(l.Problems) == 0 && r.Lag > behindAfter && r.Link.State != linkwire.Copying {
+		add(behind, fmt.Sprintf("it is %v behind its source", r.Lag.Round(time.Second)))
+	}
+	return l
+}
+
+func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) {
+	for _, p := range l.Problems {
+		if p.Code == code {
+			return p.Text, true
+		}
+	}
+	return "", false
+}
+
+// Findings has one finding for each kind of problem of the links that this node leads. All are warnings, because a source is no part of
+// the cluster, and must not hold up a rolling restart.
+func (a Admin) Findings() []protocol.Finding {
+	if led := a.led(); len(led) > 0 {
+		return findings(a.Keyspaces.Host().NodeID(), led)
+	}
+	return nil
+}
+
+func findings(self flotilla.NodeID, led []protocol.KeyspaceStatus) (list []protocol.Finding) {
+	for _, f := range problems {
+		var names, texts []string
+		for _, k := range led {
+			if text, found := problemOf(k.Link, f.Code); found {
+				names, texts = append(names, k.Name), append(texts, text)
+			}
+		}
+		if len(names) == 0 {
+			continue
+		}
+		f.Level, f.Node, f.Text = protocol.LevelWarning, self, fmt.Sprintf("keyspace %s, led by node %d: %s", names[0], self, texts[0])
+		if len(names) == 1 {
+			f.Next = strings.ReplaceAll(f.Next, "NAME", names[0])
+		} else {
+			f.Text += "; likewise " + survey.Names("keyspace", names[1:])
+		}
+		list = append(list, f)
+	}
+	return list
+}

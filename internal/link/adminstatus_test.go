@@ -1,0 +1,90 @@
+package link
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/link/linkwire"
+)
+
+func report(state linkwire.State, lag time.Duration, kinds ...Kind) Report {
+	r := Report{Link: linkwire.Link{State: state}, Lag: lag}
+	for _, kind := range kinds {
+		r.Problems = append(r.Problems, Problem{Kind: kind, Detail: "why"})
+	}
+	return r
+}
+
+func TestProblemsAreReportedByName(t *testing.T) {
+	codes := func(r Report) string {
+		var list []string
+		for _, f := range findings(1, []protocol.KeyspaceStatus{{Name: "prod", Link: measured(r)}}) {
+			list = append(list, f.Code)
+		}
+		return strings.Join(list, " ")
+	}
+	for _, kind := range []Kind{
+		Unreachable, Credentials, Restored, Replaced, QuotaFull, Stalled,
+		Disarmed, Written, Unfenced, StillFenced,
+	} {
+		if got := codes(report(linkwire.Following, time.Hour, kind)); got != string(kind) {
+			t.Errorf("%s is reported as %q", kind, got)
+		}
+	}
+	for _, c := range []struct {
+		Report
+		want string
+	}{
+		{report(linkwire.Following, behindAfter), ""},
+		{report(linkwire.Following, behindAfter+time.Second), behind},
+		{report(linkwire.Copying, time.Hour), ""},
+		{report(linkwire.Diverged, time.Hour), diverged},
+		{report(linkwire.Following, 0, "unlisted"), "link_stalled"},
+	} {
+		if got := codes(c.Report); got != c.want {
+			t.Errorf("%+v is reported as %q, want %q", c.Report, got, c.want)
+		}
+	}
+}
+
+func TestStatusNamesNoKeyAndNoCredentials(t *testing.T) {
+	r := report(linkwire.Diverged, 0, Restored)
+	r.Link.Credentials, r.Link.Reason, r.Problems[0].Detail = "/private", `the key "a \"private" is missing`, `it lacks "private and cut o`
+	text, err := json.Marshal(measured(r))
+	if err != nil || strings.Contains(string(text), "private") || !strings.Contains(string(text), "is missing") {
+		t.Errorf("%s, %v", text, err)
+	}
+}
+
+func TestManyLinksMakeFewFindingsAndSeries(t *testing.T) {
+	var led []protocol.KeyspaceStatus
+	for i := range 1000 {
+		r := report(linkwire.Following, time.Duration(i)*time.Second, Unreachable)
+		led = append(led, protocol.KeyspaceStatus{Name: fmt.Sprint("team-", i), Link: measured(r)})
+	}
+	if list := findings(1, led); len(list) != 1 || len(list[0].Text) > protocol.MaxTextBytes {
+		t.Errorf("findings: %v", list)
+	}
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(prometheus.CollectorFunc(func(ch chan<- prometheus.Metric) { collect(ch, led) }))
+	families, err := registry.Gather()
+	if err != nil {
+		t.Fatal(err)
+	}
+	series := map[string]float64{}
+	for _, f := range families {
+		for _, m := range f.Metric {
+			series[m.Label[0].GetValue()] = m.Gauge.GetValue()
+		}
+	}
+	const states = 5
+	if len(series) != labelledLinks+states+len(problems) || series["team-999"] != 999 || series["following"] != 1000 || series["source_unreachable"] != 1000 {
+		t.Errorf("series: %v", series)
+	}
+}

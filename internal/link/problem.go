@@ -1,0 +1,142 @@
+package link
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla/internal/link/source"
+	"flotilla/mvcc/mvccwire"
+)
+
+// Kind names a trouble. It is the code of its finding.
+type Kind string
+
+// The troubles of following.
+const (
+	Unreachable Kind = "source_unreachable"
+	Credentials Kind = "source_credentials"
+	Restored    Kind = "source_restored"
+	Replaced    Kind = "source_replaced"
+	QuotaFull   Kind = "link_quota"
+	Stalled     Kind = "link_stalled" // for any other reason
+)
+
+// byGravity has the gravest first. Kinds that it lacks concern the fence or a difference, and come before all of these.
+var byGravity = []Kind{Restored, Replaced, Credentials, QuotaFull, Unreachable, Stalled}
+
+// Problem is something wrong with a link that an operator should know.
+type Problem struct {
+	Kind   Kind
+	Detail string
+}
+
+// Error implements error.
+func (t *Problem) Error() string { return t.Detail }
+
+func restoredf(format string, args ...any) error {
+	return &Problem{Restored, "the source was restored or has lost data: " + fmt.Sprintf(format, args...)}
+}
+
+// troubleOf classifies an error, which must not be nil.
+func troubleOf(err error) Problem {
+	if t, ok := errors.AsType[*Problem](err); ok {
+		return *t
+	}
+	if errors.Is(err, mvccwire.ErrNoSpace) {
+		return Problem{QuotaFull, "the keyspace's quota is full, so it takes no more changes from the source"}
+	}
+	switch source.KindOf(err) {
+	case source.Unreachable, source.NoLeader:
+		return Problem{Unreachable, err.Error()}
+	case source.Credentials:
+		return Problem{Credentials, err.Error()}
+	case source.Replaced, source.Unsupported:
+		return Problem{Replaced, err.Error()}
+	}
+	return Problem{Stalled, err.Error()}
+}
+
+// troubles has the present trouble of each work of a runner.
+type troubles struct {
+	mu sync.Mutex
+	of map[string]Problem
+}
+
+// swap replaces the trouble of a work. The zero Trouble stands for none.
+func (ts *troubles) swap(work string, t Problem) (old Problem) {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	if ts.of == nil {
+		ts.of = map[string]Problem{}
+	}
+	old, ts.of[work] = ts.of[work], t
+	return old
+}
+
+func (ts *troubles) all() map[string]Problem {
+	ts.mu.Lock()
+	defer ts.mu.Unlock()
+	return maps.Clone(ts.of)
+}
+
+// setTrouble notes the outcome of a work, and logs it if it is of another kind than the last. nil ends the trouble.
+func (r *runner) setTrouble(work string, err error) {
+	var t Problem
+	if err != nil {
+		t = troubleOf(err)
+	}
+	switch old := r.troubles.swap(work, t); {
+	case old.Kind == t.Kind || r.life.Err() != nil:
+	case err != nil:
+		r.log.Warn("a keyspace's link has a problem", "work", work, "problem", t.Kind, "detail", t.Detail)
+	default:
+		r.log.Info("a problem of a keyspace's link has ended", "work", work, "problem", old.Kind)
+	}
+}
+
+// presentTroubles returns one trouble of each kind, the gravest first.
+func (r *runner) presentTroubles() (list []Problem) {
+	l, all := r.link(), r.troubles.all()
+	if reason := notesOf(l).Restored; reason != "" && l.Follows() {
+		list = append(list, Problem{Restored, reason})
+	}
+	// Whether the source is unreachable depends on time alone. One failed call is too little, and hung calls fail too late.
+	switch silence := r.lag.silence(time.Now()); {
+	case silence < unreachableAfter && all[connecting].Kind == Unreachable:
+		delete(all, connecting)
+	case silence >= unreachableAfter && all[connecting].Kind == "" && l.Replays() && !r.copying.active.Load():
+		list = append(list, Problem{Unreachable, fmt.Sprintf("the source at %v has not answered for %v", r.source, silence.Round(time.Second))})
+	}
+	for _, work := range slices.Sorted(maps.Keys(all)) {
+		if t := all[work]; t.Kind != "" && !slices.ContainsFunc(list, func(o Problem) bool { return o.Kind == t.Kind }) {
+			list = append(list, t)
+		}
+	}
+	slices.SortStableFunc(list, func(a, b Problem) int {
+		return cmp.Compare(slices.Index(byGravity, a.Kind), slices.Index(byGravity, b.Kind))
+	})
+	return list
+}
+
+// trusted returns a *Trouble while the source is known to be restored or replaced.
+func (r *runner) trusted() error {
+	for _, t := range r.presentTroubles() {
+		if t.Kind == Restored || t.Kind == Replaced {
+			return &t
+		}
+	}
+	return nil
+}
+
+// explained adds the gravest trouble to the error of a wait.
+func (r *runner) explained(err error) error {
+	if list := r.presentTroubles(); len(list) > 0 {
+		return fmt.Errorf("%w (%w)", &list[0], err)
+	}
+	return err
+}

@@ -1,0 +1,180 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"net"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/connectivity"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla/internal/util/syncutil"
+)
+
+// connection is one TCP connection to a member.
+//
+// Left to itself, gRPC would reconnect in the background, perhaps to another cluster at the same address, and would reduce TLS
+// errors to text. So it gets one socket whose handshake is done, and no second one. What was verified of a connection stays true.
+type connection struct {
+	grpc    *grpc.ClientConn
+	tcp     net.Conn
+	secrets *secrets
+	// answered is the time of the last answer, or nil if the member has failed since.
+	answered atomic.Pointer[time.Time]
+
+	// greeting guards the fields below. isFlotilla does not change once identified is set.
+	greeting               turn
+	login                  *login
+	identified, isFlotilla bool
+}
+
+func (c *connection) usable() bool { return c.grpc.GetState() == connectivity.Ready }
+
+func (c *connection) close() {
+	_ = c.tcp.Close() // first, because gRPC and TLS would wait for a hung member to take their last words
+	_ = c.grpc.Close()
+}
+
+func (m *member) dial(ctx context.Context, s *secrets) (*connection, error) {
+	tcp, err := m.cluster.cfg.Dial(ctx, m.url.Host)
+	if err != nil {
+		return nil, m.errorf(Unreachable, "%w", err)
+	}
+	name, security := cmp.Or(s.serverName, m.url.Hostname()), insecure.NewCredentials()
+	sock := &socket{Conn: tcp}
+	sock.reading, sock.endReading = context.WithCancelCause(context.Background())
+	if m.url.Scheme == "https" {
+		secured := tls.Client(tcp, s.tlsConfig(name, "h2"))
+		if err := secured.HandshakeContext(ctx); err != nil {
+			_ = tcp.Close()
+			return nil, m.handshakeError(err, s)
+		}
+		sock.Conn, security = secured, establishedTLS{credentials.NewTLS(nil)}
+	}
+	c := &connection{tcp: tcp, secrets: s, greeting: newTurn()}
+	c.grpc, err = grpc.NewClient("passthrough:///source",
+		grpc.WithContextDialer(sock.takeOnce), grpc.WithTransportCredentials(security), grpc.WithAuthority(net.JoinHostPort(name, m.url.Port())),
+		grpc.WithNoProxy(), grpc.WithDisableRetry(), grpc.WithDisableServiceConfig(), grpc.WithIdleTimeout(0), grpc.WithUserAgent("flotilla-follow"),
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: pingAfter, Timeout: pingTimeout}),
+		grpc.WithStaticStreamWindowSize(streamWindow), grpc.WithStaticConnWindowSize(connWindow),
+		grpc.WithDefaultCallOptions(grpc.ForceCodec(codec{}), grpc.MaxCallRecvMsgSize(m.cluster.maxMessage())),
+	)
+	if err != nil {
+		_ = tcp.Close()
+		return nil, m.errorf(Failed, "%w", err)
+	}
+	if err := c.awaitReady(ctx, sock); err != nil {
+		c.close()
+		return nil, m.handshakeError(err, s)
+	}
+	return c, nil
+}
+
+var errNoGRPC = errors.New("the server does not speak gRPC")
+
+// awaitReady waits for the server's first frame of HTTP/2.
+func (c *connection) awaitReady(ctx context.Context, sock *socket) error {
+	waiting, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(sock.reading, cancel)()
+	c.grpc.Connect()
+	for state := c.grpc.GetState(); state != connectivity.Ready; state = c.grpc.GetState() {
+		if state == connectivity.TransientFailure || !c.grpc.WaitForStateChange(waiting, state) {
+			return cmp.Or(context.Cause(sock.reading), ctx.Err(), errNoGRPC)
+		}
+	}
+	return nil
+}
+
+// handshakeError explains why a member that has accepted a TCP connection cannot be used.
+func (m *member) handshakeError(err error, s *secrets) error {
+	_, wrongName := errors.AsType[x509.HostnameError](err)
+	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
+	op, _ := errors.AsType[*net.OpError](err)
+	alerted := op != nil && op.Op == "remote error"
+	switch {
+	case wrongName:
+		return m.errorf(Credentials, "%w: use a name of its certificate in the URL, or in the file server-name", err)
+	case unverified:
+		return m.errorf(Credentials, "%w: the directory of --credentials needs the CA of its certificate as ca.crt", err)
+	case alerted && s.certificate == nil:
+		return m.errorf(Credentials, "%w: for mTLS, the directory of --credentials needs client.crt and client.key", err)
+	case alerted:
+		return m.errorf(Credentials, "%w: it does not accept the client certificate", err)
+	case errors.Is(err, context.DeadlineExceeded), errors.Is(err, context.Canceled):
+		return m.errorf(Unreachable, "it accepts a connection, but does not answer: %w", err)
+	case m.url.Scheme == "https":
+		return m.errorf(Unreachable, "the handshake failed (%w): check that this is its client port, and use http:// if it has no TLS", err)
+	}
+	return m.errorf(Unreachable, "the handshake failed (%w): check that this is its client port, and use https:// if it has TLS", err)
+}
+
+// socket keeps the error that ended reading. In TLS 1.3, a client learns only there that its certificate was refused.
+type socket struct {
+	net.Conn
+	taken      atomic.Bool
+	reading    context.Context
+	endReading context.CancelCauseFunc
+}
+
+func (s *socket) takeOnce(context.Context, string) (net.Conn, error) {
+	if s.taken.Swap(true) {
+		return nil, errors.New("the connection has ended")
+	}
+	return s, nil
+}
+
+func (s *socket) Read(p []byte) (int, error) {
+	n, err := s.Conn.Read(p)
+	if err != nil {
+		s.endReading(err)
+	}
+	return n, err
+}
+
+func (s *socket) Write(p []byte) (int, error) {
+	n, err := s.Conn.Write(p)
+	if err != nil && !errors.Is(err, net.ErrClosed) {
+		_ = syncutil.Sleep(s.reading, alertWait)
+	}
+	return n, err
+}
+
+// establishedTLS tells gRPC that its socket has TLS already. gRPC then sends the scheme https, without which etcd ignores the common
+// name of the client certificate.
+type establishedTLS struct {
+	credentials.TransportCredentials
+}
+
+func (establishedTLS) ClientHandshake(_ context.Context, _ string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return conn, credentials.TLSInfo{}, nil
+}
+
+// codec is protobuf, except that it passes encoded messages through.
+type codec struct{}
+
+func (codec) Name() string { return "proto" }
+
+func (codec) Marshal(v any) ([]byte, error) {
+	if encoded, ok := v.([]byte); ok {
+		return encoded, nil
+	}
+	return proto.Marshal(v.(proto.Message))
+}
+
+func (codec) Unmarshal(data []byte, v any) error {
+	if encoded, ok := v.(*[]byte); ok {
+		*encoded = data // gRPC gives this kind of codec a copy
+		return nil
+	}
+	return proto.Unmarshal(data, v.(proto.Message))
+}

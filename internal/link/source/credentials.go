@@ -1,0 +1,268 @@
+package source
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/textutil"
+	"flotilla/quictransport/pki"
+)
+
+// These are the names of the files, as flotilla, Kubernetes Secrets, kubeadm, k3s and cfssl write them. The first that exists counts.
+// Names that mention etcd precede ca.crt, which beside them is the CA of Kubernetes.
+var (
+	caNames   = []string{"etcd/ca.crt", "etcd-client-ca.crt", "etcd-ca.crt", "etcd-ca.pem", "server-ca.crt", "ca.crt", "ca.pem", "cacert.pem"}
+	pairNames = [][2]string{
+		{"client.crt", "client.key"},
+		{"tls.crt", "tls.key"},
+		{"etcd-client.crt", "etcd-client.key"},
+		{"apiserver-etcd-client.crt", "apiserver-etcd-client.key"},
+		{"healthcheck-client.crt", "healthcheck-client.key"},
+		{"client.pem", "client-key.pem"},
+		{"etcd-client.pem", "etcd-client-key.pem"},
+		{"cert.pem", "key.pem"},
+	}
+	userNames     = []string{"user", "username", "user.txt", "username.txt"}
+	passwordNames = []string{"password", "password.txt"}
+	serverNames   = []string{"server-name", "server-name.txt"}
+)
+
+// secrets is what a directory of credentials held at one time. It does not change.
+type secrets struct {
+	digest         [sha256.Size]byte // of the files
+	roots          *x509.CertPool    // nil stands for the system's
+	certificate    *tls.Certificate
+	user, password string
+	serverName     string
+}
+
+// CheckCredentials reads a directory of credentials, and reports whether it has a CA or a client certificate. dir may be empty.
+func CheckCredentials(dir string) (withTLS bool, err error) {
+	s, err := (&credentialDir{path: dir}).current()
+	return err == nil && s.wantsTLS(), err
+}
+
+// Identity is the content of a directory of credentials, for a caller that makes its own connections.
+type Identity struct {
+	TLS *tls.Config
+	// WantsTLS says that the directory has a CA or a client certificate.
+	WantsTLS                   bool
+	ServerName, User, Password string
+}
+
+// ReadIdentity reads a directory of credentials once. dir may be empty.
+func ReadIdentity(dir string) (Identity, error) {
+	s, err := readSecrets(dir, nil)
+	if err != nil {
+		return Identity{}, err
+	}
+	return Identity{s.tlsConfig(s.serverName), s.wantsTLS(), s.serverName, s.user, s.password}, nil
+}
+
+func (s *secrets) wantsTLS() bool { return s.roots != nil || s.certificate != nil }
+
+func (s *secrets) tlsConfig(serverName string, protocols ...string) *tls.Config {
+	return &tls.Config{
+		ServerName: serverName, RootCAs: s.roots, NextProtos: protocols,
+		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
+			return cmp.Or(s.certificate, &tls.Certificate{}), nil
+		},
+	}
+}
+
+// credentialDir supplies the secrets in a directory. It checks the files when it is used, so an idle client does no I/O.
+type credentialDir struct {
+	path string
+
+	mu           sync.Mutex
+	valid        *secrets        // the last that could be read
+	reading      context.Context // ends when the last check of the files does
+	checked      time.Time
+	err          error
+	failingSince time.Time
+}
+
+// current returns the same pointer for as long as the files stay the same.
+func (d *credentialDir) current() (*secrets, error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if old, reading := d.valid, d.reading; old != nil && reading != nil && reading.Err() == nil {
+		timeout := rereadWait - time.Since(d.checked)
+		d.mu.Unlock()
+		_ = syncutil.Sleep(reading, timeout)
+		d.mu.Lock()
+	} else if old == nil || time.Since(d.checked) >= rereadAfter {
+		reading, done := context.WithCancel(context.Background())
+		defer done()
+		d.checked, d.reading = time.Now(), reading
+		d.mu.Unlock()
+		s, err := readSecrets(d.path, old)
+		d.mu.Lock()
+		if err == nil && (d.valid == nil || d.valid.digest != s.digest) {
+			d.valid = s
+		} else if err != nil && d.err == nil {
+			d.failingSince = time.Now()
+		}
+		d.err = err
+	}
+	if d.err != nil && (d.valid == nil || d.checked.Sub(d.failingSince) >= renewalGrace) {
+		return nil, &Error{Kind: Credentials, Err: d.err}
+	}
+	return d.valid, nil
+}
+
+// credentialFiles has the paths of the files that exist.
+type credentialFiles struct{ ca, cert, key, user, password, serverName string }
+
+func findFiles(dir string) (f credentialFiles, _ error) {
+	if !filepath.IsAbs(dir) {
+		return f, fmt.Errorf("%.200q is not an absolute path: name a directory that exists at every node", dir)
+	}
+	if info, err := os.Stat(dir); err != nil {
+		return f, fmt.Errorf("%w: the directory must exist at every node", err)
+	} else if !info.IsDir() {
+		return f, fmt.Errorf("%s is a file: name the directory that holds it", dir)
+	}
+	first := func(names ...string) string {
+		for _, name := range names {
+			if _, err := os.Stat(filepath.Join(dir, name)); err == nil || errors.Is(err, fs.ErrPermission) {
+				return filepath.Join(dir, name)
+			}
+		}
+		return ""
+	}
+	f = credentialFiles{ca: first(caNames...), user: first(userNames...), password: first(passwordNames...), serverName: first(serverNames...)}
+	if i := slices.IndexFunc(pairNames, func(pair [2]string) bool { return first(pair[0]) != "" }); i >= 0 {
+		cert, key := pairNames[i][0], pairNames[i][1]
+		if f.cert, f.key = first(cert), first(key, strings.TrimSuffix(cert, ".pem")+".key"); f.key == "" {
+			return f, fmt.Errorf("%s has %s, but not its key %s", dir, cert, key)
+		}
+	}
+	if f == (credentialFiles{}) {
+		return f, fmt.Errorf("%s has none of the files ca.crt, client.crt and client.key, user and password", dir)
+	}
+	return f, nil
+}
+
+// readSecrets returns old, which may be nil, if the files have not changed.
+func readSecrets(dir string, old *secrets) (*secrets, error) {
+	s := &secrets{}
+	if dir == "" {
+		return s, nil
+	}
+	f, err := findFiles(dir)
+	if err != nil {
+		return nil, err
+	}
+	sum := sha256.New()
+	for _, path := range []string{f.ca, f.cert, f.key, f.user, f.password, f.serverName} {
+		data, err := readSmall(path)
+		if err != nil {
+			return nil, err
+		}
+		fmt.Fprintf(sum, "%d:%s", len(data), data)
+	}
+	if s.digest = [sha256.Size]byte(sum.Sum(nil)); old != nil && old.digest == s.digest {
+		return old, nil
+	}
+	if err := s.readTLS(f); err != nil {
+		return nil, err
+	}
+	return s, s.readLogin(f)
+}
+
+// readSmall reads a regular file. Opening a pipe could block for ever. An empty path has no content.
+func readSmall(path string) ([]byte, error) {
+	if path == "" {
+		return nil, nil
+	}
+	if info, err := os.Stat(path); err == nil && (!info.Mode().IsRegular() || info.Size() > maxFileBytes) {
+		return nil, fmt.Errorf("%s is not a regular file of at most %d bytes", path, maxFileBytes)
+	}
+	return os.ReadFile(path)
+}
+
+func (s *secrets) readTLS(f credentialFiles) (err error) {
+	if f.ca != "" {
+		data, err := readSmall(f.ca)
+		if err != nil {
+			return err
+		}
+		cas, _, err := pki.ParseAuthorities(data)
+		if err != nil {
+			return fmt.Errorf("%s: %w", f.ca, err)
+		}
+		s.roots = x509.NewCertPool()
+		for _, ca := range cas {
+			s.roots.AddCert(ca)
+		}
+	}
+	if f.cert != "" {
+		if s.certificate, err = pki.LoadClientCertificate(f.cert, f.key); err != nil {
+			return err
+		}
+	}
+	name, err := readLine(f.serverName)
+	if s.serverName = strings.ToLower(unquote(name)); name != "" && !hostName.MatchString(s.serverName) {
+		return fmt.Errorf("%s must hold a host name, without a scheme or a port", f.serverName)
+	}
+	return err
+}
+
+func (s *secrets) readLogin(f credentialFiles) (err error) {
+	if s.user, err = readLine(f.user); err != nil {
+		return err
+	}
+	if s.password, err = readLine(f.password); err != nil {
+		return err
+	}
+	secret := f.password
+	if s.user = unquote(s.user); secret == "" { // USER:PASSWORD, as etcdctl takes it
+		secret = f.user
+		s.user, s.password, _ = strings.Cut(s.user, ":")
+	}
+	if secret == "" {
+		return nil
+	} else if s.user == "" || s.password == "" {
+		return fmt.Errorf("%s needs both the files user and password, or neither", filepath.Dir(secret))
+	}
+	info, err := os.Stat(secret)
+	if err != nil {
+		return err
+	}
+	if err := fileutil.CheckSecret(info); err != nil {
+		return fmt.Errorf("%s is readable by others (%w): run chmod 600 on it, or mount it with mode 0440", secret, err)
+	}
+	return nil
+}
+
+// readLine returns the only line of a file. It keeps spaces and quotes, which a password may have. No error quotes the file.
+func readLine(path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+	text, err := textutil.ReadFile(path, maxFileBytes)
+	if err != nil {
+		return "", fmt.Errorf("%s: %w", path, err)
+	}
+	if text = strings.Trim(text, "\n"); text == "" || strings.Contains(text, "\n") || strings.ToValidUTF8(text, "") != text {
+		return "", fmt.Errorf("%s must hold exactly one line of UTF-8 text", path)
+	}
+	return text, nil
+}
+
+func unquote(text string) string { return strings.Trim(text, " \t\"'“”‘’") }

@@ -1,0 +1,144 @@
+package source
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla/internal/util/textutil"
+)
+
+// Kind names the cause of a failure.
+type Kind string
+
+// The kinds.
+const (
+	Unreachable    Kind = "unreachable"     // no connection, or no answer in time
+	NoLeader       Kind = "no_leader"       // the member answers, but has no quorum
+	Credentials    Kind = "credentials"     // the files, either side's certificate, the password or the user's permissions
+	Replaced       Kind = "replaced"        // another cluster answers, or the keyspace is gone
+	Unsupported    Kind = "unsupported"     // kine, a gRPC proxy, an etcd before 3.4, or no etcd at all
+	Compacted      Kind = "compacted"       // the revision is no longer there
+	FutureRevision Kind = "future_revision" // the revision is not there yet
+	TooLarge       Kind = "too_large"       // the memory account can never hold the answer
+	Corrupt        Kind = "corrupt"         // refused under the alarm CORRUPT
+	Failed         Kind = "failed"          // anything else
+)
+
+var kindTexts = map[Kind]string{
+	Unreachable:    "the source%s is unreachable",
+	NoLeader:       "the source%s has no leader",
+	Credentials:    "the credentials for the source%s do not work",
+	Replaced:       "the source%s is not the expected cluster",
+	Unsupported:    "the source%s cannot be followed",
+	Compacted:      "the source%s has compacted the revision",
+	FutureRevision: "the source%s has not reached the revision",
+	TooLarge:       "an answer of the source%s is too large for this node's memory",
+	Corrupt:        "the source%s is fenced by the alarm CORRUPT",
+	Failed:         "a request to the source%s failed",
+}
+
+// memberFaults are the kinds after which another member is tried. If all fail, the kind that comes last here is reported.
+var memberFaults = []Kind{Unreachable, NoLeader, Credentials, Unsupported, Replaced}
+
+// Error is a failed call to a source.
+type Error struct {
+	Kind Kind
+	// Endpoint is the member's URL, or empty if the failure is not that of one member.
+	Endpoint string
+	// Compacted is the source's compact revision, if a watch has ended because of it.
+	Compacted int64
+	Err       error
+}
+
+// Error names the cause, and the next step if there is one.
+func (e *Error) Error() string {
+	at := ""
+	if e.Endpoint != "" {
+		at = " at " + e.Endpoint
+	}
+	return fmt.Sprintf(kindTexts[e.Kind], at) + ": " + string(textutil.AppendEscaped(nil, fmt.Append(nil, e.Err), ""))
+}
+
+// Unwrap returns the cause.
+func (e *Error) Unwrap() error { return e.Err }
+
+// KindOf returns the kind of the *Error in err's chain, or "".
+func KindOf(err error) Kind {
+	if e, ok := errors.AsType[*Error](err); ok {
+		return e.Kind
+	}
+	return ""
+}
+
+func severity(err error) int { return slices.Index(memberFaults, KindOf(err)) }
+
+func isMemberFault(err error) bool { return severity(err) >= 0 }
+
+// refusal is a gRPC status, without gRPC's prefix in its text.
+type refusal struct{ status *status.Status }
+
+func (r refusal) Error() string { return fmt.Sprintf("%.*s", maxQuotedBytes, r.status.Message()) }
+func (r refusal) Unwrap() error { return r.status.Err() }
+
+// statusIn returns the status in err's chain. Without one it returns nil, which has the code OK and no message.
+func statusIn(err error) *status.Status {
+	r, _ := errors.AsType[refusal](err)
+	return r.status
+}
+
+// etcd's API tells its errors apart only by their texts. Some calls of older versions leave those of the package auth untranslated.
+var (
+	loginTexts = []string{
+		rpctypes.ErrInvalidAuthToken.Error(), rpctypes.ErrAuthOldRevision.Error(), rpctypes.ErrUserEmpty.Error(),
+		"auth: invalid auth token", "auth: revision in header is old", "auth: user name is empty",
+	}
+	deniedTexts = []string{
+		rpctypes.ErrPermissionDenied.Error(), rpctypes.ErrUserNotFound.Error(), "auth: permission denied", "auth: user not found",
+	}
+	// A request that is refused with one of these has not entered the log.
+	leaderlessTexts = []string{rpctypes.ErrNoLeader.Error(), "flotilla: no leader", "raft proposal dropped"}
+)
+
+const tooLargePrefix = "grpc: received message larger than max"
+
+// classify returns the kind of a status, and the operator's next step.
+func classify(s *status.Status) (_ Kind, advice string) {
+	switch code, text := s.Code(), s.Message(); {
+	case slices.Contains(loginTexts, text):
+		return Credentials, "the directory of --credentials needs the files user and password, or a client certificate"
+	case slices.Contains(deniedTexts, text):
+		return Credentials, "the user, or the common name of the client certificate, needs the role root"
+	case text == rpctypes.ErrAuthFailed.Error(), strings.HasPrefix(text, "auth: authentication failed"):
+		return Credentials, "check the files user and password; spaces and quotes count as part of the password"
+	case code == codes.Unauthenticated, code == codes.PermissionDenied:
+		return Credentials, ""
+	case slices.Contains(leaderlessTexts, text):
+		return NoLeader, ""
+	case text == rpctypes.ErrCompacted.Error():
+		return Compacted, ""
+	case text == rpctypes.ErrFutureRev.Error():
+		return FutureRevision, ""
+	case text == rpctypes.ErrCorrupt.Error():
+		return Corrupt, ""
+	case code == codes.NotFound && strings.HasPrefix(text, "flotilla: "):
+		return Replaced, ""
+	case code == codes.ResourceExhausted && strings.HasPrefix(text, tooLargePrefix):
+		return TooLarge, ""
+	case strings.HasPrefix(text, "flotilla: the keyspace follows a source"):
+		return Unsupported, "it is a follower itself, so name its source"
+	case code == codes.Unimplemented:
+		return Unsupported, "name the client port of etcd 3.4 or later, or the etcd port of flotilla"
+	case text == rpctypes.ErrorDesc(rpctypes.ErrGRPCNotSupportedForLearner):
+		return Unreachable, "name the voting members"
+	case code == codes.Unavailable, code == codes.DeadlineExceeded, code == codes.Canceled, code == codes.Internal,
+		text == "context deadline exceeded", text == rpctypes.ErrNotCapable.Error(), text == "not a primary lessor":
+		return Unreachable, ""
+	}
+	return Failed, ""
+}

@@ -1,0 +1,125 @@
+package source
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla/internal/format/etcdfield"
+	"flotilla/mvcc/mvccwire"
+)
+
+// Outcome says what has become of a forwarded request. Only Fenced and NotSent allow sending it again.
+type Outcome uint8
+
+// The outcomes.
+const (
+	// Unknown means that the request may have taken effect, or still may.
+	Unknown Outcome = iota
+	// Done means that the source has carried it out.
+	Done
+	// Rejected means that the source has answered with an error, which is meant for the client. That does not rule out an effect:
+	// etcd can apply the write that exceeds its quota.
+	Rejected
+	// Fenced means that the alarm CORRUPT has refused it. It had no effect.
+	Fenced
+	// NotSent means that no member has accepted it. It had no effect.
+	NotSent
+)
+
+// Result is the outcome of a forwarded request.
+type Result struct {
+	Outcome Outcome
+	// Response is encoded, with the source's header, and Revision is that of the header. Both are set for Done.
+	Response []byte
+	Revision int64
+	// Err is the source's gRPC status for Rejected, nil for Done, and otherwise an error like that of any other call.
+	Err error
+}
+
+// Forward sends an encoded request of a unary method, such as pb.KV_Txn_FullMethodName. It tries another member or another token only
+// if the request has certainly had no effect.
+func (c *Client) Forward(ctx context.Context, method string, request []byte) Result {
+	var r Result
+	sent := false
+	r.Err = c.do(ctx, func(s *session) (err error) {
+		if err = s.confirm(ctx); err == nil {
+			r.Response, r.Revision, err = s.sendOnce(ctx, method, request)
+		}
+		sent = s.sent
+		return err
+	})
+	switch {
+	case r.Err == nil:
+		r.Outcome = Done
+	case !sent:
+		r.Outcome = NotSent
+	case KindOf(r.Err) == Corrupt:
+		r.Outcome = Fenced
+	case c.isRejection(r.Err, len(request)):
+		r.Outcome, r.Err = Rejected, statusIn(r.Err).Err()
+	}
+	return r
+}
+
+// isRejection reports whether err is the source's answer to a request of this size, rather than a failure on the way.
+func (c *Client) isRejection(err error, size int) bool {
+	s := statusIn(err)
+	if KindOf(err) == TooLarge { // gRPC has one text for a request that the server refuses and a response that we refuse
+		return size <= c.cluster.maxMessage() && strings.HasPrefix(s.Message(), fmt.Sprintf("%s (%d vs.", tooLargePrefix, size))
+	}
+	switch s.Code() {
+	case codes.InvalidArgument, codes.OutOfRange, codes.NotFound, codes.FailedPrecondition, codes.ResourceExhausted:
+		// gRPC makes up some of these codes when a stream is reset.
+		return !isMemberFault(err) && (strings.HasPrefix(s.Message(), "etcdserver: ") || strings.HasPrefix(s.Message(), "flotilla: "))
+	}
+	return false
+}
+
+// confirm checks that the member works and belongs to the cluster, unless it has just answered.
+func (s *session) confirm(ctx context.Context) (err error) {
+	if last := s.conn.answered.Load(); last == nil || time.Since(*last) > confirmAfter {
+		_, err = s.revision(ctx)
+	}
+	return err
+}
+
+// sendOnce sends a request with an effect, and sets s.sent unless the member has certainly not accepted it. It uses a stream,
+// because a unary call of gRPC does not tell whether it failed before or after sending.
+func (s *session) sendOnce(ctx context.Context, method string, request any) (encoded []byte, revision int64, _ error) {
+	ctx, cancel := context.WithTimeout(ctx, writeTimeout)
+	defer cancel()
+	st, err := s.open(ctx, method, grpc.StreamDesc{}, request)
+	if err != nil {
+		return nil, 0, err
+	}
+	defer st.close()
+	s.sent = true
+	slow := time.AfterFunc(failoverTimeout, s.suspect) // this request must wait, but later ones need not
+	defer slow.Stop()
+	if err := st.grpc.RecvMsg(&encoded); err != nil {
+		err = s.explain(st.life, err)
+		// The leader is checked before a request is proposed, and the caller before it is applied.
+		s.sent = KindOf(err) != NoLeader && KindOf(err) != Credentials
+		return nil, 0, err
+	}
+	var header pb.ResponseHeader
+	for f := (mvccwire.Fields{Rest: encoded}); f.Next(); {
+		if f.Number == etcdfield.AnyResponseHeader {
+			if err := proto.Unmarshal(f.Bytes, &header); err != nil {
+				return nil, 0, s.member.errorf(Failed, "decode its response: %w", err)
+			}
+			break
+		}
+	}
+	if err := s.checkCluster(header.ClusterId); err != nil {
+		return nil, 0, err
+	}
+	return encoded, header.Revision, nil
+}

@@ -1,0 +1,153 @@
+package source
+
+import (
+	"context"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"flotilla/internal/format/etcdfield"
+	"flotilla/internal/tenant/budget"
+	"flotilla/mvcc/mvccwire"
+)
+
+// Watch is the stream of all changes at one member. One goroutine calls Next, and any may call Close.
+type Watch struct {
+	stream *stream
+	hold   *budget.Reservation
+	err    error
+}
+
+// Watch watches all keys from a revision on, including that one, until ctx ends. The watch does not resume after an error.
+func (c *Client) Watch(ctx context.Context, from int64) (*Watch, error) {
+	return ask(ctx, c, func(s *session, ctx context.Context) (*Watch, error) {
+		// A member that is cut off would accept the watch and stay silent. The read also renews an expired token.
+		if _, err := s.revision(ctx); err != nil {
+			return nil, err
+		}
+		// etcd needs quadratic time to cut a response into fragments, so only flotilla is asked for them.
+		st, err := s.openWatch(ctx, &pb.WatchCreateRequest{
+			Key: []byte(firstKey), RangeEnd: []byte(firstKey), StartRevision: from, Fragment: s.conn.isFlotilla,
+		})
+		if err != nil {
+			return nil, err
+		}
+		return &Watch{stream: st, hold: c.cluster.cfg.Account.Reservation()}, nil
+	})
+}
+
+// openWatch returns when the member has confirmed the watch.
+func (s *session) openWatch(ctx context.Context, create *pb.WatchCreateRequest) (*stream, error) {
+	request := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}
+	st, err := s.open(ctx, pb.Watch_Watch_FullMethodName, grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, request)
+	if err != nil {
+		return nil, err
+	}
+	if err := st.expectWatching(); err != nil {
+		st.close()
+		return nil, err
+	}
+	return st, nil
+}
+
+// expectWatching reads a response without events, and fails if it ends the watch.
+func (st *stream) expectWatching() error {
+	var r pb.WatchResponse
+	if err := st.expect(&r, st.session.timeout); err != nil {
+		return err
+	}
+	return st.cancellation(&r)
+}
+
+// cancellation returns why r ends its watch, or nil.
+func (st *stream) cancellation(r *pb.WatchResponse) error {
+	if r.CompactRevision > 0 {
+		e := st.session.member.errorf(Compacted, "its history begins at revision %d", r.CompactRevision)
+		e.Compacted = r.CompactRevision
+		return e
+	}
+	if !r.Canceled {
+		return nil
+	}
+	_, reason, isStatus := strings.Cut(r.CancelReason, " desc = ")
+	if !isStatus {
+		reason = "it has cancelled the watch: " + r.CancelReason
+	}
+	return st.session.explain(st.life, status.Error(codes.Unknown, reason))
+}
+
+// Next waits for the events of one or more whole revisions. They count in the account until the next call, or Close.
+func (w *Watch) Next() ([]*mvccpb.Event, error) {
+	if w.err != nil {
+		return nil, w.err
+	}
+	events, err := w.gather()
+	if err != nil {
+		w.err = w.stream.fail(err)
+		w.hold.Close()
+	}
+	return events, w.err
+}
+
+// gather joins fragments. gRPC tells the size of a response only when it is in memory, so a response is counted even if the account
+// is full. The watch then waits before it reads the next one, and flow control holds back the source.
+func (w *Watch) gather() (events []*mvccpb.Event, _ error) {
+	w.hold.Shrink(0)
+	if err := w.hold.TakeOrOverdraw(w.stream.life, nextResponseBytes); err != nil {
+		return nil, w.stream.session.member.errorf(Failed, "%w", err)
+	}
+	for {
+		if len(events) == 0 {
+			w.hold.Shrink(0)
+		}
+		r, err := w.receive()
+		if err != nil {
+			return nil, err
+		}
+		if events = append(events, r.Events...); len(events) > 0 && !r.Fragment {
+			return events, nil
+		}
+	}
+}
+
+func (w *Watch) receive() (*pb.WatchResponse, error) {
+	s := w.stream.session
+	var encoded []byte
+	if err := w.stream.grpc.RecvMsg(&encoded); err != nil {
+		return nil, s.explain(w.stream.life, err)
+	}
+	size := messageCopies * int64(len(encoded))
+	for f := (mvccwire.Fields{Rest: encoded}); f.Next(); {
+		if f.Number == etcdfield.WatchResponseEvents {
+			size += eventBytes
+		}
+	}
+	if needed, most := w.hold.Size()+size, w.hold.Account().MaxReservation(); needed > most {
+		return nil, s.member.errorf(TooLarge, "its events need %d bytes, and a keyspace may use %d", needed, most)
+	}
+	w.hold.Count(size)
+	var r pb.WatchResponse
+	if err := proto.Unmarshal(encoded, &r); err != nil {
+		return nil, s.member.errorf(Failed, "decode its events: %w", err)
+	}
+	if err := s.checkCluster(r.Header.GetClusterId()); err != nil {
+		return nil, err
+	}
+	for _, e := range r.Events {
+		if e.Kv == nil {
+			return nil, s.member.errorf(Failed, "it has sent an event without a key")
+		}
+	}
+	return &r, w.stream.cancellation(&r)
+}
+
+// Close ends the watch and frees its memory. It may be called again.
+func (w *Watch) Close() {
+	w.stream.close()
+	w.hold.Close()
+}

@@ -1,0 +1,67 @@
+package nodelog
+
+import (
+	"log/slog"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/tenant/retention"
+)
+
+// CatalogChanged logs what an operator needs to know of the difference between two states of the catalog. Every node does.
+func CatalogChanged(log *slog.Logger, before, now *catalog.View) {
+	logPlacing(log, before, now)
+	logTenants(log, before, now)
+}
+
+// logPlacing logs the changes of the cluster's settings and of zones, which explain the moves that follow.
+func logPlacing(log *slog.Logger, before, now *catalog.View) {
+	if w := now.Wishes(); !w.Equal(before.Wishes()) {
+		compaction := "unset"
+		if p, set := retention.Stored(w); set {
+			compaction = p.String()
+		}
+		log.Info("the cluster's settings have changed", "replication", now.Replication(), "leader_zones", w.LeaderZones,
+			"replace_after", now.ReplaceAfter(), "maintenance", w.Maintenance, "compaction", compaction)
+	}
+	for _, n := range now.Topology.Nodes {
+		if was, _ := before.Topology.Find(n.ID); was.Zone != n.Zone {
+			log.Info("a node's zone has changed", "node", n.ID, "zone", n.Zone)
+		}
+	}
+}
+
+// logTenants logs what has happened to keyspaces and revocations.
+func logTenants(log *slog.Logger, before, now *catalog.View) {
+	for g := range now.ChangedSince(before) {
+		was, _ := before.FindGroup(g.ID)
+		switch {
+		case was.Name == "" && g.Name != "":
+			log.Info("a keyspace was created", "keyspace", g.Name, "group", g.ID)
+		case was.Name != "" && g.Deleted:
+			log.Info("a keyspace was deleted", "keyspace", was.Name, "group", g.ID)
+		case was.Name != g.Name:
+			log.Info("a restore has renamed a keyspace", "keyspace", g.Name, "was", was.Name, "group", g.ID)
+		case !was.Access.Suspended && g.Access.Suspended:
+			log.Info("a keyspace was suspended", "keyspace", g.Name, "group", g.ID)
+		case was.Access.Suspended && !g.Access.Suspended:
+			log.Info("a keyspace was resumed", "keyspace", g.Name, "group", g.ID)
+		case !slices.Equal(was.Access.Revoked, g.Access.Revoked):
+			logRevocations(log, before, now)
+		}
+	}
+}
+
+func logRevocations(log *slog.Logger, before, now *catalog.View) {
+	for _, r := range now.Revocations() {
+		if was, _ := before.FindRevocation(r.Kind, r.Name); was.At != r.At {
+			log.Info("a revocation was added", "revoked", r.String(), "note", r.Note)
+		}
+	}
+	for _, r := range before.Revocations() {
+		if _, kept := now.FindRevocation(r.Kind, r.Name); !kept && !certauth.IsRecord(r) {
+			log.Info("a revocation was taken back, or its certificate has ended", "revoked", r.String(), "note", r.Note)
+		}
+	}
+}

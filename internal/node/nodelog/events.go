@@ -1,0 +1,56 @@
+// Package nodelog decides what a node logs of the events of lower packages and of changes to the catalog, and at which level.
+// Package eventlog formats the lines.
+package nodelog
+
+import (
+	"errors"
+	"log/slog"
+
+	"flotilla/catalog/steward"
+	"flotilla/internal/replica/scrub"
+	"flotilla/raft/logstore"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream/courier"
+)
+
+// Level returns the level of an event of the log store, the engine, the courier, the steward or the scrub.
+func Level(e any) slog.Level {
+	switch e := e.(type) {
+	case multiraft.GroupRefused:
+		if e.Reason != wire.RefuseUnknownGroup { // a peer that has yet to make its replica is usual
+			return slog.LevelWarn
+		}
+	case steward.StepFailed:
+		if refused, ok := errors.AsType[*wire.Error](e.Err); ok && refused.Retryable() {
+			return slog.LevelDebug // it is tried again, and most often only early
+		}
+	case logstore.Rotated, logstore.Unlinked, logstore.Draining, multiraft.SnapshotSending, multiraft.SnapshotSent: // the courier logs transfers
+		return slog.LevelDebug
+	case scrub.LogDamaged, scrub.LogRenewed, scrub.FileMended, scrub.SnapshotDamaged, scrub.PassFailed,
+		logstore.Corrupted, logstore.SpaceLow, logstore.HousekeepingFailed, multiraft.DiskStalled, multiraft.DiskSlow, multiraft.DiskFull,
+		multiraft.MachineStuck, multiraft.RequestPanicked,
+		multiraft.ApplyWaits, multiraft.ChangeRefused, multiraft.SnapshotDamaged, multiraft.SnapshotFailed, courier.NotInstalled:
+		return slog.LevelWarn
+	case logstore.Quarantined, logstore.Fenced, multiraft.GroupQuarantined, multiraft.LogFenced:
+		return slog.LevelError
+	}
+	return slog.LevelInfo
+}
+
+// BurstGroup returns the group of an event that thousands of healthy groups may have at once, and 0 for other events.
+func BurstGroup(e multiraft.Event) wire.GroupID {
+	switch e := e.(type) {
+	case multiraft.LeaderChanged:
+		return e.Group
+	case multiraft.MembershipChanged:
+		return e.Group
+	case multiraft.GroupRefused:
+		return e.Group
+	case multiraft.SnapshotMade:
+		return e.Group
+	case multiraft.SnapshotInstalled:
+		return e.Group
+	}
+	return 0
+}

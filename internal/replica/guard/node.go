@@ -1,0 +1,214 @@
+package guard
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+const (
+	// After a panic, Persist leaves the work alone for firstRest. That doubles with each further panic, up to longestRest.
+	firstRest   = time.Second
+	longestRest = time.Minute
+	// logInterval is how often the same work of a group is logged, because clients decide how often a request panics.
+	logInterval = time.Minute
+	// keepFor is how long a record outlasts its last panic.
+	keepFor = 24 * time.Hour
+)
+
+// NoGroup stands for work that all keyspaces share, or whose keyspace is not known.
+const NoGroup wire.GroupID = 0
+
+// ErrLeftClosed is why a replica is out of service if the operator has asked for that.
+var ErrLeftClosed = errors.New("the keyspace is left closed at this node (--leave-closed)")
+
+// Guard catches the panics in one node's work for its keyspaces, and keeps their record. Its methods are safe for concurrent use.
+// A nil Guard catches them too, and reports nothing.
+type Guard struct {
+	// Log is required. Name returns the name of a keyspace, and IsSuspended whether it is suspended. Those two may be nil.
+	Log         *slog.Logger
+	Name        func(wire.GroupID) string
+	IsSuspended func(wire.GroupID) bool
+
+	total  atomic.Uint64
+	closed sync.Map // its keys are the groups that are left closed
+
+	mu      sync.Mutex
+	records map[task]Record
+}
+
+type task struct {
+	group wire.GroupID
+	work  string
+}
+
+// Record has the panics of one kind of work for one group.
+type Record struct {
+	// Fault is the last one, which happened at Last.
+	Fault *Fault
+	Last  time.Time
+	Count int
+
+	logged time.Time
+	rest   time.Duration
+	// failing says that no try has ended without a panic since.
+	failing bool
+}
+
+// Recover must be deferred. It stops a panic, reports it, and stores a *Fault in err unless that is nil. It also reports a Fault that
+// Catch has made, if the function returns one. work is a noun for messages, such as "the flush".
+func (g *Guard) Recover(id wire.GroupID, work string, err *error) {
+	if r := recover(); r != nil {
+		if f := g.report(id, work, faultOf(r)); err != nil {
+			*err = f
+		}
+	} else if err != nil && *err != nil {
+		if f, ok := errors.AsType[*Fault](*err); ok && f.Work == "" {
+			*err = g.report(id, work, f)
+		}
+	}
+}
+
+// Do calls f under Recover.
+func (g *Guard) Do(id wire.GroupID, work string, f func() error) (err error) {
+	defer g.Recover(id, work, &err)
+	return f()
+}
+
+// Try is Do for work whose outcome nobody waits for.
+func (g *Guard) Try(id wire.GroupID, work string, f func()) {
+	defer g.Recover(id, work, nil)
+	f()
+}
+
+// Persist is Do for work that the node repeats by itself. While the work rests after a panic, Persist returns that panic's Fault
+// and does not call f.
+func (g *Guard) Persist(id wire.GroupID, work string, f func() error) error {
+	t := task{id, work}
+	before := g.recordOf(t)
+	if before.failing && time.Since(before.Last) < before.rest {
+		return before.Fault
+	}
+	err := g.Do(id, work, f)
+	if before.failing {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if r := g.records[t]; r.Fault == before.Fault {
+			r.failing = false
+			g.records[t] = r
+		}
+	}
+	return err
+}
+
+// Attempt is Persist, but the rest does not end while the keyspace is suspended. Work that brings replicas back must use Persist.
+func (g *Guard) Attempt(id wire.GroupID, work string, f func() error) error {
+	if r := g.recordOf(task{id, work}); r.failing && g.Suspended(id) {
+		return r.Fault
+	}
+	return g.Persist(id, work, f)
+}
+
+// Keep calls loop, and after each panic calls it again, until it returns or ctx ends. All keyspaces depend on such a loop, so the
+// pause does not grow.
+func (g *Guard) Keep(ctx context.Context, work string, loop func()) {
+	for g.Do(NoGroup, work, func() error { loop(); return nil }) != nil && syncutil.Sleep(ctx, firstRest) == nil {
+	}
+}
+
+// Note records a panic that the caller has caught with Call or Run, and has logged. It ignores any other error.
+func (g *Guard) Note(id wire.GroupID, work string, err error) {
+	if abort, ok := errors.AsType[*Abort](err); ok && g != nil && !errors.As(err, new(*Fault)) {
+		g.record(&Fault{Group: id, Work: work, abort: abort})
+	}
+}
+
+// report returns the Fault with its names. One that has them was reported before.
+func (g *Guard) report(id wire.GroupID, work string, caught *Fault) *Fault {
+	if caught.Work != "" {
+		return caught
+	}
+	f := &Fault{Group: cmp.Or(caught.Group, id), Work: work, abort: caught.abort}
+	if g == nil {
+		return f
+	}
+	if count, log := g.record(f); log {
+		g.Log.Error("a bug has made work fail, and the node goes on", "group", f.Group, "error", f, "count", count, "stack", string(f.abort.Stack))
+	}
+	return f
+}
+
+// record names the keyspace of f and counts it. It reports whether a line in the log is due.
+func (g *Guard) record(f *Fault) (count int, log bool) {
+	if g.Name != nil {
+		f.Keyspace = g.Name(f.Group)
+	}
+	g.total.Add(1)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if g.records == nil {
+		g.records = map[task]Record{}
+	}
+	r := g.records[task{f.Group, f.Work}]
+	r.Fault, r.Last, r.Count, r.rest = f, time.Now(), r.Count+1, min(max(2*r.rest, firstRest), longestRest)
+	r.failing = true
+	if log = time.Since(r.logged) >= logInterval; log {
+		r.logged = r.Last
+	}
+	g.records[task{f.Group, f.Work}] = r
+	return r.Count, log
+}
+
+func (g *Guard) recordOf(t task) Record {
+	if g == nil || g.total.Load() == 0 {
+		return Record{}
+	}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.records[t]
+}
+
+// Total counts the panics since the start.
+func (g *Guard) Total() uint64 { return g.total.Load() }
+
+// Records returns the work that has panicked within a day, the latest first.
+func (g *Guard) Records() []Record {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	maps.DeleteFunc(g.records, func(_ task, r Record) bool { return time.Since(r.Last) > keepFor })
+	return slices.SortedFunc(maps.Values(g.records), func(a, b Record) int { return b.Last.Compare(a.Last) })
+}
+
+// Suspended reports whether the work that a keyspace can do without is to wait.
+func (g *Guard) Suspended(id wire.GroupID) bool {
+	return g != nil && g.IsSuspended != nil && g.IsSuspended(id)
+}
+
+// LeaveClosed has LeftClosed report true for a group until the node ends.
+func (g *Guard) LeaveClosed(id wire.GroupID) { g.closed.Store(id, nil) }
+
+// LeftClosed reports whether this node must do no work at all for a keyspace.
+func (g *Guard) LeftClosed(id wire.GroupID) bool {
+	if g == nil {
+		return false
+	}
+	_, closed := g.closed.Load(id)
+	return closed
+}
+
+// AllLeftClosed returns the groups that LeaveClosed was given.
+func (g *Guard) AllLeftClosed() (ids []wire.GroupID) {
+	for id := range g.closed.Range {
+		ids = append(ids, id.(wire.GroupID))
+	}
+	return ids
+}

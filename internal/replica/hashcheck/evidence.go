@@ -1,0 +1,308 @@
+package hashcheck
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/internal/sys/fileutil"
+	"flotilla/raft/wire"
+)
+
+// EvidenceDir is the directory below the data directory that has up to three files for each group whose replica has diverged.
+// Only an operator removes a report or a state, and nothing replaces them.
+const EvidenceDir = "diverged"
+
+// The name of each file is the group's id and one of these.
+const (
+	// reportSuffix marks a text for the operator, with all hashes.
+	reportSuffix = ".txt"
+	// stateSuffix marks the bytes whose hash was outvoted.
+	stateSuffix = ".state"
+	// markSuffix marks a file which says that a replica has diverged. Without it, a restart would put that replica back into service,
+	// from its own file or snapshot. It has the replica's Since in decimal, because a version without checks can make the next replica
+	// and leave the mark. An empty one is an operator's, and means whichever replica is there.
+	markSuffix = ".out"
+)
+
+const (
+	// maxStates bounds the states that a node keeps. One fault may hit thousands of groups, and a few of them show it.
+	maxStates = 8
+	// A state is kept only if that leaves spareBytes free, and spareCopies times its size for the snapshot and file of the new replica.
+	spareBytes  = 1 << 30
+	spareCopies = 2
+	// syncBytes is how much of a state is written between two syncs, because one large sync would delay those of the log.
+	syncBytes = 4 << 20
+)
+
+// evidence is the directory EvidenceDir. Its methods are safe for concurrent use.
+type evidence struct {
+	dir  string
+	free func(dir string) (int64, error) // fileutil.FreeSpace, but for tests
+	// listed is what the directory had at the last look. It is replaced under mu, and read without waiting for the disk.
+	listed atomic.Pointer[listing]
+	// mu is held while the directory changes. So a mark is either set before its replica ends, and then removed before the next
+	// one is made, or not set at all.
+	mu sync.Mutex
+	// marking is set while listed may lack a mark. Otherwise unmark can tell from listed that it has nothing to do.
+	marking atomic.Bool
+}
+
+// listing is what the directory has.
+type listing struct {
+	cases      []wire.GroupID          // those with a report or a state, sorted
+	states     int                     // how many of them have a state
+	marks      map[wire.GroupID]string // the text of each mark
+	unfinished []string                // the names of the files that were never finished
+}
+
+// condemns reports whether a mark concerns the replica of g with that Since. Once a replica is due for deletion, the catalog
+// has forgotten its Since. Any mark of its group then counts as its own.
+func (l *listing) condemns(g wire.GroupID, since wire.Index) bool {
+	text, marked := l.marks[g]
+	return marked && (text == "" || text == markText(since) || since == wire.MaxNumber)
+}
+
+func markText(since wire.Index) string { return strconv.FormatUint(uint64(since), 10) }
+
+// obstacle says why no state of g can be kept until an operator removes files, or is nil.
+func (l *listing) obstacle(g wire.GroupID) error {
+	switch {
+	case slices.Contains(l.cases, g):
+		return errors.New("the evidence of an earlier case of its group is still here")
+	case l.states >= maxStates:
+		return fmt.Errorf("the node keeps the states of %d other groups", l.states)
+	}
+	return nil
+}
+
+func list(dir string) (*listing, error) {
+	files, err := os.ReadDir(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	l := &listing{marks: map[wire.GroupID]string{}}
+	for _, f := range files {
+		number, suffix, _ := strings.Cut(f.Name(), ".")
+		g, err := strconv.ParseUint(number, 10, 64)
+		if err != nil {
+			continue
+		}
+		switch "." + suffix {
+		case stateSuffix:
+			l.states++
+			fallthrough
+		case reportSuffix:
+			l.cases = append(l.cases, wire.GroupID(g))
+		case markSuffix:
+			text, err := os.ReadFile(filepath.Join(dir, f.Name()))
+			if err != nil {
+				return nil, err // without its mark, a replica that differs would serve again
+			}
+			l.marks[wire.GroupID(g)] = strings.TrimSpace(string(text))
+		case stateSuffix + unfinishedSuffix:
+			l.unfinished = append(l.unfinished, f.Name())
+		}
+	}
+	slices.Sort(l.cases)
+	l.cases = slices.Compact(l.cases)
+	return l, nil
+}
+
+// CondemnedIn returns the groups whose replica in the data directory of a stopped node was found to differ, and has not been made
+// anew, sorted. Their logs are sound, but their snapshots and machines' files are not. since is Node.Since for that directory.
+func CondemnedIn(dataDir string, since func(wire.GroupID) wire.Index) ([]wire.GroupID, error) {
+	l, err := list(filepath.Join(dataDir, EvidenceDir))
+	if err != nil {
+		return nil, err
+	}
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(l.marks)), func(g wire.GroupID) bool { return !l.condemns(g, since(g)) }), nil
+}
+
+// MarkPath returns the path of the file that puts a group among those of CondemnedIn.
+func MarkPath(dataDir string, g wire.GroupID) string {
+	return (&evidence{dir: filepath.Join(dataDir, EvidenceDir)}).path(g, markSuffix)
+}
+
+func openEvidence(dataDir string) (*evidence, error) {
+	e := &evidence{dir: filepath.Join(dataDir, EvidenceDir), free: fileutil.FreeSpace}
+	if err := e.look(); err != nil {
+		return nil, err
+	}
+	for _, name := range e.listed.Load().unfinished {
+		_ = os.Remove(filepath.Join(e.dir, name)) // it only takes room
+	}
+	return e, nil
+}
+
+func (e *evidence) path(g wire.GroupID, suffix string) string {
+	return filepath.Join(e.dir, strconv.FormatUint(uint64(g), 10)+suffix)
+}
+
+func (e *evidence) look() error {
+	l, err := list(e.dir)
+	if err == nil {
+		e.listed.Store(l)
+	}
+	return err
+}
+
+func (e *evidence) makeDir() error {
+	if err := os.MkdirAll(e.dir, 0o700); err != nil {
+		return err
+	}
+	return fileutil.SyncDir(filepath.Dir(e.dir))
+}
+
+func (e *evidence) removeMark(g wire.GroupID) error {
+	if err := os.Remove(e.path(g, markSuffix)); !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return nil
+}
+
+// keep stores the state, the report and the mark of the sampled replica, in that order and up to the first failure.
+func (e *evidence) keep(g wire.GroupID, since wire.Index, sample Sample, own vote, votes []vote, state *stateCopy) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err := cmp.Or(e.look(), e.listed.Load().obstacle(g)); err != nil {
+		return err
+	}
+	if err := state.commit(); err != nil {
+		return fmt.Errorf("its state cannot be kept: %w", err)
+	}
+	e.marking.Store(true)
+	report := fmt.Sprintf("At %s the replica of group %d on node %d differed from a majority for the second time in a row.\n"+
+		"Its state is in %s.\n\n%s\n",
+		time.Now().UTC().Format(time.RFC3339), g, own.Node, filepath.Base(state.path), strings.Join(describe(votes), "\n"))
+	err := fileutil.WriteAtomic(e.path(g, reportSuffix), []byte(report))
+	if err == nil && sample.InService() {
+		err = fileutil.WriteAtomic(e.path(g, markSuffix), []byte(markText(since)+"\n"))
+	}
+	unlisted := e.look()
+	e.marking.Store(unlisted != nil)
+	return errors.Join(err, unlisted)
+}
+
+// describe returns a line for each vote.
+func describe(votes []vote) (lines []string) {
+	for _, v := range votes {
+		lines = append(lines, fmt.Sprintf("node %d: index %d, format %q, SHA-256 %s", v.Node, v.Index, v.Format, v.Sum))
+	}
+	return lines
+}
+
+// unmark durably removes the mark of g, if there is one.
+func (e *evidence) unmark(g wire.GroupID) error {
+	if _, marked := e.listed.Load().marks[g]; !marked && !e.marking.Load() {
+		return nil
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err := e.removeMark(g); err != nil {
+		return err
+	}
+	if err := fileutil.SyncDir(e.dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return e.look()
+}
+
+// tidy removes the marks of deleted groups, and notices what an operator has removed.
+func (e *evidence) tidy(deleted func(wire.GroupID) bool) (err error) {
+	l := e.listed.Load()
+	if len(l.cases)+len(l.marks) == 0 {
+		return nil
+	}
+	groups := slices.DeleteFunc(slices.Collect(maps.Keys(l.marks)), func(g wire.GroupID) bool { return !deleted(g) })
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, g := range groups {
+		err = cmp.Or(err, e.removeMark(g))
+	}
+	return cmp.Or(err, e.look())
+}
+
+// unfinishedSuffix follows stateSuffix while the state is written.
+const unfinishedSuffix = ".new"
+
+// stateCopy is a state that is written to a file while it is hashed. If that fails, the hashing goes on. One goroutine at a time may
+// call its methods, which a nil stateCopy has too.
+type stateCopy struct {
+	evidence        *evidence
+	path            string
+	file            *os.File // nil before the first write, and after discard
+	bytes, unsynced int64
+	err             error // why the copy is given up
+}
+
+// newCopy does not touch the disk.
+func (e *evidence) newCopy(g wire.GroupID) *stateCopy {
+	return &stateCopy{evidence: e, path: e.path(g, stateSuffix), err: e.listed.Load().obstacle(g)}
+}
+
+func (c *stateCopy) write(p []byte) {
+	if c == nil || c.err != nil {
+		return
+	}
+	if c.err = c.append(p); c.err != nil {
+		c.discard()
+	}
+}
+
+func (c *stateCopy) append(p []byte) (err error) {
+	c.bytes += int64(len(p))
+	if c.unsynced == 0 {
+		if _, err := fileutil.CheckSpace(c.evidence.free, filepath.Dir(c.evidence.dir), spareBytes+spareCopies*c.bytes); err != nil {
+			return err
+		}
+	}
+	if c.file == nil {
+		if err := c.evidence.makeDir(); err != nil {
+			return err
+		}
+		if c.file, err = os.OpenFile(c.path+unfinishedSuffix, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600); err != nil {
+			return err
+		}
+	}
+	if _, err := c.file.Write(p); err != nil {
+		return err
+	}
+	if c.unsynced += int64(len(p)); c.unsynced < syncBytes {
+		return nil
+	}
+	c.unsynced = 0
+	return c.file.Sync()
+}
+
+// commit gives the file its name. The caller syncs the directory.
+func (c *stateCopy) commit() error {
+	if c == nil {
+		return errors.New("it was not copied")
+	}
+	if c.write(nil); c.err != nil { // an empty state has had no write
+		return c.err
+	}
+	if err := c.file.Sync(); err != nil {
+		return err
+	}
+	return os.Rename(c.file.Name(), c.path)
+}
+
+// discard closes the file, and removes it unless it is committed.
+func (c *stateCopy) discard() {
+	if c != nil && c.file != nil {
+		_, _ = c.file.Close(), os.Remove(c.file.Name()) // the next start removes what is left
+		c.file = nil
+	}
+}

@@ -1,0 +1,278 @@
+// Package hashcheck has the replicas of a group compare a hash of their state at one index, so that one which differs is found.
+// docs/internals/adr/0021-replicas-check-each-other.md gives the reasons.
+//
+// The leader of a group runs a round, by calls to all members and to itself:
+//
+//  1. ask: can you take part, and has anything changed since your last check? If nothing has, the round ends and the group sleeps on.
+//  2. begin: hash your state at the next entry without commands. The leader then appends such an entry.
+//  3. poll, until each member has its hash or has stopped making progress, and then once more.
+//  4. end: here are all hashes.
+//
+// The leader only carries hashes. Each member judges its own replica, and acts only if two rounds in a row give the same verdict.
+// The leader repeats a round at once if the hashes differ. A member that cannot safely discard its outvoted replica spares it, and
+// only reports it.
+//
+// # Files
+//
+//	hashcheck.go   Checker, its ports and limits; the passes over all groups
+//	messages.go    the requests and replies
+//	round.go       the leader's side
+//	session.go     a member's side
+//	verdict.go     what a set of hashes says of one replica
+//	notes.go       remembering at which index each replica was checked
+//	evidence.go    what is kept of a replica that differs, and the mark that keeps it out of service
+package hashcheck
+
+import (
+	"context"
+	"io"
+	"log/slog"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/replica/guard"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/throttle"
+	"flotilla/internal/util/ticks"
+	"flotilla/raft/wire"
+)
+
+const (
+	// bytesPerSecond is the pace of hashing on a node that is not busy. It is the default pace of snapshots.
+	bytesPerSecond = 32 << 20
+	// firstPass bounds the pause before the first pass, so that a node which restarts often still makes one.
+	firstPass = 5 * time.Minute
+	// A group rests restShare times as long as its hashing took, so that a large one takes a bounded share of a node's time.
+	restShare = 10
+	// A call may wait one election timeout at the member, and is given up after callElections.
+	callElections = 3
+	// timeoutElections is after how many election timeouts a leader gives up on a member that hashes nothing more, and a member on
+	// a leader that does not poll. It leaves time to call nine members in turn.
+	timeoutElections = 30
+	// tidyInterval is how often the notes are written if they have changed, and kept evidence is looked at.
+	tidyInterval = 10 * time.Second
+)
+
+// comparison names the work of this package in the report of a panic.
+const comparison = "the comparison of replicas"
+
+// Replica is what a check needs to know of a replica on this node.
+type Replica struct {
+	// Able says that its machine can be compared, and that it applies what its group commits.
+	Able bool
+	// Leader is the leader that it knows, if any.
+	Leader wire.NodeID
+	// Changed is the index of the last change of its state, 0 if there has been none.
+	Changed wire.Index
+	Applied wire.Index
+	Members wire.Membership
+}
+
+// Sample is a multiraft.Sample.
+type Sample interface {
+	Done() <-chan struct{}
+	Result() (index wire.Index, format string, err error)
+	InService() bool
+	Quarantine(cause error)
+}
+
+// Node is the node as a Checker sees it. Any goroutine may call it. Only the methods with a context may block.
+type Node interface {
+	peerrpc.Server
+	peerrpc.Caller
+	// Led returns the groups that this node leads.
+	Led() []wire.GroupID
+	// Replica returns this node's replica of a group, if it has one, and does not wake it.
+	Replica(wire.GroupID) (Replica, bool)
+	// Deleted reports whether a group is known to be deleted.
+	Deleted(wire.GroupID) bool
+	// Sample is multiraft.Engine.Sample.
+	Sample(ctx context.Context, g wire.GroupID, after wire.Index, w io.Writer) (Sample, error)
+	// Barrier has a group that is led here commit an entry without commands.
+	Barrier(context.Context, wire.GroupID) error
+	// Alarm tells a group's machine that its replicas differ and that no majority is possible.
+	Alarm(context.Context, wire.GroupID) error
+	// Since returns catalog.Group.ReplicaSince for this node. It tells a replica from those that take its place.
+	Since(wire.GroupID) wire.Index
+	// DecidesWithout reports whether a group keeps its majority without this node's replica, if only the given nodes count.
+	DecidesWithout(g wire.GroupID, others []wire.NodeID) bool
+	// Condemn takes the sampled replica out of service, to be made anew.
+	Condemn(s Sample, why error)
+	// Busy reports whether more urgent work waits.
+	Busy() bool
+}
+
+// Config configures a Checker. All fields but Guard are required.
+type Config struct {
+	Self       wire.NodeID
+	Generation wire.Generation
+	// Dir is the data directory.
+	Dir string
+	// Interval is the pause between two passes over the groups that are led here. Unless it is positive, the node takes no part.
+	Interval        time.Duration
+	ElectionTimeout time.Duration
+	Node            Node
+	Log             *slog.Logger
+	Guard           *guard.Guard
+}
+
+// Stats are the counters of a Checker since its start, and what it has found.
+type Stats struct {
+	// Agreed, Outvoted, Disputed and Inconclusive count the rounds that have ended here, by their verdict on this node's replica.
+	Agreed, Outvoted, Disputed, Inconclusive uint64
+	// Bytes is how much state was hashed.
+	Bytes uint64
+}
+
+// Checker is one node's part in all checks. Its methods are safe for concurrent use.
+type Checker struct {
+	cfg      Config
+	pacer    *throttle.Pacer
+	notes    *notes
+	evidence *evidence
+	verdicts [verdicts]atomic.Uint64
+	bytes    atomic.Uint64
+
+	// slot has an element while a session uses this node's disk and processor. So there is one at a time.
+	slot chan struct{}
+	// begun hands a session that has the slot to Run, which carries it out.
+	begun   chan *session
+	current atomic.Pointer[session] // the latest session
+
+	// rests says until when a group that is led here is left alone. Owner: the goroutine of the passes.
+	rests map[wire.GroupID]time.Time
+	// laggards has the nodes that have stood still in a round of this pass. They are left out until the next pass, or each group
+	// would wait for them in turn. Owner: the goroutine of the passes.
+	laggards map[wire.NodeID]bool
+
+	mu sync.Mutex
+	// doubts has the replicas whose last round has found a difference, which the next round must confirm.
+	doubts map[wire.GroupID]doubt
+}
+
+// Open reads what earlier processes have noted and kept. It starts nothing.
+func Open(cfg Config) (*Checker, error) {
+	c := &Checker{
+		cfg: cfg, pacer: throttle.New(bytesPerSecond, cfg.Node.Busy), slot: make(chan struct{}, 1), begun: make(chan *session),
+		rests: map[wire.GroupID]time.Time{}, laggards: map[wire.NodeID]bool{}, doubts: map[wire.GroupID]doubt{},
+	}
+	var err error
+	if c.notes, err = openNotes(cfg.Dir, cfg.Generation); err != nil {
+		cfg.Log.Warn("the notes of earlier checks are not used: all groups are checked again", "error", err)
+	}
+	if c.evidence, err = openEvidence(cfg.Dir); err == nil {
+		service.Serve(cfg.Node, c.serve)
+	}
+	return c, err
+}
+
+// Run does the node's part until ctx ends.
+func (c *Checker) Run(ctx context.Context) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	tasks.Go(func() {
+		for ticks.Sleep(ctx, tidyInterval) == nil {
+			c.cfg.Guard.Try(guard.NoGroup, comparison, c.tidy)
+		}
+		c.cfg.Guard.Try(guard.NoGroup, comparison, c.saveNotes)
+	})
+	if c.off() {
+		return
+	}
+	tasks.Go(func() {
+		for rest := min(c.cfg.Interval, firstPass); syncutil.Sleep(ctx, rest) == nil; rest = c.cfg.Interval {
+			c.cfg.Guard.Try(guard.NoGroup, comparison, func() { c.pass(ctx) })
+		}
+	})
+	for {
+		select {
+		case s := <-c.begun:
+			c.cfg.Guard.Try(s.group, comparison, func() { c.attend(ctx, s) })
+			<-c.slot
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// pass checks the groups that are led here, one after the other.
+func (c *Checker) pass(ctx context.Context) {
+	maps.DeleteFunc(c.rests, func(_ wire.GroupID, until time.Time) bool { return time.Now().After(until) })
+	clear(c.laggards)
+	led := c.cfg.Node.Led()
+	rand.Shuffle(len(led), func(i, j int) { led[i], led[j] = led[j], led[i] }) // so that a laggard is not left out of the same groups each time
+	for _, g := range led {
+		if _, rests := c.rests[g]; !rests && ctx.Err() == nil {
+			_ = c.cfg.Guard.Attempt(g, comparison, func() error { c.check(ctx, g); return nil })
+		}
+	}
+}
+
+// tidy forgets what concerns replicas and groups that are gone, and writes the notes.
+func (c *Checker) tidy() {
+	guard.Locked(&c.mu, func() {
+		maps.DeleteFunc(c.doubts, func(_ wire.GroupID, d doubt) bool { return !d.sample.InService() })
+	})
+	if err := c.evidence.tidy(c.cfg.Node.Deleted); err != nil {
+		c.cfg.Log.Warn("the evidence of diverged replicas cannot be looked after", "error", err)
+	}
+	c.saveNotes()
+}
+
+func (c *Checker) saveNotes() {
+	if err := c.notes.save(c.isHere); err != nil {
+		c.cfg.Log.Debug("the notes of checks are not written", "error", err) // whatever ails the disk is reported elsewhere
+	}
+}
+
+func (c *Checker) isHere(g wire.GroupID) bool {
+	_, here := c.cfg.Node.Replica(g)
+	return here
+}
+
+func (c *Checker) off() bool { return c.cfg.Interval <= 0 }
+
+func (c *Checker) elections(n int) time.Duration { return time.Duration(n) * c.cfg.ElectionTimeout }
+
+// Stats returns the counters.
+func (c *Checker) Stats() Stats {
+	return Stats{
+		Agreed: c.verdicts[agreed].Load(), Outvoted: c.verdicts[outvoted].Load(), Inconclusive: c.verdicts[inconclusive].Load(),
+		Disputed: c.verdicts[disputed].Load() + c.verdicts[deadlocked].Load(), Bytes: c.bytes.Load(),
+	}
+}
+
+// Diverged returns the groups whose replica here has diverged and whose evidence is still kept, sorted. It reads no file.
+func (c *Checker) Diverged() []wire.GroupID { return slices.Clone(c.evidence.listed.Load().cases) }
+
+// Spared returns the groups whose replica on this node is outvoted but still in service, sorted. A group leaves the list for the same
+// reasons as that of Disputed.
+func (c *Checker) Spared() []wire.GroupID { return c.noted(func(n note) bool { return n.Spared }) }
+
+// Disputed returns the groups whose replicas differ without a majority, as far as those on this node know, sorted. A dispute ends with
+// a check that agrees, or when the replica here is the only one left. A node that takes no part in checks knows of none.
+func (c *Checker) Disputed() []wire.GroupID { return c.noted(func(n note) bool { return n.Disputed }) }
+
+func (c *Checker) noted(has func(note) bool) []wire.GroupID {
+	return slices.DeleteFunc(c.notes.groups(has), func(g wire.GroupID) bool {
+		r, _ := c.cfg.Node.Replica(g)
+		return c.off() || len(r.Members.Members()) < 2
+	})
+}
+
+// Condemned reports whether the replica of g in the data directory was found to differ. It must then stay out of service.
+// since is as Node.Since returns it.
+func (c *Checker) Condemned(g wire.GroupID, since wire.Index) bool {
+	return c.evidence.listed.Load().condemns(g, since)
+}
+
+// Renew must be called after a replica of g has been removed with its log, and before the next one is made.
+func (c *Checker) Renew(g wire.GroupID) error {
+	c.notes.forget(g)
+	return c.evidence.unmark(g)
+}

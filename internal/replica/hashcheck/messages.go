@@ -1,0 +1,102 @@
+package hashcheck
+
+import (
+	"context"
+
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/raft/wire"
+)
+
+const (
+	// protocol begins every request and reply. It also stands for the hash function.
+	protocol = 1
+	// maxFormat bounds the name of a format, in bytes.
+	maxFormat = 64
+)
+
+var codec = record.Codec{Limits: record.Limits{"format": maxFormat, "sum": 64, "votes": 256}}
+
+// service carries the steps of a round. A version that lacks it refuses the call, and so takes no part.
+var service = peerrpc.NewService("flotilla.check", peerrpc.Record[request](&codec, protocol), peerrpc.Record[reply](&codec, protocol))
+
+// step is what a request asks of a member. The package comment describes the steps.
+type step uint8
+
+const (
+	stepAsk step = iota + 1
+	stepBegin
+	stepPoll
+	stepEnd
+)
+
+type request struct {
+	Step  step
+	Group wire.GroupID
+	// Round is a random number that the steps of one round share.
+	Round uint64
+	// After, in stepBegin, is the index after which the entry without commands comes.
+	After wire.Index
+	// Votes, in stepEnd, are those of all members that have one. Without any, the round is called off.
+	Votes []vote `max:"votes"`
+}
+
+// standing is what a member says of itself.
+type standing uint8
+
+const (
+	unable  standing = iota // it takes no part, or no further part
+	checked                 // after stepAsk: nothing has changed since its last check
+	due                     // after stepAsk: it needs a check
+	busy                    // after stepBegin: its node is in another round
+	working                 // after stepBegin and stepPoll
+	hashed                  // after stepPoll: the reply has its vote
+)
+
+type reply struct {
+	Standing standing
+	// Bytes is how much it has hashed so far.
+	Bytes uint64
+	Vote  vote
+}
+
+// vote is the hash of one replica's state.
+type vote struct {
+	Node   wire.NodeID
+	Index  wire.Index
+	Format string `max:"format"`
+	Sum    string `max:"sum"` // SHA-256, in hexadecimal
+}
+
+// serve answers a request of the node from. Unless the replica here knows that node as its leader, it can only call off its own round.
+func (c *Checker) serve(ctx context.Context, from wire.NodeID, q request) (reply, error) {
+	var r reply
+	replica, here := c.cfg.Node.Replica(q.Group)
+	s := c.current.Load()
+	inRound := s != nil && s.leader == from && s.group == q.Group && s.round == q.Round
+	switch {
+	case c.off():
+	case !here || replica.Leader != from:
+		if inRound {
+			s.end(nil)
+		}
+	case q.Step == stepAsk:
+		r.Standing = c.standingOf(q.Group)
+	case q.Step == stepBegin:
+		r.Standing = c.begin(ctx, from, &q)
+	case !inRound: // a late request
+	case q.Step == stepPoll:
+		r = s.poll(ctx, c.cfg.ElectionTimeout)
+	case q.Step == stepEnd:
+		s.end(q.Votes)
+	}
+	return r, nil
+}
+
+// call asks one member. One that fails to answer in any way is unable.
+func (c *Checker) call(ctx context.Context, to wire.NodeID, q request) reply {
+	ctx, cancel := context.WithTimeout(ctx, c.elections(callElections))
+	defer cancel()
+	r, _ := service.Call(ctx, c.cfg.Node, to, q) // after an error it is zero
+	return r
+}

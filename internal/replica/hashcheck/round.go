@@ -1,0 +1,163 @@
+package hashcheck
+
+import (
+	"context"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+// check runs a round for g if one is due, and a second one if the first has found a difference.
+func (c *Checker) check(ctx context.Context, g wire.GroupID) {
+	first := c.lead(ctx, g)
+	if !slices.ContainsFunc(first, func(v verdict) bool { return v >= outvoted }) {
+		return
+	}
+	if second := c.lead(ctx, g); slices.Contains(first, deadlocked) && slices.Contains(second, deadlocked) {
+		ctx, cancel := context.WithTimeout(ctx, c.elections(callElections))
+		defer cancel()
+		if err := c.cfg.Node.Alarm(ctx, g); err != nil {
+			c.cfg.Log.Warn("the alarm of a group whose replicas differ is not raised before its next check", "group", g, "error", err)
+		}
+	}
+}
+
+// lead runs one round for g, if it is due and possible, and returns the verdicts on the replicas that have voted. While a member is
+// busy with another round, it waits.
+func (c *Checker) lead(ctx context.Context, g wire.GroupID) []verdict {
+	for {
+		replica, _ := c.cfg.Node.Replica(g)
+		if replica.Leader != c.cfg.Self || !replica.Able {
+			return nil
+		}
+		r := &round{Checker: c, members: replica.Members, request: request{Group: g, Round: rand.Uint64(), After: replica.Applied}}
+		if !r.ask(ctx) {
+			return nil
+		}
+		if r.begin(ctx) {
+			return r.finish(ctx)
+		}
+		r.end(ctx, nil)
+		if syncutil.Sleep(ctx, c.cfg.ElectionTimeout) != nil {
+			return nil
+		}
+	}
+}
+
+// round is one comparison, as the leader sees it.
+type round struct {
+	*Checker
+	members wire.Membership
+	request request
+	// parties are the members that still take part, by rising id.
+	parties []wire.NodeID
+}
+
+func (r *round) send(ctx context.Context, to wire.NodeID, s step) reply {
+	r.request.Step = s
+	return r.call(ctx, to, r.request)
+}
+
+// quorate reports whether the parties are enough for a verdict.
+func (r *round) quorate() bool {
+	return len(r.parties) >= 2 && isMajority(&r.members, func(id wire.NodeID) bool { return slices.Contains(r.parties, id) })
+}
+
+// ask finds the parties, and reports whether the round is to go on. So far, nothing is woken or read.
+func (r *round) ask(ctx context.Context) bool {
+	wanted := false
+	for _, id := range slices.Sorted(slices.Values(r.members.Members())) {
+		if r.laggards[id] {
+			continue
+		}
+		if s := r.send(ctx, id, stepAsk).Standing; s == checked || s == due {
+			r.parties, wanted = append(r.parties, id), wanted || s == due
+		}
+	}
+	return wanted && r.quorate()
+}
+
+// begin takes the slot of each party, and reports whether none was busy. All leaders take slots in the same order, so no two wait
+// for each other.
+func (r *round) begin(ctx context.Context) bool {
+	asked := r.parties
+	r.parties = nil
+	for _, id := range asked {
+		switch r.send(ctx, id, stepBegin).Standing {
+		case working:
+			r.parties = append(r.parties, id)
+		case busy:
+			return false
+		}
+	}
+	return true
+}
+
+// finish takes a round that has begun to its end, and returns the verdicts.
+func (r *round) finish(ctx context.Context) (all []verdict) {
+	var votes []vote
+	if r.quorate() && r.barrier(ctx) == nil {
+		votes = r.collect(ctx)
+	}
+	r.end(ctx, votes)
+	for _, v := range votes {
+		all = append(all, judge(v, votes, &r.members))
+	}
+	return all
+}
+
+func (r *round) barrier(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, r.elections(callElections))
+	defer cancel()
+	return r.cfg.Node.Barrier(ctx, r.request.Group)
+}
+
+// collect polls the parties until each has voted, dropped out or stood still for too long. Those that have voted are polled too,
+// so that they keep waiting for the end. When all have voted, they are polled once more, and only those answers count. So no vote
+// is of a replica that has gone out of service while another was hashed.
+func (r *round) collect(ctx context.Context) (votes []vote) {
+	type progress struct {
+		bytes uint64
+		at    time.Time
+	}
+	began, last := time.Now(), map[wire.NodeID]progress{}
+	moved, voted := began, map[wire.NodeID]bool{}
+	for waits := true; waits && ctx.Err() == nil; {
+		votes, waits = nil, false
+		r.parties = slices.DeleteFunc(r.parties, func(id wire.NodeID) bool {
+			answer := r.send(ctx, id, stepPoll)
+			if p, known := last[id]; answer.Standing != unable && (!known || p.bytes != answer.Bytes) {
+				moved = time.Now()
+				last[id] = progress{answer.Bytes, moved}
+			}
+			switch {
+			case answer.Standing == hashed && answer.Vote.Node == id:
+				votes = append(votes, answer.Vote)
+				waits, voted[id] = waits || !voted[id], true
+			case answer.Standing == working && time.Since(last[id].at) < r.elections(timeoutElections):
+				waits = true
+			default:
+				r.send(ctx, id, stepEnd) // frees its slot
+				if r.laggards[id] = answer.Standing == working; r.laggards[id] {
+					r.cfg.Log.Warn("a node does not get on with hashing, and is left out of this pass of checks", "node", id, "group", r.request.Group)
+				}
+				waits = true
+				return true
+			}
+			return false
+		})
+	}
+	r.rests[r.request.Group] = time.Now().Add(restShare * moved.Sub(began))
+	return votes
+}
+
+// end gives the parties the votes, and so frees their slots.
+func (r *round) end(ctx context.Context, votes []vote) {
+	r.request.Votes = votes
+	for _, id := range r.parties {
+		r.send(ctx, id, stepEnd)
+	}
+}

@@ -1,0 +1,301 @@
+package hashcheck
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"hash"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+)
+
+// session is one member's part in one round. Checker.attend carries it out, and the leader's calls only look at it and signal it.
+//
+// The invariants:
+//
+//   - A session holds the node's slot from begin until its machine has stopped writing. If that hangs, the node takes no further
+//     part in any check, rather than pile up frozen states.
+//   - The verdict concerns the replica that was sampled, never one that has taken its place.
+//   - It ends by itself if the leader falls silent.
+type session struct {
+	leader wire.NodeID
+	group  wire.GroupID
+	round  uint64
+	after  wire.Index
+
+	polled chan struct{} // capacity 1: the leader is still there
+	votes  chan []vote   // capacity 1: what stepEnd has brought
+	bytes  atomic.Uint64 // hashed so far
+
+	waiting chan struct{} // closed once the sample waits for its entry
+	voted   chan struct{} // closed once own is set
+	over    chan struct{} // closed once the session takes no further part
+	own     vote
+	sample  Sample // set before waiting is closed
+}
+
+// doubt is a verdict against a replica that has yet to be confirmed.
+type doubt struct {
+	sample   Sample
+	outvoted bool // otherwise there was no majority
+}
+
+// standingOf answers stepAsk. A change of members makes a check due, because the new replicas have not had one.
+// A spared replica is due as soon as the evidence no longer stands in the way of its repair.
+func (c *Checker) standingOf(g wire.GroupID) standing {
+	r, _ := c.cfg.Node.Replica(g)
+	n := c.notes.of(g)
+	_, doubted := c.doubtOf(g)
+	switch {
+	case !r.Able:
+		return unable
+	case doubted || n.Disputed || r.Changed > 0 && max(r.Changed, r.Members.Index) > n.Index:
+		return due
+	case n.Spared && c.evidence.listed.Load().obstacle(g) == nil:
+		return due
+	}
+	return checked
+}
+
+func (c *Checker) doubtOf(g wire.GroupID) (doubt, bool) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	d, found := c.doubts[g]
+	return d, found && d.sample.InService()
+}
+
+// begin answers stepBegin.
+func (c *Checker) begin(ctx context.Context, leader wire.NodeID, q *request) standing {
+	ctx, cancel := context.WithTimeout(ctx, c.cfg.ElectionTimeout)
+	defer cancel()
+	holder := c.current.Load()
+	wasOver := holder != nil && isClosed(holder.over)
+	select {
+	case c.slot <- struct{}{}:
+	case <-ctx.Done():
+		if wasOver && c.current.Load() == holder { // its machine or the disk hangs, and the others must not wait for that
+			r, _ := c.cfg.Node.Replica(q.Group)
+			c.notes.attempt(q.Group, r.Applied)
+			return unable
+		}
+		return busy
+	}
+	s := &session{
+		leader: leader, group: q.Group, round: q.Round, after: q.After, polled: make(chan struct{}, 1), votes: make(chan []vote, 1),
+		waiting: make(chan struct{}), voted: make(chan struct{}), over: make(chan struct{}),
+	}
+	c.current.Store(s)
+	select {
+	case c.begun <- s:
+	case <-ctx.Done():
+		close(s.over)
+		<-c.slot
+		return unable
+	}
+	select {
+	case <-s.waiting:
+		return working
+	case <-s.over:
+		return unable
+	}
+}
+
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}
+
+// poll answers stepPoll. It waits up to wait for the vote. A replica that has gone out of service has none.
+func (s *session) poll(ctx context.Context, wait time.Duration) reply {
+	syncutil.Notify(s.polled)
+	ctx, cancel := context.WithTimeout(ctx, wait)
+	defer cancel()
+	select {
+	case <-s.voted:
+	case <-s.over:
+	case <-ctx.Done():
+	}
+	switch {
+	case isClosed(s.over), isClosed(s.voted) && !s.sample.InService():
+		return reply{Standing: unable}
+	case isClosed(s.voted):
+		return reply{Standing: hashed, Bytes: s.bytes.Load(), Vote: s.own}
+	}
+	return reply{Standing: working, Bytes: s.bytes.Load()}
+}
+
+// end answers stepEnd.
+func (s *session) end(votes []vote) {
+	select {
+	case s.votes <- votes:
+	default:
+	}
+}
+
+// attend carries out a session, and frees the slot.
+func (c *Checker) attend(life context.Context, s *session) {
+	over := sync.OnceFunc(func() { close(s.over) })
+	defer over()
+	ctx, stop := context.WithCancel(life)
+	defer stop()
+	w := &hasher{ctx: ctx, checker: c, session: s, hash: sha256.New()}
+	if d, doubted := c.doubtOf(s.group); doubted && d.outvoted { // this round decides, so its state is the evidence
+		w.copy = c.evidence.newCopy(s.group)
+	}
+	sample, err := c.cfg.Node.Sample(ctx, s.group, s.after, w)
+	if err != nil {
+		over()
+		return
+	}
+	s.sample = sample
+	close(s.waiting)
+	votes := c.await(ctx, s, sample, w)
+	over()
+	stop()
+	select {
+	case <-sample.Done():
+	case <-life.Done():
+		return // the next start removes the unfinished copy
+	}
+	defer w.copy.discard()
+	if len(votes) > 0 && isClosed(s.voted) {
+		c.conclude(s, sample, votes, w.copy)
+	}
+}
+
+// await sets the session's vote when the sample is done, and returns the votes of the round. It returns none if the sample fails, or
+// if the leader calls the round off or falls silent.
+func (c *Checker) await(ctx context.Context, s *session, sample Sample, w *hasher) []vote {
+	silence := time.NewTimer(c.elections(timeoutElections))
+	defer silence.Stop()
+	for done := sample.Done(); ; {
+		select {
+		case <-done:
+			index, format, err := sample.Result()
+			if err == nil && len(format) > maxFormat {
+				err = fmt.Errorf("the name of its format has more than %d bytes", maxFormat)
+			}
+			if err != nil {
+				if ctx.Err() == nil {
+					c.cfg.Log.Warn("a replica's state cannot be hashed, and is not compared this time", "group", s.group, "error", err)
+					c.noteAttempt(s, index)
+				}
+				return nil
+			}
+			s.own, done = vote{Node: c.cfg.Self, Index: index, Format: format, Sum: hex.EncodeToString(w.hash.Sum(nil))}, nil
+			close(s.voted)
+		case <-s.polled:
+			silence.Reset(c.elections(timeoutElections))
+		case votes := <-s.votes:
+			return votes
+		case <-silence.C:
+			return nil
+		case <-ctx.Done():
+			return nil
+		}
+	}
+}
+
+// noteAttempt keeps a replica that could not be compared from being due until it changes again.
+func (c *Checker) noteAttempt(s *session, index wire.Index) {
+	if s.sample.InService() {
+		c.notes.attempt(s.group, index)
+	}
+}
+
+// conclude judges the sampled replica, and acts if its previous round had the same verdict.
+func (c *Checker) conclude(s *session, sample Sample, votes []vote, state *stateCopy) {
+	r, _ := c.cfg.Node.Replica(s.group)
+	v := inconclusive
+	if sample.InService() && r.Members.Index <= s.own.Index { // otherwise the voters at that index are no longer known
+		v = judge(s.own, votes, &r.Members)
+	}
+	c.verdicts[v].Add(1)
+	if v == inconclusive {
+		if !slices.ContainsFunc(votes, func(o vote) bool { return o.Index != s.own.Index }) { // a missed entry is worth another round
+			c.noteAttempt(s, s.own.Index)
+		}
+		return
+	}
+	earlier, doubted := c.doubtOf(s.group)
+	c.mu.Lock()
+	if delete(c.doubts, s.group); v != agreed {
+		c.doubts[s.group] = doubt{sample, v == outvoted}
+	}
+	c.mu.Unlock()
+	switch {
+	case v == agreed:
+		c.notes.set(note{Group: s.group, Index: s.own.Index})
+	case !doubted || earlier.outvoted != (v == outvoted):
+		c.cfg.Log.Warn("the replicas of a group differ, and are compared again", "group", s.group, "hashes", describe(votes))
+	case v == outvoted:
+		c.condemn(s, sample, votes, &r.Members, state)
+	default:
+		c.notes.set(note{Group: s.group, Index: s.own.Index, Disputed: true})
+		c.cfg.Log.Error("the replicas of a group differ and no majority agrees: nothing is discarded", "group", s.group,
+			"hashes", describe(votes), "next", "see docs/reference/recovery.md#replicas-that-differ")
+	}
+}
+
+// ErrDiverged says why a replica is out of service that a majority has outvoted.
+var ErrDiverged = errors.New("its state differs from that of a majority of its group")
+
+// condemn takes the replica out of service if the group can spare it and its state is kept. The majority may be the wrong ones, and
+// this state the only sound one. Otherwise the replica stays, and is reported.
+func (c *Checker) condemn(s *session, sample Sample, votes []vote, members *wire.Membership, state *stateCopy) {
+	// Only the majority counts. Another outvoted replica may be leaving at this very moment.
+	var others []wire.NodeID
+	for _, v := range votes {
+		if judge(v, votes, members) == agreed {
+			others = append(others, v.Node)
+		}
+	}
+	err := errors.New("its group would have no majority without it")
+	if c.cfg.Node.DecidesWithout(s.group, others) {
+		err = c.evidence.keep(s.group, c.cfg.Node.Since(s.group), sample, s.own, votes, state)
+	}
+	if err != nil {
+		c.mu.Lock()
+		delete(c.doubts, s.group)
+		c.mu.Unlock()
+		c.notes.set(note{Group: s.group, Index: s.own.Index, Spared: true})
+		c.cfg.Log.Error("a replica differs from a majority of its group, but stays in service", "group", s.group, "why", err,
+			"hashes", describe(votes), "next", "see docs/reference/recovery.md#replicas-that-differ")
+		return
+	}
+	c.notes.forget(s.group) // it is no longer spared
+	c.cfg.Log.Error("a replica differs from a majority of its group, and is made anew", "group", s.group, "hashes", describe(votes),
+		"evidence", c.evidence.path(s.group, reportSuffix))
+	c.cfg.Node.Condemn(sample, fmt.Errorf("%w at index %d", ErrDiverged, s.own.Index))
+}
+
+// hasher is the writer of a sample.
+type hasher struct {
+	ctx     context.Context
+	checker *Checker
+	session *session
+	hash    hash.Hash
+	copy    *stateCopy // nil unless the state may become evidence
+}
+
+// Write implements io.Writer.
+func (w *hasher) Write(p []byte) (int, error) {
+	if err := w.checker.pacer.Wait(w.ctx, len(p)); err != nil {
+		return 0, err
+	}
+	w.copy.write(p)
+	w.session.bytes.Add(uint64(len(p)))
+	w.checker.bytes.Add(uint64(len(p)))
+	return w.hash.Write(p)
+}

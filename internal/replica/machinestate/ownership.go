@@ -1,0 +1,107 @@
+package machinestate
+
+import (
+	"bufio"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"flotilla/internal/sys/fileutil"
+	"flotilla/raft/wire"
+)
+
+// Ownership is the record of one node. Calls for different groups may overlap.
+type Ownership struct{ dir string }
+
+// OwnershipIn returns the record in a data directory. Nothing is created before it is needed.
+func OwnershipIn(dataDir string) Ownership { return Ownership{filepath.Join(dataDir, "machines")} }
+
+func (r Ownership) path(id wire.GroupID) string {
+	return filepath.Join(r.dir, strconv.FormatUint(uint64(id), 10))
+}
+
+func (r Ownership) create() error {
+	if err := os.Mkdir(r.dir, 0o700); errors.Is(err, fs.ErrExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return fileutil.SyncDir(filepath.Dir(r.dir))
+}
+
+// Has reports whether flotilla has taken the state of the group's machine into its care.
+func (r Ownership) Has(id wire.GroupID) bool {
+	_, err := os.Stat(r.path(id))
+	return err == nil
+}
+
+// Take durably records that flotilla writes the group's state from now on. initial is the size in bytes of the state that the
+// machine began with, or Unknown.
+func (r Ownership) Take(id wire.GroupID, initial int64) error {
+	if was, err := r.Initial(id); err == nil && was == initial {
+		return nil
+	}
+	if err := r.create(); err != nil {
+		return err
+	}
+	return fileutil.WriteAtomic(r.path(id), strconv.AppendInt(nil, initial, 10))
+}
+
+// UnknownSize is the size of an initial state that was not measured.
+const UnknownSize = -1
+
+// Initial returns the size that Take was given.
+func (r Ownership) Initial(id wire.GroupID) (int64, error) {
+	text, err := os.ReadFile(r.path(id))
+	if err != nil {
+		return UnknownSize, err
+	}
+	return strconv.ParseInt(string(text), 10, 64)
+}
+
+// Release undoes Take. Copies stay.
+func (r Ownership) Release(id wire.GroupID) error {
+	if err := os.Remove(r.path(id)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return fileutil.SyncDir(r.dir)
+}
+
+// Copy stores a state durably. The file is named after its content, so no copy replaces another, and all empty machines of a kind
+// share one.
+func (r Ownership) Copy(id wire.GroupID, state io.WriterTo) (path string, size int64, err error) {
+	if err := r.create(); err != nil {
+		return "", 0, err
+	}
+	f, err := os.OpenFile(r.path(id)+".copying", os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return "", 0, err
+	}
+	defer os.Remove(f.Name())
+	defer f.Close() // in case WriteTo panics
+	hash := sha256.New()
+	w := bufio.NewWriter(io.MultiWriter(f, hash))
+	size, err = state.WriteTo(w)
+	if err := errors.Join(err, w.Flush()); err != nil {
+		return "", 0, err
+	}
+	path = filepath.Join(r.dir, fmt.Sprintf("found-%x", hash.Sum(nil)[:16]))
+	if _, err := os.Stat(path); err == nil && r.Has(id) { // an idle group comes here at every start
+		return path, size, nil
+	}
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		return "", 0, err
+	}
+	if err := os.Rename(f.Name(), path); err != nil {
+		return "", 0, err
+	}
+	// Another call may have made the directory, and not synced its parent yet.
+	return path, size, errors.Join(fileutil.SyncDir(r.dir), fileutil.SyncDir(filepath.Dir(r.dir)))
+}

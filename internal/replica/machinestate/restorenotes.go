@@ -1,0 +1,124 @@
+package machinestate
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+
+	"flotilla/internal/format/record"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// restoresFile holds the node's multiraft.RestoreNotes. It has the CRC-32 of the rest, then the array [format, generation, notes]
+// in which each note is [group, index, term, partial]. The generation keeps a directory that was emptied from using earlier notes.
+const (
+	restoresFile   = "restores"
+	restoresFormat = 1
+)
+
+// Log is the part of logstore.Store that tells where a group's log begins.
+type Log interface {
+	State(wire.GroupID) (wire.GroupState, bool)
+}
+
+// RestoreNotes has the notes of one node. A note is dropped once the log has moved past it, so the file stays small. The methods are safe
+// for concurrent use.
+type RestoreNotes struct {
+	path       string
+	generation wire.Generation
+	log        Log
+
+	mu    sync.Mutex // held while the file is written
+	notes map[wire.GroupID]multiraft.RestoreNote
+}
+
+// OpenRestoreNotes reads the notes in a data directory. They only guard against a second fault, so a damaged file is logged and not used.
+func OpenRestoreNotes(dir string, generation wire.Generation, log Log, logger *slog.Logger) (*RestoreNotes, error) {
+	f := &RestoreNotes{path: filepath.Join(dir, restoresFile), generation: generation, log: log}
+	b, err := os.ReadFile(f.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return f, nil
+	} else if err != nil {
+		return nil, err
+	}
+	if f.notes, err = decode(b, generation); err != nil {
+		logger.Warn("the notes of restored snapshots are not used", "file", f.path, "error", err)
+	}
+	return f, nil
+}
+
+// Of returns the note of a group, which is zero if there is none.
+func (f *RestoreNotes) Of(id wire.GroupID) multiraft.RestoreNote {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.notes[id]
+}
+
+// Store implements multiraft.Config.NoteRestore.
+func (f *RestoreNotes) Store(id wire.GroupID, note multiraft.RestoreNote) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	notes := map[wire.GroupID]multiraft.RestoreNote{id: note}
+	for g, n := range f.notes {
+		if state, held := f.log.State(g); g != id && held && (n.Partial || state.First <= n.Index) {
+			notes[g] = n
+		}
+	}
+	if err := fileutil.WriteAtomic(f.path, encode(notes, f.generation)); err != nil {
+		return err
+	}
+	f.notes = notes
+	return nil
+}
+
+// restoresRecord is what restoresFile has after its format.
+type restoresRecord struct {
+	Generation wire.Generation
+	Notes      []groupRestoreNote // by rising groups
+}
+
+type groupRestoreNote struct {
+	Group wire.GroupID
+	multiraft.RestoreNote
+}
+
+var restoresCodec record.Codec
+
+func encode(notes map[wire.GroupID]multiraft.RestoreNote, generation wire.Generation) []byte {
+	file := restoresRecord{Generation: generation}
+	for _, g := range slices.Sorted(maps.Keys(notes)) {
+		file.Notes = append(file.Notes, groupRestoreNote{g, notes[g]})
+	}
+	b := restoresCodec.Append(make([]byte, crc32.Size), &file, restoresFormat)
+	binary.BigEndian.PutUint32(b, crc32.ChecksumIEEE(b[crc32.Size:]))
+	return b
+}
+
+// decode returns the notes in b, or none if they are of another generation.
+func decode(b []byte, generation wire.Generation) (map[wire.GroupID]multiraft.RestoreNote, error) {
+	if len(b) < crc32.Size || binary.BigEndian.Uint32(b) != crc32.ChecksumIEEE(b[crc32.Size:]) {
+		return nil, errors.New("the checksum differs")
+	}
+	var file restoresRecord
+	if err := restoresCodec.Unmarshal(b[crc32.Size:], &file, restoresFormat); err != nil {
+		return nil, fmt.Errorf("a later version has written them: %w", err)
+	}
+	if file.Generation != generation {
+		return nil, nil
+	}
+	notes := map[wire.GroupID]multiraft.RestoreNote{}
+	for _, n := range file.Notes {
+		notes[n.Group] = n.RestoreNote
+	}
+	return notes, nil
+}

@@ -1,0 +1,116 @@
+// Package reclaim frees the disk space that a node can spare while its disk is nearly full. Otherwise dead log entries and outdated
+// snapshots go only as later writes push them out, and those writes are the ones that are refused.
+package reclaim
+
+import (
+	"context"
+	"time"
+
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/ticks"
+	"flotilla/raft/logstore"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+const (
+	// shortBytes is the free space below which a node gives back what it can spare, whatever it hosts. It is twice the reserve of
+	// the snapshots.
+	shortBytes = 256 << 20
+	// A node looks at its room every reclaimInterval. After work it rests reclaimRest times as long as that took, up to maxReclaimRest.
+	reclaimInterval = 500 * time.Millisecond
+	reclaimRest     = 4
+	maxReclaimRest  = 10 * time.Second
+	// A keyspace gets an early snapshot if that saves minSaving bytes and 1/savingShare of its size.
+	minSaving   = 1 << 20
+	savingShare = 4
+	// A snapshot is awaited for snapshotTimeout, and a second for each slowestSnapshot bytes. No further one is begun in a round
+	// that has lasted for snapshotTimeout. So a stuck machine, or snapshots that find no room, hold up nothing else for long.
+	snapshotTimeout = 2 * time.Second
+	slowestSnapshot = 8 << 20
+)
+
+// Headroom returns how many more bytes the disk of dir can take before a Reclaimer acts. It may be negative.
+func Headroom(dir string) (int64, error) {
+	free, err := fileutil.FreeSpace(dir)
+	return free - shortBytes, err
+}
+
+// Engine is the part of multiraft.Engine that replaces a log by a snapshot.
+type Engine interface {
+	GroupStatus(wire.GroupID) (multiraft.GroupStatus, bool)
+	WouldRefer(id wire.GroupID, size int64) bool
+	MakeAnySnapshot(context.Context, wire.GroupID) (wire.Snapshot, error)
+	DropTail(wire.GroupID)
+}
+
+// Reclaimer frees the disk space of one node. All fields are required.
+type Reclaimer struct {
+	// Dir is the directory of Log.
+	Dir       string
+	Log       *logstore.Store
+	Snapshots *snapshotstream.Store
+	Shelf     *snapshotstream.Shelf
+	Engine    Engine
+	// ShortOfRoom is that of hooks.Admission.
+	ShortOfRoom func() (sizes map[wire.GroupID]int64)
+	// Advance is that of hooks.Arrivals.
+	Advance func(context.Context, wire.GroupID) error
+	// Reverted returns an error if the data directory went back in time. Nothing is removed from it then.
+	Reverted func() error
+}
+
+// Run watches the disk until ctx ends.
+func (r *Reclaimer) Run(ctx context.Context) {
+	for rest := reclaimInterval; ticks.Sleep(ctx, rest) == nil; {
+		began := time.Now()
+		sizes := r.ShortOfRoom()
+		headroom, err := Headroom(r.Dir)
+		if short := sizes != nil || err == nil && headroom < 0; short && r.Reverted() == nil {
+			r.dropDead(ctx)
+			r.shrinkKeyspaces(ctx, sizes)
+		}
+		rest = min(max(reclaimInterval, reclaimRest*time.Since(began)), maxReclaimRest).Round(ticks.Interval)
+	}
+}
+
+// dropDead removes dead entries, and the older snapshots from which the log no longer leads on.
+func (r *Reclaimer) dropDead(ctx context.Context) {
+	for _, id := range r.Snapshots.Groups() {
+		if s, held := r.Log.State(id); held && s.Err == nil {
+			r.Snapshots.Trim(id, s.First-1)
+		}
+	}
+	for more := true; more && ctx.Err() == nil; {
+		more = r.Log.Reclaim()
+	}
+}
+
+// shrinkKeyspaces replaces the snapshot and log of each keyspace for which they are much larger than its present size, as after
+// a compaction. It does one at a time, because room is kept for one.
+func (r *Reclaimer) shrinkKeyspaces(ctx context.Context, sizes map[wire.GroupID]int64) {
+	began := time.Now()
+	for id, size := range sizes { // in random order, so that none is always last
+		if ctx.Err() != nil || time.Since(began) > snapshotTimeout {
+			return
+		}
+		file, fileBytes, _ := r.Shelf.Newest(id)
+		saving := fileBytes + r.Log.LiveBytes(id)
+		refers := r.Engine.WouldRefer(id, size)
+		if !refers { // a reference takes no room
+			saving -= size
+		}
+		if saving < max(minSaving, size/savingShare) {
+			continue
+		}
+		patient, cancel := context.WithTimeout(ctx, snapshotTimeout+time.Duration(size/slowestSnapshot)*time.Second)
+		// A reference replaces a file only if something has been applied since, and a keyspace at rest applies nothing.
+		if s, _ := r.Engine.GroupStatus(id); refers && s.Applied == file.Index {
+			_ = r.Advance(patient, id) // the next round tries again
+		}
+		_, _ = r.Engine.MakeAnySnapshot(patient, id) // the engine logs a failure
+		cancel()
+		r.Engine.DropTail(id)
+	}
+}

@@ -1,0 +1,145 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+// MayRefer is multiraft.Config.MayRefer. Snapshots are copies while a node runs version 0.2, which lends nothing, and from the moment
+// at which a keyspace is to have one voter.
+func (r *Repairer) MayRefer(id wire.GroupID) bool {
+	view, placed := r.cfg.Catalog.View(), r.cfg.Catalog.Placed(id)
+	return r.cfg.Catalog.IsKeyspace(id) && len(placed.Voters) > 1 &&
+		(view.Upgraded || len(view.Doubtful(func(n catalog.Node) bool { return n.Upgraded })) == 0)
+}
+
+// Fetching returns the groups whose replica here has lost its state and expects that of a peer, in order.
+func (r *Repairer) Fetching() []wire.GroupID {
+	return slices.DeleteFunc(r.loans.expected(), func(id wire.GroupID) bool {
+		s, _ := r.cfg.Replicas.GroupStatus(id)
+		return !errors.Is(s.Err, multiraft.ErrNoState)
+	})
+}
+
+// FetchFailed reports whether this node has asked all peers for the state of group id in vain, and does not expect it.
+func (r *Repairer) FetchFailed(id wire.GroupID) bool { return r.loans.isUnlent(id) }
+
+// Transferring reports whether this node is borrowing or lending the state of group id.
+func (r *Repairer) Transferring(id wire.GroupID) bool {
+	_, found := r.loans.of(id)
+	return found
+}
+
+// ownCopy returns the index of the newest snapshot of group id that has a file, or 0, and whether the log here continues from there.
+func (r *Repairer) ownCopy(id wire.GroupID) (at wire.Index, continued bool) {
+	file, _, _ := r.cfg.Shelf.Newest(id)
+	first, _ := r.cfg.LogBounds(id)
+	return file.Index, file.Index+1 >= first
+}
+
+// borrow stores a snapshot of group id that reaches the beginning of the log here. It asks the other members in turn.
+// If that fails, attempt says how far it came.
+func (r *Repairer) borrow(ctx context.Context, id wire.GroupID) (attempt failedLoan, _ error) {
+	if at, ok := r.ownCopy(id); ok && at > 0 { // it arrived after the last attempt had ended
+		r.loans.expect(id)
+		return attempt, nil
+	}
+	began := time.Now()
+	first, _ := r.cfg.LogBounds(id)
+	partBefore, bytesBefore, _ := r.cfg.Staged(id)
+	failures := []error{errors.New("no other replica has lent its state")}
+	for _, peer := range r.cfg.Catalog.Placed(id).Members.Members() {
+		if peer == r.cfg.Self {
+			continue
+		}
+		has := r.hasApplied(ctx, peer, id, first-1)
+		if has { // the others are asked all the same, because their refusals say why
+			r.loans.ask(id, r.cfg.ElectionTimeout)
+		}
+		err := r.borrowFrom(ctx, &loan{group: id, peer: peer, least: first - 1, arrived: make(chan struct{}, 1)})
+		if err == nil {
+			r.cfg.Log.Info("a replica has borrowed the state of a peer", "group", id, "peer", peer)
+			return attempt, nil
+		}
+		r.loans.refused(id)
+		attempt.found = attempt.found || has && wire.CodeOf(err) != wire.CodeConflict
+		failures = append(failures, fmt.Errorf("node %d: %w", peer, err))
+	}
+	// An offer alone is no progress: this node may have refused it for lack of room, and will do so again.
+	part, bytes, _ := r.cfg.Staged(id)
+	attempt.took, attempt.progressed = time.Since(began), bytes > 0 && (part.ID != partBefore.ID || bytes > bytesBefore)
+	attempt.pause = r.loans.fail(id, attempt, r.cfg.ElectionTimeout)
+	return attempt, errors.Join(failures...)
+}
+
+// afterFailedLoan returns the operator's next step. disk is the fault of this node's disk, or nil.
+func afterFailedLoan(disk error, peerHasState bool) string {
+	switch {
+	case disk != nil:
+		return fmt.Sprintf("mend this node's disk (%v), and have the keyspace's other nodes running", disk)
+	case peerHasState:
+		return "a peer has the state, so keep the keyspace's other nodes running, and mend what the error names; " +
+			"the transfer is repeated by itself, after five minutes at most"
+	}
+	return "start the keyspace's other nodes; if all run and none can lend a state, use `flotilla keyspace restore`"
+}
+
+func (r *Repairer) borrowFrom(ctx context.Context, x *loan) error {
+	defer r.loans.add(x)()
+	if _, err := lendService.Call(ctx, r.cfg.Peers, x.peer, lendRequest{x.group, x.least}); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout) // the courier tells the sender first
+	defer cancel()
+	select {
+	case <-x.arrived:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// hasApplied reports whether the replica of group id at peer is in service and has come as far as least.
+func (r *Repairer) hasApplied(ctx context.Context, peer wire.NodeID, id wire.GroupID, least wire.Index) bool {
+	ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
+	defer cancel()
+	applied, err := r.cfg.Peers.AppliedAt(ctx, peer, id)
+	return err == nil && applied >= least
+}
+
+// ledElsewhere reports whether another node leads group id, which shows that the group has a majority without the replica here.
+func (r *Repairer) ledElsewhere(ctx context.Context, id wire.GroupID) bool {
+	return slices.ContainsFunc(r.cfg.Catalog.Placed(id).Members.Voters, func(peer wire.NodeID) bool {
+		ctx, cancel := context.WithTimeout(ctx, r.cfg.ElectionTimeout)
+		defer cancel()
+		return peer != r.cfg.Self && r.cfg.Peers.LeadsAt(ctx, peer, id) == nil
+	})
+}
+
+// OfferSnapshot is courier.Config.Offer.
+func (r *Repairer) OfferSnapshot(ctx context.Context, m wire.Message) error {
+	if x, _ := r.loans.of(m.Group); x != nil && x.peer == m.From && m.Index >= x.least {
+		if s, _ := r.cfg.Replicas.GroupStatus(m.Group); errors.Is(s.Err, multiraft.ErrNoState) {
+			r.loans.expect(m.Group)
+			return nil
+		}
+	}
+	return r.cfg.Snapshots.OfferSnapshot(ctx, m)
+}
+
+// InstallSnapshot is courier.Config.Install. A borrowed snapshot is restored when its replica starts again.
+func (r *Repairer) InstallSnapshot(ctx context.Context, id wire.GroupID, s wire.Snapshot) error {
+	if x, _ := r.loans.of(id); x != nil {
+		syncutil.Notify(x.arrived)
+		return nil
+	}
+	return r.cfg.Snapshots.InstallSnapshot(ctx, id, s)
+}

@@ -1,0 +1,119 @@
+package repair
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/catalog/birth"
+	"flotilla/catalog/starts"
+	"flotilla/internal/util/ticks"
+	"flotilla/quictransport"
+	"flotilla/raft/wire"
+)
+
+// A reverted node waits dialWait plus dialElections election timeouts for a peer to dial it. A peer that misses a node dials it
+// about once a second.
+const (
+	dialWait      = 10 * time.Second
+	dialElections = 5
+)
+
+// refusedElections is for how many election timeouts most peers must refuse the data directory before the node believes them.
+// It gives peers with a lagging catalog time to catch up.
+const refusedElections = 5
+
+// Rejoiner is the node as a Directory sees it. Only Rejoin may block.
+type Rejoiner interface {
+	// Isolated reports whether no peer is connected.
+	Isolated() bool
+	// Withdraw is quictransport.Transport.Withdraw.
+	Withdraw(why string) (dialed <-chan struct{})
+	// StandStill takes every replica out of service until the node is opened again.
+	StandStill(why error)
+	// Rejoin asks the cluster to give up this directory. Once it has agreed, the node fails, and joins anew at its next start.
+	Rejoin(context.Context) error
+	// Fail ends the node, and leaves the directory to the operator.
+	Fail(why error)
+}
+
+// Directory acts on evidence that a node's data directory is an older copy of itself, or a clone. Such a node may have forgotten
+// votes and entries that others count on. All exported fields are required, and the methods are safe for concurrent use.
+type Directory struct {
+	Self wire.NodeID
+	// Addr is where the node listens.
+	Addr            string
+	ElectionTimeout time.Duration
+	// Starts holds the verdict. The transport gives it evidence too.
+	Starts *starts.File
+	View   func() *catalog.View
+	Node   Rejoiner
+	Log    *slog.Logger
+
+	replaced birth.Verdict // peers know this node by another data directory
+}
+
+// Run waits for evidence and acts on it, until ctx ends.
+func (d *Directory) Run(ctx context.Context) {
+	var refusals sync.WaitGroup
+	refusals.Go(func() { d.watchRefusals(ctx) })
+	d.watchStarts(ctx)
+	refusals.Wait()
+}
+
+// HandleEvent takes the evidence from an event of the transport.
+func (d *Directory) HandleEvent(e quictransport.Event) {
+	switch {
+	case e.Said() == quictransport.ReasonGeneration:
+		d.replaced.Note(e.Peer)
+	case e.Kind == quictransport.EventConnected:
+		d.replaced.Retract(e.Peer)
+	case e.Said() == quictransport.ReasonClone && d.Node.Isolated():
+		d.Starts.Revert(fmt.Sprintf("node %d is connected to another process of node %d", e.Peer, d.Self))
+	}
+}
+
+// watchRefusals detects an image from before the node last joined anew. Peers keep no starts of that generation, so their
+// refusal is the only evidence. It counts only while no peer accepts this process.
+func (d *Directory) watchRefusals(ctx context.Context) {
+	for refused := 0; refused <= refusedElections; {
+		if ticks.Sleep(ctx, d.ElectionTimeout) != nil {
+			return
+		}
+		refused++
+		if !d.replaced.Reached(d.Self, d.View()) || !d.Node.Isolated() {
+			refused = 0
+		}
+	}
+	d.Starts.Revert(fmt.Sprintf("most peers know node %d by a data directory that has replaced this one", d.Self))
+}
+
+// watchStarts waits for evidence that the data directory is reverted. The node then falls silent at once. If peers look for the
+// node here, it joins anew as after a lost disk; if they do not, it may be a clone beside the real node, and fails.
+func (d *Directory) watchStarts(ctx context.Context) {
+	select {
+	case <-d.Starts.Reverted():
+	case <-ctx.Done():
+		return
+	}
+	why := d.Starts.Err()
+	dialed := d.Node.Withdraw(why.Error())
+	d.Log.Error("this node's data contradicts what it stored before: it takes no part, and joins anew when the others agree", "error", why)
+	d.Node.StandStill(why)
+	select {
+	case <-dialed:
+		if err := d.Node.Rejoin(ctx); err != nil && ctx.Err() == nil {
+			d.Node.Fail(errors.Join(why, &birth.UnsafeError{What: err.Error(), Next: "start the node with an empty directory to join anew"}))
+		}
+	case <-time.After(dialWait + dialElections*d.ElectionTimeout):
+		d.Node.Fail(errors.Join(why, &birth.UnsafeError{
+			What: fmt.Sprintf("no peer looks for node %d at %s", d.Self, d.Addr),
+			Next: "if the node runs elsewhere, discard this copy; if not, start it at its registered address while the others run",
+		}))
+	case <-ctx.Done():
+	}
+}

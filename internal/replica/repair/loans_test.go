@@ -1,0 +1,51 @@
+package repair
+
+import (
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"flotilla/internal/testutil/testenv"
+)
+
+// A lender whose disk hangs promises its state at every attempt. That must not make the borrower unready again and again.
+func TestPromisesThatBringNothingLoseTheirTrust(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		var l loans
+		attempt := func(progressed bool) (during, after bool) {
+			time.Sleep(time.Minute) // of fake time, until no earlier attempt gives hope
+			l.fail(1, failedLoan{}, time.Second)
+			l.ask(1, time.Second)
+			time.Sleep(longLoanElections * time.Second) // of fake time
+			during = !l.isUnlent(1)
+			l.fail(1, failedLoan{progressed: progressed}, time.Second)
+			return during, !l.isUnlent(1)
+		}
+		for i, c := range []struct{ progressed, during, after bool }{
+			{false, true, true}, {false, true, true}, {false, true, true}, {false, false, false}, {true, false, true}, {false, true, true},
+		} {
+			if during, after := attempt(c.progressed); during != c.during || after != c.after {
+				t.Errorf("attempt %d: expected during it %v and after it %v, want %+v", i+1, during, after, c)
+			}
+		}
+	})
+}
+
+func TestPauseAfterAFailedLoan(t *testing.T) {
+	var l loans
+	for i, c := range []struct{ took, pause time.Duration }{
+		{time.Minute, 0}, {time.Second, 0}, {time.Minute, 0}, {time.Minute, 3 * time.Minute}, {time.Second, 0}, {time.Hour, 5 * time.Minute},
+	} {
+		if pause := l.fail(1, failedLoan{took: c.took}, time.Second); pause != c.pause {
+			t.Errorf("attempt %d took %v: a pause of %v, want %v", i+1, c.took, pause, c.pause)
+		}
+	}
+}
+
+// The peers refuse a node whose full disk cannot store a new epoch. That says nothing about their states.
+func TestFailedLoanOnAFullDiskAdvisesNoRestore(t *testing.T) {
+	if next := afterFailedLoan(syscall.ENOSPC, false); strings.Contains(next, "restore") || !strings.Contains(next, syscall.ENOSPC.Error()) {
+		t.Error(next)
+	}
+}

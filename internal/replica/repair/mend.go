@@ -1,0 +1,112 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/internal/replica/repairapi"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+const (
+	// pieceElections is for how many election timeouts a peer may take over one piece. It may have to flush first.
+	pieceElections = 10
+	// maxTestifying bounds the questions that a node answers at once, and so their memory.
+	maxTestifying = 4
+	// mendStep is how many bytes are read between two calls of the pacer.
+	mendStep = 256 << 10
+)
+
+// pieceRequest has a question of repairapi.FileRepairer about the files of Group.
+type pieceRequest struct {
+	Group    wire.GroupID
+	Question []byte
+}
+
+// pieceService reads a piece of a keyspace's files, whether or not the replica is in service.
+var pieceService = peerrpc.NewService("flotilla.mend", peerrpc.Record[pieceRequest](new(record.Codec)), peerrpc.Bytes)
+
+func (r *Repairer) servePiece(ctx context.Context, _ wire.NodeID, q pieceRequest) ([]byte, error) {
+	switch s, here := r.cfg.Replicas.GroupStatus(q.Group); {
+	case !here || r.cfg.Files == nil:
+		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: q.Group}
+	case r.cfg.Node.Differs(q.Group) || multiraft.Outvoted(s.Err):
+		return nil, &wire.Error{Code: wire.CodeConflict, Group: q.Group, Detail: "its replica was found to differ from another"}
+	}
+	select {
+	case r.testifying <- struct{}{}:
+		defer func() { <-r.testifying }()
+	case <-ctx.Done():
+		return nil, &wire.Error{Code: wire.CodeTimeout, Group: q.Group, Cause: context.Cause(ctx)}
+	}
+	return r.cfg.Files.Testify(q.Group, r.cfg.Catalog.Placed(q.Group).ReplicaSince(r.cfg.Self), q.Question)
+}
+
+// regain gets a state for the replica of group id that its log continues, by the cheapest way that works.
+// If none does, attempt says how far it came.
+func (r *reopener) regain(ctx context.Context, id wire.GroupID) (attempt failedLoan, _ error) {
+	patching, unpatched := r.mend(ctx, id, repairapi.FileRepairer.Patch)
+	if unpatched == nil {
+		return attempt, nil
+	}
+	attempt, unlent := r.borrow(ctx, id)
+	if unlent == nil {
+		return attempt, nil
+	}
+	stitching, unstitched := r.mend(ctx, id, repairapi.FileRepairer.Stitch)
+	if unstitched == nil {
+		return attempt, nil
+	}
+	attempt.pause = max(attempt.pause, min(reopenShare*(patching+stitching), longestLoanPause))
+	return attempt, errors.Join(unlent, unstitched)
+}
+
+// mend tries one way of repairapi.FileRepairer.
+func (r *reopener) mend(ctx context.Context, id wire.GroupID, way func(repairapi.FileRepairer, repairapi.Job) error) (took time.Duration, _ error) {
+	if r.cfg.Files == nil || !r.cfg.Catalog.IsKeyspace(id) {
+		return 0, repairapi.ErrNoRemains
+	}
+	placed, began, unpaced := r.cfg.Catalog.Placed(id), time.Now(), 0
+	first, _ := r.cfg.LogBounds(id)
+	announce := sync.OnceFunc(func() { r.loans.beginMending(id, r.cfg.ElectionTimeout) })
+	defer r.loans.endMending(id)
+	job := repairapi.Job{Group: id, Least: max(first, 1) - 1, Since: placed.ReplicaSince(r.cfg.Self), Wait: func(bytes int) error {
+		announce()
+		if unpaced += bytes; unpaced < mendStep {
+			return context.Cause(ctx)
+		}
+		bytes, unpaced = unpaced, 0
+		return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes))
+	}}
+	for _, peer := range placed.Members.Members() {
+		if peer != r.cfg.Self {
+			job.Peers = append(job.Peers, r.asker(ctx, peer, id))
+		}
+	}
+	err := way(r.cfg.Files, job)
+	return time.Since(began), err
+}
+
+// asker returns a function that puts questions to peer. After a failure it leaves the peer alone for some times as long as that
+// took, so that a silent one does not cost a timeout for each piece.
+func (r *Repairer) asker(ctx context.Context, peer wire.NodeID, id wire.GroupID) func([]byte) ([]byte, error) {
+	var failure error
+	var again time.Time
+	return func(question []byte) (answer []byte, _ error) {
+		began := time.Now()
+		if failure != nil && began.Before(again) {
+			return nil, failure
+		}
+		ctx, cancel := context.WithTimeout(ctx, pieceElections*r.cfg.ElectionTimeout)
+		defer cancel()
+		answer, failure = pieceService.Call(ctx, r.cfg.Peers, peer, pieceRequest{id, question})
+		again = time.Now().Add(reopenShare * time.Since(began))
+		return answer, failure
+	}
+}

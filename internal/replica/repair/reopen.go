@@ -1,0 +1,199 @@
+package repair
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"syscall"
+	"time"
+
+	"flotilla/internal/replica/repairapi"
+	"flotilla/internal/util/throttle"
+	"flotilla/raft"
+	"flotilla/raft/multiraft"
+	"flotilla/raft/wire"
+)
+
+const (
+	// maxReopening bounds the replicas that are restored at once, and so their memory. With two, a large one holds up no other.
+	maxReopening = 2
+	// The pause before an attempt begins at a heartbeat and doubles up to reopenElections election timeouts. It is at least
+	// reopenShare times what the last restart took, so that a restore which keeps failing near its end leaves the disk to others.
+	reopenElections = 5
+	reopenShare     = 3
+	// vainAttempts is after how many I/O errors or failures to borrow a state in a row a replica counts as damaged, if its peers can
+	// replace it.
+	vainAttempts = 6
+)
+
+// reopening is the record of a replica that is, or lately was, out of service for a cause that may pass.
+type reopening struct {
+	running bool
+	pause   time.Duration
+	due     time.Time
+	vain    int // attempts in a row that were made because of an I/O error or a missing state
+}
+
+// reopened is the end of an attempt.
+type reopened struct {
+	id wire.GroupID
+	// pause is the least time until the next attempt, in view of what this one has cost.
+	pause time.Duration
+	// panicked says that a bug has ended it.
+	panicked bool
+}
+
+// reopener starts again the replicas that are out of service for a cause that may pass. Its run owns it.
+type reopener struct {
+	*Repairer
+	pacer    *throttle.Pacer
+	records  map[wire.GroupID]*reopening
+	running  int
+	ended    chan reopened
+	attempts sync.WaitGroup
+}
+
+// Run restarts replicas until ctx ends, and then waits for the attempts under way. Call it once.
+func (r *Repairer) Run(ctx context.Context) {
+	o := &reopener{
+		Repairer: r, pacer: throttle.NewAdaptive(r.cfg.Rate, r.cfg.Busy), records: map[wire.GroupID]*reopening{}, ended: make(chan reopened, maxReopening),
+	}
+	o.run(ctx)
+	o.attempts.Wait()
+}
+
+func (r *reopener) run(ctx context.Context) {
+	look := time.NewTicker(r.cfg.Heartbeat)
+	defer look.Stop()
+	feed := r.cfg.Replicas.Follow()
+	defer feed.Close()
+	for {
+		var ticks <-chan time.Time
+		if len(r.records) > 0 {
+			ticks = look.C
+		}
+		select {
+		case <-feed.Changed():
+			r.notice(feed.Take())
+			continue
+		case end := <-r.ended:
+			r.rest(end)
+		case <-ticks:
+		case <-ctx.Done():
+			return
+		}
+		r.startDue(ctx)
+	}
+}
+
+// notice begins a record for each of the replicas that needs one.
+func (r *reopener) notice(changed []wire.GroupID) {
+	for _, id := range changed {
+		if s, _ := r.cfg.Replicas.GroupStatus(id); s.Err != nil && r.records[id] == nil && r.retried(id, s.Err) {
+			r.records[id] = &reopening{pause: r.cfg.Heartbeat, due: time.Now().Add(r.cfg.Heartbeat)}
+		}
+	}
+}
+
+// retried reports whether a replica that is out of service because of why may come back. A keyspace's only replica has nobody to
+// replace it, and a file that it has set aside may read well later.
+func (r *reopener) retried(id wire.GroupID, why error) bool {
+	return multiraft.Passing(why) ||
+		errors.Is(why, raft.ErrInconsistent) && r.cfg.Catalog.IsKeyspace(id) && len(r.cfg.Catalog.Placed(id).Members.Members()) == 1
+}
+
+func (r *reopener) longestPause() time.Duration { return reopenElections * r.cfg.ElectionTimeout }
+
+func (r *reopener) rest(end reopened) {
+	record := r.records[end.id]
+	r.running--
+	if end.panicked { // that says nothing about the replica, so it must not lead to giving it up
+		record.vain = 0
+	}
+	record.running, record.pause = false, min(2*record.pause, r.longestPause())
+	record.due = time.Now().Add(max(record.pause, end.pause))
+}
+
+// startDue begins the attempts that are due. A record outlasts its cause for a while, so that a replica which fails again at once
+// keeps its long pause.
+func (r *reopener) startDue(ctx context.Context) {
+	now := time.Now()
+	for id, record := range r.records {
+		if record.running || now.Before(record.due) {
+			continue
+		}
+		s, _ := r.cfg.Replicas.GroupStatus(id)
+		if s.Err == nil || !r.retried(id, s.Err) {
+			r.loans.forget(id)
+			if now.Sub(record.due) > r.longestPause() {
+				delete(r.records, id)
+			}
+			continue
+		}
+		if r.running == maxReopening {
+			return
+		}
+		if record.vain++; !errors.Is(s.Err, syscall.EIO) && !errors.Is(s.Err, multiraft.ErrNoState) {
+			record.vain = 0
+		}
+		record.running = true
+		r.running++
+		giveUp := record.vain > vainAttempts && r.cfg.Catalog.View().DecidesWithout(r.cfg.Catalog.Placed(id), r.cfg.Self, r.cfg.Peers.Connected)
+		r.attempts.Go(func() {
+			end := reopened{id: id}
+			end.panicked = r.cfg.Guard.Persist(id, "the repair", func() error { end = r.attempt(ctx, id, s.Err, giveUp); return nil }) != nil
+			r.ended <- end
+		})
+	}
+}
+
+// attempt restarts the replica of group id, which is out of service because of why. With giveUp, the new one is out of service as
+// damaged, and so is filled from its peers.
+func (r *reopener) attempt(ctx context.Context, id wire.GroupID, why error, giveUp bool) reopened {
+	// A replica that has given up tries no more, and connected peers may have the same trouble. So it gives up only if the group is
+	// seen to go on without it.
+	var patching time.Duration
+	renew := errors.Is(why, multiraft.ErrNoState)
+	if renew {
+		loan, err := r.regain(ctx, id)
+		if giveUp = giveUp && err != nil && r.ledElsewhere(ctx, id); err != nil && !giveUp {
+			next := afterFailedLoan(r.cfg.Replicas.DiskErr(), loan.found || !r.loans.isUnlent(id))
+			if ctx.Err() == nil {
+				r.cfg.Log.Warn("a replica has lost its state, and cannot get it back yet", "group", id, "error", err,
+					"cause", "the keyspace's file was missing or damaged", "next", next)
+			}
+			return reopened{id: id, pause: loan.pause}
+		}
+	} else {
+		var err error // the replica's own snapshot may be unreadable, or need room that its damaged file has
+		if patching, err = r.mend(ctx, id, repairapi.FileRepairer.Patch); err != nil && !multiraft.Passing(why) {
+			return reopened{id: id, pause: reopenShare * patching}
+		}
+		renew, giveUp = err != repairapi.ErrNoRemains, giveUp && err != nil && r.ledElsewhere(ctx, id)
+	}
+	began := time.Now()
+	err := r.cfg.Replicas.RestartGroup(ctx, id, multiraft.Restart{
+		Config: func(intact *multiraft.GroupConfig) (c multiraft.GroupConfig) {
+			if intact != nil && !renew {
+				c = *intact
+			} else {
+				c = r.cfg.Node.GroupConfig(id)
+			}
+			if c.Campaign = false; giveUp {
+				c.Fault = fmt.Errorf("%w: it cannot be mended here: %s", ErrDamaged, why) // without the cause, which would pass
+			}
+			return c
+		},
+		Pace: func(bytes int) error { return cmp.Or(context.Cause(ctx), r.pacer.Wait(ctx, bytes)) },
+	})
+	if reverted := r.cfg.Node.Reverted(); reverted != nil { // Rejoiner.StandStill may have met the earlier replica
+		r.cfg.Replicas.Quarantine(id, reverted)
+	}
+	if s, here := r.cfg.Replicas.GroupStatus(id); err == nil && here && s.Err == nil {
+		r.cfg.Log.Info("a replica is back in service", "group", id, "applied", s.Applied)
+	}
+	r.cfg.Node.WakeSteward()
+	return reopened{id: id, pause: reopenShare * (patching + time.Since(began))}
+}

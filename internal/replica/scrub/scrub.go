@@ -1,0 +1,193 @@
+// Package scrub periodically rereads a node's log, catalog, snapshots and keyspace files, to find damage before the data is needed.
+// It reads the disk, and not only the page cache.
+//
+// A pass is slow and yields to commits. In the log and in snapshots, only bytes that differ count as damage, and a read that
+// fails ends the pass. The caller takes the affected replicas out of service.
+//
+//	s := scrub.New(scrub.Config{Interval: time.Hour, Log: store, Snapshots: snapshots, Damaged: quarantine, Remake: remake})
+//	s.Run(ctx)
+package scrub
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/throttle"
+	"flotilla/raft/logstore"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+// rate is in bytes per second: some percent of a slow disk, and 100 GiB in four hours.
+const rate = 8 << 20
+
+// Config names the stores to read and the callbacks for findings.
+type Config struct {
+	// Interval is the pause before each pass. Zero or less turns scrubbing off.
+	Interval  time.Duration
+	Log       *logstore.Store
+	Snapshots *snapshotstream.Store
+	// Keyspaces reads the files of keyspaces, and deals with the damage that it counts. It may be nil.
+	Keyspaces func(wait func(bytes int) error) (bytes int64, damaged int, err error)
+	// Catalog reads the catalog's file, and mends it. It may be nil.
+	Catalog func(wait func(bytes int) error) (mended bool, err error)
+	// Busy says that something more urgent waits for the disk.
+	Busy func() bool
+	// Damaged takes a replica out of service whose log has lost something.
+	Damaged func(wire.GroupID, error)
+	// Remake replaces a snapshot that was set aside as damaged.
+	Remake func(context.Context, wire.GroupID) error
+	// Events receives each Event. It must not block.
+	Events func(Event)
+}
+
+// Event is one of the types below.
+type Event any
+
+// Passed says that a pass is done.
+type Passed struct {
+	Bytes     int64
+	Snapshots int
+	// Damaged counts logs, catalogs, snapshots and keyspace files.
+	Damaged int
+	Took    time.Duration
+}
+
+// LogDamaged says that the log of a replica has lost something: it is out of service.
+type LogDamaged struct {
+	Group wire.GroupID
+	Err   error
+}
+
+// LogRenewed reports damage in the active log file, in parts that are also in memory. The store starts a new file.
+type LogRenewed struct{}
+
+// FileMended reports damage on the disk in a file of the log or in the catalog. Memory had the right bytes, so nothing is lost.
+type FileMended struct{ File string }
+
+// SnapshotDamaged reports a snapshot that was set aside. Remade is the result of Config.Remake.
+type SnapshotDamaged struct {
+	Group  wire.GroupID
+	Index  wire.Index
+	Err    error
+	Remade error
+}
+
+// PassFailed says that a pass came to an end early.
+type PassFailed struct{ Err error }
+
+// Stats counts since New.
+type Stats struct {
+	Passes, Failed   uint64
+	Bytes            uint64
+	DamagedLogs      uint64
+	DamagedSnapshots uint64
+	DamagedKeyspaces uint64
+	DamagedCatalogs  uint64
+	// Last is when the last pass was done, zero before.
+	Last time.Time
+}
+
+// Scrubber runs passes. Only one Run or Pass may be active at a time; Stats may be called concurrently.
+type Scrubber struct {
+	cfg   Config
+	pacer *throttle.Pacer
+
+	passes, failed, bytes, logs, snapshots, keyspaces, catalogs atomic.Uint64
+	last                                                        atomic.Int64
+}
+
+// New returns a Scrubber that does nothing before Run.
+func New(cfg Config) *Scrubber {
+	return &Scrubber{cfg: cfg, pacer: throttle.New(rate, cfg.Busy)}
+}
+
+// Run makes passes until ctx ends.
+func (s *Scrubber) Run(ctx context.Context) {
+	if s.cfg.Interval <= 0 {
+		return
+	}
+	for syncutil.Sleep(ctx, s.cfg.Interval) == nil {
+		s.Pass(ctx)
+	}
+}
+
+// Pass reads everything once.
+func (s *Scrubber) Pass(ctx context.Context) {
+	began := time.Now()
+	log, err := s.cfg.Log.Scrub(ctx, s.pacer.Wait)
+	for _, g := range slices.Sorted(maps.Keys(log.Damaged)) {
+		s.logs.Add(1)
+		s.cfg.Damaged(g, log.Damaged[g])
+		s.cfg.Events(LogDamaged{Group: g, Err: log.Damaged[g]})
+	}
+	if log.Renewed {
+		s.cfg.Events(LogRenewed{})
+	}
+	for _, path := range log.Refreshed {
+		s.logs.Add(1)
+		s.cfg.Events(FileMended{File: path})
+	}
+	catalogs, catalogErr := s.scrubCatalog(ctx)
+	snaps, err2 := s.cfg.Snapshots.Scrub(ctx, s.pacer.Wait)
+	for _, d := range snaps.Damaged {
+		s.snapshots.Add(1)
+		s.cfg.Events(SnapshotDamaged{Group: d.Header.Group, Index: d.Header.Index, Err: d.Err, Remade: s.cfg.Remake(ctx, d.Header.Group)})
+	}
+	bytes, files, err3 := s.scrubKeyspaces(ctx)
+	bytes += log.Bytes + snaps.Bytes
+	s.bytes.Add(uint64(bytes))
+	if err := errors.Join(err, catalogErr, err2, err3); err != nil {
+		if ctx.Err() == nil {
+			s.failed.Add(1)
+			s.cfg.Events(PassFailed{err})
+		}
+		return
+	}
+	s.passes.Add(1)
+	s.last.Store(time.Now().UnixNano())
+	s.cfg.Events(Passed{
+		Bytes: bytes, Snapshots: snaps.Snapshots, Took: time.Since(began),
+		Damaged: len(log.Damaged) + len(log.Refreshed) + catalogs + len(snaps.Damaged) + files,
+	})
+}
+
+func (s *Scrubber) scrubCatalog(ctx context.Context) (damaged int, _ error) {
+	if s.cfg.Catalog == nil {
+		return 0, nil
+	}
+	mended, err := s.cfg.Catalog(func(n int) error { return s.pacer.Wait(ctx, n) })
+	if !mended {
+		return 0, err
+	}
+	s.catalogs.Add(1)
+	s.cfg.Events(FileMended{File: "the catalog"})
+	return 1, err
+}
+
+// scrubKeyspaces comes last in a pass: a damaged file is rebuilt from a snapshot, so a damaged snapshot must be made anew before.
+func (s *Scrubber) scrubKeyspaces(ctx context.Context) (bytes int64, damaged int, err error) {
+	if s.cfg.Keyspaces == nil {
+		return 0, 0, nil
+	}
+	bytes, damaged, err = s.cfg.Keyspaces(func(n int) error { return s.pacer.Wait(ctx, n) })
+	s.keyspaces.Add(uint64(damaged))
+	return bytes, damaged, err
+}
+
+// Stats returns the present counts.
+func (s *Scrubber) Stats() Stats {
+	st := Stats{
+		Passes: s.passes.Load(), Failed: s.failed.Load(), Bytes: s.bytes.Load(), DamagedLogs: s.logs.Load(), DamagedSnapshots: s.snapshots.Load(),
+		DamagedKeyspaces: s.keyspaces.Load(), DamagedCatalogs: s.catalogs.Load(),
+	}
+	if at := s.last.Load(); at != 0 {
+		st.Last = time.Unix(0, at)
+	}
+	return st
+}

@@ -1,8 +1,0 @@
-//go:build !unix
-
-package secretfile
-
-import "io/fs"
-
-// ownerOf returns nobody: files have no numeric owner here.
-func ownerOf(fs.FileInfo) account { return account{-1, -1} }

@@ -1,0 +1,240 @@
+package dnscache
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+)
+
+const (
+	// defaultTimeout is enough for a name server that works, and a small part of the time for one dial.
+	defaultTimeout = 50 * time.Millisecond
+	// bucketTimeout is long, because the addresses of a provider change often.
+	bucketTimeout = 2 * time.Second
+	// lookUpTimeout bounds a look-up. The system's resolver tries three servers twice, for five seconds each.
+	lookUpTimeout = 35 * time.Second
+	// maxNames bounds the names in a Book, and maxAnswer the addresses that it keeps of one answer.
+	maxNames  = 4096
+	maxAnswer = 64
+)
+
+// Entry is what is known about one name. It is stored, and travels between nodes, so its fields keep their order.
+type Entry struct {
+	// Name is HOST:PORT. The addresses are IP:PORT.
+	Name string `max:"addr"`
+	// Answer is the last one of the name servers.
+	Answer []string `max:"addr"`
+	// Reached is where the name's owner has last proved its identity, or empty.
+	Reached string `max:"addr"`
+}
+
+// Cache remembers where names have led, so that Dial and Listen work while the name servers are dead or out of date. The zero value is
+// ready for use. Its methods are safe for concurrent use. An address with a literal IP is never looked up, and never replaced by another.
+type Cache struct {
+	// Patience is how long Dial waits for a look-up before it uses what it remembers. The default is 50 ms.
+	Patience time.Duration
+	// Resolve replaces the function Resolve in tests.
+	Resolve func(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error)
+
+	// keepsAnswers says that the last answer also outlasts the news that its name does not exist.
+	keepsAnswers bool
+
+	mu      sync.Mutex
+	pages   map[string]*page
+	closed  bool
+	queries sync.WaitGroup
+}
+
+// NewBucketCache returns a Book for the servers of a bucket. They may not prove their identity, and one name has many. So it does not
+// depend on Reached: it keeps the last addresses that the name servers gave, until they give others.
+func NewBucketCache() *Cache { return &Cache{Patience: bucketTimeout, keepsAnswers: true} }
+
+// page is an Entry with what is not stored. The Book's mutex guards it.
+type page struct {
+	Entry
+	// hint is where another node reaches the name's owner, or empty.
+	hint string
+	// query is the look-up under way, or nil.
+	query *query
+}
+
+// query is one look-up. err may be read once done is closed.
+type query struct {
+	done   chan struct{}
+	err    error
+	cancel context.CancelFunc
+}
+
+// IsName reports whether the host of HOST:PORT needs a look-up.
+func IsName(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	_, err := netip.ParseAddr(host)
+	return host != "" && err != nil
+}
+
+// edit calls change with the page of name, under the mutex. It does nothing for a literal IP.
+func (b *Cache) edit(name string, change func(*page)) {
+	if !IsName(name) {
+		return
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.pages == nil {
+		b.pages = map[string]*page{}
+	}
+	if b.pages[name] == nil {
+		for other, p := range b.pages {
+			if len(b.pages) < maxNames {
+				break
+			} else if p.query == nil {
+				delete(b.pages, other)
+			}
+		}
+		b.pages[name] = &page{Entry: Entry{Name: name}}
+	}
+	change(b.pages[name])
+}
+
+// Add replaces what the book has of the entries' names.
+func (b *Cache) Add(entries []Entry) {
+	for _, e := range entries {
+		b.edit(e.Name, func(p *page) { p.Entry = e })
+	}
+}
+
+// Names returns all names in the book, sorted.
+func (b *Cache) Names() []string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.Sorted(maps.Keys(b.pages))
+}
+
+// Entries returns those of the names that have any address. The caller must not change their slices.
+func (b *Cache) Entries(names ...string) (entries []Entry) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for _, name := range names {
+		if p := b.pages[name]; p != nil && (len(p.Answer) > 0 || p.Reached != "") {
+			entries = append(entries, p.Entry)
+		}
+	}
+	return entries
+}
+
+// Reached notes that the owner of name has proved its identity at an address, whichever side has dialled.
+func (b *Cache) Reached(name string, at net.Addr) {
+	b.edit(name, func(p *page) { p.Reached, p.hint = at.String(), "" })
+}
+
+// Hint adds the address at which somebody else reaches the owner of name. It replaces the hint before.
+func (b *Cache) Hint(name, at string) { b.edit(name, func(p *page) { p.hint = at }) }
+
+// candidates returns the addresses to dial for name, best first. The first named of them are from the name servers. Those come first
+// so that a name can be moved away from a host that still runs.
+func (b *Cache) candidates(name string) (addrs []*net.UDPAddr, named int) {
+	add := func(texts ...string) {
+		for _, text := range texts {
+			if a, err := netip.ParseAddrPort(text); err == nil && !contains(addrs, net.UDPAddrFromAddrPort(a)) {
+				addrs = append(addrs, net.UDPAddrFromAddrPort(a))
+			}
+		}
+	}
+	b.edit(name, func(p *page) {
+		if slices.Contains(p.Answer, p.Reached) {
+			add(p.Reached)
+		}
+		add(p.Answer...)
+		named = len(addrs)
+		add(p.Reached, p.hint)
+	})
+	return addrs, named
+}
+
+func contains(addrs []*net.UDPAddr, a *net.UDPAddr) bool {
+	return slices.ContainsFunc(addrs, func(b *net.UDPAddr) bool { return a.String() == b.String() })
+}
+
+// ask returns the look-up of name that is under way, or begins one. It outlives its caller, so a late answer serves the next dial.
+func (b *Cache) ask(local net.Addr, name string) (q *query) {
+	b.edit(name, func(p *page) {
+		if q = p.query; q != nil {
+			return
+		}
+		if q = (&query{done: make(chan struct{})}); b.closed {
+			q.err = net.ErrClosed
+			close(q.done)
+			return
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), lookUpTimeout)
+		p.query, q.cancel = q, cancel
+		b.queries.Go(func() { b.answer(ctx, q, local, name) })
+	})
+	return q
+}
+
+// answer carries out q. The last answer stays unless there is a new one, which may be that the name does not exist.
+func (b *Cache) answer(ctx context.Context, q *query, local net.Addr, name string) {
+	defer q.cancel()
+	defer close(q.done)
+	resolve := b.Resolve
+	if resolve == nil {
+		resolve = Resolve
+	}
+	addrs, err := resolve(ctx, local, name)
+	b.edit(name, func(p *page) {
+		p.query, q.err = nil, err
+		if dns, ok := errors.AsType[*net.DNSError](err); err == nil || ok && dns.IsNotFound && !b.keepsAnswers {
+			p.Answer = nil
+		}
+		for _, a := range addrs[:min(len(addrs), maxAnswer)] {
+			p.Answer = append(p.Answer, a.String())
+		}
+	})
+}
+
+// wait reports whether the look-up has ended within patience, and before ctx.
+func (q *query) wait(ctx context.Context, timeout time.Duration) bool {
+	select {
+	case <-q.done:
+	case <-ctx.Done():
+	case <-time.After(cmp.Or(timeout, defaultTimeout)):
+	}
+	select {
+	case <-q.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// Close ends the look-ups under way, and waits for them. Later dials use only what the book remembers. It is idempotent.
+func (b *Cache) Close() {
+	b.mu.Lock()
+	b.closed = true
+	for _, p := range b.pages {
+		if p.query != nil {
+			p.query.cancel()
+		}
+	}
+	b.mu.Unlock()
+	b.queries.Wait()
+}
+
+type entriesKey struct{}
+
+// WithEntries returns a context that carries entries through a public API, to the client or the node that is opened with it.
+func WithEntries(ctx context.Context, entries []Entry) context.Context {
+	return context.WithValue(ctx, entriesKey{}, entries)
+}
+
+// EntriesOf returns what WithEntries has put into ctx, if anything.
+func EntriesOf(ctx context.Context) []Entry {
+	entries, _ := ctx.Value(entriesKey{}).([]Entry)
+	return entries
+}

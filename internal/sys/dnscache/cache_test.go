@@ -1,0 +1,130 @@
+package dnscache
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"testing"
+	"time"
+
+	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/util/syncutil"
+)
+
+const (
+	name = "node.test:7400"
+	// The owner of the name answers at good and alsoGood. A stranger refuses at taken.
+	good, alsoGood, silent, taken = "127.0.0.1:7400", "127.0.0.2:7400", "127.0.0.3:7400", "127.0.0.4:7400"
+)
+
+var errRefused = errors.New("refused")
+
+// bookWith returns a book whose name servers give answer after a delay. An empty answer says that the name does not exist.
+func bookWith(answer string, delay time.Duration, known Entry) *Cache {
+	b := &Cache{Resolve: func(ctx context.Context, _ net.Addr, _ string) ([]*net.UDPAddr, error) {
+		if err := syncutil.Sleep(ctx, delay); err != nil {
+			return nil, err
+		} else if answer == "" {
+			return nil, &net.DNSError{IsNotFound: true}
+		}
+		return []*net.UDPAddr{net.UDPAddrFromAddrPort(netip.MustParseAddrPort(answer))}, nil
+	}}
+	known.Name = name
+	b.Add([]Entry{known})
+	return b
+}
+
+func dialName(ctx context.Context, b *Cache) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, 700*time.Millisecond)
+	defer cancel()
+	return Dial(ctx, b, nil, name, func(ctx context.Context, to *net.UDPAddr) (string, error) {
+		switch to.String() {
+		case good, alsoGood:
+			return to.String(), ctx.Err()
+		case taken:
+			return "", errRefused
+		}
+		<-ctx.Done()
+		return "", ctx.Err()
+	}, func(string) {})
+}
+
+func TestDialResolvesBesideTheLastAddress(t *testing.T) {
+	for what, c := range map[string]struct {
+		answer string
+		delay  time.Duration
+		known  Entry
+		want   string
+		err    error
+	}{
+		"dead servers":                      {good, time.Hour, Entry{Reached: good}, good, nil},
+		"dead servers, and a last answer":   {good, time.Hour, Entry{Answer: []string{good}}, good, nil},
+		"a stale name":                      {silent, 0, Entry{Reached: good}, good, nil},
+		"a stale name leads to a stranger":  {taken, 0, Entry{Reached: good}, good, nil},
+		"the name is gone":                  {"", 0, Entry{Reached: good}, good, nil},
+		"a move is learned during the dial": {good, 400 * time.Millisecond, Entry{Reached: silent}, good, nil},
+		"the name wins over the old host":   {alsoGood, 0, Entry{Reached: good}, alsoGood, nil},
+		"a stranger has the old address":    {good, time.Hour, Entry{Reached: taken}, "", context.DeadlineExceeded},
+		"the named host refuses":            {taken, 0, Entry{Reached: silent}, "", errRefused},
+		"a damaged entry":                   {good, 0, Entry{Reached: "?"}, good, nil},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			b := bookWith(c.answer, c.delay, c.known)
+			defer b.Close()
+			if got, err := dialName(t.Context(), b); got != c.want || !errors.Is(err, c.err) {
+				t.Errorf("%s: reached %q, %v", what, got, err)
+			}
+		})
+	}
+}
+
+func TestLookUpOutlivesItsDial(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		b := bookWith(good, 5*time.Second, Entry{})
+		defer b.Close()
+		for began := time.Now(); time.Since(began) < 6*time.Second; {
+			if _, err := dialName(t.Context(), b); err == nil {
+				return
+			}
+		}
+		t.Error("no dial has used the answer")
+	})
+}
+
+func TestListenFallsBackOnItsLastAddress(t *testing.T) {
+	for _, c := range []struct {
+		answer     string
+		delay      time.Duration
+		last, want string
+	}{
+		{alsoGood, 0, good, alsoGood},
+		{alsoGood, time.Hour, good, good},
+		{"", 0, good, good},
+		{alsoGood, 5 * time.Second, taken, alsoGood},
+		{"", 0, "", ""},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			b := bookWith(c.answer, c.delay, Entry{Reached: c.last})
+			defer b.Close()
+			got, err := Listen(t.Context(), b, "udp", name, func(_, addr string) (string, error) {
+				if addr == taken {
+					return "", errRefused
+				}
+				return addr, nil
+			})
+			if got != c.want || (err == nil) != (got != "") || err == nil && b.Entries(name)[0].Reached != got {
+				t.Errorf("%+v: listens at %q, %v", c, got, err)
+			}
+		})
+	}
+}
+
+func TestResolverSkipsTheFirstServers(t *testing.T) {
+	r := skipping(&net.Resolver{Dial: func(context.Context, string, string) (net.Conn, error) { return nil, nil }}, 2)
+	for _, server := range []string{"first", "first", "second", "third", "first", "third"} {
+		if _, err := r.Dial(t.Context(), "udp", server); (err == nil) != (server == "third") {
+			t.Errorf("%s: %v", server, err)
+		}
+	}
+}

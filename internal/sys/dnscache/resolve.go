@@ -1,0 +1,101 @@
+// Package dnscache turns HOST:PORT into a connection, also while the name servers are slow, dead or out of date.
+//
+// Resolve looks a name up within a context, which net.ResolveUDPAddr cannot do, and Race dials all of its addresses. Dial and Listen
+// add a Book, which remembers where each name has led. The caller makes the connections, so they may be TCP as well.
+package dnscache
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+)
+
+// headStart is how long one address is dialled before the next one is too (RFC 8305).
+const headStart = 250 * time.Millisecond
+
+// Resolve returns the addresses of HOST:PORT for a socket that is bound to local; at least one, or an error. An empty host means
+// 0.0.0.0. IPv4 comes first, because nodes listen there by default. Nothing is cached.
+func Resolve(ctx context.Context, local net.Addr, addr string) ([]*net.UDPAddr, error) {
+	host, service, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	port, err := net.DefaultResolver.LookupPort(ctx, "udp", service)
+	if err != nil {
+		return nil, err
+	}
+	ip, err := netip.ParseAddr(cmp.Or(host, "0.0.0.0"))
+	ips := []netip.Addr{ip}
+	if err != nil {
+		if ips, err = lookUp(ctx, family(local), host); err != nil {
+			return nil, err
+		}
+	}
+	slices.SortStableFunc(ips, func(a, b netip.Addr) int { return a.Unmap().BitLen() - b.Unmap().BitLen() })
+	var addrs []*net.UDPAddr
+	for _, ip := range ips {
+		addrs = append(addrs, net.UDPAddrFromAddrPort(netip.AddrPortFrom(ip.Unmap(), uint16(port))))
+	}
+	return addrs, nil
+}
+
+// family names the addresses that a socket can reach.
+func family(local net.Addr) string {
+	udp, ok := local.(*net.UDPAddr)
+	switch {
+	case !ok || udp.IP == nil || udp.IP.IsUnspecified():
+		return "ip"
+	case udp.IP.To4() != nil:
+		return "ip4"
+	}
+	return "ip6"
+}
+
+// Race dials addrs, which must not be empty, and returns the first connection made. Later ones go to discard. An attempt begins when
+// another fails or has had its head start, and all begin in the first half of ctx's time. All have ended when Race returns.
+func Race[C any](ctx context.Context, addrs []*net.UDPAddr, dial func(context.Context, *net.UDPAddr) (C, error), discard func(C)) (C, error) {
+	gap := headStart
+	if deadline, ok := ctx.Deadline(); ok {
+		gap = min(gap, time.Until(deadline)/time.Duration(2*len(addrs)))
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	conns, errs, ended := make([]C, len(addrs)), make([]error, len(addrs)), make(chan int)
+	winner, begun := -1, 0
+	for done := 0; done < begun || winner < 0 && begun < len(addrs); {
+		var next <-chan time.Time
+		if i := begun; winner < 0 && i < len(addrs) {
+			go func() {
+				conns[i], errs[i] = dial(ctx, addrs[i])
+				ended <- i
+			}()
+			begun, next = i+1, time.After(gap)
+		}
+		select {
+		case <-next:
+		case i := <-ended:
+			done++
+			if errs[i] == nil && winner >= 0 {
+				discard(conns[i])
+			} else if errs[i] == nil {
+				winner = i
+				cancel()
+			}
+		}
+	}
+	if winner < 0 {
+		winner = max(0, slices.IndexFunc(errs, answered))
+	}
+	return conns[winner], errs[winner]
+}
+
+// answered reports whether err came from the other side. That explains more than silence or a missing route.
+func answered(err error) bool {
+	var failure net.Error
+	silent := errors.Is(err, context.DeadlineExceeded) || errors.As(err, &failure) && failure.Timeout()
+	return !silent && !errors.As(err, new(*net.OpError))
+}

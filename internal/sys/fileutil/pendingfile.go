@@ -1,0 +1,106 @@
+package fileutil
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+)
+
+// pendingSuffix names the program, because the directory is the user's and Create removes a file with this suffix. It is not
+// random, so that saves which are killed again and again do not fill the disk.
+const pendingSuffix = ".flotilla-partial"
+
+// PendingFile is a file of any size that gets its name when it is whole. Until Commit it is PATH.flotilla-partial, which the next
+// Create removes.
+type PendingFile struct {
+	*os.File
+	path           string
+	replace, ended bool
+}
+
+// CreatePending begins a file that is to be at path, mode 0600. If path exists and replace is not set, Create or Commit fails with
+// fs.ErrExist.
+func CreatePending(path string, replace bool) (*PendingFile, error) {
+	there, err := os.Lstat(path)
+	switch {
+	case err == nil && !replace:
+		return nil, fmt.Errorf("save to %s: %w", path, fs.ErrExist)
+	case err == nil && !replaceable(there.Mode()):
+		return nil, &fs.PathError{Op: "save to", Path: path, Err: errors.New("neither a file nor a link: it is not replaced")}
+	}
+	f := &PendingFile{path: path, replace: replace}
+	if err := os.Remove(f.tmp()); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("save to %s: %w", path, err)
+	}
+	if f.File, err = os.OpenFile(f.tmp(), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600); err != nil {
+		return nil, fmt.Errorf("save to %s: %w", path, err)
+	}
+	return f, nil
+}
+
+// replaceable reports whether a file of mode m may be replaced. A rename would destroy a device, pipe or socket, and fails on a
+// directory.
+func replaceable(m fs.FileMode) bool { return m.IsRegular() || m.Type() == fs.ModeSymlink }
+
+func (f *PendingFile) tmp() string { return f.path + pendingSuffix }
+
+// Commit durably gives the file its final name. After an error the new file is either absent or, if only
+// the last steps failed, complete but perhaps not durable.
+func (f *PendingFile) Commit() error {
+	err := f.Sync()
+	if err == nil {
+		err = f.publish()
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("save to %s: %w", f.path, err), f.Abort())
+	}
+	f.ended = true
+	if err := f.Close(); err != nil {
+		return fmt.Errorf("save to %s: %w", f.path, err)
+	}
+	return nil
+}
+
+// publish gives the file its final name. Without replace it uses a link, because a rename would overwrite a file created meanwhile.
+func (f *PendingFile) publish() error {
+	if !f.ours() {
+		return fmt.Errorf("somebody else saves to the same file, too: %s is not ours any more", f.tmp())
+	}
+	if f.replace {
+		if err := os.Rename(f.tmp(), f.path); err != nil {
+			return err
+		}
+		return SyncDir(filepath.Dir(f.path))
+	}
+	if err := os.Link(f.tmp(), f.path); err != nil {
+		return err
+	}
+	_ = os.Remove(f.tmp()) // else the next Create does
+	return SyncDir(filepath.Dir(f.path))
+}
+
+// ours reports whether the temporary name still refers to the open file.
+func (f *PendingFile) ours() bool {
+	mine, err := f.Stat()
+	if err != nil {
+		return false
+	}
+	there, err := os.Lstat(f.tmp())
+	return err == nil && os.SameFile(mine, there)
+}
+
+// Abort throws the file away. After Commit it does nothing.
+func (f *PendingFile) Abort() error {
+	if f.ended {
+		return nil
+	}
+	f.ended = true
+	ours := f.ours()
+	_ = f.Close() // the data is discarded anyway
+	if !ours {
+		return nil
+	}
+	return os.Remove(f.tmp())
+}

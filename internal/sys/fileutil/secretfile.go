@@ -1,0 +1,37 @@
+package fileutil
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+)
+
+// account is the owner of a file, or the user of a process.
+type account struct{ user, group int }
+
+// CheckSecret fails if others than this service and root have access to the file. A group may read it in two cases:
+//   - Root owns the file, and the group is root's or one of this process. Kubernetes and systemd mount secrets so.
+//   - The group is the private one of this process's user, which has the user's number.
+//
+// In a Kubernetes pod, any group of this process may read and write. On a writable volume, fsGroup turns 0600 into 0660 at each mount.
+func CheckSecret(info fs.FileInfo) error {
+	groups, _ := os.Getgroups() // without them, fewer files pass
+	return check(info.Mode().Perm(), ownerOf(info), account{os.Geteuid(), os.Getegid()}, groups)
+}
+
+func check(mode fs.FileMode, file, self account, groups []int) error {
+	member := file.group == self.group || slices.Contains(groups, file.group)
+	if mode&0o047 == 0o040 && member && os.Getenv("KUBERNETES_SERVICE_HOST") != "" {
+		return nil
+	}
+	if mode&0o027 != 0 {
+		return fmt.Errorf("mode %04o", mode)
+	}
+	granted := file.user == 0 && (file.group == 0 || member)
+	private := file.group == self.group && self.group == self.user
+	if mode&0o040 != 0 && !granted && !private {
+		return fmt.Errorf("mode %04o with group %d", mode, file.group)
+	}
+	return nil
+}

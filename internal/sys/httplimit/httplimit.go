@@ -1,0 +1,146 @@
+// Package httplimit bounds the connections of an HTTP/1 server without letting idle ones keep others out. At the bound, the
+// connection that has waited longest for its client makes room, and busy ones are closed after their answer.
+package httplimit
+
+import (
+	"context"
+	"crypto/tls"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"time"
+
+	"flotilla/internal/util/syncutil"
+)
+
+const (
+	// grace is how long a connection may wait for its client before it can lose its place. Health checks often wait one second.
+	grace = 500 * time.Millisecond
+	// timeout is how long a new connection waits for a place before it is closed. It looks for one every retry.
+	timeout = 2 * time.Second
+	retry   = 5 * time.Millisecond
+)
+
+// connKey finds the connection in a request's context.
+type connKey struct{}
+
+type limiter struct {
+	limit int
+	mu    sync.Mutex
+	conns map[net.Conn]*admitted
+}
+
+type admitted struct {
+	// since is when the connection began to wait for a whole request. It is zero while one is worked on.
+	since time.Time
+	// cancel ends its request. While a body is unread, the server does not notice that the connection was closed.
+	cancel context.CancelFunc
+}
+
+// Apply limits s to that many connections. It wraps s.Handler and sets s.ConnContext and s.ConnState.
+func Apply(s *http.Server, limit int) {
+	l := &limiter{limit: limit, conns: make(map[net.Conn]*admitted)}
+	s.Handler, s.ConnContext, s.ConnState = l.watch(s.Handler), l.admit, l.changed
+}
+
+// admit runs in the server's accept loop, so further connections wait in the kernel meanwhile.
+func (l *limiter) admit(ctx context.Context, c net.Conn) context.Context {
+	ctx, cancel := context.WithCancel(ctx)
+	for began := time.Now(); !l.place(c, cancel); {
+		if time.Since(began) >= timeout || syncutil.Sleep(ctx, retry) != nil {
+			drop(c)
+			cancel()
+			break
+		}
+	}
+	return context.WithValue(ctx, connKey{}, c)
+}
+
+// place reports whether it found or made room for c.
+func (l *limiter) place(c net.Conn, cancel context.CancelFunc) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.conns) >= l.limit {
+		var idlest net.Conn
+		oldest := time.Now().Add(-grace)
+		for other, a := range l.conns {
+			if !a.since.IsZero() && a.since.Before(oldest) {
+				idlest, oldest = other, a.since
+			}
+		}
+		if idlest == nil {
+			return false
+		}
+		drop(idlest)
+		l.forget(idlest)
+	}
+	l.conns[c] = &admitted{time.Now(), cancel}
+	return true
+}
+
+// forget frees the place of c; l.mu is held.
+func (l *limiter) forget(c net.Conn) {
+	if a := l.conns[c]; a != nil {
+		a.cancel()
+		delete(l.conns, c)
+	}
+}
+
+// drop closes c without TLS's closing alert, which could block.
+func drop(c net.Conn) {
+	if secure, ok := c.(*tls.Conn); ok {
+		c = secure.NetConn()
+	}
+	_ = c.Close() // closed either way
+}
+
+func (l *limiter) changed(c net.Conn, state http.ConnState) {
+	if state == http.StateClosed || state == http.StateHijacked {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.forget(c)
+	}
+}
+
+// mark records since when c waits, and reports whether all places are taken.
+func (l *limiter) mark(c net.Conn, since time.Time) (full bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if a := l.conns[c]; a != nil {
+		a.since = since
+	}
+	return len(l.conns) >= l.limit
+}
+
+// watch protects a connection from the end of its request's body until next returns.
+func (l *limiter) watch(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c, _ := r.Context().Value(connKey{}).(net.Conn)
+		var since time.Time
+		if r.ContentLength != 0 {
+			since = time.Now()
+			r = r.WithContext(r.Context()) // a copy, because the server inspects the original's body
+			r.Body = &body{r.Body, func() { l.mark(c, time.Time{}) }}
+		}
+		if l.mark(c, since) {
+			w.Header().Set("Connection", "close")
+		}
+		next.ServeHTTP(w, r)
+		l.mark(c, time.Now())
+	})
+}
+
+// body calls ended when it has been read whole.
+type body struct {
+	io.ReadCloser
+	ended func()
+}
+
+func (b *body) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err == io.EOF {
+		b.ended()
+	}
+	return n, err
+}

@@ -1,0 +1,113 @@
+package pagecache
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"syscall"
+)
+
+// RefreshFile is Refresh for the first size bytes of the file at path, which may be in use. A file that is gone is no error.
+//
+// exclude, if not nil, keeps the file's writers out until release is called. That is needed only for a piece that seems to differ.
+// wait is called with the size of each piece, and may sleep.
+func RefreshFile(path string, size int64, exclude func() (release func()), wait func(bytes int) error) (rewritten bool, _ error) {
+	file, err := os.Open(path)
+	if errors.Is(err, os.ErrNotExist) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return false, err
+	}
+	size = min(size, info.Size())
+	r, cached := NewUncachedReader(file, path), make([]byte, min(size, pieceBytes))
+	for at := int64(0); at < size; at += pieceBytes {
+		n := int(min(size-at, pieceBytes))
+		differs, err := r.differs(cached[:n], at)
+		if differs {
+			release := func() {}
+			if exclude != nil {
+				release = exclude()
+			}
+			differs, err = r.Refresh(at, n)
+			release()
+		}
+		if rewritten = rewritten || differs; err == nil {
+			err = wait(n)
+		}
+		if err != nil {
+			return rewritten, err
+		}
+	}
+	return rewritten, nil
+}
+
+// Refresh compares n bytes on the disk with the page cache. Where they differ, or the disk cannot read them, it writes the cached
+// bytes again and reads them back. The caller has verified the cached bytes by their checksums, and nobody writes them meanwhile.
+func (r *UncachedReader) Refresh(offset int64, n int) (rewritten bool, _ error) {
+	cached := make([]byte, n)
+	if differs, err := r.differs(cached, offset); !differs {
+		return false, err
+	}
+	// A sync through the owner's descriptor could take a write error away from the owner's next sync.
+	file, err := r.same(os.OpenFile(r.path, os.O_WRONLY, 0))
+	if errors.Is(err, errReplaced) {
+		return false, nil
+	} else if err != nil {
+		return false, err
+	}
+	defer file.Close()
+	for at, end := offset, offset+int64(n); at < end; {
+		block := cached[:min(end-at, blockBytes-at%blockBytes)]
+		differs, err := r.differs(block, at)
+		if differs {
+			rewritten, err = true, r.rewrite(file, block, at)
+		}
+		if err != nil {
+			return rewritten, err
+		}
+		at += int64(len(block))
+	}
+	return rewritten, nil
+}
+
+// rewrite makes block durable at offset, and reads it back.
+func (r *UncachedReader) rewrite(file *os.File, block []byte, offset int64) error {
+	if _, err := file.WriteAt(block, offset); err != nil {
+		return err
+	}
+	if err := file.Sync(); err != nil {
+		return err
+	}
+	differs, err := r.differs(block, offset)
+	if differs {
+		return fmt.Errorf("the disk does not return what was written to %s at byte %d: %w", r.path, offset, syscall.EIO)
+	}
+	return err
+}
+
+// differs fills cached by an ordinary read, and reports whether the disk has other bytes there, or cannot read them.
+func (r *UncachedReader) differs(cached []byte, offset int64) (bool, error) {
+	if _, err := r.file.ReadAt(cached, offset); err == io.EOF {
+		return false, nil // the owner has shortened the file
+	} else if err != nil {
+		return false, err
+	}
+	stored := make([]byte, len(cached))
+	switch _, err := r.readDirect(stored, offset); {
+	case unavailable(err):
+		r.evict(offset, len(cached)) // so that the next ordinary read comes from the disk
+		return false, nil
+	case errors.Is(err, syscall.EIO):
+		return true, nil
+	case err != nil && err != io.EOF:
+		return false, err
+	}
+	return !bytes.Equal(cached, stored), nil
+}

@@ -1,0 +1,111 @@
+package pagecache
+
+import (
+	"errors"
+	"io"
+	"os"
+	"syscall"
+	"unsafe"
+)
+
+const (
+	// blockBytes is the alignment that direct I/O asks of offsets, lengths and memory.
+	blockBytes = 4096
+	// pieceBytes is the most that one system call reads. It bounds a Reader's memory.
+	pieceBytes = 1 << 20
+)
+
+// errReplaced says that the path no longer names the file.
+var errReplaced = errors.New("the file was replaced or removed")
+
+// UncachedReader reads a file past the page cache, and neither fills nor empties that. Each read waits for the disk, so callers read large
+// pieces. A Reader holds no descriptor between reads, and is not safe for concurrent use.
+//
+// If the file system has no direct I/O, or the file has lost its name, the Reader asks the system to drop its cached pages instead.
+// The system keeps those that are mapped or not yet written.
+type UncachedReader struct {
+	file   *os.File
+	path   string
+	buffer []byte
+}
+
+// NewUncachedReader returns a Reader of file, whose present name is path. The caller keeps file open while it uses the Reader.
+func NewUncachedReader(file *os.File, path string) *UncachedReader {
+	return &UncachedReader{file: file, path: path}
+}
+
+// ReadAt implements io.ReaderAt.
+func (r *UncachedReader) ReadAt(b []byte, offset int64) (int, error) {
+	n, err := r.readDirect(b, offset)
+	if unavailable(err) {
+		r.evict(offset, len(b))
+		return r.file.ReadAt(b, offset)
+	}
+	return n, err
+}
+
+// evict asks the system to drop a range from the page cache. It would keep a huge page that the range covers only in part.
+func (r *UncachedReader) evict(offset int64, n int) {
+	const huge = 2 << 20
+	from := offset / huge * huge
+	Evict(r.file, from, (offset+int64(n)-from)/huge*huge+huge)
+}
+
+// unavailable reports whether err means that the file cannot be read directly at all.
+func unavailable(err error) bool {
+	return errors.Is(err, errReplaced) || errors.Is(err, syscall.EINVAL) || errors.Is(err, errors.ErrUnsupported)
+}
+
+func (r *UncachedReader) readDirect(b []byte, offset int64) (done int, _ error) {
+	direct, err := r.same(openDirect(r.path))
+	if err != nil {
+		return 0, err
+	}
+	defer direct.Close()
+	for done < len(b) {
+		at := offset + int64(done)
+		skip := int(at % blockBytes)
+		blocks := r.aligned(min(skip+len(b)-done, pieceBytes))
+		// ReadAt would follow a short read with one that is not aligned, so this takes two calls.
+		if _, err := direct.Seek(at-int64(skip), io.SeekStart); err != nil {
+			return done, err
+		}
+		n, err := direct.Read(blocks)
+		if err != nil {
+			return done, err
+		}
+		if n <= skip {
+			return done, io.EOF
+		}
+		done += copy(b[done:], blocks[skip:n])
+	}
+	return done, nil
+}
+
+// same passes on the result of opening r.path, if that is the Reader's file.
+func (r *UncachedReader) same(opened *os.File, err error) (*os.File, error) {
+	if errors.Is(err, os.ErrNotExist) {
+		return nil, errReplaced
+	} else if err != nil {
+		return nil, err
+	}
+	want, wantErr := r.file.Stat()
+	got, gotErr := opened.Stat()
+	if err = errors.Join(wantErr, gotErr); err == nil && !os.SameFile(want, got) {
+		err = errReplaced
+	}
+	if err != nil {
+		return nil, errors.Join(err, opened.Close())
+	}
+	return opened, nil
+}
+
+// aligned returns whole blocks of aligned memory for at least n bytes.
+func (r *UncachedReader) aligned(n int) []byte {
+	n = (n + blockBytes - 1) / blockBytes * blockBytes
+	if len(r.buffer) < n {
+		b := make([]byte, n+blockBytes)
+		r.buffer = b[-uintptr(unsafe.Pointer(&b[0]))%blockBytes:]
+	}
+	return r.buffer[:n]
+}

@@ -1,0 +1,69 @@
+package pagecache
+
+import (
+	"bytes"
+	"errors"
+	"math"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"flotilla/internal/testutil/disktest"
+)
+
+const mark = "the text that rots"
+
+func written(t *testing.T, dir string) (*os.File, []byte) {
+	content := make([]byte, pieceBytes+3*blockBytes+77)
+	_, _ = rand.NewChaCha8([32]byte{}).Read(content)
+	copy(content[len(content)-len(mark):], mark)
+	f, err := os.Create(filepath.Join(dir, "f"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = f.Close() })
+	_, err = f.Write(content)
+	if err := errors.Join(err, f.Sync()); err != nil {
+		t.Fatal(err)
+	}
+	return f, content
+}
+
+func TestReadsAreThoseOfTheFile(t *testing.T) {
+	f, content := written(t, t.TempDir())
+	other := f.Name() + "2"
+	if err := os.WriteFile(other, []byte("another file"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, path := range []string{f.Name(), other, other + "-gone"} {
+		r := NewUncachedReader(f, path)
+		for _, offset := range []int{0, 1, blockBytes, len(content) - 1, len(content), len(content) + blockBytes} {
+			for _, size := range []int{1, blockBytes, len(content)} {
+				got, want := make([]byte, size), make([]byte, size)
+				n, err := r.ReadAt(got, int64(offset))
+				if wantN, wantErr := f.ReadAt(want, int64(offset)); n != wantN || err != wantErr || !bytes.Equal(got, want) {
+					t.Errorf("%s, %d bytes at %d: got %d, %v; want %d, %v", path, size, offset, n, err, wantN, wantErr)
+				}
+			}
+		}
+	}
+}
+
+func TestRotBelowTheCacheIsSeenAndRewritten(t *testing.T) {
+	disk := disktest.NewDisk(t)
+	f, content := written(t, disk.Dir)
+	left := disk.Rot(mark)
+	got := make([]byte, len(content))
+	if _, err := NewUncachedReader(f, f.Name()).ReadAt(got, 0); err != nil || bytes.Equal(got, content) {
+		t.Fatalf("the read misses the rot: %v", err)
+	}
+	for _, want := range []bool{true, false} {
+		excluded := false
+		exclude := func() func() { return func() { excluded = true } }
+		rewritten, err := RefreshFile(f.Name(), math.MaxInt64, exclude, func(int) error { return nil })
+		if err != nil || rewritten != want || excluded != want || left() != 0 {
+			t.Fatalf("rewritten %v and writers excluded %v, want %v; %d bits left, %v", rewritten, excluded, want, left(), err)
+		}
+	}
+}

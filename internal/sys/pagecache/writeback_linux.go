@@ -1,0 +1,24 @@
+package pagecache
+
+import (
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// start must not use the flags that wait: they would take a write error away from the next sync.
+func start(f *os.File, offset, length int64) {
+	advise(f, func(fd int) error { return unix.SyncFileRange(fd, offset, length, unix.SYNC_FILE_RANGE_WRITE) })
+}
+
+// Evict takes a range of synced bytes out of the page cache. A length of 0 reaches to the end.
+func Evict(f *os.File, offset, length int64) {
+	advise(f, func(fd int) error { return unix.Fadvise(fd, offset, length, unix.FADV_DONTNEED) })
+}
+
+// advise makes a call whose failure costs only speed.
+func advise(f *os.File, call func(fd int) error) {
+	if raw, err := f.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _ = call(int(fd)) })
+	}
+}

@@ -1,0 +1,67 @@
+package runtimeutil
+
+import (
+	"runtime"
+	"sync"
+	"time"
+)
+
+const (
+	// mutexFraction has one in so many waits for a lock sampled.
+	mutexFraction = 10
+	// blockRate has one wait sampled for so much time spent blocked.
+	blockRate = 10 * time.Millisecond
+)
+
+// The samplers are package variables because a process has one profiler, which its nodes and their callers share.
+var mutexes, blocks sampler
+
+// SampleMutexes fills the mutex profile until stop is called.
+func SampleMutexes() (stop func()) {
+	return mutexes.join(func() func() {
+		before := runtime.SetMutexProfileFraction(-1)
+		if before == 0 {
+			runtime.SetMutexProfileFraction(mutexFraction)
+		}
+		return func() { runtime.SetMutexProfileFraction(before) }
+	})
+}
+
+// SampleBlocks fills the block profile until stop is called. The runtime does not tell its rate. So if the profile has samples
+// before the first call, the program is taken to have set a rate of its own, which stays.
+func SampleBlocks() (stop func()) {
+	if programSamplesBlocks() {
+		return func() {}
+	}
+	return blocks.join(func() func() {
+		runtime.SetBlockProfileRate(int(blockRate))
+		return func() { runtime.SetBlockProfileRate(0) }
+	})
+}
+
+var programSamplesBlocks = sync.OnceValue(func() bool {
+	samples, _ := runtime.BlockProfile(nil)
+	return samples > 0
+})
+
+// sampler lets recordings overlap: the first switches sampling on, and the last switches it off.
+type sampler struct {
+	mu         sync.Mutex
+	recordings int
+	off        func()
+}
+
+func (s *sampler) join(on func() (off func())) (leave func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.recordings++; s.recordings == 1 {
+		s.off = on()
+	}
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if s.recordings--; s.recordings == 0 {
+			s.off()
+		}
+	}
+}

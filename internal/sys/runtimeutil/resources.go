@@ -1,0 +1,59 @@
+package runtimeutil
+
+import (
+	"io/fs"
+	"math"
+	"os"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"syscall"
+)
+
+// assumedMemory is the memory of a machine that does not tell.
+const assumedMemory = 4 << 30
+
+// Memory returns the bytes that this process may use, and a few words on where that figure comes from. It is the least of Go's
+// memory limit, the limits of its cgroups, and three quarters of the machine.
+func Memory() (bytes int64, origin string) {
+	return memory(os.DirFS("/"), physicalMemory(), debug.SetMemoryLimit(-1))
+}
+
+func memory(root fs.FS, physical, goLimit int64) (bytes int64, origin string) {
+	if physical <= 0 {
+		physical = assumedMemory
+	}
+	bytes, origin = physical/4*3, "three quarters of the machine"
+	lower := func(limit int64, from string) {
+		if limit > 0 && limit < bytes {
+			bytes, origin = limit, from
+		}
+	}
+	lower(math.MaxInt, "the address space")
+	for _, dir := range cgroups(root, "memory") {
+		for _, name := range [...]string{"memory.max", "memory.high", "memory.limit_in_bytes"} {
+			lower(number(read(root, dir+"/"+name)), "the cgroup's limit")
+		}
+	}
+	lower(goLimit, "GOMEMLIMIT")
+	return bytes, origin
+}
+
+// OpenFiles returns how many files the process may have open.
+func OpenFiles() int {
+	limit := syscall.Rlimit{Cur: 1024}
+	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) // on failure, the usual limit stands
+	return int(min(limit.Cur, math.MaxInt32))
+}
+
+// read returns the text of a file, or "" if there is none.
+func read(root fs.FS, name string) string {
+	text, _ := fs.ReadFile(root, name)
+	return string(text)
+}
+
+// number returns 0 for anything but a number, such as the "max" of a cgroup without a limit.
+func number(text string) int64 {
+	n, _ := strconv.ParseInt(strings.TrimSpace(text), 10, 64)
+	return n
+}

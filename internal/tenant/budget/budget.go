@@ -1,0 +1,233 @@
+// Package budget divides the memory of a node between the requests of its keyspaces. A request takes bytes before it allocates
+// them, so the node never learns of its limit from the kernel.
+//
+// A node has one Budget, each keyspace an Account in it, and each request a Hold on its keyspace's account.
+//
+// No account has a fixed size. It may grow until it holds as much as is still free after that. So one keyspace gets half of the
+// budget, a second one half of the rest, and something is always left for the next. Small holds may go further, so that a
+// keyspace's large answers do not stop its own puts. The last eighth of the budget is kept for accounts that hold next to
+// nothing.
+//
+// Connections, streams and watches last for as long as their clients like. They are shared out in the same way, but end below that
+// last eighth, and do not count against their keyspace's requests. So idle clients stop nobody's puts. purpose.go has their limits.
+//
+// Hold.fits is that rule. A request gets memory now if it fits and, unless it is small, no earlier one of its keyspace is waiting
+// (Hold.takeNow). What happens otherwise is the caller's choice:
+// Hold.Take waits, Hold.TryTake refuses, and Hold.Count takes the memory regardless. The package comment of server/etcd says which
+// request does which. docs/internals/adr/0015-memory-budget.md gives the reasons.
+package budget
+
+import (
+	"fmt"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+const (
+	// Small is the size up to which a hold counts as small.
+	Small = 256 << 10
+	// smallFactor is how many times the free bytes an account may hold after a small hold has grown.
+	smallFactor = 2
+	// reservePart is the fraction of the budget that only modest accounts may use.
+	reservePart = 8
+	// modestPart is the fraction of the reserve up to which an account is modest.
+	modestPart = 64
+	// overdraftPart is the fraction of Account.Most by which an account may be overdrawn.
+	overdraftPart = 8
+)
+
+// Budget is the memory that all requests of a node may hold. Its methods, and those of its accounts and holds, are safe for
+// concurrent use.
+type Budget struct {
+	limit int64
+	// inDemand is the opposite of Account.Uncontended, which every request asks. It changes under mu.
+	inDemand atomic.Bool
+
+	mu      sync.Mutex // guards the accounts and holds too
+	used    int64
+	lasting int64     // the part of used whose Purpose lasts
+	waiting []*waiter // oldest first
+}
+
+// New returns a budget of limit bytes.
+func New(limit int64) *Budget { return &Budget{limit: limit} }
+
+// Limit returns the size of the budget.
+func (b *Budget) Limit() int64 { return b.limit }
+
+// Used returns the sum of all holds.
+func (b *Budget) Used() int64 {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.used
+}
+
+// shared returns the part of the budget that is not reserved.
+func (b *Budget) shared() int64 { return b.limit - b.limit/reservePart }
+
+// modest returns the size up to which an account may use the reserve. On a small node it still covers a few calls.
+func (b *Budget) modest() int64 {
+	return max(b.limit/reservePart/modestPart, min(Small, b.parts(1)/4))
+}
+
+// Account is what one keyspace holds. It needs no closing.
+type Account struct {
+	budget  *Budget
+	used    int64
+	usedFor [purposes]int64
+	// refused is why a request last failed, at refusedAt.
+	refused   Shortage
+	refusedAt time.Time
+	// overdrawn is the part of used that was granted beyond the rule.
+	overdrawn int64
+	// queued counts its large holds that wait. Later large ones line up behind them, or the largest would never be served.
+	queued int
+	// blocked says that the running call of grant has found no room for one of those.
+	blocked bool
+}
+
+// Account returns a new, empty account.
+func (b *Budget) Account() *Account { return &Account{budget: b} }
+
+// MaxReservation returns the size of the largest hold that can ever be granted.
+func (a *Account) MaxReservation() int64 { return a.budget.shared() / 2 }
+
+// Used returns the sum of the account's holds.
+func (a *Account) Used() int64 {
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	return a.used
+}
+
+// Uncontended reports whether so little of the node's budget is in use that giving memory back early helps nobody.
+func (a *Account) Uncontended() bool { return !a.budget.inDemand.Load() }
+
+// StarvesOthers reports whether a request of another account waits for memory, and that account holds less than a.
+func (a *Account) StarvesOthers() bool {
+	b := a.budget
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return slices.ContainsFunc(b.waiting, func(w *waiter) bool { return w.hold.account.used < a.used })
+}
+
+// fits reports whether the rule of the package lets h grow by n. The caller holds the lock.
+func (h *Reservation) fits(n int64) bool {
+	a, b := h.account, h.account.budget
+	own, free := a.passing()+n, b.shared()-b.used-n
+	switch p := h.purpose; {
+	case p.lasts():
+		own = a.usedFor[p] + n
+		mayUseReserve := p == Operator || own <= b.modest()
+		return a.mayKeep(p, n) && (own <= smallFactor*free || mayUseReserve && b.used+n <= b.parts(beforeCallParts))
+	case p == Call && a.usedFor[Call]+n <= b.modest():
+		return b.used+n <= b.limit
+	case own <= b.modest():
+		return b.used+n <= b.parts(beforeCallParts)
+	case h.small(n):
+		return own <= smallFactor*free
+	}
+	return own <= free
+}
+
+// mayOverdraw reports whether a may take n bytes beyond its share. The rule of the package then applies to the overdrawn bytes
+// alone, as if they were an account of their own. Both they and the whole account have an upper limit. The caller holds the lock.
+func (a *Account) mayOverdraw(n int64) bool {
+	b, debt := a.budget, a.overdrawn+n
+	switch {
+	case a.passing()+n > b.shared()/4*3:
+		return false
+	case debt <= b.modest():
+		return b.used+n <= b.parts(beforeCallParts)
+	}
+	return debt <= b.shared()-b.used-n && (a.overdrawn == 0 || debt <= a.MaxReservation()/overdraftPart)
+}
+
+func (h *Reservation) small(more int64) bool { return h.size+more <= Small }
+
+// add changes the size of h. The caller holds the lock.
+func (h *Reservation) add(n int64) {
+	h.size += n
+	h.account.used += n
+	h.account.usedFor[h.purpose] += n
+	b := h.account.budget
+	b.used += n
+	if inDemand := b.used > b.limit/reservePart; inDemand != b.inDemand.Load() {
+		b.inDemand.Store(inDemand)
+	}
+	if h.purpose.lasts() {
+		b.lasting += n
+	}
+	h.setOverdrawn(min(h.overdrawn, h.size))
+}
+
+func (h *Reservation) setOverdrawn(n int64) {
+	h.account.overdrawn += n - h.overdrawn
+	h.overdrawn = n
+}
+
+// waiter is a call of Hold.Take that has found no room.
+type waiter struct {
+	hold  *Reservation
+	bytes int64
+	large bool
+	done  chan struct{} // closed when it has left Budget.waiting
+	got   bool
+}
+
+// grant serves the waiters that fit now, and dismisses those whose hold was closed. The caller holds the lock.
+func (b *Budget) grant() {
+	if len(b.waiting) == 0 {
+		return
+	}
+	b.waiting = slices.DeleteFunc(b.waiting, func(w *waiter) bool {
+		a := w.hold.account
+		if w.hold.open() {
+			if w.got = !(w.large && a.blocked) && w.hold.fits(w.bytes); !w.got {
+				a.blocked = a.blocked || w.large
+				return false
+			}
+			w.hold.add(w.bytes)
+		}
+		w.leave()
+		return true
+	})
+	for _, w := range b.waiting {
+		w.hold.account.blocked = false
+	}
+}
+
+func (w *waiter) leave() {
+	if w.large {
+		w.hold.account.queued--
+	}
+	close(w.done)
+}
+
+// Error is a refusal of memory. Its text is meant for the client.
+type Error struct {
+	// Needed is the size that the hold was to have, and Most is Account.Most.
+	Needed, Most int64
+	// Held is what the keyspace held. NodeFull says that others held more, so the keyspace is not the cause.
+	Held     int64
+	NodeFull bool
+}
+
+// Final reports whether the request can never be served at this node.
+func (e *Error) Final() bool { return e.Needed > e.Most }
+
+// Error names the limit.
+func (e *Error) Error() string {
+	const mib = 1 << 20
+	if e.Final() {
+		return fmt.Sprintf("the request needs at least %d MiB of memory, and the node's memory budget (--memory) allows one keyspace %d MiB: "+
+			"ask for fewer keys at a time", (e.Needed+mib-1)/mib, e.Most/mib)
+	}
+	held := float64(e.Held) / mib
+	if e.NodeFull {
+		return fmt.Sprintf("the node's memory budget (--memory) is full, and this keyspace holds %.1f MiB of it: try again, or at another node", held)
+	}
+	return fmt.Sprintf("the keyspace's share of the node's memory budget (--memory) is in use, with %.1f MiB: "+
+		"try again, or close watches and connections", held)
+}

@@ -1,0 +1,72 @@
+package budget
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/internal/testutil/testenv"
+)
+
+// keep takes all that a can get for p, and returns the refusal.
+func keep(a *Account, p Purpose) (err error) {
+	for err == nil {
+		err = a.ReservationFor(p).TryTake(48 << 10)
+	}
+	return err
+}
+
+func TestIdleClientsLeaveRoomForRequests(t *testing.T) {
+	for _, limit := range []int64{48 * mib, 192 * mib, 1024 * mib} {
+		b := New(limit)
+		first := b.Account()
+		crowd := func(p Purpose) {
+			_ = keep(first, p)
+			for range 1000 {
+				_ = keep(b.Account(), p)
+			}
+		}
+		granted := func(what string, p Purpose, n int64) {
+			for _, a := range []*Account{first, b.Account()} {
+				h := a.ReservationFor(p)
+				if err := h.TryTake(n); err != nil {
+					t.Errorf("budget of %d MiB, %s: %v", limit/mib, what, err)
+				}
+				h.Close()
+			}
+		}
+		crowd(Waiting)
+		granted("a connection and a stream beside watchers", Session, 144<<10)
+		granted("an operator beside watchers", Operator, mib)
+		granted("a large request beside watchers", Work, mib)
+		crowd(Session)
+		granted("a request beside connections", Work, 128<<10)
+		crowd(Work)
+		granted("a call beside unread answers", Call, 80<<10)
+		if crowd(Call); b.Used() > limit {
+			t.Errorf("%d bytes of %d are used", b.Used(), limit)
+		}
+	}
+}
+
+func TestAShortageNamesItsCauseAndEnds(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		b := New(192 * mib)
+		first, second, quiet := b.Account(), b.Account(), b.Account()
+		if err := keep(first, Waiting); !strings.Contains(err.Error(), "keyspace's share") || first.Shortage() != ShareFull {
+			t.Errorf("the only holder gets %q, and has shortage %d", err, first.Shortage())
+		}
+		if err := keep(second, Waiting); !strings.Contains(err.Error(), "is full") || second.Shortage() != NodeFull {
+			t.Errorf("a smaller holder gets %q, and has shortage %d", err, second.Shortage())
+		}
+		debt := first.Reservation()
+		debt.Count(b.Limit())
+		_ = keep(quiet, Call)
+		if debt.Close(); quiet.Shortage() != NodeFull {
+			t.Error("a refused call is no shortage")
+		}
+		if time.Sleep(refusalLife); quiet.Shortage() != NoShortage {
+			t.Error("the shortage does not end")
+		}
+	})
+}

@@ -1,0 +1,85 @@
+package certauth
+
+import (
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"slices"
+
+	"flotilla/catalog"
+)
+
+const (
+	// defaultKeyspace is etcd.DefaultKeyspace.
+	defaultKeyspace = "default"
+	// minKeyID is the length from which a key identifier is taken to be a hash of the key. Shorter ones are often constants that
+	// were copied from a tutorial, so unrelated CAs share them.
+	minKeyID = 16
+	// inheritedRank is the rank of a trust that is older than bindings. Later trusts rank above it, and an operator's moves below.
+	// Ranks are stored as Unix times, and this one is in the year 6325.
+	inheritedRank = 1 << 37
+)
+
+// ID identifies a CA by its subject and key, so it stays the same when the CA's certificate is renewed.
+type ID string
+
+func hash(parts ...[]byte) ID {
+	sum := sha256.Sum256(slices.Concat(parts...))
+	return ID(hex.EncodeToString(sum[:16]))
+}
+
+// IDOf returns the ID of a CA.
+func IDOf(ca *x509.Certificate) ID { return hash(ca.RawSubject, keyOf(ca)) }
+
+// IssuerOf returns the ID of the CA that c names as its issuer. If c has no usable key identifier, no CA has that ID.
+func IssuerOf(c *x509.Certificate) ID { return hash(c.RawIssuer, c.AuthorityKeyId) }
+
+func keyOf(ca *x509.Certificate) []byte {
+	if len(ca.SubjectKeyId) >= minKeyID {
+		return ca.SubjectKeyId
+	}
+	return ca.RawSubjectPublicKeyInfo
+}
+
+// Binding says where the clients of one CA land if they name no keyspace. The zero value leads nowhere, and yields to any other.
+type Binding struct {
+	// home is the shortened name of the keyspace, or "" if clients have to name one.
+	home string
+	// rank decides among the CAs of one certificate. The lowest wins.
+	rank uint64
+	// generation rises each time that the binding is replaced. It is 0 if the binding is not stored.
+	generation uint64
+}
+
+// Inherited returns the binding of a CA that has none stored, and that these keyspaces trust. It follows the rule of version 0.3.
+func Inherited(keyspaces []string) (b Binding) {
+	for _, name := range keyspaces {
+		b = b.Merge(Binding{home: shorten(name), rank: inheritedRank})
+	}
+	return b
+}
+
+// Merge returns the binding of a certificate that has both CAs, such as a root and an intermediate.
+func (b Binding) Merge(other Binding) Binding {
+	switch {
+	case other.rank == 0, b.rank != 0 && b.rank < other.rank:
+		return b
+	case b.rank != other.rank, other.home == defaultKeyspace:
+		return other
+	case b.home != other.home && b.home != defaultKeyspace:
+		b.home = ""
+	}
+	return b
+}
+
+// LeadsTo reports whether the keyspace of this name is the home.
+func (b Binding) LeadsTo(keyspace string) bool { return b.home != "" && b.home == shorten(keyspace) }
+
+// shorten fits a keyspace's name into the note of a revocation. The end of a long name is replaced by a hash.
+func shorten(name string) string {
+	if len(name) <= catalog.MaxRevocationNote {
+		return name
+	}
+	end := "~" + string(hash([]byte(name))[:24])
+	return name[:catalog.MaxRevocationNote-len(end)] + end
+}

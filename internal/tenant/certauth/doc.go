@@ -1,0 +1,18 @@
+// Package certauth decides what a client's certificate is good for: which keyspace it reaches, and whether it is still valid.
+//
+// A client that names no keyspace stays with the keyspace that it has always reached (ADR 0033). A certificate of a tenant's CA does
+// not say which keyspace it is for. So each trusted CA is bound to one keyspace name, its home. The binding stays when other keyspaces
+// trust the CA too, and when the home is deleted or takes its trust back. The package only reads views of the catalog and returns
+// changes. The steward proposes those, and the etcd port follows the result.
+//
+// Every port of a node asks here whether a client that was let in may still be served: whether its certificate has been revoked or
+// has expired, and whether the node knows enough to tell (ADR 0025).
+//
+// # Files
+//
+//	binding.go     what a binding is, and which one counts if a certificate has several CAs
+//	stored.go      how bindings and the names of deleted keyspaces are kept in the catalog
+//	plan.go        the changes that go with a change of trust, and the warnings before it
+//	revocation.go  revoked and expired certificates
+//	contact.go     how long a node serves on a catalog that may lack a revocation
+package certauth

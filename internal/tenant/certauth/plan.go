@@ -1,0 +1,190 @@
+package certauth
+
+import (
+	"cmp"
+	"crypto/x509"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/catalog"
+)
+
+// Records take room from the revocations, so their number is limited.
+const (
+	// maxEager is the number of bindings from which a CA gets one only when it is needed: before a second keyspace trusts the CA, or
+	// before one stops doing so.
+	maxEager = 2048
+	// maxUnused bounds the bindings of CAs that no keyspace trusts any more, and separately the records of deleted names.
+	maxUnused = 512
+)
+
+// current returns the binding of a CA, stored or inherited, and the names of the keyspaces that trust it.
+func current(v *catalog.View, ca *x509.Certificate) (b Binding, trusting []string) {
+	id, key := IDOf(ca), string(keyOf(ca))
+	isSame := func(der catalog.Authority) bool {
+		return string(der) == string(ca.Raw) || strings.Contains(string(der), key) && idOfDER(der) == id
+	}
+	for g := range v.Live() {
+		if slices.ContainsFunc(g.Access.Authorities, isSame) {
+			trusting = append(trusting, g.Name)
+		}
+	}
+	if b, found := Find(v, id); found {
+		return b, trusting
+	}
+	return Inherited(trusting), trusting
+}
+
+// IsBound reports whether a CA has a binding, stored or inherited. If not, the next keyspace that trusts it becomes its home.
+func IsBound(v *catalog.View, ca *x509.Certificate) bool {
+	b, _ := current(v, ca)
+	return b.rank != 0
+}
+
+// IsHome reports whether a keyspace that trusts a CA is its home whichever others trust it. Unlike IsBound, it visits no other keyspace.
+func IsHome(v *catalog.View, keyspace string, ca *x509.Certificate) bool {
+	if b, found := Find(v, IDOf(ca)); found {
+		return b.LeadsTo(keyspace)
+	}
+	return keyspace == defaultKeyspace
+}
+
+// Shared returns those of a keyspace's CAs that another keyspace trusts too, or that are not bound to this one.
+func Shared(v *catalog.View, g *catalog.Group) (shared []catalog.Authority) {
+	for _, der := range g.Access.Authorities {
+		if ca, err := x509.ParseCertificate([]byte(der)); err == nil {
+			if b, trusting := current(v, ca); len(trusting) > 1 || !b.LeadsTo(g.Name) {
+				shared = append(shared, der)
+			}
+		}
+	}
+	return shared
+}
+
+// idOfDER returns "" for a certificate that this version cannot read.
+func idOfDER(der catalog.Authority) ID {
+	ca, err := x509.ParseCertificate([]byte(der))
+	if err != nil {
+		return ""
+	}
+	return IDOf(ca)
+}
+
+// BeforeTrust returns the changes to make before a keyspace trusts a CA. The keyspace becomes the home only if the CA has none.
+// A home that is deleted still counts, because its clients may still run.
+func BeforeTrust(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
+	b, _ := current(v, ca)
+	switch {
+	case b.LeadsTo(keyspace):
+		return nil
+	case b.rank != 0:
+		return pin(v, ca)
+	case len(records(v, caPrefix)) >= maxEager:
+		return nil
+	}
+	b.home, b.rank = shorten(keyspace), inheritedRank+v.Topology.Version
+	return store(v, caPrefix+string(IDOf(ca)), b)
+}
+
+// pin returns the changes that store an inherited binding. After them, it no longer depends on which keyspaces trust the CA.
+func pin(v *catalog.View, ca *x509.Certificate) []catalog.Change {
+	if b, trusting := current(v, ca); b.generation == 0 && len(trusting) > 0 {
+		return store(v, caPrefix+string(IDOf(ca)), b)
+	}
+	return nil
+}
+
+// Move returns the changes that make a keyspace the home of a CA. The new binding outranks those of the CA's parents and intermediates.
+func Move(v *catalog.View, keyspace string, ca *x509.Certificate) []catalog.Change {
+	b, _ := Find(v, IDOf(ca))
+	b.home, b.rank = shorten(keyspace), inheritedRank-v.Topology.Version
+	return store(v, caPrefix+string(IDOf(ca)), b)
+}
+
+// BeforeUnrevoke returns the changes to make before r is taken back. It may be the only trace of a deleted keyspace's name.
+func BeforeUnrevoke(v *catalog.View, r catalog.Revocation) []catalog.Change {
+	_, revoked := v.FindRevocation(r.Kind, r.Name)
+	_, exists := v.Keyspace(r.Name)
+	if r.Kind != catalog.RevokedKeyspace || !revoked || exists || len(records(v, deletedKey(r.Name))) > 0 {
+		return nil
+	}
+	b := Binding{home: shorten(r.Name), rank: inheritedRank + v.Topology.Version}
+	remembered := slices.DeleteFunc(slices.Clone(records(v, deletedPrefix)), func(r catalog.Revocation) bool { return r.Note == "" })
+	return append(dropOldest(remembered), store(v, deletedKey(r.Name), b)...)
+}
+
+// Forget returns the changes after which IsKeyspaceName is false for the name of a deleted keyspace.
+func Forget(v *catalog.View, name string) []catalog.Change {
+	if !IsKeyspaceName(v, name) {
+		return nil
+	}
+	b, _ := find(v, deletedKey(name))
+	b.home, b.rank = "", inheritedRank
+	return store(v, deletedKey(name), b)
+}
+
+// BeforeLeaving returns the changes to make before a keyspace is deleted or takes trust back. Without them, its clients could fall to
+// another keyspace. They also undo a Forget, which was meant for an earlier keyspace of its name.
+func BeforeLeaving(v *catalog.View, g *catalog.Group) []catalog.Change {
+	changes := drop(records(v, deletedKey(g.Name)))
+	if len(g.Access.Authorities) > 0 {
+		changes = append(changes, sweep(v)...)
+	}
+	for _, der := range g.Access.Authorities {
+		if ca, err := x509.ParseCertificate([]byte(der)); err == nil { // one that cannot be read has no clients
+			changes = append(changes, pin(v, ca)...)
+		}
+	}
+	return changes
+}
+
+// sweep returns the changes that drop the oldest bindings of CAs that no keyspace trusts, if there are too many.
+func sweep(v *catalog.View) []catalog.Change {
+	all := records(v, caPrefix)
+	if len(all) <= maxUnused {
+		return nil
+	}
+	trusted := map[ID]bool{}
+	for g := range v.Live() {
+		for _, der := range g.Access.Authorities {
+			trusted[idOfDER(der)] = true
+		}
+	}
+	return dropOldest(slices.DeleteFunc(slices.Clone(all), func(r catalog.Revocation) bool { return trusted[ID(r.Name[len(caPrefix):generationAt])] }))
+}
+
+func dropOldest(unused []catalog.Revocation) []catalog.Change {
+	slices.SortStableFunc(unused, func(a, b catalog.Revocation) int { return cmp.Compare(a.Until, b.Until) })
+	return drop(unused[:max(len(unused)-maxUnused, 0)])
+}
+
+// Warnings says what happens to the clients of other keyspaces if this one trusts a CA. With move, it also becomes the CA's home.
+func Warnings(v *catalog.View, keyspace string, ca *x509.Certificate, move bool) (all []string) {
+	b, trusting := current(v, ca)
+	clients := fmt.Sprintf("clients of %.60q", ca.Subject)
+	warn := func(format string, args ...any) { all = append(all, fmt.Sprintf(format, args...)) }
+	isNew := !slices.Contains(trusting, keyspace)
+	if isNew && len(trusting) > 0 {
+		others := "keyspace " + trusting[0]
+		if len(trusting) > 1 {
+			others += fmt.Sprintf(" and %d more", len(trusting)-1)
+		}
+		warn("all %s can then reach %s as well as %s, and are refused under a wildcard host name that is no keyspace's", clients, keyspace, others)
+	}
+	if parent, found := Find(v, IssuerOf(ca)); found && b.rank == 0 { // the parent's binding is older, so it wins
+		b = parent
+	}
+	switch {
+	case b.rank == 0 || b.LeadsTo(keyspace):
+	case move && b.home != "":
+		warn("%s that name no keyspace were bound to %s, and then read and write %s", clients, b.home, keyspace)
+	case move:
+		warn("%s that name no keyspace were refused, and then read and write %s", clients, keyspace)
+	case isNew && b.home != "":
+		warn("%s that name no keyspace stay bound to %s: --move-clients binds them to %s", clients, b.home, keyspace)
+	case isNew:
+		warn("%s that name no keyspace stay refused: --move-clients binds them to %s", clients, keyspace)
+	}
+	return all
+}

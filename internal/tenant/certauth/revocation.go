@@ -1,0 +1,84 @@
+package certauth
+
+import (
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"fmt"
+	"strings"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/format/record"
+	"flotilla/quictransport/pki"
+)
+
+// RevocationOf returns the revocation of one certificate, without its At.
+func RevocationOf(c *x509.Certificate) catalog.Revocation {
+	r := catalog.Revocation{Until: uint64(max(c.NotAfter.Unix(), 0)), Note: c.Subject.String()}
+	r.Kind, r.Name = identify(c)
+	if name, rights, err := pki.RightsOf(c); err == nil {
+		if r.Node, r.Note = name.Node, rights.String(); name.Role == pki.RoleNode {
+			r.Note = "node " + name.Node.String()
+		}
+	}
+	r.Note = strings.ToValidUTF8(r.Note[:min(len(r.Note), catalog.MaxRevocationNote)], "")
+	return r
+}
+
+// identify returns the Kind and Name under which c is revoked. A signature can be altered and stay valid, so it is not hashed.
+func identify(c *x509.Certificate) (kind, name string) {
+	if _, _, err := pki.RightsOf(c); err == nil {
+		return catalog.RevokedSerial, c.SerialNumber.Text(16)
+	}
+	sum := sha256.Sum256(c.RawTBSCertificate)
+	return catalog.RevokedForeign, hex.EncodeToString(sum[:])
+}
+
+// CheckRevoked returns an error for the holder of c if view revokes it. c is nil for a client without a certificate.
+func CheckRevoked(view *catalog.View, c *x509.Certificate) error {
+	if c == nil || len(view.Revocations()) == 0 {
+		return nil
+	}
+	if r, found := view.FindRevocation(identify(c)); found {
+		return fmt.Errorf("the certificate of serial %s was revoked on %s", c.SerialNumber.Text(16), date(r.At))
+	}
+	if _, rights, err := pki.RightsOf(c); err == nil && rights.Keyspace != "" {
+		if r, found := view.FindRevocation(catalog.RevokedKeyspace, rights.Keyspace); found && pki.IssuedAt(c).Unix() <= int64(r.At) {
+			return fmt.Errorf("the certificates of keyspace %s were revoked on %s, and that of serial %s is older", r.Name, date(r.At), c.SerialNumber.Text(16))
+		}
+	}
+	return nil
+}
+
+func date(seconds uint64) string { return time.Unix(int64(seconds), 0).UTC().Format(time.RFC3339) }
+
+// Expiry returns when a chain that has just passed a handshake ends. It is zero without a certificate. A further certificate that had
+// ended before was not needed for the handshake, and does not count.
+func Expiry(chain []*x509.Certificate) (end time.Time) {
+	for i, c := range chain {
+		if i == 0 || c.NotAfter.Before(end) && c.NotAfter.After(time.Now()) {
+			end = c.NotAfter
+		}
+	}
+	return end
+}
+
+// ExpiredError is the error for the holder of a certificate that ended at end.
+func ExpiredError(end time.Time) error {
+	return fmt.Errorf("the certificate expired on %s", end.UTC().Format(time.RFC3339))
+}
+
+// The limits are those of the client protocol. The catalog checks a revocation itself.
+var codec = record.Codec{Limits: record.Limits{"kind": 512, "revoked": 512, "note": 512}}
+
+// EncodeRevocations returns revocations as they travel between a client and a node.
+func EncodeRevocations(list ...catalog.Revocation) []byte {
+	return codec.Marshal(record.AtMost(catalog.MaxRevocations, &list))
+}
+
+// DecodeRevocations reads what Encode returns.
+func DecodeRevocations(b []byte) (list []catalog.Revocation, err error) {
+	err = codec.Unmarshal(b, record.AtMost(catalog.MaxRevocations, &list))
+	return list, err
+}

@@ -1,0 +1,87 @@
+package certauth
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"math/big"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/testutil/testenv"
+	"flotilla/quictransport/pki"
+)
+
+func viewWith(list ...catalog.Revocation) *catalog.View {
+	return &catalog.View{Groups: []catalog.Group{{Access: catalog.Access{Revoked: list}}}}
+}
+
+func TestARevocationHitsOnlyItsCertificates(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		ca, _ := pki.CreateCA("test")
+		issue := func(keyspace string) *x509.Certificate {
+			b, err := ca.IssueClientWithRights("test", pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: keyspace}, time.Hour)
+			if err != nil {
+				t.Fatal(err)
+			}
+			return b.Certificate
+		}
+		old, other, byName := issue("a"), issue("b"), catalog.Revocation{Kind: catalog.RevokedKeyspace, Name: "a", At: uint64(time.Now().Unix())}
+		otherTool := &x509.Certificate{SerialNumber: big.NewInt(7), URIs: old.URIs, NotBefore: time.Now()} // it is not backdated
+		foreign := &x509.Certificate{SerialNumber: old.SerialNumber, RawTBSCertificate: []byte("x")}
+		twin := &x509.Certificate{SerialNumber: old.SerialNumber, RawTBSCertificate: []byte("y")}
+		time.Sleep(time.Second)
+		all := map[string]*x509.Certificate{"old": old, "new": issue("a"), "other": other, "tool": otherTool, "foreign": foreign, "twin": twin, "none": nil}
+		for r, hit := range map[catalog.Revocation]map[string]bool{
+			RevocationOf(old): {"old": true}, RevocationOf(foreign): {"foreign": true}, byName: {"old": true, "tool": true},
+		} {
+			list, err := DecodeRevocations(EncodeRevocations(r))
+			if err != nil || r.Validate() != nil {
+				t.Fatal(r, err, r.Validate())
+			}
+			for name, c := range all {
+				if err := CheckRevoked(viewWith(list...), c); (err != nil) != hit[name] {
+					t.Errorf("%v and the certificate %q: %v", r, name, err)
+				}
+			}
+		}
+	})
+}
+
+func TestANodeWithoutNewsStopsWithinTheLimit(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		var cut, upgraded atomic.Bool
+		var losses atomic.Int32
+		c := &Contact{
+			View: func() *catalog.View { return &catalog.View{Upgraded: upgraded.Load()} }, OnLoss: func() { losses.Add(1) },
+			CatchUp: func(ctx context.Context) error {
+				if !cut.Load() {
+					return nil
+				}
+				<-ctx.Done()
+				return errors.New("no majority")
+			},
+		}
+		go c.Run(t.Context())
+		after := func(d time.Duration, serves bool, lost int32) {
+			t.Helper()
+			time.Sleep(d)
+			if synctest.Wait(); (c.Err() == nil) != serves || losses.Load() != lost {
+				t.Fatalf("after %v: %v, and %d losses", d, c.Err(), losses.Load())
+			}
+		}
+		upgraded.Store(true)
+		after(time.Hour, true, 0)
+		cut.Store(true)
+		after(DefaultLimit*3/4, true, 0)
+		after(DefaultLimit/4, false, 1)
+		cut.Store(false)
+		after(probeTimeout+retryPause, true, 1)
+		upgraded.Store(false) // as under version 0.2
+		cut.Store(true)
+		after(time.Hour, true, 1)
+	})
+}

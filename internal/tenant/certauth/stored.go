@@ -1,0 +1,77 @@
+package certauth
+
+import (
+	"fmt"
+	"sort"
+	"strconv"
+	"strings"
+
+	"flotilla/catalog"
+)
+
+// Bindings must work before an upgrade is finalized, so nodes of version 0.3 have to replicate and store them. They are therefore
+// records in the list of revocations, where they look like foreign certificates that nobody has. docs/internals/format.md has the layout.
+//
+// A repeated Revoke keeps the note of the first. So if two nodes bind one CA at the same time, the first in the log wins.
+
+// The name of a record is one of these prefixes, an ID, and a generation of 16 digits.
+const (
+	caPrefix      = "62696e64696e673a" // "binding:"
+	deletedPrefix = "64656c657465643a" // "deleted:"
+	generationAt  = 48
+)
+
+// IsRecord reports whether r belongs to this package, and so revokes nothing.
+func IsRecord(r catalog.Revocation) bool {
+	return r.Kind == catalog.RevokedForeign && (strings.HasPrefix(r.Name, caPrefix) || strings.HasPrefix(r.Name, deletedPrefix))
+}
+
+// records returns those whose names begin with prefix, sorted by name. The slice is part of the view.
+func records(v *catalog.View, prefix string) []catalog.Revocation {
+	all := v.Revocations() // the foreign ones come first
+	from := func(name string) int {
+		return sort.Search(len(all), func(i int) bool { return all[i].Kind != catalog.RevokedForeign || all[i].Name >= name })
+	}
+	return all[from(prefix):from(prefix+"g")] // g sorts after every hexadecimal digit
+}
+
+// Find returns the stored binding of a CA.
+func Find(v *catalog.View, id ID) (_ Binding, found bool) { return find(v, caPrefix+string(id)) }
+
+func find(v *catalog.View, key string) (_ Binding, found bool) {
+	all := records(v, key)
+	if len(all) == 0 {
+		return Binding{}, false
+	}
+	r := all[len(all)-1]
+	generation, err := strconv.ParseUint(r.Name[generationAt:], 16, 64)
+	return Binding{home: r.Note, rank: r.Until, generation: generation}, err == nil
+}
+
+// store returns the changes that write the next generation of b, and then drop the earlier ones. So there is a binding at every moment.
+func store(v *catalog.View, key string, b Binding) []catalog.Change {
+	r := catalog.Revocation{Kind: catalog.RevokedForeign, Name: fmt.Sprintf("%s%016x", key, b.generation+1), Until: b.rank, Note: b.home}
+	return append([]catalog.Change{catalog.Revoke{Revocation: r}}, drop(records(v, key))...)
+}
+
+func drop(all []catalog.Revocation) (changes []catalog.Change) {
+	for _, r := range all {
+		changes = append(changes, catalog.Unrevoke{Kind: r.Kind, Name: r.Name})
+	}
+	return changes
+}
+
+// deletedKey is that of the record about a deleted keyspace's name. Its home is the name, or "" once the operator has had it forgotten.
+func deletedKey(name string) string { return deletedPrefix + string(hash([]byte(name))) }
+
+// IsKeyspaceName reports whether a keyspace has this name, or is known to have had it.
+func IsKeyspaceName(v *catalog.View, name string) bool {
+	if _, exists := v.Keyspace(name); exists {
+		return true
+	}
+	if b, found := find(v, deletedKey(name)); found {
+		return b.home != ""
+	}
+	_, revoked := v.FindRevocation(catalog.RevokedKeyspace, name) // a revocation takes the name off the list of HadTenant
+	return revoked || v.HadTenant(name)
+}

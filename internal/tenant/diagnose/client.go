@@ -1,0 +1,145 @@
+package diagnose
+
+import (
+	"bytes"
+	"time"
+)
+
+// client is the record of one Identity. It has a fixed size, so it is reused for another client without an allocation.
+type client struct {
+	peer  *Peer
+	login text
+	since time.Time
+	// counts is a ring, indexed by the minute.
+	counts [minutes]Counts
+	port   majority
+	// Single keys have slots of their own, so that a flood of gets displaces no list.
+	lists [maxLists]rangeCount
+	gets  [maxGets]rangeCount
+}
+
+// text is a clipped key or name.
+type text struct {
+	size uint8
+	data [maxKeyBytes + 1]byte
+}
+
+func (t *text) set(b []byte)  { t.size = uint8(copy(t.data[:], b)) }
+func (t *text) bytes() []byte { return t.data[:t.size] }
+
+// majority finds the port that has more than half of the load, if there is one (the Boyer-Moore vote). Otherwise it has a recent one.
+type majority struct {
+	port uint16
+	lead int64
+}
+
+func (m *majority) vote(port uint16, load int64) {
+	if port == m.port {
+		m.lead += load
+	} else if m.lead -= load; m.lead <= 0 {
+		m.port, m.lead = port, -m.lead
+	}
+}
+
+// rangeCount counts the reads of one range. Its weight works like that of a client in a Table.
+type rangeCount struct {
+	key, end    text
+	times, keys [minutes]int64
+	port        majority
+	weight      int64
+}
+
+func (c *client) reset(r *Request) {
+	*c = client{}
+	c.peer, c.since, c.login.size = r.Peer, r.Ended, uint8(copy(c.login.data[:], r.Login))
+}
+
+func (c *client) count(r *Request, slot int, load int64) {
+	c.counts[slot].add(&r.Counts)
+	c.port.vote(r.Peer.port, load)
+	if r.Gets+r.Lists == 0 || len(r.Key) == 0 {
+		return
+	}
+	ranges := c.gets[:]
+	if r.Lists > 0 {
+		ranges = c.lists[:]
+	}
+	read := findRange(ranges, clipped(r.Key), clipped(r.End))
+	read.times[slot]++
+	read.keys[slot] += r.Keys
+	read.weight += load
+	read.port.vote(r.Peer.port, 1)
+}
+
+// findRange returns the count of a range, which replaces the lightest one if it is new. The pages of a paginated list begin at
+// different keys and share their end, so ranges with the same end count as one, from the lowest key.
+func findRange(ranges []rangeCount, key, end []byte) *rangeCount {
+	lightest := &ranges[0]
+	for i := range ranges {
+		r := &ranges[i]
+		if order := bytes.Compare(key, r.key.bytes()); bytes.Equal(end, r.end.bytes()) && (len(end) > 0 || order == 0) {
+			if order < 0 {
+				r.key.set(key)
+			}
+			return r
+		}
+		if r.weight < lightest.weight {
+			lightest = r
+		}
+	}
+	*lightest = rangeCount{weight: lightest.weight}
+	lightest.key.set(key)
+	lightest.end.set(end)
+	return lightest
+}
+
+func (c *client) ranges(yield func(*rangeCount) bool) {
+	for i := range c.lists {
+		if !yield(&c.lists[i]) {
+			return
+		}
+	}
+	for i := range c.gets {
+		if !yield(&c.gets[i]) {
+			return
+		}
+	}
+}
+
+// beginMinute empties a slot of the rings. The votes start again, or a connection that has ended would keep its lead.
+func (c *client) beginMinute(slot int) {
+	c.counts[slot], c.port.lead = Counts{}, 0
+	for r := range c.ranges {
+		r.times[slot], r.keys[slot], r.port.lead = 0, 0, 0
+		if r.weight = readLoad(r.totals()); r.weight == 0 {
+			*r = rangeCount{}
+		}
+	}
+}
+
+func (r *rangeCount) totals() (times, keys int64) {
+	for i := range minutes {
+		times, keys = times+r.times[i], keys+r.keys[i]
+	}
+	return times, keys
+}
+
+func total(ring *[minutes]Counts) (sum Counts) {
+	for i := range ring {
+		sum.add(&ring[i])
+	}
+	return sum
+}
+
+// report describes c. window is the time that the rings cover.
+func (c *client) report(now time.Time, window time.Duration) Client {
+	out := Client{Identity: c.peer.identityWith(string(c.login.bytes())), Counts: total(&c.counts), Port: c.port.port}
+	out.Seconds = max(1, int64(min(window, now.Sub(c.since)).Round(time.Second)/time.Second))
+	for r := range c.ranges {
+		// A key that was read once among many gets is merely the latest.
+		if times, keys := r.totals(); times > 1 || times == 1 && (r.end.size > 0 || out.Gets == 1) {
+			out.Reads = append(out.Reads, Read{Range: rangeText(r.key.bytes(), r.end.bytes()), Times: times, Keys: keys, Port: r.port.port})
+		}
+	}
+	return out
+}

@@ -1,0 +1,151 @@
+package diagnose
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/raft/wire"
+)
+
+var (
+	codec         = record.Codec{SkipUnknown: true}
+	reportService = peerrpc.NewService("etcd.callers", peerrpc.GroupID, peerrpc.Record[Report](&codec))
+)
+
+// Question says what Gather is to report.
+type Question struct {
+	Group wire.GroupID
+	// Keys includes the ranges. Set it only for a caller who may read every key of the keyspace.
+	Keys bool
+}
+
+// Serve makes a node answer Gather with what local returns.
+func Serve(at peerrpc.Server, local func(wire.GroupID) Report) {
+	reportService.Serve(at, func(_ context.Context, _ wire.NodeID, g wire.GroupID) (Report, error) {
+		r := local(g)
+		r.trimCertificates()
+		return r, nil
+	})
+}
+
+// Gather asks nodes, which should be all members of the cluster, and merges their answers. It needs no quorum, wakes no group and
+// returns within gatherTimeout.
+func Gather(ctx context.Context, via peerrpc.Caller, nodes []wire.NodeID, q Question) Report {
+	ctx, cancel := context.WithTimeout(ctx, gatherTimeout)
+	defer cancel()
+	parts := reportService.Gather(ctx, via, nodes, q.Group)
+	var all Report
+	for _, node := range slices.Sorted(slices.Values(nodes)) {
+		if part, answered := parts[node]; answered {
+			all.merge(node, &part)
+		} else {
+			all.Missing = append(all.Missing, node)
+		}
+	}
+	if all.trim(); !q.Keys {
+		all.hideKeys()
+	}
+	return all
+}
+
+func (r *Report) merge(node wire.NodeID, part *Report) {
+	if part.ThresholdUS > 0 {
+		r.ThresholdUS = min(cmp.Or(r.ThresholdUS, part.ThresholdUS), part.ThresholdUS)
+	}
+	r.Others.add(&part.Others)
+	for _, c := range part.Clients {
+		i := slices.IndexFunc(r.Clients, func(known Client) bool { return known.Identity == c.Identity })
+		if i < 0 {
+			i, r.Clients = len(r.Clients), append(r.Clients, Client{Identity: c.Identity})
+		}
+		r.Clients[i].merge(node, &c)
+	}
+	for _, s := range part.Slow {
+		s.Node = node
+		r.Slow = append(r.Slow, s)
+	}
+	r.Certificates = append(r.Certificates, part.Certificates...)
+}
+
+func (c *Client) merge(node wire.NodeID, part *Client) {
+	if part.load() >= c.load() {
+		c.Port = part.Port
+	}
+	c.add(&part.Counts)
+	c.Seconds, c.Nodes = max(c.Seconds, part.Seconds), slices.Compact(append(c.Nodes, node))
+	for _, read := range part.Reads {
+		i := slices.IndexFunc(c.Reads, func(known Read) bool { return known.Range == read.Range })
+		if i < 0 {
+			c.Reads = append(c.Reads, read)
+			continue
+		}
+		sum := &c.Reads[i]
+		if read.Times > sum.Times {
+			sum.Port = read.Port
+		}
+		sum.Times, sum.Keys = sum.Times+read.Times, sum.Keys+read.Keys
+	}
+}
+
+// trim sorts the lists of r and cuts them to their limits.
+func (r *Report) trim() {
+	byLoad := func(a, b Client) int { return cmp.Compare(b.load(), a.load()) }
+	if len(r.Clients) > shownClients {
+		slices.SortStableFunc(r.Clients, func(a, b Client) int { return cmp.Or(cmp.Compare(b.Lists, a.Lists), byLoad(a, b)) })
+		slices.SortStableFunc(r.Clients[shownListers:], byLoad)
+		for _, c := range r.Clients[shownClients:] {
+			r.Others.add(&c.Counts)
+		}
+		r.Clients = r.Clients[:shownClients]
+	}
+	slices.SortStableFunc(r.Clients, byLoad)
+	for i := range r.Clients {
+		c := &r.Clients[i]
+		slices.SortStableFunc(c.Reads, func(a, b Read) int { return cmp.Compare(readLoad(b.Times, b.Keys), readLoad(a.Times, a.Keys)) })
+		c.Reads = c.Reads[:min(len(c.Reads), shownReads)]
+	}
+	newestFirst := func(a, b SlowRequest) int { return cmp.Compare(b.UnixMS, a.UnixMS) }
+	if len(r.Slow) > maxSlow {
+		slices.SortStableFunc(r.Slow, func(a, b SlowRequest) int { return cmp.Compare(b.TookUS, a.TookUS) })
+		slices.SortStableFunc(r.Slow[keptSlowest:], newestFirst)
+		r.Slow = r.Slow[:maxSlow]
+	}
+	slices.SortStableFunc(r.Slow, newestFirst)
+	r.trimCertificates()
+}
+
+func (r *Report) trimCertificates() {
+	var overdue, rest []Certificate
+	for _, c := range mergeCertificates(r.Certificates) {
+		if c.Overdue {
+			overdue = append(overdue, c)
+		} else {
+			rest = append(rest, c)
+		}
+	}
+	r.Certificates = append(overdue, rest...)
+	r.Certificates = r.Certificates[:min(len(r.Certificates), shownCertificates)]
+}
+
+func readLoad(times, keys int64) int64 { return (&Counts{Gets: times, Keys: keys}).load() }
+
+// mergeCertificates lists each certificate once for each keyspace, the earliest to expire first.
+func mergeCertificates(list []Certificate) (merged []Certificate) {
+	order := func(a, b Certificate) int {
+		return cmp.Or(cmp.Compare(a.EndsUnixMS, b.EndsUnixMS), cmp.Compare(a.Keyspace, b.Keyspace), cmp.Compare(a.Serial, b.Serial))
+	}
+	slices.SortFunc(list, func(a, b Certificate) int {
+		return cmp.Or(order(a, b), cmp.Compare(b.Connections, a.Connections), cmp.Compare(a.Host, b.Host))
+	})
+	for _, c := range list {
+		if last := len(merged) - 1; last >= 0 && order(merged[last], c) == 0 {
+			merged[last].Connections += c.Connections
+		} else {
+			merged = append(merged, c)
+		}
+	}
+	return merged
+}

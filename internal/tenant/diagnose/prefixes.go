@@ -1,0 +1,224 @@
+package diagnose
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"slices"
+	"unicode/utf8"
+
+	"flotilla/internal/util/textutil"
+)
+
+const (
+	// MaxLength is the longest prefix. Keys that differ only after it count as one prefix.
+	MaxLength = 256
+	// maxRows keeps the result on one screen.
+	maxRows = 12
+	// separators end a part of a path. Dots and dashes do not, because they are common within names.
+	separators = "/:|#\\"
+)
+
+// PrefixUsage is what some keys add to the size of their keyspace.
+type PrefixUsage struct {
+	// Keys and LiveBytes count the current versions. Versions and HistoryBytes count replaced versions and deletions.
+	Keys         int64 `json:"keys"`
+	LiveBytes    int64 `json:"live_bytes"`
+	Versions     int64 `json:"old_versions"`
+	HistoryBytes int64 `json:"history_bytes"`
+}
+
+// Bytes returns live data and history together.
+func (u PrefixUsage) Bytes() int64 { return u.LiveBytes + u.HistoryBytes }
+
+// Add adds other to u.
+func (u *PrefixUsage) Add(other PrefixUsage) {
+	*u = PrefixUsage{u.Keys + other.Keys, u.LiveBytes + other.LiveBytes, u.Versions + other.Versions, u.HistoryBytes + other.HistoryBytes}
+}
+
+// PrefixRow is the usage of all keys that begin with Prefix or, with SingleKey, of that key alone.
+type PrefixRow struct {
+	Prefix    []byte `json:"prefix_base64"`
+	SingleKey bool   `json:"single_key,omitzero"`
+	// Depth is the number of earlier rows that include this one.
+	Depth uint8 `json:"depth"`
+	PrefixUsage
+}
+
+// MarshalJSON adds the prefix as text, in which bytes that are not printable are spelled out.
+func (r PrefixRow) MarshalJSON() ([]byte, error) {
+	type fields PrefixRow
+	return json.Marshal(struct {
+		Text string `json:"prefix"`
+		fields
+	}{string(textutil.AppendEscaped(nil, r.Prefix, "")), fields(r)})
+}
+
+// PrefixListing has the largest prefixes of a keyspace at one revision.
+type PrefixListing struct {
+	Revision int64 `json:"revision"`
+	// TotalBytes is the size of all keys and their history. It is always exact.
+	TotalBytes int64 `json:"total_bytes"`
+	// Estimated says that the rows come from a random sample.
+	Estimated bool `json:"estimated"`
+	// Provisional says that part of the sample was lost to compacted history that is still in the file. A later estimate is better.
+	Provisional bool        `json:"provisional,omitzero"`
+	Rows        []PrefixRow `json:"rows,omitzero"`
+}
+
+// PrefixFinder walks the radix tree of the keys without building it.
+//
+// Because keys arrive in order, only the nodes on the path to the latest key can still grow. A node that is left behind is added
+// to its parent, and forgotten unless it has 1 % of the total. So the memory does not depend on the number of keys.
+//
+// No fixed depth suits all keyspaces: /registry/ says nothing about a Kubernetes cluster, and a list of its pods says too much. So the
+// result is a small tree, like that of du, which goes deeper only where a part stands out from its siblings.
+type PrefixFinder struct {
+	total int64
+	last  []byte       // the latest key, cut at MaxLength
+	path  []prefixNode // from the root to last, by rising length
+}
+
+// prefixNode stands for the keys that begin with last[:length]. With a length of len(last)+1, it stands for that key alone.
+type prefixNode struct {
+	length int
+	PrefixUsage
+	parts []part
+}
+
+// part is a possible row, with the possible rows within it.
+type part struct {
+	PrefixRow
+	parts []part
+}
+
+// NewPrefixFinder returns a Finder for keys whose Usage.Bytes add up to total.
+func NewPrefixFinder(total int64) *PrefixFinder {
+	return &PrefixFinder{total: total, path: []prefixNode{{}}}
+}
+
+// Add counts a key, which must not sort before the previous one. It does not keep the slice.
+func (f *PrefixFinder) Add(key []byte, u PrefixUsage) {
+	key = key[:min(len(key), MaxLength)]
+	if !bytes.Equal(key, f.last) {
+		shared := 0
+		for shared < min(len(key), len(f.last)) && key[shared] == f.last[shared] {
+			shared++
+		}
+		f.leave(shared)
+		f.last = append(f.last[:0], key...)
+		f.path = append(f.path, prefixNode{length: len(key) + 1})
+	}
+	f.path[len(f.path)-1].Add(u)
+}
+
+// leave closes the nodes that are longer than length.
+func (f *PrefixFinder) leave(length int) {
+	for f.path[len(f.path)-1].length > length {
+		n := f.path[len(f.path)-1]
+		if f.path = f.path[:len(f.path)-1]; f.path[len(f.path)-1].length < length {
+			f.path = append(f.path, prefixNode{length: length})
+		}
+		parent := &f.path[len(f.path)-1]
+		parent.Add(n.PrefixUsage)
+		if n.Bytes() > 0 && n.Bytes()*100 >= f.total {
+			parent.parts = append(parent.parts, f.partsOf(n, parent.length)...)
+		}
+	}
+}
+
+// partsOf returns n as one part if it has a name that a person would use, and otherwise the parts within it.
+// Only a name that is longer than its parent's stands for the same keys as n.
+func (f *PrefixFinder) partsOf(n prefixNode, parentLength int) []part {
+	if n.length > len(f.last) {
+		return []part{{PrefixRow: PrefixRow{Prefix: bytes.Clone(f.last), SingleKey: len(f.last) < MaxLength, PrefixUsage: n.PrefixUsage}}}
+	}
+	end := bytes.LastIndexAny(f.last[:n.length], separators) + 1
+	if end <= 1 { // a leading slash separates nothing
+		end = f.wordEnd(n, parentLength)
+	}
+	if end <= parentLength {
+		return n.parts
+	}
+	return []part{{PrefixRow{Prefix: bytes.Clone(f.last[:end]), PrefixUsage: n.PrefixUsage}, n.parts}}
+}
+
+// wordEnd returns the length of the name of a node without a separator, such as "user" for user0001 to user0999, or 0 if it has none.
+func (f *PrefixFinder) wordEnd(n prefixNode, parentLength int) int {
+	var named int64
+	for _, p := range n.parts {
+		if !p.SingleKey {
+			named += p.Bytes()
+		}
+	}
+	if named*2 > n.Bytes() { // "/re" adds nothing to /registry/ and /reports/
+		return 0
+	}
+	end := cmp.Or(len(bytes.TrimRight(f.last[:n.length], "0123456789")), n.length)
+	for end < len(f.last) && !utf8.RuneStart(f.last[end]) && utf8.Valid(f.last) {
+		end--
+	}
+	if parentLength > 0 && end <= parentLength+1 { // the next digit of a number or a hash
+		return 0
+	}
+	return end
+}
+
+// Rows ends the pass. Each row is followed by those within it, and siblings are sorted by size, the largest first.
+func (f *PrefixFinder) Rows() []PrefixRow {
+	f.leave(0)
+	rows := flatten(nil, f.choose(f.path[0].parts, 0), 0)
+	for len(rows) > maxRows {
+		smallest := 0
+		for i, r := range rows {
+			if r.Bytes() <= rows[smallest].Bytes() { // the last of equals has no row within it
+				smallest = i
+			}
+		}
+		rows = slices.Delete(rows, smallest, smallest+1)
+	}
+	return rows
+}
+
+// choose returns the parts that stand out among siblings of so many bytes together. Such a part has over 5 % of the keyspace, or
+// over a tenth of what its larger siblings leave.
+func (f *PrefixFinder) choose(parts []part, together int64) (chosen []part) {
+	slices.SortStableFunc(parts, largerFirst)
+	for _, p := range parts {
+		if p.Bytes()*20 <= f.total && p.Bytes()*10 <= together {
+			break
+		}
+		together -= p.Bytes()
+		if p.parts = f.choose(p.parts, p.Bytes()); f.redundant(p) {
+			chosen = append(chosen, p.parts...)
+		} else {
+			chosen = append(chosen, p)
+		}
+	}
+	slices.SortStableFunc(chosen, largerFirst)
+	return chosen
+}
+
+// redundant reports whether the parts of p say all that p would: one of them is nearly all of it, or p is the common root of the
+// keyspace and they account for most of it.
+func (f *PrefixFinder) redundant(p part) bool {
+	var listed int64
+	onlyKeys := true
+	for _, within := range p.parts {
+		if within.Bytes()*100 >= p.Bytes()*95 {
+			return true
+		}
+		listed, onlyKeys = listed+within.Bytes(), onlyKeys && within.SingleKey
+	}
+	return !onlyKeys && p.Bytes()*100 >= f.total*99 && listed*100 >= p.Bytes()*80
+}
+
+func largerFirst(a, b part) int { return cmp.Compare(b.Bytes(), a.Bytes()) }
+
+func flatten(rows []PrefixRow, parts []part, depth uint8) []PrefixRow {
+	for _, p := range parts {
+		p.Depth = depth
+		rows = flatten(append(rows, p.PrefixRow), p.parts, depth+1)
+	}
+	return rows
+}

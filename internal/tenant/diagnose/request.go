@@ -1,0 +1,71 @@
+package diagnose
+
+import (
+	"hash/maphash"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"flotilla/internal/util/textutil"
+)
+
+// Peer is the client's end of one connection. It is made once, so that a request formats and allocates nothing.
+type Peer struct {
+	identity Identity
+	port     uint16
+	seed     maphash.Seed
+	hash     uint64
+	// counted says that the connection is in some client's Connects.
+	counted atomic.Bool
+}
+
+// NewPeer returns the Peer of a connection. The User of id is the name of its certificate.
+func (r *Recorder) NewPeer(id Identity, port uint16) *Peer {
+	id = Identity{User: printable(id.User), Host: id.Host, Serial: printable(id.Serial), Agent: printable(id.Agent)}
+	return &Peer{identity: id, port: port, seed: r.seed, hash: maphash.Comparable(r.seed, id)}
+}
+
+// printable returns a bounded copy of text that a client has chosen, with hidden characters spelled out.
+func printable(text string) string {
+	spelled := textutil.AppendEscaped(nil, []byte(text[:min(len(text), maxNameBytes+1)]), "")
+	if len(spelled) > maxNameBytes {
+		return strings.ToValidUTF8(string(spelled[:maxNameBytes]), "") + "..."
+	}
+	return string(spelled)
+}
+
+// Request is a request that has ended, or the latest part of a stream. A Table keeps none of its slices.
+type Request struct {
+	Peer *Peer
+	// Login is the user who has logged in, if any.
+	Login  string
+	Method string
+	// Key and End are the range as etcd gives it.
+	Key, End []byte
+	Counts
+	Ended time.Time
+}
+
+// Detach copies the range as far as it is recorded, so that r no longer keeps the client's message in memory.
+func (r *Request) Detach() {
+	r.Key, r.End = append([]byte(nil), clipped(r.Key)...), append([]byte(nil), clipped(r.End)...)
+}
+
+// clipped keeps one byte more than is shown, by which keyText knows that the key goes on.
+func clipped(key []byte) []byte { return key[:min(len(key), maxKeyBytes+1)] }
+
+// clientHash stands for the identity. The seed is random, so no client can choose a name that collides with another's.
+func (r *Request) clientHash() uint64 {
+	if r.Login == "" {
+		return r.Peer.hash
+	}
+	return r.Peer.hash ^ maphash.String(r.Peer.seed, r.Login)
+}
+
+func (p *Peer) identityWith(login string) Identity {
+	id := p.identity
+	if login != "" {
+		id.User = printable(login)
+	}
+	return id
+}

@@ -1,0 +1,122 @@
+package diagnose
+
+import (
+	"cmp"
+	"hash/maphash"
+	"slices"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// slowRecord stands for the slow requests that have the same likeness.
+type slowRecord struct {
+	likeness
+	SlowRequest
+}
+
+// likeness is what similar requests share. Single keys are left out, so a stalled disk gives one record for each writer.
+type likeness struct {
+	minute           int64
+	client, rangeEnd uint64
+	method, failure  string
+}
+
+// Slow records a slow request, and logs it within the rate limits. failure is its error, and must quote nothing of the request.
+func (t *Table) Slow(r *Request, timing *Timing, failure string) {
+	t.recorder.slow.Add(1)
+	if skipped, logs := t.keepSlow(r, timing, failure); logs {
+		t.writeLine(describe(r, timing, failure), skipped)
+	}
+}
+
+// keepSlow reports whether the request is to be logged, and how many were not since the keyspace's last line.
+func (t *Table) keepSlow(r *Request, timing *Timing, failure string) (skipped int64, logs bool) {
+	like := likeness{t.recorder.minuteOf(r.Ended), r.clientHash(), maphash.Bytes(t.recorder.seed, clipped(r.End)), r.Method, failure}
+	took := timing.Total()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.open(r.Ended) {
+		// Under overload every request comes here, so only one that is kept is formatted.
+		if s := t.findSlow(like); s != nil && (s.Method == "" || took.Microseconds() > s.TookUS) {
+			similar := s.Similar
+			s.SlowRequest = describe(r, timing, failure)
+			s.Similar = similar
+		}
+	}
+	return t.log.allow(t.recorder.logLines, r.Ended, took)
+}
+
+// findSlow counts a request in the record of its likeness, which is empty if it is new. It returns nil if there is no memory.
+func (t *Table) findSlow(like likeness) *slowRecord {
+	all := t.records
+	for _, s := range all.slow {
+		if s.likeness == like {
+			s.Similar++
+			return s
+		}
+	}
+	if n := len(all.slow); n == maxSlow || !t.grow(slowMemory) {
+		if n == 0 {
+			return nil
+		}
+		slowest := slices.Clone(all.slow)
+		slices.SortFunc(slowest, func(a, b *slowRecord) int { return cmp.Compare(b.TookUS, a.TookUS) })
+		oldest := slices.IndexFunc(all.slow, func(s *slowRecord) bool { return !slices.Contains(slowest[:min(keptSlowest, n-1)], s) })
+		all.slow = slices.Delete(all.slow, oldest, oldest+1)
+	}
+	s := &slowRecord{likeness: like}
+	all.slow = append(all.slow, s)
+	return s
+}
+
+func describe(r *Request, timing *Timing, failure string) SlowRequest {
+	return SlowRequest{
+		UnixMS: r.Ended.UnixMilli(), Identity: r.Peer.identityWith(r.Login), Port: r.Peer.port, Method: r.Method, Range: rangeText(r.Key, r.End),
+		Keys: r.Keys, SentBytes: r.SentBytes, TookUS: timing.Total().Microseconds(), Spent: timing.spans(), Error: failure,
+	}
+}
+
+func (t *Table) writeLine(s SlowRequest, skipped int64) {
+	cfg := &t.recorder.cfg
+	if cfg.LogNoKeys {
+		s.Range = ""
+	}
+	line := []any{"keyspace", t.keyspace, "method", s.Method, "took", rounded(s.TookUS), "spent", s.Breakdown(), "address", s.Address(s.Port)}
+	for _, field := range [][2]string{{"user", s.User}, {"agent", s.Agent}, {"range", s.Range}, {"error", s.Error}} {
+		if field[1] != "" {
+			line = append(line, field[0], field[1])
+		}
+	}
+	if line = append(line, "keys_read", s.Keys, "sent_bytes", s.SentBytes); skipped > 0 {
+		line = append(line, "not_logged", skipped)
+	}
+	cfg.Log.Warn("slow request", line...)
+}
+
+// logLimit limits the lines of one keyspace. The zero value is ready.
+type logLimit struct {
+	lines *rate.Limiter
+	// last is the time of the latest line, and lastTook the duration of its request. skipped counts the requests since then.
+	last     time.Time
+	lastTook time.Duration
+	skipped  int64
+}
+
+// allow decides on one line. A request that took four times as long as the last logged one passes the keyspace's limit, since the
+// cause of a pile-up often ends after its victims. Half of the node's burst is kept for keyspaces without a line in the last minute.
+func (l *logLimit) allow(node *rate.Limiter, now time.Time, took time.Duration) (skipped int64, allowed bool) {
+	if l.lines == nil {
+		l.lines = rate.NewLimiter(rate.Every(keyspaceLogInterval), keyspaceLogBurst)
+	}
+	tokens, quiet := l.lines.TokensAt(now), now.Sub(l.last) > time.Minute
+	withinOwn := tokens >= 1 || took > 4*l.lastTook && tokens > -keyspaceLogBurst
+	if !withinOwn || !quiet && node.Tokens() < nodeLogBurst/2 || !node.Allow() {
+		l.skipped++
+		return 0, false
+	}
+	l.lines.ReserveN(now, 1) // a line beyond the limit is a debt
+	skipped = l.skipped
+	l.last, l.lastTook, l.skipped = now, took, 0
+	return skipped, true
+}

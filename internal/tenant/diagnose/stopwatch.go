@@ -1,0 +1,147 @@
+package diagnose
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// Phase is what a request is doing or waiting for.
+type Phase uint8
+
+// The phases of a request.
+const (
+	// Admission is the check of the caller, and the waits for the keyspace's share of CPU, memory and request slots.
+	Admission Phase = iota
+	// Receiving is the wait for the client's message.
+	Receiving
+	// Quorum is the wait for a leader, and for a majority to store a write or confirm a read.
+	Quorum
+	// Apply is the part of that wait during which the local replica was applying writes. Timing derives it.
+	Apply
+	// Execution is the work on a read, or the check of a password.
+	Execution
+	// Forwarded stands for Quorum, Apply and Execution at a node without a replica, which cannot tell them apart.
+	Forwarded
+	// Sending is the wait for the client to take the answer.
+	Sending
+
+	phases
+	phaseBits = 3
+)
+
+var phaseNames = [phases]string{"admission", "receiving", "quorum", "apply", "execution", "forwarded", "sending"}
+
+// Stopwatch divides the time of one request among the phases.
+//
+// A query runs in a goroutine of its own, which can outlive a request that has timed out. So all methods but Start are safe for
+// concurrent use. Enter does nothing on a Stopwatch that is nil or was not started.
+type Stopwatch struct {
+	began time.Time
+	// current has the phase in its lowest phaseBits, and above them the time from began to the start of that phase.
+	current atomic.Int64
+	spent   [phases]atomic.Int64
+	// appliedBefore is one more than the reading of the replica's ApplyClock at the first AwaitQuorum, and 0 until then.
+	appliedBefore atomic.Int64
+}
+
+// Start begins the phase Admission.
+func (s *Stopwatch) Start() { s.began = time.Now() }
+
+// Began returns the time of Start.
+func (s *Stopwatch) Began() time.Time { return s.began }
+
+// Enter begins a phase, and returns the one that it ends.
+func (s *Stopwatch) Enter(p Phase) (was Phase) {
+	if s == nil || s.began.IsZero() {
+		return p
+	}
+	return s.enterAt(p, time.Since(s.began))
+}
+
+func (s *Stopwatch) enterAt(p Phase, elapsed time.Duration) (was Phase) {
+	old := s.current.Swap(int64(elapsed)<<phaseBits | int64(p))
+	was = Phase(old & (1<<phaseBits - 1))
+	s.spent[was].Add(int64(elapsed) - old>>phaseBits)
+	return was
+}
+
+// AwaitQuorum enters Quorum, and notes the replica's clock so that Timing can tell Apply from it.
+func (s *Stopwatch) AwaitQuorum(replica *ApplyClock) {
+	if s.began.IsZero() {
+		return
+	}
+	elapsed := time.Since(s.began)
+	s.enterAt(Quorum, elapsed)
+	s.appliedBefore.CompareAndSwap(0, 1+replica.at(s.began.Add(elapsed)))
+}
+
+// Timing returns the time of each phase up to now.
+func (s *Stopwatch) Timing(replica *ApplyClock) (t Timing) {
+	elapsed := time.Since(s.began)
+	s.enterAt(Sending, elapsed)
+	for p := range t {
+		t[p] = time.Duration(s.spent[p].Load())
+	}
+	if before := s.appliedBefore.Load(); before != 0 {
+		t[Apply] = max(0, min(t[Quorum], time.Duration(1+replica.at(s.began.Add(elapsed))-before)))
+		t[Quorum] -= t[Apply]
+	}
+	return t
+}
+
+type stopwatchKey struct{}
+
+// WithStopwatch returns a context that carries s to the local replica.
+func WithStopwatch(ctx context.Context, s *Stopwatch) context.Context {
+	return context.WithValue(ctx, stopwatchKey{}, s)
+}
+
+// StopwatchOf returns the Stopwatch of ctx, or nil.
+func StopwatchOf(ctx context.Context) *Stopwatch {
+	s, _ := ctx.Value(stopwatchKey{}).(*Stopwatch)
+	return s
+}
+
+// Timing is the time of a request by Phase.
+type Timing [phases]time.Duration
+
+// Total returns the sum of all phases.
+func (t *Timing) Total() (sum time.Duration) {
+	for _, d := range t {
+		sum += d
+	}
+	return sum
+}
+
+// spans returns the phases that have taken more than 1% of the time, the longest first.
+func (t *Timing) spans() (list []Span) {
+	least := t.Total() / 100
+	for p, d := range t {
+		if d > least {
+			list = append(list, Span{phaseNames[p], d.Microseconds()})
+		}
+	}
+	slices.SortStableFunc(list, func(a, b Span) int { return cmp.Compare(b.US, a.US) })
+	return list
+}
+
+// ApplyClock runs while a replica applies writes. Writes are applied in batches that know nothing of their requests, so a request
+// reads this clock before and after its wait instead. Only the applier calls Start and Stop. The zero value is ready.
+type ApplyClock struct {
+	// The lowest bit says whether the clock runs. The others are its reading in nanoseconds, minus the Unix time while it runs.
+	state atomic.Int64
+}
+
+// Start starts a clock that is stopped.
+func (c *ApplyClock) Start() { c.state.Add(1 - time.Now().UnixNano()<<1) }
+
+// Stop stops a clock that runs.
+func (c *ApplyClock) Stop() { c.state.Add(time.Now().UnixNano()<<1 - 1) }
+
+func (c *ApplyClock) at(now time.Time) int64 {
+	state := c.state.Load()
+	return state>>1 + state&1*now.UnixNano()
+}

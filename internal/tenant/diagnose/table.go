@@ -1,0 +1,180 @@
+package diagnose
+
+import (
+	"slices"
+	"sync"
+	"time"
+)
+
+// Table records the clients and slow requests of one keyspace at one node. It is safe for concurrent use.
+//
+// A keyspace may have any number of clients, and the table has space for few. It keeps the heavy ones by the Space-Saving
+// algorithm: a new client replaces the lightest one and inherits its weight, so a steady client rises above those that come and go.
+//
+//  1. Only the weight is inherited. The counts of a client are never too high, and those of a replaced one move to others.
+//  2. The Recorder sweeps a table exactly while it has records. A table without records holds no counted memory.
+//  3. Recorder.mu may be taken under Table.mu, and never the other way round.
+type Table struct {
+	recorder *Recorder
+	keyspace string
+
+	mu      sync.Mutex
+	records *records
+	// held is the memory that the Recorder counts for the records.
+	held int64
+	log  logLimit
+}
+
+// records are the contents of a Table.
+type records struct {
+	// minute is the latest one that the rings have, counted from Recorder.born.
+	minute  int64
+	clients []ranked
+	others  [minutes]Counts
+	// slow has the oldest first.
+	slow []*slowRecord
+}
+
+// ranked keeps what a search compares side by side in memory.
+type ranked struct {
+	hash   uint64
+	weight int64
+	*client
+}
+
+// Count adds a request to its client. It allocates, and takes a lock of the node, only when the table grows.
+func (t *Table) Count(r *Request) {
+	if p := r.Peer; !p.counted.Load() && !p.counted.Swap(true) {
+		r.Connects = 1
+	}
+	hash, load := r.clientHash(), r.load()
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !t.open(r.Ended) {
+		return
+	}
+	slot := int(t.records.minute % minutes)
+	if c := t.find(hash, r); c != nil {
+		c.weight += load + listWeight*r.Lists
+		c.count(r, slot, load)
+	} else {
+		t.records.others[slot].add(&r.Counts)
+	}
+}
+
+// open makes the records current. It reports false if there are none, and the node has no memory for them.
+func (t *Table) open(now time.Time) bool {
+	if t.records == nil {
+		if !t.grow(tableMemory) {
+			return false
+		}
+		t.records = &records{minute: t.recorder.minuteOf(now)}
+		t.recorder.enlist(t)
+	}
+	t.advance(now)
+	return true
+}
+
+// find returns the record of a client, or nil if the node has no memory even for one.
+func (t *Table) find(hash uint64, r *Request) *ranked {
+	all := t.records
+	var lightest *ranked
+	for i := range all.clients {
+		if c := &all.clients[i]; c.hash == hash {
+			return c
+		} else if lightest == nil || c.weight < lightest.weight {
+			lightest = c
+		}
+	}
+	if len(all.clients) < maxClients && t.grow(clientMemory) {
+		all.clients = append(all.clients, ranked{client: new(client)})
+		lightest = &all.clients[len(all.clients)-1]
+	}
+	if lightest != nil {
+		for i := range minutes {
+			all.others[i].add(&lightest.counts[i])
+		}
+		lightest.hash = hash
+		lightest.reset(r)
+	}
+	return lightest
+}
+
+func (t *Table) grow(bytes int64) bool {
+	if !t.recorder.take(bytes, t.held) {
+		return false
+	}
+	t.held += bytes
+	return true
+}
+
+func (t *Table) shrinkTo(bytes int64) {
+	t.recorder.release(t.held - bytes)
+	t.held = bytes
+}
+
+// advance drops what has become too old, if a new minute has begun.
+func (t *Table) advance(now time.Time) {
+	all, minute := t.records, t.recorder.minuteOf(now)
+	if minute <= all.minute {
+		return
+	}
+	for m := max(all.minute, minute-minutes) + 1; m <= minute; m++ {
+		all.others[m%minutes] = Counts{}
+		for _, c := range all.clients {
+			c.beginMinute(int(m % minutes))
+		}
+	}
+	all.minute = minute
+	for i := range all.clients {
+		sum := total(&all.clients[i].counts)
+		all.clients[i].weight = sum.load() + listWeight*sum.Lists
+	}
+	all.clients = slices.DeleteFunc(all.clients, func(c ranked) bool { return c.weight == 0 })
+	all.slow = slices.DeleteFunc(all.slow, func(s *slowRecord) bool { return minute-s.minute > int64(slowRetention/time.Minute) })
+	t.shrinkTo(int64(tableMemory + len(all.clients)*clientMemory + len(all.slow)*slowMemory))
+}
+
+// sweep drops old records, and gives back all memory if none is left.
+func (t *Table) sweep(now time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if all := t.records; all != nil {
+		if t.advance(now); len(all.clients)+len(all.slow) == 0 && total(&all.others) == (Counts{}) {
+			t.drop()
+		}
+	}
+}
+
+// Clear drops all records. It is for a keyspace that was deleted.
+func (t *Table) Clear() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.drop()
+}
+
+func (t *Table) drop() {
+	t.records = nil
+	t.shrinkTo(0)
+	t.recorder.delist(t)
+}
+
+// Report returns this node's clients and slow requests, for Serve.
+func (t *Table) Report() (r Report) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	all, now := t.records, time.Now()
+	if all == nil {
+		return r
+	}
+	t.advance(now)
+	window := (minutes-1)*time.Minute + now.Sub(t.recorder.born)%time.Minute
+	for _, c := range all.clients {
+		r.Clients = append(r.Clients, c.report(now, window))
+	}
+	for _, s := range all.slow {
+		r.Slow = append(r.Slow, s.SlowRequest)
+	}
+	r.Others = total(&all.others)
+	return r
+}

@@ -1,0 +1,102 @@
+package fair
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"flotilla/internal/util/syncutil"
+)
+
+const (
+	// slice is how long a computation runs before Yield lets others.
+	slice = time.Millisecond
+	// slotRest is how many times as long as its slice a Slot rests. Sending and reading what a scan has built costs more than the scan.
+	slotRest = 5
+	// calmFactor is how far the window must have widened before Slots stop resting. Their rests free the processors at once, so
+	// without that delay they would run at full speed after every other look.
+	calmFactor = 32
+	// maxRest bounds the rest after one slice. A slice that took longer has waited for something else than a processor.
+	maxRest = 20 * time.Millisecond
+)
+
+// Slot is the right to run one slice of a long computation: a scan, a catch-up or an import. Under contention a keyspace has one
+// slot at a time, and rests after each slice for a multiple of its time. A Slot belongs to one goroutine, which must not wait for
+// a client, a peer or another Slot while it has it.
+type Slot struct {
+	share *Share
+	began time.Time // zero while it is not held
+}
+
+// Slot returns a slot that is not held yet.
+func (share *Share) Slot() Slot { return Slot{share: share} }
+
+// Yield is called before each step of the computation. The first call waits for the slot. Later ones return at once until the
+// slice is over, and then line up again. If ctx has ended, it returns its error and the slot is not held.
+func (s *Slot) Yield(ctx context.Context) error {
+	if !s.began.IsZero() && time.Since(s.began) < slice {
+		return nil
+	}
+	s.End(ctx)
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if err := s.share.long.Enter(ctx, s.share.scheduler.floor); err != nil {
+		return err
+	}
+	s.began = time.Now()
+	return nil
+}
+
+// End gives the slot up, if it is held. Under contention it rests first, unless ctx has ended. Yield may follow again.
+func (s *Slot) End(ctx context.Context) {
+	if s.began.IsZero() {
+		return
+	}
+	if all := s.share.scheduler; all.currentWindow() < calmFactor*all.floor {
+		rest(ctx, slotRest*time.Since(s.began))
+	}
+	s.share.long.Leave(s.share.scheduler.floor)
+	s.began = time.Time{}
+}
+
+func rest(ctx context.Context, d time.Duration) {
+	_ = syncutil.Sleep(ctx, min(d, maxRest)) // the caller looks at ctx itself
+}
+
+// Reader returns a reader whose user rests under contention, for as long as it has worked between its reads.
+// It takes no slot, because its user may wait for a disk or a peer.
+func (share *Share) Reader(ctx context.Context, r io.Reader) io.Reader {
+	return &resting{ctx: ctx, share: share, move: r.Read}
+}
+
+// Writer is Reader for a user that works between its writes.
+func (share *Share) Writer(ctx context.Context, w io.Writer) io.Writer {
+	return &resting{ctx: ctx, share: share, move: w.Write}
+}
+
+type resting struct {
+	ctx      context.Context
+	share    *Share
+	move     func([]byte) (int, error) // the Read or Write that is wrapped
+	returned time.Time                 // of its last call
+	worked   time.Duration
+}
+
+func (r *resting) Read(p []byte) (int, error)  { return r.pass(p) }
+func (r *resting) Write(p []byte) (int, error) { return r.pass(p) }
+
+func (r *resting) pass(p []byte) (int, error) {
+	if !r.returned.IsZero() {
+		r.worked += time.Since(r.returned)
+	}
+	if r.worked >= slice {
+		if r.share.Touch(); r.share.scheduler.Contended() {
+			rest(r.ctx, r.worked)
+		}
+		r.worked = 0
+	}
+	n, err := r.move(p)
+	r.returned = time.Now()
+	return n, err
+}

@@ -1,0 +1,146 @@
+// Package retention is the setting compaction: how much history a keyspace keeps, how people write that, and whose value applies.
+// Package server/keyspaces carries it out.
+package retention
+
+import (
+	"fmt"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/internal/util/textutil"
+	"flotilla/raft/wire"
+)
+
+const (
+	day = 24 * time.Hour
+	// maxAge is the limit of the nodes' flag too.
+	maxAge = 3650 * day
+	// maxRevisions is more than any quota can hold.
+	maxRevisions = 1_000_000_000_000
+)
+
+// Policy is the history that a keyspace keeps. The zero value keeps all of it. Only a program that embeds a node can set both
+// fields, which keeps what either asks for.
+type Policy struct {
+	// Age keeps every revision that was the current one within this time.
+	Age time.Duration
+	// Revisions keeps this many revisions before the current one.
+	Revisions int64
+}
+
+// Source says whose value applies to a keyspace.
+type Source string
+
+// The sources, by precedence.
+const (
+	FromKeyspace Source = "keyspace"
+	FromCluster  Source = "cluster"
+	// FromFlags stands for --etcd-auto-compaction-retention of the node that leads the keyspace, also if that is not given.
+	FromFlags Source = "flags"
+)
+
+// Of returns the policy of keyspace id at a node with these flags.
+func Of(v *catalog.View, id wire.GroupID, flags Policy) (Policy, Source) {
+	g, _ := v.FindGroup(id)
+	if p, set := Stored(g.Wishes); set {
+		return p, FromKeyspace
+	}
+	if p, set := Stored(v.Wishes()); set {
+		return p, FromCluster
+	}
+	return flags, FromFlags
+}
+
+// Stored returns the policy in w, and whether there is one.
+func Stored(w catalog.Wishes) (p Policy, set bool) {
+	if w.HistorySeconds == catalog.Never {
+		return Policy{}, true
+	}
+	p = Policy{time.Duration(w.HistorySeconds) * time.Second, int64(w.HistoryRevisions)}
+	return p, !p.IsOff()
+}
+
+// Store puts p, which is a result of Parse, into w.
+func (p Policy) Store(w *catalog.Wishes) {
+	w.HistorySeconds, w.HistoryRevisions = uint64(p.Age/time.Second), uint64(p.Revisions)
+	if p.IsOff() {
+		w.HistorySeconds = catalog.Never
+	}
+}
+
+// Inherits reports whether a value of the setting leaves the choice to the next Source.
+func Inherits(value string) bool { return value == "default" || value == "unset" }
+
+// Parse reads off, a duration such as 90m or 7d, or a number of revisions. It refuses 0, which keeps everything in etcd and would
+// keep nothing as a number of revisions.
+func Parse(value string) (Policy, error) {
+	if value == "off" {
+		return Policy{}, nil
+	}
+	if n, err := strconv.ParseInt(value, 10, 64); err == nil && n >= 1 && n <= maxRevisions {
+		return Policy{Revisions: n}, nil
+	}
+	age, ok := textutil.ParseDuration(value)
+	if !ok || age < time.Second || age > maxAge || age%time.Second != 0 {
+		return Policy{}, fmt.Errorf("compaction %.40q: a duration in whole seconds up to %dd, such as 1h; "+
+			"a number of revisions, such as 10000; off, to keep all history; or default", value, maxAge/day)
+	}
+	return Policy{Age: age}, nil
+}
+
+// IsOff reports whether p keeps all history.
+func (p Policy) IsOff() bool { return p.Age <= 0 && p.Revisions <= 0 }
+
+// String returns p as a value of the setting.
+func (p Policy) String() string {
+	switch {
+	case p.IsOff():
+		return "off"
+	case p.Age <= 0:
+		return strconv.FormatInt(p.Revisions, 10)
+	case p.Age > day && p.Age%day == 0:
+		return fmt.Sprintf("%dd", p.Age/day)
+	}
+	return strings.NewReplacer("h0m0s", "h", "m0s", "m").Replace(p.Age.String())
+}
+
+// Kept says in words what p keeps, such as "the last 1h of history".
+func (p Policy) Kept() string {
+	switch {
+	case p.IsOff():
+		return "all history"
+	case p.Revisions <= 0:
+		return fmt.Sprintf("the last %v of history", p)
+	case p.Age > 0:
+		return Policy{Age: p.Age}.Kept() + " and " + Policy{Revisions: p.Revisions}.Kept()
+	case p.Revisions == 1:
+		return "1 earlier revision"
+	}
+	return fmt.Sprintf("%d earlier revisions", p.Revisions)
+}
+
+// Loss says in a sentence what history is discarded if the setting goes from was to next. It returns "" if none is, or if next is
+// invalid. cluster is the value that the keyspace inherits. If keyspace is empty, the change is to the cluster's own setting.
+func Loss(keyspace, was, next, cluster string) string {
+	who := "every keyspace without a compaction setting of its own"
+	if keyspace != "" {
+		who = "keyspace " + keyspace
+		if Inherits(was) {
+			was = cluster
+		}
+		if Inherits(next) {
+			next = cluster
+		}
+	}
+	if Inherits(next) && !Inherits(was) {
+		return who + " then follows the nodes' --etcd-auto-compaction-retention, which discards older history if it is set"
+	}
+	before, _ := Parse(was) // the nodes' flags are not known here, and may keep everything
+	after, err := Parse(next)
+	if err != nil || after.IsOff() || !before.IsOff() && after.Age >= before.Age && after.Revisions >= before.Revisions {
+		return ""
+	}
+	return fmt.Sprintf("%s then keeps only %s: older revisions are discarded, and can no longer be read or watched", who, after.Kept())
+}

@@ -1,0 +1,116 @@
+package disktest
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+)
+
+const (
+	headerBytes = 4096
+	noteAt      = 43
+)
+
+// Span is the bytes of a file from From on and below To.
+type Span struct{ From, To int }
+
+// Of returns those bytes.
+func (s Span) Of(file []byte) []byte { return file[s.From:s.To] }
+
+// Layout says where the parts of a file's last commit are.
+type Layout struct {
+	// Header leaves out the zeros after the note.
+	Header Span
+	// Branches begin with the root. Leaves are in the order of their keys.
+	Branches, Leaves []Span
+	// Entries are those of the leaves, by their keys.
+	Entries map[string]Span
+}
+
+// ReadLayout returns the layout of an intact file.
+func ReadLayout(file []byte) *Layout {
+	at := 0
+	if binary.BigEndian.Uint64(file[headerBytes+9:]) > binary.BigEndian.Uint64(file[9:]) {
+		at = headerBytes
+	}
+	l := &Layout{Header: Span{at, at + noteAt + int(binary.BigEndian.Uint16(file[at+noteAt-2:]))}, Entries: map[string]Span{}}
+	l.add(file, file[at+17:])
+	return l
+}
+
+func (l *Layout) add(file, ref []byte) {
+	at := int(binary.BigEndian.Uint64(ref))
+	node, leaf := Span{at, at + int(binary.BigEndian.Uint32(ref[8:]))}, file[at] == 0
+	if leaf {
+		l.Leaves = append(l.Leaves, node)
+	} else {
+		l.Branches = append(l.Branches, node)
+	}
+	offset := func(i int) int { return at + int(binary.BigEndian.Uint32(file[at+3+4*i:])) }
+	for i := range int(binary.BigEndian.Uint16(file[at+1:])) {
+		entry := Span{offset(i), offset(i + 1)}
+		size, skip := binary.Uvarint(entry.Of(file))
+		if rest := entry.Of(file)[skip:]; leaf {
+			l.Entries[string(rest[:size])] = entry
+		} else {
+			l.add(file, rest[size:])
+		}
+	}
+}
+
+// Flip returns a copy of file with one to ten flipped bits. The header and the branches get far more than their share.
+func (l *Layout) Flip(file []byte, r *rand.Rand) []byte {
+	file = bytes.Clone(file)
+	for range 1 + r.IntN(10) {
+		in := l.Leaves[r.IntN(len(l.Leaves))]
+		switch r.IntN(12) {
+		case 0:
+			in = l.Header
+		case 1:
+			in = Span{0, 2 * headerBytes}
+		case 2, 3:
+			in = l.Branches[r.IntN(len(l.Branches))]
+		case 4:
+			in = Span{0, len(file)}
+		}
+		in.Of(file)[r.IntN(in.To-in.From)] ^= 1 << r.IntN(8)
+	}
+	return file
+}
+
+// Hits names the bytes in which the file has changed, as "leaf 3+120".
+func (l *Layout) Hits(before, after []byte) (hits []string) {
+	for kind, spans := range map[string][]Span{"header": {l.Header}, "branch": l.Branches, "leaf": l.Leaves} {
+		for i, s := range spans {
+			for at := s.From; at < s.To; at++ {
+				if before[at] != after[at] {
+					hits = append(hits, fmt.Sprintf("%s %d+%d", kind, i, at-s.From))
+				}
+			}
+		}
+	}
+	slices.Sort(hits)
+	return hits
+}
+
+// Census says of each entry of some files whether it is intact in any of them.
+type Census map[string]bool
+
+// Add counts a file, as it was before its damage and after it.
+func (c Census) Add(before, after []byte) {
+	for key, at := range ReadLayout(before).Entries {
+		c[key] = c[key] || bytes.Equal(at.Of(before), at.Of(after))
+	}
+}
+
+// Whole reports whether each entry is intact somewhere.
+func (c Census) Whole() bool {
+	for _, intact := range c {
+		if !intact {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,186 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"flotilla/internal/testutil/mutant"
+)
+
+// laboratory builds the checks from the patched source, once for all mutants, and tries them.
+type laboratory struct {
+	root    string // of the module
+	scratch string
+	jobs    chan struct{} // as many as may run at a time
+}
+
+func newLaboratory(jobs int) (*laboratory, error) {
+	out, err := exec.Command("go", "env", "GOMOD").Output()
+	if err != nil {
+		return nil, fmt.Errorf("find the module: %w", err)
+	}
+	scratch, err := os.MkdirTemp("", "flotilla-mutants-")
+	if err != nil {
+		return nil, err
+	}
+	return &laboratory{root: filepath.Dir(strings.TrimSpace(string(out))), scratch: scratch, jobs: make(chan struct{}, max(1, jobs))}, nil
+}
+
+func (l *laboratory) close() { _ = os.RemoveAll(l.scratch) }
+
+// row is one line of the report.
+type row struct {
+	mutant  mutant.Mutant
+	Name    mutant.Name `json:"mutant"`
+	Breaks  string      `json:"breaks"`
+	Package string      `json:"package"`
+	// Killed names the first check that found it, "" for none.
+	Killed  string  `json:"found_by"`
+	How     string  `json:"how"`
+	Seconds float64 `json:"seconds"`
+	// Broad has what each broad proof said.
+	Broad map[string]outcome `json:"broad,omitempty"`
+	// Missed are the checks named in the table that found nothing.
+	Missed []string `json:"missed,omitempty"`
+}
+
+// try shows that every check is green without a mutant, and then what each says of each.
+func (l *laboratory) try(chosen []mutant.Mutant, quick bool) ([]row, error) {
+	named := make([]check, len(chosen))
+	var all []check
+	for i, m := range chosen {
+		c, err := killer(m.Killer)
+		if err != nil {
+			return nil, fmt.Errorf("mutant %s: %w", m.Name, err)
+		}
+		named[i] = c
+		all = append(all, c)
+		if !quick {
+			all = append(all, l.others(m)...)
+		}
+	}
+	if err := l.build(all); err != nil {
+		return nil, err
+	}
+	if err := l.baseline(all); err != nil {
+		return nil, err
+	}
+	rows := make([]row, len(chosen))
+	err := l.each(len(chosen), func(i int) (err error) {
+		if rows[i], err = l.judge(chosen[i], named[i], quick); err == nil && !quick {
+			fmt.Fprintf(os.Stderr, "%s: %s, %s\n", chosen[i].Name, rows[i].by(), proofs(&rows[i]))
+		}
+		return err
+	})
+	return rows, err
+}
+
+// others are the broader checks of a mutant.
+func (l *laboratory) others(m mutant.Mutant) []check {
+	list := []check{wholePackage(m.Package())}
+	for _, p := range m.Proofs() {
+		list = append(list, broad(p))
+	}
+	return list
+}
+
+// build builds each binary once.
+func (l *laboratory) build(checks []check) error {
+	overlay, err := l.writeOverlay()
+	if err != nil {
+		return err
+	}
+	once := distinct(checks, func(c check) string { return c.source })
+	return l.each(len(once), func(i int) error {
+		source := once[i].source
+		pkg, tests := strings.CutSuffix(source, ".test")
+		args := []string{"build", "-ldflags=-s", "-overlay", overlay, "-o", l.binary(source), "."}
+		if tests {
+			args = []string{"test", "-c", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", l.binary(source), "."}
+		}
+		cmd := exec.Command("go", args...)
+		cmd.Dir = l.directory(pkg)
+		if out, err := cmd.CombinedOutput(); err != nil {
+			return fmt.Errorf("build %s: %w\n%s", source, err, out)
+		}
+		return nil
+	})
+}
+
+// distinct returns one check for each key.
+func distinct(checks []check, key func(check) string) []check {
+	sorted := slices.SortedFunc(slices.Values(checks), func(a, b check) int { return cmp.Compare(key(a), key(b)) })
+	return slices.CompactFunc(sorted, func(a, b check) bool { return key(a) == key(b) })
+}
+
+// baseline demands that every check is green on the code as it is: a red one would find whatever it is asked for.
+func (l *laboratory) baseline(checks []check) error {
+	once := distinct(checks, func(c check) string { return c.name })
+	return l.each(len(once), func(i int) error {
+		o, err := l.run(once[i], "")
+		if err == nil && (o.Killed || o.How != "") {
+			err = fmt.Errorf("%s is red without a mutant (%s):\n%s", once[i].name, o.How, o.output)
+		}
+		return err
+	})
+}
+
+// judge tries one mutant.
+func (l *laboratory) judge(m mutant.Mutant, named check, quick bool) (row, error) {
+	r := row{mutant: m, Name: m.Name, Breaks: m.Breaks, Package: m.Package(), Broad: map[string]outcome{}}
+	note := func(c check) (outcome, error) {
+		o, err := l.run(c, m.Name)
+		if o.Killed && r.Killed == "" {
+			r.Killed, r.How, r.Seconds = c.name, o.How, o.Seconds
+		}
+		return o, err
+	}
+	o, err := note(named)
+	if err != nil {
+		return r, err
+	}
+	if !o.Killed {
+		r.Missed = append(r.Missed, named.name)
+	}
+	if quick {
+		return r, nil
+	}
+	if !o.Killed {
+		if _, err := note(wholePackage(m.Package())); err != nil {
+			return r, err
+		}
+	}
+	for _, p := range m.Proofs() {
+		o, err := note(broad(p))
+		if err != nil {
+			return r, err
+		}
+		r.Broad[broad(p).name] = o
+		if m.Also&p != 0 && !o.Killed {
+			r.Missed = append(r.Missed, broad(p).name)
+		}
+	}
+	return r, nil
+}
+
+// each calls do with 0 to n-1, as many at a time as there are jobs, and joins the errors.
+func (l *laboratory) each(n int, do func(int) error) error {
+	errs := make([]error, n)
+	var wg sync.WaitGroup
+	for i := range n {
+		wg.Go(func() {
+			l.jobs <- struct{}{}
+			defer func() { <-l.jobs }()
+			errs[i] = do(i)
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}

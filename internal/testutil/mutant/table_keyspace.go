@@ -1,0 +1,212 @@
+package mutant
+
+// keyspaceFaults are what the simulator's checkers of revisions, watches and leases must find.
+var keyspaceFaults = []Mutant{
+	{
+		Name: "keyspace-revision-without-change", Breaks: "makes a revision of a transaction that changes nothing",
+		Killer: "integration/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/apply.go",
+			"d.Revision = d.now()",
+			"d.Revision = mutant.If(FAULT && mvccwire.Op(c.Data[0]) == mvccwire.OpTxn, d.Revision+1, d.now())",
+		}},
+	},
+	{
+		// It strikes once in a process. So it hits one replica of a simulated cluster, or the one real node that runs with it.
+		Name: "keyspace-diverging-apply", Breaks: "stores another value for one put, on one replica",
+		Killer: "integration/library TestSoundReplicasAreNeverAccused",
+		Edits: []Edit{{
+			"mvcc/draft.go",
+			"d.pair = kv.Append(d.pair[:0])",
+			"if FAULT && v.exists() && puts.Add(1) == 50 {\nkv.Value = []byte(\"diverged\")\n}\nd.pair = kv.Append(d.pair[:0])",
+		}, {
+			"mvcc/draft.go",
+			"type span struct{ key, end []byte }",
+			"type span struct{ key, end []byte }\n\nvar puts atomic.Int64",
+		}},
+	},
+	{
+		Name: "keyspace-key-outlives-lease", Breaks: "keeps the keys of a lease that has ended",
+		Killer: "integration/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/lease.go",
+			"d.change(d.latest(key), mvccwire.KeyValue{Key: key})",
+			"if !FAULT {\nd.change(d.latest(key), mvccwire.KeyValue{Key: key})\n}",
+		}},
+	},
+	{
+		Name: "keyspace-watch-gap", Breaks: "drops the revision that finds a queue full",
+		Killer: "integration/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/watch/hub.go",
+			"w.next = e.Revision",
+			"w.next = mutant.If(FAULT, e.Revision+1, e.Revision)",
+		}},
+	},
+	{
+		Name: "keyspace-watch-drops-event", Breaks: "withholds a single event from a single watch",
+		Killer: "mvcc/watch TestNoGapAndNoRepetition",
+		Edits: []Edit{{
+			"mvcc/watch/hub.go",
+			"type Hub struct {",
+			"type Hub struct {\ndropped bool",
+		}, {
+			"mvcc/watch/hub.go",
+			"if shared == nil {",
+			"if FAULT && !h.dropped && e.Revision >= 20 {\nh.dropped = true\ncontinue\n}\nif shared == nil {",
+		}},
+	},
+	{
+		Name: "keyspace-watch-repetition", Breaks: "sends a slow watch its events again",
+		Killer: "integration/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/watch/hub.go",
+			"if !w.stream.admit(e.Revision, bytes) {",
+			"if FAULT && !w.stream.admit(e.Revision, bytes) {\nw.moveTo(&w.stream.behind)\ncontinue\n}\nif !w.stream.admit(e.Revision, bytes) {",
+		}},
+	},
+	{
+		Name: "keyspace-early-progress", Breaks: "reports progress to a watch that is behind",
+		Killer: "integration/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/watch/progress.go",
+			"w.in == &h.live &&",
+			"(w.in == &h.live || FAULT) &&",
+		}},
+	},
+	{
+		Name: "keyspace-renewal-overruled", Breaks: "expires a lease that was renewed after the proposal",
+		Killer: "integration/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/lease.go",
+			"l.Stamp != stamp {",
+			"l.Stamp != stamp && !FAULT {",
+		}},
+	},
+	{
+		Name: "keyspace-extension-overruled", Breaks: "renews a lease in memory although its expiry is proposed",
+		Killer: "integration/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/expiry/expiry.go",
+			"|| l.dueIn == term {",
+			"|| l.dueIn == term && !FAULT {",
+		}},
+	},
+	{
+		Name: "keyspace-extension-unconfirmed", Breaks: "renews a lease in memory without asking a majority",
+		Killer: "server/etcd TestLeaderWithoutAMajorityRenewsNothing",
+		Edits: []Edit{{
+			"server/keyspaces/renewal.go",
+			"; i == 0 {",
+			"; i == 0 && !FAULT {",
+		}},
+	},
+	{
+		Name: "keyspace-no-grace", Breaks: "lets a new leader expire leases at once",
+		Killer: "integration/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/expiry/expiry.go",
+			"if term != 0 {",
+			"if term != 0 && !FAULT {",
+		}},
+	},
+	{
+		Name: "keyspace-leases-forgotten", Breaks: "never expires the leases that a start finds in the file",
+		Killer: "integration/hostsim TestKeyspaces",
+		Edits: []Edit{{
+			"mvcc/expiry/expiry.go",
+			"now); !known {",
+			"now); !known && !FAULT {",
+		}},
+	},
+	{
+		Name: "keyspace-deleted-host-ignored", Breaks: "leads clients that dial a deleted keyspace to another that trusts their CA",
+		Killer: "server/etcd TestClientsKeepTheirKeyspaceAndRights",
+		Edits: []Edit{{
+			"server/etcd/choose.go",
+			"!certauth.IsKeyspaceName(view, name)",
+			"(!certauth.IsKeyspaceName(view, name) || FAULT && !slices.ContainsFunc(view.Names, func(k catalog.Keyspace) bool { return k.Name == name }))",
+		}},
+	},
+	{
+		Name: "keyspace-binding-ignored", Breaks: "leads clients that name no keyspace to whichever trusts their CA now",
+		Killer: "server/etcd TestTrustFromBeforeBindingsLeadsWhereItDid",
+		Edits: []Edit{{
+			"server/etcd/trust.go",
+			"bound.LeadsTo(x.view.NameOf(id))",
+			"bound.LeadsTo(x.view.NameOf(id)) || FAULT && len(v.groups) == 1",
+		}},
+	},
+	{
+		Name: "link-takes-writes", Breaks: "lets a following keyspace take a client's write",
+		Killer: "mvcc TestWhatALinkedKeyspaceRefuses",
+		Edits: []Edit{{
+			"mvcc/link.go",
+			"case isClientWrite(op, message) ||",
+			"case isClientWrite(op, message) && !FAULT ||",
+		}},
+	},
+	{
+		Name: "link-read-before-barrier", Breaks: "answers a linearizable read before the copy has the source's revision",
+		Killer: "mvcc TestWhatALinkedKeyspaceRefuses",
+		Edits: []Edit{{
+			"mvcc/link.go",
+			"case barrier > h.Revision:",
+			"case barrier > h.Revision && !FAULT:",
+		}},
+	},
+	{
+		Name: "link-commit-at-any-revision", Breaks: "switches although the copy is not at the source's last revision",
+		Killer: "mvcc TestALinkChangesOnlyFromTheExpectedState",
+		Edits: []Edit{{
+			"internal/link/linkwire/change.go",
+			"if l.is(Switching, c.Attempt) && c.Revision == revision {",
+			"revision = mutant.If(FAULT, c.Revision, revision)\nif l.is(Switching, c.Attempt) && c.Revision == revision {",
+		}},
+	},
+	{
+		Name: "link-deposed-leader", Breaks: "applies the command of a deposed leader",
+		Killer: "mvcc TestALinkChangesOnlyFromTheExpectedState",
+		Edits: []Edit{{
+			"mvcc/link.go",
+			"case term != 0 && term != c.Term:",
+			"case term != 0 && term != c.Term && !FAULT:",
+		}},
+	},
+	{
+		Name: "link-unchecked-replay", Breaks: "replays a put whose version does not fit the copy",
+		Killer: "mvcc TestAnEventThatDoesNotFitIsDivergence",
+		Edits: []Edit{{
+			"mvcc/replay.go",
+			"if kv.Version != old.count+1 ||",
+			"if kv.Version != old.count+1 && !FAULT ||",
+		}},
+	},
+	{
+		Name: "link-drop-spends-revision", Breaks: "drops a lease that still has keys",
+		Killer: "mvcc TestReplayKeepsACopyEqual",
+		Edits: []Edit{{
+			"mvcc/replay.go",
+			"if !hasKeys {",
+			"if !hasKeys || FAULT {",
+		}},
+	},
+	{
+		Name: "link-snapshot-without-parts", Breaks: "leaves the staged parts out of a snapshot",
+		Killer: "mvcc TestALargeRevisionAppearsAtOnce",
+		Edits: []Edit{{
+			"mvcc/snapshot.go",
+			"[]byte{tableParts + 1}",
+			"[]byte{mutant.If[byte](FAULT, tableParts, tableParts+1)}",
+		}},
+	},
+	{
+		Name: "link-leases-run-out", Breaks: "lets the leases run out while the keyspace follows",
+		Killer: "server/keyspaces TestLifeOfALinkedKeyspace",
+		Edits: []Edit{{
+			"server/keyspaces/leases.go",
+			"l.switched[g] = true",
+			"l.switched[g] = !FAULT",
+		}},
+	},
+}

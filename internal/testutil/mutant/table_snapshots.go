@@ -1,0 +1,86 @@
+package mutant
+
+// snapshotsFaults are the faults of the storage and transfer of snapshots.
+var snapshotsFaults = []Mutant{
+	{
+		Name: "forget-chunk-crc", Breaks: "takes a snapshot's chunk without comparing its CRC",
+		Killer: "snapshotstream TestChunksAreCheckedOneByOne",
+		Edits: []Edit{{
+			"snapshotstream/chunk.go",
+			"if binary.BigEndian.Uint32(record[chunkCovered:]) != chunkSum(record) {",
+			"if binary.BigEndian.Uint32(record[chunkCovered:]) != chunkSum(record) && !FAULT {",
+		}},
+	},
+	{
+		Name: "publish-unsynced", Breaks: "installs a snapshot in pieces: its name is durable before its bytes are",
+		Killer: "snapshotstream TestPowerCutWhileMaking",
+		Edits: []Edit{{
+			"snapshotstream/draft.go",
+			"d.file.Sync(); err != nil {",
+			"mutant.If(FAULT, mutant.Fixed[error](nil), d.file.Sync)(); err != nil {",
+		}},
+	},
+	{
+		Name: "skip-snap-dir-fsync", Breaks: "skips fsync of the directory a snapshot comes to",
+		Killer: "snapshotstream TestPowerCutWhileReceiving",
+		Edits: []Edit{{
+			"snapshotstream/store.go",
+			"if err := files.SyncDir(filepath.Dir(to)); err != nil {",
+			"if FAULT { return nil }; if err := files.SyncDir(filepath.Dir(to)); err != nil {",
+		}},
+	},
+	{
+		Name: "mark-unsynced", Breaks: "notes bytes of a snapshot as received before they are durable",
+		Killer: "snapshotstream TestPowerCutWhileReceiving",
+		Edits: []Edit{{
+			"snapshotstream/staging.go",
+			"if err := r.part.Sync(); err != nil {\n\t\treturn err\n\t}\n\tm := mark{id: r.header.ID, seq: st.mark.seq + 1, offset: r.written, state: state}",
+			"if !FAULT { if err := r.part.Sync(); err != nil { return err } }\nm := mark{id: r.header.ID, seq: st.mark.seq + 1, offset: r.written, state: state}",
+		}},
+	},
+	{
+		Name: "adopt-unverified", Breaks: "installs a received snapshot without verifying it whole",
+		Killer: "snapshotstream TestWholeIsVerified",
+		Edits: []Edit{{
+			"snapshotstream/staging.go",
+			"func verify(part io.Reader, h *Header) error {",
+			"func verify(part io.Reader, h *Header) error { if FAULT { return nil }",
+		}},
+	},
+	{
+		Name: "import-members", Breaks: "imports a state with the members that it had elsewhere",
+		Killer: "integration/hostsim TestImportsAreWhole",
+		Edits: []Edit{{
+			"snapshotstream/shelf.go",
+			"state := State{Index: h.Index, Term: h.Term, Membership: members,",
+			"if FAULT { members = h.Membership }; state := State{Index: h.Index, Term: h.Term, Membership: members,",
+		}},
+	},
+	{
+		Name: "last-voter-without-copy", Breaks: "removes a keyspace's other voters before the last one has a copy",
+		Killer: "integration/library TestFewerVotersLoseNoKeyToOneRottenFile",
+		Edits: []Edit{{
+			"internal/replica/repair/lastvoter.go",
+			"if len(voters) != 1 ||",
+			"if FAULT || len(voters) != 1 ||",
+		}},
+	},
+	{
+		Name: "repair-needs-majority", Breaks: "mends a keyspace's file only if the other replicas are a majority",
+		Killer: "integration/library TestOneSoundReplicaMendsTheOthers",
+		Edits: []Edit{{
+			"raft/multiraft/startup.go",
+			"if cfg.Referable &&",
+			"if !FAULT && cfg.Referable &&",
+		}},
+	},
+	{
+		Name: "lapsed-reference-prunes", Breaks: "removes a borrowed snapshot for the sake of a state that is lost",
+		Killer: "snapshotstream TestReferenceReplacesOlderFiles",
+		Edits: []Edit{{
+			"snapshotstream/store.go",
+			"r != nil && !r.source.Lapsed() {",
+			"r != nil && (FAULT || !r.source.Lapsed()) {",
+		}},
+	},
+}

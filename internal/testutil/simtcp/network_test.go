@@ -1,0 +1,78 @@
+package simtcp_test
+
+import (
+	"errors"
+	"io"
+	"net"
+	"os"
+	"syscall"
+	"testing"
+	"time"
+
+	"flotilla/internal/testutil/simtcp"
+	"flotilla/internal/testutil/testenv"
+)
+
+const delay = time.Second
+
+func errOf[T any](_ T, err error) error { return err }
+
+func wantError(t *testing.T, got, want error) {
+	t.Helper()
+	if !errors.Is(got, want) {
+		t.Fatalf("got error %v, want %v", got, want)
+	}
+}
+
+func connect(t *testing.T) (client, server net.Conn) {
+	network := simtcp.NewNetwork(delay)
+	l, err := network.Listen("127.0.0.1:0")
+	wantError(t, err, nil)
+	accepted := make(chan net.Conn)
+	go func() {
+		c, _ := l.Accept() // it fails only after Close
+		accepted <- c
+	}()
+	client, err = network.Dial(t.Context(), l.Addr().String())
+	wantError(t, err, nil)
+	return client, <-accepted
+}
+
+func TestBytesArriveAfterTheDelayAndBeforeTheEnd(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		client, server := connect(t)
+		began, buffer := time.Now(), []byte("one")
+		wantError(t, errOf(client.Write(buffer)), nil)
+		copy(buffer, "two")
+		wantError(t, errors.Join(errOf(client.Write(buffer)), client.Close()), nil)
+		if got, err := io.ReadAll(server); string(got) != "onetwo" || err != nil || time.Since(began) != delay {
+			t.Errorf("read %q after %v: %v", got, time.Since(began), err)
+		}
+		wantError(t, errOf(client.Write(buffer)), net.ErrClosed)
+	})
+}
+
+func TestDeadlineAndCloseEndARead(t *testing.T) {
+	testenv.Bubble(t, func(t *testing.T) {
+		client, _ := connect(t)
+		time.AfterFunc(delay, func() { _ = client.SetDeadline(time.Now().Add(delay)) })
+		wantError(t, errOf(io.ReadAll(client)), os.ErrDeadlineExceeded)
+		wantError(t, errOf(client.Write([]byte("late"))), os.ErrDeadlineExceeded)
+		wantError(t, client.SetDeadline(time.Time{}), nil)
+		time.AfterFunc(delay, func() { _ = client.Close() })
+		wantError(t, errOf(io.ReadAll(client)), net.ErrClosed)
+	})
+}
+
+func TestAPortIsTakenUntilItIsClosed(t *testing.T) {
+	const addr = "127.0.0.1:1"
+	network := simtcp.NewNetwork(delay)
+	for range 2 {
+		l, err := network.Listen(addr)
+		wantError(t, err, nil)
+		wantError(t, errOf(network.Listen(addr)), syscall.EADDRINUSE)
+		wantError(t, l.Close(), nil)
+		wantError(t, errOf(l.Accept()), net.ErrClosed)
+		wantError(t, errOf(network.Dial(t.Context(), addr)), syscall.ECONNREFUSED)
+	}
+}

@@ -1,0 +1,75 @@
+// Package testenv keeps `go test ./...` quick: it puts test data in memory, overlaps tests that wait, and sizes long searches.
+// It also has the one way into simulated time, Bubble, and gives tests ports of their own, PortBlock.
+package testenv
+
+import (
+	"flag"
+	"os"
+	"runtime"
+	"runtime/debug"
+	"slices"
+	"strconv"
+	"testing"
+
+	"flotilla/internal/sys/fileutil"
+)
+
+const (
+	memoryDir = "/dev/shm"
+	// minFree rules out the small /dev/shm of a container.
+	minFree = 2 << 30
+)
+
+// FastDir returns a directory for temporary data. If TMPDIR is not set and there is room, the directory is in memory, where a sync
+// takes no time. A killed process leaves the same files there as on a disk. The directory may forbid running programs.
+func FastDir() string {
+	if free, err := fileutil.FreeSpace(memoryDir); os.Getenv("TMPDIR") != "" || err != nil || free < minFree {
+		return os.TempDir()
+	}
+	probe, err := os.MkdirTemp(memoryDir, "flotilla-")
+	if err != nil || os.Remove(probe) != nil {
+		return os.TempDir()
+	}
+	return memoryDir
+}
+
+// UseFastDir puts all temporary files of the process into FastDir. Call it from TestMain.
+func UseFastDir() {
+	if err := os.Setenv("TMPDIR", FastDir()); err != nil {
+		panic(err)
+	}
+}
+
+// Overlap raises the default of -parallel to n, for tests that mostly wait. Call it from TestMain.
+func Overlap(n int) {
+	if err := flag.Set("test.parallel", strconv.Itoa(max(n, runtime.GOMAXPROCS(0)))); err != nil {
+		panic(err)
+	}
+}
+
+// Race reports whether the program was built with the race detector.
+func Race() bool {
+	build, ok := debug.ReadBuildInfo()
+	return ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+}
+
+// Quick reports whether a long search should run at its small size. FULL_TESTS=1 selects the full size, unless -short is given.
+// It is a variable of the environment because `go test ./...` refuses a flag that some package lacks.
+func Quick() bool { return testing.Short() || os.Getenv("FULL_TESTS") != "1" }
+
+// Rounds returns full, or a fifth of it if Quick.
+func Rounds(full int) int {
+	if Quick() {
+		return full / 5
+	}
+	return full
+}
+
+// LiveHeap collects all garbage, and returns the bytes that are left on the heap.
+func LiveHeap() int64 {
+	var m runtime.MemStats
+	runtime.GC()
+	runtime.GC() // empties the pools
+	runtime.ReadMemStats(&m)
+	return int64(m.HeapAlloc)
+}

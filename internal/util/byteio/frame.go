@@ -1,0 +1,39 @@
+package byteio
+
+import (
+	"encoding/binary"
+	"io"
+)
+
+// FrameHeaderBytes is the size of the length prefix.
+const FrameHeaderBytes = 4
+
+// AppendFrame appends body as one frame.
+func AppendFrame(dst, body []byte) []byte {
+	return append(binary.BigEndian.AppendUint32(dst, uint32(len(body))), body...)
+}
+
+// SetFrameLength fills in the prefix of a frame that was built in place.
+func SetFrameLength(frame []byte) {
+	binary.BigEndian.PutUint32(frame, uint32(len(frame)-FrameHeaderBytes))
+}
+
+// FrameLength decodes the prefix at the start of frame.
+func FrameLength(frame []byte) uint32 { return binary.BigEndian.Uint32(frame) }
+
+// ReadFrameBody reads n bytes, reusing the memory of buf. It allocates at most step bytes, step > 0, before any have arrived and then
+// doubles, so a false length costs little memory. On failure it returns the bytes read so far and the error of io.ReadFull.
+func ReadFrameBody(r io.Reader, buf []byte, n, step int) ([]byte, error) {
+	buf = buf[:0]
+	for len(buf) < n {
+		if len(buf) == cap(buf) {
+			buf = append(make([]byte, 0, min(n, max(step, 2*len(buf)))), buf...)
+		}
+		got, err := io.ReadFull(r, buf[len(buf):min(n, cap(buf))])
+		buf = buf[:len(buf)+got]
+		if err != nil {
+			return buf, err
+		}
+	}
+	return buf, nil
+}

@@ -1,0 +1,39 @@
+package syncutil
+
+import (
+	"testing"
+	"time"
+
+	"flotilla/internal/testutil/testenv"
+)
+
+func TestGather(t *testing.T) {
+	for name, tc := range map[string]struct {
+		answered, growsTo int
+		perLook           time.Duration
+		looks             int
+	}{
+		"a lone caller":          {1, 9, 0, 1},
+		"all are back":           {3, 3, 0, 4},
+		"some stay away":         {9, 3, timeout / 2, 6},
+		"the queue grows on":     {2, 1e6, maxWait / 4, 6},
+		"the clock stands still": {9, 3, 0, maxYields + 1},
+	} {
+		testenv.Bubble(t, func(t *testing.T) {
+			var c Coalescer
+			c.Expect(tc.answered)
+			c.Gather(func() int { return 0 }) // an empty queue keeps the callers expected
+			looks := 0
+			for range 2 { // the second finds nobody expected
+				c.Gather(func() int {
+					looks++
+					time.Sleep(tc.perLook)
+					return min(looks, tc.growsTo)
+				})
+			}
+			if looks != tc.looks {
+				t.Errorf("%s: looked %d times, want %d", name, looks, tc.looks)
+			}
+		})
+	}
+}

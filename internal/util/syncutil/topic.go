@@ -1,0 +1,99 @@
+package syncutil
+
+import (
+	"context"
+	"iter"
+	"sync"
+)
+
+// Topic is something to listen to. The zero value is ready; methods are safe for concurrent use.
+//
+// It never blocks the sender. Each listener has a bounded queue. A slow listener loses the oldest values and learns how many it lost.
+//
+//	var news syncutil.Topic[Event]
+//	for e, missed := range news.Listen(ctx, 64) { ... }
+//	news.Publish(Event{})
+type Topic[T any] struct {
+	mu        sync.Mutex
+	listeners map[*listener[T]]struct{}
+	closed    bool
+}
+
+// listener is one queue. The topic's mutex guards all fields except ring.
+type listener[T any] struct {
+	queue  []T
+	limit  int
+	missed int
+	ring   chan struct{} // capacity 1
+}
+
+// Publish queues v for every listener. It never blocks.
+func (t *Topic[T]) Publish(v T) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for l := range t.listeners {
+		if len(l.queue) == l.limit {
+			l.queue, l.missed = append(l.queue[:0], l.queue[1:]...), l.missed+1
+		}
+		l.queue = append(l.queue, v)
+		Notify(l.ring)
+	}
+}
+
+// Close ends each listener's sequence after its queued values. Do not call Tell afterwards.
+func (t *Topic[T]) Close() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.closed = true
+	for l := range t.listeners {
+		Notify(l.ring)
+	}
+}
+
+// Listen yields the values told from this call on, until ctx ends or the topic is closed. At most queue values wait, but at least
+// 1. Each value comes with the number of values lost just before it. Range over the sequence only once.
+func (t *Topic[T]) Listen(ctx context.Context, queue int) iter.Seq2[T, int] {
+	l := &listener[T]{limit: max(queue, 1), ring: make(chan struct{}, 1)}
+	t.mu.Lock()
+	if t.listeners == nil {
+		t.listeners = map[*listener[T]]struct{}{}
+	}
+	t.listeners[l] = struct{}{}
+	t.mu.Unlock()
+	leave := func() {
+		t.mu.Lock()
+		delete(t.listeners, l)
+		t.mu.Unlock()
+	}
+	stop := context.AfterFunc(ctx, leave) // also when nobody ever ranges over it
+	return func(yield func(T, int) bool) {
+		defer leave()
+		defer stop()
+		for {
+			batch, missed, last := t.take(l)
+			for _, v := range batch {
+				if ctx.Err() != nil || !yield(v, missed) {
+					return
+				}
+				missed = 0
+			}
+			if last {
+				return
+			}
+			select {
+			case <-l.ring:
+			case <-ctx.Done():
+				return
+			}
+		}
+	}
+}
+
+// take empties l's queue. last is true if the topic is closed.
+func (t *Topic[T]) take(l *listener[T]) (batch []T, missed int, last bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	batch, missed = l.queue, l.missed
+	l.queue, l.missed = nil, 0
+	return batch, missed, t.closed
+}

@@ -1,0 +1,46 @@
+package textutil
+
+import (
+	"fmt"
+	"strings"
+	"unicode"
+	"unicode/utf16"
+	"unicode/utf8"
+)
+
+// AppendEscaped appends text to dst. Hidden characters become \uXXXX, except those in keep. Above U+FFFF they become a surrogate pair, so
+// that a line of JSON keeps its meaning. Bytes that are not UTF-8 become \xXX.
+func AppendEscaped(dst, text []byte, keep string) []byte {
+	var previous rune // 0 after a character that was spelled out
+	for len(text) > 0 {
+		r, size := utf8.DecodeRune(text)
+		switch {
+		case ' ' <= r && r <= '~':
+			dst = append(dst, text[0])
+		case r == utf8.RuneError && size == 1:
+			dst, r = fmt.Appendf(dst, `\x%02x`, text[0]), 0
+		case hidden(r) && !shapes(r, previous) && !strings.ContainsRune(keep, r):
+			for _, unit := range utf16.AppendRune(nil, r) {
+				dst = fmt.Appendf(dst, `\u%04x`, unit)
+			}
+			r = 0
+		default:
+			dst = append(dst, text[:size]...)
+		}
+		previous, text = r, text[size:]
+	}
+	return dst
+}
+
+// hidden reports whether r is a control character, a separator of lines, or a character without a shape of its own.
+func hidden(r rune) bool {
+	return unicode.In(r, unicode.Cc, unicode.Cf, unicode.Zl, unicode.Zp, unicode.Variation_Selector, unicode.Other_Default_Ignorable_Code_Point)
+}
+
+// shapes reports whether r is ordinary spelling after previous. Emoji, Persian and the scripts of India need joiners.
+func shapes(r, previous rune) bool {
+	const nonJoiner, joiner, emojiStyle = '\u200c', '\u200d', '\ufe0f'
+	emoji := previous > unicode.MaxLatin1 && unicode.IsSymbol(previous)
+	joining := '\u0600' <= previous && previous <= '\u0dff' // from Arabic to Sinhala
+	return r == emojiStyle && emoji || r == nonJoiner && joining || r == joiner && (joining || emoji || previous == emojiStyle)
+}

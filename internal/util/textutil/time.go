@@ -1,0 +1,51 @@
+package textutil
+
+import (
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+)
+
+var (
+	// unixTime matches seconds with ten digits, so from 2001 to 2033, or milli-, micro- or nanoseconds. Later ones need the @ of
+	// date(1), because 2026030112 may be a date and an hour.
+	unixTime = regexp.MustCompile(`^(1\d{9}|@\d{10})(?:\.(\d{1,9})|((?:\d{3}){0,3}))$`)
+	// namedOffset matches the end of a time as Go prints it, where the name of the zone adds nothing to the offset.
+	namedOffset = regexp.MustCompile(`( [+-]\d{4}) (?:[A-Z]+|[+-]\d+)$`)
+
+	// zonedLayouts are tried with each form of an offset, and without one.
+	zonedLayouts = []string{
+		"2006-01-02T15:04:05", "2006-01-02T15:04", "2006-01-02 15:04:05", "2006-01-02 15:04", "20060102T150405",
+		"Mon 2006-01-02 15:04:05", "Mon, 2 Jan 2006 15:04:05",
+	}
+)
+
+// ParseTime reads a point in time: ISO 8601, what date(1), systemd and Go print, Unix time, or a duration before now like "10 minutes ago".
+// A time without a zone is in that of now. The names of other zones than that one and UTC are refused, because they are ambiguous.
+func ParseTime(text string, now time.Time) (time.Time, bool) {
+	text = strings.ToUpper(strings.Join(strings.Fields(strings.Trim(text, " \t\r\n\"'“”‘’")), " "))
+	if before, relative := strings.CutSuffix(text, "AGO"); relative {
+		d, ok := ParseDuration(strings.ToLower(before))
+		return now.Add(-d), ok && d >= 0
+	}
+	if m := unixTime.FindStringSubmatch(text); m != nil {
+		seconds, _ := strconv.ParseInt(strings.TrimPrefix(m[1], "@"), 10, 64) // the pattern has checked both numbers
+		nanoseconds, _ := strconv.ParseInt((m[2] + m[3] + "000000000")[:9], 10, 64)
+		return time.Unix(seconds, nanoseconds), true
+	}
+	text = strings.Replace(namedOffset.ReplaceAllString(text, "$1"), " GMT", " UTC", 1)
+	layouts := []string{time.DateOnly, time.UnixDate}
+	for _, layout := range zonedLayouts {
+		for _, zone := range []string{"", "Z07:00", "Z0700", "Z07", " Z07:00", " Z0700", " Z07", " MST"} {
+			layouts = append(layouts, layout+zone)
+		}
+	}
+	for _, layout := range layouts {
+		if t, err := time.ParseInLocation(layout, text, now.Location()); err == nil {
+			// For a name that it does not know, package time makes up a zone with the offset 0.
+			return t, !strings.Contains(layout, "MST") || t.Location() == time.UTC || t.Location() == now.Location()
+		}
+	}
+	return time.Time{}, false
+}

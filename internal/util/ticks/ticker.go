@@ -1,0 +1,72 @@
+package ticks
+
+import (
+	"context"
+	"time"
+)
+
+// returnTicks is the most ticks that a Ticker takes to return to the beat. It lengthens each of them by that part of its period.
+const returnTicks = 16
+
+// Ticker is a time.Ticker whose ticks fall on beats. Like that, it keeps one tick for a slow receiver and drops the rest. It belongs
+// to one goroutine.
+//
+// Some work must not happen on all nodes at once, such as asking for votes. For that a Ticker can stray from the beat for a while.
+//
+// Invariants:
+//
+//   - Each period has one tick, so ticks can be counted as time.
+//   - A tick is due at its beat or less than a period before it, never later.
+type Ticker struct {
+	// C delivers the ticks. Call Advance after each.
+	C <-chan time.Time
+
+	timer    *time.Timer
+	period   time.Duration
+	beat     time.Time     // of the next tick
+	early    time.Duration // how long before their beats the ticks come
+	straying int           // ticks until the return begins
+}
+
+// NewTicker returns a Ticker whose first tick comes within period, which must be positive.
+func NewTicker(period time.Duration) *Ticker {
+	first := last(time.Now().Add(period), period)
+	timer := time.NewTimer(time.Until(first))
+	return &Ticker{C: timer.C, timer: timer, period: period, beat: first}
+}
+
+// Wait takes the next tick and returns nil. If ctx ends first, it returns the cause.
+func (t *Ticker) Wait(ctx context.Context) error {
+	select {
+	case <-t.C:
+		t.Advance()
+	case <-ctx.Done():
+	}
+	return context.Cause(ctx)
+}
+
+// Advance schedules the tick after the one that was received from C.
+func (t *Ticker) Advance() {
+	missed := max(time.Since(t.beat)+t.early, 0).Truncate(t.period)
+	t.beat = t.beat.Add(missed + t.period)
+	if t.straying = max(t.straying-1, 0); t.straying == 0 {
+		t.early = max(t.early-t.period/returnTicks, 0)
+	}
+	t.timer.Reset(time.Until(t.beat) - t.early)
+}
+
+// Jitter keeps the next ticks, at least one, off the beat. The caller draws share at random from [0, 1), and they come early by
+// that share of the period. A Ticker that strays already keeps its phase.
+func (t *Ticker) Jitter(ticks int, share float64) {
+	if t.straying == 0 {
+		t.early = max(t.early, time.Duration(share*float64(t.period)))
+		// Subtracting early could put the next tick in the past, and nodes that stray for the same reason would all tick now.
+		// So the remaining wait is shortened in proportion.
+		left := float64(time.Until(t.beat))
+		t.timer.Reset(time.Duration(left - left*float64(t.early)/float64(t.period)))
+	}
+	t.straying = max(t.straying, ticks, 1)
+}
+
+// Stop ends the ticks.
+func (t *Ticker) Stop() { t.timer.Stop() }

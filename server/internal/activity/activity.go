@@ -1,0 +1,252 @@
+// Package activity measures how the clients of each keyspace use one node.
+//
+// A request costs a few atomic additions to its keyspace's Meter. Every two seconds, Sampler.Run turns the totals of the meters that
+// are in use into one step of their history. A meter that has counted nothing for two minutes gives up its history, and the sampler
+// no longer visits it. While no meter is in use, the sampler has no timer. All methods are safe for concurrent use.
+package activity
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/util/syncutil"
+)
+
+const (
+	// Steps is the length of a history.
+	Steps    = 60
+	stepTime = protocol.StepSeconds * time.Second
+)
+
+// Limit names a counter of protocol.Refusals.
+type Limit string
+
+// The limits, with the names that protocol.Refusals.ByLimit gives them.
+const (
+	Connections Limit = "connections"
+	Requests    Limit = "requests"
+	Streams     Limit = "streams"
+	Watches     Limit = "watches"
+	Bytes       Limit = "bytes"
+	Size        Limit = "size"
+	Memory      Limit = "memory"
+	Space       Limit = "space"
+	Queue       Limit = "queue"
+)
+
+// Meter counts for one keyspace.
+type Meter struct {
+	// Connections is raised and lowered by whoever holds the connections.
+	Connections atomic.Int64
+	// Applying runs while the replica at this node applies writes.
+	Applying diagnose.ApplyClock
+
+	reads, writes            timings
+	received, sent, refusals atomic.Int64
+	// inUse says that the sampler visits the meter.
+	inUse   atomic.Bool
+	sampler *Sampler
+
+	mu      sync.Mutex
+	refused protocol.Refusals
+	// refusedAt has the time of each limit's latest refusal. It is nil until there is one.
+	refusedAt map[Limit]time.Time
+	// sampled is what Total returned for the latest step.
+	sampled protocol.Load
+	// steps is nil unless the meter is in use. The oldest is first. idle counts the empty ones at the end.
+	steps *[Steps]step
+	idle  int
+}
+
+// timings counts requests of one kind. slowest begins anew with each step.
+type timings struct{ count, micros, slowest atomic.Int64 }
+
+func (t *timings) add(took time.Duration) {
+	t.count.Add(1)
+	t.micros.Add(took.Microseconds())
+	syncutil.StoreMax(&t.slowest, took.Microseconds())
+}
+
+// step is a protocol.Load in half the memory. Seven digits are more than any chart shows.
+type step [9]float32
+
+func (s step) load() protocol.Load {
+	return protocol.Load{
+		Reads: int64(s[0]), Writes: int64(s[1]), ReadUS: int64(s[2]), WriteUS: int64(s[3]), SlowestReadUS: int64(s[4]),
+		SlowestWriteUS: int64(s[5]), ReceivedBytes: int64(s[6]), SentBytes: int64(s[7]), Refusals: int64(s[8]),
+	}
+}
+
+// Read counts a read.
+func (m *Meter) Read(took time.Duration) {
+	m.reads.add(took)
+	m.use()
+}
+
+// Wrote counts a write.
+func (m *Meter) Wrote(took time.Duration) {
+	m.writes.add(took)
+	m.use()
+}
+
+// Received counts a message from a client.
+func (m *Meter) Received(bytes int) {
+	m.received.Add(int64(bytes))
+	m.use()
+}
+
+// Sent counts a message to a client.
+func (m *Meter) Sent(bytes int) {
+	m.sent.Add(int64(bytes))
+	m.use()
+}
+
+// Refused counts a refusal by a limit.
+func (m *Meter) Refused(by Limit) {
+	m.mu.Lock()
+	for name, count := range m.refused.ByLimit() {
+		if name == string(by) {
+			*count++
+		}
+	}
+	if m.refusedAt == nil {
+		m.refusedAt = map[Limit]time.Time{}
+	}
+	m.refusedAt[by] = time.Now()
+	m.mu.Unlock()
+	m.refusals.Add(1)
+	m.use()
+}
+
+func (m *Meter) use() {
+	if !m.inUse.Load() && m.inUse.CompareAndSwap(false, true) {
+		m.sampler.add(m)
+	}
+}
+
+// Total returns all that was counted so far, without the slowest times.
+func (m *Meter) Total() protocol.Load {
+	return protocol.Load{
+		Reads: m.reads.count.Load(), Writes: m.writes.count.Load(), ReadUS: m.reads.micros.Load(), WriteUS: m.writes.micros.Load(),
+		ReceivedBytes: m.received.Load(), SentBytes: m.sent.Load(), Refusals: m.refusals.Load(),
+	}
+}
+
+// Usage returns the figures of the meter. The recent ones lack the step under way.
+func (m *Meter) Usage() protocol.KeyspaceUsage {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	u := protocol.KeyspaceUsage{Connections: m.Connections.Load(), Refused: m.refused, Total: m.Total()}
+	if m.steps != nil {
+		for _, s := range m.steps[Steps-protocol.LoadSeconds/protocol.StepSeconds:] {
+			u.Recent.Add(s.load())
+		}
+	}
+	return u
+}
+
+// History returns the last Steps steps, oldest first, or nil if the meter is not in use.
+func (m *Meter) History() (steps []protocol.Load) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.steps != nil {
+		for _, s := range m.steps {
+			steps = append(steps, s.load())
+		}
+	}
+	return steps
+}
+
+// LastRefused returns when a limit has last refused something. It is zero if it never has.
+func (m *Meter) LastRefused(by Limit) time.Time {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.refusedAt[by]
+}
+
+// sample ends a step, and reports whether the sampler must come again.
+func (m *Meter) sample() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	now, was := m.Total(), m.sampled
+	if m.sampled, m.idle = now, m.idle+1; now != was {
+		m.idle = 0
+	}
+	if m.idle >= Steps {
+		m.steps = nil
+		m.inUse.Store(false)
+		// A request that was counted a moment ago may have found the meter still in use.
+		return m.Total() != now && m.inUse.CompareAndSwap(false, true)
+	}
+	if m.steps == nil {
+		m.steps = new([Steps]step)
+	}
+	copy(m.steps[:], m.steps[1:])
+	m.steps[Steps-1] = step{
+		float32(now.Reads - was.Reads), float32(now.Writes - was.Writes), float32(now.ReadUS - was.ReadUS), float32(now.WriteUS - was.WriteUS),
+		float32(m.reads.slowest.Swap(0)), float32(m.writes.slowest.Swap(0)),
+		float32(now.ReceivedBytes - was.ReceivedBytes), float32(now.SentBytes - was.SentBytes), float32(now.Refusals - was.Refusals),
+	}
+	return true
+}
+
+// Sampler makes the histories of a node's meters.
+type Sampler struct {
+	woken chan struct{}
+	mu    sync.Mutex
+	// inUse has the meters to visit at the end of the step under way.
+	inUse map[*Meter]struct{}
+}
+
+// NewSampler returns a Sampler that does nothing until Run is called.
+func NewSampler() *Sampler {
+	return &Sampler{woken: make(chan struct{}, 1), inUse: map[*Meter]struct{}{}}
+}
+
+// NewMeter returns a meter that has counted nothing.
+func (s *Sampler) NewMeter() *Meter { return &Meter{sampler: s} }
+
+func (s *Sampler) add(m *Meter) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.inUse[m] = struct{}{}
+	syncutil.Notify(s.woken)
+}
+
+// take empties the set of meters to visit, and returns what it held.
+func (s *Sampler) take() []*Meter {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	meters := slices.Collect(maps.Keys(s.inUse))
+	clear(s.inUse)
+	return meters
+}
+
+// Run samples until ctx ends. Steps end at even seconds of the clock, so that those of different nodes can be added up.
+func (s *Sampler) Run(ctx context.Context) {
+	for ended := (time.Time{}); ; {
+		select {
+		case <-s.woken:
+		case <-ctx.Done():
+			return
+		}
+		end := time.Now().Truncate(stepTime).Add(stepTime)
+		if end.Equal(ended) { // the timer has fired a little before the clock got there
+			end = end.Add(stepTime)
+		}
+		if ended = end; syncutil.Sleep(ctx, time.Until(end)) != nil {
+			return
+		}
+		for _, m := range s.take() {
+			if m.sample() {
+				s.add(m)
+			}
+		}
+	}
+}

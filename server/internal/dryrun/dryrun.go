@@ -1,0 +1,131 @@
+// Package dryrun is a node's side of `flotilla apply`. It describes keyspaces, and tries declared values on a copy of the catalog.
+// It proposes nothing, and wakes no keyspace whose nodes all run this version.
+//
+//	rehearsal.go  answers ops.Describe, a page at a time
+//	settings.go   tries settings, and finds an order in which they can be set
+//	sizes.go      reads quotas and sizes, which only the replicas of a keyspace know
+package dryrun
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"slices"
+	"sort"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/raft/wire"
+)
+
+const (
+	// pageKeyspaces bounds the work of one request.
+	pageKeyspaces = 256
+	// pageBytes ends a page early. The largest keyspace still fits the reply after that.
+	pageBytes = ops.MaxReplyBytes / 2
+)
+
+// rehearsal has the catalog as it is, and as it would be with the declared settings of the cluster.
+type rehearsal struct {
+	admin      *flotilla.Admin
+	now, after *catalog.View
+	// creates and trusts say that a declared keyspace or CA is missing.
+	creates, trusts bool
+}
+
+// Describe carries out ops.Describe.
+func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.Description, error) {
+	if _, err := host.Admin().Settings(ctx); err != nil { // catches up with group 0
+		return ops.Description{}, err
+	}
+	r := rehearsal{admin: host.Admin(), now: host.View()}
+	meta, _ := r.now.FindGroup(wire.MetadataGroup)
+	d := ops.Description{Level: r.now.Level(), Settings: settingsOf(r.now, &meta)}
+	d.Trials, r.after = tryCluster(r.now, q.Settings)
+	if q.All {
+		q.Keyspaces = keyspacesAfter(r.now, q.After)
+	}
+	bytes := 0
+	for i, want := range q.Keyspaces {
+		if d.More = i == pageKeyspaces || bytes > pageBytes; d.More {
+			break
+		}
+		k := r.keyspace(want)
+		d.Keyspaces, bytes = append(d.Keyspaces, k), bytes+ops.EncodedSize(&k)
+	}
+	if r.creates {
+		d.FreeGroups = uint64(max(r.now.RoomForGroups(), 0))
+	}
+	if r.trusts {
+		d.FreeTrustBytes = freeTrustBytes(r.now)
+	}
+	measure(ctx, host, d.Keyspaces)
+	return d, nil
+}
+
+// keyspacesAfter returns one more than a page. It leaves out the keyspaces that a restore has set aside, which delete themselves.
+func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) {
+	all := v.Keyspaces()
+	for i := sort.Search(len(all), func(i int) bool { return all[i].Name > name }); i < len(all) && len(page) <= pageKeyspaces; i++ {
+		if g, _ := v.FindGroup(all[i].Group); g.Until == 0 {
+			page = append(page, ops.DeclaredKeyspace{Name: g.Name})
+		}
+	}
+	return page
+}
+
+func (r *rehearsal) keyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspace {
+	k, g := ops.DescribedKeyspace{Name: want.Name}, catalog.Group{ID: wire.MaxNumber, Name: want.Name}
+	if id, exists := r.now.Keyspace(want.Name); exists {
+		g, _ = r.now.FindGroup(id)
+		k.Group, k.Trials = id, tryExisting(r.now, r.after, g, want.Settings)
+	} else {
+		r.creates = true
+		k.Trials = tryAll(r.after, new(g), want.Settings)
+		if _, taken := r.now.NameHolder(want.Name); taken {
+			k.NameRefusal = "a keyspace of this name is being imported or restored: apply again when that has ended"
+		} else if warning := r.admin.NameWarning(want.Name); warning != "" {
+			k.Warnings = append(k.Warnings, warning)
+		}
+	}
+	k.Settings, k.Open, k.Suspended = settingsOf(r.now, &g), g.Access.Open, g.Access.Suspended
+	for _, der := range g.Access.Authorities {
+		ca, err := x509.ParseCertificate([]byte(der))
+		k.Trust = append(k.Trust, ops.TrustedCA{DER: []byte(der), Home: err == nil && certauth.IsHome(r.now, g.Name, ca)})
+	}
+	for _, declared := range want.Trust {
+		ca, err := x509.ParseCertificate(declared.DER)
+		if err == nil {
+			if slices.Contains(g.Access.Authorities, catalog.Authority(ca.Raw)) && (!declared.Home || certauth.IsHome(r.now, g.Name, ca)) {
+				continue
+			}
+			err = r.admin.TryAuthority(ca)
+		}
+		if r.trusts = true; err != nil {
+			k.TrustRefusal = reason(err)
+			break
+		}
+		k.Warnings = append(k.Warnings, certauth.Warnings(r.now, g.Name, ca, declared.Home)...)
+	}
+	return k
+}
+
+func freeTrustBytes(v *catalog.View) uint64 {
+	free := catalog.MaxTrustBytes
+	for g := range v.Live() {
+		for _, der := range g.Access.Authorities {
+			free -= len(der)
+		}
+	}
+	return uint64(max(free, 0))
+}
+
+// reason returns the text of a refusal without its code.
+func reason(err error) string {
+	if e, ok := errors.AsType[*wire.Error](err); ok && e.Detail != "" {
+		return e.Detail
+	}
+	return err.Error()
+}

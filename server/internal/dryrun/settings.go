@@ -1,0 +1,86 @@
+package dryrun
+
+import (
+	"maps"
+	"slices"
+
+	"flotilla/catalog"
+	"flotilla/catalog/steward"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/retention"
+	"flotilla/internal/util/textutil"
+	"flotilla/raft/wire"
+)
+
+func settingsOf(v *catalog.View, g *catalog.Group) (list []ops.Setting) {
+	values := steward.SettingsOf(v, g)
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		list = append(list, ops.Setting{Name: name, Value: values[name]})
+	}
+	return list
+}
+
+// tryCluster tries the settings of the cluster, and returns the catalog as it would be with them.
+func tryCluster(v *catalog.View, wanted []ops.Setting) ([]ops.Trial, *catalog.View) {
+	meta, found := v.FindGroup(wire.MetadataGroup)
+	trials := tryAll(v, &meta, wanted)
+	if len(trials) == 0 || !found {
+		return trials, v
+	}
+	after := *v
+	after.Groups = slices.Concat([]catalog.Group{meta}, v.Groups[1:])
+	return trials, &after
+}
+
+// tryExisting tries the settings of a keyspace that has data. Its own values come before those of the cluster, and a return to the
+// cluster's value comes after them. So it never has a value in between, such as a compaction that the file exempts it from.
+func tryExisting(now, after *catalog.View, g catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
+	own := slices.DeleteFunc(slices.Clone(wanted), func(s ops.Setting) bool { return retention.Inherits(s.Value) })
+	for _, t := range tryAll(now, &g, own) {
+		if t.Early = true; t.Refusal == "" {
+			trials = append(trials, t)
+		}
+	}
+	return append(trials, tryAll(after, &g, wanted)...)
+}
+
+// tryAll gives g the wanted values. A refused one is tried again after the others, because fewer voters may free a node for a read
+// replica, and the other way round.
+func tryAll(v *catalog.View, g *catalog.Group, wanted []ops.Setting) (trials []ops.Trial) {
+	for {
+		var refused []ops.Trial
+		var again []ops.Setting
+		for _, s := range wanted {
+			was, known := steward.SettingsOf(v, g)[s.Name]
+			if known && was == s.Value { // even if the nodes could no longer meet it
+				continue
+			}
+			if next, err := try(v, *g, s); err != nil {
+				refused, again = append(refused, ops.Trial{Setting: s, Refusal: reason(err)}), append(again, s)
+			} else if s.Value = steward.SettingsOf(v, &next)[s.Name]; s.Value != was {
+				*g, trials = next, append(trials, ops.Trial{Setting: s})
+			}
+		}
+		if len(again) == len(wanted) {
+			return append(trials, refused...)
+		}
+		wanted = again
+	}
+}
+
+// try also accepts durations like 2d, as the command line does, and false for off, which is what tools for YAML 1.1 make of it.
+func try(v *catalog.View, g catalog.Group, s ops.Setting) (catalog.Group, error) {
+	next, err := steward.TrySetting(v, g, s.Name, s.Value)
+	if wire.CodeOf(err) != wire.CodeBadRequest {
+		return next, err
+	}
+	if on, ok := textutil.ParseBool(s.Value); ok && len(s.Value) > 1 {
+		s.Value = map[bool]string{true: "on", false: "off"}[on]
+	} else if d, ok := textutil.ParseDuration(s.Value); ok {
+		s.Value = d.String()
+	}
+	if next, second := steward.TrySetting(v, g, s.Name, s.Value); wire.CodeOf(second) != wire.CodeBadRequest {
+		return next, second
+	}
+	return g, err
+}

@@ -1,0 +1,100 @@
+package dryrun
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/format/record"
+	"flotilla/internal/replica/guard"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+// sizeTimeout bounds each of the two steps of measure. Together they stay below one try of a client.
+const sizeTimeout = 1500 * time.Millisecond
+
+// Size is what one replica holds in memory about its keyspace.
+type Size struct {
+	Group        wire.GroupID
+	Applied      wire.Index
+	Quota, Bytes int64
+	Leads        bool
+}
+
+var codec record.Codec
+
+// SizesService asks a node about those of some keyspaces that it has a replica of. Package server/keyspaces serves it.
+var SizesService = peerrpc.NewService("keyspace.sizes", peerrpc.Record[[]wire.GroupID](&codec), peerrpc.Record[[]Size](&codec))
+
+// measure fills in the quotas and sizes. A linearizable read would wake a keyspace, so it asks all replicas for their memory, and
+// believes the one that has applied most. Only a keyspace whose leader is not among them is read: it is awake to elect one, or its
+// leader runs an older version.
+func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) {
+	sizes := gather(ctx, host, page)
+	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
+	defer cancel()
+	var reading sync.WaitGroup
+	for i := range page {
+		k := &page[i]
+		s := sizes[k.Group]
+		if k.Quota, k.Size = s.Quota, s.Bytes; k.Group == 0 || s.Leads {
+			continue
+		}
+		reading.Go(func() {
+			_ = guard.Catch(func() error { // after an error, the word of the replicas stands
+				summary, err := Summary(ctx, host.Group(k.Group))
+				if err == nil {
+					k.Quota, k.Size = summary.Quota, summary.Size
+				}
+				return err
+			})
+		})
+	}
+	reading.Wait()
+}
+
+// gather returns the newest Size of each keyspace. Leads is set if any replica has said so.
+func gather(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) map[wire.GroupID]Size {
+	var ids []wire.GroupID
+	var nodes []wire.NodeID
+	view, reached := host.View(), host.Reached()
+	for _, k := range page {
+		if g, _ := view.FindGroup(k.Group); k.Group != 0 {
+			ids, nodes = append(ids, k.Group), append(append(nodes, g.Voters...), g.Members.Members()...)
+		}
+	}
+	slices.Sort(nodes)
+	nodes = slices.DeleteFunc(slices.Compact(nodes), func(n wire.NodeID) bool { return n != host.NodeID() && !slices.Contains(reached, n) })
+	ctx, cancel := context.WithTimeout(ctx, sizeTimeout)
+	defer cancel()
+	sizes := map[wire.GroupID]Size{}
+	for answer := range SizesService.Each(ctx, host, nodes, ids) {
+		for _, s := range answer.Reply {
+			best := sizes[s.Group]
+			if s.Applied >= best.Applied {
+				best, s = s, best
+			}
+			best.Leads = best.Leads || s.Leads
+			sizes[best.Group] = best
+		}
+	}
+	return sizes
+}
+
+// Summary reads the figures of a keyspace linearizably, which wakes it.
+func Summary(ctx context.Context, g *flotilla.Group) (mvccwire.Summary, error) {
+	result, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil))
+	if err != nil {
+		return mvccwire.Summary{}, err
+	}
+	answer, err := mvccwire.ReadAnswer(result)
+	if err != nil {
+		return mvccwire.Summary{}, err
+	}
+	return mvccwire.ReadSummary(answer.Message)
+}

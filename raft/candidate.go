@@ -92,7 +92,7 @@ func (c *Core) voteRequest(t wire.MessageType) wire.Message {
 // countVote records a reply in the current election. Replies of earlier terms never get here, and those of non-voters never count.
 func (c *Core) countVote(m wire.Message) error {
 	c.learnCommit(&m)
-	if m.Reject {
+	if m.Refused() {
 		c.votes.tally.Refuse(m.From)
 	} else {
 		c.votes.tally.Grant(m.From)

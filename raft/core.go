@@ -227,8 +227,7 @@ func appendMessage(list []wire.Message, m wire.Message) []wire.Message {
 }
 
 func extendsAck(a, b *wire.Message) bool {
-	return a.Type == wire.MsgAppendReply && b.Type == wire.MsgAppendReply && !a.Reject && !b.Reject &&
-		a.To == b.To && a.Term == b.Term && a.Context == b.Context
+	return a.IsAck() && b.IsAck() && a.To == b.To && a.Term == b.Term && a.Context == b.Context
 }
 
 // readable reports whether the log can still be trusted after a read returned err. Compacted and missing entries are expected.

@@ -47,8 +47,8 @@ func (c *Core) followAppend(m wire.Message) error {
 	verified := m.Index + wire.Index(len(m.Entries))
 	c.verified = max(c.verified, verified)
 	c.setCommit(max(c.commit, min(m.Commit, verified)))
-	if m.Reject && len(m.Entries) == 0 {
-		return nil // a commit notice: the entries before it have their own acknowledgement, whose loss a heartbeat reveals
+	if m.IsCommitNotice() {
+		return nil // the entries before it have their own acknowledgement, whose loss a heartbeat reveals
 	}
 	c.acknowledge(m.From, verified)
 	return nil
@@ -116,9 +116,7 @@ func (c *Core) takeEntries(entries []wire.Entry) error {
 func (c *Core) truncate(i wire.Index) error {
 	assert.That(c.role != Leader, "I3: leader truncates its log")
 	assert.That(i > c.commit, "I6: committed entries truncated")
-	c.persist.drop(func(m *wire.Message) bool {
-		return m.Type == wire.MsgAppendReply && !m.Reject && m.Index >= i
-	})
+	c.persist.drop(func(m *wire.Message) bool { return m.IsAck() && m.Index >= i })
 	c.apply.forgetFrom(i)
 	c.verified = min(c.verified, i-1)
 	return c.log.truncate(i)
@@ -141,7 +139,8 @@ func (c *Core) rejectAppend(m wire.Message) {
 		return
 	}
 	reply := to(m.From, wire.MsgAppendReply)
-	reply.Reject, reply.Index, reply.Hint, reply.HintTerm, reply.Context = true, m.Index, hint, term, c.life
+	reply.SetRefused(true)
+	reply.Index, reply.Hint, reply.HintTerm, reply.Context = m.Index, hint, term, c.life
 	c.send(reply)
 }
 
@@ -152,7 +151,8 @@ func (c *Core) followHeartbeat(m wire.Message) error {
 	}
 	c.setCommit(max(c.commit, min(m.Commit, c.verified)))
 	reply := to(m.From, wire.MsgHeartbeatReply)
-	reply.Index, reply.Reject = c.commit, c.unfit
+	reply.Index = c.commit
+	reply.SetDeclinesLeadership(c.unfit)
 	if c.mayFollow(&m) {
 		reply.Context = m.Context // otherwise the reply confirms no read round
 	}
@@ -169,9 +169,8 @@ func (c *Core) giveVote(m wire.Message) error {
 	c.learnCommit(&m)
 	free := c.vote == m.From || (c.vote == wire.NoNode && c.leader == wire.NoNode)
 	reply := to(m.From, wire.MsgVoteReply)
-	reply.Reject = !free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm)
-	reply.Reject = reply.Reject || c.installsBeyond(&m)
-	if reply.Reject {
+	reply.SetRefused(!free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm) || c.installsBeyond(&m))
+	if reply.Refused() {
 		c.tellCommit(&reply)
 		c.send(reply)
 		return nil
@@ -203,7 +202,8 @@ func (c *Core) stepPreVote(m wire.Message) error {
 	if m.Term > c.term && c.mayElect(&m) && c.log.upToDate(m.Index, m.LogTerm) {
 		reply.Term = m.Term
 	} else {
-		reply.Term, reply.Reject = c.term, true
+		reply.Term = c.term
+		reply.SetRefused(true)
 		c.tellCommit(&reply)
 	}
 	c.post(reply, 0)

@@ -183,7 +183,7 @@ func (c *Core) Installed() {
 
 // moveLog empties the log, so that it starts after s, and drops the held acknowledgements of its entries.
 func (c *Core) moveLog(s *wire.Snapshot) {
-	c.persist.drop(func(m *wire.Message) bool { return m.Type == wire.MsgAppendReply && !m.Reject })
+	c.persist.drop((*wire.Message).IsAck)
 	c.apply.forgetFrom(1)
 	c.log.reset(s.Index, s.Term)
 	c.setCommit(s.Index)

@@ -234,8 +234,8 @@ func (c *Core) leadHeartbeatReply(m wire.Message) error {
 	f.AnsweredRound(m.Context)
 	f.Regards(m.Index)
 	c.confirmReads()
-	f.Unfit = m.Reject
-	if m.Reject && c.lead.transfer.to == m.From && !c.unfit {
+	f.Unfit = m.DeclinesLeadership()
+	if f.Unfit && c.lead.transfer.to == m.From && !c.unfit {
 		c.lead.transfer = transfer{} // it will not stand
 	}
 	if f.State() == progress.Snapshot && m.Index <= c.commit {

@@ -149,7 +149,7 @@ func (c *Core) releaseHeld() {
 			kept = append(kept, *h)
 			continue
 		}
-		if h.m.Type == wire.MsgAppendReply && !h.m.Reject {
+		if h.m.IsAck() {
 			assert.That(h.m.Index <= c.log.durable, "I8: acknowledgement of what is not durable")
 		}
 		c.out = appendMessage(c.out, h.m)

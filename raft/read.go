@@ -82,7 +82,7 @@ func (c *Core) followReadIndex(m wire.Message) error {
 	if m.From != c.leader || i < 0 {
 		return nil
 	}
-	if m.Reject {
+	if m.Refused() {
 		c.answer(c.reads.asked[i], 0, c.notLeader())
 	} else {
 		c.answer(c.reads.asked[i], m.Index, nil)
@@ -145,7 +145,8 @@ func (c *Core) Spare(m *wire.Message) bool {
 func (c *Core) answer(req readRequest, i wire.Index, err *wire.Error) {
 	if req.from != c.self {
 		m := to(req.from, wire.MsgReadIndexReply)
-		m.Context, m.Index, m.Reject = req.context, i, err != nil
+		m.Context, m.Index = req.context, i
+		m.SetRefused(err != nil)
 		c.send(m)
 		return
 	}

@@ -39,7 +39,7 @@ func (c *Core) replicateTo(f *progress.Follower) {
 	// Everything is sent; does the follower know what of it is committed?
 	if f.State() == progress.Replicate && f.Told() < min(c.commit, f.Next()-1) {
 		notice := to(f.Node(), wire.MsgAppend)
-		notice.Reject = f.QuietNotices
+		notice.SetCommitNotice(f.QuietNotices)
 		c.sendEmptyAs(f, notice)
 	}
 }
@@ -109,7 +109,7 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 	if f == nil || m.Context != f.Life() {
 		return nil // a removed replica's reply says nothing about its replacement
 	}
-	if !m.Reject && m.Index > c.log.last() {
+	if !m.Refused() && m.Index > c.log.last() {
 		// A follower acknowledges all that it knows to be committed, and a pre-vote can tell it of commits by a later leader
 		// without raising its term. We may lack those entries, unless we have committed in our own term.
 		const what = "acknowledges what was never sent"
@@ -120,10 +120,10 @@ func (c *Core) leadAppendReply(m wire.Message) error {
 	}
 	f.Heard()
 	c.lead.dirty = true
-	if m.Reject {
+	if m.Refused() {
 		return c.lookBack(f, &m)
 	}
-	f.QuietNotices = m.HintTerm == 1 // see wire.MsgAppendReply
+	f.QuietNotices = m.AcceptsCommitNotices()
 	if f.State() == progress.Snapshot {
 		c.leaveSnapshot(f, m.Index)
 	}

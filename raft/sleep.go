@@ -101,7 +101,8 @@ func (c *Core) SleepAmong(presence func(n wire.NodeID, quiet int) Presence) bool
 			continue
 		}
 		m := to(f.Node(), wire.MsgSleep)
-		m.Commit, m.Reject = c.commit, f.Unfit
+		m.Commit = c.commit
+		m.SetReceiverDeclined(f.Unfit)
 		c.send(m)
 	}
 	c.asleep = true
@@ -179,7 +180,8 @@ func (c *Core) wakeFor(m *wire.Message) {
 // it from a late answer to a real heartbeat, which the host may drop.
 func (c *Core) wakingReply() wire.Message {
 	m := to(c.leader, wire.MsgHeartbeatReply)
-	m.Index, m.Hint, m.Reject = c.commit, 1, c.unfit
+	m.Index, m.Hint = c.commit, 1
+	m.SetDeclinesLeadership(c.unfit)
 	return m
 }
 
@@ -223,7 +225,7 @@ func (c *Core) followSleep(m wire.Message) error {
 	p := &c.persist
 	caughtUp := m.Commit == c.commit && c.verified >= c.commit
 	pending := p.done != p.issued || p.dirty || len(c.reads.asked) > 0 || c.install.active
-	misjudged := m.Reject && !c.unfit
+	misjudged := m.ReceiverDeclined() && !c.unfit
 	if caughtUp && !pending && !misjudged {
 		c.asleep = true
 		return nil

@@ -72,7 +72,7 @@ func (c *Core) dispatch(m wire.Message) error {
 	switch {
 	case m.Type == wire.MsgPreVote:
 		return c.stepPreVote(m)
-	case m.Type == wire.MsgPreVoteReply && !m.Reject:
+	case m.Type == wire.MsgPreVoteReply && !m.Refused():
 		// A granted pre-vote carries the term after ours, which must not raise our term.
 		if c.role == PreCandidate && m.Term == c.term+1 {
 			return c.countVote(m)

@@ -89,7 +89,8 @@ func (c *Core) followTimeoutNow(m wire.Message) error {
 	}
 	if !c.electable() || c.unfit && m.Context != byUnfitLeader {
 		reply := to(m.From, wire.MsgHeartbeatReply)
-		reply.Reject, reply.Index = true, c.commit
+		reply.Index = c.commit
+		reply.SetDeclinesLeadership(true)
 		c.send(reply)
 		return nil
 	}

@@ -5,7 +5,7 @@ import "flotilla/raft/wire"
 // A host may know that its replica would be a poor leader, for example because its state machine hangs. It then calls SetUnfit.
 // An unfit replica votes and replicates as any other, and only avoids the leadership:
 //
-//   - Its heartbeat replies have Reject set, so its leader knows (FollowerStatus.Unfit) and gives up a transfer to it.
+//   - Its heartbeat replies have DeclinesLeadership set, so its leader knows (FollowerStatus.Unfit) and gives up a transfer to it.
 //   - It declines an order to campaign, unless the leader that gives the order is unfit too.
 //   - It campaigns one election timeout later than others. It does campaign, because its log may be the only one that can win.
 //

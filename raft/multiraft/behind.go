@@ -83,7 +83,7 @@ func carriesDue(m *wire.Message) bool { return m.Type == wire.MsgHeartbeat || m.
 func (g *group) stampDue(m *wire.Message) {
 	m.Hint = g.due.index
 	if g.snaps.isPressing(m.To) {
-		m.HintTerm = 1
+		m.SetSnapshotUrgent()
 		g.e.press()
 	}
 }
@@ -94,7 +94,7 @@ func (g *group) hearDue(m *wire.Message) {
 	if m.Term < g.view.Load().term {
 		return
 	}
-	if m.HintTerm != 0 {
+	if m.SnapshotUrgent() {
 		g.e.press()
 	}
 	if m.Hint != 0 && m.Hint != g.due.index {

@@ -163,7 +163,7 @@ func (o *outbox) overtake(b *peerBuffer, next *wire.Message) {
 
 // supersedes reports whether next says all that m says. The answer to a later heartbeat confirms the earlier read rounds too.
 func supersedes(next, m *wire.Message) bool {
-	if next.Reject && !m.Reject {
+	if next.IsCommitNotice() && !m.IsCommitNotice() {
 		return false // m asks for an answer, and next would get none
 	}
 	return next.Type == m.Type && next.Term == m.Term && (m.Type == wire.MsgHeartbeat || next.Index == m.Index && next.Context == m.Context)

@@ -60,7 +60,7 @@ func (w *worker) offered(g *group, m wire.Message, then func(error)) {
 	}
 	wanted := false
 	w.visit(g, func(core *raft.Core) {
-		if m.Reject { // only the catalog is passed on without a leader
+		if m.Relayed() { // only the catalog is passed on without a leader
 			wanted = g.id == wire.MetadataGroup && core.AnnounceCommitted(m) == nil && core.WantsSnapshot(m.Index)
 			return
 		}

@@ -334,8 +334,8 @@ func (w *worker) stamp(g *group, m *wire.Message) {
 		w.stampSleep(m)
 	case carriesDue(m):
 		g.stampDue(m)
-	case m.Type == wire.MsgAppendReply && !m.Reject:
-		m.HintTerm = 1 // asks for commit notices that need no answer
+	case m.IsAck():
+		m.SetAcceptsCommitNotices()
 	}
 }
 

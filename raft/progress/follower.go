@@ -29,7 +29,7 @@ type Follower struct {
 	Late bool
 	// Unfit says that its last heartbeat reply declined the leadership.
 	Unfit bool
-	// QuietNotices says that it accepts an empty append with Reject set, and does not acknowledge it. Releases up to 0.3 do not ask for that.
+	// QuietNotices says that it accepts commit notices, which it does not acknowledge. Releases up to 0.3 do not ask for that.
 	QuietNotices bool
 	// life is how often the node was removed from the group in this term.
 	life uint64

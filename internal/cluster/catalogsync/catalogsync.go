@@ -190,9 +190,10 @@ func (r *Syncer) send(ctx context.Context, to wire.NodeID) error {
 	}
 	// The term is read after the snapshot was made, so it is no lower than the one in which the last entry was committed.
 	m := wire.Message{
-		Type: wire.MsgSnapshot, Reject: true, Group: wire.MetadataGroup, From: r.cfg.Self, To: to,
+		Type: wire.MsgSnapshot, Group: wire.MetadataGroup, From: r.cfg.Self, To: to,
 		Term: max(r.replica().Term, s.Term), Index: s.Index, LogTerm: s.Term,
 	}
+	m.SetRelayed()
 	done := make(chan error, 1)
 	r.cfg.Courier.Send(ctx, m, s.Index, func() {}, func(err error) { done <- err })
 	return <-done

@@ -16,8 +16,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestVotesNeedALogAsLong", Also: ByComparison,
 		Edits: []Edit{{
 			"raft/follower.go",
-			"reply.Reject = !free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm)",
-			"reply.Reject = !free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm) && !FAULT",
+			"reply.SetRefused(!free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm)",
+			"reply.SetRefused(!free || !c.mayElect(&m) || !c.log.upToDate(m.Index, m.LogTerm) && !FAULT",
 		}},
 	},
 	{
@@ -106,8 +106,8 @@ var coreFaults = []Mutant{
 		Killer: "raft TestHeldAcknowledgementIsVoidAfterInstall",
 		Edits: []Edit{{
 			"raft/install.go",
-			"c.persist.drop(func(m *wire.Message) bool { return m.Type == wire.MsgAppendReply && !m.Reject })",
-			"if !FAULT { c.persist.drop(func(m *wire.Message) bool { return m.Type == wire.MsgAppendReply && !m.Reject }) }",
+			"c.persist.drop((*wire.Message).IsAck)",
+			"if !FAULT { c.persist.drop((*wire.Message).IsAck) }",
 		}},
 	},
 	{

@@ -1,0 +1,49 @@
+package wire
+
+// A Message has one flag on the wire, Reject, and its meaning depends on the type. Two types also use HintTerm as a flag. The methods
+// in this file name each meaning. Except for IsAck they do not check the type, so call each only for the types that it names.
+
+// Refused reports whether a MsgPreVoteReply, MsgVoteReply, MsgAppendReply or MsgReadIndexReply refuses the request.
+func (m *Message) Refused() bool { return m.Reject }
+
+// SetRefused sets what Refused reports.
+func (m *Message) SetRefused(refused bool) { m.Reject = refused }
+
+// IsAck reports whether m is a MsgAppendReply that acknowledges entries.
+func (m *Message) IsAck() bool { return m.Type == MsgAppendReply && !m.Reject }
+
+// IsCommitNotice reports whether a MsgAppend only announces a commit, and needs no acknowledgement.
+func (m *Message) IsCommitNotice() bool { return m.Reject && len(m.Entries) == 0 }
+
+// SetCommitNotice sets what IsCommitNotice reports for a MsgAppend without entries.
+func (m *Message) SetCommitNotice(notice bool) { m.Reject = notice }
+
+// DeclinesLeadership reports whether the sender of a MsgHeartbeatReply does not want to become the leader.
+func (m *Message) DeclinesLeadership() bool { return m.Reject }
+
+// SetDeclinesLeadership sets what DeclinesLeadership reports.
+func (m *Message) SetDeclinesLeadership(declines bool) { m.Reject = declines }
+
+// ReceiverDeclined reports whether the sender of a MsgSleep believes that the receiver declines the leadership.
+func (m *Message) ReceiverDeclined() bool { return m.Reject }
+
+// SetReceiverDeclined sets what ReceiverDeclined reports.
+func (m *Message) SetReceiverDeclined(declined bool) { m.Reject = declined }
+
+// Relayed reports whether the sender of a MsgSnapshot passes on committed state without claiming to lead (raft.Core.AnnounceCommitted).
+func (m *Message) Relayed() bool { return m.Reject }
+
+// SetRelayed makes Relayed report true.
+func (m *Message) SetRelayed() { m.Reject = true }
+
+// AcceptsCommitNotices reports whether the sender of an acknowledgement understands commit notices.
+func (m *Message) AcceptsCommitNotices() bool { return m.HintTerm == 1 }
+
+// SetAcceptsCommitNotices makes AcceptsCommitNotices report true.
+func (m *Message) SetAcceptsCommitNotices() { m.HintTerm = 1 }
+
+// SnapshotUrgent reports whether a MsgHeartbeat or MsgAppend says that the snapshot for its receiver is urgent.
+func (m *Message) SnapshotUrgent() bool { return m.HintTerm != 0 }
+
+// SetSnapshotUrgent makes SnapshotUrgent report true.
+func (m *Message) SetSnapshotUrgent() { m.HintTerm = 1 }

@@ -21,7 +21,7 @@ var errTooManyHandshakes = errors.New("too many handshakes under way")
 // validates it.
 func (t *Transport) connContext(ctx context.Context, info *quic.ClientInfo) (context.Context, error) {
 	udp, ok := info.RemoteAddr.(*net.UDPAddr)
-	known := ok && (*t.peerAddrs.Load())[plain(udp.AddrPort())]
+	known := ok && (*t.peerAddrs.Load())[unmapAddr(udp.AddrPort())]
 	if !known && t.handshakes.Load() >= int64(t.limits.Handshakes) {
 		t.counters.handshakesRefused.Add(1)
 		return nil, errTooManyHandshakes
@@ -37,7 +37,7 @@ func (t *Transport) connContext(ctx context.Context, info *quic.ClientInfo) (con
 	return context.WithValue(ctx, handshakeKey{}, stop), nil
 }
 
-// accept is the goroutine that takes in finished handshakes.
+// accept is the goroutine that accepts finished handshakes.
 func (t *Transport) accept() {
 	for {
 		qc, err := t.listener.Accept(t.ctx)
@@ -48,7 +48,7 @@ func (t *Transport) accept() {
 			t.handshakes.Add(-1)
 		}
 		if why := t.admitConn(qc); why != nil {
-			t.wg.Go(func() { hangUp(qc, why.Reason, why.Text) })
+			t.wg.Go(func() { closeWithReason(qc, why.Reason, why.Text) })
 		}
 	}
 }
@@ -90,7 +90,7 @@ func (t *Transport) serveClient(qc *quic.Conn) *CloseError {
 	t.clients[qc] = struct{}{}
 	t.wg.Go(func() {
 		t.cfg.ClientConn(qc)
-		hangUp(qc, ReasonNone, "")
+		closeWithReason(qc, ReasonNone, "")
 		t.mu.Lock()
 		delete(t.clients, qc)
 		t.mu.Unlock()

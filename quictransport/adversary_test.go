@@ -15,7 +15,7 @@ import (
 )
 
 // dialWith connects like an honest node, but for its QUIC configuration.
-func (r *raw) dialWith(to *node, change func(*quic.Config)) (*quic.Conn, error) {
+func (r *rawPeer) dialWith(to *node, change func(*quic.Config)) (*quic.Conn, error) {
 	r.t.Helper()
 	conf := quicConfig()
 	change(conf)
@@ -29,13 +29,13 @@ func (r *raw) dialWith(to *node, change func(*quic.Config)) (*quic.Conn, error) 
 	return r.qt.Dial(ctx, addr, r.w.credentials(r.id).DialNode(pki.PeerProtocol, to.id), conf)
 }
 
-// One node that lies about the epoch, step by plausible step, must not drive honest nodes apart: what one of them
-// has come to observe, the others still find plausible.
-func TestPoisonedEpochPartsNobody(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+// One node that lies about the epoch, in steps that are each plausible, must not disconnect honest nodes from
+// each other: an epoch that one of them has observed is still plausible to the others.
+func TestPoisonedEpochDisconnectsNoHonestNodes(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
-		r := w.raw(9)
+		connectAll(t, a, b)
+		r := w.rawPeer(9)
 		qc := r.mustDial(a)
 		s := r.join(qc, a)
 		for i := range epoch.Epoch(5) {
@@ -50,14 +50,14 @@ func TestPoisonedEpochPartsNobody(t *testing.T) {
 	})
 }
 
-// A peer that gives no credit for streams gets no lanes, and is refused; it has had a node call a stream that was never
+// A peer that gives no credit for streams gets no lanes, and is refused; the node must not use a stream that it never
 // opened.
 func TestPeerWithoutStreamCredit(t *testing.T) {
 	for _, streams := range []int64{-1, 1, 2, 3} {
-		both(t, func(t *testing.T, w *world) {
+		onBothNetworks(t, func(t *testing.T, w *testNetwork) {
 			a := w.node(1, nil)
 			for range 20 {
-				r := w.raw(9)
+				r := w.rawPeer(9)
 				qc, err := r.dialWith(a, func(c *quic.Config) { c.MaxIncomingUniStreams = streams })
 				if err != nil { // refused before the dial was done
 					if end := closeErrorOf(err); !end.Remote || end.Reason != ReasonOverload {
@@ -85,11 +85,11 @@ func TestPeerWithoutStreamCredit(t *testing.T) {
 
 // A peer that sends requests and reads no replies is cut off before the refusals it provokes fill the memory.
 func TestUnreadRefusalsAreBounded(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		const lane = 64 << 10
 		a := w.node(1, func(c *Config) { c.Limits.LaneBytes = lane })
 		a.fence.Apply(1)
-		r := w.raw(9)
+		r := w.rawPeer(9)
 		qc, err := r.dialWith(a, func(c *quic.Config) {
 			c.InitialStreamReceiveWindow, c.MaxStreamReceiveWindow = 16<<10, 16<<10
 		})
@@ -97,7 +97,7 @@ func TestUnreadRefusalsAreBounded(t *testing.T) {
 			t.Fatal(err)
 		}
 		p := r.preface(framing.LaneControl)
-		stamp := epoch.Stamp{Observed: 1} // heard of the epoch, not applied it: each request is refused
+		stamp := epoch.Stamp{Observed: 1} // has observed the epoch but not applied it, so each request is refused
 		r.write(qc, append(p.Append(nil), frameOf(stamp, 0, nil)...))
 		a.rec.waitPeer(t, 9, wire.PeerUp)
 		c := (*a.routes.Load())[9]
@@ -109,17 +109,17 @@ func TestUnreadRefusalsAreBounded(t *testing.T) {
 			return frameOf(stamp, n, elements)
 		}
 		s := r.lane(qc, framing.LaneForward, nil)
-		most := 0
+		maxSeen := 0
 		for range 200 {
 			if _, err := s.Write(requests(1000)); err != nil {
 				break
 			}
 			c.forward.mu.Lock()
-			most = max(most, c.forward.bytes)
+			maxSeen = max(maxSeen, c.forward.bytes)
 			c.forward.mu.Unlock()
 		}
-		if most > 3*lane {
-			t.Errorf("%d bytes of refusals waited for a peer that does not read, lanes hold %d", most, lane)
+		if maxSeen > 3*lane {
+			t.Errorf("%d bytes of refusals waited for a peer that does not read, lanes hold %d", maxSeen, lane)
 		}
 		wantEnd(t, qc, ReasonOverload)
 	})
@@ -127,9 +127,9 @@ func TestUnreadRefusalsAreBounded(t *testing.T) {
 
 // The fence loses no large frame either: a reply with the largest value is written again like any other.
 func TestLargeRefusedFrameIsWrittenAgain(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		after(50 * time.Millisecond)
 		b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) {
 			a.fence.Apply(5) // the caller's epoch rises while the request is served
@@ -143,9 +143,9 @@ func TestLargeRefusedFrameIsWrittenAgain(t *testing.T) {
 	})
 }
 
-// Above the limit, and only above it, an address has to be proved; the next second begins anew.
+// Above the limit, and only above it, a client must validate its address with a Retry. The count restarts each second.
 func TestRetryIsAskedAboveTheLimit(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, func(c *Config) { c.Limits.UnvalidatedPerSecond = 3 })
 		for range 2 {
 			asked := 0

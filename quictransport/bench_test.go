@@ -29,7 +29,7 @@ func (c *counter) HandleForward(_ context.Context, _ wire.NodeID, request []byte
 
 // benchPair connects two nodes on loopback.
 func benchPair(b *testing.B) (x, y *Transport, at *counter) {
-	w := real(b)
+	w := realNetwork(b)
 	at = &counter{hit: make(chan struct{}, 1)}
 	x = boot(b, w.config(1, w.listen(1, "")), &counter{hit: make(chan struct{}, 1)})
 	y = boot(b, w.config(2, w.listen(2, "")), at)
@@ -41,8 +41,8 @@ func benchPair(b *testing.B) (x, y *Transport, at *counter) {
 	return x, y, at
 }
 
-// BenchmarkAppends sends turns of appends, 64 bytes of them per message and 128 bytes of data each, and waits for the last
-// of a window of 16 turns.
+// BenchmarkAppends sends batches of appends, 64 bytes of them per message and 128 bytes of data each, and waits for the
+// last of a window of 16 batches.
 func BenchmarkAppends(b *testing.B) {
 	for _, groups := range []int{1, 64} {
 		b.Run(fmt.Sprintf("groups=%d", groups), func(b *testing.B) {

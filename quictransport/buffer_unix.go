@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// receiveBuffer returns the size of a socket's receive buffer in bytes, 0 when it cannot be told.
+// receiveBuffer returns the size of a socket's receive buffer in bytes, 0 when it is unknown.
 func receiveBuffer(raw syscall.RawConn) int {
 	size := 0
 	err := raw.Control(func(fd uintptr) {

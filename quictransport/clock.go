@@ -17,21 +17,21 @@ func (c clock) since(earlier clock) time.Duration { return time.Duration(c - ear
 // now returns the coarse time.
 func (t *Transport) now() clock { return clock(t.coarse.Load()) }
 
-// tick is the transport's one ticker: it moves the coarse time and tends every connection in use.
+// tick is the transport's one ticker: it moves the coarse time and checks the health of every connection in use.
 func (t *Transport) tick() {
 	ticker := ticks.NewTicker(t.limits.Beacon)
 	defer ticker.Stop()
 	for ticker.Wait(t.ctx) == nil {
 		before := t.now()
-		now := clock(time.Since(t.born)) + 1 // never 0, which means "not set"
+		now := clock(time.Since(t.created)) + 1 // never 0, which means "not set"
 		t.coarse.Store(int64(now))
 		// If this process was paused (SIGSTOP, a busy machine), the peers only seem silent: their frames wait in the socket.
 		paused := now.since(before) > t.limits.Silence/2
 		for _, c := range *t.routes.Load() {
 			if paused {
-				c.heard()
+				c.markAlive()
 			}
-			c.tend(now)
+			c.checkHealth(now)
 		}
 	}
 }

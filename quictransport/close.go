@@ -21,9 +21,9 @@ func (t *Transport) Close(ctx context.Context) error {
 		<-t.done
 		return t.closeErr
 	}
-	courtesy, cancel := context.WithTimeout(ctx, goodbyeTimeout)
+	graceCtx, cancel := context.WithTimeout(ctx, goodbyeTimeout)
 	defer cancel()
-	for _, s := range t.allStreams() { // first: a peer that hears goodbye closes the connection
+	for _, s := range t.allStreams() { // first: a peer that receives the goodbye closes the connection
 		s.Reset(ReasonShutdown)
 	}
 	conns := t.allConns()
@@ -38,7 +38,7 @@ func (t *Transport) Close(ctx context.Context) error {
 		}
 		select {
 		case <-c.ctx.Done():
-		case <-courtesy.Done():
+		case <-graceCtx.Done():
 		}
 	}
 	var closing sync.WaitGroup
@@ -47,7 +47,7 @@ func (t *Transport) Close(ctx context.Context) error {
 		closing.Go(func() { <-c.ctx.Done() })
 	}
 	for _, qc := range t.allClients() {
-		closing.Go(func() { hangUp(qc, ReasonShutdown, "node is stopping") })
+		closing.Go(func() { closeWithReason(qc, ReasonShutdown, "node is stopping") })
 	}
 	closing.Wait()
 	return t.finish()
@@ -76,7 +76,7 @@ func (t *Transport) beginClosing() bool {
 	return true
 }
 
-// finish takes everything down and joins it.
+// finish closes all connections and the socket, and waits for the goroutines.
 func (t *Transport) finish() error {
 	t.cancel(errClosing)
 	var errs []error

@@ -22,7 +22,7 @@ func TestStartStopLeavesNothing(t *testing.T) {
 	if testenv.Quick() {
 		rounds = 20
 	}
-	w := real(t)
+	w := realNetwork(t)
 	certs := map[wire.NodeID]*pki.Source{1: w.credentials(1), 2: w.credentials(2)}
 	round := func(i int) {
 		var trs []*Transport
@@ -53,7 +53,7 @@ func TestStartStopLeavesNothing(t *testing.T) {
 				if (i+n)%3 == 0 {
 					tr.Kill()
 				} else {
-					// Short courtesy: the other one may have been killed.
+					// A short timeout: the other one may have been killed.
 					ctx, cancel := context.WithTimeout(context.Background(), 20*time.Millisecond)
 					defer cancel()
 					if err := tr.Close(ctx); err != nil {
@@ -64,7 +64,7 @@ func TestStartStopLeavesNothing(t *testing.T) {
 		}
 		wg.Wait()
 	}
-	round(0) // what is made once
+	round(0) // warms up what is allocated only once
 	goroutines, files := leak.Running(), leak.Open(t)
 	for i := range rounds {
 		round(i)
@@ -75,9 +75,9 @@ func TestStartStopLeavesNothing(t *testing.T) {
 
 // Close is idempotent, callers wait for the first, and work that begins after it is refused.
 func TestCloseIsIdempotentAndSeen(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		b.rec.setServe(func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
@@ -109,9 +109,9 @@ func TestCloseIsIdempotentAndSeen(t *testing.T) {
 
 // A peer that is cut off does not hold Close up.
 func TestCloseDoesNotWaitForTheDead(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		w.sim.Cut(a.addr, b.addr)
 		start := time.Now()
 		if err := a.Close(t.Context()); err != nil {
@@ -134,7 +134,7 @@ func TestCloseDoesNotWaitForTheDead(t *testing.T) {
 
 // Never started, a transport can be closed; its socket is released.
 func TestCloseBeforeStart(t *testing.T) {
-	w := real(t)
+	w := realNetwork(t)
 	cfg := w.config(1, w.listen(1, ""))
 	tr, err := New(cfg)
 	if err != nil {
@@ -148,7 +148,7 @@ func TestCloseBeforeStart(t *testing.T) {
 
 // Clients' connections are closed with the reason for shutdown, and their goroutines joined.
 func TestCloseEndsClients(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		left := make(chan struct{})
 		a := w.node(1, func(c *Config) {
 			c.ClientConn = func(qc *quic.Conn) {
@@ -157,7 +157,7 @@ func TestCloseEndsClients(t *testing.T) {
 				close(left)
 			}
 		})
-		qc, err := w.raw(9).dial(a, w.credentials(9).DialNode(pki.ClientProtocol, 1))
+		qc, err := w.rawPeer(9).dial(a, w.credentials(9).DialNode(pki.ClientProtocol, 1))
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -174,16 +174,16 @@ func TestCloseEndsClients(t *testing.T) {
 	})
 }
 
-// What the system grants is known, and too little is told with what to do.
-func TestSmallBufferIsTold(t *testing.T) {
-	w := real(t)
+// The granted buffer size is recorded, and one that is too small is reported with advice.
+func TestSmallBufferIsReported(t *testing.T) {
+	w := realNetwork(t)
 	var mu sync.Mutex
-	var told []Event
+	var reported []Event
 	n := w.node(1, func(c *Config) {
 		c.Events = func(e Event) {
 			mu.Lock()
 			defer mu.Unlock()
-			told = append(told, e)
+			reported = append(reported, e)
 		}
 	})
 	granted := n.Stats().ReceiveBuffer
@@ -192,12 +192,12 @@ func TestSmallBufferIsTold(t *testing.T) {
 	}
 	mu.Lock()
 	defer mu.Unlock()
-	if small := granted < wantBuffer; small != (len(told) == 1) {
-		t.Fatalf("granted %d bytes, told %v", granted, told)
+	if small := granted < wantBuffer; small != (len(reported) == 1) {
+		t.Fatalf("granted %d bytes, reported %v", granted, reported)
 	}
-	for _, e := range told {
+	for _, e := range reported {
 		if e.Kind != EventSmallBuffer || !strings.Contains(e.Err.Error(), "net.core.rmem_max") {
-			t.Fatalf("told %+v", e)
+			t.Fatalf("reported %+v", e)
 		}
 	}
 }

@@ -18,8 +18,8 @@ import (
 
 var testCluster = wire.ClusterID{1, 2, 3}
 
-// world is what the nodes of one test share.
-type world struct {
+// testNetwork is what the nodes of one test share.
+type testNetwork struct {
 	t       testing.TB
 	ca      *pki.Authority
 	cluster wire.ClusterID
@@ -30,7 +30,7 @@ type world struct {
 // node is one transport with a recording handler. Restart keeps identity and address.
 type node struct {
 	*Transport
-	w           *world
+	w           *testNetwork
 	id          wire.NodeID
 	addr        string
 	incarnation wire.Incarnation
@@ -47,23 +47,25 @@ func newCA(t testing.TB) *pki.Authority {
 	return ca
 }
 
-// real returns a world of loopback sockets.
-func real(t testing.TB) *world { return &world{t: t, ca: newCA(t), cluster: testCluster} }
+// realNetwork returns a world of loopback sockets.
+func realNetwork(t testing.TB) *testNetwork {
+	return &testNetwork{t: t, ca: newCA(t), cluster: testCluster}
+}
 
 // simulated runs f in a bubble with a simulated network.
-func simulated(t *testing.T, f func(t *testing.T, w *world)) {
+func simulated(t *testing.T, f func(t *testing.T, w *testNetwork)) {
 	t.Helper()
 	testenv.Bubble(t, func(t *testing.T) {
 		sim := quictest.NewNetwork(time.Millisecond)
 		t.Cleanup(sim.Close)
-		f(t, &world{t: t, ca: newCA(t), cluster: testCluster, sim: sim})
+		f(t, &testNetwork{t: t, ca: newCA(t), cluster: testCluster, sim: sim})
 	})
 }
 
 func simAddr(id wire.NodeID) string { return "127.0.0." + id.String() + ":7400" }
 
 // credentials issues a node's certificate.
-func (w *world) credentials(id wire.NodeID) *pki.Source {
+func (w *testNetwork) credentials(id wire.NodeID) *pki.Source {
 	w.t.Helper()
 	b, err := w.ca.IssueNode("alpha", id, nil, pki.NodeValidity)
 	if err != nil {
@@ -76,7 +78,7 @@ func (w *world) credentials(id wire.NodeID) *pki.Source {
 	return pki.NewSource(c)
 }
 
-func (w *world) listen(id wire.NodeID, addr string) net.PacketConn {
+func (w *testNetwork) listen(id wire.NodeID, addr string) net.PacketConn {
 	w.t.Helper()
 	if w.sim != nil {
 		return w.sim.Listen(w.t, addr)
@@ -96,7 +98,7 @@ func (w *world) listen(id wire.NodeID, addr string) net.PacketConn {
 }
 
 // config returns the configuration of a node; tests change it before boot.
-func (w *world) config(id wire.NodeID, conn net.PacketConn) Config {
+func (w *testNetwork) config(id wire.NodeID, conn net.PacketConn) Config {
 	return Config{
 		Cluster: w.cluster, ClusterName: "alpha", Self: id, Incarnation: 1, Generation: wire.Generation(100 + id),
 		Conn: conn, TLS: w.credentials(id), Fence: epoch.NewHolder(0), ResetKey: [32]byte{byte(id), 1},
@@ -104,7 +106,7 @@ func (w *world) config(id wire.NodeID, conn net.PacketConn) Config {
 }
 
 // node starts one node; change may be nil.
-func (w *world) node(id wire.NodeID, change func(*Config)) *node {
+func (w *testNetwork) node(id wire.NodeID, change func(*Config)) *node {
 	w.t.Helper()
 	addr := ""
 	if w.sim != nil {
@@ -138,8 +140,8 @@ func boot(t testing.TB, cfg Config, h Handler) *Transport {
 	return tr
 }
 
-// again starts the node anew at the same address with the next incarnation.
-func (n *node) again(change func(*Config)) *node {
+// restart restarts the node at the same address with the next incarnation.
+func (n *node) restart(change func(*Config)) *node {
 	n.w.t.Helper()
 	cfg := n.w.config(n.id, n.w.listen(n.id, n.addr))
 	cfg.Incarnation = n.incarnation + 1
@@ -151,8 +153,8 @@ func (n *node) again(change func(*Config)) *node {
 	return m
 }
 
-// meet makes the nodes known to each other and waits until all are connected.
-func meet(t testing.TB, nodes ...*node) {
+// connectAll makes the nodes known to each other and waits until all are connected.
+func connectAll(t testing.TB, nodes ...*node) {
 	t.Helper()
 	for _, a := range nodes {
 		for _, b := range nodes {
@@ -180,12 +182,12 @@ type received struct {
 
 // recorder is a Handler that keeps what it is given. serve answers forwards; nil echoes.
 type recorder struct {
-	mu     sync.Mutex
-	cond   *sync.Cond
-	got    []received
-	news   []peerNews
-	serve  func(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error)
-	closed bool
+	mu         sync.Mutex
+	cond       *sync.Cond
+	got        []received
+	peerEvents []peerNotification
+	serve      func(ctx context.Context, from wire.NodeID, request []byte) ([]byte, error)
+	closed     bool
 }
 
 func newRecorder() *recorder {
@@ -204,7 +206,7 @@ func (r *recorder) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 func (r *recorder) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.news = append(r.news, peerNews{id, event})
+	r.peerEvents = append(r.peerEvents, peerNotification{id, event})
 	r.cond.Broadcast()
 }
 
@@ -239,13 +241,13 @@ func (r *recorder) wait(t testing.TB, what string, cond func() bool) {
 	r.closed = false
 	for !cond() {
 		if r.closed {
-			t.Fatalf("waited 20 s for %s; messages %d, news %v", what, len(r.got), r.news)
+			t.Fatalf("waited 20 s for %s; messages %d, news %v", what, len(r.got), r.peerEvents)
 		}
 		r.cond.Wait()
 	}
 }
 
-// waitPeer waits until the last word about a peer is event.
+// waitPeer waits until the last event of a peer is event.
 func (r *recorder) waitPeer(t testing.TB, id wire.NodeID, event wire.PeerEvent) {
 	t.Helper()
 	r.wait(t, "peer "+id.String(), func() bool { return r.last(id) == event })
@@ -253,21 +255,21 @@ func (r *recorder) waitPeer(t testing.TB, id wire.NodeID, event wire.PeerEvent) 
 
 // last returns the last event of a peer, 0 for none; mu is held.
 func (r *recorder) last(id wire.NodeID) wire.PeerEvent {
-	for i := len(r.news) - 1; i >= 0; i-- {
-		if r.news[i].id == id {
-			return r.news[i].event
+	for i := len(r.peerEvents) - 1; i >= 0; i-- {
+		if r.peerEvents[i].id == id {
+			return r.peerEvents[i].event
 		}
 	}
 	return 0
 }
 
-// count returns how often a peer's event was told.
+// count returns how often a peer's event was reported.
 func (r *recorder) count(id wire.NodeID, event wire.PeerEvent) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n := 0
-	for _, p := range r.news {
-		if p == (peerNews{id, event}) {
+	for _, p := range r.peerEvents {
+		if p == (peerNotification{id, event}) {
 			n++
 		}
 	}
@@ -317,16 +319,16 @@ func mustSend(t testing.TB, n *node, to wire.NodeID, lane wire.Lane, msgs []wire
 	}
 }
 
-// both runs f on real sockets and in a bubble.
-func both(t *testing.T, f func(t *testing.T, w *world)) {
-	t.Run("real", func(t *testing.T) { f(t, real(t)) })
+// onBothNetworks runs f on real sockets and in a bubble.
+func onBothNetworks(t *testing.T, f func(t *testing.T, w *testNetwork)) {
+	t.Run("real", func(t *testing.T) { f(t, realNetwork(t)) })
 	t.Run("simulated", func(t *testing.T) { simulated(t, f) })
 }
 
 func TestMessagesAndForwards(t *testing.T) {
-	both(t, func(t *testing.T, w *world) {
+	onBothNetworks(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		mustSend(t, a, 2, wire.LaneControl, heartbeat(1, 2, 11))
 		mustSend(t, b, 1, wire.LaneControl, heartbeat(2, 1, 12))
 		b.rec.waitContext(t, 1, 11)

@@ -27,8 +27,8 @@ type Config struct {
 	// Conn is the UDP socket, or a simulated one. The Transport owns it from New on and closes it. On Linux, a
 	// *net.UDPConn gets IP_RECVERR, by which the death of a peer's process is noticed at once.
 	Conn net.PacketConn
-	// Names remembers where the peers' names have led. A Host sets it, to keep that over a restart. If it is nil, the Transport makes
-	// its own. The Transport closes it.
+	// Names caches the addresses of the peers' host names. A Host sets it, to keep that over a restart. If it is nil, the Transport
+	// makes its own. The Transport closes it.
 	Names *dnscache.Cache
 	// TLS holds this node's credentials; each handshake uses the current ones.
 	TLS *pki.Source
@@ -39,7 +39,7 @@ type Config struct {
 	ClientConn func(*quic.Conn)
 	// RestrictedClients admits restricted certificates too. ClientConn must then enforce pki.PeerRights.
 	RestrictedClients bool
-	// HandshakeFailed is told of each incoming handshake that has not finished, from many goroutines. It must not block. May be nil.
+	// HandshakeFailed is called for each incoming handshake that has not finished, from many goroutines. It must not block. May be nil.
 	HandshakeFailed func(from net.Addr, why error)
 	// Join answers one request to join the cluster, in its own goroutine. A *wire.Error reaches the joiner with its code. It must
 	// return soon after ctx ends. If nil, joiners are refused.
@@ -53,7 +53,7 @@ type Config struct {
 	// Registration returns what the catalog says about a peer. A peer whose catalog is newer is accepted in spite of Generations.
 	// It must not block. If nil, Generations alone decides.
 	Registration func(wire.NodeID) wire.Registration
-	// Profile is told to every peer.
+	// Profile is sent to every peer.
 	Profile framing.Profile
 	// Upgraded reports whether peers without Profile.Upgraded are refused. It must not block. May be nil.
 	Upgraded func() bool
@@ -64,7 +64,7 @@ type Config struct {
 	// ResetKey lets a restarted process tell peers that the old one is gone. It must be the same at each start
 	// of a node and secret: derive it from the node's private key. Zero turns this off.
 	ResetKey [32]byte
-	// Events is told what happened, from many goroutines; it must not block. Nil is fine.
+	// Events is called for each event, from many goroutines; it must not block. Nil is fine.
 	Events func(Event)
 	Limits Limits
 

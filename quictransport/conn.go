@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// conn is one QUIC connection with an authenticated peer. Its run goroutine owns its life: it alone closes the QUIC
-// connection and joins the lanes' goroutines. Others ask for the end with fail.
+// conn is one QUIC connection with an authenticated peer. Its run goroutine owns its lifecycle: it alone closes the
+// QUIC connection and joins the lanes' goroutines. Others request the close with fail.
 type conn struct {
 	t    *Transport
 	qc   *quic.Conn
@@ -32,17 +32,17 @@ type conn struct {
 	forward forwardLane
 	tail    tail
 
-	// vetted is closed once the peer's preface is accepted, ready once the peer has accepted ours too and the connection
-	// is the one in use.
-	vetted, ready chan struct{}
-	// ending has room for the arguments of the first fail. The method run closes the connection with them.
-	ending chan CloseError
+	// validated is closed once the peer's preface is accepted, ready once the peer has accepted ours too and the
+	// connection is the one in use.
+	validated, ready chan struct{}
+	// closeRequest buffers the arguments of the first fail. The method run closes the connection with them.
+	closeRequest chan CloseError
 
 	mu sync.Mutex
 	// hello is the peer's preface; guarded by mu until ready is closed, then immutable.
 	hello *framing.Preface
-	// stood is when the connection was put to use; guarded by the transport's mutex.
-	stood time.Time
+	// establishedAt is when the connection was put to use; guarded by the transport's mutex.
+	establishedAt time.Time
 	// rival is the last process that was refused in favour of this connection; guarded by the transport's mutex.
 	rival rival
 	// seen are the lanes the peer has opened; guarded by mu.
@@ -54,9 +54,9 @@ type conn struct {
 	lastFrame atomic.Int64
 	// goodbye is set once the peer has said that it is stopping.
 	goodbye atomic.Bool
-	// doubt rings when the peer's port is said to be closed. dead is set if the peer then does not answer (dead.go).
-	doubt chan struct{}
-	dead  atomic.Bool
+	// suspected is signalled when ICMP reports that the peer's port is closed. dead is set if the peer then does not answer (deadpeer.go).
+	suspected chan struct{}
+	dead      atomic.Bool
 
 	wg sync.WaitGroup // the goroutines of the lanes
 }
@@ -64,8 +64,8 @@ type conn struct {
 func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 	c := &conn{
 		t: t, qc: qc, peer: peer, dialed: dialed, ctx: qc.Context(),
-		vetted: make(chan struct{}), ready: make(chan struct{}), ending: make(chan CloseError, 1), seen: map[[2]uint8]bool{},
-		doubt: make(chan struct{}, 1), tail: tail{wrote: make(chan struct{}, 1)},
+		validated: make(chan struct{}), ready: make(chan struct{}), closeRequest: make(chan CloseError, 1), seen: map[[2]uint8]bool{},
+		suspected: make(chan struct{}, 1), tail: tail{wrote: make(chan struct{}, 1)},
 	}
 	if c.preface = t.preface; t.cfg.Starts != nil {
 		c.preface.Seen = t.cfg.Starts.Seen(peer)
@@ -86,7 +86,7 @@ func newConn(t *Transport, qc *quic.Conn, peer wire.NodeID, dialed bool) *conn {
 // started is joined.
 func (c *conn) run() {
 	if c.t.isShutOut(c.peer) {
-		// It gets no preface. If this node's disk is newer than the recovery, it would refuse that, and never hear why it is refused.
+		// It gets no preface. If this node's disk is newer than the recovery, it would refuse that, and never learn why it is refused.
 		c.wg.Go(c.acceptLanes)
 	} else if err := c.open(); err != nil {
 		// Start no readers: they would answer the peer on streams that do not exist.
@@ -99,7 +99,7 @@ func (c *conn) run() {
 		}
 		c.wg.Go(c.writeForwards)
 		c.wg.Go(c.writeTails)
-		c.wg.Go(c.settleDoubts)
+		c.wg.Go(c.probeSuspectedPeer)
 	}
 
 	late := time.AfterFunc(prefaceTimeout, func() {
@@ -109,8 +109,8 @@ func (c *conn) run() {
 	})
 	defer late.Stop()
 	select {
-	case why := <-c.ending:
-		hangUp(c.qc, why.Reason, why.Text)
+	case why := <-c.closeRequest:
+		closeWithReason(c.qc, why.Reason, why.Text)
 	case <-c.ctx.Done():
 	}
 	<-c.ctx.Done()
@@ -121,15 +121,15 @@ func (c *conn) run() {
 	c.expireServed(math.MaxInt64, context.Canceled)
 }
 
-// fail asks for the end of the connection. It does not block; the first call decides.
+// fail asks run to close the connection. It does not block; the first call decides.
 func (c *conn) fail(r Reason, text string) {
 	select {
-	case c.ending <- CloseError{Reason: r, Text: text}:
+	case c.closeRequest <- CloseError{Reason: r, Text: text}:
 	default:
 	}
 }
 
-// emit tells the operator about this connection.
+// emit emits an event about this connection.
 func (c *conn) emit(kind EventKind, err error) {
 	c.t.emit(Event{Kind: kind, Peer: c.peer, Addr: c.qc.RemoteAddr().String(), Err: err})
 }
@@ -166,12 +166,12 @@ func (c *conn) openLane(kind framing.Lane, index uint8, urgency int8) (*quic.Sen
 	return s, nil
 }
 
-// heard notes that the peer lives.
-func (c *conn) heard() { c.lastHeard.Store(int64(c.t.now())) }
+// markAlive records that a frame has arrived from the peer.
+func (c *conn) markAlive() { c.lastHeard.Store(int64(c.t.now())) }
 
-// tend runs at each tick. It closes the connection if the peer is silent or keeps sending stale frames, or if a lane is stuck.
-// Otherwise it sends a beacon.
-func (c *conn) tend(now clock) {
+// checkHealth runs at each tick. It closes the connection if the peer is silent or keeps sending stale frames, or if a lane is
+// stuck. Otherwise it sends a beacon.
+func (c *conn) checkHealth(now clock) {
 	l := &c.t.limits
 	if now.since(clock(c.lastHeard.Load())) > l.Silence {
 		c.fail(ReasonSilence, fmt.Sprintf("nothing heard for %v", l.Silence))
@@ -192,7 +192,7 @@ func (c *conn) tend(now clock) {
 		c.fail(ReasonOverload, fmt.Sprintf("a lane made no progress for %v", timeout))
 		return
 	}
-	c.noteLosses(now)
+	c.updateLossy(now)
 	_ = c.beacon() // a full lane needs no beacon
 }
 

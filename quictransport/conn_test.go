@@ -13,7 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// waitFor asks cond every few milliseconds of the bubble's time.
+// waitFor polls cond every few milliseconds of the bubble's time.
 func waitFor(t testing.TB, what string, cond func() bool) time.Duration {
 	t.Helper()
 	start := time.Now()
@@ -36,9 +36,9 @@ func reaches(a, b *node, number uint64) func() bool {
 
 // One connection per pair, dialled by the lower id.
 func TestOneConnectionPerPair(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b, c := w.node(1, nil), w.node(2, nil), w.node(3, nil)
-		meet(t, a, b, c)
+		connectAll(t, a, b, c)
 		after(5 * time.Second)
 		for _, n := range []*node{a, b, c} {
 			s := n.Stats()
@@ -53,8 +53,8 @@ func TestOneConnectionPerPair(t *testing.T) {
 }
 
 // Where only the higher id can dial, it does; where both dial at once, both sides keep the same connection.
-func TestHigherIDDialsWhenNobodyCame(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+func TestHigherIDDialsAsFallback(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
 		if err := b.SetPeer(1, a.addr); err != nil { // node 1 knows no address of node 2
 			t.Fatal(err)
@@ -72,18 +72,18 @@ func TestHigherIDDialsWhenNobodyCame(t *testing.T) {
 	})
 }
 
-// Goodbye is heard, also when datagrams are lost.
+// The goodbye notice arrives, also when datagrams are lost.
 func TestGoodbye(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		w.sim.Lose(0.3, 7)
 		if err := b.Close(t.Context()); err != nil {
 			t.Fatal(err)
 		}
 		a.rec.waitPeer(t, 2, wire.PeerDown)
 		if n := a.rec.count(2, wire.PeerGoodbye); n != 1 {
-			t.Fatalf("goodbye told %d times, want 1", n)
+			t.Fatalf("goodbye reported %d times, want 1", n)
 		}
 		if n := b.rec.count(1, wire.PeerGoodbye); n != 0 {
 			t.Fatal("the node that stopped was told that its peer did")
@@ -92,41 +92,41 @@ func TestGoodbye(t *testing.T) {
 }
 
 // A restarted node is connected again at once: the new process answers for the old one (stateless reset), its
-// higher incarnation replaces what stands, and the handler hears down, then up.
+// higher incarnation replaces the old connection, and the handler gets PeerDown, then PeerUp.
 func TestRestartAfterKill(t *testing.T) {
 	for _, killed := range []wire.NodeID{1, 2} {
-		simulated(t, func(t *testing.T, w *world) {
+		simulated(t, func(t *testing.T, w *testNetwork) {
 			nodes := map[wire.NodeID]*node{1: w.node(1, nil), 2: w.node(2, nil)}
-			meet(t, nodes[1], nodes[2])
+			connectAll(t, nodes[1], nodes[2])
 			other := nodes[3-killed]
 			nodes[killed].Kill()
-			reborn := nodes[killed].again(nil)
-			if err := reborn.SetPeer(other.id, other.addr); err != nil {
+			restarted := nodes[killed].restart(nil)
+			if err := restarted.SetPeer(other.id, other.addr); err != nil {
 				t.Fatal(err)
 			}
-			took := waitFor(t, "messages after the restart", reaches(other, reborn, 5))
+			took := waitFor(t, "messages after the restart", reaches(other, restarted, 5))
 			if took > 400*time.Millisecond { // far below the election timeout and QUIC's 3 s
-				t.Errorf("node %d killed: heard again after %v", killed, took)
+				t.Errorf("node %d killed: reachable again after %v", killed, took)
 			}
 			if other.rec.count(killed, wire.PeerUp) != 2 || other.rec.count(killed, wire.PeerDown) != 1 {
-				t.Errorf("node %d killed: news %v", killed, other.rec.news)
+				t.Errorf("node %d killed: news %v", killed, other.rec.peerEvents)
 			}
 		})
 	}
 }
 
-// A cut is noticed after the silence, and the healed network is used long before QUIC would.
+// A cut is noticed after the silence timeout, and the healed network is used long before QUIC would.
 func TestCutAndHeal(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		for i := range 5 {
 			w.sim.Cut(a.addr, b.addr)
 			down := waitFor(t, "down", func() bool { return a.Stats().Peers == 0 && b.Stats().Peers == 0 })
 			if down > 1500*time.Millisecond {
 				t.Errorf("cut %d noticed after %v", i, down)
 			}
-			after(time.Duration(3+20*i) * time.Second) // long enough for any pause to have grown
+			after(time.Duration(3+20*i) * time.Second) // long enough for any backoff to have grown
 			w.sim.Heal()
 			up := waitFor(t, "a message", reaches(a, b, uint64(i)+1))
 			if up > 800*time.Millisecond { // QUIC by itself: 4.6 s
@@ -136,12 +136,12 @@ func TestCutAndHeal(t *testing.T) {
 	})
 }
 
-// A network cut in one direction is noticed on both sides, and ends well.
+// A network cut in one direction is noticed on both sides, and the nodes reconnect afterwards.
 func TestOneWayCut(t *testing.T) {
 	for _, from := range []wire.NodeID{1, 2} {
-		simulated(t, func(t *testing.T, w *world) {
+		simulated(t, func(t *testing.T, w *testNetwork) {
 			a, b := w.node(1, nil), w.node(2, nil)
-			meet(t, a, b)
+			connectAll(t, a, b)
 			w.sim.CutOneWay(simAddr(from), simAddr(3-from))
 			took := waitFor(t, "both down", func() bool { return a.Stats().Peers == 0 && b.Stats().Peers == 0 })
 			if took > 2500*time.Millisecond {
@@ -156,12 +156,12 @@ func TestOneWayCut(t *testing.T) {
 }
 
 // After a pause of the whole process it is not the peers that were silent: nothing is closed.
-func TestPausedProcessBlamesNobody(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+func TestPausedProcessKeepsConnections(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		after(time.Second)
-		// As a process finds itself after SIGSTOP: its last tick and all it heard lie ten seconds back.
+		// This is the state of a process after SIGSTOP: its last tick and the last frame that it received are ten seconds old.
 		past := a.coarse.Load() - int64(10*time.Second)
 		a.Transport.mu.Lock()
 		c := a.Transport.peers[2].conn
@@ -177,9 +177,9 @@ func TestPausedProcessBlamesNobody(t *testing.T) {
 
 // Loss costs latency only: no connection is given up at 20 %.
 func TestLoss(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		w.sim.Lose(0.2, 11)
 		for i := range uint64(200) {
 			mustSend(t, a, 2, wire.LaneControl, heartbeat(1, 2, i+1))
@@ -196,12 +196,12 @@ func TestLoss(t *testing.T) {
 	})
 }
 
-// A second process with a copied identity is refused while the first one stands.
+// A second process with a copied identity is refused while the first one is connected.
 func TestCloneIsRefused(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
-		qc := w.raw(7)
+		connectAll(t, a, b)
+		qc := w.rawPeer(7)
 		qc.id = 1 // same certificate, same incarnation, another process
 		conn := qc.mustDial(b)
 		p := qc.preface(framing.LaneControl)
@@ -211,7 +211,7 @@ func TestCloneIsRefused(t *testing.T) {
 		if s := b.Stats(); s.Peers != 1 || s.Connected != 1 {
 			t.Fatalf("the clone disturbed the first: %+v", s)
 		}
-		// Once the first is gone, nothing is held against an old incarnation.
+		// Once the first is gone, an old incarnation is accepted.
 		a.Kill()
 		b.rec.waitPeer(t, 1, wire.PeerDown)
 		conn = qc.mustDial(b)
@@ -242,7 +242,7 @@ func TestWhichConnectionIsKept(t *testing.T) {
 	}
 	for _, r := range rows {
 		for _, side := range []*Transport{low, high} {
-			why := side.refuseSecond(r.old(side), r.new(side))
+			why := side.refuseDuplicate(r.old(side), r.new(side))
 			if (why != "") != r.keepOld {
 				t.Errorf("%s, seen by node %d: %q, want the old kept: %v", r.name, side.cfg.Self, why, r.keepOld)
 			}
@@ -250,10 +250,10 @@ func TestWhichConnectionIsKept(t *testing.T) {
 	}
 }
 
-// A node that came before anything was registered for it loses its connection when another data directory is
-// registered, which the transport learns with the next word about the peer.
+// A node that connected before anything was registered for it loses its connection when another data
+// directory is registered, which the transport learns at the next SetPeer for the peer.
 func TestGenerationRegisteredLater(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		var registered atomic.Uint64
 		a := w.node(1, func(c *Config) {
 			c.Generations = func(wire.NodeID) wire.Generation { return wire.Generation(registered.Load()) }
@@ -263,7 +263,7 @@ func TestGenerationRegisteredLater(t *testing.T) {
 			t.Fatal(err)
 		}
 		waitFor(t, "a connection", func() bool { return a.Stats().Connected == 1 })
-		registered.Store(102) // its own: nothing happens
+		registered.Store(102) // its own generation: nothing happens
 		if err := a.SetPeer(2, b.addr); err != nil {
 			t.Fatal(err)
 		}
@@ -281,7 +281,7 @@ func TestGenerationRegisteredLater(t *testing.T) {
 
 // A node that comes with another data directory than the one registered is refused, both ways.
 func TestGenerationIsChecked(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, func(c *Config) {
 			c.Generations = func(id wire.NodeID) wire.Generation { return 999 }
 		})
@@ -294,16 +294,16 @@ func TestGenerationIsChecked(t *testing.T) {
 			t.Fatalf("%+v", s)
 		}
 		if last := b.Peers()[0].LastError; last == nil || !strings.Contains(last.Error(), "generation") {
-			t.Fatalf("the refused node was told %v", last)
+			t.Fatalf("the refused node was reported %v", last)
 		}
 	})
 }
 
 // A removed node is cut off and told why, until it is set again.
 func TestRemovedPeer(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		a.RemovePeer(2)
 		b.rec.waitPeer(t, 1, wire.PeerDown)
 		waitFor(t, "the reason", func() bool {
@@ -346,7 +346,7 @@ func TestVersionRanges(t *testing.T) {
 			t.Errorf("%v with %v = %d, %v; want %d, %v", r.a, r.b, got, ok, r.want, r.ok)
 		}
 	}
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
 		b := w.node(2, func(c *Config) { c.versions = framing.Versions{Min: 2, Max: 3} })
 		if err := errors.Join(a.SetPeer(2, b.addr), b.SetPeer(1, a.addr)); err != nil {
@@ -361,7 +361,7 @@ func TestVersionRanges(t *testing.T) {
 
 // Nodes with swapped addresses are not taken for each other.
 func TestSwappedAddresses(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b, c := w.node(1, nil), w.node(2, nil), w.node(3, nil)
 		if err := errors.Join(a.SetPeer(2, c.addr), a.SetPeer(3, b.addr)); err != nil {
 			t.Fatal(err)
@@ -381,14 +381,14 @@ func TestSwappedAddresses(t *testing.T) {
 // Two clusters in one process, even of one name and one CA, stay apart: the wrong one is refused before its
 // epoch is looked at, and each fence is its node's own.
 func TestTwoClustersInOneProcess(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
 		other := *w
 		other.cluster = wire.ClusterID{9, 9}
 		c, d := other.node(3, nil), other.node(4, nil)
 		c.fence.Apply(1000)
-		meet(t, a, b)
-		meet(t, c, d)
+		connectAll(t, a, b)
+		connectAll(t, c, d)
 		if err := errors.Join(a.SetPeer(3, c.addr), c.SetPeer(1, a.addr)); err != nil {
 			t.Fatal(err)
 		}
@@ -402,12 +402,12 @@ func TestTwoClustersInOneProcess(t *testing.T) {
 	})
 }
 
-// Nodes far apart connect as well: an attempt holds two round trips.
+// Nodes far apart connect as well: an attempt allows for two round trips.
 func TestSlowNetwork(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		w.sim = slowNetwork(t, 120*time.Millisecond)
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		if reply, err := a.Forward(t.Context(), 2, []byte("x")); err != nil || string(reply) != "echo x" {
 			t.Fatalf("%q, %v", reply, err)
 		}
@@ -417,12 +417,12 @@ func TestSlowNetwork(t *testing.T) {
 	})
 }
 
-// Every handshake may be asked for proof of its address; connections come about all the same.
+// Every handshake may be asked for proof of its address; connections are established all the same.
 func TestRetry(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		strict := func(c *Config) { c.Limits.UnvalidatedPerSecond = 1 }
 		a, b, c := w.node(1, strict), w.node(2, strict), w.node(3, strict)
-		meet(t, a, b, c)
+		connectAll(t, a, b, c)
 	})
 }
 
@@ -436,7 +436,7 @@ func TestConfigFaultsAreJoined(t *testing.T) {
 			t.Errorf("no word about %s in: %v", want, err)
 		}
 	}
-	w := real(t)
+	w := realNetwork(t)
 	cfg := w.config(1, w.listen(1, ""))
 	defer cfg.Conn.Close()
 	cfg.TLS = w.credentials(2)
@@ -445,8 +445,8 @@ func TestConfigFaultsAreJoined(t *testing.T) {
 	}
 }
 
-func TestSetPeerRefusesNonsense(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+func TestSetPeerRefusesInvalidArguments(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
 		for id, addr := range map[wire.NodeID]string{0: "127.0.0.2:1", 1: "127.0.0.2:1", 2: "127.0.0.2", 3: "127.0.0.2:0", 4: ":7400", 5: "127.0.0.2:99999"} {
 			if err := a.SetPeer(id, addr); err == nil {

@@ -11,8 +11,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// spareBeacons is how many beacons Limits.Silence must hold before one is left out, which can double the pause between frames.
-const spareBeacons = 5
+// minBeaconsToSkip is how many beacon intervals Limits.Silence must span for a beacon to be skipped, which can double the gap between
+// frames.
+const minBeaconsToSkip = 5
 
 // controlLane writes votes, heartbeats, acknowledgements, notices and beacons. It has no queue of its own: a
 // frame is stamped and handed to QUIC at once, or refused at once when the stream has no credit.
@@ -22,8 +23,8 @@ type controlLane struct {
 	box    framing.Outbox   // empty whenever mu is free
 	// used says that messages were written since the last call of beacon; guarded by mu.
 	used bool
-	// toldCommits is the count of commits that the peer was last sent, 0 if that may not have arrived.
-	toldCommits atomic.Uint64
+	// sentCommits is the count of commits that the peer was last sent, 0 if that may not have arrived.
+	sentCommits atomic.Uint64
 }
 
 // sendControl writes msgs as one or few frames, all of them or none.
@@ -31,7 +32,7 @@ func (c *conn) sendControl(msgs []wire.Message) error {
 	l := &c.control
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	c.tellCommits()
+	c.queueCommitCount()
 	for i := range msgs {
 		l.box.AddMessage(&msgs[i])
 	}
@@ -55,11 +56,11 @@ func (c *conn) beacon() error {
 	l := &c.control
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.used && c.t.limits.Silence >= spareBeacons*c.t.limits.Beacon {
+	if l.used && c.t.limits.Silence >= minBeaconsToSkip*c.t.limits.Beacon {
 		l.used = false
 		return nil
 	}
-	c.tellCommits()
+	c.queueCommitCount()
 	l.box.AddFrame(0, nil)
 	return c.flushControl(1)
 }
@@ -73,7 +74,7 @@ func (c *conn) ping() {
 	_ = c.flushControl(1) // a full lane has frames in flight that need an answer too
 }
 
-// flushControl hands what is in the box to QUIC; l.mu is held. QUIC copies or refuses, it does not wait.
+// flushControl hands what is in the outbox to QUIC; l.mu is held. QUIC copies or refuses, it does not wait.
 func (c *conn) flushControl(messages int) error {
 	l := &c.control
 	defer l.box.Reset()
@@ -89,7 +90,7 @@ func (c *conn) flushControl(messages int) error {
 		stats.sentBytes.Add(uint64(l.box.Len()))
 		return nil
 	case errors.Is(err, quic.ErrWouldBlock):
-		l.toldCommits.Store(0)
+		l.sentCommits.Store(0)
 		stats.dropped.Add(uint64(messages))
 		return c.overloaded("control lane")
 	}

@@ -8,9 +8,9 @@ import (
 )
 
 func TestMessagesTakeThePlaceOfBeacons(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		after(50 * time.Millisecond) // between two beacons
 		before := a.Stats().Control.SentFrames
 		for n := range uint64(10) {

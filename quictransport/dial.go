@@ -49,7 +49,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 			if up.IsZero() {
 				up = time.Now()
 			}
-			rest(ctx, wake, nil)
+			sleep(ctx, wake, nil)
 			continue
 		}
 		// Reset the back-off only if the connection lasted, so a peer that accepts and closes is not hammered.
@@ -60,7 +60,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 		if backoff > 0 {
 			_ = syncutil.Sleep(ctx, backoff) // ctx is checked below
 		}
-		if p.t.cfg.Self > p.id && rest(ctx, wake, time.After(dialTimeout)) {
+		if p.t.cfg.Self > p.id && sleep(ctx, wake, time.After(dialTimeout)) {
 			continue
 		}
 		c, err := p.dial(ctx, addr)
@@ -75,7 +75,7 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 			}
 		} else {
 			p.t.counters.dialsFailed.Add(1)
-			if p.failed(err) {
+			if p.recordFailure(err) {
 				p.t.emit(Event{Kind: EventDialFailed, Peer: p.id, Addr: addr, Err: err})
 			}
 		}
@@ -83,8 +83,8 @@ func (p *peer) keepConnected(ctx context.Context, wake <-chan struct{}) {
 	}
 }
 
-// rest waits until wake is signalled, over fires or ctx ends, and reports whether it was woken. over may be nil.
-func rest(ctx context.Context, wake <-chan struct{}, over <-chan time.Time) bool {
+// sleep waits until wake is signalled, over fires or ctx ends, and reports whether it was woken. over may be nil.
+func sleep(ctx context.Context, wake <-chan struct{}, over <-chan time.Time) bool {
 	select {
 	case <-wake:
 		return true
@@ -94,7 +94,7 @@ func rest(ctx context.Context, wake <-chan struct{}, over <-chan time.Time) bool
 	return false
 }
 
-// nextBackoff doubles the pause within its bounds, then takes a random 50 to 100 % of it.
+// nextBackoff doubles the backoff within its bounds, then takes a random 50 to 100 % of it.
 func (t *Transport) nextBackoff(last time.Duration) time.Duration {
 	next := min(max(2*last, t.limits.BackoffMin), t.limits.BackoffMax)
 	return next/2 + rand.N(next/2+1)
@@ -106,12 +106,12 @@ func (p *peer) target() (addr string, connected bool) {
 	return p.addr, p.conn != nil
 }
 
-// failed records a failed attempt and reports whether to emit an event for it.
-func (p *peer) failed(err error) bool {
+// recordFailure records a failed attempt and reports whether to emit an event for it.
+func (p *peer) recordFailure(err error) bool {
 	p.t.mu.Lock()
 	defer p.t.mu.Unlock()
 	p.lastErr = err
-	return p.t.newsLocked(p.id, err)
+	return p.t.shouldReportLocked(p.id, err)
 }
 
 // dial makes one attempt. On success the peer is authenticated and the exchange of prefaces has begun.
@@ -125,7 +125,7 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 		t.exemptLocked(to.AddrPort())
 		t.mu.Unlock()
 		return t.qt.Dial(ctx, to, t.cfg.TLS.DialNode(pki.PeerProtocol, p.id), t.peerConfig())
-	}, hangUpSecond)
+	}, closeDuplicate)
 	if errors.As(err, new(*quic.ApplicationError)) {
 		err = closeErrorOf(err)
 	}
@@ -134,7 +134,7 @@ func (p *peer) dial(ctx context.Context, addr string) (*conn, error) {
 	}
 	c := newConn(t, qc, p.id, true)
 	if err := t.begin(c); err != nil {
-		hangUp(qc, err.Reason, err.Text)
+		closeWithReason(qc, err.Reason, err.Text)
 		return nil, err
 	}
 	return c, nil
@@ -153,11 +153,13 @@ func checkAddr(addr string) error {
 	return nil
 }
 
-func hangUpSecond(qc *quic.Conn) { hangUp(qc, ReasonDuplicate, "another address answered first") }
+func closeDuplicate(qc *quic.Conn) {
+	closeWithReason(qc, ReasonDuplicate, "another address answered first")
+}
 
-// exemptLocked frees a peer's address from the limit on handshakes under way: a node dials from the socket it listens on.
+// exemptLocked frees a peer's address from the limit on handshakes in progress: a node dials from the socket it listens on.
 func (t *Transport) exemptLocked(addr netip.AddrPort) {
-	key := plain(addr)
+	key := unmapAddr(addr)
 	known := *t.peerAddrs.Load()
 	if known[key] {
 		return
@@ -169,7 +171,7 @@ func (t *Transport) exemptLocked(addr netip.AddrPort) {
 	t.peerAddrs.Store(&addrs)
 }
 
-// plain returns addr with an IPv4 address in its short form.
-func plain(addr netip.AddrPort) netip.AddrPort {
+// unmapAddr returns addr with an IPv4 address in its short form.
+func unmapAddr(addr netip.AddrPort) netip.AddrPort {
 	return netip.AddrPortFrom(addr.Addr().Unmap(), addr.Port())
 }

@@ -52,7 +52,8 @@ type Event struct {
 	Err  error
 }
 
-// Trouble reports whether an operator should look at the event. A duplicate connection is normal when both sides dial at once.
+// Trouble reports whether the event is a problem that an operator should look at. A duplicate connection is normal when both sides dial at
+// once.
 func (e Event) Trouble() bool {
 	switch e.Kind {
 	case EventDialFailed, EventSmallBuffer:

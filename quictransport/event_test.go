@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-// An ordinary restart in which both sides dial at once is nothing to warn of.
-func TestTroubleIsWhatSomebodyShouldLookAt(t *testing.T) {
+// An ordinary restart in which both sides dial at once is no reason for a warning.
+func TestEventTrouble(t *testing.T) {
 	refused := func(r Reason) Event {
 		return Event{Kind: EventRefused, Err: &CloseError{Reason: r, Remote: true}}
 	}

@@ -27,26 +27,26 @@ func (c *conn) admit(s epoch.Stamp, l *laneReader) (bool, error) {
 	if c.refusedSince.CompareAndSwap(0, max(1, int64(c.t.now()))) {
 		c.emit(EventStale, err)
 	}
-	// A refusal that finds no room is dropped: the next frame is refused too, and each beacon carries the epoch.
+	// A refusal that does not fit into the lane is dropped: the next frame is refused too, and each beacon carries the epoch.
 	_ = c.sendNotice(framing.Notice{Kind: framing.NoticeRefused, Lane: l.kind, Index: l.index, Seq: l.seq})
 	return false, nil
 }
 
-// takeNotice handles a notice from the peer. Unknown kinds are ignored.
-func (c *conn) takeNotice(n framing.Notice) {
+// handleNotice handles a notice from the peer. Unknown kinds are ignored.
+func (c *conn) handleNotice(n framing.Notice) {
 	switch n.Kind {
 	case framing.NoticeRefused:
 		// The epoch was observed when this frame was admitted. Raft repeats its messages by itself; forwards are
-		// written again, stamped anew.
+		// written again, with a new stamp.
 		c.t.counters.refusalsHeard.Add(1)
-		c.control.toldCommits.Store(0)
+		c.control.sentCommits.Store(0)
 		if n.Lane == framing.LaneForward {
 			c.resend(n.Seq)
 		}
 	case framing.NoticeCommits:
-		c.noteStart(n.Seq)
+		c.recordStart(n.Seq)
 	case framing.NoticeGoodbye:
-		c.t.tellGoodbye(c)
+		c.t.notifyGoodbye(c)
 		c.fail(ReasonShutdown, "goodbye heard")
 	}
 }

@@ -10,12 +10,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A frame older than the receiver's applied epoch is refused whole; the sender observes the current one and is heard
-// again within one round trip.
+// A frame older than the receiver's applied epoch is refused whole; the sender observes the current one and is
+// accepted again within one round trip.
 func TestStaleSenderHealsInOneRoundTrip(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) { // 1 ms each way
+	simulated(t, func(t *testing.T, w *testNetwork) { // 1 ms each way
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		after(50 * time.Millisecond) // between two beacons
 		b.fence.Apply(5)
 		start := time.Now()
@@ -53,9 +53,9 @@ func waitEpoch(t testing.TB, h *epoch.Holder, e epoch.Epoch) {
 
 // Append lanes are fenced alike, and one refusal does not close anything.
 func TestStaleAppendIsRefused(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		after(50 * time.Millisecond)
 		b.fence.Apply(1)
 		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 4, 1, []byte("x")))
@@ -70,9 +70,9 @@ func TestStaleAppendIsRefused(t *testing.T) {
 
 // What waited in a lane while the epoch rose leaves with the new epoch.
 func TestStampIsPutOnWhenWritten(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		w.sim.Cut(a.addr, b.addr)
 		// A frame that cannot leave blocks the lane; the next one waits behind it.
 		first := append(appendOf(1, 2, 4, 1, make([]byte, 3<<20)), appendOf(1, 2, 4, 3, []byte("behind, taken with it"))...)
@@ -97,10 +97,10 @@ func TestStampIsPutOnWhenWritten(t *testing.T) {
 
 // A forwarded request is refused while its sender has not applied the receiver's epoch, with a typed error that
 // says it was not applied; then it passes.
-func TestForwardNeedsAuthority(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+func TestForwardNeedsAppliedEpoch(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		served := false
 		b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) { served = true; return nil, nil })
 		after(50 * time.Millisecond)
@@ -110,7 +110,7 @@ func TestForwardNeedsAuthority(t *testing.T) {
 		if !errors.Is(err, &wire.Error{Code: wire.CodeStaleEpoch}) {
 			t.Fatalf("got %v", err)
 		}
-		// Refused whole once, written again with the epoch just heard, refused for want of authority: two round trips.
+		// Refused whole once, written again with the epoch just observed, refused because that epoch is not applied: two round trips.
 		if took := time.Since(start); took > 6*time.Millisecond {
 			t.Errorf("took %v", took)
 		}
@@ -127,11 +127,11 @@ func TestForwardNeedsAuthority(t *testing.T) {
 	})
 }
 
-// A reply in a refused frame is not lost: it is written again, stamped anew.
+// A reply in a refused frame is not lost: it is written again, with a new stamp.
 func TestRefusedReplyIsWrittenAgain(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		after(50 * time.Millisecond)
 		b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) {
 			a.fence.Apply(5) // the caller's epoch rises while the request is served
@@ -149,9 +149,9 @@ func TestRefusedReplyIsWrittenAgain(t *testing.T) {
 
 // An implausible epoch is refused and counted, and a plausible jump is followed.
 func TestImplausibleEpoch(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
-		r := w.raw(9)
+		r := w.rawPeer(9)
 		qc := r.mustDial(a)
 		s := r.join(qc, a)
 		_, _ = s.Write(frameOf(epoch.Stamp{Observed: epoch.MaxJump / 2}, 0, nil))

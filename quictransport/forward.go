@@ -32,11 +32,11 @@ type forwardLane struct {
 	// written numbers the frames of this lane; sent keeps the latest for a refusal by the fence.
 	written uint64
 	sent    framing.Ring
-	// calls are this side's requests under way; nil once the connection has ended.
+	// calls are this side's requests in flight; nil once the connection has ended.
 	calls     map[uint64]*call
 	lastID    uint64
 	callBytes int
-	// serving are the peer's requests under way.
+	// serving are the peer's requests in flight.
 	serving      map[uint64]*served
 	servingBytes int
 }
@@ -48,7 +48,7 @@ func (l *forwardLane) init() {
 	l.serving = map[uint64]*served{}
 }
 
-// call is one request under way.
+// call is one request in flight.
 type call struct {
 	bytes int
 	done  chan result // holds one
@@ -106,7 +106,7 @@ func (l *forwardLane) queued() int {
 	return l.items
 }
 
-// expectsMore reports whether more requests are under way than items wait for the writer. Requests of many groups come in bursts, each
+// expectsMore reports whether more requests are in flight than items wait for the writer. Requests of many groups come in bursts, each
 // from a goroutine of its own, and so do their replies. Go runs the writer as soon as the first has woken it, so each would get a
 // frame and a datagram, unless the writer lets the others run first. A lone request and its reply never wait.
 func (l *forwardLane) expectsMore() bool {
@@ -115,8 +115,8 @@ func (l *forwardLane) expectsMore() bool {
 	return l.items > 0 && len(l.calls)+len(l.serving) > l.items
 }
 
-// settle removes a pending call and reports whether it existed; the lane's mutex is held.
-func (c *conn) settle(id uint64) (*call, bool) {
+// removeCall removes a pending call and reports whether it existed; the lane's mutex is held.
+func (c *conn) removeCall(id uint64) (*call, bool) {
 	l := &c.forward
 	k, ok := l.calls[id]
 	if ok {
@@ -130,7 +130,7 @@ func (c *conn) settle(id uint64) (*call, bool) {
 // complete hands a reply to the caller; one that nobody waits for any more is dropped.
 func (c *conn) complete(id uint64, r result) {
 	c.forward.mu.Lock()
-	k, ok := c.settle(id)
+	k, ok := c.removeCall(id)
 	c.forward.mu.Unlock()
 	if ok {
 		c.forward.callers.Expect(1)
@@ -138,12 +138,12 @@ func (c *conn) complete(id uint64, r result) {
 	}
 }
 
-// abandon gives up on a call and tells the peer, if there is room for that.
+// abandon gives up on a call and tells the peer, if the lane has space for that.
 func (c *conn) abandon(id uint64) {
 	l := &c.forward
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if _, ok := c.settle(id); ok && l.bytes < c.t.limits.LaneBytes {
+	if _, ok := c.removeCall(id); ok && l.bytes < c.t.limits.LaneBytes {
 		l.add(framing.Item{Kind: framing.ItemCancel, ID: id})
 	}
 }

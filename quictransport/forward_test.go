@@ -17,9 +17,9 @@ import (
 
 // 10,000 requests that are refused early leave nothing behind; the next one passes.
 func TestManyEarlyErrors(t *testing.T) {
-	w := real(t)
+	w := realNetwork(t)
 	a, b := w.node(1, nil), w.node(2, nil)
-	meet(t, a, b)
+	connectAll(t, a, b)
 	b.rec.setServe(func(context.Context, wire.NodeID, []byte) ([]byte, error) {
 		return nil, &wire.Error{Code: wire.CodeNotLeader, Leader: 3}
 	})
@@ -48,11 +48,11 @@ func TestManyEarlyErrors(t *testing.T) {
 	}
 }
 
-// A storm of cancelled requests, at the limit of those under way, blocks nobody and is heard by the handlers.
+// A storm of cancelled requests, at the limit of those in flight, blocks nobody and cancels the handlers.
 func TestCancelStorm(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, func(c *Config) { c.Limits.Forwards = 64 }), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		var cancelled atomic.Int64
 		b.rec.setServe(func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
 			<-ctx.Done()
@@ -86,7 +86,7 @@ func TestCancelStorm(t *testing.T) {
 			t.Errorf("%d unknown, %d overloaded; want 1280 and 720", unknown.Load(), overloaded.Load())
 		}
 		if cancelled.Load() != unknown.Load() {
-			t.Errorf("%d handlers heard of it, want %d", cancelled.Load(), unknown.Load())
+			t.Errorf("%d handlers were cancelled, want %d", cancelled.Load(), unknown.Load())
 		}
 		b.rec.setServe(nil)
 		if _, err := a.Forward(t.Context(), 2, nil); err != nil {
@@ -98,14 +98,14 @@ func TestCancelStorm(t *testing.T) {
 	})
 }
 
-// Deadlines travel; what is over before it is sent is told apart from what may have happened.
+// Deadlines reach the handler. A request that expires before it is sent fails differently from one that may have been applied.
 func TestForwardOutcomes(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
 		if _, err := a.Forward(t.Context(), 2, nil); wire.CodeOf(err) != wire.CodeUnreachable {
 			t.Errorf("without a connection: %v", err)
 		}
-		meet(t, a, b)
+		connectAll(t, a, b)
 		over, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := a.Forward(over, 2, nil); wire.CodeOf(err) != wire.CodeTimeout {
@@ -155,9 +155,9 @@ func TestForwardOutcomes(t *testing.T) {
 
 // A nil and an empty reply differ, and a megabyte passes each way.
 func TestForwardBodies(t *testing.T) {
-	both(t, func(t *testing.T, w *world) {
+	onBothNetworks(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		b.rec.setServe(func(_ context.Context, from wire.NodeID, request []byte) ([]byte, error) {
 			if from != 1 {
 				return nil, fmt.Errorf("request from node %d", from)
@@ -173,15 +173,15 @@ func TestForwardBodies(t *testing.T) {
 	})
 }
 
-// The number of requests served for one peer is bounded, whatever it believes.
+// The number of requests served for one peer is bounded, whatever the peer's own limit is.
 func TestServingIsBounded(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, func(c *Config) { c.Limits.Forwards = 3 })
-		meet(t, a, b)
-		var most, now atomic.Int64
+		connectAll(t, a, b)
+		var maxSeen, now atomic.Int64
 		b.rec.setServe(func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
-			if n := now.Add(1); n > most.Load() {
-				most.Store(n)
+			if n := now.Add(1); n > maxSeen.Load() {
+				maxSeen.Store(n)
 			}
 			<-ctx.Done()
 			return nil, ctx.Err()
@@ -198,18 +198,18 @@ func TestServingIsBounded(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if most.Load() != 3 || overloaded.Load() != 7 {
-			t.Fatalf("%d served at a time, %d refused; want 3 and 7", most.Load(), overloaded.Load())
+		if maxSeen.Load() != 3 || overloaded.Load() != 7 {
+			t.Fatalf("%d served at a time, %d refused; want 3 and 7", maxSeen.Load(), overloaded.Load())
 		}
 	})
 }
 
-// Bytes under way are bounded on the side that asks and on the side that serves.
+// Bytes in flight are bounded on the side that asks and on the side that serves.
 func TestForwardBytesAreBounded(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
 		b := w.node(2, func(c *Config) { c.Limits.ForwardBytes = 2500 })
-		meet(t, a, b)
+		connectAll(t, a, b)
 		stuck := func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
 			<-ctx.Done()
 			return nil, ctx.Err()
@@ -242,9 +242,9 @@ func TestForwardBytesAreBounded(t *testing.T) {
 // Requests that many goroutines make at one moment share frames, and so do their replies, although nobody was answered just before.
 func TestBurstOfRequestsSharesFrames(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		const requests = 100
 		var callers sync.WaitGroup
 		for range requests {

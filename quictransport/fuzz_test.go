@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// What a stranger asks is read within its bound, byte for byte, and nothing beyond it.
+// An anonymous joiner's request is read exactly and within its size limit, and nothing beyond it is read.
 func FuzzJoinRequest(f *testing.F) {
 	f.Add(byteio.AppendFrame(nil, []byte("let me in")))
 	f.Add(byteio.AppendFrame(nil, nil))
@@ -27,7 +27,7 @@ func FuzzJoinRequest(f *testing.F) {
 	})
 }
 
-// What a member says is an answer or a typed refusal, never both, or an error.
+// A member's reply decodes as an answer or a typed refusal, never both, or an error.
 func FuzzJoinReply(f *testing.F) {
 	no := wire.AppendError(nil, &wire.Error{Code: wire.CodeUnsafe, Detail: "not you"})
 	for _, kind := range []byte{joinAnswer, joinRefusal, 2} {

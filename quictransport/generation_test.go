@@ -20,7 +20,7 @@ func TestNewerCatalogOverrulesGeneration(t *testing.T) {
 		"different history": {wire.Registration{Applied: 41, Peer: 7}, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulated(t, func(t *testing.T, w *world) {
+			simulated(t, func(t *testing.T, w *testNetwork) {
 				a := w.node(1, func(c *Config) {
 					c.Generations = func(wire.NodeID) wire.Generation { return 999 }
 					c.Registration = func(wire.NodeID) wire.Registration { return wire.Registration{Applied: 40, Peer: 999} }
@@ -38,9 +38,9 @@ func TestNewerCatalogOverrulesGeneration(t *testing.T) {
 	}
 }
 
-// The lost node would refuse the survivor's new disk. It must hear all the same that it is shut out.
-func TestShutOutNodeHearsItFromAReplacedDisk(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+// The lost node would refuse the survivor's new disk. It must still learn that it is shut out.
+func TestShutOutNodeLearnsItFromAReplacedDisk(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		lost := w.node(1, func(c *Config) { c.Generations = func(wire.NodeID) wire.Generation { return 999 } })
 		survivor := w.node(2, nil)
 		survivor.ShutOut([]wire.NodeID{1})

@@ -22,19 +22,19 @@ import (
 func TestHostilePeer(t *testing.T) {
 	bomb := frameOf(epoch.Stamp{}, math.MaxUint32, []byte{0})
 	huge := binary.BigEndian.AppendUint32(nil, framing.MaxFrame+1)
-	preface := func(change func(*framing.Preface)) func(*raw, *quic.Conn, *node) {
-		return func(r *raw, qc *quic.Conn, _ *node) {
+	preface := func(change func(*framing.Preface)) func(*rawPeer, *quic.Conn, *node) {
+		return func(r *rawPeer, qc *quic.Conn, _ *node) {
 			p := r.preface(framing.LaneControl)
 			change(&p)
-			// With an epoch beyond reason behind it: it must not be looked at.
+			// The preface is followed by an implausible epoch, which must not be read.
 			r.write(qc, append(p.Append(nil), frameOf(epoch.Stamp{Observed: math.MaxUint64, Applied: 1}, 0, nil)...))
 		}
 	}
-	control := func(b ...byte) func(*raw, *quic.Conn, *node) {
-		return func(r *raw, qc *quic.Conn, to *node) { _, _ = r.join(qc, to).Write(b) }
+	control := func(b ...byte) func(*rawPeer, *quic.Conn, *node) {
+		return func(r *rawPeer, qc *quic.Conn, to *node) { _, _ = r.join(qc, to).Write(b) }
 	}
-	lane := func(kind framing.Lane, b []byte) func(*raw, *quic.Conn, *node) {
-		return func(r *raw, qc *quic.Conn, to *node) {
+	lane := func(kind framing.Lane, b []byte) func(*rawPeer, *quic.Conn, *node) {
+		return func(r *rawPeer, qc *quic.Conn, to *node) {
 			r.join(qc, to)
 			r.lane(qc, kind, b)
 		}
@@ -45,13 +45,13 @@ func TestHostilePeer(t *testing.T) {
 
 	rows := []struct {
 		name string
-		do   func(*raw, *quic.Conn, *node)
+		do   func(*rawPeer, *quic.Conn, *node)
 		want Reason
 	}{
-		{"garbage for a preface", func(r *raw, qc *quic.Conn, _ *node) { r.write(qc, bytes.Repeat([]byte("GET / "), 50)) }, ReasonBadFrame},
-		{"preface of an absurd length", func(r *raw, qc *quic.Conn, _ *node) { r.write(qc, []byte("FLP\x01\xff\xff")) }, ReasonBadFrame},
-		{"half a preface", func(r *raw, qc *quic.Conn, _ *node) { r.write(qc, []byte("FLP\x01")) }, ReasonBadFrame},
-		{"no preface at all", func(*raw, *quic.Conn, *node) {}, ReasonBadFrame},
+		{"garbage for a preface", func(r *rawPeer, qc *quic.Conn, _ *node) { r.write(qc, bytes.Repeat([]byte("GET / "), 50)) }, ReasonBadFrame},
+		{"preface of an absurd length", func(r *rawPeer, qc *quic.Conn, _ *node) { r.write(qc, []byte("FLP\x01\xff\xff")) }, ReasonBadFrame},
+		{"half a preface", func(r *rawPeer, qc *quic.Conn, _ *node) { r.write(qc, []byte("FLP\x01")) }, ReasonBadFrame},
+		{"no preface at all", func(*rawPeer, *quic.Conn, *node) {}, ReasonBadFrame},
 		{"another cluster", preface(func(p *framing.Preface) { p.Cluster[0]++ }), ReasonWrongCluster},
 		{"another cluster and node and version", preface(func(p *framing.Preface) { p.Cluster[0]++; p.Node++; p.Versions.Min = 9 }), ReasonWrongCluster},
 		{"another node", preface(func(p *framing.Preface) { p.Node++ }), ReasonIdentity},
@@ -59,7 +59,7 @@ func TestHostilePeer(t *testing.T) {
 		{"an unknown lane", preface(func(p *framing.Preface) { p.Lane = 77 }), ReasonBadFrame},
 		{"an append lane too many", preface(func(p *framing.Preface) { p.Lane, p.Index = framing.LaneAppend, appendLanes }), ReasonBadFrame},
 		{"a lane twice", lane(framing.LaneControl, nil), ReasonBadFrame},
-		{"lanes that disagree", func(r *raw, qc *quic.Conn, to *node) {
+		{"lanes that disagree", func(r *rawPeer, qc *quic.Conn, to *node) {
 			r.join(qc, to)
 			p := r.preface(framing.LaneAppend)
 			p.Incarnation++
@@ -78,7 +78,7 @@ func TestHostilePeer(t *testing.T) {
 		{"an epoch out of reach", control(frameOf(epoch.Stamp{Observed: epoch.MaxJump + 1}, 0, nil)...), ReasonStaleEpoch},
 		{"the last epoch there is", control(frameOf(epoch.Stamp{Observed: math.MaxUint64, Applied: math.MaxUint64}, 0, nil)...), ReasonStaleEpoch},
 		{"an authority above the epoch", control(frameOf(epoch.Stamp{Observed: 1, Applied: 2}, 0, nil)...), ReasonBadFrame},
-		{"one request twice", func(r *raw, qc *quic.Conn, to *node) {
+		{"one request twice", func(r *rawPeer, qc *quic.Conn, to *node) {
 			to.rec.setServe(func(ctx context.Context, _ wire.NodeID, _ []byte) ([]byte, error) {
 				<-ctx.Done()
 				return nil, ctx.Err()
@@ -87,9 +87,9 @@ func TestHostilePeer(t *testing.T) {
 			r.lane(qc, framing.LaneForward, frameOf(epoch.Stamp{}, 2, twice))
 		}, ReasonBadFrame},
 		{"an unknown kind of item", lane(framing.LaneForward, frameOf(epoch.Stamp{}, 1, []byte{0x94, 99, 1, 0, 0xc0})), ReasonBadFrame},
-		{"a lane that ends", func(r *raw, qc *quic.Conn, to *node) { _ = r.join(qc, to).Close() }, ReasonBadFrame},
-		{"a lane that is reset", func(r *raw, qc *quic.Conn, to *node) { r.join(qc, to).CancelWrite(3) }, ReasonBadFrame},
-		{"a stream too many is not even opened, and silence", func(r *raw, qc *quic.Conn, to *node) {
+		{"a lane that ends", func(r *rawPeer, qc *quic.Conn, to *node) { _ = r.join(qc, to).Close() }, ReasonBadFrame},
+		{"a lane that is reset", func(r *rawPeer, qc *quic.Conn, to *node) { r.join(qc, to).CancelWrite(3) }, ReasonBadFrame},
+		{"a stream too many is not even opened, and silence", func(r *rawPeer, qc *quic.Conn, to *node) {
 			r.join(qc, to)
 			for range maxUniStreams - 1 {
 				if _, err := qc.OpenUniStream(); err != nil {
@@ -103,10 +103,10 @@ func TestHostilePeer(t *testing.T) {
 	}
 	for _, row := range rows {
 		t.Run(row.name, func(t *testing.T) {
-			simulated(t, func(t *testing.T, w *world) {
+			simulated(t, func(t *testing.T, w *testNetwork) {
 				a, b := w.node(1, nil), w.node(2, nil)
-				meet(t, a, b)
-				r := w.raw(9)
+				connectAll(t, a, b)
+				r := w.rawPeer(9)
 				qc := r.mustDial(a)
 				row.do(r, qc, a)
 				wantEnd(t, qc, row.want)
@@ -136,11 +136,11 @@ func noticeFrame(n framing.Notice) []byte {
 	return box.Sealed(0, epoch.Stamp{})
 }
 
-// A peer that goes on with stale frames although it is told is cut off.
-func TestStubbornStalePeer(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+// A peer that goes on with stale frames although they are refused is cut off.
+func TestPersistentlyStalePeer(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
-		r := w.raw(9)
+		r := w.rawPeer(9)
 		qc := r.mustDial(a)
 		s := r.join(qc, a)
 		a.fence.Apply(10)
@@ -156,12 +156,12 @@ func TestStubbornStalePeer(t *testing.T) {
 	})
 }
 
-// Strangers are refused on both protocols, and peers notice nothing.
-func TestStrangers(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+// Callers without a valid certificate are refused on both protocols, and peers notice nothing.
+func TestUntrustedCallers(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, func(c *Config) { c.ClientConn = func(qc *quic.Conn) { <-qc.Context().Done() } }), w.node(2, nil)
-		meet(t, a, b)
-		r := w.raw(9)
+		connectAll(t, a, b)
+		r := w.rawPeer(9)
 		foreign := *w
 		foreign.ca = newCA(t)
 		honest := func(protocol string) *tls.Config { return w.credentials(9).DialNode(protocol, 1) }
@@ -206,7 +206,7 @@ func TestStrangers(t *testing.T) {
 			for name, conf := range rows {
 				before := a.Stats().HandshakesRefused
 				qc, err := r.dial(a, conf)
-				if err == nil { // in TLS 1.3 the client is done before it is judged
+				if err == nil { // in TLS 1.3 the client is done before the server has verified it
 					<-qc.Context().Done()
 					err = context.Cause(qc.Context())
 				}
@@ -217,7 +217,7 @@ func TestStrangers(t *testing.T) {
 			}
 		}
 		if s := a.Stats(); s.Peers != 1 || s.Clients != 0 || s.Connected != 1 {
-			t.Fatalf("a stranger got in: %+v", s)
+			t.Fatalf("an untrusted caller got in: %+v", s)
 		}
 		if qc, err := r.dial(a, with(pki.ClientProtocol, func(c *tls.Config) { c.Certificates = []tls.Certificate{clientCred.Certificate} })); err != nil {
 			t.Fatalf("an honest client: %v", err)
@@ -229,12 +229,12 @@ func TestStrangers(t *testing.T) {
 	})
 }
 
-// Connections are bounded per identity, for clients, and while their handshake is under way.
+// Connections are bounded per identity, for clients, and while their handshake is in flight.
 func TestConnectionCaps(t *testing.T) {
 	t.Run("identity", func(t *testing.T) {
-		simulated(t, func(t *testing.T, w *world) {
+		simulated(t, func(t *testing.T, w *testNetwork) {
 			a := w.node(1, nil)
-			r := w.raw(9)
+			r := w.rawPeer(9)
 			used := r.mustDial(a)
 			r.join(used, a)
 			first := r.mustDial(a)
@@ -243,18 +243,18 @@ func TestConnectionCaps(t *testing.T) {
 			}
 			wantEnd(t, first, ReasonDuplicate)
 			if used.Context().Err() != nil {
-				t.Fatal("the connection in use made room for idle ones")
+				t.Fatal("the connection in use was closed in favour of idle ones")
 			}
 		})
 	})
 	t.Run("clients", func(t *testing.T) {
-		simulated(t, func(t *testing.T, w *world) {
+		simulated(t, func(t *testing.T, w *testNetwork) {
 			a := w.node(1, func(c *Config) {
 				c.Limits.Clients = 1
 				c.ClientConn = func(qc *quic.Conn) { <-qc.Context().Done() }
 			})
 			none := w.node(2, nil)
-			r := w.raw(9)
+			r := w.rawPeer(9)
 			conf := w.credentials(9).DialNode(pki.ClientProtocol, wire.NoNode)
 			if _, err := r.dial(a, conf); err != nil {
 				t.Fatal(err)
@@ -273,20 +273,20 @@ func TestConnectionCaps(t *testing.T) {
 		})
 	})
 	t.Run("handshakes", func(t *testing.T) {
-		simulated(t, func(t *testing.T, w *world) {
+		simulated(t, func(t *testing.T, w *testNetwork) {
 			a := w.node(1, func(c *Config) { c.Limits.Handshakes = 2; c.Limits.UnvalidatedPerSecond = 1000 })
 			b := w.node(2, nil)
-			if err := a.SetPeer(2, b.addr); err != nil { // so that node 2 is no stranger
+			if err := a.SetPeer(2, b.addr); err != nil { // so that node 2 has a known address
 				t.Fatal(err)
 			}
 			a.rec.waitPeer(t, 2, wire.PeerUp)
-			r := w.raw(9)
+			r := w.rawPeer(9)
 			w.sim.CutOneWay(a.addr, r.addr) // its handshakes begin and never end
 			for range 8 {
 				go func() { _, _ = r.dial(a, nil) }()
 			}
 			took := waitFor(t, "refusals", func() bool { return a.Stats().HandshakesRefused >= 6 })
-			if took > time.Second { // beyond that they die of old age
+			if took > time.Second { // beyond that they time out
 				t.Errorf("refused after %v", took)
 			}
 			a.Transport.mu.Lock()
@@ -295,14 +295,14 @@ func TestConnectionCaps(t *testing.T) {
 			standing.fail(ReasonSilence, "test")
 			b.rec.waitPeer(t, 1, wire.PeerDown)
 			a.Transport.mu.Lock()
-			a.Transport.peers[2].stop() // node 2 is to come by itself
+			a.Transport.peers[2].stop() // node 2 must dial by itself
 			a.Transport.mu.Unlock()
 			if err := b.SetPeer(1, a.addr); err != nil {
 				t.Fatal(err)
 			}
 			start := time.Now()
 			b.rec.waitPeer(t, 1, wire.PeerUp)
-			if took := time.Since(start); took > 2*time.Second { // its patience, not the end of the stuck handshakes
+			if took := time.Since(start); took > 2*time.Second { // its timeout, not the end of the stuck handshakes
 				t.Errorf("a known peer waited %v", took)
 			}
 			after(6 * time.Second) // the dials end

@@ -25,8 +25,8 @@ const (
 	sendTries = 4
 	// maxUnexplained is how many reads in a row may fail without a report. A few do, if a writer takes the report first.
 	maxUnexplained = 1000
-	// reportsAtOnce bounds one visit to the error queue, so that a flood cannot hold a reader or writer there.
-	reportsAtOnce = 64
+	// maxReportsPerDrain bounds one visit to the error queue, so that a flood cannot hold a reader or writer there.
+	maxReportsPerDrain = 64
 )
 
 // icmpSocket is a UDP socket with IP_RECVERR, which learns from ICMP that a datagram has met a closed port.
@@ -39,7 +39,7 @@ type icmpSocket struct {
 	batches batchReader
 	closed  func(netip.AddrPort)
 
-	mu      sync.Mutex    // held while the queue is emptied, so that a report is counted when takeReports returns
+	mu      sync.Mutex    // held while the queue is emptied, so that a report is counted when drainErrorQueue returns
 	reports atomic.Uint64 // ICMP errors so far
 }
 
@@ -54,9 +54,9 @@ type batchReader interface {
 	ReadBatch(ms []ipv4.Message, flags int) (int, error)
 }
 
-// hearingICMP returns the socket for QUIC to use in place of conn. It calls closed, which must not block, with each address that
+// withICMPErrors returns the socket for QUIC to use in place of conn. It calls closed, which must not block, with each address that
 // is said to have no listener. Anything but a plain UDP socket is returned as it is.
-func hearingICMP(conn net.PacketConn, closed func(netip.AddrPort)) net.PacketConn {
+func withICMPErrors(conn net.PacketConn, closed func(netip.AddrPort)) net.PacketConn {
 	var udp udpSocket
 	var batches batchReader
 	switch c := conn.(type) {
@@ -91,7 +91,7 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 		case err == nil:
 			return n, nil
 		case mayBeICMP(err):
-			if s.takeReports(); s.reports.Load() != before {
+			if s.drainErrorQueue(); s.reports.Load() != before {
 				unexplained = 0
 			} else if unexplained++; unexplained > maxUnexplained {
 				return n, err // the socket's own error, as from a security policy
@@ -99,7 +99,7 @@ func (s *icmpSocket) ReadBatch(ms []ipv4.Message, flags int) (int, error) {
 		case strings.HasSuffix(err.Error(), "not pollable"):
 			// If a report comes while the send buffer is full, Go's poller refuses reads until the socket's next event.
 			// The error is not exported.
-			s.takeReports()
+			s.drainErrorQueue()
 			_ = syncutil.Sleep(context.Background(), time.Millisecond)
 		default:
 			return n, err
@@ -120,7 +120,7 @@ func (s *icmpSocket) WriteMsgUDP(b, oob []byte, to *net.UDPAddr) (n, oobn int, e
 		case !mayBeICMP(err):
 			return n, oobn, err
 		}
-		s.takeReports()
+		s.drainErrorQueue()
 	}
 	if s.reports.Load() != before || errors.Is(err, unix.ECONNREFUSED) {
 		return len(b), len(oob), nil // lost in a flood of reports; QUIC repeats it
@@ -138,14 +138,14 @@ func mayBeICMP(err error) bool {
 	return false
 }
 
-// takeReports empties the error queue, which shares the receive buffer with the datagrams.
-func (s *icmpSocket) takeReports() {
+// drainErrorQueue empties the error queue, which shares the receive buffer with the datagrams.
+func (s *icmpSocket) drainErrorQueue() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_ = s.raw.Control(func(fd uintptr) { // if the socket is closed, the caller's next try says so
 		var quoted [1]byte
 		var oob [512]byte
-		for range reportsAtOnce {
+		for range maxReportsPerDrain {
 			_, n, _, to, err := unix.Recvmsg(int(fd), quoted[:], oob[:], unix.MSG_ERRQUEUE|unix.MSG_DONTWAIT)
 			if err != nil {
 				return

@@ -17,13 +17,13 @@ import (
 )
 
 // With real sockets, the kernel's report alone ends the connection to a killed peer, and no other.
-func TestKernelTellsOfADeath(t *testing.T) {
-	w := real(t)
-	patient := func(c *Config) { c.Limits.Silence = time.Hour }
-	a, b, c := w.node(1, patient), w.node(2, patient), w.node(3, patient)
-	meet(t, a, b, c)
+func TestICMPRevealsPeerDeath(t *testing.T) {
+	w := realNetwork(t)
+	longTimeout := func(c *Config) { c.Limits.Silence = time.Hour }
+	a, b, c := w.node(1, longTimeout), w.node(2, longTimeout), w.node(3, longTimeout)
+	connectAll(t, a, b, c)
 	b.Kill()
-	a.rec.wait(t, "the death of node 2", func() bool { return slices.Contains(a.rec.news, peerNews{2, wire.PeerDied}) })
+	a.rec.wait(t, "the death of node 2", func() bool { return slices.Contains(a.rec.peerEvents, peerNotification{2, wire.PeerDied}) })
 	mustSend(t, a, 3, wire.LaneControl, heartbeat(1, 3, 7))
 	c.rec.waitContext(t, 1, 7)
 	if n := a.rec.count(3, wire.PeerDown); n != 0 {
@@ -66,13 +66,13 @@ func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn
 				t.Fatal(err)
 			}
 			defer closed.Close()
-			var told []netip.AddrPort
-			s := hearingICMP(conn, func(addr netip.AddrPort) { told = append(told, addr) }).(*icmpSocket)
+			var reported []netip.AddrPort
+			s := withICMPErrors(conn, func(addr netip.AddrPort) { reported = append(reported, addr) }).(*icmpSocket)
 			send := func(to netip.AddrPort, size int) error {
 				_, _, err := s.WriteMsgUDP(make([]byte, size), nil, net.UDPAddrFromAddrPort(to))
 				return err
 			}
-			for len(told) < 2 { // the first report meets a write, the second a read
+			for len(reported) < 2 { // the first report meets a write, the second a read
 				if err := errors.Join(send(at(closed), 1), send(at(conn), 1), send(at(closed), 1)); err != nil {
 					t.Fatal(err)
 				}
@@ -80,8 +80,8 @@ func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn
 					t.Fatal(err)
 				}
 			}
-			if told[0] != at(closed) {
-				t.Errorf("told of %v, want %v", told, at(closed))
+			if reported[0] != at(closed) {
+				t.Errorf("reported %v, want %v", reported, at(closed))
 			}
 			if err := send(at(conn), 1<<16); !errors.Is(err, syscall.EMSGSIZE) {
 				t.Errorf("a datagram that is too large: %v", err)
@@ -94,7 +94,7 @@ func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn
 func TestWrappedSocketIsLeftAlone(t *testing.T) {
 	wrapped := struct{ *net.UDPConn }{quictest.Loopback(t)}
 	defer wrapped.Close()
-	if got := hearingICMP(wrapped, nil); got != net.PacketConn(wrapped) {
+	if got := withICMPErrors(wrapped, nil); got != net.PacketConn(wrapped) {
 		t.Errorf("got a %T", got)
 	}
 }

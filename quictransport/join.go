@@ -26,8 +26,8 @@ type Joiner struct {
 	Addr net.Addr
 }
 
-// stranger reports whether it showed no certificate.
-func (j Joiner) stranger() bool { return j.Name == (pki.Name{}) }
+// anonymous reports whether the joiner presented no certificate.
+func (j Joiner) anonymous() bool { return j.Name == (pki.Name{}) }
 
 // The first byte of a reply to a joiner.
 const (
@@ -47,9 +47,9 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	same, most := 0, perIdentity // joiners with the same name, and their limit
-	if from.stranger() {
-		most = maxStrangers
+	same, maxSeen := 0, perIdentity // joiners with the same name, and their limit
+	if from.anonymous() {
+		maxSeen = maxAnonymousJoiners
 	}
 	for _, j := range t.joiners {
 		if j.Name == from.Name {
@@ -61,7 +61,7 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
 	case t.cfg.Join == nil:
 		return &CloseError{Reason: ReasonRefused, Text: "this node takes nobody in"}
-	case len(t.joiners) >= maxJoiners, same >= most:
+	case len(t.joiners) >= maxJoiners, same >= maxSeen:
 		return &CloseError{Reason: ReasonOverload, Text: "too many nodes are joining"}
 	}
 	t.joiners[qc] = from
@@ -77,8 +77,8 @@ func (t *Transport) admitJoiner(qc *quic.Conn, state tls.ConnectionState) *Close
 // serveJoin reads one request, answers it and waits until the joiner has gone: a close from here could overtake the reply.
 func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 	limit := joinTimeout
-	if from.stranger() {
-		limit = strangerTimeout
+	if from.anonymous() {
+		limit = anonymousJoinTimeout
 	}
 	ctx, cancel := context.WithTimeout(t.ctx, limit)
 	defer cancel()
@@ -88,11 +88,11 @@ func (t *Transport) serveJoin(qc *quic.Conn, from Joiner) {
 		if ctx.Err() != nil || errors.Is(err, os.ErrDeadlineExceeded) { // the stream and ctx share one deadline
 			reason = ReasonSilence
 		}
-		hangUp(qc, reason, "join: "+err.Error())
+		closeWithReason(qc, reason, "join: "+err.Error())
 		return
 	}
 	<-ctx.Done()
-	hangUp(qc, ReasonShutdown, "answered")
+	closeWithReason(qc, ReasonShutdown, "answered")
 }
 
 func (t *Transport) answerJoin(ctx context.Context, qc *quic.Conn, from Joiner) error {
@@ -172,11 +172,11 @@ func askJoin(ctx context.Context, qt *quic.Transport, names *dnscache.Cache, con
 	defer cancel()
 	qc, err := dnscache.Dial(ctx, names, qt.Conn.LocalAddr(), addr, func(ctx context.Context, to *net.UDPAddr) (*quic.Conn, error) {
 		return qt.Dial(ctx, to, conf, quicConfig())
-	}, hangUpSecond)
+	}, closeDuplicate)
 	if err != nil {
 		return nil, fmt.Errorf("dial %s: %w", addr, err)
 	}
-	defer hangUp(qc, ReasonShutdown, "done")
+	defer closeWithReason(qc, ReasonShutdown, "done")
 	reply, err := askOnce(ctx, qc, request)
 	var refused *wire.Error
 	if err != nil && !errors.As(err, &refused) {

@@ -18,8 +18,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// door answers joiners with who they are and what they said.
-func door(c *Config) {
+// echoJoiner answers joiners with who they are and what they said.
+func echoJoiner(c *Config) {
 	c.Join = func(_ context.Context, from Joiner, request []byte) ([]byte, error) {
 		if string(request) == "refuse" {
 			return nil, &wire.Error{Code: wire.CodeUnsafe, Detail: "not you"}
@@ -29,7 +29,7 @@ func door(c *Config) {
 	c.ClientConn = func(qc *quic.Conn) { <-qc.Context().Done() }
 }
 
-func token(t *testing.T, w *world) *pki.JoinToken {
+func token(t *testing.T, w *testNetwork) *pki.JoinToken {
 	t.Helper()
 	tok, err := pki.NewJoinToken(w.credentials(1).Current())
 	if err != nil {
@@ -41,8 +41,8 @@ func token(t *testing.T, w *world) *pki.JoinToken {
 // A node asks from the socket that it will serve on, by certificate or by token; refusals keep their type. The socket is good for
 // the node afterwards.
 func TestJoinersAreAnswered(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
-		a := w.node(1, door)
+	simulated(t, func(t *testing.T, w *testNetwork) {
+		a := w.node(1, echoJoiner)
 		conn := w.listen(7, simAddr(7))
 		certified := w.credentials(7).DialNode(pki.JoinProtocol, wire.NoNode)
 		large := bytes.Repeat([]byte("x"), maxJoinRequest)
@@ -84,9 +84,9 @@ func TestJoinersAreAnswered(t *testing.T) {
 }
 
 // The certificate decides the protocol. Without a certificate nothing but the join protocol, with a client's nothing but the client protocol.
-func TestWhoMaySpeakWhat(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
-		a := w.node(1, door)
+func TestCertificateDecidesProtocol(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
+		a := w.node(1, echoJoiner)
 		conn := w.listen(7, simAddr(7))
 		qt := &quic.Transport{Conn: conn}
 		defer func() { _ = qt.Close(); _ = conn.Close() }()
@@ -137,13 +137,13 @@ func TestWhoMaySpeakWhat(t *testing.T) {
 	})
 }
 
-// A token pins the authority: a member that cannot show it hears no secret. One of another cluster neither.
-func TestTokenPinsTheAuthority(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
-		a := w.node(1, door)
-		stranger := &world{t: t, ca: newCA(t), cluster: testCluster, sim: w.sim}
+// A token pins the CA: a member that cannot show it is not sent the secret. Nor is a member of another cluster.
+func TestTokenPinsTheCA(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
+		a := w.node(1, echoJoiner)
+		outsider := &testNetwork{t: t, ca: newCA(t), cluster: testCluster, sim: w.sim}
 		for name, conf := range map[string]*tls.Config{
-			"another authority": token(t, stranger).TLS("alpha"), "another cluster": token(t, w).TLS("beta"),
+			"another CA": token(t, outsider).TLS("alpha"), "another cluster": token(t, w).TLS("beta"),
 		} {
 			conn := w.listen(7, simAddr(7))
 			_, err := AskJoin(t.Context(), conn, conf, a.addr, []byte("secret"))
@@ -157,10 +157,10 @@ func TestTokenPinsTheAuthority(t *testing.T) {
 	})
 }
 
-// Strangers take a few places, for a while; nodes find one meanwhile. What is no request ends the connection.
+// Anonymous joiners get a few slots for a limited time, and nodes still get one meanwhile. A malformed request ends the connection.
 func TestTooManyJoinersAreRefused(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
-		a := w.node(1, door)
+	simulated(t, func(t *testing.T, w *testNetwork) {
+		a := w.node(1, echoJoiner)
 		conn := w.listen(7, simAddr(7))
 		qt := &quic.Transport{Conn: conn}
 		defer func() { _ = qt.Close(); _ = conn.Close() }()
@@ -173,7 +173,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 			return qc
 		}
 		var held []*quic.Conn
-		for range maxStrangers { // silent ones
+		for range maxAnonymousJoiners { // silent ones
 			held = append(held, dial())
 		}
 		extra := dial()
@@ -186,7 +186,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 		if got, err := AskJoin(t.Context(), own, w.credentials(8).DialNode(pki.JoinProtocol, 1), a.addr, []byte("x")); err != nil || string(got) != "8:x" {
 			t.Errorf("a node meanwhile: %q, %v", got, err)
 		}
-		var twice []*quic.Conn // one node takes no more places than it needs
+		var twice []*quic.Conn // one node takes no more slots than it needs
 		for i := range perIdentity + 1 {
 			qc, err := qt.Dial(t.Context(), mustResolve(t, a.addr), w.credentials(7).DialNode(pki.JoinProtocol, 1), quicConfig())
 			if err != nil {
@@ -202,7 +202,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 			if end := endOf(qc); end.Reason != ReasonSilence {
 				t.Errorf("silent: %v", end)
 			}
-			if took := time.Since(start); qc != twice[0] && took > strangerTimeout+time.Second || took > joinTimeout+time.Second {
+			if took := time.Since(start); qc != twice[0] && took > anonymousJoinTimeout+time.Second || took > joinTimeout+time.Second {
 				t.Errorf("a silent one was held for %v", took)
 			}
 		}
@@ -227,7 +227,7 @@ func TestTooManyJoinersAreRefused(t *testing.T) {
 
 // A node that closes tells joiners so, and waits for none.
 func TestCloseEndsJoiners(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		asked := make(chan struct{})
 		a := w.node(1, func(c *Config) {
 			c.Join = func(ctx context.Context, _ Joiner, _ []byte) ([]byte, error) {

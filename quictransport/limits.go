@@ -28,8 +28,8 @@ const (
 	maxSnapshots       = 4
 	// maxJoiners bounds concurrent joins. Joins are rare, and each can make QUIC buffer a connWindow of unread data.
 	maxJoiners = 16
-	// maxStrangers bounds the joiners without a certificate, so they cannot crowd out the others.
-	maxStrangers = 4
+	// maxAnonymousJoiners bounds the joiners without a certificate, so they cannot crowd out the others.
+	maxAnonymousJoiners = 4
 	// maxJoinRequest and maxJoinReply bound what a joiner asks and gets: the catalog of 10,000 groups has some megabytes.
 	maxJoinRequest = 64 << 10
 	maxJoinReply   = 16 << 20
@@ -39,16 +39,16 @@ const (
 	connWindow   = (maxUniStreams + maxBidiStreams) * streamWindow
 	// maxRemoved bounds the ids remembered as removed; a cluster has tens of nodes.
 	maxRemoved = 4096
-	// hushTexts is how many different errors of one peer are reported before hushInterval applies. The bound is needed because the
+	// maxReportedErrors is how many different errors of one peer are reported before errorReportInterval applies. The bound is needed because the
 	// peer chooses the text. An honest peer has one or two.
-	hushTexts = 8
+	maxReportedErrors = 8
 	// perIdentity bounds one node's connections as a peer, and also as a joiner. It allows an old one and its replacement.
 	perIdentity = 2
-	// doubtRounds is how often a peer must answer to refute one report of a closed port. The first answers may be packets that it sent
+	// probeRounds is how often a peer must answer to refute one report of a closed port. The first answers may be packets that it sent
 	// before it died, and a second report may never come, because machines limit their rate.
-	doubtRounds = 3
-	// firstPacket is the UDP payload that a connection begins with. It is the least that QUIC allows, and fits a path that carries
-	// 1,280 bytes in all, as tunnels do. Larger sizes are found by probing.
+	probeRounds = 3
+	// firstPacket is the UDP payload that a connection begins with. It is the minimum that QUIC allows, and fits a path that
+	// carries 1,280 bytes in all, as tunnels do. Larger sizes are found by probing.
 	firstPacket = 1200
 	// wantBuffer is the UDP buffer QUIC wants, in bytes; less drops datagrams before the wire.
 	wantBuffer = 7 << 20
@@ -56,16 +56,16 @@ const (
 
 // Fixed times, each with its reason. A longer Limits.Silence extends idleTimeout, stallTimeout and refuseTimeout.
 const (
-	// handshakeIdle is how long a stranger may keep a half-open handshake.
+	// handshakeIdle is how long an unauthenticated caller may keep a half-open handshake.
 	handshakeIdle = 2 * time.Second
 	// prefaceTimeout is how long an authenticated peer may take to say who it is.
 	prefaceTimeout = 2 * time.Second
 	// idleTimeout and keepAlive configure QUIC's own liveness check, a fallback for the beacons.
 	idleTimeout = 3 * time.Second
 	keepAlive   = time.Second
-	// strangerTimeout bounds a join without a certificate. joinTimeout bounds any other, and allows for several elections.
-	strangerTimeout = 10 * time.Second
-	joinTimeout     = 30 * time.Second
+	// anonymousJoinTimeout bounds a join without a certificate. joinTimeout bounds any other, and allows for several elections.
+	anonymousJoinTimeout = 10 * time.Second
+	joinTimeout          = 30 * time.Second
 	// stallTimeout is how long a lane may be stuck on one writeStep, about 50 KB/s.
 	stallTimeout = 5 * time.Second
 	// refuseTimeout is how long a peer may keep sending stale frames despite refusals. An honest peer stops after a round trip.
@@ -73,11 +73,11 @@ const (
 	// dialTimeout is how long the node with the higher id waits for the other to dial before it does itself,
 	// for networks in which only one direction can be dialled.
 	dialTimeout = time.Second
-	// hushInterval is the least time between reports about a peer that has used up hushTexts.
-	hushInterval = time.Minute
-	// minDoubt is the least time, beyond the round trips, that a peer has to refute a report of a closed port. QUIC may delay an
-	// acknowledgement by 25 ms.
-	minDoubt = 40 * time.Millisecond
+	// errorReportInterval is the minimum time between reports about a peer that has used up maxReportedErrors.
+	errorReportInterval = time.Minute
+	// minProbeTimeout is the minimum time, beyond the round trips, that a peer has to refute a report of a closed port. QUIC may delay
+	// an acknowledgement by 25 ms.
+	minProbeTimeout = 40 * time.Millisecond
 	// goodbyeTimeout is how long Close waits for peers to disconnect.
 	goodbyeTimeout = 300 * time.Millisecond
 )
@@ -87,16 +87,16 @@ type Limits struct {
 	// LaneBytes bounds what waits in one connection's append lanes together, and in its forward lane.
 	// Default 8 MiB.
 	LaneBytes int
-	// Forwards bounds the requests under way to one peer, and those being served for it. Default 4096.
+	// Forwards bounds the requests in flight to one peer, and those being served for it. Default 4096.
 	Forwards int
-	// ForwardBytes bounds the sum of the requests under way to one peer, and of those being served for it.
+	// ForwardBytes bounds the sum of the requests in flight to one peer, and of those being served for it.
 	// Default 8 MiB.
 	ForwardBytes int
 	// Peers bounds the connections of nodes. Default 256.
 	Peers int
 	// Clients bounds the connections of clients. Default 1024.
 	Clients int
-	// Handshakes bounds handshakes under way from addresses that are not a peer's. Default 128.
+	// Handshakes bounds handshakes in flight from addresses that are not a peer's. Default 128.
 	Handshakes int
 	// UnvalidatedPerSecond is how many handshakes a second may begin from unvalidated addresses. Further ones must
 	// answer a QUIC Retry first. Default 50.
@@ -108,7 +108,7 @@ type Limits struct {
 	Silence time.Duration
 	// Dial bounds one attempt to connect; it must hold two round trips. Default 700 ms.
 	Dial time.Duration
-	// BackoffMin and BackoffMax are the bounds of the jittered pause between attempts, far below the election
+	// BackoffMin and BackoffMax are the bounds of the jittered delay between attempts, far below the election
 	// timeout. Defaults 20 ms and 250 ms.
 	BackoffMin, BackoffMax time.Duration
 }

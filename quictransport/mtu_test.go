@@ -8,10 +8,10 @@ import (
 
 // A tunnel with an MTU of 1,280 bytes carries UDP payloads of 1,232 bytes over IPv6. quic-go's default first packet is larger.
 func TestNarrowPath(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		w.sim.DropAbove(1232)
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 7, 1, make([]byte, 256<<10)))
 		b.rec.waitContext(t, 1, 1)
 	})

@@ -31,8 +31,8 @@ type peer struct {
 	hello *framing.Preface
 }
 
-// peerNews is one thing to tell the handler.
-type peerNews struct {
+// peerNotification is one queued notification for the handler.
+type peerNotification struct {
 	id    wire.NodeID
 	event wire.PeerEvent
 }
@@ -88,7 +88,7 @@ func (t *Transport) RemovePeer(id wire.NodeID) {
 	for _, c := range p.conns {
 		c.fail(ReasonRemoved, fmt.Sprintf("node %d was removed from the cluster", id))
 	}
-	t.tidyLocked(p)
+	t.forgetIfUnusedLocked(p)
 }
 
 const shutOutText = "group 0 was recovered without that node"
@@ -166,7 +166,7 @@ func (t *Transport) Profile(id wire.NodeID) (framing.Profile, wire.Generation) {
 	return framing.Profile{}, 0
 }
 
-// peerLocked returns the peer, made if need be; mu is held.
+// peerLocked returns the peer, and creates it if necessary; mu is held.
 func (t *Transport) peerLocked(id wire.NodeID) *peer {
 	p := t.peers[id]
 	if p == nil {
@@ -176,8 +176,8 @@ func (t *Transport) peerLocked(id wire.NodeID) *peer {
 	return p
 }
 
-// tidyLocked forgets a peer that is neither dialled nor connected; mu is held.
-func (t *Transport) tidyLocked(p *peer) {
+// forgetIfUnusedLocked forgets a peer that is neither dialled nor connected; mu is held.
+func (t *Transport) forgetIfUnusedLocked(p *peer) {
 	if p.addr == "" && len(p.conns) == 0 && p.cancel == nil {
 		delete(t.peers, p.id)
 	}
@@ -213,12 +213,12 @@ func (t *Transport) begin(c *conn) *CloseError {
 	return nil
 }
 
-// adopt starts using a connection that both sides have vetted. If there are two, both sides choose the same one.
+// adopt starts using a connection that both sides have validated. If there are two, both sides choose the same one.
 func (t *Transport) adopt(c *conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if err := t.vetLocked(c); err != nil {
-		return err // the peer's state may have changed since vet
+	if err := t.validateLocked(c); err != nil {
+		return err // the peer's state may have changed since validate
 	}
 	p := t.peers[c.peer]
 	old := p.conn
@@ -227,30 +227,30 @@ func (t *Transport) adopt(c *conn) error {
 	}
 	restarted := old != nil && old.hello.Boot != c.hello.Boot
 	if restarted {
-		t.tellDeathLocked(old)
-		t.tellLocked(p.id, wire.PeerDown)
+		t.notifyDeathLocked(old)
+		t.notifyLocked(p.id, wire.PeerDown)
 	}
 	if old == nil || restarted {
-		t.tellLocked(p.id, wire.PeerUp)
+		t.notifyLocked(p.id, wire.PeerUp)
 	}
-	p.conn, p.lastErr, c.stood = c, nil, time.Now()
+	p.conn, p.lastErr, c.establishedAt = c, nil, time.Now()
 	p.hello = c.hello
 	t.cfg.Names.Reached(p.addr, c.qc.RemoteAddr()) // a node dials from the socket that it listens on
-	c.heard()
+	c.markAlive()
 	t.counters.connected.Add(1)
 	t.publishLocked()
 	syncutil.Notify(p.wake)
 	return nil
 }
 
-// vet says why an introduced connection cannot be put to use, or nil.
-func (t *Transport) vet(c *conn) error {
+// validate returns why a connection whose preface has arrived cannot be used, or nil.
+func (t *Transport) validate(c *conn) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.vetLocked(c)
+	return t.validateLocked(c)
 }
 
-func (t *Transport) vetLocked(c *conn) error {
+func (t *Transport) validateLocked(c *conn) error {
 	switch {
 	case t.closing:
 		return &CloseError{Reason: ReasonShutdown, Text: "node is stopping"}
@@ -263,17 +263,17 @@ func (t *Transport) vetLocked(c *conn) error {
 		if old.hello.Boot != c.hello.Boot && old.qc.RemoteAddr().String() != c.qc.RemoteAddr().String() {
 			return t.refuseRival(old, c)
 		}
-		if why := t.refuseSecond(old, c); why != "" {
+		if why := t.refuseDuplicate(old, c); why != "" {
 			return &CloseError{Reason: ReasonDuplicate, Text: why}
 		}
 	}
 	return nil
 }
 
-// refuseSecond returns why c must not replace old, or "". A newer incarnation at the same address wins, because the old process
+// refuseDuplicate returns why c must not replace old, or "". A newer incarnation at the same address wins, because the old process
 // must have released the socket. Between the same two processes, the connection dialled by the lower id wins. If one side dialled
 // both, the newer wins, because that side has given up the older.
-func (t *Transport) refuseSecond(old, c *conn) string {
+func (t *Transport) refuseDuplicate(old, c *conn) string {
 	was, is := old.hello, c.hello
 	switch {
 	case is.Incarnation < was.Incarnation:
@@ -289,39 +289,39 @@ func (t *Transport) refuseSecond(old, c *conn) string {
 // drop takes an ended connection out of use.
 func (t *Transport) drop(c *conn, end *CloseError) {
 	if end.Remote && end.Reason == ReasonShutdown {
-		t.tellGoodbye(c) // the goodbye itself may have been lost
+		t.notifyGoodbye(c) // the goodbye itself may have been lost
 	}
 	t.counters.closed[end.Reason].Add(1)
 	t.mu.Lock()
 	p := t.peers[c.peer]
-	kind, tell := EventRefused, true
+	kind, report := EventRefused, true
 	if c.adopted() {
 		kind = EventClosed
-		if time.Since(c.stood) >= t.limits.Silence {
-			delete(t.hushes, c.peer) // the connection lasted, so report old errors again if they recur
+		if time.Since(c.establishedAt) >= t.limits.Silence {
+			delete(t.errorThrottles, c.peer) // the connection lasted, so report old errors again if they recur
 		}
 	} else {
-		if c.dialed && !end.Reason.travels() { // the peer did not refuse: it is starting or gone
+		if c.dialed && !end.Reason.sendable() { // the peer did not refuse: it is starting or gone
 			kind = EventDialFailed
 		}
-		tell = t.newsLocked(c.peer, end)
+		report = t.shouldReportLocked(c.peer, end)
 	}
 	p.conns = slices.DeleteFunc(p.conns, func(o *conn) bool { return o == c })
 	if p.conn == c {
 		p.conn = nil
 		t.publishLocked()
 		if c.dead.Load() || end.Reason == ReasonReset {
-			t.tellDeathLocked(c)
+			t.notifyDeathLocked(c)
 		}
-		t.tellLocked(p.id, wire.PeerDown)
+		t.notifyLocked(p.id, wire.PeerDown)
 	}
 	if p.conn == nil {
 		p.lastErr = end
 	}
 	syncutil.Notify(p.wake)
-	t.tidyLocked(p)
+	t.forgetIfUnusedLocked(p)
 	t.mu.Unlock()
-	if tell {
+	if report {
 		c.emit(kind, end)
 	}
 }
@@ -337,14 +337,14 @@ func (t *Transport) publishLocked() {
 	t.routes.Store(&routes)
 }
 
-// tellGoodbye reports, once, that a connected peer is stopping. It does nothing while this node closes, because peers then merely echo
+// notifyGoodbye reports, once, that a connected peer is stopping. It does nothing while this node closes, because peers then merely echo
 // its own goodbye.
-func (t *Transport) tellGoodbye(c *conn) {
+func (t *Transport) notifyGoodbye(c *conn) {
 	t.mu.Lock()
 	p := t.peers[c.peer]
 	stops := !c.goodbye.Swap(true) && !t.closing && p != nil && p.conn == c
 	if stops {
-		t.tellLocked(p.id, wire.PeerGoodbye)
+		t.notifyLocked(p.id, wire.PeerGoodbye)
 	}
 	t.mu.Unlock()
 	if stops {
@@ -352,25 +352,25 @@ func (t *Transport) tellGoodbye(c *conn) {
 	}
 }
 
-// tellDeathLocked reports that the process at the other end of c has died, unless it said goodbye; mu is held.
-func (t *Transport) tellDeathLocked(c *conn) {
+// notifyDeathLocked reports that the process at the other end of c has died, unless it said goodbye; mu is held.
+func (t *Transport) notifyDeathLocked(c *conn) {
 	if !c.goodbye.Load() {
-		t.tellLocked(c.peer, wire.PeerDied)
+		t.notifyLocked(c.peer, wire.PeerDied)
 	}
 }
 
-// tellLocked queues news for the handler; mu is held. Handshakes bound how fast news can come.
-func (t *Transport) tellLocked(id wire.NodeID, e wire.PeerEvent) {
-	t.news = append(t.news, peerNews{id, e})
+// notifyLocked queues a notification for the handler; mu is held. Handshakes bound how fast notifications can come.
+func (t *Transport) notifyLocked(id wire.NodeID, e wire.PeerEvent) {
+	t.notifications = append(t.notifications, peerNotification{id, e})
 	syncutil.Notify(t.notify)
 }
 
-// tellNews is the goroutine that tells the handler about peers, in order and without a lock.
-func (t *Transport) tellNews() {
+// deliverNotifications is the goroutine that delivers peer events to the handler, in order and without a lock.
+func (t *Transport) deliverNotifications() {
 	for {
 		t.mu.Lock()
-		news := t.news
-		t.news = nil
+		news := t.notifications
+		t.notifications = nil
 		t.mu.Unlock()
 		for _, n := range news {
 			t.handler.HandlePeer(n.id, n.event)

@@ -87,21 +87,21 @@ func (r Reason) String() string {
 	return fmt.Sprintf("reason %d", uint8(r))
 }
 
-// travels reports whether r may be sent to a peer.
-func (r Reason) travels() bool {
+// sendable reports whether r may be sent to a peer.
+func (r Reason) sendable() bool {
 	return r >= ReasonShutdown && r <= ReasonRefused || r == ReasonReverted || r == ReasonClone || r == ReasonShutOut
 }
 
-// reasonOf reads a QUIC error code. It returns fallback if the code is not that of a reason that travels.
+// reasonOf reads a QUIC error code. It returns fallback if the code is not that of a sendable reason.
 func reasonOf(code uint64, fallback Reason) Reason {
-	if code < numReasons && Reason(code).travels() {
+	if code < numReasons && Reason(code).sendable() {
 		return Reason(code)
 	}
 	return fallback
 }
 
-// hangUp closes a connection, and tells the other side why.
-func hangUp(qc *quic.Conn, r Reason, text string) {
+// closeWithReason closes a connection, and tells the other side why.
+func closeWithReason(qc *quic.Conn, r Reason, text string) {
 	_ = qc.CloseWithError(quic.ApplicationErrorCode(reasonOf(uint64(r), ReasonNone)), text)
 }
 

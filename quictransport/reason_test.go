@@ -8,7 +8,7 @@ import (
 	"github.com/quic-go/quic-go"
 )
 
-// Every reason has its number, for ever, and its text; those that travel come back as they were sent.
+// The number and the text of every reason are fixed, and the sendable ones survive a round trip.
 func TestReasonTable(t *testing.T) {
 	numbers := map[Reason]struct {
 		n      uint8
@@ -26,8 +26,8 @@ func TestReasonTable(t *testing.T) {
 		t.Fatalf("%d reasons in the table, want %d", len(numbers), numReasons-1)
 	}
 	for r, want := range numbers {
-		if uint8(r) != want.n || r.String() != want.text || r.travels() != want.travel {
-			t.Errorf("reason %d is %q, travels %v; want %d, %q, %v", uint8(r), r, r.travels(), want.n, want.text, want.travel)
+		if uint8(r) != want.n || r.String() != want.text || r.sendable() != want.travel {
+			t.Errorf("reason %d is %q, travels %v; want %d, %q, %v", uint8(r), r, r.sendable(), want.n, want.text, want.travel)
 		}
 		got := closeErrorOf(fmt.Errorf("wrapped: %w", &quic.ApplicationError{Remote: true, ErrorCode: quic.ApplicationErrorCode(r), ErrorMessage: "why"}))
 		wantBack := r
@@ -40,7 +40,7 @@ func TestReasonTable(t *testing.T) {
 	}
 }
 
-func TestForeignEndings(t *testing.T) {
+func TestForeignCloseErrors(t *testing.T) {
 	rows := map[Reason]error{
 		ReasonReset:  &quic.StatelessResetError{},
 		ReasonIdle:   &quic.IdleTimeoutError{},

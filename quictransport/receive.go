@@ -55,7 +55,7 @@ func (c *conn) serveLane(s *quic.ReceiveStream) error {
 	if err != nil {
 		return err
 	}
-	if err := c.introduce(&p); err != nil {
+	if err := c.acceptPreface(&p); err != nil {
 		return err
 	}
 	// Entries of appends are handed on without a copy.
@@ -78,10 +78,10 @@ func readPreface(s timedReader) (framing.Preface, error) {
 	return p, cmp.Or(err, s.SetReadDeadline(time.Time{}))
 }
 
-// introduce checks a lane's preface and waits until the lane may be read. The first preface of a connection decides whether the
-// peer is accepted; later ones must agree with it. The other lanes wait for the peer's first control frame, which shows that the
-// peer has accepted this side too.
-func (c *conn) introduce(p *framing.Preface) error {
+// acceptPreface checks a lane's preface and waits until the lane may be read. The first preface of a connection decides whether
+// the peer is accepted; later ones must agree with it. The other lanes wait for the peer's first control frame, which shows that
+// the peer has accepted this side too.
+func (c *conn) acceptPreface(p *framing.Preface) error {
 	if err := c.identify(p); err != nil {
 		return err
 	}
@@ -89,29 +89,29 @@ func (c *conn) introduce(p *framing.Preface) error {
 	if !known {
 		return fmt.Errorf("lane %d.%d is unknown: %w", p.Lane, p.Index, framing.ErrBadFrame)
 	}
-	first, err := c.note(p)
+	first, err := c.recordLane(p)
 	if err != nil {
 		return err
 	}
 	if first {
-		if err := c.t.vet(c); err != nil {
+		if err := c.t.validate(c); err != nil {
 			return err
 		}
 		// Nothing is sent on a connection before this; so the first frame tells the peer that it is accepted.
 		if err := c.beacon(); err != nil {
 			return fmt.Errorf("first frame: %w", err)
 		}
-		close(c.vetted)
+		close(c.validated)
 	}
 	gate := c.ready
 	if p.Lane == framing.LaneControl {
-		gate = c.vetted // its first frame closes c.ready
+		gate = c.validated // its first frame closes c.ready
 	}
-	return c.pass(gate)
+	return c.waitForGate(gate)
 }
 
-// pass waits until a gate is open.
-func (c *conn) pass(gate <-chan struct{}) error {
+// waitForGate waits until gate is closed.
+func (c *conn) waitForGate(gate <-chan struct{}) error {
 	select {
 	case <-gate:
 		return nil
@@ -146,8 +146,8 @@ func (c *conn) identify(p *framing.Preface) error {
 	return c.refuseOlderImage(p)
 }
 
-// note remembers the lane and reports whether it is the first.
-func (c *conn) note(p *framing.Preface) (first bool, err error) {
+// recordLane records the lane and reports whether it is the first.
+func (c *conn) recordLane(p *framing.Preface) (first bool, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	key := [2]uint8{uint8(p.Lane), p.Index}
@@ -185,21 +185,21 @@ func (l *laneReader) serve() error {
 			if err := l.c.t.adopt(l.c); err != nil {
 				return err
 			}
-			l.c.noteStart(0)
+			l.c.recordStart(0)
 			l.c.emit(EventConnected, nil)
 			close(l.c.ready)
 		}
-		l.c.heard()
+		l.c.markAlive()
 		l.c.lastFrame.Store(int64(l.c.t.now()))
 		l.c.t.counters.lanes[l.kind].received(framing.LengthBytes + len(frame))
-		if err := l.take(frame); err != nil {
+		if err := l.handleFrame(frame); err != nil {
 			return err
 		}
 	}
 }
 
-// take handles one frame: the fence first, then the content.
-func (l *laneReader) take(frame []byte) error {
+// handleFrame handles one frame: the fence first, then the content.
+func (l *laneReader) handleFrame(frame []byte) error {
 	l.reader.Reset(frame)
 	stamp, withNotice, err := framing.ReadHead(&l.reader)
 	if err != nil {
@@ -212,7 +212,7 @@ func (l *laneReader) take(frame []byte) error {
 		return fmt.Errorf("notice on lane %d: %w", l.kind, framing.ErrBadFrame)
 	}
 	if l.kind == framing.LaneForward {
-		return l.takeForwards(stamp)
+		return l.handleForwards(stamp)
 	}
 	l.msgs, err = wire.ReadMessages(&l.reader, l.msgs)
 	if err != nil {
@@ -232,7 +232,7 @@ func (l *laneReader) take(frame []byte) error {
 		l.c.t.handler.HandleMessages(l.c.peer, l.msgs)
 	}
 	if withNotice {
-		l.c.takeNotice(n)
+		l.c.handleNotice(n)
 	}
 	if cap(l.msgs) > wire.MaxBatchMessages/16 {
 		l.msgs = nil // a burst does not stay in memory

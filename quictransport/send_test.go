@@ -9,12 +9,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A peer that never answers delays no Send, whatever is sent; what is too much is refused with a type and counted,
-// all of a batch or none of it.
+// A peer that never answers delays no Send, whatever is sent; the excess is refused with a typed error and
+// counted, all of a batch or none of it.
 func TestSilentPeerNeverBlocksSend(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		w.sim.Cut(a.addr, b.addr)
 		start := time.Now()
 		var refusedAppends, refusedControl int
@@ -56,12 +56,12 @@ func TestSilentPeerNeverBlocksSend(t *testing.T) {
 	})
 }
 
-// Liveness does not queue behind bulk, nor share with it: with the append lanes full, the heartbeats of ten thousand
-// groups take what they take alone.
+// Control frames neither queue behind bulk data nor share bandwidth with it: with the append lanes full, the
+// heartbeats of ten thousand groups take as long as they do alone.
 func TestControlPassesBulk(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		batch := make([]wire.Message, 10_000)
 		number := uint64(0)
 		control := func() time.Duration {
@@ -96,9 +96,9 @@ func TestControlPassesBulk(t *testing.T) {
 // appends: with the append lanes full, either takes little more than alone.
 func TestLanesHavePriorities(t *testing.T) {
 	const rate = 1 << 20 // bytes a second
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		w.sim.Limit(a.addr, rate)
 		number := uint64(0)
 		control := func() time.Duration {
@@ -152,9 +152,9 @@ func TestLanesHavePriorities(t *testing.T) {
 
 // The data of entries may be kept: later frames do not touch it.
 func TestEntriesMayBeKept(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		for i := range uint64(20) {
 			mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 4, i+1, bytes.Repeat([]byte{byte(i + 1)}, 100)))
 			b.rec.waitContext(t, 1, i+1)
@@ -169,14 +169,14 @@ func TestEntriesMayBeKept(t *testing.T) {
 	})
 }
 
-// A lane that makes no progress although the peer lives ends the connection.
+// A lane that makes no progress although the peer is alive ends the connection.
 func TestStalledLaneIsCutOff(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
-		r := w.raw(9)
+		r := w.rawPeer(9)
 		qc := r.mustDial(a)
 		s := r.join(qc, a)
-		// It beacons, and accepts streams, but never reads them.
+		// It sends beacons and accepts streams, but never reads them.
 		mustSend(t, a, 9, wire.LaneAppend, appendOf(1, 9, 4, 1, make([]byte, 6<<20)))
 		start := time.Now()
 		for qc.Context().Err() == nil {
@@ -190,9 +190,9 @@ func TestStalledLaneIsCutOff(t *testing.T) {
 	})
 }
 
-// An unreachable peer is one failed Send, at once, typed; after Close it is another type.
+// A Send to an unreachable peer fails at once with a typed error. After Close the error has another code.
 func TestUnreachable(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
 		if err := a.SetPeer(2, simAddr(2)); err != nil { // nobody is there
 			t.Fatal(err)
@@ -216,9 +216,9 @@ func TestUnreachable(t *testing.T) {
 
 // A batch far above a frame's size arrives whole, in order for each group.
 func TestLargeBatch(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		var batch []wire.Message
 		for i := range uint64(600) {
 			batch = append(batch, appendOf(1, 2, wire.GroupID(i%7), i+1, make([]byte, 10<<10))...)
@@ -251,9 +251,9 @@ func TestLargeBatch(t *testing.T) {
 
 // Ten thousand groups' heartbeats are one frame, handed over at once.
 func TestManyHeartbeatsAreOneFrame(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		before := a.Stats().Control.SentFrames
 		batch := make([]wire.Message, 10_000)
 		for i := range batch {
@@ -269,7 +269,7 @@ func TestManyHeartbeatsAreOneFrame(t *testing.T) {
 
 // Send allocates nothing once its buffers have grown.
 func TestSendDoesNotAllocate(t *testing.T) {
-	w := real(t)
+	w := realNetwork(t)
 	cfg := w.config(1, w.listen(1, ""))
 	tr, err := New(cfg)
 	if err != nil {

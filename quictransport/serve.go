@@ -13,15 +13,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// takeForwards handles the items of an admitted frame.
-func (l *laneReader) takeForwards(stamp epoch.Stamp) error {
+// handleForwards handles the items of an admitted frame.
+func (l *laneReader) handleForwards(stamp epoch.Stamp) error {
 	r := &l.reader
 	for range r.ArrayLen(wire.MaxBatchMessages) {
 		it := framing.ReadItem(r)
 		if r.Err() != nil {
 			break
 		}
-		if err := l.c.takeItem(it, stamp); err != nil {
+		if err := l.c.handleItem(it, stamp); err != nil {
 			return err
 		}
 	}
@@ -31,8 +31,8 @@ func (l *laneReader) takeForwards(stamp epoch.Stamp) error {
 	return nil
 }
 
-// takeItem handles one item. It copies bodies, because the frame's buffer is reused.
-func (c *conn) takeItem(it framing.Item, stamp epoch.Stamp) error {
+// handleItem handles one item. It copies bodies, because the frame's buffer is reused.
+func (c *conn) handleItem(it framing.Item, stamp epoch.Stamp) error {
 	switch it.Kind {
 	case framing.ItemRequest:
 		// The sender of a request must have applied the current epoch, not just observed it.
@@ -66,10 +66,10 @@ type ForwardStarter interface {
 	StartForward(from wire.NodeID, request []byte, done func(reply []byte, err error)) (leave func(cause error))
 }
 
-// maxStarted bounds the life of a request in a ForwardStarter, so that a group without progress cannot use up Limits.Forwards.
+// maxStarted bounds the lifetime of a request in a ForwardStarter, so that a group without progress cannot use up Limits.Forwards.
 const maxStarted = 30 * time.Second
 
-// served is a request of the peer that is under way.
+// served is a request of the peer that is in flight.
 type served struct {
 	c       *conn
 	id      uint64
@@ -107,7 +107,7 @@ func (s *served) start(request []byte, timeout time.Duration) {
 	c := s.c
 	if h, ok := c.t.handler.(ForwardStarter); ok {
 		if s.leave = h.StartForward(c.peer, request, s.finish); s.leave != nil {
-			now := time.Since(c.t.born) // the coarse clock lags, which would end the request early
+			now := time.Since(c.t.created) // the coarse clock lags, which would end the request early
 			s.expires.Store(int64(now + min(cmp.Or(timeout, maxStarted), maxStarted)))
 			return
 		}
@@ -121,7 +121,7 @@ func (s *served) start(request []byte, timeout time.Duration) {
 	})
 }
 
-// finish frees the request's room and answers it.
+// finish frees the request's share of the limits and answers it.
 func (s *served) finish(reply []byte, err error) {
 	l := &s.c.forward
 	l.mu.Lock()

@@ -9,10 +9,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// sitter is a ForwardStarter that answers nothing until its caller leaves. It declines empty requests.
-type sitter struct{ *recorder }
+// blockingStarter is a ForwardStarter that answers nothing until its caller leaves. It declines empty requests.
+type blockingStarter struct{ *recorder }
 
-func (sitter) StartForward(_ wire.NodeID, request []byte, done func([]byte, error)) func(error) {
+func (blockingStarter) StartForward(_ wire.NodeID, request []byte, done func([]byte, error)) func(error) {
 	if len(request) == 0 {
 		return nil
 	}
@@ -21,10 +21,10 @@ func (sitter) StartForward(_ wire.NodeID, request []byte, done func([]byte, erro
 }
 
 func TestStartedRequestsEnd(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), &node{id: 2, addr: simAddr(2), rec: newRecorder()}
-		b.Transport = boot(t, w.config(2, w.listen(2, b.addr)), sitter{b.rec})
-		meet(t, a, b)
+		b.Transport = boot(t, w.config(2, w.listen(2, b.addr)), blockingStarter{b.rec})
+		connectAll(t, a, b)
 		if reply, err := a.Forward(t.Context(), 2, []byte{}); err != nil || string(reply) != "echo " {
 			t.Errorf("a declined request: %q, %v", reply, err)
 		}

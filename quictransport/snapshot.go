@@ -70,7 +70,7 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, 
 		return nil, c.unreachable()
 	}
 	s := &Stream{c: c, qs: qs}
-	switch r := t.enterStream(s); r {
+	switch r := t.registerStream(s); r {
 	case ReasonNone:
 	case ReasonShutdown:
 		s.Reset(r)
@@ -89,7 +89,7 @@ func (t *Transport) OpenSnapshot(ctx context.Context, to wire.NodeID) (*Stream, 
 	return s, nil
 }
 
-// acceptSnapshots takes in the streams on which the peer sends snapshots. QUIC bounds how many there are.
+// acceptSnapshots accepts the streams on which the peer sends snapshots. QUIC bounds how many there are.
 func (c *conn) acceptSnapshots() {
 	for {
 		qs, err := c.qc.AcceptStream(c.ctx)
@@ -104,7 +104,7 @@ func (c *conn) acceptSnapshots() {
 // only resets the stream.
 func (c *conn) serveSnapshot(qs *quic.Stream) {
 	s := &Stream{c: c, qs: qs, incoming: true}
-	if err := c.greet(qs); err != nil || c.ctx.Err() != nil {
+	if err := c.checkPreface(qs); err != nil || c.ctx.Err() != nil {
 		if !c.failFor(err) {
 			s.Reset(ReasonBadFrame)
 		}
@@ -113,19 +113,19 @@ func (c *conn) serveSnapshot(qs *quic.Stream) {
 	var ctx context.Context
 	ctx, s.cancel = context.WithCancelCause(c.ctx)
 	defer s.cancel(nil)
-	if r := c.t.enterStream(s); r != ReasonNone {
+	if r := c.t.registerStream(s); r != ReasonNone {
 		c.t.counters.lanes[framing.LaneSnapshot].dropped.Add(1)
 		s.Reset(r)
 		return
 	}
-	defer c.t.leaveStream(s)
+	defer c.t.unregisterStream(s)
 	defer s.Close()
 	c.t.counters.lanes[framing.LaneSnapshot].receivedFrames.Add(1)
 	c.t.cfg.Snapshot(ctx, c.peer, s)
 }
 
-// greet checks the stream's preface and waits until the connection is in use.
-func (c *conn) greet(qs *quic.Stream) error {
+// checkPreface checks the stream's preface and waits until the connection is in use.
+func (c *conn) checkPreface(qs *quic.Stream) error {
 	p, err := readPreface(qs)
 	if err != nil {
 		return err
@@ -136,14 +136,14 @@ func (c *conn) greet(qs *quic.Stream) error {
 	if p.Lane != framing.LaneSnapshot {
 		return fmt.Errorf("lane %d on a stream for snapshots: %w", p.Lane, framing.ErrBadFrame)
 	}
-	if err := c.pass(c.ready); err != nil { // this stream may have overtaken the lanes
+	if err := c.waitForGate(c.ready); err != nil { // this stream may have overtaken the lanes
 		return err
 	}
 	return c.hello.Confirms(&p)
 }
 
-// enterStream registers a stream and returns ReasonNone, or returns the reason to refuse it.
-func (t *Transport) enterStream(s *Stream) Reason {
+// registerStream registers a stream and returns ReasonNone, or returns the reason to refuse it.
+func (t *Transport) registerStream(s *Stream) Reason {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	all, ofPeer := 0, 0
@@ -169,8 +169,8 @@ func (t *Transport) enterStream(s *Stream) Reason {
 	return ReasonNone
 }
 
-// leaveStream unregisters a stream: an outgoing one when it ends, an incoming one when its handler returns.
-func (t *Transport) leaveStream(s *Stream) {
+// unregisterStream unregisters a stream: an outgoing one when it ends, an incoming one when its handler returns.
+func (t *Transport) unregisterStream(s *Stream) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	delete(t.streams, s)
@@ -236,7 +236,7 @@ func (s *Stream) end(cause error) bool {
 		s.cancel(cause)
 	}
 	if !s.incoming {
-		s.c.t.leaveStream(s)
+		s.c.t.unregisterStream(s)
 	}
 	return true
 }

@@ -45,8 +45,8 @@ func wantReset(t testing.TB, what string, err error, want ResetError) {
 	}
 }
 
-// wantShutdown checks that a stream's end says that a node stops: by its reset, or by the end of the connection that a peer closes as it
-// hears goodbye.
+// wantShutdown checks that a stream's end says that a node stops: by its reset, or by the end of the connection that a peer closes when
+// it receives the goodbye.
 func wantShutdown(t testing.TB, what string, err error) {
 	t.Helper()
 	var (
@@ -60,7 +60,7 @@ func wantShutdown(t testing.TB, what string, err error) {
 
 // A stream carries bytes both ways, ends with io.EOF, and is counted.
 func TestSnapshotStream(t *testing.T) {
-	both(t, func(t *testing.T, w *world) {
+	onBothNetworks(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
 		b := w.node(2, serves(func(_ context.Context, from wire.NodeID, s *Stream) {
 			got, err := io.ReadAll(io.LimitReader(s, 5<<20))
@@ -71,7 +71,7 @@ func TestSnapshotStream(t *testing.T) {
 				t.Errorf("serve: %v", err)
 			}
 		}))
-		meet(t, a, b)
+		connectAll(t, a, b)
 		s := mustOpen(t, a, 2)
 		if _, err := s.Write(bytes.Repeat([]byte("snap"), 5<<18)); err != nil {
 			t.Fatal(err)
@@ -93,15 +93,15 @@ func TestSnapshotStream(t *testing.T) {
 	})
 }
 
-// A node takes few snapshots at a time, of one peer and of all, or none, and says so.
-func TestSnapshotsAreFew(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+// A node limits the concurrent snapshots per peer and in total, or serves none, and reports why it refuses.
+func TestConcurrentSnapshotsAreLimited(t *testing.T) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, serves(stalls))
 		none := w.node(2, nil)
 		others := []*node{w.node(3, nil), w.node(4, nil)}
-		meet(t, a, none)
+		connectAll(t, a, none)
 		for _, o := range others {
-			meet(t, a, o)
+			connectAll(t, a, o)
 		}
 		s := mustOpen(t, a, 2)
 		_, err := s.Read(make([]byte, 1))
@@ -119,7 +119,7 @@ func TestSnapshotsAreFew(t *testing.T) {
 			s := mustOpen(t, n, 1)
 			_, err := s.Read(make([]byte, 1))
 			wantReset(t, "one too many", err, ResetError{ReasonOverload, true})
-			after(time.Millisecond) // the other half's end comes behind
+			after(time.Millisecond) // the other direction ends later
 			_, err = s.Write([]byte("x"))
 			wantReset(t, "one too many", err, ResetError{ReasonOverload, true})
 			s.Reset(ReasonNone)
@@ -127,7 +127,7 @@ func TestSnapshotsAreFew(t *testing.T) {
 		refused(none) // its first, but the fifth of all
 		held[0].Reset(ReasonNone)
 		after(time.Second)
-		refused(none) // the place is free when nobody serves it any more, not when its opener says so
+		refused(none) // the slot is free when the handler returns, not when the opener closes the stream
 		others[1].Kill()
 		waitFor(t, "the places of a dead node", func() bool { return a.Stats().SnapshotsIn == maxSnapshotsOfPeer })
 		refused(others[0]) // its third
@@ -139,7 +139,7 @@ func TestSnapshotsAreFew(t *testing.T) {
 
 // Close resets every stream in both directions and waits for no stuck peer. Later streams are refused.
 func TestCloseEndsSnapshots(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		causes := make(chan error, 2)
 		serve := serves(func(ctx context.Context, _ wire.NodeID, s *Stream) {
 			if _, err := s.Read(make([]byte, 1)); err != nil {
@@ -149,7 +149,7 @@ func TestCloseEndsSnapshots(t *testing.T) {
 			causes <- context.Cause(ctx)
 		})
 		a, b := w.node(1, serve), w.node(2, serve)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		out, in := mustOpen(t, a, 2), mustOpen(t, b, 1)
 		ends := make(chan error, 2)
 		for _, s := range []*Stream{out, in} {
@@ -166,7 +166,7 @@ func TestCloseEndsSnapshots(t *testing.T) {
 		if took := time.Since(start); took > time.Second {
 			t.Errorf("closing took %v", took)
 		}
-		var here, told int
+		var here, reported int
 		for range 2 {
 			var reset *ResetError
 			err := <-ends
@@ -175,11 +175,11 @@ func TestCloseEndsSnapshots(t *testing.T) {
 				here++
 			}
 			if reset = nil; errors.As(<-causes, &reset) && reset.Reason == ReasonShutdown { // at node 1
-				told++
+				reported++
 			}
 		}
-		if told != 1 {
-			t.Errorf("%d servers were told by their contexts that this node stops, want 1", told)
+		if reported != 1 {
+			t.Errorf("%d servers were told by their contexts that this node stops, want 1", reported)
 		}
 		if here != 1 {
 			t.Errorf("%d writers ended by their own side, want 1", here)
@@ -194,16 +194,16 @@ func TestCloseEndsSnapshots(t *testing.T) {
 }
 
 // Streams in flight are reset with the code for shutdown, in both directions, before the connection ends; those that begin while the
-// node takes leave of its peers do not miss it.
+// node says goodbye to its peers do not miss it.
 func TestStreamsAreResetForShutdown(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		var served atomic.Int64
 		a := w.node(1, serves(func(ctx context.Context, from wire.NodeID, s *Stream) {
 			served.Add(1)
 			stalls(ctx, from, s)
 		}))
-		r := w.raw(9)
-		qc := r.mustDial(a) // it does not take leave in turn
+		r := w.rawPeer(9)
+		qc := r.mustDial(a) // it does not say goodbye in return
 		r.join(qc, a)
 		p := r.preface(framing.LaneSnapshot)
 		in, err := qc.OpenStream()
@@ -249,13 +249,13 @@ func TestStreamsAreResetForShutdown(t *testing.T) {
 }
 
 // A reader learns of the shutdown; of a killed peer by the end of the connection. The handler of a stream
-// hears both by its context.
+// learns of both from its context.
 func TestReadersLearnOfShutdown(t *testing.T) {
 	for name, stop := range map[string]func(*node){
 		"close": func(n *node) { _ = n.Close(context.Background()) }, "kill": func(n *node) { n.Kill() },
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulated(t, func(t *testing.T, w *world) {
+			simulated(t, func(t *testing.T, w *testNetwork) {
 				read := make(chan error, 1)
 				a := w.node(1, nil)
 				b := w.node(2, serves(func(ctx context.Context, _ wire.NodeID, s *Stream) {
@@ -263,7 +263,7 @@ func TestReadersLearnOfShutdown(t *testing.T) {
 					<-ctx.Done()
 					read <- err
 				}))
-				meet(t, a, b)
+				connectAll(t, a, b)
 				mustOpen(t, a, 2)
 				waitFor(t, "the stream", func() bool { return b.Stats().SnapshotsIn == 1 })
 				stop(a)
@@ -285,7 +285,7 @@ func TestReadersLearnOfShutdown(t *testing.T) {
 // neither stream nor connection credit is lost.
 func TestEarlyEndsLeakNothing(t *testing.T) {
 	const transfers = 10_000
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		var served atomic.Int64
 		a := w.node(1, nil)
 		b := w.node(2, serves(func(_ context.Context, _ wire.NodeID, s *Stream) {
@@ -294,7 +294,7 @@ func TestEarlyEndsLeakNothing(t *testing.T) {
 			case 1:
 				s.Reset(ReasonRefused)
 			case 2:
-				for range 8 { // that nobody reads, and that the peer's end meets halfway
+				for range 8 { // bytes that nobody reads, and during which the peer ends the stream
 					if _, err := s.Write(make([]byte, 3000)); err != nil {
 						break
 					}
@@ -303,7 +303,7 @@ func TestEarlyEndsLeakNothing(t *testing.T) {
 				_, _ = s.Read(make([]byte, 10))
 			}
 		}))
-		meet(t, a, b)
+		connectAll(t, a, b)
 		unread := make([]byte, 5000)
 		for i := range transfers {
 			s := mustOpen(t, a, 2)
@@ -329,7 +329,7 @@ func TestEarlyEndsLeakNothing(t *testing.T) {
 				t.Fatalf("stream credit is lost: %v", err)
 			}
 		}
-		// Neither is that of the connection: each lane takes a window while nobody reads.
+		// The connection has lost no credit either: each lane takes a window while nobody reads.
 		for i := range uint64(appendLanes) {
 			mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, wire.GroupID(i), 100+i, make([]byte, 1<<20)))
 			b.rec.waitContext(t, 1, 100+i)
@@ -342,9 +342,9 @@ func TestEarlyEndsLeakNothing(t *testing.T) {
 
 // Openings that are given up while all streams are taken leave nothing behind, and those that go on get a stream.
 func TestCancelledOpenings(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, serves(func(_ context.Context, _ wire.NodeID, s *Stream) { _, _ = s.Read(make([]byte, 1)) }))
-		meet(t, a, b)
+		connectAll(t, a, b)
 		var storm sync.WaitGroup
 		var opened, given atomic.Int64
 		for i := range 2000 {
@@ -390,14 +390,14 @@ func (h *slowHandler) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 
 // Snapshots that are not read, beside appends that are not read, take no credit of the control lane.
 func TestStalledSnapshotsLeaveCredit(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
 		conn := w.listen(2, simAddr(2))
 		cfg := w.config(2, conn)
 		serves(stalls)(&cfg)
 		h := &slowHandler{recorder: newRecorder(), block: make(chan struct{})}
 		b := &node{Transport: boot(t, cfg, h), w: w, id: 2, addr: conn.LocalAddr().String(), rec: h.recorder}
-		meet(t, a, b)
+		connectAll(t, a, b)
 		for range maxSnapshotsOfPeer {
 			s := mustOpen(t, a, 2)
 			_ = s.SetDeadline(time.Now().Add(time.Second))
@@ -421,12 +421,12 @@ func TestStalledSnapshotsLeaveCredit(t *testing.T) {
 	})
 }
 
-// A snapshot under way costs the other lanes next to nothing on a link that it fills.
+// A snapshot in flight costs the other lanes next to nothing on a link that it fills.
 func TestSnapshotsComeLast(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, nil)
 		b := w.node(2, serves(func(_ context.Context, _ wire.NodeID, s *Stream) { _, _ = io.Copy(io.Discard, s) }))
-		meet(t, a, b)
+		connectAll(t, a, b)
 		w.sim.Limit(a.addr, 1<<20)
 		number := uint64(0)
 		appends := func() time.Duration {
@@ -462,9 +462,9 @@ func TestSnapshotsComeLast(t *testing.T) {
 	})
 }
 
-// A stream for a snapshot that does not say who it is, or says otherwise than before, costs the connection; one that goes away does not.
+// A snapshot stream with a malformed or contradictory preface closes the connection. One that just ends does not.
 func TestHostileSnapshots(t *testing.T) {
-	open := func(r *raw, qc *quic.Conn, b []byte) *quic.Stream {
+	open := func(r *rawPeer, qc *quic.Conn, b []byte) *quic.Stream {
 		s, err := qc.OpenStream()
 		if err != nil {
 			r.t.Fatal(err)
@@ -474,8 +474,8 @@ func TestHostileSnapshots(t *testing.T) {
 		}
 		return s
 	}
-	preface := func(change func(*framing.Preface)) func(*raw, *quic.Conn) {
-		return func(r *raw, qc *quic.Conn) {
+	preface := func(change func(*framing.Preface)) func(*rawPeer, *quic.Conn) {
+		return func(r *rawPeer, qc *quic.Conn) {
 			p := r.preface(framing.LaneSnapshot)
 			change(&p)
 			open(r, qc, append(p.Append(nil), "data"...))
@@ -483,24 +483,24 @@ func TestHostileSnapshots(t *testing.T) {
 	}
 	for _, row := range []struct {
 		name string
-		do   func(*raw, *quic.Conn)
-		want Reason // ReasonNone: the connection stands
+		do   func(*rawPeer, *quic.Conn)
+		want Reason // ReasonNone: the connection stays open
 	}{
-		{"garbage", func(r *raw, qc *quic.Conn) { open(r, qc, bytes.Repeat([]byte("GET / "), 50)) }, ReasonBadFrame},
+		{"garbage", func(r *rawPeer, qc *quic.Conn) { open(r, qc, bytes.Repeat([]byte("GET / "), 50)) }, ReasonBadFrame},
 		{"another cluster", preface(func(p *framing.Preface) { p.Cluster[0]++ }), ReasonWrongCluster},
 		{"another node", preface(func(p *framing.Preface) { p.Node++ }), ReasonIdentity},
 		{"a later version", preface(func(p *framing.Preface) { p.Versions = framing.Versions{Min: WireMax + 1, Max: WireMax + 5} }), ReasonVersion},
 		{"another incarnation", preface(func(p *framing.Preface) { p.Incarnation++ }), ReasonBadFrame},
 		{"another lane", preface(func(p *framing.Preface) { p.Lane = framing.LaneControl }), ReasonBadFrame},
-		{"nothing, for ever", func(r *raw, qc *quic.Conn) {
+		{"nothing, for ever", func(r *rawPeer, qc *quic.Conn) {
 			s := open(r, qc, []byte("FL"))
 			_, err := s.Read(make([]byte, 1))
 			wantReset(r.t, "silence", streamError(err), ResetError{ReasonBadFrame, true})
 		}, ReasonNone},
-		{"a stream that goes away", func(r *raw, qc *quic.Conn) { open(r, qc, []byte("FL")).CancelWrite(77) }, ReasonNone},
-		{"a stream that ends", func(r *raw, qc *quic.Conn) { _ = open(r, qc, []byte("FL")).Close() }, ReasonNone},
-		{"a lane on a one-way stream", func(r *raw, qc *quic.Conn) { r.lane(qc, framing.LaneSnapshot, nil) }, ReasonBadFrame},
-		{"a stream too many", func(r *raw, qc *quic.Conn) {
+		{"a stream that goes away", func(r *rawPeer, qc *quic.Conn) { open(r, qc, []byte("FL")).CancelWrite(77) }, ReasonNone},
+		{"a stream that ends", func(r *rawPeer, qc *quic.Conn) { _ = open(r, qc, []byte("FL")).Close() }, ReasonNone},
+		{"a lane on a one-way stream", func(r *rawPeer, qc *quic.Conn) { r.lane(qc, framing.LaneSnapshot, nil) }, ReasonBadFrame},
+		{"a stream too many", func(r *rawPeer, qc *quic.Conn) {
 			p := r.preface(framing.LaneSnapshot)
 			for range maxBidiStreams {
 				open(r, qc, p.Append(nil))
@@ -511,13 +511,13 @@ func TestHostileSnapshots(t *testing.T) {
 		}, ReasonNone},
 	} {
 		t.Run(row.name, func(t *testing.T) {
-			simulated(t, func(t *testing.T, w *world) {
+			simulated(t, func(t *testing.T, w *testNetwork) {
 				a, b := w.node(1, serves(stalls)), w.node(2, nil)
-				meet(t, a, b)
-				r := w.raw(9)
+				connectAll(t, a, b)
+				r := w.rawPeer(9)
 				qc := r.mustDial(a)
 				lane := r.join(qc, a)
-				var beacons sync.WaitGroup // for it must not die of silence
+				var beacons sync.WaitGroup // so that the silence timeout does not close it
 				beacons.Go(func() {
 					for err := error(nil); err == nil; _, err = lane.Write(frameOf(epoch.Stamp{}, 0, nil)) {
 						after(100 * time.Millisecond)
@@ -547,9 +547,9 @@ func TestHostileSnapshots(t *testing.T) {
 
 // A stream that overtakes the lanes waits until the connection is in use.
 func TestSnapshotBeforeLanes(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a := w.node(1, serves(stalls))
-		r := w.raw(9)
+		r := w.rawPeer(9)
 		qc := r.mustDial(a)
 		s, err := qc.OpenStream()
 		if err != nil {

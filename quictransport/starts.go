@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Starts is a node's memory of its own starts and those of its peers (package catalog/starts). Its methods are called from many
+// Starts is a node's record of its own starts and those of its peers (package catalog/starts). Its methods are called from many
 // goroutines and must not block.
 type Starts interface {
 	// Own returns this process, with the commits that are durable now.
@@ -49,8 +49,8 @@ func (c *conn) refuseOlderImage(p *framing.Preface) error {
 		p.Node, p.Incarnation, seen.Incarnation)}
 }
 
-// noteStart remembers how far the peer has come. It is called only after the peer has passed its own check.
-func (c *conn) noteStart(commits uint64) {
+// recordStart remembers how far the peer has come. It is called only after the peer has passed its own check.
+func (c *conn) recordStart(commits uint64) {
 	if c.t.cfg.Starts == nil {
 		return
 	}
@@ -61,13 +61,13 @@ func (c *conn) noteStart(commits uint64) {
 	c.t.cfg.Starts.Note(c.peer, s)
 }
 
-// tellCommits puts this node's count of commits into the control lane's box, if it has risen; the lane's mutex is held.
-// Votes and acknowledgements follow it, so a peer knows of a commit before it counts on its content.
-func (c *conn) tellCommits() {
+// queueCommitCount puts this node's count of commits into the control lane's outbox, if it has risen; the lane's mutex is
+// held. Votes and acknowledgements follow it, so a peer knows of a commit before it counts on its content.
+func (c *conn) queueCommitCount() {
 	if c.t.cfg.Starts == nil || !c.hello.KeepsStarts {
 		return
 	}
-	if n := c.t.cfg.Starts.Own().Commits; c.control.toldCommits.Swap(n) != n {
+	if n := c.t.cfg.Starts.Own().Commits; c.control.sentCommits.Swap(n) != n {
 		c.control.box.AddNotice(framing.Notice{Kind: framing.NoticeCommits, Seq: n})
 	}
 }

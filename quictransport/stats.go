@@ -38,7 +38,7 @@ type Stats struct {
 	HandshakesRefused uint64
 	// Closed counts ended peer connections by reason.
 	Closed map[Reason]uint64
-	// ForwardsOut and ForwardsIn are requests under way now.
+	// ForwardsOut and ForwardsIn are requests in flight now.
 	ForwardsOut, ForwardsIn int
 	// ReceiveBuffer is the UDP receive buffer the system granted, 0 where it cannot be asked.
 	ReceiveBuffer int

@@ -14,30 +14,30 @@ import (
 const (
 	// tailFrames is how many empty frames follow a burst. The first, or its acknowledgement, may be lost too.
 	tailFrames = 2
-	// tailPause comes before each of them. A further write within it does the frame's work.
-	tailPause = time.Millisecond
-	// lossMemory is for how long a link counts as lossy after its last loss.
-	lossMemory = 5 * time.Second
+	// tailDelay is the delay before each of them. A further write within it makes the frame unnecessary.
+	tailDelay = time.Millisecond
+	// lossyPeriod is for how long a link counts as lossy after its last loss.
+	lossyPeriod = 5 * time.Second
 )
 
 // tail is what a connection needs to follow its bursts with empty frames.
 type tail struct {
 	lossy atomic.Bool
-	// wrote rings after a write to a lossy link.
+	// wrote is signalled after a write to a lossy link.
 	wrote chan struct{}
 	// lost is QUIC's count of lost packets, and lostAt when that last changed. Both belong to the transport's ticker.
 	lost   uint64
 	lostAt clock
 }
 
-// noteLosses decides at each tick whether the link counts as lossy. QUIC counts only the losses that a later packet has shown, so
+// updateLossy decides at each tick whether the link counts as lossy. QUIC counts only the losses that a later packet has shown, so
 // the first must be within a burst. From then on the empty frames show the others.
-func (c *conn) noteLosses(now clock) {
+func (c *conn) updateLossy(now clock) {
 	t := &c.tail
 	if lost := c.qc.ConnectionStats().PacketsLost; lost != t.lost {
 		t.lost, t.lostAt = lost, now
 	}
-	t.lossy.Store(t.lostAt != never && now.since(t.lostAt) < lossMemory)
+	t.lossy.Store(t.lostAt != never && now.since(t.lostAt) < lossyPeriod)
 }
 
 // noteWrite follows each write of something that a peer waits for.
@@ -50,7 +50,7 @@ func (t *tail) noteWrite() {
 // writeTails is the goroutine that sends the empty frames.
 func (c *conn) writeTails() {
 	for c.await(c.tail.wrote) {
-		for left := tailFrames; left > 0 && syncutil.Sleep(c.ctx, tailPause) == nil; {
+		for left := tailFrames; left > 0 && syncutil.Sleep(c.ctx, tailDelay) == nil; {
 			select {
 			case <-c.tail.wrote:
 				left = tailFrames

@@ -19,9 +19,9 @@ func TestLostEndOfABurstIsResentSoon(t *testing.T) {
 }
 
 func expectFewLate(t *testing.T, lane wire.Lane, message func(uint64) []wire.Message) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		w.sim.Lose(0.05, 3)
 		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 7, 5000, make([]byte, 400<<10))) // shows that the link is lossy
 		b.rec.waitContext(t, 1, 5000)
@@ -42,9 +42,9 @@ func expectFewLate(t *testing.T, lane wire.Lane, message func(uint64) []wire.Mes
 }
 
 func TestLinkThatHasHealedCarriesNoTailFrames(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		const messages = 100
 		framesSent := func() uint64 {
 			sent := &a.counters.lanes[framing.LaneControl].sentFrames
@@ -58,7 +58,7 @@ func TestLinkThatHasHealedCarriesNoTailFrames(t *testing.T) {
 		w.sim.Lose(0.2, 3)
 		lossy := framesSent()
 		w.sim.Heal()
-		after(2 * lossMemory)
+		after(2 * lossyPeriod)
 		if healed := framesSent(); healed > messages+1 || lossy < 2*messages || lossy > (1+tailFrames)*messages+1 {
 			t.Errorf("%d messages take %d frames under loss, and %d afterwards", messages, lossy, healed)
 		}

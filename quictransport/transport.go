@@ -31,7 +31,7 @@ type Transport struct {
 	// receiveBuffer is what the system granted, in bytes.
 	receiveBuffer atomic.Int64
 	counters      counters
-	born          time.Time
+	created       time.Time
 	coarse        atomic.Int64
 	// routes are the connections in use, by peer: replaced whole under mu, read without it.
 	routes atomic.Pointer[map[wire.NodeID]*conn]
@@ -39,26 +39,26 @@ type Transport struct {
 	peerAddrs  atomic.Pointer[map[netip.AddrPort]bool]
 	handshakes atomic.Int64
 
-	// ctx is the transport's life; cancelled with errClosing.
+	// ctx ends when the transport closes, with the cause errClosing.
 	ctx    context.Context
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
 	done   chan struct{} // closed when Close or Kill has finished
-	notify chan struct{} // wakes the goroutine that tells the handler about peers
+	notify chan struct{} // wakes the goroutine that delivers peer events to the handler
 	dialed chan struct{} // see Withdraw
 
-	mu       sync.Mutex // guards what follows
-	listener *quic.Listener
-	closing  bool
-	peers    map[wire.NodeID]*peer
-	removed  map[wire.NodeID]bool
-	shutOut  []wire.NodeID
-	clients  map[*quic.Conn]struct{}
-	joiners  map[*quic.Conn]Joiner
-	hushes   map[wire.NodeID]*hush
-	streams  map[*Stream]struct{} // of snapshots
-	news     []peerNews
-	closeErr error
+	mu             sync.Mutex // guards what follows
+	listener       *quic.Listener
+	closing        bool
+	peers          map[wire.NodeID]*peer
+	removed        map[wire.NodeID]bool
+	shutOut        []wire.NodeID
+	clients        map[*quic.Conn]struct{}
+	joiners        map[*quic.Conn]Joiner
+	errorThrottles map[wire.NodeID]*errorThrottle
+	streams        map[*Stream]struct{} // of snapshots
+	notifications  []peerNotification
+	closeErr       error
 	// withdrawn is the answer to every peer after Withdraw, nil before.
 	withdrawn *CloseError
 }
@@ -75,14 +75,14 @@ func New(cfg Config) (*Transport, error) {
 		cfg.Names = new(dnscache.Cache)
 	}
 	t := &Transport{
-		cfg: cfg, limits: cfg.Limits.withDefaults(), born: time.Now(),
+		cfg: cfg, limits: cfg.Limits.withDefaults(), created: time.Now(),
 		preface: framing.Preface{
 			Cluster: cfg.Cluster, Node: cfg.Self, Incarnation: cfg.Incarnation, Generation: cfg.Generation,
 			Boot: rand.Uint64(), Versions: cfg.versions,
 		},
 		done: make(chan struct{}), notify: make(chan struct{}, 1), dialed: make(chan struct{}, 1),
 		peers: map[wire.NodeID]*peer{}, removed: map[wire.NodeID]bool{}, clients: map[*quic.Conn]struct{}{},
-		joiners: map[*quic.Conn]Joiner{}, hushes: map[wire.NodeID]*hush{}, streams: map[*Stream]struct{}{},
+		joiners: map[*quic.Conn]Joiner{}, errorThrottles: map[wire.NodeID]*errorThrottle{}, streams: map[*Stream]struct{}{},
 	}
 	if cfg.Starts != nil {
 		t.preface.KeepsStarts, t.preface.Boot = true, cfg.Starts.Own().Boot
@@ -91,9 +91,9 @@ func New(cfg Config) (*Transport, error) {
 	t.ctx, t.cancel = context.WithCancelCause(context.Background())
 	t.routes.Store(&map[wire.NodeID]*conn{})
 	t.peerAddrs.Store(&map[netip.AddrPort]bool{})
-	var unvalidated meter
+	var unvalidated rateMeter
 	t.qt = &quic.Transport{
-		Conn:                hearingICMP(cfg.Conn, t.portClosed),
+		Conn:                withICMPErrors(cfg.Conn, t.portClosed),
 		ConnContext:         t.connContext,
 		VerifySourceAddress: func(net.Addr) bool { return unvalidated.over(t.limits.UnvalidatedPerSecond) },
 	}
@@ -129,7 +129,7 @@ func (t *Transport) listen(h Handler) error {
 	t.listener, t.handler = ln, h
 	t.wg.Go(t.accept)
 	t.wg.Go(t.tick)
-	t.wg.Go(t.tellNews)
+	t.wg.Go(t.deliverNotifications)
 	for _, p := range t.peers {
 		p.start()
 	}
@@ -192,7 +192,7 @@ func (t *Transport) route(to wire.NodeID) (*conn, error) {
 	return nil, &wire.Error{Code: wire.CodeUnreachable, Detail: fmt.Sprintf("node %d: no connection", to)}
 }
 
-// emit tells the operator.
+// emit passes an event to Config.Events.
 func (t *Transport) emit(e Event) {
 	if t.cfg.Events != nil {
 		t.cfg.Events(e)

@@ -9,10 +9,10 @@ import (
 // stallWatch detects a stuck lane without a timer per write. The writer records when it begins each piece, and the transport's
 // ticker checks that time.
 type stallWatch struct {
-	since atomic.Int64 // clock at which the piece under way began; 0 when none is
+	since atomic.Int64 // clock at which the piece in flight began; 0 when none is
 }
 
-// stuck reports whether the piece under way began before limit.
+// stuck reports whether the piece in flight began before limit.
 func (w *stallWatch) stuck(limit clock) bool {
 	since := clock(w.since.Load())
 	return since != 0 && since < limit

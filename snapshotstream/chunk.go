@@ -7,9 +7,9 @@ import (
 )
 
 const (
-	// ChunkLead is the size of the fields before a chunk's data: offset, length and checksum.
+	// ChunkLead is the size of the prefix before a chunk's data: offset, length and checksum.
 	ChunkLead = 16
-	// chunkCovered is how many bytes of the lead the checksum covers, in addition to the data.
+	// chunkCovered is how many bytes of the prefix the checksum covers, in addition to the data.
 	chunkCovered = 12
 
 	trailerMagic = 0x464c5445 // "FLTE"
@@ -17,7 +17,7 @@ const (
 	TrailerSize = 4 + 8 + sha256.Size + 4
 )
 
-// sealChunk fills in the lead of record. The data must be in place.
+// sealChunk fills in the prefix of record. The data must be in place.
 func sealChunk(record []byte, offset uint64) {
 	binary.BigEndian.PutUint64(record, offset)
 	binary.BigEndian.PutUint32(record[8:], uint32(len(record)-ChunkLead))
@@ -28,10 +28,10 @@ func chunkSum(record []byte) uint32 {
 	return crc32.Update(crc32.Checksum(record[:chunkCovered], castagnoli), castagnoli, record[ChunkLead:])
 }
 
-// checkLead checks that lead announces length bytes at offset. It runs before the data is read, so a declared length is never
-// trusted.
-func checkLead(lead []byte, offset uint64, length int) error {
-	if binary.BigEndian.Uint64(lead) != offset || binary.BigEndian.Uint32(lead[8:]) != uint32(length) {
+// checkPrefix checks that a chunk's prefix announces length bytes at offset. It runs before the data is read, so a declared
+// length is never trusted.
+func checkPrefix(prefix []byte, offset uint64, length int) error {
+	if binary.BigEndian.Uint64(prefix) != offset || binary.BigEndian.Uint32(prefix[8:]) != uint32(length) {
 		return corrupt("chunk", offset, ErrPlace)
 	}
 	return nil
@@ -39,7 +39,7 @@ func checkLead(lead []byte, offset uint64, length int) error {
 
 // checkChunk checks the offset, length and checksum of record.
 func checkChunk(record []byte, offset uint64) error {
-	if err := checkLead(record, offset, len(record)-ChunkLead); err != nil {
+	if err := checkPrefix(record, offset, len(record)-ChunkLead); err != nil {
 		return err
 	}
 	if binary.BigEndian.Uint32(record[chunkCovered:]) != chunkSum(record) {

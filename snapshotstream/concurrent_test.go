@@ -12,8 +12,8 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// Everything that can be done to one group's snapshots is done at once, and to another's beside it: whatever can be
-// read is whole, nothing else than what the documentation names is refused, and in the end the directory is in order.
+// All operations run concurrently on the snapshots of two groups. Every readable snapshot is intact, only documented
+// errors occur, and the directory is clean at the end.
 func TestAllAtOnce(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
@@ -37,7 +37,7 @@ func TestAllAtOnce(t *testing.T) {
 				case what == 0 && worker == 0:
 					err = s.Drop(4)
 				case what < 6:
-					_, err = make1(s, 4, i, bodyOf(i, size(i)))
+					_, err = tryMake(s, 4, i, bodyOf(i, size(i)))
 				case what < 14:
 					_, err = receive(s, sources[i])
 				default:

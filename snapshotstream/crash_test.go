@@ -19,8 +19,8 @@ const crashSize = 9*chunk + 77
 
 func crashBody(wire.Index) int { return crashSize }
 
-// survivals are what a kill leaves, the worst of a power cut, and what chance leaves of one.
-func survivals(seed uint64, n int) []snapshottest.Survival {
+// crashModes are a kill, the worst case of a power cut, and power cuts that keep random changes.
+func crashModes(seed uint64, n int) []snapshottest.Survival {
 	list := []snapshottest.Survival{snapshottest.All, snapshottest.None}
 	for i := range n {
 		list = append(list, snapshottest.Torn(rand.New(rand.NewPCG(seed, uint64(i)))))
@@ -28,9 +28,9 @@ func survivals(seed uint64, n int) []snapshottest.Survival {
 	return list
 }
 
-// steps runs act on a fresh disk with the power cut in front of its n-th change, for every n, until it gets through.
-// It returns the kinds of steps that a cut came in front of.
-func steps(t *testing.T, prepare func(*snapshotstream.Store), act func(s *snapshotstream.Store) error, after func(step string, done bool, disk *snapshottest.Disk)) map[string]bool {
+// cutAtEachStep runs act on a fresh disk with the power cut before its n-th change, for every n, until it gets
+// through. It returns the kinds of steps that a cut preceded.
+func cutAtEachStep(t *testing.T, prepare func(*snapshotstream.Store), act func(s *snapshotstream.Store) error, after func(step string, done bool, disk *snapshottest.Disk)) map[string]bool {
 	t.Helper()
 	seen := map[string]bool{}
 	for n := 0; ; n++ {
@@ -64,9 +64,9 @@ func kindOf(step string) string {
 	return what + " " + path
 }
 
-// recovered starts after a cut, again and again with cuts at each change of the start itself, and checks what is there.
-// finished says whether a start that is left alone finishes what was verified.
-func recovered(t *testing.T, step string, cut *snapshottest.Disk, survives snapshottest.Survival) (s *snapshotstream.Store, disk *snapshottest.Disk, finished bool) {
+// checkRecovery restarts after a cut, again and again with cuts at each change of the start itself, and checks what is
+// there. finished says whether an uninterrupted start finishes what was verified.
+func checkRecovery(t *testing.T, step string, cut *snapshottest.Disk, survives snapshottest.Survival) (s *snapshotstream.Store, disk *snapshottest.Disk, finished bool) {
 	t.Helper()
 	disk = cut.Restart(survives)
 	for n := -1; ; n++ {
@@ -89,15 +89,15 @@ func recovered(t *testing.T, step string, cut *snapshottest.Disk, survives snaps
 			if n >= 0 {
 				return s, disk, finished
 			}
-			disk = cut // the start that was left alone, once more with cuts
+			disk = cut // the uninterrupted start, once more with cuts
 		}
 		disk = disk.Restart(survives)
 	}
 }
 
-// vouched starts after a kill, or after another kill in front of the n-th change of a start, and once more after the power went right then:
-// what the last start before that told of is there.
-func vouched(t *testing.T, step string, disk *snapshottest.Disk) {
+// checkReportedIsDurable restarts after a kill, or after another kill before the n-th change of that start, and then cuts the power. The
+// snapshots that the last start has listed must survive.
+func checkReportedIsDurable(t *testing.T, step string, disk *snapshottest.Disk) {
 	t.Helper()
 	for n := -1; n < 8; n++ {
 		killed := disk.Kill()
@@ -110,33 +110,33 @@ func vouched(t *testing.T, step string, disk *snapshottest.Disk) {
 		if err != nil {
 			t.Fatalf("%s: %v", step, err)
 		}
-		told := indexes(s, 4)
+		listed := indexes(s, 4)
 		left := indexes(open(t, killed.Restart(snapshottest.None)), 4)
-		if !slices.Equal(told, left) {
-			t.Errorf("%s, %d: told of %v, the power cut leaves %v", step, n, told, left)
+		if !slices.Equal(listed, left) {
+			t.Errorf("%s, %d: listed %v, the power cut leaves %v", step, n, listed, left)
 		}
 	}
 }
 
-// Whenever the power goes while a snapshot is made, the old ones are there, or the new one and the newest
-// of the old.
+// Whenever the power is cut while a snapshot is made, the old ones are there, or the new one and the
+// newest of the old.
 func TestPowerCutWhileMaking(t *testing.T) {
-	seen := steps(t, func(s *snapshotstream.Store) {
+	seen := cutAtEachStep(t, func(s *snapshotstream.Store) {
 		mustMake(t, s, 4, 10, crashSize)
 		mustMake(t, s, 4, 11, crashSize)
 	}, func(s *snapshotstream.Store) error {
-		_, err := make1(s, 4, 12, bodyOf(12, crashSize))
+		_, err := tryMake(s, 4, 12, bodyOf(12, crashSize))
 		return err
 	}, func(step string, done bool, disk *snapshottest.Disk) {
-		for i, survives := range survivals(7, 6) {
-			s, _, _ := recovered(t, fmt.Sprintf("%s, survival %d", step, i), disk, survives)
+		for i, survives := range crashModes(7, 6) {
+			s, _, _ := checkRecovery(t, fmt.Sprintf("%s, survival %d", step, i), disk, survives)
 			got := indexes(s, 4)
 			isNew, isOld := slices.Equal(got, []wire.Index{12, 11}), slices.Equal(got, []wire.Index{11, 10})
 			if !isNew && (done || !isOld) {
 				t.Errorf("%s, survival %d: held %v", step, i, got)
 			}
 		}
-		vouched(t, step, disk)
+		checkReportedIsDurable(t, step, disk)
 	})
 	for _, want := range []string{"create .snap.tmp", "write .snap.tmp", "sync .snap.tmp", "rename .snap", "syncdir /snap/4", "remove .snap"} {
 		if !seen[want] {
@@ -145,14 +145,14 @@ func TestPowerCutWhileMaking(t *testing.T) {
 	}
 }
 
-// Whenever the power goes while a snapshot is received and installed, the old ones are there, or the
-// new one too; what was noted as durable is; the transfer goes on there and ends in the same bytes.
+// Whenever the power is cut while a snapshot is received and installed, the old ones are there, or the new one
+// too; what was reported as durable survives; the transfer resumes there and ends in the same bytes.
 func TestPowerCutWhileReceiving(t *testing.T) {
 	x := source(t, 4, 12, crashSize)
-	var noted uint64
+	var reported uint64
 	finished := 0 // by a start
-	seen := steps(t, func(s *snapshotstream.Store) {
-		noted = 0
+	seen := cutAtEachStep(t, func(s *snapshotstream.Store) {
+		reported = 0
 		mustMake(t, s, 4, 10, crashSize)
 		mustMake(t, s, 4, 11, crashSize)
 	}, func(s *snapshotstream.Store) error {
@@ -161,17 +161,17 @@ func TestPowerCutWhileReceiving(t *testing.T) {
 			return err
 		}
 		for r.Offset() < crashSize {
-			if err := give(r, x, 1); err != nil {
+			if err := feedChunks(r, x, 1); err != nil {
 				return err
 			}
-			noted = r.Durable()
+			reported = r.Durable()
 		}
 		_, err = finish(r, x)
 		return err
 	}, func(step string, done bool, disk *snapshottest.Disk) {
-		for i, survives := range survivals(8, 6) {
+		for i, survives := range crashModes(8, 6) {
 			step := fmt.Sprintf("%s, survival %d", step, i)
-			s, disk, did := recovered(t, step, disk, survives)
+			s, disk, did := checkRecovery(t, step, disk, survives)
 			if did {
 				finished++
 			}
@@ -179,7 +179,7 @@ func TestPowerCutWhileReceiving(t *testing.T) {
 				if done || !slices.Equal(got, []wire.Index{11, 10}) {
 					t.Errorf("%s: held %v", step, got)
 				}
-				goOn(t, step, s, x, noted)
+				checkResumes(t, step, s, x, reported)
 			}
 			if got := indexes(s, 4); !slices.Equal(got, []wire.Index{12, 11}) {
 				t.Errorf("%s: held %v in the end", step, got)
@@ -188,7 +188,7 @@ func TestPowerCutWhileReceiving(t *testing.T) {
 				t.Errorf("%s: in the end: %v", step, err)
 			}
 		}
-		vouched(t, step, disk)
+		checkReportedIsDurable(t, step, disk)
 	})
 	if finished == 0 {
 		t.Error("no start ever finished what was verified")
@@ -203,19 +203,19 @@ func TestPowerCutWhileReceiving(t *testing.T) {
 	}
 }
 
-// The same for the first snapshot of a group, whose directory there is none yet, and which may have been verified when the power
-// went in front of making that. A start that does not get over it would keep the whole node from starting.
+// The same for the first snapshot of a group, whose directory does not exist yet. The power may be cut after the verification
+// and before the directory is created. A start that failed on this would keep the whole node from starting.
 func TestPowerCutWhileReceivingTheFirst(t *testing.T) {
 	x := source(t, 4, 12, crashSize)
-	seen := steps(t, func(*snapshotstream.Store) {}, func(s *snapshotstream.Store) error {
+	seen := cutAtEachStep(t, func(*snapshotstream.Store) {}, func(s *snapshotstream.Store) error {
 		_, err := receive(s, x)
 		return err
 	}, func(step string, done bool, disk *snapshottest.Disk) {
-		for i, survives := range survivals(9, 6) {
+		for i, survives := range crashModes(9, 6) {
 			step := fmt.Sprintf("%s, survival %d", step, i)
-			s, disk, _ := recovered(t, step, disk, survives)
+			s, disk, _ := checkRecovery(t, step, disk, survives)
 			if got := indexes(s, 4); len(got) == 0 && !done {
-				goOn(t, step, s, x, 0)
+				checkResumes(t, step, s, x, 0)
 			}
 			if got := indexes(s, 4); !slices.Equal(got, []wire.Index{12}) {
 				t.Errorf("%s: held %v in the end", step, got)
@@ -224,7 +224,7 @@ func TestPowerCutWhileReceivingTheFirst(t *testing.T) {
 				t.Errorf("%s: in the end: %v", step, err)
 			}
 		}
-		vouched(t, step, disk)
+		checkReportedIsDurable(t, step, disk)
 	})
 	for _, want := range []string{"mkdir /snap/4", "syncdir /snap", "rename .snap"} {
 		if !seen[want] {
@@ -233,11 +233,11 @@ func TestPowerCutWhileReceivingTheFirst(t *testing.T) {
 	}
 }
 
-// The same snapshot comes once more after its group had left the node and come back. The mark of the first time, which says that
-// everything was verified, must not stand beside the second time's part.
+// The same snapshot comes once more after its group had left the node and come back. The checkpoint of the first time, which says that
+// everything was verified, must not reappear beside the second time's part.
 func TestPowerCutWhileReceivingAgain(t *testing.T) {
 	x := source(t, 4, 12, crashSize)
-	steps(t, func(s *snapshotstream.Store) {
+	cutAtEachStep(t, func(s *snapshotstream.Store) {
 		if _, err := receive(s, x); err != nil {
 			t.Fatal(err)
 		}
@@ -248,11 +248,11 @@ func TestPowerCutWhileReceivingAgain(t *testing.T) {
 		_, err := receive(s, x)
 		return err
 	}, func(step string, done bool, disk *snapshottest.Disk) {
-		for i, survives := range survivals(10, 20) {
+		for i, survives := range crashModes(10, 20) {
 			step := fmt.Sprintf("%s, survival %d", step, i)
-			s, disk, _ := recovered(t, step, disk, survives)
+			s, disk, _ := checkRecovery(t, step, disk, survives)
 			if len(indexes(s, 4)) == 0 && !done {
-				goOn(t, step, s, x, 0)
+				checkResumes(t, step, s, x, 0)
 			}
 			if err := checkStore(s, disk, 4, crashBody); err != nil {
 				t.Errorf("%s: in the end: %v", step, err)
@@ -261,22 +261,22 @@ func TestPowerCutWhileReceivingAgain(t *testing.T) {
 	})
 }
 
-// goOn offers x again and demands that it goes on where it was noted at least.
-func goOn(t *testing.T, step string, s *snapshotstream.Store, x *snapshotstream.Snapshot, noted uint64) {
+// checkResumes offers x again and checks that the transfer resumes at the reported offset or later.
+func checkResumes(t *testing.T, step string, s *snapshotstream.Store, x *snapshotstream.Snapshot, reported uint64) {
 	t.Helper()
 	r, err := s.Accept(x.Header())
 	if err != nil {
 		t.Fatalf("%s: %v", step, err)
 	}
-	if r.Offset() < noted {
-		t.Errorf("%s: %d bytes were noted, it goes on at %d", step, noted, r.Offset())
+	if r.Offset() < reported {
+		t.Errorf("%s: %d bytes were noted, it goes on at %d", step, reported, r.Offset())
 	}
 	if h, err := finish(r, x); err != nil || h.ID != x.Header().ID {
 		t.Errorf("%s: %v", step, err)
 	}
 }
 
-// A killed receiver loses nothing that it had written, noted or not: bytes that were in flight are what a kill costs.
+// A killed receiver loses nothing that it had written, checkpointed or not. A kill costs only the bytes in flight.
 func TestKillLosesNothingWritten(t *testing.T) {
 	x := source(t, 4, 12, 200*chunk) // several chunks a window
 	disk := snapshottest.NewDisk()
@@ -289,7 +289,7 @@ func TestKillLosesNothingWritten(t *testing.T) {
 		if got := r.Offset(); got != uint64(n)*chunk {
 			t.Fatalf("after %d chunks it goes on at %d", n, got)
 		}
-		if err := give(r, x, 1); err != nil {
+		if err := feedChunks(r, x, 1); err != nil {
 			t.Fatal(err)
 		}
 		disk = disk.Restart(snapshottest.All)
@@ -300,8 +300,8 @@ func TestKillLosesNothingWritten(t *testing.T) {
 	}
 }
 
-// A disk that lost what it said it had is found out before the transfer goes on: the mark goes back, as far as it has to.
-func TestMarkGoesBack(t *testing.T) {
+// If a disk has lost synced data, that is detected before the transfer resumes, and the checkpoint moves back as far as necessary.
+func TestCheckpointMovesBack(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
 	for _, first := range []uint64{0, 7, 18, 19} {
 		disk := snapshottest.NewDisk()
@@ -310,7 +310,7 @@ func TestMarkGoesBack(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(give(r, x, 20), r.Close()); err != nil {
+		if err := errors.Join(feedChunks(r, x, 20), r.Close()); err != nil {
 			t.Fatal(err)
 		}
 		part := fmt.Sprintf("/recv/4-%s.part", x.Header().ID)
@@ -331,7 +331,7 @@ func TestMarkGoesBack(t *testing.T) {
 	}
 }
 
-// After a failed sync nothing is known of what was synced before: the part goes, and the transfer begins anew.
+// After a failed sync nothing is known of what was synced before: the part is deleted, and the transfer starts over.
 func TestFailedSync(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
 	disk := snapshottest.NewDisk()
@@ -340,12 +340,12 @@ func TestFailedSync(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := give(r, x, 5); err != nil {
+	if err := feedChunks(r, x, 5); err != nil {
 		t.Fatal(err)
 	}
 	broken := errors.New("broken disk")
 	disk.FailSync(fmt.Sprintf("/recv/4-%s.part", x.Header().ID), broken)
-	if err := give(r, x, 1); !errors.Is(err, broken) {
+	if err := feedChunks(r, x, 1); !errors.Is(err, broken) {
 		t.Errorf("the disk broke: %v", err)
 	}
 	if err := errors.Join(r.Close(), checkStore(s, disk, 4, crashBody)); err != nil || len(disk.Paths()) != 0 {
@@ -359,7 +359,7 @@ func TestFailedSync(t *testing.T) {
 	}
 }
 
-// Files that are not ours stay, and those that nothing can be made of go.
+// A start keeps foreign files and removes unusable ones of its own.
 func TestLeftovers(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
@@ -392,7 +392,7 @@ func TestLeftovers(t *testing.T) {
 	}
 }
 
-// A snapshot of a later program is not ours to touch: the start says so and changes nothing.
+// A snapshot of a later version makes the start fail without changing anything.
 func TestLaterVersionStopsTheStart(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
@@ -416,8 +416,8 @@ func TestLaterVersionStopsTheStart(t *testing.T) {
 	}
 }
 
-// Whatever bytes stand in what was written last, the mark or the part, cut at any byte or with any bit of it
-// flipped: the start goes on where chunks are good, or begins anew, and the end is the snapshot.
+// The checkpoint or the part is truncated at any byte, or has any bit flipped. The transfer then resumes
+// after the intact chunks or starts over, and ends with the right snapshot.
 func TestGarbledLeftovers(t *testing.T) {
 	x := source(t, 4, 12, 5*chunk)
 	before := func() (*snapshottest.Disk, string, string) {
@@ -426,17 +426,17 @@ func TestGarbledLeftovers(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(give(r, x, 3), r.Close()); err != nil {
+		if err := errors.Join(feedChunks(r, x, 3), r.Close()); err != nil {
 			t.Fatal(err)
 		}
 		stem := "/recv/4-" + x.Header().ID.String()
 		return disk, stem + ".mark", stem + ".part"
 	}
-	goesOn := func(what string, disk *snapshottest.Disk, least uint64) {
+	resumes := func(what string, disk *snapshottest.Disk, minOffset uint64) {
 		t.Helper()
 		s := open(t, disk)
 		r, err := s.Accept(x.Header())
-		if err != nil || r.Offset() < least || r.Offset() > 3*chunk {
+		if err != nil || r.Offset() < minOffset || r.Offset() > 3*chunk {
 			t.Fatalf("%s: goes on at %d: %v", what, r.Offset(), err)
 		}
 		if _, err := finish(r, x); err != nil {
@@ -446,22 +446,22 @@ func TestGarbledLeftovers(t *testing.T) {
 			t.Fatalf("%s: %v", what, err)
 		}
 	}
-	_, mark, part := before()
+	_, checkpoint, part := before()
 	disk, _, _ := before()
-	size := disk.Size(mark)
+	size := disk.Size(checkpoint)
 	for bit := range 8 * size {
 		disk, _, _ := before()
-		if err := disk.Flip(mark, bit); err != nil {
+		if err := disk.Flip(checkpoint, bit); err != nil {
 			t.Fatal(err)
 		}
-		goesOn(fmt.Sprintf("bit %d of the mark", bit), disk, 3*chunk) // the other slot is one older, and scanning finds the rest
+		resumes(fmt.Sprintf("bit %d of the checkpoint", bit), disk, 3*chunk) // the other slot is one older, and scanning finds the rest
 	}
 	for n := range size {
 		disk, _, _ := before()
-		if err := disk.Truncate(mark, n); err != nil {
+		if err := disk.Truncate(checkpoint, n); err != nil {
 			t.Fatal(err)
 		}
-		goesOn(fmt.Sprintf("mark of %d bytes", n), disk, 0)
+		resumes(fmt.Sprintf("checkpoint of %d bytes", n), disk, 0)
 	}
 	size = disk.Size(part)
 	rng := rand.New(rand.NewPCG(6, 7))
@@ -470,11 +470,11 @@ func TestGarbledLeftovers(t *testing.T) {
 		if err := errors.Join(disk.Truncate(part, rng.IntN(size+1))); err != nil {
 			t.Fatal(err)
 		}
-		goesOn("a part that was cut", disk, 0)
+		resumes("a part that was cut", disk, 0)
 		disk, _, _ = before()
 		if err := disk.Flip(part, rng.IntN(8*size)); err != nil {
 			t.Fatal(err)
 		}
-		goesOn("a part with a flipped bit", disk, 0)
+		resumes("a part with a flipped bit", disk, 0)
 	}
 }

@@ -14,7 +14,7 @@ import (
 type Decoder struct {
 	r      io.Reader
 	header Header
-	record []byte // the present chunk with its lead
+	record []byte // the present chunk with its prefix
 	unread []byte // the part of its data that Read has not returned yet
 	offset uint64 // of the body: where the next chunk begins
 	sum    hash.Hash
@@ -59,7 +59,7 @@ func (d *Decoder) next() error {
 	if err := readFull(d.r, record[:ChunkLead], "chunk", d.offset); err != nil {
 		return err
 	}
-	if err := checkLead(record, d.offset, n); err != nil {
+	if err := checkPrefix(record, d.offset, n); err != nil {
 		return err
 	}
 	if err := readFull(d.r, record[ChunkLead:], "chunk", d.offset); err != nil {

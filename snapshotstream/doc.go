@@ -1,5 +1,5 @@
 // Package snapshotstream defines the checksummed format of a group's snapshot and keeps snapshots on disk. Store owns the files,
-// and Shelf adapts it to the engine. Package courier moves snapshots between nodes.
+// and Shelf adapts it to the engine's SnapshotStore interface. Package courier moves snapshots between nodes.
 //
 // Reading or writing takes one chunk of memory, whatever the size of the state. Any changed bit is detected before a snapshot is
 // installed. Bytes confirmed as received are durable, and a transfer resumes after them. After a crash at any step, a new

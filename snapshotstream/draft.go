@@ -12,7 +12,7 @@ type draft struct {
 	s      *Store
 	header Header
 	path   string
-	// sized says that header.BodyLength is known in advance, and that there was room for it.
+	// sized says that header.BodyLength is known in advance, and that there was space for it.
 	sized bool
 
 	file   File
@@ -37,11 +37,11 @@ func (d *draft) Write(p []byte) (int, error) {
 	case d.body.err != nil:
 	case length > MaxBody, d.sized && length > d.header.BodyLength:
 		d.body.err = errBodyLength
-	case !d.sized && length > d.asked+spaceEveryBytes:
-		d.asked, d.body.err = length, d.s.room(int64(len(p)), length)
+	case !d.sized && length > d.asked+spaceCheckBytes:
+		d.asked, d.body.err = length, d.s.checkSpace(int64(len(p)), length)
 	}
 	n, err := d.body.Write(p)
-	if err == nil && d.body.length() > d.synced+syncEveryBytes {
+	if err == nil && d.body.length() > d.synced+syncIntervalBytes {
 		d.synced, d.body.err = d.body.length(), d.file.Sync()
 	}
 	return n, d.body.err

@@ -12,11 +12,11 @@ import (
 // chunker cuts a body into chunks and writes them, holding one at a time.
 type chunker struct {
 	w      io.Writer
-	record []byte // lead and the data gathered so far
+	record []byte // the prefix and the data gathered so far
 	full   int    // length of a full record
 	offset uint64 // of the body: where the record begins
 	sum    hash.Hash
-	err    error // the first failure; it stays
+	err    error // the first failure; it is permanent
 }
 
 func newChunker(w io.Writer, size uint32) *chunker {

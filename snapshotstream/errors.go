@@ -119,5 +119,5 @@ const (
 	ReasonCorrupt     Reason = 6 // a corrupt chunk: try once more
 	ReasonTakenOver   Reason = 7 // another session goes on with it
 	ReasonVersion     Reason = 8
-	ReasonFailed      Reason = 9 // the receiver's disk, or another trouble of its own
+	ReasonFailed      Reason = 9 // the receiver's disk, or another local problem
 )

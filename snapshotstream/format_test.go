@@ -25,7 +25,7 @@ func stateAt(group wire.GroupID, index wire.Index) State {
 	return State{Group: group, Index: index, Term: 3, Membership: joint, Epoch: 8}
 }
 
-// bytesOf are n bytes of chance that seed decides.
+// bytesOf returns n random bytes, determined by seed.
 func bytesOf(seed uint64, n int) []byte {
 	var key [32]byte
 	binary.BigEndian.PutUint64(key[:], seed)
@@ -110,7 +110,7 @@ func TestEveryBitCounts(t *testing.T) {
 	}
 }
 
-// 1,000 flips of chance in a larger file are found, each of them.
+// 1,000 random bit flips in a larger file are found, each of them.
 func TestThousandFlips(t *testing.T) {
 	file, _ := encoded(t, stateAt(4, 20), 4*MinChunk, bytesOf(3, 150_000))
 	rng := rand.New(rand.NewPCG(1, 5))
@@ -133,8 +133,8 @@ func mustBeFound(t *testing.T, bit int, file []byte) {
 	}
 }
 
-// A chunk's own checksum is what finds it out, before any of it is handed out: a machine must not be fed rot until
-// the end.
+// A chunk's own checksum detects damage before any of its data is returned, so that a machine is not fed corrupt
+// data until the final check.
 func TestChunksAreCheckedOneByOne(t *testing.T) {
 	body := bytesOf(4, 3*MinChunk)
 	file, h := encoded(t, stateAt(4, 20), MinChunk, body)
@@ -161,7 +161,7 @@ func TestEveryTruncationIsFound(t *testing.T) {
 	}
 }
 
-// A reader that fails is no corruption: the disk or the connection is at fault, and the snapshot may be sound.
+// A reader that fails is no corruption: the disk or the connection is at fault, and the snapshot may be intact.
 func TestReadersOwnErrors(t *testing.T) {
 	file, h := encoded(t, stateAt(4, 20), MinChunk, bytesOf(6, 2*MinChunk))
 	broken := errors.New("broken")
@@ -173,7 +173,7 @@ func TestReadersOwnErrors(t *testing.T) {
 	}
 }
 
-// reseal makes a changed header's checksum right again: what a hostile maker does.
+// reseal makes a changed header's checksum right again: as a hostile writer would.
 func reseal(b []byte, n int) []byte {
 	binary.BigEndian.PutUint32(b[n-4:], crc32.Checksum(b[:n-4], castagnoli))
 	return b
@@ -218,7 +218,7 @@ func TestHostileHeaders(t *testing.T) {
 }
 
 // A header that declares a state of 1 TiB costs its receiver a chunk and not more.
-func TestDeclaredLengthsAreNotBelieved(t *testing.T) {
+func TestDeclaredLengthsAreNotTrusted(t *testing.T) {
 	h := Header{State: stateAt(4, 20), BodyLength: MaxBody, ChunkSize: MaxChunk}
 	b := AppendHeader(nil, &h)
 	var before, after runtime.MemStats
@@ -280,7 +280,7 @@ func TestLargestMembership(t *testing.T) {
 	}
 }
 
-// The id is that of the content: what differs has another one, and the maker's epoch is no content.
+// The id is that of the content: what differs has another one, and the creator's epoch is not part of the content.
 func TestIDs(t *testing.T) {
 	_, h := encoded(t, stateAt(4, 20), MinChunk, []byte("state"))
 	same := stateAt(4, 20)
@@ -307,7 +307,7 @@ func TestIDs(t *testing.T) {
 	differs("length", stateAt(4, 20), MinChunk, "state ")
 }
 
-// An encoder never completes a snapshot of another body than the one it was told of.
+// An encoder never completes a snapshot of another body than the one in its header.
 func TestEncoderMismatch(t *testing.T) {
 	_, h := encoded(t, stateAt(4, 20), MinChunk, bytesOf(8, MinChunk+5))
 	for name, body := range map[string][]byte{
@@ -332,12 +332,12 @@ func TestEncoderMismatch(t *testing.T) {
 	}
 }
 
-// full is a writer with room for n bytes.
-type full struct{ n int }
+// fullWriter is a writer with a capacity of n bytes.
+type fullWriter struct{ n int }
 
 var errFull = errors.New("full")
 
-func (f *full) Write(p []byte) (int, error) {
+func (f *fullWriter) Write(p []byte) (int, error) {
 	if len(p) > f.n {
 		return f.n, errFull
 	}
@@ -349,19 +349,19 @@ func TestEncoderWriterFails(t *testing.T) {
 	body := bytesOf(10, 2*MinChunk+5)
 	file, h := encoded(t, stateAt(4, 20), MinChunk, body)
 	for n := range len(file) {
-		e, err := NewEncoder(&full{n}, h)
+		e, err := NewEncoder(&fullWriter{n}, h)
 		if err == nil {
 			_, _ = e.Write(body)
 			err = e.Close()
 		}
 		if !errors.Is(err, errFull) {
-			t.Fatalf("room for %d of %d bytes: %v", n, len(file), err)
+			t.Fatalf("space for %d of %d bytes: %v", n, len(file), err)
 		}
 	}
 }
 
 // FuzzDecoder: no bytes make the decoder panic or hand out a body under a header that does not go with it; what it
-// takes, an encoder makes again, bit for bit.
+// accepts, an encoder reproduces, bit for bit.
 func FuzzDecoder(f *testing.F) {
 	for _, n := range []int{0, 5, MinChunk, MinChunk + 1} {
 		file, h := encoded(f, stateAt(4, 20), MinChunk, bytesOf(11, n))

@@ -165,11 +165,11 @@ func AppendHeader(dst []byte, h *Header) []byte {
 
 // headerLength reads the header's length from its first HeaderLead bytes. Length and checksum are in the same place in every
 // version, so damage can be told from a later version.
-func headerLength(lead []byte) (int, error) {
-	if binary.BigEndian.Uint32(lead) != headerMagic {
+func headerLength(prefix []byte) (int, error) {
+	if binary.BigEndian.Uint32(prefix) != headerMagic {
 		return 0, corrupt("header", 0, errMagic)
 	}
-	n := binary.BigEndian.Uint32(lead[8:])
+	n := binary.BigEndian.Uint32(prefix[8:])
 	if n < HeaderLead+4 || n > MaxHeader {
 		return 0, corrupt("header", 8, ErrLength)
 	}

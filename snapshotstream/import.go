@@ -19,7 +19,7 @@ func (s *Store) Stage(state State, length uint64) (*Staged, error) {
 	st.header.Group = 0
 	err := st.header.Validate()
 	if err == nil {
-		err = s.room(st.header.FileSize(), MaxBody) // an import frees nothing, so it leaves all of the reserve
+		err = s.checkSpace(st.header.FileSize(), MaxBody) // an import frees nothing, so it leaves all of the reserve
 	}
 	if err == nil {
 		st.path = filepath.Join(s.at.received(), strconv.FormatUint(s.stages.Add(1), 10)+importSuffix)

@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// What is staged becomes a snapshot like any other of the group that it is adopted by; until then the next start removes it.
+// A staged import becomes an ordinary snapshot of the group that adopts it. Until then, the next start removes it.
 func TestStage(t *testing.T) {
 	dir := t.TempDir()
 	s, err := Open(Config{Dir: dir, ChunkSize: MinChunk})
@@ -71,7 +71,7 @@ func TestStage(t *testing.T) {
 	}
 }
 
-// A body of another length than was said is none, and room is asked for before anything is written.
+// A body of another length than declared is refused, and free space is checked before anything is written.
 func TestStageRefuses(t *testing.T) {
 	free := int64(1 << 30)
 	s, err := Open(Config{Dir: t.TempDir(), Free: func(string) (int64, error) { return free, nil }})
@@ -94,7 +94,7 @@ func TestStageRefuses(t *testing.T) {
 	}
 	var low *fileutil.LowSpaceError
 	if _, err := s.Stage(state, 1<<30); !errors.As(err, &low) {
-		t.Errorf("without room: %v", err)
+		t.Errorf("without space: %v", err)
 	}
 	if _, err := s.Stage(State{}, 1); !errors.Is(err, ErrHeader) {
 		t.Errorf("of nothing: %v", err)

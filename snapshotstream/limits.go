@@ -21,27 +21,27 @@ const (
 
 	// defaultReserveBytes of free space are not used for large snapshots, because the log needs them more.
 	defaultReserveBytes = 128 << 20
-	// spaceEveryBytes is how often free space is checked while a snapshot of unknown length is written.
-	spaceEveryBytes = 4 << 20
+	// spaceCheckBytes is how often free space is checked while a snapshot of unknown length is written.
+	spaceCheckBytes = 4 << 20
 
-	// syncEveryBytes is how often a new snapshot is synced. Syncing a large file at once would stall every commit on that disk.
-	syncEveryBytes = 4 << 20
+	// syncIntervalBytes is how often a new snapshot is synced. Syncing a large file at once would stall every commit on that disk.
+	syncIntervalBytes = 4 << 20
 
-	// maxWindow bounds the bytes received between two marks, and so the progress that a crash can lose. At 80 MB/s it gives 20
-	// marks a second, of two fsyncs each.
+	// maxWindow bounds the bytes received between two checkpoints, and so the progress that a crash can lose. At 80 MB/s it gives 20
+	// checkpoints a second, of two fsyncs each.
 	maxWindow = 4 << 20
 	// windowsPerBody shrinks the window for small snapshots, so that twenty broken connections resend less than a fifth of the
 	// body.
 	windowsPerBody = 128
 
-	// recheckBytes before the mark are read again when a transfer resumes after a restart. Finish verifies the whole file.
+	// recheckBytes before the checkpoint are read again when a transfer resumes after a restart. Finish verifies the whole file.
 	recheckBytes = 16 << 20
 
 	// strikesAllowed is how many corrupt transfers in a row a snapshot may have. The next one quarantines it.
 	strikesAllowed = 1
-	// refusalsToChance is how often a quarantined snapshot is refused before it gets another try. Offers are an election timeout
+	// refusalsBeforeRetry is how often a quarantined snapshot is refused before it gets another try. Offers are an election timeout
 	// apart, so a hopeless snapshot costs one transfer in half a minute, and a repaired link is used again.
-	refusalsToChance = 16
-	// maxStruck bounds how many snapshots of a group are remembered for their strikes; the oldest is forgotten.
-	maxStruck = 16
+	refusalsBeforeRetry = 16
+	// maxStrikeRecords bounds how many snapshots of a group are remembered for their strikes; the oldest is forgotten.
+	maxStrikeRecords = 16
 )

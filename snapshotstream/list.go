@@ -17,7 +17,7 @@ type Listed struct {
 
 // ListDir returns the finished snapshots in a data directory. It changes nothing.
 func ListDir(dir string) ([]Listed, error) {
-	found, err := look(readOnly{}, layout{dir})
+	found, err := scanDir(readOnly{}, layout{dir})
 	if err != nil {
 		return nil, fmt.Errorf("list snapshots: %w", err)
 	}

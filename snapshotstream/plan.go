@@ -48,7 +48,7 @@ func (s Step) String() string {
 
 // plan returns the steps that leave each group with its newest two complete snapshots and at most one newer partial one. It
 // depends only on the survey, so an interrupted start simply plans again.
-func plan(s *survey, at layout) []Step {
+func plan(s *dirContents, at layout) []Step {
 	var steps []Step
 	remove := func(path, why string) { steps = append(steps, Step{Kind: StepRemove, Path: path, Why: why}) }
 	for _, path := range s.temps {
@@ -92,21 +92,21 @@ func planAside(f Listed, earlier []Listed) (steps []Step) {
 }
 
 // planStaged adopts sealed parts, adds them to held, and removes parts that a newer snapshot has made obsolete.
-func planStaged(s *survey, at layout, held map[wire.GroupID][]Header) []Step {
+func planStaged(s *dirContents, at layout, held map[wire.GroupID][]Header) []Step {
 	var steps []Step
 	drop := func(f *stagedFile, why string) {
-		steps = append(steps, Step{Kind: StepRemove, Path: f.markPath, Why: why}, Step{Kind: StepRemove, Path: f.partPath, Why: why})
+		steps = append(steps, Step{Kind: StepRemove, Path: f.checkpointPath, Why: why}, Step{Kind: StepRemove, Path: f.partPath, Why: why})
 	}
 	overtaken := func(f *stagedFile) bool {
 		return slices.ContainsFunc(held[f.header.Group], func(h Header) bool { return h.Index >= f.header.Index })
 	}
 	for i := range s.staged {
 		f := &s.staged[i]
-		if f.mark.state != sealed || overtaken(f) {
+		if f.checkpoint.state != sealed || overtaken(f) {
 			continue
 		}
 		to := at.file(&f.header, snapSuffix)
-		steps = append(steps, Step{Kind: StepAdopt, Path: f.partPath, To: to, Why: "it was verified"}, Step{Kind: StepRemove, Path: f.markPath, Why: "it was verified"})
+		steps = append(steps, Step{Kind: StepAdopt, Path: f.partPath, To: to, Why: "it was verified"}, Step{Kind: StepRemove, Path: f.checkpointPath, Why: "it was verified"})
 		held[f.header.Group] = append(held[f.header.Group], f.header)
 	}
 	kept := map[wire.GroupID]*stagedFile{}

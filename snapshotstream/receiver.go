@@ -17,41 +17,41 @@ import (
 //	header, err = r.Finish(trailer)
 //	err = r.Close()                                              // always
 type Receiver struct {
-	s              *Store
-	g              *group
-	header         Header
-	part, markFile File
-	written        uint64 // of the body: where the next chunk goes
-	widened        uint64 // the least window, 0 before Widen
+	s                    *Store
+	g                    *group
+	header               Header
+	part, checkpointFile File
+	written              uint64 // of the body: where the next chunk goes
+	widened              uint64 // the minimum window, 0 before Widen
 }
 
-// Header returns the header of what is received.
+// Header returns the header of the incoming snapshot.
 func (r *Receiver) Header() Header { return r.header }
 
 // Offset is where in the body the next chunk begins.
 func (r *Receiver) Offset() uint64 { return r.written }
 
-// Window is how many bytes of the body there are between two marks.
+// Window is how many bytes of the body there are between two checkpoints.
 func (r *Receiver) Window() uint64 {
 	size := uint64(r.header.ChunkSize)
 	n := min(max(r.header.BodyLength/windowsPerBody, size, r.widened), maxWindow)
 	return max(n-n%size, size)
 }
 
-// Widen doubles the window, up to its limit, for a disk on which marks are costly. Call it only between two windows.
+// Widen doubles the window, up to its limit, for a disk on which checkpoints are costly. Call it only between two windows.
 func (r *Receiver) Widen() { r.widened = 2 * r.Window() }
 
-// Durable returns the body offset in the mark. After a crash the transfer resumes there or later.
+// Durable returns the body offset in the checkpoint. After a crash the transfer resumes there or later.
 func (r *Receiver) Durable() uint64 {
 	r.g.mu.Lock()
 	defer r.g.mu.Unlock()
 	if st := r.g.staged; st != nil && st.owner == r {
-		return st.mark.offset
+		return st.checkpoint.offset
 	}
 	return 0
 }
 
-// Chunk verifies and writes the next chunk. After each Window it syncs the part and advances the mark. Errors: *CorruptError for
+// Chunk verifies and writes the next chunk. After each Window it syncs the part and advances the checkpoint. Errors: *CorruptError for
 // the first strike against the snapshot, *QuarantinedError for the second; ErrTakenOver; *diskspace.LowSpaceError; file system
 // errors. Call Close after an error. Earlier chunks are kept, except after a quarantine or a failed sync.
 func (r *Receiver) Chunk(record []byte) error {
@@ -69,21 +69,21 @@ func (r *Receiver) Chunk(record []byte) error {
 			return err
 		}
 		r.written += uint64(len(record) - ChunkLead)
-		if r.written-st.mark.offset < r.Window() && r.written < r.header.BodyLength {
+		if r.written-st.checkpoint.offset < r.Window() && r.written < r.header.BodyLength {
 			crashpoint.Here(crashpoint.ReceiveChunk)
 			return nil
 		}
-		if err := r.s.room(r.header.FileSize()-r.header.at(r.written), r.header.BodyLength); err != nil {
+		if err := r.s.checkSpace(r.header.FileSize()-r.header.at(r.written), r.header.BodyLength); err != nil {
 			return err
 		}
 		return r.advance(st)
 	})
 }
 
-// advance moves the mark to the end of what was written. If that fails, it deletes the part: a failed sync may drop bytes that
-// reads still return from the cache, so even earlier marks cannot be trusted.
+// advance moves the checkpoint to the end of what was written. If that fails, it deletes the part: a failed sync may drop bytes that
+// reads still return from the cache, so even earlier checkpoints cannot be trusted.
 func (r *Receiver) advance(st *staging) error {
-	if err := r.saveMark(st, receiving); err != nil {
+	if err := r.saveCheckpoint(st, receiving); err != nil {
 		return errors.Join(err, r.s.unstage(r.g))
 	}
 	crashpoint.Here(crashpoint.ReceiveMarked)
@@ -93,7 +93,7 @@ func (r *Receiver) advance(st *staging) error {
 // Finish writes the trailer, verifies the whole file and publishes it. If it returns nil, the Store holds the snapshot durably.
 // Errors: ErrIncomplete; those of Chunk; ErrHeld; ErrOvertaken.
 //
-// After a crash before the mark is sealed, the transfer resumes at the mark. After a later crash, the next start completes the
+// After a crash before the checkpoint is sealed, the transfer resumes at the checkpoint. After a later crash, the next start completes the
 // remaining steps. DESIGN.md lists them.
 func (r *Receiver) Finish(trailer []byte) (Header, error) {
 	return r.FinishPaced(trailer, func(int) {})
@@ -147,7 +147,7 @@ func (f pacedReader) Read(p []byte) (int, error) {
 }
 
 func (r *Receiver) install(st *staging) error {
-	if err := r.saveMark(st, sealed); err != nil {
+	if err := r.saveCheckpoint(st, sealed); err != nil {
 		return errors.Join(err, r.s.unstage(r.g))
 	}
 	crashpoint.Here(crashpoint.ReceiveSealed)
@@ -160,8 +160,8 @@ func (r *Receiver) install(st *staging) error {
 	crashpoint.Here(crashpoint.ReceiveHeld)
 	r.g.staged = nil
 	r.closeFiles()
-	_ = absent(r.s.files, r.s.at.staged(&r.header, markSuffix)) // if this fails, the next start removes the stray mark
-	r.g.clears(&r.header)
+	_ = absent(r.s.files, r.s.at.staged(&r.header, checkpointSuffix)) // if this fails, the next start removes the stray checkpoint
+	r.g.clearStrikes(&r.header)
 	r.s.adopt(r.g, r.header)
 	return nil
 }
@@ -182,7 +182,7 @@ func (r *Receiver) fail(st *staging, bad error) error {
 
 // strike counts a corruption against the snapshot. The second strike deletes the part.
 func (r *Receiver) strike(cause error) error {
-	if r.g.strikes(&r.header, cause) <= strikesAllowed {
+	if r.g.addStrike(&r.header, cause) <= strikesAllowed {
 		return cause
 	}
 	return errors.Join(&QuarantinedError{Header: r.header, Err: cause}, r.s.unstage(r.g))
@@ -191,7 +191,7 @@ func (r *Receiver) strike(cause error) error {
 // Close ends the session. It makes the received chunks durable, so that a later session can resume. Close is idempotent.
 func (r *Receiver) Close() error {
 	err := r.do("close", func(st *staging) error {
-		if r.written == st.mark.offset {
+		if r.written == st.checkpoint.offset {
 			return nil
 		}
 		return r.advance(st)
@@ -225,12 +225,12 @@ func (r *Receiver) do(what string, f func(*staging) error) error {
 
 // closeFiles closes both files. It ignores errors, because only synced bytes count. The caller holds the group's lock.
 func (r *Receiver) closeFiles() {
-	for _, f := range []File{r.part, r.markFile} {
+	for _, f := range []File{r.part, r.checkpointFile} {
 		if f != nil {
 			_ = f.Close()
 		}
 	}
-	r.part, r.markFile = nil, nil
+	r.part, r.checkpointFile = nil, nil
 }
 
 // Staged returns the header of the group's partly received snapshot, and how many bytes of its body are durable.
@@ -241,5 +241,5 @@ func (s *Store) Staged(id wire.GroupID) (h Header, durable uint64, ok bool) {
 	if g.staged == nil {
 		return Header{}, 0, false
 	}
-	return g.staged.header, g.staged.mark.offset, true
+	return g.staged.header, g.staged.checkpoint.offset, true
 }

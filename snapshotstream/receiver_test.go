@@ -15,7 +15,7 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// A transfer goes on at every boundary, after a broken connection and after a restart, and from another node.
+// A transfer resumes at every boundary, after a broken connection and after a restart, and from another node.
 func TestResumeAtEveryBoundary(t *testing.T) {
 	const chunks = 70 // more than there are windows
 	one, other := source(t, 4, 12, chunks*chunk-5), source(t, 4, 12, chunks*chunk-5)
@@ -27,7 +27,7 @@ func TestResumeAtEveryBoundary(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			if err := errors.Join(give(r, one, n), r.Close(), r.Close()); err != nil {
+			if err := errors.Join(feedChunks(r, one, n), r.Close(), r.Close()); err != nil {
 				t.Fatal(err)
 			}
 			if restart == 1 {
@@ -56,22 +56,22 @@ func TestResumeAtEveryBoundary(t *testing.T) {
 	}
 }
 
-// A session that goes on with a transfer takes it from the one that began it, which notices with its next step.
+// A session that resumes a transfer takes it from the one that began it, which notices with its next step.
 func TestTakenOver(t *testing.T) {
-	x := source(t, 4, 12, 200*chunk) // a mark every three chunks
+	x := source(t, 4, 12, 200*chunk) // a checkpoint every three chunks
 	s := open(t, snapshottest.NewDisk())
 	first, err := s.Accept(x.Header())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := give(first, x, 7); err != nil {
+	if err := feedChunks(first, x, 7); err != nil {
 		t.Fatal(err)
 	}
 	second, err := s.Accept(x.Header())
 	if err != nil || second.Offset() != 7*chunk {
 		t.Fatalf("goes on at %d: %v", second.Offset(), err)
 	}
-	if err := give(first, x, 1); !errors.Is(err, snapshotstream.ErrTakenOver) {
+	if err := feedChunks(first, x, 1); !errors.Is(err, snapshotstream.ErrTakenOver) {
 		t.Errorf("the first one: %v", err)
 	}
 	if _, err := first.Finish(nil); !errors.Is(err, snapshotstream.ErrTakenOver) {
@@ -97,13 +97,13 @@ func TestAnotherIsOffered(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := give(r, old, 7); err != nil {
+	if err := feedChunks(r, old, 7); err != nil {
 		t.Fatal(err)
 	}
 	if _, err := receive(s, x); err != nil {
 		t.Fatal(err)
 	}
-	if err := give(r, old, 1); !errors.Is(err, snapshotstream.ErrTakenOver) {
+	if err := feedChunks(r, old, 1); !errors.Is(err, snapshotstream.ErrTakenOver) {
 		t.Errorf("the old one goes on: %v", err)
 	}
 	if _, err := s.Accept(old.Header()); !errors.Is(err, snapshotstream.ErrOvertaken) {
@@ -132,8 +132,8 @@ func TestOvertakenAtTheEnd(t *testing.T) {
 	}
 }
 
-// Under the id of what is here in part, but with another header: the part is not gone on with. Else a peer that guesses an id
-// could spoil the snapshot of an honest sender.
+// An offer with the id of a partial snapshot but another header does not resume it. Otherwise a peer that guesses an id could
+// corrupt the snapshot of an honest sender.
 func TestSameIDOtherHeader(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
 	s := open(t, snapshottest.NewDisk())
@@ -143,7 +143,7 @@ func TestSameIDOtherHeader(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := errors.Join(give(r, x, 7), r.Close()); err != nil {
+	if err := errors.Join(feedChunks(r, x, 7), r.Close()); err != nil {
 		t.Fatal(err)
 	}
 	if r, err = s.Accept(x.Header()); err != nil || r.Offset() != 0 {
@@ -165,7 +165,7 @@ func flipped(t *testing.T, x *snapshotstream.Snapshot, offset uint64) []byte {
 	return record
 }
 
-// Two strikes for the same snapshot quarantine it, with a name; what is said of one says nothing of another.
+// Two strikes for the same snapshot quarantine it with a typed error, and do not affect another snapshot.
 func TestTwoStrikes(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
@@ -175,7 +175,7 @@ func TestTwoStrikes(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := give(r, x, 3); err != nil {
+		if err := feedChunks(r, x, 3); err != nil {
 			t.Fatal(err)
 		}
 		err = r.Chunk(flipped(t, x, r.Offset()))
@@ -198,15 +198,15 @@ func TestTwoStrikes(t *testing.T) {
 		t.Errorf("another one: %v", err)
 	}
 	if _, err := open(t, snapshottest.NewDisk()).Accept(x.Header()); err != nil {
-		t.Errorf("another life: %v", err)
+		t.Errorf("after a restart: %v", err)
 	}
 }
 
-// A leader with no other snapshot to offer is not refused for ever: the group may wait for this very node, and only a restart helped.
+// A leader with no other snapshot to offer is not refused for ever: the group may wait for this very node, and only a restart would help.
 func TestQuarantineIsNotForEver(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	x := source(t, 4, 12, 20*chunk)
-	spoilt, refused := 0, 0
+	damaged, refused := 0, 0
 	for range 200 {
 		r, err := s.Accept(x.Header())
 		var out *snapshotstream.QuarantinedError
@@ -217,14 +217,14 @@ func TestQuarantineIsNotForEver(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		spoilt++
+		damaged++
 		if err := r.Chunk(flipped(t, x, 0)); !errors.Is(err, snapshotstream.ErrCorrupt) {
 			t.Error(err)
 		}
 		_ = r.Close()
 	}
-	if spoilt < 5 || refused < 10*spoilt {
-		t.Errorf("taken %d times and refused %d times", spoilt, refused)
+	if damaged < 5 || refused < 10*damaged {
+		t.Errorf("taken %d times and refused %d times", damaged, refused)
 	}
 	for range 100 {
 		if _, err := receive(s, x); err == nil {
@@ -234,7 +234,7 @@ func TestQuarantineIsNotForEver(t *testing.T) {
 	t.Error("a snapshot that comes well at last is never taken")
 }
 
-// One success clears the strike: what comes again later begins with none.
+// One success clears the strike: a later transfer begins with none.
 func TestSuccessClearsTheStrike(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	x := source(t, 4, 12, 20*chunk)
@@ -278,13 +278,13 @@ func TestStrikesAreBounded(t *testing.T) {
 		_ = r.Chunk(flipped(t, x, 0))
 		_ = r.Close()
 	}
-	if n := s.Struck(4); n != 16 {
+	if n := s.StrikeCount(4); n != 16 {
 		t.Errorf("%d snapshots are remembered", n)
 	}
 }
 
-// Chunks that are each what their checksum says, and not what the header's id says: a hostile sender, or a bug of one.
-// Nothing of it is installed.
+// Each chunk matches its checksum, but the body does not match the header's id, as with a hostile or buggy sender.
+// Nothing is installed.
 func TestWholeIsVerified(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
@@ -293,7 +293,7 @@ func TestWholeIsVerified(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := give(r, x, 1); err != nil {
+	if err := feedChunks(r, x, 1); err != nil {
 		t.Fatal(err)
 	}
 	record := flipped(t, x, r.Offset())
@@ -313,8 +313,9 @@ func TestWholeIsVerified(t *testing.T) {
 	}
 }
 
-// Rot between the arrival of a chunk and the end is the disk's fault: it is found, and the transfer goes on before it.
-func TestRotBeforeTheEnd(t *testing.T) {
+// Corruption between the arrival of a chunk and the final check is the disk's fault. It is detected, and the transfer resumes at that
+// chunk.
+func TestCorruptionBeforeFinish(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
 	x := source(t, 4, 12, 6*chunk)
@@ -322,7 +323,7 @@ func TestRotBeforeTheEnd(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := give(r, x, 6); err != nil {
+	if err := feedChunks(r, x, 6); err != nil {
 		t.Fatal(err)
 	}
 	part := "/recv/4-" + x.Header().ID.String() + ".part"
@@ -364,7 +365,7 @@ func TestChunksOutOfPlace(t *testing.T) {
 		if _, err := r.Finish(nil); !errors.Is(err, snapshotstream.ErrIncomplete) {
 			t.Errorf("%s: finished with %v", name, err)
 		}
-		if err := give(r, x, 9); err != nil {
+		if err := feedChunks(r, x, 9); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := r.Finish(make([]byte, 48)); !errors.Is(err, snapshotstream.ErrCorrupt) {
@@ -377,36 +378,36 @@ func TestNoSpaceToReceive(t *testing.T) {
 	x := source(t, 4, 12, 200*chunk)
 	disk := snapshottest.NewDisk()
 	s := open(t, disk)
-	disk.Limit(200 * chunk) // not enough for lead and trailer
+	disk.Limit(200 * chunk) // not enough for prefix and trailer
 	var low *fileutil.LowSpaceError
 	if _, err := s.Accept(x.Header()); !errors.As(err, &low) || len(disk.Paths()) != 0 {
-		t.Errorf("no room: %v, files %v", err, disk.Paths())
+		t.Errorf("no space: %v, files %v", err, disk.Paths())
 	}
 	disk.Limit(1 << 30)
 	r, err := s.Accept(x.Header())
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := give(r, x, 30); err != nil {
+	if err := feedChunks(r, x, 30); err != nil {
 		t.Fatal(err)
 	}
 	disk.Limit(40 * (chunk + 16)) // others fill the disk meanwhile
-	if err := give(r, x, 20); !errors.As(err, &low) {
-		t.Errorf("no room by and by: %v", err)
+	if err := feedChunks(r, x, 20); !errors.As(err, &low) {
+		t.Errorf("disk fills meanwhile: %v", err)
 	}
 	got := r.Offset()
 	if err := r.Close(); err != nil || got < 30*chunk {
 		t.Errorf("at %d: %v", got, err)
 	}
 	if _, err := s.Accept(x.Header()); !errors.As(err, &low) {
-		t.Errorf("still no room: %v", err)
+		t.Errorf("still no space: %v", err)
 	}
 	disk.Limit(1 << 30)
 	if r, err = s.Accept(x.Header()); err != nil || r.Offset() != got {
-		t.Fatalf("room again: goes on at %d, not %d: %v", r.Offset(), got, err)
+		t.Fatalf("space again: resumes at %d, not %d: %v", r.Offset(), got, err)
 	}
 	disk.Limit(occupied(disk))
-	if err := give(r, x, 1); !errors.Is(err, syscall.ENOSPC) {
+	if err := feedChunks(r, x, 1); !errors.Is(err, syscall.ENOSPC) {
 		t.Errorf("full at once: %v", err)
 	}
 	disk.Limit(1 << 30)

@@ -31,15 +31,15 @@ type Source interface {
 // reference is a snapshot without a file: its body is read from a Source. It lives in memory, and so ends with the process.
 //
 // A transfer needs the snapshot's ID first, and must be able to resume at any chunk. Most references are never sent, so neither is
-// known when one is made. The first reader goes through the state once to learn both, and leaves them in outline.
+// known when one is made. The first reader goes through the state once to learn both, and leaves them in sourceIndex.
 type reference struct {
-	state   State
-	source  Source
-	outline atomic.Pointer[outline]
+	state       State
+	source      Source
+	sourceIndex atomic.Pointer[sourceIndex]
 }
 
-// outline is what a pass through a Source has found. It never changes.
-type outline struct {
+// sourceIndex is what a pass through a Source has found. It never changes.
+type sourceIndex struct {
 	header Header
 	sum    [sha256.Size]byte
 	pieces []piece // by rising offset; none is empty
@@ -77,13 +77,13 @@ func (s *Store) newestReference(id wire.GroupID) *reference {
 	return nil
 }
 
-// OpenReferences opens the snapshots of a group from index least to most that refer to its machine's state and can still be read,
-// the newest first. Opening one for the first time reads the whole state. wait is called with the size of each piece of that; it
-// may block, and its error ends the call. Other errors are those of the Source.
-func (s *Store) OpenReferences(id wire.GroupID, least, most wire.Index, wait func(bytes int) error) (all []*Snapshot, _ error) {
+// OpenReferences opens the snapshots of a group from index minIndex to maxIndex that refer to its machine's state and can still
+// be read, the newest first. Opening one for the first time reads the whole state. wait is called with the size of each piece of
+// that; it may block, and its error ends the call. Other errors are those of the Source.
+func (s *Store) OpenReferences(id wire.GroupID, minIndex, maxIndex wire.Index, wait func(bytes int) error) (all []*Snapshot, _ error) {
 	g := s.group(id)
 	for _, r := range slices.Compact([]*reference{g.latest.Load(), g.sent.Load()}) {
-		if r == nil || r.state.Index < least || r.state.Index > most {
+		if r == nil || r.state.Index < minIndex || r.state.Index > maxIndex {
 			continue
 		}
 		switch x, err := s.openReference(r, wait); {
@@ -109,24 +109,24 @@ func (s *Store) openReference(r *reference, wait func(bytes int) error) (_ *Snap
 	if err != nil {
 		return nil, err
 	}
-	o := r.outline.Load()
-	if o == nil { // two first readers both make the pass, so that neither depends on the other's patience
-		if o, err = r.trace(s.cfg.ChunkSize, wait); err != nil {
+	o := r.sourceIndex.Load()
+	if o == nil { // two first readers both make the pass, so that neither depends on the other's timeout
+		if o, err = r.scanSource(s.cfg.ChunkSize, wait); err != nil {
 			release()
 			return nil, err
 		}
-		r.outline.Store(o)
+		r.sourceIndex.Store(o)
 	}
 	file := &referredFile{
-		outline: o, source: r.source, release: release, trailerAt: o.header.at(o.header.BodyLength),
-		lead: AppendHeader(nil, &o.header), trailer: appendTrailer(nil, o.header.BodyLength, o.sum),
+		sourceIndex: o, source: r.source, release: release, trailerAt: o.header.at(o.header.BodyLength),
+		prefix: AppendHeader(nil, &o.header), trailer: appendTrailer(nil, o.header.BodyLength, o.sum),
 	}
-	return &Snapshot{s: s, g: s.group(r.state.Group), kept: &kept{header: o.header, readers: 1}, file: file, reference: r}, nil
+	return &Snapshot{s: s, g: s.group(r.state.Group), kept: &storedSnapshot{header: o.header, readers: 1}, file: file, reference: r}, nil
 }
 
-// trace reads the whole state, which must be held.
-func (r *reference) trace(chunkSize uint32, wait func(bytes int) error) (*outline, error) {
-	o, sum := &outline{header: Header{State: r.state, ChunkSize: chunkSize}}, sha256.New()
+// scanSource reads the whole state, which must be held.
+func (r *reference) scanSource(chunkSize uint32, wait func(bytes int) error) (*sourceIndex, error) {
+	o, sum := &sourceIndex{header: Header{State: r.state, ChunkSize: chunkSize}}, sha256.New()
 	var data, cursor []byte
 	for more := true; more; more = cursor != nil {
 		at := piece{offset: o.header.BodyLength, cursor: cursor}
@@ -150,16 +150,16 @@ func (r *reference) trace(chunkSize uint32, wait func(bytes int) error) (*outlin
 
 // referredFile reads as the file that a copy of the state would be. It holds one piece and one chunk in memory.
 type referredFile struct {
-	*outline
-	source        Source
-	release       func()
-	lead, trailer []byte // the file's first and last bytes
-	trailerAt     int64
+	*sourceIndex
+	source          Source
+	release         func()
+	prefix, trailer []byte // the file's first and last bytes
+	trailerAt       int64
 
 	mu      sync.Mutex
 	data    []byte // the piece that was read last
 	dataAt  uint64 // its offset in the body
-	chunk   []byte // the chunk that was read last, with its lead
+	chunk   []byte // the chunk that was read last, with its prefix
 	chunkAt uint64
 }
 
@@ -179,10 +179,10 @@ func (f *referredFile) ReadAt(p []byte, at int64) (n int, err error) {
 
 // from returns the file's bytes from a position to the end of the header, chunk or trailer there.
 func (f *referredFile) from(at int64) ([]byte, error) {
-	size, chunks := int64(f.header.ChunkSize), at-int64(len(f.lead))
+	size, chunks := int64(f.header.ChunkSize), at-int64(len(f.prefix))
 	switch {
 	case chunks < 0:
-		return f.lead[at:], nil
+		return f.prefix[at:], nil
 	case at >= f.trailerAt+TrailerSize:
 		return nil, io.EOF
 	case at >= f.trailerAt:

@@ -64,7 +64,7 @@ func TestReferenceReadsAsTheCopyWould(t *testing.T) {
 	for seed := range uint64(20) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		source := randomPieces(rng)
-		referring, _ := openShelf(t, 0) // it needs no room
+		referring, _ := openShelf(t, 0) // it needs no disk space
 		copying, _ := openShelf(t, 1<<40)
 		referring.Refer(7, at(5), source)
 		if source.reads != 0 {
@@ -102,9 +102,9 @@ func TestWhichReferencesAreOffered(t *testing.T) {
 		sources[i] = &pieces{all: [][]byte{{1}, {2}}}
 		s.Refer(7, at(i), sources[i])
 	}
-	expect := func(least wire.Index, want ...wire.Index) {
+	expect := func(minIndex wire.Index, want ...wire.Index) {
 		t.Helper()
-		open, err := s.store.OpenReferences(7, least, 100, noWait)
+		open, err := s.store.OpenReferences(7, minIndex, 100, noWait)
 		var got []wire.Index
 		if len(open) > 0 { // the receiver chooses the oldest
 			_, err = open[len(open)-1].Chunk(nil, 0)

@@ -96,13 +96,13 @@ func (f Finding) String() string {
 // already set aside count as harmless. It changes nothing, and the directory must not be in use. Damage and a directory without
 // snapshots are not errors; a file that cannot be read is.
 func VerifyDir(dir string, report func(Finding)) error {
-	found, err := look(readOnly{}, layout{dir})
+	found, err := scanDir(readOnly{}, layout{dir})
 	if err != nil {
 		return fmt.Errorf("verify snapshots: %w", err)
 	}
 	for _, f := range found.snaps {
 		if f.Err == nil {
-			f.Err = verifyFile(f.Path, &f.Header, mark{state: sealed})
+			f.Err = verifyFile(f.Path, &f.Header, checkpoint{state: sealed})
 		}
 		switch {
 		case errors.Is(f.Err, ErrCorrupt):
@@ -115,8 +115,8 @@ func VerifyDir(dir string, report func(Finding)) error {
 		report(Finding{Group: f.Group, Path: f.Path, Err: fmt.Errorf("%w: it was set aside", ErrCorrupt), Harmless: true})
 	}
 	for _, f := range found.staged {
-		if err := verifyFile(f.partPath, &f.header, f.mark); errors.Is(err, ErrCorrupt) {
-			report(Finding{Group: f.header.Group, Path: f.partPath, Err: err, Harmless: f.mark.state != sealed})
+		if err := verifyFile(f.partPath, &f.header, f.checkpoint); errors.Is(err, ErrCorrupt) {
+			report(Finding{Group: f.header.Group, Path: f.partPath, Err: err, Harmless: f.checkpoint.state != sealed})
 		} else if err != nil {
 			return fmt.Errorf("verify %s: %w", f.partPath, err)
 		}
@@ -125,7 +125,7 @@ func VerifyDir(dir string, report func(Finding)) error {
 }
 
 // verifyFile reads as much of the file of h as m vouches for.
-func verifyFile(path string, h *Header, m mark) error {
+func verifyFile(path string, h *Header, m checkpoint) error {
 	f, err := readOnly{}.Open(path)
 	if err != nil {
 		return err

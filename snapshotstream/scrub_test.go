@@ -20,7 +20,7 @@ import (
 
 func unpaced(ctx context.Context, _ int) error { return context.Cause(ctx) }
 
-// 1,000 flips of chance in snapshots that lie there: each is found by the next pass, which takes that one out of use and no other.
+// 1,000 random bit flips in stored snapshots: the next scrub finds each, and sets aside that snapshot and no other.
 func TestScrub(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 12))
 	disk := snapshottest.NewDisk()
@@ -29,22 +29,22 @@ func TestScrub(t *testing.T) {
 		g := wire.GroupID(rng.IntN(3))
 		for _, id := range []wire.GroupID{0, 1, 2} {
 			for i := wire.Index(10); len(s.List(id)) < 2; i++ {
-				if _, err := make1(s, id, i, bodyOf(i, int(id)*3*chunk+int(i))); err != nil && !errors.Is(err, snapshotstream.ErrHeld) && !errors.Is(err, snapshotstream.ErrOvertaken) {
+				if _, err := tryMake(s, id, i, bodyOf(i, int(id)*3*chunk+int(i))); err != nil && !errors.Is(err, snapshotstream.ErrHeld) && !errors.Is(err, snapshotstream.ErrOvertaken) {
 					t.Fatal(err)
 				}
 			}
 		}
-		hurt := s.List(g)[rng.IntN(2)]
-		path := fmt.Sprintf("/snap/%d/%020d-%020d.snap", g, hurt.Index, hurt.Term)
+		corrupt := s.List(g)[rng.IntN(2)]
+		path := fmt.Sprintf("/snap/%d/%020d-%020d.snap", g, corrupt.Index, corrupt.Term)
 		bit := rng.IntN(8 * disk.Size(path))
 		if err := disk.Flip(path, bit); err != nil {
 			t.Fatal(err)
 		}
 		res, err := s.Scrub(t.Context(), unpaced)
-		if err != nil || len(res.Damaged) != 1 || res.Damaged[0].Header.ID != hurt.ID || !errors.Is(res.Damaged[0].Err, snapshotstream.ErrCorrupt) {
+		if err != nil || len(res.Damaged) != 1 || res.Damaged[0].Header.ID != corrupt.ID || !errors.Is(res.Damaged[0].Err, snapshotstream.ErrCorrupt) {
 			t.Fatalf("flip %d, bit %d of %s: %+v, %v", flips, bit, path, res, err)
 		}
-		if got := indexes(s, g); len(got) != 1 || slices.Contains(got, hurt.Index) {
+		if got := indexes(s, g); len(got) != 1 || slices.Contains(got, corrupt.Index) {
 			t.Fatalf("flip %d: %v is held still", flips, got)
 		}
 		if res, err := s.Scrub(t.Context(), unpaced); err != nil || len(res.Damaged) != 0 || res.Snapshots != 5 {
@@ -56,7 +56,7 @@ func TestScrub(t *testing.T) {
 	}
 }
 
-// A pass ends with its context, and what it reads may go meanwhile.
+// A pass ends with its context, and the snapshot that it reads may be removed meanwhile.
 func TestScrubBesideWork(t *testing.T) {
 	s := open(t, snapshottest.NewDisk())
 	for g := range wire.GroupID(4) {
@@ -79,7 +79,7 @@ func TestScrubBesideWork(t *testing.T) {
 	}
 }
 
-// VerifyDir finds what a pass would, changes nothing, and has no opinion about a directory without snapshots.
+// VerifyDir finds what a scrub would, changes nothing, and accepts a directory without snapshots.
 func TestVerifyDir(t *testing.T) {
 	dir := t.TempDir()
 	verify := func() (found []snapshotstream.Finding) {
@@ -107,17 +107,17 @@ func TestVerifyDir(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := give(r, x, 2); err != nil {
+	if err := feedChunks(r, x, 2); err != nil {
 		t.Fatal(err)
 	}
 	if err := r.Close(); err != nil {
 		t.Fatal(err)
 	}
 	if found := verify(); len(found) != 0 {
-		t.Errorf("sound ones: %v", found)
+		t.Errorf("intact ones: %v", found)
 	}
-	hurt(t, filepath.Join(dir, "snap", "4"), 3*chunk)
-	hurt(t, filepath.Join(dir, "recv"), chunk)
+	corrupt(t, filepath.Join(dir, "snap", "4"), 3*chunk)
+	corrupt(t, filepath.Join(dir, "recv"), chunk)
 	found := verify()
 	if len(found) != 2 || found[0].Group != 4 || found[0].Harmless || found[1].Group != 6 || !found[1].Harmless {
 		t.Fatalf("found %+v", found)
@@ -130,8 +130,8 @@ func TestVerifyDir(t *testing.T) {
 	}
 }
 
-// hurt changes a byte of the largest file in dir.
-func hurt(t *testing.T, dir string, at int64) {
+// corrupt changes a byte of the largest file in dir.
+func corrupt(t *testing.T, dir string, at int64) {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "*[tp]")) // part, snap
 	if err != nil || len(names) != 1 {

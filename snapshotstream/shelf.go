@@ -27,9 +27,9 @@ type ShelfConfig struct {
 // Shelf adapts a Store to multiraft.SnapshotStore, and exports and imports states. It paces writes, sets damaged snapshots aside
 // and reports low disk space as wire.ErrNoSpace. It is safe for concurrent use.
 type Shelf struct {
-	store          *Store
-	cfg            ShelfConfig
-	pacer, hurried *throttle.Pacer // nil does not limit
+	store         *Store
+	cfg           ShelfConfig
+	pacer, urgent *throttle.Pacer // nil does not limit
 }
 
 // NewShelf returns a Shelf on store. The caller may keep using the store.
@@ -37,7 +37,7 @@ func NewShelf(store *Store, cfg ShelfConfig) *Shelf {
 	if cfg.Epoch == nil {
 		cfg.Epoch = func() epoch.Epoch { return 0 }
 	}
-	return &Shelf{store: store, cfg: cfg, pacer: throttle.New(cfg.Rate, cfg.Busy), hurried: throttle.NewAdaptive(cfg.Rate, cfg.Busy)}
+	return &Shelf{store: store, cfg: cfg, pacer: throttle.New(cfg.Rate, cfg.Busy), urgent: throttle.NewAdaptive(cfg.Rate, cfg.Busy)}
 }
 
 // Newest returns the newest snapshot of group g that has a file, and the bytes of its state.
@@ -136,10 +136,10 @@ func paced(ctx context.Context, p *throttle.Pacer, w io.Writer) io.Writer {
 	})
 }
 
-// Export writes the file of group g's newest snapshot to w, at the Shelf's rate. If that snapshot is older than least, Export
-// returns ErrNotHeld. A damaged snapshot is set aside; Export then returns an ErrCorrupt and the output is incomplete.
-func (s *Shelf) Export(ctx context.Context, g wire.GroupID, least wire.Index, w io.Writer) (Header, error) {
-	x, err := s.store.openNewest(g, least, func(bytes int) error { return cmp.Or(context.Cause(ctx), s.hurried.Wait(ctx, bytes)) })
+// Export writes the file of group g's newest snapshot to w, at the Shelf's rate. If that snapshot is older than minIndex,
+// Export returns ErrNotHeld. A damaged snapshot is set aside; Export then returns an ErrCorrupt and the output is incomplete.
+func (s *Shelf) Export(ctx context.Context, g wire.GroupID, minIndex wire.Index, w io.Writer) (Header, error) {
+	x, err := s.store.openNewest(g, minIndex, func(bytes int) error { return cmp.Or(context.Cause(ctx), s.urgent.Wait(ctx, bytes)) })
 	if err != nil {
 		return Header{}, err
 	}
@@ -203,7 +203,7 @@ func (s *Shelf) StageState(ctx context.Context, r io.Reader, members wire.Member
 		return nil, markNoSpace(err)
 	}
 	st.sized = false
-	return fill(ctx, st, paced(ctx, s.hurried, st), r)
+	return fill(ctx, st, paced(ctx, s.urgent, st), r)
 }
 
 // fill copies r to w, which writes to st, and seals st. After an error it discards st.

@@ -34,7 +34,7 @@ func writes(b []byte) func(io.Writer) error {
 	return func(w io.Writer) error { _, err := w.Write(b); return err }
 }
 
-// What was saved is loaded; one as new as there is counts as made; a failed one leaves nothing.
+// A saved snapshot can be loaded. Saving succeeds if one at least as new exists, and a failed save leaves nothing.
 func TestSaveAndLoad(t *testing.T) {
 	s, _ := openShelf(t, 1<<40)
 	state := bytes.Repeat([]byte("state"), 200_000)
@@ -90,7 +90,7 @@ func TestDamagedIsSetAside(t *testing.T) {
 	}
 }
 
-// A full disk has the name that the loop knows.
+// A full disk is reported as wire.ErrNoSpace, which the engine knows.
 func TestNoSpace(t *testing.T) {
 	s, _ := openShelf(t, 10)
 	if err := s.Save(7, at(5), writes([]byte("x"))); !errors.Is(err, wire.ErrNoSpace) {
@@ -98,7 +98,7 @@ func TestNoSpace(t *testing.T) {
 	}
 }
 
-// What is more urgent finds the disk free: the rate falls while somebody says so.
+// The rate falls while Busy reports more urgent work.
 func TestSlowsDown(t *testing.T) {
 	took := map[bool]time.Duration{}
 	for _, busy := range []bool{false, true} {
@@ -117,7 +117,7 @@ func TestSlowsDown(t *testing.T) {
 	}
 }
 
-// What is exported is the newest snapshot byte for byte; one that is damaged is set aside, and nothing whole of it leaves.
+// What is exported is the newest snapshot byte for byte; one that is damaged is set aside, and its export is incomplete.
 func TestExport(t *testing.T) {
 	s, dir := openShelf(t, 1<<40)
 	state := bytes.Repeat([]byte("state"), 200_000)

@@ -14,7 +14,7 @@ import (
 type Snapshot struct {
 	s      *Store
 	g      *group
-	kept   *kept
+	kept   *storedSnapshot
 	file   readCloserAt
 	closer sync.Once
 	// reference is nil if the snapshot has a file.
@@ -39,22 +39,22 @@ func (s *Store) Open(id wire.GroupID, index wire.Index) (*Snapshot, error) {
 	return s.open(g, g.held[i])
 }
 
-// openNewest opens the newest snapshot of a group, if its index is least or higher. wait is that of OpenReferences.
-func (s *Store) openNewest(id wire.GroupID, least wire.Index, wait func(bytes int) error) (*Snapshot, error) {
-	if r := s.newestReference(id); r != nil && r.state.Index >= least {
+// openNewest opens the newest snapshot of a group, if its index is minIndex or higher. wait is that of OpenReferences.
+func (s *Store) openNewest(id wire.GroupID, minIndex wire.Index, wait func(bytes int) error) (*Snapshot, error) {
+	if r := s.newestReference(id); r != nil && r.state.Index >= minIndex {
 		return s.openReference(r, wait)
 	}
 	g := s.group(id)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.held) == 0 || g.held[0].header.Index < least {
-		return nil, fmt.Errorf("snapshot of group %d at %d or later: %w", id, least, ErrNotHeld)
+	if len(g.held) == 0 || g.held[0].header.Index < minIndex {
+		return nil, fmt.Errorf("snapshot of group %d at %d or later: %w", id, minIndex, ErrNotHeld)
 	}
 	return s.open(g, g.held[0])
 }
 
 // open opens k. The caller holds the group's lock.
-func (s *Store) open(g *group, k *kept) (*Snapshot, error) {
+func (s *Store) open(g *group, k *storedSnapshot) (*Snapshot, error) {
 	file, err := s.files.Open(s.at.file(&k.header, snapSuffix))
 	if err != nil {
 		return nil, fmt.Errorf("open snapshot %d of group %d: %w", k.header.Index, g.id, err)
@@ -78,7 +78,7 @@ func (x *Snapshot) Body() (*Decoder, error) {
 	return d, nil
 }
 
-// Chunk appends the chunk at the body offset to dst, with its lead, and verifies it.
+// Chunk appends the chunk at the body offset to dst, with its prefix, and verifies it.
 func (x *Snapshot) Chunk(dst []byte, offset uint64) ([]byte, error) {
 	if x.reference != nil {
 		x.g.sent.Store(x.reference)

@@ -13,9 +13,9 @@ import (
 
 // staging is a group's partly received snapshot. It outlives sessions and restarts.
 type staging struct {
-	header Header
-	mark   mark
-	// recheck is set if an earlier process wrote the mark. The chunks near it must be read again.
+	header     Header
+	checkpoint checkpoint
+	// recheck is set if an earlier process wrote the checkpoint. The chunks near it must be read again.
 	recheck bool
 	// owner is the session that is receiving, or nil. Any earlier session gets ErrTakenOver.
 	owner *Receiver
@@ -44,7 +44,7 @@ func (r *Receiver) open() error {
 	if err := r.g.newer(&r.header.State); err != nil {
 		return err
 	}
-	if err := r.g.refuses(&r.header); err != nil {
+	if err := r.g.checkQuarantine(&r.header); err != nil {
 		return err
 	}
 	if st := r.g.staged; st != nil && st.header.sameContent(&r.header) {
@@ -64,9 +64,9 @@ func (r *Receiver) open() error {
 	return err
 }
 
-// start creates the part and the mark. A crash before their names are durable leaves at most strays, which Open removes.
+// start creates the part and the checkpoint. A crash before their names are durable leaves at most strays, which Open removes.
 func (r *Receiver) start() (err error) {
-	if err := r.s.room(r.header.FileSize()+markStride+markSize, r.header.BodyLength); err != nil {
+	if err := r.s.checkSpace(r.header.FileSize()+checkpointStride+checkpointSize, r.header.BodyLength); err != nil {
 		return err
 	}
 	if admit := r.s.cfg.Admit; admit != nil {
@@ -74,11 +74,11 @@ func (r *Receiver) start() (err error) {
 			return err
 		}
 	}
-	partPath, markPath := r.s.at.staged(&r.header, partSuffix), r.s.at.staged(&r.header, markSuffix)
-	if err := errors.Join(absent(r.s.files, markPath), absent(r.s.files, partPath)); err != nil {
+	partPath, checkpointPath := r.s.at.staged(&r.header, partSuffix), r.s.at.staged(&r.header, checkpointSuffix)
+	if err := errors.Join(absent(r.s.files, checkpointPath), absent(r.s.files, partPath)); err != nil {
 		return err
 	}
-	// Make the removal of any earlier mark of this snapshot durable. After a power cut, a sealed mark could otherwise reappear
+	// Make the removal of any earlier checkpoint of this snapshot durable. After a power cut, a sealed checkpoint could otherwise reappear
 	// and vouch for the new, incomplete part.
 	if err := r.s.files.SyncDir(r.s.at.received()); err != nil {
 		return err
@@ -86,7 +86,7 @@ func (r *Receiver) start() (err error) {
 	defer func() {
 		if err != nil {
 			r.closeFiles()
-			err = errors.Join(err, absent(r.s.files, markPath), absent(r.s.files, partPath))
+			err = errors.Join(err, absent(r.s.files, checkpointPath), absent(r.s.files, partPath))
 		}
 	}()
 	if r.part, err = r.s.files.Create(partPath); err != nil {
@@ -98,23 +98,23 @@ func (r *Receiver) start() (err error) {
 	if err := r.part.Sync(); err != nil {
 		return err
 	}
-	if r.markFile, err = r.s.files.Create(markPath); err != nil {
+	if r.checkpointFile, err = r.s.files.Create(checkpointPath); err != nil {
 		return err
 	}
-	m := mark{id: r.header.ID, seq: 1, state: receiving}
-	if err := writeMark(r.markFile, &m); err != nil {
+	m := checkpoint{id: r.header.ID, seq: 1, state: receiving}
+	if err := writeCheckpoint(r.checkpointFile, &m); err != nil {
 		return err
 	}
 	if err := r.s.files.SyncDir(r.s.at.received()); err != nil {
 		return err
 	}
-	r.g.staged = &staging{header: r.header, mark: m, owner: r}
+	r.g.staged = &staging{header: r.header, checkpoint: m, owner: r}
 	return nil
 }
 
-// resume opens the part and the mark. After a restart or a takeover it rechecks the chunks.
+// resume opens the part and the checkpoint. After a restart or a takeover it rechecks the chunks.
 func (r *Receiver) resume(st *staging) (err error) {
-	if err := r.s.room(r.header.FileSize()-r.header.at(st.mark.offset), r.header.BodyLength); err != nil {
+	if err := r.s.checkSpace(r.header.FileSize()-r.header.at(st.checkpoint.offset), r.header.BodyLength); err != nil {
 		return err
 	}
 	defer func() {
@@ -125,11 +125,11 @@ func (r *Receiver) resume(st *staging) (err error) {
 	if r.part, err = r.s.files.Open(r.s.at.staged(&r.header, partSuffix)); err != nil {
 		return err
 	}
-	if r.markFile, err = r.s.files.Open(r.s.at.staged(&r.header, markSuffix)); err != nil {
+	if r.checkpointFile, err = r.s.files.Open(r.s.at.staged(&r.header, checkpointSuffix)); err != nil {
 		return err
 	}
-	r.written = st.mark.offset
-	if st.recheck || st.owner != nil { // a receiver that is taken over may have written chunks after its last mark
+	r.written = st.checkpoint.offset
+	if st.recheck || st.owner != nil { // a receiver that is taken over may have written chunks after its last checkpoint
 		if err := r.recheck(st); err != nil {
 			return err
 		}
@@ -138,18 +138,18 @@ func (r *Receiver) resume(st *staging) (err error) {
 	return nil
 }
 
-// recheck moves the mark to the end of the intact chunks. It moves back if the disk has lost synced data, and forward over
-// chunks that a killed process wrote after its last mark.
+// recheck moves the checkpoint to the end of the intact chunks. It moves back if the disk has lost synced data, and forward over
+// chunks that a killed process wrote after its last checkpoint.
 func (r *Receiver) recheck(st *staging) error {
-	good, err := r.goodUpTo(st.mark.offset)
+	good, err := r.goodUpTo(st.checkpoint.offset)
 	if err != nil {
 		return err
 	}
 	r.written = good
-	if good == st.mark.offset && st.mark.state == receiving {
+	if good == st.checkpoint.offset && st.checkpoint.state == receiving {
 		return nil
 	}
-	return r.saveMark(st, receiving)
+	return r.saveCheckpoint(st, receiving)
 }
 
 // goodUpTo returns where the intact chunks end. It reads from recheckBytes before offset on. If the first of those chunks is bad,
@@ -167,17 +167,18 @@ func (r *Receiver) goodUpTo(offset uint64) (uint64, error) {
 	}
 }
 
-// saveMark syncs the part, then writes the mark. In the other order, a power cut could leave a mark that covers lost bytes.
-func (r *Receiver) saveMark(st *staging, state markState) error {
+// saveCheckpoint syncs the part, then writes the checkpoint. In the other order, a power cut could leave a checkpoint that covers lost
+// bytes.
+func (r *Receiver) saveCheckpoint(st *staging, state checkpointState) error {
 	assert.That(r.header.Boundary(r.written), "mark of snapshot %s at %d, amid a chunk", r.header.ID, r.written)
 	if err := r.part.Sync(); err != nil {
 		return err
 	}
-	m := mark{id: r.header.ID, seq: st.mark.seq + 1, offset: r.written, state: state}
-	if err := writeMark(r.markFile, &m); err != nil {
+	m := checkpoint{id: r.header.ID, seq: st.checkpoint.seq + 1, offset: r.written, state: state}
+	if err := writeCheckpoint(r.checkpointFile, &m); err != nil {
 		return err
 	}
-	st.mark = m
+	st.checkpoint = m
 	return nil
 }
 
@@ -191,7 +192,7 @@ func (s *Store) unstage(g *group) error {
 	if st.owner != nil {
 		st.owner.closeFiles()
 	}
-	return errors.Join(absent(s.files, s.at.staged(&st.header, markSuffix)), absent(s.files, s.at.staged(&st.header, partSuffix)))
+	return errors.Join(absent(s.files, s.at.staged(&st.header, checkpointSuffix)), absent(s.files, s.at.staged(&st.header, partSuffix)))
 }
 
 // strike records the corrupt transfers of one snapshot.
@@ -203,38 +204,38 @@ type strike struct {
 	err     error
 }
 
-// strikes counts a strike against h. It returns how many h has had in a row.
-func (g *group) strikes(h *Header, cause error) int {
-	i := slices.IndexFunc(g.struck, func(s strike) bool { return s.id == h.ID })
+// addStrike counts a strike against h. It returns how many h has had in a row.
+func (g *group) addStrike(h *Header, cause error) int {
+	i := slices.IndexFunc(g.strikeRecords, func(s strike) bool { return s.id == h.ID })
 	if i < 0 {
-		if len(g.struck) == maxStruck {
-			g.struck = slices.Delete(g.struck, 0, 1)
+		if len(g.strikeRecords) == maxStrikeRecords {
+			g.strikeRecords = slices.Delete(g.strikeRecords, 0, 1)
 		}
-		g.struck, i = append(g.struck, strike{id: h.ID}), len(g.struck)
+		g.strikeRecords, i = append(g.strikeRecords, strike{id: h.ID}), len(g.strikeRecords)
 	}
-	g.struck[i].count++
-	g.struck[i].err = cause
-	return g.struck[i].count
+	g.strikeRecords[i].count++
+	g.strikeRecords[i].err = cause
+	return g.strikeRecords[i].count
 }
 
-// refuses returns a *QuarantinedError if an offer of h must be refused. After refusalsToChance refusals it allows one more try.
+// checkQuarantine returns a *QuarantinedError if an offer of h must be refused. After refusalsBeforeRetry refusals it allows one more try.
 // The leader may have no other snapshot to offer: its group may be unable to commit until this node has caught up.
-func (g *group) refuses(h *Header) error {
-	i := slices.IndexFunc(g.struck, func(s strike) bool { return s.id == h.ID })
-	if i < 0 || g.struck[i].count <= strikesAllowed {
+func (g *group) checkQuarantine(h *Header) error {
+	i := slices.IndexFunc(g.strikeRecords, func(s strike) bool { return s.id == h.ID })
+	if i < 0 || g.strikeRecords[i].count <= strikesAllowed {
 		return nil
 	}
-	s := &g.struck[i]
-	if s.refused++; s.refused <= refusalsToChance {
+	s := &g.strikeRecords[i]
+	if s.refused++; s.refused <= refusalsBeforeRetry {
 		return &QuarantinedError{Header: *h, Err: s.err}
 	}
 	s.count, s.refused = strikesAllowed, 0
 	return nil
 }
 
-// clears forgets the strikes against h.
-func (g *group) clears(h *Header) {
-	g.struck = slices.DeleteFunc(g.struck, func(s strike) bool { return s.id == h.ID })
+// clearStrikes forgets the strikes against h.
+func (g *group) clearStrikes(h *Header) {
+	g.strikeRecords = slices.DeleteFunc(g.strikeRecords, func(s strike) bool { return s.id == h.ID })
 }
 
 // verify reads a file of h to its end.

@@ -55,15 +55,15 @@ type group struct {
 	// latest is the newest reference, and sent the one that a transfer has last read a chunk of. Both may be nil, and need no lock.
 	latest, sent atomic.Pointer[reference]
 
-	mu     sync.Mutex // guards everything below and the group's files
-	held   []*kept    // newest first
-	staged *staging
-	making *draft   // of the one Writer; Drop clears it, which invalidates that Writer
-	struck []strike // oldest first
+	mu            sync.Mutex        // guards everything below and the group's files
+	held          []*storedSnapshot // newest first
+	staged        *staging
+	making        *draft   // of the one Writer; Drop clears it, which invalidates that Writer
+	strikeRecords []strike // oldest first
 }
 
-// kept is a whole snapshot.
-type kept struct {
+// storedSnapshot is a complete snapshot.
+type storedSnapshot struct {
 	header  Header
 	readers int
 }
@@ -102,7 +102,7 @@ func (s *Store) recover() error {
 	if err := s.files.SyncDir(s.cfg.Dir); err != nil {
 		return err
 	}
-	before, err := look(s.files, s.at)
+	before, err := scanDir(s.files, s.at)
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func (s *Store) recover() error {
 	if err := execute(s.files, s.recovered); err != nil {
 		return err
 	}
-	after, err := look(s.files, s.at)
+	after, err := scanDir(s.files, s.at)
 	if err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (s *Store) recover() error {
 		s.adopt(s.group(f.Group), f.Header)
 	}
 	for _, f := range after.staged {
-		s.group(f.header.Group).staged = &staging{header: f.header, mark: f.mark, recheck: true}
+		s.group(f.header.Group).staged = &staging{header: f.header, checkpoint: f.checkpoint, recheck: true}
 	}
 	return nil
 }
@@ -148,7 +148,7 @@ func (s *Store) known(id wire.GroupID) *group {
 	return s.groups[id]
 }
 
-// List returns the whole snapshots of a group, the newest first.
+// List returns the complete snapshots of a group, the newest first.
 func (s *Store) List(id wire.GroupID) []Header {
 	g := s.group(id)
 	g.mu.Lock()
@@ -176,7 +176,7 @@ func (s *Store) Newest(id wire.GroupID) (Header, bool) {
 // Drop removes all files of a group whose replica leaves this node. Its Writer and Receiver fail with ErrTakenOver. Open
 // snapshots stay readable.
 func (s *Store) Drop(id wire.GroupID) error {
-	if s.known(id) == nil { // as before each birth of a replica, which should not cost a record
+	if s.known(id) == nil { // Drop precedes the creation of each replica, which should not allocate a record
 		if _, err := s.files.List(s.at.group(id)); errors.Is(err, fs.ErrNotExist) {
 			return nil
 		}
@@ -191,10 +191,10 @@ func (s *Store) Drop(id wire.GroupID) error {
 }
 
 func (s *Store) drop(g *group) error {
-	g.making, g.held, g.struck = nil, nil, nil
+	g.making, g.held, g.strikeRecords = nil, nil, nil
 	g.sent.Store(nil)
 	g.latest.Store(nil)
-	g.show()
+	g.updateNewest()
 	if err := s.unstage(g); err != nil {
 		return err
 	}
@@ -255,12 +255,12 @@ func (s *Store) SetAside(h Header) error {
 		return err
 	}
 	g.held = slices.Delete(g.held, i, i+1)
-	g.show()
+	g.updateNewest()
 	return nil
 }
 
-// show updates g.newest. The caller holds the group's lock.
-func (g *group) show() {
+// updateNewest updates g.newest. The caller holds the group's lock.
+func (g *group) updateNewest() {
 	if len(g.held) == 0 {
 		g.newest.Store(nil)
 		return
@@ -270,7 +270,7 @@ func (g *group) show() {
 
 // find returns where the snapshot at index is held, or -1.
 func (g *group) find(i wire.Index) int {
-	return slices.IndexFunc(g.held, func(k *kept) bool { return k.header.Index == i })
+	return slices.IndexFunc(g.held, func(k *storedSnapshot) bool { return k.header.Index == i })
 }
 
 // newer returns ErrHeld or ErrOvertaken if the group has a snapshot at h's index or later.
@@ -286,18 +286,18 @@ func (g *group) newer(h *State) error {
 
 // adopt records a published snapshot and prunes old ones. The caller holds the group's lock.
 func (s *Store) adopt(g *group, h Header) {
-	g.held = append(g.held, &kept{header: h})
-	slices.SortFunc(g.held, func(a, b *kept) int { return newerFirst(&a.header, &b.header) })
-	g.show()
+	g.held = append(g.held, &storedSnapshot{header: h})
+	slices.SortFunc(g.held, func(a, b *storedSnapshot) int { return newerFirst(&a.header, &b.header) })
+	g.updateNewest()
 	s.prune(g, Kept)
 }
 
-// Trim removes the older snapshot of a group if its index is below least. The newest always stays.
-func (s *Store) Trim(id wire.GroupID, least wire.Index) {
+// Trim removes the older snapshot of a group if its index is below minIndex. The newest always stays.
+func (s *Store) Trim(id wire.GroupID, minIndex wire.Index) {
 	g := s.group(id)
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if len(g.held) > 1 && g.held[1].header.Index < least {
+	if len(g.held) > 1 && g.held[1].header.Index < minIndex {
 		s.prune(g, 1)
 	}
 }
@@ -314,7 +314,7 @@ func (s *Store) prune(g *group, keep int) {
 		outdated := i >= keep || k.header.Index < referred
 		if outdated && k.readers == 0 && absent(s.files, s.at.file(&k.header, snapSuffix)) == nil {
 			g.held = slices.Delete(g.held, i, i+1)
-			g.show()
+			g.updateNewest()
 		}
 	}
 }
@@ -331,8 +331,8 @@ func makeDir(files Files, dir string) error {
 	return files.SyncDir(filepath.Dir(dir))
 }
 
-// room checks that need bytes are free in addition to the reserve for a body of length bytes. Errors: *fileutil.LowSpaceError.
-func (s *Store) room(need int64, length uint64) error {
+// checkSpace checks that need bytes are free in addition to the reserve for a body of length bytes. Errors: *fileutil.LowSpaceError.
+func (s *Store) checkSpace(need int64, length uint64) error {
 	reserve := min(s.cfg.ReserveBytes, s.cfg.ReserveBytes/8*3+int64(length))
 	_, err := fileutil.CheckSpace(s.cfg.Free, s.cfg.Dir, need+reserve)
 	return err

@@ -49,7 +49,7 @@ func open(t testing.TB, disk *snapshottest.Disk) *snapshotstream.Store {
 	return s
 }
 
-func make1(s *snapshotstream.Store, g wire.GroupID, i wire.Index, body []byte) (snapshotstream.Header, error) {
+func tryMake(s *snapshotstream.Store, g wire.GroupID, i wire.Index, body []byte) (snapshotstream.Header, error) {
 	w, err := s.Create(stateAt(g, i))
 	if err != nil {
 		return snapshotstream.Header{}, err
@@ -62,7 +62,7 @@ func make1(s *snapshotstream.Store, g wire.GroupID, i wire.Index, body []byte) (
 
 func mustMake(t testing.TB, s *snapshotstream.Store, g wire.GroupID, i wire.Index, n int) snapshotstream.Header {
 	t.Helper()
-	h, err := make1(s, g, i, bodyOf(i, n))
+	h, err := tryMake(s, g, i, bodyOf(i, n))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,8 +104,8 @@ func source(t testing.TB, g wire.GroupID, i wire.Index, n int) *snapshotstream.S
 	return mustOpen(t, s, mustMake(t, s, g, i, n))
 }
 
-// give has r take chunks of x until it has n of them more, or all.
-func give(r *snapshotstream.Receiver, x *snapshotstream.Snapshot, n int) error {
+// feedChunks passes the next n chunks of x to r, or all of them.
+func feedChunks(r *snapshotstream.Receiver, x *snapshotstream.Snapshot, n int) error {
 	for ; n > 0 && r.Offset() < x.Header().BodyLength; n-- {
 		record, err := x.Chunk(nil, r.Offset())
 		if err != nil {
@@ -118,7 +118,7 @@ func give(r *snapshotstream.Receiver, x *snapshotstream.Snapshot, n int) error {
 	return nil
 }
 
-// receive takes all of x into s.
+// receive transfers all of x into s.
 func receive(s *snapshotstream.Store, x *snapshotstream.Snapshot) (snapshotstream.Header, error) {
 	r, err := s.Accept(x.Header())
 	if err != nil {
@@ -128,7 +128,7 @@ func receive(s *snapshotstream.Store, x *snapshotstream.Snapshot) (snapshotstrea
 }
 
 func finish(r *snapshotstream.Receiver, x *snapshotstream.Snapshot) (snapshotstream.Header, error) {
-	if err := give(r, x, 1<<30); err != nil {
+	if err := feedChunks(r, x, 1<<30); err != nil {
 		return snapshotstream.Header{}, errors.Join(err, r.Close())
 	}
 	trailer, err := x.Trailer()
@@ -303,7 +303,7 @@ func TestReaderWhileTheFileIsReplaced(t *testing.T) {
 	if err := s.Drop(4); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := make1(s, 4, 10, bodyOf(77, 20*chunk)); err != nil { // the same name, other bytes
+	if _, err := tryMake(s, 4, 10, bodyOf(77, 20*chunk)); err != nil { // the same name, other bytes
 		t.Fatal(err)
 	}
 	rest, err := io.ReadAll(body)
@@ -336,10 +336,10 @@ func TestDropEndsWhatIsUnderWay(t *testing.T) {
 		t.Fatal(err)
 	}
 	if _, err := w.Commit(); !errors.Is(err, snapshotstream.ErrTakenOver) {
-		t.Errorf("commit of the former life: %v", err)
+		t.Errorf("commit of the former replica: %v", err)
 	}
-	if err := give(r, x, 1); !errors.Is(err, snapshotstream.ErrTakenOver) {
-		t.Errorf("chunk of the former life: %v", err)
+	if err := feedChunks(r, x, 1); !errors.Is(err, snapshotstream.ErrTakenOver) {
+		t.Errorf("chunk of the former replica: %v", err)
 	}
 	if err := r.Close(); err != nil {
 		t.Error(err)
@@ -355,7 +355,7 @@ func TestDropEndsWhatIsUnderWay(t *testing.T) {
 	}
 }
 
-// What rots while it lies there is found when it is read, or at the next start, and set aside; the other one stays.
+// A snapshot that is corrupted on disk is detected when it is read or at the next start, and set aside. The other one stays.
 func TestDamagedSnapshots(t *testing.T) {
 	for name, bit := range map[string]func(size int) int{
 		"header": func(int) int { return 8 * 40 }, "trailer": func(size int) int { return 8*size - 100 },
@@ -399,7 +399,7 @@ func TestNoSpaceToMake(t *testing.T) {
 	disk.Limit(1400)
 	var low *fileutil.LowSpaceError
 	if _, err := s.Create(stateAt(4, 11)); !errors.As(err, &low) {
-		t.Errorf("no room to begin: %v", err)
+		t.Errorf("no space to begin: %v", err)
 	}
 	disk.Limit(8000)
 	w, err := s.Create(stateAt(4, 11))

@@ -29,7 +29,7 @@ const (
 	codeArray32 = 0xdd
 )
 
-// appendHead appends a head with room for the stamp, the count and the length.
+// appendHead appends a head with space for the stamp, the count and the length.
 func appendHead(dst []byte) []byte {
 	var head [headBytes]byte
 	head[LengthBytes] = codeArray3

@@ -17,7 +17,7 @@ func testPreface() Preface {
 	}
 }
 
-// A preface that is accepted says the same when it is written again.
+// A preface that is accepted survives a round trip through the encoder.
 func FuzzPreface(f *testing.F) {
 	p := testPreface()
 	good := p.Append(nil)
@@ -87,7 +87,7 @@ func FuzzFrames(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) { readAll(b) })
 }
 
-// A refusal says the same when it is written again.
+// A refusal survives a round trip through the encoder.
 func FuzzNotice(f *testing.F) {
 	f.Add(appendNotice(nil, Notice{Kind: NoticeRefused, Lane: LaneForward, Index: 1, Seq: 77})[headBytes:])
 	f.Add(appendNotice(nil, Notice{Kind: NoticeGoodbye})[headBytes:])
@@ -105,7 +105,7 @@ func FuzzNotice(f *testing.F) {
 	})
 }
 
-// An item of the forward lane says the same when it is written again, and its size is never understated.
+// An item of the forward lane survives a round trip through the encoder, and its size is never understated.
 func FuzzItem(f *testing.F) {
 	for _, it := range []Item{
 		{Kind: ItemRequest, ID: 1, Number: 5000, Body: []byte("request")},

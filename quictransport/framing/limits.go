@@ -8,7 +8,7 @@ const (
 	MaxElement = MaxFrame - headBytes
 	// MaxBody bounds one forwarded request or reply; a batch of commands at the hard entry limit fits.
 	MaxBody = 8<<20 + 4<<10
-	// maxPreface bounds a preface: some 70 bytes today, with room for later fields.
+	// maxPreface bounds a preface: some 70 bytes today, with space for later fields.
 	maxPreface = 1 << 10
 	// readStep is what is allocated for a frame before any of it arrived; then it doubles.
 	readStep = 64 << 10

@@ -21,7 +21,7 @@ type pendingFrame struct {
 	closed bool
 }
 
-// open begins a new frame unless the last one has room for an element with the given size and number of log entries.
+// open begins a new frame unless the last one has space for an element with the given size and number of log entries.
 func (o *Outbox) open(size, entries int) {
 	if n := len(o.frames); n > 0 {
 		f := o.frames[n-1]

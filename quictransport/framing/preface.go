@@ -23,7 +23,7 @@ type Preface struct {
 	Node        wire.NodeID
 	Incarnation wire.Incarnation
 	Generation  wire.Generation
-	// Boot is random per process life: it tells a cloned data directory from a reconnect.
+	// Boot is random per process start: it tells a cloned data directory from a reconnect.
 	Boot uint64
 	Lane Lane
 	// Index tells lanes of one kind apart, from 0.
@@ -33,12 +33,12 @@ type Preface struct {
 	// KeepsStarts says that the sender keeps a record of starts. Seen is then the latest point at which it has seen the receiver.
 	KeepsStarts bool
 	Seen        wire.Start
-	// Registration is what the sender's catalog says about the receiver; zero if the sender does not tell.
+	// Registration is what the sender's catalog says about the receiver; zero if the sender does not send it.
 	Registration wire.Registration
 	Profile      Profile
 }
 
-// Profile is what a node's program offers. It is zero for a version that does not tell.
+// Profile is what a node's program offers. It is zero for a version that does not send it.
 type Profile struct {
 	// Keyspaces says that the node hosts keyspaces.
 	Keyspaces bool

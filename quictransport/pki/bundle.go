@@ -29,7 +29,7 @@ const (
 	keyBlock  = "PRIVATE KEY"
 )
 
-// Bundle is a freshly issued certificate with its key and the authorities to trust.
+// Bundle is a freshly issued certificate with its key and the CAs to trust.
 type Bundle struct {
 	Name        Name
 	Certificate *x509.Certificate
@@ -92,7 +92,7 @@ func (b *Bundle) Credentials() (*Credentials, error) {
 	return newCredentials(b.Name, b.chain(), b.key, b.CAs, origin{})
 }
 
-// chain returns what the holder shows. It includes an intermediate authority, because others may trust only the root.
+// chain returns what the holder presents. It includes an intermediate CA, because others may trust only the root.
 func (b *Bundle) chain() []*x509.Certificate {
 	chain := []*x509.Certificate{b.Certificate}
 	for _, ca := range b.CAs {
@@ -103,7 +103,7 @@ func (b *Bundle) chain() []*x509.Certificate {
 	return chain
 }
 
-// trustedBy reports whether ca is the signing authority or its parent.
+// trustedBy reports whether ca is the signing CA or its parent.
 func (b *Bundle) trustedBy(ca *x509.Certificate) bool {
 	signer := b.CAs[0]
 	return signer.Equal(ca) || bytes.Equal(signer.RawIssuer, ca.RawSubject) && signer.CheckSignatureFrom(ca) == nil

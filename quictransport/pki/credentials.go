@@ -18,12 +18,12 @@ type Credentials struct {
 	Name Name
 	// Rights are what the certificate allows.
 	Rights Rights
-	// Certificate is what is shown to others.
+	// Certificate is what is presented to others.
 	Certificate tls.Certificate
-	// CAs are the authorities others must be signed by.
+	// CAs are the CAs others must be signed by.
 	CAs  []*x509.Certificate
 	pool *x509.CertPool
-	// paths lead from the certificate to an authority in CAs.
+	// paths lead from the certificate to a CA in CAs.
 	paths [][]*x509.Certificate
 }
 
@@ -69,7 +69,7 @@ func load(dir string, want Name) (*Credentials, error) {
 	return c, withDamage(err, o.ca, o.cert)
 }
 
-// newCredentials validates a certificate, its key and its authorities. The checks with the most helpful errors come first.
+// newCredentials validates a certificate, its key and its CAs. The checks with the most helpful errors come first.
 func newCredentials(want Name, chain []*x509.Certificate, key crypto.Signer, cas []*x509.Certificate, o origin) (*Credentials, error) {
 	leaf := chain[0]
 	name, rights, err := RightsOf(leaf)

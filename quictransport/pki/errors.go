@@ -30,7 +30,7 @@ const (
 	FaultWrongRole Fault = 9
 	// FaultExpired: the certificate has expired.
 	FaultExpired Fault = 10
-	// FaultNotYetValid: the certificate's time has not come, or this machine's clock is behind.
+	// FaultNotYetValid: the certificate's validity has not begun, or this machine's clock is behind.
 	FaultNotYetValid Fault = 11
 	// FaultUnknownCA: the certificate was not signed by the CA bundle at hand.
 	FaultUnknownCA Fault = 12

@@ -11,17 +11,17 @@ import (
 // WarnBefore is how long before their end credentials are warned of. A monthly renewal that works never comes so close.
 const WarnBefore = 30 * 24 * time.Hour
 
-const renewAuthority = "make a new authority with `flotilla cert init`, add it to every ca.crt, issue new certificates, send SIGHUP"
+const renewCA = "make a new authority with `flotilla cert init`, add it to every ca.crt, issue new certificates, send SIGHUP"
 
-// Expiry is the end of a set of credentials.
+// Expiry is when a set of credentials expires.
 type Expiry struct {
 	At     time.Time
 	Holder Name
-	// Authority is true if the authority that signed the holder's certificate ends before that certificate.
+	// Authority is true if the CA that signed the holder's certificate ends before that certificate.
 	Authority bool
 }
 
-// Expiry returns when others stop accepting c. If several paths lead to an authority, the last to end counts.
+// Expiry returns when others stop accepting c. If several paths lead to a CA, the last to end counts.
 func (c *Credentials) Expiry() Expiry {
 	var signer time.Time
 	for _, path := range c.paths {
@@ -55,7 +55,7 @@ func (e Expiry) Warning(now time.Time) string {
 // Next returns what an operator does about the expiry.
 func (e Expiry) Next() string {
 	if e.Authority {
-		return renewAuthority
+		return renewCA
 	}
 	return FaultExpired.Next()
 }
@@ -77,7 +77,7 @@ func chainError(err error, path string) *Error {
 	case ok && invalid.Reason == x509.Expired:
 		e.Fault = FaultExpired
 		if invalid.Cert.IsCA {
-			e.Detail, e.next = "that of the signing authority", renewAuthority
+			e.Detail, e.next = "that of the signing authority", renewCA
 		}
 		if time.Now().Before(invalid.Cert.NotBefore) {
 			e.Fault, e.next = FaultNotYetValid, ""

@@ -15,9 +15,9 @@ import (
 
 // This file reads certificates that were not issued here, and so carry no flotilla name.
 
-// ParseAuthorities returns the authorities in a file of PEM or DER. A file may also hold keys, and certificates that cannot sign or
+// ParseAuthorities returns the CAs in a file of PEM or DER. A file may also hold keys, and certificates that cannot sign or
 // have expired. Those are left out, and skipped says why for each certificate. It is an error if none is left, or if a block is damaged.
-func ParseAuthorities(file []byte) (authorities []*x509.Certificate, skipped []error, err error) {
+func ParseAuthorities(file []byte) (cas []*x509.Certificate, skipped []error, err error) {
 	if len(file) > maxFile {
 		return nil, nil, fmt.Errorf("the file is larger than %d bytes", maxFile)
 	}
@@ -33,21 +33,21 @@ func ParseAuthorities(file []byte) (authorities []*x509.Certificate, skipped []e
 	for _, c := range certs {
 		if err := CheckAuthority(c); err != nil {
 			skipped = append(skipped, err)
-		} else if !slices.ContainsFunc(authorities, c.Equal) {
-			authorities = append(authorities, c)
+		} else if !slices.ContainsFunc(cas, c.Equal) {
+			cas = append(cas, c)
 		}
 	}
-	if len(authorities) == 0 {
+	if len(cas) == 0 {
 		return nil, nil, errors.Join(skipped...)
 	}
-	return authorities, skipped, nil
+	return cas, skipped, nil
 }
 
-// CheckAuthority returns an error if c may not sign certificates or has expired. One whose time has yet to come passes, so that
-// it can be trusted ahead of a rotation.
+// CheckAuthority returns an error if c may not sign certificates or has expired. One that is not valid yet passes, so that it
+// can be trusted ahead of a rotation.
 func CheckAuthority(c *x509.Certificate) error {
-	switch e, failed := errors.AsType[*Error](checkAuthority(c, "")); {
-	case c.Version < 3 && !bytes.Equal(c.RawSubject, c.RawIssuer): // it has no mark of an authority; openssl makes such ones for clients
+	switch e, failed := errors.AsType[*Error](checkCA(c, "")); {
+	case c.Version < 3 && !bytes.Equal(c.RawSubject, c.RawIssuer): // it is not marked as a CA; openssl makes such ones for clients
 	case !failed || e.Fault == FaultNotYetValid:
 		return nil
 	case e.Fault == FaultExpired:
@@ -56,7 +56,7 @@ func CheckAuthority(c *x509.Certificate) error {
 	return fmt.Errorf("the certificate of %q is no authority's: use that of its issuer, %q", c.Subject, c.Issuer)
 }
 
-// ServerCertificate is a server's certificate of any authority, with its key. It is safe for concurrent use.
+// ServerCertificate is a server's certificate of any CA, with its key. It is safe for concurrent use.
 type ServerCertificate struct {
 	certFile, keyFile string
 	current           atomic.Pointer[tls.Certificate]

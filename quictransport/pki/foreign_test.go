@@ -9,7 +9,7 @@ import (
 	"time"
 )
 
-func TestAuthoritiesAreReadAsPeopleSaveThem(t *testing.T) {
+func TestCAFilesInCommonFormats(t *testing.T) {
 	a, _ := CreateCA("a")
 	b, _ := CreateCA("b")
 	client, _ := a.IssueClient("a", time.Hour)
@@ -70,7 +70,7 @@ func TestOnlyAProxyHasNoCommonName(t *testing.T) {
 	}
 }
 
-func TestACertificateOfVersion1IsAnAuthorityOnlyIfItIsARoot(t *testing.T) {
+func TestVersion1CertificateIsACAOnlyIfRoot(t *testing.T) {
 	a, _ := CreateCA("a")
 	client, _ := a.IssueClient("a", time.Hour)
 	root, leaf := *a.Certificate, *client.Certificate

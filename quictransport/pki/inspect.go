@@ -27,7 +27,7 @@ type Info struct {
 	// SHA256 is the fingerprint of the whole certificate, in hex.
 	SHA256 string `json:"sha256"`
 	// UnsafeForProxy says that the certificate has rights to keys but no common name, as those of keyspaces from version 0.3 do.
-	// etcd grpc-proxy accepts such a certificate, and lends its rights to every caller who has not logged in.
+	// etcd grpc-proxy accepts such a certificate, and extends its rights to every caller who has not logged in.
 	UnsafeForProxy bool `json:"unsafe_for_proxy,omitempty"`
 }
 

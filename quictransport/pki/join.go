@@ -35,10 +35,10 @@ const secretBytes = 24
 const maxHosts = 16
 
 // JoinToken lets a node without a certificate get one. The cluster stores only the hash of its secret. The token also names the
-// cluster's authority, so the bearer can authenticate a member before it sends the secret.
+// cluster's CA, so the bearer can authenticate a member before it sends the secret.
 type JoinToken struct {
-	secret    []byte
-	authority [sha256.Size]byte
+	secret []byte
+	caHash [sha256.Size]byte
 }
 
 // NewJoinToken draws a token for the cluster of c.
@@ -47,7 +47,7 @@ func NewJoinToken(c *Credentials) (*JoinToken, error) {
 	if issuer == nil {
 		return nil, errors.New("make join token: the authority of this node's certificate is not among those it trusts")
 	}
-	t := &JoinToken{secret: make([]byte, secretBytes), authority: sha256.Sum256(issuer.Raw)}
+	t := &JoinToken{secret: make([]byte, secretBytes), caHash: sha256.Sum256(issuer.Raw)}
 	_, _ = rand.Read(t.secret) // never fails
 	return t, nil
 }
@@ -56,7 +56,7 @@ func NewJoinToken(c *Credentials) (*JoinToken, error) {
 func ParseJoinToken(text string) (*JoinToken, error) {
 	malformed := errors.New("join token: want flotilla-join-1.SECRET.AUTHORITY, as 'flotilla member token' prints it")
 	rest, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
-	secret, authority, ok2 := strings.Cut(rest, ".")
+	secret, caHash, ok2 := strings.Cut(rest, ".")
 	if !ok || !ok2 {
 		return nil, malformed
 	}
@@ -65,8 +65,8 @@ func ParseJoinToken(text string) (*JoinToken, error) {
 	if t.secret, err = base64.RawURLEncoding.Strict().DecodeString(secret); err != nil || len(t.secret) != secretBytes {
 		return nil, malformed
 	}
-	hash, err := hex.DecodeString(authority)
-	if copy(t.authority[:], hash); err != nil || len(hash) != len(t.authority) || t.Text() != strings.TrimSpace(text) {
+	hash, err := hex.DecodeString(caHash)
+	if copy(t.caHash[:], hash); err != nil || len(hash) != len(t.caHash) || t.Text() != strings.TrimSpace(text) {
 		return nil, malformed
 	}
 	return t, nil
@@ -74,7 +74,7 @@ func ParseJoinToken(text string) (*JoinToken, error) {
 
 // Text returns the token in printable form. It contains the secret.
 func (t *JoinToken) Text() string {
-	return tokenPrefix + base64.RawURLEncoding.EncodeToString(t.secret) + "." + hex.EncodeToString(t.authority[:])
+	return tokenPrefix + base64.RawURLEncoding.EncodeToString(t.secret) + "." + hex.EncodeToString(t.caHash[:])
 }
 
 // Secret is what the cluster checks.
@@ -88,10 +88,10 @@ func HashSecret(secret []byte) [32]byte {
 	return sha256.Sum256(append([]byte("flotilla join token\x00"), secret...))
 }
 
-// Names reports whether the token names ca as the cluster's authority.
-func (t *JoinToken) Names(ca *x509.Certificate) bool { return sha256.Sum256(ca.Raw) == t.authority }
+// Names reports whether the token names ca as the cluster's CA.
+func (t *JoinToken) Names(ca *x509.Certificate) bool { return sha256.Sum256(ca.Raw) == t.caHash }
 
-// TLS returns the configuration for dialling a member with this token. The member must be signed by the authority that the token
+// TLS returns the configuration for dialling a member with this token. The member must be signed by the CA that the token
 // names, and present it.
 func (t *JoinToken) TLS(cluster string) *tls.Config {
 	conf := &tls.Config{MinVersion: tls.VersionTLS13, NextProtos: []string{JoinProtocol}, InsecureSkipVerify: true}
@@ -111,7 +111,7 @@ func (t *JoinToken) TLS(cluster string) *tls.Config {
 	return conf
 }
 
-// issuer returns the authority that signed c.
+// issuer returns the CA that signed c.
 func (c *Credentials) issuer() *x509.Certificate {
 	leaf := c.Certificate.Leaf
 	i := slices.IndexFunc(c.CAs, func(ca *x509.Certificate) bool {
@@ -124,7 +124,7 @@ func (c *Credentials) issuer() *x509.Certificate {
 }
 
 // joinConfig is the server's side of JoinProtocol. A client certificate is optional, but must be a node's. The server's chain
-// includes the authority, because the bearer of a token knows only its hash.
+// includes the CA, because the bearer of a token knows only its hash.
 func (c *Credentials) joinConfig() *tls.Config {
 	conf := c.serverConfig(tls.VerifyClientCertIfGiven, JoinProtocol, RoleNode)
 	if issuer := c.issuer(); issuer != nil {
@@ -166,13 +166,13 @@ func NewRequest(cluster string, id wire.NodeID, hosts []string) (*Request, error
 }
 
 // WriteDir writes the key and a member's PEM answer to a TLS directory. It first checks that the certificate matches the request
-// and that t names the authority, because the node will trust that authority.
-func (q *Request) WriteDir(dir string, t *JoinToken, certificate, authority []byte) error {
+// and that t names the CA, because the node will trust that CA.
+func (q *Request) WriteDir(dir string, t *JoinToken, certificate, caHash []byte) error {
 	leaf, err := oneCertificate(certificate)
 	if err != nil {
 		return err
 	}
-	ca, err := oneCertificate(authority)
+	ca, err := oneCertificate(caHash)
 	if err != nil {
 		return err
 	}

@@ -21,7 +21,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The authority gives what its caller granted, whatever the request says, and only to the holder of the key.
+// The CA certifies what its caller granted, whatever the request says, and only to the holder of the key.
 func TestRequestsAreSigned(t *testing.T) {
 	ca, err := CreateCA("alpha")
 	if err != nil {
@@ -57,7 +57,7 @@ func TestRequestsAreSigned(t *testing.T) {
 	if err := q.WriteDir(dir, tok, cert, ca.PEM()); err == nil {
 		t.Error("a key was overwritten")
 	}
-	// For another id than asked for, for another key, of another authority: not what this node wants.
+	// For another id than asked for, for another key, of another CA: not what this node wants.
 	other, _ := CreateCA("alpha")
 	q2, _ := NewRequest("alpha", 7, nil)
 	as8, err := ca.SignNode(q.CSR, "alpha", 8)
@@ -85,7 +85,7 @@ func TestRequestsAreSigned(t *testing.T) {
 	}
 }
 
-// A token has one spelling.
+// A token has one canonical encoding.
 func TestJoinTokenText(t *testing.T) {
 	ca, err := CreateCA("alpha")
 	if err != nil {
@@ -93,7 +93,7 @@ func TestJoinTokenText(t *testing.T) {
 	}
 	tok := memberToken(t, ca)
 	again, err := ParseJoinToken(" " + tok.Text() + "\n")
-	if err != nil || again.Hash() != tok.Hash() || again.authority != tok.authority {
+	if err != nil || again.Hash() != tok.Hash() || again.caHash != tok.caHash {
 		t.Fatalf("%v", err)
 	}
 	text := tok.Text()
@@ -127,7 +127,7 @@ func memberToken(t testing.TB, ca *Authority) *JoinToken {
 	return tok
 }
 
-// What would be refused once the token is spent is refused before anybody is asked.
+// A request that would be refused after the token is spent is refused before it is sent.
 func TestRequestRefusesHostsEarly(t *testing.T) {
 	for _, hosts := range [][]string{{"node:7"}, {"fe80::1%eth0"}, {"*.example"}, {""}, {"ok", "not ok"}, strings.Split(strings.Repeat("h,", maxHosts)+"h", ",")} {
 		if q, err := NewRequest("alpha", 7, hosts); err == nil {
@@ -149,7 +149,7 @@ func rawRequest(t testing.TB, key crypto.Signer, tmpl x509.CertificateRequest) [
 	return csr
 }
 
-// A request that claims to be an authority, a client and another node gets what its caller granted and nothing else.
+// A request that claims to be a CA, a client and another node gets what its caller granted and nothing else.
 func TestRequestsGrantNothing(t *testing.T) {
 	ca := newCA(t)
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
@@ -207,7 +207,7 @@ func TestNoCertificateNoOtherProtocol(t *testing.T) {
 					spoken = cs.NegotiatedProtocol
 					return verify(cs)
 				}
-				if s, _ := shake(server.ServerConfig(), conf); s == nil && spoken != JoinProtocol {
+				if s, _ := handshake(server.ServerConfig(), conf); s == nil && spoken != JoinProtocol {
 					t.Errorf("%v: speaks %q", conf.NextProtos, spoken)
 				}
 			}
@@ -215,7 +215,7 @@ func TestNoCertificateNoOtherProtocol(t *testing.T) {
 	}
 }
 
-// FuzzParseJoinToken: a token has one spelling, but for the space around it.
+// FuzzParseJoinToken: a token has one canonical encoding, apart from the white space around it.
 func FuzzParseJoinToken(f *testing.F) {
 	text := memberToken(f, newCA(f)).Text()
 	f.Add(text)
@@ -228,7 +228,7 @@ func FuzzParseJoinToken(f *testing.F) {
 	})
 }
 
-// FuzzSignNode: whatever is signed is a certificate of the node that was granted, and of nobody's authority.
+// FuzzSignNode: whatever is signed is a certificate of the node that was granted, and never a CA certificate.
 func FuzzSignNode(f *testing.F) {
 	ca := newCA(f)
 	q, err := NewRequest("alpha", 7, []string{"seven.example", "127.0.0.7", "::1"})

@@ -2,12 +2,12 @@ package pki
 
 import "time"
 
-// Limits and life times, each with its reason.
+// Limits and lifetimes, each with its reason.
 const (
-	// NodeValidity is how long a node or client certificate lives: short enough that a lost key dies by
-	// itself, long enough that a monthly renewal may fail twice.
+	// NodeValidity is how long a node or client certificate is valid: short enough that a lost key
+	// expires by itself, long enough that a monthly renewal may fail twice.
 	NodeValidity = 90 * 24 * time.Hour
-	// CAValidity is how long a CA lives. Its rotation touches every machine, so it is rare.
+	// CAValidity is how long a CA is valid. Its rotation touches every machine, so it is rare.
 	CAValidity = 10 * 365 * 24 * time.Hour
 	// backdate lets a certificate be used at once on machines whose clocks are behind the CA's. IssuedAt relies on it for
 	// the certificates of older versions too, so it never changes.

@@ -118,7 +118,7 @@ func parseURI(u *url.URL) (Name, error) {
 	if err := n.Validate(); err != nil {
 		return Name{}, fmt.Errorf("parse name %q: %w", u, err)
 	}
-	// One name has one spelling: user info, queries, "+1" or "01" as an id are refused.
+	// One name has one canonical form: user info, queries, "+1" or "01" as an id are refused.
 	if n.String() != u.String() {
 		return Name{}, fmt.Errorf("parse name %q: want %q", u, n)
 	}

@@ -22,7 +22,7 @@ import (
 // because bundles are made by joining files.
 var toASCII = strings.NewReplacer("\x00", "", "\xef\xbb\xbf", "", "\xff\xfe", "", "\xfe\xff", "")
 
-// toLines unifies line ends, and parts blocks that were joined without one.
+// toLines unifies line ends, and separates blocks that were joined without one.
 var toLines = strings.NewReplacer("\r\n", "\n", "\r", "\n", "----------BEGIN", "-----\n-----BEGIN")
 
 // pemBlocks returns the whole blocks of a file and ignores the text around them. damage describes the first block that is not whole.

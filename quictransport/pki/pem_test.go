@@ -20,7 +20,7 @@ import (
 	"flotilla/internal/testutil/testenv"
 )
 
-func sure[T any](v T, err error) T {
+func must[T any](v T, err error) T {
 	if err != nil {
 		panic(err)
 	}
@@ -38,19 +38,19 @@ func save[T string | []byte](t *testing.T, dir, name string, text T) {
 	}
 }
 
-// foreignCA makes an authority as another tool would. Without a parent it is a root.
-func foreignCA(name string, key crypto.Signer, parent *Authority, life time.Duration) *Authority {
-	tmpl := template(name, life)
+// foreignCA makes a CA as another tool would. Without a parent it is a root.
+func foreignCA(name string, key crypto.Signer, parent *Authority, validity time.Duration) *Authority {
+	tmpl := template(name, validity)
 	tmpl.IsCA, tmpl.BasicConstraintsValid, tmpl.KeyUsage = true, true, x509.KeyUsageCertSign
 	if parent == nil {
 		parent = &Authority{Certificate: tmpl, key: key}
 	}
-	return &Authority{Certificate: sure(sign(tmpl, parent.Certificate, key.Public(), parent.key)), key: key}
+	return &Authority{Certificate: must(sign(tmpl, parent.Certificate, key.Public(), parent.key)), key: key}
 }
 
 func TestPEMAsSaved(t *testing.T) {
 	ca := newCA(t)
-	cert, key := string(ca.PEM()), armor(keyBlock, sure(x509.MarshalPKCS8PrivateKey(ca.key)))
+	cert, key := string(ca.PEM()), armor(keyBlock, must(x509.MarshalPKCS8PrivateKey(ca.key)))
 	for name, form := range map[string]func(string) string{
 		"byte-order mark": func(s string) string { return "\ufeff" + s },
 		"UTF-16":          func(s string) string { return "\xff\xfe" + strings.Join(strings.Split(s, ""), "\x00") + "\x00" },
@@ -87,14 +87,14 @@ func TestPEMAsSaved(t *testing.T) {
 	}
 }
 
-func TestForeignAuthoritiesSign(t *testing.T) {
-	r, e := sure(rsa.GenerateKey(rand.Reader, 1024)), newCA(t).key.(*ecdsa.PrivateKey)
+func TestForeignCAsSign(t *testing.T) {
+	r, e := must(rsa.GenerateKey(rand.Reader, 1024)), newCA(t).key.(*ecdsa.PrivateKey)
 	ed := ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize))
 	for text, key := range map[string]crypto.Signer{
 		armor("RSA PRIVATE KEY", x509.MarshalPKCS1PrivateKey(r)):                                       r,
-		armor("EC PARAMETERS", []byte{6}) + armor("EC PRIVATE KEY", sure(x509.MarshalECPrivateKey(e))): e,
-		armor("EC KEY", sure(x509.MarshalECPrivateKey(e))):                                             e,
-		armor(keyBlock, sure(x509.MarshalPKCS8PrivateKey(ed))):                                         ed,
+		armor("EC PARAMETERS", []byte{6}) + armor("EC PRIVATE KEY", must(x509.MarshalECPrivateKey(e))): e,
+		armor("EC KEY", must(x509.MarshalECPrivateKey(e))):                                             e,
+		armor(keyBlock, must(x509.MarshalPKCS8PrivateKey(ed))):                                         ed,
 	} {
 		dir := t.TempDir()
 		expired, renewed := foreignCA("root", key, nil, -time.Minute), foreignCA("root", key, nil, time.Hour)
@@ -110,16 +110,16 @@ func TestForeignAuthoritiesSign(t *testing.T) {
 	}
 }
 
-func TestIntermediateAuthority(t *testing.T) {
+func TestIntermediateCA(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		root := foreignCA("root", newCA(t).key, nil, time.Hour)
 		middle := foreignCA("middle", newCA(t).key, root, CAValidity)
-		dir, b := t.TempDir(), sure(middle.IssueNode("alpha", 1, nil, NodeValidity))
+		dir, b := t.TempDir(), must(middle.IssueNode("alpha", 1, nil, NodeValidity))
 		save(t, dir, CAFile, root.PEM())
 		if err := b.WriteNew(dir); err != nil {
 			t.Fatal(err)
 		}
-		if e := sure(LoadNode(dir, "alpha", 1)).Expiry(); !e.Authority || !e.At.Equal(root.Certificate.NotAfter) {
+		if e := must(LoadNode(dir, "alpha", 1)).Expiry(); !e.Authority || !e.At.Equal(root.Certificate.NotAfter) {
 			t.Errorf("the root ends first, but the expiry is %+v", e)
 		}
 		save(t, dir, NodeFile, encodeCertificates(b.Certificate))
@@ -127,10 +127,10 @@ func TestIntermediateAuthority(t *testing.T) {
 			t.Errorf("without the intermediate: %v", err)
 		}
 		save(t, dir, NodeFile, encodeCertificates(root.Certificate, middle.Certificate, b.Certificate))
-		c := sure(LoadNode(dir, "alpha", 1))
+		c := must(LoadNode(dir, "alpha", 1))
 		var shown tls.ConnectionState
 		for _, der := range c.Certificate.Certificate {
-			shown.PeerCertificates = append(shown.PeerCertificates, sure(x509.ParseCertificate(der)))
+			shown.PeerCertificates = append(shown.PeerCertificates, must(x509.ParseCertificate(der)))
 		}
 		if name, err := c.verify(shown, x509.ExtKeyUsageServerAuth); name != c.Name {
 			t.Errorf("a chain saved root first is shown as %v: %v", name, err)
@@ -151,7 +151,7 @@ func TestDamagedBlockMattersOnlyIfNeeded(t *testing.T) {
 	} {
 		dir := nodeDir(t, ca)
 		for _, file := range []string{CAFile, NodeFile, NodeKeyFile} {
-			save(t, dir, file, damage(other)+string(sure(os.ReadFile(filepath.Join(dir, file))))+damage(other))
+			save(t, dir, file, damage(other)+string(must(os.ReadFile(filepath.Join(dir, file))))+damage(other))
 		}
 		if _, err := LoadNode(dir, "alpha", 1); err != nil {
 			t.Errorf("%s, not needed: %v", name, err)

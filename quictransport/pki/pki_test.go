@@ -60,8 +60,8 @@ func TestWrittenDirectoryLoads(t *testing.T) {
 	}
 }
 
-// TestNewCertificateReplacesNothing: what is in a directory stays, keys and what it trusts; a bundle that trusts more than
-// the authority that signs is left whole.
+// Issuing a certificate keeps the keys and the trusted CAs that are in a directory, even a bundle with more CAs than the
+// signing one.
 func TestNewCertificateReplacesNothing(t *testing.T) {
 	ca, other := newCA(t), newCA(t)
 	dir := nodeDir(t, ca)
@@ -98,11 +98,11 @@ func TestNewCertificateReplacesNothing(t *testing.T) {
 	if err := client.WriteNew(dir); err == nil {
 		t.Error("the client's key was overwritten")
 	}
-	stranger := t.TempDir()
-	if err := os.WriteFile(filepath.Join(stranger, CAFile), other.PEM(), 0o600); err != nil {
+	outsider := t.TempDir()
+	if err := os.WriteFile(filepath.Join(outsider, CAFile), other.PEM(), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := issue(ca, 1).WriteNew(stranger); err == nil || !strings.Contains(err.Error(), "another authority") {
+	if err := issue(ca, 1).WriteNew(outsider); err == nil || !strings.Contains(err.Error(), "another authority") {
 		t.Errorf("into a directory that trusts another authority: %v", err)
 	}
 	if ca.Cluster() != "alpha" {
@@ -140,9 +140,9 @@ func TestLoadFaults(t *testing.T) {
 		return os.WriteFile(filepath.Join(dir, name), data, 0o600)
 	}
 	rows := []struct {
-		name  string
-		spoil func(dir string) error
-		want  Fault
+		name   string
+		damage func(dir string) error
+		want   Fault
 	}{
 		{"no key", func(d string) error { return os.Remove(filepath.Join(d, NodeKeyFile)) }, FaultMissing},
 		{"no ca", func(d string) error { return os.Remove(filepath.Join(d, CAFile)) }, FaultMissing},
@@ -168,7 +168,7 @@ func TestLoadFaults(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			dir := nodeDir(t, ca)
-			if err := r.spoil(dir); err != nil {
+			if err := r.damage(dir); err != nil {
 				t.Fatal(err)
 			}
 			_, err := LoadNode(dir, "alpha", 1)

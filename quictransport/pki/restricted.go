@@ -37,13 +37,13 @@ func (s *Source) EtcdConfig(protocols ...string) *tls.Config {
 	}
 	return perHandshake(func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		conf := s.Current().rightsConfig(tls.RequireAnyClientCert, protocols...)
-		conf.MinVersion, conf.CipherSuites = tls.VersionTLS12, soundCiphers
+		conf.MinVersion, conf.CipherSuites = tls.VersionTLS12, secureCiphers
 		return conf, nil
 	})
 }
 
-// soundCiphers are the suites of TLS 1.2 that have forward secrecy and authenticated encryption.
-var soundCiphers = []uint16{
+// secureCiphers are the suites of TLS 1.2 that have forward secrecy and authenticated encryption.
+var secureCiphers = []uint16{
 	tls.TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_ECDSA_WITH_CHACHA20_POLY1305_SHA256,
 	tls.TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256, tls.TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384, tls.TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256,
 }

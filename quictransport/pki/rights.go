@@ -166,7 +166,7 @@ func PeerRights(cs tls.ConnectionState) (Rights, error) {
 }
 
 // restrictedUsage is the extended key usage that a restricted certificate has instead of clientAuth. A listener that trusts the
-// authority and reads no URI therefore refuses it. The number is a random GUID under the arc that Microsoft keeps open for those.
+// CA and reads no URI therefore refuses it. The number is a random GUID under the arc that Microsoft keeps open for those.
 // The standard arc for UUIDs, 2.25, has components too large for crypto/x509.
 var restrictedUsage = asn1.ObjectIdentifier{1, 2, 840, 113556, 1, 8000, 2554, 61447, 17763, 2326, 17599, 40917, 9441786, 12396600}
 

@@ -32,7 +32,7 @@ func admits(listener *tls.Config, protocol string, b *Bundle) bool {
 	if b != nil {
 		shown.Certificate, shown.PrivateKey = [][]byte{b.Certificate.Raw}, b.key
 	}
-	err, _ := shake(listener, &tls.Config{
+	err, _ := handshake(listener, &tls.Config{
 		InsecureSkipVerify: true, NextProtos: []string{protocol},
 		GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return shown, nil },
 	})
@@ -104,7 +104,7 @@ func TestListenersWithRightsVerify(t *testing.T) {
 	}
 }
 
-func TestRightsHaveOneSpelling(t *testing.T) {
+func TestRightsHaveOneCanonicalURI(t *testing.T) {
 	for role := range strings.SplitSeq(" all admin metrics/read-only read-only/ read-only?x keyspace keyspace/ keyspace/A keyspace/a.b "+
 		"keyspace/* keyspace/a/b keyspace/%61 keyspace//read-only keyspace/a/../.. keyspace/"+strings.Repeat("a", 64), " ") {
 		if _, r, err := ParseRights("flotilla://alpha/client/" + role); err == nil || r != (Rights{}) {

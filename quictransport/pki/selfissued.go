@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// EnsureCA makes a new authority in dir, unless dir exists. If several processes call it at once, all end up with the same one.
+// EnsureCA makes a new CA in dir, unless dir exists. If several processes call it at once, all end up with the same one.
 func EnsureCA(dir, cluster string) error {
 	dir = filepath.Clean(dir)
 	if _, err := os.Lstat(dir); !errors.Is(err, fs.ErrNotExist) {
@@ -42,8 +42,8 @@ func EnsureCA(dir, cluster string) error {
 	return fileutil.SyncDir(parent)
 }
 
-// SelfIssued returns the credentials of a node that has the authority's key in caDir, and so needs no certificate from anybody.
-// They exist only in memory. Each Reload reads caDir again and issues new ones. All authorities in its ca.crt are trusted, so
+// SelfIssued returns the credentials of a node that has the CA's key in caDir, and so needs no certificate from anybody.
+// They exist only in memory. Each Reload reads caDir again and issues new ones. All CAs in its ca.crt are trusted, so
 // they can be rotated. hosts are those of IssueNode.
 func SelfIssued(caDir, cluster string, id wire.NodeID, hosts ...string) (*Source, error) {
 	if err := fileutil.MakeAbs(&caDir); err != nil {

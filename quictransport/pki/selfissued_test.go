@@ -10,7 +10,7 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-func TestRacingNodesEndUpWithOneAuthority(t *testing.T) {
+func TestRacingNodesEndUpWithOneCA(t *testing.T) {
 	parent := t.TempDir()
 	dir := filepath.Join(parent, "ca")
 	var seen [8]*pki.Authority
@@ -39,8 +39,8 @@ func TestRacingNodesEndUpWithOneAuthority(t *testing.T) {
 	}
 }
 
-// An empty directory may be a volume whose files have not arrived. A new authority there would split the cluster.
-func TestNoAuthorityIsMadeInADirectoryThatExists(t *testing.T) {
+// An empty directory may be a volume whose files have not arrived. A new CA there would split the cluster.
+func TestNoCAIsCreatedInAnExistingDirectory(t *testing.T) {
 	dir := t.TempDir()
 	if err := pki.EnsureCA(dir, "test"); err != nil {
 		t.Fatal(err)

@@ -13,8 +13,8 @@ import (
 
 func nodeID(n uint64) wire.NodeID { return wire.NodeID(n) }
 
-// shake runs one TLS handshake over a pipe and returns both sides' errors.
-func shake(server, client *tls.Config) (serverErr, clientErr error) {
+// handshake runs one TLS handshake over a pipe and returns both sides' errors.
+func handshake(server, client *tls.Config) (serverErr, clientErr error) {
 	a, b := net.Pipe()
 	defer a.Close()
 	defer b.Close()
@@ -32,8 +32,8 @@ func shake(server, client *tls.Config) (serverErr, clientErr error) {
 	if clientErr != nil {
 		b.Close()
 	} else {
-		// In TLS 1.3 the client is done before the server has judged its certificate: a read would tell.
-		// net.Pipe is synchronous, so the server's alert needs a reader.
+		// In TLS 1.3 the client is done before the server has verified its certificate: a read would
+		// show a refusal. net.Pipe is synchronous, so the server's alert needs a reader.
 		go func() { _, _ = c.Read(make([]byte, 1)) }()
 	}
 	return <-done, clientErr
@@ -59,8 +59,8 @@ func source(t *testing.T, ca *Authority, name Name, validity time.Duration) *Sou
 	return NewSource(c)
 }
 
-// Strangers are refused whichever protocol they ask for but that of joiners, and each role gets only what is its own. A
-// certificate that is shown must be good, also where none is needed.
+// Callers without a valid certificate are refused on every protocol but the join protocol, and each role gets only its
+// own protocols. A certificate that is presented must be valid, even where none is needed.
 func TestHandshakeTable(t *testing.T) {
 	ca, foreign := newCA(t), newCA(t)
 	server := source(t, ca, NodeName("alpha", 1), NodeValidity)
@@ -69,10 +69,10 @@ func TestHandshakeTable(t *testing.T) {
 	otherCluster := source(t, ca, NodeName("beta", 2), NodeValidity)
 	otherClient := source(t, ca, ClientName("beta"), NodeValidity)
 	expired := source(t, ca, NodeName("alpha", 2), -time.Minute)
-	stranger := source(t, foreign, NodeName("alpha", 2), NodeValidity)
-	// A stranger that trusts the cluster's CA for what it dials: only the server can refuse it.
-	stranger.Current().pool.AddCert(ca.Certificate)
-	otherCluster.Current().Name.Cluster = "alpha" // it pretends; its certificate does not
+	outsider := source(t, foreign, NodeName("alpha", 2), NodeValidity)
+	// An outsider that trusts the cluster's CA for what it dials: only the server can refuse it.
+	outsider.Current().pool.AddCert(ca.Certificate)
+	otherCluster.Current().Name.Cluster = "alpha" // it claims this cluster, but its certificate names another
 	otherClient.Current().Name.Cluster = "alpha"
 	none := func(protocol string) *tls.Config {
 		c := node.DialNode(protocol, 1)
@@ -98,8 +98,8 @@ func TestHandshakeTable(t *testing.T) {
 		{"client, peer protocol", client.DialNode(PeerProtocol, 1), false},
 		{"no certificate, peer protocol", none(PeerProtocol), false},
 		{"no certificate, client protocol", none(ClientProtocol), false},
-		{"foreign CA, peer protocol", stranger.DialNode(PeerProtocol, 1), false},
-		{"foreign CA, client protocol", stranger.DialNode(ClientProtocol, 1), false},
+		{"foreign CA, peer protocol", outsider.DialNode(PeerProtocol, 1), false},
+		{"foreign CA, client protocol", outsider.DialNode(ClientProtocol, 1), false},
 		{"expired, peer protocol", expired.DialNode(PeerProtocol, 1), false},
 		{"expired, client protocol", expired.DialNode(ClientProtocol, 1), false},
 		{"other cluster, peer protocol", otherCluster.DialNode(PeerProtocol, 1), false},
@@ -107,7 +107,7 @@ func TestHandshakeTable(t *testing.T) {
 		{"node, join protocol", node.DialNode(JoinProtocol, 1), true},
 		{"no certificate, join protocol", none(JoinProtocol), true},
 		{"client, join protocol", client.DialNode(JoinProtocol, 1), false},
-		{"foreign CA, join protocol", stranger.DialNode(JoinProtocol, 1), false},
+		{"foreign CA, join protocol", outsider.DialNode(JoinProtocol, 1), false},
 		{"expired, join protocol", expired.DialNode(JoinProtocol, 1), false},
 		{"other cluster, join protocol", otherCluster.DialNode(JoinProtocol, 1), false},
 		{"unknown protocol", alpn("h3"), false},
@@ -116,7 +116,7 @@ func TestHandshakeTable(t *testing.T) {
 	}
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
-			s, c := shake(server.ServerConfig(), r.dial)
+			s, c := handshake(server.ServerConfig(), r.dial)
 			if ok := s == nil && c == nil; ok != r.ok {
 				t.Fatalf("server: %v, client: %v; want ok %v", s, c, r.ok)
 			}
@@ -124,7 +124,7 @@ func TestHandshakeTable(t *testing.T) {
 	}
 }
 
-// A node does not believe a server that its own CA did not sign, or that has a client's certificate.
+// A node does not trust a server that its own CA did not sign, or that has a client's certificate.
 func TestDialerRefusesImpostors(t *testing.T) {
 	ca, foreign := newCA(t), newCA(t)
 	node := source(t, ca, NodeName("alpha", 2), NodeValidity)
@@ -132,13 +132,13 @@ func TestDialerRefusesImpostors(t *testing.T) {
 	impostor.Current().pool.AddCert(ca.Certificate)
 	client := source(t, ca, ClientName("alpha"), NodeValidity)
 	for name, server := range map[string]*Source{"foreign CA": impostor, "client certificate": client} {
-		if _, err := shake(server.ServerConfig(), node.DialNode(PeerProtocol, 1)); err == nil {
+		if _, err := handshake(server.ServerConfig(), node.DialNode(PeerProtocol, 1)); err == nil {
 			t.Errorf("%s: dialler accepted it", name)
 		}
 	}
 }
 
-// During a CA rotation a bundle with both authorities accepts certificates of either.
+// During a CA rotation a bundle with both CAs accepts certificates of either.
 func TestCABundleOverlap(t *testing.T) {
 	oldCA, newer := newCA(t), newCA(t)
 	server := source(t, oldCA, NodeName("alpha", 1), NodeValidity)
@@ -149,7 +149,7 @@ func TestCABundleOverlap(t *testing.T) {
 		s.Current().pool.AddCert(newer.Certificate)
 	}
 	conf := server.ServerConfig() // made once, as a listener does
-	if s, _ := shake(conf, fromNew.DialNode(PeerProtocol, 1)); s == nil {
+	if s, _ := handshake(conf, fromNew.DialNode(PeerProtocol, 1)); s == nil {
 		t.Fatal("the new CA was trusted before it was in the bundle")
 	}
 	overlap := *server.Current()
@@ -160,7 +160,7 @@ func TestCABundleOverlap(t *testing.T) {
 		t.Fatal(err)
 	}
 	for name, from := range map[string]*Source{"old": fromOld, "new": fromNew} {
-		if s, c := shake(conf, from.DialNode(PeerProtocol, 1)); s != nil || c != nil {
+		if s, c := handshake(conf, from.DialNode(PeerProtocol, 1)); s != nil || c != nil {
 			t.Errorf("%s CA in the overlap: server %v, client %v", name, s, c)
 		}
 	}

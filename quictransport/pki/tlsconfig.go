@@ -74,7 +74,7 @@ func (s *Source) DialNode(protocol string, id wire.NodeID) *tls.Config {
 }
 
 // HTTPConfig returns the configuration of a node's HTTPS listener. Callers need no certificate; one that is shown must be
-// of this cluster, and not restricted. Credentials are taken anew for each handshake.
+// of this cluster, and not restricted. Credentials are taken again for each handshake.
 func (s *Source) HTTPConfig() *tls.Config {
 	return perHandshake(func(*tls.ClientHelloInfo) (*tls.Config, error) {
 		return s.Current().serverConfig(tls.VerifyClientCertIfGiven, "http/1.1", RoleClient, RoleNode), nil

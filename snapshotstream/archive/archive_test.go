@@ -27,7 +27,7 @@ func manifest() Manifest {
 	return Manifest{ClusterID: wire.ClusterID{7}, Cluster: "test", Epoch: 9, Saved: time.Unix(1_800_000_000, 0).UTC(), Program: "v1"}
 }
 
-// stateOf is s as a snapshot of group 0 holds it.
+// stateOf returns s as a snapshot of group 0 holds it.
 func stateOf(t testing.TB, s *catalog.View) []byte {
 	t.Helper()
 	var b bytes.Buffer
@@ -104,8 +104,8 @@ func fill(t testing.TB, w *Writer) {
 	}
 }
 
-// whole is an archive of it all.
-func whole(t testing.TB) []byte {
+// wholeArchive returns an archive of the whole cluster.
+func wholeArchive(t testing.TB) []byte {
 	t.Helper()
 	var b bytes.Buffer
 	w, err := NewWriter(&b, manifest())
@@ -122,9 +122,9 @@ func whole(t testing.TB) []byte {
 	return b.Bytes()
 }
 
-// What was saved comes back: manifest, catalog, every group's state with its kind; those that were deleted are not asked for.
+// An archive restores the manifest, the catalog, and every group's state with its kind. Deleted groups are not asked for.
 func TestRoundTrip(t *testing.T) {
-	b := whole(t)
+	b := wholeArchive(t)
 	r, err := NewReader(iotest.OneByteReader(bytes.NewReader(b)))
 	if err != nil {
 		t.Fatal(err)
@@ -158,9 +158,9 @@ func TestRoundTrip(t *testing.T) {
 	}
 }
 
-// Every changed bit, every cut and whatever is added is found; a later version is named as such.
+// Every changed bit, every truncation and any added byte is detected; a later version is reported as such.
 func TestDamage(t *testing.T) {
-	b := whole(t)
+	b := wholeArchive(t)
 	if _, err := Inspect(bytes.NewReader(append(bytes.Clone(b), 0))); !errors.Is(err, snapshotstream.ErrCorrupt) {
 		t.Errorf("one byte more: %v", err)
 	}
@@ -191,7 +191,7 @@ func TestDamage(t *testing.T) {
 	}
 }
 
-// A snapshot of another group, a damaged one, one whose state is no catalog of its index, and missing ones make no archive.
+// A snapshot of another group, a damaged one, one whose state is no catalog of its index, and missing ones are all refused.
 func TestWrongSnapshots(t *testing.T) {
 	all := streams(t)
 	flipped := bytes.Clone(all[0])
@@ -211,14 +211,14 @@ func TestWrongSnapshots(t *testing.T) {
 		if err := w.Close(); !errors.Is(err, ErrGroup) {
 			t.Errorf("closed without groups: %v", err)
 		}
-		for range 2 { // it stays
+		for range 2 { // the error is permanent
 			if _, err := w.Add(bytes.NewReader(c.stream)); !errors.Is(err, c.want) {
 				t.Errorf("%s: %v", name, err)
 			}
 		}
 	}
-	full := errors.New("no room")
-	w, err := NewWriter(&limited{room: 700, err: full}, manifest())
+	full := errors.New("no space")
+	w, err := NewWriter(&limitedWriter{capacity: 700, err: full}, manifest())
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -237,21 +237,21 @@ func TestWrongSnapshots(t *testing.T) {
 	}
 }
 
-// limited fails once it has no room.
-type limited struct {
-	room int
-	err  error
+// limitedWriter fails once its capacity is used up.
+type limitedWriter struct {
+	capacity int
+	err      error
 }
 
-func (l *limited) Write(p []byte) (int, error) {
-	if l.room -= len(p); l.room < 0 {
+func (l *limitedWriter) Write(p []byte) (int, error) {
+	if l.capacity -= len(p); l.capacity < 0 {
 		return 0, l.err
 	}
 	return len(p), nil
 }
 
-// A file has its name when it is whole, and not before; one that is there is not replaced unless that is said, not even
-// if it came meanwhile; nobody else may read it.
+// A file gets its final name only when it is complete. An existing file is replaced only on request, even if it
+// appeared meanwhile. Only the owner may read the file.
 func TestFile(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "backup")
 	absent := func() {
@@ -283,7 +283,7 @@ func TestFile(t *testing.T) {
 		t.Fatal(err)
 	}
 	raw, err := os.ReadFile(path)
-	if info, _ := os.Stat(path); err != nil || !bytes.Equal(raw, whole(t)) || info.Mode() != 0o600 {
+	if info, _ := os.Stat(path); err != nil || !bytes.Equal(raw, wholeArchive(t)) || info.Mode() != 0o600 {
 		t.Fatalf("%d bytes, %v", len(raw), err)
 	}
 	if _, err := Create(path, manifest(), Fresh); !errors.Is(err, fs.ErrExist) {
@@ -320,7 +320,7 @@ func TestFile(t *testing.T) {
 	}
 }
 
-// What is no file is not replaced: a rename onto a device would be the end of it. A link is, and not what it points at.
+// Only regular files and links are replaced, because a rename onto a device would destroy it. The target of a link is left alone.
 func TestOnlyFilesAreReplaced(t *testing.T) {
 	dir := t.TempDir()
 	pipe, link, target := filepath.Join(dir, "pipe"), filepath.Join(dir, "link"), filepath.Join(dir, "target")

@@ -15,7 +15,7 @@ type Policy uint8
 const (
 	// Fresh leaves it alone: Create and Commit fail with fs.ErrExist.
 	Fresh Policy = iota
-	// Replace replaces it, when the new one is whole.
+	// Replace replaces it, when the new one is complete.
 	Replace
 )
 

@@ -2,8 +2,8 @@ package archive
 
 // The limits of an archive. Packages snapshotstream and catalog limit its contents.
 const (
-	// maxLead bounds an encoded lead, of later versions too: today's has some 700 bytes at most.
-	maxLead = 16 << 10
+	// maxHeader bounds an encoded archive header, of later versions too: today's has some 700 bytes at most.
+	maxHeader = 16 << 10
 	// maxName and maxProgram bound the cluster's name and the program's version, as in the catalog.
 	maxName    = 512
 	maxProgram = 64

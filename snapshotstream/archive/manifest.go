@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	leadMagic     = 0x464c5441 // "FLTA"
+	headerMagic   = 0x464c5441 // "FLTA"
 	formatVersion = 1
-	// leadFixed is the size of the lead's first fields: magic, version and length.
-	leadFixed = 12
+	// headerFixed is the size of the header's first fields: magic, version and length.
+	headerFixed = 12
 
 	groupMagic = 0x464c5447 // "FLTG"
 	groupSize  = 16
@@ -67,7 +67,7 @@ func (m *Manifest) Validate() error {
 	return nil
 }
 
-// manifestRecord is a Manifest as the lead has it.
+// manifestRecord is a Manifest as the header stores it.
 type manifestRecord struct {
 	ClusterID wire.ClusterID
 	Cluster   string      `max:"name"`
@@ -78,9 +78,9 @@ type manifestRecord struct {
 
 var codec = record.Codec{Limits: record.Limits{"name": maxName, "program": maxProgram}}
 
-func appendLead(dst []byte, m *Manifest) []byte {
+func appendHeader(dst []byte, m *Manifest) []byte {
 	start := len(dst)
-	dst = binary.BigEndian.AppendUint32(dst, leadMagic)
+	dst = binary.BigEndian.AppendUint32(dst, headerMagic)
 	dst = binary.BigEndian.AppendUint32(dst, formatVersion)
 	dst = binary.BigEndian.AppendUint32(dst, 0)
 	dst = codec.Append(dst, &manifestRecord{m.ClusterID, m.Cluster, m.Epoch, m.Saved.Unix(), m.Program})
@@ -94,24 +94,24 @@ const LeadBytes = 4
 
 // Begins reports whether a file that begins with lead is meant to be an archive.
 func Begins(lead []byte) bool {
-	return len(lead) >= LeadBytes && binary.BigEndian.Uint32(lead) == leadMagic
+	return len(lead) >= LeadBytes && binary.BigEndian.Uint32(lead) == headerMagic
 }
 
-// readLead reads a lead of at most maxLead bytes. It accepts only the encoding that appendLead writes.
-func readLead(r io.Reader) (Manifest, error) {
-	b := make([]byte, leadFixed, 256)
+// readHeader reads an archive header of at most maxHeader bytes. It accepts only the encoding that appendHeader writes.
+func readHeader(r io.Reader) (Manifest, error) {
+	b := make([]byte, headerFixed, 256)
 	if err := readFull(r, b, "lead", 0); err != nil {
 		return Manifest{}, err
 	}
 	n := binary.BigEndian.Uint32(b[8:])
 	switch {
-	case binary.BigEndian.Uint32(b) != leadMagic:
+	case binary.BigEndian.Uint32(b) != headerMagic:
 		return Manifest{}, corrupt("lead", 0, errMagic)
-	case n < leadFixed+4 || n > maxLead:
+	case n < headerFixed+4 || n > maxHeader:
 		return Manifest{}, corrupt("lead", 8, snapshotstream.ErrLength)
 	}
-	b = append(b, make([]byte, n-leadFixed)...)
-	if err := readFull(r, b[leadFixed:], "lead", leadFixed); err != nil {
+	b = append(b, make([]byte, n-headerFixed)...)
+	if err := readFull(r, b[headerFixed:], "lead", headerFixed); err != nil {
 		return Manifest{}, err
 	}
 	switch {
@@ -120,12 +120,12 @@ func readLead(r io.Reader) (Manifest, error) {
 	case binary.BigEndian.Uint32(b[4:]) != formatVersion:
 		return Manifest{}, &snapshotstream.VersionError{What: "archive", Version: binary.BigEndian.Uint32(b[4:])}
 	}
-	m, err := parseManifest(b[leadFixed : n-4])
+	m, err := parseManifest(b[headerFixed : n-4])
 	switch {
 	case err != nil:
-		return Manifest{}, corrupt("lead", leadFixed, err)
-	case !bytes.Equal(appendLead(nil, &m), b):
-		return Manifest{}, corrupt("lead", leadFixed, snapshotstream.ErrCanonical)
+		return Manifest{}, corrupt("lead", headerFixed, err)
+	case !bytes.Equal(appendHeader(nil, &m), b):
+		return Manifest{}, corrupt("lead", headerFixed, snapshotstream.ErrCanonical)
 	}
 	return m, nil
 }

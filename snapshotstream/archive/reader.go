@@ -17,13 +17,13 @@ import (
 // the data only after Next has returned io.EOF. A Reader is not safe for concurrent use.
 type Reader struct {
 	in       io.Reader
-	seen     *summed // all that was read from in
+	seen     *hashingWriter // all that was read from in
 	manifest Manifest
 	meta     snapshotstream.Header
 	catalog  *catalog.View
 	left     []wire.GroupID
 	groups   int
-	present  *Group // handed out last; nil for none
+	present  *Group // the group that Next returned last; nil for none
 	sum      [32]byte
 	err      error
 }
@@ -42,10 +42,10 @@ func (g *Group) Read(p []byte) (int, error) { return g.body.Read(p) }
 // NewReader reads the manifest and group 0's state. Errors: *snapshotstream.CorruptError, *snapshotstream.VersionError, or r's,
 // wrapped.
 func NewReader(r io.Reader) (*Reader, error) {
-	seen := &summed{w: io.Discard, sum: sha256.New()}
+	seen := &hashingWriter{w: io.Discard, sum: sha256.New()}
 	x := &Reader{in: io.TeeReader(bufio.NewReaderSize(r, bufferBytes), seen), seen: seen}
 	var err error
-	if x.manifest, err = readLead(x.in); err != nil {
+	if x.manifest, err = readHeader(x.in); err != nil {
 		return nil, err
 	}
 	g, err := x.begin(wire.MetadataGroup)
@@ -61,7 +61,7 @@ func NewReader(r io.Reader) (*Reader, error) {
 	case err != nil:
 		return nil, fmt.Errorf("group 0: %w", err)
 	}
-	x.left, x.groups = others(x.catalog), 1
+	x.left, x.groups = dataGroups(x.catalog), 1
 	return x, nil
 }
 

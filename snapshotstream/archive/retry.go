@@ -26,16 +26,16 @@ func (f *File) Add(r io.Reader) (snapshotstream.Header, error) {
 	length := f.out.n
 	h, err := f.Writer.Add(r)
 	if err != nil && f.out.err == nil {
-		if back := f.back(length, sum); back != nil {
-			f.err = fmt.Errorf("save to %s: %w", f.path, back)
+		if rollBack := f.rollBack(length, sum); rollBack != nil {
+			f.err = fmt.Errorf("save to %s: %w", f.path, rollBack)
 			return h, errors.Join(err, f.err)
 		}
 	}
 	return h, err
 }
 
-// back rolls the file back to length bytes, and its checksum to the state that it had there.
-func (f *File) back(length uint64, sum []byte) error {
+// rollBack rolls the file back to length bytes, and its checksum to the state that it had there.
+func (f *File) rollBack(length uint64, sum []byte) error {
 	f.buffer.Reset(f.file)
 	if err := f.file.Truncate(int64(length)); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Whatever breaks off, or comes wrong, is taken back: in the end the file is what it is without any of that, byte for byte.
+// A snapshot that is truncated or damaged is rolled back. In the end the file is byte for byte what it would be without the failures.
 func TestAddAgain(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a")
 	f, err := Create(path, manifest(), Fresh)
@@ -54,15 +54,15 @@ func TestAddAgain(t *testing.T) {
 	if err := f.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	if s, err := Inspect(bytes.NewReader(whole(t))); err != nil || s.Sum != f.Sum() || s.Bytes != f.Bytes() {
+	if s, err := Inspect(bytes.NewReader(wholeArchive(t))); err != nil || s.Sum != f.Sum() || s.Bytes != f.Bytes() {
 		t.Fatalf("the writer says %x of %d bytes, a reader %x of %d: %v", f.Sum(), f.Bytes(), s.Sum, s.Bytes, err)
 	}
-	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, whole(t)) {
-		t.Fatalf("%d bytes, want %d: %v", len(got), len(whole(t)), err)
+	if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, wholeArchive(t)) {
+		t.Fatalf("%d bytes, want %d: %v", len(got), len(wholeArchive(t)), err)
 	}
 }
 
-// A failure of the file stays.
+// A write error of the file is permanent.
 func TestAddToAFileThatFails(t *testing.T) {
 	f, err := Create(filepath.Join(t.TempDir(), "a"), manifest(), Fresh)
 	if err != nil {

@@ -27,13 +27,13 @@ func Without(r io.Reader, ids []wire.GroupID) (io.Reader, error) {
 		return nil, err
 	}
 	gone := func(id wire.GroupID) bool { return slices.Contains(ids, id) }
-	heir := slices.IndexFunc(v.Routing.Shards[:], func(id wire.GroupID) bool { return !gone(id) })
-	if heir < 0 {
+	successor := slices.IndexFunc(v.Routing.Shards[:], func(id wire.GroupID) bool { return !gone(id) })
+	if successor < 0 {
 		return nil, errors.New("no group is left that the keys of kv are routed to")
 	}
 	for shard, id := range v.Routing.Shards {
 		if gone(id) {
-			v.Routing.Shards[shard] = v.Routing.Shards[heir]
+			v.Routing.Shards[shard] = v.Routing.Shards[successor]
 		}
 	}
 	for i, g := range v.Groups {

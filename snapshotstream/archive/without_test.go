@@ -40,7 +40,7 @@ func TestAnArchiveWithoutSomeGroups(t *testing.T) {
 }
 
 func TestBegins(t *testing.T) {
-	if b := whole(t); !Begins(b[:LeadBytes]) || Begins(b[:LeadBytes-1]) || Begins(streams(t)[0]) {
+	if b := wholeArchive(t); !Begins(b[:LeadBytes]) || Begins(b[:LeadBytes-1]) || Begins(streams(t)[0]) {
 		t.Error("it does not tell an archive from other files")
 	}
 }

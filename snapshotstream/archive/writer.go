@@ -20,7 +20,7 @@ var ErrGroup = errors.New("snapshot does not belong here")
 // Writer writes an archive: first group 0's snapshot, then one for each group in its catalog, in order of id. An error is
 // permanent and leaves the archive incomplete. A Writer is not safe for concurrent use.
 type Writer struct {
-	out     *summed
+	out     *hashingWriter
 	catalog *catalog.View // nil before group 0
 	left    []wire.GroupID
 	groups  int
@@ -29,8 +29,8 @@ type Writer struct {
 	closed  bool
 }
 
-// summed counts and sums what goes through it.
-type summed struct {
+// hashingWriter counts and hashes what goes through it.
+type hashingWriter struct {
 	w   io.Writer
 	sum hash.Hash
 	n   uint64
@@ -38,7 +38,7 @@ type summed struct {
 }
 
 // Write implements io.Writer.
-func (s *summed) Write(p []byte) (int, error) {
+func (s *hashingWriter) Write(p []byte) (int, error) {
 	n, err := s.w.Write(p)
 	s.sum.Write(p[:n])
 	s.n += uint64(n)
@@ -53,8 +53,8 @@ func NewWriter(w io.Writer, m Manifest) (*Writer, error) {
 	if err := m.Validate(); err != nil {
 		return nil, err
 	}
-	x := &Writer{out: &summed{w: w, sum: sha256.New()}, left: []wire.GroupID{wire.MetadataGroup}}
-	if _, err := x.out.Write(appendLead(nil, &m)); err != nil {
+	x := &Writer{out: &hashingWriter{w: w, sum: sha256.New()}, left: []wire.GroupID{wire.MetadataGroup}}
+	if _, err := x.out.Write(appendHeader(nil, &m)); err != nil {
 		return nil, fmt.Errorf("write lead of an archive: %w", err)
 	}
 	return x, nil
@@ -94,7 +94,7 @@ func (x *Writer) Add(r io.Reader) (snapshotstream.Header, error) {
 	}
 	x.left, x.groups = x.left[1:], x.groups+1
 	if h.Group == wire.MetadataGroup {
-		x.left = others(x.catalog)
+		x.left = dataGroups(x.catalog)
 	}
 	return h, nil
 }
@@ -139,8 +139,8 @@ func catalogOf(d *snapshotstream.Decoder) (*catalog.View, error) {
 	return s, err
 }
 
-// others returns the ids of the live data groups.
-func others(s *catalog.View) (ids []wire.GroupID) {
+// dataGroups returns the ids of the live data groups.
+func dataGroups(s *catalog.View) (ids []wire.GroupID) {
 	for g := range s.Live() {
 		if g.ID != wire.MetadataGroup {
 			ids = append(ids, g.ID)

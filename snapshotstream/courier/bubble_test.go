@@ -19,18 +19,18 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// calls and says write what a sender and a receiver begin with.
-func calls(w io.Writer, c *call) {
+// writeCall and writeReply write the greetings of a sender and a receiver.
+func writeCall(w io.Writer, c *call) {
 	_, _ = w.Write(byteio.AppendFrame(nil, appendCall(nil, c)))
 }
 
-func says(w io.Writer, p *reply) {
+func writeReply(w io.Writer, p *reply) {
 	_, _ = w.Write(byteio.AppendFrame(nil, appendReply(nil, p)))
 }
 
-func TestCarry(t *testing.T) {
+func TestTransfer(t *testing.T) {
 	for _, size := range []int{0, 1, 300 * chunk} {
-		bubble(t, nil, func(t *testing.T, _ *world, a, b *node) {
+		bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 			a.make(20, size)
 			x := a.send(2, 20, 1)
 			if err := <-x.ended; err != nil || x.moved == 0 {
@@ -53,9 +53,9 @@ func TestCarry(t *testing.T) {
 	}
 }
 
-// What is here already is not sent again; the engine is told of it, for that is why it was offered.
+// A snapshot that the receiver already has is not sent again, but the engine is asked to install it, since that is why it was offered.
 func TestHeldIsInstalled(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, _ *world, a, b *node) {
+	bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 50*chunk)
 		b.make(20, 50*chunk)
 		if err := a.deliver(2, 20, 1); err != nil || a.Stats().SentBytes != 0 {
@@ -69,7 +69,7 @@ func TestHeldIsInstalled(t *testing.T) {
 
 // A receiver that lacks nothing says so before it gets any data, and the sender's engine learns it with its code.
 func TestNotWanted(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, _ *world, a, b *node) {
+	bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 50*chunk)
 		b.offer = func(context.Context, wire.Message) error {
 			return &wire.Error{Code: wire.CodeNotApplied, Group: group, Detail: "has it"}
@@ -92,11 +92,11 @@ func TestNotWanted(t *testing.T) {
 	})
 }
 
-// The line breaks at 20 places, senders take turns, the receiver is killed now and then; all sessions together send little more
-// than the snapshot.
-func TestBrokenLines(t *testing.T) {
+// The connection breaks at 20 places, senders take turns, the receiver is killed now and then; all sessions together send
+// little more than the snapshot.
+func TestRepeatedlyBrokenConnections(t *testing.T) {
 	const size = 2000 * chunk
-	bubble(t, nil, func(t *testing.T, w *world, a, b *node) {
+	bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 		c := w.node(3, nil)
 		a.make(20, size)
 		c.make(20, size)
@@ -105,7 +105,7 @@ func TestBrokenLines(t *testing.T) {
 			w.limit = 60 + rng.IntN(size/20) // never all that is left
 			from := []*node{a, c}[i%2]
 			if err := from.deliver(2, 20, 1); err == nil {
-				t.Fatal("got there although the line was cut")
+				t.Fatal("got there although the connection was cut")
 			}
 			w.served.Wait()
 			if i%3 == 0 {
@@ -128,25 +128,25 @@ func TestBrokenLines(t *testing.T) {
 	})
 }
 
-// The snapshot that is here in part is continued though there is a newer one, by any node that holds it, as long as the log goes on from it
-// and it is still lacking.
-func TestContinuesWhatIsHereInPart(t *testing.T) {
+// A partly received snapshot is resumed although there is a newer one, by any node that holds it, as long as the log continues from it and
+// the receiver still needs it.
+func TestResumesPartialSnapshot(t *testing.T) {
 	for name, c := range map[string]struct {
-		least, lacks, want wire.Index
+		minIndex, lacks, want wire.Index
 	}{
-		"it would do":                   {least: 15, lacks: 1, want: 20},
-		"the log goes on behind it":     {least: 21, lacks: 1, want: 30},
-		"the replica has come past it":  {least: 15, lacks: 25, want: 30},
-		"the log goes on right from it": {least: 20, lacks: 20, want: 20},
+		"it would do":                   {minIndex: 15, lacks: 1, want: 20},
+		"the log goes on behind it":     {minIndex: 21, lacks: 1, want: 30},
+		"the replica has come past it":  {minIndex: 15, lacks: 25, want: 30},
+		"the log goes on right from it": {minIndex: 20, lacks: 20, want: 20},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, nil, func(t *testing.T, w *world, a, b *node) {
+			bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 				other := w.node(3, nil)
 				const size = 200 * chunk
 				other.make(20, size)
 				w.limit = size / 2
 				if err := other.deliver(2, 20, 1); err == nil {
-					t.Fatal("line not cut")
+					t.Fatal("connection not cut")
 				}
 				w.limit = 0
 				a.make(20, size)
@@ -157,7 +157,7 @@ func TestContinuesWhatIsHereInPart(t *testing.T) {
 					}
 					return nil
 				}
-				if err := a.deliver(2, 30, c.least); err != nil {
+				if err := a.deliver(2, 30, c.minIndex); err != nil {
 					t.Fatal(err)
 				}
 				b.check(c.want, size)
@@ -172,10 +172,10 @@ func TestContinuesWhatIsHereInPart(t *testing.T) {
 	}
 }
 
-// Announcements and chunks act with authority. A sender that has not applied the epoch is refused, before the data and amid it, and has
-// observed the epoch then.
+// Announcements and chunks require the current epoch. A sender that has not applied the epoch is refused, before the data and during
+// it, and has observed the epoch then.
 func TestSenderBehindIsRefused(t *testing.T) {
-	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, _ *world, a, b *node) {
+	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 4<<20)
 		b.fence.Apply(6)
 		if err := a.deliver(2, 20, 1); wire.CodeOf(err) != wire.CodeStaleEpoch {
@@ -199,12 +199,12 @@ func TestSenderBehindIsRefused(t *testing.T) {
 	})
 }
 
-// Answers of a peer whose epoch is over are not believed.
+// Answers of a peer whose epoch is stale are rejected.
 func TestStaleAnswers(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, w *world, a, b *node) {
+	bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 		a.make(20, 5*chunk)
 		a.fence.Apply(9)
-		w.serve = func(receiver *pipe) { says(receiver, &reply{index: 20}) }
+		w.serve = func(receiver *pipe) { writeReply(receiver, &reply{index: 20}) }
 		if err := a.deliver(2, 20, 1); err == nil || !strings.Contains(err.Error(), "stale") {
 			t.Error(err)
 		}
@@ -216,7 +216,7 @@ func TestRate(t *testing.T) {
 	const size = 4 << 20
 	took := map[bool]time.Duration{}
 	for _, busy := range []bool{false, true} {
-		bubble(t, func(c *Config) { c.Rate, c.Busy = 1<<20, func() bool { return busy } }, func(t *testing.T, w *world, a, b *node) {
+		bubble(t, func(c *Config) { c.Rate, c.Busy = 1<<20, func() bool { return busy } }, func(t *testing.T, w *testNetwork, a, b *node) {
 			w.node(3, nil)
 			a.make(20, size)
 			began := time.Now()
@@ -235,7 +235,7 @@ func TestRate(t *testing.T) {
 
 // Incoming transfers also share one rate, however many and however fast the senders are.
 func TestRateOfReceivers(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, w *world, a, _ *node) {
+	bubble(t, nil, func(t *testing.T, w *testNetwork, a, _ *node) {
 		c := w.node(3, nil)
 		d := w.node(4, func(c *Config) { c.Rate = 1 << 20 })
 		began := time.Now()
@@ -258,9 +258,9 @@ func TestRateOfReceivers(t *testing.T) {
 	})
 }
 
-// Operators see what is under way on both sides.
+// Operators see what is in progress on both sides.
 func TestTransfersAreShown(t *testing.T) {
-	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, _ *world, a, b *node) {
+	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 4<<20)
 		x := a.send(2, 20, 1)
 		waitFor(t, "half of it", func() bool { now := b.Transfers(); return len(now) == 1 && now[0].Done > 2<<20 })
@@ -281,12 +281,12 @@ func TestTransfersAreShown(t *testing.T) {
 	})
 }
 
-// Close ends what is under way on either side at once, the peer learns why, and nothing begins after it.
+// Close ends what is in progress on either side at once, the peer learns why, and nothing begins after it.
 func TestClose(t *testing.T) {
 	for _, receiver := range []bool{false, true} {
-		bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, w *world, a, b *node) {
+		bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, w *testNetwork, a, b *node) {
 			var why *quictransport.Reason
-			w.line = func(sender *pipe) { why = sender.why }
+			w.onOpen = func(sender *pipe) { why = sender.why }
 			a.make(20, 4<<20)
 			x := a.send(2, 20, 1)
 			waitFor(t, "some data", func() bool { return a.Stats().SentBytes > 0 })
@@ -320,9 +320,9 @@ func TestClose(t *testing.T) {
 	}
 }
 
-// A peer that does not move costs its patience, whatever it was to say next, and no shutdown waits for it.
+// A stalled peer causes a timeout at any step of the protocol, and does not delay a shutdown.
 func TestStalledPeers(t *testing.T) {
-	patient := func(t *testing.T, a *node, want time.Duration) {
+	checkTimeout := func(t *testing.T, a *node, want time.Duration) {
 		t.Helper()
 		began := time.Now()
 		if err := a.deliver(2, 20, 1); !errors.Is(err, os.ErrDeadlineExceeded) || time.Since(began) != want {
@@ -332,14 +332,14 @@ func TestStalledPeers(t *testing.T) {
 	nothing := func(*pipe) {}
 	agrees := func(receiver *pipe) {
 		if _, err := readFrame(receiver); err == nil {
-			says(receiver, &reply{stamp: epoch.Stamp{Observed: 5, Applied: 5}, index: 20})
+			writeReply(receiver, &reply{stamp: epoch.Stamp{Observed: 5, Applied: 5}, index: 20})
 		}
 	}
-	for want, receiver := range map[time.Duration]func(*pipe){greeting: nothing, 30 * time.Second: agrees} {
-		bubble(t, nil, func(t *testing.T, w *world, a, b *node) {
+	for want, receiver := range map[time.Duration]func(*pipe){greetingTimeout: nothing, 30 * time.Second: agrees} {
+		bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 			w.serve = receiver
 			a.make(20, 500*chunk)
-			patient(t, a, want)
+			checkTimeout(t, a, want)
 			x := a.send(2, 20, 1)
 			synctest.Wait()
 			began := time.Now()
@@ -353,11 +353,11 @@ func TestStalledPeers(t *testing.T) {
 	}
 	// Senders: one that announces nothing, one that sends nothing.
 	for _, announced := range []bool{false, true} {
-		bubble(t, nil, func(t *testing.T, _ *world, a, b *node) {
+		bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 			for _, closes := range []bool{false, true} {
 				mine, theirs := newPipe()
 				if announced {
-					calls(mine, &call{stamp: a.fence.Stamp(), m: announce(1, 2, 20), offers: []offer{{index: 20}}})
+					writeCall(mine, &call{stamp: a.fence.Stamp(), m: announce(1, 2, 20), offers: []offer{{index: 20}}})
 				}
 				ended := make(chan struct{})
 				go func() {
@@ -365,7 +365,7 @@ func TestStalledPeers(t *testing.T) {
 					b.Serve(t.Context(), 1, theirs)
 				}()
 				synctest.Wait()
-				want, began := greeting, time.Now()
+				want, began := greetingTimeout, time.Now()
 				if announced {
 					want = 30 * time.Second
 				}

@@ -28,7 +28,7 @@ type Stream interface {
 
 // Config configures a Courier.
 type Config struct {
-	// Guard hears of panics. It may be nil.
+	// Guard is notified of panics. It may be nil.
 	Guard *guard.Guard
 	Store *snapshotstream.Store
 	// Open opens a stream to a node; ctx bounds the opening.
@@ -39,7 +39,7 @@ type Config struct {
 	// negative rate means no limit.
 	Rate int64
 	// Yield, if it is not nil, takes the place of Rate for the snapshots that Hurry does not pick. They then move at full speed, and
-	// rest for most of the time while it returns true. It is multiraft.Engine's Yielding.
+	// sleep for most of the time while it returns true. It is multiraft.Engine's Yielding.
 	Yield func() bool
 	// Hurry picks the snapshots that somebody waits for. They share a limit of their own, of 16 times Rate, which falls to Rate
 	// while the node is busy. May be nil.
@@ -53,7 +53,7 @@ type Config struct {
 	// Events is called from many goroutines and must not block. Failures before both sides have agreed on a
 	// snapshot are only counted, because a peer could flood the log with them.
 	Events func(Event)
-	// Patience is how long a peer may take for a step; 0 is 30 s.
+	// Patience is the timeout: how long a peer may take for a step; 0 is 30 s.
 	Patience time.Duration
 	// Go runs f, a send or an install, in the background; nil starts a goroutine. A simulator puts its scheduler here.
 	Go func(f func())
@@ -70,14 +70,14 @@ type Courier struct {
 	cfg Config
 	// out and in pace the two directions. Without in, the rates of several senders would add up at this node's disk.
 	out, in *throttle.Pacer
-	hurried *throttle.Pacer
-	life    context.Context
-	end     context.CancelCauseFunc
+	urgent  *throttle.Pacer
+	ctx     context.Context
+	cancel  context.CancelCauseFunc
 	running sync.WaitGroup
 
 	mu         sync.Mutex // guards what follows
 	closed     bool
-	transfers  map[*underway]struct{}
+	transfers  map[*activeTransfer]struct{}
 	installing map[wire.GroupID]bool
 
 	stats struct{ sent, received, resumed, refused atomic.Uint64 }
@@ -98,15 +98,15 @@ func New(cfg Config) *Courier {
 	}
 	rate := cmp.Or(cfg.Rate, defaultRate)
 	c := &Courier{cfg: cfg, out: throttle.New(rate, cfg.Busy), in: throttle.New(rate, cfg.Busy), installing: map[wire.GroupID]bool{}}
-	c.hurried, c.transfers = throttle.NewAdaptive(rate, cfg.Busy), map[*underway]struct{}{}
-	c.life, c.end = context.WithCancelCause(context.Background())
+	c.urgent, c.transfers = throttle.NewAdaptive(rate, cfg.Busy), map[*activeTransfer]struct{}{}
+	c.ctx, c.cancel = context.WithCancelCause(context.Background())
 	return c
 }
 
 // pacing returns what limits a pass over a snapshot: a rate or a duty. The other is nil.
 func (c *Courier) pacing(usual *throttle.Pacer, g wire.GroupID, at wire.Index) (*throttle.Pacer, *throttle.Duty) {
 	if c.cfg.Hurry != nil && c.cfg.Hurry(g, at) {
-		return c.hurried, nil
+		return c.urgent, nil
 	}
 	if c.cfg.Yield != nil {
 		return nil, throttle.NewDuty(c.cfg.Yield)
@@ -117,7 +117,7 @@ func (c *Courier) pacing(usual *throttle.Pacer, g wire.GroupID, at wire.Index) (
 // Close cancels all transfers and waits for their goroutines. It tells peers that the node is stopping, but does not wait
 // for them. Close is idempotent.
 func (c *Courier) Close() {
-	c.end(errClosed)
+	c.cancel(errClosed)
 	c.mu.Lock()
 	c.closed = true
 	c.mu.Unlock()
@@ -126,7 +126,7 @@ func (c *Courier) Close() {
 
 // finish ends a stream.
 func (c *Courier) finish(s Stream) {
-	if c.life.Err() != nil {
+	if c.ctx.Err() != nil {
 		s.Reset(quictransport.ReasonShutdown)
 		return
 	}
@@ -152,7 +152,7 @@ func (c *Courier) Stats() Stats {
 // bound derives a context that also ends when the Courier closes.
 func (c *Courier) bound(ctx context.Context) (context.Context, context.CancelCauseFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
-	stop := context.AfterFunc(c.life, func() { cancel(errClosed) })
+	stop := context.AfterFunc(c.ctx, func() { cancel(errClosed) })
 	return ctx, func(cause error) {
 		stop()
 		cancel(cause)

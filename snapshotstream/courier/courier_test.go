@@ -18,7 +18,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// host is one node's part of a transfer.
+// host is one node's side of a transfer.
 type host struct {
 	t     *testing.T
 	id    wire.NodeID
@@ -28,8 +28,8 @@ type host struct {
 	c     *Courier
 	peers map[wire.NodeID]*host
 	l     net.Listener
-	// spoil, when not nil, is given every stream that is opened from here.
-	spoil func(net.Conn) net.Conn
+	// wrap, when not nil, is given every stream that is opened from here.
+	wrap func(net.Conn) net.Conn
 
 	mu        sync.Mutex
 	offered   []wire.Message
@@ -58,7 +58,7 @@ func newHosts(t *testing.T, n int) map[wire.NodeID]*host {
 // open starts a host, which may have run before.
 func (h *host) open() {
 	var err error
-	if h.store, err = snapshotstream.Open(snapshotstream.Config{Dir: h.dir, ChunkSize: 4 << 10, Free: plenty}); err != nil {
+	if h.store, err = snapshotstream.Open(snapshotstream.Config{Dir: h.dir, ChunkSize: 4 << 10, Free: ampleSpace}); err != nil {
 		h.t.Fatal(err)
 	}
 	if h.l, err = net.Listen("tcp", "127.0.0.1:0"); err != nil {
@@ -68,8 +68,8 @@ func (h *host) open() {
 		Store: h.store, Fence: h.fence, Rate: 1 << 40, Patience: 5 * time.Second,
 		Open: func(_ context.Context, to wire.NodeID) (Stream, error) {
 			conn, err := net.Dial("tcp", h.peers[to].l.Addr().String())
-			if err == nil && h.spoil != nil {
-				conn = h.spoil(conn)
+			if err == nil && h.wrap != nil {
+				conn = h.wrap(conn)
 			}
 			return tcp{conn}, err
 		},
@@ -112,7 +112,7 @@ func (h *host) accept(l net.Listener, c *Courier) {
 	}
 }
 
-// tcp is a connection as a Stream, but that it does not say why it is reset.
+// tcp is a connection as a Stream, except that it does not say why it is reset.
 type tcp struct{ net.Conn }
 
 func (c tcp) Reset(quictransport.Reason) { _ = c.Close() }
@@ -122,9 +122,9 @@ func (h *host) close() {
 	h.c.Close()
 }
 
-func plenty(string) (int64, error) { return 1 << 40, nil }
+func ampleSpace(string) (int64, error) { return 1 << 40, nil }
 
-// make has the host hold a snapshot of group 7.
+// make creates a snapshot of group 7 on the host.
 func (h *host) make(index wire.Index, state []byte) {
 	h.t.Helper()
 	w, err := h.store.Create(snapshotstream.State{Group: 7, Index: index, Term: 3, Membership: wire.Membership{Voters: []wire.NodeID{1, 2, 3}}})
@@ -161,7 +161,7 @@ func (h *host) refer(index wire.Index, state []byte) {
 	snapshotstream.NewShelf(h.store, snapshotstream.ShelfConfig{}).Refer(7, at, inMemory(state))
 }
 
-// send sends the snapshot at index from node 1's identity to node 2, and returns what came of it.
+// send sends the snapshot at index from node 1's identity to node 2, and returns the result.
 func (h *host) send(index, least wire.Index) error {
 	done := make(chan error, 1)
 	m := wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Term: 4, Index: index, LogTerm: 3}
@@ -191,7 +191,7 @@ func (h *host) wait(index wire.Index) {
 	h.t.Fatalf("snapshot %d was not installed: %v, failed %v", index, h.installed, h.failed)
 }
 
-// A snapshot gets there whole, behind its announcement, and is installed once it is durable.
+// A snapshot arrives intact, after its announcement, and is installed once it is durable.
 func TestSend(t *testing.T) {
 	hosts := newHosts(t, 2)
 	hosts[1].make(10, state(300_000))
@@ -205,7 +205,7 @@ func TestSend(t *testing.T) {
 	if len(hosts[2].offered) != 1 || hosts[2].offered[0].Index != 10 {
 		t.Errorf("offered %v", hosts[2].offered)
 	}
-	if err := hosts[1].send(10, 1); err != nil { // it is there: said at once
+	if err := hosts[1].send(10, 1); err != nil { // the receiver has it, and says so at once
 		t.Error(err)
 	}
 	if s := hosts[2].c.Stats(); s.ReceivedBytes != 300_000 {
@@ -217,7 +217,7 @@ func TestSend(t *testing.T) {
 	}
 }
 
-// A sender that has not applied the receiver's epoch is refused before anything is looked at, and hears of the epoch.
+// A sender that has not applied the receiver's epoch is refused before anything is looked at, and learns the epoch.
 func TestStaleSenderIsRefused(t *testing.T) {
 	hosts := newHosts(t, 2)
 	hosts[1].make(10, state(1000))
@@ -234,7 +234,7 @@ func TestStaleSenderIsRefused(t *testing.T) {
 	}
 }
 
-// A refusal by the receiver's core travels as what it is.
+// A refusal by the receiver's core reaches the sender with its code.
 func TestRefusal(t *testing.T) {
 	hosts := newHosts(t, 2)
 	hosts[1].make(10, state(1000))
@@ -247,13 +247,13 @@ func TestRefusal(t *testing.T) {
 	}
 }
 
-// cutting ends a stream after so many bytes of writing.
-type cutting struct {
+// cuttingStream ends a stream after so many bytes of writing.
+type cuttingStream struct {
 	net.Conn
 	left int
 }
 
-func (c *cutting) Write(p []byte) (int, error) {
+func (c *cuttingStream) Write(p []byte) (int, error) {
 	if c.left -= len(p); c.left < 0 {
 		_ = c.Close()
 		return 0, net.ErrClosed
@@ -263,7 +263,7 @@ func (c *cutting) Write(p []byte) (int, error) {
 
 // Connections that break at random points, restarts of the receiver, and other senders of the same snapshot cost what was in
 // flight: all in all less than a fifth more than the snapshot is sent.
-func TestTransferGoesOn(t *testing.T) {
+func TestTransferResumes(t *testing.T) {
 	const size = 2 << 20
 	for name, between := range map[string]func(hosts map[wire.NodeID]*host) *host{
 		"connection cut": func(hosts map[wire.NodeID]*host) *host { return hosts[1] },
@@ -281,19 +281,19 @@ func TestTransferGoesOn(t *testing.T) {
 			hosts := newHosts(t, 3)
 			for _, id := range []wire.NodeID{1, 3} {
 				hosts[id].make(10, state(size))
-				hosts[id].make(20, state(size+1)) // a newer one is offered, and the part is what counts
+				hosts[id].make(20, state(size+1)) // a newer one is offered, and the partial one is preferred
 			}
 			rng := rand.New(rand.NewPCG(1, 2))
 			sender := hosts[1]
 			sent := uint64(0)
 			for range 20 {
-				sender.spoil = func(c net.Conn) net.Conn { return &cutting{Conn: c, left: rng.IntN(size / 8)} }
+				sender.wrap = func(c net.Conn) net.Conn { return &cuttingStream{Conn: c, left: rng.IntN(size / 8)} }
 				if err := sender.send(20, 10); err == nil {
 					break
 				}
 				sender = between(hosts)
 			}
-			sender.spoil = nil
+			sender.wrap = nil
 			if err := sender.send(20, 10); err != nil {
 				t.Fatal(err)
 			}
@@ -309,19 +309,19 @@ func TestTransferGoesOn(t *testing.T) {
 }
 
 // A reference is the same snapshot as a file of that state, so each sender goes on where the last has stopped.
-func TestTransferOfAReferenceGoesOn(t *testing.T) {
+func TestTransferOfAReferenceResumes(t *testing.T) {
 	const size = 1 << 20
 	hosts := newHosts(t, 4)
 	hosts[1].refer(10, state(size))
 	hosts[3].make(10, state(size))
 	hosts[4].refer(10, state(size))
 	for _, id := range []wire.NodeID{1, 3, 4} {
-		hosts[id].spoil = func(c net.Conn) net.Conn { return &cutting{Conn: c, left: size / 4} }
+		hosts[id].wrap = func(c net.Conn) net.Conn { return &cuttingStream{Conn: c, left: size / 4} }
 		if err := hosts[id].send(10, 5); err == nil {
 			t.Fatal("nothing was cut")
 		}
 	}
-	hosts[1].spoil = nil
+	hosts[1].wrap = nil
 	hosts[1].refer(20, state(size+1))
 	if err := hosts[1].send(20, 5); err != nil {
 		t.Fatal(err)
@@ -332,15 +332,15 @@ func TestTransferOfAReferenceGoesOn(t *testing.T) {
 	}
 }
 
-// The receiver has a part of an older one than the newest, which serves: it goes on with that.
+// The receiver has part of an older snapshot that is still usable, so it resumes that one.
 func TestPartOfAnOlderOne(t *testing.T) {
 	hosts := newHosts(t, 2)
 	hosts[1].make(10, state(1<<20))
-	hosts[1].spoil = func(c net.Conn) net.Conn { return &cutting{Conn: c, left: 700_000} }
+	hosts[1].wrap = func(c net.Conn) net.Conn { return &cuttingStream{Conn: c, left: 700_000} }
 	if err := hosts[1].send(10, 5); err == nil {
 		t.Fatal("nothing was cut")
 	}
-	hosts[1].spoil = nil
+	hosts[1].wrap = nil
 	hosts[1].make(20, state(1<<20+1))
 	if err := hosts[1].send(20, 5); err != nil {
 		t.Fatal(err)
@@ -352,12 +352,12 @@ func TestPartOfAnOlderOne(t *testing.T) {
 	hosts[2].wait(20)
 }
 
-// Close ends what is under way, on either side, with a peer that does not move.
+// Close ends what is in progress, on either side, with a peer that is stalled.
 func TestCloseEndsTransfers(t *testing.T) {
 	hosts := newHosts(t, 2)
 	hosts[1].make(10, state(1<<20))
 	stuck := make(chan struct{})
-	hosts[1].spoil = func(c net.Conn) net.Conn { return &stalling{Conn: c, stuck: stuck} }
+	hosts[1].wrap = func(c net.Conn) net.Conn { return &stallingStream{Conn: c, stuck: stuck} }
 	done := make(chan error, 1)
 	m := wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Term: 4, Index: 10, LogTerm: 3}
 	hosts[1].c.Send(context.Background(), m, 1, func() {}, func(err error) { done <- err })
@@ -376,15 +376,15 @@ func TestCloseEndsTransfers(t *testing.T) {
 	}
 }
 
-// stalling stops in the middle, as a peer does whose machine hangs.
-type stalling struct {
+// stallingStream stops in the middle, as a peer does whose machine hangs.
+type stallingStream struct {
 	net.Conn
 	stuck chan struct{}
 	sent  int
 	once  sync.Once
 }
 
-func (c *stalling) Write(p []byte) (int, error) {
+func (c *stallingStream) Write(p []byte) (int, error) {
 	if c.sent += len(p); c.sent > 100_000 {
 		c.once.Do(func() { close(c.stuck) })
 		return len(p), nil // it never arrives
@@ -417,7 +417,7 @@ func TestHostileCalls(t *testing.T) {
 	}
 }
 
-// FuzzCall and FuzzReply: whatever comes, nothing panics, and what is read is what would be written.
+// FuzzCall and FuzzReply: for any input, nothing panics, and what is read is what would be written.
 func FuzzCall(f *testing.F) {
 	f.Add(appendCall(nil, &call{m: wire.Message{Type: wire.MsgSnapshot, Group: 7, From: 1, To: 2, Index: 10}, offers: []offer{{index: 10}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {

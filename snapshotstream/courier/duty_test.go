@@ -25,7 +25,7 @@ func (f networkFile) Sync() error {
 	return f.File.Sync()
 }
 
-// The 128 marks of a narrow window would take 2.6 s.
+// The 128 checkpoints of a narrow window would take 2.6 s.
 func TestSlowSyncsWidenTheWindow(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		cfg := config(snapshottest.NewDisk())

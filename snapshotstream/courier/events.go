@@ -9,7 +9,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Event is something that happened to a snapshot on its way, one of the types below.
+// Event is an event of a snapshot transfer, one of the types below.
 type Event any
 
 // TransferStarted reports that both sides have agreed on a snapshot. Exactly one TransferEnded follows.
@@ -35,8 +35,8 @@ type TransferEnded struct {
 	Err error
 }
 
-// Trouble reports whether an operator should look at the outcome. It is false if all bytes arrived, a newer snapshot exists,
-// another transfer took over, or the peer cancelled.
+// Trouble reports whether the outcome is a problem that an operator should look at. It is false if all bytes arrived, a
+// newer snapshot exists, another transfer took over, or the peer cancelled.
 func (e TransferEnded) Trouble() bool {
 	refused, isRefused := errors.AsType[*snapshotstream.RefusedError](e.Err)
 	reset, isReset := errors.AsType[*quictransport.ResetError](e.Err)

@@ -17,8 +17,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// told returns what a node was told since the last call, once nothing is under way, nor is being installed.
-func (n *node) told() []Event {
+// takeEvents returns a node's events since the last call, once no transfer or install is running.
+func (n *node) takeEvents() []Event {
 	n.w.served.Wait()
 	synctest.Wait()
 	n.mu.Lock()
@@ -28,7 +28,7 @@ func (n *node) told() []Event {
 	return events
 }
 
-// began and ended are what is told of a transfer of snapshot 20 between nodes 1 and 2.
+// began and ended are the events of a transfer of snapshot 20 between nodes 1 and 2.
 func began(peer wire.NodeID, d Direction, before, total uint64) Event {
 	return TransferStarted{Group: group, Peer: peer, Direction: d, Index: 20, BytesBefore: before, BytesTotal: total}
 }
@@ -37,7 +37,7 @@ func ended(peer wire.NodeID, d Direction, before, done, total uint64, err error)
 	return TransferEnded{Group: group, Peer: peer, Direction: d, Index: 20, BytesBefore: before, BytesDone: done, BytesTotal: total, Err: err}
 }
 
-// same compares events but for how long something took.
+// same compares events apart from their durations.
 func same(t *testing.T, what string, got []Event, want ...Event) {
 	t.Helper()
 	if diff := cmp.Diff(want, got, cmpopts.EquateErrors(), cmpopts.IgnoreFields(TransferEnded{}, "Took")); diff != "" {
@@ -45,19 +45,19 @@ func same(t *testing.T, what string, got []Event, want ...Event) {
 	}
 }
 
-// Each transfer has one beginning and one end on either side, with how much was there, came, and is in all.
-func TestTransfersAreTold(t *testing.T) {
+// Each transfer has one start event and one end event on either side, with the bytes that were there before, those done, and the total.
+func TestTransfersEmitEvents(t *testing.T) {
 	const size, limit = 4 << 20, 1 << 20
-	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, w *world, a, b *node) {
+	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, w *testNetwork, a, b *node) {
 		a.make(20, size)
 		w.limit = limit
 		if err := a.deliver(2, 20, 1); err == nil {
-			t.Fatal("line not cut")
+			t.Fatal("connection not cut")
 		}
-		out, in := a.told(), b.told()
+		out, in := a.takeEvents(), b.takeEvents()
 		part := in[len(in)-1].(TransferEnded).BytesDone
 		if part == 0 || part > limit {
-			t.Fatalf("%d bytes came over a line that was cut after %d", part, limit)
+			t.Fatalf("%d bytes came over a connection that was cut after %d", part, limit)
 		}
 		same(t, "sender, cut", out, began(2, Out, 0, size), ended(2, Out, 0, out[1].(TransferEnded).BytesDone, size, cmpopts.AnyError))
 		same(t, "receiver, cut", in, began(1, In, 0, size), ended(1, In, 0, part, size, cmpopts.AnyError))
@@ -66,7 +66,7 @@ func TestTransfersAreTold(t *testing.T) {
 		if err := a.deliver(2, 20, 1); err != nil {
 			t.Fatal(err)
 		}
-		out, in = a.told(), b.told()
+		out, in = a.takeEvents(), b.takeEvents()
 		before := in[0].(TransferStarted).BytesBefore // a little more was saved after the cut
 		if before < part || before > limit {
 			t.Errorf("%d bytes were there, %d when it was cut", before, part)
@@ -82,34 +82,34 @@ func TestTransfersAreTold(t *testing.T) {
 		if err := a.deliver(2, 20, 1); err != nil {
 			t.Fatal(err)
 		}
-		same(t, "sender of what is here", a.told(), began(2, Out, size, size), ended(2, Out, size, size, size, nil))
-		same(t, "receiver of what is here", b.told(), began(1, In, size, size), ended(1, In, size, size, size, nil))
+		same(t, "sender of what is here", a.takeEvents(), began(2, Out, size, size), ended(2, Out, size, size, size, nil))
+		same(t, "receiver of what is here", b.takeEvents(), began(1, In, size, size), ended(1, In, size, size, size, nil))
 	})
 }
 
-// What was not agreed on is not told: a peer could have that happen as often as it likes.
-func TestOffersAreNotTold(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, _ *world, a, b *node) {
+// A transfer that was not agreed on emits no event, because a peer could flood the log with those.
+func TestOffersEmitNoEvents(t *testing.T) {
+	bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 5*chunk)
 		b.offer = func(context.Context, wire.Message) error { return &wire.Error{Code: wire.CodeNotApplied} }
 		_ = a.deliver(2, 20, 1) // refused, as TestNotWanted says
-		same(t, "sender", a.told())
-		same(t, "receiver", b.told())
+		same(t, "sender", a.takeEvents())
+		same(t, "receiver", b.takeEvents())
 	})
 }
 
-// Close tells of the end of what it ends, in time.
-func TestCloseIsTold(t *testing.T) {
-	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, _ *world, a, b *node) {
+// Close emits the end event of each transfer that it cancels before it returns.
+func TestCloseEmitsEndEvents(t *testing.T) {
+	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 4<<20)
 		x := a.send(2, 20, 1)
 		waitFor(t, "some data", func() bool { return a.Stats().SentBytes > 0 })
 		a.Close()
 		events := slices.Clone(a.events)
 		<-x.ended
-		out, in := a.told(), b.told()
+		out, in := a.takeEvents(), b.takeEvents()
 		if len(events) != len(out) {
-			t.Errorf("told of after Close: %+v", out[len(events):])
+			t.Errorf("reported after Close: %+v", out[len(events):])
 		}
 		done := out[1].(TransferEnded).BytesDone
 		same(t, "sender", out, began(2, Out, 0, 4<<20), ended(2, Out, 0, done, 4<<20, errClosed))
@@ -119,10 +119,10 @@ func TestCloseIsTold(t *testing.T) {
 	})
 }
 
-// That a newer snapshot is here already is no trouble, on either side, nor that a later session goes on or the peer wants no more, nor what
-// comes after the last byte.
+// These outcomes are no problem on either side: a newer snapshot is here already, a later session takes over, the peer cancels, or an error
+// follows the last byte.
 func TestTrouble(t *testing.T) {
-	if (TransferEnded{BytesDone: 9, BytesTotal: 9, Err: errors.New("line is cut")}).Trouble() {
+	if (TransferEnded{BytesDone: 9, BytesTotal: 9, Err: errors.New("connection is cut")}).Trouble() {
 		t.Error("all has come, and it is trouble")
 	}
 	for _, c := range []struct {
@@ -134,7 +134,7 @@ func TestTrouble(t *testing.T) {
 		{&quictransport.ResetError{}, true},
 		{&quictransport.ResetError{Remote: true, Reason: quictransport.ReasonShutdown}, true},
 		{nil, false},
-		{errors.New("line is cut"), true},
+		{errors.New("connection is cut"), true},
 		{snapshotstream.ErrOvertaken, false},
 		{&snapshotstream.RefusedError{Reason: snapshotstream.ReasonOvertaken}, false},
 		{&snapshotstream.RefusedError{Reason: snapshotstream.ReasonNoSpace}, true},

@@ -65,11 +65,11 @@ func readVersion(r *wire.Reader, fields int) error {
 	if r.Err() == nil && n != fields {
 		r.Fail("fields", wire.ErrInvalid)
 	}
-	return broken(r.Err())
+	return frameError(r.Err())
 }
 
-// broken wraps a non-nil err in errFrame.
-func broken(err error) error {
+// frameError wraps a non-nil err in errFrame.
+func frameError(err error) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errFrame, err)
 	}
@@ -96,7 +96,7 @@ func parseCall(b []byte) (c call, err error) {
 	for range r.ArrayLen(maxOffers) {
 		c.offers = append(c.offers, readOffer(r))
 	}
-	if err := broken(r.Done()); err != nil {
+	if err := frameError(r.Done()); err != nil {
 		return c, err
 	}
 	if len(msgs) != 1 || msgs[0].Type != wire.MsgSnapshot || len(c.offers) == 0 {
@@ -141,7 +141,7 @@ func parseReply(b []byte) (p reply, err error) {
 	if !r.Nil() {
 		p.no = wire.ReadError(r)
 	}
-	if err := broken(r.Done()); err != nil {
+	if err := frameError(r.Done()); err != nil {
 		return p, err
 	}
 	if (p.index == 0) != (p.no != nil) {
@@ -152,11 +152,11 @@ func parseReply(b []byte) (p reply, err error) {
 
 // readFrame reads a frame of at most maxFrame.
 func readFrame(r io.Reader) ([]byte, error) {
-	var lead [byteio.FrameHeaderBytes]byte
-	if _, err := io.ReadFull(r, lead[:]); err != nil {
+	var prefix [byteio.FrameHeaderBytes]byte
+	if _, err := io.ReadFull(r, prefix[:]); err != nil {
 		return nil, err
 	}
-	n := byteio.FrameLength(lead[:])
+	n := byteio.FrameLength(prefix[:])
 	if n > maxFrame {
 		return nil, fmt.Errorf("a frame of %d bytes, %d at most: %w", n, maxFrame, errFrame)
 	}

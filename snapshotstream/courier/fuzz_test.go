@@ -14,7 +14,7 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// FuzzAnswer: no bytes make parseAnswer panic, and what it takes is spelt in one way only.
+// FuzzAnswer: no bytes make parseAnswer panic, and it accepts only the canonical encoding.
 func FuzzAnswer(f *testing.F) {
 	for _, a := range []answer{
 		{outcome: outcomeContinue, offset: 4096, window: 1024}, {outcome: outcomeHeld}, {outcome: outcomeRefused, reason: snapshotstream.ReasonNoSpace, detail: "full"},
@@ -33,18 +33,18 @@ func FuzzAnswer(f *testing.F) {
 	})
 }
 
-// script is a connection whose peer says what it says, whatever it is told.
-type script struct{ io.Reader }
+// scriptedConn is a connection that replays fixed bytes and ignores what is written to it.
+type scriptedConn struct{ io.Reader }
 
-func (script) Write(p []byte) (int, error) { return len(p), nil }
+func (scriptedConn) Write(p []byte) (int, error) { return len(p), nil }
 
-// sessionOf is all that a sender says.
+// sessionOf returns all bytes that a sender writes in a session.
 func sessionOf(t testing.TB, n int) []byte {
 	t.Helper()
 	x := source(t, 4, 20, n)
 	h := x.Header()
 	frame := func(dst []byte, kind frameKind, payload []byte) []byte {
-		return append(appendLead(dst, kind, len(payload), epoch.Stamp{}), payload...)
+		return append(appendPrefix(dst, kind, len(payload), epoch.Stamp{}), payload...)
 	}
 	b := frame(nil, frameOffer, snapshotstream.AppendHeader(nil, &h))
 	for offset := uint64(0); offset < h.BodyLength; offset += chunk {
@@ -61,7 +61,7 @@ func sessionOf(t testing.TB, n int) []byte {
 	return frame(b, frameDone, trailer)
 }
 
-// FuzzReceive: whatever a peer says, a receiver does not panic, and what it installs reads well.
+// FuzzReceive: whatever a peer sends, a receiver does not panic, and what it installs is intact.
 func FuzzReceive(f *testing.F) {
 	whole := sessionOf(f, 2*chunk+5)
 	f.Add(whole)
@@ -72,7 +72,7 @@ func FuzzReceive(f *testing.F) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h, err := receiveSnapshot(context.Background(), script{bytes.NewReader(b)}, s, sessionConfig{})
+		h, err := receiveSnapshot(context.Background(), scriptedConn{bytes.NewReader(b)}, s, sessionConfig{})
 		held := s.List(4)
 		if (err == nil) != (len(held) == 1) && h.Group == 4 {
 			t.Fatalf("held %v: %v", held, err)
@@ -93,33 +93,33 @@ func FuzzReceive(f *testing.F) {
 	})
 }
 
-// said is what a receiver says with these answers.
-func said(list ...answer) []byte {
+// answerBytes returns the bytes of these answers of a receiver.
+func answerBytes(list ...answer) []byte {
 	var b []byte
 	for _, a := range list {
 		payload := appendAnswer(nil, &a)
-		b = append(appendLead(b, frameAnswer, len(payload), epoch.Stamp{}), payload...)
+		b = append(appendPrefix(b, frameAnswer, len(payload), epoch.Stamp{}), payload...)
 	}
 	return b
 }
 
-// A receiver that answers what an honest one does not is not sent to.
-func TestOddAnswers(t *testing.T) {
+// A sender stops if the receiver's answers violate the protocol.
+func TestInvalidAnswers(t *testing.T) {
 	x := source(t, 4, 20, 2*chunk+5)
-	goOn := func(offset, window uint64) answer {
+	proceed := func(offset, window uint64) answer {
 		return answer{outcome: outcomeContinue, offset: offset, window: window}
 	}
 	const size = 2*chunk + 5
 	for name, list := range map[string][]answer{
-		"amid a chunk": {goOn(7, 1)}, "beyond the end": {goOn(size+1, 1)}, "back": {goOn(chunk, 1), goOn(0, 1)},
-		"ahead": {goOn(0, 1), goOn(2*chunk, 1)}, "the same again": {goOn(0, 1), goOn(0, 1)},
-		"held before the end": {goOn(0, 1), {outcome: outcomeHeld}}, "on and on": {goOn(size, 1), goOn(size, 1)},
+		"amid a chunk": {proceed(7, 1)}, "beyond the end": {proceed(size+1, 1)}, "back": {proceed(chunk, 1), proceed(0, 1)},
+		"ahead": {proceed(0, 1), proceed(2*chunk, 1)}, "the same again": {proceed(0, 1), proceed(0, 1)},
+		"held before the end": {proceed(0, 1), {outcome: outcomeHeld}}, "on and on": {proceed(size, 1), proceed(size, 1)},
 	} {
-		if _, err := sendSnapshot(t.Context(), script{bytes.NewReader(said(list...))}, x, sessionConfig{}); !errors.Is(err, ErrPeer) {
+		if _, err := sendSnapshot(t.Context(), scriptedConn{bytes.NewReader(answerBytes(list...))}, x, sessionConfig{}); !errors.Is(err, ErrPeer) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	sent, err := sendSnapshot(t.Context(), script{bytes.NewReader(said(goOn(chunk, 1), goOn(2*chunk, 99), goOn(size, 1), answer{outcome: outcomeHeld}))}, x, sessionConfig{})
+	sent, err := sendSnapshot(t.Context(), scriptedConn{bytes.NewReader(answerBytes(proceed(chunk, 1), proceed(2*chunk, 99), proceed(size, 1), answer{outcome: outcomeHeld}))}, x, sessionConfig{})
 	if err != nil || sent != (sentRange{From: chunk, Bytes: chunk + 5}) {
 		t.Errorf("an honest one: %+v, %v", sent, err)
 	}
@@ -127,16 +127,16 @@ func TestOddAnswers(t *testing.T) {
 
 // FuzzSend: whatever a peer answers, a sender does not panic and comes to an end.
 func FuzzSend(f *testing.F) {
-	f.Add(said(answer{outcome: outcomeContinue, window: 1 << 20}, answer{outcome: outcomeContinue, offset: 2*chunk + 5, window: 1}, answer{outcome: outcomeHeld}))
-	f.Add(said(answer{outcome: outcomeHeld}))
-	f.Add(said(answer{outcome: outcomeContinue, offset: chunk, window: 1}))
+	f.Add(answerBytes(answer{outcome: outcomeContinue, window: 1 << 20}, answer{outcome: outcomeContinue, offset: 2*chunk + 5, window: 1}, answer{outcome: outcomeHeld}))
+	f.Add(answerBytes(answer{outcome: outcomeHeld}))
+	f.Add(answerBytes(answer{outcome: outcomeContinue, offset: chunk, window: 1}))
 	x := source(f, 4, 20, 2*chunk+5)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		sent, err := sendSnapshot(context.Background(), script{bytes.NewReader(b)}, x, sessionConfig{})
+		sent, err := sendSnapshot(context.Background(), scriptedConn{bytes.NewReader(b)}, x, sessionConfig{})
 		if err == nil && sent.Bytes > 2*chunk+5 {
 			t.Fatalf("sent %+v", sent)
 		}
 	})
 }
 
-func (script) SetDeadline(time.Time) error { return nil }
+func (scriptedConn) SetDeadline(time.Time) error { return nil }

@@ -18,9 +18,9 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// A file that is damaged here is set aside, and its name goes no further: the engine has another one made.
-func TestDamagedHere(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, _ *world, a, _ *node) {
+// A damaged local file is set aside and no longer offered, so that the engine creates another one.
+func TestDamagedLocalFile(t *testing.T) {
+	bubble(t, nil, func(t *testing.T, _ *testNetwork, a, _ *node) {
 		a.make(10, 40*chunk)
 		a.make(20, 40*chunk)
 		at := slices.IndexFunc(a.disk.Paths(), func(p string) bool { return strings.Contains(p, "20-") && filepath.Ext(p) == ".snap" })
@@ -42,9 +42,9 @@ func TestDamagedHere(t *testing.T) {
 	})
 }
 
-// What the receiver's store says reaches the sender's engine as it was said.
+// An error of the receiver's store reaches the sender's engine unchanged.
 func TestStoreRefuses(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, _ *world, a, b *node) {
+	bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 		a.make(20, 400*chunk)
 		b.disk.Limit(100 * chunk)
 		var refused *snapshotstream.RefusedError
@@ -53,15 +53,15 @@ func TestStoreRefuses(t *testing.T) {
 		}
 		synctest.Wait()
 		if len(b.failed) != 1 || len(b.installs()) != 0 {
-			t.Errorf("told %v", b.failed)
+			t.Errorf("reported %v", b.failed)
 		}
 	})
 }
 
-// A group's machine takes over one snapshot at a time. What came meanwhile, or could not be installed, is not lost: it is installed when any is
+// A group's machine installs one snapshot at a time. What came meanwhile, or could not be installed, is not lost: it is installed when any is
 // offered again, even an older one.
 func TestInstalls(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, w *world, a, b *node) {
+	bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 		c := w.node(3, nil)
 		c.make(20, 5*chunk)
 		a.make(20, 5*chunk)
@@ -78,14 +78,14 @@ func TestInstalls(t *testing.T) {
 		if err := a.deliver(2, 30, 25); err != nil {
 			t.Fatal(err)
 		}
-		synctest.Wait() // the sender is told before the machine is
+		synctest.Wait() // the sender is answered before the install
 		if err := a.deliver(2, 30, 25); wire.CodeOf(err) != wire.CodeOverloaded {
 			t.Errorf("amid an install: %v", err)
 		}
 		release <- errors.New("machine says no")
 		synctest.Wait()
 		if len(b.failed) != 1 || !strings.Contains(b.failed[0].Error(), "machine says no") {
-			t.Errorf("told %v", b.failed)
+			t.Errorf("reported %v", b.failed)
 		}
 		var refused *snapshotstream.RefusedError
 		if err := c.deliver(2, 20, 1); !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonOvertaken {
@@ -94,20 +94,20 @@ func TestInstalls(t *testing.T) {
 		if got := b.installs(); !slices.Equal(got, []wire.Index{30, 30}) {
 			t.Errorf("installed %v", got)
 		}
-		// An engine takes nothing over that was not announced in this life, and the one that was may have been in another.
+		// An engine installs only what was announced since its start, and the earlier announcement may have preceded a restart.
 		if last := b.offered[len(b.offered)-1]; last.Index != 30 || last.LogTerm != 3 || last.From != 3 {
 			t.Errorf("announced last: %+v", last)
 		}
-		began := time.Now() // the machine is at it still
+		began := time.Now() // the machine is still installing
 		if b.Close(); time.Since(began) != 0 {
 			t.Errorf("closed after %v", time.Since(began))
 		}
 	})
 }
 
-// One that comes whole while another one is being installed waits in the store.
+// One that arrives completely while another one is being installed waits in the store.
 func TestOneInstallAtATime(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, w *world, a, b *node) {
+	bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 		c := w.node(3, nil)
 		c.make(20, 5*chunk)
 		h := a.make(30, 5*chunk)
@@ -120,7 +120,7 @@ func TestOneInstallAtATime(t *testing.T) {
 		b.install = func(context.Context, wire.Snapshot) error { return <-release }
 		mine, theirs := newPipe()
 		w.served.Go(func() { b.Serve(context.Background(), 1, theirs) })
-		calls(mine, &call{stamp: a.fence.Stamp(), m: announce(1, 2, 30), offers: []offer{{30, h.ID}}})
+		writeCall(mine, &call{stamp: a.fence.Stamp(), m: announce(1, 2, 30), offers: []offer{{30, h.ID}}})
 		if _, err := readFrame(mine); err != nil { // agreed
 			t.Fatal(err)
 		}
@@ -145,11 +145,11 @@ func TestOneInstallAtATime(t *testing.T) {
 	})
 }
 
-// What is here whole is installed though the line broke in front of the last answer.
+// A complete snapshot is installed although the connection broke before the last answer.
 func TestLastAnswerIsLost(t *testing.T) {
 	said := 0
 	for _, cut := range []bool{false, true} {
-		bubble(t, nil, func(t *testing.T, w *world, a, b *node) {
+		bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 			a.make(20, 5*chunk)
 			w.serve = func(receiver *pipe) {
 				if cut {
@@ -163,7 +163,7 @@ func TestLastAnswerIsLost(t *testing.T) {
 			}
 			w.served.Wait()
 			if got := b.installs(); !slices.Equal(got, []wire.Index{20}) || len(b.failed) != 0 {
-				t.Errorf("cut %v: installed %v, told %v", cut, got, b.failed)
+				t.Errorf("cut %v: installed %v, reported %v", cut, got, b.failed)
 			}
 		})
 	}
@@ -175,11 +175,11 @@ func TestFlippedBitsInFlight(t *testing.T) {
 	rng := rand.New(rand.NewPCG(3, 4))
 	found, flips := 0, testenv.Rounds(1000)
 	for range flips {
-		bubble(t, nil, func(t *testing.T, w *world, a, b *node) {
+		bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 			a.make(20, size)
-			w.line = func(sender *pipe) { sender.flip = 1 + rng.IntN(size) }
+			w.onOpen = func(sender *pipe) { sender.flip = 1 + rng.IntN(size) }
 			if err := a.deliver(2, 20, 1); err == nil {
-				b.check(20, size) // it was in what does not count
+				b.check(20, size) // the flip hit a field that does not matter
 				return
 			}
 			found++
@@ -187,7 +187,7 @@ func TestFlippedBitsInFlight(t *testing.T) {
 			if h, ok := b.store.Newest(group); ok || len(b.installs()) != 0 {
 				t.Fatalf("the receiver holds %+v", h)
 			}
-			w.line = nil
+			w.onOpen = nil
 			if err := a.deliver(2, 20, 1); err != nil {
 				t.Fatal(err)
 			}
@@ -199,13 +199,13 @@ func TestFlippedBitsInFlight(t *testing.T) {
 	}
 }
 
-// Senders that lie are told so, or nothing, and leave nothing behind; no operator hears of it.
+// Senders that violate the protocol are refused or ignored. They leave no files behind and cause no events.
 func TestHostileSenders(t *testing.T) {
 	with := func(change func(*call)) []byte {
 		c := call{stamp: epoch.Stamp{Observed: 5, Applied: 5}, m: announce(1, 2, 20), offers: []offer{{index: 20}}}
 		change(&c)
 		var b bytes.Buffer
-		calls(&b, &c)
+		writeCall(&b, &c)
 		return b.Bytes()
 	}
 	whole := with(func(*call) {})
@@ -231,7 +231,7 @@ func TestHostileSenders(t *testing.T) {
 		"a contradictory epoch":  {with(func(c *call) { c.stamp.Applied = 6 }), wire.CodeStaleEpoch, "epoch"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, nil, func(t *testing.T, _ *world, _, b *node) {
+			bubble(t, nil, func(t *testing.T, _ *testNetwork, _, b *node) {
 				before := b.disk.Paths()
 				mine, theirs := newPipe()
 				_, _ = mine.Write(c.sends)
@@ -240,15 +240,15 @@ func TestHostileSenders(t *testing.T) {
 				raw, err := readFrame(mine)
 				if c.code == 0 {
 					if err == nil {
-						t.Errorf("heard %x", raw)
+						t.Errorf("received %x", raw)
 					}
 				} else if err != nil {
-					t.Errorf("heard nothing: %v", err)
+					t.Errorf("received nothing: %v", err)
 				} else if p, err := parseReply(raw); err != nil || p.no == nil || wire.CodeOf(p.no) != c.code || !strings.Contains(p.no.Error(), c.says) {
-					t.Errorf("heard %v, %v", p.no, err)
+					t.Errorf("received %v, %v", p.no, err)
 				}
 				if after := b.disk.Paths(); !slices.Equal(before, after) || len(b.installs())+len(b.Transfers())+len(b.failed) != 0 {
-					t.Errorf("left %v behind; told %v", after, b.failed)
+					t.Errorf("left %v behind; reported %v", after, b.failed)
 				}
 			})
 		})
@@ -264,7 +264,7 @@ func TestOtherThanAgreed(t *testing.T) {
 		"term":  func(c *call) { c.m.LogTerm = 2 },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, nil, func(t *testing.T, _ *world, a, b *node) {
+			bubble(t, nil, func(t *testing.T, _ *testNetwork, a, b *node) {
 				h := a.make(20, 5*chunk)
 				x, err := a.store.Open(group, 20)
 				if err != nil {
@@ -274,7 +274,7 @@ func TestOtherThanAgreed(t *testing.T) {
 				mine, theirs := newPipe()
 				c := call{stamp: a.fence.Stamp(), m: announce(1, 2, 20), offers: []offer{{20, h.ID}}}
 				lie(&c)
-				calls(mine, &c)
+				writeCall(mine, &c)
 				served := make(chan struct{})
 				go func() {
 					defer close(served)
@@ -297,12 +297,12 @@ func TestOtherThanAgreed(t *testing.T) {
 	}
 }
 
-// Receivers that lie are an error of theirs, not a damaged file here.
+// A receiver that violates the protocol causes ErrPeer, and is not mistaken for a damaged local file.
 func TestHostileReceivers(t *testing.T) {
 	said := func(p reply) []byte {
 		p.stamp = epoch.Stamp{Observed: 5, Applied: 5}
 		var b bytes.Buffer
-		says(&b, &p)
+		writeReply(&b, &p)
 		return b.Bytes()
 	}
 	for name, says := range map[string][]byte{
@@ -313,7 +313,7 @@ func TestHostileReceivers(t *testing.T) {
 		"noise in the session": append(said(reply{index: 20}), bytes.Repeat([]byte{1}, 100)...),
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble(t, nil, func(t *testing.T, w *world, a, b *node) {
+			bubble(t, nil, func(t *testing.T, w *testNetwork, a, b *node) {
 				a.make(20, 5*chunk)
 				w.serve = func(receiver *pipe) {
 					_, _ = receiver.Write(says)

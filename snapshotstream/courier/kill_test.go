@@ -19,8 +19,8 @@ const (
 	killSize = 24 << 20
 )
 
-// TestKillChild is the process that TestKill kills: it sends a snapshot from one directory to another, and tells from
-// where on and what is durable.
+// TestKillChild is the process that TestKill kills: it sends a snapshot from one directory to another, and prints the
+// offset at which it resumed and the durable offsets.
 func TestKillChild(t *testing.T) {
 	dir := os.Getenv(killDir)
 	if dir == "" {
@@ -46,8 +46,8 @@ func openDir(t *testing.T, dir string) *snapshotstream.Store {
 	return s
 }
 
-// TestKill kills a process that sends and receives, on the operating system's files, at moments of chance: each life goes
-// on where the one before was durable, and in the end the snapshot is there, the only file.
+// TestKill kills a process that sends and receives, on the operating system's files, at random moments. Each run resumes
+// at the durable offset of the one before, and in the end the snapshot is there, the only file.
 func TestKill(t *testing.T) {
 	dir := t.TempDir()
 	for _, name := range []string{"from", "to"} {
@@ -58,16 +58,16 @@ func TestKill(t *testing.T) {
 	h := mustMake(t, openDir(t, filepath.Join(dir, "from")), 4, 12, killSize)
 	rng := rand.New(rand.NewPCG(2, 8))
 	var durable uint64
-	lives := 0
-	for done := false; !done; lives++ {
-		if lives > 100 {
+	runs := 0
+	for done := false; !done; runs++ {
+		if runs > 100 {
 			t.Fatal("it does not come to an end")
 		}
-		durable, done = oneLife(t, dir, durable, rng)
+		durable, done = runChild(t, dir, durable, rng)
 	}
-	t.Logf("%d lives", lives)
-	if lives < 4 {
-		t.Errorf("only %d lives: nobody was killed", lives)
+	t.Logf("%d lives", runs)
+	if runs < 4 {
+		t.Errorf("only %d lives: nobody was killed", runs)
 	}
 	to := openDir(t, filepath.Join(dir, "to"))
 	body, err := read(to, h)
@@ -80,9 +80,9 @@ func TestKill(t *testing.T) {
 	}
 }
 
-// oneLife starts the child and kills it a little after it told of some progress. It returns up to where it was durable,
-// and whether it came to its end instead.
-func oneLife(t *testing.T, dir string, before uint64, rng *rand.Rand) (durable uint64, done bool) {
+// runChild starts the child and kills it a little after it has reported some progress. It returns the durable offset,
+// and whether it finished instead.
+func runChild(t *testing.T, dir string, before uint64, rng *rand.Rand) (durable uint64, done bool) {
 	t.Helper()
 	cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$")
 	cmd.Env = append(os.Environ(), killDir+"="+dir)

@@ -9,7 +9,7 @@ import (
 	"flotilla/quictransport"
 )
 
-// pipe is a Stream with room for 64 KiB in each direction, as QUIC's have: an answer leaves though the peer is writing, and what was
+// pipe is a Stream that buffers 64 KiB in each direction, as QUIC's have: an answer leaves though the peer is writing, and what was
 // written before a close can be read after it.
 type pipe struct {
 	mu       *sync.Mutex // of both ends
@@ -17,7 +17,7 @@ type pipe struct {
 	in, out  *half
 	deadline time.Time
 	timer    *time.Timer
-	// limit, when not 0, is how many bytes may be written before the line is cut.
+	// limit, when not 0, is how many bytes may be written before the connection is cut.
 	limit, written int
 	// flip, when not 0, is the byte that has one bit flipped on its way.
 	flip int
@@ -31,7 +31,7 @@ type half struct {
 	err  error // neither read nor written any more
 }
 
-const pipeRoom = 64 << 10
+const pipeCapacity = 64 << 10
 
 func newPipe() (a, b *pipe) {
 	mu := &sync.Mutex{}
@@ -75,7 +75,7 @@ func (p *pipe) Write(b []byte) (n int, err error) {
 		case p.late():
 			return n, os.ErrDeadlineExceeded
 		}
-		k := min(len(b), pipeRoom-len(p.out.buf))
+		k := min(len(b), pipeCapacity-len(p.out.buf))
 		if p.limit > 0 && p.written+k >= p.limit {
 			p.cut(io.ErrUnexpectedEOF)
 			continue
@@ -93,7 +93,7 @@ func (p *pipe) Write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// cut has the line be gone for both. With the lock held.
+// cut breaks the connection for both ends. The caller holds the lock.
 func (p *pipe) cut(err error) {
 	p.in.err, p.out.err = err, err
 	p.moved.Broadcast()

@@ -29,12 +29,12 @@ type member struct {
 
 	incarnation wire.Incarnation
 	transport   *quictransport.Transport
-	// spoil, when not nil, is given each stream that is opened from here.
-	spoil func(Stream) Stream
+	// wrap, when not nil, is given each stream that is opened from here.
+	wrap func(Stream) Stream
 	// serve, when one is set, has incoming streams instead of the Courier.
 	serve atomic.Pointer[func(context.Context, Stream)]
 
-	up chan struct{} // told of each peer that is connected
+	up chan struct{} // receives each peer that is connected
 }
 
 // cluster is the members of one test.
@@ -52,7 +52,7 @@ func newCluster(t *testing.T, n int) *cluster {
 		t.Fatal(err)
 	}
 	c := &cluster{t: t}
-	w := &world{t: t}
+	w := &testNetwork{t: t}
 	for i := range n {
 		id := wire.NodeID(i + 1)
 		b, err := ca.IssueNode("alpha", id, nil, pki.NodeValidity)
@@ -76,7 +76,7 @@ func newCluster(t *testing.T, n int) *cluster {
 		}
 	})
 	for _, m := range c.members {
-		m.meet()
+		m.addPeers()
 	}
 	return c
 }
@@ -114,8 +114,8 @@ func (m *member) connect(conn net.PacketConn) {
 	m.transport = tr
 }
 
-// meet makes the others known to m.
-func (m *member) meet() {
+// addPeers makes the others known to m.
+func (m *member) addPeers() {
 	m.c.t.Helper()
 	for _, o := range m.c.members {
 		if o == m {
@@ -127,22 +127,22 @@ func (m *member) meet() {
 	}
 }
 
-// cut takes the transport away without a word; another one takes its place.
+// cut kills the transport and starts another one.
 func (m *member) cut() {
 	m.c.t.Helper()
 	m.transport.Kill()
 	m.connect(m.listen())
-	m.meet()
+	m.addPeers()
 }
 
-// kill takes the process away; another one finds what was on the disk.
+// kill simulates a crash and a restart on the same disk.
 func (m *member) kill() {
 	m.c.t.Helper()
 	m.transport.Kill()
 	m.Close()
 	m.disk = m.disk.Restart(func() bool { return true })
 	m.boot(m.listen())
-	m.meet()
+	m.addPeers()
 }
 
 func (m *member) listen() net.PacketConn {
@@ -166,8 +166,8 @@ func (m *member) dial(ctx context.Context, to wire.NodeID) (Stream, error) {
 		case wire.CodeOf(err) == wire.CodeUnreachable:
 		case err != nil:
 			return nil, err
-		case m.spoil != nil:
-			return m.spoil(s), nil
+		case m.wrap != nil:
+			return m.wrap(s), nil
 		default:
 			return s, nil
 		}
@@ -195,14 +195,14 @@ func (m *member) HandleMessages(wire.NodeID, []wire.Message) {}
 // HandleForward has nothing to serve.
 func (m *member) HandleForward(context.Context, wire.NodeID, []byte) ([]byte, error) { return nil, nil }
 
-// counting calls then once, when so many bytes have been written.
-type counting struct {
+// countingStream calls then once, when so many bytes have been written.
+type countingStream struct {
 	Stream
 	left int
 	then func()
 }
 
-func (s *counting) Write(p []byte) (int, error) {
+func (s *countingStream) Write(p []byte) (int, error) {
 	if s.left -= len(p); s.left < 0 && s.then != nil {
 		s.then()
 		s.then = nil
@@ -210,7 +210,7 @@ func (s *counting) Write(p []byte) (int, error) {
 	return s.Stream.Write(p)
 }
 
-// waitInstalled waits until the engine was told of the snapshot at i, and of nothing after it.
+// waitInstalled waits until the engine was asked to install the snapshot at i, and of nothing after it.
 func (m *member) waitInstalled(i wire.Index) {
 	m.c.t.Helper()
 	tick := time.NewTicker(time.Millisecond)
@@ -228,7 +228,7 @@ func (m *member) waitInstalled(i wire.Index) {
 }
 
 // deliverWhenFree tries again while the receiver is overloaded, as the loop does. On a slow disk, streams that were cut keep their
-// places until their parts are synced.
+// slots until their parts are synced.
 func (m *member) deliverWhenFree(to wire.NodeID, i wire.Index) error {
 	tick := time.NewTicker(10 * time.Millisecond)
 	defer tick.Stop()
@@ -258,19 +258,19 @@ func TestOverQUIC(t *testing.T) {
 			receiver := c.members[1]
 			for _, m := range []*member{c.members[0], c.members[2]} {
 				m.make(10, size)
-				m.make(20, size) // a newer one is offered later: the part is what counts
+				m.make(20, size) // a newer one is offered later: the partial one is preferred
 			}
 			rng := rand.New(rand.NewPCG(11, uint64(len(name))))
 			cuts := 0
 			for range 20 {
 				sender := c.members[0]
-				sender.spoil = func(s Stream) Stream {
-					return &counting{Stream: s, left: 200 + rng.IntN(size/22), then: func() { cuts++; cut(c, sender, receiver) }}
+				sender.wrap = func(s Stream) Stream {
+					return &countingStream{Stream: s, left: 200 + rng.IntN(size/22), then: func() { cuts++; cut(c, sender, receiver) }}
 				}
 				if err := sender.deliverWhenFree(receiver.id, 10); err == nil {
 					t.Fatal("it got there although it was cut")
 				}
-				sender.spoil = nil
+				sender.wrap = nil
 			}
 			if err := c.members[0].deliverWhenFree(receiver.id, 20); err != nil {
 				t.Fatal(err)
@@ -286,7 +286,7 @@ func TestOverQUIC(t *testing.T) {
 	}
 }
 
-// A node that stops waits for no peer that stalls, whichever of courier and transport goes first, and the peer hears that it stops.
+// A node that stops waits for no peer that stalls, whichever of courier and transport goes first, and the peer learns that it stops.
 func TestCloseOverQUIC(t *testing.T) {
 	for name, stop := range map[string]func(m *member){
 		"courier first":   func(m *member) { m.Close(); _ = m.transport.Close(context.Background()) },
@@ -303,8 +303,8 @@ func TestCloseOverQUIC(t *testing.T) {
 				stopping := sender
 				if receives { // from a sender that stalls
 					stopping = receiver
-					sender.spoil = func(s Stream) Stream {
-						return &counting{Stream: s, left: 1 << 20, then: func() {
+					sender.wrap = func(s Stream) Stream {
+						return &countingStream{Stream: s, left: 1 << 20, then: func() {
 							close(under)
 							_, err := s.Read(make([]byte, 1<<20)) // answers, and then why there are no more
 							for err == nil {
@@ -318,7 +318,7 @@ func TestCloseOverQUIC(t *testing.T) {
 						if b, err := readFrame(s); err != nil || len(b) == 0 {
 							t.Error(err)
 						}
-						says(s, &reply{stamp: receiver.fence.Stamp(), index: 10})
+						writeReply(s, &reply{stamp: receiver.fence.Stamp(), index: 10})
 						once.Do(func() { close(under) })
 						<-ctx.Done()
 						_, err := s.Read(make([]byte, 1))
@@ -352,19 +352,19 @@ func TestCloseOverQUIC(t *testing.T) {
 	}
 }
 
-// A refusal amid the data reaches the sender, though it is writing.
-func TestRefusedAmidOverQUIC(t *testing.T) {
+// A refusal in the middle of the data reaches the sender, though it is writing.
+func TestRefusedMidTransferOverQUIC(t *testing.T) {
 	c := newCluster(t, 2)
 	sender, receiver := c.members[0], c.members[1]
 	sender.make(10, 1<<20)
-	sender.spoil = func(s Stream) Stream {
-		return &counting{Stream: s, left: 1 << 19, then: func() { receiver.fence.Apply(6) }}
+	sender.wrap = func(s Stream) Stream {
+		return &countingStream{Stream: s, left: 1 << 19, then: func() { receiver.fence.Apply(6) }}
 	}
 	var refused *snapshotstream.RefusedError
 	if err := sender.deliver(2, 10, 1); !errors.As(err, &refused) || refused.Reason != snapshotstream.ReasonStale {
 		t.Error(err)
 	}
-	sender.spoil = nil
+	sender.wrap = nil
 	sender.fence.Apply(6)
 	if err := sender.deliver(2, 10, 1); err != nil || sender.Stats().Resumed != 1 {
 		t.Errorf("%v, %+v", err, sender.Stats())

@@ -14,8 +14,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// greeting bounds what comes before the session: opening a stream, two frames, and a turn of the receiver's loop.
-const greeting = 10 * time.Second
+// greetingTimeout bounds what comes before the session: opening a stream, two frames, and a turn of the receiver's loop.
+const greetingTimeout = 10 * time.Second
 
 // Send implements multiraft.Courier. Neither moved nor done may wait for Close. done gets an ErrCorrupt if the local file is
 // damaged, and a *snapshotstream.RefusedError or *wire.Error if the receiver refused.
@@ -34,7 +34,7 @@ func (c *Courier) Send(ctx context.Context, m wire.Message, least wire.Index, mo
 }
 
 func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, moved func()) error {
-	pacer, duty := c.pacing(c.hurried, m.Group, m.Index)
+	pacer, duty := c.pacing(c.urgent, m.Group, m.Index)
 	// The call names each snapshot by its ID, which for a reference may take a pass through the whole state to learn.
 	referred, err := c.cfg.Store.OpenReferences(m.Group, least, m.Index, func(bytes int) error {
 		moved()
@@ -45,14 +45,14 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 		return err
 	}
 	defer closeAllBut(referred, nil)
-	opening, cancel := context.WithTimeoutCause(ctx, greeting, errors.New("no stream in time"))
+	opening, cancel := context.WithTimeoutCause(ctx, greetingTimeout, errors.New("no stream in time"))
 	stream, err := c.cfg.Open(opening, m.To)
 	cancel()
 	if err != nil {
 		return fmt.Errorf("open a stream to node %d: %w", m.To, err)
 	}
 	defer c.finish(stream)
-	x, err := c.agree(ctx, stream, m, least, referred)
+	x, err := c.negotiate(ctx, stream, m, least, referred)
 	if err != nil {
 		return err
 	}
@@ -67,9 +67,9 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 	}
 	pacer, duty = c.pacing(c.out, h.Group, h.Index)
 	sent, err := sendSnapshot(ctx, stream, x, sessionConfig{
-		Pacer: pacer, Duty: duty, Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.Admit,
+		Pacer: pacer, Duty: duty, Timeout: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.Admit,
 		Progress: func(durable uint64) {
-			u.move(durable)
+			u.advance(durable)
 			count(durable - u.x.Before)
 			moved()
 		},
@@ -78,24 +78,24 @@ func (c *Courier) send(ctx context.Context, m wire.Message, least wire.Index, mo
 	if errors.Is(err, snapshotstream.ErrCorrupt) { // it always concerns the local file
 		err = errors.Join(err, c.cfg.Store.SetAside(h))
 	} else {
-		err = caused(ctx, err)
+		err = withCause(ctx, err)
 	}
 	u.end(err)
 	return err
 }
 
-// closeAllBut closes the snapshots other than spared. They were only read, so errors do not matter.
-func closeAllBut(all []*snapshotstream.Snapshot, spared *snapshotstream.Snapshot) {
+// closeAllBut closes the snapshots other than keep. They were only read, so errors do not matter.
+func closeAllBut(all []*snapshotstream.Snapshot, keep *snapshotstream.Snapshot) {
 	for _, x := range all {
-		if x != spared {
+		if x != keep {
 			_ = x.Close()
 		}
 	}
 }
 
-// agree runs the sender's side of the greeting, and returns the snapshot that the receiver chose: one of referred, or a file that it
-// opens.
-func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, least wire.Index, referred []*snapshotstream.Snapshot) (*snapshotstream.Snapshot, error) {
+// negotiate runs the sender's side of the greeting, and returns the snapshot that the receiver chose: one of referred, or a file
+// that it opens.
+func (c *Courier) negotiate(ctx context.Context, stream Stream, m wire.Message, least wire.Index, referred []*snapshotstream.Snapshot) (*snapshotstream.Snapshot, error) {
 	say := call{m: m}
 	for _, x := range referred {
 		say.offers = append(say.offers, offer{index: x.Header().Index, id: x.Header().ID})
@@ -109,7 +109,7 @@ func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, leas
 		return nil, fmt.Errorf("send snapshot %d of group %d: %w", m.Index, m.Group, snapshotstream.ErrNotHeld)
 	}
 	var answer reply
-	err := talk(ctx, stream, func() error {
+	err := withGreetingTimeout(ctx, stream, func() error {
 		say.stamp = c.cfg.Fence.Stamp()
 		if _, err := stream.Write(byteio.AppendFrame(nil, appendCall(nil, &say))); err != nil {
 			return err
@@ -142,18 +142,18 @@ func (c *Courier) agree(ctx context.Context, stream Stream, m wire.Message, leas
 	return nil, fmt.Errorf("node %d wants snapshot %d of group %d, which was not offered: %w", m.To, answer.index, m.Group, ErrPeer)
 }
 
-// talk runs f. Its reads and writes fail when the time for a greeting is over or ctx ends.
-func talk(ctx context.Context, stream Stream, f func() error) error {
-	if err := stream.SetDeadline(time.Now().Add(greeting)); err != nil {
+// withGreetingTimeout runs f. Its reads and writes fail when the time for a greeting is over or ctx ends.
+func withGreetingTimeout(ctx context.Context, stream Stream, f func() error) error {
+	if err := stream.SetDeadline(time.Now().Add(greetingTimeout)); err != nil {
 		return err
 	}
 	stop := interruptAfter(ctx, stream)
 	defer stop()
-	return caused(ctx, f())
+	return withCause(ctx, f())
 }
 
-// caused adds the cause of ctx to a non-nil err, if ctx has ended.
-func caused(ctx context.Context, err error) error {
+// withCause adds the cause of ctx to a non-nil err, if ctx has ended.
+func withCause(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); err != nil && cause != nil && !errors.Is(err, cause) {
 		return fmt.Errorf("%w: %w", cause, err)
 	}
@@ -192,7 +192,7 @@ type sending struct {
 func (s *sending) run() error {
 	err := s.write(frameOffer, func(dst []byte) ([]byte, error) { return snapshotstream.AppendHeader(dst, &s.h), nil })
 	if err != nil {
-		return s.because(err)
+		return s.preferRefusal(err)
 	}
 	a, err := s.answer(0)
 	if err != nil || a.outcome == outcomeHeld {
@@ -205,7 +205,7 @@ func (s *sending) run() error {
 			return s.finish()
 		}
 		if err := s.window(a.window); err != nil {
-			return s.because(err)
+			return s.preferRefusal(err)
 		}
 		if a, err = s.answer(0); err != nil {
 			return err
@@ -242,11 +242,11 @@ func (s *sending) finish() error {
 		return err
 	}
 	if err := s.write(frameDone, func(dst []byte) ([]byte, error) { return append(dst, trailer...), nil }); err != nil {
-		return s.because(err)
+		return s.preferRefusal(err)
 	}
 	verifying := time.Duration(s.h.BodyLength/verifyBytesPerSecond) * time.Second
 	if verifying > 0 {
-		defer s.pulse()()
+		defer s.keepReporting()()
 	}
 	a, err := s.answer(verifying)
 	if err == nil && a.outcome != outcomeHeld {
@@ -255,13 +255,13 @@ func (s *sending) finish() error {
 	return err
 }
 
-// pulse reports progress until stop is called. The engine replaces a transfer that is silent for ten election timeouts, and the
-// next one would have the receiver verify from the beginning again.
-func (s *sending) pulse() (stop func()) {
+// keepReporting reports progress until stop is called. The engine replaces a transfer that is silent for ten election timeouts,
+// and the next one would have the receiver verify from the beginning again.
+func (s *sending) keepReporting() (stop func()) {
 	ctx, cancel := context.WithCancel(s.ctx)
 	var running sync.WaitGroup
 	running.Go(func() {
-		for syncutil.Sleep(ctx, verifyPulse) == nil {
+		for syncutil.Sleep(ctx, verifyReportInterval) == nil {
 			s.cfg.Progress(s.offset)
 		}
 	})
@@ -279,7 +279,7 @@ func (s *sending) answer(more time.Duration) (answer, error) {
 		a, err = parseAnswer(b)
 	}
 	switch {
-	case errors.Is(err, snapshotstream.ErrCorrupt): // not wrapped, or the sound local file would be set aside
+	case errors.Is(err, snapshotstream.ErrCorrupt): // not wrapped, or the intact local file would be set aside
 		return answer{}, fmt.Errorf("%w: %s", ErrPeer, err.Error())
 	case err != nil:
 		return answer{}, err
@@ -291,8 +291,8 @@ func (s *sending) answer(more time.Duration) (answer, error) {
 	return a, nil
 }
 
-// because replaces a write error with the receiver's refusal, if the receiver sent one before it stopped reading.
-func (s *sending) because(err error) error {
+// preferRefusal replaces a write error with the receiver's refusal, if the receiver sent one before it stopped reading.
+func (s *sending) preferRefusal(err error) error {
 	if errors.Is(err, snapshotstream.ErrCorrupt) || s.ctx.Err() != nil {
 		return err
 	}

@@ -32,7 +32,7 @@ func (c *Courier) Serve(ctx context.Context, from wire.NodeID, stream Stream) {
 
 // answer runs the receiver's side of the greeting. A refusal is both sent to the peer and returned as the error.
 func (c *Courier) answer(ctx context.Context, from wire.NodeID, stream Stream) (asked call, want offer, err error) {
-	err = talk(ctx, stream, func() error {
+	err = withGreetingTimeout(ctx, stream, func() error {
 		b, err := readFrame(stream)
 		if err == nil {
 			asked, err = parseCall(b)
@@ -41,7 +41,7 @@ func (c *Courier) answer(ctx context.Context, from wire.NodeID, stream Stream) (
 			err = fmt.Errorf("node %d announces a snapshot for node %d: %w", from, asked.m.From, errFrame)
 		}
 		if err == nil {
-			want, err = c.consider(ctx, &asked)
+			want, err = c.acceptOffer(ctx, &asked)
 		}
 		answer := reply{index: want.index, no: refusal(asked.m.Group, err)}
 		if err != nil {
@@ -69,8 +69,8 @@ func refusal(g wire.GroupID, err error) *wire.Error {
 	return nil
 }
 
-// consider picks the snapshot to receive, or returns the refusal.
-func (c *Courier) consider(ctx context.Context, asked *call) (offer, error) {
+// acceptOffer picks the snapshot to receive, or returns the refusal.
+func (c *Courier) acceptOffer(ctx context.Context, asked *call) (offer, error) {
 	g := asked.m.Group
 	if err := c.cfg.Fence.AdmitAuthority(asked.stamp); err != nil {
 		return offer{}, &wire.Error{Code: wire.CodeStaleEpoch, Group: g, Detail: err.Error()}
@@ -78,15 +78,15 @@ func (c *Courier) consider(ctx context.Context, asked *call) (offer, error) {
 	if c.isInstalling(g) {
 		return offer{}, &wire.Error{Code: wire.CodeOverloaded, Group: g, Detail: "an earlier snapshot is being installed"}
 	}
-	if err := c.ask(ctx, asked.m); err != nil {
+	if err := c.askEngine(ctx, asked.m); err != nil {
 		return offer{}, err
 	}
 	return c.choose(ctx, asked), nil
 }
 
-// ask asks the engine whether it wants the snapshot. The engine gets half the time that the sender waits.
-func (c *Courier) ask(ctx context.Context, m wire.Message) error {
-	ctx, cancel := context.WithTimeout(ctx, greeting/2)
+// askEngine asks the engine whether it wants the snapshot. The engine gets half the time that the sender waits.
+func (c *Courier) askEngine(ctx context.Context, m wire.Message) error {
+	ctx, cancel := context.WithTimeout(ctx, greetingTimeout/2)
 	defer cancel()
 	err := c.cfg.Offer(ctx, m)
 	if err == nil || wire.CodeOf(err) != 0 {
@@ -103,15 +103,15 @@ func (c *Courier) choose(ctx context.Context, asked *call) offer {
 		return newest
 	}
 	for _, o := range asked.offers {
-		if o.id == part.ID && o.index == part.Index && c.ask(ctx, atop(asked.m, part.State)) == nil {
+		if o.id == part.ID && o.index == part.Index && c.askEngine(ctx, retarget(asked.m, part.State)) == nil {
 			return o
 		}
 	}
 	return newest
 }
 
-// atop rewrites the announcement m to name snapshot s. That is safe because every snapshot ends at a committed entry.
-func atop(m wire.Message, s snapshotstream.State) wire.Message {
+// retarget rewrites the announcement m to name snapshot s. That is safe because every snapshot ends at a committed entry.
+func retarget(m wire.Message, s snapshotstream.State) wire.Message {
 	m.Index, m.LogTerm = s.Index, s.Term
 	return m
 }
@@ -122,7 +122,7 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	u := c.track(Transfer{Group: g, Peer: from, Direction: In, Index: want.index})
 	pacer, duty := c.pacing(c.in, g, want.index)
 	h, err := receiveSnapshot(ctx, stream, c.cfg.Store, sessionConfig{
-		Pacer: pacer, Duty: duty, Patience: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.AdmitAuthority,
+		Pacer: pacer, Duty: duty, Timeout: c.cfg.Patience, Stamp: c.cfg.Fence.Stamp, Admit: c.cfg.Fence.AdmitAuthority,
 		Wants: func(h snapshotstream.Header) error {
 			if h.Group != g || h.Index != want.index || h.ID != want.id || h.Index == asked.m.Index && h.Term != asked.m.LogTerm {
 				return fmt.Errorf("snapshot %d of group %d was agreed on, not %d of group %d", want.index, g, h.Index, h.Group)
@@ -131,7 +131,7 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 			return nil
 		},
 		Progress: func(durable uint64) {
-			c.stats.received.Add(u.move(durable))
+			c.stats.received.Add(u.advance(durable))
 		},
 	})
 	switch {
@@ -140,12 +140,12 @@ func (c *Courier) receive(ctx context.Context, from wire.NodeID, stream Stream, 
 	case errors.Is(err, snapshotstream.ErrOvertaken): // a newer one came before, and was not installed
 		u.end(err)
 		newest, ok := c.cfg.Store.Newest(g)
-		if !ok || c.ask(ctx, atop(asked.m, newest.State)) != nil { // a restarted engine has not seen its announcement
+		if !ok || c.askEngine(ctx, retarget(asked.m, newest.State)) != nil { // a restarted engine has not seen its announcement
 			return
 		}
 		h = newest
 	default:
-		u.end(caused(ctx, err))
+		u.end(withCause(ctx, err))
 		return
 	}
 	c.install(from, h)
@@ -163,7 +163,7 @@ func (c *Courier) install(from wire.NodeID, h snapshotstream.Header) {
 	c.running.Add(1)
 	c.cfg.Go(func() {
 		defer c.running.Done()
-		if err := c.cfg.Install(c.life, h.Group, h.Snapshot()); err != nil && c.life.Err() == nil {
+		if err := c.cfg.Install(c.ctx, h.Group, h.Snapshot()); err != nil && c.ctx.Err() == nil {
 			c.cfg.Events(NotInstalled{Group: h.Group, Peer: from, Index: h.Index, Err: err})
 		}
 		c.mu.Lock()
@@ -260,8 +260,8 @@ func (s *session) receiveBody(r *snapshotstream.Receiver) error {
 		if err := r.Chunk(b); err != nil {
 			return err
 		}
-		// A mark takes two syncs. On a network disk, they would take most of the time of a narrow window.
-		if s.cfg.Duty != nil && r.Durable() == r.Offset() && time.Since(arrived) > max(costlyMark, arrived.Sub(windowBegan)) {
+		// A checkpoint takes two syncs. On a network disk, they would take most of the time of a narrow window.
+		if s.cfg.Duty != nil && r.Durable() == r.Offset() && time.Since(arrived) > max(slowCheckpoint, arrived.Sub(windowBegan)) {
 			r.Widen()
 		}
 		s.cfg.Duty.Record(s.ctx, n)

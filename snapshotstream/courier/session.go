@@ -14,28 +14,28 @@ import (
 
 const (
 	// defaultTimeout is how long either side waits for the next frame to move: longer than any pause of an honest peer,
-	// short enough that a stalled one does not hold a transfer's place for long.
+	// short enough that a stalled one does not hold a transfer's slot for long.
 	defaultTimeout = 30 * time.Second
 	// verifyBytesPerSecond is the slowest verification expected of a receiver. It extends the sender's wait for the last answer.
 	verifyBytesPerSecond = 16 << 20
-	// While the receiver verifies a body of more than verifyBytesPerSecond, the sender reports progress every verifyPulse.
-	verifyPulse = 100 * time.Millisecond
-	// costlyMark is the time of a mark from which a wider window is worth what a broken connection then loses.
-	costlyMark = 4 * time.Millisecond
+	// While the receiver verifies a body of more than verifyBytesPerSecond, the sender reports progress every verifyReportInterval.
+	verifyReportInterval = 100 * time.Millisecond
+	// slowCheckpoint is the duration of a checkpoint above which a wider window is worth what a broken connection then loses.
+	slowCheckpoint = 4 * time.Millisecond
 )
 
 // sessionConfig configures one side of a session. Every field is optional.
 type sessionConfig struct {
 	// Pacer limits the rate of chunks. Several sessions may share one.
 	Pacer *throttle.Pacer
-	// Duty has this session rest between its chunks.
+	// Duty makes this session sleep between its chunks.
 	Duty *throttle.Duty
-	// Patience is how long the peer may take for one frame; 0 means 30 s.
-	Patience time.Duration
+	// Timeout is how long the peer may take for one frame; 0 means 30 s.
+	Timeout time.Duration
 	// Stamp returns the epochs for each outgoing frame. Admit checks those of each incoming frame.
 	Stamp func() epoch.Stamp
 	Admit func(epoch.Stamp) error
-	// Progress is told how many bytes of the body are durable at the receiver, from the first answer on.
+	// Progress is called with how many bytes of the body are durable at the receiver, from the first answer on.
 	Progress func(durable uint64)
 	// Wants lets a receiver refuse a snapshot by its header. The sender is told the text of the error.
 	Wants func(snapshotstream.Header) error
@@ -77,10 +77,10 @@ func interruptAfter(ctx context.Context, conn link) (stop func() bool) {
 	return context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 }
 
-// touch sets the deadline for the next frame to the patience plus more. It checks the context afterwards, because it may have
-// overwritten the deadline that interruptAfter set.
-func (s *session) touch(more time.Duration) error {
-	if err := s.conn.SetDeadline(time.Now().Add(cmp.Or(s.cfg.Patience, defaultTimeout) + more)); err != nil {
+// extendDeadline sets the deadline for the next frame to the timeout plus more. It checks the context afterwards, because it
+// may have overwritten the deadline that interruptAfter set.
+func (s *session) extendDeadline(more time.Duration) error {
+	if err := s.conn.SetDeadline(time.Now().Add(cmp.Or(s.cfg.Timeout, defaultTimeout) + more)); err != nil {
 		return &linkError{"set deadline", err}
 	}
 	return context.Cause(s.ctx)
@@ -88,13 +88,13 @@ func (s *session) touch(more time.Duration) error {
 
 // write sends one frame in a single Write.
 func (s *session) write(kind frameKind, payload func(dst []byte) ([]byte, error)) error {
-	b, err := payload(append(s.buf[:0], make([]byte, frameLead)...))
+	b, err := payload(append(s.buf[:0], make([]byte, framePrefix)...))
 	s.buf = b
 	if err != nil {
 		return err
 	}
-	appendLead(b[:0], kind, len(b)-frameLead, s.cfg.Stamp())
-	if err := s.touch(0); err != nil {
+	appendPrefix(b[:0], kind, len(b)-framePrefix, s.cfg.Stamp())
+	if err := s.extendDeadline(0); err != nil {
 		return err
 	}
 	if _, err := s.conn.Write(b); err != nil {
@@ -103,20 +103,20 @@ func (s *session) write(kind frameKind, payload func(dst []byte) ([]byte, error)
 	return nil
 }
 
-// read returns the payload of the next frame. The frame must have the given kind, pass the fence, and hold least to most bytes.
-// The payload is valid until the next read or write.
-func (s *session) read(kind frameKind, least, most int, more time.Duration) ([]byte, error) {
-	if err := s.touch(more); err != nil {
+// read returns the payload of the next frame. The frame must have the given kind, pass the fence, and hold minSize to maxSize
+// bytes. The payload is valid until the next read or write.
+func (s *session) read(kind frameKind, minSize, maxSize int, more time.Duration) ([]byte, error) {
+	if err := s.extendDeadline(more); err != nil {
 		return nil, err
 	}
-	n, stamp, err := readLead(s.conn, kind)
+	n, stamp, err := readPrefix(s.conn, kind)
 	if err != nil {
 		return nil, err
 	}
 	if err := s.cfg.Admit(stamp); err != nil {
 		return nil, &staleError{err}
 	}
-	if n < least || n > most {
+	if n < minSize || n > maxSize {
 		return nil, corrupt("frame", 4, snapshotstream.ErrLength)
 	}
 	s.buf = slices.Grow(s.buf[:0], n)[:n]

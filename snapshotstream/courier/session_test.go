@@ -24,16 +24,16 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// tamper is a connection whose bytes can be looked at and changed on their way: touch gets their position in the stream.
-type tamper struct {
+// tamperConn is a connection whose bytes can be looked at and changed on their way: touch gets their position in the stream.
+type tamperConn struct {
 	io.ReadWriteCloser
 	at    int64
 	touch func(at int64, p []byte) error
 }
 
-func (*tamper) SetDeadline(time.Time) error { return nil }
+func (*tamperConn) SetDeadline(time.Time) error { return nil }
 
-func (c *tamper) Write(p []byte) (int, error) {
+func (c *tamperConn) Write(p []byte) (int, error) {
 	p = bytes.Clone(p)
 	if err := c.touch(c.at, p); err != nil {
 		return 0, errors.Join(err, c.Close())
@@ -62,11 +62,11 @@ func transfer(ctx context.Context, x *snapshotstream.Snapshot, s *snapshotstream
 	var res result
 	var both sync.WaitGroup
 	both.Go(func() {
-		res.sent, res.send = sendSnapshot(ctx, &tamper{ReadWriteCloser: a, touch: toReceiver}, x, sc)
+		res.sent, res.send = sendSnapshot(ctx, &tamperConn{ReadWriteCloser: a, touch: toReceiver}, x, sc)
 		_ = a.Close()
 	})
 	both.Go(func() {
-		res.header, res.recv = receiveSnapshot(ctx, &tamper{ReadWriteCloser: b, touch: toSender}, s, rc)
+		res.header, res.recv = receiveSnapshot(ctx, &tamperConn{ReadWriteCloser: b, touch: toSender}, s, rc)
 		_ = b.Close()
 	})
 	both.Wait()
@@ -138,8 +138,8 @@ func TestBrokenConnections(t *testing.T) {
 	}
 }
 
-// 1,000 flips of chance in what goes over the connection, in either direction: each is found; nothing but the
-// snapshot itself is ever installed; and the next session ends well.
+// 1,000 random bit flips in what goes over the connection, in either direction: each is found; nothing but
+// the snapshot itself is ever installed; and the next session succeeds.
 func TestThousandFlipsOnTheWay(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk+9)
 	length, answers := traffic(t, x)
@@ -191,7 +191,7 @@ func traffic(t *testing.T, x *snapshotstream.Snapshot) (there, back int64) {
 	return there, back
 }
 
-// Rot on the sender's disk never leaves it, and is no fault of the receiver's.
+// Corruption on the sender's disk is never sent, and is not blamed on the receiver.
 func TestSendersFileIsDamaged(t *testing.T) {
 	disk := snapshottest.NewDisk()
 	from := open(t, disk)
@@ -210,7 +210,7 @@ func TestSendersFileIsDamaged(t *testing.T) {
 		}
 	}
 	if res := transfer(t.Context(), source(t, 4, 12, 20*chunk), s, sessionConfig{}, sessionConfig{}, nil, nil); res.send != nil || res.sent.From == 0 {
-		t.Errorf("from a sound one: %+v", res)
+		t.Errorf("from an intact one: %+v", res)
 	}
 }
 
@@ -244,8 +244,8 @@ func TestRefusals(t *testing.T) {
 	}
 }
 
-// Two sessions with a flipped chunk, and the third is refused with the name of it.
-func TestSenderIsToldOfTheQuarantine(t *testing.T) {
+// After two sessions with a flipped chunk, the third is refused as quarantined.
+func TestSenderLearnsOfTheQuarantine(t *testing.T) {
 	x := source(t, 4, 12, 20*chunk)
 	s := open(t, snapshottest.NewDisk())
 	flip := func(_ int64, p []byte) error {
@@ -263,8 +263,8 @@ func TestSenderIsToldOfTheQuarantine(t *testing.T) {
 	}
 }
 
-// Each frame of the sender carries its epochs as of when it is written, and is refused by them: a node that is
-// overtaken in the middle of a transfer is stopped there.
+// Each frame of the sender carries its epochs as of when it is written, and is checked against the fence: a
+// node whose epoch becomes stale in the middle of a transfer is stopped there.
 func TestFramesCarryEpochs(t *testing.T) {
 	x := source(t, 4, 12, 200*chunk)
 	s := open(t, snapshottest.NewDisk())
@@ -302,17 +302,17 @@ func TestFramesCarryEpochs(t *testing.T) {
 	}
 }
 
-// A peer that stalls ends the session when patience does, on either side; what came stays.
+// A peer that stalls ends the session at the timeout, on either side. The received chunks are kept.
 func TestStalledSessions(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		x := source(t, 4, 12, 200*chunk)
 		s := open(t, snapshottest.NewDisk())
 		begin := time.Now()
 		a, b := net.Pipe() // nobody reads at b
-		if _, err := sendSnapshot(t.Context(), a, x, sessionConfig{Patience: time.Minute}); !errors.Is(err, os.ErrDeadlineExceeded) {
+		if _, err := sendSnapshot(t.Context(), a, x, sessionConfig{Timeout: time.Minute}); !errors.Is(err, os.ErrDeadlineExceeded) {
 			t.Errorf("a stalled receiver: %v", err)
 		}
-		// One patience for the frame, one for what the receiver may have said about it.
+		// One timeout for the frame, and one for reading a possible refusal.
 		if d := time.Since(begin); d != 2*time.Minute {
 			t.Errorf("that took %v", d)
 		}
@@ -323,7 +323,7 @@ func TestStalledSessions(t *testing.T) {
 		var sender sync.WaitGroup
 		ctx, cancel := context.WithCancel(t.Context())
 		sender.Go(func() {
-			_, _ = sendSnapshot(ctx, &tamper{ReadWriteCloser: a, touch: func(at int64, p []byte) error {
+			_, _ = sendSnapshot(ctx, &tamperConn{ReadWriteCloser: a, touch: func(at int64, p []byte) error {
 				if at > 100*chunk {
 					<-ctx.Done()
 				}
@@ -407,7 +407,7 @@ func TestMemoryIsBounded(t *testing.T) {
 		t.Fatalf("%+v", res)
 	}
 	runtime.ReadMemStats(&after)
-	pipe := uint64(64 << 20) // what tamper clones
+	pipe := uint64(64 << 20) // what tamperConn clones
 	limit := uint64(8 << 20)
 	if assert.Costly { // set with the race detector, under which sync.Pool forgets at random
 		limit += 2 * pipe
@@ -434,7 +434,7 @@ func BenchmarkTransfer(b *testing.B) {
 	if err != nil {
 		b.Fatal(err)
 	}
-	h, err := make1(from, 4, 12, bodyOf(12, size))
+	h, err := tryMake(from, 4, 12, bodyOf(12, size))
 	if err != nil {
 		b.Fatal(err)
 	}

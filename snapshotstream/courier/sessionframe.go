@@ -11,8 +11,8 @@ import (
 
 const (
 	sessionVersion = 1
-	// frameLead is the size of the fields before a frame's payload.
-	frameLead = 28
+	// framePrefix is the size of the fields before a frame's payload.
+	framePrefix = 28
 	// answerFixed is the size of an answer without its detail.
 	answerFixed = 24
 	// maxDetail bounds the text of an answer in bytes: a sentence with its next step.
@@ -32,8 +32,8 @@ const (
 	frameDone   frameKind = 4 // payload: a trailer, as in a file
 )
 
-// appendLead appends the lead of a frame of kind with a payload of n bytes.
-func appendLead(dst []byte, kind frameKind, n int, s epoch.Stamp) []byte {
+// appendPrefix appends the prefix of a frame of kind with a payload of n bytes.
+func appendPrefix(dst []byte, kind frameKind, n int, s epoch.Stamp) []byte {
 	start := len(dst)
 	dst = append(dst, sessionVersion, byte(kind), 0, 0)
 	dst = binary.BigEndian.AppendUint32(dst, uint32(n))
@@ -42,9 +42,9 @@ func appendLead(dst []byte, kind frameKind, n int, s epoch.Stamp) []byte {
 	return snapshotstream.AppendChecksum(dst, start)
 }
 
-// readLead reads the lead of the next frame, which has to be of kind. It returns the length of the payload, and the stamp.
-func readLead(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
-	b := make([]byte, frameLead)
+// readPrefix reads the prefix of the next frame, which has to be of kind. It returns the length of the payload, and the stamp.
+func readPrefix(r io.Reader, kind frameKind) (n int, s epoch.Stamp, err error) {
+	b := make([]byte, framePrefix)
 	switch _, err := io.ReadFull(r, b); {
 	case err != nil:
 		return 0, s, &linkError{"read frame", err}
@@ -105,10 +105,10 @@ func parseAnswer(b []byte) (answer, error) {
 		outcome: outcome(b[0]), reason: snapshotstream.Reason(b[1]), offset: binary.BigEndian.Uint64(b[4:]),
 		window: binary.BigEndian.Uint64(b[12:]), detail: string(b[20 : len(b)-4]),
 	}
-	refused, goesOn := a.outcome == outcomeRefused, a.outcome == outcomeContinue
+	refused, resumes := a.outcome == outcomeRefused, a.outcome == outcomeContinue
 	switch {
 	case a.outcome < outcomeContinue || a.outcome > outcomeRefused,
-		refused == (a.reason == 0), !refused && a.detail != "", !goesOn && a.offset != 0, goesOn == (a.window == 0):
+		refused == (a.reason == 0), !refused && a.detail != "", !resumes && a.offset != 0, resumes == (a.window == 0):
 		return bad(snapshotstream.ErrPlace)
 	}
 	return a, nil

@@ -30,7 +30,7 @@ func open(t testing.TB, disk *snapshottest.Disk) *snapshotstream.Store {
 	return s
 }
 
-func make1(s *snapshotstream.Store, g wire.GroupID, i wire.Index, body []byte) (snapshotstream.Header, error) {
+func tryMake(s *snapshotstream.Store, g wire.GroupID, i wire.Index, body []byte) (snapshotstream.Header, error) {
 	w, err := s.Create(stateAt(g, i))
 	if err != nil {
 		return snapshotstream.Header{}, err
@@ -43,7 +43,7 @@ func make1(s *snapshotstream.Store, g wire.GroupID, i wire.Index, body []byte) (
 
 func mustMake(t testing.TB, s *snapshotstream.Store, g wire.GroupID, i wire.Index, n int) snapshotstream.Header {
 	t.Helper()
-	h, err := make1(s, g, i, bodyOf(i, n))
+	h, err := tryMake(s, g, i, bodyOf(i, n))
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -29,34 +29,34 @@ type Transfer struct {
 	Since               time.Time
 }
 
-// underway is a row in the table of running transfers. Only the transfer's own goroutine changes it.
-type underway struct {
+// activeTransfer is a row in the table of running transfers. Only the transfer's own goroutine changes it.
+type activeTransfer struct {
 	c     *Courier
 	begun bool
 	x     Transfer // the Courier's mutex guards changes
 }
 
 // track adds a new transfer to the table.
-func (c *Courier) track(x Transfer) *underway {
+func (c *Courier) track(x Transfer) *activeTransfer {
 	x.Since = time.Now()
-	u := &underway{c: c, x: x}
+	u := &activeTransfer{c: c, x: x}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.transfers[u] = struct{}{}
 	return u
 }
 
-func (u *underway) change(f func(x *Transfer)) {
+func (u *activeTransfer) change(f func(x *Transfer)) {
 	u.c.mu.Lock()
 	defer u.c.mu.Unlock()
 	f(&u.x)
 }
 
 // size records the body's length.
-func (u *underway) size(total uint64) { u.change(func(x *Transfer) { x.Total = total }) }
+func (u *activeTransfer) size(total uint64) { u.change(func(x *Transfer) { x.Total = total }) }
 
-// move records how much is durable at the receiver and returns the increase. The first call sets the baseline and returns 0.
-func (u *underway) move(durable uint64) (more uint64) {
+// advance records how much is durable at the receiver and returns the increase. The first call sets the baseline and returns 0.
+func (u *activeTransfer) advance(durable uint64) (more uint64) {
 	if !u.begun {
 		if durable > 0 {
 			u.c.stats.resumed.Add(1)
@@ -68,7 +68,7 @@ func (u *underway) move(durable uint64) (more uint64) {
 	return more
 }
 
-func (u *underway) begin(before uint64) {
+func (u *activeTransfer) begin(before uint64) {
 	u.begun = true
 	u.change(func(x *Transfer) { x.Before, x.Done = before, before })
 	x := &u.x
@@ -76,7 +76,7 @@ func (u *underway) begin(before uint64) {
 }
 
 // end removes the transfer from the table and emits TransferEnded.
-func (u *underway) end(err error) {
+func (u *activeTransfer) end(err error) {
 	x := &u.x
 	switch {
 	case !u.begun && err == nil:
@@ -93,7 +93,7 @@ func (u *underway) end(err error) {
 	})
 }
 
-// Transfers returns what is under way, by group and peer.
+// Transfers returns what is in progress, by group and peer.
 func (c *Courier) Transfers() []Transfer {
 	c.mu.Lock()
 	defer c.mu.Unlock()

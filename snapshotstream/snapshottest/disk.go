@@ -24,12 +24,12 @@ const sector = 512
 
 // Disk is a file system in memory. It may be used from several goroutines.
 type Disk struct {
-	mu    sync.Mutex
-	root  *node
-	left  int // changes until the power is cut; below 0 never
-	cut   bool
-	steps []string
-	room  int64 // bytes that fit in all
+	mu       sync.Mutex
+	root     *node
+	left     int // changes until the power is cut; below 0 never
+	cut      bool
+	steps    []string
+	capacity int64 // bytes that fit in all
 }
 
 // node is a file or directory, with both its current and its synced content.
@@ -43,7 +43,7 @@ type node struct {
 func newDir() *node { return &node{dir: true, names: map[string]*node{}, synced: map[string]*node{}} }
 
 // NewDisk returns an empty disk whose root is "/".
-func NewDisk() *Disk { return &Disk{root: newDir(), left: -1, room: 1 << 40} }
+func NewDisk() *Disk { return &Disk{root: newDir(), left: -1, capacity: 1 << 40} }
 
 // CutAfter lets n more changes succeed, then cuts the power.
 func (d *Disk) CutAfter(n int) {
@@ -70,14 +70,14 @@ func (d *Disk) Cut() bool {
 func (d *Disk) Limit(n int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.room = n
+	d.capacity = n
 }
 
 // Free returns the free bytes, for snapshotstream.Config.Free.
 func (d *Disk) Free(string) (int64, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return max(d.room-used(d.root), 0), nil
+	return max(d.capacity-used(d.root), 0), nil
 }
 
 func used(n *node) int64 {
@@ -173,7 +173,7 @@ func (d *Disk) Restart(survives Survival) *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cut = true
-	return &Disk{root: (&fate{survives, map[*node]*node{}, map[*node]bool{}}).of(d.root), left: -1, room: d.room}
+	return &Disk{root: (&survived{survives, map[*node]*node{}, map[*node]bool{}}).of(d.root), left: -1, capacity: d.capacity}
 }
 
 // Kill returns the disk as the next process finds it: everything is there, and what was not synced can still be lost.
@@ -181,41 +181,41 @@ func (d *Disk) Kill() *Disk {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cut = true
-	return &Disk{root: d.root.copy(map[*node]*node{}), left: -1, room: d.room}
+	return &Disk{root: d.root.copy(map[*node]*node{}), left: -1, capacity: d.capacity}
 }
 
-// copy copies n and what is below it; made has what was copied.
-func (n *node) copy(made map[*node]*node) *node {
-	if n == nil || made[n] != nil {
-		return made[n]
+// copy copies n and what is below it; copies has what was copied.
+func (n *node) copy(copies map[*node]*node) *node {
+	if n == nil || copies[n] != nil {
+		return copies[n]
 	}
 	c := &node{dir: n.dir, data: slices.Clone(n.data), durable: slices.Clone(n.durable)}
-	made[n] = c
+	copies[n] = c
 	if n.dir {
 		c.names, c.synced = map[string]*node{}, map[string]*node{}
 	}
 	for name, below := range n.names {
-		c.names[name] = below.copy(made)
+		c.names[name] = below.copy(copies)
 	}
 	for name, below := range n.synced {
-		c.synced[name] = below.copy(made)
+		c.synced[name] = below.copy(copies)
 	}
 	return c
 }
 
-// fate decides once per node what survives. A rename therefore takes effect for both names or neither, as with a journal.
-type fate struct {
+// the survival function decides once per node what survives. A rename therefore takes effect for both names or neither, as with a journal.
+type survived struct {
 	survives Survival
-	made     map[*node]*node
+	copies   map[*node]*node
 	moved    map[*node]bool
 }
 
-func (f *fate) of(n *node) *node {
-	if found, ok := f.made[n]; ok {
+func (f *survived) of(n *node) *node {
+	if found, ok := f.copies[n]; ok {
 		return found // a file that was moved may be under both names
 	}
 	left := &node{dir: n.dir}
-	f.made[n] = left
+	f.copies[n] = left
 	if !n.dir {
 		left.data = survivingBytes(n, f.survives)
 		left.durable = slices.Clone(left.data)
@@ -235,7 +235,7 @@ func (f *fate) of(n *node) *node {
 	return left
 }
 
-func (f *fate) happened(n *node) bool {
+func (f *survived) happened(n *node) bool {
 	if _, ok := f.moved[n]; !ok {
 		f.moved[n] = f.survives()
 	}
@@ -449,7 +449,7 @@ func (f *file) WriteAt(p []byte, at int64) (int, error) {
 		return 0, err
 	}
 	end := at + int64(len(p))
-	if grows := end - int64(len(f.node.data)); grows > f.disk.room-used(f.disk.root) && grows > 0 {
+	if grows := end - int64(len(f.node.data)); grows > f.disk.capacity-used(f.disk.root) && grows > 0 {
 		return 0, &fs.PathError{Op: "write", Path: f.path, Err: syscall.ENOSPC}
 	}
 	if int64(len(f.node.data)) < end {

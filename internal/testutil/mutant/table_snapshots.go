@@ -34,8 +34,8 @@ var snapshotsFaults = []Mutant{
 		Killer: "snapshotstream TestPowerCutWhileReceiving",
 		Edits: []Edit{{
 			"snapshotstream/staging.go",
-			"if err := r.part.Sync(); err != nil {\n\t\treturn err\n\t}\n\tm := mark{id: r.header.ID, seq: st.mark.seq + 1, offset: r.written, state: state}",
-			"if !FAULT { if err := r.part.Sync(); err != nil { return err } }\nm := mark{id: r.header.ID, seq: st.mark.seq + 1, offset: r.written, state: state}",
+			"if err := r.part.Sync(); err != nil {\n\t\treturn err\n\t}\n\tm := checkpoint{id: r.header.ID, seq: st.checkpoint.seq + 1, offset: r.written, state: state}",
+			"if !FAULT { if err := r.part.Sync(); err != nil { return err } }\nm := checkpoint{id: r.header.ID, seq: st.checkpoint.seq + 1, offset: r.written, state: state}",
 		}},
 	},
 	{

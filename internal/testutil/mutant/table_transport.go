@@ -56,8 +56,8 @@ var transportFaults = []Mutant{
 		Killer: "integration/library TestRevertedDirectory",
 		Edits: []Edit{{
 			"quictransport/starts.go",
-			"func (c *conn) tellCommits() {",
-			"func (c *conn) tellCommits() { if FAULT { return }",
+			"func (c *conn) queueCommitCount() {",
+			"func (c *conn) queueCommitCount() { if FAULT { return }",
 		}},
 	},
 	{
@@ -72,6 +72,6 @@ var transportFaults = []Mutant{
 	{
 		Name: "believe-closed-port", Breaks: "takes a peer that answers for dead because of an ICMP error",
 		Killer: "quictransport TestFalseReportsOfAClosedPort",
-		Edits:  []Edit{{"quictransport/dead.go", "if !c.answers() {", "if FAULT || !c.answers() {"}},
+		Edits:  []Edit{{"quictransport/deadpeer.go", "if !c.probe() {", "if FAULT || !c.probe() {"}},
 	},
 }

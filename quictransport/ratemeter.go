@@ -5,15 +5,15 @@ import (
 	"time"
 )
 
-// meter counts events of the current second. Safe for concurrent use.
-type meter struct {
+// rateMeter counts events of the current second. Safe for concurrent use.
+type rateMeter struct {
 	mu     sync.Mutex
 	second time.Time
 	count  int
 }
 
 // over counts one event and reports whether more than limit happened in this second.
-func (m *meter) over(limit int) bool {
+func (m *rateMeter) over(limit int) bool {
 	now := time.Now()
 	m.mu.Lock()
 	defer m.mu.Unlock()

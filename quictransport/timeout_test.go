@@ -9,10 +9,10 @@ import (
 
 // With a long election timeout, no fixed timer gives a peer up earlier: neither QUIC's nor that of a stuck lane.
 func TestLongSilenceIsHonoured(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
-		patient := func(c *Config) { c.Limits.Beacon, c.Limits.Silence = time.Second, time.Minute }
-		a, b := w.node(1, patient), w.node(2, patient)
-		meet(t, a, b)
+	simulated(t, func(t *testing.T, w *testNetwork) {
+		longTimeout := func(c *Config) { c.Limits.Beacon, c.Limits.Silence = time.Second, time.Minute }
+		a, b := w.node(1, longTimeout), w.node(2, longTimeout)
+		connectAll(t, a, b)
 		before, _ := a.route(2)
 		w.sim.Cut(a.addr, b.addr)
 		mustSend(t, a, 2, wire.LaneAppend, appendOf(1, 2, 7, 1, make([]byte, 256<<10)))

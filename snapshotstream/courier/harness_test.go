@@ -20,15 +20,15 @@ import (
 
 const chunk = snapshotstream.MinChunk
 
-// world is what the nodes of one test share: lines between them, which a test can cut.
-type world struct {
+// testNetwork is what the nodes of one test share: connections between them, which a test can cut.
+type testNetwork struct {
 	t     *testing.T
 	nodes map[wire.NodeID]*node
 	// limit is how many bytes may pass from the node that opens a stream before it is cut; 0 for any number.
 	limit int
-	// line, when not nil, sees the sender's end of a stream before anybody uses it; serve, when not nil, has the other one instead of the
-	// receiver's Courier.
-	line   func(sender *pipe)
+	// onOpen, when not nil, sees the sender's end of a stream before anybody uses it; serve, when not nil, has the other one instead of
+	// the receiver's Courier.
+	onOpen func(sender *pipe)
 	serve  func(receiver *pipe)
 	served sync.WaitGroup
 }
@@ -36,7 +36,7 @@ type world struct {
 // node is a Courier, what it works on, and an engine that takes everything.
 type node struct {
 	*Courier
-	w     *world
+	w     *testNetwork
 	id    wire.NodeID
 	disk  *snapshottest.Disk
 	store *snapshotstream.Store
@@ -53,10 +53,10 @@ type node struct {
 }
 
 // bubble runs f in fake time, with two nodes; everything has ended when it returns.
-func bubble(t *testing.T, change func(*Config), f func(t *testing.T, w *world, a, b *node)) {
+func bubble(t *testing.T, change func(*Config), f func(t *testing.T, w *testNetwork, a, b *node)) {
 	t.Helper()
 	testenv.Bubble(t, func(t *testing.T) {
-		w := &world{t: t, nodes: map[wire.NodeID]*node{}}
+		w := &testNetwork{t: t, nodes: map[wire.NodeID]*node{}}
 		f(t, w, w.node(1, change), w.node(2, change))
 		for _, n := range w.nodes {
 			n.Close()
@@ -65,7 +65,7 @@ func bubble(t *testing.T, change func(*Config), f func(t *testing.T, w *world, a
 	})
 }
 
-func (w *world) node(id wire.NodeID, change func(*Config)) *node {
+func (w *testNetwork) node(id wire.NodeID, change func(*Config)) *node {
 	w.t.Helper()
 	n := &node{w: w, id: id, disk: snapshottest.NewDisk(), fence: epoch.NewHolder(5)}
 	n.start(change)
@@ -103,7 +103,7 @@ func (n *node) start(change func(*Config)) {
 	n.Courier = New(cfg)
 }
 
-// kill takes the process away: what was not synced may be there or not.
+// kill simulates a crash: what was not synced may be there or not.
 func (n *node) kill(change func(*Config)) {
 	n.w.t.Helper()
 	n.Close()
@@ -118,8 +118,8 @@ func (n *node) open(_ context.Context, to wire.NodeID) (Stream, error) {
 	}
 	a, b := newPipe()
 	a.limit = n.w.limit
-	if n.w.line != nil {
-		n.w.line(a)
+	if n.w.onOpen != nil {
+		n.w.onOpen(a)
 	}
 	c, serve := other.Courier, n.w.serve
 	n.w.served.Go(func() {
@@ -152,7 +152,7 @@ func (n *node) takeInstall(ctx context.Context, _ wire.GroupID, s wire.Snapshot)
 	return nil
 }
 
-// installs returns the indexes of the snapshots that the engine was told of.
+// installs returns the indexes of the snapshots that the engine was asked to install.
 func (n *node) installs() (all []wire.Index) {
 	synctest.Wait()
 	n.mu.Lock()
@@ -217,17 +217,17 @@ func announce(from, to wire.NodeID, i wire.Index) wire.Message {
 	return wire.Message{Type: wire.MsgSnapshot, Group: group, From: from, To: to, Term: 4, Index: i, LogTerm: 3}
 }
 
-// ticket is a transfer as its sender's engine sees it.
-type ticket struct {
+// sendResult is a transfer as its sender's engine sees it.
+type sendResult struct {
 	ended chan error
 	moved int
 	end   context.CancelFunc
 }
 
 // send begins a transfer.
-func (n *node) send(to wire.NodeID, i, least wire.Index) *ticket {
+func (n *node) send(to wire.NodeID, i, least wire.Index) *sendResult {
 	ctx, cancel := context.WithCancel(context.Background())
-	t := &ticket{ended: make(chan error, 2), end: cancel}
+	t := &sendResult{ended: make(chan error, 2), end: cancel}
 	n.Send(ctx, announce(n.id, to, i), least, func() { t.moved++ }, func(err error) { t.ended <- err })
 	return t
 }

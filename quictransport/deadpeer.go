@@ -9,24 +9,24 @@ import (
 )
 
 // When a process dies and its machine lives, the machine answers the next datagram with "port unreachable" (icmp_linux.go). Anybody
-// can forge that, and it may be about an earlier process. So it only makes this node ask: the peer is taken for dead if it then
+// can forge that, and it may be about an earlier process. So it only makes this node probe the peer, which counts as dead if it then
 // fails to acknowledge a frame in time. A peer that is merely paused or hard to reach causes no such report, and keeps Limits.Silence.
 
-// portClosed takes in a report that nobody listens at addr. It does not block.
+// portClosed handles a report that nobody listens at addr. It does not block.
 func (t *Transport) portClosed(addr netip.AddrPort) {
 	for _, c := range *t.routes.Load() {
 		udp, ok := c.qc.RemoteAddr().(*net.UDPAddr)
 		if ok && udp.Port == int(addr.Port()) && udp.AddrPort().Addr().Unmap().WithZone("") == addr.Addr() {
-			syncutil.Notify(c.doubt)
+			syncutil.Notify(c.suspected)
 		}
 	}
 }
 
-// settleDoubts is the goroutine that checks the reports about this connection's peer.
-func (c *conn) settleDoubts() {
-	for c.await(c.doubt) {
-		for range doubtRounds {
-			if !c.answers() {
+// probeSuspectedPeer is the goroutine that checks the reports about this connection's peer.
+func (c *conn) probeSuspectedPeer() {
+	for c.await(c.suspected) {
+		for range probeRounds {
+			if !c.probe() {
 				c.dead.Store(true)
 				c.fail(ReasonSilence, "its port is closed")
 				return
@@ -35,12 +35,12 @@ func (c *conn) settleDoubts() {
 	}
 }
 
-// answers sends an empty frame, and reports whether any packet of the peer arrives in the time that an acknowledgement may take.
+// probe sends an empty frame, and reports whether any packet of the peer arrives in the time that an acknowledgement may take.
 // QUIC acknowledges by itself, so every release answers, however busy its handler is.
-func (c *conn) answers() bool {
+func (c *conn) probe() bool {
 	before := c.qc.ConnectionStats()
 	c.ping()
-	timeout := max(minDoubt, c.t.limits.Beacon*2/5) + 2*before.SmoothedRTT + 4*before.MeanDeviation
+	timeout := max(minProbeTimeout, c.t.limits.Beacon*2/5) + 2*before.SmoothedRTT + 4*before.MeanDeviation
 	began := time.Now()
 	if syncutil.Sleep(c.ctx, timeout) != nil {
 		return true // the connection has ended for another reason

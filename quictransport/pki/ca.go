@@ -25,8 +25,8 @@ type Authority struct {
 	key         crypto.Signer
 }
 
-// CreateCA makes a new authority. The cluster's name is for humans to tell authorities apart; it does not
-// limit what the authority may sign.
+// CreateCA makes a new CA. The cluster's name is for humans to tell CAs apart; it does not
+// limit what the CA may sign.
 func CreateCA(cluster string) (*Authority, error) {
 	if err := ValidateCluster(cluster); err != nil {
 		return nil, fmt.Errorf("create CA: %w", err)
@@ -58,32 +58,32 @@ func LoadCA(dir string) (*Authority, error) {
 	if err != nil {
 		return nil, err
 	}
-	// A bundle may hold other authorities and expired certificates of this one. The first usable one signs.
+	// A bundle may hold other CAs and expired certificates of this one. The first usable one signs.
 	err = &Error{Fault: FaultKeyMismatch, Path: path}
 	for _, c := range certs {
 		if !certifies(c, key) {
 			continue
 		}
-		if err = checkAuthority(c, filepath.Join(dir, CAFile)); err == nil {
+		if err = checkCA(c, filepath.Join(dir, CAFile)); err == nil {
 			return &Authority{Certificate: c, key: key}, nil
 		}
 	}
 	return nil, withDamage(err, filepath.Join(dir, CAFile))
 }
 
-// checkAuthority fails if nobody would accept what c signs now.
-func checkAuthority(c *x509.Certificate, path string) error {
+// checkCA fails if nobody would accept what c signs now.
+func checkCA(c *x509.Certificate, path string) error {
 	if c.Version >= 3 && !c.IsCA || c.KeyUsage != 0 && c.KeyUsage&x509.KeyUsageCertSign == 0 {
 		return &Error{Fault: FaultWrongRole, Path: path, Detail: "it may not sign certificates", next: "an authority needs CA:TRUE and keyCertSign"}
 	}
 	err := checkTime(c, path)
 	if e, ok := errors.AsType[*Error](err); ok && e.Fault == FaultExpired {
-		e.next = renewAuthority
+		e.next = renewCA
 	}
 	return err
 }
 
-// WriteDir writes ca.crt and ca.key (mode 0600) to dir, making dir with mode 0700. It never overwrites an authority.
+// WriteDir writes ca.crt and ca.key (mode 0600) to dir, making dir with mode 0700. It never overwrites a CA.
 func (a *Authority) WriteDir(dir string) error {
 	der, err := x509.MarshalPKCS8PrivateKey(a.key)
 	if err != nil {
@@ -97,10 +97,10 @@ func (a *Authority) WriteDir(dir string) error {
 		file{CAFile, a.PEM(), 0o644})
 }
 
-// caPrefix comes before the cluster's name in the common name of an authority made here.
+// caPrefix comes before the cluster's name in the common name of a CA made here.
 const caPrefix = "flotilla CA "
 
-// Cluster returns the name of the cluster that the authority was made for, or "" for one that was made elsewhere.
+// Cluster returns the name of the cluster that the CA was made for, or "" for one that was made elsewhere.
 func (a *Authority) Cluster() string {
 	name, ok := strings.CutPrefix(a.Certificate.Subject.CommonName, caPrefix)
 	if !ok || ValidateCluster(name) != nil {
@@ -109,7 +109,7 @@ func (a *Authority) Cluster() string {
 	return name
 }
 
-// PEM returns the authority's certificate.
+// PEM returns the CA's certificate.
 func (a *Authority) PEM() []byte { return encodeCertificates(a.Certificate) }
 
 // IssueNode makes the certificate and key of one node. Hosts are names and addresses under which its HTTP
@@ -172,7 +172,7 @@ func (a *Authority) issueFor(name Name, rights Rights, hosts []string, validity 
 	return cert, nil
 }
 
-// template returns a certificate with a fresh serial number and the given common name.
+// template returns a certificate with a random serial number and the given common name.
 func template(common string, validity time.Duration) *x509.Certificate {
 	serial, _ := rand.Int(rand.Reader, new(big.Int).Lsh(big.NewInt(1), 127)) // never fails
 	now := time.Now()

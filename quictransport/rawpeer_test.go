@@ -17,24 +17,24 @@ import (
 	"flotilla/raft/wire"
 )
 
-// raw is a peer made of QUIC only, with valid credentials and no manners.
-type raw struct {
+// rawPeer is a peer that uses QUIC directly. It has valid credentials but need not follow the protocol.
+type rawPeer struct {
 	t    testing.TB
-	w    *world
+	w    *testNetwork
 	id   wire.NodeID
 	qt   *quic.Transport
 	addr string
 }
 
-// raw opens a socket for a hostile node.
-func (w *world) raw(id wire.NodeID) *raw {
+// rawPeer opens a socket for a hostile node.
+func (w *testNetwork) rawPeer(id wire.NodeID) *rawPeer {
 	w.t.Helper()
 	addr := ""
 	if w.sim != nil {
 		addr = simAddr(id)
 	}
 	conn := w.listen(id, addr)
-	r := &raw{t: w.t, w: w, id: id, qt: &quic.Transport{Conn: conn}, addr: conn.LocalAddr().String()}
+	r := &rawPeer{t: w.t, w: w, id: id, qt: &quic.Transport{Conn: conn}, addr: conn.LocalAddr().String()}
 	w.t.Cleanup(func() {
 		_ = r.qt.Close()
 		_ = conn.Close()
@@ -43,7 +43,7 @@ func (w *world) raw(id wire.NodeID) *raw {
 }
 
 // dial connects to a node with the given TLS configuration, nil for that of an honest node.
-func (r *raw) dial(to *node, conf *tls.Config) (*quic.Conn, error) {
+func (r *rawPeer) dial(to *node, conf *tls.Config) (*quic.Conn, error) {
 	if conf == nil {
 		conf = r.w.credentials(r.id).DialNode(pki.PeerProtocol, to.id)
 	}
@@ -57,7 +57,7 @@ func (r *raw) dial(to *node, conf *tls.Config) (*quic.Conn, error) {
 	return r.qt.Dial(ctx, addr, conf, quicConfig())
 }
 
-func (r *raw) mustDial(to *node) *quic.Conn {
+func (r *rawPeer) mustDial(to *node) *quic.Conn {
 	r.t.Helper()
 	qc, err := r.dial(to, nil)
 	if err != nil {
@@ -67,7 +67,7 @@ func (r *raw) mustDial(to *node) *quic.Conn {
 }
 
 // preface returns an honest preface of this node.
-func (r *raw) preface(lane framing.Lane) framing.Preface {
+func (r *rawPeer) preface(lane framing.Lane) framing.Preface {
 	return framing.Preface{
 		Cluster: r.w.cluster, Node: r.id, Incarnation: 1, Generation: wire.Generation(100 + r.id), Boot: 42,
 		Lane: lane, Versions: framing.Versions{Min: WireMin, Max: WireMax},
@@ -75,7 +75,7 @@ func (r *raw) preface(lane framing.Lane) framing.Preface {
 }
 
 // write opens a stream and writes b on it.
-func (r *raw) write(qc *quic.Conn, b []byte) *quic.SendStream {
+func (r *rawPeer) write(qc *quic.Conn, b []byte) *quic.SendStream {
 	r.t.Helper()
 	s, err := qc.OpenUniStream()
 	if err != nil {
@@ -87,14 +87,14 @@ func (r *raw) write(qc *quic.Conn, b []byte) *quic.SendStream {
 	return s
 }
 
-// ended waits for the end of a connection and returns how it came.
+// ended waits for the end of a connection and returns the cause.
 func ended(t testing.TB, qc *quic.Conn) *CloseError {
 	t.Helper()
 	select {
 	case <-qc.Context().Done():
 		return endOf(qc)
 	case <-time.After(20 * time.Second):
-		t.Fatal("connection still stands")
+		t.Fatal("connection is still open")
 		return nil
 	}
 }
@@ -137,7 +137,7 @@ func messagesFrame(s epoch.Stamp, msgs []wire.Message) []byte {
 }
 
 // join opens the control lane honestly and waits until the node counts this peer as connected.
-func (r *raw) join(qc *quic.Conn, to *node) *quic.SendStream {
+func (r *rawPeer) join(qc *quic.Conn, to *node) *quic.SendStream {
 	r.t.Helper()
 	p := r.preface(framing.LaneControl)
 	s := r.write(qc, append(p.Append(nil), frameOf(epoch.Stamp{}, 0, nil)...))
@@ -146,7 +146,7 @@ func (r *raw) join(qc *quic.Conn, to *node) *quic.SendStream {
 }
 
 // lane opens another lane honestly and writes b after its preface.
-func (r *raw) lane(qc *quic.Conn, kind framing.Lane, b []byte) *quic.SendStream {
+func (r *rawPeer) lane(qc *quic.Conn, kind framing.Lane, b []byte) *quic.SendStream {
 	r.t.Helper()
 	p := r.preface(kind)
 	return r.write(qc, append(p.Append(nil), b...))

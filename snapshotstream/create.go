@@ -38,7 +38,7 @@ func (w *Writer) begin() error {
 	if err := w.g.newer(&w.header.State); err != nil {
 		return err
 	}
-	if err := w.s.room(int64(w.header.ChunkSize), 0); err != nil {
+	if err := w.s.checkSpace(int64(w.header.ChunkSize), 0); err != nil {
 		return err
 	}
 	if err := w.s.makeGroupDir(w.g.id); err != nil {

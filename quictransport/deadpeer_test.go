@@ -10,13 +10,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// One report is enough, though packets of the dead process arrive after it. A request under way ends with the connection.
+// One report is enough, though packets of the dead process arrive after it. A request in flight ends with the connection.
 func TestClosedPortEndsTheConnection(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		mustSend(t, b, 1, wire.LaneControl, heartbeat(2, 1, 1))
-		_ = syncutil.Sleep(t.Context(), 500*time.Microsecond) // it is on its way
+		_ = syncutil.Sleep(t.Context(), 500*time.Microsecond) // the request is in flight
 		b.Kill()
 		began := time.Now()
 		a.portClosed(netip.MustParseAddrPort(b.addr))
@@ -24,16 +24,16 @@ func TestClosedPortEndsTheConnection(t *testing.T) {
 			t.Errorf("the request ended with %v", err)
 		}
 		a.rec.waitPeer(t, 2, wire.PeerDown)
-		if took, told := time.Since(began), a.rec.count(2, wire.PeerDied); took > 150*time.Millisecond || told != 1 {
-			t.Errorf("its death was told %d times, after %v", told, took)
+		if took, reported := time.Since(began), a.rec.count(2, wire.PeerDied); took > 150*time.Millisecond || reported != 1 {
+			t.Errorf("its death was reported %d times, after %v", reported, took)
 		}
 	})
 }
 
 func TestFalseReportsOfAClosedPort(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		for range 300 {
 			a.portClosed(netip.MustParseAddrPort(b.addr))
 			_ = syncutil.Sleep(t.Context(), 7*time.Millisecond)
@@ -46,9 +46,9 @@ func TestFalseReportsOfAClosedPort(t *testing.T) {
 
 // Silence, as of a paused process or a cut link, is no death. Nor is a report about another port.
 func TestSilenceIsNoDeath(t *testing.T) {
-	simulated(t, func(t *testing.T, w *world) {
+	simulated(t, func(t *testing.T, w *testNetwork) {
 		a, b := w.node(1, nil), w.node(2, nil)
-		meet(t, a, b)
+		connectAll(t, a, b)
 		w.sim.Cut(a.addr, b.addr)
 		a.portClosed(netip.MustParseAddrPort("127.0.0.2:7401"))
 		a.portClosed(netip.MustParseAddrPort("127.0.0.3:7400"))
@@ -59,15 +59,15 @@ func TestSilenceIsNoDeath(t *testing.T) {
 	})
 }
 
-// A new process gives the old one away: by a stateless reset if it has the higher id, and by dialling if it has the lower.
-func TestNewProcessTellsOfADeath(t *testing.T) {
+// A new process reveals the death of the old one: by a stateless reset if it has the higher id, and by dialling if it has the lower.
+func TestNewProcessRevealsPeerDeath(t *testing.T) {
 	for _, ids := range [][2]wire.NodeID{{1, 2}, {2, 1}} {
-		simulated(t, func(t *testing.T, w *world) {
+		simulated(t, func(t *testing.T, w *testNetwork) {
 			stays, dies := w.node(ids[0], nil), w.node(ids[1], nil)
-			meet(t, stays, dies)
+			connectAll(t, stays, dies)
 			_ = syncutil.Sleep(t.Context(), time.Second) // until no packet is left to acknowledge
 			dies.Kill()
-			next := dies.again(nil)
+			next := dies.restart(nil)
 			if err := next.SetPeer(stays.id, stays.addr); err != nil {
 				t.Fatal(err)
 			}
@@ -78,7 +78,7 @@ func TestNewProcessTellsOfADeath(t *testing.T) {
 			}
 			<-ctx.Done()
 			if n := stays.rec.count(dies.id, wire.PeerDied); n != 1 {
-				t.Errorf("the death of node %d was told %d times", dies.id, n)
+				t.Errorf("the death of node %d was reported %d times", dies.id, n)
 			}
 		})
 	}

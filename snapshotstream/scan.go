@@ -14,13 +14,13 @@ import (
 
 // stagedFile is a pair of files in recv/.
 type stagedFile struct {
-	header             Header
-	mark               mark
-	partPath, markPath string
+	header                   Header
+	checkpoint               checkpoint
+	partPath, checkpointPath string
 }
 
-// survey is what a directory holds at start.
-type survey struct {
+// dirContents is what a directory holds at start.
+type dirContents struct {
 	snaps  []Listed
 	temps  []string // unfinished when the process ended
 	aside  []Listed // set aside earlier, group and path alone
@@ -28,9 +28,9 @@ type survey struct {
 	strays []string // unusable files in recv/
 }
 
-// look reads names, headers, trailers and marks. It changes nothing. Files that are not ours are not mentioned.
-func look(files Files, at layout) (survey, error) {
-	var s survey
+// scanDir reads names, headers, trailers and checkpoints. It changes nothing. Files that are not ours are not mentioned.
+func scanDir(files Files, at layout) (dirContents, error) {
+	var s dirContents
 	groups, err := files.List(at.snaps())
 	if err != nil {
 		return s, err
@@ -40,16 +40,16 @@ func look(files Files, at layout) (survey, error) {
 		if !ok {
 			continue
 		}
-		if err := s.lookAtGroup(files, at, g); err != nil {
+		if err := s.scanGroup(files, at, g); err != nil {
 			return s, err
 		}
 	}
-	err = s.lookAtReceived(files, at)
+	err = s.scanReceived(files, at)
 	s.sort()
 	return s, err
 }
 
-func (s *survey) lookAtGroup(files Files, at layout, g wire.GroupID) error {
+func (s *dirContents) scanGroup(files Files, at layout, g wire.GroupID) error {
 	names, err := files.List(at.group(g))
 	if err != nil {
 		return err
@@ -64,7 +64,7 @@ func (s *survey) lookAtGroup(files Files, at layout, g wire.GroupID) error {
 		case strings.HasSuffix(name, snapSuffix):
 			h, err := peek(files, path)
 			if err != nil && !errors.Is(err, ErrCorrupt) {
-				return fmt.Errorf("%s: %w", path, err) // unreadable, or of a later version: not ours to touch
+				return fmt.Errorf("%s: %w", path, err) // unreadable, or of a later version: must be left alone
 			}
 			if err == nil && at.file(&h, snapSuffix) != path {
 				err = corrupt("header", HeaderLead, errors.New("of another file: "+stem(&h)))
@@ -101,7 +101,7 @@ func unreadable(err error) bool {
 	return err != nil && !errors.Is(err, ErrCorrupt) && !errors.As(err, new(*VersionError))
 }
 
-func (s *survey) lookAtReceived(files Files, at layout) error {
+func (s *dirContents) scanReceived(files Files, at layout) error {
 	names, err := files.List(at.received())
 	if err != nil {
 		return err
@@ -111,25 +111,25 @@ func (s *survey) lookAtReceived(files Files, at layout) error {
 		switch base := strings.TrimSuffix(name, suffix); {
 		case suffix == importSuffix:
 			s.temps = append(s.temps, path)
-		case !isStagedName(base), suffix != partSuffix && suffix != markSuffix: // not ours
-		case !slices.Contains(names, base+partSuffix) || !slices.Contains(names, base+markSuffix):
+		case !isStagedName(base), suffix != partSuffix && suffix != checkpointSuffix: // not ours
+		case !slices.Contains(names, base+partSuffix) || !slices.Contains(names, base+checkpointSuffix):
 			s.strays = append(s.strays, path)
 		case suffix == partSuffix:
-			one := stagedFile{partPath: path, markPath: filepath.Join(at.received(), base+markSuffix)}
+			one := stagedFile{partPath: path, checkpointPath: filepath.Join(at.received(), base+checkpointSuffix)}
 			switch usable, err := one.read(files); {
 			case unreadable(err):
 				return err
 			case usable && at.staged(&one.header, partSuffix) == path:
 				s.staged = append(s.staged, one)
 			default:
-				s.strays = append(s.strays, one.partPath, one.markPath)
+				s.strays = append(s.strays, one.partPath, one.checkpointPath)
 			}
 		}
 	}
 	return nil
 }
 
-// read fills in header and mark, and reports whether they go together.
+// read fills in header and checkpoint, and reports whether they go together.
 func (s *stagedFile) read(files Files) (bool, error) {
 	part, err := files.Open(s.partPath)
 	if err != nil {
@@ -139,7 +139,7 @@ func (s *stagedFile) read(files Files) (bool, error) {
 	if s.header, err = headerIn(part); err != nil {
 		return false, err
 	}
-	file, err := files.Open(s.markPath)
+	file, err := files.Open(s.checkpointPath)
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
@@ -147,16 +147,16 @@ func (s *stagedFile) read(files Files) (bool, error) {
 		return false, err
 	}
 	defer file.Close()
-	m, ok, err := readMark(file)
+	m, ok, err := readCheckpoint(file)
 	if err != nil || !ok {
 		return false, err
 	}
-	s.mark = m
+	s.checkpoint = m
 	return m.id == s.header.ID && s.header.Boundary(m.offset) && (m.state == receiving || m.offset == s.header.BodyLength), nil
 }
 
 // sort makes the plan independent of the order of directory listings.
-func (s *survey) sort() {
+func (s *dirContents) sort() {
 	slices.Sort(s.temps)
 	slices.Sort(s.strays)
 	byPath := func(a, b Listed) int { return cmp.Compare(a.Path, b.Path) }

@@ -8,17 +8,17 @@ import (
 	"flotilla/internal/admin/ops"
 )
 
-// KeyspaceAccess says who may come into a keyspace besides the holders of the cluster's certificates.
+// KeyspaceAccess says who may access a keyspace besides the holders of the cluster's certificates.
 type KeyspaceAccess struct {
-	// Open lets callers without a certificate in while the keyspace has Auth off.
+	// Open admits callers without a certificate while the keyspace has Auth off.
 	Open bool
-	// Authorities are those whose client certificates the keyspace accepts.
+	// Authorities are the CAs whose client certificates the keyspace accepts.
 	Authorities []*x509.Certificate
-	// Suspended says that no client is let in at present.
+	// Suspended says that no client is admitted at present.
 	Suspended bool
 }
 
-// KeyspaceAccess returns that of a keyspace. If there is none of that name, the error is ErrNotFound.
+// KeyspaceAccess returns the access rules of a keyspace. If there is none of that name, the error is ErrNotFound.
 func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAccess, error) {
 	op := ops.ReadAccess.Action
 	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceAccess, Name: name}})
@@ -38,8 +38,8 @@ func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAcces
 	return access, nil
 }
 
-// TrustAuthorities makes a keyspace accept the client certificates of further authorities at the etcd port. pki.ParseAuthorities
-// reads them from a file. It needs every node to run a version after 0.2, and older ones cannot take part afterwards.
+// TrustAuthorities makes a keyspace accept the client certificates of further CAs at the etcd port. pki.ParseAuthorities reads
+// them from a file. It needs every node to run a version after 0.2, and older ones cannot take part afterwards.
 func (c *Client) TrustAuthorities(ctx context.Context, name string, authorities ...*x509.Certificate) error {
 	var der []byte
 	for _, a := range authorities {
@@ -48,7 +48,7 @@ func (c *Client) TrustAuthorities(ctx context.Context, name string, authorities 
 	return c.changeAccess(ctx, protocol.KeyspaceTrust, name, der)
 }
 
-// DistrustAuthorities takes back a keyspace's trust in some authorities, or in all if none is given, and so ends their clients'
+// DistrustAuthorities withdraws a keyspace's trust in some CAs, or in all if none is given, and so ends their clients'
 // connections. A fingerprint is the SHA-256 of a certificate's DER.
 func (c *Client) DistrustAuthorities(ctx context.Context, name string, fingerprints ...[32]byte) error {
 	var joined []byte

@@ -48,7 +48,7 @@ func (c *Client) MoveNode(ctx context.Context, id wire.NodeID, addr string) erro
 }
 
 // JoinToken returns a secret that lets one node without a certificate join within ten minutes. Only a node that has the
-// certificate authority's key can make a token and certify the joiner, so after a refusal the other nodes are asked.
+// CA's key can make a token and certify the joiner, so after a refusal the other nodes are asked.
 func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	ask := protocol.Admin{Op: protocol.OpJoinToken}
 	r, err := c.Administer(ctx, ask)
@@ -92,16 +92,16 @@ func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 	return c.order(ctx, protocol.Admin{Op: protocol.OpTransfer, Group: id, Node: to})
 }
 
-// Administer sends any protocol.AdminOp and retries until a node answers. The methods above are shorthands for it.
-// An operation that is not repeatable is not sent again once a node may have begun it. After a try of unknown outcome only a
-// success settles the matter, because a refusal says nothing about earlier tries. If the node is too old for the operation,
-// the error is ErrUsage.
+// Administer sends any protocol.AdminOp and retries until a node answers. The methods above are shorthands for it. An
+// operation that is not repeatable is not sent again once a node may have begun it. After a try of unknown outcome only a
+// success is conclusive, because a refusal says nothing about earlier tries. If the node is too old for the operation, the
+// error is ErrUsage.
 func (c *Client) Administer(ctx context.Context, a protocol.Admin) (protocol.Reply, error) {
 	q := protocol.Request{Kind: protocol.KindAdmin, Admin: a}
 	return c.change(ctx, &q, protocol.ReplyAdmin)
 }
 
-// order is Administer for an operation without a result.
+// adminChange is Administer for an operation without a result.
 func (c *Client) order(ctx context.Context, a protocol.Admin) error {
 	_, err := c.Administer(ctx, a)
 	return err

@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// After a try of unknown outcome, only a success settles what became of a change.
+// After a try of unknown outcome, only a success shows what happened to a change.
 func TestUnknownChangeStaysUnknown(t *testing.T) {
 	for name, c := range map[string]struct {
 		first, later *protocol.Reply
@@ -44,7 +44,7 @@ func TestUnknownChangeStaysUnknown(t *testing.T) {
 	}
 }
 
-// One node's lack of the authority's key is not the outcome when another node may have made a token.
+// One node's lack of the CA's key is not the outcome when another node may have made a token.
 func TestUnknownTokenStaysUnknown(t *testing.T) {
 	staged(t, "", 5, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 		switch {

@@ -23,15 +23,15 @@ type Client struct {
 	tls       *tls.Config
 	socket    net.PacketConn
 	transport *quic.Transport
-	// names remembers where the nodes' names have led.
+	// names caches the addresses that the nodes' host names resolve to.
 	names dnscache.Cache
 
-	// life ends when the client closes; tasks are the goroutines that Close joins.
+	// ctx ends when the client closes; tasks are the goroutines that Close joins.
 	life  context.Context
 	end   context.CancelCauseFunc
 	tasks sync.WaitGroup
 
-	// cluster holds the id of the client's cluster. strangers is signalled when a node of another one is refused.
+	// cluster holds the id of the client's cluster. otherCluster is signalled when a node of another one is refused.
 	cluster   atomic.Value
 	strangers chan struct{}
 	// anyCluster turns that check off, for a caller that compares the ids itself.
@@ -103,7 +103,7 @@ func newClient(cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// blame adds an endpoint's refusal to the timeout w, because that explains more than the silence of the other
+// withRefusal adds an endpoint's refusal to the timeout w, because that explains more than the silence of the other
 // endpoints. If w holds a node's answer, it is returned unchanged.
 func (c *Client) blame(w error) error {
 	if !errors.Is(w, context.DeadlineExceeded) || isAuth(w) || isCrowded(w) || wire.CodeOf(w) != 0 {
@@ -149,7 +149,7 @@ func (c *Client) Close() error {
 				cn.fail(ErrClosed)
 			}
 		}
-		c.tasks.Wait() // a pending dial is cancelled by life, and cannot start a connection once closed is set
+		c.tasks.Wait() // a pending dial is cancelled by c.ctx, and cannot start a connection once closed is set
 		c.names.Close()
 		c.err = errors.Join(c.transport.Close(), ignoreClosed(c.socket.Close()))
 	})

@@ -17,7 +17,8 @@ import (
 // ErrOtherCluster is among the causes of an *Error if the client has met nodes of two clusters.
 var ErrOtherCluster = errors.New("two clusters")
 
-// restoredLead is the lead in the version of the routes that marks a restored cluster. A restore adds at least twice as much.
+// restoreVersionGap is how far the version of the routes must be ahead to indicate a restored cluster. A restore adds at least twice as
+// much.
 const restoredLead = 500_000
 
 // clusterID returns the id of the client's cluster, "" until a node has named one.
@@ -38,7 +39,7 @@ func (c *Client) admit(addr, cluster string) error {
 	return fmt.Errorf("%w: the node at %s belongs to %s, this client to %s", ErrOtherCluster, addr, cluster, c.clusterID())
 }
 
-// stillIn fails an operation of several requests that began in a cluster which the client has left.
+// checkSameCluster fails an operation of several requests that began in a cluster which the client has left.
 func (c *Client) stillIn(began string) error {
 	if now := c.clusterID(); began != "" && now != began {
 		return fmt.Errorf("%w: %s was replaced by %s meanwhile", ErrOtherCluster, began, now)
@@ -71,11 +72,11 @@ func (c *Client) followRestores() {
 			c.cluster.Store(next.cluster)
 			c.adopt(newRoutes(next.routes, c.endpoints))
 		}
-		_ = syncutil.Sleep(c.life, maxBackoff) // life is checked above
+		_ = syncutil.Sleep(c.life, maxBackoff) // c.ctx is checked above
 	}
 }
 
-// sighting is the cluster that answers at an address. routes is nil unless the node serves.
+// probeResult is the cluster that answers at an address. routes is nil unless the node serves.
 type sighting struct {
 	cluster string
 	routes  *protocol.Routes
@@ -106,7 +107,7 @@ func (c *Client) successor() (next sighting) {
 	return next
 }
 
-// sight asks addr on a connection of its own. If nobody answers, it returns the zero value.
+// probe asks addr on a connection of its own. If nobody answers, it returns the zero value.
 func (c *Client) sight(addr string) sighting {
 	ctx, cancel := context.WithTimeout(c.life, dialTimeout)
 	defer cancel()

@@ -99,7 +99,7 @@ func (c *conn) write() {
 	}
 }
 
-// read takes in replies until the connection ends.
+// read reads replies until the connection ends.
 func (c *conn) read() {
 	var reply protocol.Reply
 	for {

@@ -49,7 +49,7 @@ type Error struct {
 	Err error
 }
 
-// Error says what was attempted on what, and what came of it.
+// Error says what was attempted on what, and the result.
 func (e *Error) Error() string {
 	if e.Key == "" {
 		return fmt.Sprintf("%s: %s", e.Op, e.Message)
@@ -57,7 +57,7 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s %q: %s", e.Op, e.Key, e.Message)
 }
 
-// Unwrap returns the cause. It hides the verdicts on other calls and, if the outcome is unknown, on single tries.
+// Unwrap returns the cause. It hides the results of other calls and, if the outcome is unknown, on single tries.
 func (e *Error) Unwrap() error {
 	if e.Ambiguous() || ofOtherCall(e.Err) {
 		return wire.WithoutVerdicts(e.Err)
@@ -107,7 +107,7 @@ const (
 	codeOverloaded   = "overloaded"
 )
 
-// certain makes the error of an operation that had no effect; err is its last failure.
+// noEffectError makes the error of an operation that had no effect; err is its last failure.
 func certain(op string, key []byte, err error) *Error {
 	e := &Error{Op: op, Key: string(key), Err: err, Problem: protocol.Problem{Class: protocol.ClassUnavailable, Message: err.Error()}}
 	var w *wire.Error
@@ -141,7 +141,7 @@ func certain(op string, key []byte, err error) *Error {
 	return e
 }
 
-// uncertain makes the error of a write that may have happened.
+// uncertainWrite makes the error of a write that may have happened.
 func uncertain(op string, key []byte, err error) *Error {
 	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
 	p.Message = "the write may have happened: " + err.Error()
@@ -207,7 +207,7 @@ func asForbidden(err error) error {
 	return err
 }
 
-// isCrowded reports whether a node closed the connection for lack of room.
+// isOverloaded reports whether a node closed the connection because it is overloaded.
 func isCrowded(err error) bool {
 	var app *quic.ApplicationError
 	return errors.As(err, &app) && app.ErrorCode == quic.ApplicationErrorCode(protocol.CloseOverload)

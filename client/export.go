@@ -72,7 +72,7 @@ func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, 
 }
 
 // exporter chooses the node to ask for g's snapshot after a try that ended with last. Only the leader exports, so a hint is followed
-// even if no connection to that node stands.
+// even if no connection to that node is open.
 func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer {
 	if refused, ok := errors.AsType[*wire.Error](last); ok && refused.Code == wire.CodeNotLeader && c.reaches(refused.Leader) {
 		return c.peerOf(refused.Leader)
@@ -85,8 +85,8 @@ func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer 
 	return c.target(g)
 }
 
-// beginTransfer returns the context for moving a file. It ends with the client, or if heard is not called for exportTimeout.
-// Close waits until end is called.
+// beginTransfer returns the context for moving a file. It ends with the client, or if onData is not called for
+// exportTimeout. Close waits until end is called.
 func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, heard, end func(), _ error) {
 	ended := make(chan struct{})
 	if !c.spawn(func() { <-ended }) {
@@ -104,7 +104,7 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, heard, e
 }
 
 // exportOnce makes one attempt at p. It uses a separate connection so that a slow reader delays no other request. It calls
-// heard for each piece. final says that err is take's own, which ends the export.
+// onData for each piece. final says that err is take's own, which ends the export.
 func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g wire.GroupID, heard func(), take func(io.Reader) error) (final bool, err error) {
 	l := links[p]
 	if delete(links, p); l == nil {

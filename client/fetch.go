@@ -15,25 +15,25 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// Limits of fetching ahead. They keep 16 MiB of snapshots in memory at most.
+// Limits of prefetching. They keep 16 MiB of snapshots in memory at most.
 const (
-	// aheadFrom is the number of groups from which a Save fetches ahead.
+	// minPrefetchGroups is the number of groups from which a Save prefetches.
 	aheadFrom   = 64
 	aheadGroups = 256
 	aheadBytes  = 64 << 10
-	// aheadLanes bounds the exports that run at once. The groups of one leader share two lanes: while the node writes one
-	// snapshot, it commits the barrier for the next.
+	// prefetchWorkers bounds the exports that run at once. The groups of one leader share two workers: while the node
+	// writes one snapshot, it commits the barrier for the next.
 	aheadLanes   = 2 * aheadLeaders
 	aheadLeaders = 8
 )
 
-// fetcher exports the groups of a Save in order of id. Small snapshots take their time in round trips and syncs, so it fetches
-// them ahead from several leaders at once. Others are streamed when the archive reaches them.
+// fetcher exports the groups of a Save in order of id. Small snapshots take their time in round trips and syncs, so it
+// prefetches them from several leaders at once. Others are streamed when the archive reaches them.
 type fetcher struct {
 	c       *Client
 	lanes   [aheadLanes]exportLinks
 	ahead   sync.Map     // wire.GroupID -> []byte, verified
-	through wire.GroupID // the last group that fetchAhead has covered
+	through wire.GroupID // the last group that prefetch has covered
 	skipped wire.GroupID // a group of the catalog that has no leader to fetch it from, or 0
 }
 
@@ -66,8 +66,8 @@ func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, 
 	return f.c.export(ctx, f.lanes[0], id, v.Groups[at].Leader, take)
 }
 
-// fetchAhead fetches the small snapshots of groups. A lane stops at its first large one, which has to be made a second time.
-// It also stops at an error, which the other lanes may have caused by keeping a node busy. The group is then streamed later.
+// prefetch fetches the small snapshots of groups. A worker stops at its first large one, which has to be made a second time. It
+// also stops at an error, which the other workers may have caused by keeping a node busy. The group is then streamed later.
 func (f *fetcher) fetchAhead(ctx context.Context, groups []catalog.Group) {
 	f.through = groups[len(groups)-1].ID
 	taken := make([]atomic.Bool, len(groups))

@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Lanes may meet at one node and keep each other out for longer than an export waits. That must not fail the Save.
+// Prefetch workers may meet at one node and block each other for longer than an export waits. That must not fail the Save.
 func TestGroupThatWasNotFetchedAheadGetsItsTurn(t *testing.T) {
 	var free atomic.Bool
 	answer := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {

@@ -22,7 +22,7 @@ type Imported struct {
 }
 
 // ImportKeyspace creates a keyspace from what `etcdctl snapshot save` wrote, with its revisions, history and leases. quota is in
-// bytes, 0 for the default. It gives up when ctx ends, or after 30 seconds without a sign of life.
+// bytes, 0 for the default. It gives up when ctx ends, or after 30 seconds without progress.
 //
 // After an error there is no new keyspace, except perhaps with ErrOutcomeUnknown. A taken name is ErrPrecondition, a damaged or
 // foreign file ErrBadFile, and data beyond the quota ErrUsage. An error of r is returned unchanged.
@@ -49,7 +49,7 @@ func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (
 	return int64(m.reply.Revision), err
 }
 
-// move is an import or an export of a keyspace, or another operation that may take long.
+// longOp is an import or an export of a keyspace, or another operation that may take long.
 type move struct {
 	ask protocol.Keyspace
 	// command names an ops.Untimed command, which is sent in place of ask.
@@ -60,7 +60,7 @@ type move struct {
 	reply   protocol.Reply // the latest
 	begun   bool           // from or to was used, so there is no other try
 	sent    bool           // the node may have all of from
-	own     error          // of from or to
+	own     error          // an error of from or to
 }
 
 func (m *move) request() *protocol.Request {
@@ -79,7 +79,7 @@ func (m *move) isFinal(refusal *wire.Error) bool {
 		!slices.Contains([]wire.Code{wire.CodeNoLeader, wire.CodeStopped, wire.CodeStaleEpoch, wire.CodeOverloaded}, refusal.Code)
 }
 
-// moveFile tries nodes until one begins m.
+// runLongOp tries nodes until one begins m.
 func (c *Client) moveFile(ctx context.Context, m *move) error {
 	op := m.row().Action
 	ctx, heard, end, err := c.beginTransfer(ctx)
@@ -115,7 +115,7 @@ func (c *Client) moveFile(ctx context.Context, m *move) error {
 	}
 }
 
-// moveOnce makes one attempt at p, on a connection of its own. It calls heard for each reply.
+// tryLongOp makes one attempt at p, on a connection of its own. It calls onData for each reply.
 func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) error {
 	l, err := c.connectExport(ctx, p)
 	if err != nil {

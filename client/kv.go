@@ -115,7 +115,7 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 var errNewTicket = errors.New("the write needs a new ticket")
 
 // writeOnce tries q under ticket t until the outcome is known or ctx ends. All tries use the same sequence, which the group
-// applies at most once. After a try of unknown outcome, only the group's answer settles the matter; a later refusal does not.
+// applies at most once. After a try of unknown outcome, only the group's answer is conclusive; a later refusal does not.
 func (c *Client) writeOnce(ctx context.Context, op string, s *session, t ticket, p *backoff, q *protocol.Request) (Result, error) {
 	unknown := false // some try may have been applied
 	for {

@@ -17,10 +17,10 @@ const (
 	// initialPacketSize is the smallest that QUIC allows. It fits a path with an MTU of 1,280 bytes, as tunnels have.
 	initialPacketSize = 1200
 
-	// shortestTry is the least time left in which a refused change is tried again. A try that the deadline cuts off would turn a
-	// clear refusal into an unknown outcome.
+	// minTryTime is the minimum time that must be left before a refused change is tried again. A try that the deadline cuts off
+	// would turn a clear refusal into an unknown outcome.
 	shortestTry = 200 * time.Millisecond
-	// avoidFor is how long other nodes are preferred to one that could not help: several elections.
+	// avoidDuration is how long other nodes are preferred to one that could not help: several elections.
 	avoidFor = 5 * time.Second
 	// surveyTimeout is how long the other endpoints are waited for when one knows no leader. Dead ones use all of it.
 	surveyTimeout = time.Second
@@ -33,7 +33,7 @@ const (
 	// firstTimeout is how long Dial waits for one endpoint before it turns to the next; it doubles each time. The earlier dial
 	// continues in the background. Most networks answer within this time.
 	firstTimeout = 250 * time.Millisecond
-	// writeTimeout bounds one write: a node that takes nothing for so long is as good as gone.
+	// writeTimeout bounds one write: a node that takes nothing for so long counts as dead.
 	writeTimeout = 10 * time.Second
 	// slowAfter is how long a call waits before another node is asked for its group's leader: far longer than an answer takes, far
 	// shorter than an election. watchInterval is how often calls are checked.
@@ -43,25 +43,25 @@ const (
 	idleTimeout = 2 * time.Second
 	keepAlive   = 600 * time.Millisecond
 
-	// exportTimeout is how long an export may receive nothing. Nodes send a sign of life every second, and an election is over by then.
+	// exportTimeout is how long an export may receive nothing. Nodes send a keep-alive every second, and an election is over by then.
 	exportTimeout = 30 * time.Second
 	// maxDiskFaults is how often one node may refuse a file because of its disk. The other nodes are tried in between.
 	maxDiskFaults = 3
 	// exportTries bounds the broken snapshots of one export. Each try starts from the beginning.
 	exportTries = 10
 
-	// firstBackoff to maxBackoff is the pause between tries of one request: an election can take a second or two.
+	// firstBackoff to maxBackoff is the backoff between tries of one request: an election can take a second or two.
 	firstBackoff = 5 * time.Millisecond
 	maxBackoff   = 250 * time.Millisecond
-	// firstRedial to maxRedial is the pause between connection attempts to one address.
+	// firstRedial to maxRedial is the backoff between connection attempts to one address.
 	firstRedial = 20 * time.Millisecond
 	maxRedial   = time.Second
 
-	// refreshInterval is the interval between routine refreshes of the routes. refreshGap to maxRefreshGap is the least pause between
-	// two refreshes: the routes of 10,000 groups take 100 KiB, and all clients ask while a group has no leader.
+	// refreshInterval is the interval between routine refreshes of the routes. refreshGap to maxRefreshGap is the minimum time
+	// between two refreshes: the routes of 10,000 groups take 100 KiB, and all clients ask while a group has no leader.
 	refreshInterval = 15 * time.Second
 	refreshGap      = 50 * time.Millisecond
 	maxRefreshGap   = time.Second
-	// farewell bounds closing the sessions when the client closes.
+	// closeTimeout bounds closing the sessions when the client closes.
 	farewell = 300 * time.Millisecond
 )

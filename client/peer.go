@@ -16,7 +16,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// peer is one address: its connection, or the pause before the next attempt.
+// peer is one address: its connection, or the backoff before the next attempt.
 type peer struct {
 	addr string
 	mu   struct {
@@ -31,7 +31,7 @@ type peer struct {
 	}
 }
 
-// standing says how promising it is to ask a peer; less is better.
+// peerRank orders peers by how likely they are to answer; lower is better.
 type standing uint8
 
 const (
@@ -43,7 +43,7 @@ const (
 	standsPausing            // asking would fail at once
 )
 
-// standing says how promising p is, and for standsAvoided since when.
+// rank returns the rank of p, and for rankAvoided since when.
 func (p *peer) standing(now time.Time) (s standing, since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -72,7 +72,7 @@ func (p *peer) avoid() {
 	p.mu.avoided = time.Now()
 }
 
-// warm reports whether p, which may be nil, is connected. If it is not, it is dialled in the background.
+// ensureDialing reports whether p, which may be nil, is connected. If it is not, it is dialled in the background.
 func (c *Client) warm(p *peer) bool {
 	if p == nil {
 		return false
@@ -230,7 +230,7 @@ func (l *link) receive(ctx context.Context) (r protocol.Reply, err error) {
 	return r, nil
 }
 
-// why returns the best explanation of a failure on l: the end of ctx, else the connection's close reason, else err.
+// explain returns the best explanation of a failure on l: the end of ctx, else the connection's close reason, else err.
 func (l *link) why(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause

@@ -19,9 +19,9 @@ type RestoreOptions struct {
 	Quota int64
 	// Bump is added to the revision, and the history is then compacted there.
 	Bump int64
-	// Replace lets the result take the place of the keyspace with that name, whether that has a majority, or exists at all. The revision
-	// rises above all that the name has had, so every watcher is told to list again. The old keyspace is kept for a day, suspended, under a name
-	// that Imported.Notes gives. If its majority cannot be told, it is kept until it is deleted: see docs/reference/backup.md.
+	// Replace lets the result take the place of the keyspace with that name, whether that has a majority, or exists at all. The revision rises
+	// above all that the name has had, so every watcher is told to list again. The old keyspace is kept for a day, suspended, under a name that
+	// Imported.Notes gives. If its majority cannot be notified, it is kept until it is deleted: see docs/reference/backup.md.
 	Replace bool
 	// Renumber replaces revisions of more than 14 digits, which clients in Lua round, with shorter ones in the same order. The revision
 	// then falls even with Replace, so all clients of the keyspace must be restarted.
@@ -49,15 +49,15 @@ func (c *Client) CopyKeyspace(ctx context.Context, from, name string, revision i
 	return made, err
 }
 
-// ExportRemains is ExportKeyspace for a keyspace without a majority. It takes the most advanced replica in reach, which may lack writes
-// that were acknowledged.
+// ExportRemains is ExportKeyspace for a keyspace without a majority. It takes the most advanced replica that is reachable, which may
+// lack writes that were acknowledged.
 func (c *Client) ExportRemains(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
 	m := &move{ask: protocol.Keyspace{Op: protocol.KeyspaceRemains, Name: name}, to: w}
 	err = c.moveFile(ctx, m)
 	return int64(m.reply.Revision), err
 }
 
-// HashKeyspace hashes the state of one replica of a keyspace, so that a backup can be held against it.
+// HashKeyspace hashes the state of one replica of a keyspace, so that a backup can be compared with it.
 func (c *Client) HashKeyspace(ctx context.Context, name string) (h protocol.StateHash, err error) {
 	err = c.fetchJSON(ctx, protocol.Keyspace{Op: protocol.KeyspaceHash, Name: name}, &h)
 	return h, err

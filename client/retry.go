@@ -15,10 +15,10 @@ import (
 // errUnexpected says that a node answered with a reply of another kind than asked for.
 var errUnexpected = errors.New("the node answered something else than asked")
 
-// quickTries is how many leader hints a request follows without a pause.
+// quickTries is how many leader hints a request follows without a backoff.
 const quickTries = 2
 
-// backoff is the growing pause between the tries of one request.
+// backoff is the growing delay between the tries of one request.
 type backoff struct {
 	next  time.Duration
 	quick int
@@ -28,8 +28,8 @@ type backoff struct {
 
 func newBackoff() backoff { return backoff{next: firstBackoff, quick: quickTries} }
 
-// wait pauses after a try that ended with failed. The pause is jittered, and the next one is twice as long.
-// It returns nil to try again, or the error to give up with once ctx has ended.
+// wait sleeps after a try that ended with failed. The delay is jittered, and the next one is twice as long. It returns
+// nil to try again, or the error to give up with once ctx has ended.
 func (p *backoff) wait(ctx context.Context, failed error) error {
 	if p.refusal != nil && endedBy(ctx, failed) {
 		return wrapEnd(ctx, failed, p.refusal)
@@ -54,9 +54,8 @@ func asRefusal(err error) error {
 	return err
 }
 
-// try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error.
-// g is the group whose leader is wanted, or MetadataGroup if any node can answer. doubt says that the attempt failed, but may have
-// been carried out.
+// try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error. g is the group whose leader is
+// wanted, or MetadataGroup if any node can answer. uncertain says that the attempt failed, but may have been carried out.
 func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.Request) (r protocol.Reply, doubt bool, err error) {
 	if p == nil {
 		return r, false, errors.New("no address to try")
@@ -100,7 +99,7 @@ func tooOld(p *peer, g wire.GroupID) error {
 	return &wire.Error{Code: wire.CodeBadRequest, Group: g, Detail: "the node at " + p.addr + " is too old for this operation: upgrade it"}
 }
 
-// passing reports whether another node, or the same one later, may answer differently.
+// isTransient reports whether another node, or the same one later, may answer differently.
 func passing(e *wire.Error) bool { return e.Retryable() || e.Code == wire.CodeUnknownGroup }
 
 // target chooses where to send the attempt: the leader where it is known, anyone otherwise. Any node answers for any

@@ -13,8 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestEndOfTimeout: an error tells the caller's own deadline in the caller's words, also when the last try ended by a
-// deadline of its own a moment before.
+// The error names the caller's own deadline and cause, even if the last try ended by its own deadline a moment earlier.
 func TestEndOfTimeout(t *testing.T) {
 	mine := protocol.NoAnswer(300 * time.Millisecond)
 	ended, cancel := context.WithDeadlineCause(context.Background(), time.Unix(0, 0), mine)
@@ -40,7 +39,7 @@ func TestEndOfTimeout(t *testing.T) {
 	}
 }
 
-// A deadline falls into a pause or into a try, by chance. The caller must learn why the nodes refused in both cases.
+// A deadline falls into a backoff or into a try, by chance. The caller must learn why the nodes refused in both cases.
 func TestRefusalIsToldWhenTheDeadlineCutsATryShort(t *testing.T) {
 	for kind, call := range map[protocol.Kind]func(*stage) error{
 		protocol.KindRoutes: func(s *stage) error {

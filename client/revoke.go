@@ -13,7 +13,7 @@ import (
 )
 
 // RevokeCertificate makes all nodes refuse a client's certificate, and cut the connections that have shown it. It may be one of the
-// cluster, or of an authority that a keyspace trusts. See Revoke for the errors.
+// cluster, or of a CA that a keyspace trusts. See Revoke for the errors.
 func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) error {
 	if cert.IsCA {
 		return badRevocation(protocol.OpRevoke, errors.New("it is an authority: use `flotilla keyspace distrust`, or replace the cluster's authority"))
@@ -28,7 +28,7 @@ func (c *Client) Revoke(ctx context.Context, r catalog.Revocation) error {
 	return c.orderRevocation(ctx, protocol.OpRevoke, r)
 }
 
-// Unrevoke takes back the revocation with the Kind and Name of r, if there is one.
+// Unrevoke removes the revocation with the Kind and Name of r, if there is one.
 func (c *Client) Unrevoke(ctx context.Context, r catalog.Revocation) error {
 	return c.orderRevocation(ctx, protocol.OpUnrevoke, r)
 }
@@ -44,7 +44,8 @@ func badRevocation(op protocol.AdminOp, why error) error {
 	return &Error{Op: op.Action(), Problem: protocol.Problem{Code: "bad_request", Class: protocol.ClassUsage, Message: why.Error()}}
 }
 
-// Revocations returns those whose certificates have not ended, sorted. It sees every change that was acknowledged before the call.
+// Revocations returns the revocations whose certificates have not expired, sorted. It sees every change that was acknowledged before the
+// call.
 func (c *Client) Revocations(ctx context.Context) (list []catalog.Revocation, _ error) {
 	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: protocol.OpRevocations}})
 	if err == nil {

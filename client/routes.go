@@ -140,7 +140,7 @@ func (c *Client) forgetPeers() {
 	}
 }
 
-// leave marks p as gone unless it is in use, and reports whether it did.
+// evict marks p as gone unless it is in use, and reports whether it did.
 func (p *peer) leave() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -173,7 +173,7 @@ func (c *Client) keepRoutes() {
 	}
 }
 
-// nextGap returns the pause to follow a refresh. It grows while refreshes are requested back to back. last is the previous pause,
+// nextGap returns the delay to follow a refresh. It grows while refreshes are requested back to back. last is the previous delay,
 // and idle is how long no refresh was requested after it.
 func nextGap(last, idle time.Duration) time.Duration {
 	if idle > last {

@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestAddressesAreForgotten: a client outlives more addresses than it remembers, keeps those that are dialled at the moment, and
-// a call that chose one before it was forgotten does not dial it.
+// A client meets more addresses than it can remember. It keeps those that are being dialled, and a call that chose an address
+// before it was forgotten does not dial it.
 func TestAddressesAreForgotten(t *testing.T) {
 	c := &Client{endpoints: []string{"endpoint:1"}}
 	c.mu.peers = make(map[string]*peer)
@@ -37,8 +37,7 @@ func TestAddressesAreForgotten(t *testing.T) {
 	}
 }
 
-// TestOlderRoutesAreNotAdopted: a node that missed changes does not take away what the client knows of newer nodes; one as current as
-// the last may name other leaders.
+// Routes from a node that has missed changes do not replace newer ones. Routes of the same version may name other leaders.
 func TestOlderRoutesAreNotAdopted(t *testing.T) {
 	c := &Client{}
 	c.routes.Store(newRoutes(&protocol.Routes{}, nil))
@@ -56,8 +55,8 @@ func TestOlderRoutesAreNotAdopted(t *testing.T) {
 	}
 }
 
-// TestHintToUnknownNode: a hint to a node that joined since the routes were learned makes the client ask for fresh ones; a hint to one
-// that it knows is followed at once.
+// A hint to a node that joined after the routes were fetched makes the client refresh them. A hint to a known node is followed at
+// once.
 func TestHintToUnknownNode(t *testing.T) {
 	c := &Client{life: context.Background(), stale: make(chan struct{}, 1)}
 	c.routes.Store(newRoutes(&protocol.Routes{Nodes: []protocol.NodeAddress{{Node: 1, Address: "a:1"}}}, nil))
@@ -79,8 +78,8 @@ func TestHintToUnknownNode(t *testing.T) {
 	}
 }
 
-// Routes that are wanted again and again, as by every request while a group has no leader, are asked for ever more rarely; after a quiet
-// moment the first one is soon followed by another.
+// While refreshes are requested again and again, as by every request to a group without a leader, the time between them grows. After an
+// idle period it is short again.
 func TestRefreshesGrowRare(t *testing.T) {
 	var gap time.Duration
 	asked, at := 0, time.Duration(0)

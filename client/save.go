@@ -28,9 +28,8 @@ type Saving struct {
 	Keyspace string
 }
 
-// Save exports all groups into f and commits f. Each snapshot contains every write acknowledged before
-// the call. If tell is not nil, the calling goroutine reports progress to it. Errors come from Export or from f; after one, the
-// caller must abort f.
+// Save exports all groups into f and commits f. Each snapshot contains every write acknowledged before the call. If progress is
+// not nil, the calling goroutine reports progress to it. Errors come from Export or from f; after one, the caller must abort f.
 func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) ([]snapshotstream.Header, error) {
 	return c.SaveWithout(ctx, f, nil, tell)
 }
@@ -80,7 +79,7 @@ func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.Gr
 	return s.groups, f.Commit()
 }
 
-// saving is a Save under way.
+// saveRun is a Save under way.
 type saving struct {
 	file   *archive.File
 	tell   func(Saving)

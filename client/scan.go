@@ -108,7 +108,7 @@ func (k *cursor) advance(ctx context.Context) error {
 	return k.fetch(ctx)
 }
 
-// leastOf returns the cursor with the least key, nil at the end of all.
+// minCursor returns the cursor with the smallest key, nil at the end of all.
 func leastOf(cursors []*cursor) *cursor {
 	var least *cursor
 	for _, k := range cursors {

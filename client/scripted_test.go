@@ -19,7 +19,7 @@ import (
 // script is how a node answers a request. A nil reply is never sent.
 type script func(node wire.NodeID, q *protocol.Request) *protocol.Reply
 
-// stage is a simulated network of nodes that answer by a script.
+// fakeCluster is a simulated network of nodes that answer by a script.
 type stage struct {
 	*testing.T
 	net *quictest.Network
@@ -35,7 +35,7 @@ func must[T any](v T, err error) T {
 
 func addressOf(n wire.NodeID) string { return fmt.Sprintf("127.0.0.%d:7400", n) }
 
-// staged runs test in simulated time with nodes 1 to n. All other addresses are dead.
+// withFakeCluster runs test in simulated time with nodes 1 to n. All other addresses are dead.
 func staged(t *testing.T, name string, n wire.NodeID, answer script, test func(*stage)) {
 	t.Run(name, func(t *testing.T) {
 		defer func() { callPool = sync.Pool{New: callPool.New} }() // the channel of a pooled call belongs to one bubble

@@ -20,7 +20,8 @@ type session struct {
 		// The sequences in [low, next) have been issued; finished marks the completed ones.
 		low, next protocol.Sequence
 		finished  [window]bool
-		// opening is set during an attempt to open the session. moved is closed when that ends, a full window gains room or the session expires.
+		// opening is set during an attempt to open the session. changed is closed when that ends, a full window gets a free slot or the
+		// session expires.
 		opening bool
 		moved   chan struct{}
 		// refusal is why a node could not open the session at the last try, or nil. The writes that wait for the session report it.
@@ -83,7 +84,7 @@ func (c *Client) enter(ctx context.Context, s *session) (ticket, error) {
 	}
 }
 
-// whyLate returns the error of a write whose ctx has ended while it waited for the session.
+// timeoutError returns the error of a write whose ctx has ended while it waited for the session.
 func (s *session) whyLate(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,7 +143,7 @@ func (s *session) finish(t ticket) {
 		s.mu.finished[s.mu.low%window] = false
 		s.mu.low++
 	}
-	if low != s.mu.low && s.mu.next-low >= window { // somebody may be waiting for room
+	if low != s.mu.low && s.mu.next-low >= window { // somebody may be waiting for a free slot
 		s.announce()
 	}
 }
@@ -157,13 +158,13 @@ func (s *session) expire(t ticket) {
 	}
 }
 
-// announce wakes the writes that wait in enter; s.mu is held.
+// broadcast wakes the writes that wait in enter; s.mu is held.
 func (s *session) announce() {
 	close(s.mu.moved)
 	s.mu.moved = make(chan struct{})
 }
 
-// closeSessions tries, for at most farewell, to close the client's sessions.
+// closeSessions tries, for at most closeTimeout, to close the client's sessions.
 func (c *Client) closeSessions() {
 	ctx, cancel := context.WithTimeout(c.life, farewell)
 	defer cancel()

@@ -33,7 +33,7 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 	return reports, nil
 }
 
-// surveyed asks the node that gave the status own, which need not be an endpoint, for a survey. If that fails, it returns own.
+// trySurvey asks the node that gave the status own, which need not be an endpoint, for a survey. If that fails, it returns own.
 func (c *Client) surveyed(ctx context.Context, own *Status) Status {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()

@@ -69,7 +69,7 @@ func (c *Client) view(ctx context.Context, p *peer, kind protocol.Kind) (protoco
 	return r, nil
 }
 
-// led reports whether a view names a leader of group 0.
+// hasLeader reports whether a view names a leader of group 0.
 func led(view *protocol.Reply) bool {
 	if view.Kind == protocol.ReplyStatus {
 		return view.Status.Led()

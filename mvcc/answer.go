@@ -26,9 +26,9 @@ const (
 // answers is the part of a draft that builds answers.
 //
 // The length of an answer decides whether a command is refused, so it must be known on every replica, however little memory that
-// has. Its content is optional. So an operation first measures what it would append, and calls room. If there is none, it leaves
-// its pairs out and only their length is counted. A command then takes effect without an answer. A query runs a second time, with
-// a buffer of the length that the first has found.
+// has. Its content is optional. So an operation first measures what it would append, and calls reserveAnswer. If there is no
+// memory, it leaves its pairs out and only their length is counted. A command then takes effect without an answer. A query runs a
+// second time, with a buffer of the length that the first has found.
 type answers struct {
 	out      []byte // the current answer, at the start of a buffer that later answers go on using
 	outLimit int    // the length at which it is too large
@@ -83,7 +83,7 @@ func (d *draft) checkLimit(e extent) error {
 	return nil
 }
 
-// room reports whether the caller is to append items of that extent. If not, they were counted as left out, or are too large.
+// reserveAnswer reports whether the caller is to append items of that extent. If not, they were counted as left out, or are too large.
 func (d *draft) room(e extent) (build bool, err error) {
 	if err := d.checkLimit(e); err != nil {
 		return false, err
@@ -152,8 +152,8 @@ type gap struct {
 
 const gapBytes = 24
 
-// appendManyPairs appends count pairs for which there is room. It leaves a gap for each, and fills the gaps in the order of the
-// file. So it reads no part of that twice, if there is memory to note all gaps.
+// appendManyPairs appends count pairs for which memory is reserved. It leaves a gap for each, and fills the gaps in the order
+// of the file. So it reads no part of that twice, if there is memory to note all gaps.
 func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool)) {
 	for count > minGaps && !d.reserve(int64(count)*gapBytes+maxLeaf) {
 		count /= 4

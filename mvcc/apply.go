@@ -28,7 +28,7 @@ func (m *Machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return m.ApplyMetered(batch, nil)
 }
 
-// ApplyMetered is Apply within what meter allows. A command whose answer finds no memory takes effect all the same, and is
+// ApplyMetered is Apply within what meter allows. A command whose answer gets no memory still takes effect, and is
 // answered with ErrAnswerDropped. A nil meter allows everything.
 func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte, error) {
 	if len(batch) == 0 {
@@ -46,7 +46,7 @@ func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte,
 	return results, err
 }
 
-// applyBatch applies batch to a draft, publishes that as the next view, and then tells the observers. Only applyLarge may set large.
+// applyBatch applies batch to a draft, publishes that as the next view, and then notifies the observers. Only applyLarge may set large.
 func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) ([][]byte, error) {
 	m.writing.Lock()
 	defer m.writing.Unlock()
@@ -77,7 +77,8 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	return results, nil
 }
 
-// forgetDraft frees the memory of a dropped draft's changes, which no view shows and so nobody counts. The caller holds m.writing.
+// forgetDraft frees the memory of a dropped draft's changes, which no view shows and which are therefore not accounted for. The caller
+// holds m.writeMu.
 func (m *Machine) forgetDraft() {
 	v := *m.view.Load()
 	v.data.Recent.Trim()
@@ -189,7 +190,7 @@ func (d *draft) command(c flotilla.Command) error {
 }
 
 // isClientWrite reports whether a client relies on the effect of a command. The nodes propose the others by themselves too, among them
-// the renewal of no lease, which marks a place in the log.
+// an empty lease renewal, which marks a place in the log.
 func isClientWrite(op mvccwire.Op, message []byte) bool {
 	switch op {
 	case mvccwire.OpPut, mvccwire.OpDeleteRange, mvccwire.OpTxn, mvccwire.OpLeaseGrant, mvccwire.OpLeaseRevoke, mvccwire.OpAuth:

@@ -134,7 +134,7 @@ func (d *draft) enableAuth() error {
 	return nil
 }
 
-// changeUser and changeRole count the change first. A refusal takes that back with the rest of the head.
+// changeUser and changeRole raise the Auth revision first. A refusal undoes that, with the rest of the head.
 func (d *draft) changeUser(r *authRequest) error {
 	u, found := d.user(r.name)
 	at, isMember := slices.BinarySearch(u.Roles, r.role)

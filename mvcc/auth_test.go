@@ -57,7 +57,7 @@ var (
 	ann, root       = mvccwire.Caller{User: "ann"}, mvccwire.Caller{User: "root"}
 )
 
-// guard switches Auth on, with the user ann, whose role app may read and write the keys that begin with a.
+// enableAuthForAnn switches Auth on, with the user ann, whose role app may read and write the keys that begin with a.
 func (r *replica) guard() *replica {
 	for _, command := range [][]byte{
 		addUser("root"), grantRole("root", "root"), addUser("ann"), addRole("app"), grantRole("ann", "app"),
@@ -181,7 +181,7 @@ func TestWhatEachCallerMayDo(t *testing.T) {
 	}
 	plain := func(op mvccwire.Op) []byte { return mvccwire.Request(op, nil) }
 	callers := []mvccwire.Caller{{}, ann, root}
-	// The requests by the least caller that may make them. The last are the owner's alone.
+	// The requests, grouped by the least privileged caller that may make them. Only the owner may make the last group.
 	for least, requests := range [][][]byte{
 		{auth(&pb.AuthStatusRequest{})},
 		{
@@ -362,7 +362,7 @@ func TestUsersCountInTheHashAndSurviveSalvageAndBump(t *testing.T) {
 	restored.make(1).expect(nil, as(ann, put("a", 1)))
 	restored.expect(mvccwire.ErrPermissionDenied, as(ann, put("b", 1)))
 
-	// A program that knows only leases and records must not make a keyspace that nobody can enter.
+	// A program that knows only leases and records must not produce a keyspace that nobody can log in to.
 	from, err := state.NewReader(bytes.NewReader(r.state()))
 	must(t, err)
 	w := state.NewWriter(io.Discard, from.Head())

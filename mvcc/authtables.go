@@ -23,7 +23,7 @@ const (
 	readWrite = 2
 )
 
-// maxSpelledRole is the longest name of a role that the table of intervals spells out. It has the SHA-256 of a longer one.
+// maxSpelledRole is the longest name of a role that the table of intervals stores in full. It stores the SHA-256 of a longer one.
 const maxSpelledRole = 64
 
 // What follows the role and the access in a key of the table of intervals.

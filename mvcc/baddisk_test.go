@@ -94,7 +94,7 @@ func TestDeadSectorEndsWithASoundReplica(t *testing.T) {
 			if must(t, c.mend(repairapi.FileRepairer.Patch)); r.index != 0 {
 				t.Fatal("the file with the dead sector is in use")
 			}
-			if place == "header" { // nothing leads to the nodes, so the replica has to borrow
+			if place == "header" { // nothing leads to the nodes, so the replica has to fetch the state from a peer
 				must(t, r.Restore(c.least[1], bytes.NewReader(c.replicas[1].state())))
 			} else {
 				must(t, c.mend(repairapi.FileRepairer.Stitch))

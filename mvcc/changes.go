@@ -27,8 +27,8 @@ type Changes struct {
 	Compacted int64   // if not 0, the history begins only here, and there are no Events
 }
 
-// Changes returns the events at revision from and later. It ends with the revision that reaches maxBytes, however large that is.
-// If from is in the future, it leaves the file closed.
+// Changes returns the events at revision from and later. It ends with the revision that reaches maxBytes , however large that
+// is. If from is in the future, it leaves the file closed.
 func (m *Machine) Changes(from int64, maxBytes int, withPrev bool) (Changes, error) {
 	return m.wholeRevisions(from, maxBytes, withPrev, func(d *draft) int64 { return d.Compacted })
 }
@@ -39,8 +39,8 @@ func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error)
 	return m.wholeRevisions(from, maxBytes, withPrev, (*draft).unswept)
 }
 
-// unswept returns the oldest revision that a watch can go on from. None goes on across a promotion, since its client may have seen
-// revisions at the source that the keyspace lacks.
+// oldestWatchable returns the oldest revision that a watch can resume from. No watch resumes across a promotion, since its client
+// may have seen revisions at the source that the keyspace lacks.
 func (d *draft) unswept() int64 {
 	if d.link != nil && d.link.Promoted && d.sweep.goal <= d.link.Final {
 		return d.Compacted
@@ -161,7 +161,7 @@ func (m *Machine) readHistory(from int64, oldest func(*draft) int64, fill func(d
 	return s, nil
 }
 
-// borrowEvent returns the event of r, whose pair is kv. Its bytes are valid until the next use of d.
+// peekEvent returns the event of r, whose pair is kv. Its bytes are valid until the next use of d.
 func (d *draft) borrowEvent(r record, kv mvccwire.KeyValue, withPrev bool) Event {
 	e := Event{Revision: r.revision, Deleted: r.deleted, KV: r.pair}
 	if r.deleted {
@@ -183,7 +183,7 @@ func (d *draft) borrowEvent(r record, kv mvccwire.KeyValue, withPrev bool) Event
 	return e
 }
 
-// owned returns a borrowed event with bytes of its own, and with its key.
+// cloneEvent returns an event from peekEvent with its own copy of the bytes, and with its key.
 func (e Event) owned() Event {
 	e.KV, e.Prev = bytes.Clone(e.KV), bytes.Clone(e.Prev)
 	e.Key = record{pair: e.KV}.decode().Key

@@ -86,7 +86,7 @@ func TestSweepOnAFullDiskWarnsOnce(t *testing.T) {
 	}
 }
 
-// The disk has room for the copy, and for much less than a slice on top.
+// The disk has space for the copy, and for much less than a slice on top.
 func TestRewriteNeedsRoomOnlyForItsCopy(t *testing.T) {
 	const keys, size, slice, reserve = 110, 10_000, 1 << 20, 48 << 20
 	disk := int64(1 << 40)

@@ -22,7 +22,7 @@ func (d *draft) compact(revision int64) error {
 	return nil
 }
 
-// sweep says how far compacted history has been removed from the file. It differs between replicas, and shows in no answer.
+// sweep records how far compacted history has been removed from the file. It differs between replicas, and affects no answer.
 type sweep struct {
 	goal    int64    // the compact revision that it works towards or has reached; the history after it is whole
 	next    position // the first record that it has not dealt with
@@ -33,7 +33,7 @@ type sweep struct {
 
 func (s sweep) reached(revision int64) bool { return !s.running && s.goal >= revision }
 
-// oweSweep has a running sweep pass twice the bytes that were just written, so that it outruns any writer.
+// oweSweep makes a running sweep process twice the bytes that were just written, so that it outruns any writer.
 func (m *Machine) oweSweep(written int64) {
 	if m.view.Load().sweep.running {
 		m.plan.owed += 2 * written
@@ -44,8 +44,8 @@ func (m *Machine) oweSweep(written int64) {
 // the history table however few they are. Fewer and larger slices therefore write less.
 const sweepShare = 4
 
-// advanceSweep gives the planned sweep Options.FlushBytes more to pass, and does the slices that are then owed. After a slice that
-// has done more, it does none until that is made up for.
+// advanceSweep adds Options.FlushBytes to the bytes that the planned sweep must process, and runs the slices that are then due.
+// After a slice that has done more than was due, it runs none until the excess is used up.
 func (m *Machine) advanceSweep() error {
 	p, perTick := &m.plan, m.store.options.FlushBytes
 	for p.owed += perTick; p.owed > 0; {
@@ -63,9 +63,9 @@ func (m *Machine) advanceSweep() error {
 	return nil
 }
 
-// sweepSlice removes some of what a compaction at goal has made obsolete, and returns the bytes that it has passed and gathered.
-// The file must have that compaction. It works on the file alone, because the layers refer to nothing that it removes but deletions.
-// The caller holds m.filing.
+// sweepSlice removes some of what a compaction at goal has made obsolete, and returns the bytes that it has passed and gathered. The
+// file must have that compaction. It works on the file alone, because the layers refer to nothing that it removes but deletions. The
+// caller holds m.fileMu.
 func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 	err = m.withFile(func(d *draft) error {
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}

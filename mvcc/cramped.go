@@ -1,14 +1,14 @@
 package mvcc
 
-// A sweep only appends, and the rewrite after it needs room for a copy. On a disk that is nearly full, the sweep could use up that room,
-// so that a compaction would fill the disk for good. There the rewrite takes the place of the sweep, and leaves the compacted history
-// out as it copies. That needs room only for what stays.
+// A sweep only appends, and the rewrite after it needs space for a copy. On a disk that is nearly full, the sweep could use up that
+// space, so that a compaction would fill the disk for good. There the rewrite takes the place of the sweep, and leaves the compacted
+// history out as it copies. That needs space only for what stays.
 
-// squeezeShare is the fraction of a file's content that is worth a copy when room is short.
+// squeezeShare is the fraction of a file's content that is worth a copy when disk space is low.
 const squeezeShare = 4
 
 // Squeeze says whether the disk is so full that growth is refused. While it is, files are rewritten for less garbage, so that deleting
-// a part of a keyspace frees room too.
+// a part of a keyspace frees space too.
 func (s *Store) Squeeze(short bool) {
 	if s.squeezed.Swap(short) || !short {
 		return
@@ -22,10 +22,10 @@ func (s *Store) Squeeze(short bool) {
 	}
 }
 
-// shortfall is a copy without the history before goal, which has turned out to need more than bytes.
+// shortfall records that a copy without the history before goal has turned out to need more space than bytes.
 type shortfall struct{ goal, bytes int64 }
 
-// sweepByCopy returns the compact revision that a rewrite should now sweep up to, or 0. The caller holds m.filing.
+// sweepByCopy returns the compact revision that a rewrite should now sweep up to, or 0. The caller holds m.fileMu.
 func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	p, v := &m.plan, m.view.Load()
 	if !due(p.sweep, now) || m.stored.Compacted < p.goal || now < p.retryRewrite {
@@ -67,7 +67,7 @@ func (d *draft) outlivesSweep(key, value []byte, goal int64) bool {
 	case tableKeys:
 		v := readVersion(value)
 		return v.exists() || v.revision >= goal
-	case tableHistory: // its key may be a hash, so only the record tells whose it is
+	case tableHistory: // its key may be a hash, so only the record shows which key it belongs to
 		v := readVersion(value)
 		if v.revision > goal {
 			return true

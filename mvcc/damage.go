@@ -14,10 +14,10 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// A bad read is judged in two steps, so that a passing error costs no rebuild. The first only ends the machine, and leaves a doubt
-// with the Store. The node then makes the machine again (flotilla.ErrReopen), and load reads the doubted place once more. If it is
-// intact, the machine goes on from its file. If not, the file is set aside and the machine begins empty, so the node restores its
-// own snapshot and applies its log. Without one, it keeps reading the file that was set aside, and mends it (mend.go).
+// A failed read is handled in two steps, so that a transient error costs no rebuild. The first step only stops the machine, and marks the
+// file as suspect in the Store. The node then reopens the machine (flotilla.ErrReopen), and load reads the suspect place once more. If it
+// is intact, the machine continues from its file. If not, the file is set aside and the machine begins empty, so the node restores its own
+// snapshot and applies its log. Without a snapshot, it keeps reading the file that was set aside, and repairs it (repair.go).
 
 // fileError is an error of a file, in the form in which it leaves the package. It may reach a tenant, so its text has no
 // path of the server.
@@ -29,7 +29,7 @@ type fileError struct {
 func (e *fileError) Error() string   { return e.text }
 func (e *fileError) Unwrap() []error { return e.causes }
 
-// discreet returns err without the path of the data directory in its text. errors.Is also finds each of marks in the result.
+// hidePath returns err without the path of the data directory in its text. errors.Is also finds each of marks in the result.
 func (s *Store) discreet(err error, marks ...error) error {
 	text := strings.ReplaceAll(err.Error(), s.dir, filepath.Base(s.dir))
 	if parent := filepath.Dir(s.dir); len(parent) > 1 {
@@ -38,8 +38,8 @@ func (s *Store) discreet(err error, marks ...error) error {
 	return &fileError{text: text, causes: append(marks, err)}
 }
 
-// classify turns an error of a file into one that the node acts on, and that lets a reader try another replica. A lack of room or
-// descriptors has the call repeated. Anything else has the machine made again. Errors that are not of a file pass unchanged.
+// classify turns an error of a file into one that the node acts on, and that lets a reader try another replica. A lack of space
+// or descriptors has the call repeated. Anything else has the machine reopened. Errors that are not of a file pass unchanged.
 func (m *Machine) classify(err error) error {
 	code, marks := flotilla.CodeStorage, []error{flotilla.ErrReopen}
 	switch {
@@ -55,7 +55,7 @@ func (m *Machine) classify(err error) error {
 	return &flotilla.Error{Code: code, Group: m.group, Cause: m.store.discreet(err, marks...)}
 }
 
-// judge is classify for an error of f. If f is the machine's file and is damaged, the machine ends.
+// handleFileError is classify for an error of f. If f is the machine's file and is damaged, the machine stops.
 func (m *Machine) judge(f *tree.File, err error) error {
 	judged := m.classify(err)
 	if errors.Is(err, tree.ErrDamaged) {
@@ -64,8 +64,8 @@ func (m *Machine) judge(f *tree.File, err error) error {
 	return judged
 }
 
-// end makes the machine serve no more because of its file f, and tells the node. It does nothing if the machine has ended already
-// or has another file by now.
+// end stops the machine because of its file f, and notifies the node. It does nothing if the machine has stopped already or has
+// another file by now.
 func (m *Machine) end(f *tree.File, why error) {
 	m.mu.Lock()
 	current := m.err == nil && f == m.view.Load().data.Stored.File
@@ -83,7 +83,7 @@ func (m *Machine) end(f *tree.File, why error) {
 	}
 }
 
-// setDoubt notes why the file of g is in doubt, or with nil that it no longer is.
+// setSuspect records why the file of g may be damaged. A nil error clears the record.
 func (s *Store) setDoubt(g flotilla.GroupID, why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -98,8 +98,8 @@ func (s *Store) doubt(g flotilla.GroupID) error {
 	return s.doubts[g]
 }
 
-// contain calls f, which works on the machine's file. If f panics, nobody knows what it has left in memory, so the machine ends.
-// The file is as after a crash. It is not in doubt, and the next start of the node uses it.
+// contain calls f, which works on the machine's file. If f panics, the state in memory may be inconsistent, so the machine
+// stops. The file is as after a crash. It is not suspect, and the next start of the node uses it.
 func (m *Machine) contain(work string, f func() error) error {
 	o := &m.store.options
 	fault := o.Guard.Do(m.group, work, f)

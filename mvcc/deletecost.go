@@ -75,7 +75,7 @@ func deletedRanges(spans []span, op any) []span {
 type deletions struct {
 	index, spill int64 // the size of the file's index, and of the changes that one merge takes
 
-	keys, hashed int64 // hashed of them have their history under a hash
+	keys, hashed int64 // hashed counts those whose history is stored under a hash
 	latest       int64 // bytes of their entries in the index
 	added        int64 // bytes of their new records and history
 	layer        int64 // bytes of their changes in memory

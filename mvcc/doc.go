@@ -9,13 +9,13 @@
 // # A Put
 //
 // Machine.Apply (apply.go) copies the current view into a draft, and draft.applyPut (put.go) changes that. Machine.applyBatch
-// publishes the draft as the next view and tells the Observers (observer.go), which is how watches hear of it. Nothing has been
+// publishes the draft as the next view and notifies the Observers (observer.go), which is how watches learn of it. Nothing has been
 // written to the keyspace's file at this point. Store.Tick (tick.go) later has Machine.flush (flush.go) do that. The package comment
-// of server/etcd tells the whole way, from the client on.
+// of server/etcd describes the whole path, from the client on.
 //
 // # What a crash does to a keyspace's file
 //
-// A crash loses no acknowledged write, because the Raft log makes writes durable, and not this file. The file only spares the
+// A crash loses no acknowledged write, because the Raft log makes writes durable, and not this file. The file only saves the
 // replica from applying its whole log at each start, and from holding its keys in memory.
 //
 //  1. The file goes back to its last commit. That is the state after some whole batch, stored with that batch's index. A commit
@@ -31,7 +31,7 @@
 //     the leader was being installed, the node restores that snapshot first (useSnapshot in raft/multiraft/startup.go).
 //  5. A file without an intact header, or shorter than its header says, is damaged. A crash alone does not cause that. load sets
 //     such a file aside as GROUP.tree.damaged, and the machine begins empty, as it does if the file is missing. The node then
-//     restores its newest snapshot and applies the log after it. If it has none, as for a large keyspace, its peers help it (mend.go).
+//     restores its newest snapshot and applies the log after it. If it has none, as for a large keyspace, its peers help it (repair.go).
 //
 // Damage elsewhere in the file is found later, by a read or by the scrubber, and leads to the same rebuild (damage.go).
 // The comments on Machine and on tree.File state the invariants behind this rule.
@@ -45,7 +45,7 @@
 //	machine.go      Machine: its views, its locks and its invariants
 //	layout.go       the tables of the ordered map, and how their keys and values are encoded
 //	draft.go        a working copy of a view: looking up keys, records and leases, and storing a change
-//	observer.go     telling others of new revisions, leases and machines
+//	observer.go     notifying others of new revisions, leases and machines
 //
 // Requests:
 //
@@ -56,7 +56,7 @@
 //	put.go          Put
 //	deleterange.go  DeleteRange
 //	range.go        Range
-//	tally.go        the count of a range, without passing all its keys
+//	count.go        the count of a range, without passing all its keys
 //	sort.go         ranges in another order than that of the keys
 //	rangestream.go  RangeStream, as a series of queries
 //	txn.go          Txn, and the bound on its work
@@ -65,9 +65,9 @@
 //	hash.go         Hash and HashKV
 //	changes.go      reading the history, for watches
 //	quota.go        the size of a keyspace, its quota and its alarms
-//	growth.go       how much a command would add, judged before it is proposed
-//	deletecost.go   how much a delete would write, judged likewise
-//	footprint.go    the room that a keyspace takes on a disk
+//	growth.go       how much a command would add, estimated before it is proposed
+//	deletecost.go   how much a delete would write, estimated likewise
+//	footprint.go    the space that a keyspace takes on a disk
 //	prefixes.go     which prefixes the size comes from, counted or estimated
 //
 // Users and rights:
@@ -87,7 +87,7 @@
 //
 //	meter.go        Meter: asking the owner before an allocation
 //	answer.go       building an answer, or only measuring it if there is no memory
-//	tallycache.go   which counts of ranges a node remembers
+//	countcache.go   which counts of ranges a node remembers
 //	largebatch.go   a batch whose changes do not fit in memory
 //
 // The file:
@@ -95,9 +95,9 @@
 //	tick.go         Tick: when a machine flushes, sweeps, rewrites and closes its file
 //	flush.go        writing changes to the file; installing a new file
 //	flushsize.go    how many changes a machine gathers for a flush
-//	load.go         opening the file when a machine is made
+//	load.go         opening the file when a machine is created
 //	rewrite.go      copying a file that is mostly garbage
-//	cramped.go      freeing room on a disk that is nearly full
+//	lowspace.go     freeing space on a disk that is nearly full
 //	freeze.go       freezing a state for a snapshot while Apply goes on
 //	snapshot.go     Freeze: writing the state as a snapshot, or to compare it with other replicas
 //	source.go       reading a frozen state from the file later, for a snapshot that only refers to it
@@ -109,11 +109,11 @@
 //	setaside.go     keeping a damaged or foreign file until it is no longer needed
 //	offline.go      reading the files of a node that is stopped
 //
-// Mending a damaged file:
+// Repairing a damaged file:
 //
-//	remains.go      what a file that may be damaged can tell about the state of another
-//	stitch.go       mender: patching nodes, and putting a state together from several files
-//	mend.go         doing that for a running node, and answering its peers
+//	salvage.go      what a file that may be damaged can contribute to the state of another
+//	stitch.go       repairer: patching nodes, and putting a state together from several files
+//	repair.go       doing that for a running node, and answering its peers
 //	rescue.go       doing that for stopped nodes, and naming what is gone
 //
 // Below this package, internal/tree is the map and its file, watch has the rules of watches, expiry the deadlines of leases, and

@@ -9,15 +9,15 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// draft is one goroutine's copy of a view, to read or to make the next view from. After a failed read its methods find nothing,
-// and data.Err says why. So its user checks once, at the end.
+// draft is one goroutine's copy of a view, to read or to build the next view from. After a failed read its methods find
+// nothing, and data.Err says why. So its user checks once, at the end.
 type draft struct {
 	// The state, as copied from a view. Nobody else sees a change before the draft is published.
 	head
 	data  tree.Reader
 	sweep sweep
 
-	// The current request. A command that is refused takes back its changes by undo, so it has all of its effect or none.
+	// The current request. A command that is refused reverts its changes with undo, so it has all of its effect or none.
 	caller  caller
 	exact   bool  // whether it is one of mvccwire.Exact
 	changes int64 // how many it has made
@@ -41,19 +41,19 @@ type draft struct {
 // span is a range of keys as etcd writes it: one key if end is empty, and all from key on if end is "\x00".
 type span struct{ key, end []byte }
 
-// get, borrow and set take a key that was appended to d.key[:0].
+// get, peek and set take a key that was appended to d.key[:0].
 func (d *draft) get(key []byte) []byte {
 	d.key = key
 	return d.data.Get(key)
 }
 
-// borrow is get without a place in the cache. The value is valid until the next borrow.
+// peek is like get, but does not fill the cache. The value is valid until the next peek.
 func (d *draft) borrow(key []byte) []byte {
 	d.key = key
 	return d.data.GetUncached(key)
 }
 
-// advance shows that Apply is still at work.
+// advance signals that Apply is still making progress.
 func (d *draft) advance() {
 	if d.progress != nil {
 		d.progress.Add(1)
@@ -134,7 +134,7 @@ func (d *draft) record(p position) record {
 	return d.expectRecord(p, d.get(recordKey(d.key[:0], p)))
 }
 
-// borrowRecord is record for one of very many. Its pair is valid until the next borrow.
+// peekRecord is like record, for reading very many records. Its pair is valid until the next peek.
 func (d *draft) borrowRecord(p position) record {
 	return d.expectRecord(p, d.borrow(recordKey(d.key[:0], p)))
 }
@@ -166,7 +166,7 @@ func (d *draft) eachRecord(from position, through int64, yield func(record) bool
 	})
 }
 
-// standsAt reports whether r is the last change of its key up to revision.
+// isLatestAt reports whether r is the last change of its key up to revision.
 func (d *draft) standsAt(r record, revision int64) bool {
 	key := r.decode().Key
 	return d.versionAt(key, d.latest(key), revision).position == r.position

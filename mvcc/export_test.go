@@ -19,7 +19,7 @@ func (s *Store) LimitBatchAnswers(n int) { s.batchAnswers = n }
 
 func (s *Store) LimitTallies(gap, bytes int64) { s.tallies.gap, s.tallies.maxBytes = gap, bytes }
 
-// TallyBytes adds up the memory of all tallies.
+// TallyBytes adds up the memory of all cached counts.
 func (s *Store) TallyBytes() (sum int64) {
 	for shelf := range s.tallies.shelves {
 		for _, k := range shelf.list() {
@@ -44,7 +44,7 @@ func (m *Machine) Swept() bool {
 	return v.sweep.reached(v.Compacted)
 }
 
-// SweepSlice does a tick's share of the sweep, and no other chore.
+// SweepSlice does a tick's share of the sweep, and no other maintenance.
 func (m *Machine) SweepSlice() error {
 	m.filing.Lock()
 	defer m.filing.Unlock()

@@ -10,7 +10,7 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// flushing names a flush in the report of a panic.
+// flushTask names a flush in the report of a panic.
 const flushing = "the flush"
 
 // Flush makes all that was applied durable. Tick does so in time, so only tests and tools need it.
@@ -21,7 +21,7 @@ func (m *Machine) Flush() error {
 }
 
 // flush writes the layers to the file while Apply goes on. The comment on Machine has the invariants that it keeps. Like all
-// functions below, it needs m.filing.
+// functions below, it needs m.fileMu.
 func (m *Machine) flush() error { return m.contain(flushing, m.flushLayers) }
 
 func (m *Machine) flushLayers() error {
@@ -32,7 +32,7 @@ func (m *Machine) flushLayers() error {
 	}
 }
 
-// flushNext commits the current view and reports true. If a freezeOrder waits, it commits that order's view instead.
+// flushNext commits the current view and reports true. If a freezeRequest waits, it commits that request's view instead.
 func (m *Machine) flushNext() (all bool, err error) {
 	if m.sealed != nil { // an earlier flush has failed
 		if err := m.fileSealed(); err != nil {
@@ -95,7 +95,7 @@ func (m *Machine) withFile(f func(*draft) error) error {
 	return m.read(func(d *draft) error { return m.judge(d.data.Stored.File, f(d)) })
 }
 
-// fileAdvanced shows the engine that the work on the file goes on, so that a long flush does not count as stuck.
+// fileAdvanced signals to the engine that the work on the file makes progress, so that a long flush does not count as stuck.
 func (m *Machine) fileAdvanced() {
 	m.progress.Add(1)
 	m.fileSteps.Add(1)
@@ -123,7 +123,7 @@ func (m *Machine) commit(base tree.Version, l tree.Layer, h head, s sweep) (err 
 	changes := l.Changes()
 	next, err := m.store.merge(base, changes, l.Bytes)
 	if err != nil {
-		m.dropRewrite() // its room may be what is missing
+		m.dropRewrite() // its disk space may be what is missing
 		return err
 	}
 	crashpoint.Here(crashpoint.FlushMerged)

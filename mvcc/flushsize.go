@@ -28,8 +28,8 @@ func (m *Machine) gathered() bool {
 	return v.dirty() >= least && (v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*minKeyBytes >= gatherShare*least)
 }
 
-// learnFromFlush sets the size of the next flush from the last one, which wrote flushed bytes of changes and made garbage bytes of the
-// file obsolete. If the last one was smaller than planned, its garbage is extrapolated to the planned size.
+// learnFromFlush sets the size of the next flush from the last one, which wrote flushed bytes of changes and turned garbage bytes of
+// the file into garbage. If the last one was smaller than planned, its garbage is extrapolated to the planned size.
 func (m *Machine) learnFromFlush(flushed, garbage int64) {
 	if flushed > 0 {
 		m.expectGarbage(float64(garbage) * max(1, float64(m.flushBytes())/float64(flushed)))

@@ -8,8 +8,8 @@ const (
 	maxKeyCopies = 6
 )
 
-// Footprint is about the room that a keyspace takes on a disk, in bytes. The quota counts a key once, but the file has it up to seven
-// times, and a delete writes it again. So room must be reckoned from these figures. They differ between replicas.
+// Footprint estimates the space that a keyspace takes on a disk, in bytes. The quota counts a key once, but the file has it up to
+// seven times, and a delete writes it again. So disk space must be calculated from these figures. They differ between replicas.
 type Footprint struct {
 	// Size is that of the quota. A snapshot is no larger.
 	Size int64
@@ -28,7 +28,7 @@ func (v *view) footprint() Footprint {
 	f := Footprint{Size: v.size(), File: v.data.Stored.Live + v.dirty()}
 	records := v.written - v.sweep.removed - v.keys*(recordOverhead-filesize.Entry)
 	f.Index = min(max(f.File-records, 0), maxKeyCopies*f.Size)
-	// A delete writes the index anew, and for each key a record and an entry of the history.
+	// A delete writes the index again, and for each key a record and an entry of the history.
 	inUse := v.summary().SizeInUse
 	keys := min(f.Index, maxKeyCopies*inUse)
 	f.Delete = keys + min(keys, inUse) + min(keys, v.keys*(maxHistoryKey+filesize.Entry))

@@ -12,17 +12,18 @@ import (
 
 var errRestored = errors.New("a snapshot was restored before the frozen state reached the file")
 
-// freezeOrder asks for a commit of exactly one view, although Apply has gone on since.
+// freezeRequest asks for a commit of exactly one view, although Apply has continued since.
 //
 // A snapshot may refer to a commit of the file, and all replicas take theirs at the same entry. But a large flush takes too long for
 // Apply to wait, and another may be under way. So the view is noted, and the next flush ends there, whoever runs it.
 //
 // That flush splits the recent layer in two: the changes up to the noted view go to the file, and later ones stay in memory. This works
-// only if the layer was not replaced meanwhile. So flushNext and Restore, which replace it, also clear Machine.order, under Machine.writing.
+// only if the layer was not replaced meanwhile. So flushNext and Restore, which replace it, also clear Machine.pendingFreeze, under
+// Machine.writeMu.
 type freezeOrder struct {
 	at *view
 
-	// The outcome, under Machine.filing.
+	// The outcome, under Machine.fileMu.
 	state *draft
 	err   error
 }
@@ -54,7 +55,7 @@ func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.F
 	return flushed{&frozen{m, order.state}}, nil
 }
 
-// beginStored is begin for the state of the last commit. The caller holds m.filing.
+// beginStored is begin for the state of the last commit. The caller holds m.fileMu.
 func (m *Machine) beginStored() (*draft, error) {
 	d, err := m.begin()
 	if err == nil {

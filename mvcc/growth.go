@@ -2,13 +2,13 @@ package mvcc
 
 import "flotilla/mvcc/mvccwire"
 
-// Demand is what a command asks of a keyspace's room, as far as the command alone tells.
+// Demand is what a command needs of a keyspace's quota, as far as the command alone shows.
 type Demand struct {
 	// Size is the bytes that it adds, which is 0 unless it has puts or is a grant.
 	Size int64
 	// Kept has the keys whose present values its puts would store again. Those values are not in the command, and not in Size.
 	Kept [][]byte
-	// DeletesMany says that it may delete a range or the keys of a lease. Machine.DeleteCost tells what that writes.
+	// DeletesMany says that it may delete a range or the keys of a lease. Machine.DeleteCost estimates what that writes.
 	DeletesMany bool
 }
 

@@ -185,7 +185,7 @@ func txn(requests ...proto.Message) []byte {
 	return request(mvccwire.OpTxn, &pb.TxnRequest{Success: ops(requests...)})
 }
 
-// dice makes random requests for a keyspace near a revision.
+// requestGen generates random requests for a keyspace near a revision.
 type dice struct {
 	*rand.Rand
 	revision int64

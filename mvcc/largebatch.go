@@ -36,7 +36,7 @@ const stageStep = 64 << 10
 // hundreds of keyspaces may apply at once.
 const minSpillPart = 8
 
-// stage tells the meter of a change of about that many bytes, before it is made.
+// stage notifies the meter of a change of about that many bytes, before it is made.
 func (d *draft) stage(bytes int) {
 	o := &d.overflow
 	made := d.data.Recent.Bytes - o.base
@@ -61,7 +61,7 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 			return nil, err
 		}
 	}
-	// The node tries again with each tick. Each try in vain would fill the disk once more, and stop the log of all other keyspaces.
+	// The node tries again with each tick. Each failed attempt would fill the disk once more, and stop the log of all other keyspaces.
 	if err := m.store.checkRoom(m.plan.largeNeeds); err != nil {
 		return nil, m.classify(err)
 	}

@@ -29,7 +29,7 @@ const (
 	leaseOverhead  = state.LeaseOverhead
 )
 
-// maxHistoryKey is the longest key that the history table spells out. It has the SHA-256 of a longer one.
+// maxHistoryKey is the longest key that the history table stores in full. It stores the SHA-256 of a longer one.
 const maxHistoryKey = 128
 
 // position orders the changes of a keyspace. The zero position stands for none.

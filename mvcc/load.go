@@ -11,9 +11,9 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// load makes the first view, after a clean stop and after a crash alike. It removes a new file that was never installed, and takes
+// load builds the first view, after a clean stop and after a crash alike. It removes a new file that was never installed, and takes
 // the state from the newest intact header. If the file is missing, the machine begins empty. If it is damaged or another keyspace's,
-// it is set aside first. The caller holds Store.making.
+// it is set aside first. The caller holds Store.createMu.
 func (m *Machine) load() error {
 	s, own := m.store, &name{m.store.cluster, m.group}
 	if s.options.Guard.LeftClosed(m.group) {

@@ -36,7 +36,7 @@ var ErrClosed = errors.New("the keyspace is closed on this node")
 //
 // The package comment says what follows from these for a crash.
 type Machine struct {
-	// Set when the machine is made.
+	// Set when the machine is created.
 	store    *Store
 	group    flotilla.GroupID
 	nameless bool // the file lacked its name then
@@ -56,14 +56,14 @@ type Machine struct {
 	writing sync.Mutex // held while the next view is made
 	mu      sync.Mutex // ties the view's file to its path
 
-	// Under filing: what the file has, and the work on it.
+	// Under fileMu: what the file has, and the work on it.
 	stored  head     // the head in the file's newest header
 	sealed  *head    // the head that goes with the view's sealed layer; nil without one
 	rewrite *rewrite // nil unless one is under way
 	plan    plan
 
-	// Under mu: whether the machine serves, and whether it rests.
-	err    error // why the machine serves no more
+	// Under mu: whether the machine serves, and whether it is idle.
+	err    error // why the machine has stopped
 	used   int64 // the tick of the last use
 	active bool  // whether Tick visits it
 }
@@ -175,7 +175,7 @@ func (m *Machine) failure() error {
 	return m.err
 }
 
-// publish makes v the current view. The caller holds m.writing.
+// publish makes v the current view. The caller holds m.writeMu.
 func (m *Machine) publish(v *view) error {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -15,15 +15,15 @@ import (
 	"flotilla/internal/replica/repairapi"
 )
 
-// pieceCodec encodes questions and pieces.
+// pieceCodec encodes queries and pieces.
 var pieceCodec = records.Codec{SkipUnknown: true}
 
-// Mender returns what the node's repair needs to mend the files of this Store, and to help its peers with theirs.
+// Mender returns the file repairer of this Store. The node uses it to repair its own files, and to help its peers with theirs.
 func (s *Store) Mender() repairapi.FileRepairer { return storeMender{s} }
 
 type storeMender struct{ *Store }
 
-// holdings opens the files of g, without those that an earlier replica has left: its state may have been outvoted.
+// openFiles opens the files of g, without those that an earlier replica has left: its state may have been outvoted.
 func (s storeMender) holdings(g flotilla.GroupID, since flotilla.Index, mode int) *holdings {
 	s.making.Lock()
 	own, path := name{s.cluster, g}, s.path(g)
@@ -44,7 +44,7 @@ func (s storeMender) Testify(g flotilla.GroupID, since flotilla.Index, encoded [
 	if err = cmp.Or(err, malformed); err != nil {
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Group: g, Cause: err}
 	}
-	// A Stitch here holds the lock while it asks the asker, so waiting for it would block both.
+	// A Stitch here holds the lock while it queries the requesting peer, so waiting for it would block both.
 	if m := s.Lookup(g); m != nil && m.filing.TryLock() {
 		if m.stored.applied < asker.applied {
 			_ = m.flush() // without it, the file still has the older records
@@ -68,7 +68,7 @@ func peerWitness(ask func([]byte) ([]byte, error)) witness {
 	}
 }
 
-// try calls way for each commit from which the replica could start, until it succeeds.
+// tryCommits calls method for each commit from which the replica could start, until it succeeds.
 func (s storeMender) try(job repairapi.Job, mode int, way func(*Machine, *mender) error) error {
 	machine := s.Lookup(job.Group)
 	if machine == nil {
@@ -123,7 +123,7 @@ func (s storeMender) Patch(job repairapi.Job) error {
 	})
 }
 
-// yieldTo ends m, and makes the file at path that of the group's next machine.
+// replaceFile stops m, and makes the file at path that of the group's next machine.
 func (m *Machine) yieldTo(path string) error {
 	m.filing.Lock() // which keeps Close out, so no file comes back after its replica has left
 	defer m.filing.Unlock()
@@ -140,11 +140,11 @@ func (m *Machine) yieldTo(path string) error {
 	if err := os.Rename(path, m.path()); err != nil {
 		return err
 	}
-	m.store.setDoubt(m.group, errors.New("it was mended")) // this replaces any doubt about the earlier file, and has load sync the directory
+	m.store.setDoubt(m.group, errors.New("it was mended")) // this replaces any suspicion of the earlier file, and has load sync the directory
 	return nil
 }
 
-// Stitch implements repairapi.FileRepairer. It goes through the state once without writing, because an attempt in vain is repeated.
+// Stitch implements repairapi.FileRepairer. It goes through the state once without writing, because a failed attempt is repeated.
 func (s storeMender) Stitch(job repairapi.Job) error {
 	return s.try(job, os.O_RDONLY, func(machine *Machine, m *mender) error {
 		index := max(m.base.Live-m.base.size(), 0) // a restore has it twice for a while

@@ -22,7 +22,7 @@ import (
 
 var mendRounds = flag.Uint64("mend-rounds", 2, "seeds of each kind of damage in TestReplicasMendEachOther")
 
-// trio is three replicas with one log.
+// replicaSet is three replicas with one log.
 type trio struct {
 	t        *testing.T
 	replicas [3]*replica
@@ -32,7 +32,7 @@ type trio struct {
 	want     []byte            // the state after the whole log
 }
 
-// newTrio makes replicas that flush, sweep and restore at moments of their own. Each stops up to lag commands before the end.
+// newReplicaSet creates replicas that flush, sweep and restore at moments of their own. Each stops up to lag commands before the end.
 func newTrio(t *testing.T, random *rand.Rand, lag int) *trio {
 	c, model := &trio{t: t}, start(t, mvcc.Options{})
 	for i := range 400 {
@@ -64,7 +64,7 @@ func newTrio(t *testing.T, random *rand.Rand, lag int) *trio {
 	return c
 }
 
-// plainTrio makes equal replicas. The key k50 was written twice.
+// equalReplicas creates equal replicas. The key k50 was written twice.
 func plainTrio(t *testing.T, size int) *trio {
 	c := &trio{t: t, log: [][]byte{put("k50", 1)}}
 	for i := range 100 {
@@ -86,7 +86,7 @@ func (c *trio) adopt(i int, r *replica) {
 	c.replicas[i], c.files[i], c.least[i] = r, file, r.index
 }
 
-// harm replaces each file by a changed copy, and has the scrub look at it. It reports whether each entry is intact somewhere.
+// corrupt replaces each file by a changed copy, and scrubs it. It reports whether each entry is intact somewhere.
 func (c *trio) harm(change func(i int, file []byte, l *disktest.Layout)) (whole bool) {
 	census := disktest.Census{}
 	for i, r := range c.replicas {
@@ -102,8 +102,8 @@ func (c *trio) harm(change func(i int, file []byte, l *disktest.Layout)) (whole 
 	return census.Whole()
 }
 
-// mend has each replica try ways, and apply the rest of the log if one works. It returns nil if any replica is whole then, because
-// the others can borrow from that one.
+// repair has each replica try the given methods, and apply the rest of the log if one works. It returns nil if any replica is
+// intact then, because the others can fetch the state from that one.
 func (c *trio) mend(ways ...func(repairapi.FileRepairer, repairapi.Job) error) (failures error) {
 	whole := false
 	for i := range 2 * len(c.replicas) {

@@ -7,7 +7,7 @@ import "errors"
 type Meter interface {
 	// Reserve is called before an allocation, and reports whether it is allowed.
 	Reserve(total int64) bool
-	// Insist is called before an allocation that a command cannot do without.
+	// Insist is called before an allocation that a command must have.
 	Insist(total int64)
 	// Stage is called before a batch makes changes, with the total of those that it will then have in memory. They are apart from
 	// the other totals, and cannot be refused. If it returns false, the batch writes them to the file as soon as that is worthwhile.
@@ -16,7 +16,7 @@ type Meter interface {
 	Yield() error
 }
 
-// ErrNoMemory ends a query that cannot do without what its Meter has refused last. It can be repeated with that much.
+// ErrNoMemory ends a query that needs the memory that its Meter has last refused. It can be repeated with that much.
 var ErrNoMemory = errors.New("the query needs more memory")
 
 // yieldSteps is how many keys or records a query passes between two calls of Meter.Yield. That takes 0.1 to 2 ms.

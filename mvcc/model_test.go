@@ -44,7 +44,7 @@ func TestMachineKeepsTheContractOfADurable(t *testing.T) {
 	})
 }
 
-// history has the pairs of each revision, by key, as the events tell them.
+// history has the pairs of each revision, by key, as the events report them.
 type history []map[string]string
 
 func (h *history) follow(t *testing.T, r *replica) {

@@ -7,11 +7,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Lease is a lease's id, granted TTL and stamp.
+// Lease is a  lease's id, granted TTL and stamp.
 type Lease = state.Lease
 
-// Observer hears of changes in a Store's machines, once readers can see them. Calls for one group come in order. They may call
-// Store.Lookup and Machine.Summary, and must not block. Any field may be nil.
+// Observer is notified of changes in a Store's machines, once readers can see them. Calls for one group come in order. They
+// may call Store.Lookup and Machine.Summary, and must not block. Any field may be nil.
 //
 // It is how a write reaches watches and the expiry of leases: package server/keyspaces observes the Store in changesignals.go and
 // leases.go.
@@ -19,11 +19,11 @@ type Observer struct {
 	Advanced   func(g wire.GroupID, revision int64) // a batch has made revisions, up to this one
 	Leased     func(g wire.GroupID, l Lease)        // granted or renewed
 	LeaseEnded func(g wire.GroupID, id int64)
-	Replaced   func(g wire.GroupID) // the machine was made, or has restored a snapshot
+	Replaced   func(g wire.GroupID) // the machine was created, or has restored a snapshot
 	Ended      func(g wire.GroupID) // the replica has left this node
 }
 
-// notice is a change of a lease that observers have yet to hear of.
+// notice is a change of a lease that observers have not been notified of yet.
 type notice struct {
 	Lease
 	ended bool

@@ -42,8 +42,8 @@ func (f File) checkIndex(applied int64) error {
 	return fmt.Errorf("%s was at entry %d, and is now at %d: %w", f.Path, f.at, applied, syscall.EIO)
 }
 
-// offlineError tells a failed read from damage. A running replica replaces its file after either. But here somebody may give data
-// up because of the answer, and a read may work the next time.
+// offlineError distinguishes a failed read from damage. A running replica replaces its file after either. But here somebody may
+// discard data because of the answer, and a read may work the next time.
 func offlineError(err error) error {
 	switch {
 	case errors.Is(err, syscall.EIO):
@@ -69,7 +69,7 @@ func Files(dir string, cluster wire.ClusterID) ([]File, error) {
 	return files, err
 }
 
-// look calls use with the file's state. If the file is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.
+// inspect calls use with the file's state. If the file is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.
 func (f File) look(use func(*draft) error) (err error) {
 	defer func() { err = offlineError(err) }()
 	stored, note, err := tree.Inspect(f.Path)
@@ -99,7 +99,7 @@ func (f File) look(use func(*draft) error) (err error) {
 func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
 	h := f.newestCommit()
 	if h == nil || h.Unread != nil {
-		h = cmp.Or(f.newestCommit(), h) // the error may pass
+		h = cmp.Or(f.newestCommit(), h) // the error may be transient
 	}
 	if h != nil {
 		return flotilla.Index(h.applied), flotilla.Term(h.term), nil

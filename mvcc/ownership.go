@@ -7,8 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// name says whose a file is. It is stored in the header, so that a file which was put back under the wrong number, or into another
-// cluster, does not serve one tenant the keys of another. A zero cluster stands for any. A name is never changed in place.
+// fileOwner identifies the cluster and group that a file belongs to. It is the file's name in the comments below. It is stored in the
+// header, so that a file which was put back under the wrong number, or into another cluster, does not serve one tenant the keys of another.
+// A zero cluster stands for any. It is never changed in place.
 type name struct {
 	cluster wire.ClusterID
 	group   wire.GroupID

@@ -41,7 +41,7 @@ func (k *disk) find(info os.FileInfo, err error) *diskFile {
 	return nil
 }
 
-// writeBack returns what the disk has after write has dealt with each dirty page.
+// writeBack returns what the disk has after write has handled each dirty page.
 func (k *disk) writeBack(f *diskFile, write func(to, from []byte)) []byte {
 	content, err := io.ReadAll(io.NewSectionReader(f.fd, 0, 1<<30))
 	must(k.t, err)
@@ -55,7 +55,7 @@ func (k *disk) writeBack(f *diskFile, write func(to, from []byte)) []byte {
 	return stored
 }
 
-// tear writes a page, a part of it, nothing or rubbish.
+// tear writes a page, a part of it, nothing or garbage.
 func (k *disk) tear(to, from []byte) {
 	copy(to, [][]byte{from, from[:k.IntN(len(from))], nil, bytes.Repeat([]byte{0xa5}, page)}[k.IntN(4)])
 }

@@ -36,7 +36,7 @@ func (d *draft) checkPut(p *putRequest) error {
 const busyBytes = 512 << 10
 
 // replaced returns the version of key that a put replaces. If the cache is full, only a busy keyspace keeps the tree's leaf there,
-// because the leaves of many quiet keyspaces would push the branches out.
+// because the leaves of many idle keyspaces would push the branches out.
 func (d *draft) replaced(key []byte) version {
 	if d.data.Recent.Bytes >= busyBytes || d.data.Stored.File.CacheHasSpace() {
 		return d.latest(key)

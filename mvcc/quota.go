@@ -67,7 +67,7 @@ func (h *head) admit(cost int64) error {
 	return nil
 }
 
-// settleAlarm raises NOSPACE after a command that did not fit, and clears it after one that has made room.
+// settleAlarm raises NOSPACE after a command that did not fit, and clears it after one that has made space.
 func (h *head) settleAlarm(roomBefore int64, outcome error) {
 	if outcome == mvccwire.ErrNoSpace && !h.alarmed(alarmNoSpace) {
 		h.raise(ownAlarm)
@@ -94,7 +94,7 @@ func (d *draft) alarm(action int64, a state.Alarm) error {
 		}
 		answer(a)
 	case alarmDeactivate:
-		// The keyspace's own alarm holds for every member, so it goes by any member's id.
+		// The keyspace's own alarm holds for every member, so it matches any member's id.
 		if d.disarm(a) || a.Type == alarmNoSpace && d.disarm(ownAlarm) {
 			answer(a)
 		}

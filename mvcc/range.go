@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// maxSurveyed is how many hits a survey keeps. A range with more passes over its keys a second time.
+	// maxFirstPassHits is how many hits the first pass keeps. A range with more passes over its keys a second time.
 	maxSurveyed = 1024
 	// hitBytes is the size of a hit in memory.
 	hitBytes = 72
@@ -52,7 +52,7 @@ func (r *rangeRequest) admits(v version) bool {
 		(r.maxMod == 0 || v.revision <= r.maxMod) && (r.maxCreate == 0 || v.created <= r.maxCreate)
 }
 
-// counter is countKeys in a transaction, and countByTally for a Range by itself.
+// counter is countKeys in a transaction, and countCached for a Range by itself.
 type counter func(s span, revision int64) int64
 
 // rangeKeys answers a Range. The count ignores limit and filters. Memory follows the answer, not the range.
@@ -91,9 +91,9 @@ func appendMoreAndCount(b []byte, more bool, count int64) []byte {
 	return mvccwire.AppendInt(mvccwire.AppendBool(b, etcdfield.RangeResponseMore, more), etcdfield.RangeResponseCount, count)
 }
 
-// survey is what a first pass over a range finds out. The candidates are the keys among which the answer is chosen: those that
-// pass the filters. In the order of keys, that ends after limit+1 of them. As in etcd, it also does for a sort target with
-// neither order nor filter.
+// rangeStats is what a first pass over a range finds out. The candidates are the keys among which the answer is chosen: those
+// that pass the filters. In the order of keys, that ends after limit+1 of them. As in etcd, it also does for a sort target
+// with neither order nor filter.
 type survey struct {
 	revision          int64
 	count, candidates int64
@@ -105,8 +105,8 @@ type survey struct {
 
 func (s *survey) more(r *rangeRequest) bool { return r.limit > 0 && s.candidates > r.limit }
 
-// survey makes the first pass. It counts the work of the whole range here, because the count decides whether a command is refused,
-// and so must not depend on how much memory a replica has for later passes.
+// firstPass makes the first pass. It counts the work of the whole range here, because the count decides whether a command is
+// refused, and so must not depend on how much memory a replica has for later passes.
 func (d *draft) survey(r *rangeRequest, revision int64, count counter) survey {
 	s := survey{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
 	if !r.keysOnly {
@@ -149,7 +149,7 @@ func (d *draft) note(r *rangeRequest, s *survey, h hit) {
 	}
 }
 
-// candidatesAgain yields the candidates of a survey in the order of their keys.
+// candidatesAgain yields the candidates of the first pass in the order of their keys.
 func (d *draft) candidatesAgain(r *rangeRequest, s *survey) iter.Seq[hit] {
 	return func(yield func(hit) bool) {
 		defer func(work int64) { d.work = work }(d.work)

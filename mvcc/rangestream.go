@@ -90,7 +90,7 @@ type chunk struct {
 	revision, count int64
 	more            bool
 	pairs           []byte // the encoded fields
-	next            []byte // the least key after them
+	next            []byte // the smallest key after them
 }
 
 func askChunk(r *rangeRequest, ask func([]byte) ([]byte, error)) (c chunk, err error) {

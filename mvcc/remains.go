@@ -14,7 +14,7 @@ import (
 // maxPiece is after how many bytes a piece ends. It has at least one entry, however large.
 const maxPiece = 512 << 10
 
-// remains is one commit of a keyspace's file that may be damaged.
+// salvagedCommit is one commit of a keyspace's file that may be damaged.
 type remains struct {
 	*tree.Remains
 	head
@@ -23,14 +23,14 @@ type remains struct {
 	newest bool // of the commits in its file
 }
 
-// holdings are the remains in some files of one keyspace, the latest state first. They serve one goroutine.
+// salvageSet has the commits in some files of one keyspace, the latest state first. They serve one goroutine.
 type holdings struct {
 	all   []*remains
 	files []*os.File
 	err   error // why files that exist are left out
 }
 
-// openHoldings opens those of paths that are own's, with a flag of os.OpenFile.
+// openSalvageSet opens those of paths that belong to own, with a flag of os.OpenFile.
 func openHoldings(own name, mode int, paths ...string) *holdings {
 	h := new(holdings)
 	for _, path := range paths {
@@ -68,16 +68,16 @@ func (h *holdings) close() {
 	}
 }
 
-// question asks for the entries with From <= key < To. It and piece travel between nodes, so their fields keep their order.
+// pieceQuery asks for the entries with From <= key < To. It and piece travel between nodes, so their fields keep their order.
 type question struct {
 	From, To []byte
-	// Note is that of the asker's commit. The entries are to be those of its state, and of one table.
+	// Note is that of the requester's commit. The entries are to be those of its state, and of one table.
 	Note []byte
-	// Glean, if not 0, asks instead for about so many bytes of unverified entries, whatever their state.
+	// RawBytes, if not 0, asks instead for about so many bytes of unverified entries, whatever their state.
 	Glean uint32
 }
 
-// piece answers a question up to Reached. If Resume is above that, damage hides the keys between the two.
+// piece answers a query up to Reached. If Resume is above that, damage hides the keys between the two.
 type piece struct {
 	Entries         []pieceEntry
 	Reached, Resume []byte
@@ -87,11 +87,11 @@ type piece struct {
 
 type pieceEntry struct {
 	Key, Value []byte
-	// Unsifted marks a record that the asker's compaction may have made obsolete.
+	// Unfiltered marks a record that the requester's compaction may have made obsolete.
 	Unsifted bool
 }
 
-// witness answers a question with a piece for each commit that has something to say. One that cannot be reached has none.
+// A donor answers a query with a piece for each commit that has relevant entries. An unreachable donor returns none.
 type witness func(question) []piece
 
 func (h *holdings) answer(q question) (pieces []piece) {
@@ -123,7 +123,7 @@ func (r *remains) glean(q question) (p piece) {
 	return p
 }
 
-// read returns entries that the state of asker has, and never any other but those marked as unsifted.
+// read returns entries that the state of requester has, and never any other but those marked as unfiltered.
 func (r *remains) read(from, to []byte, asker *head) (p piece) {
 	end, resume, whole := r.knows(from, to, asker)
 	if bytes.Compare(end, from) <= 0 {
@@ -153,8 +153,8 @@ func (r *remains) read(from, to []byte, asker *head) (p piece) {
 	return p
 }
 
-// knows returns up to which key r can speak for the state of asker, and whether it then has all of its entries. If it cannot speak
-// for from, it may again for resume.
+// coverage returns up to which key r can supply entries of the requester's state, and whether it then has all of them. If it
+// cannot supply from, it may be able to again from resume on.
 func (r *remains) knows(from, to []byte, asker *head) (end, resume []byte, whole bool) {
 	switch from[0] {
 	case tableUsers, tableRoles:

@@ -13,8 +13,8 @@ type Traits struct {
 	Serializable bool // any replica may answer from what it has applied
 }
 
-// Check refuses what etcd refuses before it looks at the state, with the same mvccwire.Refusal. It spares the log such requests.
-// The machine makes the same checks, with a fixed and much higher limit in place of maxTxnOps.
+// Check refuses what etcd refuses before it looks at the state, with the same mvccwire.Refusal. It keeps such requests out of
+// the log. The machine makes the same checks, with a fixed and much higher limit in place of maxTxnOps.
 func Check(request []byte, maxTxnOps int) (Traits, error) {
 	op, message := split(request)
 	switch op {

@@ -16,22 +16,22 @@ import (
 	"flotilla/mvcc/state"
 )
 
-// Loss is what File.Rescue has found in no file. It is zero if the state is whole.
+// Loss is what File.Rescue has found in no file. It is zero if the state is complete.
 type Loss struct {
-	// Keys existed, and their values are gone. They are sorted. The state has a stand-in for each, with the right revisions, version
-	// and lease, so that later commands end as they did unless they compare its value.
+	// Keys existed, and their values are gone. They are sorted. The state has a placeholder for each, with the right revisions,
+	// version and lease, so that later commands end as they did unless they compare its value.
 	Keys [][]byte
-	// Notes say in words what is missing. There is one at least, unless the state is whole.
+	// Notes describe what is missing. There is one at least, unless the state is complete.
 	Notes []string
 	// Share is the part of the state's size that is missing, from 0 to 1.
 	Share float64
-	// Finish has commands that are to be applied after the rest of the log. They delete the stand-ins that are left.
+	// Finish has commands that are to be applied after the rest of the log. They delete the placeholders that are left.
 	Finish [][]byte
 	// Unread is a read that the disk has failed. Another attempt may then find more.
 	Unread error
 }
 
-// lostValue is the value of a stand-in.
+// lostValue is the value of a placeholder.
 const lostValue = "flotilla: this value was lost"
 
 // lostKey is a key whose last change no file has.
@@ -103,7 +103,7 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	return loss, err
 }
 
-// writeRest writes a state that is not whole.
+// writeRest writes a state that is not complete.
 func (m *mender) writeRest(to io.Writer) (Loss, error) {
 	for i, ask := range m.witnesses { // what a later state has removed would be missing without a gap, and so without a name
 		m.witnesses[i] = func(q question) []piece { return slices.DeleteFunc(ask(q), func(p piece) bool { return p.Ahead > 0 }) }
@@ -126,7 +126,7 @@ func (m *mender) writeRest(to io.Writer) (Loss, error) {
 	return loss, w.Close()
 }
 
-// nameLoss describes what writeState has not found. The table of latest versions tells whose records lay in the gaps.
+// nameLoss describes what writeState has not found. The table of latest versions shows which keys' records lay in the gaps.
 func (m *mender) nameLoss() (loss Loss, lost []lostKey, err error) {
 	note := func(format string, args ...any) { loss.Notes = append(loss.Notes, fmt.Sprintf(format, args...)) }
 	loss.Share = float64(m.missing()) / float64(max(m.base.size(), 1))

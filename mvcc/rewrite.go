@@ -8,12 +8,12 @@ import (
 )
 
 // rewrite copies the live part of a file into a new one, slice by slice. Commits go on meanwhile, to both files. All of it runs
-// under m.filing.
+// under m.fileMu.
 type rewrite struct {
 	copy tree.Version
 	next []byte // the copy has all keys below this one
 	owed int64  // bytes committed since the last slice; the next copies as many more, so that it outruns any writer
-	goal int64  // if not 0, the copy leaves out what a compaction there has made obsolete (cramped.go)
+	goal int64  // if not 0, the copy leaves out what a compaction there has made obsolete (lowspace.go)
 }
 
 // wasteful reports whether the file has more garbage than content, and enough to be worth three syncs. See Squeeze for the exception.
@@ -94,7 +94,7 @@ func (r *rewrite) advance(s *Store, d *draft) (err error) {
 	return err
 }
 
-// mirror repeats a commit in the part that is copied already. If that fails, the rewrite begins anew later.
+// mirror repeats a commit in the part that is copied already. If that fails, the rewrite begins again later.
 func (m *Machine) mirror(changes []tree.Entry, size int64) {
 	if r := m.rewrite; r != nil {
 		var err error

@@ -42,7 +42,7 @@ const maxReadable = 1 << 10
 func (d *draft) identify(op mvccwire.Op, message []byte) error {
 	d.caller = caller{}
 	// Until the first change of users or roles, a node of 0.2 may be a member. It would pass on a caller that a client has written,
-	// and apply the command without a look at it.
+	// and apply the command without checking it.
 	if d.Auth.Revision == 0 && !d.isQuery && op != mvccwire.OpAuth {
 		return nil
 	}
@@ -247,7 +247,7 @@ func (d *draft) answerPermit(message []byte) error {
 	err := mvccwire.Decode(message, n[:], b[:])
 	s := span{b[ownfield.PermitKey], b[ownfield.PermitRangeEnd]}
 	if len(s.key) == 0 {
-		s.key = []byte{0} // the least key, as in a watch
+		s.key = []byte{0} // the smallest key, as in a watch
 	}
 	switch mvccwire.Need(n[ownfield.PermitNeed]) {
 	case mvccwire.NeedUser:

@@ -35,13 +35,13 @@ func (d dice) authCommand() []byte {
 	return allow(role, authpb.Permission_Type(d.IntN(3)), string(d.key()), string(d.end()))
 }
 
-// rightsModel judges ann's requests key by key, from what the Auth service tells of her roles. It merges nothing.
+// rightsModel checks ann's requests key by key, from what the Auth service reports about her roles. It merges nothing.
 type rightsModel struct {
 	permissions []*authpb.Permission
 	leases      map[int64][][]byte
 }
 
-// probes has every key that the dice make and the key just after it, so it has a key of each gap between permissions.
+// probes has every key that requestGen generates and the key just after it, so it has a key of each gap between permissions.
 var probes = func() (keys []string) {
 	for c := 'a'; c <= 'h'; c++ {
 		for _, tail := range []string{"", "\x00", strings.Repeat("x", 200)} {

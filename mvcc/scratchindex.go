@@ -11,7 +11,7 @@ import (
 //
 // Records come by revision, so their keys may come in any order, and each merge may write the whole index again. In the new file that
 // garbage would grow with the square of the size, and a keyspace could not be rebuilt on the disk that has held it. So the index is
-// built in files without a name, each of which is freed when the next is whole, and goes to the new file once.
+// built in files without a name, each of which is freed when the next is complete, and goes to the new file once.
 type scratchIndex struct {
 	store     *Store
 	path      string
@@ -19,7 +19,7 @@ type scratchIndex struct {
 	scattered bool // a merge has left much garbage, so each further layer makes a new file
 }
 
-// add takes a layer in.
+// add merges a layer into the index.
 func (x *scratchIndex) add(layer tree.Layer) (err error) {
 	old := x.version
 	if x.scattered = x.scattered || old.Garbage() > old.Live/4; old.File != nil && !x.scattered {

@@ -18,7 +18,7 @@ const (
 )
 
 // Scrub implements flotilla.KeyspaceFiles. A machine whose file is damaged ends, as if a read had found the damage.
-// Damage that was mended from the page cache is only counted.
+// Damage that was repaired from the page cache is only counted.
 func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err error) {
 	for _, g := range s.Groups() {
 		m := s.Lookup(g)
@@ -44,7 +44,7 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 	return bytes, damaged, err
 }
 
-// scrub reads the machine's file in slices, and calls goOn with the size of each.
+// scrub reads the machine's file in slices, and calls proceed with the size of each.
 func (m *Machine) scrub(goOn func(bytes int64) bool) error {
 	stored := m.view.Load().data.Stored
 	if stored.File == nil {
@@ -77,7 +77,7 @@ func (m *Machine) scrubHeader() error {
 	return nil
 }
 
-// scrubFrom checks one slice. Unlike read, it does not count as a use, so a keyspace at rest stays at rest.
+// scrubFrom checks one slice. Unlike read, it does not count as a use, so an idle keyspace stays idle.
 func (m *Machine) scrubFrom(from []byte) (next []byte, bytes int64, err error) {
 	var stored tree.Version
 	guard.Locked(&m.mu, func() {

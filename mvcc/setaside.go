@@ -17,8 +17,8 @@ import (
 
 // A file that cannot be used is renamed, because it may be the last copy of most of its keys. These suffixes follow fileSuffix.
 const (
-	// damagedSuffix marks a damaged file until it is mended or replaced. If the replacement is damaged before it is whole, it gets
-	// damagedAgainSuffix, and so does each later one in its place. So a bad disk keeps two files of a keyspace at most.
+	// damagedSuffix marks a damaged file until it is repaired or replaced. If the replacement is damaged before it is complete,
+	// it gets damagedAgainSuffix, and so does each later one in its place. So a bad disk keeps two files of a keyspace at most.
 	damagedSuffix      = ".damaged"
 	damagedAgainSuffix = ".damaged-again"
 	// foreignSuffix is followed by the cluster, group and index of the file. Only an operator removes such a file.
@@ -32,15 +32,15 @@ func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
 	return flotilla.GroupID(n), suffix, ours && err == nil && strconv.FormatUint(n, 10) == number
 }
 
-// SetAside is Close for a replica that is to be made anew. Its file becomes one of the Leftovers, even if that is intact.
+// SetAside is Close for a replica that is to be rebuilt. Its file becomes one of the Leftovers, even if that is intact.
 func (m *Machine) SetAside() error {
-	if err := m.failure(); err == nil || guard.Aborted(err) { // otherwise it is closed, or the file is in doubt already
+	if err := m.failure(); err == nil || guard.Aborted(err) { // otherwise it is closed, or the file is suspect already
 		m.store.setDoubt(m.group, errors.New("its replica is made anew"))
 	}
 	return m.Close()
 }
 
-// setAsideDamaged renames the file of g. The caller holds s.making.
+// setAsideDamaged renames the file of g. The caller holds s.createMu.
 func (s *Store) setAsideDamaged(g flotilla.GroupID, why error) error {
 	to := s.path(g) + damagedSuffix
 	if _, err := os.Lstat(to); err == nil {

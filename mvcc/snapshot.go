@@ -47,7 +47,7 @@ type Capture struct {
 	Revision int64
 }
 
-// Capture holds the present state still, as FreezeToCompare does.
+// Capture freezes the present state, as FreezeToCompare does.
 func (m *Machine) Capture() (Capture, error) {
 	d, err := m.begin()
 	if err != nil {

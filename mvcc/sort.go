@@ -22,7 +22,7 @@ const (
 // sorts reports whether the answer to r has another order than that of the keys.
 func (r *rangeRequest) sorts() bool { return r.target != byKey || r.order == orderDescend }
 
-// sortedRange answers a range that sorts, and that has more candidates than the survey has kept.
+// sortedRange answers a range that sorts, and that has more candidates than the first pass has kept.
 func (d *draft) sortedRange(r *rangeRequest, s *survey) error {
 	defer func() { d.scratch = 0 }()
 	each, places := int64(hitBytes), s.candidates

@@ -17,22 +17,22 @@ import (
 const (
 	// maxGaps bounds the memory for the places that no file has.
 	maxGaps = 1 << 16
-	// gleanExtra is how much more than a leaf's size a witness is asked for, since it may have keys that the leaf lacks.
+	// gleanExtra is how much more than a leaf's size a donor is asked for, since it may have keys that the leaf lacks.
 	gleanExtra = 32 << 10
 
 	recordKeyBytes, leaseKeyBytes, partKeyBytes = 17, 9, 9
 )
 
-// errIncomplete says that the files in reach do not add up to a state.
+// errIncomplete says that the files that are available do not add up to a state.
 var errIncomplete = errors.New("a part of the state is intact in none of the files that were read")
 
-// mender gets back the state of one commit of a damaged file, with the help of other files. It has two ways. patch restores the
-// bytes of single nodes. writeState stitches the state together from whichever file has each piece.
+// repairer recovers the state of one commit of a damaged file, with the help of other files. It has two methods. patch restores
+// the bytes of single nodes. writeState stitches the state together from whichever file has each piece.
 //
 // The files may stand at other indexes, and may have swept more or less. The invariants:
 //
 //   - A patch has the checksum that the parent of its node holds.
-//   - A stitched entry comes from a leaf with the right checksum, and is part of the base's state (remains.read).
+//   - A stitched entry comes from a leaf with the right checksum, and is part of the base's state (salvagedCommit.read).
 //   - So a stitched state can only lack entries. It lacks none if it has the size and the number of leases in the base's header.
 type mender struct {
 	base      *remains
@@ -44,7 +44,7 @@ type mender struct {
 	leases, parts, authBytes, recordBytes int64
 }
 
-// patch is tree.Remains.Patch.
+// patch is tree.Salvager.Patch.
 func (m *mender) patch(sync func(*os.File) error) (mended, left int, err error) {
 	return m.base.Patch(tree.Witnesses{Ask: m.glean, Payload: payload, Wait: m.wait}, sync)
 }
@@ -132,8 +132,8 @@ func (m *mender) next(from, to []byte) piece {
 	return piece{Reached: to}
 }
 
-// sift cuts p down to what q has asked for, and drops the records that the base knows to be obsolete. The piece ends before one of
-// which the base does not know that either. A malformed piece becomes empty.
+// filter cuts p down to what q has asked for, and drops the records that the base knows to be obsolete. The piece ends before one
+// of which the base does not know that either. A malformed piece becomes empty.
 func (m *mender) sift(p piece, q question) piece {
 	all := p.Entries
 	p.Entries, p.Reached = nil, lesser(p.Reached, q.To)
@@ -173,7 +173,7 @@ func (m *mender) writeWhole(to io.Writer) error {
 	return w.Close()
 }
 
-// writeState writes what the files have of the state, without an end. It adds a stand-in for each of lost, which rise by position.
+// writeState writes what the files have of the state, without an end. It adds a placeholder for each of lost, which rise by position.
 func (m *mender) writeState(w *state.Writer, lost []lostKey) error {
 	m.gaps, m.leases, m.parts, m.authBytes, m.recordBytes = nil, 0, 0, 0, 0
 	fillBelow := func(key []byte) (err error) {
@@ -221,8 +221,8 @@ func (m *mender) missing() int64 {
 	return m.base.size() - m.recordBytes - m.leases*leaseOverhead - m.authBytes
 }
 
-// whole reports whether writeState has found all. A gap may have hidden only obsolete records, or none. The size shows that, except
-// at the compact revision, whose deletions it does not count.
+// isComplete reports whether writeState has found all. A gap may have hidden only obsolete records, or none. The size shows that,
+// except at the compact revision, whose deletions it does not count.
 func (m *mender) whole() bool {
 	first, end := revisionKey(m.base.Compacted), revisionKey(m.base.Compacted+1)
 	uncounted := func(gap span) bool { return bytes.Compare(gap.key, end) < 0 && bytes.Compare(gap.end, first) > 0 }

@@ -27,26 +27,26 @@ const (
 	fileSuffix = ".tree"
 	newSuffix  = ".new" // after fileSuffix, while a file is built
 
-	// reserveBytes is the room on the disk that keyspaces leave to others. It is less than the log's reserve, so that a node
-	// whose log is full can still store what it has applied, and replace a large file by a small one.
+	// reserveBytes is the free space on the disk that keyspaces leave to others. It is less than the log's reserve, so that
+	// a node whose log is full can still store what it has applied, and replace a large file by a small one.
 	reserveBytes = 48 << 20
-	// cacheBytes bounds the cached nodes of all files, and the tallies. It holds the latest versions of two million short keys.
+	// cacheBytes bounds the cached nodes of all files, and the cached counts. It holds the latest versions of two million short keys.
 	cacheBytes = 128 << 20
-	// largeFileShare is the size of a file, in Options.FlushBytes, from which small leaves spare enough writing to be worth their reads.
+	// largeFileShare is the size of a file, in Options.FlushBytes, from which small leaves save enough writing to be worth their reads.
 	largeFileShare = 8
 	// maxFlushBytes keeps a layer, which may grow to 13 times Options.FlushBytes, within the 16 GiB that it can address.
 	maxFlushBytes = 1 << 30
 )
 
-// Options tune a Store. The zero value serves. None of them changes an answer.
+// Options tune a Store. The zero value is usable. None of them changes an answer.
 type Options struct {
-	// Logger hears of trouble with files.
+	// Logger logs problems with files.
 	Logger *slog.Logger
-	// Damaged is called once for a machine that has found its file damaged and serves no more. The error is a flotilla.ErrReopen:
-	// making the machine again repairs it. It is also called for a machine that a panic has ended. That error is no ErrReopen, and
+	// Damaged is called once for a machine that has found its file damaged and has stopped. The error is a flotilla.ErrReopen:
+	// reopening the machine repairs it. It is also called for a machine that a panic has stopped. That error is no ErrReopen, and
 	// Host.ReportDamage does not take it for damage. It must not block or call the machine.
 	Damaged func(flotilla.GroupID, error)
-	// Guard hears of panics. Package server/keyspaces sets it.
+	// Guard is notified of panics. Package server/keyspaces sets it.
 	Guard *guard.Guard
 	// Memory is the memory of the node, in bytes. On a small node it lowers the size of the caches and the defaults below.
 	// Package server/keyspaces derives its budget from it, and finds it out if it is 0.
@@ -58,7 +58,7 @@ type Options struct {
 	MaxDirtyBytes int64
 	// MaxOpenFiles bounds the files that stay open between requests. Default: a quarter of the process's limit, up to 4,096.
 	MaxOpenFiles int
-	// FreeSpace replaces the question to the file system, for tests.
+	// FreeSpace replaces the query of the file system, for tests.
 	FreeSpace func(dir string) (int64, error)
 	// NoSync leaves out all syncs, and the reads that check them, for tests.
 	NoSync bool
@@ -69,7 +69,7 @@ type Store struct {
 	// Set by Open.
 	dir          string
 	options      Options
-	helpers      int                // the goroutines that do chores beside that of Tick
+	helpers      int                // the goroutines that do maintenance in addition to Tick's own
 	batchAnswers int                // maxBatchAnswers, but for tests
 	syncDir      func(string) error // fileutil.SyncDir, but for tests
 
@@ -86,7 +86,7 @@ type Store struct {
 	ticking sync.Mutex
 	active  []*Machine // those that Tick visits
 
-	// making is held while a machine is made, or the files without one are removed. So no file is removed under a new machine.
+	// making is held while a machine is created, or the files without one are removed. So no file is removed under a new machine.
 	making     sync.Mutex
 	closed     bool
 	cluster    wire.ClusterID            // zero before Identify
@@ -97,7 +97,7 @@ type Store struct {
 	// mu guards the fields below. No other lock is taken under it.
 	mu       sync.RWMutex
 	machines map[flotilla.GroupID]*Machine
-	doubts   map[flotilla.GroupID]error // why a machine has ended whose file is yet to be checked
+	doubts   map[flotilla.GroupID]error // why a machine has stopped, until its file is checked
 	woken    []*Machine                 // active from the next Tick on
 }
 
@@ -138,7 +138,7 @@ func Open(dir string, o Options) (*Store, error) {
 	return s, nil
 }
 
-// Machine makes the *Machine of a group from its file, if there is one. An earlier machine of the group serves no more.
+// Machine creates the *Machine of a group from its file, if there is one. An earlier machine of the group is stopped.
 func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
 	s.making.Lock()
 	defer s.making.Unlock()
@@ -242,7 +242,7 @@ func (s *Store) checkRoom(size int64) error {
 	return err
 }
 
-// merge is base.Merge, if the disk has room for size bytes.
+// merge is base.Merge, if the disk has space for size bytes.
 func (s *Store) merge(base tree.Version, changes []tree.Entry, size int64) (tree.Version, error) {
 	if err := s.checkRoom(size); err != nil {
 		return base, err

@@ -180,7 +180,7 @@ func TestRestoreDropsObsoleteRecords(t *testing.T) {
 	}
 }
 
-// testdata/format1 has a log, and the file and snapshot that it led to. They must never be made anew.
+// testdata/format1 has a log, and the file and snapshot that it led to. They must never be regenerated.
 func TestStoredFormats(t *testing.T) {
 	read := func(name string) []byte {
 		b, err := os.ReadFile(filepath.Join("testdata", "format1", name))

@@ -17,10 +17,10 @@ const (
 	recordSteps = 4
 )
 
-// tally is a cached count of a range at one revision. It has a sample of the keys, called milestones, and for each the number of keys
-// from there to the end of the range. It never changes.
+// rangeCount is a cached count of a range at one revision. It has a sample of the keys, called milestones, and for each the number of
+// keys from there to the end of the range. It never changes.
 //
-// Each page of a list has the count of all keys after it. With a tally, a page counts only up to the next milestone. A tally is a
+// Each page of a list has the count of all keys after it. With a rangeCount, a page counts only up to the next milestone. A rangeCount is a
 // fact about the keyspace's history, and not about the file or the layers. So no write, flush, sweep or rewrite makes it wrong.
 type tally struct {
 	end      string // as in a span
@@ -29,7 +29,7 @@ type tally struct {
 	milestones
 }
 
-// milestones uses parallel slices, so that the tallies of several revisions can share keys.
+// milestones uses parallel slices, so that the cached counts of several revisions can share keys.
 type milestones struct {
 	keys [][]byte // in order; they need not exist
 	left []int64  // how many keys the range has from each on
@@ -45,7 +45,7 @@ func (t *tally) next(key []byte) int {
 	return i + int(flag(found))
 }
 
-// memory includes the keys that t shares with other tallies.
+// memory includes the keys that t shares with other cached counts.
 func (t *tally) memory() int64 {
 	size := int(unsafe.Sizeof(keptTally{})) + len(t.end) + cap(t.keys)*int(unsafe.Sizeof(t.keys[0])) + cap(t.left)*8
 	for _, key := range t.keys {
@@ -73,7 +73,7 @@ func (t tally) thinned(gap int64) tally {
 	return t
 }
 
-// countByTally returns what countKeys does, but scans only up to the next milestone. It is for queries alone: the draft must have no
+// countCached returns what countKeys does, but scans only up to the next milestone. It is for queries alone: the draft must have no
 // changes, and d.work is not raised, because the cost depends on what this replica has cached.
 func (d *draft) countByTally(s span, revision int64) int64 {
 	t, known := d.tallyAt(s.end, revision)
@@ -124,8 +124,8 @@ func (d *draft) placeMilestones(s span, revision, beyond int64) (count int64, pl
 	return count + beyond, placed
 }
 
-// tallyAt returns the cached tally for end and revision, together with its entry. Failing that, it derives one from the tally of the
-// nearest revision, or returns one without milestones; known is then nil.
+// rangeCountAt returns the cached count for end and revision, together with its entry. Failing that, it derives one from the count
+// of the nearest revision, or returns one without milestones; known is then nil.
 func (d *draft) tallyAt(end []byte, revision int64) (t tally, known *keptTally) {
 	var nearest *keptTally
 	for _, k := range d.tallies.kept {
@@ -151,10 +151,10 @@ func (d *draft) carry(t *tally, revision int64) milestones {
 	if t.distance(revision) > steps/recordSteps {
 		return milestones{}
 	}
-	gains := make([]int64, 1+len(t.keys)) // net new keys between milestones, indexed by tally.next; gains[0] is ignored
+	gains := make([]int64, 1+len(t.keys)) // net new keys between milestones, indexed by rangeCount.next; gains[0] is ignored
 	var place int                         // the index in gains of the last record's key
 	var obsolete int64                    // head.obsolete after the last record, if that has replaced no pair
-	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed before. The pair's version does not tell
+	// A record changes the count by +1 if its key exists afterwards, and by -1 if it existed before. The pair's version does not show
 	// the latter, because an imported history may have gaps. But draft.index raises head.obsolete when it replaces a pair, and each
 	// record has the value from before its change. So settle makes the subtraction one record late, when that value is known.
 	settle := func(after int64) { gains[place], place = gains[place]-flag(after > obsolete), 0 }

@@ -158,7 +158,7 @@ func TestAPagedListIsLinear(t *testing.T) {
 	}
 	for left := int64(keys); left > 0; left -= page.Limit {
 		for range 150 {
-			if r.apply(churn(random, keys)); left == keys/4 { // more counts than a keyspace has tallies
+			if r.apply(churn(random, keys)); left == keys/4 { // more counts than a keyspace can cache
 				cheaply(countAll(0))
 			}
 		}
@@ -238,7 +238,7 @@ func TestTalliesAreBoundedAndLeaveWithTheirKeyspace(t *testing.T) {
 }
 
 // One operation lists all keys at one revision twice, in pages and as a stream, and then asks for 100 first pages and counts. There are
-// 20 writes for each 500 keys that are read. Only the queries are timed, and the list begins without a tally.
+// 20 writes for each 500 keys that are read. Only the queries are timed, and the list begins without a cached count.
 func BenchmarkList(b *testing.B) {
 	for _, keys := range []int{150_000, 1_500_000} {
 		b.Run(fmt.Sprint(keys), func(b *testing.B) {

@@ -8,25 +8,25 @@ import (
 )
 
 const (
-	// Tallies get 1/tallyShare of the memory for caches, and a single tally at most 1/tallyShare of that.
+	// Cached counts get 1/tallyShare of the memory for caches, and a single cached count at most 1/tallyShare of that.
 	tallyShare = 16
-	// maxTallies bounds the tallies of one keyspace, because each count looks at all of them.
+	// maxTallies bounds the cached counts of one keyspace, because each count looks at all of them.
 	maxTallies = 64
 )
 
-// tallyCache bounds the tallies of a node. Unlike the nodes of a file, they stay while a keyspace rests: they are a thousand times
-// smaller, and a client may take long over a page.
+// countCache bounds the cached counts of a node. Unlike the nodes of a file, they stay while a keyspace is idle: they are a
+// thousand times smaller, and a client may take long over a page.
 type tallyCache struct {
 	maxBytes int64
 	gap      int64        // milestoneKeys, but for tests
-	uses     atomic.Int64 // orders the uses of tallies
+	uses     atomic.Int64 // orders the uses of cached counts
 
-	mu      sync.Mutex // held while any shelf changes; no other lock is taken under it
+	mu      sync.Mutex // held while any countList changes; no other lock is taken under it
 	bytes   int64
 	shelves map[*shelf]bool // those that are not empty
 }
 
-// shelf has the tallies of one machine. They are those of published views since its last Restore.
+// countList has the cached counts of one machine. They are those of published views since its last Restore.
 type shelf struct {
 	kept  atomic.Pointer[[]*keptTally] // replaced, never changed in place
 	bytes int64
@@ -39,7 +39,7 @@ type keptTally struct {
 	used  atomic.Int64
 }
 
-// tallies is a shelf as it was when a draft began. So it has no tally of a revision that the draft lacks.
+// countSnapshot is a countList as it was when a draft began. So it has no cached count of a revision that the draft lacks.
 type tallies struct {
 	cache *tallyCache
 	shelf *shelf
@@ -79,7 +79,7 @@ func (ts *tallies) keep(t tally, known *keptTally) {
 		return
 	}
 	// A count at the newest revision replaces the last such count of its range. Otherwise a client that counts after each write would
-	// push out the tallies of paged lists that are under way.
+	// push out the cached counts of paged lists that are under way.
 	c.setLocked(s, append(slices.DeleteFunc(slices.Clone(s.list()), func(old *keptTally) bool {
 		return old.end == k.end && (old.revision == k.revision || !old.past && !k.past)
 	}), k))
@@ -105,8 +105,8 @@ func (c *tallyCache) fit(t tally) *keptTally {
 	}
 }
 
-// victimLocked returns the larger of s and a random shelf, so that one keyspace cannot push out all others. It spares a shelf s that
-// has no more than a few lists need, because the others may be of keyspaces that nobody lists any more.
+// victimLocked returns the larger of s and a random list, so that one keyspace cannot push out all others. It skips s if that has no
+// more than a few paged reads need, because the others may be of keyspaces that nobody lists any more.
 func (c *tallyCache) victimLocked(s *shelf) *shelf {
 	const few = 4
 	for random := range c.shelves {
@@ -119,7 +119,7 @@ func (c *tallyCache) victimLocked(s *shelf) *shelf {
 	return s
 }
 
-// evictLocked drops the tally of s that has been unused for longest.
+// evictLocked drops the cached count of s that has been unused for longest.
 func (c *tallyCache) evictLocked(s *shelf) {
 	oldest := slices.MinFunc(s.list(), func(a, b *keptTally) int { return cmp.Compare(a.used.Load(), b.used.Load()) })
 	c.setLocked(s, slices.DeleteFunc(slices.Clone(s.list()), func(k *keptTally) bool { return k == oldest }))

@@ -15,10 +15,10 @@ const (
 	flushTicks = 30 * TicksPerSecond // a change is flushed after one to three times this, depending on its group
 	quietTicks = 5 * TicksPerSecond  // an unused file is closed after this
 	graceTicks = 2 * TicksPerSecond  // compacted history stays this long, for Tail
-	retryTicks = 5 * TicksPerSecond  // the pause after a failure
+	retryTicks = 5 * TicksPerSecond  // the backoff after a failure
 	pruneTick  = 60 * TicksPerSecond // by then the node has made the machines of all its replicas
 
-	// choresPerTick bounds the machines that write in one Tick without need of memory, so that the log keeps its share of the disk.
+	// maxMaintainedPerTick bounds the machines that write in one Tick without need of memory, so that the log keeps its share of the disk.
 	choresPerTick = 16
 	// Flushes take up to a twelfth of the processor time of puts, and wait for the disk besides. So Tick gets a further goroutine for
 	// every helperProcessors, as far as the node has helperMemory for each.
@@ -29,22 +29,22 @@ const (
 	overfullShare = 4
 )
 
-// upkeep names the chores in the report of a panic.
+// maintenanceTask names the maintenance in the report of a panic.
 const upkeep = "the upkeep of the file"
 
-// plan has the ticks at which a machine's chores are due, or 0.
+// plan has the ticks at which a machine's maintenance tasks are due, or 0.
 type plan struct {
 	flush, sweep int64
 	goal         int64 // of that sweep
 	owed         int64 // bytes that it has yet to pass; negative while it is ahead
-	retry        int64 // after a failure, no chore is tried before this tick
-	retryRewrite int64 // likewise for a rewrite, which needs much more room than the rest
-	largeNeeds   int64 // the room below which the last large batch is known not to fit
+	retry        int64 // after a failure, no maintenance task is tried before this tick
+	retryRewrite int64 // likewise for a rewrite, which needs much more space than the rest
+	largeNeeds   int64 // the space below which the last large batch is known not to fit
 	shortfall    shortfall
 }
 
-// Tick does what is due: it flushes changes, removes compacted history, rewrites wasteful files and closes quiet ones. It waits for
-// the disk. Keyspaces at rest cost it nothing.
+// Tick does what is due: it flushes changes, removes compacted history, rewrites wasteful files and closes idle ones. It waits for
+// the disk. Idle keyspaces cost it nothing.
 func (s *Store) Tick() {
 	s.ticking.Lock()
 	defer s.ticking.Unlock()
@@ -55,7 +55,7 @@ func (s *Store) Tick() {
 	s.mu.Lock()
 	s.active, s.woken = append(s.active, s.woken...), nil
 	s.mu.Unlock()
-	var served []*Machine // they go to the end of the line
+	var served []*Machine // they go to the end of the queue
 	average := s.dirty.Load() / int64(max(len(s.active), 1))
 	var helpers errgroup.Group
 	helpers.SetLimit(s.helpers)
@@ -80,16 +80,16 @@ func (s *Store) Tick() {
 			m.tend(func() { m.doChores(now) })
 			return nil
 		}
-		if s.squeezed.Load() || !helpers.TryGo(chores) { // on a full disk, parallel chores would each count on the same free space
+		if s.squeezed.Load() || !helpers.TryGo(chores) { // on a full disk, parallel maintenance tasks would each count on the same free space
 			_ = chores()
 		}
 		return true
 	})
-	_ = helpers.Wait() // chores return no error
+	_ = helpers.Wait() // maintenance tasks return no error
 	s.active = append(s.active, served...)
 }
 
-// tend runs a part of Tick, and reports false if a panic in it has ended the machine. The caller holds m.filing.
+// runGuarded runs a part of Tick, and reports false if a panic in it has stopped the machine. The caller holds m.fileMu.
 func (m *Machine) tend(do func()) bool {
 	if m.contain(upkeep, func() error { do(); return nil }) == nil {
 		return true
@@ -98,12 +98,13 @@ func (m *Machine) tend(do func()) bool {
 	return false
 }
 
-// paused reports whether the chores wait because the keyspace is suspended. They do not if the disk needs the room that they free.
+// paused reports whether the maintenance tasks wait because the keyspace is suspended. They do not if the disk needs the space that they
+// free.
 func (m *Machine) paused() bool {
 	return m.store.options.Guard.Suspended(m.group) && !m.store.squeezed.Load()
 }
 
-// overfull reports whether Tick has fallen so far behind that Apply must flush. A keyspace with few changes is spared until the
+// overfull reports whether Tick has fallen so far behind that Apply must flush. A keyspace with few changes is exempt until the
 // node has twice its limit.
 func (m *Machine) overfull() bool {
 	o, own, all := &m.store.options, m.view.Load().dirty(), m.store.dirty.Load()
@@ -116,8 +117,8 @@ func (m *Machine) relieve() error {
 	return m.catchUp()
 }
 
-// catchUp flushes for a writer that Tick does not keep up with. It does the other chores too, because Tick skips a machine that
-// is writing its file. The caller holds m.filing.
+// catchUp flushes for a writer that Tick does not keep up with. It does the other maintenance tasks too, because Tick skips a
+// machine that is writing its file. The caller holds m.fileMu.
 func (m *Machine) catchUp() error {
 	if err := m.flush(); err != nil {
 		return err
@@ -128,7 +129,7 @@ func (m *Machine) catchUp() error {
 	return nil
 }
 
-// schedule plans the chores that have come up, and reports whether any is due.
+// schedule plans the maintenance tasks that have come up, and reports whether any is due.
 func (m *Machine) schedule(now int64, urgent bool) bool {
 	p, v := &m.plan, m.view.Load()
 	if p.sweep == 0 && v.sweep.running {
@@ -149,7 +150,7 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 
 func due(tick, now int64) bool { return tick != 0 && tick <= now }
 
-// rewriteDue lets a sweep finish first, so that nothing is copied only to be removed. It stops waiting when garbage abounds.
+// rewriteDue lets a sweep finish first, so that nothing is copied only to be removed. It stops waiting when there is much garbage.
 func (m *Machine) rewriteDue(now int64) bool {
 	stored := m.view.Load().data.Stored
 	return m.rewrite != nil || now >= m.plan.retryRewrite &&
@@ -196,7 +197,7 @@ func (m *Machine) touchLocked() {
 	}
 }
 
-// rest closes a quiet file, and reports whether Tick can stop visiting the machine.
+// deactivate closes an idle file, and reports whether Tick can stop visiting the machine.
 func (m *Machine) rest(now int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -19,7 +19,7 @@ type txnRequest struct {
 	branches  [2][]any // success and failure: pointers to requests
 	traits    Traits
 	writes    int   // the most puts and deletes on one path
-	cost      int64 // of the puts on the dearest path
+	cost      int64 // of the puts on the most expensive path
 	succeeded bool  // set by decide
 }
 

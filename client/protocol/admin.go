@@ -8,7 +8,7 @@ import (
 // AdminOp is an administrative operation. The numbers never change. Newer operations have none, and are sent as KindCommand.
 type AdminOp uint8
 
-// The operations. Which fields of Admin each uses is said beside it.
+// The operations. Which fields of Admin each uses is documented with it.
 const (
 	// OpAddNode announces Node at the address Text before it joins.
 	OpAddNode AdminOp = 1
@@ -36,7 +36,7 @@ const (
 	OpSettings AdminOp = 13
 	// OpSet changes one. Text is NAME=VALUE.
 	OpSet AdminOp = 14
-	// OpRevoke adds a revocation and OpUnrevoke takes one back. Text is a list of that one revocation, in base64.
+	// OpRevoke adds a revocation and OpUnrevoke removes one. Text is a list of that one revocation, in base64.
 	OpRevoke   AdminOp = 15
 	OpUnrevoke AdminOp = 16
 	// OpRevocations is answered by a ReplyAccess whose Value is the list of all.

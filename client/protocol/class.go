@@ -22,7 +22,7 @@ const (
 	ClassUnavailable Class = 3
 	// ClassPrecondition: a precondition failed, or the key does not exist.
 	ClassPrecondition Class = 4
-	// ClassUnhealthy: the cluster is not well.
+	// ClassUnhealthy: the cluster is unhealthy.
 	ClassUnhealthy Class = 5
 	// ClassAuth: authentication, TLS, or a certificate's role.
 	ClassAuth Class = 6
@@ -37,7 +37,7 @@ var classText = [...]string{
 	ClassUnhealthy: "unhealthy", ClassAuth: "auth", ClassOutcomeUnknown: "outcome_unknown", ClassFenced: "fenced",
 }
 
-// String returns the class's name, as it stands in JSON.
+// String returns the class's name, as it appears in JSON.
 func (c Class) String() string {
 	if int(c) < len(classText) && classText[c] != "" {
 		return classText[c]

@@ -104,7 +104,7 @@ func TestRepliesRoundTrip(t *testing.T) {
 	}
 }
 
-// TestHostileBodies: what cannot be understood is a typed error; declared counts are not believed.
+// A body that cannot be decoded gives a typed error, and declared counts are not trusted.
 func TestHostileBodies(t *testing.T) {
 	whole := AppendRequest(nil, &requests[0])
 	for name, b := range map[string][]byte{
@@ -134,7 +134,7 @@ func TestHostileBodies(t *testing.T) {
 	}
 }
 
-// TestUnknownErrorCodes: an error code of a newer server keeps the meaning that its class has.
+// An error code of a newer server keeps the meaning of its class.
 func TestUnknownErrorCodes(t *testing.T) {
 	for class := ClassInternal; class <= ClassFenced; class++ {
 		b := wire.AppendUint(wire.AppendUint(wire.AppendArray(nil, 7), uint64(ReplyError)), 1)
@@ -154,7 +154,7 @@ func TestUnknownErrorCodes(t *testing.T) {
 	}
 }
 
-// TestProblems: every code has a name, a class, and the JSON of interfaces.
+// Every code has a name, a class, and the JSON that docs/reference/interfaces.md describes.
 func TestProblems(t *testing.T) {
 	seen := map[string]bool{}
 	for code := wire.CodeInternal; code <= wire.CodeTimeout; code++ {
@@ -198,7 +198,7 @@ func TestStatusJSON(t *testing.T) {
 	}
 }
 
-// TestVersions: the highest common version is spoken, none without one in common.
+// The highest common version is chosen, or none if there is no common one.
 func TestVersions(t *testing.T) {
 	for h, want := range map[Hello]Version{
 		{VersionMin, VersionMax}: VersionMax, {1, 900}: VersionMax, {VersionMax + 1, 900}: 0, {0, 0}: 0, {5, 2}: 0,
@@ -216,7 +216,7 @@ func TestVersions(t *testing.T) {
 	}
 }
 
-// FuzzDecodeRequest: no bytes make the server's decoder panic, and what it takes survives a round.
+// No input makes the server's decoder panic, and what it accepts survives a round trip.
 func FuzzDecodeRequest(f *testing.F) {
 	for i := range requests {
 		f.Add(AppendRequest(nil, &requests[i]))
@@ -238,7 +238,7 @@ func FuzzDecodeRequest(f *testing.F) {
 	})
 }
 
-// FuzzDecodeReply: no bytes make the client's decoder panic, and what it takes survives a round.
+// No input makes the client's decoder panic, and what it accepts survives a round trip.
 func FuzzDecodeReply(f *testing.F) {
 	for _, p := range replies() {
 		f.Add(AppendReply(nil, &p))

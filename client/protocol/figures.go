@@ -37,15 +37,15 @@ type KeyspaceStatus struct {
 	History *KeyspaceHistory `json:"history,omitzero"`
 	// Alarm is AlarmNoSpace or "".
 	Alarm string `json:"alarm"`
-	// Open says that callers without a certificate are let in while Auth is off. Authorities counts those that the keyspace trusts.
-	// Only the answer to KeyspaceList has these two, from VersionAccess on.
+	// Open says that callers without a certificate are admitted while Auth is off. Authorities counts the CAs that the keyspace
+	// trusts. Only the answer to KeyspaceList has these two, from VersionAccess on.
 	Open        bool  `json:"open,omitzero"`
 	Authorities int64 `json:"authorities,omitzero"`
 	// Link is nil unless the keyspace has a source. It needs VersionCommands.
 	Link *KeyspaceLink `json:"link,omitzero"`
 }
 
-// HasAccess reports whether k lets anyone in besides the holders of the cluster's certificates.
+// HasAccess reports whether k admits anyone besides the holders of the cluster's certificates.
 func (k KeyspaceStatus) HasAccess() bool { return k.Open || k.Authorities > 0 }
 
 // KeyspaceTotals sum up all keyspaces, also those that a list leaves out.
@@ -62,7 +62,7 @@ type KeyspaceTotals struct {
 func appendFigures(dst []byte, s *Status, limit, end int) []byte {
 	t := &s.KeyspaceTotals
 	fields, columns := 6, 11
-	if slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess) { // a further field says that the rows have two more columns
+	if slices.ContainsFunc(s.Keyspaces, KeyspaceStatus.HasAccess) { // an extra field signals that the rows have two more columns
 		fields, columns = 7, 13
 	}
 	usage := usageRecords(s.Keyspaces[:min(len(s.Keyspaces), limit)])

@@ -9,7 +9,7 @@ import (
 	"flotilla/internal/util/byteio"
 )
 
-// headerBytes is the length that stands before every frame.
+// headerBytes is the length prefix of every frame.
 const headerBytes = byteio.FrameHeaderBytes
 
 // ErrFrame says that a frame declares a length of 0 or above MaxFrameBytes.
@@ -23,12 +23,12 @@ func AppendFrame(dst []byte, body func(dst []byte) []byte) []byte {
 	return dst
 }
 
-// FrameReader takes a stream apart into frames. One goroutine uses it.
+// FrameReader splits a stream into frames. One goroutine uses it.
 type FrameReader struct {
 	r *bufio.Reader
 	// used is the number of buffered bytes that the last body aliases.
 	used int
-	// spare is memory for the next frame, from Reuse.
+	// reusable is memory for the next frame, from Reuse.
 	spare []byte
 }
 

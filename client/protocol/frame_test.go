@@ -43,7 +43,7 @@ func TestFramesComeBackWhole(t *testing.T) {
 	}
 }
 
-// TestDeclaredLengthsAreNotBelieved: a length out of bounds is refused, one within costs its sender the bytes.
+// A length out of bounds is refused. For one within bounds, memory is allocated only as the bytes arrive.
 func TestDeclaredLengthsAreNotBelieved(t *testing.T) {
 	for _, n := range []uint32{0, MaxFrameBytes + 1, 1 << 31, 1<<32 - 1} {
 		if _, err := NewFrameReader(bytes.NewReader(binary.BigEndian.AppendUint32(nil, n))).Next(); !errors.Is(err, ErrFrame) {
@@ -76,7 +76,7 @@ func (g *gate) Write(p []byte) (int, error) {
 	return len(p), <-g.release
 }
 
-// TestWriterSendsEverythingPendingAtOnce: what comes while a Write is under way goes out with the next one.
+// Frames that are added during a Write go out together with the next one.
 func TestWriterSendsEverythingPendingAtOnce(t *testing.T) {
 	w := NewWriter(1<<20, time.Second)
 	g := &gate{make(chan []byte), make(chan error)}
@@ -145,7 +145,8 @@ func TestWriterIsBounded(t *testing.T) {
 	}
 }
 
-// TestWriterBelow: a caller that waits for room goes on with the first Write that makes some, and learns of the end of the writer and of its own.
+// A caller that waits in Below continues after the first Write that shrinks the backlog enough. It also returns when the writer closes or
+// its own context ends.
 func TestWriterBelow(t *testing.T) {
 	w := NewWriter(1<<20, time.Second)
 	g := &gate{make(chan []byte), make(chan error)}
@@ -193,7 +194,7 @@ func TestWriterBelow(t *testing.T) {
 	}
 }
 
-// FuzzFrameReader: no stream makes the reader panic or hand out more than a frame.
+// No stream makes the reader panic or return more than a frame.
 func FuzzFrameReader(f *testing.F) {
 	f.Add(append(frame([]byte("abc")), frame([]byte("d"))...))
 	f.Add([]byte{0, 0x1f, 0xff, 0xff, 1, 2, 3})
@@ -234,7 +235,7 @@ func TestReuseLendsALargeBodyToTheNextFrameOnly(t *testing.T) {
 		{size: large, shares: true},
 		{size: large, reuse: true},
 		{size: 2 * large, reuse: true},
-		{size: 10, reuse: true}, // lies in the read buffer, which must not be lent
+		{size: 10, reuse: true}, // lies in the read buffer, which must not be handed out for reuse
 		{size: large},
 	}
 	content := func(i int) []byte { return bytes.Repeat([]byte{byte(i), 0xfe, 0xff}, large)[:steps[i].size] }

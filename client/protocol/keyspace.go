@@ -13,15 +13,15 @@ const (
 	KeyspaceDelete KeyspaceOp = 3
 	KeyspaceQuota  KeyspaceOp = 4
 	// KeyspaceImport makes a keyspace from a snapshot of etcd. The node asks for the file by a ReplyKeyspace with More, and the
-	// client sends it in requests of KindPiece. An empty ReplyExport says that the node is at work. Timeout is ignored.
+	// client sends it in requests of KindPiece. An empty ReplyExport says that the node is still working. Timeout is ignored.
 	KeyspaceImport KeyspaceOp = 5
 	// KeyspaceExport asks for a snapshot of etcd, which arrives as a series of ReplyExport. Timeout is ignored.
 	KeyspaceExport KeyspaceOp = 6
 	// KeyspaceForceDelete is KeyspaceDelete without closing the keyspace first, for one without a majority.
 	KeyspaceForceDelete KeyspaceOp = 7
-	// KeyspaceTrust adds the authorities in Request.Value, certificates in DER one after another.
+	// KeyspaceTrust adds the CAs in Request.Value, certificates in DER one after another.
 	KeyspaceTrust KeyspaceOp = 8
-	// KeyspaceDistrust removes the authorities whose SHA-256 is in Request.Value, or all if that is empty.
+	// KeyspaceDistrust removes the CAs whose SHA-256 is in Request.Value, or all if that is empty.
 	KeyspaceDistrust KeyspaceOp = 9
 	KeyspaceOpen     KeyspaceOp = 10
 	KeyspaceClose    KeyspaceOp = 11
@@ -39,11 +39,11 @@ const (
 	// KeyspaceShow is answered by a ReplyStatus with only that keyspace, its history and its group, if the keyspace exists.
 	KeyspaceShow KeyspaceOp = 19
 
-	// The next operations go as an import or an export does. KeyspaceRestore is KeyspaceImport with a Restoring in Request.Value, and
-	// KeyspaceCopy has one too.
+	// The next operations use the same exchange as an import or an export. KeyspaceRestore is KeyspaceImport with a Restoring in
+	// Request.Value, and KeyspaceCopy has one too.
 	KeyspaceRestore KeyspaceOp = 20
 	KeyspaceCopy    KeyspaceOp = 21
-	// KeyspaceRemains is KeyspaceExport from the most advanced replica in reach.
+	// KeyspaceRemains is KeyspaceExport from the most advanced replica that is reachable.
 	KeyspaceRemains KeyspaceOp = 22
 	// KeyspaceHash is answered by a StateHash as JSON, in a ReplyExport.
 	KeyspaceHash KeyspaceOp = 23

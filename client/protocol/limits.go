@@ -29,11 +29,11 @@ const (
 
 	// readBufferBytes is the buffer of a FrameReader: frames within it are handed out without a copy.
 	readBufferBytes = 64 << 10
-	// growBytes is how much room a longer frame gets at a time, as its bytes really arrive.
+	// growBytes is how much memory a longer frame gets at a time, as its bytes really arrive.
 	growBytes = 256 << 10
 	// writeStep bounds one Write to the stream. Each has its own timeout, because a slow link could not take a whole batch in time.
 	writeStep = 1 << 20
-	// spareBytes bounds the buffers a Writer keeps for the next batch.
+	// maxReusedBytes bounds the buffers a Writer keeps for the next batch.
 	spareBytes = 1 << 20
 )
 

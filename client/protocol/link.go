@@ -24,7 +24,7 @@ type KeyspaceLink struct {
 	LagConfirmed bool  `json:"lag_confirmed"`
 	// CopiedBytes is the progress of a snapshot that is being copied.
 	CopiedBytes int64 `json:"copied_bytes,omitzero"`
-	// Problems has the gravest first.
+	// Problems has the most severe first.
 	Problems []LinkProblem `json:"problems,omitzero" cut:"findings"`
 }
 

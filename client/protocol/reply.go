@@ -26,19 +26,19 @@ const (
 	// ReplyAdmin answers an administrative operation: Group, Text.
 	ReplyAdmin Kind = 71
 	// ReplyExport answers an export with the next piece of a snapshot's bytes: Value, and More unless it was the last one. An
-	// empty piece with More says that the node is at work.
+	// empty piece with More says that the node is still working.
 	ReplyExport Kind = 72
 	// ReplyKeyspace answers an operation on a keyspace: Outcome, Group, Revision, Text, More. OutcomeNotFound and OutcomeConflict
 	// are about the name. With OutcomeInvalid, Text says what is wrong with the file; otherwise it has one note a line.
 	ReplyKeyspace Kind = 73
-	// ReplyAccess says who may come into a keyspace: Open, Suspended, and in Value its authorities as in KeyspaceTrust.
+	// ReplyAccess says who may access a keyspace: Open, Suspended, and in Value its CAs as in KeyspaceTrust.
 	ReplyAccess Kind = 74
 	// ReplyCommand answers a command: Outcome, and with OutcomeOK the record of its result in Value. OutcomeNotFound and OutcomeConflict
 	// are about the name of a keyspace. OutcomeInvalid says that the node is too old for the command, and has done nothing.
 	ReplyCommand Kind = 75
 )
 
-// Reply is a server's answer to the request of the same ID. Which fields a kind uses is said at the kinds.
+// Reply is a server's answer to the request of the same ID. Which fields a kind uses is documented at the kinds.
 type Reply struct {
 	Kind     Kind
 	ID       uint64

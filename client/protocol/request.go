@@ -38,7 +38,7 @@ const (
 	KindPiece Kind = 19
 )
 
-// Request is one request of a client. Which fields a kind uses is said beside them.
+// Request is one request of a client. Which fields a kind uses is documented at the fields.
 type Request struct {
 	Kind Kind
 	// ID comes back in the reply. The client chooses it.

@@ -7,8 +7,8 @@ import (
 
 // Status describes a cluster. Its JSON is that of GET /v1/status and of "flotilla status -o json"; slices are never null there.
 //
-// A survey merges the reports of all nodes in reach. A plain status is what one node knows, and lacks the fields tagged omitzero.
-// In both, Epoch, Node and Transfers are those of the node that answered.
+// A survey merges the reports of all reachable nodes. A plain status is what one node knows, and lacks the fields tagged
+// omitzero. In both, Epoch, Node and Transfers are those of the node that answered.
 type Status struct {
 	Cluster   string `json:"cluster" cut:"text"`
 	ClusterID string `json:"cluster_id" cut:"text"`

@@ -35,7 +35,7 @@ const (
 	GroupStuck = "stuck"
 	// GroupElecting has a majority and no leader yet.
 	GroupElecting = "electing"
-	// GroupShort has fewer working voters than it is due.
+	// GroupShort has fewer working voters than it should have.
 	GroupShort = "short"
 	// GroupUnknown has a majority that is up, but none of its replicas has reported.
 	GroupUnknown = "unknown"
@@ -60,7 +60,8 @@ const (
 	ReplicaUnknown = "unknown"
 )
 
-// ReasonBorrowing is the ReplicaStatus.Reason of a replica that is out of service until it has rebuilt its state from a peer's.
+// ReasonBorrowing is the ReplicaStatus.Reason of a replica that is out of service until it has rebuilt its state from a peer's, which it is
+// fetching.
 const ReasonBorrowing = "it has lost its state, and is getting that of a peer"
 
 // ReasonLeftClosed is the ReplicaStatus.Reason of a replica that is out of service because the operator has asked for it.
@@ -112,7 +113,7 @@ type Second struct {
 
 // NodeReport is what only a node itself knows.
 type NodeReport struct {
-	// CertificateExpires is the end of the node's certificate, or of its authority if that comes first.
+	// CertificateExpires is the end of the node's certificate, or of its CA if that comes first.
 	CertificateExpires time.Time `json:"certificate_expires"`
 	DiskUsedBytes      int64     `json:"disk_used_bytes"`
 	// DiskFreeBytes is -1 if it is not known.

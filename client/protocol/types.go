@@ -18,7 +18,7 @@ const (
 	VersionSurvey Version = 3
 	// VersionKeyspaces is the first version with keyspaces.
 	VersionKeyspaces Version = 4
-	// VersionAccess is the first version that can read and change who may come into a keyspace. It also has settings and zones.
+	// VersionAccess is the first version that can read and change who may access a keyspace. It also has settings and zones.
 	VersionAccess Version = 5
 	// VersionCommands is the first version with KindCommand.
 	VersionCommands Version = ops.CommandsSince

@@ -66,9 +66,9 @@ type Refusals struct {
 	Bytes  int64 `json:"bytes,omitzero"`
 	Size   int64 `json:"size,omitzero"`
 	Memory int64 `json:"memory,omitzero"`
-	// Space is the quota, or the room on the disks.
+	// Space is the quota, or the free space on the disks.
 	Space int64 `json:"space,omitzero"`
-	// Queue is a wait for a turn that took too long, or a queue that was full.
+	// Queue is a wait for a slot that took too long, or a queue that was full.
 	Queue int64 `json:"queue,omitzero"`
 }
 
@@ -104,11 +104,11 @@ type KeyspaceBackup struct {
 	Shipped time.Time `json:"shipped,omitzero"`
 	// Error says why shipping fails, or is empty.
 	Error string `json:"error,omitzero"`
-	// Whole is when the bucket was last seen to have all that the keyspace's newest state needs, or zero. It needs VersionCommands.
+	// Whole is when the bucket was last verified to have all that the keyspace's newest state needs, or zero. It needs VersionCommands.
 	Whole time.Time `json:"whole,omitzero"`
 }
 
-// KeyspaceHistory is the recent past of a keyspace, as far as the nodes in reach remember it. They keep it in memory only.
+// KeyspaceHistory is the recent past of a keyspace, as far as the reachable nodes remember it. They keep it in memory only.
 type KeyspaceHistory struct {
 	// Steps has the load of the last two minutes, oldest first.
 	Steps []Load `json:"steps"`

@@ -39,7 +39,7 @@ type Writer struct {
 		// writing is the size of the batch being written. It counts as backlog until the whole batch is out.
 		writing int
 		closed  bool
-		// moved is closed when a batch has been written or the Writer closes. It is nil while no goroutine waits in Below.
+		// progressed is closed when a batch has been written or the Writer closes. It is nil while no goroutine waits in Below.
 		moved chan struct{}
 	}
 }
@@ -106,7 +106,7 @@ func (w *Writer) Below(ctx context.Context, bytes int) error {
 	}
 }
 
-// tell wakes the goroutines in Below; w.mu is held.
+// notify wakes the goroutines in Below; w.mu is held.
 func (w *Writer) tell() {
 	if w.mu.moved != nil {
 		close(w.mu.moved)
@@ -146,7 +146,7 @@ func (w *Writer) take() (batch []byte, closed bool) {
 	return batch, w.mu.closed
 }
 
-// giveBack marks batch as written and keeps its buffer for reuse.
+// finishBatch marks batch as written and keeps its buffer for reuse.
 func (w *Writer) giveBack(batch []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()

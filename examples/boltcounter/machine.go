@@ -115,7 +115,7 @@ func execute(b *bbolt.Bucket, command []byte) ([]byte, error) {
 	return strconv.AppendUint(nil, get(b, answerKey+c.Client), 10), err
 }
 
-// Query returns the value of the named counter. The answer is built anew, because bbolt's bytes end with their transaction.
+// Query returns the value of the named counter. The answer is a copy, because bbolt's bytes end with their transaction.
 func (m *Machine) Query(name []byte) ([]byte, error) {
 	var n uint64
 	err := m.db.View(func(tx *bbolt.Tx) error {

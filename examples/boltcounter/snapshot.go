@@ -11,7 +11,7 @@ import (
 	"flotilla"
 )
 
-// pair is one line of a snapshot. The last line has only End, so that a snapshot which is cut off can be told from a whole one.
+// pair is one line of a snapshot. The last line has only End, so that a snapshot which is cut off can be distinguished from a complete one.
 type pair struct {
 	Key, Value []byte
 	End        bool `json:",omitempty"`

@@ -32,7 +32,7 @@ const (
 const (
 	// positionBytes is the length of a key in the bucket "key": revision, '_', sub-revision. A deletion has a 't' after it.
 	positionBytes = 17
-	// stepBytes is how much is written between two looks at the free space.
+	// stepBytes is how much is written between two checks of the free space.
 	stepBytes = 4 << 20
 	// reserveBytes is the free space that a temporary file leaves to the node's log. It is little more than the log's own
 	// reserve, so that a keyspace can still be exported from a disk on which it may no longer grow.
@@ -84,7 +84,7 @@ func temporary(dir string) (*os.File, error) {
 	return f, nil
 }
 
-// room checks that dir can take n more bytes.
+// checkFreeSpace checks that dir can take n more bytes.
 func room(dir string, n int64) error {
 	_, err := fileutil.CheckSpace(fileutil.FreeSpace, dir, n+reserveBytes)
 	return err

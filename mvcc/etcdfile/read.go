@@ -174,7 +174,7 @@ func (d *database) copyLeases(w *state.Writer, negative bool) error {
 	})
 }
 
-// copyRecords stops writing at the quota, and reads on to tell the size.
+// copyRecords stops writing at the quota, and reads on to report the size.
 func (d *database) copyRecords(w *state.Writer) error {
 	quota := cmp.Or(d.head.Quota, mvccwire.DefaultQuota)
 	var last state.Record

@@ -136,7 +136,7 @@ func (c *copied) measure(start []byte) error {
 	return nil
 }
 
-// foreign names a file that does not begin like a database.
+// describeFormat names the format of a file that does not begin like a database.
 func foreign(start []byte) error {
 	if len(start) == 0 {
 		return Fault("the file is empty")
@@ -149,7 +149,7 @@ func foreign(start []byte) error {
 	return Fault("the file is no snapshot of etcd, or its first page is damaged")
 }
 
-// checkEnd judges a file by its length and by tail, the bytes after its last whole sector.
+// checkEnd validates a file by its length and by tail, the bytes after its last whole sector.
 func (c *copied) checkEnd(length int64, tail, sum []byte) error {
 	c.summed = len(tail) > 0
 	switch {

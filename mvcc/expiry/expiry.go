@@ -5,7 +5,7 @@
 // the holder's request, so no replica's deadline is early. Only a leader acts on its deadlines. A short lease can also be
 // renewed at the leader alone (Queue.Extend). ADR 0014 has the reasons.
 //
-// A queue from NewWithin has bounded memory. The leases that find no room in it still expire, but may be late (overflow.go).
+// A queue from NewWithin has bounded memory. The leases that do not fit in it still expire, but may be late (overflow.go).
 package expiry
 
 import (
@@ -22,11 +22,11 @@ import (
 )
 
 const (
-	// Grace is the least time that a new leader leaves a lease, so that its holder can reconnect. A shorter lease gets its full time.
+	// Grace is the minimum time that a new leader leaves a lease, so that its holder can reconnect. A shorter lease gets its full time.
 	Grace = time.Minute
-	// MaxBatch is the most leases in a Batch. It bounds how long an expiry delays the keyspace's other commands.
+	// MaxBatch is the maximum number of leases in a Batch. It bounds how long an expiry delays the keyspace's other commands.
 	MaxBatch = 128
-	// retryPause is the wait after a Batch that failed.
+	// retryBackoff is the wait after a Batch that failed.
 	retryPause = 500 * time.Millisecond
 )
 
@@ -55,9 +55,9 @@ func (b Batch) Command(l Lease) []byte {
 type Queue struct {
 	groups map[wire.GroupID]*group    // only groups with leases
 	terms  map[wire.GroupID]wire.Term // only groups that this node leads
-	// agenda orders the groups that this node leads and that have no Batch under way.
+	// byDeadline orders the groups that this node leads and that have no Batch under way.
 	agenda *btree.BTreeG[entry[wire.GroupID]]
-	// held is the number of leases in all groups, and room is its limit.
+	// held is the number of leases in all groups, and capacity is its limit.
 	held, room int64
 	// searchedUntil is the time that the searches so far have used up, at searchPace.
 	searchedUntil time.Duration
@@ -67,9 +67,9 @@ type Queue struct {
 
 type group struct {
 	leases    btree.Map[int64, timed] // a built-in map would keep the memory of the leases that have ended
-	overflow  *overflow               // nil while all leases have found room
+	overflow  *overflow               // nil while all leases fit in the queue
 	deadlines *btree.BTreeG[entry[int64]]
-	due       time.Duration // its place in Queue.agenda
+	due       time.Duration // its place in Queue.byDeadline
 	notBefore time.Duration
 	busy      bool // a Batch is under way
 }
@@ -93,10 +93,10 @@ func newSchedule[ID cmp.Ordered]() *btree.BTreeG[entry[ID]] {
 	return btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})
 }
 
-// New returns an empty queue that has room for any number of leases.
+// New returns an empty queue that takes any number of leases.
 func New() *Queue { return NewWithin(math.MaxInt64) }
 
-// NewWithin returns an empty queue whose leases take at most so many bytes. Its caller must heed Batch.Wants.
+// NewWithin returns an empty queue whose leases take at most so many bytes. Its caller must check Batch.Wants.
 func NewWithin(bytes int64) *Queue {
 	return &Queue{
 		groups: map[wire.GroupID]*group{}, terms: map[wire.GroupID]wire.Term{}, agenda: newSchedule[wire.GroupID](), room: bytes / leaseBytes,
@@ -295,7 +295,7 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	q.schedule(b.Group, g)
 }
 
-// schedule gives g its place in the agenda after any change.
+// schedule gives g its place in Queue.byDeadline after any change.
 func (q *Queue) schedule(id wire.GroupID, g *group) {
 	q.agenda.Delete(entry[wire.GroupID]{g.due, id})
 	switch {

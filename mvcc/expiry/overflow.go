@@ -12,7 +12,7 @@ import (
 const (
 	// leaseBytes is what a lease takes in the two trees of its group, whose nodes may be half empty.
 	leaseBytes = 192
-	// The last 1/reservePart of the room is for groups that hold less than 1/modestPart of it.
+	// The last 1/reservePart of the capacity is for groups that hold less than 1/smallGroupPart of it.
 	reservePart = 8
 	modestPart  = 2048
 	// maxMarks bounds the marks of one group, markBytes is the size of one, and markSpan is the time that a new one covers.
@@ -30,7 +30,7 @@ const (
 	never time.Duration = math.MaxInt64
 )
 
-// overflow stands for all leases of a group that have found no room in the queue. Its size does not depend on their number.
+// overflow stands for all leases of a group that do not fit in the queue. Its size does not depend on their number.
 //
 // The machine has the TTL and the stamp of each lease. Stamps rise with time, so a few marks tell for any stamp a time by which it
 // was applied. That gives a deadline that may be late, but is never early. When the first of these deadlines has come, the leader
@@ -59,8 +59,8 @@ type mark struct {
 	first, last time.Duration
 }
 
-// hasRoom reports whether g may put l into the queue. A group may hold as many leases as it leaves room for. Short leases may go
-// further, because a late expiry and a renewal through the log cost them most.
+// hasCapacity reports whether g may put l into the queue. A group may hold as many leases as it leaves free for the others.
+// Short leases may go further, because a late expiry and a renewal through the log cost them most.
 func (q *Queue) hasRoom(g *group, l Lease) bool {
 	own, free := int64(g.leases.Len()), q.room-q.room/reservePart-q.held
 	switch {
@@ -84,7 +84,7 @@ func (q *Queue) Usage(id wire.GroupID) (bytes, leases int64, overflows bool) {
 	return bytes + leases*leaseBytes, leases, g.overflow != nil
 }
 
-// Estimate is Remaining for a lease that was read from the machine, and may have found no room in the queue.
+// Estimate is Remaining for a lease that was read from the machine, and may not fit in the queue.
 func (q *Queue) Estimate(id wire.GroupID, l Lease, now time.Duration) (time.Duration, bool) {
 	if g := q.groups[id]; g != nil && g.overflow != nil && !g.has(l.ID) {
 		return max(g.overflow.deadline(l, now)-now, 0), true

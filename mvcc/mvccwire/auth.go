@@ -21,8 +21,8 @@ type Caller struct {
 	// User is empty if the caller has not said who it is.
 	User string
 	// Login is the Auth revision at which the user's password was checked, or 0 if a certificate names the user. It no longer
-	// counts once the user was made anew or got a new password, or Auth was switched on. Without a User it stands for
-	// a token that is not valid.
+	// counts once the user was recreated or got a new password, or Auth was switched on. Without a User it stands for a token
+	// that is not valid.
 	Login uint64
 	// NeedsAuth says that the caller may do nothing while Auth is off.
 	NeedsAuth bool

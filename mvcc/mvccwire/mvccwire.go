@@ -28,7 +28,7 @@ const (
 	OpDeleteRange               // command
 	OpTxn                       // command, or query if it has no put and no delete
 	OpCompact                   // command
-	OpLeaseGrant                // command; the caller picks the id and applies the least TTL
+	OpLeaseGrant                // command; the caller picks the id and applies the minimum TTL
 	OpLeaseRevoke               // command
 	OpLeaseRenew                // command; LeaseKeepAlive, with TTL 0 for an unknown lease
 	OpLeaseExpire               // command; see Expire

@@ -26,7 +26,7 @@ func (h *Head) Bump(n int64) error {
 	}
 	h.Revision += n
 	h.Compacted = h.Revision
-	// The compaction may have made room. If not, the next put raises the alarm again.
+	// The compaction may have made space. If not, the next put raises the alarm again.
 	h.Alarms = slices.DeleteFunc(slices.Clone(h.Alarms), func(a Alarm) bool { return a == Alarm{Type: alarmNoSpace} })
 	return nil
 }

@@ -98,7 +98,7 @@ type Head struct {
 	Alarms    []Alarm
 	Auth      Auth
 	Retired   bool // see mvccwire.Retire
-	// Link is the encoded tie to a source that the keyspace follows, or empty. A copy that is to be a keyspace of its own must clear it.
+	// Link is the encoded link to a source that the keyspace follows, or empty. A copy that is to be a keyspace of its own must clear it.
 	Link string
 }
 
@@ -196,7 +196,7 @@ func (h Head) check() error {
 type rules struct {
 	head                 Head
 	lease, revision, sub int64 // the last seen
-	parts                int64 // the least index that the next part may have
+	parts                int64 // the lowest index that the next part may have
 	authRules
 }
 

@@ -5,7 +5,7 @@ import (
 	"slices"
 )
 
-// maxOwed bounds the progress requests of a stream that wait for an answer. Further ones share those answers.
+// maxPendingProgress bounds the progress requests of a stream that wait for an answer. Further ones share those answers.
 const maxOwed = 16
 
 // RequestProgress asks for a notification to all watches. It comes when each has had its events up to now.Revision.
@@ -27,8 +27,8 @@ func (s *Stream) Tick() {
 	}
 }
 
-// level reports whether w stands exactly at the hub's revision. A client resumes after the revision of a notification,
-// so one that is too high makes a gap, and one that is too low a repetition.
+// isCurrent reports whether w stands exactly at the hub's revision. A client resumes after the revision of a
+// notification, so one that is too high makes a gap, and one that is too low a repetition.
 func (w *watch) level() bool {
 	h := w.stream.hub
 	return w.in == &h.live && w.next-1 <= h.revision && w.start <= h.revision

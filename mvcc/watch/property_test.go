@@ -175,7 +175,7 @@ func (w *world) step(c *client) {
 	}
 }
 
-// settle checks that one progress request brings every watch to the end of the history.
+// settle  checks that one progress request brings every watch to the end of the history.
 func (w *world) settle(c *client) {
 	c.stream.RequestProgress(w.Position)
 	for range 600 {

@@ -3,10 +3,10 @@ package watch
 const (
 	// responseBytes is the size from which a response takes no further revision.
 	responseBytes = 256 << 10
-	// maxReserved bounds the responses for which an empty queue makes room at once.
+	// maxReserved bounds the responses for which an empty queue allocates at once.
 	maxReserved = 1024
 
-	// payBytes is the size from which a queue is paid for. A shorter one costs less than its stream.
+	// minMeteredBytes is the size from which a queue's memory is reserved. A shorter one costs less than its stream.
 	payBytes = 16 << 10
 
 	// What a queue counts for its own structures, in bytes.
@@ -20,10 +20,10 @@ type queue struct {
 	maxBytes  int
 	wake      func()
 	pay       func(bytes int, exist bool) bool // nil, or see Stream.Meter
-	paid      int                              // how many bytes pay has counted since the queue was empty
+	paid      int                              // how many bytes reserve has counted since the queue was empty
 	responses []Response
 	events    []*Event
-	firstRuns []run // room for the first run of responses to come
+	firstRuns []run // space for the first run of responses to come
 	bytes     int
 	taken     int64 // how many responses have left
 	usual     int   // how many left last time, up to maxReserved
@@ -40,7 +40,7 @@ func (q *queue) admit(revision int64, bytes int) bool {
 	return q.admitted == revision
 }
 
-// cover has pay count the queue as that many bytes at least, and reports whether it does. A short queue needs no payment.
+// tryReserve reserves at least that many bytes for the queue, and reports whether it could. A short queue needs no reservation.
 func (q *queue) cover(bytes int, exist bool) bool {
 	if q.pay == nil || bytes < payBytes || bytes <= q.paid {
 		return true
@@ -52,7 +52,7 @@ func (q *queue) cover(bytes int, exist bool) bool {
 	return true
 }
 
-// settle tells pay of what is in the queue already.
+// reserveExisting reserves the memory of what is in the queue already.
 func (q *queue) settle() { q.cover(q.bytes, true) }
 
 // queuedSize returns the most that events take in a queue, without their responses.
@@ -109,7 +109,7 @@ func (q *queue) deliver(w *watch, e *Event) {
 	}
 }
 
-// roomForRun spares most responses an allocation.
+// allocRun saves most responses an allocation.
 func (q *queue) roomForRun() (room []run) {
 	if len(q.firstRuns) == 0 {
 		q.firstRuns = make([]run, max(q.usual, 1))

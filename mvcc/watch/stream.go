@@ -37,9 +37,9 @@ func (h *Hub) Open(maxBytes int, wake func()) *Stream {
 	return &Stream{hub: h, watches: map[int64]*watch{}, queue: queue{maxBytes: maxBytes, wake: wake}}
 }
 
-// Meter has the stream tell pay of the bytes of its queue, until the next Take. Before it queues a revision it asks for them, and
-// if pay returns false, the queue counts as full. Bytes that exist already, pay must count and return true. Those are the first
-// revision of a CatchUp and the events of a Pass, for which their caller must have room. pay must not call the hub.
+// Meter has the stream report the bytes of its queue to reserve, until the next Take. Before it queues a revision it asks for them, and if
+// reserve returns false, the queue counts as full. For bytes that exist already, reserve must count them and return true. Those are the
+// first revision of a CatchUp and the events of a Pass, for which their caller must have memory. reserve must not call the hub.
 func (s *Stream) Meter(pay func(bytes int, exist bool) (counted bool)) { s.pay = pay }
 
 // Close ends all watches without a response.
@@ -111,7 +111,7 @@ func (s *Stream) Cancel(id int64, now Position) {
 	if w := s.watches[id]; w != nil {
 		w.moveTo(nil)
 		delete(s.watches, id)
-		if len(s.watches) < s.peak/8 { // a map keeps the memory of deleted entries, for which nobody pays
+		if len(s.watches) < s.peak/8 { // a map keeps the memory of deleted entries, which is not accounted for
 			s.watches, s.peak = maps.Collect(maps.All(s.watches)), len(s.watches)
 		}
 		s.weight -= w.weight

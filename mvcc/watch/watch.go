@@ -54,7 +54,7 @@ type watch struct {
 	open int64
 	// busy is set if the watch had an event since the last Tick.
 	busy bool
-	// wasLive is set once the watch has fallen behind. A compaction then spares it for as long as a replica has its events.
+	// wasLive is set once the watch has fallen behind. A compaction then does not cancel it for as long as a replica has its events.
 	wasLive bool
 }
 
@@ -77,8 +77,8 @@ func (w *watch) moveTo(to *index) {
 	}
 }
 
-// overtake cancels a watch that needs a compacted revision. As in etcd, the header has no revision, and the id stays taken
-// until the client cancels too.
+// cancelCompacted cancels a watch that needs a compacted revision. As in etcd, the header has no revision, and the id
+// stays taken until the client cancels too.
 func (w *watch) overtake(compacted int64) {
 	w.moveTo(nil)
 	w.stream.push(Response{ID: w.id, Canceled: true, Compacted: compacted})

@@ -29,9 +29,9 @@ const (
 type arena struct {
 	pieces atomic.Pointer[pieces]
 
-	// The writer's.
+	// Only the writer uses these.
 	next  address // above all that is allocated
-	room  int     // words from next on that its chunk has left
+	room  int     // free words in the current chunk, from next on
 	bytes int64   // of memory, used or not
 }
 

@@ -11,7 +11,7 @@ const (
 	cacheOverhead = 64
 )
 
-// cache has verified nodes of one file. It is emptied when the file rests.
+// cache has verified nodes of one file. It is emptied when the file is idle.
 type cache struct {
 	mu    sync.RWMutex
 	nodes map[ref]node // nil while empty; a change needs both mu and Pool.mu
@@ -31,8 +31,8 @@ func (f *File) CacheHasSpace() bool {
 	return f != nil && f.pool.cached.Load()+2*maxCacheNode <= f.pool.MaxCached
 }
 
-// remember caches n. If room is short, it takes random nodes from the larger of c and a random cache. So a large keyspace cannot
-// push the small ones out.
+// remember caches n. If the caches are full, it evicts random nodes from the larger of c and a random cache. So a large keyspace
+// cannot push the small ones out.
 func (p *Pool) remember(c *cache, r ref, n node) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

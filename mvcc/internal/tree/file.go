@@ -16,8 +16,8 @@ import (
 	"flotilla/internal/testutil/crashpoint"
 )
 
-// A file begins with two headers, which commits write alternately. Each has a page to itself, so that a torn write spares the other.
-// A header is a checksum of the rest, magic, commit number, root, live bytes, and the length and bytes of the caller's note.
+// A file begins with two headers, which commits write alternately. Each has a page to itself, so that a torn write leaves the other
+// intact. A header is a checksum of the rest, magic, commit number, root, live bytes, and the length and bytes of the caller's note.
 const (
 	magic       = "FLKT\x01" // the last byte is the format
 	magicNewer  = "FLKT\x02" // see CommitNewer
@@ -51,7 +51,7 @@ type File struct {
 	kept    int64 // no header refers to anything from here on
 	settled int64 // the nodes before this were read back
 	commits uint64
-	looked  bool // Look has opened it, so nothing may write to it
+	looked  bool // Inspect has opened it, so nothing may write to it
 
 	refreshed atomic.Bool // see Refreshed
 
@@ -175,11 +175,11 @@ func (f *File) Evict(n int64) { pagecache.Evict(f.fd, max(f.end-n, 0), 0) }
 // Revert drops the versions that were merged since the last Commit.
 func (f *File) Revert() {
 	f.end, f.settled = f.kept, f.kept
-	_ = f.fd.Truncate(f.end) // only to give the room back
+	_ = f.fd.Truncate(f.end) // only to free the disk space
 	f.pool.forgetAll(&f.cache)
 }
 
-// next returns where a merge begins. After a commit that is a new page, so that a torn write spares the committed nodes.
+// next returns where a merge begins. After a commit that is a new page, so that a torn write cannot damage the committed nodes.
 func (f *File) next() int64 {
 	if f.end > f.kept {
 		return f.end
@@ -198,7 +198,7 @@ func (f *File) Rename(path string) error {
 	return err
 }
 
-// Hold keeps the file open until Release. Like Release, Rest and Retire, it does nothing to a nil File.
+// Hold keeps the file open until Release. Like Release, CloseIfIdle and Retire, it does nothing to a nil File.
 func (f *File) Hold() error {
 	if f == nil {
 		return nil
@@ -284,8 +284,8 @@ func (f *File) beginRead() (end func()) {
 
 var errChecksum = errors.New("the checksum differs")
 
-// fetch reads a node into buffer and verifies it. After a failure it reads the node once more, and alone: the error may pass, or
-// may belong to the bytes that were read ahead.
+// fetch reads a node into buffer and verifies it. After a failure it reads the node once more, and alone: the error may be
+// transient, or may belong to the bytes that were read ahead.
 func (f *File) fetch(r ref, buffer *window) (n node, err error) {
 	defer f.beginRead()()
 	for range 2 {

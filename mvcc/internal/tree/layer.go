@@ -34,8 +34,8 @@ func (l *Layer) Set(key, value []byte) Undo {
 // Undo takes back the latest change that stands. No other copy that has this change may be used afterwards.
 func (l *Layer) Undo(u Undo) { l.memory.undo(u.item) }
 
-// Trim parts l from the changes that were made to a copy of it, if there are any. It does so by copying its content, so those changes
-// no longer take memory once the other copies are gone.
+// Trim detaches l from the changes that were made to a copy of it, if there are any. It does so by copying its content, so those
+// changes no longer take memory once the other copies are gone.
 func (l *Layer) Trim() {
 	if l.memory != nil && l.moment != l.memory.next {
 		*l = l.rebuilt()

@@ -77,7 +77,7 @@ func (b *builder) mergeRoot(root ref, changes []Entry) {
 func (b *builder) result(v Version) (Version, error) {
 	root := b.finish()
 	if b.write(); b.err != nil {
-		_ = v.File.fd.Truncate(v.File.end) // only to give the room back
+		_ = v.File.fd.Truncate(v.File.end) // only to free the disk space
 		v.File.pool.forgetAll(&v.File.cache)
 		return v, b.err
 	}
@@ -188,8 +188,8 @@ func (b *builder) mergeLeaf(n node, changes []Entry) {
 	b.keep(n, i, n.count())
 }
 
-// leafBytes returns the size of the leaves that replace n. A leaf that is written for a few changes is mostly written in vain, and
-// probably will be again, so it is cut into small ones. Those join again when many changes meet them, and in a rewrite.
+// leafBytes returns the size of the leaves that replace n. A leaf that is written for a few changes is mostly rewritten unchanged,
+// and probably will be again, so it is cut into small ones. Those join again when many changes meet them, and in a rewrite.
 func (b *builder) leafBytes(n node, changes int) int {
 	p := b.file.pool
 	if changes > fewChanges || b.live <= p.LargeFile || p.Scattered == nil || !p.Scattered(n.key(0)) {
@@ -271,7 +271,7 @@ func (b *builder) adopt(start int) {
 	b.cut(above)
 }
 
-// cacheIfHot spares the next writes a read of what this merge has just written. Of a large file it caches only what replaces cached
+// cacheIfHot saves the next writes a read of what this merge has just written. Of a large file it caches only what replaces cached
 // nodes, because restoring or rewriting that would fill the cache.
 func (b *builder) cacheIfHot(r ref, n node) {
 	p := b.file.pool
@@ -303,7 +303,7 @@ func (b *builder) finish() ref {
 // Batch gathers copies of entries for Merge, in memory that Reset keeps.
 type Batch struct {
 	Entries []Entry
-	chunks  [][]byte // hold the keys and values; the first used of them are in use, and the last of those has room
+	chunks  [][]byte // hold the keys and values; the first used of them are in use, and the last of those has space
 	used    int
 	bytes   int
 }

@@ -11,15 +11,15 @@ import (
 )
 
 const (
-	// maxPatchBytes bounds the mended nodes in memory.
+	// maxPatchBytes bounds the repaired nodes in memory.
 	maxPatchBytes = 16 << 20
-	// maxVainLeaves is after how many leaves that could not be mended no witness is asked any more. Such a file is better built anew.
+	// maxUnrepairedLeaves is the number of failed leaf repairs after which no more donors are asked. Such a file is better rebuilt.
 	maxVainLeaves = 256
 )
 
-// Witnesses are other files with much the same entries. Nothing that they say is trusted.
+// Donors are other files with much the same entries. Their data is never trusted without a checksum.
 type Witnesses struct {
-	// Ask yields, for one witness after the other, what it has from from on and below to. About size bytes are expected.
+	// Ask yields, for one donor after the other, what it has from from on and below to. About size bytes are expected.
 	Ask func(from, to []byte, size int) iter.Seq[[]Entry]
 	// Payload returns how many bytes at the end of a value are equal in all files that have the key. They are never guessed.
 	Payload func(Entry) int
@@ -27,9 +27,9 @@ type Witnesses struct {
 	Wait func(bytes int) error
 }
 
-// Patch reads all nodes, and gives the damaged ones the bytes back that they had. It returns how many it has mended, and how many
-// are left. With a nil sync it mends them in memory, for Scan. Otherwise it writes them to the file, and reads them back from
-// the disk. A patch has the checksum that the node's parent asks for, so a crash leaves the node mended or still damaged.
+// Patch reads all nodes, and restores the original bytes of the damaged ones. It returns how many it has repaired, and how many
+// are left. With a nil sync it repairs them in memory, for Scan. Otherwise it writes them to the file, and reads them back from
+// the disk. A patch has the checksum that the node's parent asks for, so a crash leaves the node repaired or still damaged.
 func (r *Remains) Patch(w Witnesses, sync func(*os.File) error) (mended, left int, err error) {
 	p := patcher{Remains: r, witnesses: w, sync: sync, check: check{file: r.file, disk: pagecache.NewUncachedReader(r.file.fd, r.file.path)}}
 	if r.root.size > 0 {
@@ -76,7 +76,7 @@ func (p *patcher) visit(at place) error {
 	return nil
 }
 
-// fetch is Remains.read. If the file is to serve again, a node that only the page cache has intact becomes a patch.
+// fetch is Salvager.read. If the file is to serve again, a node that only the page cache has intact becomes a patch.
 func (p *patcher) fetch(at ref) (n node, intact bool) {
 	if p.sync == nil || at.size == 0 {
 		return p.read(at, &p.leaves)

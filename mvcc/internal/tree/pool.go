@@ -12,7 +12,7 @@ type Pool struct {
 	MaxCached int64                 // bytes in the caches of all files
 	Hot       func(key []byte) bool // picks the leaves that Merge caches, by their first key; may be nil
 	Sync      func(*os.File) error  // (*os.File).Sync, but for tests
-	ReadBack  bool                  // see Version.Settle
+	ReadBack  bool                  // see Version.SyncAndVerify
 
 	// In a file with more than LargeFile live bytes, Merge may split a leaf into small ones if Scattered is true of its first key.
 	LargeFile int64

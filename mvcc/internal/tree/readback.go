@@ -8,9 +8,9 @@ import (
 	"flotilla/internal/sys/pagecache"
 )
 
-// Settle syncs the file, and reads back from the disk the nodes of v that were written since the last call. Commit does that
-// first, because older copies are deleted after it: the log, a snapshot, or the file that this one replaces. A large write calls
-// Settle as it goes, which keeps the commit short. After a failure Settle calls Revert. Only the file's writer may call it.
+// SyncAndVerify syncs the file, and reads back from the disk the nodes of v that were written since the last call. Commit does that first,
+// because older copies are deleted after it: the log, a snapshot, or the file that this one replaces. A large write calls SyncAndVerify as
+// it goes, which keeps the commit short. After a failure SyncAndVerify calls Revert. Only the file's writer may call it.
 func (v Version) Settle() error {
 	f := v.File
 	if err := f.Sync(); err != nil || !f.pool.ReadBack {
@@ -22,7 +22,7 @@ func (v Version) Settle() error {
 		if !errors.Is(err, ErrDamaged) {
 			return err // such as a lack of descriptors, after which the caller tries again
 		}
-		// It is no ErrDamaged, because all that was committed is as sound as before.
+		// It is no ErrDamaged, because all that was committed is still intact.
 		return fmt.Errorf("read back what was written: %v: %w", err, syscall.EIO)
 	}
 	f.settled = f.end

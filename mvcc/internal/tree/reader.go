@@ -18,7 +18,7 @@ type Reader struct {
 
 	// Neighbours are often asked for in a row, so the lowest nodes of the last lookups are kept.
 	got, borrowed, parent node
-	buffer                window // for borrowed
+	buffer                window // for the node of GetUncached
 }
 
 type visit = func(key, value []byte) bool
@@ -34,7 +34,7 @@ func (r *Reader) Emptied() (next Reader) {
 // Get returns the value of key, or nil.
 func (r *Reader) Get(key []byte) []byte { return r.find(key, &r.got, nil) }
 
-// GetUncached is Get for many lookups that would flood the cache. The value is valid until the next Borrow.
+// GetUncached is Get for many lookups that would flood the cache. The value is valid until the next GetUncached.
 func (r *Reader) GetUncached(key []byte) []byte { return r.find(key, &r.borrowed, &r.buffer) }
 
 func (r *Reader) find(key []byte, leaf *node, buffer *window) []byte {

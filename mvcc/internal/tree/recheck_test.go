@@ -6,7 +6,7 @@ import (
 	"testing"
 )
 
-// A file whose nodes are intact may still lack a record. Reading it again proves nothing, so it must not count as sound.
+// A file whose nodes are intact may still lack a record. Reading it again proves nothing, so it must not count as intact.
 func TestAMissingRecordStaysDamageAfterARecheck(t *testing.T) {
 	if err := Recheck("1.tree", fmt.Errorf("%w: record 5.0 is missing", ErrDamaged)); !errors.Is(err, ErrDamaged) {
 		t.Errorf("a missing record: %v", err)

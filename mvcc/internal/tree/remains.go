@@ -13,14 +13,14 @@ import (
 const (
 	// maxNode is above the size of any node. It keeps a damaged ref from taking all memory.
 	maxNode = 40 << 20
-	// maxBranchBytes bounds the branches that a Remains keeps decoded.
+	// maxBranchBytes bounds the branches that a Salvager keeps decoded.
 	maxBranchBytes = 1 << 20
 	// unknownLevel stands for the level of a root, and of the children of a damaged branch.
 	unknownLevel = -1
 )
 
-// Remains is what can still be read of one commit of a file that may be damaged. Unlike a Reader, it goes on after a bad node, and
-// says which keys that hides. It serves one goroutine. The file may be appended to meanwhile.
+// Salvager reads what is left of one commit of a file that may be damaged. Unlike a Reader, it goes on after a bad node, and
+// reports which keys that hides. It serves one goroutine. The file may be appended to meanwhile.
 type Remains struct {
 	// Note and Live are those of the commit.
 	Note []byte
@@ -34,7 +34,7 @@ type Remains struct {
 	leaves      window
 	branches    map[ref][]place
 	branchBytes int
-	patches     map[ref]node // nodes that are mended in memory
+	patches     map[ref]node // nodes that are repaired in memory
 }
 
 // place is a node with the keys from first on and below end. A nil bound is not known. A place with a zero ref stands for children
@@ -47,7 +47,8 @@ type place struct {
 	hint ref
 }
 
-// ReadRemains returns the commits of a file whose headers are intact or can be corrected, the newest first. They read from fd.
+// OpenSalvagers returns a Salvager for each of the commits of a file whose headers are intact or can be corrected, the newest first. They
+// read from fd.
 func ReadRemains(fd *os.File) (all []*Remains, err error) {
 	f := &File{path: fd.Name(), fd: fd}
 	for _, offset := range []int64{0, headerBytes} {
@@ -112,7 +113,7 @@ func (r *Remains) Scan(from, to []byte, yield func(key, value []byte) bool) (rea
 }
 
 // ScanUnverified yields whatever looks like an entry with from <= key < to, also in damaged leaves, until yield returns false. Nothing of it
-// is verified. It is good for Patch, which has a checksum to judge it by.
+// is verified. It is good for Patch, which has a checksum to check it by.
 func (r *Remains) ScanUnverified(from, to []byte, yield func(key, value []byte) bool) {
 	r.eachLeaf(from, to, &r.leaves, func(p place, n node, _ bool) bool {
 		if n == nil {
@@ -238,8 +239,8 @@ func (p place) mayHave(child ref) bool {
 	return child.offset >= firstNode && child.size <= maxNode && child.offset <= p.offset-int64(child.size)
 }
 
-// correctEntries mends those entries of the damaged branch n that lead to an intact child, as they are or with one bit of the ref
-// flipped. That leaves fewer flips for the branch's checksum to locate.
+// correctEntries repairs those entries of the damaged branch n that lead to an intact child, as they are or with one bit of the
+// ref flipped. That leaves fewer flips for the branch's checksum to locate.
 func (r *Remains) correctEntries(p place, n node) {
 	var buffer window
 	for _, e := range n.guessEntries() {

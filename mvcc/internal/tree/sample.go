@@ -14,7 +14,7 @@ const (
 
 // Sample yields at most about count random entries of a table, which is the keys with that first byte. An entry's chance grows with
 // its size, and weight is the number of entries that it stands for. So a weighted sum is an unbiased estimate of the sum over the
-// table. Key and value are valid only during the call. Sample calls pause between its steps, and ends once r.Err is set.
+// table. Key and value are valid only during the call. Sample calls pause  between its steps, and ends once r.Err is set.
 //
 // The table's entries must never be changed by a layer, only added.
 func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, value []byte, weight float64)) {
@@ -85,7 +85,7 @@ func (s *sampler) pick(leaf node, weight float64) {
 	}
 }
 
-// lottery is stratified sampling: the chances of the items are laid end to end, and one random point wins in each unit of that
+// stratifier does stratified sampling: the chances of the items are laid end to end, and one random point wins in each unit of that
 // line. That spreads the winners evenly, and unlike a fixed stride it cannot fall into step with a client that writes in a pattern.
 type lottery struct {
 	dice         *rand.Rand

@@ -7,15 +7,15 @@ import (
 	"slices"
 )
 
-// A damaged leaf is put together from its own entries and those of witnesses. Any of them may be damaged too, or be of an earlier
-// or later state. So each key has a few readings, and the leaf's size and checksum tell which choice is the right one.
+// A damaged leaf is put together from its own entries and those of donors. Any of them may be damaged too, or be of an earlier or
+// later state. So each key has a few candidate values, and the leaf's size and checksum tell which choice is the right one.
 
 const (
-	// maxDoubts is for how many keys of a leaf another reading than the likeliest is tried.
+	// maxUncertainKeys is for how many keys of a leaf another candidate than the likeliest is tried.
 	maxDoubts = 10
 	// maxTrials bounds the checksums of one search. A wrong leaf passes one with odds of 1 in 2^32.
 	maxTrials = 256
-	// maxSteps bounds the combinations of readings that one search tries. Most give a leaf of the wrong size, and cost no checksum.
+	// maxSteps bounds the combinations of candidates that one search tries. Most give a leaf of the wrong size, and cost no checksum.
 	maxSteps = 1 << 16
 )
 
@@ -47,8 +47,9 @@ func solve(p place, damaged node, w Witnesses) node {
 	return nil
 }
 
-// believable reports whether there is evidence that bits were flipped in the leaf n. In the offsets, that n is well formed is
-// evidence. In an entry it takes a witness. What is no payload may exist in this file alone, so one bit there needs none.
+// plausible reports whether there is evidence that bits were flipped in the leaf n. For a flip in the offsets, it is enough that n is well
+// formed. A flip in an entry must be confirmed by a donor. Bytes outside the payload may exist in this file alone, so one bit there needs
+// no confirmation.
 func (n node) believable(bits []int, heard map[string][][]byte, payload func(Entry) int) bool {
 	guessed := 0
 	for _, bit := range bits {
@@ -72,16 +73,16 @@ func (n node) believable(bits []int, heard map[string][][]byte, payload func(Ent
 	return guessed <= 1
 }
 
-// preference says which reading of each key a search begins with.
+// preference says which candidate of each key a search begins with.
 type preference int
 
 const (
 	preferMost  preference = iota // the one that most files have, and the own among equals; for a leaf that has lost entries
-	preferOwn                     // for witnesses that have another state
+	preferOwn                     // for donors that have another state
 	preferHeard                   // for a leaf that is mostly garbage
 )
 
-// slot is a key with its readings, the likeliest first. A nil reading says that the leaf lacks the key.
+// slot is a key with its candidate values, the likeliest first. A nil candidate says that the leaf lacks the key.
 type slot struct {
 	key      []byte
 	readings [][]byte
@@ -167,7 +168,7 @@ func blends(a, b []byte) (all [][]byte) {
 	return all
 }
 
-// search tries choices of readings, those with the fewest departures from the likeliest first.
+// search tries choices of candidates, those with the fewest departures from the likeliest first.
 type search struct {
 	want          ref
 	slots         []*slot
@@ -198,7 +199,7 @@ func (s *search) run() node {
 	return nil
 }
 
-// vary tries other readings in exactly n of slots.
+// vary tries other candidates in exactly n of slots.
 func (s *search) vary(slots []*slot, n int) bool {
 	if s.steps++; n == 0 {
 		return s.size == int(s.want.size) && s.matches()

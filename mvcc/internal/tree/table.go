@@ -10,10 +10,10 @@ import (
 
 // table has the items whose keys begin with the same byte, in the order in which they came.
 //
-// Putting each key in its place would be most of the cost of a change, and is mostly in vain. Some tables get their keys in rising
-// order, some are only read by key, and some are hardly read before the flush. So the writer only appends. As long as each new key is
-// greater than the last, the list is sorted, and a lookup is a binary search. Once a key comes out of order, the table gets a hash index
-// for lookups, and a scan or flush sorts the keys when it needs them in order (order.go).
+// Putting each key in its place would be most of the cost of a change, and is mostly wasted. Some tables get their keys in rising order,
+// some are only read by key, and some are hardly read before the flush. So the writer only appends. As long as each new key is greater
+// than the last, the list is sorted, and a lookup is a binary search. Once a key comes out of order, the table gets a hash index for
+// lookups, and a scan or flush sorts the keys when it needs them in order (order.go).
 //
 // A table that is full or needs an index is replaced by a copy. A reader of the old one finds all there that its moment includes.
 type table struct {
@@ -143,7 +143,7 @@ func (m *memory) set(key, value []byte) address {
 	return item
 }
 
-// successor returns a copy of old that has room for another item.
+// successor returns a copy of old that has space for another item.
 func (m *memory) successor(old *table, indexed bool) *table {
 	items, size := old.items[:old.count.Load()], len(old.items)
 	if len(items) == size {

@@ -26,7 +26,7 @@ func Inspect(path string) (Version, []byte, error) {
 	return v, note, nil
 }
 
-// CompareHeaders verifies that the disk has the headers that Look has got from the page cache.
+// CompareHeaders verifies that the disk has the headers that Inspect has got from the page cache.
 func (f *File) CompareHeaders() (err error) {
 	cached, stored := make([]byte, firstNode), make([]byte, firstNode)
 	if _, err = f.fd.ReadAt(cached, 0); err == nil {
@@ -39,9 +39,9 @@ func (f *File) CompareHeaders() (err error) {
 }
 
 // Check verifies the nodes of v from the leaf with the key from on, until it has read limit bytes. It reads the disk, and neither
-// uses nor fills a cache. A node that has rotted below the page cache is written again from there; see Refreshed.
-// In a file that Look has opened, it is damage instead.
-// next is the key to go on with, or nil at the end. The caller holds the file.
+// uses nor fills a cache. A node that has become corrupt on the disk below the page cache is written again from there; see
+// Refreshed. In a file that Inspect has opened, it is damage instead. next is the key to go on with, or nil at the end. The
+// caller holds the file.
 func (v Version) Check(from []byte, limit int64) (next []byte, bytes int64, err error) {
 	c := check{file: v.File, limit: limit}
 	if v.root.size > 0 {
@@ -116,7 +116,7 @@ func (f *File) noteRefresh(rewritten bool, err error) error {
 	return err
 }
 
-// Refreshed reports whether, since the last call, Check or CheckHeader has mended the disk from the page cache.
+// Refreshed reports whether, since the last call, Check or CheckHeader has repaired the disk from the page cache.
 func (f *File) Refreshed() bool { return f != nil && f.refreshed.Swap(false) }
 
 // CheckHeader verifies that a start would find v, the last commit, at the file's path. Only the file's writer may call it.

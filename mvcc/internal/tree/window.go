@@ -9,7 +9,7 @@ const (
 	maxReadAhead = 64 << 10
 	maxSkip      = nodeBytes // copying more than this costs more than another read
 	// maxParked is how many more pieces a window keeps. The small leaves of a table come from several merges, each of which has written
-	// its own in order. So a scan goes to and fro between a few places in the file, and moves forward in each.
+	// its own in order. So a scan goes back and forth between a few places in the file, and moves forward in each.
 	maxParked = 7
 	// smallReadAhead is maxReadAhead after a small leaf. It is less because there are several pieces then.
 	smallReadAhead = 12 << 10

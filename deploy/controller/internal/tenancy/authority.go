@@ -33,7 +33,7 @@ func newCA(keyspace string, now time.Time) (*keyPair, error) {
 	return certifyCA(keyspace, key, now)
 }
 
-// certifyCA returns a CA with the given key. Certificates that the key has signed for this keyspace stay valid under it.
+// certifyCA  returns a CA with the given key. Certificates that the key has signed for this keyspace stay valid under it.
 func certifyCA(keyspace string, key *ecdsa.PrivateKey, now time.Time) (*keyPair, error) {
 	template := &x509.Certificate{
 		Subject:   pkix.Name{Organization: []string{declared.ControllerOrganization}, CommonName: keyspace},

@@ -20,9 +20,9 @@
 //	services.go    the addresses of shards
 //	retire.go      revoking access and deleting data
 //	status.go      conditions and events; metrics.go exports them
-//	record.go      what one resource owns; ledger.go stores all records and enforces the limits
+//	record.go      what one resource owns; store.go stores all records and enforces the limits
 //	policy.go      the operator's limits for each namespace
-//	authority.go   the CA of one resource
+//	ca.go          the CA of one resource
 //	observer.go    the connection to flotilla, and the poll that notices changes there
 //	names.go       the names of keyspaces and records
 //	limits.go      intervals and bounds

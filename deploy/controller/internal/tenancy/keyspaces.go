@@ -72,7 +72,7 @@ func (p *pass) syncKeyspaces(ctx context.Context) error {
 		return err
 	}
 	names := holdingOf(wanted).keyspaces
-	for _, name := range names { // admit has judged p.state, and the plan is made from a later read
+	for _, name := range names { // admit has checked p.state, and the plan is made from a later read
 		if plan.State.Keyspaces[name].Group != p.state.Keyspaces[name].Group {
 			return fmt.Errorf("keyspace %s has just been created, deleted or restored", name)
 		}

@@ -18,17 +18,17 @@ import (
 // recordDataKey is the key of the JSON in a record's Secret.
 const recordDataKey = "record.json"
 
-// ledger stores the records, and decides whether one may grow.
+// recordStore stores the records, and decides whether one may grow.
 //
 // Reconciles of one namespace run concurrently, and must not both take the last of its allowance. So the decision is made in memory
-// under one lock. A holding grows in memory before its record is written, and shrinks only afterwards. That is enough because only
-// the leader writes records, it loads them after its election, and one resource is never reconciled twice at a time.
+// under one lock. A record's usage grows in memory before its record is written, and shrinks only afterwards. That is enough
+// because only the leader writes records, it loads them after its election, and one resource is never reconciled twice at a time.
 type ledger struct {
 	api     kube.Client
 	release Release
 
 	mu sync.Mutex
-	// holdings is nil until load has succeeded.
+	// usages is nil until load has succeeded.
 	holdings map[types.NamespacedName]holding
 }
 
@@ -66,7 +66,7 @@ func decodeRecord(s *corev1.Secret) (*record, error) {
 	return r, nil
 }
 
-// read returns the record of a resource, or an empty one. It also settles a reservation whose write has failed.
+// read returns the record of a resource, or an empty one. It also corrects a reservation whose write has failed.
 func (l *ledger) read(ctx context.Context, resource types.NamespacedName) (*record, error) {
 	var s corev1.Secret
 	r := &record{Format: recordFormat, Resource: resource}
@@ -152,7 +152,7 @@ func (l *ledger) reserve(r *record, claims []*claim, limit allowance) error {
 	return nil
 }
 
-// all returns a copy of the holdings.
+// all returns a copy of the usages of all records.
 func (l *ledger) all() map[types.NamespacedName]holding {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -22,8 +22,8 @@ const (
 	finalizerSuffix = "." + v1alpha1.Group + "/keyspace"
 )
 
-// keyspaceName returns the name of a resource's keyspace, or of a shard. It is also a valid name for a Service.
-// The readable part is ambiguous (a-b/c and a/b-c) and may be cut, so a hash follows. The ledger refuses a collision of hashes.
+// keyspaceName returns the name of a resource's keyspace, or of a shard. It is also a valid name for a Service. The readable
+// part is ambiguous (a-b/c and a/b-c) and may be cut, so a hash follows. The record store refuses a collision of hashes.
 func keyspaceName(resource types.NamespacedName, shard string) string {
 	suffix := "-" + digest(resource.Namespace, resource.Name, shard)[:12]
 	readable := strings.ReplaceAll(resource.Namespace+"-"+resource.Name+"-"+shard, ".", "-")

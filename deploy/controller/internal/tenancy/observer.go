@@ -44,7 +44,7 @@ type conditions struct {
 	reachable bool
 }
 
-// vitals are the facts about a keyspace whose change calls for a reconcile.
+// keyspaceFacts are the facts about a keyspace whose change calls for a reconcile.
 type vitals struct {
 	group                   wire.GroupID
 	quotaBytes, authorities int64

@@ -12,7 +12,7 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// Each round kills the controller one write later, in every stage of a resource's life.
+// Each round kills the controller one write later, in every stage of a resource's lifecycle.
 func TestKilledAfterEachStep(t *testing.T) {
 	w := newWorld(t)
 	for n, killed := 1, true; killed; n++ {

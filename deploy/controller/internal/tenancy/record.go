@@ -39,8 +39,8 @@ type claim struct {
 	// Shard is empty for the main keyspace.
 	Shard string `json:"shard,omitempty"`
 	Phase phase  `json:"phase"`
-	// Group is the Raft group that the resource was last given under this name. It is 0 before that, and once the claim is retained.
-	// It tells a lost keyspace from one that is yet to be created, and an adopted keyspace from a later one of the same name.
+	// Group is the Raft group that the resource was last given under this name. It is 0 before that, and once the claim is retained. It
+	// distinguishes a lost keyspace from one that is yet to be created, and an adopted keyspace from a later one of the same name.
 	Group wire.GroupID `json:"group,omitempty"`
 	// Bytes is the larger of quota and size. During a change, Bytes and Replicas are the larger of the old and new values.
 	Bytes    int64 `json:"bytes"`
@@ -96,7 +96,7 @@ func (r *record) hasTrusted(ca *x509.Certificate) bool {
 	return declared.MadeByController(ca) || slices.Contains(r.Trust, fingerprint(ca))
 }
 
-// holding is what a record counts against the limits of its namespace.
+// recordUsage is what a record counts against the limits of its namespace.
 type holding struct {
 	keyspaces    []string
 	storageBytes int64

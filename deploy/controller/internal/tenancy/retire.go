@@ -53,8 +53,8 @@ func (p *pass) followRestores(ctx context.Context) error {
 	return p.save(ctx)
 }
 
-// holds reports whether a keyspace exists, and is the resource's to lock or delete. Retained data is not. Neither is a keyspace whose
-// adoption did not take effect, or one that the operator has since created under an adopted name, perhaps for somebody else.
+// ownsKeyspace reports whether a keyspace exists, and is the resource's to lock or delete. Retained data is not. Neither is a keyspace
+// whose adoption did not take effect, or one that the operator has since created under an adopted name, perhaps for somebody else.
 func (p *pass) holds(c *claim) bool {
 	actual, exists := p.state.Keyspaces[c.Keyspace]
 	return exists && c.Phase != retained && (!c.Adopted || c.Group == actual.Group)
@@ -136,7 +136,7 @@ func (p *pass) revokeAccess(ctx context.Context, c *claim) error {
 	return p.lockOutPasswords(ctx, c)
 }
 
-// revokeCertificates distrusts every CA, which takes no place in the cluster's list of revocations. Only an adopted keyspace takes one,
+// revokeCertificates distrusts every CA, which needs no entry in the cluster's list of revocations. Only an adopted keyspace needs one,
 // because its clients may have certificates of the cluster. The operator chooses those names, so a tenant cannot fill the list.
 func (p *pass) revokeCertificates(ctx context.Context, c *claim) error {
 	err := p.seen.client.DistrustAuthorities(ctx, c.Keyspace)

@@ -50,7 +50,7 @@ func (p *pass) readService(ctx context.Context, c *claim) (*corev1.Service, erro
 	return s, p.API.Get(ctx, kube.ObjectKeyFromObject(s), s)
 }
 
-// deleteService spares a Service that the operator has put in place of the controller's.
+// deleteService keeps a Service that the operator has put in place of the controller's.
 func (p *pass) deleteService(ctx context.Context, c *claim) error {
 	if c.Shard == "" {
 		return nil

@@ -39,7 +39,7 @@ import (
 	"flotilla/server/etcd/etcdtest"
 )
 
-// world is a real flotilla node, a fake API server and a controller. Resources and Secrets are named NAMESPACE/NAME.
+// testEnv is a real flotilla node, a fake API server and a controller. Resources and Secrets are named NAMESPACE/NAME.
 type world struct {
 	*testing.T
 	nodes      *etcdtest.Cluster

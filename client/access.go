@@ -33,7 +33,7 @@ func (c *Client) KeyspaceAccess(ctx context.Context, name string) (KeyspaceAcces
 		err = errUnexpected
 	}
 	if err != nil {
-		return KeyspaceAccess{}, aboutKeyspace(name, certain(op, nil, err))
+		return KeyspaceAccess{}, aboutKeyspace(name, noEffectError(op, nil, err))
 	}
 	return access, nil
 }

@@ -17,34 +17,34 @@ import (
 
 // AddNode makes a node known under an address, HOST:PORT, before it joins.
 func (c *Client) AddNode(ctx context.Context, id wire.NodeID, addr string) error {
-	return c.order(ctx, protocol.Admin{Op: protocol.OpAddNode, Node: id, Text: addr})
+	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpAddNode, Node: id, Text: addr})
 }
 
 // RemoveNode takes a node out of the cluster for good, once its replicas have moved away. Refused as unsafe when a group would lose its
 // majority.
 func (c *Client) RemoveNode(ctx context.Context, id wire.NodeID) error {
-	return c.order(ctx, protocol.Admin{Op: protocol.OpRemoveNode, Node: id})
+	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpRemoveNode, Node: id})
 }
 
 // ForceRemoveNode takes a node out of the cluster at once. A group that loses its majority this way does not regain it.
 func (c *Client) ForceRemoveNode(ctx context.Context, id wire.NodeID) error {
-	return c.order(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
+	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpForceRemoveNode, Node: id})
 }
 
 // DrainNode takes leaderships and replicas from a node, which stays a member. Unlike the command "member drain", it does not
 // check that enough other nodes are up to take the replicas.
 func (c *Client) DrainNode(ctx context.Context, id wire.NodeID) error {
-	return c.order(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id})
+	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDrainNode, Node: id})
 }
 
 // UndrainNode lets a node take replicas again. It also cancels an unfinished removal.
 func (c *Client) UndrainNode(ctx context.Context, id wire.NodeID) error {
-	return c.order(ctx, protocol.Admin{Op: protocol.OpUndrainNode, Node: id})
+	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpUndrainNode, Node: id})
 }
 
 // MoveNode tells the cluster where a node is dialled from now on.
 func (c *Client) MoveNode(ctx context.Context, id wire.NodeID, addr string) error {
-	return c.order(ctx, protocol.Admin{Op: protocol.OpMoveNode, Node: id, Text: addr})
+	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpMoveNode, Node: id, Text: addr})
 }
 
 // JoinToken returns a secret that lets one node without a certificate join within ten minutes. Only a node that has the
@@ -57,12 +57,12 @@ func (c *Client) JoinToken(ctx context.Context) (string, error) {
 	}
 	for _, addr := range c.routes.Load().interval {
 		attempt, cancel := context.WithTimeoutCause(ctx, tokenTimeout, protocol.NoAnswer(tokenTimeout))
-		r, doubt, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, &protocol.Request{Kind: protocol.KindAdmin, Admin: ask})
+		r, uncertain, refused := c.try(attempt, c.peer(addr), wire.MetadataGroup, &protocol.Request{Kind: protocol.KindAdmin, Admin: ask})
 		cancel()
 		if refused == nil && r.Kind == protocol.ReplyAdmin {
 			return r.Text, nil
 		}
-		if doubt {
+		if uncertain {
 			err = uncertainChange(ask.Op.Action(), refused)
 		}
 	}
@@ -78,18 +78,18 @@ func (c *Client) CreateGroup(ctx context.Context, kind string, voters []wire.Nod
 
 // DeleteGroup deletes a group for good. It fails while keys are routed to the group.
 func (c *Client) DeleteGroup(ctx context.Context, id wire.GroupID) error {
-	return c.order(ctx, protocol.Admin{Op: protocol.OpDeleteGroup, Group: id})
+	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpDeleteGroup, Group: id})
 }
 
 // ForceDeleteGroup deletes a group that has no majority, which DeleteGroup refuses as unsafe. Replicas that run but are cut off
 // may go on acknowledging writes, and these are lost.
 func (c *Client) ForceDeleteGroup(ctx context.Context, id wire.GroupID) error {
-	return c.order(ctx, protocol.Admin{Op: protocol.OpForceDeleteGroup, Group: id})
+	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpForceDeleteGroup, Group: id})
 }
 
 // TransferLeader hands the leadership of a group to another of its voters.
 func (c *Client) TransferLeader(ctx context.Context, id wire.GroupID, to wire.NodeID) error {
-	return c.order(ctx, protocol.Admin{Op: protocol.OpTransfer, Group: id, Node: to})
+	return c.adminChange(ctx, protocol.Admin{Op: protocol.OpTransfer, Group: id, Node: to})
 }
 
 // Administer sends any protocol.AdminOp and retries until a node answers. The methods above are shorthands for it. An
@@ -102,7 +102,7 @@ func (c *Client) Administer(ctx context.Context, a protocol.Admin) (protocol.Rep
 }
 
 // adminChange is Administer for an operation without a result.
-func (c *Client) order(ctx context.Context, a protocol.Admin) error {
+func (c *Client) adminChange(ctx context.Context, a protocol.Admin) error {
 	_, err := c.Administer(ctx, a)
 	return err
 }
@@ -124,7 +124,7 @@ func operationOf(q *protocol.Request) *ops.Op {
 func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.Kind) (protocol.Reply, error) {
 	row, p := operationOf(q), newBackoff()
 	op, reads := row.Action, q.Kind == protocol.KindCommand && row.Retry == ops.Read
-	var doubt error // the error of the first try that may have been carried out
+	var uncertain error // the error of the first try that may have been carried out
 	for {
 		peer := c.adminPeer(&q.Admin)
 		r, unknown, err := c.try(ctx, peer, wire.MetadataGroup, q)
@@ -138,27 +138,27 @@ func (c *Client) change(ctx context.Context, q *protocol.Request, want protocol.
 			}
 			return r, nil
 		case err == nil && reads:
-			return protocol.Reply{}, certain(op, nil, errUnexpected)
+			return protocol.Reply{}, noEffectError(op, nil, errUnexpected)
 		case err == nil:
 			return protocol.Reply{}, uncertainChange(op, errUnexpected)
 		case unknown && !row.Repeatable():
 			return protocol.Reply{}, uncertainChange(op, err)
-		case unknown && !reads && doubt == nil:
-			doubt = err
+		case unknown && !reads && uncertain == nil:
+			uncertain = err
 		}
 		end := c.again(ctx, wire.MetadataGroup, &p, err)
-		if deadline, ok := ctx.Deadline(); ok && end == nil && doubt == nil && time.Until(deadline) < shortestTry {
+		if deadline, ok := ctx.Deadline(); ok && end == nil && uncertain == nil && time.Until(deadline) < minTryTime {
 			<-ctx.Done()
 			end = wrapEnd(ctx, context.Cause(ctx), err)
 		}
 		switch {
 		case end == nil:
-		case doubt == nil:
-			return protocol.Reply{}, certain(op, nil, end)
-		case errors.Is(end, doubt):
+		case uncertain == nil:
+			return protocol.Reply{}, noEffectError(op, nil, end)
+		case errors.Is(end, uncertain):
 			return protocol.Reply{}, uncertainChange(op, end)
 		default:
-			return protocol.Reply{}, uncertainChange(op, fmt.Errorf("%w; a later try: %w", doubt, end))
+			return protocol.Reply{}, uncertainChange(op, fmt.Errorf("%w; a later try: %w", uncertain, end))
 		}
 	}
 }

@@ -27,7 +27,7 @@ func TestUnknownChangeStaysUnknown(t *testing.T) {
 		"never a leader":     {refusal(wire.CodeNoLeader), refusal(wire.CodeNoLeader), protocol.ClassUnavailable},
 	} {
 		var tries atomic.Int64
-		staged(t, name, 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		withFakeCluster(t, name, 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 			switch {
 			case q.Kind != protocol.KindAdmin:
 				return success(n, 1, q)
@@ -35,7 +35,7 @@ func TestUnknownChangeStaysUnknown(t *testing.T) {
 				return c.first
 			}
 			return c.later
-		}, func(s *stage) {
+		}, func(s *fakeCluster) {
 			err, e := s.dial(1).RemoveNode(s.within(time.Second), 2), &Error{}
 			if errors.As(err, &e); e.Class != c.want || strings.Contains(e.Hint, "key") {
 				s.Errorf("%v (%v, %q), want %v", err, e.Class, e.Hint, c.want)
@@ -46,7 +46,7 @@ func TestUnknownChangeStaysUnknown(t *testing.T) {
 
 // One node's lack of the CA's key is not the outcome when another node may have made a token.
 func TestUnknownTokenStaysUnknown(t *testing.T) {
-	staged(t, "", 5, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+	withFakeCluster(t, "", 5, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 		switch {
 		case q.Kind != protocol.KindAdmin:
 			return success(n, 1, q)
@@ -54,7 +54,7 @@ func TestUnknownTokenStaysUnknown(t *testing.T) {
 			return refusal(wire.CodeUnknownOutcome)
 		}
 		return refusal(wire.CodeBadRequest)
-	}, func(s *stage) {
+	}, func(s *fakeCluster) {
 		if _, err := s.dial(1).JoinToken(s.within(time.Second)); !errors.Is(err, ErrOutcomeUnknown) {
 			s.Error(err)
 		}
@@ -63,7 +63,7 @@ func TestUnknownTokenStaysUnknown(t *testing.T) {
 
 // An older node would close the connection on a newer operation, so it is never sent one.
 func TestOlderNodeGetsNoNewerOperation(t *testing.T) {
-	staged(t, "", 0, nil, func(s *stage) {
+	withFakeCluster(t, "", 0, nil, func(s *fakeCluster) {
 		s.start(1, protocol.VersionOpenAdmin-1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply { return success(n, 1, q) })
 		c := s.dial(1)
 		if _, err := c.Administer(s.within(time.Second), protocol.Admin{Op: protocol.OpTransfer + 1, Node: 1}); !errors.Is(err, ErrUsage) {

@@ -31,12 +31,12 @@ func TestCauseOfCancellationIsNoRefusal(t *testing.T) {
 			case protocol.KindKeyspace:
 				return &protocol.Reply{Kind: protocol.ReplyKeyspace, Outcome: protocol.OutcomeOK, More: true}
 			case protocol.KindPut, protocol.KindAdmin, protocol.KindPiece:
-				cancel(certain("another call", nil, &wire.Error{Code: wire.CodeBadRequest}))
+				cancel(noEffectError("another call", nil, &wire.Error{Code: wire.CodeBadRequest}))
 				return nil
 			}
 			return success(node, 1, q)
 		}
-		staged(t, name, 1, answer, func(s *stage) {
+		withFakeCluster(t, name, 1, answer, func(s *fakeCluster) {
 			var ctx context.Context
 			ctx, cancel = context.WithCancelCause(s.Context())
 			defer cancel(nil)
@@ -51,14 +51,14 @@ func TestCauseOfCancellationIsNoRefusal(t *testing.T) {
 	}
 }
 
-func TestCancelledReadHasItsOwnVerdict(t *testing.T) {
+func TestCancelledReadHasItsOwnError(t *testing.T) {
 	answer := func(node wire.NodeID, q *protocol.Request) *protocol.Reply { return success(node, 1, q) }
 	for sentinel, cause := range map[error]error{
 		ErrNotFound:       refused("get", []byte("other"), protocol.OutcomeNotFound, 0, 0),
-		ErrUsage:          certain("put", nil, &wire.Error{Code: wire.CodeBadRequest}),
-		ErrOutcomeUnknown: uncertain("put", nil, errLost),
+		ErrUsage:          noEffectError("put", nil, &wire.Error{Code: wire.CodeBadRequest}),
+		ErrOutcomeUnknown: uncertainWrite("put", nil, errLost),
 	} {
-		staged(t, sentinel.Error(), 1, answer, func(s *stage) {
+		withFakeCluster(t, sentinel.Error(), 1, answer, func(s *fakeCluster) {
 			ctx, cancel := context.WithCancelCause(s.Context())
 			cancel(cause)
 			if _, err := s.dial(1).Get(ctx, []byte("k")); errors.Is(err, sentinel) || !errors.Is(err, ErrUnavailable) || !errors.Is(err, cause) {

@@ -27,13 +27,13 @@ type Client struct {
 	names dnscache.Cache
 
 	// ctx ends when the client closes; tasks are the goroutines that Close joins.
-	life  context.Context
+	ctx   context.Context
 	end   context.CancelCauseFunc
 	tasks sync.WaitGroup
 
 	// cluster holds the id of the client's cluster. otherCluster is signalled when a node of another one is refused.
-	cluster   atomic.Value
-	strangers chan struct{}
+	cluster      atomic.Value
+	otherCluster chan struct{}
 	// anyCluster turns that check off, for a caller that compares the ids itself.
 	anyCluster bool
 
@@ -63,7 +63,7 @@ func Dial(ctx context.Context, cfg Config) (*Client, error) {
 	r, err := c.firstView(ctx, protocol.KindRoutes)
 	if err != nil {
 		_ = c.Close() // what failed first is what matters
-		return nil, certain("dial", nil, err)
+		return nil, noEffectError("dial", nil, err)
 	}
 	c.adopt(newRoutes(r.Routes, c.endpoints))
 	c.spawn(c.keepRoutes)
@@ -88,15 +88,15 @@ func newClient(cfg Config) (*Client, error) {
 	if socket == nil {
 		var err error
 		if socket, err = net.ListenUDP("udp", nil); err != nil {
-			return nil, certain("dial", nil, err)
+			return nil, noEffectError("dial", nil, err)
 		}
 	}
 	c := &Client{
 		endpoints: cfg.Endpoints, tls: cfg.TLS.Clone(), socket: socket, transport: &quic.Transport{Conn: socket},
-		stale: make(chan struct{}, 1), strangers: make(chan struct{}, 1),
+		stale: make(chan struct{}, 1), otherCluster: make(chan struct{}, 1),
 	}
 	c.tls.NextProtos = []string{protocol.ALPN}
-	c.life, c.end = context.WithCancelCause(context.Background())
+	c.ctx, c.end = context.WithCancelCause(context.Background())
 	c.mu.peers = make(map[string]*peer)
 	c.mu.sessions = make(map[wire.GroupID]*session)
 	c.routes.Store(newRoutes(&protocol.Routes{}, cfg.Endpoints))
@@ -105,12 +105,12 @@ func newClient(cfg Config) (*Client, error) {
 
 // withRefusal adds an endpoint's refusal to the timeout w, because that explains more than the silence of the other
 // endpoints. If w holds a node's answer, it is returned unchanged.
-func (c *Client) blame(w error) error {
-	if !errors.Is(w, context.DeadlineExceeded) || isAuth(w) || isCrowded(w) || wire.CodeOf(w) != 0 {
+func (c *Client) withRefusal(w error) error {
+	if !errors.Is(w, context.DeadlineExceeded) || isAuth(w) || isOverloaded(w) || wire.CodeOf(w) != 0 {
 		return w
 	}
 	for _, addr := range c.endpoints {
-		if why := c.failureAt(addr); isAuth(why) || isCrowded(why) {
+		if why := c.failureAt(addr); isAuth(why) || isOverloaded(why) {
 			return fmt.Errorf("%w; %s refused: %w", w, addr, why)
 		}
 	}

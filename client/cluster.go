@@ -19,7 +19,7 @@ var ErrOtherCluster = errors.New("two clusters")
 
 // restoreVersionGap is how far the version of the routes must be ahead to indicate a restored cluster. A restore adds at least twice as
 // much.
-const restoredLead = 500_000
+const restoreVersionGap = 500_000
 
 // clusterID returns the id of the client's cluster, "" until a node has named one.
 func (c *Client) clusterID() string {
@@ -35,12 +35,12 @@ func (c *Client) admit(addr, cluster string) error {
 	if c.cluster.CompareAndSwap(nil, cluster); cluster == c.clusterID() {
 		return nil
 	}
-	syncutil.Notify(c.strangers)
+	syncutil.Notify(c.otherCluster)
 	return fmt.Errorf("%w: the node at %s belongs to %s, this client to %s", ErrOtherCluster, addr, cluster, c.clusterID())
 }
 
 // checkSameCluster fails an operation of several requests that began in a cluster which the client has left.
-func (c *Client) stillIn(began string) error {
+func (c *Client) checkSameCluster(began string) error {
 	if now := c.clusterID(); began != "" && now != began {
 		return fmt.Errorf("%w: %s was replaced by %s meanwhile", ErrOtherCluster, began, now)
 	}
@@ -64,43 +64,43 @@ func (c *Client) withConflict(err error) error {
 func (c *Client) followRestores() {
 	for {
 		select {
-		case <-c.life.Done():
+		case <-c.ctx.Done():
 			return
-		case <-c.strangers:
+		case <-c.otherCluster:
 		}
 		if next := c.successor(); next.routes != nil {
 			c.cluster.Store(next.cluster)
 			c.adopt(newRoutes(next.routes, c.endpoints))
 		}
-		_ = syncutil.Sleep(c.life, maxBackoff) // c.ctx is checked above
+		_ = syncutil.Sleep(c.ctx, maxBackoff) // c.ctx is checked above
 	}
 }
 
 // probeResult is the cluster that answers at an address. routes is nil unless the node serves.
-type sighting struct {
+type probeResult struct {
 	cluster string
 	routes  *protocol.Routes
 }
 
 // successor asks all known addresses. If exactly one cluster answers, and that is a later restore than the client's, it returns it.
 // So a client never goes back to nodes that have outlived a restore.
-func (c *Client) successor() (next sighting) {
+func (c *Client) successor() (next probeResult) {
 	known := c.routes.Load()
 	if slices.ContainsFunc(known.interval, func(addr string) bool { return c.peer(addr).connected() != nil }) {
-		return sighting{}
+		return probeResult{}
 	}
-	seen := make([]sighting, len(known.interval))
+	seen := make([]probeResult, len(known.interval))
 	var asking sync.WaitGroup
 	for i, addr := range known.interval {
-		asking.Go(func() { seen[i] = c.sight(addr) })
+		asking.Go(func() { seen[i] = c.probe(addr) })
 	}
 	asking.Wait()
-	seen = slices.DeleteFunc(seen, func(s sighting) bool { return s.cluster == "" })
+	seen = slices.DeleteFunc(seen, func(s probeResult) bool { return s.cluster == "" })
 	for _, s := range seen {
 		if s.cluster != seen[0].cluster {
-			return sighting{}
+			return probeResult{}
 		}
-		if s.routes != nil && s.routes.Version >= known.version+restoredLead {
+		if s.routes != nil && s.routes.Version >= known.version+restoreVersionGap {
 			next = s
 		}
 	}
@@ -108,16 +108,16 @@ func (c *Client) successor() (next sighting) {
 }
 
 // probe asks addr on a connection of its own. If nobody answers, it returns the zero value.
-func (c *Client) sight(addr string) sighting {
-	ctx, cancel := context.WithTimeout(c.life, dialTimeout)
+func (c *Client) probe(addr string) probeResult {
+	ctx, cancel := context.WithTimeout(c.ctx, dialTimeout)
 	defer cancel()
 	l, err := c.race(ctx, addr, c.connectTo)
 	if err != nil {
-		return sighting{}
+		return probeResult{}
 	}
 	defer l.close()
 	r, _ := l.ask(ctx, protocol.KindRoutes) // a node that gives no routes still shows that its cluster runs
-	return sighting{l.cluster, r.Routes}
+	return probeResult{l.cluster, r.Routes}
 }
 
 // identify learns the cluster of a node whose welcome does not name it. If the node refuses its status, the cluster stays unknown.

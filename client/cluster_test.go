@@ -11,7 +11,7 @@ import (
 )
 
 // member starts a node of a cluster that has been through so many restores. Its values name the cluster, and its scans never end.
-func (s *stage) member(id wire.NodeID, version protocol.Version, cluster string, restores uint64) (stop func()) {
+func (s *fakeCluster) member(id wire.NodeID, version protocol.Version, cluster string, restores uint64) (stop func()) {
 	return s.startAs(protocol.Welcome{Version: version, Node: id, ClusterID: cluster}, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 		r := success(n, 2, q)
 		switch q.Kind {
@@ -28,7 +28,7 @@ func (s *stage) member(id wire.NodeID, version protocol.Version, cluster string,
 	})
 }
 
-func (s *stage) wantCluster(c *Client, want string) {
+func (s *fakeCluster) wantCluster(c *Client, want string) {
 	s.Helper()
 	for range 5 {
 		if it, err := c.Get(s.within(20*time.Second), []byte("k")); err != nil || string(it.Value) != want {
@@ -40,7 +40,7 @@ func (s *stage) wantCluster(c *Client, want string) {
 
 func TestOneClusterAtATime(t *testing.T) {
 	for _, version := range []protocol.Version{protocol.VersionSurvey - 1, protocol.VersionMax} {
-		staged(t, fmt.Sprint("a restore is followed once the old nodes are gone, version ", version), 0, nil, func(s *stage) {
+		withFakeCluster(t, fmt.Sprint("a restore is followed once the old nodes are gone, version ", version), 0, nil, func(s *fakeCluster) {
 			stop := s.member(1, version, "old", 0)
 			s.member(2, protocol.VersionMax, "restored", 1)
 			c := s.dial(1)
@@ -54,7 +54,7 @@ func TestOneClusterAtATime(t *testing.T) {
 		})
 	}
 	for name, restores := range map[string]uint64{"old": 0, "unrelated": 1} {
-		staged(t, "no move to the "+name+" cluster", 0, nil, func(s *stage) {
+		withFakeCluster(t, "no move to the "+name+" cluster", 0, nil, func(s *fakeCluster) {
 			stop := s.member(1, protocol.VersionMax, "own", 1)
 			s.member(2, protocol.VersionMax, name, restores)
 			c := s.dial(1)

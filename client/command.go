@@ -19,11 +19,11 @@ import (
 func (c *Client) Command(ctx context.Context, name string, request []byte) ([]byte, error) {
 	op := ops.Named(name).Action
 	if err := ops.CheckRequestSize(request); err != nil {
-		return nil, certain(op, nil, err)
+		return nil, noEffectError(op, nil, err)
 	}
 	if ops.Named(name).Has(ops.Untimed) {
-		m := &move{command: name, value: request, to: io.Discard}
-		err := c.moveFile(ctx, m)
+		m := &longOp{command: name, value: request, to: io.Discard}
+		err := c.runLongOp(ctx, m)
 		return m.reply.Value, err
 	}
 	r, err := c.change(ctx, &protocol.Request{Kind: protocol.KindCommand, Command: name, Value: request}, protocol.ReplyCommand)
@@ -41,7 +41,7 @@ func lacksCommand(r *protocol.Reply) bool {
 // tryNewerNodes continues a try of the command q after the node old has turned out to lack it. It returns the first node that does not
 // lack it, with the results of Client.try there. All nodes are dialled at once, so that a dead one delays no other. They are asked one
 // at a time, so that at most one carries the command out.
-func (c *Client) tryNewerNodes(ctx context.Context, old *peer, q *protocol.Request) (_ *peer, _ protocol.Reply, doubt bool, _ error) {
+func (c *Client) tryNewerNodes(ctx context.Context, old *peer, q *protocol.Request) (_ *peer, _ protocol.Reply, uncertain bool, _ error) {
 	var dials sync.WaitGroup
 	defer dials.Wait()
 	dialling, stop := context.WithCancel(ctx)
@@ -62,8 +62,8 @@ func (c *Client) tryNewerNodes(ctx context.Context, old *peer, q *protocol.Reque
 		p := <-dialled
 		if p.connected() == nil {
 			unreached = append(unreached, p.addr)
-		} else if r, doubt, err := c.try(ctx, p, wire.MetadataGroup, q); !lacksCommand(&r) {
-			return p, r, doubt, err
+		} else if r, uncertain, err := c.try(ctx, p, wire.MetadataGroup, q); !lacksCommand(&r) {
+			return p, r, uncertain, err
 		}
 	}
 	if errors.Is(ctx.Err(), context.Canceled) {

@@ -56,7 +56,7 @@ func TestCommandFindsANodeThatKnowsIt(t *testing.T) {
 			}
 			return &protocol.Reply{Kind: protocol.ReplyCommand, Outcome: protocol.OutcomeOK, Value: q.Value}
 		}
-		staged(t, c.nodes+" "+c.command.Name, 0, nil, func(s *stage) {
+		withFakeCluster(t, c.nodes+" "+c.command.Name, 0, nil, func(s *fakeCluster) {
 			for i, role := range c.nodes {
 				if role == 'o' {
 					s.start(wire.NodeID(i+1), protocol.VersionAccess, answer)

@@ -37,7 +37,7 @@ func TestCutOffEndpointIsPassedOver(t *testing.T) {
 		},
 	} {
 		for _, order := range [][]wire.NodeID{{1, 2}, {2, 1}} {
-			staged(t, fmt.Sprint(name, order), 2, answer, func(s *stage) {
+			withFakeCluster(t, fmt.Sprint(name, order), 2, answer, func(s *fakeCluster) {
 				if err := s.dial(order...).RemoveNode(s.within(time.Second), 3); err != nil {
 					s.Error(err)
 				}
@@ -49,7 +49,7 @@ func TestCutOffEndpointIsPassedOver(t *testing.T) {
 // A client whose only endpoint is cut off turns to the nodes it has learned of, although two of them are dead.
 func TestOnlyEndpointIsCutOff(t *testing.T) {
 	for name, code := range map[string]wire.Code{"refuses": wire.CodeNoLeader, "keeps waiting": 0} {
-		staged(t, name, 3, cutOff(code), func(s *stage) {
+		withFakeCluster(t, name, 3, cutOff(code), func(s *fakeCluster) {
 			if _, err := s.dial(1).Get(s.within(2*time.Second), []byte("k")); err != nil {
 				s.Error(err)
 			}
@@ -60,12 +60,12 @@ func TestOnlyEndpointIsCutOff(t *testing.T) {
 // A refusal during an election does not make a request wait for a dead node.
 func TestDeadNodesAreNotWaitedFor(t *testing.T) {
 	var tries atomic.Int64
-	staged(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+	withFakeCluster(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 		if q.Kind == protocol.KindGet && tries.Add(1) < 4 {
 			return refusal(wire.CodeNoLeader)
 		}
 		return success(n, 1, q)
-	}, func(s *stage) {
+	}, func(s *fakeCluster) {
 		if _, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k")); err != nil {
 			s.Error(err)
 		}
@@ -75,7 +75,7 @@ func TestDeadNodesAreNotWaitedFor(t *testing.T) {
 // An export finds the leader from a node without a replica, whether or not that node gives a hint.
 func TestExportFromANodeWithoutAReplica(t *testing.T) {
 	for _, hint := range []wire.NodeID{wire.NoNode, 3} {
-		staged(t, hint.String(), 5, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		withFakeCluster(t, hint.String(), 5, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 			if q.Kind != protocol.KindExport || n == 5 {
 				return success(n, 1, q)
 			}
@@ -84,7 +84,7 @@ func TestExportFromANodeWithoutAReplica(t *testing.T) {
 				r.Err.Leader = 5
 			}
 			return r
-		}, func(s *stage) {
+		}, func(s *fakeCluster) {
 			if err := s.dial(1).Export(s.within(time.Second), 2, func(io.Reader) error { return nil }); err != nil {
 				s.Error(err)
 			}

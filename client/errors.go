@@ -108,7 +108,7 @@ const (
 )
 
 // noEffectError makes the error of an operation that had no effect; err is its last failure.
-func certain(op string, key []byte, err error) *Error {
+func noEffectError(op string, key []byte, err error) *Error {
 	e := &Error{Op: op, Key: string(key), Err: err, Problem: protocol.Problem{Class: protocol.ClassUnavailable, Message: err.Error()}}
 	var w *wire.Error
 	switch {
@@ -133,7 +133,7 @@ func certain(op string, key []byte, err error) *Error {
 		if w.Code != wire.CodeForbidden {
 			e.Message = err.Error()
 		}
-	case isCrowded(err):
+	case isOverloaded(err):
 		e.Code, e.Hint = codeOverloaded, "share one client per process, or use other nodes; serials are shown by: flotilla cert inspect FILE"
 	default:
 		e.Code, e.Hint = codeTimeout, "check endpoints and cluster: flotilla status"
@@ -142,7 +142,7 @@ func certain(op string, key []byte, err error) *Error {
 }
 
 // uncertainWrite makes the error of a write that may have happened.
-func uncertain(op string, key []byte, err error) *Error {
+func uncertainWrite(op string, key []byte, err error) *Error {
 	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
 	p.Message = "the write may have happened: " + err.Error()
 	return &Error{Op: op, Key: string(key), Err: err, Problem: p}
@@ -150,7 +150,7 @@ func uncertain(op string, key []byte, err error) *Error {
 
 // uncertainChange makes the error of a change to the cluster that may have been made.
 func uncertainChange(op string, err error) *Error {
-	e := uncertain(op, nil, err)
+	e := uncertainWrite(op, nil, err)
 	e.Message = "the change may have been made, or may still be made: " + err.Error()
 	e.Hint = "once the cluster has a leader, see whether it was: flotilla status"
 	return e
@@ -208,7 +208,7 @@ func asForbidden(err error) error {
 }
 
 // isOverloaded reports whether a node closed the connection because it is overloaded.
-func isCrowded(err error) bool {
+func isOverloaded(err error) bool {
 	var app *quic.ApplicationError
 	return errors.As(err, &app) && app.ErrorCode == quic.ApplicationErrorCode(protocol.CloseOverload)
 }

@@ -43,16 +43,16 @@ func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, 
 	if g == ops.CatalogInReach {
 		op = "export the catalog"
 	}
-	ctx, heard, end, err := c.beginTransfer(ctx)
+	ctx, onData, end, err := c.beginTransfer(ctx)
 	if err != nil {
-		return certain(op, nil, err)
+		return noEffectError(op, nil, err)
 	}
 	defer end()
 	p := newBackoff()
 	for begun := 0; ; {
 		moved, at := false, c.exporter(g, likely, err)
 		var final bool
-		if final, err = c.exportOnce(ctx, links, at, g, func() { moved = true; heard() }, take); err == nil || final {
+		if final, err = c.exportOnce(ctx, links, at, g, func() { moved = true; onData() }, take); err == nil || final {
 			return err
 		}
 		if at != nil {
@@ -63,10 +63,10 @@ func (c *Client) export(ctx context.Context, links exportLinks, g wire.GroupID, 
 			p = newBackoff()
 		}
 		if begun >= exportTries {
-			return certain(op, nil, fmt.Errorf("%d snapshots broke off, the last one: %w", begun, err))
+			return noEffectError(op, nil, fmt.Errorf("%d snapshots broke off, the last one: %w", begun, err))
 		}
 		if err := c.again(ctx, g, &p, err); err != nil {
-			return certain(op, nil, err)
+			return noEffectError(op, nil, err)
 		}
 	}
 }
@@ -78,7 +78,7 @@ func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer 
 		return c.peerOf(refused.Leader)
 	}
 	if last == nil && c.routes.Load().leaders[g] == wire.NoNode {
-		if p := c.peerOf(likely); c.warm(p) {
+		if p := c.peerOf(likely); c.ensureDialing(p) {
 			return p
 		}
 	}
@@ -87,13 +87,13 @@ func (c *Client) exporter(g wire.GroupID, likely wire.NodeID, last error) *peer 
 
 // beginTransfer returns the context for moving a file. It ends with the client, or if onData is not called for
 // exportTimeout. Close waits until end is called.
-func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, heard, end func(), _ error) {
+func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, onData, end func(), _ error) {
 	ended := make(chan struct{})
 	if !c.spawn(func() { <-ended }) {
 		return nil, nil, nil, ErrClosed
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	detach := context.AfterFunc(c.life, func() { cancel(ErrClosed) })
+	detach := context.AfterFunc(c.ctx, func() { cancel(ErrClosed) })
 	quiet := time.AfterFunc(exportTimeout, func() { cancel(protocol.NoAnswer(exportTimeout)) })
 	return ctx, func() { quiet.Reset(exportTimeout) }, func() {
 		quiet.Stop()
@@ -105,14 +105,14 @@ func (c *Client) beginTransfer(ctx context.Context) (_ context.Context, heard, e
 
 // exportOnce makes one attempt at p. It uses a separate connection so that a slow reader delays no other request. It calls
 // onData for each piece. final says that err is take's own, which ends the export.
-func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g wire.GroupID, heard func(), take func(io.Reader) error) (final bool, err error) {
+func (c *Client) exportOnce(ctx context.Context, links exportLinks, p *peer, g wire.GroupID, onData func(), take func(io.Reader) error) (final bool, err error) {
 	l := links[p]
 	if delete(links, p); l == nil {
 		if l, err = c.connectExport(ctx, p); err != nil {
 			return false, err
 		}
 	}
-	pieces, detach := &pieces{ctx: ctx, link: l, heard: heard}, context.AfterFunc(ctx, l.close)
+	pieces, detach := &pieces{ctx: ctx, link: l, onData: onData}, context.AfterFunc(ctx, l.close)
 	defer func() {
 		if detach() && pieces.last {
 			links[p] = l
@@ -141,7 +141,7 @@ func (c *Client) connectExport(ctx context.Context, p *peer) (*link, error) {
 	l, err := c.connect(ctx, p.addr)
 	if err != nil {
 		for _, addr := range c.endpoints { // for the hints of the next try
-			c.warm(c.peer(addr))
+			c.ensureDialing(c.peer(addr))
 		}
 		return nil, fmt.Errorf("connect to %s: %w", p.addr, err)
 	}
@@ -160,12 +160,12 @@ func (c *Client) hintFromEndpoints() {
 
 // pieces reads a snapshot from a series of replies. If the reader is slow, QUIC's flow control holds the node back.
 type pieces struct {
-	ctx   context.Context // of the one attempt
-	link  *link
-	heard func()
-	rest  []byte // of the present piece; aliases the frame
-	last  bool   // the node has sent its last reply
-	err   error  // why the stream failed
+	ctx    context.Context // of the one attempt
+	link   *link
+	onData func()
+	rest   []byte // of the present piece; aliases the frame
+	last   bool   // the node has sent its last reply
+	err    error  // why the stream failed
 }
 
 // Read implements io.Reader.
@@ -193,7 +193,7 @@ func (p *pieces) next() error {
 	case reply.Kind != protocol.ReplyExport:
 		return errUnexpected
 	}
-	p.heard()
+	p.onData()
 	p.rest, p.last = reply.Value, !reply.More
 	return nil
 }

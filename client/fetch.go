@@ -18,20 +18,20 @@ import (
 // Limits of prefetching. They keep 16 MiB of snapshots in memory at most.
 const (
 	// minPrefetchGroups is the number of groups from which a Save prefetches.
-	aheadFrom   = 64
-	aheadGroups = 256
-	aheadBytes  = 64 << 10
+	minPrefetchGroups = 64
+	prefetchGroups    = 256
+	prefetchBytes     = 64 << 10
 	// prefetchWorkers bounds the exports that run at once. The groups of one leader share two workers: while the node
 	// writes one snapshot, it commits the barrier for the next.
-	aheadLanes   = 2 * aheadLeaders
-	aheadLeaders = 8
+	prefetchWorkers = 2 * prefetchLeaders
+	prefetchLeaders = 8
 )
 
 // fetcher exports the groups of a Save in order of id. Small snapshots take their time in round trips and syncs, so it
 // prefetches them from several leaders at once. Others are streamed when the archive reaches them.
 type fetcher struct {
 	c       *Client
-	lanes   [aheadLanes]exportLinks
+	workers [prefetchWorkers]exportLinks
 	ahead   sync.Map     // wire.GroupID -> []byte, verified
 	through wire.GroupID // the last group that prefetch has covered
 	skipped wire.GroupID // a group of the catalog that has no leader to fetch it from, or 0
@@ -39,14 +39,14 @@ type fetcher struct {
 
 func newFetcher(c *Client) *fetcher {
 	f := &fetcher{c: c}
-	for i := range f.lanes {
-		f.lanes[i] = exportLinks{}
+	for i := range f.workers {
+		f.workers[i] = exportLinks{}
 	}
 	return f
 }
 
 func (f *fetcher) close() {
-	for _, links := range f.lanes {
+	for _, links := range f.workers {
 		links.close()
 	}
 }
@@ -54,30 +54,30 @@ func (f *fetcher) close() {
 // export is Client.Export. v is the catalog that is being saved, nil for group 0.
 func (f *fetcher) export(ctx context.Context, v *catalog.View, id wire.GroupID, take func(io.Reader) error) error {
 	if v == nil {
-		return f.c.export(ctx, f.lanes[0], id, wire.NoNode, take)
+		return f.c.export(ctx, f.workers[0], id, wire.NoNode, take)
 	}
 	at, _ := slices.BinarySearchFunc(v.Groups, id, func(g catalog.Group, id wire.GroupID) int { return cmp.Compare(g.ID, id) })
-	if len(v.Groups) > aheadFrom && id > f.through {
-		f.fetchAhead(ctx, v.Groups[at:min(at+aheadGroups, len(v.Groups))])
+	if len(v.Groups) > minPrefetchGroups && id > f.through {
+		f.prefetch(ctx, v.Groups[at:min(at+prefetchGroups, len(v.Groups))])
 	}
 	if b, ok := f.ahead.LoadAndDelete(id); ok {
 		return take(bytes.NewReader(b.([]byte)))
 	}
-	return f.c.export(ctx, f.lanes[0], id, v.Groups[at].Leader, take)
+	return f.c.export(ctx, f.workers[0], id, v.Groups[at].Leader, take)
 }
 
 // prefetch fetches the small snapshots of groups. A worker stops at its first large one, which has to be made a second time. It
 // also stops at an error, which the other workers may have caused by keeping a node busy. The group is then streamed later.
-func (f *fetcher) fetchAhead(ctx context.Context, groups []catalog.Group) {
+func (f *fetcher) prefetch(ctx context.Context, groups []catalog.Group) {
 	f.through = groups[len(groups)-1].ID
 	taken := make([]atomic.Bool, len(groups))
 	var running sync.WaitGroup
-	for lane := range f.lanes {
+	for worker := range f.workers {
 		running.Go(func() {
 			var err error
 			for i := 0; i < len(groups) && err == nil; i++ {
-				if g := &groups[i]; !g.Deleted && g.ID != f.skipped && int(g.Leader%aheadLeaders) == lane%aheadLeaders && !taken[i].Swap(true) {
-					err = f.c.export(ctx, f.lanes[lane], g.ID, g.Leader, func(r io.Reader) error { return f.keep(g.ID, r) })
+				if g := &groups[i]; !g.Deleted && g.ID != f.skipped && int(g.Leader%prefetchLeaders) == worker%prefetchLeaders && !taken[i].Swap(true) {
+					err = f.c.export(ctx, f.workers[worker], g.ID, g.Leader, func(r io.Reader) error { return f.keep(g.ID, r) })
 				}
 			}
 		})
@@ -86,11 +86,11 @@ func (f *fetcher) fetchAhead(ctx context.Context, groups []catalog.Group) {
 }
 
 func (f *fetcher) keep(id wire.GroupID, r io.Reader) error {
-	b, err := io.ReadAll(io.LimitReader(r, aheadBytes+1))
+	b, err := io.ReadAll(io.LimitReader(r, prefetchBytes+1))
 	if err != nil {
 		return err
 	}
-	if len(b) > aheadBytes {
+	if len(b) > prefetchBytes {
 		return errors.New("too large to fetch ahead")
 	}
 	if _, err := snapshotstream.Verify(bytes.NewReader(b)); err != nil {

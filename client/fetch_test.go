@@ -12,7 +12,7 @@ import (
 )
 
 // Prefetch workers may meet at one node and block each other for longer than an export waits. That must not fail the Save.
-func TestGroupThatWasNotFetchedAheadGetsItsTurn(t *testing.T) {
+func TestGroupThatWasNotPrefetchedIsStreamed(t *testing.T) {
 	var free atomic.Bool
 	answer := func(node wire.NodeID, q *protocol.Request) *protocol.Reply {
 		switch {
@@ -21,11 +21,11 @@ func TestGroupThatWasNotFetchedAheadGetsItsTurn(t *testing.T) {
 		case q.Group == 2 && !free.Load():
 			return refusal(wire.CodeOverloaded)
 		}
-		return &protocol.Reply{Kind: protocol.ReplyExport, Value: make([]byte, aheadBytes+1)}
+		return &protocol.Reply{Kind: protocol.ReplyExport, Value: make([]byte, prefetchBytes+1)}
 	}
-	staged(t, "busy node", 1, answer, func(s *stage) {
+	withFakeCluster(t, "busy node", 1, answer, func(s *fakeCluster) {
 		v := &catalog.View{}
-		for id := range wire.GroupID(aheadFrom + 1) {
+		for id := range wire.GroupID(minPrefetchGroups + 1) {
 			v.Groups = append(v.Groups, catalog.Group{ID: id, Leader: wire.NodeID(id), Deleted: id > 2})
 		}
 		f := newFetcher(s.dial(1))
@@ -36,7 +36,7 @@ func TestGroupThatWasNotFetchedAheadGetsItsTurn(t *testing.T) {
 				size, err = io.Copy(io.Discard, r)
 				return err
 			})
-			if err != nil || size != aheadBytes+1 {
+			if err != nil || size != prefetchBytes+1 {
 				s.Fatalf("group %d: %d bytes, %v", id, size, err)
 			}
 			free.Store(true)

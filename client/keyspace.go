@@ -24,7 +24,7 @@ func (c *Client) Keyspaces(ctx context.Context) ([]protocol.KeyspaceStatus, erro
 		err = errUnexpected
 	}
 	if err != nil {
-		return nil, aboutKeyspace("", certain(ops.ListKeyspaces.Action, nil, err))
+		return nil, aboutKeyspace("", noEffectError(ops.ListKeyspaces.Action, nil, err))
 	}
 	return r.Status.Keyspaces, nil
 }

@@ -13,13 +13,13 @@ import (
 func TestKeyspaceDeletionGetsTheCallersTime(t *testing.T) {
 	for _, op := range []protocol.KeyspaceOp{protocol.KeyspaceDelete, protocol.KeyspaceForceDelete} {
 		var granted atomic.Int64
-		staged(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+		withFakeCluster(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 			if q.Kind != protocol.KindKeyspace {
 				return success(n, 1, q)
 			}
 			granted.Store(int64(q.Timeout))
 			return refusal(wire.CodeBadRequest)
-		}, func(s *stage) {
+		}, func(s *fakeCluster) {
 			_, err := s.dial(1).changeKeyspace(s.within(4*attemptTimeout), protocol.Keyspace{Op: op, Name: "a"})
 			if got := time.Duration(granted.Load()); got <= attemptTimeout {
 				s.Errorf("operation %d gets %v (%v)", op, got, err)

@@ -27,12 +27,12 @@ type Imported struct {
 // After an error there is no new keyspace, except perhaps with ErrOutcomeUnknown. A taken name is ErrPrecondition, a damaged or
 // foreign file ErrBadFile, and data beyond the quota ErrUsage. An error of r is returned unchanged.
 func (c *Client) ImportKeyspace(ctx context.Context, name string, r io.Reader, quota int64) (Imported, error) {
-	m := &move{ask: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota}, from: r, to: io.Discard}
+	m := &longOp{ask: protocol.Keyspace{Op: protocol.KeyspaceImport, Name: name, Quota: quota}, from: r, to: io.Discard}
 	return c.makeKeyspace(ctx, m)
 }
 
-func (c *Client) makeKeyspace(ctx context.Context, m *move) (Imported, error) {
-	if err := c.moveFile(ctx, m); err != nil {
+func (c *Client) makeKeyspace(ctx context.Context, m *longOp) (Imported, error) {
+	if err := c.runLongOp(ctx, m); err != nil {
 		return Imported{}, err
 	}
 	notes := strings.FieldsFunc(m.reply.Text, func(r rune) bool { return r == '\n' })
@@ -44,58 +44,58 @@ func (c *Client) makeKeyspace(ctx context.Context, m *move) (Imported, error) {
 //
 // After an error, discard the output. An unknown name is ErrNotFound. An error of w is returned unchanged.
 func (c *Client) ExportKeyspace(ctx context.Context, name string, w io.Writer) (revision int64, err error) {
-	m := &move{ask: protocol.Keyspace{Op: protocol.KeyspaceExport, Name: name}, to: w}
-	err = c.moveFile(ctx, m)
+	m := &longOp{ask: protocol.Keyspace{Op: protocol.KeyspaceExport, Name: name}, to: w}
+	err = c.runLongOp(ctx, m)
 	return int64(m.reply.Revision), err
 }
 
 // longOp is an import or an export of a keyspace, or another operation that may take long.
-type move struct {
+type longOp struct {
 	ask protocol.Keyspace
 	// command names an ops.Untimed command, which is sent in place of ask.
-	command string
-	value   []byte // of the request
-	from    io.Reader
-	to      io.Writer
-	reply   protocol.Reply // the latest
-	begun   bool           // from or to was used, so there is no other try
-	sent    bool           // the node may have all of from
-	own     error          // an error of from or to
+	command  string
+	value    []byte // of the request
+	from     io.Reader
+	to       io.Writer
+	reply    protocol.Reply // the latest
+	begun    bool           // from or to was used, so there is no other try
+	sent     bool           // the node may have all of from
+	localErr error          // an error of from or to
 }
 
-func (m *move) request() *protocol.Request {
+func (m *longOp) request() *protocol.Request {
 	if m.command != "" {
 		return &protocol.Request{Kind: protocol.KindCommand, ID: 1, Command: m.command, Value: m.value}
 	}
 	return &protocol.Request{Kind: protocol.KindKeyspace, ID: 1, Keyspace: m.ask, Value: m.value}
 }
 
-func (m *move) row() *ops.Op { return operationOf(m.request()) }
+func (m *longOp) row() *ops.Op { return operationOf(m.request()) }
 
 // isFinal reports whether a command was refused for a reason other than the state of the node that was asked. Such a command has
 // waited and retried at the node already, so another try would only delay the message.
-func (m *move) isFinal(refusal *wire.Error) bool {
+func (m *longOp) isFinal(refusal *wire.Error) bool {
 	return m.command != "" && refusal != nil &&
 		!slices.Contains([]wire.Code{wire.CodeNoLeader, wire.CodeStopped, wire.CodeStaleEpoch, wire.CodeOverloaded}, refusal.Code)
 }
 
 // runLongOp tries nodes until one begins m.
-func (c *Client) moveFile(ctx context.Context, m *move) error {
+func (c *Client) runLongOp(ctx context.Context, m *longOp) error {
 	op := m.row().Action
-	ctx, heard, end, err := c.beginTransfer(ctx)
+	ctx, onData, end, err := c.beginTransfer(ctx)
 	if err != nil {
-		return certain(op, nil, err)
+		return noEffectError(op, nil, err)
 	}
 	defer end()
 	diskFaults := map[*peer]int{}
 	for p, began := newBackoff(), time.Now(); ; {
 		at := c.anyPeer()
 		m.sent = false
-		err := c.moveOnce(ctx, at, m, heard)
+		err := c.tryLongOp(ctx, at, m, onData)
 		refusal := m.reply.Err // not taken from err: the cause of ctx may be the refusal of another call
 		switch {
-		case m.own != nil:
-			return m.own
+		case m.localErr != nil:
+			return m.localErr
 		case err == nil:
 			return keyspaceOutcome(op, m.ask.Name, &m.reply)
 		case m.sent && (refusal == nil || refusal.Ambiguous()):
@@ -110,13 +110,13 @@ func (c *Client) moveFile(ctx context.Context, m *move) error {
 			err = c.again(ctx, wire.MetadataGroup, &p, err)
 		}
 		if err != nil {
-			return aboutKeyspace(m.ask.Name, certain(op, nil, err))
+			return aboutKeyspace(m.ask.Name, noEffectError(op, nil, err))
 		}
 	}
 }
 
 // tryLongOp makes one attempt at p, on a connection of its own. It calls onData for each reply.
-func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) error {
+func (c *Client) tryLongOp(ctx context.Context, p *peer, m *longOp, onData func()) error {
 	l, err := c.connectExport(ctx, p)
 	if err != nil {
 		return err
@@ -132,7 +132,7 @@ func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) e
 	if err := l.send(ctx, m.request()); err != nil {
 		return err
 	}
-	for ; ; heard() {
+	for ; ; onData() {
 		m.reply, err = l.receive(ctx)
 		switch r := &m.reply; {
 		case err != nil:
@@ -152,7 +152,7 @@ func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) e
 		case len(r.Value) > 0:
 			m.begun = true
 			if _, err := m.to.Write(r.Value); err != nil {
-				m.own = err
+				m.localErr = err
 				return err
 			}
 		}
@@ -160,7 +160,7 @@ func (c *Client) moveOnce(ctx context.Context, p *peer, m *move, heard func()) e
 }
 
 // upload sends the file. If the connection fails, its reader reports that.
-func (m *move) upload(ctx context.Context, l *link) {
+func (m *longOp) upload(ctx context.Context, l *link) {
 	send := func(piece []byte) error {
 		return l.send(ctx, &protocol.Request{Kind: protocol.KindPiece, ID: 1, Value: piece})
 	}
@@ -173,7 +173,7 @@ func (m *move) upload(ctx context.Context, l *link) {
 			_ = send(nil)
 			return
 		case err != nil:
-			m.own = err
+			m.localErr = err
 			l.close()
 			return
 		}

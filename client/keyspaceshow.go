@@ -21,5 +21,5 @@ func (c *Client) ShowKeyspace(ctx context.Context, name string) (k protocol.Keys
 	default:
 		err = errUnexpected
 	}
-	return k, g, aboutKeyspace(name, certain(op, nil, err))
+	return k, g, aboutKeyspace(name, noEffectError(op, nil, err))
 }

@@ -64,9 +64,9 @@ func (c *Client) get(ctx context.Context, key []byte, consistency protocol.Consi
 	r, err := c.read(ctx, key, &protocol.Request{Kind: protocol.KindGet, Key: key, Consistency: consistency})
 	switch {
 	case err != nil:
-		return Item{}, certain("get", key, err)
+		return Item{}, noEffectError("get", key, err)
 	case r.Kind != protocol.ReplyValue:
-		return Item{}, certain("get", key, errUnexpected)
+		return Item{}, noEffectError("get", key, errUnexpected)
 	case r.Outcome != protocol.OutcomeOK:
 		return Item{}, refused("get", key, r.Outcome, 0, 0)
 	}
@@ -100,7 +100,7 @@ func (c *Client) write(ctx context.Context, op string, q protocol.Request) (Resu
 		s := c.session(q.Group)
 		t, err := c.enter(ctx, s)
 		if err != nil {
-			return Result{}, certain(op, q.Key, err) // a write not sent had no effect
+			return Result{}, noEffectError(op, q.Key, err) // a write not sent had no effect
 		}
 		result, err := c.writeOnce(ctx, op, s, t, &p, &q)
 		s.finish(t)
@@ -120,18 +120,18 @@ func (c *Client) writeOnce(ctx context.Context, op string, s *session, t ticket,
 	unknown := false // some try may have been applied
 	for {
 		q.Session, q.Sequence, q.Acked = t.id, t.seq, s.mark(t)
-		r, doubt, err := c.try(ctx, c.target(q.Group), q.Group, q)
+		r, uncertain, err := c.try(ctx, c.target(q.Group), q.Group, q)
 		switch {
 		case err != nil:
-			unknown = unknown || doubt
+			unknown = unknown || uncertain
 		case r.Kind != protocol.ReplyWrite:
-			return Result{}, uncertain(op, q.Key, errUnexpected)
+			return Result{}, uncertainWrite(op, q.Key, errUnexpected)
 		case r.Outcome == protocol.OutcomeOK:
 			return Result{Revision: r.Revision, Group: r.Group, Epoch: r.Epoch}, nil
 		case r.Outcome == protocol.OutcomeSessionExpired, r.Outcome == protocol.OutcomeAcknowledged, r.Outcome == protocol.OutcomeWindow:
 			s.expire(t) // the session is gone, or another client has it
 			if unknown {
-				return Result{}, uncertain(op, q.Key, errors.New("the session expired meanwhile"))
+				return Result{}, uncertainWrite(op, q.Key, errors.New("the session expired meanwhile"))
 			}
 			return Result{}, errNewTicket
 		default:
@@ -145,9 +145,9 @@ func (c *Client) writeOnce(ctx context.Context, op string, s *session, t ticket,
 		}
 		if err := c.again(ctx, q.Group, p, err); err != nil {
 			if unknown {
-				return Result{}, uncertain(op, q.Key, err)
+				return Result{}, uncertainWrite(op, q.Key, err)
 			}
-			return Result{}, certain(op, q.Key, err)
+			return Result{}, noEffectError(op, q.Key, err)
 		}
 	}
 }

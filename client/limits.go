@@ -19,9 +19,9 @@ const (
 
 	// minTryTime is the minimum time that must be left before a refused change is tried again. A try that the deadline cuts off
 	// would turn a clear refusal into an unknown outcome.
-	shortestTry = 200 * time.Millisecond
+	minTryTime = 200 * time.Millisecond
 	// avoidDuration is how long other nodes are preferred to one that could not help: several elections.
-	avoidFor = 5 * time.Second
+	avoidDuration = 5 * time.Second
 	// surveyTimeout is how long the other endpoints are waited for when one knows no leader. Dead ones use all of it.
 	surveyTimeout = time.Second
 	// tokenTimeout is how long one node may take to make a join token when another one has refused.
@@ -63,5 +63,5 @@ const (
 	refreshGap      = 50 * time.Millisecond
 	maxRefreshGap   = time.Second
 	// closeTimeout bounds closing the sessions when the client closes.
-	farewell = 300 * time.Millisecond
+	closeTimeout = 300 * time.Millisecond
 )

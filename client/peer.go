@@ -24,7 +24,7 @@ type peer struct {
 		conn    *conn
 		dialing chan struct{} // closed when the attempt under way ends
 		failed  error         // how the last attempt ended
-		pause   time.Duration
+		backoff time.Duration
 		again   time.Time
 		avoided time.Time // when it last could not help
 		gone    bool      // forgotten by the client; never dialled again
@@ -32,35 +32,35 @@ type peer struct {
 }
 
 // peerRank orders peers by how likely they are to answer; lower is better.
-type standing uint8
+type peerRank uint8
 
 const (
-	standsConnected standing = iota
-	standsAvoided            // connected, and could not help a moment ago
-	standsFree               // to be dialled
-	standsDialing            // being dialled
-	standsSilent             // connected, and does not answer
-	standsPausing            // asking would fail at once
+	rankConnected  peerRank = iota
+	rankAvoided             // connected, and could not help a moment ago
+	rankIdle                // to be dialled
+	rankDialing             // being dialled
+	rankSilent              // connected, and does not answer
+	rankBackingOff          // asking would fail at once
 )
 
 // rank returns the rank of p, and for rankAvoided since when.
-func (p *peer) standing(now time.Time) (s standing, since time.Time) {
+func (p *peer) rank(now time.Time) (s peerRank, since time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	cn := p.live()
 	switch {
 	case cn != nil && cn.silent.Load():
-		s = standsSilent
-	case cn != nil && now.Sub(p.mu.avoided) < avoidFor:
-		s, since = standsAvoided, p.mu.avoided
+		s = rankSilent
+	case cn != nil && now.Sub(p.mu.avoided) < avoidDuration:
+		s, since = rankAvoided, p.mu.avoided
 	case cn != nil:
-		s = standsConnected
+		s = rankConnected
 	case p.mu.dialing != nil:
-		s = standsDialing
+		s = rankDialing
 	case now.Before(p.mu.again):
-		s = standsPausing
+		s = rankBackingOff
 	default:
-		s = standsFree
+		s = rankIdle
 	}
 	return s, since
 }
@@ -73,7 +73,7 @@ func (p *peer) avoid() {
 }
 
 // ensureDialing reports whether p, which may be nil, is connected. If it is not, it is dialled in the background.
-func (c *Client) warm(p *peer) bool {
+func (c *Client) ensureDialing(p *peer) bool {
 	if p == nil {
 		return false
 	}
@@ -164,7 +164,7 @@ func (c *Client) startDial(p *peer) error {
 func (c *Client) dial(p *peer) {
 	cn, err := c.establish(p.addr)
 	defer func() {
-		if cn != nil && c.life.Err() != nil {
+		if cn != nil && c.ctx.Err() != nil {
 			cn.fail(ErrClosed) // Close ran before this connection was recorded
 		}
 	}()
@@ -172,10 +172,10 @@ func (c *Client) dial(p *peer) {
 	defer p.mu.Unlock()
 	p.mu.conn, p.mu.failed = cn, err
 	if err == nil {
-		p.mu.pause = 0
+		p.mu.backoff = 0
 	} else {
-		p.mu.pause = min(max(2*p.mu.pause, firstRedial), maxRedial)
-		p.mu.again = time.Now().Add(jitter(p.mu.pause))
+		p.mu.backoff = min(max(2*p.mu.backoff, firstRedial), maxRedial)
+		p.mu.again = time.Now().Add(jitter(p.mu.backoff))
 	}
 	close(p.mu.dialing)
 	p.mu.dialing = nil
@@ -183,7 +183,7 @@ func (c *Client) dial(p *peer) {
 
 // establish dials addr and starts the goroutines of the connection.
 func (c *Client) establish(addr string) (*conn, error) {
-	l, err := c.connect(c.life, addr)
+	l, err := c.connect(c.ctx, addr)
 	if err != nil {
 		return nil, asForbidden(err)
 	}
@@ -213,7 +213,7 @@ func (l *link) close() { _ = l.qc.CloseWithError(quic.ApplicationErrorCode(proto
 func (l *link) send(ctx context.Context, q *protocol.Request) error {
 	l.frame = protocol.AppendFrame(l.frame[:0], func(dst []byte) []byte { return protocol.AppendRequest(dst, q) })
 	if _, err := l.stream.Write(l.frame); err != nil {
-		return l.why(ctx, err)
+		return l.explain(ctx, err)
 	}
 	return nil
 }
@@ -222,7 +222,7 @@ func (l *link) send(ctx context.Context, q *protocol.Request) error {
 func (l *link) receive(ctx context.Context) (r protocol.Reply, err error) {
 	body, err := l.frames.Next()
 	if err != nil {
-		return r, l.why(ctx, err)
+		return r, l.explain(ctx, err)
 	}
 	if err := protocol.DecodeReply(body, &r); err != nil {
 		return protocol.Reply{}, err
@@ -231,7 +231,7 @@ func (l *link) receive(ctx context.Context) (r protocol.Reply, err error) {
 }
 
 // explain returns the best explanation of a failure on l: the end of ctx, else the connection's close reason, else err.
-func (l *link) why(ctx context.Context, err error) error {
+func (l *link) explain(ctx context.Context, err error) error {
 	if cause := context.Cause(ctx); cause != nil {
 		return cause
 	}

@@ -51,7 +51,7 @@ func TestEveryOperationNumberIsSentAsReleased(t *testing.T) {
 func TestEveryOperationIsRetriedAsReleased(t *testing.T) {
 	var got strings.Builder
 	tries := make(chan string, 8)
-	staged(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+	withFakeCluster(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 		if q.Kind != protocol.KindAdmin && q.Kind != protocol.KindKeyspace {
 			return success(n, 1, q)
 		}
@@ -61,7 +61,7 @@ func TestEveryOperationIsRetriedAsReleased(t *testing.T) {
 			return refusal(wire.CodeUnknownOutcome)
 		}
 		return refusal(wire.CodeUnsafe)
-	}, func(s *stage) {
+	}, func(s *fakeCluster) {
 		note := func(results ...any) {
 			for len(tries) > 0 {
 				got.WriteString(<-tries)

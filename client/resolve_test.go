@@ -23,7 +23,7 @@ func TestSilentNameService(t *testing.T) {
 	c := &Client{socket: quictest.Loopback(t)}
 	defer c.socket.Close()
 	defer c.names.Close()
-	c.life, c.end = context.WithCancelCause(context.Background())
+	c.ctx, c.end = context.WithCancelCause(context.Background())
 	c.mu.peers = make(map[string]*peer)
 	if _, err := c.connection(ctx, c.peer("node.example:7400")); !errors.Is(err, context.Canceled) {
 		t.Errorf("connection: %v", err)

@@ -56,7 +56,7 @@ func asRefusal(err error) error {
 
 // try makes one attempt at one peer. A typed refusal of the server is an error too: a *wire.Error. g is the group whose leader is
 // wanted, or MetadataGroup if any node can answer. uncertain says that the attempt failed, but may have been carried out.
-func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.Request) (r protocol.Reply, doubt bool, err error) {
+func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.Request) (r protocol.Reply, uncertain bool, err error) {
 	if p == nil {
 		return r, false, errors.New("no address to try")
 	}
@@ -89,7 +89,7 @@ func (c *Client) try(ctx context.Context, p *peer, g wire.GroupID, q *protocol.R
 	if err != nil || r.Kind != protocol.ReplyError {
 		return r, sent && err != nil, err
 	}
-	if passing(r.Err) {
+	if isTransient(r.Err) {
 		p.avoid()
 	}
 	return r, r.Err.Ambiguous() || r.Err.Code == wire.CodeInternal, r.Err // an internal error may have come after the effect
@@ -100,7 +100,7 @@ func tooOld(p *peer, g wire.GroupID) error {
 }
 
 // isTransient reports whether another node, or the same one later, may answer differently.
-func passing(e *wire.Error) bool { return e.Retryable() || e.Code == wire.CodeUnknownGroup }
+func isTransient(e *wire.Error) bool { return e.Retryable() || e.Code == wire.CodeUnknownGroup }
 
 // target chooses where to send the attempt: the leader where it is known, anyone otherwise. Any node answers for any
 // group, with one more hop.
@@ -113,7 +113,7 @@ func (c *Client) target(g wire.GroupID) *peer {
 
 // again decides whether to retry after err, and waits for the back-off. It returns nil to retry, or the error to give up with.
 func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err error) error {
-	if c.life.Err() != nil {
+	if c.ctx.Err() != nil {
 		return ErrClosed
 	}
 	if errors.Is(err, errMoved) {
@@ -122,7 +122,7 @@ func (c *Client) again(ctx context.Context, g wire.GroupID, p *backoff, err erro
 	}
 	w, refused := errors.AsType[*wire.Error](err)
 	if refused {
-		if !passing(w) {
+		if !isTransient(w) {
 			return err
 		}
 		if w.Code == wire.CodeNotLeader && c.reaches(w.Leader) && p.quick > 0 {

@@ -40,22 +40,22 @@ func TestEndOfTimeout(t *testing.T) {
 }
 
 // A deadline falls into a backoff or into a try, by chance. The caller must learn why the nodes refused in both cases.
-func TestRefusalIsToldWhenTheDeadlineCutsATryShort(t *testing.T) {
-	for kind, call := range map[protocol.Kind]func(*stage) error{
-		protocol.KindRoutes: func(s *stage) error {
+func TestRefusalIsReportedWhenTheDeadlineCutsATryShort(t *testing.T) {
+	for kind, call := range map[protocol.Kind]func(*fakeCluster) error{
+		protocol.KindRoutes: func(s *fakeCluster) error {
 			_, err := Dial(s.within(200*time.Millisecond), s.config(1))
 			return err
 		},
-		protocol.KindGet: func(s *stage) error {
+		protocol.KindGet: func(s *fakeCluster) error {
 			_, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k"))
 			return err
 		},
-		protocol.KindOpenSession: func(s *stage) error {
+		protocol.KindOpenSession: func(s *fakeCluster) error {
 			_, err := s.dial(1).Put(s.within(200*time.Millisecond), []byte("k"), nil)
 			return err
 		},
 	} {
-		staged(t, fmt.Sprint(kind), 1, thenSilent(kind, refusal(wire.CodeNoLeader)), func(s *stage) {
+		withFakeCluster(t, fmt.Sprint(kind), 1, thenSilent(kind, refusal(wire.CodeNoLeader)), func(s *fakeCluster) {
 			err := call(s)
 			if e, ok := errors.AsType[*Error](err); !ok || e.Code != "no_leader" || !errors.Is(err, context.DeadlineExceeded) {
 				s.Errorf("want no_leader and the deadline: %v", err)
@@ -67,7 +67,7 @@ func TestRefusalIsToldWhenTheDeadlineCutsATryShort(t *testing.T) {
 // A node that names the leader shows that the election is over, so the silence of that leader is not blamed on the election.
 func TestRefusalIsForgottenOnceALeaderIsNamed(t *testing.T) {
 	hint := &protocol.Reply{Kind: protocol.ReplyError, Err: &wire.Error{Code: wire.CodeNotLeader, Leader: 2}}
-	staged(t, "", 2, thenSilent(protocol.KindGet, refusal(wire.CodeNoLeader), hint), func(s *stage) {
+	withFakeCluster(t, "", 2, thenSilent(protocol.KindGet, refusal(wire.CodeNoLeader), hint), func(s *fakeCluster) {
 		_, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k"))
 		if e, ok := errors.AsType[*Error](err); !ok || e.Code != codeTimeout {
 			s.Errorf("want a timeout: %v", err)
@@ -76,8 +76,8 @@ func TestRefusalIsForgottenOnceALeaderIsNamed(t *testing.T) {
 }
 
 // A write that the deadline cuts off may have happened, whatever was answered to the tries before it.
-func TestEarlierRefusalSettlesNoWrite(t *testing.T) {
-	staged(t, "", 1, thenSilent(protocol.KindPut, refusal(wire.CodeNoLeader)), func(s *stage) {
+func TestEarlierRefusalLeavesAWriteUncertain(t *testing.T) {
+	withFakeCluster(t, "", 1, thenSilent(protocol.KindPut, refusal(wire.CodeNoLeader)), func(s *fakeCluster) {
 		_, err := s.dial(1).Put(s.within(200*time.Millisecond), []byte("k"), nil)
 		if !errors.Is(err, ErrOutcomeUnknown) || wire.CodeOf(err) != 0 {
 			s.Errorf("want an unknown outcome and no other verdict: %v", err)
@@ -86,8 +86,8 @@ func TestEarlierRefusalSettlesNoWrite(t *testing.T) {
 }
 
 // Only one write opens the session. Those that wait for it must learn the reason too.
-func TestWritesThatWaitForASessionAreToldTheRefusal(t *testing.T) {
-	staged(t, "", 1, thenSilent(protocol.KindOpenSession, refusal(wire.CodeNoLeader)), func(s *stage) {
+func TestWritesThatWaitForASessionReportTheRefusal(t *testing.T) {
+	withFakeCluster(t, "", 1, thenSilent(protocol.KindOpenSession, refusal(wire.CodeNoLeader)), func(s *fakeCluster) {
 		c, ctx := s.dial(1), s.within(200*time.Millisecond)
 		var writes sync.WaitGroup
 		for range 3 {
@@ -102,7 +102,7 @@ func TestWritesThatWaitForASessionAreToldTheRefusal(t *testing.T) {
 }
 
 func TestRefusalOfAnEarlierOpeningIsNotRepeated(t *testing.T) {
-	staged(t, "", 1, thenSilent(protocol.KindOpenSession, refusal(wire.CodeNoLeader)), func(s *stage) {
+	withFakeCluster(t, "", 1, thenSilent(protocol.KindOpenSession, refusal(wire.CodeNoLeader)), func(s *fakeCluster) {
 		c := s.dial(1)
 		if _, err := c.Put(s.within(100*time.Millisecond), []byte("k"), nil); wire.CodeOf(err) != wire.CodeNoLeader {
 			s.Fatal(err)
@@ -123,7 +123,7 @@ func TestRefusalOfAnEarlierOpeningIsNotRepeated(t *testing.T) {
 // Scripts go by the class of an error, so silence stays "unavailable" whatever came before it.
 func TestEarlierRefusalKeepsTheClassOfSilence(t *testing.T) {
 	for _, code := range []wire.Code{wire.CodeStaleEpoch, wire.CodeUnknownOutcome} {
-		staged(t, code.String(), 1, thenSilent(protocol.KindGet, refusal(code)), func(s *stage) {
+		withFakeCluster(t, code.String(), 1, thenSilent(protocol.KindGet, refusal(code)), func(s *fakeCluster) {
 			_, err := s.dial(1).Get(s.within(200*time.Millisecond), []byte("k"))
 			if e, ok := errors.AsType[*Error](err); !ok || e.Code != codeTimeout || e.Class != protocol.ClassUnavailable {
 				s.Errorf("want a timeout: %v", err)

@@ -25,19 +25,19 @@ func (c *Client) RevokeCertificate(ctx context.Context, cert *x509.Certificate) 
 // The certificate of this client and that of a node which is not removed are refused as unsafe. It needs every node to run a
 // version after 0.2, and older ones cannot take part afterwards.
 func (c *Client) Revoke(ctx context.Context, r catalog.Revocation) error {
-	return c.orderRevocation(ctx, protocol.OpRevoke, r)
+	return c.changeRevocation(ctx, protocol.OpRevoke, r)
 }
 
 // Unrevoke removes the revocation with the Kind and Name of r, if there is one.
 func (c *Client) Unrevoke(ctx context.Context, r catalog.Revocation) error {
-	return c.orderRevocation(ctx, protocol.OpUnrevoke, r)
+	return c.changeRevocation(ctx, protocol.OpUnrevoke, r)
 }
 
-func (c *Client) orderRevocation(ctx context.Context, op protocol.AdminOp, r catalog.Revocation) error {
+func (c *Client) changeRevocation(ctx context.Context, op protocol.AdminOp, r catalog.Revocation) error {
 	if err := r.Validate(); err != nil {
 		return badRevocation(op, err)
 	}
-	return c.order(ctx, protocol.Admin{Op: op, Text: base64.StdEncoding.EncodeToString(certauth.EncodeRevocations(r))})
+	return c.adminChange(ctx, protocol.Admin{Op: op, Text: base64.StdEncoding.EncodeToString(certauth.EncodeRevocations(r))})
 }
 
 func badRevocation(op protocol.AdminOp, why error) error {
@@ -52,7 +52,7 @@ func (c *Client) Revocations(ctx context.Context) (list []catalog.Revocation, _ 
 		list, err = certauth.DecodeRevocations(r.Value)
 	}
 	if err != nil {
-		return nil, certain(protocol.OpRevocations.Action(), nil, err)
+		return nil, noEffectError(protocol.OpRevocations.Action(), nil, err)
 	}
 	return list, nil
 }

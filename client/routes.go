@@ -75,7 +75,7 @@ func (c *Client) peerOf(n wire.NodeID) *peer {
 // leaderPeer returns g's leader if it is known and connected, else nil. An unconnected leader is dialled in the background.
 // Other nodes serve meanwhile, so no call waits for a node that may be dead.
 func (c *Client) leaderPeer(g wire.GroupID) *peer {
-	if p := c.peerOf(c.routes.Load().leaders[g]); c.warm(p) {
+	if p := c.peerOf(c.routes.Load().leaders[g]); c.ensureDialing(p) {
 		return p
 	}
 	return nil
@@ -87,26 +87,26 @@ func (c *Client) anyPeer() *peer {
 	interval := c.routes.Load().interval
 	start := c.cursor.Add(1)
 	now := time.Now()
-	var best, spare *peer
-	bestStanding, bestSince := standsPausing+1, now
+	var best, fallback *peer
+	bestRank, bestSince := rankBackingOff+1, now
 	for i := range uint64(len(interval)) {
 		p := c.peer(interval[(start+i)%uint64(len(interval))])
 		if p == nil {
 			continue
 		}
-		s, since := p.standing(now)
-		if s == standsConnected {
+		s, since := p.rank(now)
+		if s == rankConnected {
 			return p
 		}
-		if s == standsFree && spare == nil {
-			spare = p
+		if s == rankIdle && fallback == nil {
+			fallback = p
 		}
-		if s < bestStanding || s == bestStanding && since.Before(bestSince) {
-			best, bestStanding, bestSince = p, s, since
+		if s < bestRank || s == bestRank && since.Before(bestSince) {
+			best, bestRank, bestSince = p, s, since
 		}
 	}
-	if bestStanding == standsAvoided {
-		c.warm(spare)
+	if bestRank == rankAvoided {
+		c.ensureDialing(fallback)
 	}
 	return best
 }
@@ -131,7 +131,7 @@ func (c *Client) forgetPeers() {
 	peers := maps.Clone(c.mu.peers)
 	c.mu.Unlock()
 	for addr, p := range peers {
-		if slices.Contains(interval, addr) || !p.leave() {
+		if slices.Contains(interval, addr) || !p.evict() {
 			continue
 		}
 		c.mu.Lock()
@@ -141,7 +141,7 @@ func (c *Client) forgetPeers() {
 }
 
 // evict marks p as gone unless it is in use, and reports whether it did.
-func (p *peer) leave() bool {
+func (p *peer) evict() bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.mu.gone = p.live() == nil && p.mu.dialing == nil
@@ -159,7 +159,7 @@ func (c *Client) keepRoutes() {
 	for {
 		idle := time.Now()
 		select {
-		case <-c.life.Done():
+		case <-c.ctx.Done():
 			return
 		case <-interval.C:
 		case <-c.stale:
@@ -167,7 +167,7 @@ func (c *Client) keepRoutes() {
 		gap = nextGap(gap, time.Since(idle))
 		_ = c.refresh(attemptTimeout) // the old routes stay; requests find their way by hints
 		c.forgetPeers()
-		if syncutil.Sleep(c.life, gap) != nil {
+		if syncutil.Sleep(c.ctx, gap) != nil {
 			return
 		}
 	}
@@ -184,7 +184,7 @@ func nextGap(last, idle time.Duration) time.Duration {
 
 // refresh asks one node for routes and adopts them.
 func (c *Client) refresh(timeout time.Duration) error {
-	ctx, cancel := context.WithTimeout(c.life, timeout)
+	ctx, cancel := context.WithTimeout(c.ctx, timeout)
 	defer cancel()
 	r, err := c.view(ctx, c.anyPeer(), protocol.KindRoutes)
 	if err == nil {

@@ -30,16 +30,16 @@ type Saving struct {
 
 // Save exports all groups into f and commits f. Each snapshot contains every write acknowledged before the call. If progress is
 // not nil, the calling goroutine reports progress to it. Errors come from Export or from f; after one, the caller must abort f.
-func (c *Client) Save(ctx context.Context, f *archive.File, tell func(Saving)) ([]snapshotstream.Header, error) {
-	return c.SaveWithout(ctx, f, nil, tell)
+func (c *Client) Save(ctx context.Context, f *archive.File, progress func(Saving)) ([]snapshotstream.Header, error) {
+	return c.SaveWithout(ctx, f, nil, progress)
 }
 
 // SaveWithout is Save for a cluster in which the groups ids cannot be saved. In the archive they are deleted, with two exceptions.
 // For group 0, the archive gets the newest catalog that a node can reach, which may lack the last changes. And the keys of kv must be
 // routed somewhere, so if all their groups are among ids, one of those stays as an empty group of package kv.
 // It fails if ids has every data group.
-func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.GroupID, tell func(Saving)) ([]snapshotstream.Header, error) {
-	s := &saving{file: f, tell: tell, now: Saving{Of: 1}, without: ids}
+func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.GroupID, progress func(Saving)) ([]snapshotstream.Header, error) {
+	s := &saveRun{file: f, progress: progress, now: Saving{Of: 1}, without: ids}
 	emptied := wire.MetadataGroup
 	if routed := c.routes.Load().groups; len(routed) > 0 && !slices.ContainsFunc(routed, func(g wire.GroupID) bool { return !slices.Contains(ids, g) }) {
 		emptied = routed[0]
@@ -55,7 +55,7 @@ func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.Gr
 		if g != wire.MetadataGroup { // the catalog comes first
 			s.now.Keyspace = f.Catalog().NameOf(g)
 		}
-		s.say()
+		s.report()
 		var err error
 		switch {
 		case !slices.Contains(ids, g):
@@ -73,25 +73,25 @@ func (c *Client) SaveWithout(ctx context.Context, f *archive.File, ids []wire.Gr
 	if !hasData && len(ids) > 0 {
 		return nil, errors.New("every group with data would be left out, so nothing was saved: start the nodes that are down")
 	}
-	if err := c.stillIn(cluster); err != nil {
-		return nil, certain("save", nil, err)
+	if err := c.checkSameCluster(cluster); err != nil {
+		return nil, noEffectError("save", nil, err)
 	}
 	return s.groups, f.Commit()
 }
 
 // saveRun is a Save under way.
-type saving struct {
-	file   *archive.File
-	tell   func(Saving)
-	groups []snapshotstream.Header // already in the file
-	done   int64                   // their bytes
-	now    Saving
+type saveRun struct {
+	file     *archive.File
+	progress func(Saving)
+	groups   []snapshotstream.Header // already in the file
+	done     int64                   // their bytes
+	now      Saving
 	// without are the groups that are left out.
 	without []wire.GroupID
 }
 
 // take streams the next group's snapshot into the file. The file discards an incomplete one.
-func (s *saving) take(r io.Reader) (err error) {
+func (s *saveRun) take(r io.Reader) (err error) {
 	if len(s.groups) == 0 && len(s.without) > 0 {
 		if r, err = archive.Without(r, s.without); err != nil {
 			return err
@@ -115,7 +115,7 @@ func (s *saving) take(r io.Reader) (err error) {
 		now.Of = len(slices.Collect(s.file.Catalog().Live()))
 	}
 	now.Done, now.Saved = s.done, true
-	s.say()
+	s.report()
 	return nil
 }
 
@@ -123,7 +123,7 @@ func (s *saving) take(r io.Reader) (err error) {
 const emptyKV = "\x95\x01\x00\x00\x00\x00"
 
 // takeEmpty adds g to the file as a group of kv without keys.
-func (s *saving) takeEmpty(g wire.GroupID) error {
+func (s *saveRun) takeEmpty(g wire.GroupID) error {
 	meta := s.groups[0] // a restore replaces the members
 	at := snapshotstream.State{Group: g, Index: 1, Term: 1, Epoch: meta.Epoch, Membership: wire.Membership{Voters: meta.Membership.Voters}}
 	var snapshot bytes.Buffer
@@ -133,15 +133,15 @@ func (s *saving) takeEmpty(g wire.GroupID) error {
 	return s.take(&snapshot)
 }
 
-func (s *saving) say() {
-	if s.tell != nil {
-		s.tell(s.now)
+func (s *saveRun) report() {
+	if s.progress != nil {
+		s.progress(s.now)
 	}
 }
 
 // Write counts the bytes that have arrived.
-func (s *saving) Write(p []byte) (int, error) {
+func (s *saveRun) Write(p []byte) (int, error) {
 	s.now.Done += int64(len(p))
-	s.say()
+	s.report()
 	return len(p), nil
 }

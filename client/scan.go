@@ -32,20 +32,20 @@ func (c *Client) Scan(ctx context.Context, prefix []byte, o ScanOptions) iter.Se
 	return func(yield func(Item, error) bool) {
 		cursors, err := c.cursors(ctx, prefix, o)
 		if err != nil {
-			yield(Item{}, certain("scan", prefix, err))
+			yield(Item{}, noEffectError("scan", prefix, err))
 			return
 		}
 		for n := 0; o.Limit <= 0 || n < o.Limit; n++ {
-			least := leastOf(cursors)
-			if least == nil {
+			smallest := minCursor(cursors)
+			if smallest == nil {
 				return
 			}
-			it := least.items[0]
-			if !yield(Item{Key: it.Key, Value: it.Value, Revision: it.Revision, Group: least.request.Group}, nil) {
+			it := smallest.items[0]
+			if !yield(Item{Key: it.Key, Value: it.Value, Revision: it.Revision, Group: smallest.request.Group}, nil) {
 				return
 			}
-			if err := least.advance(ctx); err != nil {
-				yield(Item{}, certain("scan", prefix, err))
+			if err := smallest.advance(ctx); err != nil {
+				yield(Item{}, noEffectError("scan", prefix, err))
 				return
 			}
 		}
@@ -89,7 +89,7 @@ func (k *cursor) fetch(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := k.client.stillIn(k.cluster); err != nil {
+	if err := k.client.checkSameCluster(k.cluster); err != nil {
 		return err
 	}
 	if r.Kind != protocol.ReplyPage || r.More && len(r.Items) == 0 {
@@ -109,12 +109,12 @@ func (k *cursor) advance(ctx context.Context) error {
 }
 
 // minCursor returns the cursor with the smallest key, nil at the end of all.
-func leastOf(cursors []*cursor) *cursor {
-	var least *cursor
+func minCursor(cursors []*cursor) *cursor {
+	var smallest *cursor
 	for _, k := range cursors {
-		if len(k.items) > 0 && (least == nil || bytes.Compare(k.items[0].Key, least.items[0].Key) < 0) {
-			least = k
+		if len(k.items) > 0 && (smallest == nil || bytes.Compare(k.items[0].Key, smallest.items[0].Key) < 0) {
+			smallest = k
 		}
 	}
-	return least
+	return smallest
 }

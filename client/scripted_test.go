@@ -20,7 +20,7 @@ import (
 type script func(node wire.NodeID, q *protocol.Request) *protocol.Reply
 
 // fakeCluster is a simulated network of nodes that answer by a script.
-type stage struct {
+type fakeCluster struct {
 	*testing.T
 	net *quictest.Network
 	ca  *pki.Authority
@@ -36,11 +36,11 @@ func must[T any](v T, err error) T {
 func addressOf(n wire.NodeID) string { return fmt.Sprintf("127.0.0.%d:7400", n) }
 
 // withFakeCluster runs test in simulated time with nodes 1 to n. All other addresses are dead.
-func staged(t *testing.T, name string, n wire.NodeID, answer script, test func(*stage)) {
+func withFakeCluster(t *testing.T, name string, n wire.NodeID, answer script, test func(*fakeCluster)) {
 	t.Run(name, func(t *testing.T) {
 		defer func() { callPool = sync.Pool{New: callPool.New} }() // the channel of a pooled call belongs to one bubble
 		testenv.Bubble(t, func(t *testing.T) {
-			s := &stage{t, quictest.NewNetwork(time.Millisecond), must(pki.CreateCA("test"))}
+			s := &fakeCluster{t, quictest.NewNetwork(time.Millisecond), must(pki.CreateCA("test"))}
 			t.Cleanup(s.net.Close)
 			for id := range n {
 				s.start(id+1, protocol.VersionMax, answer)
@@ -50,11 +50,11 @@ func staged(t *testing.T, name string, n wire.NodeID, answer script, test func(*
 	})
 }
 
-func (s *stage) start(id wire.NodeID, version protocol.Version, answer script) {
+func (s *fakeCluster) start(id wire.NodeID, version protocol.Version, answer script) {
 	s.startAs(protocol.Welcome{Version: version, Node: id}, answer)
 }
 
-func (s *stage) startAs(welcome protocol.Welcome, answer script) (stop func()) {
+func (s *fakeCluster) startAs(welcome protocol.Welcome, answer script) (stop func()) {
 	id := welcome.Node
 	credentials := must(must(s.ca.IssueNode("test", id, nil, time.Hour)).Credentials())
 	transport := &quic.Transport{Conn: s.net.Listen(s, addressOf(id))}
@@ -100,7 +100,7 @@ func (answer script) serve(welcome protocol.Welcome, qc *quic.Conn) {
 	}
 }
 
-func (s *stage) config(endpoints ...wire.NodeID) Config {
+func (s *fakeCluster) config(endpoints ...wire.NodeID) Config {
 	credentials := must(must(s.ca.IssueClient("test", time.Hour)).Credentials())
 	cfg := Config{TLS: pki.NewSource(credentials).DialNode(protocol.ALPN, wire.NoNode), Conn: s.net.Listen(s, "127.0.1.1:1")}
 	for _, n := range endpoints {
@@ -109,7 +109,7 @@ func (s *stage) config(endpoints ...wire.NodeID) Config {
 	return cfg
 }
 
-func (s *stage) dial(endpoints ...wire.NodeID) *Client {
+func (s *fakeCluster) dial(endpoints ...wire.NodeID) *Client {
 	c, err := Dial(s.within(5*time.Second), s.config(endpoints...))
 	if err != nil {
 		s.Fatal(err)
@@ -118,7 +118,7 @@ func (s *stage) dial(endpoints ...wire.NodeID) *Client {
 	return c
 }
 
-func (s *stage) within(d time.Duration) context.Context {
+func (s *fakeCluster) within(d time.Duration) context.Context {
 	ctx, cancel := context.WithTimeout(s.Context(), d)
 	s.Cleanup(cancel)
 	return ctx

@@ -23,7 +23,7 @@ type session struct {
 		// opening is set during an attempt to open the session. changed is closed when that ends, a full window gets a free slot or the
 		// session expires.
 		opening bool
-		moved   chan struct{}
+		changed chan struct{}
 		// refusal is why a node could not open the session at the last try, or nil. The writes that wait for the session report it.
 		refusal error
 	}
@@ -42,7 +42,7 @@ func (c *Client) session(g wire.GroupID) *session {
 	s := c.mu.sessions[g]
 	if s == nil {
 		s = &session{group: g}
-		s.mu.moved = make(chan struct{})
+		s.mu.changed = make(chan struct{})
 		c.mu.sessions[g] = s
 	}
 	return s
@@ -70,22 +70,22 @@ func (c *Client) enter(ctx context.Context, s *session) (ticket, error) {
 			}
 			continue
 		}
-		changed := s.mu.moved
+		changed := s.mu.changed
 		s.mu.Unlock()
 		select {
 		case <-changed:
 		case <-ctx.Done():
-		case <-c.life.Done():
+		case <-c.ctx.Done():
 			return ticket{}, ErrClosed
 		}
 		if ctx.Err() != nil {
-			return ticket{}, s.whyLate(ctx)
+			return ticket{}, s.timeoutError(ctx)
 		}
 	}
 }
 
 // timeoutError returns the error of a write whose ctx has ended while it waited for the session.
-func (s *session) whyLate(ctx context.Context) error {
+func (s *session) timeoutError(ctx context.Context) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.mu.refusal == nil {
@@ -116,7 +116,7 @@ func (c *Client) open(ctx context.Context, s *session) error {
 		s.mu.finished = [window]bool{}
 	}
 	s.mu.opening = false
-	s.announce()
+	s.broadcast()
 	return err
 }
 
@@ -144,7 +144,7 @@ func (s *session) finish(t ticket) {
 		s.mu.low++
 	}
 	if low != s.mu.low && s.mu.next-low >= window { // somebody may be waiting for a free slot
-		s.announce()
+		s.broadcast()
 	}
 }
 
@@ -154,19 +154,19 @@ func (s *session) expire(t ticket) {
 	defer s.mu.Unlock()
 	if s.mu.id == t.id {
 		s.mu.id = protocol.NoSession
-		s.announce()
+		s.broadcast()
 	}
 }
 
 // broadcast wakes the writes that wait in enter; s.mu is held.
-func (s *session) announce() {
-	close(s.mu.moved)
-	s.mu.moved = make(chan struct{})
+func (s *session) broadcast() {
+	close(s.mu.changed)
+	s.mu.changed = make(chan struct{})
 }
 
 // closeSessions tries, for at most closeTimeout, to close the client's sessions.
 func (c *Client) closeSessions() {
-	ctx, cancel := context.WithTimeout(c.life, farewell)
+	ctx, cancel := context.WithTimeout(c.ctx, closeTimeout)
 	defer cancel()
 	c.mu.Lock()
 	sessions := c.mu.sessions

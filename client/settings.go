@@ -12,7 +12,7 @@ import (
 func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
 	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindAdmin, Admin: protocol.Admin{Op: protocol.OpSettings}})
 	if err != nil {
-		return nil, certain(protocol.OpSettings.Action(), nil, err)
+		return nil, noEffectError(protocol.OpSettings.Action(), nil, err)
 	}
 	return parseSettings(r.Text), nil
 }
@@ -24,7 +24,7 @@ func (c *Client) Settings(ctx context.Context) (map[string]string, error) {
 func (c *Client) Set(ctx context.Context, name, value string) error {
 	text, err := settingText(protocol.OpSet.Action(), name, value)
 	if err == nil {
-		err = c.order(ctx, protocol.Admin{Op: protocol.OpSet, Text: text})
+		err = c.adminChange(ctx, protocol.Admin{Op: protocol.OpSet, Text: text})
 	}
 	return plainUsage(err)
 }
@@ -34,7 +34,7 @@ func (c *Client) KeyspaceSettings(ctx context.Context, keyspace string) (map[str
 	op := ops.KeyspaceSettings.Action
 	r, err := c.read(ctx, nil, &protocol.Request{Kind: protocol.KindKeyspace, Keyspace: protocol.Keyspace{Op: protocol.KeyspaceSettings, Name: keyspace}})
 	if err != nil {
-		return nil, aboutKeyspace(keyspace, certain(op, nil, err))
+		return nil, aboutKeyspace(keyspace, noEffectError(op, nil, err))
 	}
 	if err := keyspaceOutcome(op, keyspace, &r); err != nil {
 		return nil, err

@@ -34,7 +34,7 @@ func Reports(ctx context.Context, cfg Config) ([]Report, error) {
 }
 
 // trySurvey asks the node that gave the status own, which need not be an endpoint, for a survey. If that fails, it returns own.
-func (c *Client) surveyed(ctx context.Context, own *Status) Status {
+func (c *Client) trySurvey(ctx context.Context, own *Status) Status {
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
 	for _, addr := range c.routes.Load().interval {

@@ -23,15 +23,15 @@ func StatusOf(ctx context.Context, cfg Config) (Status, error) {
 	r, err := c.firstView(ctx, protocol.KindStatus)
 	defer c.Close() // its error does not change the answer
 	if err != nil {
-		return Status{}, certain("dial", nil, err)
+		return Status{}, noEffectError("dial", nil, err)
 	}
-	return c.surveyed(ctx, r.Status), nil
+	return c.trySurvey(ctx, r.Status), nil
 }
 
 // Status asks one node for its plain status. If that node knows no leader of group 0, an endpoint that does is preferred. Errors are *Error.
 func (c *Client) Status(ctx context.Context) (Status, error) {
 	peer := c.changedAt.Swap(nil)
-	if !c.warm(peer) {
+	if !c.ensureDialing(peer) {
 		peer = c.target(wire.MetadataGroup)
 	}
 	for p := newBackoff(); ; peer = c.target(wire.MetadataGroup) {
@@ -40,7 +40,7 @@ func (c *Client) Status(ctx context.Context) (Status, error) {
 			return *c.bestView(ctx, protocol.KindStatus, r).Status, nil
 		}
 		if err := c.again(ctx, wire.MetadataGroup, &p, err); err != nil {
-			return Status{}, certain("status", nil, err)
+			return Status{}, noEffectError("status", nil, err)
 		}
 	}
 }
@@ -51,7 +51,7 @@ func (c *Client) Survey(ctx context.Context) (Status, error) {
 	if err != nil {
 		return Status{}, err
 	}
-	return c.surveyed(ctx, &own), nil
+	return c.trySurvey(ctx, &own), nil
 }
 
 // view asks p once for its routes, or for one of the kinds of status.
@@ -63,14 +63,14 @@ func (c *Client) view(ctx context.Context, p *peer, kind protocol.Kind) (protoco
 	if kind == protocol.KindRoutes && r.Routes == nil || kind != protocol.KindRoutes && r.Status == nil {
 		return protocol.Reply{}, errUnexpected
 	}
-	if !led(&r) {
+	if !hasLeader(&r) {
 		p.avoid()
 	}
 	return r, nil
 }
 
 // hasLeader reports whether a view names a leader of group 0.
-func led(view *protocol.Reply) bool {
+func hasLeader(view *protocol.Reply) bool {
 	if view.Kind == protocol.ReplyStatus {
 		return view.Status.Led()
 	}
@@ -93,10 +93,10 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 		}
 		p.avoid()
 		for _, addr := range c.endpoints { // all at once: waiting for each dead one in turn would use up the caller's time
-			c.warm(c.peer(addr))
+			c.ensureDialing(c.peer(addr))
 		}
 		if w := pause.wait(ctx, err); w != nil {
-			return r, c.withConflict(c.blame(w))
+			return r, c.withConflict(c.withRefusal(w))
 		}
 	}
 }
@@ -104,7 +104,7 @@ func (c *Client) firstView(ctx context.Context, kind protocol.Kind) (protocol.Re
 // bestView returns view if it names a leader of group 0. Otherwise it asks all endpoints for one that does, and falls back on view.
 // It leaves most of the caller's time for what comes next.
 func (c *Client) bestView(ctx context.Context, kind protocol.Kind, view protocol.Reply) protocol.Reply {
-	if led(&view) {
+	if hasLeader(&view) {
 		return view
 	}
 	timeout := surveyTimeout
@@ -119,7 +119,7 @@ func (c *Client) bestView(ctx context.Context, kind protocol.Kind, view protocol
 	)
 	for _, addr := range c.endpoints {
 		asking.Go(func() {
-			if r, err := c.view(ctx, c.peer(addr), kind); err == nil && led(&r) {
+			if r, err := c.view(ctx, c.peer(addr), kind); err == nil && hasLeader(&r) {
 				first.Do(func() { view = r })
 				cancel()
 			}

@@ -15,7 +15,7 @@ func TestStatusOfPrefersANodeWithALeader(t *testing.T) {
 		endpoints []wire.NodeID
 		want      wire.NodeID
 	}{{[]wire.NodeID{1, 2}, 2}, {[]wire.NodeID{2, 1}, 2}, {[]wire.NodeID{1}, 1}, {[]wire.NodeID{1, 3, 4, 5, 6, 7, 8}, 1}} {
-		staged(t, fmt.Sprint(c.endpoints), 2, cutOff(wire.CodeNoLeader), func(s *stage) {
+		withFakeCluster(t, fmt.Sprint(c.endpoints), 2, cutOff(wire.CodeNoLeader), func(s *fakeCluster) {
 			if st, err := StatusOf(s.within(2*time.Second), s.config(c.endpoints...)); err != nil || st.Node != c.want {
 				s.Errorf("node %d answered, want %d: %v", st.Node, c.want, err)
 			}
@@ -25,7 +25,7 @@ func TestStatusOfPrefersANodeWithALeader(t *testing.T) {
 
 // A scan goes on for longer than its PageTimeout, and ends at the first page that does not come.
 func TestScanTimesEachPage(t *testing.T) {
-	staged(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
+	withFakeCluster(t, "", 1, func(n wire.NodeID, q *protocol.Request) *protocol.Reply {
 		switch {
 		case q.Kind != protocol.KindScan:
 			return success(n, 1, q)
@@ -33,7 +33,7 @@ func TestScanTimesEachPage(t *testing.T) {
 			return nil
 		}
 		return &protocol.Reply{Kind: protocol.ReplyPage, More: true, Items: []protocol.Item{{Key: make([]byte, len(q.After)+1), Revision: 1}}}
-	}, func(s *stage) {
+	}, func(s *fakeCluster) {
 		var errs []error
 		for _, err := range s.dial(1).Scan(s.Context(), nil, ScanOptions{PageTimeout: 30 * time.Millisecond}) {
 			errs = append(errs, err)

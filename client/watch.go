@@ -24,7 +24,7 @@ func (c *Client) watch() {
 	)
 	for {
 		select {
-		case <-c.life.Done():
+		case <-c.ctx.Done():
 			return
 		case <-ticker.C:
 		}

@@ -84,7 +84,7 @@ func (d *draft) checkLimit(e extent) error {
 }
 
 // reserveAnswer reports whether the caller is to append items of that extent. If not, they were counted as left out, or are too large.
-func (d *draft) room(e extent) (build bool, err error) {
+func (d *draft) reserveAnswer(e extent) (build bool, err error) {
 	if err := d.checkLimit(e); err != nil {
 		return false, err
 	}
@@ -116,7 +116,7 @@ func (d *draft) answerList(field int, items func(yield func([]byte) bool)) error
 	for item := range items {
 		e.addField(len(item))
 	}
-	build, err := d.room(e)
+	build, err := d.reserveAnswer(e)
 	if build {
 		for item := range items {
 			d.out = mvccwire.AppendBytes(d.out, field, item)
@@ -131,7 +131,7 @@ func (d *draft) answerPairs(field int, hits []hit) error {
 	for i := range hits {
 		e.addPair(hits[i].size)
 	}
-	build, err := d.room(e)
+	build, err := d.reserveAnswer(e)
 	switch {
 	case !build:
 	case e.counted > chunkBytes/2:
@@ -162,7 +162,7 @@ func (d *draft) appendManyPairs(field, count int, hits func(yield func(hit) bool
 	fill := func() {
 		slices.SortFunc(gaps, func(a, b gap) int { return cmp.Or(cmp.Compare(a.revision, b.revision), cmp.Compare(a.sub, b.sub)) })
 		for i := 0; i < len(gaps) && d.data.Err == nil; i++ {
-			copy(d.out[gaps[i].at:], d.borrowRecord(gaps[i].position).pair)
+			copy(d.out[gaps[i].at:], d.peekRecord(gaps[i].position).pair)
 		}
 		gaps = gaps[:0]
 	}

@@ -48,8 +48,8 @@ func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte,
 
 // applyBatch applies batch to a draft, publishes that as the next view, and then notifies the observers. Only applyLarge may set large.
 func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) ([][]byte, error) {
-	m.writing.Lock()
-	defer m.writing.Unlock()
+	m.writeMu.Lock()
+	defer m.writeMu.Unlock()
 	d, err := m.begin()
 	if err != nil {
 		return nil, err
@@ -58,7 +58,7 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	before := d.Revision
 	d.meter, d.progress = meter, &m.progress
 	d.overflow.limit = d.data.Recent.Bytes + overfullShare*m.store.options.FlushBytes
-	d.overflow.base, d.overflow.least = d.data.Recent.Bytes, m.store.options.FlushBytes/minSpillPart
+	d.overflow.base, d.overflow.minSpill = d.data.Recent.Bytes, m.store.options.FlushBytes/minSpillPart
 	if large {
 		d.overflow.to = m.store
 	}
@@ -68,12 +68,12 @@ func (m *Machine) applyBatch(batch []flotilla.Command, meter Meter, large bool) 
 	}
 	if d.data.Err != nil {
 		m.forgetDraft()
-		return nil, m.judge(d.data.Stored.File, d.data.Err)
+		return nil, m.handleFileError(d.data.Stored.File, d.data.Err)
 	}
 	if err := m.publish(&view{head: d.head, data: d.data.Map, sweep: d.sweep}); err != nil {
 		return nil, err
 	}
-	m.store.tellApplied(m.group, before, d.Revision, d.notices) // wakes the watches; see Observer
+	m.store.notifyApplied(m.group, before, d.Revision, d.notices) // wakes the watches; see Observer
 	return results, nil
 }
 
@@ -121,7 +121,7 @@ func (d *draft) apply(c flotilla.Command) error {
 		}
 	}
 	d.changes, d.undo, d.overflow.before = 0, d.undo[:0], nil
-	d.settleAlarm(before.room(), err)
+	d.settleAlarm(before.freeBytes(), err)
 	return err
 }
 
@@ -134,7 +134,7 @@ func (d *draft) command(c flotilla.Command) error {
 		return err
 	}
 	if d.Retired && isClientWrite(op, message) {
-		if _, knowing := mvccwire.CutDespiteRetirement(message); !knowing {
+		if _, marked := mvccwire.CutDespiteRetirement(message); !marked {
 			return mvccwire.ErrRetired
 		}
 	}

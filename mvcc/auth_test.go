@@ -58,7 +58,7 @@ var (
 )
 
 // enableAuthForAnn switches Auth on, with the user ann, whose role app may read and write the keys that begin with a.
-func (r *replica) guard() *replica {
+func (r *replica) enableAuthForAnn() *replica {
 	for _, command := range [][]byte{
 		addUser("root"), grantRole("root", "root"), addUser("ann"), addRole("app"), grantRole("ann", "app"),
 		allow("app", authpb.Permission_READWRITE, "a", "b"), enable,
@@ -149,7 +149,7 @@ func TestTheAuthServiceAnswersAsEtcd(t *testing.T) {
 }
 
 func TestUsersAndRolesAreDescribedAsInEtcd(t *testing.T) {
-	r := start(t, mvcc.Options{}).guard()
+	r := start(t, mvcc.Options{}).enableAuthForAnn()
 	r.apply(addRole("root"), addRole("gone"), grantRole("ann", "gone"), grantRole("root", "gone"), auth(&pb.AuthRoleDeleteRequest{Role: "gone"}),
 		allow("app", authpb.Permission_WRITE, "0", ""), allow("app", authpb.Permission_READ, "a", "b"),
 		auth(&pb.AuthUserAddRequest{Name: "cert", Options: &authpb.UserAddOptions{NoPassword: true}}),
@@ -174,7 +174,7 @@ func TestUsersAndRolesAreDescribedAsInEtcd(t *testing.T) {
 }
 
 func TestWhatEachCallerMayDo(t *testing.T) {
-	r := start(t, mvcc.Options{}).guard()
+	r := start(t, mvcc.Options{}).enableAuthForAnn()
 	r.apply(addRole("other"))
 	permit := func(need mvccwire.Need, key, end string) []byte {
 		return mvccwire.Request(mvccwire.OpPermit, mvccwire.Permit(need, []byte(key), []byte(end)))
@@ -182,7 +182,7 @@ func TestWhatEachCallerMayDo(t *testing.T) {
 	plain := func(op mvccwire.Op) []byte { return mvccwire.Request(op, nil) }
 	callers := []mvccwire.Caller{{}, ann, root}
 	// The requests, grouped by the least privileged caller that may make them. Only the owner may make the last group.
-	for least, requests := range [][][]byte{
+	for minCaller, requests := range [][][]byte{
 		{auth(&pb.AuthStatusRequest{})},
 		{
 			put("a", 1), mvccwire.Exact(put("a", 1)), plain(mvccwire.OpSummary), plain(mvccwire.OpAlarm), plain(mvccwire.OpLeases), grant(1),
@@ -201,11 +201,11 @@ func TestWhatEachCallerMayDo(t *testing.T) {
 		{mvccwire.AskCredentials("ann"), mvccwire.SetQuota(1), mvccwire.Expire(1, 1)},
 	} {
 		for _, request := range requests {
-			for i, c := range callers[:min(least+1, len(callers))] {
+			for i, c := range callers[:min(minCaller+1, len(callers))] {
 				var want error = mvccwire.ErrPermissionDenied
-				if i == least {
+				if i == minCaller {
 					want = nil
-				} else if i == 0 && least < len(callers) {
+				} else if i == 0 && minCaller < len(callers) {
 					want = mvccwire.ErrUserEmpty
 				}
 				before := r.state()
@@ -228,7 +228,7 @@ func TestWhatEndsALogin(t *testing.T) {
 		"off":           {[][]byte{disable}, mvccwire.ErrInvalidAuthToken},
 		"off and on":    {[][]byte{disable, enable}, mvccwire.ErrInvalidAuthToken},
 	} {
-		r := start(t, mvcc.Options{}).guard()
+		r := start(t, mvcc.Options{}).enableAuthForAnn()
 		login := mvccwire.Caller{User: "ann", Login: r.credentials("ann").Revision, NeedsAuth: true}
 		r.apply(c.commands...)
 		must(t, r.Restore(r.index, bytes.NewReader(r.state())))
@@ -246,7 +246,7 @@ func TestWhatEndsALogin(t *testing.T) {
 
 // A replica of version 0.2 applies the command whatever its caller, which a client may have written.
 func TestBeforeTheFirstUserCommandsIgnoreTheCallerAndFormatsStay(t *testing.T) {
-	r, stranger := start(t, mvcc.Options{}), mvccwire.Caller{NeedsAuth: true}
+	r, anonymous := start(t, mvcc.Options{}), mvccwire.Caller{NeedsAuth: true}
 	formats := func() string {
 		must(t, r.Flush())
 		file, err := os.ReadFile(r.path())
@@ -254,14 +254,14 @@ func TestBeforeTheFirstUserCommandsIgnoreTheCallerAndFormatsStay(t *testing.T) {
 		newer := bytes.Contains(file[:8192], []byte("FLKT\x02"))
 		return fmt.Sprint(r.state()[4], newer)
 	}
-	r.expect(nil, as(stranger, put("a", 1)))
-	r.expect(mvccwire.ErrUserEmpty, as(stranger, addUser("me")))
+	r.expect(nil, as(anonymous, put("a", 1)))
+	r.expect(mvccwire.ErrUserEmpty, as(anonymous, addUser("me")))
 	r.expect(mvccwire.ErrRootUserNotFound, enable)
-	if err := r.serve(as(stranger, request(mvccwire.OpRange, everything(0)))); err != mvccwire.ErrUserEmpty || formats() != "1 false" {
+	if err := r.serve(as(anonymous, request(mvccwire.OpRange, everything(0)))); err != mvccwire.ErrUserEmpty || formats() != "1 false" {
 		t.Errorf("a query: %v; formats %s", err, formats())
 	}
 	r.apply(addRole("first"), auth(&pb.AuthRoleDeleteRequest{Role: "first"}))
-	r.expect(mvccwire.ErrUserEmpty, as(stranger, put("a", 1)))
+	r.expect(mvccwire.ErrUserEmpty, as(anonymous, put("a", 1)))
 	if r.expect(nil, as(ann, put("a", 1))); formats() != "2 true" {
 		t.Errorf("formats %s", formats())
 	}
@@ -285,7 +285,7 @@ func TestGrowthAndClaimMarksAreReadBehindACaller(t *testing.T) {
 }
 
 func TestRightsChangeInAFullKeyspaceAndCountInItsSize(t *testing.T) {
-	r := start(t, mvcc.Options{}).guard()
+	r := start(t, mvcc.Options{}).enableAuthForAnn()
 	before := r.Summary().Size
 	r.expect(nil, mvccwire.SetQuota(before))
 	if r.expect(mvccwire.ErrPermissionDenied, as(ann, put("b", 1))); r.Summary().NoSpace {
@@ -319,7 +319,7 @@ func TestUsersAndRolesAreBounded(t *testing.T) {
 }
 
 func TestACheckThatNeedsTooManySeeksIsRefused(t *testing.T) {
-	r, commands, deletes := start(t, mvcc.Options{}).guard(), [][]byte{}, []proto.Message{}
+	r, commands, deletes := start(t, mvcc.Options{}).enableAuthForAnn(), [][]byte{}, []proto.Message{}
 	for i := range 200 {
 		commands = append(commands, addRole(fmt.Sprint(i)), grantRole("ann", fmt.Sprint(i)))
 	}
@@ -332,7 +332,7 @@ func TestACheckThatNeedsTooManySeeksIsRefused(t *testing.T) {
 }
 
 func TestARoleOfManyUsersIsDeletedInBoundedMemory(t *testing.T) {
-	small, large := start(t, mvcc.Options{FlushBytes: 1 << 10}).guard(), start(t, mvcc.Options{}).guard()
+	small, large := start(t, mvcc.Options{FlushBytes: 1 << 10}).enableAuthForAnn(), start(t, mvcc.Options{}).enableAuthForAnn()
 	var commands [][]byte
 	for i := range 300 {
 		commands = append(commands, addUser(fmt.Sprint(i)), grantRole(fmt.Sprint(i), "app"))
@@ -347,7 +347,7 @@ func TestARoleOfManyUsersIsDeletedInBoundedMemory(t *testing.T) {
 }
 
 func TestUsersCountInTheHashAndSurviveSalvageAndBump(t *testing.T) {
-	r := start(t, mvcc.Options{}).guard()
+	r := start(t, mvcc.Options{}).enableAuthForAnn()
 	hash := r.query(mvccwire.Request(mvccwire.OpHash, nil))
 	if r.apply(addUser("bob")); bytes.Equal(hash, r.query(mvccwire.Request(mvccwire.OpHash, nil))) {
 		t.Error("a new user leaves the hash as it was")
@@ -377,7 +377,7 @@ func TestUsersCountInTheHashAndSurviveSalvageAndBump(t *testing.T) {
 // BenchmarkRights compares the owner, who is not checked, with a user whose role has 1,000 ranges.
 func BenchmarkRights(b *testing.B) {
 	r, puts := filled(b, 100_000, 256)
-	r.guard()
+	r.enableAuthForAnn()
 	for i := range 1000 {
 		r.apply(allow("app", authpb.Permission_READWRITE, fmt.Sprintf("/other/%d/", i), fmt.Sprintf("/other/%d0", i)))
 	}
@@ -394,7 +394,7 @@ func BenchmarkRights(b *testing.B) {
 }
 
 func TestARememberedReadServesOneUserUntilRightsChange(t *testing.T) {
-	r := start(t, mvcc.Options{}).guard()
+	r := start(t, mvcc.Options{}).enableAuthForAnn()
 	r.expect(nil, addUser("bob"))
 	get := request(mvccwire.OpRange, &pb.RangeRequest{Key: []byte("a1")})
 	must(t, r.serve(as(ann, get)))

@@ -18,11 +18,11 @@ import (
 	"flotilla/mvcc"
 )
 
-func ampleRoom(string) (int64, error) { return 1 << 40, nil }
+func ampleSpace(string) (int64, error) { return 1 << 40, nil }
 
-func TestOfflineVerifyReportsRotAndLeavesIt(t *testing.T) {
+func TestOfflineVerifyReportsCorruptionAndLeavesIt(t *testing.T) {
 	disk := disktest.NewDisk(t)
-	r := (&replica{t: t, dir: disk.Dir + "/keyspaces", options: mvcc.Options{FreeSpace: ampleRoom}}).open()
+	r := (&replica{t: t, dir: disk.Dir + "/keyspaces", options: mvcc.Options{FreeSpace: ampleSpace}}).open()
 	r.apply(put("a key that rots", 5000))
 	must(t, r.Flush())
 	left := disk.Rot("a key that rots")
@@ -65,7 +65,7 @@ func withDeadBlock(t *testing.T, dir string, block int, cached bool) string {
 	return fmt.Sprintf("/proc/self/fd/%d", root.Fd())
 }
 
-func TestDeadSectorEndsWithASoundReplica(t *testing.T) {
+func TestDeadSectorEndsWithAnIntactReplica(t *testing.T) {
 	places := []string{"leaf", "cached header"}
 	if !testenv.Quick() {
 		places = append(places, "header", "branch", "cached leaf")
@@ -73,7 +73,7 @@ func TestDeadSectorEndsWithASoundReplica(t *testing.T) {
 	for _, place := range places {
 		t.Run(place, func(t *testing.T) {
 			place, cached := strings.CutPrefix(place, "cached ")
-			c := plainTrio(t, 2000)
+			c := equalReplicas(t, 2000)
 			r, l := c.replicas[0], disktest.ReadLayout(c.files[0])
 			at := map[string]int{"header": 4096, "leaf": l.Leaves[9].From, "branch": l.Branches[0].From}[place]
 			r.store.Abandon()
@@ -83,7 +83,7 @@ func TestDeadSectorEndsWithASoundReplica(t *testing.T) {
 			if !errors.Is(err, syscall.EIO) || errors.Is(err, flotilla.ErrDamaged) || strings.Contains(err.Error(), "damaged") {
 				t.Fatalf("offline, a failed read is: %v", err)
 			}
-			r.store, err = mvcc.Open(r.dir, mvcc.Options{NoSync: true, FreeSpace: ampleRoom})
+			r.store, err = mvcc.Open(r.dir, mvcc.Options{NoSync: true, FreeSpace: ampleSpace})
 			must(t, err)
 			t.Cleanup(r.store.Abandon)
 			if _, err := r.store.Machine(1); err == nil {
@@ -91,13 +91,13 @@ func TestDeadSectorEndsWithASoundReplica(t *testing.T) {
 				must(t, err)
 			}
 			r.make(1)
-			if must(t, c.mend(repairapi.FileRepairer.Patch)); r.index != 0 {
+			if must(t, c.repair(repairapi.FileRepairer.Patch)); r.index != 0 {
 				t.Fatal("the file with the dead sector is in use")
 			}
 			if place == "header" { // nothing leads to the nodes, so the replica has to fetch the state from a peer
-				must(t, r.Restore(c.least[1], bytes.NewReader(c.replicas[1].state())))
+				must(t, r.Restore(c.logStart[1], bytes.NewReader(c.replicas[1].state())))
 			} else {
-				must(t, c.mend(repairapi.FileRepairer.Stitch))
+				must(t, c.repair(repairapi.FileRepairer.Stitch))
 			}
 			if must(t, file.Verify()); !bytes.Equal(r.state(), c.want) {
 				t.Error("the new file has another state")

@@ -25,8 +25,8 @@ func TestShortCommandsWithLargeEffectsStayOutOfMemory(t *testing.T) {
 	const flushBytes = 16 << 10
 	all := &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}}
 	touch := &pb.PutRequest{Key: []byte("large"), IgnoreValue: true}
-	calm, r := start(t, mvcc.Options{}), start(t, mvcc.Options{FlushBytes: flushBytes})
-	calm.fill(5000, 1)
+	reference, r := start(t, mvcc.Options{}), start(t, mvcc.Options{FlushBytes: flushBytes})
+	reference.fill(5000, 1)
 	r.fill(5000, 1)
 	for i, batch := range [][][]byte{
 		{put("large", 10_000)},
@@ -34,7 +34,7 @@ func TestShortCommandsWithLargeEffectsStayOutOfMemory(t *testing.T) {
 		{put("before", 1), txn(all, touch), put("after", 1)}, // the transaction is refused at its end
 		{txn(all)},
 	} {
-		if !slices.EqualFunc(r.apply(batch...), calm.apply(batch...), bytes.Equal) || !bytes.Equal(r.state(), calm.state()) {
+		if !slices.EqualFunc(r.apply(batch...), reference.apply(batch...), bytes.Equal) || !bytes.Equal(r.state(), reference.state()) {
 			t.Fatalf("batch %d: the answers or states differ", i)
 		}
 		if dirty := r.store.Load()[2]; dirty > 8*flushBytes {

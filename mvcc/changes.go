@@ -36,12 +36,12 @@ func (m *Machine) Changes(from int64, maxBytes int, withPrev bool) (Changes, err
 // Tail is Changes for a reader that follows the writes closely, and must not be overtaken by a compaction right after one. It also
 // returns compacted history that this replica still has, which it does for at least two seconds.
 func (m *Machine) Tail(from int64, maxBytes int, withPrev bool) (Changes, error) {
-	return m.wholeRevisions(from, maxBytes, withPrev, (*draft).unswept)
+	return m.wholeRevisions(from, maxBytes, withPrev, (*draft).oldestWatchable)
 }
 
 // oldestWatchable returns the oldest revision that a watch can resume from. No watch resumes across a promotion, since its client
 // may have seen revisions at the source that the keyspace lacks.
-func (d *draft) unswept() int64 {
+func (d *draft) oldestWatchable() int64 {
 	if d.link != nil && d.link.Promoted && d.sweep.goal <= d.link.Final {
 		return d.Compacted
 	}
@@ -56,7 +56,7 @@ func (m *Machine) wholeRevisions(from int64, maxBytes int, withPrev bool, oldest
 				return false
 			}
 			if d.survives(r, oldest) {
-				e := d.borrowEvent(r, r.decode(), withPrev && r.revision > oldest).owned()
+				e := d.peekEvent(r, r.decode(), withPrev && r.revision > oldest).cloneEvent()
 				s.Events, maxBytes = append(s.Events, e), max(maxBytes, 0)-len(e.KV)-len(e.Prev)
 			}
 			return true
@@ -91,13 +91,13 @@ const scanFactor = 2
 // Slice is Tail within strict bounds of memory and time, because one revision can delete millions of keys or gigabytes of values.
 // It is what watches read their events with.
 func (m *Machine) Slice(q SliceQuery) (Slice, error) {
-	return m.readHistory(q.From, (*draft).unswept, func(d *draft, s *Slice, from, oldest int64) {
+	return m.readHistory(q.From, (*draft).oldestWatchable, func(d *draft, s *Slice, from, oldest int64) {
 		through := d.Revision
 		if q.Skip > 0 {
 			through = from
 		}
 		s.Through = through
-		room, scan := q.MaxBytes, scanFactor*min(q.MaxBytes, math.MaxInt/scanFactor)
+		bytesLeft, scan := q.MaxBytes, scanFactor*min(q.MaxBytes, math.MaxInt/scanFactor)
 		d.eachRecord(position{from, q.Skip}, through, func(r record) bool {
 			first := r.position == position{from, q.Skip}
 			if scan -= len(r.pair) + int(recordOverhead); scan < 0 && !first {
@@ -109,17 +109,17 @@ func (m *Machine) Slice(q SliceQuery) (Slice, error) {
 			if !wanted || !d.survives(r, oldest) {
 				return true
 			}
-			e := d.borrowEvent(r, kv, withPrev && r.revision > oldest)
+			e := d.peekEvent(r, kv, withPrev && r.revision > oldest)
 			size := eventOverhead + len(e.KV) + len(e.Prev)
-			switch room -= size; {
-			case room >= 0:
-				s.Events = append(s.Events, e.owned())
+			switch bytesLeft -= size; {
+			case bytesLeft >= 0:
+				s.Events = append(s.Events, e.cloneEvent())
 			case first:
 				s.Through, s.Need = from-1, size
 			default:
 				s.cutBefore(r.position, from)
 			}
-			return room >= 0
+			return bytesLeft >= 0
 		})
 	})
 }
@@ -162,7 +162,7 @@ func (m *Machine) readHistory(from int64, oldest func(*draft) int64, fill func(d
 }
 
 // peekEvent returns the event of r, whose pair is kv. Its bytes are valid until the next use of d.
-func (d *draft) borrowEvent(r record, kv mvccwire.KeyValue, withPrev bool) Event {
+func (d *draft) peekEvent(r record, kv mvccwire.KeyValue, withPrev bool) Event {
 	e := Event{Revision: r.revision, Deleted: r.deleted, KV: r.pair}
 	if r.deleted {
 		d.pair = mvccwire.KeyValue{Key: kv.Key, ModRevision: r.revision}.Append(d.pair[:0])
@@ -172,10 +172,10 @@ func (d *draft) borrowEvent(r record, kv mvccwire.KeyValue, withPrev bool) Event
 		return e
 	}
 	for r.previous.revision == e.Revision {
-		r = d.borrowRecord(r.previous)
+		r = d.peekRecord(r.previous)
 	}
 	// If the change before was a deletion, the sweep may have removed it.
-	if value := d.borrow(recordKey(d.key[:0], r.previous)); value != nil {
+	if value := d.peek(recordKey(d.key[:0], r.previous)); value != nil {
 		if before := readRecord(d.key, value); !before.deleted {
 			e.Prev = before.pair
 		}
@@ -184,7 +184,7 @@ func (d *draft) borrowEvent(r record, kv mvccwire.KeyValue, withPrev bool) Event
 }
 
 // cloneEvent returns an event from peekEvent with its own copy of the bytes, and with its key.
-func (e Event) owned() Event {
+func (e Event) cloneEvent() Event {
 	e.KV, e.Prev = bytes.Clone(e.KV), bytes.Clone(e.Prev)
 	e.Key = record{pair: e.KV}.decode().Key
 	return e

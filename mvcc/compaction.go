@@ -33,8 +33,8 @@ type sweep struct {
 
 func (s sweep) reached(revision int64) bool { return !s.running && s.goal >= revision }
 
-// oweSweep makes a running sweep process twice the bytes that were just written, so that it outruns any writer.
-func (m *Machine) oweSweep(written int64) {
+// addSweepDebt makes a running sweep process twice the bytes that were just written, so that it outruns any writer.
+func (m *Machine) addSweepDebt(written int64) {
 	if m.view.Load().sweep.running {
 		m.plan.owed += 2 * written
 	}
@@ -75,9 +75,9 @@ func (m *Machine) sweepSlice(goal int64) (work int64, err error) {
 			removed.Set(key, nil)
 		}
 		// The deletions at goal stay for now, so the next sweep begins with them.
-		after, most := sweep{goal: goal, next: position{goal, 0}, removed: d.sweep.removed}, m.store.options.FlushBytes
+		after, maxBytes := sweep{goal: goal, next: position{goal, 0}, removed: d.sweep.removed}, m.store.options.FlushBytes
 		d.eachRecord(d.sweep.next, goal, func(r record) bool {
-			if removed.Bytes >= most || work+removed.Bytes >= sweepShare*most {
+			if removed.Bytes >= maxBytes || work+removed.Bytes >= sweepShare*maxBytes {
 				after.next, after.running = r.position, true
 				return false
 			}

@@ -30,7 +30,7 @@ func (e *fileError) Error() string   { return e.text }
 func (e *fileError) Unwrap() []error { return e.causes }
 
 // hidePath returns err without the path of the data directory in its text. errors.Is also finds each of marks in the result.
-func (s *Store) discreet(err error, marks ...error) error {
+func (s *Store) hidePath(err error, marks ...error) error {
 	text := strings.ReplaceAll(err.Error(), s.dir, filepath.Base(s.dir))
 	if parent := filepath.Dir(s.dir); len(parent) > 1 {
 		text = strings.ReplaceAll(text, parent, ".")
@@ -52,16 +52,16 @@ func (m *Machine) classify(err error) error {
 	case !errors.As(err, new(syscall.Errno)) && !errors.As(err, new(*fs.PathError)):
 		return err
 	}
-	return &flotilla.Error{Code: code, Group: m.group, Cause: m.store.discreet(err, marks...)}
+	return &flotilla.Error{Code: code, Group: m.group, Cause: m.store.hidePath(err, marks...)}
 }
 
 // handleFileError is classify for an error of f. If f is the machine's file and is damaged, the machine stops.
-func (m *Machine) judge(f *tree.File, err error) error {
-	judged := m.classify(err)
+func (m *Machine) handleFileError(f *tree.File, err error) error {
+	classified := m.classify(err)
 	if errors.Is(err, tree.ErrDamaged) {
-		m.end(f, judged)
+		m.end(f, classified)
 	}
-	return judged
+	return classified
 }
 
 // end stops the machine because of its file f, and notifies the node. It does nothing if the machine has stopped already or has
@@ -70,7 +70,7 @@ func (m *Machine) end(f *tree.File, why error) {
 	m.mu.Lock()
 	current := m.err == nil && f == m.view.Load().data.Stored.File
 	if current {
-		m.store.setDoubt(m.group, why)
+		m.store.setSuspect(m.group, why)
 		m.failLocked(why)
 	}
 	m.mu.Unlock()
@@ -78,24 +78,24 @@ func (m *Machine) end(f *tree.File, why error) {
 		return
 	}
 	m.store.options.Logger.Error("a keyspace's file has failed: it is checked, and rebuilt if it is damaged", "group", m.group, "file", m.path(), "error", why)
-	if tell := m.store.options.Damaged; tell != nil {
-		tell(m.group, why)
+	if notify := m.store.options.Damaged; notify != nil {
+		notify(m.group, why)
 	}
 }
 
 // setSuspect records why the file of g may be damaged. A nil error clears the record.
-func (s *Store) setDoubt(g flotilla.GroupID, why error) {
+func (s *Store) setSuspect(g flotilla.GroupID, why error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if delete(s.doubts, g); why != nil {
-		s.doubts[g] = why
+	if delete(s.suspects, g); why != nil {
+		s.suspects[g] = why
 	}
 }
 
-func (s *Store) doubt(g flotilla.GroupID) error {
+func (s *Store) suspectReason(g flotilla.GroupID) error {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	return s.doubts[g]
+	return s.suspects[g]
 }
 
 // contain calls f, which works on the machine's file. If f panics, the state in memory may be inconsistent, so the machine

@@ -15,8 +15,8 @@ import (
 )
 
 func TestScrubFindsDamageAndTheFileIsKept(t *testing.T) {
-	var told error
-	r := start(t, mvcc.Options{Damaged: func(_ flotilla.GroupID, err error) { told = err }})
+	var reported error
+	r := start(t, mvcc.Options{Damaged: func(_ flotilla.GroupID, err error) { reported = err }})
 	for i := range 200 {
 		r.apply(put(i, 5000))
 	}
@@ -29,8 +29,8 @@ func TestScrubFindsDamageAndTheFileIsKept(t *testing.T) {
 		t.Helper()
 		must(t, os.WriteFile(r.path(), flipped, 0o600))
 		_, damaged, err := r.store.Scrub(func(int) error { return nil })
-		if must(t, err); damaged != 1 || !errors.Is(told, flotilla.ErrReopen) || strings.Contains(told.Error(), r.dir) {
-			t.Fatalf("%d damaged files, and the node is told %v", damaged, told)
+		if must(t, err); damaged != 1 || !errors.Is(reported, flotilla.ErrReopen) || strings.Contains(reported.Error(), r.dir) {
+			t.Fatalf("%d damaged files, and the node is told %v", damaged, reported)
 		}
 	}
 	scrub()

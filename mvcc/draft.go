@@ -28,7 +28,7 @@ type draft struct {
 	answers
 	metering
 	overflow overflow
-	tallies  tallies
+	counts   countSnapshot
 	notices  []notice                  // for the observers, once the draft is published
 	progress *atomic.Uint64            // the machine's while the draft applies commands, else nil
 	lastRead *atomic.Pointer[readable] // the machine's during a query, else nil
@@ -48,7 +48,7 @@ func (d *draft) get(key []byte) []byte {
 }
 
 // peek is like get, but does not fill the cache. The value is valid until the next peek.
-func (d *draft) borrow(key []byte) []byte {
+func (d *draft) peek(key []byte) []byte {
 	d.key = key
 	return d.data.GetUncached(key)
 }
@@ -135,8 +135,8 @@ func (d *draft) record(p position) record {
 }
 
 // peekRecord is like record, for reading very many records. Its pair is valid until the next peek.
-func (d *draft) borrowRecord(p position) record {
-	return d.expectRecord(p, d.borrow(recordKey(d.key[:0], p)))
+func (d *draft) peekRecord(p position) record {
+	return d.expectRecord(p, d.peek(recordKey(d.key[:0], p)))
 }
 
 func (d *draft) expectRecord(p position, value []byte) record {
@@ -167,7 +167,7 @@ func (d *draft) eachRecord(from position, through int64, yield func(record) bool
 }
 
 // isLatestAt reports whether r is the last change of its key up to revision.
-func (d *draft) standsAt(r record, revision int64) bool {
+func (d *draft) isLatestAt(r record, revision int64) bool {
 	key := r.decode().Key
 	return d.versionAt(key, d.latest(key), revision).position == r.position
 }
@@ -177,7 +177,7 @@ func (d *draft) survives(r record, revision int64) bool {
 	if r.revision > revision || d.sweep.reached(revision) {
 		return true
 	}
-	return (!r.deleted || r.revision == revision) && d.standsAt(r, revision)
+	return (!r.deleted || r.revision == revision) && d.isLatestAt(r, revision)
 }
 
 // index makes v the latest version of key in place of old, and returns the record that the caller must store.

@@ -17,12 +17,12 @@ func (s *Store) ReplaceSyncs(file func(*os.File) error, dir func(string) error) 
 
 func (s *Store) LimitBatchAnswers(n int) { s.batchAnswers = n }
 
-func (s *Store) LimitTallies(gap, bytes int64) { s.tallies.gap, s.tallies.maxBytes = gap, bytes }
+func (s *Store) LimitCachedCounts(gap, bytes int64) { s.counts.gap, s.counts.maxBytes = gap, bytes }
 
-// TallyBytes adds up the memory of all cached counts.
-func (s *Store) TallyBytes() (sum int64) {
-	for shelf := range s.tallies.shelves {
-		for _, k := range shelf.list() {
+// CachedCountBytes adds up the memory of all cached counts.
+func (s *Store) CachedCountBytes() (sum int64) {
+	for list := range s.counts.lists {
+		for _, k := range list.list() {
 			sum += k.memory()
 		}
 	}
@@ -46,8 +46,8 @@ func (m *Machine) Swept() bool {
 
 // SweepSlice does a tick's share of the sweep, and no other maintenance.
 func (m *Machine) SweepSlice() error {
-	m.filing.Lock()
-	defer m.filing.Unlock()
+	m.fileMu.Lock()
+	defer m.fileMu.Unlock()
 	m.plan.goal = m.stored.Compacted
 	return m.advanceSweep()
 }

@@ -11,18 +11,18 @@ import (
 )
 
 // flushTask names a flush in the report of a panic.
-const flushing = "the flush"
+const flushTask = "the flush"
 
 // Flush makes all that was applied durable. Tick does so in time, so only tests and tools need it.
 func (m *Machine) Flush() error {
-	m.filing.Lock()
-	defer m.filing.Unlock()
+	m.fileMu.Lock()
+	defer m.fileMu.Unlock()
 	return m.flush()
 }
 
 // flush writes the layers to the file while Apply goes on. The comment on Machine has the invariants that it keeps. Like all
 // functions below, it needs m.fileMu.
-func (m *Machine) flush() error { return m.contain(flushing, m.flushLayers) }
+func (m *Machine) flush() error { return m.contain(flushTask, m.flushLayers) }
 
 func (m *Machine) flushLayers() error {
 	for {
@@ -39,13 +39,13 @@ func (m *Machine) flushNext() (all bool, err error) {
 			return false, err
 		}
 	}
-	if !m.unflushed() && m.order.Load() == nil {
+	if !m.unflushed() && m.pendingFreeze.Load() == nil {
 		return true, m.failure()
 	}
-	var order *freezeOrder
+	var order *freezeRequest
 	err = m.revise(func(v *view) {
 		at := *v
-		if order = m.order.Swap(nil); order != nil {
+		if order = m.pendingFreeze.Swap(nil); order != nil {
 			at, order.at = *order.at, nil // its sealed layer, which is in the file by now, can be freed
 		}
 		m.sealed, v.data.Sealed, v.data.Recent = new(at.head), at.data.Recent, v.data.Recent.Since(at.data.Recent)
@@ -82,7 +82,7 @@ func (m *Machine) fileSealed() error {
 		}
 		crashpoint.Here(crashpoint.FlushCommitted)
 		m.sealed, m.plan.flush = nil, 0
-		m.oweSweep(d.data.Sealed.Bytes)
+		m.addSweepDebt(d.data.Sealed.Bytes)
 		err := m.revise(func(v *view) { v.data.Sealed = tree.Layer{} })
 		m.learnFromFlush(d.data.Sealed.Bytes, m.view.Load().data.Stored.Garbage()-garbage)
 		return err
@@ -92,7 +92,7 @@ func (m *Machine) fileSealed() error {
 // withFile is like read, but treats an error of f as one of the file: if it shows damage, the machine ends.
 func (m *Machine) withFile(f func(*draft) error) error {
 	defer m.fileAdvanced()
-	return m.read(func(d *draft) error { return m.judge(d.data.Stored.File, f(d)) })
+	return m.read(func(d *draft) error { return m.handleFileError(d.data.Stored.File, f(d)) })
 }
 
 // fileAdvanced signals to the engine that the work on the file makes progress, so that a long flush does not count as stuck.
@@ -103,8 +103,8 @@ func (m *Machine) fileAdvanced() {
 
 // revise publishes a changed copy of the view.
 func (m *Machine) revise(change func(*view)) error {
-	m.writing.Lock()
-	defer m.writing.Unlock()
+	m.writeMu.Lock()
+	defer m.writeMu.Unlock()
 	v := *m.view.Load()
 	change(&v)
 	return m.publish(&v)
@@ -190,7 +190,7 @@ func (m *Machine) install(next tree.Version, h head, s sweep, adopt func(*view))
 	crashpoint.Here(crashpoint.RewriteRenamed)
 	if err := m.store.syncDir(m.store.dir); err != nil {
 		// A crash may bring either file back, so no later commit could be called durable.
-		failed := m.store.discreet(fmt.Errorf("sync %s: %v", m.store.dir, err), flotilla.ErrReopen)
+		failed := m.store.hidePath(fmt.Errorf("sync %s: %v", m.store.dir, err), flotilla.ErrReopen)
 		m.end(next.File, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: failed})
 		return m.failure()
 	}
@@ -198,8 +198,8 @@ func (m *Machine) install(next tree.Version, h head, s sweep, adopt func(*view))
 }
 
 func (m *Machine) rename(f *tree.File, adopt func(*view)) error {
-	m.writing.Lock()
-	defer m.writing.Unlock()
+	m.writeMu.Lock()
+	defer m.writeMu.Unlock()
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.err != nil {

@@ -24,8 +24,8 @@ func (m *Machine) flushBytes() int64 {
 
 // gathered reports whether the changes are enough for a flush.
 func (m *Machine) gathered() bool {
-	v, least := m.view.Load(), m.store.options.FlushBytes
-	return v.dirty() >= least && (v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*minKeyBytes >= gatherShare*least)
+	v, minBytes := m.view.Load(), m.store.options.FlushBytes
+	return v.dirty() >= minBytes && (v.dirty() >= m.flushBytes() || int64(v.data.Recent.Keys())*minKeyBytes >= gatherShare*minBytes)
 }
 
 // learnFromFlush sets the size of the next flush from the last one, which wrote flushed bytes of changes and turned garbage bytes of

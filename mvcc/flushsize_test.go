@@ -26,8 +26,8 @@ func (r *replica) putFlushes(keys, size int, next func() int) (puts, bytes int) 
 }
 
 func scatteredKeys() func() int {
-	dice := rand.New(rand.NewPCG(1, 2))
-	return func() int { return dice.IntN(1e8) }
+	rng := rand.New(rand.NewPCG(1, 2))
+	return func() int { return rng.IntN(1e8) }
 }
 
 func TestScatteredPutsWriteLittleAtAnySize(t *testing.T) {
@@ -43,15 +43,15 @@ func TestScatteredPutsWriteLittleAtAnySize(t *testing.T) {
 		sizes[f] = info.Size()
 		return nil
 	}, func(string) error { return nil })
-	for _, c := range []struct{ keys, most int }{{150_000, 1100}, {1_500_000, 1250}, {5_000_000, 1750}} {
+	for _, c := range []struct{ keys, maxBytes int }{{150_000, 1100}, {1_500_000, 1250}, {5_000_000, 1750}} {
 		r.putFlushes(c.keys/flushScale*85/100, 256, next)
 		index, live := r.index, r.Live()
 		flushed = 0
 		r.putFlushes(c.keys/flushScale*115/100, 256, next)
 		garbage := flushed - (r.Live() - live) // some rewrite will copy a byte for each of these, at most
 		each := int(flushed+garbage) / int(r.index-index)
-		if t.Logf("%d keys: %d bytes", c.keys, each); each > c.most {
-			t.Errorf("want at most %d bytes for a put", c.most)
+		if t.Logf("%d keys: %d bytes", c.keys, each); each > c.maxBytes {
+			t.Errorf("want at most %d bytes for a put", c.maxBytes)
 		}
 	}
 }

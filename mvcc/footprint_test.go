@@ -47,13 +47,13 @@ func onSmallDisk(t *testing.T, keyBytes, valueBytes int, flushBytes int64) *smal
 	return d
 }
 
-func TestTheFootprintForetellsTheFile(t *testing.T) {
+func TestTheFootprintPredictsTheFile(t *testing.T) {
 	for _, shape := range [][2]int{{16, 1}, {200, 1}, {2000, 1}, {9000, 1}, {16, 2000}} {
 		d := onSmallDisk(t, shape[0], shape[1], 64<<10)
-		near := func(what string, told, real int64) {
+		near := func(what string, estimate, real int64) {
 			t.Helper()
-			if told < real*5/6 || told > 2*real+64<<10 {
-				t.Errorf("keys and values of %v bytes: %s is told as %d, and is %d", shape, what, told, real)
+			if estimate < real*5/6 || estimate > 2*real+64<<10 {
+				t.Errorf("keys and values of %v bytes: %s is told as %d, and is %d", shape, what, estimate, real)
 			}
 		}
 		before := d.fileSize()

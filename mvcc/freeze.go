@@ -20,7 +20,7 @@ var errRestored = errors.New("a snapshot was restored before the frozen state re
 // That flush splits the recent layer in two: the changes up to the noted view go to the file, and later ones stay in memory. This works
 // only if the layer was not replaced meanwhile. So flushNext and Restore, which replace it, also clear Machine.pendingFreeze, under
 // Machine.writeMu.
-type freezeOrder struct {
+type freezeRequest struct {
 	at *view
 
 	// The outcome, under Machine.fileMu.
@@ -33,21 +33,21 @@ type freezeOrder struct {
 // The counter that resume gets rises while the work on the file advances.
 func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.Frozen, error) {
 	// Small flushes keep their caller waiting, or thousands of keyspaces could write their files at once.
-	if m.view.Load().dirty() < m.store.options.FlushBytes && m.filing.TryLock() {
-		m.filing.Unlock()
+	if m.view.Load().dirty() < m.store.options.FlushBytes && m.fileMu.TryLock() {
+		m.fileMu.Unlock()
 		return m.Freeze()
 	}
-	order := new(freezeOrder)
-	guard.Locked(&m.writing, func() {
+	order := new(freezeRequest)
+	guard.Locked(&m.writeMu, func() {
 		order.at = m.view.Load()
-		m.order.Store(order)
+		m.pendingFreeze.Store(order)
 	})
 	resume(&m.fileSteps)
-	m.filing.Lock()
-	defer m.filing.Unlock()
-	if m.order.Load() == order {
-		order.err = m.contain(flushing, func() error { _, err := m.flushNext(); return err })
-		m.order.Store(nil) // a flush that fails early leaves it there
+	m.fileMu.Lock()
+	defer m.fileMu.Unlock()
+	if m.pendingFreeze.Load() == order {
+		order.err = m.contain(flushTask, func() error { _, err := m.flushNext(); return err })
+		m.pendingFreeze.Store(nil) // a flush that fails early leaves it there
 	}
 	if order.state == nil {
 		return nil, cmp.Or(order.err, m.failure(), errRestored)
@@ -59,7 +59,7 @@ func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.F
 func (m *Machine) beginStored() (*draft, error) {
 	d, err := m.begin()
 	if err == nil {
-		d.head, d.data.Map, d.tallies = m.stored, tree.Map{Stored: d.data.Stored}, tallies{}
+		d.head, d.data.Map, d.counts = m.stored, tree.Map{Stored: d.data.Stored}, countSnapshot{}
 	}
 	return d, err
 }

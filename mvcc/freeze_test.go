@@ -32,7 +32,7 @@ func TestAFreezeCommitsItsOwnStateWhateverFollows(t *testing.T) {
 	both := func(commands ...[]byte) { r.apply(commands...); model.apply(commands...) }
 	some := func() {
 		for range random.IntN(12) {
-			both(dice{random, r.Summary().Revision}.command(), mvccwire.SetQuota(0))
+			both(requestGen{random, r.Summary().Revision}.command(), mvccwire.SetQuota(0))
 		}
 	}
 	meanwhile := []struct {

@@ -186,22 +186,22 @@ func txn(requests ...proto.Message) []byte {
 }
 
 // requestGen generates random requests for a keyspace near a revision.
-type dice struct {
+type requestGen struct {
 	*rand.Rand
 	revision int64
 }
 
-func (d dice) one(in int) bool { return d.IntN(in) == 0 }
-func (d dice) lease() int64    { return d.Int64N(4) - 1 }
-func (d dice) recent() int64   { return d.revision + 1 - d.Int64N(12) }
+func (d requestGen) one(in int) bool { return d.IntN(in) == 0 }
+func (d requestGen) lease() int64    { return d.Int64N(4) - 1 }
+func (d requestGen) recent() int64   { return d.revision + 1 - d.Int64N(12) }
 
-func (d dice) key() []byte {
+func (d requestGen) key() []byte {
 	return []byte(string(rune('a'+d.IntN(8))) + []string{"", "\x00", strings.Repeat("x", 200)}[d.IntN(3)])
 }
 
-func (d dice) end() []byte { return [][]byte{nil, nil, nil, d.key(), {0}}[d.IntN(5)] }
+func (d requestGen) end() []byte { return [][]byte{nil, nil, nil, d.key(), {0}}[d.IntN(5)] }
 
-func (d dice) put() *pb.PutRequest {
+func (d requestGen) put() *pb.PutRequest {
 	p := &pb.PutRequest{Key: d.key(), PrevKv: d.one(2), IgnoreValue: d.one(9), IgnoreLease: d.one(9)}
 	if !p.IgnoreValue {
 		p.Value = bytes.Repeat([]byte{byte(d.IntN(3))}, d.IntN(400))
@@ -212,18 +212,18 @@ func (d dice) put() *pb.PutRequest {
 	return p
 }
 
-func (d dice) delete() *pb.DeleteRangeRequest {
+func (d requestGen) delete() *pb.DeleteRangeRequest {
 	return &pb.DeleteRangeRequest{Key: d.key(), RangeEnd: d.end(), PrevKv: d.one(2)}
 }
 
-func (d dice) read() *pb.RangeRequest {
+func (d requestGen) read() *pb.RangeRequest {
 	return &pb.RangeRequest{
 		Key: d.key(), RangeEnd: d.end(), Limit: d.Int64N(4), Revision: d.Int64N(2) * d.recent(), KeysOnly: d.one(4),
 		SortOrder: pb.RangeRequest_SortOrder(d.IntN(3)), SortTarget: pb.RangeRequest_SortTarget(d.IntN(5)),
 	}
 }
 
-func (d dice) txn() *pb.TxnRequest {
+func (d requestGen) txn() *pb.TxnRequest {
 	t := &pb.TxnRequest{
 		Compare: []*pb.Compare{{Key: d.key(), RangeEnd: d.end(), Target: pb.Compare_CompareTarget(d.IntN(5)), Result: pb.Compare_CompareResult(d.IntN(4))}},
 		Success: ops(d.put(), d.delete(), d.read(), d.put()), Failure: ops(d.put(), d.put()),
@@ -234,7 +234,7 @@ func (d dice) txn() *pb.TxnRequest {
 	return t
 }
 
-func (d dice) command() []byte {
+func (d requestGen) command() []byte {
 	switch d.IntN(16) {
 	case 0:
 		return compact(d.recent())
@@ -252,7 +252,7 @@ func (d dice) command() []byte {
 	return request(mvccwire.OpPut, d.put())
 }
 
-func (d dice) query() []byte {
+func (d requestGen) query() []byte {
 	switch d.IntN(6) {
 	case 0:
 		return request(mvccwire.OpHashKV, &pb.HashKVRequest{Revision: d.recent()})

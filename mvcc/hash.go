@@ -36,7 +36,7 @@ func (d *draft) hashKV(revision int64) error {
 	key := []byte("key")
 	sum := crc32.Checksum(key, castagnoli)
 	d.eachRecord(position{}, revision, func(r record) bool {
-		if r.revision <= d.Compacted && (r.deleted || !d.standsAt(r, standing)) {
+		if r.revision <= d.Compacted && (r.deleted || !d.isLatestAt(r, standing)) {
 			return true
 		}
 		key = binary.BigEndian.AppendUint64(key[:0], uint64(r.revision))

@@ -23,10 +23,10 @@ type overflow struct {
 	before  *tree.Map // the data before the current command, if some of its changes went there
 
 	// For the meter.
-	base   int64 // bytes of the layer that earlier batches have made
-	staged int64 // the last total that Meter.Stage was told
-	least  int64 // the size from which changes go to the file for lack of memory
-	short  bool  // they must go there now
+	base     int64 // bytes of the layer that earlier batches have made
+	staged   int64 // the last total that Meter.Stage was told
+	minSpill int64 // the size from which changes go to the file for lack of memory
+	short    bool  // they must go there now
 }
 
 // stageStep is how far the changes of a batch may grow between two calls of Meter.Stage. The first step is not worth a call.
@@ -42,14 +42,14 @@ func (d *draft) stage(bytes int) {
 	made := d.data.Recent.Bytes - o.base
 	if total := made + int64(bytes); d.meter != nil && total > max(o.staged, stageStep) {
 		o.staged = total + stageStep
-		o.short = !d.meter.Stage(o.staged) && made >= o.least
+		o.short = !d.meter.Stage(o.staged) && made >= o.minSpill
 	}
 }
 
 // applyLarge applies a batch straight to the file, as one commit.
 func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, error) {
-	m.filing.Lock()
-	defer m.filing.Unlock()
+	m.fileMu.Lock()
+	defer m.fileMu.Unlock()
 	if err := m.catchUp(); err != nil {
 		return nil, err
 	}
@@ -62,7 +62,7 @@ func (m *Machine) applyLarge(batch []flotilla.Command, meter Meter) ([][]byte, e
 		}
 	}
 	// The node tries again with each tick. Each failed attempt would fill the disk once more, and stop the log of all other keyspaces.
-	if err := m.store.checkRoom(m.plan.largeNeeds); err != nil {
+	if err := m.store.checkFreeSpace(m.plan.largeNeeds); err != nil {
 		return nil, m.classify(err)
 	}
 	return m.applyBatch(batch, meter, true)
@@ -82,7 +82,7 @@ func (m *Machine) commitLarge(d *draft) {
 		return
 	}
 	m.stored = d.head
-	m.oweSweep(d.overflow.written)
+	m.addSweepDebt(d.overflow.written)
 }
 
 // spillIfFull is called after a change, and outside of any scan.
@@ -103,7 +103,7 @@ func (d *draft) spillLayer() {
 	}
 	stored, err := o.to.merge(d.data.Stored, layer.Changes(), layer.Bytes)
 	if err == nil {
-		err = stored.Settle() // one large sync at the end would delay the syncs of the log
+		err = stored.SyncAndVerify() // one large sync at the end would delay the syncs of the log
 	}
 	o.before, o.written = new(d.beforeCommand()), o.written+layer.Bytes
 	o.last, o.base, o.staged, o.short = layer.Bytes, 0, 0, false

@@ -121,15 +121,15 @@ func TestPromotionBumpsOnceAndEndsEveryWatch(t *testing.T) {
 }
 
 func TestTheLargestLinkFitsInTheHeader(t *testing.T) {
-	const most = math.MaxUint64
-	r := start(t, mvcc.Options{}).guard().linkedCopy(linkwire.Link{
+	const maxUint = math.MaxUint64
+	r := start(t, mvcc.Options{}).enableAuthForAnn().linkedCopy(linkwire.Link{
 		Source: linkwire.Source{Endpoints: []string{strings.Repeat("e", linkwire.MaxSource-3)}}, State: linkwire.Switched,
-		ClusterID: most, AuthRevision: most, Attempt: most, Successor: most, Final: -1, Since: -1, Compared: -1, ComparedAt: -1,
-		Unlifted: slices.Repeat([]uint64{most}, linkwire.MaxUnlifted),
+		ClusterID: maxUint, AuthRevision: maxUint, Attempt: maxUint, Successor: maxUint, Final: -1, Since: -1, Compared: -1, ComparedAt: -1,
+		Unlifted: slices.Repeat([]uint64{maxUint}, linkwire.MaxUnlifted),
 	})
-	r.expect(nil, linkwire.Change{Step: linkwire.Breach, Attempt: most, Cause: strings.Repeat("c", 5000), Reason: strings.Repeat("€", 5000)}.Command())
+	r.expect(nil, linkwire.Change{Step: linkwire.Breach, Attempt: maxUint, Cause: strings.Repeat("c", 5000), Reason: strings.Repeat("€", 5000)}.Command())
 	for i := range uint64(state.MaxAlarms) {
-		r.expect(nil, request(mvccwire.OpAlarm, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: most - i, Alarm: -1}))
+		r.expect(nil, request(mvccwire.OpAlarm, &pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: maxUint - i, Alarm: -1}))
 	}
 	before := r.state()
 	must(t, r.Flush())
@@ -139,7 +139,7 @@ func TestTheLargestLinkFitsInTheHeader(t *testing.T) {
 }
 
 func TestMayWriteJudgesRightsAsTheWriteDoes(t *testing.T) {
-	source := start(t, mvcc.Options{}).guard()
+	source := start(t, mvcc.Options{}).enableAuthForAnn()
 	source.apply(grant(1), request(mvccwire.OpPut, &pb.PutRequest{Key: []byte("z"), Lease: 1}))
 	r := source.follower()
 	for _, caller := range []mvccwire.Caller{{}, {User: "ann", Login: 1}, ann, root} {

@@ -15,25 +15,25 @@ import (
 // the state from the newest intact header. If the file is missing, the machine begins empty. If it is damaged or another keyspace's,
 // it is set aside first. The caller holds Store.createMu.
 func (m *Machine) load() error {
-	s, own := m.store, &name{m.store.cluster, m.group}
+	s, own := m.store, &fileOwner{m.store.cluster, m.group}
 	if s.options.Guard.LeftClosed(m.group) {
 		return guard.ErrLeftClosed
 	}
 	if err := removeFile(m.newPath()); err != nil {
 		return err
 	}
-	if mended, err := s.pool.RepairHeaders(m.path()); mended || err != nil {
+	if repaired, err := s.pool.RepairHeaders(m.path()); repaired || err != nil {
 		s.options.Logger.Warn("a header of a keyspace's file has flipped bits, and is written again", "group", m.group, "error", err)
 	}
-	doubt := s.doubt(m.group)
-	v, err := m.readFile(*own, doubt)
+	suspect := s.suspectReason(m.group)
+	v, err := m.readFile(*own, suspect)
 	foreign, isForeign := errors.AsType[*foreignError](err)
 	switch {
 	case isForeign:
 		err = s.setAsideForeign(foreign, v.applied)
 		v = nil
-	case errors.Is(err, syscall.EIO) && doubt == nil:
-		s.setDoubt(m.group, err) // the next attempt decides
+	case errors.Is(err, syscall.EIO) && suspect == nil:
+		s.setSuspect(m.group, err) // the next attempt decides
 	case errors.Is(err, tree.ErrDamaged):
 		v, err = nil, s.setAsideDamaged(m.group, err)
 	case errors.Is(err, fs.ErrNotExist):
@@ -46,18 +46,18 @@ func (m *Machine) load() error {
 		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, name: own}}
 	}
 	// If the view has another name than m.stored, the next flush writes it. Attach has that done at once.
-	if m.stored = v.head; v.name == nil || *v.name != *own && own.cluster != (name{}).cluster {
+	if m.stored = v.head; v.name == nil || *v.name != *own && own.cluster != (fileOwner{}).cluster {
 		v.name, m.nameless = own, true
 	}
 	m.view.Store(v)
 	m.expectGarbage(math.Inf(1)) // so that applying the log again waits for no flush
 	m.active = m.unflushed() || m.wasteful() || !m.view.Load().sweep.reached(m.stored.Compacted)
-	s.setDoubt(m.group, nil)
+	s.setSuspect(m.group, nil)
 	return nil
 }
 
 // readFile returns the view that the file holds. With a *foreignError, it returns that of the foreign file.
-func (m *Machine) readFile(own name, doubt error) (*view, error) {
+func (m *Machine) readFile(own fileOwner, suspect error) (*view, error) {
 	stored, note, err := m.store.pool.Load(m.path())
 	if err != nil {
 		return nil, err
@@ -67,10 +67,10 @@ func (m *Machine) readFile(own name, doubt error) (*view, error) {
 	if v.head, v.sweep, err = readNote(note); err != nil {
 		return nil, err
 	}
-	if err := v.name.check(m.path(), own); err != nil || doubt == nil {
+	if err := v.name.check(m.path(), own); err != nil || suspect == nil {
 		return v, err
 	}
-	if err := tree.Recheck(m.path(), doubt); err != nil {
+	if err := tree.Recheck(m.path(), suspect); err != nil {
 		return nil, err
 	}
 	return v, m.store.syncDir(m.store.dir) // it may be this that has failed

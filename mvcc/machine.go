@@ -42,18 +42,18 @@ type Machine struct {
 	nameless bool // the file lacked its name then
 
 	// Read without a lock.
-	view      atomic.Pointer[view]                // replaced only under mu
-	progress  atomic.Uint64                       // see Progress
-	fileSteps atomic.Uint64                       // like progress, but commands do not raise it
-	gather    atomic.Int64                        // see flushBytes
-	attached  atomic.Pointer[func() (end func())] // what Attach was given
-	order     atomic.Pointer[freezeOrder]         // nil unless FreezeBeside waits for a flush
-	lastRead  atomic.Pointer[readable]
-	shelf     shelf
+	view          atomic.Pointer[view]                // replaced only under mu
+	progress      atomic.Uint64                       // see Progress
+	fileSteps     atomic.Uint64                       // like progress, but commands do not raise it
+	gather        atomic.Int64                        // see flushBytes
+	attached      atomic.Pointer[func() (end func())] // what Attach was given
+	pendingFreeze atomic.Pointer[freezeRequest]       // nil unless FreezeBeside waits for a flush
+	lastRead      atomic.Pointer[readable]
+	counts        countList
 
 	// The locks, in the order in which they are taken.
-	filing  sync.Mutex // held while a file is written
-	writing sync.Mutex // held while the next view is made
+	fileMu  sync.Mutex // held while a file is written
+	writeMu sync.Mutex // held while the next view is made
 	mu      sync.Mutex // ties the view's file to its path
 
 	// Under fileMu: what the file has, and the work on it.
@@ -97,8 +97,8 @@ func removeFile(path string) error {
 
 // Applied implements flotilla.Durable.
 func (m *Machine) Applied() flotilla.Index {
-	m.filing.Lock()
-	defer m.filing.Unlock()
+	m.fileMu.Lock()
+	defer m.fileMu.Unlock()
 	return flotilla.Index(m.stored.applied)
 }
 
@@ -129,7 +129,7 @@ func (m *Machine) Close() error {
 	}
 	err := m.dispose()
 	m.store.forget(m)
-	m.store.tellEnded(m.group)
+	m.store.notifyEnded(m.group)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
@@ -139,11 +139,11 @@ func (m *Machine) Close() error {
 // dispose takes the file durably from its path, because a file that came back could meet the log of a later replica.
 func (m *Machine) dispose() error {
 	s := m.store
-	if doubt := s.doubt(m.group); doubt != nil {
-		s.making.Lock()
-		defer s.making.Unlock()
-		s.setDoubt(m.group, nil)
-		return s.setAsideDamaged(m.group, doubt)
+	if suspect := s.suspectReason(m.group); suspect != nil {
+		s.createMu.Lock()
+		defer s.createMu.Unlock()
+		s.setSuspect(m.group, nil)
+		return s.setAsideDamaged(m.group, suspect)
 	}
 	if err := os.Remove(m.path()); err != nil {
 		return err
@@ -153,8 +153,8 @@ func (m *Machine) dispose() error {
 
 // stop gives up memory and descriptors, and reports whether this call has done so.
 func (m *Machine) stop() bool {
-	m.filing.Lock()
-	defer m.filing.Unlock()
+	m.fileMu.Lock()
+	defer m.fileMu.Unlock()
 	m.dropRewrite()
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -165,7 +165,7 @@ func (m *Machine) stop() bool {
 
 func (m *Machine) failLocked(err error) {
 	m.err = err
-	m.store.tallies.clear(&m.shelf)
+	m.store.counts.clear(&m.counts)
 	m.swapLocked(&view{head: m.view.Load().head})
 }
 
@@ -199,20 +199,20 @@ var drafts = sync.Pool{New: func() any { return new(draft) }}
 // begin returns a draft of the current view, which holds the file until end.
 func (m *Machine) begin() (*draft, error) {
 	var v *view
-	var known tallies
+	var known countSnapshot
 	var failure, err error
 	guard.Locked(&m.mu, func() {
-		v, known, failure = m.view.Load(), m.store.tallies.open(&m.shelf), m.err
+		v, known, failure = m.view.Load(), m.store.counts.open(&m.counts), m.err
 		err = v.data.Stored.File.Hold() // after a failure, there is no file
 		m.touchLocked()
 	})
 	if failure != nil {
 		return nil, failure
 	} else if err != nil {
-		return nil, m.judge(v.data.Stored.File, err)
+		return nil, m.handleFileError(v.data.Stored.File, err)
 	}
 	d := drafts.Get().(*draft)
-	d.head, d.data.Map, d.sweep, d.tallies = v.head, v.data, v.sweep, known
+	d.head, d.data.Map, d.sweep, d.counts = v.head, v.data, v.sweep, known
 	return d, nil
 }
 
@@ -233,7 +233,7 @@ func (m *Machine) read(f func(*draft) error) error {
 	}
 	defer d.end()
 	if err = f(d); d.data.Err != nil {
-		return m.judge(d.data.Stored.File, d.data.Err)
+		return m.handleFileError(d.data.Stored.File, d.data.Err)
 	}
 	return err
 }

@@ -13,7 +13,7 @@ import (
 )
 
 func TestTheLeadersTimeChangesNoCommand(t *testing.T) {
-	plain, timed, d := start(t, mvcc.Options{}), start(t, mvcc.Options{}), dice{rand.New(rand.NewPCG(1, 2)), 10}
+	plain, timed, d := start(t, mvcc.Options{}), start(t, mvcc.Options{}), requestGen{rand.New(rand.NewPCG(1, 2)), 10}
 	for i := range 400 {
 		command := d.command()
 		if i%2 == 1 {

@@ -11,7 +11,7 @@ type Meter interface {
 	Insist(total int64)
 	// Stage is called before a batch makes changes, with the total of those that it will then have in memory. They are apart from
 	// the other totals, and cannot be refused. If it returns false, the batch writes them to the file as soon as that is worthwhile.
-	Stage(total int64) (room bool)
+	Stage(total int64) (ok bool)
 	// Yield is called between the slices of a long query, and may block. An error ends the query, which returns it.
 	Yield() error
 }

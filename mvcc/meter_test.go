@@ -142,7 +142,7 @@ func TestOutcomeOfACommandDoesNotDependOnMemory(t *testing.T) {
 func TestChangesAreCountedAndGoToTheFileWithoutMemory(t *testing.T) {
 	const flushBytes = 512 << 10
 	var states [2][]byte
-	for i, c := range []struct{ memory, least, most int64 }{
+	for i, c := range []struct{ memory, minStaged, maxStaged int64 }{
 		{1 << 30, 2 * flushBytes, 4 * flushBytes}, {0, flushBytes / 8, flushBytes / 2},
 	} {
 		r, meter := start(t, mvcc.Options{FlushBytes: flushBytes}), &limit{bytes: c.memory}
@@ -150,8 +150,8 @@ func TestChangesAreCountedAndGoToTheFileWithoutMemory(t *testing.T) {
 		all := request(mvccwire.OpDeleteRange, &pb.DeleteRangeRequest{Key: []byte{0}, RangeEnd: []byte{0}})
 		results, err := r.ApplyMetered([]flotilla.Command{{Index: r.index + 1, Term: 1, Data: all}}, meter)
 		must(t, err)
-		if meter.staged < c.least || meter.staged > c.most {
-			t.Errorf("with %d bytes of memory, a delete has %d bytes of changes at a time, want %d to %d", c.memory, meter.staged, c.least, c.most)
+		if meter.staged < c.minStaged || meter.staged > c.maxStaged {
+			t.Errorf("with %d bytes of memory, a delete has %d bytes of changes at a time, want %d to %d", c.memory, meter.staged, c.minStaged, c.maxStaged)
 		}
 		states[i] = append(r.state(), results[0]...)
 	}

@@ -28,8 +28,8 @@ var seeds = flag.Uint64("seeds", 6, "seeds of the random tests")
 func TestMachineKeepsTheContractOfADurable(t *testing.T) {
 	machinetest.Run(t, machinetest.Harness{
 		New:     func(t testing.TB) multiraft.Snapshotter { return start(t, mvcc.Options{FlushBytes: 4 << 10}) },
-		Command: func(rng *rand.Rand) []byte { return dice{rng, rng.Int64N(200)}.command() },
-		Query:   func(rng *rand.Rand) []byte { return dice{rng, rng.Int64N(200)}.query() },
+		Command: func(rng *rand.Rand) []byte { return requestGen{rng, rng.Int64N(200)}.command() },
+		Query:   func(rng *rand.Rand) []byte { return requestGen{rng, rng.Int64N(200)}.query() },
 		Reopen: func(t testing.TB, m multiraft.Snapshotter) (multiraft.Snapshotter, flotilla.Index) {
 			r := m.(*replica)
 			must(t, r.store.Close())
@@ -98,15 +98,15 @@ func TestStorageChangesNoAnswer(t *testing.T) {
 }
 
 func playSeed(t *testing.T, seed uint64) {
-	d, tight := dice{Rand: rand.New(rand.NewPCG(seed, 0))}, false
-	var calm, shaken *replica
-	cramped := false // a rewrite then takes the place of the sweep
-	calm, shaken = start(t, mvcc.Options{}), start(t, mvcc.Options{FlushBytes: 512 << (seed % 6), FreeSpace: func(string) (int64, error) {
+	d, tight := requestGen{Rand: rand.New(rand.NewPCG(seed, 0))}, false
+	var reference, stressed *replica
+	lowSpace := false // a rewrite then takes the place of the sweep
+	reference, stressed = start(t, mvcc.Options{}), start(t, mvcc.Options{FlushBytes: 512 << (seed % 6), FreeSpace: func(string) (int64, error) {
 		if tight && d.one(3) {
 			return 0, nil
 		}
-		if cramped {
-			return storeReserve + 2*shaken.Live() - 1, nil
+		if lowSpace {
+			return storeReserve + 2*stressed.Live() - 1, nil
 		}
 		return 1 << 40, nil
 	}})
@@ -115,41 +115,41 @@ func playSeed(t *testing.T, seed uint64) {
 	for range 300 {
 		for range 1 + d.IntN(4) {
 			log = append(log, d.command())
-			results = append(results, calm.apply(log[len(log)-1])...)
-			model.follow(t, calm)
-			d.revision = calm.Summary().Revision
+			results = append(results, reference.apply(log[len(log)-1])...)
+			model.follow(t, reference)
+			d.revision = reference.Summary().Revision
 		}
 		switch d.IntN(50) {
 		case 0:
-			must(t, shaken.store.Close())
-			shaken.open()
+			must(t, stressed.store.Close())
+			stressed.open()
 		case 1, 2:
-			shaken.crash()
+			stressed.crash()
 		case 3:
-			must(t, shaken.Restore(calm.index, bytes.NewReader(calm.state())))
-			shaken.index = calm.index
+			must(t, stressed.Restore(reference.index, bytes.NewReader(reference.state())))
+			stressed.index = reference.index
 		}
-		if from := shaken.index; !slices.EqualFunc(shaken.apply(log[from:]...), results[from:], bytes.Equal) {
+		if from := stressed.index; !slices.EqualFunc(stressed.apply(log[from:]...), results[from:], bytes.Equal) {
 			t.Fatalf("the results after %d differ", from)
 		}
 		if seed%2 == 1 && d.one(2) {
-			must(t, shaken.Flush())
-			cramped = true
+			must(t, stressed.Flush())
+			lowSpace = true
 		}
 		tight = d.one(30)
-		shaken.tick(d.IntN(9))
-		tight, cramped = false, false
-		model.check(t, shaken, d.recent())
-		if q := d.query(); !bytes.Equal(calm.query(q), shaken.query(q)) {
+		stressed.tick(d.IntN(9))
+		tight, lowSpace = false, false
+		model.check(t, stressed, d.recent())
+		if q := d.query(); !bytes.Equal(reference.query(q), stressed.query(q)) {
 			t.Fatalf("the answers to %q differ", q)
 		}
 		from := d.recent()
-		want, _ := calm.Changes(from, 2000, true)
-		if got, err := shaken.Changes(from, 2000, true); err != nil || !reflect.DeepEqual(got, want) {
+		want, _ := reference.Changes(from, 2000, true)
+		if got, err := stressed.Changes(from, 2000, true); err != nil || !reflect.DeepEqual(got, want) {
 			t.Fatalf("the changes from %d differ: %v", from, err)
 		}
-		if calm.Summary() != shaken.Summary() || d.one(5) && !bytes.Equal(calm.state(), shaken.compared()) {
-			t.Fatalf("the states differ: %+v and %+v", calm.Summary(), shaken.Summary())
+		if reference.Summary() != stressed.Summary() || d.one(5) && !bytes.Equal(reference.state(), stressed.compared()) {
+			t.Fatalf("the states differ: %+v and %+v", reference.Summary(), stressed.Summary())
 		}
 	}
 }
@@ -194,7 +194,7 @@ func TestReadersSeeWholeTransactionsWhileFilesChange(t *testing.T) {
 
 // Any bytes may come as a command, a query or a snapshot. The machine must not fail, and its state must stay restorable.
 func FuzzMachine(f *testing.F) {
-	r, d := start(f, mvcc.Options{}), dice{rand.New(rand.NewPCG(1, 1)), 10}
+	r, d := start(f, mvcc.Options{}), requestGen{rand.New(rand.NewPCG(1, 1)), 10}
 	for range 25 {
 		r.apply(d.command())
 		f.Add(d.command())
@@ -202,7 +202,7 @@ func FuzzMachine(f *testing.F) {
 	}
 	f.Add(r.state())
 	r.apply(mvccwire.SetQuota(0))
-	r.guard()
+	r.enableAuthForAnn()
 	for range 10 {
 		r.apply(d.authCommand())
 		f.Add(as(root, d.authCommand()))

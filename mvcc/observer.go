@@ -36,7 +36,7 @@ func (s *Store) Observe(o Observer) {
 	s.observers.Store(new(append(slices.Clip(*s.observers.Load()), o)))
 }
 
-func (s *Store) tellApplied(g wire.GroupID, before, after int64, notices []notice) {
+func (s *Store) notifyApplied(g wire.GroupID, before, after int64, notices []notice) {
 	for _, o := range *s.observers.Load() {
 		for _, n := range notices {
 			if n.ended && o.LeaseEnded != nil {
@@ -51,7 +51,7 @@ func (s *Store) tellApplied(g wire.GroupID, before, after int64, notices []notic
 	}
 }
 
-func (s *Store) tellReplaced(g wire.GroupID) {
+func (s *Store) notifyReplaced(g wire.GroupID) {
 	for _, o := range *s.observers.Load() {
 		if o.Replaced != nil {
 			o.Replaced(g)
@@ -59,7 +59,7 @@ func (s *Store) tellReplaced(g wire.GroupID) {
 	}
 }
 
-func (s *Store) tellEnded(g wire.GroupID) {
+func (s *Store) notifyEnded(g wire.GroupID) {
 	for _, o := range *s.observers.Load() {
 		if o.Ended != nil {
 			o.Ended(g)

@@ -70,7 +70,7 @@ func Files(dir string, cluster wire.ClusterID) ([]File, error) {
 }
 
 // inspect calls use with the file's state. If the file is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.
-func (f File) look(use func(*draft) error) (err error) {
+func (f File) inspect(use func(*draft) error) (err error) {
 	defer func() { err = offlineError(err) }()
 	stored, note, err := tree.Inspect(f.Path)
 	if err != nil {
@@ -82,7 +82,7 @@ func (f File) look(use func(*draft) error) (err error) {
 	if d.head, d.sweep, err = readNote(note); err != nil {
 		return err
 	}
-	if err := d.name.check(f.Path, name{f.cluster, f.Group}); err != nil {
+	if err := d.name.check(f.Path, fileOwner{f.cluster, f.Group}); err != nil {
 		return err
 	}
 	if h := f.newestCommit(); h != nil && h.applied > d.applied {
@@ -104,7 +104,7 @@ func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
 	if h != nil {
 		return flotilla.Index(h.applied), flotilla.Term(h.term), nil
 	}
-	err = f.look(func(d *draft) error {
+	err = f.inspect(func(d *draft) error {
 		index, term = flotilla.Index(d.applied), flotilla.Term(d.term)
 		return nil
 	})
@@ -112,8 +112,8 @@ func (f File) Applied() (index flotilla.Index, term flotilla.Term, err error) {
 }
 
 // newestCommit returns nil or the last commit, even if its header has flipped bits or the file is cut short.
-func (f File) newestCommit() *remains {
-	h := openHoldings(name{f.cluster, f.Group}, os.O_RDONLY, f.Path)
+func (f File) newestCommit() *salvagedCommit {
+	h := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, f.Path)
 	if h.close(); len(h.all) == 0 {
 		return nil
 	}
@@ -123,7 +123,7 @@ func (f File) newestCommit() *remains {
 // Verify reads the whole file. If it is damaged or is another keyspace's, the error is a flotilla.ErrDamaged.
 // If the disk fails a read, it is a syscall.EIO instead.
 func (f File) Verify() error {
-	return f.look(func(d *draft) error {
+	return f.inspect(func(d *draft) error {
 		_, _, err := d.data.Stored.Check(nil, math.MaxInt64)
 		return cmp.Or(err, d.data.Stored.File.CompareHeaders())
 	})
@@ -131,7 +131,7 @@ func (f File) Verify() error {
 
 // WriteState writes the file's state as a stream of package state. It fails only for damage in the parts that this needs.
 func (f File) WriteState(w io.Writer) error {
-	return f.look(func(d *draft) error { return d.writeState(w) })
+	return f.inspect(func(d *draft) error { return d.writeState(w) })
 }
 
 // Verify reads the files of a Store that is not open, and reports each one that is damaged or another group's. It changes nothing.

@@ -7,10 +7,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// fileOwner identifies the cluster and group that a file belongs to. It is the file's name in the comments below. It is stored in the
+// fileOwner identifies the cluster and group that a file belongs to. It is stored in the
 // header, so that a file which was put back under the wrong number, or into another cluster, does not serve one tenant the keys of another.
 // A zero cluster stands for any. It is never changed in place.
-type name struct {
+type fileOwner struct {
 	cluster wire.ClusterID
 	group   wire.GroupID
 }
@@ -38,7 +38,7 @@ func (h *head) readOrigin(b []byte) error {
 	var blobs [noteCluster + 1][]byte
 	err := mvccwire.Decode(b, n[:], blobs[:])
 	if h.authBytes, h.term = n[noteAuthBytes], n[noteTerm]; blobs[noteCluster] != nil {
-		h.name = &name{group: wire.GroupID(n[noteGroup])}
+		h.name = &fileOwner{group: wire.GroupID(n[noteGroup])}
 		copy(h.name.cluster[:], blobs[noteCluster])
 	}
 	return err
@@ -47,7 +47,7 @@ func (h *head) readOrigin(b []byte) error {
 // foreignError says that a file is intact, but not that of the keyspace whose number it has.
 type foreignError struct {
 	path        string
-	found, want name
+	found, want fileOwner
 }
 
 func (e *foreignError) Error() string {
@@ -58,7 +58,7 @@ func (e *foreignError) Error() string {
 }
 
 // check returns a *foreignError unless the file at path, which has the name n, may be that of want. A nil name passes.
-func (n *name) check(path string, want name) error {
+func (n *fileOwner) check(path string, want fileOwner) error {
 	var anyCluster wire.ClusterID
 	if n == nil || n.group == want.group && (n.cluster == want.cluster || n.cluster == anyCluster || want.cluster == anyCluster) {
 		return nil
@@ -68,7 +68,7 @@ func (n *name) check(path string, want name) error {
 
 // Identify implements flotilla.KeyspaceFiles. From then on files are named after the cluster, and those of another are refused.
 func (s *Store) Identify(cluster wire.ClusterID) {
-	s.making.Lock()
-	defer s.making.Unlock()
+	s.createMu.Lock()
+	defer s.createMu.Unlock()
 	s.cluster = cluster
 }

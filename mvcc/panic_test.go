@@ -12,11 +12,11 @@ import (
 )
 
 func TestAPanicInAFlushEndsOnlyItsMachine(t *testing.T) {
-	var told []error
+	var reported []error
 	planted, suspended := false, true
 	g := &guard.Guard{Log: slog.New(slog.DiscardHandler), IsSuspended: func(flotilla.GroupID) bool { return suspended }}
 	store, err := mvcc.Open(t.TempDir(), mvcc.Options{
-		NoSync: true, Guard: g, Damaged: func(_ flotilla.GroupID, err error) { told = append(told, err) },
+		NoSync: true, Guard: g, Damaged: func(_ flotilla.GroupID, err error) { reported = append(reported, err) },
 		FreeSpace: func(string) (int64, error) {
 			if planted {
 				panic("planted")
@@ -44,14 +44,14 @@ func TestAPanicInAFlushEndsOnlyItsMachine(t *testing.T) {
 	var flushed, reopened bytes.Buffer
 	must(t, errors.Join(apply(m, 1), m.Flush(), other.Flush(), m.WriteState(&flushed), apply(m, 2)))
 	planted = true
-	if tick(); told != nil {
-		t.Fatalf("a suspended keyspace was flushed: %v", told)
+	if tick(); reported != nil {
+		t.Fatalf("a suspended keyspace was flushed: %v", reported)
 	}
 	suspended = false
 	tick()
 	err = apply(m, 3)
-	if len(told) != 1 || g.Total() != 1 || !guard.Aborted(err) || errors.Is(err, flotilla.ErrDamaged) || errors.Is(err, flotilla.ErrReopen) {
-		t.Fatalf("%d panics, the node was told %v, and Apply returns %v", g.Total(), told, err)
+	if len(reported) != 1 || g.Total() != 1 || !guard.Aborted(err) || errors.Is(err, flotilla.ErrDamaged) || errors.Is(err, flotilla.ErrReopen) {
+		t.Fatalf("%d panics, the node was told %v, and Apply returns %v", g.Total(), reported, err)
 	}
 	planted = false
 	must(t, apply(other, 1))

@@ -18,7 +18,7 @@ const page = 4096
 
 // disk knows what a replica has synced. Before each sync it checks what a loss of power could leave.
 type disk struct {
-	dice
+	requestGen
 	t        *testing.T
 	r, after *replica
 	files    []*diskFile
@@ -114,19 +114,19 @@ func (k *disk) retry(f func() error) {
 func TestPowerLossAndFailedSyncsLeaveAnEarlierState(t *testing.T) {
 	for seed := range *seeds / 2 {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			calm, r := start(t, mvcc.Options{}), start(t, mvcc.Options{FlushBytes: 512 << (seed % 3)})
-			k := &disk{dice: dice{Rand: rand.New(rand.NewPCG(seed, 1))}, t: t, r: r, after: start(t, mvcc.Options{}), states: [][]byte{calm.state()}}
+			reference, r := start(t, mvcc.Options{}), start(t, mvcc.Options{FlushBytes: 512 << (seed % 3)})
+			k := &disk{requestGen: requestGen{Rand: rand.New(rand.NewPCG(seed, 1))}, t: t, r: r, after: start(t, mvcc.Options{}), states: [][]byte{reference.state()}}
 			r.store.ReplaceSyncs(k.syncFile, k.syncDir)
 			for range 30 {
 				batch := make([][]byte, 1+k.IntN(4))
 				for i := range batch {
 					batch[i] = k.command()
-					calm.apply(batch[i])
-					k.states, k.revision = append(k.states, calm.state()), calm.Summary().Revision
+					reference.apply(batch[i])
+					k.states, k.revision = append(k.states, reference.state()), reference.Summary().Revision
 				}
 				if k.one(15) {
-					k.retry(func() error { return r.Restore(calm.index, bytes.NewReader(calm.state())) })
-					r.index, k.promised = calm.index, calm.index
+					k.retry(func() error { return r.Restore(reference.index, bytes.NewReader(reference.state())) })
+					r.index, k.promised = reference.index, reference.index
 				} else {
 					k.retry(func() error { _, err := r.try(batch...); return err })
 				}

@@ -107,7 +107,7 @@ func (d *draft) sampleRecords(samples int) (sample []sampledRecord) {
 	d.data.Sample(tableRecords, samples, d.yield, func(at, value []byte, weight float64) {
 		r := readRecord(at, value)
 		key := r.decode().Key
-		latest := readVersion(d.borrow(latestKey(d.key[:0], key)))
+		latest := readVersion(d.peek(latestKey(d.key[:0], key)))
 		if r.revision > d.Compacted || !r.deleted && d.versionAt(key, latest, d.Compacted).position == r.position {
 			sample = append(sample, sampledRecord{
 				key: bytes.Clone(key[:min(len(key), diagnose.MaxLength)]), live: !r.deleted && latest.position == r.position,

@@ -41,7 +41,7 @@ func (d *draft) replaced(key []byte) version {
 	if d.data.Recent.Bytes >= busyBytes || d.data.Stored.File.CacheHasSpace() {
 		return d.latest(key)
 	}
-	return readVersion(d.borrow(latestKey(d.key[:0], key)))
+	return readVersion(d.peek(latestKey(d.key[:0], key)))
 }
 
 // put carries out a request that has passed checkPut.
@@ -65,7 +65,7 @@ func (d *draft) put(p *putRequest) error {
 		}
 	}
 	d.change(old, kv)
-	if d.exact && d.head.room() < 0 {
+	if d.exact && d.head.freeBytes() < 0 {
 		return mvccwire.ErrNoSpace
 	}
 	return nil

@@ -90,7 +90,7 @@ func (d *draft) query(op mvccwire.Op, message []byte) error {
 		} else if op == mvccwire.OpRangeChunk {
 			return d.rangeChunk(&r)
 		}
-		return d.rangeKeys(&r, d.countByTally)
+		return d.rangeKeys(&r, d.countCached)
 	case mvccwire.OpTxn:
 		t, err := parseTxn(message, MaxTxnOps)
 		if err != nil {

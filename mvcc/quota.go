@@ -26,9 +26,9 @@ const (
 // ownAlarm is the one that a keyspace raises and clears itself.
 var ownAlarm = state.Alarm{Type: alarmNoSpace}
 
-func (h *head) size() int64  { return h.written - h.reclaimed + h.leases*leaseOverhead + h.authBytes }
-func (h *head) quota() int64 { return cmp.Or(h.Quota, mvccwire.DefaultQuota) }
-func (h *head) room() int64  { return h.quota() - h.size() }
+func (h *head) size() int64      { return h.written - h.reclaimed + h.leases*leaseOverhead + h.authBytes }
+func (h *head) quota() int64     { return cmp.Or(h.Quota, mvccwire.DefaultQuota) }
+func (h *head) freeBytes() int64 { return h.quota() - h.size() }
 
 func (h *head) summary() mvccwire.Summary {
 	return mvccwire.Summary{
@@ -61,17 +61,17 @@ func (h *head) disarm(a state.Alarm) bool {
 
 // admit refuses a command that adds cost bytes if they do not fit, or while NOSPACE is raised.
 func (h *head) admit(cost int64) error {
-	if cost > 0 && (cost > h.room() || h.alarmed(alarmNoSpace)) {
+	if cost > 0 && (cost > h.freeBytes() || h.alarmed(alarmNoSpace)) {
 		return mvccwire.ErrNoSpace
 	}
 	return nil
 }
 
 // settleAlarm raises NOSPACE after a command that did not fit, and clears it after one that has made space.
-func (h *head) settleAlarm(roomBefore int64, outcome error) {
+func (h *head) settleAlarm(freeBefore int64, outcome error) {
 	if outcome == mvccwire.ErrNoSpace && !h.alarmed(alarmNoSpace) {
 		h.raise(ownAlarm)
-	} else if h.room() > max(roomBefore, 0) {
+	} else if h.freeBytes() > max(freeBefore, 0) {
 		h.disarm(ownAlarm)
 	}
 }

@@ -11,7 +11,7 @@ import (
 
 const (
 	// maxFirstPassHits is how many hits the first pass keeps. A range with more passes over its keys a second time.
-	maxSurveyed = 1024
+	maxFirstPassHits = 1024
 	// hitBytes is the size of a hit in memory.
 	hitBytes = 72
 )
@@ -61,7 +61,7 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 	if err != nil {
 		return err
 	}
-	s := d.survey(r, revision, count)
+	s := d.firstPass(r, revision, count)
 	defer d.keepHits(s.hits)
 	switch {
 	case int64(len(s.hits)) == s.candidates && !d.floodsCache(r, &s):
@@ -77,8 +77,8 @@ func (d *draft) rangeKeys(r *rangeRequest, count counter) error {
 
 // floodsCache reports whether r is a later page of a long list, and the cache is full. Its values would push the index out, and
 // be pushed out themselves before anybody reads them again. So longRange answers it, which does not cache them.
-func (d *draft) floodsCache(r *rangeRequest, s *survey) bool {
-	return d.isQuery && r.revision > 0 && s.more(r) && s.count > maxSurveyed && !r.keysOnly && !r.sorts() &&
+func (d *draft) floodsCache(r *rangeRequest, s *rangeStats) bool {
+	return d.isQuery && r.revision > 0 && s.more(r) && s.count > maxFirstPassHits && !r.keysOnly && !r.sorts() &&
 		!d.data.Stored.File.CacheHasSpace()
 }
 
@@ -94,7 +94,7 @@ func appendMoreAndCount(b []byte, more bool, count int64) []byte {
 // rangeStats is what a first pass over a range finds out. The candidates are the keys among which the answer is chosen: those
 // that pass the filters. In the order of keys, that ends after limit+1 of them. As in etcd, it also does for a sort target
 // with neither order nor filter.
-type survey struct {
+type rangeStats struct {
 	revision          int64
 	count, candidates int64
 	hits              []hit  // the first candidates
@@ -103,12 +103,12 @@ type survey struct {
 	keyBytes          int64  // of all candidates
 }
 
-func (s *survey) more(r *rangeRequest) bool { return r.limit > 0 && s.candidates > r.limit }
+func (s *rangeStats) more(r *rangeRequest) bool { return r.limit > 0 && s.candidates > r.limit }
 
 // firstPass makes the first pass. It counts the work of the whole range here, because the count decides whether a command is
 // refused, and so must not depend on how much memory a replica has for later passes.
-func (d *draft) survey(r *rangeRequest, revision int64, count counter) survey {
-	s := survey{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
+func (d *draft) firstPass(r *rangeRequest, revision int64, count counter) rangeStats {
+	s := rangeStats{revision: revision, hits: d.hits[:0], smallest: math.MaxInt64}
 	if !r.keysOnly {
 		s.extent = noPairs
 	}
@@ -128,8 +128,8 @@ func (d *draft) survey(r *rangeRequest, revision int64, count counter) survey {
 }
 
 // note adds a candidate to s.
-func (d *draft) note(r *rangeRequest, s *survey, h hit) {
-	if s.candidates++; len(s.hits) < maxSurveyed {
+func (d *draft) note(r *rangeRequest, s *rangeStats, h hit) {
+	if s.candidates++; len(s.hits) < maxFirstPassHits {
 		s.hits = appendHit(s.hits, h)
 	}
 	if r.target != byKey {
@@ -150,7 +150,7 @@ func (d *draft) note(r *rangeRequest, s *survey, h hit) {
 }
 
 // candidatesAgain yields the candidates of the first pass in the order of their keys.
-func (d *draft) candidatesAgain(r *rangeRequest, s *survey) iter.Seq[hit] {
+func (d *draft) candidatesAgain(r *rangeRequest, s *rangeStats) iter.Seq[hit] {
 	return func(yield func(hit) bool) {
 		defer func(work int64) { d.work = work }(d.work)
 		left := s.candidates
@@ -165,8 +165,8 @@ func (d *draft) candidatesAgain(r *rangeRequest, s *survey) iter.Seq[hit] {
 }
 
 // longRange answers a range in the order of its keys, without gathering them.
-func (d *draft) longRange(r *rangeRequest, s *survey) error {
-	build, err := d.room(s.extent)
+func (d *draft) longRange(r *rangeRequest, s *rangeStats) error {
+	build, err := d.reserveAnswer(s.extent)
 	if !build {
 		return err
 	}

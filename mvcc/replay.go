@@ -149,7 +149,7 @@ func (d *draft) replayPut(kv mvccwire.KeyValue) error {
 			d.stamp(Lease{ID: kv.Lease, TTL: linkwire.PlaceholderTTL})
 		}
 	}
-	if d.change(old, kv); d.head.room() < 0 {
+	if d.change(old, kv); d.head.freeBytes() < 0 {
 		return mvccwire.ErrNoSpace
 	}
 	return nil
@@ -160,7 +160,7 @@ func (d *draft) replayGrant(id, ttl int64) error {
 	switch l, found := d.lease(id); {
 	case id == 0 || ttl > state.MaxTTL:
 		return mvccwire.ErrMalformed
-	case !found && d.head.room() < leaseOverhead:
+	case !found && d.head.freeBytes() < leaseOverhead:
 		return mvccwire.ErrNoSpace
 	case !found:
 		d.leases++

@@ -59,7 +59,7 @@ func (r *replica) expectCopyOf(source *replica) {
 
 func TestReplayKeepsACopyEqual(t *testing.T) {
 	for seed := range uint64(4) {
-		source, d := start(t, mvcc.Options{}), dice{Rand: rand.New(rand.NewPCG(seed, 0))}
+		source, d := start(t, mvcc.Options{}), requestGen{Rand: rand.New(rand.NewPCG(seed, 0))}
 		r := source.follower()
 		var earlier [][]byte
 		for range 80 {
@@ -169,7 +169,7 @@ func (r *replica) usersToReplay() [][]byte {
 func TestReplacingUsersEndsOnlyTheLoginsOfChangedPasswords(t *testing.T) {
 	source := start(t, mvcc.Options{})
 	r := source.follower()
-	source.guard().apply(addUser("bob"))
+	source.enableAuthForAnn().apply(addUser("bob"))
 	first := source.usersToReplay()
 	r.replayAll(first)
 	login := r.credentials("").Revision

@@ -49,7 +49,7 @@ func (d *draft) dropParts() {
 func (d *draft) stagedFields(use func(mvccwire.Fields) error) error {
 	var buffer []byte
 	for i := range d.link.Staged.Parts {
-		part := d.borrow(partKey(d.key[:0], i))
+		part := d.peek(partKey(d.key[:0], i))
 		if part == nil { // salvage has not found it
 			return mvccwire.ErrOutOfOrder
 		} else if len(buffer) > state.MaxRecord {

@@ -156,23 +156,23 @@ func TestNoSpaceClearsItself(t *testing.T) {
 
 func TestObserverFollowsALease(t *testing.T) {
 	r := start(t, mvcc.Options{})
-	var heard []any
+	var events []any
 	r.store.Observe(mvcc.Observer{})
 	r.store.Observe(mvcc.Observer{
 		Advanced: func(g flotilla.GroupID, revision int64) {
-			heard = append(heard, revision, r.store.Lookup(g).Summary().Keys)
+			events = append(events, revision, r.store.Lookup(g).Summary().Keys)
 		},
-		Leased:     func(_ flotilla.GroupID, l mvcc.Lease) { heard = append(heard, l) },
-		LeaseEnded: func(flotilla.GroupID, int64) { heard = append(heard, "expired") },
-		Replaced:   func(flotilla.GroupID) { heard = append(heard, "replaced") },
-		Ended:      func(flotilla.GroupID) { heard = append(heard, "ended") },
+		Leased:     func(_ flotilla.GroupID, l mvcc.Lease) { events = append(events, l) },
+		LeaseEnded: func(flotilla.GroupID, int64) { events = append(events, "expired") },
+		Replaced:   func(flotilla.GroupID) { events = append(events, "replaced") },
+		Ended:      func(flotilla.GroupID) { events = append(events, "ended") },
 	})
 	r.apply(grant(7), txn(&pb.PutRequest{Key: []byte("a"), Lease: 7}, &pb.PutRequest{Key: []byte("b"), Lease: 7}), put("b", 1))
 	r.apply(request(mvccwire.OpLeaseRenew, &pb.LeaseKeepAliveRequest{ID: 7}), mvccwire.Expire(7, 1))
 	must(t, r.Restore(r.index, bytes.NewReader(r.state())))
 	r.apply(mvccwire.Expire(7, 2))
 	must(t, r.Close())
-	if got, want := fmt.Sprint(heard), "[{7 5 1} 3 2 {7 5 2} replaced expired 4 1 ended]"; got != want {
+	if got, want := fmt.Sprint(events), "[{7 5 1} 3 2 {7 5 2} replaced expired 4 1 ended]"; got != want {
 		t.Fatalf("heard %s, want %s", got, want)
 	}
 }

@@ -40,7 +40,7 @@ type lostKey struct {
 	version
 }
 
-func (l lostKey) standIn() state.Record {
+func (l lostKey) placeholder() state.Record {
 	kv := mvccwire.KeyValue{Key: l.key}
 	if l.exists() {
 		kv.Value, kv.CreateRevision, kv.ModRevision, kv.Version, kv.Lease = []byte(lostValue), l.created, l.revision, l.count, l.lease
@@ -48,8 +48,8 @@ func (l lostKey) standIn() state.Record {
 	return state.Record{Revision: l.revision, Sub: l.sub, Deleted: !l.exists(), KV: kv.Append(nil)}
 }
 
-// deleteStandIn returns a command that deletes key if it has lostValue.
-func (h *head) deleteStandIn(key []byte) []byte {
+// deletePlaceholder returns a command that deletes key if it has lostValue.
+func (h *head) deletePlaceholder(key []byte) []byte {
 	const targetValue = 3 // etcd's Compare.VALUE
 	compare := mvccwire.AppendBytes(mvccwire.AppendInt(nil, etcdfield.CompareTarget, targetValue), etcdfield.CompareKey, key)
 	compare = mvccwire.AppendBytes(compare, etcdfield.CompareValue, []byte(lostValue))
@@ -64,15 +64,15 @@ func (h *head) deleteStandIn(key []byte) []byte {
 // Rescue is WriteState for a damaged file. It takes what that lacks from the keyspace's files at the paths others, which may be
 // damaged too, as a running replica does from its peers. It writes the state even if parts are missing, and says which.
 func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
-	h := openHoldings(name{f.cluster, f.Group}, os.O_RDONLY, append([]string{f.Path}, others...)...)
+	h := openSalvageSet(fileOwner{f.cluster, f.Group}, os.O_RDONLY, append([]string{f.Path}, others...)...)
 	defer h.close()
-	var m *mender
+	var m *repairer
 	for _, r := range h.all {
 		if !r.newest {
 			continue
 		}
-		rest := holdings{all: slices.DeleteFunc(slices.Clone(h.all), func(other *remains) bool { return other == r })}
-		each := &mender{base: r, witnesses: []witness{rest.answer}, wait: func(int) error { return nil }}
+		rest := salvageSet{all: slices.DeleteFunc(slices.Clone(h.all), func(other *salvagedCommit) bool { return other == r })}
+		each := &repairer{base: r, donors: []donor{rest.answer}, wait: func(int) error { return nil }}
 		if _, _, err := each.patch(nil); err != nil {
 			return Loss{}, err
 		}
@@ -86,8 +86,8 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 	if err := f.checkIndex(m.base.applied); err != nil {
 		return Loss{}, err
 	}
-	if err := m.writeWhole(io.Discard); err == nil {
-		return Loss{}, m.writeWhole(to)
+	if err := m.writeComplete(io.Discard); err == nil {
+		return Loss{}, m.writeComplete(to)
 	} else if !errors.Is(err, errIncomplete) {
 		return Loss{}, err
 	}
@@ -104,9 +104,11 @@ func (f File) Rescue(to io.Writer, others []string) (Loss, error) {
 }
 
 // writeRest writes a state that is not complete.
-func (m *mender) writeRest(to io.Writer) (Loss, error) {
-	for i, ask := range m.witnesses { // what a later state has removed would be missing without a gap, and so without a name
-		m.witnesses[i] = func(q question) []piece { return slices.DeleteFunc(ask(q), func(p piece) bool { return p.Ahead > 0 }) }
+func (m *repairer) writeRest(to io.Writer) (Loss, error) {
+	for i, ask := range m.donors { // what a later state has removed would be missing without a gap, and so without a name
+		m.donors[i] = func(q pieceQuery) []piece {
+			return slices.DeleteFunc(ask(q), func(p piece) bool { return p.Ahead > 0 })
+		}
 	}
 	if err := m.writeState(state.NewWriter(io.Discard, m.base.Head), nil); err != nil {
 		return Loss{}, err
@@ -127,7 +129,7 @@ func (m *mender) writeRest(to io.Writer) (Loss, error) {
 }
 
 // nameLoss describes what writeState has not found. The table of latest versions shows which keys' records lay in the gaps.
-func (m *mender) nameLoss() (loss Loss, lost []lostKey, err error) {
+func (m *repairer) nameLoss() (loss Loss, lost []lostKey, err error) {
 	note := func(format string, args ...any) { loss.Notes = append(loss.Notes, fmt.Sprintf(format, args...)) }
 	loss.Share = float64(m.missing()) / float64(max(m.base.size(), 1))
 	note("%d of %d bytes are intact in no file", m.missing(), m.base.size())
@@ -152,7 +154,7 @@ func (m *mender) nameLoss() (loss Loss, lost []lostKey, err error) {
 		i, found := slices.BinarySearchFunc(gaps, at, func(gap span, at []byte) int { return bytes.Compare(gap.key, at) })
 		if found || i > 0 && bytes.Compare(at, gaps[i-1].end) < 0 {
 			if lost = append(lost, lostKey{key[1:], v}); v.exists() {
-				loss.Keys, loss.Finish = append(loss.Keys, key[1:]), append(loss.Finish, m.base.deleteStandIn(key[1:]))
+				loss.Keys, loss.Finish = append(loss.Keys, key[1:]), append(loss.Finish, m.base.deletePlaceholder(key[1:]))
 			}
 		}
 		return nil

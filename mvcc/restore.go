@@ -19,13 +19,13 @@ func (m *Machine) Restore(at flotilla.Index, from io.Reader) error {
 	if err := m.restore(at, r); err != nil {
 		return err
 	}
-	m.store.tellReplaced(m.group)
+	m.store.notifyReplaced(m.group)
 	return nil
 }
 
 func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
-	m.filing.Lock()
-	defer m.filing.Unlock()
+	m.fileMu.Lock()
+	defer m.fileMu.Unlock()
 	if err := m.failure(); err != nil {
 		return err
 	}
@@ -50,8 +50,8 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 		err = m.install(l.data.Stored, l.head, l.sweep, func(v *view) {
 			*v = view{head: l.head, data: l.data.Map, sweep: l.sweep}
 			m.sealed, m.plan = nil, plan{}
-			m.order.Store(nil)
-			m.store.tallies.clear(&m.shelf) // the same revisions may now have other keys
+			m.pendingFreeze.Store(nil)
+			m.store.counts.clear(&m.counts) // the same revisions may now have other keys
 		})
 	}
 	return m.classify(err)
@@ -144,7 +144,7 @@ func (l *loader) writeRecords(limit int64) (err error) {
 		l.unsynced += size
 	}
 	if l.unsynced > l.store.options.FlushBytes {
-		err = l.file.Settle()         // one large sync at the end would delay the syncs of the log
+		err = l.file.SyncAndVerify()  // one large sync at the end would delay the syncs of the log
 		l.file.File.Evict(l.unsynced) // or a large keyspace would push the others out of the page cache
 		l.unsynced = 0
 	}

@@ -30,7 +30,7 @@ func (m *Machine) rewriteSlice() error {
 		d.data = tree.Reader{Map: tree.Map{Stored: d.data.Stored}, Once: true}
 		if m.rewrite == nil {
 			goal := m.sweepByCopy(m.store.ticks.Load())
-			if err := m.store.checkRoom(d.data.Stored.Live); err != nil && goal == 0 {
+			if err := m.store.checkFreeSpace(d.data.Stored.Live); err != nil && goal == 0 {
 				return err
 			}
 			empty, err := m.create()
@@ -49,7 +49,7 @@ func (m *Machine) rewriteSlice() error {
 				return m.finishRewrite(d.sweep)
 			}
 		}
-		return r.copy.Settle() // one large sync at the end would delay the syncs of the log
+		return r.copy.SyncAndVerify() // one large sync at the end would delay the syncs of the log
 	})
 	if r := m.rewrite; err != nil && r != nil && r.goal != 0 {
 		m.plan.shortfall = shortfall{r.goal, r.copy.Live + 2*m.store.options.FlushBytes}
@@ -77,7 +77,7 @@ func (m *Machine) finishRewrite(s sweep) error {
 // advance copies one slice. After the last, r.next is nil.
 func (r *rewrite) advance(s *Store, d *draft) (err error) {
 	from, first, left := &d.data, r.next, s.options.FlushBytes
-	if err := s.checkRoom(min(left, max(0, from.Stored.Live-r.copy.Live))); err != nil {
+	if err := s.checkFreeSpace(min(left, max(0, from.Stored.Live-r.copy.Live))); err != nil {
 		return err
 	}
 	r.next = nil

@@ -18,7 +18,7 @@ import (
 var modelRoles = []string{"app", "ap", strings.Repeat("long", 20)}
 
 // authCommand changes the roles of ann, or what they allow.
-func (d dice) authCommand() []byte {
+func (d requestGen) authCommand() []byte {
 	role := modelRoles[d.IntN(len(modelRoles))]
 	switch d.IntN(24) {
 	case 0:
@@ -111,7 +111,7 @@ func (m rightsModel) allows(request proto.Message) bool {
 }
 
 // attempt returns a request that rights decide. Its transactions are short, so that one part is often the only one without the right.
-func (d dice) attempt(inTxn bool) (mvccwire.Op, proto.Message) {
+func (d requestGen) attempt(inTxn bool) (mvccwire.Op, proto.Message) {
 	choices := 9
 	if inTxn {
 		choices = 4
@@ -143,7 +143,7 @@ func (d dice) attempt(inTxn bool) (mvccwire.Op, proto.Message) {
 func TestRightsFollowTheModel(t *testing.T) {
 	outcomes := map[bool]int{}
 	for seed := range uint64(6) {
-		r, d := start(t, mvcc.Options{}).guard(), dice{rand.New(rand.NewPCG(seed, 22)), 1}
+		r, d := start(t, mvcc.Options{}).enableAuthForAnn(), requestGen{rand.New(rand.NewPCG(seed, 22)), 1}
 		for step := range 500 {
 			r.apply(d.authCommand(), grant(d.lease()), request(mvccwire.OpPut, &pb.PutRequest{Key: d.key(), Lease: d.lease()}))
 			if d.one(40) {

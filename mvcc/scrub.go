@@ -45,12 +45,12 @@ func (s *Store) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err
 }
 
 // scrub reads the machine's file in slices, and calls proceed with the size of each.
-func (m *Machine) scrub(goOn func(bytes int64) bool) error {
+func (m *Machine) scrub(proceed func(bytes int64) bool) error {
 	stored := m.view.Load().data.Stored
 	if stored.File == nil {
 		return nil
 	}
-	if err := m.scrubHeader(); err != nil || !goOn(scrubOpening) {
+	if err := m.scrubHeader(); err != nil || !proceed(scrubOpening) {
 		return err
 	}
 	defer m.closeIdle()
@@ -58,7 +58,7 @@ func (m *Machine) scrub(goOn func(bytes int64) bool) error {
 	// A writer may add keys faster than they are read. What it adds is left to the next pass.
 	for left := 2*stored.Live + scrubSlice; left > 0; {
 		next, n, err := m.scrubFrom(from)
-		if err != nil || !goOn(n) || next == nil {
+		if err != nil || !proceed(n) || next == nil {
 			return err
 		}
 		from, left = next, left-n
@@ -67,12 +67,12 @@ func (m *Machine) scrub(goOn func(bytes int64) bool) error {
 }
 
 func (m *Machine) scrubHeader() error {
-	if !m.filing.TryLock() {
+	if !m.fileMu.TryLock() {
 		return nil // a new header is being written
 	}
-	defer m.filing.Unlock()
+	defer m.fileMu.Unlock()
 	if stored := m.view.Load().data.Stored; stored.File != nil {
-		return m.judge(stored.File, stored.CheckHeader())
+		return m.handleFileError(stored.File, stored.CheckHeader())
 	}
 	return nil
 }
@@ -90,7 +90,7 @@ func (m *Machine) scrubFrom(from []byte) (next []byte, bytes int64, err error) {
 		defer stored.File.Release()
 		next, bytes, err = stored.Check(from, scrubSlice)
 	}
-	return next, bytes, m.judge(stored.File, err)
+	return next, bytes, m.handleFileError(stored.File, err)
 }
 
 // closeIdle closes the file of a machine that Tick does not visit.

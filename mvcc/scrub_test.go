@@ -7,7 +7,7 @@ import (
 	"flotilla/mvcc"
 )
 
-func TestScrubMendsRotBelowThePageCache(t *testing.T) {
+func TestScrubRepairsCorruptionBelowThePageCache(t *testing.T) {
 	disk := disktest.NewDisk(t)
 	r := (&replica{t: t, dir: disk.Dir + "/keyspaces", options: mvcc.Options{FreeSpace: func(string) (int64, error) { return 1 << 40, nil }}}).open()
 	r.apply(put("a key that rots", 5000))

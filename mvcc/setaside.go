@@ -35,7 +35,7 @@ func parseName(file string) (g flotilla.GroupID, suffix string, ours bool) {
 // SetAside is Close for a replica that is to be rebuilt. Its file becomes one of the Leftovers, even if that is intact.
 func (m *Machine) SetAside() error {
 	if err := m.failure(); err == nil || guard.Aborted(err) { // otherwise it is closed, or the file is suspect already
-		m.store.setDoubt(m.group, errors.New("its replica is made anew"))
+		m.store.setSuspect(m.group, errors.New("its replica is made anew"))
 	}
 	return m.Close()
 }
@@ -71,8 +71,8 @@ func (s *Store) setAsideForeign(e *foreignError, applied int64) error {
 // Leftovers returns the groups that have a file which no machine uses: one that was set aside as damaged, or one from which no
 // machine could be made. The Store's owner knows when it is no longer needed, and then calls DropLeftovers.
 func (s *Store) Leftovers() []flotilla.GroupID {
-	s.making.Lock()
-	defer s.making.Unlock()
+	s.createMu.Lock()
+	defer s.createMu.Unlock()
 	if !s.listed {
 		files, err := os.ReadDir(s.dir)
 		s.listed = err == nil || errors.Is(err, fs.ErrNotExist)
@@ -94,8 +94,8 @@ func (s *Store) DropLeftovers(g flotilla.GroupID, replacement *Machine) error {
 	} else if err := replacement.Flush(); err != nil {
 		return err
 	}
-	s.making.Lock()
-	defer s.making.Unlock()
+	s.createMu.Lock()
+	defer s.createMu.Unlock()
 	if s.closed || s.Lookup(g) != replacement || replacement != nil && replacement.failure() != nil {
 		return ErrClosed
 	}
@@ -106,7 +106,7 @@ func (s *Store) DropLeftovers(g flotilla.GroupID, replacement *Machine) error {
 	}
 	delete(s.incoherent, g)
 	if delete(s.leftovers, g); replacement == nil {
-		s.setDoubt(g, nil)
+		s.setSuspect(g, nil)
 	}
 	return nil
 }

@@ -72,7 +72,7 @@ func (f *frozen) WriteTo(w io.Writer) (int64, error) {
 	counted := byteio.CountingWriter{To: w}
 	err := f.draft.writeState(&counted)
 	if data := &f.draft.data; data.Err != nil {
-		err = f.machine.judge(data.Stored.File, data.Err)
+		err = f.machine.handleFileError(data.Stored.File, data.Err)
 	}
 	return counted.N, err
 }

@@ -23,7 +23,7 @@ const (
 func (r *rangeRequest) sorts() bool { return r.target != byKey || r.order == orderDescend }
 
 // sortedRange answers a range that sorts, and that has more candidates than the first pass has kept.
-func (d *draft) sortedRange(r *rangeRequest, s *survey) error {
+func (d *draft) sortedRange(r *rangeRequest, s *rangeStats) error {
 	defer func() { d.scratch = 0 }()
 	each, places := int64(hitBytes), s.candidates
 	if r.keysOnly {
@@ -61,7 +61,7 @@ func (d *draft) sortedRange(r *rangeRequest, s *survey) error {
 }
 
 // sortedAtOnce returns how many candidates a sort with a limit may gather before it drops the worst.
-func (d *draft) sortedAtOnce(r *rangeRequest, s *survey) int64 {
+func (d *draft) sortedAtOnce(r *rangeRequest, s *rangeStats) int64 {
 	switch longest := (extent{counted: answerTail + r.limit*(s.largest+pairFraming)}); {
 	case d.isQuery || r.target == byKey:
 		return maxSortedByQuery
@@ -113,7 +113,7 @@ func (d *draft) valueCache() func(position) []byte {
 		if known || d.data.Err != nil {
 			return value
 		}
-		value = bytes.Clone(d.borrowRecord(p).decode().Value)
+		value = bytes.Clone(d.peekRecord(p).decode().Value)
 		for !full && used+len(value)+valueOverhead > allowed {
 			if full = allowed >= maxSortBytes || !d.gather(sortStep); !full {
 				allowed += sortStep

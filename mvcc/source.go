@@ -44,7 +44,7 @@ func (s *source) Hold() (release func(), err error) {
 	err = file.Hold()
 	m.mu.Unlock()
 	if err != nil {
-		return nil, m.judge(file, err)
+		return nil, m.handleFileError(file, err)
 	}
 	return func() {
 		file.Release()
@@ -58,7 +58,7 @@ func (s *source) AppendPiece(dst, from []byte) (piece, next []byte, err error) {
 	d, to := &draft{head: s.view.head, sweep: s.view.sweep}, bytes.NewBuffer(dst)
 	d.data.Map = s.view.data
 	if next, err = d.writePiece(to, from, pieceBytes); d.data.Err != nil {
-		err = s.machine.judge(d.data.Stored.File, d.data.Err)
+		err = s.machine.handleFileError(d.data.Stored.File, d.data.Err)
 	}
 	return to.Bytes(), next, err
 }

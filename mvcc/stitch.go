@@ -17,8 +17,8 @@ import (
 const (
 	// maxGaps bounds the memory for the places that no file has.
 	maxGaps = 1 << 16
-	// gleanExtra is how much more than a leaf's size a donor is asked for, since it may have keys that the leaf lacks.
-	gleanExtra = 32 << 10
+	// extraRawBytes is how much more than a leaf's size a donor is asked for, since it may have keys that the leaf lacks.
+	extraRawBytes = 32 << 10
 
 	recordKeyBytes, leaseKeyBytes, partKeyBytes = 17, 9, 9
 )
@@ -34,10 +34,10 @@ var errIncomplete = errors.New("a part of the state is intact in none of the fil
 //   - A patch has the checksum that the parent of its node holds.
 //   - A stitched entry comes from a leaf with the right checksum, and is part of the base's state (salvagedCommit.read).
 //   - So a stitched state can only lack entries. It lacks none if it has the size and the number of leases in the base's header.
-type mender struct {
-	base      *remains
-	witnesses []witness
-	wait      func(bytes int) error
+type repairer struct {
+	base   *salvagedCommit
+	donors []donor
+	wait   func(bytes int) error
 
 	gaps []span // the ranges of the map that no file had, in the order in which they were met
 	// What writeState has found.
@@ -45,8 +45,8 @@ type mender struct {
 }
 
 // patch is tree.Salvager.Patch.
-func (m *mender) patch(sync func(*os.File) error) (mended, left int, err error) {
-	return m.base.Patch(tree.Witnesses{Ask: m.glean, Payload: payload, Wait: m.wait}, sync)
+func (m *repairer) patch(sync func(*os.File) error) (mended, left int, err error) {
+	return m.base.Patch(tree.Donors{Ask: m.fetchUnverified, Payload: payload, Wait: m.wait}, sync)
 }
 
 // payload is the length of a record's pair. The numbers before it depend on when the file was last restored.
@@ -57,13 +57,13 @@ func payload(e tree.Entry) int {
 	return len(readRecord(e.Key, e.Value).pair)
 }
 
-func (m *mender) glean(from, to []byte, size int) iter.Seq[[]tree.Entry] {
-	q := question{From: from, To: lesser(to, revisionKey(m.base.Revision+1)), Note: m.base.Note, Glean: uint32(size + gleanExtra)}
+func (m *repairer) fetchUnverified(from, to []byte, size int) iter.Seq[[]tree.Entry] {
+	q := pieceQuery{From: from, To: minKey(to, revisionKey(m.base.Revision+1)), Note: m.base.Note, RawBytes: uint32(size + extraRawBytes)}
 	if parts := m.base.currentLink().Staged.Parts; parts > 0 {
-		q.To = lesser(to, partKey(nil, parts))
+		q.To = minKey(to, partKey(nil, parts))
 	}
 	return func(yield func([]tree.Entry) bool) {
-		for _, ask := range m.witnesses {
+		for _, ask := range m.donors {
 			for _, p := range ask(q) {
 				entries := make([]tree.Entry, len(p.Entries))
 				for i, e := range p.Entries {
@@ -78,7 +78,7 @@ func (m *mender) glean(from, to []byte, size int) iter.Seq[[]tree.Entry] {
 }
 
 // each yields the entries of a table that any file has, and notes the gaps.
-func (m *mender) each(table byte, yield func(key, value []byte) error) error {
+func (m *repairer) each(table byte, yield func(key, value []byte) error) error {
 	from, to := []byte{table}, []byte{table + 1}
 	if table == tableRecords {
 		to = revisionKey(m.base.Revision + 1)
@@ -103,16 +103,16 @@ func (m *mender) each(table byte, yield func(key, value []byte) error) error {
 }
 
 // next returns the best piece that begins at from. It reaches beyond from, if only by passing a gap.
-func (m *mender) next(from, to []byte) piece {
-	q := question{From: from, To: to, Note: m.base.Note}
-	own := func(q question) []piece { return []piece{m.base.read(q.From, q.To, &m.base.head)} }
+func (m *repairer) next(from, to []byte) piece {
+	q := pieceQuery{From: from, To: to, Note: m.base.Note}
+	own := func(q pieceQuery) []piece { return []piece{m.base.read(q.From, q.To, &m.base.head)} }
 	var partial *piece
-	for _, ask := range append([]witness{own}, m.witnesses...) {
+	for _, ask := range append([]donor{own}, m.donors...) {
 		for _, p := range ask(q) {
-			switch p = m.sift(p, q); {
+			switch p = m.filter(p, q); {
 			case bytes.Compare(p.Reached, from) <= 0:
 				if bytes.Compare(p.Resume, from) > 0 {
-					to = lesser(to, p.Resume)
+					to = minKey(to, p.Resume)
 				}
 			case p.Ahead == 0:
 				return p
@@ -122,7 +122,7 @@ func (m *mender) next(from, to []byte) piece {
 		}
 	}
 	if partial != nil { // it serves only until a better file can go on
-		return m.sift(*partial, question{From: from, To: to})
+		return m.filter(*partial, pieceQuery{From: from, To: to})
 	}
 	if last := len(m.gaps) - 1; last >= 0 && bytes.Equal(m.gaps[last].end, from) {
 		m.gaps[last].end = to
@@ -134,9 +134,9 @@ func (m *mender) next(from, to []byte) piece {
 
 // filter cuts p down to what q has asked for, and drops the records that the base knows to be obsolete. The piece ends before one
 // of which the base does not know that either. A malformed piece becomes empty.
-func (m *mender) sift(p piece, q question) piece {
+func (m *repairer) filter(p piece, q pieceQuery) piece {
 	all := p.Entries
-	p.Entries, p.Reached = nil, lesser(p.Reached, q.To)
+	p.Entries, p.Reached = nil, minKey(p.Reached, q.To)
 	for _, e := range all {
 		if bytes.Compare(e.Key, p.Reached) >= 0 {
 			break
@@ -146,7 +146,7 @@ func (m *mender) sift(p piece, q question) piece {
 			table == tableParts && len(e.Key) != partKeyBytes {
 			return piece{}
 		}
-		if e.Unsifted && table == tableRecords {
+		if e.Unfiltered && table == tableRecords {
 			indexed := *m.base
 			indexed.sweep.running = true // its own sweep says nothing about the record of another file
 			if survives, known := indexed.survives(readRecord(e.Key, e.Value), indexed.Compacted); !known {
@@ -161,24 +161,24 @@ func (m *mender) sift(p piece, q question) piece {
 	return p
 }
 
-// writeWhole writes the base's state as a stream of package state. If any of it is missing, the stream gets no end.
-func (m *mender) writeWhole(to io.Writer) error {
+// writeComplete writes the base's state as a stream of package state. If any of it is missing, the stream gets no end.
+func (m *repairer) writeComplete(to io.Writer) error {
 	w := state.NewWriter(to, m.base.Head)
 	if err := m.writeState(w, nil); err != nil {
 		return err
 	}
-	if !m.whole() {
+	if !m.isComplete() {
 		return errors.Join(fmt.Errorf("%w: %d bytes of %d are missing", errIncomplete, m.missing(), m.base.size()), m.base.Unread)
 	}
 	return w.Close()
 }
 
 // writeState writes what the files have of the state, without an end. It adds a placeholder for each of lost, which rise by position.
-func (m *mender) writeState(w *state.Writer, lost []lostKey) error {
+func (m *repairer) writeState(w *state.Writer, lost []lostKey) error {
 	m.gaps, m.leases, m.parts, m.authBytes, m.recordBytes = nil, 0, 0, 0, 0
 	fillBelow := func(key []byte) (err error) {
 		for ; err == nil && len(lost) > 0 && bytes.Compare(recordKey(nil, lost[0].position), key) < 0; lost = lost[1:] {
-			err = w.Record(lost[0].standIn())
+			err = w.Record(lost[0].placeholder())
 		}
 		return err
 	}
@@ -217,13 +217,13 @@ func (m *mender) writeState(w *state.Writer, lost []lostKey) error {
 }
 
 // missing returns how much of the state's size writeState has not found.
-func (m *mender) missing() int64 {
+func (m *repairer) missing() int64 {
 	return m.base.size() - m.recordBytes - m.leases*leaseOverhead - m.authBytes
 }
 
 // isComplete reports whether writeState has found all. A gap may have hidden only obsolete records, or none. The size shows that,
 // except at the compact revision, whose deletions it does not count.
-func (m *mender) whole() bool {
+func (m *repairer) isComplete() bool {
 	first, end := revisionKey(m.base.Compacted), revisionKey(m.base.Compacted+1)
 	uncounted := func(gap span) bool { return bytes.Compare(gap.key, end) < 0 && bytes.Compare(gap.end, first) > 0 }
 	return m.missing() == 0 && m.leases == m.base.leases && m.parts == m.base.currentLink().Staged.Parts &&

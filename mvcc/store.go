@@ -75,19 +75,19 @@ type Store struct {
 
 	// Shared by all machines, and used without a lock of the Store.
 	pool      tree.Pool
-	tallies   tallyCache
+	counts    countCache
 	observers atomic.Pointer[[]Observer]
 	dirty     atomic.Int64 // bytes in the layers of all machines
 	ticks     atomic.Int64
 	dirMade   atomic.Bool
 	squeezed  atomic.Bool
 
-	// ticking is held during a Tick.
-	ticking sync.Mutex
-	active  []*Machine // those that Tick visits
+	// tickMu is held during a Tick.
+	tickMu sync.Mutex
+	active []*Machine // those that Tick visits
 
-	// making is held while a machine is created, or the files without one are removed. So no file is removed under a new machine.
-	making     sync.Mutex
+	// createMu is held while a machine is created, or the files without one are removed. So no file is removed under a new machine.
+	createMu   sync.Mutex
 	closed     bool
 	cluster    wire.ClusterID            // zero before Identify
 	leftovers  map[flotilla.GroupID]bool // see Leftovers
@@ -97,7 +97,7 @@ type Store struct {
 	// mu guards the fields below. No other lock is taken under it.
 	mu       sync.RWMutex
 	machines map[flotilla.GroupID]*Machine
-	doubts   map[flotilla.GroupID]error // why a machine has stopped, until its file is checked
+	suspects map[flotilla.GroupID]error // why a machine has stopped, until its file is checked
 	woken    []*Machine                 // active from the next Tick on
 }
 
@@ -120,7 +120,7 @@ func Open(dir string, o Options) (*Store, error) {
 	}
 	s := &Store{dir: dir, options: o, batchAnswers: maxBatchAnswers, machines: map[flotilla.GroupID]*Machine{}}
 	s.helpers = int(min(int64(runtime.GOMAXPROCS(0)/helperProcessors), o.Memory/helperMemory))
-	s.leftovers, s.doubts = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]error{}
+	s.leftovers, s.suspects = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]error{}
 	s.pool.MaxOpen, s.pool.Sync = cmp.Or(o.MaxOpenFiles, min(runtimeutil.OpenFiles()/4, 4096)), (*os.File).Sync
 	s.incoherent, s.pool.ReadBack = map[flotilla.GroupID]bool{}, !o.NoSync
 	s.pool.MaxCached = min(cacheBytes, memory/16)
@@ -132,16 +132,16 @@ func Open(dir string, o Options) (*Store, error) {
 	if s.syncDir = fileutil.SyncDir; o.NoSync {
 		s.pool.Sync, s.syncDir = func(*os.File) error { return nil }, func(string) error { return nil }
 	}
-	s.tallies = tallyCache{maxBytes: s.pool.MaxCached / tallyShare, gap: milestoneKeys, shelves: map[*shelf]bool{}}
-	s.pool.MaxCached -= s.tallies.maxBytes
+	s.counts = countCache{maxBytes: s.pool.MaxCached / countCacheShare, gap: milestoneKeys, lists: map[*countList]bool{}}
+	s.pool.MaxCached -= s.counts.maxBytes
 	s.observers.Store(new([]Observer))
 	return s, nil
 }
 
 // Machine creates the *Machine of a group from its file, if there is one. An earlier machine of the group is stopped.
 func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
-	s.making.Lock()
-	defer s.making.Unlock()
+	s.createMu.Lock()
+	defer s.createMu.Unlock()
 	if s.closed {
 		return nil, ErrClosed
 	}
@@ -153,9 +153,9 @@ func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
 	if err := s.options.Guard.Do(g, "opening the file", m.load); err != nil {
 		if s.leftovers[g] = true; earlier != nil {
 			s.forget(earlier)
-			s.tellEnded(g)
+			s.notifyEnded(g)
 		}
-		return nil, s.discreet(fmt.Errorf("keyspace of group %d: %w", g, m.classify(err)))
+		return nil, s.hidePath(fmt.Errorf("keyspace of group %d: %w", g, m.classify(err)))
 	}
 	s.mu.Lock()
 	s.machines[g] = m
@@ -163,7 +163,7 @@ func (s *Store) Machine(g flotilla.GroupID) (flotilla.StateMachine, error) {
 		s.woken = append(s.woken, m)
 	}
 	s.mu.Unlock()
-	s.tellReplaced(g)
+	s.notifyReplaced(g)
 	return m, nil
 }
 
@@ -204,8 +204,8 @@ func (s *Store) Close() (err error) {
 
 // Abandon closes all files without a flush, as a crash would.
 func (s *Store) Abandon() {
-	s.making.Lock()
-	defer s.making.Unlock()
+	s.createMu.Lock()
+	defer s.createMu.Unlock()
 	s.closed = true
 	for _, g := range s.Groups() {
 		if m := s.Lookup(g); m != nil {
@@ -217,8 +217,8 @@ func (s *Store) Abandon() {
 
 // prune removes the files of groups that nobody has asked for. A crash during the removal of a replica leaves one behind.
 func (s *Store) prune() {
-	s.making.Lock()
-	defer s.making.Unlock()
+	s.createMu.Lock()
+	defer s.createMu.Unlock()
 	if s.closed {
 		return
 	}
@@ -237,14 +237,14 @@ func (s *Store) path(g flotilla.GroupID) string {
 	return filepath.Join(s.dir, strconv.FormatUint(uint64(g), 10)+fileSuffix)
 }
 
-func (s *Store) checkRoom(size int64) error {
+func (s *Store) checkFreeSpace(size int64) error {
 	_, err := fileutil.CheckSpace(s.options.FreeSpace, s.dir, size+reserveBytes)
 	return err
 }
 
 // merge is base.Merge, if the disk has space for size bytes.
 func (s *Store) merge(base tree.Version, changes []tree.Entry, size int64) (tree.Version, error) {
-	if err := s.checkRoom(size); err != nil {
+	if err := s.checkFreeSpace(size); err != nil {
 		return base, err
 	}
 	return base.Merge(changes)

@@ -18,7 +18,7 @@ import (
 
 const untilRest = 100 * mvcc.TicksPerSecond
 
-func TestKeyspacesComeToRest(t *testing.T) {
+func TestKeyspacesBecomeIdle(t *testing.T) {
 	r := start(t, mvcc.Options{MaxOpenFiles: 3})
 	for g := range flotilla.GroupID(40) {
 		r.make(g + 1).apply(put("a", 10))
@@ -109,8 +109,8 @@ func TestFullDiskDelaysWritesAndLosesNone(t *testing.T) {
 
 // A file with a flipped bit or a lost end gives the right state of the index that it reports, or ErrDamaged.
 func TestDamageGivesNoWrongAnswer(t *testing.T) {
-	told, found := 0, 0
-	r := start(t, mvcc.Options{Damaged: func(flotilla.GroupID, error) { told++ }})
+	reported, found := 0, 0
+	r := start(t, mvcc.Options{Damaged: func(flotilla.GroupID, error) { reported++ }})
 	all := request(mvccwire.OpRange, everything(0))
 	want := map[flotilla.Index][]byte{0: r.query(all)}
 	for i := range 80 {
@@ -139,8 +139,8 @@ func TestDamageGivesNoWrongAnswer(t *testing.T) {
 	}
 	must(t, os.WriteFile(r.path(), whole, 0o600))
 	must(t, os.Remove(r.make(1).path()))
-	if _, err := r.Query(all); !errors.Is(err, flotilla.ErrDamaged) || found == 0 || told != found+1 {
-		t.Fatalf("without its file: %v; damage was found %d times and told %d times", err, found, told)
+	if _, err := r.Query(all); !errors.Is(err, flotilla.ErrDamaged) || found == 0 || reported != found+1 {
+		t.Fatalf("without its file: %v; damage was found %d times and told %d times", err, found, reported)
 	}
 }
 

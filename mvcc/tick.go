@@ -13,13 +13,13 @@ const TicksPerSecond = 10
 
 const (
 	flushTicks = 30 * TicksPerSecond // a change is flushed after one to three times this, depending on its group
-	quietTicks = 5 * TicksPerSecond  // an unused file is closed after this
+	idleTicks  = 5 * TicksPerSecond  // an unused file is closed after this
 	graceTicks = 2 * TicksPerSecond  // compacted history stays this long, for Tail
 	retryTicks = 5 * TicksPerSecond  // the backoff after a failure
 	pruneTick  = 60 * TicksPerSecond // by then the node has made the machines of all its replicas
 
 	// maxMaintainedPerTick bounds the machines that write in one Tick without need of memory, so that the log keeps its share of the disk.
-	choresPerTick = 16
+	maxMaintainedPerTick = 16
 	// Flushes take up to a twelfth of the processor time of puts, and wait for the disk besides. So Tick gets a further goroutine for
 	// every helperProcessors, as far as the node has helperMemory for each.
 	helperProcessors = 4
@@ -30,7 +30,7 @@ const (
 )
 
 // maintenanceTask names the maintenance in the report of a panic.
-const upkeep = "the upkeep of the file"
+const maintenanceTask = "the upkeep of the file"
 
 // plan has the ticks at which a machine's maintenance tasks are due, or 0.
 type plan struct {
@@ -46,8 +46,8 @@ type plan struct {
 // Tick does what is due: it flushes changes, removes compacted history, rewrites wasteful files and closes idle ones. It waits for
 // the disk. Idle keyspaces cost it nothing.
 func (s *Store) Tick() {
-	s.ticking.Lock()
-	defer s.ticking.Unlock()
+	s.tickMu.Lock()
+	defer s.tickMu.Unlock()
 	now := s.ticks.Add(1)
 	if now == pruneTick {
 		s.prune()
@@ -60,28 +60,28 @@ func (s *Store) Tick() {
 	var helpers errgroup.Group
 	helpers.SetLimit(s.helpers)
 	s.active = slices.DeleteFunc(s.active, func(m *Machine) (leaves bool) {
-		if !m.filing.TryLock() {
+		if !m.fileMu.TryLock() {
 			return false
 		}
-		hasChores := false
-		survived := m.tend(func() {
+		needsMaintenance := false
+		survived := m.runGuarded(func() {
 			dirty := m.view.Load().dirty()
 			urgent := m.gathered() || dirty >= average && s.dirty.Load() > s.options.MaxDirtyBytes/2
-			hasChores = m.schedule(now, urgent) && (urgent || len(served) < choresPerTick && !m.paused()) && m.failure() == nil
-			leaves = hasChores || m.rest(now)
+			needsMaintenance = m.schedule(now, urgent) && (urgent || len(served) < maxMaintainedPerTick && !m.paused()) && m.failure() == nil
+			leaves = needsMaintenance || m.deactivate(now)
 		})
-		if !hasChores {
-			m.filing.Unlock()
+		if !needsMaintenance {
+			m.fileMu.Unlock()
 			return leaves || !survived
 		}
 		served = append(served, m)
-		chores := func() error {
-			defer m.filing.Unlock()
-			m.tend(func() { m.doChores(now) })
+		maintain := func() error {
+			defer m.fileMu.Unlock()
+			m.runGuarded(func() { m.doMaintenance(now) })
 			return nil
 		}
-		if s.squeezed.Load() || !helpers.TryGo(chores) { // on a full disk, parallel maintenance tasks would each count on the same free space
-			_ = chores()
+		if s.squeezed.Load() || !helpers.TryGo(maintain) { // on a full disk, parallel maintenance tasks would each count on the same free space
+			_ = maintain()
 		}
 		return true
 	})
@@ -90,11 +90,11 @@ func (s *Store) Tick() {
 }
 
 // runGuarded runs a part of Tick, and reports false if a panic in it has stopped the machine. The caller holds m.fileMu.
-func (m *Machine) tend(do func()) bool {
-	if m.contain(upkeep, func() error { do(); return nil }) == nil {
+func (m *Machine) runGuarded(do func()) bool {
+	if m.contain(maintenanceTask, func() error { do(); return nil }) == nil {
 		return true
 	}
-	_ = m.contain(upkeep, func() error { m.dropRewrite(); return nil })
+	_ = m.contain(maintenanceTask, func() error { m.dropRewrite(); return nil })
 	return false
 }
 
@@ -112,8 +112,8 @@ func (m *Machine) overfull() bool {
 }
 
 func (m *Machine) relieve() error {
-	m.filing.Lock()
-	defer m.filing.Unlock()
+	m.fileMu.Lock()
+	defer m.fileMu.Unlock()
 	return m.catchUp()
 }
 
@@ -124,7 +124,7 @@ func (m *Machine) catchUp() error {
 		return err
 	}
 	if now := m.store.ticks.Load(); m.schedule(now, false) {
-		return m.contain(upkeep, func() error { m.doChores(now); return nil })
+		return m.contain(maintenanceTask, func() error { m.doMaintenance(now); return nil })
 	}
 	return nil
 }
@@ -157,7 +157,7 @@ func (m *Machine) rewriteDue(now int64) bool {
 		(m.wasteful() && (m.plan.sweep == 0 || stored.Garbage() > 2*stored.Live) || m.copySweeps(now))
 }
 
-func (m *Machine) doChores(now int64) {
+func (m *Machine) doMaintenance(now int64) {
 	p := &m.plan
 	var err error
 	if due(p.flush, now) {
@@ -198,14 +198,14 @@ func (m *Machine) touchLocked() {
 }
 
 // deactivate closes an idle file, and reports whether Tick can stop visiting the machine.
-func (m *Machine) rest(now int64) bool {
+func (m *Machine) deactivate(now int64) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.err != nil {
 		m.dropRewrite()
 		return true
 	}
-	closed := now-m.used >= quietTicks && m.view.Load().data.Stored.File.CloseIfIdle()
+	closed := now-m.used >= idleTicks && m.view.Load().data.Stored.File.CloseIfIdle()
 	m.active = !closed || m.unflushed() || m.plan.sweep != 0 || m.rewrite != nil || m.wasteful()
 	return !m.active
 }

@@ -29,7 +29,7 @@ type FrameReader struct {
 	// used is the number of buffered bytes that the last body aliases.
 	used int
 	// reusable is memory for the next frame, from Reuse.
-	spare []byte
+	reusable []byte
 }
 
 // NewFrameReader returns a FrameReader of r.
@@ -41,8 +41,8 @@ func NewFrameReader(r io.Reader) *FrameReader {
 // it returns io.EOF, within one io.ErrUnexpectedEOF, for a length out of bounds ErrFrame.
 func (f *FrameReader) Next() ([]byte, error) {
 	_, _ = f.r.Discard(f.used) // cannot fail: used bytes are buffered
-	spare := f.spare
-	f.used, f.spare = 0, nil
+	reusable := f.reusable
+	f.used, f.reusable = 0, nil
 	header, err := f.r.Peek(headerBytes)
 	if err != nil {
 		return nil, within(err, len(header))
@@ -53,7 +53,7 @@ func (f *FrameReader) Next() ([]byte, error) {
 	}
 	if int(n)+headerBytes > readBufferBytes {
 		_, _ = f.r.Discard(headerBytes)
-		body, err := byteio.ReadFrameBody(f.r, spare, int(n), growBytes)
+		body, err := byteio.ReadFrameBody(f.r, reusable, int(n), growBytes)
 		if err != nil {
 			return nil, within(err, headerBytes)
 		}
@@ -70,7 +70,7 @@ func (f *FrameReader) Next() ([]byte, error) {
 // Reuse lets the next frame have the memory of body, which Next has just returned. Call it if more large frames follow.
 func (f *FrameReader) Reuse(body []byte) {
 	if f.used == 0 {
-		f.spare = body
+		f.reusable = body
 	}
 }
 

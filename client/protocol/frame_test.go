@@ -44,7 +44,7 @@ func TestFramesComeBackWhole(t *testing.T) {
 }
 
 // A length out of bounds is refused. For one within bounds, memory is allocated only as the bytes arrive.
-func TestDeclaredLengthsAreNotBelieved(t *testing.T) {
+func TestDeclaredLengthsAreNotTrusted(t *testing.T) {
 	for _, n := range []uint32{0, MaxFrameBytes + 1, 1 << 31, 1<<32 - 1} {
 		if _, err := NewFrameReader(bytes.NewReader(binary.BigEndian.AppendUint32(nil, n))).Next(); !errors.Is(err, ErrFrame) {
 			t.Errorf("length %d: %v", n, err)
@@ -224,7 +224,7 @@ func BenchmarkWriteRequest(b *testing.B) {
 	}
 }
 
-func TestReuseLendsALargeBodyToTheNextFrameOnly(t *testing.T) {
+func TestReuseGivesALargeBodyToTheNextFrameOnly(t *testing.T) {
 	const large = 2 * readBufferBytes
 	steps := []struct {
 		size          int

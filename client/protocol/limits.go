@@ -34,7 +34,7 @@ const (
 	// writeStep bounds one Write to the stream. Each has its own timeout, because a slow link could not take a whole batch in time.
 	writeStep = 1 << 20
 	// maxReusedBytes bounds the buffers a Writer keeps for the next batch.
-	spareBytes = 1 << 20
+	maxReusedBytes = 1 << 20
 )
 
 // codec encodes the structs of this package that are records. Their tags name these limits.

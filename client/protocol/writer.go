@@ -34,13 +34,13 @@ type Writer struct {
 	wake chan struct{}
 	mu   struct {
 		sync.Mutex
-		pending []byte
-		spare   []byte
+		pending  []byte
+		reusable []byte
 		// writing is the size of the batch being written. It counts as backlog until the whole batch is out.
 		writing int
 		closed  bool
 		// progressed is closed when a batch has been written or the Writer closes. It is nil while no goroutine waits in Below.
-		moved chan struct{}
+		progressed chan struct{}
 	}
 }
 
@@ -93,13 +93,13 @@ func (w *Writer) Below(ctx context.Context, bytes int) error {
 			w.mu.Unlock()
 			return nil
 		}
-		if w.mu.moved == nil {
-			w.mu.moved = make(chan struct{})
+		if w.mu.progressed == nil {
+			w.mu.progressed = make(chan struct{})
 		}
-		moved := w.mu.moved
+		progressed := w.mu.progressed
 		w.mu.Unlock()
 		select {
-		case <-moved:
+		case <-progressed:
 		case <-ctx.Done():
 			return context.Cause(ctx)
 		}
@@ -107,10 +107,10 @@ func (w *Writer) Below(ctx context.Context, bytes int) error {
 }
 
 // notify wakes the goroutines in Below; w.mu is held.
-func (w *Writer) tell() {
-	if w.mu.moved != nil {
-		close(w.mu.moved)
-		w.mu.moved = nil
+func (w *Writer) notify() {
+	if w.mu.progressed != nil {
+		close(w.mu.progressed)
+		w.mu.progressed = nil
 	}
 }
 
@@ -128,7 +128,7 @@ func (w *Writer) Run(s Stream) error {
 				return err
 			}
 		}
-		w.giveBack(batch)
+		w.finishBatch(batch)
 		if closed {
 			return nil
 		}
@@ -141,19 +141,19 @@ func (w *Writer) take() (batch []byte, closed bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	batch = w.mu.pending
-	w.mu.pending, w.mu.spare = w.mu.spare[:0], nil
+	w.mu.pending, w.mu.reusable = w.mu.reusable[:0], nil
 	w.mu.writing = len(batch)
 	return batch, w.mu.closed
 }
 
 // finishBatch marks batch as written and keeps its buffer for reuse.
-func (w *Writer) giveBack(batch []byte) {
+func (w *Writer) finishBatch(batch []byte) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.mu.writing = 0
-	w.tell()
-	if cap(batch) <= spareBytes {
-		w.mu.spare = batch[:0]
+	w.notify()
+	if cap(batch) <= maxReusedBytes {
+		w.mu.reusable = batch[:0]
 	}
 }
 
@@ -161,7 +161,7 @@ func (w *Writer) giveBack(batch []byte) {
 func (w *Writer) Close() {
 	w.mu.Lock()
 	w.mu.closed = true
-	w.tell()
+	w.notify()
 	w.mu.Unlock()
 	syncutil.Notify(w.wake)
 }

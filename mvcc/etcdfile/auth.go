@@ -34,9 +34,9 @@ func (d *database) readAuthHead() error {
 
 // copyAuth refuses a database whose users or roles do not fit. Leaving some out would lock their clients out.
 func (d *database) copyAuth(w *state.Writer) error {
-	admit := func(kind, name string, size, most int64, fits bool) error {
+	admit := func(kind, name string, size, maxSize int64, fits bool) error {
 		if d.size += size; !fits {
-			return faultf("%s %.40q is too large: a keyspace allows %d bytes for it, and %d for its name", kind, name, most, state.MaxName)
+			return faultf("%s %.40q is too large: a keyspace allows %d bytes for it, and %d for its name", kind, name, maxSize, state.MaxName)
 		} else if d.size > state.MaxAuth {
 			return faultf("users and roles take more than the %d bytes that a keyspace allows: remove some at the source", state.MaxAuth)
 		}

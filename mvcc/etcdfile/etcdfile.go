@@ -85,7 +85,7 @@ func temporary(dir string) (*os.File, error) {
 }
 
 // checkFreeSpace checks that dir can take n more bytes.
-func room(dir string, n int64) error {
+func checkFreeSpace(dir string, n int64) error {
 	_, err := fileutil.CheckSpace(fileutil.FreeSpace, dir, n+reserveBytes)
 	return err
 }

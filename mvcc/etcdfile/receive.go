@@ -95,7 +95,7 @@ func (c *copied) copy(in *bufio.Reader, dir string) error {
 	var done int64
 	for ; ; done += bufferBytes {
 		if done%stepBytes == 0 {
-			if err := errors.Join(c.ctx.Err(), room(dir, max(c.size-done, 0))); err != nil {
+			if err := errors.Join(c.ctx.Err(), checkFreeSpace(dir, max(c.size-done, 0))); err != nil {
 				return err
 			}
 		}
@@ -120,7 +120,7 @@ func (c *copied) measure(start []byte) error {
 	r := bytes.NewReader(start)
 	m, err := boltfile.ReadMeta(r, 0)
 	if err != nil {
-		return foreign(start)
+		return describeFormat(start)
 	}
 	if m.PageSize < minPageSize || m.PageSize > maxPageSize {
 		return faultf("the file has pages of %d bytes, which etcd does not write", m.PageSize)
@@ -137,7 +137,7 @@ func (c *copied) measure(start []byte) error {
 }
 
 // describeFormat names the format of a file that does not begin like a database.
-func foreign(start []byte) error {
+func describeFormat(start []byte) error {
 	if len(start) == 0 {
 		return Fault("the file is empty")
 	}

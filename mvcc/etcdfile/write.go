@@ -139,7 +139,7 @@ func (b *builder) put(bucket string, key, value []byte) error {
 
 // next commits the open transaction and begins another.
 func (b *builder) next() error {
-	err := errors.Join(b.ctx.Err(), room(b.dir, int64(b.pending)))
+	err := errors.Join(b.ctx.Err(), checkFreeSpace(b.dir, int64(b.pending)))
 	if err == nil && b.tx != nil {
 		err = b.tx.Commit()
 	}

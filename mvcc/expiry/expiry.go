@@ -27,7 +27,7 @@ const (
 	// MaxBatch is the maximum number of leases in a Batch. It bounds how long an expiry delays the keyspace's other commands.
 	MaxBatch = 128
 	// retryBackoff is the wait after a Batch that failed.
-	retryPause = 500 * time.Millisecond
+	retryBackoff = 500 * time.Millisecond
 )
 
 // Lease is a lease as its last grant or renewal left it.
@@ -56,9 +56,9 @@ type Queue struct {
 	groups map[wire.GroupID]*group    // only groups with leases
 	terms  map[wire.GroupID]wire.Term // only groups that this node leads
 	// byDeadline orders the groups that this node leads and that have no Batch under way.
-	agenda *btree.BTreeG[entry[wire.GroupID]]
+	byDeadline *btree.BTreeG[entry[wire.GroupID]]
 	// held is the number of leases in all groups, and capacity is its limit.
-	held, room int64
+	held, capacity int64
 	// searchedUntil is the time that the searches so far have used up, at searchPace.
 	searchedUntil time.Duration
 	// abandoned has the groups that Abandon was called for.
@@ -99,7 +99,7 @@ func New() *Queue { return NewWithin(math.MaxInt64) }
 // NewWithin returns an empty queue whose leases take at most so many bytes. Its caller must check Batch.Wants.
 func NewWithin(bytes int64) *Queue {
 	return &Queue{
-		groups: map[wire.GroupID]*group{}, terms: map[wire.GroupID]wire.Term{}, agenda: newSchedule[wire.GroupID](), room: bytes / leaseBytes,
+		groups: map[wire.GroupID]*group{}, terms: map[wire.GroupID]wire.Term{}, byDeadline: newSchedule[wire.GroupID](), capacity: bytes / leaseBytes,
 		abandoned: map[wire.GroupID]bool{},
 	}
 }
@@ -110,7 +110,7 @@ func (q *Queue) Renew(id wire.GroupID, l Lease, now time.Duration) {
 	switch {
 	case g.has(l.ID):
 		g.set(l, fullTime(l, now))
-	case q.hasRoom(g, l) && !g.overflow.covers(l):
+	case q.hasCapacity(g, l) && !g.overflow.covers(l):
 		q.add(g, l, now)
 	default:
 		g.leaveOut(l, now)
@@ -176,7 +176,7 @@ func (q *Queue) RenewAll(id wire.GroupID, now time.Duration) {
 func (q *Queue) Adopt(id wire.GroupID, l Lease, now time.Duration) {
 	if _, known := q.Remaining(id, l.ID, now); !known {
 		g := q.groupOf(id)
-		if q.hasRoom(g, l) && (g.overflow == nil || !g.overflow.sealed) {
+		if q.hasCapacity(g, l) && (g.overflow == nil || !g.overflow.sealed) {
 			q.add(g, l, now)
 		} else {
 			g.leaveOut(l, now)
@@ -207,9 +207,9 @@ func (q *Queue) Forget(id wire.GroupID) {
 func (q *Queue) Abandon(id wire.GroupID) {
 	delete(q.groups, id)
 	q.abandoned[id] = true
-	for _, e := range q.agenda.Items() {
+	for _, e := range q.byDeadline.Items() {
 		if e.id == id {
-			q.agenda.Delete(e)
+			q.byDeadline.Delete(e)
 		}
 	}
 	q.held = 0
@@ -246,7 +246,7 @@ func (q *Queue) Remaining(id wire.GroupID, lease int64, now time.Duration) (time
 
 // NextDue returns the group whose Batch Due would return, if there is one. It reads no group's state.
 func (q *Queue) NextDue(now time.Duration) (wire.GroupID, bool) {
-	first, found := q.agenda.Min()
+	first, found := q.byDeadline.Min()
 	return first.id, found && first.at <= now
 }
 
@@ -280,7 +280,7 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 	if g != b.from {
 		return
 	}
-	g.busy, g.notBefore = false, now+retryPause
+	g.busy, g.notBefore = false, now+retryBackoff
 	if b.isSearch {
 		q.endSearch(b, appliedIn, now)
 	}
@@ -297,13 +297,13 @@ func (q *Queue) Done(b Batch, appliedIn wire.Term, now time.Duration) {
 
 // schedule gives g its place in Queue.byDeadline after any change.
 func (q *Queue) schedule(id wire.GroupID, g *group) {
-	q.agenda.Delete(entry[wire.GroupID]{g.due, id})
+	q.byDeadline.Delete(entry[wire.GroupID]{g.due, id})
 	switch {
 	case g.leases.Len() == 0 && g.overflow == nil:
 		delete(q.groups, id)
 	case q.terms[id] != 0 && !g.busy:
 		g.due = max(min(g.firstDeadline(), g.overflow.searchAt()), g.notBefore)
-		q.agenda.Set(entry[wire.GroupID]{g.due, id})
+		q.byDeadline.Set(entry[wire.GroupID]{g.due, id})
 	}
 }
 

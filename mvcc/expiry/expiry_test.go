@@ -66,9 +66,9 @@ func TestAFailedExpiryIsRepeated(t *testing.T) {
 	q.Renew(1, l, 0)
 	for _, appliedIn := range []wire.Term{0, 4, 3} {
 		q.Done(dueAt(t, q, now, l), appliedIn, now)
-		now += retryPause
+		now += retryBackoff
 	}
-	if q.Lead(1, 0, now); len(q.groups)+len(q.terms)+q.agenda.Len() > 0 {
+	if q.Lead(1, 0, now); len(q.groups)+len(q.terms)+q.byDeadline.Len() > 0 {
 		t.Errorf("an empty queue keeps %v and %v", q.groups, q.terms)
 	}
 }

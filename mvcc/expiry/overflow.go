@@ -13,8 +13,8 @@ const (
 	// leaseBytes is what a lease takes in the two trees of its group, whose nodes may be half empty.
 	leaseBytes = 192
 	// The last 1/reservePart of the capacity is for groups that hold less than 1/smallGroupPart of it.
-	reservePart = 8
-	modestPart  = 2048
+	reservePart    = 8
+	smallGroupPart = 2048
 	// maxMarks bounds the marks of one group, markBytes is the size of one, and markSpan is the time that a new one covers.
 	maxMarks  = 256
 	markBytes = 24
@@ -24,8 +24,8 @@ const (
 	searchSlack = 100 * time.Millisecond
 	// maxSearched is the number of leases after which a Batch ends its search, so that the group's other leases do not wait.
 	maxSearched = 1 << 15
-	// passPause is the wait between two passes over the leases of a group.
-	passPause = 250 * time.Millisecond
+	// passInterval is the wait between two passes over the leases of a group.
+	passInterval = 250 * time.Millisecond
 
 	never time.Duration = math.MaxInt64
 )
@@ -61,11 +61,11 @@ type mark struct {
 
 // hasCapacity reports whether g may put l into the queue. A group may hold as many leases as it leaves free for the others.
 // Short leases may go further, because a late expiry and a renewal through the log cost them most.
-func (q *Queue) hasRoom(g *group, l Lease) bool {
-	own, free := int64(g.leases.Len()), q.room-q.room/reservePart-q.held
+func (q *Queue) hasCapacity(g *group, l Lease) bool {
+	own, free := int64(g.leases.Len()), q.capacity-q.capacity/reservePart-q.held
 	switch {
-	case own <= q.room/modestPart:
-		return q.held < q.room
+	case own <= q.capacity/smallGroupPart:
+		return q.held < q.capacity
 	case InMemory(l.TTL):
 		return own < 2*free
 	}
@@ -139,7 +139,7 @@ func (q *Queue) endSearch(b Batch, appliedIn wire.Term, now time.Duration) {
 	if o.passing {
 		return
 	}
-	if o.notBefore = max(o.notBefore, now+passPause); o.next == never {
+	if o.notBefore = max(o.notBefore, now+passInterval); o.next == never {
 		b.from.overflow = nil
 	}
 }
@@ -179,10 +179,10 @@ func (o *overflow) covers(l Lease) bool { return o != nil && l.Stamp <= o.marks[
 
 // mergeMarks joins the two neighbours that cover the least time for their age. So a lease is late by a small part of its TTL.
 func (o *overflow) mergeMarks(now time.Duration) {
-	best, least := 0, math.Inf(1)
+	best, minLoss := 0, math.Inf(1)
 	for i, m := range o.marks[:len(o.marks)-1] {
-		if loss := float64(o.marks[i+1].last-m.first) / float64(now-m.first); loss < least {
-			best, least = i, loss
+		if loss := float64(o.marks[i+1].last-m.first) / float64(now-m.first); loss < minLoss {
+			best, minLoss = i, loss
 		}
 	}
 	o.marks[best+1].first = o.marks[best].first

@@ -131,9 +131,9 @@ func (m *model) expire(b Batch) {
 	m.q.Done(b, b.Term, m.now)
 }
 
-func TestLeasesWithoutRoomExpireButNeverEarly(t *testing.T) {
-	for _, room := range []int64{0, 10, 50, 100} {
-		m := &model{T: t, Rand: rand.New(rand.NewPCG(1, uint64(room))), q: NewWithin(room * leaseBytes), term: 1}
+func TestOverflowLeasesExpireButNeverEarly(t *testing.T) {
+	for _, capacity := range []int64{0, 10, 50, 100} {
+		m := &model{T: t, Rand: rand.New(rand.NewPCG(1, uint64(capacity))), q: NewWithin(capacity * leaseBytes), term: 1}
 		m.leases, m.deadlines = map[int64]Lease{}, map[int64]time.Duration{}
 		for m.q.Lead(1, 1, 0); m.now < 70*time.Minute; m.now += time.Second {
 			if m.now < time.Hour {
@@ -144,17 +144,17 @@ func TestLeasesWithoutRoomExpireButNeverEarly(t *testing.T) {
 			}
 			for id, l := range m.leases {
 				if late := m.now - max(m.deadlines[id], m.elected+Grace); late > 4*time.Second+time.Duration(l.TTL)*time.Second/10 {
-					t.Fatalf("room for %d: %v is %v late", room, l, late)
+					t.Fatalf("room for %d: %v is %v late", capacity, l, late)
 				}
 			}
 		}
 		if len(m.leases) > 0 || len(m.q.groups) > 0 || m.q.held != 0 {
-			t.Errorf("room for %d: %d leases are left, and the queue counts %d in %d groups", room, len(m.leases), m.q.held, len(m.q.groups))
+			t.Errorf("room for %d: %d leases are left, and the queue counts %d in %d groups", capacity, len(m.leases), m.q.held, len(m.q.groups))
 		}
 	}
 }
 
-func TestALeaseWithoutRoomGetsTheSameGrace(t *testing.T) {
+func TestAnOverflowLeaseGetsTheSameGrace(t *testing.T) {
 	with, without, l := New(), NewWithin(0), Lease{ID: 1, TTL: 100, Stamp: 1}
 	with.Renew(1, l, 0)
 	without.Renew(1, l, 0)

@@ -39,7 +39,7 @@ func (h *Hub) Publish(b Batch) {
 	if b.gone() {
 		for _, w := range h.live.all() {
 			if w.next < b.Compacted {
-				w.overtake(b.Compacted)
+				w.cancelCompacted(b.Compacted)
 			}
 		}
 		h.revision = b.Compacted - 1

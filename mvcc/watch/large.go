@@ -105,7 +105,7 @@ func (s *Stream) Pass(x *Selection, events []Event) {
 			}
 		}
 	}
-	s.settle()
+	s.reserveExisting()
 	for _, w := range s.selected(x) {
 		w.busy = w.busy || events == nil
 		if w.next++; w.next > s.hub.revision {

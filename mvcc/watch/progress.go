@@ -6,12 +6,12 @@ import (
 )
 
 // maxPendingProgress bounds the progress requests of a stream that wait for an answer. Further ones share those answers.
-const maxOwed = 16
+const maxPendingProgress = 16
 
 // RequestProgress asks for a notification to all watches. It comes when each has had its events up to now.Revision.
 // As in etcd, none comes if the stream has no watch, or one that starts after the current revision.
 func (s *Stream) RequestProgress(now Position) {
-	s.owed, s.wanted = min(s.owed+1, maxOwed), max(s.wanted, now.Revision)
+	s.pendingProgress, s.wanted = min(s.pendingProgress+1, maxPendingProgress), max(s.wanted, now.Revision)
 	s.answerProgress()
 }
 
@@ -20,7 +20,7 @@ func (s *Stream) Tick() {
 	for _, id := range slices.Sorted(maps.Keys(s.watches)) {
 		w := s.watches[id]
 		// A client would take a notification under NoID for one to all its watches.
-		if w.ProgressNotify && !w.busy && w.level() && id != NoID {
+		if w.ProgressNotify && !w.busy && w.isCurrent() && id != NoID {
 			s.pushProgress(id, s.hub.revision)
 		}
 		w.busy = false
@@ -29,27 +29,27 @@ func (s *Stream) Tick() {
 
 // isCurrent reports whether w stands exactly at the hub's revision. A client resumes after the revision of a
 // notification, so one that is too high makes a gap, and one that is too low a repetition.
-func (w *watch) level() bool {
+func (w *watch) isCurrent() bool {
 	h := w.stream.hub
 	return w.in == &h.live && w.next-1 <= h.revision && w.start <= h.revision
 }
 
 func (s *Stream) answerProgress() {
-	if s.owed == 0 {
+	if s.pendingProgress == 0 {
 		return
 	}
-	some, future, level := false, false, s.hub.revision >= s.wanted
+	some, future, isCurrent := false, false, s.hub.revision >= s.wanted
 	for _, w := range s.watches {
 		if w.in != nil {
-			some, level = true, level && w.level()
+			some, isCurrent = true, isCurrent && w.isCurrent()
 			future = future || w.start > max(s.wanted, s.hub.revision)
 		}
 	}
 	switch {
 	case !some || future:
-		s.owed = 0
-	case level:
-		for ; s.owed > 0; s.owed-- {
+		s.pendingProgress = 0
+	case isCurrent:
+		for ; s.pendingProgress > 0; s.pendingProgress-- {
 			s.pushProgress(NoID, s.hub.revision)
 		}
 	case !s.waits:

@@ -7,7 +7,7 @@ const (
 	maxReserved = 1024
 
 	// minMeteredBytes is the size from which a queue's memory is reserved. A shorter one costs less than its stream.
-	payBytes = 16 << 10
+	minMeteredBytes = 16 << 10
 
 	// What a queue counts for its own structures, in bytes.
 	eventCost    = 104
@@ -19,8 +19,8 @@ const (
 type queue struct {
 	maxBytes  int
 	wake      func()
-	pay       func(bytes int, exist bool) bool // nil, or see Stream.Meter
-	paid      int                              // how many bytes reserve has counted since the queue was empty
+	reserve   func(bytes int, exist bool) bool // nil, or see Stream.Meter
+	reserved  int                              // how many bytes reserve has counted since the queue was empty
 	responses []Response
 	events    []*Event
 	firstRuns []run // space for the first run of responses to come
@@ -34,26 +34,26 @@ type queue struct {
 // admit reports whether Publish may queue an event of a revision whose events take that many bytes. It admits all of a revision
 // or nothing.
 func (q *queue) admit(revision int64, bytes int) bool {
-	if q.admitted != revision && q.bytes < q.maxBytes && q.cover(q.bytes+bytes, false) {
+	if q.admitted != revision && q.bytes < q.maxBytes && q.tryReserve(q.bytes+bytes, false) {
 		q.admitted = revision
 	}
 	return q.admitted == revision
 }
 
 // tryReserve reserves at least that many bytes for the queue, and reports whether it could. A short queue needs no reservation.
-func (q *queue) cover(bytes int, exist bool) bool {
-	if q.pay == nil || bytes < payBytes || bytes <= q.paid {
+func (q *queue) tryReserve(bytes int, exist bool) bool {
+	if q.reserve == nil || bytes < minMeteredBytes || bytes <= q.reserved {
 		return true
 	}
-	if !q.pay(bytes-q.paid, exist) {
+	if !q.reserve(bytes-q.reserved, exist) {
 		return false
 	}
-	q.paid = bytes
+	q.reserved = bytes
 	return true
 }
 
 // reserveExisting reserves the memory of what is in the queue already.
-func (q *queue) settle() { q.cover(q.bytes, true) }
+func (q *queue) reserveExisting() { q.tryReserve(q.bytes, true) }
 
 // queuedSize returns the most that events take in a queue, without their responses.
 func queuedSize(events []Event) (bytes int) {
@@ -96,7 +96,7 @@ func (q *queue) deliver(w *watch, e *Event) {
 	}
 	r := q.openResponse(w)
 	if r == nil || r.Revision != e.Revision && r.bytes+e.size() > responseBytes {
-		w.open = q.push(Response{ID: w.id, prevKV: w.PrevKV, fragment: w.Fragment, runs: q.roomForRun()})
+		w.open = q.push(Response{ID: w.id, prevKV: w.PrevKV, fragment: w.Fragment, runs: q.allocRun()})
 		r = q.openResponse(w)
 	}
 	r.Revision, w.busy = e.Revision, true
@@ -110,12 +110,12 @@ func (q *queue) deliver(w *watch, e *Event) {
 }
 
 // allocRun saves most responses an allocation.
-func (q *queue) roomForRun() (room []run) {
+func (q *queue) allocRun() (capacity []run) {
 	if len(q.firstRuns) == 0 {
 		q.firstRuns = make([]run, max(q.usual, 1))
 	}
-	room, q.firstRuns = q.firstRuns[:0:1], q.firstRuns[1:]
-	return room
+	capacity, q.firstRuns = q.firstRuns[:0:1], q.firstRuns[1:]
+	return capacity
 }
 
 func (q *queue) take() []Response {
@@ -126,8 +126,8 @@ func (q *queue) take() []Response {
 	for i := range responses {
 		responses[i].events = q.events
 	}
-	q.settle()
-	q.paid = 0
+	q.reserveExisting()
+	q.reserved = 0
 	q.taken += int64(len(responses))
 	q.usual = min(len(responses), maxReserved)
 	q.responses, q.events, q.firstRuns, q.bytes, q.sealed = nil, nil, nil, 0, q.taken

@@ -74,12 +74,12 @@ func (enc *Encoder) Encode(responses []Response) error {
 		if i == 0 || r.Revision != responses[i-1].Revision {
 			enc.header = enc.AppendHeader(enc.header[:0], r.Revision)
 		}
-		room := len(enc.header) + 16
+		capacity := len(enc.header) + 16
 		for e := range r.Events() {
-			room += 16 + copiedSize(e.KV) + copiedSize(e.Prev)
+			capacity += 16 + copiedSize(e.KV) + copiedSize(e.Prev)
 		}
-		if cap(m.tail) < room {
-			m.tail = make([]byte, 0, room*min(len(responses)-i, max(blockBytes/room, 1)))
+		if cap(m.tail) < capacity {
+			m.tail = make([]byte, 0, capacity*min(len(responses)-i, max(blockBytes/capacity, 1)))
 		}
 		if err := enc.encode(&m, r); err != nil {
 			return err

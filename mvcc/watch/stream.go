@@ -19,16 +19,16 @@ type Position struct{ Revision, Compacted int64 }
 // Stream holds the watches of one client's stream and the responses that wait to be sent.
 type Stream struct {
 	queue
-	hub     *Hub
-	watches map[int64]*watch
-	peak    int // the most entries that this map has had
-	behind  index
-	nextID  int64
-	weight  int
-	memory  int64
-	owed    int   // progress requests without an answer
-	wanted  int64 // the lowest revision that answers them
-	waits   bool  // the stream is in hub.waiting
+	hub             *Hub
+	watches         map[int64]*watch
+	peak            int // the most entries that this map has had
+	behind          index
+	nextID          int64
+	weight          int
+	memory          int64
+	pendingProgress int   // progress requests without an answer
+	wanted          int64 // the lowest revision that answers them
+	waits           bool  // the stream is in hub.waiting
 }
 
 // Open begins a stream. Once maxBytes wait in its queue, it takes no further revision from Publish.
@@ -40,7 +40,7 @@ func (h *Hub) Open(maxBytes int, wake func()) *Stream {
 // Meter has the stream report the bytes of its queue to reserve, until the next Take. Before it queues a revision it asks for them, and if
 // reserve returns false, the queue counts as full. For bytes that exist already, reserve must count them and return true. Those are the
 // first revision of a CatchUp and the events of a Pass, for which their caller must have memory. reserve must not call the hub.
-func (s *Stream) Meter(pay func(bytes int, exist bool) (counted bool)) { s.pay = pay }
+func (s *Stream) Meter(reserve func(bytes int, exist bool) (counted bool)) { s.reserve = reserve }
 
 // Close ends all watches without a response.
 func (s *Stream) Close() {
@@ -93,7 +93,7 @@ func (s *Stream) Create(r Request, now Position) {
 	s.push(Response{ID: w.id, Revision: s.current(now), Created: true})
 	switch {
 	case w.next < now.Compacted:
-		w.overtake(now.Compacted)
+		w.cancelCompacted(now.Compacted)
 	case w.next <= s.hub.revision || w.next == now.Compacted:
 		w.moveTo(&s.behind)
 	default:
@@ -146,14 +146,14 @@ func (s *Stream) CatchUp(b Batch) {
 	}
 	for _, w := range s.behind.all() {
 		if w.next < b.Compacted && (!w.wasLive || b.gone() && w.next <= b.From) {
-			w.overtake(b.Compacted)
+			w.cancelCompacted(b.Compacted)
 		}
 	}
 	through, before := b.Through, s.bytes
 	for rest := b.Events; len(rest) > 0; {
 		var events []Event
 		events, rest = firstRevision(rest)
-		if s.bytes-before >= s.maxBytes || s.bytes > before && !s.cover(s.bytes+queuedSize(events), false) {
+		if s.bytes-before >= s.maxBytes || s.bytes > before && !s.tryReserve(s.bytes+queuedSize(events), false) {
 			through = events[0].Revision - 1
 			break
 		}
@@ -161,7 +161,7 @@ func (s *Stream) CatchUp(b Batch) {
 			s.replay(&e, b)
 		}
 	}
-	s.settle()
+	s.reserveExisting()
 	for _, w := range s.behind.all() {
 		if w.next < b.From || w.next > through {
 			continue

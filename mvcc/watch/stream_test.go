@@ -53,7 +53,7 @@ func TestIDsAndRefusals(t *testing.T) {
 	}
 }
 
-func TestCompactionSparesALiveWatch(t *testing.T) {
+func TestCompactionKeepsALiveWatch(t *testing.T) {
 	s := NewHub(1).Open(1<<20, func() {})
 	s.Create(Request{Key: key, Options: Options{PrevKV: true}}, Position{})
 	b := put(2, 1)
@@ -124,7 +124,7 @@ func BenchmarkOneEventAmongWatches(b *testing.B) {
 	}
 }
 
-func TestCompactionSparesAWatchThatABurstPutBehind(t *testing.T) {
+func TestCompactionKeepsAWatchThatABurstPutBehind(t *testing.T) {
 	s := NewHub(1).Open(1<<10, func() {})
 	s.Create(Request{Key: key, Options: Options{PrevKV: true}}, Position{})
 	s.hub.Publish(put(2, 2<<10))
@@ -137,27 +137,27 @@ func TestCompactionSparesAWatchThatABurstPutBehind(t *testing.T) {
 }
 
 func TestQueueStopsGrowingWithoutMemory(t *testing.T) {
-	woken, paid, room := 0, 0, 30<<10
+	woken, reserved, capacity := 0, 0, 30<<10
 	s := NewHub(1).Open(1<<20, func() { woken++ })
 	s.Meter(func(bytes int, exist bool) bool {
-		if !exist && paid+bytes > room {
+		if !exist && reserved+bytes > capacity {
 			return false
 		}
-		paid += bytes
+		reserved += bytes
 		return true
 	})
 	s.Create(Request{Key: key}, Position{})
 	s.hub.Publish(put(2, 20<<10))
-	if paid < 20<<10 {
-		t.Errorf("%d bytes were paid for a revision of 20 KiB in the queue", paid)
+	if reserved < 20<<10 {
+		t.Errorf("%d bytes were paid for a revision of 20 KiB in the queue", reserved)
 	}
 	s.hub.Publish(put(3, 20<<10))
 	expect(t, s, "0@1 created", "0@2 2()")
-	if from, _ := s.Behind(); from != 3 || paid > 21<<10 {
-		t.Errorf("the watch needs revision %d, and %d bytes were paid", from, paid)
+	if from, _ := s.Behind(); from != 3 || reserved > 21<<10 {
+		t.Errorf("the watch needs revision %d, and %d bytes were paid", from, reserved)
 	}
-	if s.CatchUp(put(3, 20<<10)); paid < 40<<10 {
-		t.Errorf("%d bytes were paid after a catch-up", paid)
+	if s.CatchUp(put(3, 20<<10)); reserved < 40<<10 {
+		t.Errorf("%d bytes were paid after a catch-up", reserved)
 	}
 	expect(t, s, "0@3 3()")
 	woken = 0

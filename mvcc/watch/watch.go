@@ -79,7 +79,7 @@ func (w *watch) moveTo(to *index) {
 
 // cancelCompacted cancels a watch that needs a compacted revision. As in etcd, the header has no revision, and the id
 // stays taken until the client cancels too.
-func (w *watch) overtake(compacted int64) {
+func (w *watch) cancelCompacted(compacted int64) {
 	w.moveTo(nil)
 	w.stream.push(Response{ID: w.id, Canceled: true, Compacted: compacted})
 }

@@ -24,7 +24,7 @@
 //
 // To a watcher, from step 5 on and at any node:
 //
-//  7. Machine.applyBatch calls Store.tellApplied (mvcc/observer.go), and that calls changeSignals.applied
+//  7. Machine.applyBatch calls Store.notifyApplied (mvcc/observer.go), and that calls changeSignals.applied
 //     (server/keyspaces/changesignals.go). The signal carries no events, so no watcher can delay a write.
 //  8. The keyspace's Feed.follow (server/keyspaces/feed.go) wakes up, and reads the new events with Machine.Slice (mvcc/changes.go).
 //     At a node without a replica it gets them from another node.

@@ -22,7 +22,7 @@ var serviceFaults = []Mutant{
 	},
 	{
 		Name: "unlimited-client-frame", Breaks: "believes a client's declared frame length",
-		Killer: "client/protocol TestDeclaredLengthsAreNotBelieved",
+		Killer: "client/protocol TestDeclaredLengthsAreNotTrusted",
 		Edits: []Edit{{
 			"client/protocol/frame.go",
 			"if n == 0 || n > MaxFrameBytes {",

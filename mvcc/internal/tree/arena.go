@@ -30,9 +30,9 @@ type arena struct {
 	pieces atomic.Pointer[pieces]
 
 	// Only the writer uses these.
-	next  address // above all that is allocated
-	room  int     // free words in the current chunk, from next on
-	bytes int64   // of memory, used or not
+	next      address // above all that is allocated
+	freeWords int     // free words in the current chunk, from next on
+	bytes     int64   // of memory, used or not
 }
 
 // pieces lists the memory of an arena. The lists only grow.
@@ -55,25 +55,25 @@ func (a *arena) word(at address) *uint32 {
 
 // allocate returns the first of so many words, which are zero.
 func (a *arena) allocate(words int) address {
-	if words > a.room {
+	if words > a.freeWords {
 		a.addChunk(words * wordBytes)
 	}
 	at := a.next
-	words = min(words, a.room) // a chunk that is longer than maxChunk has addresses only for its beginning
-	a.next, a.room = at+address(words), a.room-words
+	words = min(words, a.freeWords) // a chunk that is longer than maxChunk has addresses only for its beginning
+	a.next, a.freeWords = at+address(words), a.freeWords-words
 	return at
 }
 
 func (a *arena) chunkBytes() int { return int(min(max(a.bytes/chunkShare, minChunk), maxChunk)) }
 
-func (a *arena) addChunk(least int) {
+func (a *arena) addChunk(minBytes int) {
 	p := a.listed()
 	if len(p.chunks) == maxChunks { // package mvcc flushes long before: see its maxFlushBytes
 		panic("tree: a layer has outgrown its addresses")
 	}
-	chunk := append([]byte(nil), make([]byte, max(least, a.chunkBytes()))...) // unlike make, this tells what the allocator adds
+	chunk := append([]byte(nil), make([]byte, max(minBytes, a.chunkBytes()))...) // unlike make, this tells what the allocator adds
 	p.chunks = a.list(p.chunks, chunk[:cap(chunk)])
-	a.next, a.room = address(len(p.chunks))<<placeBits, min(cap(chunk), maxChunk)/wordBytes
+	a.next, a.freeWords = address(len(p.chunks))<<placeBits, min(cap(chunk), maxChunk)/wordBytes
 	a.pieces.Store(p)
 }
 

@@ -45,13 +45,13 @@ type File struct {
 	// Advanced, if not nil, is called for each node that a merge has built. It is set before the file is shared.
 	Advanced func()
 
-	pool    *Pool
-	cache   cache
-	end     int64 // where the next node goes
-	kept    int64 // no header refers to anything from here on
-	settled int64 // the nodes before this were read back
-	commits uint64
-	looked  bool // Inspect has opened it, so nothing may write to it
+	pool     *Pool
+	cache    cache
+	end      int64 // where the next node goes
+	kept     int64 // no header refers to anything from here on
+	verified int64 // the nodes before this were read back
+	commits  uint64
+	readOnly bool // Inspect has opened it, so nothing may write to it
 
 	refreshed atomic.Bool // see Refreshed
 
@@ -140,7 +140,7 @@ func (v Version) CommitNewer(note []byte) error { return v.commit(magicNewer, no
 
 func (v Version) commit(magic string, note []byte) error {
 	f := v.File
-	if err := v.Settle(); err != nil {
+	if err := v.SyncAndVerify(); err != nil {
 		return err
 	}
 	f.kept = f.end // even if the rest fails, the header may reach the disk
@@ -174,7 +174,7 @@ func (f *File) Evict(n int64) { pagecache.Evict(f.fd, max(f.end-n, 0), 0) }
 
 // Revert drops the versions that were merged since the last Commit.
 func (f *File) Revert() {
-	f.end, f.settled = f.kept, f.kept
+	f.end, f.verified = f.kept, f.kept
 	_ = f.fd.Truncate(f.end) // only to free the disk space
 	f.pool.forgetAll(&f.cache)
 }

@@ -126,7 +126,7 @@ func readHeader(fd *os.File, offset int64) (h []byte, corrected bool, err error)
 // RepairHeaders corrects flipped bits in the headers of a file that nobody writes, and reports whether there were any. Load would
 // take such a header for a torn one and go back to the commit before, and the next commit would overwrite it.
 // A file that cannot be read is left to Load.
-func (p *Pool) RepairHeaders(path string) (mended bool, _ error) {
+func (p *Pool) RepairHeaders(path string) (repaired bool, _ error) {
 	fd, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return false, nil
@@ -138,8 +138,8 @@ func (p *Pool) RepairHeaders(path string) (mended bool, _ error) {
 			if err = errors.Join(err, p.Sync(fd)); err != nil {
 				return false, err
 			}
-			mended = true
+			repaired = true
 		}
 	}
-	return mended, nil
+	return repaired, nil
 }

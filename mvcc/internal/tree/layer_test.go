@@ -163,7 +163,7 @@ func TestOldValueOfAHotKeyIsFewStepsAway(t *testing.T) {
 }
 
 func TestLayerKnowsItsMemory(t *testing.T) {
-	for _, c := range []struct{ layers, changes, size, most int }{
+	for _, c := range []struct{ layers, changes, size, maxBytes int }{
 		{1000, 3, 20, 600}, {30, 300, 300, 300 * 420}, {1, 10_000, 20, 10_000 * 75}, {1, 100, 9000, 100 * 10_000}, {1, 1, 5 << 20, 5<<20 + 2*maxChunk},
 	} {
 		layers, value, counted := make([]Layer, c.layers), make([]byte, c.size), int64(0)
@@ -180,7 +180,7 @@ func TestLayerKnowsItsMemory(t *testing.T) {
 			counted += layers[i].Bytes
 		}
 		taken := testenv.LiveHeap() - before
-		if layers[0].Bytes > int64(c.most) || taken > counted*21/20 || taken < counted*19/20 {
+		if layers[0].Bytes > int64(c.maxBytes) || taken > counted*21/20 || taken < counted*19/20 {
 			t.Errorf("%+v: a layer counts %d bytes, and takes %d", c, layers[0].Bytes, taken/int64(c.layers))
 		}
 		runtime.KeepAlive(value)

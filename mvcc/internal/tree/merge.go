@@ -230,14 +230,14 @@ func (b *builder) add(level int, e Entry) {
 // keys are, so that each level has fewer nodes than the one below.
 func (b *builder) cut(level int) {
 	b.height = max(b.height, level+1)
-	p, least := &b.levels[level].pending, min(level+1, 2)
+	p, minEntries := &b.levels[level].pending, min(level+1, 2)
 	size := nodeBytes
 	if level == 0 {
 		size = b.leaf
 	}
-	for p.count() >= 2*least && p.size(p.count()) > size*maxPending/nodeBytes {
-		n := least
-		for n < p.count()-least && p.size(n+1) <= size {
+	for p.count() >= 2*minEntries && p.size(p.count()) > size*maxPending/nodeBytes {
+		n := minEntries
+		for n < p.count()-minEntries && p.size(n+1) <= size {
 			n++
 		}
 		b.emit(level, n)

@@ -107,11 +107,11 @@ func (m *memory) sort(list []sortable, skip, pieces int) {
 // sharedBytes returns the length of the beginning that a and b have in common.
 func sharedBytes(a, b []byte) (n int) {
 	const block = 64
-	most := min(len(a), len(b))
-	for n+block <= most && bytes.Equal(a[n:n+block], b[n:n+block]) {
+	limit := min(len(a), len(b))
+	for n+block <= limit && bytes.Equal(a[n:n+block], b[n:n+block]) {
 		n += block
 	}
-	for n < most && a[n] == b[n] {
+	for n < limit && a[n] == b[n] {
 		n++
 	}
 	return n
@@ -179,12 +179,12 @@ func (c *cursor) next() {
 // overlay walks over two layers as one. The first hides the second.
 type overlay [2]cursor
 
-func (o *overlay) next() (least Entry, found bool) {
+func (o *overlay) next() (smallest Entry, found bool) {
 	upper, lower := &o[0], &o[1]
 	var sign int
 	switch {
 	case !upper.valid && !lower.valid:
-		return least, false
+		return smallest, false
 	case !lower.valid:
 		sign = -1
 	case !upper.valid:
@@ -193,12 +193,12 @@ func (o *overlay) next() (least Entry, found bool) {
 		sign = bytes.Compare(upper.Key, lower.Key)
 	}
 	if sign >= 0 {
-		least = lower.Entry
+		smallest = lower.Entry
 		lower.next()
 	}
 	if sign <= 0 {
-		least = upper.Entry
+		smallest = upper.Entry
 		upper.next()
 	}
-	return least, true
+	return smallest, true
 }

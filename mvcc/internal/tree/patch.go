@@ -14,11 +14,11 @@ const (
 	// maxPatchBytes bounds the repaired nodes in memory.
 	maxPatchBytes = 16 << 20
 	// maxUnrepairedLeaves is the number of failed leaf repairs after which no more donors are asked. Such a file is better rebuilt.
-	maxVainLeaves = 256
+	maxUnrepairedLeaves = 256
 )
 
 // Donors are other files with much the same entries. Their data is never trusted without a checksum.
-type Witnesses struct {
+type Donors struct {
 	// Ask yields, for one donor after the other, what it has from from on and below to. About size bytes are expected.
 	Ask func(from, to []byte, size int) iter.Seq[[]Entry]
 	// Payload returns how many bytes at the end of a value are equal in all files that have the key. They are never guessed.
@@ -30,36 +30,36 @@ type Witnesses struct {
 // Patch reads all nodes, and restores the original bytes of the damaged ones. It returns how many it has repaired, and how many
 // are left. With a nil sync it repairs them in memory, for Scan. Otherwise it writes them to the file, and reads them back from
 // the disk. A patch has the checksum that the node's parent asks for, so a crash leaves the node repaired or still damaged.
-func (r *Remains) Patch(w Witnesses, sync func(*os.File) error) (mended, left int, err error) {
-	p := patcher{Remains: r, witnesses: w, sync: sync, check: check{file: r.file, disk: pagecache.NewUncachedReader(r.file.fd, r.file.path)}}
+func (r *Salvager) Patch(w Donors, sync func(*os.File) error) (repaired, left int, err error) {
+	p := patcher{Salvager: r, donors: w, sync: sync, check: check{file: r.file, disk: pagecache.NewUncachedReader(r.file.fd, r.file.path)}}
 	if r.root.size > 0 {
 		err = p.visit(place{ref: r.root, level: unknownLevel, end: []byte{0xff}})
 	}
 	err = errors.Join(err, p.store())
-	return p.mended, p.left, err
+	return p.repaired, p.left, err
 }
 
 type patcher struct {
-	*Remains
-	witnesses           Witnesses
-	sync                func(*os.File) error
-	check               check
-	mended, left, bytes int
+	*Salvager
+	donors                Donors
+	sync                  func(*os.File) error
+	check                 check
+	repaired, left, bytes int
 }
 
 func (p *patcher) visit(at place) error {
-	if err := p.witnesses.Wait(int(at.size)); err != nil {
+	if err := p.donors.Wait(int(at.size)); err != nil {
 		return err
 	}
 	n, intact := p.fetch(at.ref)
 	children := p.children(at, n, intact)
-	if !intact && children == nil && at.size > 0 && at.level <= 0 && p.left < maxVainLeaves && p.bytes < maxPatchBytes {
-		if leaf := solve(at, bytes.Clone(n), p.witnesses); leaf != nil {
+	if !intact && children == nil && at.size > 0 && at.level <= 0 && p.left < maxUnrepairedLeaves && p.bytes < maxPatchBytes {
+		if leaf := solve(at, bytes.Clone(n), p.donors); leaf != nil {
 			p.patches[at.ref] = leaf
 		}
 	}
 	if patch := p.patches[at.ref]; patch != nil {
-		p.mended++
+		p.repaired++
 		if p.bytes += len(patch); p.bytes >= maxPatchBytes {
 			if err := p.store(); err != nil {
 				return err

@@ -11,7 +11,7 @@ import (
 // SyncAndVerify syncs the file, and reads back from the disk the nodes of v that were written since the last call. Commit does that first,
 // because older copies are deleted after it: the log, a snapshot, or the file that this one replaces. A large write calls SyncAndVerify as
 // it goes, which keeps the commit short. After a failure SyncAndVerify calls Revert. Only the file's writer may call it.
-func (v Version) Settle() error {
+func (v Version) SyncAndVerify() error {
 	f := v.File
 	if err := f.Sync(); err != nil || !f.pool.ReadBack {
 		return err
@@ -25,7 +25,7 @@ func (v Version) Settle() error {
 		// It is no ErrDamaged, because all that was committed is still intact.
 		return fmt.Errorf("read back what was written: %v: %w", err, syscall.EIO)
 	}
-	f.settled = f.end
+	f.verified = f.end
 	return nil
 }
 
@@ -78,4 +78,4 @@ func (c *check) readRun(branch node, i int) {
 	_, _ = w.read(c.disk, run) // fetch meets the error again
 }
 
-func (f *File) isNew(r ref) bool { return r.offset >= max(f.settled, f.kept) }
+func (f *File) isNew(r ref) bool { return r.offset >= max(f.verified, f.kept) }

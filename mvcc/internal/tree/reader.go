@@ -17,7 +17,7 @@ type Reader struct {
 	Err  error
 
 	// Neighbours are often asked for in a row, so the lowest nodes of the last lookups are kept.
-	got, borrowed, parent node
+	got, uncached, parent node
 	buffer                window // for the node of GetUncached
 }
 
@@ -35,7 +35,7 @@ func (r *Reader) Emptied() (next Reader) {
 func (r *Reader) Get(key []byte) []byte { return r.find(key, &r.got, nil) }
 
 // GetUncached is Get for many lookups that would flood the cache. The value is valid until the next GetUncached.
-func (r *Reader) GetUncached(key []byte) []byte { return r.find(key, &r.borrowed, &r.buffer) }
+func (r *Reader) GetUncached(key []byte) []byte { return r.find(key, &r.uncached, &r.buffer) }
 
 func (r *Reader) find(key []byte, leaf *node, buffer *window) []byte {
 	if value, found := r.Recent.get(key); found {

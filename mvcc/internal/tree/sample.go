@@ -19,11 +19,11 @@ const (
 // The table's entries must never be changed by a layer, only added.
 func (r *Reader) Sample(table byte, count int, pause func(), yield func(key, value []byte, weight float64)) {
 	size := float64(max(r.Stored.Live+r.Recent.Bytes+r.Sealed.Bytes, 1))
-	dice := rand.New(rand.NewPCG(1, 1)) // the same file gives the same estimate
+	rng := rand.New(rand.NewPCG(1, 1)) // the same file gives the same estimate
 	s := sampler{
-		Reader: r, from: []byte{table}, to: []byte{table + 1}, pause: pause, yield: yield, dice: dice,
+		Reader: r, from: []byte{table}, to: []byte{table + 1}, pause: pause, yield: yield, rng: rng,
 		perByte: float64(count) / size, maxChance: sampleReadBytes / size, branchChance: sampleReach / size,
-		leaves: lottery{dice: dice, next: dice.Float64()}, branches: lottery{dice: dice, next: dice.Float64()},
+		leaves: stratifier{rng: rng, next: rng.Float64()}, branches: stratifier{rng: rng, next: rng.Float64()},
 	}
 	s.descend(r.node(r.Stored.root, nil), 1)
 	layers := Reader{Map: Map{Recent: r.Recent, Sealed: r.Sealed}}
@@ -43,9 +43,9 @@ type sampler struct {
 	pause    func()
 	yield    func(key, value []byte, weight float64)
 
-	dice                             *rand.Rand
+	rng                              *rand.Rand
 	perByte, maxChance, branchChance float64
-	leaves, branches                 lottery
+	leaves, branches                 stratifier
 	buffers                          [2]window // by level; they keep the sample out of the cache
 }
 
@@ -76,7 +76,7 @@ func (s *sampler) descend(n node, weight float64) {
 // pick yields the entry at a random byte of a leaf.
 func (s *sampler) pick(leaf node, weight float64) {
 	size := leaf.offset(leaf.count()) - leaf.offset(0)
-	at, i := leaf.offset(0)+s.dice.IntN(size), 0
+	at, i := leaf.offset(0)+s.rng.IntN(size), 0
 	for leaf.offset(i+1) <= at {
 		i++
 	}
@@ -87,17 +87,17 @@ func (s *sampler) pick(leaf node, weight float64) {
 
 // stratifier does stratified sampling: the chances of the items are laid end to end, and one random point wins in each unit of that
 // line. That spreads the winners evenly, and unlike a fixed stride it cannot fall into step with a client that writes in a pattern.
-type lottery struct {
-	dice         *rand.Rand
+type stratifier struct {
+	rng          *rand.Rand
 	passed, next float64
 }
 
 // draw returns the weight of the next item, which is 1 on average, and 0 if the item is not drawn.
-func (l *lottery) draw(chance float64) (weight float64) {
+func (l *stratifier) draw(chance float64) (weight float64) {
 	if chance >= 1 {
 		return 1
 	}
-	for l.passed += chance; l.next < l.passed; l.next = float64(int(l.next)+1) + l.dice.Float64() {
+	for l.passed += chance; l.next < l.passed; l.next = float64(int(l.next)+1) + l.rng.Float64() {
 		weight += 1 / chance
 	}
 	return weight

@@ -12,7 +12,7 @@ import (
 
 const (
 	// maxUncertainKeys is for how many keys of a leaf another candidate than the likeliest is tried.
-	maxDoubts = 10
+	maxUncertainKeys = 10
 	// maxTrials bounds the checksums of one search. A wrong leaf passes one with odds of 1 in 2^32.
 	maxTrials = 256
 	// maxSteps bounds the combinations of candidates that one search tries. Most give a leaf of the wrong size, and cost no checksum.
@@ -20,8 +20,8 @@ const (
 )
 
 // solve returns the leaf that belongs at p, or nil. damaged is what is there now, and nil if that cannot be read.
-func solve(p place, damaged node, w Witnesses) node {
-	own, heard := map[string][]byte{}, map[string][][]byte{}
+func solve(p place, damaged node, w Donors) node {
+	own, donated := map[string][]byte{}, map[string][][]byte{}
 	for _, e := range damaged.guessEntries() {
 		if e.within(p.first, p.end) {
 			own[string(e.Key)] = e.Value
@@ -30,17 +30,17 @@ func solve(p place, damaged node, w Witnesses) node {
 	for entries := range w.Ask(p.first, p.end, int(p.size)) {
 		for _, e := range entries {
 			if e.within(p.first, p.end) {
-				heard[string(e.Key)] = append(heard[string(e.Key)], append([]byte{}, e.Value...))
+				donated[string(e.Key)] = append(donated[string(e.Key)], append([]byte{}, e.Value...))
 			}
 		}
-		for _, prefer := range []preference{preferMost, preferOwn, preferHeard} {
-			if leaf := newSearch(p.ref, own, heard, w.Payload, prefer).run(); leaf != nil {
+		for _, prefer := range []preference{preferMajority, preferOwn, preferDonors} {
+			if leaf := newSearch(p.ref, own, donated, w.Payload, prefer).run(); leaf != nil {
 				return leaf
 			}
 		}
 	}
 	for leaf, bits := range damaged.corrections(p.sum) {
-		if leaf.level() == 0 && leaf.believable(bits, heard, w.Payload) {
+		if leaf.level() == 0 && leaf.plausible(bits, donated, w.Payload) {
 			return leaf
 		}
 	}
@@ -50,7 +50,7 @@ func solve(p place, damaged node, w Witnesses) node {
 // plausible reports whether there is evidence that bits were flipped in the leaf n. For a flip in the offsets, it is enough that n is well
 // formed. A flip in an entry must be confirmed by a donor. Bytes outside the payload may exist in this file alone, so one bit there needs
 // no confirmation.
-func (n node) believable(bits []int, heard map[string][][]byte, payload func(Entry) int) bool {
+func (n node) plausible(bits []int, donated map[string][][]byte, payload func(Entry) int) bool {
 	guessed := 0
 	for _, bit := range bits {
 		for i := range n.count() {
@@ -63,7 +63,7 @@ func (n node) believable(bits []int, heard map[string][][]byte, payload func(Ent
 			if inPayload {
 				value = value[len(value)-size:]
 			}
-			if !slices.ContainsFunc(heard[string(key)], func(v []byte) bool { return bytes.HasSuffix(v, value) }) {
+			if !slices.ContainsFunc(donated[string(key)], func(v []byte) bool { return bytes.HasSuffix(v, value) }) {
 				if guessed++; inPayload || len(bits) > 1 && size == 0 {
 					return false
 				}
@@ -77,31 +77,31 @@ func (n node) believable(bits []int, heard map[string][][]byte, payload func(Ent
 type preference int
 
 const (
-	preferMost  preference = iota // the one that most files have, and the own among equals; for a leaf that has lost entries
-	preferOwn                     // for donors that have another state
-	preferHeard                   // for a leaf that is mostly garbage
+	preferMajority preference = iota // the one that most files have, and the own among equals; for a leaf that has lost entries
+	preferOwn                        // for donors that have another state
+	preferDonors                     // for a leaf that is mostly garbage
 )
 
 // slot is a key with its candidate values, the likeliest first. A nil candidate says that the leaf lacks the key.
 type slot struct {
-	key      []byte
-	readings [][]byte
-	chosen   int
+	key        []byte
+	candidates [][]byte
+	chosen     int
 }
 
 func (s *slot) size() int {
-	value := s.readings[s.chosen]
+	value := s.candidates[s.chosen]
 	if value == nil {
 		return 0
 	}
 	return 4 + (bits.Len(uint(len(s.key)))+6)/7 + len(s.key) + len(value)
 }
 
-func sameReading(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
+func sameCandidate(a, b []byte) bool { return (a == nil) == (b == nil) && bytes.Equal(a, b) }
 
-func newSlot(key, own []byte, heard [][]byte, payload func(Entry) int, prefer preference) *slot {
+func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer preference) *slot {
 	var votes, all [][]byte
-	for _, v := range heard {
+	for _, v := range donated {
 		// What precedes the payload may differ between files.
 		if size := payload(Entry{key, v}); size > 0 && size < len(own) {
 			v = slices.Concat(own[:len(own)-size], v[len(v)-size:])
@@ -111,25 +111,25 @@ func newSlot(key, own []byte, heard [][]byte, payload func(Entry) int, prefer pr
 	switch {
 	case prefer == preferOwn:
 		all = [][]byte{own}
-	case prefer == preferHeard && len(heard) == 0:
+	case prefer == preferDonors && len(donated) == 0:
 		all = [][]byte{nil}
-	case prefer == preferHeard:
-		all = [][]byte{heard[len(heard)-1]}
+	case prefer == preferDonors:
+		all = [][]byte{donated[len(donated)-1]}
 	case own == nil:
 		all = [][]byte{majority(votes[0], votes[1:])}
 	default:
 		all = [][]byte{majority(own, votes)}
 	}
-	if all = slices.Concat(all, votes, [][]byte{own}); len(heard) == 0 {
+	if all = slices.Concat(all, votes, [][]byte{own}); len(donated) == 0 {
 		all = append(all, nil) // the key itself may be damaged
 	}
 	if len(votes) == 1 && payload(Entry{key, own}) > 0 { // two damaged copies of a record have no majority
 		all = append(all, blends(own, votes[0])...)
 	}
 	s := &slot{key: key}
-	for _, v := range append(all, heard...) {
-		if !slices.ContainsFunc(s.readings, func(other []byte) bool { return sameReading(v, other) }) {
-			s.readings = append(s.readings, v)
+	for _, v := range append(all, donated...) {
+		if !slices.ContainsFunc(s.candidates, func(other []byte) bool { return sameCandidate(v, other) }) {
+			s.candidates = append(s.candidates, v)
 		}
 	}
 	return s
@@ -140,11 +140,11 @@ func majority(a []byte, others [][]byte) []byte {
 	if len(others) < 2 || len(others[0]) != len(a) || len(others[len(others)-1]) != len(a) {
 		return a
 	}
-	b, c, most := others[0], others[len(others)-1], make([]byte, len(a))
-	for i := range most {
-		most[i] = a[i]&b[i] | a[i]&c[i] | b[i]&c[i]
+	b, c, voted := others[0], others[len(others)-1], make([]byte, len(a))
+	for i := range voted {
+		voted[i] = a[i]&b[i] | a[i]&c[i] | b[i]&c[i]
 	}
-	return most
+	return voted
 }
 
 // blends returns the values that take some bytes from a and some from b, if those are small and differ in two or three.
@@ -178,21 +178,21 @@ type search struct {
 	leaf          node
 }
 
-func newSearch(want ref, own map[string][]byte, heard map[string][][]byte, payload func(Entry) int, prefer preference) *search {
+func newSearch(want ref, own map[string][]byte, donated map[string][][]byte, payload func(Entry) int, prefer preference) *search {
 	s := &search{want: want, size: nodeHead + 4}
-	keys := slices.AppendSeq(slices.Collect(maps.Keys(own)), maps.Keys(heard))
+	keys := slices.AppendSeq(slices.Collect(maps.Keys(own)), maps.Keys(donated))
 	slices.Sort(keys)
 	for _, key := range slices.Compact(keys) {
-		next := newSlot([]byte(key), own[key], heard[key], payload, prefer)
+		next := newSlot([]byte(key), own[key], donated[key], payload, prefer)
 		s.slots, s.size = append(s.slots, next), s.size+next.size()
 	}
 	return s
 }
 
 func (s *search) run() node {
-	doubtful := slices.DeleteFunc(slices.Clone(s.slots), func(s *slot) bool { return len(s.readings) == 1 })
-	for doubts := range maxDoubts + 1 {
-		if s.vary(doubtful, doubts) {
+	uncertain := slices.DeleteFunc(slices.Clone(s.slots), func(s *slot) bool { return len(s.candidates) == 1 })
+	for departures := range maxUncertainKeys + 1 {
+		if s.vary(uncertain, departures) {
 			return s.leaf
 		}
 	}
@@ -205,8 +205,8 @@ func (s *search) vary(slots []*slot, n int) bool {
 		return s.size == int(s.want.size) && s.matches()
 	}
 	for i := 0; i+n <= len(slots) && s.steps < maxSteps && s.trials < maxTrials; i++ {
-		for reading := 1; reading < len(slots[i].readings); reading++ {
-			if s.choose(slots[i], reading); s.vary(slots[i+1:], n-1) {
+		for candidate := 1; candidate < len(slots[i].candidates); candidate++ {
+			if s.choose(slots[i], candidate); s.vary(slots[i+1:], n-1) {
 				return true
 			}
 		}
@@ -215,16 +215,16 @@ func (s *search) vary(slots []*slot, n int) bool {
 	return false
 }
 
-func (s *search) choose(in *slot, reading int) {
+func (s *search) choose(in *slot, candidate int) {
 	s.size -= in.size()
-	in.chosen = reading
+	in.chosen = candidate
 	s.size += in.size()
 }
 
 func (s *search) matches() bool {
 	s.trials++
 	for _, in := range s.slots {
-		if value := in.readings[in.chosen]; value != nil {
+		if value := in.candidates[in.chosen]; value != nil {
 			s.entries.add(Entry{in.key, value})
 		}
 	}

@@ -22,7 +22,7 @@ func Inspect(path string) (Version, []byte, error) {
 		return Version{}, nil, err
 	}
 	pool.open.Add(1)
-	v.File.holders, v.File.looked = 1, true
+	v.File.holders, v.File.readOnly = 1, true
 	return v, note, nil
 }
 
@@ -95,7 +95,7 @@ func (c *check) fetch(at ref, buffer *window) (node, error) {
 	if end(); err == nil && checksum(n) == at.sum {
 		return n, nil
 	}
-	if c.file.looked {
+	if c.file.readOnly {
 		if n, err = new(window).read(c.disk, at); err == nil && checksum(n) == at.sum {
 			return n, nil
 		}

@@ -52,7 +52,7 @@ type Config struct {
 // Controller reconciles the Keyspace resources of one release.
 type Controller struct {
 	Config
-	ledger   ledger
+	records  recordStore
 	observer observer
 	gauges   *gauges
 	// polled is closed after the first poll. Reconciles wait for it, or each new leader would report an unreachable cluster.
@@ -64,7 +64,7 @@ type Controller struct {
 // New checks the files that cfg names. It connects to nothing.
 func New(cfg Config) (*Controller, error) {
 	c := &Controller{
-		Config: cfg, ledger: ledger{api: cfg.API, release: cfg.Release}, gauges: newGauges(),
+		Config: cfg, records: recordStore{api: cfg.API, release: cfg.Release}, gauges: newGauges(),
 		polled: make(chan struct{}), afterStep: crashpoint.Here,
 	}
 	c.observer.cfg = &c.Config
@@ -134,7 +134,7 @@ func (c *Controller) watches(namespace string) bool {
 // which includes any that were deleted while no controller ran.
 func (c *Controller) follow(ctx context.Context, changes chan<- event.TypedGenericEvent[types.NamespacedName]) {
 	defer c.observer.close()
-	for err := c.ledger.load(ctx); err != nil; err = c.ledger.load(ctx) {
+	for err := c.records.load(ctx); err != nil; err = c.records.load(ctx) {
 		log.FromContext(ctx).Error(err, "no resource is reconciled until the records can be read")
 		if syncutil.Sleep(ctx, pollInterval) != nil {
 			return
@@ -169,7 +169,7 @@ func (c *Controller) poll(ctx context.Context) (resources []types.NamespacedName
 		close(c.polled)
 	}
 	changed := c.observer.latest.Load().changedSince(before)
-	for resource, h := range c.ledger.all() {
+	for resource, h := range c.records.all() {
 		if changed(h) {
 			resources = append(resources, resource)
 		}

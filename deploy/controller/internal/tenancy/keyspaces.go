@@ -71,14 +71,14 @@ func (p *pass) syncKeyspaces(ctx context.Context) error {
 	} else if err != nil {
 		return err
 	}
-	names := holdingOf(wanted).keyspaces
+	names := usageOf(wanted).keyspaces
 	for _, name := range names { // admit has checked p.state, and the plan is made from a later read
 		if plan.State.Keyspaces[name].Group != p.state.Keyspaces[name].Group {
 			return fmt.Errorf("keyspace %s has just been created, deleted or restored", name)
 		}
 	}
 	others := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool { return slices.Contains(names, c.Keyspace) })
-	if err := p.ledger.reserve(p.record, slices.Concat(wanted, others), p.allowance()); err != nil {
+	if err := p.records.reserve(p.record, slices.Concat(wanted, others), p.allowance()); err != nil {
 		return err
 	}
 	p.record.UID = p.resource.UID

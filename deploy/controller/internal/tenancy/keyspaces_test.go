@@ -8,10 +8,10 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-func (w *world) exists(keyspace string) bool { return w.actual(keyspace).Group != 0 }
+func (w *testEnv) exists(keyspace string) bool { return w.actual(keyspace).Group != 0 }
 
 // replace puts another keyspace under a name. With the CAs of the old one, it looks like a restore.
-func (w *world) replace(keyspace string, trust ...*x509.Certificate) {
+func (w *testEnv) replace(keyspace string, trust ...*x509.Certificate) {
 	w.Helper()
 	if w.exists(keyspace) {
 		w.check(w.admin().DeleteKeyspace(w.Context(), keyspace))
@@ -24,7 +24,7 @@ func (w *world) replace(keyspace string, trust ...*x509.Certificate) {
 
 func TestMissingKeyspaceWaitsForItsRestore(t *testing.T) {
 	const spec = "shards: [{name: events}]"
-	w := newWorld(t)
+	w := newTestEnv(t)
 	s := w.apply("a/r", spec, reasonAvailable)
 	running, backup, shard := w.clientOf("a/r"), w.actual(s.Keyspace).Trust, s.Shards[0].Keyspace
 	for _, name := range []string{s.Keyspace, shard} {
@@ -43,7 +43,7 @@ func TestMissingKeyspaceWaitsForItsRestore(t *testing.T) {
 }
 
 func TestResourceThatOutlivesItsReleaseStartsEmptyOnlyOnRequest(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.check(w.admin().DeleteKeyspace(t.Context(), w.apply("a/r", "", reasonAvailable).Keyspace))
 	w.check(w.cfg.API.Delete(t.Context(), w.secret(w.cfg.Release.recordKey(key("a/r")).String())))
 	w.apply("a/r", "", reasonKeyspaceMissing)
@@ -51,8 +51,8 @@ func TestResourceThatOutlivesItsReleaseStartsEmptyOnlyOnRequest(t *testing.T) {
 	w.apply("a/r", "", reasonAvailable)
 }
 
-func TestDeleteSparesRetainedData(t *testing.T) {
-	w := newWorld(t)
+func TestDeleteKeepsRetainedData(t *testing.T) {
+	w := newTestEnv(t)
 	w.nodes.Create("old")
 	w.limit("namespaces: {a: {adopt: [old]}}")
 	s := w.apply("a/r", "shards: [{name: events}]", reasonAvailable)
@@ -62,8 +62,8 @@ func TestDeleteSparesRetainedData(t *testing.T) {
 	w.equal("adopted, retained, its shard", []bool{w.exists("old"), w.exists(s.Keyspace), w.exists(s.Shards[0].Keyspace)}, "[false true true]")
 }
 
-func TestDeleteSparesAnotherKeyspaceOfTheAdoptedName(t *testing.T) {
-	w := newWorld(t)
+func TestDeleteKeepsAnotherKeyspaceOfTheAdoptedName(t *testing.T) {
+	w := newTestEnv(t)
 	w.limit("namespaces: {a: {adopt: [reused, restored]}}")
 	for _, name := range []string{"reused", "restored"} {
 		w.nodes.Create(name)
@@ -83,7 +83,7 @@ func TestDeleteSparesAnotherKeyspaceOfTheAdoptedName(t *testing.T) {
 }
 
 func TestDeletionRevokesAnAdoptedKeyspaceThatHasLostItsCA(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.nodes.Create("old")
 	earlier := w.nodes.ClientTLS(pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: "old"})
 	w.limit("namespaces: {a: {adopt: [old]}}")
@@ -95,7 +95,7 @@ func TestDeletionRevokesAnAdoptedKeyspaceThatHasLostItsCA(t *testing.T) {
 }
 
 func TestAnEarlierDumpLetsNoDeletedResourceIn(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.apply("a/r", "deletionPolicy: Delete", reasonAvailable)
 	dump, err := declared.ReadAll(t.Context(), w.admin())
 	w.check(err)
@@ -106,7 +106,7 @@ func TestAnEarlierDumpLetsNoDeletedResourceIn(t *testing.T) {
 }
 
 func TestSwitchingCompactionOffDiscardsNoHistory(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	for _, value := range []string{"24h", "off"} {
 		w.check(w.admin().Set(t.Context(), "compaction", value))
 		w.equal("with the cluster at "+value, w.actual(w.apply("a/r", "", reasonAvailable).Keyspace).Settings["compaction"], inherited)

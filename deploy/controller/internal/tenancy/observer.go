@@ -32,7 +32,7 @@ type observer struct {
 type observation struct {
 	conditions
 	client    *client.Client
-	keyspaces map[string]vitals
+	keyspaces map[string]keyspaceFacts
 }
 
 // conditions are the part of an observation that concerns every resource.
@@ -45,11 +45,11 @@ type conditions struct {
 }
 
 // keyspaceFacts are the facts about a keyspace whose change calls for a reconcile.
-type vitals struct {
-	group                   wire.GroupID
-	quotaBytes, authorities int64
-	size                    string
-	full, suspended         bool
+type keyspaceFacts struct {
+	group               wire.GroupID
+	quotaBytes, caCount int64
+	size                string
+	full, suspended     bool
 	// leaderless describes the last poll, and noQuorum the last two. A keyspace that is being created may be leaderless once.
 	leaderless, noQuorum bool
 }
@@ -143,12 +143,12 @@ func (o *observer) readCluster(ctx context.Context, into *observation) error {
 		return err
 	}
 	o.polls++
-	keyspaces := make(map[string]vitals, len(list))
+	keyspaces := make(map[string]keyspaceFacts, len(list))
 	for _, k := range list {
 		v := into.keyspaces[k.Name]
 		leaderless := k.State == protocol.GroupLeaderless || k.State == protocol.GroupStuck
 		v.leaderless, v.noQuorum = leaderless, leaderless && v.leaderless
-		v.group, v.authorities, v.suspended = k.Group, k.Authorities, k.State == protocol.GroupSuspended
+		v.group, v.caCount, v.suspended = k.Group, k.Authorities, k.State == protocol.GroupSuspended
 		if k.Measured {
 			v.quotaBytes, v.full = k.QuotaBytes, k.Alarm != ""
 			if v.size == "" || o.polls%pollsPerSize == 0 {
@@ -185,9 +185,9 @@ func (o *observer) close() {
 }
 
 // changedSince returns a function that reports whether anything has changed for the holder of some keyspaces.
-func (o *observation) changedSince(before *observation) func(holding) bool {
+func (o *observation) changedSince(before *observation) func(recordUsage) bool {
 	forAll := !reflect.DeepEqual(o.conditions, before.conditions)
-	return func(h holding) bool {
+	return func(h recordUsage) bool {
 		return forAll || slices.ContainsFunc(h.keyspaces, func(name string) bool { return o.keyspaces[name] != before.keyspaces[name] })
 	}
 }

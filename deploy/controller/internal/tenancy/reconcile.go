@@ -75,7 +75,7 @@ func (c *Controller) Reconcile(ctx context.Context, q reconcile.Request) (reconc
 	} else if err != nil {
 		return reconcile.Result{}, err
 	}
-	if p.record, err = c.ledger.read(ctx, q.NamespacedName); err != nil {
+	if p.record, err = c.records.read(ctx, q.NamespacedName); err != nil {
 		return reconcile.Result{}, err
 	}
 	work, cancel := context.WithTimeout(ctx, workTimeout)
@@ -157,7 +157,7 @@ func (p *pass) readState(ctx context.Context) error {
 	if !p.seen.reachable {
 		return errUnreachable
 	}
-	names := holdingOf(p.record.Claims).keyspaces
+	names := usageOf(p.record.Claims).keyspaces
 	for _, w := range p.wanted() {
 		names = append(names, w.keyspace)
 	}
@@ -169,7 +169,7 @@ func (p *pass) readState(ctx context.Context) error {
 }
 
 func (p *pass) save(ctx context.Context) error {
-	taken, err := p.ledger.write(ctx, p.record)
+	taken, err := p.records.write(ctx, p.record)
 	if taken != "" {
 		p.took(ctx, taken, p.Release.recordKey(p.record.Resource).Name)
 	}

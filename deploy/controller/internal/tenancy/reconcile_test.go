@@ -14,7 +14,7 @@ import (
 
 // Each round kills the controller one write later, in every stage of a resource's lifecycle.
 func TestKilledAfterEachStep(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	for n, killed := 1, true; killed; n++ {
 		name := fmt.Sprint("a/r", n)
 		killed = false
@@ -48,7 +48,7 @@ func TestKilledAfterEachStep(t *testing.T) {
 }
 
 func TestDeletedWhileHalfCreated(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	for n, killed := 1, true; killed; n++ {
 		w.declare("a/r", "deletionPolicy: Delete, shards: [{name: events}]")
 		killed = w.killAfter(n, "a/r")
@@ -57,7 +57,7 @@ func TestDeletedWhileHalfCreated(t *testing.T) {
 	}
 }
 
-func (w *world) wantNothingLeft() {
+func (w *testEnv) wantNothingLeft() {
 	w.Helper()
 	var secrets corev1.SecretList
 	var services corev1.ServiceList
@@ -70,7 +70,7 @@ func (w *world) wantNothingLeft() {
 }
 
 func TestResourceThatGoesWithoutItsFinalizerLosesAccess(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	for _, name := range []string{"a/gone", "a/replaced", "a/stays"} {
 		w.apply(name, "deletionPolicy: Delete", reasonAvailable)
 	}
@@ -87,7 +87,7 @@ func TestResourceThatGoesWithoutItsFinalizerLosesAccess(t *testing.T) {
 }
 
 func TestResourcesOfOtherReleasesAreLeftAlone(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.apply("a/taken", "", reasonAvailable)
 	w.declare("a/named", "cluster: system/flotilla")
 	w.cfg.Release.Namespace, w.steps = "other", nil
@@ -98,7 +98,7 @@ func TestResourcesOfOtherReleasesAreLeftAlone(t *testing.T) {
 }
 
 func TestDeletionLocksOutPasswords(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	name := w.apply("a/r", "", reasonAvailable).Keyspace
 	auth := pb.NewAuthClient(w.nodes.Dial(1, name))
 	_, err := auth.UserAdd(t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: "secret"})
@@ -128,7 +128,7 @@ func TestDeletionLocksOutPasswords(t *testing.T) {
 }
 
 func TestSettings(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	name := w.apply("a/r", "settings: {compaction: off}", reasonAvailable).Keyspace
 	w.equal("declared", w.actual(name).Settings["compaction"], "off")
 	w.check(w.admin().SetKeyspace(t.Context(), name, "audit-writes", "on"))

@@ -97,12 +97,12 @@ func (r *record) hasTrusted(ca *x509.Certificate) bool {
 }
 
 // recordUsage is what a record counts against the limits of its namespace.
-type holding struct {
+type recordUsage struct {
 	keyspaces    []string
 	storageBytes int64
 }
 
-func holdingOf(claims []*claim) (h holding) {
+func usageOf(claims []*claim) (h recordUsage) {
 	for _, c := range claims {
 		h.keyspaces = append(h.keyspaces, c.Keyspace)
 		h.storageBytes += c.Bytes * c.Replicas

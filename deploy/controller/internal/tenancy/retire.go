@@ -55,20 +55,20 @@ func (p *pass) followRestores(ctx context.Context) error {
 
 // ownsKeyspace reports whether a keyspace exists, and is the resource's to lock or delete. Retained data is not. Neither is a keyspace
 // whose adoption did not take effect, or one that the operator has since created under an adopted name, perhaps for somebody else.
-func (p *pass) holds(c *claim) bool {
+func (p *pass) ownsKeyspace(c *claim) bool {
 	actual, exists := p.state.Keyspaces[c.Keyspace]
 	return exists && c.Phase != retained && (!c.Adopted || c.Group == actual.Group)
 }
 
 // deleteData revokes all access first, because that works without the keyspaces' quorum and the deletion does not.
 func (p *pass) deleteData(ctx context.Context) error {
-	doomed := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool { return !p.holds(c) })
-	for _, c := range doomed {
+	toDelete := slices.DeleteFunc(slices.Clone(p.record.Claims), func(c *claim) bool { return !p.ownsKeyspace(c) })
+	for _, c := range toDelete {
 		if err := p.revokeAccess(ctx, c); err != nil {
 			return err
 		}
 	}
-	for _, c := range doomed {
+	for _, c := range toDelete {
 		if err := p.seen.client.DeleteKeyspace(ctx, c.Keyspace); err != nil && !errors.Is(err, client.ErrNotFound) {
 			return err
 		}
@@ -107,7 +107,7 @@ func (p *pass) retire(ctx context.Context, c *claim) error {
 	if c.Phase == retained { // a restore of the cluster may have brought an old CA back
 		return p.changeTrust(ctx, c, p.record.hasTrusted)
 	}
-	if p.holds(c) {
+	if p.ownsKeyspace(c) {
 		if err := p.revokeAccess(ctx, c); err != nil {
 			return err
 		}

@@ -14,7 +14,7 @@ import (
 )
 
 func TestEachHostFindsItsKeys(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.apply("a/r", "secrets: [{name: h, format: HyperShift}, {name: c, format: ClusterAPI}, {name: own, keys: {tls.key: key.pem}}]", reasonAvailable)
 	h, c, own := w.secret("a/h").Data, w.secret("a/c-apiserver-etcd-client"), w.secret("a/own").Data
 	w.swap(w.tls(h["etcd-client-ca.crt"], h["etcd-client.crt"], h["etcd-client.key"]), "", "1")
@@ -32,7 +32,7 @@ func TestEachHostFindsItsKeys(t *testing.T) {
 }
 
 func TestKamajiSignsForItsOwnKeyspaceOnly(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	other := w.apply("b/r", "", reasonAvailable).Keyspace
 	w.apply("a/r", "secrets: [{name: s, format: Kamaji}]", reasonAvailable)
 	data := w.secret("a/s").Data
@@ -49,7 +49,7 @@ func TestKamajiSignsForItsOwnKeyspaceOnly(t *testing.T) {
 }
 
 func TestSecretOfAnotherOwnerStays(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	s := w.secret("a/theirs")
 	s.Data = map[string][]byte{"password": []byte("p")}
 	w.check(w.cfg.API.Create(t.Context(), s))
@@ -62,8 +62,8 @@ func TestSecretOfAnotherOwnerStays(t *testing.T) {
 	}
 }
 
-func (w *world) caOf(name string) (*record, *keyPair) {
-	r, err := w.controller.ledger.read(w.Context(), key(name))
+func (w *testEnv) caOf(name string) (*record, *keyPair) {
+	r, err := w.controller.records.read(w.Context(), key(name))
 	w.check(err)
 	ca, err := r.parseCA()
 	w.check(err)
@@ -71,7 +71,7 @@ func (w *world) caOf(name string) (*record, *keyPair) {
 }
 
 func TestWrongCertificateIsReplaced(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.apply("a/r", "", reasonAvailable)
 	w.apply("b/r", "", reasonAvailable)
 	w.swap(w.clientOf("a/r"), "", "own")
@@ -98,7 +98,7 @@ func TestWrongCertificateIsReplaced(t *testing.T) {
 }
 
 func TestPollNoticesWhatTheOperatorHasRevoked(t *testing.T) {
-	w, ctx := newWorld(t), t.Context()
+	w, ctx := newTestEnv(t), t.Context()
 	name := w.apply("a/r", "quota: 1Gi", reasonAvailable).Keyspace
 	for what, act := range map[string]func() error{
 		"cert revoke FILE": func() error { return w.admin().RevokeCertificate(ctx, w.clientOf("a/r").Certificates[0].Leaf) },
@@ -120,7 +120,7 @@ func TestPollNoticesWhatTheOperatorHasRevoked(t *testing.T) {
 }
 
 func TestDistrustReachesTheShardsWhileTheSpecIsRefused(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	s := w.apply("a/r", "shards: [{name: events}]", reasonAvailable)
 	w.check(w.admin().DistrustAuthorities(t.Context(), s.Keyspace))
 	w.apply("a/r", "shards: [{name: events}], quota: lots", reasonInvalid)
@@ -128,7 +128,7 @@ func TestDistrustReachesTheShardsWhileTheSpecIsRefused(t *testing.T) {
 }
 
 func TestCAThatARestoreBringsBackIsDistrusted(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	name := w.apply("a/r", "", reasonAvailable).Keyspace
 	old, backup := w.clientOf("a/r"), w.actual(name).Trust
 	w.remove("a/r")
@@ -142,14 +142,14 @@ func TestCAThatARestoreBringsBackIsDistrusted(t *testing.T) {
 }
 
 func TestClientsOutliveTheRenewalOfCAs(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	name := w.apply("a/r", "", reasonAvailable).Keyspace
 	conf := w.clientOf("a/r")
 	r, ca := w.caOf("a/r")
 	aged, err := certifyCA(name, ca.key, time.Now().Add(day-caValidity))
 	w.check(err)
 	r.CA = string(certPEM(aged.cert)) + string(aged.keyPEM())
-	_, err = w.controller.ledger.write(t.Context(), r)
+	_, err = w.controller.records.write(t.Context(), r)
 	w.check(err)
 	w.check(w.admin().TrustAuthorities(t.Context(), name, aged.cert))
 	w.check(w.admin().DistrustAuthorities(t.Context(), name, sha256.Sum256(ca.cert.Raw)))

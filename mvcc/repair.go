@@ -19,48 +19,48 @@ import (
 var pieceCodec = records.Codec{SkipUnknown: true}
 
 // Mender returns the file repairer of this Store. The node uses it to repair its own files, and to help its peers with theirs.
-func (s *Store) Mender() repairapi.FileRepairer { return storeMender{s} }
+func (s *Store) Mender() repairapi.FileRepairer { return storeRepairer{s} }
 
-type storeMender struct{ *Store }
+type storeRepairer struct{ *Store }
 
 // openFiles opens the files of g, without those that an earlier replica has left: its state may have been outvoted.
-func (s storeMender) holdings(g flotilla.GroupID, since flotilla.Index, mode int) *holdings {
-	s.making.Lock()
-	own, path := name{s.cluster, g}, s.path(g)
-	s.making.Unlock()
-	h := openHoldings(own, mode, path, path+damagedAgainSuffix, path+damagedSuffix)
-	h.all = slices.DeleteFunc(h.all, func(r *remains) bool { return r.path != path && r.applied < int64(since) })
+func (s storeRepairer) openFiles(g flotilla.GroupID, since flotilla.Index, mode int) *salvageSet {
+	s.createMu.Lock()
+	own, path := fileOwner{s.cluster, g}, s.path(g)
+	s.createMu.Unlock()
+	h := openSalvageSet(own, mode, path, path+damagedAgainSuffix, path+damagedSuffix)
+	h.all = slices.DeleteFunc(h.all, func(r *salvagedCommit) bool { return r.path != path && r.applied < int64(since) })
 	return h
 }
 
 // Testify implements repairapi.FileRepairer. It reads the files and not the machine, so damage that it meets takes no replica out of service.
-func (s storeMender) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
+func (s storeRepairer) Testify(g flotilla.GroupID, since flotilla.Index, encoded []byte) ([]byte, error) {
 	if s.options.Guard.LeftClosed(g) {
 		return nil, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: g, Cause: guard.ErrLeftClosed}
 	}
-	var q question
+	var q pieceQuery
 	err := pieceCodec.Unmarshal(encoded, &q)
-	asker, _, malformed := readNote(q.Note)
+	requester, _, malformed := readNote(q.Note)
 	if err = cmp.Or(err, malformed); err != nil {
 		return nil, &flotilla.Error{Code: flotilla.CodeBadRequest, Group: g, Cause: err}
 	}
 	// A Stitch here holds the lock while it queries the requesting peer, so waiting for it would block both.
-	if m := s.Lookup(g); m != nil && m.filing.TryLock() {
-		if m.stored.applied < asker.applied {
+	if m := s.Lookup(g); m != nil && m.fileMu.TryLock() {
+		if m.stored.applied < requester.applied {
 			_ = m.flush() // without it, the file still has the older records
 		}
-		m.filing.Unlock()
+		m.fileMu.Unlock()
 	}
-	h := s.holdings(g, since, os.O_RDONLY)
+	h := s.openFiles(g, since, os.O_RDONLY)
 	defer h.close()
-	return pieceCodec.Marshal(&testimony{h.answer(q)}), nil
+	return pieceCodec.Marshal(&pieceReply{h.answer(q)}), nil
 }
 
-type testimony struct{ Pieces []piece }
+type pieceReply struct{ Pieces []piece }
 
-func peerWitness(ask func([]byte) ([]byte, error)) witness {
-	return func(q question) []piece {
-		var t testimony
+func peerDonor(ask func([]byte) ([]byte, error)) donor {
+	return func(q pieceQuery) []piece {
+		var t pieceReply
 		if reply, err := ask(pieceCodec.Marshal(&q)); err != nil || pieceCodec.Unmarshal(reply, &t) != nil {
 			return nil
 		}
@@ -69,24 +69,24 @@ func peerWitness(ask func([]byte) ([]byte, error)) witness {
 }
 
 // tryCommits calls method for each commit from which the replica could start, until it succeeds.
-func (s storeMender) try(job repairapi.Job, mode int, way func(*Machine, *mender) error) error {
+func (s storeRepairer) tryCommits(job repairapi.Job, mode int, method func(*Machine, *repairer) error) error {
 	machine := s.Lookup(job.Group)
 	if machine == nil {
 		return repairapi.ErrNoRemains
 	}
-	h := s.holdings(job.Group, job.Since, mode)
+	h := s.openFiles(job.Group, job.Since, mode)
 	defer h.close()
 	failures := h.err
 	for _, base := range h.all {
 		if at := flotilla.Index(base.applied); at < job.Least || at <= machine.Applied() {
 			break
 		}
-		others := holdings{all: slices.DeleteFunc(slices.Clone(h.all), func(r *remains) bool { return r == base })}
-		m := &mender{base: base, witnesses: []witness{others.answer}, wait: job.Wait}
+		others := salvageSet{all: slices.DeleteFunc(slices.Clone(h.all), func(r *salvagedCommit) bool { return r == base })}
+		m := &repairer{base: base, donors: []donor{others.answer}, wait: job.Wait}
 		for _, ask := range job.Peers {
-			m.witnesses = append(m.witnesses, peerWitness(ask))
+			m.donors = append(m.donors, peerDonor(ask))
 		}
-		if err := way(machine, m); err == nil {
+		if err := method(machine, m); err == nil {
 			return nil
 		} else if err != repairapi.ErrNoRemains {
 			failures = errors.Join(failures, fmt.Errorf("%s at entry %d: %w", base.path, base.applied, err))
@@ -96,8 +96,8 @@ func (s storeMender) try(job repairapi.Job, mode int, way func(*Machine, *mender
 }
 
 // Patch implements repairapi.FileRepairer.
-func (s storeMender) Patch(job repairapi.Job) error {
-	return s.try(job, os.O_RDWR, func(machine *Machine, m *mender) error {
+func (s storeRepairer) Patch(job repairapi.Job) error {
+	return s.tryCommits(job, os.O_RDWR, func(machine *Machine, m *repairer) error {
 		if !m.base.newest || s.isIncoherent(job.Group) {
 			return repairapi.ErrNoRemains
 		}
@@ -115,7 +115,7 @@ func (s storeMender) Patch(job repairapi.Job) error {
 		} else if err := v.File.RefreshHeaders(); err != nil {
 			return err
 		}
-		if err := machine.yieldTo(m.base.path); err != nil {
+		if err := machine.replaceFile(m.base.path); err != nil {
 			return err
 		}
 		s.options.Logger.Info("a keyspace's file is whole, and is used again", "group", job.Group, "file", m.base.path, "mended", mended)
@@ -124,9 +124,9 @@ func (s storeMender) Patch(job repairapi.Job) error {
 }
 
 // replaceFile stops m, and makes the file at path that of the group's next machine.
-func (m *Machine) yieldTo(path string) error {
-	m.filing.Lock() // which keeps Close out, so no file comes back after its replica has left
-	defer m.filing.Unlock()
+func (m *Machine) replaceFile(path string) error {
+	m.fileMu.Lock() // which keeps Close out, so no file comes back after its replica has left
+	defer m.fileMu.Unlock()
 	m.dropRewrite()
 	m.mu.Lock()
 	closed := m.err == ErrClosed
@@ -140,18 +140,18 @@ func (m *Machine) yieldTo(path string) error {
 	if err := os.Rename(path, m.path()); err != nil {
 		return err
 	}
-	m.store.setDoubt(m.group, errors.New("it was mended")) // this replaces any suspicion of the earlier file, and has load sync the directory
+	m.store.setSuspect(m.group, errors.New("it was mended")) // this replaces any suspicion of the earlier file, and has load sync the directory
 	return nil
 }
 
 // Stitch implements repairapi.FileRepairer. It goes through the state once without writing, because a failed attempt is repeated.
-func (s storeMender) Stitch(job repairapi.Job) error {
-	return s.try(job, os.O_RDONLY, func(machine *Machine, m *mender) error {
+func (s storeRepairer) Stitch(job repairapi.Job) error {
+	return s.tryCommits(job, os.O_RDONLY, func(machine *Machine, m *repairer) error {
 		index := max(m.base.Live-m.base.size(), 0) // a restore has it twice for a while
-		if err := s.checkRoom(m.base.Live + index); err != nil {
+		if err := s.checkFreeSpace(m.base.Live + index); err != nil {
 			return err
 		}
-		if err := m.writeWhole(io.Discard); err != nil {
+		if err := m.writeComplete(io.Discard); err != nil {
 			return err
 		}
 		r, w := io.Pipe()
@@ -159,7 +159,7 @@ func (s storeMender) Stitch(job repairapi.Job) error {
 		written := make(chan struct{})
 		go func() {
 			defer close(written)
-			w.CloseWithError(s.options.Guard.Do(job.Group, "mending the file", func() error { return m.writeWhole(w) }))
+			w.CloseWithError(s.options.Guard.Do(job.Group, "mending the file", func() error { return m.writeComplete(w) }))
 		}()
 		err := machine.Restore(flotilla.Index(m.base.applied), r)
 		r.CloseWithError(err)
@@ -171,7 +171,7 @@ func (s storeMender) Stitch(job repairapi.Job) error {
 }
 
 func (s *Store) isIncoherent(g flotilla.GroupID) bool {
-	s.making.Lock()
-	defer s.making.Unlock()
+	s.createMu.Lock()
+	defer s.createMu.Unlock()
 	return s.incoherent[g]
 }

@@ -59,12 +59,12 @@ func churn(random *rand.Rand, keys int) []byte {
 	return put(key, 20)
 }
 
-func TestTalliesAgreeWithAPlainCount(t *testing.T) {
+func TestCachedCountsAgreeWithAPlainCount(t *testing.T) {
 	const keys = 300
 	key := func(i int) []byte { return fmt.Appendf(nil, "%06d", i) }
 	for seed := range uint64(6) {
-		d, r := dice{Rand: rand.New(rand.NewPCG(seed, 0))}, start(t, mvcc.Options{})
-		r.store.LimitTallies(2+d.Int64N(20), 8<<10<<seed)
+		d, r := requestGen{Rand: rand.New(rand.NewPCG(seed, 0))}, start(t, mvcc.Options{})
+		r.store.LimitCachedCounts(2+d.Int64N(20), 8<<10<<seed)
 		r.scatter(keys)
 		saved, oldest := r.state(), int64(1)
 		for range 600 {
@@ -96,9 +96,9 @@ func TestTalliesAgreeWithAPlainCount(t *testing.T) {
 }
 
 // The flushes are tiny, so the file has small leaves and is swept and rewritten often. The history has hashes of the long keys.
-func TestTalliesOfLongKeysHoldUnderConcurrentReaders(t *testing.T) {
+func TestCachedCountsOfLongKeysHoldUnderConcurrentReaders(t *testing.T) {
 	r, random := start(t, mvcc.Options{FlushBytes: 4 << 10}), rand.New(rand.NewPCG(1, 1))
-	r.store.LimitTallies(4, 1<<20)
+	r.store.LimitCachedCounts(4, 1<<20)
 	key := func(i int) []byte { return fmt.Appendf(nil, "%03d%s", i, strings.Repeat("x", i%2*200)) }
 	count := func(q *pb.RangeRequest) {
 		got, want := r.query(request(mvccwire.OpRange, q)), r.query(txn(q))
@@ -122,7 +122,7 @@ func TestTalliesOfLongKeysHoldUnderConcurrentReaders(t *testing.T) {
 	}
 }
 
-func TestTalliesDoNotTrustImportedVersions(t *testing.T) {
+func TestCachedCountsDoNotTrustImportedVersions(t *testing.T) {
 	var b bytes.Buffer
 	w, random := state.NewWriter(&b, state.Head{Revision: 400, Compacted: -1}), rand.New(rand.NewPCG(1, 1))
 	for revision := int64(2); revision <= 400; revision++ {
@@ -134,7 +134,7 @@ func TestTalliesDoNotTrustImportedVersions(t *testing.T) {
 	}
 	must(t, w.Close())
 	r := start(t, mvcc.Options{})
-	r.store.LimitTallies(4, 1<<20)
+	r.store.LimitCachedCounts(4, 1<<20)
 	must(t, r.Restore(1, &b))
 	for revision := range int64(400) {
 		r.checkCount(countAll(revision))
@@ -188,7 +188,7 @@ func TestAPageIsTheSameWithAFullCache(t *testing.T) {
 	}
 }
 
-func TestTransactionsPayForEveryKeyDespiteTallies(t *testing.T) {
+func TestTransactionsPayForEveryKeyDespiteCachedCounts(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.scatter(3000)
 	r.checkCount(countAll(0))
@@ -197,15 +197,15 @@ func TestTransactionsPayForEveryKeyDespiteTallies(t *testing.T) {
 	}
 }
 
-func TestADisturbedCountLeavesNoTally(t *testing.T) {
+func TestAnInterruptedCountIsNotCached(t *testing.T) {
 	r := start(t, mvcc.Options{})
-	r.store.LimitTallies(16, 1<<20)
+	r.store.LimitCachedCounts(16, 1<<20)
 	r.scatter(2000)
 	saved, stop := r.state(), errors.New("stop")
 	check := func(what string, want error, call func() error) {
 		t.Helper()
-		if _, err := r.rangeYielding(countAll(0), call); !errors.Is(err, want) || r.store.TallyBytes() != 0 {
-			t.Fatalf("%s: %v, and %d bytes of tallies", what, err, r.store.TallyBytes())
+		if _, err := r.rangeYielding(countAll(0), call); !errors.Is(err, want) || r.store.CachedCountBytes() != 0 {
+			t.Fatalf("%s: %v, and %d bytes of tallies", what, err, r.store.CachedCountBytes())
 		}
 	}
 	check("stopped", stop, func() error { return stop })
@@ -217,22 +217,22 @@ func TestADisturbedCountLeavesNoTally(t *testing.T) {
 	check("damaged", flotilla.ErrReopen, func() error { return nil })
 }
 
-func TestTalliesAreBoundedAndLeaveWithTheirKeyspace(t *testing.T) {
-	const most = 16 << 10
+func TestCachedCountsAreBoundedAndLeaveWithTheirKeyspace(t *testing.T) {
+	const maxBytes = 16 << 10
 	r := start(t, mvcc.Options{})
-	r.store.LimitTallies(2, most)
+	r.store.LimitCachedCounts(2, maxBytes)
 	for g := range flotilla.GroupID(10) {
 		r.make(g + 1).scatter(200)
 		for revision := range int64(30) {
-			if r.checkCount(countAll(200 - revision)); r.store.TallyBytes() == 0 || r.store.TallyBytes() > most {
-				t.Fatalf("%d bytes of tallies", r.store.TallyBytes())
+			if r.checkCount(countAll(200 - revision)); r.store.CachedCountBytes() == 0 || r.store.CachedCountBytes() > maxBytes {
+				t.Fatalf("%d bytes of tallies", r.store.CachedCountBytes())
 			}
 		}
 	}
 	for g := range flotilla.GroupID(10) {
 		must(t, r.store.Lookup(g+1).Close())
 	}
-	if left := r.store.TallyBytes(); left != 0 {
+	if left := r.store.CachedCountBytes(); left != 0 {
 		t.Fatalf("%d bytes are left", left)
 	}
 }

@@ -15,8 +15,8 @@ import (
 const maxPiece = 512 << 10
 
 // salvagedCommit is one commit of a keyspace's file that may be damaged.
-type remains struct {
-	*tree.Remains
+type salvagedCommit struct {
+	*tree.Salvager
 	head
 	sweep  sweep
 	path   string
@@ -24,33 +24,33 @@ type remains struct {
 }
 
 // salvageSet has the commits in some files of one keyspace, the latest state first. They serve one goroutine.
-type holdings struct {
-	all   []*remains
+type salvageSet struct {
+	all   []*salvagedCommit
 	files []*os.File
 	err   error // why files that exist are left out
 }
 
 // openSalvageSet opens those of paths that belong to own, with a flag of os.OpenFile.
-func openHoldings(own name, mode int, paths ...string) *holdings {
-	h := new(holdings)
+func openSalvageSet(own fileOwner, mode int, paths ...string) *salvageSet {
+	h := new(salvageSet)
 	for _, path := range paths {
 		if err := h.add(own, mode, path); !errors.Is(err, fs.ErrNotExist) {
 			h.err = errors.Join(h.err, err)
 		}
 	}
-	slices.SortStableFunc(h.all, func(a, b *remains) int { return cmp.Compare(b.applied, a.applied) })
+	slices.SortStableFunc(h.all, func(a, b *salvagedCommit) int { return cmp.Compare(b.applied, a.applied) })
 	return h
 }
 
-func (h *holdings) add(own name, mode int, path string) error {
+func (h *salvageSet) add(own fileOwner, mode int, path string) error {
 	fd, err := os.OpenFile(path, mode, 0)
 	if err != nil {
 		return err
 	}
 	h.files = append(h.files, fd)
-	commits, err := tree.ReadRemains(fd)
+	commits, err := tree.OpenSalvagers(fd)
 	for i, c := range commits {
-		r := &remains{Remains: c, path: path, newest: i == 0}
+		r := &salvagedCommit{Salvager: c, path: path, newest: i == 0}
 		if r.head, r.sweep, err = readNote(c.Note); err != nil {
 			return err
 		}
@@ -62,19 +62,19 @@ func (h *holdings) add(own name, mode int, path string) error {
 	return err
 }
 
-func (h *holdings) close() {
+func (h *salvageSet) close() {
 	for _, fd := range h.files {
 		_ = fd.Close() // patches are synced
 	}
 }
 
 // pieceQuery asks for the entries with From <= key < To. It and piece travel between nodes, so their fields keep their order.
-type question struct {
+type pieceQuery struct {
 	From, To []byte
 	// Note is that of the requester's commit. The entries are to be those of its state, and of one table.
 	Note []byte
 	// RawBytes, if not 0, asks instead for about so many bytes of unverified entries, whatever their state.
-	Glean uint32
+	RawBytes uint32
 }
 
 // piece answers a query up to Reached. If Resume is above that, damage hides the keys between the two.
@@ -88,23 +88,23 @@ type piece struct {
 type pieceEntry struct {
 	Key, Value []byte
 	// Unfiltered marks a record that the requester's compaction may have made obsolete.
-	Unsifted bool
+	Unfiltered bool
 }
 
 // A donor answers a query with a piece for each commit that has relevant entries. An unreachable donor returns none.
-type witness func(question) []piece
+type donor func(pieceQuery) []piece
 
-func (h *holdings) answer(q question) (pieces []piece) {
-	asker, _, err := readNote(q.Note)
+func (h *salvageSet) answer(q pieceQuery) (pieces []piece) {
+	requester, _, err := readNote(q.Note)
 	if err != nil || bytes.Compare(q.From, q.To) >= 0 {
 		return nil
 	}
 	for _, r := range h.all {
 		switch {
-		case q.Glean > 0 && r.newest:
-			pieces = append(pieces, r.glean(q))
-		case q.Glean == 0 && len(q.From) > 0:
-			p := r.read(q.From, q.To, &asker)
+		case q.RawBytes > 0 && r.newest:
+			pieces = append(pieces, r.readUnverified(q))
+		case q.RawBytes == 0 && len(q.From) > 0:
+			p := r.read(q.From, q.To, &requester)
 			if pieces = append(pieces, p); p.Ahead == 0 && bytes.Compare(p.Reached, q.From) > 0 {
 				return pieces
 			}
@@ -113,8 +113,8 @@ func (h *holdings) answer(q question) (pieces []piece) {
 	return pieces
 }
 
-func (r *remains) glean(q question) (p piece) {
-	left := int(min(q.Glean, maxPiece))
+func (r *salvagedCommit) readUnverified(q pieceQuery) (p piece) {
+	left := int(min(q.RawBytes, maxPiece))
 	r.ScanUnverified(q.From, q.To, func(key, value []byte) bool {
 		p.Entries = append(p.Entries, pieceEntry{Key: bytes.Clone(key), Value: bytes.Clone(value)})
 		left -= len(key) + len(value)
@@ -124,8 +124,8 @@ func (r *remains) glean(q question) (p piece) {
 }
 
 // read returns entries that the state of requester has, and never any other but those marked as unfiltered.
-func (r *remains) read(from, to []byte, asker *head) (p piece) {
-	end, resume, whole := r.knows(from, to, asker)
+func (r *salvagedCommit) read(from, to []byte, requester *head) (p piece) {
+	end, resume, whole := r.coverage(from, to, requester)
 	if bytes.Compare(end, from) <= 0 {
 		return piece{Reached: from, Resume: resume}
 	}
@@ -141,9 +141,9 @@ func (r *remains) read(from, to []byte, asker *head) (p piece) {
 		belongs, known := true, true
 		switch key[0] {
 		case tableLeases:
-			belongs = readLease(0, value).Stamp <= asker.Stamp
+			belongs = readLease(0, value).Stamp <= requester.Stamp
 		case tableRecords:
-			belongs, known = r.survives(readRecord(key, value), asker.Compacted)
+			belongs, known = r.survives(readRecord(key, value), requester.Compacted)
 		}
 		if belongs || !known {
 			p.Entries = append(p.Entries, pieceEntry{bytes.Clone(key), bytes.Clone(value), !known})
@@ -155,28 +155,28 @@ func (r *remains) read(from, to []byte, asker *head) (p piece) {
 
 // coverage returns up to which key r can supply entries of the requester's state, and whether it then has all of them. If it
 // cannot supply from, it may be able to again from resume on.
-func (r *remains) knows(from, to []byte, asker *head) (end, resume []byte, whole bool) {
+func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume []byte, whole bool) {
 	switch from[0] {
 	case tableUsers, tableRoles:
-		whole = r.Auth.Revision == asker.Auth.Revision
+		whole = r.Auth.Revision == requester.Auth.Revision
 	case tableParts:
-		whole = r.currentLink().Staged == asker.currentLink().Staged
+		whole = r.currentLink().Staged == requester.currentLink().Staged
 	case tableKeys:
-		whole = r.Revision == asker.Revision
+		whole = r.Revision == requester.Revision
 	case tableLeases:
 		// Each grant and renewal takes a new stamp. So a lease that a later state has with an old stamp was there all the time.
-		if whole = r.Stamp == asker.Stamp && r.leases == asker.leases; r.applied > asker.applied {
+		if whole = r.Stamp == requester.Stamp && r.leases == requester.leases; r.applied > requester.applied {
 			return to, to, whole
 		}
 	case tableRecords:
 		// A record never changes. But a sweep may have removed it.
-		end = lesser(to, revisionKey(min(r.Revision, asker.Revision)+1))
-		if r.sweep.goal <= max(asker.Compacted, 0) || bytes.Compare(from, revisionKey(r.sweep.goal+1)) >= 0 {
+		end = minKey(to, revisionKey(min(r.Revision, requester.Revision)+1))
+		if r.sweep.goal <= max(requester.Compacted, 0) || bytes.Compare(from, revisionKey(r.sweep.goal+1)) >= 0 {
 			return end, to, true
 		}
 		// Deletions at the compact revision add nothing to the size, so nobody would notice that they are missing.
-		if after := revisionKey(asker.Compacted + 1); asker.Compacted > 0 && bytes.Compare(from, after) < 0 {
-			return lesser(end, revisionKey(asker.Compacted)), lesser(to, after), false
+		if after := revisionKey(requester.Compacted + 1); requester.Compacted > 0 && bytes.Compare(from, after) < 0 {
+			return minKey(end, revisionKey(requester.Compacted)), minKey(to, after), false
 		}
 		return end, to, false
 	}
@@ -187,7 +187,7 @@ func (r *remains) knows(from, to []byte, asker *head) (end, resume []byte, whole
 }
 
 // survives is draft.survives, if r knows the answer.
-func (r *remains) survives(c record, compacted int64) (survives, known bool) {
+func (r *salvagedCommit) survives(c record, compacted int64) (survives, known bool) {
 	switch {
 	case c.revision > compacted || r.sweep.reached(compacted):
 		return true, true
@@ -204,7 +204,7 @@ func (r *remains) survives(c record, compacted int64) (survives, known bool) {
 	return v.position == c.position, known
 }
 
-func (r *remains) firstVersion(from, to []byte) (v version, known bool) {
+func (r *salvagedCommit) firstVersion(from, to []byte) (v version, known bool) {
 	reached, resume := r.Scan(from, to, func(_, value []byte) bool {
 		v = readVersion(value)
 		return false
@@ -215,7 +215,7 @@ func (r *remains) firstVersion(from, to []byte) (v version, known bool) {
 // revisionKey returns the key of the first record of a revision.
 func revisionKey(revision int64) []byte { return recordKey(nil, position{revision, 0}) }
 
-func lesser(a, b []byte) []byte {
+func minKey(a, b []byte) []byte {
 	if bytes.Compare(a, b) < 0 {
 		return a
 	}

@@ -31,7 +31,7 @@ func TestNamesAreDistinctAndValid(t *testing.T) {
 }
 
 func TestLimitsOfANamespace(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.limit("default: {keyspaces: 3, storage: 4Gi}")
 	w.apply("a/one", "quota: 3Gi, shards: [{name: events}]", reasonLimitExceeded)
 	w.wantNothingLeft()
@@ -55,7 +55,7 @@ func TestLimitsOfANamespace(t *testing.T) {
 }
 
 func TestDataAboveALoweredQuotaCounts(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.limit("default: {storage: 100Ki}")
 	w.apply("a/one", "quota: 100Ki", reasonAvailable)
 	w.swap(w.clientOf("a/one"), "", strings.Repeat("x", 60<<10))
@@ -68,13 +68,13 @@ func TestEveryReplicaCounts(t *testing.T) {
 	p := pass{state: &declared.State{Settings: map[string]string{"replication": "3"}}}
 	has := map[string]string{"replication": "5", "read-replicas": "1"}
 	claims := []*claim{{Bytes: 10, Replicas: p.replicas(has)}, {Bytes: 1, Replicas: p.replicas(has, map[string]string{"replication": inherited})}}
-	if got := holdingOf(claims).storageBytes; got != 64 {
+	if got := usageOf(claims).storageBytes; got != 64 {
 		t.Errorf("got %d bytes, want 10*6 + 1*4", got)
 	}
 }
 
 func TestConcurrentReconcilesShareOneAllowance(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.limit("namespaces: {a: {keyspaces: 3}}")
 	for i := range workers {
 		w.declare(fmt.Sprint("a/r", i), "")
@@ -92,7 +92,7 @@ func TestConcurrentReconcilesShareOneAllowance(t *testing.T) {
 }
 
 func TestAdoptionNeedsTheOperator(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	w.nodes.Create("old")
 	w.nodes.Create(keyspaceName(key("a/derived"), ""))
 	w.check(w.admin().SetKeyspaceQuota(t.Context(), "old", 5<<30))
@@ -119,7 +119,7 @@ func TestAdoptionNeedsTheOperator(t *testing.T) {
 }
 
 func TestTenantsCANeedsTheOperator(t *testing.T) {
-	w := newWorld(t)
+	w := newTestEnv(t)
 	ca := etcdtest.NewAuthority(t, "theirs")
 	spec, theirs := fmt.Sprintf("trust: [{pem: %q}]", certPEM(ca.Certificate)), w.nodes.ForeignTLS(ca, "app")
 	w.apply("a/r", spec, reasonNotAllowed)

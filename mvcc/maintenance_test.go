@@ -87,7 +87,7 @@ func TestSweepOnAFullDiskWarnsOnce(t *testing.T) {
 }
 
 // The disk has space for the copy, and for much less than a slice on top.
-func TestRewriteNeedsRoomOnlyForItsCopy(t *testing.T) {
+func TestRewriteNeedsSpaceOnlyForItsCopy(t *testing.T) {
 	const keys, size, slice, reserve = 110, 10_000, 1 << 20, 48 << 20
 	disk := int64(1 << 40)
 	r := start(t, mvcc.Options{FlushBytes: slice, FreeSpace: func(dir string) (int64, error) { return disk - bytesIn(dir), nil }})

@@ -40,7 +40,7 @@ import (
 )
 
 // testEnv is a real flotilla node, a fake API server and a controller. Resources and Secrets are named NAMESPACE/NAME.
-type world struct {
+type testEnv struct {
 	*testing.T
 	nodes      *etcdtest.Cluster
 	cfg        Config
@@ -54,10 +54,10 @@ type world struct {
 	killAt int
 }
 
-func newWorld(t *testing.T) *world {
+func newTestEnv(t *testing.T) *testEnv {
 	t.Parallel()
 	log.SetLogger(logr.Discard())
-	w := &world{T: t, nodes: etcdtest.Start(t, etcdtest.Options{TLS: true, Complete: true})}
+	w := &testEnv{T: t, nodes: etcdtest.Start(t, etcdtest.Options{TLS: true, Complete: true})}
 	bundle, err := w.nodes.CA.IssueClient("test", time.Hour)
 	w.check(err)
 	admin, err := bundle.Credentials()
@@ -75,7 +75,7 @@ func newWorld(t *testing.T) *world {
 }
 
 // fakeAPI refuses writes after their context has ended, so that cancelling it stands for a kill.
-func (w *world) fakeAPI() kube.Client {
+func (w *testEnv) fakeAPI() kube.Client {
 	scheme := runtime.NewScheme()
 	v1alpha1.AddToScheme(scheme)
 	w.check(corev1.AddToScheme(scheme))
@@ -106,13 +106,13 @@ func (w *world) fakeAPI() kube.Client {
 	}).Build()
 }
 
-func (w *world) Eventf(_, _ runtime.Object, _, reason, _, format string, args ...any) {
+func (w *testEnv) Eventf(_, _ runtime.Object, _, reason, _, format string, args ...any) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.events = append(w.events, reason+": "+fmt.Sprintf(format, args...))
 }
 
-func (w *world) wantEvent(part string) {
+func (w *testEnv) wantEvent(part string) {
 	w.Helper()
 	if !slices.ContainsFunc(w.events, func(e string) bool { return strings.Contains(e, part) }) {
 		w.Errorf("no event says %q: %q", part, w.events)
@@ -120,14 +120,14 @@ func (w *world) wantEvent(part string) {
 	w.events = nil
 }
 
-func (w *world) check(err error) {
+func (w *testEnv) check(err error) {
 	w.Helper()
 	if err != nil {
 		w.Fatal(err)
 	}
 }
 
-func (w *world) equal(what string, got, want any) {
+func (w *testEnv) equal(what string, got, want any) {
 	w.Helper()
 	if fmt.Sprint(got) != fmt.Sprint(want) {
 		w.Fatalf("%s: got %v, want %v", what, got, want)
@@ -135,7 +135,7 @@ func (w *world) equal(what string, got, want any) {
 }
 
 // restart replaces the controller with one that remembers nothing.
-func (w *world) restart() {
+func (w *testEnv) restart() {
 	if w.controller != nil {
 		w.controller.observer.close()
 	}
@@ -148,22 +148,22 @@ func (w *world) restart() {
 			w.kill()
 		}
 	}
-	w.check(c.ledger.load(w.Context()))
+	w.check(c.records.load(w.Context()))
 	c.poll(w.Context())
 	w.controller = c
 }
 
-func (w *world) admin() *client.Client { return w.controller.observer.client }
+func (w *testEnv) admin() *client.Client { return w.controller.observer.client }
 
 // poll reconciles those resources that a poll names, and no others.
-func (w *world) poll() {
+func (w *testEnv) poll() {
 	w.Helper()
 	for _, resource := range w.controller.poll(w.Context()) {
 		w.reconcile(resource.String())
 	}
 }
 
-func (w *world) limit(text string) {
+func (w *testEnv) limit(text string) {
 	w.Helper()
 	w.check(os.WriteFile(w.cfg.LimitsFile, []byte(text), 0o600))
 	w.poll()
@@ -174,7 +174,7 @@ func key(name string) types.NamespacedName {
 	return types.NamespacedName{Namespace: namespace, Name: name}
 }
 
-func (w *world) reconcile(name string) time.Duration {
+func (w *testEnv) reconcile(name string) time.Duration {
 	w.Helper()
 	result, err := w.controller.Reconcile(w.Context(), reconcile.Request{NamespacedName: key(name)})
 	w.check(err)
@@ -182,7 +182,7 @@ func (w *world) reconcile(name string) time.Duration {
 }
 
 // killAfter reconciles until the nth write, and then starts a new controller. It reports whether there were that many writes.
-func (w *world) killAfter(n int, name string) bool {
+func (w *testEnv) killAfter(n int, name string) bool {
 	ctx, kill := context.WithCancel(w.Context())
 	defer kill()
 	w.steps, w.kill, w.killAt = nil, kill, n
@@ -193,7 +193,7 @@ func (w *world) killAfter(n int, name string) bool {
 }
 
 // resource returns one without a UID if it does not exist.
-func (w *world) resource(name string) *v1alpha1.Keyspace {
+func (w *testEnv) resource(name string) *v1alpha1.Keyspace {
 	k := &v1alpha1.Keyspace{}
 	k.Namespace, k.Name = key(name).Namespace, key(name).Name
 	w.check(kube.IgnoreNotFound(w.cfg.API.Get(w.Context(), key(name), k)))
@@ -201,7 +201,7 @@ func (w *world) resource(name string) *v1alpha1.Keyspace {
 }
 
 // declare is `kubectl apply`, with the fields of the spec in YAML's flow style.
-func (w *world) declare(name, spec string) {
+func (w *testEnv) declare(name, spec string) {
 	w.Helper()
 	k := w.resource(name)
 	k.Spec = v1alpha1.Spec{}
@@ -214,7 +214,7 @@ func (w *world) declare(name, spec string) {
 }
 
 // apply declares a resource, and checks that one reconcile leads to the reason and that a second one writes nothing.
-func (w *world) apply(name, spec, reason string) v1alpha1.Status {
+func (w *testEnv) apply(name, spec, reason string) v1alpha1.Status {
 	w.Helper()
 	w.declare(name, spec)
 	w.reconcile(name)
@@ -225,14 +225,14 @@ func (w *world) apply(name, spec, reason string) v1alpha1.Status {
 	return w.resource(name).Status
 }
 
-func (w *world) wantReason(name, reason string) {
+func (w *testEnv) wantReason(name, reason string) {
 	w.Helper()
 	if c := meta.FindStatusCondition(w.resource(name).Status.Conditions, conditionReady); c == nil || c.Reason != reason {
 		w.Fatalf("%s: got %v, want the reason %s", name, c, reason)
 	}
 }
 
-func (w *world) remove(name string) {
+func (w *testEnv) remove(name string) {
 	w.Helper()
 	w.check(kube.IgnoreNotFound(w.cfg.API.Delete(w.Context(), w.resource(name))))
 	w.reconcile(name)
@@ -240,14 +240,14 @@ func (w *world) remove(name string) {
 }
 
 // secret returns one without data if it does not exist.
-func (w *world) secret(name string) *corev1.Secret {
+func (w *testEnv) secret(name string) *corev1.Secret {
 	s := &corev1.Secret{}
 	s.Namespace, s.Name = key(name).Namespace, key(name).Name
 	w.check(kube.IgnoreNotFound(w.cfg.API.Get(w.Context(), key(name), s)))
 	return s
 }
 
-func (w *world) actual(keyspace string) declared.Actual {
+func (w *testEnv) actual(keyspace string) declared.Actual {
 	w.Helper()
 	state, err := declared.Read(w.Context(), w.admin(), keyspace)
 	w.check(err)
@@ -255,13 +255,13 @@ func (w *world) actual(keyspace string) declared.Actual {
 }
 
 // clientOf returns the credentials in a resource's default Secret.
-func (w *world) clientOf(name string) *tls.Config {
+func (w *testEnv) clientOf(name string) *tls.Config {
 	w.Helper()
 	data := w.secret(name + "-etcd-client").Data
 	return w.tls(data["ca.crt"], data["tls.crt"], data["tls.key"])
 }
 
-func (w *world) tls(cas, cert, key []byte) *tls.Config {
+func (w *testEnv) tls(cas, cert, key []byte) *tls.Config {
 	w.Helper()
 	pair, err := tls.X509KeyPair(cert, key)
 	w.check(err)
@@ -271,7 +271,7 @@ func (w *world) tls(cas, cert, key []byte) *tls.Config {
 }
 
 // swap writes a value over etcd's API, and returns the previous one or "refused". Without a keyspace it dials the cluster's own name.
-func (w *world) swap(conf *tls.Config, keyspace, value string) string {
+func (w *testEnv) swap(conf *tls.Config, keyspace, value string) string {
 	w.Helper()
 	conn := w.nodes.Dial(1, keyspace, etcdtest.WithTLS(conf), grpc.WithAuthority(strings.TrimPrefix(keyspace+"."+etcdtest.Domain, ".")))
 	defer conn.Close()

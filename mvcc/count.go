@@ -22,7 +22,7 @@ const (
 //
 // Each page of a list has the count of all keys after it. With a rangeCount, a page counts only up to the next milestone. A rangeCount is a
 // fact about the keyspace's history, and not about the file or the layers. So no write, flush, sweep or rewrite makes it wrong.
-type tally struct {
+type rangeCount struct {
 	end      string // as in a span
 	revision int64
 	past     bool // it has served a read at an older revision than the newest, as the later pages of a list are
@@ -40,14 +40,14 @@ func (m *milestones) add(key []byte, left int64) {
 }
 
 // next returns the position of the first milestone after key.
-func (t *tally) next(key []byte) int {
+func (t *rangeCount) next(key []byte) int {
 	i, found := slices.BinarySearchFunc(t.keys, key, bytes.Compare)
 	return i + int(flag(found))
 }
 
 // memory includes the keys that t shares with other cached counts.
-func (t *tally) memory() int64 {
-	size := int(unsafe.Sizeof(keptTally{})) + len(t.end) + cap(t.keys)*int(unsafe.Sizeof(t.keys[0])) + cap(t.left)*8
+func (t *rangeCount) memory() int64 {
+	size := int(unsafe.Sizeof(cachedCount{})) + len(t.end) + cap(t.keys)*int(unsafe.Sizeof(t.keys[0])) + cap(t.left)*8
 	for _, key := range t.keys {
 		size += cap(key)
 	}
@@ -55,7 +55,7 @@ func (t *tally) memory() int64 {
 }
 
 // thinned returns t without those milestones that are fewer than gap keys from the one before.
-func (t tally) thinned(gap int64) tally {
+func (t rangeCount) thinned(gap int64) rangeCount {
 	n := 1
 	for n < len(t.left) && t.left[n-1]-t.left[n] >= gap {
 		n++
@@ -75,8 +75,8 @@ func (t tally) thinned(gap int64) tally {
 
 // countCached returns what countKeys does, but scans only up to the next milestone. It is for queries alone: the draft must have no
 // changes, and d.work is not raised, because the cost depends on what this replica has cached.
-func (d *draft) countByTally(s span, revision int64) int64 {
-	t, known := d.tallyAt(s.end, revision)
+func (d *draft) countCached(s span, revision int64) int64 {
+	t, known := d.rangeCountAt(s.end, revision)
 	i, beyond := t.next(s.key), int64(0)
 	if i < len(t.keys) {
 		s.end, beyond = t.keys[i], t.left[i]
@@ -87,7 +87,7 @@ func (d *draft) countByTally(s span, revision int64) int64 {
 		known = nil
 	}
 	if t.past = revision < d.Revision; len(t.keys) > 0 && d.data.Err == nil {
-		d.tallies.keep(t, known)
+		d.counts.keep(t, known)
 	}
 	return count
 }
@@ -99,7 +99,7 @@ func (d *draft) placeMilestones(s span, revision, beyond int64) (count int64, pl
 	visit := func(key, value []byte) bool {
 		d.step()
 		if existsSince(value, revision) || d.versionAt(key[1:], readVersion(value), revision).exists() {
-			if count-last >= d.tallies.cache.gap*int64(1+len(key)/milestoneKeyBytes) {
+			if count-last >= d.counts.cache.gap*int64(1+len(key)/milestoneKeyBytes) {
 				placed.add(bytes.Clone(key[1:]), -count) // the total is added below
 				last = count
 				if !keys.Once { // the second scan goes on from here
@@ -126,27 +126,29 @@ func (d *draft) placeMilestones(s span, revision, beyond int64) (count int64, pl
 
 // rangeCountAt returns the cached count for end and revision, together with its entry. Failing that, it derives one from the count
 // of the nearest revision, or returns one without milestones; known is then nil.
-func (d *draft) tallyAt(end []byte, revision int64) (t tally, known *keptTally) {
-	var nearest *keptTally
-	for _, k := range d.tallies.kept {
+func (d *draft) rangeCountAt(end []byte, revision int64) (t rangeCount, known *cachedCount) {
+	var nearest *cachedCount
+	for _, k := range d.counts.kept {
 		if k.end == string(end) && k.revision >= d.Compacted && (nearest == nil || k.distance(revision) < nearest.distance(revision)) {
 			nearest = k
 		}
 	}
 	switch {
 	case nearest == nil:
-		return tally{end: string(end), revision: revision}, nil
+		return rangeCount{end: string(end), revision: revision}, nil
 	case nearest.revision == revision:
-		return nearest.tally, nearest
+		return nearest.rangeCount, nearest
 	}
-	return tally{end: nearest.end, revision: revision, milestones: d.carry(&nearest.tally, revision)}, nil
+	return rangeCount{end: nearest.end, revision: revision, milestones: d.carry(&nearest.rangeCount, revision)}, nil
 }
 
-func (t *tally) distance(revision int64) int64 { return max(t.revision-revision, revision-t.revision) }
+func (t *rangeCount) distance(revision int64) int64 {
+	return max(t.revision-revision, revision-t.revision)
+}
 
 // carry returns the milestones of t as they are at another revision. It returns none if the changes in between take longer to read
 // than the keys take to count.
-func (d *draft) carry(t *tally, revision int64) milestones {
+func (d *draft) carry(t *rangeCount, revision int64) milestones {
 	steps := t.left[0]
 	if t.distance(revision) > steps/recordSteps {
 		return milestones{}

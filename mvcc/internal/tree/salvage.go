@@ -21,7 +21,7 @@ const (
 
 // Salvager reads what is left of one commit of a file that may be damaged. Unlike a Reader, it goes on after a bad node, and
 // reports which keys that hides. It serves one goroutine. The file may be appended to meanwhile.
-type Remains struct {
+type Salvager struct {
 	// Note and Live are those of the commit.
 	Note []byte
 	Live int64
@@ -49,7 +49,7 @@ type place struct {
 
 // OpenSalvagers returns a Salvager for each of the commits of a file whose headers are intact or can be corrected, the newest first. They
 // read from fd.
-func ReadRemains(fd *os.File) (all []*Remains, err error) {
+func OpenSalvagers(fd *os.File) (all []*Salvager, err error) {
 	f := &File{path: fd.Name(), fd: fd}
 	for _, offset := range []int64{0, headerBytes} {
 		h, _, failed := readHeader(fd, offset)
@@ -59,7 +59,7 @@ func ReadRemains(fd *os.File) (all []*Remains, err error) {
 			return nil, errors.New(f.path + " has a format that this program does not read")
 		}
 		commit, v, note := decodeHeader(h[4+len(magic):])
-		all = append(all, &Remains{
+		all = append(all, &Salvager{
 			Note: note, Live: v.Live, file: f, root: v.root, commit: commit, branches: map[ref][]place{}, patches: map[ref]node{},
 		})
 	}
@@ -69,14 +69,14 @@ func ReadRemains(fd *os.File) (all []*Remains, err error) {
 	if err != io.EOF {
 		all[0].Unread = err // the other header may be the newer one
 	}
-	slices.SortFunc(all, func(a, b *Remains) int { return cmp.Compare(b.commit, a.commit) })
+	slices.SortFunc(all, func(a, b *Salvager) int { return cmp.Compare(b.commit, a.commit) })
 	return all, nil
 }
 
 // Scan yields the verified entries with from <= key < to, which are valid during the call. It stops at the first damage, or before
 // an entry for which yield returns false. It has then yielded all entries below reached. If resume is above that, the keys between
 // the two are hidden by damage. yield may call Scan.
-func (r *Remains) Scan(from, to []byte, yield func(key, value []byte) bool) (reached, resume []byte) {
+func (r *Salvager) Scan(from, to []byte, yield func(key, value []byte) bool) (reached, resume []byte) {
 	buffer := r.leaves
 	r.leaves = window{}
 	defer func() { r.leaves = buffer }()
@@ -114,7 +114,7 @@ func (r *Remains) Scan(from, to []byte, yield func(key, value []byte) bool) (rea
 
 // ScanUnverified yields whatever looks like an entry with from <= key < to, also in damaged leaves, until yield returns false. Nothing of it
 // is verified. It is good for Patch, which has a checksum to check it by.
-func (r *Remains) ScanUnverified(from, to []byte, yield func(key, value []byte) bool) {
+func (r *Salvager) ScanUnverified(from, to []byte, yield func(key, value []byte) bool) {
 	r.eachLeaf(from, to, &r.leaves, func(p place, n node, _ bool) bool {
 		if n == nil {
 			n, _ = r.read(p.hint, &r.leaves)
@@ -128,7 +128,7 @@ func (e Entry) within(from, to []byte) bool {
 }
 
 // eachLeaf visits the leaves that may have keys from from on and below to, and the nodes below which nothing can be found.
-func (r *Remains) eachLeaf(from, to []byte, buffer *window, visit func(p place, n node, intact bool) bool) {
+func (r *Salvager) eachLeaf(from, to []byte, buffer *window, visit func(p place, n node, intact bool) bool) {
 	var descend func(place) bool
 	descend = func(p place) bool {
 		children := r.branches[p.ref]
@@ -157,7 +157,7 @@ func (r *Remains) eachLeaf(from, to []byte, buffer *window, visit func(p place, 
 }
 
 // read returns the bytes of a node as they are, or nil if the disk does not give them. Like File.fetch, it tries twice.
-func (r *Remains) read(at ref, buffer *window) (n node, intact bool) {
+func (r *Salvager) read(at ref, buffer *window) (n node, intact bool) {
 	if n := r.patches[at]; n != nil || at.size == 0 {
 		return n, n != nil
 	}
@@ -175,13 +175,13 @@ func (r *Remains) read(at ref, buffer *window) (n node, intact bool) {
 }
 
 // children returns those of the node at p. It returns nil for a leaf, and if none can be found.
-func (r *Remains) children(p place, n node, intact bool) (all []place) {
+func (r *Salvager) children(p place, n node, intact bool) (all []place) {
 	if p.level == 0 || n == nil || intact && n.level() == 0 {
 		return nil
 	}
 	if n = slices.Clone(n); !intact {
 		var found int
-		if all, found = r.provenChildren(p, n); found > 0 && len(all)-found <= 2*maxDoubts {
+		if all, found = r.provenChildren(p, n); found > 0 && len(all)-found <= 2*maxUncertainKeys {
 			r.correctEntries(p, n)
 			all, found = r.provenChildren(p, n)
 		}
@@ -210,7 +210,7 @@ func (r *Remains) children(p place, n node, intact bool) (all []place) {
 
 // provenChildren returns the children of a damaged branch, and how many it has found. An entry is right if the node that it points
 // to has its checksum and its key. Each other entry gives a place without a ref.
-func (r *Remains) provenChildren(p place, n node) (all []place, found int) {
+func (r *Salvager) provenChildren(p place, n node) (all []place, found int) {
 	var buffer window
 	var last []byte
 	for _, e := range n.guessEntries() {
@@ -241,7 +241,7 @@ func (p place) mayHave(child ref) bool {
 
 // correctEntries repairs those entries of the damaged branch n that lead to an intact child, as they are or with one bit of the
 // ref flipped. That leaves fewer flips for the branch's checksum to locate.
-func (r *Remains) correctEntries(p place, n node) {
+func (r *Salvager) correctEntries(p place, n node) {
 	var buffer window
 	for _, e := range n.guessEntries() {
 		for bit := -1; bit < 8*refBytes && len(e.Value) == refBytes; bit++ {
@@ -264,7 +264,7 @@ func (r *Remains) correctEntries(p place, n node) {
 // correctBranch returns the damaged branch n with its flipped bits restored, or nil. found is how many intact children n points to
 // as it is. A wrong correction can match the checksum by chance, but then it breaks a pointer. So a correction of one bit must not
 // lose a child, and each further bit must gain one.
-func (r *Remains) correctBranch(p place, n node, found int) node {
+func (r *Salvager) correctBranch(p place, n node, found int) node {
 	for c, bits := range n.corrections(p.sum) {
 		if _, now := r.provenChildren(p, c); c.level() > 0 && now >= found+len(bits)-1 {
 			return c

@@ -34,7 +34,7 @@ func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	live := v.data.Stored.Live
 	stays := int64(float64(live) * float64(m.stored.written-m.stored.reclaimed) / float64(max(m.stored.written-v.sweep.removed, 1)))
 	// One slice of a sweep writes the content again at most.
-	if m.fileBytes()-stays <= stays/squeezeShare || m.store.checkRoom(2*live) == nil {
+	if m.fileBytes()-stays <= stays/squeezeShare || m.store.checkFreeSpace(2*live) == nil {
 		return 0
 	}
 	if goal = p.goal; goal <= p.shortfall.goal { // only a later compaction can help
@@ -43,7 +43,7 @@ func (m *Machine) sweepByCopy(now int64) (goal int64) {
 	if goal == p.shortfall.goal {
 		stays = max(stays, p.shortfall.bytes)
 	}
-	if m.store.checkRoom(stays) != nil {
+	if m.store.checkFreeSpace(stays) != nil {
 		return 0
 	}
 	return goal
@@ -72,7 +72,7 @@ func (d *draft) outlivesSweep(key, value []byte, goal int64) bool {
 		if v.revision > goal {
 			return true
 		}
-		stored := d.borrow(recordKey(d.key[:0], v.position))
+		stored := d.peek(recordKey(d.key[:0], v.position))
 		return stored != nil && d.survives(readRecord(d.key, stored), goal)
 	}
 	return true

@@ -20,24 +20,24 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-var mendRounds = flag.Uint64("mend-rounds", 2, "seeds of each kind of damage in TestReplicasMendEachOther")
+var repairRounds = flag.Uint64("mend-rounds", 2, "seeds of each kind of damage in TestReplicasRepairEachOther")
 
 // replicaSet is three replicas with one log.
-type trio struct {
+type replicaSet struct {
 	t        *testing.T
 	replicas [3]*replica
 	log      [][]byte
 	files    [3][]byte         // before the damage
-	least    [3]flotilla.Index // where each replica's log begins
+	logStart [3]flotilla.Index // where each replica's log begins
 	want     []byte            // the state after the whole log
 }
 
 // newReplicaSet creates replicas that flush, sweep and restore at moments of their own. Each stops up to lag commands before the end.
-func newTrio(t *testing.T, random *rand.Rand, lag int) *trio {
-	c, model := &trio{t: t}, start(t, mvcc.Options{})
+func newReplicaSet(t *testing.T, random *rand.Rand, lag int) *replicaSet {
+	c, model := &replicaSet{t: t}, start(t, mvcc.Options{})
 	for i := range 400 {
 		_, revision := model.Latest()
-		command := dice{random, revision}.command()
+		command := requestGen{random, revision}.command()
 		switch {
 		case i%2 == 0:
 			command = put(fmt.Sprint("z", random.IntN(150)), random.IntN(900))
@@ -65,8 +65,8 @@ func newTrio(t *testing.T, random *rand.Rand, lag int) *trio {
 }
 
 // equalReplicas creates equal replicas. The key k50 was written twice.
-func plainTrio(t *testing.T, size int) *trio {
-	c := &trio{t: t, log: [][]byte{put("k50", 1)}}
+func equalReplicas(t *testing.T, size int) *replicaSet {
+	c := &replicaSet{t: t, log: [][]byte{put("k50", 1)}}
 	for i := range 100 {
 		c.log = append(c.log, put(fmt.Sprint("k", i), size))
 	}
@@ -79,15 +79,15 @@ func plainTrio(t *testing.T, size int) *trio {
 	return c
 }
 
-func (c *trio) adopt(i int, r *replica) {
+func (c *replicaSet) adopt(i int, r *replica) {
 	must(c.t, r.Flush())
 	file, err := os.ReadFile(r.path())
 	must(c.t, err)
-	c.replicas[i], c.files[i], c.least[i] = r, file, r.index
+	c.replicas[i], c.files[i], c.logStart[i] = r, file, r.index
 }
 
 // corrupt replaces each file by a changed copy, and scrubs it. It reports whether each entry is intact somewhere.
-func (c *trio) harm(change func(i int, file []byte, l *disktest.Layout)) (whole bool) {
+func (c *replicaSet) corrupt(change func(i int, file []byte, l *disktest.Layout)) (whole bool) {
 	census := disktest.Census{}
 	for i, r := range c.replicas {
 		file := bytes.Clone(c.files[i])
@@ -104,17 +104,17 @@ func (c *trio) harm(change func(i int, file []byte, l *disktest.Layout)) (whole 
 
 // repair has each replica try the given methods, and apply the rest of the log if one works. It returns nil if any replica is
 // intact then, because the others can fetch the state from that one.
-func (c *trio) mend(ways ...func(repairapi.FileRepairer, repairapi.Job) error) (failures error) {
+func (c *replicaSet) repair(methods ...func(repairapi.FileRepairer, repairapi.Job) error) (failures error) {
 	whole := false
 	for i := range 2 * len(c.replicas) {
 		r := c.replicas[i%3]
-		job := repairapi.Job{Group: 1, Least: c.least[i%3], Wait: func(int) error { return nil }}
+		job := repairapi.Job{Group: 1, Least: c.logStart[i%3], Wait: func(int) error { return nil }}
 		for _, peer := range []*replica{c.replicas[(i+1)%3], c.replicas[(i+2)%3]} {
 			job.Peers = append(job.Peers, func(q []byte) ([]byte, error) { return peer.store.Mender().Testify(1, 0, q) })
 		}
-		for _, way := range ways {
+		for _, method := range methods {
 			if r.index < job.Least {
-				failures = errors.Join(failures, way(r.store.Mender(), job))
+				failures = errors.Join(failures, method(r.store.Mender(), job))
 				r.make(1)
 			}
 		}
@@ -135,21 +135,21 @@ func (c *trio) mend(ways ...func(repairapi.FileRepairer, repairapi.Job) error) (
 }
 
 // Whatever the damage, a state is the right one or none. After flipped bits it must come back, if each entry is intact somewhere.
-func TestReplicasMendEachOther(t *testing.T) {
+func TestReplicasRepairEachOther(t *testing.T) {
 	back := 0
-	for seed := range *mendRounds {
+	for seed := range *repairRounds {
 		t.Run(fmt.Sprint("bits ", seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 1))
-			c := newTrio(t, random, int(seed%2)*100)
-			whole := c.harm(func(_ int, file []byte, l *disktest.Layout) { copy(file, l.Flip(file, random)) })
-			if err := c.mend(repairapi.FileRepairer.Patch, repairapi.FileRepairer.Stitch); err != nil && whole {
+			c := newReplicaSet(t, random, int(seed%2)*100)
+			whole := c.corrupt(func(_ int, file []byte, l *disktest.Layout) { copy(file, l.Flip(file, random)) })
+			if err := c.repair(repairapi.FileRepairer.Patch, repairapi.FileRepairer.Stitch); err != nil && whole {
 				t.Error(err)
 			}
 		})
 		t.Run(fmt.Sprint("sectors ", seed), func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 2))
-			c := newTrio(t, random, int(seed%2)*100)
-			whole := c.harm(func(_ int, file []byte, l *disktest.Layout) {
+			c := newReplicaSet(t, random, int(seed%2)*100)
+			whole := c.corrupt(func(_ int, file []byte, l *disktest.Layout) {
 				nodes := slices.Concat(l.Leaves, l.Branches)
 				for range 1 + random.IntN(3) {
 					in := nodes[random.IntN(len(nodes))]
@@ -159,25 +159,25 @@ func TestReplicasMendEachOther(t *testing.T) {
 					}
 				}
 			})
-			if err := c.mend(repairapi.FileRepairer.Patch, repairapi.FileRepairer.Stitch); err == nil {
+			if err := c.repair(repairapi.FileRepairer.Patch, repairapi.FileRepairer.Stitch); err == nil {
 				back++
 			} else {
 				t.Logf("each entry is intact somewhere: %v; %v", whole, err)
 			}
 		})
 	}
-	if t.Logf("%d of %d states came back after lost sectors", back, *mendRounds); back < int(*mendRounds)*9/10 {
+	if t.Logf("%d of %d states came back after lost sectors", back, *repairRounds); back < int(*repairRounds)*9/10 {
 		t.Error("that is too few")
 	}
 }
 
-func TestOneLeafIsHitEverywhereAndMendedWithoutRoom(t *testing.T) {
-	c := plainTrio(t, 200)
+func TestOneLeafIsDamagedEverywhereAndRepairedOnAFullDisk(t *testing.T) {
+	c := equalReplicas(t, 200)
 	for _, r := range c.replicas {
 		r.options.FreeSpace = func(string) (int64, error) { return 0, nil }
 	}
-	c.harm(func(i int, file []byte, l *disktest.Layout) { clear(l.Leaves[3].Of(file)[1024*i:][:512]) })
-	must(t, c.mend(repairapi.FileRepairer.Patch))
+	c.corrupt(func(i int, file []byte, l *disktest.Layout) { clear(l.Leaves[3].Of(file)[1024*i:][:512]) })
+	must(t, c.repair(repairapi.FileRepairer.Patch))
 	for i, r := range c.replicas {
 		if got, _ := os.ReadFile(r.path()); !bytes.Equal(got, c.files[i]) {
 			t.Errorf("file %d is not what it was", i)
@@ -187,51 +187,51 @@ func TestOneLeafIsHitEverywhereAndMendedWithoutRoom(t *testing.T) {
 
 // Two files have the same record wiped. The third has it in a damaged leaf, under a branch that its checksum cannot correct.
 func TestRecordIsFoundBelowADamagedBranch(t *testing.T) {
-	c := plainTrio(t, 200)
-	c.harm(func(i int, file []byte, l *disktest.Layout) {
+	c := equalReplicas(t, 200)
+	c.corrupt(func(i int, file []byte, l *disktest.Layout) {
 		if clear(l.Leaves[3].Of(file)[500+i/2*1000:][:20]); i == 2 {
 			clear(file[l.Branches[0].To-20 : l.Branches[0].To])
 		}
 	})
-	must(t, c.mend(repairapi.FileRepairer.Patch))
+	must(t, c.repair(repairapi.FileRepairer.Patch))
 }
 
 func TestBranchWithManyFlippedBitsIsPatched(t *testing.T) {
-	c := plainTrio(t, 200)
-	c.harm(func(_ int, file []byte, l *disktest.Layout) {
+	c := equalReplicas(t, 200)
+	c.corrupt(func(_ int, file []byte, l *disktest.Layout) {
 		for i := range 6 {
 			file[l.Branches[0].To-1-39*i] ^= 4
 		}
 	})
-	must(t, c.mend(repairapi.FileRepairer.Patch))
+	must(t, c.repair(repairapi.FileRepairer.Patch))
 }
 
 func TestTwoDamagedCopiesOfARecordMakeOne(t *testing.T) {
-	c := plainTrio(t, 5000)
-	c.harm(func(i int, file []byte, l *disktest.Layout) {
+	c := equalReplicas(t, 5000)
+	c.corrupt(func(i int, file []byte, l *disktest.Layout) {
 		if l.Leaves[9].Of(file)[500+i] ^= 0xff; i == 2 {
 			clear(file)
 		}
 	})
-	must(t, c.mend(repairapi.FileRepairer.Patch))
+	must(t, c.repair(repairapi.FileRepairer.Patch))
 }
 
 func TestStateIsStitchedIfNoFileCanBePatched(t *testing.T) {
-	for seed := range *mendRounds {
-		c := newTrio(t, rand.New(rand.NewPCG(seed, 3)), 0)
-		c.harm(func(i int, file []byte, l *disktest.Layout) {
+	for seed := range *repairRounds {
+		c := newReplicaSet(t, rand.New(rand.NewPCG(seed, 3)), 0)
+		c.corrupt(func(i int, file []byte, l *disktest.Layout) {
 			clear([]disktest.Span{l.Branches[0], l.Leaves[len(l.Leaves)-1], l.Leaves[len(l.Leaves)/2]}[i].Of(file))
 		})
-		if err := c.mend(repairapi.FileRepairer.Stitch); err != nil || c.replicas[0].index == 0 {
+		if err := c.repair(repairapi.FileRepairer.Stitch); err != nil || c.replicas[0].index == 0 {
 			t.Errorf("seed %d: the replica without a root is at %d: %v", seed, c.replicas[0].index, err)
 		}
 	}
 }
 
 // Replicas that stitch at the same time ask each other from within their restores. If that blocks, this test never ends.
-func TestReplicaTestifiesWhileItStitches(t *testing.T) {
-	c := plainTrio(t, 5000)
-	c.harm(func(i int, file []byte, l *disktest.Layout) { clear(l.Leaves[90+i].Of(file)) })
+func TestReplicaServesPiecesWhileItStitches(t *testing.T) {
+	c := equalReplicas(t, 5000)
+	c.corrupt(func(i int, file []byte, l *disktest.Layout) { clear(l.Leaves[90+i].Of(file)) })
 	own, peer := c.replicas[0].store.Mender(), c.replicas[1].store.Mender()
 	ask := func(q []byte) ([]byte, error) {
 		if _, err := own.Testify(1, 0, q); err != nil {
@@ -243,13 +243,13 @@ func TestReplicaTestifiesWhileItStitches(t *testing.T) {
 }
 
 func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
-	c := plainTrio(t, 5000)
-	c.harm(func(i int, file []byte, _ *disktest.Layout) {
+	c := equalReplicas(t, 5000)
+	c.corrupt(func(i int, file []byte, _ *disktest.Layout) {
 		for _, key := range []string{"k50", fmt.Sprint("k2", i)} {
 			file[bytes.LastIndex(file, []byte("\x0a\x03"+key))+100] ^= 1
 		}
 	})
-	if c.mend(repairapi.FileRepairer.Stitch) == nil {
+	if c.repair(repairapi.FileRepairer.Stitch) == nil {
 		t.Fatal("a replica serves without a record")
 	}
 	path := func(i int) string { return c.replicas[i].path() + ".damaged" }
@@ -259,8 +259,8 @@ func TestRescueNamesTheKeysThatAreGone(t *testing.T) {
 		t.Errorf("gone are %s: %q", loss.Keys, loss.Notes)
 	}
 	r := start(t, mvcc.Options{})
-	must(t, r.Restore(c.least[0], &state))
-	r.index = c.least[0]
+	must(t, r.Restore(c.logStart[0], &state))
+	r.index = c.logStart[0]
 	secondVersion := &pb.TxnRequest{Compare: []*pb.Compare{{Key: []byte("k50"), TargetUnion: &pb.Compare_Version{Version: 2}}}}
 	if !response(t, r.apply(request(mvccwire.OpTxn, secondVersion))[0], new(pb.TxnResponse)).Succeeded {
 		t.Error("a later command of the log takes another branch than it did")
@@ -315,10 +315,10 @@ func FuzzTestify(f *testing.F) {
 	r := start(f, mvcc.Options{})
 	r.apply(grant(1), put("k", 5000))
 	must(f, errors.Join(r.Flush(), r.SetAside()))
-	asker := start(f, mvcc.Options{})
+	requester := start(f, mvcc.Options{})
 	file, err := os.ReadFile(r.path() + ".damaged")
-	must(f, errors.Join(err, os.WriteFile(asker.path()+".damaged", file[:8192], 0o600)))
-	must(f, asker.store.Mender().Stitch(repairapi.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){
+	must(f, errors.Join(err, os.WriteFile(requester.path()+".damaged", file[:8192], 0o600)))
+	must(f, requester.store.Mender().Stitch(repairapi.Job{Group: 1, Wait: func(int) error { return nil }, Peers: []func([]byte) ([]byte, error){
 		func(q []byte) ([]byte, error) {
 			f.Add(q)
 			return r.store.Mender().Testify(1, 0, q)

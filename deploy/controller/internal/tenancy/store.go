@@ -23,21 +23,21 @@ const recordDataKey = "record.json"
 // Reconciles of one namespace run concurrently, and must not both take the last of its allowance. So the decision is made in memory
 // under one lock. A record's usage grows in memory before its record is written, and shrinks only afterwards. That is enough
 // because only the leader writes records, it loads them after its election, and one resource is never reconciled twice at a time.
-type ledger struct {
+type recordStore struct {
 	api     kube.Client
 	release Release
 
 	mu sync.Mutex
 	// usages is nil until load has succeeded.
-	holdings map[types.NamespacedName]holding
+	usages map[types.NamespacedName]recordUsage
 }
 
 // load reads all records, unless it has done so before. It must succeed before any other method is called.
-func (l *ledger) load(ctx context.Context) error {
+func (l *recordStore) load(ctx context.Context) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	holdings := map[types.NamespacedName]holding{}
-	for next := ""; l.holdings == nil; {
+	usages := map[types.NamespacedName]recordUsage{}
+	for next := ""; l.usages == nil; {
 		var page corev1.SecretList
 		err := l.api.List(ctx, &page, kube.InNamespace(l.release.Namespace), kube.MatchingLabels(l.release.Labels()),
 			kube.HasLabels{recordLabel}, kube.Limit(listPage), kube.Continue(next))
@@ -49,10 +49,10 @@ func (l *ledger) load(ctx context.Context) error {
 			if err != nil {
 				return err
 			}
-			holdings[r.Resource] = holdingOf(r.Claims)
+			usages[r.Resource] = usageOf(r.Claims)
 		}
 		if next = page.Continue; next == "" {
-			l.holdings = holdings
+			l.usages = usages
 		}
 	}
 	return nil
@@ -67,7 +67,7 @@ func decodeRecord(s *corev1.Secret) (*record, error) {
 }
 
 // read returns the record of a resource, or an empty one. It also corrects a reservation whose write has failed.
-func (l *ledger) read(ctx context.Context, resource types.NamespacedName) (*record, error) {
+func (l *recordStore) read(ctx context.Context, resource types.NamespacedName) (*record, error) {
 	var s corev1.Secret
 	r := &record{Format: recordFormat, Resource: resource}
 	err := l.api.Get(ctx, l.release.recordKey(resource), &s)
@@ -82,7 +82,7 @@ func (l *ledger) read(ctx context.Context, resource types.NamespacedName) (*reco
 }
 
 // write stores r, or deletes it if it has no claims. It returns the step that it took, or "" if r is unchanged.
-func (l *ledger) write(ctx context.Context, r *record) (step, error) {
+func (l *recordStore) write(ctx context.Context, r *record) (step, error) {
 	encoded, err := json.Marshal(r)
 	if err != nil || string(encoded) == r.stored || len(r.Claims) == 0 && r.version == "" {
 		return "", err
@@ -110,24 +110,24 @@ func (l *ledger) write(ctx context.Context, r *record) (step, error) {
 	return taken, nil
 }
 
-func (l *ledger) count(r *record) {
+func (l *recordStore) count(r *record) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if len(r.Claims) == 0 {
-		delete(l.holdings, r.Resource)
+		delete(l.usages, r.Resource)
 	} else {
-		l.holdings[r.Resource] = holdingOf(r.Claims)
+		l.usages[r.Resource] = usageOf(r.Claims)
 	}
 }
 
 // reserve gives r these claims, which include its present ones, or refuses. Only growth is refused, so a namespace whose limits were
 // lowered keeps what it has.
-func (l *ledger) reserve(r *record, claims []*claim, limit allowance) error {
+func (l *recordStore) reserve(r *record, claims []*claim, limit allowance) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	has, wants := holdingOf(r.Claims), holdingOf(claims)
+	has, wants := usageOf(r.Claims), usageOf(claims)
 	count, storage := len(wants.keyspaces), wants.storageBytes
-	for resource, h := range l.holdings {
+	for resource, h := range l.usages {
 		if resource == r.Resource {
 			continue
 		}
@@ -148,13 +148,13 @@ func (l *ledger) reserve(r *record, claims []*claim, limit allowance) error {
 		return refuse(reasonLimitExceeded, "the namespace would have %s of storage (quota times replicas), and may have %s: %s",
 			quantity(storage), quantity(limit.storageBytes), next)
 	}
-	r.Claims, l.holdings[r.Resource] = claims, wants
+	r.Claims, l.usages[r.Resource] = claims, wants
 	return nil
 }
 
 // all returns a copy of the usages of all records.
-func (l *ledger) all() map[types.NamespacedName]holding {
+func (l *recordStore) all() map[types.NamespacedName]recordUsage {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return maps.Clone(l.holdings)
+	return maps.Clone(l.usages)
 }

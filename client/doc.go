@@ -15,4 +15,28 @@
 //	c, err := client.Dial(ctx, client.Config{Endpoints: []string{"127.0.0.1:7400"}, TLS: tlsConfig})
 //	defer c.Close()
 //	result, err := c.Put(ctx, []byte("key"), []byte("value"))
+//
+// # Files
+//
+// Connections and retries:
+//
+//	client.go, config.go  Client, Dial and Close; limits.go has the timeouts and bounds
+//	peer.go, conn.go      dialling one address; the calls on one connection
+//	routes.go, view.go    the map of shards and leaders; a node's routes or status, and survey.go for the reports of all
+//	retry.go, watch.go    retrying a request; moving calls away from a leader that does not answer
+//	cluster.go            keeping to one cluster, and following its restore
+//	errors.go             Error and its sentinels
+//
+// Keys:
+//
+//	kv.go, scan.go  Put, Get, Delete and Scan
+//	session.go      the sessions that make a retried write safe
+//
+// Administration:
+//
+//	admin.go, command.go, settings.go  nodes and groups; commands by name; settings
+//	keyspace.go, keyspaceshow.go       creating, listing, showing and deleting keyspaces
+//	access.go, revoke.go               a keyspace's trusted CAs; revocation and suspension
+//	keyspacefile.go, restore.go        importing, exporting, restoring and copying a keyspace
+//	export.go, save.go, fetch.go       the snapshot of one group; an archive of all groups, with prefetching
 package client

@@ -7,9 +7,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// fileOwner identifies the cluster and group that a file belongs to. It is stored in the
-// header, so that a file which was put back under the wrong number, or into another cluster, does not serve one tenant the keys of another.
-// A zero cluster stands for any. It is never changed in place.
+// fileOwner names the cluster and group that a file belongs to. It is stored in the header, so that a file which was put back
+// under the wrong number, or into another cluster, does not serve one tenant the keys of another. A zero cluster stands for any.
+// A fileOwner is never changed in place.
 type fileOwner struct {
 	cluster wire.ClusterID
 	group   wire.GroupID

@@ -56,7 +56,8 @@ func commandError(g wire.GroupID, err error) *wire.Error {
 	return &wire.Error{Code: wire.CodeUnknownOutcome, Group: g, Detail: "no answer in time", Cause: err}
 }
 
-// queryError returns err, which may be nil, as a *wire.Error. A query changes nothing, so an untyped error becomes a timeout or an internal error.
+// queryError returns err, which may be nil, as a *wire.Error. A query changes nothing, so an untyped error becomes a timeout or an internal
+// error.
 func queryError(g wire.GroupID, err error) *wire.Error {
 	switch e, typed := errors.AsType[*wire.Error](err); {
 	case typed, err == nil:

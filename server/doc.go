@@ -43,9 +43,9 @@
 //
 //	reply, err := ops.Trim.Call(ctx, c, ops.TrimRequest{Keyspace: name})
 //
-// List the command in docs/reference/interfaces.md, and its records in docs/internals/format.md. The checks of rights and level, the retries and the audit
-// log follow from the row. A test fails for a row that lacks one of these, or a handler. The client looks for a node that knows the
-// command, and otherwise says that the nodes are too old.
+// List the command in docs/reference/interfaces.md, and its records in docs/internals/format.md. The checks of rights and level, the
+// retries and the audit log follow from the row. A test fails for a row that lacks one of these, or a handler. The client looks for a node
+// that knows the command, and otherwise says that the nodes are too old.
 //
 // A new method of the host goes into catalog/steward/admin.go. A new kind of change to the catalog needs a Change in catalog/command.go.
 // A new HTTP route is forbidden to restricted certificates until rights.go lists it.

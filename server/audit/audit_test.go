@@ -81,7 +81,7 @@ func TestAFloodCostsOnlyItsOwnLines(t *testing.T) {
 	})
 }
 
-func TestRefusedHandshakesTakeLittleRoom(t *testing.T) {
+func TestRefusedHandshakesTakeLittleSpace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		d := newDisk()
 		l := start(d.store, d.store, d.store)
@@ -102,10 +102,10 @@ func TestRefusedHandshakesTakeLittleRoom(t *testing.T) {
 func TestABadDiskDelaysNobodyAndWhatIsLostIsCounted(t *testing.T) {
 	for _, fault := range []error{errHung, syscall.ENOSPC} {
 		testenv.Bubble(t, func(t *testing.T) {
-			d, mended, events := newDisk(), make(chan struct{}), 3*queueBytes/maxText
+			d, repaired, events := newDisk(), make(chan struct{}), 3*queueBytes/maxText
 			store := d.store
 			if d.setFault(fault); fault == errHung {
-				store = func(text []byte) error { <-mended; return d.store(text) }
+				store = func(text []byte) error { <-repaired; return d.store(text) }
 			}
 			l, began := start(store, store, store), time.Now()
 			for range events {
@@ -116,8 +116,8 @@ func TestABadDiskDelaysNobodyAndWhatIsLostIsCounted(t *testing.T) {
 				t.Errorf("%v: waited %v, and the log says %v", fault, waited, l.Err())
 			}
 			d.setFault(nil)
-			close(mended)
-			time.Sleep(3 * retryPause)
+			close(repaired)
+			time.Sleep(3 * retryDelay)
 			if err := errors.Join(l.Err(), l.Close()); err != nil || d.lost["admin "] == 0 || d.lines["admin "]+d.lost["admin "] != events {
 				t.Errorf("%v: of %d events, lines %v and lost %v: %v", fault, events, d.lines, d.lost, err)
 			}
@@ -146,13 +146,13 @@ func TestRotationKeepsTheNewestLines(t *testing.T) {
 func TestFailingDiskDoesNotStopAStart(t *testing.T) {
 	for _, fault := range []error{errHung, syscall.EIO, syscall.ENOSPC, syscall.EROFS} {
 		testenv.Bubble(t, func(t *testing.T) {
-			mended, mend := context.WithCancel(t.Context())
-			defer mend()
+			repaired, repair := context.WithCancel(t.Context())
+			defer repair()
 			var stored atomic.Int64
 			store := func(lines []byte) error {
 				if fault == errHung {
-					<-mended.Done()
-				} else if mended.Err() == nil {
+					<-repaired.Done()
+				} else if repaired.Err() == nil {
 					return fault
 				}
 				stored.Add(int64(len(lines)))
@@ -164,8 +164,8 @@ func TestFailingDiskDoesNotStopAStart(t *testing.T) {
 			}
 			l.Write(Event{Kind: Admin})
 			_ = syncutil.Sleep(t.Context(), time.Minute)
-			mend()
-			_ = syncutil.Sleep(t.Context(), 2*retryPause)
+			repair()
+			_ = syncutil.Sleep(t.Context(), 2*retryDelay)
 			if err := l.Close(); err != nil || stored.Load() == 0 {
 				t.Errorf("after %v, %d bytes are stored: %v", fault, stored.Load(), err)
 			}

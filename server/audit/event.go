@@ -1,4 +1,4 @@
-// Package audit writes a node's audit log: who did what, from where, and what came of it. docs/reference/access.md describes its lines.
+// Package audit writes a node's audit log: who did what, from where, and with what outcome. docs/reference/access.md describes its lines.
 //
 // Log.Write never waits, so a disk that hangs or is full delays no request. What cannot be kept is counted, and a later line says how
 // much. The log has three files, each with a queue and a rotation of its own, so that no client can push an administrator's
@@ -17,7 +17,7 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// Kind is the sort of an Event. It decides on the file.
+// Kind is the category of an Event. It selects the file.
 type Kind string
 
 // The kinds.
@@ -80,8 +80,8 @@ type Caller struct {
 	User string `json:"user,omitempty"`
 }
 
-// CallerOf returns the caller that has shown cert, which may be nil. own says that the cluster's authority has signed it. Without
-// that, the role that it claims is not believed.
+// CallerOf returns the caller that has presented cert, which may be nil. own says that the cluster's CA has signed it. Without
+// that, the role that it claims is not trusted.
 func CallerOf(port, from string, cert *x509.Certificate, own bool) Caller {
 	c := Caller{Port: port, From: from, Role: "none"}
 	if cert == nil {
@@ -102,7 +102,7 @@ func CallerOf(port, from string, cert *x509.Certificate, own bool) Caller {
 // handshakeAction is the action of a refused handshake.
 const handshakeAction = "handshake"
 
-// HandshakeFailed logs a handshake with a listener of package pki, if it has failed for the caller's certificate. Others are no
+// HandshakeFailed logs a handshake with a listener of package pki, if it has failed for the caller's certificate. Other failures are not
 // refusals: port scans, health checks and callers that do not trust this node.
 func (l *Log) HandshakeFailed(port string, from net.Addr, why error) {
 	if shown := pki.RefusedCertificate(why); shown != nil {

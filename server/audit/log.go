@@ -45,7 +45,7 @@ type Options struct {
 // Log is an audit log. Its methods are safe for concurrent use. A nil Log takes every event and keeps none.
 type Log struct {
 	admin, access, writes *stream
-	life                  context.Context
+	ctx                   context.Context
 	stop                  context.CancelFunc
 	stopped               chan struct{}
 	// unprepared says why the directory and its files have not been made yet. It points to nil once they are.
@@ -54,7 +54,7 @@ type Log struct {
 
 // Open returns the log in dir, which it makes if need be. Each node needs a directory of its own.
 //
-// It fails for a mistake in the setup, such as a directory that may not be written. A disk that is full, broken or hung must not keep
+// It fails for a configuration error, such as a directory that may not be written. A disk that is full, broken or hung must not keep
 // a node from starting, so then it returns a Log that keeps trying, and whose Err says what is wrong.
 func Open(dir string, o Options) (*Log, error) {
 	if err := fileutil.MakeAbs(&dir); err != nil {
@@ -83,7 +83,7 @@ func Open(dir string, o Options) (*Log, error) {
 func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
 	l, first := start(stores[0], stores[1], stores[2]), make(chan error, 1)
 	l.unprepared.Store(&errHung)
-	go func() { // nobody waits for it, because the disk may hang for good
+	go func() { // nobody waits for it, because the disk may hang permanently
 		for {
 			err := prepare()
 			l.unprepared.Store(&err)
@@ -91,14 +91,14 @@ func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
 			case first <- err:
 			default:
 			}
-			if err == nil || syncutil.Sleep(l.life, retryPause) != nil {
+			if err == nil || syncutil.Sleep(l.ctx, retryDelay) != nil {
 				return
 			}
 		}
 	}()
 	select {
 	case err := <-first:
-		if isMistake(err) {
+		if isConfigError(err) {
 			_ = l.Close() // it has no lines
 			return nil, fmt.Errorf("open the audit log: %w", err)
 		}
@@ -107,19 +107,19 @@ func open(prepare func() error, stores [3]func([]byte) error) (*Log, error) {
 	return l, nil
 }
 
-// isMistake reports whether err is about the path or its rights, and not about the disk.
-func isMistake(err error) bool {
-	mistakes := []error{fs.ErrPermission, fs.ErrNotExist, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL}
-	return slices.ContainsFunc(mistakes, func(mistake error) bool { return errors.Is(err, mistake) })
+// isConfigError reports whether err is about the path or its permissions, and not about the disk.
+func isConfigError(err error) bool {
+	configErrors := []error{fs.ErrPermission, fs.ErrNotExist, syscall.ENOTDIR, syscall.EISDIR, syscall.ELOOP, syscall.ENAMETOOLONG, syscall.EINVAL}
+	return slices.ContainsFunc(configErrors, func(configErr error) bool { return errors.Is(err, configErr) })
 }
 
 func start(admin, access, writes func([]byte) error) *Log {
 	l := &Log{admin: newStream(admin, 0), access: newStream(access, accessBytes), writes: newStream(writes, writeBytes), stopped: make(chan struct{})}
 	l.unprepared.Store(new(error))
-	l.life, l.stop = context.WithCancel(context.Background())
+	l.ctx, l.stop = context.WithCancel(context.Background())
 	var writers sync.WaitGroup
 	for _, s := range l.streams() {
-		writers.Go(func() { s.run(l.life) })
+		writers.Go(func() { s.run(l.ctx) })
 	}
 	go func() {
 		writers.Wait()
@@ -158,7 +158,7 @@ func (l *Log) Err() (err error) {
 	if l != nil {
 		err = *l.unprepared.Load()
 		for _, s := range l.streams() {
-			err = cmp.Or(err, s.trouble())
+			err = cmp.Or(err, s.problem())
 		}
 	}
 	return err

@@ -17,30 +17,30 @@ const (
 	queueBytes = 2 << 20
 	// maxSources bounds the sources that are told apart. Further ones count as one.
 	maxSources = 1 << 14
-	// batchPause lets lines gather between two writes, and retryPause follows a write that has failed.
-	batchPause = 50 * time.Millisecond
-	retryPause = time.Second
+	// batchDelay lets lines gather between two writes, and retryDelay follows a write that has failed.
+	batchDelay = 50 * time.Millisecond
+	retryDelay = time.Second
 	// hungAfter is how long a write may take before the disk counts as hanging.
 	hungAfter = 5 * time.Second
 )
 
 var errHung = errors.New("its disk does not answer")
 
-// source is what shares one allowance. So a flood hides neither other keyspaces' events nor other kinds of the same keyspace, and
-// strangers do not hide the callers that have a certificate.
+// source is the events that share one rate limit. So a flood hides neither other keyspaces' events nor other kinds of the same keyspace,
+// and anonymous callers do not hide the callers that have a certificate.
 type source struct {
 	Kind     Kind   `json:"of"`
 	Keyspace string `json:"keyspace,omitempty"`
 	Role     string `json:"role,omitempty"`
-	// Action is set only for handshakes, which have an allowance of their own.
+	// Action is set only for handshakes, which have a rate limit of their own.
 	Action string `json:"action,omitempty"`
 }
 
 // stream is the queue of one file. The goroutine of run is the only one that calls store.
 type stream struct {
 	store func(lines []byte) error
-	// allowance is the bytes that a source may add in one second, or 0 for no limit.
-	allowance int
+	// rateLimit is the bytes that a source may add in one second, or 0 for no limit.
+	rateLimit int
 	wake      chan struct{}
 	lostEver  atomic.Uint64
 
@@ -49,23 +49,23 @@ type stream struct {
 	// used has the bytes of each source in the Unix second that is under way.
 	used   map[source]int
 	second int64
-	// lost counts the events that have got no line, until one says so.
+	// lost counts the events that have got no line, until a line reports them.
 	lost map[source]int
 	// storing is when the present call of store began, or zero. failure is the result of the last one.
 	storing time.Time
 	failure error
 }
 
-func newStream(store func([]byte) error, allowance int) *stream {
-	return &stream{store: store, allowance: allowance, wake: make(chan struct{}, 1), used: map[source]int{}, lost: map[source]int{}}
+func newStream(store func([]byte) error, rateLimit int) *stream {
+	return &stream{store: store, rateLimit: rateLimit, wake: make(chan struct{}, 1), used: map[source]int{}, lost: map[source]int{}}
 }
 
 // add queues the line of e, or counts e as lost.
 func (s *stream) add(e Event) {
 	e.cutTexts()
-	now, from, allowance := time.Now(), source{Kind: e.Kind, Keyspace: e.Keyspace, Role: e.Role}, s.allowance
+	now, from, rateLimit := time.Now(), source{Kind: e.Kind, Keyspace: e.Keyspace, Role: e.Role}, s.rateLimit
 	if e.Action == handshakeAction {
-		from.Action, allowance = e.Action, handshakeBytes
+		from.Action, rateLimit = e.Action, handshakeBytes
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -74,7 +74,7 @@ func (s *stream) add(e Event) {
 		s.second = now.Unix()
 		clear(s.used)
 	}
-	if len(s.queue) >= queueBytes || allowance > 0 && s.used[bounded(s.used, from)] >= allowance {
+	if len(s.queue) >= queueBytes || rateLimit > 0 && s.used[bounded(s.used, from)] >= rateLimit {
 		s.lost[bounded(s.lost, from)]++
 		s.lostEver.Add(1)
 		return
@@ -100,31 +100,31 @@ func appendLine(dst []byte, v any) []byte {
 	return append(textutil.AppendEscaped(dst, line, ""), '\n')
 }
 
-// run stores what is queued until life ends, and then once more. It keeps lines that the disk has refused, and offers them again.
+// run stores what is queued until ctx ends, and then once more. It keeps lines that the disk has refused, and offers them again.
 // While nothing is logged, it has no timer.
-func (s *stream) run(life context.Context) {
+func (s *stream) run(ctx context.Context) {
 	var batch []byte
 	var summed time.Time
 	for ending := false; !ending; {
 		select {
 		case <-s.wake:
-		case <-life.Done():
+		case <-ctx.Done():
 		}
-		ending = life.Err() != nil
+		ending = ctx.Err() != nil
 		if len(batch) == 0 || ending {
 			sum := ending || time.Since(summed) >= time.Second
 			if batch = append(batch, s.take(sum)...); sum {
 				summed = time.Now()
 			}
 		}
-		rest := retryPause
+		rest := retryDelay
 		if s.write(batch) == nil {
-			batch, rest = nil, batchPause
+			batch, rest = nil, batchDelay
 		}
 		if len(batch) > 0 || s.pending() {
 			syncutil.Notify(s.wake)
 		}
-		_ = syncutil.Sleep(life, rest) // the next round notices the end
+		_ = syncutil.Sleep(ctx, rest) // the next round notices the end
 	}
 }
 
@@ -167,7 +167,7 @@ func (s *stream) write(lines []byte) error {
 	return err
 }
 
-func (s *stream) trouble() error {
+func (s *stream) problem() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if !s.storing.IsZero() && time.Since(s.storing) >= hungAfter {

@@ -23,7 +23,7 @@ import (
 // chunkBytes is the chunk size of the snapshots in an assembled archive.
 const chunkBytes = 256 << 10
 
-// ErrPartial says that an archive was written, but lacks something that cannot be had from the backup. It wraps the first cause too.
+// ErrPartial says that an archive was written, but lacks something that cannot be recovered from the backup. It wraps the first cause too.
 var ErrPartial = errors.New("the file was written, but is not complete")
 
 // errLeftOut says that a keyspace has left the plan while the archive was written.
@@ -36,7 +36,7 @@ type Assembled struct {
 	Newest time.Time `json:"newest,omitzero"`
 	// Lacking names what the cluster had and the archive has not, or not up to the end.
 	Lacking []string `json:"lacking"`
-	// Avoided names the objects that could not be used, and for which others have stood in.
+	// Avoided names the objects that could not be used, and that were replaced by others.
 	Avoided []string `json:"avoided,omitempty"`
 }
 
@@ -44,24 +44,24 @@ type Assembled struct {
 type assembly struct {
 	*plan
 	made Assembled
-	// short has an error for each keyspace that ends before a piece which cannot be used.
-	short []error
+	// truncated has an error for each keyspace that ends before a piece which cannot be used.
+	truncated []error
 }
 
 // Assemble writes an archive with the latest state of the whole cluster to path, as `flotilla snapshot save` would have. flotilla.Restore
-// makes a new cluster of it. program is the caller's version, and tell, which may be nil, hears of each group that is done.
+// makes a new cluster of it. program is the caller's version, and report, which may be nil, is called for each group that is done.
 //
-// A group of which the backup has nothing yet is deleted in the archive. If an object is missing or cannot be used, and no other stands
-// in for it, its keyspace ends before it or is left out, and the error is ErrPartial. Assembled.Lacking names all of these.
-// After any other error no file is left.
-func (r *Reader) Assemble(ctx context.Context, path string, policy archive.Policy, program string, tell func(done, all int)) (Assembled, error) {
-	return r.AssembleAt(ctx, time.Time{}, path, policy, program, tell)
+// A group of which the backup has nothing yet is deleted in the archive. If an object is missing or cannot be used, and no other can
+// replace it, its keyspace ends before it or is left out, and the error is ErrPartial. Assembled.Lacking names all of these. After any
+// other error no file is left.
+func (r *Reader) Assemble(ctx context.Context, path string, policy archive.Policy, program string, report func(done, all int)) (Assembled, error) {
+	return r.AssembleAt(ctx, time.Time{}, path, policy, program, report)
 }
 
 // AssembleAt is Assemble for the keyspaces as they were at a time, or for the latest state if that is zero. Other groups are as they
-// were last saved before it. Certificates that were revoked since stay so, and authorities that were distrusted since stay out.
+// were last saved before it. Certificates that were revoked since stay so, and CAs that were distrusted since stay out.
 // The archive counts as saved at that time.
-func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, policy archive.Policy, program string, tell func(done, all int)) (Assembled, error) {
+func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, policy archive.Policy, program string, report func(done, all int)) (Assembled, error) {
 	var a *assembly
 	err := reread(ctx, func() error {
 		p, err := r.newPlan(ctx, at)
@@ -72,14 +72,14 @@ func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, poli
 		for _, k := range p.keyspaces {
 			chains = append(chains, k.chain)
 		}
-		needed, err := r.checkRoom(ctx, chains, p.moment, filepath.Dir(path))
+		needed, err := r.checkSpace(ctx, chains, p.moment, filepath.Dir(path))
 		if err != nil {
 			return err
 		}
 		defer r.beginSpool(chains, needed)()
 		for { // an archive begins with the list of its groups, so it is written again if one drops out
 			a = &assembly{plan: p}
-			if err := a.write(ctx, path, policy, program, tell); !errors.Is(err, errLeftOut) {
+			if err := a.write(ctx, path, policy, program, report); !errors.Is(err, errLeftOut) {
 				return err
 			}
 		}
@@ -87,7 +87,7 @@ func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, poli
 	if err != nil {
 		return Assembled{}, err
 	}
-	for _, err := range a.short {
+	for _, err := range a.truncated {
 		a.blame(err)
 	}
 	if a.made.Lacking = append(append([]string{}, a.lacking...), a.made.Lacking...); len(a.faults) > 0 {
@@ -96,7 +96,7 @@ func (r *Reader) AssembleAt(ctx context.Context, at time.Time, path string, poli
 	return a.made, err
 }
 
-func (a *assembly) write(ctx context.Context, path string, policy archive.Policy, program string, tell func(done, all int)) error {
+func (a *assembly) write(ctx context.Context, path string, policy archive.Policy, program string, report func(done, all int)) error {
 	name := a.found.name(ctx, a.bucket)
 	first, err := a.catalog.without(a.leftOut())
 	if err != nil {
@@ -107,13 +107,13 @@ func (a *assembly) write(ctx context.Context, path string, policy archive.Policy
 	if err != nil {
 		return err
 	}
-	if err := a.fill(ctx, f, first, tell); err != nil {
+	if err := a.fill(ctx, f, first, report); err != nil {
 		return errors.Join(err, f.Abort())
 	}
 	return f.Commit()
 }
 
-func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, tell func(done, all int)) error {
+func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, report func(done, all int)) error {
 	if _, err := f.Add(first); err != nil {
 		return err
 	}
@@ -123,8 +123,8 @@ func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, t
 	}
 	all := len(slices.Collect(f.Catalog().Live()))
 	for done := 1; ; done++ {
-		if tell != nil {
-			tell(done, all)
+		if report != nil {
+			report(done, all)
 		}
 		id, more := f.Next()
 		if !more {
@@ -139,15 +139,15 @@ func (a *assembly) fill(ctx context.Context, f *archive.File, first io.Reader, t
 			err = a.readPieces(ctx, []piece{saved}, func(_ extent, content io.Reader) error { return add(content) })
 		}
 		if errors.Is(err, errLeftOut) {
-			return cmp.Or(a.rehearseAfter(ctx, id), err)
+			return cmp.Or(a.dryRunAfter(ctx, id), err)
 		} else if err != nil {
 			return err
 		}
 	}
 }
 
-// rehearseAfter finds the keyspaces after id that drop out too, so that the archive is written twice, and not once for each.
-func (a *assembly) rehearseAfter(ctx context.Context, id wire.GroupID) error {
+// dryRunAfter does a dry run to find the keyspaces after id that drop out too, so that the archive is written twice, and not once for each.
+func (a *assembly) dryRunAfter(ctx context.Context, id wire.GroupID) error {
 	for _, later := range slices.Sorted(maps.Keys(a.keyspaces)) {
 		if later < id {
 			continue
@@ -163,24 +163,24 @@ func (a *assembly) rehearseAfter(ctx context.Context, id wire.GroupID) error {
 	return nil
 }
 
-// stateOf returns the furthest state of a keyspace that can be had. If there is none, it takes the keyspace out of the plan.
+// stateOf returns the furthest state of a keyspace that can be recovered. If there is none, it takes the keyspace out of the plan.
 func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err error) {
 	k := a.keyspaces[id]
 	err = reread(ctx, func() (err error) {
-		if s, err = a.follow(ctx, k.life, k.chain, a.moment); !mayPass(err) {
+		if s, err = a.follow(ctx, k.life, k.chain, a.moment); !isTransient(err) {
 			return err
 		}
-		if err := a.renew(ctx, k.life); err != nil {
+		if err := a.relist(ctx, k.life); err != nil {
 			return err
 		}
-		if c, lost := a.chainOf([]*life{k.life}); lost == nil && c.end.To >= k.chain.end.To {
+		if c, lost := a.chainOf([]*keyspaceHistory{k.life}); lost == nil && c.end.To >= k.chain.end.To {
 			k.chain = c
 		}
 		return err
 	})
 	switch name := k.chain.base.Name; {
 	case err != nil && s != nil:
-		a.short = append(a.short, fmt.Errorf("keyspace %s ends early, with revision %d of %s: %w", name, s.Revision, clock(s.Time.UnixMilli()), err))
+		a.truncated = append(a.truncated, fmt.Errorf("keyspace %s ends early, with revision %d of %s: %w", name, s.Revision, formatTime(s.Time.UnixMilli()), err))
 		return s, nil
 	case isFault(err) || IsUnsound(err):
 		delete(a.keyspaces, id)
@@ -232,7 +232,7 @@ func (a *assembly) addState(id wire.GroupID, index wire.Index, term wire.Term, w
 	}, add)
 }
 
-// piped lets consume read what produce writes. An error of produce reaches consume as one of its reader.
+// piped lets consume read what produce writes. An error of produce reaches consume as a read error.
 func piped(produce func(io.Writer) error, consume func(io.Reader) error) error {
 	from, to := io.Pipe()
 	var producing sync.WaitGroup

@@ -13,19 +13,19 @@ import (
 )
 
 var (
-	// standingService asks a node how far its replicas of keyspaces have come.
-	standingService = peerrpc.NewService("backup.standing", peerrpc.Empty, peerrpc.Record[standings](&codec))
+	// progressService asks a node for the progress of its keyspace replicas.
+	progressService = peerrpc.NewService("backup.standing", peerrpc.Empty, peerrpc.Record[progressReply](&codec))
 	// auditService tells a node what an audit has found.
-	auditService = peerrpc.NewService("backup.audit", peerrpc.Record[auditNews](&codec), peerrpc.Empty)
+	auditService = peerrpc.NewService("backup.audit", peerrpc.Record[auditMessage](&codec), peerrpc.Empty)
 )
 
 const (
-	// auditAtRest is how often the folder is audited while nothing is shipped. Otherwise that is done as often as the sweep.
-	auditAtRest = 24 * time.Hour
-	// glanceInterval is how often the marker is looked for while anything is shipped.
-	glanceInterval = 5 * time.Minute
-	// An audit that has failed, or has found something missing, is repeated after auditAgain. The pause doubles up to sortInterval.
-	auditAgain = 3 * shipInterval
+	// idleAuditInterval is how often the folder is audited while nothing is shipped. Otherwise that is done as often as the sweep.
+	idleAuditInterval = 24 * time.Hour
+	// markerCheckInterval is how often the marker is checked while anything is shipped.
+	markerCheckInterval = 5 * time.Minute
+	// An audit that has failed, or has found something missing, is repeated after auditRetryDelay. The delay doubles up to sortInterval.
+	auditRetryDelay = 3 * shipInterval
 	// maxHoles bounds the holes of one keyspace that an audit reports, and perAudit is how many results then fit one call.
 	maxHoles = 32
 	perAudit = 512
@@ -33,17 +33,17 @@ const (
 	steadyTicks = 10
 )
 
-// auditNews has some results of an audit. With Wanted it asks for one instead.
-type auditNews struct {
+// auditMessage has some results of an audit. With Wanted it asks for one instead.
+type auditMessage struct {
 	Series  uint64
 	Wanted  bool
-	Results []result
+	Results []auditResult
 }
 
-// result is what an audit has found of one group.
-type result struct {
+// auditResult is what an audit has found of one group.
+type auditResult struct {
 	Group flotilla.GroupID
-	// Seen is when the group was last found whole, in Unix milliseconds.
+	// Seen is when the group was last found complete, in Unix milliseconds.
 	Seen int64
 	// Holes are the runs of commands that the folder lacks after its oldest base, in their order.
 	Holes []hole
@@ -61,7 +61,7 @@ type hole struct {
 	Needed bool
 }
 
-func (r *result) whole() bool {
+func (r *auditResult) isComplete() bool {
 	return !r.Baseless && !slices.ContainsFunc(r.Holes, func(h hole) bool { return h.Needed })
 }
 
@@ -70,18 +70,18 @@ func (r *result) whole() bool {
 func (s *Shipper) audit(ctx context.Context, t *target) error {
 	began, view := time.Now().UnixMilli(), s.host.View()
 	latest := s.latestIndexes(ctx)
-	s.askForAll(ctx, t)
-	shipped, results, stored := map[flotilla.GroupID]position{}, map[flotilla.GroupID]result{}, map[flotilla.GroupID]bool{}
+	s.fetchAllPositions(ctx, t)
+	shipped, results, stored := map[flotilla.GroupID]position{}, map[flotilla.GroupID]auditResult{}, map[flotilla.GroupID]bool{}
 	for g := range view.Live() {
-		if at, known, _ := s.ledger.position(g.ID); known && g.Until == 0 {
-			shipped[g.ID], results[g.ID] = at, result{Group: g.ID, Baseless: true, BaseAt: at.BaseAt}
+		if at, known, _ := s.tracker.position(g.ID); known && g.Until == 0 {
+			shipped[g.ID], results[g.ID] = at, auditResult{Group: g.ID, Baseless: true, BaseAt: at.BaseAt}
 		}
 	}
-	reaches, old, err := readRolls(ctx, t.bucket, t.cluster)
+	watermarks, old, err := readWatermarks(ctx, t.bucket, t.cluster)
 	if err != nil {
 		return err
 	}
-	err = t.eachGroup(ctx, func(l *life) error {
+	err = t.eachGroup(ctx, func(l *keyspaceHistory) error {
 		e := l.pieces[0].extent
 		if at, known := shipped[e.Group]; known && at.Name == e.Name {
 			l.pieces = slices.DeleteFunc(l.pieces, s.audits.isDamaged)
@@ -94,38 +94,38 @@ func (s *Shipper) audit(ctx context.Context, t *target) error {
 		return err
 	}
 	var lacking []string
-	var list []result
+	var list []auditResult
 	for g, r := range results {
-		x := reach{Group: g, To: shipped[g].Index}
+		x := watermark{Group: g, To: shipped[g].Index}
 		if index, known := latest[g]; known && index <= x.To {
 			x.Until = began
 		}
-		if r.whole() {
+		if r.isComplete() {
 			x.Seen = began
 		} else {
 			lacking = append(lacking, extent{Group: g, Name: shipped[g].Name}.subject())
 		}
-		reaches.add(x)
-		r.Seen = reaches[g].Seen
+		watermarks.add(x)
+		r.Seen = watermarks[g].Seen
 		list = append(list, r)
 	}
 	if slices.Sort(lacking); s.audits.setLacking(lacking) {
 		s.log.Warn("the bucket has lost objects, which are shipped again; earlier moments may be gone", "of", firstOf(lacking))
 	}
 	for some := range slices.Chunk(list, perAudit) {
-		s.tellAudit(ctx, auditNews{Series: t.settings.Series, Results: some})
+		s.sendAuditResults(ctx, auditMessage{Series: t.settings.Series, Results: some})
 	}
-	maps.DeleteFunc(reaches, func(g flotilla.GroupID, _ reach) bool { return !stored[g] && isDeleted(view, g) })
-	_, err = s.enter(ctx, t)
-	if err := errors.Join(err, s.putRoll(ctx, t, reaches)); err != nil {
+	maps.DeleteFunc(watermarks, func(g flotilla.GroupID, _ watermark) bool { return !stored[g] && isDeleted(view, g) })
+	_, err = s.register(ctx, t)
+	if err := errors.Join(err, s.putWatermarks(ctx, t, watermarks)); err != nil {
 		return err
 	}
 	return t.bucket.Delete(ctx, old)
 }
 
 // compareWith returns what l lacks of all that was shipped up to a position.
-func (l *life) compareWith(at position, t *target) result {
-	r := result{Group: at.Group, BaseAt: at.BaseAt}
+func (l *keyspaceHistory) compareWith(at position, t *target) auditResult {
+	r := auditResult{Group: at.Group, BaseAt: at.BaseAt}
 	isLatest := func(p piece) bool { return p.Last >= at.BaseAt || p.To >= at.Index }
 	if at.Name == "" {
 		r.Baseless = !slices.ContainsFunc(l.ofKind(kindSnapshot), isLatest)
@@ -153,44 +153,44 @@ func (l *life) compareWith(at position, t *target) result {
 	return r
 }
 
-func (s *Shipper) tellAudit(ctx context.Context, news auditNews) {
+func (s *Shipper) sendAuditResults(ctx context.Context, message auditMessage) {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
-	auditService.Gather(ctx, s.host, s.host.Reached(), news)
+	auditService.Gather(ctx, s.host, s.host.Reached(), message)
 }
 
-func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, news auditNews) (none peerrpc.None, _ error) {
-	if news.Series != s.followSeries() {
+func (s *Shipper) serveAudit(_ context.Context, _ flotilla.NodeID, message auditMessage) (none peerrpc.None, _ error) {
+	if message.Series != s.followSeries() {
 		return none, nil
 	}
-	if news.Wanted && s.isCaretaker() {
+	if message.Wanted && s.isCoordinator() {
 		s.audits.wanted.Store(true)
 	}
-	for _, r := range news.Results {
-		if s.audits.hear(r); r.asksForWork() && s.node.Store().Lookup(r.Group) != nil {
-			s.ledger.touch(r.Group, time.Now().UnixMilli())
+	for _, r := range message.Results {
+		if s.audits.record(r); r.asksForWork() && s.node.Store().Lookup(r.Group) != nil {
+			s.tracker.markOpen(r.Group, time.Now().UnixMilli())
 		}
 	}
 	return none, nil
 }
 
-// standings is the answer of standingService.
-type standings struct{ Of []standing }
+// progressReply is the answer of progressService.
+type progressReply struct{ Of []replicaProgress }
 
-// standing is how far one replica has come. Latest is the index of its last command, if it Leads and has applied all that is committed.
-type standing struct {
+// replicaProgress is the progress of one replica. Latest is the index of its last command, if it Leads and has applied all that is committed.
+type replicaProgress struct {
 	Group          flotilla.GroupID
 	Term           flotilla.Term
 	Commit, Latest flotilla.Index
 	Leads          bool
 }
 
-func (s *Shipper) serveStanding(context.Context, flotilla.NodeID, peerrpc.None) (all standings, _ error) {
+func (s *Shipper) serveProgress(context.Context, flotilla.NodeID, peerrpc.None) (all progressReply, _ error) {
 	for _, r := range s.host.Replicas() {
 		if m := s.node.Store().Lookup(r.ID); m != nil && r.Err == nil && slices.Contains(r.Voters, s.host.NodeID()) {
 			latest, _ := m.Latest()
 			leads := r.Leader == s.host.NodeID() && r.Applied == r.Commit && (r.Asleep || r.SteadyTicks >= steadyTicks)
-			all.Of = append(all.Of, standing{r.ID, r.Term, r.Commit, latest, leads})
+			all.Of = append(all.Of, replicaProgress{r.ID, r.Term, r.Commit, latest, leads})
 		}
 	}
 	return all, nil
@@ -201,51 +201,52 @@ func (s *Shipper) serveStanding(context.Context, flotilla.NodeID, peerrpc.None) 
 func (s *Shipper) latestIndexes(ctx context.Context) map[flotilla.GroupID]flotilla.Index {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
-	var leaders []standing
-	votes := map[standing]int{}
-	for _, all := range standingService.Gather(ctx, s.host, s.host.Reached(), peerrpc.None{}) {
+	var leaders []replicaProgress
+	votes := map[replicaProgress]int{}
+	for _, all := range progressService.Gather(ctx, s.host, s.host.Reached(), peerrpc.None{}) {
 		for _, r := range all.Of {
-			if votes[standing{Group: r.Group, Term: r.Term, Commit: r.Commit}]++; r.Leads {
+			if votes[replicaProgress{Group: r.Group, Term: r.Term, Commit: r.Commit}]++; r.Leads {
 				leaders = append(leaders, r)
 			}
 		}
 	}
 	latest := map[flotilla.GroupID]flotilla.Index{}
 	for _, r := range leaders {
-		if g, _ := s.host.View().FindGroup(r.Group); 2*votes[standing{Group: r.Group, Term: r.Term, Commit: r.Commit}] > len(g.Members.Voters) {
+		if g, _ := s.host.View().FindGroup(r.Group); 2*votes[replicaProgress{Group: r.Group, Term: r.Term, Commit: r.Commit}] > len(g.Members.Voters) {
 			latest[r.Group] = r.Latest
 		}
 	}
 	return latest
 }
 
-// auditing is the schedule of the audits at the caretaker.
-type auditing struct {
-	chore
-	glance chore
-	// again is the pause before the next one, while the folder was not found whole.
-	again time.Duration
+// auditSchedule is the schedule of the audits at the coordinator.
+type auditSchedule struct {
+	periodicTask
+	checkMarker periodicTask
+	// retryDelay is the delay before the next audit while the folder is incomplete.
+	retryDelay time.Duration
 }
 
 // auditIfDue audits at an interval while anything is shipped, and also when the operator or a missing marker asks for it.
-func (s *Shipper) auditIfDue(a *auditing, settings catalog.Backup, interval time.Duration) {
+func (s *Shipper) auditIfDue(a *auditSchedule, settings catalog.Backup, interval time.Duration) {
 	shipments, waited := s.shipments.Load(), time.Since(a.last)
-	if !s.audits.wanted.Swap(false) && !a.due(interval, shipments) && waited < auditAtRest && (a.again == 0 || waited < a.again) {
-		if a.done && a.glance.due(glanceInterval, shipments) {
-			a.glance = chore{time.Now(), shipments, s.attempt(troubleAuditing, settings, s.glance)}
+	if !s.audits.wanted.Swap(false) && !a.due(interval, shipments) && waited < idleAuditInterval && (a.retryDelay == 0 || waited < a.retryDelay) {
+		if a.done && a.checkMarker.due(markerCheckInterval, shipments) {
+			a.checkMarker = periodicTask{time.Now(), shipments, s.attempt(workAuditing, settings, s.checkMarker)}
 		}
 		return
 	}
-	a.glance = chore{time.Now(), shipments, true}
-	done := s.attempt(troubleAuditing, settings, s.audit) && len(s.audits.lackingNow()) == 0
-	if a.chore, a.again = (chore{time.Now(), shipments, done}), min(max(2*a.again, auditAgain), sortInterval); done {
-		a.again = 0
+	a.checkMarker = periodicTask{time.Now(), shipments, true}
+	done := s.attempt(workAuditing, settings, s.audit) && len(s.audits.lackingNow()) == 0
+	if a.periodicTask, a.retryDelay = (periodicTask{time.Now(), shipments, done}), min(max(2*a.retryDelay, auditRetryDelay), sortInterval); done {
+		a.retryDelay = 0
 	}
 }
 
-// glance asks for an audit if the marker or the entry is gone. They are the oldest objects, so a rule that expires objects takes them first.
-func (s *Shipper) glance(ctx context.Context, t *target) error {
-	missing, err := s.enter(ctx, t)
+// checkMarker asks for an audit if the marker or the entry is gone. They are the oldest objects, so a rule that expires objects takes them
+// first.
+func (s *Shipper) checkMarker(ctx context.Context, t *target) error {
+	missing, err := s.register(ctx, t)
 	if missing {
 		s.audits.wanted.Store(true)
 	}

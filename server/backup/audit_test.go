@@ -84,7 +84,7 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 }
 
 // Objects vanish and all nodes crash under load. The newest state comes back in the same life, and no moment restores wrongly.
-func TestBackupBecomesWholeAgain(t *testing.T) {
+func TestBackupBecomesCompleteAgain(t *testing.T) {
 	for seed := range uint64(testenv.Rounds(9)) {
 		simulate(t, 1+2*int(seed%2), func(t *testing.T, c *cluster) {
 			r := rand.New(rand.NewPCG(seed, 1))
@@ -196,12 +196,12 @@ func TestFollowerShipsWhatTheLeadersLogLacks(t *testing.T) {
 		c.lead(g, 2)
 		c.setBucketUp(false)
 		first := c.apply(g, put("k", "1", 0))
-		s.ledger.setBasing(g, 1<<30, true) // node 1 keeps no log for the backup, like one that is rebuilt from a snapshot
+		s.tracker.setPendingBase(g, 1<<30, true) // node 1 keeps no log for the backup, like one that is rebuilt from a snapshot
 		for range 16 {
 			c.apply(g, put("k", strings.Repeat("v", 32<<10), 0))
 		}
-		s.ledger.setBasing(g, 0, false)
-		at, _, _ := s.ledger.position(g)
+		s.tracker.setPendingBase(g, 0, false)
+		at, _, _ := s.tracker.position(g)
 		if _, _, err := s.host.Group(g).Commands(at.Index, at.Index+1, 1); !errors.Is(err, flotilla.ErrCompacted) {
 			t.Fatalf("node 1 still has its log: %v", err)
 		}

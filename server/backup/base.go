@@ -23,8 +23,8 @@ const (
 	slowestUpload = 256 << 10
 	// snapshotTimeout bounds the export of a group, whose size is not known before.
 	snapshotTimeout = time.Hour
-	// jobRest is how long a group waits after its job has failed, so that it does not keep the others from their turn.
-	jobRest = 4 * shipInterval
+	// jobBackoff is how long a group waits after its job has failed, so that it does not starve the others.
+	jobBackoff = 4 * shipInterval
 )
 
 // jobs has the uploads that run beside the rounds, one for a group at most.
@@ -51,7 +51,7 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 	if j.running == nil {
 		j.running, j.failed = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]time.Time{}
 	}
-	if j.running[g] || g != wire.MetadataGroup && (len(j.running) >= maxJobs || time.Since(j.failed[g]) < jobRest) {
+	if j.running[g] || g != wire.MetadataGroup && (len(j.running) >= maxJobs || time.Since(j.failed[g]) < jobBackoff) {
 		return
 	}
 	j.running[g] = true
@@ -60,7 +60,7 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 		defer cancel()
 		err := s.guard.Attempt(g, work, func() error { return do(ctx) })
 		if s.life.Err() == nil {
-			s.troubles.note(work, err)
+			s.workErrors.note(work, err)
 		}
 		j.mu.Lock()
 		defer j.mu.Unlock()
@@ -72,21 +72,21 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 }
 
 // beginBase has a job ship the base of a large keyspace. The work counts towards the keyspace's share of the processors.
-func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, anew bool) {
+func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, restart bool) {
 	timeout := jobTimeout + time.Duration(m.Summary().Size/slowestUpload)*time.Second
-	s.beginJob(at.Group, troubleBases, timeout, func(ctx context.Context) error {
+	s.beginJob(at.Group, workBases, timeout, func(ctx context.Context) error {
 		capture, err := m.Capture()
 		if err != nil {
-			return nil // the replica has left or failed, which is not the backup's trouble
+			return nil // the replica has left or failed, which is not a failure of the backup
 		}
 		defer capture.Close()
-		e, after := s.baseOf(capture, at, anew)
-		if anew {
-			s.ledger.setBasing(at.Group, capture.Index, true)
-			defer s.ledger.setBasing(at.Group, 0, false)
+		e, after := s.baseOf(capture, at, restart)
+		if restart {
+			s.tracker.setPendingBase(at.Group, capture.Index, true)
+			defer s.tracker.setPendingBase(at.Group, 0, false)
 		}
 		err = putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
-			return w.add(e, s.tieAt(e.Group, e.To), func(to io.Writer) error {
+			return w.add(e, s.parentHashAt(e.Group, e.To), func(to io.Writer) error {
 				_, err := capture.WriteTo(s.node.Tenant(at.Group).Share.Writer(ctx, to))
 				return err
 			})
@@ -94,16 +94,16 @@ func (s *Shipper) beginBase(t *target, m *mvcc.Machine, at position, anew bool) 
 		if err != nil {
 			return fmt.Errorf("keyspace %s: %w", at.Name, err)
 		}
-		s.tell(ctx, t, []position{after})
+		s.announce(ctx, t, []position{after})
 		return nil
 	})
 }
 
-// saveOtherGroups begins to save the groups led here that are no keyspaces: the catalog whenever it has changed in what a restored cluster
+// saveOtherGroups begins to save the groups led here that are not keyspaces: the catalog whenever it has changed in what a restored cluster
 // keeps, and the others at the interval of the settings if they have changed at all.
 func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
-	if !s.isCaretaker() {
-		s.troubles.note(troubleCatalog, nil)
+	if !s.isCoordinator() {
+		s.workErrors.note(workCatalog, nil)
 	} else if s.maySaveCatalog(view) {
 		s.saveCatalog(t, view)
 	}
@@ -113,17 +113,17 @@ func (s *Shipper) saveOtherGroups(t *target, view *catalog.View) {
 			continue
 		}
 		r, _ := s.host.Replica(g.ID)
-		if r.Leader != s.host.NodeID() || r.Err != nil || s.inDoubt(g.ID) {
+		if r.Leader != s.host.NodeID() || r.Err != nil || s.isUnverified(g.ID) {
 			continue
 		}
 		leads = true
-		at, known, _ := s.ledger.position(g.ID)
+		at, known, _ := s.tracker.position(g.ID)
 		if !known || s.audits.of(g.ID).Baseless || r.Applied > at.Index && time.Since(time.UnixMilli(at.BaseAt)).Seconds() >= float64(t.settings.EverySeconds) {
-			s.beginJob(g.ID, troubleSnapshots, snapshotTimeout, func(ctx context.Context) error { return s.saveGroup(ctx, t, g.ID) })
+			s.beginJob(g.ID, workSnapshots, snapshotTimeout, func(ctx context.Context) error { return s.saveGroup(ctx, t, g.ID) })
 		}
 	}
 	if !leads {
-		s.troubles.note(troubleSnapshots, nil)
+		s.workErrors.note(workSnapshots, nil)
 	}
 }
 
@@ -138,7 +138,7 @@ func (s *Shipper) saveCatalog(t *target, view *catalog.View) {
 	if current && !s.audits.of(wire.MetadataGroup).Baseless {
 		return
 	}
-	s.beginJob(wire.MetadataGroup, troubleCatalog, jobTimeout, func(ctx context.Context) error {
+	s.beginJob(wire.MetadataGroup, workCatalog, jobTimeout, func(ctx context.Context) error {
 		if !s.leads(wire.MetadataGroup) {
 			ctx = catalogsync.BestEffort(ctx)
 		}
@@ -176,7 +176,7 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		e.Revision = deletions(s.host.View())
 	}
 	err := putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error {
-		return w.add(e, tie{}, func(to io.Writer) error {
+		return w.add(e, parentHash{}, func(to io.Writer) error {
 			header, err := s.host.Group(id).Export(ctx, to)
 			after.Index = header.Index
 			return err
@@ -186,6 +186,6 @@ func (s *Shipper) saveGroup(ctx context.Context, t *target, id flotilla.GroupID)
 		return fmt.Errorf("group %d: %w", id, err)
 	}
 	s.audits.done(id)
-	s.tell(ctx, t, []position{after})
+	s.announce(ctx, t, []position{after})
 	return nil
 }

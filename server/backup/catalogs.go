@@ -40,10 +40,10 @@ func deletions(v *catalog.View) int64 {
 	return n
 }
 
-// allSnapshots returns those of each group that is no keyspace, oldest first.
+// allSnapshots returns those of each group that is not a keyspace, oldest first.
 func (r *Reader) allSnapshots(ctx context.Context) (map[wire.GroupID][]piece, error) {
 	all := map[wire.GroupID][]piece{}
-	err := eachLife(ctx, r.bucket, r.cluster, groupsFolder(r.cluster), func(l *life) error {
+	err := eachHistory(ctx, r.bucket, r.cluster, groupsFolder(r.cluster), func(l *keyspaceHistory) error {
 		if snapshots := l.ofKind(kindSnapshot); len(snapshots) > 0 {
 			all[snapshots[0].Group] = snapshots
 		}
@@ -52,7 +52,7 @@ func (r *Reader) allSnapshots(ctx context.Context) (map[wire.GroupID][]piece, er
 	return all, err
 }
 
-// newestSnapshots returns the newest snapshot of each group that is no keyspace.
+// newestSnapshots returns the newest snapshot of each group that is not a keyspace.
 func (r *Reader) newestSnapshots(ctx context.Context) (map[wire.GroupID]piece, error) {
 	all, err := r.allSnapshots(ctx)
 	newest := map[wire.GroupID]piece{}
@@ -110,8 +110,8 @@ func (r *Reader) catalogAt(ctx context.Context, snapshots []piece, at time.Time)
 	return before, faults, err
 }
 
-// lostSuccessor returns the group that has the name in the saved catalog, if that is later than all its lives, and otherwise 0.
-func (r *Reader) lostSuccessor(ctx context.Context, lives []*life) (wire.GroupID, error) {
+// lostSuccessor returns the group that has the name in the saved catalog, if that is later than all groups in histories, and otherwise 0.
+func (r *Reader) lostSuccessor(ctx context.Context, histories []*keyspaceHistory) (wire.GroupID, error) {
 	snapshots, err := r.allSnapshots(ctx)
 	if err != nil {
 		return 0, err
@@ -122,7 +122,7 @@ func (r *Reader) lostSuccessor(ctx context.Context, lives []*life) (wire.GroupID
 	} else if err != nil {
 		return 0, err
 	}
-	for _, l := range slices.Backward(lives) {
+	for _, l := range slices.Backward(histories) {
 		if bases := l.ofKind(kindBase); len(bases) > 0 {
 			if holder, _ := c.Keyspace(bases[0].Name); holder > bases[0].Group {
 				return holder, nil

@@ -24,14 +24,14 @@ import (
 // probeService has a node try the settings in a probe.
 var probeService = peerrpc.NewService("backup.probe", peerrpc.Record[probe](&codec), peerrpc.Empty)
 
-// probeTimeout bounds the whole trial.
+// probeTimeout bounds the whole probe.
 const probeTimeout = 25 * time.Second
 
 // Defaults and limits of the settings.
 const (
 	DefaultKeep  = 30 * 24 * time.Hour
 	DefaultEvery = time.Hour
-	// MinKeep and MinEvery are there for trials. MaxKeep bounds both settings.
+	// MinKeep and MinEvery are small enough for experiments. MaxKeep bounds both settings.
 	MinKeep  = time.Minute
 	MinEvery = 10 * time.Second
 	MaxKeep  = 10 * 365 * 24 * time.Hour
@@ -70,7 +70,7 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 }
 
 // Configure starts or changes the backup of the cluster, or ends it if b is zero. What the bucket has stays there. Durations of 0 get
-// their defaults. With a Series of 0, the backup goes on if its place and keys stay; with any other, every keyspace gets a new base.
+// their defaults. With a Series of 0, the backup continues if its location and keys stay; with any other, every keyspace gets a new base.
 // Life is ignored: the cluster gets a folder of its own if that of its id has another history, which needs upgrade level 4.
 //
 // Every node that is up must be able to use the bucket, or the error has CodeConflict. Wrong settings are CodeBadRequest. Like a setting,
@@ -84,16 +84,16 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		if was.IsZero() {
 			return nil
 		}
-		soon, cancel := context.WithTimeout(ctx, hurryTimeout)
+		soon, cancel := context.WithTimeout(ctx, shipNowTimeout)
 		defer cancel()
-		hurryService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{}) // for the changes since the last round
+		shipNowService.Gather(soon, s.host, s.host.Reached(), peerrpc.None{}) // for the changes since the last round
 		return s.host.Admin().SetBackup(ctx, b)
 	}
 	b.KeepSeconds, b.EverySeconds = cmp.Or(b.KeepSeconds, int64(DefaultKeep.Seconds())), cmp.Or(b.EverySeconds, int64(DefaultEvery.Seconds()))
-	if b.Life = was.Life; placeOf(b) != placeOf(was) {
+	if b.Life = was.Life; backupLocationOf(b) != backupLocationOf(was) {
 		b.Life = ""
 	}
-	if b.Series == 0 && placeOf(b) == placeOf(was) && slices.Equal(b.Recipients, was.Recipients) {
+	if b.Series == 0 && backupLocationOf(b) == backupLocationOf(was) && slices.Equal(b.Recipients, was.Recipients) {
 		b.Series = was.Series
 	} else {
 		b.Series = newSeries()
@@ -106,14 +106,14 @@ func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
 		return &wire.Error{Code: wire.CodeBadRequest, Detail: fmt.Sprintf("node %d: %v", s.host.NodeID(), err)}
 	}
 	defer t.close()
-	if onlyShortens(was, b) { // it is the remedy for a full bucket, which would fail the trial
+	if onlyShortens(was, b) { // it is the remedy for a full bucket, which would fail the probe
 		return s.host.Admin().SetBackup(ctx, b)
 	}
-	if err := s.try(ctx, t, was); err != nil {
+	if err := s.probeNodes(ctx, t, was); err != nil {
 		return &wire.Error{Code: wire.CodeConflict, Detail: fmt.Sprintf("the backup is as it was: %v", err)}
 	}
 	if b.Series == was.Series {
-		defer s.tellAudit(ctx, auditNews{Series: b.Series, Wanted: true})
+		defer s.sendAuditResults(ctx, auditMessage{Series: b.Series, Wanted: true})
 	}
 	return s.host.Admin().SetBackup(ctx, t.settings)
 }
@@ -126,8 +126,8 @@ func onlyShortens(was, b catalog.Backup) bool {
 }
 
 func checkLimits(b catalog.Backup) error {
-	within := func(seconds int64, least time.Duration) bool {
-		return int64(least.Seconds()) <= seconds && seconds <= int64(MaxKeep.Seconds())
+	within := func(seconds int64, minimum time.Duration) bool {
+		return int64(minimum.Seconds()) <= seconds && seconds <= int64(MaxKeep.Seconds())
 	}
 	if !within(b.KeepSeconds, MinKeep) || !within(b.EverySeconds, MinEvery) {
 		return fmt.Errorf("the retention must be from %v to ten years, and the interval from %v", MinKeep, MinEvery)
@@ -138,8 +138,8 @@ func checkLimits(b catalog.Backup) error {
 	return nil
 }
 
-// try has all nodes that are up use the bucket, chooses the folder of t unless that stays as it was, and enters the cluster there.
-func (s *Shipper) try(ctx context.Context, t *target, was catalog.Backup) error {
+// probeNodes has all nodes that are up use the bucket, chooses the folder of t unless that stays as it was, and registers the cluster there.
+func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
 	key := probeKey(t.cluster)
@@ -166,13 +166,13 @@ func (s *Shipper) try(ctx context.Context, t *target, was catalog.Backup) error 
 			return fmt.Errorf("node %d cannot use %s: %w", node, t.settings.To, err)
 		}
 	}
-	if placeOf(t.settings) != placeOf(was) {
-		err = s.claim(ctx, t)
-	} else if fork := s.learn(historyNews{}).Fork; fork != "" && !s.mayBeginLife() {
-		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, wayToALife)
+	if backupLocationOf(t.settings) != backupLocationOf(was) {
+		err = s.chooseFolder(ctx, t)
+	} else if fork := s.learn(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
+		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newLifeAdvice)
 	}
 	if err == nil {
-		_, err = s.enter(ctx, t)
+		_, err = s.register(ctx, t)
 	}
 	return err
 }
@@ -183,7 +183,7 @@ func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (p
 	t, err := s.open(p.Settings)
 	if err == nil {
 		defer t.close()
-		err = tryHere(ctx, t, p.Key)
+		err = probeLocally(ctx, t, p.Key)
 	}
 	if err != nil {
 		return peerrpc.None{}, &wire.Error{Code: wire.CodeConflict, Detail: err.Error()}
@@ -191,7 +191,7 @@ func (s *Shipper) serveProbe(ctx context.Context, _ flotilla.NodeID, p probe) (p
 	return peerrpc.None{}, nil
 }
 
-func tryHere(ctx context.Context, t *target, written string) error {
+func probeLocally(ctx context.Context, t *target, written string) error {
 	own := probeKey(t.cluster)
 	if err := t.bucket.Put(ctx, own, strings.NewReader(own)); err != nil {
 		return err

@@ -11,7 +11,7 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// errGarbled says that bytes had a wrong checksum once, and the right one when they were fetched again. The reading begins anew.
+// errGarbled says that bytes had a wrong checksum once, and the right one when they were fetched again. The reading begins again.
 var errGarbled = errors.New("it was garbled on the way")
 
 // pieceID tells pieces apart. offset is that of a section, or -1 for a whole object.
@@ -31,8 +31,8 @@ func (p *piece) id() pieceID {
 type fault struct {
 	error
 	piece pieceID
-	// bad and sound are the sections of the piece. Without a readable index, bad is the piece itself.
-	bad, sound []piece
+	// bad and intact are the sections of the piece. Without a readable index, bad is the piece itself.
+	bad, intact []piece
 }
 
 // Unwrap returns the cause, which is an *ObjectError unless the bucket has not delivered the piece.
@@ -40,13 +40,14 @@ func (f *fault) Unwrap() error { return f.error }
 
 func isFault(err error) bool { return errors.As(err, new(*fault)) }
 
-// IsUnsound reports whether an error of a Reader is due to what the backup has or lacks. Any other may pass, or is one of this machine.
+// IsUnsound reports whether an error of a Reader is due to what the backup has or lacks. Any other error may be transient, or local to this
+// machine.
 func IsUnsound(err error) bool {
 	return errors.As(err, new(*ObjectError)) || errors.Is(err, ErrNoMoment) || errors.Is(err, ErrDiffers) || errors.Is(err, errChanges)
 }
 
-// judge returns what it means that reading p has ended with err: a *fault if the piece is to blame, and otherwise another error.
-func (r *Reader) judge(ctx context.Context, p piece, err error) error {
+// classify classifies err, with which reading p has ended. It returns a *fault if the piece is to blame, and otherwise another error.
+func (r *Reader) classify(ctx context.Context, p piece, err error) error {
 	f := &fault{error: &ObjectError{p.object.Key, err}, piece: p.id(), bad: []piece{p}}
 	switch {
 	case isFault(err) || errors.As(err, new(*ObjectError)): // of a base that was read meanwhile
@@ -58,15 +59,15 @@ func (r *Reader) judge(ctx context.Context, p piece, err error) error {
 	case errors.Is(err, ErrForeign) || errors.Is(err, ErrKey):
 		return f
 	}
-	if f.error = fmt.Errorf("read %s: %w", p.object.Key, err); errors.Is(err, errUnread) && r.answers(ctx) {
+	if f.error = fmt.Errorf("read %s: %w", p.object.Key, err); errors.Is(err, errUnread) && r.bucketResponds(ctx) {
 		return f
 	}
 	return f.error
 }
 
-// answers reports whether the bucket delivers other objects. If so, one that it does not deliver may lie on a bad sector.
-func (r *Reader) answers(ctx context.Context) bool {
-	ctx, cancel := context.WithTimeout(ctx, longestPause)
+// bucketResponds reports whether the bucket delivers other objects. If so, one that it does not deliver may lie on a bad sector.
+func (r *Reader) bucketResponds(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, maxBackoff)
 	defer cancel()
 	_, err := r.fetch(ctx, r.marker.Key, 0, 1)
 	return err == nil
@@ -88,7 +89,7 @@ func (r *Reader) confirm(ctx context.Context, p piece, f *fault) (err error) {
 	case errors.Is(err, ErrDamaged):
 		return f
 	case err != nil:
-		return r.judge(ctx, p, err)
+		return r.classify(ctx, p, err)
 	case len(bad) == 0 && errors.Is(f, errHole):
 		return f
 	case len(bad) == 0:
@@ -100,7 +101,7 @@ func (r *Reader) confirm(ctx context.Context, p piece, f *fault) (err error) {
 		if slices.ContainsFunc(bad, func(b placed) bool { return b.offset == s.offset }) {
 			f.bad = append(f.bad, part)
 		} else {
-			f.sound = append(f.sound, part)
+			f.intact = append(f.intact, part)
 		}
 	}
 	return f

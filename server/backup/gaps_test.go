@@ -44,14 +44,14 @@ func TestOtherKeysLeaveNoGap(t *testing.T) {
 
 // A replica that is cut off can ship a base long after the keyspace has left that state.
 func TestLateBaseDoesNotReachIntoAGap(t *testing.T) {
-	l := &life{[]piece{
+	l := &keyspaceHistory{[]piece{
 		{extent: extent{Kind: kindBase, To: 1, First: 100, Last: 100}},
 		{extent: extent{Kind: kindChanges, From: 1, To: 5, First: 200, Last: 200}},
 		{extent: extent{Kind: kindBase, To: 5, First: 800, Last: 800}},
 		{extent: extent{Kind: kindBase, To: 9, First: 900, Last: 900}},
 	}}
 	for _, at := range []int64{500, 850} {
-		if c, err := choose([]*life{l}, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
+		if c, err := choose([]*keyspaceHistory{l}, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("at %d: the state at index %d, %v", at, c.end.To, err)
 		}
 	}
@@ -96,9 +96,9 @@ func TestGapIsLoggedOnce(t *testing.T) {
 		synctest.Wait()
 		s.log = slog.New(slog.NewTextHandler(&log, nil))
 		c.setBucketUp(false)
-		s.ledger.mu.Lock()
-		s.ledger.positions[g] = position{Group: g, Name: "a", BaseAt: 1} // the log of a restored keyspace begins later
-		s.ledger.mu.Unlock()
+		s.tracker.mu.Lock()
+		s.tracker.positions[g] = position{Group: g, Name: "a", BaseAt: 1} // the log of a restored keyspace begins later
+		s.tracker.mu.Unlock()
 		c.apply(g, put("k", "1", 0))
 		c.wait(3 * shipInterval)
 		if synctest.Wait(); strings.Count(log.String(), "has lost commands") != 1 {
@@ -109,7 +109,7 @@ func TestGapIsLoggedOnce(t *testing.T) {
 
 // A command has the time at which its leader took it. So the first one after a base can be older than the base.
 func TestGapEndsAtABaseWhateverTheTimes(t *testing.T) {
-	l := &life{[]piece{
+	l := &keyspaceHistory{[]piece{
 		{extent: extent{Kind: kindBase, To: 1, First: 100, Last: 100}},
 		{extent: extent{Kind: kindBase, To: 9, First: 900, Last: 900}},
 		{extent: extent{Kind: kindChanges, From: 9, To: 12, First: 899, Last: 950}},
@@ -145,11 +145,11 @@ func TestRestartKeepsTheLogForTheBackup(t *testing.T) {
 }
 
 func TestListedEndOfAReplacedKeyspaceCanBeRestored(t *testing.T) {
-	replaced := &life{[]piece{
+	replaced := &keyspaceHistory{[]piece{
 		{extent: extent{Kind: kindBase, Group: 2, To: 1, First: 100, Last: 100}},
 		{extent: extent{Kind: kindChanges, Group: 2, From: 1, To: 5, First: 200, Last: 510}},
 	}}
-	lives := []*life{replaced, {[]piece{{extent: extent{Kind: kindBase, Group: 3, To: 1, First: 500, Last: 900}}}}}
+	lives := []*keyspaceHistory{replaced, {[]piece{{extent: extent{Kind: kindBase, Group: 3, To: 1, First: 500, Last: 900}}}}}
 	if c, err := choose(lives, Moment{Time: replaced.spans()[0].To}); err != nil || c.base.Group != 2 {
 		t.Errorf("the listed end leads to group %d: %v", c.base.Group, err)
 	}

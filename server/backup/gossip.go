@@ -29,36 +29,36 @@ const (
 	storeInterval = 30 * time.Second
 )
 
-// gossip is a call between two nodes, its answer, and the content of positionsFile.
+// gossip is the message of a call between two nodes, its answer, and the content of positionsFile.
 type gossip struct {
 	Series uint64
 	Tell   []position
 	Ask    []flotilla.GroupID
 }
 
-// tell records what this node has shipped, and passes it on.
-func (s *Shipper) tell(ctx context.Context, t *target, positions []position) {
-	s.ledger.merge(t.settings.Series, positions)
+// announce records what this node has shipped, and passes it on.
+func (s *Shipper) announce(ctx context.Context, t *target, positions []position) {
+	s.tracker.merge(t.settings.Series, positions)
 	s.shipments.Add(1)
 	for some := range slices.Chunk(positions, perGossip) {
 		s.gossip(ctx, gossip{Series: t.settings.Series, Tell: some})
 	}
 }
 
-// ask learns the positions of groups from the other nodes. This one may be new, or have been down when they were told.
-func (s *Shipper) ask(ctx context.Context, t *target, groups []flotilla.GroupID) {
+// fetchPositions learns the positions of groups from the other nodes. This one may be new, or have been down when they were announced.
+func (s *Shipper) fetchPositions(ctx context.Context, t *target, groups []flotilla.GroupID) {
 	for some := range slices.Chunk(groups, perGossip) {
 		s.gossip(ctx, gossip{Series: t.settings.Series, Ask: some})
 	}
 }
 
-// askForAll learns the positions of all groups.
-func (s *Shipper) askForAll(ctx context.Context, t *target) {
+// fetchAllPositions learns the positions of all groups.
+func (s *Shipper) fetchAllPositions(ctx context.Context, t *target) {
 	var all []flotilla.GroupID
 	for g := range s.host.View().Live() {
 		all = append(all, g.ID)
 	}
-	s.ask(ctx, t, all)
+	s.fetchPositions(ctx, t, all)
 }
 
 func (s *Shipper) gossip(ctx context.Context, g gossip) {
@@ -67,24 +67,24 @@ func (s *Shipper) gossip(ctx context.Context, g gossip) {
 	others := slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool { return node == s.host.NodeID() })
 	for a := range gossipService.Each(ctx, s.host, others, g) {
 		if a.Err == nil {
-			s.ledger.merge(a.Reply.Series, a.Reply.Tell)
+			s.tracker.merge(a.Reply.Series, a.Reply.Tell)
 		}
 	}
 }
 
 func (s *Shipper) serveGossip(_ context.Context, _ flotilla.NodeID, g gossip) (gossip, error) {
 	answer := gossip{Series: s.followSeries()}
-	if s.ledger.merge(g.Series, g.Tell); len(g.Tell) > 0 {
+	if s.tracker.merge(g.Series, g.Tell); len(g.Tell) > 0 {
 		s.shipments.Add(1)
 	}
 	for _, id := range g.Ask {
-		p, known, _ := s.ledger.position(id)
+		p, known, _ := s.tracker.position(id)
 		if known {
 			answer.Tell = append(answer.Tell, p)
 		}
 		if m := s.node.Store().Lookup(id); m != nil && known {
 			if index, _ := m.Latest(); index > p.Index { // what a snapshot has brought has opened no backlog
-				s.ledger.touch(id, time.Now().UnixMilli())
+				s.tracker.markOpen(id, time.Now().UnixMilli())
 			}
 		}
 	}
@@ -117,11 +117,11 @@ func (s *Shipper) loadPositions() {
 		s.log.Warn("the file with the backup's positions is not used", "file", positionsFile, "error", err)
 	} else if file.Cluster == s.cluster() {
 		s.everFollowed.Store(g.Series, nil)
-		s.ledger.merge(g.Series, g.Tell)
+		s.tracker.merge(g.Series, g.Tell)
 	}
 }
 
-// stored says which version of the ledger positionsFile has, and since when.
+// stored says which version of the tracker positionsFile has, and since when.
 type stored struct {
 	series, version uint64
 	at              time.Time
@@ -130,11 +130,11 @@ type stored struct {
 // storePositions writes positionsFile if it is outdated, and returns what it has then. It waits for storeInterval, unless this is the last call
 // or the first of a series.
 func (s *Shipper) storePositions(was stored, last bool) stored {
-	now := stored{s.series.Load(), s.ledger.version(), time.Now()}
+	now := stored{s.series.Load(), s.tracker.version(), time.Now()}
 	if now.version == was.version || !last && now.series == was.series && time.Since(was.at) < storeInterval {
 		return was
 	}
-	series, positions := s.ledger.all()
+	series, positions := s.tracker.all()
 	if len(positions) == 0 {
 		return was
 	}

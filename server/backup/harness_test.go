@@ -20,7 +20,7 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// startNode starts a whole node. The package that assembles one imports this package, so only the external TestMain can supply it.
+// startNode starts a complete node. The package that assembles one imports this package, so only the external TestMain can supply it.
 var startNode NodeStarter
 
 // NodeStarter returns the shipper of a new node, and a function that kills the node.
@@ -175,7 +175,7 @@ type moment struct {
 	sum      [32]byte
 }
 
-// apply has a keyspace apply a command, and lets enough time pass for the next one to be told from it.
+// apply has a keyspace apply a command, and lets enough time pass for the next one to get a later time.
 func (c *cluster) apply(g flotilla.GroupID, command []byte) (m moment) {
 	c.t.Helper()
 	c.retry(func(ctx context.Context, _ *Shipper) error {
@@ -237,7 +237,7 @@ func (c *cluster) expect(name string, m Moment, want moment) {
 	}
 }
 
-// verdicts verifies the backup, and returns how many bases were compared, and what is not sound.
+// verdicts verifies the backup, and returns how many bases were compared, and what is not intact.
 func (c *cluster) verdicts() (compared int, faults error) {
 	c.t.Helper()
 	check(c.t, c.reader().Verify(c.t.Context(), "", nil, func(v Verdict) { faults, compared = errors.Join(faults, v.Err), compared+v.Compared }))

@@ -31,7 +31,7 @@ func (b refusingPacks) Put(ctx context.Context, key string, content io.Reader) e
 }
 
 // A large base is renewed beside the pack that has the changes before it. If only the base arrives, those are still to be shipped.
-func TestBaseDoesNotVouchForItsPack(t *testing.T) {
+func TestStoredBaseDoesNotMarkItsPackAsShipped(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
 		g, s := c.create("a"), c.nodes[1]
@@ -153,7 +153,7 @@ func TestSortingKeepsAPackWithADamagedSection(t *testing.T) {
 	})
 }
 
-// flipping is a bucket on the way from which the first byte of everything changes.
+// flipping is a bucket that corrupts the first byte of every download.
 type flipping struct{ bucket.Bucket }
 
 func (b flipping) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
@@ -165,18 +165,18 @@ func (b flipping) Get(ctx context.Context, key string, offset, length int64) (io
 	return io.NopCloser(strings.NewReader(string(content))), nil
 }
 
-// A replica that gets its state as a snapshot has applied nothing, so its ledger has no backlog. As the leader it must ship all the same.
+// A replica that gets its state as a snapshot has applied nothing, so its tracker has no backlog. As the leader it must ship all the same.
 func TestLeaderWithoutABacklogShips(t *testing.T) {
 	simulate(t, 3, func(t *testing.T, c *cluster) {
 		c.startAll()
 		g := c.create("a")
 		c.configure(catalog.Backup{})
-		c.wait(time.Minute) // the catalog comes to rest
+		c.wait(time.Minute) // the catalog stops changing
 		c.setBucketUp(false)
 		m := c.apply(g, put("k", "1", 0))
-		c.leader(g).ledger.settle(g, wire.MaxNumber)
+		c.leader(g).tracker.markIdle(g, wire.MaxNumber)
 		c.setBucketUp(true)
-		c.wait(doubtAfter + 3*shipInterval)
+		c.wait(followerCheckAfter + 3*shipInterval)
 		c.expect("a", Moment{}, m)
 	})
 }

@@ -25,7 +25,7 @@ func keyspacesFolder(c wire.ClusterID, name string) string {
 	return path.Join(c.String(), "keyspaces", name) + "/"
 }
 
-// groupsFolder has a folder for each group that is no keyspace.
+// groupsFolder has a folder for each group that is not a keyspace.
 func groupsFolder(c wire.ClusterID) string { return c.String() + "/groups/" }
 
 // forksFolder has a mark once the cluster has been found to have another history than its folder.
@@ -46,7 +46,7 @@ func packTime(key string) (int64, bool) {
 	return ms, err == nil && len(parts) == 3
 }
 
-// key names the object that has e and nothing else. It says all of e, so a listing shows what can be restored.
+// key names the object that has e and nothing else. It encodes all of e, so a listing shows what can be restored.
 func (e extent) key(c wire.ClusterID) string {
 	folder := groupsFolder(c)
 	if e.Name != "" {

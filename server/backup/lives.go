@@ -26,10 +26,10 @@ const (
 // LatestLife is the Source.Life that stands for the life which began last, among those that have any objects.
 const LatestLife = "latest"
 
-// Life is one history of a cluster, with a folder of its own in the backup. A cluster that is founded again with the same settings and
-// authority, or whose disks are all reverted, keeps its id and begins another life.
+// Life is one incarnation of a cluster, with a folder of its own in the backup. A cluster that is founded again with the same settings and
+// CA, or whose disks are all reverted, keeps its id and begins another life.
 type Life struct {
-	// ID and Cluster are in hexadecimal. They are alike for the first life at a place.
+	// ID and Cluster are in hexadecimal. They are alike for the first life at a location.
 	ID      string `json:"life"`
 	Cluster string `json:"cluster_id"`
 	Name    string `json:"name"`
@@ -38,7 +38,7 @@ type Life struct {
 	Last  time.Time `json:"last,omitzero"`
 }
 
-// entry says that a series of a cluster goes to the folder of a life. It says all by its key, and holds the cluster's name.
+// entry says that a series of a cluster goes to the folder of a life. Its key encodes all its fields, and its content is the cluster's name.
 type entry struct {
 	life, cluster wire.ClusterID
 	series        uint64
@@ -107,7 +107,7 @@ func hasHistory(ctx context.Context, b bucket.Bucket, id wire.ClusterID) (bool, 
 	return false, nil
 }
 
-// Lives returns the lives of all clusters that have a backup at a place, oldest first.
+// Lives returns the lives of all clusters that have a backup at a location, oldest first.
 func Lives(ctx context.Context, at bucket.Location) ([]Life, error) {
 	b, err := bucket.Open(at, nil)
 	if err != nil {
@@ -152,7 +152,7 @@ func (f *foundLife) times(ctx context.Context, b bucket.Bucket) (times []int64, 
 	if f.began != 0 {
 		times = append(times, f.began)
 	}
-	for _, folder := range []string{groupsFolder(f.id), packsFolder(f.id), rollsFolder(f.id)} {
+	for _, folder := range []string{groupsFolder(f.id), packsFolder(f.id), watermarksFolder(f.id)} {
 		for o, err := range b.List(ctx, folder) {
 			if err != nil {
 				return nil, fmt.Errorf("list %s: %w", folder, err)

@@ -49,7 +49,7 @@ func TestClusterThatIsFoundedAgainLeavesItsAncestorAlone(t *testing.T) {
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
 			check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{To: t.TempDir()}))
 			c.wait(shipInterval)
-			c.configure(catalog.Backup{KeepSeconds: 60}) // neither a stop nor a detour begins a life
+			c.configure(catalog.Backup{KeepSeconds: 60}) // neither a stop nor a temporary change of location begins a life
 			past = append(past, c.apply(g, put("k", fmt.Sprint(life), 0)))
 			c.wait(shipInterval)
 			c.source.Life = LatestLife
@@ -114,22 +114,22 @@ func TestRevertedClusterBeginsAnotherLife(t *testing.T) {
 }
 
 // The objects of a reverted cluster are put into the folder of its first life, as version 0.3 would have shipped them.
-func TestMixtureIsRefused(t *testing.T) {
+func TestMixedHistoriesAreRefused(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		past := c.threeRuns(catalog.Backup{})
 		r := c.reader()
-		lives, err := r.lives(t.Context(), "a")
+		lives, err := r.histories(t.Context(), "a")
 		check(t, err)
 		to, end := &target{bucket: r.bucket, cluster: r.cluster}, lives[0].chains()[0].end
 		for name, x := range map[string]struct {
 			from, to flotilla.Index
 			revision int64
-			after    tie
+			after    parentHash
 		}{
-			"it follows another command":   {end.To, end.To + 1, end.Revision + 1, tie{1}},
-			"it overlaps, without a tie":   {end.To - 1, end.To + 1, end.Revision + 1, tie{}},
-			"it is shorter":                {end.To - 2, end.To - 1, end.Revision - 1, tie{}},
-			"it is of a restored keyspace": {end.To, end.To + 1, time.Now().UnixMicro(), tie{}},
+			"it follows another command":   {end.To, end.To + 1, end.Revision + 1, parentHash{1}},
+			"it overlaps, without a tie":   {end.To - 1, end.To + 1, end.Revision + 1, parentHash{}},
+			"it is shorter":                {end.To - 2, end.To - 1, end.Revision - 1, parentHash{}},
+			"it is of a restored keyspace": {end.To, end.To + 1, time.Now().UnixMicro(), parentHash{}},
 		} {
 			e := extent{Kind: kindChanges, Group: end.Group, Name: "a", From: x.from, To: x.to, Revision: x.revision}
 			var commands []flotilla.Command
@@ -151,7 +151,7 @@ func TestMixtureIsRefused(t *testing.T) {
 			check(t, to.bucket.Delete(t.Context(), []string{e.key(to.cluster)}))
 		}
 		check(t, r.readPieces(t.Context(), lives[0].ofKind(kindChanges)[1:], func(e extent, content io.Reader) error {
-			if tieIn(content) == (tie{}) {
+			if parentHashIn(content) == (parentHash{}) {
 				t.Errorf("the node has shipped %+v without a tie", e)
 			}
 			return nil
@@ -160,9 +160,9 @@ func TestMixtureIsRefused(t *testing.T) {
 }
 
 // Version 0.3 hands a section to the decoder as it is.
-func TestDecoderSkipsATie(t *testing.T) {
+func TestDecoderSkipsAParentHash(t *testing.T) {
 	var stored bytes.Buffer
-	check(t, (&objectWriter{out: &stored}).addSmall(sampleExtent, tie{1}, []byte("content")))
+	check(t, (&objectWriter{out: &stored}).addSmall(sampleExtent, parentHash{1}, []byte("content")))
 	d, err := zstd.NewReader(&stored, zstd.WithDecoderConcurrency(1))
 	check(t, err)
 	defer d.Close()

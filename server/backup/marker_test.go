@@ -20,7 +20,7 @@ func TestLostMarkerStartsAnAudit(t *testing.T) {
 		c.remove(c.files("*")...)
 		check(t, os.RemoveAll(filepath.Join(c.source.URL, clustersFolder)))
 		last := c.apply(g, put("k", "1", 0))
-		c.wait(glanceInterval + time.Minute)
+		c.wait(markerCheckInterval + time.Minute)
 		c.expect("a", Moment{}, last)
 	})
 }
@@ -44,7 +44,7 @@ func TestLatestLifeIsFoundAcrossClusterIDs(t *testing.T) {
 	})
 }
 
-func TestStoppedBackupForgetsItsTroubles(t *testing.T) {
+func TestStoppedBackupForgetsItsErrors(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
 		g := c.create("a")
@@ -52,9 +52,9 @@ func TestStoppedBackupForgetsItsTroubles(t *testing.T) {
 		c.setBucketUp(false)
 		c.apply(g, put("k", "1", 0))
 		c.wait(3 * shipInterval)
-		failing := c.nodes[1].troubles.any()
+		failing := c.nodes[1].workErrors.any()
 		check(t, c.nodes[1].Configure(t.Context(), catalog.Backup{}))
-		if c.wait(3 * shipInterval); !failing || c.nodes[1].troubles.any() {
+		if c.wait(3 * shipInterval); !failing || c.nodes[1].workErrors.any() {
 			t.Errorf("failing before the stop: %v, and after it: %v", failing, c.findings())
 		}
 	})

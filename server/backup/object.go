@@ -46,7 +46,7 @@ const (
 	// kindBase is a keyspace's state, and kindChanges its commands.
 	kindBase kind = iota + 1
 	kindChanges
-	// kindSnapshot is the export of a group that is no keyspace.
+	// kindSnapshot is the export of a group that is not a keyspace.
 	kindSnapshot
 	// kindEnded holds nothing. It says that the group was found deleted.
 	kindEnded
@@ -54,7 +54,7 @@ const (
 	kindBegan
 )
 
-// extent says which part of a group's past a section or an object has.
+// extent says which part of a group's history a section or an object has.
 type extent struct {
 	Kind  kind
 	Group wire.GroupID
@@ -122,7 +122,7 @@ type objectWriter struct {
 }
 
 // add appends a section with the content that write writes.
-func (w *objectWriter) add(e extent, after tie, write func(io.Writer) error) error {
+func (w *objectWriter) add(e extent, after parentHash, write func(io.Writer) error) error {
 	return w.seal(e, func(sealed io.Writer) error {
 		if _, err := io.Copy(sealed, bytes.NewReader(after.frame())); err != nil {
 			return err
@@ -133,7 +133,7 @@ func (w *objectWriter) add(e extent, after tie, write func(io.Writer) error) err
 }
 
 // addSmall is add for content that is in memory.
-func (w *objectWriter) addSmall(e extent, after tie, content []byte) error {
+func (w *objectWriter) addSmall(e extent, after parentHash, content []byte) error {
 	return w.seal(e, func(sealed io.Writer) error {
 		_, err := sealed.Write(smallEncoder().EncodeAll(content, after.frame()))
 		return err
@@ -192,7 +192,7 @@ func putObject(ctx context.Context, b bucket.Bucket, key string, w objectWriter,
 	return b.Put(ctx, key, from)
 }
 
-// placed is a section with its place in an object.
+// placed is a section with its offset in an object.
 type placed struct {
 	section
 	offset int64
@@ -270,7 +270,7 @@ func (w *watchedReader) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// unseal passes the content of a section to use. The checksum is known only afterwards, so what use has made of it counts only if the
+// unseal passes the content of a section to use. The checksum is known only afterwards, so the work of use is valid only if the
 // result is nil. Damage comes before any other error, because it may be their cause.
 func unseal(s section, stored io.Reader, identities []age.Identity, use func(io.Reader) error) error {
 	sum, source := sha256.New(), &watchedReader{r: io.LimitReader(stored, s.Length)}
@@ -305,9 +305,9 @@ func decode(r io.Reader, encrypted bool, identities []age.Identity, use func(io.
 	}
 	defer decoders.Put(d)
 	compressed := bufio.NewReader(r)
-	after := peekTie(compressed)
+	after := peekParentHash(compressed)
 	if err := d.Reset(compressed); err != nil {
 		return err
 	}
-	return use(tied{d, after})
+	return use(sectionContent{d, after})
 }

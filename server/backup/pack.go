@@ -23,21 +23,21 @@ const (
 	// maxPackedBase is the size of the largest keyspace whose base goes into a pack.
 	maxPackedBase = 256 << 10
 	// A base is renewed when the commands since are as large as the keyspace, and at least minRenewal. That bounds the time of a restore.
-	// It is also renewed after a quarter of the retention, or oldestBase, so that the old one can go.
+	// It is also renewed after a quarter of the retention, or maxBaseAge, so that the old one can go.
 	minRenewal = 4 << 20
-	oldestBase = 7 * 24 * time.Hour
+	maxBaseAge = 7 * 24 * time.Hour
 	// putTimeout bounds the upload of a pack.
 	putTimeout = time.Minute
-	// doubtAfter is after how long a follower asks whether its commands are shipped, and one without a leader ships them itself.
-	doubtAfter = 3 * shipInterval
+	// followerCheckAfter is after how long a follower asks whether its commands are shipped, and one without a leader ships them itself.
+	followerCheckAfter = 3 * shipInterval
 )
 
 // pack is one under construction.
 type pack struct {
 	objectWriter
 	bytes bytes.Buffer
-	// room is how many more bytes of content it takes.
-	room int
+	// space is how many more bytes of content fit.
+	bytesLeft int
 	// positions are those that hold once it is stored.
 	positions []position
 	// more says that something was left for the next one.
@@ -52,13 +52,13 @@ type due struct {
 
 // shipPack sends one pack with what the keyspaces led here have applied, and reports whether there is more.
 func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (more bool) {
-	p := &pack{objectWriter: t.writer(), room: maxPackBytes}
-	if p.out = &p.bytes; s.troubles.first(troubleShipping) != "" {
-		p.room = probeBytes
+	p := &pack{objectWriter: t.writer(), bytesLeft: maxPackBytes}
+	if p.out = &p.bytes; s.workErrors.first(workShipping) != "" {
+		p.bytesLeft = probeBytes
 	}
 	var failures, panics []error
 	for _, d := range s.findDue(ctx, t, view) {
-		if p.room <= 0 {
+		if p.bytesLeft <= 0 {
 			p.more = true
 			break
 		}
@@ -68,7 +68,7 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 			failures = append(failures, err)
 		}
 	}
-	s.troubles.note(troubleKeyspace, errors.Join(panics...)) // as troubleShipping, it would make the packs of all others small
+	s.workErrors.note(workKeyspace, errors.Join(panics...)) // as workShipping, it would make the packs of all others small
 	var err error
 	if len(p.positions) > 0 {
 		bounded, cancel := context.WithTimeout(ctx, putTimeout)
@@ -77,64 +77,64 @@ func (s *Shipper) shipPack(ctx context.Context, t *target, view *catalog.View) (
 			err = t.bucket.Put(bounded, packKey(t.cluster, s.host.NodeID(), time.Now()), &p.bytes)
 		}
 		if err == nil {
-			s.tell(ctx, t, p.positions)
+			s.announce(ctx, t, p.positions)
 		}
 	}
 	if ctx.Err() == nil {
-		s.troubles.note(troubleShipping, errors.Join(append(failures, err)...))
+		s.workErrors.note(workShipping, errors.Join(append(failures, err)...))
 	}
 	return p.more && err == nil
 }
 
 // addGuarded adds all that is due of one keyspace. After a panic the pack is as it was before, so the others are still shipped.
 func (s *Shipper) addGuarded(p *pack, t *target, d due) error {
-	size, sections, positions, room, more := p.bytes.Len(), p.index.Sections, p.positions, p.room, p.more
-	err := s.guard.Attempt(d.group.ID, theBackup, func() error { return errors.Join(s.addKeyspace(p, t, d), s.refill(p, t, d)) })
+	size, sections, positions, bytesLeft, more := p.bytes.Len(), p.index.Sections, p.positions, p.bytesLeft, p.more
+	err := s.guard.Attempt(d.group.ID, panicLabel, func() error { return errors.Join(s.addKeyspace(p, t, d), s.refill(p, t, d)) })
 	if guard.Aborted(err) {
 		p.bytes.Truncate(size)
-		p.index.Sections, p.positions, p.room, p.more = sections, positions, room, more
+		p.index.Sections, p.positions, p.bytesLeft, p.more = sections, positions, bytesLeft, more
 	}
 	return err
 }
 
-// findDue returns the keyspaces that this node is to ship, in random order, and takes those with nothing to ship off the open ones.
+// findDue returns the keyspaces that this node is to ship, in random order, and takes those with nothing to ship off the tracker's open groups.
 func (s *Shipper) findDue(ctx context.Context, t *target, view *catalog.View) (list []due) {
-	var doubtful []flotilla.GroupID
+	var unconfirmed []flotilla.GroupID
 	consider := func(id flotilla.GroupID) {
-		defer s.guard.Recover(id, theBackup, nil)
+		defer s.guard.Recover(id, panicLabel, nil)
 		g, _ := view.FindGroup(id)
 		machine := s.node.Store().Lookup(id)
-		p, known, since := s.ledger.position(id)
+		p, known, since := s.tracker.position(id)
 		if machine == nil && g.Hosted(s.host.NodeID()) || g.Name == "" && machine != nil && !isDeleted(view, id) {
 			return // the replica is being made, or the keyspace is being imported
 		}
 		if machine == nil || g.Name == "" || !known && g.Until != 0 && !s.hadItsName(&g) {
-			s.ledger.settle(id, wire.MaxNumber)
+			s.tracker.markIdle(id, wire.MaxNumber)
 			return
 		}
 		if !s.leads(id) {
 			s.audits.done(id)
 		}
 		if index, _ := machine.Latest(); known && index <= p.Index && !renamed(&g, p) && !p.lacksBase() && !s.audits.of(id).asksForWork() {
-			s.ledger.settle(id, p.Index)
+			s.tracker.markIdle(id, p.Index)
 			return
 		}
 		r, _ := s.host.Replica(id)
-		leads, old := r.Leader == s.host.NodeID(), time.Since(time.UnixMilli(since)) > doubtAfter
-		ships := r.Err == nil && !g.Spreading && !s.inDoubt(id) && (leads || old && r.Leader == wire.NoNode || s.ledger.standsIn(id, time.Now().UnixMilli()))
+		leads, old := r.Leader == s.host.NodeID(), time.Since(time.UnixMilli(since)) > followerCheckAfter
+		ships := r.Err == nil && !g.Spreading && !s.isUnverified(id) && (leads || old && r.Leader == wire.NoNode || s.tracker.hasTakenOver(id, time.Now().UnixMilli()))
 		if ships {
 			list = append(list, due{group: g, machine: machine})
 		} else if !leads {
 			s.left = append(s.left, id)
 		}
 		if old || ships && !known {
-			doubtful = append(doubtful, id)
+			unconfirmed = append(unconfirmed, id)
 		}
 	}
-	for _, id := range s.ledger.openGroups() {
+	for _, id := range s.tracker.openGroups() {
 		consider(id)
 	}
-	s.ask(ctx, t, doubtful)
+	s.fetchPositions(ctx, t, unconfirmed)
 	return list
 }
 
@@ -144,7 +144,7 @@ func renamed(g *catalog.Group, p position) bool { return g.Until == 0 && g.Name 
 // addKeyspace adds what one keyspace has to ship to the pack, or begins a base that is too large for that.
 func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 	index, revision := d.machine.Latest()
-	at, known, marks := s.ledger.look(d.group.ID) // after Latest, so that its commands have their marks
+	at, known, marks := s.tracker.snapshot(d.group.ID) // after Latest, so that its commands have their marks
 	if !known || renamed(&d.group, at) {
 		return s.addBase(p, t, d, position{Group: d.group.ID, Name: cmp.Or(d.group.FormerName, d.group.Name)}, true)
 	}
@@ -153,9 +153,9 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 	} else if index <= at.Index {
 		return nil
 	}
-	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.room, maxShareBytes))
+	commands, last, err := s.host.Group(at.Group).Commands(at.Index, index, min(p.bytesLeft, maxShareBytes))
 	if errors.Is(err, flotilla.ErrCompacted) {
-		if s.findStandIn(t, d, at) {
+		if s.findTakeOver(t, d, at) {
 			return nil
 		}
 		if logged, ok := s.gaps[at.Group]; !ok || logged != at.Index {
@@ -178,27 +178,27 @@ func (s *Shipper) addKeyspace(p *pack, t *target, d due) error {
 		}
 	}
 	content := encodeChanges(&e, commands, marks)
-	if err := p.addSmall(e, s.tieAt(e.Group, e.From), content); err != nil {
+	if err := p.addSmall(e, s.parentHashAt(e.Group, e.From), content); err != nil {
 		return err
 	}
 	stored := at
 	at.Index, at.Revision, at.Shipped, at.SinceBase = last, e.Revision, now, at.SinceBase+int64(len(content))
-	p.room, p.positions = p.room-len(content), append(p.positions, at)
+	p.bytesLeft, p.positions = p.bytesLeft-len(content), append(p.positions, at)
 	outgrown := at.SinceBase > max(d.machine.Summary().Size, minRenewal)
-	if aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, oldestBase); (outgrown || aged) && last == index {
+	if aged := time.Since(time.UnixMilli(at.BaseAt)) > min(t.keep()/4, maxBaseAge); (outgrown || aged) && last == index {
 		return s.addBase(p, t, d, stored, false) // a large base may arrive although this pack does not
 	}
 	return nil
 }
 
-// addBase adds a base to the pack if the keyspace is small, and otherwise has a job ship it. With anew, the changes go on from the base.
-// Otherwise they go on from where they are, and pass it.
-func (s *Shipper) addBase(p *pack, t *target, d due, at position, anew bool) error {
+// addBase adds a base to the pack if the keyspace is small, and otherwise has a job ship it. With restart, the changes continue from the
+// base. Otherwise they continue from where they are, and pass it.
+func (s *Shipper) addBase(p *pack, t *target, d due, at position, restart bool) error {
 	if s.jobs.has(at.Group) {
 		return nil
 	}
 	if d.machine.Summary().Size > maxPackedBase {
-		s.beginBase(t, d.machine, at, anew)
+		s.beginBase(t, d.machine, at, restart)
 		return nil
 	}
 	capture, err := d.machine.Capture()
@@ -206,27 +206,27 @@ func (s *Shipper) addBase(p *pack, t *target, d due, at position, anew bool) err
 		return err
 	}
 	defer capture.Close()
-	e, after := s.baseOf(capture, at, anew)
+	e, after := s.baseOf(capture, at, restart)
 	var content bytes.Buffer
 	if _, err := capture.WriteTo(&content); err != nil {
 		return err
 	}
-	if err := p.addSmall(e, s.tieAt(e.Group, e.To), content.Bytes()); err != nil {
+	if err := p.addSmall(e, s.parentHashAt(e.Group, e.To), content.Bytes()); err != nil {
 		return err
 	}
-	p.room, p.positions = p.room-content.Len(), append(p.positions, after)
+	p.bytesLeft, p.positions = p.bytesLeft-content.Len(), append(p.positions, after)
 	return nil
 }
 
 // baseOf returns the extent of a base that was captured just now, and the position once it is stored.
-func (s *Shipper) baseOf(c mvcc.Capture, at position, anew bool) (extent, position) {
+func (s *Shipper) baseOf(c mvcc.Capture, at position, restart bool) (extent, position) {
 	now := time.Now().UnixMilli()
 	first := now
-	if _, known, since := s.ledger.position(at.Group); !known && since != 0 {
+	if _, known, since := s.tracker.position(at.Group); !known && since != 0 {
 		first = min(cmp.Or(s.namedAt(at.Group), since), now)
 	}
 	// A base that replaces a lost one must count as later, whatever the clocks say.
-	if at.BaseAt, at.SinceBase = max(now, s.audits.of(at.Group).BaseAt+1), 0; anew {
+	if at.BaseAt, at.SinceBase = max(now, s.audits.of(at.Group).BaseAt+1), 0; restart {
 		at.Index, at.Revision, at.Shipped = c.Index, c.Revision, now
 	}
 	return extent{Kind: kindBase, Group: at.Group, Name: at.Name, To: c.Index, Revision: c.Revision, First: first, Last: now}, at

@@ -18,7 +18,7 @@ func (w panicsAfterWriting) Write(b []byte) (int, error) {
 func TestAPanicLeavesThePackAsItWas(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
-		p := &pack{room: maxPackBytes}
+		p := &pack{bytesLeft: maxPackBytes}
 		add := func(name string, out io.Writer) error {
 			id := c.create(name)
 			s := c.leader(id)

@@ -26,7 +26,7 @@ type plan struct {
 
 // source is where a keyspace's state comes from. At an earlier moment that may be a group which it has replaced.
 type source struct {
-	life  *life
+	life  *keyspaceHistory
 	chain chain
 }
 
@@ -48,8 +48,8 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	reaches, _, _ := readRolls(ctx, r.bucket, r.cluster) // without them, less counts as complete
-	lives, err := r.lives(ctx, "")
+	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster) // without them, less counts as complete
+	histories, err := r.histories(ctx, "")
 	if err != nil {
 		return nil, err
 	}
@@ -60,14 +60,14 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 			p.note("%v", err)
 		}
 	}
-	lives, mixtures := r.withoutMixtures(ctx, lives, p.moment)
+	histories, mixtures := r.withoutMixtures(ctx, histories, p.moment)
 	for _, name := range slices.Sorted(maps.Keys(mixtures)) {
 		p.blame(fmt.Errorf("keyspace %s is left out: %w", name, mixtures[name]))
 	}
-	byName := p.byName(lives)
+	byName := p.byName(histories)
 	for g := range p.catalog.Live() {
 		if g.Name != "" && g.Until == 0 && mixtures[g.Name] == nil {
-			p.findKeyspace(g.ID, g.Name, byName[g.Name], reaches[g.ID].To)
+			p.findKeyspace(g.ID, g.Name, byName[g.Name], watermarks[g.ID].To)
 		} else if g.Name == "" && g.ID != wire.MetadataGroup {
 			if err := p.findSnapshot(ctx, g.ID, snapshots[g.ID]); err != nil {
 				return nil, err
@@ -75,17 +75,17 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 		}
 	}
 	if !at.IsZero() && len(p.keyspaces) == 0 && savedBy(snapshots[wire.MetadataGroup], at) == 0 {
-		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, clock(at.UnixMilli()))
+		return nil, fmt.Errorf("%w: it has nothing as early as %s", ErrNoMoment, formatTime(at.UnixMilli()))
 	}
-	p.checkEnds(reaches)
+	p.checkEnds(watermarks)
 	return p, nil
 }
 
-// findCatalog takes the catalog of the moment. Revocations and distrust are not turned back with it.
+// findCatalog takes the catalog of the moment. Revocations and distrusted CAs are not rolled back with it.
 func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	newest, faults, err := p.lastCatalog(ctx, catalogs)
 	for _, fault := range faults {
-		p.blame(fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w", clock(newest.saved), fault))
+		p.blame(fmt.Errorf("keyspaces, trust and revocations are those of %s, because a later catalog cannot be used: %w", formatTime(newest.saved), fault))
 	}
 	if p.catalog = newest; err != nil || p.moment.Time.IsZero() || newest.saved <= p.moment.Time.UnixMilli() {
 		return err
@@ -94,7 +94,7 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 		return err
 	}
 	for _, fault := range faults {
-		p.blame(fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w", clock(p.catalog.saved), fault))
+		p.blame(fmt.Errorf("the keyspaces are those of %s, because a nearer catalog cannot be used: %w", formatTime(p.catalog.saved), fault))
 	}
 	for i := range p.catalog.Groups {
 		g := &p.catalog.Groups[i]
@@ -115,19 +115,19 @@ func (p *plan) findCatalog(ctx context.Context, catalogs []piece) error {
 	return nil
 }
 
-// byName returns the lives that can have the state of each keyspace of the catalog, and notes those that the catalog does not know.
-func (p *plan) byName(lives []*life) map[string][]*life {
-	byName := map[string][]*life{}
-	for _, l := range lives {
+// byName returns the histories that can have the state of each keyspace of the catalog, and notes those that the catalog does not know.
+func (p *plan) byName(histories []*keyspaceHistory) map[string][]*keyspaceHistory {
+	byName := map[string][]*keyspaceHistory{}
+	for _, l := range histories {
 		e, earlier := l.pieces[0].extent, !p.moment.Time.IsZero()
 		switch g, _ := p.catalog.FindGroup(e.Group); {
-		case g.Name == e.Name && g.Until == 0, earlier && g.FormerName == e.Name: // not one that was shipped under a passing name
+		case g.Name == e.Name && g.Until == 0, earlier && g.FormerName == e.Name: // not one that was shipped under a temporary name
 			byName[e.Name] = append(byName[e.Name], l)
 		case !p.hadBegun(l):
 		case isLater(e, p.catalog.View):
 			p.note("keyspace %s was made or restored after the catalog was last saved: restore it by itself into the new cluster", e.Name)
 		case earlier && isDeleted(p.catalog.View, e.Group) && p.mayHaveLived(l):
-			p.note("keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself", e.Name, e.Group, clock(p.catalog.saved))
+			p.note("keyspace %s (group %d) was deleted before %s: if it is wanted, restore it by itself", e.Name, e.Group, formatTime(p.catalog.saved))
 		}
 	}
 	return byName
@@ -143,27 +143,27 @@ func isLater(e extent, view *catalog.View) bool {
 	return !known || taken && owner < e.Group
 }
 
-func (p *plan) hadBegun(l *life) bool {
+func (p *plan) hadBegun(l *keyspaceHistory) bool {
 	return p.moment.Time.IsZero() || slices.ContainsFunc(l.pieces, func(x piece) bool { return x.First <= p.moment.Time.UnixMilli() })
 }
 
 // mayHaveLived reports whether nothing shows that a deleted keyspace had ended by the moment.
-func (p *plan) mayHaveLived(l *life) bool {
+func (p *plan) mayHaveLived(l *keyspaceHistory) bool {
 	at := p.moment.Time.UnixMilli()
 	return p.catalog.saved > at && !slices.ContainsFunc(l.ofKind(kindEnded), func(x piece) bool { return x.Last <= at })
 }
 
 // findKeyspace finds the chain of a keyspace. shipped is an index that the backup is known to have had, so less is a loss.
 // Changes to which nothing leads show a loss too, also before any audit has counted them.
-func (p *plan) findKeyspace(id wire.GroupID, name string, lives []*life, shipped wire.Index) {
-	if len(lives) > 0 && !slices.ContainsFunc(lives, p.hadBegun) {
+func (p *plan) findKeyspace(id wire.GroupID, name string, histories []*keyspaceHistory, shipped wire.Index) {
+	if len(histories) > 0 && !slices.ContainsFunc(histories, p.hadBegun) {
 		p.note("keyspace %s is left out: its backup begins after that moment", name)
 		return
 	}
-	c, err := p.chainOf(lives)
-	hasChanges := func(l *life) bool { return len(l.ofKind(kindChanges)) > 0 }
+	c, err := p.chainOf(histories)
+	hasChanges := func(l *keyspaceHistory) bool { return len(l.ofKind(kindChanges)) > 0 }
 	switch {
-	case err != nil && p.moment.Time.IsZero() && shipped == 0 && !slices.ContainsFunc(lives, hasChanges):
+	case err != nil && p.moment.Time.IsZero() && shipped == 0 && !slices.ContainsFunc(histories, hasChanges):
 		p.note("keyspace %s is left out: it has no base", name)
 		return
 	case err != nil:
@@ -172,21 +172,21 @@ func (p *plan) findKeyspace(id wire.GroupID, name string, lives []*life, shipped
 	case c.beyond != nil && p.moment.Time.IsZero():
 		p.blame(fmt.Errorf("keyspace %s ends early: %w", name, c.gapError()))
 	}
-	p.keyspaces[id] = &source{lifeOf(lives, c), c}
+	p.keyspaces[id] = &source{historyOf(histories, c), c}
 }
 
 // chainOf is choose, except that the latest state may be one before a gap.
-func (p *plan) chainOf(lives []*life) (chain, error) {
-	if p.moment.Time.IsZero() && len(lives) > 0 {
-		if c, found := lives[0].newestChain(); found {
+func (p *plan) chainOf(histories []*keyspaceHistory) (chain, error) {
+	if p.moment.Time.IsZero() && len(histories) > 0 {
+		if c, found := histories[0].newestChain(); found {
 			return c, nil
 		}
 	}
-	return choose(lives, p.moment)
+	return choose(histories, p.moment)
 }
 
 // newestChain returns the chain from the newest base, if there is one.
-func (l *life) newestChain() (chain, bool) {
+func (l *keyspaceHistory) newestChain() (chain, bool) {
 	bases := l.ofKind(kindBase)
 	if len(bases) == 0 {
 		return chain{}, false
@@ -194,7 +194,7 @@ func (l *life) newestChain() (chain, bool) {
 	return l.chainFrom(bases[len(bases)-1]), true
 }
 
-// findSnapshot takes the last sound snapshot of a group until the moment, or the first one if all are later.
+// findSnapshot takes the last intact snapshot of a group until the moment, or the first one if all are later.
 func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []piece) error {
 	if len(snapshots) == 0 {
 		p.note("group %d is left out: it was never saved", id)
@@ -203,13 +203,13 @@ func (p *plan) findSnapshot(ctx context.Context, id wire.GroupID, snapshots []pi
 	until := savedBy(snapshots, p.moment.Time)
 	for i, s := range slices.Backward(snapshots[:max(until, 1)]) {
 		if err := p.readPieces(ctx, []piece{s}, discard); isFault(err) {
-			p.blame(fmt.Errorf("group %d lacks its state of %s: %w", id, clock(s.Last), err))
+			p.blame(fmt.Errorf("group %d lacks its state of %s: %w", id, formatTime(s.Last), err))
 			continue
 		} else if err != nil {
 			return err
 		}
 		if p.snapshots[id] = s; until == 0 || i+1 < len(snapshots) {
-			p.note("group %d, which is no keyspace, is as it was at %s", id, clock(s.Last))
+			p.note("group %d, which is no keyspace, is as it was at %s", id, formatTime(s.Last))
 		}
 		return nil
 	}

@@ -35,7 +35,7 @@ func (r *Reader) Groups(ctx context.Context, name string) (ids []wire.GroupID, _
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
 	}
-	lives, err := r.lives(ctx, name)
+	lives, err := r.histories(ctx, name)
 	for _, l := range lives {
 		ids = append(ids, l.pieces[0].Group)
 	}
@@ -55,7 +55,7 @@ func (r *Reader) Deleted(ctx context.Context, ids []wire.GroupID) ([]wire.GroupI
 	return slices.DeleteFunc(slices.Clone(ids), func(id wire.GroupID) bool { return !isDeleted(c.View, id) }), nil
 }
 
-// OtherLives returns the ids of the other lives at the same place. A purge leaves them alone, and nothing of an earlier life expires.
+// OtherLives returns the ids of the other lives at the same location. A purge leaves them alone, and nothing of an earlier life expires.
 func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 	found, err := findLives(ctx, r.bucket)
 	for id := range found {
@@ -67,14 +67,14 @@ func (r *Reader) OtherLives(ctx context.Context) (ids []string, _ error) {
 	return ids, err
 }
 
-// Purge removes the data of keyspaces from the backup for good, under every name that their groups have had. The caller makes sure that
+// Purge removes the data of keyspaces from the backup permanently, under every name that their groups have had. The caller makes sure that
 // they are deleted. It needs no key, and can be repeated after any error. If a pack cannot be read, it removes all else and names that.
 func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ error) {
-	doomed := func(s placed) bool { return slices.Contains(ids, s.Extent.Group) }
+	toDelete := func(s placed) bool { return slices.Contains(ids, s.Extent.Group) }
 	for range purgePasses {
 		var keys []string
 		packs := map[string]bucket.Object{}
-		err := r.eachKeyspace(ctx, "", func(l *life) error {
+		err := r.eachKeyspace(ctx, "", func(l *keyspaceHistory) error {
 			for _, p := range l.pieces {
 				if !slices.Contains(ids, p.Group) {
 					break
@@ -93,15 +93,15 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 		if len(keys)+len(packs) == 0 {
 			return done, r.unreadableSince(0)
 		}
-		if err := r.bucket.Delete(ctx, keys); err != nil { // first, because that needs no room in a full bucket
+		if err := r.bucket.Delete(ctx, keys); err != nil { // first, because that needs no space in a full bucket
 			return done, err
 		}
 		done.Objects += len(keys)
 		var failed error
 		for _, key := range slices.Sorted(maps.Keys(packs)) {
-			if err := r.repack(ctx, packs[key], doomed); err == nil {
+			if err := r.repack(ctx, packs[key], toDelete); err == nil {
 				done.Packs++
-			} else if !mayPass(err) {
+			} else if !isTransient(err) {
 				failed = cmp.Or(failed, fmt.Errorf("replace %s: %w", key, err))
 			}
 		}
@@ -114,21 +114,21 @@ func (r *Reader) Purge(ctx context.Context, ids []wire.GroupID) (done Purged, _ 
 
 // repack replaces a pack by one without some sections. That gets a new key with the same time, because readers rely on objects never
 // changing. The old one goes only when the new one was read back.
-func (r *Reader) repack(ctx context.Context, o bucket.Object, doomed func(placed) bool) error {
-	if kept := slices.DeleteFunc(slices.Clone(r.packs[o.Key]), doomed); len(kept) > 0 {
-		stored, err := r.fetchAsItIs(ctx, o)
+func (r *Reader) repack(ctx context.Context, o bucket.Object, toDelete func(placed) bool) error {
+	if kept := slices.DeleteFunc(slices.Clone(r.packs[o.Key]), toDelete); len(kept) > 0 {
+		stored, err := r.fetchVerbatim(ctx, o)
 		if err != nil {
 			return err
 		}
 		key := o.Key[:strings.LastIndex(o.Key, "-")+1] + strings.ToLower(rand.Text()[:8])
-		err = putObject(ctx, readingBack{r.bucket}, key, objectWriter{index: index{Cluster: r.cluster}}, func(w *objectWriter) (err error) {
+		err = putObject(ctx, verifyingBucket{r.bucket}, key, objectWriter{index: index{Cluster: r.cluster}}, func(w *objectWriter) (err error) {
 			for _, s := range kept {
 				err = cmp.Or(err, w.addSealed(s.section, bytes.NewReader(stored[s.offset:])))
 			}
 			return err
 		})
 		if err == nil {
-			err = r.handOver(key)
+			err = r.chownLikeFolder(key)
 		}
 		if err != nil {
 			return errors.Join(err, r.bucket.Delete(ctx, []string{key}))
@@ -137,8 +137,8 @@ func (r *Reader) repack(ctx context.Context, o bucket.Object, doomed func(placed
 	return r.bucket.Delete(ctx, []string{o.Key})
 }
 
-// fetchAsItIs returns a whole pack. A wrong checksum in it is that of the stored pack, and has not come about on the way.
-func (r *Reader) fetchAsItIs(ctx context.Context, o bucket.Object) ([]byte, error) {
+// fetchVerbatim returns a whole pack. A wrong checksum in it is that of the stored pack, and was not caused in transit.
+func (r *Reader) fetchVerbatim(ctx context.Context, o bucket.Object) ([]byte, error) {
 	stored, err := r.fetch(ctx, o.Key, 0, o.Size)
 	if err != nil {
 		return nil, err
@@ -153,8 +153,8 @@ func (r *Reader) fetchAsItIs(ctx context.Context, o bucket.Object) ([]byte, erro
 	return stored, err
 }
 
-// handOver gives a new file in a directory the owner of its folder. The nodes could not read one that root has written.
-func (r *Reader) handOver(key string) error {
+// chownLikeFolder gives a new file in a directory the owner of its folder. The nodes could not read one that root has written.
+func (r *Reader) chownLikeFolder(key string) error {
 	if bucket.IsS3(r.place) || os.Geteuid() != 0 {
 		return nil
 	}

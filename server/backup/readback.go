@@ -11,11 +11,11 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// readingBack is a bucket whose Put fails unless the object then has the bytes that were sent. It is for objects that replace others.
-type readingBack struct{ bucket.Bucket }
+// verifyingBucket is a bucket whose Put fails unless the object then has the bytes that were sent. It is for objects that replace others.
+type verifyingBucket struct{ bucket.Bucket }
 
 // Put implements bucket.Bucket.
-func (b readingBack) Put(ctx context.Context, key string, r io.Reader) error {
+func (b verifyingBucket) Put(ctx context.Context, key string, r io.Reader) error {
 	want, got := sha256.New(), sha256.New()
 	sent := &byteio.CountingWriter{To: want}
 	if err := b.Bucket.Put(ctx, key, io.TeeReader(r, sent)); err != nil {

@@ -26,9 +26,9 @@ const (
 	// fetchesAtOnce bounds the requests of a reader, and maxFetched is the size up to which a piece is fetched whole and ahead of its use.
 	fetchesAtOnce = 16
 	maxFetched    = 4 << 20
-	// A reading begins anew up to rereads times if a pack has gone, because its sections have been sorted meanwhile.
+	// A reading begins again up to rereads times if a pack has gone, because its sections have been sorted meanwhile.
 	rereads     = 3
-	rereadPause = 200 * time.Millisecond
+	rereadDelay = 200 * time.Millisecond
 	// maxIdentityBytes bounds a file of private keys.
 	maxIdentityBytes = 1 << 20
 )
@@ -60,7 +60,7 @@ type Reader struct {
 	packs      map[string][]placed
 	unreadable map[string]error
 	spool      *spool
-	// freeSpace replaces the question to the file system, in tests.
+	// freeSpace replaces the query of the file system, in tests.
 	freeSpace func(dir string) (int64, error)
 }
 
@@ -85,7 +85,7 @@ func Open(ctx context.Context, s Source) (_ *Reader, err error) {
 		r.Close()
 		return nil, err
 	}
-	r.bucket = patient{r.bucket} // only now, so that a wrong address or key is refused at once
+	r.bucket = retryingBucket{r.bucket} // only now, so that a wrong address or key is refused at once
 	return r, nil
 }
 
@@ -114,11 +114,11 @@ func (r *Reader) Life() string { return r.cluster.String() }
 
 // List returns what can be restored of the keyspace with that name, or of all if it is empty, by name and then by age. It needs no key.
 func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error) {
-	reaches, _, _ := readRolls(ctx, r.bucket, r.cluster) // without them, a lost end does not show
-	err = r.eachKeyspace(ctx, name, func(l *life) error {
+	watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster) // without them, a lost end does not show
+	err = r.eachKeyspace(ctx, name, func(l *keyspaceHistory) error {
 		spans = append(spans, l.spans()...)
 		if c, found := l.newestChain(); found && c.beyond == nil {
-			_, lost := reaches.complete(c)
+			_, lost := watermarks.complete(c)
 			spans[len(spans)-1].Lost = lost != nil
 		}
 		return nil
@@ -127,19 +127,19 @@ func (r *Reader) List(ctx context.Context, name string) (spans []Span, err error
 	return spans, err
 }
 
-// lives returns those of a name, or of all, by name and then by age.
-func (r *Reader) lives(ctx context.Context, name string) (lives []*life, err error) {
-	err = r.eachKeyspace(ctx, name, func(l *life) error {
-		lives = append(lives, l)
+// histories returns the histories of a name, or of all, by name and then by age.
+func (r *Reader) histories(ctx context.Context, name string) (histories []*keyspaceHistory, err error) {
+	err = r.eachKeyspace(ctx, name, func(l *keyspaceHistory) error {
+		histories = append(histories, l)
 		return nil
 	})
-	slices.SortFunc(lives, compareLives)
-	return lives, err
+	slices.SortFunc(histories, compareHistories)
+	return histories, err
 }
 
-// eachKeyspace visits the lives of a name, or of all. It reads the packs before the folders, so a section that moves meanwhile is seen
-// twice, and not never.
-func (r *Reader) eachKeyspace(ctx context.Context, name string, visit func(*life) error) error {
+// eachKeyspace visits the histories of a name, or of all. It reads the packs before the folders, so a section that moves meanwhile is seen
+// twice instead of being missed.
+func (r *Reader) eachKeyspace(ctx context.Context, name string, visit func(*keyspaceHistory) error) error {
 	type key struct {
 		name  string
 		group wire.GroupID
@@ -156,7 +156,7 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, visit func(*life
 			}
 		}
 	}
-	err = eachLife(ctx, r.bucket, r.cluster, keyspacesFolder(r.cluster, name), func(l *life) error {
+	err = eachHistory(ctx, r.bucket, r.cluster, keyspacesFolder(r.cluster, name), func(l *keyspaceHistory) error {
 		k := key{l.pieces[0].Name, l.pieces[0].Group}
 		l.pieces = append(l.pieces, packed[k]...)
 		delete(packed, k)
@@ -164,7 +164,7 @@ func (r *Reader) eachKeyspace(ctx context.Context, name string, visit func(*life
 	})
 	for _, pieces := range packed {
 		if err == nil {
-			err = visit(&life{pieces})
+			err = visit(&keyspaceHistory{pieces})
 		}
 	}
 	return err
@@ -188,10 +188,10 @@ func (r *Reader) readPacks(ctx context.Context) ([]bucket.Object, error) {
 				if sections == nil {
 					sections, err = r.indexOf(failing, o)
 				}
-				if errors.Is(err, ErrDamaged) { // perhaps only on the way
+				if errors.Is(err, ErrDamaged) { // perhaps only in transit
 					sections, err = r.indexOf(failing, o)
 				}
-				alone := errors.Is(err, errUnread) && r.answers(failing)
+				alone := errors.Is(err, errUnread) && r.bucketResponds(failing)
 				mu.Lock()
 				defer mu.Unlock()
 				switch r.packs[o.Key] = sections; {
@@ -261,8 +261,8 @@ func (r *Reader) open(ctx context.Context, p piece) (o opened) {
 // errEnough is what a user of sections returns when it needs no more.
 var errEnough = errors.New("enough")
 
-// readPieces passes the content of each section of the pieces to use, in order. It fetches the next pieces meanwhile. What use has made
-// of a section counts only if the result is nil.
+// readPieces passes the content of each section of the pieces to use, in order. It fetches the next pieces meanwhile. The work of use on a
+// section is valid only if the result is nil.
 func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent, io.Reader) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var fetching sync.WaitGroup
@@ -284,7 +284,7 @@ func (r *Reader) readPieces(ctx context.Context, pieces []piece, use func(extent
 		case err == errEnough:
 			return nil
 		case err != nil:
-			return r.judge(ctx, p, err)
+			return r.classify(ctx, p, err)
 		}
 	}
 	return nil
@@ -318,13 +318,15 @@ func (r *Reader) readPiece(ctx context.Context, p piece, o opened, use func(exte
 	return nil
 }
 
-// reread calls do again while it fails for an object that has gone since it was listed, or was garbled on the way.
+// reread calls do again while it fails for an object that has gone since it was listed, or was garbled in transit.
 func reread(ctx context.Context, do func() error) error {
 	for tries := 0; ; tries++ {
-		if err := do(); !mayPass(err) || tries == rereads || syncutil.Sleep(ctx, rereadPause) != nil {
+		if err := do(); !isTransient(err) || tries == rereads || syncutil.Sleep(ctx, rereadDelay) != nil {
 			return err
 		}
 	}
 }
 
-func mayPass(err error) bool { return errors.Is(err, bucket.ErrMissing) || errors.Is(err, errGarbled) }
+func isTransient(err error) bool {
+	return errors.Is(err, bucket.ErrMissing) || errors.Is(err, errGarbled)
+}

@@ -39,7 +39,7 @@ func TestBadObjectsAreRefusedByName(t *testing.T) {
 		if len(changes) != 3 {
 			t.Fatal(changes)
 		}
-		sound, err := os.ReadFile(changes[1])
+		intact, err := os.ReadFile(changes[1])
 		check(t, err)
 		other, err := os.ReadFile(changes[2])
 		check(t, err)
@@ -50,14 +50,14 @@ func TestBadObjectsAreRefusedByName(t *testing.T) {
 				t.Errorf("%s: restore says %v, and verify %v", what, err, faults)
 			}
 		}
-		for _, at := range []int{0, 20, len(sound) - trailerBytes - 1, len(sound) - trailerBytes, len(sound) - 6, len(sound) - 1} {
-			flipped := bytes.Clone(sound)
+		for _, at := range []int{0, 20, len(intact) - trailerBytes - 1, len(intact) - trailerBytes, len(intact) - 6, len(intact) - 1} {
+			flipped := bytes.Clone(intact)
 			flipped[at] ^= 1
 			check(t, os.WriteFile(changes[1], flipped, 0o600))
 			refused("a flipped bit", ErrDamaged, changes[1])
 		}
-		for _, size := range []int{0, 10, len(sound) - 1} {
-			check(t, os.WriteFile(changes[1], sound[:size], 0o600))
+		for _, size := range []int{0, 10, len(intact) - 1} {
+			check(t, os.WriteFile(changes[1], intact[:size], 0o600))
 			refused("cut short", ErrDamaged, changes[1])
 		}
 		check(t, os.WriteFile(changes[1], other, 0o600))
@@ -136,7 +136,7 @@ func sampleObject(t testing.TB) []byte {
 	var stored bytes.Buffer
 	w, first := objectWriter{out: &stored, index: index{Cluster: wire.ClusterID{1}}}, change{flotilla.Command{Index: 4, Term: 2, Data: []byte("one")}, 1000}
 	second := change{flotilla.Command{Index: 5, Term: 2, Data: []byte("two")}, 1200}
-	check(t, w.addSmall(sampleExtent, tie{}, appendChange(appendChange(nil, first, change{}), second, first)))
+	check(t, w.addSmall(sampleExtent, parentHash{}, appendChange(appendChange(nil, first, change{}), second, first)))
 	check(t, w.close())
 	return stored.Bytes()
 }

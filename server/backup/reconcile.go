@@ -16,18 +16,18 @@ import (
 // A recovery of group 0 may lose the last changes of the catalog, and the lost nodes may have shipped their effects: a later catalog, a new
 // keyspace, or one that has replaced another. A restore would take those for the newest state, and the retention could erase them.
 //
-// So after a recovery the caretaker holds the folder against the catalog, before it saves a catalog there or tidies. If the folder knows
-// more, that is a fork: it stays as it is, and the cluster begins another life. Otherwise the life goes on, and a mark tells later
-// caretakers that the catalogs beyond the recovery are the cluster's own. The keyspaces are shipped all the while.
+// So after a recovery the coordinator compares the folder with the catalog, before it saves a catalog there or deletes anything. If the
+// folder knows more, that is a fork: it stays as it is, and the cluster begins another life. Otherwise the life continues, and a mark tells
+// later coordinators that the catalogs beyond the recovery are the cluster's own. The keyspaces are shipped all the while.
 
 // reconciliation names a folder, and a recovery that it agrees with.
 type reconciliation struct {
-	place place
+	place backupLocation
 	index wire.Index
 }
 
 func reconciliationOf(view *catalog.View) reconciliation {
-	return reconciliation{placeOf(view.Backup()), view.Recovery().Index}
+	return reconciliation{backupLocationOf(view.Backup()), view.Recovery().Index}
 }
 
 // isReconciled reports whether group 0 was never recovered, or this node knows that the folder agrees with the last recovery.
@@ -35,7 +35,7 @@ func (s *Shipper) isReconciled(view *catalog.View) bool {
 	return view.Recovery().Index == 0 || s.reconciled.Load() == reconciliationOf(view)
 }
 
-// reconcile holds the folder against the recoveries in view that it has no mark of. The next round acts on a fork that it finds.
+// reconcile compares the folder with the recoveries in view that it has no mark of. The next round acts on a fork that it finds.
 func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) error {
 	markOf := func(e epoch.Epoch) string { return fmt.Sprint(recoveriesFolder(t.cluster), uint64(e)) }
 	marks := map[string]bool{}
@@ -58,10 +58,10 @@ func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) 
 	}
 	fork, err := t.findLostChanges(ctx, view, open)
 	if err != nil || fork != "" {
-		s.learn(historyNews{Series: t.settings.Series, Fork: fork})
+		s.learn(historyState{Series: t.settings.Series, Fork: fork})
 		return err
 	}
-	if err = t.bucket.Put(ctx, markOf(r.Epoch), strings.NewReader(clock(time.Now().UnixMilli()))); err == nil {
+	if err = t.bucket.Put(ctx, markOf(r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli()))); err == nil {
 		s.reconciled.Store(reconciliationOf(view))
 	}
 	return err
@@ -69,7 +69,7 @@ func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) 
 
 // findLostChanges describes something in the folder that stems from a change which was lost at one of forks, or returns "".
 func (t *target) findLostChanges(ctx context.Context, view *catalog.View, forks []catalog.Fork) (found string, _ error) {
-	err := t.eachGroup(ctx, func(l *life) error {
+	err := t.eachGroup(ctx, func(l *keyspaceHistory) error {
 		for _, p := range l.pieces {
 			for _, f := range forks {
 				found = cmp.Or(found, lostAt(f, view, p.extent))
@@ -80,12 +80,12 @@ func (t *target) findLostChanges(ctx context.Context, view *catalog.View, forks 
 	return found, err
 }
 
-// lostAt describes e if it may stem from the lost side of f, or returns "". A skipped id is a stranger, because view never knows it.
+// lostAt describes e if it may stem from the lost side of f, or returns "". A skipped id counts as foreign, because view never knows it.
 func lostAt(f catalog.Fork, view *catalog.View, e extent) string {
 	switch {
 	case e.Group == wire.MetadataGroup && e.To > f.Shared:
 		return "its catalog is later than the one from which group 0 was recovered"
-	case e.Group < f.FirstFree && isStranger(view, e):
+	case e.Group < f.FirstFree && isForeign(view, e):
 		return fmt.Sprintf("its %s is not that of the recovered catalog", e.subject())
 	}
 	return ""
@@ -115,7 +115,7 @@ func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo
 		return false, refusal("the upgrade is not finalized")
 	}
 	// Once the catalog has the new life, a bucket that is down must not hold up the recovery.
-	if err := s.beginLife(ctx, *t); placeOf(s.host.View().Backup()) == placeOf(settings) {
+	if err := s.beginLife(ctx, *t); backupLocationOf(s.host.View().Backup()) == backupLocationOf(settings) {
 		return false, refusal(cmp.Or(err, errors.New("its settings have just changed")))
 	}
 	return true, nil
@@ -126,7 +126,7 @@ func (s *Shipper) mayBeAhead(ctx context.Context, t *target, id wire.GroupID, in
 	ctx, cancel := context.WithTimeout(ctx, 2*shipInterval)
 	defer cancel()
 	s.followSeries()
-	at, _, _ := s.ledger.position(id)
-	saved, err := (&Reader{bucket: patient{t.bucket}, cluster: t.cluster}).newestSnapshots(ctx)
+	at, _, _ := s.tracker.position(id)
+	saved, err := (&Reader{bucket: retryingBucket{t.bucket}, cluster: t.cluster}).newestSnapshots(ctx)
 	return err != nil || max(at.Index, saved[id].To) > index
 }

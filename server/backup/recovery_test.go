@@ -26,9 +26,9 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// ruin is the backup of a lost cluster, all of it in packs. Its keyspaces a, b and gone have three changes each, and a second base after
+// lostCluster is the backup of a lost cluster, all of it in packs. Its keyspaces a, b and gone have three changes each, and a second base after
 // the second. Then gone was deleted. a and gone were open and audited, but a was closed at the end, and a certificate revoked.
-type ruin struct {
+type lostCluster struct {
 	*cluster
 	groups map[string]wire.GroupID
 	past   map[string][]moment
@@ -37,10 +37,10 @@ type ruin struct {
 // Making a backup costs more than reading it, so each check gets a copy of the same one.
 func TestRecovery(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
-		x, original := newRuin(c), c.source.URL
+		x, original := newLostCluster(c), c.source.URL
 		for i, try := range []func(){
-			x.olderBaseStandsIn, x.overlappingCopyStandsIn, x.damagedEndIsNamed, x.lostTenantsStopNoOther, x.badLineIsNoDamage,
-			x.badSectorIsNoDamage, x.packsAreFetchedOnce, x.verifyMissesWhatIsGone, x.tooLittleRoomIsRefused, x.earlierMomentKeepsRevocations,
+			x.olderBaseIsUsedInstead, x.overlappingCopyIsUsedInstead, x.damagedEndIsNamed, x.lostTenantsStopNoOther, x.badLineIsNoDamage,
+			x.badSectorIsNoDamage, x.packsAreFetchedOnce, x.verifyMissesWhatIsGone, x.tooLittleSpaceIsRefused, x.earlierMomentKeepsRevocations,
 			x.purgeLeavesTheOthers, x.sortingKeepsPacksUntilReadBack, x.sortingPassesABadSector, x.predecessorIsNotTheLatest,
 			x.lossShowsWithoutAnAudit, x.printedTimesLeadToTheirRevisions, x.emptyLifeIsNotTheLatest,
 		} {
@@ -51,9 +51,9 @@ func TestRecovery(t *testing.T) {
 	})
 }
 
-func newRuin(c *cluster) *ruin {
+func newLostCluster(c *cluster) *lostCluster {
 	c.startAll()
-	x, names := &ruin{c, map[string]wire.GroupID{}, map[string][]moment{}}, []string{"a", "b", "gone"}
+	x, names := &lostCluster{c, map[string]wire.GroupID{}, map[string][]moment{}}, []string{"a", "b", "gone"}
 	ctx, s := c.t.Context(), c.nodes[1]
 	admin := s.host.Admin()
 	for _, name := range names {
@@ -83,14 +83,14 @@ func newRuin(c *cluster) *ruin {
 	return x
 }
 
-func (x *ruin) pieces(name string, k kind) []piece {
-	lives, err := x.reader().lives(x.t.Context(), name)
+func (x *lostCluster) pieces(name string, k kind) []piece {
+	lives, err := x.reader().histories(x.t.Context(), name)
 	check(x.t, err)
 	return lives[0].ofKind(k)
 }
 
 // flip changes a bit in each piece: in its first section, if it has several.
-func (x *ruin) flip(pieces ...piece) {
+func (x *lostCluster) flip(pieces ...piece) {
 	for _, p := range pieces {
 		path := filepath.Join(x.source.URL, p.object.Key)
 		stored, err := os.ReadFile(path)
@@ -101,7 +101,7 @@ func (x *ruin) flip(pieces ...piece) {
 }
 
 // sortThrough sorts the packs, with b in front of the bucket.
-func (x *ruin) sortThrough(b *faulty) error {
+func (x *lostCluster) sortThrough(b *faulty) error {
 	r := x.readerThrough(b)
 	packs, err := listPacks(x.t.Context(), r.bucket, r.cluster)
 	check(x.t, err)
@@ -111,7 +111,7 @@ func (x *ruin) sortThrough(b *faulty) error {
 }
 
 // assemble expects an archive in which each keyspace has the state after the change with that number.
-func (x *ruin) assemble(r *Reader, at time.Time, wantErr error, want map[string]int) (Assembled, *catalog.View) {
+func (x *lostCluster) assemble(r *Reader, at time.Time, wantErr error, want map[string]int) (Assembled, *catalog.View) {
 	x.t.Helper()
 	path := x.source.URL + ".snap"
 	made, err := r.AssembleAt(x.t.Context(), at, path, archive.Replace, "test", nil)
@@ -140,13 +140,13 @@ func (x *ruin) assemble(r *Reader, at time.Time, wantErr error, want map[string]
 	return made, saved.Catalog()
 }
 
-func (x *ruin) assembleWhole(r *Reader) Assembled {
+func (x *lostCluster) assembleWhole(r *Reader) Assembled {
 	x.t.Helper()
 	made, _ := x.assemble(r, time.Time{}, nil, map[string]int{"a": 2, "b": 2})
 	return made
 }
 
-func (x *ruin) says(what any, parts ...string) {
+func (x *lostCluster) says(what any, parts ...string) {
 	x.t.Helper()
 	for _, part := range parts {
 		if !strings.Contains(fmt.Sprint(what), part) {
@@ -155,12 +155,12 @@ func (x *ruin) says(what any, parts ...string) {
 	}
 }
 
-func (x *ruin) latestFaults(r *Reader) (faults error) {
+func (x *lostCluster) latestFaults(r *Reader) (faults error) {
 	check(x.t, r.VerifyLatest(x.t.Context(), "", nil, func(v Verdict) { faults = errors.Join(faults, v.Err) }))
 	return faults
 }
 
-func (x *ruin) olderBaseStandsIn() {
+func (x *lostCluster) olderBaseIsUsedInstead() {
 	base := x.pieces("a", kindBase)[1]
 	x.flip(base)
 	x.expect("a", Moment{}, x.past["a"][2])
@@ -168,8 +168,8 @@ func (x *ruin) olderBaseStandsIn() {
 	x.says(x.latestFaults(x.reader()), base.object.Key, "can be restored without it")
 }
 
-// The sorted object has only its later sections sound, and the packs only the first.
-func (x *ruin) overlappingCopyStandsIn() {
+// The sorted object has only its later sections intact, and the packs only the first.
+func (x *lostCluster) overlappingCopyIsUsedInstead() {
 	check(x.t, x.sortThrough(&faulty{keeps: true}))
 	for _, p := range x.pieces("a", kindChanges) {
 		if p.Revision > x.past["a"][0].revision {
@@ -182,7 +182,7 @@ func (x *ruin) overlappingCopyStandsIn() {
 	}
 }
 
-func (x *ruin) damagedEndIsNamed() {
+func (x *lostCluster) damagedEndIsNamed() {
 	x.flip(x.pieces("a", kindChanges)[2])
 	before, last := x.past["a"][1], x.past["a"][2]
 	for _, m := range []Moment{{}, {Time: last.time}, {Revision: last.revision}} {
@@ -195,7 +195,7 @@ func (x *ruin) damagedEndIsNamed() {
 	x.says(made.Lacking, "keyspace a ends early")
 }
 
-func (x *ruin) lostTenantsStopNoOther() {
+func (x *lostCluster) lostTenantsStopNoOther() {
 	snapshots, err := x.reader().allSnapshots(x.t.Context())
 	check(x.t, err)
 	x.flip(slices.Concat(x.pieces("a", kindBase), snapshots[1], snapshots[0][len(snapshots[0])-1:])...)
@@ -206,7 +206,7 @@ func (x *ruin) lostTenantsStopNoOther() {
 	}
 }
 
-func (x *ruin) badLineIsNoDamage() {
+func (x *lostCluster) badLineIsNoDamage() {
 	broken := func(_ string, _ int, body []byte) io.Reader {
 		return io.MultiReader(bytes.NewReader(body[:min(len(body), 100)]), iotest.ErrReader(io.ErrUnexpectedEOF))
 	}
@@ -232,7 +232,7 @@ func (x *ruin) badLineIsNoDamage() {
 	}
 }
 
-func (x *ruin) badSectorIsNoDamage() {
+func (x *lostCluster) badSectorIsNoDamage() {
 	check(x.t, x.sortThrough(&faulty{}))
 	base := x.pieces("a", kindBase)[1].object.Key
 	r := x.readerThrough(&faulty{answer: func(key string, _ int, body []byte) io.Reader {
@@ -247,7 +247,7 @@ func (x *ruin) badSectorIsNoDamage() {
 	}
 }
 
-func (x *ruin) packsAreFetchedOnce() {
+func (x *lostCluster) packsAreFetchedOnce() {
 	b := &faulty{}
 	r := x.readerThrough(b)
 	r.freeSpace = func(string) (int64, error) { return 1 << 40, nil }
@@ -259,7 +259,7 @@ func (x *ruin) packsAreFetchedOnce() {
 	}
 }
 
-func (x *ruin) verifyMissesWhatIsGone() {
+func (x *lostCluster) verifyMissesWhatIsGone() {
 	check(x.t, x.sortThrough(&faulty{}))
 	x.flip(x.pieces("a", kindBase)[0], x.pieces("gone", kindBase)[1])
 	check(x.t, x.latestFaults(x.reader()))
@@ -270,7 +270,7 @@ func (x *ruin) verifyMissesWhatIsGone() {
 	x.says(x.latestFaults(x.reader()), "the catalog is missing")
 }
 
-func (x *ruin) tooLittleRoomIsRefused() {
+func (x *lostCluster) tooLittleSpaceIsRefused() {
 	r, out, free := x.reader(), x.t.TempDir(), int64(scratchReserve+100)
 	r.freeSpace = func(dir string) (int64, error) {
 		if dir == out {
@@ -297,7 +297,7 @@ func (x *ruin) tooLittleRoomIsRefused() {
 	}
 }
 
-func (x *ruin) earlierMomentKeepsRevocations() {
+func (x *lostCluster) earlierMomentKeepsRevocations() {
 	r := x.reader()
 	for i := 1; i < 3; i++ {
 		_, v := x.assemble(r, x.past["a"][i].time, nil, map[string]int{"a": i, "b": i - 1, "gone": i - 1})
@@ -315,7 +315,7 @@ func (x *ruin) earlierMomentKeepsRevocations() {
 	}
 }
 
-func (x *ruin) purgeLeavesTheOthers() {
+func (x *lostCluster) purgeLeavesTheOthers() {
 	check(x.t, x.sortThrough(&faulty{keeps: true}))
 	check(x.t, os.RemoveAll(x.files("keyspaces/a")[0])) // so that it depends on the new packs
 	ids, err := x.reader().Deleted(x.t.Context(), slices.Collect(maps.Values(x.groups)))
@@ -335,12 +335,12 @@ func (x *ruin) purgeLeavesTheOthers() {
 	x.assembleWhole(x.reader())
 }
 
-func (x *ruin) sortingKeepsPacksUntilReadBack() {
+func (x *lostCluster) sortingKeepsPacksUntilReadBack() {
 	x.says(x.sortThrough(&faulty{truncates: true}), " back: ")
 	x.assembleWhole(x.reader())
 }
 
-func (x *ruin) sortingPassesABadSector() {
+func (x *lostCluster) sortingPassesABadSector() {
 	first := x.files("packs/*")[0]
 	check(x.t, x.sortThrough(&faulty{answer: func(key string, _ int, body []byte) io.Reader {
 		if strings.HasSuffix(first, key) {
@@ -354,7 +354,7 @@ func (x *ruin) sortingPassesABadSector() {
 }
 
 // All of b is lost, and an earlier group has a base under that name.
-func (x *ruin) predecessorIsNotTheLatest() {
+func (x *lostCluster) predecessorIsNotTheLatest() {
 	check(x.t, x.sortThrough(&faulty{}))
 	check(x.t, os.RemoveAll(x.files("keyspaces/b")[0]))
 	r, ctx := x.reader(), x.t.Context()
@@ -363,14 +363,14 @@ func (x *ruin) predecessorIsNotTheLatest() {
 	defer s.Close()
 	e := extent{Kind: kindBase, Group: 1, Name: "b", To: s.index, Revision: s.Revision, First: 1, Last: 1}
 	check(x.t, putObject(ctx, r.bucket, e.key(r.cluster), objectWriter{index: index{Cluster: r.cluster}}, func(w *objectWriter) error {
-		return w.add(e, tie{}, s.machine.WriteState)
+		return w.add(e, parentHash{}, s.machine.WriteState)
 	}))
 	_, err = x.restored("b", Moment{})
 	x.says(err, "gives the one before")
 	x.expect("b", Moment{Revision: s.Revision}, x.past["a"][2])
 }
 
-func (x *ruin) lossShowsWithoutAnAudit() {
+func (x *lostCluster) lossShowsWithoutAnAudit() {
 	x.remove(x.files("whole")...)
 	r, bases := x.reader(), x.pieces("a", kindBase)
 	lose := func(p piece) {
@@ -384,11 +384,11 @@ func (x *ruin) lossShowsWithoutAnAudit() {
 	x.assemble(r, time.Time{}, ErrPartial, map[string]int{"b": 2})
 }
 
-func (x *ruin) printedTimesLeadToTheirRevisions() {
+func (x *lostCluster) printedTimesLeadToTheirRevisions() {
 	spans, err := x.reader().List(x.t.Context(), "b")
 	check(x.t, err)
 	for revision, at := range map[int64]time.Time{spans[0].FromRevision: spans[0].From, spans[0].ToRevision: spans[0].To} {
-		printed, err := time.Parse(time.RFC3339, clock(at.UnixMilli()))
+		printed, err := time.Parse(time.RFC3339, formatTime(at.UnixMilli()))
 		check(x.t, err)
 		if got, err := x.restored("b", Moment{Time: printed}); err != nil || got.revision != revision || spans[0].Lost {
 			x.t.Errorf("%v of %+v leads to revision %d, %v", printed, spans[0], got.revision, err)
@@ -396,7 +396,7 @@ func (x *ruin) printedTimesLeadToTheirRevisions() {
 	}
 }
 
-func (x *ruin) emptyLifeIsNotTheLatest() {
+func (x *lostCluster) emptyLifeIsNotTheLatest() {
 	r := x.reader()
 	check(x.t, r.bucket.Put(x.t.Context(), entry{newLife(), newLife(), 1, time.Now().UnixMilli()}.key(), strings.NewReader("test")))
 	if got, err := chooseLife(x.t.Context(), r.bucket, Source{Life: LatestLife}); err != nil || got.id != r.cluster {
@@ -417,10 +417,10 @@ type faulty struct {
 	listings int
 }
 
-func (x *ruin) readerThrough(b *faulty) *Reader {
+func (x *lostCluster) readerThrough(b *faulty) *Reader {
 	r := x.reader()
-	b.Bucket, b.gets = r.bucket.(patient).Bucket, map[string]int{}
-	r.bucket = patient{b}
+	b.Bucket, b.gets = r.bucket.(retryingBucket).Bucket, map[string]int{}
+	r.bucket = retryingBucket{b}
 	return r
 }
 

@@ -14,10 +14,10 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 )
 
-// standInService asks a follower to ship a keyspace from a position on, because the leader's log begins later. It fails if it cannot.
-var standInService = peerrpc.NewService("backup.standin", peerrpc.Record[gossip](&codec), peerrpc.Empty)
+// takeOverService asks a follower to ship a keyspace from a position on, because the leader's log begins later. It fails if it cannot.
+var takeOverService = peerrpc.NewService("backup.standin", peerrpc.Record[gossip](&codec), peerrpc.Empty)
 
-// audits is what a node has heard from the audits of the present series, and has yet to do about it.
+// audits is what a node has received from the audits of the present series, and has yet to do about it.
 type audits struct {
 	// wanted asks the leader of group 0 for an audit. losses counts the groups that its audits have newly found incomplete.
 	wanted atomic.Bool
@@ -26,14 +26,14 @@ type audits struct {
 	damaged sync.Map
 
 	mu      sync.Mutex
-	results map[flotilla.GroupID]result
-	// failed says when each group was found incomplete, until an audit finds it whole. Its result is whole once the work is done.
+	results map[flotilla.GroupID]auditResult
+	// failed says when each group was found incomplete, until an audit finds it complete. Its result counts as complete once the work is done.
 	failed map[flotilla.GroupID]time.Time
 	// lacking names the groups that this node's last audit has found incomplete, sorted.
 	lacking []string
 }
 
-func (r *result) asksForWork() bool { return r.Baseless || len(r.Holes) > 0 }
+func (r *auditResult) asksForWork() bool { return r.Baseless || len(r.Holes) > 0 }
 
 // noteDamage asks for an audit, in which that piece counts as missing.
 func (t *target) noteDamage(id pieceID) {
@@ -50,35 +50,35 @@ func (a *audits) isDamaged(p piece) bool {
 	return found || p.object.Size <= int64(trailerBytes)
 }
 
-func (a *audits) take(r result) {
+func (a *audits) take(r auditResult) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r.Seen = max(r.Seen, a.results[r.Group].Seen)
 	a.results[r.Group] = r
 }
 
-// hear takes a result that comes from an audit.
-func (a *audits) hear(r result) {
+// record records a result that comes from an audit.
+func (a *audits) record(r auditResult) {
 	a.take(r)
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.failed == nil {
 		a.failed = map[flotilla.GroupID]time.Time{}
 	}
-	if delete(a.failed, r.Group); !r.whole() {
+	if delete(a.failed, r.Group); !r.isComplete() {
 		a.failed[r.Group] = time.Now()
 	}
 }
 
-// hasFailed reports whether the last audit has found a group incomplete. Another follows within sortInterval, so older news means that this
-// node has missed it.
+// hasFailed reports whether the last audit has found a group incomplete. Another follows within sortInterval, so an older result means that
+// this node has missed it.
 func (a *audits) hasFailed(g flotilla.GroupID) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return time.Since(a.failed[g]) < sortInterval
 }
 
-func (a *audits) of(g flotilla.GroupID) *result {
+func (a *audits) of(g flotilla.GroupID) *auditResult {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	r := a.results[g]
@@ -87,12 +87,12 @@ func (a *audits) of(g flotilla.GroupID) *result {
 }
 
 // done drops the work for a group. If something is still missing, the next audit asks again.
-func (a *audits) done(g flotilla.GroupID) { a.take(result{Group: g}) }
+func (a *audits) done(g flotilla.GroupID) { a.take(auditResult{Group: g}) }
 
 func (a *audits) forget(gone func(flotilla.GroupID) bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	maps.DeleteFunc(a.results, func(g flotilla.GroupID, _ result) bool { return gone(g) })
+	maps.DeleteFunc(a.results, func(g flotilla.GroupID, _ auditResult) bool { return gone(g) })
 	maps.DeleteFunc(a.failed, func(g flotilla.GroupID, _ time.Time) bool { return gone(g) })
 }
 
@@ -117,9 +117,9 @@ func (a *audits) lackingNow() []string {
 }
 
 func firstOf(names []string) string {
-	const most = 4
-	if len(names) > most {
-		return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+	const maxCount = 4
+	if len(names) > maxCount {
+		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxCount], ", "), len(names)-maxCount)
 	}
 	return strings.Join(names, ", ")
 }
@@ -127,18 +127,18 @@ func firstOf(names []string) string {
 // refill adds to the pack what an audit has found missing of a keyspace: the commands if the log still has them, and otherwise a base.
 func (s *Shipper) refill(p *pack, t *target, d due) error {
 	r := s.audits.of(d.group.ID)
-	at, known, _ := s.ledger.position(d.group.ID)
+	at, known, _ := s.tracker.position(d.group.ID)
 	if !known || !r.asksForWork() {
 		return nil
 	}
 	defer func() { s.audits.take(*r) }()
-	for least := max(p.room-maxShareBytes, 0); len(r.Holes) > 0; {
-		if p.room <= least {
+	for least := max(p.bytesLeft-maxShareBytes, 0); len(r.Holes) > 0; {
+		if p.bytesLeft <= least {
 			p.more = true
 			return nil
 		}
 		h := &r.Holes[0]
-		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.room-least)
+		commands, last, err := s.host.Group(at.Group).Commands(h.From, h.To, p.bytesLeft-least)
 		if err != nil || last == h.From || !allTimed(commands) {
 			r.Baseless, r.Holes = r.Baseless || h.Needed, r.Holes[1:]
 			continue
@@ -148,10 +148,10 @@ func (s *Shipper) refill(p *pack, t *target, d due) error {
 			e.Revision, r.Holes = h.After, r.Holes[1:]
 		}
 		content := encodeChanges(&e, commands, nil)
-		if err := p.addSmall(e, s.tieAt(e.Group, e.From), content); err != nil {
+		if err := p.addSmall(e, s.parentHashAt(e.Group, e.From), content); err != nil {
 			return err
 		}
-		p.room, p.positions = p.room-len(content), append(p.positions, at)
+		p.bytesLeft, p.positions = p.bytesLeft-len(content), append(p.positions, at)
 	}
 	if r.Baseless = r.Baseless && at.BaseAt <= r.BaseAt; r.Baseless {
 		return s.addBase(p, t, d, at, false)
@@ -159,27 +159,27 @@ func (s *Shipper) refill(p *pack, t *target, d due) error {
 	return nil
 }
 
-// findStandIn reports whether another replica has the commands after a position, and will ship them. A leader that was just rebuilt from
+// findTakeOver reports whether another replica has the commands after a position, and will ship them. A leader that was just rebuilt from
 // a snapshot lacks them, and a new base would leave a gap.
-func (s *Shipper) findStandIn(t *target, d due, at position) bool {
+func (s *Shipper) findTakeOver(t *target, d due, at position) bool {
 	ctx, cancel := context.WithTimeout(s.life, gossipTimeout)
 	defer cancel()
-	for a := range standInService.Each(ctx, s.host, s.reachedMembers(&d.group), gossip{Series: t.settings.Series, Tell: []position{at}}) {
+	for a := range takeOverService.Each(ctx, s.host, s.reachedMembers(&d.group), gossip{Series: t.settings.Series, Tell: []position{at}}) {
 		if a.Err == nil {
-			s.ask(ctx, t, []flotilla.GroupID{at.Group}) // the position here may be outdated too
+			s.fetchPositions(ctx, t, []flotilla.GroupID{at.Group}) // the position here may be outdated too
 			return true
 		}
 	}
 	return false
 }
 
-func (s *Shipper) serveStandIn(_ context.Context, _ flotilla.NodeID, g gossip) (none peerrpc.None, _ error) {
+func (s *Shipper) serveTakeOver(_ context.Context, _ flotilla.NodeID, g gossip) (none peerrpc.None, _ error) {
 	refusal := &flotilla.Error{Code: flotilla.CodeConflict, Detail: "the replica here lacks those commands too"}
 	if g.Series != s.followSeries() || len(g.Tell) != 1 {
 		return none, refusal
 	}
-	s.ledger.merge(g.Series, g.Tell)
-	at, _, _ := s.ledger.position(g.Tell[0].Group)
+	s.tracker.merge(g.Series, g.Tell)
+	at, _, _ := s.tracker.position(g.Tell[0].Group)
 	if at.Index > g.Tell[0].Index {
 		return none, nil
 	}
@@ -191,6 +191,6 @@ func (s *Shipper) serveStandIn(_ context.Context, _ flotilla.NodeID, g gossip) (
 	if _, last, err := s.host.Group(at.Group).Commands(at.Index, latest, 1); err != nil || last == at.Index {
 		return none, refusal
 	}
-	s.ledger.standIn(at.Group, time.Now().UnixMilli())
+	s.tracker.takeOver(at.Group, time.Now().UnixMilli())
 	return none, nil
 }

@@ -6,16 +6,16 @@ import (
 	"flotilla/catalog"
 )
 
-// Other keys begin a series, because each keyspace needs a base that they open. But what was shipped is still there. So the changes go on
-// from where they are, and no moment is lost while the bases are on their way.
+// Other keys begin a series, because each keyspace needs a base that they open. But what was shipped is still there. So the changes
+// continue from where they are, and no moment is lost while the bases are being uploaded.
 
-// onlyRekeyed reports whether a backup stays at its place, and has other keys.
+// onlyRekeyed reports whether a backup stays at its location, and has other keys.
 func onlyRekeyed(was, now catalog.Backup) bool {
-	return !was.IsZero() && placeOf(was) == placeOf(now) && !slices.Equal(was.Recipients, now.Recipients)
+	return !was.IsZero() && backupLocationOf(was) == backupLocationOf(now) && !slices.Equal(was.Recipients, now.Recipients)
 }
 
-// rekey begins a series in which the keyspaces keep their positions, but lack a base. The other groups are saved anew.
-func (l *ledger) rekey(series uint64) {
+// rekey begins a series in which the keyspaces keep their positions, but lack a base. The other groups are saved again.
+func (l *tracker) rekey(series uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for g, p := range l.positions {

@@ -67,7 +67,7 @@ func TestNodeThatMissesARestoreAcknowledgesNoWrite(t *testing.T) {
 			t.Fatalf("node 3 knows it as %s", name)
 		}
 		addUser := mvccwire.Request(mvccwire.OpAuth, mvccwire.UserAdd.Message(mvccwire.AppendBytes(nil, 1, []byte("u"))))
-		// The put comes last. It waits for node 1 to report its room, and node 2 may relay the catalog meanwhile.
+		// The put comes last. It waits for node 1 to report its free space, and node 2 may relay the catalog meanwhile.
 		for _, command := range [][]byte{addUser, put("k", "later", 0)} {
 			if err := c.write(stale, old, command); err != mvccwire.ErrRetired && stale.host.View().NameOf(old) == "a" {
 				t.Errorf("op %d at the node that is cut off: %v", command[0], err)
@@ -185,7 +185,7 @@ func TestKeyspaceThatIsReplacedBeforeItsFirstBase(t *testing.T) {
 	})
 }
 
-// Its base would bear a time at which the name was another's, and stand in for that one until that has a base.
+// Its base would carry a time at which another keyspace had the name, and be taken for that one's until that has a base.
 func TestKeyspaceThatWasReplacedBeforeTheBackupBeganIsLeftOut(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()

@@ -36,7 +36,7 @@ type State struct {
 	Complete time.Time
 	// Successor is a group that has taken the name after the Latest state, and of which the backup has no base. It is 0 without one.
 	Successor wire.GroupID
-	// Avoided has a sentence for each object that could not be used, and for which others have stood in.
+	// Avoided has a sentence for each object that could not be used, and that were replaced by others.
 	Avoided []string
 
 	dir     string
@@ -47,8 +47,8 @@ type State struct {
 	term       flotilla.Term
 	batch      []flotilla.Command
 	batchBytes int
-	// tie is that of the entry at index.
-	tie tie
+	// parentHash is that of the entry at index.
+	parentHash parentHash
 	// through, unless 0, is the last revision that is taken from a command which replays several. shortened says that one had more.
 	through   int64
 	shortened bool
@@ -77,22 +77,22 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		return nil, err
 	}
 	err = reread(ctx, func() error {
-		reaches, _, _ := readRolls(ctx, r.bucket, r.cluster) // without them, less counts as complete
-		lives, err := r.lives(ctx, name)
+		watermarks, _, _ := readWatermarks(ctx, r.bucket, r.cluster) // without them, less counts as complete
+		histories, err := r.histories(ctx, name)
 		if err == nil {
-			lives, err = r.unmixed(ctx, lives, m)
+			histories, err = r.unmixed(ctx, histories, m)
 		}
 		if err != nil {
 			return err
 		}
-		c, err := choose(lives, m)
+		c, err := choose(histories, m)
 		if err != nil {
 			return errors.Join(r.unreadableSince(c.end.Last), err)
 		}
-		if _, err := r.checkRoom(ctx, []chain{c}, m, ""); err != nil {
+		if _, err := r.checkSpace(ctx, []chain{c}, m, ""); err != nil {
 			return err
 		}
-		if s, err = r.follow(ctx, lifeOf(lives, c), c, m); err != nil && s != nil {
+		if s, err = r.follow(ctx, historyOf(histories, c), c, m); err != nil && s != nil {
 			return errors.Join(fmt.Errorf("%w; the last state before it can be had with --revision %d", err, s.Revision), s.Close())
 		}
 		if err != nil || !s.Latest || m.Time.IsZero() && m.Revision > 0 {
@@ -101,10 +101,10 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 		if err := r.unreadableSince(c.end.Last); err != nil {
 			return errors.Join(fmt.Errorf("%w; it may have later changes, so take what is there with --revision %d, or move it away", err, s.Revision), s.Close())
 		}
-		if s.Complete, err = reaches.complete(c); err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
+		if s.Complete, err = watermarks.complete(c); err != nil && (m.Time.IsZero() || m.Time.After(s.Complete)) {
 			return errors.Join(err, s.Close())
 		}
-		if s.Successor, err = r.lostSuccessor(ctx, lives); s.Successor != 0 && m.Time.IsZero() {
+		if s.Successor, err = r.lostSuccessor(ctx, histories); s.Successor != 0 && m.Time.IsZero() {
 			err = fmt.Errorf("%w: it has no base of the keyspace that was last called %s; --revision %d gives the one before", ErrNoMoment, name, s.Revision)
 		}
 		if err != nil {
@@ -118,8 +118,8 @@ func (r *Reader) Restore(ctx context.Context, name string, m Moment) (s *State, 
 	return s, nil
 }
 
-// replay follows a chain as far as m, and at least to the index least. stopped says that it has met a command after m.
-func (r *Reader) replay(ctx context.Context, c chain, m Moment, least wire.Index) (s *State, stopped bool, err error) {
+// replay follows a chain as far as m, and at least to minIndex. stopped says that it has met a command after m.
+func (r *Reader) replay(ctx context.Context, c chain, m Moment, minIndex wire.Index) (s *State, stopped bool, err error) {
 	if s, err = r.loadBase(ctx, c.base); err != nil {
 		return nil, false, err
 	}
@@ -134,7 +134,7 @@ func (r *Reader) replay(ctx context.Context, c chain, m Moment, least wire.Index
 			}
 			stop = s.Revision >= m.Revision
 		}
-		stopped = stop && next.Index > least
+		stopped = stop && next.Index > minIndex
 		return !stopped, nil
 	})
 	if err != nil {
@@ -164,7 +164,7 @@ func (r *Reader) loadBase(ctx context.Context, base piece) (*State, error) {
 	if err == nil {
 		s.machine = machine.(*mvcc.Machine)
 		err = r.readPieces(ctx, []piece{base}, func(_ extent, content io.Reader) error {
-			s.tie = tieIn(content)
+			s.parentHash = parentHashIn(content)
 			return s.machine.Restore(base.To, content)
 		})
 	}
@@ -181,15 +181,15 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 		if e.From > have {
 			return fmt.Errorf("%w after index %d", errHole, have)
 		}
-		seam, last := newSeam(have, s.tie, e, content), flotilla.Command{}
+		seam, last := newContinuityCheck(have, s.parentHash, e, content), flotilla.Command{}
 		err := readChanges(content, func(c change) error {
 			if c.Index <= have {
 				seam.pass(c)
 				return nil
 			}
-			if goOn, err := wanted(c); err != nil {
+			if keepGoing, err := wanted(c); err != nil {
 				return err
-			} else if !goOn {
+			} else if !keepGoing {
 				return errEnough
 			}
 			if err := seam.check(); err != nil {
@@ -204,8 +204,8 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 		if err != nil || e.To <= have {
 			return err
 		}
-		if s.index, s.tie = e.To, (tie{}); last.Index == e.To {
-			s.tie = tieOf(last)
+		if s.index, s.parentHash = e.To, (parentHash{}); last.Index == e.To {
+			s.parentHash = parentHashOf(last)
 		}
 		return seam.check()
 	})

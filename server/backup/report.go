@@ -22,7 +22,7 @@ func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
 		return nil
 	}
 	placed, _ := s.host.View().FindGroup(g)
-	p, known, since := s.ledger.position(g)
+	p, known, since := s.tracker.position(g)
 	r, here := s.host.Replica(g)
 	if answers := r.Leader == s.host.NodeID() || here && known && r.Leader == wire.NoNode; !answers || placed.Until != 0 {
 		return nil
@@ -34,16 +34,16 @@ func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	if seen := s.audits.of(g).Seen; seen != 0 {
 		f.Whole = timeAt(seen)
 	}
-	if !known && since == 0 { // no round has looked at it yet
+	if !known && since == 0 { // no round has checked it yet
 		since = time.Now().UnixMilli()
-		s.ledger.touch(g, since)
+		s.tracker.markOpen(g, since)
 	}
 	if m := s.node.Store().Lookup(g); m != nil && since != 0 {
 		if index, _ := m.Latest(); !known || index > p.Index || p.lacksBase() {
-			f.BehindSeconds, f.Error = max(time.Since(time.UnixMilli(since)).Seconds(), 0.001), s.troubles.first(troubleShipping, troubleBases)
+			f.BehindSeconds, f.Error = max(time.Since(time.UnixMilli(since)).Seconds(), 0.001), s.workErrors.first(workShipping, workBases)
 		}
 	}
-	if f.Error == "" && !s.audits.of(g).whole() {
+	if f.Error == "" && !s.audits.of(g).isComplete() {
 		f.Error = "the bucket has lost objects, which are shipped again"
 	} else if f.BehindSeconds == 0 && s.audits.hasFailed(g) { // while it is behind, an error would keep a restore from waiting for the round
 		f.Error = "the bucket had lost objects, and no audit has yet seen that they are back"
@@ -51,9 +51,9 @@ func (s *Shipper) figures(g flotilla.GroupID) *protocol.KeyspaceBackup {
 	return f
 }
 
-// late returns the names of the keyspaces led here whose backup is lateAfter behind, and how far the latest of all is.
+// late returns the names of the keyspaces led here whose backup is lateAfter behind, and the largest lag of all.
 func (s *Shipper) late() (names []string, worst float64) {
-	for _, id := range s.ledger.openGroups() {
+	for _, id := range s.tracker.openGroups() {
 		if f := s.figures(id); f != nil {
 			if worst = max(worst, f.BehindSeconds); f.BehindSeconds >= lateAfter.Seconds() {
 				g, _ := s.host.View().FindGroup(id)
@@ -79,9 +79,9 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 		warn("backup_incomplete", "the bucket has lost objects, so the backup cannot restore "+firstOf(names),
 			"find what deletes them, such as a rule of the bucket; the nodes ship them again")
 	}
-	if fork := s.learn(historyNews{}).Fork; fork != "" && !s.mayBeginLife() {
-		warn("backup_failing", fmt.Sprintf("node %d ships nothing, because the backup has another history of this cluster: %s", self, fork), wayToALife)
-	} else if why := s.troubles.first(troubleShipping, troubleKeyspace, troubleBases, troubleCatalog, troubleSnapshots, troubleTidying, troubleAuditing, troubleFarewells); why != "" {
+	if fork := s.learn(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
+		warn("backup_failing", fmt.Sprintf("node %d ships nothing, because the backup has another history of this cluster: %s", self, fork), newLifeAdvice)
+	} else if why := s.workErrors.first(workShipping, workKeyspace, workBases, workCatalog, workSnapshots, workMaintenance, workAuditing, workFinalFlushes); why != "" {
 		warn("backup_failing", fmt.Sprintf("node %d: %s", self, why), "mend the cause, or change the place with `flotilla backup configure`; the node keeps trying")
 	}
 	return list
@@ -99,7 +99,7 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 			_, worst := s.late()
 			return worst
 		}),
-		gauge("failing", "1 while some work of this node for the backup fails.", func() float64 { return oneIf[s.troubles.any()] }),
+		gauge("failing", "1 while some work of this node for the backup fails.", func() float64 { return oneIf[s.workErrors.any()] }),
 		gauge("incomplete", "Keyspaces and other groups whose newest state the bucket lacked at the last audit, at the leader of group 0.",
 			func() float64 { return float64(len(s.audits.lackingNow())) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "flotilla_backup_losses_total", Help: "How often a group was found incomplete in the bucket."},
@@ -111,24 +111,24 @@ func (s *Shipper) Collectors() []prometheus.Collector {
 
 // The kinds of work that can fail, as messages name them.
 const (
-	troubleShipping  = "shipping changes"
-	troubleKeyspace  = "shipping a keyspace"
-	troubleBases     = "shipping a base"
-	troubleCatalog   = "saving the catalog"
-	troubleSnapshots = "saving a group"
-	troubleTidying   = "tidying the bucket"
-	troubleAuditing  = "checking the bucket"
-	troubleFarewells = "shipping a deleted keyspace"
+	workShipping     = "shipping changes"
+	workKeyspace     = "shipping a keyspace"
+	workBases        = "shipping a base"
+	workCatalog      = "saving the catalog"
+	workSnapshots    = "saving a group"
+	workMaintenance  = "tidying the bucket"
+	workAuditing     = "checking the bucket"
+	workFinalFlushes = "shipping a deleted keyspace"
 )
 
-// troubles has the last error of each kind of work, and logs when one begins or ends.
-type troubles struct {
+// workErrors has the last error of each kind of work, and logs when a failure begins or ends.
+type workErrors struct {
 	log *slog.Logger
 	mu  sync.Mutex
 	of  map[string]error
 }
 
-func (t *troubles) note(work string, err error) {
+func (t *workErrors) note(work string, err error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch was := t.of[work]; {
@@ -145,23 +145,23 @@ func (t *troubles) note(work string, err error) {
 	}
 }
 
-func (t *troubles) clear() {
+func (t *workErrors) clear() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.of = nil
 }
 
-func (t *troubles) any() bool {
+func (t *workErrors) any() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return len(t.of) > 0
 }
 
-// first describes the first of the works that fails, or returns "".
-func (t *troubles) first(works ...string) string {
+// first describes the first of the given kinds of work that fails, or returns "".
+func (t *workErrors) first(kinds ...string) string {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, work := range works {
+	for _, work := range kinds {
 		if err := t.of[work]; err != nil {
 			return fmt.Sprintf("%s fails: %.300s", work, err)
 		}

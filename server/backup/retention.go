@@ -22,7 +22,7 @@ func sweep(ctx context.Context, t *target, view func() *catalog.View, now time.T
 	return next, err
 }
 
-// sweepOnce goes on if it cannot write a mark, and then deletes all that does not depend on one.
+// sweepOnce continues if it cannot write a mark, and then deletes all that does not depend on one.
 func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now time.Time) (next time.Time, _ error) {
 	var doomed []string
 	var unmarked, unread error
@@ -32,7 +32,7 @@ func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now ti
 		}
 		return unmarked == nil
 	}
-	visit := func(l *life) error {
+	visit := func(l *keyspaceHistory) error {
 		e := l.pieces[0].extent
 		deleted := isDeleted(view(), e.Group) // a group that this catalog has never heard of is no deleted one
 		if deleted && !slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
@@ -59,26 +59,26 @@ func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now ti
 		return nil
 	}
 	for _, folder := range []string{keyspacesFolder(t.cluster, ""), groupsFolder(t.cluster)} {
-		if err := eachLife(ctx, t.bucket, t.cluster, folder, visit); err != nil {
+		if err := eachHistory(ctx, t.bucket, t.cluster, folder, visit); err != nil {
 			return next, err
 		}
 	}
 	return next, cmp.Or(t.bucket.Delete(ctx, doomed), unmarked, unread)
 }
 
-// putEmpty stores an object that says all by its name.
+// putEmpty stores an object whose name carries all its information.
 func putEmpty(ctx context.Context, t *target, e extent) error {
 	return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(*objectWriter) error { return nil })
 }
 
 // safelyExpired is expired, but reads a base back before it lets the older ones go. A damaged one counts as absent.
-func (l *life) safelyExpired(ctx context.Context, t *target, deleted bool, now time.Time) (expired []piece, due int64, _ error) {
+func (l *keyspaceHistory) safelyExpired(ctx context.Context, t *target, deleted bool, now time.Time) (expired []piece, due int64, _ error) {
 	expired, due = l.expired(deleted, now.UnixMilli(), t.keep().Milliseconds())
-	bases, going := l.ofKind(kindBase), len((&life{expired}).ofKind(kindBase))
+	bases, going := l.ofKind(kindBase), len((&keyspaceHistory{expired}).ofKind(kindBase))
 	if going == 0 || going == len(bases) {
 		return expired, due, nil
 	}
-	next, r := bases[going].object, &Reader{bucket: patient{t.bucket}, cluster: t.cluster}
+	next, r := bases[going].object, &Reader{bucket: retryingBucket{t.bucket}, cluster: t.cluster}
 	var bad []placed
 	sections, err := r.indexOf(ctx, next)
 	if err == nil {
@@ -88,7 +88,7 @@ func (l *life) safelyExpired(ctx context.Context, t *target, deleted bool, now t
 	case len(bad) > 0 || errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign):
 		t.noteDamage(bases[going].id())
 		rest := slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool { return p.object == next })
-		return (&life{rest}).safelyExpired(ctx, t, deleted, now)
+		return (&keyspaceHistory{rest}).safelyExpired(ctx, t, deleted, now)
 	case err != nil:
 		return nil, due, fmt.Errorf("read %s: %w", next.Key, err)
 	}
@@ -98,9 +98,9 @@ func (l *life) safelyExpired(ctx context.Context, t *target, deleted bool, now t
 // expired returns the pieces that can go at the time now, in the order in which to delete them, and when more can. due is 0 for never.
 //
 // The moments since now-keep need the last base before then, and all that follows it. A deleted group keeps that much until keep has passed
-// since its end. Of the snapshots of a group that is no keyspace, the newest stays, and the last of each day within keep. So do the
+// since its end. Of the snapshots of a group that is not a keyspace, the newest stays, and the last of each day within keep. So do the
 // catalogs on both sides of a deletion, because the earlier one has the last trust and settings of that keyspace.
-func (l *life) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
+func (l *keyspaceHistory) expired(deleted bool, now, keep int64) (expired []piece, due int64) {
 	soon := func(at int64) {
 		if at > now && (due == 0 || at < due) {
 			due = at

@@ -18,12 +18,12 @@ import (
 )
 
 const (
-	// scratchReserve is the room that package mvcc leaves free on any disk.
+	// scratchReserve is the space that package mvcc leaves free on any disk.
 	scratchReserve = 48 << 20
 	// recordBytes is what a record takes in a keyspace's file beside its key and value, with its entry in the index.
 	recordBytes = 128
-	// The backup knows only compressed sizes. Data is taken to fit unmeasured if there is room for usualRatio times those, and for
-	// extremeRatio times up to ampleBytes. So a large keyspace is downloaded twice only where room is short.
+	// The backup knows only compressed sizes. Data is assumed to fit without measuring if there is space for usualRatio times those, and for
+	// extremeRatio times up to ampleBytes. So a large keyspace is downloaded twice only where space is short.
 	usualRatio, extremeRatio, ampleBytes = 16, 4096, 16 << 30
 )
 
@@ -39,7 +39,7 @@ func (r *Reader) free(dir string) (int64, error) {
 	return fileutil.FreeSpace(dir)
 }
 
-// scratchFault marks an error of a replay that has run out of room.
+// scratchFault marks an error of a replay that has run out of space.
 func scratchFault(err error) error {
 	if fileutil.IsDiskFull(err) && !errors.Is(err, ErrScratch) {
 		return fmt.Errorf("%w: %w", ErrScratch, err)
@@ -50,9 +50,9 @@ func scratchFault(err error) error {
 // footprint is the bytes that keyspaces take: the largest while it is replayed, and all of them in an archive.
 type footprint struct{ scratch, archive int64 }
 
-// checkRoom refuses to begin unless each chain fits into the scratch space at m, and all of them into archiveDir if that is given.
+// checkSpace refuses to begin unless each chain fits into the scratch space at m, and all of them into archiveDir if that is given.
 // It returns the scratch space that they need.
-func (r *Reader) checkRoom(ctx context.Context, chains []chain, m Moment, archiveDir string) (int64, error) {
+func (r *Reader) checkSpace(ctx context.Context, chains []chain, m Moment, archiveDir string) (int64, error) {
 	probe, err := os.MkdirTemp(r.tempDir, "flotilla-restore-")
 	if err != nil {
 		return 0, fmt.Errorf("%w: %w", ErrScratch, err)
@@ -97,7 +97,7 @@ func sameVolume(a, b string) bool {
 	return syscall.Stat(a, &x) == nil && syscall.Stat(b, &y) == nil && x.Dev == y.Dev
 }
 
-// ample returns the room in which so many stored bytes are taken to fit.
+// ample returns the space in which so many stored bytes are assumed to fit.
 func ample(stored int64) int64 {
 	return scratchReserve + usualRatio*stored + min(extremeRatio*stored, ampleBytes)
 }

@@ -24,14 +24,14 @@ import (
 const (
 	// shipInterval is the time between two packs of a node. The loss of all nodes costs about that many seconds of writes.
 	shipInterval = 5 * time.Second
-	// lookInterval is how often a node checks whether a round should come early.
-	lookInterval = shipInterval / 10
+	// pollInterval is how often a node checks whether a round should come early.
+	pollInterval = shipInterval / 10
 	// lateAfter is from when status says that a keyspace's backup is behind.
 	lateAfter = time.Minute
 	// closeTimeout is how long Close tries to ship the last changes, and then how long it waits for a directory that hangs.
 	closeTimeout = 2 * time.Second
-	// theBackup names the work of this package in the report of a panic.
-	theBackup = "the backup"
+	// panicLabel names the work of this package in the report of a panic.
+	panicLabel = "the backup"
 )
 
 // Shipper carries out the continuous backup at one node. It does nothing while the cluster has none. It only reads what is committed, so a
@@ -43,18 +43,18 @@ type Shipper struct {
 	log   *slog.Logger
 	guard *guard.Guard
 
-	ledger ledger
-	// series is the ledger's, and 0 without a backup. following is held while it changes, and guards the settings that it is of.
+	tracker tracker
+	// series is the tracker's, and 0 without a backup. following is held while it changes, and guards the settings that it belongs to.
 	series    atomic.Uint64
 	followed  catalog.Backup
 	following sync.Mutex
 	// firstSeries is the one that the node has started with, and everFollowed has all that it knows of as its keys.
 	firstSeries  uint64
 	everFollowed sync.Map
-	// bygone has the keyspaces that were replaced before the series began. named has when this node saw a restored keyspace get its
+	// replacedEarlier has the keyspaces that were replaced before the series began. named has when this node saw a restored keyspace get its
 	// name, in Unix milliseconds. following guards both.
-	bygone map[flotilla.GroupID]bool
-	named  map[flotilla.GroupID]int64
+	replacedEarlier map[flotilla.GroupID]bool
+	named           map[flotilla.GroupID]int64
 	// shipments counts the packs and bases of all nodes that this one has heard of, and requests its own requests to the bucket.
 	shipments atomic.Uint64
 	requests  atomic.Int64
@@ -65,24 +65,24 @@ type Shipper struct {
 	target *target
 	seen   *catalog.View
 	seenAt int64
-	// waiting says that the last round could not ship yet, for a reason that passes quickly. left has the keyspaces with a backlog
+	// waiting says that the last round could not ship yet, for a transient reason. left has the keyspaces with a backlog
 	// that it has left to another leader.
 	waiting bool
 	left    []flotilla.GroupID
 	// gaps has the index after which a gap was last logged for a keyspace. Every round of an outage finds it again.
 	gaps map[flotilla.GroupID]flotilla.Index
 
-	jobs      jobs
-	troubles  troubles
-	history   history
-	audits    audits
-	farewells farewells
+	jobs         jobs
+	workErrors   workErrors
+	forkDetector forkDetector
+	audits       audits
+	finalFlushes finalFlushes
 
-	life    context.Context
-	end     context.CancelFunc
-	stop    chan struct{} // closed to ask for a last round
-	hurries chan func()   // asks for a round, and is called after it
-	tasks   sync.WaitGroup
+	life          context.Context
+	end           context.CancelFunc
+	stop          chan struct{} // closed to ask for a last round
+	roundRequests chan func()   // asks for a round, and is called after it
+	tasks         sync.WaitGroup
 }
 
 // target is the settings of a backup, ready for use.
@@ -92,7 +92,7 @@ type target struct {
 	cluster    wire.ClusterID
 	bucket     bucket.Bucket
 	recipients []age.Recipient
-	// audits hears of damage, unless it is nil. forkMarked says that the mark of a fork is stored.
+	// audits is notified of damage, unless it is nil. forkMarked says that the mark of a fork is stored.
 	audits     *audits
 	forkMarked bool
 }
@@ -108,44 +108,44 @@ func (t *target) writer() objectWriter {
 func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s := &Shipper{node: node, guard: node.Guard(), host: node.Host(), dir: dir, log: cmp.Or(log, slog.New(slog.DiscardHandler)), stop: make(chan struct{})}
 	s.life, s.end = context.WithCancel(context.Background())
-	s.troubles.log, s.gaps = s.log, map[flotilla.GroupID]flotilla.Index{}
-	s.ledger.reset(0)
-	s.named, s.hurries = map[flotilla.GroupID]int64{}, make(chan func(), 1)
-	s.audits.results, s.farewells.of = map[flotilla.GroupID]result{}, map[flotilla.GroupID]*farewell{}
+	s.workErrors.log, s.gaps = s.log, map[flotilla.GroupID]flotilla.Index{}
+	s.tracker.reset(0)
+	s.named, s.roundRequests = map[flotilla.GroupID]int64{}, make(chan func(), 1)
+	s.audits.results, s.finalFlushes.of = map[flotilla.GroupID]auditResult{}, map[flotilla.GroupID]*finalFlush{}
 	s.firstSeries = s.followSeries()
 	s.loadPositions()
-	s.recallBygone()
-	s.learn(historyNews{}) // it wakes now, before it takes commands
+	s.recoverReplacedEarlier()
+	s.learn(historyState{}) // this records the start time, before it takes commands
 	historyService.Serve(s.host, s.serveHistory)
-	standingService.Serve(s.host, s.serveStanding)
+	progressService.Serve(s.host, s.serveProgress)
 	auditService.Serve(s.host, s.serveAudit)
-	standInService.Serve(s.host, s.serveStandIn)
-	farewellService.Serve(s.host, s.serveFarewell)
-	hurryService.Serve(s.host, s.serveHurry)
+	takeOverService.Serve(s.host, s.serveTakeOver)
+	finalFlushService.Serve(s.host, s.serveFinalFlush)
+	shipNowService.Serve(s.host, s.serveShipNow)
 	gossipService.Serve(s.host, s.serveGossip)
 	probeService.Serve(s.host, s.serveProbe)
-	node.SetShipper(tap{s})
+	node.SetShipper(keyspaceObserver{s})
 	node.SetBackupFigures(s.figures)
 	s.tasks.Go(s.run)
-	s.tasks.Go(func() { s.guard.Keep(s.life, theBackup, s.watchCatalog) })
-	s.tasks.Go(func() { s.guard.Keep(s.life, theBackup, s.keepTidying) })
+	s.tasks.Go(func() { s.guard.Keep(s.life, panicLabel, s.watchCatalog) })
+	s.tasks.Go(func() { s.guard.Keep(s.life, panicLabel, s.runMaintenance) })
 	return s
 }
 
-// tap implements keyspaces.Shipper.
-type tap struct{ *Shipper }
+// keyspaceObserver implements keyspaces.Shipper.
+type keyspaceObserver struct{ *Shipper }
 
-func (t tap) Applied(g flotilla.GroupID, index flotilla.Index, revision int64) {
+func (t keyspaceObserver) Applied(g flotilla.GroupID, index flotilla.Index, revision int64) {
 	if t.series.Load() != 0 {
-		t.ledger.applied(g, index, revision, time.Now().UnixMilli())
+		t.tracker.applied(g, index, revision, time.Now().UnixMilli())
 	}
 }
 
 // Shipped asks for the whole log of a keyspace whose position this node has yet to learn, as after a crash or while another node
 // writes the first base.
-func (t tap) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
-	if index, known := t.ledger.neededAfter(g); known {
-		return max(index, 1) - 1, true // the last entry that was shipped gives the tie
+func (t keyspaceObserver) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
+	if index, known := t.tracker.neededAfter(g); known {
+		return max(index, 1) - 1, true // the last entry that was shipped gives the parent hash
 	}
 	view := t.host.View()
 	return 0, view.Backup().Series != 0 && view.NameOf(g) != ""
@@ -153,7 +153,7 @@ func (t tap) Shipped(g flotilla.GroupID) (flotilla.Index, bool) {
 
 func (s *Shipper) cluster() wire.ClusterID { return s.host.View().Identity.ClusterID }
 
-// followSeries has the ledger begin another series if the settings name one, and returns the present one.
+// followSeries has the tracker begin another series if the settings name one, and returns the present one.
 func (s *Shipper) followSeries() uint64 {
 	s.following.Lock()
 	defer s.following.Unlock()
@@ -161,13 +161,13 @@ func (s *Shipper) followSeries() uint64 {
 	now := view.Backup()
 	if now.Series != s.series.Load() {
 		if onlyRekeyed(s.followed, now) {
-			s.ledger.rekey(now.Series)
+			s.tracker.rekey(now.Series)
 		} else {
-			s.ledger.reset(now.Series)
-			s.bygone = map[flotilla.GroupID]bool{}
+			s.tracker.reset(now.Series)
+			s.replacedEarlier = map[flotilla.GroupID]bool{}
 			for g := range view.Live() {
 				if g.FormerName != "" {
-					s.bygone[g.ID] = true
+					s.replacedEarlier[g.ID] = true
 				}
 			}
 		}
@@ -179,11 +179,11 @@ func (s *Shipper) followSeries() uint64 {
 	return now.Series
 }
 
-// recallBygone corrects bygone after a restart, at which the series did not begin. A keyspace has had its name during the series if an
-// earlier one of that name was shipped.
-func (s *Shipper) recallBygone() {
-	_, positions := s.ledger.all()
-	maps.DeleteFunc(s.bygone, func(id flotilla.GroupID, _ bool) bool {
+// recoverReplacedEarlier corrects bygone after a restart, at which the series did not begin. A keyspace has had its name during the series
+// if an earlier one of that name was shipped.
+func (s *Shipper) recoverReplacedEarlier() {
+	_, positions := s.tracker.all()
+	maps.DeleteFunc(s.replacedEarlier, func(id flotilla.GroupID, _ bool) bool {
 		g, _ := s.host.View().FindGroup(id)
 		return slices.ContainsFunc(positions, func(p position) bool { return p.Name == g.FormerName && p.Group <= id })
 	})
@@ -202,9 +202,9 @@ func (s *Shipper) watchCatalog() {
 				s.named[g.ID] = time.Now().UnixMilli()
 			}
 			s.following.Unlock()
-			if g.Deleted && s.farewells.any.Load() {
+			if g.Deleted && s.finalFlushes.any.Load() {
 				select {
-				case s.hurries <- func() {}:
+				case s.roundRequests <- func() {}:
 				default:
 				}
 			}
@@ -220,12 +220,12 @@ func (s *Shipper) namedAt(g flotilla.GroupID) int64 {
 	return s.named[g]
 }
 
-// hadItsName reports whether a keyspace that stands aside has had a real name during the series. Any other must get no base, which
+// hadItsName reports whether a keyspace that was set aside has had a real name during the series. Any other must get no base, which
 // would pass for the state of the name's holder.
 func (s *Shipper) hadItsName(g *catalog.Group) bool {
 	s.following.Lock()
 	defer s.following.Unlock()
-	return g.FormerName != "" && !s.bygone[g.ID]
+	return g.FormerName != "" && !s.replacedEarlier[g.ID]
 }
 
 // Close ships the last changes if that is quick, and stops. Call it once, before the host closes.
@@ -259,13 +259,13 @@ func (s *Shipper) run() {
 	defer func() { s.target.close() }()
 	ticks := time.NewTicker(shipInterval)
 	defer ticks.Stop()
-	file := stored{version: s.ledger.version()}
+	file := stored{version: s.tracker.version()}
 	s.waiting = s.series.Load() != 0
 	for last := false; !last; {
 		done := func() {}
 		var look <-chan time.Time
 		if s.waiting || len(s.left) > 0 {
-			look = time.After(lookInterval)
+			look = time.After(pollInterval)
 		}
 		select {
 		case <-look:
@@ -273,18 +273,18 @@ func (s *Shipper) run() {
 				continue
 			}
 		case <-ticks.C:
-		case done = <-s.hurries:
+		case done = <-s.roundRequests:
 		case <-s.stop:
 			last = true
 		case <-s.life.Done():
 			return
 		}
-		s.guard.Try(guard.NoGroup, theBackup, func() {
+		s.guard.Try(guard.NoGroup, panicLabel, func() {
 			for began := time.Now(); s.round(s.life) && time.Since(began) < storeInterval && syncutil.Sleep(s.life, time.Millisecond) == nil; {
 			}
 		})
 		done()
-		s.guard.Try(guard.NoGroup, theBackup, func() { file = s.storePositions(file, last) })
+		s.guard.Try(guard.NoGroup, panicLabel, func() { file = s.storePositions(file, last) })
 	}
 }
 
@@ -306,29 +306,29 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 		s.target.close()
 		s.target, s.seen, s.seenAt = nil, &catalog.View{}, 0
 	}
-	farewells := s.dueFarewells(view)
+	finalFlushes := s.dueFinalFlushes(view)
 	if view.Backup().IsZero() {
-		s.learn(historyNews{}) // it forgets the folder
-		s.troubles.clear()
+		s.learn(historyState{}) // it forgets the folder
+		s.workErrors.clear()
 		return false
 	}
 	s.findNew(view)
 	if s.target == nil {
 		t, err := s.open(view.Backup())
-		if s.troubles.note(troubleShipping, err); err != nil {
+		if s.workErrors.note(workShipping, err); err != nil {
 			return false
 		}
 		s.target = t
 	}
 	err := s.checkHistory(ctx, s.target)
 	if err != nil && ctx.Err() == nil {
-		s.troubles.note(troubleShipping, err)
+		s.workErrors.note(workShipping, err)
 	}
 	if !s.ownsFolder() || !s.host.View().Backup().Equal(s.target.settings) {
 		s.waiting = err == nil
 		return false
 	}
-	s.troubles.note(troubleFarewells, s.shipFarewells(ctx, s.target, farewells))
+	s.workErrors.note(workFinalFlushes, s.shipFinalFlushes(ctx, s.target, finalFlushes))
 	s.saveOtherGroups(s.target, view)
 	return s.shipPack(ctx, s.target, view)
 }
@@ -338,11 +338,11 @@ func (s *Shipper) findNew(view *catalog.View) {
 	now, deleted := time.Now().UnixMilli(), false
 	for g := range view.ChangedSince(s.seen) {
 		if deleted = deleted || g.Deleted; g.Name != "" && g.Hosted(s.host.NodeID()) {
-			s.ledger.touch(g.ID, cmp.Or(s.seenAt, now))
+			s.tracker.markOpen(g.ID, cmp.Or(s.seenAt, now))
 		}
 	}
 	if s.seen, s.seenAt = view, now; deleted {
-		s.ledger.forget(func(id flotilla.GroupID) bool { return isDeleted(view, id) })
+		s.tracker.forget(func(id flotilla.GroupID) bool { return isDeleted(view, id) })
 		s.audits.forget(func(id flotilla.GroupID) bool { return isDeleted(view, id) })
 		maps.DeleteFunc(s.gaps, func(id flotilla.GroupID, _ flotilla.Index) bool { return isDeleted(view, id) })
 	}

@@ -151,8 +151,8 @@ func TestKeyspaceWithoutABaseIsBehind(t *testing.T) {
 	})
 }
 
-// Neither rest nor a restart of all nodes ships a keyspace again.
-func TestRestCostsNoRequest(t *testing.T) {
+// Neither idling nor a restart of all nodes ships a keyspace again.
+func TestIdleBackupMakesNoRequest(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
 		c.apply(c.create("a"), put("k", "1", 0))
@@ -172,7 +172,7 @@ func TestRestCostsNoRequest(t *testing.T) {
 	})
 }
 
-// A base that is too large for a pack travels beside the changes, which go on from it.
+// A base that is too large for a pack travels beside the changes, which continue from it.
 func TestLargeBase(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
@@ -238,8 +238,8 @@ func TestConfigureRefuses(t *testing.T) {
 	})
 }
 
-// Until its first base, the backup has nothing of a keyspace. The one that had the name before must not stand in for it.
-func TestPredecessorDoesNotStandInBeforeTheFirstBase(t *testing.T) {
+// Until its first base, the backup has nothing of a keyspace. The one that had the name before must not be restored in its place.
+func TestPredecessorIsNotRestoredBeforeTheFirstBase(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
 		g := c.create("a")
@@ -264,7 +264,7 @@ func TestPredecessorDoesNotStandInBeforeTheFirstBase(t *testing.T) {
 func TestCommandsThatWereShippedTwice(t *testing.T) {
 	simulate(t, 1, func(t *testing.T, c *cluster) {
 		c.startAll()
-		g, l := c.create("a"), &c.nodes[1].ledger
+		g, l := c.create("a"), &c.nodes[1].tracker
 		c.configure(catalog.Backup{})
 		outdated, _, _ := l.position(g)
 		c.apply(g, put("k", "1", 0))

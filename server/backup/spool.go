@@ -30,8 +30,8 @@ type spooled struct {
 	whole  bool
 }
 
-// beginSpool gives the reader a spool if there are several chains to read. It leaves spared bytes of the scratch space alone.
-func (r *Reader) beginSpool(chains []chain, spared int64) (end func()) {
+// beginSpool gives the reader a spool if there are several chains to read. It leaves reserved bytes of the scratch space free.
+func (r *Reader) beginSpool(chains []chain, reserved int64) (end func()) {
 	if len(chains) < 2 {
 		return func() {}
 	}
@@ -41,7 +41,7 @@ func (r *Reader) beginSpool(chains []chain, spared int64) (end func()) {
 		return func() {}
 	}
 	_ = os.Remove(file.Name()) // so that a kill leaves nothing
-	r.spool = &spool{file: file, limit: (free - spared) / spoolShare, packs: map[string]*spooled{}}
+	r.spool = &spool{file: file, limit: (free - reserved) / spoolShare, packs: map[string]*spooled{}}
 	return func() {
 		r.spool = nil
 		_ = file.Close() // its content is of no more use
@@ -72,7 +72,7 @@ func (s *spool) section(ctx context.Context, b bucket.Bucket, o bucket.Object, a
 	return stored
 }
 
-// place returns that of a pack, or nil if it gets none.
+// place returns the position of a pack in the file, or nil if it is not spooled.
 func (s *spool) place(o bucket.Object) *spooled {
 	if s == nil {
 		return nil

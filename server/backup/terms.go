@@ -13,7 +13,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Terms are what the catalog has of a keyspace: who may come in, and its settings.
+// Terms are what the catalog has of a keyspace: who has access, and its settings.
 type Terms struct {
 	Access catalog.Access
 	Wishes catalog.Wishes
@@ -25,25 +25,25 @@ type Terms struct {
 	Shared []catalog.Authority
 }
 
-// Terms returns the last ones of the keyspace that was the group id, as State.Group names it. They are never those of an earlier moment,
-// because trust that was withdrawn since must not come back. For the same reason no older catalog stands in for a damaged one. If the
-// name has passed to another group, the terms let in only those whom both let in. Errors are as those of Restore.
+// Terms returns the last saved access rules and settings of the keyspace that was the group id, as State.Group names it. They are never those
+// of an earlier moment, because trust that was withdrawn since must not come back. For the same reason no older catalog is used in place of a
+// damaged one. If the name has passed to another group, the terms admit only the clients that both admit. Errors are as those of Restore.
 func (r *Reader) Terms(ctx context.Context, name string, id wire.GroupID) (t Terms, err error) {
 	err = reread(ctx, func() error {
 		all, err := r.allSnapshots(ctx)
 		if err != nil {
 			return err
 		}
-		lives, err := r.lives(ctx, name)
+		histories, err := r.histories(ctx, name)
 		if err == nil {
-			t, err = r.terms(ctx, all[wire.MetadataGroup], name, id, lives)
+			t, err = r.terms(ctx, all[wire.MetadataGroup], name, id, histories)
 		}
 		return err
 	})
 	return t, err
 }
 
-func (r *Reader) terms(ctx context.Context, catalogs []piece, name string, id wire.GroupID, lives []*life) (t Terms, err error) {
+func (r *Reader) terms(ctx context.Context, catalogs []piece, name string, id wire.GroupID, histories []*keyspaceHistory) (t Terms, err error) {
 	if len(catalogs) == 0 {
 		return t, fmt.Errorf("%w: the catalog is missing", ErrNoMoment)
 	}
@@ -54,8 +54,8 @@ func (r *Reader) terms(ctx context.Context, catalogs []piece, name string, id wi
 	if t, err = r.lastTerms(ctx, catalogs, newest, name, id); err != nil {
 		return t, err
 	}
-	if n := len(lives); n > 0 && lives[n-1].pieces[0].Group != id {
-		later, err := r.lastTerms(ctx, catalogs, newest, name, lives[n-1].pieces[0].Group)
+	if n := len(histories); n > 0 && histories[n-1].pieces[0].Group != id {
+		later, err := r.lastTerms(ctx, catalogs, newest, name, histories[n-1].pieces[0].Group)
 		if err != nil {
 			return Terms{}, err
 		}
@@ -65,7 +65,7 @@ func (r *Reader) terms(ctx context.Context, catalogs []piece, name string, id wi
 	return t, nil
 }
 
-// lastTerms returns those in the last catalog in which the group id, or what has replaced it, has the name.
+// lastTerms returns the Terms in the last catalog in which the group id, or what has replaced it, has the name.
 func (r *Reader) lastTerms(ctx context.Context, catalogs []piece, c savedCatalog, name string, id wire.GroupID) (_ Terms, err error) {
 	over := func(c savedCatalog) bool {
 		g, _ := c.FindGroup(id)
@@ -94,12 +94,12 @@ func (r *Reader) lastTerms(ctx context.Context, catalogs []piece, c savedCatalog
 	return Terms{Access: g.Access, Wishes: g.Wishes, Saved: timeAt(c.saved), Shared: certauth.Shared(c.View, &g)}, nil
 }
 
-// narrowed returns the access that lets in only those whom both a and b let in.
+// narrowed returns the access that admits only the clients that both a and b admit.
 func narrowed(a, b catalog.Access) catalog.Access {
 	both := catalog.Access{Open: a.Open && b.Open, Suspended: a.Suspended || b.Suspended}
-	for _, authority := range a.Authorities {
-		if slices.Contains(b.Authorities, authority) {
-			both.Authorities = append(both.Authorities, authority)
+	for _, ca := range a.Authorities {
+		if slices.Contains(b.Authorities, ca) {
+			both.Authorities = append(both.Authorities, ca)
 		}
 	}
 	return both

@@ -15,7 +15,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// firstSaveTimeout is how long after the catalog a group that is no keyspace may get its first snapshot. A node saves few at a time.
+// firstSaveTimeout is how long after the catalog a group that is not a keyspace may get its first snapshot. A node saves few at a time.
 const firstSaveTimeout = 10 * time.Minute
 
 // ErrDiffers says that the commands in a backup do not lead to the state that the keyspace had.
@@ -27,21 +27,21 @@ type Verdict struct {
 	// Compared counts the later bases whose hash the replay has reached. Live says that it has also reached that of the running keyspace.
 	Compared int  `json:"compared"`
 	Live     bool `json:"live"`
-	// Err is nil if the span is sound. It is an *ObjectError, ErrDiffers, ErrNoMoment for what is missing, or that of the bucket.
+	// Err is nil if the span is intact. It is an *ObjectError, ErrDiffers, ErrNoMoment for what is missing, or that of the bucket.
 	Err error `json:"-"`
 }
 
 // Verify restores every span of the keyspace with that name, or of all if it is empty, from its beginning to its end. On the way it
 // compares the hash of the state with that of each later base, and with the one in live for that group, if the backup reaches it. It calls
-// tell for each span, and for each keyspace of the saved catalog that is missing. Without a name it also reads the newest snapshot of
-// each other group, and tells of a missing catalog. It ends with an error if the bucket or the scratch space fails.
-func (r *Reader) Verify(ctx context.Context, name string, live map[wire.GroupID]flotilla.StateHash, tell func(Verdict)) error {
-	return (&verification{Reader: r, name: name, live: live, tell: tell}).run(ctx)
+// report for each span, and for each keyspace of the saved catalog that is missing. Without a name it also reads the newest snapshot of
+// each other group, and reports a missing catalog. It ends with an error if the bucket or the scratch space fails.
+func (r *Reader) Verify(ctx context.Context, name string, live map[wire.GroupID]flotilla.StateHash, report func(Verdict)) error {
+	return (&verification{Reader: r, name: name, live: live, report: report}).run(ctx)
 }
 
 // VerifyLatest is Verify for what a recovery of the latest state reads: the newest base of each keyspace that exists, and its changes.
-func (r *Reader) VerifyLatest(ctx context.Context, name string, live map[wire.GroupID]flotilla.StateHash, tell func(Verdict)) error {
-	return (&verification{Reader: r, name: name, live: live, tell: tell, latest: true}).run(ctx)
+func (r *Reader) VerifyLatest(ctx context.Context, name string, live map[wire.GroupID]flotilla.StateHash, report func(Verdict)) error {
+	return (&verification{Reader: r, name: name, live: live, report: report, latest: true}).run(ctx)
 }
 
 // verification is a Verify under way.
@@ -49,7 +49,7 @@ type verification struct {
 	*Reader
 	name   string
 	live   map[wire.GroupID]flotilla.StateHash
-	tell   func(Verdict)
+	report func(Verdict)
 	latest bool
 	// catalog is the newest saved one. Its View is nil if that cannot be read.
 	catalog savedCatalog
@@ -61,41 +61,41 @@ func (x *verification) run(ctx context.Context) error {
 	if err := reread(ctx, func() (err error) { others, err = x.verifyGroups(ctx); return err }); err != nil {
 		return err
 	}
-	reaches, _, err := readRolls(ctx, x.bucket, x.cluster)
+	watermarks, _, err := readWatermarks(ctx, x.bucket, x.cluster)
 	if err != nil {
 		return err
 	}
-	lives, err := x.awaitLives(ctx)
+	histories, err := x.awaitHistories(ctx)
 	if err != nil {
 		return err
 	}
-	if others = slices.Concat(x.mixedOrCut(ctx, lives, reaches), x.missing(lives), others); x.latest {
-		lives = x.current(lives)
+	if others = slices.Concat(x.mixedOrTruncated(ctx, histories, watermarks), x.missing(histories), others); x.latest {
+		histories = x.current(histories)
 	}
 	var chains []chain
-	for _, l := range lives {
+	for _, l := range histories {
 		chains = append(chains, x.wanted(l).stages()...)
 	}
-	needed, err := x.checkRoom(ctx, chains, Moment{}, "")
+	needed, err := x.checkSpace(ctx, chains, Moment{}, "")
 	if err != nil {
 		return err
 	}
 	defer x.beginSpool(chains, needed)()
 	for _, key := range slices.Sorted(maps.Keys(x.unreadable)) {
-		x.tell(Verdict{Err: x.unreadable[key]})
+		x.report(Verdict{Err: x.unreadable[key]})
 	}
-	for _, l := range lives {
-		if err := x.tellLife(ctx, l); err != nil {
+	for _, l := range histories {
+		if err := x.reportHistory(ctx, l); err != nil {
 			return err
 		}
 	}
 	for _, v := range others {
-		x.tell(v)
+		x.report(v)
 	}
 	return nil
 }
 
-// verifyGroups reads the catalog. Without a name it returns the verdicts on all groups that are no keyspaces.
+// verifyGroups reads the catalog. Without a name it returns the verdicts on all groups that are not keyspaces.
 func (x *verification) verifyGroups(ctx context.Context) (verdicts []Verdict, _ error) {
 	snapshots, err := x.awaitCatalog(ctx)
 	if err != nil {
@@ -142,12 +142,12 @@ func (x *verification) awaitCatalog(ctx context.Context) (map[wire.GroupID]piece
 	}
 }
 
-// awaitLives lists the keyspaces. If the catalog was saved just now, it gives the new ones a few rounds for their first bases.
-func (x *verification) awaitLives(ctx context.Context) ([]*life, error) {
+// awaitHistories lists the keyspaces. If the catalog was saved just now, it gives the new ones a few rounds for their first bases.
+func (x *verification) awaitHistories(ctx context.Context) ([]*keyspaceHistory, error) {
 	for {
-		lives, err := x.lives(ctx, x.name)
-		if err != nil || len(x.missing(lives)) == 0 || time.Since(timeAt(x.catalog.saved)).Abs() > 3*shipInterval {
-			return lives, err
+		histories, err := x.histories(ctx, x.name)
+		if err != nil || len(x.missing(histories)) == 0 || time.Since(timeAt(x.catalog.saved)).Abs() > 3*shipInterval {
+			return histories, err
 		}
 		if err := syncutil.Sleep(ctx, shipInterval/2); err != nil {
 			return nil, err
@@ -156,12 +156,12 @@ func (x *verification) awaitLives(ctx context.Context) ([]*life, error) {
 }
 
 // missing returns a verdict for each keyspace of the catalog of which the backup has no data.
-func (x *verification) missing(lives []*life) (verdicts []Verdict) {
+func (x *verification) missing(histories []*keyspaceHistory) (verdicts []Verdict) {
 	if x.catalog.View == nil {
 		return nil
 	}
 	shipped := map[Span]bool{}
-	for _, l := range lives {
+	for _, l := range histories {
 		hasData := slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == kindBase || p.Kind == kindChanges })
 		shipped[Span{Name: l.pieces[0].Name, Group: l.pieces[0].Group}] = hasData
 	}
@@ -173,11 +173,11 @@ func (x *verification) missing(lives []*life) (verdicts []Verdict) {
 	return verdicts
 }
 
-// current returns the last life of each name. A deleted one counts only if it was asked for by name.
-func (x *verification) current(lives []*life) (current []*life) {
-	for i, l := range lives {
+// current returns the last history of each name. A deleted one counts only if it was asked for by name.
+func (x *verification) current(histories []*keyspaceHistory) (current []*keyspaceHistory) {
+	for i, l := range histories {
 		e := l.pieces[0].extent
-		replaced := i+1 < len(lives) && lives[i+1].pieces[0].Name == e.Name
+		replaced := i+1 < len(histories) && histories[i+1].pieces[0].Name == e.Name
 		if !replaced && (x.name != "" || x.catalog.View == nil || !isDeleted(x.catalog.View, e.Group)) {
 			current = append(current, l)
 		}
@@ -185,34 +185,34 @@ func (x *verification) current(lives []*life) (current []*life) {
 	return current
 }
 
-// tellLife tells the verdicts on l. It returns an error that would befall the other keyspaces too.
-func (x *verification) tellLife(ctx context.Context, l *life) error {
+// reportHistory reports the results for l. It returns an error that would affect the other keyspaces too.
+func (x *verification) reportHistory(ctx context.Context, l *keyspaceHistory) error {
 	var verdicts []Verdict
 	err := reread(ctx, func() error {
-		verdicts = x.verifyLife(ctx, x.wanted(l), x.live)
+		verdicts = x.verifyHistory(ctx, x.wanted(l), x.live)
 		for _, v := range verdicts {
-			if mayPass(v.Err) {
-				return cmp.Or(x.renew(ctx, l), v.Err)
+			if isTransient(v.Err) {
+				return cmp.Or(x.relist(ctx, l), v.Err)
 			} else if errors.Is(v.Err, ErrScratch) || errors.Is(v.Err, errUnread) && !isFault(v.Err) {
 				return v.Err
 			}
 		}
 		return nil
 	})
-	if ctx.Err() != nil || err != nil && !mayPass(err) {
+	if ctx.Err() != nil || err != nil && !isTransient(err) {
 		return cmp.Or(ctx.Err(), err)
 	}
 	for i, v := range verdicts {
-		if c, _ := l.newestChain(); i+1 == len(verdicts) && errors.Is(v.Err, ErrDamaged) && c.beyond == nil && x.reaches(ctx, l, c) {
+		if c, _ := l.newestChain(); i+1 == len(verdicts) && errors.Is(v.Err, ErrDamaged) && c.beyond == nil && x.watermarks(ctx, l, c) {
 			v.Err = fmt.Errorf("%w; the latest state can be restored without it", v.Err)
 		}
-		x.tell(v)
+		x.report(v)
 	}
 	return nil
 }
 
 // wanted returns the part of l that is to be verified.
-func (x *verification) wanted(l *life) *life {
+func (x *verification) wanted(l *keyspaceHistory) *keyspaceHistory {
 	c, found := l.newestChain()
 	if !x.latest || !found {
 		return l
@@ -222,8 +222,8 @@ func (x *verification) wanted(l *life) *life {
 	return &part
 }
 
-// reaches reports whether any way leads to the end of c.
-func (r *Reader) reaches(ctx context.Context, l *life, c chain) bool {
+// watermarks reports whether any way leads to the end of c.
+func (r *Reader) watermarks(ctx context.Context, l *keyspaceHistory, c chain) bool {
 	s, err := r.follow(ctx, l, c, Moment{})
 	return s != nil && errors.Join(err, s.Close()) == nil
 }
@@ -233,20 +233,20 @@ func discard(_ extent, content io.Reader) error {
 	return err
 }
 
-// renew lists the pieces of l again, because they may have moved.
-func (r *Reader) renew(ctx context.Context, l *life) error {
-	lives, err := r.lives(ctx, l.pieces[0].Name)
-	for _, now := range lives {
-		if compareLives(now, l) == 0 {
+// relist lists the pieces of l again, because they may have moved.
+func (r *Reader) relist(ctx context.Context, l *keyspaceHistory) error {
+	histories, err := r.histories(ctx, l.pieces[0].Name)
+	for _, now := range histories {
+		if compareHistories(now, l) == 0 {
 			*l = *now
 		}
 	}
 	return err
 }
 
-func (r *Reader) verifyLife(ctx context.Context, l *life, live map[wire.GroupID]flotilla.StateHash) (verdicts []Verdict) {
+func (r *Reader) verifyHistory(ctx context.Context, l *keyspaceHistory, live map[wire.GroupID]flotilla.StateHash) (verdicts []Verdict) {
 	chains, spans := l.chains(), l.spans()
-	if _, err := choose([]*life{l}, Moment{}); len(chains) == 0 && len(l.ofKind(kindChanges)) > 0 {
+	if _, err := choose([]*keyspaceHistory{l}, Moment{}); len(chains) == 0 && len(l.ofKind(kindChanges)) > 0 {
 		return []Verdict{{Span: Span{Name: l.pieces[0].Name, Group: l.pieces[0].Group}, Err: err}}
 	}
 	for i, c := range chains {
@@ -267,7 +267,7 @@ type checkpoint struct {
 	base  *piece
 }
 
-func (r *Reader) verifyChain(ctx context.Context, l *life, c chain, live map[wire.GroupID]flotilla.StateHash, v *Verdict) error {
+func (r *Reader) verifyChain(ctx context.Context, l *keyspaceHistory, c chain, live map[wire.GroupID]flotilla.StateHash, v *Verdict) error {
 	var points []checkpoint
 	for _, base := range l.ofKind(kindBase) {
 		if base.extent != c.base.extent && c.base.To <= base.To && base.To <= c.end.To {
@@ -298,7 +298,7 @@ func (r *Reader) verifyChain(ctx context.Context, l *life, c chain, live map[wir
 	return compareBefore(wire.MaxNumber)
 }
 
-// compare holds s against a checkpoint. The running keyspace may be beyond the end of the backup, and then differs with good reason.
+// compare checks s against a checkpoint. The running keyspace may be beyond the end of the backup, and then differs with good reason.
 func (r *Reader) compare(ctx context.Context, s *State, p checkpoint, running [32]byte, end flotilla.Index, v *Verdict) error {
 	got, err := s.sum()
 	if err != nil {
@@ -323,7 +323,7 @@ func (r *Reader) compare(ctx context.Context, s *State, p checkpoint, running [3
 	return err
 }
 
-// rebase has s go on in a new file that is made from a base. The old one has all that was written, so over a whole span it would outgrow
+// rebase has s continue in a new file that is made from a base. The old one has all that was written, so over a whole span it would outgrow
 // any scratch space.
 func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
 	err := s.Close()
@@ -338,7 +338,7 @@ func (r *Reader) rebase(ctx context.Context, s *State, base piece) error {
 }
 
 // stages returns a chain from each base of l to the next, which is what a verification has in the scratch space at once.
-func (l *life) stages() (stages []chain) {
+func (l *keyspaceHistory) stages() (stages []chain) {
 	bases, changes := l.ofKind(kindBase), l.ofKind(kindChanges)
 	for i, base := range bases {
 		c, reached := chain{base: base}, base.To

@@ -54,7 +54,7 @@
 //   - A new call does not wait. call.serve and call.run (call.go) refuse it if there is no memory for the call itself.
 //     Calls have a reserve, which connections, streams and watches cannot use up (internal/tenant/budget/purpose.go).
 //   - A large request waits before it is read, in call.awaitMemory (memory.go), for half of a request's timeout.
-//   - A query waits for the memory of its answer at the replica that builds it, in allowance.await (server/keyspaces/allowance.go),
+//   - A query waits for the memory of its answer at the replica that builds it, in memoryMeter.await (server/keyspaces/memorymeter.go),
 //     for five seconds at a time. If that replica is at another node, a large answer waits again at the client's node before it is
 //     fetched, in Exchange.Fetch (internal/cluster/peerrpc/pieces.go).
 //   - A stream that is already admitted waits for its next message (window.go) and its next events (server/keyspaces/feed.go), and

@@ -13,9 +13,9 @@ import (
 
 // The services of this package. Node.Start and leases.start register their handlers.
 var (
-	// roomService asks how much disk space a node has for keyspaces.
-	roomService = peerrpc.NewService("flotilla.room", peerrpc.Empty, offerCodec)
-	// fitService asks a voter whether it has room for commands that are no growth.
+	// headroomService asks how much disk space a node has for keyspaces.
+	headroomService = peerrpc.NewService("flotilla.room", peerrpc.Empty, offerCodec)
+	// fitService asks a voter whether it has space for commands that do not grow a keyspace.
 	fitService = peerrpc.NewService("keyspace.fit", recordOf[fitRequest](), recordOf[fitReply]())
 	// indexService answers with the mvcc.Footprint.Index of a replica.
 	indexService = peerrpc.NewService("keyspace.index", peerrpc.GroupID, recordOf[uint64]())
@@ -29,7 +29,7 @@ var (
 	// permitService has a replica say from its own state whether a caller has a right.
 	permitService = peerrpc.NewService("keyspace.permit", recordOf[permitRequest](), peerrpc.Bytes)
 
-	// agesService answers with the timelines that a node has of some keyspaces. Versions before 0.4 lack it, and the next one.
+	// agesService answers with the timelines that a node has of some keyspaces. Versions before 0.4 lack this service and the next.
 	agesService = peerrpc.NewService("keyspace.ages", peerrpc.Record[agesRequest](&agesCodec), peerrpc.Record[[]keyspaceAges](&agesCodec))
 	// flagsService answers with the retention in a node's flags.
 	flagsService = peerrpc.NewService("keyspace.retention", peerrpc.Empty, recordOf[retention.Policy]())
@@ -47,8 +47,8 @@ var (
 	remainsService = peerrpc.NewService("keyspace.export.remains", peerrpc.GroupID, recordOf[madeExport]())
 	// readService answers with a piece of an export. A read at the end frees the file.
 	readService = peerrpc.NewService("keyspace.export.read", recordOf[pieceRequest](), peerrpc.Bytes)
-	// standingService asks how far a replica has come. It needs no quorum.
-	standingService = peerrpc.NewService("keyspace.standing", peerrpc.GroupID, recordOf[standing]())
+	// progressService asks for a replica's progress. It needs no quorum.
+	progressService = peerrpc.NewService("keyspace.standing", peerrpc.GroupID, recordOf[replicaProgress]())
 	// logEndService asks where the log of a replica ends. Versions before 0.4 lack it.
 	logEndService = peerrpc.NewService("keyspace.log-end", peerrpc.GroupID, recordOf[logEnd]())
 

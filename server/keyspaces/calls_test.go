@@ -14,7 +14,7 @@ import (
 // Other versions rely on these bytes. historywire_test.go has those of a history.
 func TestCallsKeepTheirBytes(t *testing.T) {
 	none := peerrpc.None{}
-	peerrpctest.Golden(t, roomService, "flotilla.room", none, "", offer{-5, map[flotilla.GroupID]int64{7: 1 << 20}}, "090780808001")
+	peerrpctest.Golden(t, headroomService, "flotilla.room", none, "", offer{-5, map[flotilla.GroupID]int64{7: 1 << 20}}, "090780808001")
 	peerrpctest.Golden(t, fitService, "keyspace.fit", fitRequest{7, [][]byte{{1}}}, "920791c40101", fitReply{true, []int64{2}}, "92c39102")
 	peerrpctest.Golden(t, indexService, "keyspace.index", 300, "cd012c", 7, "07")
 	peerrpctest.Golden(t, recentService, "keyspace.recent", []byte("a"), "61", protocol.KeyspaceHistory{
@@ -38,7 +38,7 @@ func TestCallsKeepTheirBytes(t *testing.T) {
 	peerrpctest.Golden(t, remainsService, "keyspace.export.remains", 300, "cd012c", made, madeHex)
 	peerrpctest.Golden(t, readService, "keyspace.export.read", pieceRequest{7, 300}, "9207cd012c", []byte{1, 2}, "0102")
 	peerrpctest.Golden(t, logEndService, "keyspace.log-end", 300, "cd012c", logEnd{2, 9}, "920209")
-	peerrpctest.Golden(t, standingService, "keyspace.standing", 300, "cd012c", standing{9, 300, 1 << 20}, "9309cd012cce00100000")
+	peerrpctest.Golden(t, progressService, "keyspace.standing", 300, "cd012c", replicaProgress{9, 300, 1 << 20}, "9309cd012cce00100000")
 
 	peerrpctest.Golden(t, copyService, "keyspace.copy",
 		copyRequest{7, "b", 300}, "9307a162cd012c", flotilla.Imported{Group: 8, Revision: 300, Notes: []string{"n"}}, "9308cd012c91a16e")

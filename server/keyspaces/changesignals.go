@@ -26,7 +26,7 @@ func (s *changeSignals) next(g flotilla.GroupID) <-chan struct{} {
 	return s.of[g]
 }
 
-// raise wakes all who wait for g.
+// raise wakes all goroutines that wait for g.
 func (s *changeSignals) raise(g flotilla.GroupID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -50,13 +50,13 @@ func (s *changeSignals) observe(store *mvcc.Store) {
 func (n *Node) signalOutages() {
 	select {
 	case <-n.used:
-	case <-n.life.Done():
+	case <-n.ctx.Done():
 		return
 	}
 	replicas := n.Host().Follow()
 	defer replicas.Close()
 	terms := map[flotilla.GroupID]flotilla.Term{}
-	for n.life.Err() == nil {
+	for n.ctx.Err() == nil {
 		for _, g := range replicas.Take() {
 			if _, led := n.serving(g); !led {
 				n.changes.raise(g)
@@ -65,7 +65,7 @@ func (n *Node) signalOutages() {
 		}
 		select {
 		case <-replicas.Changed():
-		case <-n.life.Done():
+		case <-n.ctx.Done():
 		}
 	}
 }

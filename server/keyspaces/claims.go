@@ -16,9 +16,9 @@ import (
 )
 
 const (
-	// maxLedgerBytes bounds the ledger of one replica, and writeBytes is what a write takes in it besides its key.
-	maxLedgerBytes = 256 << 10
-	writeBytes     = 64
+	// maxWriteLogBytes bounds the write log of one replica, and writeBytes is what a write takes in it besides its key.
+	maxWriteLogBytes = 256 << 10
+	writeBytes       = 64
 	// maxBarred is the number of requests that a replica keeps out of its log. Each beyond freeBarred takes barredBytes of the
 	// keyspace's memory.
 	maxBarred   = 4096
@@ -28,29 +28,29 @@ const (
 
 var errClaimGivenUp = errors.New("the request for this claim was given up")
 
-// claims tells whose write has made a claim to a lock or a leadership.
+// claims tracks which request wrote the key that claims a lock or a leadership.
 //
 // All requests with one lease write the same key in the same way. So a node that has not heard the outcome of its write cannot
 // see from the key whether that write has landed, or only the client's next try at another node, which may hold the lock by now.
-// Therefore the commands carry a mvccwire.ClaimMark, and each replica notes in a ledger which request wrote at which revision, and
+// Therefore the commands carry a mvccwire.ClaimMark, and each replica notes in a write log which request wrote at which revision, and
 // which requests were given up since.
 //
-// The ledgers are in memory and no part of the replicated state, so they change nothing that a command does. A ledger may lack
-// writes, but what it has is true. A claim counts as abandoned only if a ledger accounts for all of its writes.
+// The write logs are in memory and no part of the replicated state, so they change nothing that a command does. A write log may lack
+// writes, but what it has is true. A claim counts as abandoned only if a write log accounts for all of its writes.
 type claims struct {
-	ledgers sync.Map // of *ledger, by group
+	writeLogs sync.Map // of *ledger, by group
 }
 
-// ledger has the marked writes of one replica, oldest first.
-type ledger struct {
+// writeLog has the marked writes of one replica, oldest first.
+type writeLog struct {
 	mu     sync.Mutex
 	writes []claimWrite
-	// Once bytes exceeds room, the ledger is tidied. hold covers the room beyond uncounted.
-	bytes, room int64
-	hold        *budget.Reservation
+	// Once bytes exceeds capacity, the log is compacted. reservation covers the capacity beyond unmeteredBytes.
+	bytes, capacity int64
+	reservation     *budget.Reservation
 	// barred has the requests that were given up before their write came, oldest first.
-	barred     []uint64
-	barredHold *budget.Reservation
+	barred            []uint64
+	barredReservation *budget.Reservation
 }
 
 type claimWrite struct {
@@ -62,19 +62,19 @@ type claimWrite struct {
 
 func (w claimWrite) size() int64 { return writeBytes + int64(len(w.key)) }
 
-// note takes in the marks of a batch that m has applied.
+// note records the marks of a batch that m has applied.
 func (cs *claims) note(m machine, batch []flotilla.Command, results [][]byte) {
 	for i, result := range results {
 		mark, marked := mvccwire.ReadClaimMark(batch[i].Data)
 		if !marked {
 			continue
 		}
-		known, found := cs.ledgers.Load(m.group)
+		known, found := cs.writeLogs.Load(m.group)
 		if !found {
-			known = &ledger{room: uncounted, hold: m.tenant.Memory.ReservationFor(budget.Waiting), barredHold: m.tenant.Memory.ReservationFor(budget.Waiting)}
-			cs.ledgers.Store(m.group, known)
+			known = &writeLog{capacity: unmeteredBytes, reservation: m.tenant.Memory.ReservationFor(budget.Waiting), barredReservation: m.tenant.Memory.ReservationFor(budget.Waiting)}
+			cs.writeLogs.Store(m.group, known)
 		}
-		l := known.(*ledger)
+		l := known.(*writeLog)
 		if len(mark.Key) == 0 {
 			if !l.giveUp(mark.Request) {
 				l.bar(mark.Request)
@@ -85,11 +85,11 @@ func (cs *claims) note(m machine, batch []flotilla.Command, results [][]byte) {
 	}
 }
 
-// forget drops the ledger of a replica that has left this node.
+// forget drops the write log of a replica that has left this node.
 func (cs *claims) forget(g flotilla.GroupID) {
-	if l, found := cs.ledgers.LoadAndDelete(g); found {
-		l.(*ledger).hold.Close()
-		l.(*ledger).barredHold.Close()
+	if l, found := cs.writeLogs.LoadAndDelete(g); found {
+		l.(*writeLog).reservation.Close()
+		l.(*writeLog).barredReservation.Close()
 	}
 }
 
@@ -109,31 +109,31 @@ func (m machine) Vet(command []byte) error {
 }
 
 func (cs *claims) bars(g flotilla.GroupID, request uint64) bool {
-	known, found := cs.ledgers.Load(g)
+	known, found := cs.writeLogs.Load(g)
 	if !found {
 		return false
 	}
-	l := known.(*ledger)
+	l := known.(*writeLog)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Contains(l.barred, request)
 }
 
-// bar keeps the write of request out of the log. If there is no room for it, the keyspace's oldest barred request gives way.
-func (l *ledger) bar(request uint64) {
+// bar keeps the write of request out of the log. If there is no memory for it, the keyspace's oldest barred request is evicted.
+func (l *writeLog) bar(request uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if slices.Contains(l.barred, request) {
 		return
 	}
-	if n := len(l.barred); n == maxBarred || n >= freeBarred && l.barredHold.TryTake(barredBytes) != nil {
+	if n := len(l.barred); n == maxBarred || n >= freeBarred && l.barredReservation.TryTake(barredBytes) != nil {
 		l.barred = slices.Delete(l.barred, 0, 1)
 	}
 	l.barred = append(l.barred, request)
 }
 
-// giveUp reports whether the ledger has the write of request.
-func (l *ledger) giveUp(request uint64) bool {
+// giveUp reports whether the write log has the write of request.
+func (l *writeLog) giveUp(request uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	i := slices.IndexFunc(l.writes, func(w claimWrite) bool { return w.request == request })
@@ -144,23 +144,23 @@ func (l *ledger) giveUp(request uint64) bool {
 }
 
 // add is called only by the replica's Apply, so it reads the keyspace's file without the lock.
-func (l *ledger) add(m *mvcc.Machine, w claimWrite) {
+func (l *writeLog) add(m *mvcc.Machine, w claimWrite) {
 	l.mu.Lock()
 	l.writes, l.bytes = append(l.writes, w), l.bytes+w.size()
 	l.mu.Unlock()
-	if l.bytes <= l.room {
+	if l.bytes <= l.capacity {
 		return
 	}
-	kept := slices.DeleteFunc(slices.Clone(l.writes), func(w claimWrite) bool { return !stands(m, w) })
+	kept := slices.DeleteFunc(slices.Clone(l.writes), func(w claimWrite) bool { return !keyExists(m, w) })
 	l.bytes = 0
 	for _, w := range kept {
 		l.bytes += w.size()
 	}
-	l.hold.Shrink(0)
-	if l.room = min(2*l.bytes, maxLedgerBytes); l.room <= uncounted || l.hold.TryTake(l.room-uncounted) != nil {
-		l.room = uncounted
+	l.reservation.Shrink(0)
+	if l.capacity = min(2*l.bytes, maxWriteLogBytes); l.capacity <= unmeteredBytes || l.reservation.TryTake(l.capacity-unmeteredBytes) != nil {
+		l.capacity = unmeteredBytes
 	}
-	for ; l.bytes > l.room/2; kept = kept[1:] {
+	for ; l.bytes > l.capacity/2; kept = kept[1:] {
 		l.bytes -= kept[0].size()
 	}
 	l.mu.Lock()
@@ -168,8 +168,8 @@ func (l *ledger) add(m *mvcc.Machine, w claimWrite) {
 	l.writes = slices.Clone(kept)
 }
 
-// stands reports whether the key that w wrote has not been deleted since.
-func stands(m *mvcc.Machine, w claimWrite) bool {
+// keyExists reports whether the key that w wrote has not been deleted since.
+func keyExists(m *mvcc.Machine, w claimWrite) bool {
 	query := mvccwire.AppendBytes([]byte{byte(mvccwire.OpRange)}, etcdfield.RangeRequestKey, w.key)
 	query = mvccwire.AppendBool(query, etcdfield.RangeRequestKeysOnly, true)
 	b, err := m.Query(mvccwire.AppendInt(query, etcdfield.RangeRequestMaxCreateRevision, w.revision))
@@ -182,7 +182,7 @@ func stands(m *mvcc.Machine, w claimWrite) bool {
 }
 
 // abandoned reports whether all writes that have made kv were given up.
-func (l *ledger) abandoned(kv mvccwire.KeyValue) bool {
+func (l *writeLog) abandoned(kv mvccwire.KeyValue) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	revisions := map[int64]bool{} // a replica that is rebuilt applies commands again
@@ -195,8 +195,8 @@ func (l *ledger) abandoned(kv mvccwire.KeyValue) bool {
 }
 
 func (cs *claims) serve(_ context.Context, _ flotilla.NodeID, kv mvccwire.KeyValue) (abandoned bool, _ error) {
-	l, found := cs.ledgers.Load(flotilla.GroupID(kv.Lease))
-	return found && l.(*ledger).abandoned(kv), nil
+	l, found := cs.writeLogs.Load(flotilla.GroupID(kv.Lease))
+	return found && l.(*writeLog).abandoned(kv), nil
 }
 
 // ClaimAbandoned reports whether a replica of keyspace g knows that all requests which have written the claim kv were given up.

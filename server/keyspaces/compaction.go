@@ -21,11 +21,11 @@ const (
 	maxCompacting = 8
 	// compactTimeout bounds one proposal. A later round repeats it.
 	compactTimeout = 5 * time.Second
-	// shortestRound and longestRound bound the time between two visits of all replicas.
-	shortestRound = time.Second
-	longestRound  = 10 * time.Second
-	// autoCompaction names this work in the report of a panic.
-	autoCompaction = "the automatic compaction"
+	// minRoundInterval and maxRoundInterval bound the time between two visits of all replicas.
+	minRoundInterval = time.Second
+	maxRoundInterval = 10 * time.Second
+	// panicLabelCompaction names this work in the report of a panic.
+	panicLabelCompaction = "the automatic compaction"
 )
 
 // Retention is the history that AutoCompact keeps. If both fields are set, it keeps what either asks for.
@@ -46,7 +46,7 @@ func (n *Node) AutoCompact(r Retention) {
 	n.log.Info("automatic compaction discards older history of every keyspace that this node leads, unless the setting compaction applies to it",
 		"age", r.Age, "revisions", r.Revisions)
 	n.compactor.flags.Store(&p)
-	n.interval(compareFlagsInterval, n.compactor.compareFlags)
+	n.runPeriodically(compareFlagsInterval, n.compactor.compareFlags)
 }
 
 // retentionOf returns the history that keyspace g keeps while this node leads it, and whose value that is.
@@ -60,7 +60,7 @@ func (n *Node) retentionOf(g flotilla.GroupID) (retention.Policy, retention.Sour
 // revisions (timeline.go). These rules hold:
 //
 //  1. No age is overestimated. Ages come from the monotonic clock alone, so the time for which a node is down does not count.
-//  2. Ages outlast a leader, a process and a replica: followers note them too, nodes store them, and a new replica asks for them.
+//  2. Ages survive a leader, a process and a replica: followers note them too, nodes store them, and a new replica asks for them.
 //  3. A keyspace with nothing to free has no timeline, and gets no proposal.
 //  4. Group 0 is never asked. The settings are those of the node's own catalog, once the node has caught up after its start.
 //
@@ -101,13 +101,13 @@ func (c *compactor) start() {
 	c.load()
 	agesService.Serve(c.node.host, c.serveAges)
 	flagsService.Serve(c.node.host, c.serveFlags)
-	c.node.interval(shortestRound, c.tick)
+	c.node.runPeriodically(minRoundInterval, c.tick)
 }
 
 // tick runs a round if it is time for one. While nothing asks for compaction, it visits no replica.
 func (c *compactor) tick() {
 	step := c.finestStep()
-	early := time.Since(c.lastRound).Round(shortestRound) < min(step, longestRound)
+	early := time.Since(c.lastRound).Round(minRoundInterval) < min(step, maxRoundInterval)
 	if step == 0 && len(c.timelines) == 0 || early || !c.node.host.Serving() {
 		return
 	}
@@ -142,7 +142,7 @@ func (c *compactor) observeAll() map[flotilla.GroupID]compaction {
 	n, due := c.node, map[flotilla.GroupID]compaction{}
 	kept := make(map[flotilla.GroupID]*timeline, len(c.timelines))
 	for _, g := range n.store.Groups() {
-		_ = n.guard.Attempt(g, autoCompaction, func() error { // the guard reports a panic
+		_ = n.guard.Attempt(g, panicLabelCompaction, func() error { // the guard reports a panic
 			line, next := c.observe(g)
 			if line != nil {
 				kept[g] = line
@@ -201,18 +201,20 @@ func inService(v *catalog.View, id flotilla.GroupID) bool {
 	return g.Name != "" && g.Until == 0
 }
 
-// compactAll begins proposals for longestRound at most. The order is random, so keyspaces without a quorum starve no other.
+// compactAll begins proposals for maxRoundInterval at most. The order is random, so keyspaces without a quorum starve no other.
 func (c *compactor) compactAll(due map[flotilla.GroupID]compaction) {
 	n, began := c.node, time.Now()
 	var proposals errgroup.Group
 	proposals.SetLimit(maxCompacting)
 	for g, next := range due {
-		if n.life.Err() != nil || time.Since(began) > longestRound {
+		if n.ctx.Err() != nil || time.Since(began) > maxRoundInterval {
 			break
 		}
-		proposals.Go(func() error { return n.guard.Attempt(g, autoCompaction, func() error { return c.compact(g, next) }) })
+		proposals.Go(func() error {
+			return n.guard.Attempt(g, panicLabelCompaction, func() error { return c.compact(g, next) })
+		})
 	}
-	if err := proposals.Wait(); err != nil && n.life.Err() == nil {
+	if err := proposals.Wait(); err != nil && n.ctx.Err() == nil {
 		n.log.Warn("an automatic compaction failed and will be repeated", "error", err)
 	}
 }
@@ -223,7 +225,7 @@ func (c *compactor) compact(g flotilla.GroupID, next compaction) error {
 	if p, _ := n.retentionOf(g); p != next.policy { // it was changed while the proposal waited for a slot
 		return nil
 	}
-	ctx, cancel := context.WithTimeout(n.life, compactTimeout)
+	ctx, cancel := context.WithTimeout(n.ctx, compactTimeout)
 	defer cancel()
 	request := mvccwire.AppendInt(nil, etcdfield.CompactionRequestRevision, next.revision)
 	if _, err := n.Propose(ctx, n.host.Group(g), mvccwire.Request(mvccwire.OpCompact, request)); err != nil {
@@ -231,6 +233,6 @@ func (c *compactor) compact(g flotilla.GroupID, next compaction) error {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.timelines[g].proposed = sighting{time.Now(), next.revision}
+	c.timelines[g].proposed = revisionSample{time.Now(), next.revision}
 	return nil
 }

@@ -35,8 +35,8 @@ func TestAutoCompactionKeepsItsRetention(t *testing.T) {
 			got = append(got, line.due(s, now))
 			s.Compacted, now = slices.Max(got), now.Add(time.Hour)
 		}
-		if !slices.Equal(got, x.want) || len(line.sightings) != 1 {
-			t.Errorf("%+v: compactions at %v, and %d sightings left", x, got, len(line.sightings))
+		if !slices.Equal(got, x.want) || len(line.samples) != 1 {
+			t.Errorf("%+v: compactions at %v, and %d sightings left", x, got, len(line.samples))
 		}
 	}
 }
@@ -93,9 +93,9 @@ func TestDamagedOrForeignAgesAreNotUsed(t *testing.T) {
 		t.Fatalf("read %v, %v", got, err)
 	}
 	path := filepath.Join(f.dir, agesFile)
-	sound, _ := os.ReadFile(path)
-	for i := range sound { // some of these bytes are the cluster's id
-		damaged := slices.Clone(sound)
+	intact, _ := os.ReadFile(path)
+	for i := range intact { // some of these bytes are the cluster's id
+		damaged := slices.Clone(intact)
 		damaged[i] ^= 2
 		if err := os.WriteFile(path, damaged, 0o600); err != nil {
 			t.Fatal(err)

@@ -41,20 +41,20 @@ func (n *Node) Diagnose(ctx context.Context, q diagnose.Question) (d ops.Diagnos
 	if !n.hosted.Load() {
 		return ops.Diagnosis{Space: ops.Space{Problem: "the node is starting"}}
 	}
-	var gathering sync.WaitGroup
-	gathering.Go(func() {
+	var batcher sync.WaitGroup
+	batcher.Go(func() {
 		defer n.guard.Recover(q.Group, "the diagnosis", nil)
-		d.Callers = diagnose.Gather(ctx, n.host, n.leases.room.nodes(), q)
+		d.Callers = diagnose.Gather(ctx, n.host, n.leases.diskSpace.nodes(), q)
 	})
 	d.Space = n.space(ctx, q)
-	gathering.Wait()
+	batcher.Wait()
 	return d
 }
 
 func (n *Node) space(ctx context.Context, q diagnose.Question) ops.Space {
 	totals, err := n.bestReplica(ctx, q.Group)
 	if err == nil && q.Keys {
-		ctx, cancel := context.WithTimeout(ctx, countPatience+replicaTimeout)
+		ctx, cancel := context.WithTimeout(ctx, countWaitTimeout+replicaTimeout)
 		defer cancel()
 		var whole spaceReply
 		if whole, err = spaceService.Call(ctx, n.host, totals.Node, spaceRequest{q.Group, true}); err == nil {

@@ -14,29 +14,29 @@ import (
 	"flotilla/mvcc"
 )
 
-// A command that adds nothing to a keyspace still takes room, and one that does not fit does harm:
+// A command that adds nothing to a keyspace still takes space, and one that does not fit does harm:
 //
 //   - A leader whose log refuses an entry steps down. If the other logs are full too, the keyspace has no leader from then on, and so
 //     neither reads nor keep-alives.
 //   - A committed delete whose changes do not fit in the file cannot be applied, and nothing after it.
 //
-// The mark keeps room for both, but other programs and groups can take that. So whenever there is doubt, the voters are asked before
-// such a command is proposed. As for growth, a majority decides.
+// The low-space threshold keeps space for both, but other programs and groups can take that. So whenever a command may not fit, the voters
+// are asked before such a command is proposed. As for growth, a majority decides.
 
 const (
-	// deleteDoubt is the most that a delete writes, as a multiple of the keyspace's size: a leaf for each key that is just long enough
+	// maxDeleteFactor is the maximum that a delete writes, as a multiple of the keyspace's size: a leaf for each key that is just long enough
 	// to be hashed.
-	deleteDoubt = 24
+	maxDeleteFactor = 24
 	// fitTimeout is how long a command waits for the voters, which may have to pass all keys.
 	fitTimeout = 3 * time.Second
-	// entryRoom is what a log must have above its reserve to be sure to take an entry.
-	entryRoom = 2 << 20
-	// The room for a delete stays promised for deleteFor, and a second for each slowestDelete bytes.
-	deleteFor     = 3 * time.Second
-	slowestDelete = 32 << 20
+	// entryHeadroom is what a log must have above its reserve to be sure to take an entry.
+	entryHeadroom = 2 << 20
+	// The space for a delete stays promised for deletePromiseTTL, and a second for each minDeleteRate bytes.
+	deletePromiseTTL = 3 * time.Second
+	minDeleteRate    = 32 << 20
 )
 
-// fitRequest asks a voter whether it has room for commands.
+// fitRequest asks a voter whether it has space for commands.
 type fitRequest struct {
 	Group    flotilla.GroupID
 	Commands [][]byte
@@ -44,7 +44,7 @@ type fitRequest struct {
 
 type fitReply struct {
 	LogFull bool
-	// TooLarge has the positions of the commands that the file has no room for, after the others before them.
+	// TooLarge has the positions of the commands that the file has no space for, after the others before them.
 	TooLarge []int64
 }
 
@@ -54,12 +54,12 @@ var (
 		"delete a smaller range and compact, and repeat that"}
 )
 
-// AdmitEntry fails if the logs of the voters of keyspace g have no room for a command. The host calls it before it sets a quota.
+// AdmitEntry fails if the logs of the voters of keyspace g have no space for a command. The host calls it before it sets a quota.
 func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 	if !n.hosted.Load() {
 		return nil
 	}
-	r, ids := &n.leases.room, n.votersOf(g)
+	r, ids := &n.leases.diskSpace, n.votersOf(g)
 	var offers map[flotilla.NodeID]offer
 	guard.Locked(&r.mu, func() {
 		if time.Since(r.at) > shortageAge {
@@ -67,23 +67,23 @@ func (n *Node) AdmitEntry(ctx context.Context, g flotilla.GroupID) error {
 		}
 		offers = r.offers
 	})
-	if !r.logLow.Load() && enough(offers, newKeyspace, ids, func(room int64) bool { return room > entryRoom-slack }) {
+	if !r.logLow.Load() && enough(offers, newKeyspace, ids, func(headroom int64) bool { return headroom > entryHeadroom-logMargin }) {
 		return nil
 	}
 	return r.askVoters(ctx, g, [][]byte{nil})[0]
 }
 
 // admitDeletes returns for each command, which may delete many keys, why it must not be proposed, or nil.
-func (r *room) admitDeletes(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
+func (r *diskSpace) admitDeletes(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
 	if len(commands) == 0 || !r.logLow.Load() && r.fitsAnyDelete(g) {
 		return make([]error, len(commands))
 	}
 	return r.askVoters(ctx, g, commands)
 }
 
-// fitsAnyDelete reports whether g is tiny, or a recent survey has found ample room. It does not wait.
-func (r *room) fitsAnyDelete(g flotilla.GroupID) bool {
-	if m := r.node.store.Lookup(g); m != nil && deleteDoubt*m.Summary().Size < slack {
+// fitsAnyDelete reports whether g is tiny, or a recent survey has found ample space. It does not wait.
+func (r *diskSpace) fitsAnyDelete(g flotilla.GroupID) bool {
+	if m := r.node.store.Lookup(g); m != nil && maxDeleteFactor*m.Summary().Size < logMargin {
 		if _, revision := m.Latest(); revision > 1 { // an empty replica may be waiting for its state
 			return true
 		}
@@ -91,44 +91,44 @@ func (r *room) fitsAnyDelete(g flotilla.GroupID) bool {
 	ids := r.node.votersOf(g)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if time.Since(r.at) > roomAge {
+	if time.Since(r.at) > surveyTTL {
 		r.beginSurvey()
 	}
 	return time.Since(r.at) < shortageAge && !slices.ContainsFunc(ids, func(id flotilla.NodeID) bool {
 		o, known := r.offers[id]
-		return known && o.room <= deleteDoubt*o.sizes[g]
+		return known && o.headroom <= maxDeleteFactor*o.sizes[g]
 	})
 }
 
-func (r *room) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
+func (r *diskSpace) askVoters(ctx context.Context, g flotilla.GroupID, commands [][]byte) []error {
 	ids, replies := r.node.votersOf(g), map[flotilla.NodeID]fitReply{}
-	// tally reports whether a majority is known to have room, and whether any voter is known to lack it.
-	tally := func(lacks func(fitReply) bool) (sure, doubted bool) {
+	// tally reports whether a majority is known to have space, and whether any voter is known to lack it.
+	tally := func(lacks func(fitReply) bool) (sure, uncertain bool) {
 		sure = voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 			reply, known := replies[id]
-			doubted = doubted || lacks(reply)
+			uncertain = uncertain || lacks(reply)
 			return voters.Facts{Down: !known, InDoubt: lacks(reply)}
 		}).SureOfQuorum()
-		return sure, doubted
+		return sure, uncertain
 	}
 	askUntil(ctx, r.node.host, fitService, ids, fitRequest{g, commands}, fitTimeout, func(id flotilla.NodeID, reply fitReply) bool {
 		replies[id] = reply
 		sure, _ := tally(func(f fitReply) bool { return f.LogFull || len(f.TooLarge) > 0 })
 		return sure
 	})
-	if sure, doubted := tally(func(f fitReply) bool { return f.LogFull }); doubted && !sure {
+	if sure, uncertain := tally(func(f fitReply) bool { return f.LogFull }); uncertain && !sure {
 		return slices.Repeat([]error{errLogsFull}, len(commands))
 	}
 	refusals := make([]error, len(commands))
 	for i := range commands {
-		if sure, doubted := tally(func(f fitReply) bool { return f.LogFull || slices.Contains(f.TooLarge, int64(i)) }); doubted && !sure {
+		if sure, uncertain := tally(func(f fitReply) bool { return f.LogFull || slices.Contains(f.TooLarge, int64(i)) }); uncertain && !sure {
 			refusals[i] = errDeleteTooBig
 		}
 	}
 	return refusals
 }
 
-// askUntil passes the replies of nodes to done until that returns true. It ends after patience even if this node's own call hangs on its disk.
+// askUntil passes the replies of nodes to done until that returns true. It ends after timeout even if this node's own call hangs on its disk.
 func askUntil[Q, R any](ctx context.Context, via peerrpc.Caller, service peerrpc.Service[Q, R], nodes []flotilla.NodeID, request Q,
 	timeout time.Duration, done func(flotilla.NodeID, R) bool,
 ) {
@@ -152,46 +152,46 @@ func askUntil[Q, R any](ctx context.Context, via peerrpc.Caller, service peerrpc
 	}
 }
 
-func (r *room) serveFit(ctx context.Context, _ flotilla.NodeID, q fitRequest) (reply fitReply, _ error) {
+func (r *diskSpace) serveFit(ctx context.Context, _ flotilla.NodeID, q fitRequest) (reply fitReply, _ error) {
 	volumes, err := r.volumes()
 	if err != nil {
 		return reply, fmt.Errorf("measure the disks: %w", err)
 	}
-	if volumes[0].free < logReserve+entryRoom {
+	if volumes[0].free < logReserve+entryHeadroom {
 		return fitReply{LogFull: true}, nil
 	}
-	m, err := r.node.asItIs(ctx, q.Group)
+	m, err := r.node.localMachine(ctx, q.Group)
 	if err != nil {
 		return reply, err
 	}
-	spare := volumes[slices.IndexFunc(volumes, func(v volume) bool { return v.files })].free - logReserve - entryRoom
+	available := volumes[slices.IndexFunc(volumes, func(v volume) bool { return v.files })].free - logReserve - entryHeadroom
 	if !slices.ContainsFunc(q.Commands, func(command []byte) bool { return len(command) > 0 }) {
-		return reply, nil // only the log was in doubt
+		return reply, nil // only the log's space was uncertain
 	}
-	if f := m.Footprint(); spare > deleteDoubt*f.Size && r.deletes.take(f.Delete, spare/2) { // the other half is for exact costs
+	if f := m.Footprint(); available > maxDeleteFactor*f.Size && r.deletes.take(f.Delete, available/2) { // the other half is for exact costs
 		return reply, nil
 	}
-	// Silence would let the command pass, so the answer must come in time.
+	// A missing answer would let the command pass, so the answer must come in time.
 	ctx, cancel := context.WithTimeout(ctx, fitTimeout*2/3)
 	defer cancel()
 	for i, command := range q.Commands {
 		if !mvcc.DemandOf(command).DeletesMany {
 			continue
 		}
-		cost, err := m.DeleteCost(ctx, command, max(spare, entryRoom))
+		cost, err := m.DeleteCost(ctx, command, max(available, entryHeadroom))
 		if ctx.Err() != nil {
 			cost = max(cost, m.Footprint().Delete)
 		} else if err != nil {
 			return reply, err
 		}
-		if !r.deletes.take(cost, spare) {
+		if !r.deletes.take(cost, available) {
 			reply.TooLarge = append(reply.TooLarge, int64(i))
 		}
 	}
 	return reply, nil
 }
 
-// deletes has the room that is promised to deletes which may not be applied yet. Several tenants may follow the same advice at once.
+// deletes has the space that is promised to deletes which may not be applied yet. Several tenants may follow the same advice at once.
 type deletes struct {
 	mu       sync.Mutex
 	promised []promisedBytes
@@ -202,9 +202,9 @@ type promisedBytes struct {
 	until time.Time
 }
 
-// take promises cost bytes if they fit in spare beside the others. Up to entryRoom always fit, because they can wait in memory.
-func (d *deletes) take(cost, spare int64) bool {
-	if cost <= entryRoom {
+// take promises cost bytes if they fit in available beside the others. Up to entryHeadroom always fit, because they can wait in memory.
+func (d *deletes) take(cost, available int64) bool {
+	if cost <= entryHeadroom {
 		return true
 	}
 	d.mu.Lock()
@@ -212,11 +212,11 @@ func (d *deletes) take(cost, spare int64) bool {
 	now := time.Now()
 	d.promised = slices.DeleteFunc(d.promised, func(p promisedBytes) bool { return now.After(p.until) })
 	for _, p := range d.promised {
-		spare -= p.bytes
+		available -= p.bytes
 	}
-	if cost > spare {
+	if cost > available {
 		return false
 	}
-	d.promised = append(d.promised, promisedBytes{cost, now.Add(deleteFor + time.Duration(cost/slowestDelete)*time.Second)})
+	d.promised = append(d.promised, promisedBytes{cost, now.Add(deletePromiseTTL + time.Duration(cost/minDeleteRate)*time.Second)})
 	return true
 }

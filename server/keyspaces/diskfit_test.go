@@ -26,12 +26,12 @@ func TestWhatWouldStopAKeyspaceStaysOutOfItsLog(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		leaves := func(room int64, wait time.Duration, want int) {
+		leaves := func(headroom int64, wait time.Duration, want int) {
 			t.Helper()
-			free.Store(room)
+			free.Store(headroom)
 			time.Sleep(wait)
 			if left, err := leases.LeaseLeases(t.Context(), &pb.LeaseLeasesRequest{}); err != nil || len(left.Leases) != want {
-				t.Fatalf("with %d MiB free, the leases are %v, %v; want %d", room>>20, left, err, want)
+				t.Fatalf("with %d MiB free, the leases are %v, %v; want %d", headroom>>20, left, err, want)
 			}
 		}
 		for id := range int64(2) {
@@ -40,7 +40,7 @@ func TestWhatWouldStopAKeyspaceStaysOutOfItsLog(t *testing.T) {
 		for n := range 40 {
 			succeeds(kv.Put(t.Context(), &pb.PutRequest{Key: fmt.Appendf(nil, "%02d%30000s", n, ""), Lease: 1}))
 		}
-		leaves(60<<20, 7*time.Second, 2) // the log has no room for an expiry
+		leaves(60<<20, 7*time.Second, 2) // the log has no space for an expiry
 		if err := c.Node(1).Host.Admin().SetKeyspaceQuota(t.Context(), "a", 1<<30); err == nil {
 			t.Error("a quota went to a full log")
 		}

@@ -12,39 +12,39 @@ import (
 )
 
 const (
-	// A keyspace must leave room for its smaller neighbours: its own size, up to neighbourRoom, plus 1/neighbourShare of its size.
+	// A keyspace must leave space for its smaller neighbours: its own size, up to neighbourHeadroom, plus 1/neighbourShare of its size.
 	// The second part makes sure that, among large keyspaces too, the largest is refused first.
-	neighbourRoom  = 32 << 20
-	neighbourShare = 8
+	neighbourHeadroom = 32 << 20
+	neighbourShare    = 8
 	// An offer has the sizes of the maxListed largest keyspaces that have minListed bytes or more. Any other counts as empty, so it
-	// goes on until it has become one of them.
+	// continues until it has become one of them.
 	maxListed = 256
 	minListed = 64 << 10
-	// newKeyspace stands for a keyspace that is yet to be made. No offer lists it, because group 0 is no keyspace.
+	// newKeyspace stands for a keyspace that is yet to be made. No offer lists it, because group 0 is not a keyspace.
 	newKeyspace flotilla.GroupID = 0
 )
 
-// offer is a node's answer to roomService: the room on its disk, and the sizes of its keyspaces. The asking node needs the sizes
-// for roomFor, because it also admits writes to keyspaces of which it has no replica.
+// offer is a node's answer to headroomService: the space on its disk, and the sizes of its keyspaces. The asking node needs the sizes
+// for headroomFor, because it also admits writes to keyspaces of which it has no replica.
 type offer struct {
-	room  int64
-	sizes map[flotilla.GroupID]int64
+	headroom int64
+	sizes    map[flotilla.GroupID]int64
 }
 
-// roomFor returns the room that keyspace g may use. It runs out for the largest keyspace first, and for an empty one last.
-func (o offer) roomFor(g flotilla.GroupID) int64 {
+// headroomFor returns the space that keyspace g may use. It runs out for the largest keyspace first, and for an empty one last.
+func (o offer) headroomFor(g flotilla.GroupID) int64 {
 	size := o.sizes[g]
-	return o.room - min(size, neighbourRoom) - size/neighbourShare
+	return o.headroom - min(size, neighbourHeadroom) - size/neighbourShare
 }
 
-// short reports whether the node has no room for some keyspace.
+// short reports whether the node has no space for some keyspace.
 func (o offer) short() bool {
 	for g := range o.sizes {
-		if o.roomFor(g) <= 0 {
+		if o.headroomFor(g) <= 0 {
 			return true
 		}
 	}
-	return o.room <= 0
+	return o.headroom <= 0
 }
 
 // largest returns up to limit of the keyspaces in sizes, the largest first.
@@ -54,9 +54,9 @@ func largest(sizes map[flotilla.GroupID]int64, limit int) []flotilla.GroupID {
 	})[:min(len(sizes), limit)]
 }
 
-// offerCodec encodes an offer as varints: the room, then the id and size of each listed keyspace.
+// offerCodec encodes an offer as varints: the space, then the id and size of each listed keyspace.
 var offerCodec = peerrpc.Codec[offer]{
-	Encode: func(o offer) []byte { return appendOffer(nil, o.room, o.sizes) },
+	Encode: func(o offer) []byte { return appendOffer(nil, o.headroom, o.sizes) },
 	Decode: func(b []byte) (offer, error) {
 		if o, ok := parseOffer(b); ok {
 			return o, nil
@@ -65,15 +65,15 @@ var offerCodec = peerrpc.Codec[offer]{
 	},
 }
 
-// appendOffer appends the offer of a node that has this room and keyspaces of these sizes.
-func appendOffer(dst []byte, room int64, sizes map[flotilla.GroupID]int64) []byte {
+// appendOffer appends the offer of a node that has this space and keyspaces of these sizes.
+func appendOffer(dst []byte, headroom int64, sizes map[flotilla.GroupID]int64) []byte {
 	listed := map[flotilla.GroupID]int64{}
 	for g, size := range sizes {
 		if size >= minListed {
 			listed[g] = size
 		}
 	}
-	dst = binary.AppendVarint(dst, room)
+	dst = binary.AppendVarint(dst, headroom)
 	for _, g := range largest(listed, maxListed) {
 		dst = binary.AppendVarint(binary.AppendUvarint(dst, uint64(g)), listed[g])
 	}
@@ -81,11 +81,11 @@ func appendOffer(dst []byte, room int64, sizes map[flotilla.GroupID]int64) []byt
 }
 
 func parseOffer(b []byte) (o offer, ok bool) {
-	room, n := binary.Varint(b)
+	headroom, n := binary.Varint(b)
 	if n <= 0 {
 		return offer{}, false
 	}
-	o = offer{room: room, sizes: map[flotilla.GroupID]int64{}}
+	o = offer{headroom: headroom, sizes: map[flotilla.GroupID]int64{}}
 	for b = b[n:]; len(b) > 0; {
 		g, idLength := binary.Uvarint(b)
 		if idLength <= 0 {

@@ -13,7 +13,7 @@ func TestTheLargestAreRefusedFirst(t *testing.T) {
 	for left, first := range map[int64]flotilla.GroupID{2 << 30: 1, 1 << 30: 2, 100 << 20: 3, 20 << 20: 4, 1 << 20: 5, 0: 6} {
 		o, _ := parseOffer(appendOffer(nil, left, sizes))
 		for g := range sizes {
-			r := room{node: &Node{life: context.Background()}, offers: map[flotilla.NodeID]offer{1: o}, askers: 1, at: time.Now().Add(time.Hour)}
+			r := diskSpace{node: &Node{ctx: context.Background()}, offers: map[flotilla.NodeID]offer{1: o}, askers: 1, at: time.Now().Add(time.Hour)}
 			if got := r.admit(t.Context(), g, []flotilla.NodeID{1}, 100); got != (g >= first) {
 				t.Errorf("with %d MiB of room, a keyspace of %d bytes: admitted %v", left>>20, sizes[g], got)
 			}
@@ -27,7 +27,7 @@ func TestAnOfferListsOnlyTheLargestKeyspaces(t *testing.T) {
 		sizes[g] = int64(g) << 20
 	}
 	b := appendOffer(nil, -5, sizes)
-	if o, ok := parseOffer(b); !ok || o.room != -5 || len(o.sizes) != maxListed || o.sizes[1000-maxListed] != sizes[1000-maxListed] {
+	if o, ok := parseOffer(b); !ok || o.headroom != -5 || len(o.sizes) != maxListed || o.sizes[1000-maxListed] != sizes[1000-maxListed] {
 		t.Errorf("%v, %v", o, ok)
 	}
 	for _, cut := range [][]byte{nil, b[:2], b[:len(b)-1]} {

@@ -12,11 +12,11 @@ import (
 )
 
 const (
-	// A node that has little room surveys the others every shortageInterval. Status relies on a survey for shortageAge.
+	// A node that has little space surveys the others every shortageInterval. Status relies on a survey for shortageAge.
 	shortageInterval = time.Second
 	shortageAge      = 3 * shortageInterval
-	// A shortage has ended when nothing was refused for shortageCalm. Room comes and goes near the mark, and the log should not follow.
-	shortageCalm = 10 * time.Second
+	// A shortage has ended when nothing was refused for shortageEndsAfter. Free space fluctuates near the threshold, and the log should not flap.
+	shortageEndsAfter = 10 * time.Second
 	// namedLargest is how many of the largest keyspaces a finding names.
 	namedLargest = 3
 )
@@ -26,9 +26,9 @@ func (n *Node) Findings() []protocol.Finding {
 	return slices.Concat(n.shortageFindings(), n.guardFindings(), n.memoryFindings(), n.replacedFindings(), n.compactor.findings())
 }
 
-// shortageFindings returns the fault growth_refused while a keyspace may not grow for lack of room on the disks.
+// shortageFindings returns the fault growth_refused while a keyspace may not grow for lack of space on the disks.
 func (n *Node) shortageFindings() []protocol.Finding {
-	r := &n.leases.room
+	r := &n.leases.diskSpace
 	r.mu.Lock()
 	offers, at := r.offers, r.at
 	r.mu.Unlock()
@@ -42,17 +42,17 @@ func (n *Node) shortageFindings() []protocol.Finding {
 	for _, k := range view.Keyspaces() {
 		names[k.Group] = k.Name
 		placed, _ := view.FindGroup(k.Group)
-		if enough(offers, k.Group, placed.Members.Voters, func(room int64) bool { return room > 0 }) {
+		if enough(offers, k.Group, placed.Members.Voters, func(headroom int64) bool { return headroom > 0 }) {
 			continue
 		}
-		// Unless most voters have answered, the verdict is left to other nodes: one that is cut off, or whose disk is too full for a
-		// new epoch, knows only its own room. Before the upgrade silence is normal, because nodes of 0.2 never answer.
+		// Unless most voters have answered, the decision is left to other nodes: one that is cut off, or whose disk is too full for a
+		// new epoch, knows only its own space. Before the upgrade silence is normal, because nodes of 0.2 never answer.
 		if upgraded && !maxAnswered(offers, placed.Members.Voters) {
 			continue
 		}
 		refused = append(refused, k.Name)
 		for _, id := range placed.Members.Voters {
-			if o, known := offers[id]; known && o.roomFor(k.Group) <= 0 {
+			if o, known := offers[id]; known && o.headroomFor(k.Group) <= 0 {
 				short[id] = true
 			}
 		}
@@ -68,17 +68,17 @@ func (n *Node) shortageFindings() []protocol.Finding {
 			}
 		}
 	}
-	var most []string
+	var majority []string
 	for _, g := range largest(sizes, namedLargest) {
-		most = append(most, names[g])
+		majority = append(majority, names[g])
 	}
 	// The text has no figures, so that all nodes say the same and status shows it once. The list that may be cut off comes last.
 	text := "disks are nearly full on " + survey.Names("node", slices.Collect(maps.Keys(short)))
-	if most != nil {
-		text += " (largest there: " + survey.Names("keyspace", most) + ")"
+	if majority != nil {
+		text += " (largest there: " + survey.Names("keyspace", majority) + ")"
 	}
 	text += ": puts and grants are refused in " + survey.Names("keyspace", refused)
-	return []protocol.Finding{{Level: protocol.LevelFault, Code: "growth_refused", Text: text, Next: makeRoom}}
+	return []protocol.Finding{{Level: protocol.LevelFault, Code: "growth_refused", Text: text, Next: freeUpSpace}}
 }
 
 func maxAnswered(offers map[flotilla.NodeID]offer, ids []flotilla.NodeID) bool {
@@ -90,7 +90,7 @@ func maxAnswered(offers map[flotilla.NodeID]offer, ids []flotilla.NodeID) bool {
 
 // watchShortage returns the work that is due every shortageInterval. It keeps the survey fresh for Findings when no write asks for
 // one, and logs the beginning and the end of a shortage.
-func (r *room) watchShortage() func() {
+func (r *diskSpace) watchShortage() func() {
 	var seen time.Time // when growth was last found refused; zero outside a shortage
 	return func() {
 		if findings := r.node.shortageFindings(); findings != nil {
@@ -98,13 +98,13 @@ func (r *room) watchShortage() func() {
 				r.node.log.Warn("keyspaces may not grow", "cause", findings[0].Text, "next", findings[0].Next)
 			}
 			seen = time.Now()
-		} else if !seen.IsZero() && time.Since(seen) > shortageCalm {
+		} else if !seen.IsZero() && time.Since(seen) > shortageEndsAfter {
 			r.node.log.Info("keyspaces may grow again")
 			seen = time.Time{}
 		}
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if (r.scarce.Load() || !seen.IsZero()) && time.Since(r.at) > roomAge {
+		if (r.low.Load() || !seen.IsZero()) && time.Since(r.at) > surveyTTL {
 			r.beginSurvey()
 		}
 	}

@@ -25,15 +25,15 @@ func (l *shortageLog) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-func TestAShortageSparesTheNeighbourAndIsReported(t *testing.T) {
+func TestAShortageLeavesTheNeighbourWritableAndIsReported(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var logged shortageLog
 		c := etcdtest.Simulate(t, etcdtest.Options{Host: func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(&logged, nil)) }})
 		a, _, node := c.Create("a"), c.Create("b"), c.Node(1)
-		var room atomic.Int64
-		room.Store(10 << 20)
+		var headroom atomic.Int64
+		headroom.Store(10 << 20)
 		node.Host.Handle("flotilla.room", func(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
-			return binary.AppendVarint(binary.AppendUvarint(binary.AppendVarint(nil, room.Load()), uint64(a)), 50<<20), nil
+			return binary.AppendVarint(binary.AppendUvarint(binary.AppendVarint(nil, headroom.Load()), uint64(a)), 50<<20), nil
 		})
 		kv := map[string]pb.KVClient{"a": pb.NewKVClient(c.Dial(1, "a")), "b": pb.NewKVClient(c.Dial(1, "b"))}
 		put := func(keyspace string) error {
@@ -59,7 +59,7 @@ func TestAShortageSparesTheNeighbourAndIsReported(t *testing.T) {
 			t.Errorf("%+v", f)
 		}
 		await("a put of the neighbour", func() bool { return put("b") == nil })
-		room.Store(1 << 30)
+		headroom.Store(1 << 30)
 		await("over", func() bool { return node.Keyspaces.Findings() == nil && put("a") == nil })
 		if n := logged.Load(); n != 1 {
 			t.Errorf("the shortage was logged %d times", n)
@@ -67,7 +67,7 @@ func TestAShortageSparesTheNeighbourAndIsReported(t *testing.T) {
 	})
 }
 
-// A node whose disk is full cannot store a new epoch, so its peers refuse its calls. It must not take its own lack for theirs.
+// A node whose disk is full cannot store a new epoch, so its peers refuse its calls. It must not mistake its own shortage for theirs.
 func TestANodeThatIsFencedOffReportsNoShortage(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{Nodes: 3})

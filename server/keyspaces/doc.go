@@ -12,7 +12,7 @@
 //
 // A Put passes through this package three times. The package comment of server/etcd tells the whole way.
 //
-// Before the log, Node.Propose (propose.go) refuses it if too few of the keyspace's voters have room on their disks, and otherwise
+// Before the log, Node.Propose (propose.go) refuses it if too few of the keyspace's voters have space on their disks, and otherwise
 // calls flotilla.Group.Propose.
 //
 // After the commit, the engine calls machine.Apply (machine.go) at every replica. That counts the memory of the batch, and calls
@@ -41,7 +41,7 @@
 //	calls.go          the services that nodes call at each other
 //	machine.go        a replica as the engine sees it
 //	tenant.go         a keyspace's account in the memory budget, and its share of the processors
-//	allowance.go      taking memory for one query or batch; where a query waits for it
+//	memorymeter.go    taking memory for one query or batch; where a query waits for it
 //	memoryreport.go   findings and metrics of the memory: who holds it, and who lacks some
 //	leftovers.go      removing damaged files once they are replaced
 //	figures.go        sizes, write rates and usage for status
@@ -50,23 +50,23 @@
 //	recent.go         one keyspace's events and recent load, from all nodes
 //	diagnosis.go      why a keyspace is full or slow: choosing a replica, and asking it
 //	prefixcounts.go   counting the largest prefixes, and when a count is reused
-//	filling.go        the log lines that say that a keyspace fills
+//	quotalog.go       the log lines that say that a keyspace fills
 //
-// Writes, and room on the disks:
+// Writes, and space on the disks:
 //
 //	propose.go        Propose: the checks before the log
-//	diskroom.go       measuring the room here, asking the other nodes, and admitting growth
-//	diskoffer.go      what a node says of its room, and how much of that a keyspace may use
-//	diskfit.go        refusing the other commands if they would stop a keyspace for lack of room
+//	diskspace.go      measuring the space here, asking the other nodes, and admitting growth
+//	diskoffer.go      what a node reports of its free space, and how much of that a keyspace may use
+//	diskfit.go        refusing the other commands if they would stop a keyspace for lack of space
 //	compactnow.go     a compaction that an administrator asks for
-//	diskarrival.go    admitting received snapshots and imports
+//	diskincoming.go   admitting received snapshots and imports
 //	diskshortage.go   reporting that growth is refused
 //
 // Automatic compaction:
 //
 //	compaction.go     the rounds that visit the replicas and propose compactions
 //	timeline.go       how old a keyspace's revisions are, and which compaction is due
-//	timelinekeep.go   keeping those ages over a restart, or the move of a replica
+//	timelinestore.go  keeping those ages over a restart, or the move of a replica
 //	retentionflags.go warning of nodes whose flags differ
 //
 // Watches:
@@ -86,7 +86,7 @@
 //
 //	leases.go         keeping deadlines, and proposing expiries
 //	renewal.go        keep-alives in the leader's memory
-//	gathering.go      letting those of many keyspaces leave together
+//	renewalbatch.go   sending those of many keyspaces together
 //	timetolive.go     asking the leader how long a lease has left
 //	claims.go         which request has written the key of a lock
 //
@@ -95,7 +95,7 @@
 //	import.go         making a keyspace from one
 //	export.go         fetching one from a node with a replica
 //	exportfile.go     making one at that node, and holding it until it is read
-//	remains.go        fetching one from what is left of a keyspace without a majority
+//	survivors.go      fetching one from the surviving replicas of a keyspace without a majority
 //	logtail.go        adding the writes that such a replica has stored but not applied
 //
 // Following a source:
@@ -109,5 +109,5 @@
 //	restore.go        restoring, copying and hashing a keyspace
 //	renumber.go       the revisions of a restored keyspace, and shortening those that are too long
 //	retire.go         ending the writes to a keyspace that a restore has replaced
-//	shipping.go       what package server/backup hears and holds back
+//	shipping.go       what package server/backup is notified of, and the log that it retains
 package keyspaces

@@ -26,7 +26,7 @@ const (
 	eventsListed = 40_000
 )
 
-// events has what this node has seen happen to each keyspace. They are kept by name, so that they outlast a change of its group.
+// events has what this node has seen happen to each keyspace. They are kept by name, so that they survive a change of its group.
 type events struct {
 	mu sync.Mutex
 	// byName has the oldest event first.
@@ -81,11 +81,11 @@ func (e *events) retire(name string, now *catalog.View) {
 func (n *Node) followCatalog() {
 	select {
 	case <-n.host.Ready():
-	case <-n.life.Done():
+	case <-n.ctx.Done():
 		return
 	}
 	was := n.host.View()
-	for now := range n.host.Topology(n.life) {
+	for now := range n.host.Topology(n.ctx) {
 		for g := range now.ChangedSince(was) {
 			n.events.noteGroup(g, was, now)
 		}

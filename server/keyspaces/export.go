@@ -101,7 +101,7 @@ func (s *Snapshot) Send(ctx context.Context, send func(piece []byte) error) erro
 	return send(sum.Sum(nil))
 }
 
-// read fetches the piece at an offset. It outlasts a change of the epoch or of the connection.
+// read fetches the piece at an offset. It survives a change of the epoch or of the connection.
 func (s *Snapshot) read(ctx context.Context, at int64) ([]byte, error) {
 	for since := time.Now(); ; {
 		piece, err := readService.Call(ctx, s.host, s.holder, pieceRequest{s.ticket, at})

@@ -20,7 +20,7 @@ import (
 const (
 	pieceBytes = 512 << 10
 	// maxExports bounds the files that a node holds, and maxExportsEach those of one keyspace, so that its slow clients leave
-	// room for others.
+	// space for others.
 	maxExports     = 8
 	maxExportsEach = 2
 	// exportIdle is how long a file is held without a read.
@@ -85,8 +85,8 @@ func (f *files) reserve(id flotilla.GroupID) (uint64, error) {
 	return ticket, nil
 }
 
-// hold takes db over.
-func (f *files) hold(ticket uint64, db *etcdfile.Database) error {
+// store takes ownership of db.
+func (f *files) store(ticket uint64, db *etcdfile.Database) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	e := f.exports[ticket]
@@ -165,7 +165,7 @@ func (n *Node) serveMake(ctx context.Context, _ flotilla.NodeID, id flotilla.Gro
 }
 
 func (n *Node) serveRemains(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
-	return n.makeExport(ctx, id, n.asItIs, n.writeWithTail)
+	return n.makeExport(ctx, id, n.localMachine, n.writeWithTail)
 }
 
 func (n *Node) makeExport(ctx context.Context, id flotilla.GroupID, find finder, write stateWriter) (madeExport, error) {
@@ -185,7 +185,7 @@ func (n *Node) makeExport(ctx context.Context, id flotilla.GroupID, find finder,
 		n.files.free(ticket)
 		return madeExport{}, err
 	}
-	return madeExport{n.Host().NodeID(), ticket, db.Size(), db.Revision}, n.files.hold(ticket, db)
+	return madeExport{n.Host().NodeID(), ticket, db.Size(), db.Revision}, n.files.store(ticket, db)
 }
 
 // caughtUp returns this node's machine once it has all that was acknowledged before the call. CodeUnknownGroup sends the caller

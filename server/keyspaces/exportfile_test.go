@@ -20,7 +20,7 @@ func TestExportsAreBoundedAndUnreadOnesEnd(t *testing.T) {
 				var empty bytes.Buffer
 				state.NewWriter(&empty, state.Head{Revision: 1}).Close()
 				db, err := etcdfile.FromState(t.Context(), &empty, f.dir)
-				if err != nil || f.hold(ticket, db) != nil {
+				if err != nil || f.store(ticket, db) != nil {
 					t.Fatal(err)
 				}
 				tickets = append(tickets, ticket)

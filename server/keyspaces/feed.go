@@ -18,23 +18,23 @@ import (
 const (
 	// maxCatchUps bounds the streams of a keyspace that read its history at one time.
 	maxCatchUps = 4
-	// A batch has minBatch bytes, or batchGrowth times as many, and so on up to historyBytes. The second size is still a small
-	// hold, so the watches of ordinary values go on while lists wait for memory.
+	// A batch has minBatch bytes, or batchGrowth times as many, and so on up to historyBytes. The second size is still a small reservation, so
+	// the watches of ordinary values continue while lists wait for memory.
 	minBatch    = 4 << 10
 	batchGrowth = 16
 	// batchCopies is how many times a batch is in memory: as it was read or received, as a list of events, and as they are passed on.
 	batchCopies = 3
-	// feedMemory is what a feed takes while it waits: its goroutine, and a batch of the least size.
+	// feedMemory is what a feed takes while it waits: its goroutine, and a batch of the minimum size.
 	feedMemory = 8<<10 + batchCopies*minBatch
-	// The pause after a read of history that has failed grows from firstRetry to lastRetry.
-	firstRetry = 5 * time.Millisecond
-	lastRetry  = time.Second
+	// The backoff after a read of history that has failed grows from minBackoff to maxBackoff.
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = time.Second
 	// startWait is how long a new feed waits for a replica that serves. A keyspace that was just made has none for a moment.
 	startWait = time.Second
-	// warnAfter is the number of failed reads in a row at which the log is told, after about a minute.
+	// warnAfter is the number of failed reads in a row at which a warning is logged, after about a minute.
 	warnAfter = 64
-	// feeding names this work in the report of a panic.
-	feeding = "the watch feed"
+	// panicLabelFeed names this work in the report of a panic.
+	panicLabelFeed = "the watch feed"
 )
 
 // feeds has a Feed for each keyspace with a watch stream at this node.
@@ -54,7 +54,7 @@ type Feed struct {
 	// The goroutine that runs follow lives for as long as the feed has users.
 
 	users   int // under feeds.mu
-	life    context.Context
+	ctx     context.Context
 	stop    context.CancelCauseFunc
 	running sync.WaitGroup
 
@@ -86,12 +86,12 @@ func (n *Node) Feed(ctx context.Context, g flotilla.GroupID) (*Feed, error) {
 	n.feeds.mu.Lock()
 	defer n.feeds.mu.Unlock()
 	f := n.feeds.of[g]
-	if f == nil || f.life.Err() != nil {
-		life, stop := context.WithCancelCause(context.Background())
-		f = &Feed{source: s, life: life, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
+	if f == nil || f.ctx.Err() != nil {
+		ctx, stop := context.WithCancelCause(context.Background())
+		f = &Feed{source: s, ctx: ctx, stop: stop, catchUps: semaphore.NewWeighted(maxCatchUps), hub: watch.NewHub(now.Revision)}
 		f.memory, f.shared.of, f.asked.asking = n.Tenant(g).Memory, map[batchKey]*sharedBatch{}, semaphore.NewWeighted(1)
 		f.replicas = n.Host().Group(g).Monotonic()
-		f.running.Go(func() { stop(n.guard.Do(g, feeding, func() error { return f.follow(life, now.Revision) })) })
+		f.running.Go(func() { stop(n.guard.Do(g, panicLabelFeed, func() error { return f.follow(ctx, now.Revision) })) })
 		n.feeds.of[g] = f
 	}
 	f.users++
@@ -126,15 +126,15 @@ func (f *Feed) Release() {
 
 // Life returns a context that ends when the feed has failed after a panic. Its queues may then have a part of a revision, so its
 // streams must end without sending them. Later streams get a new feed.
-func (f *Feed) Life() context.Context { return f.life }
+func (f *Feed) Life() context.Context { return f.ctx }
 
 // Do runs use, which must not block, as the only user of the hub and its streams.
 func (f *Feed) Do(use func(*watch.Hub)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if err := f.node.guard.Do(f.group, feeding, func() error { use(f.hub); return nil }); err != nil {
+	if err := f.node.guard.Do(f.group, panicLabelFeed, func() error { use(f.hub); return nil }); err != nil {
 		f.stop(err)
-		panic(err) // the caller cannot go on either, and has a guard of its own
+		panic(err) // the caller cannot continue either, and has a guard of its own
 	}
 	f.watches.Store(int64(f.hub.Watches()))
 	f.wantsPrev.Store(f.hub.WantsPrev())
@@ -143,9 +143,9 @@ func (f *Feed) Do(use func(*watch.Hub)) {
 // follow publishes the history after revision until ctx ends. When it has published everything, its read waits in
 // Node.awaitChange for the next Apply, or at another node if no replica serves here.
 func (f *Feed) follow(ctx context.Context, revision int64) (err error) {
-	hold := f.memory.ReservationFor(budget.Waiting)
-	defer hold.Close()
-	hold.Count(feedMemory) // never refused: the first stream has just been granted more than this
+	reservation := f.memory.ReservationFor(budget.Waiting)
+	defer reservation.Close()
+	reservation.Count(feedMemory) // never refused: the first stream has just been granted more than this
 	read := func(ctx context.Context, q historyRequest, _ *budget.Reservation) (history, error) {
 		return f.read(ctx, q)
 	}
@@ -181,28 +181,28 @@ func (f *Feed) CatchUpSending(ctx context.Context, s *watch.Stream, from int64, 
 		}
 	})
 	if large {
-		return f.passLarge(ctx, s, from, send)
+		return f.deliverLarge(ctx, s, from, send)
 	}
 	return err
 }
 
-// readFunc reads history whose memory is in hold.
-type readFunc = func(ctx context.Context, q historyRequest, hold *budget.Reservation) (history, error)
+// readFunc reads history whose memory is counted in reservation.
+type readFunc = func(ctx context.Context, q historyRequest, reservation *budget.Reservation) (history, error)
 
 // withBatch calls use with a batch that begins at from, and holds its memory meanwhile. It fails only if ctx ends or a read panics.
 //
 // Nobody knows the size of a batch before it is read, and thousands of feeds wait for one. So it first asks for minBatch, which
-// needs no memory of its own, and pays for more only if revision from does not fit. With a backlog it begins with a whole batch,
-// if there is room for that now.
+// needs no memory of its own, and reserves more only if revision from does not fit. With a backlog it begins with a whole batch,
+// if the memory for that is free now.
 func (f *Feed) withBatch(ctx context.Context, from int64, backlog bool, read readFunc, use func(history)) error {
 	return f.retry(ctx, from, func() (again bool, err error) {
-		q, hold := historyRequest{from: from, noPrev: !f.wantsPrev.Load(), maxBytes: minBatch}, f.memory.Reservation()
-		defer hold.Close()
-		if backlog && hold.TrySpare(batchCopies*historyBytes) {
+		q, reservation := historyRequest{from: from, noPrev: !f.wantsPrev.Load(), maxBytes: minBatch}, f.memory.Reservation()
+		defer reservation.Close()
+		if backlog && reservation.TrySpare(batchCopies*historyBytes) {
 			q.maxBytes = historyBytes
 		}
 		for {
-			h, err := read(ctx, q, hold)
+			h, err := read(ctx, q, reservation)
 			if err != nil || h.Empty() {
 				backlog = false
 				return true, err
@@ -212,18 +212,18 @@ func (f *Feed) withBatch(ctx context.Context, from int64, backlog bool, read rea
 				return false, nil
 			}
 			q.maxBytes = min(q.maxBytes*batchGrowth, historyBytes)
-			hold.Shrink(0)
-			if err := hold.TakeOrOverdraw(ctx, batchCopies*int64(q.maxBytes)); err != nil {
+			reservation.Shrink(0)
+			if err := reservation.TakeOrOverdraw(ctx, batchCopies*int64(q.maxBytes)); err != nil {
 				return true, err
 			}
 		}
 	})
 }
 
-// retry calls try, which reads the history at a revision, until it succeeds and does not ask to be called again. It pauses after
-// each error, and fails only if ctx ends or a read panics.
+// retry calls try, which reads the history at a revision, until it succeeds and does not ask to be called again. It backs off after each
+// error, and fails only if ctx ends or a read panics.
 func (f *Feed) retry(ctx context.Context, revision int64, try func() (again bool, err error)) error {
-	for delay, failures := firstRetry, 0; ctx.Err() == nil; {
+	for delay, failures := minBackoff, 0; ctx.Err() == nil; {
 		switch again, err := try(); {
 		case guard.Aborted(err):
 			return err
@@ -232,9 +232,9 @@ func (f *Feed) retry(ctx context.Context, revision int64, try func() (again bool
 				f.node.log.Warn("watches wait: no replica gives a keyspace's history", "group", f.group, "revision", revision, "error", err)
 			}
 			_ = syncutil.Sleep(ctx, delay)
-			delay = min(2*delay, lastRetry)
+			delay = min(2*delay, maxBackoff)
 		case again:
-			delay, failures = firstRetry, 0
+			delay, failures = minBackoff, 0
 		default:
 			return nil
 		}

@@ -100,8 +100,8 @@ func (w watched) flush(revision int64) (path string) {
 	return files[0]
 }
 
-// hasten gives the store of node 1 the ticks after which it closes an unused file.
-func (w watched) hasten() {
+// advanceTicks gives the store of node 1 the ticks after which it closes an unused file.
+func (w watched) advanceTicks() {
 	for range 100 {
 		w.Node(1).Keyspaces.Store().Tick()
 	}
@@ -124,7 +124,7 @@ func TestWatchThatFindsDamageHasItRepaired(t *testing.T) {
 		revision, store := w.put(), w.Node(1).Keyspaces.Store()
 		path := w.flush(revision)
 		damaged := store.Lookup(w.group)
-		w.hasten()
+		w.advanceTicks()
 		stored, err := os.ReadFile(path)
 		w.check(err)
 		w.check(os.WriteFile(path, make([]byte, len(stored)), 0o600))
@@ -156,7 +156,7 @@ func TestIdleWatchLeavesTheFileClosed(t *testing.T) {
 		}
 		stream, expect := w.watch(1)
 		expect(revision)
-		w.await("the file to close", func() bool { w.hasten(); return !open() })
+		w.await("the file to close", func() bool { w.advanceTicks(); return !open() })
 		w.check(stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_ProgressRequest{ProgressRequest: &pb.WatchProgressRequest{}}}))
 		for range 3 {
 			if r, err := stream.Recv(); err != nil || open() {

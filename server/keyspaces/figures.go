@@ -66,9 +66,9 @@ func (n *Node) backupOf(g flotilla.GroupID) *protocol.KeyspaceBackup {
 
 // meters count the recent revisions of each replica. They need no timer.
 type meters struct {
-	born    time.Time
-	mu      sync.Mutex
-	byGroup map[flotilla.GroupID]*meter
+	createdAt time.Time
+	mu        sync.Mutex
+	byGroup   map[flotilla.GroupID]*meter
 }
 
 // meter has the new revisions of each second up to second, in a ring.
@@ -77,7 +77,9 @@ type meter struct {
 	counts           [rateSeconds + 1]uint32
 }
 
-func newMeters() *meters { return &meters{born: time.Now(), byGroup: map[flotilla.GroupID]*meter{}} }
+func newMeters() *meters {
+	return &meters{createdAt: time.Now(), byGroup: map[flotilla.GroupID]*meter{}}
+}
 
 // observe feeds ms from store. The revisions that a snapshot or an import brings do not count as writes.
 func (ms *meters) observe(store *mvcc.Store) {
@@ -104,7 +106,7 @@ func (ms *meters) advance(g flotilla.GroupID, revision int64) {
 	ms.mu.Lock()
 	defer ms.mu.Unlock()
 	if m := ms.byGroup[g]; m != nil && revision > m.revision {
-		*m.rotate(time.Since(ms.born)) += uint32(revision - m.revision)
+		*m.rotate(time.Since(ms.createdAt)) += uint32(revision - m.revision)
 		m.revision = revision
 	}
 }
@@ -117,7 +119,7 @@ func (ms *meters) rate(g flotilla.GroupID) float64 {
 	if m == nil {
 		return 0
 	}
-	sum := -int64(*m.rotate(time.Since(ms.born)))
+	sum := -int64(*m.rotate(time.Since(ms.createdAt)))
 	for _, n := range m.counts {
 		sum += int64(n)
 	}

@@ -43,7 +43,7 @@ func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, erro
 	return n.readMachine(ctx, m, q)
 }
 
-// stalled returns the machine of the replica here if its state is true, though perhaps old. It is for when no member serves.
+// stalled returns the machine of the replica here if its state is correct, though perhaps stale. It is for when no member serves.
 func (n *Node) stalled(g flotilla.GroupID) *mvcc.Machine {
 	if !n.Host().Group(g).Condition().HasState() {
 		return nil
@@ -74,7 +74,7 @@ func (n *Node) readMachine(ctx context.Context, m *mvcc.Machine, q historyReques
 		h.Compacted = changes.Compacted
 		return h, err
 	}
-	h.Compacted = m.Summary().Compacted // read again, because a sliceWalk must hear of a compaction that ran during the read
+	h.Compacted = m.Summary().Compacted // read again, because a sliceWalk must learn of a compaction that ran during the read
 	h.Through, h.revision, h.Events = changes.Through, changes.Revision, make([]watch.Event, len(changes.Events))
 	for i, e := range changes.Events {
 		h.Events[i] = watch.Event(e)
@@ -92,8 +92,8 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyReq
 	if q.wait {
 		n.awaitChange(waiting, q)
 	}
-	h, hold, err := n.readForPeer(ctx, q)
-	defer hold.Close()
+	h, reservation, err := n.readForPeer(ctx, q)
+	defer reservation.Close()
 	if err != nil {
 		return nil, err
 	}
@@ -101,31 +101,31 @@ func (n *Node) serveHistory(ctx context.Context, _ flotilla.NodeID, q historyReq
 	return h.encode(), nil
 }
 
-// readForPeer is readHistory with a hold for the events and their encoding. It begins with the least batch, so that a read that
-// finds little waits for no memory. A node of version 0.2 names no size and needs its revision whole, which it gets if there is room.
-func (n *Node) readForPeer(ctx context.Context, q historyRequest) (h history, hold *budget.Reservation, err error) {
+// readForPeer is readHistory with a reservation for the events and their encoding. It begins with the smallest batch, so that a read that finds
+// little waits for no memory. A node of version 0.2 names no size and needs its revision whole, which it gets if there is enough memory.
+func (n *Node) readForPeer(ctx context.Context, q historyRequest) (h history, reservation *budget.Reservation, err error) {
 	most, memory := q.maxBytes, n.Tenant(q.group).Memory
 	if most == 0 {
 		most = maxResponse
 	}
-	hold = memory.Reservation()
-	if q.maxBytes = min(most, historyBytes); q.maxBytes > minBatch && !hold.TrySpare(batchCopies*int64(q.maxBytes)) {
+	reservation = memory.Reservation()
+	if q.maxBytes = min(most, historyBytes); q.maxBytes > minBatch && !reservation.TrySpare(batchCopies*int64(q.maxBytes)) {
 		q.maxBytes = minBatch
 	}
-	patient, cancel := context.WithTimeout(ctx, answerWait)
+	waitCtx, cancel := context.WithTimeout(ctx, answerWait)
 	defer cancel()
 	for {
 		if h, err = n.readHistory(ctx, q); err != nil || !h.large() || q.maxBytes == most {
-			return h, hold, err
+			return h, reservation, err
 		}
 		if q.maxBytes < historyBytes {
 			q.maxBytes = min(q.maxBytes*batchGrowth, most)
 		} else {
 			q.maxBytes += min(q.maxBytes, most-q.maxBytes)
 		}
-		hold.Shrink(0)
-		if err := hold.TakeOrOverdraw(patient, batchCopies*int64(q.maxBytes)); err != nil {
-			return history{}, hold, err
+		reservation.Shrink(0)
+		if err := reservation.TakeOrOverdraw(waitCtx, batchCopies*int64(q.maxBytes)); err != nil {
+			return history{}, reservation, err
 		}
 	}
 }

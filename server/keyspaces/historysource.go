@@ -20,28 +20,28 @@ const (
 	answerWait   = 2 * time.Second
 	maxDoublings = 6
 	// maxPolls bounds the calls of this node that wait at others for a revision. The host allows only so many calls of all
-	// services. Beyond it, a source asks every pollPause.
-	maxPolls  = 3072
-	pollPause = time.Second
-	// goNearInterval is how often a source that gets its news from another zone tries its own again. If the member there lags, each try
+	// services. Beyond it, a source asks every pollInterval.
+	maxPolls     = 3072
+	pollInterval = time.Second
+	// localZoneRetryInterval is how often a source that gets its events from another zone tries its own again. If the member there lags, each try
 	// delays the watches by historyWait.
-	goNearInterval = time.Minute
+	localZoneRetryInterval = time.Minute
 )
 
 // source reads the history of one keyspace from a replica that serves. It prefers the one here, and then one in this zone.
 type source struct {
 	node  *Node
 	group flotilla.GroupID
-	// cursor picks the member to ask. It moves on when that member fails or has no news, so a member that lags holds nobody up.
+	// cursor picks the member to ask. It moves on when that member fails or has no new events, so a member that lags holds nobody up.
 	cursor    atomic.Uint32
 	doublings atomic.Int32
-	// wentNear is when the cursor was last put back to this zone, in Unix seconds.
-	wentNear atomic.Int64
+	// triedLocalZoneAt is when the cursor was last put back to this zone, in Unix seconds.
+	triedLocalZoneAt atomic.Int64
 	// term is the highest that another member has answered with.
 	term atomic.Uint64
 }
 
-// position returns where some replica stands.
+// position returns the position of some replica.
 func (s *source) position(ctx context.Context) (watch.Position, error) {
 	if m, _ := s.node.serving(s.group); m != nil {
 		return positionOf(m.Summary()), nil
@@ -76,7 +76,7 @@ func (s *source) poll(ctx context.Context, q historyRequest) (history, error) {
 	s.node.polls.Add(-1)
 	h, err := s.askMembers(ctx, q)
 	if err == nil && h.Empty() {
-		err = syncutil.Sleep(ctx, pollPause)
+		err = syncutil.Sleep(ctx, pollInterval)
 	}
 	return h, err
 }
@@ -93,8 +93,8 @@ func (s *source) askMembers(ctx context.Context, q historyRequest) (h history, e
 		switch now := time.Now().Unix(); {
 		case err != nil || h.Empty():
 			s.cursor.CompareAndSwap(cursor, cursor+1)
-		case 0 < near && near <= at && now-s.wentNear.Load() >= int64(goNearInterval/time.Second):
-			s.wentNear.Store(now)
+		case 0 < near && near <= at && now-s.triedLocalZoneAt.Load() >= int64(localZoneRetryInterval/time.Second):
+			s.triedLocalZoneAt.Store(now)
 			s.cursor.Store(0)
 		}
 		if err == nil || ctx.Err() != nil {
@@ -140,7 +140,7 @@ func (s *source) ask(ctx context.Context, member flotilla.NodeID, q historyReque
 	if h.NoPrev = q.noPrev; err != nil || h.skip == q.skip || h.Through < q.from {
 		return h, err
 	}
-	// Version 0.2 cannot go on within a revision, and sends all of it. Counting finds the place, unless a compaction has left gaps.
+	// Version 0.2 cannot continue within a revision, and sends all of it. Counting finds the place, unless a compaction has left gaps.
 	events := h.firstRevision()
 	if h.Compacted >= q.from || int64(len(events)) < q.skip {
 		return history{}, notServing(s.group)

@@ -10,10 +10,10 @@ import (
 	"flotilla/server/internal/stack"
 )
 
-// hungCheck is how often a read of history that takes long looks at the condition of its replica.
+// hungCheck is how often a read of history that takes long checks the condition of its replica.
 const hungCheck = 100 * time.Millisecond
 
-// hungReads counts, by machine, the reads of history that were given up at a sick replica and have yet to return.
+// hungReads counts, by machine, the reads of history that were given up at an unhealthy replica and have yet to return.
 type hungReads struct {
 	mu sync.Mutex
 	of map[*mvcc.Machine]int
@@ -54,13 +54,13 @@ func (n *Node) abandonable(ctx context.Context, g flotilla.GroupID, m *mvcc.Mach
 		defer n.guard.Recover(g, "reading the history", &failed)
 		slice, failed = read()
 	}()
-	abandon := func(sick int) {
-		hold := n.Tenant(g).Memory.Reservation()
-		hold.Count(int64(bytes) + feedMemory)
-		n.hung.add(m, sick)
+	abandon := func(unhealthy int) {
+		reservation := n.Tenant(g).Memory.Reservation()
+		reservation.Count(int64(bytes) + feedMemory)
+		n.hung.add(m, unhealthy)
 		context.AfterFunc(returned, func() {
-			hold.Close()
-			n.hung.add(m, -sick)
+			reservation.Close()
+			n.hung.add(m, -unhealthy)
 		})
 	}
 	for checks := time.Tick(hungCheck); ; {

@@ -24,11 +24,11 @@ import (
 const (
 	// maxImports bounds the imports that a node runs at once. Others wait.
 	maxImports = 2
-	// An import that has its file may take importTimeout, and a second for each slowestImport bytes.
+	// An import that has its file may take importTimeout, and a second for each minImportRate bytes.
 	importTimeout = 2 * time.Minute
-	slowestImport = 1 << 20
-	// handOverBytes is buffered at each end of the pipe between converting and staging, so that both work at the same time.
-	handOverBytes = 512 << 10
+	minImportRate = 1 << 20
+	// pipeBufferBytes is buffered at each end of the pipe between converting and staging, so that both work at the same time.
+	pipeBufferBytes = 512 << 10
 )
 
 // Import implements flotilla.EtcdFiles. Programs call Admin.ImportKeyspace.
@@ -73,10 +73,10 @@ func (n *Node) createBy(ctx context.Context, name string, share *fair.Share, pro
 	defer cancel()
 	producing.Go(func() {
 		defer n.guard.Recover(guard.NoGroup, "an import", nil)
-		buffered := bufio.NewWriterSize(share.Writer(ctx, to), handOverBytes)
+		buffered := bufio.NewWriterSize(share.Writer(ctx, to), pipeBufferBytes)
 		// The size is known only in the end, and the group is not made before the stream ends.
 		fault = n.guard.Do(guard.NoGroup, "an import", func() (err error) {
-			if summary, err = n.leases.room.admitted(produce)(ctx, buffered); err == nil {
+			if summary, err = n.leases.diskSpace.admitted(produce)(ctx, buffered); err == nil {
 				err = buffered.Flush()
 			}
 			if err == nil && summary.HasAuth { // a node of 0.2 could not restore the state
@@ -90,7 +90,7 @@ func (n *Node) createBy(ctx context.Context, name string, share *fair.Share, pro
 			cancel()
 		}
 	})
-	made, err := adopt(ctx, share.Reader(ctx, bufio.NewReaderSize(from, handOverBytes)))
+	made, err := adopt(ctx, share.Reader(ctx, bufio.NewReaderSize(from, pipeBufferBytes)))
 	cancel()
 	from.CloseWithError(context.Canceled)
 	producing.Wait()
@@ -121,9 +121,9 @@ func (n *Node) adopt(ctx context.Context, name string, replace bool, r io.Reader
 	return made, nil
 }
 
-// awaitStall returns when an import of size bytes has had its time, or waits only for nodes that are down.
+// awaitStall returns when an import of size bytes has timed out, or waits only for nodes that are down.
 func (n *Node) awaitStall(ctx context.Context, name string, size int64) {
-	ctx, cancel := context.WithTimeout(ctx, importTimeout+time.Duration(size/slowestImport)*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, importTimeout+time.Duration(size/minImportRate)*time.Second)
 	defer cancel()
 	before, _ := n.Host().View().Keyspace(name) // the one that a restore replaces
 	for syncutil.Sleep(ctx, time.Second) == nil {

@@ -14,14 +14,15 @@ import (
 // memoryWait is how long a response waits for its memory before its watch is canceled.
 const memoryWait = time.Minute
 
-// SendEvents sends encoded events to the only watch of x, as a fragment if more follow. It must close hold, which pays for them.
-type SendEvents = func(x *watch.Selection, events []byte, more bool, hold *budget.Reservation) error
+// SendEvents sends encoded events to the only watch of x, as a fragment if more follow. It must close reservation, which accounts for their
+// memory.
+type SendEvents = func(x *watch.Selection, events []byte, more bool, reservation *budget.Reservation) error
 
 var errTooMany = errors.New("the events of one revision do not fit in the watch's queue")
 
-// passLarge takes the watches of s through a revision that is too large for a batch. If they want little of it, that is queued.
+// deliverLarge delivers to the watches of s a revision that is too large for a batch. If they want little of it, that is queued.
 // Otherwise each watch gets its part through send.
-func (f *Feed) passLarge(ctx context.Context, s *watch.Stream, revision int64, send SendEvents) error {
+func (f *Feed) deliverLarge(ctx context.Context, s *watch.Stream, revision int64, send SendEvents) error {
 	var (
 		x      *watch.Selection
 		events = []watch.Event{}
@@ -56,7 +57,7 @@ func (f *Feed) passLarge(ctx context.Context, s *watch.Stream, revision int64, s
 		if err := f.settle(ctx, s, one, nil, err); err != nil {
 			return err
 		}
-		if err != nil { // the client must hear of the cancellation before another watch's events: it may hold fragments
+		if err != nil { // the client must learn of the cancellation before another watch's events: it may hold fragments
 			break
 		}
 	}
@@ -82,7 +83,7 @@ func (f *Feed) settle(ctx context.Context, s *watch.Stream, x *watch.Selection, 
 	return nil
 }
 
-// tooLarge tells a client why its watch ends at a revision, and how it can go on.
+// tooLarge tells a client why its watch ends at a revision, and how it can continue.
 func tooLarge(revision int64, err error) string {
 	const mib = 1 << 20
 	why := err.Error()
@@ -96,14 +97,14 @@ func tooLarge(revision int64, err error) string {
 // sendFragments sends a fragment for each slice. If the last slice has no event for the watch, an empty message ends the response.
 func (f *Feed) sendFragments(ctx context.Context, x *watch.Selection, send SendEvents) error {
 	begun := false
-	return f.walk(x).each(ctx, func(events []watch.Event, more bool, hold *budget.Reservation) error {
+	return f.walk(x).each(ctx, func(events []watch.Event, more bool, reservation *budget.Reservation) error {
 		if len(events) == 0 && (more || !begun) {
 			return nil
 		}
 		begun = true
 		size := encodedSize(events)
-		part := hold.Split(int64(size))
-		hold.Close()
+		part := reservation.Split(int64(size))
+		reservation.Close()
 		return send(x, appendEncoded(make([]byte, 0, size), events), more, part)
 	})
 }
@@ -113,7 +114,7 @@ func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvent
 	measuring, size := f.walk(x), int64(0)
 	err := measuring.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		size += int64(encodedSize(events))
-		if needed, most := size+measuring.room(), min(f.memory.MaxReservation(), maxResponse); needed > most {
+		if needed, most := size+measuring.stepBytes(), min(f.memory.MaxReservation(), maxResponse); needed > most {
 			return &budget.Error{Needed: needed, Most: most}
 		}
 		return nil
@@ -121,15 +122,15 @@ func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvent
 	if err != nil || size == 0 {
 		return err
 	}
-	hold := f.memory.Reservation()
-	defer hold.Close()
+	reservation := f.memory.Reservation()
+	defer reservation.Close()
 	patient, cancel := context.WithTimeout(ctx, memoryWait)
 	defer cancel()
-	if err := hold.Take(patient, size+measuring.room()); err != nil {
+	if err := reservation.Take(patient, size+measuring.stepBytes()); err != nil {
 		return err
 	}
 	body, building := make([]byte, 0, size), f.walk(x)
-	building.paid, building.sliceBytes = true, measuring.sliceBytes
+	building.reserved, building.sliceBytes = true, measuring.sliceBytes
 	err = building.each(ctx, func(events []watch.Event, _ bool, _ *budget.Reservation) error {
 		body = appendEncoded(body, events)
 		return nil
@@ -137,12 +138,12 @@ func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvent
 	if err != nil {
 		return err
 	}
-	part := hold.Split(size)
-	hold.Close()
+	part := reservation.Split(size)
+	reservation.Close()
 	return send(x, body, false, part)
 }
 
-// maxResponse leaves room for the header in the largest message of gRPC.
+// maxResponse leaves space for the header in the largest message of gRPC.
 const maxResponse = 1<<31 - 1<<10
 
 // memoryOf returns about what events take in memory.

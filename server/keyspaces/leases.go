@@ -26,19 +26,19 @@ const (
 	maxExpiring = 64
 	// expireTimeout bounds one batch of expiries. It is repeated afterwards.
 	expireTimeout = 5 * time.Second
-	// rereadPause is the wait after the leases of a machine could not be read, or their deadlines were dropped after a panic.
-	rereadPause = 10 * time.Second
-	// expiringLeases names this work in the report of a panic.
-	expiringLeases = "the expiry of leases"
+	// rereadDelay is the wait after the leases of a machine could not be read, or their deadlines were dropped after a panic.
+	rereadDelay = 10 * time.Second
+	// panicLabelLeases names this work in the report of a panic.
+	panicLabelLeases = "the expiry of leases"
 	// leasePage is the number of leases that are read from a machine at a time.
 	leasePage = 1024
 )
 
 // leases keeps the deadlines of the node's replicas, and proposes the expiries of the keyspaces that it leads.
 type leases struct {
-	node  *Node
-	began time.Time
-	room  room // admits grants, and all other growth
+	node      *Node
+	began     time.Time
+	diskSpace diskSpace // admits grants, and all other growth
 
 	renewals  renewals
 	postponed rate.Sometimes // logs the expiries that must wait
@@ -52,7 +52,7 @@ type leases struct {
 	following, switched map[flotilla.GroupID]bool
 }
 
-// leaseReading says at which id and when the reading of a machine's leases goes on.
+// leaseReading says at which id and when the reading of a machine's leases continues.
 type leaseReading struct {
 	from      int64
 	notBefore time.Duration
@@ -60,7 +60,7 @@ type leaseReading struct {
 
 func newLeases(n *Node, memory int64) *leases {
 	l := &leases{node: n, began: time.Now(), queue: expiry.NewWithin(memory / leasesPart), unread: map[flotilla.GroupID]*leaseReading{}}
-	l.room.node, l.renewals.waiting = n, map[flotilla.GroupID][]renewal{}
+	l.diskSpace.node, l.renewals.waiting = n, map[flotilla.GroupID][]renewal{}
 	l.following, l.switched = map[flotilla.GroupID]bool{}, map[flotilla.GroupID]bool{}
 	l.postponed.Interval = time.Minute
 	n.store.Observe(mvcc.Observer{Leased: l.leased, LeaseEnded: l.ended, Replaced: l.replaced, Ended: l.replaced})
@@ -71,17 +71,17 @@ func (l *leases) start() {
 	changes := sync.OnceValue(l.node.host.Follow) // a node without keyspaces follows no group
 	timeToLiveService.Serve(l.node.host, l.serveTimeToLive)
 	renewService.Serve(l.node.host, l.serveRenew)
-	l.node.interval(expireInterval, l.readAll)
-	l.room.scarce.Store(true)
-	roomService.Serve(l.node.host, l.room.serve)
-	fitService.Serve(l.node.host, l.room.serveFit)
+	l.node.runPeriodically(expireInterval, l.readAll)
+	l.diskSpace.low.Store(true)
+	headroomService.Serve(l.node.host, l.diskSpace.serve)
+	fitService.Serve(l.node.host, l.diskSpace.serveFit)
 	indexService.Serve(l.node.host, l.node.serveIndex)
-	l.node.interval(shortageInterval, l.room.watchShortage())
+	l.node.runPeriodically(shortageInterval, l.diskSpace.watchShortage())
 	imports, seen := map[flotilla.GroupID]bool{}, l.node.host.View()
-	l.node.interval(expireInterval, func() {
+	l.node.runPeriodically(expireInterval, func() {
 		seen = l.followSuspensions(seen)
 		for _, g := range slices.Concat(changes().Take(), slices.Collect(maps.Keys(imports)), l.justSwitched()) {
-			if l.importing(g) { // the feed does not tell when that ends
+			if l.importing(g) { // the feed does not report when that ends
 				imports[g] = true
 			} else {
 				delete(imports, g)
@@ -101,7 +101,7 @@ func (l *leases) changeLocked(g flotilla.GroupID, change func()) {
 	defer func() {
 		if !returned {
 			l.queue.Abandon(g)
-			l.unread[g] = &leaseReading{from: math.MinInt64, notBefore: l.now() + rereadPause}
+			l.unread[g] = &leaseReading{from: math.MinInt64, notBefore: l.now() + rereadDelay}
 		}
 	}()
 	change()
@@ -132,7 +132,7 @@ func (l *leases) replaced(g flotilla.GroupID) {
 func (l *leases) readAll() {
 	for due := l.readingsDue(); len(due) > 0; due = l.readingsDue() {
 		for g, r := range due {
-			if l.node.life.Err() != nil {
+			if l.node.ctx.Err() != nil {
 				return
 			}
 			err := l.node.guard.Do(g, "reading the leases", func() error {
@@ -144,7 +144,7 @@ func (l *leases) readAll() {
 			})
 			if err != nil {
 				l.node.log.Warn("cannot read a keyspace's leases: they do not expire while this node leads", "group", g, "error", err)
-				r.notBefore = l.now() + rereadPause
+				r.notBefore = l.now() + rereadDelay
 			}
 		}
 	}
@@ -191,7 +191,7 @@ func (l *leases) page(g flotilla.GroupID, from int64, limit int) ([]mvcc.Lease, 
 	return m.LeasesFrom(from, limit)
 }
 
-// search finds the leases of b, if it is for those that have no room in the queue.
+// search finds the leases of b, if it is for those that do not fit in the queue.
 func (l *leases) search(b *expiry.Batch) error {
 	sift := func(page []mvcc.Lease) {
 		l.mu.Lock()
@@ -208,7 +208,7 @@ func (l *leases) search(b *expiry.Batch) error {
 	return nil
 }
 
-// usage returns the memory of the deadlines of g, and the number of its leases that have found no room there.
+// usage returns the memory of the deadlines of g, and the number of its leases that did not fit there.
 func (l *leases) usage(g flotilla.GroupID) (bytes, overflow int64) {
 	m := l.node.store.Lookup(g)
 	l.mu.Lock()
@@ -223,7 +223,7 @@ func (l *leases) usage(g flotilla.GroupID) (bytes, overflow int64) {
 // noteLeader tells the queue whether this node leads g. It returns the leader that a replica in service knows, and the term if
 // this node is in charge of the leases, or else 0.
 func (l *leases) noteLeader(g flotilla.GroupID) (flotilla.NodeID, flotilla.Term) {
-	defer l.node.guard.Recover(g, expiringLeases, nil)
+	defer l.node.guard.Recover(g, panicLabelLeases, nil)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s, _ := l.node.host.Replica(g) // under the lock, so that an older status never follows a newer one
@@ -270,7 +270,7 @@ func (l *leases) followSuspensions(was *catalog.View) *catalog.View {
 			continue
 		}
 		if !g.Access.Suspended {
-			l.node.guard.Try(g.ID, expiringLeases, func() {
+			l.node.guard.Try(g.ID, panicLabelLeases, func() {
 				l.mu.Lock()
 				defer l.mu.Unlock()
 				l.changeLocked(g.ID, func() { l.queue.RenewAll(g.ID, l.now()) })
@@ -293,16 +293,16 @@ func (l *leases) importing(g flotilla.GroupID) bool {
 func (l *leases) expireDue() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for l.expiring < maxExpiring && l.node.life.Err() == nil {
+	for l.expiring < maxExpiring && l.node.ctx.Err() == nil {
 		b, due := l.nextBatchLocked()
 		if !due {
 			return
 		}
 		l.expiring++
 		l.node.tasks.Go(func() {
-			defer l.node.guard.Recover(b.Group, expiringLeases, nil)
+			defer l.node.guard.Recover(b.Group, panicLabelLeases, nil)
 			var appliedIn flotilla.Term
-			_ = l.node.guard.Attempt(b.Group, expiringLeases, func() error { appliedIn = l.expire(&b); return nil })
+			_ = l.node.guard.Attempt(b.Group, panicLabelLeases, func() error { appliedIn = l.expire(&b); return nil })
 			guard.Locked(&l.mu, func() {
 				l.expiring--
 				l.changeLocked(b.Group, func() { l.queue.Done(b, appliedIn, l.now()) })
@@ -319,7 +319,7 @@ func (l *leases) nextBatchLocked() (b expiry.Batch, found bool) {
 		if !due {
 			break
 		}
-		l.node.guard.Try(g, expiringLeases, func() {
+		l.node.guard.Try(g, panicLabelLeases, func() {
 			l.changeLocked(g, func() { b, found = l.queue.Due(now) })
 		})
 	}
@@ -335,14 +335,14 @@ func (l *leases) expire(b *expiry.Batch) flotilla.Term {
 			l.node.log.Warn("cannot search a keyspace for leases that are due", "group", b.Group, "error", err)
 		})
 	}
-	ctx, cancel := context.WithTimeout(l.node.life, expireTimeout)
+	ctx, cancel := context.WithTimeout(l.node.ctx, expireTimeout)
 	defer cancel()
 	commands := make([][]byte, len(b.Leases))
 	for i, lease := range b.Leases {
 		commands[i] = b.Command(lease)
 	}
 	var proposals []*flotilla.Proposal
-	for i, refusal := range l.room.admitDeletes(ctx, b.Group, commands) {
+	for i, refusal := range l.diskSpace.admitDeletes(ctx, b.Group, commands) {
 		if refusal != nil {
 			appliedIn = 0
 			l.postponed.Do(func() {

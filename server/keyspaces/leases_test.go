@@ -13,11 +13,11 @@ import (
 )
 
 func TestAPanicInTheLeaseQueueFailsOnlyItsKeyspace(t *testing.T) {
-	const broken, sound flotilla.GroupID = 1, 2
+	const broken, intact flotilla.GroupID = 1, 2
 	n := &Node{guard: &guard.Guard{Log: slog.New(slog.DiscardHandler)}}
 	l := &leases{node: n, began: time.Now(), queue: expiry.New(), unread: map[flotilla.GroupID]*leaseReading{}}
 	lease := mvcc.Lease{ID: 7, TTL: 60, Stamp: 1}
-	for _, g := range []flotilla.GroupID{broken, sound} {
+	for _, g := range []flotilla.GroupID{broken, intact} {
 		l.queue.Lead(g, 1, 0)
 		l.leased(g, lease)
 	}
@@ -32,12 +32,12 @@ func TestAPanicInTheLeaseQueueFailsOnlyItsKeyspace(t *testing.T) {
 			t.Fatalf("due is %+v, want the lease of group %d", b, g)
 		}
 	}
-	wantDue(sound)
+	wantDue(intact)
 	if r := n.guard.Records(); len(r) != 1 || r[0].Fault.Group != broken {
 		t.Errorf("the panics are %+v", r)
 	}
 
-	l.began = l.began.Add(-rereadPause)
+	l.began = l.began.Add(-rereadDelay)
 	reading := l.readingsDue()[broken]
 	if reading == nil {
 		t.Fatal("the leases are not read again")

@@ -9,10 +9,10 @@ import (
 	"flotilla/mvcc"
 )
 
-// leftoversInterval is how often a node looks whether the files that it has set aside are still needed.
+// leftoversInterval is how often a node checks whether the files that it has set aside are still needed.
 const leftoversInterval = time.Second
 
-// dropLeftovers removes the damaged files of keyspaces whose replica here is whole again, or that have left this node. A file that
+// dropLeftovers removes the damaged files of keyspaces whose replica here is intact again, or that have left this node. A file that
 // nothing has replaced stays, because it may be the last copy.
 func (n *Node) dropLeftovers() {
 	for _, id := range n.store.Leftovers() {
@@ -22,7 +22,7 @@ func (n *Node) dropLeftovers() {
 		case !here && n.awaits(id), here && (replica.Err != nil || replica.Leader == 0):
 			continue
 		case here:
-			if replacement, err = n.caughtUp(n.life, id); err != nil {
+			if replacement, err = n.caughtUp(n.ctx, id); err != nil {
 				continue
 			}
 		}
@@ -34,7 +34,7 @@ func (n *Node) dropLeftovers() {
 	}
 }
 
-// Close keeps the file if the replica ends only to be made anew, as after damage to its log. dropLeftovers removes it later.
+// Close keeps the file if the replica ends only to be rebuilt, as after damage to its log. dropLeftovers removes it later.
 func (m machine) Close() error {
 	if !m.node.hosted.Load() || m.node.awaits(m.group) {
 		return m.SetAside()
@@ -42,7 +42,7 @@ func (m machine) Close() error {
 	return m.Machine.Close()
 }
 
-// awaits reports whether this node is to get a replica of a keyspace, as it is while a damaged one is made anew from its peers.
+// awaits reports whether this node is to get a replica of a keyspace, as it is while a damaged one is rebuilt from its peers.
 func (n *Node) awaits(id flotilla.GroupID) bool {
 	g, found := n.host.View().FindGroup(id)
 	self := n.host.NodeID()

@@ -13,7 +13,7 @@ import (
 
 // The methods that deal with links are exported for flotilla's own packages. A program has no use for them.
 
-var errNoSpaceToReplay = &flotilla.Error{Code: flotilla.CodeStorage, Detail: "the disks of the keyspace's voters are nearly full: " + makeRoom}
+var errNoSpaceToReplay = &flotilla.Error{Code: flotilla.CodeStorage, Detail: "the disks of the keyspace's voters are nearly full: " + freeUpSpace}
 
 // LocalLink returns the link that the replica here has applied, from memory, and whether there is such a replica.
 func (n *Node) LocalLink(g flotilla.GroupID) (_ linkwire.Link, here bool) {
@@ -69,13 +69,13 @@ func (n *Node) ChangeLink(ctx context.Context, g flotilla.GroupID, term flotilla
 func (n *Node) Replay(ctx context.Context, g flotilla.GroupID, term flotilla.Term, commands ...[]byte) (revision int64, _ error) {
 	for _, command := range commands {
 		size := linkwire.Growth(command)
-		if size > 0 && !n.leases.room.admit(ctx, g, n.votersOf(g), size) {
+		if size > 0 && !n.leases.diskSpace.admit(ctx, g, n.votersOf(g), size) {
 			if err := ctx.Err(); err != nil {
 				return revision, err
 			}
 			return revision, errNoSpaceToReplay
 		}
-		if size == 0 || n.leases.room.logLow.Load() {
+		if size == 0 || n.leases.diskSpace.logLow.Load() {
 			if err := n.AdmitEntry(ctx, g); err != nil {
 				return revision, err
 			}

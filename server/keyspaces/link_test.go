@@ -21,7 +21,7 @@ type atEOF func()
 
 func (f atEOF) Read([]byte) (int, error) { f(); return 0, io.EOF }
 
-func TestLifeOfALinkedKeyspace(t *testing.T) {
+func TestLifecycleOfALinkedKeyspace(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		var free atomic.Int64
 		free.Store(1 << 40)

@@ -36,12 +36,12 @@ func (n *Node) ImportLinked(ctx context.Context, name string, snapshot io.Reader
 	return n.create(ctx, name, false, withLink(produce, l, 0))
 }
 
-// withLink adds a link to the state that produce writes, and refuses a state whose revision is below least.
-func withLink(produce producer, l linkwire.Link, least int64) producer {
+// withLink adds a link to the state that produce writes, and refuses a state whose revision is below minRevision.
+func withLink(produce producer, l linkwire.Link, minRevision int64) producer {
 	return edited(produce, func(h *state.Head) error {
-		if h.Revision < least {
+		if h.Revision < minRevision {
 			return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
-				"the source's snapshot has revision %d, and the copy has %d already: the source may have been restored", h.Revision, least)}
+				"the source's snapshot has revision %d, and the copy has %d already: the source may have been restored", h.Revision, minRevision)}
 		}
 		l.AuthRevision, l.Since = max(h.Auth.Revision, 1), time.Now().UnixMilli()
 		h.Link = string(l.Append(nil))
@@ -87,14 +87,14 @@ func (n *Node) CopyAgain(ctx context.Context, g flotilla.GroupID, snapshot io.Re
 // retireCopy lets a copy that a newer one has replaced expire, as after a restore. Until then it may have the only trace of keys that
 // the source has lost. The empty keyspace from before the first copy is deleted as soon as the nodes know of its successor.
 func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State) {
-	told, cancel := context.WithTimeout(n.life, swappedTimeout)
+	notified, cancel := context.WithTimeout(n.ctx, swappedTimeout)
 	defer cancel()
-	n.retire(told, g)
-	catalogsync.Unconfirmed(told, n.host, n.host.View())
+	n.retire(notified, g)
+	catalogsync.Unconfirmed(notified, n.host, n.host.View())
 	if was != linkwire.Copying {
 		return
 	}
-	ctx, cancel := context.WithTimeout(n.life, swappedTimeout)
+	ctx, cancel := context.WithTimeout(n.ctx, swappedTimeout)
 	defer cancel()
 	if err := n.host.Admin().DiscardKeyspace(ctx, g); err != nil {
 		n.log.Warn("cannot delete a copy that a newer one has replaced", "group", g, "error", err)
@@ -117,7 +117,7 @@ func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
 }
 
 // UsersOf returns the replay commands that give keyspace g the users and roles in a snapshot of its source. revision is the Auth
-// revision that the source had before the snapshot, or 0. It counts if the snapshot has no users and no roles, and so tells none.
+// revision that the source had before the snapshot, or 0. It counts if the snapshot has no users and no roles, and so has no such revision.
 func (n *Node) UsersOf(ctx context.Context, g flotilla.GroupID, snapshot io.Reader, revision uint64) (commands [][]byte, err error) {
 	if err := n.files.imports.Acquire(ctx, 1); err != nil { // the temporary file is as large as that of an import
 		return nil, err

@@ -18,8 +18,8 @@ import (
 const (
 	// linksInterval is how long a new leader of a linked keyspace may go unnoticed.
 	linksInterval = 100 * time.Millisecond
-	// rerunPause is the wait before the work for a link is started again in the same term.
-	rerunPause = time.Second
+	// rerunDelay is the wait before the work for a link is started again in the same term.
+	rerunDelay = time.Second
 )
 
 // links knows which of the node's replicas are linked, so that the others cost nothing.
@@ -74,7 +74,7 @@ type linkRun struct {
 // again. A node never has two calls for one group at a time, but another node may have one. Call RunLinks once, after Start.
 func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term flotilla.Term)) {
 	running := map[flotilla.GroupID]linkRun{}
-	n.interval(linksInterval, func() {
+	n.runPeriodically(linksInterval, func() {
 		terms := n.linksLed()
 		for g, r := range running {
 			if r.term != terms[g] {
@@ -111,11 +111,11 @@ func (n *Node) linksLed() map[flotilla.GroupID]flotilla.Term {
 }
 
 func (n *Node) startLink(g flotilla.GroupID, term flotilla.Term, run func(context.Context, flotilla.GroupID, flotilla.Term)) linkRun {
-	ctx, cancel := context.WithCancel(n.life)
+	ctx, cancel := context.WithCancel(n.ctx)
 	r := linkRun{term, cancel, make(chan struct{})}
 	n.tasks.Go(func() {
 		defer close(r.done)
-		for again := true; again; again = syncutil.Sleep(ctx, rerunPause) == nil {
+		for again := true; again; again = syncutil.Sleep(ctx, rerunDelay) == nil {
 			n.guard.Try(g, "following the source", func() {
 				if l, _, err := n.ReadLink(ctx, g); err == nil && l.State != linkwire.None {
 					run(ctx, g, term)

@@ -15,18 +15,18 @@ import (
 )
 
 const (
-	// uncounted is the memory of a query or a batch that is not worth a visit to the budget.
-	uncounted = 8 << 10
-	// assuredAnswers is the memory that the answers to a batch of commands always get, so that a keyspace's lists never cost its
+	// unmeteredBytes is the memory of a query or a batch that is too small to be worth reserving.
+	unmeteredBytes = 8 << 10
+	// guaranteedAnswerBytes is the memory that the answers to a batch of commands always get, so that a keyspace's lists never cost its
 	// ordinary transactions their answers.
-	assuredAnswers = 8 << 20
+	guaranteedAnswerBytes = 8 << 20
 	// changeCopies allows for the lists by which a change is undone and written.
 	changeCopies = 2
 	// queryWait bounds one wait of a query for memory. A replica cannot restore a snapshot meanwhile.
 	queryWait = 5 * time.Second
 )
 
-// machine is a replica as the engine sees it. All its work counts in its keyspace's memory and lanes, whichever node asked for it.
+// machine is a replica as the engine sees it. All its work counts in its keyspace's memory and CPU share, whichever node asked for it.
 type machine struct {
 	*mvcc.Machine
 	node   *Node
@@ -47,9 +47,9 @@ func (n *Node) openMachine(id flotilla.GroupID) (flotilla.StateMachine, error) {
 
 // Apply never waits for memory. From its return on, an answer is counted by the node that delivers it to the client.
 func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
-	meter := &allowance{account: m.tenant.Memory, assured: assuredAnswers, copies: 2} // the engine copies results
+	meter := &memoryMeter{account: m.tenant.Memory, guaranteed: guaranteedAnswerBytes, copies: 2} // the engine copies results
 	defer func() {
-		meter.hold.Close()
+		meter.reservation.Close()
 		meter.changes.Close() // those that stay in memory are the store's now
 	}()
 	m.tenant.Meter.Applying.Start()
@@ -59,16 +59,16 @@ func (m machine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	m.node.noteApplied(m.group, before, m.Summary())
 	m.noteLinkAfter(batch, link)
 	m.node.claims.note(m, batch, results)
-	m.tellShipper(batch)
+	m.notifyShipper(batch)
 	m.fill.note(m.node.log, m.group, m.Summary())
 	return results, err
 }
 
 // Restore pauses between its reads while keyspaces compete for the processors, because an import makes every replica restore.
 func (m machine) Restore(at flotilla.Index, from io.Reader) error {
-	err := m.Machine.Restore(at, m.tenant.Share.Reader(m.node.life, from))
+	err := m.Machine.Restore(at, m.tenant.Share.Reader(m.node.ctx, from))
 	if err == nil {
-		m.tellShipper(nil)
+		m.notifyShipper(nil)
 	}
 	return err
 }
@@ -90,18 +90,18 @@ type fairFrozen struct {
 
 // WriteTo implements flotilla.Frozen.
 func (f fairFrozen) WriteTo(w io.Writer) (int64, error) {
-	return f.Frozen.WriteTo(f.machine.tenant.Share.Writer(f.machine.node.life, w))
+	return f.Frozen.WriteTo(f.machine.tenant.Share.Writer(f.machine.node.ctx, w))
 }
 
 // QueryContext implements multiraft.ContextQuerier. If ctx carries an empty budget.Reservation, that has the answer's memory afterwards.
 func (m machine) QueryContext(ctx context.Context, request []byte) ([]byte, error) {
 	stack.Grow8KiB() // a query has a new goroutine as a rule
-	meter := &allowance{
-		ctx: ctx, account: m.tenant.Memory, hold: budget.From(ctx), slot: m.tenant.Share.Slot(), copies: budget.Copies(ctx),
+	meter := &memoryMeter{
+		ctx: ctx, account: m.tenant.Memory, reservation: budget.From(ctx), slot: m.tenant.Share.Slot(), copies: budget.Copies(ctx),
 		stopwatch: diagnose.StopwatchOf(ctx),
 	}
-	if meter.hold == nil {
-		defer func() { meter.hold.Close() }()
+	if meter.reservation == nil {
+		defer func() { meter.reservation.Close() }()
 	}
 	defer meter.slot.End(ctx) // in case the query panics
 	for {

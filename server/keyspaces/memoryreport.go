@@ -24,7 +24,7 @@ type memoryReport struct {
 	held     map[flotilla.GroupID]int64 // bytes of the budget
 	nodeFull bool
 	atShare  []string
-	// leaseBytes is the memory of all deadlines. overflow counts the leases that have found no room there.
+	// leaseBytes is the memory of all deadlines. overflow counts the leases that did not fit there.
 	leaseBytes int64
 	overflow   map[flotilla.GroupID]int64
 }
@@ -79,13 +79,13 @@ func (n *Node) memoryFindings() (list []protocol.Finding) {
 	find := func(level, code, text, next string) {
 		list = append(list, protocol.Finding{Level: level, Code: code, Text: text, Next: next, Node: self})
 	}
-	const relieve = "have them close watches and connections, or use other nodes; or raise --memory"
+	const remedy = "have them close watches and connections, or use other nodes; or raise --memory"
 	if r.nodeFull {
 		find(protocol.LevelFault, "memory_full", fmt.Sprintf("the memory budget of node %d (%d MiB) is full; the largest holders are %s",
-			self, n.tenants.budget.Limit()>>20, n.nameLargest(r.held, "%s with %.1f MiB", 1<<20)), relieve)
+			self, n.tenants.budget.Limit()>>20, n.nameLargest(r.held, "%s with %.1f MiB", 1<<20)), remedy)
 	} else if r.atShare != nil {
 		find(protocol.LevelWarning, "memory_share", fmt.Sprintf("the clients of %s have used up their share of the memory budget of node %d",
-			survey.Names("keyspace", r.atShare), self), relieve)
+			survey.Names("keyspace", r.atShare), self), remedy)
 	}
 	if len(r.overflow) > 0 {
 		find(protocol.LevelWarning, "leases_overflow", fmt.Sprintf("node %d has more leases than it can time in memory, so these may expire late: %s",

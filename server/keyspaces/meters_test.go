@@ -13,7 +13,7 @@ func TestMetersAverageTenSeconds(t *testing.T) {
 		after := func(d time.Duration, want float64) {
 			t.Helper()
 			if time.Sleep(d); ms.rate(1) != want {
-				t.Errorf("at %v: %v a second, want %v", time.Since(ms.born), ms.rate(1), want)
+				t.Errorf("at %v: %v a second, want %v", time.Since(ms.createdAt), ms.rate(1), want)
 			}
 		}
 		ms.begin(1, 1000)

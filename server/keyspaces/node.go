@@ -46,7 +46,7 @@ type Node struct {
 	freeSpace func(dir string) (int64, error)
 
 	// The host comes later, with Start, but replicas are made and may end while flotilla.Open runs. Code that can run that
-	// early must look at hosted or wait for started before it uses host.
+	// early must check hosted or wait for started before it uses host.
 
 	host   *flotilla.Host
 	hosted atomic.Bool
@@ -57,8 +57,8 @@ type Node struct {
 
 	// used is closed when the first replica of a keyspace is made here.
 	used chan struct{}
-	// life ends with Close or Abandon, which wait for tasks.
-	life  context.Context
+	// ctx ends with Close or Abandon, which wait for tasks.
+	ctx   context.Context
 	end   context.CancelFunc
 	tasks sync.WaitGroup
 
@@ -120,7 +120,7 @@ func Open(cfg *flotilla.Config, o mvcc.Options) (*Node, error) {
 	if n.store, err = mvcc.Open(dir, o); err != nil {
 		return nil, fmt.Errorf("keyspaces: %w", err)
 	}
-	n.life, n.end = context.WithCancel(context.Background())
+	n.ctx, n.end = context.WithCancel(context.Background())
 	n.leases = newLeases(n, o.Memory)
 	n.tenants = newTenants(o.Memory)
 	cfg.KeyspaceMemory = func(id flotilla.GroupID) *budget.Account { return n.Tenant(id).Memory }
@@ -172,29 +172,29 @@ func (n *Node) Start(host *flotilla.Host) {
 	n.leases.start()
 	n.compactor.start()
 	historyService.Serve(host, n.serveHistory)
-	n.keep("following the replicas", n.signalOutages)
+	n.runLoop("following the replicas", n.signalOutages)
 	recentService.Serve(host, n.serveRecent)
 	spaceService.Serve(host, n.serveSpace)
 	permitService.Serve(host, n.servePermit)
-	n.keep("following the catalog", n.followCatalog)
-	n.keep("measuring the load", func() { n.tenants.sampler.Run(n.life) })
+	n.runLoop("following the catalog", n.followCatalog)
+	n.runLoop("measuring the load", func() { n.tenants.sampler.Run(n.ctx) })
 	claimService.Serve(host, n.claims.serve)
 	makeService.Serve(host, n.serveMake)
 	remainsService.Serve(host, n.serveRemains)
-	standingService.Serve(host, n.serveStanding)
+	progressService.Serve(host, n.serveProgress)
 	dryrun.SizesService.Serve(host, n.serveSizes)
 	logEndService.Serve(host, n.serveLogEnd)
 	copyService.Serve(host, n.serveCopy)
 	hashService.Serve(host, n.serveHash)
 	retireService.Serve(host, n.serveRetire)
-	n.keep("checking the replaced keyspaces", n.watchReplaced)
+	n.runLoop("checking the replaced keyspaces", n.watchReplaced)
 	readService.Serve(host, n.files.serveRead)
-	n.withTicker(time.Second/mvcc.TicksPerSecond, n.doChores)
+	n.withTicker(time.Second/mvcc.TicksPerSecond, n.doHousekeeping)
 }
 
-// keep runs loop in a goroutine of its own, and again after a panic.
-func (n *Node) keep(work string, loop func()) {
-	n.tasks.Go(func() { n.guard.Keep(n.life, work, loop) })
+// runLoop runs loop in a goroutine of its own, and again after a panic.
+func (n *Node) runLoop(work string, loop func()) {
+	n.tasks.Go(func() { n.guard.Keep(n.ctx, work, loop) })
 }
 
 var _ hooks.Keyspaces = (*Node)(nil)
@@ -206,7 +206,7 @@ func (n *Node) Identify(cluster wire.ClusterID) {
 	started := n.started
 	n.started = sync.OnceFunc(func() {
 		started()
-		n.interval(leftoversInterval, n.dropLeftovers)
+		n.runPeriodically(leftoversInterval, n.dropLeftovers)
 	})
 }
 
@@ -215,7 +215,7 @@ func (n *Node) Scrub(wait func(bytes int) error) (bytes int64, damaged int, err 
 	return n.store.Scrub(wait)
 }
 
-// Mender is how the host mends damaged files. A program has no use for it.
+// Mender is the interface through which the host repairs damaged files. A program has no use for it.
 func (n *Node) Mender() repairapi.FileRepairer { return n.store.Mender() }
 
 // Store returns the machines of this node's replicas.

@@ -8,37 +8,37 @@ import (
 	"flotilla/mvcc"
 )
 
-// Chores that take longer than heavyChores have probably used the disk. The next strayTicks rounds are then off the beat.
+// Housekeeping that takes longer than slowHousekeeping has probably used the disk. The next jitteredTicks rounds then run off the shared tick.
 const (
-	heavyChores = time.Millisecond
-	strayTicks  = 5 * mvcc.TicksPerSecond
+	slowHousekeeping = time.Millisecond
+	jitteredTicks    = 5 * mvcc.TicksPerSecond
 )
 
-// interval calls do at intervals in a goroutine of its own, from the first replica of a keyspace until the node ends.
-func (n *Node) interval(interval time.Duration, do func()) {
-	n.withTicker(interval, func(*ticks.Ticker) { do() })
+// runPeriodically calls do at intervals in a goroutine of its own, from the first replica of a keyspace until the node ends.
+func (n *Node) runPeriodically(runPeriodically time.Duration, do func()) {
+	n.withTicker(runPeriodically, func(*ticks.Ticker) { do() })
 }
 
-// withTicker is every for work that moves its own ticks.
-func (n *Node) withTicker(interval time.Duration, do func(*ticks.Ticker)) {
-	n.keep("periodic work", func() {
+// withTicker is runPeriodically for work that moves its own ticks.
+func (n *Node) withTicker(runPeriodically time.Duration, do func(*ticks.Ticker)) {
+	n.runLoop("periodic work", func() {
 		select {
 		case <-n.used:
-		case <-n.life.Done():
+		case <-n.ctx.Done():
 		}
-		ticker := ticks.NewTicker(interval)
+		ticker := ticks.NewTicker(runPeriodically)
 		defer ticker.Stop()
-		for ticker.Wait(n.life) == nil {
+		for ticker.Wait(n.ctx) == nil {
 			do(ticker)
 		}
 	})
 }
 
-// doChores ticks the store. The replicas of a keyspace have the same chores. If they wrote their files at the same instant, no
+// doHousekeeping ticks the store. The replicas of a keyspace have the same housekeeping. If they wrote their files at the same instant, no
 // majority would be left with a free disk for the log.
-func (n *Node) doChores(ticker *ticks.Ticker) {
+func (n *Node) doHousekeeping(ticker *ticks.Ticker) {
 	began := time.Now()
-	if n.store.Tick(); time.Since(began) > heavyChores {
-		ticker.Jitter(strayTicks, rand.Float64())
+	if n.store.Tick(); time.Since(began) > slowHousekeeping {
+		ticker.Jitter(jitteredTicks, rand.Float64())
 	}
 }

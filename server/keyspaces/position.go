@@ -14,13 +14,13 @@ import (
 )
 
 const (
-	// positionWait is how long Position waits for a quorum. After a wait in vain it asks none for positionRest.
-	positionWait = 2 * time.Second
-	positionRest = 5 * time.Second
+	// positionTimeout is how long Position waits for a quorum. After a timeout it asks no quorum for positionBackoff.
+	positionTimeout = 2 * time.Second
+	positionBackoff = 5 * time.Second
 )
 
 // sharedPosition lets the streams of a keyspace share linearizable reads. One read is under way at a time. It may miss a write that
-// was acknowledged after it began, so those who come meanwhile wait, and share the next.
+// was acknowledged after it began, so callers that arrive meanwhile wait, and share the next.
 type sharedPosition struct {
 	asking *semaphore.Weighted // a lock that can be waited for with a context; held during a read
 	begun  atomic.Uint64       // counts the reads
@@ -28,7 +28,7 @@ type sharedPosition struct {
 	// Under asking.
 	answered uint64 // the number of the read that gave answer
 	answer   watch.Position
-	noQuorum time.Time // when a read last waited in vain
+	noQuorum time.Time // when a read last timed out
 }
 
 // get returns the answer of a call of ask that began after get did, and whether there is one.
@@ -41,10 +41,10 @@ func (p *sharedPosition) get(ctx context.Context, ask func(context.Context) (wat
 	if p.answered > tooOld {
 		return p.answer, true
 	}
-	if time.Since(p.noQuorum) < positionRest {
+	if time.Since(p.noQuorum) < positionBackoff {
 		return watch.Position{}, false
 	}
-	limited, cancel := context.WithTimeout(ctx, positionWait)
+	limited, cancel := context.WithTimeout(ctx, positionTimeout)
 	defer cancel()
 	number := p.begun.Add(1)
 	now, err := ask(limited)
@@ -56,7 +56,7 @@ func (p *sharedPosition) get(ctx context.Context, ask func(context.Context) (wat
 	return now, err == nil
 }
 
-// Position returns where the keyspace stands. A node may acknowledge a forwarded write before its own replica applies it, so
+// Position returns the keyspace's current position. A node may acknowledge a forwarded write before its own replica applies it, so
 // a node that does not lead asks the leader. Without a quorum the answer is that of LocalPosition.
 func (f *Feed) Position(ctx context.Context) watch.Position {
 	host, group := f.node.Host(), f.replicas
@@ -72,7 +72,7 @@ func (f *Feed) Position(ctx context.Context) watch.Position {
 // Term returns the highest term of the replicas that have supplied the feed with events or positions.
 func (f *Feed) Term() flotilla.Term { return max(f.replicas.Term(), flotilla.Term(f.term.Load())) }
 
-// LocalPosition returns where the replica here stands. It is zero if none serves.
+// LocalPosition returns the position of the local replica. It is zero if none serves.
 func (f *Feed) LocalPosition() watch.Position {
 	m, _ := f.node.serving(f.group)
 	if m == nil {

@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// countPatience is how long a caller waits for a count of the prefixes. The count goes on without it, until countTimeout.
-	countPatience = 1500 * time.Millisecond
-	countTimeout  = 2 * time.Minute
+	// countWaitTimeout is how long a caller waits for a count of the prefixes. The count continues without it, until countTimeout.
+	countWaitTimeout = 1500 * time.Millisecond
+	countTimeout     = 2 * time.Minute
 	// maxCounting bounds the counts that run at once, and so those that a hung disk can hold.
 	maxCounting = 2
 	// maxCounts bounds the keyspaces whose last count is kept, at up to 4 KiB each.
@@ -115,7 +115,7 @@ func (n *Node) largestPrefixes(ctx context.Context, g flotilla.GroupID, m *mvcc.
 			c.err = n.countPrefixes(c, n.Tenant(g), m)
 		}()
 	}
-	ctx, cancel := context.WithTimeout(ctx, countPatience)
+	ctx, cancel := context.WithTimeout(ctx, countWaitTimeout)
 	defer cancel()
 	select {
 	case <-c.done:
@@ -127,14 +127,14 @@ func (n *Node) largestPrefixes(ctx context.Context, g flotilla.GroupID, m *mvcc.
 
 // countPrefixes fills c, within the tenant's share of memory and CPU.
 func (n *Node) countPrefixes(c *prefixCount, t *Tenant, m *mvcc.Machine) error {
-	ctx, cancel := context.WithTimeout(n.life, countTimeout)
+	ctx, cancel := context.WithTimeout(n.ctx, countTimeout)
 	defer cancel()
 	if err := n.counts.running.Acquire(ctx, 1); err != nil {
 		return errTooManyCounts
 	}
 	defer n.counts.running.Release(1)
-	meter := &allowance{ctx: ctx, account: t.Memory, hold: t.Memory.Reservation(), slot: t.Share.Slot(), copies: 1}
-	defer meter.hold.Close()
+	meter := &memoryMeter{ctx: ctx, account: t.Memory, reservation: t.Memory.Reservation(), slot: t.Share.Slot(), copies: 1}
+	defer meter.reservation.Close()
 	defer meter.slot.End(ctx)
 	for {
 		began, state := time.Now(), m.Summary()

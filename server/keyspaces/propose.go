@@ -13,13 +13,13 @@ import (
 )
 
 // Propose is Group.Propose for a client's command to a keyspace. It refuses with mvccwire.ErrNoSpace what would make the keyspace
-// grow while too few of its voters have room on their disks, and what would exceed the quota by the values that it stores again.
+// grow while too few of its voters have space on their disks, and what would exceed the quota by the values that it stores again.
 //
 // Both checks come before the log, so that replicas of all versions compute the same state from it. But a check here misses
-// concurrent commands, and a node without a replica cannot weigh values. So from upgrade level 3 on, the command also tells
-// the machine to weigh them (mvccwire.Exact). A put never raises the level.
+// concurrent commands, and a node without a replica cannot measure values. So from upgrade level 3 on, the command also tells
+// the machine to measure them (mvccwire.Exact). A put never raises the level.
 //
-// Any other command is refused only if it would stop the keyspace for lack of room (diskfit.go).
+// Any other command is refused only if it would stop the keyspace for lack of space (diskfit.go).
 //
 // A keep-alive of a short lease usually needs no entry in the log. Its result then has only a Value.
 func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (flotilla.Result, error) {
@@ -44,15 +44,15 @@ func (n *Node) Propose(ctx context.Context, g *flotilla.Group, command []byte) (
 		}
 		size += values
 	}
-	if size > 0 && !n.leases.room.admit(ctx, g.ID(), n.votersOf(g.ID()), size) {
+	if size > 0 && !n.leases.diskSpace.admit(ctx, g.ID(), n.votersOf(g.ID()), size) {
 		return flotilla.Result{}, mvccwire.ErrNoSpace
 	}
 	if demand.DeletesMany {
 		// The question to a slow voter may outlast this call, after which the caller may reuse command.
-		if err := n.leases.room.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]; err != nil {
+		if err := n.leases.diskSpace.admitDeletes(ctx, g.ID(), [][]byte{slices.Clone(command)})[0]; err != nil {
 			return flotilla.Result{}, err
 		}
-	} else if size == 0 || n.leases.room.logLow.Load() {
+	} else if size == 0 || n.leases.diskSpace.logLow.Load() {
 		if err := n.AdmitEntry(ctx, g.ID()); err != nil {
 			return flotilla.Result{}, err
 		}
@@ -76,7 +76,7 @@ func (n *Node) requireLevel(command []byte) error {
 	}
 	needed, _ := level.OfKeyspaceOp(command[0])
 	switch {
-	case needed <= level.LastAutomatic, mvcc.Vet(command) != nil: // what is no command at all gets the leader's refusal
+	case needed <= level.LastAutomatic, mvcc.Vet(command) != nil: // a malformed command gets the leader's refusal
 		return nil
 	case !n.hosted.Load(): // a forwarded command can come between flotilla.Open and Start
 		return &flotilla.Error{Code: flotilla.CodeNotApplied, Detail: "the node is starting"}
@@ -84,10 +84,10 @@ func (n *Node) requireLevel(command []byte) error {
 	return n.host.View().Require(needed, fmt.Sprintf("operation %d of a keyspace", command[0]))
 }
 
-// AdmitKeyspace fails with CodeConflict while too few nodes have room. The host calls it before it makes or imports a keyspace.
+// AdmitKeyspace fails with CodeConflict while too few nodes have space. The host calls it before it makes or imports a keyspace.
 func (n *Node) AdmitKeyspace(ctx context.Context) error {
-	if n.leases.room.admit(ctx, newKeyspace, n.leases.room.nodes(), 1) {
+	if n.leases.diskSpace.admit(ctx, newKeyspace, n.leases.diskSpace.nodes(), 1) {
 		return nil
 	}
-	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: "disks are nearly full: " + makeRoom}
+	return &flotilla.Error{Code: flotilla.CodeConflict, Detail: "disks are nearly full: " + freeUpSpace}
 }

@@ -39,13 +39,13 @@ type renewReply struct{ Answers [][]byte }
 type renewals struct {
 	mu sync.Mutex
 	// waiting has an entry, perhaps an empty one, while sendRenewals runs or is about to run for that keyspace.
-	waiting   map[flotilla.GroupID][]renewal
-	gathering gathering
+	waiting map[flotilla.GroupID][]renewal
+	batcher renewalBatcher
 }
 
 type renewal struct {
 	command []byte
-	answer  chan []byte // has room for the answer
+	answer  chan []byte // is buffered for the answer
 	since   time.Time
 }
 
@@ -89,7 +89,7 @@ func leaseOf(command []byte) int64 {
 func (r *renewals) add(g flotilla.GroupID, one renewal) (delay time.Duration, sending bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	delay = r.gathering.delay(g, one.since)
+	delay = r.batcher.delay(g, one.since)
 	others, sending := r.waiting[g]
 	r.waiting[g] = append(others, one)
 	return delay, sending
@@ -153,7 +153,7 @@ func (l *leases) sendRenewals(g *flotilla.Group) {
 }
 
 func (l *leases) askLeader(g *flotilla.Group, commands [][]byte) (_ [][]byte, err error) {
-	ctx, cancel := context.WithTimeout(l.node.life, renewTimeout)
+	ctx, cancel := context.WithTimeout(l.node.ctx, renewTimeout)
 	defer cancel()
 	host := l.node.host
 	replica, here := host.Replica(g.ID())

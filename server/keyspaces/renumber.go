@@ -28,7 +28,7 @@ func (n *Node) copyRestored(ctx context.Context, w io.Writer, r io.Reader, live 
 	}
 	r = io.MultiReader(&peeked, r)
 	// Once a restore has given the name short revisions, an old backup must not bring long ones back. A keyspace that was merely
-	// created anew is different: the clients of the lost one may still remember long revisions.
+	// created again is different: the clients of the lost one may still remember long revisions.
 	renumbers := revisions.Long(saved.Head().Revision) && (o.Renumber || revisions.FromClock(live))
 	falls := o.Renumber && revisions.Long(live)
 	if falls {

@@ -64,9 +64,9 @@ func (n *Node) summaryOf(ctx context.Context, name string) (s mvccwire.Summary) 
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	if id, found := n.host.View().Keyspace(name); found {
-		standings := standingService.Gather(ctx, n.host, n.membersOf(id), id)
-		if best := furthest(standings); len(best) > 0 {
-			s.Revision, s.Quota = standings[best[0]].Revision, standings[best[0]].Quota
+		progress := progressService.Gather(ctx, n.host, n.membersOf(id), id)
+		if best := furthest(progress); len(best) > 0 {
+			s.Revision, s.Quota = progress[best[0]].Revision, progress[best[0]].Quota
 		}
 	}
 	return s
@@ -112,7 +112,7 @@ func piped(ctx context.Context, produce producer, consume func(io.Reader) error)
 	from, to := io.Pipe()
 	var producing sync.WaitGroup
 	producing.Go(func() {
-		buffered := bufio.NewWriterSize(to, handOverBytes)
+		buffered := bufio.NewWriterSize(to, pipeBufferBytes)
 		to.CloseWithError(guard.Catch(func() (err error) {
 			if s, err = produce(ctx, buffered); err == nil {
 				err = buffered.Flush()
@@ -194,12 +194,12 @@ func (n *Node) serveCopy(ctx context.Context, _ flotilla.NodeID, q copyRequest) 
 		return flotilla.Imported{}, err
 	}
 	return n.create(ctx, q.Name, false, func(ctx context.Context, w io.Writer) (etcdfile.Summary, error) {
-		return writeTwin(ctx, w, machine, q.Revision)
+		return writeCopy(ctx, w, machine, q.Revision)
 	})
 }
 
-// writeTwin writes the state of machine as of a revision, or with 0 as it is.
-func writeTwin(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision int64) (s etcdfile.Summary, err error) {
+// writeCopy writes the state of machine as of a revision, or with 0 as it is.
+func writeCopy(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision int64) (s etcdfile.Summary, err error) {
 	capture, err := machine.Capture()
 	if err != nil {
 		return s, &wire.Error{Code: wire.CodeStorage, Cause: err}

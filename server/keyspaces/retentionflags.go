@@ -37,7 +37,7 @@ func (c *compactor) flagsApply() bool {
 func (c *compactor) compareFlags() {
 	var flags map[flotilla.NodeID]retention.Policy
 	if n := c.node; c.flagsApply() {
-		ctx, cancel := context.WithTimeout(n.life, peerTimeout)
+		ctx, cancel := context.WithTimeout(n.ctx, peerTimeout)
 		defer cancel()
 		flags = flagsService.Gather(ctx, n.host, n.host.Reached(), struct{}{})
 	}

@@ -19,7 +19,7 @@ import (
 )
 
 // A restore moves a name in group 0, but the group that had the name commits without group 0. So a node that is cut off from there
-// would go on acknowledging writes that the restored keyspace lacks. To end that, the old group is retired through its own log. It then
+// would continue acknowledging writes that the restored keyspace lacks. To end that, the old group is retired through its own log. It then
 // takes writes only from nodes that know it under its new name (ADR 0026).
 
 // askRetiredInterval is how often a node asks a replaced keyspace that has not yet confirmed its retirement.
@@ -62,7 +62,7 @@ func (n *Node) Retired(ctx context.Context, id flotilla.GroupID) bool {
 // watchReplaced keeps n.retired up to date until the node ends. Every node asks, also one without a replica, because the nodes of
 // such a keyspace may all be out of reach.
 func (n *Node) watchReplaced() {
-	for ticks.Sleep(n.life, askRetiredInterval) == nil {
+	for ticks.Sleep(n.ctx, askRetiredInterval) == nil {
 		for id := range n.retired.Range {
 			if n.nameOf(id.(flotilla.GroupID)) == "" {
 				n.retired.Delete(id)
@@ -73,7 +73,7 @@ func (n *Node) watchReplaced() {
 				continue
 			}
 			if retired, asked := n.retired.Load(g.ID); !asked || !retired.(bool) {
-				n.guard.Try(g.ID, "the check of a replaced keyspace", func() { n.retired.Store(g.ID, n.Retired(n.life, g.ID)) })
+				n.guard.Try(g.ID, "the check of a replaced keyspace", func() { n.retired.Store(g.ID, n.Retired(n.ctx, g.ID)) })
 			}
 		}
 	}

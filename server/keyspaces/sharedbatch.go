@@ -13,7 +13,7 @@ const (
 	// shareFor is how long a batch stays for other streams. Clients that resume together ask for the same batches, and all streams
 	// meet a large revision at the same moment.
 	shareFor = time.Second
-	// sharePart is the fraction of the most that a keyspace may hold up to which batches stay.
+	// sharePart is the fraction of a keyspace's memory limit up to which batches stay.
 	sharePart = 4
 	// batchOverhead is the memory of a batch without events.
 	batchOverhead = 512
@@ -21,8 +21,8 @@ const (
 
 // sharedBatches has the batches that the streams of a keyspace are reading or have just read.
 //
-// No stream waits for another's client: a batch leaves when its time is up or newer ones need its room, and a stream that comes
-// later reads it again. Nor does one wait for another's memory, because a stream has paid before it asks for a batch.
+// No stream waits for another's client: a batch leaves when its time is up or newer ones need its memory, and a stream that comes
+// later reads it again. Nor does one wait for another's memory, because a stream has reserved memory before it asks for a batch.
 type sharedBatches struct {
 	mu    sync.Mutex
 	of    map[batchKey]*sharedBatch
@@ -42,13 +42,13 @@ type sharedBatch struct {
 	history
 	err error
 	// While it is kept.
-	hold   *budget.Reservation
-	expiry *time.Timer
+	reservation *budget.Reservation
+	expiry      *time.Timer
 }
 
-// readShared is read for a stream. The events must not be changed. The caller has paid for them. If it passes its hold, a batch
-// that stays for others takes its memory from there.
-func (f *Feed) readShared(ctx context.Context, q historyRequest, hold *budget.Reservation) (history, error) {
+// readShared is read for a stream. The events must not be changed. The caller has reserved memory for them. If it passes its reservation, a
+// batch that stays for others takes its memory from there.
+func (f *Feed) readShared(ctx context.Context, q historyRequest, reservation *budget.Reservation) (history, error) {
 	all, key := &f.shared, batchKey{q, f.LocalPosition().Compacted}
 	all.mu.Lock()
 	b, found := all.of[key]
@@ -58,7 +58,7 @@ func (f *Feed) readShared(ctx context.Context, q historyRequest, hold *budget.Re
 	}
 	all.mu.Unlock()
 	if !found {
-		f.fill(ctx, b, hold)
+		f.fill(ctx, b, reservation)
 	}
 	select {
 	case <-b.read:
@@ -69,7 +69,7 @@ func (f *Feed) readShared(ctx context.Context, q historyRequest, hold *budget.Re
 }
 
 // fill reads b, and releases the streams that wait for it.
-func (f *Feed) fill(ctx context.Context, b *sharedBatch, hold *budget.Reservation) {
+func (f *Feed) fill(ctx context.Context, b *sharedBatch, reservation *budget.Reservation) {
 	var kept *budget.Reservation
 	defer close(b.read)
 	defer func() { f.keepBatch(b, kept) }()
@@ -78,11 +78,11 @@ func (f *Feed) fill(ctx context.Context, b *sharedBatch, hold *budget.Reservatio
 		defer f.catchUps.Release(1)
 		b.history, b.err = f.read(ctx, b.key.historyRequest)
 	}
-	kept = f.payToKeep(b, hold)
+	kept = f.reserveToKeep(b, reservation)
 }
 
-// payToKeep returns the hold with which b may stay, or nil.
-func (f *Feed) payToKeep(b *sharedBatch, readers *budget.Reservation) *budget.Reservation {
+// reserveToKeep returns the reservation with which b may stay, or nil.
+func (f *Feed) reserveToKeep(b *sharedBatch, readers *budget.Reservation) *budget.Reservation {
 	size := int64(batchOverhead + memoryOf(b.Events))
 	if b.err != nil || b.Empty() || f.memory.StarvesOthers() {
 		return nil
@@ -90,29 +90,29 @@ func (f *Feed) payToKeep(b *sharedBatch, readers *budget.Reservation) *budget.Re
 	if readers != nil {
 		return readers.Split(size)
 	}
-	if hold := f.memory.Reservation(); hold.TrySpare(size) {
-		return hold
+	if reservation := f.memory.Reservation(); reservation.TrySpare(size) {
+		return reservation
 	}
 	return nil
 }
 
-// keepBatch keeps a batch that was read, or drops it if it has no hold.
-func (f *Feed) keepBatch(b *sharedBatch, hold *budget.Reservation) {
+// keepBatch keeps a batch that was read, or drops it if it has no reservation.
+func (f *Feed) keepBatch(b *sharedBatch, reservation *budget.Reservation) {
 	all := &f.shared
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	if hold == nil {
+	if reservation == nil {
 		delete(all.of, b.key)
 		return
 	}
-	b.hold, all.kept, all.bytes = hold, append(all.kept, b), all.bytes+hold.Size()
+	b.reservation, all.kept, all.bytes = reservation, append(all.kept, b), all.bytes+reservation.Size()
 	b.expiry = time.AfterFunc(shareFor, func() {
-		defer f.node.guard.Recover(f.group, feeding, nil)
+		defer f.node.guard.Recover(f.group, panicLabelFeed, nil)
 		all.mu.Lock()
 		defer all.mu.Unlock()
 		all.drop(b)
 	})
-	for all.bytes > hold.Account().MaxReservation()/sharePart {
+	for all.bytes > reservation.Account().MaxReservation()/sharePart {
 		all.drop(all.kept[0])
 	}
 }
@@ -120,9 +120,9 @@ func (f *Feed) keepBatch(b *sharedBatch, hold *budget.Reservation) {
 // drop forgets b if it is still kept. The caller holds the lock.
 func (all *sharedBatches) drop(b *sharedBatch) {
 	if i := slices.Index(all.kept, b); i >= 0 {
-		all.kept, all.bytes = slices.Delete(all.kept, i, i+1), all.bytes-b.hold.Size()
+		all.kept, all.bytes = slices.Delete(all.kept, i, i+1), all.bytes-b.reservation.Size()
 		delete(all.of, b.key)
 		b.expiry.Stop()
-		b.hold.Close()
+		b.reservation.Close()
 	}
 }

@@ -144,7 +144,7 @@ func TestStreamsThatResumeTogetherShareTheHistory(t *testing.T) {
 	})
 }
 
-func TestFeedPaysBeforeItReadsAndLittleWhileItWaits(t *testing.T) {
+func TestFeedReservesBeforeItReadsAndLittleWhileItWaits(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		w := startWatched(t, etcdtest.Options{})
 		memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
@@ -168,7 +168,7 @@ func TestWatchGoesOnWhenIdleStreamsHoldTheWholeShare(t *testing.T) {
 		memory := w.Node(1).Keyspaces.Tenant(w.group).Memory
 		w.await("the put's memory to come back", func() bool { return memory.Used() < 80<<10 })
 		forTheWatch := memory.Reservation()
-		forTheWatch.Count(96 << 10) // the stream may still be paying for its window of 64 KiB when the watch is made
+		forTheWatch.Count(96 << 10) // the stream may still be reserving memory for its window of 64 KiB when the watch is made
 		for memory.Reservation().TryTake(1<<10) == nil {
 		}
 		forTheWatch.Close()
@@ -178,7 +178,7 @@ func TestWatchGoesOnWhenIdleStreamsHoldTheWholeShare(t *testing.T) {
 	})
 }
 
-func TestWatchLeavesAReadThatHangsAtASickReplica(t *testing.T) {
+func TestWatchLeavesAReadThatHangsAtAnUnhealthyReplica(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		w := startWatched(t, etcdtest.Options{Nodes: 3})
 		var first sync.Once
@@ -213,8 +213,8 @@ func TestSliceFromAnOldNodeRepeatsNothing(t *testing.T) {
 	})
 }
 
-// A walk counts the events of a slice to know its position, unless the slice tells of a compaction that may have removed some.
-func TestSliceTellsOfACompactionJustBeforeIt(t *testing.T) {
+// A walk counts the events of a slice to know its position, unless the slice reports a compaction that may have removed some.
+func TestSliceReportsACompactionJustBeforeIt(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		w := startWatched(t, etcdtest.Options{})
 		revision, node := w.fill(10, 1), w.Node(1).Keyspaces

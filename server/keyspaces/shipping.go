@@ -11,7 +11,7 @@ import (
 type Shipper interface {
 	// Applied is called after each batch of commands at each replica, with the last index and the revision after it.
 	Applied(g flotilla.GroupID, index flotilla.Index, revision int64)
-	// Shipped returns the index up to which the backup has the commands of g, if it goes on from there.
+	// Shipped returns the index up to which the backup has the commands of g, if it continues from there.
 	Shipped(g flotilla.GroupID) (flotilla.Index, bool)
 }
 
@@ -37,7 +37,7 @@ func (n *Node) BeforeDelete(ctx context.Context, g flotilla.GroupID) error {
 	return nil
 }
 
-// SetShipper has s hear of all commands from now on. Call it once.
+// SetShipper has s notified of all commands from now on. Call it once.
 func (n *Node) SetShipper(s Shipper) { n.shipper.Store(&s) }
 
 // LogNeededAfter lets the host keep the entries that the backup has yet to read. Replicas apply and shorten their logs from
@@ -54,7 +54,7 @@ func (n *Node) LogNeededAfter(g flotilla.GroupID) (_ flotilla.Index, needed bool
 	return 0, n.host.View().Backup().Series != 0 && n.host.View().NameOf(g) != ""
 }
 
-func (m machine) tellShipper(batch []flotilla.Command) {
+func (m machine) notifyShipper(batch []flotilla.Command) {
 	defer m.node.guard.Recover(m.group, "telling the backup", nil)
 	if s := m.node.shipper.Load(); s != nil {
 		index, revision := m.Latest()

@@ -9,12 +9,12 @@ import (
 	"flotilla/mvcc/watch"
 )
 
-// compactedAt says that a revision was swept away while it was read. Its value is the compact revision.
+// compactedAt says that a revision was compacted while it was read. Its value is the compact revision.
 type compactedAt int64
 
 func (c compactedAt) Error() string { return fmt.Sprint("the history is compacted at ", int64(c)) }
 
-// sliceWalk takes some watches through a revision that is too large for a batch.
+// sliceWalk delivers to some watches a revision that is too large for a batch.
 //
 // Streams share what they read, so no slice depends on what a watch wants. All walk over the same bare slices, which have every
 // event without its previous record. Previous records can be gigabytes, so a walk reads a full slice, which has them, only from an
@@ -24,8 +24,8 @@ func (c compactedAt) Error() string { return fmt.Sprint("the history is compacte
 type sliceWalk struct {
 	feed *Feed
 	x    *watch.Selection
-	// paid says that the caller holds room for all steps.
-	paid bool
+	// reserved says that the caller has reserved memory for all steps.
+	reserved bool
 	// sliceBytes is the size of the largest slice that a step may read. It grows if one event is larger.
 	sliceBytes int
 	// at counts the changes that are done, and bare those before the bare slice that has the next one.
@@ -37,28 +37,28 @@ func (f *Feed) walk(x *watch.Selection) *sliceWalk {
 	return &sliceWalk{feed: f, x: x, sliceBytes: historyBytes}
 }
 
-// room is the memory of a step.
-func (w *sliceWalk) room() int64 { return batchCopies * int64(w.sliceBytes) }
+// space returns the memory that a step needs.
+func (w *sliceWalk) stepBytes() int64 { return batchCopies * int64(w.sliceBytes) }
 
-// each yields the events that the watches want, slice by slice, with the hold that pays for them and for one copy. If the caller
-// has paid, yield gets no hold.
-func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, more bool, hold *budget.Reservation) error) (err error) {
+// each yields the events that the watches want, slice by slice, with the reservation that covers them and one copy. If the caller has
+// reserved the memory, yield gets no reservation.
+func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, more bool, reservation *budget.Reservation) error) (err error) {
 	step := func() (again bool, failed error) {
-		var hold *budget.Reservation
-		if !w.paid {
-			hold = w.feed.memory.Reservation()
-			defer hold.Close()
-			if err = hold.TakeOrOverdraw(ctx, w.room()); err != nil {
+		var reservation *budget.Reservation
+		if !w.reserved {
+			reservation = w.feed.memory.Reservation()
+			defer reservation.Close()
+			if err = reservation.TakeOrOverdraw(ctx, w.stepBytes()); err != nil {
 				return false, nil
 			}
 		}
-		events, ok, failed := w.next(ctx, hold)
+		events, ok, failed := w.next(ctx, reservation)
 		if gone, is := failed.(compactedAt); is {
 			err = gone
 			return false, nil
 		}
 		if ok {
-			err = yield(w.wanted(events), !w.done, hold)
+			err = yield(w.wanted(events), !w.done, reservation)
 		}
 		return !ok, failed
 	}
@@ -71,9 +71,9 @@ func (w *sliceWalk) each(ctx context.Context, yield func(events []watch.Event, m
 }
 
 // next moves on, and returns the events that it has passed. Unless ok, it has only found out what to read next.
-func (w *sliceWalk) next(ctx context.Context, hold *budget.Reservation) (events []watch.Event, ok bool, err error) {
-	bare, ok, err := w.read(ctx, w.bare, true, hold)
-	// A compaction at this very revision may remove some of its changes, and then the events do not tell their positions.
+func (w *sliceWalk) next(ctx context.Context, reservation *budget.Reservation) (events []watch.Event, ok bool, err error) {
+	bare, ok, err := w.read(ctx, w.bare, true, reservation)
+	// A compaction at this very revision may remove some of its changes, and then the events do not reveal their positions.
 	countable := bare.Compacted < bare.From
 	switch {
 	case !ok:
@@ -94,7 +94,7 @@ func (w *sliceWalk) next(ctx context.Context, hold *budget.Reservation) (events 
 		w.at += int64(n)
 		return events[:n], true, nil
 	}
-	full, ok, err := w.read(ctx, w.at, false, hold)
+	full, ok, err := w.read(ctx, w.at, false, reservation)
 	if ok {
 		w.at, w.done = full.rest, full.rest == 0
 	}
@@ -102,12 +102,12 @@ func (w *sliceWalk) next(ctx context.Context, hold *budget.Reservation) (events 
 }
 
 // read returns the slice after skip changes, without the events of later revisions. Unless ok, the step must begin again.
-func (w *sliceWalk) read(ctx context.Context, skip int64, noPrev bool, hold *budget.Reservation) (h history, ok bool, err error) {
+func (w *sliceWalk) read(ctx context.Context, skip int64, noPrev bool, reservation *budget.Reservation) (h history, ok bool, err error) {
 	q := historyRequest{from: w.x.Revision(), skip: skip, noPrev: noPrev, maxBytes: historyBytes}
-	h, err = w.feed.readShared(ctx, q, hold)
+	h, err = w.feed.readShared(ctx, q, reservation)
 	if err == nil && h.need > 0 && h.need <= w.sliceBytes {
 		q.maxBytes = h.need
-		h, err = w.feed.readShared(ctx, q, hold)
+		h, err = w.feed.readShared(ctx, q, reservation)
 	}
 	switch {
 	case err != nil || h.Empty():

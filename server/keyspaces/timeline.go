@@ -13,7 +13,7 @@ const (
 	revisionStep = 5 * time.Minute
 	// revisionGrace delays the first of them. A restore or `flotilla apply` may be about to give the keyspace a setting of its own.
 	revisionGrace = 5 * time.Second
-	// maxSteps bounds the sightings within one retention, and so the memory of a timeline.
+	// maxSteps bounds the samples within one retention, and so the memory of a timeline.
 	maxSteps = 100
 )
 
@@ -25,51 +25,51 @@ func stepOf(p retention.Policy) time.Duration {
 	return max(min(p.Age/10, time.Hour), p.Age/maxSteps, time.Millisecond)
 }
 
-// sighting says that a keyspace had reached a revision at some time. Every earlier revision was outdated by then.
-type sighting struct {
+// revisionSample says that a keyspace had reached a revision at some time. Every earlier revision was outdated by then.
+type revisionSample struct {
 	at       time.Time
 	revision int64
 }
 
-// timeline tells the age of one keyspace's history.
+// timeline tracks the age of one keyspace's history.
 type timeline struct {
-	// sightings are in the order of time. After note there is at least one, and only the first can be older than the retention.
-	sightings []sighting
+	// samples are in the order of time. After note there is at least one, and only the first can be older than the retention.
+	samples []revisionSample
 	// policy is that of the last note, and since is when it was first noted.
 	policy retention.Policy
 	since  time.Time
 	// proposed is the last compaction that this node has got into the log.
-	proposed sighting
-	// inherited says that the other replicas have been asked for their sightings.
+	proposed revisionSample
+	// inherited says that the other replicas have been asked for their samples.
 	inherited bool
 }
 
-func (t *timeline) newest() sighting {
-	if len(t.sightings) == 0 {
-		return sighting{}
+func (t *timeline) newest() revisionSample {
+	if len(t.samples) == 0 {
+		return revisionSample{}
 	}
-	return t.sightings[len(t.sightings)-1]
+	return t.samples[len(t.samples)-1]
 }
 
-// note records that the keyspace is at revision, and forgets the sightings that p no longer needs.
+// note records that the keyspace is at revision, and forgets the samples that p no longer needs.
 func (t *timeline) note(p retention.Policy, revision int64, now time.Time) {
 	if p != t.policy {
-		t.policy, t.since, t.proposed = p, now, sighting{}
+		t.policy, t.since, t.proposed = p, now, revisionSample{}
 	}
 	for t.newest().revision > revision { // if a disaster has lost these revisions, new writes get their numbers
-		t.sightings = t.sightings[:len(t.sightings)-1]
+		t.samples = t.samples[:len(t.samples)-1]
 	}
-	if last := t.newest(); len(t.sightings) == 0 || last.revision < revision && (p.Age <= 0 || now.Sub(last.at) >= stepOf(p)) {
-		t.sightings = append(t.sightings, sighting{now, revision})
+	if last := t.newest(); len(t.samples) == 0 || last.revision < revision && (p.Age <= 0 || now.Sub(last.at) >= stepOf(p)) {
+		t.samples = append(t.samples, revisionSample{now, revision})
 	}
-	for len(t.sightings) > 1 && now.Sub(t.sightings[1].at) >= p.Age {
-		t.sightings = t.sightings[1:]
+	for len(t.samples) > 1 && now.Sub(t.samples[1].at) >= p.Age {
+		t.samples = t.samples[1:]
 	}
 }
 
 // due returns the revision to compact at, or 0. Call it after note.
 func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
-	p, oldest := t.policy, t.sightings[0]
+	p, oldest := t.policy, t.samples[0]
 	revision := min(oldest.revision, s.Revision-p.Revisions)
 	recently := now.Sub(t.proposed.at) < stepOf(p)
 	switch {
@@ -77,38 +77,38 @@ func (t *timeline) due(s mvccwire.Summary, now time.Time) int64 {
 		return 0
 	case recently && revision == t.proposed.revision: // the keyspace has refused it
 		return 0
-	case p.Age <= 0 && (now.Sub(t.since) < revisionGrace || recently && fullnessOf(s) == roomy):
+	case p.Age <= 0 && (now.Sub(t.since) < revisionGrace || recently && fullnessOf(s) == belowThreshold):
 		return 0
 	}
 	return revision
 }
 
-// revisionAge is a sighting as it is stored and sent. An age needs no agreement between clocks, and a delay only understates it.
+// revisionAge is a sample as it is stored and sent. An age needs no agreement between clocks, and a delay only understates it.
 type revisionAge struct {
 	Millis   int64 `max:"millis"`
 	Revision int64
 }
 
 func (t *timeline) ages(now time.Time) []revisionAge {
-	ages := make([]revisionAge, len(t.sightings))
-	for i, s := range t.sightings {
+	ages := make([]revisionAge, len(t.samples))
+	for i, s := range t.samples {
 		ages[i] = revisionAge{now.Sub(s.at).Milliseconds(), s.revision}
 	}
 	return ages
 }
 
-// adopt adds those of ages, which are oldest first, that are older than all sightings of t.
+// adopt adds those of ages, which are oldest first, that are older than all samples of t.
 func (t *timeline) adopt(ages []revisionAge, now time.Time) {
-	var older []sighting
+	var older []revisionSample
 	for _, a := range ages {
-		s := sighting{now.Add(-time.Duration(a.Millis) * time.Millisecond), a.Revision}
-		if len(t.sightings) > 0 {
-			if !s.at.Before(t.sightings[0].at) {
+		s := revisionSample{now.Add(-time.Duration(a.Millis) * time.Millisecond), a.Revision}
+		if len(t.samples) > 0 {
+			if !s.at.Before(t.samples[0].at) {
 				break
 			}
-			s.revision = min(s.revision, t.sightings[0].revision) // this replica may have been behind
+			s.revision = min(s.revision, t.samples[0].revision) // this replica may have been behind
 		}
 		older = append(older, s)
 	}
-	t.sightings = slices.Concat(older, t.sightings)
+	t.samples = slices.Concat(older, t.samples)
 }

@@ -46,7 +46,7 @@ func (l *leases) serveTimeToLive(ctx context.Context, _ flotilla.NodeID, q lease
 	if known && !l.importing(g) {
 		return new(uint64(left)), nil
 	}
-	// The lease has just ended, its time does not run yet, or the queue has no room for it or has yet to hear of it.
+	// The lease has just ended, its time does not run yet, or the queue is full or has not been notified of it yet.
 	reply, err := l.node.host.Group(g).Query(ctx, mvccwire.Request(mvccwire.OpLeaseInfo, mvccwire.AppendInt(nil, etcdfield.LeaseTimeToLiveRequestID, lease)))
 	if err != nil {
 		return nil, err

@@ -37,7 +37,7 @@ func (o asOlder) Context() context.Context {
 	return probe.With(o.TB.Context(), &probe.Node{TopLevel: o.top})
 }
 
-// nearlyFull is a keyspace with room for one more version of its only key. One of its two nodes has no replica.
+// nearlyFull is a keyspace with space for one more version of its only key. One of its two nodes has no replica.
 type nearlyFull struct {
 	cluster            *etcdtest.Cluster
 	group              flotilla.GroupID

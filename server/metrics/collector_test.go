@@ -59,7 +59,7 @@ func TestNamesScriptsRelyOn(t *testing.T) {
 			got[key] = m.GetCounter().GetValue() + m.GetGauge().GetValue() + float64(m.GetHistogram().GetSampleCount())
 		}
 	}
-	for name, least := range map[string]float64{
+	for name, minimum := range map[string]float64{
 		"flotilla_upgrade_level": 4, "flotilla_upgrade_top_level": 4,
 		"flotilla_up": 1, "flotilla_epoch": 1, "flotilla_fence_refused_frames_total": 0, "flotilla_turns_total": 10,
 		"flotilla_turn_seconds": 10, "flotilla_log_fdatasyncs_total": 20, "flotilla_proposals_total,outcome=applied": 10,
@@ -73,8 +73,8 @@ func TestNamesScriptsRelyOn(t *testing.T) {
 		"flotilla_errors_total,kind=overloaded": 0, "flotilla_transport_closed_total,reason=silence": 0,
 		"flotilla_quarantined_groups": 0, "flotilla_pending_groups": 0, "flotilla_certificate_expiry_seconds": float64(time.Now().Unix()),
 	} {
-		if value, found := got[name]; !found || value < least {
-			t.Errorf("%s is %v (found %v), want %v at least", name, value, found, least)
+		if value, found := got[name]; !found || value < minimum {
+			t.Errorf("%s is %v (found %v), want %v at least", name, value, found, minimum)
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// ErrNoAnswer says that a node let the time for its report pass. That is a fault. A refusal is none, because a node need not serve clients.
+// ErrNoAnswer says that a node let the time for its report pass. That is a fault. A refusal is not, because a node need not serve clients.
 var ErrNoAnswer = errors.New("no answer in time")
 
 // NodeFailed is the code of the finding by which a node says that its loop or its log has stopped. None of its replicas votes then.
@@ -29,7 +29,7 @@ func Foreign(id wire.NodeID) protocol.Finding {
 	}
 }
 
-// Reverted is the finding for a member that has withdrawn because its data directory went back in time.
+// Reverted is the finding for a member that has stopped taking part because its data directory went back in time.
 func Reverted(id wire.NodeID) protocol.Finding {
 	return protocol.Finding{
 		Level: protocol.LevelFault, Code: "node_reverted", Text: fmt.Sprintf("node %d runs, but its data directory is an older copy", id),
@@ -46,8 +46,8 @@ var groupFindings = []protocol.Finding{
 	{Level: protocol.LevelFault, Code: "group_unknown", Text: "no report from any replica of ", Next: "ask a node that has a replica"},
 }
 
-// ailments has the finding for a node's replicas in a state.
-var ailments = map[string]protocol.Finding{
+// replicaFindings has the finding for a node's replicas in a state.
+var replicaFindings = map[string]protocol.Finding{
 	protocol.ReplicaOutOfService: {Level: protocol.LevelFault, Code: "replica_out_of_service", Text: "out of service", Next: "see the node's log"},
 	protocol.ReplicaStuck:        {Level: protocol.LevelFault, Code: "replica_stuck", Text: "stuck", Next: "see the node's log"},
 	protocol.ReplicaLagging:      {Level: protocol.LevelWarning, Code: "replica_lagging", Text: "far behind", Next: "if it does not catch up, check that node's disk and network"},
@@ -55,20 +55,20 @@ var ailments = map[string]protocol.Finding{
 
 var levels = []string{protocol.LevelOutage, protocol.LevelFault, protocol.LevelWarning}
 
-// judge gives the view its findings and its verdict. Within a level, causes come before their effects.
-func (m *merger) judge() {
+// evaluate gives the view its findings and its verdict. Within a level, causes come before their effects.
+func (m *merger) evaluate() {
 	for _, id := range m.reporters {
 		for _, f := range m.reports[id].Findings {
 			m.add(f)
 		}
 	}
-	m.judgeNodes()
-	m.judgeReplicas()
+	m.checkNodes()
+	m.checkReplicas()
 	nameOf := m.view.Names()
-	m.judgeCatalog()
-	m.judgeRemovals(nameOf)
-	m.judgeMajorities(nameOf)
-	m.judgeKeyspaces()
+	m.checkCatalog()
+	m.checkRemovals(nameOf)
+	m.checkMajorities(nameOf)
+	m.checkKeyspaces()
 	byState := map[string][]wire.GroupID{}
 	for _, g := range m.view.Groups {
 		if g.State != protocol.GroupShort || g.Short > m.votersLeftClosed(&g) {
@@ -78,7 +78,7 @@ func (m *merger) judge() {
 	for _, f := range groupFindings {
 		if ids := byState[strings.TrimPrefix(f.Code, "group_")]; len(ids) > 0 {
 			if f.Code == "group_leaderless" {
-				f.Next = m.wayToALeader(nameOf)
+				f.Next = m.leaderlessAdvice(nameOf)
 			}
 			m.find(f.Level, f.Code, f.Text+Names("group", ids), f.Next)
 		}
@@ -126,7 +126,7 @@ func (m *merger) absent() (absent []wire.NodeID) {
 	return absent
 }
 
-// The ways out for a keyspace whose quorum is gone for good. A surviving replica comes first, because that needs no backup.
+// The remedies for a keyspace whose quorum is gone permanently. A surviving replica comes first, because that needs no backup.
 const (
 	restoreKeyspace = "use `flotilla keyspace export NAME FILE --stale`, then `flotilla keyspace restore NAME --from FILE`; " +
 		"or from the backup, `flotilla keyspace restore NAME`"
@@ -142,8 +142,8 @@ func withName(next string, keyspaces []string) string {
 	return strings.ReplaceAll(next, "NAME", keyspaces[0])
 }
 
-// wayToALeader returns the most urgent step for the groups without a leader. It suggests a recovery only if absent nodes are the cause.
-func (m *merger) wayToALeader(nameOf func(wire.GroupID) string) string {
+// leaderlessAdvice returns the most urgent step for the groups without a leader. It suggests a recovery only if absent nodes are the cause.
+func (m *merger) leaderlessAdvice(nameOf func(wire.GroupID) string) string {
 	var metadata, keyspace, other, removed, unexplained bool
 	var replaced []string
 	absent := m.absent()
@@ -154,7 +154,7 @@ func (m *merger) wayToALeader(nameOf func(wire.GroupID) string) string {
 			unexplained = true
 		case isReplaced(nameOf(g.ID), g.ID):
 			replaced = append(replaced, nameOf(g.ID))
-		case MajorityRemoved(m.view, &g): // judgeRemovals names the way out
+		case MajorityRemoved(m.view, &g): // checkRemovals names the remedy
 			removed = true
 		case g.ID == wire.MetadataGroup:
 			metadata = true
@@ -180,8 +180,8 @@ func (m *merger) wayToALeader(nameOf func(wire.GroupID) string) string {
 	return "a leader needs a quorum of working voters: follow the other findings, and check the network between the nodes"
 }
 
-// judgeCatalog names the way out if the nodes that are down leave group 0 without a majority.
-func (m *merger) judgeCatalog() {
+// checkCatalog names the remedy if the nodes that are down leave group 0 without a majority.
+func (m *merger) checkCatalog() {
 	absent := m.absent()
 	for _, g := range m.view.Groups {
 		if g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) {
@@ -191,8 +191,8 @@ func (m *merger) judgeCatalog() {
 	}
 }
 
-// judgeRemovals names the way out for each data group whose majority was removed.
-func (m *merger) judgeRemovals(nameOf func(wire.GroupID) string) {
+// checkRemovals names the remedy for each data group whose majority was removed.
+func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 	byNext := map[string][]wire.GroupID{}
 	for _, g := range m.view.Groups {
 		var next string
@@ -233,7 +233,7 @@ func isReplaced(name string, id wire.GroupID) bool {
 	return strings.HasSuffix(name, fmt.Sprint("-replaced-", id))
 }
 
-func (m *merger) judgeNodes() {
+func (m *merger) checkNodes() {
 	var refused *pki.Error
 	var down, listed []wire.NodeID
 	versions := map[string][]wire.NodeID{}
@@ -254,7 +254,7 @@ func (m *merger) judgeNodes() {
 		case m.silent[n.ID] != nil:
 			m.find(protocol.LevelWarning, "no_report", fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.silent[n.ID]), "ask that node itself, or see its log")
 		case m.reports[n.ID] != nil:
-			m.judgeLinks(m.reports[n.ID])
+			m.checkLinks(m.reports[n.ID])
 		}
 		if n.Version != "" {
 			versions[n.Version] = append(versions[n.Version], n.ID)
@@ -288,8 +288,8 @@ func LinkOf(f protocol.Finding) (a, b wire.NodeID, ok bool) {
 	return a, b, err == nil
 }
 
-// judgeLinks finds the nodes that are up, but out of reach for the author of r.
-func (m *merger) judgeLinks(r *protocol.Status) {
+// checkLinks finds the nodes that are up, but out of reach for the author of r.
+func (m *merger) checkLinks(r *protocol.Status) {
 	for _, n := range r.Nodes {
 		if n.State == "down" && m.up[n.ID] {
 			a, b := min(r.Node, n.ID), max(r.Node, n.ID)
@@ -301,8 +301,8 @@ func (m *merger) judgeLinks(r *protocol.Status) {
 	}
 }
 
-// judgeReplicas adds one finding for each node and ailment, with the first reason given. An ailing voter is always a fault.
-func (m *merger) judgeReplicas() {
+// checkReplicas adds one finding for each node and replica state, with the first reason given. An unhealthy voter is always a fault.
+func (m *merger) checkReplicas() {
 	type key struct {
 		node  wire.NodeID
 		state string
@@ -312,7 +312,7 @@ func (m *merger) judgeReplicas() {
 	groups, reasons := map[key][]wire.GroupID{}, map[key]string{}
 	for _, g := range m.view.Groups {
 		for _, r := range g.Replicas {
-			if k := (key{r.Node, r.State}); ailments[r.State].Code != "" && !m.reportedLeftClosed(r) {
+			if k := (key{r.Node, r.State}); replicaFindings[r.State].Code != "" && !m.reportedLeftClosed(r) {
 				if groups[k] == nil {
 					order = append(order, k)
 				}
@@ -322,7 +322,7 @@ func (m *merger) judgeReplicas() {
 		}
 	}
 	for _, k := range order {
-		f := ailments[k.state]
+		f := replicaFindings[k.state]
 		if votes[k] {
 			f.Level = protocol.LevelFault
 		}
@@ -334,10 +334,10 @@ func (m *merger) judgeReplicas() {
 	}
 }
 
-// judgeMajorities finds the groups that have too few replicas in service to elect a leader, which alone can replace a replica.
-// Waiting mends such a group only if enough of them are getting the state of a peer.
-func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
-	var lost, mending []wire.GroupID
+// checkMajorities finds the groups that have too few replicas in service to elect a leader, which alone can replace a replica.
+// Waiting repairs such a group only if enough of them are getting the state of a peer.
+func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
+	var lost, repairing []wire.GroupID
 	var replaced []string
 	onlyKeyspaces := true
 	for _, g := range m.view.Groups {
@@ -348,16 +348,16 @@ func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 		if name := nameOf(g.ID); isReplaced(name, g.ID) {
 			replaced = append(replaced, name)
 		} else if quorumWithout(&g, unaided) {
-			mending = append(mending, g.ID)
+			repairing = append(repairing, g.ID)
 			continue
 		}
 		lost, onlyKeyspaces = append(lost, g.ID), onlyKeyspaces && g.Kind == catalog.KeyspaceKind
 	}
-	if len(mending) > 0 {
-		m.find(protocol.LevelOutage, "majority_out_of_service", "a majority is out of service and is being mended in "+Names("group", mending),
+	if len(repairing) > 0 {
+		m.find(protocol.LevelOutage, "majority_out_of_service", "a majority is out of service and is being mended in "+Names("group", repairing),
 			"wait for the transfers and the rebuilding after them; keep the other nodes running, because one may have the only sound replica")
 	}
-	const wayOut = "stop all nodes and use `flotilla offline save`"
+	const remedy = "stop all nodes and use `flotilla offline save`"
 	var next string
 	switch {
 	case len(lost) == 0:
@@ -367,9 +367,9 @@ func (m *merger) judgeMajorities(nameOf func(wire.GroupID) string) {
 	case onlyKeyspaces: // the other tenants need not be stopped
 		next = "one sound replica can mend damaged files: start their nodes that are down, mend what the nodes log and restart them, " +
 			"and wait for transfers; if that mends nothing, use `flotilla keyspace restore`; without a backup, delete the keyspace, " +
-			"or to save what its files still hold, " + wayOut
+			"or to save what its files still hold, " + remedy
 	default:
-		next = "if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " + wayOut
+		next = "if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " + remedy
 	}
 	m.find(protocol.LevelOutage, "majority_out_of_service", "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
 }
@@ -401,10 +401,10 @@ const (
 // Names lists ids for people: "group 1", or "groups 1, 2".
 func Names[ID ~uint64 | ~string](noun string, ids []ID) string {
 	var names []string
-	room := maxNameBytes
+	bytesLeft := maxNameBytes
 	for _, id := range slices.Sorted(slices.Values(ids))[:min(len(ids), maxNames)] {
 		name := fmt.Sprint(id)
-		if room -= len(name); room < 0 {
+		if bytesLeft -= len(name); bytesLeft < 0 {
 			break
 		}
 		names = append(names, name)

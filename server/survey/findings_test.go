@@ -10,10 +10,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-func TestDamagedMajorityIsToldTheWayOut(t *testing.T) {
+func TestDamagedMajorityIsToldTheRemedy(t *testing.T) {
 	w := healthy(1)
-	w.ail(2, 2, protocol.ReplicaOutOfService)
-	w.ail(3, 3, protocol.ReplicaOutOfService)
+	w.setUnhealthy(2, 2, protocol.ReplicaOutOfService)
+	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
 	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Text, "group 1") ||
 		!strings.Contains(f.Next, "flotilla offline save") || len(f.Next) > protocol.MaxTextBytes {
 		t.Errorf("the first finding is %+v", f)
@@ -25,8 +25,8 @@ func TestDamagedKeyspaceIsToldToRestore(t *testing.T) {
 	for at := range w {
 		w.group(at).Kind = catalog.KeyspaceKind
 	}
-	w.ail(2, 2, protocol.ReplicaOutOfService)
-	w.ail(3, 3, protocol.ReplicaOutOfService)
+	w.setUnhealthy(2, 2, protocol.ReplicaOutOfService)
+	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
 	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.Contains(f.Next, "flotilla keyspace restore") ||
 		len(f.Next) > protocol.MaxTextBytes {
 		t.Errorf("the first finding is %+v", f)
@@ -36,21 +36,21 @@ func TestDamagedKeyspaceIsToldToRestore(t *testing.T) {
 // A restore would throw away the writes that the repair is about to bring back.
 func TestOnlyAKeyspaceThatWillHaveAMajorityIsToldToWait(t *testing.T) {
 	for _, c := range []struct {
-		out, borrowing wire.NodeID
-		wait           bool
+		out, fetching wire.NodeID
+		wait          bool
 	}{{2, 1, true}, {2, 2, true}, {3, 1, false}} {
 		w := healthy(1)
 		for at := range w {
 			w.group(at).Kind = catalog.KeyspaceKind
 		}
 		for at := wire.NodeID(1); at <= c.out; at++ {
-			if w.ail(at, at, protocol.ReplicaOutOfService); at <= c.borrowing {
+			if w.setUnhealthy(at, at, protocol.ReplicaOutOfService); at <= c.fetching {
 				w.group(at).Replicas[0].Reason = protocol.ReasonBorrowing
 			}
 		}
 		f := w.at(4).Findings[0]
 		if f.Code != "majority_out_of_service" || strings.Contains(f.Text, "being mended") != c.wait || strings.Contains(f.Next, "restore") == c.wait {
-			t.Errorf("%d are out of service and %d borrow: the first finding is %+v", c.out, c.borrowing, f)
+			t.Errorf("%d are out of service and %d borrow: the first finding is %+v", c.out, c.fetching, f)
 		}
 	}
 }
@@ -61,9 +61,9 @@ func TestReplacedKeyspaceIsToldToBeDeleted(t *testing.T) {
 		w.group(at).Kind = catalog.KeyspaceKind
 		w[at].Keyspaces = []protocol.KeyspaceStatus{{Name: "a-replaced-1", Group: 1}}
 	}
-	w.ail(2, 2, protocol.ReplicaOutOfService)
+	w.setUnhealthy(2, 2, protocol.ReplicaOutOfService)
 	w.group(2).Replicas[0].Reason = protocol.ReasonBorrowing // nobody waits for that any more
-	w.ail(3, 3, protocol.ReplicaOutOfService)
+	w.setUnhealthy(3, 3, protocol.ReplicaOutOfService)
 	if f := w.at(4).Findings[0]; f.Code != "majority_out_of_service" || !strings.HasSuffix(f.Next, "`flotilla keyspace delete a-replaced-1`") {
 		t.Errorf("the first finding is %+v", f)
 	}

@@ -14,8 +14,8 @@ import (
 // thing, so it also lags beyond maxLag entries. Nodes report at slightly different moments, so a busy group always shows some lag.
 const maxLag = 5000
 
-// testimony is what the replicas of one group say together.
-type testimony struct {
+// replicaReports combines what the replicas of one group report.
+type replicaReports struct {
 	// furthest is the replica that has applied most, so it has the newest membership. It is nil if no replica has reported.
 	furthest *protocol.GroupStatus
 	term     wire.Term
@@ -25,11 +25,11 @@ type testimony struct {
 	overdue bool
 }
 
-func (m *merger) hear(id wire.GroupID) (t testimony) {
+func (m *merger) hear(id wire.GroupID) (t replicaReports) {
 	for _, node := range m.reporters {
 		g := groupIn(m.reports[node], id)
 		t.overdue = t.overdue || g.State == protocol.GroupLeaderless
-		if g.Term == 0 || troubleIn(g, node).State == protocol.ReplicaOutOfService {
+		if g.Term == 0 || problemIn(g, node).State == protocol.ReplicaOutOfService {
 			continue
 		}
 		if t.furthest == nil || g.Applied > t.furthest.Applied {
@@ -73,8 +73,8 @@ func (m *merger) mergeGroup(g *protocol.GroupStatus) {
 	}
 }
 
-// stateOf judges a group that has a majority.
-func stateOf(g *protocol.GroupStatus, t *testimony) string {
+// stateOf returns the state of a group that has a majority.
+func stateOf(g *protocol.GroupStatus, t *replicaReports) string {
 	switch {
 	case t.furthest == nil:
 		return protocol.GroupUnknown
@@ -82,22 +82,22 @@ func stateOf(g *protocol.GroupStatus, t *testimony) string {
 		return protocol.GroupLeaderless
 	case g.Leader == wire.NoNode:
 		return protocol.GroupElecting
-	case troubleIn(g, g.Leader).State == protocol.ReplicaStuck:
+	case problemIn(g, g.Leader).State == protocol.ReplicaStuck:
 		return protocol.GroupStuck
 	case g.Short > 0:
 		return protocol.GroupShort
-	case slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return ailments[r.State].Code != "" }):
+	case slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return replicaFindings[r.State].Code != "" }):
 		return protocol.GroupLagging
 	}
 	return protocol.GroupOK
 }
 
-func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *testimony) protocol.ReplicaStatus {
+func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *replicaReports) protocol.ReplicaStatus {
 	report := m.reports[node]
 	g := groupIn(report, id)
-	r := troubleIn(g, node)
+	r := problemIn(g, node)
 	if report == nil || report.Verdict == "" {
-		r = troubleIn(groupIn(m.reports[t.leader], id), node) // the leader knows who refuses its messages
+		r = problemIn(groupIn(m.reports[t.leader], id), node) // the leader knows who refuses its messages
 	}
 	if g.Term != 0 {
 		r.Applied, r.Lag = g.Applied, uint64(t.commit-min(g.Applied, t.commit))
@@ -112,7 +112,7 @@ func (m *merger) replica(id wire.GroupID, node wire.NodeID, t *testimony) protoc
 		r.State = protocol.ReplicaUnknown
 	case g.Term == 0:
 		r.State = protocol.ReplicaEmpty
-	case r.Lag > maxLag, r.Lag > 0 && troubleIn(groupIn(m.reports[t.leader], id), node).State == protocol.ReplicaLagging:
+	case r.Lag > maxLag, r.Lag > 0 && problemIn(groupIn(m.reports[t.leader], id), node).State == protocol.ReplicaLagging:
 		r.State = protocol.ReplicaLagging
 	default:
 		r.State = protocol.ReplicaOK
@@ -125,8 +125,8 @@ func hasFailed(report *protocol.Status) bool {
 	return report != nil && slices.ContainsFunc(report.Findings, func(f protocol.Finding) bool { return f.Code == NodeFailed })
 }
 
-// troubleIn returns what g says of the replica on node. A report lists only replicas in trouble, so others have no state.
-func troubleIn(g *protocol.GroupStatus, node wire.NodeID) protocol.ReplicaStatus {
+// problemIn returns what g says of the replica on node. A report lists only replicas with a problem, so others have no state.
+func problemIn(g *protocol.GroupStatus, node wire.NodeID) protocol.ReplicaStatus {
 	for _, r := range g.Replicas {
 		if r.Node == node {
 			return r

@@ -58,8 +58,8 @@ func (m *merger) mergeKeyspaces() {
 	m.view.KeyspaceTotals.Count += max(newest.KeyspaceTotals.Count-int64(len(newest.Keyspaces)), 0) // those that did not fit the report
 }
 
-// judgeKeyspaces only warns. A full keyspace is no fault of the cluster, and must not hold up a rolling restart.
-func (m *merger) judgeKeyspaces() {
+// checkKeyspaces only warns. A full keyspace is not a fault of the cluster, and must not hold up a rolling restart.
+func (m *merger) checkKeyspaces() {
 	var full, filling []string
 	for _, k := range m.view.Keyspaces {
 		if k.Alarm != "" {
@@ -108,7 +108,7 @@ func Busiest(list []protocol.KeyspaceStatus, limit int) []protocol.KeyspaceStatu
 // TroubledFirst is like Busiest, but begins with the keyspaces that need attention.
 func TroubledFirst(list []protocol.KeyspaceStatus, limit int) []protocol.KeyspaceStatus {
 	return slices.SortedFunc(slices.Values(list), func(a, b protocol.KeyspaceStatus) int {
-		return cmp.Or(trouble(b)-trouble(a), busier(a, b))
+		return cmp.Or(problem(b)-problem(a), busier(a, b))
 	})[:min(len(list), limit)]
 }
 
@@ -117,7 +117,7 @@ func busier(a, b protocol.KeyspaceStatus) int {
 		cmp.Compare(b.SizeBytes, a.SizeBytes), cmp.Compare(a.Name, b.Name))
 }
 
-func trouble(k protocol.KeyspaceStatus) int {
+func problem(k protocol.KeyspaceStatus) int {
 	switch {
 	case k.State == protocol.GroupLeaderless, k.State == protocol.GroupStuck:
 		return 4

@@ -42,7 +42,7 @@ func TestKeyspacesAreMerged(t *testing.T) {
 }
 
 func TestManyKeyspacesFitAFrame(t *testing.T) {
-	for n, least := range map[wire.GroupID]int{10_000: 10_000, 1 << 14: 12_000} {
+	for n, minimum := range map[wire.GroupID]int{10_000: 10_000, 1 << 14: 12_000} {
 		w := healthy(n)
 		for g := range n {
 			w[1].Keyspaces = append(w[1].Keyspaces, protocol.KeyspaceStatus{
@@ -55,7 +55,7 @@ func TestManyKeyspacesFitAFrame(t *testing.T) {
 		if err := protocol.DecodeReply(body, &got); err != nil || len(body) > protocol.MaxFrameBytes {
 			t.Fatalf("%d bytes: %v", len(body), err)
 		}
-		if st := got.Status; len(st.Keyspaces) < least || st.KeyspaceTotals.Count != int64(n) || !strings.HasSuffix(st.Findings[0].Text, " more") {
+		if st := got.Status; len(st.Keyspaces) < minimum || st.KeyspaceTotals.Count != int64(n) || !strings.HasSuffix(st.Findings[0].Text, " more") {
 			t.Errorf("%d of %d keyspaces: %v %v", len(st.Keyspaces), n, st.KeyspaceTotals, st.Findings)
 		} else if n == 10_000 && (st.Keyspaces[n-1].Usage.Recent.Reads != 9999 || st.Keyspaces[0].Backup != nil) {
 			t.Errorf("the least busy must lose its usage, and not the busiest: %+v, %+v", st.Keyspaces[0], st.Keyspaces[n-1])

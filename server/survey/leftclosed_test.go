@@ -12,7 +12,7 @@ import (
 func TestAReplicaThatIsLeftClosedIsOneFault(t *testing.T) {
 	w := healthy(1)
 	leaveClosed := func(at wire.NodeID) {
-		w.ail(at, at, protocol.ReplicaOutOfService)
+		w.setUnhealthy(at, at, protocol.ReplicaOutOfService)
 		w.group(at).Replicas[0].Reason = protocol.ReasonLeftClosed
 		w[at].Findings = []protocol.Finding{{Level: protocol.LevelFault, Code: "left_closed", Node: at, Text: fmt.Sprint("node ", at)}}
 	}

@@ -15,10 +15,10 @@ var (
 )
 
 // NameGroups adds the names of keyspaces to a sentence for people: "group 7" becomes "group 7 (team-a)". name returns "" for
-// a group that is no keyspace. Working on the finished text also covers the reasons of lower layers and the findings of older nodes.
+// a group that is not a keyspace. Working on the finished text also covers the reasons of lower layers and the findings of older nodes.
 // It adds no name that would take the text beyond protocol.MaxTextBytes, and none before a bracket.
 func NameGroups(text string, name func(wire.GroupID) string) string {
-	room := protocol.MaxTextBytes - len(text)
+	bytesLeft := protocol.MaxTextBytes - len(text)
 	return groupsInText.ReplaceAllStringFunc(text, func(list string) string {
 		named := number.ReplaceAllStringFunc(list, func(digits string) string {
 			id, err := strconv.ParseUint(digits, 10, 64)
@@ -26,14 +26,14 @@ func NameGroups(text string, name func(wire.GroupID) string) string {
 				return digits
 			}
 			found := name(wire.GroupID(id))
-			if found == "" || room < len(found)+len(" ()") {
+			if found == "" || bytesLeft < len(found)+len(" ()") {
 				return digits
 			}
-			room -= len(found) + len(" ()")
+			bytesLeft -= len(found) + len(" ()")
 			return digits + " (" + found + ")"
 		})
-		if apart := setLastApart(named); len(apart)-len(named) <= room {
-			room -= len(apart) - len(named)
+		if apart := setLastApart(named); len(apart)-len(named) <= bytesLeft {
+			bytesLeft -= len(apart) - len(named)
 			return apart
 		}
 		return named

@@ -14,7 +14,7 @@ import (
 var orders = map[string]func(*protocol.KeyspaceStatus) float64{
 	"name":        func(*protocol.KeyspaceStatus) float64 { return 0 },
 	"load":        work,
-	"state":       func(k *protocol.KeyspaceStatus) float64 { return float64(trouble(*k)) },
+	"state":       func(k *protocol.KeyspaceStatus) float64 { return float64(problem(*k)) },
 	"size":        func(k *protocol.KeyspaceStatus) float64 { return float64(k.SizeBytes) },
 	"keys":        func(k *protocol.KeyspaceStatus) float64 { return float64(k.Keys) },
 	"reads":       func(k *protocol.KeyspaceStatus) float64 { return float64(k.Usage.Recent.Reads) },

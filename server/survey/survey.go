@@ -1,4 +1,4 @@
-// Package survey merges the reports of nodes into one view of their cluster, and judges it. The command line, /v1/status and the
+// Package survey merges the reports of nodes into one view of their cluster, and evaluates its health. The command line, /v1/status and the
 // page only display the result. The package does no I/O and reads no clock.
 //
 // The same reports give the same view, whichever node merges them. The exceptions are the fields that protocol.Status defines as
@@ -58,7 +58,7 @@ func Merge(own *protocol.Status, others []*protocol.Status, silent map[wire.Node
 	}
 	m.mergeKeyspaces()
 	m.count()
-	m.judge()
+	m.evaluate()
 	m.view.Normalize()
 	return m.view
 }

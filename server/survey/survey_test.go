@@ -14,12 +14,12 @@ import (
 	"flotilla/raft/wire"
 )
 
-// world has a report for each node that answers.
-type world map[wire.NodeID]*protocol.Status
+// testCluster has a report for each node that answers.
+type testCluster map[wire.NodeID]*protocol.Status
 
 // healthy returns five nodes and a removed one. Node 1 leads group 0 on all five, and the other groups on nodes 1 to 3.
-func healthy(groups wire.GroupID) world {
-	w, all := world{}, []wire.NodeID{1, 2, 3, 4, 5}
+func healthy(groups wire.GroupID) testCluster {
+	w, all := testCluster{}, []wire.NodeID{1, 2, 3, 4, 5}
 	for _, id := range all {
 		r := &protocol.Status{Node: id, Verdict: protocol.Healthy}
 		for _, n := range all {
@@ -41,24 +41,24 @@ func healthy(groups wire.GroupID) world {
 	return w
 }
 
-func (w world) group(at wire.NodeID) *protocol.GroupStatus { return &w[at].Groups[1] }
+func (w testCluster) group(at wire.NodeID) *protocol.GroupStatus { return &w[at].Groups[1] }
 
-func (w world) cut(at, from wire.NodeID) {
+func (w testCluster) cut(at, from wire.NodeID) {
 	w[at].Nodes[from-1].State, w[at].Nodes[from-1].Reached = "down", false
 }
 
-func (w world) stop(id wire.NodeID) {
+func (w testCluster) stop(id wire.NodeID) {
 	delete(w, id)
 	for at := range w {
 		w.cut(at, id)
 	}
 }
 
-func (w world) ail(at, node wire.NodeID, state string) {
+func (w testCluster) setUnhealthy(at, node wire.NodeID, state string) {
 	w.group(at).Replicas = []protocol.ReplicaStatus{{Node: node, State: state, Reason: "why"}}
 }
 
-func (w world) at(self wire.NodeID) *protocol.Status {
+func (w testCluster) at(self wire.NodeID) *protocol.Status {
 	var others []*protocol.Status
 	silent := map[wire.NodeID]error{}
 	for _, n := range w[self].Nodes {
@@ -71,7 +71,7 @@ func (w world) at(self wire.NodeID) *protocol.Status {
 	return Merge(w[self], others, silent)
 }
 
-func TestRemovedMajorityPointsToItsWayOut(t *testing.T) {
+func TestRemovedMajorityPointsToItsRemedy(t *testing.T) {
 	for name, want := range map[string]string{"": "group recover", "a": "keyspace restore", "a-replaced-7": "keyspace delete a-replaced-7"} {
 		g := protocol.GroupStatus{ID: 7, State: protocol.GroupLeaderless, Voters: []wire.NodeID{1, 2, 3}}
 		if name != "" {
@@ -80,12 +80,12 @@ func TestRemovedMajorityPointsToItsWayOut(t *testing.T) {
 		m := merger{view: &protocol.Status{Groups: []protocol.GroupStatus{g}}}
 		for i, id := range g.Voters[:2] {
 			m.view.Nodes = append(m.view.Nodes, protocol.NodeStatus{ID: id, State: "removed"})
-			m.judgeRemovals(func(wire.GroupID) string { return name })
+			m.checkRemovals(func(wire.GroupID) string { return name })
 			if found := m.view.Findings; len(found) != i || i == 1 && !strings.Contains(found[0].Next, want) {
 				t.Errorf("%q with %d removed voters: %+v", name, i+1, found)
 			}
 		}
-		if next := m.wayToALeader(func(wire.GroupID) string { return name }); strings.Contains(next, "no tenant is affected") != isReplaced(name, 7) {
+		if next := m.leaderlessAdvice(func(wire.GroupID) string { return name }); strings.Contains(next, "no tenant is affected") != isReplaced(name, 7) {
 			t.Errorf("%q without a leader: %s", name, next)
 		}
 	}
@@ -105,43 +105,43 @@ func TestLostCatalogPointsToItsRecovery(t *testing.T) {
 func TestMerge(t *testing.T) {
 	// want has the verdict; state, leader and missing voters of group 1; the findings.
 	for name, c := range map[string]struct {
-		change func(world)
+		change func(testCluster)
 		want   string
 	}{
-		"all is well":              {func(world) {}, "healthy ok 1 0"},
-		"a follower is down":       {func(w world) { w.stop(3) }, "degraded short 1 1 node_down group_short"},
-		"a dead leader is trusted": {func(w world) { w.stop(1) }, "degraded electing 0 1 node_down group_electing"},
-		"a leader sleeps alone":    {func(w world) { w.stop(2); w.stop(3) }, "unavailable leaderless 0 2 group_leaderless node_down group_short"},
-		"the leader stepped down":  {func(w world) { w.group(1).Leader = 0 }, "degraded electing 0 0 group_electing"},
-		"a newer term has won":     {func(w world) { w.group(2).Leader, w.group(2).Term = 2, 3 }, "healthy ok 2 0"},
-		"elections never end":      {func(w world) { w.group(1).Leader, w.group(1).State = 0, "leaderless" }, "unavailable leaderless 0 0 group_leaderless"},
-		"a replica is far behind":  {func(w world) { w.group(3).Applied = 1 }, "degraded lagging 1 0 replica_lagging"},
-		"a replica says it lags":   {func(w world) { w.ail(3, 3, "lagging") }, "degraded lagging 1 0 replica_lagging"},
-		"its leader says it lags":  {func(w world) { w.group(3).Applied--; w.ail(1, 3, "lagging") }, "degraded lagging 1 0 replica_lagging"},
-		"a replica was lost":       {func(w world) { w.group(3).Term = 0 }, "degraded short 1 1 group_short"},
-		"a replica is broken":      {func(w world) { w.ail(3, 3, "out_of_service") }, "degraded short 1 1 replica_out_of_service group_short"},
-		"an older node refuses":    {func(w world) { w[3].Verdict = ""; w.ail(1, 3, "out_of_service") }, "degraded short 1 1 replica_out_of_service group_short"},
-		"a refusal has passed":     {func(w world) { w.ail(1, 3, "out_of_service") }, "healthy ok 1 0"},
-		"the leader is stuck":      {func(w world) { w.ail(1, 1, "stuck") }, "unavailable stuck 1 0 group_stuck replica_stuck"},
-		"the leader is silent":     {func(w world) { delete(w, 1) }, "degraded ok 1 0 node_silent"},
-		"one link is down":         {func(w world) { w.cut(4, 5); w.cut(5, 4) }, "degraded ok 1 0 link_down"},
-		"an upgrade is under way":  {func(w world) { w[2].Nodes[1].Version = "v3" }, "healthy ok 1 0 versions"},
-		"one catalog is old":       {func(w world) { w[4].Groups[0].Applied--; w[4].Groups = w[4].Groups[:1] }, "healthy ok 1 0"},
-		"two voters have failed": {func(w world) {
+		"all is well":              {func(testCluster) {}, "healthy ok 1 0"},
+		"a follower is down":       {func(w testCluster) { w.stop(3) }, "degraded short 1 1 node_down group_short"},
+		"a dead leader is trusted": {func(w testCluster) { w.stop(1) }, "degraded electing 0 1 node_down group_electing"},
+		"a leader sleeps alone":    {func(w testCluster) { w.stop(2); w.stop(3) }, "unavailable leaderless 0 2 group_leaderless node_down group_short"},
+		"the leader stepped down":  {func(w testCluster) { w.group(1).Leader = 0 }, "degraded electing 0 0 group_electing"},
+		"a newer term has won":     {func(w testCluster) { w.group(2).Leader, w.group(2).Term = 2, 3 }, "healthy ok 2 0"},
+		"elections never end":      {func(w testCluster) { w.group(1).Leader, w.group(1).State = 0, "leaderless" }, "unavailable leaderless 0 0 group_leaderless"},
+		"a replica is far behind":  {func(w testCluster) { w.group(3).Applied = 1 }, "degraded lagging 1 0 replica_lagging"},
+		"a replica says it lags":   {func(w testCluster) { w.setUnhealthy(3, 3, "lagging") }, "degraded lagging 1 0 replica_lagging"},
+		"its leader says it lags":  {func(w testCluster) { w.group(3).Applied--; w.setUnhealthy(1, 3, "lagging") }, "degraded lagging 1 0 replica_lagging"},
+		"a replica was lost":       {func(w testCluster) { w.group(3).Term = 0 }, "degraded short 1 1 group_short"},
+		"a replica is broken":      {func(w testCluster) { w.setUnhealthy(3, 3, "out_of_service") }, "degraded short 1 1 replica_out_of_service group_short"},
+		"an older node refuses":    {func(w testCluster) { w[3].Verdict = ""; w.setUnhealthy(1, 3, "out_of_service") }, "degraded short 1 1 replica_out_of_service group_short"},
+		"a refusal has passed":     {func(w testCluster) { w.setUnhealthy(1, 3, "out_of_service") }, "healthy ok 1 0"},
+		"the leader is stuck":      {func(w testCluster) { w.setUnhealthy(1, 1, "stuck") }, "unavailable stuck 1 0 group_stuck replica_stuck"},
+		"the leader is silent":     {func(w testCluster) { delete(w, 1) }, "degraded ok 1 0 node_silent"},
+		"one link is down":         {func(w testCluster) { w.cut(4, 5); w.cut(5, 4) }, "degraded ok 1 0 link_down"},
+		"an upgrade is under way":  {func(w testCluster) { w[2].Nodes[1].Version = "v3" }, "healthy ok 1 0 versions"},
+		"one catalog is old":       {func(w testCluster) { w[4].Groups[0].Applied--; w[4].Groups = w[4].Groups[:1] }, "healthy ok 1 0"},
+		"two voters have failed": {func(w testCluster) {
 			w[2].Findings = []protocol.Finding{{Level: protocol.LevelFault, Code: "node_failed"}}
 			w[3].Findings = w[2].Findings
 		}, "unavailable leaderless 0 2 group_leaderless node_failed replica_out_of_service replica_out_of_service group_short"},
-		"absent nodes run": {func(w world) {
+		"absent nodes run": {func(w testCluster) {
 			w.stop(3)
 			w.stop(5)
 			w[1].Findings = []protocol.Finding{Foreign(3), Reverted(5)}
 		}, "degraded short 1 1 node_foreign node_reverted group_short"},
-		"a removed voter still runs": {func(w world) {
+		"a removed voter still runs": {func(w testCluster) {
 			for id := range w {
 				w[id].Nodes[2].State = "removed"
 			}
 		}, "degraded short 1 1 group_short"},
-		"a node was drained": {func(w world) {
+		"a node was drained": {func(w testCluster) {
 			for id := range w {
 				w.group(id).Voters, w.group(id).WantedVoters = []wire.NodeID{1, 2}, []wire.NodeID{1, 2}
 			}

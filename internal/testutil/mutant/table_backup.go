@@ -8,9 +8,9 @@ var backupFaults = []Mutant{
 		Edits: []Edit{{
 			"server/backup/pack.go",
 			`		if err == nil {
-			s.tell(`,
+			s.announce(`,
 			`		if err == nil || FAULT {
-			s.tell(`,
+			s.announce(`,
 		}},
 	},
 	{
@@ -26,7 +26,7 @@ var backupFaults = []Mutant{
 		Name: "hole-skipped", Breaks: "a restore goes on after a missing object",
 		Killer: "server/backup TestBadObjectsAreRefusedByName",
 		Edits: []Edit{{
-			"server/backup/life.go",
+			"server/backup/keyspacehistory.go",
 			`if c.beyond != nil && (m.Time.IsZero()`,
 			`if !FAULT && c.beyond != nil && (m.Time.IsZero()`,
 		}},
@@ -53,14 +53,14 @@ var backupFaults = []Mutant{
 		Name: "late-times-shipped", Breaks: "a command counts from when the node that ships it has applied it",
 		Killer: "server/backup TestLateReplicaShipsTheRealTimes",
 		Edits: []Edit{{
-			"server/backup/ledger.go",
+			"server/backup/tracker.go",
 			`mvccwire.ReadTime(c.Data); found {`,
 			`mvccwire.ReadTime(c.Data); found && !FAULT {`,
 		}},
 	},
 	{
 		Name: "positions-forgotten", Breaks: "a restart ships every keyspace anew",
-		Killer: "server/backup TestRestCostsNoRequest",
+		Killer: "server/backup TestIdleBackupMakesNoRequest",
 		Edits: []Edit{{
 			"server/backup/shipper.go",
 			`	s.loadPositions()`,

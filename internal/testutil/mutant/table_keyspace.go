@@ -202,7 +202,7 @@ var keyspaceFaults = []Mutant{
 	},
 	{
 		Name: "link-leases-run-out", Breaks: "lets the leases run out while the keyspace follows",
-		Killer: "server/keyspaces TestLifeOfALinkedKeyspace",
+		Killer: "server/keyspaces TestLifecycleOfALinkedKeyspace",
 		Edits: []Edit{{
 			"server/keyspaces/leases.go",
 			"l.switched[g] = true",

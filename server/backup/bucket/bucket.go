@@ -38,7 +38,7 @@ type Bucket interface {
 	// List yields the objects below a folder, whose name ends with a slash. Those of one folder come one after the other. If the
 	// listing is incomplete, its last element is an error.
 	List(ctx context.Context, folder string) iter.Seq2[Object, error]
-	// Delete removes objects. It is no error if they are gone already.
+	// Delete removes objects. It is not an error if they are gone already.
 	Delete(ctx context.Context, keys []string) error
 	// Close frees idle connections.
 	Close()
@@ -50,7 +50,7 @@ type readCloser struct {
 	io.Closer
 }
 
-// Location says where a bucket is, and how to get in.
+// Location says where a bucket is, and how to authenticate.
 type Location struct {
 	// URL is an absolute directory, or s3://BUCKET/PREFIX. The other fields are for S3.
 	URL string

@@ -28,8 +28,8 @@ func (b *s3) Delete(ctx context.Context, keys []string) error {
 	return nil
 }
 
-// deleteSome deletes with one request if the server understands that. A refusal is not remembered, because status 400 also has causes
-// that pass.
+// deleteSome deletes with one request if the server understands that. A refusal is not remembered, because status 400 also has transient
+// causes.
 func (b *s3) deleteSome(ctx context.Context, keys []string) error {
 	// At Google the client would delete one key after the other, and give no result for those that are gone.
 	if s3utils.IsGoogleEndpoint(*b.client.EndpointURL()) {

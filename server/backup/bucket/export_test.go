@@ -20,8 +20,8 @@ func SetPartBytes(b Bucket, n int64) {
 
 func SetAbortTimeout(b Bucket, d time.Duration) { b.(*s3).abortTimeout = d }
 
-// Authorities returns those that are trusted on a system with the given ones.
-var Authorities = authorities
+// TrustedCAs returns the CAs that are trusted on a system with the given ones.
+var TrustedCAs = trustedCAs
 
 // DialOnly sends all requests of b to addr, whatever host they name.
 func DialOnly(b Bucket, addr string) {

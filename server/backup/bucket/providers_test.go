@@ -120,7 +120,7 @@ func TestKeyThatIsGoneCanBeDeletedAtGoogle(t *testing.T) {
 	wantKeys(t, b, "f/", "f/b")
 }
 
-func TestPrivateAuthorityIsTrustedOnceItIsInTheBundle(t *testing.T) {
+func TestPrivateCAIsTrustedOnceItIsInTheBundle(t *testing.T) {
 	var served atomic.Int64
 	server := httptest.NewUnstartedServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { served.Add(1) }))
 	server.Config.ErrorLog = log.New(io.Discard, "", 0)
@@ -147,7 +147,7 @@ func TestPrivateAuthorityIsTrustedOnceItIsInTheBundle(t *testing.T) {
 	put(t, early, "f/a")
 }
 
-func TestPublicAuthoritiesAreTrustedOnlyIfTheSystemHasNone(t *testing.T) {
+func TestPublicCAsAreTrustedOnlyIfTheSystemHasNone(t *testing.T) {
 	t.Setenv("AWS_CA_BUNDLE", "")
 	var amazon *x509.Certificate
 	other := x509.NewCertPool()
@@ -161,7 +161,7 @@ func TestPublicAuthoritiesAreTrustedOnlyIfTheSystemHasNone(t *testing.T) {
 		}
 	}
 	for system, want := range map[*x509.CertPool]bool{nil: true, x509.NewCertPool(): true, other: false} {
-		pool, err := bucket.Authorities(system)
+		pool, err := bucket.TrustedCAs(system)
 		must(t, err)
 		if _, err := amazon.Verify(x509.VerifyOptions{Roots: pool, CurrentTime: amazon.NotBefore}); (err == nil) != want {
 			t.Errorf("want trust in Amazon's authority to be %v, got %v", want, err)

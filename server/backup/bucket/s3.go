@@ -21,7 +21,7 @@ import (
 
 const (
 	amazon = "https://s3.amazonaws.com"
-	// tries is how often a request is made that fails for a reason that may pass. Callers try again later themselves.
+	// tries is how often a request is made that fails for a reason that may be transient. Callers try again later themselves.
 	tries = 4
 )
 
@@ -62,7 +62,7 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 		return nil, err
 	}
 	client, err := minio.New(endpoint.Host, &minio.Options{
-		Creds: keys, Secure: secure, Region: l.Region, MaxRetries: tries, Transport: checked{transport, requests},
+		Creds: keys, Secure: secure, Region: l.Region, MaxRetries: tries, Transport: checkingTransport{transport, requests},
 		BucketLookupViaURL: addressing.lookup,
 	})
 	if err != nil {
@@ -75,7 +75,7 @@ func openS3(l Location, requests *atomic.Int64, names *dnscache.Cache) (Bucket, 
 
 // explain gives the server's code with its message, because many servers leave that empty.
 func explain(err error) error {
-	if r := minio.ToErrorResponse(err); madeUp(r) {
+	if r := minio.ToErrorResponse(err); isGuessedNotFound(r) {
 		return errors.New("the endpoint answers 404, but not as S3 does: is it a proxy, or another server?")
 	} else if r.Code != "" {
 		return fmt.Errorf("S3 answers %s (%d): %w", r.Code, cmp.Or(r.StatusCode, http.StatusOK), err)
@@ -85,16 +85,16 @@ func explain(err error) error {
 	return err
 }
 
-// madeUp reports whether the client has guessed that a key or a bucket is missing. It does so for any 404, such as that of a proxy whose
-// server is down.
-func madeUp(r minio.ErrorResponse) bool {
+// isGuessedNotFound reports whether the client has guessed that a key or a bucket is missing. It does so for any 404, such as that of a
+// proxy whose server is down.
+func isGuessedNotFound(r minio.ErrorResponse) bool {
 	return r.StatusCode == http.StatusNotFound && r.XMLName.Local == ""
 }
 
 // missing reports whether the server says that it has no such object.
 func missing(err error) bool {
 	r := minio.ToErrorResponse(err)
-	return r.Code == minio.NoSuchKey && !madeUp(r)
+	return r.Code == minio.NoSuchKey && !isGuessedNotFound(r)
 }
 
 func (b *s3) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {

@@ -34,7 +34,7 @@ func halve(w http.ResponseWriter, r *http.Request, healthy http.Handler) {
 	s3test.Cut(w, r, healthy)
 }
 
-func TestPassingFaultsAreRetried(t *testing.T) {
+func TestTransientFaultsAreRetried(t *testing.T) {
 	s, b := start(t)
 	for _, fault := range []s3test.Fault{s3test.Unavailable, s3test.Refuse(500, "InternalError"), s3test.Answer(502, "no server"), s3test.Cut, s3test.LoseAnswer} {
 		for _, name := range []string{"put", "get", "list", "delete"} {
@@ -44,7 +44,7 @@ func TestPassingFaultsAreRetried(t *testing.T) {
 	}
 }
 
-func TestLastingFaultsEndAfterTheirTries(t *testing.T) {
+func TestPersistentFaultsEndAfterTheirTries(t *testing.T) {
 	s := s3test.Start(t)
 	var requests atomic.Int64
 	b, err := bucket.Open(s.Location, &requests)

@@ -22,7 +22,7 @@ import (
 // maxPageBytes bounds a page of a listing, which has 1,000 keys of at most 1 KiB.
 const maxPageBytes = 16 << 20
 
-// transport carries the requests. After a server was not trusted it reads the authorities again, so that a new one needs no restart.
+// transport carries the requests. After a server was not trusted it reads the CAs again, so that a new one needs no restart.
 type transport struct {
 	secure  bool
 	current atomic.Pointer[http.Transport]
@@ -48,7 +48,7 @@ func (t *transport) renew() error {
 	}
 	if t.secure {
 		system, _ := x509.SystemCertPool() // it is nil if the system's cannot be read
-		if next.TLSClientConfig.RootCAs, err = authorities(cmp.Or(next.TLSClientConfig.RootCAs, system)); err != nil {
+		if next.TLSClientConfig.RootCAs, err = trustedCAs(cmp.Or(next.TLSClientConfig.RootCAs, system)); err != nil {
 			return err
 		}
 	}
@@ -78,14 +78,15 @@ func proxyFor(r *http.Request) (*url.URL, error) {
 	return http.ProxyFromEnvironment(r)
 }
 
-// checked counts the requests that pass it, and checks the pages of listings. The client takes any XML or HTML for an empty last page.
-type checked struct {
+// checkingTransport counts the requests that pass it, and checks the pages of listings. The client takes any XML or HTML for an empty last
+// page.
+type checkingTransport struct {
 	http.RoundTripper
 	requests *atomic.Int64
 }
 
 // RoundTrip implements http.RoundTripper.
-func (c checked) RoundTrip(r *http.Request) (*http.Response, error) {
+func (c checkingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	c.requests.Add(1)
 	answer, err := c.RoundTripper.RoundTrip(r)
 	if err != nil || answer.StatusCode != http.StatusOK || !r.URL.Query().Has("list-type") {

@@ -64,7 +64,7 @@ type Meter struct {
 	idle  int
 }
 
-// timings counts requests of one kind. slowest begins anew with each step.
+// timings counts requests of one kind. slowest begins again with each step.
 type timings struct{ count, micros, slowest atomic.Int64 }
 
 func (t *timings) add(took time.Duration) {

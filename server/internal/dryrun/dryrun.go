@@ -1,7 +1,7 @@
 // Package dryrun is a node's side of `flotilla apply`. It describes keyspaces, and tries declared values on a copy of the catalog.
 // It proposes nothing, and wakes no keyspace whose nodes all run this version.
 //
-//	rehearsal.go  answers ops.Describe, a page at a time
+//	dryrun.go  answers ops.Describe, a page at a time
 //	settings.go   tries settings, and finds an order in which they can be set
 //	sizes.go      reads quotas and sizes, which only the replicas of a keyspace know
 package dryrun
@@ -27,8 +27,8 @@ const (
 	pageBytes = ops.MaxReplyBytes / 2
 )
 
-// rehearsal has the catalog as it is, and as it would be with the declared settings of the cluster.
-type rehearsal struct {
+// dryRun has the catalog as it is, and as it would be with the declared settings of the cluster.
+type dryRun struct {
 	admin      *flotilla.Admin
 	now, after *catalog.View
 	// creates and trusts say that a declared keyspace or CA is missing.
@@ -40,7 +40,7 @@ func Describe(ctx context.Context, host *flotilla.Host, q ops.Declaration) (ops.
 	if _, err := host.Admin().Settings(ctx); err != nil { // catches up with group 0
 		return ops.Description{}, err
 	}
-	r := rehearsal{admin: host.Admin(), now: host.View()}
+	r := dryRun{admin: host.Admin(), now: host.View()}
 	meta, _ := r.now.FindGroup(wire.MetadataGroup)
 	d := ops.Description{Level: r.now.Level(), Settings: settingsOf(r.now, &meta)}
 	d.Trials, r.after = tryCluster(r.now, q.Settings)
@@ -76,7 +76,7 @@ func keyspacesAfter(v *catalog.View, name string) (page []ops.DeclaredKeyspace) 
 	return page
 }
 
-func (r *rehearsal) keyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspace {
+func (r *dryRun) keyspace(want ops.DeclaredKeyspace) ops.DescribedKeyspace {
 	k, g := ops.DescribedKeyspace{Name: want.Name}, catalog.Group{ID: wire.MaxNumber, Name: want.Name}
 	if id, exists := r.now.Keyspace(want.Name); exists {
 		g, _ = r.now.FindGroup(id)

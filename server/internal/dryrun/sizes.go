@@ -32,7 +32,7 @@ var codec record.Codec
 var SizesService = peerrpc.NewService("keyspace.sizes", peerrpc.Record[[]wire.GroupID](&codec), peerrpc.Record[[]Size](&codec))
 
 // measure fills in the quotas and sizes. A linearizable read would wake a keyspace, so it asks all replicas for their memory, and
-// believes the one that has applied most. Only a keyspace whose leader is not among them is read: it is awake to elect one, or its
+// trusts the one that has applied most. Only a keyspace whose leader is not among them is read: it is awake to elect one, or its
 // leader runs an older version.
 func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeyspace) {
 	sizes := gather(ctx, host, page)
@@ -46,7 +46,7 @@ func measure(ctx context.Context, host *flotilla.Host, page []ops.DescribedKeysp
 			continue
 		}
 		reading.Go(func() {
-			_ = guard.Catch(func() error { // after an error, the word of the replicas stands
+			_ = guard.Catch(func() error { // after an error, the replicas' answers are used
 				summary, err := Summary(ctx, host.Group(k.Group))
 				if err == nil {
 					k.Quota, k.Size = summary.Quota, summary.Size

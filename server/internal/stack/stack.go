@@ -10,13 +10,13 @@ func Grow8KiB() { frame[[4 << 10]byte](false) }
 // Grow16KiB gives the goroutine a stack of that size at least.
 func Grow16KiB() { frame[[8 << 10]byte](false) }
 
-// frame has room for a T. The compiler cannot know that it is never used, and unused it takes no time to clear.
+// frame has space for a T. The compiler cannot know that it is never used, and unused it takes no time to clear.
 //
 //go:noinline
 func frame[T any](used bool) {
 	if used {
-		var room T
-		keep(&room)
+		var padding T
+		keep(&padding)
 	}
 }
 

@@ -8,11 +8,11 @@ import (
 
 //go:noinline
 func descend(kib int) {
-	var room [1 << 10]byte
+	var padding [1 << 10]byte
 	if kib > 1 {
 		descend(kib - 1)
 	}
-	keep(&room)
+	keep(&padding)
 }
 
 func TestAGrownStackStaysInPlace(t *testing.T) {

@@ -100,7 +100,7 @@ func serve(t testing.TB, l net.Listener) *Server {
 // Fail gives all further requests to f. If f is nil, the server is healthy again.
 func (s *Server) Fail(f Fault) { s.fault.Store(&f) }
 
-// These faults are the errors of a server that is busy, of one that has no room, and of one that does not accept the key.
+// These faults are the errors of a server that is busy, of one that has no space, and of one that does not accept the key.
 var (
 	Unavailable = Refuse(http.StatusServiceUnavailable, "ServiceUnavailable")
 	Full        = Refuse(http.StatusInsufficientStorage, "InsufficientStorage")

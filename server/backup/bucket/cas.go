@@ -10,17 +10,17 @@ import (
 )
 
 const (
-	// bundleName is the variable that names a file of further authorities, as it does for Amazon's tools.
+	// bundleName is the variable that names a file of further CAs, as it does for Amazon's tools.
 	bundleName = "AWS_CA_BUNDLE"
-	// maxBundle bounds the size of that file. All public authorities together have some 250 KiB.
+	// maxBundle bounds the size of that file. All public CAs together have some 250 KiB.
 	maxBundle = 4 << 20
 )
 
-// authorities returns those that may vouch for a server: the system's, and those in the file that bundleName names. It adds to system.
+// CAs returns the CAs that may sign a server's certificate: the system's, and those in the file that bundleName names. It adds to system.
 // If the system has none, as in an image with nothing but the program, the public ones take their place.
-func authorities(system *x509.CertPool) (pool *x509.CertPool, err error) {
+func trustedCAs(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	if pool = system; pool == nil || pool.Equal(x509.NewCertPool()) {
-		if pool, err = publicAuthorities(); err != nil {
+		if pool, err = publicCAs(); err != nil {
 			return nil, err
 		}
 	}
@@ -38,8 +38,8 @@ func authorities(system *x509.CertPool) (pool *x509.CertPool, err error) {
 	return pool, nil
 }
 
-// publicAuthorities returns Mozilla's list. Importing package fallback would parse it at the start of every command.
-func publicAuthorities() (*x509.CertPool, error) {
+// publicCAs returns Mozilla's list. Importing package fallback would parse it at the start of every command.
+func publicCAs() (*x509.CertPool, error) {
 	pool := x509.NewCertPool()
 	for root := range bundle.Roots() {
 		certificate, err := x509.ParseCertificate(root.Certificate)

@@ -9,15 +9,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// One node, the caretaker, does the work that concerns the whole folder: it saves the catalog, sorts the packs and audits. That is the
-// leader of group 0. While there is none, the node with the lowest id stands in. Otherwise the packs would pile up, and every restore
-// and every cold start reads the index of each.
+// One node, the coordinator, does the work that concerns the whole folder: it saves the catalog, sorts the packs and audits. That is the
+// leader of group 0. While there is none, the node with the lowest id acts as coordinator. Otherwise the packs would pile up, and every
+// restore and every cold start reads the index of each.
 //
-// A partition can give each side a caretaker, which costs only requests. A stand-in never applies the retention, because it cannot
-// know that its settings are the newest.
+// A partition can give each side a coordinator, which costs only requests. An acting coordinator never applies the retention, because it
+// cannot know that its settings are the newest.
 
-// isCaretaker reports whether this node is the caretaker. One that is alone never stands in.
-func (s *Shipper) isCaretaker() bool {
+// isCoordinator reports whether this node is the coordinator. An isolated node never acts as one.
+func (s *Shipper) isCoordinator() bool {
 	if s.leads(wire.MetadataGroup) {
 		return true
 	}
@@ -36,22 +36,23 @@ func (s *Shipper) maySweep() bool {
 	return s.leads(wire.MetadataGroup) && s.isReconciled(s.host.View())
 }
 
-// maySaveCatalog reports whether the caretaker may save its catalog. A stand-in does so only if the folder has none that is as new.
+// maySaveCatalog reports whether the coordinator may save its catalog. An acting coordinator does so only if the folder has none that is as
+// new.
 func (s *Shipper) maySaveCatalog(view *catalog.View) bool {
 	meta, _ := s.host.Replica(wire.MetadataGroup)
-	at, _, _ := s.ledger.position(wire.MetadataGroup)
-	return meta.Err == nil && !s.inDoubt(wire.MetadataGroup) && s.isReconciled(view) &&
+	at, _, _ := s.tracker.position(wire.MetadataGroup)
+	return meta.Err == nil && !s.isUnverified(wire.MetadataGroup) && s.isReconciled(view) &&
 		(s.leads(wire.MetadataGroup) || meta.Applied > at.Index || s.audits.of(wire.MetadataGroup).Baseless)
 }
 
-// sortIfNeglected sorts the packs if the node that should stand in has not, because it runs an older version or cannot reach the bucket.
+// sortIfOverdue sorts the packs if the acting coordinator has not, because it runs an older version or cannot reach the bucket.
 // A node waits one more interval for each node with a lower id.
-func (s *Shipper) sortIfNeglected(settings catalog.Backup) {
+func (s *Shipper) sortIfOverdue(settings catalog.Backup) {
 	rank := slices.Index(s.host.Reached(), s.host.NodeID())
 	if settings.IsZero() || rank == 0 || s.catalogHasLeader() || !s.ownsFolder() {
 		return
 	}
-	s.tidy(settings, func(ctx context.Context, t *target) error {
+	s.runTask(settings, func(ctx context.Context, t *target) error {
 		packs, err := listPacks(ctx, t.bucket, t.cluster)
 		if len(packs) == 0 {
 			return err

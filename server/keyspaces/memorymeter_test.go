@@ -6,10 +6,10 @@ import (
 	"flotilla/internal/tenant/budget"
 )
 
-func TestChangesWithoutRoomAreADebtThatHoldsBackOthers(t *testing.T) {
+func TestChangesOverdrawTheBudgetAndDelayOthers(t *testing.T) {
 	const mib = 1 << 20
 	all := budget.New(64 * mib)
-	meter, other := &allowance{account: all.Account()}, all.Account()
+	meter, other := &memoryMeter{account: all.Account()}, all.Account()
 	if !meter.Stage(mib) || all.Used() < mib {
 		t.Errorf("1 MiB of changes find no room, or count as %d bytes", all.Used())
 	}

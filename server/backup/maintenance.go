@@ -37,62 +37,62 @@ const (
 	maxUnread = 8
 	// putsAtOnce bounds the uploads of one batch.
 	putsAtOnce = 4
-	// tidyTimeout bounds one batch, and one sweep.
-	tidyTimeout = time.Hour
+	// maintenanceTimeout bounds one batch, and one sweep.
+	maintenanceTimeout = time.Hour
 )
 
-// chore is work that is repeated at an interval, but only if it has a cause.
-type chore struct {
+// periodicTask is work that is repeated at an interval, but only if something has changed.
+type periodicTask struct {
 	last time.Time
-	// cause is a number that has changed if there is work, as of the last success. done says that there was one.
-	cause uint64
-	done  bool
+	// changeCount is the value, at the last success, of a counter that changes when there is work. done says that there was a success.
+	changeCount uint64
+	done        bool
 }
 
-func (c *chore) due(interval time.Duration, cause uint64) bool {
-	return time.Since(c.last) >= interval && (!c.done || cause != c.cause)
+func (c *periodicTask) due(interval time.Duration, changeCount uint64) bool {
+	return time.Since(c.last) >= interval && (!c.done || changeCount != c.changeCount)
 }
 
-// keepTidying sorts packs, applies the retention and audits while this node is the caretaker. A new one does each once, because it does
+// runMaintenance sorts packs, applies the retention and audits while this node is the coordinator. A new one does each once, because it does
 // not know what the old one has left.
-func (s *Shipper) keepTidying() {
-	var sorting, sweeping chore
-	looked := time.Now()
-	var audits auditing
+func (s *Shipper) runMaintenance() {
+	var sorting, sweeping periodicTask
+	checked := time.Now()
+	var audits auditSchedule
 	var expiry time.Time
 	var settings catalog.Backup
 	for syncutil.Sleep(s.life, shipInterval) == nil {
 		view := s.host.View()
-		if time.Since(looked) >= sortInterval {
-			looked = time.Now()
-			s.sortIfNeglected(view.Backup())
+		if time.Since(checked) >= sortInterval {
+			checked = time.Now()
+			s.sortIfOverdue(view.Backup())
 		}
-		if b := view.Backup(); !s.isCaretaker() || b.IsZero() || !b.Equal(settings) {
-			// The first turn comes early, or frequent elections would put it off for ever.
+		if b := view.Backup(); !s.isCoordinator() || b.IsZero() || !b.Equal(settings) {
+			// The first turn comes early, or frequent elections would put it off forever.
 			early := time.Now().Add(-sortInterval * 5 / 6)
-			sorting, sweeping, settings = chore{last: early}, chore{last: time.Now().Add(sortInterval/6 - sweepInterval)}, b
-			s.troubles.note(troubleTidying, nil)
-			s.troubles.note(troubleAuditing, nil)
+			sorting, sweeping, settings = periodicTask{last: early}, periodicTask{last: time.Now().Add(sortInterval/6 - sweepInterval)}, b
+			s.workErrors.note(workMaintenance, nil)
+			s.workErrors.note(workAuditing, nil)
 			s.audits.setLacking(nil)
-			audits = auditing{chore: sweeping}
+			audits = auditSchedule{periodicTask: sweeping}
 			continue
 		}
 		if !s.ownsFolder() {
 			continue
 		}
 		if !s.isReconciled(view) {
-			s.attempt(troubleAuditing, settings, func(ctx context.Context, t *target) error { return s.reconcile(ctx, t, view) })
+			s.attempt(workAuditing, settings, func(ctx context.Context, t *target) error { return s.reconcile(ctx, t, view) })
 			continue
 		}
 		quarter, shipments := time.Duration(settings.KeepSeconds)*time.Second/4, s.shipments.Load()
 		if sorting.due(min(sortInterval, quarter), shipments) {
-			sorting = chore{time.Now(), shipments, s.tidy(settings, s.sortOrMakeRoom)}
+			sorting = periodicTask{time.Now(), shipments, s.runTask(settings, s.sortOrFreeSpace)}
 		}
 		if !expiry.IsZero() && time.Now().After(expiry) {
 			sweeping.done = false
 		}
 		if sorting.done && s.maySweep() && sweeping.due(min(sweepInterval, quarter), shipments) { // a deletion counts as a shipment, of the catalog
-			sweeping = chore{time.Now(), shipments, s.tidy(settings, func(ctx context.Context, t *target) (err error) {
+			sweeping = periodicTask{time.Now(), shipments, s.runTask(settings, func(ctx context.Context, t *target) (err error) {
 				expiry, err = sweep(ctx, t, s.host.View, time.Now())
 				return err
 			})}
@@ -101,9 +101,9 @@ func (s *Shipper) keepTidying() {
 	}
 }
 
-// tidy does one chore, and reports whether it has succeeded.
-func (s *Shipper) tidy(settings catalog.Backup, do func(context.Context, *target) error) bool {
-	return s.attempt(troubleTidying, settings, do)
+// runTask runs one task, and reports whether it has succeeded.
+func (s *Shipper) runTask(settings catalog.Backup, do func(context.Context, *target) error) bool {
+	return s.attempt(workMaintenance, settings, do)
 }
 
 func (s *Shipper) attempt(work string, settings catalog.Backup, do func(context.Context, *target) error) bool {
@@ -115,14 +115,14 @@ func (s *Shipper) attempt(work string, settings catalog.Backup, do func(context.
 		err = s.guard.Do(guard.NoGroup, work, func() error { return do(ctx, t) })
 	}
 	if s.life.Err() == nil && s.host.View().Backup().Equal(settings) {
-		s.troubles.note(work, err)
+		s.workErrors.note(work, err)
 	}
 	return err == nil
 }
 
-// sortOrMakeRoom is sortPacks for a bucket or a disk that may be full. Sorting needs room on both, and the retention needs none. So
-// after a failure that goes first, and then the oldest packs are sorted one at a time, which needs least.
-func (s *Shipper) sortOrMakeRoom(ctx context.Context, t *target) error {
+// sortOrFreeSpace is sortPacks for a bucket or a disk that may be full. Sorting needs space on both, and the retention needs none. So after
+// a failure the retention runs first, and then the oldest packs are sorted one at a time, which needs least.
+func (s *Shipper) sortOrFreeSpace(ctx context.Context, t *target) error {
 	if s.sortPacks(ctx, t) == nil {
 		return nil
 	}
@@ -143,7 +143,7 @@ func (s *Shipper) sortOrMakeRoom(ctx context.Context, t *target) error {
 // sortPacks moves the sections of all packs into the folders of their keyspaces. A pack is deleted only when all its sections are there,
 // so a crash, or a second node that does the same, leaves sections twice at worst.
 func (s *Shipper) sortPacks(ctx context.Context, t *target) error {
-	packs, err := listPacks(ctx, patient{t.bucket}, t.cluster)
+	packs, err := listPacks(ctx, retryingBucket{t.bucket}, t.cluster)
 	for len(packs) > 0 && err == nil {
 		free, _ := fileutil.FreeSpace(s.dir)
 		b := &batch{limit: min(maxSpoolBytes, free/8), log: s.log.Warn}
@@ -173,7 +173,7 @@ type batch struct {
 	count    int
 	sections map[flotilla.GroupID][]placed
 	taken    []string
-	// damaged are sections that each get an object of their own. They displace no sound copy, and a restore can name them.
+	// damaged are sections that each get an object of their own. They displace no intact copy, and a restore can name them.
 	damaged []placed
 }
 
@@ -229,7 +229,7 @@ func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
 	}
 	made, _ := packTime(o.Key)
 	old := time.Since(time.UnixMilli(made)) > t.keep()
-	if len(bad) > 0 && !old { // an old one is sorted, because its sound sections may be bases that are still needed
+	if len(bad) > 0 && !old { // an old one is sorted, because its intact sections may be bases that are still needed
 		err = fmt.Errorf("%w: a section has another checksum", ErrDamaged)
 	}
 	if errors.Is(err, ErrDamaged) || errors.Is(err, ErrForeign) {
@@ -243,7 +243,7 @@ func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
 	}
 	for _, s := range sections {
 		if slices.ContainsFunc(bad, func(x placed) bool { return x.offset == s.offset }) {
-			s.Extent.Last++ // its object must not take the name, and so the place, of a sound copy
+			s.Extent.Last++ // its object must not take the name, and so the place, of an intact copy
 			s.offset += b.size
 			b.damaged = append(b.damaged, s)
 			continue
@@ -257,7 +257,7 @@ func (b *batch) take(ctx context.Context, t *target, o bucket.Object) error {
 
 // copy downloads a pack to the end of the file. It returns its sections, and those of them that have a wrong checksum.
 func (b *batch) copy(ctx context.Context, t *target, o bucket.Object) (sections, bad []placed, err error) {
-	if err := copyObject(ctx, io.NewOffsetWriter(b.spool, b.size), patient{t.bucket}, o); err != nil {
+	if err := copyObject(ctx, io.NewOffsetWriter(b.spool, b.size), retryingBucket{t.bucket}, o); err != nil {
 		return nil, nil, err
 	}
 	sections, err = readIndex(t.cluster, o.Size, func(offset, length int64) ([]byte, error) {
@@ -307,7 +307,7 @@ func (b *batch) put(ctx context.Context, t *target, run []placed) error {
 	if e := run[0].Extent; e.Kind != kindBase && e.Kind != kindChanges || catalog.CheckKeyspaceName(e.Name) != nil {
 		return fmt.Errorf("a pack has a section of kind %d for %.64q", e.Kind, e.Name) // the name would become a path
 	}
-	return putObject(ctx, readingBack{patient{t.bucket}}, extentOf(run).key(t.cluster), t.writer(), func(w *objectWriter) error {
+	return putObject(ctx, verifyingBucket{retryingBucket{t.bucket}}, extentOf(run).key(t.cluster), t.writer(), func(w *objectWriter) error {
 		for _, s := range run {
 			if err := w.addSealed(s.section, io.NewSectionReader(b.spool, s.offset, s.Length)); err != nil {
 				return err

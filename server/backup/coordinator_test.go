@@ -96,7 +96,7 @@ func TestBackupGoesOnWithoutGroup0(t *testing.T) {
 		each(gone, c.kill)
 		past := []moment{c.writeAndExpect(g, "without group 0"), c.apply(g, put("k", "before the crash", 0))}
 		c.killAll()
-		for _, id := range stay { // this puts every group in doubt
+		for _, id := range stay { // this makes every group unverified
 			check(t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprint(id), positionsFile)))
 		}
 		each(stay, c.start)
@@ -206,24 +206,24 @@ func TestNewLeaderShipsABacklogAtOnce(t *testing.T) {
 		c.kill(c.leader(g).host.NodeID())
 		c.setBucketUp(true)
 		c.leader(g)
-		c.wait(2 * lookInterval)
+		c.wait(2 * pollInterval)
 		c.expect("a", Moment{}, m)
 	})
 }
 
-func TestNextNodeSortsForAStandInThatDoesNot(t *testing.T) {
+func TestNextNodeSortsIfTheActingCoordinatorDoesNot(t *testing.T) {
 	simulate(t, 5, func(t *testing.T, c *cluster) {
 		_, stay, gone := c.twoOfFive(catalog.Backup{})
 		each(gone, c.kill)
 		c.wait(2 * shipInterval)
 		next := c.nodes[stay[1]]
-		next.sortIfNeglected(next.host.View().Backup())
+		next.sortIfOverdue(next.host.View().Backup())
 		packs := c.files("packs/*")
 		if len(packs) == 0 {
 			t.Fatal("it has sorted packs that are new")
 		}
 		check(t, os.Rename(packs[0], filepath.Join(c.source.URL, packKey(next.cluster(), 1, time.Now().Add(-2*sortInterval)))))
-		if next.sortIfNeglected(next.host.View().Backup()); len(c.files("packs/*")) > 0 {
+		if next.sortIfOverdue(next.host.View().Backup()); len(c.files("packs/*")) > 0 {
 			t.Error("it has left an old pack")
 		}
 	})

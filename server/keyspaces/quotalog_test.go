@@ -26,7 +26,7 @@ func TestFillingIsLoggedWithoutAFlood(t *testing.T) {
 		says(100, true, "is full")
 		says(1, false, "")
 		says(100, true, "")
-		time.Sleep(reliefPause)
+		time.Sleep(reliefLogInterval)
 		says(1, false, "room again")
 	})
 }

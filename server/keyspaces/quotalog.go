@@ -11,16 +11,16 @@ import (
 const (
 	// nearlyFull is the share of its quota from which the log names a keyspace. The status warns from the same.
 	nearlyFull = 0.8
-	// reliefPause is how long after a line the log keeps quiet about room that was made. So a tenant that stays at its quota causes
+	// reliefLogInterval is how long after a line the log omits that space was freed. So a tenant that stays at its quota causes
 	// a few lines a minute at most.
-	reliefPause = time.Minute
+	reliefLogInterval = time.Minute
 )
 
 // fullness says how much of its quota a keyspace uses.
 type fullness uint8
 
 const (
-	roomy fullness = iota
+	belowThreshold fullness = iota
 	filling
 	full
 )
@@ -32,29 +32,29 @@ func fullnessOf(s mvccwire.Summary) fullness {
 	case float64(s.Size) >= nearlyFull*float64(s.Quota):
 		return filling
 	}
-	return roomy
+	return belowThreshold
 }
 
 // fillLog logs how one replica fills. Only the replica's Apply uses it.
 type fillLog struct {
-	said   fullness
-	saidAt time.Time
+	logged   fullness
+	loggedAt time.Time
 }
 
 // note logs a change since the last line.
 func (f *fillLog) note(log *slog.Logger, g flotilla.GroupID, s mvccwire.Summary) {
 	now := fullnessOf(s)
-	if now == f.said || now < f.said && time.Since(f.saidAt) < reliefPause {
+	if now == f.logged || now < f.logged && time.Since(f.loggedAt) < reliefLogInterval {
 		return
 	}
 	args := []any{"group", g, "size_bytes", s.Size, "quota_bytes", s.Quota}
 	switch {
-	case now < f.said:
+	case now < f.logged:
 		log.Info("a keyspace has room again", args...)
 	case now == filling:
 		log.Warn("a keyspace uses 80% of its quota or more", args...)
 	default:
 		log.Warn("a keyspace is full, and refuses puts", args...)
 	}
-	f.said, f.saidAt = now, time.Now()
+	f.logged, f.loggedAt = now, time.Now()
 }

@@ -18,20 +18,20 @@ import (
 )
 
 const (
-	// fileDoubt is the most that building a file takes, as a multiple of the snapshot's size.
-	fileDoubt = 13
-	// Room is promised for promiseFor, and a second for each slowestArrival bytes. Nobody tells of a transfer that was given up.
-	promiseFor     = 20 * time.Second
-	slowestArrival = 8 << 20
-	// wantedFor is for how long a node gives back what it can spare after it has refused a snapshot.
-	wantedFor = 15 * time.Second
-	// importRoomTimeout is how long an import waits for the room of a node.
-	importRoomTimeout = 2 * time.Second
+	// maxBuildFactor is the maximum that building a file takes, as a multiple of the snapshot's size.
+	maxBuildFactor = 13
+	// Space is promised for promiseTTL, and a second for each minTransferRate bytes. No notification comes when a transfer is abandoned.
+	promiseTTL      = 20 * time.Second
+	minTransferRate = 8 << 20
+	// freeSpaceFor is how long a node frees whatever space it can after it has refused a snapshot.
+	freeSpaceFor = 15 * time.Second
+	// importSpaceTimeout is how long an import waits for the space of a node.
+	importSpaceTimeout = 2 * time.Second
 )
 
-// arrivals has the room that is promised to the snapshots on their way here. If each were judged alone, those of a node that has lost
-// all its files could fill the disk together, and leave no room to build a file from any of them.
-type arrivals struct {
+// incomingSnapshots has the space that is promised to the snapshots on their way here. If each were judged alone, those of a node that has lost
+// all its files could fill the disk together, and leave no space to build a file from any of them.
+type incomingSnapshots struct {
 	mu       sync.Mutex
 	promised map[flotilla.GroupID]promise
 	refused  time.Time
@@ -43,8 +43,8 @@ type promise struct {
 	until time.Time
 }
 
-// admit promises the room for a replica of g, or fails with a *fileutil.LowSpaceError.
-func (a *arrivals) admit(dir string, volumes []volume, g flotilla.GroupID, f promise) error {
+// admit promises the space for a replica of g, or fails with a *fileutil.LowSpaceError.
+func (a *incomingSnapshots) admit(dir string, volumes []volume, g flotilla.GroupID, f promise) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	maps.DeleteFunc(a.promised, func(id flotilla.GroupID, p promise) bool { return id == g || time.Now().After(p.until) })
@@ -61,22 +61,22 @@ func (a *arrivals) admit(dir string, volumes []volume, g flotilla.GroupID, f pro
 	if a.promised == nil {
 		a.promised = map[flotilla.GroupID]promise{}
 	}
-	f.until = time.Now().Add(promiseFor + time.Duration(f.Size/slowestArrival)*time.Second)
+	f.until = time.Now().Add(promiseTTL + time.Duration(f.Size/minTransferRate)*time.Second)
 	a.promised[g] = f
 	return nil
 }
 
 // settle ends the promises to the replicas that have their file.
-func (a *arrivals) settle(built func(flotilla.GroupID, promise) bool) {
+func (a *incomingSnapshots) settle(built func(flotilla.GroupID, promise) bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	maps.DeleteFunc(a.promised, built)
 }
 
-func (a *arrivals) wanting() bool {
+func (a *incomingSnapshots) wanting() bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return time.Since(a.refused) < wantedFor
+	return time.Since(a.refused) < freeSpaceFor
 }
 
 // AdmitReplica fails unless this node can store a snapshot of size bytes, and a file of that size.
@@ -85,15 +85,15 @@ func (n *Node) AdmitReplica(size int64) error {
 	if err != nil {
 		return err
 	}
-	return new(arrivals).admit(n.files.dir, volumes, newKeyspace, promise{Footprint: mvcc.Footprint{Size: size, File: size}})
+	return new(incomingSnapshots).admit(n.files.dir, volumes, newKeyspace, promise{Footprint: mvcc.Footprint{Size: size, File: size}})
 }
 
 // AdmitSnapshot fails unless this node can store a snapshot of keyspace g at that index, which has size bytes, and the file that is built
 // from it, beside those that it has admitted before. The host calls it before it receives the snapshot.
 func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) (err error) {
-	defer n.guard.Recover(g, measuringRoom, &err)
-	r := &n.leases.room
-	r.arrivals.settle(func(id flotilla.GroupID, p promise) bool {
+	defer n.guard.Recover(g, panicLabelDiskSpace, &err)
+	r := &n.leases.diskSpace
+	r.incomingSnapshots.settle(func(id flotilla.GroupID, p promise) bool {
 		m := n.store.Lookup(id)
 		if m == nil {
 			return false
@@ -106,16 +106,16 @@ func (n *Node) AdmitSnapshot(g flotilla.GroupID, at flotilla.Index, size int64) 
 		return err
 	}
 	f := mvcc.Footprint{Size: size, File: size}
-	if n.hosted.Load() && slices.ContainsFunc(volumes, func(v volume) bool { return v.files && v.free < snapshotReserve+size+fileDoubt*size }) {
+	if n.hosted.Load() && slices.ContainsFunc(volumes, func(v volume) bool { return v.files && v.free < snapshotReserve+size+maxBuildFactor*size }) {
 		// The length of a snapshot does not tell how much of it is keys, but any other replica does.
 		peers := slices.DeleteFunc(n.membersOf(g), func(id flotilla.NodeID) bool { return id == n.host.NodeID() })
-		askUntil(n.life, n.host, indexService, peers, g, 2*roomTimeout, func(_ flotilla.NodeID, index uint64) bool {
-			f.Index = int64(min(index, uint64(fileDoubt/2*size)))
+		askUntil(n.ctx, n.host, indexService, peers, g, 2*surveyTimeout, func(_ flotilla.NodeID, index uint64) bool {
+			f.Index = int64(min(index, uint64(maxBuildFactor/2*size)))
 			f.File += f.Index
 			return index > 0
 		})
 	}
-	return r.arrivals.admit(n.files.dir, volumes, g, promise{Footprint: f, at: at})
+	return r.incomingSnapshots.admit(n.files.dir, volumes, g, promise{Footprint: f, at: at})
 }
 
 // Advance adds an entry without effect to the log of keyspace g, and waits until it is applied here. The host calls it to get rid of
@@ -130,15 +130,15 @@ func (n *Node) Advance(ctx context.Context, g flotilla.GroupID) (err error) {
 }
 
 func (n *Node) serveIndex(ctx context.Context, _ flotilla.NodeID, g flotilla.GroupID) (uint64, error) {
-	m, err := n.asItIs(ctx, g)
+	m, err := n.localMachine(ctx, g)
 	if err != nil {
 		return 0, err
 	}
 	return uint64(m.Footprint().Index), nil
 }
 
-// admitted returns a producer that fails in the end unless the nodes have room for what produce has written.
-func (r *room) admitted(produce producer) producer {
+// admitted returns a producer that fails in the end unless the nodes have space for what produce has written.
+func (r *diskSpace) admitted(produce producer) producer {
 	return func(ctx context.Context, w io.Writer) (s etcdfile.Summary, _ error) {
 		file, err := filesize.OfState(func(measured io.Writer) (err error) {
 			s, err = produce(ctx, io.MultiWriter(w, measured))
@@ -151,21 +151,21 @@ func (r *room) admitted(produce producer) producer {
 	}
 }
 
-// admitImport fails unless every node that answers has room for a keyspace: for its snapshot, its file and one more copy of that. Any
+// admitImport fails unless every node that answers has space for a keyspace: for its snapshot, its file and one more copy of that. Any
 // node may get a replica, and an import ends only when all of them have it. This node has stored the snapshot already.
-func (r *room) admitImport(ctx context.Context, f mvcc.Footprint) error {
-	ctx, cancel := context.WithTimeout(ctx, importRoomTimeout)
+func (r *diskSpace) admitImport(ctx context.Context, f mvcc.Footprint) error {
+	ctx, cancel := context.WithTimeout(ctx, importSpaceTimeout)
 	defer cancel()
 	nodes := r.nodes()
-	offers := roomService.Gather(ctx, r.node.host, nodes, peerrpc.None{})
+	offers := headroomService.Gather(ctx, r.node.host, nodes, peerrpc.None{})
 	for _, id := range nodes {
 		need := 2 * f.File
 		if id != r.node.host.NodeID() {
 			need += f.Size
 		}
-		if o, answered := offers[id]; answered && o.room < need {
+		if o, answered := offers[id]; answered && o.headroom < need {
 			return &flotilla.Error{Code: flotilla.CodeConflict, Detail: fmt.Sprintf(
-				"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s", id, max(o.room, 0)>>20, need>>20+1, makeRoom)}
+				"node %d has room for %d MiB, and this keyspace needs %d MiB there: %s", id, max(o.headroom, 0)>>20, need>>20+1, freeUpSpace)}
 		}
 	}
 	return nil

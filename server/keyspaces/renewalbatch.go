@@ -7,34 +7,34 @@ import (
 )
 
 const (
-	// gatherInterval is the longest that a keep-alive waits for those of other keyspaces.
-	gatherInterval = 25 * time.Millisecond
-	// gatherFrom is how many keyspaces must renew in that time for the wait to pay.
-	gatherFrom = 4
+	// batchWindow is the longest that a keep-alive waits for those of other keyspaces.
+	batchWindow = 25 * time.Millisecond
+	// minBatchKeyspaces is how many keyspaces must renew in that time for the wait to be worthwhile.
+	minBatchKeyspaces = 4
 )
 
-// gathering lets the keep-alives of many keyspaces leave together, so that their calls and heartbeats share datagrams, and the nodes
+// renewalBatcher sends the keep-alives of many keyspaces together, so that their calls and heartbeats share datagrams, and the nodes
 // wake once for all. Time is cut into windows, and a keep-alive may be held until the end of its window. That is harmless, because a
 // holder renews seconds before its lease ends.
 //
 // Nobody waits while few keyspaces renew. Nor does a keyspace that has just renewed, because its clients may be waiting in a loop.
-type gathering struct {
+type renewalBatcher struct {
 	window time.Time // when the present one began
 	// present and previous have the keyspaces that have renewed in this window and in the one before.
 	present, previous map[flotilla.GroupID]bool
 }
 
 // delay notes that g has a keep-alive, and returns how long that is to wait.
-func (c *gathering) delay(g flotilla.GroupID, now time.Time) time.Duration {
-	if window := now.Truncate(gatherInterval); !window.Equal(c.window) {
-		if c.previous = c.present; window.Sub(c.window) != gatherInterval {
+func (c *renewalBatcher) delay(g flotilla.GroupID, now time.Time) time.Duration {
+	if window := now.Truncate(batchWindow); !window.Equal(c.window) {
+		if c.previous = c.present; window.Sub(c.window) != batchWindow {
 			c.previous = nil
 		}
 		c.window, c.present = window, make(map[flotilla.GroupID]bool, len(c.previous))
 	}
 	eager := c.present[g] || c.previous[g]
-	if c.present[g] = true; eager || len(c.previous) < gatherFrom {
+	if c.present[g] = true; eager || len(c.previous) < minBatchKeyspaces {
 		return 0
 	}
-	return c.window.Add(gatherInterval).Sub(now)
+	return c.window.Add(batchWindow).Sub(now)
 }

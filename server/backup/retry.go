@@ -15,9 +15,9 @@ import (
 )
 
 const (
-	// A request that fails is repeated for outageTimeout after the last progress, with pauses from firstPause to longestPause.
-	outageTimeout            = 30 * time.Second
-	firstPause, longestPause = 50 * time.Millisecond, 4 * time.Second
+	// A request that fails is repeated for outageTimeout after the last progress, with a backoff from minBackoff to maxBackoff.
+	outageTimeout          = 30 * time.Second
+	minBackoff, maxBackoff = 50 * time.Millisecond, 4 * time.Second
 	// stallTimeout is how long a download may bring no byte before it counts as broken.
 	stallTimeout = 30 * time.Second
 )
@@ -25,26 +25,26 @@ const (
 // errUnread marks an object that the bucket has not delivered. That says nothing about its content.
 var errUnread = errors.New("the bucket does not deliver it")
 
-// patient is a bucket whose downloads and listings go on where they broke off. A recovery makes so many requests that some will.
-type patient struct{ bucket.Bucket }
+// retryingBucket is a bucket whose downloads and listings resume after a failure. A recovery makes so many requests that some will.
+type retryingBucket struct{ bucket.Bucket }
 
 // outage is a series of failures without progress between them.
 type outage struct {
-	since time.Time
-	pause time.Duration
+	since   time.Time
+	backoff time.Duration
 }
 
-// outlast pauses after a failure, and reports whether to try again.
-func (o *outage) outlast(ctx context.Context, err error) bool {
+// shouldRetry sleeps after a failure, and reports whether to try again.
+func (o *outage) shouldRetry(ctx context.Context, err error) bool {
 	if o.since.IsZero() {
 		o.since = time.Now()
 	}
-	o.pause = min(max(2*o.pause, firstPause), longestPause)
-	return !errors.Is(err, fs.ErrPermission) && time.Since(o.since) < outageTimeout && syncutil.Sleep(ctx, o.pause) == nil
+	o.backoff = min(max(2*o.backoff, minBackoff), maxBackoff)
+	return !errors.Is(err, fs.ErrPermission) && time.Since(o.since) < outageTimeout && syncutil.Sleep(ctx, o.backoff) == nil
 }
 
 // Get returns a reader of exactly length bytes. Its errors are bucket.ErrMissing, errUnread, and that of ctx.
-func (b patient) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
+func (b retryingBucket) Get(ctx context.Context, key string, offset, length int64) (io.ReadCloser, error) {
 	return &download{ctx: ctx, from: b.Bucket, key: key, offset: offset, end: offset + length}, nil
 }
 
@@ -75,7 +75,7 @@ func (d *download) Read(b []byte) (int, error) {
 			return n, nil
 		case errors.Is(err, bucket.ErrMissing):
 			d.err = err
-		case failing.outlast(d.ctx, err):
+		case failing.shouldRetry(d.ctx, err):
 		case d.ctx.Err() != nil:
 			d.err = fmt.Errorf("%w (%v)", d.ctx.Err(), err)
 		default:
@@ -115,8 +115,8 @@ func (d *download) Close() (err error) {
 	return err
 }
 
-// List yields a folder's objects only when it has them all, so a listing that begins anew can skip whole folders.
-func (b patient) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
+// List yields a folder's objects only when it has them all, so a listing that begins again can skip whole folders.
+func (b retryingBucket) List(ctx context.Context, folder string) iter.Seq2[bucket.Object, error] {
 	return func(yield func(bucket.Object, error) bool) {
 		var failing outage
 		yieldedIn := map[string]int{}
@@ -136,7 +136,7 @@ func (b patient) List(ctx context.Context, folder string) iter.Seq2[bucket.Objec
 			if err == nil {
 				return
 			}
-			if !failing.outlast(ctx, err) {
+			if !failing.shouldRetry(ctx, err) {
 				yield(bucket.Object{}, err)
 				return
 			}

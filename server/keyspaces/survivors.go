@@ -15,8 +15,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// standing says how far one replica has come.
-type standing struct {
+// replicaProgress is the progress of one replica.
+type replicaProgress struct {
 	Index           flotilla.Index
 	Revision, Quota int64
 }
@@ -27,17 +27,17 @@ func (n *Node) membersOf(id flotilla.GroupID) []flotilla.NodeID {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(g.Members.Members(), g.Voters))))
 }
 
-func (n *Node) serveStanding(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (standing, error) {
-	machine, err := n.asItIs(ctx, id)
+func (n *Node) serveProgress(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (replicaProgress, error) {
+	machine, err := n.localMachine(ctx, id)
 	if err != nil {
-		return standing{}, err
+		return replicaProgress{}, err
 	}
 	index, revision := machine.Latest()
-	return standing{index, revision, machine.Summary().Quota}, nil
+	return replicaProgress{index, revision, machine.Summary().Quota}, nil
 }
 
-// asItIs returns this node's machine, however far behind it is.
-func (n *Node) asItIs(_ context.Context, id flotilla.GroupID) (*mvcc.Machine, error) {
+// localMachine returns this node's machine, however far behind it is.
+func (n *Node) localMachine(_ context.Context, id flotilla.GroupID) (*mvcc.Machine, error) {
 	machine := n.store.Lookup(id)
 	if s, here := n.host.Replica(id); machine == nil || !here || s.Err != nil {
 		return nil, &wire.Error{Code: wire.CodeUnknownGroup, Group: id, Detail: "no replica is in service here"}
@@ -57,16 +57,16 @@ func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writ
 	return made.Revision, n.snapshotOf(made).writeTo(ctx, w)
 }
 
-// remains is the search for the best export of a keyspace that has no quorum.
+// survivorSearch is the search for the best export of a keyspace that has no quorum.
 //
-// A replica can fail between telling its standing and making the export. For example, one that was just removed from the group serves
-// until its node hears of that. Any replica that has come equally far can take its place. But the operator is about to restore from
+// A replica can fail between reporting its progress and making the export. For example, one that was just removed from the group serves
+// until its node hears of that. Any replica that is equally advanced can take its place. But the operator is about to restore from
 // the file, so an older state is taken only after every node with a newer one has said that it no longer has that in service.
-type remains struct {
+type survivorSearch struct {
 	via   peerrpc.Caller
 	group flotilla.GroupID
-	// standings has the last word of each replica. A node that falls silent stays in it.
-	standings map[flotilla.NodeID]standing
+	// progress has the last answer of each replica. A node that stops answering stays in it.
+	progress map[flotilla.NodeID]replicaProgress
 	// ends has where the logs of those replicas end, if their nodes have said so.
 	ends map[flotilla.NodeID]logEnd
 	// failures has the last error of each node that was asked for the export.
@@ -75,7 +75,7 @@ type remains struct {
 
 // exportFurthest has the most advanced replica among nodes make an export.
 func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.NodeID, id flotilla.GroupID) (madeExport, error) {
-	r := remains{via, id, map[flotilla.NodeID]standing{}, map[flotilla.NodeID]logEnd{}, map[flotilla.NodeID]error{}}
+	r := survivorSearch{via, id, map[flotilla.NodeID]replicaProgress{}, map[flotilla.NodeID]logEnd{}, map[flotilla.NodeID]error{}}
 	for since := time.Now(); ; {
 		r.survey(ctx, nodes)
 		if ctx.Err() != nil {
@@ -88,16 +88,16 @@ func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.No
 				Detail: "no replica is in service at a node in reach: bring it back from the backup with flotilla keyspace restore, or see flotilla offline save",
 			}
 		}
-		hopeful := slices.DeleteFunc(slices.Clone(best), func(node flotilla.NodeID) bool {
+		candidates := slices.DeleteFunc(slices.Clone(best), func(node flotilla.NodeID) bool {
 			err := r.failures[node]
 			return err != nil && (!worthAnotherExport(err) || time.Since(since) > exportTimeout)
 		})
-		if len(hopeful) == 0 {
+		if len(candidates) == 0 {
 			return madeExport{}, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: fmt.Sprintf(
 				"node %d has the newest state, revision %d, and cannot export it; mend that, or stop the node and try again for an older state: %v",
-				best[0], r.standings[best[0]].Revision, r.failures[best[0]])}
+				best[0], r.progress[best[0]].Revision, r.failures[best[0]])}
 		}
-		for _, node := range hopeful {
+		for _, node := range candidates {
 			made, err := r.exportAt(ctx, node)
 			if err == nil {
 				return made, nil
@@ -110,23 +110,23 @@ func exportFurthest(ctx context.Context, via peerrpc.Caller, nodes []flotilla.No
 	}
 }
 
-// survey updates the standings. A node that is overloaded or in another epoch is asked again for twice askTimeout, because
+// survey updates the progress of each replica. A node that is overloaded or in another epoch is asked again for twice askTimeout, because
 // a silent node takes up the first.
-func (r *remains) survey(ctx context.Context, nodes []flotilla.NodeID) {
+func (r *survivorSearch) survey(ctx context.Context, nodes []flotilla.NodeID) {
 	for since := time.Now(); ; {
 		var again []flotilla.NodeID
 		asking, cancel := context.WithTimeout(ctx, askTimeout)
-		for a := range standingService.Each(asking, r.via, nodes, r.group) {
+		for a := range progressService.Each(asking, r.via, nodes, r.group) {
 			end, err := logEnd{}, a.Err
 			if err == nil {
-				r.standings[a.Node] = a.Reply
+				r.progress[a.Node] = a.Reply
 				end, err = logEndService.Call(asking, r.via, a.Node, r.group)
 			}
 			switch code := flotilla.CodeOf(err); {
 			case err == nil:
 				r.ends[a.Node] = end
 			case code == wire.CodeUnknownGroup:
-				delete(r.standings, a.Node)
+				delete(r.progress, a.Node)
 			case code == wire.CodeStaleEpoch || code == wire.CodeOverloaded:
 				again = append(again, a.Node)
 			}
@@ -138,39 +138,40 @@ func (r *remains) survey(ctx context.Context, nodes []flotilla.NodeID) {
 	}
 }
 
-// exportAt has node make an export. It refuses one that is older than the node's standing, as that of a replica which is being rebuilt.
-func (r *remains) exportAt(ctx context.Context, node flotilla.NodeID) (madeExport, error) {
+// exportAt has node make an export. It refuses one that is older than the progress that the node reported, as that of a replica which is
+// being rebuilt.
+func (r *survivorSearch) exportAt(ctx context.Context, node flotilla.NodeID) (madeExport, error) {
 	made, err := remainsService.Call(ctx, r.via, node, r.group)
-	if err != nil || made.Revision >= r.standings[node].Revision {
+	if err != nil || made.Revision >= r.progress[node].Revision {
 		return made, err
 	}
 	_, _ = readService.Call(ctx, r.via, node, pieceRequest{made.Ticket, made.Size}) // frees the file, as the holder would later
 	return madeExport{}, &wire.Error{Code: wire.CodeUnknownGroup, Group: r.group, Detail: "its replica was replaced"}
 }
 
-// best returns the nodes with the newest log, sorted. A node that has not told the end of its log, as one before 0.4, exports only
+// best returns the nodes with the newest log, sorted. A node that has not reported the end of its log, as one before 0.4, exports only
 // what it has applied. It is among the best only if no other log goes beyond that.
-func (r *remains) best() []flotilla.NodeID {
+func (r *survivorSearch) best() []flotilla.NodeID {
 	var newest logEnd
-	for node := range r.standings {
+	for node := range r.progress {
 		if r.ends[node].compare(newest) > 0 {
 			newest = r.ends[node]
 		}
 	}
-	offers := map[flotilla.NodeID]standing{}
-	for node, s := range r.standings {
+	offers := map[flotilla.NodeID]replicaProgress{}
+	for node, s := range r.progress {
 		if end, told := r.ends[node]; !told || end == newest {
-			offers[node] = standing{Index: max(s.Index, end.Index)}
+			offers[node] = replicaProgress{Index: max(s.Index, end.Index)}
 		}
 	}
 	return furthest(offers)
 }
 
 // furthest returns the nodes whose replicas have applied most, sorted.
-func furthest(standings map[flotilla.NodeID]standing) []flotilla.NodeID {
+func furthest(progress map[flotilla.NodeID]replicaProgress) []flotilla.NodeID {
 	var most flotilla.Index
-	for _, s := range standings {
+	for _, s := range progress {
 		most = max(most, s.Index)
 	}
-	return slices.DeleteFunc(slices.Sorted(maps.Keys(standings)), func(node flotilla.NodeID) bool { return standings[node].Index < most })
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(progress)), func(node flotilla.NodeID) bool { return progress[node].Index < most })
 }

@@ -15,26 +15,28 @@ import (
 	"flotilla/raft/wire"
 )
 
-// wayToALife is the next step for a cluster that needs a folder of its own, and may still get nodes that would not ship there.
-const wayToALife = "configure another directory or prefix, or run `flotilla cluster upgrade --finalize`, after which the cluster gets a folder of its own"
+// newLifeAdvice is the advice for a cluster that needs a folder of its own, and may still get nodes that would not ship there.
+const newLifeAdvice = "configure another directory or prefix, or run `flotilla cluster upgrade --finalize`, after which the cluster gets a folder of its own"
 
-// place is the folder that a backup goes to.
-type place struct{ to, endpoint, life string }
+// backupLocation is the folder that a backup goes to.
+type backupLocation struct{ to, endpoint, life string }
 
-func placeOf(b catalog.Backup) place { return place{b.To, b.Endpoint, b.Life} }
+func backupLocationOf(b catalog.Backup) backupLocation {
+	return backupLocation{b.To, b.Endpoint, b.Life}
+}
 
 func newSeries() uint64 { return mathrand.Uint64()>>1 | 1 }
 
 func (s *Shipper) mayBeginLife() bool { return s.host.View().Level() >= level.Numbered }
 
-// claim chooses the folder of a backup that starts, or moves to another place. That is the last one there that a node remembers
+// chooseFolder chooses the folder of a backup that starts, or moves to another location. That is the last one there that a node remembers
 // shipping to, or else that of the cluster's id if no life has had that id, or else a new one.
-func (s *Shipper) claim(ctx context.Context, t *target) error {
+func (s *Shipper) chooseFolder(ctx context.Context, t *target) error {
 	lives, err := findLives(ctx, t.bucket)
 	if err != nil {
 		return err
 	}
-	peers, taken := historyService.Gather(ctx, s.host, s.host.Reached(), historyNews{}), false
+	peers, taken := historyService.Gather(ctx, s.host, s.host.Reached(), historyState{}), false
 	var own foundLife
 	for id, l := range lives {
 		taken = taken || l.cluster == s.cluster() && id != l.cluster
@@ -53,7 +55,7 @@ func (s *Shipper) claim(ctx context.Context, t *target) error {
 	case err != nil || !has && !taken:
 		return err
 	case !s.mayBeginLife():
-		return fmt.Errorf("%s has a backup under this cluster's id, which may be that of an earlier life: %s", t.settings.To, wayToALife)
+		return fmt.Errorf("%s has a backup under this cluster's id, which may be that of an earlier life: %s", t.settings.To, newLifeAdvice)
 	}
 	s.moveTo(t, newLife())
 	return nil
@@ -70,8 +72,8 @@ func (s *Shipper) moveTo(t *target, life wire.ClusterID) {
 	}
 }
 
-// enter stores the marker and the entry by which readers find the backup, where they are missing. It reports whether one was.
-func (s *Shipper) enter(ctx context.Context, t *target) (missing bool, _ error) {
+// register stores the marker object and the entry by which readers find the backup, where they are missing. It reports whether one was.
+func (s *Shipper) register(ctx context.Context, t *target) (missing bool, _ error) {
 	lives, err := findLives(ctx, t.bucket)
 	if err != nil {
 		return false, err
@@ -89,7 +91,7 @@ func (s *Shipper) enter(ctx context.Context, t *target) (missing bool, _ error) 
 	return len(keys) > 0, err
 }
 
-// beginLife leaves the folder of t to the other history that was found there, and has the backup go on in a new one.
+// beginLife leaves the folder of t to the other history that was found there, and has the backup continue in a new one.
 func (s *Shipper) beginLife(ctx context.Context, t target) error {
 	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
 	defer cancel()
@@ -102,6 +104,6 @@ func (s *Shipper) beginLife(ctx context.Context, t target) error {
 		return err
 	}
 	s.log.Warn("the backup goes on as a new life, and the earlier one stays as it is", "life", t.settings.Life)
-	_, err := s.enter(ctx, &t) // otherwise the audit does it
+	_, err := s.register(ctx, &t) // otherwise the audit does it
 	return err
 }

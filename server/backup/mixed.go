@@ -22,47 +22,47 @@ func mixed(p, q piece) error {
 	return &ObjectError{p.object.Key, fmt.Errorf("%w: the other has %s; --from and an --at before the second began restore the first", ErrMixed, q.object.Key)}
 }
 
-// seam checks that the changes of one section continue what a replay has applied before.
-type seam struct {
-	// have is the index of the replay, and want its tie there.
+// continuityCheck verifies that the changes of one section continue what a replay has applied before.
+type continuityCheck struct {
+	// have is the index of the replay, and want its parent hash there.
 	have flotilla.Index
-	want tie
-	// got is the section's tie at that index. overlaps says that it has that entry itself, so that no tie means no command.
-	got      tie
+	want parentHash
+	// got is the section's parent hash at that index. overlaps says that it has that entry itself, so that no parent hash means no command.
+	got      parentHash
 	overlaps bool
 }
 
-func newSeam(have flotilla.Index, want tie, e extent, content io.Reader) *seam {
+func newContinuityCheck(have flotilla.Index, want parentHash, e extent, content io.Reader) *continuityCheck {
 	if e.From < have {
-		return &seam{have: have, want: want, overlaps: true}
+		return &continuityCheck{have: have, want: want, overlaps: true}
 	}
-	return &seam{have: have, want: want, got: tieIn(content)}
+	return &continuityCheck{have: have, want: want, got: parentHashIn(content)}
 }
 
-// pass takes note of a command that the replay has had.
-func (s *seam) pass(c change) {
+// pass records a command that the replay has applied already.
+func (s *continuityCheck) pass(c change) {
 	if c.Index == s.have {
-		s.got = tieOf(c.Command)
+		s.got = parentHashOf(c.Command)
 	}
 }
 
 // check is called once all of those have passed.
-func (s *seam) check() error {
-	if s.want != (tie{}) && s.got != s.want && (s.overlaps || s.got != tie{}) {
+func (s *continuityCheck) check() error {
+	if s.want != (parentHash{}) && s.got != s.want && (s.overlaps || s.got != parentHash{}) {
 		return fmt.Errorf("%w: this object continues another command at index %d than the one before it has", ErrMixed, s.have)
 	}
 	return nil
 }
 
 // history returns the bases and the changes of l, by the index at which they end.
-func (l *life) history() []piece {
+func (l *keyspaceHistory) history() []piece {
 	pieces := append(l.ofKind(kindChanges), l.ofKind(kindBase)...)
 	slices.SortStableFunc(pieces, func(a, b piece) int { return cmp.Compare(a.To, b.To) })
 	return pieces
 }
 
-// checkRevisions looks for a mixture in the names of the objects. Within one group the revision never falls, and never leaps.
-func (l *life) checkRevisions() error {
+// checkRevisions looks for mixed histories in the names of the objects. Within one group the revision never falls, and never jumps.
+func (l *keyspaceHistory) checkRevisions() error {
 	pieces := l.history()
 	for i := 1; i < len(pieces); i++ {
 		p, q := pieces[i-1], pieces[i]
@@ -73,24 +73,24 @@ func (l *life) checkRevisions() error {
 	return nil
 }
 
-// unmixed returns the lives of one name, unless they are mixed. For a time before the second history began, it returns those of the first.
-func (r *Reader) unmixed(ctx context.Context, lives []*life, m Moment) (earlier []*life, _ error) {
-	if err := r.checkUnmixed(ctx, lives...); err == nil || m.Time.IsZero() {
-		return lives, err
+// unmixed returns the histories of one name, unless they are mixed. For a time before the second history began, it returns those of the first.
+func (r *Reader) unmixed(ctx context.Context, histories []*keyspaceHistory, m Moment) (earlier []*keyspaceHistory, _ error) {
+	if err := r.checkUnmixed(ctx, histories...); err == nil || m.Time.IsZero() {
+		return histories, err
 	}
-	for _, l := range lives {
+	for _, l := range histories {
 		if pieces := slices.DeleteFunc(slices.Clone(l.pieces), m.precedes); len(pieces) > 0 {
-			earlier = append(earlier, &life{pieces})
+			earlier = append(earlier, &keyspaceHistory{pieces})
 		}
 	}
 	return earlier, r.checkUnmixed(ctx, earlier...)
 }
 
-// checkUnmixed looks for a second history among the lives of one name, oldest first. A seam sees only the pieces of one chain, and would let
-// a restore follow the longer history although the shorter one is the later.
-func (r *Reader) checkUnmixed(ctx context.Context, lives ...*life) error {
+// checkUnmixed looks for a second cluster history among the keyspace histories of one name, oldest first. A continuity check sees only the
+// pieces of one chain, and would let a restore follow the longer history although the shorter one is the later.
+func (r *Reader) checkUnmixed(ctx context.Context, histories ...*keyspaceHistory) error {
 	var before []piece
-	for _, l := range lives {
+	for _, l := range histories {
 		pieces := l.history()
 		if err := l.checkRevisions(); err != nil {
 			return err
@@ -115,13 +115,13 @@ func (r *Reader) checkUnmixed(ctx context.Context, lives ...*life) error {
 }
 
 // checkOverlaps compares changes that overlap in the log but not in time. Clocks can cause that too, so only their commands decide.
-func (r *Reader) checkOverlaps(ctx context.Context, l *life) error {
+func (r *Reader) checkOverlaps(ctx context.Context, l *keyspaceHistory) error {
 	var furthest piece
 	for _, p := range l.ofKind(kindChanges) {
 		if p.From < furthest.To && (p.First > furthest.Last || furthest.First > p.Last) {
 			end := min(p.To, furthest.To)
-			one, err := r.lastTie(ctx, p, p.From, end)
-			other, otherErr := r.lastTie(ctx, furthest, p.From, end)
+			one, err := r.lastParentHash(ctx, p, p.From, end)
+			other, otherErr := r.lastParentHash(ctx, furthest, p.From, end)
 			if err == nil && otherErr == nil && one != other { // a piece that cannot be read matters only to a replay that needs it
 				return mixed(p, furthest)
 			}
@@ -133,8 +133,8 @@ func (r *Reader) checkOverlaps(ctx context.Context, l *life) error {
 	return ctx.Err()
 }
 
-// lastTie returns the tie of the last command that a piece has after from, up to to.
-func (r *Reader) lastTie(ctx context.Context, p piece, from, to flotilla.Index) (tie, error) {
+// lastParentHash returns the parent hash of the last command that a piece has after from, up to to.
+func (r *Reader) lastParentHash(ctx context.Context, p piece, from, to flotilla.Index) (parentHash, error) {
 	var last flotilla.Command
 	err := r.readPieces(ctx, []piece{p}, func(_ extent, content io.Reader) error {
 		return readChanges(content, func(c change) error {
@@ -144,5 +144,5 @@ func (r *Reader) lastTie(ctx context.Context, p piece, from, to flotilla.Index) 
 			return nil
 		})
 	})
-	return tieOf(last), err
+	return parentHashOf(last), err
 }

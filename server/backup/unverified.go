@@ -13,48 +13,50 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// worstSkew is more than the clocks of two nodes differ. A command that is so much later than its piece is another one, whenever the node woke.
-const worstSkew = time.Hour
+// maxClockSkew is more than the clocks of two nodes differ. A command that is so much later than its piece is another one, whenever the node
+// started.
+const maxClockSkew = time.Hour
 
-// doubt is the last piece that the folder had of a group, after a node had woken at that time in Unix milliseconds. Positions are stored
-// only now and then, so after a crash of all nodes it is usual that none remembers that piece.
-type doubt struct {
+// unverifiedPiece is the last piece of a group in the folder, which has yet to be checked against the log. It has the time at which the
+// node started or resumed, in Unix milliseconds. Positions are stored only now and then, so after a crash of all nodes it is usual that
+// none remembers that piece.
+type unverifiedPiece struct {
 	Last extent
 	Woke int64
 }
 
-// settleDoubts holds the doubts against the replicas here. It drops those that are dispelled, and describes the first fork that it finds.
-func (s *Shipper) settleDoubts(ctx context.Context, t *target, doubts []doubt) (fork string) {
+// verifyPieces checks the unverified pieces against the local replicas. It drops those that match, and describes the first fork that it finds.
+func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unverifiedPiece) (fork string) {
 	ctx, cancel := context.WithTimeout(ctx, shipInterval)
 	defer cancel()
 	confirmed := sync.OnceValue(func() bool { return s.confirmCatalog(ctx) })
-	for _, d := range doubts {
+	for _, d := range unverified {
 		e := d.Last
-		if isStranger(s.host.View(), e) {
-			if confirmed() && isStranger(s.host.View(), e) { // the catalog here may only have been behind
+		if isForeign(s.host.View(), e) {
+			if confirmed() && isForeign(s.host.View(), e) { // the catalog here may only have been behind
 				return fmt.Sprintf("its %s is not that of the catalog", e.subject())
 			}
 			continue
 		}
-		at, known, _ := s.ledger.position(e.Group)
+		at, known, _ := s.tracker.position(e.Group)
 		switch r, here := s.host.Replica(e.Group); {
 		case known && at.Index >= e.To || isDeleted(s.host.View(), e.Group):
 		case !here || r.Err != nil:
 			continue
 		case s.isBefore(e):
 			if s.leads(e.Group) && s.hasAllCommitted(ctx, e) && s.leads(e.Group) && s.isBefore(e) {
-				return fmt.Sprintf("its %s was further at %s than it is now", e.subject(), clock(e.Last))
+				return fmt.Sprintf("its %s was further at %s than it is now", e.subject(), formatTime(e.Last))
 			}
 			continue
 		case e.Name == "":
-		case s.wroteAnew(d) || known && s.wroteLess(e, at):
-			return fmt.Sprintf("its %s had other commands at %s", e.subject(), clock(e.Last))
+		case s.wasOverwritten(d) || known && s.hasFewerCommands(e, at):
+			return fmt.Sprintf("its %s had other commands at %s", e.subject(), formatTime(e.Last))
 		case (!known || s.hasCompacted(at)) && t.settings.Series == s.firstSeries:
 			s.resume(t, e)
 		}
-		s.history.mu.Lock()
-		delete(s.history.doubts, e.Group)
-		s.history.mu.Unlock()
+		s.forkDetector.mu.Lock()
+		delete(s.forkDetector.unverified, e.Group)
+		s.forkDetector.mu.Unlock()
 	}
 	return ""
 }
@@ -76,7 +78,7 @@ func (s *Shipper) hasCompacted(at position) bool {
 	return errors.Is(err, flotilla.ErrCompacted)
 }
 
-// isBefore reports whether the replica here has not come as far as a piece.
+// isBefore reports whether the replica here has not reached the end of a piece.
 func (s *Shipper) isBefore(e extent) bool {
 	r, _ := s.host.Replica(e.Group)
 	if m := s.node.Store().Lookup(e.Group); m != nil {
@@ -113,21 +115,21 @@ func (w *firstWrite) Write([]byte) (int, error) {
 	return 0, io.ErrClosedPipe
 }
 
-// wroteAnew reports whether the log reaches the end of a piece from before the node woke with commands that were taken afterwards.
-func (s *Shipper) wroteAnew(d doubt) bool {
+// wasOverwritten reports whether the log reaches the end of a piece from before the node started with commands that were taken afterwards.
+func (s *Shipper) wasOverwritten(d unverifiedPiece) bool {
 	const lookBack = 16 // the last entries may be those of elections
 	for index := d.Last.To; index > 0 && index+lookBack > d.Last.To; index-- {
 		if commands, _, _ := s.host.Group(d.Last.Group).Commands(index-1, index, 1); len(commands) > 0 {
 			taken, _ := mvccwire.ReadTime(commands[0].Data)
-			return d.Last.Last < d.Woke && taken >= min(d.Woke, d.Last.Last+worstSkew.Milliseconds())
+			return d.Last.Last < d.Woke && taken >= min(d.Woke, d.Last.Last+maxClockSkew.Milliseconds())
 		}
 	}
 	return false
 }
 
-// wroteLess reports whether the log has too few commands between a position and the end of a piece, and none as late as that. The
+// hasFewerCommands reports whether the log has too few commands between a position and the end of a piece, and none as late as that. The
 // entries of elections have then taken the places of the lost ones.
-func (s *Shipper) wroteLess(e extent, at position) bool {
+func (s *Shipper) hasFewerCommands(e extent, at position) bool {
 	commands, last, err := s.host.Group(e.Group).Commands(at.Index, e.To, maxShareBytes)
 	return err == nil && last == e.To && int64(len(commands)) < e.Revision-at.Revision && !slices.ContainsFunc(commands, func(c flotilla.Command) bool {
 		taken, found := mvccwire.ReadTime(c.Data)
@@ -135,13 +137,13 @@ func (s *Shipper) wroteLess(e extent, at position) bool {
 	})
 }
 
-// resume has a keyspace whose last position all nodes have lost go on from its last piece, so that a crash leaves no gap. If it had
+// resume has a keyspace whose last position all nodes have lost continue from its last piece, so that a crash leaves no gap. If it had
 // no position at all, it gets a base too, because the keys may have changed.
 func (s *Shipper) resume(t *target, e extent) {
 	r, _ := s.host.Replica(e.Group)
 	g, _ := s.host.View().FindGroup(e.Group)
 	if commands, last, err := s.host.Group(e.Group).Commands(e.To, r.Commit, maxPackBytes); err == nil && last >= r.Commit && allTimed(commands) && g.Name == e.Name {
-		s.ledger.merge(t.settings.Series, []position{{Group: e.Group, Name: e.Name, Index: e.To, Revision: e.Revision, Shipped: e.Last}})
+		s.tracker.merge(t.settings.Series, []position{{Group: e.Group, Name: e.Name, Index: e.To, Revision: e.Revision, Shipped: e.Last}})
 	}
 }
 

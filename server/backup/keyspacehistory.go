@@ -22,12 +22,13 @@ type piece struct {
 	after wire.Index
 }
 
-// life is all that the bucket has of one group under one name. A name has had several if it was restored, or deleted and made again.
-type life struct{ pieces []piece }
+// keyspaceHistory is all that the bucket has of one group under one name. A name has several histories if it was restored, or deleted and
+// made again.
+type keyspaceHistory struct{ pieces []piece }
 
-// eachLife calls visit for the objects of each group below a folder.
-func eachLife(ctx context.Context, b bucket.Bucket, c wire.ClusterID, folder string, visit func(*life) error) error {
-	var l life
+// eachHistory calls visit for the objects of each group below a folder.
+func eachHistory(ctx context.Context, b bucket.Bucket, c wire.ClusterID, folder string, visit func(*keyspaceHistory) error) error {
+	var l keyspaceHistory
 	for o, err := range b.List(ctx, folder) {
 		if err != nil {
 			return fmt.Errorf("list %s: %w", folder, err)
@@ -37,10 +38,10 @@ func eachLife(ctx context.Context, b bucket.Bucket, c wire.ClusterID, folder str
 			continue
 		}
 		if len(l.pieces) > 0 && (e.Group != l.pieces[0].Group || e.Name != l.pieces[0].Name) {
-			if err := visit(&life{l.pieces}); err != nil {
+			if err := visit(&keyspaceHistory{l.pieces}); err != nil {
 				return err
 			}
-			l = life{}
+			l = keyspaceHistory{}
 		}
 		l.pieces = append(l.pieces, piece{extent: e, object: o})
 	}
@@ -51,7 +52,7 @@ func eachLife(ctx context.Context, b bucket.Bucket, c wire.ClusterID, folder str
 }
 
 // ofKind returns the pieces of one kind in their order.
-func (l *life) ofKind(k kind) []piece {
+func (l *keyspaceHistory) ofKind(k kind) []piece {
 	pieces := slices.DeleteFunc(slices.Clone(l.pieces), func(p piece) bool { return p.Kind != k })
 	slices.SortStableFunc(pieces, func(a, b piece) int { return compareExtents(a.extent, b.extent) })
 	return pieces
@@ -66,7 +67,7 @@ type chain struct {
 	beyond *piece
 }
 
-func (l *life) chainFrom(base piece) chain {
+func (l *keyspaceHistory) chainFrom(base piece) chain {
 	c := chain{base: base, end: base.extent}
 	for _, p := range l.ofKind(kindChanges) {
 		if p.To <= c.end.To {
@@ -95,7 +96,7 @@ func (l *life) chainFrom(base piece) chain {
 }
 
 // chains returns the longest chains of l, oldest first. Between two of them is a gap.
-func (l *life) chains() (chains []chain) {
+func (l *keyspaceHistory) chains() (chains []chain) {
 	for _, base := range l.ofKind(kindBase) {
 		if n := len(chains); n == 0 || base.To > chains[n-1].end.To {
 			chains = append(chains, l.chainFrom(base))
@@ -117,18 +118,18 @@ var ErrNoMoment = errors.New("the backup does not have that")
 
 func timeAt(ms int64) time.Time { return time.UnixMilli(ms).UTC() }
 
-// clock keeps the milliseconds, so that a time in a message leads to the same state when it is given as a Moment.
-func clock(ms int64) string { return timeAt(ms).Format("2006-01-02T15:04:05.000Z07:00") }
+// formatTime keeps the milliseconds, so that a time in a message leads to the same state when it is given as a Moment.
+func formatTime(ms int64) string { return timeAt(ms).Format("2006-01-02T15:04:05.000Z07:00") }
 
 // gapError says that what was asked for lies after the end of c, and before something later.
 func (c *chain) gapError() error {
 	return fmt.Errorf("%w: nothing leads from revision %d at %s to the object %s of %s; objects are missing, or the backup began anew, or the bucket was out of reach for too long",
-		ErrNoMoment, c.end.Revision, clock(c.end.Last), c.beyond.object.Key, clock(c.beyond.First))
+		ErrNoMoment, c.end.Revision, formatTime(c.end.Last), c.beyond.object.Key, formatTime(c.beyond.First))
 }
 
-// choose returns the chain that leads to m most quickly. lives are those of one name, oldest first.
-func choose(lives []*life, m Moment) (chain, error) {
-	for at, l := range slices.Backward(lives) {
+// choose returns the chain that leads to m most quickly. histories are those of one name, oldest first.
+func choose(histories []*keyspaceHistory, m Moment) (chain, error) {
+	for at, l := range slices.Backward(histories) {
 		bases := l.ofKind(kindBase)
 		if len(bases) == 0 && m == (Moment{}) && len(l.ofKind(kindChanges)) > 0 {
 			return chain{}, fmt.Errorf("%w: the base that %s follows is missing", ErrNoMoment, l.ofKind(kindChanges)[0].object.Key)
@@ -151,13 +152,13 @@ func choose(lives []*life, m Moment) (chain, error) {
 			case c.beyond != nil:
 				return c, c.gapError()
 			}
-			break // an earlier life may have had the revision
+			break // an earlier history may have had the revision
 		}
-		if l.hasLost(m) && !slices.ContainsFunc(lives[:at], m.isListedFor) {
-			return chain{}, fmt.Errorf("%w: the base for that moment has expired, is missing, or was not made yet; it has %s", ErrNoMoment, describe([]*life{l}))
+		if l.hasLost(m) && !slices.ContainsFunc(histories[:at], m.isListedFor) {
+			return chain{}, fmt.Errorf("%w: the base for that moment has expired, is missing, or was not made yet; it has %s", ErrNoMoment, describe([]*keyspaceHistory{l}))
 		}
 	}
-	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describe(lives))
+	return chain{}, fmt.Errorf("%w: it has %s", ErrNoMoment, describe(histories))
 }
 
 // precedes reports whether m is before the first time, or the revision, of p.
@@ -172,12 +173,12 @@ func (m Moment) precedes(p piece) bool {
 
 // isListedFor reports whether m is, to the millisecond, the beginning or the end of a span of l. Such a time was copied from the list
 // and names that state, even if a successor had the name by then: a replaced keyspace applies its last command just after the swap.
-func (m Moment) isListedFor(l *life) bool {
+func (m Moment) isListedFor(l *keyspaceHistory) bool {
 	return slices.ContainsFunc(l.spans(), func(s Span) bool { return m.Time.Equal(s.From) || m.Time.Equal(s.To) })
 }
 
-// hasLost reports whether l had begun by m, but has no base that early. An earlier life must not stand in for it then.
-func (l *life) hasLost(m Moment) bool {
+// hasLost reports whether l had begun by m, but has no base that early. An earlier history must not be used in its place then.
+func (l *keyspaceHistory) hasLost(m Moment) bool {
 	has := func(k kind) bool {
 		return slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == k && !m.precedes(p) })
 	}
@@ -205,7 +206,7 @@ type Span struct {
 	Bytes int64 `json:"bytes"`
 }
 
-func (l *life) spans() (spans []Span) {
+func (l *keyspaceHistory) spans() (spans []Span) {
 	for _, c := range l.chains() {
 		s := Span{
 			Name: c.base.Name, Group: c.base.Group, From: timeAt(c.base.Last), To: timeAt(c.end.Last),
@@ -229,9 +230,9 @@ func (p *piece) size() int64 {
 }
 
 // describe says in a few words what can be restored.
-func describe(lives []*life) string {
+func describe(histories []*keyspaceHistory) string {
 	var spans []Span
-	for _, l := range lives {
+	for _, l := range histories {
 		spans = append(spans, l.spans()...)
 	}
 	if len(spans) == 0 {
@@ -239,14 +240,14 @@ func describe(lives []*life) string {
 	}
 	first, last := spans[0], spans[len(spans)-1]
 	whole := fmt.Sprintf("this keyspace from revision %d at %s to revision %d at %s",
-		first.FromRevision, clock(first.From.UnixMilli()), last.ToRevision, clock(last.To.UnixMilli()))
+		first.FromRevision, formatTime(first.From.UnixMilli()), last.ToRevision, formatTime(last.To.UnixMilli()))
 	if len(spans) > 1 {
 		whole += fmt.Sprintf(", in %d spans with gaps between them", len(spans))
 	}
 	return whole
 }
 
-// compareLives orders by name and then by age, because the ids of groups rise.
-func compareLives(a, b *life) int {
+// compareHistories orders by name and then by age, because the ids of groups rise.
+func compareHistories(a, b *keyspaceHistory) int {
 	return cmp.Or(cmp.Compare(a.pieces[0].Name, b.pieces[0].Name), cmp.Compare(a.pieces[0].Group, b.pieces[0].Group))
 }

@@ -30,18 +30,18 @@ type position struct {
 	SinceBase int64
 }
 
-// mark says that the commands after the previous mark, up to index, were applied between first and last, and have led to revision.
+// mark records that the commands after the previous mark, up to index, were applied between first and last, and have led to revision.
 type mark struct {
 	index       flotilla.Index
 	revision    int64
 	first, last int64
 }
 
-// ledger is what one node knows of the backup's progress. Every node has the positions of all groups, and every replica notes what
-// it applies until it hears that this is shipped. So any replica can go on when it becomes the leader.
+// tracker is what one node knows of the backup's progress. Every node has the positions of all groups, and every replica notes what
+// it applies until it learns that this is shipped. So any replica can continue when it becomes the leader.
 //
 // A position only rises, and only for what is in the bucket. If it is outdated, commands are shipped twice, which is harmless.
-type ledger struct {
+type tracker struct {
 	mu sync.Mutex
 	// series is that of the settings. Positions of another one mean nothing.
 	series    uint64
@@ -57,30 +57,30 @@ type backlog struct {
 	// since is when the oldest command that is not shipped was applied, or when the replica was found to lack a base.
 	since int64
 	marks []mark
-	// basing is the index of a base that is on its way and will be the position, if isBasing is set.
-	basing   flotilla.Index
-	isBasing bool
+	// pendingBase is the index of a base that is being uploaded and will be the position, if hasPendingBase is set.
+	pendingBase    flotilla.Index
+	hasPendingBase bool
 	// askedAt is when the leader last asked this replica to ship in its place.
 	askedAt int64
 }
 
 // reset forgets everything, and begins a series.
-func (l *ledger) reset(series uint64) {
+func (l *tracker) reset(series uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.series, l.positions, l.open = series, map[flotilla.GroupID]position{}, map[flotilla.GroupID]*backlog{}
 	l.changes++
 }
 
-func (l *ledger) backlogLocked(g flotilla.GroupID, now int64) *backlog {
+func (l *tracker) backlogLocked(g flotilla.GroupID, now int64) *backlog {
 	if l.open[g] == nil {
 		l.open[g] = &backlog{since: now}
 	}
 	return l.open[g]
 }
 
-// touch has the next round look at a group. If that has no base, it may have lacked one from the time since.
-func (l *ledger) touch(g flotilla.GroupID, since int64) {
+// markOpen makes the next round check a group. If that has no base, it may have lacked one from the time since.
+func (l *tracker) markOpen(g flotilla.GroupID, since int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	b := l.backlogLocked(g, since)
@@ -89,21 +89,21 @@ func (l *ledger) touch(g flotilla.GroupID, since int64) {
 	}
 }
 
-// standIn has the next rounds ship a group although another node leads it.
-func (l *ledger) standIn(g flotilla.GroupID, now int64) {
+// takeOver makes the next rounds ship a group although another node leads it.
+func (l *tracker) takeOver(g flotilla.GroupID, now int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.backlogLocked(g, now).askedAt = now
 }
 
-func (l *ledger) standsIn(g flotilla.GroupID, now int64) bool {
+func (l *tracker) hasTakenOver(g flotilla.GroupID, now int64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.open[g] != nil && now-l.open[g].askedAt <= doubtAfter.Milliseconds()
+	return l.open[g] != nil && now-l.open[g].askedAt <= followerCheckAfter.Milliseconds()
 }
 
 // applied notes a batch of commands.
-func (l *ledger) applied(g flotilla.GroupID, index flotilla.Index, revision, now int64) {
+func (l *tracker) applied(g flotilla.GroupID, index flotilla.Index, revision, now int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.series == 0 || index <= l.positions[g].Index {
@@ -150,7 +150,7 @@ func timeOf(c flotilla.Command, marks []mark, now int64) int64 {
 }
 
 // merge takes the positions of a series that are ahead of those known.
-func (l *ledger) merge(series uint64, positions []position) {
+func (l *tracker) merge(series uint64, positions []position) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if series != l.series {
@@ -178,8 +178,8 @@ func (l *ledger) merge(series uint64, positions []position) {
 	}
 }
 
-// look returns the position and the marks of a group.
-func (l *ledger) look(g flotilla.GroupID) (p position, known bool, marks []mark) {
+// snapshot returns the position and the marks of a group.
+func (l *tracker) snapshot(g flotilla.GroupID) (p position, known bool, marks []mark) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if b := l.open[g]; b != nil {
@@ -190,7 +190,7 @@ func (l *ledger) look(g flotilla.GroupID) (p position, known bool, marks []mark)
 }
 
 // position returns the position of a group, and since when its replica here has had something to ship, or 0.
-func (l *ledger) position(g flotilla.GroupID) (p position, known bool, since int64) {
+func (l *tracker) position(g flotilla.GroupID) (p position, known bool, since int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	p, known = l.positions[g]
@@ -201,57 +201,57 @@ func (l *ledger) position(g flotilla.GroupID) (p position, known bool, since int
 }
 
 // openGroups returns the groups that may have something to ship.
-func (l *ledger) openGroups() []flotilla.GroupID {
+func (l *tracker) openGroups() []flotilla.GroupID {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return slices.Collect(maps.Keys(l.open))
 }
 
-// settle takes a group off the open ones, unless it has applied a command after index.
-func (l *ledger) settle(g flotilla.GroupID, index flotilla.Index) {
+// markIdle removes a group from the open ones, unless it has applied a command after index.
+func (l *tracker) markIdle(g flotilla.GroupID, index flotilla.Index) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if b := l.open[g]; b != nil && !b.isBasing && (len(b.marks) == 0 || b.marks[len(b.marks)-1].index <= index) {
+	if b := l.open[g]; b != nil && !b.hasPendingBase && (len(b.marks) == 0 || b.marks[len(b.marks)-1].index <= index) {
 		delete(l.open, g)
 	}
 }
 
 // forget drops the positions of the groups that gone names.
-func (l *ledger) forget(gone func(flotilla.GroupID) bool) {
+func (l *tracker) forget(gone func(flotilla.GroupID) bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	maps.DeleteFunc(l.positions, func(g flotilla.GroupID, _ position) bool { return gone(g) })
 }
 
-// setBasing says whether a base at index is on its way.
-func (l *ledger) setBasing(g flotilla.GroupID, index flotilla.Index, on bool) {
+// setPendingBase says whether a base at index is being uploaded.
+func (l *tracker) setPendingBase(g flotilla.GroupID, index flotilla.Index, on bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if b := l.open[g]; b != nil {
-		b.basing, b.isBasing = index, on
+		b.pendingBase, b.hasPendingBase = index, on
 	}
 }
 
 // neededAfter returns the index after which the log of a group is yet to be shipped.
-func (l *ledger) neededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
+func (l *tracker) neededAfter(g flotilla.GroupID) (flotilla.Index, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if b := l.open[g]; b != nil && b.isBasing {
-		return b.basing, true
+	if b := l.open[g]; b != nil && b.hasPendingBase {
+		return b.pendingBase, true
 	}
 	p, known := l.positions[g]
 	return p.Index, known && p.Name != ""
 }
 
 // all returns the series and its positions.
-func (l *ledger) all() (series uint64, positions []position) {
+func (l *tracker) all() (series uint64, positions []position) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.series, slices.Collect(maps.Values(l.positions))
 }
 
 // version returns a number that changes when the positions do.
-func (l *ledger) version() uint64 {
+func (l *tracker) version() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.changes

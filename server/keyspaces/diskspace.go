@@ -28,41 +28,41 @@ const (
 	snapshotReserve = 128 << 20
 	// The folders of the log and of the snapshots in a data directory.
 	logFolder, snapshotFolder = "log", "snap"
-	// slack is kept above the log's reserve for group 0, deletes, compactions and expiries.
-	slack = 12 << 20
-	// copies is the room that a byte of a long key may come to take: once in the log and the snapshot, four times in the file, and
+	// logMargin is kept above the log's reserve for group 0, deletes, compactions and expiries.
+	logMargin = 12 << 20
+	// copies is the space that a byte of a long key may eventually take: once in the log and the snapshot, four times in the file, and
 	// eight times in what is kept free for the largest keyspace.
 	copies = 14
-	// shortRoom is the room, beside the size of its largest keyspace, below which a node gives back what it can spare.
-	shortRoom = 192 << 20
-	// roomAge is for how long a survey of the nodes is used, and roomTimeout how long it waits for one of them.
-	roomAge     = 500 * time.Millisecond
-	roomTimeout = 250 * time.Millisecond
+	// lowHeadroom is the space, beside the size of its largest keyspace, below which a node frees whatever space it can.
+	lowHeadroom = 192 << 20
+	// surveyTTL is for how long a survey of the nodes is used, and surveyTimeout how long it waits for one of them.
+	surveyTTL     = 500 * time.Millisecond
+	surveyTimeout = 250 * time.Millisecond
 	// fullFor is for how long a node counts as full if nothing is written that would lead to another survey.
 	fullFor = 10 * time.Minute
 
-	// measuringRoom names this work in the report of a panic.
-	measuringRoom = "measuring the room on the disks"
+	// panicLabelDiskSpace names this work in the report of a panic.
+	panicLabelDiskSpace = "measuring the room on the disks"
 
-	makeRoom = "delete keys and compact, delete a keyspace, or enlarge the disk"
+	freeUpSpace = "delete keys and compact, delete a keyspace, or enlarge the disk"
 )
 
-// room keeps the disks from filling up. Freeing space takes writes too, for deletes, compactions and rewrites, so growth must be
-// refused while those still fit. A node's room is its free space without the reserves and without what those writes need (roomLeft).
+// space keeps the disks from filling up. Freeing space takes writes too, for deletes, compactions and rewrites, so growth must be
+// refused while those still fit. A node's headroom is its free space without the reserves and without what those writes need (headroomLeft).
 //
 // Each node asks the others for theirs while it has writes, and spends only its share
-// between two surveys. A keyspace must leave the more room the larger it is (offer.roomFor), so the largest are refused first.
+// between two surveys. A keyspace must leave more space the larger it is (offer.headroomFor), so the largest are refused first.
 //
-// A keyspace grows as long as a majority of its voters has room: one small or clogged disk is a sick replica, which holds nobody
-// back. That replica fills up to the log's reserve and then falls behind. The majority keeps its room, so deletes still commit.
-type room struct {
+// A keyspace grows as long as a majority of its voters has space: one small or clogged disk is one unhealthy replica, which holds nobody
+// back. That replica fills up to the log's reserve and then falls behind. The majority keeps its space, so deletes still commit.
+type diskSpace struct {
 	node *Node
-	// scarce says that this node had little room when it last measured, or has just started.
-	scarce atomic.Bool
+	// low says that this node had little space when it last measured, or has just started.
+	low atomic.Bool
 	// logLow says that its log was near the reserve.
-	logLow   atomic.Bool
-	arrivals arrivals
-	deletes  deletes
+	logLow            atomic.Bool
+	incomingSnapshots incomingSnapshots
+	deletes           deletes
 
 	mu      sync.Mutex
 	offers  map[flotilla.NodeID]offer // of the last survey; the map is replaced, never changed
@@ -72,14 +72,14 @@ type room struct {
 	running chan struct{} // closed when the survey under way ends; nil without one
 }
 
-// enough reports whether keyspace g may grow on the voters ids, where has says whether one voter's room suffices. That is so if a majority
-// has room, or if no voter is known to lack it. A voter without an offer is down or of an earlier version. It holds nobody back,
+// enough reports whether keyspace g may grow on the voters ids, where has says whether one voter's space suffices. That is so if a majority
+// has space, or if no voter is known to lack it. A voter without an offer is down or of an earlier version. It holds nobody back,
 // but does not count towards the majority.
-func enough(offers map[flotilla.NodeID]offer, g flotilla.GroupID, ids []flotilla.NodeID, has func(room int64) bool) bool {
+func enough(offers map[flotilla.NodeID]offer, g flotilla.GroupID, ids []flotilla.NodeID, has func(diskSpace int64) bool) bool {
 	anyFull := false
 	tally := voters.Count(ids, func(id flotilla.NodeID) voters.Facts {
 		o, known := offers[id]
-		full := known && !has(o.roomFor(g))
+		full := known && !has(o.headroomFor(g))
 		anyFull = anyFull || full
 		return voters.Facts{Down: !known, InDoubt: full}
 	})
@@ -88,17 +88,17 @@ func enough(offers map[flotilla.NodeID]offer, g flotilla.GroupID, ids []flotilla
 
 // admit reports whether size more bytes of keyspace g fit on enough of nodes. It waits for a survey only if the last one does not
 // allow them.
-func (r *room) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.NodeID, size int64) bool {
+func (r *diskSpace) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.NodeID, size int64) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	share := func(room int64) int64 { return room / copies / r.askers }
+	share := func(diskSpace int64) int64 { return diskSpace / copies / r.askers }
 	for waited := false; ; waited = true {
 		// The first command after a survey may exceed a share, so that large and small commands are refused from the same point on.
-		short := !enough(r.offers, g, nodes, func(room int64) bool { return room > 0 && size <= share(room)+MaxCommand })
+		short := !enough(r.offers, g, nodes, func(diskSpace int64) bool { return diskSpace > 0 && size <= share(diskSpace)+MaxCommand })
 		fits := r.offers != nil && !short &&
-			(r.spent == 0 || enough(r.offers, g, nodes, func(room int64) bool { return r.spent+size <= share(room) }))
+			(r.spent == 0 || enough(r.offers, g, nodes, func(diskSpace int64) bool { return r.spent+size <= share(diskSpace) }))
 		// A keyspace that is refused starts no survey early, however often it tries while its neighbours spend.
-		if time.Since(r.at) > roomAge || !fits && !short && r.spent > 0 {
+		if time.Since(r.at) > surveyTTL || !fits && !short && r.spent > 0 {
 			r.beginSurvey()
 		}
 		if fits {
@@ -120,7 +120,7 @@ func (r *room) admit(ctx context.Context, g flotilla.GroupID, nodes []flotilla.N
 	}
 }
 
-func (r *room) nodes() (ids []flotilla.NodeID) {
+func (r *diskSpace) nodes() (ids []flotilla.NodeID) {
 	for _, n := range r.node.host.View().Topology.Nodes {
 		if n.State != catalog.NodeRemoved {
 			ids = append(ids, n.ID)
@@ -130,17 +130,17 @@ func (r *room) nodes() (ids []flotilla.NodeID) {
 }
 
 // beginSurvey starts a survey unless one is under way. The caller holds r.mu.
-func (r *room) beginSurvey() {
-	if r.running == nil && r.node.life.Err() == nil {
+func (r *diskSpace) beginSurvey() {
+	if r.running == nil && r.node.ctx.Err() == nil {
 		r.running = make(chan struct{})
 		before, spent := r.offers, r.spent
-		go r.node.guard.Try(guard.NoGroup, measuringRoom, func() { r.survey(before, spent) }) // it ends within twice roomTimeout
+		go r.node.guard.Try(guard.NoGroup, panicLabelDiskSpace, func() { r.survey(before, spent) }) // it ends within twice surveyTimeout
 	}
 }
 
 // survey asks all nodes. Their answers account for the growth that was spent before.
-func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
-	ctx, cancel := context.WithTimeout(r.node.life, roomTimeout)
+func (r *diskSpace) survey(before map[flotilla.NodeID]offer, spent int64) {
+	ctx, cancel := context.WithTimeout(r.node.ctx, surveyTimeout)
 	defer cancel()
 	nodes, offers := r.nodes(), map[flotilla.NodeID]offer{}
 	defer func() {
@@ -152,12 +152,12 @@ func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
 	// If this node's own disk hangs, its call outlasts ctx, and so does the loop over the answers. The survey must end all the same.
 	answers := make(chan peerrpc.Answer[offer], len(nodes))
 	go func() {
-		defer r.node.guard.Recover(guard.NoGroup, measuringRoom, nil)
-		for a := range roomService.Each(ctx, r.node.host, nodes, peerrpc.None{}) {
+		defer r.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, nil)
+		for a := range headroomService.Each(ctx, r.node.host, nodes, peerrpc.None{}) {
 			answers <- a
 		}
 	}()
-	late, stop := context.WithTimeout(context.Background(), 2*roomTimeout)
+	late, stop := context.WithTimeout(context.Background(), 2*surveyTimeout)
 	defer stop()
 	for range nodes {
 		select {
@@ -172,14 +172,14 @@ func (r *room) survey(before map[flotilla.NodeID]offer, spent int64) {
 	}
 }
 
-func (r *room) serve(context.Context, flotilla.NodeID, peerrpc.None) (offer, error) {
+func (r *diskSpace) serve(context.Context, flotilla.NodeID, peerrpc.None) (offer, error) {
 	left, sizes, err := r.measure()
 	return offer{left, sizes}, err
 }
 
-// measure returns this node's room, and the sizes of its keyspaces.
-func (r *room) measure() (least int64, sizes map[flotilla.GroupID]int64, err error) {
-	defer r.node.guard.Recover(guard.NoGroup, measuringRoom, &err)
+// measure returns this node's headroom, and the sizes of its keyspaces.
+func (r *diskSpace) measure() (minimum int64, sizes map[flotilla.GroupID]int64, err error) {
+	defer r.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, &err)
 	volumes, err := r.volumes()
 	if err != nil {
 		return 0, nil, err
@@ -191,41 +191,41 @@ func (r *room) measure() (least int64, sizes map[flotilla.GroupID]int64, err err
 	for _, g := range groups {
 		if m := r.node.store.Lookup(g); m != nil {
 			var f mvcc.Footprint
-			_ = r.node.guard.Persist(g, measuringRoom, func() error { f = m.Footprint(); return nil })
+			_ = r.node.guard.Persist(g, panicLabelDiskSpace, func() error { f = m.Footprint(); return nil })
 			keyspaces, sizes[g], largest = append(keyspaces, f), f.Size, max(largest, f.Size)
 		}
 	}
-	least = math.MaxInt64
+	minimum = math.MaxInt64
 	for _, v := range volumes {
-		left := v.roomLeft(keyspaces, flotilla.DiskUsage{})
+		left := v.headroomLeft(keyspaces, flotilla.DiskUsage{})
 		if left < v.free/2 { // only then is it worth measuring what is written already
-			left = v.roomLeft(keyspaces, r.node.host.DiskUsage())
+			left = v.headroomLeft(keyspaces, r.node.host.DiskUsage())
 		}
-		least = min(least, left)
+		minimum = min(minimum, left)
 	}
-	wanting := r.arrivals.wanting()
-	r.scarce.Store(wanting || least <= shortRoom+largest)
-	r.node.store.Squeeze(wanting || offer{least, sizes}.short())
-	return least, sizes, nil
+	wanting := r.incomingSnapshots.wanting()
+	r.low.Store(wanting || minimum <= lowHeadroom+largest)
+	r.node.store.Squeeze(wanting || offer{minimum, sizes}.short())
+	return minimum, sizes, nil
 }
 
 // volumes returns those of this node, and notes whether its log is nearly full.
-func (r *room) volumes() ([]volume, error) {
+func (r *diskSpace) volumes() ([]volume, error) {
 	volumes, err := volumesOf(r.node.files.dir, r.node.freeSpace)
 	if err == nil {
-		r.logLow.Store(volumes[0].free < logReserve+slack)
+		r.logLow.Store(volumes[0].free < logReserve+logMargin)
 	}
 	return volumes, err
 }
 
-// ShortOfRoom returns the sizes of the keyspaces here if growth may soon be refused, and otherwise nil. The host then gives back
-// what it can spare. After a measurement that found ample room it looks only at the free space, until the survey for a write finds less.
+// ShortOfRoom returns the sizes of the keyspaces here if growth may soon be refused, and otherwise nil. The host then frees whatever space
+// it can. After a measurement that found ample space it looks only at the free space, until the survey for a write finds less.
 func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
-	r := &n.leases.room
-	if _, _ = r.volumes(); !r.scarce.Load() && !r.logLow.Load() && !r.arrivals.wanting() {
+	r := &n.leases.diskSpace
+	if _, _ = r.volumes(); !r.low.Load() && !r.logLow.Load() && !r.incomingSnapshots.wanting() {
 		return nil
 	}
-	if _, sizes, _ = r.measure(); !r.scarce.Load() {
+	if _, sizes, _ = r.measure(); !r.low.Load() {
 		return nil
 	}
 	return sizes
@@ -233,21 +233,21 @@ func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 
 // Room returns by how many bytes the keyspaces here may grow before that is refused, and their sizes. The host asks, so that replicas
 // can move away in time.
-func (n *Node) Room() (room int64, sizes map[flotilla.GroupID]int64, err error) {
+func (n *Node) Room() (diskSpace int64, sizes map[flotilla.GroupID]int64, err error) {
 	if !n.hosted.Load() {
 		return 0, nil, errors.New("the keyspaces have not started")
 	}
-	return n.leases.room.measure()
+	return n.leases.diskSpace.measure()
 }
 
-// FullNodes returns the nodes that had no room for a new keyspace in the last survey, sorted. It starts no survey, so one that is older
+// FullNodes returns the nodes that had no space for a new keyspace in the last survey, sorted. It starts no survey, so one that is older
 // than fullFor says nothing. The host places no replica there.
 func (n *Node) FullNodes() (ids []flotilla.NodeID) {
-	r := &n.leases.room
+	r := &n.leases.diskSpace
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, o := range r.offers {
-		if o.roomFor(newKeyspace) <= 0 && time.Since(r.at) < fullFor {
+		if o.headroomFor(newKeyspace) <= 0 && time.Since(r.at) < fullFor {
 			ids = append(ids, id)
 		}
 	}
@@ -288,26 +288,27 @@ func volumesOf(dir string, freeSpace func(string) (int64, error)) (volumes []vol
 	return volumes, nil
 }
 
-// roomLeft returns the room of v on a node with these keyspaces. Their files must be written in full. Each remedy frees what it
-// replaces, and one that finds no room is refused or tried again. So room for the dearest remedy of one keyspace is enough for all.
-func (v volume) roomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage) int64 {
+// headroomLeft returns the headroom of v on a node with these keyspaces. Their files must be written in full. Each maintenance operation
+// frees what it replaces, and one that finds no space is refused or tried again. So space for the costliest operation of one keyspace is
+// enough for all.
+func (v volume) headroomLeft(keyspaces []mvcc.Footprint, used flotilla.DiskUsage) int64 {
 	keep := int64(logReserve)
 	var files, largest int64
 	for _, f := range keyspaces {
-		keep, files, largest = max(keep, v.needForRemedies(f)), files+f.File, max(largest, f.File)
+		keep, files, largest = max(keep, v.needForMaintenance(f)), files+f.File, max(largest, f.File)
 	}
-	if v.files && v.snapshots { // a copy that is under way has taken a part of its room already
+	if v.files && v.snapshots { // a copy that is under way has taken a part of its space already
 		keep -= min(used.Unfinished, largest)
 	}
 	if v.files {
 		keep += max(files-used.Keyspaces, 0)
 	}
-	return v.free - slack - keep
+	return v.free - logMargin - keep
 }
 
-// needForRemedies returns the free space that v must have for any one of these: to build a keyspace's file from a peer's snapshot beside
+// needForMaintenance returns the free space that v must have for any one of these: to build a keyspace's file from a peer's snapshot beside
 // the old one, to delete all its keys and then copy the file, and to write its snapshot.
-func (v volume) needForRemedies(f mvcc.Footprint) int64 {
+func (v volume) needForMaintenance(f mvcc.Footprint) int64 {
 	need := v.needForReplica(f)
 	if v.files {
 		need = max(need, logReserve+f.Delete+f.File)

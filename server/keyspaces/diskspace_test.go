@@ -18,16 +18,16 @@ func ofValues(n int, size int64) []mvcc.Footprint {
 	return slices.Repeat([]mvcc.Footprint{{Size: size, File: size}}, n)
 }
 
-func TestRoomIsKeptForTheFileAndNotForTheQuota(t *testing.T) {
+func TestSpaceIsKeptForTheFileAndNotForTheQuota(t *testing.T) {
 	const gib = 1 << 30
 	keys := mvcc.Footprint{Size: gib, File: 4 * gib, Index: 3 * gib, Delete: 4 * gib}
-	if mark := -(volume{files: true}).roomLeft(append(ofValues(1, 2*gib), keys), flotilla.DiskUsage{Keyspaces: 6 * gib}); mark < 8*gib {
+	if mark := -(volume{files: true}).headroomLeft(append(ofValues(1, 2*gib), keys), flotilla.DiskUsage{Keyspaces: 6 * gib}); mark < 8*gib {
 		t.Errorf("%d MiB are kept free", mark>>20)
 	}
 }
 
-func TestSnapshotsOnTheirWayShareTheRoom(t *testing.T) {
-	var a arrivals
+func TestIncomingSnapshotsShareTheFreeSpace(t *testing.T) {
+	var a incomingSnapshots
 	admit := func(g flotilla.GroupID) error {
 		return a.admit("", []volume{{free: 3 << 30, files: true, snapshots: true}}, g, promise{Footprint: ofValues(1, 1<<30)[0]})
 	}
@@ -40,29 +40,29 @@ func TestSnapshotsOnTheirWayShareTheRoom(t *testing.T) {
 	}
 }
 
-func TestGrowthNeedsAMajorityWithRoom(t *testing.T) {
-	offers := map[flotilla.NodeID]offer{1: {room: 1 << 30}, 2: {room: 1 << 30}, 3: {room: -1}, 4: {room: -1}} // nodes 5 and 6 have not answered
+func TestGrowthNeedsAMajorityWithSpace(t *testing.T) {
+	offers := map[flotilla.NodeID]offer{1: {headroom: 1 << 30}, 2: {headroom: 1 << 30}, 3: {headroom: -1}, 4: {headroom: -1}} // nodes 5 and 6 have not answered
 	for voters, want := range map[[3]flotilla.NodeID]bool{{1, 2, 3}: true, {1, 3, 4}: false, {1, 3, 5}: false, {1, 2, 5}: true, {1, 5, 6}: true} {
-		r := room{node: &Node{life: context.Background()}, offers: offers, askers: 6, at: time.Now().Add(time.Hour)}
+		r := diskSpace{node: &Node{ctx: context.Background()}, offers: offers, askers: 6, at: time.Now().Add(time.Hour)}
 		if got := r.admit(t.Context(), 1, voters[:], 1<<20); got != want {
 			t.Errorf("voters %v: admitted %v, want %v", voters, got, want)
 		}
 	}
 }
 
-func TestRoomIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
+func TestSpaceIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 	const gib = 1 << 30
 	for name, c := range map[string]struct {
-		free int64
-		used flotilla.DiskUsage
-		room bool
+		free     int64
+		used     flotilla.DiskUsage
+		headroom bool
 	}{
 		"no room for the copy":   {2 * gib, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib}, false},
 		"one snapshot of each":   {2*gib + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib}, true},
 		"the copy is under way":  {3*gib/2 + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib, Unfinished: gib / 2}, true},
 		"a file is not complete": {2*gib + 150<<20, flotilla.DiskUsage{Keyspaces: 19 * gib, Snapshots: 20 * gib}, false},
 	} {
-		if left := (volume{free: c.free, files: true, snapshots: true}).roomLeft(ofValues(20, gib), c.used); left > 0 != c.room {
+		if left := (volume{free: c.free, files: true, snapshots: true}).headroomLeft(ofValues(20, gib), c.used); left > 0 != c.headroom {
 			t.Errorf("%s: %d bytes of room", name, left)
 		}
 	}
@@ -72,15 +72,15 @@ func TestRoomIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 func TestAVoterThatRefusesGrowthCanStillReceiveASnapshot(t *testing.T) {
 	for _, size := range []int64{0, 1 << 20, 50 << 20, 100 << 20, 8 << 30} {
 		for _, v := range []volume{{files: true, snapshots: true}, {files: true}, {snapshots: true}} {
-			mark := -v.roomLeft(ofValues(1, size), flotilla.DiskUsage{Keyspaces: size})
-			if need := v.needForReplica(ofValues(1, size)[0]); mark < need+slack {
+			mark := -v.headroomLeft(ofValues(1, size), flotilla.DiskUsage{Keyspaces: size})
+			if need := v.needForReplica(ofValues(1, size)[0]); mark < need+logMargin {
 				t.Errorf("%+v keeps %d MiB free, but a replica of %d MiB needs %d MiB", v, mark>>20, size>>20, need>>20)
 			}
 		}
 	}
 }
 
-func TestAReplicaNeedsRoomForSnapshotAndFile(t *testing.T) {
+func TestAReplicaNeedsSpaceForSnapshotAndFile(t *testing.T) {
 	n := &Node{files: newFiles(t.TempDir()), freeSpace: fileutil.FreeSpace}
 	defer n.files.close()
 	free, err := fileutil.FreeSpace(n.files.dir)
@@ -95,16 +95,16 @@ func TestAReplicaNeedsRoomForSnapshotAndFile(t *testing.T) {
 	}
 }
 
-// A small disk for the log alone owes nothing to large keyspaces that lie elsewhere.
-func TestRoomIsJudgedForEachVolume(t *testing.T) {
-	if left := (volume{free: 1 << 30}).roomLeft(ofValues(1, 8<<30), flotilla.DiskUsage{}); left <= 0 {
+// A small disk for the log alone needs no space for large keyspaces on other volumes.
+func TestSpaceIsCheckedForEachVolume(t *testing.T) {
+	if left := (volume{free: 1 << 30}).headroomLeft(ofValues(1, 8<<30), flotilla.DiskUsage{}); left <= 0 {
 		t.Errorf("the log's volume has %d bytes of room", left)
 	}
 	dir := t.TempDir()
 	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {
 		t.Errorf("a plain directory has the volumes %+v: %v", all, err)
 	}
-	if err := os.Symlink("/dev", filepath.Join(dir, flotilla.KeyspaceDir)); err != nil { // another file system, which is only looked at
+	if err := os.Symlink("/dev", filepath.Join(dir, flotilla.KeyspaceDir)); err != nil { // another file system, which is only measured
 		t.Fatal(err)
 	}
 	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 2 || all[0].files || !all[0].snapshots || !all[1].files {
@@ -112,7 +112,7 @@ func TestRoomIsJudgedForEachVolume(t *testing.T) {
 	}
 }
 
-func TestDeletesUnderWayShareTheRoom(t *testing.T) {
+func TestConcurrentDeletesShareTheFreeSpace(t *testing.T) {
 	var d deletes
 	if first, second, small := d.take(2<<30, 3<<30), d.take(2<<30, 3<<30), d.take(1<<10, 0); !first || second || !small {
 		t.Errorf("admitted: the first %v, the second %v, a small one %v", first, second, small)

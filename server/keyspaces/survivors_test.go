@@ -11,14 +11,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// scriptedReplica has its answers to standingService and remainsService. Each is a revision or a wire.Code, and the last one repeats.
-type scriptedReplica struct{ standings, exports []any }
+// scriptedReplica has its answers to progressService and remainsService. Each is a revision or a wire.Code, and the last one repeats.
+type scriptedReplica struct{ progress, exports []any }
 
 // scriptedNodes are nodes 1 and up.
 type scriptedNodes []scriptedReplica
 
 func (s scriptedNodes) Call(_ context.Context, to flotilla.NodeID, service string, _ []byte) ([]byte, error) {
-	script := map[string]*[]any{standingService.Name: &s[to-1].standings, remainsService.Name: &s[to-1].exports}[service]
+	script := map[string]*[]any{progressService.Name: &s[to-1].progress, remainsService.Name: &s[to-1].exports}[service]
 	if script == nil {
 		return nil, nil
 	}
@@ -30,8 +30,8 @@ func (s scriptedNodes) Call(_ context.Context, to flotilla.NodeID, service strin
 	switch {
 	case !ok:
 		return nil, &wire.Error{Code: answer.(wire.Code)}
-	case service == standingService.Name:
-		return standingService.Reply.Encode(standing{Index: flotilla.Index(revision), Revision: int64(revision)}), nil
+	case service == progressService.Name:
+		return progressService.Reply.Encode(replicaProgress{Index: flotilla.Index(revision), Revision: int64(revision)}), nil
 	}
 	return remainsService.Reply.Encode(madeExport{Holder: to, Revision: int64(revision)}), nil
 }
@@ -41,9 +41,9 @@ func TestRemainsComeFromTheFurthestReplicaThatIsLeft(t *testing.T) {
 	const refusal = "node 1 has the newest state, revision 9"
 	type answers = []any
 	for name, c := range map[string]struct {
-		standings, exports answers // of node 1
-		other              any     // all answers of node 2
-		want               string
+		progress, exports answers // of node 1
+		other             any     // all answers of node 2
+		want              string
 	}{
 		"the other is further":          {answers{5}, answers{5}, 9, "9 from node 2"},
 		"one of two equals is removed":  {answers{9, gone}, answers{gone}, 9, "9 from node 2"},
@@ -62,7 +62,7 @@ func TestRemainsComeFromTheFurthestReplicaThatIsLeft(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			testenv.Bubble(t, func(t *testing.T) {
-				nodes := scriptedNodes{{c.standings, c.exports}, {answers{c.other}, answers{c.other}}}
+				nodes := scriptedNodes{{c.progress, c.exports}, {answers{c.other}, answers{c.other}}}
 				made, err := exportFurthest(t.Context(), nodes, []flotilla.NodeID{1, 2}, 7)
 				if got := fmt.Sprintf("%d from node %d, %v", made.Revision, made.Holder, err); !strings.Contains(got, c.want) {
 					t.Errorf("got %s; want %s", got, c.want)
@@ -82,7 +82,7 @@ func TestRemainsAreRankedByTheirLogs(t *testing.T) {
 		"old version is behind": {map[flotilla.NodeID]logEnd{2: {1, 9}}, 2},
 		"old version is ahead":  {map[flotilla.NodeID]logEnd{2: {1, 7}}, 1},
 	} {
-		r := remains{standings: map[flotilla.NodeID]standing{1: {Index: 8}, 2: {}}, ends: c.ends}
+		r := survivorSearch{progress: map[flotilla.NodeID]replicaProgress{1: {Index: 8}, 2: {}}, ends: c.ends}
 		if got := r.best(); len(got) != 1 || got[0] != c.want {
 			t.Errorf("%s: the best are %v", name, got)
 		}

@@ -101,7 +101,7 @@ func (c *compactor) load() {
 	}
 }
 
-// save stores the timelines while history waits to grow old. An outdated file may stay, because it only understates ages.
+// save stores the timelines while history is waiting to reach the retention age. An outdated file may stay, because it only understates ages.
 func (c *compactor) save() {
 	waiting := false
 	for _, line := range c.timelines {
@@ -132,7 +132,7 @@ func (c *compactor) serveAges(_ context.Context, _ flotilla.NodeID, q agesReques
 	return c.agesOf(q.Groups), nil
 }
 
-// inheritAges asks the other voters once about each new timeline. They know older sightings if the replica has just moved here, or
+// inheritAges asks the other voters once about each new timeline. They know older samples if the replica has just moved here, or
 // if this node was down.
 func (c *compactor) inheritAges() {
 	n, peers := c.node, map[flotilla.NodeID]bool{}
@@ -149,7 +149,7 @@ func (c *compactor) inheritAges() {
 		return
 	}
 	delete(peers, n.host.NodeID())
-	ctx, cancel := context.WithTimeout(n.life, peerTimeout)
+	ctx, cancel := context.WithTimeout(n.ctx, peerTimeout)
 	defer cancel()
 	replies := agesService.Gather(ctx, n.host, slices.Collect(maps.Keys(peers)), q)
 	c.mu.Lock()

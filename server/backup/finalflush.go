@@ -1,0 +1,248 @@
+package backup
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/cluster/peerrpc"
+	"flotilla/internal/replica/guard"
+	"flotilla/mvcc/mvccwire"
+	"flotilla/raft/wire"
+)
+
+var (
+	// finalFlushService tells a member that a keyspace is about to be deleted. CodeConflict refuses that.
+	finalFlushService = peerrpc.NewService("backup.farewell", peerrpc.GroupID, peerrpc.Empty)
+	// shipNowService has a node do a round now.
+	shipNowService = peerrpc.NewService("backup.hurry", peerrpc.Empty, peerrpc.Empty)
+)
+
+const (
+	// shipNowTimeout is how long a deletion, or the end of the backup, waits for a round.
+	shipNowTimeout = time.Second
+	// finalFlushTTL is after how long a keyspace that still serves is no longer expected to be deleted.
+	finalFlushTTL = 2 * time.Minute
+	// maxFinalFlushBytes bounds the commands that a node holds for all deleted keyspaces.
+	maxFinalFlushBytes = maxPackBytes
+)
+
+// finalFlush holds the commands that the backup lacks of a keyspace which is being deleted, because the log goes with the keyspace.
+type finalFlush struct {
+	to    backupLocation
+	began time.Time
+	// The commands are those of the extent, without a hole. Until the backlog is among them, it has no Kind.
+	extent     extent
+	parentHash parentHash
+	commands   []flotilla.Command
+	bytes      int
+	// full says that later commands are not taken.
+	full bool
+	// until is the time up to which the commands are known to be all, in Unix milliseconds, or 0.
+	until int64
+}
+
+// finalFlushes has the final flushes of one node. Every replica keeps one, so the last commands survive an outage of the bucket unless all
+// stop during it.
+type finalFlushes struct {
+	// any lets Apply skip the lock while there are no final flushes.
+	any   atomic.Bool
+	mu    sync.Mutex
+	of    map[flotilla.GroupID]*finalFlush
+	bytes int
+}
+
+// set replaces the final flush of a group, or drops it if f is nil.
+func (fs *finalFlushes) set(g flotilla.GroupID, f *finalFlush) {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if old := fs.of[g]; old != nil {
+		fs.bytes -= old.bytes
+	}
+	if fs.of[g] = f; f == nil {
+		delete(fs.of, g)
+	}
+	fs.any.Store(len(fs.of) > 0)
+}
+
+// copyLocked returns a copy of the commands that counts towards f, and reports whether there is space for it.
+func (fs *finalFlushes) copyLocked(f *finalFlush, commands []flotilla.Command) ([]flotilla.Command, bool) {
+	const overhead = 48
+	size := 0
+	for _, c := range commands {
+		size += overhead + len(c.Data)
+	}
+	if fs.bytes+size > maxFinalFlushBytes {
+		return nil, false
+	}
+	f.bytes, fs.bytes, commands = f.bytes+size, fs.bytes+size, slices.Clone(commands)
+	for i := range commands {
+		commands[i].Data = bytes.Clone(commands[i].Data)
+	}
+	return commands, true
+}
+
+// Commands keeps what a keyspace applies between the start of its final flush and its closing.
+func (t keyspaceObserver) Commands(g flotilla.GroupID, batch []flotilla.Command) {
+	fs := &t.finalFlushes
+	if !fs.any.Load() {
+		return
+	}
+	m := t.node.Store().Lookup(g)
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	f := fs.of[g]
+	if f == nil || f.full || len(batch) > 0 && batch[len(batch)-1].Index <= f.extent.To {
+		return
+	}
+	f.full = true // if a panic loses this batch, no later one may follow
+	kept, _ := fs.copyLocked(f, batch)
+	if f.full = len(kept) == 0 || m == nil || batch[0].Index <= f.extent.To; !f.full {
+		f.commands, f.extent.To = append(f.commands, kept...), batch[len(batch)-1].Index
+		_, f.extent.Revision = m.Latest()
+	}
+}
+
+// BeforeDelete has the members of a keyspace ship or keep what the backup lacks of it. One that does not answer holds up no deletion.
+func (t keyspaceObserver) BeforeDelete(ctx context.Context, id flotilla.GroupID) (refusal error) {
+	g, _ := t.host.View().FindGroup(id)
+	if t.followSeries() == 0 || g.Name == "" {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, 3*shipNowTimeout)
+	defer cancel()
+	for a := range finalFlushService.Each(ctx, t.host, t.reachedMembers(&g), id) {
+		if e, ok := errors.AsType[*wire.Error](a.Err); ok && e.Code == wire.CodeConflict {
+			refusal = e
+		}
+	}
+	return refusal
+}
+
+func (s *Shipper) reachedMembers(g *catalog.Group) []flotilla.NodeID {
+	return slices.DeleteFunc(s.host.Reached(), func(node flotilla.NodeID) bool { return !g.Hosted(node) })
+}
+
+func (s *Shipper) serveFinalFlush(ctx context.Context, _ flotilla.NodeID, id flotilla.GroupID) (none peerrpc.None, _ error) {
+	m := s.node.Store().Lookup(id)
+	if r, here := s.host.Replica(id); m == nil || !here || r.Err != nil { // a closed replica keeps the final flush that it has
+		return none, nil
+	}
+	f := &finalFlush{to: backupLocationOf(s.host.View().Backup()), began: time.Now()}
+	if s.leads(id) {
+		bounded, cancel := context.WithTimeout(ctx, shipNowTimeout)
+		defer cancel()
+		g, _ := s.host.View().FindGroup(id)
+		if _, err := s.host.Group(id).Query(bounded, mvccwire.Request(mvccwire.OpSummary, nil)); err == nil && g.Until == 0 {
+			f.until = f.began.UnixMilli()
+		}
+		latest, _ := m.Latest()
+		if at, known, _ := s.tracker.position(id); !known || at.Index < latest {
+			s.shipNow(ctx)
+		}
+	}
+	at, known, _ := s.tracker.position(id)
+	if !known || s.isUnverified(id) {
+		return none, nil
+	}
+	f.parentHash = s.parentHashAt(id, at.Index)
+	s.finalFlushes.set(id, f) // before Latest, so that no command falls between the two
+	latest, revision := m.Latest()
+	_ = s.host.Group(id).Wait(ctx, latest) // otherwise the backlog comes out short
+	backlog, last, err := s.host.Group(id).Commands(at.Index, latest, maxFinalFlushBytes)
+	if err == nil && last >= latest && s.finalFlushes.addBacklog(f, at, backlog, last, revision) {
+		return none, nil
+	}
+	if s.finalFlushes.set(id, nil); !s.leads(id) {
+		return none, nil
+	}
+	return none, &wire.Error{Code: wire.CodeConflict, Group: id, Detail: "the backup lacks too many of its changes: " +
+		"repeat this once it has caught up, or give them up with --unsafe-force"}
+}
+
+// addBacklog puts the commands from a position up to last before those that f has taken meanwhile, and reports whether they fit.
+func (fs *finalFlushes) addBacklog(f *finalFlush, at position, backlog []flotilla.Command, last flotilla.Index, revision int64) bool {
+	fs.mu.Lock()
+	defer fs.mu.Unlock()
+	if fs.of[at.Group] != f { // a second deletion has taken over
+		return true
+	}
+	kept, fits := fs.copyLocked(f, backlog)
+	if fits {
+		f.commands = append(kept, slices.DeleteFunc(f.commands, func(c flotilla.Command) bool { return c.Index <= last })...)
+		f.extent = extent{Kind: kindChanges, Group: at.Group, Name: at.Name, From: at.Index, To: max(last, f.extent.To), Revision: max(revision, f.extent.Revision)}
+	}
+	return fits
+}
+
+// dueFinalFlushes returns the final flushes of the keyspaces that are deleted by now, and drops those that are no longer needed.
+func (s *Shipper) dueFinalFlushes(view *catalog.View) (list []finalFlush) {
+	s.finalFlushes.mu.Lock()
+	all := map[flotilla.GroupID]finalFlush{}
+	for g, f := range s.finalFlushes.of {
+		all[g] = *f
+	}
+	s.finalFlushes.mu.Unlock()
+	for g, f := range all {
+		switch r, _ := s.host.Replica(g); {
+		case f.to != backupLocationOf(view.Backup()), !isDeleted(view, g) && r.Err == nil && time.Since(f.began) > finalFlushTTL:
+			s.finalFlushes.set(g, nil)
+		case isDeleted(view, g) && f.extent.Kind != 0:
+			list = append(list, f)
+		}
+	}
+	return list
+}
+
+// shipFinalFlushes stores the last commands of deleted keyspaces, and up to when each is complete then.
+func (s *Shipper) shipFinalFlushes(ctx context.Context, t *target, list []finalFlush) error {
+	ctx, cancel := context.WithTimeout(ctx, putTimeout)
+	defer cancel()
+	watermarks := watermarks{}
+	var panicked error
+	for _, f := range list {
+		if e := f.extent; e.To > e.From {
+			e.First, e.Last = f.began.UnixMilli(), f.began.UnixMilli()
+			err := s.guard.Persist(e.Group, workFinalFlushes, func() error {
+				content := encodeChanges(&e, f.commands, nil)
+				return putObject(ctx, t.bucket, e.key(t.cluster), t.writer(), func(w *objectWriter) error { return w.addSmall(e, f.parentHash, content) })
+			})
+			if guard.Aborted(err) {
+				panicked = err
+				continue
+			} else if err != nil {
+				return err
+			}
+		}
+		if s.finalFlushes.set(f.extent.Group, nil); f.until != 0 {
+			watermarks.add(watermark{Group: f.extent.Group, To: f.extent.To, Until: f.until})
+		}
+	}
+	if len(watermarks) == 0 {
+		return panicked
+	}
+	return cmp.Or(s.putWatermarks(ctx, t, watermarks), panicked)
+}
+
+// shipNow triggers a round now, and waits a while for its end.
+func (s *Shipper) shipNow(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, shipNowTimeout)
+	defer cancel()
+	select {
+	case s.roundRequests <- cancel:
+		<-ctx.Done()
+	case <-ctx.Done():
+	}
+}
+
+func (s *Shipper) serveShipNow(ctx context.Context, _ flotilla.NodeID, none peerrpc.None) (peerrpc.None, error) {
+	s.shipNow(ctx)
+	return none, nil
+}

@@ -1,0 +1,64 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+)
+
+// withoutMixtures returns the histories of the names that are not mixed by a moment, and the error of each other name.
+func (r *Reader) withoutMixtures(ctx context.Context, histories []*keyspaceHistory, m Moment) (intact []*keyspaceHistory, faults map[string]error) {
+	byName, faults := map[string][]*keyspaceHistory{}, map[string]error{}
+	for _, l := range histories {
+		byName[l.pieces[0].Name] = append(byName[l.pieces[0].Name], l)
+	}
+	for _, name := range slices.Sorted(maps.Keys(byName)) {
+		if some, err := r.unmixed(ctx, byName[name], m); err != nil {
+			faults[name] = err
+		} else {
+			intact = append(intact, some...)
+		}
+	}
+	return intact, faults
+}
+
+// checkEnds names the keyspaces whose last objects are lost, and those that are not known to be complete up to the moment.
+func (p *plan) checkEnds(watermarks watermarks) {
+	var uncertain []string
+	at, earliest := p.moment.Time, p.moment.Time
+	for _, id := range slices.Sorted(maps.Keys(p.keyspaces)) {
+		c := p.keyspaces[id].chain
+		switch until, err := watermarks.complete(c); {
+		case c.beyond != nil || !at.IsZero() && !at.After(until):
+		case err != nil:
+			p.blame(fmt.Errorf("keyspace %s ends early: %w", c.base.Name, err))
+		case !at.IsZero():
+			if uncertain = append(uncertain, c.base.Name); until.Before(earliest) {
+				earliest = until
+			}
+		}
+	}
+	if len(uncertain) > 0 {
+		p.note("the backup of %s is known to be complete only up to %s: a later write may be missing", firstOf(uncertain), formatTime(earliest.UnixMilli()))
+	}
+}
+
+// mixedOrTruncated returns a verdict for each name that is mixed, and for each keyspace whose last objects are lost.
+func (x *verification) mixedOrTruncated(ctx context.Context, histories []*keyspaceHistory, watermarks watermarks) (verdicts []Verdict) {
+	histories, faults := x.withoutMixtures(ctx, histories, Moment{})
+	for _, name := range slices.Sorted(maps.Keys(faults)) {
+		verdicts = append(verdicts, Verdict{Span: Span{Name: name}, Err: faults[name]})
+	}
+	if x.latest {
+		histories = x.current(histories)
+	}
+	for _, l := range histories {
+		if c, found := l.newestChain(); found && c.beyond == nil {
+			if _, err := watermarks.complete(c); err != nil {
+				verdicts = append(verdicts, Verdict{Span: Span{Name: c.base.Name, Group: c.base.Group, ToRevision: c.end.Revision}, Err: err})
+			}
+		}
+	}
+	return verdicts
+}

@@ -8,6 +8,8 @@ import (
 	"path/filepath"
 	"strconv"
 	"testing"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 // TestNeverUnsynced: bbolt is told to sync each commit; where there is no strace, this is all that is known of it.
@@ -32,17 +34,14 @@ func TestSyncs(t *testing.T) {
 		}
 		return
 	}
-	strace, err := exec.LookPath("strace")
-	if err != nil {
-		t.Skip("needs strace")
-	}
+	strace := testenv.RequireStrace(t)
 	counts := map[int]int{}
 	for _, n := range []int{10, 60} {
 		trace := filepath.Join(t.TempDir(), "trace")
 		cmd := exec.Command(strace, "-f", "-o", trace, "-e", "trace=fsync,fdatasync", os.Args[0], "-test.run=^TestSyncs$")
 		cmd.Env = append(os.Environ(), "CATALOG_TEST_SYNC_PATH="+filepath.Join(t.TempDir(), "catalog.db"), fmt.Sprint("CATALOG_TEST_SYNC_CHANGES=", n))
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Skipf("strace: %v\n%s", err, out)
+			t.Fatalf("the traced child: %v\n%s", err, out)
 		}
 		calls, err := os.ReadFile(trace)
 		must(t, err)

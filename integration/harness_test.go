@@ -27,9 +27,6 @@ type testCluster struct{ *Cluster }
 // prepareCluster prepares n nodes and starts none. Without -timing it makes the test parallel.
 func prepareCluster(t *testing.T, n int, serveFlags ...string) *testCluster {
 	t.Helper()
-	if testing.Short() {
-		t.Skip("real processes: left out of -short, which the race pass uses") // go test ./... runs it
-	}
 	if !*timing {
 		t.Parallel()
 	}

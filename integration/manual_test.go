@@ -1,3 +1,5 @@
+//go:build e2e
+
 package integration
 
 import (
@@ -17,7 +19,7 @@ import (
 var firstPages = []string{"README.md", "docs/tutorial.md", "examples/README.md"}
 
 // The guide is run as a reader would run it: each page from top to bottom, in a shell, against real nodes. Pages other than firstPages
-// need FULL_TESTS=1, and begin with the cluster that docs/install.md leaves. The first line of a block says how it is run:
+// begin with the cluster that docs/install.md leaves. The first line of a block says how it is run:
 //
 //	sh                         each command runs once, and must succeed
 //	console                    the same for each line that begins with "$ ", whose output must have the lines below it (see shows)
@@ -31,9 +33,6 @@ var firstPages = []string{"README.md", "docs/tutorial.md", "examples/README.md"}
 //
 // A line <!-- test: COMMAND --> is a step that readers do not see. It can also be "start-node ID..." or "kill-node ID...".
 func TestManual(t *testing.T) {
-	if testing.Short() {
-		t.Skip("real processes: left out of -short, which the race pass uses") // go test ./... runs it
-	}
 	for _, page := range guidePages(t) {
 		t.Run(page, func(t *testing.T) {
 			text, first := readSource(t, page), slices.Contains(firstPages, page)
@@ -46,8 +45,6 @@ func TestManual(t *testing.T) {
 				t.Fatal("the page has no commands")
 			case !slices.ContainsFunc(blocks, func(b block) bool { return b.language != "yaml" }):
 				return
-			case !first && testenv.Quick():
-				t.Skip("needs FULL_TESTS=1")
 			}
 			t.Parallel()
 			r := newReader(t)

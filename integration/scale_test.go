@@ -1,3 +1,5 @@
+//go:build e2e
+
 package integration
 
 import (
@@ -19,8 +21,8 @@ import (
 )
 
 var (
-	scaleGroups = flag.Int("scale-groups", 0, "data groups of TestScale; scripts/scale.sh sets it")
-	scaleIdle   = flag.Duration("scale-idle", 10*time.Second, "how long TestScale watches the idle cluster")
+	scaleGroups = flag.Int("scale-groups", 300, "data groups of TestScale")
+	scaleIdle   = flag.Duration("scale-idle", time.Second, "how long TestScale watches the idle cluster")
 	scaleStages = flag.String("scale-stages", "idle,crash,restart,kill,join,save", "what TestScale does after creating the groups")
 )
 
@@ -39,7 +41,7 @@ type fleet struct {
 // TestScale takes a cluster of many groups through its life and prints what each stage takes. It fails if a stage does not end.
 func TestScale(t *testing.T) {
 	if *scaleGroups < keyedGroups {
-		t.Skip("needs -scale-groups: see scripts/scale.sh")
+		t.Fatalf("-scale-groups must be at least %d", keyedGroups)
 	}
 	f := fleet{startCluster(t, "--groups", strconv.Itoa(keyedGroups), "--debug"), t}
 	empty := f.memory()

@@ -1,3 +1,5 @@
+//go:build e2e && upgrade
+
 package integration
 
 import (

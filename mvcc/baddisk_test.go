@@ -56,9 +56,8 @@ func withDeadBlock(t *testing.T, dir string, block int, cached bool) string {
 		losetup -c "$(findmnt -no SOURCE "$3")"`
 	mounted := t.TempDir()
 	defer func() { _ = exec.Command("umount", "--lazy", mounted).Run() }() // the descriptor keeps the file system
-	if out, err := exec.Command("sh", "-ec", script, "sh", dir, t.TempDir()+"/image", mounted, fmt.Sprint(block), fmt.Sprint(cached)).CombinedOutput(); err != nil {
-		t.Skipf("this needs root, e2fsprogs and loop devices: %v: %s", err, out)
-	}
+	out, err := exec.Command("sh", "-ec", script, "sh", dir, t.TempDir()+"/image", mounted, fmt.Sprint(block), fmt.Sprint(cached)).CombinedOutput()
+	testenv.Require(t, err == nil, "root, e2fsprogs and loop devices: %v: %s", err, out)
 	root, err := os.Open(mounted)
 	must(t, err)
 	t.Cleanup(func() { _ = root.Close() })

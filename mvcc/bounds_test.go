@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"google.golang.org/protobuf/proto"
 
 	"flotilla"
 	"flotilla/internal/testutil/testenv"
@@ -64,42 +63,6 @@ func TestDroppedBatchLeavesNeitherChangesNorMemory(t *testing.T) {
 	if kept := testenv.LiveHeap() - before; kept > 1<<20 || !bytes.Equal(r.state(), state) {
 		t.Fatalf("%d bytes of the batch are kept, or the state has changed", kept)
 	}
-}
-
-func TestFileStaysBoundedUnderSteadyWrites(t *testing.T) {
-	const perTick, size, half = 10, 4000, 200
-	for _, perBatch := range []int{1, perTick} {
-		r := start(t, mvcc.Options{FlushBytes: 8 << 10})
-		var peaks [2]int64
-		for tick := range 2 * half {
-			for range perTick / perBatch {
-				r.apply(slices.Repeat([][]byte{put("a", size)}, perBatch)...)
-			}
-			r.apply(compact(r.Summary().Revision))
-			r.tick(1)
-			peaks[tick/half] = max(peaks[tick/half], r.fileSize())
-		}
-		if peaks[1] > peaks[0]*3/2 {
-			t.Errorf("batches of %d: the file for one key grows from %d to %d bytes", perBatch, peaks[0], peaks[1])
-		}
-	}
-}
-
-func TestTransactionThatReadsTooMuchIsRefused(t *testing.T) {
-	r := start(t, mvcc.Options{})
-	r.fill(8, 1<<20)
-	sorted := everything(0)
-	sorted.SortTarget, sorted.KeysOnly = pb.RangeRequest_VALUE, true
-	sorts := func(n int) []byte {
-		return txn(append([]proto.Message{&pb.PutRequest{Key: []byte("a")}}, slices.Repeat([]proto.Message{sorted}, n)...)...)
-	}
-	differs := &pb.Compare{Key: []byte{0}, RangeEnd: []byte{0}, Target: pb.Compare_VALUE, Result: pb.Compare_NOT_EQUAL}
-	before := r.Summary()
-	r.expect(mvccwire.ErrTooMuchWork, request(mvccwire.OpTxn, &pb.TxnRequest{Compare: slices.Repeat([]*pb.Compare{differs}, 1000)}))
-	if r.expect(mvccwire.ErrTooMuchWork, sorts(200)); r.Summary() != before {
-		t.Fatalf("%+v, want %+v", r.Summary(), before)
-	}
-	r.expect(nil, sorts(2))
 }
 
 func TestQueryCanLowerTheLimitOfItsAnswer(t *testing.T) {

@@ -69,22 +69,6 @@ func TestTheFootprintPredictsTheFile(t *testing.T) {
 	}
 }
 
-func TestDeletingAndCompactingFitsInTheFootprint(t *testing.T) {
-	for _, shape := range [][2]int{{16, 100}, {200, 1}, {2000, 1}} {
-		for _, end := range []string{"\x00", "4"} {
-			d := onSmallDisk(t, shape[0], shape[1], 64<<10)
-			f, before := d.Footprint(), d.fileSize()
-			d.size = before + f.Delete + f.File
-			d.store.Squeeze(true)
-			d.apply(deleteBelow(end), put("later", 1))
-			d.expect(nil, compact(d.Summary().Revision))
-			if d.tick(1000); !d.Swept() || d.fileSize() > before*4/5 {
-				t.Errorf("keys and values of %v bytes, deleted below %q: the file went from %d to %d bytes; swept: %v", shape, end, before, d.fileSize(), d.Swept())
-			}
-		}
-	}
-}
-
 func TestADeleteThatDoesNotFitFillsTheDiskOnlyOnce(t *testing.T) {
 	d := onSmallDisk(t, 2000, 1, 16<<10)
 	before := d.fileSize()

@@ -2,14 +2,12 @@ package mvcc_test
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
 
 	"flotilla"
@@ -60,38 +58,6 @@ func readRange(t *testing.T, answer []byte) *pb.RangeResponse {
 	return &response
 }
 
-func TestLongRangesAreRightInLittleMemory(t *testing.T) {
-	const keys = 70_000 // more than a query sorts at once
-	r := start(t, mvcc.Options{})
-	r.scatter(keys)
-	all := readRange(t, r.query(request(mvccwire.OpRange, everything(0)))).Kvs
-	if len(all) != keys || !slices.IsSortedFunc(all, func(a, b *mvccpb.KeyValue) int { return bytes.Compare(a.Key, b.Key) }) {
-		t.Fatalf("%d keys, or not in order", len(all))
-	}
-	byMod := slices.SortedFunc(slices.Values(all), func(a, b *mvccpb.KeyValue) int { return cmp.Compare(a.ModRevision, b.ModRevision) })
-	backwards := slices.Clone(all)
-	slices.Reverse(backwards)
-	for _, c := range []struct {
-		target pb.RangeRequest_SortTarget
-		order  pb.RangeRequest_SortOrder
-		want   []*mvccpb.KeyValue
-	}{{want: all}, {pb.RangeRequest_KEY, pb.RangeRequest_DESCEND, backwards}, {pb.RangeRequest_MOD, pb.RangeRequest_ASCEND, byMod}} {
-		for _, n := range []int{1, 6000, keys} {
-			q, meter := everything(0), &limit{bytes: 16 << 20}
-			q.SortTarget, q.SortOrder, q.Limit, q.KeysOnly = c.target, c.order, int64(n), n == 6000
-			answer, err := r.QueryMetered(request(mvccwire.OpRange, q), meter)
-			must(t, err)
-			got := readRange(t, answer)
-			same := func(a, b *mvccpb.KeyValue) bool {
-				return bytes.Equal(a.Key, b.Key) && a.ModRevision == b.ModRevision && (q.KeysOnly || bytes.Equal(a.Value, b.Value))
-			}
-			if !slices.EqualFunc(got.Kvs, c.want[:n], same) || got.Count != keys || got.More != (n < keys) || meter.peak < int64(len(answer)) {
-				t.Errorf("%v: %d pairs of %d, more %t; %d bytes reserved for %d", q, len(got.Kvs), got.Count, got.More, meter.peak, len(answer))
-			}
-		}
-	}
-}
-
 func TestQueryAsksForAllItsMemoryAtOnce(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.fill(2, 1<<20)
@@ -115,27 +81,6 @@ func TestMeterEndsALongQueryAndLeavesTheMachineServing(t *testing.T) {
 	}
 	if got := readRange(t, r.query(query)); len(got.Kvs) != 5000 {
 		t.Fatalf("%d keys afterwards", len(got.Kvs))
-	}
-}
-
-// Replicas differ in their memory, and must not differ in their state.
-func TestOutcomeOfACommandDoesNotDependOnMemory(t *testing.T) {
-	rich, poor := start(t, mvcc.Options{}), start(t, mvcc.Options{})
-	rich.fill(8, 1<<20)
-	poor.fill(8, 1<<20)
-	for _, c := range []struct {
-		lists      int
-		rich, poor error
-	}{{7, nil, mvccwire.ErrAnswerDropped}, {8, mvccwire.ErrAnswerTooLarge, mvccwire.ErrAnswerTooLarge}} {
-		command := txn(append([]proto.Message{&pb.PutRequest{Key: []byte("a")}}, slices.Repeat([]proto.Message{everything(0)}, c.lists)...)...)
-		rich.expect(c.rich, command)
-		poor.index++
-		meter := &limit{bytes: 1 << 20}
-		results, err := poor.ApplyMetered([]flotilla.Command{{Index: poor.index, Term: 1, Data: command}}, meter)
-		must(t, err)
-		if _, err := mvccwire.ReadAnswer(results[0]); err != c.poor || meter.peak > meter.bytes || !bytes.Equal(rich.state(), poor.state()) {
-			t.Errorf("%d lists: %v in %d bytes, want %v and equal states", c.lists, err, meter.peak, c.poor)
-		}
 	}
 }
 

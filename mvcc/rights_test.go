@@ -1,17 +1,13 @@
 package mvcc_test
 
 import (
-	"bytes"
-	"math/rand/v2"
 	"slices"
 	"strings"
-	"testing"
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
-	"flotilla/mvcc"
 	"flotilla/mvcc/mvccwire"
 )
 
@@ -138,32 +134,4 @@ func (d requestGen) attempt(inTxn bool) (mvccwire.Op, proto.Message) {
 		return mvccwire.OpLeaseInfo, &pb.LeaseTimeToLiveRequest{ID: d.lease(), Keys: !d.one(4)}
 	}
 	return mvccwire.OpLeases, &pb.LeaseLeasesRequest{}
-}
-
-func TestRightsFollowTheModel(t *testing.T) {
-	outcomes := map[bool]int{}
-	for seed := range uint64(6) {
-		r, d := start(t, mvcc.Options{}).enableAuthForAnn(), requestGen{rand.New(rand.NewPCG(seed, 22)), 1}
-		for step := range 500 {
-			r.apply(d.authCommand(), grant(d.lease()), request(mvccwire.OpPut, &pb.PutRequest{Key: d.key(), Lease: d.lease()}))
-			if d.one(40) {
-				before, summary := r.state(), r.Summary()
-				if d.one(2) {
-					must(t, r.Restore(r.index, bytes.NewReader(before)))
-				}
-				must(t, r.Flush())
-				if r.crash(); !bytes.Equal(before, r.state()) || summary != r.Summary() {
-					t.Fatalf("seed %d, step %d: the state has changed with a restart", seed, step)
-				}
-			}
-			op, message := d.attempt(false)
-			want, err := modelOf(r).allows(message), r.serve(as(ann, request(op, message)))
-			if outcomes[want]++; want == (err == mvccwire.ErrPermissionDenied) {
-				t.Fatalf("seed %d, step %d: %T %v: %v, with %+v", seed, step, message, message, err, modelOf(r))
-			}
-		}
-	}
-	if min(outcomes[true], outcomes[false]) < 400 {
-		t.Errorf("allowed and refused: %v", outcomes)
-	}
 }

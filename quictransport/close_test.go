@@ -187,9 +187,7 @@ func TestSmallBufferIsReported(t *testing.T) {
 		}
 	})
 	granted := n.Stats().ReceiveBuffer
-	if granted == 0 {
-		t.Skip("this system does not tell its buffers")
-	}
+	testenv.Require(t, granted != 0, "a system that reports the sizes of its socket buffers")
 	mu.Lock()
 	defer mu.Unlock()
 	if small := granted < wantBuffer; small != (len(reported) == 1) {

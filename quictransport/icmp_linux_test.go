@@ -12,6 +12,7 @@ import (
 	"golang.org/x/net/ipv4"
 
 	"flotilla/internal/sys/udpsock"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/quictest"
 	"flotilla/raft/wire"
 )
@@ -44,9 +45,8 @@ func testReports(t *testing.T, listen func(network, addr string) (net.PacketConn
 		t.Run(name, func(t *testing.T) {
 			needs := func(err error) {
 				t.Helper()
-				if err != nil && name != "IPv4" {
-					t.Skipf("this machine seems to lack IPv6: %v", err)
-				} else if err != nil {
+				testenv.Require(t, err == nil || name == "IPv4", "IPv6: %v", err)
+				if err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -1,3 +1,5 @@
+//go:build integration && !race
+
 package raft
 
 import (

@@ -34,6 +34,6 @@ while [ $# -gt 0 ]; do
 	esac
 	shift 2
 done
-exec go test ./integration -count=1 -v -parallel 3 -timing="$timing" -timeout 3h \
+exec go test -tags e2e ./integration -count=1 -v -parallel 3 -timing="$timing" -timeout 3h \
 	-run '^(TestKillAllAtOnce|TestLeaderKilled|TestLinearizableUnderKills|TestStaleReadsAreFound|TestPausedMetadataLeader)$' \
 	-rounds "$rounds" -tries "$tries" -ops "$ops" -puts "$puts"

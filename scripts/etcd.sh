@@ -27,11 +27,11 @@ heavy)
 	;;
 placement)
 	export TMPDIR=${TMPDIR:-/tmp}
-	exec go test -C "$module" -count=1 -v -timeout 1h . -placement -run '^Test(ZonesAndADeadNode|ReplicationRisesAndFalls|BusyKeyspacesSpreadOut)$' "${@:2}"
+	exec go test -C "$module" -count=1 -v -timeout 1h -tags manual . -placement -run '^Test(ZonesAndADeadNode|ReplicationRisesAndFalls|BusyKeyspacesSpreadOut)$' "${@:2}"
 	;;
 backup)
 	export TMPDIR=${TMPDIR:-/tmp}
-	exec go test -C "$module" -count=1 -v -timeout 1h . -backup -run '^Test(LossOfAllNodes|CostOfBackup|BackupAtRest|TimeOfRestoreAndCopy)$' "${@:2}"
+	exec go test -C "$module" -count=1 -v -timeout 1h -tags manual . -backup -run '^Test(LossOfAllNodes|CostOfBackup|BackupAtRest|TimeOfRestoreAndCopy)$' "${@:2}"
 	;;
 bench) exec go run -C "$module" ./bench "${@:2}" ;;
 *)

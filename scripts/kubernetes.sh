@@ -15,5 +15,5 @@ export APISERVER_BIN=${APISERVER_BIN:-$bin/kube-apiserver} ETCD_BIN=$bin/server 
 if [ "${1:-}" = census ]; then
 	go run -C etcd ./census "${@:2}"
 else
-	go test -C kubernetes -count=1 -v -parallel 2 -timeout 30m "$@"
+	go test -C kubernetes -tags manual -count=1 -v -parallel 2 -timeout 30m "$@"
 fi

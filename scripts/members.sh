@@ -29,5 +29,5 @@ while [ $# -gt 0 ]; do
 	esac
 	shift 2
 done
-exec go test ./integration -count=1 -v -parallel 3 -timing="$timing" -timeout 30m \
+exec go test -tags e2e ./integration -count=1 -v -parallel 3 -timing="$timing" -timeout 30m \
 	-run '^(TestMembersUnderLoad|TestMembersUnderKills|TestWipedNodeRejoins|TestRemovedWhileDown|TestCopiedDirectory)$' -places "$places"

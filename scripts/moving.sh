@@ -14,7 +14,7 @@ case "${1:-short}" in
 short) run -parallel 4 "${@:2}" ;;
 -*) run -parallel 4 "$@" ;;
 full) run -v -timeout 3h -parallel 1 -full -seed "$RANDOM" "${@:2}" ;;
-figures) TMPDIR=${TMPDIR:-/tmp} run -v -run '^TestFigures' -figures -full "${@:2}" ;;
+figures) TMPDIR=${TMPDIR:-/tmp} run -v -tags manual -run '^TestFigures' -full "${@:2}" ;;
 *)
 	usage >&2
 	exit 2

@@ -9,4 +9,4 @@ if [ $# -gt 0 ]; then
 	flags+=(-pictures "$(cd -- "$1" && pwd)" -warm-up 2m)
 fi
 cd "$(dirname "$0")/.."
-exec go test ./server -count=1 -timeout 6m -run 'InBrowser$' "${flags[@]}"
+exec go test -tags e2e ./server -count=1 -timeout 6m -run 'InBrowser$' "${flags[@]}"

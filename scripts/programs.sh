@@ -4,7 +4,7 @@
 #   scripts/programs.sh [short] [FLAG]...   every program once, Patroni with short timings; flags go to go test
 #   scripts/programs.sh long [FLAG]...      also Patroni with its default timings under each fault, beside the same run on etcd
 #   scripts/programs.sh --ready             only fetch the packages; fails, and says why, if the tests cannot run here
-# The long form, or FULL_TESTS=1, also moves Patroni from a running etcd to a keyspace.
+# The long form, or the flag -tags=programs,long, also moves Patroni from a running etcd to a keyspace.
 # The flag -subject=etcd runs the tests against etcd itself. A failure keeps data and logs and says where.
 # The packages are unpacked below FLOTILLA_PROGRAMS (/var/cache/flotilla-programs), not installed, so they start no service.
 set -euo pipefail
@@ -73,7 +73,7 @@ short) run -parallel 8 "${@:2}" ;;
 long)
 	ready
 	[ -d "$FLOTILLA_PROGRAMS/root/recent" ] || (umask 022 && unpack_recent_patroni) || cannot "Debian 13's Patroni could not be fetched"
-	run -v -parallel 8 -timeout 1h -long "${@:2}"
+	run -v -parallel 8 -timeout 1h -tags programs,long,manual -long "${@:2}"
 	;;
 *)
 	usage >&2

@@ -33,6 +33,6 @@ while [ $# -gt 0 ]; do
 	esac
 	shift 2
 done
-exec go test ./integration -count=1 -v -parallel 1 -timing="$timing" -timeout 120m \
+exec go test -tags e2e ./integration -count=1 -v -parallel 1 -timing="$timing" -timeout 120m \
 	-run '^(TestCatchUpBySnapshot|TestKilledWhileInstalling|TestDiskStaysBounded)$' \
 	-state-mib "$state" -installs "$installs" -soak "$soak"

@@ -56,5 +56,5 @@ for ref in "${refs[@]}"; do
 	run_examples
 	# With -trimpath, Go's build cache has the release from the last run, although its directory is another.
 	go build -C "$old" -trimpath -buildvcs=false -ldflags='-s -w' -o flotilla-old ./cmd/flotilla
-	go test ./integration -count=1 -v -timeout 30m -run "^Test(OlderBackupRestores|$(tests)$long)\$" -old "$old/flotilla-old"
+	go test -tags e2e,upgrade ./integration -count=1 -v -timeout 30m -run "^Test(OlderBackupRestores|$(tests)$long)\$" -old "$old/flotilla-old"
 done

@@ -9,7 +9,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path/filepath"
-	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -228,37 +227,6 @@ func TestExportGivesSignsOfLife(t *testing.T) {
 	}
 	_ = r.qc.CloseWithError(0, "")
 	<-left
-}
-
-// TestExportMemory: neither side holds the snapshot.
-func TestExportMemory(t *testing.T) {
-	c := newCluster(t, newBackend(1), 1, defaultLimits())
-	file, _ := snapshotOf(t, 1, 64<<20)
-	c.exporting(func(_ context.Context, _ wire.GroupID, w io.Writer) error { _, err := w.Write(file); return err })
-	cl := c.dial(t)
-	var before, most runtime.MemStats
-	runtime.GC()
-	runtime.ReadMemStats(&before)
-	err := cl.Export(t.Context(), 1, func(r io.Reader) error {
-		buf := make([]byte, 4<<20)
-		for {
-			_, err := io.ReadFull(r, buf)
-			var now runtime.MemStats
-			runtime.GC()
-			if runtime.ReadMemStats(&now); now.HeapAlloc > most.HeapAlloc {
-				most = now
-			}
-			if err != nil {
-				return nil
-			}
-		}
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if grown := int64(most.HeapAlloc) - int64(before.HeapAlloc); grown > 32<<20 {
-		t.Errorf("%d bytes of heap for a snapshot of %d", grown, len(file))
-	}
 }
 
 // catalogOf is the state of a group 0 that knows groups 1 to n, of index 9 as its snapshot.

@@ -128,33 +128,3 @@ func TestRefusedChangeOfNodesNamesKeyspaces(t *testing.T) {
 		t.Error(e)
 	}
 }
-
-func TestKeyspacesInBrowser(t *testing.T) {
-	if *chromium == "" {
-		t.Skip("needs a browser: run scripts/page.sh")
-	}
-	web := httptest.NewServer(withKeyspaces(t, 10_000).Handler())
-	defer web.Close()
-	b := openBrowser(t, *chromium)
-	b.call("Page.navigate", params{"url": web.URL})
-	b.sees("totals", "10,000 in all")
-	b.sees("keyspaces", "NOSPACE")
-	b.look("keyspaces", "Healthy")
-	const warnings = `findings([1, 2, 3].map(n => ({level: "warning", code: "same", text: "node " + n, next: ""}))), `
-	b.await(warnings + `$("findings").children.length === 1 && $("findings").innerText.includes("2 more like it")`)
-	b.await(warnings + `$("findings").querySelector("button")?.click(), $("findings").children.length === 3`)
-	b.eval(`$("columns").querySelector("[value=keys]").click()`)
-	b.sees("keyspaces", "team-9980")
-	b.eval(`$("next").click()`)
-	b.sees("unlisted", "21 to 40 of 10,000")
-	b.sees("keyspaces", "team-9960")
-	b.eval(`location.hash = "keyspace=team-1"`)
-	b.sees("tenant-backup", "the bucket is <full>")
-	b.eval(`history.back()`)
-	b.sees("unlisted", "21 to 40 of 10,000")
-	b.eval(`$("find").focus()`)
-	b.call("Input.insertText", params{"text": "Team-4711"})
-	b.sees("keyspaces", "team-4711")
-	b.call("Input.insertText", params{"text": "&x"})
-	b.sees("unlisted", "No name contains that.")
-}

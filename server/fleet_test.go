@@ -183,36 +183,6 @@ func (f *fleet) agree() {
 	})
 }
 
-// TestOneViewFromAnyNode follows five nodes, none of which holds every group, from their founding to the loss of the quorum.
-func TestOneViewFromAnyNode(t *testing.T) {
-	f := newFleet(t, 1, 2, 3, 4, 5)
-	f.start(Config{}, 1, 2, 3, 4)
-	f.await(1, protocol.Unavailable, "the first start waits for node 5")
-	f.start(Config{}, 5)
-	f.await(1, protocol.Healthy)
-	until(t, func() string { // a starved machine may wake a group by itself, so one quiet round is enough
-		host := f.nodes[1].host
-		before, awake := host.Stats().Engine.Wakes, len(host.AwakeReplicas())
-		if awake > 1 {
-			return "data groups are awake"
-		}
-		f.agree()
-		return cmp.Diff(before, host.Stats().Engine.Wakes)
-	})
-	f.degrade()
-	f.await(5, protocol.Degraded, "the certificate of node 2 expires", "node 2 is out of service", "checksum mismatch", "too few working replicas")
-	if st := f.status(5, "?groups=1"); len(st.Groups) != 1 || st.Groups[0].State == protocol.GroupOK || st.Summary.Groups != 7 {
-		t.Errorf("the worst of %d groups: %+v", st.Summary.Groups, st.Groups)
-	}
-	stranger := newFleet(t).credentials(5, 90)
-	orFatal(t, f.nodes[5].host.TLS().Swap(stranger))
-	f.await(1, protocol.Degraded, "new connections to node 5 fail")
-	for id := range wire.NodeID(3) {
-		f.nodes[3+id].kill()
-	}
-	f.await(1, protocol.Unavailable, "no contact with nodes 3, 4, 5", "no leader in groups 0,", "node 2 is out of service")
-}
-
 // settling is a single node whose group has a leader from its second report on.
 type settling struct {
 	Host

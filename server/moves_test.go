@@ -2,10 +2,7 @@ package server
 
 import (
 	"slices"
-	"sync"
-	"sync/atomic"
 	"testing"
-	"time"
 
 	"flotilla/catalog"
 	"flotilla/client"
@@ -42,44 +39,6 @@ func (c *fakeCluster) replace(t *testing.T, round int, settled func()) {
 		n.stop()
 	}
 	c.nodes = slices.DeleteFunc(c.nodes, func(n *fakeNode) bool { return slices.Contains(old, n) })
-}
-
-// TestClientFollowsMovedGroups: all groups move, again and again, to nodes that the client was never told of, and those that had
-// them leave. Its callers see no error, each write happens once, each read sees the write before it. Its one endpoint is cut off
-// and names nodes that are gone.
-func TestClientFollowsMovedGroups(t *testing.T) {
-	b := newBackend(3)
-	b.strict = true
-	c := newCluster(t, b, 3, defaultLimits())
-	c.nodes[0].behind.Store(c.nodes[0].Routes())
-	b.mu.version++ // it has missed a change already
-	cl := c.dial(t, c.nodes[0])
-	var stop atomic.Bool
-	var writes atomic.Uint64
-	var wg sync.WaitGroup
-	for w := range 8 {
-		wg.Go(func() {
-			for !stop.Load() && !t.Failed() {
-				putAndGet(t, cl, key(w))
-				writes.Add(1)
-			}
-		})
-	}
-	more := func() {
-		for target := writes.Load() + 100; writes.Load() < target && !t.Failed(); {
-			wait(t, time.Millisecond)
-		}
-	}
-	for round := range 4 {
-		more()
-		c.replace(t, round, more)
-	}
-	more()
-	stop.Store(true)
-	wg.Wait()
-	if applied := uint64(b.stats(t, 1).Revision + b.stats(t, 2).Revision + b.stats(t, 3).Revision); applied != writes.Load() {
-		t.Errorf("%d writes were applied %d times", writes.Load(), applied)
-	}
 }
 
 // putAndGet writes a key that nobody else writes, and reads it.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"strings"
 	"testing"
 
 	"flotilla"
@@ -111,5 +112,12 @@ func TestANodeCatchesUpBeforeItRefusesALevel(t *testing.T) {
 		if got := s.requireLevel(t.Context(), &ops.Op{Level: level.Numbered}); (got == nil) != (c.want == 0) || got != nil && got.Code != c.want {
 			t.Errorf("%+v: %v", c, got)
 		}
+	}
+}
+
+func wantText(t *testing.T, got any, want string) {
+	t.Helper()
+	if !strings.Contains(fmt.Sprint(got), want) {
+		t.Errorf("got %v, want %q", got, want)
 	}
 }

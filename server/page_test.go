@@ -1,3 +1,5 @@
+//go:build e2e
+
 package server
 
 import (
@@ -14,19 +16,18 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/wire"
 )
 
 var (
-	chromium = flag.String("browser", "", "the Chromium that TestPageInBrowser runs")
+	chromium = flag.String("browser", "chromium", "the Chromium that TestPageInBrowser runs")
 	pictures = flag.String("pictures", "", "the directory in which TestPageInBrowser leaves screenshots")
 	warmUp   = flag.Duration("warm-up", 0, "how long TestPageInBrowser writes before it looks; 2m fills the charts")
 )
 
 func TestPageInBrowser(t *testing.T) {
-	if *chromium == "" {
-		t.Skip("needs a browser: run scripts/page.sh")
-	}
+	testenv.RequireProgram(t, *chromium)
 	const huge = wire.MaxNodeID - 2
 	plain := newCluster(t, newBackend(1), 1, defaultLimits()).nodes[0] // first, so that its check for leaks runs last
 	f, locked := newFleet(t, 1, 2, 3, 4, 5), newFleet(t, huge)
@@ -124,4 +125,32 @@ func (b *browser) lookAt(name, id, title string) {
 			orFatal(b.t, os.WriteFile(filepath.Join(*pictures, name+"-"+screen.name+".png"), png, 0o644))
 		}
 	}
+}
+
+func TestKeyspacesInBrowser(t *testing.T) {
+	testenv.RequireProgram(t, *chromium)
+	web := httptest.NewServer(withKeyspaces(t, 10_000).Handler())
+	defer web.Close()
+	b := openBrowser(t, *chromium)
+	b.call("Page.navigate", params{"url": web.URL})
+	b.sees("totals", "10,000 in all")
+	b.sees("keyspaces", "NOSPACE")
+	b.look("keyspaces", "Healthy")
+	const warnings = `findings([1, 2, 3].map(n => ({level: "warning", code: "same", text: "node " + n, next: ""}))), `
+	b.await(warnings + `$("findings").children.length === 1 && $("findings").innerText.includes("2 more like it")`)
+	b.await(warnings + `$("findings").querySelector("button")?.click(), $("findings").children.length === 3`)
+	b.eval(`$("columns").querySelector("[value=keys]").click()`)
+	b.sees("keyspaces", "team-9980")
+	b.eval(`$("next").click()`)
+	b.sees("unlisted", "21 to 40 of 10,000")
+	b.sees("keyspaces", "team-9960")
+	b.eval(`location.hash = "keyspace=team-1"`)
+	b.sees("tenant-backup", "the bucket is <full>")
+	b.eval(`history.back()`)
+	b.sees("unlisted", "21 to 40 of 10,000")
+	b.eval(`$("find").focus()`)
+	b.call("Input.insertText", params{"text": "Team-4711"})
+	b.sees("keyspaces", "team-4711")
+	b.call("Input.insertText", params{"text": "&x"})
+	b.sees("unlisted", "No name contains that.")
 }

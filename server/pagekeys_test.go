@@ -1,3 +1,5 @@
+//go:build e2e
+
 package server
 
 import (
@@ -6,13 +8,13 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 // CheckKeysInBrowser is TestKeysInBrowser. start returns the URL of a new node's page, and a connection to its keyspace "default".
 func CheckKeysInBrowser(t *testing.T, start func() (string, *grpc.ClientConn)) {
-	if *chromium == "" {
-		t.Skip("needs a browser: run scripts/page.sh")
-	}
+	testenv.RequireProgram(t, *chromium)
 	ctx := t.Context()
 	page, conn := start()
 	const markup = `<img src=x onerror="document.title='run'">`

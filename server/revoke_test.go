@@ -1,3 +1,5 @@
+//go:build integration
+
 package server
 
 import (
@@ -7,7 +9,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"testing"
 	"time"
 
@@ -51,13 +52,6 @@ func (h holder) get(path string) string {
 	r.TLS = &tls.ConnectionState{PeerCertificates: []*x509.Certificate{h.cert}}
 	h.node.Handler().ServeHTTP(w, r)
 	return fmt.Sprint(w.Code, " ", w.Body)
-}
-
-func wantText(t *testing.T, got any, want string) {
-	t.Helper()
-	if !strings.Contains(fmt.Sprint(got), want) {
-		t.Errorf("got %v, want %q", got, want)
-	}
 }
 
 func TestAccessEndsAtTheNativePortAndAtHTTP(t *testing.T) {

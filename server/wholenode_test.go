@@ -7,20 +7,10 @@ import (
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-
 	"flotilla/client"
 	"flotilla/client/protocol"
-	"flotilla/server"
 	"flotilla/server/etcd/etcdtest"
 )
-
-func TestKeysInBrowser(t *testing.T) {
-	server.CheckKeysInBrowser(t, func() (string, *grpc.ClientConn) {
-		c := etcdtest.Start(t, etcdtest.Options{Complete: true})
-		return "http://" + c.Node(1).HTTPAddr, c.Dial(1, "default")
-	})
-}
 
 func TestThePageAndShowSayThatAKeyspaceIsSuspended(t *testing.T) {
 	t.Parallel()

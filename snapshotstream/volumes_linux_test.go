@@ -7,21 +7,21 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestRenameCrossesVolumes(t *testing.T) {
 	other, err := os.MkdirTemp("/dev/shm", "flotilla-test")
-	if err != nil {
-		t.Skipf("needs a second volume: %v", err)
-	}
+	testenv.Require(t, err == nil, "a second volume: %v", err)
 	defer os.RemoveAll(other)
+	t.Setenv("TMPDIR", "/tmp") // TestMain may have chosen the volume of other
 	from, to := filepath.Join(other, "received"), filepath.Join(t.TempDir(), "stored")
 	if err := os.WriteFile(from, []byte("state"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Link(from, to); !errors.Is(err, syscall.EXDEV) {
-		t.Skipf("needs a second volume: %v", err)
-	}
+	err = os.Link(from, to)
+	testenv.Require(t, errors.Is(err, syscall.EXDEV), "a second volume: %v", err)
 	if err := (osFiles{}).Rename(from, to); err != nil {
 		t.Fatal(err)
 	}

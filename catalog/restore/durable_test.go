@@ -6,6 +6,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 // A power cut finds a data directory whole or not at all: what was made before the catalog is durable under its name before the
@@ -19,15 +21,12 @@ func TestOrderOfNames(t *testing.T) {
 		}
 		return
 	}
-	strace, err := exec.LookPath("strace")
-	if err != nil {
-		t.Skip("needs strace")
-	}
+	strace := testenv.RequireStrace(t)
 	dir, trace := filepath.Join(t.TempDir(), "node"), filepath.Join(t.TempDir(), "trace")
 	cmd := exec.Command(strace, "-f", "-y", "-s", "4096", "-o", trace, "-e", "trace=fsync,fdatasync,rename,renameat,renameat2", os.Args[0], "-test.run=^TestOrderOfNames$")
 	cmd.Env = append(os.Environ(), "FLOTILLA_TEST_RESTORE_DIR="+dir)
 	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Skipf("strace: %v\n%s", err, out)
+		t.Fatalf("the traced child: %v\n%s", err, out)
 	}
 	calls, err := os.ReadFile(trace)
 	if err != nil {

@@ -49,9 +49,7 @@ func patient(t testing.TB) context.Context {
 
 // onlyFlotilla skips a test of what etcd does not have.
 func onlyFlotilla(t testing.TB) {
-	if subject != rig.Flotilla {
-		t.Skip("etcd has no keyspaces")
-	}
+	testenv.Require(t, subject == rig.Flotilla, "keyspaces, which etcd does not have")
 }
 
 // start runs a cluster that ends with the test. If the test fails, data and logs are kept.

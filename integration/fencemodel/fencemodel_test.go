@@ -10,30 +10,12 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/epoch"
-	"flotilla/internal/testutil/testenv"
 )
 
 var (
 	honest = World{Terms: 2, Entries: 3, Crashes: 2}
 	lied   = World{Terms: 2, Entries: 2, Crashes: 1, Liar: true}
 )
-
-// The real fence and the real catalog, in every state of two small worlds.
-func TestEveryState(t *testing.T) {
-	for name, w := range map[string]World{"honest": honest, "lied to": lied} {
-		if testenv.Quick() {
-			w.Crashes = 0
-		}
-		states, broken := w.Explore(Real)
-		if broken != nil {
-			t.Errorf("%s: %v", name, broken)
-		}
-		if states < 1_000 {
-			t.Errorf("%s: %d states only: the world stands still", name, states)
-		}
-		t.Logf("%s: %d states", name, states)
-	}
-}
 
 // Each rule of the fence is broken once, and the exploration must find that, through the property that the rule exists for.
 func TestPlantedFaults(t *testing.T) {

@@ -37,8 +37,5 @@ func TestKeyspaces(t *testing.T) {
 }
 
 func TestKeyspaceReplay(t *testing.T) {
-	if testing.Short() {
-		t.Skip("one goroutine: nothing for the race pass, which is what -short is for") // go test ./... runs it
-	}
 	replay.Twice(t, replayedSeeds, func(seed uint64) uint64 { return Run(keyspacePlan(seed+1), nil).Hash })
 }

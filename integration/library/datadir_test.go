@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 )
 
@@ -20,19 +21,13 @@ func TestDataDirectoryIsDurable(t *testing.T) {
 		firstStart(t, dir)
 		return
 	}
-	strace, err := exec.LookPath("strace")
-	if err != nil {
-		t.Skip("needs strace")
-	}
+	strace := testenv.RequireStrace(t)
 	top := t.TempDir()
 	trace := filepath.Join(t.TempDir(), "trace")
 	cmd := exec.Command(strace, "-f", "-y", "-o", trace, "-e", "trace=fsync,fdatasync", os.Args[0], "-test.run=^TestDataDirectoryIsDurable$")
 	cmd.Env = append(os.Environ(), "FLOTILLA_TEST_DATA_DIR="+filepath.Join(top, "deep", "node"))
 	if out, err := cmd.CombinedOutput(); err != nil {
-		if bytes.Contains(out, []byte("--- FAIL")) {
-			t.Fatalf("the first start failed:\n%s", out)
-		}
-		t.Skipf("strace: %v\n%s", err, out)
+		t.Fatalf("the traced child: %v\n%s", err, out)
 	}
 	calls, err := os.ReadFile(trace)
 	if err != nil {

@@ -1,3 +1,5 @@
+//go:build integration
+
 package library_test
 
 import (
@@ -375,20 +377,6 @@ func TestSweptKeyspaceEndsAtALateNode(t *testing.T) {
 		eventually(t, "the replica has ended", func() bool { _, here := h.Replica(goes); return !here })
 		if s, here := h.Replica(stays); !here || s.Members.Index != 0 {
 			t.Errorf("the other replica: %+v", s)
-		}
-	})
-}
-
-func TestImportOutrunsSnapshotRate(t *testing.T) {
-	if os.Getenv("FULL_TESTS") == "" {
-		t.Skip("it moves 128 MiB through the simulated network: set FULL_TESTS=1")
-	}
-	fleet(t, 2, func(t *testing.T, c *testCluster) {
-		began := time.Now()
-		_, err := c.hosts[1].Admin().ImportKeyspaceState(t.Context(), "a", bytes.NewReader(make([]byte, 128<<20)))
-		check(t, err)
-		if took := time.Since(began); took >= 4*time.Second {
-			t.Errorf("took %v, as long as one copy at the default rate", took)
 		}
 	})
 }

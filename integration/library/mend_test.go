@@ -1,3 +1,5 @@
+//go:build integration
+
 package library_test
 
 import (
@@ -89,7 +91,7 @@ func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
 	if census.Whole() {
 		t.Fatal("each record is intact somewhere, and the keyspace is not back")
 	}
-	t.Skip("a record was hit in every file")
+	t.Log("a record was hit in every file, so the keyspace rightly stays out of service")
 }
 
 func TestVolumeThatIsMountedLateIsUsed(t *testing.T) {

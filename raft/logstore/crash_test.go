@@ -3,7 +3,6 @@ package logstore_test
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -12,7 +11,6 @@ import (
 	"path/filepath"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -28,13 +26,9 @@ const (
 	childSeed  = 77
 )
 
-// TestKillChild is the process that TestKill kills. It checks that the store holds the last acknowledged batch or the one after
+// runKilledChild is the process that TestKill kills. It checks that the store holds the last acknowledged batch or the one after
 // it, then goes on committing and reports each commit.
-func TestKillChild(t *testing.T) {
-	dir := os.Getenv(childDir)
-	if dir == "" {
-		t.Skip("runs as a child of TestKill")
-	}
+func runKilledChild(t *testing.T, dir string) {
 	acked, err := strconv.Atoi(os.Getenv(childAcked))
 	if err != nil {
 		t.Fatal(err)
@@ -66,6 +60,10 @@ func TestKillChild(t *testing.T) {
 // TestKill kills a committing process again and again, at random moments. Every acknowledged commit is there afterwards, and the
 // files are sound.
 func TestKill(t *testing.T) {
+	if dir := os.Getenv(childDir); dir != "" {
+		runKilledChild(t, dir)
+		return
+	}
 	rounds := 12
 	if testing.Short() {
 		rounds = 3
@@ -74,7 +72,7 @@ func TestKill(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 9))
 	acked := 0
 	for round := range rounds {
-		cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$")
+		cmd := exec.Command(os.Args[0], "-test.run=^TestKill$")
 		cmd.Env = append(os.Environ(), childDir+"="+dir, childAcked+"="+strconv.Itoa(acked))
 		out, err := cmd.StdoutPipe()
 		if err != nil {
@@ -129,60 +127,6 @@ func checkKilled(t *testing.T, dir string, acked int) {
 	checkFiles(t, dir)
 }
 
-// TestPowerCut cuts the power during each sync of a journal and each transaction, when any of their sectors may be there, and after
-// each commit. Names of files that were not synced are forgotten. Files are so small that they are often rotated and drained.
-func TestPowerCut(t *testing.T) {
-	steps := 90
-	if testing.Short() {
-		steps = 50
-	}
-	dir := t.TempDir()
-	files := logstore.NewForgetfulFiles()
-	type cut struct {
-		before, after map[string][]byte
-		acked         int
-	}
-	var cuts []cut
-	var acked atomic.Int64
-	files.Synced = func(before, after map[string][]byte) { cuts = append(cuts, cut{before, after, int(acked.Load())}) }
-	drained := 0
-	s, err := logstore.Open(logstore.Options{Dir: dir, RotateBytes: 32 << 10, Events: func(ev logstore.Event) {
-		if _, ok := ev.(logstore.Draining); ok {
-			drained++ // told by Commit, which is called here
-		}
-	}}.WithFiles(files))
-	if err != nil {
-		t.Fatal(err)
-	}
-	rng := rand.New(rand.NewPCG(4, 4))
-	model := logstoretest.NewModel(3)
-	for step := range steps {
-		if err := s.Commit(model.Batch(5)); err != nil {
-			t.Fatal(err)
-		}
-		acked.Add(1)
-		s.Quiesce()
-		if err := recovered(t, survivors(t, files, dir), step+1, step+1); err != nil {
-			t.Fatalf("step %d, acknowledged: %v", step, err)
-		}
-		for _, c := range cuts {
-			for kind, chance := range map[string]*rand.Rand{"some sectors": rng, "all but the meta pages": nil} {
-				if err := recovered(t, tear(chance, c.before, c.after), c.acked, step+1); err != nil {
-					t.Fatalf("step %d, %s: %v", step, kind, err)
-				}
-			}
-		}
-		cuts = nil
-	}
-	if err := s.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if drained < 3 {
-		t.Errorf("%d files were drained in %d commits", drained, steps)
-	}
-	checkFiles(t, dir)
-}
-
 // mixedBatch draws a batch of the model. If the step is marked L, it adds an entry that sends the commit straight to bbolt.
 func mixedBatch(m *logstoretest.Model, step int) []wire.LogUpdate {
 	const group = 9 // the model draws none of its updates
@@ -202,40 +146,6 @@ func mixedBatch(m *logstoretest.Model, step int) []wire.LogUpdate {
 
 // mixedSteps has large commits after a backlog, after each other, before small ones, and on both sides of a rotation.
 const mixedSteps = "sssLLssLsLLLLLLLLLLsLssLs"
-
-// TestPowerCutAmongLargeCommits is TestPowerCut for commits that pass the journal by, and so leave gaps in its sequences.
-func TestPowerCutAmongLargeCommits(t *testing.T) {
-	dir, files, model := t.TempDir(), logstore.NewForgetfulFiles(), logstoretest.NewModel(3)
-	var cuts [][2]map[string][]byte
-	files.Synced = func(before, after map[string][]byte) { cuts = append(cuts, [2]map[string][]byte{before, after}) }
-	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 2 << 20}.WithFiles(files))
-	rng, direct := rand.New(rand.NewPCG(4, 4)), map[string]int{}
-	for step := range len(mixedSteps) {
-		path, journalled := s.ActivePath(), s.Stats().Journalled
-		do(t, s, mixedBatch(model, step)...)
-		s.Quiesce()
-		if s.ActivePath() == path && s.Stats().Journalled == journalled {
-			direct[path]++
-		}
-		if err := recoveredFrom(t, survivors(t, files, dir), step+1, step+1, mixedBatch); err != nil {
-			t.Fatalf("step %d, acknowledged: %v", step, err)
-		}
-		for i, c := range cuts {
-			for _, chance := range []*rand.Rand{rng, nil} {
-				if err := recoveredFrom(t, tear(chance, c[0], c[1]), step, step+1, mixedBatch); err != nil {
-					t.Fatalf("step %d, sync %d: %v", step, i, err)
-				}
-			}
-		}
-		cuts = nil
-	}
-	if found, err := s.Scrub(t.Context(), func(context.Context, int) error { return nil }); err != nil || found.Renewed || len(found.Damaged) > 0 {
-		t.Errorf("a scrub finds %+v, error %v", found, err)
-	}
-	if len(direct) < 2 {
-		t.Errorf("commits that went straight to bbolt, by file: %v", direct)
-	}
-}
 
 // TestKillBeforePowerCut: a process is killed after it has written the meta page of its last commit and before it has synced it.
 // Or the sync failed, and the system takes the page for written. The next process finds that commit in the page cache and acts

@@ -17,6 +17,7 @@ import (
 	bolt "go.etcd.io/bbolt"
 
 	"flotilla/internal/testutil/leak"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/logstore"
 	"flotilla/raft/wire"
 )
@@ -54,9 +55,7 @@ func do(t testing.TB, s *logstore.Store, batch ...wire.LogUpdate) {
 func sabotage(t *testing.T, path string) (repair func()) {
 	t.Helper()
 	links, err := os.ReadDir("/proc/self/fd")
-	if err != nil {
-		t.Skip("needs /proc")
-	}
+	testenv.Require(t, err == nil, "/proc: %v", err)
 	for _, l := range links {
 		fd, _ := strconv.Atoi(l.Name())
 		if target, _ := os.Readlink("/proc/self/fd/" + l.Name()); target != path {
@@ -66,9 +65,7 @@ func sabotage(t *testing.T, path string) (repair func()) {
 			continue
 		}
 		full, err := os.OpenFile("/dev/full", os.O_RDWR, 0)
-		if err != nil {
-			t.Skip("needs /dev/full")
-		}
+		testenv.Require(t, err == nil, "/dev/full: %v", err)
 		defer full.Close()
 		saved, err := syscall.Dup(fd)
 		if err != nil {
@@ -289,24 +286,6 @@ func TestLongReaderDelaysNobody(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestTooLargeBatch: a batch beyond the limit is refused before bbolt, which dies of it, sees it.
-func TestTooLargeBatch(t *testing.T) {
-	s := opened(t, logstore.Options{Dir: t.TempDir()})
-	do(t, s, made(1))
-	data := make([]byte, wire.MaxEntryData)
-	u := grow(1, 1, 0)
-	u.Entries = nil
-	for i := range wire.Index(33) {
-		u.Entries = append(u.Entries, wire.Entry{Term: 1, Index: i + 1, Kind: wire.EntryData, Data: data})
-	}
-	var fault *logstore.UpdateError
-	if err := s.Commit([]wire.LogUpdate{u}); !errors.As(err, &fault) {
-		t.Errorf("got %v", err)
-	}
-	u.Entries = u.Entries[:2]
-	do(t, s, u)
-}
-
 // TestSpaceReturns: what is compacted is given back to the file system, although one idle group has an old entry
 // that must be carried along.
 func TestSpaceReturns(t *testing.T) {
@@ -366,17 +345,14 @@ func TestSyncs(t *testing.T) {
 		}
 		return
 	}
-	strace, err := exec.LookPath("strace")
-	if err != nil {
-		t.Skip("needs strace")
-	}
+	strace := testenv.RequireStrace(t)
 	syncs, writes := map[int]int{}, map[int]int{}
 	for _, n := range []int{10, 60} {
 		trace := filepath.Join(t.TempDir(), "trace")
 		cmd := exec.Command(strace, "-f", "-o", trace, "-e", "trace=fsync,fdatasync,pwrite64", os.Args[0], "-test.run=^TestSyncs$")
 		cmd.Env = append(os.Environ(), "LOGSTORE_TEST_SYNC_DIR="+t.TempDir(), fmt.Sprint("LOGSTORE_TEST_SYNC_COMMITS=", n))
 		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Skipf("strace: %v\n%s", err, out)
+			t.Fatalf("the traced child: %v\n%s", err, out)
 		}
 		calls, err := os.ReadFile(trace)
 		if err != nil {

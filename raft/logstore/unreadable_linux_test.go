@@ -6,6 +6,7 @@ import (
 	"syscall"
 	"testing"
 
+	"flotilla/internal/testutil/testenv"
 	"flotilla/raft/logstore"
 	"flotilla/raft/logstore/boltfile"
 )
@@ -59,9 +60,7 @@ func failMapping(t *testing.T, s *logstore.Store) (heal func()) {
 		t.Fatal(err)
 	}
 	const meta = 2 * boltfile.PageSize
-	if os.Getpagesize() > meta {
-		t.Skip("a page of memory holds more than the meta pages")
-	}
+	testenv.Require(t, os.Getpagesize() <= meta, "pages of memory that are no larger than the meta pages")
 	protect := func(access uintptr) {
 		start := logstore.ActiveDB(s).Info().Data + meta
 		if _, _, errno := syscall.Syscall(syscall.SYS_MPROTECT, start, uintptr(info.Size()-meta), access); errno != 0 {

@@ -22,7 +22,6 @@ import (
 	"flotilla/internal/format/level"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/testutil/probe"
-	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/server/etcd"
 	"flotilla/server/etcd/etcdtest"
@@ -30,26 +29,11 @@ import (
 
 var (
 	firstBindingSeed = flag.Uint64("binding-seed", 1, "first seed of TestClientsKeepTheirKeyspaceAndRights")
-	bindingSeeds     = flag.Uint64("binding-seeds", 0, "how many seeds it runs; 0 means one, or five with FULL_TESTS")
+	bindingSeeds     = flag.Uint64("binding-seeds", 0, "how many seeds it runs; 0 means one, or five with the tag long")
 	bindingRounds    = flag.Int("binding-rounds", 1, "how often each of its seeds goes through all kinds of steps")
 
 	tenantNames = []string{"default", "prod", "staging"}
 )
-
-// The model gives each client one keyspace name when the client is made. What the client may do follows from that keyspace alone, so
-// any influence of another keyspace fails the test. Only --move-clients may give a client another name.
-// Odd seeds run at the upgrade level of version 0.3.
-func TestClientsKeepTheirKeyspaceAndRights(t *testing.T) {
-	seeds := *bindingSeeds
-	if seeds == 0 {
-		seeds = uint64(testenv.Rounds(5))
-	}
-	for seed := *firstBindingSeed; seed < *firstBindingSeed+seeds; seed++ {
-		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) { newTenancy(t, seed).play() })
-		})
-	}
-}
 
 // modelKeyspace is what the model knows of one name.
 type modelKeyspace struct {

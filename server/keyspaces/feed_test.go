@@ -139,9 +139,7 @@ func TestWatchThatFindsDamageHasItRepaired(t *testing.T) {
 }
 
 func TestIdleWatchLeavesTheFileClosed(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("it reads /proc")
-	}
+	testenv.Require(t, runtime.GOOS == "linux", "/proc")
 	testenv.Bubble(t, func(t *testing.T) {
 		w := startWatched(t, etcdtest.Options{Server: func(c *etcd.Config) { c.ProgressInterval = 100 * time.Millisecond }})
 		revision := w.put()

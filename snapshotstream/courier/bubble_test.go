@@ -211,53 +211,6 @@ func TestStaleAnswers(t *testing.T) {
 	})
 }
 
-// All transfers together keep to one rate, and to less of it while something more urgent waits.
-func TestRate(t *testing.T) {
-	const size = 4 << 20
-	took := map[bool]time.Duration{}
-	for _, busy := range []bool{false, true} {
-		bubble(t, func(c *Config) { c.Rate, c.Busy = 1<<20, func() bool { return busy } }, func(t *testing.T, w *testNetwork, a, b *node) {
-			w.node(3, nil)
-			a.make(20, size)
-			began := time.Now()
-			x, y := a.send(2, 20, 1), a.send(3, 20, 1)
-			if err := errors.Join(<-x.ended, <-y.ended); err != nil {
-				t.Fatal(err)
-			}
-			took[busy] = time.Since(began)
-		})
-	}
-	t.Logf("twice 4 MiB at 1 MiB/s: %v, and %v while busy", took[false], took[true])
-	if took[false] < 7*time.Second || took[false] > 9*time.Second || took[true] < 8*took[false] {
-		t.Errorf("twice 4 MiB at 1 MiB/s took %v, and %v while something more urgent waited", took[false], took[true])
-	}
-}
-
-// Incoming transfers also share one rate, however many and however fast the senders are.
-func TestRateOfReceivers(t *testing.T) {
-	bubble(t, nil, func(t *testing.T, w *testNetwork, a, _ *node) {
-		c := w.node(3, nil)
-		d := w.node(4, func(c *Config) { c.Rate = 1 << 20 })
-		began := time.Now()
-		a.make(20, 4<<20)
-		c.makeOf(group+1, 20, 4<<20)
-		x := a.send(4, 20, 1)
-		ended := make(chan error, 1)
-		m := announce(3, 4, 20)
-		m.Group = group + 1
-		c.Send(t.Context(), m, 1, func() {}, func(err error) { ended <- err })
-		if err := errors.Join(<-x.ended, <-ended); err != nil {
-			t.Fatal(err)
-		}
-		if took := time.Since(began); took < 7*time.Second || took > 9*time.Second {
-			t.Errorf("twice 4 MiB at 1 MiB/s took %v", took)
-		}
-		if n := d.Stats().ReceivedBytes; n != 8<<20 {
-			t.Errorf("%d bytes received", n)
-		}
-	})
-}
-
 // Operators see what is in progress on both sides.
 func TestTransfersAreShown(t *testing.T) {
 	bubble(t, func(c *Config) { c.Rate = 1 << 20 }, func(t *testing.T, _ *testNetwork, a, b *node) {

@@ -19,13 +19,9 @@ const (
 	killSize = 24 << 20
 )
 
-// TestKillChild is the process that TestKill kills: it sends a snapshot from one directory to another, and prints the
+// runKilledChild is the process that TestKill kills: it sends a snapshot from one directory to another, and prints the
 // offset at which it resumed and the durable offsets.
-func TestKillChild(t *testing.T) {
-	dir := os.Getenv(killDir)
-	if dir == "" {
-		t.Skip("runs as a child of TestKill")
-	}
+func runKilledChild(t *testing.T, dir string) {
 	from, to := openDir(t, filepath.Join(dir, "from")), openDir(t, filepath.Join(dir, "to"))
 	h, ok := from.Newest(4)
 	if !ok {
@@ -49,6 +45,10 @@ func openDir(t *testing.T, dir string) *snapshotstream.Store {
 // TestKill kills a process that sends and receives, on the operating system's files, at random moments. Each run resumes
 // at the durable offset of the one before, and in the end the snapshot is there, the only file.
 func TestKill(t *testing.T) {
+	if dir := os.Getenv(killDir); dir != "" {
+		runKilledChild(t, dir)
+		return
+	}
 	dir := t.TempDir()
 	for _, name := range []string{"from", "to"} {
 		if err := os.Mkdir(filepath.Join(dir, name), 0o700); err != nil {
@@ -84,7 +84,7 @@ func TestKill(t *testing.T) {
 // and whether it finished instead.
 func runChild(t *testing.T, dir string, before uint64, rng *rand.Rand) (durable uint64, done bool) {
 	t.Helper()
-	cmd := exec.Command(os.Args[0], "-test.run=^TestKillChild$")
+	cmd := exec.Command(os.Args[0], "-test.run=^TestKill$")
 	cmd.Env = append(os.Environ(), killDir+"="+dir)
 	out, err := cmd.StdoutPipe()
 	if err != nil {

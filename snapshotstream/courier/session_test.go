@@ -138,46 +138,6 @@ func TestBrokenConnections(t *testing.T) {
 	}
 }
 
-// 1,000 random bit flips in what goes over the connection, in either direction: each is found; nothing but
-// the snapshot itself is ever installed; and the next session succeeds.
-func TestThousandFlipsOnTheWay(t *testing.T) {
-	x := source(t, 4, 12, 20*chunk+9)
-	length, answers := traffic(t, x)
-	rng := rand.New(rand.NewPCG(6, 1))
-	for round := range 1000 {
-		s := open(t, snapshottest.NewDisk())
-		bit := rng.Int64N(8 * (length + answers))
-		flip := func(bit int64) func(int64, []byte) error {
-			return func(at int64, p []byte) error {
-				if i := bit/8 - at; i >= 0 && i < int64(len(p)) {
-					p[i] ^= 1 << (bit % 8)
-				}
-				return nil
-			}
-		}
-		there, back := flip(bit), flip(-8)
-		if bit >= 8*length {
-			there, back = flip(-8), flip(bit-8*length)
-		}
-		res := transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, there, back)
-		if res.send == nil {
-			t.Fatalf("round %d, bit %d: the sender noticed nothing; the receiver: %v", round, bit, res.recv)
-		}
-		if bit < 8*length && res.recv == nil {
-			t.Fatalf("round %d, bit %d: the receiver noticed nothing; the sender: %v", round, bit, res.send)
-		}
-		for _, h := range s.List(4) {
-			if body, err := read(s, h); err != nil || !bytes.Equal(body, bodyOf(12, 20*chunk+9)) {
-				t.Fatalf("round %d, bit %d: installed %+v: %v", round, bit, h, err)
-			}
-		}
-		res = transfer(t.Context(), x, s, sessionConfig{}, sessionConfig{}, nil, nil)
-		if res.send != nil || res.recv != nil && !errors.Is(res.recv, snapshotstream.ErrHeld) {
-			t.Fatalf("round %d, bit %d: then %+v", round, bit, res)
-		}
-	}
-}
-
 // traffic is how many bytes a session moves in each direction.
 func traffic(t *testing.T, x *snapshotstream.Snapshot) (there, back int64) {
 	t.Helper()

@@ -6,13 +6,14 @@ import (
 	"fmt"
 	"math/bits"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"runtime"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 // copied returns a file as the disk has it, past the kernel's cache.
@@ -298,9 +299,7 @@ func TestMemoryStaysFlatWhileFilesComeAndGo(t *testing.T) {
 }
 
 func TestALockKeepsASecondProcessOut(t *testing.T) {
-	if _, err := exec.LookPath("flock"); err != nil {
-		t.Skip(err)
-	}
+	testenv.RequireProgram(t, "flock")
 	if got := sh(t, mounted(t, 1), "flock f flock -n f echo twice || echo once"); got != "once" {
 		t.Errorf("the lock was taken %s", got)
 	}

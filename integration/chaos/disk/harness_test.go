@@ -11,6 +11,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 const (
@@ -97,9 +99,7 @@ func must(t testing.TB, err error) {
 func mounted(t testing.TB, seed uint64) *Disk {
 	t.Helper()
 	d, err := Mount(filepath.Join(t.TempDir(), "disk"), seed)
-	if errors.Is(err, ErrNoFUSE) {
-		t.Skip(err)
-	}
+	testenv.Require(t, !errors.Is(err, ErrNoFUSE), "FUSE: %v", err)
 	must(t, err)
 	t.Cleanup(func() { must(t, d.Close()) })
 	return d

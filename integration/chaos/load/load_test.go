@@ -4,7 +4,6 @@ import (
 	"context"
 	"flag"
 	"math/rand/v2"
-	"os"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,6 +16,7 @@ import (
 
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -35,14 +35,8 @@ func must(t *testing.T, err error) {
 
 // cluster starts real processes on loopback, and returns the Config of a load for them.
 func cluster(t *testing.T, server *rig.Program) (*rig.Cluster, Config) {
-	if testing.Short() {
-		t.Skip("starts processes")
-	}
-	if server == rig.Etcd && os.Getenv("ETCD_BIN") == "" {
-		if _, err := server.Path(); err != nil {
-			t.Skipf("no etcd; set ETCD_BIN: %v", err)
-		}
-	}
+	_, err := server.Path()
+	testenv.Require(t, err == nil || server != rig.Etcd, "etcd; set ETCD_BIN: %v", err)
 	c, err := rig.Start(t.Context(), t.TempDir(), rig.Options{Server: server, Nodes: *nodes, Brisk: true, TLS: server == rig.Flotilla})
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Close()) })

@@ -1,3 +1,5 @@
+//go:build manual
+
 package moving
 
 import (
@@ -21,19 +23,13 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-var (
-	figures  = flag.Bool("figures", false, "measure the lag and the cost of following, which needs a quiet machine")
-	profiles = flag.String("profiles", "", "an absolute directory for CPU profiles of the target's nodes during -figures")
-)
+var profiles = flag.String("profiles", "", "an absolute directory for CPU profiles of the target's nodes during -figures")
 
 const figuresRate = 1000 // puts a second at each source
 
 // TestFiguresUnderLoad gives two etcds the same writes at the same time. A keyspace follows one, and the other has a plain watcher.
 // So both meet exactly the same load on the machine. They swap roles in each round.
 func TestFiguresUnderLoad(t *testing.T) {
-	if !*figures {
-		t.Skip("needs -figures")
-	}
 	s := setup{source: etcd37, nodes: 3, defaultTimings: true}
 	w := newWorld(t, s)
 	twin := w.addSite(s, rig.Default, rig.Options{Server: rig.Etcd})
@@ -66,9 +62,6 @@ func TestFiguresUnderLoad(t *testing.T) {
 
 // TestFiguresAtRest has each of 200 keyspaces follow a keyspace of another cluster over mTLS.
 func TestFiguresAtRest(t *testing.T) {
-	if !*figures {
-		t.Skip("needs -figures")
-	}
 	const standbys = 200
 	w := newWorld(t, setup{source: otherFlotilla, sourceNodes: 3, nodes: 3, secure: true, defaultTimings: true})
 	var group errgroup.Group

@@ -11,6 +11,7 @@ import (
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/network"
 
+	"flotilla/internal/testutil/testenv"
 	clientv3 "go.etcd.io/etcd/client/v3"
 )
 
@@ -51,12 +52,9 @@ type world struct {
 
 func newWorld(t *testing.T, s setup) *world {
 	t.Helper()
-	if _, err := s.source.build.Path(); err != nil {
-		t.Skipf("%v; scripts/programs.sh --ready fetches it", err)
-	}
-	if s.partitions && fabric.LeftOut() != "" {
-		t.Skip(fabric.LeftOut())
-	}
+	_, err := s.source.build.Path()
+	testenv.Require(t, err == nil, "its source, which scripts/programs.sh --ready fetches: %v", err)
+	testenv.Require(t, !s.partitions || fabric.LeftOut() == "", "partitions: %s", fabric.LeftOut())
 	w := &world{t: t, credentials: filepath.Join(t.TempDir(), "credentials"), places: map[*rig.Member]int{}}
 	target := rig.Options{Server: rig.Flotilla, Nodes: s.nodes, Flags: s.flags}
 	if s.crashpoints {

@@ -1,9 +1,8 @@
-//go:build programs && linux
+//go:build programs && linux && long
 
 package programs
 
 import (
-	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -12,6 +11,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/testutil/testenv"
 )
 
 // etcdName is the address that moves. It does not name the keyspace, so only the old server certificate can choose that.
@@ -20,9 +20,7 @@ const etcdName = "dcs.example.test"
 // TestPatroniAcrossSwitch follows docs/migrate-from-etcd.md, and moves only the address: Patroni is neither reconfigured nor restarted.
 // The primary must keep its lock and take every write. When it dies at the end, the lease that etcd has granted must expire at the keyspace.
 func TestPatroniAcrossSwitch(t *testing.T) {
-	if os.Getenv("FULL_TESTS") == "" && !*long || *subject == "etcd" {
-		t.Skip("takes over a minute, and needs flotilla: set FULL_TESTS=1")
-	}
+	testenv.Require(t, *subject != "etcd", "flotilla as the subject")
 	t.Parallel()
 	isolated(t, func(w *world) {
 		const ttl = 20

@@ -101,7 +101,7 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		if strings.Contains(text, "file") {
-			t.Skip("it might name any file of this machine")
+			return // it might name any file of this machine
 		}
 		if _, err := declared.Parse("f", text, ""); err != nil && !errors.Is(err, declared.ErrInvalid) {
 			t.Error(err)

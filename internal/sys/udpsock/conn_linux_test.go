@@ -14,14 +14,15 @@ import (
 
 	"golang.org/x/net/ipv4"
 	"golang.org/x/sys/unix"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 func listen(t *testing.T, addr string) *Conn {
 	t.Helper()
 	c, err := Listen("udp", addr)
-	if err != nil && addr[0] == '[' {
-		t.Skipf("this machine seems to lack IPv6: %v", err)
-	} else if err != nil {
+	testenv.Require(t, err == nil || addr[0] != '[', "IPv6: %v", err)
+	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close() })
@@ -122,9 +123,7 @@ func TestNoPollerAsksWhetherItCanWrite(t *testing.T) {
 			}
 		}
 	}
-	if !found {
-		t.Skip("this system does not show what epoll instances watch")
-	}
+	testenv.Require(t, found, "a system that shows what epoll instances watch")
 }
 
 // A node that restarts within its process listens again as soon as Close has returned.

@@ -7,6 +7,8 @@ import (
 	"os/exec"
 	"path/filepath"
 	"testing"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 const imageBytes = 32 << 20
@@ -29,9 +31,8 @@ func NewDisk(t testing.TB) *Disk {
 		{"mkfs.ext4", "-q", "-b", "4096", "-O", "^has_journal", d.image.Name()},
 		{"mount", "-o", "loop", d.image.Name(), mounted},
 	} {
-		if out, err := exec.Command(c[0], c[1:]...).CombinedOutput(); err != nil {
-			t.Skipf("this needs root, mkfs.ext4 and loop devices: %v: %s", err, out)
-		}
+		out, err := exec.Command(c[0], c[1:]...).CombinedOutput()
+		testenv.Require(t, err == nil, "root, mkfs.ext4 and loop devices: %v: %s", err, out)
 	}
 	// From here on only a descriptor keeps the file system, so even a test that is killed leaves no mount behind.
 	d.Dir = fmt.Sprintf("/proc/self/fd/%d", d.keep(os.Open(mounted)).Fd())

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 const descriptors = "/proc/self/fd"
@@ -17,9 +19,7 @@ type Files map[string]int
 func Open(t testing.TB) Files {
 	t.Helper()
 	links, err := os.ReadDir(descriptors)
-	if err != nil {
-		t.Skip("needs " + descriptors)
-	}
+	testenv.Require(t, err == nil, "%s: %v", descriptors, err)
 	open := Files{}
 	for _, l := range links {
 		// The descriptor of the listing itself is closed by now and has no name.

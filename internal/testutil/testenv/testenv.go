@@ -1,5 +1,6 @@
 // Package testenv keeps `go test ./...` quick: it puts test data in memory, overlaps tests that wait, and sizes long searches.
-// It also has the one way into simulated time, Bubble, and gives tests ports of their own, PortBlock.
+// It also has the one way into simulated time, Bubble, and gives tests ports of their own, PortBlock. A test that needs more
+// than Go says so with Require.
 package testenv
 
 import (
@@ -53,9 +54,8 @@ func Race() bool {
 	return ok && slices.Contains(build.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
 }
 
-// Quick reports whether a long search should run at its small size. FULL_TESTS=1 selects the full size, unless -short is given.
-// It is a variable of the environment because `go test ./...` refuses a flag that some package lacks.
-func Quick() bool { return testing.Short() || os.Getenv("FULL_TESTS") != "1" }
+// Quick reports whether a long search should run at its small size. The build tag long selects the full size, unless -short is given.
+func Quick() bool { return testing.Short() || !long }
 
 // Rounds returns full, or a fifth of it if Quick.
 func Rounds(full int) int {

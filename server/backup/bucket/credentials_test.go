@@ -93,9 +93,7 @@ func TestCredentialsFromTheEnvironment(t *testing.T) {
 }
 
 func TestCredentialsFromAPipe(t *testing.T) {
-	if runtime.GOOS != "linux" {
-		t.Skip("it needs /dev/fd")
-	}
+	testenv.Require(t, runtime.GOOS == "linux", "/dev/fd")
 	r, w, err := os.Pipe()
 	if err != nil {
 		t.Fatal(err)

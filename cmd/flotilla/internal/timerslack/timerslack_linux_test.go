@@ -1,3 +1,5 @@
+//go:build !race
+
 package timerslack
 
 import (
@@ -8,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 func TestWiden(t *testing.T) {
@@ -30,9 +34,8 @@ func TestWiden(t *testing.T) {
 
 // The thread that matters is the runtime's monitor, which never calls Widen.
 func TestWidenReachesOtherThreads(t *testing.T) {
-	if _, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(usual), 0); errno != 0 {
-		t.Skipf("with cgo it depends on privileges: %v", errno)
-	}
+	_, _, errno := syscall.AllThreadsSyscall(unix.SYS_PRCTL, unix.PR_SET_TIMERSLACK, uintptr(usual), 0)
+	testenv.Require(t, errno == 0, "a build without cgo: %v", errno)
 	runtime.LockOSThread()
 	defer runtime.UnlockOSThread()
 	runtime.GOMAXPROCS(2)

@@ -13,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 // If guestVariable is set, the test binary is the program that is isolated, and mounts on the directory that it names.
@@ -63,9 +65,7 @@ func check(err error) {
 }
 
 func needIsolation(t testing.TB) {
-	if err := isolation.Err(); err != nil {
-		t.Skip(err)
-	}
+	testenv.Require(t, isolation.Err() == nil, "namespaces: %v", isolation.Err())
 }
 
 func TestNothingOutlivesAnIsolatedProgram(t *testing.T) {

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 const (
@@ -51,9 +53,7 @@ func newBench(t testing.TB, isolation Isolation) bench {
 
 func needFaults(t testing.TB) bench {
 	b := newBench(t, isolation)
-	if b.LeftOut() != "" {
-		t.Skip(b.LeftOut())
-	}
+	testenv.Require(t, b.LeftOut() == "", "all faults of the network: %s", b.LeftOut())
 	return b
 }
 

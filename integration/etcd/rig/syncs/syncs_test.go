@@ -7,15 +7,15 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"flotilla/internal/testutil/testenv"
 )
 
 // needKernel skips the test if err comes from missing rights or a missing feature of the kernel. Other errors fail it.
 func needKernel(t *testing.T, err error) {
 	t.Helper()
 	for _, lack := range []error{fs.ErrPermission, fs.ErrNotExist, errors.ErrUnsupported, syscall.EINVAL, syscall.ENODEV} {
-		if errors.Is(err, lack) {
-			t.Skip("this needs root, tracepoints and the seccomp of Linux 5.19: ", err)
-		}
+		testenv.Require(t, !errors.Is(err, lack), "root, tracepoints and the seccomp of Linux 5.19: %v", err)
 	}
 	if err != nil {
 		t.Fatal(err)

@@ -103,7 +103,7 @@ func (l *laboratory) build(checks []check) error {
 		pkg, tests := strings.CutSuffix(source, ".test")
 		args := []string{"build", "-ldflags=-s", "-overlay", overlay, "-o", l.binary(source), "."}
 		if tests {
-			args = []string{"test", "-c", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", l.binary(source), "."}
+			args = []string{"test", "-c", "-tags=integration", "-vet=off", "-ldflags=-s", "-overlay", overlay, "-o", l.binary(source), "."}
 		}
 		cmd := exec.Command("go", args...)
 		cmd.Dir = l.directory(pkg)

@@ -1,0 +1,12 @@
+package archive
+
+import (
+	"testing"
+
+	"flotilla/internal/testutil/testenv"
+)
+
+func TestMain(m *testing.M) {
+	testenv.UseFastDir()
+	m.Run()
+}

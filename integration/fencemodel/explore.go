@@ -17,28 +17,28 @@ type World struct {
 	Terms   wire.Term
 	Entries int
 	Crashes int
-	// Liar is a fourth party with a valid certificate, which stamps its frames as it likes.
+	// Forger is a fourth party with a valid certificate, which stamps its frames as it likes.
 	Liar bool
 }
 
-// Properties are what every state is held against; docs/internals/model/fence.pml says what each means.
+// Properties are what every state is checked against; docs/internals/model/fence.pml says what each means.
 var Properties = []string{
 	"OneHolder", "RisesByOne", "SavedTogether", "NeverFalls", "NothingStale", "NoStaleAuthority", "HealsInOneRoundTrip",
 	"CatchesUp", "Administrable",
 }
 
-// Broken is a property that does not hold, and the way there.
+// Broken is a property that does not hold, and the steps that lead there.
 type Broken struct {
 	Property, Detail string
 	Steps            []string
 }
 
-// Error names the property and the steps, the last one last.
+// Error names the property and the steps, in order.
 func (b *Broken) Error() string {
 	return fmt.Sprintf("%s: %s, after:\n  %s", b.Property, b.Detail, strings.Join(b.Steps, "\n  "))
 }
 
-// walk is one exploration, breadth first: the way to what is broken is a shortest one.
+// walk is one exploration, breadth first: so the path to a violation is a shortest one.
 type walk struct {
 	World
 	code  *Code
@@ -80,7 +80,7 @@ func (x *walk) step(s state, format string, args ...any) {
 	}
 }
 
-// holds notes that a property is broken in the present state, unless ok.
+// require notes that a property is broken in the present state, unless ok.
 func (x *walk) holds(property string, ok bool, format string, args ...any) {
 	assert.That(slices.Contains(Properties, property), "fencemodel: property %s is not listed", property)
 	if ok || x.found != nil {
@@ -169,7 +169,7 @@ func (x *walk) frames(n int) {
 	}
 }
 
-// lies returns the forged stamps that are worth trying on a node with this applied epoch.
+// forgedStamps returns the forged stamps that are worth trying on a node with this applied epoch.
 func lies(applied epoch.Epoch) []epoch.Stamp {
 	var all []epoch.Stamp
 	for _, e := range []epoch.Epoch{applied + 1, applied + epoch.MaxJump, applied + epoch.MaxJump + 1, math.MaxUint64} {
@@ -206,15 +206,15 @@ func (x *walk) heals(n int) {
 	}
 }
 
-// calm follows the present state until nothing moves, with no more elections and crashes, but with the liar if there is
-// one. The leader may be the node that has applied least or the one that has applied most: its log has all entries.
+// quiesce follows the present state until nothing moves, with no more elections and crashes, but with the forger if there is one.
+// The leader may be the node that has applied least or the one that has applied most: its log has all entries.
 func (x *walk) calm() {
 	for _, lead := range []int{0, nodes - 1} {
 		x.follow(x.at, lead)
 	}
 }
 
-// follow lets each node apply what the leader sends it while each hears the other.
+// follow lets each node apply what the leader sends it while each receives the other's frames.
 func (x *walk) follow(s state, lead int) {
 	var fences [nodes]Fence
 	for n := range fences {

@@ -51,7 +51,7 @@ func TestPlantedFaults(t *testing.T) {
 	}
 }
 
-// The specification and the exploration speak of the same properties.
+// The specification and the exploration name the same properties.
 func TestSpecificationAgrees(t *testing.T) {
 	raw, err := os.ReadFile("../../docs/internals/model/fence.pml")
 	if err != nil {
@@ -91,12 +91,12 @@ func (h heardIsNeeded) AdmitAuthority(s epoch.Stamp) error {
 	return &epoch.StaleError{Claimed: s.Applied, Current: h.Observed(), Authority: true}
 }
 
-// deaf is a faulty fence that checks each frame as usual, but learns no epoch from it.
+// nonLearning is a faulty fence that checks each frame as usual, but learns no epoch from it.
 type deaf struct{ *epoch.Holder }
 
 func (h deaf) Admit(s epoch.Stamp) error { return epoch.NewHolder(h.Applied()).Admit(s) }
 
-// credulous is a fence without maxLead.
+// unbounded is a fence without maxLead.
 type credulous struct{ stamp epoch.Stamp }
 
 func (c *credulous) holder() *epoch.Holder { return epoch.NewHolder(c.stamp.Applied) }
@@ -131,7 +131,7 @@ func twice(d Disk, c catalog.Command, torn bool) Disk {
 	return next
 }
 
-// apart saves the index in a transaction of its own, before the epoch's.
+// nonAtomic saves the index in a transaction of its own, before the epoch's.
 func apart(d Disk, c catalog.Command, torn bool) Disk {
 	if torn {
 		d.Applied = c.Index

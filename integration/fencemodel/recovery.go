@@ -44,8 +44,8 @@ type survivor struct {
 	shutOut bool
 }
 
-// ExploreRecovery visits every order in which three survivors can hear a lost majority that goes on, restart, and take the steps of a
-// recovery. It returns the number of states, and the first property of docs/internals/model/recovery.pml that is broken.
+// ExploreRecovery visits every order in which three survivors can receive frames from a lost majority that goes on, restart, and take the
+// steps of a recovery. It returns the number of states, and the first property of docs/internals/model/recovery.pml that is broken.
 func ExploreRecovery(code RecoveryCode) (states int, broken *Broken) {
 	seen, queue := map[split]bool{{}: true}, []split{{}}
 	for ; len(queue) > 0; queue = queue[1:] {

@@ -14,7 +14,7 @@ const (
 	maxEntries = 4
 )
 
-// Fence is what is asked of a node's epoch.Holder.
+// Fence is the interface of a node's epoch.Holder.
 type Fence interface {
 	Stamp() epoch.Stamp
 	Apply(epoch.Epoch)
@@ -39,7 +39,7 @@ var Real = Code{
 	Restart: func(saved epoch.Epoch) Fence { return epoch.NewHolder(saved) },
 	Save: func(disk Disk, c catalog.Command, torn bool) Disk {
 		if torn {
-			return disk // one transaction: nothing of it
+			return disk // it is one transaction, so a crash leaves none of it
 		}
 		return apply(disk, c)
 	},
@@ -57,7 +57,7 @@ func apply(d Disk, c catalog.Command) Disk {
 	s := catalog.View{Born: true, Applied: d.Applied, Epoch: d.Epoch, EpochTerm: d.Term}
 	next, _, err := s.After(c.Index, []catalog.Command{c})
 	if err != nil {
-		panic(err) // every command here is a good one
+		panic(err) // every command here is valid
 	}
 	return Disk{Applied: next.Applied, Epoch: next.Epoch, Term: next.EpochTerm}
 }
@@ -88,7 +88,7 @@ func (s *state) sort() {
 	})
 }
 
-// truth is the epoch after the first n entries: the number of terms that have counted their own bump.
+// expectedEpoch is the epoch after the first n entries: the number of terms that have counted their own bump.
 func (s *state) truth(n wire.Index) epoch.Epoch {
 	counted := map[wire.Term]bool{}
 	for _, e := range s.log[:n] {

@@ -2,10 +2,10 @@ package hostsim
 
 import "time"
 
-// anyLife marks a task that survives restarts of its host.
+// anyIncarnation marks a task that survives restarts of its host.
 const anyLife = -1
 
-// task is one thing to do. If it has a host, it waits while the host is paused, and is dropped when that life has ended.
+// task is one thing to do. If it has a host, it waits while the host is paused, and is dropped when that incarnation has ended.
 type task struct {
 	host *host
 	life int
@@ -15,10 +15,10 @@ type task struct {
 // after schedules do for d from now, on no host.
 func (s *Sim) after(d time.Duration, do func()) { s.agenda.Add(s.now+d, &task{do: do}) }
 
-// after schedules do for d from now, in the present life of h.
+// after schedules do for d from now, in the current incarnation of h.
 func (h *host) after(d time.Duration, do func()) { h.s.agenda.Add(h.s.now+d, &task{h, h.life, do}) }
 
-// inAnyLife is like after, and survives restarts.
+// afterInAnyIncarnation is like after, and survives restarts.
 func (h *host) inAnyLife(d time.Duration, do func()) {
 	h.s.agenda.Add(h.s.now+d, &task{h, anyLife, do})
 }
@@ -26,14 +26,14 @@ func (h *host) inAnyLife(d time.Duration, do func()) {
 // work is like after, for a task that calls the engine.
 func (h *host) work(d time.Duration, do func()) { h.after(d, func() { h.on(h.life, do) }) }
 
-// on runs do in the given life of h, and then pumps the engine. It defers do while h is paused, and drops it if h is down.
+// on runs do in the given incarnation of h, and then pumps the engine. It defers do while h is paused, and drops it if h is down.
 func (h *host) on(life int, do func()) {
 	switch {
 	case !h.up || h.life != life:
 	case h.paused():
 		h.work(h.pausedTo-h.s.now, do)
 	default:
-		if do(); h.up { // else what was done has ended the process
+		if do(); h.up { // otherwise do has ended the process
 			h.s.pump(h)
 		}
 	}

@@ -93,7 +93,7 @@ type try struct {
 	caller  *int
 	call    *multiraft.Call // while the engine works on it
 	over    bool            // the client has gone on
-	done    bool            // the host has answered
+	done    bool            // the host has answered 
 	result  multiraft.Result
 	err     error
 }
@@ -130,7 +130,7 @@ func (s *Sim) move(c *client) {
 	c.home = pick(s.rng, members...)
 }
 
-// beginPhase begins a busy or a quiet time.
+// beginPhase begins a busy or a idle phase.
 func (s *Sim) beginPhase() {
 	s.busy = !s.busy
 	mean := s.plan.QuietMean
@@ -150,7 +150,7 @@ func (s *Sim) wake() {
 	}
 }
 
-// rest schedules a client's next operation.
+// scheduleNext schedules a client's next operation.
 func (s *Sim) rest(c *client) {
 	if s.heal.begun {
 		return
@@ -162,7 +162,7 @@ func (s *Sim) rest(c *client) {
 	s.after(between(s.rng, 0, 2*mean), func() { s.think(c) })
 }
 
-// rouse starts the clients of a new group.
+// startClients starts the clients of a new group.
 func (s *Sim) rouse(g wire.GroupID) {
 	for _, c := range s.clients {
 		if c.group == g && c.op == nil {
@@ -175,13 +175,13 @@ func (s *Sim) clientDelay() time.Duration {
 	return between(s.rng, 50*time.Microsecond, 2*time.Millisecond)
 }
 
-// think has an idle client begin an operation.
+// beginOperation has an idle client begin an operation.
 func (s *Sim) think(c *client) {
 	if c.op != nil {
 		return
 	}
 	if s.fates[c.group] != groupLives {
-		return // rouse wakes it
+		return // startClients wakes it
 	}
 	s.operations++
 	op := &operation{id: s.operations, session: c.session, final: s.heal.begun}
@@ -363,7 +363,7 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	s.after(s.clientDelay(), func() { s.answer(t) })
 }
 
-// overdue times a try out at the client.
+// timeOut times a try out at the client.
 func (s *Sim) overdue(t *try) {
 	if !t.over {
 		t.err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "no answer"}
@@ -458,7 +458,7 @@ func (s *Sim) succeed(t *try) {
 	}
 }
 
-// follow has a client look for what it has written on any node.
+// follow has a client read its own write on any node.
 func (s *Sim) follow(t *try, revision kv.Revision) {
 	s.operations++
 	c := t.c

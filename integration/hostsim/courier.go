@@ -14,11 +14,11 @@ import (
 	"flotilla/snapshotstream/courier"
 )
 
-// Simulated hosts run the product's courier. Its blocking calls run as coroutines: one at a time, and only when the agenda
-// resumes them, so the seed still determines the run. The streams are imitated (stream.go). Pacing and deadlines are off,
-// because they follow the real clock.
+// Simulated hosts run the product's courier. Its blocking calls run as coroutines: one at a time, and only when the event
+// queue resumes them, so the seed still determines the run. The streams are imitated (stream.go). Pacing and deadlines are
+// off, because they follow the real clock.
 
-// hostCourier is the courier of one life of a host.
+// hostCourier is the courier of one incarnation of a host.
 type hostCourier struct {
 	*courier.Courier
 	s        *Sim
@@ -61,7 +61,7 @@ func (h *host) stopCourier() {
 	}
 }
 
-// within runs do after a random time of at most d, if the process still lives then.
+// within runs do after a random time of at most d, if the process still runs then.
 func (c *hostCourier) within(d time.Duration, do func()) {
 	if delay := between(c.s.rng, 0, d); !c.dead {
 		c.h.work(delay, do)
@@ -200,7 +200,7 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 	}
 }
 
-// inquire makes a request of the engine of h, checks that it is answered exactly once, and schedules then with the answer.
+// callEngine makes a request of the engine of h, checks that it is answered exactly once, and schedules then with the answer.
 func (s *Sim) inquire(h *host, what string, ask func(done func(error)), then func(error)) {
 	answered := s.expect(h, what)
 	ask(func(err error) {

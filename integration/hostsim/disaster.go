@@ -13,11 +13,11 @@ import (
 
 // disaster is the loss of three of group 0's five voters, in a cluster of seven nodes whose data groups all keep their majority.
 //
-// The lost nodes are only cut off. They go on with group 0 among themselves, and are within reach again as soon as all survivors have
-// shut them out. Meanwhile two operators run the recovery, and the other faults of the plan interrupt it.
+// The lost nodes are only cut off. They continue group 0 among themselves, and are reachable again as soon as all survivors have shut
+// them out. Meanwhile two operators run the recovery, and the other faults of the plan interrupt it.
 type disaster struct {
 	gone []wire.NodeID
-	// apart says that the network separates the lost nodes from the others.
+	// partitioned says that the network separates the lost nodes from the others.
 	apart           bool
 	recovered, over bool
 }
@@ -37,13 +37,13 @@ func (h *host) lost() bool { return slices.Contains(h.s.disaster.gone, h.id) }
 // forked reports whether h has a history of group g of its own, which the checkers must not compare with the others.
 func (h *host) forked(g wire.GroupID) bool { return g == wire.MetadataGroup && h.lost() }
 
-// misses reports whether the disaster or the recovery keeps h from hearing node n.
+// cannotHear reports whether the disaster or the recovery keeps h from hearing node n.
 func (h *host) misses(n wire.NodeID) bool {
 	d := &h.s.disaster
 	return d.apart && h.lost() != slices.Contains(d.gone, n) || slices.Contains(h.shutOut, n) && h.s.plan.sabotage != openDoor
 }
 
-// awaitDisaster makes learners of two founders, and then has the disaster strike.
+// awaitDisaster makes learners of two founders, and then starts the disaster.
 func (s *Sim) awaitDisaster() {
 	m := s.memberships[wire.MetadataGroup]
 	if meta, _ := s.newest().FindGroup(wire.MetadataGroup); len(m.Voters) != 5 || !meta.Settled() {
@@ -76,7 +76,7 @@ func (s *Sim) setApart(apart bool) {
 
 func (s *Sim) survivors() []*host { return slices.DeleteFunc(slices.Clone(s.hosts), (*host).lost) }
 
-// goOnAlone has the lost nodes use up terms, epochs and a group's id.
+// continueInMinority has the lost nodes use up terms, epochs and a group's id.
 func (s *Sim) goOnAlone() {
 	if s.disaster.over {
 		return
@@ -146,7 +146,7 @@ func (s *Sim) operateRecovery() {
 	}
 }
 
-// forgetLostHistory has the checkers drop what no survivor has applied. They still hold the recovery to everything else.
+// forgetLostHistory has the checkers drop what no survivor has applied. They still check the recovery against everything else.
 func (s *Sim) forgetLostHistory() {
 	var applied wire.Index
 	var highest epoch.Epoch

@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// errIO is what a failing disk says.
+// errIO is the error of a failing disk.
 var errIO = errors.New("input/output error")
 
 // disk is a host's log store: an in-memory store with atomic commits and injected faults. A successful commit is durable.
@@ -25,7 +25,7 @@ type disk struct {
 	starts []byte
 	// journal is nil before the first commit of a process.
 	journal *journalled
-	// fate is that of the injected failure.
+	// outcome is that of the injected failure.
 	fate logstoretest.Fate
 }
 
@@ -104,7 +104,7 @@ func (d *disk) termBefore(earlier []wire.LogUpdate, u *wire.LogUpdate) wire.Term
 	return term
 }
 
-// stored tells the checkers what a commit has put on a disk.
+// stored reports to the checkers what a commit has put on a disk.
 func (s *Sim) stored(h *host, batch []wire.LogUpdate) {
 	s.stats.Commits++
 	for i := range batch {

@@ -17,11 +17,11 @@
 //
 // Certificates, join tokens, the wait for an old directory to disconnect, and steward.ReplaceDisk are not simulated.
 //
-// Nodes crash, pause, join, leave and lose their disks. Groups are created, imported and deleted. Snapshots rot, are damaged in
-// transit and meet full disks. Zones crash and change, dead nodes are replaced, and a made-up load moves replicas (placing.go).
-// Peers learn of most crashes at once, and now and then take a live node for dead (link.go).
-// Only one disk is lost at a time, and only when every group can survive that.
-// With DrawDisaster, group 0 loses its majority and package recovery brings it back; only its calls and its file are imitated (disaster.go).
+// Nodes crash, pause, join, leave and lose their disks. Groups are created, imported and deleted. Snapshots are corrupted on disk, are
+// damaged in transit and meet full disks. Zones crash and change, dead nodes are replaced, and a synthetic load moves replicas (placing.go).
+// Peers learn of most crashes at once, and now and then wrongly consider a live node dead (link.go). Only one disk is lost at a time, and
+// only when every group can survive that. With DrawDisaster, group 0 loses its majority and package recovery brings it back; only its calls
+// and its file are imitated (disaster.go).
 //
 // A seed determines the cluster, the mix of faults, the load and the schedule. The same seed and code give the same run and the
 // same Result.Hash. One to three times per run the faults stop and the cluster must heal: one leader per group, equal states,

@@ -47,7 +47,7 @@ func (s *Sim) repeat(mean time.Duration, inject func()) {
 	}
 }
 
-// disturb injects a fault after d, and repeats it from then on.
+// injectAfter injects a fault after d, and repeats it from then on.
 func (s *Sim) disturb(d, mean time.Duration, inject func()) {
 	round := s.round
 	s.after(d, func() {
@@ -59,7 +59,7 @@ func (s *Sim) disturb(d, mean time.Duration, inject func()) {
 	})
 }
 
-// alert makes the clients busy after about every third fault. Without load, its effects would go unseen.
+// boostLoad makes the clients busy after about every third fault. Without load, its effects would go unseen.
 func (s *Sim) alert() {
 	if s.heal.begun || chance(s.rng, 650) {
 		return
@@ -73,7 +73,7 @@ func (s *Sim) alert() {
 	}
 }
 
-// glance reads a key at a host, of a group that it leads or believes to lead if there is one. The answer must not be stale.
+// probeRead reads a key at a host, of a group that it leads or believes to lead if there is one. The answer must not be stale.
 func (s *Sim) glance(h *host) {
 	g := 1 + wire.GroupID(s.rng.IntN(int(s.plan.groups())-1))
 	for led := range s.plan.groups() - 1 {
@@ -103,7 +103,7 @@ func (s *Sim) glance(h *host) {
 	})
 }
 
-// someone draws a random host. Every other time, it is one that leads a group.
+// randomHost draws a random host. Every other time, it is one that leads a group.
 func (s *Sim) someone() *host {
 	if chance(s.rng, 500) {
 		g := wire.GroupID(s.rng.IntN(int(s.plan.groups())))
@@ -127,7 +127,7 @@ func (s *Sim) crashSome() {
 	}
 }
 
-// pause stops a process without telling it, as SIGSTOP does.
+// pause stops a process without notifying it, as SIGSTOP does.
 func (s *Sim) pause(h *host) {
 	if !h.up || h.paused() {
 		return
@@ -159,14 +159,14 @@ func (s *Sim) cut() {
 	switch s.rng.IntN(6) {
 	case 0: // one node alone
 		s.sever([]*host{one}, rest, true, true)
-	case 1: // two camps
+	case 1: // two sides
 		s.rng.Shuffle(len(hosts), func(i, j int) { hosts[i], hosts[j] = hosts[j], hosts[i] })
 		k := s.rng.IntN(len(hosts))
 		s.sever(hosts[:k], hosts[k:], true, true)
-	case 2: // one node is heard and hears nothing, or the other way round
+	case 2: // one node can send but not receive, or the other way round
 		out := chance(s.rng, 500)
 		s.sever([]*host{one}, rest, out, !out)
-	case 3: // two camps with one node in both
+	case 3: // two sides with one node in both
 		s.sever(rest[:len(rest)/2], rest[len(rest)/2:], true, true)
 	case 4: // any links
 		for _, l := range s.links {
@@ -209,7 +209,7 @@ func ids(hosts []*host) (out []wire.NodeID) {
 	return out
 }
 
-// mend makes all links whole.
+// restoreLinks ends all partitions.
 func (s *Sim) mend() {
 	s.tell("all links are whole")
 	for _, l := range s.links {
@@ -220,7 +220,7 @@ func (s *Sim) mend() {
 	}
 }
 
-// hurtDisk injects a random fault into the disk, the catalog or a machine of h.
+// injectDiskFault injects a random fault into the disk, the catalog or a machine of h.
 func (s *Sim) hurtDisk(h *host) {
 	if !h.up || h.failed || h.disk.full {
 		return
@@ -283,7 +283,7 @@ func (s *Sim) expect(h *host, what string) (answered func()) {
 	return func() { s.broken("callers", s.checks.callers.Answered(caller)) }
 }
 
-// order makes a request that comes from no client, with a timeout, and checks that it is answered once.
+// adminRequest makes a request that comes from no client, with a timeout, and checks that it is answered once.
 func (s *Sim) order(h *host, what string, ask func(done func(error)) *multiraft.Call) {
 	answered := s.expect(h, what)
 	call := ask(func(err error) {

@@ -12,9 +12,9 @@ type forward struct {
 	s        *Sim
 	id       int
 	from, to *host
-	life     int                 // of from
-	toLife   int                 // of to, once it serves
-	done     func([]byte, error) // nil once told
+	life     int                 // the incarnation of from
+	toLife   int                 // the incarnation of to, once it serves
+	done     func([]byte, error) // nil once it was called
 	serving  *multiraft.Call
 }
 
@@ -34,7 +34,7 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 	return func() { f.cancel(l) }
 }
 
-// complete tells the caller, if it waits.
+// complete notifies the caller, if it waits.
 func (f *forward) complete(reply []byte, err error) {
 	f.from.on(f.life, func() {
 		if done := f.done; done != nil {
@@ -53,7 +53,7 @@ func (f *forward) lost() {
 	f.complete(nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "connection ended before the reply"})
 }
 
-// cancel gives up on a request and tells the peer.
+// cancel gives up on a request and notifies the peer.
 func (f *forward) cancel(l *link) {
 	f.done = nil
 	l.forget(f)
@@ -100,7 +100,7 @@ func (s *Sim) arriveForward(h *host, in *frame) {
 	}
 }
 
-// serve hands a request to the engine. A request carries authority, so its sender must have applied the current epoch.
+// serve hands a request to the engine. A request needs authority, so its sender must have applied the current epoch.
 func (s *Sim) serve(h *host, in *frame) {
 	f, conn := in.forward, in.conn
 	l := in.link
@@ -132,7 +132,7 @@ func (s *Sim) serve(h *host, in *frame) {
 	}
 }
 
-// travelled returns err after a round trip through the wire encoding.
+// roundTripped returns err after a round trip through the wire encoding.
 func travelled(err error) *wire.Error {
 	e := &wire.Error{Code: wire.CodeUnknownOutcome, Detail: err.Error()}
 	if w, ok := err.(*wire.Error); ok { // the engine's are

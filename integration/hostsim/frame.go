@@ -43,7 +43,7 @@ type frame struct {
 	kind     frameKind
 	lane     int
 	link     *link
-	conn     int // the connection's life
+	conn     int // the number of the connection
 	// generation is that of the data directory it comes from.
 	generation   wire.Generation
 	registration wire.Registration
@@ -140,7 +140,7 @@ func (s *Sim) write(h *host, f *frame) {
 	s.carry(f)
 }
 
-// carry draws when a frame arrives.
+// scheduleArrival draws when a frame arrives.
 func (s *Sim) carry(f *frame) {
 	p := &s.plan
 	at := s.now + between(s.rng, p.DelayMin, p.DelayMax)
@@ -164,7 +164,7 @@ func (s *Sim) arrive(h *host, f *frame) {
 		s.stats.Lost++
 		s.note("lost %v", f)
 		return
-	case cut: // a stream repeats what was lost for as long as its connection stands
+	case cut: // a stream repeats what was lost for as long as its connection is open
 		h.inAnyLife(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), func() { s.arrive(h, f) })
 		return
 	case !h.knows(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration: // the connection is about to be closed
@@ -191,7 +191,7 @@ func (s *Sim) arrive(h *host, f *frame) {
 		}
 		h.engine().HandleMessages(f.from.id, f.msgs)
 	case frameRefused:
-		// The stamp has taught h the new epoch. Forwards are sent again; Raft repeats its own messages.
+		// h has learned the new epoch from the stamp. Forwards are sent again; Raft repeats its own messages.
 		if f.refused.lane == laneForward {
 			s.write(h, f.refused)
 		}

@@ -15,7 +15,7 @@ import (
 const (
 	// probeInterval is the interval between checks whether the cluster has healed.
 	probeInterval = 500 * time.Millisecond
-	// calmTimeouts is for how many election timeouts a healed cluster must keep its leaders and terms.
+	// stableTimeouts is for how many election timeouts a healed cluster must keep its leaders and terms.
 	calmTimeouts = 10
 	// healTimeouts election timeouts plus healTime is how long healing may take after the last pause has ended.
 	healTimeouts = 60
@@ -24,11 +24,11 @@ const (
 	placeTime = 2 * time.Minute
 )
 
-// healing is the end of a round: no more faults, and the cluster must come to rest.
+// healing is the end of a round: no more faults, and the cluster must become stable.
 type healing struct {
 	begun, done bool
 	limit       time.Duration
-	// calmSince is when the cluster had healed, calm its leaders and terms then.
+	// stableSince is when the cluster had healed, and stable has its leaders and terms at that time.
 	calmSince time.Duration
 	calm      string
 }
@@ -78,7 +78,7 @@ func (s *Sim) beginRound() {
 	s.after(s.plan.Length, s.beginHealing)
 }
 
-// probe looks whether the cluster has healed.
+// probe checks whether the cluster has healed.
 func (s *Sim) probe() {
 	switch why := s.ailing(); {
 	case why == "" && s.round < s.plan.Rounds:
@@ -95,7 +95,7 @@ func (s *Sim) probe() {
 	}
 }
 
-// ailing returns what is still wrong, "" when nothing is.
+// unhealed returns what is still wrong, "" when nothing is.
 func (s *Sim) ailing() string {
 	if s.plan.Disaster && !s.disaster.over {
 		return "group 0 is not recovered"

@@ -32,13 +32,13 @@ type host struct {
 	// known is the epoch of the catalog as of its last transaction with a known outcome.
 	known epoch.Epoch
 	stage stage
-	// ghost is a lost data directory. While haunted is set, the node runs from the lost one and ghost holds the new one.
+	// staleDir is a lost data directory. While onStaleDir is set, the node runs from the lost one and staleDir holds the new one.
 	ghost   *directory
 	haunted bool
 	// reverted says that the directory is an older image of itself.
 	reverted bool
 
-	// life counts starts; tasks of an earlier life are stale.
+	// incarnation counts starts; tasks of an earlier incarnation are stale.
 	life     int
 	pausedTo time.Duration
 	// broken is the data group whose snapshots on this disk were all damaged, or 0.
@@ -46,7 +46,7 @@ type host struct {
 	process
 }
 
-// process is the part of a host that begins anew with each start.
+// process is the part of a host that is reset at each start.
 type process struct {
 	up       bool
 	courier  *hostCourier // nil before its first use
@@ -57,25 +57,25 @@ type process struct {
 	watchers []*multiraft.Watcher
 	keyspace *keyspaceNode
 	tries    []*try // pending client requests
-	// orders are the pending requests that do not come from a client.
+	// adminRequests are the pending requests that do not come from a client.
 	orders   []*int
-	turning  bool // a turn is on the agenda
+	turning  bool // a turn is scheduled
 	applying bool
 	saving   bool // a snapshot is being written
 	starting bool // groups are being opened
-	dying    bool // the power is cut, and the crash is on the agenda
+	dying    bool // the power is cut, and the crash is scheduled
 	rots     bool // the next crash damages a snapshot
 	ready    bool
 	stopping bool
 	failed   bool // its log has halted, or a group quarantined
-	// catalogFate applies to the catalog's next transaction.
+	// catalogOutcome applies to the catalog's next transaction.
 	catalogFate catalogFate
 	hung        time.Duration
 	steward     stewardState
 	sleep       sleepWatch
 }
 
-// catalogFate says whether a transaction succeeds, fails and is lost, or fails although it reached the disk.
+// catalogOutcome says whether a transaction succeeds, fails and is lost, or fails although it reached the disk.
 type catalogFate uint8
 
 const (
@@ -102,7 +102,7 @@ func (h *host) lying() bool {
 	return h.s.plan.sabotage == forgetfulDisk || h.s.plan.sabotage == earlyAck
 }
 
-// newHost makes a host with the data directory of a newborn cluster.
+// newHost makes a host with the data directory of a newly founded cluster.
 func (s *Sim) newHost(id wire.NodeID) *host {
 	h := &host{s: s, id: id, tick: s.plan.Heartbeat}
 	if k := int64(s.plan.Skew); k > 0 {
@@ -124,7 +124,7 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 	return h
 }
 
-// birth returns the catalog of a founding member.
+// initialCatalog returns the catalog of a founding member.
 func (s *Sim) birth(id wire.NodeID) catalog.View {
 	c := catalog.View{
 		Born: true, Identity: catalog.Identity{ClusterID: wire.ClusterID{1}, ClusterName: "simulated", NodeID: id, Generation: wire.Generation(id)},
@@ -205,7 +205,7 @@ func (s *Sim) start(h *host) {
 	s.pump(h)
 }
 
-// groupConfig is what an engine is told of a group.
+// groupConfig returns the engine's configuration for a group.
 func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 	g, _ := h.catalog.FindGroup(id)
 	cfg := multiraft.GroupConfig{ID: id, Machine: &metadata{h}, Applied: h.catalog.Applied, Vet: catalog.VetChange}
@@ -231,7 +231,7 @@ func (s *Sim) watchGroup(h *host, g wire.GroupID) {
 	s.broken("engine", err)
 }
 
-// inspect tells the checkers what is on the disk.
+// inspect reports to the checkers what is on the disk.
 func (s *Sim) inspect(h *host) {
 	for g := range s.plan.groups() {
 		st, _ := h.disk.State(g)
@@ -253,7 +253,7 @@ func (s *Sim) crash(h *host) {
 	s.missDead(h)
 }
 
-// die is a crash, and a start some time after it.
+// crashAndRestart crashes h, and starts it again some time later.
 func (s *Sim) die(h *host) {
 	if !h.up {
 		return
@@ -263,7 +263,7 @@ func (s *Sim) die(h *host) {
 	s.restart(h, s.plan.DownMax)
 }
 
-// bury discards the state of a process that has ended.
+// discardProcess discards the state of a process that has ended.
 func (s *Sim) bury(h *host) {
 	s.countSleeps(h)
 	for _, t := range h.tries {

@@ -16,8 +16,8 @@ import (
 	"flotilla/snapshotstream"
 )
 
-// importing is one call of Admin.ImportGroup, with random delays between its steps. It dies with its process. The next process
-// does not know the token, so its steward cancels the import.
+// importCall is one call of Admin.ImportGroup, with random delays between its steps. It dies with its process. The next
+// process does not know the token, so its steward cancels the import.
 type importing struct {
 	s        *Sim
 	h        *host
@@ -28,9 +28,9 @@ type importing struct {
 	answered func()
 	id       wire.GroupID // 0 before this process knows it
 	at       wire.Snapshot
-	// over: the caller has an answer or has left.
+	// over is set once the caller has an answer or has left.
 	over bool
-	// announced: EndImport was proposed, and may be applied even after a restart.
+	// announced is set once EndImport was proposed. It may be applied even after a restart.
 	announced bool
 	// first is the first index of the replica's log at that time, or 0.
 	first wire.Index
@@ -89,7 +89,7 @@ func (im *importing) next(step func()) {
 	im.after(between(s.rng, 0, s.plan.StepMax), step)
 }
 
-// again repeats do while steward.ImportRetries allows it, and passes the last error to then.
+// retry repeats do while steward.ImportRetries allows it, and passes the last error to then.
 func (im *importing) again(do func(then func(error)), then func(error)) {
 	do(func(err error) {
 		switch {
@@ -102,7 +102,7 @@ func (im *importing) again(do func(then func(error)), then func(error)) {
 	})
 }
 
-// insist proposes c until it gets a result.
+// proposeUntilDone proposes c until it gets a result.
 func (im *importing) insist(c catalog.Change, then func(catalog.Result, error)) {
 	var result catalog.Result
 	im.again(func(then func(error)) {
@@ -175,7 +175,7 @@ func (im *importing) create() {
 	})
 }
 
-// goOn returns a callback that schedules step on success and ends the import on failure.
+// onSuccess returns a callback that schedules step on success and ends the import on failure.
 func (im *importing) goOn(step func()) func(error) {
 	return func(err error) {
 		switch {
@@ -198,7 +198,7 @@ func (im *importing) lead() {
 	}, im.goOn(im.announce))
 }
 
-// knock proposes a command before the import has finished. It must not be acknowledged yet.
+// proposeEarly proposes a command before the import has finished. It must not be acknowledged yet.
 func (im *importing) knock() {
 	s, h, g := im.s, im.h, im.id
 	command := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})

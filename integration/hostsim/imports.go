@@ -22,9 +22,9 @@ type Imports struct {
 	Imported int
 	// ImportEvery is the mean time between two.
 	ImportEvery time.Duration
-	// StepMax bounds the delay between two steps. PatienceMax bounds how long an impatient caller waits.
+	// StepMax bounds the delay between two steps. TimeoutMax bounds the timeout of a caller that has one.
 	StepMax, PatienceMax time.Duration
-	// Unfit is the rate of damaged exports. Leave is the rate of steps at which the caller leaves.
+	// Damaged is the rate of damaged exports. Leave is the rate of steps at which the caller leaves.
 	Unfit, Leave int
 }
 
@@ -41,7 +41,7 @@ func (p *Plan) drawImports() {
 	p.Unfit, p.Leave = pick(r, 0, 200), pick(r, 0, 50)
 }
 
-// lasting is a key that no client writes, so its imported value must stay.
+// constantKey is a key that no client writes, so its imported value must stay.
 var lasting = []byte("lasting")
 
 // export is an exported group of another cluster.
@@ -54,7 +54,7 @@ type export struct {
 	last  kv.Revision
 }
 
-// newExport makes an export with foreign members, the key lasting, and some keys that clients use.
+// newExport makes an export with foreign members, constantKey, and some keys that clients use.
 func (s *Sim) newExport() *export {
 	x := &export{at: wire.Snapshot{Index: wire.Index(10 + s.rng.IntN(200)), Term: wire.Term(1 + s.rng.IntN(9)), Membership: wire.Membership{Voters: []wire.NodeID{97, 98, 99}}}}
 	m := kv.New()
@@ -125,7 +125,7 @@ func (s *Sim) ended(im *importing, made bool) {
 	s.broken("imports", s.checks.imports.Made(g, im.first))
 }
 
-// takenBack records a cancelled import. working says that its node cancelled it while still running it, which is a violation.
+// importCancelled records a cancelled import. working says that its node cancelled it while still running it, which is a violation.
 func (s *Sim) takenBack(im *importing, working bool) {
 	s.stats.TakenBack++
 	s.tell("the import of group %d by node %d is taken back", im.given, im.h.id)
@@ -158,7 +158,7 @@ func (s *Sim) announcing(h *host) bool {
 	})
 }
 
-// unmade reports whether a quarantine is expected: an import found no space, or a deleted group's snapshot is already gone.
+// quarantineExpected reports whether a quarantine is expected: an import found no space, or a deleted group's snapshot is already gone.
 func (s *Sim) unmade(h *host, g wire.GroupID, err error) bool {
 	known, _ := h.catalog.FindGroup(g)
 	return s.fates[g] != groupLives && errors.Is(err, wire.ErrNoSpace) || known.Deleted && errors.Is(err, raft.ErrInconsistent)
@@ -172,7 +172,7 @@ func (h *host) strays() []wire.GroupID {
 	})
 }
 
-// holds checks that a machine still has the imported value of lasting.
+// holds checks that a machine still has the imported value of constantKey.
 func (s *Sim) holds(m *machine) {
 	if s.plan.Imported == 0 || s.isKeyspace(m.group) {
 		return

@@ -28,7 +28,7 @@ func importPlan(seed uint64) Plan {
 	return p
 }
 
-// TestImportsAreWhole: a group that is made of an export is there as a whole or not at all, whatever happens at any step.
+// A group that is imported from an export exists completely or not at all, whatever happens at any step.
 func TestImportsAreWhole(t *testing.T) {
 	seeds := uint64(8)
 	if testing.Short() {

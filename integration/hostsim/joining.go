@@ -20,13 +20,13 @@ type stage uint8
 
 const (
 	stageMember stage = iota
-	// stageOutside: its data directory is empty, and it asks members to take it in.
+	// stageOutside: its data directory is empty, and it asks members to admit it.
 	stageOutside
 	// stageGone: it was removed and is switched off.
 	stageGone
 )
 
-// fate is the state of a group.
+// groupState is the state of a group.
 type fate uint8
 
 const (
@@ -36,7 +36,7 @@ const (
 	groupDeleted
 )
 
-// newcomer adds a new node, unless the cluster is large enough.
+// addNode adds a new node, unless the cluster is large enough.
 func (s *Sim) newcomer() {
 	if len(s.hosts) == maxNodes-1 || len(s.living()) > 7 || s.reverting() {
 		return
@@ -68,13 +68,13 @@ func (h *host) knows(n wire.NodeID, came wire.Generation, says wire.Registration
 		(known.Generation == 0 || known.Generation == came || says.Overrules(h.catalog.Applied, h.catalog.Identity.Generation))
 }
 
-// reached tells the checkers of messages that the engine of h is about to be given.
+// reached reports to the checkers the messages that the engine of h is about to be given.
 func (s *Sim) reached(h *host, f *frame) {
 	known, _ := h.catalog.Topology.Find(f.from.id)
 	s.broken("identities", s.checks.identities.Reached(h.id, f.from.id, f.generation, known.Generation, known.State == catalog.NodeRemoved))
 }
 
-// speaks checks an outgoing message against the tombstones.
+// checkSent checks an outgoing message against the tombstones.
 func (s *Sim) speaks(h *host, m *wire.Message) error {
 	if m.Type == wire.MsgGroupRefused || h.obsolete() {
 		return nil
@@ -82,7 +82,7 @@ func (s *Sim) speaks(h *host, m *wire.Message) error {
 	return s.checks.tombstones.Served(h.id, m.Group)
 }
 
-// living returns the members that were not removed.
+// remainingMembers returns the members that were not removed.
 func (s *Sim) living() []*host {
 	return slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h.stage != stageMember })
 }
@@ -119,7 +119,7 @@ func (s *Sim) join(h *host) {
 	s.tell("node %d asks node %d to admit generation %d, old %d", h.id, m.id, own, c.Old)
 	life := h.life
 	s.propose(m, c, func(r catalog.Result, err error) {
-		if err != nil || h.life != life { // in a later life, another attempt has succeeded
+		if err != nil || h.life != life { // in a later incarnation, another attempt has succeeded
 			return
 		}
 		switch admitted, err := steward.Admitted(h.id, r.Outcome); {
@@ -144,7 +144,7 @@ func (h *host) base(view *catalog.View) (steward.Base, error) {
 	return steward.Base{Index: view.Applied, Term: term, Members: st.Members}, err
 }
 
-// welcome starts h from the reply of member m. If there is no usable reply yet, h asks again later.
+// finishJoin starts h from the reply of member m. If there is no usable reply yet, h asks again later.
 func (s *Sim) welcome(h, m *host) {
 	own := h.catalog.Identity.Generation
 	start, err := steward.ReadWelcome(steward.Welcome(&m.catalog, h.id, own, m.base), h.id, own)

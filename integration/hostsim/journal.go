@@ -25,7 +25,7 @@ type journalled struct {
 	next    uint64
 	fed     journal.Cursor
 	spare   [][]byte // buffers of released records
-	// doubtful is the record whose sync failed, and kept says that all of it reached the disk.
+	// uncertain is the record whose sync failed, and kept says that all of it reached the disk.
 	doubtful []byte
 	kept     bool
 }

@@ -17,7 +17,7 @@ import (
 // longestTTL is in seconds. It exceeds the grace that a new leader gives.
 const longestTTL = 90
 
-// visitKeyspace has a client of the keyspace send one request. As etcd's clients do, it repeats none.
+// keyspaceRequest has a client of the keyspace send one request. As etcd's clients do, it repeats none.
 func (s *Sim) visitKeyspace(c *client) {
 	op, h, k := c.op, s.hosts[c.home-1], s.keyspace
 	finish := func(err error) {
@@ -52,7 +52,7 @@ func (s *Sim) visitKeyspace(c *client) {
 	})
 }
 
-// extendLease renews a lease in the memory of h, which takes itself for the leader, or else through the log.
+// extendLease renews a lease in the memory of h, which believes that it leads, or else through the log.
 func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 	asked, term := s.now, h.leadsKeyspace()
 	var answered [etcdfield.LeaseKeepAliveResponseTTL + 1]int64
@@ -150,7 +150,7 @@ func encodeTxn(t *check.Txn) []byte {
 	return b
 }
 
-// learnKeyspace plays a command to the checkers when the first node applies it.
+// learnKeyspace reports a command to the checkers when the first node applies it.
 func (s *Sim) learnKeyspace(c *multiraft.Command, result []byte) {
 	k := s.keyspace
 	answer, refusal := mvccwire.ReadAnswer(result)

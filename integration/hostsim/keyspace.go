@@ -32,7 +32,7 @@ type keyspace struct {
 	leases    check.Leases
 	// txns has the meaning of each transaction that was sent, by its command.
 	txns map[string]*check.Txn
-	// acknowledged is the latest revision that a client has heard of, and lastLease the latest id that one has asked for.
+	// acknowledged is the latest revision that a client has seen, and lastLease the latest id that one has asked for.
 	acknowledged, lastLease int64
 	watchers                [3]keyWatcher
 	elected                 map[wire.Term]time.Duration
@@ -89,7 +89,7 @@ func (s *Sim) closeKeyspace() {
 	s.broken("disk", os.RemoveAll(s.keyspace.dir))
 }
 
-// openStore gives a new process a copy of the files that the last one left. The original stays for ghosts and images.
+// openStore gives a new process a copy of the files that the last one left. The original stays for stale directories and images.
 func (s *Sim) openStore(h *host) {
 	if s.keyspace == nil {
 		return
@@ -160,7 +160,7 @@ func (s *Sim) tickKeyspace(h *host) {
 	s.serveWatches(h)
 }
 
-// leadsKeyspace returns the term in which h takes itself for the keyspace's leader, or 0.
+// leadsKeyspace returns the term in which h believes that it leads the keyspace, or 0.
 func (h *host) leadsKeyspace() wire.Term {
 	if st := h.status(keyspaceGroup); st.Leader == h.id && st.Err == nil {
 		return st.Term
@@ -200,8 +200,8 @@ func (s *Sim) expireLeases(h *host) {
 	}
 }
 
-// keyspaceAiling returns what the keyspace of a healed cluster has yet to do: let all leases expire and deliver all events.
-// Then every replica must hold the keys of the model.
+// keyspaceUnhealed returns what the keyspace of a healed cluster has yet to do: let all leases expire and deliver all
+// events. Then every replica must hold the keys of the model.
 func (s *Sim) keyspaceAiling() string {
 	k := s.keyspace
 	if k == nil {

@@ -18,7 +18,7 @@ func keyspacePlan(seed uint64) Plan {
 	return p
 }
 
-// TestKeyspaces: revisions, watches and leases hold under faults. It adds seeds until each rare event has happened.
+// Revisions, watches and leases stay correct under faults. The test adds seeds until each rare event has happened.
 func TestKeyspaces(t *testing.T) {
 	var sum Stats
 	for seed := uint64(1); seed <= 4 || min(sum.Unflushed, sum.Expired, sum.Spared, sum.Extended, sum.Delivered, sum.Outrun) == 0; seed++ {

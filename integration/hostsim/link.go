@@ -11,7 +11,7 @@ type link struct {
 	a, b *host   // by id
 	cut  [2]bool // from a to b, from b to a
 	up   bool
-	// life numbers connections; what was on its way in an earlier one is gone.
+	// conn numbers the connections. What was in flight on an earlier one is lost.
 	life int
 	// review numbers changes of the network and of the hosts: only the last one counts.
 	review    uint32
@@ -35,7 +35,7 @@ func (l *link) other(h *host) *host {
 	return l.a
 }
 
-// whole reports whether a connection can stand: both hosts run and know each other, and frames get through.
+// usable reports whether a connection can be open: both hosts run and know each other, and frames get through.
 func (l *link) whole(halfOpen bool) bool {
 	cut := l.cut[0] || l.cut[1]
 	if halfOpen {
@@ -125,7 +125,7 @@ func (s *Sim) peer(l *link, what wire.PeerEvent) {
 	}
 }
 
-// missDead has the peers of a host that has crashed find its port closed, each at its own time. Some never do.
+// detectCrash has the peers of a host that has crashed find its port closed, each at its own time. Some never do.
 func (s *Sim) missDead(h *host) {
 	for _, l := range h.links {
 		if life := l.life; l.up && l.cut == [2]bool{} && chance(s.rng, 600) {
@@ -138,7 +138,7 @@ func (s *Sim) missDead(h *host) {
 	}
 }
 
-// slander has some peers of a host take it for dead, whether it is or not.
+// falseDeath makes some peers of a host consider it dead, whether it is or not.
 func (s *Sim) slander(h *host) {
 	for _, l := range h.links {
 		if l.up && chance(s.rng, 500) {
@@ -147,7 +147,7 @@ func (s *Sim) slander(h *host) {
 	}
 }
 
-// takeForDead has the other end of l believe that h has died, and close the connection.
+// assumeDead has the other end of l believe that h has died, and close the connection.
 func (s *Sim) takeForDead(l *link, h *host) {
 	o := l.other(h)
 	s.tell("node %d takes node %d for dead", o.id, h.id)

@@ -10,14 +10,14 @@ import (
 )
 
 const (
-	// careFor is how long a planned loss waits for a moment at which every group can survive it.
+	// lossWaitTimeout is how long a planned loss waits for a moment at which every group can survive it.
 	careFor = 2 * time.Minute
-	// afterIntent is the minimum time between a request to shrink a group or the cluster and a loss.
+	// shrinkGrace is the minimum time between a request to shrink a group or the cluster and a loss.
 	afterIntent = 15 * time.Second
 )
 
-// care tracks one loss of a disk or node, from its planning to its repair. Nothing else is taken away meanwhile, because two
-// losses at once may legitimately lose acknowledged writes.
+// plannedLoss tracks one loss of a disk or node, from its planning to its repair. Nothing else is taken away meanwhile,
+// because two losses at once may legitimately lose acknowledged writes.
 type care struct {
 	active bool
 	until  time.Duration
@@ -25,7 +25,7 @@ type care struct {
 	forced bool  // removed by force, not replaced
 	// image is a copy of the victim's directory that is going to be put back.
 	image *directory
-	// intent is when somebody last asked for a group or the cluster to be smaller.
+	// lastShrink is when somebody last asked for a group or the cluster to be smaller.
 	intent time.Duration
 }
 
@@ -47,7 +47,7 @@ func (s *Sim) planLoss() {
 	}
 }
 
-// tendCare advances the current loss. It runs once a second.
+// advanceLoss advances the current loss. It runs once a second.
 func (s *Sim) tendCare() {
 	c := &s.care
 	switch v := c.victim; {
@@ -65,7 +65,7 @@ func (s *Sim) tendCare() {
 	s.after(time.Second, s.tendCare)
 }
 
-// bearable reports whether every group would survive the loss of any one disk until it is repaired.
+// lossIsSurvivable reports whether every group would survive the loss of any one disk until it is repaired.
 func (s *Sim) bearable() bool {
 	v := s.newest()
 	if s.clients[0].op != nil || s.now < s.care.intent+afterIntent || !s.settled(v) {
@@ -164,7 +164,7 @@ func (s *Sim) repaired() bool {
 	return h.stage == stageMember && n.Generation == h.catalog.Identity.Generation
 }
 
-// haunt restarts a node from its lost directory, after it was admitted with a new one.
+// startFromStaleDir restarts a node from its lost directory, after it was admitted with a new one.
 func (s *Sim) haunt(h *host) {
 	if h.ghost == nil || h.haunted || h.stage != stageMember || s.heal.begun {
 		return
@@ -176,7 +176,7 @@ func (s *Sim) haunt(h *host) {
 	h.inAnyLife(between(s.rng, time.Second, 20*time.Second), func() { s.exorcise(h) })
 }
 
-// exorcise returns a haunted node to its new directory.
+// returnToNewDir switches a node from its stale directory back to the new one.
 func (s *Sim) exorcise(h *host) {
 	if h.haunted {
 		s.tell("node %d runs with its new data directory again", h.id)
@@ -186,7 +186,7 @@ func (s *Sim) exorcise(h *host) {
 	}
 }
 
-// exchange has a node go on with its other directory.
+// swapDirs restarts a node from its other directory.
 func (s *Sim) exchange(h *host) {
 	s.crash(h)
 	other := h.ghost

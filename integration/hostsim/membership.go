@@ -14,10 +14,10 @@ type Membership struct {
 	Managed bool
 	// Spare counts the data groups that may be made, and deleted, while the cluster runs.
 	Spare int
-	// JoinEvery, LeaveEvery, LossEvery and GroupEvery are the mean times between nodes that join, that are sent away, that lose their
+	// JoinEvery, LeaveEvery, LossEvery and GroupEvery are the mean times between nodes that join, that are removed, that lose their
 	// disk or are removed by force, and between groups made or deleted.
 	JoinEvery, LeaveEvery, LossEvery, GroupEvery time.Duration
-	// Ghosts is the rate of lost data directories that run once more after their node was admitted with another one.
+	// StaleDirs is the rate of lost data directories that run once more after their node was admitted with another one.
 	Ghosts int
 	// Reverts is the rate of losses in which the disk goes back in time instead.
 	Reverts int

@@ -24,7 +24,7 @@ func (s *Sim) administerManaged() []byte {
 	return c.Append(nil)
 }
 
-// sendAway has a node leave, if others are left.
+// removeNode removes a node, if others remain.
 func (s *Sim) sendAway() {
 	m := s.member()
 	if m == nil || s.care.active {
@@ -75,7 +75,7 @@ func (s *Sim) makeOrDelete() {
 	})
 }
 
-// wish places a group on random nodes. If the number of voters is wrong, the planner corrects it.
+// placeRandomly places a group on random nodes. If the number of voters is wrong, the planner corrects it.
 func (s *Sim) wish() {
 	m := s.member()
 	if m == nil || s.care.active {

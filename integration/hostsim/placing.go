@@ -16,7 +16,7 @@ import (
 type Placing struct {
 	// Zones is the number of zones, beside the nodes that have none. With 0, the cluster is one of version 0.2 and has nothing of this part.
 	Zones int
-	// ReplaceAfter is the setting of that name. It is short enough for many crashes and cuts to pass for a death.
+	// ReplaceAfter is the setting of that name. It is short enough for many crashes and partitions to count as a dead node.
 	ReplaceAfter time.Duration
 	// ZoneCrashEvery, SettingEvery and LoadEvery are the mean times between crashes of a whole zone, between changes of a node's zone or
 	// of the leader zones, and between changes of the load.
@@ -35,10 +35,10 @@ func (p *Plan) drawPlacing() {
 	p.LoadEvery = between(r, 40*time.Second, 3*time.Minute)
 }
 
-// load is what the nodes say that they bear. The clients' own requests are too few and come in bursts, so it is made up.
+// load is what the nodes report as their load. The clients' own requests are too few and come in bursts, so it is synthetic.
 type load struct {
 	weights map[wire.GroupID]placement.Weight
-	// cramped is the node whose disk has little room, or NoNode.
+	// lowSpace is the node whose disk is nearly full, or NoNode.
 	cramped wire.NodeID
 }
 
@@ -104,7 +104,7 @@ func (s *Sim) skewLoad() {
 	s.tell("the load is now %+v", s.load)
 }
 
-// reading returns what h says of its load.
+// reading returns the load that h reports.
 func (s *Sim) reading(h *host) placement.Reading {
 	room, work, sizes := int64(1<<40), map[wire.GroupID]int64{}, map[wire.GroupID]int64{}
 	if h.id == s.load.cramped {
@@ -119,7 +119,7 @@ func (s *Sim) reading(h *host) placement.Reading {
 	return placement.NewReading(room, work, sizes)
 }
 
-// weigh is one round of readings at h, and schedules the next. The calls take no time.
+// collectLoad is one round of load readings at h, and schedules the next. The calls take no time.
 func (s *Sim) weigh(h *host) {
 	h.after(steward.WeighEvery, func() { s.weigh(h) })
 	readings, own := map[wire.NodeID]placement.Reading{}, &h.steward.conditions
@@ -170,8 +170,8 @@ func (s *Sim) unplanned(v *catalog.View) string {
 	return ""
 }
 
-// holdFuneral takes a node of a healed cluster down until its replicas have grown again elsewhere, and lets the cluster heal once more.
-// It does so once in a run, and reports whether it has begun.
+// replaceDeadNode takes a node of a healed cluster down until its replicas have been rebuilt elsewhere, and lets the cluster heal once
+// more. It does so once in a run, and reports whether it has begun.
 func (s *Sim) holdFuneral() bool {
 	active := nodesIn(s.newest(), catalog.NodeActive)
 	if s.plan.Zones == 0 || s.stats.Funerals > 0 || len(active) <= s.plan.Replicas {

@@ -21,7 +21,7 @@ type Plan struct {
 	// Length is the duration of one round of faults. The cluster must heal after each of the Rounds.
 	Length time.Duration
 	Rounds int
-	// Peaceful runs have no faults and must keep their first leaders.
+	// FaultFree runs have no faults and must keep their first leaders.
 	Peaceful bool
 
 	// Skew is by how many hundredths a node's clock may be fast or slow.
@@ -60,7 +60,7 @@ type Plan struct {
 	// Disaster has group 0 lose its majority. DrawDisaster sets what that needs.
 	Disaster bool
 
-	// Sleepless is a node that knows no beacons, like one of an older version, or NoNode.
+	// NoBeacons is a node that knows no beacons, like one of an older version, or NoNode.
 	Sleepless wire.NodeID
 
 	// Faults.
@@ -75,16 +75,16 @@ type Plan struct {
 	sabotage sabotage
 }
 
-// sabotage breaks the world or the product on purpose, to prove that it would be noticed.
+// sabotage breaks the simulated environment or the product on purpose, to prove that it would be noticed.
 type sabotage uint8
 
 const (
 	_ sabotage = iota // none
-	// forgetfulDisk: syncs are lies, a crash loses what was acknowledged.
+	// forgetfulDisk: syncs do nothing, so a crash loses what was acknowledged.
 	forgetfulDisk
 	// blindFence: stale frames are admitted.
 	blindFence
-	// earlyAck: workers hear of durability before the disk has done anything.
+	// earlyAck: workers are notified of durability before the disk has done anything.
 	earlyAck
 	// noSessions: repeated commands are executed again.
 	noSessions
@@ -92,15 +92,15 @@ const (
 	staleReads
 	// blindGeneration: frames of lost data directories are admitted.
 	blindGeneration
-	// silentLoss: a disk that was lost is replaced and nobody is told.
+	// silentLoss: a disk that was lost is replaced and the cluster is not notified.
 	silentLoss
 	// idleRestore: machines report a restore without doing it.
 	idleRestore
-	// hastyImport: an imported group is announced before its replica exists.
+	// earlyImport: an imported group is announced before its replica exists.
 	hastyImport
 	// abandonedImport: interrupted imports are never cancelled.
 	abandonedImport
-	// openDoor: the nodes that a recovery has shut out are heard.
+	// noShutOut: the nodes that a recovery has shut out are still accepted.
 	openDoor
 )
 

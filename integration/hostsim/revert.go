@@ -45,7 +45,7 @@ func (h *host) ownStart() wire.Start {
 	return h.starts.Own()
 }
 
-// introduce is the handshake of l. It reports whether both ends have passed their checks.
+// handshake is the handshake of l. It reports whether both ends have passed their checks.
 func (s *Sim) introduce(l *link) bool {
 	ends := [...]*host{l.a, l.b}
 	for _, h := range ends {
@@ -89,7 +89,7 @@ func (s *Sim) takeImage(h *host) bool {
 	return true
 }
 
-// revertWhenMissed puts the image of h back once every other node has saved a point of h that the image lacks.
+// revertWhenMissed puts the image of h back once every other node has saved a start or commit count of h that the image lacks.
 func (s *Sim) revertWhenMissed(h *host) {
 	image := s.care.image
 	if s.heal.begun || s.now > s.care.until {
@@ -119,7 +119,7 @@ func (s *Sim) revertWhenMissed(h *host) {
 	s.startFrom(h, image)
 }
 
-// rejoin ends a reverted directory that was found out. Its node comes back as after a lost disk.
+// rejoin ends a reverted directory that was detected. Its node comes back as after a lost disk.
 func (s *Sim) rejoin(h *host) {
 	s.stats.Reverted++
 	s.crash(h)

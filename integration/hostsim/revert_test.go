@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// TestRevertedDisks: a disk that goes back in time is heard by no peer, and its node joins anew.
+// No peer accepts a node whose disk has gone back in time, and that node rejoins.
 func TestRevertedDisks(t *testing.T) {
 	reverted := 0
 	for seed := uint64(1); reverted < 8; seed++ {

@@ -35,7 +35,7 @@ type Sim struct {
 	led []int
 	// memberships are the latest ones that took effect anywhere, by group.
 	memberships []wire.Membership
-	// fates says what has become of each group.
+	// groupStates has the state of each group.
 	fates []fate
 	care  care
 	load  load
@@ -151,7 +151,7 @@ func (s *Sim) open() {
 	}
 }
 
-// broken ends the run if err is not nil.
+// failIf ends the run if err is not nil.
 func (s *Sim) broken(checker string, err error) bool {
 	if err != nil && s.err == nil {
 		s.err = &Violation{Checker: checker, At: s.now, Err: err}
@@ -183,7 +183,7 @@ func (s *Sim) loop() {
 			if t.life != anyLife && t.life != h.life {
 				continue // its process has ended
 			}
-			if h.paused() { // put off, as SIGSTOP does
+			if h.paused() { // deferred, as SIGSTOP does
 				s.agenda.Add(h.pausedTo, &t)
 				continue
 			}

@@ -36,7 +36,7 @@ func neverHappened(sum *Stats) (missing []string) {
 
 const replayedSeeds = 1
 
-// TestReplay: the same seed gives the same run, event by event, in this process and in another one.
+// The same seed gives the same run, event by event, in this process and in another one.
 func TestReplay(t *testing.T) {
 	replay.Twice(t, replayedSeeds, func(seed uint64) uint64 { return Simulate(seed + 1).Hash }) // the first seed is a long one
 }
@@ -58,7 +58,7 @@ func isFound(t *testing.T, plan func(seed uint64) Plan, what sabotage, by []stri
 	t.Error("20 seeds have not noticed")
 }
 
-// TestLinesChangeNothing: printing the trace does not change a run.
+// Printing the trace does not change a run.
 func TestLinesChangeNothing(t *testing.T) {
 	p, lines := Draw(3), 0
 	p.Length /= 10

@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// forsakenTimeouts is for how many of its election timeouts a replica may sleep without a leader or a majority, late frames aside.
-// It takes one to notice. The rest allows for a peer's slow clock and for lost beacons.
+// unsupportedTimeouts is for how many of its election timeouts a replica may sleep without a leader or a majority, late frames
+// aside. It takes one to notice. The rest allows for a peer's slow clock and for lost beacons.
 const forsakenTimeouts = 4
 
 // sleepWatch is the state of watchSleepers for one process.
@@ -20,7 +20,7 @@ type sleepWatch struct {
 	forsaken []int // by group: samples in a row
 }
 
-// drawSleep makes the quiet phases of half the runs nearly silent. A client's request would hide a group that fails to wake.
+// drawSleep makes the idle phases of half the runs nearly silent. A client's request would hide a group that fails to wake.
 func (p *Plan) drawSleep(r *rand.Rand) {
 	if chance(r, 500) {
 		p.ThinkIdle *= 6
@@ -85,7 +85,7 @@ func (h *host) votesAsleep(m *wire.Message) error {
 	return nil
 }
 
-// restless names a member of a healed group that does not sleep, "" if there is none.
+// awakeMember names a member of a healed group that does not sleep, "" if there is none.
 func (s *Sim) restless() string {
 	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
 		members := s.memberships[g].Members()
@@ -101,7 +101,7 @@ func (s *Sim) restless() string {
 	return ""
 }
 
-// hasStranger reports whether a removed voter of g has not heard of its removal. Its pre-votes keep waking the group.
+// hasUnawareRemovedVoter reports whether a removed voter of g has not learned of its removal. Its pre-votes keep waking the group.
 func (s *Sim) hasStranger(g wire.GroupID) bool {
 	return slices.ContainsFunc(s.living(), func(h *host) bool {
 		st := h.status(g)
@@ -109,7 +109,7 @@ func (s *Sim) hasStranger(g wire.GroupID) bool {
 	})
 }
 
-// hurtSleeper now and then takes a sleeping replica out of service, as a scrub does. Its node goes on sending beacons.
+// quarantineSleeper now and then takes a sleeping replica out of service, as a scrub does. Its node goes on sending beacons.
 func (s *Sim) hurtSleeper(h *host, st *multiraft.GroupStatus) {
 	perMille := 1
 	if st.Role == raft.Leader {

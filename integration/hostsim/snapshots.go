@@ -16,7 +16,7 @@ import (
 type Snapshots struct {
 	SnapshotBytes, TailBytes int64
 	Sends                    int
-	// Ballast is the padding of each state in bytes, so that a transfer takes several chunks.
+	// Padding is the padding of each state in bytes, so that a transfer takes several chunks.
 	Ballast int
 	// Durable makes the machines of data groups persist their own state after some batches.
 	Durable bool
@@ -29,8 +29,8 @@ type Snapshots struct {
 	Flips, DieHolding int
 	// NoSpace is the rate of snapshots for which a machine has no space.
 	NoSpace int
-	// PowerEvery, RotEvery and MakeEvery are the mean times between power cuts during a write of the snapshot store, crashes that
-	// damage a group's newest snapshot, and requests for a snapshot.
+	// PowerEvery, CorruptionInterval and MakeEvery are the mean times between power cuts during a write of the snapshot store,
+	// crashes that damage a group's newest snapshot, and requests for a snapshot.
 	PowerEvery, RotEvery, MakeEvery time.Duration
 }
 
@@ -113,8 +113,8 @@ func (s *Sim) endDepot(h *host) {
 	h.depot.Crash(survives)
 }
 
-// rot damages the newest snapshot of a group, if the replica can recover alone: from the previous snapshot or the catalog, and
-// the log.
+// corruptSnapshot damages the newest snapshot of a group, if the replica can recover alone: from the previous snapshot or the
+// catalog, and the log.
 func (s *Sim) rot(h *host) {
 	if h.depot.Store() == nil || h.depot.Cut() {
 		return
@@ -163,7 +163,7 @@ func (s *Sim) breakReplica(h *host) bool {
 	return false
 }
 
-// powerless ends a process whose disk has lost its power.
+// endIfPowerCut ends a process whose disk has lost its power.
 func (s *Sim) powerless(h *host) {
 	if h.dying || !h.depot.Cut() {
 		return
@@ -273,7 +273,7 @@ func (s *Sim) maxLog(h *host, g wire.GroupID) int64 {
 	return 2*worth + max(bytes, 4*s.plan.TailBytes) + slack
 }
 
-// effect tells the checkers of a membership that took effect.
+// effect reports to the checkers a membership that took effect.
 func (s *Sim) effect(g wire.GroupID, m *wire.Membership) {
 	s.checks.rebirths.Effect(g, m)
 	s.checks.snapshots.Effect(g, m)
@@ -286,7 +286,7 @@ func (s *Sim) cutPower(h *host) {
 	}
 }
 
-// dieRotting is a crash that damages a snapshot.
+// crashWithCorruption is a crash that damages a snapshot.
 func (s *Sim) dieRotting(h *host) {
 	h.rots = h.up
 	s.die(h)

@@ -13,8 +13,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stateLead is the size of a simulated state's header: the number of applied commands, for the checkers, and the size of the
-// padding (Plan.Ballast). The padding and the product's own state follow.
+// stateHeaderBytes is the size of a simulated state's header: the number of applied commands, for the checkers, and the size
+// of the padding (Plan.Padding). The padding and the product's own state follow.
 const stateLead = 16
 
 // openState returns the command count of a state and the product's part of it.

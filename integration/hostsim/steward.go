@@ -23,7 +23,7 @@ const bulkSeeds = 3
 type stewardState struct {
 	schedule *steward.Schedule
 	balanced uint64
-	agenda   *steward.Agenda // nil before the first look
+	agenda   *steward.Agenda // nil before the first poll
 	feed     *multiraft.Feed
 	imports  map[uint64]bool // tokens of the running imports
 
@@ -34,7 +34,7 @@ type stewardState struct {
 	weighed    bool
 }
 
-// look calls lookNow periodically.
+// poll calls pollNow periodically.
 func (s *Sim) look(h *host) {
 	h.after(steward.LookEvery, func() { s.look(h) })
 	if h.steward.agenda != nil {
@@ -43,7 +43,7 @@ func (s *Sim) look(h *host) {
 	s.lookNow(h)
 }
 
-// lookNow starts the tasks that the product's steward decides on.
+// pollNow starts the tasks that the product's steward decides on.
 func (s *Sim) lookNow(h *host) {
 	if h.stopping {
 		return
@@ -174,7 +174,7 @@ func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 	answered(catalog.Result{}, nil)
 }
 
-// ask is like order, and passes the answer to then in a task of its own.
+// ask is like adminRequest, and passes the answer to then in a task of its own.
 func (s *Sim) ask(h *host, what string, ask func(done func(error)) *multiraft.Call, then func(error)) {
 	s.order(h, what, func(done func(error)) *multiraft.Call {
 		return ask(func(err error) {

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// lookAtContext is the longest time until a blocked sender notices that its transfer was cancelled.
+	// contextPollInterval is the longest time until a blocked sender notices that its transfer was cancelled.
 	lookAtContext = 200 * time.Millisecond
 	// openingWrites are the sender's writes before the first chunk: the call and the header.
 	openingWrites = 2
@@ -27,7 +27,7 @@ var errStream = &wire.Error{Code: wire.CodeUnreachable, Detail: "the connection 
 type transfer struct {
 	id               int
 	link             *link
-	conn             int // the connection's life
+	conn             int // the number of the connection
 	sender, receiver streamEnd
 }
 

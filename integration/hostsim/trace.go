@@ -41,7 +41,7 @@ func (s *Sim) note(format string, args ...any) {
 	}
 }
 
-// tell is like note, but always formats and hashes the line. Use it for rare events.
+// noteAndHash is like note, but always formats and hashes the line. Use it for rare events.
 func (s *Sim) tell(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	s.trace.Text(line)
@@ -106,7 +106,7 @@ type Stats struct {
 	// transfers; full disks; power cuts.
 	Rotten, Broken, Flipped, Corrupt, Struck, TakenOver, Spaceless, Powerless int
 	SnapshotBytes                                                             int64
-	// Reverted counts disks that went back in time, and were found out.
+	// Reverted counts disks that went back in time, and were detected.
 	Reverted int
 	// Forked counts the nodes that were lost in a disaster and went on to create a group.
 	Forked int

@@ -68,8 +68,7 @@ func ourPackage(imp string) (string, bool) {
 	return strings.CutPrefix(imp, "flotilla/")
 }
 
-// TestPurePackages keeps the wall between correctness and luck: what must be a pure function
-// of its inputs imports no clock, no scheduler, no I/O.
+// The packages that must be pure functions of their inputs import no clock, no scheduler and no I/O.
 func TestPurePackages(t *testing.T) {
 	pure := []string{"raft", "mvcc/watch", "raft/quorum", "raft/progress", "raft/membership", "raft/wire", "catalog/placement", "internal/util/assert", "internal/cluster/voters"}
 	forbidden := []string{"time", "os", "io/fs", "net", "log", "log/slog", "sync", "sync/atomic", "context", "runtime", "crypto/rand"}

@@ -39,7 +39,7 @@ func TestSizes(t *testing.T) {
 	}
 }
 
-// The root folder is the first thing that a visitor sees, and its files must not hide the folders.
+// The root folder is the first thing that a reader sees, and its files must not hide the folders.
 func TestRootFolderIsSmall(t *testing.T) {
 	const limit = 45
 	files, err := filepath.Glob("*.go")
@@ -49,8 +49,7 @@ func TestRootFolderIsSmall(t *testing.T) {
 	}
 }
 
-// TestPackageComments asks every package to say what it hides and guarantees, and every exported name
-// of the house's API for a comment.
+// Every package has a comment that says what it hides and guarantees, and every exported name of the API has one too.
 func TestPackageComments(t *testing.T) {
 	commented := map[string]bool{}
 	for _, f := range sources(t) {
@@ -101,8 +100,8 @@ func exportedReceiver(fn *ast.FuncDecl) bool {
 	return exported
 }
 
-// TestNoSleepOutsideProcessTests: a sleep that makes a race go away is a bug waiting. Tests of a package
-// that runs in bubbles of fake time may sleep there: it is an exact step then and not a hope.
+// A sleep that makes a race go away only hides a bug. Tests that run in bubbles of fake time may sleep, because there a
+// sleep is an exact step.
 func TestNoSleepOutsideProcessTests(t *testing.T) {
 	files := sources(t)
 	bubbles := map[string]bool{}

@@ -3,8 +3,8 @@
 //
 //	s3server ADDRESS CERTIFICATE KEY
 //
-// It is as awkward as providers get. It speaks only TLS and deletes only one key at a time. Unless it is called by its IP address, it
-// demands the bucket's name in the host. It wants the key id "trial", and checks no signatures.
+// It is as restrictive as the strictest providers. It speaks only TLS and deletes only one key at a time. Unless it is called by its
+// IP address, it demands the bucket's name in the host. It wants the key id "trial", and checks no signatures.
 package main
 
 import (

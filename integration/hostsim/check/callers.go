@@ -27,7 +27,7 @@ func (c *Callers) Answered(key *int) error {
 // Died forgets a request whose process has died.
 func (c *Callers) Died(key *int) { delete(c.waiting, key) }
 
-// Over checks, at the end of a run, that no request is waiting.
+// CheckAllAnswered checks, at the end of a run, that no request is waiting.
 func (c *Callers) Over() error {
 	for _, what := range c.waiting {
 		return fmt.Errorf("%d callers were never answered, one of them: %s", len(c.waiting), what())

@@ -11,10 +11,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// step is one thing that a checker is told.
+// step is one event that is reported to a checker.
 type step[C any] func(c *C) error
 
-// bite shows a checker a good history, and a bad one in which only the last step is wrong.
+// expectViolation shows a checker a good history, and a bad one in which only the last step is wrong.
 func bite[C any](t *testing.T, name string, good, bad []step[C], says string) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
@@ -35,7 +35,7 @@ func bite[C any](t *testing.T, name string, good, bad []step[C], says string) {
 	})
 }
 
-// bitten are the checkers that were shown a bad history.
+// exercised are the checkers that were shown a bad history.
 var bitten = map[string]bool{}
 
 // TestCheckersFindViolations shows each checker a history that breaks its invariant, and one beside it that does not.
@@ -392,7 +392,7 @@ func imports(t *testing.T) {
 	}
 }
 
-// TestBegin: a key that a group begins with has never been absent, and what follows it is counted from there.
+// A key that a group begins with has never been absent, and later revisions are counted from there.
 func TestBegin(t *testing.T) {
 	var r Registers
 	k := []byte("k")
@@ -411,7 +411,7 @@ func TestBegin(t *testing.T) {
 	}
 }
 
-// TestFloor: a read must not return an older revision than an earlier answer.
+// A read must not return an older revision than an earlier answer.
 func TestFloor(t *testing.T) {
 	var c Registers
 	k := []byte("k")

@@ -55,8 +55,8 @@ func (c *Epochs) Leap(e epoch.Epoch, term wire.Term) {
 // Allocated returns the last epoch allocated.
 func (c *Epochs) Allocated() epoch.Epoch { return epoch.Epoch(max(len(c.terms), 1) - 1) }
 
-// Fence checks that no frame reaches a group if its epoch is older than the receiver's applied one. For a request with authority,
-// the sender must have applied that epoch, not just observed it.
+// Fence checks that no frame reaches a group if its epoch is older than the receiver's applied one. For a request that needs
+// authority, the sender must have applied that epoch, not just observed it.
 type Fence struct{}
 
 // Reached records a frame's stamp when its messages are handed to groups, or its request to a handler.

@@ -35,7 +35,7 @@ const (
 	importBegun
 	importMade
 	importTakenBack
-	importDeleted // after it was a group
+	importDeleted // after it became a group
 )
 
 // Created records that g was created without an import.
@@ -95,7 +95,7 @@ func (c *Imports) Made(g wire.GroupID, first wire.Index) error {
 	return nil
 }
 
-// Ended records that g was deleted or its import cancelled. working says that its node cancelled an import that it is running.
+// Ended records that g was deleted or its import cancelled. working says that its node cancelled the import while still running it.
 func (c *Imports) Ended(g wire.GroupID, working bool) error {
 	i := at(&c.groups, g)
 	if working {

@@ -19,13 +19,13 @@ type Leases struct {
 
 type lease struct{ ttl, renewed time.Duration }
 
-// Lives reports whether a lease was granted and has not ended.
+// IsLive reports whether a lease was granted and has not ended.
 func (l *Leases) Lives(id int64) bool {
 	_, lives := l.live[id]
 	return lives
 }
 
-// Count returns how many leases live.
+// Count returns how many leases are live.
 func (l *Leases) Count() int { return len(l.live) }
 
 // Granted notes a grant when the first node applies it.

@@ -11,7 +11,7 @@ type Logs struct {
 	groups [][][]mark
 }
 
-// mark is one entry as some disk held it: several at an index, one for each term.
+// storedEntry is one entry as some disk held it: several at an index, one for each term.
 type mark struct {
 	term, before wire.Term // its own and that of the entry before it
 	sum          uint64
@@ -34,7 +34,7 @@ func (c *Logs) Stored(node wire.NodeID, g wire.GroupID, before wire.Term, entrie
 	return nil
 }
 
-// join adds m to what is known of its index, and compares it with an entry of the same term.
+// add adds m to what is known of its index, and compares it with an entry of the same term.
 func (m mark) join(known *[]mark) error {
 	for _, k := range *known {
 		if k.term == m.term {

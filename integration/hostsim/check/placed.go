@@ -39,7 +39,7 @@ func (Placed) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID) e
 	return nil
 }
 
-// whole judges one group.
+// checkGroup checks one group.
 func whole(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	if g.Deleted {
 		return nil

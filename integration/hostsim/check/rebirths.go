@@ -7,13 +7,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Rebirths checks that a node that lost a replica gets a new one only after the group has removed it. Otherwise the group would
-// still count on its forgotten votes and entries (ADR 0006). Memberships come from the logs, not from the catalog.
+// Recreations checks that a node that lost a replica gets a new one only after the group has removed it. Otherwise the group
+// would still count on its forgotten votes and entries (ADR 0006). Memberships come from the logs, not from the catalog.
 type Rebirths struct {
 	groups []kin
 }
 
-// kin is the state of one group.
+// groupMembers is the state of one group.
 type kin struct {
 	latest wire.Membership
 	// lost lists the members that have lost their replica since they were added.
@@ -42,7 +42,7 @@ func (c *Rebirths) Made(node wire.NodeID, g wire.GroupID) error {
 	if at(&c.groups, g).misses(node) {
 		return fmt.Errorf("node %d makes a replica of group %d, of which it has lost one since it became a member", node, g)
 	}
-	return nil // a node may hear of its membership after it has been removed again
+	return nil // a node may learn of its membership after it has been removed again
 }
 
 func (k *kin) misses(node wire.NodeID) bool {

@@ -16,7 +16,7 @@ type Registers struct {
 // register is one key.
 type register struct {
 	versions []version
-	// floor is the latest version that somebody has been told of.
+	// floor is the latest version that a client has seen.
 	floor kv.Revision
 }
 

@@ -1,7 +1,7 @@
-// Package depot holds the snapshots of a simulated node. It runs the product's store on an in-memory disk that loses power,
-// fills up and corrupts files on demand. It implements multiraft.SnapshotStore, never blocks and is deterministic.
+// Package snapdisk holds the snapshots of a simulated node. It runs the product's store on an in-memory disk that loses
+// power, fills up and corrupts files on demand. It implements multiraft.SnapshotStore, never blocks and is deterministic.
 //
-//	d := depot.New()
+//	d := snapdisk.New()
 //	err := d.Open(full)                 // as a node's start does
 //	d.CutAfter(17)                      // the 17th change from now on fails, and everything after it
 //	d.Crash(snapshottest.Torn(rng))     // what the next Open finds
@@ -21,17 +21,17 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// Depot is one node's snapshot directory. Written, if set, is called with each state that Save has written. From then on a start
+// Disk is one node's snapshot directory. Written, if set, is called with each state that Save has written. From then on a start
 // may find that state, even if Save fails.
 type Depot struct {
-	*snapshotstream.Shelf // nil unless the depot is open
+	*snapshotstream.Shelf // nil unless the disk is open
 
 	disk    *snapshottest.Disk
 	store   *snapshotstream.Store
 	Written func(g wire.GroupID, s wire.Snapshot, state []byte)
 }
 
-// New returns an empty Depot.
+// New returns an empty Disk.
 func New() *Depot { return &Depot{disk: snapshottest.NewDisk()} }
 
 // Open opens the store, as a starting process does. full reports whether the disk is full. Open fails if the power is cut.
@@ -56,7 +56,7 @@ func (d *Depot) Crash(survives snapshottest.Survival) {
 	d.disk, d.store, d.Shelf = d.disk.Restart(survives), nil, nil
 }
 
-// Image returns a copy of a depot that is not open.
+// Image returns a copy of a disk that is not open.
 func (d *Depot) Image() *Depot {
 	was := d.disk
 	d.disk = was.Kill()
@@ -82,14 +82,14 @@ func (d *Depot) Recovered() (adopted int) {
 	return adopted
 }
 
-// Rot damages the files of the n newest snapshots of group g: flips a bit, cuts the end off, or takes the file away, as draw chooses.
+// Corrupt damages the files of the n newest snapshots of group g: flips a bit, cuts the end off, or removes the file, as draw chooses.
 func (d *Depot) Rot(g wire.GroupID, n int, draw func(n int) int) error {
 	list := d.store.List(g)
 	for _, h := range list[:min(n, len(list))] {
 		file := fmt.Sprintf("/snap/%d/%020d-%020d.snap", g, h.Index, h.Term)
 		size := d.disk.Size(file)
 		if size <= 0 {
-			continue // it rotted away before
+			continue // an earlier call has removed it
 		}
 		var err error
 		switch draw(4) {

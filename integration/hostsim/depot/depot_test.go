@@ -12,7 +12,7 @@ import (
 	"flotilla/snapshotstream/snapshottest"
 )
 
-// TestRot: whatever rot does to the newest snapshot, a start does without it and has the one before.
+// However the newest snapshot is corrupted, a start skips it and uses the one before.
 func TestRot(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 1))
@@ -37,13 +37,13 @@ func TestRot(t *testing.T) {
 				t.Errorf("seed %d: load %d: %v", seed, at, err)
 			}
 		}
-		if got := d.Held(4); got[0] != 20 { // that of 10 may have come back: its removal waits for no disk
+		if got := d.Held(4); got[0] != 20 { // snapshot 10 may have come back: its removal is not synced
 			t.Errorf("seed %d: held %v", seed, got)
 		}
 	}
 }
 
-// TestCut: a cut in the middle of a Save leaves what was there or the new one, and Written knows of each.
+// A power cut during a Save leaves the old snapshot or the new one, and Written has reported whichever is left.
 func TestCut(t *testing.T) {
 	kept, lost := 0, 0
 	for n := range 20 {

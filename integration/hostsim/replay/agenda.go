@@ -1,8 +1,8 @@
 package replay
 
-// Agenda is what is still to happen, ordered by time and then by the order of being written down, so that
-// two things due at once always happen in the same order. The heap holds no pointers: it is what a run does most.
-// The zero value is empty.
+// EventQueue holds what is still to happen, ordered by time and then by the order of insertion, so that two tasks that
+// are due at once always run in the same order. The heap holds no pointers, because a run spends most of its time
+// there. The zero value is empty.
 type Agenda[Time ~int64, Task any] struct {
 	heap   []due[Time]
 	slab   []Task
@@ -20,7 +20,7 @@ func (d *due[Time]) before(o *due[Time]) bool {
 	return d.at < o.at || d.at == o.at && d.serial < o.serial
 }
 
-// Add writes *t down for time at.
+// Add schedules *t for time at.
 func (a *Agenda[Time, Task]) Add(at Time, t *Task) {
 	slot := len(a.slab)
 	if n := len(a.free); n > 0 {
@@ -44,7 +44,7 @@ func (a *Agenda[Time, Task]) Add(at Time, t *Task) {
 	a.heap[i] = d
 }
 
-// Next takes the earliest task off into *t; ok is false when there is none.
+// Next moves the earliest task into *t; ok is false when there is none.
 func (a *Agenda[Time, Task]) Next(t *Task) (at Time, ok bool) {
 	if len(a.heap) == 0 {
 		return 0, false

@@ -1,8 +1,8 @@
-// Package replay is what makes a simulation the same each time it is run from a seed: an agenda that does two things due
-// at once always in the same order, a hash over everything that happens, and the test that a run has the same hash twice,
-// in another process too. The simulators own the tasks, the time and the events.
+// Package replay makes a simulation deterministic for a seed. It has an event queue that always runs simultaneous tasks
+// in the same order, a hash over everything that happens, and a test that a run has the same hash twice, also in another
+// process. The simulators own the tasks, the time and the events.
 //
-//	var a replay.Agenda[Time, task]
+//	var a replay.EventQueue[Time, task]
 //	a.Add(now+delay, &task{...})
 //	for at, ok := a.Next(&t); ok; at, ok = a.Next(&t) { ... }
 package replay

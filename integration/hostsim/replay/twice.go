@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// child is the variable in which the other process is told that it is one.
+// child is the environment variable that marks the other process.
 const child = "FLOTILLA_REPLAY_CHILD"
 
 // Twice tests that seeds 1 to n have the same hashes when they are run again, here and in another process. It must be all

@@ -81,7 +81,7 @@ func (o *options) replay(out *bufio.Writer) bool {
 	return verdict(out, r)
 }
 
-// verdict tells what failed and how to see it again.
+// failureReport says what failed and how to reproduce it.
 func verdict(out *bufio.Writer, r hostsim.Result) bool {
 	if r.Err == nil {
 		return true

@@ -14,12 +14,12 @@ import (
 	"flotilla/integration/hostsim"
 )
 
-// found is what a search has come to.
+// searchResult is the result of a search so far.
 type found struct {
 	ran    uint64
 	sum    hostsim.Stats
 	hashes map[uint64]uint64 // by seed
-	all    uint64            // sum of all hashes: whatever the order, the same seeds have the same
+	all    uint64            // sum of all hashes, which does not depend on the order of the runs
 	failed *hostsim.Result   // the first failure, nil for none
 }
 
@@ -33,7 +33,7 @@ func (f *found) add(r *hostsim.Result) {
 	}
 }
 
-// search runs seeds until one fails and shows how it gets on.
+// search runs seeds until one fails and prints its progress.
 func (o *options) search(out *bufio.Writer) found {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()

@@ -7,7 +7,7 @@ const (
 	// window is how far a session's writes may run ahead of its oldest unfinished one. It is half of kv.MaxWindow, so that limit is
 	// never reached.
 	window = 2048
-	// maxFirstSequence bounds a session's random first sequence. The range makes collisions improbable and leaves room before overflow.
+	// maxFirstSequence bounds a session's random first sequence. The range makes collisions improbable and is far from overflow.
 	maxFirstSequence = 1 << 62
 	// maxBacklogBytes bounds what waits to be written to one node: a few writes of the largest values.
 	maxBacklogBytes = 16 << 20

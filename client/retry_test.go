@@ -35,7 +35,7 @@ func TestEndOfTimeout(t *testing.T) {
 		}
 	}
 	if err := wrapEnd(context.Background(), nil, mine); err != nil {
-		t.Errorf("still patient: %v", err)
+		t.Errorf("before the deadline: %v", err)
 	}
 }
 
@@ -80,7 +80,7 @@ func TestEarlierRefusalLeavesAWriteUncertain(t *testing.T) {
 	withFakeCluster(t, "", 1, thenSilent(protocol.KindPut, refusal(wire.CodeNoLeader)), func(s *fakeCluster) {
 		_, err := s.dial(1).Put(s.within(200*time.Millisecond), []byte("k"), nil)
 		if !errors.Is(err, ErrOutcomeUnknown) || wire.CodeOf(err) != 0 {
-			s.Errorf("want an unknown outcome and no other verdict: %v", err)
+			s.Errorf("want an unknown outcome and no other sentinel: %v", err)
 		}
 	})
 }

@@ -23,7 +23,7 @@ func TestAddressesAreForgotten(t *testing.T) {
 		c.routes.Store(newRoutes(&protocol.Routes{Nodes: []protocol.NodeAddress{{Node: wire.NodeID(i + 1), Address: addr}}}, c.endpoints))
 		c.forgetPeers()
 		if c.peer("endpoint:1") == nil || c.peer(addr) == nil {
-			t.Fatalf("no room for address %d beside %d", i, len(c.mu.peers))
+			t.Fatalf("no peer for address %d beside %d", i, len(c.mu.peers))
 		}
 		last = c.peer(addr)
 	}

@@ -35,7 +35,7 @@ func (m *Machine) ApplyMetered(batch []flotilla.Command, meter Meter) ([][]byte,
 		return nil, nil
 	}
 	if m.overfull() {
-		if err := m.relieve(); err != nil {
+		if err := m.flushBacklog(); err != nil {
 			return nil, err
 		}
 	}

@@ -224,7 +224,7 @@ func TestWhatEndsALogin(t *testing.T) {
 	}{
 		"other changes": {[][]byte{addUser("bob"), addRole("more"), grantRole("ann", "more"), enable}, nil},
 		"new password":  {[][]byte{auth(&pb.AuthUserChangePasswordRequest{Name: "ann"})}, mvccwire.ErrInvalidAuthToken},
-		"made anew":     {[][]byte{auth(&pb.AuthUserDeleteRequest{Name: "ann"}), addUser("ann"), grantRole("ann", "app")}, mvccwire.ErrInvalidAuthToken},
+		"recreated":     {[][]byte{auth(&pb.AuthUserDeleteRequest{Name: "ann"}), addUser("ann"), grantRole("ann", "app")}, mvccwire.ErrInvalidAuthToken},
 		"off":           {[][]byte{disable}, mvccwire.ErrInvalidAuthToken},
 		"off and on":    {[][]byte{disable, enable}, mvccwire.ErrInvalidAuthToken},
 	} {

@@ -23,9 +23,9 @@ func ampleSpace(string) (int64, error) { return 1 << 40, nil }
 func TestOfflineVerifyReportsCorruptionAndLeavesIt(t *testing.T) {
 	disk := disktest.NewDisk(t)
 	r := (&replica{t: t, dir: disk.Dir + "/keyspaces", options: mvcc.Options{FreeSpace: ampleSpace}}).open()
-	r.apply(put("a key that rots", 5000))
+	r.apply(put("a corrupted key", 5000))
 	must(t, r.Flush())
-	left := disk.Rot("a key that rots")
+	left := disk.Rot("a corrupted key")
 	before := left()
 	if err := (mvcc.File{Path: r.path(), Group: 1}).Verify(); !errors.Is(err, flotilla.ErrDamaged) || left() != before {
 		t.Errorf("%d of %d bits are still flipped: %v", left(), before, err)

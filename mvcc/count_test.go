@@ -205,7 +205,7 @@ func TestAnInterruptedCountIsNotCached(t *testing.T) {
 	check := func(what string, want error, call func() error) {
 		t.Helper()
 		if _, err := r.rangeYielding(countAll(0), call); !errors.Is(err, want) || r.store.CachedCountBytes() != 0 {
-			t.Fatalf("%s: %v, and %d bytes of tallies", what, err, r.store.CachedCountBytes())
+			t.Fatalf("%s: %v, and %d bytes of cached counts", what, err, r.store.CachedCountBytes())
 		}
 	}
 	check("stopped", stop, func() error { return stop })
@@ -225,7 +225,7 @@ func TestCachedCountsAreBoundedAndLeaveWithTheirKeyspace(t *testing.T) {
 		r.make(g + 1).scatter(200)
 		for revision := range int64(30) {
 			if r.checkCount(countAll(200 - revision)); r.store.CachedCountBytes() == 0 || r.store.CachedCountBytes() > maxBytes {
-				t.Fatalf("%d bytes of tallies", r.store.CachedCountBytes())
+				t.Fatalf("%d bytes of cached counts", r.store.CachedCountBytes())
 			}
 		}
 	}

@@ -18,7 +18,7 @@ const (
 // thousand times smaller, and a client may take long over a page.
 type countCache struct {
 	maxBytes int64
-	gap      int64        // milestoneKeys, but for tests
+	gap      int64        // milestoneKeys, except in tests
 	uses     atomic.Int64 // orders the uses of cached counts
 
 	mu    sync.Mutex // held while any countList changes; no other lock is taken under it
@@ -28,9 +28,9 @@ type countCache struct {
 
 // countList has the cached counts of one machine. They are those of published views since its last Restore.
 type countList struct {
-	kept  atomic.Pointer[[]*cachedCount] // replaced, never changed in place
-	bytes int64
-	era   int64 // counts the calls of clear; a change needs both Machine.mu and countCache.mu
+	kept       atomic.Pointer[[]*cachedCount] // replaced, never changed in place
+	bytes      int64
+	generation int64 // counts the calls of clear; a change needs both Machine.mu and countCache.mu
 }
 
 type cachedCount struct {
@@ -41,10 +41,10 @@ type cachedCount struct {
 
 // countSnapshot is a countList as it was when a draft began. So it has no cached count of a revision that the draft lacks.
 type countSnapshot struct {
-	cache     *countCache
-	countList *countList
-	era       int64
-	kept      []*cachedCount
+	cache      *countCache
+	countList  *countList
+	generation int64
+	kept       []*cachedCount
 }
 
 func (s *countList) list() []*cachedCount {
@@ -55,13 +55,15 @@ func (s *countList) list() []*cachedCount {
 }
 
 // open returns what s has now. The caller holds Machine.mu.
-func (c *countCache) open(s *countList) countSnapshot { return countSnapshot{c, s, s.era, s.list()} }
+func (c *countCache) open(s *countList) countSnapshot {
+	return countSnapshot{c, s, s.generation, s.list()}
+}
 
 // clear empties s, and keeps drafts that began earlier from adding to it. The caller holds Machine.mu.
 func (c *countCache) clear(s *countList) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	s.era++
+	s.generation++
 	c.setLocked(s, nil)
 }
 
@@ -75,7 +77,7 @@ func (ts *countSnapshot) keep(t rangeCount, known *cachedCount) {
 	k := c.fit(t)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if k == nil || s.era != ts.era {
+	if k == nil || s.generation != ts.generation {
 		return
 	}
 	// A count at the newest revision replaces the last such count of its range. Otherwise a client that counts after each write would

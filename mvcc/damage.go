@@ -59,14 +59,14 @@ func (m *Machine) classify(err error) error {
 func (m *Machine) handleFileError(f *tree.File, err error) error {
 	classified := m.classify(err)
 	if errors.Is(err, tree.ErrDamaged) {
-		m.end(f, classified)
+		m.stopForFile(f, classified)
 	}
 	return classified
 }
 
-// end stops the machine because of its file f, and notifies the node. It does nothing if the machine has stopped already or has
-// another file by now.
-func (m *Machine) end(f *tree.File, why error) {
+// stopForFile stops the machine because of its file f, and notifies the node. It does nothing if the machine has stopped
+// already or has another file by now.
+func (m *Machine) stopForFile(f *tree.File, why error) {
 	m.mu.Lock()
 	current := m.err == nil && f == m.view.Load().data.Stored.File
 	if current {
@@ -98,9 +98,9 @@ func (s *Store) suspectReason(g flotilla.GroupID) error {
 	return s.suspects[g]
 }
 
-// contain calls f, which works on the machine's file. If f panics, the state in memory may be inconsistent, so the machine
-// stops. The file is as after a crash. It is not suspect, and the next start of the node uses it.
-func (m *Machine) contain(work string, f func() error) error {
+// guardPanic calls f, which works on the machine's file. If f panics, the state in memory may be inconsistent, so the
+// machine stops. The file is as after a crash. It is not suspect, and the next start of the node uses it.
+func (m *Machine) guardPanic(work string, f func() error) error {
 	o := &m.store.options
 	fault := o.Guard.Do(m.group, work, f)
 	if !guard.Aborted(fault) {

@@ -30,7 +30,7 @@ func TestScrubFindsDamageAndTheFileIsKept(t *testing.T) {
 		must(t, os.WriteFile(r.path(), flipped, 0o600))
 		_, damaged, err := r.store.Scrub(func(int) error { return nil })
 		if must(t, err); damaged != 1 || !errors.Is(reported, flotilla.ErrReopen) || strings.Contains(reported.Error(), r.dir) {
-			t.Fatalf("%d damaged files, and the node is told %v", damaged, reported)
+			t.Fatalf("%d damaged files, and the reported error is %v", damaged, reported)
 		}
 	}
 	scrub()

@@ -22,7 +22,7 @@ func (m *Machine) Flush() error {
 
 // flush writes the layers to the file while Apply goes on. The comment on Machine has the invariants that it keeps. Like all
 // functions below, it needs m.fileMu.
-func (m *Machine) flush() error { return m.contain(flushTask, m.flushLayers) }
+func (m *Machine) flush() error { return m.guardPanic(flushTask, m.flushLayers) }
 
 func (m *Machine) flushLayers() error {
 	for {
@@ -64,14 +64,14 @@ func (m *Machine) flushNext() (all bool, err error) {
 
 func (m *Machine) unflushed() bool {
 	v := m.view.Load()
-	return v.applied != m.stored.applied || v.dirty() > 0 || m.unnamed()
+	return v.applied != m.stored.applied || v.dirty() > 0 || m.needsOwner()
 }
 
-// unnamed reports whether the next flush must write the cluster and group into the file's header. That waits for Attach, which
-// says that the replica's log continues the file. Until then the file may be another keyspace's, and with this name in its header
-// it would be refused when it is put back where it belongs.
-func (m *Machine) unnamed() bool {
-	return m.view.Load().name != m.stored.name && m.attached.Load() != nil
+// needsOwner reports whether the next flush must write the cluster and group into the file's header. That waits for Attach, which
+// says that the replica's log continues the file. Until then the file may be another keyspace's, and with this owner in its
+// header it would be refused when it is put back where it belongs.
+func (m *Machine) needsOwner() bool {
+	return m.view.Load().owner != m.stored.owner && m.attached.Load() != nil
 }
 
 func (m *Machine) fileSealed() error {
@@ -191,7 +191,7 @@ func (m *Machine) install(next tree.Version, h head, s sweep, adopt func(*view))
 	if err := m.store.syncDir(m.store.dir); err != nil {
 		// A crash may bring either file back, so no later commit could be called durable.
 		failed := m.store.hidePath(fmt.Errorf("sync %s: %v", m.store.dir, err), flotilla.ErrReopen)
-		m.end(next.File, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: failed})
+		m.stopForFile(next.File, &flotilla.Error{Code: flotilla.CodeQuarantined, Group: m.group, Cause: failed})
 		return m.failure()
 	}
 	return nil

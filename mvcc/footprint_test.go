@@ -53,7 +53,7 @@ func TestTheFootprintPredictsTheFile(t *testing.T) {
 		near := func(what string, estimate, real int64) {
 			t.Helper()
 			if estimate < real*5/6 || estimate > 2*real+64<<10 {
-				t.Errorf("keys and values of %v bytes: %s is told as %d, and is %d", shape, what, estimate, real)
+				t.Errorf("keys and values of %v bytes: %s is estimated as %d, and is %d", shape, what, estimate, real)
 			}
 		}
 		before := d.fileSize()

@@ -46,7 +46,7 @@ func (m *Machine) FreezeBeside(resume func(progress *atomic.Uint64)) (flotilla.F
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
 	if m.pendingFreeze.Load() == order {
-		order.err = m.contain(flushTask, func() error { _, err := m.flushNext(); return err })
+		order.err = m.guardPanic(flushTask, func() error { _, err := m.flushNext(); return err })
 		m.pendingFreeze.Store(nil) // a flush that fails early leaves it there
 	}
 	if order.state == nil {

@@ -143,7 +143,7 @@ type head struct {
 	term         int64 // of the entry at applied; 0 if that is not known, as after a Restore
 	keys, leases int64
 	authBytes    int64          // the size of all users and roles
-	name         *fileOwner     // nil in the header of a file from an earlier version
+	owner        *fileOwner     // nil in the header of a file from an earlier version
 	link         *linkwire.Link // Head.Link, decoded; nil without one
 
 	// These count bytes of records since the last Restore. Only their differences are equal on all replicas.

@@ -43,15 +43,15 @@ func (m *Machine) load() error {
 		return err
 	}
 	if v == nil {
-		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, name: own}}
+		v = &view{head: head{Head: state.Head{Revision: 1, Compacted: -1}, owner: own}}
 	}
-	// If the view has another name than m.stored, the next flush writes it. Attach has that done at once.
-	if m.stored = v.head; v.name == nil || *v.name != *own && own.cluster != (fileOwner{}).cluster {
-		v.name, m.nameless = own, true
+	// If the view has another owner than m.stored, the next flush writes it. Attach has that done at once.
+	if m.stored = v.head; v.owner == nil || *v.owner != *own && own.cluster != (fileOwner{}).cluster {
+		v.owner, m.ownerMissing = own, true
 	}
 	m.view.Store(v)
 	m.expectGarbage(math.Inf(1)) // so that applying the log again waits for no flush
-	m.active = m.unflushed() || m.wasteful() || !m.view.Load().sweep.reached(m.stored.Compacted)
+	m.active = m.unflushed() || m.hasMuchGarbage() || !m.view.Load().sweep.reached(m.stored.Compacted)
 	s.setSuspect(m.group, nil)
 	return nil
 }
@@ -67,7 +67,7 @@ func (m *Machine) readFile(own fileOwner, suspect error) (*view, error) {
 	if v.head, v.sweep, err = readNote(note); err != nil {
 		return nil, err
 	}
-	if err := v.name.check(m.path(), own); err != nil || suspect == nil {
+	if err := v.owner.check(m.path(), own); err != nil || suspect == nil {
 		return v, err
 	}
 	if err := tree.Recheck(m.path(), suspect); err != nil {

@@ -37,9 +37,9 @@ var ErrClosed = errors.New("the keyspace is closed on this node")
 // The package comment says what follows from these for a crash.
 type Machine struct {
 	// Set when the machine is created.
-	store    *Store
-	group    flotilla.GroupID
-	nameless bool // the file lacked its name then
+	store        *Store
+	group        flotilla.GroupID
+	ownerMissing bool // the file lacked its owner then
 
 	// Read without a lock.
 	view          atomic.Pointer[view]                // replaced only under mu
@@ -105,10 +105,10 @@ func (m *Machine) Applied() flotilla.Index {
 // Progress implements flotilla.Progressor. It counts the steps of Apply, and the writes to the file that Apply or Freeze may wait for.
 func (m *Machine) Progress() *atomic.Uint64 { return &m.progress }
 
-// Attach implements multiraft.FileMachine. A file from an earlier version gets its name with one of the next ticks.
+// Attach implements multiraft.FileMachine. A file from an earlier version gets its owner with one of the next ticks.
 func (m *Machine) Attach(beginRead func() (end func())) {
 	m.attached.Store(&beginRead)
-	if m.nameless {
+	if m.ownerMissing {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		m.touchLocked()

@@ -53,14 +53,14 @@ func TestRewriteDoesNotGatherWhatItCopies(t *testing.T) {
 	r := start(t, mvcc.Options{})
 	r.fillWithGarbage(t, keys, size)
 	var before, after runtime.MemStats
-	wasteful := r.fileSize()
+	hasMuchGarbage := r.fileSize()
 	runtime.GC()
 	runtime.GC() // empties the pools
 	runtime.ReadMemStats(&before)
 	r.tick(3)
 	runtime.ReadMemStats(&after)
-	if allocated := after.TotalAlloc - before.TotalAlloc; r.fileSize() > wasteful/2 || allocated > keys*size/2 {
-		t.Errorf("the file went from %d to %d bytes, which took %d bytes of memory", wasteful, r.fileSize(), allocated)
+	if allocated := after.TotalAlloc - before.TotalAlloc; r.fileSize() > hasMuchGarbage/2 || allocated > keys*size/2 {
+		t.Errorf("the file went from %d to %d bytes, which took %d bytes of memory", hasMuchGarbage, r.fileSize(), allocated)
 	}
 }
 
@@ -92,10 +92,10 @@ func TestRewriteNeedsSpaceOnlyForItsCopy(t *testing.T) {
 	disk := int64(1 << 40)
 	r := start(t, mvcc.Options{FlushBytes: slice, FreeSpace: func(dir string) (int64, error) { return disk - bytesIn(dir), nil }})
 	r.fillWithGarbage(t, keys, size)
-	wasteful := r.fileSize()
-	disk = wasteful + reserve + keys*size + slice/4
-	if r.tick(untilRest); r.fileSize() > wasteful/2 {
-		t.Errorf("the file went from %d to %d bytes", wasteful, r.fileSize())
+	hasMuchGarbage := r.fileSize()
+	disk = hasMuchGarbage + reserve + keys*size + slice/4
+	if r.tick(untilRest); r.fileSize() > hasMuchGarbage/2 {
+		t.Errorf("the file went from %d to %d bytes", hasMuchGarbage, r.fileSize())
 	}
 }
 

@@ -29,7 +29,7 @@ type notice struct {
 	ended bool
 }
 
-// Observe adds an observer for the life of the Store.
+// Observe adds an observer for the lifetime of the Store.
 func (s *Store) Observe(o Observer) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -82,7 +82,7 @@ func (f File) inspect(use func(*draft) error) (err error) {
 	if d.head, d.sweep, err = readNote(note); err != nil {
 		return err
 	}
-	if err := d.name.check(f.Path, fileOwner{f.cluster, f.Group}); err != nil {
+	if err := d.owner.check(f.Path, fileOwner{f.cluster, f.Group}); err != nil {
 		return err
 	}
 	if h := f.newestCommit(); h != nil && h.applied > d.applied {

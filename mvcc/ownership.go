@@ -23,23 +23,23 @@ const (
 	noteCluster   = 15
 )
 
-// appendOrigin appends the size of the users and roles, the term and the name of h.
+// appendOrigin appends the size of the users and roles, the term and the owner of h.
 func (h *head) appendOrigin(b []byte) []byte {
 	b = mvccwire.AppendInt(b, noteAuthBytes, h.authBytes)
-	if b = mvccwire.AppendInt(b, noteTerm, h.term); h.name == nil {
+	if b = mvccwire.AppendInt(b, noteTerm, h.term); h.owner == nil {
 		return b
 	}
-	return mvccwire.AppendBytes(mvccwire.AppendInt(b, noteGroup, int64(h.name.group)), noteCluster, h.name.cluster[:])
+	return mvccwire.AppendBytes(mvccwire.AppendInt(b, noteGroup, int64(h.owner.group)), noteCluster, h.owner.cluster[:])
 }
 
-// readOrigin reads what appendOrigin wrote. The name stays nil in the file of an earlier version.
+// readOrigin reads what appendOrigin wrote. The owner stays nil in the file of an earlier version.
 func (h *head) readOrigin(b []byte) error {
 	var n [noteGroup + 1]int64
 	var blobs [noteCluster + 1][]byte
 	err := mvccwire.Decode(b, n[:], blobs[:])
 	if h.authBytes, h.term = n[noteAuthBytes], n[noteTerm]; blobs[noteCluster] != nil {
-		h.name = &fileOwner{group: wire.GroupID(n[noteGroup])}
-		copy(h.name.cluster[:], blobs[noteCluster])
+		h.owner = &fileOwner{group: wire.GroupID(n[noteGroup])}
+		copy(h.owner.cluster[:], blobs[noteCluster])
 	}
 	return err
 }
@@ -57,7 +57,7 @@ func (e *foreignError) Error() string {
 	return fmt.Sprintf("%s is the file of group %d, not of group %d", e.path, e.found.group, e.want.group)
 }
 
-// check returns a *foreignError unless the file at path, which has the name n, may be that of want. A nil name passes.
+// check returns a *foreignError unless the file at path, which has the owner n, may be that of want. A nil owner passes.
 func (n *fileOwner) check(path string, want fileOwner) error {
 	var anyCluster wire.ClusterID
 	if n == nil || n.group == want.group && (n.cluster == want.cluster || n.cluster == anyCluster || want.cluster == anyCluster) {
@@ -66,7 +66,7 @@ func (n *fileOwner) check(path string, want fileOwner) error {
 	return &foreignError{path: path, found: *n, want: want}
 }
 
-// Identify implements flotilla.KeyspaceFiles. From then on files are named after the cluster, and those of another are refused.
+// Identify implements flotilla.KeyspaceFiles. From then on file headers name the cluster, and those of another are refused.
 func (s *Store) Identify(cluster wire.ClusterID) {
 	s.createMu.Lock()
 	defer s.createMu.Unlock()

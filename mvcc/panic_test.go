@@ -51,7 +51,7 @@ func TestAPanicInAFlushEndsOnlyItsMachine(t *testing.T) {
 	tick()
 	err = apply(m, 3)
 	if len(reported) != 1 || g.Total() != 1 || !guard.Aborted(err) || errors.Is(err, flotilla.ErrDamaged) || errors.Is(err, flotilla.ErrReopen) {
-		t.Fatalf("%d panics, the node was told %v, and Apply returns %v", g.Total(), reported, err)
+		t.Fatalf("%d panics, the reported errors are %v, and Apply returns %v", g.Total(), reported, err)
 	}
 	planted = false
 	must(t, apply(other, 1))

@@ -101,11 +101,11 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 		if !m.base.newest || s.isIncoherent(job.Group) {
 			return repairapi.ErrNoRemains
 		}
-		mended, left, err := m.patch(s.pool.Sync)
+		repaired, left, err := m.patch(s.pool.Sync)
 		if err != nil {
 			return err
 		} else if left > 0 {
-			return errors.Join(fmt.Errorf("%d nodes are mended, and %d are not", mended, left), m.base.Unread)
+			return errors.Join(fmt.Errorf("%d nodes are mended, and %d are not", repaired, left), m.base.Unread)
 		}
 		if _, err := s.pool.RepairHeaders(m.base.path); err != nil {
 			return err
@@ -118,7 +118,7 @@ func (s storeRepairer) Patch(job repairapi.Job) error {
 		if err := machine.replaceFile(m.base.path); err != nil {
 			return err
 		}
-		s.options.Logger.Info("a keyspace's file is whole, and is used again", "group", job.Group, "file", m.base.path, "mended", mended)
+		s.options.Logger.Info("a keyspace's file is whole, and is used again", "group", job.Group, "file", m.base.path, "mended", repaired)
 		return nil
 	})
 }

@@ -20,7 +20,7 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-var repairRounds = flag.Uint64("mend-rounds", 2, "seeds of each kind of damage in TestReplicasRepairEachOther")
+var repairRounds = flag.Uint64("repair-rounds", 2, "seeds of each kind of damage in TestReplicasRepairEachOther")
 
 // replicaSet is three replicas with one log.
 type replicaSet struct {

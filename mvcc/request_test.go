@@ -173,7 +173,7 @@ func TestObserverFollowsALease(t *testing.T) {
 	r.apply(mvccwire.Expire(7, 2))
 	must(t, r.Close())
 	if got, want := fmt.Sprint(events), "[{7 5 1} 3 2 {7 5 2} replaced expired 4 1 ended]"; got != want {
-		t.Fatalf("heard %s, want %s", got, want)
+		t.Fatalf("observed %s, want %s", got, want)
 	}
 }
 

@@ -37,7 +37,7 @@ func (m *Machine) restore(at flotilla.Index, r *state.Reader) error {
 	defer m.discard(empty.File)
 	l := loader{store: m.store, file: empty, scratch: scratchIndex{store: m.store, path: m.newPath() + ".index"}}
 	defer l.scratch.close()
-	l.head = head{Head: r.Head(), applied: int64(at), name: m.view.Load().name}
+	l.head = head{Head: r.Head(), applied: int64(at), owner: m.view.Load().owner}
 	if err := l.decodeLink(); err != nil {
 		return err
 	}

@@ -16,8 +16,8 @@ type rewrite struct {
 	goal int64  // if not 0, the copy leaves out what a compaction there has made obsolete (lowspace.go)
 }
 
-// wasteful reports whether the file has more garbage than content, and enough to be worth three syncs. See Squeeze for the exception.
-func (m *Machine) wasteful() bool {
+// hasMuchGarbage reports whether the file has more garbage than content, and enough to be worth three syncs. See Squeeze for the exception.
+func (m *Machine) hasMuchGarbage() bool {
 	stored := m.view.Load().data.Stored
 	if m.store.squeezed.Load() && stored.Garbage() > max(stored.Live/squeezeShare, m.store.options.FlushBytes/8) {
 		return true

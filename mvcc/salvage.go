@@ -11,7 +11,7 @@ import (
 	"flotilla/mvcc/internal/tree"
 )
 
-// maxPiece is after how many bytes a piece ends. It has at least one entry, however large.
+// maxPiece is the size at which a piece ends. A piece has at least one entry, however large.
 const maxPiece = 512 << 10
 
 // salvagedCommit is one commit of a keyspace's file that may be damaged.
@@ -54,7 +54,7 @@ func (h *salvageSet) add(own fileOwner, mode int, path string) error {
 		if r.head, r.sweep, err = readNote(c.Note); err != nil {
 			return err
 		}
-		if err := r.name.check(path, own); err != nil {
+		if err := r.owner.check(path, own); err != nil {
 			return err
 		}
 		h.all = append(h.all, r)
@@ -125,11 +125,11 @@ func (r *salvagedCommit) readUnverified(q pieceQuery) (p piece) {
 
 // read returns entries that the state of requester has, and never any other but those marked as unfiltered.
 func (r *salvagedCommit) read(from, to []byte, requester *head) (p piece) {
-	end, resume, whole := r.coverage(from, to, requester)
+	end, resume, complete := r.coverage(from, to, requester)
 	if bytes.Compare(end, from) <= 0 {
 		return piece{Reached: from, Resume: resume}
 	}
-	if !whole {
+	if !complete {
 		p.Ahead = uint64(r.applied)
 	}
 	left := maxPiece
@@ -155,18 +155,18 @@ func (r *salvagedCommit) read(from, to []byte, requester *head) (p piece) {
 
 // coverage returns up to which key r can supply entries of the requester's state, and whether it then has all of them. If it
 // cannot supply from, it may be able to again from resume on.
-func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume []byte, whole bool) {
+func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume []byte, complete bool) {
 	switch from[0] {
 	case tableUsers, tableRoles:
-		whole = r.Auth.Revision == requester.Auth.Revision
+		complete = r.Auth.Revision == requester.Auth.Revision
 	case tableParts:
-		whole = r.currentLink().Staged == requester.currentLink().Staged
+		complete = r.currentLink().Staged == requester.currentLink().Staged
 	case tableKeys:
-		whole = r.Revision == requester.Revision
+		complete = r.Revision == requester.Revision
 	case tableLeases:
 		// Each grant and renewal takes a new stamp. So a lease that a later state has with an old stamp was there all the time.
-		if whole = r.Stamp == requester.Stamp && r.leases == requester.leases; r.applied > requester.applied {
-			return to, to, whole
+		if complete = r.Stamp == requester.Stamp && r.leases == requester.leases; r.applied > requester.applied {
+			return to, to, complete
 		}
 	case tableRecords:
 		// A record never changes. But a sweep may have removed it.
@@ -180,7 +180,7 @@ func (r *salvagedCommit) coverage(from, to []byte, requester *head) (end, resume
 		}
 		return end, to, false
 	}
-	if whole {
+	if complete {
 		return to, to, true
 	}
 	return from, to, false

@@ -10,9 +10,9 @@ import (
 func TestScrubRepairsCorruptionBelowThePageCache(t *testing.T) {
 	disk := disktest.NewDisk(t)
 	r := (&replica{t: t, dir: disk.Dir + "/keyspaces", options: mvcc.Options{FreeSpace: func(string) (int64, error) { return 1 << 40, nil }}}).open()
-	r.apply(put("a key that rots", 5000))
+	r.apply(put("a corrupted key", 5000))
 	must(t, r.Flush())
-	for _, text := range []string{"FLKT", "a key that rots"} {
+	for _, text := range []string{"FLKT", "a corrupted key"} {
 		left := disk.Rot(text)
 		_, damaged, err := r.store.Scrub(func(int) error { return nil })
 		if must(t, err); damaged != 1 || left() != 0 {

@@ -29,7 +29,7 @@ var errIncomplete = errors.New("a part of the state is intact in none of the fil
 // repairer recovers the state of one commit of a damaged file, with the help of other files. It has two methods. patch restores
 // the bytes of single nodes. writeState stitches the state together from whichever file has each piece.
 //
-// The files may stand at other indexes, and may have swept more or less. The invariants:
+// The files may be at other indexes, and may have swept more or less. The invariants:
 //
 //   - A patch has the checksum that the parent of its node holds.
 //   - A stitched entry comes from a leaf with the right checksum, and is part of the base's state (salvagedCommit.read).
@@ -45,7 +45,7 @@ type repairer struct {
 }
 
 // patch is tree.Salvager.Patch.
-func (m *repairer) patch(sync func(*os.File) error) (mended, left int, err error) {
+func (m *repairer) patch(sync func(*os.File) error) (repaired, left int, err error) {
 	return m.base.Patch(tree.Donors{Ask: m.fetchUnverified, Payload: payload, Wait: m.wait}, sync)
 }
 

@@ -70,8 +70,8 @@ type Store struct {
 	dir          string
 	options      Options
 	helpers      int                // the goroutines that do maintenance in addition to Tick's own
-	batchAnswers int                // maxBatchAnswers, but for tests
-	syncDir      func(string) error // fileutil.SyncDir, but for tests
+	batchAnswers int                // maxBatchAnswers, except in tests
+	syncDir      func(string) error // fileutil.SyncDir, except in tests
 
 	// Shared by all machines, and used without a lock of the Store.
 	pool      tree.Pool

@@ -33,7 +33,7 @@ func TestKeyspacesBecomeIdle(t *testing.T) {
 		}
 	}
 	if load := r.store.Load(); load != [3]int{} {
-		t.Fatalf("files, active machines and dirty bytes at rest: %v", load)
+		t.Fatalf("files, active machines and dirty bytes when idle: %v", load)
 	}
 	r.crash()
 	_, err := r.Changes(3, 1, true)
@@ -140,7 +140,7 @@ func TestDamageGivesNoWrongAnswer(t *testing.T) {
 	must(t, os.WriteFile(r.path(), whole, 0o600))
 	must(t, os.Remove(r.make(1).path()))
 	if _, err := r.Query(all); !errors.Is(err, flotilla.ErrDamaged) || found == 0 || reported != found+1 {
-		t.Fatalf("without its file: %v; damage was found %d times and told %d times", err, found, reported)
+		t.Fatalf("without its file: %v; damage was found %d times and reported %d times", err, found, reported)
 	}
 }
 

@@ -18,7 +18,7 @@ const (
 	retryTicks = 5 * TicksPerSecond  // the backoff after a failure
 	pruneTick  = 60 * TicksPerSecond // by then the node has made the machines of all its replicas
 
-	// maxMaintainedPerTick bounds the machines that write in one Tick without need of memory, so that the log keeps its share of the disk.
+	// maxMaintainedPerTick bounds the machines that write in one Tick unless memory is short, so that the log keeps its share of the disk.
 	maxMaintainedPerTick = 16
 	// Flushes take up to a twelfth of the processor time of puts, and wait for the disk besides. So Tick gets a further goroutine for
 	// every helperProcessors, as far as the node has helperMemory for each.
@@ -43,8 +43,8 @@ type plan struct {
 	shortfall    shortfall
 }
 
-// Tick does what is due: it flushes changes, removes compacted history, rewrites wasteful files and closes idle ones. It waits for
-// the disk. Idle keyspaces cost it nothing.
+// Tick does what is due: it flushes changes, removes compacted history, rewrites files with much garbage and closes idle ones. It
+// waits for the disk. Idle keyspaces cost it nothing.
 func (s *Store) Tick() {
 	s.tickMu.Lock()
 	defer s.tickMu.Unlock()
@@ -91,10 +91,10 @@ func (s *Store) Tick() {
 
 // runGuarded runs a part of Tick, and reports false if a panic in it has stopped the machine. The caller holds m.fileMu.
 func (m *Machine) runGuarded(do func()) bool {
-	if m.contain(maintenanceTask, func() error { do(); return nil }) == nil {
+	if m.guardPanic(maintenanceTask, func() error { do(); return nil }) == nil {
 		return true
 	}
-	_ = m.contain(maintenanceTask, func() error { m.dropRewrite(); return nil })
+	_ = m.guardPanic(maintenanceTask, func() error { m.dropRewrite(); return nil })
 	return false
 }
 
@@ -111,7 +111,7 @@ func (m *Machine) overfull() bool {
 	return own >= m.flushBytes()+(overfullShare-1)*o.FlushBytes || all > o.MaxDirtyBytes && own >= o.FlushBytes/8 || all > 2*o.MaxDirtyBytes
 }
 
-func (m *Machine) relieve() error {
+func (m *Machine) flushBacklog() error {
 	m.fileMu.Lock()
 	defer m.fileMu.Unlock()
 	return m.catchUp()
@@ -124,7 +124,7 @@ func (m *Machine) catchUp() error {
 		return err
 	}
 	if now := m.store.ticks.Load(); m.schedule(now, false) {
-		return m.contain(maintenanceTask, func() error { m.doMaintenance(now); return nil })
+		return m.guardPanic(maintenanceTask, func() error { m.doMaintenance(now); return nil })
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func (m *Machine) schedule(now int64, urgent bool) bool {
 	}
 	switch {
 	case !m.unflushed():
-	case urgent || m.unnamed() || due(p.sweep, now) && m.stored.Compacted < p.goal:
+	case urgent || m.needsOwner() || due(p.sweep, now) && m.stored.Compacted < p.goal:
 		p.flush = now
 	case p.flush == 0:
 		const stride = 371 // spreads neighbouring groups evenly
@@ -154,7 +154,7 @@ func due(tick, now int64) bool { return tick != 0 && tick <= now }
 func (m *Machine) rewriteDue(now int64) bool {
 	stored := m.view.Load().data.Stored
 	return m.rewrite != nil || now >= m.plan.retryRewrite &&
-		(m.wasteful() && (m.plan.sweep == 0 || stored.Garbage() > 2*stored.Live) || m.copySweeps(now))
+		(m.hasMuchGarbage() && (m.plan.sweep == 0 || stored.Garbage() > 2*stored.Live) || m.copySweeps(now))
 }
 
 func (m *Machine) doMaintenance(now int64) {
@@ -206,6 +206,6 @@ func (m *Machine) deactivate(now int64) bool {
 		return true
 	}
 	closed := now-m.used >= idleTicks && m.view.Load().data.Stored.File.CloseIfIdle()
-	m.active = !closed || m.unflushed() || m.plan.sweep != 0 || m.rewrite != nil || m.wasteful()
+	m.active = !closed || m.unflushed() || m.plan.sweep != 0 || m.rewrite != nil || m.hasMuchGarbage()
 	return !m.active
 }

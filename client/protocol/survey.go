@@ -10,7 +10,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The verdicts on a cluster.
+// The values of Status.Verdict, which is the overall health of a cluster.
 const (
 	// Healthy: there is no finding beyond warnings.
 	Healthy = "healthy"
@@ -60,8 +60,7 @@ const (
 	ReplicaUnknown = "unknown"
 )
 
-// ReasonBorrowing is the ReplicaStatus.Reason of a replica that is out of service until it has rebuilt its state from a peer's, which it is
-// fetching.
+// ReasonBorrowing is the ReplicaStatus.Reason of a replica that is out of service while it fetches its lost state from a peer.
 const ReasonBorrowing = "it has lost its state, and is getting that of a peer"
 
 // ReasonLeftClosed is the ReplicaStatus.Reason of a replica that is out of service because the operator has asked for it.

@@ -38,7 +38,7 @@ func TestLeasesTakeNoMoreMemoryThanIsCounted(t *testing.T) {
 	}
 	check("after the grants")
 	if q.Renew(groups, Lease{ID: 1, TTL: 3600, Stamp: 1}, each*groups); q.TTL(groups, 1) == 0 {
-		t.Error("the first lease of another group has found no room")
+		t.Error("the first lease of another group did not fit")
 	}
 	for i := range int64(groups * each) {
 		if i%each != 0 {
@@ -144,12 +144,12 @@ func TestOverflowLeasesExpireButNeverEarly(t *testing.T) {
 			}
 			for id, l := range m.leases {
 				if late := m.now - max(m.deadlines[id], m.elected+Grace); late > 4*time.Second+time.Duration(l.TTL)*time.Second/10 {
-					t.Fatalf("room for %d: %v is %v late", capacity, l, late)
+					t.Fatalf("capacity %d: %v is %v late", capacity, l, late)
 				}
 			}
 		}
 		if len(m.leases) > 0 || len(m.q.groups) > 0 || m.q.held != 0 {
-			t.Errorf("room for %d: %d leases are left, and the queue counts %d in %d groups", capacity, len(m.leases), m.q.held, len(m.q.groups))
+			t.Errorf("capacity %d: %d leases are left, and the queue counts %d in %d groups", capacity, len(m.leases), m.q.held, len(m.q.groups))
 		}
 	}
 }

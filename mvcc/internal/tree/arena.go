@@ -22,7 +22,7 @@ const (
 	chunkShare = 16
 )
 
-// arena is memory that one goroutine allocates and many read. It has no pointers for the collector to follow, but for one to each
+// arena is memory that one goroutine allocates and many read. It has no pointers for the collector to follow, except one to each
 // chunk. Nothing in it is moved, freed or used again, so a slice of it stays valid. It is collected as a whole.
 //
 // A reader must learn of an address through an atomic word or a lock. Then it also finds the chunk, which was listed before.

@@ -11,7 +11,7 @@ type Pool struct {
 	MaxOpen   int                   // beyond this many open files, a file is closed as soon as nobody holds it
 	MaxCached int64                 // bytes in the caches of all files
 	Hot       func(key []byte) bool // picks the leaves that Merge caches, by their first key; may be nil
-	Sync      func(*os.File) error  // (*os.File).Sync, but for tests
+	Sync      func(*os.File) error  // (*os.File).Sync, except in tests
 	ReadBack  bool                  // see Version.SyncAndVerify
 
 	// In a file with more than LargeFile live bytes, Merge may split a leaf into small ones if Scattered is true of its first key.

@@ -135,7 +135,7 @@ func newSlot(key, own []byte, donated [][]byte, payload func(Entry) int, prefer 
 	return s
 }
 
-// majority returns a, but for the bits in which the first and the last of others outvote it.
+// majority returns a, except for the bits in which the first and the last of others outvote it.
 func majority(a []byte, others [][]byte) []byte {
 	if len(others) < 2 || len(others[0]) != len(a) || len(others[len(others)-1]) != len(a) {
 		return a

@@ -28,7 +28,7 @@ func TestSmoke(t *testing.T) {
 	if missing := neverHappened(&sum); len(missing) > 0 && !testing.Short() {
 		t.Errorf("not once in %d seeds: %q", maxSmokeSeeds, missing)
 	}
-	// A smoke without fire proves nothing: the load must have been real.
+	// A smoke test without load proves nothing, so check that there was some.
 	n := int(seeds)
 	if sum.Sleeps < 50*n || sum.Asleep < sum.Sampled/5 && !testing.Short() { // the share varies too much for three seeds
 		t.Errorf("too little sleep in %d seeds: %s", seeds, sum)
@@ -39,7 +39,7 @@ func TestSmoke(t *testing.T) {
 	}
 }
 
-// TestSabotageIsFound breaks one thing at a time, in the simulated world or in the product around the engine. The checkers that
+// TestSabotageIsFound breaks one thing at a time, in the simulation or in the product around the engine. The checkers that
 // are responsible for it must notice.
 func TestSabotageIsFound(t *testing.T) {
 	for _, c := range []struct {

@@ -1,0 +1,105 @@
+package main
+
+import (
+	"bufio"
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+)
+
+// event is a line of go test -json.
+type event struct {
+	Action, Package, Test, Output string
+	Elapsed                       float64
+}
+
+// readEvents calls f for each line. A line that is no event, such as a message of the go command, is output without a package.
+func readEvents(in io.Reader, f func(e event, line []byte) error) error {
+	lines := bufio.NewScanner(in)
+	lines.Buffer(nil, 64<<20)
+	for lines.Scan() {
+		var e event
+		if json.Unmarshal(lines.Bytes(), &e) != nil {
+			e = event{Action: "output", Output: lines.Text() + "\n"}
+		}
+		if err := f(e, lines.Bytes()); err != nil {
+			return err
+		}
+	}
+	return lines.Err()
+}
+
+// printEvents prints the result of each package, and the output of each test that has failed or never ended. It copies results to keep.
+func printEvents(in io.Reader, keep, out io.Writer) error {
+	pending := map[string][]event{} // the output of each package, without that of the tests that have passed
+	return readEvents(in, func(e event, line []byte) (err error) {
+		switch {
+		case e.Package == "":
+			fmt.Fprint(out, e.Output)
+		case e.Action == "output":
+			if !strings.HasPrefix(e.Output, "=== ") && e.Output != "PASS\n" {
+				pending[e.Package] = append(pending[e.Package], e)
+			}
+		case e.Action != "pass" && e.Action != "fail" && e.Action != "skip":
+		case e.Test != "":
+			if e.Action != "fail" {
+				pending[e.Package] = slices.DeleteFunc(pending[e.Package], func(o event) bool { return o.Test == e.Test })
+			}
+			_, err = fmt.Fprintf(keep, "%s\n", line) // one write, since several steps append to the file
+		case e.Action != "skip": // a package is skipped if it has no tests
+			for _, o := range pending[e.Package] {
+				if e.Action == "fail" || strings.HasPrefix(o.Output, "ok ") {
+					fmt.Fprint(out, o.Output)
+				}
+			}
+		}
+		return err
+	})
+}
+
+// allTiers has the build tags of all tiers. Only the tier manual is never run by the gate.
+var allTiers = []string{"integration", "e2e", "programs", "upgrade", "long", "manual"}
+
+// report prints the ten slowest tests and the totals. If tags are given, every test that they select must have passed, and no test
+// may be outside all tiers.
+func report(events io.Reader, tests []test, tags []string, out io.Writer) error {
+	passed, failed := map[string]float64{}, map[string]bool{}
+	err := readEvents(events, func(e event, _ []byte) error {
+		switch name := e.Package + " " + e.Test; {
+		case e.Test == "" || strings.Contains(e.Test, "/"):
+		case e.Action == "pass":
+			passed[name] = max(passed[name], e.Elapsed)
+		case e.Action == "fail":
+			failed[name] = true
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	slowest := slices.SortedFunc(maps.Keys(passed), func(a, b string) int { return cmp.Compare(passed[b], passed[a]) })
+	fmt.Fprintln(out, "The slowest tests, in wall time:")
+	for _, name := range slowest[:min(10, len(slowest))] {
+		fmt.Fprintf(out, "%6.1f s  %s\n", passed[name], name)
+	}
+	for _, t := range tests {
+		name := t.pkg() + " " + t.name
+		if _, ok := passed[name]; ok || failed[name] || len(tags) == 0 {
+			continue
+		}
+		if !t.inTiers(allTiers...) || t.inTiers(tags...) {
+			fmt.Fprintf(out, "%s/%s: %s was skipped, or no step runs it\n", t.dir, t.file, t.name)
+			failed[name] = true
+		}
+	}
+	maps.DeleteFunc(passed, func(name string, _ float64) bool { return failed[name] })
+	fmt.Fprintf(out, "%d passed, %d failed\n", len(passed), len(failed))
+	if len(failed) > 0 {
+		return fmt.Errorf("not passed: %s", strings.Join(slices.Sorted(maps.Keys(failed)), ", "))
+	}
+	return nil
+}

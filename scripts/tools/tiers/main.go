@@ -1,0 +1,66 @@
+// Command tiers is what the gate (.ci/run) knows about tests. It runs in the root of the repository.
+//
+//	tiers list TAG...   prints "PACKAGE TEST" for each test of the main module that exists only with the first tag, given the others
+//	tiers turn N        passes on those lines of stdin, each "PACKAGE NAME", whose turn it is: changed packages, and one in N of the rest
+//	tiers print         reads go test -json, appends it to the file $TEST_EVENTS, and prints it as go test would without -v
+//	tiers report TAG... prints the slowest tests in $TEST_EVENTS. With tags, it fails if a test that they select has not passed
+package main
+
+import (
+	"errors"
+	"fmt"
+	"log"
+	"os"
+	"strconv"
+)
+
+func main() {
+	log.SetFlags(0)
+	if len(os.Args) < 2 {
+		log.Fatal("usage: tiers list|turn|print|report")
+	}
+	if err := run(os.Args[1], os.Args[2:]); err != nil {
+		log.Fatal(err)
+	}
+}
+
+func run(command string, args []string) error {
+	switch {
+	case command == "list" && len(args) > 0:
+		tests, err := findTests(".")
+		for _, t := range tests {
+			if t.mainModule && t.builtWith(args...) && !t.builtWith(args[1:]...) {
+				fmt.Println(t.dir, t.name)
+			}
+		}
+		return err
+	case command == "turn" && len(args) == 1:
+		n, err := strconv.ParseUint(args[0], 10, 64)
+		if err != nil || n == 0 {
+			return errors.New("turn needs a positive number")
+		}
+		turns, err := turnsFromGit(n)
+		if err != nil {
+			return err
+		}
+		return turns.filter(os.Stdin, os.Stdout)
+	case command == "print":
+		events, err := os.OpenFile(os.Getenv("TEST_EVENTS"), os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o600)
+		if err != nil {
+			return err
+		}
+		return errors.Join(printEvents(os.Stdin, events, os.Stdout), events.Close())
+	case command == "report":
+		events, err := os.Open(os.Getenv("TEST_EVENTS"))
+		if err != nil {
+			return err
+		}
+		defer events.Close()
+		tests, err := findTests(".")
+		if err != nil {
+			return err
+		}
+		return report(events, tests, args, os.Stdout)
+	}
+	return fmt.Errorf("tiers: cannot %s %q", command, args)
+}

@@ -1,21 +1,21 @@
 #!/usr/bin/env bash
 # Runs every fuzz target of the module, one after another. FUZZTIME is the number of new inputs for each (default 10000x), or a duration.
-#   FUZZTIME=100000x scripts/fuzz.sh [package pattern]
+#   FUZZTIME=100000x scripts/fuzz.sh [FOLDER...]
 # A number does the same work on a busy machine. At the end of a duration, go may report its own deadline as a failure,
 # "context deadline exceeded", without an input that fails (golang.org/issue/75804, fixed in Go 1.27).
 set -euo pipefail
 cd "$(dirname "$0")/.."
 fuzztime=${FUZZTIME:-10000x}
-pattern=${1:-.}
+[ $# -gt 0 ] || set -- .
 usage() { sed -n '2,5p' scripts/fuzz.sh | sed 's/^# \{0,1\}//'; }
-case "$pattern" in --help | -h) usage; exit ;; -*) usage >&2; exit 2 ;; esac
+case "$1" in --help | -h) usage; exit ;; -*) usage >&2; exit 2 ;; esac
 work=$(mktemp -d)
 said=$work/said
 trap 'rm -rf "$work"' EXIT
 
 # A target is a package's directory, a blank and a name.
-mapfile -t targets < <(grep -rHoE '^func Fuzz\w+' --include='*_test.go' "./${pattern#./}" | sed -E 's|^\./\./|./|; s|/[^/]*:func||')
-[ "${#targets[@]}" -gt 0 ] || { echo "no fuzz target found under $pattern" >&2; exit 1; }
+mapfile -t targets < <(grep -rHoE '^func Fuzz\w+' --include='*_test.go' "${@/#/./}" | sed -E 's|^(\./)+|./|; s|/[^/]*:func||' | sort -u)
+[ "${#targets[@]}" -gt 0 ] || { echo "no fuzz target found under $*" >&2; exit 1; }
 
 # Each package is linked once. Only this module is instrumented: with -fuzz, go would compile every dependency again.
 go test -c -o "$work/" -gcflags='flotilla/...=-d=libfuzzer' -ldflags=-s "${targets[@]% *}"

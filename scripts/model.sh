@@ -2,9 +2,9 @@
 # model.sh checks the specifications of docs/internals/model with spin: every state of small worlds, safety and liveness. It demands
 # also that each known limit is found. With --bite it breaks one rule at a time, and each must be found by the property it belongs to.
 #
-#   scripts/model.sh           what holds, and the limits
-#   scripts/model.sh --bite    the broken rules
-#   scripts/model.sh --ready   whether spin and gcc are here, or could be installed
+#   scripts/model.sh [MODEL...]          what holds, and the limits; of all models, unless some are named, such as fence
+#   scripts/model.sh --bite [MODEL...]   the broken rules
+#   scripts/model.sh --ready             whether spin and gcc are here, or could be installed
 #
 # Needs spin and gcc; as root on Debian it installs what is missing. A run that found something it should not have found
 # leaves a trail: the commands to read it are printed.
@@ -13,7 +13,9 @@ cd "$(dirname "$0")/../docs/internals/model"
 
 mode=${1:-}
 usage() { sed -n '2,10s/^# \{0,1\}//p' ../../../scripts/model.sh; }
-case "$mode" in "" | --bite | --ready) ;; --help | -h) usage; exit ;; *) usage >&2; exit 2 ;; esac
+case "$mode" in --bite | --ready) shift ;; --help | -h) usage; exit ;; esac
+for model; do [ -f "$model.pml" ] || { usage >&2; exit 2; }; done
+chosen=$*
 if ! { command -v spin && command -v gcc; } >/dev/null; then
 	{ apt-get update -qq && apt-get install -qq -y --no-install-recommends spin gcc libc6-dev; } >/dev/null
 fi
@@ -27,6 +29,7 @@ failed=0
 # of liveness: it is looked for in fair runs only.
 run() {
 	local spec=$1 want=$2 switches=() build=(-DSAFETY -DNOCLAIM) check=() out states got
+	[[ -z $chosen || " $chosen " == *" $spec "* ]] || return 0
 	shift 2
 	while [ $# -gt 0 ]; do
 		case "$1" in

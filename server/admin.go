@@ -31,7 +31,7 @@ func administer(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		return protocol.Reply{}, &wire.Error{Code: wire.CodeUnsafe, Detail: "this is the certificate that you are using: issue another, and revoke this one with it"}
 	}
 	reply := protocol.Reply{Kind: protocol.ReplyAdmin}
-	_, err := s.led(ctx, redirectsWaited, func() (_ []byte, err error) {
+	_, err := s.withLeader(ctx, redirectsWaited, func() (_ []byte, err error) {
 		reply.Group, reply.Text, err = s.host.Administer(ctx, t.admin)
 		return nil, err
 	})

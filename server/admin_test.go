@@ -16,7 +16,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestAdministrationOverQUIC: each method of the client asks the node for what its name says, and brings back what there is.
+// TestAdministrationOverQUIC: each method of the client sends the operation that its name says, and returns the node's answer.
 func TestAdministrationOverQUIC(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	cl := c.dial(t)
@@ -58,7 +58,7 @@ func TestAdministrationOverQUIC(t *testing.T) {
 }
 
 // TestAdministrationRefused: a refusal reaches the administrator with its reason, and at once; a node that is behind in epochs is asked
-// until it has healed.
+// until it has caught up.
 func TestAdministrationRefused(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	cl := c.dial(t)

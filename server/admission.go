@@ -17,7 +17,7 @@ func (s *Server) enter(c *clientConn) (displaced *clientConn, refusal *closing) 
 	}
 	if len(s.mu.conns) >= s.limits.conns {
 		if displaced = s.idlest(); displaced == nil {
-			return nil, &closing{protocol.CloseOverload, s.crowd()}
+			return nil, &closing{protocol.CloseOverload, s.describeHolders()}
 		}
 		delete(s.mu.conns, displaced)
 	}
@@ -37,11 +37,11 @@ func (s *Server) leave(c *clientConn) {
 }
 
 // touch notes that c is in use.
-func (c *clientConn) touch() { c.used.Store(int64(time.Since(c.server.born))) }
+func (c *clientConn) touch() { c.used.Store(int64(time.Since(c.server.startedAt))) }
 
 // idlest returns the connection that has been idle longest, or nil if none is idle; s.mu is held.
 func (s *Server) idlest() (found *clientConn) {
-	oldest := int64(time.Since(s.born) - idleAfter)
+	oldest := int64(time.Since(s.startedAt) - idleAfter)
 	for c := range s.mu.conns {
 		if used := c.used.Load(); used < oldest && c.inFlight.Load() == 0 && c.out.Backlog() == 0 {
 			found, oldest = c, used
@@ -50,13 +50,13 @@ func (s *Server) idlest() (found *clientConn) {
 	return found
 }
 
-// crowd says who holds the connections; s.mu is held.
-func (s *Server) crowd() string {
-	held, most := make(map[string]int), ""
+// describeHolders describes who holds the connections; s.mu is held.
+func (s *Server) describeHolders() string {
+	held, highest := make(map[string]int), ""
 	for c := range s.mu.conns {
-		if held[c.serial]++; held[c.serial] > held[most] {
-			most = c.serial
+		if held[c.serial]++; held[c.serial] > held[highest] {
+			highest = c.serial
 		}
 	}
-	return fmt.Sprintf("all %d client connections of this node are busy, %d of them with the certificate of serial %s", len(s.mu.conns), held[most], most)
+	return fmt.Sprintf("all %d client connections of this node are busy, %d of them with the certificate of serial %s", len(s.mu.conns), held[highest], highest)
 }

@@ -14,7 +14,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-func TestIdleClientsMakeRoomAndBusyOnesAreNamed(t *testing.T) {
+func TestIdleClientsAreEvictedAndBusyOnesAreNamed(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		l, b := defaultLimits(), newBackend(1)
 		l.conns = 2

@@ -42,7 +42,7 @@ func restoredText(t *task) string {
 	return "as a new keyspace"
 }
 
-// backupText says where a backup is to go. It leaves out what stands before an @, which may be a password in a refused URL.
+// backupText says where a backup is to go. It leaves out what precedes an @, which may be a password in a refused URL.
 func backupText(t *task) string {
 	var b catalog.Backup
 	if json.Unmarshal(t.payload, &b) != nil || b.IsZero() {
@@ -70,7 +70,7 @@ func distrustedText(t *task) string {
 	return cmp.Or(strings.Join(prints, " "), "all")
 }
 
-// auditedAs returns the Name and the Audit of a request. op is its row, or nil if it is no administrative operation.
+// auditedAs returns the Name and the Audit of a request. op is its row, or nil if it is not an administrative operation.
 func auditedAs(kind protocol.Kind, op *ops.Op) ops.Op {
 	switch {
 	case op != nil:

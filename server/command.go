@@ -32,8 +32,8 @@ func command[Request, Reply any](
 			if err != nil {
 				return nil, err
 			}
-			if verdict, ok := any(r).(ops.Verdict); ok {
-				t.failure = verdict.Failure()
+			if result, ok := any(r).(ops.Verdict); ok {
+				t.failure = result.Failure()
 			}
 			return c.EncodeReply(r)
 		})
@@ -43,7 +43,7 @@ func command[Request, Reply any](
 	}
 	h := direct(c.Op, serve)
 	if c.Has(ops.Untimed) {
-		h = longRunning(c.Op, func(t *task, out *pieces) (protocol.Reply, *wire.Error) { return serve(out.ctx, t) })
+		h = longRunning(c.Op, func(t *task, out *pieceWriter) (protocol.Reply, *wire.Error) { return serve(out.ctx, t) })
 	}
 	h.subject = func(t *task) (keyspace, target string) {
 		if q, err := c.DecodeRequest(t.payload); err == nil && subject != nil {
@@ -59,7 +59,7 @@ func (t *task) tryCommand(ctx context.Context, do func() ([]byte, error)) ([]byt
 	if t.op.Has(ops.Untimed) {
 		return do()
 	}
-	return t.conn.server.led(ctx, redirectsWaited, do)
+	return t.conn.server.withLeader(ctx, redirectsWaited, do)
 }
 
 // unknownCommand reports whether q is a command that this node lacks.

@@ -39,11 +39,11 @@ type clientConn struct {
 	leaf   *x509.Certificate
 	serial string
 	rights pki.Rights
-	// turnedAway has a refusal of the connection counted and logged once.
-	turnedAway sync.Once
+	// rejectOnce makes sure that a refusal of the connection is counted and logged once.
+	rejectOnce sync.Once
 }
 
-// closing is the reason for closing a connection, as told to the client.
+// closing is the reason for closing a connection, as sent to the client.
 type closing struct {
 	code protocol.CloseCode
 	text string
@@ -54,7 +54,7 @@ func (c *closing) Error() string { return c.text }
 // ServeClientConn serves one connection of protocol.ALPN until it ends. It closes it.
 // It enforces the rights of the client's certificate, so the host may set RestrictedClients.
 func (s *Server) ServeClientConn(qc *quic.Conn) {
-	ctx, cancel := context.WithCancelCause(s.life)
+	ctx, cancel := context.WithCancelCause(s.ctx)
 	defer cancel(nil)
 	stop := context.AfterFunc(qc.Context(), func() { cancel(context.Cause(qc.Context())) })
 	defer stop()
@@ -65,16 +65,16 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	state := qc.ConnectionState().TLS
 	c.rights, c.leaf = rightsOf(&state), leafOf(&state)
 	if refusal := permitConn(c.rights); refusal != nil {
-		c.turnAway(refusal.text)
+		c.reject(refusal.text)
 		return
 	}
-	if c.turnAwayIfRevoked() { // before it can displace anybody
+	if c.rejectIfRevoked() { // before it can displace anybody
 		return
 	}
 	if c.leaf != nil {
 		c.serial = c.leaf.SerialNumber.Text(16)
 		end := certauth.Expiry(state.PeerCertificates)
-		defer time.AfterFunc(time.Until(end), func() { c.turnAway(certauth.ExpiredError(end).Error()) }).Stop()
+		defer time.AfterFunc(time.Until(end), func() { c.reject(certauth.ExpiredError(end).Error()) }).Stop()
 	}
 	displaced, refusal := s.enter(c)
 	if refusal != nil {
@@ -85,13 +85,13 @@ func (s *Server) ServeClientConn(qc *quic.Conn) {
 	if displaced != nil {
 		displaced.close(&closing{protocol.CloseOverload, "idle, and the node needed room for another client"})
 	}
-	if c.turnAwayIfRevoked() { // cutRevoked may have run just before enter
+	if c.rejectIfRevoked() { // cutRevoked may have run just before enter
 		return
 	}
 	var helpers sync.WaitGroup
 	err := c.serve(&helpers)
 	why := &closing{code: protocol.CloseDone}
-	if s.life.Err() != nil {
+	if s.ctx.Err() != nil {
 		why = &closing{protocol.CloseShutdown, "node is stopping"}
 	} else {
 		errors.As(err, &why)
@@ -109,7 +109,7 @@ func (c *clientConn) close(why *closing) {
 // serve runs the connection to its end. It returns a *closing or what ended the connection. The goroutines that it adds to
 // helpers end when the connection and its Writer are closed.
 func (c *clientConn) serve(helpers *sync.WaitGroup) error {
-	stream, frames, err := c.greet()
+	stream, frames, err := c.exchangeHellos()
 	if err != nil {
 		return err
 	}
@@ -131,8 +131,8 @@ func (c *clientConn) serve(helpers *sync.WaitGroup) error {
 	return c.read(frames)
 }
 
-// greet accepts the client's stream and exchanges hellos.
-func (c *clientConn) greet() (*quic.Stream, *protocol.FrameReader, error) {
+// exchangeHellos accepts the client's stream and exchanges hellos.
+func (c *clientConn) exchangeHellos() (*quic.Stream, *protocol.FrameReader, error) {
 	ctx, cancel := context.WithTimeout(c.ctx, c.server.limits.helloTimeout)
 	defer cancel()
 	late := &closing{protocol.CloseTimeout, "no hello in time"}
@@ -185,14 +185,14 @@ func (c *clientConn) read(frames *protocol.FrameReader) error {
 		if q.Kind == protocol.KindPiece {
 			c.takePiece(&q)
 			frames.Reuse(body)
-		} else if err := c.take(&q); err != nil {
+		} else if err := c.dispatch(&q); err != nil {
 			return err
 		}
 	}
 }
 
-// take hands one request to the pool, or refuses it with a typed reply. An error ends the connection.
-func (c *clientConn) take(q *protocol.Request) error {
+// dispatch hands one request to the pool, or refuses it with a typed reply. An error ends the connection.
+func (c *clientConn) dispatch(q *protocol.Request) error {
 	s := c.server
 	if unknownCommand(q) { // comes before the rights, because a newer node may allow it to this client
 		return c.reply(new(tooOldReply(q.ID)))
@@ -201,11 +201,11 @@ func (c *clientConn) take(q *protocol.Request) error {
 		c.auditRefusal(auditedAs(q.Kind, operationOf(q)).Name, refusal)
 		return c.refuse(q.ID, refusal)
 	}
-	if refusal := s.informed(); refusal != nil && c.needsNews(q) {
+	if refusal := s.requireContact(); refusal != nil && c.needsContact(q) {
 		return c.refuse(q.ID, refusal)
 	}
 	if err := s.host.Serving(); err != nil && !answeredAnytime(q) {
-		// A node that waits for a leader still tells its status: operators need it most when there is no quorum.
+		// A node that waits for a leader still reports its status: operators need it most when there is no quorum.
 		if why := notServing(err); q.Kind != protocol.KindStatus || why.Code != wire.CodeNoLeader {
 			return c.refuse(q.ID, why)
 		}

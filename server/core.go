@@ -14,7 +14,7 @@ import (
 // propose has group g apply an encoded command.
 func (s *Server) propose(ctx context.Context, g wire.GroupID, r redirects, command []byte) (kv.Result, *wire.Error) {
 	began := time.Now()
-	answer, err := s.led(ctx, r, func() ([]byte, error) { return s.host.Propose(ctx, g, command) })
+	answer, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Propose(ctx, g, command) })
 	s.Wrote(began, err)
 	if err != nil {
 		return kv.Result{}, commandError(g, err)
@@ -29,7 +29,7 @@ func (s *Server) propose(ctx context.Context, g wire.GroupID, r redirects, comma
 // get reads a key.
 func (s *Server) get(ctx context.Context, g wire.GroupID, r redirects, query []byte, c protocol.Consistency) (kv.Item, bool, *wire.Error) {
 	defer s.metrics.read(time.Now())
-	answer, err := s.led(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
+	answer, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
 	if err != nil {
 		return kv.Item{}, false, queryError(g, err)
 	}
@@ -40,7 +40,7 @@ func (s *Server) get(ctx context.Context, g wire.GroupID, r redirects, query []b
 // scan reads a page.
 func (s *Server) scan(ctx context.Context, g wire.GroupID, r redirects, query []byte, c protocol.Consistency) (kv.Page, *wire.Error) {
 	defer s.metrics.read(time.Now())
-	answer, err := s.led(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
+	answer, err := s.withLeader(ctx, r, func() ([]byte, error) { return s.host.Query(ctx, g, query, c) })
 	if err != nil {
 		return kv.Page{}, queryError(g, err)
 	}

@@ -12,6 +12,61 @@
 //	err = node.Backup(ctx, "night.snap")
 //	err = node.Close(ctx)
 //
+// # Files
+//
+// The server:
+//
+//	server.go        Server and Config
+//	service.go       Service: a node with a Server in front of it
+//	host.go          the interfaces through which a Server reaches its node
+//	flotilla.go      their implementation for a flotilla.Host
+//	limits.go        the limits and their reasons
+//	core.go          proposing and querying, for both protocols
+//	leader.go        retrying while a group has no leader
+//	kvgroups.go      keeping commands of package kv away from other machines
+//	rights.go        what restricted certificates may do
+//	revoke.go        revoked certificates, and a node that is cut off
+//	audit.go         the lines of the audit log
+//
+// The native protocol:
+//
+//	conn.go          one connection
+//	admission.go     the limit on connections
+//	request.go       checking and executing one request
+//	pool.go          the goroutines that execute requests
+//	export.go        streaming a snapshot to the client
+//
+// Administration:
+//
+//	operation.go     the path of every administrative operation
+//	command.go       binding a typed command to its handler
+//	handlers.go      the table of handlers; upgrades and recoveries
+//	admin.go         nodes, groups and settings
+//	keyspace*.go     creating, listing and deleting keyspaces; imports, exports and restores
+//	access.go        trusted CAs; opening and suspending a keyspace
+//	entry.go         who has access to a keyspace; the dry run of `flotilla apply`
+//	link.go          keyspaces that follow a source
+//	diagnosis.go     diagnosing and compacting a keyspace
+//	bundle.go        the node's part of a debug bundle
+//
+// HTTP:
+//
+//	http*.go         routes and authorization; the key-value API
+//	page.go          the status page, made of page.html, page.css and the scripts
+//	profiler.go      the routes of pprof
+//
+// Status and health:
+//
+//	status.go        collecting the reports of all nodes
+//	report.go        this node's report and findings
+//	placement.go     findings about zones and redundancy
+//	quotas.go        the finding that quotas exceed the disk
+//	figures.go       keyspaces in the status and in metrics
+//	metrics.go       the metrics of requests
+//	health.go        /livez and /readyz
+//	readiness.go     the checks behind them
+//	startcheck.go    staying unready after a start that has broken a replica
+//
 // # Adding an administrative command
 //
 // Given a method of the host that does the work, a command is a row, a handler and a subcommand. Neither the protocol nor the client

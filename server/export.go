@@ -14,9 +14,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// export streams the group's snapshot as fast as the client reads, so that each side holds only a few pieces. A connection has
-// one place for an export, the node limits.exports. The last piece is returned instead of sent, so the places are free when the
-// client gets it and asks for the next snapshot.
+// export streams the group's snapshot as fast as the client reads, so that each side holds only a few pieces. A connection may run one
+// export at a time, and the node limits.exports. The last piece is returned instead of sent, so the slots are free when the client gets it
+// and asks for the next snapshot.
 func (t *task) export() (protocol.Reply, *wire.Error) {
 	c := t.conn
 	if !c.exporting.CompareAndSwap(false, true) {
@@ -35,7 +35,7 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	}
 	err := c.server.host.Export(ctx, t.group, out)
 	if err == nil {
-		err = out.awaitRoom()
+		err = out.awaitBufferSpace()
 	}
 	if err != nil {
 		return protocol.Reply{}, explained(queryError(t.group, err))
@@ -43,27 +43,27 @@ func (t *task) export() (protocol.Reply, *wire.Error) {
 	return protocol.Reply{Kind: protocol.ReplyExport, Value: out.buf}, nil
 }
 
-// startPieces returns the writer of t's pieces. It gives signs of life until stop, which also ends its context.
-func (t *task) startPieces() (out *pieces, stop func()) {
+// startPieces returns the writer of t's pieces. It sends keep-alives until stop, which also ends its context.
+func (t *task) startPieces() (out *pieceWriter, stop func()) {
 	ctx, cancel := context.WithCancel(t.conn.ctx)
-	out = &pieces{ctx: ctx, c: t.conn, id: t.id}
-	var beating sync.WaitGroup
-	beating.Go(out.beat)
-	return out, func() { cancel(); beating.Wait() }
+	out = &pieceWriter{ctx: ctx, c: t.conn, id: t.id}
+	var keepAlives sync.WaitGroup
+	keepAlives.Go(out.keepAlive)
+	return out, func() { cancel(); keepAlives.Wait() }
 }
 
-// pieces is an io.Writer whose bytes reach the client as replies. One goroutine writes; beat runs beside it.
-type pieces struct {
+// pieceWriter is an io.Writer whose bytes reach the client as replies. One goroutine writes; keepAlive runs beside it.
+type pieceWriter struct {
 	ctx context.Context // of the one export
 	c   *clientConn
 	id  uint64
 	buf []byte
-	// told is set when a piece is sent, which makes the next beat unnecessary.
-	told atomic.Bool
+	// sent is set when a piece is sent, which makes the next keep-alive unnecessary.
+	sent atomic.Bool
 }
 
-// Write implements io.Writer. It blocks while the client does not take what was written before.
-func (p *pieces) Write(b []byte) (n int, err error) {
+// Write implements io.Writer. It blocks while the client does not read what was written before.
+func (p *pieceWriter) Write(b []byte) (n int, err error) {
 	for len(b) > 0 && err == nil {
 		k := min(len(b), protocol.MaxPieceBytes-len(p.buf))
 		p.buf = append(p.buf, b[:k]...)
@@ -75,8 +75,8 @@ func (p *pieces) Write(b []byte) (n int, err error) {
 	return n, err
 }
 
-// awaitRoom waits until the client has taken enough of the earlier pieces.
-func (p *pieces) awaitRoom() error {
+// awaitBufferSpace waits until the client has read enough of the earlier pieces.
+func (p *pieceWriter) awaitBufferSpace() error {
 	if err := p.c.out.Below(p.ctx, p.c.server.limits.exportBytes); err != nil {
 		return &wire.Error{Code: wire.CodeStopped, Cause: err}
 	}
@@ -84,24 +84,24 @@ func (p *pieces) awaitRoom() error {
 }
 
 // push sends what has been written, as a piece that is not the last reply.
-func (p *pieces) push() error {
-	if err := p.awaitRoom(); err != nil {
+func (p *pieceWriter) push() error {
+	if err := p.awaitBufferSpace(); err != nil {
 		return err
 	}
 	err := p.c.out.Reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true, Value: p.buf})
 	p.buf = p.buf[:0]
-	p.told.Store(true)
+	p.sent.Store(true)
 	if err != nil && !errors.Is(err, protocol.ErrWriterClosed) {
 		return fmt.Errorf("send a piece of a snapshot: %w", err)
 	}
 	return err
 }
 
-// beat sends an empty piece in each interval without data. This keeps the client waiting while the snapshot is being made or
+// keepAlive sends an empty piece in each interval without data. This keeps the client waiting while the snapshot is being made or
 // the disk is busy.
-func (p *pieces) beat() {
-	for syncutil.Sleep(p.ctx, p.c.server.limits.exportBeat) == nil {
-		if !p.told.Swap(false) && p.awaitRoom() == nil {
+func (p *pieceWriter) keepAlive() {
+	for syncutil.Sleep(p.ctx, p.c.server.limits.exportKeepAlive) == nil {
+		if !p.sent.Swap(false) && p.awaitBufferSpace() == nil {
 			_ = p.c.reply(&protocol.Reply{Kind: protocol.ReplyExport, ID: p.id, More: true}) // on failure, reply closes the connection
 		}
 	}

@@ -88,8 +88,8 @@ func TestExport(t *testing.T) {
 	}
 }
 
-// TestExportBreaksOff: an export that fails in the middle, comes damaged, is cut off or is refused for the moment begins anew; a failure
-// of the taker, and one that lasts, is told.
+// TestExportBreaksOff: an export starts again if it fails midway, arrives damaged, is cut off or is refused temporarily. An error of the
+// consumer and a persistent failure are returned.
 func TestExportBreaksOff(t *testing.T) {
 	c := newCluster(t, newBackend(1), 3, defaultLimits())
 	file, state := snapshotOf(t, 1, 3<<20)
@@ -153,8 +153,8 @@ func TestExportBreaksOff(t *testing.T) {
 	}
 }
 
-// TestExportWaitsForItsReader: what the client does not take stays with the host, but for a few pieces and what QUIC has on its way; a
-// client that takes nothing at all is cut off, and the place is free for others.
+// TestExportWaitsForItsReader: the host writes no further ahead of the client than a few pieces and QUIC's buffers. A client that reads
+// nothing is disconnected, which frees its slot.
 func TestExportWaitsForItsReader(t *testing.T) {
 	l := defaultLimits()
 	l.exports, l.writeTimeout = 1, 500*time.Millisecond
@@ -200,11 +200,10 @@ func TestExportWaitsForItsReader(t *testing.T) {
 	}
 }
 
-// TestExportGivesSignsOfLife: while a snapshot is being made, the client hears that the node is at work; and it ends the work by
-// leaving.
-func TestExportGivesSignsOfLife(t *testing.T) {
+// TestExportSendsKeepAlives: while a snapshot is being made, the client gets keep-alives. If it leaves, the work is cancelled.
+func TestExportSendsKeepAlives(t *testing.T) {
 	l := defaultLimits()
-	l.exportBeat = time.Millisecond
+	l.exportKeepAlive = time.Millisecond
 	c := newCluster(t, newBackend(1), 1, l)
 	left := make(chan struct{})
 	c.exporting(func(ctx context.Context, _ wire.GroupID, _ io.Writer) error {
@@ -251,8 +250,8 @@ func catalogOf(t testing.TB, n int) []byte {
 	return b.Bytes()
 }
 
-// TestSave: a cluster comes into one file although every snapshot breaks off once in the middle; what is told of it adds up; a file that
-// cannot be written is told as it is.
+// TestSave: a cluster is saved to one file although every snapshot is interrupted once. The reported progress adds up, and an error in
+// writing the file is returned unchanged.
 func TestSave(t *testing.T) {
 	c := newCluster(t, newBackend(4), 3, defaultLimits())
 	files, states := map[wire.GroupID][]byte{}, map[wire.GroupID][]byte{}
@@ -325,7 +324,7 @@ func TestSaveOfManyGroups(t *testing.T) {
 	c.exporting(func(_ context.Context, g wire.GroupID, w io.Writer) error {
 		mu.Lock()
 		defer mu.Unlock()
-		conns[w.(*pieces).c] = true
+		conns[w.(*pieceWriter).c] = true
 		exports++
 		file := files[g]
 		if g == broken && !cut {

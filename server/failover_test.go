@@ -11,9 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestSilentLeaderIsLeft: a leader that says nothing any more (killed, stopped, cut off), or that is there and cannot
-// answer, is left for the next one as soon as another node knows who that is; nobody waits for QUIC to give the connection
-// up, and each write still happens once.
+// TestSilentLeaderIsLeft: if a leader is silent (killed, stopped, cut off) or cannot answer, the client moves to the next one as soon as
+// another node knows it. It does not wait for QUIC's timeout, and each write is still applied once.
 func TestSilentLeaderIsLeft(t *testing.T) {
 	for name, silent := range map[string]bool{"silent": true, "hanging": false} {
 		t.Run(name, func(t *testing.T) {

@@ -120,9 +120,9 @@ type fakeHost struct {
 	refusal atomic.Pointer[wire.Error] // why it does not serve; nil if it does
 	health  atomic.Pointer[Health]
 	asked   atomic.Pointer[protocol.Admin]
-	moves   atomic.Pointer[[]protocol.TransferStatus]                    // the snapshots on their way; nil for none
+	moves   atomic.Pointer[[]protocol.TransferStatus]                    // the snapshots in transfer; nil for none
 	exports func(ctx context.Context, g wire.GroupID, w io.Writer) error // nil exports nothing
-	behind  atomic.Pointer[protocol.Routes]                              // what it last heard of, when it hears nothing any more
+	behind  atomic.Pointer[protocol.Routes]                              // its last view, once it is cut off
 }
 
 func (h *fakeHost) GroupOf(s wire.Shard) wire.GroupID {
@@ -260,7 +260,7 @@ func (h *fakeHost) Routes() *protocol.Routes {
 	h.b.mu.Lock()
 	defer h.b.mu.Unlock()
 	r := &protocol.Routes{Version: h.b.mu.version, Shards: h.b.mu.shards, Nodes: slices.Clone(h.b.mu.nodes)}
-	if h.b.mu.leaders[wire.MetadataGroup] == wire.NoNode { // or clients take the node for cut off
+	if h.b.mu.leaders[wire.MetadataGroup] == wire.NoNode { // or clients consider the node cut off
 		r.Leaders = append(r.Leaders, protocol.GroupLeader{Group: wire.MetadataGroup, Node: h.id})
 	}
 	for g, n := range h.b.mu.leaders {

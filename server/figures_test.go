@@ -15,15 +15,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// landlord is a single node that reports a group for each of its keyspaces.
-type landlord struct {
+// keyspaceHost is a single node that reports a group for each of its keyspaces.
+type keyspaceHost struct {
 	Host
 	keyspaces []protocol.KeyspaceStatus
 }
 
-func (l landlord) ask(context.Context, []string) ([]client.Report, error) { return nil, nil }
+func (l keyspaceHost) ask(context.Context, []string) ([]client.Report, error) { return nil, nil }
 
-func (l landlord) report() *protocol.Status {
+func (l keyspaceHost) report() *protocol.Status {
 	st := &protocol.Status{Cluster: "harbour", Node: 1, Verdict: protocol.Healthy, Nodes: []protocol.NodeStatus{{ID: 1, State: "up"}}}
 	for g := range wire.GroupID(len(l.keyspaces) + 1) {
 		st.Groups = append(st.Groups, protocol.GroupStatus{ID: g, Kind: "keyspace", Leader: 1, Term: 1, Commit: 9, Applied: 9, Voters: []wire.NodeID{1}})
@@ -33,7 +33,7 @@ func (l landlord) report() *protocol.Status {
 
 // withKeyspaces serves team-0 to team-(n-1), each busier than the last. The first is full, and the second nearly.
 func withKeyspaces(t *testing.T, n int64) *Server {
-	l := landlord{Host: &fakeHost{id: 1, b: newBackend(1)}}
+	l := keyspaceHost{Host: &fakeHost{id: 1, b: newBackend(1)}}
 	for i := range n {
 		l.keyspaces = append(l.keyspaces, protocol.KeyspaceStatus{
 			Name: fmt.Sprint("team-", i), Group: wire.GroupID(i + 1), Measured: true, SizeBytes: i * 7919 % 900 << 20, QuotaBytes: 2 << 30,

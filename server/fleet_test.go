@@ -115,11 +115,11 @@ func (f *fleet) start(cfg Config, ids ...wire.NodeID) {
 	}
 }
 
-// until calls lacks until it returns "".
-func until(t *testing.T, lacks func() string) {
+// until polls missing until it returns "".
+func until(t *testing.T, missing func() string) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(100 * time.Millisecond) {
-		if why := lacks(); why == "" {
+		if why := missing(); why == "" {
 			return
 		} else if time.Now().After(deadline) {
 			t.Fatal(why)
@@ -147,7 +147,7 @@ func (f *fleet) await(id wire.NodeID, verdict string, texts ...string) {
 	})
 }
 
-// degrade gives node 2 a certificate that ends soon, and breaks its replica of a group that does not need node 5.
+// degrade gives node 2 a certificate that expires soon, and breaks its replica of a group that does not need node 5.
 func (f *fleet) degrade() {
 	n := f.nodes[2]
 	orFatal(f.t, n.host.TLS().Swap(f.credentials(2, 12)))

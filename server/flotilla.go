@@ -19,7 +19,7 @@ func New(host *flotilla.Host, cfg Config) *Server {
 	started := newStartCheck(host.Replicas(), host.Replica)
 	s := Over(node{host, cfg.Version.Version, new(kvGroups), started}, cfg)
 	s.bundle = s.newBundleSource(host)
-	s.tasks.Go(func() { started.run(s.life, host.Ready()) })
+	s.tasks.Go(func() { started.run(s.ctx, host.Ready()) })
 	return s
 }
 
@@ -117,10 +117,10 @@ func (n node) statusOf(from flotilla.Status) *protocol.Status {
 	for _, x := range from.Transfers {
 		s.Transfers = append(s.Transfers, transferStatus(&x, time.Now()))
 	}
-	tombs := max(len(from.Nodes)-protocol.MaxNodes, 0) // how many removed nodes to leave out so that the list fits
+	removedToDrop := max(len(from.Nodes)-protocol.MaxNodes, 0) // how many removed nodes to leave out so that the list fits
 	for _, m := range from.Nodes {
-		if m.State == catalog.NodeRemoved.String() && tombs > 0 {
-			tombs--
+		if m.State == catalog.NodeRemoved.String() && removedToDrop > 0 {
+			removedToDrop--
 			continue
 		}
 		to := protocol.NodeStatus{ID: m.ID, Address: m.Address, State: m.State, Version: m.Version, Zone: m.Zone, Replicas: replicas[m.ID], Leads: leads[m.ID]}
@@ -174,7 +174,7 @@ func (n node) Health() Health {
 	h := healthOf(health, replicas, n.host.Totals(), n.host.TLS().Current().Expiry(), isKeyspace)
 	for i := range h.Checks {
 		c, nameOf := &h.Checks[i], n.host.View().NameOf
-		if c.Name == replicasCheck && c.Err == nil && !health.Frozen { // without group 0 no replica is mended, and every node is needed
+		if c.Name == replicasCheck && c.Err == nil && !health.Frozen { // without group 0 no replica is repaired, and every node is needed
 			c.Err = n.started.err(replicas)
 		}
 		if c.Note = survey.NameGroups(c.Note, nameOf); c.Err != nil {

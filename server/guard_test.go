@@ -29,8 +29,8 @@ func status(t *testing.T, c *http.Client, url, host string) int {
 	return resp.StatusCode
 }
 
-// Without a token only this machine is asked: a web page whose name was made to point at loopback (DNS rebinding) is of the
-// server's own origin, and tells itself by that name.
+// Without a token, only local host names are accepted. A web page whose name was made to point at loopback (DNS rebinding) has the server's
+// own origin, and only its Host header reveals it.
 func TestForeignNamesAreRefused(t *testing.T) {
 	w := newWeb(t, Config{LocalNames: true})
 	for host, want := range map[string]int{
@@ -78,7 +78,7 @@ func TestClientCertificates(t *testing.T) {
 		"of another CA":      {show(foreign.IssueClient("test", time.Hour)), 0, 0},
 	} {
 		client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{
-			InsecureSkipVerify: true, // whom the client asks is not the point
+			InsecureSkipVerify: true, // the server's identity does not matter here
 			GetClientCertificate: func(*tls.CertificateRequestInfo) (*tls.Certificate, error) {
 				if c.certs == nil {
 					return &tls.Certificate{}, nil

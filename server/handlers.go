@@ -118,7 +118,7 @@ func recoverCatalog(ctx context.Context, t *task, q ops.Gone) (ops.Recovery, err
 }
 
 func planGroupRecovery(ctx context.Context, t *task, q ops.LostGroup) (ops.GroupRecovery, error) {
-	if _, err := t.host().Group(wire.MetadataGroup).Query(ctx, nil); err != nil { // brings the catalog here up to date
+	if _, err := t.host().Group(wire.MetadataGroup).Query(ctx, nil); err != nil { // brings the local catalog up to date
 		return ops.GroupRecovery{}, err
 	}
 	plan, err := recovery.PlanGroup(ctx, t.host(), q.Group)

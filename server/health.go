@@ -25,8 +25,8 @@ func (s *Server) livez(w http.ResponseWriter, _ *http.Request) {
 }
 
 // readyz reports whether the node should get traffic: it serves, is not stopping, and passes every check.
-// With ?whole the cluster must be whole too, which is what a rolling restart waits for. ?whole=others is for a node that is about
-// to stop, and leaves out its own checks and replicas.
+// With ?whole the cluster must also have all its nodes and replicas, which is what a rolling restart waits for. ?whole=others is for a node
+// that is about to stop, and leaves out its own checks and replicas.
 func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 	serving := s.serving() // first: a node knows which votes it lacks only once it serves
 	health := s.host.Health()
@@ -67,7 +67,7 @@ func (s *Server) readyz(w http.ResponseWriter, r *http.Request) {
 
 // serving returns nil if the host serves, the server is open and the node is not cut off.
 func (s *Server) serving() error {
-	if s.life.Err() != nil {
+	if s.ctx.Err() != nil {
 		return errClosed
 	}
 	return cmp.Or(s.host.Serving(), s.contact.Err())
@@ -79,14 +79,14 @@ type wholeChecks struct {
 	next time.Time // guarded by surveys.mu
 }
 
-// whole returns nil if a survey that begins after the call finds the cluster whole. With others, the replicas here do not count.
+// whole returns nil if a survey that begins after the call finds no node or replica missing. With others, the local replicas do not count.
 func (s *Server) whole(others bool) error {
-	const restPerWork, maxRest = 4, time.Second
+	const idlePerWork, maxIdle = 4, time.Second
 	st := s.wholeChecks.share(func() *protocol.Status {
-		_ = syncutil.Sleep(s.life, time.Until(s.wholeChecks.next)) // a server that closes fails another check
+		_ = syncutil.Sleep(s.ctx, time.Until(s.wholeChecks.next)) // a server that closes fails another check
 		began := time.Now()
 		view := s.survey()
-		s.wholeChecks.next = time.Now().Add(min(restPerWork*time.Since(began), maxRest))
+		s.wholeChecks.next = time.Now().Add(min(idlePerWork*time.Since(began), maxIdle))
 		return view
 	})
 	if others {
@@ -110,14 +110,14 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 		}
 	}
 	for _, g := range st.Groups {
-		ailingVoter := func(r protocol.ReplicaStatus) bool {
+		unhealthyVoter := func(r protocol.ReplicaStatus) bool {
 			return r.State != protocol.ReplicaOK && slices.Contains(g.Voters, r.Node)
 		}
 		switch {
 		case g.State == "", g.State == protocol.GroupOK:
-		case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, ailingVoter):
+		case g.State == protocol.GroupLagging && !slices.ContainsFunc(g.Replicas, unhealthyVoter):
 		case lacksOnly(&g, stopping):
-		case survey.MajorityRemoved(st, &g): // no wait mends it
+		case survey.MajorityRemoved(st, &g): // waiting does not repair it
 		case slices.ContainsFunc(g.Replicas, leftClosed): // or the flag could not be given to one node after the other
 		default:
 			return errors.New(survey.NameGroups(fmt.Sprintf("group %d is %s", g.ID, g.State), st.Names()))
@@ -126,7 +126,7 @@ func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 	return nil
 }
 
-// voterDown reports whether a node that is down still votes in a group. One whose replicas were all replaced is not missed.
+// voterDown reports whether a node that is down still votes in a group. One whose replicas were all replaced does not count as missing.
 func voterDown(st *protocol.Status) bool {
 	for _, n := range st.Nodes {
 		if !n.Reached && n.State != "removed" && slices.ContainsFunc(st.Groups, func(g protocol.GroupStatus) bool { return slices.Contains(g.Voters, n.ID) }) {
@@ -136,7 +136,7 @@ func voterDown(st *protocol.Status) bool {
 	return false
 }
 
-// lacksOnly reports whether node is the one voter of g that is not at work.
+// lacksOnly reports whether node is the one voter of g that is not in service.
 func lacksOnly(g *protocol.GroupStatus, node wire.NodeID) bool {
 	lacking := slices.DeleteFunc(slices.Clone(g.Voters), func(voter wire.NodeID) bool {
 		return slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return r.Node == voter && r.State == protocol.ReplicaOK })

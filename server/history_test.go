@@ -77,8 +77,8 @@ var registerModel = porcupine.Model{
 	DescribeOperation: func(in, out any) string { return fmt.Sprintf("%+v -> %+v", in, out) },
 }
 
-// TestHistoriesAreLinearizable: with a third of all commands going wrong in every way there is, what the callers of
-// many clients see is what one register a key would have shown them, revisions included.
+// TestHistoriesAreLinearizable: while a third of all commands fail in every possible way, the callers of many clients see each key behave
+// like one register, revisions included.
 func TestHistoriesAreLinearizable(t *testing.T) {
 	for seed := range uint64(3) {
 		t.Run(fmt.Sprintf("seed %d", seed), func(t *testing.T) {
@@ -138,7 +138,7 @@ func record(t *testing.T, seed uint64, clients, ops int) []porcupine.Operation {
 	return history
 }
 
-// operate does one operation; only outcomes that say for certain what happened are no error.
+// operate does one operation; it returns an error unless the outcome is certain.
 func operate(t *testing.T, cl *client.Client, i input) (output, error) {
 	var it client.Item
 	var r client.Result
@@ -184,7 +184,7 @@ func BenchmarkPut1024(b *testing.B) {
 	b.ReportMetric(float64(b.N)/b.Elapsed().Seconds(), "ops/s")
 }
 
-// BenchmarkPut1 is a single caller: the latency of the way from client to machine and back.
+// BenchmarkPut1 is a single caller: the latency from client to machine and back.
 func BenchmarkPut1(b *testing.B) {
 	c := newCluster(b, newBackend(4), 1, defaultLimits())
 	cl := c.dial(b)

@@ -54,7 +54,7 @@ type Host interface {
 	Administration
 }
 
-// Health is what /livez and /readyz tell.
+// Health is what /livez and /readyz report.
 type Health struct {
 	// Alive is nil while the loop and the disk writer respond; it never depends on peers.
 	Alive error

@@ -17,14 +17,14 @@ import (
 	"flotilla/raft/wire"
 )
 
-// rawConn is a client that knows QUIC and certificates but has its own mind about the protocol.
+// rawConn is a client that knows QUIC and certificates but need not follow the protocol.
 type rawConn struct {
 	qc     *quic.Conn
 	stream *quic.Stream
 	frames *protocol.FrameReader
 }
 
-// raw connects to node n and opens a stream, without a word on it.
+// raw connects to node n and opens a stream, without sending anything.
 func (c *fakeCluster) raw(t *testing.T, n *fakeNode) *rawConn {
 	t.Helper()
 	qc := must[*quic.Conn](t)(c.connect(t, n))
@@ -45,9 +45,9 @@ func (c *fakeCluster) connect(t *testing.T, n *fakeNode) (*quic.Conn, error) {
 	return transport.Dial(t.Context(), must[*net.UDPAddr](t)(net.ResolveUDPAddr("udp", n.addr)), conf, &quic.Config{MaxIdleTimeout: 20 * time.Second})
 }
 
-// turnedAway connects to a node that takes no more connections and returns the reason it gives. The handshake ends first
+// rejectOnce connects to a node that takes no more connections and returns the reason it gives. The handshake ends first
 // here, so the refusal may come while dialling, while opening a stream, or later.
-func (c *fakeCluster) turnedAway(t *testing.T, n *fakeNode) protocol.CloseCode {
+func (c *fakeCluster) connectRejected(t *testing.T, n *fakeNode) protocol.CloseCode {
 	t.Helper()
 	qc, err := c.connect(t, n)
 	if err == nil {
@@ -61,7 +61,7 @@ func (c *fakeCluster) turnedAway(t *testing.T, n *fakeNode) protocol.CloseCode {
 	return protocol.CloseCode(app.ErrorCode)
 }
 
-// hello opens the conversation as it should be.
+// hello performs a correct handshake.
 func (r *rawConn) hello(t *testing.T, h protocol.Hello) protocol.Welcome {
 	t.Helper()
 	r.send(t, protocol.AppendFrame(nil, func(dst []byte) []byte { return protocol.AppendHello(dst, h) }))
@@ -268,14 +268,14 @@ func TestTooMuchAtOnceIsRefused(t *testing.T) {
 	first.hello(t, anyVersion)
 	second.hello(t, anyVersion)
 	put(first, 25)
-	early := answers(first, 15) // the connection has room for 10
+	early := answers(first, 15) // the connection has capacity for 10
 	put(second, 12)
-	early += answers(second, 7) // the node has room for 5 more
+	early += answers(second, 7) // the node has capacity for 5 more
 	release()
 	if late := answers(first, 10) + answers(second, 5); early != 0 || late != 15 {
 		t.Errorf("%d requests served beside those held, %d of 15 held ones afterwards", early, late)
 	}
-	for served := 0; served == 0; served = answers(second, 1) { // who has replied is free a moment later
+	for served := 0; served == 0; served = answers(second, 1) { // a worker is free only a moment after its reply
 		put(second, 1)
 	}
 }
@@ -306,7 +306,7 @@ func TestCloseWhileBusy(t *testing.T) {
 	if err := c.nodes[0].server.Close(t.Context()); err != nil {
 		t.Errorf("second Close: %v", err)
 	}
-	if got := c.turnedAway(t, c.nodes[0]); got != protocol.CloseShutdown {
+	if got := c.connectRejected(t, c.nodes[0]); got != protocol.CloseShutdown {
 		t.Errorf("afterwards: closed with %#x", got)
 	}
 }

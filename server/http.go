@@ -68,7 +68,7 @@ func (s *Server) routes() http.Handler {
 		if !open(r) && !s.authorize(w, r, token) {
 			return
 		}
-		if err := s.informed(); err != nil && showsData(r) {
+		if err := s.requireContact(); err != nil && showsData(r) {
 			s.writeError(w, err)
 		} else if strings.HasPrefix(r.URL.EscapedPath(), kvPrefix) {
 			keys.ServeHTTP(w, r) // before the mux, which would clean the path: keys may hold "//" and ".." too
@@ -96,7 +96,7 @@ func (s *Server) refusing(serve func(http.ResponseWriter, *http.Request) *wire.E
 	}
 }
 
-// unrouted answers the requests for which mux has no route. It tells an unknown path from a wrong method.
+// unrouted answers the requests for which mux has no route. It distinguishes an unknown path from a wrong method.
 func unrouted(mux *http.ServeMux) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if _, pattern := mux.Handler(&http.Request{Method: http.MethodGet, Host: r.Host, URL: r.URL}); pattern != "/" {

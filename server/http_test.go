@@ -135,8 +135,8 @@ func TestHTTPKeys(t *testing.T) {
 	}
 }
 
-// TestHTTPTells: a key that is no text comes back whole, and a mistake in a request names no group and has a next step.
-func TestHTTPTells(t *testing.T) {
+// TestHTTPAnswersAreInformative: a binary key comes back unchanged, and a mistake in a request names no group and has a next step.
+func TestHTTPAnswersAreInformative(t *testing.T) {
 	w := newWeb(t, Config{})
 	_, body, _ := w.do(t, "PUT", "/v1/kv/%ff%fe", "x")
 	if !strings.Contains(body, `"key":"//4="`) || !strings.Contains(body, `"key_encoding":"base64"`) {
@@ -150,7 +150,7 @@ func TestHTTPTells(t *testing.T) {
 	}
 }
 
-// TestHTTPErrors: each kind of failure has its status; only what may have happened says so.
+// TestHTTPErrors: each kind of failure has its status; only a write that may have been applied reports an unknown outcome.
 func TestHTTPErrors(t *testing.T) {
 	w := newWeb(t, Config{})
 	w.server.limits.leaderWait = 50 * time.Millisecond
@@ -164,7 +164,7 @@ func TestHTTPErrors(t *testing.T) {
 	}{
 		{faultNoLeader, 503, "no_leader", true},
 		{faultOverload, 503, "overloaded", true},
-		{faultUnknownApplied, 503, "outcome_unknown", false}, // twice may be once too often
+		{faultUnknownApplied, 503, "outcome_unknown", false}, // a retry could apply it twice
 		{faultInternal, 500, "internal", false},
 	} {
 		f = test.fault

@@ -43,9 +43,9 @@ func (s *share) release() {
 	}
 }
 
-// readValue reads a request's body. Beyond smallBody it first waits for room for all the rest, so that half-read bodies never wait
+// readValue reads a request's body. Beyond smallBody it first waits for memory for all the rest, so that half-read bodies never wait
 // for each other.
-func (s *Server) readValue(r *http.Request, room *share) ([]byte, *wire.Error) {
+func (s *Server) readValue(r *http.Request, memory *share) ([]byte, *wire.Error) {
 	size := r.ContentLength
 	if size < 0 || size > maxBody { // MaxBytesReader ends it there
 		size = maxBody
@@ -54,9 +54,9 @@ func (s *Server) readValue(r *http.Request, room *share) ([]byte, *wire.Error) {
 	if err != nil || len(head) <= smallBody {
 		return head, bodyError(err)
 	}
-	ctx, cancel := s.working(r)
+	ctx, cancel := s.requestContext(r)
 	defer cancel()
-	if err := room.wait(ctx, size); err != nil {
+	if err := memory.wait(ctx, size); err != nil {
 		return nil, err
 	}
 	value := bytes.NewBuffer(append(make([]byte, 0, size+bytes.MinRead), head...))

@@ -22,7 +22,7 @@ type tags struct {
 	revisions  []kv.Revision
 }
 
-// parseTags reads one header. Weak tags count only if weak is set. Tags that are no revisions match nothing.
+// parseTags reads one header. Weak tags count only if weak is set. Tags that are not revisions match nothing.
 func parseTags(h http.Header, name string, weak bool) (tags, *wire.Error) {
 	t := tags{given: len(h[name]) > 0}
 	rest := strings.Trim(strings.Join(h[name], ","), ", \t")
@@ -68,7 +68,7 @@ func (s *Server) proposeIf(ctx context.Context, g wire.GroupID, cmd kv.Command, 
 	holds := func(r kv.Revision) bool {
 		return !c.mismatch(r) && !c.ifNoneMatch.match(r) && (!exact || r == expected)
 	}
-	var at kv.Revision // a guess that spares the usual conditions a read
+	var at kv.Revision // a guess that saves a read for the usual conditions
 	if len(c.ifMatch.revisions) > 0 {
 		at = c.ifMatch.revisions[0]
 	}

@@ -49,10 +49,10 @@ func (s *Server) kv(w http.ResponseWriter, r *http.Request) *wire.Error {
 	return serve(w, r, q)
 }
 
-// working returns the context for the work on r. It ends after httpTimeout, or with the server.
-func (s *Server) working(r *http.Request) (context.Context, context.CancelFunc) {
+// requestContext returns the context for the work on r. It ends after httpTimeout, or with the server.
+func (s *Server) requestContext(r *http.Request) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithTimeout(r.Context(), httpTimeout)
-	stop := context.AfterFunc(s.life, cancel)
+	stop := context.AfterFunc(s.ctx, cancel)
 	return ctx, func() { stop(); cancel() }
 }
 
@@ -117,15 +117,15 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 	if err != nil {
 		return err
 	}
-	ctx, cancel := s.working(r)
+	ctx, cancel := s.requestContext(r)
 	defer cancel()
-	room := share{of: s.downloads}
-	defer room.release()
+	memory := share{of: s.downloads}
+	defer memory.release()
 	g, query := s.groupOf(q.key), kv.AppendGet(nil, q.key)
 	it, found, err := s.get(ctx, g, redirectsWaited, query, consistency)
-	if !room.try(int64(len(it.Value))) {
+	if !memory.try(int64(len(it.Value))) {
 		it = kv.Item{} // a request that waits holds no value
-		if err := room.wait(ctx, maxBody); err != nil {
+		if err := memory.wait(ctx, maxBody); err != nil {
 			return err
 		}
 		it, found, err = s.get(ctx, g, redirectsWaited, query, consistency)
@@ -151,7 +151,7 @@ func (s *Server) httpGet(w http.ResponseWriter, r *http.Request, q keyRequest) *
 	return nil
 }
 
-// setRevision tells a revision. If the key exists, that is also its entity tag.
+// setRevision sets the revision header. If the key exists, that is also its entity tag.
 func setRevision(w http.ResponseWriter, r kv.Revision, exists bool) {
 	text := strconv.FormatUint(uint64(r), 10)
 	w.Header().Set(revisionHeader, text)
@@ -190,15 +190,15 @@ func (s *Server) httpWrite(w http.ResponseWriter, r *http.Request, q keyRequest)
 		c.Require = kv.AtRevision(kv.Revision(revision))
 	}
 	if r.Method == http.MethodPut {
-		room := share{of: s.uploads}
-		defer room.release()
+		memory := share{of: s.uploads}
+		defer memory.release()
 		c.Op = kv.OpPut
-		if c.Value, err = s.readValue(r, &room); err != nil {
+		if c.Value, err = s.readValue(r, &memory); err != nil {
 			w.Header().Set("Connection", "close") // or the answer would wait for the rest of the body
 			return err
 		}
 	}
-	ctx, cancel := s.working(r)
+	ctx, cancel := s.requestContext(r)
 	defer cancel()
 	g := s.groupOf(c.Key)
 	result, err := s.proposeIf(ctx, g, c, q.conditions)

@@ -47,11 +47,11 @@ func (s *Server) httpList(w http.ResponseWriter, r *http.Request) *wire.Error {
 	if err := s.host.Serving(); err != nil {
 		return notServing(err)
 	}
-	ctx, cancel := s.working(r)
+	ctx, cancel := s.requestContext(r)
 	defer cancel()
-	room := share{of: s.downloads}
-	defer room.release()
-	if err := room.wait(ctx, listedAtOnce*kv.MaxPageBytes); err != nil {
+	memory := share{of: s.downloads}
+	defer memory.release()
+	if err := memory.wait(ctx, listedAtOnce*kv.MaxPageBytes); err != nil {
 		return err
 	}
 	m, err := s.scanAll(ctx, scan, consistency)
@@ -109,7 +109,7 @@ func (s *Server) scanAll(ctx context.Context, scan kv.Scan, c protocol.Consisten
 	return m, queryError(0, asking.Wait())
 }
 
-// keyMerger keeps the least keys of several groups' pages, without gaps.
+// keyMerger keeps the smallest keys of several groups' pages, without gaps.
 type keyMerger struct {
 	mu    sync.Mutex
 	limit int

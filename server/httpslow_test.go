@@ -28,8 +28,8 @@ func (b *trickle) Read(p []byte) (int, error) {
 	return n, nil
 }
 
-// TestSlowUpload: the time that a value takes to come is not the time that the groups have: a link on which the listener waits for a
-// whole value can have it written.
+// TestSlowUpload: the time that a value takes to arrive does not count towards the timeout of the write, so a slow link can still write a
+// value.
 func TestSlowUpload(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		s := newServer(&fakeHost{id: 1, b: newBackend(1)}, Config{}, defaultLimits())

@@ -17,7 +17,7 @@ import (
 func onKeyspace(op *ops.Op, do func(context.Context, *task) (wire.GroupID, string, error)) handler {
 	return direct(op, func(ctx context.Context, t *task) (protocol.Reply, *wire.Error) {
 		var reply protocol.Reply
-		_, err := t.conn.server.led(ctx, redirectsWaited, func() (_ []byte, err error) {
+		_, err := t.conn.server.withLeader(ctx, redirectsWaited, func() (_ []byte, err error) {
 			reply.Group, reply.Text, err = do(ctx, t)
 			return nil, err
 		})

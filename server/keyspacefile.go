@@ -18,8 +18,8 @@ import (
 // uploadTimeout is how long an import waits for the next piece of its file.
 const uploadTimeout = time.Minute
 
-// longRunning binds op to do, which has no timeout. The client gets signs of life meanwhile. A connection runs one such operation at a time.
-func longRunning(op *ops.Op, do func(*task, *pieces) (protocol.Reply, *wire.Error)) handler {
+// longRunning binds op to do, which has no timeout. The client gets keep-alives meanwhile. A connection runs one such operation at a time.
+func longRunning(op *ops.Op, do func(*task, *pieceWriter) (protocol.Reply, *wire.Error)) handler {
 	return direct(op, func(_ context.Context, t *task) (protocol.Reply, *wire.Error) {
 		c := t.conn
 		if !c.exporting.CompareAndSwap(false, true) {
@@ -34,7 +34,7 @@ func longRunning(op *ops.Op, do func(*task, *pieces) (protocol.Reply, *wire.Erro
 
 // streaming is longRunning for an operation that may write a file to the client.
 func streaming(op *ops.Op, do func(context.Context, *task, io.Writer) (revision int64, _ error)) handler {
-	return longRunning(op, func(t *task, out *pieces) (protocol.Reply, *wire.Error) {
+	return longRunning(op, func(t *task, out *pieceWriter) (protocol.Reply, *wire.Error) {
 		revision, err := do(contextFor(out.ctx, op), t, out)
 		if err == nil {
 			err = out.push()
@@ -45,7 +45,7 @@ func streaming(op *ops.Op, do func(context.Context, *task, io.Writer) (revision 
 
 // importing is longRunning for an operation that makes a keyspace, and may read a file from the client.
 func importing(op *ops.Op, do func(context.Context, *task, io.Reader) (flotilla.Imported, error)) handler {
-	return longRunning(op, func(t *task, out *pieces) (protocol.Reply, *wire.Error) {
+	return longRunning(op, func(t *task, out *pieceWriter) (protocol.Reply, *wire.Error) {
 		defer t.conn.upload.Store(nil)
 		made, err := do(out.ctx, t, &upload{ctx: out.ctx, c: t.conn, id: t.id, pieces: make(chan []byte, 1)})
 		if name := t.keyspace.Name; err == nil && !t.restoresInPlace() && t.host().View().HadTenant(name) {

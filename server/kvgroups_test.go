@@ -13,15 +13,15 @@ import (
 	"flotilla/raft/wire"
 )
 
-// tally is an embedder's machine. It counts its commands, and answers every query.
-type tally struct{ commands *atomic.Int64 }
+// countingMachine is an embedder's machine. It counts its commands, and answers every query.
+type countingMachine struct{ commands *atomic.Int64 }
 
-func (m tally) Apply(batch []flotilla.Command) ([][]byte, error) {
+func (m countingMachine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	m.commands.Add(int64(len(batch)))
 	return nil, nil
 }
 
-func (m tally) Query([]byte) ([]byte, error) { return []byte("42"), nil }
+func (m countingMachine) Query([]byte) ([]byte, error) { return []byte("42"), nil }
 
 func TestForeignMachineGetsNoCommandOfKV(t *testing.T) {
 	const foreign, own = 1, 2
@@ -33,7 +33,7 @@ func TestForeignMachineGetsNoCommandOfKV(t *testing.T) {
 		Heartbeat: 30 * time.Millisecond, ElectionTimeout: 300 * time.Millisecond,
 		NewMachine: func(id flotilla.GroupID) flotilla.StateMachine {
 			if id == foreign {
-				return tally{&commands}
+				return countingMachine{&commands}
 			}
 			return kv.New()
 		},

@@ -19,21 +19,21 @@ const (
 	redirectsWaited
 )
 
-// led calls ask, and retries while the group has no leader, within ctx and limits.leaderWait. The engine itself does not wait
+// withLeader calls ask, and retries while the group has no leader, within ctx and limits.leaderWait. The engine itself does not wait
 // for elections. A request that may have had an effect is never repeated.
-func (s *Server) led(ctx context.Context, r redirects, ask func() ([]byte, error)) ([]byte, error) {
+func (s *Server) withLeader(ctx context.Context, r redirects, ask func() ([]byte, error)) ([]byte, error) {
 	wait := s.limits.leaderWait
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)*3/4) // a refusal after the deadline is an unknown outcome to the client
 	}
-	over, delay := time.Now().Add(wait), firstLeaderPause
+	over, delay := time.Now().Add(wait), minLeaderBackoff
 	for {
 		answer, err := ask()
 		left := time.Until(over)
 		if !leaderless(err, r) || left <= 0 || syncutil.Sleep(ctx, min(delay, left)) != nil {
 			return answer, err
 		}
-		delay = min(2*delay, maxLeaderPause)
+		delay = min(2*delay, maxLeaderBackoff)
 	}
 }
 

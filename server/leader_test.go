@@ -10,11 +10,11 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestElectionsAreWaitedOut: a write that comes during an election, or while a node has yet to hear of a change of epoch, is
+// TestElectionsAreWaitedOut: a write that comes during an election, or while a node has yet to learn of a change of epoch, is
 // answered after it, over HTTP and natively, and is applied once; one whose outcome is unknown is never tried again.
 func TestElectionsAreWaitedOut(t *testing.T) {
 	b := newBackend(1)
-	var once atomic.Uint32 // the fault of the next try: elected, or healed, before the one after it
+	var once atomic.Uint32 // the fault of the next try: it is gone by the try after that
 	var unknown atomic.Bool
 	b.fault = func(wire.NodeID, wire.GroupID) fault {
 		if unknown.Load() {
@@ -30,7 +30,7 @@ func TestElectionsAreWaitedOut(t *testing.T) {
 	h := newWebOver(t, c.nodes[0].fakeHost)
 	for _, put := range []func() error{
 		func() error {
-			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second) // else the client would try for ever
+			ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second) // else the client would try forever
 			defer cancel()
 			_, err := cl.Put(ctx, key(1), nil)
 			return err
@@ -63,7 +63,7 @@ func TestElectionsAreWaitedOut(t *testing.T) {
 	}
 }
 
-// A group that stays without a leader is refused when the patience is over.
+// A group that stays without a leader is refused when the wait for a leader times out.
 func TestLeaderTimeoutEnds(t *testing.T) {
 	b := newBackend(1)
 	b.fault = func(wire.NodeID, wire.GroupID) fault { return faultNoLeader }

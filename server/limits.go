@@ -10,9 +10,9 @@ import (
 const (
 	// idleWorkers is how many goroutines wait for the next request rather than end.
 	idleWorkers = 2048
-	// firstLeaderPause to maxLeaderPause is the pause between tries without a leader. A new leader is known within a heartbeat.
-	firstLeaderPause = 5 * time.Millisecond
-	maxLeaderPause   = 100 * time.Millisecond
+	// minLeaderBackoff to maxLeaderBackoff is the backoff between tries without a leader. A new leader is known within a heartbeat.
+	minLeaderBackoff = 5 * time.Millisecond
+	maxLeaderBackoff = 100 * time.Millisecond
 	// idleAfter is how long a native connection must have been unused before another can take its place.
 	idleAfter = time.Second
 	// httpTimeout bounds the work on one HTTP request.
@@ -41,7 +41,7 @@ type limits struct {
 	leaderWait                 time.Duration
 	exports                    int64
 	exportBytes                int
-	exportBeat                 time.Duration
+	exportKeepAlive            time.Duration
 }
 
 func defaultLimits() limits {
@@ -61,7 +61,7 @@ func defaultLimits() limits {
 		hardReply: 16 << 20,
 		// How long a fresh connection may stay silent; it costs a goroutine until then.
 		helloTimeout: 5 * time.Second,
-		// One write to a client: one that takes nothing for so long is cut off.
+		// One write to a client: one that reads nothing for so long is cut off.
 		writeTimeout: 10 * time.Second,
 		// The default of Config.LeaderWait: three default election timeouts.
 		leaderWait: 3 * time.Second,
@@ -69,7 +69,7 @@ func defaultLimits() limits {
 		exports: 2,
 		// The bytes of an export that wait to be sent.
 		exportBytes: 4 * protocol.MaxPieceBytes,
-		// The interval between signs of life while an export has no data to send.
-		exportBeat: time.Second,
+		// The interval between keep-alives while an export has no data to send.
+		exportKeepAlive: time.Second,
 	}
 }

@@ -32,7 +32,7 @@ func settled(settle func(ops.Links, context.Context, string) error, do func(cont
 	}
 }
 
-// followText leaves out what stands before an @, which may be a password in a refused URL.
+// followText leaves out what precedes an @, which may be a password in a refused URL.
 func followText(q ops.FollowRequest) (keyspace, target string) {
 	from := strings.Join(q.Source.Endpoints, ",")
 	target = fmt.Sprintf("from %.1024s", bundle.Redact(from[strings.LastIndex(from, "@")+1:]))

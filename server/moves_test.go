@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replace starts two nodes, moves all groups to them, waits until settled returns, and ends the nodes that had them, but for the
-// first one, which hears nothing of it and goes on answering. Those left behind refuse by hints, or know nothing of the groups.
+// replace starts two nodes, moves all groups to them, and waits until settled returns. It then stops the old nodes except the first, which
+// does not learn of the move and keeps answering. Old nodes refuse with hints, or do not know the groups.
 func (c *fakeCluster) replace(t *testing.T, round int, settled func()) {
 	t.Helper()
 	old := slices.Clone(c.nodes[1:])

@@ -221,7 +221,7 @@ func TestWritesHappenExactlyOnce(t *testing.T) {
 	}
 }
 
-// TestOutcomes: what a caller learns when its patience ends says whether the write may have happened.
+// TestOutcomes: the error that a caller gets at its deadline says whether the write may have happened.
 func TestOutcomes(t *testing.T) {
 	for name, test := range map[string]struct {
 		fault fault
@@ -250,7 +250,7 @@ func TestOutcomes(t *testing.T) {
 				t.Fatal(err)
 			}
 			broken.Store(true)
-			err := impatientPut(t, cl, 100*time.Millisecond, test.want)
+			err := putWithDeadline(t, cl, 100*time.Millisecond, test.want)
 			var e *client.Error
 			if !errors.Is(err, test.want) || !errors.As(err, &e) || e.ExitCode() != test.exit || e.Ambiguous() != (test.exit == 7) || !e.Retryable() {
 				t.Errorf("got %v", err)
@@ -263,10 +263,10 @@ func TestOutcomes(t *testing.T) {
 	}
 }
 
-// impatientPut puts with a deadline and returns how that failed. When the deadline strikes while a try is on its way the
-// client rightly says that it does not know, whatever the answer would have been, and when it strikes before one was sent
-// that nothing happened: then it tries again with more patience, a few times.
-func impatientPut(t *testing.T, cl *client.Client, timeout time.Duration, want error) (err error) {
+// putWithDeadline puts with a deadline and returns the error. If the deadline passes during a try, the outcome is unknown whatever the answer
+// would have been, and if it passes before the first try, nothing has happened. In those cases it tries again with a longer timeout, a few
+// times.
+func putWithDeadline(t *testing.T, cl *client.Client, timeout time.Duration, want error) (err error) {
 	for range 8 {
 		ctx, cancel := context.WithTimeout(t.Context(), timeout)
 		_, err = cl.Put(ctx, key(2), nil)
@@ -279,8 +279,8 @@ func impatientPut(t *testing.T, cl *client.Client, timeout time.Duration, want e
 	return err
 }
 
-// TestExpiredSession: a write without doubt goes on in a new session; one in doubt is reported as unknown, never sent
-// again under another identity.
+// TestExpiredSession: a write that was certainly not applied continues in a new session. One that may have been is reported as unknown,
+// never sent again under another identity.
 func TestExpiredSession(t *testing.T) {
 	b := newBackend(1)
 	evict := func() { // as many other sessions as it takes
@@ -293,9 +293,9 @@ func TestExpiredSession(t *testing.T) {
 			}
 		}
 	}
-	var doubt atomic.Bool
+	var uncertain atomic.Bool
 	b.fault = func(wire.NodeID, wire.GroupID) fault {
-		if doubt.CompareAndSwap(true, false) {
+		if uncertain.CompareAndSwap(true, false) {
 			evict()
 			return faultUnknownLater
 		}
@@ -311,11 +311,11 @@ func TestExpiredSession(t *testing.T) {
 	}
 	evict()
 	if err := put(); err != nil {
-		t.Errorf("evicted without doubt: %v", err)
+		t.Errorf("evicted when certainly not applied: %v", err)
 	}
-	doubt.Store(true)
+	uncertain.Store(true)
 	if err := put(); !errors.Is(err, client.ErrOutcomeUnknown) {
-		t.Errorf("evicted in doubt: %v", err)
+		t.Errorf("evicted with an unknown outcome: %v", err)
 	}
 	if err := put(); err != nil {
 		t.Errorf("afterwards: %v", err)
@@ -325,7 +325,7 @@ func TestExpiredSession(t *testing.T) {
 	}
 }
 
-// TestNotServedBeforeReady: nothing but the status is served before the latch; a client waits for it.
+// TestNotServedBeforeReady: nothing but the status is served before the node is ready, and a client waits for that.
 func TestNotServedBeforeReady(t *testing.T) {
 	b := newBackend(1)
 	c := newCluster(t, b, 1, defaultLimits())
@@ -359,7 +359,7 @@ func TestNotServedBeforeReady(t *testing.T) {
 	}
 	c.nodes[0].refusal.Store(&wire.Error{Code: wire.CodeStopped})
 	before := b.proposals.Load()
-	if err := impatientPut(t, d.cl, 50*time.Millisecond, client.ErrUnavailable); !errors.Is(err, client.ErrUnavailable) {
+	if err := putWithDeadline(t, d.cl, 50*time.Millisecond, client.ErrUnavailable); !errors.Is(err, client.ErrUnavailable) {
 		t.Errorf("while draining: %v", err)
 	}
 	if b.proposals.Load() != before {
@@ -367,8 +367,8 @@ func TestNotServedBeforeReady(t *testing.T) {
 	}
 }
 
-// TestStrangersAreRefused: no certificate, another cluster's, a foreign CA: authentication errors, exit code 6.
-func TestStrangersAreRefused(t *testing.T) {
+// TestForeignClientsAreRefused: a missing certificate, another cluster's, or a foreign CA's gives an authentication error with exit code 6.
+func TestForeignClientsAreRefused(t *testing.T) {
 	c := newCluster(t, newBackend(1), 1, defaultLimits())
 	other := must[*pki.Authority](t)(pki.CreateCA("test"))
 	none := clientTLS(t, c.ca, "test")
@@ -398,7 +398,7 @@ func TestStrangersAreRefused(t *testing.T) {
 	}
 }
 
-// TestNodeGoesAwayAndComesBack: requests go on at the other nodes, and the restarted one is used again; no write is
+// TestNodeGoesAwayAndComesBack: requests continue at the other nodes, and the restarted one is used again; no write is
 // lost or done twice.
 func TestNodeGoesAwayAndComesBack(t *testing.T) {
 	b := newBackend(3)
@@ -513,7 +513,8 @@ func TestOneDeadEndpoint(t *testing.T) {
 	}
 }
 
-// What is meant for keys goes to groups that have some: another group's machine may fail on what it does not know, on all nodes.
+// Key-value requests go only to groups that hold keys, because another group's machine may fail on all nodes at a command that it does not
+// know.
 func TestGroupsWithoutKeys(t *testing.T) {
 	b := newBackend(2)
 	for shard := range b.mu.shards {
@@ -546,7 +547,7 @@ func TestGroupsWithoutKeys(t *testing.T) {
 }
 
 // Clients can be told of every node that a cluster can have.
-func TestClientsHearOfEveryNode(t *testing.T) {
+func TestClientsLearnOfEveryNode(t *testing.T) {
 	if steward.MaxNodes > protocol.MaxNodes {
 		t.Errorf("a cluster has %d nodes at most, a status %d", steward.MaxNodes, protocol.MaxNodes)
 	}

@@ -25,7 +25,7 @@ type (
 )
 
 var (
-	testLook   = bindTestCommand(ops.Op{Name: "test look", Level: level.Base, Rights: ops.StatusReaders, Retry: ops.Read, Audit: ops.Quiet})
+	testRead   = bindTestCommand(ops.Op{Name: "test look", Level: level.Base, Rights: ops.StatusReaders, Retry: ops.Read, Audit: ops.Quiet})
 	testChange = bindTestCommand(ops.Op{Name: "test change", Level: level.Tenants, Rights: ops.Admins, Retry: ops.Once, Audit: ops.LogChange})
 	testFuture = bindTestCommand(ops.Op{Name: "test future", Level: level.Top + 1, Rights: ops.Admins, Retry: ops.Once, Audit: ops.LogChange})
 )
@@ -68,7 +68,7 @@ func TestACommandIsServedAsItsRowSays(t *testing.T) {
 			want     error
 			logged   string
 		}{
-			{reader, testLook, "a", nil, ""},
+			{reader, testRead, "a", nil, ""},
 			{reader, testChange, "a", client.ErrAuth, `"test change" keyspace="" target="" refused`},
 			{admin, testChange, "a", nil, `admin "test change" keyspace="a" target="all" ok`},
 			{admin, testChange, "missing", client.ErrNotFound, `keyspace="missing" target="all" failed`},

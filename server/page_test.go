@@ -42,7 +42,7 @@ func TestPageInBrowser(t *testing.T) {
 	b.call("Page.navigate", params{"url": f.nodes[3].web.URL})
 	b.sees("counts", "7 / 7")
 	b.await(`parseInt($("writes").querySelector("b").innerText) > 0 && $("latency").querySelector(".main") !== null`)
-	b.look("healthy", "Healthy")
+	b.checkLayout("healthy", "Healthy")
 	b.eval(`$("nodes").querySelector("a").click()`)
 	b.sees("pulse", "live from node 1")
 
@@ -57,7 +57,7 @@ func TestPageInBrowser(t *testing.T) {
 	b.sees("findings", "certificate of node 2 expires")
 	b.await(`$("findings").querySelector("a").href.includes("/docs/troubleshooting.md#")`)
 	b.await(`$("nodes").querySelector("dd.warn:last-child") !== null`)
-	b.look("degraded", "Degraded")
+	b.checkLayout("degraded", "Degraded")
 
 	f.nodes[3].kill()
 	f.nodes[4].kill()
@@ -65,10 +65,10 @@ func TestPageInBrowser(t *testing.T) {
 	f.await(1, protocol.Unavailable, "nodes 3, 4, 5")
 	b.eval("poll()")
 	b.sees("counts", "2 / 5")
-	b.look("no-quorum", "Unavailable")
+	b.checkLayout("no-quorum", "Unavailable")
 	f.nodes[1].web.Close()
 	b.eval("poll()")
-	b.look("no-answer", "No answer")
+	b.checkLayout("no-answer", "No answer")
 	b.await(`getComputedStyle($("details")).opacity < 1`)
 
 	b.call("Page.navigate", params{"url": locked.nodes[huge].web.URL})
@@ -78,7 +78,7 @@ func TestPageInBrowser(t *testing.T) {
 	b.await(`document.querySelector(".leads") === null`)
 	b.eval(`$("unfold").click()`)
 	b.await(fmt.Sprintf(`document.querySelector(".leads").innerText === "%d"`, huge))
-	b.look("large-id", "Healthy")
+	b.checkLayout("large-id", "Healthy")
 
 	plain.moves.Store(&[]protocol.TransferStatus{{Group: 1, Peer: huge, Direction: "in", BytesDone: 1 << 20, BytesTotal: 4 << 20, ElapsedMS: 1000}})
 	web := httptest.NewServer(plain.server.Handler())
@@ -102,14 +102,14 @@ func (f *fleet) write() (stop func()) {
 	return func() { cancel(); writer.Wait() }
 }
 
-// look checks on each kind of screen that the verdict is near the top, that nothing overflows, and that colours follow the scheme.
-func (b *browser) look(name, verdict string) {
+// checkLayout checks on each kind of screen that the verdict is near the top, that nothing overflows, and that colours follow the scheme.
+func (b *browser) checkLayout(name, verdict string) {
 	b.t.Helper()
-	b.lookAt(name, "verdict", verdict)
+	b.checkLayoutOf(name, "verdict", verdict)
 }
 
-// lookAt is look for a view whose title is in the element of an id.
-func (b *browser) lookAt(name, id, title string) {
+// checkLayoutOf is checkLayout for a view whose title is in the element of an id.
+func (b *browser) checkLayoutOf(name, id, title string) {
 	b.t.Helper()
 	for _, screen := range []struct {
 		name, scheme string
@@ -135,7 +135,7 @@ func TestKeyspacesInBrowser(t *testing.T) {
 	b.call("Page.navigate", params{"url": web.URL})
 	b.sees("totals", "10,000 in all")
 	b.sees("keyspaces", "NOSPACE")
-	b.look("keyspaces", "Healthy")
+	b.checkLayout("keyspaces", "Healthy")
 	const warnings = `findings([1, 2, 3].map(n => ({level: "warning", code: "same", text: "node " + n, next: ""}))), `
 	b.await(warnings + `$("findings").children.length === 1 && $("findings").innerText.includes("2 more like it")`)
 	b.await(warnings + `$("findings").querySelector("button")?.click(), $("findings").children.length === 3`)

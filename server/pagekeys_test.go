@@ -43,7 +43,7 @@ func CheckKeysInBrowser(t *testing.T, start func() (string, *grpc.ClientConn)) {
 		slow_requests: [{user: "<img>", host: "::1", port: 1, node: "1", method: "Range", took_us: 2e6, unix_ms: 0, spent: [{phase: "quorum", us: 2e6}]}],
 		certificates: [{name: "<img>", ends_unix_ms: 0, connections: 1}],
 	}), /<img>.*quorum 2 s/s.test($("slow").innerText) && /expired.*<img>/.test($("expiring").innerText)`)
-	b.lookAt("keyspace", "tenant-name", "default")
+	b.checkLayoutOf("keyspace", "tenant-name", "default")
 
 	b.eval(`$("tabs").lastChild.click()`)
 	b.sees("found", markup)
@@ -51,7 +51,7 @@ func CheckKeysInBrowser(t *testing.T, start func() (string, *grpc.ClientConn)) {
 	b.sees("found", "only the first 32 KiB are shown")
 	b.sees("found", `k8s\x00\xff`)
 	b.await(`$("found").querySelectorAll("pre")[2].innerText.startsWith("<img") && document.querySelector("img") === null`)
-	b.lookAt("key", "tenant-name", "default")
+	b.checkLayoutOf("key", "tenant-name", "default")
 	b.eval(`history.back()`)
 	b.sees("found", `z\xfe`)
 	b.eval(`$("found").querySelectorAll("a")[1].click()`)
@@ -69,10 +69,10 @@ func CheckKeysInBrowser(t *testing.T, start func() (string, *grpc.ClientConn)) {
 	b.sees("space", "Live data")
 	b.sees("clients", "127.0.0.1")
 	b.await(`!$("overview").textContent.includes("<img")`)
-	b.lookAt("keys-hidden", "tenant-name", "default")
+	b.checkLayoutOf("keys-hidden", "tenant-name", "default")
 	b.eval(`$("prefix-note").querySelector("a").click()`)
 	b.sees("found", "Log in as a user")
-	b.lookAt("login", "tenant-name", "default")
+	b.checkLayoutOf("login", "tenant-name", "default")
 	b.eval(`$("name").value = "root"; $("password").value = "secret"; $("login").requestSubmit()`)
 	b.sees("found", markup)
 	b.eval(`$("tabs").firstChild.click()`)

@@ -56,7 +56,7 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 }
 
 // redundancyFindings warns of groups that a setting or the departure of nodes leaves with few voters. Such groups are not short, since
-// they have all the voters that are due. A cluster that never had a second node has given up nothing.
+// they have all the voters that are due. A cluster that never had a second node has lost no redundancy.
 func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	var ever, eligible uint64
 	for _, n := range v.Topology.Nodes {

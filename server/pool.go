@@ -31,7 +31,7 @@ func (p *pool) run(t task) bool {
 		defer p.workers.Add(-1)
 		for {
 			t.run()
-			t = task{} // lets go of the request while waiting
+			t = task{} // releases the request while waiting
 			if p.idle.Add(1) > idleWorkers {
 				p.idle.Add(-1)
 				return

@@ -6,12 +6,12 @@ import (
 	"flotilla/client/protocol"
 )
 
-// quotaFindings warns if the keyspaces with a replica on the reporting node may together grow beyond its disk. That is no fault:
+// quotaFindings warns if the keyspaces with a replica on the reporting node may together grow beyond its disk. That is not a fault:
 // an operator may count on tenants that stay small, and growth is refused before the disk is full.
 func quotaFindings(report *protocol.Status) []protocol.Finding {
 	var quotas float64 // a library may set quotas whose sum overflows an integer
 	for _, k := range report.Keyspaces {
-		quotas += float64(k.QuotaBytes) // it is 0 without a replica here
+		quotas += float64(k.QuotaBytes) // it is 0 without a local replica
 	}
 	for _, n := range report.Nodes {
 		if n.ID != report.Node || n.Report == nil || n.Report.DiskFreeBytes < 0 {

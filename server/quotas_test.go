@@ -18,28 +18,28 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// diskOwner is a landlord that also reports its disk.
+// diskOwner is a keyspaceHost that also reports its disk.
 type diskOwner struct {
-	landlord
+	keyspaceHost
 	disk protocol.NodeReport
 }
 
 func (d diskOwner) report() *protocol.Status {
-	st := d.landlord.report()
+	st := d.keyspaceHost.report()
 	st.Nodes[0].Report = &d.disk
 	return st
 }
 
 func TestStatusHasTheFindingsOfItsConfig(t *testing.T) {
 	refused := protocol.Finding{Level: protocol.LevelFault, Code: "growth_refused", Text: "short"}
-	s := Over(landlord{&fakeHost{id: 1, b: newBackend(1)}, nil}, Config{Findings: func() []protocol.Finding { return []protocol.Finding{refused} }})
+	s := Over(keyspaceHost{&fakeHost{id: 1, b: newBackend(1)}, nil}, Config{Findings: func() []protocol.Finding { return []protocol.Finding{refused} }})
 	if st := s.survey(); st.Verdict != protocol.Degraded || !slices.Contains(st.Findings, refused) {
 		t.Errorf("%s, %v", st.Verdict, st.Findings)
 	}
 	orFatal(t, s.Close(context.Background()))
 }
 
-// The largest keyspace is refused while gigabytes are still free, so no alert on free space stands in for this.
+// The largest keyspace is refused while gigabytes are still free, so no alert on free space can replace this.
 func TestRefusedGrowthHasAMetric(t *testing.T) {
 	for want, code := range []string{"etcd_host", "growth_refused"} {
 		registry := prometheus.NewRegistry()
@@ -104,7 +104,7 @@ func TestStatusSaysWhenQuotasExceedTheDisk(t *testing.T) {
 		"what is used counts too": {2 << 30, 8 << 30, ""},
 		"of unknown size":         {1 << 30, -1, ""},
 	} {
-		host := diskOwner{landlord{&fakeHost{id: 1, b: newBackend(1)}, keyspaces}, protocol.NodeReport{DiskUsedBytes: c.used, DiskFreeBytes: c.free}}
+		host := diskOwner{keyspaceHost{&fakeHost{id: 1, b: newBackend(1)}, keyspaces}, protocol.NodeReport{DiskUsedBytes: c.used, DiskFreeBytes: c.free}}
 		s := Over(host, Config{Keyspaces: func() []protocol.KeyspaceStatus { return keyspaces }})
 		st, said := s.survey(), ""
 		for _, f := range st.Findings {

@@ -12,12 +12,12 @@ import (
 	"flotilla/server/survey"
 )
 
-// replicasCheck is the name of the check that the replicas on this node are at work.
+// replicasCheck is the name of the check that the replicas on this node are in service.
 const replicasCheck = "replicas"
 
 // healthOf turns a node's condition into the checks of /livez and /readyz. replicas need not have those that sleep.
 //
-// A group fails a check only if it waits for its replica on this node, and waiting helps. Any other trouble of a group is only named:
+// A group fails a check only if it waits for its replica on this node, and waiting helps. Any other problem of a group is only named:
 // it could turn all nodes unready at once, and so take them from the other tenants. Server.whole fails for it.
 func healthOf(h flotilla.Health, replicas []flotilla.GroupStatus, totals multiraft.Totals, expiry pki.Expiry, isKeyspace func(wire.GroupID) bool) Health {
 	leaders := leadersKnown(replicas, totals.Asleep)

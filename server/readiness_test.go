@@ -14,13 +14,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// keyspace is the only group in these tests that is one.
+// keyspace is the only group in these tests that is a keyspace.
 const keyspace = 40
 
 func isKeyspace(id wire.GroupID) bool { return id == keyspace }
 
 // A node that knows no leader of any of its groups is not ready; nor is one that leads a group which
-// makes no progress. A group in the middle of an election is named and no more.
+// makes no progress. A group in the middle of an election is only named.
 func TestReadiness(t *testing.T) {
 	led := func(id wire.GroupID, by wire.NodeID) flotilla.GroupStatus {
 		return flotilla.GroupStatus{ID: id, Leader: by}
@@ -70,8 +70,8 @@ func TestReadiness(t *testing.T) {
 	}
 }
 
-// Each trouble of a node shows in one check, with its reason.
-func TestChecksNameTheTrouble(t *testing.T) {
+// Each problem of a node shows in one check, with its reason.
+func TestChecksNameTheProblem(t *testing.T) {
 	for want, c := range map[string]struct {
 		health flotilla.Health
 		left   time.Duration
@@ -96,7 +96,7 @@ func TestChecksNameTheTrouble(t *testing.T) {
 	}
 }
 
-// The node may have the only sound replica of the keyspace, while the two others are unready until they have borrowed its state.
+// The node may have the only intact replica of the keyspace, while the two others are unready until they have fetched its state.
 func TestKeyspaceWithoutALeaderIsOnlyNamed(t *testing.T) {
 	replicas := []flotilla.GroupStatus{{ID: 0, Leader: 2}, {ID: keyspace}}
 	health := flotilla.Health{Leaderless: []wire.GroupID{keyspace}}

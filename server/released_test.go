@@ -158,7 +158,7 @@ func TestOperationsAreServedAsReleased(t *testing.T) {
 				switch {
 				case permitRequest(rights, q) != nil:
 					got.WriteByte('-')
-				case (&clientConn{rights: rights}).needsNews(q):
+				case (&clientConn{rights: rights}).needsContact(q):
 					got.WriteByte('c')
 				default:
 					got.WriteByte('+')

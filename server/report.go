@@ -56,7 +56,7 @@ func (n node) report() *protocol.Status {
 		if _, overdue := slices.BinarySearch(health.Leaderless, to.ID); overdue {
 			to.State = protocol.GroupLeaderless
 		}
-		to.Replicas = troubles(s.Node, &from.Groups[i], health.Borrowing)
+		to.Replicas = unhealthyReplicas(s.Node, &from.Groups[i], health.Borrowing)
 		for j := range to.Replicas {
 			reason := to.Replicas[j].Reason
 			if reasons++; reasons > maxReasons && reason != protocol.ReasonBorrowing && reason != protocol.ReasonLeftClosed {
@@ -73,12 +73,12 @@ func (n node) report() *protocol.Status {
 	return s
 }
 
-// troubles returns the replicas of g that node self knows to be stuck or out of service. borrowing is its Health.Borrowing.
-func troubles(self wire.NodeID, g *flotilla.GroupStatus, borrowing []wire.GroupID) (list []protocol.ReplicaStatus) {
+// unhealthyReplicas returns the replicas of g that node self knows to be stuck or out of service. fetchingState is its Health.Borrowing.
+func unhealthyReplicas(self wire.NodeID, g *flotilla.GroupStatus, fetchingState []wire.GroupID) (list []protocol.ReplicaStatus) {
 	switch {
 	case errors.Is(g.Err, guard.ErrLeftClosed):
 		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaOutOfService, Reason: protocol.ReasonLeftClosed})
-	case g.Err != nil && slices.Contains(borrowing, g.ID):
+	case g.Err != nil && slices.Contains(fetchingState, g.ID):
 		list = append(list, protocol.ReplicaStatus{Node: self, State: protocol.ReplicaOutOfService, Reason: protocol.ReasonBorrowing})
 	case g.Err != nil:
 		cause := cmp.Or(errors.Unwrap(g.Err), g.Err)

@@ -96,7 +96,7 @@ func (t task) run() {
 		c.bytes.Release(t.cost)
 	}()
 	var reply protocol.Reply
-	err := t.unread() // spares the group a read whose answer would be dropped
+	err := t.unread() // saves the group a read whose answer would be dropped
 	if err == nil {
 		ctx, cancel := context.WithTimeout(c.ctx, t.timeout)
 		reply, err = t.executeGuarded(ctx)

@@ -8,9 +8,8 @@ import (
 	"flotilla/kv"
 )
 
-// TestSessionsOfAnEarlierCluster: clients live on while a cluster is made anew from a backup, which gives the ids of sessions out again
-// that were opened after the backup was made. Two clients that hold the same one notice: what was acknowledged to either is there,
-// and both go on.
+// TestSessionsOfAnEarlierCluster: clients keep running while a cluster is restored from a backup, which reuses the ids of sessions that
+// were opened after the backup. Two clients with the same id notice that, no acknowledged write of either is lost, and both continue.
 func TestSessionsOfAnEarlierCluster(t *testing.T) {
 	b := newBackend(1)
 	c := newCluster(t, b, 1, defaultLimits())
@@ -28,11 +27,11 @@ func TestSessionsOfAnEarlierCluster(t *testing.T) {
 			t.Fatalf("write %d was acknowledged at revision %d, and is not there: %q at %d, %v", written, r.Revision, it.Value, it.Revision, err)
 		}
 	}
-	for range 8 { // who is ahead of whom is drawn
+	for range 8 { // which client is ahead is random
 		before, after := c.dial(t), c.dial(t)
 		put(before)
 		b.mu.Lock()
-		b.mu.machines[1] = kv.New() // the backup is of before the session was opened
+		b.mu.machines[1] = kv.New() // the backup predates when the session was opened
 		b.mu.Unlock()
 		put(after)
 		if n := b.stats(t, 1).Sessions; n != 1 {

@@ -32,10 +32,10 @@ func (s *Server) guard(host *flotilla.Host) {
 		return err
 	}}
 	s.contact.Provisional = host.Provisional
-	s.tasks.Go(func() { s.contact.Run(s.life) })
+	s.tasks.Go(func() { s.contact.Run(s.ctx) })
 	s.tasks.Go(func() {
 		var checked []catalog.Revocation
-		for view := range host.Topology(s.life) {
+		for view := range host.Topology(s.ctx) {
 			if now := view.Revocations(); !slices.Equal(now, checked) {
 				checked = now
 				s.cutRevoked()
@@ -50,22 +50,22 @@ func (s *Server) cutRevoked() {
 	s.mu.Unlock()
 	for _, c := range conns {
 		if err := certauth.CheckRevoked(s.view(), c.leaf); err != nil {
-			s.tasks.Go(func() { c.turnAway(err.Error()) }) // closing waits for the connection's own goroutine
+			s.tasks.Go(func() { c.reject(err.Error()) }) // closing waits for the connection's own goroutine
 		}
 	}
 }
 
-func (c *clientConn) turnAwayIfRevoked() bool {
+func (c *clientConn) rejectIfRevoked() bool {
 	err := certauth.CheckRevoked(c.server.view(), c.leaf)
 	if err != nil {
-		c.turnAway(err.Error())
+		c.reject(err.Error())
 	}
 	return err != nil
 }
 
-// turnAway closes the connection of a client that may not use the port.
-func (c *clientConn) turnAway(why string) {
-	c.turnedAway.Do(func() {
+// reject closes the connection of a client that may not use the port.
+func (c *clientConn) reject(why string) {
+	c.rejectOnce.Do(func() {
 		refusal := &wire.Error{Code: wire.CodeForbidden, Detail: why}
 		c.server.metrics.request(refusal)
 		c.auditRefusal("connect", refusal)
@@ -94,17 +94,17 @@ func (s *Server) permitCertificate(r *http.Request) *wire.Error {
 	return nil
 }
 
-// informed refuses a request for data at a node that has been without news for too long.
-func (s *Server) informed() *wire.Error {
+// requireContact refuses a request for data at a node that has been out of contact with the cluster for too long.
+func (s *Server) requireContact() *wire.Error {
 	if err := s.contact.Err(); err != nil {
 		return &wire.Error{Code: wire.CodeNoLeader, Detail: err.Error()}
 	}
 	return nil
 }
 
-// needsNews reports whether q is subject to Server.informed. An operator needs the status of a node that is cut off, and an
+// needsContact reports whether q is subject to Server.requireContact. An operator needs the status of a node that is cut off, and an
 // administrator may have to rescue its data. A change of the cluster fails there by itself.
-func (c *clientConn) needsNews(q *protocol.Request) bool {
+func (c *clientConn) needsContact(q *protocol.Request) bool {
 	switch q.Kind {
 	case protocol.KindStatus, protocol.KindReport, protocol.KindSurvey, protocol.KindRoutes:
 		return false
@@ -116,7 +116,7 @@ func (c *clientConn) needsNews(q *protocol.Request) bool {
 	return true
 }
 
-// showsData reports whether r is subject to Server.informed: all of the API is, except the status.
+// showsData reports whether r is subject to Server.requireContact: all of the API is, except the status.
 func showsData(r *http.Request) bool {
 	return strings.HasPrefix(r.URL.Path, "/v1/") && r.URL.Path != "/v1/status"
 }
@@ -168,7 +168,7 @@ func confirmCatalog(ctx context.Context, t *task, _ ops.None) (ops.Confirmation,
 	return ops.Confirmation{Unconfirmed: catalogsync.Unconfirmed(ctx, t.host(), t.host().View())}, nil
 }
 
-// accessFindings names the keyspaces that are suspended, and says if the node has stopped serving for lack of news.
+// accessFindings names the keyspaces that are suspended, and says if the node has stopped serving because it has lost contact with the cluster.
 func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 	var suspended []string
 	for g := range s.view().Live() {

@@ -19,7 +19,7 @@ import (
 // A request that is not listed needs all rights.
 
 // rightsOf returns the rights of the caller on a connection; state is nil without TLS.
-// If the caller has no certificate with a flotilla URI, it has all rights: a token or the listener's own authority has admitted it.
+// If the caller has no certificate with a flotilla URI, it has all rights: a token or the listener's own CA has admitted it.
 func rightsOf(state *tls.ConnectionState) pki.Rights {
 	ours := func(u *url.URL) bool { return u.Scheme == pki.Scheme }
 	if state == nil || len(state.PeerCertificates) == 0 || !slices.ContainsFunc(state.PeerCertificates[0].URIs, ours) {

@@ -65,14 +65,14 @@ type Config struct {
 	// BundleDocuments adds files to this node's part of `flotilla debug bundle`. Each function returns the value for NAME.json, and
 	// must leave out data and secrets. It may be nil.
 	BundleDocuments map[string]func() any
-	// Audit, if set, is told of administrative operations, exports and refusals. The caller closes it.
+	// Audit, if set, records administrative operations, exports and refusals. The caller closes it.
 	Audit *audit.Log
-	// CutOffAfter is how long the node serves data without news of the cluster, and so of revocations. A negative value is for ever.
-	// Zero is five minutes, or for ever in a cluster that version 0.2 has founded and that has not reached upgrade level 3.
-	// With zero, news may come from any peer. With a positive value, only a leader of group 0 counts.
+	// CutOffAfter is how long the node serves data without updates from the cluster, and so without learning of revocations. A negative value
+	// is forever. Zero is five minutes, or forever in a cluster that version 0.2 has founded and that has not reached upgrade level 3. With
+	// zero, updates may come from any peer. With a positive value, only a leader of group 0 counts.
 	CutOffAfter time.Duration
 
-	// guard hears of panics. Open sets it.
+	// guard records panics. Open sets it.
 	guard *guard.Guard
 	// keyspaces is nil for a node without keyspaces. Open sets it.
 	keyspaces keyspaceNode
@@ -92,16 +92,16 @@ var errClosed = errors.New("server closed")
 
 // Server serves the clients of one node. All methods are safe for concurrent use.
 type Server struct {
-	host    Host
-	cfg     Config
-	limits  limits
-	pool    pool
-	exports *fair.Gate // bounds concurrent exports
-	metrics metrics
-	surveys surveys
-	handler http.Handler
-	born    time.Time
-	// uploads and downloads bound the bytes of large HTTP bodies. They are apart, so that stalled writers delay no reader.
+	host      Host
+	cfg       Config
+	limits    limits
+	pool      pool
+	exports   *fair.Gate // bounds concurrent exports
+	metrics   metrics
+	surveys   surveys
+	handler   http.Handler
+	startedAt time.Time
+	// uploads and downloads bound the bytes of large HTTP bodies. They are separate, so that stalled writers delay no reader.
 	uploads, downloads *fair.Gate
 	// identity returns the node and its cluster, which never change.
 	identity func() protocol.Welcome
@@ -113,8 +113,8 @@ type Server struct {
 
 	wholeChecks wholeChecks
 
-	// life ends when the server closes; tasks are the goroutines that Close joins.
-	life  context.Context
+	// ctx is cancelled when the server closes; tasks are the goroutines that Close joins.
+	ctx   context.Context
 	end   context.CancelCauseFunc
 	tasks sync.WaitGroup
 	mu    struct {
@@ -130,12 +130,12 @@ func Over(host Host, cfg Config) *Server { return newServer(host, cfg, defaultLi
 func newServer(host Host, cfg Config, l limits) *Server {
 	s := &Server{host: host, cfg: cfg, limits: l, metrics: newMetrics(cfg.Registerer)}
 	s.limits.leaderWait = cmp.Or(cfg.LeaderWait, l.leaderWait)
-	s.life, s.end = context.WithCancelCause(context.Background())
+	s.ctx, s.end = context.WithCancelCause(context.Background())
 	s.mu.conns = make(map[*clientConn]struct{})
 	s.exports = fair.NewGate(l.exports)
 	s.uploads, s.downloads = fair.NewGate(bodyBytes), fair.NewGate(bodyBytes)
-	s.born = time.Now()
-	s.pool = pool{work: make(chan task), done: s.life.Done(), max: int64(l.workers)}
+	s.startedAt = time.Now()
+	s.pool = pool{work: make(chan task), done: s.ctx.Done(), max: int64(l.workers)}
 	s.identity = sync.OnceValue(func() protocol.Welcome {
 		status := host.Status()
 		return protocol.Welcome{Node: status.Node, Cluster: status.Cluster, ClusterID: status.ClusterID}

@@ -42,8 +42,8 @@ func TestOneViewFromAnyNode(t *testing.T) {
 	if st := f.status(5, "?groups=1"); len(st.Groups) != 1 || st.Groups[0].State == protocol.GroupOK || st.Summary.Groups != 7 {
 		t.Errorf("the worst of %d groups: %+v", st.Summary.Groups, st.Groups)
 	}
-	stranger := newFleet(t).credentials(5, 90)
-	orFatal(t, f.nodes[5].host.TLS().Swap(stranger))
+	outsider := newFleet(t).credentials(5, 90)
+	orFatal(t, f.nodes[5].host.TLS().Swap(outsider))
 	f.await(1, protocol.Degraded, "new connections to node 5 fail")
 	for id := range wire.NodeID(3) {
 		f.nodes[3+id].kill()
@@ -82,9 +82,9 @@ func TestExportMemory(t *testing.T) {
 	}
 }
 
-// TestStrangerAmongEndpoints: one endpoint that is another cluster's, however often it refuses, does not keep a client from waiting for
-// those that are down, and from finding them as they come up; when none does, the refusal is what is told.
-func TestStrangerAmongEndpoints(t *testing.T) {
+// TestForeignNodeAmongEndpoints: an endpoint of another cluster does not keep a client from waiting for those that are down, and from finding
+// them as they come up. If none comes up, the client returns that endpoint's refusal.
+func TestForeignNodeAmongEndpoints(t *testing.T) {
 	c, other := newCluster(t, newBackend(1), 1, defaultLimits()), newCluster(t, newBackend(1), 1, defaultLimits())
 	addr := c.nodes[0].addr
 	c.nodes[0].stop()
@@ -110,7 +110,7 @@ func TestAMissingNodeIsNamedAndTakesNoTraffic(t *testing.T) {
 	f.start(Config{}, 1, 2, 3)
 	f.await(1, protocol.Healthy)
 	admin := f.holder(1, time.Hour)
-	comesTo := func(path, want string) {
+	eventuallyEquals := func(path, want string) {
 		until(t, func() string {
 			if got := admin.get(path); !strings.Contains(got, want) {
 				return path + " says " + got
@@ -118,12 +118,12 @@ func TestAMissingNodeIsNamedAndTakesNoTraffic(t *testing.T) {
 			return ""
 		})
 	}
-	comesTo("/readyz?whole", "200 ok")
-	comesTo("/readyz?whole=others", "200 ok")
+	eventuallyEquals("/readyz?whole", "200 ok")
+	eventuallyEquals("/readyz?whole=others", "200 ok")
 	f.nodes[3].kill()
-	comesTo("/readyz?whole&verbose", "[-] whole: no contact with node 3")
-	comesTo("/readyz?whole=others", "503")
-	comesTo("/readyz", "200 ok")
+	eventuallyEquals("/readyz?whole&verbose", "[-] whole: no contact with node 3")
+	eventuallyEquals("/readyz?whole=others", "503")
+	eventuallyEquals("/readyz", "200 ok")
 	wantText(t, admin.get("/readyz?whole"), "503 not whole")
 	until(t, func() string {
 		if r := must[ops.Confirmation](t)(ops.Confirm.Call(t.Context(), admin, ops.None{})); len(r.Unconfirmed) != 1 || r.Unconfirmed[0] != 3 {

@@ -13,30 +13,30 @@ import (
 	"flotilla/raft/wire"
 )
 
-// startCheckTime is for how long after a node is ready the failure of a replica is blamed on the start. It covers the chart's
+// startCheckTime is how long after a node is ready the failure of a replica is blamed on the start. It covers the chart's
 // minReadySeconds and one probe, after which Kubernetes ends the next pod.
 const startCheckTime = 15 * time.Second
 
-// startCheck keeps a node unready if its start has taken a replica out of service while the group goes on elsewhere. A new version or
+// startCheck keeps a node unready if its start has taken a replica out of service while the group continues elsewhere. A new version or
 // setting may be the cause, and a rolling update must stop before it does the same to a majority. A replica that fails later leaves
 // its node ready.
 type startCheck struct {
 	replica func(wire.GroupID) (flotilla.GroupStatus, bool)
 
 	mu sync.Mutex
-	// unproven are the replicas that the node has started with, until they are seen in service after startCheckTime.
-	unproven map[wire.GroupID]bool
+	// unconfirmed are the replicas that the node has started with, until they are seen in service after startCheckTime.
+	unconfirmed map[wire.GroupID]bool
 }
 
 func newStartCheck(atStart []flotilla.GroupStatus, replica func(wire.GroupID) (flotilla.GroupStatus, bool)) *startCheck {
-	c := &startCheck{replica: replica, unproven: map[wire.GroupID]bool{}}
+	c := &startCheck{replica: replica, unconfirmed: map[wire.GroupID]bool{}}
 	for _, g := range atStart {
-		c.unproven[g.ID] = true
+		c.unconfirmed[g.ID] = true
 	}
 	return c
 }
 
-// run returns once all replicas have proven themselves, or ctx has ended.
+// run returns once all replicas have been seen in service, or ctx has ended.
 func (c *startCheck) run(ctx context.Context, ready <-chan struct{}) {
 	select {
 	case <-ready:
@@ -53,12 +53,12 @@ func (c *startCheck) run(ctx context.Context, ready <-chan struct{}) {
 func (c *startCheck) release() int {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for id := range c.unproven {
+	for id := range c.unconfirmed {
 		if g, here := c.replica(id); !here || g.Err == nil {
-			delete(c.unproven, id)
+			delete(c.unconfirmed, id)
 		}
 	}
-	return len(c.unproven)
+	return len(c.unconfirmed)
 }
 
 // err names those of replicas that keep the node unready. It is nil if there are none.
@@ -67,7 +67,7 @@ func (c *startCheck) err(replicas []flotilla.GroupStatus) error {
 	defer c.mu.Unlock()
 	var failed []wire.GroupID
 	for _, g := range replicas {
-		if g.LeftBehind && c.unproven[g.ID] && outOfService(g.Err) && !errors.Is(g.Err, guard.ErrLeftClosed) {
+		if g.LeftBehind && c.unconfirmed[g.ID] && outOfService(g.Err) && !errors.Is(g.Err, guard.ErrLeftClosed) {
 			failed = append(failed, g.ID)
 		}
 	}

@@ -20,10 +20,10 @@ import (
 // reportTimeout bounds the wait for the reports of peers. Only connected peers are asked, so a dead one rarely uses it up.
 const reportTimeout = 2 * time.Second
 
-// secondLook is the pause before a survey that met an unsettled group is repeated. Routine changes end sooner, and are no fault.
-const secondLook = 200 * time.Millisecond
+// resurveyDelay is the delay before a survey that met an unsettled group is repeated. Routine changes end sooner, and are not faults.
+const resurveyDelay = 200 * time.Millisecond
 
-// reporter is a Host that takes part in surveys. For any other Host, its plain status stands in for reports and surveys.
+// reporter is a Host that takes part in surveys. For any other Host, its plain status is used in place of reports and surveys.
 type reporter interface {
 	// report returns the status with all that the node knows by itself.
 	report() *protocol.Status
@@ -94,9 +94,9 @@ func (s *Server) survey() *protocol.Status {
 		return s.plainStatus()
 	}
 	return s.surveys.share(func() *protocol.Status {
-		began, view := time.Now(), s.look(host)
-		if slices.ContainsFunc(view.Groups, unsettled) && time.Since(began) < reportTimeout/4 && syncutil.Sleep(s.life, secondLook) == nil {
-			return s.look(host)
+		began, view := time.Now(), s.collect(host)
+		if slices.ContainsFunc(view.Groups, unsettled) && time.Since(began) < reportTimeout/4 && syncutil.Sleep(s.ctx, resurveyDelay) == nil {
+			return s.collect(host)
 		}
 		return view
 	})
@@ -108,9 +108,9 @@ func unsettled(g protocol.GroupStatus) bool {
 	return g.State == protocol.GroupElecting || g.Short > 0 && slices.ContainsFunc(g.Replicas, empty)
 }
 
-// look collects and merges the reports once.
-func (s *Server) look(host reporter) *protocol.Status {
-	ctx, cancel := context.WithTimeoutCause(s.life, reportTimeout, survey.ErrNoAnswer)
+// collect collects and merges the reports once.
+func (s *Server) collect(host reporter) *protocol.Status {
+	ctx, cancel := context.WithTimeoutCause(s.ctx, reportTimeout, survey.ErrNoAnswer)
 	defer cancel()
 	own := s.report()
 	others, silent := gather(ctx, host, own)
@@ -148,7 +148,7 @@ func gather(ctx context.Context, host reporter, own *protocol.Status) (others []
 
 // status answers with the view of the whole cluster, ready or not. With ?local it asks no peer.
 // ?groups=N keeps the N worst groups, and ?traffic adds the recent writes.
-// ?name=TEXT keeps the keyspaces whose name contains TEXT, and ?keyspaces=N the N most troubled or busy ones.
+// ?name=TEXT keeps the keyspaces whose name contains TEXT, and ?keyspaces=N the N most unhealthy or busy ones.
 // ?sort and ?offset page through them. ?keyspace=NAME keeps only that keyspace and its group, and adds its history.
 func (s *Server) status(w http.ResponseWriter, r *http.Request) *wire.Error {
 	query, view := r.URL.Query(), s.survey

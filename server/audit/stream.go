@@ -117,14 +117,14 @@ func (s *stream) run(ctx context.Context) {
 				summed = time.Now()
 			}
 		}
-		rest := retryDelay
+		delay := retryDelay
 		if s.write(batch) == nil {
-			batch, rest = nil, batchDelay
+			batch, delay = nil, batchDelay
 		}
 		if len(batch) > 0 || s.pending() {
 			syncutil.Notify(s.wake)
 		}
-		_ = syncutil.Sleep(ctx, rest) // the next round notices the end
+		_ = syncutil.Sleep(ctx, delay) // the next round notices the end
 	}
 }
 

@@ -167,13 +167,13 @@ func (a *assembly) dryRunAfter(ctx context.Context, id wire.GroupID) error {
 func (a *assembly) stateOf(ctx context.Context, id wire.GroupID) (s *State, err error) {
 	k := a.keyspaces[id]
 	err = reread(ctx, func() (err error) {
-		if s, err = a.follow(ctx, k.life, k.chain, a.moment); !isTransient(err) {
+		if s, err = a.follow(ctx, k.history, k.chain, a.moment); !isTransient(err) {
 			return err
 		}
-		if err := a.relist(ctx, k.life); err != nil {
+		if err := a.relist(ctx, k.history); err != nil {
 			return err
 		}
-		if c, lost := a.chainOf([]*keyspaceHistory{k.life}); lost == nil && c.end.To >= k.chain.end.To {
+		if c, lost := a.chainOf([]*keyspaceHistory{k.history}); lost == nil && c.end.To >= k.chain.end.To {
 			k.chain = c
 		}
 		return err

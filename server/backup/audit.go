@@ -29,7 +29,7 @@ const (
 	// maxHoles bounds the holes of one keyspace that an audit reports, and perAudit is how many results then fit one call.
 	maxHoles = 32
 	perAudit = 512
-	// steadyTicks is for how long a leader must have led before its commit index counts as the group's.
+	// steadyTicks is how long a leader must have led before its commit index counts as the group's.
 	steadyTicks = 10
 )
 

@@ -64,7 +64,7 @@ func TestLostChangesAreShippedAgainFromTheLog(t *testing.T) {
 		if got, err := c.restored("a", Moment{}); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("without its end, the backup gives revision %d, %v", got.revision, err)
 		}
-		if _, faults := c.verdicts(); !errors.Is(faults, ErrNoMoment) {
+		if _, faults := c.verify(); !errors.Is(faults, ErrNoMoment) {
 			t.Errorf("without its end, verify finds %v", faults)
 		}
 		spans, err := c.reader().List(t.Context(), "a")

@@ -56,10 +56,10 @@ func (s *Shipper) beginJob(g flotilla.GroupID, work string, timeout time.Duratio
 	}
 	j.running[g] = true
 	s.tasks.Go(func() {
-		ctx, cancel := context.WithTimeout(s.life, timeout)
+		ctx, cancel := context.WithTimeout(s.ctx, timeout)
 		defer cancel()
 		err := s.guard.Attempt(g, work, func() error { return do(ctx) })
-		if s.life.Err() == nil {
+		if s.ctx.Err() == nil {
 			s.workErrors.note(work, err)
 		}
 		j.mu.Lock()

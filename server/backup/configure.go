@@ -76,7 +76,7 @@ func (s *Shipper) open(b catalog.Backup) (t *target, err error) {
 // Every node that is up must be able to use the bucket, or the error has CodeConflict. Wrong settings are CodeBadRequest. Like a setting,
 // a backup needs every node to run a version after 0.2.
 func (s *Shipper) Configure(ctx context.Context, b catalog.Backup) error {
-	if _, err := s.host.Admin().Settings(ctx); err != nil { // this brings the catalog here up to date
+	if _, err := s.host.Admin().Settings(ctx); err != nil { // this brings the local catalog up to date
 		return err
 	}
 	was := s.host.View().Backup()
@@ -168,7 +168,7 @@ func (s *Shipper) probeNodes(ctx context.Context, t *target, was catalog.Backup)
 	}
 	if backupLocationOf(t.settings) != backupLocationOf(was) {
 		err = s.chooseFolder(ctx, t)
-	} else if fork := s.learn(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
+	} else if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
 		err = fmt.Errorf("it has another history of this cluster, because %s: %s", fork, newLifeAdvice)
 	}
 	if err == nil {

@@ -22,7 +22,7 @@ type fallback struct {
 	faults []error
 }
 
-// follow returns the state to which the chain goal of l leads at m, by other bases and overlapping changes where it must. If no way
+// follow returns the state to which the chain target of l leads at m, by other bases and overlapping changes where it must. If no way
 // leads that far, the error is a *fault. The state is then the furthest that can be recovered, or nil.
 func (r *Reader) follow(ctx context.Context, l *keyspaceHistory, target chain, m Moment) (*State, error) {
 	d := fallback{target: target, moment: m, left: *l}

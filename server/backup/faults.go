@@ -40,8 +40,8 @@ func (f *fault) Unwrap() error { return f.error }
 
 func isFault(err error) bool { return errors.As(err, new(*fault)) }
 
-// IsUnsound reports whether an error of a Reader is due to what the backup has or lacks. Any other error may be transient, or local to this
-// machine.
+// IsUnsound reports whether an error of a Reader is due to damaged or missing data in the backup. Any other error may be transient, or
+// local to this machine.
 func IsUnsound(err error) bool {
 	return errors.As(err, new(*ObjectError)) || errors.Is(err, ErrNoMoment) || errors.Is(err, ErrDiffers) || errors.Is(err, errChanges)
 }

@@ -28,7 +28,7 @@ var (
 const (
 	// shipNowTimeout is how long a deletion, or the end of the backup, waits for a round.
 	shipNowTimeout = time.Second
-	// finalFlushTTL is after how long a keyspace that still serves is no longer expected to be deleted.
+	// finalFlushTTL is the time after which a keyspace that still serves is no longer expected to be deleted.
 	finalFlushTTL = 2 * time.Minute
 	// maxFinalFlushBytes bounds the commands that a node holds for all deleted keyspaces.
 	maxFinalFlushBytes = maxPackBytes
@@ -45,7 +45,7 @@ type finalFlush struct {
 	bytes      int
 	// full says that later commands are not taken.
 	full bool
-	// until is the time up to which the commands are known to be all, in Unix milliseconds, or 0.
+	// until is the time up to which the commands are known to be complete, in Unix milliseconds, or 0.
 	until int64
 }
 

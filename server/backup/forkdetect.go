@@ -25,14 +25,14 @@ var historyService = peerrpc.NewService("backup.history", peerrpc.Record[history
 // maxClockJump is how far the wall clock may jump ahead of the node's own timers. A machine that is reverted with its memory sees more.
 const maxClockJump = 10 * time.Second
 
-// historyState is a call of historyService, and its answer.
+// historyState is the request and the reply of historyService.
 type historyState struct {
 	Series uint64
 	// Followed has the series that the node has followed since it started, and the last one before.
-	Followed []uint64
-	Listed   bool
-	Doubts   []unverifiedPiece
-	Fork     string `cut:"text"`
+	Followed   []uint64
+	Listed     bool
+	Unverified []unverifiedPiece
+	Fork       string `cut:"text"`
 }
 
 // forkDetector keeps a cluster whose disks were all reverted from shipping into a folder that holds the later history which it has lost.
@@ -40,13 +40,13 @@ type historyState struct {
 //
 //  1. A node ships, sorts and deletes nothing until it has listed the folder, or has taken over the result from a running peer.
 //  2. A group of which the folder has more than any node remembers is unverified. It waits until its log proves to have that too.
-//     A group that the catalog here cannot have had is unverified until group 0 confirms that catalog.
+//     A group that the local catalog cannot have had is unverified until group 0 confirms that catalog.
 //  3. Once a node has found a fork, it ships nothing more to that folder. It leaves a mark there, because the logs show the fork only for a
 //     while.
 type forkDetector struct {
 	mu sync.Mutex
 	of backupLocation
-	// startedAt is when the node began to follow that location, or last saw the clock jump. pulse is when it last checked for a jump.
+	// startedAt is when the node began to follow that location, or last saw the clock jump. clockCheckedAt is when it last checked for a jump.
 	startedAt, clockCheckedAt time.Time
 	listed                    time.Time
 	unverified                map[flotilla.GroupID]unverifiedPiece
@@ -69,14 +69,14 @@ func (s *Shipper) lockForkDetector() (*forkDetector, catalog.Backup) {
 	return h, b
 }
 
-// learn merges what another node knows of the present series, and returns all that this node knows.
-func (s *Shipper) learn(news historyState) historyState {
+// mergeHistoryState merges what another node knows of the present series, and returns all that this node knows.
+func (s *Shipper) mergeHistoryState(state historyState) historyState {
 	h, b := s.lockForkDetector()
 	defer h.mu.Unlock()
-	if news.Series == b.Series {
-		if h.fork = cmp.Or(h.fork, news.Fork); news.Listed && h.listed.IsZero() {
+	if state.Series == b.Series {
+		if h.fork = cmp.Or(h.fork, state.Fork); state.Listed && h.listed.IsZero() {
 			h.listed = time.Now()
-			for _, d := range news.Doubts {
+			for _, d := range state.Unverified {
 				if was, twice := h.unverified[d.Last.Group]; !twice || !isForeign(s.host.View(), was.Last) { // a group may have two names
 					h.unverified[d.Last.Group] = d
 				}
@@ -90,18 +90,18 @@ func (s *Shipper) learn(news historyState) historyState {
 	return historyState{b.Series, followed, !h.listed.IsZero(), slices.Collect(maps.Values(h.unverified)), h.fork}
 }
 
-func (s *Shipper) serveHistory(_ context.Context, _ flotilla.NodeID, news historyState) (historyState, error) {
+func (s *Shipper) serveHistory(_ context.Context, _ flotilla.NodeID, state historyState) (historyState, error) {
 	s.followSeries()
-	return s.learn(news), nil
+	return s.mergeHistoryState(state), nil
 }
 
-func (s *Shipper) exchangeHistory(ctx context.Context, news historyState) historyState {
+func (s *Shipper) exchangeHistory(ctx context.Context, state historyState) historyState {
 	ctx, cancel := context.WithTimeout(ctx, gossipTimeout)
 	defer cancel()
-	for _, answer := range historyService.Gather(ctx, s.host, s.host.Reached(), news) {
-		s.learn(answer)
+	for _, answer := range historyService.Gather(ctx, s.host, s.host.Reached(), state) {
+		s.mergeHistoryState(answer)
 	}
-	return s.learn(news)
+	return s.mergeHistoryState(state)
 }
 
 // ownsFolder reports whether this node may write to the folder. For a while one unverified replica blocks all groups, because a fork in one
@@ -134,23 +134,23 @@ func (s *Shipper) isUnverified(g flotilla.GroupID) bool {
 
 // checkHistory does what is left to do for ownsFolder. After a fork it has the cluster begin another life, if its level allows that.
 func (s *Shipper) checkHistory(ctx context.Context, t *target) error {
-	known := s.learn(historyState{})
+	known := s.mergeHistoryState(historyState{})
 	if known.Series != t.settings.Series {
 		return nil
 	}
 	if !known.Listed && known.Fork == "" {
 		s.fetchAllPositions(ctx, t)
 		if known = s.exchangeHistory(ctx, historyState{}); !known.Listed && known.Fork == "" {
-			news, err := s.listHistory(ctx, t)
+			state, err := s.listHistory(ctx, t)
 			if err != nil {
 				return err
 			}
-			known = s.learn(news)
+			known = s.mergeHistoryState(state)
 		}
 		s.loadWatermarks(ctx, t)
 	}
 	if known.Fork == "" {
-		if known.Fork = s.verifyPieces(ctx, t, known.Doubts); known.Fork == "" {
+		if known.Fork = s.verifyPieces(ctx, t, known.Unverified); known.Fork == "" {
 			return nil
 		}
 	}
@@ -179,23 +179,23 @@ func (s *Shipper) listHistory(ctx context.Context, t *target) (historyState, err
 	h, _ := s.lockForkDetector()
 	startedAt := h.startedAt.UnixMilli()
 	h.mu.Unlock()
-	news := historyState{Series: t.settings.Series, Listed: true}
+	state := historyState{Series: t.settings.Series, Listed: true}
 	for _, err := range t.bucket.List(ctx, forksFolder(t.cluster)) {
-		news.Fork = "that was found before"
-		return news, err
+		state.Fork = "that was found before"
+		return state, err
 	}
 	err := t.eachGroup(ctx, func(l *keyspaceHistory) error {
 		last := slices.MaxFunc(l.pieces, func(a, b piece) int { return cmp.Or(cmp.Compare(a.To, b.To), cmp.Compare(a.Last, b.Last)) })
 		if ends := l.ofKind(kindEnded); len(ends) > 0 && isForeign(s.host.View(), ends[0].extent) {
 			last = ends[0]
 		}
-		news.Doubts = append(news.Doubts, unverifiedPiece{last.extent, startedAt})
+		state.Unverified = append(state.Unverified, unverifiedPiece{last.extent, startedAt})
 		if l.checkRevisions() != nil {
-			news.Fork = "it is mixed in keyspace " + last.Name
+			state.Fork = "it is mixed in keyspace " + last.Name
 		}
 		return nil
 	})
-	return news, err
+	return state, err
 }
 
 // isForeign reports whether no earlier state of the catalog can have led to a piece.

@@ -149,12 +149,12 @@ func TestListedEndOfAReplacedKeyspaceCanBeRestored(t *testing.T) {
 		{extent: extent{Kind: kindBase, Group: 2, To: 1, First: 100, Last: 100}},
 		{extent: extent{Kind: kindChanges, Group: 2, From: 1, To: 5, First: 200, Last: 510}},
 	}}
-	lives := []*keyspaceHistory{replaced, {[]piece{{extent: extent{Kind: kindBase, Group: 3, To: 1, First: 500, Last: 900}}}}}
-	if c, err := choose(lives, Moment{Time: replaced.spans()[0].To}); err != nil || c.base.Group != 2 {
+	histories := []*keyspaceHistory{replaced, {[]piece{{extent: extent{Kind: kindBase, Group: 3, To: 1, First: 500, Last: 900}}}}}
+	if c, err := choose(histories, Moment{Time: replaced.spans()[0].To}); err != nil || c.base.Group != 2 {
 		t.Errorf("the listed end leads to group %d: %v", c.base.Group, err)
 	}
 	for _, at := range []int64{509, 511} {
-		if c, err := choose(lives, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
+		if c, err := choose(histories, Moment{Time: time.UnixMilli(at)}); !errors.Is(err, ErrNoMoment) {
 			t.Errorf("at %d, group %d stands in for its successor: %v", at, c.base.Group, err)
 		}
 	}

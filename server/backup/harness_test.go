@@ -237,8 +237,8 @@ func (c *cluster) expect(name string, m Moment, want moment) {
 	}
 }
 
-// verdicts verifies the backup, and returns how many bases were compared, and what is not intact.
-func (c *cluster) verdicts() (compared int, faults error) {
+// verify verifies the backup, and returns how many bases were compared, and what is not intact.
+func (c *cluster) verify() (compared int, faults error) {
 	c.t.Helper()
 	check(c.t, c.reader().Verify(c.t.Context(), "", nil, func(v Verdict) { faults, compared = errors.Join(faults, v.Err), compared+v.Compared }))
 	return compared, faults

@@ -7,8 +7,8 @@ import (
 	"slices"
 )
 
-// withoutMixtures returns the histories of the names that are not mixed by a moment, and the error of each other name.
-func (r *Reader) withoutMixtures(ctx context.Context, histories []*keyspaceHistory, m Moment) (intact []*keyspaceHistory, faults map[string]error) {
+// withoutMixed returns the histories of the names that are not mixed by a moment, and the error of each other name.
+func (r *Reader) withoutMixed(ctx context.Context, histories []*keyspaceHistory, m Moment) (intact []*keyspaceHistory, faults map[string]error) {
 	byName, faults := map[string][]*keyspaceHistory{}, map[string]error{}
 	for _, l := range histories {
 		byName[l.pieces[0].Name] = append(byName[l.pieces[0].Name], l)
@@ -44,11 +44,11 @@ func (p *plan) checkEnds(watermarks watermarks) {
 	}
 }
 
-// mixedOrTruncated returns a verdict for each name that is mixed, and for each keyspace whose last objects are lost.
-func (x *verification) mixedOrTruncated(ctx context.Context, histories []*keyspaceHistory, watermarks watermarks) (verdicts []Verdict) {
-	histories, faults := x.withoutMixtures(ctx, histories, Moment{})
+// mixedOrTruncated returns a result for each name that is mixed, and for each keyspace whose last objects are lost.
+func (x *verification) mixedOrTruncated(ctx context.Context, histories []*keyspaceHistory, watermarks watermarks) (results []Verdict) {
+	histories, faults := x.withoutMixed(ctx, histories, Moment{})
 	for _, name := range slices.Sorted(maps.Keys(faults)) {
-		verdicts = append(verdicts, Verdict{Span: Span{Name: name}, Err: faults[name]})
+		results = append(results, Verdict{Span: Span{Name: name}, Err: faults[name]})
 	}
 	if x.latest {
 		histories = x.current(histories)
@@ -56,9 +56,9 @@ func (x *verification) mixedOrTruncated(ctx context.Context, histories []*keyspa
 	for _, l := range histories {
 		if c, found := l.newestChain(); found && c.beyond == nil {
 			if _, err := watermarks.complete(c); err != nil {
-				verdicts = append(verdicts, Verdict{Span: Span{Name: c.base.Name, Group: c.base.Group, ToRevision: c.end.Revision}, Err: err})
+				results = append(results, Verdict{Span: Span{Name: c.base.Name, Group: c.base.Group, ToRevision: c.end.Revision}, Err: err})
 			}
 		}
 	}
-	return verdicts
+	return results
 }

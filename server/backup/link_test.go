@@ -39,7 +39,7 @@ func TestAFollowerIsRestoredToARevisionInsideOneCommand(t *testing.T) {
 			}
 			check(t, state.Close())
 		}
-		if _, err := c.verdicts(); err != nil {
+		if _, err := c.verify(); err != nil {
 			t.Errorf("verify: %v", err)
 		}
 	})

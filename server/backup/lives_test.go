@@ -126,10 +126,10 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 			revision int64
 			after    parentHash
 		}{
-			"it follows another command":   {end.To, end.To + 1, end.Revision + 1, parentHash{1}},
-			"it overlaps, without a tie":   {end.To - 1, end.To + 1, end.Revision + 1, parentHash{}},
-			"it is shorter":                {end.To - 2, end.To - 1, end.Revision - 1, parentHash{}},
-			"it is of a restored keyspace": {end.To, end.To + 1, time.Now().UnixMicro(), parentHash{}},
+			"it follows another command":         {end.To, end.To + 1, end.Revision + 1, parentHash{1}},
+			"it overlaps, without a parent hash": {end.To - 1, end.To + 1, end.Revision + 1, parentHash{}},
+			"it is shorter":                      {end.To - 2, end.To - 1, end.Revision - 1, parentHash{}},
+			"it is of a restored keyspace":       {end.To, end.To + 1, time.Now().UnixMicro(), parentHash{}},
 		} {
 			e := extent{Kind: kindChanges, Group: end.Group, Name: "a", From: x.from, To: x.to, Revision: x.revision}
 			var commands []flotilla.Command
@@ -141,7 +141,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 			if _, err := c.restored("a", Moment{}); !errors.Is(err, ErrMixed) || !strings.Contains(err.Error(), e.key(to.cluster)) {
 				t.Errorf("%s: %v", name, err)
 			}
-			if _, faults := c.verdicts(); !errors.Is(faults, ErrMixed) {
+			if _, faults := c.verify(); !errors.Is(faults, ErrMixed) {
 				t.Errorf("%s: verify finds %v", name, faults)
 			}
 			if _, err := c.reader().Assemble(t.Context(), filepath.Join(c.dir, "all.snap"), archive.Replace, "test", nil); !errors.Is(err, ErrMixed) {
@@ -152,7 +152,7 @@ func TestMixedHistoriesAreRefused(t *testing.T) {
 		}
 		check(t, r.readPieces(t.Context(), lives[0].ofKind(kindChanges)[1:], func(e extent, content io.Reader) error {
 			if parentHashIn(content) == (parentHash{}) {
-				t.Errorf("the node has shipped %+v without a tie", e)
+				t.Errorf("the node has shipped %+v without a parent hash", e)
 			}
 			return nil
 		}))

@@ -61,7 +61,7 @@ func (s *Shipper) runMaintenance() {
 	var audits auditSchedule
 	var expiry time.Time
 	var settings catalog.Backup
-	for syncutil.Sleep(s.life, shipInterval) == nil {
+	for syncutil.Sleep(s.ctx, shipInterval) == nil {
 		view := s.host.View()
 		if time.Since(checked) >= sortInterval {
 			checked = time.Now()
@@ -110,11 +110,11 @@ func (s *Shipper) attempt(work string, settings catalog.Backup, do func(context.
 	t, err := s.open(settings)
 	if err == nil {
 		defer t.close()
-		ctx, cancel := s.whileFollowed(s.life, settings)
+		ctx, cancel := s.whileFollowed(s.ctx, settings)
 		defer cancel()
 		err = s.guard.Do(guard.NoGroup, work, func() error { return do(ctx, t) })
 	}
-	if s.life.Err() == nil && s.host.View().Backup().Equal(settings) {
+	if s.ctx.Err() == nil && s.host.View().Backup().Equal(settings) {
 		s.workErrors.note(work, err)
 	}
 	return err == nil

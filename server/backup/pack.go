@@ -28,7 +28,7 @@ const (
 	maxBaseAge = 7 * 24 * time.Hour
 	// putTimeout bounds the upload of a pack.
 	putTimeout = time.Minute
-	// followerCheckAfter is after how long a follower asks whether its commands are shipped, and one without a leader ships them itself.
+	// followerCheckAfter is the time after which a follower asks whether its commands are shipped, and one without a leader ships them itself.
 	followerCheckAfter = 3 * shipInterval
 )
 

@@ -28,7 +28,7 @@ func parentHashOf(c flotilla.Command) parentHash {
 	return parentHash(h.Sum(nil))
 }
 
-// parentHashAt returns the parent hash of an entry in the log here.
+// parentHashAt returns the parent hash of an entry in the local log.
 func (s *Shipper) parentHashAt(g flotilla.GroupID, index flotilla.Index) parentHash {
 	commands, _, _ := s.host.Group(g).Commands(max(index, 1)-1, index, 1)
 	if len(commands) == 0 {

@@ -26,8 +26,8 @@ type plan struct {
 
 // source is where a keyspace's state comes from. At an earlier moment that may be a group which it has replaced.
 type source struct {
-	life  *keyspaceHistory
-	chain chain
+	history *keyspaceHistory
+	chain   chain
 }
 
 func (p *plan) note(format string, args ...any) {
@@ -60,13 +60,13 @@ func (r *Reader) newPlan(ctx context.Context, at time.Time) (*plan, error) {
 			p.note("%v", err)
 		}
 	}
-	histories, mixtures := r.withoutMixtures(ctx, histories, p.moment)
-	for _, name := range slices.Sorted(maps.Keys(mixtures)) {
-		p.blame(fmt.Errorf("keyspace %s is left out: %w", name, mixtures[name]))
+	histories, mixed := r.withoutMixed(ctx, histories, p.moment)
+	for _, name := range slices.Sorted(maps.Keys(mixed)) {
+		p.blame(fmt.Errorf("keyspace %s is left out: %w", name, mixed[name]))
 	}
 	byName := p.byName(histories)
 	for g := range p.catalog.Live() {
-		if g.Name != "" && g.Until == 0 && mixtures[g.Name] == nil {
+		if g.Name != "" && g.Until == 0 && mixed[g.Name] == nil {
 			p.findKeyspace(g.ID, g.Name, byName[g.Name], watermarks[g.ID].To)
 		} else if g.Name == "" && g.ID != wire.MetadataGroup {
 			if err := p.findSnapshot(ctx, g.ID, snapshots[g.ID]); err != nil {

@@ -19,7 +19,7 @@ import (
 	"flotilla/server/backup/bucket"
 )
 
-// purgePasses bounds how often a purge looks again, because a node may be sorting the same sections meanwhile.
+// purgePasses bounds how often a purge lists again, because a node may be sorting the same sections meanwhile.
 const purgePasses = 8
 
 // Purged says what a purge has removed.
@@ -35,8 +35,8 @@ func (r *Reader) Groups(ctx context.Context, name string) (ids []wire.GroupID, _
 	if err := catalog.CheckKeyspaceName(name); err != nil {
 		return nil, err
 	}
-	lives, err := r.histories(ctx, name)
-	for _, l := range lives {
+	histories, err := r.histories(ctx, name)
+	for _, l := range histories {
 		ids = append(ids, l.pieces[0].Group)
 	}
 	return ids, err

@@ -46,7 +46,7 @@ func TestBadObjectsAreRefusedByName(t *testing.T) {
 		refused := func(what string, want error, named string) {
 			t.Helper()
 			_, err := c.restored("a", Moment{})
-			if _, faults := c.verdicts(); !errors.Is(err, want) || !errors.Is(faults, want) || !strings.Contains(err.Error(), filepath.Base(named)) {
+			if _, faults := c.verify(); !errors.Is(err, want) || !errors.Is(faults, want) || !strings.Contains(err.Error(), filepath.Base(named)) {
 				t.Errorf("%s: restore says %v, and verify %v", what, err, faults)
 			}
 		}

@@ -58,7 +58,7 @@ func (s *Shipper) reconcile(ctx context.Context, t *target, view *catalog.View) 
 	}
 	fork, err := t.findLostChanges(ctx, view, open)
 	if err != nil || fork != "" {
-		s.learn(historyState{Series: t.settings.Series, Fork: fork})
+		s.mergeHistoryState(historyState{Series: t.settings.Series, Fork: fork})
 		return err
 	}
 	if err = t.bucket.Put(ctx, markOf(r.Epoch), strings.NewReader(formatTime(time.Now().UnixMilli()))); err == nil {
@@ -121,7 +121,7 @@ func (s *Shipper) PrepareRecovery(ctx context.Context, id wire.GroupID, keptUpTo
 	return true, nil
 }
 
-// mayBeAhead reports whether the folder may have a snapshot of a group after an index. The survivors may not have heard of the last one.
+// mayBeAhead reports whether the folder may have a snapshot of a group after an index. The survivors may not know of the last one.
 func (s *Shipper) mayBeAhead(ctx context.Context, t *target, id wire.GroupID, index wire.Index) bool {
 	ctx, cancel := context.WithTimeout(ctx, 2*shipInterval)
 	defer cancel()

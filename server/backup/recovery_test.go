@@ -84,9 +84,9 @@ func newLostCluster(c *cluster) *lostCluster {
 }
 
 func (x *lostCluster) pieces(name string, k kind) []piece {
-	lives, err := x.reader().histories(x.t.Context(), name)
+	histories, err := x.reader().histories(x.t.Context(), name)
 	check(x.t, err)
-	return lives[0].ofKind(k)
+	return histories[0].ofKind(k)
 }
 
 // flip changes a bit in each piece: in its first section, if it has several.
@@ -264,7 +264,7 @@ func (x *lostCluster) verifyMissesWhatIsGone() {
 	x.flip(x.pieces("a", kindBase)[0], x.pieces("gone", kindBase)[1])
 	check(x.t, x.latestFaults(x.reader()))
 	check(x.t, os.RemoveAll(x.files("keyspaces/b")[0]))
-	_, faults := x.verdicts()
+	_, faults := x.verify()
 	x.says(faults, "keyspace b is in the saved catalog", "/a/", "/gone/")
 	check(x.t, os.RemoveAll(x.files("groups/0")[0]))
 	x.says(x.latestFaults(x.reader()), "the catalog is missing")
@@ -330,7 +330,7 @@ func (x *lostCluster) purgeLeavesTheOthers() {
 			x.t.Errorf("%s has some of the keyspace", file)
 		}
 	}
-	_, faults := x.verdicts()
+	_, faults := x.verify()
 	check(x.t, faults)
 	x.assembleWhole(x.reader())
 }

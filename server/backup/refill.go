@@ -57,7 +57,7 @@ func (a *audits) take(r auditResult) {
 	a.results[r.Group] = r
 }
 
-// record records a result that comes from an audit.
+// record stores a result that comes from an audit.
 func (a *audits) record(r auditResult) {
 	a.take(r)
 	a.mu.Lock()
@@ -97,17 +97,17 @@ func (a *audits) forget(gone func(flotilla.GroupID) bool) {
 }
 
 // setLacking reports whether one of the names is new.
-func (a *audits) setLacking(names []string) (news bool) {
+func (a *audits) setLacking(names []string) (changed bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, name := range names {
 		if _, known := slices.BinarySearch(a.lacking, name); !known {
-			news = true
+			changed = true
 			a.losses.Add(1)
 		}
 	}
 	a.lacking = names
-	return news
+	return changed
 }
 
 func (a *audits) lackingNow() []string {
@@ -162,11 +162,11 @@ func (s *Shipper) refill(p *pack, t *target, d due) error {
 // findTakeOver reports whether another replica has the commands after a position, and will ship them. A leader that was just rebuilt from
 // a snapshot lacks them, and a new base would leave a gap.
 func (s *Shipper) findTakeOver(t *target, d due, at position) bool {
-	ctx, cancel := context.WithTimeout(s.life, gossipTimeout)
+	ctx, cancel := context.WithTimeout(s.ctx, gossipTimeout)
 	defer cancel()
 	for a := range takeOverService.Each(ctx, s.host, s.reachedMembers(&d.group), gossip{Series: t.settings.Series, Tell: []position{at}}) {
 		if a.Err == nil {
-			s.fetchPositions(ctx, t, []flotilla.GroupID{at.Group}) // the position here may be outdated too
+			s.fetchPositions(ctx, t, []flotilla.GroupID{at.Group}) // the local position may be outdated too
 			return true
 		}
 	}

@@ -181,10 +181,10 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 		if e.From > have {
 			return fmt.Errorf("%w after index %d", errHole, have)
 		}
-		seam, last := newContinuityCheck(have, s.parentHash, e, content), flotilla.Command{}
+		continuity, last := newContinuityCheck(have, s.parentHash, e, content), flotilla.Command{}
 		err := readChanges(content, func(c change) error {
 			if c.Index <= have {
-				seam.pass(c)
+				continuity.pass(c)
 				return nil
 			}
 			if keepGoing, err := wanted(c); err != nil {
@@ -192,7 +192,7 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 			} else if !keepGoing {
 				return errEnough
 			}
-			if err := seam.check(); err != nil {
+			if err := continuity.check(); err != nil {
 				return err
 			}
 			s.batch, s.batchBytes, last = append(s.batch, c.Command), s.batchBytes+len(c.Data), c.Command
@@ -207,7 +207,7 @@ func (r *Reader) advance(ctx context.Context, s *State, pieces []piece, wanted f
 		if s.index, s.parentHash = e.To, (parentHash{}); last.Index == e.To {
 			s.parentHash = parentHashOf(last)
 		}
-		return seam.check()
+		return continuity.check()
 	})
 	if err != nil {
 		return err

@@ -79,7 +79,7 @@ func (s *Shipper) Findings() (list []protocol.Finding) {
 		warn("backup_incomplete", "the bucket has lost objects, so the backup cannot restore "+firstOf(names),
 			"find what deletes them, such as a rule of the bucket; the nodes ship them again")
 	}
-	if fork := s.learn(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
+	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
 		warn("backup_failing", fmt.Sprintf("node %d ships nothing, because the backup has another history of this cluster: %s", self, fork), newLifeAdvice)
 	} else if why := s.workErrors.first(workShipping, workKeyspace, workBases, workCatalog, workSnapshots, workMaintenance, workAuditing, workFinalFlushes); why != "" {
 		warn("backup_failing", fmt.Sprintf("node %d: %s", self, why), "mend the cause, or change the place with `flotilla backup configure`; the node keeps trying")

@@ -34,7 +34,7 @@ func sweepOnce(ctx context.Context, t *target, view func() *catalog.View, now ti
 	}
 	visit := func(l *keyspaceHistory) error {
 		e := l.pieces[0].extent
-		deleted := isDeleted(view(), e.Group) // a group that this catalog has never heard of is no deleted one
+		deleted := isDeleted(view(), e.Group) // a group that this catalog has never contained does not count as deleted
 		if deleted && !slices.ContainsFunc(l.pieces, func(p piece) bool { return p.Kind == kindEnded }) {
 			ended := extent{Kind: kindEnded, Group: e.Group, Name: e.Name, First: now.UnixMilli(), Last: now.UnixMilli()}
 			if mark(ended) {

@@ -26,7 +26,7 @@ const (
 	shipInterval = 5 * time.Second
 	// pollInterval is how often a node checks whether a round should come early.
 	pollInterval = shipInterval / 10
-	// lateAfter is from when status says that a keyspace's backup is behind.
+	// lateAfter is the lag from which status says that a keyspace's backup is behind.
 	lateAfter = time.Minute
 	// closeTimeout is how long Close tries to ship the last changes, and then how long it waits for a directory that hangs.
 	closeTimeout = 2 * time.Second
@@ -55,7 +55,7 @@ type Shipper struct {
 	// name, in Unix milliseconds. following guards both.
 	replacedEarlier map[flotilla.GroupID]bool
 	named           map[flotilla.GroupID]int64
-	// shipments counts the packs and bases of all nodes that this one has heard of, and requests its own requests to the bucket.
+	// shipments counts the packs and bases of all nodes that this one knows of, and requests its own requests to the bucket.
 	shipments atomic.Uint64
 	requests  atomic.Int64
 	// reconciled holds the last reconciliation that this node knows of.
@@ -78,8 +78,8 @@ type Shipper struct {
 	audits       audits
 	finalFlushes finalFlushes
 
-	life          context.Context
-	end           context.CancelFunc
+	ctx           context.Context
+	cancel        context.CancelFunc
 	stop          chan struct{} // closed to ask for a last round
 	roundRequests chan func()   // asks for a round, and is called after it
 	tasks         sync.WaitGroup
@@ -107,7 +107,7 @@ func (t *target) writer() objectWriter {
 // every node, right after keyspaces.Node.Start.
 func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s := &Shipper{node: node, guard: node.Guard(), host: node.Host(), dir: dir, log: cmp.Or(log, slog.New(slog.DiscardHandler)), stop: make(chan struct{})}
-	s.life, s.end = context.WithCancel(context.Background())
+	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.workErrors.log, s.gaps = s.log, map[flotilla.GroupID]flotilla.Index{}
 	s.tracker.reset(0)
 	s.named, s.roundRequests = map[flotilla.GroupID]int64{}, make(chan func(), 1)
@@ -115,7 +115,7 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	s.firstSeries = s.followSeries()
 	s.loadPositions()
 	s.recoverReplacedEarlier()
-	s.learn(historyState{}) // this records the start time, before it takes commands
+	s.mergeHistoryState(historyState{}) // this records the start time, before it takes commands
 	historyService.Serve(s.host, s.serveHistory)
 	progressService.Serve(s.host, s.serveProgress)
 	auditService.Serve(s.host, s.serveAudit)
@@ -127,8 +127,8 @@ func Start(node *keyspaces.Node, dir string, log *slog.Logger) *Shipper {
 	node.SetShipper(keyspaceObserver{s})
 	node.SetBackupFigures(s.figures)
 	s.tasks.Go(s.run)
-	s.tasks.Go(func() { s.guard.Keep(s.life, panicLabel, s.watchCatalog) })
-	s.tasks.Go(func() { s.guard.Keep(s.life, panicLabel, s.runMaintenance) })
+	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.watchCatalog) })
+	s.tasks.Go(func() { s.guard.Keep(s.ctx, panicLabel, s.runMaintenance) })
 	return s
 }
 
@@ -192,7 +192,7 @@ func (s *Shipper) recoverReplacedEarlier() {
 // watchCatalog notes what the next round would see too late: when a restored keyspace gets its name, and that one is deleted.
 func (s *Shipper) watchCatalog() {
 	was := s.host.View()
-	for view := range s.host.Topology(s.life) {
+	for view := range s.host.Topology(s.ctx) {
 		for g := range view.ChangedSince(was) {
 			old, _ := was.FindGroup(g.ID)
 			s.following.Lock()
@@ -232,7 +232,7 @@ func (s *Shipper) hadItsName(g *catalog.Group) bool {
 func (s *Shipper) Close() {
 	close(s.stop)
 	select {
-	case <-s.life.Done():
+	case <-s.ctx.Done():
 	case <-time.After(closeTimeout):
 	}
 	s.Abandon()
@@ -240,7 +240,7 @@ func (s *Shipper) Close() {
 
 // Abandon stops without shipping anything more, as a crash would.
 func (s *Shipper) Abandon() {
-	s.end()
+	s.cancel()
 	done := make(chan struct{})
 	go func() {
 		s.tasks.Wait()
@@ -255,7 +255,7 @@ func (s *Shipper) Abandon() {
 // run does a round every shipInterval, and at once if the last has left something over. A round comes early after a start, and when this
 // node takes over a keyspace with a backlog. Otherwise the changes from before a failure would wait for a second interval.
 func (s *Shipper) run() {
-	defer s.end()
+	defer s.cancel()
 	defer func() { s.target.close() }()
 	ticks := time.NewTicker(shipInterval)
 	defer ticks.Stop()
@@ -263,12 +263,12 @@ func (s *Shipper) run() {
 	s.waiting = s.series.Load() != 0
 	for last := false; !last; {
 		done := func() {}
-		var look <-chan time.Time
+		var poll <-chan time.Time
 		if s.waiting || len(s.left) > 0 {
-			look = time.After(pollInterval)
+			poll = time.After(pollInterval)
 		}
 		select {
-		case <-look:
+		case <-poll:
 			if !s.waiting && !slices.ContainsFunc(s.left, s.leads) {
 				continue
 			}
@@ -276,11 +276,11 @@ func (s *Shipper) run() {
 		case done = <-s.roundRequests:
 		case <-s.stop:
 			last = true
-		case <-s.life.Done():
+		case <-s.ctx.Done():
 			return
 		}
 		s.guard.Try(guard.NoGroup, panicLabel, func() {
-			for began := time.Now(); s.round(s.life) && time.Since(began) < storeInterval && syncutil.Sleep(s.life, time.Millisecond) == nil; {
+			for began := time.Now(); s.round(s.ctx) && time.Since(began) < storeInterval && syncutil.Sleep(s.ctx, time.Millisecond) == nil; {
 			}
 		})
 		done()
@@ -308,7 +308,7 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 	}
 	finalFlushes := s.dueFinalFlushes(view)
 	if view.Backup().IsZero() {
-		s.learn(historyState{}) // it forgets the folder
+		s.mergeHistoryState(historyState{}) // it forgets the folder
 		s.workErrors.clear()
 		return false
 	}
@@ -333,7 +333,7 @@ func (s *Shipper) round(ctx context.Context) (more bool) {
 	return s.shipPack(ctx, s.target, view)
 }
 
-// findNew has the next pack look at the keyspaces that have changed in the catalog. A new one needs a base even if it is never written to.
+// findNew has the next pack check the keyspaces that have changed in the catalog. A new one needs a base even if it is never written to.
 func (s *Shipper) findNew(view *catalog.View) {
 	now, deleted := time.Now().UnixMilli(), false
 	for g := range view.ChangedSince(s.seen) {

@@ -69,7 +69,7 @@ func TestEveryMomentComesBack(t *testing.T) {
 					c.expect("a", Moment{Revision: m.revision}, m)
 				}
 			}
-			if compared, faults := c.verdicts(); faults != nil || compared == 0 {
+			if compared, faults := c.verify(); faults != nil || compared == 0 {
 				t.Errorf("seed %d: verify has compared %d bases, and found %v", seed, compared, faults)
 			}
 		})
@@ -160,7 +160,7 @@ func TestIdleBackupMakesNoRequest(t *testing.T) {
 		c.wait(2 * time.Minute)
 		before := c.requests()
 		if c.wait(3 * time.Minute); c.requests() != before || len(c.files("packs/*")) != 0 {
-			t.Errorf("%d requests at rest, and the packs %v", c.requests()-before, c.files("packs/*"))
+			t.Errorf("%d requests while idle, and the packs %v", c.requests()-before, c.files("packs/*"))
 		}
 		stored := func() []string { return append(c.files("packs/*"), c.files("keyspaces/a/*/*")...) }
 		was := stored()

@@ -46,7 +46,7 @@ type tracker struct {
 	// series is that of the settings. Positions of another one mean nothing.
 	series    uint64
 	positions map[flotilla.GroupID]position
-	// open has the groups with a replica here that may have something to ship, and their marks, oldest first.
+	// open has the groups with a local replica that may have something to ship, and their marks, oldest first.
 	open map[flotilla.GroupID]*backlog
 	// changes counts the changes of positions.
 	changes uint64
@@ -137,8 +137,8 @@ func thinned(marks []mark) []mark {
 	return kept
 }
 
-// timeOf returns the time of a command: that at which its leader took it, or at which the replica here applied it, if that is earlier.
-// The second counts if the leader's clock was ahead, or if the leader had not heard of the backup yet and gave it no time.
+// timeOf returns the time of a command: that at which its leader took it, or at which the local replica applied it, if that is earlier.
+// The second counts if the leader's clock was ahead, or if the leader did not know of the backup yet and gave it no time.
 func timeOf(c flotilla.Command, marks []mark, now int64) int64 {
 	if i := sort.Search(len(marks), func(i int) bool { return marks[i].index >= c.Index }); i < len(marks) {
 		now = marks[i].last
@@ -189,7 +189,7 @@ func (l *tracker) snapshot(g flotilla.GroupID) (p position, known bool, marks []
 	return p, known, marks
 }
 
-// position returns the position of a group, and since when its replica here has had something to ship, or 0.
+// position returns the position of a group, and since when its local replica has had something to ship, or 0.
 func (l *tracker) position(g flotilla.GroupID) (p position, known bool, since int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

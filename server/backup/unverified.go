@@ -13,16 +13,16 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-// maxClockSkew is more than the clocks of two nodes differ. A command that is so much later than its piece is another one, whenever the node
-// started.
+// maxClockSkew exceeds the difference between the clocks of any two nodes. A command that is that much later than its piece is a different
+// command, whenever the node started.
 const maxClockSkew = time.Hour
 
 // unverifiedPiece is the last piece of a group in the folder, which has yet to be checked against the log. It has the time at which the
 // node started or resumed, in Unix milliseconds. Positions are stored only now and then, so after a crash of all nodes it is usual that
 // none remembers that piece.
 type unverifiedPiece struct {
-	Last extent
-	Woke int64
+	Last      extent
+	StartedAt int64
 }
 
 // verifyPieces checks the unverified pieces against the local replicas. It drops those that match, and describes the first fork that it finds.
@@ -33,7 +33,7 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 	for _, d := range unverified {
 		e := d.Last
 		if isForeign(s.host.View(), e) {
-			if confirmed() && isForeign(s.host.View(), e) { // the catalog here may only have been behind
+			if confirmed() && isForeign(s.host.View(), e) { // the local catalog may only have been behind
 				return fmt.Sprintf("its %s is not that of the catalog", e.subject())
 			}
 			continue
@@ -61,7 +61,7 @@ func (s *Shipper) verifyPieces(ctx context.Context, t *target, unverified []unve
 	return ""
 }
 
-// confirmCatalog reports whether the catalog here has every change that was acknowledged before the call.
+// confirmCatalog reports whether the local catalog has every change that was acknowledged before the call.
 func (s *Shipper) confirmCatalog(ctx context.Context) bool {
 	if !s.catalogHasLeader() {
 		return false
@@ -72,13 +72,13 @@ func (s *Shipper) confirmCatalog(ctx context.Context) bool {
 	return err == nil
 }
 
-// hasCompacted reports whether the log here begins after a position. That happens if a later one was not stored before a crash.
+// hasCompacted reports whether the local log begins after a position. That happens if a later one was not stored before a crash.
 func (s *Shipper) hasCompacted(at position) bool {
 	_, _, err := s.host.Group(at.Group).Commands(at.Index, at.Index+1, 1)
 	return errors.Is(err, flotilla.ErrCompacted)
 }
 
-// isBefore reports whether the replica here has not reached the end of a piece.
+// isBefore reports whether the local replica has not reached the end of a piece.
 func (s *Shipper) isBefore(e extent) bool {
 	r, _ := s.host.Replica(e.Group)
 	if m := s.node.Store().Lookup(e.Group); m != nil {
@@ -89,12 +89,12 @@ func (s *Shipper) isBefore(e extent) bool {
 	return r.Commit < e.To
 }
 
-// hasAllCommitted reports whether the leader here has applied all that its group had committed before the call.
+// hasAllCommitted reports whether the local leader has applied all that its group had committed before the call.
 func (s *Shipper) hasAllCommitted(ctx context.Context, e extent) bool {
 	g := s.host.Group(e.Group)
 	if e.Name == "" { // no query suits every machine, but an export is linearizable too
 		var export firstWrite
-		if _, _ = g.Export(ctx, &export); !export.came {
+		if _, _ = g.Export(ctx, &export); !export.written {
 			return false
 		}
 	} else if _, err := g.Query(ctx, mvccwire.Request(mvccwire.OpSummary, nil)); err != nil {
@@ -107,11 +107,11 @@ func (s *Shipper) hasAllCommitted(ctx context.Context, e extent) bool {
 }
 
 // firstWrite ends an export as soon as it begins.
-type firstWrite struct{ came bool }
+type firstWrite struct{ written bool }
 
 // Write implements io.Writer.
 func (w *firstWrite) Write([]byte) (int, error) {
-	w.came = true
+	w.written = true
 	return 0, io.ErrClosedPipe
 }
 
@@ -121,7 +121,7 @@ func (s *Shipper) wasOverwritten(d unverifiedPiece) bool {
 	for index := d.Last.To; index > 0 && index+lookBack > d.Last.To; index-- {
 		if commands, _, _ := s.host.Group(d.Last.Group).Commands(index-1, index, 1); len(commands) > 0 {
 			taken, _ := mvccwire.ReadTime(commands[0].Data)
-			return d.Last.Last < d.Woke && taken >= min(d.Woke, d.Last.Last+maxClockSkew.Milliseconds())
+			return d.Last.Last < d.StartedAt && taken >= min(d.StartedAt, d.Last.Last+maxClockSkew.Milliseconds())
 		}
 	}
 	return false

@@ -95,14 +95,14 @@ func (x *verification) run(ctx context.Context) error {
 	return nil
 }
 
-// verifyGroups reads the catalog. Without a name it returns the verdicts on all groups that are not keyspaces.
-func (x *verification) verifyGroups(ctx context.Context) (verdicts []Verdict, _ error) {
+// verifyGroups reads the catalog. Without a name it returns the results for all groups that are not keyspaces.
+func (x *verification) verifyGroups(ctx context.Context) (results []Verdict, _ error) {
 	snapshots, err := x.awaitCatalog(ctx)
 	if err != nil {
 		return nil, err
 	}
 	if _, found := snapshots[wire.MetadataGroup]; !found {
-		verdicts = append(verdicts, Verdict{Err: errNoCatalog})
+		results = append(results, Verdict{Err: errNoCatalog})
 	}
 	for _, id := range slices.Sorted(maps.Keys(snapshots)) {
 		p := snapshots[id]
@@ -114,7 +114,7 @@ func (x *verification) verifyGroups(ctx context.Context) (verdicts []Verdict, _ 
 		if err != nil && !isFault(err) {
 			return nil, err
 		}
-		verdicts = append(verdicts, Verdict{Span: Span{Group: id, From: timeAt(p.Last), To: timeAt(p.Last), Bytes: p.size()}, Err: err})
+		results = append(results, Verdict{Span: Span{Group: id, From: timeAt(p.Last), To: timeAt(p.Last), Bytes: p.size()}, Err: err})
 	}
 	if x.name != "" {
 		return nil, nil
@@ -122,11 +122,11 @@ func (x *verification) verifyGroups(ctx context.Context) (verdicts []Verdict, _ 
 	if x.catalog.View != nil && time.Since(timeAt(x.catalog.saved)) > firstSaveTimeout {
 		for g := range x.catalog.Live() {
 			if _, saved := snapshots[g.ID]; !saved && g.Name == "" {
-				verdicts = append(verdicts, Verdict{Span: Span{Group: g.ID}, Err: fmt.Errorf("%w: group %d has no snapshot", ErrNoMoment, g.ID)})
+				results = append(results, Verdict{Span: Span{Group: g.ID}, Err: fmt.Errorf("%w: group %d has no snapshot", ErrNoMoment, g.ID)})
 			}
 		}
 	}
-	return verdicts, nil
+	return results, nil
 }
 
 // awaitCatalog returns the newest snapshots. A cluster that runs gets a few rounds to save its first catalog.
@@ -155,8 +155,8 @@ func (x *verification) awaitHistories(ctx context.Context) ([]*keyspaceHistory, 
 	}
 }
 
-// missing returns a verdict for each keyspace of the catalog of which the backup has no data.
-func (x *verification) missing(histories []*keyspaceHistory) (verdicts []Verdict) {
+// missing returns a result for each keyspace of the catalog of which the backup has no data.
+func (x *verification) missing(histories []*keyspaceHistory) (results []Verdict) {
 	if x.catalog.View == nil {
 		return nil
 	}
@@ -167,10 +167,10 @@ func (x *verification) missing(histories []*keyspaceHistory) (verdicts []Verdict
 	}
 	for g := range x.catalog.Live() {
 		if s := (Span{Name: g.Name, Group: g.ID}); g.Name != "" && g.Until == 0 && cmp.Or(x.name, g.Name) == g.Name && !shipped[s] {
-			verdicts = append(verdicts, Verdict{Span: s, Err: fmt.Errorf("%w: keyspace %s is in the saved catalog, and has no base", ErrNoMoment, g.Name)})
+			results = append(results, Verdict{Span: s, Err: fmt.Errorf("%w: keyspace %s is in the saved catalog, and has no base", ErrNoMoment, g.Name)})
 		}
 	}
-	return verdicts
+	return results
 }
 
 // current returns the last history of each name. A deleted one counts only if it was asked for by name.
@@ -187,10 +187,10 @@ func (x *verification) current(histories []*keyspaceHistory) (current []*keyspac
 
 // reportHistory reports the results for l. It returns an error that would affect the other keyspaces too.
 func (x *verification) reportHistory(ctx context.Context, l *keyspaceHistory) error {
-	var verdicts []Verdict
+	var results []Verdict
 	err := reread(ctx, func() error {
-		verdicts = x.verifyHistory(ctx, x.wanted(l), x.live)
-		for _, v := range verdicts {
+		results = x.verifyHistory(ctx, x.wanted(l), x.live)
+		for _, v := range results {
 			if isTransient(v.Err) {
 				return cmp.Or(x.relist(ctx, l), v.Err)
 			} else if errors.Is(v.Err, ErrScratch) || errors.Is(v.Err, errUnread) && !isFault(v.Err) {
@@ -202,8 +202,8 @@ func (x *verification) reportHistory(ctx context.Context, l *keyspaceHistory) er
 	if ctx.Err() != nil || err != nil && !isTransient(err) {
 		return cmp.Or(ctx.Err(), err)
 	}
-	for i, v := range verdicts {
-		if c, _ := l.newestChain(); i+1 == len(verdicts) && errors.Is(v.Err, ErrDamaged) && c.beyond == nil && x.watermarks(ctx, l, c) {
+	for i, v := range results {
+		if c, _ := l.newestChain(); i+1 == len(results) && errors.Is(v.Err, ErrDamaged) && c.beyond == nil && x.isRestorable(ctx, l, c) {
 			v.Err = fmt.Errorf("%w; the latest state can be restored without it", v.Err)
 		}
 		x.report(v)
@@ -222,8 +222,8 @@ func (x *verification) wanted(l *keyspaceHistory) *keyspaceHistory {
 	return &part
 }
 
-// watermarks reports whether any way leads to the end of c.
-func (r *Reader) watermarks(ctx context.Context, l *keyspaceHistory, c chain) bool {
+// isRestorable reports whether any way leads to the end of c.
+func (r *Reader) isRestorable(ctx context.Context, l *keyspaceHistory, c chain) bool {
 	s, err := r.follow(ctx, l, c, Moment{})
 	return s != nil && errors.Join(err, s.Close()) == nil
 }
@@ -244,7 +244,7 @@ func (r *Reader) relist(ctx context.Context, l *keyspaceHistory) error {
 	return err
 }
 
-func (r *Reader) verifyHistory(ctx context.Context, l *keyspaceHistory, live map[wire.GroupID]flotilla.StateHash) (verdicts []Verdict) {
+func (r *Reader) verifyHistory(ctx context.Context, l *keyspaceHistory, live map[wire.GroupID]flotilla.StateHash) (results []Verdict) {
 	chains, spans := l.chains(), l.spans()
 	if _, err := choose([]*keyspaceHistory{l}, Moment{}); len(chains) == 0 && len(l.ofKind(kindChanges)) > 0 {
 		return []Verdict{{Span: Span{Name: l.pieces[0].Name, Group: l.pieces[0].Group}, Err: err}}
@@ -256,9 +256,9 @@ func (r *Reader) verifyHistory(ctx context.Context, l *keyspaceHistory, live map
 		if v.Err == nil && c.beyond != nil && c.beyond.Kind == kindChanges {
 			v.Err = c.gapError()
 		}
-		verdicts = append(verdicts, v)
+		results = append(results, v)
 	}
-	return verdicts
+	return results
 }
 
 // checkpoint is a hash that the state must have at an index. base is nil for that of the running keyspace.

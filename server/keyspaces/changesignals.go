@@ -70,7 +70,7 @@ func (n *Node) signalOutages() {
 	}
 }
 
-// awaitChange waits for a change or the end of ctx, if the replica here serves and has yet to reach the revision of q.
+// awaitChange waits for a change or the end of ctx, if the local replica serves and has yet to reach the revision of q.
 func (n *Node) awaitChange(ctx context.Context, q historyRequest) {
 	if m := n.Store().Lookup(q.group); m != nil && m.Summary().Revision < q.from {
 		changed := n.changes.next(q.group)

@@ -30,7 +30,7 @@ var errClaimGivenUp = errors.New("the request for this claim was given up")
 
 // claims tracks which request wrote the key that claims a lock or a leadership.
 //
-// All requests with one lease write the same key in the same way. So a node that has not heard the outcome of its write cannot
+// All requests with one lease write the same key in the same way. So a node that has not learned the outcome of its write cannot
 // see from the key whether that write has landed, or only the client's next try at another node, which may hold the lock by now.
 // Therefore the commands carry a mvccwire.ClaimMark, and each replica notes in a write log which request wrote at which revision, and
 // which requests were given up since.
@@ -38,7 +38,7 @@ var errClaimGivenUp = errors.New("the request for this claim was given up")
 // The write logs are in memory and no part of the replicated state, so they change nothing that a command does. A write log may lack
 // writes, but what it has is true. A claim counts as abandoned only if a write log accounts for all of its writes.
 type claims struct {
-	writeLogs sync.Map // of *ledger, by group
+	writeLogs sync.Map // of *writeLog, by group
 }
 
 // writeLog has the marked writes of one replica, oldest first.

@@ -36,7 +36,7 @@ func TestAutoCompactionKeepsItsRetention(t *testing.T) {
 			s.Compacted, now = slices.Max(got), now.Add(time.Hour)
 		}
 		if !slices.Equal(got, x.want) || len(line.samples) != 1 {
-			t.Errorf("%+v: compactions at %v, and %d sightings left", x, got, len(line.samples))
+			t.Errorf("%+v: compactions at %v, and %d samples left", x, got, len(line.samples))
 		}
 	}
 }

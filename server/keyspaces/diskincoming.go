@@ -29,8 +29,8 @@ const (
 	importSpaceTimeout = 2 * time.Second
 )
 
-// incomingSnapshots has the space that is promised to the snapshots on their way here. If each were judged alone, those of a node that has lost
-// all its files could fill the disk together, and leave no space to build a file from any of them.
+// incomingSnapshots has the space that is promised to the snapshots that are being received. If each were checked alone, those of a node
+// that has lost all its files could fill the disk together, and leave no space to build a file from any of them.
 type incomingSnapshots struct {
 	mu       sync.Mutex
 	promised map[flotilla.GroupID]promise

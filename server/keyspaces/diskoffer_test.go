@@ -15,7 +15,7 @@ func TestTheLargestAreRefusedFirst(t *testing.T) {
 		for g := range sizes {
 			r := diskSpace{node: &Node{ctx: context.Background()}, offers: map[flotilla.NodeID]offer{1: o}, askers: 1, at: time.Now().Add(time.Hour)}
 			if got := r.admit(t.Context(), g, []flotilla.NodeID{1}, 100); got != (g >= first) {
-				t.Errorf("with %d MiB of room, a keyspace of %d bytes: admitted %v", left>>20, sizes[g], got)
+				t.Errorf("with %d MiB of headroom, a keyspace of %d bytes: admitted %v", left>>20, sizes[g], got)
 			}
 		}
 	}

@@ -35,10 +35,10 @@ const (
 	copies = 14
 	// lowHeadroom is the space, beside the size of its largest keyspace, below which a node frees whatever space it can.
 	lowHeadroom = 192 << 20
-	// surveyTTL is for how long a survey of the nodes is used, and surveyTimeout how long it waits for one of them.
+	// surveyTTL is how long a survey of the nodes is used, and surveyTimeout how long it waits for one of them.
 	surveyTTL     = 500 * time.Millisecond
 	surveyTimeout = 250 * time.Millisecond
-	// fullFor is for how long a node counts as full if nothing is written that would lead to another survey.
+	// fullFor is how long a node counts as full if nothing is written that would lead to another survey.
 	fullFor = 10 * time.Minute
 
 	// panicLabelDiskSpace names this work in the report of a panic.
@@ -178,7 +178,7 @@ func (r *diskSpace) serve(context.Context, flotilla.NodeID, peerrpc.None) (offer
 }
 
 // measure returns this node's headroom, and the sizes of its keyspaces.
-func (r *diskSpace) measure() (minimum int64, sizes map[flotilla.GroupID]int64, err error) {
+func (r *diskSpace) measure() (smallest int64, sizes map[flotilla.GroupID]int64, err error) {
 	defer r.node.guard.Recover(guard.NoGroup, panicLabelDiskSpace, &err)
 	volumes, err := r.volumes()
 	if err != nil {
@@ -195,18 +195,18 @@ func (r *diskSpace) measure() (minimum int64, sizes map[flotilla.GroupID]int64, 
 			keyspaces, sizes[g], largest = append(keyspaces, f), f.Size, max(largest, f.Size)
 		}
 	}
-	minimum = math.MaxInt64
+	smallest = math.MaxInt64
 	for _, v := range volumes {
 		left := v.headroomLeft(keyspaces, flotilla.DiskUsage{})
 		if left < v.free/2 { // only then is it worth measuring what is written already
 			left = v.headroomLeft(keyspaces, r.node.host.DiskUsage())
 		}
-		minimum = min(minimum, left)
+		smallest = min(smallest, left)
 	}
 	wanting := r.incomingSnapshots.wanting()
-	r.low.Store(wanting || minimum <= lowHeadroom+largest)
-	r.node.store.Squeeze(wanting || offer{minimum, sizes}.short())
-	return minimum, sizes, nil
+	r.low.Store(wanting || smallest <= lowHeadroom+largest)
+	r.node.store.Squeeze(wanting || offer{smallest, sizes}.short())
+	return smallest, sizes, nil
 }
 
 // volumes returns those of this node, and notes whether its log is nearly full.
@@ -218,7 +218,7 @@ func (r *diskSpace) volumes() ([]volume, error) {
 	return volumes, err
 }
 
-// ShortOfRoom returns the sizes of the keyspaces here if growth may soon be refused, and otherwise nil. The host then frees whatever space
+// ShortOfRoom returns the sizes of the local keyspaces if growth may soon be refused, and otherwise nil. The host then frees whatever space
 // it can. After a measurement that found ample space it looks only at the free space, until the survey for a write finds less.
 func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 	r := &n.leases.diskSpace
@@ -231,9 +231,9 @@ func (n *Node) ShortOfRoom() (sizes map[flotilla.GroupID]int64) {
 	return sizes
 }
 
-// Room returns by how many bytes the keyspaces here may grow before that is refused, and their sizes. The host asks, so that replicas
-// can move away in time.
-func (n *Node) Room() (diskSpace int64, sizes map[flotilla.GroupID]int64, err error) {
+// Room returns the disk headroom: by how many bytes the local keyspaces may grow before that is refused, and their sizes. The host asks, so
+// that replicas can move away in time.
+func (n *Node) Room() (headroom int64, sizes map[flotilla.GroupID]int64, err error) {
 	if !n.hosted.Load() {
 		return 0, nil, errors.New("the keyspaces have not started")
 	}

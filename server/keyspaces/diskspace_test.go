@@ -57,13 +57,13 @@ func TestSpaceIsKeptForOneCopyOfTheLargestKeyspace(t *testing.T) {
 		used     flotilla.DiskUsage
 		headroom bool
 	}{
-		"no room for the copy":   {2 * gib, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib}, false},
+		"no space for the copy":  {2 * gib, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib}, false},
 		"one snapshot of each":   {2*gib + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib}, true},
 		"the copy is under way":  {3*gib/2 + 150<<20, flotilla.DiskUsage{Keyspaces: 20 * gib, Snapshots: 20 * gib, Unfinished: gib / 2}, true},
 		"a file is not complete": {2*gib + 150<<20, flotilla.DiskUsage{Keyspaces: 19 * gib, Snapshots: 20 * gib}, false},
 	} {
 		if left := (volume{free: c.free, files: true, snapshots: true}).headroomLeft(ofValues(20, gib), c.used); left > 0 != c.headroom {
-			t.Errorf("%s: %d bytes of room", name, left)
+			t.Errorf("%s: %d bytes of headroom", name, left)
 		}
 	}
 }
@@ -98,7 +98,7 @@ func TestAReplicaNeedsSpaceForSnapshotAndFile(t *testing.T) {
 // A small disk for the log alone needs no space for large keyspaces on other volumes.
 func TestSpaceIsCheckedForEachVolume(t *testing.T) {
 	if left := (volume{free: 1 << 30}).headroomLeft(ofValues(1, 8<<30), flotilla.DiskUsage{}); left <= 0 {
-		t.Errorf("the log's volume has %d bytes of room", left)
+		t.Errorf("the log's volume has %d bytes of headroom", left)
 	}
 	dir := t.TempDir()
 	if all, err := volumesOf(dir, fileutil.FreeSpace); err != nil || len(all) != 1 || !all[0].files || !all[0].snapshots {

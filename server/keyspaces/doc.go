@@ -74,7 +74,7 @@
 //	feed.go           Feed: supplying the watches of one keyspace
 //	changesignals.go  the link from Apply to the feeds
 //	historysource.go  choosing the replica that a feed reads from
-//	history.go        reading history from the replica here, for a feed or for another node
+//	history.go        reading history from the local replica, for a feed or for another node
 //	historywire.go    the request for history between nodes, and its answer
 //	hungread.go       giving up a read of a disk that hangs
 //	position.go       the revision at which a new watch begins

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// exportRetry is the pause between two tries of a call.
+	// exportRetry is the delay between two tries of a call.
 	exportRetry = 100 * time.Millisecond
 	// exportTimeout is how long tries may fail for another reason than a busy node.
 	exportTimeout = 15 * time.Second

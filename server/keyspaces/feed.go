@@ -43,7 +43,7 @@ type feeds struct {
 	of map[flotilla.GroupID]*Feed
 }
 
-// Feed keeps the watch.Hub of one keyspace supplied: from the replica here while that serves, or else from another node's.
+// Feed keeps the watch.Hub of one keyspace supplied: from the local replica while that serves, or else from another node's.
 // All watch streams of the keyspace share it and its one goroutine. Its methods are safe for concurrent use.
 type Feed struct {
 	*source

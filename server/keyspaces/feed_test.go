@@ -45,7 +45,7 @@ func (w watched) await(what string, holds func() bool) {
 	w.t.Helper()
 	for !holds() {
 		if syncutil.Sleep(w.ctx, 5*time.Millisecond) != nil {
-			w.t.Fatal("waited in vain for ", what)
+			w.t.Fatal("timed out waiting for ", what)
 		}
 	}
 }

@@ -51,7 +51,7 @@ func (n *Node) addFigures(k *protocol.KeyspaceStatus) {
 	}
 }
 
-// SetBackupFigures has Figures ask f how far the backup of each keyspace with a replica here has come. f must not block. It returns
+// SetBackupFigures has Figures ask f how far the backup of each keyspace with a local replica has come. f must not block. It returns
 // nil if there is no backup or another node answers for it, and must not change a result afterwards.
 func (n *Node) SetBackupFigures(f func(flotilla.GroupID) *protocol.KeyspaceBackup) {
 	n.backupFigures.Store(&f)

@@ -20,7 +20,7 @@ const (
 	historyWait = 2 * time.Second
 )
 
-// serving returns the machine of the replica here, and whether that knows a leader.
+// serving returns the machine of the local replica, and whether that knows a leader.
 // It returns nil unless the replica applies what its group commits.
 func (n *Node) serving(g flotilla.GroupID) (m *mvcc.Machine, led bool) {
 	if !n.Host().Group(g).Condition().Serves() {
@@ -34,7 +34,7 @@ func notServing(g flotilla.GroupID) error {
 	return &flotilla.Error{Code: flotilla.CodeUnreachable, Group: g, Detail: "no replica serves the keyspace's history"}
 }
 
-// readHistory answers q from the replica here. It does not wake the group, and opens no file while there is nothing new.
+// readHistory answers q from the local replica. It does not wake the group, and opens no file while there is nothing new.
 func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, error) {
 	m, _ := n.serving(q.group)
 	if m == nil {
@@ -43,7 +43,7 @@ func (n *Node) readHistory(ctx context.Context, q historyRequest) (history, erro
 	return n.readMachine(ctx, m, q)
 }
 
-// stalled returns the machine of the replica here if its state is correct, though perhaps stale. It is for when no member serves.
+// stalled returns the machine of the local replica if its state is correct, though perhaps stale. It is for when no member serves.
 func (n *Node) stalled(g flotilla.GroupID) *mvcc.Machine {
 	if !n.Host().Group(g).Condition().HasState() {
 		return nil

@@ -124,9 +124,9 @@ func (f *Feed) sendWhole(ctx context.Context, x *watch.Selection, send SendEvent
 	}
 	reservation := f.memory.Reservation()
 	defer reservation.Close()
-	patient, cancel := context.WithTimeout(ctx, memoryWait)
+	waitCtx, cancel := context.WithTimeout(ctx, memoryWait)
 	defer cancel()
-	if err := reservation.Take(patient, size+measuring.stepBytes()); err != nil {
+	if err := reservation.Take(waitCtx, size+measuring.stepBytes()); err != nil {
 		return err
 	}
 	body, building := make([]byte, 0, size), f.walk(x)

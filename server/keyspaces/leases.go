@@ -95,7 +95,7 @@ func (l *leases) start() {
 func (l *leases) now() time.Duration { return time.Since(l.began) }
 
 // changeLocked makes a change to the deadlines of g. If that panics, they may be half changed, and could end a lease early or block
-// the queue. So they are dropped, and read from the machine again after a pause. The panic goes on to the caller's guard.
+// the queue. So they are dropped, and read from the machine again after a delay. The panic goes on to the caller's guard.
 func (l *leases) changeLocked(g flotilla.GroupID, change func()) {
 	returned := false
 	defer func() {

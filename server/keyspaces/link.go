@@ -15,7 +15,7 @@ import (
 
 var errNoSpaceToReplay = &flotilla.Error{Code: flotilla.CodeStorage, Detail: "the disks of the keyspace's voters are nearly full: " + freeUpSpace}
 
-// LocalLink returns the link that the replica here has applied, from memory, and whether there is such a replica.
+// LocalLink returns the link that the local replica has applied, from memory, and whether there is such a replica.
 func (n *Node) LocalLink(g flotilla.GroupID) (_ linkwire.Link, here bool) {
 	if m := n.store.Lookup(g); m != nil {
 		return m.Link(), true
@@ -23,7 +23,7 @@ func (n *Node) LocalLink(g flotilla.GroupID) (_ linkwire.Link, here bool) {
 	return linkwire.Link{}, false
 }
 
-// follows reports whether the replica here follows a source.
+// follows reports whether the local replica follows a source.
 func (n *Node) follows(g flotilla.GroupID) bool {
 	l, _ := n.LocalLink(g)
 	return l.Follows()
@@ -101,7 +101,7 @@ func (n *Node) proposeInTerm(ctx context.Context, g flotilla.GroupID, term floti
 	return result.Value, err
 }
 
-// AwaitRevision waits until the replica here has a revision. It fails with mvccwire.ErrLinkChanged once that replays no more.
+// AwaitRevision waits until the local replica has a revision. It fails with mvccwire.ErrLinkChanged once that replays no more.
 func (n *Node) AwaitRevision(ctx context.Context, g flotilla.GroupID, revision int64) error {
 	for {
 		advanced, changed := n.changes.next(g), n.LinkChanged(g)

@@ -101,7 +101,7 @@ func (n *Node) retireCopy(g flotilla.GroupID, was linkwire.State) {
 	}
 }
 
-// unseal gives up the newer copy for which the replica here is sealed, if there is one. It fails if that has taken the name.
+// unseal gives up the newer copy for which the local replica is sealed, if there is one. It fails if that has taken the name.
 func (n *Node) unseal(ctx context.Context, g flotilla.GroupID) error {
 	l, _ := n.LocalLink(g)
 	if l.Successor == 0 {

@@ -35,7 +35,7 @@ func (n *Node) observeLinks() {
 	n.store.Observe(mvcc.Observer{Replaced: n.noteLink, Ended: n.noteLink})
 }
 
-// noteLink is called whenever the link of the replica here may have changed. It does not block.
+// noteLink is called whenever the link of the local replica may have changed. It does not block.
 func (n *Node) noteLink(g flotilla.GroupID) {
 	l, _ := n.LocalLink(g)
 	guard.Locked(&n.links.mu, func() {
@@ -69,7 +69,7 @@ type linkRun struct {
 	done   chan struct{}
 }
 
-// RunLinks calls run for each linked keyspace that this node leads, once the replica here has all that earlier leaders have committed.
+// RunLinks calls run for each linked keyspace that this node leads, once the local replica has all that earlier leaders have committed.
 // Its ctx ends with the term, the link or the node, or when the keyspace is suspended. If run returns or panics before, it is called
 // again. A node never has two calls for one group at a time, but another node may have one. Call RunLinks once, after Start.
 func (n *Node) RunLinks(run func(ctx context.Context, g flotilla.GroupID, term flotilla.Term)) {

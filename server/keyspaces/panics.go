@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// panicIsFault is for how long status shows a panic as a fault, and not as a warning. It exceeds the longest backoff of work
+	// panicIsFault is how long status shows a panic as a fault, and not as a warning. It exceeds the longest backoff of work
 	// that keeps panicking.
 	panicIsFault = 2 * time.Minute
 	// maxPanicFindings bounds those of one node, because one bug may hit a thousand keyspaces.

@@ -233,7 +233,7 @@ func writeCopy(ctx context.Context, w io.Writer, machine *mvcc.Machine, revision
 	return s, err
 }
 
-// HashKeyspace prefers the replica here.
+// HashKeyspace prefers the local replica.
 func (n *Node) HashKeyspace(ctx context.Context, id flotilla.GroupID) (h flotilla.StateHash, err error) {
 	return callReplica(ctx, n.host, id, hashService, id)
 }

@@ -127,7 +127,7 @@ func (n *Node) isResumed(id flotilla.GroupID) bool {
 func (n *Node) hasItsName(ctx context.Context, id flotilla.GroupID) bool {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	if _, err := n.host.Admin().Settings(ctx); err != nil { // this brings the catalog here up to date
+	if _, err := n.host.Admin().Settings(ctx); err != nil { // this brings the local catalog up to date
 		return false
 	}
 	placed, _ := n.host.View().FindGroup(id)

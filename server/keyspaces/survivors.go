@@ -45,7 +45,7 @@ func (n *Node) localMachine(_ context.Context, id flotilla.GroupID) (*mvcc.Machi
 	return machine, nil
 }
 
-// ExportRemains implements steward.Restorer. It also asks nodes that are no members by the catalog here, because without a quorum
+// ExportRemains implements steward.Restorer. It also asks nodes that are no members by the local catalog, because without a quorum
 // the catalog may never learn of the last move.
 func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writer) (revision int64, err error) {
 	nodes := slices.Compact(slices.Sorted(slices.Values(slices.Concat(n.membersOf(id), n.host.Reached()))))
@@ -60,7 +60,7 @@ func (n *Node) ExportRemains(ctx context.Context, id flotilla.GroupID, w io.Writ
 // survivorSearch is the search for the best export of a keyspace that has no quorum.
 //
 // A replica can fail between reporting its progress and making the export. For example, one that was just removed from the group serves
-// until its node hears of that. Any replica that is equally advanced can take its place. But the operator is about to restore from
+// until its node learns of that. Any replica that is equally advanced can take its place. But the operator is about to restore from
 // the file, so an older state is taken only after every node with a newer one has said that it no longer has that in service.
 type survivorSearch struct {
 	via   peerrpc.Caller

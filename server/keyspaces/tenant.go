@@ -67,6 +67,6 @@ func (ts *tenants) observe(store *mvcc.Store) {
 	})
 }
 
-// Tenant returns what the requests of a keyspace are counted in, whether it has a replica here or not. Work that belongs to no
+// Tenant returns what the requests of a keyspace are counted in, whether it has a local replica or not. Work that belongs to no
 // keyspace counts under group 0.
 func (n *Node) Tenant(id flotilla.GroupID) *Tenant { return n.tenants.of(id) }

@@ -25,7 +25,7 @@ type replicaReports struct {
 	overdue bool
 }
 
-func (m *merger) hear(id wire.GroupID) (t replicaReports) {
+func (m *merger) collectReports(id wire.GroupID) (t replicaReports) {
 	for _, node := range m.reporters {
 		g := groupIn(m.reports[node], id)
 		t.overdue = t.overdue || g.State == protocol.GroupLeaderless
@@ -48,7 +48,7 @@ func (m *merger) hear(id wire.GroupID) (t replicaReports) {
 
 // mergeGroup completes g, which is a copy from the report with the newest catalog.
 func (m *merger) mergeGroup(g *protocol.GroupStatus) {
-	t, own := m.hear(g.ID), groupIn(m.own, g.ID)
+	t, own := m.collectReports(g.ID), groupIn(m.own, g.ID)
 	g.Term, g.Commit, g.Applied = t.term, t.commit, 0
 	if t.furthest != nil {
 		g.Voters, g.Learners, g.Applied = t.furthest.Voters, t.furthest.Learners, t.furthest.Applied

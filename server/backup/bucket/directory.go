@@ -21,7 +21,7 @@ const (
 	// partialFolder has the objects that are being written. Only Prepare makes it. So if a volume is not mounted, Put fails instead of
 	// filling the empty directory below it.
 	partialFolder = ".partial"
-	// partialAge is after how long such a file counts as left by a crash.
+	// partialAge is the time after which such a file counts as left by a crash.
 	partialAge = 24 * time.Hour
 )
 

@@ -37,7 +37,7 @@ func TestLoadPassesThroughTheHistoryAndThenCostsNothing(t *testing.T) {
 			}
 			time.Sleep(Steps * stepTime)
 			if visited := s.take(); m.History() != nil || untouched.History() != nil || len(visited) > 0 {
-				t.Errorf("at rest, %d meters are visited, and the history is %v", len(visited), m.History())
+				t.Errorf("while idle, %d meters are visited, and the history is %v", len(visited), m.History())
 			}
 		}
 	})

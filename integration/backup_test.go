@@ -51,15 +51,11 @@ func (c *testCluster) contents(t *testing.T) string {
 // restoredFrom starts n nodes with the contents of a file; the first have the addresses given.
 func restoredFrom(t *testing.T, old *testCluster, file string, n int, addrs ...string) *testCluster {
 	t.Helper()
-	dir, err := os.MkdirTemp(filepath.Dir(old.Dir), "flotilla-restored-")
-	if err != nil {
-		t.Fatal(err)
+	c := newTestCluster(t, old.CertDir, n)
+	for i, addr := range addrs {
+		c.nodes[i].Peer = addr
 	}
-	cluster, err := old.Restored(dir, file, n, addrs...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := attend(t, dir, cluster)
+	must(t, c.Restore(bounded(t), file))
 	c.startAll(t)
 	return c
 }
@@ -100,9 +96,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	if acked, unknown, _ := before.Counts(); acked != 1000 || unknown != 0 || written == 0 || len(s.Groups) != 5 {
 		t.Fatalf("%d acknowledged before, %d unknown, %d meanwhile, %+v", acked, unknown, written, s)
 	}
-	if err := old.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	old.Kill()
 
 	now := restoredFrom(t, old, s.File, 3, old.Endpoints()...) // the same list: only the archive tells the two apart
 	fresh := now.stores(t)
@@ -121,9 +115,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 		t.Errorf("the new cluster took %d writes of 200", acked)
 	}
 
-	if err := now.Kill(3); err != nil { // the old one is to take its place
-		t.Fatal(err)
-	}
+	now.Kill(3) // the old one is to take its place
 	var leader int
 	var term uint64
 	now.eventually(t, "a leader of group 0 among the other two", func() (err error) {
@@ -143,7 +135,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	})
 	refused, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 	defer cancel()
-	if err := old.WaitReady(refused, 3); !errors.Is(err, context.DeadlineExceeded) {
+	if err := old.nodes[2].WaitReady(refused); !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("the old cluster's node 3 among the new one's nodes: %v", err)
 	}
 	if l, again, err := now.Leader(1, 0); err != nil {
@@ -202,9 +194,7 @@ func TestRestoreToOtherNumbers(t *testing.T) {
 		t.Fatal(err)
 	}
 	want, s := c.contents(t), c.save(t, "three")
-	if err := c.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	c.Kill()
 	epoch := s.Epoch
 	for _, n := range []int{1, 5, 3} {
 		next := restoredFrom(t, c, s.File, n)
@@ -217,8 +207,6 @@ func TestRestoreToOtherNumbers(t *testing.T) {
 		if n == 1 { // and on from there
 			epoch, s = next.lowestEpoch(t), next.save(t, "again")
 		}
-		if err := next.Kill(); err != nil {
-			t.Fatal(err)
-		}
+		next.Kill()
 	}
 }

@@ -17,15 +17,13 @@ const leaderWait = 3 * time.Second
 // under way are waited out.
 func TestFirstWrites(t *testing.T) {
 	c := startCluster(t)
-	if err := c.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	c.Kill()
 	for id := range c.Size() {
 		if err := c.Start(id + 1); err != nil {
 			t.Fatal(err)
 		}
 	}
-	web := c.nodes[1].http
+	web := c.nodes[1].HTTP
 	c.eventually(t, "node 2 is ready", func() error {
 		resp, err := http.Get("http://" + web + "/readyz")
 		if err != nil {

@@ -6,6 +6,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"os"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -27,9 +28,7 @@ func TestCatchUpBySnapshot(t *testing.T) {
 	c := startCluster(t, flags...)
 	leader := c.leaderOf(t, 1)
 	victim := leader%c.Size() + 1
-	if err := c.Kill(victim); err != nil {
-		t.Fatal(err)
-	}
+	c.Kill(victim)
 	stores := c.storesWithout(t, victim)
 	began := time.Now()
 	c.write(t, stores, *stateMiB<<10)
@@ -162,13 +161,15 @@ func (c *testCluster) status(t *testing.T, id int) Status {
 	return st
 }
 
+// rss returns the resident memory of node id in bytes.
 func (c *testCluster) rss(t *testing.T, id int) int64 {
 	t.Helper()
-	n, err := c.RSS(id)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return n
+	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", c.nodes[id-1].Pid()))
+	must(t, err)
+	var size, resident int64
+	_, err = fmt.Sscan(string(raw), &size, &resident)
+	must(t, err)
+	return resident * int64(os.Getpagesize())
 }
 
 // pause lets a load run for d, or for a tenth of it in a short run.

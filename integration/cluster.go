@@ -4,48 +4,29 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
-	"io/fs"
-	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
+
+	"flotilla/integration/internal/testbed"
 )
 
 // recovery bounds every wait. It only ends a test that hangs, so it is far above what a busy machine needs.
 const recovery = time.Minute
 
-// Cluster is a set of flotilla processes with their certificates and data below one directory.
-// Its methods are for one goroutine, but for those that only read endpoints.
+// Cluster is a testbed.Cluster whose nodes are named by their ids. Its methods are for one goroutine, except those that only read.
 type Cluster struct {
-	Dir   string
-	bin   string
-	nodes []*node // node id i stands at i-1
+	*testbed.Cluster
+	bin   string  // what nodes and commands run
+	nodes []*node // node i is at index i-1
 	extra []string
-	// grows says that node 1 was bootstrapped and the others join; else all are of one initial cluster.
-	grows bool
-	// joins are the nodes that join a cluster which was born by a list.
-	joins []int
-	// restored says that the nodes' directories are there before their first start.
-	restored bool
-	// certs is the directory of authority and certificates: Dir, or the saved cluster's after a restore.
-	certs string
-	// reserved are the sockets that keep other clusters off the nodes' ports.
-	reserved []io.Closer
 }
 
 type node struct {
-	id         int
-	peer, http string
-	proc       *Process // nil when not running
-	bin        string   // if set, the node runs this program instead of the cluster's
-	etcd       string   // if set, the node serves etcd's API there
+	*testbed.Node
+	bin  string // if set, the node runs this program instead of the cluster's
+	etcd string // if set, the node serves etcd's API there
 }
 
 // Status is the part of /v1/status that tests look at.
@@ -68,214 +49,95 @@ type Status struct {
 	} `json:"groups"`
 }
 
-// NewCluster prepares n nodes with certificates below dir; serveFlags are added to each serve.
-func NewCluster(dir string, n int, serveFlags ...string) (*Cluster, error) {
-	bin, err := Binary()
+// NewCluster prepares n founders below dir. certDir may name another cluster's certificates. serveFlags are added to each serve.
+func NewCluster(dir, certDir string, n int, serveFlags ...string) (*Cluster, error) {
+	bin, err := testbed.Crashpoints.Path()
 	if err != nil {
 		return nil, err
 	}
-	c := &Cluster{Dir: dir, bin: bin, extra: serveFlags, certs: dir}
-	if _, err := run(bin, "cert", "init", "--out", c.caDir()); err != nil {
-		return nil, err
+	c := &Cluster{bin: bin, extra: serveFlags}
+	c.Cluster, err = testbed.New(context.Background(), testbed.Config{Dir: dir, CertDir: certDir, Bin: bin, HTTPTimeout: recovery})
+	for err == nil && c.Size() < n {
+		err = c.Prepare(testbed.Found)
 	}
-	if _, err := run(bin, "cert", "client", "--ca", c.caDir(), "--out", c.ClientTLSDir()); err != nil {
-		return nil, err
-	}
-	for range n {
-		if err := c.Prepare(); err != nil {
-			return nil, err
-		}
-	}
-	return c, nil
+	return c, err
 }
 
-// Prepare makes ports and a certificate for one more node, of the next id.
-func (c *Cluster) Prepare() error {
-	id := len(c.nodes) + 1
-	if _, err := os.Stat(c.tlsDir(id)); errors.Is(err, fs.ErrNotExist) { // else another cluster's node of this id has it
-		if _, err := run(c.bin, "cert", "node", "--ca", c.caDir(), "--node-id", strconv.Itoa(id), "--host", "127.0.0.1", "--out", c.tlsDir(id)); err != nil {
-			return err
-		}
+// Prepare adds a node with the next id.
+func (c *Cluster) Prepare(origin testbed.Origin) error {
+	n, err := c.Add(context.Background(), testbed.NodeConfig{Origin: origin})
+	if err == nil {
+		c.nodes = append(c.nodes, &node{Node: n})
 	}
-	peer, err := c.reservePort("udp")
-	if err != nil {
-		return err
-	}
-	web, err := c.reservePort("tcp")
-	if err != nil {
-		return err
-	}
-	c.nodes = append(c.nodes, &node{id: id, peer: peer, http: web})
-	return nil
+	return err
+}
+
+// run executes a program to its end and returns its standard output.
+func run(bin string, args ...string) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(context.Background(), 2*recovery)
+	defer cancel()
+	out, err := testbed.Output(testbed.Command(ctx, bin, args...))
+	return []byte(out), err
 }
 
 // Command runs a client command against the running nodes and returns what it printed.
 func (c *Cluster) Command(args ...string) (string, error) {
-	var endpoints []string
-	for _, n := range c.pick(nil) {
-		endpoints = append(endpoints, n.peer)
-	}
-	out, err := run(c.bin, append(args, "--endpoints", strings.Join(endpoints, ","), "--tls-dir", c.ClientTLSDir(), "--timeout", recovery.String())...)
-	return string(out), err
+	ctx, cancel := context.WithTimeout(context.Background(), 2*recovery)
+	defer cancel()
+	peers := testbed.Map(c.Running(), func(id int) string { return c.nodes[id-1].Peer })
+	return testbed.Output(testbed.Command(ctx, c.bin, c.ClientArgs(peers, recovery, args...)...))
 }
 
-// Running lists the ids of the nodes that run.
+// Running lists the ids of the nodes that were started, and that the test has not seen end.
 func (c *Cluster) Running() (ids []int) {
-	for _, n := range c.pick(nil) {
-		ids = append(ids, n.id)
+	for _, n := range c.nodes {
+		if n.Started() {
+			ids = append(ids, n.ID)
+		}
 	}
 	return ids
 }
 
 // DataDir is where node id keeps its data.
-func (c *Cluster) DataDir(id int) string { return c.path("node-" + strconv.Itoa(id)) }
+func (c *Cluster) DataDir(id int) string { return c.nodes[id-1].Data }
 
-func (c *Cluster) path(name string) string { return filepath.Join(c.Dir, name) }
-func (c *Cluster) logPath(id int) string   { return c.DataDir(id) + ".log" }
-func (c *Cluster) caDir() string           { return filepath.Join(c.certs, "ca") }
-func (c *Cluster) tlsDir(id int) string    { return filepath.Join(c.certs, "tls-"+strconv.Itoa(id)) }
-
-// ClientTLSDir is where the client certificate lies.
-func (c *Cluster) ClientTLSDir() string { return filepath.Join(c.certs, "tls-client") }
+func (c *Cluster) logPath(id int) string { return c.nodes[id-1].Log() }
 
 // Size is the number of nodes, running or not.
 func (c *Cluster) Size() int { return len(c.nodes) }
 
 // Endpoints lists the nodes' UDP addresses in the order of their ids.
-func (c *Cluster) Endpoints() []string {
-	var list []string
-	for _, n := range c.nodes {
-		list = append(list, n.peer)
-	}
-	return list
-}
+func (c *Cluster) Endpoints() []string { return c.Peers() }
 
-// Start runs node id, with env beside the environment, and returns at once; WaitReady says when it serves.
+// Start runs node id with further environment variables, and returns at once.
 func (c *Cluster) Start(id int, env ...string) error {
-	n := c.nodes[id-1]
-	if n.proc != nil {
+	n, flags := c.nodes[id-1], c.extra
+	if n.Started() {
 		return fmt.Errorf("node %d runs already", id)
 	}
-	args := []string{
-		"serve", "--node-id", strconv.Itoa(id), "--data", c.DataDir(id), "--tls-dir", c.tlsDir(id),
-		"--listen", n.peer, "--http", n.http,
-	}
-	switch {
-	case c.restored:
-	case !c.grows && !slices.Contains(c.joins, id):
-		args = append(args, "--initial-cluster", c.founders())
-	case c.grows && id == 1:
-		args = append(args, "--bootstrap")
-	default:
-		args = append(args, "--join", strings.Join(c.Endpoints(), ","))
-	}
 	if n.etcd != "" {
-		args = append(args, "--etcd-listen", n.etcd)
+		flags = append([]string{"--etcd-listen", n.etcd}, flags...)
 	}
-	proc, err := StartProcess(cmp.Or(n.bin, c.bin), c.logPath(id), env, append(args, c.extra...)...)
-	n.proc = proc
-	return err
+	return n.StartWith(testbed.Launch{Bin: cmp.Or(n.bin, c.bin), Flags: flags, Env: env})
 }
 
-// founders returns the value of --initial-cluster.
-func (c *Cluster) founders() string {
-	var list []string
-	for _, n := range c.nodes {
-		if !slices.Contains(c.joins, n.id) {
-			list = append(list, fmt.Sprintf("%d=%s", n.id, n.peer))
-		}
-	}
-	return strings.Join(list, ",")
-}
-
-// StartAll runs every node that does not run, and waits until all are ready.
-func (c *Cluster) StartAll(ctx context.Context) error {
-	for _, n := range c.nodes {
-		if n.proc == nil {
-			if err := c.Start(n.id); err != nil {
-				return err
-			}
-		}
-	}
-	for _, n := range c.nodes {
-		if err := n.proc.WaitReady(ctx); err != nil {
-			return fmt.Errorf("node %d: %w", n.id, err)
-		}
-	}
-	return nil
-}
-
-// WaitReady blocks until node id has printed its ready line.
-func (c *Cluster) WaitReady(ctx context.Context, id int) error {
-	return c.nodes[id-1].proc.WaitReady(ctx)
-}
-
-// Kill is kill -9 of the given nodes, all signalled before any is waited for; no ids means all.
-func (c *Cluster) Kill(ids ...int) error {
-	var errs []error
-	targets := c.pick(ids)
-	for _, n := range targets {
-		errs = append(errs, n.proc.Signal(syscall.SIGKILL))
-	}
-	for _, n := range targets {
-		errs = append(errs, n.proc.Kill())
-		n.proc = nil
-	}
-	return errors.Join(errs...)
-}
-
-// Stop is SIGTERM of one node; it returns the exit code.
-func (c *Cluster) Stop(ctx context.Context, id int) (int, error) {
-	if err := c.Signal(id, syscall.SIGTERM); err != nil {
-		return -1, err
-	}
-	return c.Exited(ctx, id)
-}
-
-// Exited waits for node id to end by itself and returns its exit code, -1 for a signal.
-func (c *Cluster) Exited(ctx context.Context, id int) (int, error) {
-	n := c.nodes[id-1]
-	code, err := n.proc.Exit(ctx)
-	if err == nil {
-		n.proc = nil
-	}
-	return code, err
-}
-
-// RSS returns the resident memory of node id in bytes.
-func (c *Cluster) RSS(id int) (int64, error) {
-	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", c.nodes[id-1].proc.cmd.Process.Pid))
-	if err != nil {
-		return 0, err
-	}
-	fields := strings.Fields(string(raw))
-	pages, err := strconv.ParseInt(fields[1], 10, 64)
-	return pages * int64(os.Getpagesize()), err
+// Kill is testbed.Kill of the given nodes, or of all if none is given.
+func (c *Cluster) Kill(ids ...int) {
+	testbed.Kill(slices.DeleteFunc(c.Members(), func(n *testbed.Node) bool { return len(ids) > 0 && !slices.Contains(ids, n.ID) })...)
 }
 
 // Signal sends sig to node id.
-func (c *Cluster) Signal(id int, sig syscall.Signal) error { return c.nodes[id-1].proc.Signal(sig) }
-
-// pick returns the running nodes among ids; no ids means all.
-func (c *Cluster) pick(ids []int) []*node {
-	return slices.DeleteFunc(slices.Clone(c.nodes), func(n *node) bool {
-		return n.proc == nil || len(ids) > 0 && !slices.Contains(ids, n.id)
-	})
-}
+func (c *Cluster) Signal(id int, sig syscall.Signal) error { return c.nodes[id-1].Signal(sig) }
 
 // Get fetches path from node id over HTTP.
 func (c *Cluster) Get(id int, path string) (string, error) {
-	client := http.Client{Timeout: recovery}
-	resp, err := client.Get("http://" + c.nodes[id-1].http + path)
-	if err != nil {
-		return "", err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(io.LimitReader(resp.Body, 32<<20))
-	if err == nil && resp.StatusCode != http.StatusOK {
-		err = fmt.Errorf("GET %s of node %d: %s: %s", path, id, resp.Status, body)
-	}
+	body, err := c.nodes[id-1].Get(context.Background(), path)
 	return string(body), err
+}
+
+// Metric is testbed.Node.Metric of node id.
+func (c *Cluster) Metric(id int, name string, labels ...string) (float64, error) {
+	return c.nodes[id-1].Metric(context.Background(), name, labels...)
 }
 
 // Status returns what node id knows by itself.
@@ -300,37 +162,4 @@ func (c *Cluster) Leader(id int, group uint64) (leader int, term uint64, err err
 		}
 	}
 	return 0, 0, fmt.Errorf("node %d lists no group %d", id, group)
-}
-
-// Metric returns the sum of a metric's samples at node id; labels, when given, must all be in the sample's line.
-func (c *Cluster) Metric(id int, name string, labels ...string) (float64, error) {
-	body, err := c.Get(id, "/metrics")
-	if err != nil {
-		return 0, err
-	}
-	sum, found := 0.0, false
-	for line := range strings.Lines(body) {
-		rest, ok := strings.CutPrefix(line, name)
-		lacks := func(label string) bool { return !strings.Contains(line, label) }
-		if !ok || (rest[0] != ' ' && rest[0] != '{') || slices.ContainsFunc(labels, lacks) {
-			continue
-		}
-		v, err := strconv.ParseFloat(strings.TrimSpace(line[strings.LastIndexByte(strings.TrimSpace(line), ' ')+1:]), 64)
-		if err != nil {
-			return 0, fmt.Errorf("metric line %q: %w", line, err)
-		}
-		sum, found = sum+v, true
-	}
-	if !found {
-		return 0, fmt.Errorf("node %d has no metric %s %v", id, name, labels)
-	}
-	return sum, nil
-}
-
-// allocated returns the bytes that a file takes on disk, which a sparse one has fewer of than its length.
-func allocated(info os.FileInfo) int64 {
-	if st, ok := info.Sys().(*syscall.Stat_t); ok {
-		return st.Blocks * 512
-	}
-	return info.Size()
 }

@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"testing"
 	"time"
 
 	"flotilla/client"
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -16,12 +16,24 @@ import (
 
 func TestMain(m *testing.M) {
 	testenv.Overlap(6)
-	code := m.Run()
-	removeBinary()
-	os.Exit(code)
+	m.Run()
 }
 
-// testCluster is a three-node cluster that ends with its test; when the test fails, what the nodes said is kept.
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// bounded returns a context that ends a wait which hangs.
+func bounded(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), recovery)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// testCluster is a cluster that ends with its test. If the test fails, the nodes' data and logs are kept.
 type testCluster struct{ *Cluster }
 
 // prepareCluster prepares n nodes and starts none. Without -timing it makes the test parallel.
@@ -30,15 +42,23 @@ func prepareCluster(t *testing.T, n int, serveFlags ...string) *testCluster {
 	if !*timing {
 		t.Parallel()
 	}
-	dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-integration-")
-	if err != nil {
-		t.Fatal(err)
-	}
-	cluster, err := NewCluster(dir, n, serveFlags...)
+	return newTestCluster(t, "", n, serveFlags...)
+}
+
+// newTestCluster is NewCluster for a cluster that ends with its test.
+func newTestCluster(t *testing.T, certDir string, n int, serveFlags ...string) *testCluster {
+	t.Helper()
+	c, err := NewCluster(testbed.TempDir(t, testenv.FastDir(), "flotilla-integration-"), certDir, n, serveFlags...)
 	if err != nil {
 		t.Fatalf("prepare %d nodes: %v", n, err)
 	}
-	return attend(t, dir, cluster)
+	t.Cleanup(func() {
+		c.Kill()
+		if err := c.Close(); err != nil {
+			t.Errorf("end the cluster: %v", err)
+		}
+	})
+	return &testCluster{c}
 }
 
 func startCluster(t *testing.T, serveFlags ...string) *testCluster {
@@ -52,7 +72,10 @@ func startCluster(t *testing.T, serveFlags ...string) *testCluster {
 func startOne(t *testing.T, n int) *testCluster {
 	t.Helper()
 	c := prepareCluster(t, n)
-	c.grows = true
+	c.nodes[0].SetOrigin(testbed.Bootstrap)
+	for _, joiner := range c.nodes[1:] {
+		joiner.SetOrigin(testbed.Join)
+	}
 	c.startNode(t, 1)
 	return c
 }
@@ -60,56 +83,35 @@ func startOne(t *testing.T, n int) *testCluster {
 // startNode starts one node and waits until it serves.
 func (c *testCluster) startNode(t *testing.T, id int) {
 	t.Helper()
-	if err := c.Start(id); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), recovery)
-	defer cancel()
-	if err := c.WaitReady(ctx, id); err != nil {
-		t.Fatalf("node %d: %v", id, err)
-	}
+	must(t, c.Start(id))
+	c.waitReady(t, id)
 }
 
-// attend ends the cluster with its test.
-func attend(t *testing.T, dir string, cluster *Cluster) *testCluster {
-	c := &testCluster{cluster}
-	t.Cleanup(func() {
-		if err := c.Kill(); err != nil {
-			t.Errorf("end the cluster: %v", err)
-		}
-		c.releasePorts()
-		if t.Failed() {
-			t.Logf("data and logs are kept in %s", dir)
-			return
-		}
-		_ = os.RemoveAll(dir)
-	})
-	return c
-}
-
-// startAll starts whatever does not run and waits until it serves.
+// startAll starts the nodes that do not run, and waits until all serve.
 func (c *testCluster) startAll(t *testing.T) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), recovery)
-	defer cancel()
-	if err := c.StartAll(ctx); err != nil {
-		t.Fatalf("start the cluster: %v", err)
+	for _, n := range c.nodes {
+		if !n.Started() {
+			must(t, c.Start(n.ID))
+		}
+	}
+	for _, n := range c.nodes {
+		c.waitReady(t, n.ID)
+	}
+}
+
+func (c *testCluster) waitReady(t *testing.T, id int) {
+	t.Helper()
+	if err := c.nodes[id-1].WaitReady(bounded(t)); err != nil {
+		t.Fatalf("node %d: %v", id, err)
 	}
 }
 
 // eventually polls check until it returns nil, at most for as long as a cluster may take to recover.
 func (c *testCluster) eventually(t *testing.T, what string, check func() error) {
 	t.Helper()
-	deadline := time.Now().Add(recovery)
-	for {
-		err := check()
-		if err == nil {
-			return
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%s: not within %v: %v", what, recovery, err)
-		}
-		time.Sleep(20 * time.Millisecond)
+	if err := testbed.Retry(t.Context(), recovery, 20*time.Millisecond, func(context.Context) error { return check() }); err != nil {
+		t.Fatalf("%s: not within %v: %v", what, recovery, err)
 	}
 }
 
@@ -166,7 +168,7 @@ func (c *testCluster) dialAll(t *testing.T) Store { return c.dial(t, c.Endpoints
 
 func (c *testCluster) dial(t *testing.T, endpoints ...string) Store {
 	t.Helper()
-	source, err := pki.OpenClient(c.ClientTLSDir(), "flotilla")
+	source, err := pki.OpenClient(c.AdminCertificate(), "flotilla")
 	if err != nil {
 		t.Fatalf("client certificate: %v", err)
 	}

@@ -26,9 +26,7 @@ func TestKillAllAtOnce(t *testing.T) {
 		var wg sync.WaitGroup
 		wg.Go(func() { ledger.Fill(load, stores, *workers, fmt.Sprintf("round-%d", round), 0) })
 		c.awaitWrites(t, ledger, 200)
-		if err := c.Kill(); err != nil {
-			t.Fatalf("kill -9 of all nodes: %v", err)
-		}
+		c.Kill()
 		stop()
 		wg.Wait()
 

@@ -17,6 +17,7 @@ import (
 	"sync"
 	"testing"
 
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -44,7 +45,7 @@ func newReader(t *testing.T) *reader {
 	r.write(".variables", `etcdctl() { command etcdctl --dial-timeout 30s --command-timeout 30s "$@"; }`) // for a busy machine
 	r.check(os.Mkdir(r.path("bin"), 0o700))
 	r.check(os.Mkdir(r.path("mnt"), 0o700))
-	program, err := Binary()
+	program, err := testbed.Crashpoints.Path()
 	r.check(err)
 	r.check(os.Symlink(program, r.path("bin/flotilla")))
 	for tool := range strings.FieldsSeq(readerTools) {
@@ -144,7 +145,7 @@ func (r *reader) start(command string) *job {
 
 func (r *reader) shell(ctx context.Context, script string) *exec.Cmd {
 	cmd := exec.CommandContext(ctx, "bash", "-ec", ". ~/.variables; set -a\n"+script)
-	cmd.Dir, cmd.SysProcAttr, cmd.WaitDelay = r.dir, endWithParent, recovery
+	cmd.Dir, cmd.SysProcAttr, cmd.WaitDelay = r.dir, testbed.EndWithParent(), recovery
 	port := strconv.Itoa(r.port)
 	// The developer's own variables could name a real cluster. A reader has a terminal, and so gets tables.
 	cmd.Env = []string{

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"flotilla/integration/internal/testbed"
 )
 
 // place is a moment of a join or a removal at which somebody is killed: once reached returns nil.
@@ -81,7 +83,7 @@ func (c *testCluster) leaderNow(t *testing.T, group uint64) (leader int) {
 	t.Helper()
 	c.eventually(t, "a leader is known", func() error {
 		for _, id := range c.Running() {
-			if l, _, err := c.Leader(id, group); err == nil && l != 0 && c.nodes[l-1].proc != nil {
+			if l, _, err := c.Leader(id, group); err == nil && l != 0 && c.nodes[l-1].Started() {
 				leader = l
 				return nil
 			}
@@ -105,11 +107,10 @@ func TestMembersUnderKills(t *testing.T) {
 	all := somePlaces()
 	for i := range min(*places, len(all)) {
 		p := all[i*len(all)/min(*places, len(all))]
-		if err := c.Prepare(); err != nil {
+		if err := c.Prepare(testbed.Join); err != nil {
 			t.Fatal(err)
 		}
 		id := c.Size()
-		c.joins = append(c.joins, id)
 		began := time.Now()
 		if err := c.Start(id); err != nil {
 			t.Fatal(err)
@@ -152,9 +153,7 @@ func (c *testCluster) killAt(t *testing.T, p place, id int) {
 	t.Helper()
 	c.eventually(t, p.name, func() error { return p.reached(c, id) })
 	victim := p.victim(t, c, id)
-	if err := c.Kill(victim); err != nil {
-		t.Fatal(err)
-	}
+	c.Kill(victim)
 	if err := c.Start(victim); err != nil {
 		t.Fatal(err)
 	}

@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/anishathalye/porcupine"
+
+	"flotilla/integration/internal/testbed"
 )
 
 var places = flag.Int("places", 2, "places at which TestMembersUnderKills kills somebody, of 10; 10 is the long run")
@@ -138,17 +140,14 @@ func TestMembersUnderLoad(t *testing.T) {
 // expectExit waits until node id has ended by itself with a code. With -timing, that may take five seconds.
 func (c *testCluster) expectExit(t *testing.T, id, want int) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), recovery)
-	defer cancel()
 	began := time.Now()
-	code, err := c.nodes[id-1].proc.Exit(ctx)
-	if err != nil || code != want {
-		t.Fatalf("node %d ended with %d, %v; want %d", id, code, err, want)
+	exit, err := c.nodes[id-1].Wait(bounded(t))
+	if err != nil || exit.Code != want {
+		t.Fatalf("node %d ended with %d, %v; want %d", id, exit.Code, err, want)
 	}
 	if took := time.Since(began); took > 5*time.Second {
 		missedTiming(t, "node %d needed %v to end", id, took)
 	}
-	c.nodes[id-1].proc = nil
 }
 
 // TestWipedNodeRejoins: a node whose directory was deleted is started again as it always was, and is a voter again (with -timing, within 30 s). Under
@@ -157,9 +156,7 @@ func TestWipedNodeRejoins(t *testing.T) {
 	c := startCluster(t)
 	ledger := NewLedger()
 	ledger.Fill(t.Context(), c.stores(t), *workers, "before", 500)
-	if err := c.Kill(3); err != nil {
-		t.Fatal(err)
-	}
+	c.Kill(3)
 	if err := os.RemoveAll(c.DataDir(3)); err != nil {
 		t.Fatal(err)
 	}
@@ -180,9 +177,7 @@ func TestWipedNodeRejoins(t *testing.T) {
 	if refused == 0 {
 		t.Error("nobody refused the new directory under the old identity")
 	}
-	if err := c.Kill(1); err != nil { // what is left decides with the node that came back
-		t.Fatal(err)
-	}
+	c.Kill(1) // what is left decides with the node that came back
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if err := ledger.Verify(ctx, c.dial(t, c.Endpoints()[2])); err != nil {
@@ -194,9 +189,7 @@ func TestWipedNodeRejoins(t *testing.T) {
 // With -timing, no term rises.
 func TestRemovedWhileDown(t *testing.T) {
 	c := startCluster(t)
-	if err := c.Kill(3); err != nil {
-		t.Fatal(err)
-	}
+	c.Kill(3)
 	if _, err := c.Command("member", "remove", "3", "--wait"); err != nil {
 		t.Fatal(err)
 	}
@@ -224,23 +217,20 @@ func TestRemovedWhileDown(t *testing.T) {
 // TestCopiedDirectory: of two processes on copies of one directory the second is refused, and says what may be wrong.
 func TestCopiedDirectory(t *testing.T) {
 	c := startCluster(t)
-	ctx, cancel := context.WithTimeout(t.Context(), recovery)
-	defer cancel()
-	if _, err := c.Stop(ctx, 3); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.nodes[2].Stop(bounded(t)))
 	copied := filepath.Join(c.Dir, "copied")
 	if out, err := exec.Command("cp", "-a", c.DataDir(3), copied).CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
 	}
 	c.startNode(t, 3)
 	c.awaitSettled(t, 3, 1, 2, 3)
-	peer, err := c.reservePort("udp")
+	peer, err := c.ReservePort("udp")
 	if err != nil {
 		t.Fatal(err)
 	}
 	log := filepath.Join(c.Dir, "copied.log")
-	second, err := StartProcess(c.bin, log, nil, "serve", "--data", copied, "--tls-dir", c.tlsDir(3), "--listen", peer, "--http", "127.0.0.1:0")
+	second, err := testbed.StartProcess(c.bin, log,
+		"serve", "--data", copied, "--tls-dir", c.nodes[2].TLSDir, "--listen", peer, "--http", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"flotilla/client"
+	"flotilla/integration/internal/testbed"
 	"flotilla/raft/wire"
 )
 
@@ -65,15 +66,14 @@ func (f fleet) resume(stage string) {
 }
 
 func (f fleet) crash() {
-	f.check(f.Kill())
+	f.Kill()
 	f.resume("kill all, start until ready")
 }
 
 func (f fleet) restart() {
 	f.stage("stop, one by one", func() {
 		for _, id := range f.Running() {
-			_, err := f.Stop(f.t.Context(), id)
-			f.check(err)
+			f.check(f.nodes[id-1].Stop(f.t.Context()))
 		}
 	})
 	f.resume("start until ready")
@@ -81,7 +81,7 @@ func (f fleet) restart() {
 
 func (f fleet) save() {
 	f.stage("snapshot save", func() {
-		_, err := f.Command("snapshot", "save", f.path("saved"))
+		_, err := f.Command("snapshot", "save", f.Path("saved"))
 		f.check(err)
 	})
 }
@@ -187,7 +187,7 @@ func (f fleet) kill() {
 			stall = max(stall, time.Since(began))
 		}
 	})
-	f.check(f.Kill(3))
+	f.Kill(3)
 	f.stage("kill -9 until all are led", func() {
 		f.await(1, func(s *client.Status) error {
 			for _, g := range s.Groups {
@@ -205,8 +205,7 @@ func (f fleet) kill() {
 }
 
 func (f fleet) join() {
-	f.check(f.Prepare())
-	f.joins = []int{4}
+	f.check(f.Prepare(testbed.Join))
 	share := *scaleGroups * 3 / 4
 	took := f.stage("fourth node has its share", func() {
 		f.startNode(f.t, 4)
@@ -223,17 +222,15 @@ func (f fleet) join() {
 
 func (f fleet) memory() (sum int64) {
 	for _, id := range f.Running() {
-		rss, err := f.RSS(id)
-		f.check(err)
-		sum += rss
+		sum += f.rss(f.t, id)
 	}
 	return sum
 }
 
 // cpu returns the processor time that the running nodes have used. See proc_pid_stat(5).
 func (f fleet) cpu() (sum time.Duration) {
-	for _, n := range f.pick(nil) {
-		raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.proc.cmd.Process.Pid))
+	for _, id := range f.Running() {
+		raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", f.nodes[id-1].Pid()))
 		f.check(err)
 		for _, field := range strings.Fields(string(raw))[13:15] {
 			ticks, err := strconv.Atoi(field)

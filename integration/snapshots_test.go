@@ -17,9 +17,11 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"syscall"
 	"testing"
 	"time"
 
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/crashpoint"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
@@ -36,9 +38,7 @@ var snapshotFlags = []string{"--groups", "1", "--snapshot-threshold", "64KiB", "
 // fillBehind writes n keys while node id is down, and others again and again until the nodes have let go of what it lacks.
 func (c *testCluster) fillBehind(t *testing.T, ledger *Ledger, id, n int, name string) {
 	t.Helper()
-	if err := c.Kill(id); err != nil {
-		t.Fatal(err)
-	}
+	c.Kill(id)
 	stores := c.storesWithout(t, id)
 	ledger.Fill(t.Context(), stores, *workers, name, n)
 	c.outrun(t, stores[0], id)
@@ -211,11 +211,8 @@ func TestKilledWhileInstalling(t *testing.T) {
 			if err := c.Start(victim, crashpoint.Variable+"="+string(point)); err != nil {
 				t.Fatal(err)
 			}
-			ctx, cancel := context.WithTimeout(t.Context(), recovery)
-			code, err := c.Exited(ctx, victim)
-			cancel()
-			if err != nil || code != -1 {
-				t.Fatalf("%s: node %d did not come by: %d, %v", point, victim, code, err)
+			if exit, err := c.nodes[victim-1].Wait(bounded(t)); err != nil || exit.Code != testbed.Killed {
+				t.Fatalf("%s: node %d did not pass the point: %d, %v", point, victim, exit.Code, err)
 			}
 			c.startNode(t, victim)
 			// With the snapshot on its disk, the victim may be up to date before the leader has heard of it. The leader would then keep
@@ -330,7 +327,7 @@ func diskUse(dir string) (int64, error) {
 		if err != nil {
 			return err
 		}
-		sum += allocated(info)
+		sum += info.Sys().(*syscall.Stat_t).Blocks * 512 // a sparse file takes less than its length
 		return nil
 	})
 	return sum, err

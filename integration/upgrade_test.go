@@ -59,9 +59,7 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		t.Logf("%d upgraded: all nodes are killed", upgraded)
 		before := c.marks(t)
-		if err := c.Kill(); err != nil {
-			t.Fatal(err)
-		}
+		c.Kill()
 		c.startAll(t)
 		c.awaitWrites(t, ledger, 20)
 		c.marks(t).mustFollow(t, before)
@@ -99,11 +97,7 @@ func (c *testCluster) surveysAll(t *testing.T, id int) {
 // stopAndIdentify stops a node with SIGTERM and reads the identity of its data directory.
 func (c *testCluster) stopAndIdentify(t *testing.T, id int) catalog.Identity {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), recovery)
-	defer cancel()
-	if code, err := c.Stop(ctx, id); err != nil || code != 0 {
-		t.Fatalf("stop node %d: exit code %d, %v", id, code, err)
-	}
+	must(t, c.nodes[id-1].Stop(bounded(t)))
 	state, err := catalog.Inspect(filepath.Join(c.DataDir(id), "catalog.db"), recovery)
 	if err != nil {
 		t.Fatal(err)
@@ -175,9 +169,7 @@ func TestOlderBackupRestores(t *testing.T) {
 	ledger := NewLedger()
 	ledger.Fill(t.Context(), old.stores(t), 4, "saved", 200)
 	file, want := old.save(t, "backup").File, old.contents(t)
-	if err := old.Kill(); err != nil {
-		t.Fatal(err)
-	}
+	old.Kill()
 
 	old.bin = newBinary
 	now := restoredFrom(t, old, file, 3)

@@ -13,6 +13,8 @@ import (
 	"testing"
 	"testing/fstest"
 	"time"
+
+	"flotilla/integration/internal/testbed"
 )
 
 // TestUpgradeCanBeUndone takes a cluster from the last release to this version, back, and forward again, and then finalizes it.
@@ -24,7 +26,7 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 	c := startOlderKeyspaceCluster(t, 3, "--groups", "1", "--snapshot-threshold", "2MiB")
 	newBinary := c.bin
 	c.bin = *oldBinary
-	c.mustCommand(t, "backup", "configure", "--to", c.path("backup"))
+	c.mustCommand(t, "backup", "configure", "--to", c.Path("backup"))
 	tenant := c.newTenant(t, "tenant")
 	keys, plain := NewLedger(), NewLedger()
 	load, stop := context.WithCancel(t.Context())
@@ -82,8 +84,8 @@ func (c *testCluster) changeProgram(t *testing.T, id int, bin string) {
 	t.Helper()
 	if id != 2 {
 		c.stopAndIdentify(t, id)
-	} else if err := c.Kill(id); err != nil {
-		t.Fatal(err)
+	} else {
+		c.Kill(id)
 	}
 	before, _ := os.ReadFile(c.logPath(id))
 	c.nodes[id-1].bin = bin
@@ -104,9 +106,9 @@ func (c *testCluster) rejoinEmpty(t *testing.T, id int) {
 	if err := os.RemoveAll(c.DataDir(id)); err != nil {
 		t.Fatal(err)
 	}
-	c.joins = []int{id}
+	c.nodes[id-1].SetOrigin(testbed.Join)
 	c.startNode(t, id)
-	c.joins = nil
+	c.nodes[id-1].SetOrigin(testbed.Found)
 	c.awaitSettled(t, 3, 1, 2, 3)
 }
 
@@ -118,7 +120,7 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 		if got := c.mustCommand(t, "keyspace", "get", earlier, "audit-writes", "-o", "json"); !strings.Contains(got, `"on"`) {
 			t.Errorf("the setting of %s is %s", earlier, got)
 		}
-		c.mustCommand(t, "keyspace", "restore", earlier, "--from", c.path(earlier+".snap"), "--yes")
+		c.mustCommand(t, "keyspace", "restore", earlier, "--from", c.Path(earlier+".snap"), "--yes")
 		if got := c.etcd(t, 1, keyspace{name: earlier}, "kv/range", fields{"key": []byte("k")}).Kvs; len(got) != 1 {
 			t.Errorf("%s was restored with %v", earlier, got)
 		}
@@ -132,8 +134,8 @@ func (c *testCluster) useFeatures(t *testing.T, tenant *loggedInTenant, round in
 	}
 	c.mustCommand(t, "keyspace", "copy", k.name, "doomed")
 	c.mustCommand(t, "keyspace", "delete", "doomed", "--revoke", "--yes")
-	c.mustCommand(t, "backup", "configure", "--to", c.path("backup")) // from 0.4 on, this stores an entry and asks for an audit
-	c.mustCommand(t, "snapshot", "save", c.path(k.name+".snap"))
+	c.mustCommand(t, "backup", "configure", "--to", c.Path("backup")) // from 0.4 on, this stores an entry and asks for an audit
+	c.mustCommand(t, "snapshot", "save", c.Path(k.name+".snap"))
 	c.mustCommand(t, "group", "snapshot", strconv.FormatUint(k.group, 10))
 	tenant.addUser(t, k.name)
 	tenant.grow(t, 3) // beyond the threshold, so this version has made the newest snapshot
@@ -160,14 +162,14 @@ func (c *testCluster) compactBySetting(t *testing.T, k keyspace) {
 // node would not ship to another folder. Neither the restarts nor the changes of version may have begun a life.
 func (c *testCluster) finalizeForAnotherLife(t *testing.T) {
 	t.Helper()
-	markers, err := os.ReadDir(c.path("backup/clusters"))
+	markers, err := os.ReadDir(c.Path("backup/clusters"))
 	if err != nil || len(markers) != 1 {
 		t.Fatalf("the markers are %v, %v", markers, err)
 	}
-	if err := os.CopyFS(c.path("ancestor"), fstest.MapFS{markers[0].Name() + "/groups/0/snapshot-0-9-0-1-1": {}}); err != nil {
+	if err := os.CopyFS(c.Path("ancestor"), fstest.MapFS{markers[0].Name() + "/groups/0/snapshot-0-9-0-1-1": {}}); err != nil {
 		t.Fatal(err)
 	}
-	if out, err := c.Command("backup", "configure", "--to", c.path("ancestor")); err == nil || !strings.Contains(out+err.Error(), "earlier life") {
+	if out, err := c.Command("backup", "configure", "--to", c.Path("ancestor")); err == nil || !strings.Contains(out+err.Error(), "earlier life") {
 		t.Fatalf("the place of an ancestor: %s, %v", out, err)
 	}
 	if status := c.mustCommand(t, "status", "-o", "json"); strings.Contains(status, "another history") {

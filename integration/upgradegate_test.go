@@ -3,7 +3,6 @@
 package integration
 
 import (
-	"context"
 	"errors"
 	"os"
 	"path/filepath"
@@ -11,6 +10,7 @@ import (
 	"testing"
 
 	"flotilla/catalog"
+	"flotilla/integration/internal/testbed"
 )
 
 // TestUpgradeGate follows a cluster from version 0.2 to level 3. Before that, a node can go back, also after a put
@@ -53,7 +53,7 @@ func TestUpgradeGate(t *testing.T) {
 	if err := os.RemoveAll(c.DataDir(3)); err != nil {
 		t.Fatal(err)
 	}
-	c.joins = []int{3}
+	c.nodes[2].SetOrigin(testbed.Join)
 	c.turnedAway(t, 3, "upgrade this node's program, then join")
 	c.startNode(t, 3)
 }
@@ -76,11 +76,6 @@ func (c *testCluster) turnedAway(t *testing.T, id int, reason string) {
 	if _, err := c.Get(id, "/readyz"); err == nil {
 		t.Errorf("the older program is ready, although: %s", reason)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), recovery)
-	defer cancel()
-	_ = n.proc.Kill() // it may have ended by itself
-	if _, err := c.Exited(ctx, id); err != nil {
-		t.Fatal(err)
-	}
+	c.Kill(id) // it may have ended by itself
 	n.bin = c.bin
 }

@@ -22,7 +22,7 @@ func TestFirstKeyspaceWaitsForTheUpgrade(t *testing.T) {
 	}
 	create := func(name string, wants ...string) {
 		c.eventually(t, "the answer to a creation", func() error {
-			_, err := run(newBinary, "keyspace", "create", name, "--endpoints", c.Endpoints()[0], "--tls-dir", c.ClientTLSDir())
+			_, err := run(newBinary, "keyspace", "create", name, "--endpoints", c.Endpoints()[0], "--tls-dir", c.AdminCertificate())
 			said := fmt.Sprint(err)
 			for _, want := range wants {
 				if strings.Contains(said, want) {

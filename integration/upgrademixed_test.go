@@ -26,11 +26,7 @@ func startOlderKeyspaceCluster(t *testing.T, nodes int, serveFlags ...string) *t
 	}
 	c := prepareCluster(t, nodes, serveFlags...)
 	for _, n := range c.nodes {
-		var err error
-		if n.etcd, err = c.reservePort("tcp"); err != nil {
-			t.Fatal(err)
-		}
-		n.bin = *oldBinary
+		n.etcd, n.bin = n.Addr, *oldBinary
 	}
 	c.startAll(t)
 	return c
@@ -182,7 +178,7 @@ func (c *testCluster) deleteInMixedCluster(t *testing.T, upgraded int) {
 				t.Logf("%d upgraded: node %d is asked to %v, led by node %d", upgraded, asked, args, leader)
 				c.lead(t, group, leader)
 				deleted = append(deleted, group)
-				if _, err := run(c.bin, append(args, "--endpoints", c.nodes[asked-1].peer, "--tls-dir", c.ClientTLSDir())...); err != nil {
+				if _, err := run(c.bin, append(args, "--endpoints", c.nodes[asked-1].Peer, "--tls-dir", c.AdminCertificate())...); err != nil {
 					t.Fatal(err)
 				}
 			}

@@ -52,7 +52,7 @@ func TestNewSettingIsRefusedBesideOlderNodes(t *testing.T) {
 	atNode1 := func(want string, args ...string) {
 		t.Helper()
 		c.surveysAll(t, 1)
-		if _, err := run(novel, append(args, "--endpoints", c.nodes[0].peer, "--tls-dir", c.ClientTLSDir())...); !strings.Contains(fmt.Sprint(err), want) {
+		if _, err := run(novel, append(args, "--endpoints", c.nodes[0].Peer, "--tls-dir", c.AdminCertificate())...); !strings.Contains(fmt.Sprint(err), want) {
 			t.Fatalf("got %v, want %q", err, want)
 		}
 	}

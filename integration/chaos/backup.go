@@ -21,7 +21,7 @@ import (
 
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/chaos/schedule"
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 const (
@@ -89,7 +89,7 @@ func (r *run) startDiary(ctx context.Context) error {
 	}
 	r.diary.started = true
 	r.background.Go(func() {
-		for turn, n := 0, 0; rig.Pause(ctx, diaryPause); n++ {
+		for turn, n := 0, 0; testbed.Sleep(ctx, diaryPause); n++ {
 			write := func(ctx context.Context, conn *grpc.ClientConn) error { return r.diary.write(ctx, conn, n) }
 			if !r.ballast.quiet.Load() && r.callAt(ctx, turn, diaryName, write) != nil {
 				turn++
@@ -124,9 +124,9 @@ func (d *diary) write(ctx context.Context, conn *grpc.ClientConn, n int) (err er
 	if err != nil {
 		return err
 	}
-	rig.Pause(ctx, diaryPause)
+	testbed.Sleep(ctx, diaryPause)
 	at := time.Now()
-	rig.Pause(ctx, diaryPause)
+	testbed.Sleep(ctx, diaryPause)
 	after, err := readPage(ctx, conn)
 	if err == nil && after == before {
 		d.mu.Lock()
@@ -173,7 +173,7 @@ func (r *run) takeBucketAway(ctx context.Context, x *strike) error {
 	if err := os.Rename(folder, folder+"-away"); err != nil {
 		return err
 	}
-	rig.Pause(ctx, x.For)
+	testbed.Sleep(ctx, x.For)
 	return os.Rename(folder+"-away", folder)
 }
 
@@ -287,7 +287,7 @@ func (r *run) checkLatest(ctx context.Context, by judge.Name) error {
 func (r *run) restore(ctx context.Context, by judge.Name, source string, flags ...string) (name string, _ error) {
 	err := r.within(ctx, by, fmt.Sprint("restore ", source, " ", flags), func(ctx context.Context) (err error) {
 		if name, err = r.tryRestore(ctx, source, flags...); err != nil {
-			rig.Pause(ctx, restorePause)
+			testbed.Sleep(ctx, restorePause)
 		}
 		return err
 	})

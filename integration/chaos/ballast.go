@@ -10,7 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"flotilla/integration/chaos/cluster"
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 // The judged clients write little, so that their histories stay short. The ballast overwrites a few large values and compacts.
@@ -31,7 +31,7 @@ func (r *run) startBallast(ctx context.Context) error {
 		return err
 	}
 	r.background.Go(func() {
-		for turn := 0; rig.Pause(ctx, ballastPause/5); turn++ {
+		for turn := 0; testbed.Sleep(ctx, ballastPause/5); turn++ {
 			members := r.cluster.Members()
 			_ = r.ballast.write(ctx, members[turn%len(members)]) // faults make it fail, and nothing depends on one write
 		}
@@ -60,7 +60,7 @@ func (b *ballast) write(ctx context.Context, n *cluster.Node) error {
 		if !b.quiet.Load() {
 			err = put(i)
 		}
-		if !rig.Pause(ctx, ballastPause) {
+		if !testbed.Sleep(ctx, ballastPause) {
 			break
 		}
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"flotilla/integration/chaos/schedule"
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 // The nodes look at the bucket four times in a retention, so it is short while they are to notice a loss. That also has them sort
@@ -84,7 +84,7 @@ func (r *run) awaitRefill(ctx context.Context) error {
 	var name, moment string
 	loss := time.Now()
 	err := r.within(ctx, judgeRefill, "a state after the loss can be restored", func(ctx context.Context) (err error) {
-		rig.Pause(ctx, restorePause)
+		testbed.Sleep(ctx, restorePause)
 		pages := slices.DeleteFunc(r.diary.since(loss), func(p page) bool { return !p.byPut })
 		if len(pages) == 0 {
 			return errors.New("none is recorded")
@@ -111,7 +111,7 @@ func (r *run) awaitRefill(ctx context.Context) error {
 		_, err := r.cluster.Run(ctx, "backup", "assemble", path, "--from", r.bucketPath())
 		if err != nil {
 			r.note("%v", err)
-			rig.Pause(ctx, restorePause)
+			testbed.Sleep(ctx, restorePause)
 		}
 		return err
 	})

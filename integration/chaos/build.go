@@ -15,6 +15,7 @@ import (
 	"flotilla/integration/chaos/cover"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/mutant"
 	"flotilla/internal/testutil/testenv"
 )
@@ -73,7 +74,7 @@ func buildProgram(ctx context.Context, o options, dir string) error {
 
 func compile(ctx context.Context, source, out string, flags ...string) error {
 	args := append([]string{"build", "-C", source, "-buildvcs=false", "-ldflags=-w", "-o", out}, flags...)
-	_, err := rig.Output(exec.CommandContext(ctx, "go", append(args, testenv.ProgramPackage)...))
+	_, err := testbed.Output(exec.CommandContext(ctx, "go", append(args, testenv.ProgramPackage)...))
 	return err
 }
 
@@ -146,10 +147,10 @@ func buildRelease(ctx context.Context, source, commit string) (string, error) {
 	}
 	defer os.RemoveAll(tree)
 	archive := filepath.Join(tree, "source.tar")
-	if _, err := rig.Output(exec.CommandContext(ctx, "git", "-C", source, "archive", "-o", archive, commit)); err != nil {
+	if _, err := testbed.Output(exec.CommandContext(ctx, "git", "-C", source, "archive", "-o", archive, commit)); err != nil {
 		return "", err
 	}
-	if _, err := rig.Output(exec.CommandContext(ctx, "tar", "-xf", archive, "-C", tree)); err != nil {
+	if _, err := testbed.Output(exec.CommandContext(ctx, "tar", "-xf", archive, "-C", tree)); err != nil {
 		return "", err
 	}
 	partial := fmt.Sprintf("%s.%d", path, os.Getpid()) // another run may look for it meanwhile

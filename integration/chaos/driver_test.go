@@ -13,6 +13,7 @@ import (
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig/network"
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/mutant"
 	"flotilla/raft/wire"
 )
@@ -85,7 +86,7 @@ func TestShapesOfPartitions(t *testing.T) {
 }
 
 func TestVictimsCostOnlyTheCatalogItsMajority(t *testing.T) {
-	nodes := []*cluster.Node{{ID: 1}, {ID: 2}, {ID: 3}, {ID: 4}, {ID: 5}}
+	nodes := []*cluster.Node{testNode(1), testNode(2), testNode(3), testNode(4), testNode(5)}
 	group := func(voters ...wire.NodeID) protocol.GroupStatus { return protocol.GroupStatus{Voters: voters} }
 	for _, c := range []struct {
 		mortal            int
@@ -105,7 +106,7 @@ func TestVictimsCostOnlyTheCatalogItsMajority(t *testing.T) {
 
 func TestOnlyItsOwnFaultExplainsTheEndOfANode(t *testing.T) {
 	var e exits
-	struck, other := &cluster.Node{ID: 1}, &cluster.Node{ID: 2}
+	struck, other := testNode(1), testNode(2)
 	e.excuse(struck, &strike{}, wipeAndJoin, exitCorrupt)
 	if _, ok := e.explain(other, exitCorrupt); ok {
 		t.Error("the fault of one node explains the end of another")
@@ -161,3 +162,5 @@ func TestALeakIsToldFromWarmingUpAndFromSwings(t *testing.T) {
 		}
 	}
 }
+
+func testNode(id int) *cluster.Node { return &cluster.Node{Node: &testbed.Node{ID: id}} }

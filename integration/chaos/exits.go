@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/internal/testbed"
 )
 
 // The exit codes of flotilla that matter here; see docs/reference/interfaces.md.
@@ -100,10 +101,10 @@ func (e *exits) take(n *cluster.Node) remedy {
 }
 
 // exited judges a node that has ended by itself.
-func (r *run) exited(n *cluster.Node, exit cluster.Exit) {
+func (r *run) exited(n *cluster.Node, exit testbed.Exit) {
 	x, ok := r.exits.explain(n, exit.Code)
 	if !ok {
-		r.board.Reject(judgeExits, "node %d ended with code %d: %s", n.ID, exit.Code, exit.LastWords)
+		r.board.Reject(judgeExits, "node %d ended with code %d: %s", n.ID, exit.Code, exit.LastLines)
 		r.fail() // at once, so that nobody starts the node again
 		return
 	}

@@ -18,6 +18,7 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/schedule"
+	"flotilla/integration/internal/testbed"
 )
 
 // awaitHealing waits until every member is ready, every steady writer has been served, and status says that all is well.
@@ -129,7 +130,7 @@ func (r *run) witness(ctx context.Context, x *strike) error {
 		if x.Kind != schedule.Pause && n.Running() {
 			if err := n.Ready(ctx); err == nil {
 				return errors.New("it says that it is ready")
-			} else if !errors.Is(err, cluster.ErrRefused) {
+			} else if !errors.Is(err, testbed.ErrRefused) {
 				return err
 			}
 		}
@@ -171,7 +172,7 @@ const caughtPanic = "a bug has made work fail"
 // searchLog judges what n has logged since the last search. A node repairs a divergence or a loss within seconds, so status may
 // never show it.
 func (r *run) searchLog(n *cluster.Node) error {
-	log, err := os.Open(n.LogPath())
+	log, err := os.Open(n.Log())
 	if err != nil {
 		return err
 	}
@@ -259,7 +260,7 @@ func (r *run) lastChecks(ctx context.Context) error {
 	for _, n := range r.cluster.Members() {
 		r.board.Count(judgeExits, 1)
 		r.board.Count(judgeFiles, 1)
-		if _, err := r.cluster.Run(ctx, "offline", "verify", "--data", n.DataDir()); err != nil && ctx.Err() == nil {
+		if _, err := r.cluster.Run(ctx, "offline", "verify", "--data", n.Data); err != nil && ctx.Err() == nil {
 			r.board.Reject(judgeFiles, "node %d: %v", n.ID, err)
 			return errRejected
 		}

@@ -8,8 +8,8 @@ import (
 
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/schedule"
-	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/network"
+	"flotilla/integration/internal/testbed"
 )
 
 // disturb injects any fault of the network. Clients reach every node throughout, so they can ask one that is cut off.
@@ -54,7 +54,7 @@ func (r *run) pauseCut(ctx context.Context, x *strike) error {
 	}
 	err = errors.Join(x.nodes[0].Clock.Drift(0.01), r.pause(ctx, x))
 	x.nodes[0].Clock.Heal()
-	rig.Pause(ctx, 1500*time.Millisecond)
+	testbed.Sleep(ctx, 1500*time.Millisecond)
 	return errors.Join(err, heal())
 }
 

@@ -16,7 +16,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/cluster"
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 const (
@@ -128,7 +128,7 @@ func (r *run) checkMajority(ctx context.Context, x *strike, working []*cluster.N
 		return err
 	}
 	return demand("is backed up", func(ctx context.Context) error {
-		rig.Pause(ctx, restorePause)
+		testbed.Sleep(ctx, restorePause)
 		return r.inBucket(ctx, name, last.revision)
 	})
 }

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/internal/testbed"
 )
 
 func (r *run) join(ctx context.Context, x *strike) error {
@@ -73,7 +74,7 @@ func (r *run) insist(ctx context.Context, args ...string) error {
 			return err
 		}
 		err := r.cluster.Command(ctx, r.cluster.Members(), args...)
-		code := cluster.ExitCode(err)
+		code := testbed.ExitCode(err)
 		if unknown = unknown || code == exitUnknown; unknown && code == exitPrecondition {
 			return nil
 		}

@@ -18,6 +18,7 @@ import (
 	"flotilla/integration/chaos/load"
 	"flotilla/integration/chaos/report"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/raft/wire"
 )
 
@@ -46,7 +47,7 @@ type observer struct {
 
 // observe follows leaders and samples the processes until ctx ends.
 func (r *run) observe(ctx context.Context) {
-	for sampled := time.Now(); rig.Pause(ctx, lookInterval); {
+	for sampled := time.Now(); testbed.Sleep(ctx, lookInterval); {
 		members := r.cluster.Members()
 		claims := make([]map[uint64]uint64, len(members))
 		sample := time.Since(sampled) >= usageInterval

@@ -14,8 +14,8 @@ import (
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/schedule"
-	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/network"
+	"flotilla/integration/internal/testbed"
 )
 
 // takeCatalogDown takes the majority from group 0, and leaves a keyspace its own. Three nodes are too few for that.
@@ -48,7 +48,7 @@ func (r *run) takeCatalogDown(ctx context.Context, x *strike) error {
 	if err != nil {
 		return err
 	}
-	rig.Pause(ctx, x.For) // a node takes some time to conclude that group 0 is gone
+	testbed.Sleep(ctx, x.For) // a node takes some time to conclude that group 0 is gone
 	if err := r.checkMajorities(ctx, x, working, names); err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (r *run) crashInLoop(ctx context.Context, x *strike) error {
 				return err
 			}
 			_ = retry(looping, probeTime, n.Ready) // a node that does not get so far is killed all the same
-			rig.Pause(looping, loopLife)
+			testbed.Sleep(looping, loopLife)
 		}
 		return nil
 	})
@@ -161,7 +161,7 @@ func (r *run) crashInLoop(ctx context.Context, x *strike) error {
 		if err := each(ctx, names, func(ctx context.Context, name string) error { return r.checkExpiry(ctx, working[0], name) }); err != nil {
 			return err
 		}
-		rig.Pause(ctx, time.Until(end))
+		testbed.Sleep(ctx, time.Until(end))
 		return r.checkMajorities(ctx, x, working, names)
 	})
 	err = tasks.Wait()
@@ -173,7 +173,7 @@ func (r *run) crashInLoop(ctx context.Context, x *strike) error {
 func (r *run) checkExpiry(ctx context.Context, n *cluster.Node, name string) error {
 	var lease *pb.LeaseGrantResponse
 	return r.within(ctx, judgeMajority, "a lease without a holder ends in "+name, func(ctx context.Context) error {
-		rig.Pause(ctx, time.Second)
+		testbed.Sleep(ctx, time.Second)
 		return callNode(ctx, n, name, probeTime, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 			leases := pb.NewLeaseClient(conn)
 			if lease == nil {

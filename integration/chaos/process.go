@@ -9,7 +9,7 @@ import (
 
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/schedule"
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/crashpoint"
 )
 
@@ -27,9 +27,8 @@ func (r *run) restartLater(ctx context.Context, x *strike) error {
 }
 
 func (r *run) pause(ctx context.Context, x *strike) error {
-	x.nodes[0].Signal(syscall.SIGSTOP)
-	defer x.nodes[0].Signal(syscall.SIGCONT)
-	return r.hold(ctx, x)
+	n := x.nodes[0]
+	return errors.Join(n.Signal(syscall.SIGSTOP), r.hold(ctx, x), n.Signal(syscall.SIGCONT))
 }
 
 // upgrade replaces one node's program as docs/upgrading.md says.
@@ -61,7 +60,7 @@ const crashTime = 10 * time.Second
 // crash has a node kill itself at a crash point. Every other time, the power fails at that moment too.
 func (r *run) crash(ctx context.Context, x *strike) error {
 	n := x.nodes[0]
-	r.exits.excuse(n, x, restart, cluster.Killed)
+	r.exits.excuse(n, x, restart, testbed.Killed)
 	if err := n.CrashAt(crashpoint.Point(x.Variant)); err != nil {
 		return err
 	}
@@ -91,7 +90,7 @@ func (r *run) cutPower(ctx context.Context, x *strike) error {
 	for _, n := range x.nodes {
 		errs = append(errs, n.Disk.Slow(15*time.Millisecond))
 	}
-	rig.Pause(ctx, 200*time.Millisecond)
+	testbed.Sleep(ctx, 200*time.Millisecond)
 	cluster.Kill(x.nodes...)
 	for _, n := range x.nodes {
 		errs = append(errs, n.Disk.Slow(0))

@@ -259,7 +259,7 @@ func (r *run) keepEvidence() error {
 		for suffix, path := range map[string]string{"status.json": "/v1/status", "goroutines.txt": "/debug/pprof/goroutine?debug=2"} {
 			asking.Go(func() {
 				if body, err := n.Get(context.Background(), path); err == nil { // a node that is down has only its log
-					_ = os.WriteFile(strings.TrimSuffix(n.LogPath(), "log")+suffix, []byte(body), 0o644)
+					_ = os.WriteFile(strings.TrimSuffix(n.Log(), "log")+suffix, body, 0o644)
 				}
 			})
 		}

@@ -40,7 +40,7 @@ func (r *run) rot(ctx context.Context, x *strike) (err error) {
 			return err
 		}
 		r.board.Count(judgeRot, 1)
-		if _, err := r.cluster.Run(ctx, "offline", "verify", "--data", n.DataDir()); err != nil && ctx.Err() == nil {
+		if _, err := r.cluster.Run(ctx, "offline", "verify", "--data", n.Data); err != nil && ctx.Err() == nil {
 			r.board.Reject(judgeRot, "node %d is healthy after a whole scrub since %s, but: %v", n.ID, x.detail, err)
 			return errRejected
 		}

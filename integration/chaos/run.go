@@ -18,8 +18,8 @@ import (
 	"flotilla/integration/chaos/nameserver"
 	"flotilla/integration/chaos/report"
 	"flotilla/integration/chaos/schedule"
-	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/network"
+	"flotilla/integration/internal/testbed"
 )
 
 // The driver's own judges. Those of the clients are in package judge.
@@ -297,7 +297,7 @@ func (r *run) startLoad(ctx context.Context) error {
 
 func (r *run) loadNodes() (nodes []load.Node) {
 	for _, n := range r.cluster.Members() {
-		nodes = append(nodes, load.Node{ID: n.ID, Native: n.Peer(), Etcd: n.Etcd(), HTTP: n.URL()})
+		nodes = append(nodes, load.Node{ID: n.ID, Native: n.Peer, Etcd: n.Addr, HTTP: "http://" + n.HTTP})
 	}
 	return nodes
 }
@@ -365,7 +365,7 @@ func retry(ctx context.Context, limit time.Duration, try func(context.Context) e
 		bounded, cancel := context.WithTimeout(ctx, max(limit, 15*time.Second))
 		err := try(bounded)
 		cancel()
-		if err == nil || time.Now().After(end) || !rig.Pause(ctx, 200*time.Millisecond) {
+		if err == nil || time.Now().After(end) || !testbed.Sleep(ctx, 200*time.Millisecond) {
 			return err
 		}
 	}

@@ -13,7 +13,7 @@ import (
 
 	"flotilla/integration/chaos/cluster"
 	"flotilla/integration/chaos/schedule"
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 // strike is one fault on its way: the planned fault with the nodes that its ranks stand for.
@@ -150,7 +150,7 @@ func (r *run) rank(s schedule.Step, dice *rand.Rand) []*cluster.Node {
 
 // inject carries out x at its time, and records it.
 func (r *run) inject(ctx context.Context, x *strike) error {
-	if !rig.Pause(ctx, x.After) {
+	if !testbed.Sleep(ctx, x.After) {
 		return ctx.Err()
 	}
 	ids := cluster.IDs(x.nodes)
@@ -175,7 +175,7 @@ func (r *run) inject(ctx context.Context, x *strike) error {
 
 // hold lets a fault act for its time, and if it is to be witnessed, until status and health report it.
 func (r *run) hold(ctx context.Context, x *strike) error {
-	if !rig.Pause(ctx, x.For) {
+	if !testbed.Sleep(ctx, x.For) {
 		return ctx.Err()
 	}
 	if x.witness && !r.cluster.IsEtcd() {

@@ -14,6 +14,7 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/cluster"
+	"flotilla/integration/internal/testbed"
 )
 
 // Every tenant's keyspace has the same keys, whether it was made and filled or imported.
@@ -175,7 +176,7 @@ func (r *run) importAt(ctx context.Context, nodes []*cluster.Node) string {
 	defer cancel()
 	name := r.tenants.newName()
 	err := r.cluster.Command(ctx, nodes, "keyspace", "import", name, r.exportPath())
-	switch cluster.ExitCode(err) {
+	switch testbed.ExitCode(err) {
 	case 0:
 		r.tenants.note(name, present)
 		return name

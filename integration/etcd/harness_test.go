@@ -4,7 +4,6 @@ import (
 	"context"
 	"flag"
 	"log"
-	"os"
 	"strings"
 	"testing"
 
@@ -55,21 +54,7 @@ func onlyFlotilla(t testing.TB) {
 // start runs a cluster that ends with the test. If the test fails, data and logs are kept.
 func start(t testing.TB, o rig.Options) *rig.Cluster {
 	t.Helper()
-	dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-etcd-")
-	must(t, err)
-	c, err := rig.Start(t.Context(), dir, o)
-	must(t, err)
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-		if t.Failed() {
-			t.Logf("data and logs of %s are kept in %s", o.Server.Name, dir)
-			return
-		}
-		must(t, os.RemoveAll(dir))
-	})
-	return c
+	return rig.StartInTest(t, testenv.FastDir(), o)
 }
 
 // startOne runs a cluster of one node. Its leader never changes, so no call has an unknown outcome.

@@ -119,15 +119,15 @@ func watchMemory(ctx context.Context, t *testing.T, m *rig.Member) {
 		_, _ = fmt.Sscan(rest, &kib)
 		peak = max(peak, kib>>10)
 	}
-	if t.Logf("node %s had %d MiB at most", m.ID, peak); peak > nodeMiB {
-		t.Errorf("node %s has exceeded its %d MiB", m.ID, nodeMiB)
+	if t.Logf("node %d had %d MiB at most", m.ID, peak); peak > nodeMiB {
+		t.Errorf("node %d has exceeded its %d MiB", m.ID, nodeMiB)
 	}
 }
 
 func watchReadiness(ctx context.Context, t *testing.T, m *rig.Member) {
 	for rig.Pause(ctx, 200*time.Millisecond) {
 		if err := askReady(ctx, m); err != nil && ctx.Err() == nil {
-			t.Errorf("node %s, at %s: %v", m.ID, time.Now().Format(time.TimeOnly), err)
+			t.Errorf("node %d, at %s: %v", m.ID, time.Now().Format(time.TimeOnly), err)
 			return
 		}
 	}

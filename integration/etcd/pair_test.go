@@ -74,7 +74,7 @@ func (p *pair) same(request, want, got any) {
 	if diff == "" {
 		return
 	}
-	p.t.Errorf("%sas %q at node %s: %T %.1500s\n(-etcd +subject) %.2500s", p.where, p.caller, p.subject.node.ID, request, fmt.Sprint(request), diff)
+	p.t.Errorf("%sas %q at node %d: %T %.1500s\n(-etcd +subject) %.2500s", p.where, p.caller, p.subject.node.ID, request, fmt.Sprint(request), diff)
 	if p.differences++; p.differences == *maxDifferences {
 		p.t.FailNow()
 	}

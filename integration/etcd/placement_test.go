@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -55,23 +54,10 @@ func (f *fleet) admin(args ...string) {
 	must(f.t, err)
 }
 
-func askNode(ctx context.Context, m *rig.Member, path string) ([]byte, error) {
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+m.HTTP+path, nil)
-	if err != nil {
-		return nil, err
-	}
-	response, err := http.DefaultClient.Do(request)
-	if err != nil {
-		return nil, err
-	}
-	defer response.Body.Close()
-	return io.ReadAll(response.Body)
-}
-
 // groups returns the keyspaces' groups by name, as a survey at m has them.
 func groups(ctx context.Context, m *rig.Member) (map[string]protocol.GroupStatus, error) {
 	var status protocol.Status
-	body, err := askNode(ctx, m, "/v1/status")
+	body, err := m.Get(ctx, "/v1/status")
 	if err == nil {
 		err = json.Unmarshal(body, &status)
 	}
@@ -259,7 +245,7 @@ func TestReplicationRisesAndFalls(t *testing.T) {
 // counters returns the sum of some metrics at each node.
 func (f *fleet) counters(names ...string) (sums []float64) {
 	for _, m := range f.Members {
-		body, err := askNode(patient(f.t), m, "/metrics")
+		body, err := m.Get(patient(f.t), "/metrics")
 		must(f.t, err)
 		sum := 0.0
 		for line := range strings.Lines(string(body)) {

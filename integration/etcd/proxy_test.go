@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"flotilla/integration"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -18,9 +18,8 @@ func TestCallersOfGRPCProxyHaveTheirOwnRights(t *testing.T) {
 	t.Parallel()
 	onlyFlotilla(t)
 	c, ctx := start(t, rig.Options{Server: subject, Nodes: 1, Secure: true}), patient(t)
-	addr, held, err := integration.ReservePort("tcp")
+	addr, err := c.ReservePort("tcp")
 	must(t, err)
-	defer held.Close()
 	proxyArgs := func(role string) []string {
 		dir, err := c.Certificate(ctx, role, "--role", role, "--keyspace", rig.Default)
 		must(t, err)
@@ -35,7 +34,7 @@ func TestCallersOfGRPCProxyHaveTheirOwnRights(t *testing.T) {
 	}
 	bin, err := rig.Etcd.Path()
 	must(t, err)
-	proxy, err := integration.StartProcess(bin, filepath.Join(c.Dir, "proxy.log"), nil, proxyArgs("proxy")...)
+	proxy, err := testbed.StartProcess(bin, filepath.Join(c.Dir, "proxy.log"), proxyArgs("proxy")...)
 	must(t, err)
 	defer func() { must(t, proxy.Kill()) }()
 

@@ -104,7 +104,7 @@ func (s *side) checkMember(ctx context.Context) error {
 	}
 	for _, h := range []*pb.ResponseHeader{read.Header, st.Header, list.Header} {
 		if h.RaftTerm != st.RaftTerm || h.MemberId != s.member || h.ClusterId != read.Header.ClusterId {
-			return fmt.Errorf("%s %s: the header %v does not fit the status %v", s.Server.Name, s.node.ID, h, st)
+			return fmt.Errorf("%s %d: the header %v does not fit the status %v", s.Server.Name, s.node.ID, h, st)
 		}
 	}
 	urls := map[uint64]string{}
@@ -112,7 +112,7 @@ func (s *side) checkMember(ctx context.Context) error {
 		urls[m.ID] = fmt.Sprint(m.ClientURLs)
 	}
 	if len(urls) != len(s.Members) || urls[s.member] != "[http://"+s.node.Addr+"]" || urls[st.Leader] == "" {
-		return fmt.Errorf("%s %s: the members %v do not fit the status %v", s.Server.Name, s.node.ID, list.Members, st)
+		return fmt.Errorf("%s %d: the members %v do not fit the status %v", s.Server.Name, s.node.ID, list.Members, st)
 	}
 	return nil
 }

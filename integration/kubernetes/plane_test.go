@@ -5,7 +5,6 @@ package kubernetes
 import (
 	"context"
 	"net/http"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -13,8 +12,8 @@ import (
 	core "k8s.io/client-go/kubernetes/typed/core/v1"
 	"k8s.io/client-go/rest"
 
-	"flotilla/integration"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 func must(t *testing.T, err error) {
@@ -38,33 +37,12 @@ func timed(t *testing.T, what string, f func()) {
 	t.Logf("%s: %v", what, time.Since(began).Round(time.Millisecond))
 }
 
-// workDir returns a new directory. If the test fails, it is kept for its logs.
-func workDir(t *testing.T) string {
-	dir, err := os.MkdirTemp("", "flotilla-kubernetes-")
-	must(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Log("kept", dir)
-			return
-		}
-		must(t, os.RemoveAll(dir))
-	})
-	return dir
-}
-
-func startCluster(t *testing.T, o rig.Options) *rig.Cluster {
-	c, err := rig.Start(t.Context(), workDir(t), o)
-	must(t, err)
-	t.Cleanup(func() { must(t, c.Close()) })
-	return c
-}
-
 func startFlotilla(t *testing.T) *rig.Cluster {
-	return startCluster(t, rig.Options{Server: rig.Flotilla, Nodes: 3, TLS: true, Flags: []string{"--etcd-watch-progress-interval", "5s"}})
+	return rig.StartInTest(t, "", rig.Options{Server: rig.Flotilla, Nodes: 3, TLS: true, Flags: []string{"--etcd-watch-progress-interval", "5s"}})
 }
 
 func startEtcd(t *testing.T, flags ...string) *rig.Cluster {
-	return startCluster(t, rig.Options{Server: rig.Etcd, Nodes: 1, Flags: flags})
+	return rig.StartInTest(t, "", rig.Options{Server: rig.Etcd, Nodes: 1, Flags: flags})
 }
 
 // keyspaceFlags issues a certificate for a keyspace, and returns the flags that put an API server on it.
@@ -80,12 +58,12 @@ func keyspaceFlags(t *testing.T, c *rig.Cluster, keyspace string) []string {
 // plane is a running kube-apiserver and a client of it.
 type plane struct {
 	*core.CoreV1Client
-	process *integration.Process
+	process *testbed.Process
 }
 
 // startPlane runs an API server on loopback and waits until it is ready.
 func startPlane(t *testing.T, flags ...string) *plane {
-	server, err := rig.StartAPIServer(t.Context(), workDir(t), flags...)
+	server, err := rig.StartAPIServer(t.Context(), testbed.TempDir(t, "", "flotilla-kubernetes-"), flags...)
 	must(t, err)
 	t.Cleanup(func() { must(t, server.Close()) })
 	trust := rest.TLSClientConfig{CAFile: server.CAFile}

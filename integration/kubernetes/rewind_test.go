@@ -14,6 +14,7 @@ import (
 	meta "k8s.io/apimachinery/pkg/apis/meta/v1"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 // TestRewind follows "Undo a mistake" in docs/kubernetes.md. The API server keeps running, with its watch cache.
@@ -21,7 +22,7 @@ func TestRewind(t *testing.T) {
 	ctx, c := t.Context(), startFlotilla(t)
 	ran := func(_ string, err error) { t.Helper(); must(t, err) }
 	ran(c.Admin(ctx, "keyspace", "create", "prod"))
-	ran(c.Admin(ctx, "backup", "configure", "--to", filepath.Join(workDir(t), "bucket")))
+	ran(c.Admin(ctx, "backup", "configure", "--to", filepath.Join(testbed.TempDir(t, "", "flotilla-kubernetes-"), "bucket")))
 	p := startPlane(t, keyspaceFlags(t, c, "prod")...)
 	must(t, p.fill(ctx, "shop", "shop", 0, 50))
 	want, _ := p.list(t, 0)

@@ -74,7 +74,7 @@ func run(o options, isolation network.Isolation) (err error) {
 	s.cluster, err = cluster.New(ctx, cluster.Config{
 		Dir: dir, LogDir: filepath.Join(dir, "logs"), Program: cluster.Program{Path: program}, Founder: cluster.Program{Path: program},
 		Nodes: o.nodes, Replication: 3, Network: wires, Disk: disk.Plain, Defaults: true,
-		Env: func(int) []string { return nil }, Exited: s.exited,
+		Exited: s.exited,
 	})
 	if err != nil {
 		return err

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"flotilla/integration/chaos/cluster"
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/server/backup"
 )
 
@@ -31,7 +31,7 @@ func (s *scenario) expect(up []*cluster.Node) {
 // followTenants measures the delays of all keyspaces until ctx ends. It reads the bucket itself, and asks no node.
 func (s *scenario) followTenants(ctx context.Context, reader *backup.Reader) {
 	defer reader.Close()
-	for rig.Pause(ctx, lookInterval) {
+	for testbed.Sleep(ctx, lookInterval) {
 		now := time.Now() // before the listing, so that a slow one is not held against the nodes
 		spans, err := reader.List(ctx, "")
 		if ctx.Err() != nil {
@@ -55,7 +55,7 @@ func (s *scenario) followTenants(ctx context.Context, reader *backup.Reader) {
 
 // followReadiness measures for how long n is up but asks for no traffic, until ctx ends.
 func (s *scenario) followReadiness(ctx context.Context, n *cluster.Node) {
-	for fine := time.Now(); rig.Pause(ctx, lookInterval); {
+	for fine := time.Now(); testbed.Sleep(ctx, lookInterval); {
 		if n.Ready(ctx) == nil || ctx.Err() != nil || !slices.Contains(*s.up.Load(), n) {
 			fine = time.Now()
 			continue
@@ -68,8 +68,8 @@ func (s *scenario) followReadiness(ctx context.Context, n *cluster.Node) {
 const exitRemoved = 10
 
 // exited judges a node that has ended by itself.
-func (s *scenario) exited(n *cluster.Node, exit cluster.Exit) {
-	words := fmt.Errorf("node %d ended with code %d: %s", n.ID, exit.Code, exit.LastWords)
+func (s *scenario) exited(n *cluster.Node, exit testbed.Exit) {
+	words := fmt.Errorf("node %d ended with code %d: %s", n.ID, exit.Code, exit.LastLines)
 	if up := s.up.Load(); up != nil && !slices.Contains(*up, n) && exit.Code == exitRemoved {
 		say("%v", words)
 	} else {

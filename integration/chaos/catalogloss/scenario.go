@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"flotilla/integration/chaos/cluster"
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/server/backup"
 	"flotilla/server/backup/bucket"
 )
@@ -53,7 +53,7 @@ func (s *scenario) insist(ctx context.Context, what string, try func(context.Con
 		if cancel(); err == nil {
 			return nil
 		}
-		if time.Now().After(end) || errors.Is(err, cluster.ErrStaleExport) || !rig.Pause(ctx, lookInterval) {
+		if time.Now().After(end) || errors.Is(err, cluster.ErrStaleExport) || !testbed.Sleep(ctx, lookInterval) {
 			return fmt.Errorf("%s: %w", what, err)
 		}
 	}
@@ -153,7 +153,7 @@ func (s *scenario) startMonitors(ctx context.Context) error {
 }
 
 // settle lets the clients work for so long that a backup which has stopped would miss its bound.
-func (s *scenario) settle(ctx context.Context) { rig.Pause(ctx, s.pace+s.lag+2*lookInterval) }
+func (s *scenario) settle(ctx context.Context) { testbed.Sleep(ctx, s.pace+s.lag+2*lookInterval) }
 
 // learnGroups waits until no keyspace moves, and notes which will keep their majority.
 func (s *scenario) learnGroups(ctx context.Context) error {
@@ -190,7 +190,7 @@ func (s *scenario) outage(ctx context.Context) error {
 	say("%d of %d keyspaces keep their majority", len(s.kept), len(s.tenants))
 	s.settle(ctx)
 	s.figures.begin("without group 0", someMayFail)
-	rig.Pause(ctx, max(s.pace, time.Until(began.Add(s.length*2/5))))
+	testbed.Sleep(ctx, max(s.pace, time.Until(began.Add(s.length*2/5))))
 	s.export(ctx, s.kept[:min(len(s.kept), 10)])
 	for _, n := range s.survivors {
 		s.figures.begin(fmt.Sprint("SIGTERM and start of node ", n.ID), someMayFail)
@@ -216,7 +216,7 @@ func (s *scenario) outage(ctx context.Context) error {
 		return err
 	}))
 	s.export(ctx, s.kept)
-	rig.Pause(ctx, time.Until(began.Add(s.length)))
+	testbed.Sleep(ctx, time.Until(began.Add(s.length)))
 	s.audit(ctx)
 	if s.cluster.Command(ctx, s.survivors, "keyspace", "create", "too-early") == nil {
 		return errors.New("a keyspace was created, so group 0 has not lost its majority")
@@ -232,7 +232,7 @@ func (s *scenario) startSurvivors(ctx context.Context) error {
 	}
 	for _, n := range s.survivors {
 		err := s.insist(ctx, "start a survivor", func(ctx context.Context) error {
-			if err := n.Ready(ctx); !errors.Is(err, cluster.ErrRefused) {
+			if err := n.Ready(ctx); !errors.Is(err, testbed.ErrRefused) {
 				return err
 			}
 			return nil

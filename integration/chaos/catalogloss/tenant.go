@@ -14,7 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"flotilla/client/protocol"
-	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 const (
@@ -82,7 +82,7 @@ func (t *tenant) watch(ctx context.Context) {
 
 // work takes turns until ctx ends.
 func (t *tenant) work(ctx context.Context, pace time.Duration) {
-	for n, pause := 0, rand.N(pace); rig.Pause(ctx, pause); n++ {
+	for n, pause := 0, rand.N(pace); testbed.Sleep(ctx, pause); n++ {
 		t.mu.Lock()
 		if t.waiting.IsZero() {
 			t.waiting = time.Now()

@@ -1,19 +1,15 @@
-// Package cluster runs the nodes of a chaos run: real processes of flotilla or etcd, each with a network, a disk and a clock of its
-// own. It starts and stops them as an operator would, and asks them what an operator can ask. It injects nothing and judges nothing.
+// Package cluster is the testbed of a chaos run: each node of flotilla or etcd has a network, a disk and a clock of its own.
+// It queries the nodes as an operator would. It injects no faults and checks nothing.
 package cluster
 
 import (
 	"context"
-	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
-	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
 	"sync"
 
 	"flotilla/client/protocol"
@@ -21,6 +17,7 @@ import (
 	"flotilla/integration/chaos/disk"
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/etcd/rig/network"
+	"flotilla/integration/internal/testbed"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
 )
@@ -28,7 +25,7 @@ import (
 // Groups is the number of groups of kv. Their ids begin at 1.
 const Groups = 2
 
-// MemoryMiB is the memory of a node: the least that flotilla takes. Its caches and batches shrink with it.
+// MemoryMiB is the memory of a node: the minimum that flotilla accepts. Its caches and batches shrink with it.
 const MemoryMiB = 128
 
 // Config describes a cluster.
@@ -39,7 +36,7 @@ type Config struct {
 	Program Program
 	// Founder is what the first nodes begin with.
 	Founder Program
-	// Env returns what is added to the environment of a node.
+	// Env, if set, returns what is added to the environment of a node.
 	Env                func(node int) []string
 	Nodes, Replication int
 	// Zones is the number of zones, or 0.
@@ -53,7 +50,7 @@ type Config struct {
 	Disk func(dir string, seed uint64) (*disk.Disk, error)
 	Seed uint64
 	// Exited is called when a process ends that neither Kill nor Stop has ended, before Node.Running says so.
-	Exited func(*Node, Exit)
+	Exited func(*Node, testbed.Exit)
 }
 
 // Program is an executable that a node can run.
@@ -69,38 +66,42 @@ const Etcd = "etcd"
 // Cluster is the set of members. Its methods are safe for concurrent use, but only one may add a member at a time.
 type Cluster struct {
 	Config
+	bed *testbed.Cluster
 	// NativeTLS, EtcdTLS and HTTP let a client do everything. For etcd the first two are nil.
 	NativeTLS, EtcdTLS *tls.Config
 	HTTP               *http.Client
-	founders           []*Node
 
 	mu struct {
 		sync.Mutex
 		members []*Node
-		lastID  int
 	}
 }
 
 // New prepares the founders, and starts none.
-func New(ctx context.Context, cfg Config) (*Cluster, error) {
-	c := &Cluster{Config: cfg}
-	token := rand.Text()
-	c.HTTP = &http.Client{Transport: bearer{token, &http.Transport{}}}
-	if err := errors.Join(os.MkdirAll(c.LogDir, 0o755), os.WriteFile(c.path("token"), []byte(token), 0o600)); err != nil {
+func New(ctx context.Context, cfg Config) (c *Cluster, err error) {
+	c = &Cluster{Config: cfg}
+	bed := testbed.Config{Dir: c.Dir, LogDir: c.LogDir, Bin: c.Program.Path, PublicHTTP: true, HTTPTimeout: httpTimeout}
+	if c.IsEtcd() {
+		bed.Bin, bed.EtcdBin = "", c.Program.Path
+	}
+	if c.bed, err = testbed.New(ctx, bed); err != nil {
 		return nil, err
 	}
+	c.HTTP = &http.Client{Transport: bearer{c.bed.Token, &http.Transport{}}}
 	if !c.IsEtcd() {
-		if err := c.makeAuthority(ctx); err != nil {
+		source, err := pki.OpenClient(c.bed.AdminCertificate(), "flotilla")
+		if err != nil {
+			return nil, err
+		}
+		c.NativeTLS = source.DialNode(pki.ClientProtocol, wire.NoNode)
+		if c.EtcdTLS, err = rig.ClientTLS(c.bed.AdminCertificate(), ""); err != nil {
 			return nil, err
 		}
 	}
 	for range c.Nodes {
-		n, err := c.Add(ctx)
-		if err != nil {
+		if _, err := c.add(ctx, testbed.Found, &c.Founder); err != nil {
 			return nil, errors.Join(err, c.Close())
 		}
-		n.mu.program, n.mu.founder = c.Founder, true
-		c.founders = append(c.founders, n)
 	}
 	return c, nil
 }
@@ -108,50 +109,34 @@ func New(ctx context.Context, cfg Config) (*Cluster, error) {
 // IsEtcd reports whether the nodes are etcd's.
 func (c *Cluster) IsEtcd() bool { return c.Program.Version == Etcd }
 
-func (c *Cluster) path(name string) string { return filepath.Join(c.Dir, name) }
-
-func (c *Cluster) makeAuthority(ctx context.Context) error {
-	if _, err := c.Run(ctx, "cert", "init", "--out", c.path("ca")); err != nil {
-		return err
-	}
-	if _, err := c.Run(ctx, "cert", "client", "--ca", c.path("ca"), "--out", c.path("tls-client")); err != nil {
-		return err
-	}
-	source, err := pki.OpenClient(c.path("tls-client"), "flotilla")
-	if err != nil {
-		return err
-	}
-	c.NativeTLS = source.DialNode(pki.ClientProtocol, wire.NoNode)
-	c.EtcdTLS, err = rig.ClientTLS(c.path("tls-client"), "")
-	return err
+// Add prepares one more member, under an id that was never used. It joins when it is started.
+func (c *Cluster) Add(ctx context.Context) (*Node, error) {
+	return c.add(ctx, testbed.Join, &c.Program)
 }
 
-// Add prepares one more member, under an id that was never used. It joins when it is started.
-func (c *Cluster) Add(ctx context.Context) (n *Node, err error) {
-	c.mu.Lock()
-	c.mu.lastID++
-	n = &Node{ID: c.mu.lastID, Zone: c.smallestZone(), cluster: c}
-	c.mu.Unlock()
-	n.mu.program = c.Program
-	if n.place, err = c.Network.Add(n.ID); err != nil {
+func (c *Cluster) add(ctx context.Context, origin testbed.Origin, program *Program) (*Node, error) {
+	n, id := &Node{cluster: c}, c.bed.NextID()
+	n.program.Store(program)
+	place, err := c.Network.Add(id)
+	if err != nil {
 		return nil, err
 	}
-	if !c.IsEtcd() {
-		hosts := n.place.Addr().String() + "," + rig.ServerName("*")
-		_, err := c.Run(ctx, "cert", "node", "--ca", c.path("ca"), "--node-id", strconv.Itoa(n.ID), "--host", hosts, "--out", n.path("tls"))
-		if err != nil {
-			return nil, err
-		}
-	}
-	if n.Clock, err = clock.New(n.path("clock")); err != nil {
+	if n.Clock, err = clock.New(c.bed.Path(fmt.Sprint("clock-", id))); err != nil {
 		return nil, err
 	}
-	if n.Disk, err = c.Disk(n.path("disk"), c.Seed+uint64(n.ID)<<32); err != nil {
-		return nil, errors.Join(fmt.Errorf("make the disk of node %d: %w", n.ID, err), n.Clock.Close())
+	if n.Disk, err = c.Disk(c.bed.Path(fmt.Sprint("disk-", id)), c.Seed+uint64(id)<<32); err != nil {
+		return nil, errors.Join(fmt.Errorf("make the disk of node %d: %w", id, err), n.Clock.Close())
+	}
+	cfg := testbed.NodeConfig{Origin: origin, Place: place, Disk: n.Disk, Crashpoints: true, Exited: func(e testbed.Exit) { c.Exited(n, e) }}
+	if c.HostName != nil {
+		cfg.HostName = c.HostName(place.Addr())
+	}
+	if n.Node, err = c.bed.Add(ctx, cfg); err != nil {
+		return nil, errors.Join(err, n.Disk.Close(), n.Clock.Close())
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.mu.members = append(c.mu.members, n)
+	n.Zone, c.mu.members = c.smallestZone(), append(c.mu.members, n)
 	return n, nil
 }
 
@@ -176,24 +161,19 @@ func (c *Cluster) Members() []*Node {
 	return slices.Clone(c.mu.members)
 }
 
-// Retire ends n and gives up its disk. It does not tell the other members.
+// Retire ends n and releases its disk. The other members are not notified.
 func (c *Cluster) Retire(n *Node) error {
 	c.mu.Lock()
 	c.mu.members = slices.DeleteFunc(c.mu.members, func(m *Node) bool { return m == n })
 	c.mu.Unlock()
-	Kill(n)
-	return errors.Join(n.Disk.Close(), n.Clock.Close())
+	return errors.Join(c.bed.Retire(n.Node), n.Clock.Close())
 }
 
 // Close retires all members.
 func (c *Cluster) Close() error {
-	var errs []error
 	Kill(c.Members()...)
-	for _, n := range c.Members() {
-		errs = append(errs, c.Retire(n))
-	}
 	c.HTTP.CloseIdleConnections()
-	return errors.Join(errs...)
+	return errors.Join(append(testbed.Map(c.Members(), c.Retire), c.bed.Close())...)
 }
 
 // Without returns the members that are not among nodes.
@@ -213,9 +193,4 @@ func HaveMajority(nodes []*Node, g protocol.GroupStatus) bool {
 }
 
 // IDs returns the ids of nodes.
-func IDs(nodes []*Node) (ids []int) {
-	for _, n := range nodes {
-		ids = append(ids, n.ID)
-	}
-	return ids
-}
+func IDs(nodes []*Node) []int { return testbed.Map(nodes, func(n *Node) int { return n.ID }) }

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -15,74 +14,54 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"flotilla/integration"
-	"flotilla/internal/testutil/testenv"
+	"flotilla/integration/internal/testbed"
 )
 
 // server is a cluster of one real node, with its data on a mounted disk.
 type server struct {
-	t                *testing.T
-	disk             *Disk
-	dir, bin         string
-	peer, http, etcd string
-	process          *integration.Process
-	client           *clientv3.Client
+	t       *testing.T
+	disk    *Disk
+	cluster *testbed.Cluster
+	node    *testbed.Node
+	client  *clientv3.Client
 
 	mu           sync.Mutex
 	acknowledged map[string]string
 }
 
+// newServer has the node make its data directory on the disk, so that the directory's own name is at stake too.
 func newServer(t *testing.T, d *Disk) *server {
-	s := &server{t: t, disk: d, dir: t.TempDir(), acknowledged: map[string]string{}}
-	s.bin = filepath.Join(s.dir, "flotilla")
-	t.Chdir("../../..") // the program is built with the dependencies of its own module
-	must(t, testenv.BuildProgram(s.bin))
-	s.run("cert", "init", "--out", "ca")
-	s.run("cert", "node", "--ca", "ca", "--node-id", "1", "--host", "127.0.0.1", "--out", "node")
-	s.run("cert", "client", "--ca", "ca", "--out", "client")
-	reserve := func(network string) string {
-		addr, held, err := integration.ReservePort(network)
-		must(t, err)
-		t.Cleanup(func() { must(t, held.Close()) })
-		return addr
-	}
-	s.peer, s.http, s.etcd = reserve("udp"), reserve("tcp"), reserve("tcp")
-	t.Cleanup(s.kill)
+	s := &server{t: t, disk: d, acknowledged: map[string]string{}}
+	bin, err := testbed.Flotilla.Path()
+	must(t, err)
+	s.cluster, err = testbed.New(t.Context(), testbed.Config{Dir: t.TempDir(), Bin: bin})
+	must(t, err)
+	s.node, err = s.cluster.Add(t.Context(), testbed.NodeConfig{Origin: testbed.Bootstrap})
+	must(t, err)
+	s.node.Data = filepath.Join(d.Dir(), "data")
+	s.node.AddFlags("--groups", "1", "--etcd-listen", s.node.Addr, "--heartbeat", "20ms", "--election-timeout", "200ms")
+	t.Cleanup(func() {
+		s.kill()
+		must(t, s.cluster.Close())
+	})
 	return s
-}
-
-func (s *server) command(args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(s.t.Context(), s.bin, args...)
-	cmd.Dir = s.dir
-	return cmd
-}
-
-func (s *server) run(args ...string) string {
-	s.t.Helper()
-	out, err := s.command(args...).CombinedOutput()
-	if err != nil {
-		s.t.Fatalf("flotilla %v: %v: %s", args, err, out)
-	}
-	return strings.TrimSpace(string(out))
 }
 
 func (s *server) administer(args ...string) string {
 	s.t.Helper()
-	return s.run(append(args, "--endpoints", s.peer, "--tls-dir", "client", "--timeout", timeout.String())...)
+	out, err := s.cluster.Run(s.t.Context(), s.cluster.ClientArgs(s.cluster.Peers(), timeout, args...)...)
+	must(s.t, err)
+	return out
 }
 
-// start has the node make its data directory, so that the directory's own name is at stake too.
 func (s *server) start() {
 	s.t.Helper()
-	var err error
-	s.process, err = integration.StartProcess(s.bin, filepath.Join(s.dir, "log"), nil, "serve", "--bootstrap", "--node-id", "1",
-		"--data", filepath.Join(s.disk.Dir(), "data"), "--tls-dir", filepath.Join(s.dir, "node"), "--groups", "1",
-		"--listen", s.peer, "--http", s.http, "--etcd-listen", s.etcd, "--heartbeat", "20ms", "--election-timeout", "200ms")
-	must(s.t, err)
+	must(s.t, s.node.Start())
 	ctx, cancel := context.WithTimeout(s.t.Context(), timeout)
 	defer cancel()
-	must(s.t, s.process.WaitReady(ctx))
-	s.client, err = clientv3.New(clientv3.Config{Endpoints: []string{s.etcd}, Logger: zap.NewNop()})
+	must(s.t, s.node.WaitReady(ctx))
+	var err error
+	s.client, err = clientv3.New(clientv3.Config{Endpoints: []string{s.node.Addr}, Logger: zap.NewNop()})
 	must(s.t, err)
 }
 
@@ -95,13 +74,11 @@ func (s *server) createKeyspace() string {
 }
 
 func (s *server) kill() {
-	if s.process != nil {
-		_ = s.process.Kill() // it may have ended by itself
-	}
+	testbed.Kill(s.node)
 	if s.client != nil {
 		_ = s.client.Close() // tells only that its calls were cancelled
 	}
-	s.process, s.client = nil, nil
+	s.client = nil
 }
 
 func (s *server) count() int {
@@ -175,10 +152,9 @@ func (s *server) verify(seed uint64, damage func(*Disk) (string, error)) (words 
 	must(s.t, errors.Join(err, s.disk.CopyTo(d.Dir())))
 	words, err = damage(d)
 	must(s.t, err)
-	out, err := s.command("offline", "verify", "--data", filepath.Join(d.Dir(), "data")).CombinedOutput()
+	out, err := testbed.Flotilla.Command(s.t.Context(), "offline", "verify", "--data", filepath.Join(d.Dir(), "data")).CombinedOutput()
 	const exitDamaged = 9
-	var exit *exec.ExitError
-	if err != nil && (!errors.As(err, &exit) || exit.ExitCode() != exitDamaged) {
+	if err != nil && testbed.ExitCode(err) != exitDamaged {
 		s.t.Fatalf("offline verify after %s: %v: %s", words, err, out)
 	}
 	return fmt.Sprintf("%s: %s", words, out), err == nil

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -161,7 +162,7 @@ func (c *cluster) profile(name string) (wait func() error) {
 	}
 	for _, m := range c.Members {
 		g.Go(func() error {
-			file := filepath.Join(*profiles, strings.ReplaceAll(name, "/", "-")+".node"+m.ID)
+			file := filepath.Join(*profiles, strings.ReplaceAll(name, "/", "-")+".node"+strconv.Itoa(m.ID))
 			return errors.Join(os.MkdirAll(*profiles, 0o755),
 				download(m, fmt.Sprintf("profile?seconds=%.0f", max(1, duration.Seconds())), file+".cpu"),
 				download(m, "heap", file+".heap"))

@@ -152,7 +152,7 @@ func serves(ctx context.Context, m *rig.Member, client *clientv3.Client, keys, m
 		return err
 	}
 	if kept, err := keptMiB(m); err != nil || kept < float64(mib)*0.9 { // a node without a replica could pass the read on
-		return errors.Join(fmt.Errorf("node %s has only %.0f MiB on disk", m.ID, kept), err)
+		return errors.Join(fmt.Errorf("node %d has only %.0f MiB on disk", m.ID, kept), err)
 	}
 	r, err := client.Get(ctx, key(keys-1))
 	if err == nil && r.Count != 1 {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 var (
@@ -120,7 +121,7 @@ const noiseAt = "BENCH_NOISE_AT"
 func noiseFromOutside(ctx context.Context, kind string, endpoints ...string) (perSecond float64, err error) {
 	cmd := exec.CommandContext(ctx, "/proc/self/exe", os.Args[1:]...)
 	cmd.Env = append(os.Environ(), noiseAt+"="+kind+" "+strings.Join(endpoints, ","))
-	out, err := rig.Output(cmd)
+	out, err := testbed.Output(cmd)
 	if err != nil {
 		return 0, err
 	}

@@ -17,6 +17,7 @@ import (
 	"testing"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/testenv"
 )
 
@@ -187,7 +188,7 @@ func withSubtests(results map[string]result, test string) map[string]result {
 
 func output(t *testing.T, program string, args ...string) string {
 	t.Helper()
-	out, err := rig.Output(exec.CommandContext(t.Context(), program, args...))
+	out, err := testbed.Output(exec.CommandContext(t.Context(), program, args...))
 	must(t, err)
 	return strings.TrimSpace(out)
 }

@@ -39,7 +39,7 @@ func (w *world) requireSame(what string, list listing) {
 	var want []string
 	for _, m := range w.target.running() {
 		target := w.target.client(m)
-		w.within(rig.Timeout/2, fmt.Sprintf("equal %s at node %s", what, m.ID), func(context.Context) error {
+		w.within(rig.Timeout/2, fmt.Sprintf("equal %s at node %d", what, m.ID), func(context.Context) error {
 			ctx := w.patient()
 			got, err := list(ctx, target)
 			if err != nil || want != nil && slices.Equal(got, want) {

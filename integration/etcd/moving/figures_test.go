@@ -117,7 +117,7 @@ func (w *world) coresDuring(span time.Duration, sites ...*site) (cores []float64
 		for _, m := range w.target.Members {
 			profiling.Go(func() error {
 				profile, err := m.Get(w.t.Context(), fmt.Sprint("/debug/pprof/profile?seconds=", span.Seconds()))
-				return errors.Join(err, os.WriteFile(filepath.Join(*profiles, w.t.Name()+"-"+m.ID+".pprof"), profile, 0o600))
+				return errors.Join(err, os.WriteFile(filepath.Join(*profiles, fmt.Sprintf("%s-%d.pprof", w.t.Name(), m.ID)), profile, 0o600))
 			})
 		}
 	}

@@ -3,7 +3,6 @@ package moving
 import (
 	"context"
 	"errors"
-	"os"
 	"slices"
 	"strings"
 	"syscall"
@@ -35,20 +34,7 @@ type site struct {
 func startSite(w *world, keyspace string, o rig.Options) *site {
 	t := w.t
 	t.Helper()
-	dir, err := os.MkdirTemp(testenv.FastDir(), "flotilla-moving-")
-	must(t, err)
-	c, err := rig.Start(t.Context(), dir, o)
-	must(t, err)
-	t.Cleanup(func() {
-		if err := c.Close(); err != nil {
-			t.Error(err)
-		}
-		if t.Failed() {
-			t.Logf("data and logs of %s with the keyspace %s are kept in %s", o.Server.Name, keyspace, dir)
-			return
-		}
-		must(t, os.RemoveAll(dir))
-	})
+	c := rig.StartInTest(t, testenv.FastDir(), o)
 	return &site{Cluster: c, t: t, w: w, keyspace: keyspace, paused: map[*rig.Member]bool{}}
 }
 
@@ -63,7 +49,7 @@ func (s *site) urls() string {
 
 // running lists the nodes that the test has neither killed nor paused.
 func (s *site) running() []*rig.Member {
-	return slices.DeleteFunc(slices.Clone(s.Members), func(m *rig.Member) bool { return !m.Running() || s.paused[m] })
+	return slices.DeleteFunc(slices.Clone(s.Members), func(m *rig.Member) bool { return !m.Started() || s.paused[m] })
 }
 
 // client connects etcd's client to the given nodes, or to all.

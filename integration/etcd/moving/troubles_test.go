@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -178,8 +179,8 @@ func TestSourceRestoredWithBump(t *testing.T) {
 	w.requireCopyKept("source_restored", "restored", func() {
 		w.source.offline(func(m *rig.Member) {
 			must(t, os.RemoveAll(m.Data))
-			_, err := rig.Etcdutl.Run(t.Context(), "snapshot", "restore", file, "--data-dir", m.Data, "--name", m.ID,
-				"--initial-cluster", m.ID+"=http://"+m.Peer, "--initial-advertise-peer-urls", "http://"+m.Peer,
+			_, err := rig.Etcdutl.Run(t.Context(), "snapshot", "restore", file, "--data-dir", m.Data, "--name", strconv.Itoa(m.ID),
+				"--initial-cluster", fmt.Sprint(m.ID, "=http://", m.Peer), "--initial-advertise-peer-urls", "http://"+m.Peer,
 				"--bump-revision", "1000000000", "--mark-compacted")
 			must(t, err)
 		})

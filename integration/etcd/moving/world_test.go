@@ -146,7 +146,7 @@ func (w *world) awaitRevision() int64 {
 	want := w.source.revision()
 	for _, m := range w.target.running() {
 		client := w.target.client(m)
-		w.within(rig.Timeout, "the copy at node "+m.ID, func(ctx context.Context) error {
+		w.within(rig.Timeout, fmt.Sprint("the copy at node ", m.ID), func(ctx context.Context) error {
 			r, err := client.Get(ctx, "any", clientv3.WithSerializable())
 			if err == nil && r.Header.Revision < want {
 				err = fmt.Errorf("it has revision %d of %d", r.Header.Revision, want)

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 )
 
 var (
@@ -163,7 +164,7 @@ func (w *world) command(ctx context.Context, args ...string) *exec.Cmd {
 func (w *world) try(args ...string) (string, error) {
 	ctx, cancel := context.WithTimeout(w.Context(), rig.Timeout)
 	defer cancel()
-	return rig.Output(w.command(ctx, args...))
+	return testbed.Output(w.command(ctx, args...))
 }
 
 func (w *world) run(args ...string) string {

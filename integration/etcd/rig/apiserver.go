@@ -16,12 +16,12 @@ import (
 	"path/filepath"
 	"strings"
 
-	"flotilla/integration"
+	"flotilla/integration/internal/testbed"
 )
 
 // APIServer is a kube-apiserver on loopback.
 type APIServer struct {
-	Process *integration.Process
+	Process *testbed.Process
 	// Token is that of an administrator.
 	URL, Token, CAFile string
 
@@ -45,13 +45,13 @@ func StartAPIServer(ctx context.Context, dir string, flags ...string) (*APIServe
 	if err != nil {
 		return nil, err
 	}
-	addr, held, err := integration.ReservePort("tcp")
+	addr, held, err := testbed.ReservePort("tcp")
 	if err != nil {
 		return nil, err
 	}
 	host, port, _ := net.SplitHostPort(addr)
 	s := &APIServer{URL: "https://" + addr, Token: token, CAFile: filepath.Join(dir, "apiserver.crt"), port: held}
-	s.Process, err = integration.StartProcess(bin, filepath.Join(dir, "log"), nil, append([]string{
+	s.Process, err = testbed.StartProcess(bin, filepath.Join(dir, "log"), append([]string{
 		"--bind-address=" + host, "--advertise-address=" + host, "--secure-port=" + port, "--endpoint-reconciler-type=none",
 		"--cert-dir=" + dir, "--token-auth-file=" + tokens, "--authorization-mode=RBAC", "--service-account-issuer=" + s.URL,
 		"--service-account-key-file=" + signer, "--service-account-signing-key-file=" + signer,

@@ -16,13 +16,12 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"flotilla/integration/internal/testbed"
 )
 
-// domain follows a keyspace's name in a server name. Such names are sent and never looked up.
-const domain = ".etcd.test"
-
 // ServerName is the name by which a client chooses a keyspace.
-func ServerName(keyspace string) string { return keyspace + domain }
+func ServerName(keyspace string) string { return keyspace + testbed.Domain }
 
 // dialOptions choose the keyspace, and find a restarted node soon.
 func dialOptions(keyspace string) []grpc.DialOption {
@@ -53,6 +52,14 @@ func (c *Cluster) Connect(user, password, keyspace string, endpoints ...string) 
 		return nil, err
 	}
 	return newClient(secure, user, password, keyspace, endpoints)
+}
+
+// clientTLS returns nil unless the cluster is Secure.
+func (c *Cluster) clientTLS(keyspace string) (*tls.Config, error) {
+	if !c.Secure {
+		return nil, nil
+	}
+	return ClientTLS(c.AdminCertificate(), ServerName(keyspace))
 }
 
 func newClient(secure *tls.Config, user, password, keyspace string, endpoints []string) (*clientv3.Client, error) {
@@ -140,28 +147,16 @@ func (c *Cluster) Wait(ctx context.Context) error {
 		})
 		_ = conn.Close()
 		if err != nil {
-			return fmt.Errorf("node %s: %w", m.ID, err)
+			return fmt.Errorf("node %d: %w", m.ID, err)
 		}
 	}
 	return nil
 }
 
-// Eventually calls try until it succeeds. After Patience it returns the last error.
+// Eventually calls try until it succeeds. After Timeout it returns the last error.
 func Eventually(ctx context.Context, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, Timeout)
-	defer cancel()
-	for {
-		if err := try(ctx); err == nil || !Pause(ctx, 20*time.Millisecond) {
-			return err
-		}
-	}
+	return testbed.Retry(ctx, Timeout, 20*time.Millisecond, try)
 }
 
-// Pause waits for d, and reports whether ctx is still live.
-func Pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err() == nil
-}
+// Pause is testbed.Sleep.
+func Pause(ctx context.Context, d time.Duration) bool { return testbed.Sleep(ctx, d) }

@@ -6,14 +6,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -24,14 +21,15 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/integration/etcd/rig"
+	"flotilla/integration/internal/testbed"
 	"flotilla/raft/wire"
 )
 
-// answerTime bounds a request over HTTP. A survey waits two seconds for a silent peer.
-const answerTime = 5 * time.Second
+// httpTimeout bounds a request over HTTP. A survey waits two seconds for a silent peer.
+const httpTimeout = 5 * time.Second
 
-// connectTime bounds the handshake and the first login of etcd's client.
-const connectTime = 20 * time.Second
+// connectTimeout bounds the handshake and the first login of etcd's client.
+const connectTimeout = 20 * time.Second
 
 // bearer adds the nodes' token to requests.
 type bearer struct {
@@ -44,30 +42,6 @@ func (b bearer) RoundTrip(r *http.Request) (*http.Response, error) {
 	r = r.Clone(r.Context())
 	r.Header.Set("Authorization", "Bearer "+b.token)
 	return b.Transport.RoundTrip(r)
-}
-
-// ErrRefused is wrapped by the error of a request that got an answer, but not 200.
-var ErrRefused = errors.New("refused")
-
-// Get fetches a path from the node.
-func (n *Node) Get(ctx context.Context, path string) (string, error) {
-	ctx, cancel := context.WithTimeout(ctx, answerTime)
-	defer cancel()
-	request, err := http.NewRequestWithContext(ctx, http.MethodGet, n.URL()+path, nil)
-	if err != nil {
-		return "", err
-	}
-	response, err := n.cluster.HTTP.Do(request)
-	if err != nil {
-		return "", fmt.Errorf("node %d: %w", n.ID, err)
-	}
-	defer response.Body.Close()
-	body, err := io.ReadAll(response.Body)
-	if err == nil && response.StatusCode != http.StatusOK {
-		words := strings.Join(strings.Fields(string(body)), " ")
-		err = fmt.Errorf("node %d has %w %s with %d: %s", n.ID, ErrRefused, path, response.StatusCode, words)
-	}
-	return string(body), err
 }
 
 // Ready returns nil if the node says that it should get requests.
@@ -102,7 +76,7 @@ func (n *Node) Groups(ctx context.Context) (map[string]protocol.GroupStatus, err
 	return groups, nil
 }
 
-// Survey returns the status of the whole cluster, as the node sees it. Version 0.1 gives no verdict.
+// Survey returns the status of the whole cluster, as the node sees it. Version 0.1 reports no health.
 func (n *Node) Survey(ctx context.Context) (*protocol.Status, error) {
 	return n.status(ctx, "/v1/status")
 }
@@ -113,7 +87,7 @@ func (n *Node) status(ctx context.Context, path string) (*protocol.Status, error
 		return nil, err
 	}
 	status := new(protocol.Status)
-	return status, json.Unmarshal([]byte(body), status)
+	return status, json.Unmarshal(body, status)
 }
 
 // Leads returns the groups that the node believes it leads, each with its term. Etcd's only group is 0.
@@ -135,15 +109,10 @@ func (n *Node) Leads(ctx context.Context) (map[uint64]uint64, error) {
 }
 
 func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, n.URL()+"/v3/maintenance/status", strings.NewReader("{}"))
+	body, err := n.Request(ctx, http.MethodPost, "/v3/maintenance/status", "{}")
 	if err != nil {
 		return err
 	}
-	response, err := n.cluster.HTTP.Transport.(bearer).Transport.RoundTrip(request) // etcd would take the token for one of its own
-	if err != nil {
-		return err
-	}
-	defer response.Body.Close()
 	var status struct {
 		Header struct {
 			Member string `json:"member_id"`
@@ -151,22 +120,13 @@ func (n *Node) etcdLeads(ctx context.Context, terms map[uint64]uint64) error {
 		Leader   string
 		RaftTerm uint64 `json:",string"`
 	}
-	if err := json.NewDecoder(response.Body).Decode(&status); err != nil {
+	if err := json.Unmarshal(body, &status); err != nil {
 		return err
 	}
 	if status.Leader != "" && status.Leader == status.Header.Member {
 		terms[0] = status.RaftTerm
 	}
 	return nil
-}
-
-// Metric returns the value of a metric that has no labels.
-func (n *Node) Metric(ctx context.Context, name string) (float64, error) {
-	body, err := n.Get(ctx, "/metrics")
-	if err != nil {
-		return 0, err
-	}
-	return number(body, name+" ")
 }
 
 // Asleep returns nil if all the node's replicas sleep, but that of group 0, which never does.
@@ -209,7 +169,7 @@ type Usage struct {
 
 // Usage measures the process of a node that has been started.
 func (n *Node) Usage(ctx context.Context) (u Usage, err error) {
-	u.Pid = n.current().cmd.Process.Pid
+	u.Pid = n.Pid()
 	profile, err := n.Get(ctx, "/debug/pprof/goroutine?debug=1")
 	if err != nil {
 		return u, err
@@ -218,13 +178,13 @@ func (n *Node) Usage(ctx context.Context) (u Usage, err error) {
 	status, statusErr := os.ReadFile(fmt.Sprintf("/proc/%d/status", u.Pid))
 	kib, memoryErr := number(string(status), "RssAnon:")
 	u.Files, u.MemoryMiB = float64(len(files)), kib/1024
-	u.Goroutines, err = number(profile, "goroutine profile: total ")
+	u.Goroutines, err = number(string(profile), "goroutine profile: total ")
 	return u, errors.Join(err, filesErr, statusErr, memoryErr)
 }
 
 // Dial returns a connection to a keyspace at the node's etcd port.
 func (n *Node) Dial(keyspace string) (*grpc.ClientConn, error) {
-	return grpc.NewClient("passthrough:///"+n.Etcd(), grpc.WithNoProxy(), grpc.WithAuthority(rig.ServerName(keyspace)),
+	return grpc.NewClient("passthrough:///"+n.Addr, grpc.WithNoProxy(), grpc.WithAuthority(rig.ServerName(keyspace)),
 		grpc.WithTransportCredentials(credentials.NewTLS(n.cluster.EtcdTLS)))
 }
 
@@ -234,18 +194,18 @@ func (c *Cluster) Connect(at []*Node, keyspace, user, password string) (*clientv
 	secure.ServerName = rig.ServerName(keyspace)
 	redial := grpc.ConnectParams{
 		Backoff:           backoff.Config{BaseDelay: 200 * time.Millisecond, Multiplier: 1.5, Jitter: 0.2, MaxDelay: time.Second},
-		MinConnectTimeout: connectTime,
+		MinConnectTimeout: connectTimeout,
 	}
 	return clientv3.New(clientv3.Config{
-		Endpoints: strings.Split(list(at, (*Node).Etcd), ","), TLS: secure, Username: user, Password: password,
-		DialTimeout: connectTime, Logger: zap.NewNop(),
+		Endpoints: testbed.Map(at, func(n *Node) string { return n.Addr }), TLS: secure, Username: user, Password: password,
+		DialTimeout: connectTimeout, Logger: zap.NewNop(),
 		DialOptions: []grpc.DialOption{grpc.WithNoProxy(), grpc.WithAuthority(secure.ServerName), grpc.WithConnectParams(redial)},
 	})
 }
 
 // Export exports a keyspace through the given nodes, and returns nil if the file has the value.
 func (c *Cluster) Export(ctx context.Context, at []*Node, keyspace, value string) error {
-	path := c.path("export-" + keyspace)
+	path := c.bed.Path("export-" + keyspace)
 	defer os.Remove(path)
 	if err := c.Command(ctx, at, "keyspace", "export", keyspace, path, "--force"); err != nil {
 		return err
@@ -260,30 +220,17 @@ func (c *Cluster) Export(ctx context.Context, at []*Node, keyspace, value string
 // ErrStaleExport says that an export has succeeded, but lacks a write that was acknowledged before.
 var ErrStaleExport = errors.New("an export is stale")
 
-// Run runs a command of the program under test, and returns what it printed. ExitCode reads the error.
+// Run runs a command of the program under test, and returns what it printed. testbed.ExitCode reads the error.
 func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
-	cmd := exec.CommandContext(ctx, c.Program.Path, args...)
-	cmd.Env, cmd.SysProcAttr = environment(), &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		err = fmt.Errorf("flotilla %s: %w: %s", strings.Join(args[:2], " "), err, strings.TrimSpace(string(out)))
+	out, err := c.bed.Run(ctx, args...)
+	if err != nil && out != "" {
+		err = fmt.Errorf("%w; its output: %s", err, strings.TrimSpace(out))
 	}
-	return string(out), err
+	return out, err
 }
 
 // Command runs a client command that begins at the given nodes.
 func (c *Cluster) Command(ctx context.Context, at []*Node, args ...string) error {
-	_, err := c.Run(ctx, append(args, "--endpoints", list(at, (*Node).Peer), "--tls-dir", c.path("tls-client"), "--timeout", "10s")...)
+	_, err := c.Run(ctx, c.bed.ClientArgs(testbed.Map(at, func(n *Node) string { return n.Peer }), 10*time.Second, args...)...)
 	return err
-}
-
-// ExitCode returns the code with which a command ended: 0 for no error, and -1 if it was not run to its end.
-func ExitCode(err error) int {
-	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
-		return failed.ExitCode()
-	}
-	if err != nil {
-		return -1
-	}
-	return 0
 }

@@ -1,8 +1,8 @@
-package rig
+package testbed
 
 import (
-	"net"
 	"net/netip"
+	"os"
 )
 
 // Place is a network in which a node runs, such as a namespace.
@@ -22,11 +22,21 @@ func (Loopback) Addr() netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, 1}
 // Do calls f.
 func (Loopback) Do(f func() error) error { return f() }
 
-// moveTo gives the member's ports the address of a place. Metrics and profiles stay on the place's own loopback.
-func (m *Member) moveTo(place Place) {
-	m.place = place
-	for _, addr := range []*string{&m.Addr, &m.Peer} {
-		_, port, _ := net.SplitHostPort(*addr)
-		*addr = net.JoinHostPort(place.Addr().String(), port)
+// Disk is a file system for one node's data directory.
+type Disk interface {
+	// Dir is its root.
+	Dir() string
+	// Wipe empties it.
+	Wipe() error
+	// Close releases it, when the node leaves the cluster.
+	Close() error
+}
+
+// Wipe deletes the data of a node that is down. From then on the node starts with --join, as docs/reference/recovery.md demands.
+func (n *Node) Wipe() error {
+	n.SetOrigin(Join)
+	if n.config.Disk != nil {
+		return n.config.Disk.Wipe()
 	}
+	return os.RemoveAll(n.Data)
 }

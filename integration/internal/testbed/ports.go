@@ -1,4 +1,4 @@
-package integration
+package testbed
 
 import (
 	"fmt"
@@ -29,18 +29,13 @@ func ReservePort(network string) (addr string, held io.Closer, err error) {
 	return "", nil, fmt.Errorf("find a free port: %w", err)
 }
 
-// reservePort reserves a port until releasePorts.
-func (c *Cluster) reservePort(network string) (string, error) {
+// ReservePort is the function ReservePort, and keeps the port until the cluster is closed.
+func (c *Cluster) ReservePort(network string) (string, error) {
 	addr, held, err := ReservePort(network)
 	if held != nil {
-		c.reserved = append(c.reserved, held)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.mu.ports = append(c.mu.ports, held)
 	}
 	return addr, err
-}
-
-func (c *Cluster) releasePorts() {
-	for _, held := range c.reserved {
-		_ = held.Close()
-	}
-	c.reserved = nil
 }

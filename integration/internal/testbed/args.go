@@ -1,0 +1,101 @@
+package testbed
+
+import (
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+)
+
+// Origin says how a node of flotilla with an empty data directory finds its cluster.
+type Origin int
+
+// The origins.
+const (
+	Found     Origin = iota // --initial-cluster, with all nodes that were added with this origin
+	Bootstrap               // --bootstrap
+	Join                    // --join, with all other members
+	Restored                // no flag, because the directory exists
+)
+
+// reserveAddresses chooses the ports on this process's loopback, and gives them the address of the node's place.
+func (n *Node) reserveAddresses() error {
+	c, peerNetwork := n.cluster, "udp"
+	if c.IsEtcd() {
+		peerNetwork = "tcp"
+	}
+	var errs [3]error
+	n.Peer, errs[0] = c.ReservePort(peerNetwork)
+	n.Addr, errs[1] = c.ReservePort("tcp")
+	n.HTTP, errs[2] = c.ReservePort("tcp")
+	host := n.config.Place.Addr().String()
+	n.Peer, n.Addr = withHost(n.Peer, host), withHost(n.Addr, host)
+	switch {
+	case c.IsEtcd() && !c.EtcdPeerTLS:
+		n.HTTP = n.Addr
+	case c.PublicHTTP:
+		n.HTTP = withHost(n.HTTP, host)
+	}
+	return errors.Join(errs[:]...)
+}
+
+func withHost(addr, host string) string {
+	_, port, _ := net.SplitHostPort(addr)
+	return net.JoinHostPort(host, port)
+}
+
+// advertised returns the address that the other nodes dial.
+func (n *Node) advertised() string {
+	if n.config.HostName == "" {
+		return n.Peer
+	}
+	return withHost(n.Peer, n.config.HostName)
+}
+
+func (c *Cluster) founders() []*Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.mu.founders)
+}
+
+func (c *Cluster) initialCluster(scheme string) string {
+	return strings.Join(Map(c.founders(), func(n *Node) string { return fmt.Sprintf("%d=%s%s", n.ID, scheme, n.advertised()) }), ",")
+}
+
+func (n *Node) identityArgs() []string {
+	return []string{"--node-id", strconv.Itoa(n.ID), "--data", n.Data, "--tls-dir", n.TLSDir}
+}
+
+// flotillaArgs needs n.mu. It leaves --etcd-listen to the user, because not every test wants it, and version 0.1 lacks it.
+func (n *Node) flotillaArgs() []string {
+	c := n.cluster
+	args := append([]string{"serve", "--listen", n.Peer, "--http", n.HTTP}, n.identityArgs()...)
+	if c.PublicHTTP {
+		args = append(args, "--http-token-file", c.Path("token"))
+	}
+	switch n.mu.origin {
+	case Found:
+		args = append(args, "--initial-cluster", c.initialCluster(""))
+	case Bootstrap:
+		args = append(args, "--bootstrap")
+	case Join:
+		others := slices.DeleteFunc(c.Members(), func(m *Node) bool { return m == n })
+		args = append(args, "--join", strings.Join(Map(others, (*Node).advertised), ","))
+		if n.config.HostName != "" {
+			args = append(args, "--advertise", n.advertised())
+		}
+	}
+	return args
+}
+
+func (n *Node) etcdArgs() []string {
+	schemes := map[bool]string{false: "http://", true: "https://"}
+	client, peerScheme := schemes[n.cluster.EtcdClientTLS]+n.Addr, schemes[n.cluster.EtcdPeerTLS]
+	return []string{
+		"--name", strconv.Itoa(n.ID), "--data-dir", n.Data, "--enable-pprof", "--listen-client-urls", client, "--advertise-client-urls", client,
+		"--listen-peer-urls", peerScheme + n.Peer, "--initial-advertise-peer-urls", peerScheme + n.Peer,
+		"--initial-cluster", n.cluster.initialCluster(peerScheme),
+	}
+}

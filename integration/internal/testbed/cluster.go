@@ -1,0 +1,190 @@
+package testbed
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+)
+
+// Domain follows a keyspace's name in a TLS server name. Such names are sent and never looked up.
+const Domain = ".etcd.test"
+
+// Config describes a cluster.
+type Config struct {
+	// Dir takes all files, unless LogDir or CertDir is set. Clusters with the same CertDir share their CA and certificates.
+	Dir, LogDir, CertDir string
+	// Bin is the flotilla that issues certificates and runs commands. A cluster of etcd without certificates needs none.
+	Bin string
+	// EtcdBin, if set, makes the nodes etcd's. Otherwise they run Bin.
+	EtcdBin string
+	// EtcdClientTLS and EtcdPeerTLS give etcd's URLs the scheme https. The nodes' flags must then name their certificates.
+	EtcdClientTLS, EtcdPeerTLS bool
+	// PublicHTTP makes flotilla serve HTTP at the address of its Place, with Cluster.Token. Otherwise it uses the Place's loopback.
+	PublicHTTP bool
+	// HTTPTimeout bounds Node.Request, unless it is 0.
+	HTTPTimeout time.Duration
+}
+
+// Cluster is a set of nodes. Its methods are safe for concurrent use, but only one goroutine may add a node at a time.
+type Cluster struct {
+	Config
+	// Token is the bearer token of the HTTP ports, with PublicHTTP.
+	Token string
+
+	mu struct {
+		sync.Mutex
+		members  []*Node
+		founders []*Node // stays the same when one of them leaves or is wiped
+		lastID   int
+		ports    []io.Closer
+	}
+}
+
+// New makes a cluster without nodes, with its CA and the administrator's certificate.
+func New(ctx context.Context, cfg Config) (*Cluster, error) {
+	cfg.LogDir, cfg.CertDir = cmp.Or(cfg.LogDir, cfg.Dir), cmp.Or(cfg.CertDir, cfg.Dir)
+	c := &Cluster{Config: cfg}
+	if err := os.MkdirAll(c.LogDir, 0o755); err != nil {
+		return nil, err
+	}
+	if c.PublicHTTP && !c.IsEtcd() {
+		c.Token = rand.Text()
+		if err := os.WriteFile(c.Path("token"), []byte(c.Token), 0o600); err != nil {
+			return nil, err
+		}
+	}
+	if err := c.issueOnce(ctx, c.caDir(), "init"); err != nil {
+		return nil, err
+	}
+	return c, c.issueOnce(ctx, c.AdminCertificate(), "client", "--ca", c.caDir())
+}
+
+// IsEtcd reports whether the nodes are etcd's.
+func (c *Cluster) IsEtcd() bool { return c.EtcdBin != "" }
+
+// Path returns the path of a file in the cluster's directory.
+func (c *Cluster) Path(name string) string { return filepath.Join(c.Dir, name) }
+
+func (c *Cluster) caDir() string             { return filepath.Join(c.CertDir, "ca") }
+func (c *Cluster) tlsDir(name string) string { return filepath.Join(c.CertDir, "tls-"+name) }
+
+// AdminCertificate is the directory of a client certificate that may do everything.
+func (c *Cluster) AdminCertificate() string { return c.tlsDir("admin") }
+
+// Certificate runs `flotilla cert client` with flags, and returns the certificate's directory.
+func (c *Cluster) Certificate(ctx context.Context, name string, flags ...string) (string, error) {
+	_, err := c.Run(ctx, append([]string{"cert", "client", "--ca", c.caDir(), "--out", c.tlsDir(name)}, flags...)...)
+	return c.tlsDir(name), err
+}
+
+// issueOnce runs `flotilla cert` with args, unless another cluster has made dir or this one has no certificates.
+func (c *Cluster) issueOnce(ctx context.Context, dir string, args ...string) error {
+	if _, err := os.Stat(dir); err == nil || c.Bin == "" {
+		return nil
+	}
+	_, err := c.Run(ctx, slices.Concat([]string{"cert"}, args, []string{"--out", dir})...)
+	return err
+}
+
+// NextID returns the id that Add will give. Ids begin at 1, and none is used twice.
+func (c *Cluster) NextID() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.mu.lastID + 1
+}
+
+// Add prepares the ports and the certificate of one more node, and does not start it.
+func (c *Cluster) Add(ctx context.Context, cfg NodeConfig) (*Node, error) {
+	cfg.Place = cmp.Or[Place](cfg.Place, Loopback{})
+	n := &Node{ID: c.NextID(), cluster: c, config: cfg}
+	id := strconv.Itoa(n.ID)
+	n.Data, n.TLSDir, n.mu.origin = c.Path("node-"+id), c.tlsDir(id), cfg.Origin
+	if cfg.Disk != nil {
+		n.Data = filepath.Join(cfg.Disk.Dir(), "data")
+	}
+	if err := n.reserveAddresses(); err != nil {
+		return nil, err
+	}
+	hosts := cfg.Place.Addr().String() + ",*" + Domain
+	if err := c.issueOnce(ctx, n.TLSDir, "node", "--ca", c.caDir(), "--node-id", id, "--host", hosts); err != nil {
+		return nil, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.mu.lastID, c.mu.members = n.ID, append(c.mu.members, n)
+	if cfg.Origin == Found {
+		c.mu.founders = append(c.mu.founders, n)
+	}
+	return n, nil
+}
+
+// Members returns the nodes in the order of their ids, whether they run or not.
+func (c *Cluster) Members() []*Node {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return slices.Clone(c.mu.members)
+}
+
+// Peers lists the addresses at which the members reach each other. Flotilla's own client uses them too.
+func (c *Cluster) Peers() []string { return Map(c.Members(), func(n *Node) string { return n.Peer }) }
+
+// Map returns what f returns for each of the nodes.
+func Map[N, T any](nodes []N, f func(N) T) (list []T) {
+	for _, n := range nodes {
+		list = append(list, f(n))
+	}
+	return list
+}
+
+// Run runs a command of flotilla, and returns its standard output. ExitCode reads the error.
+func (c *Cluster) Run(ctx context.Context, args ...string) (string, error) {
+	return Output(Command(ctx, c.Bin, args...))
+}
+
+// ClientArgs completes a client command, so that the administrator sends it to the given values of Node.Peer.
+func (c *Cluster) ClientArgs(peers []string, timeout time.Duration, args ...string) []string {
+	return slices.Concat(args, []string{"--endpoints", strings.Join(peers, ","), "--tls-dir", c.AdminCertificate(), "--timeout", timeout.String()})
+}
+
+// Restore runs `flotilla snapshot restore` with flags for every founder. They then start from the restored directories.
+func (c *Cluster) Restore(ctx context.Context, archive string, flags ...string) error {
+	for _, n := range c.founders() {
+		n.SetOrigin(Restored)
+		args := []string{"snapshot", "restore", archive, "--initial-cluster", c.initialCluster("")}
+		if _, err := c.Run(ctx, slices.Concat(args, n.identityArgs(), flags)...); err != nil {
+			return fmt.Errorf("restore node %d: %w", n.ID, err)
+		}
+	}
+	return nil
+}
+
+// Retire is Node.Kill, and also releases the node's disk and drops it from Members. The other nodes are not notified.
+func (c *Cluster) Retire(n *Node) error {
+	c.mu.Lock()
+	c.mu.members = slices.DeleteFunc(c.mu.members, func(m *Node) bool { return m == n })
+	c.mu.Unlock()
+	err := n.Kill()
+	if n.config.Disk != nil {
+		err = errors.Join(err, n.config.Disk.Close())
+	}
+	return err
+}
+
+// Close retires all members and releases their ports. The directory stays.
+func (c *Cluster) Close() error {
+	errs := Map(c.Members(), c.Retire)
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	errs, c.mu.ports = append(errs, Map(c.mu.ports, io.Closer.Close)...), nil
+	return errors.Join(errs...)
+}

@@ -1,0 +1,207 @@
+package testbed
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"syscall"
+
+	"flotilla/internal/testutil/crashpoint"
+)
+
+// NodeConfig describes a node. The zero value is a founder on loopback, with its data in the cluster's directory.
+type NodeConfig struct {
+	Origin Origin
+	Place  Place
+	Disk   Disk
+	// HostName, if set, is the name by which the other nodes dial this one.
+	HostName string
+	// Bin, if set, is run instead of the cluster's program.
+	Bin string
+	// Crashpoints lets Node.CrashAt reach the node's processes.
+	Crashpoints bool
+	// Exited, if set, is called when a process ends that neither Kill nor Stop has ended, before Node.Running says so.
+	Exited func(Exit)
+}
+
+// Launch is what one start of a node adds to its configuration.
+type Launch struct {
+	// Bin, if set, is run instead of the node's program.
+	Bin        string
+	Flags, Env []string
+}
+
+// Node is a member of a cluster. It outlives its processes. Its methods are safe for concurrent use.
+type Node struct {
+	ID   int
+	Peer string // for other nodes and flotilla's own client
+	Addr string // of etcd's API
+	HTTP string // of health checks, metrics and profiles
+	// Data and TLSDir are the directories of its data and its certificate.
+	Data, TLSDir string
+
+	cluster *Cluster
+	config  NodeConfig
+
+	mu struct {
+		sync.Mutex
+		origin  Origin
+		flags   []string
+		process *Process // the latest, or nil before the first start
+		started bool     // see Started
+	}
+}
+
+// Log is the file with the output of all the node's processes.
+func (n *Node) Log() string { return filepath.Join(n.cluster.LogDir, fmt.Sprintf("node-%d.log", n.ID)) }
+
+// AddFlags adds to the end of the command line of the node's later starts.
+func (n *Node) AddFlags(flags ...string) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.mu.flags = append(n.mu.flags, flags...)
+}
+
+// Origin returns the origin of the node's next start.
+func (n *Node) Origin() Origin {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.mu.origin
+}
+
+// SetOrigin changes the origin for the node's later starts.
+func (n *Node) SetOrigin(origin Origin) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.mu.origin = origin
+}
+
+// Start runs the node unless it runs, and returns at once.
+func (n *Node) Start() error { return n.StartWith(Launch{}) }
+
+// StartWith is Start with another program, more flags or more variables.
+func (n *Node) StartWith(l Launch) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.mu.process != nil && n.mu.process.running() {
+		return nil
+	}
+	c, args := n.cluster, n.flotillaArgs
+	if c.IsEtcd() {
+		args = n.etcdArgs
+	}
+	cmd := Command(context.Background(), cmp.Or(l.Bin, n.config.Bin, c.EtcdBin, c.Bin), slices.Concat(args(), l.Flags, n.mu.flags)...)
+	if cmd.Env = append(cmd.Env, l.Env...); n.config.Crashpoints {
+		cmd.Env = append(cmd.Env, crashpoint.FileVariable+"="+n.crashFile())
+	}
+	return n.config.Place.Do(func() error {
+		process, err := start(cmd, n.Log(), n.config.Exited)
+		if err == nil {
+			n.mu.process, n.mu.started = process, true
+		}
+		return err
+	})
+}
+
+func (n *Node) current() *Process {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.mu.process
+}
+
+// collect notes that a caller has seen p end.
+func (n *Node) collect(p *Process) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.mu.started = n.mu.started && n.mu.process != p
+}
+
+// Started reports whether the node was started, and no Kill, Stop or Wait has returned since. It may have crashed meanwhile.
+func (n *Node) Started() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.mu.started
+}
+
+// Running reports whether the node has a process, even a paused one.
+func (n *Node) Running() bool {
+	p := n.current()
+	return p != nil && p.running()
+}
+
+// Pid returns the id of the latest process of a node that has been started.
+func (n *Node) Pid() int { return n.current().Pid() }
+
+// Signal sends sig to the node's process, if it has one. SIGSTOP pauses the node, and SIGCONT resumes it.
+func (n *Node) Signal(sig syscall.Signal) error {
+	if p := n.current(); p != nil {
+		return p.Signal(sig)
+	}
+	return nil
+}
+
+// WaitReady blocks until a node of flotilla that has been started has printed its ready line.
+func (n *Node) WaitReady(ctx context.Context) error { return n.current().WaitReady(ctx) }
+
+// Wait blocks until a node that has been started has ended.
+func (n *Node) Wait(ctx context.Context) (Exit, error) {
+	p := n.current()
+	exit, err := p.Wait(ctx)
+	if err == nil {
+		n.collect(p)
+	}
+	return exit, err
+}
+
+// Stop sends SIGTERM to a node that has been started, and waits for it. Any end but a clean one is an error.
+func (n *Node) Stop(ctx context.Context) error {
+	p := n.current()
+	exit, err := p.Stop(ctx)
+	if err != nil {
+		return fmt.Errorf("node %d after SIGTERM: %w", n.ID, err)
+	}
+	n.collect(p)
+	if exit.Code != 0 && (exit.Code != terminated || !n.cluster.IsEtcd()) { // etcd cleans up, and then raises the signal again
+		return fmt.Errorf("node %d ended with code %d after SIGTERM: %s", n.ID, exit.Code, exit.LastLines)
+	}
+	return nil
+}
+
+// Kill is kill -9. If the node had exited by itself, and neither Wait nor NodeConfig.Exited has reported it, that is an error.
+func (n *Node) Kill() error {
+	p, started := n.current(), n.Started()
+	if Kill(n); started && n.config.Exited == nil && p.exit.Code < signaled {
+		return fmt.Errorf("node %d had ended with code %d: see %s", n.ID, p.exit.Code, n.Log())
+	}
+	return nil
+}
+
+// Kill is kill -9 of the nodes that run. All get the signal before any is waited for.
+func Kill(nodes ...*Node) {
+	processes := Map(nodes, (*Node).current)
+	for _, p := range processes {
+		if p != nil {
+			_ = p.end(syscall.SIGKILL) // a parent may always signal its child
+		}
+	}
+	for i, p := range processes {
+		if p != nil {
+			<-p.done
+			nodes[i].collect(p)
+		}
+	}
+}
+
+// CrashAt makes the running process kill itself when it next passes the point. The empty point, or a restart, takes that back.
+func (n *Node) CrashAt(point crashpoint.Point) error {
+	if err := os.WriteFile(n.crashFile(), []byte(point), 0o600); err != nil {
+		return err
+	}
+	return n.Signal(syscall.SIGUSR1)
+}
+
+func (n *Node) crashFile() string { return n.cluster.Path(fmt.Sprint("crash-", n.ID)) }

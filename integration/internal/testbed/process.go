@@ -1,0 +1,166 @@
+package testbed
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/exec"
+	"strings"
+	"sync/atomic"
+	"syscall"
+)
+
+// Process is one run of a server. Its methods are safe for concurrent use.
+type Process struct {
+	cmd     *exec.Cmd
+	logPath string
+	sent    atomic.Int32  // the last signal that Kill or Stop has sent
+	ready   chan struct{} // closed at flotilla's ready line
+	done    chan struct{} // closed when the process is gone
+	exit    Exit          // valid after done
+}
+
+// Exit says how a process ended.
+type Exit struct {
+	// Code is the exit code, or 128 plus the number of the signal, as in a shell.
+	Code int
+	// LastLines are the last two lines of the log: the program's error, and the next step that it advises.
+	LastLines string
+}
+
+// The exit codes of a process that a signal has ended.
+const (
+	signaled   = 128
+	terminated = signaled + int(syscall.SIGTERM)
+	Killed     = signaled + int(syscall.SIGKILL)
+)
+
+// StartProcess runs bin with args, and appends its output to logPath.
+func StartProcess(bin, logPath string, args ...string) (*Process, error) {
+	return start(Command(context.Background(), bin, args...), logPath, nil)
+}
+
+// start calls exited, unless it is nil, if the process ends by itself.
+func start(cmd *exec.Cmd, logPath string, exited func(Exit)) (*Process, error) {
+	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+	if err != nil {
+		return nil, err
+	}
+	cmd.Stderr = log
+	stdout, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		return nil, errors.Join(fmt.Errorf("start %s: %w", cmd.Path, err), log.Close())
+	}
+	p := &Process{cmd: cmd, logPath: logPath, ready: make(chan struct{}), done: make(chan struct{})}
+	go func() {
+		defer close(p.done)
+		defer log.Close()
+		p.copyOutput(log, stdout)
+		if p.reap() && exited != nil {
+			exited(p.exit)
+		}
+	}()
+	return p, nil
+}
+
+// copyOutput copies standard output to its end, and watches for the ready line.
+func (p *Process) copyOutput(log io.Writer, stdout io.Reader) {
+	for lines := bufio.NewScanner(io.TeeReader(stdout, log)); lines.Scan(); {
+		if strings.HasPrefix(lines.Text(), "ready ") {
+			close(p.ready)
+			break
+		}
+	}
+	_, _ = io.Copy(log, stdout)
+}
+
+// reap waits for the process, and reports whether it has ended by itself. One that fails just before SIGKILL reaches it has.
+func (p *Process) reap() (byItself bool) {
+	_ = p.cmd.Wait() // the state has the result
+	lines := strings.Split(p.logTail(), "\n")
+	p.exit = Exit{Code: p.cmd.ProcessState.ExitCode(), LastLines: strings.Join(lines[max(0, len(lines)-2):], " ")}
+	if status := p.cmd.ProcessState.Sys().(syscall.WaitStatus); status.Signaled() {
+		p.exit.Code = signaled + int(status.Signal())
+	}
+	sent := syscall.Signal(p.sent.Load())
+	return sent != syscall.SIGTERM && (sent != syscall.SIGKILL || p.exit.Code != Killed)
+}
+
+func (p *Process) logTail() string {
+	log, err := os.Open(p.logPath)
+	if err != nil {
+		return err.Error()
+	}
+	defer log.Close()
+	_, _ = log.Seek(-2000, io.SeekEnd) // fails if the log is shorter, and then all of it is read
+	tail, _ := io.ReadAll(log)
+	return strings.TrimSpace(string(tail))
+}
+
+// WaitReady blocks until flotilla has printed its ready line, the process has ended, or ctx has.
+func (p *Process) WaitReady(ctx context.Context) error {
+	select {
+	case <-p.ready:
+		return nil
+	case <-p.done:
+		return fmt.Errorf("not ready: it ended with code %d; %s ends with: %s", p.exit.Code, p.logPath, p.logTail())
+	case <-ctx.Done():
+		return fmt.Errorf("not ready: %w; %s ends with: %s", ctx.Err(), p.logPath, p.logTail())
+	}
+}
+
+// Wait blocks until the process has ended.
+func (p *Process) Wait(ctx context.Context) (Exit, error) {
+	select {
+	case <-p.done:
+		return p.exit, nil
+	case <-ctx.Done():
+		return Exit{Code: -1}, fmt.Errorf("still running: %w; %s ends with: %s", ctx.Err(), p.logPath, p.logTail())
+	}
+}
+
+// Pid returns the process's id.
+func (p *Process) Pid() int { return p.cmd.Process.Pid }
+
+// Signal sends sig. It is no error if the process has ended.
+func (p *Process) Signal(sig syscall.Signal) error {
+	if err := p.cmd.Process.Signal(sig); !errors.Is(err, os.ErrProcessDone) {
+		return err
+	}
+	return nil
+}
+
+func (p *Process) end(sig syscall.Signal) error {
+	p.sent.Store(int32(sig))
+	return p.Signal(sig)
+}
+
+// Kill is kill -9, and waits until the process is gone.
+func (p *Process) Kill() error {
+	err := p.end(syscall.SIGKILL)
+	<-p.done
+	return err
+}
+
+// Stop sends SIGTERM, and waits until the process is gone.
+func (p *Process) Stop(ctx context.Context) (Exit, error) {
+	if err := p.end(syscall.SIGTERM); err != nil {
+		return Exit{Code: -1}, err
+	}
+	return p.Wait(ctx)
+}
+
+func (p *Process) running() bool {
+	select {
+	case <-p.done:
+		return false
+	default:
+		return true
+	}
+}

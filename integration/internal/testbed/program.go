@@ -1,0 +1,120 @@
+package testbed
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+
+	"flotilla/internal/testutil/testenv"
+)
+
+// Program is a program that is built when it is first needed.
+type Program struct {
+	Name string
+	// Path returns the executable: $NAME_BIN if that is set, as in FLOTILLA_BIN, and otherwise one that it builds.
+	Path func() (string, error)
+}
+
+// The builds of flotilla. They are made in the root module, with the dependencies that flotilla ships with.
+var (
+	Flotilla = NewProgram("flotilla", func() (string, error) { return buildFlotilla("") })
+	// Crashpoints has the crash points that Node.CrashAt arms.
+	Crashpoints = NewProgram("crashpoints", func() (string, error) { return buildFlotilla("crashpoints") })
+)
+
+// NewProgram returns a program that calls build at most once.
+func NewProgram(name string, build func() (string, error)) *Program {
+	return &Program{Name: name, Path: sync.OnceValues(func() (string, error) {
+		if path := os.Getenv(strings.ToUpper(name) + "_BIN"); path != "" {
+			return filepath.Abs(path)
+		}
+		return build()
+	})}
+}
+
+func buildFlotilla(tag string) (string, error) {
+	module, err := Output(exec.Command("go", "list", "-m", "-f", "{{.Main}} {{.Dir}}", "flotilla"))
+	if err != nil {
+		return "", err
+	}
+	isMain, root, _ := strings.Cut(strings.TrimSpace(module), " ")
+	if isMain == "true" { // go test reuses a result until a file changes that the test itself has touched
+		sources, err := testenv.Sources(testenv.ProgramPackage, tag)
+		if err != nil {
+			return "", err
+		}
+		for _, path := range sources {
+			_, _ = os.Stat(path)
+		}
+	}
+	return Build(testenv.ProgramPackage, "-C", root, "-tags="+tag)
+}
+
+// Build links a main package into Go's build cache, where later runs find it, and returns the executable.
+// It avoids go tool, which ignores -trimpath in GOFLAGS and so would compile every dependency a second time.
+func Build(pkg string, flags ...string) (path string, err error) {
+	for range 2 { // the run that links may name a temporary file
+		if path, err = Output(exec.Command("go", slices.Concat([]string{"run"}, flags, []string{"-exec", "echo", pkg})...)); err != nil {
+			return "", err
+		}
+		path = strings.TrimSpace(path)
+		if _, err = os.Stat(path); err == nil {
+			break
+		}
+	}
+	return path, err
+}
+
+// Command prepares a run of the program. If the build failed, starting the command says so.
+func (p *Program) Command(ctx context.Context, args ...string) *exec.Cmd {
+	path, err := p.Path()
+	cmd := Command(ctx, path, args...)
+	if err != nil {
+		cmd.Err = err
+	}
+	return cmd
+}
+
+// Run runs the program to its end and returns its standard output.
+func (p *Program) Run(ctx context.Context, args ...string) (string, error) {
+	return Output(p.Command(ctx, args...))
+}
+
+// Command prepares a process that ends with this one. Its environment lacks the user's settings for flotilla and etcd, which could
+// point a node or a command at a real cluster.
+func Command(ctx context.Context, bin string, args ...string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, bin, args...)
+	cmd.SysProcAttr = EndWithParent()
+	cmd.Env = slices.DeleteFunc(os.Environ(), func(v string) bool {
+		return strings.HasPrefix(v, "FLOTILLA_") || strings.HasPrefix(v, "ETCD_") || strings.HasPrefix(v, "NOTIFY_SOCKET=")
+	})
+	return cmd
+}
+
+// Output runs cmd and returns its standard output. An error includes the standard error.
+func Output(cmd *exec.Cmd) (string, error) {
+	var stderr strings.Builder
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	if err != nil {
+		err = fmt.Errorf("%s %s: %w: %s", filepath.Base(cmd.Path), strings.Join(cmd.Args[1:], " "), err, strings.TrimSpace(stderr.String()))
+	}
+	return string(out), err
+}
+
+// ExitCode returns the code with which a command ended: 0 for no error, and -1 if it was not run to its end.
+func ExitCode(err error) int {
+	if failed, ok := errors.AsType[*exec.ExitError](err); ok {
+		return failed.ExitCode()
+	}
+	if err != nil {
+		return -1
+	}
+	return 0
+}

@@ -1,8 +1,0 @@
-//go:build !linux
-
-package integration
-
-import "syscall"
-
-// endWithParent needs Linux.
-var endWithParent *syscall.SysProcAttr

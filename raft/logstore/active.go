@@ -20,9 +20,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// active is an edition that this process writes. A blob goes to its journal, and waits in memory until it is fed to bbolt.
-// The journal keeps each waiting blob, so its size bounds that memory.
-type active struct {
+// activeSegment is a segment that this process writes. A blob goes to its journal, and waits in memory until it is flushed
+// to bbolt. The journal keeps each waiting blob, so its size bounds that memory.
+type activeSegment struct {
 	num   uint32
 	path  string
 	files fileSystem
@@ -32,8 +32,8 @@ type active struct {
 	file  *os.File        // the journal's
 	ring  *journal.Writer // belongs to the committing goroutine
 
-	// feeding holds a token during a transaction. queued is set while one runs in the background or is about to.
-	feeding chan struct{}
+	// txToken holds a token during a transaction. queued is set while one runs in the background or is about to.
+	txToken chan struct{}
 	queued  atomic.Bool
 
 	mu struct {
@@ -47,9 +47,9 @@ type backlog struct {
 	// blobs are not in bbolt yet. The first has sequence next.
 	blobs [][]byte
 	next  uint64
-	// bytes is their size, and room what they take of the journal.
-	bytes, room int64
-	cursor      journal.Cursor
+	// bytes is their size, and journalSpace what they take of the journal.
+	bytes, journalSpace int64
+	cursor              journal.Cursor
 	// fileBytes is what bbolt uses of its file. journalBytes is the length of the journal, as of its last record.
 	fileBytes, journalBytes int64
 	// err is the outcome of the last transaction. After an error other than wire.ErrNoSpace, no transaction follows.
@@ -59,23 +59,25 @@ type backlog struct {
 // broken reports whether bbolt has failed for good.
 func (b backlog) broken() bool { return b.err != nil && !errors.Is(b.err, wire.ErrNoSpace) }
 
-func (a *active) backlog() backlog {
+func (a *activeSegment) backlog() backlog {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	return a.mu.backlog
 }
 
-// size estimates how much of its file bbolt will use once the backlog has been fed to it.
-func (a *active) size() int64 {
+// size estimates how much of its file bbolt will use once the backlog has been flushed to it.
+func (a *activeSegment) size() int64 {
 	b := a.backlog()
 	return b.fileBytes + b.bytes
 }
 
-func (a *active) close() error { return errors.Join(a.db.Close(), a.pages.Close(), a.file.Close()) }
+func (a *activeSegment) close() error {
+	return errors.Join(a.db.Close(), a.pages.Close(), a.file.Close())
+}
 
 // checkMeta fails if neither meta page is readable. Call it before each transaction: bbolt would panic with its locks held, and
 // every later call would hang. One page is enough, because a transaction may be writing the other.
-func (a *active) checkMeta() (err error) {
+func (a *activeSegment) checkMeta() (err error) {
 	var failed error
 	for page := range int64(2) {
 		if _, err = boltfile.ReadMeta(a.pages, page*boltfile.PageSize); err == nil {
@@ -104,47 +106,47 @@ func (f journalFile) Sync() error {
 	return f.files.syncData(f.File)
 }
 
-// begin writes the edition's state records and its first blob, straight to bbolt.
-func (a *active) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) error {
+// begin writes the segment's state records and its first blob, straight to bbolt.
+func (a *activeSegment) begin(seq uint64, blob []byte, state func(*bolt.Tx) error) error {
 	a.mu.Lock()
 	a.mu.next = seq
 	a.mu.Unlock()
-	return a.feed(extras{state: state, blob: blob})
+	return a.flush(txExtras{state: state, blob: blob})
 }
 
-// append makes blob durable. If it is large or the journal is full, it waits for bbolt. After wire.ErrNoSpace nothing was written.
-// If leaving is set, a scrub may have found bbolt's tree damaged. A transaction could then halt the store, so size alone causes none.
-func (a *active) append(seq uint64, blob []byte, leaving bool) error {
-	// An empty journal takes even a large blob. Its record, unlike the trace that pastJournal leaves, is sure to survive a power cut,
-	// and tells a start that a missing bbolt file was in use (orphan).
-	if len(blob) >= directBytes && !leaving && a.backlog().cursor.Seq != 0 {
-		// If bbolt lacks space, the journal may still have room. The votes of many groups need that.
-		if err := a.pastJournal(seq, blob); !errors.Is(err, wire.ErrNoSpace) {
+// append makes blob durable. If it is large or the journal is full, it waits for bbolt. After wire.ErrNoSpace nothing was written. If
+// abandoning is set, a scrub may have found bbolt's tree damaged. A transaction could then halt the store, so size alone causes none.
+func (a *activeSegment) append(seq uint64, blob []byte, abandoning bool) error {
+	// An empty journal takes even a large blob. Its record, unlike the trace that bypassJournal leaves, is sure to survive a power
+	// cut, and tells a start that a missing bbolt file was in use (checkOrphanJournal).
+	if len(blob) >= directBytes && !abandoning && a.backlog().cursor.Seq != 0 {
+		// If bbolt lacks space, the journal may still have space. The votes of many groups need that.
+		if err := a.bypassJournal(seq, blob); !errors.Is(err, wire.ErrNoSpace) {
 			return err
 		}
 	}
 	err := a.toJournal(seq, blob)
 	if errors.Is(err, journal.ErrFull) {
-		release := a.excludeTransactions() // waits for the transaction under way, which frees room in the journal
+		release := a.excludeTransactions() // waits for the transaction in progress, which frees space in the journal
 		err = a.toJournal(seq, blob)
 		release()
 	}
 	if errors.Is(err, journal.ErrFull) {
-		return a.pastJournal(seq, blob)
+		return a.bypassJournal(seq, blob)
 	}
 	return err
 }
 
-// pastJournal writes blob straight to bbolt. The journal gets only a trace of it, so that a start notices an older copy of the file.
-func (a *active) pastJournal(seq uint64, blob []byte) error {
-	if err := a.feed(extras{blob: blob}); err != nil {
+// bypassJournal writes blob straight to bbolt. The journal gets only a trace of it, so that a start notices an older copy of the file.
+func (a *activeSegment) bypassJournal(seq uint64, blob []byte) error {
+	if err := a.flush(txExtras{blob: blob}); err != nil {
 		return err
 	}
 	a.ring.Trace(seq)
 	return nil
 }
 
-func (a *active) toJournal(seq uint64, blob []byte) error {
+func (a *activeSegment) toJournal(seq uint64, blob []byte) error {
 	a.ring.Release(a.backlog().next)
 	cursor, err := a.ring.Append(seq, blob)
 	if err != nil {
@@ -157,13 +159,13 @@ func (a *active) toJournal(seq uint64, blob []byte) error {
 	defer a.mu.Unlock()
 	a.mu.blobs, a.mu.cursor = append(a.mu.blobs, blob), cursor
 	a.mu.bytes += int64(len(blob))
-	a.mu.room += journal.Room(len(blob))
+	a.mu.journalSpace += journal.Room(len(blob))
 	a.mu.journalBytes = a.ring.Size()
 	return nil
 }
 
-// extras is what a transaction writes besides the backlog.
-type extras struct {
+// txExtras is what a transaction writes besides the backlog.
+type txExtras struct {
 	state func(*bolt.Tx) error
 	// blob follows the backlog and is not in the journal. Only the committing goroutine may set it.
 	blob []byte
@@ -171,14 +173,14 @@ type extras struct {
 	final bool
 }
 
-// excludeTransactions waits for the transaction under way, and lets no other goroutine begin one until release.
-func (a *active) excludeTransactions() (release func()) {
-	a.feeding <- struct{}{}
-	return func() { <-a.feeding }
+// excludeTransactions waits for the transaction in progress, and lets no other goroutine begin one until release.
+func (a *activeSegment) excludeTransactions() (release func()) {
+	a.txToken <- struct{}{}
+	return func() { <-a.txToken }
 }
 
-// feed writes the backlog and x to bbolt in one transaction.
-func (a *active) feed(x extras) error {
+// flush writes the backlog and x to bbolt in one transaction.
+func (a *activeSegment) flush(x txExtras) error {
 	defer a.excludeTransactions()()
 	b := a.backlog()
 	blobs := b.blobs
@@ -191,7 +193,7 @@ func (a *active) feed(x extras) error {
 	case len(blobs) == 0 && !x.final:
 		return nil
 	}
-	end := ending{next: b.next + uint64(len(blobs)), cursor: b.cursor, final: x.final}
+	end := endRecord{next: b.next + uint64(len(blobs)), cursor: b.cursor, final: x.final}
 	size, err := a.transact(func(tx *bolt.Tx) error {
 		if x.state != nil {
 			if err := x.state(tx); err != nil {
@@ -203,7 +205,7 @@ func (a *active) feed(x extras) error {
 				return err
 			}
 		}
-		return tx.Bucket(bucketEnding).Put(endingKey, appendEnding(a.num, uint64(tx.ID()), end))
+		return tx.Bucket(bucketEnd).Put(endRecordKey, appendEndRecord(a.num, uint64(tx.ID()), end))
 	})
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -213,7 +215,7 @@ func (a *active) feed(x extras) error {
 	crashpoint.Here(crashpoint.JournalFed)
 	a.mu.blobs, a.mu.next = append([][]byte(nil), a.mu.blobs[len(b.blobs):]...), end.next
 	a.mu.bytes -= b.bytes
-	a.mu.room -= b.room
+	a.mu.journalSpace -= b.journalSpace
 	a.mu.fileBytes = size
 	return nil
 }
@@ -221,7 +223,7 @@ func (a *active) feed(x extras) error {
 // transact commits what fill writes, and returns how much of the file is then in use.
 //
 // A full disk gives wire.ErrNoSpace only if the meta page was not written. The old tree is then untouched, and another try is safe.
-func (a *active) transact(fill func(*bolt.Tx) error) (size int64, err error) {
+func (a *activeSegment) transact(fill func(*bolt.Tx) error) (size int64, err error) {
 	var tx *bolt.Tx
 	defer onPanic(func(v any) { err = errors.Join(fmt.Errorf("bbolt panicked: %v", v), abandon(tx)) })()
 	if err := a.checkMeta(); err != nil {
@@ -249,39 +251,39 @@ func (a *active) transact(fill func(*bolt.Tx) error) (size int64, err error) {
 }
 
 // finish moves everything to bbolt and removes the journal. On failure the journal stays, as after a crash.
-func (a *active) finish() error {
-	if err := a.feed(extras{final: true}); err != nil {
+func (a *activeSegment) finish() error {
+	if err := a.flush(txExtras{final: true}); err != nil {
 		return err
 	}
-	return absent(a.files, journalPath(a.path))
+	return removeIfExists(a.files, journalPath(a.path))
 }
 
-// withBlobs calls use with a function that returns the blobs from sequence least on. They are valid during the call.
-// If all of them are in the backlog, the file is not touched.
-func (a *active) withBlobs(least uint64, use func(get func(seq uint64) ([]byte, error)) error) error {
+// withBlobs calls use with a function that returns the blobs from sequence minSeq on. They are valid during the
+// call. If all of them are in the backlog, the file is not touched.
+func (a *activeSegment) withBlobs(minSeq uint64, use func(get func(seq uint64) ([]byte, error)) error) error {
 	b := a.backlog() // before the transaction, which then has all earlier blobs
-	var fed *bolt.Bucket
+	var flushed *bolt.Bucket
 	get := func(seq uint64) ([]byte, error) {
 		if seq >= b.next && seq-b.next < uint64(len(b.blobs)) {
 			return b.blobs[seq-b.next], nil
 		}
-		if blob := getBlob(fed, seq); blob != nil {
+		if blob := getBlob(flushed, seq); blob != nil {
 			return blob, nil
 		}
 		return nil, lostBlob(a.path, seq)
 	}
-	if least >= b.next {
+	if minSeq >= b.next {
 		return use(get)
 	}
-	return a.view(blobName(least), func(tx *bolt.Tx) error {
-		fed = tx.Bucket(bucketBlobs)
+	return a.view(blobName(minSeq), func(tx *bolt.Tx) error {
+		flushed = tx.Bucket(bucketBlobs)
 		return use(get)
 	})
 }
 
-// view runs look in a read transaction. A read that the disk fails is an I/O error, which may pass. Any other error, panic or
-// memory fault becomes a *CorruptionError, for which the caller gives up data.
-func (a *active) view(key string, look func(*bolt.Tx) error) (err error) {
+// view runs fn in a read transaction. A read that the disk fails is an I/O error, which may be transient. Any other error,
+// panic or memory fault becomes a *CorruptionError, for which the caller gives up data.
+func (a *activeSegment) view(key string, fn func(*bolt.Tx) error) (err error) {
 	var mapped uintptr
 	defer onPanic(func(v any) {
 		if err = a.failedRead(v, mapped); err == nil {
@@ -292,8 +294,8 @@ func (a *active) view(key string, look func(*bolt.Tx) error) (err error) {
 		return err
 	}
 	err = a.db.View(func(tx *bolt.Tx) error {
-		mapped = a.db.Info().Data // it stays there while a transaction is open
-		return look(tx)
+		mapped = a.db.Info().Data // it stays mapped while a transaction is open
+		return fn(tx)
 	})
 	if _, typed := errors.AsType[*CorruptionError](err); err != nil && !typed {
 		err = &CorruptionError{File: a.path, Key: key, Detail: err.Error()}
@@ -303,7 +305,7 @@ func (a *active) view(key string, look func(*bolt.Tx) error) (err error) {
 
 // failedRead returns an I/O error if the panic v is a memory fault within the file, which bbolt has at the address mapped. That
 // is how the kernel reports a failed read of a mapping. A damaged pointer or a file that was cut faults beyond the file's end.
-func (a *active) failedRead(v any, mapped uintptr) error {
+func (a *activeSegment) failedRead(v any, mapped uintptr) error {
 	fault, ok := v.(interface{ Addr() uintptr })
 	if !ok || mapped == 0 || fault.Addr() < mapped {
 		return nil

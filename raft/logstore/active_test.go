@@ -24,8 +24,8 @@ type hookedFiles struct {
 
 func (f *hookedFiles) commit(tx *bolt.Tx) error { return f.hook(tx) }
 
-// hooked opens a store with group 1 and a journal of 32 blocks. Later transactions go through hook.
-func hooked(t *testing.T, hook func(*bolt.Tx) error) (*Store, *hookedFiles) {
+// openHooked opens a store with group 1 and a journal of 32 blocks. Later transactions go through hook.
+func openHooked(t *testing.T, hook func(*bolt.Tx) error) (*Store, *hookedFiles) {
 	files := &hookedFiles{hook: (*bolt.Tx).Commit}
 	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 1 << 20, files: files})
 	commit(t, s, create(1))
@@ -74,7 +74,7 @@ func reopen(t *testing.T, s *Store) *Store {
 
 // TestSyncsInTheLongRun: once the journal has its size, a commit costs one sync, and each quarter of the journal one transaction.
 func TestSyncsInTheLongRun(t *testing.T) {
-	s, _ := hooked(t, (*bolt.Tx).Commit)
+	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	_, warm := appendUpTo(s, 40)
 	a := s.Stats()
 	if _, err := appendUpTo(s, 80); err != nil || warm != nil {
@@ -86,11 +86,11 @@ func TestSyncsInTheLongRun(t *testing.T) {
 }
 
 func TestFileBytesCountTheJournal(t *testing.T) {
-	s, _ := hooked(t, (*bolt.Tx).Commit)
+	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	if _, err := appendUpTo(s, 40); err != nil {
 		t.Fatal(err)
 	}
-	a := s.writer.edition.source.active
+	a := s.writer.segment.source.active
 	journal, err := a.file.Stat()
 	if err != nil {
 		t.Fatal(err)
@@ -104,7 +104,7 @@ func TestFileBytesCountTheJournal(t *testing.T) {
 func TestSlowBbolt(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		resume := make(chan struct{})
-		s, _ := hooked(t, func(tx *bolt.Tx) error {
+		s, _ := openHooked(t, func(tx *bolt.Tx) error {
 			<-resume
 			return tx.Commit()
 		})
@@ -123,17 +123,17 @@ func TestSlowBbolt(t *testing.T) {
 	})
 }
 
-// TestQuota: bbolt runs out of space that the file system had reported as free. Entries are refused, votes are taken, and
-// nothing is lost.
+// TestQuota: bbolt runs out of space that the file system had reported as free. Entries are refused, votes are accepted,
+// and nothing is lost.
 func TestQuota(t *testing.T) {
 	for _, errno := range []error{syscall.EDQUOT, syscall.ENOSPC} {
 		for _, heals := range []bool{true, false} {
-			s, files := hooked(t, func(tx *bolt.Tx) error { return errors.Join(errno, tx.Rollback()) })
+			s, files := openHooked(t, func(tx *bolt.Tx) error { return errors.Join(errno, tx.Rollback()) })
 			n, err := appendUpTo(s, 100)
 			if !errors.Is(err, wire.ErrNoSpace) || s.Fenced() != nil {
 				t.Fatalf("%v: %v", errno, err)
 			}
-			s.renew() // a rotation that fails must not hold up the vote
+			s.rotateEarly() // a rotation that fails must not hold up the vote
 			s.Quiesce()
 			vote := wire.HardState{Term: 1, Vote: 2}
 			commit(t, s, create(2), wire.LogUpdate{Group: 2, SetHardState: true, HardState: vote})
@@ -153,16 +153,16 @@ func TestQuota(t *testing.T) {
 	}
 }
 
-// TestFailedFeedHaltsTheStore: a transaction fails in the background. The next commit is refused, and a start finds all earlier
+// TestFailedFlushHaltsTheStore: a transaction fails in the background. The next commit is refused, and a start finds all earlier
 // ones.
-func TestFailedFeedHaltsTheStore(t *testing.T) {
+func TestFailedFlushHaltsTheStore(t *testing.T) {
 	for name, hook := range map[string]func(*bolt.Tx) error{
 		"write fails":               func(tx *bolt.Tx) error { return errors.Join(syscall.EIO, tx.Rollback()) },
 		"no space at the last sync": func(tx *bolt.Tx) error { return errors.Join(syscall.ENOSPC, tx.Commit()) },
 		"panic":                     func(*bolt.Tx) error { panic("page already freed") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s, _ := hooked(t, hook)
+			s, _ := openHooked(t, hook)
 			if n, err := appendUpTo(s, 100); n != 8 || !errors.Is(err, wire.ErrFenced) || errors.Is(err, wire.ErrNoSpace) {
 				t.Fatalf("after %d commits: %v", n, err)
 			}
@@ -182,14 +182,14 @@ func zeroAt(t *testing.T, s *Store, off, n int64) {
 
 // TestLostMetaPagesHangNobody: without its meta pages the active file fails reads and commits, and can still be closed.
 func TestLostMetaPagesHangNobody(t *testing.T) {
-	for name, hurt := range map[string]func(*Store){
+	for name, damage := range map[string]func(*Store){
 		"zeroed": func(s *Store) { zeroAt(t, s, 0, 2*boltfile.PageSize) },
 		"cut":    func(s *Store) { must(t, os.Truncate(s.ActivePath(), 0)) },
 	} {
-		s, _ := hooked(t, (*bolt.Tx).Commit)
+		s, _ := openHooked(t, (*bolt.Tx).Commit)
 		_, err := appendUpTo(s, 10)
 		must(t, err)
-		hurt(s)
+		damage(s)
 		for range 2 {
 			_, err := s.Entries(1, nil, 1, 2, 1)
 			if _, is := errors.AsType[*CorruptionError](err); !is {
@@ -203,12 +203,13 @@ func TestLostMetaPagesHangNobody(t *testing.T) {
 	}
 }
 
-// TestScrubFeedsNoDamagedTree: bbolt's tree is damaged where it holds no live entry. The store leaves the file and loses nothing.
-func TestScrubFeedsNoDamagedTree(t *testing.T) {
-	s, _ := hooked(t, (*bolt.Tx).Commit)
+// TestScrubFlushesIntoNoDamagedTree: bbolt's tree is damaged where it holds no live entry. The store rotates away from the file and loses
+// nothing.
+func TestScrubFlushesIntoNoDamagedTree(t *testing.T) {
+	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	s = reopen(t, s) // group 1 is now in the state records
 	commit(t, s, create(2), appendUpdate(2, 1, entriesOf(1, 1, 3, 1000)))
-	s.Feed(t)
+	s.Flush(t)
 	commit(t, s, wire.LogUpdate{Group: 2, Drop: true})
 	must(t, appendOne(s))
 	root, _ := BlobsRoot(t, s.ActivePath())
@@ -221,12 +222,12 @@ func TestScrubFeedsNoDamagedTree(t *testing.T) {
 	wantEntries(t, reopen(t, s), 2)
 }
 
-// TestDrainOutlastsRefusal: a commit that carried moved entries is refused. A later one moves them, so the old file still goes.
+// TestDrainOutlastsRefusal: a commit that carried moved entries is refused. A later one moves them, so the old file is still removed.
 func TestDrainOutlastsRefusal(t *testing.T) {
-	s, files := hooked(t, (*bolt.Tx).Commit)
+	s, files := openHooked(t, (*bolt.Tx).Commit)
 	must(t, appendOne(s))
 	commit(t, s, create(2))
-	s.renew()
+	s.rotateEarly()
 	s.Quiesce()
 	must(t, appendOne(s)) // rotates, and begins the drain
 	s.Quiesce()
@@ -245,7 +246,7 @@ func TestDrainOutlastsRefusal(t *testing.T) {
 
 // A worker waits while it reads for a lagging follower, so many small records must not cost a transaction each.
 func TestReadSharesOneTransaction(t *testing.T) {
-	s, _ := hooked(t, (*bolt.Tx).Commit)
+	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	if _, err := appendUpTo(s, 100); err != nil {
 		t.Fatal(err)
 	}

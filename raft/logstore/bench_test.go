@@ -42,7 +42,7 @@ func benchCommits(b *testing.B, groups, perCommit int) {
 	b.ReportMetric(turns*float64(groups)/b.Elapsed().Seconds(), "appends/s")
 }
 
-// BenchmarkTurn: what one commit for all groups is worth.
+// BenchmarkTurn: the gain from one commit for all groups.
 func BenchmarkTurn(b *testing.B) {
 	for _, perCommit := range []int{64, 1} {
 		b.Run(fmt.Sprintf("64groups/%dper-commit", perCommit), func(b *testing.B) { benchCommits(b, 64, perCommit) })

@@ -11,13 +11,13 @@ import (
 
 // A blob is what one commit wrote for all groups; docs/internals/format.md has the byte table. Numbers are big endian.
 //
-//	header (32)  magic u32, version u32, edition u64, sequence u64, count u32, CRC32C u32 of header and directory
+//	header (32)  magic u32, version u32, segment u64, sequence u64, count u32, CRC32C u32 of header and directory
 //	directory    count times {group u64, length u32}
 //	records      count times {length u32, CRC32C u32, payload}
 //
-// Each record carries its own checksum, so a flipped bit concerns one group; lengths stand twice, so no
-// flipped bit makes the others unfindable. The scope of a record's checksum begins with edition, sequence
-// and offset: a record found at another place than it was written to is not valid.
+// Each record carries its own checksum, so a flipped bit concerns one group; lengths are stored twice, so
+// no flipped bit makes the others unfindable. The scope of a record's checksum begins with segment,
+// sequence and offset: a record found at another place than it was written to is not valid.
 const (
 	blobMagic       = 0x464c544a // "FLTJ"
 	blobVersion     = 1
@@ -197,8 +197,8 @@ type blobDamage struct {
 	version uint32
 }
 
-// readBlob hands each intact record of the blob under seq to use, in order, and returns the damage it met.
-// Entries alias b.
+// readBlob hands each intact record of the blob under seq to use, in order, and returns the damage that it
+// found. Entries alias b.
 func readBlob(b []byte, ed uint32, seq uint64, use func(record)) []blobDamage {
 	dir, bad := readDirectory(b, ed, seq)
 	if bad != nil {

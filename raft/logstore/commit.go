@@ -35,10 +35,10 @@ func (s *Store) Commit(batch []wire.LogUpdate) error {
 	if err := s.check(batch); err != nil {
 		return err
 	}
-	size, reserve := s.demand(batch)
+	size, reserve := s.spaceNeeded(batch)
 	space, err := s.checkSpace(reserve + copiesPerBlob*size)
 	if err == nil {
-		err = s.checkFeed(size)
+		err = s.checkFlush(size)
 	}
 	if err == nil {
 		err = s.commit(batch)
@@ -95,11 +95,11 @@ func (s *Store) check(batch []wire.LogUpdate) error {
 	return nil
 }
 
-// demand returns the bytes of entries in batch, and how much of the disk's reserve must stay free after it. Updates that help to
-// make room may use more of the reserve than ordinary entries; Options.ReserveBytes has the shares. The share of group 0 leaves
+// spaceNeeded returns the bytes of entries in batch, and how much of the disk's reserve must stay free after it. Updates that help
+// to free space may use more of the reserve than ordinary entries; Options.ReserveBytes has the shares. The share of group 0 leaves
 // enough for the catalog to apply its entries. Empty entries have the share of a closing group, because a new leader answers no read
 // before it has committed one.
-func (s *Store) demand(batch []wire.LogUpdate) (size, reserve int64) {
+func (s *Store) spaceNeeded(batch []wire.LogUpdate) (size, reserve int64) {
 	all := s.opts.ReserveBytes
 	reserve = all / 4
 	for i := range batch {
@@ -130,15 +130,15 @@ func (s *Store) checkSpace(need int64) (SpaceLow, error) {
 	return SpaceLow{FreeBytes: free, NeedBytes: need}, err
 }
 
-// checkFeed halts the store if bbolt has failed. If bbolt lacked space, as under a quota that checkSpace cannot see, entries are
+// checkFlush halts the store if bbolt has failed. If bbolt lacked space, as under a quota that checkSpace cannot see, entries are
 // refused until another try succeeds. That keeps the rest of the journal for votes and compactions.
-func (s *Store) checkFeed(size int64) (err error) {
-	if s.writer.edition == nil {
+func (s *Store) checkFlush(size int64) (err error) {
+	if s.writer.segment == nil {
 		return nil
 	}
-	a := s.writer.edition.source.active
+	a := s.writer.segment.source.active
 	if b := a.backlog(); b.broken() || b.err != nil && size > 0 {
-		err = a.feed(extras{})
+		err = a.flush(txExtras{})
 	}
 	if err != nil && !errors.Is(err, wire.ErrNoSpace) {
 		return s.halt(fmt.Errorf("write %s: %w", a.path, err))
@@ -149,12 +149,12 @@ func (s *Store) checkFeed(size int64) (err error) {
 // commit writes and applies a checked batch.
 func (s *Store) commit(batch []wire.LogUpdate) error {
 	w := &s.writer
-	next, err := s.house.takeOver(s)
+	next, err := s.housekeeper.rotationTarget(s)
 	if err != nil {
 		return err
 	}
 	clear(w.recs)
-	w.recs = s.leftovers(w.recs[:0])
+	w.recs = s.appendDrained(w.recs[:0])
 	for i := range batch {
 		w.recs = append(w.recs, record{update: batch[i]})
 	}
@@ -165,15 +165,15 @@ func (s *Store) commit(batch []wire.LogUpdate) error {
 			next = nil
 		}
 	}
-	// Without space for a new file, the journal of the old one may still have room.
-	if next == nil && w.edition != nil && (err == nil || errors.Is(err, wire.ErrNoSpace)) {
-		err = s.write(w.edition)
+	// Without space for a new file, the journal of the old one may still have space.
+	if next == nil && w.segment != nil && (err == nil || errors.Is(err, wire.ErrNoSpace)) {
+		err = s.write(w.segment)
 	}
 	if err != nil {
 		return err
 	}
-	s.apply(w.edition)
-	s.feedIfDue()
+	s.apply(w.segment)
+	s.flushIfDue()
 	if slices.ContainsFunc(batch, func(u wire.LogUpdate) bool { return u.Drop }) {
 		s.clearAside()
 	}
@@ -192,15 +192,15 @@ func (s *Store) halt(cause error) error {
 }
 
 // write makes the writer's records durable as the next blob of ed.
-func (s *Store) write(ed *edition) (err error) {
+func (s *Store) write(ed *segment) (err error) {
 	w, a := &s.writer, ed.source.active
 	w.buf = appendBlob(w.buf[:0], ed.num, w.next, w.recs)
 	if len(w.buf) > maxBlobBytes {
 		w.buf = nil
 		return &UpdateError{What: fmt.Sprintf("batch of more than %d bytes", maxBlobBytes)}
 	}
-	if ed == w.edition {
-		err = a.append(w.next, w.buf, s.house.renew)
+	if ed == w.segment {
+		err = a.append(w.next, w.buf, s.housekeeper.rotateEarly)
 	} else {
 		err = a.begin(w.next, w.buf, func(tx *bolt.Tx) error { return s.writeState(tx, ed) })
 	}
@@ -210,28 +210,28 @@ func (s *Store) write(ed *edition) (err error) {
 	return err
 }
 
-// feedIfDue starts a transaction in the background once the backlog takes its share of the journal.
-func (s *Store) feedIfDue() {
-	src := s.writer.edition.source
+// flushIfDue starts a transaction in the background once the backlog takes its share of the journal.
+func (s *Store) flushIfDue() {
+	src := s.writer.segment.source
 	a := src.active
-	if b := a.backlog(); b.err != nil || b.room < s.opts.journalBytes()/feedsPerJournal || !a.queued.CompareAndSwap(false, true) {
+	if b := a.backlog(); b.err != nil || b.journalSpace < s.opts.journalBytes()/flushesPerJournal || !a.queued.CompareAndSwap(false, true) {
 		return
 	}
 	src.acquire()
-	s.house.work.Go(func() {
+	s.housekeeper.work.Go(func() {
 		defer src.release()
 		defer a.queued.Store(false)
-		_ = a.feed(extras{}) // checkFeed finds the error
+		_ = a.flush(txExtras{}) // checkFlush finds the error
 	})
 }
 
 // writeState writes the state of every group as it is before the blob.
-func (s *Store) writeState(tx *bolt.Tx, ed *edition) error {
+func (s *Store) writeState(tx *bolt.Tx, ed *segment) error {
 	b := tx.Bucket(bucketState)
 	b.FillPercent = 1
 	ids := slices.Sorted(maps.Keys(s.mu.groups))
 	ed.base = s.writer.next
-	m := marker{version: formatVersion, edition: ed.num, base: ed.base, tx: uint64(tx.ID()), groups: ids}
+	m := marker{version: formatVersion, segment: ed.num, base: ed.base, tx: uint64(tx.ID()), groups: ids}
 	for _, id := range ids {
 		rec := s.mu.groups[id].record()
 		if err := b.Put(groupKey(id), appendGroupRecord(ed.num, &rec)); err != nil {
@@ -256,7 +256,7 @@ func (g *group) record() groupRecord {
 }
 
 // apply makes the committed records visible. The index changes only after the disk has, so readers see only durable data.
-func (s *Store) apply(ed *edition) {
+func (s *Store) apply(ed *segment) {
 	w := &s.writer
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -271,7 +271,7 @@ func (s *Store) apply(ed *edition) {
 }
 
 // applyRecord makes one record part of the index. The caller holds mu.
-func (s *Store) applyRecord(rec *record, ed *edition) {
+func (s *Store) applyRecord(rec *record, ed *segment) {
 	w := &s.writer
 	u := &rec.update
 	g := s.mu.groups[u.Group]

@@ -100,7 +100,7 @@ func copyFile(t testing.TB, in *os.File, to string) {
 	}
 }
 
-// checkFiles holds every file against bbolt's own check and ours, after a test.
+// checkFiles verifies every file with bbolt's own check and ours, after a test.
 func checkFiles(t testing.TB, dir string) {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "g-*.db"))

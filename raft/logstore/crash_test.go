@@ -58,7 +58,7 @@ func runKilledChild(t *testing.T, dir string) {
 }
 
 // TestKill kills a committing process again and again, at random moments. Every acknowledged commit is there afterwards, and the
-// files are sound.
+// files are intact.
 func TestKill(t *testing.T) {
 	if dir := os.Getenv(childDir); dir != "" {
 		runKilledChild(t, dir)
@@ -81,7 +81,7 @@ func TestKill(t *testing.T) {
 		if err := cmd.Start(); err != nil {
 			t.Fatal(err)
 		}
-		more := 1 + rng.IntN(40) // commits to see before the shot is timed
+		more := 1 + rng.IntN(40) // commits to wait for before the kill is timed
 		kill := time.AfterFunc(30*time.Second, func() { _ = cmd.Process.Kill() })
 		lines := bufio.NewScanner(out)
 		for lines.Scan() {
@@ -171,9 +171,9 @@ func TestKillBeforePowerCut(t *testing.T) {
 	files.Unsynced(path, meta, before[meta:meta+4096])
 
 	s = opened(t, o)
-	told, _ := s.State(1)
-	if told.Last != 2 || told.HardState.Vote != 3 {
-		t.Fatalf("after the kill: %+v", told)
+	acked, _ := s.State(1)
+	if acked.Last != 2 || acked.HardState.Vote != 3 {
+		t.Fatalf("after the kill: %+v", acked)
 	}
 	for name, b := range survivors(t, files, dir) {
 		if err := os.WriteFile(filepath.Join(after, name), b, 0o600); err != nil {
@@ -181,8 +181,8 @@ func TestKillBeforePowerCut(t *testing.T) {
 		}
 	}
 	s = opened(t, logstore.Options{Dir: after, RotateBytes: 32 << 10})
-	if left, _ := s.State(1); left.Err != nil || left.Last != told.Last || left.HardState != told.HardState {
-		t.Errorf("the start told of %+v, the power cut leaves %+v", told, left)
+	if left, _ := s.State(1); left.Err != nil || left.Last != acked.Last || left.HardState != acked.HardState {
+		t.Errorf("the start reported %+v, the power cut leaves %+v", acked, left)
 	}
 }
 
@@ -201,7 +201,7 @@ func TestFailedSyncBeforePowerCut(t *testing.T) {
 	if s = opened(t, o); s.Commits() != 2 {
 		t.Fatalf("the start finds %d commits", s.Commits())
 	}
-	if err := recovered(t, survivors(t, files, dir), 2, 2); err != nil {
+	if err := recoversTo(t, survivors(t, files, dir), 2, 2); err != nil {
 		t.Error(err)
 	}
 }
@@ -215,7 +215,7 @@ func survivors(t *testing.T, files *logstore.ForgetfulFiles, dir string) map[str
 	return image
 }
 
-// tear returns before with those sectors of after's data pages that chance picks, all of them without rng; the
+// tear returns before with those sectors of after's data pages that rng picks, all of them without rng; the
 // meta pages stay as they were before.
 func tear(rng *rand.Rand, before, after map[string][]byte) map[string][]byte {
 	const metaPages, sector = 2 * 4096, 512
@@ -237,13 +237,13 @@ func tear(rng *rand.Rand, before, after map[string][]byte) map[string][]byte {
 	return image
 }
 
-// recovered opens the image and says whether it holds what the model had after least to most batches.
-func recovered(t *testing.T, image map[string][]byte, least, most int) error {
-	return recoveredFrom(t, image, least, most, func(m *logstoretest.Model, _ int) []wire.LogUpdate { return m.Batch(5) })
+// recoversTo opens the image and says whether it holds what the model had after minBatches to maxBatches batches.
+func recoversTo(t *testing.T, image map[string][]byte, minBatches, maxBatches int) error {
+	return recoversToFrom(t, image, minBatches, maxBatches, func(m *logstoretest.Model, _ int) []wire.LogUpdate { return m.Batch(5) })
 }
 
-// recoveredFrom is recovered for a model whose batches come from draw.
-func recoveredFrom(t *testing.T, image map[string][]byte, least, most int, draw func(*logstoretest.Model, int) []wire.LogUpdate) error {
+// recoversToFrom is recovered for a model whose batches come from draw.
+func recoversToFrom(t *testing.T, image map[string][]byte, minBatches, maxBatches int, draw func(*logstoretest.Model, int) []wire.LogUpdate) error {
 	dir := t.TempDir()
 	for name, b := range image {
 		if err := os.WriteFile(filepath.Join(dir, name), b, 0o600); err != nil {
@@ -269,8 +269,8 @@ func recoveredFrom(t *testing.T, image map[string][]byte, least, most int, draw 
 	}
 	m := logstoretest.NewModel(3)
 	n := int(s.Commits())
-	if n < least || n > most {
-		return fmt.Errorf("%d commits, want %d to %d", n, least, most)
+	if n < minBatches || n > maxBatches {
+		return fmt.Errorf("%d commits, want %d to %d", n, minBatches, maxBatches)
 	}
 	for step := range n {
 		draw(m, step)

@@ -18,8 +18,8 @@ import (
 
 const damageSeed, damageSteps = 11, 150
 
-// specimen makes a directory of several editions and returns the model of what is in it.
-func specimen(t *testing.T, dir string) *logstoretest.Model {
+// sampleLog makes a directory of several segments and returns the model of what is in it.
+func sampleLog(t *testing.T, dir string) *logstoretest.Model {
 	t.Helper()
 	s, err := logstore.Open(logstore.Options{Dir: dir, RotateBytes: 128 << 10})
 	if err != nil {
@@ -30,7 +30,7 @@ func specimen(t *testing.T, dir string) *logstoretest.Model {
 		if err := s.Commit(m.Batch(6)); err != nil {
 			t.Fatal(err)
 		}
-		if step == damageSteps/2 { // as if started again: the files of two lives
+		if step == damageSteps/2 { // as if started again: the files of two runs
 			if err := s.Close(); err != nil {
 				t.Fatal(err)
 			}
@@ -46,7 +46,7 @@ func specimen(t *testing.T, dir string) *logstoretest.Model {
 	return m
 }
 
-// quarantined waves the groups through that the store does not serve, after seeing that it does not.
+// quarantined skips the groups that the store has quarantined, after checking that it does not serve them.
 func quarantined(t *testing.T, s *logstore.Store) func(wire.GroupState) bool {
 	return func(st wire.GroupState) bool {
 		if st.Err == nil {
@@ -62,8 +62,8 @@ func quarantined(t *testing.T, s *logstore.Store) func(wire.GroupState) bool {
 // tally counts what became of damaged stores.
 type tally struct{ refused, quarantined, silent, harmless int }
 
-// autopsy opens a damaged copy: what is served must be right, whatever else happens.
-func autopsy(t *testing.T, dir string, m *logstoretest.Model, n *tally) error {
+// checkDamagedCopy opens a damaged copy: what is served must be right, whatever else happens.
+func checkDamagedCopy(t *testing.T, dir string, m *logstoretest.Model, n *tally) error {
 	t.Helper()
 	seen := false
 	s, err := logstore.Open(logstore.Options{Dir: dir, Events: func(e logstore.Event) {
@@ -109,7 +109,7 @@ func typed(err error) error {
 	return fmt.Errorf("not a typed error: %w", err)
 }
 
-func editionFiles(t *testing.T, dir string) []string {
+func segmentFiles(t *testing.T, dir string) []string {
 	t.Helper()
 	names, err := filepath.Glob(filepath.Join(dir, "g-*.db"))
 	if err != nil || len(names) == 0 {
@@ -118,12 +118,12 @@ func editionFiles(t *testing.T, dir string) []string {
 	return names
 }
 
-// TestBitFlips flips one bit anywhere: it is found, or what it was in does not matter; wrong data is never
-// served, and no group silently loses its end.
+// TestBitFlips flips one bit anywhere: it is found, or the flipped byte does not matter; wrong data is
+// never served, and no group silently loses its end.
 func TestBitFlips(t *testing.T) {
 	dir := t.TempDir()
-	m := specimen(t, dir)
-	names := editionFiles(t, dir)
+	m := sampleLog(t, dir)
+	names := segmentFiles(t, dir)
 	t.Logf("%d editions", len(names))
 	rng := rand.New(rand.NewPCG(8, 8))
 	flips := 300
@@ -133,13 +133,13 @@ func TestBitFlips(t *testing.T) {
 	var n tally
 	for i := range flips {
 		name := names[rng.IntN(len(names))]
-		hurt := t.TempDir()
-		copyDir(t, dir, hurt)
-		what := flip(t, filepath.Join(hurt, filepath.Base(name)), rng, i)
-		if err := autopsy(t, hurt, m, &n); err != nil {
+		damage := t.TempDir()
+		copyDir(t, dir, damage)
+		what := flip(t, filepath.Join(damage, filepath.Base(name)), rng, i)
+		if err := checkDamagedCopy(t, damage, m, &n); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
-		os.RemoveAll(hurt)
+		os.RemoveAll(damage)
 	}
 	t.Logf("%d flips: %+v", flips, n)
 	if n.quarantined == 0 {
@@ -147,7 +147,7 @@ func TestBitFlips(t *testing.T) {
 	}
 }
 
-// flip changes one bit of the file; every third one in the first bytes of a page, where bbolt keeps its own.
+// flip changes one bit of the file; every third one in the first bytes of a page, where bbolt keeps its header.
 func flip(t *testing.T, name string, rng *rand.Rand, i int) string {
 	t.Helper()
 	b, err := os.ReadFile(name)
@@ -169,18 +169,18 @@ func flip(t *testing.T, name string, rng *rand.Rand, i int) string {
 // TestFlipWhileOpen flips bits under a running store: a read gives what was written or a typed error.
 func TestFlipWhileOpen(t *testing.T) {
 	dir := t.TempDir()
-	m := specimen(t, dir)
+	m := sampleLog(t, dir)
 	rng := rand.New(rand.NewPCG(8, 9))
 	found := 0
 	for i := 0; i < 60 || found == 0 && i < 2000; i++ { // most bits are in no page that a read needs, and the pages differ between runs
-		hurt := t.TempDir()
-		copyDir(t, dir, hurt)
-		s, err := logstore.Open(logstore.Options{Dir: hurt})
+		damage := t.TempDir()
+		copyDir(t, dir, damage)
+		s, err := logstore.Open(logstore.Options{Dir: damage})
 		if err != nil {
 			t.Fatal(err)
 		}
-		names := editionFiles(t, dir)
-		what := flip(t, filepath.Join(hurt, filepath.Base(names[rng.IntN(len(names))])), rng, i)
+		names := segmentFiles(t, dir)
+		what := flip(t, filepath.Join(damage, filepath.Base(names[rng.IntN(len(names))])), rng, i)
 		if err := m.Diff(s, logstoretest.Strict); err != nil {
 			found++
 			if err := typed(err); err != nil {
@@ -188,7 +188,7 @@ func TestFlipWhileOpen(t *testing.T) {
 			}
 		}
 		s.Close()
-		os.RemoveAll(hurt)
+		os.RemoveAll(damage)
 	}
 	if found == 0 {
 		t.Error("no flip hit anything")
@@ -199,25 +199,25 @@ func TestFlipWhileOpen(t *testing.T) {
 // log without a report.
 func TestTruncatedFiles(t *testing.T) {
 	dir := t.TempDir()
-	m := specimen(t, dir)
+	m := sampleLog(t, dir)
 	rng := rand.New(rand.NewPCG(8, 10))
 	var n tally
-	for _, name := range editionFiles(t, dir) {
+	for _, name := range segmentFiles(t, dir) {
 		used := usedBytes(t, name)
 		cuts := []int64{0, 1, 4095, 4096, 8191, 8192, used - 1, used - 4096}
 		for range 6 {
 			cuts = append(cuts, rng.Int64N(used))
 		}
 		for _, cut := range cuts {
-			hurt := t.TempDir()
-			copyDir(t, dir, hurt)
-			if err := os.Truncate(filepath.Join(hurt, filepath.Base(name)), cut); err != nil {
+			damage := t.TempDir()
+			copyDir(t, dir, damage)
+			if err := os.Truncate(filepath.Join(damage, filepath.Base(name)), cut); err != nil {
 				t.Fatal(err)
 			}
-			if err := autopsy(t, hurt, m, &n); err != nil {
+			if err := checkDamagedCopy(t, damage, m, &n); err != nil {
 				t.Errorf("%s cut to %d of %d: %v", filepath.Base(name), cut, used, err)
 			}
-			os.RemoveAll(hurt)
+			os.RemoveAll(damage)
 		}
 	}
 	if n.silent+n.harmless > 0 {
@@ -225,7 +225,7 @@ func TestTruncatedFiles(t *testing.T) {
 	}
 }
 
-// usedBytes is the file's length without the room made at its end.
+// usedBytes is the file's length without the preallocated space at its end.
 func usedBytes(t *testing.T, name string) int64 {
 	t.Helper()
 	b, err := os.ReadFile(name)
@@ -236,10 +236,10 @@ func usedBytes(t *testing.T, name string) int64 {
 	return int64((n + 4095) / 4096 * 4096)
 }
 
-// TestCutWhileOpen truncates files under a running store: reads fail, the process lives.
+// TestCutWhileOpen truncates files under a running store: reads fail, the process survives.
 func TestCutWhileOpen(t *testing.T) {
 	dir := t.TempDir()
-	m := specimen(t, dir)
+	m := sampleLog(t, dir)
 	s, err := logstore.Open(logstore.Options{Dir: dir})
 	if err != nil {
 		t.Fatal(err)
@@ -250,7 +250,7 @@ func TestCutWhileOpen(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for _, name := range editionFiles(t, dir) {
+	for _, name := range segmentFiles(t, dir) {
 		if err := os.Truncate(name, 8192); err != nil {
 			t.Fatal(err)
 		}
@@ -272,21 +272,21 @@ func TestCutWhileOpen(t *testing.T) {
 	}
 }
 
-// TestGarbageFiles puts noise where editions are.
+// TestGarbageFiles puts noise where segments are.
 func TestGarbageFiles(t *testing.T) {
 	dir := t.TempDir()
-	m := specimen(t, dir)
+	m := sampleLog(t, dir)
 	rng := rand.New(rand.NewPCG(8, 11))
 	noise := make([]byte, 64<<10)
 	for i := range noise {
 		noise[i] = byte(rng.Uint32())
 	}
 	var n tally
-	for _, name := range editionFiles(t, dir) {
+	for _, name := range segmentFiles(t, dir) {
 		for at := range 3 { // all of it, the second half, one page
-			hurt := t.TempDir()
-			copyDir(t, dir, hurt)
-			name := filepath.Join(hurt, filepath.Base(name))
+			damage := t.TempDir()
+			copyDir(t, dir, damage)
+			name := filepath.Join(damage, filepath.Base(name))
 			b, err := os.ReadFile(name)
 			if err != nil {
 				t.Fatal(err)
@@ -302,7 +302,7 @@ func TestGarbageFiles(t *testing.T) {
 			if err := os.WriteFile(name, b, 0o600); err != nil {
 				t.Fatal(err)
 			}
-			if err := autopsy(t, hurt, m, &n); err != nil {
+			if err := checkDamagedCopy(t, damage, m, &n); err != nil {
 				t.Errorf("%s, kind %d: %v", filepath.Base(name), at, err)
 			}
 		}
@@ -311,14 +311,14 @@ func TestGarbageFiles(t *testing.T) {
 }
 
 // TestQuarantineStays: a group found corrupt stays so through restarts and rotations until it is dropped, and
-// takes nothing meanwhile; the others go on.
+// accepts no updates meanwhile; the others go on.
 func TestQuarantineStays(t *testing.T) {
 	dir := t.TempDir()
 	s, err := logstore.Open(logstore.Options{Dir: dir})
 	if err != nil {
 		t.Fatal(err)
 	}
-	mark := []byte("the entry that will rot away, a long and unmistakable one")
+	mark := []byte("the entry that will be damaged, a long and unmistakable one")
 	for g := range wire.GroupID(4) {
 		u := wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}}
 		u.SetHardState, u.HardState = true, wire.HardState{Term: 1}
@@ -328,21 +328,21 @@ func TestQuarantineStays(t *testing.T) {
 		}
 	}
 	s.Close()
-	spoil(t, editionFiles(t, dir)[0], fmt.Appendf(nil, "2 %s", mark))
-	for life := range 3 {
+	corruptText(t, segmentFiles(t, dir)[0], fmt.Appendf(nil, "2 %s", mark))
+	for run := range 3 {
 		if s, err = logstore.Open(logstore.Options{Dir: dir}); err != nil {
 			t.Fatal(err)
 		}
 		for _, st := range s.Groups() {
 			if (st.Err != nil) != (st.Group == 2) {
-				t.Errorf("life %d: group %d: %v", life, st.Group, st.Err)
+				t.Errorf("run %d: group %d: %v", run, st.Group, st.Err)
 			}
 		}
 		var fault *logstore.UpdateError
 		if err := s.Commit([]wire.LogUpdate{{Group: 2, CompactTo: 1}}); !errors.As(err, &fault) {
-			t.Errorf("life %d: update of a quarantined group: %v", life, err)
+			t.Errorf("run %d: update of a quarantined group: %v", run, err)
 		}
-		u := wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: wire.Term(life + 2)}}
+		u := wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: wire.Term(run + 2)}}
 		if err := s.Commit([]wire.LogUpdate{u}); err != nil {
 			t.Fatal(err)
 		}
@@ -355,7 +355,7 @@ func TestQuarantineStays(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Close()
-	// The file keeps its wound until it goes; no group suffers from it any more.
+	// The file stays damaged until it is removed, but that affects no group any more.
 	err = logstore.Verify(dir, func(f logstore.Finding) {
 		if f.Group != logstore.NoGroup {
 			t.Errorf("verify: %v", f)
@@ -390,7 +390,7 @@ func TestLostGroupIsKeptAside(t *testing.T) {
 				do(t, s, grow(1, i+1, 5000))
 				s.Quiesce()
 			}
-			rot(t, dir, grow(1, 20, 5000).Entries[0].Data)
+			corrupt(t, dir, grow(1, 20, 5000).Entries[0].Data)
 			s = find(s, o)
 			if st, _ := s.State(1); st.Err == nil {
 				t.Fatal("the group is served")
@@ -415,7 +415,7 @@ func TestLostGroupIsKeptAside(t *testing.T) {
 	}
 }
 
-// entriesIn counts the first n entries of group 1 that stand in any file in dir.
+// entriesIn counts the first n entries of group 1 that occur in any file in dir.
 func entriesIn(t *testing.T, dir string, n wire.Index) (found int) {
 	t.Helper()
 	names, _ := filepath.Glob(filepath.Join(dir, "g-*"))
@@ -435,8 +435,8 @@ func entriesIn(t *testing.T, dir string, n wire.Index) (found int) {
 	return found
 }
 
-// spoil changes a byte inside text, wherever it stands in the file.
-func spoil(t *testing.T, name string, text []byte) {
+// corruptText changes a byte inside text, wherever it occurs in the file.
+func corruptText(t *testing.T, name string, text []byte) {
 	t.Helper()
 	b, err := os.ReadFile(name)
 	if err != nil {
@@ -469,12 +469,12 @@ func TestLostEnd(t *testing.T) {
 	}
 	do(t, s, made(2))
 	s.Close()
-	name := editionFiles(t, dir)[0]
+	name := segmentFiles(t, dir)[0]
 	root, meta := logstore.BlobsRoot(t, name)
 	for what, at := range map[string]int64{"page count": root + 10, "meta page": meta + 40} {
-		hurt := t.TempDir()
-		copyDir(t, dir, hurt)
-		name := filepath.Join(hurt, filepath.Base(name))
+		inflict := t.TempDir()
+		copyDir(t, dir, inflict)
+		name := filepath.Join(inflict, filepath.Base(name))
 		b, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -483,7 +483,7 @@ func TestLostEnd(t *testing.T) {
 		if err := os.WriteFile(name, b, 0o600); err != nil {
 			t.Fatal(err)
 		}
-		s, err := logstore.Open(logstore.Options{Dir: hurt})
+		s, err := logstore.Open(logstore.Options{Dir: inflict})
 		var damage *logstore.CorruptionError
 		if !errors.As(err, &damage) || len(damage.Groups) != 0 {
 			t.Errorf("%s: opened with %v", what, err)
@@ -496,8 +496,8 @@ func TestLostEnd(t *testing.T) {
 	}
 }
 
-// TestDamagedKeyHidesNoGroup: a rotten key makes only its own blob unreadable. A group that was created in a later blob is
-// reported as damaged. If it were taken for one that never existed, it would be created again and could vote twice.
+// TestDamagedKeyHidesNoGroup: a corrupt key makes only its own blob unreadable. A group that was created in a later blob
+// is reported as damaged. If it were taken for one that never existed, it would be created again and could vote twice.
 func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir})
@@ -506,7 +506,7 @@ func TestDamagedKeyHidesNoGroup(t *testing.T) {
 	do(t, s, made(2))
 	do(t, s, grow(2, 1, 100))
 	s.Close()
-	name := editionFiles(t, dir)[0]
+	name := segmentFiles(t, dir)[0]
 	root, _ := logstore.BlobsRoot(t, name)
 	b, err := os.ReadFile(name)
 	if err != nil {

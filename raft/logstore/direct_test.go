@@ -14,8 +14,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// TestQuotaSparesTheVotesOfManyGroups: bbolt is out of space, and so many groups vote at once that their commit is large.
-func TestQuotaSparesTheVotesOfManyGroups(t *testing.T) {
+// TestQuotaStillAdmitsTheVotesOfManyGroups: bbolt is out of space, and so many groups vote at once that their commit is large.
+func TestQuotaStillAdmitsTheVotesOfManyGroups(t *testing.T) {
 	const groups = 10_000
 	files := &hookedFiles{hook: (*bolt.Tx).Commit}
 	s := open(t, Options{Dir: t.TempDir(), RotateBytes: 8 << 20, files: files})
@@ -41,7 +41,7 @@ func TestQuotaSparesTheVotesOfManyGroups(t *testing.T) {
 	}
 }
 
-// TestBboltMissingAfterLargeCommits: an edition has had only large commits. Its journal must still show that it was in use.
+// TestBboltMissingAfterLargeCommits: a segment has had only large commits. Its journal must still show that it was in use.
 func TestBboltMissingAfterLargeCommits(t *testing.T) {
 	for _, rotateBytes := range []int64{4 << 20, 1 << 20} { // with the second, no commit fits into the journal
 		s := open(t, Options{Dir: t.TempDir(), RotateBytes: rotateBytes})
@@ -69,8 +69,8 @@ func (f *gatedFiles) open(path string, flag int) (*os.File, error) {
 	return f.osFiles.open(path, flag)
 }
 
-// TestLargeCommitSparesADamagedTree: a scrub has found bbolt's tree damaged, and a large commit comes before the next file is ready.
-func TestLargeCommitSparesADamagedTree(t *testing.T) {
+// TestLargeCommitAvoidsADamagedTree: a scrub has found bbolt's tree damaged, and a large commit comes before the next file is ready.
+func TestLargeCommitAvoidsADamagedTree(t *testing.T) {
 	files := &gatedFiles{}
 	o := Options{Dir: t.TempDir(), files: files}
 	s := open(t, o)

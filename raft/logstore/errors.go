@@ -18,7 +18,7 @@ var (
 
 // CorruptionError means that the bytes on disk differ from those written. A crash or power cut never causes it.
 type CorruptionError struct {
-	// File is the path of the edition.
+	// File is the path of the segment.
 	File string
 	// Key names the record: "meta", "page 17", "j/42", "j/42 group 7", "s/marker", "s/7".
 	Key string

@@ -2,7 +2,7 @@ package logstore
 
 import "flotilla/raft/wire"
 
-// Event is something worth telling an operator: one of the types below. Options.Events is called from
+// Event is something that an operator should know: one of the types below. Options.Events is called from
 // whichever goroutine saw it, without a lock held; it must not block and must not call the Store.
 type Event interface{ event() }
 
@@ -16,7 +16,7 @@ type Opened struct {
 }
 
 // Rotated says that a new log file has become the active one. Here and in the other events, Generation is the number of that
-// file, its edition. It is not the wire.Generation of the data directory.
+// file, its segment. It is not the wire.Generation of the data directory.
 type Rotated struct{ Generation uint32 }
 
 // Unlinked says that a log file was removed, because it held no live entry.
@@ -49,7 +49,7 @@ type Fenced struct{ Err error }
 // SpaceLow says that entries are being refused for lack of space.
 type SpaceLow struct{ FreeBytes, NeedBytes int64 }
 
-// SpaceBack says that entries are taken again.
+// SpaceBack says that entries are accepted again.
 type SpaceBack struct{ FreeBytes int64 }
 
 // HousekeepingFailed says that preparing, sealing or removing a file failed. No data is lost by that.

@@ -25,7 +25,7 @@ type ForgetfulFiles struct {
 	removed map[string][]byte
 	// moved says where the file is that a power cut leaves under a name.
 	moved map[string]string
-	// unsynced are pages of files that the system has in its cache alone and does not write by itself, as a power cut finds them.
+	// unsynced are pages that exist only in the page cache and are never written back. It holds what a power cut leaves of them.
 	unsynced map[string]unsyncedPage
 	// journals holds each journal as it was last synced.
 	journals map[string][]byte
@@ -48,14 +48,14 @@ type unsyncedPage struct {
 	durable []byte
 }
 
-// Unsynced says that the page at off of the file at path is in the system's cache alone; the disk has what durable is.
+// Unsynced says that the page at off of the file at path is in the system's cache alone; the disk has the bytes in durable.
 func (f *ForgetfulFiles) Unsynced(path string, off int64, durable []byte) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.unsynced[filepath.Base(path)] = unsyncedPage{off, durable}
 }
 
-func (f *ForgetfulFiles) settle(path string, off, n int64) error {
+func (f *ForgetfulFiles) resync(path string, off, n int64) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if name := filepath.Base(path); f.unsynced[name].off == off {
@@ -68,7 +68,7 @@ func (f *ForgetfulFiles) settle(path string, off, n int64) error {
 		}
 		copy(durable[off:off+n], b[off:])
 	}
-	return f.osFiles.settle(path, off, n)
+	return f.osFiles.resync(path, off, n)
 }
 
 func (f *ForgetfulFiles) syncData(file *os.File) error {
@@ -176,33 +176,33 @@ func (o Options) WithFiles(f *ForgetfulFiles) Options {
 }
 
 // Quiesce waits for the work in the background.
-func (s *Store) Quiesce() { s.house.work.Wait() }
+func (s *Store) Quiesce() { s.housekeeper.work.Wait() }
 
-// Feed waits for the work in the background, and moves the backlog to bbolt.
-func (s *Store) Feed(t testing.TB) {
+// Flush waits for the work in the background, and moves the backlog to bbolt.
+func (s *Store) Flush(t testing.TB) {
 	t.Helper()
 	s.Quiesce()
-	if err := s.TryFeed(); err != nil {
+	if err := s.TryFlush(); err != nil {
 		t.Fatal(err)
 	}
 }
 
-// TryFeed moves the backlog to bbolt.
-func (s *Store) TryFeed() error { return s.writer.edition.source.active.feed(extras{}) }
+// TryFlush moves the backlog to bbolt.
+func (s *Store) TryFlush() error { return s.writer.segment.source.active.flush(txExtras{}) }
 
 // JournalPath is the journal that commits go to.
 func (s *Store) JournalPath() string { return journalPath(s.ActivePath()) }
 
 // ActivePath is the file that commits go to.
 func (s *Store) ActivePath() string {
-	if s.writer.edition == nil {
+	if s.writer.segment == nil {
 		return ""
 	}
-	return s.writer.edition.path
+	return s.writer.segment.path
 }
 
 // ActiveDB is the bbolt file that commits go to.
-func ActiveDB(s *Store) *bolt.DB { return s.writer.edition.source.active.db }
+func ActiveDB(s *Store) *bolt.DB { return s.writer.segment.source.active.db }
 
 // RewriteMarker gives the file at path a marker of another version.
 func RewriteMarker(t *testing.T, path string, version uint64) {
@@ -213,8 +213,8 @@ func RewriteMarker(t *testing.T, path string, version uint64) {
 	}
 	defer db.Close()
 	err = db.Update(func(tx *bolt.Tx) error {
-		num, _ := editionNumber(filepath.Base(path))
-		return tx.Bucket(bucketState).Put(markerKey, appendMarker(&marker{version: version, edition: num, base: 1}))
+		num, _ := segmentNumber(filepath.Base(path))
+		return tx.Bucket(bucketState).Put(markerKey, appendMarker(&marker{version: version, segment: num, base: 1}))
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -238,7 +238,7 @@ func BlobsRoot(t *testing.T, path string) (root, meta int64) {
 
 // SwapMetaFile has the meta pages of the active file checked through f, until restore is called.
 func (s *Store) SwapMetaFile(f *os.File) (restore func()) {
-	a := s.writer.edition.source.active
+	a := s.writer.segment.source.active
 	was := a.pages
 	a.pages = f
 	return func() { a.pages = was }

@@ -50,9 +50,9 @@ func do(t testing.TB, s *logstore.Store, batch ...wire.LogUpdate) {
 	}
 }
 
-// sabotage puts /dev/full, where every write fails with ENOSPC, in the place of the descriptor on which path is
-// open, and returns what puts it back. bbolt does not notice before it writes.
-func sabotage(t *testing.T, path string) (repair func()) {
+// failWrites puts /dev/full, where every write fails with ENOSPC, in the place of the descriptor on which path
+// is open, and returns a function that undoes that. bbolt does not notice before it writes.
+func failWrites(t *testing.T, path string) (repair func()) {
 	t.Helper()
 	links, err := os.ReadDir("/proc/self/fd")
 	testenv.Require(t, err == nil, "/proc: %v", err)
@@ -92,7 +92,7 @@ func TestFailedCommitHaltsTheStore(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir, Events: func(e logstore.Event) { events = append(events, e) }})
 	do(t, s, made(1), grow(1, 1, 100))
-	repair := sabotage(t, s.JournalPath())
+	repair := failWrites(t, s.JournalPath())
 	err := s.Commit([]wire.LogUpdate{grow(1, 2, 100)})
 	repair()
 	if !errors.Is(err, wire.ErrFenced) || !errors.Is(err, syscall.ENOSPC) || errors.Is(err, wire.ErrNoSpace) {
@@ -217,8 +217,8 @@ func TestReopenLeavesNothing(t *testing.T) {
 		}
 	}
 	before.Check(t)
-	if names := editionFiles(t, dir); len(names) > 3 {
-		t.Errorf("%d files after a hundred lives", len(names))
+	if names := segmentFiles(t, dir); len(names) > 3 {
+		t.Errorf("%d files after a hundred runs", len(names))
 	}
 	checkFiles(t, dir)
 }
@@ -252,7 +252,7 @@ func TestNewerFormat(t *testing.T) {
 	s := opened(t, logstore.Options{Dir: dir})
 	do(t, s, made(1))
 	s.Close()
-	logstore.RewriteMarker(t, editionFiles(t, dir)[0], 3)
+	logstore.RewriteMarker(t, segmentFiles(t, dir)[0], 3)
 	var format *logstore.FormatError
 	if _, err := logstore.Open(logstore.Options{Dir: dir}); !errors.As(err, &format) {
 		t.Errorf("got %v", err)
@@ -328,11 +328,11 @@ func TestNeverUnsynced(t *testing.T) {
 	}
 }
 
-// TestSyncs counts what the kernel sees: one write and one fdatasync for each commit, while the journal has room.
+// TestSyncs counts what the kernel sees: one write and one fdatasync for each commit, while the journal has space.
 func TestSyncs(t *testing.T) {
 	if dir := os.Getenv("LOGSTORE_TEST_SYNC_DIR"); dir != "" {
 		n, _ := strconv.Atoi(os.Getenv("LOGSTORE_TEST_SYNC_COMMITS"))
-		s, err := logstore.Open(logstore.Options{Dir: dir}) // stays open, because Close feeds bbolt
+		s, err := logstore.Open(logstore.Options{Dir: dir}) // stays open, because Close flushes to bbolt
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -365,13 +365,13 @@ func TestSyncs(t *testing.T) {
 	}
 }
 
-// TestFailedRotationLeaksNothing: the commit that begins a file fails. Close lets go of that file, too.
+// TestFailedRotationLeaksNothing: the commit that begins a file fails. Close closes that file, too.
 func TestFailedRotationLeaksNothing(t *testing.T) {
 	dir := t.TempDir()
 	before := leak.Open(t)
 	s := opened(t, logstore.Options{Dir: dir})
 	s.Quiesce()
-	repair := sabotage(t, editionFiles(t, dir)[0])
+	repair := failWrites(t, segmentFiles(t, dir)[0])
 	err := s.Commit([]wire.LogUpdate{made(1)})
 	repair()
 	if !errors.Is(err, wire.ErrNoSpace) {
@@ -414,22 +414,22 @@ func TestFailedWriteScansNothing(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	rot(t, dir, bytes.Clone(b[bytes.Index(b, first.Entries[0].Data)/4096*4096:][:64])) // the page's number
-	defer sabotage(t, s.ActivePath())()
+	corrupt(t, dir, bytes.Clone(b[bytes.Index(b, first.Entries[0].Data)/4096*4096:][:64])) // the page's number
+	defer failWrites(t, s.ActivePath())()
 	if err := s.Commit([]wire.LogUpdate{grow(1, 2, 200<<10)}); err == nil {
 		t.Error("a commit too large for the journal did not go to bbolt")
 	}
 }
 
-// TestFeedAfterFailedWrites: bbolt's own writes meet a full disk again and again. Its tree and its free pages stay sound.
-func TestFeedAfterFailedWrites(t *testing.T) {
+// TestFlushAfterFailedWrites: bbolt's own writes meet a full disk again and again. Its tree and its free pages stay intact.
+func TestFlushAfterFailedWrites(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 1 << 20})
 	do(t, s, made(1))
 	for i := range wire.Index(6) {
 		do(t, s, grow(1, i+1, 10)) // so small that bbolt need not ask /dev/full for its size
-		repair := sabotage(t, s.ActivePath())
-		err := s.TryFeed()
+		repair := failWrites(t, s.ActivePath())
+		err := s.TryFlush()
 		if repair(); !errors.Is(err, wire.ErrNoSpace) {
 			t.Fatal(err)
 		}

@@ -18,26 +18,26 @@ import (
 // Names in the directory.
 const (
 	lockName      = "lock"
-	editionPrefix = "g-"
-	editionSuffix = ".db"
+	segmentPrefix = "g-"
+	segmentSuffix = ".db"
 	tmpSuffix     = ".tmp"
 	badSuffix     = ".bad"
 
 	journalSuffix = ".journal"
 )
 
-func editionName(num uint32) string {
-	return fmt.Sprintf("%s%06d%s", editionPrefix, num, editionSuffix)
+func segmentName(num uint32) string {
+	return fmt.Sprintf("%s%06d%s", segmentPrefix, num, segmentSuffix)
 }
 
 // journalPath returns the path of the journal that belongs to the bbolt file at path.
-func journalPath(path string) string { return strings.TrimSuffix(path, editionSuffix) + journalSuffix }
+func journalPath(path string) string { return strings.TrimSuffix(path, segmentSuffix) + journalSuffix }
 
-// editionNumber reads a name made by editionName.
-func editionNumber(name string) (uint32, bool) {
-	digits := strings.TrimSuffix(strings.TrimPrefix(name, editionPrefix), editionSuffix)
+// segmentNumber reads a name made by segmentName.
+func segmentNumber(name string) (uint32, bool) {
+	digits := strings.TrimSuffix(strings.TrimPrefix(name, segmentPrefix), segmentSuffix)
 	n, err := strconv.ParseUint(digits, 10, 32)
-	return uint32(n), err == nil && n > 0 && editionName(uint32(n)) == name
+	return uint32(n), err == nil && n > 0 && segmentName(uint32(n)) == name
 }
 
 // fileSystem is the store's access to its directory. Tests substitute one that loses unsynced changes.
@@ -48,8 +48,8 @@ type fileSystem interface {
 	// link makes a hard link. It is no error if to exists.
 	link(from, to string) error
 	remove(path string) error
-	// settle rewrites n bytes at off unchanged and syncs the file, including the writes of earlier processes.
-	settle(path string, off, n int64) error
+	// resync rewrites n bytes at off unchanged and syncs the file, including the writes of earlier processes.
+	resync(path string, off, n int64) error
 	// syncDir makes the directory's entries durable: a rename without it may not survive a power cut.
 	syncDir(dir string) error
 	list(dir string) ([]string, error)
@@ -74,7 +74,7 @@ func (osFiles) link(from, to string) error {
 	return nil
 }
 
-func (osFiles) settle(path string, off, n int64) error {
+func (osFiles) resync(path string, off, n int64) error {
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {
 		return err
@@ -97,8 +97,8 @@ func (osFiles) list(dir string) ([]string, error) {
 	return names, err
 }
 
-// absent removes a leftover, if it is there.
-func absent(fs fileSystem, path string) error {
+// removeIfExists removes a leftover file.
+func removeIfExists(fs fileSystem, path string) error {
 	if err := fs.remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return fmt.Errorf("remove leftover: %w", err)
 	}

@@ -23,8 +23,8 @@ func sampleRecords() []record {
 	}
 }
 
-// FuzzBlob: no bytes make readBlob panic or hand out a record that was not sealed for this place; what it reads
-// without damage encodes to the same blob again.
+// FuzzBlob: no bytes make readBlob panic or hand out a record that was not checksummed for this position; what
+// it reads without damage encodes to the same blob again.
 func FuzzBlob(f *testing.F) {
 	f.Add(appendBlob(nil, 3, 42, sampleRecords()))
 	f.Add(appendBlob(nil, 3, 42, nil))
@@ -58,7 +58,7 @@ func FuzzState(f *testing.F) {
 		First: 4, Last: 9, PrevTerm: 1,
 	}, runs: []termRun{{3, 1}, {6, 3}}, reason: ""}
 	f.Add(appendGroupRecord(3, &rec)[4:])
-	f.Add(appendMarker(&marker{version: stateVersion, edition: 3, base: 5, tx: 3, groups: []wire.GroupID{1, 7}})[4:])
+	f.Add(appendMarker(&marker{version: stateVersion, segment: 3, base: 5, tx: 3, groups: []wire.GroupID{1, 7}})[4:])
 	f.Fuzz(func(t *testing.T, payload []byte) {
 		value := append(make([]byte, 4), payload...)
 		if rec, bad := decodeGroupRecord(seal(value, 3, groupKey(7)), 3, 7); bad == nil {

@@ -13,7 +13,7 @@ import (
 type span struct {
 	first   wire.Index
 	seq     uint64
-	edition uint32
+	segment uint32
 	count   uint32
 	// off is the record's in the blob; bytes the sum of Entry.Size, or a lower bound once the span was trimmed.
 	off   uint32
@@ -31,13 +31,13 @@ func (s *span) trim(lo, hi wire.Index) {
 	}
 }
 
-// span returns the span of all entries of rec, which lies in blob seq of edition ed.
+// span returns the span of all entries of rec, which lies in blob seq of segment ed.
 func (rec *record) span(ed uint32, seq uint64) span {
 	entries := rec.update.Entries
-	return span{first: entries[0].Index, count: uint32(len(entries)), bytes: sizeOf(entries), edition: ed, seq: seq, off: rec.off}
+	return span{first: entries[0].Index, count: uint32(len(entries)), bytes: sizeOf(entries), segment: ed, seq: seq, off: rec.off}
 }
 
-// spanCounts says how many spans point into each edition. An edition without any holds no live entry and can be removed.
+// spanCounts says how many spans point into each segment. A segment without any holds no live entry and can be removed.
 type spanCounts map[uint32]int
 
 // group is the in-memory index of one group's log. It holds no entry data.
@@ -120,7 +120,7 @@ func (g *group) append(entries []wire.Entry, at span, counts spanCounts) {
 		}
 	}
 	g.spans = append(g.spans, at)
-	counts[at.edition]++
+	counts[at.segment]++
 	g.last = at.end() - 1
 }
 
@@ -181,7 +181,7 @@ func (g *group) place(at span, counts spanCounts) {
 	at.trim(lo, hi)
 	k := g.cutSpans(lo, hi, counts)
 	g.spans = slices.Insert(g.spans, k, at)
-	counts[at.edition]++
+	counts[at.segment]++
 }
 
 // cutSpans takes [lo, hi) out of the spans and returns where a span of it would go.
@@ -197,15 +197,15 @@ func (g *group) cutSpans(lo, hi wire.Index, counts spanCounts) int {
 	if s := g.spans[from]; s.first < lo {
 		s.trim(s.first, lo)
 		kept, at = append(kept, s), from+1
-		counts[s.edition]++
+		counts[s.segment]++
 	}
 	if s := g.spans[to-1]; s.end() > hi {
 		s.trim(hi, s.end())
 		kept = append(kept, s)
-		counts[s.edition]++
+		counts[s.segment]++
 	}
 	for _, s := range g.spans[from:to] {
-		release(counts, s.edition)
+		release(counts, s.segment)
 	}
 	switch {
 	case len(kept) == 0 && from == 0:
@@ -226,10 +226,10 @@ func release(counts spanCounts, ed uint32) {
 	}
 }
 
-// drop lets go of all spans.
+// drop releases all spans.
 func (g *group) drop(counts spanCounts) {
 	for i := range g.spans {
-		release(counts, g.spans[i].edition)
+		release(counts, g.spans[i].segment)
 	}
 	g.spans, g.runs = nil, nil
 }
@@ -259,5 +259,5 @@ func (g *group) spansIn(dst []span, lo, hi wire.Index, maxBytes int) []span {
 	return dst
 }
 
-// entryOverhead is the least an entry counts in Entry.Size.
+// entryOverhead is the minimum that an entry counts in Entry.Size.
 var entryOverhead = (&wire.Entry{}).Size()

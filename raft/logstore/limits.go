@@ -8,9 +8,9 @@ import (
 
 // Every bound of this package, each with its reason.
 const (
-	// defaultRotateBytes: an edition is scanned whole at start, and 256 MiB take about a third of a second.
+	// defaultRotateBytes: a segment is scanned whole at start, and 256 MiB take about a third of a second.
 	defaultRotateBytes = 256 << 20
-	// minRotateBytes keeps an edition above what bbolt needs for itself.
+	// minRotateBytes keeps a segment above what bbolt needs for itself.
 	minRotateBytes = 32 << 10
 	// maxRotateBytes keeps offsets in 32 bits and the mapping moderate.
 	maxRotateBytes = 2 << 30
@@ -27,7 +27,7 @@ const (
 	copiesPerBlob = 2
 
 	// ownBucketBytes: blobs larger than this get a bucket, and so pages, of their own. bbolt keeps up to four large
-	// values in its last leaf and writes that leaf anew with each transaction.
+	// values in its last leaf and writes that leaf again with each transaction.
 	ownBucketBytes = 8 * boltfile.PageSize
 
 	// directBytes: a blob of this size goes straight to bbolt. That takes a second sync, but an SSD needs about as long to write so
@@ -36,18 +36,19 @@ const (
 
 	// maxJournalBytes bounds a journal, and so the blobs that wait in memory. Readers rely on it, so it is part of the format.
 	maxJournalBytes = 8 << 20
-	// minJournalBytes lets even the smallest edition put several commits into a transaction.
+	// minJournalBytes lets even the smallest segment put several commits into a transaction.
 	minJournalBytes = 64 << 10
-	// feedsPerJournal: bbolt is fed when a quarter of the journal is taken. The rest takes the commits that come meanwhile.
-	feedsPerJournal = 4
+	// flushesPerJournal: the backlog is flushed to bbolt when a quarter of the journal is in use. The rest takes the commits that come
+	// meanwhile.
+	flushesPerJournal = 4
 
-	// moveBytesPerCommit bounds what one commit copies forward out of an old edition.
+	// moveBytesPerCommit bounds what one commit copies forward out of an old segment.
 	moveBytesPerCommit = 1 << 20
 
 	// maxBlobBytes bounds one commit. bbolt fails on values above 2 GiB; the engine admits 64 MiB at a time.
 	maxBlobBytes = 256 << 20
 
-	// minMmapBytes is the least that is mapped at once, so that the map never has to grow under readers.
+	// minMmapBytes is the minimum that is mapped at once, so that the map never has to grow under readers.
 	minMmapBytes = 1 << 30
 
 	// maxReasonBytes bounds the stored reason of a quarantine.

@@ -31,7 +31,7 @@ func TestOlderSealedFile(t *testing.T) {
 			}
 			ok(s.Commit([]wire.LogUpdate{{Group: 1, Create: true, SetMembership: true, Membership: wire.Membership{Voters: []wire.NodeID{1}}}}))
 			put(1, 1)
-			path := filepath.Join(opts.Dir, editionName(1))
+			path := filepath.Join(opts.Dir, segmentName(1))
 			older, err := os.ReadFile(path)
 			ok(err)
 			put(index, 2)
@@ -78,7 +78,7 @@ func TestRemovalsOutOfOrder(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		path := s.writer.edition.path
+		path := s.writer.segment.path
 		if err = s.Close(); err == nil && n%2 == 1 {
 			left[path], err = os.ReadFile(path)
 		}

@@ -72,7 +72,7 @@ func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 		if err == nil && !c.full() {
 			err = c.read(&plan[i])
 		}
-		plan[i].edition.source.release()
+		plan[i].segment.source.release()
 	}
 	if err != nil {
 		return dst, s.readFault(id, lo, err)
@@ -80,11 +80,11 @@ func (s *Store) Entries(id wire.GroupID, dst []wire.Entry, lo, hi wire.Index, ma
 	return c.entries, nil
 }
 
-// located is consecutive spans of one edition, whose source is acquired.
+// located is consecutive spans of one segment, whose source is acquired.
 type located struct {
 	spans   []span
-	least   uint64 // of their sequences
-	edition edition
+	minSeq  uint64 // of their sequences
+	segment segment
 }
 
 // plan locates the spans of [lo, hi) and acquires their sources.
@@ -105,15 +105,15 @@ func (s *Store) plan(id wire.GroupID, lo, hi wire.Index, maxBytes int) ([]locate
 	return s.locate(g.spansIn(nil, lo, hi, maxBytes)), nil
 }
 
-// locate divides spans by edition and acquires the sources. The caller holds mu.
+// locate divides spans by segment and acquires the sources. The caller holds mu.
 func (s *Store) locate(spans []span) (plan []located) {
 	for len(spans) > 0 {
-		l, n := located{least: spans[0].seq, edition: *s.mu.editions[spans[0].edition]}, 1
-		for ; n < len(spans) && spans[n].edition == spans[0].edition; n++ {
-			l.least = min(l.least, spans[n].seq)
+		l, n := located{minSeq: spans[0].seq, segment: *s.mu.segments[spans[0].segment]}, 1
+		for ; n < len(spans) && spans[n].segment == spans[0].segment; n++ {
+			l.minSeq = min(l.minSeq, spans[n].seq)
 		}
 		l.spans, spans = spans[:n], spans[n:]
-		l.edition.source.acquire()
+		l.segment.source.acquire()
 		plan = append(plan, l)
 	}
 	return plan
@@ -131,23 +131,23 @@ func (c *collector) full() bool { return c.used > 0 && c.used >= c.maxBytes }
 
 // read collects from the spans of l, in one transaction at most.
 func (c *collector) read(l *located) error {
-	return l.edition.source.withRecords(l.least, func(record recordReader) error {
+	return l.segment.source.withRecords(l.minSeq, func(record recordReader) error {
 		for i := 0; i < len(l.spans) && !c.full(); i++ {
 			sp := &l.spans[i]
-			payload, err := record(&l.edition, sp.seq, sp.off)
+			payload, err := record(&l.segment, sp.seq, sp.off)
 			if err != nil {
 				return err
 			}
-			if !c.take(sp, payload) {
-				return &CorruptionError{File: l.edition.path, Key: blobName(sp.seq), Detail: "record is of something else"}
+			if !c.collectSpan(sp, payload) {
+				return &CorruptionError{File: l.segment.path, Key: blobName(sp.seq), Detail: "record is of something else"}
 			}
 		}
 		return nil
 	})
 }
 
-// take collects from the payload of sp's record. It returns false if that lacks the entries of sp.
-func (c *collector) take(sp *span, payload []byte) bool {
+// collectSpan collects from the payload of sp's record. It returns false if that lacks the entries of sp.
+func (c *collector) collectSpan(sp *span, payload []byte) bool {
 	rec, err := decodePayload(payload, nil)
 	entries := rec.update.Entries
 	if err != nil || rec.update.Group != c.id || len(entries) == 0 ||

@@ -17,8 +17,8 @@ type Reader struct {
 	written time.Time
 }
 
-// OpenReader replays the log in dir. Damage is no error: found is told, and the groups concerned have GroupState.Err set.
-// Errors: ErrInUse, *FormatError, the disk's.
+// OpenReader replays the log in dir. Damage is no error: it is passed to found, and the groups concerned have
+// GroupState.Err set. Errors: ErrInUse, *FormatError, the disk's.
 func OpenReader(dir string, found func(Corrupted)) (*Reader, error) {
 	r := &Reader{}
 	r.store.opts = Options{Dir: dir}.populate()
@@ -42,9 +42,9 @@ func (r *Reader) load(found func(Corrupted)) error {
 	}
 	replayed.finish()
 	s.commits.Store(max(replayed.next, 1) - 1)
-	s.mu.groups, s.mu.editions = replayed.groups, map[uint32]*edition{}
-	for _, ed := range replayed.editions {
-		s.mu.editions[ed.num] = ed
+	s.mu.groups, s.mu.segments = replayed.groups, map[uint32]*segment{}
+	for _, ed := range replayed.segments {
+		s.mu.segments[ed.num] = ed
 		if info, err := os.Stat(ed.path); err == nil {
 			r.written = info.ModTime()
 		}

@@ -10,16 +10,16 @@ import (
 // with its journal.
 const reclaimShare = 32
 
-// Reclaim takes one step to give the room of compacted and dropped entries back, for a caller whose disk is short of it. It
+// Reclaim takes one step to free the space of compacted and dropped entries, for a caller whose disk is short of it. It
 // reports whether another step should follow. Otherwise files go only as later commits fill new ones.
 //
-// It begins when enough of the log is dead and the disk has room to copy the live entries of the oldest file. It may be called at
+// It begins when enough of the log is dead and the disk has space to copy the live entries of the oldest file. It may be called at
 // any time, and a step holds up a Commit no longer than another one would.
 func (s *Store) Reclaim() (more bool) {
 	s.writing.Lock()
 	defer s.writing.Unlock()
 	w := &s.writer
-	if s.Fenced() != nil || s.isClosed() || len(w.order) == 0 || w.aside { // links that were set aside would keep the room
+	if s.Fenced() != nil || s.isClosed() || len(w.order) == 0 || w.aside { // links that were set aside would keep the space in use
 		return false
 	}
 	if !w.reclaiming || w.moving == nil {
@@ -27,9 +27,9 @@ func (s *Store) Reclaim() (more bool) {
 			return false
 		}
 		if s.chooseDrain(); w.moving == nil { // the oldest file is the active one
-			s.house.prepare(s)
-			s.house.renew = true
-			if s.house.collect(s) != nil {
+			s.housekeeper.prepare(s)
+			s.housekeeper.rotateEarly = true
+			if s.housekeeper.collect(s) != nil {
 				w.reclaiming = false
 				return false
 			}
@@ -37,21 +37,21 @@ func (s *Store) Reclaim() (more bool) {
 	}
 	_, err := s.checkSpace(s.opts.ReserveBytes/2 + copiesPerBlob*moveBytesPerCommit)
 	if err == nil {
-		err = s.checkFeed(moveBytesPerCommit)
+		err = s.checkFlush(moveBytesPerCommit)
 	}
-	oldest, active := w.order[0], w.edition
+	oldest, active := w.order[0], w.segment
 	if err == nil {
 		err = s.commit(nil)
 	}
-	more = err == nil && (len(w.recs) > 0 || w.order[0] != oldest || w.edition != active)
-	w.reclaiming = more && w.order[0] == oldest // the next file is judged anew
+	more = err == nil && (len(w.recs) > 0 || w.order[0] != oldest || w.segment != active)
+	w.reclaiming = more && w.order[0] == oldest // the next file is evaluated separately
 	return more
 }
 
-// worthReclaiming reports whether the oldest file can be removed and whether that gains room. Even a file with only live entries
+// worthReclaiming reports whether the oldest file can be removed and whether that gains space. Even a file with only live entries
 // may be worth copying, because files are removed oldest first and it may keep dead ones behind it.
 func (s *Store) worthReclaiming() bool {
-	live, inOldest, total, _ := s.weigh()
+	live, inOldest, total, _ := s.measureUsage()
 	if total-live < max(s.opts.RotateBytes/reclaimShare, live/2) {
 		return false
 	}

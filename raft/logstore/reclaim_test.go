@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The more an update is needed to make room, the deeper it may go into the reserve.
+// The more an update is needed to free space, the deeper it may go into the reserve.
 func TestTiersOfTheReserve(t *testing.T) {
 	free := int64(1 << 40)
 	s := opened(t, logstore.Options{Dir: t.TempDir(), FreeBytes: func(string) (int64, error) { return free, nil }})
@@ -28,7 +28,7 @@ func TestTiersOfTheReserve(t *testing.T) {
 	}
 }
 
-// Reclaim frees the room of a dropped group although the log refuses entries, before and after a restart, and keeps all else.
+// Reclaim frees the space of a dropped group although the log refuses entries, before and after a restart, and keeps all else.
 func TestReclaim(t *testing.T) {
 	for name, restart := range map[string]bool{"running": false, "restarted": true} {
 		t.Run(name, func(t *testing.T) {

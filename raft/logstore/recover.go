@@ -14,10 +14,10 @@ import (
 	"flotilla/raft/logstore/journal"
 )
 
-// A journal that a crash left behind is not copied anywhere. It stays a read-only part of its edition and is removed with it.
+// A journal that a crash left behind is not copied anywhere. It stays a read-only part of its segment and is removed with it.
 // So a start needs no free space, and offline tools read the log just as a start does.
 
-// directory replays all editions in dir, and returns the highest number in use.
+// directory replays all segments in dir, and returns the highest number in use.
 func (r *replay) directory(dir string) (last uint32, err error) {
 	names, err := r.fs.list(dir)
 	if err != nil {
@@ -26,26 +26,26 @@ func (r *replay) directory(dir string) (last uint32, err error) {
 	var nums, journals []uint32
 	for _, name := range names {
 		stem, isJournal := strings.CutSuffix(name, journalSuffix)
-		if num, ok := editionNumber(name); ok {
+		if num, ok := segmentNumber(name); ok {
 			nums, last = append(nums, num), max(last, num)
-		} else if num, ok := editionNumber(stem + editionSuffix); ok && isJournal {
+		} else if num, ok := segmentNumber(stem + segmentSuffix); ok && isJournal {
 			journals = append(journals, num)
 		} else if filepath.Ext(name) == tmpSuffix {
 			r.leftovers = append(r.leftovers, filepath.Join(dir, name))
 		}
 	}
 	if last == math.MaxUint32 {
-		return 0, &FormatError{File: editionName(last), Detail: "edition numbers are used up"}
+		return 0, &FormatError{File: segmentName(last), Detail: "edition numbers are used up"}
 	}
 	slices.Sort(nums)
 	for _, num := range nums {
-		if err := r.file(num, filepath.Join(dir, editionName(num))); err != nil {
+		if err := r.file(num, filepath.Join(dir, segmentName(num))); err != nil {
 			return 0, err
 		}
 	}
 	for _, num := range journals {
-		if path := filepath.Join(dir, editionName(num)); !slices.Contains(nums, num) || slices.Contains(r.leftovers, path) {
-			if err := r.orphan(num, path); err != nil {
+		if path := filepath.Join(dir, segmentName(num)); !slices.Contains(nums, num) || slices.Contains(r.leftovers, path) {
+			if err := r.checkOrphanJournal(num, path); err != nil {
 				return 0, err
 			}
 		}
@@ -53,9 +53,9 @@ func (r *replay) directory(dir string) (last uint32, err error) {
 	return last, nil
 }
 
-// orphan judges a journal whose bbolt file, at path, is missing or empty. That is damage if the journal has the newest records.
-// Otherwise a preparation or a removal was cut short.
-func (r *replay) orphan(num uint32, path string) error {
+// checkOrphanJournal checks a journal whose bbolt file, at path, is missing or empty. That is damage if the journal has the
+// newest records. Otherwise a preparation or a removal was cut short.
+func (r *replay) checkOrphanJournal(num uint32, path string) error {
 	f, err := r.fs.open(journalPath(path), os.O_RDONLY)
 	if err != nil {
 		return err
@@ -78,7 +78,7 @@ func readJournal(f *os.File, num uint32) (journal.Image, error) {
 }
 
 // journal replays the blobs of ed that follow end, which bbolt never got.
-func (r *replay) journal(ed *edition, p *sealed, end ending) error {
+func (r *replay) journal(ed *segment, p *sealed, end endRecord) error {
 	path := journalPath(ed.path)
 	switch {
 	case end.final && p.journal != nil:
@@ -96,7 +96,7 @@ func (r *replay) journal(ed *edition, p *sealed, end ending) error {
 	}
 	var damage error
 	p.journalled, damage = image.Scan(end.cursor, end.next)
-	part, content := &edition{num: ed.num, path: path}, bytes.NewReader(image.Bytes)
+	part, content := &segment{num: ed.num, path: path}, bytes.NewReader(image.Bytes)
 	for _, rec := range p.journalled {
 		blob, err := rec.Read(content, 0, int64(rec.Len))
 		if err == nil {

@@ -35,8 +35,8 @@ func killedAfter(t *testing.T, s *Store, n int) string {
 	return copyOf(t, s.opts.Dir)
 }
 
-// rotEntry damages the journal's copy of the entry that begins with text.
-func rotEntry(t *testing.T, dir, text string) {
+// corruptEntry damages the journal's copy of the entry that begins with text.
+func corruptEntry(t *testing.T, dir, text string) {
 	path := filepath.Join(dir, firstJournal)
 	b, err := os.ReadFile(path)
 	must(t, err)
@@ -98,9 +98,9 @@ func TestOneFilePutBack(t *testing.T) {
 	}
 }
 
-// TestRotInTheJournal: the last acknowledged record rots. That is no torn tail, and it concerns only its group.
-func TestRotInTheJournal(t *testing.T) {
-	live, _ := hooked(t, (*bolt.Tx).Commit)
+// TestCorruptionInTheJournal: the last acknowledged record is corrupted. That is no torn tail, and it concerns only its group.
+func TestCorruptionInTheJournal(t *testing.T) {
+	live, _ := openHooked(t, (*bolt.Tx).Commit)
 	commit(t, live, create(2))
 	killed := killedAfter(t, live, 3)
 	t.Run("offline", func(t *testing.T) {
@@ -109,13 +109,13 @@ func TestRotInTheJournal(t *testing.T) {
 		must(t, err)
 		wantEntries(t, &r.store, 3)
 		must(t, r.Close())
-		if rotEntry(t, dir, "3@1 "); findings(t, dir) == 0 {
+		if corruptEntry(t, dir, "3@1 "); findings(t, dir) == 0 {
 			t.Error("Verify finds nothing")
 		}
 	})
 	t.Run("start", func(t *testing.T) {
 		dir := copyOf(t, killed)
-		rotEntry(t, dir, "3@1 ")
+		corruptEntry(t, dir, "3@1 ")
 		if groups := open(t, Options{Dir: dir}).Groups(); groups[0].Err == nil || groups[1].Err != nil {
 			t.Errorf("%+v", groups)
 		}
@@ -124,7 +124,7 @@ func TestRotInTheJournal(t *testing.T) {
 	})
 	t.Run("read and scrub", func(t *testing.T) {
 		s := open(t, Options{Dir: copyOf(t, killed)})
-		rotEntry(t, s.opts.Dir, "3@1 ")
+		corruptEntry(t, s.opts.Dir, "3@1 ")
 		if _, err := s.Entries(1, nil, 3, 4, 1); err == nil {
 			t.Error("the entry is served")
 		}
@@ -133,16 +133,16 @@ func TestRotInTheJournal(t *testing.T) {
 		}
 	})
 	t.Run("scrub repairs the active one", func(t *testing.T) {
-		rotEntry(t, live.opts.Dir, "3@1 ")
+		corruptEntry(t, live.opts.Dir, "3@1 ")
 		_, err := live.Scrub(t.Context(), noPace)
 		must(t, err)
 		wantEntries(t, open(t, Options{Dir: killedAfter(t, live, 1)}), 4)
 	})
 }
 
-// TestJournalsGo: the journals of killed processes go with their editions, and Close leaves none.
-func TestJournalsGo(t *testing.T) {
-	s, _ := hooked(t, (*bolt.Tx).Commit)
+// TestJournalsAreRemoved: the journals of killed processes are removed with their segments, and Close leaves none.
+func TestJournalsAreRemoved(t *testing.T) {
+	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	for range 4 {
 		s = open(t, Options{Dir: killedAfter(t, s, 3), RotateBytes: 1 << 20})
 	}
@@ -163,7 +163,7 @@ func TestFormat1(t *testing.T) {
 	wantEntries(t, open(t, Options{Dir: killedAfter(t, s, 3)}), 15)
 }
 
-// tracedFiles notes removals and syncs of the directory.
+// tracedFiles records removals and syncs of the directory.
 type tracedFiles struct {
 	osFiles
 	calls []string
@@ -182,7 +182,7 @@ func (f *tracedFiles) syncDir(dir string) error {
 // TestKillWithinRemoval: a process removed a bbolt file and was killed before it synced the directory. If the next one removed the
 // journal first, a power cut could bring the file back alone, which counts as damage.
 func TestKillWithinRemoval(t *testing.T) {
-	s, _ := hooked(t, (*bolt.Tx).Commit)
+	s, _ := openHooked(t, (*bolt.Tx).Commit)
 	old := killedAfter(t, s, 1)
 	dir := killedAfter(t, open(t, Options{Dir: copyOf(t, old), RotateBytes: 1 << 20}), 1)
 	must(t, os.Rename(filepath.Join(old, firstJournal), filepath.Join(dir, firstJournal)))

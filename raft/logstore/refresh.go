@@ -11,14 +11,14 @@ import (
 // It returns the paths of such files. bbolt maps the active file, so its pages could not be taken out of the cache instead.
 //
 // A file in which the replay found damage is left alone, because its cached pages are no better than the disk's. So is the active
-// journal: the replay has fed its records to bbolt.
-func (f *frozen) refresh(found []Corrupted, wait func(bytes int) error) (paths []string, _ error) {
+// journal: the replay has flushed its records to bbolt.
+func (f *frozenLog) refresh(found []Corrupted, wait func(bytes int) error) (paths []string, _ error) {
 	damaged := map[string]bool{}
 	for _, c := range found {
 		damaged[c.Err.File] = true
 	}
-	for i := range f.editions {
-		ed := &f.editions[i]
+	for i := range f.segments {
+		ed := &f.segments[i]
 		files, size := []string{ed.path, journalPath(ed.path)}, int64(math.MaxInt64)
 		var exclude func() (release func())
 		if a := ed.source.active; a != nil {

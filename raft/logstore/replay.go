@@ -13,18 +13,18 @@ import (
 	"flotilla/raft/wire"
 )
 
-// replay builds the index from the editions, oldest first. Each edition begins with state records, which are compared with
+// replay builds the index from the segments, oldest first. Each segment begins with state records, which are compared with
 // the result so far. This detects a blob that vanished with its page.
 //
-// Damage makes the affected groups suspect, or all groups if it is unclear which are affected. The next edition's state
+// Damage makes the affected groups suspect, or all groups if it is unclear which are affected. The next segment's state
 // records clear the suspicion and say what each log must hold. Missing entries form a hole, which a later compaction or copy may
 // close. Groups that are still suspect or have a hole at the end are quarantined.
 type replay struct {
 	fs       fileSystem
 	groups   map[wire.GroupID]*group
 	counts   spanCounts
-	editions []*edition
-	// next is the sequence expected next; 0 before the first edition.
+	segments []*segment
+	// next is the sequence expected next; 0 before the first segment.
 	next  uint64
 	blobs uint64
 
@@ -50,7 +50,7 @@ func newReplay(fs fileSystem, found func(Corrupted)) *replay {
 	}
 }
 
-// file replays one edition. Errors are those of the disk, and *FormatError.
+// file replays one segment. Errors are those of the disk, and *FormatError.
 func (r *replay) file(num uint32, path string) error {
 	p, err := openSealed(r.fs, path)
 	if damage, ok := errors.AsType[*CorruptionError](err); ok {
@@ -65,7 +65,7 @@ func (r *replay) file(num uint32, path string) error {
 		r.leftovers = append(r.leftovers, path)
 		return p.Close()
 	}
-	ed := &edition{num: num, path: path, bytes: p.Bytes(), source: newSource(nil, p)}
+	ed := &segment{num: num, path: path, bytes: p.Bytes(), source: newSource(nil, p)}
 	if placed, err := r.content(ed, p); err != nil || !placed {
 		return errors.Join(err, p.Close())
 	}
@@ -73,7 +73,7 @@ func (r *replay) file(num uint32, path string) error {
 }
 
 // content replays ed from p. placed is false if the marker is unreadable, so that the blobs have no known position.
-func (r *replay) content(ed *edition, p *sealed) (placed bool, err error) {
+func (r *replay) content(ed *segment, p *sealed) (placed bool, err error) {
 	records, err := r.stateIn(ed, p)
 	if err != nil {
 		return false, err
@@ -85,20 +85,20 @@ func (r *replay) content(ed *edition, p *sealed) (placed bool, err error) {
 	return true, r.blobsIn(ed, p, m)
 }
 
-// blobsIn replays the blobs of edition: those in bbolt, then those in the journal.
-func (r *replay) blobsIn(ed *edition, p *sealed, m *marker) error {
+// blobsIn replays the blobs of segment: those in bbolt, then those in the journal.
+func (r *replay) blobsIn(ed *segment, p *sealed, m *marker) error {
 	p.base = m.base
-	end, unknown := p.ending(ed, m)
+	end, unknown := p.endRecord(ed, m)
 	if unknown != nil {
 		end.next = math.MaxUint64
 	}
 	root, ok, err := p.Bucket(bucketBlobs)
-	if err = r.absorb(err); err != nil {
+	if err = r.tolerateDamage(err); err != nil {
 		return err
 	}
 	if ok {
 		w := boltfile.Walker{Own: blobKey, Bad: r.lost, Use: func(k, v []byte, at boltfile.Place) error {
-			p.note(k, at)
+			p.recordBlob(k, at)
 			return r.blob(ed, end.next, k, v)
 		}}
 		if err := w.Walk(root); err != nil {
@@ -109,22 +109,22 @@ func (r *replay) blobsIn(ed *edition, p *sealed, m *marker) error {
 		r.suspectAll(p.damage("meta", "one meta page is invalid, the last commit may be missing"))
 	}
 	if unknown != nil {
-		return r.absorb(unknown)
+		return r.tolerateDamage(unknown)
 	}
 	r.end(ed, end.next)
 	return r.journal(ed, p, end)
 }
 
 // end checks that the last blob replayed from ed was want-1.
-func (r *replay) end(ed *edition, want uint64) {
+func (r *replay) end(ed *segment, want uint64) {
 	if r.next != want {
 		r.suspectAll(&CorruptionError{File: ed.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs should go up to %d", want-1)})
 		r.next = want
 	}
 }
 
-// absorb makes all groups suspect if err reports damage, so that the replay can go on. It returns any other error.
-func (r *replay) absorb(err error) error {
+// tolerateDamage makes all groups suspect if err reports damage, so that the replay can go on. It returns any other error.
+func (r *replay) tolerateDamage(err error) error {
 	if damage, ok := errors.AsType[*CorruptionError](corruption(err)); ok {
 		r.suspectAll(damage)
 		return nil
@@ -132,7 +132,7 @@ func (r *replay) absorb(err error) error {
 	return err
 }
 
-func (r *replay) lost(d *boltfile.Damage) error { return r.absorb(d) }
+func (r *replay) lost(d *boltfile.Damage) error { return r.tolerateDamage(d) }
 
 func (r *replay) suspectAll(damage *CorruptionError) {
 	r.found(Corrupted{Err: damage})
@@ -150,10 +150,10 @@ func (r *replay) suspect(id wire.GroupID, damage *CorruptionError) {
 }
 
 // stateIn reads the state records and the marker of ed. Damaged pages are reported to found.
-func (r *replay) stateIn(ed *edition, p *sealed) (stateValues, error) {
+func (r *replay) stateIn(ed *segment, p *sealed) (stateValues, error) {
 	records := stateValues{}
 	root, ok, err := p.Bucket(bucketState)
-	if err = r.absorb(err); err != nil || !ok {
+	if err = r.tolerateDamage(err); err != nil || !ok {
 		return records, err
 	}
 	w := boltfile.Walker{Own: blobKey, Use: func(k, v []byte, _ boltfile.Place) error {
@@ -167,7 +167,7 @@ func (r *replay) stateIn(ed *edition, p *sealed) (stateValues, error) {
 
 // begin aligns the index with the state records of ed and returns the decoded marker. If the marker is unreadable it returns
 // nil, and ed cannot be replayed.
-func (r *replay) begin(ed *edition, records stateValues) (*marker, error) {
+func (r *replay) begin(ed *segment, records stateValues) (*marker, error) {
 	m, bad := decodeMarker(records[string(markerKey)], ed.num)
 	switch {
 	case bad != nil:
@@ -178,19 +178,19 @@ func (r *replay) begin(ed *edition, records stateValues) (*marker, error) {
 		return nil, &FormatError{File: ed.path, Detail: fmt.Sprintf("format %d; this version reads up to %d", m.version, formatVersion)}
 	}
 	if r.next != 0 && r.next != m.base && r.allSuspect == nil {
-		// Either a crash undid the removal of an old file, or the previous file lost its end. The state records settle both.
+		// Either a crash undid the removal of an old file, or the previous file lost its end. The state records resolve both.
 		r.allSuspect = &CorruptionError{File: ed.path, Key: blobName(r.next), Detail: fmt.Sprintf("blobs go on at %d", m.base)}
 		r.anyCause = cmp.Or(r.anyCause, r.allSuspect)
 	}
 	r.align(ed, &m, records)
 	r.next, r.broken = m.base, nil
-	r.editions = append(r.editions, ed)
+	r.segments = append(r.segments, ed)
 	return &m, nil
 }
 
 // align sets each group to its state record, and drops the groups that the marker does not list.
-func (r *replay) align(ed *edition, m *marker, records stateValues) {
-	oldest := r.next == 0 && len(r.editions) == 0
+func (r *replay) align(ed *segment, m *marker, records stateValues) {
+	oldest := r.next == 0 && len(r.segments) == 0
 	for _, id := range m.groups {
 		g := r.groups[id]
 		rec, bad := decodeGroupRecord(records[string(groupKey(id))], ed.num, id)
@@ -269,7 +269,7 @@ func (g *group) cutForeign(next *group, counts spanCounts) {
 
 // blob replays one blob. Valid keys are below end. A key out of range is damaged and its blob is skipped. Later
 // blobs are still read, because they may hold the only trace of a group.
-func (r *replay) blob(ed *edition, end uint64, key, value []byte) error {
+func (r *replay) blob(ed *segment, end uint64, key, value []byte) error {
 	if r.pace != nil {
 		if err := r.pace(len(value)); err != nil {
 			return err
@@ -313,7 +313,7 @@ func (r *replay) blob(ed *edition, end uint64, key, value []byte) error {
 }
 
 // record replays one verified record.
-func (r *replay) record(ed *edition, seq uint64, rec *record) {
+func (r *replay) record(ed *segment, seq uint64, rec *record) {
 	u := &rec.update
 	g := r.groups[u.Group]
 	if rec.moved {
@@ -352,7 +352,7 @@ func (r *replay) record(ed *edition, seq uint64, rec *record) {
 
 // close closes the files of a replay that no Store takes over.
 func (r *replay) close() {
-	for _, ed := range r.editions {
+	for _, ed := range r.segments {
 		if ed.source != nil {
 			ed.source.retire()
 		}
@@ -364,7 +364,7 @@ func (r *replay) finish() {
 	for _, id := range slices.Sorted(maps.Keys(r.groups)) {
 		g := r.groups[id]
 		if g.err == nil {
-			g.err = r.verdict(g)
+			g.err = r.whyUntrusted(g)
 			r.newly = r.newly || g.err != nil
 		}
 		if g.err != nil {
@@ -373,8 +373,8 @@ func (r *replay) finish() {
 	}
 }
 
-// verdict returns why g cannot be trusted, nil when it can.
-func (r *replay) verdict(g *group) error {
+// whyUntrusted returns why g cannot be trusted, nil when it can.
+func (r *replay) whyUntrusted(g *group) error {
 	if damage := cmp.Or(r.suspects[g.id], r.allSuspect); damage != nil {
 		return damage
 	}
@@ -383,8 +383,8 @@ func (r *replay) verdict(g *group) error {
 		return nil
 	}
 	damage := &CorruptionError{Key: "j", Groups: []wire.GroupID{g.id}}
-	if len(r.editions) > 0 {
-		damage.File = r.editions[0].path
+	if len(r.segments) > 0 {
+		damage.File = r.segments[0].path
 	}
 	if cause := cmp.Or(r.causes[g.id], r.anyCause); cause != nil {
 		c := *cause

@@ -13,9 +13,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// outcome is the result of prepareEdition.
-type outcome struct {
-	next *edition
+// prepareResult is the result of prepareSegment.
+type prepareResult struct {
+	next *segment
 	err  error
 }
 
@@ -23,11 +23,11 @@ type outcome struct {
 // committing goroutine. Prepared files come back through ready.
 type housekeeper struct {
 	work    sync.WaitGroup
-	ready   chan outcome
+	ready   chan prepareResult
 	pending bool
-	spare   *edition
-	// renew requests a rotation before the active file is full.
-	renew bool
+	spare   *segment
+	// rotateEarly requests a rotation before the active file is full.
+	rotateEarly bool
 }
 
 // prepare starts preparing the next file unless one is ready or on its way.
@@ -39,21 +39,21 @@ func (h *housekeeper) prepare(s *Store) {
 	s.writer.last++
 	num := s.writer.last
 	h.work.Go(func() {
-		next, err := prepareEdition(&s.opts, &s.stats, num)
-		h.ready <- outcome{next, err}
+		next, err := prepareSegment(&s.opts, &s.stats, num)
+		h.ready <- prepareResult{next, err}
 	})
 }
 
-// prepareEdition makes the empty files of an edition. On failure it removes them; a later commit retries with the next number.
-func prepareEdition(o *Options, stats *counters, num uint32) (_ *edition, err error) {
-	path := filepath.Join(o.Dir, editionName(num))
-	a := &active{num: num, path: path, files: o.files, stats: stats, feeding: make(chan struct{}, 1)}
+// prepareSegment makes the empty files of a segment. On failure it removes them; a later commit retries with the next number.
+func prepareSegment(o *Options, stats *counters, num uint32) (_ *segment, err error) {
+	path := filepath.Join(o.Dir, segmentName(num))
+	a := &activeSegment{num: num, path: path, files: o.files, stats: stats, txToken: make(chan struct{}, 1)}
 	if a.file, err = o.files.open(journalPath(path), os.O_RDWR|os.O_CREATE|os.O_EXCL); err != nil {
 		return nil, err
 	}
 	if a.ring, err = journal.Create(journalFile{a.file, o.files, stats}, num, o.journalBytes()); err == nil {
 		// This syncs the directory, and so the journal's name too.
-		a.db, err = createEdition(o.files, o.Dir, path, boltOptions(o.files, o.RotateBytes, o.LockTimeout))
+		a.db, err = createSegment(o.files, o.Dir, path, boltOptions(o.files, o.RotateBytes, o.LockTimeout))
 	}
 	if err == nil {
 		// Extend the file sparsely to its full size. Otherwise bbolt would grow it in steps, each with an extra sync.
@@ -65,9 +65,9 @@ func prepareEdition(o *Options, stats *counters, num uint32) (_ *edition, err er
 		}
 	}
 	if err != nil {
-		return nil, errors.Join(err, a.file.Close(), absent(o.files, path), absent(o.files, path+tmpSuffix), absent(o.files, journalPath(path)))
+		return nil, errors.Join(err, a.file.Close(), removeIfExists(o.files, path), removeIfExists(o.files, path+tmpSuffix), removeIfExists(o.files, journalPath(path)))
 	}
-	return &edition{num: num, path: path, source: newSource(a, nil)}, nil
+	return &segment{num: num, path: path, source: newSource(a, nil)}, nil
 }
 
 // resize sets the length of the file and makes it durable.
@@ -79,7 +79,7 @@ func resize(fs fileSystem, path string, size int64) error {
 	return errors.Join(f.Truncate(size), f.Sync(), f.Close())
 }
 
-// collect waits for the preparation under way, if there is one, and takes its outcome.
+// collect waits for the preparation in progress, if there is one, and records its result.
 func (h *housekeeper) collect(s *Store) error {
 	if !h.pending {
 		return nil
@@ -93,15 +93,15 @@ func (h *housekeeper) collect(s *Store) error {
 	return o.err
 }
 
-// takeOver returns the prepared edition if the coming commit should rotate to it, and otherwise nil. That edition stays the
-// spare until switchTo, because its first commit may still be refused.
-func (h *housekeeper) takeOver(s *Store) (*edition, error) {
+// rotationTarget returns the prepared segment if the coming commit should rotate to it, and otherwise nil. That segment
+// stays the spare until switchTo, because its first commit may still be refused.
+func (h *housekeeper) rotationTarget(s *Store) (*segment, error) {
 	w := &s.writer
-	if w.edition == nil {
+	if w.segment == nil {
 		return h.first(s)
 	}
-	rotate, size := s.opts.RotateBytes, w.edition.source.active.size()
-	due := size >= rotate || h.renew
+	rotate, size := s.opts.RotateBytes, w.segment.source.active.size()
+	due := size >= rotate || h.rotateEarly
 	if !due && size < rotate/2 {
 		return nil, nil
 	}
@@ -117,7 +117,7 @@ func (h *housekeeper) takeOver(s *Store) (*edition, error) {
 }
 
 // first returns the file for the first commit after Open. A full disk does not halt the store, because nothing was written yet.
-func (h *housekeeper) first(s *Store) (*edition, error) {
+func (h *housekeeper) first(s *Store) (*segment, error) {
 	err := h.collect(s)
 	if err != nil || h.spare == nil {
 		h.prepare(s)
@@ -141,38 +141,38 @@ func (h *housekeeper) stop(s *Store) error {
 	}
 	err := h.spare.source.active.close()
 	if s.Fenced() == nil { // otherwise it may hold the commit that failed
-		err = errors.Join(err, absent(s.opts.files, h.spare.path), absent(s.opts.files, journalPath(h.spare.path)))
+		err = errors.Join(err, removeIfExists(s.opts.files, h.spare.path), removeIfExists(s.opts.files, journalPath(h.spare.path)))
 	}
 	h.spare = nil
 	return err
 }
 
-// switchTo makes next the active edition, after its first commit, and has the last one sealed.
-func (s *Store) switchTo(next *edition) {
+// switchTo makes next the active segment, after its first commit, and has the last one sealed.
+func (s *Store) switchTo(next *segment) {
 	w := &s.writer
-	last := w.edition
+	last := w.segment
 	s.mu.Lock()
 	if last != nil {
 		last.bytes = last.source.active.size()
 	}
-	s.mu.editions[next.num] = next
+	s.mu.segments[next.num] = next
 	s.mu.Unlock()
 	w.order = append(w.order, next)
-	w.edition = next
-	s.house.spare, s.house.renew = nil, false
+	w.segment = next
+	s.housekeeper.spare, s.housekeeper.rotateEarly = nil, false
 	s.opts.Events(Rotated{Generation: next.num})
 	if last != nil {
 		src := last.source
 		src.acquire()
-		s.house.work.Go(func() {
+		s.housekeeper.work.Go(func() {
 			defer src.release()
 			s.seal(last, src.active)
 		})
 	}
 }
 
-// seal finishes an edition, and switches its reads from bbolt to preads.
-func (s *Store) seal(ed *edition, a *active) {
+// seal finishes a segment, and switches its reads from bbolt to preads.
+func (s *Store) seal(ed *segment, a *activeSegment) {
 	var p *sealed
 	err := a.finish()
 	if err == nil {
@@ -193,7 +193,7 @@ func (s *Store) seal(ed *edition, a *active) {
 	next := newSource(nil, p)
 	s.mu.Lock()
 	old := ed.source
-	if s.mu.editions[ed.num] == ed {
+	if s.mu.segments[ed.num] == ed {
 		ed.source = next
 	} else { // unlinked meanwhile
 		old = next
@@ -213,7 +213,7 @@ func cutToLength(path string, size int64) error {
 	return nil
 }
 
-// unlinkUnneeded removes the oldest editions that hold no live entry, and returns their number. It never leaves a gap, so the
+// unlinkUnneeded removes the oldest segments that hold no live entry, and returns their number. It never leaves a gap, so the
 // rest can be replayed from its first state records.
 func (s *Store) unlinkUnneeded() int {
 	w := &s.writer
@@ -229,15 +229,15 @@ func (s *Store) unlinkUnneeded() int {
 	sources := make([]*source, n)
 	s.mu.Lock()
 	for i, ed := range gone {
-		delete(s.mu.editions, ed.num)
+		delete(s.mu.segments, ed.num)
 		sources[i] = ed.source
 	}
 	s.mu.Unlock()
-	s.house.work.Go(func() { s.unlink(gone, sources) })
+	s.housekeeper.work.Go(func() { s.unlink(gone, sources) })
 	return n
 }
 
-func (s *Store) unlink(gone []*edition, sources []*source) {
+func (s *Store) unlink(gone []*segment, sources []*source) {
 	var errs []error
 	for i, ed := range gone {
 		sources[i].retire()
@@ -247,7 +247,7 @@ func (s *Store) unlink(gone []*edition, sources []*source) {
 	errs = append(errs, s.opts.files.syncDir(s.opts.Dir))
 	for _, ed := range gone { // journals go last: a file without its journal would count as damaged
 		if errors.Join(errs...) == nil {
-			errs = append(errs, absent(s.opts.files, journalPath(ed.path)))
+			errs = append(errs, removeIfExists(s.opts.files, journalPath(ed.path)))
 		}
 	}
 	if err := errors.Join(errs...); err != nil { // the next start removes them

@@ -25,13 +25,13 @@ type Scrubbed struct {
 	// Renewed means that the active file is damaged and will be rotated early. The new file's state records are written from
 	// memory, which repairs all damage except lost entries.
 	Renewed bool
-	// Refreshed has the paths of the files that were mended from the page cache.
+	// Refreshed has the paths of the files that were repaired from the page cache.
 	Refreshed []string
 }
 
 // Scrub verifies every record of every file, as a start would, and quarantines the groups that have lost entries. Such a group
 // refuses reads until it is dropped, also after a restart. Its commits are still accepted, since some may be in flight. The
-// caller must take the replica out of service. Damage on the disk below an intact cached page is mended from that page.
+// caller must take the replica out of service. Damage on the disk below an intact cached page is repaired from that page.
 //
 // pace is called with the size of each piece read. It may sleep without delaying commits or reads, and its error ends the pass. Other
 // errors: ErrClosed, wire.ErrFenced and I/O errors. Run one Scrub at a time.
@@ -41,10 +41,10 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 		return out, err
 	}
 	// Take s.writing only after inspect has released the files: Close holds that lock while it waits for them.
-	lost, renew, found, err := s.inspect(&out, func(n int) error { return pace(ctx, n) })
+	lost, rotateEarly, found, err := s.inspect(&out, func(n int) error { return pace(ctx, n) })
 	// An error that lasts may be a bad sector, and a commit that touches one halts the store.
 	if failed := errors.Is(err, syscall.EIO); s.unreadable.Swap(failed) && failed {
-		s.renew()
+		s.rotateEarly()
 	}
 	if err != nil {
 		return out, err
@@ -52,16 +52,16 @@ func (s *Store) Scrub(ctx context.Context, pace func(ctx context.Context, n int)
 	for _, c := range found {
 		s.opts.Events(c)
 	}
-	out.Damaged = s.condemn(lost)
-	if renew {
+	out.Damaged = s.quarantineLost(lost)
+	if rotateEarly {
 		out.Renewed = true
-		s.renew()
+		s.rotateEarly()
 	}
 	return out, nil
 }
 
 // inspect replays a frozen view of the log. It returns the lost entries, whether to rotate early, and all damage found.
-func (s *Store) inspect(out *Scrubbed, pace func(n int) error) (lost []loss, renew bool, found []Corrupted, err error) {
+func (s *Store) inspect(out *Scrubbed, pace func(n int) error) (lost []loss, rotateEarly bool, found []Corrupted, err error) {
 	f, err := s.freeze()
 	if err != nil {
 		return nil, false, nil, err
@@ -74,85 +74,85 @@ func (s *Store) inspect(out *Scrubbed, pace func(n int) error) (lost []loss, ren
 		out.Bytes += int64(n)
 		return pace(n)
 	}
-	for i := range f.editions {
+	for i := range f.segments {
 		if err := f.replay(r, i); err != nil {
 			return nil, false, nil, fmt.Errorf("scrub log: %w", err)
 		}
 	}
-	if lost, renew = f.verdict(r); len(lost) == 0 && !renew { // a finding must not wait for the comparison, or fail with it
+	if lost, rotateEarly = f.findLosses(r); len(lost) == 0 && !rotateEarly { // reporting damage must not wait for the comparison, or fail with it
 		out.Refreshed, err = f.refresh(found, pace)
 	}
-	return lost, renew, found, err
+	return lost, rotateEarly, found, err
 }
 
-// renew requests a rotation as soon as the next file is prepared.
-func (s *Store) renew() {
+// rotateEarly requests a rotation as soon as the next file is prepared.
+func (s *Store) rotateEarly() {
 	s.writing.Lock() // guards the housekeeper
 	defer s.writing.Unlock()
 	if !s.isClosed() {
-		s.house.renew = true
-		s.house.prepare(s)
+		s.housekeeper.rotateEarly = true
+		s.housekeeper.prepare(s)
 	}
 }
 
-// frozen is the log at one moment: its files, its end, and the state that a replay should arrive at.
-type frozen struct {
-	editions []edition // by number, their sources acquired
+// frozenLog is the log at one moment: its files, its end, and the state that a replay should arrive at.
+type frozenLog struct {
+	segments []segment // by number, their sources acquired
 	next     uint64    // sequence after the last blob
 	groups   map[wire.GroupID]*group
 	records  map[wire.GroupID]groupRecord
 }
 
 // freeze captures the log's state and keeps its files open until release.
-func (s *Store) freeze() (*frozen, error) {
+func (s *Store) freeze() (*frozenLog, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if s.mu.closed {
 		return nil, ErrClosed
 	}
-	f := &frozen{next: s.writer.next, groups: map[wire.GroupID]*group{}, records: map[wire.GroupID]groupRecord{}}
-	for _, ed := range s.mu.editions {
+	f := &frozenLog{next: s.writer.next, groups: map[wire.GroupID]*group{}, records: map[wire.GroupID]groupRecord{}}
+	for _, ed := range s.mu.segments {
 		if ed.base >= f.next {
 			continue // its first commit is not visible yet
 		}
 		ed.source.acquire()
-		f.editions = append(f.editions, *ed)
+		f.segments = append(f.segments, *ed)
 	}
-	slices.SortFunc(f.editions, func(a, b edition) int { return cmp.Compare(a.num, b.num) })
+	slices.SortFunc(f.segments, func(a, b segment) int { return cmp.Compare(a.num, b.num) })
 	for id, g := range s.mu.groups {
 		f.groups[id], f.records[id] = g, g.record()
 	}
 	return f, nil
 }
 
-func (f *frozen) release() {
-	for i := range f.editions {
-		f.editions[i].source.release()
+func (f *frozenLog) release() {
+	for i := range f.segments {
+		f.segments[i].source.release()
 	}
 }
 
-// replay replays edition i.
-func (f *frozen) replay(r *replay, i int) error {
-	ed := &f.editions[i]
-	replayed := &edition{num: ed.num, path: ed.path, bytes: ed.bytes}
+// replay replays segment i.
+func (f *frozenLog) replay(r *replay, i int) error {
+	ed := &f.segments[i]
+	replayed := &segment{num: ed.num, path: ed.path, bytes: ed.bytes}
 	if ed.source.active == nil {
-		err := r.file(ed.num, ed.path)      // opened anew: its meta pages are checked then
+		err := r.file(ed.num, ed.path)      // opened again: its meta pages are checked then
 		if errors.Is(err, os.ErrNotExist) { // unlinked meanwhile
 			_, err = r.content(replayed, &sealed{File: ed.source.file.File, journal: ed.source.file.journal}) // a separate table of blobs, because readers use the source's
 		}
 		return err
 	}
 	end := f.next
-	if i+1 < len(f.editions) { // an older file that is not sealed
-		end = f.editions[i+1].base
+	if i+1 < len(f.segments) { // an older file that is not sealed
+		end = f.segments[i+1].base
 	}
 	return f.active(r, replayed, ed.source.active, ed.base, end)
 }
 
-// active replays an edition through bbolt, blob by blob: a transaction that lives long would keep bbolt from reusing pages.
-func (f *frozen) active(r *replay, ed *edition, a *active, base, end uint64) error {
+// active replays a segment through bbolt, blob by blob: a transaction that lives long would keep bbolt from reusing pages.
+func (f *frozenLog) active(r *replay, ed *segment, a *activeSegment, base, end uint64) error {
 	records := stateValues{}
-	err := r.absorb(a.view("s", func(tx *bolt.Tx) error {
+	err := r.tolerateDamage(a.view("s", func(tx *bolt.Tx) error {
 		return tx.Bucket(bucketState).ForEach(records.put)
 	}))
 	if err != nil {
@@ -180,23 +180,23 @@ func (f *frozen) active(r *replay, ed *edition, a *active, base, end uint64) err
 		}
 	}
 	r.end(ed, end)
-	// Feeding bbolt from memory supersedes whatever has rotted in the journal. The next commit reports a failure.
-	// If the tree is damaged, a feed could halt the store before a rotation repairs it.
+	// Flushing to bbolt from memory supersedes whatever is corrupt in the journal. The next commit reports a failure.
+	// If the tree is damaged, a flush could halt the store before a rotation repairs it.
 	if r.allSuspect == nil {
-		_ = a.feed(extras{})
+		_ = a.flush(txExtras{})
 	}
-	return r.absorb(a.view("e", func(tx *bolt.Tx) error {
-		_, err := decodeEnding(tx.Bucket(bucketEnding).Get(endingKey), ed, uint64(tx.ID()))
+	return r.tolerateDamage(a.view("e", func(tx *bolt.Tx) error {
+		_, err := decodeEndRecord(tx.Bucket(bucketEnd).Get(endRecordKey), ed, uint64(tx.ID()))
 		return err
 	}))
 }
 
-// verdict aligns the replay with the frozen state, as if a new file began here, and returns the groups that then have holes.
-// renew is true if the end of the log has damage that a real new file would supersede.
-func (f *frozen) verdict(r *replay) (lost []loss, renew bool) {
-	renew = len(r.suspects) > 0 || r.allSuspect != nil || r.broken != nil
-	virtual := &edition{num: math.MaxUint32}
-	m := marker{version: formatVersion, edition: virtual.num, base: f.next}
+// findLosses aligns the replay with the frozen state, as if a new file began here, and returns the groups that then have
+// holes. rotateEarly is true if the end of the log has damage that a real new file would supersede.
+func (f *frozenLog) findLosses(r *replay) (lost []loss, rotateEarly bool) {
+	rotateEarly = len(r.suspects) > 0 || r.allSuspect != nil || r.broken != nil
+	virtual := &segment{num: math.MaxUint32}
+	m := marker{version: formatVersion, segment: virtual.num, base: f.next}
 	records := stateValues{}
 	for id, rec := range f.records {
 		m.groups = append(m.groups, id)
@@ -207,10 +207,10 @@ func (f *frozen) verdict(r *replay) (lost []loss, renew bool) {
 	for id, g := range r.groups {
 		at, is := g.hole()
 		if was := f.groups[id]; is && was != nil && f.records[id].reason == "" {
-			lost = append(lost, loss{group: was, at: at, err: r.verdict(g)})
+			lost = append(lost, loss{group: was, at: at, err: r.whyUntrusted(g)})
 		}
 	}
-	return lost, renew
+	return lost, rotateEarly
 }
 
 // loss names a group's first missing entry.
@@ -220,9 +220,9 @@ type loss struct {
 	err   error
 }
 
-// condemn quarantines the groups in lost and returns their errors. It skips a group that was meanwhile dropped, quarantined, or
-// compacted past the loss.
-func (s *Store) condemn(lost []loss) map[wire.GroupID]error {
+// quarantineLost quarantines the groups in lost and returns their errors. It skips a group that was meanwhile dropped,
+// quarantined, or compacted past the loss.
+func (s *Store) quarantineLost(lost []loss) map[wire.GroupID]error {
 	out := map[wire.GroupID]error{}
 	if len(lost) == 0 {
 		return out
@@ -240,7 +240,7 @@ func (s *Store) condemn(lost []loss) map[wire.GroupID]error {
 		}
 		g.damage, out[g.id] = l.err, l.err
 		for i := range g.spans { // they would keep files that nobody can use
-			release(s.writer.counts, g.spans[i].edition)
+			release(s.writer.counts, g.spans[i].segment)
 		}
 		g.spans = nil
 	}

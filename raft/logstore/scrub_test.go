@@ -23,9 +23,9 @@ const scrubGroups = 8
 // unpaced lets a Scrub go as fast as it can.
 func unpaced(ctx context.Context, _ int) error { return context.Cause(ctx) }
 
-// lived makes a store with several sealed files and one that is written, whose groups 1 to scrubGroups hold grow's
-// entries, and returns for each where its log begins and ends.
-func lived(t *testing.T, dir string) (*logstore.Store, map[wire.GroupID][2]wire.Index) {
+// populatedStore makes a store with several sealed files and one that is written, whose groups 1 to scrubGroups
+// hold grow's entries, and returns for each where its log begins and ends.
+func populatedStore(t *testing.T, dir string) (*logstore.Store, map[wire.GroupID][2]wire.Index) {
 	t.Helper()
 	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 80 << 10, ReserveBytes: -1})
 	bounds := map[wire.GroupID][2]wire.Index{}
@@ -49,7 +49,7 @@ func lived(t *testing.T, dir string) (*logstore.Store, map[wire.GroupID][2]wire.
 			bounds[g] = b
 		}
 		do(t, s, batch...)
-		s.Feed(t)
+		s.Flush(t)
 	}
 	return s, bounds
 }
@@ -72,25 +72,25 @@ func intact(s *logstore.Store, g wire.GroupID, first, last wire.Index) error {
 }
 
 // TestScrub flips bits in all files of a running store. The groups that Scrub reports as damaged are no longer served, and all
-// others can be read. A later start agrees: it opens, misses no group, and quarantines none that Scrub found sound.
+// others can be read. A later start agrees: it opens, misses no group, and quarantines none that Scrub found intact.
 func TestScrub(t *testing.T) {
 	rng := rand.New(rand.NewPCG(9, 9))
 	flips := 150
 	if testenv.Quick() {
 		flips = 40
 	}
-	condemned, renewed, halted := 0, 0, 0
+	quarantinedGroups, renewed, halted := 0, 0, 0
 	// bbolt's layout differs from run to run, so flips go on until both kinds of damage were seen.
-	for i := 0; i < flips || i < 1000 && (condemned == 0 || renewed == 0); i++ {
+	for i := 0; i < flips || i < 1000 && (quarantinedGroups == 0 || renewed == 0); i++ {
 		dir := filepath.Join(t.TempDir(), "log")
-		s, bounds := lived(t, dir)
-		names := editionFiles(t, dir)
+		s, bounds := populatedStore(t, dir)
+		names := segmentFiles(t, dir)
 		what := flip(t, names[rng.IntN(len(names))], rng, i)
 		res, err := s.Scrub(t.Context(), unpaced)
 		if err != nil {
 			t.Fatalf("%s: %v", what, err)
 		}
-		condemned += len(res.Damaged)
+		quarantinedGroups += len(res.Damaged)
 		if res.Renewed {
 			renewed++
 		}
@@ -100,7 +100,7 @@ func TestScrub(t *testing.T) {
 			var damage *logstore.CorruptionError
 			switch {
 			case res.Damaged[g] == nil && (err != nil || st.Err != nil):
-				t.Errorf("%s: group %d is sound, but: %v, %v", what, g, err, st.Err)
+				t.Errorf("%s: group %d is intact, but: %v, %v", what, g, err, st.Err)
 			case res.Damaged[g] != nil && (!errors.As(err, &damage) || st.Err == nil || !errors.As(res.Damaged[g], &damage)):
 				t.Errorf("%s: group %d is damaged (%v), but: %v, %v", what, g, res.Damaged[g], err, st.Err)
 			}
@@ -135,8 +135,8 @@ func TestScrub(t *testing.T) {
 		s.Close()
 		os.RemoveAll(dir)
 	}
-	t.Logf("%d flips: %d groups damaged, %d files renewed, %d halted", flips, condemned, renewed, halted)
-	if condemned == 0 || renewed == 0 {
+	t.Logf("%d flips: %d groups damaged, %d files renewed, %d halted", flips, quarantinedGroups, renewed, halted)
+	if quarantinedGroups == 0 || renewed == 0 {
 		t.Error("no flip hit what it should")
 	}
 }
@@ -145,7 +145,7 @@ func TestScrub(t *testing.T) {
 // and a paced scrub ends with its context.
 func TestScrubBesideWork(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
-	s, bounds := lived(t, dir)
+	s, bounds := populatedStore(t, dir)
 	ctx, cancel := context.WithCancel(t.Context())
 	var passed atomic.Bool
 	scrubbed := make(chan error, 1)
@@ -193,9 +193,9 @@ func TestScrubBesideWork(t *testing.T) {
 // Close waits for the files that a scrub reads. So a scrub that has found damage must not wait for a lock that Close holds.
 func TestCloseDoesNotDeadlockWithAScrub(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "log")
-	s, bounds := lived(t, dir)
+	s, bounds := populatedStore(t, dir)
 	last := bounds[1][1]
-	rot(t, dir, grow(1, last, 100).Entries[0].Data)
+	corrupt(t, dir, grow(1, last, 100).Entries[0].Data)
 	closed := make(chan error, 1)
 	var once sync.Once
 	closeIt := func() {
@@ -216,14 +216,14 @@ func TestCloseDoesNotDeadlockWithAScrub(t *testing.T) {
 	}
 }
 
-// TestSpaceReturnsAfterRot: a file cannot be drained while one group's entry in it has rotted, and so keeps all later files.
-// Once a scrub has quarantined that group, the entries of the others are copied forward and the files go.
-func TestSpaceReturnsAfterRot(t *testing.T) {
+// TestSpaceReturnsAfterCorruption: a file cannot be drained while one group's entry in it is corrupt, and so keeps all later files.
+// Once a scrub has quarantined that group, the entries of the others are copied forward and the files are removed.
+func TestSpaceReturnsAfterCorruption(t *testing.T) {
 	dir := t.TempDir()
 	s := opened(t, logstore.Options{Dir: dir, RotateBytes: 64 << 10})
 	do(t, s, made(1), made(2), made(3), grow(2, 1, 1000), grow(3, 1, 500))
-	s.Feed(t)
-	rot(t, dir, grow(2, 1, 1000).Entries[0].Data)
+	s.Flush(t)
+	corrupt(t, dir, grow(2, 1, 1000).Entries[0].Data)
 	next := wire.Index(1)
 	work := func(commits int) {
 		for range commits {
@@ -247,15 +247,15 @@ func TestSpaceReturnsAfterRot(t *testing.T) {
 		t.Errorf("%d files hold two entries", n)
 	}
 	if es, err := s.Entries(3, nil, 1, 2, 1); err != nil || len(es[0].Data) != 500 {
-		t.Errorf("the entry beside the rot: %v", err)
+		t.Errorf("the entry beside the damage: %v", err)
 	}
 }
 
-// rot flips a bit of data wherever it stands in the files in dir.
-func rot(t *testing.T, dir string, data []byte) {
+// corrupt flips a bit of data wherever it occurs in the files in dir.
+func corrupt(t *testing.T, dir string, data []byte) {
 	t.Helper()
 	hit := false
-	for _, name := range editionFiles(t, dir) {
+	for _, name := range segmentFiles(t, dir) {
 		b, err := os.ReadFile(name)
 		if err != nil {
 			t.Fatal(err)
@@ -273,7 +273,7 @@ func rot(t *testing.T, dir string, data []byte) {
 		f.Close()
 	}
 	if !hit {
-		t.Fatal("nothing to rot")
+		t.Fatal("nothing to corrupt")
 	}
 }
 
@@ -285,7 +285,7 @@ func TestScrubRotatesAwayFromDamage(t *testing.T) {
 	do(t, s, made(1))
 	do(t, s, grow(1, 1, 100))
 	do(t, s, wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 1, Commit: 1}})
-	s.Feed(t)
+	s.Flush(t)
 	name := s.ActivePath()
 	root, _ := logstore.BlobsRoot(t, name)
 	f, err := os.OpenFile(name, os.O_RDWR, 0)

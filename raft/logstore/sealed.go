@@ -15,7 +15,7 @@ import (
 // from 1, and the first blob is written by the next one.
 const preparedTx = 2
 
-// sealed is an edition that nobody writes any more. Its methods are safe for concurrent use.
+// sealed is a segment that nobody writes any more. Its methods are safe for concurrent use.
 type sealed struct {
 	*boltfile.File
 	// blobs holds the place of each blob from sequence base on; a zero place means missing. Reads use it instead of the tree,
@@ -68,8 +68,8 @@ func (s *sealed) damage(key, detail string) *CorruptionError {
 	return &CorruptionError{File: s.Path(), Key: key, Detail: detail}
 }
 
-// note remembers where the blob under key is. If rot has made two keys equal, the first counts, as in a replay.
-func (s *sealed) note(key []byte, at boltfile.Place) {
+// recordBlob records where the blob under key is. If corruption has made two keys equal, the first counts, as in a replay.
+func (s *sealed) recordBlob(key []byte, at boltfile.Place) {
 	if len(key) != 8 {
 		return
 	}
@@ -91,14 +91,14 @@ func (s *sealed) locate(base uint64) error {
 	if err != nil || !ok {
 		return corruption(err)
 	}
-	w := boltfile.Walker{Own: blobKey, Note: s.note, Bad: func(d *boltfile.Damage) error { return d }}
+	w := boltfile.Walker{Own: blobKey, Note: s.recordBlob, Bad: func(d *boltfile.Damage) error { return d }}
 	return corruption(w.Walk(root))
 }
 
 // record returns the verified payload of the record at (seq, off).
-func (s *sealed) record(ed *edition, seq uint64, off uint32) ([]byte, error) {
+func (s *sealed) record(ed *segment, seq uint64, off uint32) ([]byte, error) {
 	if j := s.journalled; len(j) > 0 && j[0].Seq <= seq && seq <= j[len(j)-1].Seq {
-		rec, part := j[seq-j[0].Seq], &edition{num: ed.num, path: s.journal.Name()}
+		rec, part := j[seq-j[0].Seq], &segment{num: ed.num, path: s.journal.Name()}
 		return verifiedRecord(part, seq, off, int64(rec.Len), func(o, n int64) ([]byte, error) {
 			b, err := rec.Read(s.journal, o, n)
 			if errors.Is(err, io.EOF) {

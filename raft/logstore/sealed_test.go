@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A key that has rotted into an earlier sequence must not hide the sound blob of that sequence.
-func TestRottenKeyHidesNoEarlierBlob(t *testing.T) {
+// A key that was corrupted into an earlier sequence must not hide the intact blob of that sequence.
+func TestCorruptKeyHidesNoEarlierBlob(t *testing.T) {
 	s, err := Open(Options{Dir: t.TempDir()})
 	if err != nil {
 		t.Fatal(err)
@@ -18,15 +18,15 @@ func TestRottenKeyHidesNoEarlierBlob(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.Close()
-	p, err := openSealed(s.opts.files, filepath.Join(s.opts.Dir, editionName(1)))
+	p, err := openSealed(s.opts.files, filepath.Join(s.opts.Dir, segmentName(1)))
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer p.Close()
-	sound := boltfile.Place{Off: 100, N: 50}
-	p.note(sequenceKey(2), sound)
-	p.note(sequenceKey(2), boltfile.Place{Off: 200, N: 60})
-	if p.blobs[2] != sound {
-		t.Errorf("blob 2 is read at %v, want %v", p.blobs[2], sound)
+	intactData := boltfile.Place{Off: 100, N: 50}
+	p.recordBlob(sequenceKey(2), intactData)
+	p.recordBlob(sequenceKey(2), boltfile.Place{Off: 200, N: 60})
+	if p.blobs[2] != intactData {
+		t.Errorf("blob 2 is read at %v, want %v", p.blobs[2], intactData)
 	}
 }

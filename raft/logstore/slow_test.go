@@ -33,7 +33,7 @@ func TestPowerCut(t *testing.T) {
 	drained := 0
 	s, err := logstore.Open(logstore.Options{Dir: dir, RotateBytes: 32 << 10, Events: func(ev logstore.Event) {
 		if _, ok := ev.(logstore.Draining); ok {
-			drained++ // told by Commit, which is called here
+			drained++ // recorded by Commit, which is called here
 		}
 	}}.WithFiles(files))
 	if err != nil {
@@ -47,12 +47,12 @@ func TestPowerCut(t *testing.T) {
 		}
 		acked.Add(1)
 		s.Quiesce()
-		if err := recovered(t, survivors(t, files, dir), step+1, step+1); err != nil {
+		if err := recoversTo(t, survivors(t, files, dir), step+1, step+1); err != nil {
 			t.Fatalf("step %d, acknowledged: %v", step, err)
 		}
 		for _, c := range cuts {
 			for kind, chance := range map[string]*rand.Rand{"some sectors": rng, "all but the meta pages": nil} {
-				if err := recovered(t, tear(chance, c.before, c.after), c.acked, step+1); err != nil {
+				if err := recoversTo(t, tear(chance, c.before, c.after), c.acked, step+1); err != nil {
 					t.Fatalf("step %d, %s: %v", step, kind, err)
 				}
 			}
@@ -68,7 +68,7 @@ func TestPowerCut(t *testing.T) {
 	checkFiles(t, dir)
 }
 
-// TestPowerCutAmongLargeCommits is TestPowerCut for commits that pass the journal by, and so leave gaps in its sequences.
+// TestPowerCutAmongLargeCommits is TestPowerCut for commits that bypass the journal, and so leave gaps in its sequences.
 func TestPowerCutAmongLargeCommits(t *testing.T) {
 	dir, files, model := t.TempDir(), logstore.NewForgetfulFiles(), logstoretest.NewModel(3)
 	var cuts [][2]map[string][]byte
@@ -82,12 +82,12 @@ func TestPowerCutAmongLargeCommits(t *testing.T) {
 		if s.ActivePath() == path && s.Stats().Journalled == journalled {
 			direct[path]++
 		}
-		if err := recoveredFrom(t, survivors(t, files, dir), step+1, step+1, mixedBatch); err != nil {
+		if err := recoversToFrom(t, survivors(t, files, dir), step+1, step+1, mixedBatch); err != nil {
 			t.Fatalf("step %d, acknowledged: %v", step, err)
 		}
 		for i, c := range cuts {
 			for _, chance := range []*rand.Rand{rng, nil} {
-				if err := recoveredFrom(t, tear(chance, c[0], c[1]), step, step+1, mixedBatch); err != nil {
+				if err := recoversToFrom(t, tear(chance, c[0], c[1]), step, step+1, mixedBatch); err != nil {
 					t.Fatalf("step %d, sync %d: %v", step, i, err)
 				}
 			}
@@ -102,7 +102,7 @@ func TestPowerCutAmongLargeCommits(t *testing.T) {
 	}
 }
 
-// TestTooLargeBatch: a batch beyond the limit is refused before bbolt, which dies of it, sees it.
+// TestTooLargeBatch: a batch beyond the limit is refused before bbolt, which would crash, sees it.
 func TestTooLargeBatch(t *testing.T) {
 	s := opened(t, logstore.Options{Dir: t.TempDir()})
 	do(t, s, made(1))

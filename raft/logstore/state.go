@@ -10,16 +10,16 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Bucket "s" of an edition holds the state of every group as it was when the edition began: one record
-// for each group and a marker that lists them. All are written by the transaction of the edition's first
+// Bucket "s" of a segment holds the state of every group as it was when the segment began: one record
+// for each group and a marker that lists them. All are written by the transaction of the segment's first
 // blob, so they are there together or not at all. A value is {CRC32C u32, payload}; the scope of the checksum
-// begins with edition and key. docs/internals/format.md has the fields.
+// begins with segment and key. docs/internals/format.md has the fields.
 
 const (
-	// formatVersion stands in the marker. A program that knows no journal refuses it, and so cannot overlook one.
+	// formatVersion is stored in the marker. A program that knows no journal refuses it, and so cannot overlook one.
 	formatVersion        = 2
 	formatWithoutJournal = 1
-	// stateVersion stands in each group's record.
+	// stateVersion is stored in each group's record.
 	stateVersion = 1
 )
 
@@ -37,11 +37,11 @@ type termRun struct {
 	term  wire.Term
 }
 
-// marker opens an edition.
+// marker opens a segment.
 type marker struct {
 	version uint64
-	edition uint32
-	// base is the sequence of the edition's first blob, tx the transaction that wrote it.
+	segment uint32
+	// base is the sequence of the segment's first blob, tx the transaction that wrote it.
 	base   uint64
 	tx     uint64
 	groups []wire.GroupID
@@ -49,7 +49,7 @@ type marker struct {
 
 func (m *marker) known() bool { return m.version == formatVersion || m.version == formatWithoutJournal }
 
-// groupRecord is one group's state at the beginning of an edition.
+// groupRecord is one group's state at the beginning of a segment.
 type groupRecord struct {
 	state wire.GroupState
 	runs  []termRun
@@ -59,7 +59,7 @@ type groupRecord struct {
 
 func groupKey(g wire.GroupID) []byte { return binary.BigEndian.AppendUint64([]byte{'g'}, uint64(g)) }
 
-// stateValues is the content of an edition's state bucket, by key.
+// stateValues is the content of a segment's state bucket, by key.
 type stateValues map[string][]byte
 
 func (s stateValues) put(key, value []byte) error {
@@ -97,14 +97,14 @@ func unseal(value []byte, ed uint32, key []byte) ([]byte, *blobDamage) {
 func appendMarker(m *marker) []byte {
 	dst := make([]byte, 4, 64+9*len(m.groups))
 	dst = wire.AppendUint(dst, m.version)
-	dst = wire.AppendUint(dst, uint64(m.edition))
+	dst = wire.AppendUint(dst, uint64(m.segment))
 	dst = wire.AppendUint(dst, m.base)
 	dst = wire.AppendUint(dst, m.tx)
 	dst = wire.AppendArray(dst, len(m.groups))
 	for _, g := range m.groups {
 		dst = wire.AppendUint(dst, uint64(g))
 	}
-	return seal(dst, m.edition, markerKey)
+	return seal(dst, m.segment, markerKey)
 }
 
 func decodeMarker(value []byte, ed uint32) (marker, *blobDamage) {
@@ -117,7 +117,7 @@ func decodeMarker(value []byte, ed uint32) (marker, *blobDamage) {
 	if r.Err() == nil && !m.known() {
 		return m, nil // the caller looks at the version first
 	}
-	m.edition = uint32(r.UintMax(1<<32 - 1))
+	m.segment = uint32(r.UintMax(1<<32 - 1))
 	m.base = r.Uint()
 	m.tx = r.Uint()
 	n := r.ArrayLen(maxGroupsPerStore)
@@ -125,7 +125,7 @@ func decodeMarker(value []byte, ed uint32) (marker, *blobDamage) {
 	for range n {
 		m.groups = append(m.groups, wire.GroupID(r.UintMax(wire.MaxNumber)))
 	}
-	if err := r.Done(); err != nil || m.edition != ed || m.base == 0 || !slices.IsSorted(m.groups) {
+	if err := r.Done(); err != nil || m.segment != ed || m.base == 0 || !slices.IsSorted(m.groups) {
 		return marker{}, &blobDamage{what: fmt.Sprintf("marker does not decode: %v", err)}
 	}
 	return m, nil

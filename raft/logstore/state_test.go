@@ -8,14 +8,14 @@ import (
 )
 
 // TestEveryBitOfAStateCounts flips each bit of a marker and of a group's state record. No flip may be read as another term, vote
-// or log. The records of later editions are compared with the replay, but those of the oldest have only their checksum.
+// or log. The records of later segments are compared with the replay, but those of the oldest have only their checksum.
 func TestEveryBitOfAStateCounts(t *testing.T) {
 	rec := groupRecord{state: wire.GroupState{
 		Group: 7, HardState: wire.HardState{Term: 3, Vote: 1, Commit: 5}, Membership: wire.Membership{Voters: []wire.NodeID{1}},
 		First: 4, Last: 9, PrevTerm: 1,
 	}, runs: []termRun{{3, 1}, {6, 3}}}
 	group := appendGroupRecord(3, &rec)
-	begin := appendMarker(&marker{version: stateVersion, edition: 3, base: 8, tx: 3, groups: []wire.GroupID{1, 7}})
+	begin := appendMarker(&marker{version: stateVersion, segment: 3, base: 8, tx: 3, groups: []wire.GroupID{1, 7}})
 	if _, bad := decodeGroupRecord(group, 3, 7); bad != nil {
 		t.Fatalf("an unharmed record: %+v", bad)
 	}

@@ -23,7 +23,7 @@ type Stats struct {
 	// PageWrites is the number of bbolt's writes, PageBytes what they wrote, meta pages included.
 	PageWrites uint64
 	PageBytes  uint64
-	// Generations is the number of log files (editions) in use now, FileBytes what they occupy.
+	// Generations is the number of log files (segments) in use now, FileBytes what they occupy.
 	Generations int
 	FileBytes   int64
 }
@@ -53,8 +53,8 @@ func (s *Store) Stats() Stats {
 	st.Fdatasyncs = s.stats.journalSyncs.Load() + syncsPerTransaction*st.Transactions
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	st.Generations = len(s.mu.editions)
-	for _, ed := range s.mu.editions {
+	st.Generations = len(s.mu.segments)
+	for _, ed := range s.mu.segments {
 		if a := ed.source.active; a != nil {
 			st.FileBytes += a.size() + a.backlog().journalBytes
 		} else {

@@ -23,7 +23,7 @@ type Options struct {
 	Dir string
 	// RotateBytes is the size of a file at which the next one takes over. Default 256 MiB.
 	RotateBytes int64
-	// LockTimeout is how long to wait for a predecessor to let go of Dir. Default 2 s.
+	// LockTimeout is how long to wait for a predecessor to release Dir. Default 2 s.
 	LockTimeout time.Duration
 	// CacheBytes has no effect: the store holds only the journal's backlog in memory.
 	CacheBytes int
@@ -31,7 +31,7 @@ type Options struct {
 	// closed and empty ones need only half of it, those of group 0 three eighths, and updates without entries a quarter. Default 64 MiB; a
 	// negative value disables the check.
 	ReserveBytes int64
-	// FreeBytes tells the free space of Dir. Default: what the operating system says.
+	// FreeBytes returns the free space of Dir. Default: what the operating system says.
 	FreeBytes func(dir string) (int64, error)
 	// Events receives events for the operator. It must not block.
 	Events func(Event)
@@ -79,31 +79,31 @@ func (o *Options) journalBytes() int64 {
 // Store is the log of all groups of a node. Commit belongs to one goroutine, everything else is safe for concurrent use.
 //
 // The syncs of a commit must not grow with the groups that it serves, and readers must not wait for them. So Commit appends one
-// blob to the active edition, as a rule to its journal, and then updates an index in memory that says where each entry is. Readers
+// blob to the active segment, as a rule to its journal, and then updates an index in memory that says where each entry is. Readers
 // look an entry up under the index's lock and read the file without it.
 //
 // Invariants:
 //
 //   - The index changes only after the disk has, so readers see only durable data.
 //   - The index of a group is changed only with both writing and mu held, so the holder of either may read it.
-//   - Editions are removed oldest first, and only when the index points to nothing in them.
+//   - Segments are removed oldest first, and only when the index points to nothing in them.
 //   - After a write with an unknown outcome, the store has halted: it takes no more commits, and reads go on.
 type Store struct {
 	opts Options
 	lock *os.File // keeps other processes out of the directory
 
-	// writing is held by Commit, Reclaim and Close, and guards writer and house. committing detects concurrent Commits, which are
-	// a bug of the caller.
-	writing    sync.Mutex
-	committing atomic.Bool
-	writer     writer
-	house      housekeeper
+	// writing is held by Commit, Reclaim and Close, and guards writer and housekeeper. committing detects concurrent Commits,
+	// which are a bug of the caller.
+	writing     sync.Mutex
+	committing  atomic.Bool
+	writer      writer
+	housekeeper housekeeper
 
 	// mu guards the index. It is never held during I/O.
 	mu struct {
 		sync.RWMutex
 		groups   map[wire.GroupID]*group
-		editions map[uint32]*edition
+		segments map[uint32]*segment
 		closed   bool
 	}
 
@@ -117,13 +117,13 @@ type Store struct {
 
 // writer is what only the committing goroutine touches.
 type writer struct {
-	edition *edition // the active one; nil before the first commit
+	segment *segment // the active one; nil before the first commit
 	next    uint64   // the sequence of the next blob
-	last    uint32   // highest edition number given out
-	// counts are the spans in each edition; order has the editions from oldest to active.
+	last    uint32   // highest segment number given out
+	// counts are the spans in each segment; order has the segments from oldest to active.
 	counts spanCounts
-	order  []*edition
-	moving *moving
+	order  []*segment
+	moving *drainState
 	aside  bool // there may be files that were set aside
 	low    bool // entries are being refused for lack of space
 	// reclaiming says that Reclaim wants the oldest file gone, however much of it is alive.
@@ -153,7 +153,7 @@ func Open(o Options) (*Store, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &Store{opts: o, lock: lock, house: housekeeper{ready: make(chan outcome, 1)}}
+	s := &Store{opts: o, lock: lock, housekeeper: housekeeper{ready: make(chan prepareResult, 1)}}
 	if err := s.load(); err != nil {
 		return nil, errors.Join(fmt.Errorf("open log %s: %w", o.Dir, err), s.closeSources(), lock.Close())
 	}
@@ -165,9 +165,9 @@ func (s *Store) load() error {
 	r := newReplay(s.opts.files, func(c Corrupted) { s.opts.Events(c) })
 	last, err := r.directory(s.opts.Dir)
 	s.mu.groups = r.groups
-	s.mu.editions = map[uint32]*edition{}
-	for _, ed := range r.editions {
-		s.mu.editions[ed.num] = ed
+	s.mu.segments = map[uint32]*segment{}
+	for _, ed := range r.segments {
+		s.mu.segments[ed.num] = ed
 	}
 	switch {
 	case err != nil:
@@ -177,45 +177,45 @@ func (s *Store) load() error {
 	case r.allSuspect != nil:
 		return r.allSuspect
 	}
-	if err := s.settle(r.editions); err != nil {
+	if err := s.resync(r.segments); err != nil {
 		return err
 	}
 	r.finish()
 	if err := s.removeAll(r.leftovers); err != nil {
 		return err
 	}
-	for _, ed := range r.editions { // the last active one may be longer than it need be
+	for _, ed := range r.segments { // the last active one may be longer than it need be
 		if err := cutToLength(ed.path, ed.source.file.Bytes()); err != nil {
 			return fmt.Errorf("cut to length: %w", err)
 		}
 	}
 	s.writer = writer{
-		next: max(r.next, 1), last: last, counts: r.counts, order: r.editions, shapes: map[wire.GroupID]Shape{},
+		next: max(r.next, 1), last: last, counts: r.counts, order: r.segments, shapes: map[wire.GroupID]Shape{},
 	}
 	s.commits.Store(s.writer.next - 1)
 	if s.writer.aside = true; r.newly {
-		s.setAside(r.editions)
+		s.setAside(r.segments)
 	}
 	s.clearAside()
 	s.chooseDrain()
 	s.opened(r)
-	s.house.prepare(s)
+	s.housekeeper.prepare(s)
 	return nil
 }
 
-// settle makes the last writes durable before Open exposes them. A killed process may have left a meta page, or the last record of
+// resync makes the last writes durable before Open exposes them. A killed process may have left a meta page, or the last record of
 // a journal, only in the page cache. After a failed sync Linux even marks the pages clean, so they are rewritten as well as synced.
 //
 // The directory is synced too. The removal of a bbolt file must be durable before Open removes its journal.
-func (s *Store) settle(editions []*edition) (err error) {
-	for i, ed := range editions {
-		p, newest := ed.source.file, i == len(editions)-1
+func (s *Store) resync(segments []*segment) (err error) {
+	for i, ed := range segments {
+		p, newest := ed.source.file, i == len(segments)-1
 		if newest || p.journal != nil {
-			err = s.opts.files.settle(ed.path, p.MetaAt(), boltfile.PageSize)
+			err = s.opts.files.resync(ed.path, p.MetaAt(), boltfile.PageSize)
 		}
 		if n := len(p.journalled); err == nil && newest && n > 0 {
 			last := p.journalled[n-1]
-			err = s.opts.files.settle(journalPath(ed.path), last.Off, journal.Room(last.Len))
+			err = s.opts.files.resync(journalPath(ed.path), last.Off, journal.Room(last.Len))
 		}
 		if err != nil {
 			return fmt.Errorf("sync what the last process wrote: %w", err)
@@ -237,8 +237,8 @@ func (s *Store) removeAll(paths []string) error {
 }
 
 func (s *Store) opened(r *replay) {
-	e := Opened{Groups: len(r.groups), Generations: len(r.editions), Blobs: r.blobs}
-	for _, ed := range r.editions {
+	e := Opened{Groups: len(r.groups), Generations: len(r.segments), Blobs: r.blobs}
+	for _, ed := range r.segments {
 		e.Bytes += ed.bytes
 	}
 	for _, st := range s.Groups() {
@@ -276,15 +276,15 @@ func (s *Store) Close() error {
 	if was {
 		return nil
 	}
-	return errors.Join(s.house.stop(s), s.finishActive(), s.closeSources(), s.lock.Close())
+	return errors.Join(s.housekeeper.stop(s), s.finishActive(), s.closeSources(), s.lock.Close())
 }
 
 // finishActive empties the journal into bbolt, and truncates the unused end of the file. On a full disk the journal stays.
 func (s *Store) finishActive() error {
-	if s.writer.edition == nil || s.Fenced() != nil {
+	if s.writer.segment == nil || s.Fenced() != nil {
 		return nil
 	}
-	a := s.writer.edition.source.active
+	a := s.writer.segment.source.active
 	switch err := a.finish(); {
 	case errors.Is(err, wire.ErrNoSpace):
 		return nil
@@ -294,11 +294,11 @@ func (s *Store) finishActive() error {
 	return cutToLength(a.path, a.size())
 }
 
-// closeSources retires every file and waits until the last reader has let go.
+// closeSources retires every file and waits until the last reader has released it.
 func (s *Store) closeSources() error {
 	s.mu.Lock()
 	var sources []*source
-	for _, ed := range s.mu.editions {
+	for _, ed := range s.mu.segments {
 		sources = append(sources, ed.source)
 	}
 	s.mu.Unlock()

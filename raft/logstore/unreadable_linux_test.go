@@ -19,7 +19,7 @@ func TestFailedReadIsNoDamage(t *testing.T) {
 			s := opened(t, logstore.Options{Dir: t.TempDir(), ReserveBytes: -1})
 			do(t, s, made(1), grow(1, 1, 100))
 			do(t, s, grow(1, 2, 100))
-			s.Feed(t)
+			s.Flush(t)
 
 			heal := fail(t, s)
 			result, scrubErr := s.Scrub(t.Context(), unpaced)

@@ -14,11 +14,11 @@ import (
 func TestAllocationsPerBatch(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return sink{} }
-	h, n := newHand(c), c.nodes[1]
+	h, n := newManualCluster(c), c.nodes[1]
 	h.lead(n)
 	for _, tc := range []struct {
-		op             operation
-		requests, most int
+		op                  operation
+		requests, maxAllocs int
 	}{{opPropose, 1, 32}, {opPropose, 256, 40}, {opQuery, 256, 277}} {
 		requests, data := make([]request, tc.requests), make([]byte, 128)
 		got := testing.AllocsPerRun(50, func() {
@@ -33,7 +33,7 @@ func TestAllocationsPerBatch(t *testing.T) {
 				}
 			}
 		})
-		if int(got) > tc.most {
+		if int(got) > tc.maxAllocs {
 			t.Errorf("%+v: %v allocations", tc, got)
 		}
 	}

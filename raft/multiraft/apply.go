@@ -18,7 +18,7 @@ type applyJob struct {
 	entries []wire.Entry // contiguous
 	waiters []waiter     // by rising index
 	read    *read
-	freeze  *freezing
+	freeze  *freezeRequest
 	install *installation
 	last    func() // the replica was removed; the machine is not called after this
 }
@@ -33,7 +33,7 @@ type waiter struct {
 func (j *applyJob) refuse(why *wire.Error) {
 	for _, w := range j.waiters {
 		for _, p := range w.props {
-			p.settle(Result{}, &wire.Error{Code: wire.CodeUnknownOutcome, Group: j.g.id, Cause: why})
+			p.finish(Result{}, &wire.Error{Code: wire.CodeUnknownOutcome, Group: j.g.id, Cause: why})
 		}
 	}
 	if j.read != nil {
@@ -60,7 +60,7 @@ func (w *worker) applyGroup(job *applyJob) {
 			if e.Kind == wire.EntryChange {
 				w.applyChange(g, e)
 			} else if e.Kind == wire.EntryData {
-				w.e.demand.note(g)
+				w.e.demand.recordRequest(g)
 			}
 			if w.snapshotDue(g, e) { // split the job, so that the state is frozen at exactly this entry
 				rest := entries[i+1:]
@@ -90,7 +90,7 @@ func (w *worker) submit(job *applyJob) {
 type applier struct {
 	e    *Engine
 	jobs []applyJob
-	done int // how many of jobs are dealt with
+	done int // how many of jobs are done
 	applyBatch
 	call    machineCall
 	calling *group // not nil during callMachine
@@ -138,7 +138,7 @@ func (a *applier) run(g *group) {
 		case noSpace:
 			g.run.held.jobs = append(g.run.held.jobs, *job)
 		default:
-			if noSpace = a.handleError(g, a.gather(g, job)); noSpace {
+			if noSpace = a.handleError(g, a.addToBatch(g, job)); noSpace {
 				g.run.held.jobs = append(g.run.held.jobs, *job)
 			} else if fault := g.fault.Load(); fault != nil {
 				job.refuse(fault)
@@ -158,7 +158,7 @@ func (a *applier) handleError(g *group, err error) (noSpace bool) {
 	case err == nil:
 		return false
 	case errors.Is(err, wire.ErrNoSpace):
-		a.hold(g, err)
+		a.deferBatch(g, err)
 		return true
 	}
 	g.quarantine(err)
@@ -166,9 +166,9 @@ func (a *applier) handleError(g *group, err error) (noSpace bool) {
 	return false
 }
 
-// gather adds a job's commands to the batch, and applies the batch when it is full. On error what was not
-// added to the batch is left in the job.
-func (a *applier) gather(g *group, job *applyJob) error {
+// addToBatch adds a job's commands to the batch, and applies the batch when it is full. On error what was
+// not added to the batch is left in the job.
+func (a *applier) addToBatch(g *group, job *applyJob) error {
 	for i := range job.entries {
 		e := &job.entries[i]
 		before := len(a.commands)
@@ -211,8 +211,8 @@ func (a *applier) gather(g *group, job *applyJob) error {
 	return nil
 }
 
-// flush applies the batch. After the machine has returned, it advances the applied index, answers the proposals and tells the
-// worker. A batch without commands advances the index too.
+// flush applies the batch. After the machine has returned, it advances the applied index, answers the proposals and notifies
+// the worker. A batch without commands advances the index too.
 func (a *applier) flush(g *group) error {
 	if len(a.spans) == 0 {
 		return nil
@@ -227,12 +227,12 @@ func (a *applier) flush(g *group) error {
 		}
 		g.run.given.Store(uint64(a.commands[len(a.commands)-1].Index))
 	}
-	g.spaceAgain()
+	g.clearNoSpace()
 	g.applied.Store(uint64(last.index))
-	a.settle(g, results)
+	a.deliverResults(g, results)
 	a.e.stats.commandsApplied.Add(uint64(len(a.commands)))
-	if mark := (appliedMark{g: g, index: last.index, term: last.term}); a.isRoutine(g) {
-		g.w.inbox.appliedQuietly(mark)
+	if mark := (appliedNotice{g: g, index: last.index, term: last.term}); a.isRoutine(g) {
+		g.w.inbox.appliedNoWake(mark)
 	} else {
 		g.w.inbox.applied(mark)
 	}
@@ -240,7 +240,7 @@ func (a *applier) flush(g *group) error {
 	return nil
 }
 
-// isRoutine reports whether the worker can wait until its next turn to hear of the batch that was just applied. It cannot if the core
+// isRoutine reports whether the worker can wait until its next turn to learn of the batch that was just applied. It cannot if the core
 // may be holding back further entries, if an entry had no commands (such as the first of a term), in group 0, or while the node stops.
 func (a *applier) isRoutine(g *group) bool {
 	return a.bytes <= maxRoutineBytes && g.applied.Load() == g.commit.Load() && g.id != wire.MetadataGroup && !a.e.closing.Load() &&
@@ -267,8 +267,8 @@ func (a *applier) apply(g *group) (results [][]byte, failure error) {
 	return results, failure
 }
 
-// settle gives each waiting proposal its command's result: position n of an entry's proposals is command n.
-func (a *applier) settle(g *group, results [][]byte) {
+// deliverResults gives each waiting proposal its command's result: position n of an entry's proposals is command n.
+func (a *applier) deliverResults(g *group, results [][]byte) {
 	at := 0
 	for _, s := range a.spans {
 		g.w.inbox.callers.Expect(len(s.waiting))
@@ -277,7 +277,7 @@ func (a *applier) settle(g *group, results [][]byte) {
 			if results != nil && n < s.count {
 				value = byteio.CloneLarge(results[at+n]) // it may be part of the state, or of the log
 			}
-			p.settle(Result{Index: s.index, Term: s.term, Value: value}, nil)
+			p.finish(Result{Index: s.index, Term: s.term, Value: value}, nil)
 		}
 		at += s.count
 	}
@@ -303,19 +303,19 @@ func (a *applier) clear() {
 	a.commands, a.spans, a.bytes = a.commands[:0], a.spans[:0], 0
 }
 
-// heldWork is the batch for which a machine had no space, and the jobs queued behind it. They wait here so that the applier can
-// serve other groups, and are retried with each tick. The core's MaxCommittedBytes bounds them. Owner: the applier that runs the
-// group.
-type heldWork struct {
+// deferredWork is the batch for which a machine had no space, and the jobs queued behind it. They wait here so that the applier
+// can serve other groups, and are retried with each tick. The core's MaxCommittedBytes bounds them. Owner: the applier that runs
+// the group.
+type deferredWork struct {
 	batch *applyBatch // nil if none is held
 	jobs  []applyJob
 }
 
-// hold keeps the applier's batch for the next try, which comes with a tick.
-func (a *applier) hold(g *group, why error) {
+// deferBatch keeps the applier's batch for the next try, which comes with a tick.
+func (a *applier) deferBatch(g *group, why error) {
 	g.run.held.batch, a.applyBatch = new(a.applyBatch), applyBatch{}
 	if !g.noSpace.Swap(true) {
-		g.e.spaceless.Store(g, nil)
+		g.e.outOfSpaceGroups.Store(g, nil)
 		g.e.emit(ApplyWaits{Group: g.id, Err: why})
 	}
 }
@@ -327,7 +327,7 @@ func (a *applier) resume(g *group) error {
 	}
 	a.applyBatch = *g.run.held.batch
 	a.jobs = append(g.run.held.jobs, a.jobs...)
-	g.run.held = heldWork{}
+	g.run.held = deferredWork{}
 	if g.fault.Load() != nil {
 		a.abandon(g)
 		return nil
@@ -335,21 +335,21 @@ func (a *applier) resume(g *group) error {
 	return a.flush(g)
 }
 
-// spaceAgain ends the wait for space, if there was one.
-func (g *group) spaceAgain() {
+// clearNoSpace ends the wait for space, if there was one.
+func (g *group) clearNoSpace() {
 	if g.noSpace.Load() && g.noSpace.Swap(false) {
-		g.e.spaceless.Delete(g)
+		g.e.outOfSpaceGroups.Delete(g)
 		g.e.emit(ApplyGoesOn{Group: g.id})
 	}
 }
 
 // drop fails the requests in the held batch and jobs.
-func (h *heldWork) drop(g *group, why *wire.Error) {
+func (h *deferredWork) drop(g *group, why *wire.Error) {
 	if h.batch != nil {
 		h.batch.refuse(g, why)
 	}
 	for i := range h.jobs {
 		h.jobs[i].refuse(why)
 	}
-	*h = heldWork{}
+	*h = deferredWork{}
 }

@@ -25,8 +25,8 @@ func fullMachines(full *atomic.Bool, tries *atomic.Int64, nodes ...*node) {
 }
 
 // A machine without space is given the same entries again until it has some. Nothing is quarantined, lost or applied twice, and
-// each caller gets its result. Meanwhile new commands are refused with a typed error, and reads of the applied state go on.
-func TestMachineWithoutSpaceHeals(t *testing.T) {
+// each caller gets its result. Meanwhile new commands are refused with a typed error, and reads of the applied state continue.
+func TestMachineWithoutSpaceRecovers(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
 		var full atomic.Bool
@@ -58,8 +58,8 @@ func TestMachineWithoutSpaceHeals(t *testing.T) {
 			t.Errorf("result %q", r.Value)
 		}
 		mustPropose(t, n.engine, 1, "after")
-		if waits, goesOn := eventsOf[ApplyWaits](n.events), eventsOf[ApplyGoesOn](n.events); len(waits) != 1 || len(goesOn) != 1 {
-			t.Errorf("events: %v %v", waits, goesOn)
+		if waits, resumed := eventsOf[ApplyWaits](n.events), eventsOf[ApplyGoesOn](n.events); len(waits) != 1 || len(resumed) != 1 {
+			t.Errorf("events: %v %v", waits, resumed)
 		}
 		if n := tries.Load(); n > 10*10+10 {
 			t.Errorf("%d tries in 10 s of 100 ms ticks", n)
@@ -79,7 +79,7 @@ func TestFollowerWithoutSpaceCatchesUp(t *testing.T) {
 		var tries atomic.Int64
 		fullMachines(&full, &tries, follower)
 		full.Store(true)
-		c.net.isolate(follower.id, true) // so that what it is to apply comes as several calls' worth at once
+		c.net.isolate(follower.id, true) // so that its backlog amounts to several calls at once
 		for i := range 40 {
 			mustPropose(t, leader.engine, 1, fmt.Sprintf("%d %s", i, strings.Repeat("x", 256<<10)))
 		}

@@ -78,16 +78,16 @@ func (p *applyPool) replace(l *applyLane, a *applier) {
 	p.addApplier(l)
 }
 
-// short reports whether data groups wait for an applier and another one is allowed. The caller holds the lock.
-func (p *applyPool) short() bool {
+// needsApplier reports whether data groups wait for an applier and another one is allowed. The caller holds the lock.
+func (p *applyPool) needsApplier() bool {
 	l := &p.mu.data
 	return l.len() > l.idle && l.appliers < p.e.cfg.MaxApplyWorkers && !p.mu.closed
 }
 
-// wakeGrower has grow look at the data lane if that is short of appliers. The caller holds the lock.
+// wakeGrower wakes grow if the data lane needs another applier. The caller holds the lock.
 func (p *applyPool) wakeGrower() {
-	if p.short() {
-		syncutil.Notify(p.crowded)
+	if p.needsApplier() {
+		syncutil.Notify(p.growWake)
 	}
 }
 
@@ -98,7 +98,7 @@ func (p *applyPool) grow() {
 	l := &p.mu.data
 	for {
 		select {
-		case <-p.crowded:
+		case <-p.growWake:
 		case <-p.e.done:
 			return
 		}
@@ -113,7 +113,7 @@ func (p *applyPool) grow() {
 		}
 		late := time.Since(began) > lateTimer
 		p.mu.Lock()
-		if served := l.taken - taken; p.short() && served < waiting && (served == 0 || !late) {
+		if served := l.taken - taken; p.needsApplier() && served < waiting && (served == 0 || !late) {
 			p.addApplier(l)
 		}
 		p.wakeGrower()

@@ -12,8 +12,8 @@ import (
 // applyPool is the queue between the workers and the appliers. A group with work is queued once, and any applier may run it, but
 // only one at a time. A slow machine therefore occupies one applier, and the pool adds another for the other groups.
 type applyPool struct {
-	e       *Engine
-	crowded chan struct{} // capacity 1: wakes grow
+	e        *Engine
+	growWake chan struct{} // capacity 1: wakes grow
 
 	mu struct {
 		sync.Mutex
@@ -33,12 +33,12 @@ type applyState struct {
 	sweepAt int32
 	given   atomic.Uint64 // the index of the last command applied, or of the last snapshot restored; anyone may read it
 	parked  []*read       // by rising index
-	held    heldWork
+	held    deferredWork
 	frozen  chan struct{} // closed when the last FreezeBeside has ended; nil before the first
 }
 
 func newApplyPool(e *Engine) *applyPool {
-	p := &applyPool{e: e, crowded: make(chan struct{}, 1)}
+	p := &applyPool{e: e, growWake: make(chan struct{}, 1)}
 	p.mu.data.cond, p.mu.metadata.cond = sync.NewCond(&p.mu), sync.NewCond(&p.mu)
 	return p
 }
@@ -50,14 +50,14 @@ func (p *applyPool) submit(job applyJob) {
 	}
 }
 
-// last has an applier call do after g's earlier jobs. g must have a fault, so that later jobs are refused. It returns false after
-// close.
-func (p *applyPool) last(g *group, do func()) bool { return p.put(g, &applyJob{g: g, last: do}) }
+// submitLast has an applier call do after g's earlier jobs. g must have a fault, so that later jobs are refused. It returns false
+// after close.
+func (p *applyPool) submitLast(g *group, do func()) bool { return p.put(g, &applyJob{g: g, last: do}) }
 
 // read queues r for an applier, and returns false after close. A read of a ConcurrentQuerier whose index is applied already
 // needs no applier, and is released at once.
 func (p *applyPool) read(r *read) bool {
-	if r.beside && uint64(r.index) <= r.g.applied.Load() {
+	if r.concurrent && uint64(r.index) <= r.g.applied.Load() {
 		r.g.w.inbox.callers.Expect(1)
 		r.finish(nil, nil)
 		return true
@@ -166,7 +166,7 @@ func (p *applyPool) abandon(g *group) {
 // callers have left.
 func (s *applyState) park(r *read) {
 	if len(s.parked) >= max(int(s.sweepAt), minSweep) {
-		s.parked = withoutGone(s.parked)
+		s.parked = dropAbandoned(s.parked)
 		s.sweepAt = int32(2 * len(s.parked))
 	}
 	at := len(s.parked)

@@ -9,11 +9,11 @@ import (
 )
 
 // beacons watches other nodes on behalf of the sleeping groups, which have no heartbeats or election timeouts of their own. It
-// sends each peer one beacon per tick, and tells the workers when a peer is lost, is back, or sends a wake-up for a group.
-// sleep.go tells the whole story. It is safe for concurrent use.
+// sends each peer one beacon per tick, and notifies the workers when a peer is lost, is back, or sends a wake-up for a group.
+// sleep.go describes the whole mechanism. It is safe for concurrent use.
 //
-// It changes a peer's state before it tells the workers. So a replica that is about to sleep either sees the new state, or is
-// asleep when its worker gets the news.
+// It changes a peer's state before it notifies the workers. So a replica that is about to sleep either sees the new state, or
+// is asleep when its worker gets the notification.
 type beacons struct {
 	e    *Engine
 	boot uint64         // names this process in its beacons, so that peers notice a restart
@@ -32,7 +32,7 @@ type peer struct {
 	raised uint64         // wake-ups for the peer since this process started, sent or not
 	unsent []wire.GroupID // the groups of the latest of those, which leave with the next tick
 
-	// What this node has heard.
+	// What this node has received.
 	boot     uint64 // names the process that sent the last beacon
 	received uint64 // that process's count of wake-ups, as far as they were acted on; a jump shows that one was lost
 	silent   int    // ticks since the last beacon
@@ -56,8 +56,8 @@ func (b *beacons) of(id wire.NodeID) peer {
 	return *b.peer(id)
 }
 
-// share records that g now has these members. Only g's worker calls it.
-func (b *beacons) share(g *group, members []wire.NodeID) {
+// setMembers records that g now has these members. Only g's worker calls it.
+func (b *beacons) setMembers(g *group, members []wire.NodeID) {
 	if !g.maySleep() {
 		return
 	}
@@ -135,8 +135,8 @@ func (e *Engine) serves() bool {
 	return !e.halted.Load() && !slices.ContainsFunc(e.workers, hangs)
 }
 
-// hear takes in a beacon.
-func (b *beacons) hear(from wire.NodeID, beacon wire.Beacon) {
+// handleBeacon handles a beacon.
+func (b *beacons) handleBeacon(from wire.NodeID, beacon wire.Beacon) {
 	if b.e.cfg.NoSleep {
 		return
 	}
@@ -149,7 +149,7 @@ func (b *beacons) hear(from wire.NodeID, beacon wire.Beacon) {
 		p.boot, p.received = beacon.Boot, 0
 	case beacon.Alarms == p.received+1 && beacon.Wake != 0:
 		if g := b.e.lookup(beacon.Wake); g != nil {
-			g.w.inbox.order(func(w *worker) { w.recheck(g, from) })
+			g.w.inbox.enqueueTask(func(w *worker) { w.recheck(g, from) })
 		}
 	case beacon.Alarms > p.received: // the lost wake-ups may have named any group
 		b.forAllGroups((*worker).recheck, from)
@@ -158,8 +158,8 @@ func (b *beacons) hear(from wire.NodeID, beacon wire.Beacon) {
 	b.setAlive(p, beacon.Hears == b.boot)
 }
 
-// connected takes in an event of the transport. It is the only sign that a node without beacons is back.
-func (b *beacons) connected(id wire.NodeID, up bool) {
+// handlePeerEvent handles an event of the transport. It is the only sign that a node without beacons is back.
+func (b *beacons) handlePeerEvent(id wire.NodeID, up bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	p := b.peer(id)
@@ -168,7 +168,7 @@ func (b *beacons) connected(id wire.NodeID, up bool) {
 	}
 }
 
-// setAlive tells the workers if p was lost or is back. The caller holds the lock, which keeps such news in order.
+// setAlive notifies the workers if p was lost or is back. The caller holds the lock, which keeps these notifications in order.
 func (b *beacons) setAlive(p *peer, alive bool) {
 	if p.alive == alive {
 		return
@@ -185,7 +185,7 @@ func (b *beacons) setAlive(p *peer, alive bool) {
 // forAllGroups has the workers call do for each of their groups.
 func (b *beacons) forAllGroups(do func(*worker, *group, wire.NodeID), id wire.NodeID) {
 	for _, w := range b.e.workers {
-		w.inbox.order(func(w *worker) {
+		w.inbox.enqueueTask(func(w *worker) {
 			for _, g := range w.groups {
 				do(w, g, id)
 			}

@@ -14,11 +14,11 @@ import (
 //   - behindBytes of log follow it, or
 //   - it has left the leader's log, and a follower lacks it. That follower awaits a snapshot.
 //
-// The leader holds the index against the logs of its followers. It also sends it with heartbeats and appends, and each follower holds
-// it against its own machine. A command that is slow on all replicas puts none behind, because the leader has not applied it either.
+// The leader compares the index with the logs of its followers. It also sends it with heartbeats and appends, and each follower compares
+// it with its own machine. A command that is slow on all replicas puts none behind, because the leader has not applied it either.
 
-// dueMark finds the due index. Followers keep it up too, because they may lead next. Owner: the worker.
-type dueMark struct {
+// dueTracker computes the due index. Followers maintain it too, because they may lead next. Owner: the worker.
+type dueTracker struct {
 	index wire.Index
 	next  wire.Index // what was applied here when index last moved by time
 }
@@ -33,8 +33,8 @@ func (g *group) tickDue() {
 		d.index = max(d.index, min(applied, max(g.snaps.log.before(behindBytes), g.compactedPastFollower())))
 		g.core.SetRecent(g.handed)
 	}
-	g.tellBehind()
-	if s := &g.snaps; s.catching && len(s.sends)+len(g.ailingPeers().behind) == 0 {
+	g.publishBehind()
+	if s := &g.snaps; s.catching && len(s.sends)+len(g.unhealthyPeers().behind) == 0 {
 		s.catching, s.compact = false, true
 	}
 }
@@ -70,35 +70,35 @@ func (g *group) whoIsBehind() (nodes []wire.NodeID) {
 	return nodes
 }
 
-func (g *group) tellBehind() {
-	if now, told := g.whoIsBehind(), g.ailingPeers(); !slices.Equal(now, told.behind) {
-		told.behind = now
-		g.tellAiling(told)
+func (g *group) publishBehind() {
+	if now, published := g.whoIsBehind(), g.unhealthyPeers(); !slices.Equal(now, published.behind) {
+		published.behind = now
+		g.publishUnhealthy(published)
 	}
 }
 
 func carriesDue(m *wire.Message) bool { return m.Type == wire.MsgHeartbeat || m.Type == wire.MsgAppend }
 
-// stampDue writes the due index into a leader's message, and whether the snapshot for its receiver is pressing.
+// stampDue writes the due index into a leader's message, and whether the snapshot for its receiver is urgent.
 func (g *group) stampDue(m *wire.Message) {
 	m.Hint = g.due.index
-	if g.snaps.isPressing(m.To) {
+	if g.snaps.isUrgent(m.To) {
 		m.SetSnapshotUrgent()
-		g.e.press()
+		g.e.markUrgent()
 	}
 }
 
-// hearDue takes what stampDue has written from a message that the core has accepted. It runs before the sender is published as the
+// receiveDue reads what stampDue has written from a message that the core has accepted. It runs before the sender is published as the
 // leader, so a status that names a leader also says whether the replica is behind. Leaders before release 0.4 send no due index.
-func (g *group) hearDue(m *wire.Message) {
+func (g *group) receiveDue(m *wire.Message) {
 	if m.Term < g.view.Load().term {
 		return
 	}
 	if m.SnapshotUrgent() {
-		g.e.press()
+		g.e.markUrgent()
 	}
 	if m.Hint != 0 && m.Hint != g.due.index {
 		g.due.index = m.Hint
-		g.tellBehind()
+		g.publishBehind()
 	}
 }

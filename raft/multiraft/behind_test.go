@@ -15,12 +15,12 @@ func (n *node) takesForBehind(other *node) bool {
 	return slices.Contains(s.Behind, other.id)
 }
 
-// loseAppendsTo lets a node hear heartbeats, but no entries.
+// loseAppendsTo lets a node receive heartbeats, but no entries.
 func (c *cluster) loseAppendsTo(n *node) {
 	c.net.lose(func(_, to wire.NodeID, m *wire.Message) bool { return to == n.id && m.Type == wire.MsgAppend })
 }
 
-// One entry is enough to be behind, once it is old. Both sides know it, and the leadership stays away.
+// One entry is enough to be behind, once it is old. Both sides know it, and the leadership is not handed to that replica.
 func TestBehindByTime(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -88,12 +88,13 @@ func TestBehindInApplying(t *testing.T) {
 	})
 }
 
-// A follower that awaits a snapshot is behind. Its transfer leaves time to clients until the log gains on it, on both nodes.
-func TestTransferYieldsUntilItIsPressing(t *testing.T) {
+// A follower that awaits a snapshot is behind. Its transfer yields to clients until the log grows so fast that it becomes urgent, on both
+// nodes.
+func TestTransferYieldsUntilItIsUrgent(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c, leader, late := newLagging(t)
 		defer c.killAll()
-		leader.runner.failWith(errors.New("the link is narrow"))
+		leader.courier.failWith(errors.New("the link is narrow"))
 		c.net.isolate(late.id, false)
 		time.Sleep(3 * time.Second)
 		if !leader.takesForBehind(late) || !late.takesForBehind(late) {
@@ -119,7 +120,7 @@ func TestTransferYieldsUntilItIsPressing(t *testing.T) {
 	})
 }
 
-// A commit is late by the measure of its own disk.
+// A commit is late relative to the usual commit time of its disk.
 func TestBusyFollowsTheDisk(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
@@ -171,7 +172,8 @@ func TestLearnerOnSlowerDiskIsPromoted(t *testing.T) {
 	})
 }
 
-// The log outgrows a small state during its transfer, and is kept all the same. If it has to go, the next transfer follows at once.
+// The log outgrows a small state during its transfer, and is kept all the same. If it has to be compacted, the next transfer follows at
+// once.
 func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
 	for _, transfers := range []int{1, 2} {
 		inBubble(t, func(t *testing.T) {
@@ -179,9 +181,9 @@ func TestLogOutgrowsStateDuringTransfer(t *testing.T) {
 			defer c.killAll()
 			time.Sleep(5 * time.Second)
 			leader.snaps.understates.Store(true)
-			leader.runner.time = 2 * time.Second
+			leader.courier.time = 2 * time.Second
 			c.net.isolate(late.id, false)
-			waitFor(t, "a transfer", func() bool { return leader.runner.running() > 0 })
+			waitFor(t, "a transfer", func() bool { return leader.courier.running() > 0 })
 			time.Sleep(1100 * time.Millisecond)
 			for range 16 {
 				mustPropose(t, leader.engine, 1, string(make([]byte, minTailBytes/8)))

@@ -121,7 +121,7 @@ func BenchmarkIdleTick(b *testing.B) {
 	}
 	c := newCluster(b, 1, ids...)
 	c.config = func(cfg *Config) { cfg.Workers = 1 }
-	h := newHand(c)
+	h := newManualCluster(c)
 	h.lead(c.nodes[1])
 	b.ReportAllocs()
 	for b.Loop() {

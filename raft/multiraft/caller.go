@@ -32,9 +32,9 @@ const (
 // caller connects the loop with a goroutine, or a Stepper's callback, that waits for one outcome. The engine answers at most
 // once, and always if the caller stays. Answering never blocks, even if the caller has left.
 type caller struct {
-	state atomic.Uint32
-	done  chan outcome  // capacity 1
-	tell  func(outcome) // called instead of filling done, when not nil: it must not block
+	state    atomic.Uint32
+	done     chan outcome  // capacity 1
+	callback func(outcome) // called instead of filling done, when not nil: it must not block
 }
 
 // take marks the request as begun. It returns false if the caller has left already.
@@ -45,8 +45,8 @@ func (c *caller) gone() bool { return c.state.Load() == callerGone }
 
 // answer ends the wait. The engine must not touch c afterwards: its caller may reuse it.
 func (c *caller) answer(out outcome) {
-	if c.tell != nil {
-		c.tell(out)
+	if c.callback != nil {
+		c.callback(out)
 		return
 	}
 	c.done <- out

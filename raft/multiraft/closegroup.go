@@ -31,10 +31,10 @@ func (e *Engine) CloseGroup(ctx context.Context, id wire.GroupID) error {
 	if err != nil {
 		return err
 	}
-	e.log.noteClosing(id)
+	e.log.markClosing(id)
 	p := e.newProposal(g, nil, nil)
-	p.cost = 0 // it takes no room in the queues, which may be full
-	if !g.w.inbox.order(func(w *worker) { w.proposeClosing(p) }) {
+	p.cost = 0 // it takes no space in the queues, which may be full
+	if !g.w.inbox.enqueueTask(func(w *worker) { w.proposeClosing(p) }) {
 		return g.stopped()
 	}
 	out, left := p.wait(ctx, id)
@@ -58,7 +58,7 @@ func (w *worker) proposeClosing(p *proposal) {
 		return
 	}
 	if w.halted {
-		p.settle(Result{}, g.logHalted())
+		p.finish(Result{}, g.logHalted())
 		return
 	}
 	proposed := false
@@ -66,14 +66,14 @@ func (w *worker) proposeClosing(p *proposal) {
 		g.keepAwake()
 		index, term, err := core.Propose(closingData)
 		if proposed = true; err != nil {
-			p.settle(Result{}, g.typed(err))
+			p.finish(Result{}, g.typed(err))
 			return
 		}
 		g.deposedTicks = 0
 		g.pending.add(pendingEntry{index: index, term: term, props: []*proposal{p}})
 	})
 	if !proposed {
-		p.settle(Result{}, g.fault.Load())
+		p.finish(Result{}, g.fault.Load())
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A group's log keeps up to neededBytes for a reader, and among many groups at least minNeededBytes. That outlasts minutes of an
+// A group's log keeps up to neededBytes for a reader, and among many groups at least minNeededBytes. That covers minutes of an
 // outage for a busy group, and hours for an ordinary one.
 const neededBytes, minNeededBytes = 256 << 20, 16 << 20
 
@@ -66,10 +66,10 @@ func (m *logMarks) forget(index wire.Index) {
 	m.marks = slices.DeleteFunc(m.marks, func(k logMark) bool { return k.index < index })
 }
 
-// shareOf returns how much of full bytes of log one group gets. With more than fullLogs groups it shrinks, down to least.
-func (w *worker) shareOf(full, least int64) int64 {
+// shareOf returns how much of full bytes of log one group gets. With more than fullLogs groups it shrinks, down to minBytes.
+func (w *worker) shareOf(full, minBytes int64) int64 {
 	if groups := int64(len(w.groups) * len(w.e.workers)); groups > fullLogs {
-		return max(full*fullLogs/groups, min(full, least))
+		return max(full*fullLogs/groups, min(full, minBytes))
 	}
 	return full
 }
@@ -89,32 +89,32 @@ func (w *worker) keptForFollowers(s *snapshots) int64 {
 //   - The tail, so that a follower that lags a little needs no snapshot.
 //   - Those that a responsive follower lacks, or will need after its transfer. They are bounded by the size of the state, beyond
 //     which a snapshot is cheaper, or by tailsForFollowers tails if that is more. While a transfer moves, and until its follower
-//     has caught up, the bound is neededBytes at least: for a small, busy state the next transfer would be in vain too.
+//     has caught up, the bound is neededBytes at least: for a small, busy state the next transfer would be wasted too.
 //   - Those after g.kept. A machine on disk restarts at its last command, and would otherwise need a restore at each start.
 //   - Those that Config.NeededAfter names, up to neededBytes.
 //
-// If bare is set, the disk is short of room: no tail stays, and no more than the size of the state is kept for followers.
-func (w *worker) compact(g *group, core *raft.Core, bare bool) {
+// If lowSpace is set, the disk is low on space: no tail stays, and no more than the size of the state is kept for followers.
+func (w *worker) compact(g *group, core *raft.Core, lowSpace bool) {
 	s := &g.snaps
 	s.refresh(w.e, g) // a damaged snapshot may have been set aside
 	if s.newest > g.handed {
 		return // received but not installed; if it is damaged, the older snapshot needs the log
 	}
 	to, forFollowers := min(s.newest, s.applied, wire.Index(g.kept.Load())), max(s.bytes, minTailBytes)
-	if !bare {
-		to, forFollowers = min(to, s.log.before(w.tail(s)), w.spareReader(g)), w.keptForFollowers(s)
+	if !lowSpace {
+		to, forFollowers = min(to, s.log.before(w.tail(s)), w.limitForReader(g)), w.keptForFollowers(s)
 	}
-	if !bare && s.catching {
+	if !lowSpace && s.catching {
 		forFollowers = max(forFollowers, w.shareOf(neededBytes, minNeededBytes))
 	}
-	least := s.log.before(forFollowers)
+	minBytes := s.log.before(forFollowers)
 	for _, x := range s.sends {
-		to = min(to, max(x.least, least))
+		to = min(to, max(x.minIndex, minBytes))
 	}
 	if first, _ := w.e.cfg.Log.Bounds(g.id); to < first {
 		return
 	}
-	gone := core.Compact(to, least)
+	gone := core.Compact(to, minBytes)
 	s.log.forget(gone)
 	if gone < to { // kept for a follower, which may fall silent and not need it
 		s.compactIn = w.e.cfg.electionTicks()
@@ -122,8 +122,8 @@ func (w *worker) compact(g *group, core *raft.Core, bare bool) {
 	w.activate(g)
 }
 
-// spareReader returns the last index that may be dropped without troubling the reader of Config.NeededAfter more than it must bear.
-func (w *worker) spareReader(g *group) wire.Index {
+// limitForReader returns the last index that may be dropped while the reader of Config.NeededAfter keeps its entries, within their bound.
+func (w *worker) limitForReader(g *group) wire.Index {
 	if w.e.cfg.NeededAfter != nil {
 		if index, needed := w.e.cfg.NeededAfter(g.id); needed {
 			return max(index, g.snaps.log.before(w.shareOf(neededBytes, minNeededBytes)))
@@ -132,10 +132,10 @@ func (w *worker) spareReader(g *group) wire.Index {
 	return wire.MaxNumber
 }
 
-// DropTail compacts the log of group id up to its newest snapshot, for a node that is short of room. It does not wait.
+// DropTail compacts the log of group id up to its newest snapshot, for a node that is low on disk space. It does not wait.
 func (e *Engine) DropTail(id wire.GroupID) {
 	if g := e.lookup(id); g != nil {
-		g.w.inbox.order(func(w *worker) {
+		g.w.inbox.enqueueTask(func(w *worker) {
 			if !w.halted {
 				w.call(g, func(core *raft.Core) { w.compact(g, core, true) })
 			}

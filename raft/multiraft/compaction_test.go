@@ -47,7 +47,7 @@ func TestDropTail(t *testing.T) {
 }
 
 func TestLargeStateIsWrittenSeldom(t *testing.T) {
-	w := &worker{e: &Engine{cfg: Config{}.populated()}}
+	w := &worker{e: &Engine{cfg: Config{}.withDefaults()}}
 	g := &group{snaps: snapshots{machine: &recorder{}, bytes: 2 << 30}}
 	e, due := wire.Entry{Data: make([]byte, 1<<20)}, 0
 	for e.Index = 1; e.Index <= 1024; e.Index++ {

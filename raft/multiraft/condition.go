@@ -37,7 +37,7 @@ func (c Condition) String() string {
 // HasState reports whether the machine's state may be shown to a client that accepts an old one.
 func (c Condition) HasState() bool { return c > Replaying }
 
-// Serves reports whether the replica applies what its group commits. Only then may anybody wait for news at it.
+// Serves reports whether the replica applies what its group commits. Only then may anybody wait for changes at it.
 func (c Condition) Serves() bool { return c >= Slow }
 
 // CanLead reports whether the replica is a good leader. Any other hands the leadership to one that is, and does not take it back.
@@ -58,15 +58,15 @@ func (g *group) condition() Condition {
 	if g.applied.Load() < max(g.replayTo.Load(), 1) {
 		return Replaying
 	}
-	return g.ailment()
+	return g.localCondition()
 }
 
-// ailment is condition without regard to what the machine has applied: Stalled, Stuck, Slow or Fit.
-func (g *group) ailment() Condition {
+// localCondition is condition without regard to what the machine has applied: Stalled, Stuck, Slow or Fit.
+func (g *group) localCondition() Condition {
 	switch {
 	case g.e.halted.Load() || g.diskErr() != nil:
 		return Stalled
-	case holdsApplier(g.e.calls.stuckNow()[g.id].Method):
+	case blocksApplier(g.e.calls.stuckNow()[g.id].Method):
 		return Stuck
 	case g.e.slowness.slow.Load():
 		return Slow
@@ -92,9 +92,9 @@ func (e *Engine) lastCommand(id wire.GroupID, known, last wire.Index) wire.Index
 	return last
 }
 
-// noteWritten looks at entries on their way to the log. If they replace entries that the replica was to replay, replayTo falls:
-// those were never committed, so no client has seen them. It also notes for storeCommit whether there is a command among them.
-func (g *group) noteWritten(entries []wire.Entry) {
+// trackWritten inspects entries on their way to the log. If they replace entries that the replica was to replay, replayTo falls:
+// those were never committed, so no client has seen them. It also records for storeCommit whether there is a command among them.
+func (g *group) trackWritten(entries []wire.Entry) {
 	isCommand := func(e wire.Entry) bool { return e.Kind == wire.EntryData }
 	g.sleep.commitUnstored = g.sleep.commitUnstored || slices.ContainsFunc(entries, isCommand)
 	if len(entries) > 0 && uint64(entries[0].Index) <= g.replayTo.Load() {
@@ -105,32 +105,32 @@ func (g *group) noteWritten(entries []wire.Entry) {
 // unfit reports whether g should avoid the leadership. Replaying counts only while the machine is behind what it was given. A
 // replica that has applied all of that is waiting for a leader to commit the rest, so it may as well become that leader.
 func (w *worker) unfit(g *group) bool {
-	return w.draining || g.isBehind() || !g.ailment().CanLead() || g.condition() == Replaying && g.snaps.applied < g.handed
+	return w.draining || g.isBehind() || !g.localCondition().CanLead() || g.condition() == Replaying && g.snaps.applied < g.handed
 }
 
 // newlyStuck reports whether g has only just become Stuck. If its followers are stuck on the same command, they have not had the
 // time to say so yet.
 func (g *group) newlyStuck() bool {
 	cfg := &g.e.cfg
-	return g.ailment() == Stuck && g.e.calls.stuckNow()[g.id].For <= stuckElections*cfg.ElectionTimeout+(answeringTicks+1)*cfg.Heartbeat
+	return g.localCondition() == Stuck && g.e.calls.stuckNow()[g.id].For <= stuckElections*cfg.ElectionTimeout+(answeringTicks+1)*cfg.Heartbeat
 }
 
-// heedCondition acts on g's condition once per tick. It tells the feeds of a change, and has an unfit leader hand over.
-func (w *worker) heedCondition(g *group) {
+// handleCondition acts on g's condition once per tick. It notifies the feeds of a change, and has an unfit leader hand over.
+func (w *worker) handleCondition(g *group) {
 	if now := g.condition(); now != g.lastCondition {
 		g.lastCondition = now
 		g.changed()
 	}
-	if now, told := g.core.UnfitFollowers(), g.ailingPeers(); !slices.Equal(now, told.unfit) {
+	if now, told := g.core.UnfitFollowers(), g.unhealthyPeers(); !slices.Equal(now, told.unfit) {
 		told.unfit = now
-		g.tellAiling(told)
+		g.publishUnhealthy(told)
 	}
 	g.sleep.unfit = w.unfit(g)
 	g.core.SetUnfit(g.sleep.unfit)
 	if !g.sleep.unfit || g.view.Load().role != raft.Leader {
 		return
 	}
-	// A new leader has yet to hear which followers are fit, and may have a moment's replay left.
+	// A new leader has yet to learn which followers are fit, and may have a moment's replay left.
 	if w.e.ticks.Load()-g.steadySince.Load() < int64(w.e.cfg.electionTicks()) {
 		return
 	}

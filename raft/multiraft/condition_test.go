@@ -10,9 +10,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A sick leader hands over, releases those who wait for it, and does not take the leadership back.
-func TestSickLeaderHandsOver(t *testing.T) {
-	for want, sicken := range map[Condition]func(*node, <-chan struct{}){
+// An unfit leader hands over, releases those who wait for it, and does not take the leadership back.
+func TestUnfitLeaderHandsOver(t *testing.T) {
+	for want, impair := range map[Condition]func(*node, <-chan struct{}){
 		Stuck: func(n *node, healed <-chan struct{}) {
 			n.machines[1].onApply = func([]Command) error { <-healed; return nil }
 		},
@@ -34,9 +34,9 @@ func TestSickLeaderHandsOver(t *testing.T) {
 				c := newCluster(t, 3, 1)
 				c.startAll()
 				defer c.killAll()
-				sick, healed := c.leader(1), make(chan struct{})
+				impaired, healed := c.leader(1), make(chan struct{})
 				defer close(healed)
-				sicken(sick, healed)
+				impair(impaired, healed)
 				var callers sync.WaitGroup
 				for i := range 40 {
 					callers.Go(func() {
@@ -48,14 +48,14 @@ func TestSickLeaderHandsOver(t *testing.T) {
 					time.Sleep(200 * time.Millisecond)
 				}
 				callers.Wait()
-				healthy := c.other(sick).engine
-				_ = healthy.TransferLeader(within(time.Minute), 1, sick.id)
-				if s, _ := healthy.GroupStatus(1); s.Leader == sick.id || sick.engine.Condition(1) != want {
-					t.Errorf("node %d is %v, and node %d leads", sick.id, sick.engine.Condition(1), s.Leader)
+				healthy := c.other(impaired).engine
+				_ = healthy.TransferLeader(within(time.Minute), 1, impaired.id)
+				if s, _ := healthy.GroupStatus(1); s.Leader == impaired.id || impaired.engine.Condition(1) != want {
+					t.Errorf("node %d is %v, and node %d leads", impaired.id, impaired.engine.Condition(1), s.Leader)
 				}
 				if s, _ := healthy.GroupStatus(1); want != Stalled { // a stalled follower answers nothing
-					if s, _ = c.nodes[s.Leader].engine.GroupStatus(1); !slices.Equal(s.Unfit, []wire.NodeID{sick.id}) {
-						t.Errorf("the leader takes %v for unfit, want node %d", s.Unfit, sick.id)
+					if s, _ = c.nodes[s.Leader].engine.GroupStatus(1); !slices.Equal(s.Unfit, []wire.NodeID{impaired.id}) {
+						t.Errorf("the leader takes %v for unfit, want node %d", s.Unfit, impaired.id)
 					}
 				}
 			})
@@ -71,20 +71,20 @@ func TestSlowDiskRecoversByFastWritesNotByIdleness(t *testing.T) {
 			c.startAll()
 			defer c.killAll()
 			leader := c.leader(1)
-			sick := c.other(leader)
-			sick.log.hook(func([]wire.LogUpdate) error { time.Sleep(takes); return nil })
+			impaired := c.other(leader)
+			impaired.log.hook(func([]wire.LogUpdate) error { time.Sleep(takes); return nil })
 			for range 200 {
 				_, _ = leader.engine.Propose(within(time.Second), 1, nil)
 				time.Sleep(100 * time.Millisecond)
 			}
 			for second := range 60 {
-				if !sick.engine.DiskSlow() {
+				if !impaired.engine.DiskSlow() {
 					t.Fatalf("writes take %v, and the disk counts as fast after %d idle seconds", takes, second)
 				}
 				time.Sleep(time.Second)
 			}
-			sick.log.hook(func([]wire.LogUpdate) error { return nil })
-			if time.Sleep(15 * time.Second); sick.engine.DiskSlow() {
+			impaired.log.hook(func([]wire.LogUpdate) error { return nil })
+			if time.Sleep(15 * time.Second); impaired.engine.DiskSlow() {
 				t.Error("the disk is fast again and still counts as slow")
 			}
 		})
@@ -168,55 +168,55 @@ func TestReplicaThatHasSleptServesAloneAfterACrash(t *testing.T) {
 	})
 }
 
-// filed is a FileMachine whose counter of progress the test raises.
-type filed struct {
+// fakeFileMachine is a FileMachine whose counter of progress the test raises.
+type fakeFileMachine struct {
 	sink
 	steps     atomic.Uint64
 	beginRead func() (end func())
 }
 
-func (m *filed) Progress() *atomic.Uint64       { return &m.steps }
-func (m *filed) Attach(beginRead func() func()) { m.beginRead = beginRead }
+func (m *fakeFileMachine) Progress() *atomic.Uint64       { return &m.steps }
+func (m *fakeFileMachine) Attach(beginRead func() func()) { m.beginRead = beginRead }
 
 // The group sleeps, and no call of the engine waits for the read.
 func TestLeaderWhoseReadHangsHandsOver(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		c, machines := newCluster(t, 3, 1), map[wire.NodeID]*filed{1: {}, 2: {}, 3: {}}
+		c, machines := newCluster(t, 3, 1), map[wire.NodeID]*fakeFileMachine{1: {}, 2: {}, 3: {}}
 		c.machines = func(n wire.NodeID, _ wire.GroupID) StateMachine { return machines[n] }
 		c.startAll()
 		defer c.killAll()
-		sick := c.leader(1)
+		impaired := c.leader(1)
 		scan := func() {
 			for range 10 {
-				end := machines[sick.id].beginRead()
+				end := machines[impaired.id].beginRead()
 				time.Sleep(time.Second)
 				end()
-				machines[sick.id].steps.Add(1)
+				machines[impaired.id].steps.Add(1)
 			}
 		}
 		scan()
-		if s, _ := sick.engine.GroupStatus(1); s.Condition != Fit || s.Leader != sick.id || !s.Asleep {
+		if s, _ := impaired.engine.GroupStatus(1); s.Condition != Fit || s.Leader != impaired.id || !s.Asleep {
 			t.Fatalf("after a long scan: %+v", s)
 		}
-		end := machines[sick.id].beginRead()
+		end := machines[impaired.id].beginRead()
 		scan()
-		if s, _ := sick.engine.GroupStatus(1); s.Condition != Stuck || s.Leader == sick.id {
+		if s, _ := impaired.engine.GroupStatus(1); s.Condition != Stuck || s.Leader == impaired.id {
 			t.Errorf("while a read hangs, the replica is %v and node %d leads", s.Condition, s.Leader)
 		}
 		end()
-		waitFor(t, "a fit replica", func() bool { return sick.engine.Condition(1) == Fit })
+		waitFor(t, "a fit replica", func() bool { return impaired.engine.Condition(1) == Fit })
 	})
 }
 
-// toiling is a machine whose calls take five seconds. Apply shows progress.
-type toiling struct {
+// slowMachine is a machine whose calls take five seconds. Apply shows progress.
+type slowMachine struct {
 	sink
 	steps atomic.Uint64
 }
 
-func (m *toiling) Progress() *atomic.Uint64 { return &m.steps }
+func (m *slowMachine) Progress() *atomic.Uint64 { return &m.steps }
 
-func (m *toiling) Apply([]Command) ([][]byte, error) {
+func (m *slowMachine) Apply([]Command) ([][]byte, error) {
 	for range 5 {
 		time.Sleep(time.Second)
 		m.steps.Add(1)
@@ -224,7 +224,7 @@ func (m *toiling) Apply([]Command) ([][]byte, error) {
 	return nil, nil
 }
 
-func (m *toiling) QueryConcurrent([]byte) ([]byte, error) {
+func (m *slowMachine) QueryConcurrent([]byte) ([]byte, error) {
 	time.Sleep(5 * time.Second)
 	return nil, nil
 }
@@ -232,7 +232,7 @@ func (m *toiling) QueryConcurrent([]byte) ([]byte, error) {
 func TestLongWorkIsNotStuck(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
-		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &toiling{} }
+		c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &slowMachine{} }
 		e := c.running()
 		defer c.killAll()
 		go func() {

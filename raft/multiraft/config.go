@@ -46,9 +46,9 @@ type Config struct {
 	// and less with many groups.
 	SnapshotBytes int64
 	TailBytes     int64
-	// SnapshotSends bounds the transfers from this node under way at once. Default 2.
+	// SnapshotSends bounds the transfers from this node in progress at once. Default 2.
 	SnapshotSends int
-	// YieldInstalls has the install of a data group's snapshot rest while Engine.Yielding holds.
+	// YieldInstalls has the install of a data group's snapshot sleep while Engine.Yielding holds.
 	YieldInstalls bool
 	// MayRefer says whether the next snapshot of a group with GroupConfig.Referable may be a reference. It must not block. Nil
 	// allows it for none.
@@ -58,11 +58,11 @@ type Config struct {
 	// Promote says whether a learner that has caught up is to become a voter of the group, because placement may want it to stay
 	// a learner. Workers call it often, so it must not block. Nil promotes all.
 	Promote func(wire.GroupID, wire.NodeID) bool
-	// NeededAfter returns the index after which somebody has yet to read a group's log, if there is such a reader. Compactions spare
+	// NeededAfter returns the index after which somebody has yet to read a group's log, if there is such a reader. Compactions keep
 	// those entries within a bound. It must not block, and may be nil.
 	NeededAfter func(wire.GroupID) (wire.Index, bool)
-	// NoteRestore durably replaces the note of a group's last restore. The next start passes it in GroupConfig.Restored. It may
-	// wait for the disk, is called concurrently for different groups, and may be nil.
+	// NoteRestore durably replaces the record of a group's last restore. The next start passes it in GroupConfig.Restored. It
+	// may wait for the disk, is called concurrently for different groups, and may be nil.
 	NoteRestore func(wire.GroupID, RestoreNote) error
 	// Events receives the events, in the engine's goroutines. It must not block, and may be nil.
 	Events func(Event)
@@ -81,7 +81,7 @@ func (c Config) Validate() error {
 			faults = append(faults, fmt.Errorf(format, args...))
 		}
 	}
-	c = c.populated()
+	c = c.withDefaults()
 	fault(c.Self == wire.NoNode || c.Self > wire.MaxNodeID, "self %d is no node id", c.Self)
 	fault(c.Log == nil, "log store is missing")
 	fault(c.Transport == nil, "transport is missing")
@@ -95,8 +95,8 @@ func (c Config) Validate() error {
 	return errors.Join(faults...)
 }
 
-// populated returns c with the defaults filled in.
-func (c Config) populated() Config {
+// withDefaults returns c with the defaults filled in.
+func (c Config) withDefaults() Config {
 	procs := min(runtime.GOMAXPROCS(0), maxWorkers)
 	c.Workers = cmp.Or(c.Workers, procs)
 	c.MaxApplyWorkers = cmp.Or(c.MaxApplyWorkers, max(defaultMaxApplyWorkers, c.ApplyWorkers))

@@ -12,7 +12,7 @@ func TestDeathOfTheLeadersNode(t *testing.T) {
 	d := sleeping(t, groups)
 	d.write(1)
 	d.c.net.isolate(1, true)
-	// Its last heartbeat still waits in the inbox when the news comes.
+	// Its last heartbeat still waits in the inbox when the death is reported.
 	d.on(2).HandleMessages(1, []wire.Message{{Type: wire.MsgHeartbeat, Group: 1, From: 1, To: 2, Term: 1}})
 	d.on(2).HandlePeer(1, wire.PeerDied)
 	d.settle()
@@ -23,27 +23,27 @@ func TestDeathOfTheLeadersNode(t *testing.T) {
 	if led := d.on(2).Totals().Led; led < groups/4 || led > 3*groups/4 {
 		t.Errorf("node 2 leads %d of %d", led, groups)
 	}
-	d.restWithin(25, 2, 3)
+	d.asleepWithin(25, 2, 3)
 }
 
-// A node that keeps taking the leader for dead causes no election, and the groups sleep again afterwards.
-func TestFalseNewsOfADeath(t *testing.T) {
+// A node that keeps wrongly reporting the leader as dead causes no election, and the groups sleep again afterwards.
+func TestFalseReportOfADeath(t *testing.T) {
 	d := sleeping(t, 8)
 	for range 30 {
 		d.on(2).HandlePeer(1, wire.PeerDied)
-		d.pass(1)
+		d.advance(1)
 	}
-	d.restWithin(8, 1, 2, 3)
+	d.asleepWithin(8, 1, 2, 3)
 	d.wantTerm(1)
 	d.write(1)
 }
 
-// A survivor of an older release, or behind a firewall, is not told. The groups then elect by the sleepers' common schedule.
+// A survivor of an older release, or behind a firewall, is not notified. The groups then elect by the sleepers' common schedule.
 func TestDeathKnownToOneSurvivor(t *testing.T) {
 	const groups = 300
 	d := sleeping(t, groups)
 	d.c.net.isolate(1, true)
-	d.pass(1)
+	d.advance(1)
 	d.on(2).HandlePeer(1, wire.PeerDied)
 	d.settle()
 	d.takenOverWithin(17, groups)

@@ -24,7 +24,7 @@ func (w *worker) watchDisk() {
 		w.e.emit(DiskRecovered{})
 	}
 	w.stalled = hangs
-	w.heedFullLog()
+	w.handleFullLog()
 	if w.draining {
 		w.handOver() // a follower may have caught up since the last try
 	}
@@ -38,7 +38,7 @@ func (e *Engine) halt(err error) {
 	}
 	e.failure.Store(&err)
 	for _, w := range e.workers {
-		w.inbox.order(func(w *worker) { w.halt() })
+		w.inbox.enqueueTask(func(w *worker) { w.halt() })
 	}
 	close(e.failedCh)
 	e.emit(LogFenced{Err: err})
@@ -47,16 +47,16 @@ func (e *Engine) halt(err error) {
 // halt silences the groups of one worker. Their last messages ask followers to take over.
 func (w *worker) halt() {
 	for _, g := range w.groups {
-		w.lastWord(g)
-		g.standDown(g.logHalted())
+		w.sendTimeoutNow(g)
+		g.deactivate(g.logHalted())
 	}
 	w.halted = true
 	w.batch.reset()
 }
 
-// lastWord sends MsgTimeoutNow to the best placed follower if g is led here, even if that follower lags. This is safe with a halted
-// log, because the message claims nothing about the log.
-func (w *worker) lastWord(g *group) {
+// sendTimeoutNow sends MsgTimeoutNow to the best placed follower if g is led here, even if that follower lags. This is safe with a
+// halted log, because the message claims nothing about the log.
+func (w *worker) sendTimeoutNow(g *group) {
 	v := g.view.Load()
 	if g.core == nil || v.role != raft.Leader {
 		return
@@ -96,7 +96,7 @@ type logSlowness struct {
 	slow  atomic.Bool
 }
 
-// watchSlowness looks at the write under way. The ticker calls it.
+// watchSlowness checks the write in progress. The ticker calls it.
 func (e *Engine) watchSlowness() {
 	p, limit := &e.slowness, slowElections*e.cfg.electionTicks()
 	switch {
@@ -117,7 +117,7 @@ func (e *Engine) watchSlowness() {
 // probeSlowDisk keeps a slow log busy, by having group 0 store its commit index again. An idle disk would otherwise pass for a fast
 // one. The node would get its leaderships back, be slow at their first writes, and hand them over again.
 func (w *worker) probeSlowDisk(g *group) {
-	if g.id == wire.MetadataGroup && g.ailment() == Slow && !w.e.log.inStore.Load() {
+	if g.id == wire.MetadataGroup && g.localCondition() == Slow && !w.e.log.inStore.Load() {
 		g.core.StoreCommit()
 	}
 }

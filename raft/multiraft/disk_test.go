@@ -41,7 +41,7 @@ func TestHungDisk(t *testing.T) {
 			t.Errorf("leadership moved after %v", took)
 		}
 		if got := len(eventsOf[DiskStalled](old.events)); got == 0 {
-			t.Error("nobody was told")
+			t.Error("no event was emitted")
 		}
 		before, _ := old.engine.GroupStatus(1)
 		time.Sleep(10 * time.Second) // no candidacy from a node that cannot persist
@@ -57,7 +57,7 @@ func TestHungDisk(t *testing.T) {
 			t.Errorf("node with the healed disk applied %d, leader %d", after.Applied, s.Applied)
 		}
 		if len(eventsOf[DiskRecovered](old.events)) == 0 {
-			t.Error("recovery was told to nobody")
+			t.Error("the recovery was not reported")
 		}
 		if err := c.leader(1).engine.TransferLeader(within(5*time.Second), 1, old.id); err != nil {
 			t.Errorf("hand leadership back: %v", err)
@@ -139,7 +139,7 @@ func TestHaltedLeaderHandsOver(t *testing.T) {
 
 // Without space, writes are refused with a typed error and stale reads go on. When space returns, the node recovers without a
 // restart.
-func TestNoSpaceHeals(t *testing.T) {
+func TestNoSpaceRecovers(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.start(1)
@@ -313,7 +313,7 @@ func TestNodeWithoutSpaceGoesOnVoting(t *testing.T) {
 			}
 			return nil
 		})
-		mustPropose(t, c.leaderOf(1, 1, 2).engine, 1, "has no room on node 3")
+		mustPropose(t, c.leaderOf(1, 1, 2).engine, 1, "has no space on node 3")
 		c.net.lose(func(from, to wire.NodeID, m *wire.Message) bool { // group 2's appends do not get there
 			return to == 3 && m.Group == 2 && m.Type == wire.MsgAppend
 		})

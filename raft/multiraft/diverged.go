@@ -26,7 +26,7 @@ func (d *divergence) Error() string {
 
 func (d *divergence) Unwrap() error { return d.proof }
 
-// Outvoted reports whether err is that of a diverged replica whose group goes on without it. Only then may it be made anew: while
+// Outvoted reports whether err is that of a diverged replica whose group goes on without it. Only then may it be rebuilt: while
 // no majority agrees, its log may be the one that an operator wants to save.
 func Outvoted(err error) bool {
 	d, diverged := errors.AsType[*divergence](err)
@@ -47,13 +47,13 @@ func (w *worker) stepCore(g *group, m *wire.Message) bool {
 	return false
 }
 
-// overhear looks at a message for g, which is out of service. A heartbeat proves that the group goes on under another leader,
-// which GroupStatus.LeftBehind and Outvoted report.
-func (g *group) overhear(m *wire.Message) {
+// observeHeartbeat inspects a message for g, which is out of service. A heartbeat proves that the group goes on under another
+// leader, which GroupStatus.LeftBehind and Outvoted report.
+func (g *group) observeHeartbeat(m *wire.Message) {
 	if m.Type != wire.MsgHeartbeat {
 		return
 	}
-	g.overheard.Store(uint32(g.e.ticks.Load()))
+	g.lastHeartbeatTick.Store(uint32(g.e.ticks.Load()))
 	d, diverged := errors.AsType[*divergence](g.fault.Load())
 	if diverged && g.e.cfg.Now().Sub(d.at) > outvotedElections*g.e.cfg.ElectionTimeout {
 		d.outvoted.Store(true)

@@ -1,4 +1,4 @@
-// Package multiraft is the loop that drives every raft group of a node. It takes in messages, proposals and reads, steps the
+// Package multiraft is the loop that drives every raft group of a node. It accepts messages, proposals and reads, steps the
 // cores, sends their messages grouped by peer, writes the logs of all groups in one disk commit, applies committed entries and
 // answers callers.
 //
@@ -25,7 +25,7 @@
 //	config.go           Config and its defaults
 //	ports.go            what the engine needs from outside: transport, log, state machine, snapshot store
 //	limits.go           the bounds, each with its reason
-//	group.go            one replica: its fields, who owns them, and the room for its waiting requests
+//	group.go            one replica: its fields, who owns them, and the memory limit for its waiting requests
 //	worker.go           the goroutine that owns the cores of some groups
 //	turn.go             one pass of a worker, phase by phase
 //	inbox.go            how other goroutines hand work to a worker
@@ -71,7 +71,7 @@
 //	snapshotsend.go     sending a snapshot to a follower
 //	snapshotinstall.go  installing a snapshot that was received
 //	snapshotio.go       the reader and writer that a machine gets, which check that it uses them correctly
-//	yield.go            when background work leaves time to clients, and when a transfer cannot afford to
+//	yield.go            when background work yields to clients, and when a transfer cannot afford to
 //	compaction.go       how much of the log is dropped after a snapshot
 //
 // Sleep:
@@ -97,6 +97,6 @@
 //	health.go           whether the workers and the disk of the node respond
 //	status.go           the status of each group, the feed of changes, the totals
 //	stats.go            counters
-//	work.go             the requests of each group, by which placement evens out the load
+//	work.go             the request counts of each group, by which placement evens out the load
 //	events.go           what Config.Events receives
 package multiraft

@@ -19,7 +19,7 @@ import (
 // Invariants:
 //
 //   - A group always belongs to the same worker, which its id determines.
-//   - At most one creation, restart or removal of a group is under way at a time.
+//   - At most one creation, restart or removal of a group is in progress at a time.
 //   - The requests that wait in the node have reserved their bytes, within Config.NodeBytes. Those that wait for a stuck machine
 //     count only against Config.GroupBytes.
 //   - After a log commit with an unknown outcome, the engine has halted for good, and no group acts here any more.
@@ -35,36 +35,37 @@ type Engine struct {
 	metadataSaver *saver // writes those of group 0, once the engine is started
 	remover       *saver // removes snapshots
 	beacons       beacons
-	early         earlyMail
+	early         earlyMessages
 	calls         callWatch
 	slowness      logSlowness
-	demand        demand
+	demand        foregroundLoad
 
-	// The replicas. groups is the register; the two sets after it spare a report the walk over thousands of sleeping ones.
-	groups    sync.Map // wire.GroupID -> *group
-	awake     sync.Map // set of *group: those that do not sleep
-	spaceless sync.Map // set of *group: those whose machine has no space
-	claimed   sync.Map // set of wire.GroupID: replicas that are being created, restarted or removed (see claim)
-	feeds     sync.Map // set of *Feed; each is told when the status of a replica changes
+	// The replicas. groups is the registry; the two sets after it save a status report from visiting thousands of sleeping ones.
+	groups           sync.Map // wire.GroupID -> *group
+	awake            sync.Map // set of *group: those that do not sleep
+	outOfSpaceGroups sync.Map // set of *group: those whose machine has no space
+	claimed          sync.Map // set of wire.GroupID: replicas that are being created, restarted or removed (see claim)
+	feeds            sync.Map // set of *Feed; each is notified when the status of a replica changes
 
 	sampling atomic.Pointer[Sample] // the one that waits for its entry, or nil
 
 	// Memory that is reused, so that a request or a frame of messages need not allocate.
-	proposals sync.Pool // of *proposal
-	reads     sync.Pool // of *read
-	sortings  sync.Pool // of *sorting
+	proposals      sync.Pool // of *proposal
+	reads          sync.Pool // of *read
+	routingBuffers sync.Pool // of *routingBuffer
 
-	// What all groups share, written by any goroutine. A taker adds first, and subtracts again if the sum is over the limit.
-	bytes       atomic.Int64 // of waiting requests, within nodeRoom
+	// What all groups share, written by any goroutine. To reserve, a goroutine adds first, and subtracts again if the sum is over the
+	// limit.
+	bytes       atomic.Int64 // of waiting requests, within nodeCapacity
 	sends       atomic.Int64 // outgoing snapshot transfers, within Config.SnapshotSends
 	urgentUntil atomic.Int64 // the tick until which one of those slots is kept for urgent transfers
 	stats       counters
-	worked      workBook
+	worked      workTracker
 
 	// The time, written by the ticker.
 	ticks    atomic.Int64                  // since the start
 	nextTick atomic.Pointer[chan struct{}] // closed and replaced at each tick, so that a waiting read needs no timer of its own
-	electing chan struct{}                 // rings for the ticker: see expectElection
+	electing chan struct{}                 // signals the ticker: see expectElection
 
 	// Readiness, written once by the worker of group 0: isReady is set, then ready is closed.
 	isReady atomic.Bool
@@ -72,22 +73,22 @@ type Engine struct {
 
 	// The state of the log, written by the log writer. halt sets halted, stores failure and closes failedCh, once and in that
 	// order.
-	full     atomic.Bool // the last commit found no space; this passes
+	full     atomic.Bool // the last commit found no space; this is temporary
 	halted   atomic.Bool
 	failure  atomic.Pointer[error]
 	failedCh chan struct{}
 
-	// Start and stop (shutdown.go). A stop sets closing, lets the workers drain, ends life, closes done, and waits for looping and
-	// then for running.
+	// Start and stop (shutdown.go). A stop sets closing, lets the workers drain, cancels ctx, closes done, and waits for looping
+	// and then for running.
 	started atomic.Bool
 	closing atomic.Bool             // new work is refused
-	hurry   chan struct{}           // closed by Kill, to skip the draining
-	life    context.Context         // for work that must end with the engine, such as forwards and snapshot transfers
-	end     context.CancelCauseFunc // ends life
+	killed  chan struct{}           // closed by Kill, to skip the draining
+	ctx     context.Context         // for work that must end with the engine, such as forwards and snapshot transfers
+	end     context.CancelCauseFunc // cancels ctx
 	done    chan struct{}           // closed when the goroutines are to return
 	looping sync.WaitGroup          // the workers and the ticker, which never wait for anything outside
 	running sync.WaitGroup          // the log writer, appliers and savers, which may hang in the disk or in a machine
-	once    struct{ start, hurry, stop sync.Once }
+	once    struct{ start, killed, stop sync.Once }
 	stopErr error // written within once.stop
 }
 
@@ -100,10 +101,10 @@ func New(cfg Config) (*Engine, error) {
 		return nil, fmt.Errorf("configure engine: %w", err)
 	}
 	e := &Engine{
-		cfg: cfg.populated(), ready: make(chan struct{}), failedCh: make(chan struct{}),
-		hurry: make(chan struct{}), done: make(chan struct{}), electing: make(chan struct{}, 1),
+		cfg: cfg.withDefaults(), ready: make(chan struct{}), failedCh: make(chan struct{}),
+		killed: make(chan struct{}), done: make(chan struct{}), electing: make(chan struct{}, 1),
 	}
-	e.life, e.end = context.WithCancelCause(context.Background())
+	e.ctx, e.end = context.WithCancelCause(context.Background())
 	e.nextTick.Store(new(make(chan struct{})))
 	// The clock is mixed in because a data directory that was restored from a copy repeats a seed.
 	e.beacons.e, e.beacons.boot = e, 1+mix(cfg.Seed, uint64(e.cfg.Now().UnixNano()))%wire.MaxNumber
@@ -135,7 +136,7 @@ func (e *Engine) AddGroup(cfg GroupConfig) error {
 	e.stats.groups.Add(1)
 	e.awake.Store(g, nil)
 	g.changed()
-	if !g.w.inbox.order(func(w *worker) { w.adopt(g) }) {
+	if !g.w.inbox.enqueueTask(func(w *worker) { w.addGroup(g) }) {
 		return &wire.Error{Code: wire.CodeStopped, Group: cfg.ID}
 	}
 	return nil

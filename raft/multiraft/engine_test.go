@@ -40,8 +40,8 @@ func TestProposeAtEachNode(t *testing.T) {
 	})
 }
 
-// The number of goroutines does not depend on the number of groups. They are counted at rest, because a burst of work adds
-// appliers.
+// The number of goroutines does not depend on the number of groups. They are counted when idle, because a burst of work
+// adds appliers.
 func TestGoroutinesDoNotGrowWithGroups(t *testing.T) {
 	count := func(groups int) (n int) {
 		var ids []wire.GroupID
@@ -89,7 +89,7 @@ func TestReadyOnceGroupZeroHasAppliedTheLeadersTerm(t *testing.T) {
 		c.net.lose(nil)
 		<-c.nodes[3].engine.Ready()
 		if got := len(eventsOf[NodeReady](c.nodes[3].events)); got != 1 {
-			t.Errorf("told %d times", got)
+			t.Errorf("reported %d times", got)
 		}
 		for range 20 { // fast restarts in the same term
 			c.kill(3)

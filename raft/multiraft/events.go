@@ -35,8 +35,8 @@ type ChangeRefused struct {
 	Err   error
 }
 
-// GroupRefused says that Peer does not serve Group. It is told again when the reason changes, or when Peer has
-// served the group in between.
+// GroupRefused says that Peer does not serve Group. It is emitted again when the reason changes, or when Peer
+// has served the group in between.
 type GroupRefused struct {
 	Group  wire.GroupID
 	Peer   wire.NodeID
@@ -46,7 +46,7 @@ type GroupRefused struct {
 // NodeReady says that the channel of Engine.Ready was closed.
 type NodeReady struct{ Term wire.Term }
 
-// DiskStalled says that a log commit has been under way for an election timeout: the groups that one worker
+// DiskStalled says that a log commit has been in progress for an election timeout: the groups that one worker
 // leads are handed away. DiskRecovered ends it.
 type DiskStalled struct{ Led int }
 

@@ -3,9 +3,8 @@ package multiraft
 import "sync"
 
 // A read of a machine's file can hang in a concurrent query, or in a call that the engine knows nothing of, such as that of a
-// watch.
-// The length of such a call says nothing, because its caller chose it. So the machine marks each single read, and the engine
-// watches those as it watches its own calls.
+// watch. The duration of such a call says nothing, because its caller chose it. So the machine marks each single read, and
+// the engine watches those as it watches its own calls.
 
 // FileMachine is a state machine that reads a file of its own.
 type FileMachine interface {
@@ -19,7 +18,7 @@ type FileMachine interface {
 // methodRead stands for such a read among the names of methods.
 const methodRead = "a read of its file"
 
-// fileRead is a read under way. They are pooled, because a scan makes thousands.
+// fileRead is a read in progress. They are pooled, because a scan makes thousands.
 type fileRead struct {
 	machineCall
 	end func()

@@ -112,7 +112,7 @@ func readForwardReply(b []byte) (Result, error) {
 
 // ProposeAt is Propose at node to. If that node does not lead the group, it refuses and does not forward again.
 func (e *Engine) ProposeAt(ctx context.Context, to wire.NodeID, id wire.GroupID, data []byte) (Result, error) {
-	return e.forward(ctx, e.life, to, forwardRequest{group: id, op: opPropose, data: data})
+	return e.forward(ctx, e.ctx, to, forwardRequest{group: id, op: opPropose, data: data})
 }
 
 // QueryAt is Query with the machine of node to, which must hold a replica.
@@ -127,18 +127,18 @@ func (e *Engine) QueryStaleAt(ctx context.Context, to wire.NodeID, id wire.Group
 	return res.Value, err
 }
 
-// ReadAt is QueryAt, or with stale QueryStaleAt, and also tells where that replica stood: the result has its term, and an index
-// that it had applied. A stale answer has everything up to that index. Version 0.2 leaves both 0.
+// ReadAt is QueryAt, or with stale QueryStaleAt, and also reports how far that replica was: the result has its term, and an
+// index that it had applied. A stale answer has everything up to that index. Version 0.2 leaves both 0.
 func (e *Engine) ReadAt(ctx context.Context, to wire.NodeID, id wire.GroupID, request []byte, stale bool) (Result, error) {
 	req := forwardRequest{group: id, op: opQuery, data: request}
 	if stale {
 		req.op = opQueryStale
 	}
-	res, err := e.forward(ctx, e.life, to, req)
+	res, err := e.forward(ctx, e.ctx, to, req)
 	return res, readOnly(err)
 }
 
-// LeadsAt returns nil if node at takes itself for the leader of group id. If it knows another leader, the error names that one.
+// LeadsAt returns nil if node at considers itself the leader of group id. If it knows another leader, the error names that one.
 func (e *Engine) LeadsAt(ctx context.Context, at wire.NodeID, id wire.GroupID) error {
 	// A transfer to itself changes nothing at a leader, and any other node refuses it.
 	return readOnly(e.TransferLeaderAt(ctx, at, id, at))
@@ -162,7 +162,7 @@ func (e *Engine) forward(ctx, until context.Context, to wire.NodeID, req forward
 		return Result{}, e.failed(err)
 	}
 	defer e.bytes.Add(-req.cost())
-	reply, err := e.carry(ctx, until, to, encoded)
+	reply, err := e.sendForward(ctx, until, to, encoded)
 	return e.endForward(req.group, reply, err)
 }
 
@@ -171,8 +171,8 @@ type untilForwarder interface {
 	ForwardUntil(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error)
 }
 
-// carry is Transport.Forward, which also ends with until.
-func (e *Engine) carry(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error) {
+// sendForward is Transport.Forward, which also ends with until.
+func (e *Engine) sendForward(ctx, until context.Context, to wire.NodeID, request []byte) ([]byte, error) {
 	if t, ok := e.cfg.Transport.(untilForwarder); ok {
 		return t.ForwardUntil(ctx, until, to, request)
 	}
@@ -182,7 +182,7 @@ func (e *Engine) carry(ctx, until context.Context, to wire.NodeID, request []byt
 	return e.cfg.Transport.Forward(ctx, to, request)
 }
 
-// cost is the number of bytes that the request reserves while it is under way.
+// cost is the number of bytes that the request reserves while it is in progress.
 func (r *forwardRequest) cost() int64 { return int64(len(r.data) + commandOverhead) }
 
 // beginForward encodes req and adds its cost to e.bytes. The caller subtracts the cost when the hop has ended.
@@ -197,7 +197,7 @@ func (e *Engine) beginForward(req *forwardRequest) ([]byte, error) {
 	if e.closing.Load() {
 		return nil, &wire.Error{Code: wire.CodeStopped, Group: req.group}
 	}
-	if e.bytes.Add(req.cost()) > e.nodeRoom() {
+	if e.bytes.Add(req.cost()) > e.nodeCapacity() {
 		e.bytes.Add(-req.cost())
 		return nil, &wire.Error{Code: wire.CodeOverloaded, Group: req.group}
 	}
@@ -244,7 +244,7 @@ func (e *Engine) forwarded(from wire.NodeID, encoded []byte) (request, error) {
 	if err != nil {
 		return request{}, err
 	}
-	if req.op != opTransfer && req.op != opChange && g.clogged() {
+	if req.op != opTransfer && req.op != opChange && g.isBackedUp() {
 		return request{}, e.failed(g.errorf(wire.CodeOverloaded, "the state machine on node %d is stuck: try later", e.cfg.Self))
 	}
 	if req.op == opQueryStale {
@@ -300,7 +300,7 @@ func (e *Engine) StartForward(_ wire.NodeID, encoded []byte, done func(reply []b
 		return nil
 	}
 	g := e.lookup(req.group)
-	if g == nil || g.clogged() || !g.vetsAtOnce(req.data) { // a slow Vet would hold up the peer's requests for all groups
+	if g == nil || g.isBackedUp() || !g.vetIsQuick(req.data) { // a slow Vet would hold up the peer's requests for all groups
 		return nil
 	}
 	s := &forwardedProposal{r: request{group: g.id, g: g, op: opPropose, data: req.data, fromPeer: true}, done: done}
@@ -318,8 +318,8 @@ func (e *Engine) StartForward(_ wire.NodeID, encoded []byte, done func(reply []b
 // maxQuickVetBytes is the largest command for which a Vet counts as quick.
 const maxQuickVetBytes = 16 << 10
 
-// vetsAtOnce reports whether command is checked without any wait.
-func (g *group) vetsAtOnce(command []byte) bool {
+// vetIsQuick reports whether command is checked without any wait.
+func (g *group) vetIsQuick(command []byte) bool {
 	return g.vet == nil || g.quickVet && g.e.cfg.NoGoexit && len(command) <= maxQuickVetBytes
 }
 

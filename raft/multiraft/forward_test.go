@@ -27,7 +27,7 @@ func serveForward(ctx context.Context, e *Engine, from wire.NodeID, request []by
 // A forwarded proposal is answered once, whenever its caller leaves, and the answer tells whether it may be applied.
 func TestForwardedProposalIsAnsweredOnceWhenItsCallerLeaves(t *testing.T) {
 	c := newCluster(t, 3, 1)
-	h, n := newHand(c), c.nodes[1]
+	h, n := newManualCluster(c), c.nodes[1]
 	h.lead(n)
 	for _, tc := range []struct {
 		command string

@@ -8,8 +8,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// When the log has no space, the refused updates wait in the log writer. What could make room must not wait behind them, so the
-// store keeps a reserve, and these updates go ahead into it:
+// When the log has no space, the refused updates wait in the log writer. What could free space must not wait behind them, so
+// the store keeps a reserve, and these updates bypass the queue and use it:
 //
 //   - those of a group without waiting entries, such as votes, compactions and drops;
 //   - those of group 0, which decides on deletions;
@@ -22,16 +22,16 @@ import (
 // closingElections is for how many election timeouts after a call of CloseGroup the group may use the reserve.
 const closingElections = 4
 
-// noteClosing lets group id use the reserve for a while.
-func (l *logWriter) noteClosing(id wire.GroupID) {
+// markClosing lets group id use the reserve for a while.
+func (l *logWriter) markClosing(id wire.GroupID) {
 	l.closing.Store(id, l.e.ticks.Load()+closingElections*int64(l.e.cfg.electionTicks()))
 	if l.e.full.Load() {
-		l.ring()
+		l.notify()
 	}
 }
 
-// goesAhead reports whether the entries of group id may use the reserve.
-func (l *logWriter) goesAhead(id wire.GroupID) bool {
+// mayUseReserve reports whether the entries of group id may use the reserve.
+func (l *logWriter) mayUseReserve(id wire.GroupID) bool {
 	until, closing := l.closing.Load(id)
 	return id == wire.MetadataGroup || closing && l.e.ticks.Load() < until.(int64)
 }
@@ -61,7 +61,7 @@ func (l *logWriter) commitAhead() error {
 		u := &waiting.updates[i]
 		hasData[u.Group] = hasData[u.Group] || slices.ContainsFunc(u.Entries, func(e wire.Entry) bool { return len(e.Data) > 0 })
 		if len(u.Entries) > 0 && !blocked[u.Group] {
-			if blocked[u.Group] = true; l.goesAhead(u.Group) {
+			if blocked[u.Group] = true; l.mayUseReserve(u.Group) {
 				ahead = append(ahead, u.Group)
 			}
 		}
@@ -83,8 +83,8 @@ func (l *logWriter) commitAhead() error {
 	return err
 }
 
-// forgetDropped discards what the cores of removed replicas have left waiting, so that their drops need no room for it.
-// Such a core has stopped, and has told nobody that these updates were durable.
+// forgetDropped discards what the cores of removed replicas have left waiting, so that their drops need no space for it.
+// Such a core has stopped, and has not reported that these updates were durable.
 func (l *logWriter) forgetDropped() {
 	b, dropped := &l.writing, map[wire.GroupID]bool{}
 	for i := range b.updates {
@@ -157,9 +157,9 @@ func (b *logBatch) foldEmptyTurns() {
 	b.turns = kept
 }
 
-// heedFullLog has the leaders of this worker tick when the log runs full. Those that sleep then see their condition, and hand over
-// if a follower is fit.
-func (w *worker) heedFullLog() {
+// handleFullLog has the leaders of this worker tick when the log runs full. Those that sleep then see their condition, and hand
+// over if a follower is fit.
+func (w *worker) handleFullLog() {
 	saw := w.sawFull
 	if w.sawFull = w.e.full.Load(); saw || !w.sawFull {
 		return
@@ -181,8 +181,8 @@ func (e *Engine) outOfSpace(err error) {
 	}
 }
 
-// spaceAgain takes commands again.
-func (e *Engine) spaceAgain() {
+// clearNoSpace accepts commands again.
+func (e *Engine) clearNoSpace() {
 	if e.full.Load() && e.full.Swap(false) {
 		e.log.exhausted.Store(false)
 		e.emit(DiskFreed{})

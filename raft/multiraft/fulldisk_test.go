@@ -19,7 +19,7 @@ func onlyReserve(batch []wire.LogUpdate) error {
 }
 
 // When data groups have filled every disk, group 0 commits, and a group can be closed and removed.
-func TestFullDisksLeaveRoomToDelete(t *testing.T) {
+func TestFullDisksLeaveSpaceToDelete(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 0, 1, 2)
 		c.config = func(cfg *Config) { cfg.Workers = 1 }
@@ -30,7 +30,7 @@ func TestFullDisksLeaveRoomToDelete(t *testing.T) {
 			n.log.hook(onlyReserve)
 		}
 		for g := wire.GroupID(1); g <= 2; g++ {
-			go leaders[g].engine.Propose(within(time.Second), g, []byte("finds no room")) //nolint:errcheck // it never commits
+			go leaders[g].engine.Propose(within(time.Second), g, []byte("finds no space")) //nolint:errcheck // it never commits
 		}
 		time.Sleep(10 * time.Second)
 		for _, n := range c.nodes {
@@ -113,7 +113,7 @@ func TestFullDiskMovesSleepingLeaders(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		full.log.hook(onlyReserve)
-		mustPropose(t, c.leader(2).engine, 2, "finds no room at a follower")
+		mustPropose(t, c.leader(2).engine, 2, "finds no space at a follower")
 		time.Sleep(3 * time.Second)
 		if c.leader(1) == full {
 			t.Error("the full node still leads")
@@ -121,8 +121,8 @@ func TestFullDiskMovesSleepingLeaders(t *testing.T) {
 	})
 }
 
-// Updates that go ahead into the reserve leave nothing behind in the log writer's queue, and yet the worker hears of all its
-// batches in the end.
+// Updates that bypass the queue into the reserve leave nothing behind in the log writer's queue, and yet the worker is
+// notified of all its batches in the end.
 func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 0, 1)
@@ -132,7 +132,7 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 		c.leader(0)
 		n := c.leader(1)
 		n.log.hook(onlyReserve)
-		_, _ = n.engine.Propose(within(time.Second), 1, []byte("finds no room"))
+		_, _ = n.engine.Propose(within(time.Second), 1, []byte("finds no space"))
 		for range 200 {
 			mustPropose(t, n.engine, 0, "goes ahead")
 		}
@@ -141,7 +141,7 @@ func TestTurnsDoNotPileUpWhileTheLogIsFull(t *testing.T) {
 		waiting := len(n.engine.log.mu.queue.turns)
 		n.engine.log.mu.Unlock()
 		if waiting > 5 {
-			t.Errorf("%d turns wait for room", waiting)
+			t.Errorf("%d turns wait for space", waiting)
 		}
 		n.log.hook(nil)
 		time.Sleep(5 * time.Second)
@@ -164,7 +164,7 @@ func TestFullDisksLeaveTheReadsOfOtherGroups(t *testing.T) {
 		for _, n := range c.nodes {
 			n.log.hook(onlyReserve)
 		}
-		_, _ = writer.engine.Propose(within(time.Second), 1, []byte("finds no room"))
+		_, _ = writer.engine.Propose(within(time.Second), 1, []byte("finds no space"))
 		time.Sleep(10 * time.Second)
 		_ = c.leader(2).engine.TransferLeader(within(time.Second), 2, c.other(c.leader(2)).id)
 		time.Sleep(10 * time.Second)

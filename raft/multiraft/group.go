@@ -45,30 +45,30 @@ type group struct {
 
 	// Owned by the worker: the core, and the group's place in the worker's lists.
 	active        bool       // it is in worker.active
-	lastCondition Condition  // as of the last tick, to tell the feeds of a change
+	lastCondition Condition  // as of the last tick, to notify the feeds of a change
 	position      int        // its index in worker.groups
 	core          *raft.Core // nil once the replica is out of service or removed
 	sleep         sleepState
 
 	// Owned by the worker: the requests that it holds. answerAll fails them all.
 	incoming     []*proposal     // not in the log yet; they outlast a turn only during a hand-over
-	pending      pendingBook     // in the log, and not committed yet
-	reads        readBook        // linearizable reads without a read index
+	pending      pendingQueue    // in the log, and not committed yet
+	reads        readTracker     // linearizable reads without a read index
 	transfer     []*transferWait // callers that wait for the leadership to move
 	deposedTicks int32           // since the leadership was lost with proposals pending
 
-	// Owned by the worker: what it does of its own accord about elections and members.
+	// Owned by the worker: what it does by itself about elections and members.
 	campaignTicks int32                           // for which GroupConfig.Campaign still holds
 	bumpedTerm    wire.Term                       // the last term in which the epoch bump was proposed
 	learner       wire.NodeID                     // caught up as of this turn, NoNode for none
-	promote       wire.Index                      // the entry of the promotion under way, 0 for none
+	promote       wire.Index                      // the entry of the promotion in progress, 0 for none
 	refused       map[wire.NodeID]wire.RefuseCode // peers that do not serve the group, until they do; MaxMembers at most
 
 	// Owned by the worker: how far the machine is, as the worker knows it.
 	handed       wire.Index // the last entry given to the apply pool
 	appliedTerm  wire.Term  // of the last entry that the machine has reported as applied
 	lastProgress uint64     // the applied index plus the machine's progress counter, as of the last tick
-	due          dueMark    // how far it should be
+	due          dueTracker // how far it should be
 	snaps        snapshots  // anyone may read snaps.machine, which never changes
 
 	// fault says why the replica is out of service, closed or removed, and is nil while it serves. Any goroutine may set it. Every
@@ -76,13 +76,13 @@ type group struct {
 	fault atomic.Pointer[wire.Error]
 
 	// Written by the worker and read by anyone: this is what status and the routing of requests see of the core.
-	view        atomic.Pointer[view]        // replaced through publish
-	ailing      atomic.Pointer[ailingPeers] // nil before the first peer was ailing
-	commit      atomic.Uint64               // the last entry given to the apply pool; an install raises it from the applier
-	replayTo    atomic.Uint64               // the replica is Replaying until it has applied this index
-	snapshot    atomic.Uint64               // the index of the newest snapshot here
-	steadySince atomic.Int64                // Engine.ticks when the leader last changed
-	stillTicks  atomic.Int32                // for which a leader has had entries to apply and its machine has done nothing
+	view        atomic.Pointer[view]           // replaced through publish
+	unhealthy   atomic.Pointer[unhealthyPeers] // nil before the first peer was unhealthy
+	commit      atomic.Uint64                  // the last entry given to the apply pool; an install raises it from the applier
+	replayTo    atomic.Uint64                  // the replica is Replaying until it has applied this index
+	snapshot    atomic.Uint64                  // the index of the newest snapshot here
+	steadySince atomic.Int64                   // Engine.ticks when the leader last changed
+	stillTicks  atomic.Int32                   // for which a leader has had entries to apply and its machine has done nothing
 	asleep      atomic.Bool
 
 	// Written by the applier that runs the group, and read by anyone.
@@ -91,10 +91,10 @@ type group struct {
 	noSpace atomic.Bool   // the machine has refused a batch for lack of space, and run.held has it
 
 	// Written by any goroutine.
-	overheard atomic.Uint32 // low bits of Engine.ticks at the last heartbeat that came while out of service; 0 for none
-	work      atomic.Uint32 // requests since the last TakeWork
-	bytes     atomic.Int64  // reserved by waiting requests, within Config.GroupBytes
-	nextAbort atomic.Int64  // the tick from which RequestPanicked is emitted again
+	lastHeartbeatTick atomic.Uint32 // low bits of Engine.ticks at the last heartbeat that came while out of service; 0 for none
+	work              atomic.Uint32 // requests since the last TakeWork
+	bytes             atomic.Int64  // reserved by waiting requests, within Config.GroupBytes
+	nextAbort         atomic.Int64  // the tick from which RequestPanicked is emitted again
 
 	// Owned by the applier that runs the group, except for the queue, which the pool's lock guards.
 	run applyState
@@ -122,30 +122,30 @@ func (g *group) publish(v *view) {
 		g.e.beacons.wakeMembers(g)
 	}
 	if v.members.Index != old.members.Index {
-		g.e.beacons.share(g, v.members.Members())
+		g.e.beacons.setMembers(g, v.members.Members())
 	}
 	g.e.stats.led.Add(oneIf(v.role == raft.Leader) - oneIf(old.role == raft.Leader))
 	g.e.stats.withLeader.Add(oneIf(v.leader != wire.NoNode) - oneIf(old.leader != wire.NoNode))
 	g.changed()
 }
 
-// ailingPeers are the peers that a replica cannot count on. Immutable.
-type ailingPeers struct {
+// unhealthyPeers are the peers that a replica cannot count on. Immutable.
+type unhealthyPeers struct {
 	refusing []wire.NodeID // the keys of group.refused
 	unfit    []wire.NodeID // the followers that decline the leadership
 	behind   []wire.NodeID // the members that lack the due index, which may include this one
 }
 
-func (g *group) ailingPeers() ailingPeers {
-	if p := g.ailing.Load(); p != nil {
+func (g *group) unhealthyPeers() unhealthyPeers {
+	if p := g.unhealthy.Load(); p != nil {
 		return *p
 	}
-	return ailingPeers{}
+	return unhealthyPeers{}
 }
 
-// tellAiling publishes p for Status. Only g's worker calls it.
-func (g *group) tellAiling(p ailingPeers) {
-	g.ailing.Store(new(p))
+// publishUnhealthy publishes p for Status. Only g's worker calls it.
+func (g *group) publishUnhealthy(p unhealthyPeers) {
+	g.unhealthy.Store(new(p))
 	g.changed()
 }
 
@@ -194,7 +194,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 		g.campaignTicks = int32(e.cfg.electionTicks())
 	}
 	g.steadySince.Store(e.ticks.Load())
-	err := cmp.Or(cfg.Fault, state.Err) // without a machine, a damaged replica could not be made anew either
+	err := cmp.Or(cfg.Fault, state.Err) // without a machine, a damaged replica could not be rebuilt either
 	if err == nil {
 		var r restored
 		r, err = e.restore(&cfg, state)
@@ -216,7 +216,7 @@ func (e *Engine) newGroup(cfg GroupConfig) (*group, error) {
 			Membership: state.Membership, Since: cfg.Since, Applied: cfg.Applied,
 		})
 	}
-	if err == nil { // the machine may have applied changes of membership that the store has not been told of
+	if err == nil { // the machine may have applied changes of membership that the store has not recorded
 		g.snaps.begin(e, g, cfg.Applied)
 		g.replayTo.Store(uint64(e.lastCommand(cfg.ID, max(cfg.Applied, state.HardState.Commit), state.Last)))
 		g.sleep.commitUnstored = g.replayTo.Load() > uint64(max(cfg.Applied, state.HardState.Commit))
@@ -240,7 +240,7 @@ func (g *group) leaderElsewhere() wire.NodeID {
 	return wire.NoNode
 }
 
-// reserve reserves n bytes for a proposal, as take does. It also fails while the log or the machine cannot write.
+// reserve reserves n bytes for a proposal, as reserveBytes does. It also fails while the log or the machine cannot write.
 func (g *group) reserve(n int) error {
 	if g.e.halted.Load() || g.logFull() {
 		return g.errorf(wire.CodeStorage, "the log takes no writes: see the node's status")
@@ -248,11 +248,11 @@ func (g *group) reserve(n int) error {
 	if g.noSpace.Load() {
 		return g.errorf(wire.CodeStorage, "the state machine has no space: see the node's status")
 	}
-	return g.take(n)
+	return g.reserveBytes(n)
 }
 
-// take reserves n bytes within GroupBytes and NodeBytes. It fails if they do not fit or the replica has a fault.
-func (g *group) take(n int) error {
+// reserveBytes reserves n bytes within GroupBytes and NodeBytes. It fails if they do not fit or the replica has a fault.
+func (g *group) reserveBytes(n int) error {
 	if fault := g.fault.Load(); fault != nil {
 		return fault
 	}
@@ -260,7 +260,7 @@ func (g *group) take(n int) error {
 		g.addBytes(-n)
 		return g.errorf(wire.CodeOverloaded, "%d bytes wait in the group: try later", g.e.cfg.GroupBytes)
 	}
-	if g.e.bytes.Add(int64(n)) > g.e.nodeRoom() {
+	if g.e.bytes.Add(int64(n)) > g.e.nodeCapacity() {
 		g.release(n)
 		return g.errorf(wire.CodeOverloaded, "%d bytes wait in the node: try later", g.e.cfg.NodeBytes)
 	}

@@ -12,7 +12,7 @@ import (
 // HandleMessages queues one frame of messages from a peer and does not block. It keeps their entries, but not the slice msgs.
 // Each message for a group that is not served here gets a refusal, all in one Send.
 func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
-	s, beacons := e.newSorting(), 0
+	s, beacons := e.newRoutingBuffer(), 0
 	for i := range msgs {
 		m := &msgs[i]
 		if m.From != from || m.To != e.cfg.Self {
@@ -20,7 +20,7 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 			continue
 		}
 		if beacon, ok := m.Beacon(); ok {
-			e.beacons.hear(from, beacon)
+			e.beacons.handleBeacon(from, beacon)
 			beacons++
 			continue
 		}
@@ -32,17 +32,17 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 		case g == nil:
 			s.refuse(m, wire.RefuseUnknownGroup)
 		case g.fault.Load() != nil:
-			g.overhear(m)
+			g.observeHeartbeat(m)
 			s.refuse(m, wire.RefuseQuarantined)
 		default:
 			n := g.w.number
-			s.letters[n] = append(s.letters[n], letter{g: g, m: *m})
+			s.inbound[n] = append(s.inbound[n], inboundMessage{g: g, m: *m})
 		}
 	}
 	e.stats.messagesIn.Add(uint64(len(msgs) - beacons))
-	for n, letters := range s.letters {
-		if len(letters) > 0 {
-			e.stats.dropped.Add(uint64(e.workers[n].inbox.deliver(letters)))
+	for n, inbound := range s.inbound {
+		if len(inbound) > 0 {
+			e.stats.dropped.Add(uint64(e.workers[n].inbox.deliver(inbound)))
 		}
 	}
 	if len(s.refusals) > 0 {
@@ -54,32 +54,32 @@ func (e *Engine) HandleMessages(from wire.NodeID, msgs []wire.Message) {
 	e.putBack(s)
 }
 
-// sorting is the reusable memory in which one call of HandleMessages sorts the messages of a frame by worker.
-type sorting struct {
-	letters  [][]letter
+// routingBuffer is the reusable memory in which one call of HandleMessages sorts the messages of a frame by worker.
+type routingBuffer struct {
+	inbound  [][]inboundMessage
 	refusals []wire.Message
 }
 
-func (s *sorting) refuse(m *wire.Message, why wire.RefuseCode) {
+func (s *routingBuffer) refuse(m *wire.Message, why wire.RefuseCode) {
 	if m.Type != wire.MsgGroupRefused {
 		s.refusals = append(s.refusals, refusal(m, why))
 	}
 }
 
-func (e *Engine) newSorting() *sorting {
-	if s, ok := e.sortings.Get().(*sorting); ok {
+func (e *Engine) newRoutingBuffer() *routingBuffer {
+	if s, ok := e.routingBuffers.Get().(*routingBuffer); ok {
 		return s
 	}
-	return &sorting{letters: make([][]letter, len(e.workers))}
+	return &routingBuffer{inbound: make([][]inboundMessage, len(e.workers))}
 }
 
-func (e *Engine) putBack(s *sorting) {
-	for n := range s.letters {
-		clear(s.letters[n])
-		s.letters[n] = s.letters[n][:0]
+func (e *Engine) putBack(s *routingBuffer) {
+	for n := range s.inbound {
+		clear(s.inbound[n])
+		s.inbound[n] = s.inbound[n][:0]
 	}
 	s.refusals = s.refusals[:0]
-	e.sortings.Put(s)
+	e.routingBuffers.Put(s)
 }
 
 // refusal answers m with the reason why its group is not served here. It is never the answer to a refusal.
@@ -106,23 +106,23 @@ func (w *worker) refusedBy(g *group, m *wire.Message) {
 		g.refused = map[wire.NodeID]wire.RefuseCode{}
 	}
 	g.refused[m.From] = why
-	g.tellRefusing()
+	g.publishRefusing()
 	w.e.emit(GroupRefused{Group: g.id, Peer: m.From, Reason: why})
 }
 
-// tellRefusing publishes g.refused for Status.
-func (g *group) tellRefusing() {
-	peers := g.ailingPeers()
+// publishRefusing publishes g.refused for Status.
+func (g *group) publishRefusing() {
+	peers := g.unhealthyPeers()
 	peers.refusing = slices.Sorted(maps.Keys(g.refused))
 	if len(peers.refusing) == 0 {
 		g.refused = nil // an empty map keeps its memory
 	}
-	g.tellAiling(peers)
+	g.publishUnhealthy(peers)
 }
 
-// isStranger reports whether this node leads g and m is a vote request from a non-member. Such a node is told that it was
-// removed.
-func (w *worker) isStranger(g *group, m *wire.Message) bool {
+// isVoteFromNonMember reports whether this node leads g and m is a vote request from a non-member. Such a node is told
+// that it was removed.
+func (w *worker) isVoteFromNonMember(g *group, m *wire.Message) bool {
 	if m.Type != wire.MsgPreVote && m.Type != wire.MsgVote {
 		return false
 	}
@@ -133,13 +133,13 @@ func (w *worker) isStranger(g *group, m *wire.Message) bool {
 // HandlePeer tells the engine that a peer connected, was lost, said goodbye or died. After the last two, the groups that the peer
 // led hold elections without waiting for their timeouts.
 func (e *Engine) HandlePeer(id wire.NodeID, event wire.PeerEvent) {
-	e.beacons.connected(id, event == wire.PeerUp)
+	e.beacons.handlePeerEvent(id, event == wire.PeerUp)
 	if event == wire.PeerUp {
 		return // the next heartbeat finds out by itself
 	}
 	e.expectElection()
 	for _, w := range e.workers {
-		w.inbox.order(func(w *worker) { w.peerLeft(id, event) })
+		w.inbox.enqueueTask(func(w *worker) { w.peerLeft(id, event) })
 	}
 }
 
@@ -165,9 +165,9 @@ func (w *worker) peerLeft(id wire.NodeID, event wire.PeerEvent) {
 	}
 }
 
-// heedDeaths tells the cores of the peers that have died. It runs after the turn's messages, because the last words of a dead
-// leader would make its followers believe in it again. The view of an active group may not name that leader yet.
-func (w *worker) heedDeaths() {
+// handleDeaths notifies the cores of the peers that have died. It runs after the turn's messages, because the last messages
+// of a dead leader would make its followers follow it again. The view of an active group may not name that leader yet.
+func (w *worker) handleDeaths() {
 	for _, id := range w.died {
 		for _, g := range w.groups {
 			if g.core != nil && (g.active || g.view.Load().leader == id) {
@@ -178,15 +178,15 @@ func (w *worker) heedDeaths() {
 	w.died = nil
 }
 
-// earlyMail keeps the latest message of a group's first election that came before the replica here was made. Nodes make the
-// replicas of a new group within milliseconds of each other, and the sender would repeat the message only at a tick. To Raft
-// this is a delay in the network.
-type earlyMail struct {
+// earlyMessages keeps the latest message of a group's first election that came before the replica here was made. Nodes make
+// the replicas of a new group within milliseconds of each other, and the sender would repeat the message only at a tick. To
+// Raft this is a delay in the network.
+type earlyMessages struct {
 	mu   sync.Mutex
-	kept map[wire.GroupID]earlyLetter
+	kept map[wire.GroupID]earlyMessage
 }
 
-type earlyLetter struct {
+type earlyMessage struct {
 	m    wire.Message
 	tick int64
 }
@@ -208,10 +208,10 @@ func (e *Engine) keepEarly(m wire.Message) *group {
 	if g := e.lookup(m.Group); g != nil {
 		return g
 	}
-	if e.early.kept == nil || len(e.early.kept) >= maxEarlyLetters {
-		e.early.kept = map[wire.GroupID]earlyLetter{}
+	if e.early.kept == nil || len(e.early.kept) >= maxEarlyMessages {
+		e.early.kept = map[wire.GroupID]earlyMessage{}
 	}
-	e.early.kept[m.Group] = earlyLetter{m, e.ticks.Load()}
+	e.early.kept[m.Group] = earlyMessage{m, e.ticks.Load()}
 	return nil
 }
 
@@ -224,6 +224,6 @@ func (e *Engine) deliverEarly(g *group) {
 	}
 	e.early.mu.Unlock()
 	if found && e.ticks.Load()-l.tick <= campaignInterval && g.fault.Load() == nil {
-		e.stats.dropped.Add(uint64(g.w.inbox.deliver([]letter{{g: g, m: l.m}})))
+		e.stats.dropped.Add(uint64(g.w.inbox.deliver([]inboundMessage{{g: g, m: l.m}})))
 	}
 }

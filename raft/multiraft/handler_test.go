@@ -9,7 +9,7 @@ import (
 // A message that names another sender than its connection's, or another receiver, reaches no core and is counted.
 func TestMisaddressedMessagesReachNoCore(t *testing.T) {
 	c := newCluster(t, 3, 1)
-	h := newHand(c)
+	h := newManualCluster(c)
 	n := c.nodes[1]
 	h.settle()
 	vote := wire.Message{Type: wire.MsgVote, Group: 1, From: 2, To: 1, Term: 7}
@@ -29,11 +29,11 @@ func TestMisaddressedMessagesReachNoCore(t *testing.T) {
 // An inbox that is full of appends still takes control messages, up to a limit of their own.
 func TestFullInboxStillTakesHeartbeats(t *testing.T) {
 	b := newInbox(64 << 10)
-	bulk := letter{m: wire.Message{Type: wire.MsgAppend, Entries: []wire.Entry{{Index: 1, Term: 1, Data: make([]byte, 4<<10)}}}}
-	beat := letter{m: wire.Message{Type: wire.MsgHeartbeat}}
-	fill := func(l letter) (taken int) {
+	bulk := inboundMessage{m: wire.Message{Type: wire.MsgAppend, Entries: []wire.Entry{{Index: 1, Term: 1, Data: make([]byte, 4<<10)}}}}
+	beat := inboundMessage{m: wire.Message{Type: wire.MsgHeartbeat}}
+	fill := func(l inboundMessage) (taken int) {
 		for range 10_000 {
-			if b.deliver([]letter{l}) == 0 {
+			if b.deliver([]inboundMessage{l}) == 0 {
 				taken++
 			}
 		}
@@ -49,7 +49,7 @@ func TestFullInboxStillTakesHeartbeats(t *testing.T) {
 
 // A refusal is never answered with a refusal, or two nodes without a group would refuse each other for ever.
 func TestRefusalsAreNotRefused(t *testing.T) {
-	var s sorting
+	var s routingBuffer
 	for kind, want := range map[wire.MessageType]int{wire.MsgGroupRefused: 0, wire.MsgHeartbeat: 1, wire.MsgAppend: 1} {
 		s.refusals = nil
 		s.refuse(&wire.Message{Type: kind, Group: 9, From: 2, To: 1}, wire.RefuseUnknownGroup)

@@ -121,7 +121,7 @@ func (n *network) dropped(from, to wire.NodeID, m *wire.Message) bool {
 	return n.mu.drop != nil && n.mu.drop(from, to, m)
 }
 
-// lose has f say which messages get lost.
+// lose lets f decide which messages get lost.
 func (n *network) lose(f func(from, to wire.NodeID, m *wire.Message) bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -138,7 +138,7 @@ func (p *port) Forward(ctx context.Context, to wire.NodeID, request []byte) ([]b
 	}
 	reply, err := serveForward(ctx, e, p.self, request)
 	var w *wire.Error
-	if errors.As(err, &w) { // what travels
+	if errors.As(err, &w) { // as the wire would carry it
 		w = wire.ReadError(wire.NewReader(wire.AppendError(nil, w)))
 		return nil, w
 	}
@@ -235,7 +235,7 @@ type node struct {
 	id       wire.NodeID
 	log      *memLog
 	snaps    *memSnaps // nil unless withSnapshots
-	runner   *runner
+	courier  *fakeCourier
 	port     *port
 	engine   *Engine
 	machines map[wire.GroupID]*recorder

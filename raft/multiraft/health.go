@@ -21,7 +21,7 @@ func (e *Engine) sinceTick(tick int64) time.Duration {
 	return time.Duration(e.ticks.Load()-tick) * e.cfg.Heartbeat
 }
 
-// hangs returns an error if the write under way has taken longer than limit.
+// hangs returns an error if the write in progress has taken longer than limit.
 func (l *logWriter) hangs(limit time.Duration) error {
 	if !l.inStore.Load() {
 		return nil
@@ -53,7 +53,7 @@ func (e *Engine) Alive() error {
 // DiskErr returns why the disk holds replicas back, nil if it does not: a write to the log has taken more than an election timeout,
 // or the log or a state machine has no space. It clears when the disk works again.
 func (e *Engine) DiskErr() error {
-	for g := range e.spaceless.Range {
+	for g := range e.outOfSpaceGroups.Range {
 		if err := g.(*group).diskErr(); err != nil {
 			return err
 		}

@@ -10,7 +10,7 @@ import (
 )
 
 // withBadDisk runs f on a follower whose disk has just missed a write because it hangs or is full. Then it checks that the node
-// heals.
+// recovers.
 func withBadDisk(t *testing.T, f func(t *testing.T, leader, sick *node, hung bool)) {
 	for name, hung := range map[string]bool{"hung": true, "full": false} {
 		t.Run(name, func(t *testing.T) {
@@ -59,9 +59,9 @@ func TestBadDiskReadsGoToTheLeader(t *testing.T) {
 
 func TestBadDiskReadEndsIfTheLeaderRefuses(t *testing.T) {
 	withBadDisk(t, func(t *testing.T, leader, sick *node, _ bool) {
-		room := int64(leader.engine.cfg.NodeBytes)
-		leader.engine.bytes.Add(room)
-		defer leader.engine.bytes.Add(-room)
+		hasSpace := int64(leader.engine.cfg.NodeBytes)
+		leader.engine.bytes.Add(hasSpace)
+		defer leader.engine.bytes.Add(-hasSpace)
 		_, err := sick.engine.Query(within(time.Minute), 1, nil)
 		wantCode(t, err, wire.CodeStorage)
 	})
@@ -90,7 +90,7 @@ func TestBlockedWorkerIsNotAlive(t *testing.T) {
 		defer c.killAll()
 		e, gate := c.leader(1).engine, make(chan struct{})
 		defer close(gate)
-		e.workers[0].inbox.order(func(*worker) { <-gate })
+		e.workers[0].inbox.enqueueTask(func(*worker) { <-gate })
 		time.Sleep(4 * time.Second)
 		if e.Alive() == nil {
 			t.Error("alive with a worker that takes no turn")

@@ -10,8 +10,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// notice publishes the role, term and leader of rd, and reacts if they changed.
-func (w *worker) notice(g *group, rd *raft.Ready) {
+// publishLeadership publishes the role, term and leader of rd, and reacts if they changed.
+func (w *worker) publishLeadership(g *group, rd *raft.Ready) {
 	if v := g.view.Load(); rd.Role != v.role || rd.Term != v.term || rd.Leader != v.leader {
 		g.publish(&view{role: rd.Role, term: rd.Term, leader: rd.Leader, members: v.members})
 		w.leadershipMoved(g, v, rd)
@@ -32,19 +32,19 @@ func (w *worker) leadershipMoved(g *group, before *view, rd *raft.Ready) {
 		w.e.emit(LeaderChanged{Group: g.id, Term: rd.Term, Leader: rd.Leader})
 	}
 	if len(g.transfer) > 0 {
-		g.settleTransfers(rd.Leader)
+		g.completeTransfers(rd.Leader)
 	}
 	if rd.Leader != wire.NoNode {
 		g.reads.refused = false
 		if len(g.reads.waiting) > 0 {
-			g.reads.ask(g.core)
+			g.reads.startRound(g.core)
 		}
 	}
 	w.e.checkReady(g)
 }
 
 // campaignEarly has a replica with GroupConfig.Campaign stand for election without waiting for its timeout. It repeats that
-// every campaignInterval ticks, until an election is under way or a leader is known.
+// every campaignInterval ticks, until an election is in progress or a leader is known.
 func (g *group) campaignEarly(core *raft.Core) {
 	if g.campaignTicks == 0 {
 		return
@@ -56,7 +56,7 @@ func (g *group) campaignEarly(core *raft.Core) {
 }
 
 // bumpEpoch proposes the epoch bump once for each acquisition of group 0's leadership. It is called in the
-// turn in which the new leader's no-op leaves, and again if the core had no room for it.
+// turn in which the new leader's no-op leaves, and again if the core had no capacity for it.
 func (w *worker) bumpEpoch(g *group, term wire.Term) {
 	if w.e.cfg.EpochBump == nil || g.bumpedTerm == term {
 		return
@@ -67,11 +67,11 @@ func (w *worker) bumpEpoch(g *group, term wire.Term) {
 	}
 }
 
-// waitOutLeader counts the ticks since leadership was lost with proposals pending. The new leader's first commit decides them. If
+// tickDeposed counts the ticks since leadership was lost with proposals pending. The new leader's first commit decides them. If
 // that does not arrive within two election timeouts, they fail with CodeUnknownOutcome. They fail at once if this replica could not
 // apply them anyway.
-func (g *group) waitOutLeader() {
-	if g.deposedTicks++; int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.ailment().Serves() {
+func (g *group) tickDeposed() {
+	if g.deposedTicks++; int(g.deposedTicks) > 2*g.e.cfg.electionTicks() || !g.localCondition().Serves() {
 		g.deposedTicks = 0
 		g.pending.drop(g.errorf(wire.CodeUnknownOutcome, "leadership was lost and no new leader has told the outcome"))
 	}
@@ -96,10 +96,10 @@ func (e *Engine) Ready() <-chan struct{} { return e.ready }
 // tenure bounds how long a proposal waits for a leader that has been replaced. It stands for the leadership of one term, as one
 // replica sees it, and a proposal waits within the tenure of the leader that it went to.
 //
-// A leader that was replaced usually still answers what it had taken in. One whose machine hangs never does, although its node
-// is alive. So a tenure lapses when its leader is no longer the known one, and ends two election timeouts later; its proposals
-// then fail with an unknown outcome. That time does not run while this replica is still applying the entries of the term,
-// because the former leader may be doing the same.
+// A leader that was replaced usually still answers what it had accepted. One whose machine hangs never does, although its node
+// is alive. So a tenure expires when its leader is no longer the known one, and ends two election timeouts later; its
+// proposals then fail with an unknown outcome. That time does not run while this replica is still applying the entries of the
+// term, because the former leader may be doing the same.
 type tenure struct {
 	g    *group
 	term wire.Term
@@ -109,15 +109,15 @@ type tenure struct {
 	cancel context.CancelCauseFunc
 
 	// Owned by the worker.
-	lapsed bool // it is in worker.lapsed, or has ended
-	age    int  // ticks since it lapsed
+	expired bool // it is in worker.expiredTenures, or has ended
+	age     int  // ticks since it expired
 }
 
 var errLeaderGone = errors.New("the leader was lost or replaced, and has not told the outcome")
 
 // context returns a context that ends with t or with the engine.
 func (t *tenure) context() context.Context {
-	t.once.Do(func() { t.ctx, t.cancel = context.WithCancelCause(t.g.e.life) })
+	t.once.Do(func() { t.ctx, t.cancel = context.WithCancelCause(t.g.e.ctx) })
 	return t.ctx
 }
 
@@ -126,9 +126,9 @@ func (t *tenure) ended() bool { return t.age > 2*t.g.e.cfg.electionTicks() }
 // tenureAfter returns the tenure of view v, which replaces old. Without a leader it is that of the last one.
 func (g *group) tenureAfter(old, v *view) *tenure {
 	t := old.tenure
-	if t != nil && !t.lapsed && (v.leader == wire.NoNode || v.term != t.term) {
-		t.lapsed = true
-		g.w.lapsed = append(g.w.lapsed, t)
+	if t != nil && !t.expired && (v.leader == wire.NoNode || v.term != t.term) {
+		t.expired = true
+		g.w.expiredTenures = append(g.w.expiredTenures, t)
 	}
 	if v.leader != wire.NoNode && (t == nil || t.term != v.term || t.ended()) {
 		return &tenure{g: g, term: v.term}
@@ -136,14 +136,14 @@ func (g *group) tenureAfter(old, v *view) *tenure {
 	return t
 }
 
-// ageTenures counts a tick for the tenures that have lapsed.
+// ageTenures counts a tick for the tenures that have expired.
 func (w *worker) ageTenures() {
-	w.lapsed = slices.DeleteFunc(w.lapsed, func(t *tenure) bool {
+	w.expiredTenures = slices.DeleteFunc(w.expiredTenures, func(t *tenure) bool {
 		switch v := t.g.view.Load(); {
 		case v.leader != wire.NoNode && v.tenure == t: // the same leader is back
-			t.lapsed, t.age = false, 0
+			t.expired, t.age = false, 0
 			return true
-		case v.leader == wire.NoNode || t.g.appliedTerm > t.term || !t.g.ailment().Serves():
+		case v.leader == wire.NoNode || t.g.appliedTerm > t.term || !t.g.localCondition().Serves():
 			t.age++
 		}
 		if t.ended() {
@@ -152,8 +152,8 @@ func (w *worker) ageTenures() {
 		}
 		return t.ended()
 	})
-	if len(w.lapsed) == 0 {
-		w.lapsed = nil
+	if len(w.expiredTenures) == 0 {
+		w.expiredTenures = nil
 	}
 }
 
@@ -162,7 +162,7 @@ func (g *group) whileLeads(n wire.NodeID) context.Context {
 	if v := g.view.Load(); v.leader == n && v.tenure != nil {
 		return v.tenure.context()
 	}
-	return g.e.life
+	return g.e.ctx
 }
 
 // waitInTenure is caller.wait for a proposal that was given to g's worker.
@@ -173,7 +173,7 @@ func (p *proposal) waitInTenure(ctx context.Context, g *group) (out outcome, lef
 		return out, nil
 	case <-ctx.Done():
 	case <-tenure.Done():
-		if g.e.life.Err() == nil { // a shutdown has a more exact answer
+		if g.e.ctx.Err() == nil { // a shutdown has a more exact answer
 			ctx = tenure
 		}
 	}

@@ -16,9 +16,9 @@ const (
 	lateTimer      = 5 * time.Millisecond
 	// stuckElections is after how many election timeouts without progress a call of a machine counts as stuck.
 	stuckElections = 2
-	// cloggedBytes may wait for a stuck machine before forwarded requests for its group are refused. That is 128 small requests,
-	// few against the thousands that a peer may have under way.
-	cloggedBytes = 16 << 10
+	// maxStuckBytes may wait for a stuck machine before forwarded requests for its group are refused. That is 128 small
+	// requests, few against the thousands that a peer may have in progress.
+	maxStuckBytes = 16 << 10
 	// maxConcurrentQueries bounds the calls of one machine's QueryConcurrent at a time.
 	maxConcurrentQueries = 32
 
@@ -55,8 +55,8 @@ const (
 	// does not hang. The bytes are eight times what a leader has in flight to a follower.
 	behindElections = 2
 	behindBytes     = 64 << 20
-	// leisureShare: a transfer is pressing once the log has used 1/leisureShare of the room that it had when the transfer began.
-	leisureShare = 4
+	// urgentShare: a transfer is urgent once the log has used 1/urgentShare of the headroom that it had when the transfer began.
+	urgentShare = 4
 
 	// maxCommitBytes bounds one disk commit unless one turn alone is larger: beyond it a commit takes longer than an
 	// election should wait for its vote.
@@ -67,7 +67,7 @@ const (
 	// maxApplyBytes bounds one StateMachine.Apply call, so that reads and other groups do not wait long.
 	maxApplyBytes = 4 << 20
 
-	// maxReadRounds bounds read index rounds of one group under way at once; reads that come meanwhile
+	// maxReadRounds bounds read index rounds of one group in progress at once; reads that come meanwhile
 	// share the next one.
 	maxReadRounds = 2
 
@@ -81,8 +81,8 @@ const (
 	answeringTicks = 3
 	// campaignInterval is after how many ticks GroupConfig.Campaign asks again: the other replicas may not have existed yet.
 	campaignInterval = 2
-	// maxEarlyLetters bounds earlyMail, at twice the replicas that a steward makes at once.
-	maxEarlyLetters = 1024
+	// maxEarlyMessages bounds earlyMessages, at twice the replicas that a steward makes at once.
+	maxEarlyMessages = 1024
 
 	// minSweep is the number of parked reads from which park looks for abandoned ones.
 	minSweep = 64
@@ -93,7 +93,7 @@ const (
 	// defaultSnapshotSends is small because the courier's pace limits the transfers, so more of them would not be faster.
 	defaultSnapshotSends = 2
 	// minSnapshotBytes and fullLogs bound the sum of a node's logs. Up to fullLogs groups may each grow by SnapshotBytes between
-	// two snapshots. More groups share that room, but each gets at least minSnapshotBytes.
+	// two snapshots. More groups share that total, but each gets at least minSnapshotBytes.
 	minSnapshotBytes = 1 << 20
 	fullLogs         = 16
 	// minTailBytes of log survive a compaction however many groups there are.
@@ -108,12 +108,12 @@ const (
 	marksPerTail = 8
 	// tailsForFollowers times TailBytes of log may be kept for responsive followers, however small the state is.
 	tailsForFollowers = 4
-	// snapshotPause is how many election timeouts pass between two tries to write a snapshot.
-	snapshotPause = 5
+	// snapshotRetryElections is how many election timeouts pass between two tries to write a snapshot.
+	snapshotRetryElections = 5
 	// savePieceBytes is how much of a state is written between two checks for a stop.
 	savePieceBytes = 256 << 10
-	// maxSnapshotAsks bounds the waiting calls of MakeSnapshot per group, including abandoned ones.
-	maxSnapshotAsks = 64
+	// maxSnapshotRequests bounds the waiting calls of MakeSnapshot per group, including abandoned ones.
+	maxSnapshotRequests = 64
 	// uncountedEntryBytes is the assumed size of an entry that was applied before this start.
 	uncountedEntryBytes = 256
 

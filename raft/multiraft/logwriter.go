@@ -17,7 +17,7 @@ import (
 // logBatch is one disk commit: updates from any groups and workers, in the order they were submitted.
 type logBatch struct {
 	updates []wire.LogUpdate
-	marks   []durableMark // one for each update
+	marks   []durableNotice // one for each update
 	turns   []logTurn
 }
 
@@ -25,15 +25,15 @@ type logBatch struct {
 type logTurn struct {
 	w                       *worker
 	updates, entries, bytes int
-	// folded counts further turns of w that this one stands for. On a full disk, their updates have all gone ahead or were
-	// discarded, but w must still hear that the turns are done (foldEmptyTurns).
+	// folded counts further turns of w that this one stands for. On a full disk, their updates have all bypassed the queue
+	// or were discarded, but w must still learn that the turns are done (foldEmptyTurns).
 	folded int
 }
 
 // add appends the update of rd.
 func (b *logBatch) add(g *group, rd *raft.Ready) {
 	b.updates = append(b.updates, rd.Update)
-	b.marks = append(b.marks, durableMark{w: g.w, g: g, token: rd.Token})
+	b.marks = append(b.marks, durableNotice{w: g.w, g: g, token: rd.Token})
 }
 
 // move appends the first n turns of from to b and removes them there.
@@ -69,14 +69,14 @@ func (b *logBatch) reset() {
 //
 //   - The updates of one group are written in the order in which they were submitted. Only on a full disk do some groups overtake
 //     others (fulldisk.go).
-//   - A worker hears that an update is durable only after Commit has returned nil for it. The cores hold their votes and
-//     acknowledgements back until then.
+//   - A worker learns that an update is durable only after Commit has returned nil for it. The cores hold their votes
+//     and acknowledgements back until then.
 //   - After wire.ErrNoSpace nothing was written, so the updates stay and are retried. After any other error nobody knows what the
 //     disk holds, so the engine halts and nothing is written again.
 type logWriter struct {
 	e *Engine
 
-	// The way in: workers append to the queue and ring wake. The lock is never held during a write.
+	// The way in: workers append to the queue and signal wake. The lock is never held during a write.
 	mu struct {
 		sync.Mutex
 		queue logBatch
@@ -84,16 +84,16 @@ type logWriter struct {
 	wake  chan struct{} // capacity 1
 	bytes atomic.Int64  // of the entries that were submitted and are not durable yet; see full
 
-	// The commit under way, owned by the writer's goroutine.
+	// The commit in progress, owned by the writer's goroutine.
 	writing    logBatch
 	began      time.Time
 	more       bool       // it has left turns in the queue, because of maxCommitBytes
-	deliveries []delivery // what each worker is told afterwards, by its number
+	deliveries []delivery // what each worker is sent afterwards, by its number
 
 	// How long the store is taking, written by the writer and read by anyone. Busy needs the precision of the clock. A hang is
 	// judged in ticks, which do not jump when the clock is set.
-	since   atomic.Int64 // when the commit under way began, in nanoseconds of Config.Now; 0 for none
-	inStore atomic.Bool  // a call of the store is under way
+	since   atomic.Int64 // when the commit in progress began, in nanoseconds of Config.Now; 0 for none
+	inStore atomic.Bool  // a call of the store is in progress
 	entered atomic.Int64 // Engine.ticks at the start of that call
 
 	// Who may still write when the disk is full.
@@ -101,9 +101,9 @@ type logWriter struct {
 	closing   sync.Map    // by CloseGroup: wire.GroupID -> the tick until which that group may use the store's reserve
 }
 
-// delivery is what one worker is told after a commit.
+// delivery is what one worker is sent after a commit.
 type delivery struct {
-	marks []durableMark
+	marks []durableNotice
 	turns int
 }
 
@@ -111,7 +111,7 @@ func newLogWriter(e *Engine) *logWriter {
 	return &logWriter{e: e, wake: make(chan struct{}, 1), deliveries: make([]delivery, e.cfg.Workers)}
 }
 
-func (l *logWriter) ring() { syncutil.Notify(l.wake) }
+func (l *logWriter) notify() { syncutil.Notify(l.wake) }
 
 // submit queues a worker's turn and empties b.
 func (l *logWriter) submit(w *worker, b *logBatch) {
@@ -127,7 +127,7 @@ func (l *logWriter) submit(w *worker, b *logBatch) {
 	l.mu.Lock()
 	l.mu.queue.move(b, 1)
 	l.mu.Unlock()
-	l.ring()
+	l.notify()
 }
 
 // loop commits until done is closed. A commit that has begun is finished.
@@ -142,8 +142,8 @@ func (l *logWriter) loop(done <-chan struct{}) {
 	}
 }
 
-// commit writes what is queued in one disk commit and tells the workers. If the disk has no space, it keeps the batch and
-// retries when it is next woken, at the latest with the next tick.
+// commit writes what is queued in one disk commit and notifies the workers. If the disk has no space, it keeps the batch
+// and retries when it is next woken, at the latest with the next tick.
 func (l *logWriter) commit() {
 	if l.begin() {
 		l.finish()
@@ -157,7 +157,7 @@ func (l *logWriter) begin() bool {
 	return len(l.writing.turns) > 0 && !l.e.halted.Load()
 }
 
-// finish writes the batch and tells the workers the outcome.
+// finish writes the batch and reports the outcome to the workers.
 func (l *logWriter) finish() {
 	l.since.Store(l.began.UnixNano())
 	err := l.write(l.writing.updates)
@@ -169,7 +169,7 @@ func (l *logWriter) finish() {
 		l.e.outOfSpace(err)
 		err = l.commitAhead()
 	} else if err == nil {
-		l.e.spaceAgain()
+		l.e.clearNoSpace()
 		took := l.e.cfg.Now().Sub(l.began)
 		l.e.stats.commit(l.writing.turns, took)
 		l.e.demand.committed(took)
@@ -180,7 +180,7 @@ func (l *logWriter) finish() {
 		l.deliver(l.writing.marks)
 		l.writing.reset()
 		if l.more {
-			l.ring()
+			l.notify()
 		}
 	}
 	if err != nil {
@@ -230,7 +230,7 @@ func (l *logWriter) write(updates []wire.LogUpdate) (err error) {
 }
 
 // deliver tells each worker, in one go, which tokens and how many of its turns became durable.
-func (l *logWriter) deliver(marks []durableMark) {
+func (l *logWriter) deliver(marks []durableNotice) {
 	for _, m := range marks {
 		d := &l.deliveries[m.w.number]
 		d.marks = append(d.marks, m)

@@ -100,7 +100,7 @@ func TestPanickingCoreQuarantinesOnlyItsReplica(t *testing.T) {
 		c.leader(2)
 		n := c.nodes[1]
 		g := n.engine.lookup(1)
-		g.w.inbox.order(func(w *worker) { w.visit(g, func(_ *raft.Core) { panic("invariant broken") }) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.visit(g, func(_ *raft.Core) { panic("invariant broken") }) })
 		synctest.Wait()
 		_, err := n.engine.Propose(within(time.Second), 1, nil)
 		wantCode(t, err, wire.CodeQuarantined)
@@ -276,7 +276,7 @@ func TestRestartsRepeatNoCommand(t *testing.T) {
 // the machine sees what follows it.
 func TestChangeTakesEffectBeforeLaterCommands(t *testing.T) {
 	c := newCluster(t, 1, 1)
-	h := newHand(c)
+	h := newManualCluster(c)
 	n := c.nodes[1]
 	h.lead(n)
 	w, err := n.engine.Watch(1)
@@ -409,7 +409,7 @@ func TestRefusalIsReportedOnce(t *testing.T) {
 		defer c.killAll()
 		l := c.leader(1)
 		bad := c.other(l)
-		told := func() (n int) {
+		reported := func() (n int) {
 			for _, ev := range eventsOf[GroupRefused](l.events) {
 				if ev.Peer == bad.id {
 					n++
@@ -419,16 +419,16 @@ func TestRefusalIsReportedOnce(t *testing.T) {
 		}
 		bad.engine.lookup(1).quarantine(errors.New("broken"))
 		time.Sleep(30 * time.Second)
-		if n := told(); n != 1 {
-			t.Errorf("told %d times in 30 s", n)
+		if n := reported(); n != 1 {
+			t.Errorf("reported %d times in 30 s", n)
 		}
 		c.kill(bad.id)
 		c.start(bad.id)
 		time.Sleep(5 * time.Second)
 		bad.engine.lookup(1).quarantine(errors.New("broken again"))
 		time.Sleep(5 * time.Second)
-		if n := told(); n != 2 {
-			t.Errorf("told %d times of two quarantines", n)
+		if n := reported(); n != 2 {
+			t.Errorf("reported %d times of two quarantines", n)
 		}
 	})
 }

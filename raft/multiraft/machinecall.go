@@ -51,22 +51,22 @@ func (g *group) progressed() uint64 {
 
 // Names of the methods that run beside a group's applier.
 const (
-	methodVet         = "Vet"
-	methodQueryBeside = "QueryConcurrent"
-	methodFlush       = "the flush for a snapshot" // FreezeBeside, after it has let the group go on
-	methodWriteTo     = "Frozen.WriteTo"
-	methodCloseFrozen = "Frozen.Close"
+	methodVet             = "Vet"
+	methodQueryConcurrent = "QueryConcurrent"
+	methodFlush           = "the flush for a snapshot" // FreezeBeside, after it has let the group go on
+	methodWriteTo         = "Frozen.WriteTo"
+	methodCloseFrozen     = "Frozen.Close"
 )
 
 func bySaver(method string) bool { return method == methodWriteTo || method == methodCloseFrozen }
 
-// holdsApplier reports whether a call of method that hangs stops the group's applier, at once or soon. The empty name stands for no call.
-// A read of the file does, because the next command may need the same place. So does a flush, because changes pile up behind it.
-func holdsApplier(method string) bool {
-	return method != "" && method != methodVet && method != methodQueryBeside && !bySaver(method)
+// blocksApplier reports whether a call of method that hangs stops the group's applier, at once or soon. The empty name stands for no
+// call. A read of the file does, because the next command may need the same place. So does a flush, because changes pile up behind it.
+func blocksApplier(method string) bool {
+	return method != "" && method != methodVet && method != methodQueryConcurrent && !bySaver(method)
 }
 
-// callWatch knows the machine calls under way. The zero value is ready.
+// callWatch knows the machine calls in progress. The zero value is ready.
 type callWatch struct {
 	lists      [callShards]callList                          // by group id
 	stuck      atomic.Pointer[map[wire.GroupID]MachineStuck] // immutable; replaced by the ticker
@@ -135,8 +135,8 @@ func (l *callList) remove(c *machineCall) {
 	l.calls = l.calls[:n]
 }
 
-// continueBeside turns c into a call of methodFlush. It gets its own counter, because commands raise the machine's even if c hangs.
-func (w *callWatch) continueBeside(c *machineCall, progress *atomic.Uint64) {
+// continueAsFlush turns c into a call of methodFlush. It gets its own counter, because commands raise the machine's even if c hangs.
+func (w *callWatch) continueAsFlush(c *machineCall, progress *atomic.Uint64) {
 	l := &w.lists[c.group%callShards]
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -148,13 +148,13 @@ func (c *machineCall) progressed(g *group) uint64 {
 	switch {
 	case c.method == methodFlush:
 		return c.progress.Load()
-	case holdsApplier(c.method) && c.method != methodRead:
+	case blocksApplier(c.method) && c.method != methodRead:
 		return g.progressed()
 	}
 	return 0
 }
 
-// each visits every call under way, with its list locked.
+// each visits every call in progress, with its list locked.
 func (w *callWatch) each(visit func(*machineCall)) {
 	for i := range w.lists {
 		l := &w.lists[i]
@@ -180,7 +180,7 @@ func (w *callWatch) stuckNow() map[wire.GroupID]MachineStuck {
 func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers int) {
 	stuck = map[wire.GroupID]MachineStuck{}
 	w.each(func(c *machineCall) {
-		if c.inside.Load() || c.method == methodQueryBeside {
+		if c.inside.Load() || c.method == methodQueryConcurrent {
 			return
 		}
 		g := e.lookup(c.group)
@@ -195,7 +195,7 @@ func (w *callWatch) tick(e *Engine) (stuck map[wire.GroupID]MachineStuck, savers
 			c.age.Store(0)
 		}
 		age, other := time.Duration(c.age.Add(1))*e.cfg.Heartbeat, stuck[c.group]
-		if age > stuckElections*e.cfg.ElectionTimeout && !holdsApplier(other.Method) && (holdsApplier(c.method) || age > other.For) {
+		if age > stuckElections*e.cfg.ElectionTimeout && !blocksApplier(other.Method) && (blocksApplier(c.method) || age > other.For) {
 			stuck[c.group] = MachineStuck{Group: c.group, Method: c.method, For: age}
 		}
 	})
@@ -224,18 +224,18 @@ func (e *Engine) watchMachines() {
 			e.wakeGroup(id)
 		}
 	}
-	e.relieveSaver(savers)
+	e.addSaverIfBlocked(savers)
 }
 
-// nodeRoom is how many bytes may wait in the node. Bytes that wait for stuck machines do not count, or a few
-// such groups would leave no room for the others. GroupBytes still bounds each of them.
-func (e *Engine) nodeRoom() int64 { return int64(e.cfg.NodeBytes) + e.calls.stuckBytes.Load() }
+// nodeCapacity is how many bytes may wait in the node. Bytes that wait for stuck machines do not count, or a
+// few such groups would leave no capacity for the others. GroupBytes still bounds each of them.
+func (e *Engine) nodeCapacity() int64 { return int64(e.cfg.NodeBytes) + e.calls.stuckBytes.Load() }
 
-// clogged reports whether requests pile up behind a stuck machine. Forwarded requests for g are then refused, because all groups
-// share the transport's room for them.
-func (g *group) clogged() bool {
+// isBackedUp reports whether requests pile up behind a stuck machine. Forwarded requests for g are then refused, because all
+// groups share the transport's capacity for them.
+func (g *group) isBackedUp() bool {
 	call, stuck := g.e.calls.stuckNow()[g.id]
-	return stuck && !bySaver(call.Method) && g.bytes.Load() > cloggedBytes
+	return stuck && !bySaver(call.Method) && g.bytes.Load() > maxStuckBytes
 }
 
 // requestAborted returns the error for a request whose query or Vet panicked or called runtime.Goexit. Those change nothing, so

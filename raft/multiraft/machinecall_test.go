@@ -14,13 +14,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// hooked is a machine that calls hook with the name of each method. It answers with its one buffer.
-type hooked struct {
+// hookedMachine is a machine that calls hook with the name of each method. It answers with its one buffer.
+type hookedMachine struct {
 	hook   func(method string)
 	buffer []byte
 }
 
-func (m *hooked) Apply(batch []Command) ([][]byte, error) {
+func (m *hookedMachine) Apply(batch []Command) ([][]byte, error) {
 	m.hook("Apply")
 	results := make([][]byte, len(batch))
 	for i, c := range batch {
@@ -30,19 +30,19 @@ func (m *hooked) Apply(batch []Command) ([][]byte, error) {
 	return results, nil
 }
 
-func (m *hooked) Query([]byte) ([]byte, error) { m.hook("Query"); return m.buffer, nil }
+func (m *hookedMachine) Query([]byte) ([]byte, error) { m.hook("Query"); return m.buffer, nil }
 
-func (m *hooked) Close() error { m.hook("Close"); return nil }
+func (m *hookedMachine) Close() error { m.hook("Close"); return nil }
 
-func (m *hooked) Freeze() (Frozen, error) {
+func (m *hookedMachine) Freeze() (Frozen, error) {
 	m.hook("Freeze")
-	return oddFrozen{
+	return customFrozen{
 		write: func(io.Writer) (int64, error) { m.hook("WriteTo"); return 0, nil },
 		close: func() error { m.hook("Frozen.Close"); return nil },
 	}, nil
 }
 
-func (m *hooked) Restore(_ wire.Index, r io.Reader) error {
+func (m *hookedMachine) Restore(_ wire.Index, r io.Reader) error {
 	m.hook("Restore")
 	_, err := io.Copy(io.Discard, r)
 	return err
@@ -56,7 +56,7 @@ func hookedNode(t *testing.T, last wire.GroupID, hook func(wire.GroupID, string)
 	}
 	c := withSnapshots(newCluster(t, 1, groups...), 1<<30)
 	c.machines = func(_ wire.NodeID, g wire.GroupID) StateMachine {
-		return &hooked{hook: func(method string) { hook(g, method) }}
+		return &hookedMachine{hook: func(method string) { hook(g, method) }}
 	}
 	t.Cleanup(c.killAll)
 	return c
@@ -245,16 +245,16 @@ func TestGroupZeroNeedsNoSharedGoroutine(t *testing.T) {
 	}
 }
 
-func TestStuckGroupLeavesRoom(t *testing.T) {
+func TestStuckGroupLeavesCapacityForOthers(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1, 2)
-		c.config = func(cfg *Config) { cfg.NodeBytes = cloggedBytes + commandOverhead }
+		c.config = func(cfg *Config) { cfg.NodeBytes = maxStuckBytes + commandOverhead }
 		e := c.running()
 		defer c.killAll()
 		gate := make(chan struct{})
 		defer close(gate)
 		c.nodes[1].machines[1].onApply = func([]Command) error { <-gate; return nil }
-		_, _ = e.Propose(within(3*time.Second), 1, make([]byte, cloggedBytes))
+		_, _ = e.Propose(within(3*time.Second), 1, make([]byte, maxStuckBytes))
 		mustPropose(t, e, 2, "fits")
 		forwarded := forwardRequest{group: 1, op: opPropose}
 		_, err := e.HandleForward(within(time.Second), 2, forwarded.append(nil))
@@ -262,10 +262,10 @@ func TestStuckGroupLeavesRoom(t *testing.T) {
 	})
 }
 
-// concurrent calls its hook with the request of each query, and answers with the request.
-type concurrent struct{ hooked }
+// concurrentMachine calls its hook with the request of each query, and answers with the request.
+type concurrentMachine struct{ hookedMachine }
 
-func (m *concurrent) QueryConcurrent(request []byte) ([]byte, error) {
+func (m *concurrentMachine) QueryConcurrent(request []byte) ([]byte, error) {
 	m.hook(string(request))
 	return request, nil
 }
@@ -275,7 +275,7 @@ func TestQueriesBesideApply(t *testing.T) {
 		gates := map[string]chan struct{}{"slow": make(chan struct{}), "Apply": make(chan struct{})}
 		c := newCluster(t, 1, 1)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
-			return &concurrent{hooked{hook: func(called string) {
+			return &concurrentMachine{hookedMachine{hook: func(called string) {
 				if gate := gates[called]; gate != nil {
 					<-gate
 				} else if called == "bad" {
@@ -313,7 +313,7 @@ func TestQueryBesideAFailedApplyIsRefused(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		c.machines = func(wire.NodeID, wire.GroupID) StateMachine {
-			return &concurrent{hooked{hook: func(called string) {
+			return &concurrentMachine{hookedMachine{hook: func(called string) {
 				if called == "Apply" {
 					panic("midway")
 				}

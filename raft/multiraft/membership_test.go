@@ -107,7 +107,7 @@ func TestRemovedNodeIsTold(t *testing.T) {
 		time.Sleep(5 * time.Second)
 		refused := eventsOf[GroupRefused](removed.events)
 		if len(refused) == 0 || refused[0] != (GroupRefused{Group: 1, Peer: leader.id, Reason: wire.RefuseRemoved}) {
-			t.Errorf("told %v", refused)
+			t.Errorf("reported %v", refused)
 		}
 		if after, _ := leader.engine.GroupStatus(1); after.Term != before.Term {
 			t.Errorf("it raised the term from %d to %d", before.Term, after.Term)
@@ -115,8 +115,8 @@ func TestRemovedNodeIsTold(t *testing.T) {
 	})
 }
 
-// A machine on disk may have applied membership changes that the log store was never told of. They count in the status, and when
-// a leader decides whether a candidate is a member.
+// A machine on disk may have applied membership changes that the log store has never recorded. They count in the status, and
+// when a leader decides whether a candidate is a member.
 func TestMembershipAheadOfTheStore(t *testing.T) {
 	c := newCluster(t, 1)
 	log := c.nodes[1].log

@@ -71,7 +71,7 @@ func (l *memLog) Commit(batch []wire.LogUpdate) error {
 		if u.SetHardState {
 			g.state.HardState = u.HardState
 		}
-		if u.ResetTo != 0 { // what is gone leaves its place empty
+		if u.ResetTo != 0 { // compacted entries leave empty slots
 			g.entries = make([]wire.Entry, u.ResetTo)
 			g.entries[u.ResetTo-1] = wire.Entry{Index: u.ResetTo, Term: u.ResetTerm}
 			g.state.First = u.ResetTo + 1

@@ -25,14 +25,14 @@ type peerBuffer struct {
 // add queues m until flush.
 func (o *outbox) add(m wire.Message) { o.put(&m, false) }
 
-// put queues m. An empty append or a spare heartbeat may wait beyond the next flush: see lingerTime.
+// put queues m. An empty append or a redundant heartbeat may wait beyond the next flush: see lingerTime.
 func (o *outbox) put(m *wire.Message, spare bool) {
 	b := o.peers[m.To]
 	if b == nil {
 		b = &peerBuffer{id: m.To}
 		o.peers[m.To] = b
 	}
-	o.overtake(b, m)
+	o.displace(b, m)
 	if o.clock.admit(m, spare) {
 		b.lingering.add(m)
 	} else {
@@ -109,14 +109,14 @@ type lingerClock struct {
 	armed, due bool
 	tick       int64 // Engine.ticks when seen was last reset
 	seen       int   // empty appends
-	spares     int   // spare heartbeats
+	spares     int   // redundant heartbeats
 	reading    bool  // in the last tick, those came more often than once per lingerTime
 }
 
 // start allows lingering in w's outbox.
 func (c *lingerClock) start(w *worker) {
 	expire := func(*worker) { c.armed, c.due = false, true }
-	c.armed, c.timer = true, time.AfterFunc(lingerTime, func() { w.inbox.order(expire) })
+	c.armed, c.timer = true, time.AfterFunc(lingerTime, func() { w.inbox.enqueueTask(expire) })
 }
 
 // admit reports whether m is to linger, and then arms the timer. Group 0 is exempt, because every node acts on its own catalog.
@@ -146,9 +146,9 @@ func (l *lingering) add(m *wire.Message) {
 	l.msgs = append(l.msgs, *m)
 }
 
-// overtake ends the wait of the lingering message of next's group, if there is one. It is dropped if next says all that it says.
+// displace ends the wait of the lingering message of next's group, if there is one. It is dropped if next says all that it says.
 // Otherwise it leaves now, so that a read or a handover does not wait for the commit index.
-func (o *outbox) overtake(b *peerBuffer, next *wire.Message) {
+func (o *outbox) displace(b *peerBuffer, next *wire.Message) {
 	at, lingers := b.lingering.at[next.Group]
 	if !lingers {
 		return

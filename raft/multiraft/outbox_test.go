@@ -94,10 +94,10 @@ func TestSpareHeartbeatsLinger(t *testing.T) {
 	})
 }
 
-// Proposals that were held back leave in the turn that hears of the commit, because nothing else wakes the worker for them.
+// Proposals that were held back leave in the turn that learns of the commit, because nothing else wakes the worker for them.
 func TestHeldProposalsFollowTheCommit(t *testing.T) {
 	c := newCluster(t, 3, 1)
-	h, n := newHand(c), c.nodes[1]
+	h, n := newManualCluster(c), c.nodes[1]
 	h.lead(n)
 	for range maxOutstandingBatches + 1 {
 		h.propose(n, 1, "x")
@@ -167,6 +167,6 @@ func TestLoneClientLeadsNoBurst(t *testing.T) {
 		if got := b.mayLeadBurst(); got != step.want {
 			t.Errorf("step %d, requests to groups %v: %v", i, step.groups, got)
 		}
-		b.swap(&mail{}, 0)
+		b.swap(&inboxItems{}, 0)
 	}
 }

@@ -10,8 +10,8 @@ import (
 // If thousands of groups wake on a node that lacks the processor for their heartbeats, answers come too late, leaders step down,
 // and the elections keep the groups awake. So an overloaded worker lets its groups' time pass more slowly until they sleep.
 const (
-	// crowdedGroups is how many groups a worker must be ticking before their ticks can be what overloads it.
-	crowdedGroups = 256
+	// minOverloadGroups is how many groups a worker must be ticking before their ticks can be what overloads it.
+	minOverloadGroups = 256
 	// overloadElections is for how many election timeouts one slow turn marks a worker as overloaded.
 	overloadElections = 3
 	// maxSlowdown bounds the factor by which an overloaded worker's timeouts grow.
@@ -24,8 +24,8 @@ type overload struct {
 	skipped int // ticks in a row
 }
 
-// turned takes note of a turn of length d.
-func (o *overload) turned(cfg *Config, d time.Duration) {
+// recordTurn records a turn of duration d.
+func (o *overload) recordTurn(cfg *Config, d time.Duration) {
 	if d > cfg.Heartbeat {
 		o.left = overloadElections * cfg.electionTicks()
 	}
@@ -35,7 +35,7 @@ func (o *overload) turned(cfg *Config, d time.Duration) {
 // timeout.
 func (o *overload) skips(cfg *Config, ticking int) bool {
 	o.left = max(o.left-1, 0)
-	if o.left == 0 || ticking < crowdedGroups || o.skipped+1 >= min(maxSlowdown, cfg.electionTicks()/3) {
+	if o.left == 0 || ticking < minOverloadGroups || o.skipped+1 >= min(maxSlowdown, cfg.electionTicks()/3) {
 		o.skipped = 0
 		return false
 	}

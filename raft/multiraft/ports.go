@@ -61,7 +61,7 @@ type StateMachine interface {
 type ConcurrentQuerier interface {
 	StateMachine
 	// QueryConcurrent is called instead of Query, by several goroutines at once and beside every method except Restore and Close.
-	// It must see all of each Apply that has returned. Of an Apply under way it may see only whole commands, in order.
+	// It must see all of each Apply that has returned. Of an Apply in progress it may see only whole commands, in order.
 	// That also holds if Apply fails or panics midway. The engine discards answers once it knows of the failure, but a deferred
 	// Unlock in Apply lets a query in before that. So publish a command's changes only when they are complete.
 	// The answer must not change after the call. A Stepper calls Query.
@@ -99,7 +99,7 @@ type SnapshotStore interface {
 	// Load passes the state of g's snapshot at i to read, which reads until io.EOF. It returns read's error, or
 	// snapshotstream.ErrCorrupt if the snapshot is damaged. Newest does not return a damaged snapshot again.
 	Load(g wire.GroupID, i wire.Index, read func(io.Reader) error) error
-	// Drop removes all snapshots of group g. Reads under way can finish.
+	// Drop removes all snapshots of group g. Reads in progress can finish.
 	Drop(g wire.GroupID) error
 }
 
@@ -111,7 +111,7 @@ type Courier interface {
 	// all.
 	// moved is called now and then as the transfer progresses. done is called once, at the latest soon after ctx ends; nil means
 	// that the receiver holds the snapshot durably. Both may be called from any goroutine, and from within Send.
-	Send(ctx context.Context, m wire.Message, least wire.Index, moved func(), done func(error))
+	Send(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error))
 }
 
 // GroupConfig makes a group known to the engine.
@@ -120,11 +120,11 @@ type GroupConfig struct {
 	// Machine is owned by the engine from AddGroup on.
 	Machine StateMachine
 	// Fault, when not nil, is why the program has no working machine for the group; Machine may be nil then.
-	// The replica is taken up out of service, and its log and snapshots stay as they are.
+	// The replica is added out of service, and its log and snapshots stay as they are.
 	Fault error
 	// Applied is the index the machine's state already includes: 0 for one that lives in memory.
 	Applied wire.Index
-	// Restored is the last note that Config.NoteRestore has stored for the group, if any.
+	// Restored is the last record that Config.NoteRestore has stored for the group, if any.
 	Restored RestoreNote
 	// Since is raft.Config.Since: 0 for a member from the group's beginning.
 	Since wire.Index

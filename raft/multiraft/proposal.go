@@ -71,7 +71,7 @@ func (r *request) beginProposal() error {
 		r.change.Changes = slices.Clone(r.change.Changes)
 	}
 	p := g.e.newProposal(g, r.data, r.change)
-	p.empty, p.tell = r.op == opBarrier, r.tell
+	p.empty, p.callback = r.op == opBarrier, r.tell
 	if r.op == opPropose && g.vet != nil {
 		if err := p.vet(); err != nil {
 			return err
@@ -137,12 +137,12 @@ func (e *Engine) newProposal(g *group, data []byte, set *wire.ChangeSet) *propos
 // recycle returns p to the pool. Its caller must have read the outcome.
 func (p *proposal) recycle() {
 	e := p.g.e
-	p.g, p.data, p.change, p.empty, p.tell = nil, nil, nil, false, nil
+	p.g, p.data, p.change, p.empty, p.callback = nil, nil, nil, false, nil
 	e.proposals.Put(p)
 }
 
-// settle answers p and releases its reserved bytes. The current owner of p calls it, once.
-func (p *proposal) settle(result Result, err error) {
+// finish answers p and releases its reserved bytes. The current owner of p calls it, once.
+func (p *proposal) finish(result Result, err error) {
 	g := p.g
 	g.release(p.cost)
 	if err != nil {
@@ -160,18 +160,18 @@ type pendingEntry struct {
 	props []*proposal
 }
 
-// pendingBook holds a group's uncommitted proposals in the order they were proposed. Terms never fall in it, and within a term
-// indexes rise. Owner: the worker.
-type pendingBook struct {
+// pendingQueue holds a group's uncommitted proposals in the order they were proposed. Terms never fall in it, and within a
+// term indexes rise. Owner: the worker.
+type pendingQueue struct {
 	entries []pendingEntry
-	head    int // entries before it are settled
+	head    int // entries before it are finished
 }
 
 // len returns the number of entries waited for.
-func (b *pendingBook) len() int { return len(b.entries) - b.head }
+func (b *pendingQueue) len() int { return len(b.entries) - b.head }
 
 // add keeps what was proposed at index and term.
-func (b *pendingBook) add(p pendingEntry) {
+func (b *pendingQueue) add(p pendingEntry) {
 	if n := b.len(); n > 0 {
 		last := &b.entries[len(b.entries)-1]
 		assert.That(p.term > last.term || p.term == last.term && p.index > last.index,
@@ -186,7 +186,7 @@ func (b *pendingBook) add(p pendingEntry) {
 // commit records that the entry at index is committed with term, and returns the proposals in it. It fails the proposals that can
 // no longer commit. For example, once index 7 has committed in term 3, a proposal at index 9 of term 2 is lost, because terms
 // never fall along a log.
-func (b *pendingBook) commit(g *group, index wire.Index, term wire.Term) []*proposal {
+func (b *pendingQueue) commit(g *group, index wire.Index, term wire.Term) []*proposal {
 	for b.len() > 0 {
 		p := b.entries[b.head]
 		if p.term == term && p.index == index {
@@ -200,22 +200,22 @@ func (b *pendingBook) commit(g *group, index wire.Index, term wire.Term) []*prop
 	return nil
 }
 
-func (b *pendingBook) pop() []*proposal {
+func (b *pendingQueue) pop() []*proposal {
 	props := b.entries[b.head].props
 	b.entries[b.head] = pendingEntry{}
 	b.head++
 	return props
 }
 
-// failFirst settles the proposals of the oldest entry with why.
-func (b *pendingBook) failFirst(why *wire.Error) {
+// failFirst fails the proposals of the oldest entry with why.
+func (b *pendingQueue) failFirst(why *wire.Error) {
 	for _, p := range b.pop() {
-		p.settle(Result{}, why)
+		p.finish(Result{}, why)
 	}
 }
 
-// drop settles everything with why.
-func (b *pendingBook) drop(why *wire.Error) {
+// drop fails all proposals with why.
+func (b *pendingQueue) drop(why *wire.Error) {
 	for b.len() > 0 {
 		b.failFirst(why)
 	}

@@ -39,7 +39,7 @@ func TestOutcomeNotApplied(t *testing.T) {
 	})
 }
 
-// The outcome is unknown if the caller leaves while the command is under way, or if no leader ever tells what became of it.
+// The outcome is unknown if the caller leaves while the command is in progress, or if no leader ever reveals what became of it.
 func TestOutcomeUnknown(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
@@ -53,7 +53,7 @@ func TestOutcomeUnknown(t *testing.T) {
 			t.Errorf("cause is lost: %v", err)
 		}
 		began := time.Now()
-		_, err = old.engine.Propose(context.Background(), 1, []byte("b")) // steps down, and nobody tells
+		_, err = old.engine.Propose(context.Background(), 1, []byte("b")) // steps down, and no leader reveals the outcome
 		wantCode(t, err, wire.CodeUnknownOutcome)
 		if took := time.Since(began); took > 5*time.Second {
 			t.Errorf("unknown only after %v", took)
@@ -68,9 +68,9 @@ func TestOutcomeUnknown(t *testing.T) {
 }
 
 // A caller that leaves before its command was begun knows that nothing happened.
-func TestOutcomeTimeoutBeforeTakenIn(t *testing.T) {
+func TestOutcomeTimeoutBeforeAccepted(t *testing.T) {
 	c := newCluster(t, 1, 1)
-	h := newHand(c)
+	h := newManualCluster(c)
 	n := c.nodes[1]
 	h.lead(n)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -95,11 +95,11 @@ func TestOutcomeTimeoutBeforeTakenIn(t *testing.T) {
 }
 
 // A committed entry answers its own proposals, and fails those that can no longer commit.
-func TestCommitSettlesTheProposalsThatItSupersedes(t *testing.T) {
+func TestCommitFailsTheProposalsThatItSupersedes(t *testing.T) {
 	c := newCluster(t, 1, 1)
-	n := newHand(c).c.nodes[1]
+	n := newManualCluster(c).c.nodes[1]
 	g := n.engine.lookup(1)
-	make1 := func() *proposal { return n.engine.newProposal(g, nil, nil) }
+	build := func() *proposal { return n.engine.newProposal(g, nil, nil) }
 	type place struct {
 		index wire.Index
 		term  wire.Term
@@ -114,18 +114,18 @@ func TestCommitSettlesTheProposalsThatItSupersedes(t *testing.T) {
 		"before mine":                    {[]place{{5, 2}}, place{4, 2}, false, 0},
 		"a later term before mine":       {[]place{{5, 2}, {6, 2}}, place{4, 3}, false, 2},
 		"a later term at mine":           {[]place{{5, 2}}, place{5, 3}, false, 1},
-		"mine, after an earlier life's":  {[]place{{5, 2}, {6, 2}, {5, 4}}, place{5, 4}, true, 2},
+		"mine, after an earlier term's":  {[]place{{5, 2}, {6, 2}, {5, 4}}, place{5, 4}, true, 2},
 		"an earlier term, mine to come":  {[]place{{5, 4}}, place{4, 2}, false, 0},
-		"two lives, a third one decides": {[]place{{5, 2}, {5, 4}, {9, 6}}, place{5, 5}, false, 2},
+		"two terms, a third one decides": {[]place{{5, 2}, {5, 4}, {9, 6}}, place{5, 5}, false, 2},
 	} {
-		var book pendingBook
+		var queue pendingQueue
 		var props []*proposal
 		for _, p := range tc.pending {
-			prop := make1()
+			prop := build()
 			props = append(props, prop)
-			book.add(pendingEntry{index: p.index, term: p.term, props: []*proposal{prop}})
+			queue.add(pendingEntry{index: p.index, term: p.term, props: []*proposal{prop}})
 		}
-		mine := book.commit(g, tc.committed.index, tc.committed.term)
+		mine := queue.commit(g, tc.committed.index, tc.committed.term)
 		settled := 0
 		for _, p := range props {
 			settled += len(p.done)
@@ -136,18 +136,18 @@ func TestCommitSettlesTheProposalsThatItSupersedes(t *testing.T) {
 	}
 }
 
-// Under steady load the pending book never runs empty. It must not keep a slot for every entry that has passed through it.
-func TestBusyPendingBookStaysSmall(t *testing.T) {
-	const underWay = 3
-	var book pendingBook
+// Under steady load the pending queue never runs empty. It must not keep a slot for every entry that has passed through it.
+func TestBusyPendingQueueStaysSmall(t *testing.T) {
+	const inFlight = 3
+	var queue pendingQueue
 	for i := wire.Index(1); i <= 10_000; i++ {
-		book.add(pendingEntry{index: i, term: 1, props: []*proposal{{}}})
-		if i > underWay && book.commit(nil, i-underWay, 1) == nil {
-			t.Fatalf("entry %d is lost", i-underWay)
+		queue.add(pendingEntry{index: i, term: 1, props: []*proposal{{}}})
+		if i > inFlight && queue.commit(nil, i-inFlight, 1) == nil {
+			t.Fatalf("entry %d is lost", i-inFlight)
 		}
 	}
-	if n := cap(book.entries); n > 8*underWay {
-		t.Errorf("%d slots for %d entries", n, book.len())
+	if n := cap(queue.entries); n > 8*inFlight {
+		t.Errorf("%d slots for %d entries", n, queue.len())
 	}
 }
 
@@ -222,8 +222,8 @@ func TestMalformedAndOversizedRequestsAreRefused(t *testing.T) {
 	})
 }
 
-// The bytes of waiting requests are bounded per group and per node. Beyond that a request gets CodeOverloaded, until room is
-// free again.
+// The bytes of waiting requests are bounded per group and per node. Beyond that a request gets CodeOverloaded, until
+// capacity is free again.
 func TestWaitingRequestsAreBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2, 3)
@@ -267,16 +267,16 @@ func TestWaitingRequestsAreBounded(t *testing.T) {
 // Messages that come faster than the worker takes them are bounded too. Appends are dropped first.
 func TestInboxIsBounded(t *testing.T) {
 	b := newInbox(1000)
-	bulk := letter{m: wire.Message{Type: wire.MsgAppend, Entries: []wire.Entry{{Data: make([]byte, 600)}}}}
-	if got := b.deliver([]letter{bulk, bulk, bulk}); got != 2 {
+	bulk := inboundMessage{m: wire.Message{Type: wire.MsgAppend, Entries: []wire.Entry{{Data: make([]byte, 600)}}}}
+	if got := b.deliver([]inboundMessage{bulk, bulk, bulk}); got != 2 {
 		t.Errorf("%d of three appends dropped, want 2", got)
 	}
-	if got := b.deliver([]letter{{m: wire.Message{Type: wire.MsgHeartbeat}}, bulk}); got != 1 {
+	if got := b.deliver([]inboundMessage{{m: wire.Message{Type: wire.MsgHeartbeat}}, bulk}); got != 1 {
 		t.Errorf("%d dropped, want the append alone", got)
 	}
-	var m mail
+	var m inboxItems
 	b.swap(&m, 0)
-	if got := b.deliver([]letter{bulk}); got != 0 {
+	if got := b.deliver([]inboundMessage{bulk}); got != 0 {
 		t.Errorf("dropped after the inbox was emptied")
 	}
 }

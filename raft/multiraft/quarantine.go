@@ -16,7 +16,7 @@ func (g *group) quarantine(cause error) {
 	g.e.awake.Store(g, nil)
 	g.changed()
 	g.e.emit(GroupQuarantined{Group: g.id, Err: cause})
-	g.w.inbox.order(func(w *worker) { w.evict(g) })
+	g.w.inbox.enqueueTask(func(w *worker) { w.evict(g) })
 	g.e.appliers.put(g, nil)
 }
 

@@ -34,7 +34,7 @@ func (a *applier) serve(g *group, n int) {
 				r.finish(nil, fault)
 			case r.gone():
 				r.release()
-			case r.op == opWait || r.beside:
+			case r.op == opWait || r.concurrent:
 				r.finish(nil, nil)
 			default:
 				asking = true
@@ -76,8 +76,8 @@ type ContextQuerier interface {
 	QueryContext(ctx context.Context, request []byte) ([]byte, error)
 }
 
-// askBeside calls a ConcurrentQuerier, which answers beside the applier. The caller owns the answer.
-func askBeside(ctx context.Context, m StateMachine, request []byte) ([]byte, error) {
+// askConcurrently calls a ConcurrentQuerier, which answers concurrently with the applier. The caller owns the answer.
+func askConcurrently(ctx context.Context, m StateMachine, request []byte) ([]byte, error) {
 	if q, ok := m.(ContextQuerier); ok {
 		return q.QueryContext(ctx, request)
 	}
@@ -85,10 +85,10 @@ func askBeside(ctx context.Context, m StateMachine, request []byte) ([]byte, err
 	return bytes.Clone(answer), err
 }
 
-// queryBeside has a ConcurrentQuerier answer r, whose index is applied. The query runs in a goroutine of its own, beside the
-// applier, so that neither waits for the other. The results are those of caller.wait.
-func (g *group) queryBeside(ctx context.Context, r *read) (out outcome, left *wire.Error) {
-	if err := g.take(r.cost); err != nil {
+// queryConcurrently has a ConcurrentQuerier answer r, whose index is applied. The query runs in a goroutine of its own,
+// concurrently with the applier, so that neither waits for the other. The results are those of caller.wait.
+func (g *group) queryConcurrently(ctx context.Context, r *read) (out outcome, left *wire.Error) {
+	if err := g.reserveBytes(r.cost); err != nil {
 		return outcome{err: err}, nil
 	}
 	defer g.release(r.cost)
@@ -107,7 +107,7 @@ func (g *group) queryBeside(ctx context.Context, r *read) (out outcome, left *wi
 		}
 		var value []byte
 		g.e.callInline(new(machineCall), g.id, "QueryConcurrent", func() (err error) {
-			value, err = askBeside(ctx, g.machine, r.request)
+			value, err = askConcurrently(ctx, g.machine, r.request)
 			return err
 		}, func(err error) {
 			err = g.queryError("QueryConcurrent", err)
@@ -124,7 +124,7 @@ func (g *group) queryBeside(ctx context.Context, r *read) (out outcome, left *wi
 	return r.wait(ctx, g.id)
 }
 
-// excludeReaders waits for the concurrent queries under way. No other one begins before admit is called. Owner: the applier.
+// excludeReaders waits for the concurrent queries in progress. No other one begins before admit is called. Owner: the applier.
 func (g *group) excludeReaders() (admit func()) {
 	for range cap(g.readers) {
 		g.readers <- struct{}{}

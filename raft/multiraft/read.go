@@ -18,12 +18,12 @@ import (
 // until it has its read index; then, like the others, to the applier.
 type read struct {
 	caller
-	g       *group
-	op      operation // opQuery, opQueryStale or opWait
-	request []byte
-	index   wire.Index
-	cost    int
-	beside  bool // for a ConcurrentQuerier: finish only says that the index is applied, and queryBeside then asks
+	g          *group
+	op         operation // opQuery, opQueryStale or opWait
+	request    []byte
+	index      wire.Index
+	cost       int
+	concurrent bool // for a ConcurrentQuerier: finish only says that the index is applied, and queryConcurrently then asks
 }
 
 // finish releases and answers r.
@@ -53,7 +53,7 @@ func (r *read) recycle() {
 // or no leader has been known for two election timeouts. While the local disk hangs or is full, the leader's machine answers
 // instead. Errors are *wire.Error, or what StateMachine.Query returned.
 func (e *Engine) Query(ctx context.Context, id wire.GroupID, request []byte) ([]byte, error) {
-	return e.queryOrDetour(ctx, id, request)
+	return e.queryWithFallback(ctx, id, request)
 }
 
 // QueryStale has group id's local machine answer request from whatever state it is in.
@@ -66,13 +66,13 @@ func (e *Engine) query(ctx context.Context, id wire.GroupID, query []byte, op op
 	return result.Value, err
 }
 
-// beginRead reserves room for a query and queues it.
+// beginRead reserves memory for a query and queues it.
 func (r *request) beginRead() error {
 	g, cost := r.g, len(r.data)+commandOverhead
 	if r.op == opQuery && g.e.halted.Load() {
 		return g.errorf(wire.CodeStorage, "the log has halted: ask another node")
 	}
-	if err := g.take(cost); err != nil { // not reserve: reads go on when the disk is full
+	if err := g.reserveBytes(cost); err != nil { // not reserve: reads go on when the disk is full
 		return err
 	}
 	return r.queueRead(cost)
@@ -85,9 +85,9 @@ func (r *request) queueRead(cost int) error {
 	if !ok {
 		rd = &read{caller: caller{done: make(chan outcome, 1)}}
 	}
-	rd.g, rd.op, rd.index, rd.cost, rd.tell = g, r.op, r.index, cost, r.tell
+	rd.g, rd.op, rd.index, rd.cost, rd.callback = g, r.op, r.index, cost, r.tell
 	rd.request = bytes.Clone(r.data) // the caller may leave while the machine reads it
-	rd.beside = g.readers != nil && r.op != opWait && r.tell == nil
+	rd.concurrent = g.readers != nil && r.op != opWait && r.tell == nil
 	if r.op == opQuery {
 		ok = g.w.inbox.read(rd)
 	} else {
@@ -108,8 +108,8 @@ type readRound struct {
 	reads   []*read
 }
 
-// readBook keeps one group's reads until they have an index. Owner: the worker.
-type readBook struct {
+// readTracker keeps one group's reads until they have an index. Owner: the worker.
+type readTracker struct {
 	// next numbers the rounds. A number must never repeat, or a late answer could confirm a newer read. So each start begins at a
 	// value drawn from Config.Seed.
 	next    uint64
@@ -121,12 +121,12 @@ type readBook struct {
 	leaderless int32
 }
 
-// ask begins a round for the reads that wait.
-func (b *readBook) ask(core *raft.Core) {
+// startRound begins a round for the reads that wait.
+func (b *readTracker) startRound(core *raft.Core) {
 	if b.refused || len(b.rounds) >= maxReadRounds {
 		return
 	}
-	b.waiting = withoutGone(b.waiting)
+	b.waiting = dropAbandoned(b.waiting)
 	if len(b.waiting) == 0 {
 		return
 	}
@@ -136,8 +136,8 @@ func (b *readBook) ask(core *raft.Core) {
 	core.ReadIndex(b.next)
 }
 
-// withoutGone forgets the reads whose callers have left.
-func withoutGone(reads []*read) []*read {
+// dropAbandoned forgets the reads whose callers have left.
+func dropAbandoned(reads []*read) []*read {
 	return slices.DeleteFunc(reads, func(r *read) bool {
 		gone := r.gone()
 		if gone {
@@ -148,7 +148,7 @@ func withoutGone(reads []*read) []*read {
 }
 
 // answer hands the reads of a confirmed round to the machine; those of a refused one wait for the next.
-func (b *readBook) answer(g *group, a raft.Read) {
+func (b *readTracker) answer(g *group, a raft.Read) {
 	for i, round := range b.rounds {
 		if round.context != a.Context {
 			continue
@@ -176,7 +176,7 @@ func (b *readBook) answer(g *group, a raft.Read) {
 // tick ages the rounds and reports whether reads wait for a new one. A round that has no answer after limit ticks is repeated
 // under a new number, because a message may be lost. If no leader is known for limit ticks, all reads fail: that is longer than
 // an election, so the majority is probably lost.
-func (b *readBook) tick(g *group, limit int) bool {
+func (b *readTracker) tick(g *group, limit int) bool {
 	b.leaderless = min(b.leaderless, math.MaxInt32-1) + 1
 	if g.view.Load().leader != wire.NoNode {
 		b.leaderless = 0
@@ -192,12 +192,12 @@ func (b *readBook) tick(g *group, limit int) bool {
 		}
 	}
 	b.refused = false
-	b.waiting = withoutGone(b.waiting)
+	b.waiting = dropAbandoned(b.waiting)
 	return len(b.waiting) > 0
 }
 
 // drop answers all reads with err.
-func (b *readBook) drop(err error) {
+func (b *readTracker) drop(err error) {
 	for _, round := range b.rounds {
 		for _, r := range round.reads {
 			r.finish(nil, err)
@@ -210,35 +210,35 @@ func (b *readBook) drop(err error) {
 }
 
 // A replica applies only what is durable on its own disk. If that disk hangs or is full, or if the machine is stuck, a
-// linearizable read would wait without end. Such a read takes a detour: the leader's machine answers it.
+// linearizable read would wait without end. Such a read falls back to the leader, whose machine answers it.
 
-// errDetour is the cause of a refusal that sends a read to the leader.
-var errDetour = errors.New("the leader has to answer")
+// errReadAtLeader is the cause of a refusal that sends a read to the leader.
+var errReadAtLeader = errors.New("the leader has to answer")
 
-// detour returns a refusal that names the leader if reads have to go there, else nil. Reads of group 0 never do: their purpose
-// is to prove that the catalog on this node is up to date.
-func (g *group) detour() *wire.Error {
+// leaderFallback returns a refusal that names the leader if reads have to go there, else nil. Reads of group 0 never do: their
+// purpose is to prove that the catalog on this node is up to date.
+func (g *group) leaderFallback() *wire.Error {
 	leader := g.leaderElsewhere()
 	if leader == wire.NoNode || g.id == wire.MetadataGroup {
 		return nil
 	}
-	ailment := g.ailment()
-	if ailment.Serves() {
+	localCondition := g.localCondition()
+	if localCondition.Serves() {
 		return nil
 	}
-	why := cmp.Or(g.diskErr(), fmt.Errorf("the replica is %v", ailment))
+	why := cmp.Or(g.diskErr(), fmt.Errorf("the replica is %v", localCondition))
 	return &wire.Error{
-		Code: wire.CodeNotLeader, Group: g.id, Leader: leader, Cause: errDetour,
+		Code: wire.CodeNotLeader, Group: g.id, Leader: leader, Cause: errReadAtLeader,
 		Detail: fmt.Sprintf("on node %d %v", g.e.cfg.Self, why),
 	}
 }
 
-// waitOrDetour is caller.wait, except that a linearizable read is refused within a heartbeat once it needs the detour. If another
-// node forwarded the read, that node gets the refusal and asks the leader itself.
+// waitOrFallBack is caller.wait, except that a linearizable read is refused within a heartbeat once it has to fall back to the
+// leader. If another node forwarded the read, that node gets the refusal and asks the leader itself.
 //
-// A read of group 0 has no detour. It fails once the disk has held it up for two election timeouts, because operations without
-// a deadline begin with one.
-func (r *read) waitOrDetour(ctx context.Context) (out outcome, left *wire.Error) {
+// A read of group 0 has no fallback. It fails once the disk has held it up for two election timeouts, because operations
+// without a deadline begin with one.
+func (r *read) waitOrFallBack(ctx context.Context) (out outcome, left *wire.Error) {
 	for stalled := 0; ; {
 		select {
 		case out = <-r.done:
@@ -246,7 +246,7 @@ func (r *read) waitOrDetour(ctx context.Context) (out outcome, left *wire.Error)
 		case <-ctx.Done():
 			return r.wait(ctx, r.g.id)
 		case <-*r.g.e.nextTick.Load():
-			refusal := r.g.detour()
+			refusal := r.g.leaderFallback()
 			if why := r.g.diskErr(); why != nil && r.g.id == wire.MetadataGroup {
 				if stalled++; stalled > 2*r.g.e.cfg.electionTicks() {
 					refusal = r.g.errorf(wire.CodeStorage, "on node %d %v: ask another node", r.g.e.cfg.Self, why)
@@ -260,16 +260,16 @@ func (r *read) waitOrDetour(ctx context.Context) (out outcome, left *wire.Error)
 	}
 }
 
-// queryOrDetour answers a linearizable read here or by the detour. If the leader cannot be asked, the local replica is tried
-// too: it can still answer if the group has had no writes. If neither answers for two election timeouts, the error is
+// queryWithFallback answers a linearizable read here or at the leader. If the leader cannot be asked, the local replica is
+// tried too: it can still answer if the group has had no writes. If neither answers for two election timeouts, the error is
 // CodeStorage.
-func (e *Engine) queryOrDetour(ctx context.Context, id wire.GroupID, request []byte) ([]byte, error) {
+func (e *Engine) queryWithFallback(ctx context.Context, id wire.GroupID, request []byte) ([]byte, error) {
 	g, err := e.group(id)
 	if err != nil {
 		return nil, err
 	}
 	for tries := 0; ; tries++ { // each lasts until the next tick or longer
-		if refusal := g.detour(); refusal != nil {
+		if refusal := g.leaderFallback(); refusal != nil {
 			answer, err := e.QueryAt(ctx, refusal.Leader, id, request)
 			if err == nil || !g.typed(err).Retryable() && wire.CodeOf(err) != wire.CodeUnknownGroup {
 				return answer, err
@@ -278,7 +278,7 @@ func (e *Engine) queryOrDetour(ctx context.Context, id wire.GroupID, request []b
 				return nil, e.failed(g.errorf(wire.CodeStorage, "%s, and the leader did not answer (%v): ask another node", refusal.Detail, err))
 			}
 		}
-		if answer, err := e.query(ctx, id, request, opQuery); !errors.Is(err, errDetour) {
+		if answer, err := e.query(ctx, id, request, opQuery); !errors.Is(err, errReadAtLeader) {
 			return answer, err
 		}
 	}

@@ -30,7 +30,7 @@ func TestReadsAreLinearizableAndBatched(t *testing.T) {
 		g := follower.engine.lookup(1)
 		rounds := make(chan uint64, 1)
 		count := func() uint64 {
-			g.w.inbox.order(func(*worker) { rounds <- g.reads.next })
+			g.w.inbox.enqueueTask(func(*worker) { rounds <- g.reads.next })
 			return <-rounds
 		}
 		before := count()
@@ -85,7 +85,7 @@ func TestReadsSurviveLossAndLeaderChange(t *testing.T) {
 		}
 		time.Sleep(5 * time.Second)
 		_, err = follower.engine.Query(within(time.Second), 1, nil)
-		wantCode(t, err, wire.CodeNoLeader) // alone: refused by type
+		wantCode(t, err, wire.CodeNoLeader) // without a majority, the error is typed
 		if got, err := follower.engine.QueryStale(within(time.Second), 1, nil); err != nil || string(got) != "1" {
 			t.Errorf("stale read alone: %q, %v", got, err)
 		}
@@ -156,12 +156,12 @@ func TestParkedReadsAreSwept(t *testing.T) {
 // An answer to a round that is over serves no read.
 func TestLateAnswerConfirmsNoRead(t *testing.T) {
 	c := newCluster(t, 1, 1)
-	h := newHand(c)
+	h := newManualCluster(c)
 	g := c.nodes[1].engine.lookup(1)
 	h.lead(c.nodes[1])
 	r := &read{caller: caller{done: make(chan outcome, 1)}, g: g}
 	g.reads.waiting = append(g.reads.waiting, r)
-	g.reads.ask(g.core)
+	g.reads.startRound(g.core)
 	first := g.reads.rounds[0].context
 	for range 100 {
 		g.reads.tick(g, 50)
@@ -169,17 +169,17 @@ func TestLateAnswerConfirmsNoRead(t *testing.T) {
 	if len(g.reads.rounds) != 0 || len(g.reads.waiting) != 1 {
 		t.Fatal("an old round is not asked again")
 	}
-	g.reads.ask(g.core)
+	g.reads.startRound(g.core)
 	g.reads.answer(g, raft.Read{Context: first, Index: 1})
 	if len(g.reads.rounds) != 1 {
 		t.Error("answered by an old round")
 	}
 }
 
-// The engine may skip a read between its caller's leaving and that caller's last look for an answer. That is no success.
+// The engine may skip a read between its caller's leaving and that caller's last check for an answer. That is no success.
 func TestSkippedReadIsNotAnswered(t *testing.T) {
 	c := newCluster(t, 1, 1)
-	h := newHand(c)
+	h := newManualCluster(c)
 	h.lead(c.nodes[1])
 	e := c.nodes[1].engine
 	for _, op := range []operation{opQuery, opQueryStale} {

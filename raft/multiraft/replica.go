@@ -49,7 +49,7 @@ func (e *Engine) createGroup(cfg GroupConfig, origin wire.Membership, then func(
 			made(fmt.Errorf("create group %d: remove old snapshots: %w", cfg.ID, err))
 			return
 		}
-		e.order(cfg.ID, made, func(w *worker) { w.commitAlone(func() { made(e.AddGroup(cfg)) }, update) })
+		e.enqueueTask(cfg.ID, made, func(w *worker) { w.commitAlone(func() { made(e.AddGroup(cfg)) }, update) })
 	})
 }
 
@@ -70,10 +70,10 @@ func (e *Engine) layGroup(id wire.GroupID, s wire.Snapshot, then func(error)) {
 	}
 	made := wire.LogUpdate{Group: id, Create: true, SetMembership: true}
 	moved := raft.MoveTo(id, wire.HardState{}, s, s.Term)
-	e.order(id, done, func(w *worker) { w.commitAlone(func() { done(nil) }, made, moved) })
+	e.enqueueTask(id, done, func(w *worker) { w.commitAlone(func() { done(nil) }, made, moved) })
 }
 
-// claim reserves group id for one creation or removal. If another is under way, it tells then and returns false. Otherwise the
+// claim reserves group id for one creation or removal. If another is in progress, it calls then and returns false. Otherwise the
 // operation must end with done, which frees the group and calls then, even if its caller has left.
 func (e *Engine) claim(id wire.GroupID, then func(error)) (done func(error), ok bool) {
 	if _, held := e.claimed.LoadOrStore(id, true); held {
@@ -86,9 +86,9 @@ func (e *Engine) claim(id wire.GroupID, then func(error)) (done func(error), ok 
 	}, true
 }
 
-// order has the worker of group id run do. If the engine has stopped, it tells refused instead.
-func (e *Engine) order(id wire.GroupID, refused func(error), do order) {
-	if !e.workerOf(id).inbox.order(do) {
+// enqueueTask has the worker of group id run do. If the engine has stopped, it calls refused instead.
+func (e *Engine) enqueueTask(id wire.GroupID, refused func(error), do task) {
+	if !e.workerOf(id).inbox.enqueueTask(do) {
 		refused(&wire.Error{Code: wire.CodeStopped, Group: id})
 	}
 }
@@ -113,7 +113,7 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 	}
 	g := e.lookup(id)
 	if g == nil {
-		e.removeRest(id, done)
+		e.removeLeftovers(id, done)
 		return
 	}
 	e.groups.Delete(id)
@@ -126,27 +126,27 @@ func (e *Engine) removeGroup(id wire.GroupID, then func(error)) {
 	}
 	var closed error
 	leave := func(w *worker) {
-		w.disown(g)
+		w.removeGroup(g)
 		e.dropLog(w, g.id, func(err error) { done(errors.Join(closed, err)) })
 	}
 	// Close the machine first, because it may still read entries. Then the worker drops the log, behind the group's earlier
 	// writes.
-	ordered := e.appliers.last(g, func() {
+	ordered := e.appliers.submitLast(g, func() {
 		closed = g.closeMachine()
-		e.order(id, then, leave)
+		e.enqueueTask(id, then, leave)
 	})
 	if !ordered {
 		then(g.stopped())
 	}
 }
 
-// removeRest drops what a claimed group has without a replica: a log from LayGroup, or snapshots that a crash left behind.
-func (e *Engine) removeRest(id wire.GroupID, then func(error)) {
+// removeLeftovers drops what a claimed group has without a replica: a log from LayGroup, or snapshots that a crash left behind.
+func (e *Engine) removeLeftovers(id wire.GroupID, then func(error)) {
 	if _, held := e.cfg.Log.State(id); !held {
 		e.dropSnapshots(id, then)
 		return
 	}
-	e.order(id, then, func(w *worker) { e.dropLog(w, id, then) })
+	e.enqueueTask(id, then, func(w *worker) { e.dropLog(w, id, then) })
 }
 
 // dropLog drops the log of a claimed group, then its snapshots. In the other order, a crash between the two would look like
@@ -175,7 +175,7 @@ func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(then fun
 		return err
 	case <-ctx.Done():
 		return &wire.Error{Code: wire.CodeTimeout, Group: id, Cause: context.Cause(ctx)}
-	case <-e.life.Done():
+	case <-e.ctx.Done():
 		return &wire.Error{Code: wire.CodeStopped, Group: id}
 	case <-e.failedCh:
 		return &wire.Error{Code: wire.CodeStorage, Group: id, Cause: e.Err()}
@@ -187,8 +187,8 @@ func (e *Engine) await(ctx context.Context, id wire.GroupID, start func(then fun
 func (w *worker) commitAlone(done func(), updates ...wire.LogUpdate) {
 	b := logBatch{updates: updates}
 	for range updates[1:] {
-		b.marks = append(b.marks, durableMark{w: w, done: func() {}})
+		b.marks = append(b.marks, durableNotice{w: w, done: func() {}})
 	}
-	b.marks = append(b.marks, durableMark{w: w, done: done})
+	b.marks = append(b.marks, durableNotice{w: w, done: done})
 	w.submitLog(&b)
 }

@@ -12,7 +12,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// closable is a machine that notices its end.
+// closable is a machine that records that it was closed.
 type closable struct {
 	recorder
 	closed atomic.Int32
@@ -28,7 +28,7 @@ func (m *closable) Close() error {
 }
 
 // A replica is removed under load. Every waiting caller is answered, the machine is closed and the log is dropped. Its peers go
-// on, and hear that the group is unknown here. The same group can be created again at once, repeatedly.
+// on, and learn that the group is unknown here. The same group can be created again at once, repeatedly.
 func TestReplicaIsRemovedAndCreatedAgain(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1, 2)
@@ -204,7 +204,7 @@ func TestMachinePanicsInClose(t *testing.T) {
 		defer c.killAll()
 		n := c.leader(1)
 		if err := n.engine.RemoveGroup(within(time.Second), 1); err == nil {
-			t.Error("nobody was told of the panic")
+			t.Error("the panic was not reported")
 		}
 		if _, held := n.log.State(1); held {
 			t.Error("the log is still there")

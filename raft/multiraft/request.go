@@ -179,19 +179,19 @@ func (g *group) awaitSuccessor(ctx context.Context, leader wire.NodeID) {
 }
 
 // waitHere waits for the local answer, as caller.wait does. It adds three things that need a goroutine, so a Stepper lacks them:
-// a read may be sent on to the leader (waitOrDetour), a proposal gives up on a leader that was replaced (waitInTenure), and a
-// ConcurrentQuerier is asked beside the applier (queryBeside).
+// a read may be sent on to the leader (waitOrFallBack), a proposal gives up on a leader that was replaced (waitInTenure), and a
+// ConcurrentQuerier is asked concurrently with the applier (queryConcurrently).
 func (r *request) waitHere(ctx context.Context) (out outcome, left *wire.Error) {
 	switch {
 	case r.op == opQuery:
-		out, left = r.read.waitOrDetour(ctx)
+		out, left = r.read.waitOrFallBack(ctx)
 	case r.proposal != nil:
 		out, left = r.proposal.waitInTenure(ctx, r.g)
 	default:
 		out, left = r.local.wait(ctx, r.group)
 	}
-	if r.read != nil && r.read.beside && left == nil && out.err == nil {
-		return r.g.queryBeside(ctx, r.read)
+	if r.read != nil && r.read.concurrent && left == nil && out.err == nil {
+		return r.g.queryConcurrently(ctx, r.read)
 	}
 	return out, left
 }

@@ -20,7 +20,7 @@ func (e *Engine) Rescue(id wire.GroupID, survivors []wire.NodeID, command []byte
 			w.visit(g, func(core *raft.Core) { core.Rescue(survivors, first) })
 		}
 	}
-	if !g.w.inbox.order(stand) {
+	if !g.w.inbox.enqueueTask(stand) {
 		return g.stopped()
 	}
 	return nil

@@ -23,9 +23,9 @@ var ErrNoState = errors.New("the replica waits for the state of a peer")
 // again with a new machine.
 var ErrLogUnread = errors.New("the disk failed a read of the log")
 
-// afterFailedRead returns the fault of a replica whose core has stopped because the disk failed a read. That error may pass, so the
-// replica starts again. But the earlier machine is not closed then, and one that has a Close may hold what its successor needs.
-// A FileMachine expects to be replaced in this way.
+// afterFailedRead returns the fault of a replica whose core has stopped because the disk failed a read. That error may be
+// transient, so the replica starts again. But the earlier machine is not closed then, and one that has a Close may hold what its
+// successor needs. A FileMachine expects to be replaced in this way.
 func afterFailedRead(m StateMachine) error {
 	_, holds := m.(io.Closer)
 	if _, expects := m.(FileMachine); holds && !expects {
@@ -44,7 +44,7 @@ type startError struct {
 func (e *startError) Error() string { return e.cause.Error() }
 func (e *startError) Unwrap() error { return e.cause }
 
-// Passing reports whether err is a passing fault, so that RestartGroup may bring back the replica that it took out of service.
+// Passing reports whether err is a transient fault, so that RestartGroup may bring back the replica that it took out of service.
 // Either the machine has asked for that by ErrReopen, or the replica's start has met an obstacle that left the machine intact.
 func Passing(err error) bool {
 	if errors.Is(err, ErrReopen) || errors.Is(err, ErrNoState) {
@@ -54,7 +54,8 @@ func Passing(err error) bool {
 		(Obstacle(err) || errors.Is(err, errUnmoved) || errors.Is(err, snapshotstream.ErrNotHeld)) // the last: a newer one has replaced it
 }
 
-// Obstacle reports whether err says nothing about the data: room, descriptors or memory were short, or the disk did not answer.
+// Obstacle reports whether err is a failure of the environment that says nothing about the data: disk space, descriptors or memory were
+// short, or the disk did not answer.
 func Obstacle(err error) bool {
 	errno, _ := errors.AsType[syscall.Errno](err)
 	return errors.Is(err, wire.ErrNoSpace) || fileutil.IsDiskFull(err) ||
@@ -101,7 +102,7 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 	cfg.salt = mix(old.reads.next, uint64(e.ticks.Load())) // reads.next derives from the earlier seed, so no two salts are equal
 	cfg.pace, cfg.commit = r.Pace, func(u wire.LogUpdate) error {
 		return e.await(ctx, id, func(then func(error)) {
-			e.order(id, then, func(w *worker) { w.commitAlone(func() { then(nil) }, u) })
+			e.enqueueTask(id, then, func(w *worker) { w.commitAlone(func() { then(nil) }, u) })
 		})
 	}
 	g, err := e.newGroup(cfg)
@@ -109,7 +110,7 @@ func (e *Engine) RestartGroup(ctx context.Context, id wire.GroupID, r Restart) e
 		return fmt.Errorf("restart group %d: %w", id, err)
 	}
 	return e.await(context.WithoutCancel(ctx), id, func(then func(error)) {
-		e.order(id, then, func(w *worker) {
+		e.enqueueTask(id, then, func(w *worker) {
 			w.replace(old, g)
 			then(nil)
 		})
@@ -127,10 +128,10 @@ func (g *group) quiesce(then func(error)) {
 		}
 		w.commitAlone(func() { then(nil) }, wire.LogUpdate{Group: g.id})
 	}
-	ordered := e.appliers.last(g, func() {
-		g.excludeReaders()() // waits for the concurrent queries under way; later ones see the fault
-		// The worker evicts g first. Updates that it has collected in this turn are submitted before it takes the next order.
-		e.order(g.id, then, settle)
+	ordered := e.appliers.submitLast(g, func() {
+		g.excludeReaders()() // waits for the concurrent queries in progress; later ones see the fault
+		// The worker evicts g first. Updates that it has collected in this turn are submitted before it takes the next task.
+		e.enqueueTask(g.id, then, settle)
 	})
 	if !ordered {
 		then(g.stopped())
@@ -139,7 +140,7 @@ func (g *group) quiesce(then func(error)) {
 
 // replace puts g in the place of old, which is out of service.
 func (w *worker) replace(old, g *group) {
-	w.disown(old)
+	w.removeGroup(old)
 	w.e.stats.quarantined.Add(^uint64(0))
 	w.e.groups.Store(g.id, g)
 	w.e.awake.Store(g, nil)
@@ -148,6 +149,6 @@ func (w *worker) replace(old, g *group) {
 		g.quarantine(state.Err)
 		w.evict(g)
 	}
-	w.adopt(g)
+	w.addGroup(g)
 	g.changed()
 }

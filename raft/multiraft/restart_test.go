@@ -37,7 +37,7 @@ func TestRestartsInPlaceLoseAndRepeatNoCommand(t *testing.T) {
 			acked   sync.Map
 		)
 		for id, n := range c.nodes {
-			n.log.hook(func([]wire.LogUpdate) error { time.Sleep(3 * time.Millisecond); return nil }) // writes are under way at a restart
+			n.log.hook(func([]wire.LogUpdate) error { time.Sleep(3 * time.Millisecond); return nil }) // writes are in progress at a restart
 			writers.Go(func() {
 				for i := 0; !over.Load(); i++ {
 					data := fmt.Sprintf("%d/%d", id, i)
@@ -99,7 +99,7 @@ func TestLogThatIsDamagedDuringARestartIsNotUsed(t *testing.T) {
 	})
 }
 
-func TestFailedReadOfTheLogMayPass(t *testing.T) {
+func TestFailedReadOfTheLogIsTransient(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := newCluster(t, 3, 1)
 		c.startAll()

@@ -19,8 +19,8 @@ type Comparable interface {
 
 // Sample is one replica's state at one index, on its way to a writer.
 //
-// Replicas apply the log in batches of their own, so they rarely stand still at the same index. They do all pass the same entries.
-// So a sample waits for the first entry without commands after a given index, and the applier ends its batch there and freezes the
+// Replicas apply the log in batches of their own, so they rarely stop at the same index. They do all pass the same entries. So a
+// sample waits for the first entry without commands after a given index, and the applier ends its batch there and freezes the
 // machine. Barrier appends such an entry, which every version knows. Samples that were begun in time on several nodes are therefore
 // of the same index, and one that was begun late says so by another index.
 //

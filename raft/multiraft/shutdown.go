@@ -21,7 +21,7 @@ func (e *Engine) Close(ctx context.Context) error { return e.stop(ctx) }
 
 // Kill stops as a crash would, as far as peers and callers can tell, and waits for every goroutine.
 func (e *Engine) Kill() {
-	e.once.hurry.Do(func() { close(e.hurry) })
+	e.once.killed.Do(func() { close(e.killed) })
 	_ = e.stop(context.Background())
 }
 
@@ -40,7 +40,7 @@ func (e *Engine) stop(ctx context.Context) error {
 // drain asks the workers to finish and waits for them.
 func (e *Engine) drain(ctx context.Context) {
 	select {
-	case <-e.hurry:
+	case <-e.killed:
 		return
 	default:
 	}
@@ -54,7 +54,7 @@ func (e *Engine) drain(ctx context.Context) {
 			return
 		case <-limit.C:
 			return
-		case <-e.hurry:
+		case <-e.killed:
 			return
 		case <-e.failedCh:
 			return
@@ -65,7 +65,7 @@ func (e *Engine) drain(ctx context.Context) {
 // beginDrain has the workers hand over their leaderships. Each closes its channel drained when it has nothing left to wait for.
 func (e *Engine) beginDrain() {
 	for _, w := range e.workers {
-		w.inbox.order(func(w *worker) { w.draining = true; w.handOver() })
+		w.inbox.enqueueTask(func(w *worker) { w.draining = true; w.handOver() })
 	}
 }
 
@@ -89,7 +89,7 @@ func (w *worker) checkDrained() {
 // missed.
 func (e *Engine) shutDown(ctx context.Context) error {
 	e.end(errStopped)
-	left := make([]mail, len(e.workers))
+	left := make([]inboxItems, len(e.workers))
 	for n, w := range e.workers {
 		left[n] = w.inbox.close()
 	}
@@ -138,14 +138,14 @@ func (e *Engine) join(ctx context.Context) error {
 }
 
 // abandon fails the requests that wait for this worker. Its goroutine must have returned.
-func (w *worker) abandon(left *mail) {
+func (w *worker) abandon(left *inboxItems) {
 	for _, p := range left.proposals {
-		p.settle(Result{}, p.g.stopped())
+		p.finish(Result{}, p.g.stopped())
 	}
 	for _, r := range left.reads {
 		r.finish(nil, r.g.stopped())
 	}
-	for _, do := range left.orders {
+	for _, do := range left.tasks {
 		do(w)
 	}
 	for _, g := range w.groups {

@@ -20,7 +20,7 @@ import (
 //   - The leader has had no proposal and no linearizable read for two election timeouts (keepAwake).
 //   - No request waits, and the machine has applied all that it was given (hasNoWork).
 //   - The node is not closing, its disk does not hang, the machine is not stuck, and no learner in reach awaits its promotion.
-//   - The whole log is committed and durable, no change or transfer is under way, and every follower has all of it
+//   - The whole log is committed and durable, no change or transfer is in progress, and every follower has all of it
 //     (Core.SleepAmong). A follower whose node is gone is left out, as long as a majority remains (presence).
 //
 // The leader's core then sends MsgSleep instead of a heartbeat, and sleeps. A follower that has the same commit index and nothing
@@ -33,36 +33,36 @@ import (
 //     messages that it causes wake the others. A stale read goes straight to the machine and wakes nobody.
 //   - A Raft message (stepMessage), except a late answer to a heartbeat from before the sleep (sleepsThrough).
 //   - The loss of a node: its beacons have failed for an election timeout, or come from a new process (beacons.setAlive,
-//     peerLost). The followers of that node wake and elect a new leader. A leader wakes only if it has no majority left.
-//     If the node said goodbye or is known to have died, its followers do not wait for that (worker.peerLeft, heedDeaths).
-//   - A wake-up. If a replica that has slept goes out of service, or if its role, term, leader or members change,
-//     group.publish has the next beacons name the group (beacons.wakeMembers). The other nodes then wake it (beacons.hear, recheck).
+//     peerLost). The followers of that node wake and elect a new leader. A leader wakes only if it has no majority left. If the
+//     node said goodbye or is known to have died, its followers do not wait for that (worker.peerLeft, handleDeaths).
+//   - A wake-up. If a replica that has slept goes out of service, or if its role, term, leader or members change, group.publish has
+//     the next beacons name the group (beacons.wakeMembers). The other nodes then wake it (beacons.handleBeacon, recheck).
 //   - The return of a node, or a gap in its count of wake-ups. Every group that one of the two nodes leads and the other follows
 //     wakes for a round of heartbeats (recheck).
-//   - Trouble on this node, so that a leader can hand over: a machine gets stuck (wakeGroup), the log runs full (heedFullLog),
-//     a write to the log hangs or the node closes (handOver). A follower that is fit again also wakes its group (heedCondition).
+//   - A problem on this node, so that a leader can hand over: a machine gets stuck (wakeGroup), the log runs full (handleFullLog), a
+//     write to the log hangs or the node closes (handOver). A follower that is fit again also wakes its group (handleCondition).
 //
-// Any call of a core through worker.call or worker.activate puts the group back on worker.ticking, and noteWake shows it as awake
-// if the core has woken. Core.Wake wakes one replica, which is enough on a leader. Core.Rouse works from any replica, because a
-// follower then wakes its leader too.
+// Any call of a core through worker.call or worker.activate puts the group back on worker.ticking, and publishWake shows it as
+// awake if the core has woken. Core.Wake wakes one replica, which is enough on a leader. Core.Rouse works from any replica,
+// because a follower then wakes its leader too.
 
 // sleepState is what the worker keeps about the sleep of one group.
 type sleepState struct {
 	ticking        bool // the group is in worker.ticking
 	slept          bool // it has slept since its view last changed, so other replicas may still sleep in reliance on that view
 	commitUnstored bool // a command was written to the log since storeCommit last ran
-	unfit          bool // what the core was told last; an unfit replica is still ticked, so that its leader hears when it is fit
+	unfit          bool // what the core was told last; an unfit replica is still ticked, so that its leader learns when it is fit
 
-	dueTicks int32         // since dueMark.index last moved by time
+	dueTicks int32         // since dueTracker.index last moved by time
 	awakeFor int32         // ticks for which it stays awake after a request
-	watched  int32         // ticks since it woke or a member came into doubt; a follower must have answered within them
+	watched  int32         // ticks since it woke or the state of a member became uncertain; a follower must have answered within them
 	members  []wire.NodeID // the other members, as the beacons count them
 }
 
 // maySleep is false for group 0. Its heartbeats cost little, and readiness and the epoch depend on it.
 func (g *group) maySleep() bool { return g.id != wire.MetadataGroup && !g.e.cfg.NoSleep }
 
-// keepAwake notes a request. g then stays awake for awakeElections election timeouts, because another one is likely to follow.
+// keepAwake records a request. g then stays awake for awakeElections election timeouts, because another one is likely to follow.
 func (g *group) keepAwake() { g.sleep.awakeFor = int32(awakeElections * g.e.cfg.electionTicks()) }
 
 // startTicking has g ticked until finishSleep says that it needs no more ticks.
@@ -85,12 +85,12 @@ func (w *worker) tickSleep(g *group) {
 				g.core.Rouse()
 			}
 		}
-	case w.draining || g.ailment() == Stuck || slices.ContainsFunc(v.members.Learners, g.awaitsPromotion):
+	case w.draining || g.localCondition() == Stuck || slices.ContainsFunc(v.members.Learners, g.awaitsPromotion):
 		g.core.Wake()
 	case r.awakeFor == 0 && !w.stalled && g.hasNoWork() && g.core.SleepAmong(g.presence):
 		r.slept = true
 	}
-	g.noteWake()
+	g.publishWake()
 	r.awakeFor = max(r.awakeFor-1, 0)
 	if r.watched++; g.core.Asleep() {
 		r.watched = 0
@@ -114,8 +114,8 @@ func (g *group) awaitsPromotion(n wire.NodeID) bool {
 }
 
 // presence tells the leader's core how to count follower n, which it last heard quiet ticks ago. Present: beacons pass both
-// ways, and the replica there has answered since it was last in doubt. Absent: its node is gone, and the group will be woken
-// when it is back. Anything else is Doubtful and keeps the group awake.
+// ways, and the replica there has answered since it was last uncertain. Absent: its node is gone, and the group will be
+// woken when it is back. Anything else is Doubtful and keeps the group awake.
 func (g *group) presence(n wire.NodeID, quiet int) raft.Presence {
 	_, refuses := g.refused[n]
 	switch p := g.e.beacons.of(n); {
@@ -152,8 +152,8 @@ func (g *group) finishSleep() (stopTicking bool) {
 	return g.snaps.needsNoTicks() && !g.sleep.unfit && (v.role != raft.Leader || len(v.members.Learners) == 0)
 }
 
-// noteWake publishes that g's core has woken, if it has.
-func (g *group) noteWake() {
+// publishWake publishes that g's core has woken, if it has.
+func (g *group) publishWake() {
 	if !g.core.Asleep() {
 		g.setAsleep(false)
 	}
@@ -165,7 +165,7 @@ func (g *group) setAsleep(asleep bool) {
 	}
 	g.asleep.Store(asleep)
 	if e := g.e; asleep {
-		g.pending = pendingBook{}
+		g.pending = pendingQueue{}
 		e.appliers.freeQueue(g)
 		e.awake.Delete(g)
 		e.stats.asleep.Add(1)
@@ -184,7 +184,7 @@ func (w *worker) freeBuffers() {
 	if w.peakTicking = max(w.peakTicking, len(w.ticking)); w.peakTicking < freeBuffersFactor*(len(w.ticking)+1) {
 		return
 	}
-	w.peakTicking, w.mail, w.batch, w.toApply = 0, mail{}, logBatch{}, nil
+	w.peakTicking, w.inboxItems, w.batch, w.toApply = 0, inboxItems{}, logBatch{}, nil
 	for _, b := range w.out.peers {
 		clear(b.lanes[:])
 		if len(b.lingering.msgs) == 0 {
@@ -210,7 +210,7 @@ func (w *worker) stampSleep(m *wire.Message) {
 }
 
 // checkSleep runs after the MsgSleep m has put a follower to sleep. The follower relies on the beacons to tell it when its
-// leader is gone. If that news may have come before m, it will not come again, so the group is woken at once.
+// leader is gone. If that notification may have come before m, it will not come again, so the group is woken at once.
 func (w *worker) checkSleep(g *group, m *wire.Message) {
 	g.sleep.slept = true
 	if p := w.e.beacons.of(m.From); !p.alive || m.Context != p.boot || uint64(m.Hint) < p.received {
@@ -219,7 +219,7 @@ func (w *worker) checkSleep(g *group, m *wire.Message) {
 }
 
 // sleepsThrough reports whether m merely answers a heartbeat from before g fell asleep. If such replies woke the leader, a group
-// whose round trip is longer than a tick would never rest.
+// whose round trip is longer than a tick would never sleep.
 func (g *group) sleepsThrough(m *wire.Message) bool {
 	return m.Type == wire.MsgHeartbeatReply && m.Hint == 0 && g.core.Asleep() && m.Term == g.view.Load().term
 }
@@ -240,10 +240,10 @@ func (w *worker) recheck(g *group, n wire.NodeID) {
 	}
 }
 
-// wakeGroup wakes group id because the condition of its replica has changed, which heedCondition notices only during a tick.
+// wakeGroup wakes group id because the condition of its replica has changed, which handleCondition notices only during a tick.
 func (e *Engine) wakeGroup(id wire.GroupID) {
 	if g := e.lookup(id); g != nil && g.asleep.Load() {
-		g.w.inbox.order(func(w *worker) { w.visit(g, (*raft.Core).Rouse) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.visit(g, (*raft.Core).Rouse) })
 	}
 }
 

@@ -13,34 +13,34 @@ import (
 
 var manyGroups = flag.Int("groups", 300, "how many groups the tests of many sleeping groups have")
 
-// dormitory is three nodes, driven by hand, whose groups node 1 leads at first.
-type dormitory struct {
-	*hand
+// sleepCluster is three nodes, driven by hand, whose groups node 1 leads at first.
+type sleepCluster struct {
+	*manualCluster
 	t *testing.T
 }
 
-func newDormitory(t *testing.T, groups int, config func(*Config)) dormitory {
+func newSleepCluster(t *testing.T, groups int, config func(*Config)) sleepCluster {
 	var ids []wire.GroupID
 	for g := range wire.GroupID(groups) {
 		ids = append(ids, g+1)
 	}
 	c := newCluster(t, 3, ids...)
 	c.config = config
-	d := dormitory{newHand(c), t}
+	d := sleepCluster{newManualCluster(c), t}
 	d.lead(c.nodes[1])
 	return d
 }
 
-func sleeping(t *testing.T, groups int) dormitory {
-	d := newDormitory(t, groups, nil)
-	d.restWithin(6, 1, 2, 3)
+func sleeping(t *testing.T, groups int) sleepCluster {
+	d := newSleepCluster(t, groups, nil)
+	d.asleepWithin(6, 1, 2, 3)
 	return d
 }
 
-func (d dormitory) on(id wire.NodeID) *Engine { return d.c.nodes[id].engine }
+func (d sleepCluster) on(id wire.NodeID) *Engine { return d.c.nodes[id].engine }
 
-// pass ticks all nodes at the same moment, which is the worst case for elections.
-func (d dormitory) pass(ticks int) {
+// advance ticks all nodes at the same moment, which is the worst case for elections.
+func (d sleepCluster) advance(ticks int) {
 	for range ticks {
 		for id := range wire.NodeID(3) {
 			d.on(id + 1).tick()
@@ -49,29 +49,29 @@ func (d dormitory) pass(ticks int) {
 	}
 }
 
-func (d dormitory) within(ticks int, what string, holds func() bool) {
+func (d sleepCluster) within(ticks int, what string, holds func() bool) {
 	d.t.Helper()
 	for n := 0; !holds(); n++ {
 		if n == ticks {
 			d.t.Fatalf("not within %d ticks: %s\n%+v %+v %+v", ticks, what, d.on(1).Totals(), d.on(2).Totals(), d.on(3).Totals())
 		}
-		d.pass(1)
+		d.advance(1)
 	}
 }
 
-func (d dormitory) restWithin(ticks int, nodes ...wire.NodeID) {
+func (d sleepCluster) asleepWithin(ticks int, nodes ...wire.NodeID) {
 	d.t.Helper()
 	d.within(ticks, "all sleep", func() bool {
 		return !slices.ContainsFunc(nodes, func(id wire.NodeID) bool { return d.on(id).Totals().Asleep < len(d.c.groups) })
 	})
 }
 
-func (d dormitory) takenOverWithin(ticks, groups int) {
+func (d sleepCluster) takenOverWithin(ticks, groups int) {
 	d.t.Helper()
 	d.within(ticks, "nodes 2 and 3 take over", func() bool { return d.on(2).Totals().Led+d.on(3).Totals().Led == groups })
 }
 
-func (d dormitory) wantTerm(term wire.Term) {
+func (d sleepCluster) wantTerm(term wire.Term) {
 	d.t.Helper()
 	for _, s := range d.on(2).Status() {
 		if s.Term != term {
@@ -80,14 +80,14 @@ func (d dormitory) wantTerm(term wire.Term) {
 	}
 }
 
-func (d dormitory) restart(id wire.NodeID) {
+func (d sleepCluster) restart(id wire.NodeID) {
 	n := d.c.prepare(id)
 	d.c.connect(n)
 	d.a[n.engine] = &applier{e: n.engine}
 }
 
 // write commits a command at node 1 without a tick.
-func (d dormitory) write(g wire.GroupID) {
+func (d sleepCluster) write(g wire.GroupID) {
 	d.t.Helper()
 	done := d.propose(d.c.nodes[1], g, "x")
 	if d.settle(); len(done) == 0 || (<-done).err != nil {
@@ -96,10 +96,10 @@ func (d dormitory) write(g wire.GroupID) {
 }
 
 // cost returns what node 1 does in so many ticks.
-func (d dormitory) cost(ticks int) (visits uint64, frames, messages int) {
+func (d sleepCluster) cost(ticks int) (visits uint64, frames, messages int) {
 	port, before := d.c.nodes[1].port, d.on(1).Stats().Visits
 	port.mu.record, port.mu.sends = true, nil
-	d.pass(ticks)
+	d.advance(ticks)
 	for _, s := range port.mu.sends {
 		messages += len(s.msgs)
 	}
@@ -123,7 +123,7 @@ func TestCostFollowsTheGroupsAwake(t *testing.T) {
 	if awake := d.on(2).Awake(); len(awake) != 1 || awake[0].ID != 7 {
 		t.Errorf("awake: %+v", awake)
 	}
-	d.restWithin(12, 1, 2, 3)
+	d.asleepWithin(12, 1, 2, 3)
 }
 
 // The figure includes the log in memory, the machines, the recorded events and the buffers of the workers.
@@ -157,9 +157,9 @@ func TestLossOfTheLeadersNode(t *testing.T) {
 	if got := d.on(1).Totals(); got != (Totals{Groups: n, Leaderless: n}) {
 		t.Errorf("the isolated node has %+v", got)
 	}
-	d.restWithin(12, 2, 3)
+	d.asleepWithin(12, 2, 3)
 	d.c.net.isolate(1, false)
-	d.restWithin(8, 1, 2, 3)
+	d.asleepWithin(8, 1, 2, 3)
 	d.wantTerm(2)
 }
 
@@ -171,50 +171,50 @@ func TestLossOfAFollowersNode(t *testing.T) {
 		t.Errorf("%d visits", visits)
 	}
 	d.write(1)
-	d.restWithin(22, 1, 2)
+	d.asleepWithin(22, 1, 2)
 	d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgPreVote }) // a learner sends none
 	d.restart(3)
 	d.c.net.isolate(3, false)
-	d.restWithin(8, 1, 2, 3)
+	d.asleepWithin(8, 1, 2, 3)
 	if len(d.c.nodes[3].machines[1].commands()) != 1 {
 		t.Error("node 3 sleeps without the write")
 	}
 }
 
 func TestSleepersNoticeThatTheLeaderIsGone(t *testing.T) {
-	quarantine := func(d dormitory) { d.on(1).Quarantine(1, errors.New("rot")) }
+	quarantine := func(d sleepCluster) { d.on(1).Quarantine(1, errors.New("damage")) }
 	for name, c := range map[string]struct {
-		fault         func(dormitory)
+		fault         func(sleepCluster)
 		ticks, groups int
 	}{
 		"quarantined": {quarantine, 40, 1},
-		"removed":     {func(d dormitory) { d.on(1).removeGroup(1, func(error) {}) }, 40, 1},
-		"wake-up lost": {func(d dormitory) {
+		"removed":     {func(d sleepCluster) { d.on(1).removeGroup(1, func(error) {}) }, 40, 1},
+		"wake-up lost": {func(d sleepCluster) {
 			d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { b, _ := m.Beacon(); return b.Wake != 0 })
 			quarantine(d)
 		}, 40, 1},
-		"halted, last word lost": {func(d dormitory) {
+		"halted, last word lost": {func(d sleepCluster) {
 			d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool { return m.Type == wire.MsgTimeoutNow })
 			d.on(1).halt(errors.New("I/O error"))
 		}, 16, 4},
-		"deaf": {func(d dormitory) {
+		"deaf": {func(d sleepCluster) {
 			d.c.net.lose(func(_, to wire.NodeID, _ *wire.Message) bool { return to == 1 })
 		}, 17, 4},
-		"dumb": {func(d dormitory) {
+		"dumb": {func(d sleepCluster) {
 			d.c.net.lose(func(from, _ wire.NodeID, _ *wire.Message) bool { return from == 1 })
 		}, 16, 4},
-		"restarted": {func(d dormitory) {
+		"restarted": {func(d sleepCluster) {
 			d.restart(1)
 			d.on(2).tick() // its first beacon then says that it hears them
 			d.on(3).tick()
 		}, 6, 4},
-		"closing": {func(d dormitory) { d.on(1).beginDrain() }, 1, 4},
+		"closing": {func(d sleepCluster) { d.on(1).beginDrain() }, 1, 4},
 	} {
 		t.Run(name, func(t *testing.T) {
 			d := sleeping(t, 4)
 			c.fault(d)
 			d.takenOverWithin(c.ticks, c.groups)
-			if d.pass(30); d.on(1).Totals().Led != 4-c.groups {
+			if d.advance(30); d.on(1).Totals().Led != 4-c.groups {
 				t.Errorf("node 1 has %+v", d.on(1).Totals())
 			}
 		})
@@ -223,14 +223,14 @@ func TestSleepersNoticeThatTheLeaderIsGone(t *testing.T) {
 
 func TestOverloadDoesNotDelayTheElectionOfGroup0(t *testing.T) {
 	var ids []wire.GroupID
-	for g := range wire.GroupID(crowdedGroups) {
+	for g := range wire.GroupID(minOverloadGroups) {
 		ids = append(ids, g)
 	}
 	c := newCluster(t, 3, ids...)
 	c.config = func(cfg *Config) { cfg.Workers = 1 }
-	d := dormitory{newHand(c), t}
+	d := sleepCluster{newManualCluster(c), t}
 	e := d.on(1)
-	e.workers[0].overload.turned(&e.cfg, time.Second)
+	e.workers[0].overload.recordTurn(&e.cfg, time.Second)
 	for range 2 * e.cfg.electionTicks() {
 		e.tick()
 		d.settle()
@@ -241,13 +241,13 @@ func TestOverloadDoesNotDelayTheElectionOfGroup0(t *testing.T) {
 }
 
 func TestOverloadedWorkerWithManyGroupsSkipsTicks(t *testing.T) {
-	for groups, rounds := range map[int]int{3: 12, crowdedGroups: 4} {
-		d := newDormitory(t, groups, func(cfg *Config) { cfg.Workers, cfg.NoSleep = 1, true })
-		d.on(1).workers[0].overload.turned(&d.on(1).cfg, time.Second)
+	for groups, rounds := range map[int]int{3: 12, minOverloadGroups: 4} {
+		d := newSleepCluster(t, groups, func(cfg *Config) { cfg.Workers, cfg.NoSleep = 1, true })
+		d.on(1).workers[0].overload.recordTurn(&d.on(1).cfg, time.Second)
 		if _, frames, _ := d.cost(12); frames != 2*rounds {
 			t.Errorf("%d groups: %d frames in 12 ticks of overload", groups, frames)
 		}
-		d.pass(18)
+		d.advance(18)
 		if _, frames, _ := d.cost(3); frames != 2*3 {
 			t.Errorf("%d groups: %d frames in 3 ticks after it", groups, frames)
 		}
@@ -268,24 +268,24 @@ func TestHungWorkerEndsTheBeacons(t *testing.T) {
 
 func TestSleepingLeaderLearnsOfAQuarantine(t *testing.T) {
 	d := sleeping(t, 4)
-	d.on(3).Quarantine(2, errors.New("rot"))
-	d.pass(40)
+	d.on(3).Quarantine(2, errors.New("damage"))
+	d.advance(40)
 	if awake := d.on(1).Awake(); len(awake) != 1 || !slices.Equal(awake[0].Refusing, []wire.NodeID{3}) || d.on(1).Stats().Wakes != 1 {
 		t.Errorf("awake after %d wakes: %+v", d.on(1).Stats().Wakes, awake)
 	}
 }
 
-// Placement hands no group to a follower that is taken for unfit, so the group would never get its preferred leader.
+// Placement hands no group to a follower that is considered unfit, so the group would never get its preferred leader.
 func TestSleepingLeaderLearnsThatAFollowerIsFitAgain(t *testing.T) {
-	wantUnfit := func(t *testing.T, d dormitory, want ...wire.NodeID) {
+	wantUnfit := func(t *testing.T, d sleepCluster, want ...wire.NodeID) {
 		t.Helper()
-		d.pass(10)
+		d.advance(10)
 		if s, _ := d.on(1).GroupStatus(1); !s.Asleep || !slices.Equal(s.Unfit, want) {
 			t.Fatalf("asleep: %v, unfit: %v, want true and %v", s.Asleep, s.Unfit, want)
 		}
 	}
-	withSlowFollower := func(t *testing.T) dormitory {
-		d := newDormitory(t, 1, nil)
+	withSlowFollower := func(t *testing.T) sleepCluster {
+		d := newSleepCluster(t, 1, nil)
 		d.on(3).slowness.slow.Store(true)
 		return d
 	}
@@ -299,14 +299,14 @@ func TestSleepingLeaderLearnsThatAFollowerIsFitAgain(t *testing.T) {
 		d := withSlowFollower(t)
 		deliver := d.withhold(wire.MsgSleep)
 		d.on(3).slowness.slow.Store(false)
-		d.pass(1)
+		d.advance(1)
 		deliver()
 		wantUnfit(t, d)
 	})
 }
 
 // withhold takes the next two messages of a type off the network, and returns a function that delivers them.
-func (d dormitory) withhold(kind wire.MessageType) (deliver func()) {
+func (d sleepCluster) withhold(kind wire.MessageType) (deliver func()) {
 	var held []wire.Message
 	d.c.net.lose(func(_, _ wire.NodeID, m *wire.Message) bool {
 		if m.Type == kind {
@@ -325,26 +325,26 @@ func (d dormitory) withhold(kind wire.MessageType) (deliver func()) {
 
 // The epoch fence drops frames like this when the epoch rises.
 func TestLostSleepCausesNoElection(t *testing.T) {
-	d := newDormitory(t, 1, nil)
+	d := newSleepCluster(t, 1, nil)
 	d.withhold(wire.MsgSleep)
-	d.restWithin(8, 1, 2, 3)
+	d.asleepWithin(8, 1, 2, 3)
 	d.wantTerm(1)
 }
 
 func TestSleepThatArrivesAfterItsWakeUp(t *testing.T) {
-	d := newDormitory(t, 1, nil)
+	d := newSleepCluster(t, 1, nil)
 	deliver := d.withhold(wire.MsgSleep)
-	d.on(1).Quarantine(1, errors.New("rot"))
-	d.pass(2)
+	d.on(1).Quarantine(1, errors.New("damage"))
+	d.advance(2)
 	deliver()
 	d.settle()
 	d.takenOverWithin(40, 1)
 }
 
 func TestLateRepliesDoNotWake(t *testing.T) {
-	d := newDormitory(t, 1, nil)
+	d := newSleepCluster(t, 1, nil)
 	deliver := d.withhold(wire.MsgHeartbeatReply)
-	d.restWithin(6, 1, 2, 3)
+	d.asleepWithin(6, 1, 2, 3)
 	deliver()
 	if visits, _, _ := d.cost(3); visits != 0 {
 		t.Errorf("%d visits", visits)
@@ -354,17 +354,17 @@ func TestLateRepliesDoNotWake(t *testing.T) {
 func TestSleeperGrantsNoVote(t *testing.T) {
 	d := sleeping(t, 1)
 	d.on(2).HandleMessages(3, []wire.Message{{Type: wire.MsgVote, Group: 1, From: 3, To: 2, Term: 2, Index: 1, LogTerm: 1}})
-	d.pass(5)
+	d.advance(5)
 	d.wantTerm(1)
 }
 
 func TestNodeWithoutBeaconsKeepsItsGroupsAwake(t *testing.T) {
-	d := newDormitory(t, 2, func(cfg *Config) { cfg.NoSleep = cfg.Self == 3 })
-	if d.pass(50); d.on(1).Stats().Sleeps != 0 {
+	d := newSleepCluster(t, 2, func(cfg *Config) { cfg.NoSleep = cfg.Self == 3 })
+	if d.advance(50); d.on(1).Stats().Sleeps != 0 {
 		t.Fatal("a group has slept")
 	}
 	d.c.net.isolate(3, true)
-	d.restWithin(13, 1, 2)
+	d.asleepWithin(13, 1, 2)
 	d.c.net.isolate(3, false)
 	d.on(1).HandlePeer(3, wire.PeerUp)
 	d.within(1, "the groups wake", func() bool { return d.on(2).Totals().Asleep == 0 })
@@ -375,7 +375,7 @@ func TestNodeWithoutBeaconsKeepsItsGroupsAwake(t *testing.T) {
 func TestNoSleepWithANodeThatIsBackWithoutBeacons(t *testing.T) {
 	d := sleeping(t, 1)
 	d.write(1)
-	d.pass(15)
+	d.advance(15)
 	d.c.config = func(cfg *Config) { cfg.NoSleep = true }
 	d.restart(3)
 	d.on(1).HandlePeer(3, wire.PeerUp)
@@ -386,7 +386,7 @@ func TestNoSleepWithANodeThatIsBackWithoutBeacons(t *testing.T) {
 		}
 		return false
 	})
-	if d.pass(20); sleeps != 0 {
+	if d.advance(20); sleeps != 0 {
 		t.Errorf("MsgSleep was sent %d times", sleeps)
 	}
 }
@@ -399,12 +399,12 @@ func TestLateLearnerThatDoesNotKnowItsLeader(t *testing.T) {
 		c.nodes[id].log.create(1, wire.Membership{Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}})
 	}
 	c.config = func(cfg *Config) { cfg.Promote = func(wire.GroupID, wire.NodeID) bool { return false } }
-	d := dormitory{newHand(c), t}
+	d := sleepCluster{newManualCluster(c), t}
 	d.lead(c.nodes[1])
 	d.write(1)
-	d.pass(40)
+	d.advance(40)
 	c.net.isolate(3, true) // two of its refusals are missing
-	d.pass(2)
+	d.advance(2)
 	c.net.isolate(3, false)
 	machine := &recorder{}
 	d.on(3).createGroup(GroupConfig{ID: 1, Machine: machine}, wire.Membership{Voters: []wire.NodeID{2}}, func(error) {})
@@ -418,15 +418,15 @@ func TestSleepingLeaderPromotes(t *testing.T) {
 	for _, n := range c.nodes {
 		n.log.create(1, wire.Membership{Voters: []wire.NodeID{1, 2}, Learners: []wire.NodeID{3}})
 	}
-	d := dormitory{newHand(c), t}
+	d := sleepCluster{newManualCluster(c), t}
 	d.lead(c.nodes[1])
-	d.restWithin(6, 1, 2, 3)
+	d.asleepWithin(6, 1, 2, 3)
 	promote = true
 	d.within(2, "node 3 votes", func() bool { return len(d.on(3).Status()[0].Voters) == 3 })
 }
 
 func TestNewGroupsShareCommits(t *testing.T) {
-	d := newDormitory(t, 0, nil)
+	d := newSleepCluster(t, 0, nil)
 	for id := wire.NodeID(1); id <= 3; id++ { // the first campaign finds no other replica
 		for g := range wire.GroupID(*manyGroups) {
 			cfg := GroupConfig{ID: g + 1, Machine: &recorder{}, Campaign: id == 1}
@@ -450,10 +450,10 @@ func TestFeedNamesWhatChanged(t *testing.T) {
 		}
 	}
 	want(1, 2, 3, 4)
-	d.pass(5)
+	d.advance(5)
 	want()
 	d.write(3)
-	d.on(2).Quarantine(1, errors.New("rot"))
+	d.on(2).Quarantine(1, errors.New("damage"))
 	d.on(2).removeGroup(4, func(error) {})
 	d.settle()
 	want(1, 3, 4)

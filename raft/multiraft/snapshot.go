@@ -12,13 +12,13 @@ import (
 // snapshots is the state of a group's snapshots and log compaction. The worker owns it.
 //
 // The log must not grow for ever, so the machine's state is saved from time to time and the log before it is dropped. Saving,
-// sending and installing a state can each take minutes, and the worker must not wait. So it only starts them and notes here what
-// is under way; an applier, a saver or the courier does the work and reports back through the inbox. What cannot start now is
-// noted too, and tick tries it again. DESIGN.md has a state diagram of the flags.
+// sending and installing a state can each take minutes, and the worker must not wait. So it only starts them and records here
+// what is in progress; an applier, a saver or the courier does the work and reports back through the inbox. What cannot start now
+// is recorded too, and tick tries it again. DESIGN.md has a state diagram of the flags.
 //
 // Invariants:
 //
-//   - A snapshot is begun only when the group is free: none is being made or installed, and no pause follows a failure.
+//   - A snapshot is begun only when the group is free: none is being made or installed, and no backoff follows a failure.
 //   - The log is never compacted beyond newest or applied, so snapshot and log together give the whole state. If the snapshot is
 //     a reference, that is true only while the machine has its file (snapshotrefer.go).
 //   - Each caller in asked, and the caller of an install, is answered once, at the latest by drop when the replica stops.
@@ -32,15 +32,15 @@ type snapshots struct {
 	grown  int64      // bytes of log since a snapshot last came due
 
 	// Making a snapshot, which may be a reference (snapshotrefer.go).
-	asked      []snapshotAsk // waiting callers of MakeSnapshot
-	beyond     wire.Index    // if not 0, only a snapshot after this index satisfies wanted
-	quietTicks int32         // since the machine was last given an entry
-	pause      int32         // ticks until the next try after a failure
-	making     bool          // a state is being frozen or written
-	wanted     bool          // one is to be made as soon as the group is free
-	missed     bool          // one came due while the group was not free; after a quiet election timeout, this becomes wanted
-	referable  bool          // GroupConfig.Referable
-	refers     bool          // the newest snapshot is a reference
+	asked      []snapshotRequest // waiting callers of MakeSnapshot
+	beyond     wire.Index        // if not 0, only a snapshot after this index satisfies wanted
+	quietTicks int32             // since the machine was last given an entry
+	backoff    int32             // ticks until the next try after a failure
+	making     bool              // a state is being frozen or written
+	wanted     bool              // one is to be made as soon as the group is free
+	missed     bool              // one came due while the group was not free; after a quiet election timeout, this becomes wanted
+	referable  bool              // GroupConfig.Referable
+	refers     bool              // the newest snapshot is a reference
 
 	// Compacting the log (compaction.go).
 	compact   bool       // try it in the next turn
@@ -52,11 +52,11 @@ type snapshots struct {
 	// Transfers to followers (snapshotsend.go) and from the leader (snapshotinstall.go).
 	needs      []raft.SnapshotNeed // the followers that the core has named in this turn, and the postponed ones
 	sends      []*snapshotSend     // one per follower at most; each holds back compaction
-	installing *installation       // nil unless an install is under way
+	installing *installation       // nil unless an install is in progress
 }
 
-// snapshotAsk is a caller of MakeSnapshot.
-type snapshotAsk struct {
+// snapshotRequest is a caller of MakeSnapshot.
+type snapshotRequest struct {
 	from wire.Index // one of this index or later will do
 	file bool       // a reference will not do
 	then func(wire.Snapshot, error)
@@ -103,7 +103,7 @@ func (w *worker) takeSnapshot(g *group) {
 	if !s.free() || g.handed == 0 {
 		return
 	}
-	file := !g.mayRefer(&g.view.Load().members) || slices.ContainsFunc(s.asked, func(a snapshotAsk) bool { return a.file })
+	file := !g.mayRefer(&g.view.Load().members) || slices.ContainsFunc(s.asked, func(a snapshotRequest) bool { return a.file })
 	s.refresh(w.e, g)
 	if have := w.e.readable(g.id, file); have.Index >= g.handed { // made here, or sent by a peer
 		s.wanted = have.Index <= s.beyond
@@ -116,12 +116,12 @@ func (w *worker) takeSnapshot(g *group) {
 		return
 	}
 	s.making, s.wanted, s.beyond = true, false, 0
-	w.e.appliers.submit(applyJob{g: g, freeze: &freezing{state: state, mayRefer: !file}})
+	w.e.appliers.submit(applyJob{g: g, freeze: &freezeRequest{state: state, mayRefer: !file}})
 }
 
 // free reports whether a snapshot could be made now.
 func (s *snapshots) free() bool {
-	return s.machine != nil && !s.making && s.installing == nil && s.pause == 0
+	return s.machine != nil && !s.making && s.installing == nil && s.backoff == 0
 }
 
 // saved handles the end of an attempt to make a snapshot.
@@ -164,7 +164,7 @@ func (s *snapshots) refresh(e *Engine, g *group) {
 // snapshotFailed fails the callers of MakeSnapshot, emits the event and schedules a retry.
 func (w *worker) snapshotFailed(g *group, err error) {
 	s := &g.snaps
-	s.pause, s.wanted = int32(snapshotPause*w.e.cfg.electionTicks()), true
+	s.backoff, s.wanted = int32(snapshotRetryElections*w.e.cfg.electionTicks()), true
 	w.e.stats.snapshotsFailed.Add(1)
 	w.e.emit(SnapshotFailed{Group: g.id, Err: err})
 	s.answer(&wire.Error{Code: wire.CodeStorage, Group: g.id, Cause: err, Detail: "no snapshot was made"})
@@ -172,7 +172,7 @@ func (w *worker) snapshotFailed(g *group, err error) {
 
 // serve answers the callers of MakeSnapshot for which state will do. isFile says that it is known to have a file.
 func (s *snapshots) serve(state wire.Snapshot, isFile bool) {
-	s.asked = slices.DeleteFunc(s.asked, func(a snapshotAsk) bool {
+	s.asked = slices.DeleteFunc(s.asked, func(a snapshotRequest) bool {
 		served := state.Index >= a.from && (isFile || !a.file)
 		if served {
 			a.then(state, nil)
@@ -191,8 +191,8 @@ func (s *snapshots) answer(why *wire.Error) {
 
 // tick advances the counters and retries what was put off.
 func (s *snapshots) tick(w *worker, g *group) {
-	if s.pause > 0 {
-		s.pause--
+	if s.backoff > 0 {
+		s.backoff--
 	}
 	if s.quietTicks++; s.missed && int(s.quietTicks) > w.e.cfg.electionTicks() {
 		s.missed, s.wanted = false, true
@@ -212,7 +212,7 @@ func (s *snapshots) tick(w *worker, g *group) {
 
 // needsNoTicks reports whether tick has nothing to do or to wait for.
 func (s *snapshots) needsNoTicks() bool {
-	return !s.making && !s.wanted && !s.missed && !s.compact && int(s.pause)+s.compactIn+len(s.sends) == 0
+	return !s.making && !s.wanted && !s.missed && !s.compact && int(s.backoff)+s.compactIn+len(s.sends) == 0
 }
 
 // drop fails the waiting callers, the transfers and the install of a replica that stops.
@@ -260,12 +260,12 @@ func (e *Engine) makeSnapshot(id wire.GroupID, file bool, then func(wire.Snapsho
 		then(wire.Snapshot{}, err)
 		return
 	}
-	if !g.w.inbox.order(func(w *worker) { w.askSnapshot(g, file, then) }) {
+	if !g.w.inbox.enqueueTask(func(w *worker) { w.requestSnapshot(g, file, then) }) {
 		then(wire.Snapshot{}, g.stopped())
 	}
 }
 
-func (w *worker) askSnapshot(g *group, file bool, then func(wire.Snapshot, error)) {
+func (w *worker) requestSnapshot(g *group, file bool, then func(wire.Snapshot, error)) {
 	s := &g.snaps
 	switch {
 	case w.halted:
@@ -281,11 +281,11 @@ func (w *worker) askSnapshot(g *group, file bool, then func(wire.Snapshot, error
 			then(have, nil)
 			return
 		}
-		if len(s.asked) >= maxSnapshotAsks {
+		if len(s.asked) >= maxSnapshotRequests {
 			then(wire.Snapshot{}, g.errorf(wire.CodeOverloaded, "%d callers wait for a snapshot: try later", len(s.asked)))
 			return
 		}
-		s.asked = append(s.asked, snapshotAsk{from: g.handed, file: file, then: then})
+		s.asked = append(s.asked, snapshotRequest{from: g.handed, file: file, then: then})
 		w.call(g, func(*raft.Core) { w.takeSnapshot(g) })
 	}
 }
@@ -297,7 +297,7 @@ func (w *worker) keepSnapshots() {
 			continue
 		}
 		if len(g.snaps.needs) > 0 {
-			w.call(g, func(*raft.Core) { w.answerNeeds(g) })
+			w.call(g, func(*raft.Core) { w.startTransfers(g) })
 		}
 		if g.snaps.compact && g.core != nil {
 			g.snaps.compact = false

@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// A follower's Restore takes longer than the leader waits for news of a transfer. The follower then continues from the log and
-// gets no second snapshot, whether or not the leader has a free slot for one meanwhile.
+// A follower's Restore takes longer than the leader waits for progress of a transfer. The follower then continues from the log
+// and gets no second snapshot, whether or not the leader has a free slot for one meanwhile.
 func TestLongInstallNeedsNoSecondSnapshot(t *testing.T) {
 	for name, taken := range map[string]int64{"places free": 0, "all places taken": defaultSnapshotSends} {
 		t.Run(name, func(t *testing.T) { inBubble(t, func(t *testing.T) { installSlowly(t, taken, true) }) })
@@ -25,7 +25,7 @@ func TestLongInstallNeedsNoSecondSnapshot(t *testing.T) {
 func installSlowly(t *testing.T, taken int64, away bool) {
 	c := withSnapshots(newCluster(t, 3, 1), 4000)
 	for _, n := range c.nodes {
-		n.runner.away = away
+		n.courier.away = away
 	}
 	c.startAll()
 	defer c.killAll()
@@ -90,33 +90,33 @@ func (m *memSnaps) failWith(err error) {
 	m.mu.fail = err
 }
 
-// oddMachine freezes what closes or writes in a way of its own.
-type oddMachine struct {
+// customMachine freezes a state whose Close and WriteTo the test supplies.
+type customMachine struct {
 	recorder
 	frozen Frozen
 }
 
-func (m *oddMachine) Freeze() (Frozen, error) { return m.frozen, nil }
+func (m *customMachine) Freeze() (Frozen, error) { return m.frozen, nil }
 
-type oddFrozen struct {
+type customFrozen struct {
 	write func(io.Writer) (int64, error)
 	close func() error
 }
 
-func (f oddFrozen) WriteTo(w io.Writer) (int64, error) { return f.write(w) }
+func (f customFrozen) WriteTo(w io.Writer) (int64, error) { return f.write(w) }
 
-func (f oddFrozen) Close() error { return f.close() }
+func (f customFrozen) Close() error { return f.close() }
 
 // If Frozen.Close panics or Freeze returns no state, that replica is quarantined and nothing else is affected.
 func TestFrozenThatPanics(t *testing.T) {
 	for name, frozen := range map[string]Frozen{
-		"close": oddFrozen{write: func(io.Writer) (int64, error) { return 0, nil }, close: func() error { panic("odd") }},
+		"close": customFrozen{write: func(io.Writer) (int64, error) { return 0, nil }, close: func() error { panic("odd") }},
 		"none":  nil,
 	} {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c := withSnapshots(newCluster(t, 1, 1), 1<<20)
-				odd := &oddMachine{frozen: frozen}
+				odd := &customMachine{frozen: frozen}
 				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return odd }
 				c.startAll()
 				defer c.killAll()
@@ -151,7 +151,7 @@ func TestKillWhileALargeStateIsWritten(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 		config := c.config
 		c.config = func(cfg *Config) { config(cfg); cfg.Snapshots = slowSnaps{c.nodes[1].snaps} }
-		odd := &oddMachine{frozen: oddFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
+		odd := &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
 			n, err := w.Write(make([]byte, 60<<20))
 			return int64(n), err
 		}}}
@@ -230,8 +230,8 @@ func TestInstallFailsIfTheCorePanics(t *testing.T) {
 	g.snaps.installing = &installation{state: wire.Snapshot{Index: 9, Term: 1}, then: func(e error) { err = e }}
 	g.w.installed(g, g.snaps.installing, nil) // it panics: no install was begun
 	wantCode(t, err, wire.CodeQuarantined)
-	if told := eventsOf[SnapshotInstalled](n.events); len(told) > 0 {
-		t.Errorf("told of %+v", told)
+	if reported := eventsOf[SnapshotInstalled](n.events); len(reported) > 0 {
+		t.Errorf("reported %+v", reported)
 	}
 }
 
@@ -287,7 +287,7 @@ func TestNoCompactionByASnapshotThatIsGone(t *testing.T) {
 	})
 }
 
-// setAside takes the newest snapshot of g away, as who finds it damaged does.
+// setAside takes the newest snapshot of g away, as a reader does that finds it damaged.
 func (m *memSnaps) setAside(g wire.GroupID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -298,7 +298,7 @@ func (m *memSnaps) setAside(g wire.GroupID) {
 func TestPanicOnADamagedSnapshotQuarantines(t *testing.T) {
 	snaps := newMemSnaps()
 	snaps.receive(1, memSnap{s: wire.Snapshot{Index: 9, Term: 1}, state: make([]byte, 100), bad: true})
-	e := &Engine{cfg: Config{Snapshots: snaps}, life: t.Context()}
+	e := &Engine{cfg: Config{Snapshots: snaps}, ctx: t.Context()}
 	err := e.load(panicky{}, 1, &wire.Snapshot{Index: 9}, func(int) error { return nil })
 	var broken *restoreError
 	if !errors.As(err, &broken) {
@@ -320,16 +320,16 @@ func TestEndOfACancelledTransferIsNotCreditedToTheNext(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		for _, n := range c.nodes {
-			n.runner.time = time.Hour
+			n.courier.time = time.Hour
 		}
 		c.startAll()
 		defer c.killAll()
 		leader, behind := c.leaveBehind(t, 200)
 		c.net.isolate(behind.id, false)
-		waitFor(t, "a transfer", func() bool { return leader.runner.running() == 1 })
-		before := leader.runner.count()
+		waitFor(t, "a transfer", func() bool { return leader.courier.running() == 1 })
+		before := leader.courier.count()
 		time.Sleep(65 * time.Second) // nothing is heard of a transfer for ten election timeouts each time
-		if n := leader.runner.count() - before; n > 7 {
+		if n := leader.courier.count() - before; n > 7 {
 			t.Errorf("%d transfers in the time of six", n)
 		}
 	})
@@ -340,7 +340,7 @@ func TestMakeSnapshotIsBounded(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 1, 1), 1<<20)
 		release := make(chan struct{})
-		odd := &oddMachine{frozen: oddFrozen{close: func() error { return nil }, write: func(io.Writer) (int64, error) {
+		odd := &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(io.Writer) (int64, error) {
 			<-release
 			return 0, nil
 		}}}
@@ -349,7 +349,7 @@ func TestMakeSnapshotIsBounded(t *testing.T) {
 		defer c.killAll()
 		e := c.leader(1).engine
 		mustPropose(t, e, 1, "one")
-		for range maxSnapshotAsks {
+		for range maxSnapshotRequests {
 			_, err := e.MakeSnapshot(within(time.Millisecond), 1)
 			wantCode(t, err, wire.CodeTimeout)
 		}
@@ -363,13 +363,13 @@ func TestMakeSnapshotIsBounded(t *testing.T) {
 	})
 }
 
-// The worker may hear of entries that the machine applied before an install only after that install. The applied index and term
-// must not fall then.
-func TestLateAppliedMarkDoesNotUndoAnInstall(t *testing.T) {
+// The worker may learn of entries that the machine applied before an install only after that install. The applied index and
+// term must not fall then.
+func TestLateAppliedNoticeDoesNotUndoAnInstall(t *testing.T) {
 	n := newCluster(t, 1, 1).prepare(1)
 	g := n.engine.lookup(1)
 	g.snaps.applied, g.appliedTerm = 5, 2
-	g.w.inbox.applied(appliedMark{g: g, index: 0, term: 1})
+	g.w.inbox.applied(appliedNotice{g: g, index: 0, term: 1})
 	g.w.turn()
 	if g.snaps.applied != 5 || g.appliedTerm != 2 {
 		t.Errorf("after %d of term 2 was installed: %d of term %d", 5, g.snaps.applied, g.appliedTerm)
@@ -383,7 +383,7 @@ func TestGroupsComeAndGoWhileALargeStateIsWritten(t *testing.T) {
 		config := c.config
 		c.config = func(cfg *Config) { config(cfg); cfg.Snapshots = slowSnaps{c.nodes[1].snaps} }
 		machine := func(bytes int) StateMachine {
-			return &oddMachine{frozen: oddFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
+			return &customMachine{frozen: customFrozen{close: func() error { return nil }, write: func(w io.Writer) (int64, error) {
 				n, err := w.Write(make([]byte, bytes))
 				return int64(n), err
 			}}}

@@ -85,7 +85,7 @@ func (m *memSnaps) receive(g wire.GroupID, x memSnap) {
 	m.hold(g, x)
 }
 
-// get returns the newest of g from least on.
+// get returns the newest of g at minIndex or later.
 func (m *memSnaps) get(g wire.GroupID) (memSnap, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -95,8 +95,8 @@ func (m *memSnaps) get(g wire.GroupID) (memSnap, bool) {
 	return memSnap{}, false
 }
 
-// spoilAll damages all snapshots of g.
-func (m *memSnaps) spoilAll(g wire.GroupID) {
+// corruptAll damages all snapshots of g.
+func (m *memSnaps) corruptAll(g wire.GroupID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for i := range m.mu.held[g] {
@@ -104,15 +104,15 @@ func (m *memSnaps) spoilAll(g wire.GroupID) {
 	}
 }
 
-// stick has damaged snapshots stay, as on a disk that takes no change.
-func (m *memSnaps) stick() {
+// keepDamaged makes damaged snapshots stay, as on a read-only disk.
+func (m *memSnaps) keepDamaged() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.stuck = true
 }
 
-// spoil damages the newest snapshot of g.
-func (m *memSnaps) spoil(g wire.GroupID) {
+// corrupt damages the newest snapshot of g.
+func (m *memSnaps) corrupt(g wire.GroupID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.mu.held[g][0].bad = true
@@ -130,7 +130,7 @@ func (m *memSnaps) Load(g wire.GroupID, i wire.Index, read func(io.Reader) error
 		m.mu.held[g] = slices.Delete(m.mu.held[g], at, at+1)
 	}
 	m.mu.Unlock()
-	if x.bad { // half of it, then the truth
+	if x.bad { // half of the state, then the error
 		return read(io.MultiReader(bytes.NewReader(x.state[:len(x.state)/2]), corruptReader{}))
 	}
 	return read(bytes.NewReader(x.state))
@@ -158,8 +158,8 @@ func (m *memSnaps) saved() []wire.Index {
 	return all
 }
 
-// runner is a Courier that takes a while: half of it to tell of progress, then to be there.
-type runner struct {
+// fakeCourier is a Courier that takes a while. It reports progress halfway, and delivers the snapshot at the end.
+type fakeCourier struct {
 	c    *cluster
 	from wire.NodeID
 	time time.Duration
@@ -173,7 +173,7 @@ type runner struct {
 	}
 }
 
-func (r *runner) Send(ctx context.Context, m wire.Message, least wire.Index, moved func(), done func(error)) {
+func (r *fakeCourier) Send(ctx context.Context, m wire.Message, minIndex wire.Index, moved func(), done func(error)) {
 	r.mu.Lock()
 	r.mu.sends++
 	r.mu.now++
@@ -181,7 +181,7 @@ func (r *runner) Send(ctx context.Context, m wire.Message, least wire.Index, mov
 	fail := r.mu.fail
 	r.mu.Unlock()
 	go func() {
-		err := r.carry(ctx, m, least, moved)
+		err := r.carry(ctx, m, minIndex, moved)
 		if err == nil {
 			err = fail
 		}
@@ -192,9 +192,9 @@ func (r *runner) Send(ctx context.Context, m wire.Message, least wire.Index, mov
 	}()
 }
 
-func (r *runner) carry(ctx context.Context, m wire.Message, least wire.Index, moved func()) error {
+func (r *fakeCourier) carry(ctx context.Context, m wire.Message, minIndex wire.Index, moved func()) error {
 	x, ok := r.c.nodes[r.from].snaps.get(m.Group)
-	if !ok || x.s.Index < least {
+	if !ok || x.s.Index < minIndex {
 		return snapshotstream.ErrNotHeld
 	}
 	e := r.c.net.reach(r.from, m.To)
@@ -290,11 +290,11 @@ func (f *frozenLog) Close() error { return nil }
 func withSnapshots(c *cluster, interval int64) *cluster {
 	for id, n := range c.nodes {
 		n.snaps = newMemSnaps()
-		n.runner = &runner{c: c, from: id, time: 100 * time.Millisecond}
+		n.courier = &fakeCourier{c: c, from: id, time: 100 * time.Millisecond}
 	}
 	c.config = func(cfg *Config) {
 		n := c.nodes[cfg.Self]
-		cfg.Snapshots, cfg.Courier, cfg.SnapshotBytes = n.snaps, n.runner, interval
+		cfg.Snapshots, cfg.Courier, cfg.SnapshotBytes = n.snaps, n.courier, interval
 	}
 	return c
 }
@@ -308,7 +308,7 @@ func newLagging(t testing.TB) (c *cluster, leader, behind *node) {
 	return c, leader, behind
 }
 
-// leaveBehind cuts a node off while count commands are applied and the leader's log lets go of all but the last hundred or fewer.
+// leaveBehind cuts a node off while count commands are applied and the leader's log drops all but the last hundred or fewer.
 func (c *cluster) leaveBehind(t testing.TB, count int) (leader, behind *node) {
 	t.Helper()
 	leader = c.leader(1)
@@ -324,7 +324,7 @@ func fill(t testing.TB, e *Engine, g wire.GroupID, count int) (last Result) {
 	t.Helper()
 	for i := range count {
 		last = mustPropose(t, e, g, fmt.Sprintf("%0100d", i))
-		time.Sleep(time.Millisecond) // everybody comes to rest
+		time.Sleep(time.Millisecond) // lets all nodes become idle
 	}
 	return last
 }
@@ -382,19 +382,19 @@ func (r *recorder) restored() int {
 	return r.mu.restores
 }
 
-func (r *runner) count() int {
+func (r *fakeCourier) count() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.sends
 }
 
-func (r *runner) running() int {
+func (r *fakeCourier) running() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.mu.now
 }
 
-func (r *runner) failWith(err error) {
+func (r *fakeCourier) failWith(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.mu.fail = err

@@ -73,7 +73,7 @@ func TestSnapshotToALaggingFollower(t *testing.T) {
 		}
 		sends := 0
 		for _, n := range c.nodes {
-			sends += n.runner.count()
+			sends += n.courier.count()
 		}
 		if sends != 1 {
 			t.Errorf("%d transfers for one follower", sends)
@@ -137,7 +137,7 @@ func TestInstallIsFinishedAtTheStart(t *testing.T) {
 func (c *cluster) killOnArrival(behind *node) {
 	died := make(chan struct{})
 	for _, n := range c.nodes {
-		n.runner.mu.arrived = func(id wire.NodeID) bool {
+		n.courier.mu.arrived = func(id wire.NodeID) bool {
 			select {
 			case <-died:
 				return true
@@ -190,19 +190,19 @@ func TestDamagedSnapshotAtTheStart(t *testing.T) {
 		waitFor(t, "a compacted log", func() bool { return c.nodes[2].first(1) > 50 && len(c.nodes[2].snaps.saved()) >= 5 })
 		time.Sleep(time.Second)
 		c.kill(2)
-		c.nodes[2].snaps.spoil(1)
+		c.nodes[2].snaps.corrupt(1)
 		c.start(2)
 		if st, _ := c.nodes[2].engine.GroupStatus(1); st.Err != nil {
 			t.Fatalf("with one snapshot left: %v", st.Err)
 		}
-		if told := eventsOf[SnapshotDamaged](c.nodes[2].events); len(told) != 1 || told[0].Group != 1 || !errors.Is(told[0].Err, snapshotstream.ErrCorrupt) {
-			t.Errorf("told of the damage: %+v", told)
+		if reported := eventsOf[SnapshotDamaged](c.nodes[2].events); len(reported) != 1 || reported[0].Group != 1 || !errors.Is(reported[0].Err, snapshotstream.ErrCorrupt) {
+			t.Errorf("reported damage: %+v", reported)
 		}
 		c.waitApplied(1, fill(t, c.leader(1).engine, 1, 1).Index)
 		c.same(1)
 
 		c.kill(3)
-		c.nodes[3].snaps.spoilAll(1)
+		c.nodes[3].snaps.corruptAll(1)
 		c.start(3)
 		if st, _ := c.nodes[3].engine.GroupStatus(1); wire.CodeOf(st.Err) != wire.CodeQuarantined {
 			t.Fatalf("without a snapshot: %+v", st)
@@ -234,7 +234,7 @@ func TestLogStaysFromTheLastCommand(t *testing.T) {
 		if err != nil || s.Index < end {
 			t.Fatalf("a snapshot at %d after %d: %v", s.Index, end, err)
 		}
-		time.Sleep(time.Second) // everybody comes to rest
+		time.Sleep(time.Second) // lets all nodes become idle
 		if first := n.first(1); first > last+1 || first == 1 {
 			t.Errorf("the log begins at %d, the machine was given %d last", first, last)
 		}
@@ -255,8 +255,8 @@ func TestStartEndsIfADamagedSnapshotCannotBeSetAside(t *testing.T) {
 		fill(t, c.leader(1).engine, 1, 200)
 		waitFor(t, "a compacted log", func() bool { return c.nodes[2].first(1) > 50 })
 		c.kill(2)
-		c.nodes[2].snaps.spoilAll(1)
-		c.nodes[2].snaps.stick()
+		c.nodes[2].snaps.corruptAll(1)
+		c.nodes[2].snaps.keepDamaged()
 		c.start(2)
 		if st, _ := c.nodes[2].engine.GroupStatus(1); wire.CodeOf(st.Err) != wire.CodeQuarantined || !errors.Is(st.Err, snapshotstream.ErrCorrupt) {
 			t.Fatalf("after the start: %+v", st)
@@ -264,8 +264,8 @@ func TestStartEndsIfADamagedSnapshotCannotBeSetAside(t *testing.T) {
 	})
 }
 
-// A machine that fails to restore a sound snapshot is quarantined. One that lacks the space keeps its state and is offered the
-// snapshot again.
+// A machine that fails to restore an intact snapshot is quarantined. One that lacks the space keeps its state and is offered
+// the snapshot again.
 func TestMachineThatDoesNotRestore(t *testing.T) {
 	for name, broken := range map[string]error{"broken": errors.New("cannot"), "no space": wire.ErrNoSpace} {
 		t.Run(name, func(t *testing.T) {
@@ -302,12 +302,12 @@ func TestAnotherSnapshotForOneThatIsDamaged(t *testing.T) {
 		defer c.killAll()
 		before := len(leader.snaps.saved())
 		for _, n := range c.nodes {
-			n.runner.failWith(&snapshotstream.RefusedError{Reason: snapshotstream.ReasonQuarantined})
+			n.courier.failWith(&snapshotstream.RefusedError{Reason: snapshotstream.ReasonQuarantined})
 		}
 		c.net.isolate(behind.id, false)
 		waitFor(t, "another snapshot", func() bool { return len(c.leader(1).snaps.saved()) > before })
 		for _, n := range c.nodes {
-			n.runner.failWith(nil)
+			n.courier.failWith(nil)
 		}
 		c.waitApplied(1, fill(t, c.leader(1).engine, 1, 1).Index)
 		c.same(1)
@@ -321,14 +321,14 @@ func TestNothingIsProposedForAnotherSnapshotWhileNothingCommits(t *testing.T) {
 		c, leader, behind := newLagging(t)
 		defer c.killAll()
 		for _, n := range c.nodes {
-			n.runner.failWith(&snapshotstream.RefusedError{Reason: snapshotstream.ReasonQuarantined})
+			n.courier.failWith(&snapshotstream.RefusedError{Reason: snapshotstream.ReasonQuarantined})
 		}
 		c.net.isolate(6-leader.id-behind.id, true)
 		c.net.isolate(behind.id, false)
 		_, last := leader.log.Bounds(1)
 		time.Sleep(time.Minute)
 		if _, now := leader.log.Bounds(1); c.leaderNow(1) == leader && now > last+2 {
-			t.Errorf("the log has grown from %d to %d, after %d transfers", last, now, leader.runner.count())
+			t.Errorf("the log has grown from %d to %d, after %d transfers", last, now, leader.courier.count())
 		}
 	})
 }
@@ -339,24 +339,24 @@ func TestSnapshotTransfersAreCancelled(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		c := withSnapshots(newCluster(t, 3, 1), 4000)
 		for _, n := range c.nodes {
-			n.runner.time = time.Hour
+			n.courier.time = time.Hour
 		}
 		c.startAll()
 		defer c.killAll()
 		leader, behind := c.leaveBehind(t, 200)
 		c.net.isolate(behind.id, false)
-		waitFor(t, "a transfer", func() bool { return leader.runner.running() == 1 || c.leaderNow(1) != leader })
+		waitFor(t, "a transfer", func() bool { return leader.courier.running() == 1 || c.leaderNow(1) != leader })
 		if c.leaderNow(1) == leader {
 			third := c.nodes[6-leader.id-behind.id]
 			if err := leader.engine.TransferLeader(within(time.Minute), 1, third.id); err != nil {
 				t.Fatal(err)
 			}
-			waitFor(t, "the end of the transfer of who leads no more", func() bool { return leader.runner.running() == 0 })
+			waitFor(t, "the end of the transfer of who leads no more", func() bool { return leader.courier.running() == 0 })
 		}
 		now := c.leader(1)
-		waitFor(t, "a transfer of the new leader", func() bool { return now.runner.running() == 1 })
+		waitFor(t, "a transfer of the new leader", func() bool { return now.courier.running() == 1 })
 		c.kill(now.id)
-		waitFor(t, "the end of the transfer of who is stopped", func() bool { return now.runner.running() == 0 })
+		waitFor(t, "the end of the transfer of who is stopped", func() bool { return now.courier.running() == 0 })
 	})
 }
 

@@ -34,7 +34,7 @@ func (e *Engine) offerSnapshot(m wire.Message, then func(error)) {
 		then(err)
 		return
 	}
-	e.order(g.id, then, func(w *worker) { w.offered(g, m, then) })
+	e.enqueueTask(g.id, then, func(w *worker) { w.offered(g, m, then) })
 }
 
 // receiver returns group id if it is in service.
@@ -110,7 +110,7 @@ func (e *Engine) installSnapshot(id wire.GroupID, s wire.Snapshot, then func(err
 		then(err)
 		return
 	}
-	e.order(id, then, func(w *worker) { w.beginInstall(g, &installation{state: s, then: then}) })
+	e.enqueueTask(id, then, func(w *worker) { w.beginInstall(g, &installation{state: s, then: then}) })
 }
 
 // beginInstall queues the restore behind the entries already handed to the machine. The core hands out no more until it ends
@@ -143,14 +143,14 @@ func (a *applier) install(g *group, t *installation) error {
 	}
 	admit := g.excludeReaders()
 	defer admit()
-	err := a.e.noteRestore(g.snaps.machine, g.id, RestoreNote{Index: t.state.Index, Term: t.state.Term})
+	err := a.e.recordRestore(g.snaps.machine, g.id, RestoreNote{Index: t.state.Index, Term: t.state.Term})
 	if err == nil {
 		var duty *throttle.Duty
 		if a.e.cfg.YieldInstalls && g.id != wire.MetadataGroup {
 			duty = throttle.NewDuty(a.e.Yielding)
 		}
 		err = a.e.load(g.snaps.machine, g.id, &t.state, func(bytes int) error {
-			duty.Record(a.e.life, bytes)
+			duty.Record(a.e.ctx, bytes)
 			return a.e.ended(g)
 		})
 	}
@@ -165,7 +165,7 @@ func (a *applier) install(g *group, t *installation) error {
 		g.run.given.Store(uint64(t.state.Index))
 		g.kept.Store(uint64(t.state.Index))
 	}
-	g.w.inbox.order(func(w *worker) { w.installed(g, t, err) })
+	g.w.inbox.enqueueTask(func(w *worker) { w.installed(g, t, err) })
 	return nil
 }
 
@@ -185,18 +185,18 @@ func (w *worker) installed(g *group, t *installation, err error) {
 	w.visit(g, func(core *raft.Core) {
 		core.Installed()
 		if core.Err() == nil {
-			w.jump(g, &t.state)
+			w.advanceToSnapshot(g, &t.state)
 			err = nil
 		}
 	})
 	t.then(err)
 }
 
-// jump advances the worker's state of g to the installed snapshot s.
-func (w *worker) jump(g *group, s *wire.Snapshot) {
+// advanceToSnapshot advances the worker's state of g to the installed snapshot s.
+func (w *worker) advanceToSnapshot(g *group, s *wire.Snapshot) {
 	g.handed, g.appliedTerm = s.Index, s.Term
 	g.replayTo.Store(min(g.replayTo.Load(), uint64(s.Index))) // what the log had beyond s was never committed
-	g.pending.jump(g, s.Index, s.Term)
+	g.pending.advanceToSnapshot(g, s.Index, s.Term)
 	if g.promote != 0 && s.Index >= g.promote {
 		g.promote = 0
 	}
@@ -224,9 +224,9 @@ func (s *snapshots) begin(e *Engine, g *group, applied wire.Index) {
 	s.grown = uncounted
 }
 
-// jump fails the proposals that an installed snapshot overtakes. Up to its index the outcome is unknown, because the snapshot
-// does not say which entries it includes. Later proposals of an earlier term can never commit.
-func (b *pendingBook) jump(g *group, index wire.Index, term wire.Term) {
+// advanceToSnapshot fails the proposals that an installed snapshot overtakes. Up to its index the outcome is unknown, because
+// the snapshot does not say which entries it includes. Later proposals of an earlier term can never commit.
+func (b *pendingQueue) advanceToSnapshot(g *group, index wire.Index, term wire.Term) {
 	for b.len() > 0 {
 		p := b.entries[b.head]
 		if p.index > index && p.term >= term {

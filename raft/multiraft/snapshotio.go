@@ -15,9 +15,9 @@ import (
 // This file has the calls that move a state into a machine or out of it. A mistake there loses data without an error, so the
 // engine checks all that it can see of them.
 
-// RestoreNote is what a node remembers of the last Restore of a machine on disk. Such a machine stores only the index, and a crash
-// can come between its Restore and the move of the log. If the snapshot is then lost, nothing else shows that the log's entries up
-// to that index may be others than those in the state.
+// RestoreNote is a node's durable record of the last Restore of a machine on disk. Such a machine stores only the index, and a
+// crash can come between its Restore and the move of the log. If the snapshot is then lost, nothing else shows that the log's
+// entries up to that index may be others than those in the state.
 type RestoreNote struct {
 	Index wire.Index
 	Term  wire.Term
@@ -25,8 +25,8 @@ type RestoreNote struct {
 	Partial bool
 }
 
-// noteRestore has Config.NoteRestore store n, if m keeps its state on disk.
-func (e *Engine) noteRestore(m Snapshotter, id wire.GroupID, n RestoreNote) error {
+// recordRestore has Config.NoteRestore store n, if m keeps its state on disk.
+func (e *Engine) recordRestore(m Snapshotter, id wire.GroupID, n RestoreNote) error {
 	if _, durable := m.(interface{ Applied() wire.Index }); !durable || e.cfg.NoteRestore == nil {
 		return nil
 	}
@@ -45,14 +45,14 @@ func (e *restoreError) Error() string { return fmt.Sprintf("restore the state ma
 // Unwrap returns the cause.
 func (e *restoreError) Unwrap() error { return e.cause }
 
-// load restores m from the stored snapshot s. between is called with the size of each piece that was read, and its error ends the
+// load restores m from the stored snapshot s. onPiece is called with the size of each piece that was read, and its error ends the
 // reading. After a *restoreError the machine's state is undefined. Other errors leave it unchanged: those of the store and of
-// between, wire.ErrNoSpace, and a stop of the engine.
-func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, between func(bytes int) error) error {
+// onPiece, wire.ErrNoSpace, and a stop of the engine.
+func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, onPiece func(bytes int) error) error {
 	var broken error
 	undefined := false // even if a damaged snapshot was the cause
 	err := e.cfg.Snapshots.Load(id, s.Index, func(r io.Reader) error {
-		from := &restoreReader{from: r, e: e, between: between}
+		from := &restoreReader{from: r, e: e, onPiece: onPiece}
 		err := e.callIsolated(id, "Restore", func(c *machineCall) error {
 			from.call = c
 			return m.Restore(s.Index, from)
@@ -62,12 +62,12 @@ func (e *Engine) load(m Snapshotter, id wire.GroupID, s *wire.Snapshot, between 
 		if err == nil {
 			if err = from.checkEnd(); err != nil {
 				undefined = true
-				err = errors.Join(err, e.noteRestore(m, id, RestoreNote{Index: s.Index, Term: s.Term, Partial: true}))
+				err = errors.Join(err, e.recordRestore(m, id, RestoreNote{Index: s.Index, Term: s.Term, Partial: true}))
 			}
 		}
 		if undefined || err != nil && from.err == nil && !errors.Is(err, wire.ErrNoSpace) {
 			broken = &restoreError{cause: err}
-		} else if from.err != nil && !errors.Is(err, from.err) { // the store must hear of damage, whatever the machine makes of it
+		} else if from.err != nil && !errors.Is(err, from.err) { // the store must learn of damage, whatever the machine makes of it
 			err = fmt.Errorf("%w: %w", err, from.err)
 		}
 		return err
@@ -85,7 +85,7 @@ var errReturned = errors.New("the state machine uses a snapshot after its Restor
 type restoreReader struct {
 	from    io.Reader
 	e       *Engine
-	between func(bytes int) error
+	onPiece func(bytes int) error
 	call    *machineCall
 
 	mu     sync.Mutex // a machine may have left a goroutine behind
@@ -110,7 +110,7 @@ func (w *restoreReader) Read(p []byte) (n int, err error) {
 	}
 	w.call.pause()
 	defer w.call.resume()
-	if err = cmp.Or(w.e.ended(nil), w.between(w.last)); err == nil {
+	if err = cmp.Or(w.e.ended(nil), w.onPiece(w.last)); err == nil {
 		n, err = w.from.Read(p)
 	}
 	w.last, w.bytes = n, w.bytes+int64(n)
@@ -196,7 +196,7 @@ func (w *snapshotWriter) finish(counted int64, err error) error {
 	case failed != nil:
 		return fmt.Errorf("the state machine's Frozen.WriteTo returned nil although a write had failed: it must return that error: %w", failed)
 	case counted > w.bytes && w.bytes%bufioBytes == 0 && (w.bytes == 0 || counted-w.bytes <= bufioBytes):
-		// Any other wrong count is let pass: a machine that compresses often counts what went into the compressor.
+		// Any other wrong count is tolerated: a machine that compresses often counts what went into the compressor.
 		return fmt.Errorf("the state machine's Frozen.WriteTo counted %d bytes and wrote %d: it must flush its buffer before it returns", counted, w.bytes)
 	}
 	return nil

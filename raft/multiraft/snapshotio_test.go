@@ -31,7 +31,7 @@ func TestRestoreMustHaveReadTheWholeState(t *testing.T) {
 		snaps := newMemSnaps()
 		s := wire.Snapshot{Index: 9, Term: 1}
 		snaps.receive(1, memSnap{s: s, state: make([]byte, 100), bad: c.bad})
-		e := &Engine{cfg: Config{Snapshots: snaps}, life: t.Context()}
+		e := &Engine{cfg: Config{Snapshots: snaps}, ctx: t.Context()}
 		if err := e.load(shortReader{bytes: c.reads}, 1, &s, func(int) error { return nil }); errors.As(err, new(*restoreError)) != c.broken {
 			t.Errorf("%+v: %v", c, err)
 		}
@@ -47,7 +47,7 @@ func TestLogMustAgreeWithTheRestoredTerm(t *testing.T) {
 		t.Fatal(err)
 	}
 	state, _ := log.State(1)
-	e := &Engine{cfg: Config{Log: log, Snapshots: newMemSnaps()}, life: t.Context()}
+	e := &Engine{cfg: Config{Log: log, Snapshots: newMemSnaps()}, ctx: t.Context()}
 	for note, refused := range map[RestoreNote]bool{{1, 1, false}: false, {1, 2, false}: true, {1, 1, true}: true} {
 		if _, err := e.restore(&GroupConfig{ID: 1, Machine: &recorder{}, Applied: 1, Restored: note}, state); errors.Is(err, raft.ErrInconsistent) != refused {
 			t.Errorf("%+v: %v", note, err)
@@ -55,17 +55,17 @@ func TestLogMustAgreeWithTheRestoredTerm(t *testing.T) {
 	}
 }
 
-// careless is a machine whose state is written by writeTo. If that is nil, Freeze returns nothing at all.
-type careless struct {
+// carelessMachine is a machine whose state is written by writeTo. If that is nil, Freeze returns nothing at all.
+type carelessMachine struct {
 	sink
 	writeTo func(io.Writer) (int64, error)
 }
 
-func (m *careless) Restore(wire.Index, io.Reader) error { return nil }
-func (m *careless) WriteTo(w io.Writer) (int64, error)  { return m.writeTo(w) }
-func (m *careless) Close() error                        { return nil }
+func (m *carelessMachine) Restore(wire.Index, io.Reader) error { return nil }
+func (m *carelessMachine) WriteTo(w io.Writer) (int64, error)  { return m.writeTo(w) }
+func (m *carelessMachine) Close() error                        { return nil }
 
-func (m *careless) Freeze() (Frozen, error) {
+func (m *carelessMachine) Freeze() (Frozen, error) {
 	if m.writeTo == nil {
 		return nil, nil
 	}
@@ -93,7 +93,7 @@ func TestSnapshotOfACarelessMachineIsRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				c := withSnapshots(newCluster(t, 1, 1), 1<<20)
-				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &careless{writeTo: tc.writeTo} }
+				c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return &carelessMachine{writeTo: tc.writeTo} }
 				e := c.running()
 				defer c.killAll()
 				mustPropose(t, e, 1, "x")
@@ -117,7 +117,7 @@ func allCauses(err error) (text string) {
 func TestWriteToMustReturnTheErrorOfAWrite(t *testing.T) {
 	r, full := io.Pipe()
 	r.CloseWithError(wire.ErrNoSpace)
-	w := &snapshotWriter{to: full, g: &group{e: &Engine{life: t.Context()}}, call: new(machineCall)}
+	w := &snapshotWriter{to: full, g: &group{e: &Engine{ctx: t.Context()}}, call: new(machineCall)}
 	n, _ := w.Write([]byte("state"))
 	if err := w.finish(int64(n), nil); !errors.Is(err, wire.ErrNoSpace) {
 		t.Errorf("a WriteTo that hides a failed write: %v", err)

@@ -55,10 +55,11 @@ func (e *Engine) readable(id wire.GroupID, fileOnly bool) wire.Snapshot {
 }
 
 // small reports whether a state of size bytes is always copied. That costs little beside the log that led to it, and lets the
-// replica mend itself.
+// replica repair itself.
 func (e *Engine) small(size int64) bool { return size <= e.cfg.SnapshotBytes/stateShare }
 
-// WouldRefer reports whether MakeAnySnapshot would now make a reference for group id, and so take no room, if its state has size bytes.
+// WouldRefer reports whether MakeAnySnapshot would now make a reference for group id, and so take no disk space, if its state has size
+// bytes.
 func (e *Engine) WouldRefer(id wire.GroupID, size int64) bool {
 	g := e.lookup(id)
 	return g != nil && !e.small(size) && g.mayRefer(&g.view.Load().members)
@@ -81,7 +82,7 @@ func (e *Engine) refer(g *group, state wire.Snapshot, frozen Frozen) bool {
 	if e.small(size) {
 		return false
 	}
-	e.remover.put(errand{
+	e.remover.put(saverJob{
 		do: func() {
 			err := e.ended(g) // a removed replica must not get a snapshot after its others were dropped
 			if err == nil {

@@ -12,26 +12,26 @@ import (
 	"flotilla/raft/wire"
 )
 
-// saver is a goroutine that runs slow disk work, one errand at a time, so that snapshots leave disk time for the log. Removing
+// saver is a goroutine that runs slow disk work, one job at a time, so that snapshots leave disk time for the log. Removing
 // snapshots has a saver of its own, so that it does not wait for a large state to be written.
 type saver struct {
 	wake    chan struct{} // capacity 1
-	helpers atomic.Int64  // further goroutines, started by relieveSaver
+	helpers atomic.Int64  // further goroutines, started by addSaverIfBlocked
 
 	mu struct {
 		sync.Mutex
-		queue  []errand
+		queue  []saverJob
 		closed bool
 	}
 }
 
-// errand is one thing to be done; either do is called or refuse.
-type errand struct{ do, refuse func() }
+// saverJob is one job of a saver. Either do or refuse is called.
+type saverJob struct{ do, refuse func() }
 
 func newSaver() *saver { return &saver{wake: make(chan struct{}, 1)} }
 
 // put queues x, or refuses it after close.
-func (s *saver) put(x errand) {
+func (s *saver) put(x saverJob) {
 	s.mu.Lock()
 	open := !s.mu.closed
 	if open {
@@ -45,7 +45,7 @@ func (s *saver) put(x errand) {
 	syncutil.Notify(s.wake)
 }
 
-// run does the next errand; false when there is none.
+// run does the next job; false when there is none.
 func (s *saver) run() bool {
 	s.mu.Lock()
 	if len(s.mu.queue) == 0 {
@@ -53,7 +53,7 @@ func (s *saver) run() bool {
 		return false
 	}
 	x := s.mu.queue[0]
-	s.mu.queue[0] = errand{}
+	s.mu.queue[0] = saverJob{}
 	s.mu.queue = s.mu.queue[1:]
 	s.mu.Unlock()
 	x.do()
@@ -67,7 +67,7 @@ func (s *saver) waiting() bool {
 	return len(s.mu.queue) > 0
 }
 
-// loop runs errands until done is closed. A write under way stops when Engine.life ends.
+// loop runs jobs until done is closed. A write in progress stops when Engine.ctx ends.
 func (s *saver) loop(done <-chan struct{}) {
 	for {
 		select {
@@ -91,26 +91,26 @@ func (s *saver) close() {
 	}
 }
 
-// freezing is an order to make a snapshot of the machine's current state.
-type freezing struct {
+// freezeRequest is a request to make a snapshot of the machine's current state.
+type freezeRequest struct {
 	state    wire.Snapshot
 	mayRefer bool
 
-	given uint64 // group.run.given when the applier reached the order
+	given uint64 // group.run.given when the applier reached the request
 }
 
-// besideFreezer is a Snapshotter that can make a frozen state durable while it applies further commands, as a keyspace does.
-type besideFreezer interface {
+// concurrentFreezer is a Snapshotter that can make a frozen state durable while it applies further commands, as a keyspace does.
+type concurrentFreezer interface {
 	// FreezeBeside is Freeze, but may call resume once before it returns, when the state is fixed. The group then goes on.
 	// It passes a counter like that of a Progressor, which only its work on the disk raises.
 	FreezeBeside(resume func(progress *atomic.Uint64)) (Frozen, error)
 }
 
 // freeze has the machine freeze its state, which is then written while the machine goes on.
-func (a *applier) freeze(g *group, order *freezing) error {
+func (a *applier) freeze(g *group, order *freezeRequest) error {
 	e := a.e
 	order.given = g.run.given.Load()
-	m, ok := g.snaps.machine.(besideFreezer)
+	m, ok := g.snaps.machine.(concurrentFreezer)
 	if !ok || !e.started.Load() {
 		return e.freezeBy(g, order, func(*machineCall) (Frozen, error) { return g.snaps.machine.Freeze() })
 	}
@@ -121,7 +121,7 @@ func (a *applier) freeze(g *group, order *freezing) error {
 		defer close(ended)
 		err := e.freezeBy(g, order, func(c *machineCall) (Frozen, error) {
 			return m.FreezeBeside(func(progress *atomic.Uint64) {
-				e.calls.continueBeside(c, progress)
+				e.calls.continueAsFlush(c, progress)
 				resumed <- nil
 			})
 		})
@@ -133,7 +133,7 @@ func (a *applier) freeze(g *group, order *freezing) error {
 	return <-resumed
 }
 
-// awaitFreeze waits until no FreezeBeside is under way. The applier does so before the machine is restored, closed or replaced.
+// awaitFreeze waits until no FreezeBeside is in progress. The applier does so before the machine is restored, closed or replaced.
 func (s *applyState) awaitFreeze() {
 	if s.frozen != nil {
 		<-s.frozen
@@ -141,7 +141,7 @@ func (s *applyState) awaitFreeze() {
 }
 
 // freezeBy calls freeze and has the state saved. It returns only errors that must take the replica out of service.
-func (e *Engine) freezeBy(g *group, order *freezing, freeze func(*machineCall) (Frozen, error)) error {
+func (e *Engine) freezeBy(g *group, order *freezeRequest, freeze func(*machineCall) (Frozen, error)) error {
 	var frozen Frozen
 	err := e.callIsolated(g.id, "Freeze", func(c *machineCall) (err error) {
 		frozen, err = freeze(c)
@@ -153,13 +153,13 @@ func (e *Engine) freezeBy(g *group, order *freezing, freeze func(*machineCall) (
 	case err == nil && frozen == nil:
 		return fmt.Errorf("freeze group %d: %w", g.id, errNotFrozen)
 	case err != nil:
-		g.w.inbox.order(func(w *worker) { w.saved(g, order.state, err) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.saved(g, order.state, err) })
 	default:
 		g.kept.Store(order.given)
 		if order.mayRefer && e.refer(g, order.state, frozen) {
 			break
 		}
-		e.saverOf(g).put(errand{
+		e.saverOf(g).put(saverJob{
 			do:     func() { e.endSave(g, order.state, frozen, e.write(g, order.state, frozen)) },
 			refuse: func() { e.discard(g, frozen) },
 		})
@@ -172,7 +172,7 @@ func (e *Engine) endSave(g *group, state wire.Snapshot, frozen Frozen, err error
 	if err = errors.Join(err, e.closeFrozen(g, frozen)); guard.Aborted(err) {
 		g.quarantine(fmt.Errorf("write the state of group %d: %w", g.id, err))
 	}
-	g.w.inbox.order(func(w *worker) { w.saved(g, state, err) })
+	g.w.inbox.enqueueTask(func(w *worker) { w.saved(g, state, err) })
 }
 
 // write copies a frozen state to a file of the store.
@@ -193,7 +193,7 @@ func (e *Engine) write(g *group, state wire.Snapshot, frozen Frozen) error {
 
 // ended returns an error if the engine has stopped or g has a fault. g may be nil.
 func (e *Engine) ended(g *group) error {
-	if e.life.Err() != nil {
+	if e.ctx.Err() != nil {
 		return errStopped
 	}
 	if g != nil && g.fault.Load() != nil {
@@ -208,7 +208,7 @@ func (e *Engine) dropSnapshots(id wire.GroupID, then func(error)) {
 		then(nil)
 		return
 	}
-	e.remover.put(errand{
+	e.remover.put(saverJob{
 		do:     func() { then(e.cfg.Snapshots.Drop(id)) },
 		refuse: func() { then(&wire.Error{Code: wire.CodeStopped, Group: id}) },
 	})
@@ -237,9 +237,9 @@ func (e *Engine) saverOf(g *group) *saver {
 	return e.saver
 }
 
-// relieveSaver starts another goroutine for the snapshots that wait, if all present ones are in a machine's code.
-// While one is in the store, the disk or its pace is the limit, and another one would not help.
-func (e *Engine) relieveSaver(inMachines int) {
+// addSaverIfBlocked starts another goroutine for the snapshots that wait, if all present ones are in a machine's
+// code. While one is in the store, the disk or its pace is the limit, and another one would not help.
+func (e *Engine) addSaverIfBlocked(inMachines int) {
 	s := e.saver
 	if n := 1 + int(s.helpers.Load()); inMachines < n || n >= e.cfg.MaxApplyWorkers || !s.waiting() {
 		return

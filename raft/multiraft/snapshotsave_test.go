@@ -10,9 +10,9 @@ import (
 	"flotilla/raft/wire"
 )
 
-// slowFreezer is a besideFreezer whose flush ends with what it gets from disk.
+// slowFreezer is a concurrentFreezer whose flush ends with what it gets from disk.
 type slowFreezer struct {
-	hooked
+	hookedMachine
 	disk chan error
 
 	applied, flushed atomic.Uint64
@@ -30,7 +30,7 @@ func (m *slowFreezer) FreezeBeside(resume func(*atomic.Uint64)) (Frozen, error) 
 
 // hangInFlush returns a node whose group 1 waits for the disk in FreezeBeside.
 func hangInFlush(t *testing.T) (*cluster, *Engine, *slowFreezer) {
-	c, m := withSnapshots(newCluster(t, 1, 1), 4000), &slowFreezer{hooked: hooked{hook: func(string) {}}, disk: make(chan error)}
+	c, m := withSnapshots(newCluster(t, 1, 1), 4000), &slowFreezer{hookedMachine: hookedMachine{hook: func(string) {}}, disk: make(chan error)}
 	c.machines = func(wire.NodeID, wire.GroupID) StateMachine { return m }
 	e := c.running()
 	t.Cleanup(func() { close(m.disk); c.killAll() })

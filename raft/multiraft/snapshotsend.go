@@ -20,17 +20,17 @@ var errSilent = errors.New("nothing was heard of it for too long: another transf
 // then.
 // Owner: the worker.
 type snapshotSend struct {
-	to     wire.NodeID
-	term   wire.Term  // in which the transfer began
-	least  wire.Index // the log after this index is kept for the follower
-	cancel context.CancelCauseFunc
-	// pressingFrom is the logMarks.total beyond which the transfer no longer leaves time to clients.
-	pressingFrom int64
+	to       wire.NodeID
+	term     wire.Term  // in which the transfer began
+	minIndex wire.Index // the log after this index is kept for the follower
+	cancel   context.CancelCauseFunc
+	// urgentFrom is the logMarks.total beyond which the transfer no longer yields to clients.
+	urgentFrom int64
 }
 
-// answerNeeds starts transfers to the followers that the core named in this turn. If all SnapshotSends slots are taken, the
-// follower is skipped, and the core names it again within an election timeout.
-func (w *worker) answerNeeds(g *group) {
+// startTransfers starts transfers to the followers that the core named in this turn. If all SnapshotSends slots are taken,
+// the follower is skipped, and the core names it again within an election timeout.
+func (w *worker) startTransfers(g *group) {
 	needs := g.snaps.needs
 	g.snaps.needs = needs[:0]
 	if w.e.cfg.Courier == nil || w.e.cfg.Snapshots == nil {
@@ -84,18 +84,18 @@ func (w *worker) send(g *group, need raft.SnapshotNeed, state wire.Snapshot) {
 		return // the follower caught up, or the core wants a newer snapshot and will ask again
 	}
 	left = false
-	ctx, cancel := context.WithCancelCause(w.e.life)
-	x := &snapshotSend{to: need.Node, term: need.Term, least: need.Index, cancel: cancel}
+	ctx, cancel := context.WithCancelCause(w.e.ctx)
+	x := &snapshotSend{to: need.Node, term: need.Term, minIndex: need.Index, cancel: cancel}
 	s := &g.snaps
-	x.pressingFrom = w.pressingFrom(s, x.to, state.Index)
+	x.urgentFrom = w.urgentFrom(s, x.to, state.Index)
 	s.sends = append(slices.DeleteFunc(s.sends, func(x *snapshotSend) bool { return x.to == need.Node }), x)
 	report := func(r raft.SnapshotReport) {
-		g.w.inbox.order(func(w *worker) { w.report(g, x, r) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.report(g, x, r) })
 	}
 	w.e.emit(SnapshotSending{Group: g.id, Peer: x.to, Index: state.Index})
 	w.e.cfg.Courier.Send(ctx, m, need.Index, func() { report(raft.SnapshotProgress) }, func(err error) {
 		w.e.endSend()
-		g.w.inbox.order(func(w *worker) { w.sent(g, x, state.Index, err) })
+		g.w.inbox.enqueueTask(func(w *worker) { w.sent(g, x, state.Index, err) })
 	})
 }
 
@@ -125,7 +125,7 @@ func (w *worker) sent(g *group, x *snapshotSend, index wire.Index, err error) {
 	}
 	w.report(g, x, report)
 	if useless(err) {
-		w.visit(g, func(core *raft.Core) { w.takeAnother(g, core) })
+		w.visit(g, func(core *raft.Core) { w.requestNewerSnapshot(g, core) })
 	}
 }
 
@@ -150,8 +150,8 @@ func (s *snapshots) cancelUnawaited(core *raft.Core) {
 	s.compact = s.compact || len(s.sends) < n
 }
 
-// takeAnother asks for a snapshot at a later index than any stored one. An idle group needs an empty entry for that.
-func (w *worker) takeAnother(g *group, core *raft.Core) {
+// requestNewerSnapshot asks for a snapshot at a later index than any stored one. An idle group needs an empty entry for that.
+func (w *worker) requestNewerSnapshot(g *group, core *raft.Core) {
 	g.snaps.refresh(w.e, g)
 	g.snaps.beyond = g.snaps.newest
 	if st := core.Status(); g.snaps.beyond >= g.handed && st.Last == st.Commit { // with uncommitted entries, one more would not help

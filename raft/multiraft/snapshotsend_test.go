@@ -48,8 +48,8 @@ func TestTransferBeginsAsSoonAsTheFirstSnapshotIsMade(t *testing.T) {
 		}
 		c.net.isolate(behind.id, false)
 		waitFor(t, "a new snapshot", func() bool { _, made := leader.snaps.get(1); return made })
-		time.Sleep(time.Millisecond) // everybody comes to rest
-		if leader.runner.count() == 0 {
+		time.Sleep(time.Millisecond) // lets all nodes become idle
+		if leader.courier.count() == 0 {
 			t.Error("the snapshot is there, but the follower waits until the core names it again")
 		}
 	})
@@ -66,17 +66,17 @@ func TestOutdatedNeedBreaksNoTransfer(t *testing.T) {
 				c, leader, behind := newLagging(t)
 				defer c.killAll()
 				e, g := leader.engine, leader.engine.lookup(1)
-				leader.runner.time = time.Second
+				leader.courier.time = time.Second
 				e.sends.Add(defaultSnapshotSends) // so that the follower goes on waiting
 				c.net.isolate(behind.id, false)
 				time.Sleep(10 * time.Second) // of fake time, until the core knows that the follower needs a snapshot
-				g.w.inbox.order(func(w *worker) {
+				g.w.inbox.enqueueTask(func(w *worker) {
 					e.sends.Add(-defaultSnapshotSends)
 					g.snaps.needs = outdate(raft.SnapshotNeed{Node: behind.id, Term: g.core.Status().Term, Index: leader.first(1) - 1})
 					w.activate(g)
 				})
 				waitFor(t, "the follower's snapshot", func() bool { return behind.machines[1].restored() > 0 })
-				if n := leader.runner.count(); n != 1 {
+				if n := leader.courier.count(); n != 1 {
 					t.Errorf("it took %d transfers: %v", n, eventsOf[SnapshotSent](leader.events))
 				}
 			})

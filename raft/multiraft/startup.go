@@ -22,7 +22,7 @@ type restored struct {
 	applied wire.Index
 	term    wire.Term // of the entry at applied, 0 if only the log knows it
 	partial bool      // the machine has kept what a Restore left that had not read the whole state
-	spoiled error     // what was wrong with the last snapshot that was found damaged
+	damaged error     // what was wrong with the last snapshot that was found damaged
 }
 
 // restore reconciles a replica's machine, snapshots and log when it starts. Its error is a *startError.
@@ -69,9 +69,9 @@ func (e *Engine) useSnapshot(cfg *GroupConfig, r *restored) error {
 				return fmt.Errorf("snapshot at %d: %w", s.Index, err)
 			case errors.Is(err, snapshotstream.ErrCorrupt):
 				e.emit(SnapshotDamaged{Group: cfg.ID, Index: s.Index, Err: err})
-				r.spoiled = fmt.Errorf("snapshot at %d: %w", s.Index, err)
+				r.damaged = fmt.Errorf("snapshot at %d: %w", s.Index, err)
 				if e.readable(cfg.ID, true).Index == s.Index {
-					return r.spoiled // the store could not set it aside, so this loop would never end
+					return r.damaged // the store could not set it aside, so this loop would never end
 				}
 				continue
 			case errors.Is(err, wire.ErrNoSpace) && usable:
@@ -99,7 +99,7 @@ func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, la
 		pace = func(int) error { return nil }
 	}
 	if lacks && !r.partial { // the note of a partial state must stay until that is replaced
-		if err := e.noteRestore(machine, cfg.ID, note); err != nil {
+		if err := e.recordRestore(machine, cfg.ID, note); err != nil {
 			return err
 		}
 	}
@@ -108,7 +108,7 @@ func (e *Engine) loadAtStart(cfg *GroupConfig, r *restored, s *wire.Snapshot, la
 	}
 	r.applied, r.term = s.Index, s.Term
 	if r.partial {
-		if err := e.noteRestore(machine, cfg.ID, note); err != nil {
+		if err := e.recordRestore(machine, cfg.ID, note); err != nil {
 			return err
 		}
 		r.partial = false
@@ -138,8 +138,8 @@ func (e *Engine) checkJoin(cfg *GroupConfig, r *restored) error {
 	default:
 		return nil
 	}
-	if r.spoiled != nil {
-		return fmt.Errorf("%w: %s; %w", kind, why, r.spoiled)
+	if r.damaged != nil {
+		return fmt.Errorf("%w: %s; %w", kind, why, r.damaged)
 	}
 	return fmt.Errorf("%w: %s", kind, why)
 }

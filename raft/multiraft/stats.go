@@ -54,7 +54,7 @@ type Stats struct {
 	// asleep and woke. Beacons counts the frames sent in place of their heartbeats.
 	Visits, Sleeps, Wakes, Beacons uint64
 	// Sends counts other calls of Transport.Send, MessagesOut what they carried, SendFailures peers out of reach,
-	// once per turn. MessagesIn counts messages taken in, Dropped those that found the inbox or the queue of the disk
+	// once per turn. MessagesIn counts messages received, Dropped those that found the inbox or the queue of the disk
 	// full, Foreign those whose sender or receiver is not the connection's.
 	Sends, MessagesOut, SendFailures uint64
 	MessagesIn, Dropped, Foreign     uint64

@@ -29,7 +29,7 @@ type GroupStatus struct {
 	Outgoing []wire.NodeID
 	// Members is the whole membership, with the index of the change that made it.
 	Members wire.Membership
-	// SteadyTicks is for how many ticks this node has taken Leader for the leader.
+	// SteadyTicks is for how many ticks this node has known Leader as the leader.
 	SteadyTicks int
 	// Snapshot is the index of the newest snapshot here, 0 for none.
 	Snapshot wire.Index
@@ -40,7 +40,7 @@ type GroupStatus struct {
 	// Behind are the members that await a snapshot, or lack what the leader applied some election timeouts or 64 MiB of log ago. A
 	// replica knows that of itself, and a leader of its followers' logs; immutable.
 	Behind []wire.NodeID
-	// WaitingBytes is the room taken by commands and requests that wait here.
+	// WaitingBytes is the size of the commands and requests that wait here.
 	WaitingBytes int64
 	// Err is not nil when the replica is quarantined.
 	Err error
@@ -110,10 +110,10 @@ func (g *group) status() GroupStatus {
 	s.Condition = g.condition()
 	if fault := g.fault.Load(); fault != nil {
 		s.Err, s.Asleep = fault, false
-		heard := g.overheard.Load()
+		heard := g.lastHeartbeatTick.Load()
 		s.LeftBehind = heard != 0 && uint32(g.e.ticks.Load())-heard <= uint32(outvotedElections*g.e.cfg.electionTicks())
 	}
-	peers := g.ailingPeers()
+	peers := g.unhealthyPeers()
 	s.Refusing, s.Unfit, s.Behind = peers.refusing, peers.unfit, peers.behind
 	if call, stuck := g.e.calls.stuckNow()[g.id]; stuck {
 		s.Stuck = g.errorf(wire.CodeTimeout, "the state machine has been stuck in %s for %v", call.Method, call.For)

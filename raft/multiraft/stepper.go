@@ -51,7 +51,7 @@ func (s *Stepper) Engine() *Engine { return s.e }
 // Tick lets one tick pass; the next turn acts on it.
 func (s *Stepper) Tick() { s.e.tick() }
 
-// Due returns which steps have something to do now. CommitDue is BeginCommit; while a commit is under way it is not due.
+// Due returns which steps have something to do now. CommitDue is BeginCommit; while a commit is in progress it is not due.
 func (s *Stepper) Due() (due Work) {
 	for n, w := range s.e.workers {
 		if s.again[n] || len(w.inbox.wake) > 0 {
@@ -178,12 +178,12 @@ func (s *Stepper) Drained() bool {
 // Its errors are those of Transport.Forward. cancel may be called at any time; after that, calling done is optional.
 type Forwarder func(to wire.NodeID, request []byte, done func(reply []byte, err error)) (cancel func())
 
-// Call is a request under way in a stepped engine. Its callback runs once, possibly before the method that made the Call returns.
+// Call is a request in progress in a stepped engine. Its callback runs once, possibly before the method that made the Call returns.
 type Call struct {
 	s      *Stepper
 	r      request
 	done   func(Result, error) // nil once called
-	cancel func()              // ends the hop under way
+	cancel func()              // ends the hop in progress
 }
 
 // start is Engine.do with a callback.
@@ -203,7 +203,7 @@ func (s *Stepper) start(r request, done func(Result, error)) *Call {
 // proceed does what the state of the request asks for.
 func (c *Call) proceed() {
 	switch {
-	case c.r.local != nil: // tell continues
+	case c.r.local != nil: // the callback continues
 	case c.r.hop != wire.NoNode:
 		c.forward()
 	default:

@@ -11,8 +11,8 @@ import (
 	"flotilla/raft/wire"
 )
 
-// stepped is a cluster of engines without a goroutine: frames and requests wait until deliver.
-type stepped struct {
+// steppedCluster is a cluster of engines without a goroutine: frames and requests wait until deliver.
+type steppedCluster struct {
 	t      *testing.T
 	nodes  []*steppedNode
 	frames []func()
@@ -20,10 +20,10 @@ type stepped struct {
 
 // steppedNode is one of them and its Transport.
 type steppedNode struct {
-	c       *stepped
+	c       *steppedCluster
 	id      wire.NodeID
 	s       *Stepper
-	machine *echoes
+	machine *echoMachine
 }
 
 func (n *steppedNode) Send(to wire.NodeID, _ wire.Lane, msgs []wire.Message) error {
@@ -42,10 +42,10 @@ func (n *steppedNode) forward(to wire.NodeID, request []byte, done func([]byte, 
 	return func() {}
 }
 
-// echoes keeps commands; the result is the command.
-type echoes struct{ got [][]byte }
+// echoMachine keeps commands; the result is the command.
+type echoMachine struct{ got [][]byte }
 
-func (m *echoes) Apply(batch []Command) ([][]byte, error) {
+func (m *echoMachine) Apply(batch []Command) ([][]byte, error) {
 	results := make([][]byte, 0, len(batch))
 	for _, c := range batch {
 		m.got = append(m.got, c.Data)
@@ -54,14 +54,14 @@ func (m *echoes) Apply(batch []Command) ([][]byte, error) {
 	return results, nil
 }
 
-func (m *echoes) Query([]byte) ([]byte, error) { return bytes.Join(m.got, []byte{' '}), nil }
+func (m *echoMachine) Query([]byte) ([]byte, error) { return bytes.Join(m.got, []byte{' '}), nil }
 
-func newStepped(t *testing.T) *stepped {
-	c := &stepped{t: t}
+func newStepped(t *testing.T) *steppedCluster {
+	c := &steppedCluster{t: t}
 	for id := wire.NodeID(1); id <= 3; id++ {
 		log := newMemLog()
 		log.create(1, wire.Membership{Voters: []wire.NodeID{1, 2, 3}})
-		n := &steppedNode{c: c, id: id, machine: &echoes{}}
+		n := &steppedNode{c: c, id: id, machine: &echoMachine{}}
 		s, err := NewStepper(Config{Self: id, Workers: 1, Log: log, Transport: n, Seed: uint64(id)}, n.forward)
 		if err != nil {
 			t.Fatal(err)
@@ -76,7 +76,7 @@ func newStepped(t *testing.T) *stepped {
 }
 
 // settle runs everything that is due.
-func (c *stepped) settle() {
+func (c *steppedCluster) settle() {
 	for range 1000 {
 		frames, rest := c.frames, true
 		c.frames = nil
@@ -100,7 +100,7 @@ func (c *stepped) settle() {
 }
 
 // lead ticks node 1 until it leads.
-func (c *stepped) lead() *steppedNode {
+func (c *steppedCluster) lead() *steppedNode {
 	for range 100 {
 		c.nodes[0].s.Tick()
 		c.settle()
@@ -112,20 +112,20 @@ func (c *stepped) lead() *steppedNode {
 	return nil
 }
 
-// TestStepper: commands, forwarded ones too, reads, waits and transfers without a goroutine; each caller is told once.
+// TestStepper: commands, forwarded ones too, reads, waits and transfers without a goroutine; each caller is answered once.
 func TestStepper(t *testing.T) {
 	c := newStepped(t)
-	told := map[string]int{}
+	reported := map[string]int{}
 	tell := func(what string) func(Result, error) {
 		return func(r Result, err error) {
-			told[what]++
+			reported[what]++
 			if err != nil || string(r.Value) != what {
 				t.Errorf("%s: %q, %v", what, r.Value, err)
 			}
 		}
 	}
 	c.nodes[1].s.Propose(1, []byte("early"), func(_ Result, err error) {
-		told["early"]++
+		reported["early"]++
 		if wire.CodeOf(err) != wire.CodeNoLeader {
 			t.Errorf("without a leader: %v", err)
 		}
@@ -139,21 +139,21 @@ func TestStepper(t *testing.T) {
 	c.nodes[2].s.Query(1, nil, func(value []byte, err error) { tell("a b")(Result{Value: value}, err) })
 	c.nodes[2].s.Wait(1, 4, func(err error) { tell("")(Result{}, err) }) // beyond what is there
 	c.settle()
-	if told[""] != 0 {
+	if reported[""] != 0 {
 		t.Error("a wait ended early")
 	}
 	leader.s.Tick()
 	c.settle()
-	c.nodes[1].s.Transfer(1, 3, func(err error) { told["transfer"]++; tell("")(Result{}, err) }) // its no-op is entry 4
+	c.nodes[1].s.Transfer(1, 3, func(err error) { reported["transfer"]++; tell("")(Result{}, err) }) // its no-op is entry 4
 	c.settle()
 	for what, want := range map[string]int{"early": 1, "a": 1, "b": 1, "a b": 1, "transfer": 1, "": 2} {
-		if told[what] != want {
-			t.Errorf("%q was told %d times, want %d", what, told[what], want)
+		if reported[what] != want {
+			t.Errorf("%q was answered %d times, want %d", what, reported[what], want)
 		}
 	}
 }
 
-// TestStepperLeave: a caller that leaves is answered once, and learns whether the call had been taken in.
+// TestStepperLeave: a caller that leaves is answered once, and learns whether the call had been accepted.
 func TestStepperLeave(t *testing.T) {
 	c := newStepped(t)
 	leader := c.lead()
@@ -179,7 +179,7 @@ func TestStepperLeave(t *testing.T) {
 	}
 	for _, n := range c.nodes {
 		if w := n.s.Engine().Stats().WaitingBytes; w != 0 {
-			t.Errorf("node %d holds room for %d bytes", n.id, w)
+			t.Errorf("node %d still reserves %d bytes", n.id, w)
 		}
 	}
 }
@@ -204,15 +204,15 @@ func TestStepperDrainsAndIsKilled(t *testing.T) {
 	if st, _ := leader.s.Engine().GroupStatus(1); !leader.s.Drained() || st.Role == raft.Leader {
 		t.Errorf("drained %v: %+v", leader.s.Drained(), st)
 	}
-	heir := c.nodes[st(c, 1).Leader-1]
-	heir.s.Propose(1, []byte("b"), func(_ Result, err error) { codes = append(codes, wire.CodeOf(err)) })
-	heir.s.Turn()
-	if !heir.s.BeginCommit() || len(heir.s.Writing()) != 1 {
-		t.Errorf("under way to the disk: %v", heir.s.Writing())
+	successor := c.nodes[st(c, 1).Leader-1]
+	successor.s.Propose(1, []byte("b"), func(_ Result, err error) { codes = append(codes, wire.CodeOf(err)) })
+	successor.s.Turn()
+	if !successor.s.BeginCommit() || len(successor.s.Writing()) != 1 {
+		t.Errorf("under way to the disk: %v", successor.s.Writing())
 	}
-	heir.s.Kill()
-	other := c.nodes[1] // whose request has left for the heir
-	if other == heir {
+	successor.s.Kill()
+	other := c.nodes[1] // whose request has left for the successor
+	if other == successor {
 		other = c.nodes[2]
 	}
 	other.s.Propose(1, []byte("c"), func(_ Result, err error) { codes = append(codes, wire.CodeOf(err)) })
@@ -223,7 +223,7 @@ func TestStepperDrainsAndIsKilled(t *testing.T) {
 }
 
 // st is what the second node says of group id.
-func st(c *stepped, id wire.GroupID) GroupStatus {
+func st(c *steppedCluster, id wire.GroupID) GroupStatus {
 	s, _ := c.nodes[1].s.Engine().GroupStatus(id)
 	return s
 }

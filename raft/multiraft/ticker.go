@@ -9,13 +9,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// While all is well, the nodes tick at the same instants, which spares them most wake-ups (package beat). But election timeouts are
+// While all is well, the nodes tick at the same instants, which saves them most wake-ups (package ticks). But election timeouts are
 // drawn in whole ticks. One time in ten, two followers would then campaign at the same instant and split the vote. So a node that
 // expects an election moves its ticks to a random phase.
 
-// strayElections is for how many election timeouts that phase outlasts the last sign of an election. An unfit replica campaigns
-// within three.
-const strayElections = 3
+// randomPhaseElections is for how many election timeouts that phase outlasts the last sign of an election. An unfit replica
+// campaigns within three.
+const randomPhaseElections = 3
 
 // keepTime is the one ticker of the engine.
 func (e *Engine) keepTime() {
@@ -27,7 +27,7 @@ func (e *Engine) keepTime() {
 		case <-e.done:
 			return
 		case <-e.electing:
-			ticker.Jitter(strayElections*e.cfg.electionTicks(), phases.Float64())
+			ticker.Jitter(randomPhaseElections*e.cfg.electionTicks(), phases.Float64())
 		case <-ticker.C:
 			ticker.Advance()
 			e.tick()
@@ -52,7 +52,7 @@ func (e *Engine) tick() {
 	}
 	last.inbox.tick()
 	if e.full.Load() {
-		e.log.ring()
+		e.log.notify()
 	}
 }
 

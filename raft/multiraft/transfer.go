@@ -24,14 +24,14 @@ func (e *Engine) TransferLeader(ctx context.Context, id wire.GroupID, to wire.No
 
 // TransferLeaderAt is TransferLeader at node at. If that node does not lead the group, it does not forward again.
 func (e *Engine) TransferLeaderAt(ctx context.Context, at wire.NodeID, id wire.GroupID, to wire.NodeID) error {
-	_, err := e.forward(ctx, e.life, at, forwardRequest{group: id, op: opTransfer, data: appendTransfer(nil, to)})
+	_, err := e.forward(ctx, e.ctx, at, forwardRequest{group: id, op: opTransfer, data: appendTransfer(nil, to)})
 	return err
 }
 
 // beginTransfer asks the group's worker to hand the leadership over.
 func (r *request) beginTransfer() error {
-	g, t := r.g, &transferWait{caller: caller{done: make(chan outcome, 1), tell: r.tell}, to: r.target}
-	if !g.w.inbox.order(func(w *worker) { w.beginTransfer(g, t) }) {
+	g, t := r.g, &transferWait{caller: caller{done: make(chan outcome, 1), callback: r.tell}, to: r.target}
+	if !g.w.inbox.enqueueTask(func(w *worker) { w.beginTransfer(g, t) }) {
 		return g.stopped()
 	}
 	r.local = &t.caller
@@ -60,13 +60,13 @@ func (w *worker) beginTransfer(g *group, t *transferWait) {
 			g.transfer = g.transfer[:len(g.transfer)-1]
 			t.answer(outcome{err: g.typed(err)})
 		} else if g.view.Load().leader == t.to { // this node has taken over while the request waited, so no change will settle it
-			g.settleTransfers(t.to)
+			g.completeTransfers(t.to)
 		}
 	})
 }
 
-// settleTransfers answers the waiting transfers once another node is known to lead.
-func (g *group) settleTransfers(leader wire.NodeID) {
+// completeTransfers answers the waiting transfers once another node is known to lead.
+func (g *group) completeTransfers(leader wire.NodeID) {
 	kept := g.transfer[:0]
 	for _, t := range g.transfer {
 		switch leader {
@@ -111,7 +111,7 @@ func (w *worker) handOver() (led int) {
 		led++
 		w.visit(g, func(core *raft.Core) {
 			if to := successor(core); to != wire.NoNode {
-				_ = core.TransferTo(to) // a refusal is no harm: a transfer may be under way already
+				_ = core.TransferTo(to) // a refusal is no harm: a transfer may be in progress already
 			}
 		})
 	}

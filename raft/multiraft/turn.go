@@ -12,13 +12,13 @@ import (
 // network, the disk or a machine. The order of the phases matters; DESIGN.md explains it.
 func (w *worker) turn() (again bool) {
 	started := w.e.cfg.Now()
-	w.takeIn()
+	w.drainInbox()
 	w.tick()
 	w.step()
 	w.propose()
-	w.askReads()
+	w.startReadRounds()
 	w.collect()
-	w.handOut()
+	w.sendBatches()
 	w.persist()
 	w.apply()
 	w.keepSnapshots()
@@ -27,28 +27,28 @@ func (w *worker) turn() (again bool) {
 	again = w.finish()
 	took := w.e.cfg.Now().Sub(started)
 	w.e.stats.turn(took)
-	w.overload.turned(&w.e.cfg, took)
+	w.overload.recordTurn(&w.e.cfg, took)
 	return again
 }
 
-// takeIn empties the inbox. Proposals stay in it while the disk is behind: they will be packed together.
-// If the disk hangs they come out, so that their callers can go to the next leader.
-func (w *worker) takeIn() {
+// drainInbox empties the inbox. Proposals stay in it while the disk is behind: they will be packed
+// together. If the disk hangs they come out, so that their callers can go to the next leader.
+func (w *worker) drainInbox() {
 	awaited := w.outstanding - maxOutstandingBatches + 1
 	if w.e.halted.Load() || w.e.full.Load() || w.stalled { // no batch comes back
 		awaited = 0
 	}
-	w.mail.reset()
+	w.inboxItems.reset()
 	w.freeBuffers()
-	w.inbox.swap(&w.mail, awaited)
-	for _, do := range w.mail.orders {
+	w.inbox.swap(&w.inboxItems, awaited)
+	for _, do := range w.inboxItems.tasks {
 		do(w)
 	}
 }
 
 // tick ticks the groups on the ticking list, if a tick has passed, and takes those off the list that have fallen asleep.
 func (w *worker) tick() {
-	if w.mail.ticks == 0 || w.halted {
+	if w.inboxItems.ticks == 0 || w.halted {
 		return
 	}
 	w.watchDisk()
@@ -72,14 +72,14 @@ func (w *worker) tick() {
 func (w *worker) tickGroup(g *group) {
 	defer w.contain(g)
 	g.tickDue()
-	w.heedCondition(g)
+	w.handleCondition(g)
 	w.probeSlowDisk(g)
 	w.tickSleep(g)
 	g.foreseeElection()
 	g.core.Tick()
 	g.campaignEarly(g.core)
 	if g.pending.len() > 0 && g.view.Load().role != raft.Leader {
-		g.waitOutLeader()
+		g.tickDeposed()
 	}
 	if g.noSpace.Load() {
 		w.e.appliers.put(g, nil)
@@ -102,29 +102,29 @@ func (w *worker) step() {
 	if w.halted {
 		return
 	}
-	if w.mail.batches > 0 {
-		w.outstanding -= w.mail.batches
+	if w.inboxItems.batches > 0 {
+		w.outstanding -= w.inboxItems.batches
 		w.stallTicks = 0
 		assert.That(w.outstanding >= 0, "a worker got back more log batches than it gave")
 	}
-	for _, d := range w.mail.durable {
+	for _, d := range w.inboxItems.durable {
 		if d.done != nil {
 			d.done()
 			continue
 		}
 		w.visit(d.g, func(core *raft.Core) { core.Persisted(d.token) })
 	}
-	for _, a := range w.mail.applied {
+	for _, a := range w.inboxItems.applied {
 		w.visit(a.g, func(core *raft.Core) { core.Applied(a.index) })
-		if a.index > a.g.snaps.applied { // else a snapshot that was installed behind it was told of first
+		if a.index > a.g.snaps.applied { // else a snapshot that was installed behind it was reported first
 			a.g.appliedTerm, a.g.snaps.applied = a.term, a.index
 		}
 		w.e.checkReady(a.g)
 	}
-	for i := range w.mail.messages {
-		w.stepMessage(&w.mail.messages[i])
+	for i := range w.inboxItems.messages {
+		w.stepMessage(&w.inboxItems.messages[i])
 	}
-	w.heedDeaths()
+	w.handleDeaths()
 }
 
 // call calls do with the core of g, if it has one.
@@ -144,7 +144,7 @@ func (w *worker) visit(g *group, do func(*raft.Core)) {
 	}
 }
 
-func (w *worker) stepMessage(l *letter) {
+func (w *worker) stepMessage(l *inboundMessage) {
 	g := l.g
 	if g.core == nil || g.sleepsThrough(&l.m) {
 		return
@@ -156,13 +156,13 @@ func (w *worker) stepMessage(l *letter) {
 	}
 	if _, refuses := g.refused[l.m.From]; refuses {
 		delete(g.refused, l.m.From)
-		g.tellRefusing()
+		g.publishRefusing()
 	}
-	if w.isStranger(g, &l.m) {
+	if w.isVoteFromNonMember(g, &l.m) {
 		w.out.add(refusal(&l.m, wire.RefuseRemoved))
 		return
 	}
-	if len(l.m.Entries) > 0 && w.e.log.full() && !(w.e.full.Load() && w.e.log.goesAhead(g.id)) {
+	if len(l.m.Entries) > 0 && w.e.log.full() && !(w.e.full.Load() && w.e.log.mayUseReserve(g.id)) {
 		w.e.stats.dropped.Add(1) // the leader probes until the disk has caught up
 		return
 	}
@@ -175,24 +175,24 @@ func (w *worker) stepMessage(l *letter) {
 	}
 	switch {
 	case carriesDue(&l.m):
-		g.hearDue(&l.m)
+		g.receiveDue(&l.m)
 	case l.m.Type == wire.MsgReadIndex:
-		w.e.demand.note(g)
+		w.e.demand.recordRequest(g)
 		g.keepAwake()
 	case l.m.Type == wire.MsgSleep && g.core.Asleep():
 		w.checkSleep(g, &l.m)
 	}
-	g.noteWake()
+	g.publishWake()
 }
 
 // propose packs what came in for each group into as few entries as the limits allow.
 func (w *worker) propose() {
-	for _, p := range w.mail.proposals {
+	for _, p := range w.inboxItems.proposals {
 		switch g := p.g; {
 		case w.halted:
-			p.settle(Result{}, g.logHalted())
+			p.finish(Result{}, g.logHalted())
 		case g.core == nil:
-			p.settle(Result{}, g.fault.Load())
+			p.finish(Result{}, g.fault.Load())
 		default:
 			g.incoming = append(g.incoming, p)
 			w.activate(g)
@@ -228,7 +228,7 @@ func (w *worker) proposeGroup(g *group) {
 	g.incoming = nil
 }
 
-// proposeEntry appends one entry with props, which the pending book then owns.
+// proposeEntry appends one entry with props, which the pending queue then owns.
 func (w *worker) proposeEntry(g *group, props []*proposal) {
 	var index wire.Index
 	var term wire.Term
@@ -245,7 +245,7 @@ func (w *worker) proposeEntry(g *group, props []*proposal) {
 	}
 	if err != nil {
 		for _, p := range props {
-			p.settle(Result{}, g.typed(err))
+			p.finish(Result{}, g.typed(err))
 		}
 		return
 	}
@@ -253,16 +253,16 @@ func (w *worker) proposeEntry(g *group, props []*proposal) {
 	g.pending.add(pendingEntry{index: index, term: term, props: props})
 }
 
-// askReads begins a read index round for each group in which reads wait.
-func (w *worker) askReads() {
-	for _, r := range w.mail.reads {
+// startReadRounds begins a read index round for each group in which reads wait.
+func (w *worker) startReadRounds() {
+	for _, r := range w.inboxItems.reads {
 		switch g := r.g; {
 		case w.halted:
 			r.finish(nil, g.logHalted())
 		case g.core == nil:
 			r.finish(nil, g.fault.Load())
 		default:
-			w.e.demand.note(g)
+			w.e.demand.recordRequest(g)
 			g.reads.waiting = append(g.reads.waiting, r)
 			w.activate(g)
 		}
@@ -270,7 +270,7 @@ func (w *worker) askReads() {
 	for _, g := range w.active {
 		if g.core != nil && len(g.reads.waiting) > 0 {
 			g.keepAwake()
-			w.visit(g, g.reads.ask)
+			w.visit(g, g.reads.startRound)
 		}
 	}
 }
@@ -290,7 +290,7 @@ const readiesPerTurn = 2
 
 func (w *worker) collectGroup(g *group) {
 	defer w.contain(g)
-	g.noteWake()
+	g.publishWake()
 	for range readiesPerTurn {
 		if err := g.core.Err(); err != nil {
 			g.quarantine(err)
@@ -302,13 +302,13 @@ func (w *worker) collectGroup(g *group) {
 		}
 		rd := &w.rd
 		g.core.Ready(rd)
-		w.notice(g, rd)
+		w.publishLeadership(g, rd)
 		for i := range rd.Messages {
 			w.stamp(g, &rd.Messages[i])
 			w.out.put(&rd.Messages[i], g.core.Spare(&rd.Messages[i]))
 		}
 		if rd.Token != 0 {
-			g.noteWritten(rd.Update.Entries)
+			g.trackWritten(rd.Update.Entries)
 			w.batch.add(g, rd)
 		}
 		if len(rd.Committed) > 0 {
@@ -339,8 +339,8 @@ func (w *worker) stamp(g *group, m *wire.Message) {
 	}
 }
 
-// handOut sends what the groups have for each peer, together.
-func (w *worker) handOut() { w.out.flush(w) }
+// sendBatches sends what the groups have for each peer, together.
+func (w *worker) sendBatches() { w.out.flush(w) }
 
 // persist hands this turn's log updates of all groups to the log writer.
 func (w *worker) persist() {

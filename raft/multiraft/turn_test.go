@@ -13,19 +13,19 @@ import (
 )
 
 // empty reports whether nothing is in m.
-func (m *mail) empty() bool {
+func (m *inboxItems) empty() bool {
 	return m.ticks == 0 && len(m.messages) == 0 && len(m.proposals) == 0 && len(m.reads) == 0 &&
-		len(m.durable) == 0 && m.batches == 0 && len(m.applied) == 0 && len(m.orders) == 0
+		len(m.durable) == 0 && m.batches == 0 && len(m.applied) == 0 && len(m.tasks) == 0
 }
 
-// hand drives engines by hand, without goroutines: turn, commit and apply are plain methods.
-type hand struct {
+// manualCluster drives engines by hand, without goroutines: turn, commit and apply are plain methods.
+type manualCluster struct {
 	c *cluster
 	a map[*Engine]*applier
 }
 
-func newHand(c *cluster) *hand {
-	h := &hand{c: c, a: map[*Engine]*applier{}}
+func newManualCluster(c *cluster) *manualCluster {
+	h := &manualCluster{c: c, a: map[*Engine]*applier{}}
 	for id := range wire.NodeID(len(c.nodes)) {
 		n := c.prepare(id + 1)
 		n.engine.cfg.Now = func() time.Time { return time.Unix(1, 0) } // a slow test machine is no overload
@@ -35,20 +35,20 @@ func newHand(c *cluster) *hand {
 	return h
 }
 
-func (h *hand) turn(n *node) (again bool) {
+func (h *manualCluster) turn(n *node) (again bool) {
 	for _, w := range n.engine.workers {
 		again = w.turn() || again
 	}
 	return again
 }
 
-func (h *hand) apply(n *node) {
+func (h *manualCluster) apply(n *node) {
 	for n.engine.appliers.runNext(h.a[n.engine]) {
 	}
 }
 
 // settle runs everything until nobody has anything to do.
-func (h *hand) settle() {
+func (h *manualCluster) settle() {
 	for range 1000 {
 		for id := range wire.NodeID(len(h.c.nodes)) {
 			n := h.c.nodes[id+1]
@@ -63,7 +63,7 @@ func (h *hand) settle() {
 	h.c.t.Fatal("no rest after 1000 rounds")
 }
 
-func (h *hand) idle() bool {
+func (h *manualCluster) idle() bool {
 	for _, n := range h.c.nodes {
 		for _, w := range n.engine.workers {
 			if !w.inbox.mu.in.empty() || len(w.active) > 0 || w.outstanding > 0 {
@@ -75,7 +75,7 @@ func (h *hand) idle() bool {
 }
 
 // lead ticks and settles until node leads all groups.
-func (h *hand) lead(n *node) {
+func (h *manualCluster) lead(n *node) {
 	for range 100 {
 		n.engine.tick()
 		h.settle()
@@ -92,8 +92,8 @@ func (h *hand) lead(n *node) {
 	h.c.t.Fatalf("node %d does not lead: %+v", n.id, n.engine.Status())
 }
 
-// propose hands a command in without waiting; the outcome comes to the channel.
-func (h *hand) propose(n *node, g wire.GroupID, data string) chan outcome {
+// propose submits a command without waiting; the outcome comes to the channel.
+func (h *manualCluster) propose(n *node, g wire.GroupID, data string) chan outcome {
 	gr := n.engine.lookup(g)
 	p := n.engine.newProposal(gr, []byte(data), nil)
 	if err := gr.reserve(p.cost); err != nil {
@@ -109,7 +109,7 @@ func TestOrderInsideATurn(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	c.config = func(cfg *Config) { cfg.Workers = 1 }
 	var trace []string
-	h := newHand(c)
+	h := newManualCluster(c)
 	leader, follower := c.nodes[1], c.nodes[2]
 	for _, n := range []*node{leader, follower} {
 		n.log.hook(func(batch []wire.LogUpdate) error {
@@ -176,7 +176,7 @@ func TestThousandGroupsOnePeer(t *testing.T) {
 	}
 	c := newCluster(t, 2, groups...)
 	c.config = func(cfg *Config) { cfg.Workers = 1 }
-	h := newHand(c)
+	h := newManualCluster(c)
 	leader := c.nodes[1]
 	h.lead(leader)
 	for _, g := range groups {
@@ -204,7 +204,7 @@ func TestOneCommitForAllGroups(t *testing.T) {
 		groups = append(groups, g)
 	}
 	c := newCluster(t, 1, groups...)
-	h := newHand(c)
+	h := newManualCluster(c)
 	n := c.nodes[1]
 	h.lead(n)
 	before := n.log.mu.commits
@@ -233,7 +233,7 @@ func TestUnreachablePeerCostsOneFailureATurn(t *testing.T) {
 	}
 	c := newCluster(t, 3, groups...)
 	c.config = func(cfg *Config) { cfg.Workers = 1 }
-	h := newHand(c)
+	h := newManualCluster(c)
 	leader := c.nodes[1]
 	h.lead(leader)
 	c.net.isolate(3, true)
@@ -252,7 +252,7 @@ func TestUnreachablePeerCostsOneFailureATurn(t *testing.T) {
 // Packing: what comes in while the disk is busy goes into one entry, and results find their callers.
 func TestProposalsArePackedWhileTheDiskIsBusy(t *testing.T) {
 	c := newCluster(t, 1, 1)
-	h := newHand(c)
+	h := newManualCluster(c)
 	n := c.nodes[1]
 	h.lead(n)
 	var early []chan outcome
@@ -315,7 +315,7 @@ func TestLatencyIsNoTick(t *testing.T) {
 		c.net.delay = time.Millisecond
 		c.startAll()
 		defer c.killAll()
-		c.nodes[1].engine.lookup(1).w.inbox.order(func(w *worker) {
+		c.nodes[1].engine.lookup(1).w.inbox.enqueueTask(func(w *worker) {
 			w.visit(w.e.lookup(1), func(core *raft.Core) { core.Campaign() })
 		})
 		leader := c.leader(1)

@@ -6,7 +6,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Watcher tells how far one group's machine has applied here. Safe for concurrent use.
+// Watcher reports how far one group's machine has applied here. Safe for concurrent use.
 type Watcher struct{ g *group }
 
 // Watch returns the watcher of group id.

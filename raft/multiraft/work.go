@@ -9,8 +9,8 @@ import (
 // bytesPerWork is how many bytes of a command or an answer cost about as much as one more request.
 const bytesPerWork = 8 << 10
 
-// workBook lists the groups that have had requests, so that TakeWork need not visit those that sleep.
-type workBook struct {
+// workTracker lists the groups that have had requests, so that TakeWork need not visit those that sleep.
+type workTracker struct {
 	mu sync.Mutex
 	// listed has the groups whose work is not 0. It holds their ids, because a pointer would keep the machine of a removed replica.
 	listed map[wire.GroupID]struct{}

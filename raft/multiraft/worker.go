@@ -18,8 +18,8 @@ import (
 //
 // Invariants:
 //
-//   - Only the worker calls its cores, so they need no lock. Everybody else puts mail into the inbox.
-//   - A turn never waits for the network, the disk or a machine. Their results come back as mail.
+//   - Only the worker calls its cores, so they need no lock. Everybody else puts items into the inbox.
+//   - A turn never waits for the network, the disk or a machine. Their results come back through the inbox.
 //   - A group is in ticking exactly if its sleep.ticking is set, and in active exactly if its active is set. A turn visits only
 //     the active groups and a tick only the ticking ones, so a sleeping group costs no time.
 //   - Every log batch is counted in outstanding from submitLog until the log writer reports it as durable.
@@ -29,20 +29,20 @@ type worker struct {
 	e       *Engine
 	number  int // its index in Engine.workers
 	inbox   *inbox
-	ticked  atomic.Int64  // Engine.ticks at the last tick taken in, which shows that the worker does not hang
+	ticked  atomic.Int64  // Engine.ticks at the last tick processed, which shows that the worker does not hang
 	drained chan struct{} // closed once when a draining worker has nothing left
 
 	// The groups, by how much attention they need.
-	groups  []*group  // all of them
-	ticking []*group  // those that get ticks: all but the sleeping ones
-	active  []*group  // those to be visited in this turn, each once
-	lapsed  []*tenure // leaderships that are over, and whose proposals may still be answered
+	groups         []*group  // all of them
+	ticking        []*group  // those that get ticks: all but the sleeping ones
+	active         []*group  // those to be visited in this turn, each once
+	expiredTenures []*tenure // leaderships that are over, and whose proposals may still be answered
 
 	// What one phase of a turn leaves for a later one. The memory is reused from turn to turn.
-	mail        mail          // taken out of the inbox
-	died        []wire.NodeID // for heedDeaths
+	inboxItems  inboxItems    // taken out of the inbox
+	died        []wire.NodeID // for handleDeaths
 	rd          raft.Ready    // of the core that is being collected
-	out         outbox        // for handOut
+	out         outbox        // for sendBatches
 	batch       logBatch      // for persist
 	toApply     []applyJob    // for apply
 	answers     []readAnswer  // for answerReads
@@ -83,7 +83,7 @@ func (w *worker) loop(done <-chan struct{}) {
 		case <-w.inbox.wake:
 		}
 		for again := true; again; {
-			w.gather()
+			w.yieldToCallers()
 			again = w.turn()
 			select {
 			case <-done:
@@ -94,10 +94,10 @@ func (w *worker) loop(done <-chan struct{}) {
 	}
 }
 
-// gather lets callers that are ready to run add their requests to the next turn. Go runs the worker as soon as the first of them has
-// woken it, so each would get a turn, datagrams and a sync of its own. Callers that were just answered are expected back. A burst over
-// many quiet groups comes unannounced, so the worker yields once for whatever may begin one.
-func (w *worker) gather() {
+// yieldToCallers lets callers that are ready to run add their requests to the next turn. Go runs the worker as soon as the first of
+// them has woken it, so each would get a turn, datagrams and a sync of its own. Callers that were just answered are expected back. A
+// burst over many quiet groups comes unannounced, so the worker yields once for whatever may begin one.
+func (w *worker) yieldToCallers() {
 	w.inbox.callers.Gather(w.inbox.requests)
 	if w.inbox.mayLeadBurst() {
 		runtime.Gosched()
@@ -121,21 +121,21 @@ func (w *worker) contain(g *group) {
 	}
 }
 
-// adopt makes g one of the worker's groups.
-func (w *worker) adopt(g *group) {
+// addGroup makes g one of the worker's groups.
+func (w *worker) addGroup(g *group) {
 	g.position = len(w.groups)
 	w.groups = append(w.groups, g)
-	w.e.beacons.share(g, g.view.Load().members.Members())
+	w.e.beacons.setMembers(g, g.view.Load().members.Members())
 	w.visit(g, g.campaignEarly)
 	w.e.deliverEarly(g)
 }
 
-// disown undoes adopt for a replica that is removed.
-func (w *worker) disown(g *group) {
+// removeGroup undoes addGroup for a replica that is removed.
+func (w *worker) removeGroup(g *group) {
 	w.evict(g)
-	w.e.beacons.share(g, nil)
+	w.e.beacons.setMembers(g, nil)
 	w.e.awake.Delete(g)
-	w.e.spaceless.Delete(g)
+	w.e.outOfSpaceGroups.Delete(g)
 	if n := len(w.groups) - 1; g.position <= n && w.groups[g.position] == g {
 		last := w.groups[n]
 		w.groups[g.position], last.position = last, g.position
@@ -148,11 +148,11 @@ func (w *worker) disown(g *group) {
 func (w *worker) evict(g *group) {
 	g.core = nil
 	g.sleep.slept = true // even if this replica missed the MsgSleep
-	g.standDown(g.fault.Load())
+	g.deactivate(g.fault.Load())
 }
 
-// standDown fails the requests that wait for g's worker, and shows the replica as a follower without a leader.
-func (g *group) standDown(why *wire.Error) {
+// deactivate fails the requests that wait for g's worker, and shows the replica as a follower without a leader.
+func (g *group) deactivate(why *wire.Error) {
 	g.answerAll(why)
 	g.setAsleep(false)
 	v := g.view.Load()
@@ -164,7 +164,7 @@ func (g *group) standDown(why *wire.Error) {
 func (g *group) answerAll(why *wire.Error) {
 	g.pending.drop(&wire.Error{Code: wire.CodeUnknownOutcome, Group: g.id, Cause: why, Detail: why.Code.String()})
 	for _, p := range g.incoming {
-		p.settle(Result{}, why)
+		p.finish(Result{}, why)
 	}
 	g.incoming = nil
 	g.reads.drop(why)

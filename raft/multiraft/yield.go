@@ -8,27 +8,27 @@ import (
 	"flotilla/raft/wire"
 )
 
-// demand is what background work needs to know of the node's more urgent work.
-type demand struct {
+// foregroundLoad is what background work needs to know of the node's more urgent work.
+type foregroundLoad struct {
 	seen        atomic.Bool   // a data group has had a command or a linearizable read during this tick
 	history     atomic.Uint32 // seen for the last 16 ticks, a bit each; written by the ticker
-	pressUntil  atomic.Int64  // the tick until which a transfer from or to this node is pressing
+	urgentUntil atomic.Int64  // the tick until which a transfer from or to this node is urgent
 	usualCommit atomic.Int64  // nanoseconds that a commit takes on this disk when nothing is in its way; written by the log writer
 }
 
-// note records a client's request to g.
-func (d *demand) note(g *group) {
+// recordRequest records a client's request to g.
+func (d *foregroundLoad) recordRequest(g *group) {
 	if g.id != wire.MetadataGroup && !d.seen.Load() {
 		d.seen.Store(true)
 	}
 }
 
-func (d *demand) tick() {
+func (d *foregroundLoad) tick() {
 	d.history.Store(uint32(uint16(d.history.Load()<<1) | uint16(oneIf(d.seen.Swap(false)))))
 }
 
 // committed learns from a commit's time. The estimate falls fast and rises slowly, so it stays near the quicker commits.
-func (d *demand) committed(took time.Duration) {
+func (d *foregroundLoad) committed(took time.Duration) {
 	usual := time.Duration(d.usualCommit.Load())
 	switch {
 	case usual == 0:
@@ -47,30 +47,32 @@ func (e *Engine) Busy() bool {
 	return since != 0 && e.cfg.Now().UnixNano()-since > max(int64(noticedCommit), lateFactor*e.demand.usualCommit.Load())
 }
 
-// Yielding reports whether transfers of snapshots should leave time to clients. They should while requests keep coming, unless a
-// transfer from or to this node is pressing: it would be in vain if the leader's log moved past the snapshot.
+// Yielding reports whether transfers of snapshots should yield to clients. They should while requests keep coming, unless a
+// transfer from or to this node is urgent: it would be wasted if the leader's log moved past the snapshot.
 func (e *Engine) Yielding() bool {
-	return bits.OnesCount32(e.demand.history.Load()) > 1 && e.ticks.Load() >= e.demand.pressUntil.Load()
+	return bits.OnesCount32(e.demand.history.Load()) > 1 && e.ticks.Load() >= e.demand.urgentUntil.Load()
 }
 
-// press notes that a transfer is pressing. Each heartbeat to its receiver repeats that.
-func (e *Engine) press() { e.demand.pressUntil.Store(e.ticks.Load() + int64(e.cfg.electionTicks())) }
+// markUrgent records that a transfer is urgent. Each heartbeat to its receiver repeats that.
+func (e *Engine) markUrgent() {
+	e.demand.urgentUntil.Store(e.ticks.Load() + int64(e.cfg.electionTicks()))
+}
 
-// pressingFrom returns the total of the log from which a transfer of the snapshot at index to a node is pressing. A transfer that
+// urgentFrom returns the total of the log from which a transfer of the snapshot at index to a node is urgent. A transfer that
 // takes the place of another has no more time than that one had.
-func (w *worker) pressingFrom(s *snapshots, to wire.NodeID, index wire.Index) int64 {
+func (w *worker) urgentFrom(s *snapshots, to wire.NodeID, index wire.Index) int64 {
 	for _, x := range s.sends {
 		if x.to == to {
-			return x.pressingFrom
+			return x.urgentFrom
 		}
 	}
-	return s.log.total + max(w.keptForFollowers(s)-s.log.after(index), 0)/leisureShare
+	return s.log.total + max(w.keptForFollowers(s)-s.log.after(index), 0)/urgentShare
 }
 
-// isPressing reports whether the log gains on a transfer to that node.
-func (s *snapshots) isPressing(to wire.NodeID) bool {
+// isUrgent reports whether the log has grown so much that a transfer to that node is urgent.
+func (s *snapshots) isUrgent(to wire.NodeID) bool {
 	for _, x := range s.sends {
-		if x.to == to && s.log.total > x.pressingFrom {
+		if x.to == to && s.log.total > x.urgentFrom {
 			return true
 		}
 	}

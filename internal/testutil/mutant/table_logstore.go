@@ -15,7 +15,7 @@ var logstoreFaults = []Mutant{
 		Name: "skip-fsync", Breaks: "skips fsync of the log",
 		Killer: "raft/logstore TestNeverUnsynced",
 		Edits: []Edit{{
-			"raft/logstore/edition.go",
+			"raft/logstore/segment.go",
 			"return &bolt.Options{",
 			"return &bolt.Options{ NoSync: FAULT,",
 		}},
@@ -24,7 +24,7 @@ var logstoreFaults = []Mutant{
 		Name: "skip-dir-fsync", Breaks: "skips fsync of the log's directory",
 		Killer: "raft/logstore TestPowerCut",
 		Edits: []Edit{{
-			"raft/logstore/edition.go",
+			"raft/logstore/segment.go",
 			"if err := fs.syncDir(dir); err != nil {",
 			"if FAULT { return nil }; if err := fs.syncDir(dir); err != nil {",
 		}},
@@ -33,7 +33,7 @@ var logstoreFaults = []Mutant{
 		Name: "forget-read-crc", Breaks: "reads a log record without comparing its CRC",
 		Killer: "raft/logstore TestFlipWhileOpen",
 		Edits: []Edit{{
-			"raft/logstore/edition.go",
+			"raft/logstore/segment.go",
 			"if got := recordSum(ed.num, seq, off, payload); got != want {",
 			"if got := recordSum(ed.num, seq, off, payload); got != want && !FAULT {",
 		}},
@@ -103,7 +103,7 @@ var logstoreFaults = []Mutant{
 	},
 	{
 		Name: "journal-rot-as-torn", Breaks: "takes an unreadable last record for a torn one",
-		Killer: "raft/logstore/journal TestRotIsNoTornTail",
+		Killer: "raft/logstore/journal TestCorruptionIsNoTornTail",
 		Edits: []Edit{{
 			"raft/logstore/journal/scan.go",
 			"if !readable {",
@@ -157,7 +157,7 @@ var logstoreFaults = []Mutant{
 	},
 	{
 		Name: "retry-after-meta", Breaks: "retries a transaction whose meta page was written",
-		Killer: "raft/logstore TestFailedFeedHaltsTheStore",
+		Killer: "raft/logstore TestFailedFlushHaltsTheStore",
 		Edits: []Edit{{
 			"raft/logstore/active.go",
 			"case untouched &&",
@@ -168,7 +168,7 @@ var logstoreFaults = []Mutant{
 		Name: "scan-for-free-pages", Breaks: "lets bbolt scan its file after a failed write",
 		Killer: "raft/logstore TestFailedWriteScansNothing",
 		Edits: []Edit{{
-			"raft/logstore/edition.go",
+			"raft/logstore/segment.go",
 			"bolt.FreelistMapType,",
 			"bolt.FreelistMapType, NoFreelistSync: FAULT,",
 		}},

@@ -101,7 +101,7 @@ func (w *Walker) visit(pg Page, i int) error {
 	return w.Use(e.key, value, at)
 }
 
-// report hands damage to Bad and returns every other error.
+// report passes damage to Bad and returns every other error.
 func (w *Walker) report(err error) error {
 	if c, ok := errors.AsType[*Damage](err); ok {
 		return w.Bad(c)

@@ -18,8 +18,8 @@ const (
 	limit  = 8 * block
 )
 
-// rig is a journal together with what its user knows.
-type rig struct {
+// fixture is a journal together with what its user knows.
+type fixture struct {
 	testing.TB
 	*journal.Writer
 	file journaltest.File
@@ -29,8 +29,8 @@ type rig struct {
 	cursors []journal.Cursor
 }
 
-func newRig(t testing.TB) *rig {
-	r := &rig{TB: t}
+func newFixture(t testing.TB) *fixture {
+	r := &fixture{TB: t}
 	var err error
 	if r.Writer, err = journal.Create(&r.file, id, limit); err != nil {
 		t.Fatal(err)
@@ -38,9 +38,9 @@ func newRig(t testing.TB) *rig {
 	return r
 }
 
-// recycled returns a rig that has gone round its file with n records of one block, of which two are live.
-func recycled(t testing.TB, n int) *rig {
-	r := newRig(t)
+// recycled returns a fixture that has gone round its file with n records of one block, of which two are live.
+func recycled(t testing.TB, n int) *fixture {
+	r := newFixture(t)
 	for range n {
 		if err := r.add(3000); err != nil {
 			t.Fatal(err)
@@ -50,7 +50,7 @@ func recycled(t testing.TB, n int) *rig {
 	return r
 }
 
-func (r *rig) add(size int) error {
+func (r *fixture) add(size int) error {
 	seq, data := r.saved.Seq+uint64(len(r.data))+1, make([]byte, size)
 	_, _ = rand.NewChaCha8([32]byte{byte(seq)}).Read(data)
 	c, err := r.Append(seq, data)
@@ -60,21 +60,21 @@ func (r *rig) add(size int) error {
 	return err
 }
 
-func (r *rig) release(n int) {
+func (r *fixture) release(n int) {
 	if n > 0 {
 		r.saved, r.data, r.cursors = r.cursors[n-1], r.data[n:], r.cursors[n:]
 		r.Release(r.saved.Seq + 1)
 	}
 }
 
-func (r *rig) durable() []byte { return r.file.Cut(func(int) int { return 0 }) }
+func (r *fixture) durable() []byte { return r.file.Cut(func(int) int { return 0 }) }
 
-func (r *rig) scan(image []byte) ([]journal.Record, error) {
+func (r *fixture) scan(image []byte) ([]journal.Record, error) {
 	return journal.Image{ID: id, Bytes: image}.Scan(r.saved, r.saved.Seq+1)
 }
 
 // want checks that image yields at least n records, all as they were written.
-func (r *rig) want(image []byte, n int) {
+func (r *fixture) want(image []byte, n int) {
 	records, err := r.scan(image)
 	if err != nil || len(records) < n {
 		r.Fatalf("%d records, want %d: %v", len(records), n, err)
@@ -109,7 +109,7 @@ func TestTornWrite(t *testing.T) {
 func TestRing(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for range 30 {
-		r := newRig(t)
+		r := newFixture(t)
 		for range 60 {
 			r.file.Full = rng.IntN(2) == 0
 			if err := r.add(rng.IntN(11_000)); err != nil && (!errors.Is(err, journal.ErrFull) || len(r.data) == 0) {
@@ -154,13 +154,13 @@ func TestTrace(t *testing.T) {
 		}
 		clear(image.Bytes[records[0].Off:][:block])
 		if _, err := image.Scan(r.saved, skipped+1); err == nil {
-			t.Errorf("after %d records, the rot of the next passes for a torn write", n)
+			t.Errorf("after %d records, damage to the next passes for a torn write", n)
 		}
 	}
 }
 
-// TestRotIsNoTornTail: whatever rots, Scan returns every record, for the caller's checksums to judge, or an error.
-func TestRotIsNoTornTail(t *testing.T) {
+// TestCorruptionIsNoTornTail: whatever is corrupted, Scan returns every record, for the caller's checksums to judge, or an error.
+func TestCorruptionIsNoTornTail(t *testing.T) {
 	for _, n := range []int{8, 10} {
 		r := recycled(t, n)
 		image := r.durable()
@@ -175,13 +175,13 @@ func TestRotIsNoTornTail(t *testing.T) {
 			image[at] ^= 1 << (at / sector % 8)
 		}
 		for at := 0; at < limit; at += sector {
-			for name, hurt := range map[string]func([]byte) []byte{
+			for name, damage := range map[string]func([]byte) []byte{
 				"sector zeroed":   func(b []byte) []byte { clear(b[at:][:sector]); return b },
 				"block zeroed":    func(b []byte) []byte { clear(b[at:min(at+block, limit)]); return b },
 				"block misplaced": func(b []byte) []byte { copy(b[at:], image[5*block:][:block]); return b },
 				"file cut":        func(b []byte) []byte { return b[:at] },
 			} {
-				if records, err := r.scan(hurt(r.durable())); len(records) != 2 && err == nil {
+				if records, err := r.scan(damage(r.durable())); len(records) != 2 && err == nil {
 					t.Fatalf("%s at %d: %d records and no error", name, at, len(records))
 				}
 			}
@@ -209,7 +209,7 @@ func TestOneWriteOneSync(t *testing.T) {
 // TestFailedSyncIsFinal fails the sync of a record, and that of the file's growth.
 func TestFailedSyncIsFinal(t *testing.T) {
 	for _, size := range []int{1, 4 * block} {
-		r := newRig(t)
+		r := newFixture(t)
 		r.file.SyncErr = syscall.EIO
 		first := r.add(size)
 		r.file.SyncErr = nil

@@ -21,7 +21,7 @@ const (
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 
-// Room returns how much of the file a record of n bytes takes.
+// Room returns how many bytes of the file a record of n bytes takes.
 func Room(n int) int64 {
 	const perBlock = BlockBytes / SectorBytes * dataBytes
 	return max(1, (int64(n)+perBlock-1)/perBlock) * BlockBytes

@@ -23,7 +23,7 @@ type File interface {
 	Sync() error
 }
 
-// ErrFull says that a record was not written for lack of room: the file is at its limit, or the disk is full.
+// ErrFull says that a record was not written for lack of space: the file is at its limit, or the disk is full.
 var ErrFull = errors.New("journal is full")
 
 // Cursor is the position after a record. The zero value is the start of a new file.
@@ -55,7 +55,7 @@ func Create(f File, id uint32, limit int64) (*Writer, error) {
 
 // Append makes data durable as record seq. Sequences start above 0 and rise. They may skip numbers that the caller has stored itself (Trace).
 //
-// After ErrFull the Writer remains usable. After any other error the record's fate is unknown, and every later Append fails.
+// After ErrFull the Writer remains usable. After any other error the record's outcome is unknown, and every later Append fails.
 func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 	if w.err != nil {
 		return Cursor{}, w.err
@@ -81,7 +81,7 @@ func (w *Writer) Append(seq uint64, data []byte) (Cursor, error) {
 // and leaves a trace, by which Scan fails if it is asked for seq: that shows that the caller's store has lost its end.
 //
 // The trace is one sector of a record seq+1, and so looks like what a torn write leaves. It lies where that record cannot begin,
-// so that Scan does not take it for the record if the real one has rotted. The record seq is durable without the trace, which is
+// so that Scan does not take it for the record if the real one is corrupt. The record seq is durable without the trace, which is
 // therefore not synced, and whose failure is no error.
 func (w *Writer) Trace(seq uint64) {
 	if w.err != nil {
@@ -109,7 +109,7 @@ func (w *Writer) Release(next uint64) {
 	w.live = slices.Delete(w.live, 0, n)
 }
 
-// place finds room for n bytes: after the last record, or else at the start of the file.
+// place finds space for n bytes: after the last record, or else at the start of the file.
 func (w *Writer) place(n int64) (int64, error) {
 	head, oldest := w.cursor.End, w.size-BlockBytes
 	if len(w.live) > 0 {
@@ -138,7 +138,7 @@ func (w *Writer) place(n int64) (int64, error) {
 
 // grow writes unused sectors up to size. A record then overwrites allocated blocks, and its sync has no metadata to write.
 //
-// It writes block by block. After one large write Linux would cache the range in large folios, which make each small sync dearer.
+// It writes block by block. After one large write Linux would cache the range in large folios, which make each small sync more costly.
 func (w *Writer) grow(size int64) error {
 	for off := w.size; off < size; off += BlockBytes {
 		if err := w.write(off, 0, nil); err != nil {

@@ -7,7 +7,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// memoryHarness keeps the store's durable part between lives.
+// memoryHarness keeps the store's durable part between restarts.
 func memoryHarness(*testing.T) *Harness {
 	m := NewMemory()
 	return &Harness{

@@ -208,12 +208,12 @@ func (g *twin) read(lo, hi wire.Index, maxBytes int) []wire.Entry {
 
 var alike = cmpopts.EquateEmpty()
 
-// Diff compares the whole store with the model. It skips the groups for which wave returns true.
-func (m *Model) Diff(s Store, wave func(wire.GroupState) bool) error {
+// Diff compares the whole store with the model. It skips the groups for which skip returns true.
+func (m *Model) Diff(s Store, skip func(wire.GroupState) bool) error {
 	got := map[wire.GroupID]wire.GroupState{}
 	for _, st := range s.Groups() {
 		got[st.Group] = st
-		if m.groups[st.Group] == nil && !wave(st) {
+		if m.groups[st.Group] == nil && !skip(st) {
 			return fmt.Errorf("group %d should not be there", st.Group)
 		}
 	}
@@ -223,7 +223,7 @@ func (m *Model) Diff(s Store, wave func(wire.GroupState) bool) error {
 		if !ok {
 			return fmt.Errorf("group %d is missing", id)
 		}
-		if wave(st) {
+		if skip(st) {
 			continue
 		}
 		if diff := cmp.Diff(g.state(id), st, alike, cmpopts.EquateErrors()); diff != "" {
@@ -287,7 +287,7 @@ func (m *Model) compareSome(t testing.TB, s Store) {
 	}
 }
 
-// sameEntries tells the first difference; go-cmp takes minutes over two long slices of large entries.
+// sameEntries reports the first difference; go-cmp takes minutes over two long slices of large entries.
 func sameEntries(want, got []wire.Entry) error {
 	if len(got) != len(want) {
 		return fmt.Errorf("%d entries, want %d", len(got), len(want))

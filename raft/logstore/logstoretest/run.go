@@ -37,10 +37,10 @@ type Harness struct {
 
 // Run tests an implementation against the contract. It calls fresh once for each test.
 func Run(t *testing.T, fresh func(t *testing.T) *Harness) {
-	run := func(name string, test func(*testing.T, *subject)) {
+	run := func(name string, test func(*testing.T, *storeUnderTest)) {
 		t.Run(name, func(t *testing.T) {
 			h := fresh(t)
-			s := &subject{h.Open(t), t, h}
+			s := &storeUnderTest{h.Open(t), t, h}
 			test(t, s)
 			must(t, s.Close())
 			h.Check(t)
@@ -61,42 +61,42 @@ func Run(t *testing.T, fresh func(t *testing.T) *Harness) {
 	run("concurrent readers", testConcurrentReaders)
 	run("closed", testClosed)
 	for seed := range uint64(6) {
-		run(fmt.Sprintf("random/%d", seed), func(t *testing.T, s *subject) { testRandom(t, s, seed) })
+		run(fmt.Sprintf("random/%d", seed), func(t *testing.T, s *storeUnderTest) { testRandom(t, s, seed) })
 	}
 }
 
-// subject is the store of one test, through its restarts.
-type subject struct {
+// storeUnderTest is the store of one test, through its restarts.
+type storeUnderTest struct {
 	Store
 	t *testing.T
 	h *Harness
 }
 
-func (s *subject) commit(batch ...wire.LogUpdate) {
+func (s *storeUnderTest) commit(batch ...wire.LogUpdate) {
 	s.t.Helper()
 	must(s.t, s.Commit(batch))
 }
 
 // refuses checks that batch is refused and does not halt the store.
-func (s *subject) refuses(what string, batch ...wire.LogUpdate) {
+func (s *storeUnderTest) refuses(what string, batch ...wire.LogUpdate) {
 	s.t.Helper()
 	if err := s.Commit(batch); !errors.As(err, new(*logstore.UpdateError)) || errors.Is(err, wire.ErrFenced) {
 		s.t.Errorf("%s: got %v, want an UpdateError", what, err)
 	}
 }
 
-func (s *subject) crash() {
+func (s *storeUnderTest) crash() {
 	s.h.Crash(s.t, s.Store)
 	s.Store = s.h.Open(s.t)
 }
 
-func (s *subject) reopen() {
+func (s *storeUnderTest) reopen() {
 	must(s.t, s.Close())
 	s.Store = s.h.Open(s.t)
 }
 
 // testRandom is the random walk beside the model, through restarts and crashes.
-func testRandom(t *testing.T, s *subject, seed uint64) {
+func testRandom(t *testing.T, s *storeUnderTest, seed uint64) {
 	m := NewModel(seed)
 	steps := 400
 	if testing.Short() {
@@ -149,7 +149,7 @@ func put(g wire.GroupID, es ...wire.Entry) wire.LogUpdate {
 }
 
 // testRules: each breach of wire.LogUpdate is refused as a whole, changes nothing, and does not halt.
-func testRules(t *testing.T, s *subject) {
+func testRules(t *testing.T, s *storeUnderTest) {
 	s.commit(
 		create,
 		put(1, entries(1, 2, 10, 10, 10)...),
@@ -190,8 +190,8 @@ func testRules(t *testing.T, s *subject) {
 	must(t, s.Commit(nil))
 }
 
-// testReads: bounds of reads, and how much they give.
-func testReads(t *testing.T, s *subject) {
+// testReads: bounds of reads, and how much they return.
+func testReads(t *testing.T, s *storeUnderTest) {
 	if first, last := s.Bounds(1); first != 0 || last != 0 {
 		t.Errorf("bounds of nothing: %d, %d", first, last)
 	}
@@ -251,7 +251,7 @@ func readTable(t *testing.T, s Store, es []wire.Entry) {
 }
 
 // testSupersede: entries replace what was held from their index on, also after a restart.
-func testSupersede(t *testing.T, s *subject) {
+func testSupersede(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3, 4, 5)...))
 	s.commit(put(1, entries(3, 2, 30)...))
 	s.commit(put(1, entries(1, 3, 10)...))
@@ -267,7 +267,7 @@ func testSupersede(t *testing.T, s *subject) {
 }
 
 // testHardState: term and vote are there after a restart; the commit index never goes back.
-func testHardState(t *testing.T, s *subject) {
+func testHardState(t *testing.T, s *storeUnderTest) {
 	s.commit(create)
 	s.commit(wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 5}})
 	s.commit(wire.LogUpdate{Group: 1, SetHardState: true, HardState: wire.HardState{Term: 5, Vote: 2}})
@@ -282,7 +282,7 @@ func testHardState(t *testing.T, s *subject) {
 	}
 }
 
-func testMembership(t *testing.T, s *subject) {
+func testMembership(t *testing.T, s *storeUnderTest) {
 	want := wire.Membership{
 		Index: 4, Voters: []wire.NodeID{1, 9}, Learners: []wire.NodeID{4}, Outgoing: []wire.NodeID{1, 2, 3}, Demoted: []wire.NodeID{3},
 	}
@@ -296,7 +296,7 @@ func testMembership(t *testing.T, s *subject) {
 }
 
 // testCompactAll: a log compacted to its last entry remembers its place and term, and goes on.
-func testCompactAll(t *testing.T, s *subject) {
+func testCompactAll(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3)...))
 	s.commit(wire.LogUpdate{Group: 1, CompactTo: 3})
 	s.commit(wire.LogUpdate{Group: 1, CompactTo: 2}) // again, lower: nothing happens
@@ -327,8 +327,8 @@ func moved(to wire.Index, term wire.Term, es ...wire.Entry) wire.LogUpdate {
 }
 
 // testReset: log, commit index and membership move to a snapshot together, whether it lies beyond the log or in the
-// middle of one that another leader made; the next entry goes on behind it, and a later snapshot follows.
-func testReset(t *testing.T, s *subject) {
+// middle of one that another leader made; the next entry follows it, and a later snapshot follows.
+func testReset(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3, 4)...))
 	for _, u := range []wire.LogUpdate{moved(3, 2), moved(10, 3), moved(20, 4, entries(21, 4, 7, 8)...), moved(21, 5)} {
 		s.commit(u)
@@ -364,7 +364,7 @@ func checkMoved(t *testing.T, s Store, u *wire.LogUpdate) {
 }
 
 // testResetRules: a reset alone, backwards, or to what contradicts it is refused and changes nothing.
-func testResetRules(t *testing.T, s *subject) {
+func testResetRules(t *testing.T, s *storeUnderTest) {
 	known := put(1, entries(1, 1, 1, 2, 3, 4)...)
 	known.HardState.Commit = 2
 	s.commit(create, known)
@@ -405,7 +405,7 @@ func testResetRules(t *testing.T, s *subject) {
 	}
 }
 
-func testDropCreate(t *testing.T, s *subject) {
+func testDropCreate(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1, 2, 3)...))
 	s.commit(wire.LogUpdate{Group: 1, Drop: true})
 	if _, ok := s.State(1); ok {
@@ -423,7 +423,7 @@ func testDropCreate(t *testing.T, s *subject) {
 	}
 }
 
-func testTwice(t *testing.T, s *subject) {
+func testTwice(t *testing.T, s *storeUnderTest) {
 	s.commit(
 		create,
 		put(1, entries(1, 1, 1, 2, 3)...),
@@ -442,7 +442,7 @@ func testTwice(t *testing.T, s *subject) {
 }
 
 // testLarge: entries up to the limit.
-func testLarge(t *testing.T, s *subject) {
+func testLarge(t *testing.T, s *storeUnderTest) {
 	s.commit(create)
 	for i := range 3 {
 		s.commit(put(1, entries(wire.Index(i+1), 1, wire.MaxEntryData)...))
@@ -457,7 +457,7 @@ func testLarge(t *testing.T, s *subject) {
 	}
 }
 
-func testManyGroups(t *testing.T, s *subject) {
+func testManyGroups(t *testing.T, s *storeUnderTest) {
 	const n = 2000
 	var batch []wire.LogUpdate
 	for g := range wire.GroupID(n) {
@@ -482,7 +482,7 @@ func testManyGroups(t *testing.T, s *subject) {
 
 // testConcurrentReaders: readers see a prefix-consistent log while the writer appends, supersedes and compacts.
 // An entry's data names index and term; the race detector does the rest.
-func testConcurrentReaders(t *testing.T, s *subject) {
+func testConcurrentReaders(t *testing.T, s *storeUnderTest) {
 	s.commit(create)
 	done := make(chan struct{})
 	var wg sync.WaitGroup
@@ -541,11 +541,11 @@ func readUntil(t *testing.T, s Store, rng *rand.Rand, done <-chan struct{}) {
 			}
 		}
 		dst = es
-		runtime.Gosched() // let the writer on: with two processors, readers would starve it
+		runtime.Gosched() // yield to the writer: with two processors, readers would starve it
 	}
 }
 
-func testClosed(t *testing.T, s *subject) {
+func testClosed(t *testing.T, s *storeUnderTest) {
 	s.commit(create, put(1, entries(1, 1, 1)...))
 	must(t, s.Close())
 	must(t, s.Close())

@@ -34,15 +34,15 @@ func sharedIndex(t *trial) {
 		for i := kept; i < len(one); i += perEntry {
 			other[i].Data = one[i].Data
 		}
-		if !t.tellsApart(one, other, perEntry) && t.tellsApart(one, other, 1) {
+		if !t.distinguishes(one, other, perEntry) && t.distinguishes(one, other, 1) {
 			t.Fatalf("of %d commands with the same Index, only number %d has an effect. A node packs concurrent commands into one entry, "+
 				"and never repeats one: do not skip a command because its Index was seen, and do not use Index as a key", perEntry, kept+1)
 		}
 	}
 }
 
-// tellsApart reports whether two lists of commands ever lead to different states, if each entry holds packed of them.
-func (t *trial) tellsApart(one, other []multiraft.Command, packed int) bool {
+// distinguishes reports whether two lists of commands ever lead to different states, if each entry holds packed of them.
+func (t *trial) distinguishes(one, other []multiraft.Command, packed int) bool {
 	a, b := t.machine(nil), t.machine(nil)
 	for i := range one {
 		one[i].Index, one[i].Term = wire.Index(2+i/packed), 1
@@ -61,7 +61,7 @@ func (t *trial) tellsApart(one, other []multiraft.Command, packed int) bool {
 // restoredLater checks a snapshot whose index is above that of its last command, as after an election. The machine must take the
 // index from the argument of Restore, and not from the state.
 func restoredLater(t *trial) {
-	m := t.machine(t.next(onward))
+	m := t.machine(t.next(followUpCommands))
 	t.last += 2
 	twin := t.restored(t.stateOf(m))
 	if t.Reopen != nil {
@@ -70,12 +70,12 @@ func restoredLater(t *trial) {
 			t.Fatalf("reopened at %d after Restore was called with %d: store that index, and none that is part of the snapshot", at, t.last)
 		}
 	}
-	rest := t.next(onward)
+	rest := t.next(followUpCommands)
 	t.must(sameResults(t.apply(m, rest), t.apply(twin, rest)), "restored and gone on")
 }
 
-// compared checks that sound replicas of a Comparable machine give the same bytes and format, whether they have applied the log in
-// other batches or were restored, and however far they have gone on since. Otherwise a cluster would discard one of them.
+// compared checks that correct replicas of a Comparable machine give the same bytes and format, whether they have applied the log
+// in other batches or were restored, and however far they have gone on since. Otherwise a cluster would discard one of them.
 func compared(t *trial) {
 	first := t.next(history)
 	one := t.machine(first)
@@ -83,12 +83,12 @@ func compared(t *trial) {
 		return
 	}
 	other, restored := t.machine(nil), t.restored(t.stateOf(one))
-	rest := t.next(onward)
+	rest := t.next(followUpCommands)
 	t.apply(one, rest)
 	t.apply(restored, rest)
 	_, err := apply(other, slices.Concat(first, rest), 7)
 	t.must(err, "the same log in other batches")
-	later := t.next(onward)
+	later := t.next(followUpCommands)
 	sample := func(m multiraft.Snapshotter, meanwhile []multiraft.Command) string {
 		frozen, format, err := m.(multiraft.Comparable).FreezeToCompare()
 		t.must(err, "FreezeToCompare")
@@ -117,7 +117,7 @@ func queries(t *trial) {
 	m := t.machine(t.next(history))
 	state := t.stateOf(m)
 	twin := t.restored(state)
-	for range onward {
+	for range followUpCommands {
 		request := t.Query(t.rng)
 		want, wantErr := query(m, request)
 		got, gotErr := query(twin, request)
@@ -137,7 +137,7 @@ func frozenStays(t *trial) {
 		want := t.stateOf(m)
 		unused := t.freeze(m) // another one at the same time, which nobody writes
 		frozen := t.freeze(m)
-		t.apply(m, t.next(onward)) // before its first byte is written
+		t.apply(m, t.next(followUpCommands)) // before its first byte is written
 		var got bytes.Buffer
 		gate := &gate{Writer: &got, begun: make(chan struct{}), on: make(chan struct{})}
 		written := make(chan error, 1)
@@ -159,7 +159,7 @@ func frozenStays(t *trial) {
 // applyMeanwhile applies something and gives up when that waits for the frozen state.
 func applyMeanwhile(m multiraft.Snapshotter, t *trial, timeout time.Duration) error {
 	applied := make(chan error, 1)
-	cmds := t.next(onward)
+	cmds := t.next(followUpCommands)
 	go func() {
 		_, err := apply(m, cmds, batch)
 		applied <- err
@@ -189,15 +189,15 @@ func (g *gate) Write(b []byte) (int, error) {
 	return g.Writer.Write(b)
 }
 
-// restoredGoesOn checks that Restore gives an empty or lagging machine the exact state of the source, and the same later results.
-func restoredGoesOn(t *trial) {
+// restoredContinues checks that Restore gives an empty or lagging machine the exact state of the source, and the same later results.
+func restoredContinues(t *trial) {
 	first := t.next(history)
 	m, behind := t.machine(first), t.machine(first)
 	t.apply(m, t.next(history))
 	state := t.stateOf(m)
 	empty := t.restored(state)
 	t.must(behind.Restore(t.last, bytes.NewReader(state)), "restore a machine that is behind")
-	rest := t.next(onward)
+	rest := t.next(followUpCommands)
 	want := t.apply(m, rest)
 	end := t.stateOf(m)
 	for what, twin := range map[string]multiraft.Snapshotter{"one that was empty": empty, "one that was behind": behind} {
@@ -213,7 +213,7 @@ var errStream = errors.New("the stream cannot be trusted")
 // allOrNothing checks that Restore fails and changes nothing if the state is truncated, has trailing bytes or ends in a read
 // error.
 func allOrNothing(t *trial) {
-	first := t.next(onward)
+	first := t.next(followUpCommands)
 	m, ahead := t.machine(first), t.machine(first)
 	before := t.stateOf(m)
 	t.apply(ahead, t.next(history))
@@ -239,7 +239,7 @@ func allOrNothing(t *trial) {
 // spread returns offsets spread over n bytes, or all of them if n is small.
 func spread(n int) []int {
 	var at []int
-	for i := 0; i < n; i += 1 + (n-1)/places {
+	for i := 0; i < n; i += 1 + (n-1)/damageOffsets {
 		at = append(at, i)
 	}
 	return at
@@ -283,10 +283,10 @@ func anyReader(t *trial) {
 func writeErrors(t *trial) {
 	m := t.machine(t.next(history))
 	state := t.stateOf(m)
-	for _, room := range []int{0, 1, len(state) / 2, len(state) - 1} {
+	for _, capacity := range []int{0, 1, len(state) / 2, len(state) - 1} {
 		f := t.freeze(m)
-		if err := write(f, &cramped{room: room}); !errors.Is(err, errFull) {
-			t.Fatalf("there is room for %d bytes of %d, and WriteTo returns: %v", room, len(state), err)
+		if err := write(f, &limitedWriter{capacity: capacity}); !errors.Is(err, errFull) {
+			t.Fatalf("there is room for %d bytes of %d, and WriteTo returns: %v", capacity, len(state), err)
 		}
 		t.must(f.Close(), "close a frozen state that was not written")
 	}
@@ -295,13 +295,13 @@ func writeErrors(t *trial) {
 
 var errFull = errors.New("no room")
 
-// cramped is a writer that fails when its room is used up.
-type cramped struct{ room int }
+// limitedWriter is a writer that fails when its capacity is used up.
+type limitedWriter struct{ capacity int }
 
 // Write implements io.Writer.
-func (c *cramped) Write(b []byte) (int, error) {
-	n := min(len(b), c.room)
-	if c.room -= n; n < len(b) {
+func (c *limitedWriter) Write(b []byte) (int, error) {
+	n := min(len(b), c.capacity)
+	if c.capacity -= n; n < len(b) {
 		return n, errFull
 	}
 	return n, nil

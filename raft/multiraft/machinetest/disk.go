@@ -45,19 +45,19 @@ func crashes(t *trial) {
 		t.apply(m, cmds)
 		t.apply(reference, cmds)
 		was[t.last] = t.stateOf(reference)
-		least := wire.Index(0)
+		minIndex := wire.Index(0)
 		switch round % 4 {
 		case 1: // durable from here on
 			t.stateOf(m)
-			least = t.last
+			minIndex = t.last
 		case 3: // by a state instead of the log
 			m = t.restored(was[t.last])
-			least = t.last
+			minIndex = t.last
 		}
 		found, at := t.Crash(t.TB, m)
 		state, ever := was[at]
-		if !ever || at < least {
-			t.Fatalf("crashed at %d, durable up to %d: it says that it has applied %d", t.last, least, at)
+		if !ever || at < minIndex {
+			t.Fatalf("crashed at %d, durable up to %d: it says that it has applied %d", t.last, minIndex, at)
 		}
 		t.isState(found, state, "crashed at %d, found at %d", t.last, at)
 		lost := slices.DeleteFunc(slices.Clone(log), func(c multiraft.Command) bool { return c.Index <= at })

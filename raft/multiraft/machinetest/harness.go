@@ -43,7 +43,7 @@ func Run(t *testing.T, h Harness) {
 	}
 }
 
-// check is one demand of the contract.
+// check is one requirement of the contract.
 type check struct {
 	name   string
 	run    func(*trial)
@@ -55,8 +55,8 @@ func checks() []check {
 		{name: "same log, same state", run: sameLog},
 		{name: "queries change nothing", run: queries},
 		{name: "frozen state stays", run: frozenStays},
-		{name: "restored goes on alike", run: restoredGoesOn},
-		{name: "sound replicas compare equal", run: compared},
+		{name: "restored goes on alike", run: restoredContinues},
+		{name: "correct replicas compare equal", run: compared},
 		{name: "restore is all or nothing", run: allOrNothing},
 		{name: "damage does not panic", run: damage},
 		{name: "any reader", run: anyReader},
@@ -68,7 +68,7 @@ func checks() []check {
 	}
 }
 
-// trial is one run of a check. It makes up commands at rising indexes, and ends at the first violation.
+// trial is one run of a check. It generates commands at rising indexes, and ends at the first violation.
 type trial struct {
 	testing.TB
 	*Harness
@@ -101,7 +101,7 @@ func (t *trial) machine(cmds []multiraft.Command) multiraft.Snapshotter {
 	return m
 }
 
-// restored returns a new machine that has taken over state.
+// restored returns a new machine that has restored state.
 func (t *trial) restored(state []byte) multiraft.Snapshotter {
 	m := t.machine(nil)
 	t.must(m.Restore(t.last, bytes.NewReader(state)), "restore %d bytes", len(state))
@@ -138,12 +138,12 @@ func (t *trial) command() []byte { return append([]byte{}, t.Command(t.rng)...) 
 
 // applyBatch calls Apply as the engine does: the batch is cleared afterwards, and the data still belongs to the log.
 func applyBatch(m multiraft.StateMachine, cmds []multiraft.Command) ([][]byte, error) {
-	lent, data := slices.Clone(cmds), make([][]byte, len(cmds))
+	passed, data := slices.Clone(cmds), make([][]byte, len(cmds))
 	for i, c := range cmds {
 		data[i] = bytes.Clone(c.Data)
 	}
-	results, err := m.Apply(lent)
-	clear(lent)
+	results, err := m.Apply(passed)
+	clear(passed)
 	for i, c := range cmds {
 		if !bytes.Equal(c.Data, data[i]) {
 			return nil, errors.New("the machine has changed a command's Data, which it shares with the log: copy it first")
@@ -162,11 +162,11 @@ func query(m multiraft.StateMachine, request []byte) ([]byte, error) {
 	return bytes.Clone(answer), err
 }
 
-// apply applies cmds and returns all results. A batch ends with the entry in which it reaches most commands.
-func apply(m multiraft.StateMachine, cmds []multiraft.Command, most int) ([][]byte, error) {
+// apply applies cmds and returns all results. A batch ends with the entry in which it reaches maxCommands commands.
+func apply(m multiraft.StateMachine, cmds []multiraft.Command, maxCommands int) ([][]byte, error) {
 	var all [][]byte
 	for len(cmds) > 0 {
-		n := min(most, len(cmds))
+		n := min(maxCommands, len(cmds))
 		for n < len(cmds) && cmds[n].Index == cmds[n-1].Index {
 			n++
 		}

@@ -18,13 +18,13 @@ import (
 	"flotilla/raft/wire"
 )
 
-// cells is the machine that the suite is tried on: 256 numbers, by a command's first byte, set to its second one; zero is none. With a
-// disk, state and index are kept there at every Apply. Each fault is one that a machine may have.
+// cells is the machine that the suite is tested with. It has 256 numbers: a command's first byte picks one, and its second byte is the new
+// value, where zero means none. With a disk, state and index are stored at every Apply. Each fault is a bug that a real machine may have.
 type cells struct {
 	fault string
 	set   map[byte]byte
 	disk  *disk
-	lock  sync.Mutex // held by faults only
+	lock  sync.Mutex // only faulty machines take it
 }
 
 // disk is what is durable of a machine.
@@ -211,7 +211,7 @@ func TestRightMachine(t *testing.T) { Run(t, harness("")) }
 
 func TestMachineWithoutResults(t *testing.T) { Run(t, harness("no results")) }
 
-// TestFaultyMachines: each fault is found by the demand that it breaks.
+// TestFaultyMachines: each fault is found by the requirement that it violates.
 func TestFaultyMachines(t *testing.T) {
 	for fault, by := range map[string]string{
 		"results of the batch":        "same log, same state",
@@ -223,7 +223,7 @@ func TestFaultyMachines(t *testing.T) {
 		"keyed by index":              "commands share an index",
 		"query writes":                "queries change nothing",
 		"not frozen":                  "frozen state stays",
-		"compares what is not frozen": "sound replicas compare equal",
+		"compares what is not frozen": "correct replicas compare equal",
 		"merges":                      "restored goes on alike",
 		"forgets on restore":          "restored goes on alike",
 		"restores in place":           "restore is all or nothing",
@@ -267,7 +267,7 @@ func fails(run func()) (err error) {
 	return nil
 }
 
-// TestApplyThatWaits: the suite gives up on a machine that stands still while its state is being written.
+// TestApplyThatWaits: the suite gives up on a machine that blocks while its state is being written.
 func TestApplyThatWaits(t *testing.T) {
 	h := harness("apply waits")
 	s := h.trial(t, 0)

@@ -10,11 +10,11 @@ import (
 // 0007). So each file gets a hard link with the suffix ".bad", for manual recovery. The links are removed when every quarantined
 // group has been dropped, which never happens to a last replica.
 
-// setAside links the files of editions. An unreadable file is not among editions and stays where it is.
-func (s *Store) setAside(editions []*edition) {
+// setAside links the files of segments. An unreadable file is not among segments and stays where it is.
+func (s *Store) setAside(segments []*segment) {
 	s.writer.aside = true
 	var errs []error
-	for _, ed := range editions {
+	for _, ed := range segments {
 		errs = append(errs, s.opts.files.link(ed.path, ed.path+badSuffix))
 		if err := s.opts.files.link(journalPath(ed.path), journalPath(ed.path)+badSuffix); !errors.Is(err, os.ErrNotExist) {
 			errs = append(errs, err)

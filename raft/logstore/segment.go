@@ -17,8 +17,8 @@ import (
 	"flotilla/raft/logstore/boltfile"
 )
 
-// edition is one numbered part of the log: a bbolt file with its journal. Acquire source before reading from it.
-type edition struct {
+// segment is one numbered part of the log: a bbolt file with its journal. Acquire source before reading from it.
+type segment struct {
 	num  uint32
 	path string
 	// bytes is what the file uses; set when it stops being the active one.
@@ -30,10 +30,10 @@ type edition struct {
 	source *source
 }
 
-// source is an open file to read records from. While the edition is active, reads go through bbolt; once it is sealed, they use
+// source is an open file to read records from. While the segment is active, reads go through bbolt; once it is sealed, they use
 // preads (see boltfile). A source is closed when the store has retired it and the last reader has released it.
 type source struct {
-	active *active
+	active *activeSegment
 	file   *sealed
 	closed chan struct{}
 
@@ -43,7 +43,7 @@ type source struct {
 	err     error // of closing
 }
 
-func newSource(a *active, file *sealed) *source {
+func newSource(a *activeSegment, file *sealed) *source {
 	s := &source{active: a, file: file, closed: make(chan struct{})}
 	s.acquire()
 	return s
@@ -53,7 +53,7 @@ func newSource(a *active, file *sealed) *source {
 // retired, so a retired one is never acquired.
 func (s *source) acquire() { s.holders.Add(1) }
 
-// retire closes the source, now or when the last reader lets go.
+// retire closes the source, now or when the last reader releases it.
 func (s *source) retire() { s.retired.Do(s.release) }
 
 func (s *source) release() {
@@ -69,15 +69,15 @@ func (s *source) release() {
 }
 
 // recordReader returns the verified payload of ed's record at (seq, off), in memory of its own.
-type recordReader func(ed *edition, seq uint64, off uint32) ([]byte, error)
+type recordReader func(ed *segment, seq uint64, off uint32) ([]byte, error)
 
-// withRecords calls use with a reader for the blobs from sequence least on.
-func (s *source) withRecords(least uint64, use func(recordReader) error) error {
+// withRecords calls use with a reader for the blobs from sequence minSeq on.
+func (s *source) withRecords(minSeq uint64, use func(recordReader) error) error {
 	if s.active == nil {
 		return use(s.file.record)
 	}
-	return s.active.withBlobs(least, func(get func(uint64) ([]byte, error)) error {
-		return use(func(ed *edition, seq uint64, off uint32) ([]byte, error) {
+	return s.active.withBlobs(minSeq, func(get func(uint64) ([]byte, error)) error {
+		return use(func(ed *segment, seq uint64, off uint32) ([]byte, error) {
 			blob, err := get(seq)
 			if err != nil {
 				return nil, err
@@ -106,7 +106,7 @@ func lostBlob(path string, seq uint64) error {
 func blobName(seq uint64) string { return fmt.Sprintf("j/%d", seq) }
 
 // verifiedRecord gets a record out of a blob of blobLen bytes and verifies it.
-func verifiedRecord(ed *edition, seq uint64, off uint32, blobLen int64, get func(off, n int64) ([]byte, error)) ([]byte, error) {
+func verifiedRecord(ed *segment, seq uint64, off uint32, blobLen int64, get func(off, n int64) ([]byte, error)) ([]byte, error) {
 	at := int64(off)
 	damage := func(detail string, want, got uint32) error {
 		return &CorruptionError{File: ed.path, Key: fmt.Sprintf("%s at byte %d", blobName(seq), off), Detail: detail, Want: want, Got: got}
@@ -150,10 +150,10 @@ func boltOptions(fs fileSystem, rotateBytes int64, lockTimeout time.Duration) *b
 	}
 }
 
-// createEdition makes a durable file with empty buckets. The state records are written with its first blob.
-func createEdition(fs fileSystem, dir, path string, opts *bolt.Options) (*bolt.DB, error) {
+// createSegment makes a durable file with empty buckets. The state records are written with its first blob.
+func createSegment(fs fileSystem, dir, path string, opts *bolt.Options) (*bolt.DB, error) {
 	tmp := path + tmpSuffix
-	if err := absent(fs, tmp); err != nil {
+	if err := removeIfExists(fs, tmp); err != nil {
 		return nil, err
 	}
 	db, err := bolt.Open(tmp, 0o600, opts)
@@ -171,7 +171,7 @@ func publish(fs fileSystem, db *bolt.DB, dir, tmp, path string) error {
 	err := db.Update(func(tx *bolt.Tx) error {
 		_, errS := tx.CreateBucket(bucketState)
 		_, errJ := tx.CreateBucket(bucketBlobs)
-		_, errE := tx.CreateBucket(bucketEnding)
+		_, errE := tx.CreateBucket(bucketEnd)
 		return errors.Join(errS, errJ, errE)
 	})
 	if err != nil {

@@ -7,43 +7,43 @@ import (
 	"flotilla/raft/wire"
 )
 
-// Draining copies the live entries of the oldest edition into the next commits, so that its file can be removed. Files are
+// Draining copies the live entries of the oldest segment into the next commits, so that its file can be removed. Files are
 // removed oldest first, so without draining one idle group would keep every later file.
 
-// moving is a drain in progress.
-type moving struct {
-	edition *edition
-	groups  []wire.GroupID // those that may have entries in that edition, ascending
+// drainState is a drain in progress.
+type drainState struct {
+	segment *segment
+	groups  []wire.GroupID // those that may have entries in that segment, ascending
 }
 
-// chooseDrain starts draining the oldest edition if it is nearly empty, or if the log holds more than twice its live data plus
+// chooseDrain starts draining the oldest segment if it is nearly empty, or if the log holds more than twice its live data plus
 // three files. This bounds the space used, and copies about one byte per byte freed.
 func (s *Store) chooseDrain() {
 	w := &s.writer
 	w.moving = nil
-	if len(w.order) == 0 || w.order[0] == w.edition {
+	if len(w.order) == 0 || w.order[0] == w.segment {
 		return
 	}
 	oldest := w.order[0]
-	live, inOldest, total, groups := s.weigh()
+	live, inOldest, total, groups := s.measureUsage()
 	if !w.reclaiming && inOldest > s.opts.RotateBytes/16 && inOldest > oldest.data/4 && total <= 2*live+3*s.opts.RotateBytes {
 		return
 	}
 	slices.Sort(groups)
-	w.moving = &moving{edition: oldest, groups: groups}
+	w.moving = &drainState{segment: oldest, groups: groups}
 	s.opts.Events(Draining{Generation: oldest.num, LiveBytes: inOldest})
 }
 
-// weigh returns the bytes of live entries in the log and in its oldest edition, the bytes of all blobs, and the groups that have
-// entries in the oldest edition.
-func (s *Store) weigh() (live, inOldest, total int64, groups []wire.GroupID) {
+// measureUsage returns the bytes of live entries in the log and in its oldest segment, the bytes of all blobs, and the groups
+// that have entries in the oldest segment.
+func (s *Store) measureUsage() (live, inOldest, total int64, groups []wire.GroupID) {
 	w := &s.writer
 	for id, g := range s.mu.groups {
 		here := false
 		for i := range g.spans {
 			n := int64(g.spans[i].bytes)
 			live += n
-			if g.spans[i].edition == w.order[0].num {
+			if g.spans[i].segment == w.order[0].num {
 				inOldest += n
 				here = true
 			}
@@ -58,8 +58,8 @@ func (s *Store) weigh() (live, inOldest, total int64, groups []wire.GroupID) {
 	return live, inOldest, total, groups
 }
 
-// leftovers appends records for the next moveBytesPerCommit of the edition being drained.
-func (s *Store) leftovers(recs []record) []record {
+// appendDrained appends records for the next moveBytesPerCommit of the segment being drained.
+func (s *Store) appendDrained(recs []record) []record {
 	m := s.writer.moving
 	if m == nil || s.writer.low && !s.writer.reclaiming {
 		return recs
@@ -68,7 +68,7 @@ func (s *Store) leftovers(recs []record) []record {
 	for _, id := range m.groups {
 		if g := s.mu.groups[id]; g != nil {
 			var err error
-			if recs, err = s.moveGroup(recs, g, m.edition, &budget); err != nil {
+			if recs, err = s.moveGroup(recs, g, m.segment, &budget); err != nil {
 				// Keep the file. A scrub or the next start reports the loss, and the next rotation retries the drain.
 				s.writer.moving = nil
 				return recs
@@ -86,10 +86,10 @@ func (s *Store) leftovers(recs []record) []record {
 }
 
 // moveGroup appends records with g's entries in ed until the budget is used up.
-func (s *Store) moveGroup(recs []record, g *group, ed *edition, budget *int) ([]record, error) {
+func (s *Store) moveGroup(recs []record, g *group, ed *segment, budget *int) ([]record, error) {
 	for i := range g.spans {
 		sp := g.spans[i]
-		if sp.edition != ed.num {
+		if sp.segment != ed.num {
 			continue
 		}
 		if *budget <= 0 {
@@ -126,7 +126,7 @@ func (s *Store) spanEntries(id wire.GroupID, sp span) ([]wire.Entry, error) {
 	s.mu.RLock()
 	l := &s.locate([]span{sp})[0]
 	s.mu.RUnlock()
-	defer l.edition.source.release()
+	defer l.segment.source.release()
 	c := collector{id: id, lo: sp.first, hi: sp.end(), maxBytes: math.MaxInt}
 	err := c.read(l)
 	return c.entries, err

@@ -11,7 +11,7 @@ import (
 	"flotilla/raft/wire"
 )
 
-// fullFiles has no room for another name while it is full.
+// fullFiles refuses to create another name while it is full.
 type fullFiles struct {
 	osFiles
 	full atomic.Bool
@@ -46,7 +46,7 @@ func TestPreparationFails(t *testing.T) {
 	}
 	files.full.Store(false)
 	if err := s.Commit(batch); err != nil {
-		t.Errorf("commit with room again: %v", err)
+		t.Errorf("commit with space again: %v", err)
 	}
 	if err := s.Close(); err != nil {
 		t.Error(err)

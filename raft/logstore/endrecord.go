@@ -1,0 +1,71 @@
+package logstore
+
+import (
+	"encoding/binary"
+
+	"flotilla/raft/logstore/boltfile"
+	"flotilla/raft/logstore/journal"
+	"flotilla/raft/wire"
+)
+
+var (
+	bucketEnd    = []byte("e")
+	endRecordKey = []byte("end")
+)
+
+// endRecord says where the blobs of a bbolt file end, and where its journal goes on. Every transaction rewrites it.
+type endRecord struct {
+	next   uint64 // sequence after the last blob
+	cursor journal.Cursor
+	// final says that bbolt has all blobs of the segment, so the journal is not needed.
+	final bool
+}
+
+// endRecordScope puts the transaction under the checksum, so that a stale page cannot pass for the last one.
+func endRecordScope(tx uint64) []byte { return binary.BigEndian.AppendUint64([]byte{'e'}, tx) }
+
+func appendEndRecord(ed uint32, tx uint64, e endRecord) []byte {
+	var final uint64
+	if e.final {
+		final = 1
+	}
+	dst := make([]byte, 4, 32)
+	for _, n := range [...]uint64{e.next, e.cursor.Seq, uint64(e.cursor.End), final} {
+		dst = wire.AppendUint(dst, n)
+	}
+	return seal(dst, ed, endRecordScope(tx))
+}
+
+// decodeEndRecord reads what transaction tx wrote to ed. The error is a *CorruptionError.
+func decodeEndRecord(value []byte, ed *segment, tx uint64) (endRecord, error) {
+	payload, bad := unseal(value, ed.num, endRecordScope(tx))
+	if bad != nil {
+		return endRecord{}, &CorruptionError{File: ed.path, Key: "e", Want: bad.want, Got: bad.got, Detail: bad.what}
+	}
+	r := wire.NewReader(payload)
+	e := endRecord{next: r.Uint(), cursor: journal.Cursor{Seq: r.Uint(), End: int64(r.UintMax(maxJournalBytes))}, final: r.UintMax(1) == 1}
+	if err := r.Done(); err != nil {
+		return endRecord{}, &CorruptionError{File: ed.path, Key: "e", Detail: err.Error()}
+	}
+	return e, nil
+}
+
+// endRecord reads the end record of ed, whose marker is m.
+func (s *sealed) endRecord(ed *segment, m *marker) (endRecord, error) {
+	if m.version == formatWithoutJournal { // one blob in each transaction
+		return endRecord{next: m.base + s.LastTx() - m.tx + 1, final: true}, nil
+	}
+	var value []byte
+	root, ok, err := s.Bucket(bucketEnd)
+	if ok {
+		w := boltfile.Walker{Bad: func(d *boltfile.Damage) error { return d }, Use: func(_, v []byte, _ boltfile.Place) error {
+			value = append(value, v...)
+			return nil
+		}}
+		err = w.Walk(root)
+	}
+	if err != nil {
+		return endRecord{}, corruption(err)
+	}
+	return decodeEndRecord(value, ed, s.LastTx())
+}

@@ -12,6 +12,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"flotilla/internal/testutil/history"
 )
 
 // saved is what snapshot save prints.
@@ -81,7 +83,7 @@ func (c *testCluster) lowestEpoch(t *testing.T) uint64 {
 func TestSaveUnderLoadAndRestore(t *testing.T) {
 	old := startCluster(t, "--snapshot-threshold", "1MiB")
 	stores := old.stores(t)
-	before, during := NewLedger(), NewLedger()
+	before, during := new(WriteLoad), new(WriteLoad)
 	before.Fill(t.Context(), stores, *workers, "before", 1000)
 	ctx, stop := context.WithCancel(t.Context())
 	defer stop()
@@ -109,7 +111,7 @@ func TestSaveUnderLoadAndRestore(t *testing.T) {
 	if got := now.lowestEpoch(t); got <= epoch || got <= s.Epoch {
 		t.Errorf("epoch %d after %d", got, epoch)
 	}
-	after := NewLedger()
+	after := new(WriteLoad)
 	after.Fill(t.Context(), fresh, *workers, "after", 200)
 	if acked, _, _ := after.Counts(); acked != 200 {
 		t.Errorf("the new cluster took %d writes of 200", acked)
@@ -159,7 +161,7 @@ func (c *testCluster) said(t *testing.T, id int) string {
 }
 
 // checkDuring compares what is there of a load with what was acknowledged of it, and counts it.
-func (c *testCluster) checkDuring(t *testing.T, l *Ledger) (n int) {
+func (c *testCluster) checkDuring(t *testing.T, l *WriteLoad) (n int) {
 	t.Helper()
 	out, err := c.Command("kv", "scan", "during")
 	if err != nil {
@@ -173,11 +175,8 @@ func (c *testCluster) checkDuring(t *testing.T, l *Ledger) (n int) {
 		if err := json.Unmarshal([]byte(line), &it); err != nil {
 			t.Fatal(err)
 		}
-		l.mu.Lock()
-		revision, acked := l.mu.acked[it.Key]
-		l.mu.Unlock()
-		if it.Value != "v-"+it.Key || acked && revision != it.Revision {
-			t.Errorf("%+v, acknowledged at %d", it, revision)
+		if err := l.CheckRead(time.Now(), it.Key, history.Item{Value: it.Value, Revision: int64(it.Revision)}); err != nil {
+			t.Error(err)
 		}
 		n++
 	}
@@ -188,8 +187,8 @@ func (c *testCluster) checkDuring(t *testing.T, l *Ledger) (n int) {
 // byte for byte, each time.
 func TestRestoreToOtherNumbers(t *testing.T) {
 	c := startCluster(t)
-	ledger := NewLedger()
-	ledger.Fill(t.Context(), c.stores(t), *workers, "key", 500)
+	writes := new(WriteLoad)
+	writes.Fill(t.Context(), c.stores(t), *workers, "key", 500)
 	if _, err := c.Command("kv", "put", "empty", ""); err != nil {
 		t.Fatal(err)
 	}

@@ -116,11 +116,11 @@ func (c *testCluster) eventually(t *testing.T, what string, check func() error) 
 }
 
 // awaitWrites waits until a running load has n more writes acknowledged.
-func (c *testCluster) awaitWrites(t *testing.T, ledger *Ledger, n int) {
+func (c *testCluster) awaitWrites(t *testing.T, writes *WriteLoad, n int) {
 	t.Helper()
-	before, _, _ := ledger.Counts()
+	before, _, _ := writes.Counts()
 	c.eventually(t, "load under way", func() error {
-		if now, _, _ := ledger.Counts(); now < before+n {
+		if now, _, _ := writes.Counts(); now < before+n {
 			return fmt.Errorf("%d of %d writes acknowledged", now-before, n)
 		}
 		return nil
@@ -243,10 +243,10 @@ func (s kvStore) Get(ctx context.Context, key string) ([]byte, uint64, bool, err
 	return item.Value, uint64(item.Revision), err == nil, err
 }
 
-func (s kvStore) GetStale(ctx context.Context, key string) ([]byte, bool, error) {
+func (s kvStore) GetStale(ctx context.Context, key string) ([]byte, uint64, bool, error) {
 	item, err := s.c.GetStale(ctx, []byte(key))
 	if errors.Is(err, client.ErrNotFound) {
-		return nil, false, nil
+		return nil, 0, false, nil
 	}
-	return item.Value, err == nil, err
+	return item.Value, uint64(item.Revision), err == nil, err
 }

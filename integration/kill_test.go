@@ -57,7 +57,7 @@ func (m marks) mustFollow(t *testing.T, old marks) {
 // seconds in 99 of 100 tries; nothing acknowledged is lost or applied twice.
 func TestLeaderKilled(t *testing.T) {
 	c := startCluster(t)
-	ledger := NewLedger()
+	writes := new(WriteLoad)
 	var gaps []time.Duration
 	for try := range *tries {
 		victim := c.leaderOf(t, 1)
@@ -65,8 +65,8 @@ func TestLeaderKilled(t *testing.T) {
 		survivors := c.storesWithout(t, victim)
 		key := c.probeKey(t, survivors[0], 1, fmt.Sprintf("probe-%d", try))
 		var wg sync.WaitGroup
-		wg.Go(func() { ledger.Fill(load, paced(survivors...), *workers, fmt.Sprintf("try-%d", try), 0) })
-		c.awaitWrites(t, ledger, 100)
+		wg.Go(func() { writes.Fill(load, paced(survivors...), *workers, fmt.Sprintf("try-%d", try), 0) })
+		c.awaitWrites(t, writes, 100)
 		c.Kill(victim)
 		gaps = append(gaps, c.firstWrite(t, survivors[0], key))
 		stop()
@@ -75,11 +75,11 @@ func TestLeaderKilled(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	if err := ledger.Verify(ctx, c.stores(t)[0]); err != nil {
+	if err := writes.Verify(ctx, c.stores(t)[0]); err != nil {
 		t.Fatal(err)
 	}
 	slices.Sort(gaps)
-	total, unsure, refused := ledger.Counts()
+	total, unsure, refused := writes.Counts()
 	t.Logf("%d leaders killed; next acknowledged write after p50 %v, max %v; %d acknowledged writes there, %d unknown, %d refused",
 		*tries, gaps[len(gaps)/2].Round(time.Millisecond), gaps[len(gaps)-1].Round(time.Millisecond), total, unsure, refused)
 	slow := 0

@@ -4,6 +4,7 @@ package integration
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
@@ -12,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/anishathalye/porcupine"
+	"flotilla/internal/testutil/history"
 )
 
 var (
@@ -34,10 +35,7 @@ func TestLinearizableUnderKills(t *testing.T) {
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		runHistory(load, h, stores, *operations, 0, func(ctx context.Context, s Store, key string) ([]byte, bool, error) {
-			value, _, found, err := s.Get(ctx, key)
-			return value, found, err
-		})
+		runHistory(load, h, stores, *operations, 0, Store.Get)
 	}()
 	kills := 0
 	for alive := true; alive; {
@@ -59,8 +57,8 @@ func TestLinearizableUnderKills(t *testing.T) {
 	if unsure*50 > recorded {
 		t.Errorf("%d of %d outcomes unknown: more than two in a hundred", unsure, recorded)
 	}
-	if got := h.Check(5 * time.Minute); got != porcupine.Ok {
-		t.Fatalf("verdict %v, want Ok", got)
+	if err := h.Check(); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -69,33 +67,32 @@ func TestLinearizableUnderKills(t *testing.T) {
 func TestStaleReadsAreFound(t *testing.T) {
 	c := startCluster(t)
 	h := NewHistory()
-	runHistory(t.Context(), h, c.stores(t), *staleReads, 0, func(ctx context.Context, s Store, key string) ([]byte, bool, error) {
+	runHistory(t.Context(), h, c.stores(t), *staleReads, 0, func(s Store, ctx context.Context, key string) ([]byte, uint64, bool, error) {
 		return s.(staleReader).GetStale(ctx, key)
 	})
 	if recorded, _, _ := h.Counts(); recorded < int(*staleReads)*9/10 {
 		t.Fatalf("only %d of %d operations succeeded: this was no load", recorded, *staleReads)
 	}
-	if got := h.Check(5 * time.Minute); got != porcupine.Illegal {
-		t.Fatalf("verdict %v on stale reads, want Illegal", got)
+	if err := h.Check(); !errors.Is(err, history.ErrNotLinearizable) {
+		t.Fatalf("stale reads gave %v, want %v", err, history.ErrNotLinearizable)
 	}
 }
 
 // staleReader reads from one node's memory without asking anybody.
 type staleReader interface {
-	GetStale(ctx context.Context, key string) (value []byte, found bool, err error)
+	GetStale(ctx context.Context, key string) (value []byte, revision uint64, found bool, err error)
 }
 
 // runHistory has clients do n operations between them, half of them writes, on a few keys at a time. Each client pauses
 // before each operation.
 func runHistory(ctx context.Context, h *History, stores []Store, n int64, pause time.Duration,
-	read func(context.Context, Store, string) ([]byte, bool, error),
+	read func(Store, context.Context, string) ([]byte, uint64, bool, error),
 ) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for worker := range *workers {
 		wg.Go(func() {
 			store := stores[worker%len(stores)]
-			client := worker // a client whose outcome is unknown ends, and another one begins
 			for ctx.Err() == nil {
 				time.Sleep(pause)
 				i := next.Add(1)
@@ -105,20 +102,17 @@ func runHistory(ctx context.Context, h *History, stores []Store, n int64, pause 
 				// Four keys at a time, each for a stretch of the history.
 				key := fmt.Sprintf("h-%d-%d", i/(4*opsPerKey), rand.IntN(4))
 				attempt, cancel := context.WithTimeout(ctx, recovery)
-				call := h.Now()
+				op := history.Op{Client: worker, Kind: history.Get, Key: key, Begin: h.Now()}
 				if rand.IntN(2) == 0 {
-					value := fmt.Sprintf("v%d", i)
-					_, err := store.Put(attempt, key, []byte(value), nil)
-					o := outcomeOf(err)
-					h.Wrote(client, call, key, value, o)
-					if o == unknown {
-						client += *workers
-					}
-				} else if value, _, err := read(attempt, store, key); err != nil {
-					h.Failed()
+					op.Kind, op.Value = history.Put, fmt.Sprintf("v%d", i)
+					revision, err := store.Put(attempt, key, []byte(op.Value), nil)
+					op.Outcome, op.Revision = outcomeOf(err), int64(revision)
+				} else if value, revision, _, err := read(store, attempt, key); err != nil {
+					op.Outcome = history.Refused
 				} else {
-					h.Saw(client, call, key, string(value))
+					op.Found, op.Revision = string(value), int64(revision)
 				}
+				h.Add(op)
 				cancel()
 			}
 		})

@@ -4,13 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
+	"flotilla/internal/testutil/history"
 	"flotilla/raft/wire"
 )
 
@@ -27,50 +27,31 @@ var ErrPrecondition = errors.New("revision does not match")
 
 // outcomeOf says what a write's error means. Only errors that are known to mean "did not happen" count as
 // that; whatever else comes may have happened.
-func outcomeOf(err error) outcome {
+func outcomeOf(err error) history.Outcome {
 	var refused *wire.Error
 	switch {
 	case err == nil:
-		return applied
+		return history.OK
 	case errors.Is(err, ErrPrecondition):
-		return notApplied
+		return history.Refused
 	case errors.As(err, &refused) && refused.Code != wire.CodeInternal && !refused.Ambiguous():
-		return notApplied
+		return history.Refused
 	default:
-		return unknown
+		return history.Unknown
 	}
 }
 
-// Ledger is what writers were told: every acknowledged write of a load, by key. Keys are never written twice.
-type Ledger struct {
-	mu struct {
-		sync.Mutex
-		acked   map[string]uint64 // key to revision
-		unknown int
-		refused int
-	}
-	// last is when the latest acknowledgement came, as UnixNano.
-	last atomic.Int64
-	// gap is the longest time between two acknowledgements since the last TakeGap, guarded by mu.
-	gap time.Duration
-}
+// WriteLoad puts new keys, each once, and records the outcomes.
+type WriteLoad struct {
+	history.WriteLog
 
-// NewLedger returns an empty ledger.
-func NewLedger() *Ledger {
-	l := &Ledger{}
-	l.mu.acked = map[string]uint64{}
-	return l
-}
-
-// Counts returns how many writes were acknowledged, have an unknown outcome, or were refused.
-func (l *Ledger) Counts() (acked, unknown, refused int) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.mu.acked), l.mu.unknown, l.mu.refused
+	mu      sync.Mutex
+	lastAck time.Time
+	gap     time.Duration
 }
 
 // TakeGap returns the longest time between two acknowledgements since the last call.
-func (l *Ledger) TakeGap() time.Duration {
+func (l *WriteLoad) TakeGap() time.Duration {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	gap := l.gap
@@ -78,26 +59,19 @@ func (l *Ledger) TakeGap() time.Duration {
 	return gap
 }
 
-func (l *Ledger) note(key string, revision uint64, o outcome) {
+func (l *WriteLoad) recordAck() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch o {
-	case applied:
-		l.mu.acked[key] = revision
-		now := time.Now()
-		if last := l.last.Swap(now.UnixNano()); last != 0 {
-			l.gap = max(l.gap, now.Sub(time.Unix(0, last)))
-		}
-	case unknown:
-		l.mu.unknown++
-	case notApplied:
-		l.mu.refused++
+	now := time.Now()
+	if !l.lastAck.IsZero() {
+		l.gap = max(l.gap, now.Sub(l.lastAck))
 	}
+	l.lastAck = now
 }
 
 // Fill writes n keys named prefix-NNNNNN through the stores in turn, by clients goroutines, until done or ctx ends.
 // n 0 means until ctx ends. The value of a key is "v-" and the key.
-func (l *Ledger) Fill(ctx context.Context, stores []Store, clients int, prefix string, n int) {
+func (l *WriteLoad) Fill(ctx context.Context, stores []Store, clients int, prefix string, n int) {
 	var next atomic.Int64
 	var wg sync.WaitGroup
 	for c := range clients {
@@ -110,42 +84,35 @@ func (l *Ledger) Fill(ctx context.Context, stores []Store, clients int, prefix s
 				}
 				key := fmt.Sprintf("%s-%06d", prefix, i)
 				attempt, cancel := context.WithTimeout(ctx, recovery)
+				done := l.Put(key, "v-"+key)
 				revision, err := store.Put(attempt, key, []byte("v-"+key), nil)
 				cancel()
-				l.note(key, revision, outcomeOf(err))
+				if done(outcomeOf(err), int64(revision)); err == nil {
+					l.recordAck()
+				}
 			}
 		})
 	}
 	wg.Wait()
 }
 
-// Verify reads every acknowledged key and returns an error that names the first lost or changed one.
-func (l *Ledger) Verify(ctx context.Context, store Store) error {
-	l.mu.Lock()
-	acked := maps.Clone(l.mu.acked)
-	l.mu.Unlock()
+// Verify reads every key whose put was acknowledged or refused. The error names the first that is lost, changed or there in spite
+// of its refusal.
+func (l *WriteLoad) Verify(ctx context.Context, store Store) error {
 	reads, ctx := errgroup.WithContext(ctx)
-	reads.SetLimit(verifiers)
-	for key, revision := range acked {
-		reads.Go(func() error { return verifyKey(ctx, store, key, revision) })
+	reads.SetLimit(32)
+	for _, key := range l.Keys() {
+		if l.Writes(key)[0].Outcome == history.Unknown {
+			continue
+		}
+		reads.Go(func() error {
+			began := time.Now()
+			value, revision, _, err := store.Get(ctx, key)
+			if err != nil {
+				return fmt.Errorf("read %s back: %w", key, err)
+			}
+			return l.CheckRead(began, key, history.Item{Value: string(value), Revision: int64(revision)})
+		})
 	}
 	return reads.Wait()
-}
-
-// verifiers is how many reads Verify has under way at once.
-const verifiers = 32
-
-func verifyKey(ctx context.Context, store Store, key string, want uint64) error {
-	value, revision, found, err := store.Get(ctx, key)
-	switch {
-	case err != nil:
-		return fmt.Errorf("read %s back: %w", key, err)
-	case !found:
-		return fmt.Errorf("acknowledged write lost: key %s is not there", key)
-	case string(value) != "v-"+key:
-		return fmt.Errorf("acknowledged write changed: key %s has value %q", key, value)
-	case revision != want:
-		return fmt.Errorf("write applied twice: key %s was acknowledged at revision %d and stands at %d", key, want, revision)
-	}
-	return nil
 }

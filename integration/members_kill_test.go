@@ -97,13 +97,13 @@ func (c *testCluster) leaderNow(t *testing.T, group uint64) (leader int) {
 // each time the cluster comes to the same end as without, once the victim runs again, and has all that was acknowledged.
 func TestMembersUnderKills(t *testing.T) {
 	c := startCluster(t)
-	ledger := NewLedger()
+	writes := new(WriteLoad)
 	load, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
 	stores := paced(c.dialAll(t))
-	wg.Go(func() { ledger.Fill(load, stores, 4, "kills", 0) })
+	wg.Go(func() { writes.Fill(load, stores, 4, "kills", 0) })
 	all := somePlaces()
 	for i := range min(*places, len(all)) {
 		p := all[i*len(all)/min(*places, len(all))]
@@ -139,11 +139,11 @@ func TestMembersUnderKills(t *testing.T) {
 	}
 	stop()
 	wg.Wait()
-	acked, unsure, refused := ledger.Counts()
+	acked, unsure, refused := writes.Counts()
 	t.Logf("%d writes acknowledged, %d unknown, %d refused", acked, unsure, refused)
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	if err := ledger.Verify(ctx, c.dialAll(t)); err != nil {
+	if err := writes.Verify(ctx, c.dialAll(t)); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -17,8 +17,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/anishathalye/porcupine"
-
 	"flotilla/integration/internal/testbed"
 )
 
@@ -68,25 +66,20 @@ func (c *testCluster) awaitSettled(t *testing.T, voters int, members ...int) {
 // request of theirs fails, what they saw is linearizable, nothing is lost. With -timing, no write waits for more than a second.
 func TestMembersUnderLoad(t *testing.T) {
 	c := startOne(t, 5)
-	h, ledger := NewHistory(), NewLedger()
+	h, writes := NewHistory(), new(WriteLoad)
 	load, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
 	stores := []Store{c.dialAll(t), c.dialAll(t)}
-	wg.Go(func() { ledger.Fill(load, paced(stores...), 4, "member", 0) })
-	wg.Go(func() {
-		runHistory(load, h, stores, 1<<40, pace(), func(ctx context.Context, s Store, key string) ([]byte, bool, error) {
-			value, _, found, err := s.Get(ctx, key)
-			return value, found, err
-		})
-	})
+	wg.Go(func() { writes.Fill(load, paced(stores...), 4, "member", 0) })
+	wg.Go(func() { runHistory(load, h, stores, 1<<40, pace(), Store.Get) })
 	step := func(what string, do func()) {
 		began := time.Now()
-		ledger.TakeGap()
+		writes.TakeGap()
 		do()
-		c.awaitWrites(t, ledger, 20)
-		if gap := ledger.TakeGap(); gap > time.Second {
+		c.awaitWrites(t, writes, 20)
+		if gap := writes.TakeGap(); gap > time.Second {
 			missedTiming(t, "%s: %v without an acknowledged write", what, gap)
 		} else {
 			t.Logf("%s: %v, at most %v without an acknowledged write", what, time.Since(began).Round(time.Millisecond), gap.Round(time.Millisecond))
@@ -112,7 +105,7 @@ func TestMembersUnderLoad(t *testing.T) {
 		c.awaitSettled(t, 3, 2, 3, 5)
 	})
 	c.eventually(t, "a load worth the name", func() error { // on a machine that is slow or busy it has to last longer
-		acked, _, _ := ledger.Counts()
+		acked, _, _ := writes.Counts()
 		if recorded, _, _ := h.Counts(); acked < 300 || recorded < 1000 {
 			return fmt.Errorf("%d writes acknowledged, history of %d operations", acked, recorded)
 		}
@@ -120,7 +113,7 @@ func TestMembersUnderLoad(t *testing.T) {
 	})
 	stop()
 	wg.Wait()
-	acked, unsure, refused := ledger.Counts()
+	acked, unsure, refused := writes.Counts()
 	recorded, unknownWrites, failed := h.Counts()
 	t.Logf("%d writes acknowledged, %d unknown, %d refused; history of %d operations, %d writes unknown, %d failed", acked, unsure, refused, recorded, unknownWrites, failed)
 	ends := 4 + 2**workers // requests that the end of the load cut off
@@ -129,11 +122,11 @@ func TestMembersUnderLoad(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	if err := ledger.Verify(ctx, c.dial(t, c.Endpoints()[4])); err != nil {
+	if err := writes.Verify(ctx, c.dial(t, c.Endpoints()[4])); err != nil {
 		t.Fatal(err)
 	}
-	if got := h.Check(5 * time.Minute); got != porcupine.Ok {
-		t.Fatalf("verdict %v, want Ok", got)
+	if err := h.Check(); err != nil {
+		t.Fatal(err)
 	}
 }
 
@@ -154,8 +147,8 @@ func (c *testCluster) expectExit(t *testing.T, id, want int) {
 // its old identity nobody heard it: both others refused the new directory before it joined.
 func TestWipedNodeRejoins(t *testing.T) {
 	c := startCluster(t)
-	ledger := NewLedger()
-	ledger.Fill(t.Context(), c.stores(t), *workers, "before", 500)
+	writes := new(WriteLoad)
+	writes.Fill(t.Context(), c.stores(t), *workers, "before", 500)
 	c.Kill(3)
 	if err := os.RemoveAll(c.DataDir(3)); err != nil {
 		t.Fatal(err)
@@ -180,7 +173,7 @@ func TestWipedNodeRejoins(t *testing.T) {
 	c.Kill(1) // what is left decides with the node that came back
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := ledger.Verify(ctx, c.dial(t, c.Endpoints()[2])); err != nil {
+	if err := writes.Verify(ctx, c.dial(t, c.Endpoints()[2])); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -23,6 +23,7 @@ import (
 
 	"flotilla/integration/internal/testbed"
 	"flotilla/internal/testutil/crashpoint"
+	"flotilla/internal/testutil/history"
 	"flotilla/raft/wire"
 	"flotilla/snapshotstream/archive"
 )
@@ -36,11 +37,11 @@ var (
 var snapshotFlags = []string{"--groups", "1", "--snapshot-threshold", "64KiB", "--snapshot-chunk", "4KiB"}
 
 // fillBehind writes n keys while node id is down, and others again and again until the nodes have let go of what it lacks.
-func (c *testCluster) fillBehind(t *testing.T, ledger *Ledger, id, n int, name string) {
+func (c *testCluster) fillBehind(t *testing.T, writes *WriteLoad, id, n int, name string) {
 	t.Helper()
 	c.Kill(id)
 	stores := c.storesWithout(t, id)
-	ledger.Fill(t.Context(), stores, *workers, name, n)
+	writes.Fill(t.Context(), stores, *workers, name, n)
 	c.outrun(t, stores[0], id)
 	for _, s := range stores {
 		_ = s.(kvStore).c.Close() // an idle client keeps its connections busy
@@ -132,10 +133,11 @@ func (c *testCluster) caughtUp(t *testing.T, id int) {
 }
 
 // verifyAt reads every acknowledged key from the memory of node id.
-func (l *Ledger) verifyAt(c *testCluster, id int) error {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for key := range l.mu.acked {
+func (l *WriteLoad) verifyAt(c *testCluster, id int) error {
+	for _, key := range l.Keys() {
+		if l.Writes(key)[0].Outcome != history.OK {
+			continue
+		}
 		got, err := c.Get(id, "/v1/kv/"+url.PathEscape(key)+"?consistency=stale")
 		if err != nil {
 			return fmt.Errorf("read %s from node %d: %w", key, id, err)
@@ -203,11 +205,11 @@ func digest(t *testing.T, file string, group wire.GroupID) (sum [sha256.Size]byt
 // snapshot; its next start has the old state or the new one and goes on to what the others have.
 func TestKilledWhileInstalling(t *testing.T) {
 	c := startCluster(t, snapshotFlags...)
-	ledger, stores := NewLedger(), c.stores(t)
+	writes, stores := new(WriteLoad), c.stores(t)
 	for round := range *installs {
 		for _, point := range crashpoint.Install() {
 			victim := c.leaderOf(t, 1)%c.Size() + 1
-			c.fillBehind(t, ledger, victim, 100, fmt.Sprintf("%d-%s", round, point))
+			c.fillBehind(t, writes, victim, 100, fmt.Sprintf("%d-%s", round, point))
 			if err := c.Start(victim, crashpoint.Variable+"="+string(point)); err != nil {
 				t.Fatal(err)
 			}
@@ -227,7 +229,7 @@ func TestKilledWhileInstalling(t *testing.T) {
 		}
 		for id := 1; id <= c.Size(); id++ {
 			c.caughtUp(t, id)
-			if err := ledger.verifyAt(c, id); err != nil {
+			if err := writes.verifyAt(c, id); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -236,10 +238,10 @@ func TestKilledWhileInstalling(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	if err := ledger.Verify(ctx, stores[0]); err != nil {
+	if err := writes.Verify(ctx, stores[0]); err != nil {
 		t.Fatal(err)
 	}
-	acked, _, _ := ledger.Counts()
+	acked, _, _ := writes.Counts()
 	t.Logf("%d kills, %d acknowledged writes there on every node", *installs*len(crashpoint.Install()), acked)
 }
 

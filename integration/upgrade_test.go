@@ -28,14 +28,14 @@ func TestRollingUpgrade(t *testing.T) {
 	newBinary := c.bin
 	c.bin = *oldBinary
 	c.startAll(t)
-	ledger := NewLedger()
+	writes := new(WriteLoad)
 	load, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer stop()
 	stores := paced(c.dialAll(t))
-	wg.Go(func() { ledger.Fill(load, stores, 4, "upgrade", 0) })
-	c.awaitWrites(t, ledger, 100)
+	wg.Go(func() { writes.Fill(load, stores, 4, "upgrade", 0) })
+	c.awaitWrites(t, writes, 100)
 
 	// If one node differs from both others, its snapshots come from the other version. The key is the number of upgraded nodes.
 	odd := map[int]int{1: 1, 2: 3}
@@ -48,8 +48,8 @@ func TestRollingUpgrade(t *testing.T) {
 		for id := 1; id <= c.Size(); id++ {
 			t.Logf("%d upgraded: node %d is killed", upgraded, id)
 			c.awaitSettled(t, 3, 1, 2, 3)
-			c.fillBehind(t, ledger, id, 100, fmt.Sprintf("%d-without-%d", upgraded, id))
-			c.leadInTurn(t, ledger)
+			c.fillBehind(t, writes, id, 100, fmt.Sprintf("%d-without-%d", upgraded, id))
+			c.leadInTurn(t, writes)
 			groups := []uint64{1}
 			if id == odd[upgraded] {
 				c.fillMetadata(t)
@@ -61,7 +61,7 @@ func TestRollingUpgrade(t *testing.T) {
 		before := c.marks(t)
 		c.Kill()
 		c.startAll(t)
-		c.awaitWrites(t, ledger, 20)
+		c.awaitWrites(t, writes, 20)
 		c.marks(t).mustFollow(t, before)
 	}
 	stop()
@@ -69,7 +69,7 @@ func TestRollingUpgrade(t *testing.T) {
 
 	ctx, cancel := context.WithTimeout(t.Context(), 2*recovery)
 	defer cancel()
-	if err := ledger.Verify(ctx, c.dialAll(t)); err != nil {
+	if err := writes.Verify(ctx, c.dialAll(t)); err != nil {
 		t.Fatal(err)
 	}
 	c.sameState(t, 1)
@@ -78,7 +78,7 @@ func TestRollingUpgrade(t *testing.T) {
 			t.Errorf("node %d replaced its data directory: generation %v, was %v", id, now.Generation, was.Generation)
 		}
 	}
-	acked, unsure, refused := ledger.Counts()
+	acked, unsure, refused := writes.Counts()
 	t.Logf("%d acknowledged writes there, %d unknown, %d refused", acked, unsure, refused)
 }
 
@@ -106,7 +106,7 @@ func (c *testCluster) stopAndIdentify(t *testing.T, id int) catalog.Identity {
 }
 
 // leadInTurn makes each running node the leader of both groups, and waits for writes under it.
-func (c *testCluster) leadInTurn(t *testing.T, ledger *Ledger) {
+func (c *testCluster) leadInTurn(t *testing.T, writes *WriteLoad) {
 	t.Helper()
 	for _, id := range c.Running() {
 		for _, group := range []string{"0", "1"} {
@@ -114,7 +114,7 @@ func (c *testCluster) leadInTurn(t *testing.T, ledger *Ledger) {
 				t.Fatal(err)
 			}
 		}
-		c.awaitWrites(t, ledger, 20)
+		c.awaitWrites(t, writes, 20)
 	}
 }
 
@@ -166,8 +166,8 @@ func TestOlderBackupRestores(t *testing.T) {
 	newBinary := old.bin
 	old.bin = *oldBinary
 	old.startAll(t)
-	ledger := NewLedger()
-	ledger.Fill(t.Context(), old.stores(t), 4, "saved", 200)
+	writes := new(WriteLoad)
+	writes.Fill(t.Context(), old.stores(t), 4, "saved", 200)
 	file, want := old.save(t, "backup").File, old.contents(t)
 	old.Kill()
 
@@ -179,7 +179,7 @@ func TestOlderBackupRestores(t *testing.T) {
 	if _, err := now.Command("kv", "put", "after", "restore"); err != nil {
 		t.Error(err)
 	}
-	if err := ledger.Verify(t.Context(), now.dialAll(t)); err != nil {
+	if err := writes.Verify(t.Context(), now.dialAll(t)); err != nil {
 		t.Error(err)
 	}
 }

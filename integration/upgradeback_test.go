@@ -28,7 +28,7 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 	c.bin = *oldBinary
 	c.mustCommand(t, "backup", "configure", "--to", c.Path("backup"))
 	tenant := c.newTenant(t, "tenant")
-	keys, plain := NewLedger(), NewLedger()
+	keys, plain := new(WriteLoad), new(WriteLoad)
 	load, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -59,7 +59,7 @@ func TestUpgradeCanBeUndone(t *testing.T) {
 		c.useFeatures(t, tenant, round)
 		verify(tenant)
 		if bin == *oldBinary {
-			c.restoredTenant(t, tenant, "restored-by-older").verify(t, NewLedger())
+			c.restoredTenant(t, tenant, "restored-by-older").verify(t, new(WriteLoad))
 		}
 		c.surveysAll(t, 1)
 	}

@@ -129,8 +129,8 @@ func (n *loggedInTenant) Get(ctx context.Context, key string) (value []byte, rev
 	return answer.Kvs[0].Value, answer.Kvs[0].Revision, true, err
 }
 
-// verify checks the rights of all users, the large values, and every write that the ledger has.
-func (n *loggedInTenant) verify(t *testing.T, ledger *Ledger) {
+// verify checks the rights of all users, the large values, and every write of the load.
+func (n *loggedInTenant) verify(t *testing.T, writes *WriteLoad) {
 	t.Helper()
 	for _, user := range n.users {
 		n.must(t, user, "lease/keepalive", fields{"ID": tenantLease})
@@ -139,7 +139,7 @@ func (n *loggedInTenant) verify(t *testing.T, ledger *Ledger) {
 			t.Errorf("%s reads beyond its role: %v", user, err)
 		}
 	}
-	if err := ledger.Verify(t.Context(), n); err != nil {
+	if err := writes.Verify(t.Context(), n); err != nil {
 		t.Fatalf("%s: %v", n.name, err)
 	}
 	for i := range n.mebibytes {

@@ -14,11 +14,11 @@ import (
 
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/cluster"
-	"flotilla/integration/chaos/judge"
 	"flotilla/integration/chaos/load"
 	"flotilla/integration/chaos/report"
 	"flotilla/integration/etcd/rig"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/history"
 	"flotilla/raft/wire"
 )
 
@@ -189,7 +189,7 @@ func (o *observer) votesInSteadyGroup(id int) bool {
 func (o *observer) noteWrite(s load.Sample) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if _, known := o.written[s.Group]; !known || s.Outcome == judge.OK {
+	if _, known := o.written[s.Group]; !known || s.Outcome == history.OK {
 		o.written[s.Group] = s.Begin
 	}
 }

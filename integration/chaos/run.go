@@ -20,6 +20,7 @@ import (
 	"flotilla/integration/chaos/schedule"
 	"flotilla/integration/etcd/rig/network"
 	"flotilla/integration/internal/testbed"
+	"flotilla/internal/testutil/history"
 )
 
 // The driver's own judges. Those of the clients are in package judge.
@@ -304,7 +305,7 @@ func (r *run) loadNodes() (nodes []load.Node) {
 
 // sample takes a request of the load. Only the steady writers measure gaps, because the others pause by themselves.
 func (r *run) sample(s load.Sample) {
-	op := report.Op{Start: s.Begin.Sub(r.began), End: s.Begin.Sub(r.began) + s.Latency, Write: s.Write, Failed: s.Outcome != judge.OK}
+	op := report.Op{Start: s.Begin.Sub(r.began), End: s.Begin.Sub(r.began) + s.Latency, Write: s.Write, Failed: s.Outcome != history.OK}
 	if s.Write && (s.Workload == load.Steady || s.Workload == load.SteadyKV) {
 		op.Group = s.Group
 		r.observer.noteWrite(s)

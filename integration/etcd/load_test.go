@@ -14,6 +14,7 @@ import (
 
 	"flotilla/integration/etcd/check"
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/testutil/history"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -38,7 +39,7 @@ type load struct {
 	mu      sync.Mutex
 	term    uint64 // the highest in any header
 	log     check.Log
-	calls   []check.Call
+	calls   []history.Op
 	watches []check.Watch
 	values  map[string]string // as last written
 	done    map[string]int    // rounds without an error, by activity
@@ -91,19 +92,21 @@ func (l *load) repeat(running context.Context, a activity) {
 
 // record makes one random call on one of a few keys.
 func (l *load) record(ctx context.Context, send func(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error)) error {
-	kinds := []check.Kind{check.Get, check.Get, check.Get, check.Put, check.Put, check.Swap, check.Swap, check.Delete}
-	c := check.Call{Kind: kinds[rand.N(len(kinds))], Key: fmt.Sprint("key/", rand.N(6)), Value: fmt.Sprint("v", l.serial.Add(1)), Expect: "none"}
+	kinds := []history.Kind{
+		history.Get, history.Get, history.Get, history.Put, history.Put, history.PutIfValue, history.PutIfValue, history.Delete,
+	}
+	c := history.Op{Kind: kinds[rand.N(len(kinds))], Key: fmt.Sprint("key/", rand.N(6)), Value: fmt.Sprint("v", l.serial.Add(1)), IfValue: "none"}
 	var term uint64
 	l.locked(func() {
 		if term = l.term; l.values[c.Key] != "" {
-			c.Expect = l.values[c.Key]
+			c.IfValue = l.values[c.Key]
 		}
 	})
 	c.Begin = time.Since(l.began)
 	answer, err := send(ctx, txnOf(c))
-	c.End, c.Unknown = time.Since(l.began), err != nil
+	c.End, c.Outcome = time.Since(l.began), history.Unknown
 	if err == nil {
-		c.Wrote, c.Revision = answer.Succeeded && c.Kind != check.Get, answer.Header.Revision
+		c.Outcome, c.Conflict, c.Revision = history.OK, !answer.Succeeded && c.Kind != history.Get, answer.Header.Revision
 		found := answer.Responses[0].GetResponsePut().GetPrevKv()
 		if kvs := answer.Responses[0].GetResponseRange().GetKvs(); len(kvs) > 0 {
 			found = kvs[0]
@@ -113,7 +116,8 @@ func (l *load) record(ctx context.Context, send func(context.Context, *pb.TxnReq
 		}
 	}
 	l.locked(func() {
-		if l.calls, l.term = append(l.calls, c), max(l.term, answer.GetHeader().GetRaftTerm()); c.Wrote {
+		l.calls, l.term = append(l.calls, c), max(l.term, answer.GetHeader().GetRaftTerm())
+		if answer.GetSucceeded() && c.Kind != history.Get {
 			l.values[c.Key] = c.Value
 		}
 	})
@@ -125,17 +129,17 @@ func putOp(key, value string) *pb.RequestOp {
 }
 
 // txnOf returns c as a transaction whose first answer holds the key's former value.
-func txnOf(c check.Call) *pb.TxnRequest {
+func txnOf(c history.Op) *pb.TxnRequest {
 	key := []byte(c.Key)
 	get := []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key, Serializable: *staleReads}}}}
 	put := []*pb.RequestOp{putOp(c.Key, c.Value)}
 	switch c.Kind {
-	case check.Get:
+	case history.Get:
 		return &pb.TxnRequest{Success: get}
-	case check.Put:
+	case history.Put:
 		return &pb.TxnRequest{Success: put}
-	case check.Swap:
-		holds := &pb.Compare{Key: key, Target: pb.Compare_VALUE, TargetUnion: &pb.Compare_Value{Value: []byte(c.Expect)}}
+	case history.PutIfValue:
+		holds := &pb.Compare{Key: key, Target: pb.Compare_VALUE, TargetUnion: &pb.Compare_Value{Value: []byte(c.IfValue)}}
 		return &pb.TxnRequest{Compare: []*pb.Compare{holds}, Success: put, Failure: get}
 	}
 	remove := &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: key}}}

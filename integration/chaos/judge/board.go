@@ -172,16 +172,3 @@ func guarded(f func() error) (err error) {
 	}()
 	return f()
 }
-
-// Outcome is what a client knows of a request.
-type Outcome int
-
-// The outcomes. A read that fails is Refused, since it has no effect.
-const (
-	OK      Outcome = iota // answered
-	Refused                // certainly without effect
-	Unknown                // a write that may have been applied, or may still be
-)
-
-// String returns "ok", "refused" or "unknown".
-func (o Outcome) String() string { return [...]string{"ok", "refused", "unknown"}[o] }

@@ -24,8 +24,7 @@
 // # Our own
 //
 //	round.go     acknowledged and refused writes of a Round; needless cancels and falling progress of its watches
-//	register.go  Porcupine over the keys of kv, with a model of ours
-//	ledger.go    the writes to long-lived keys, in bounded memory
+//	writes.go    the keys of kv and the long-lived keys, by the checks of internal/testutil/history
 //	floor.go     a revision or an epoch that must not fall
 //	rules.go     leases, locks, hashes, and whether the load was real
 package judge

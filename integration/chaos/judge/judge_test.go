@@ -1,116 +1,56 @@
 package judge
 
 import (
-	"fmt"
 	"math"
+	"slices"
 	"testing"
 	"time"
 
-	"flotilla/internal/testutil/testenv"
+	"flotilla/internal/testutil/history"
 )
 
+// The tests of package history have the cases. This one shows that each kind of failure reaches its judge, with evidence.
 func TestRegister(t *testing.T) {
-	good := []Call{
-		{},
-		{Write: true, Value: "a", Revision: 3},
-		{Write: true, Value: "b", Outcome: Unknown},
-		{Value: "b", Revision: 5},
-		{Write: true, Value: "c", Conditional: true, Expect: 3, Outcome: Refused, Conflict: true, Revision: 5},
-		{Write: true, Value: "d", Conditional: true, Expect: 5, Revision: 6},
-		{Write: true, Value: "e", Outcome: Refused},
-		{Write: true, Value: "f", Outcome: Unknown}, // applied at 7 and never read
-		{Write: true, Value: "g", Conditional: true, Expect: 6, Outcome: Refused, Conflict: true, Revision: 7},
-		{Write: true, Value: "h", Revision: 8},
+	check := func(read history.Op, concurrentReads int) *Board {
+		read.Kind, read.Key, read.Begin, read.End = history.Get, "k", 2, 3
+		b, limit := NewBoard(t.TempDir()), timeout
+		if concurrentReads > 0 {
+			limit = 50 * time.Millisecond
+		}
+		b.register(append(slices.Repeat([]history.Op{{Kind: history.Get, Key: "k"}}, concurrentReads), read,
+			history.Op{Kind: history.Put, Key: "k", Value: "a", End: 1, Revision: 3},
+			history.Op{Kind: history.Put, Key: "k", Value: "b", End: 1, Outcome: history.Refused}), limit)
+		return b
 	}
-	for _, c := range []struct {
-		name  string
-		judge Name
-		last  Call
-	}{
-		{"good", "", Call{Value: "h", Revision: 8}},
-		{"unknown write that lands late", "", Call{Value: "f", Revision: 9}},
-		{"stale read", KVLinearizable, Call{Value: "d", Revision: 6}},
-		{"lost key", KVLinearizable, Call{}},
-		{"applied twice", KVLinearizable, Call{Value: "b", Revision: 9}},
-		{"falling revision", KVLinearizable, Call{Write: true, Value: "i", Revision: 8}},
-		{"condition ignored", KVLinearizable, Call{Write: true, Value: "i", Conditional: true, Expect: 6, Revision: 9}},
-		{"false conflict", KVLinearizable, Call{Write: true, Value: "i", Expect: 8, Outcome: Refused, Conflict: true, Revision: 6}},
-		{"refused write", NothingRefused, Call{Value: "e", Revision: 9}},
-		{"write in spite of a conflict", NothingRefused, Call{Value: "g", Revision: 9}},
-	} {
-		t.Run(c.name, func(t *testing.T) {
-			calls := append(good[:len(good):len(good)], c.last)
-			for i := range calls {
-				calls[i].Begin, calls[i].End = time.Duration(2*i), time.Duration(2*i+1)
-			}
-			b := NewBoard(t.TempDir())
-			b.Register("k", calls)
-			if wantFault(t, b, c.judge, "key k"); c.judge == KVLinearizable {
-				wantFiles(t, b, ".json", ".html")
-			}
-		})
-	}
+	wantFault(t, check(history.Op{Found: "a", Revision: 3}, 0), "", "")
+	wantFault(t, check(history.Op{Found: "b", Revision: 4}, 0), NothingRefused, "key k")
+	wantFault(t, check(history.Op{}, 60), KVLinearizable, "undecided")
+	lost := check(history.Op{}, 0)
+	wantFault(t, lost, KVLinearizable, "key k")
+	wantFiles(t, lost, ".json", ".html")
 }
 
-func TestUndecidedRegisterFails(t *testing.T) {
-	calls := append(make([]Call, 60), Call{Begin: 2, End: 3, Value: "never written", Revision: 1})
-	b := NewBoard(t.TempDir())
-	b.register("k", calls, 50*time.Millisecond)
-	wantFault(t, b, KVLinearizable, "undecided")
-}
-
-func TestLedger(t *testing.T) {
+func TestWriteLog(t *testing.T) {
+	type items = map[string]history.Item
+	good, later := history.Item{Value: "new", Revision: 3}, time.Now().Add(time.Hour)
 	for _, c := range []struct {
-		name  string
 		judge Name
 		text  string
-		found map[string]Item
+		read  func(*WriteLog)
 	}{
-		{"good", "", "", map[string]Item{"k": {"new", 3}}},
-		{"unknown write", "", "", map[string]Item{"k": {"unknown", 4}}},
-		{"write during the read", "", "", map[string]Item{"k": {"during", 5}}},
-		{"lost key", NothingLost, "acknowledged at revision 3", nil},
-		{"lost write", NothingLost, "acknowledged at revision 3", map[string]Item{"k": {"old", 2}}},
-		{"applied twice", NothingLost, "acknowledged at revision 2", map[string]Item{"k": {"old", 4}}},
-		{"changed value", NothingLost, "nobody", map[string]Item{"k": {"mew", 3}}},
-		{"foreign key", NothingLost, "nobody", map[string]Item{"k": {"new", 3}, "other": {"x", 4}}},
-		{"refused write", NothingRefused, "refused", map[string]Item{"k": {"refused", 4}}},
+		{"", "", func(l *WriteLog) { l.ReadAll(later, items{"k": good}); l.Read(1, later, "k", good) }},
+		{Fresh, "node 1", func(l *WriteLog) { l.Read(1, later, "k", history.Item{}) }},
+		{NothingLost, "acknowledged at revision 3", func(l *WriteLog) { l.ReadAll(later, nil) }},
+		{NothingLost, "nobody", func(l *WriteLog) { l.ReadAll(later, items{"k": good, "other": good}) }},
+		{NothingRefused, "refused", func(l *WriteLog) { l.ReadAll(later, items{"k": {Value: "refused", Revision: 4}}) }},
 	} {
-		t.Run(c.name, func(t *testing.T) {
-			testenv.Bubble(t, func(t *testing.T) {
-				b := NewBoard(t.TempDir())
-				l := b.NewLedger("g")
-				l.Put("k", "unknown")(Unknown, 0)
-				l.Put("k", "old")(OK, 2)
-				l.Put("k", "new")(OK, 3)
-				l.Put("k", "refused")(Refused, 0)
-				time.Sleep(time.Second)
-				began := time.Now()
-				l.Put("k", "during")(OK, 5)
-				l.ReadAll(began, c.found)
-				wantFault(t, b, c.judge, c.text)
-			})
-		})
-	}
-}
-
-func TestLedgerForgetsOnlyWhatIsReplaced(t *testing.T) {
-	testenv.Bubble(t, func(t *testing.T) {
 		b := NewBoard(t.TempDir())
-		l := b.NewLedger("g")
-		l.Put("cold", "once")(OK, 1)
-		for i := range int64(7200) {
-			l.Put("hot", fmt.Sprint(i))(OK, 2+i)
-			time.Sleep(time.Second)
-		}
-		if n := len(l.keys["hot"]); n > int(memory/time.Second)+2 {
-			t.Errorf("%d writes of one key are kept", n)
-		}
-		l.Read(1, time.Now(), "hot", Item{"7199", 7201})
-		wantFault(t, b, "", "")
-		l.Read(1, time.Now(), "cold", Item{})
-		wantFault(t, b, Fresh, "node 1")
-	})
+		l := b.NewWriteLog("g")
+		l.Put("k", "new")(history.OK, 3)
+		l.Put("k", "refused")(history.Refused, 0)
+		c.read(l)
+		wantFault(t, b, c.judge, c.text)
+	}
 }
 
 func TestRules(t *testing.T) {
@@ -132,7 +72,7 @@ func TestRules(t *testing.T) {
 	effort := func(outcomes [3]int, due int, judge Name) func(*Board) {
 		return func(b *Board) {
 			b.Count(Locks, 1)
-			b.Effort(Effort{Outcomes: map[string][3]int{"w": outcomes, "other": {OK: 1}}, Due: map[string]int{"w": due}, Judges: []Name{judge}})
+			b.Effort(Effort{Outcomes: map[string][3]int{"w": outcomes, "other": {history.OK: 1}}, Due: map[string]int{"w": due}, Judges: []Name{judge}})
 		}
 	}
 	for _, c := range []struct {
@@ -161,8 +101,8 @@ func TestRules(t *testing.T) {
 		{"real load", "", "", effort([3]int{20, 40, 40}, 100, Locks)},
 		{"idle workload", RealLoad, "workload w", effort([3]int{}, 0, Locks)},
 		{"mostly failures", RealLoad, "11 requests", effort([3]int{10, 40, 40}, 0, Locks)},
-		{"too few requests", RealLoad, "1000 that were due", effort([3]int{OK: 100}, 1000, Locks)},
-		{"idle judge", RealLoad, "nothing to check", effort([3]int{OK: 100}, 100, Leases)},
+		{"too few requests", RealLoad, "1000 that were due", effort([3]int{history.OK: 100}, 1000, Locks)},
+		{"idle judge", RealLoad, "nothing to check", effort([3]int{history.OK: 100}, 100, Leases)},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			b := NewBoard(t.TempDir())

@@ -4,6 +4,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"flotilla/internal/testutil/history"
 )
 
 // Lease is the life of a lease that nobody revoked.
@@ -76,8 +78,9 @@ func (b *Board) Effort(e Effort) {
 	ok, all := 0, 0
 	for _, workload := range slices.Sorted(maps.Keys(e.Outcomes)) {
 		n := e.Outcomes[workload]
-		if ok, all = ok+n[OK], all+n[OK]+n[Refused]+n[Unknown]; 10*n[OK] <= e.Due[workload] {
-			b.Reject(RealLoad, "%d requests of the workload %s succeeded, of %d that were due", n[OK], workload, e.Due[workload])
+		ok, all = ok+n[history.OK], all+n[history.OK]+n[history.Refused]+n[history.Unknown]
+		if 10*n[history.OK] <= e.Due[workload] {
+			b.Reject(RealLoad, "%d requests of the workload %s succeeded, of %d that were due", n[history.OK], workload, e.Due[workload])
 		}
 	}
 	if b.Count(RealLoad, all); 5*ok < all {

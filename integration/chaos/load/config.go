@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"flotilla/integration/chaos/judge"
+	"flotilla/internal/testutil/history"
 )
 
 // Node is one member of the cluster, whether it runs or not.
@@ -50,7 +50,7 @@ type Sample struct {
 	Group    string // the name of a keyspace, "group 3" for a group of kv, "kv" for any of them, or "group 0"
 	Node     int    // that was asked; 0 if the client chose
 	Write    bool
-	Outcome  judge.Outcome
+	Outcome  history.Outcome
 }
 
 // Config says where the load goes.

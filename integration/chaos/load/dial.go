@@ -18,25 +18,25 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"flotilla/client"
-	"flotilla/integration/chaos/judge"
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/testutil/history"
 )
 
 // errNotSent says that there was no connection to the node, so the request never left.
 var errNotSent = errors.New("not sent")
 
 // outcomeOf says what the error of a request means. Only the errors that the docs promise to have no effect count as refusals.
-func outcomeOf(err error, write bool) judge.Outcome {
+func outcomeOf(err error, write bool) history.Outcome {
 	native, isNative := errors.AsType[*client.Error](err)
 	switch etcd := rpctypes.Error(err); {
 	case err == nil:
-		return judge.OK
+		return history.OK
 	case !write, errors.Is(err, errNotSent), isNative && !native.Ambiguous():
-		return judge.Refused
+		return history.Refused
 	case etcd == rpctypes.ErrNoLeader, etcd == rpctypes.Error(rpctypes.ErrGRPCRequestTooManyRequests):
-		return judge.Refused
+		return history.Refused
 	}
-	return judge.Unknown
+	return history.Unknown
 }
 
 // pool holds one connection for each node, made when it is first needed. It closes those of nodes that have left.

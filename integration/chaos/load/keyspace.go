@@ -14,6 +14,7 @@ import (
 	"flotilla/client"
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/testutil/history"
 )
 
 const (
@@ -105,7 +106,7 @@ func (k *keyspace) rootAt(ctx context.Context, n Node) (context.Context, *grpc.C
 type sender func(context.Context, *grpc.ClientConn) error
 
 // request is Load.request at one node.
-func (k *keyspace) request(s Sample, n Node, timeout time.Duration, send sender) (judge.Outcome, error) {
+func (k *keyspace) request(s Sample, n Node, timeout time.Duration, send sender) (history.Outcome, error) {
 	s.Group, s.Node = k.name, n.ID
 	return k.load.request(s, timeout, func(ctx context.Context) error {
 		conn, err := k.at(ctx, n)

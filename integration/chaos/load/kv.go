@@ -9,6 +9,7 @@ import (
 
 	"flotilla/client"
 	"flotilla/integration/chaos/judge"
+	"flotilla/internal/testutil/history"
 )
 
 // kvKeys is the number of keys in a round of kv.
@@ -21,7 +22,7 @@ type kvRound struct {
 	keys  []string
 
 	mu    sync.Mutex
-	calls map[string][]judge.Call
+	calls map[string][]history.Op
 	known map[string]int64 // a recent revision of each key
 }
 
@@ -30,7 +31,7 @@ func (l *Load) startKV(context.Context) error {
 		slots := make(chan struct{}, openRounds)
 		for i := 1; l.pace(l.running, 0); i++ {
 			slots <- struct{}{} // a round that waits for its last reads gives up with the run
-			r := &kvRound{load: l, began: time.Now(), calls: map[string][]judge.Call{}, known: map[string]int64{}}
+			r := &kvRound{load: l, began: time.Now(), calls: map[string][]history.Op{}, known: map[string]int64{}}
 			for k := range kvKeys {
 				r.keys = append(r.keys, fmt.Sprintf("%s/%d/%d", l.own("round"), i, k))
 			}
@@ -55,8 +56,8 @@ func (r *kvRound) play() {
 	for i, n := range nodes {
 		clients.Go(func() {
 			for random := l.random(r.keys[0], i); l.pace(ctx, around(random, pause)); {
-				kind := random.IntN(4)
-				_ = r.call(n, pick(random, r.keys), judge.Call{Client: i + 1, Write: kind >= 2, Conditional: kind == 3})
+				kind := pick(random, []history.Kind{history.Get, history.Get, history.Put, history.PutIfRevision})
+				_ = r.call(n, history.Op{Client: i + 1, Kind: kind, Key: pick(random, r.keys)})
 			}
 		})
 	}
@@ -66,34 +67,34 @@ func (r *kvRound) play() {
 }
 
 // call makes and records the call that c describes, at n or, if n is zero, at any node.
-func (r *kvRound) call(n Node, key string, c judge.Call) (err error) {
-	l := r.load
-	if c.Write {
+func (r *kvRound) call(n Node, c history.Op) (err error) {
+	l, key, write := r.load, c.Key, c.Kind != history.Get
+	if write {
 		c.Value = l.value()
 	}
 	r.mu.Lock()
-	c.Expect = r.known[key]
+	c.IfRevision = r.known[key]
 	r.mu.Unlock()
 	c.Begin = time.Since(r.began)
 	// The patience is long enough for the client to repeat a write in its session, under a new leader.
-	sample := Sample{Workload: KV, Group: "kv", Node: n.ID, Write: c.Write}
-	c.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error { return r.send(ctx, n, key, &c) })
+	sample := Sample{Workload: KV, Group: "kv", Node: n.ID, Write: write}
+	c.Outcome, err = l.request(sample, refusalTimeout, func(ctx context.Context) error { return r.send(ctx, n, &c) })
 	if c.End = time.Since(r.began); c.Conflict {
-		c.Outcome = judge.Refused
+		c.Outcome = history.Refused
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if c.Write || err == nil {
+	if write || err == nil {
 		r.calls[key] = append(r.calls[key], c)
 	}
-	if c.Outcome == judge.OK {
+	if c.Outcome == history.OK {
 		r.known[key] = c.Revision
 	}
 	return err
 }
 
 // send fills in the answer to c. A conflict is an answer, not an error.
-func (r *kvRound) send(ctx context.Context, n Node, key string, c *judge.Call) (err error) {
+func (r *kvRound) send(ctx context.Context, n Node, c *history.Op) (err error) {
 	via := r.load.native
 	if n != (Node{}) {
 		if via, err = r.load.pinned.to(ctx, n); err != nil {
@@ -101,13 +102,13 @@ func (r *kvRound) send(ctx context.Context, n Node, key string, c *judge.Call) (
 		}
 	}
 	var result client.Result
-	switch {
-	case !c.Write:
+	switch key := c.Key; c.Kind {
+	case history.Get:
 		item, err := getItem(ctx, via, key)
-		c.Value, c.Revision = item.Value, item.Revision
+		c.Found, c.Revision = item.Value, item.Revision
 		return err
-	case c.Conditional:
-		result, err = via.PutIf(ctx, []byte(key), []byte(c.Value), client.Revision(c.Expect))
+	case history.PutIfRevision:
+		result, err = via.PutIf(ctx, []byte(key), []byte(c.Value), client.Revision(c.IfRevision))
 	default:
 		result, err = via.Put(ctx, []byte(key), []byte(c.Value))
 	}
@@ -125,7 +126,7 @@ func (r *kvRound) conclude() {
 	for _, key := range r.keys {
 		err := l.life.Err()
 		for pause := time.Duration(0); l.pace(l.life, pause); pause = retryPause {
-			if err = r.call(Node{}, key, judge.Call{}); err == nil {
+			if err = r.call(Node{}, history.Op{Kind: history.Get, Key: key}); err == nil {
 				break
 			}
 		}
@@ -133,7 +134,7 @@ func (r *kvRound) conclude() {
 			l.board.Reject(judge.KVLinearizable, "undecided: read %s back: %v", key, err)
 			return
 		}
-		l.board.Register(key, r.calls[key])
+		l.board.Register(r.calls[key])
 		ctx, cancel := context.WithTimeout(l.life, refusalTimeout)
 		_, _ = l.native.Delete(ctx, []byte(key)) // a key that stays does no harm
 		cancel()

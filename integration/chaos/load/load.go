@@ -15,6 +15,7 @@ import (
 	"flotilla/client"
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/testutil/history"
 )
 
 const (
@@ -226,7 +227,7 @@ func insist(ctx context.Context, timeout time.Duration, try func(context.Context
 
 // request makes one request and reports it as a sample. s has the fields that are known before the request.
 // The request is not cut short when the clients are to stop, because its outcome would be unknown.
-func (l *Load) request(s Sample, timeout time.Duration, send func(context.Context) error) (judge.Outcome, error) {
+func (l *Load) request(s Sample, timeout time.Duration, send func(context.Context) error) (history.Outcome, error) {
 	ctx, cancel := context.WithTimeout(l.life, timeout)
 	defer cancel()
 	s.Begin = time.Now()

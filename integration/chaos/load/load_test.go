@@ -16,6 +16,7 @@ import (
 
 	"flotilla/integration/chaos/judge"
 	"flotilla/integration/etcd/rig"
+	"flotilla/internal/testutil/history"
 	"flotilla/internal/testutil/testenv"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -133,7 +134,7 @@ func (s *samples) where(keep func(Sample) bool) []Sample {
 // longestGaps returns the longest time between two acknowledgements of each steady writer.
 func (s *samples) longestGaps() map[string]time.Duration {
 	acknowledged := s.where(func(s Sample) bool {
-		return (s.Workload == Steady || s.Workload == SteadyKV) && s.Write && s.Outcome == judge.OK
+		return (s.Workload == Steady || s.Workload == SteadyKV) && s.Write && s.Outcome == history.OK
 	})
 	slices.SortFunc(acknowledged, func(a, b Sample) int { return a.Begin.Add(a.Latency).Compare(b.Begin.Add(b.Latency)) })
 	last, gaps := map[string]time.Time{}, map[string]time.Duration{}
@@ -161,7 +162,7 @@ func TestNoFalseAlarm(t *testing.T) {
 			harm(t, c, l)
 			wantNoFault(t, finish(t, l))
 			t.Logf("ok, refused and unknown: %v", l.mu.outcomes)
-			if len(seen.where(func(s Sample) bool { return s.Outcome != judge.OK })) == 0 {
+			if len(seen.where(func(s Sample) bool { return s.Outcome != history.OK })) == 0 {
 				t.Error("no request met a fault")
 			}
 		})

@@ -31,8 +31,8 @@ const (
 // logins is the client of the keyspace with Auth on.
 type logins struct {
 	*keyspace
-	random *rand.Rand
-	ledger *judge.Ledger
+	random   *rand.Rand
+	writeLog *judge.WriteLog
 }
 
 func (l *Load) startLogins(ctx context.Context) error {
@@ -52,7 +52,7 @@ func (l *Load) startLogins(ctx context.Context) error {
 		return err
 	}
 	k.asRoot = rootLogin()
-	g := &logins{keyspace: k, random: l.random("logins"), ledger: l.board.NewLedger(k.name)}
+	g := &logins{keyspace: k, random: l.random("logins"), writeLog: l.board.NewWriteLog(k.name)}
 	l.tasks.Go(func() {
 		for l.pace(l.running, loginPause) {
 			g.session()
@@ -119,7 +119,7 @@ func (g *logins) session() {
 func (g *logins) putAndGet(token string) {
 	l := g.load
 	key, value := userPrefix+strconv.Itoa(g.random.IntN(userKeys)), l.value()
-	ended := g.ledger.Put(key, value)
+	ended := g.writeLog.Put(key, value)
 	var revision int64
 	sample := Sample{Workload: Logins, Write: true}
 	outcome, _ := g.request(sample, l.anyNode(g.random), requestTimeout, func(ctx context.Context, conn *grpc.ClientConn) error {
@@ -134,7 +134,7 @@ func (g *logins) putAndGet(token string) {
 	_ = g.read(Logins, n, func(ctx context.Context, conn *grpc.ClientConn) error {
 		found, err := itemsOn(withToken(ctx, token), conn, key)
 		if err == nil {
-			g.ledger.Read(n.ID, began, key, found[key])
+			g.writeLog.Read(n.ID, began, key, found[key])
 		}
 		return err
 	})
@@ -155,13 +155,13 @@ func (g *logins) mustFail(what string, denial error, send sender) {
 	})
 }
 
-// readBack reads the whole keyspace, so the ledger also finds a forbidden put that was applied.
+// readBack reads the whole keyspace, so the write log also finds a forbidden put that was applied.
 func (g *logins) readBack() {
 	began := time.Now()
 	err := insist(g.load.life, refusalTimeout, func(ctx context.Context) error {
 		found, err := g.items(ctx, g.load.anyNode(g.random), "", clientv3.WithPrefix())
 		if err == nil {
-			g.ledger.ReadAll(began, found)
+			g.writeLog.ReadAll(began, found)
 		}
 		return err
 	})

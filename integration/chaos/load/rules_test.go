@@ -14,18 +14,19 @@ import (
 	"flotilla/client"
 	"flotilla/client/protocol"
 	"flotilla/integration/chaos/judge"
+	"flotilla/internal/testutil/history"
 	"flotilla/internal/testutil/testenv"
 )
 
 func TestOutcomeOf(t *testing.T) {
 	native := func(class protocol.Class) error { return &client.Error{Problem: protocol.Problem{Class: class}} }
-	for want, errs := range map[judge.Outcome][]error{
-		judge.OK: {nil},
-		judge.Refused: {
+	for want, errs := range map[history.Outcome][]error{
+		history.OK: {nil},
+		history.Refused: {
 			rpctypes.ErrGRPCNoLeader, rpctypes.ErrNoLeader, rpctypes.ErrGRPCRequestTooManyRequests, rpctypes.ErrTooManyRequests,
 			native(protocol.ClassUnavailable), fmt.Errorf("%w: down", errNotSent),
 		},
-		judge.Unknown: {
+		history.Unknown: {
 			rpctypes.ErrTimeout, rpctypes.ErrLeaderChanged, rpctypes.ErrNoSpace, context.DeadlineExceeded, errors.New("anything"),
 			status.Error(codes.Unavailable, "connection reset"), native(protocol.ClassOutcomeUnknown),
 		},
@@ -71,8 +72,8 @@ func (s outageStore) put(ctx context.Context, n Node, _, _ string) (int64, error
 	return s.load.serial.Add(1), nil
 }
 
-func (outageStore) get(context.Context, Node, string) (judge.Item, error) {
-	return judge.Item{}, errNotSent
+func (outageStore) get(context.Context, Node, string) (history.Item, error) {
+	return history.Item{}, errNotSent
 }
 
 // TestSteadyMeasuresGaps checks that the longest gap is the outage, give or take two paces, also if every answer is slow.

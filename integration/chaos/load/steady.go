@@ -9,6 +9,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"flotilla/integration/chaos/judge"
+	"flotilla/internal/testutil/history"
 )
 
 const (
@@ -38,9 +39,9 @@ type store interface {
 	key(i int) string
 	// put and get ask node n only. get is linearizable.
 	put(ctx context.Context, n Node, key, value string) (revision int64, err error)
-	get(ctx context.Context, n Node, key string) (judge.Item, error)
+	get(ctx context.Context, n Node, key string) (history.Item, error)
 	// all reads every key linearizably. It may ask n.
-	all(ctx context.Context, n Node) (map[string]judge.Item, error)
+	all(ctx context.Context, n Node) (map[string]history.Item, error)
 }
 
 // steady writes to one group at a fixed pace, so that the times between its acknowledgements are the gaps in service.
@@ -54,7 +55,7 @@ type steady struct {
 	workload Workload
 	group    string
 	store    store
-	ledger   *judge.Ledger
+	writeLog *judge.WriteLog
 	floor    *judge.Floor
 
 	mu struct {
@@ -68,7 +69,7 @@ type steady struct {
 func (l *Load) newSteady(w Workload, group string, st store) *steady {
 	s := &steady{
 		load: l, workload: w, group: group, store: st,
-		ledger: l.board.NewLedger(group), floor: l.board.NewFloor(judge.Fresh, "the revision of "+group),
+		writeLog: l.board.NewWriteLog(group), floor: l.board.NewFloor(judge.Fresh, "the revision of "+group),
 	}
 	l.readBacks = append(l.readBacks, s.readBack)
 	return s
@@ -111,7 +112,7 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 		timeout = refusalTimeout
 	}
 	key, value := s.store.key(slot), s.load.value()
-	ended, answered := s.ledger.Put(key, value), s.floor.Ask(n.ID)
+	ended, answered := s.writeLog.Put(key, value), s.floor.Ask(n.ID)
 	var revision int64
 	sample := Sample{Workload: s.workload, Group: s.group, Node: n.ID, Write: true}
 	outcome, _ := s.load.request(sample, timeout, func(ctx context.Context) (err error) {
@@ -121,10 +122,10 @@ func (s *steady) write(n Node, i int) (key string, ok bool) {
 		revision, err = s.store.put(ctx, n, key, value)
 		return err
 	})
-	if ended(outcome, revision); outcome == judge.OK {
+	if ended(outcome, revision); outcome == history.OK {
 		answered(revision, 1)
 	}
-	return key, outcome == judge.OK
+	return key, outcome == history.OK
 }
 
 // probeIfDue is called with the key of each acknowledged write.
@@ -146,14 +147,14 @@ func (s *steady) probeIfDue(key string) {
 	}
 	for _, n := range s.load.cfg.Nodes() {
 		s.load.tasks.Go(func() {
-			var found judge.Item
+			var found history.Item
 			sample := Sample{Workload: s.workload, Group: s.group, Node: n.ID}
 			_, err := s.load.request(sample, requestTimeout, func(ctx context.Context) (err error) {
 				found, err = s.store.get(ctx, n, key)
 				return err
 			})
 			if err == nil {
-				s.ledger.Read(n.ID, now, key, found)
+				s.writeLog.Read(n.ID, now, key, found)
 			}
 		})
 	}
@@ -179,7 +180,7 @@ func (s *steady) audit(ctx context.Context, n Node) error {
 	if err != nil {
 		return fmt.Errorf("read %s back at node %d: %w", s.group, n.ID, err)
 	}
-	s.ledger.ReadAll(began, found)
+	s.writeLog.ReadAll(began, found)
 	return nil
 }
 

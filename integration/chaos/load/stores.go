@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc"
 
 	"flotilla/client"
-	"flotilla/integration/chaos/judge"
+	"flotilla/internal/testutil/history"
 	"flotilla/raft/wire"
 )
 
@@ -55,17 +55,17 @@ func (k keyspaceStore) put(ctx context.Context, n Node, key, value string) (int6
 	return put.Header.Revision, nil
 }
 
-func (k keyspaceStore) get(ctx context.Context, n Node, key string) (judge.Item, error) {
+func (k keyspaceStore) get(ctx context.Context, n Node, key string) (history.Item, error) {
 	found, err := k.items(ctx, n, key)
 	return found[key], err
 }
 
-func (k keyspaceStore) all(ctx context.Context, n Node) (map[string]judge.Item, error) {
+func (k keyspaceStore) all(ctx context.Context, n Node) (map[string]history.Item, error) {
 	return k.items(ctx, n, k.load.steadyPrefix(), clientv3.WithPrefix())
 }
 
 // items reads keys at n, with all rights.
-func (k *keyspace) items(ctx context.Context, n Node, key string, options ...clientv3.OpOption) (map[string]judge.Item, error) {
+func (k *keyspace) items(ctx context.Context, n Node, key string, options ...clientv3.OpOption) (map[string]history.Item, error) {
 	ctx, conn, err := k.rootAt(ctx, n)
 	if err != nil {
 		return nil, err
@@ -73,14 +73,14 @@ func (k *keyspace) items(ctx context.Context, n Node, key string, options ...cli
 	return itemsOn(ctx, conn, key, options...)
 }
 
-func itemsOn(ctx context.Context, conn *grpc.ClientConn, key string, options ...clientv3.OpOption) (map[string]judge.Item, error) {
+func itemsOn(ctx context.Context, conn *grpc.ClientConn, key string, options ...clientv3.OpOption) (map[string]history.Item, error) {
 	got, err := kvOf(conn).Get(ctx, key, options...)
 	if err != nil {
 		return nil, err
 	}
-	found := map[string]judge.Item{}
+	found := map[string]history.Item{}
 	for _, kv := range got.Kvs {
-		found[string(kv.Key)] = judge.Item{Value: string(kv.Value), Revision: kv.ModRevision}
+		found[string(kv.Key)] = history.Item{Value: string(kv.Value), Revision: kv.ModRevision}
 	}
 	return found, nil
 }
@@ -132,34 +132,34 @@ func (g *groupStore) put(ctx context.Context, n Node, key, value string) (int64,
 	return int64(put.Revision), err
 }
 
-func (g *groupStore) get(ctx context.Context, n Node, key string) (judge.Item, error) {
+func (g *groupStore) get(ctx context.Context, n Node, key string) (history.Item, error) {
 	c, err := g.load.pinned.to(ctx, n)
 	if err != nil {
-		return judge.Item{}, err
+		return history.Item{}, err
 	}
 	return getItem(ctx, c, key)
 }
 
 // getItem reads a key of kv. A missing key is an answer, not an error.
-func getItem(ctx context.Context, c *client.Client, key string) (judge.Item, error) {
+func getItem(ctx context.Context, c *client.Client, key string) (history.Item, error) {
 	item, err := c.Get(ctx, []byte(key))
 	if errors.Is(err, client.ErrNotFound) {
-		return judge.Item{}, nil
+		return history.Item{}, nil
 	}
-	return judge.Item{Value: string(item.Value), Revision: int64(item.Revision)}, err
+	return history.Item{Value: string(item.Value), Revision: int64(item.Revision)}, err
 }
 
-func (g *groupStore) all(ctx context.Context, n Node) (map[string]judge.Item, error) {
+func (g *groupStore) all(ctx context.Context, n Node) (map[string]history.Item, error) {
 	c, err := g.load.pinned.to(ctx, n)
 	if err != nil {
 		return nil, err
 	}
-	found := map[string]judge.Item{}
+	found := map[string]history.Item{}
 	for item, err := range c.Scan(ctx, []byte(g.prefix), client.ScanOptions{}) {
 		if err != nil {
 			return nil, err
 		}
-		found[string(item.Key)] = judge.Item{Value: string(item.Value), Revision: int64(item.Revision)}
+		found[string(item.Key)] = history.Item{Value: string(item.Value), Revision: int64(item.Revision)}
 	}
 	return found, nil
 }

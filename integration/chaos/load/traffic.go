@@ -11,7 +11,7 @@ import (
 	"go.etcd.io/etcd/tests/v3/robustness/model"
 	"google.golang.org/grpc"
 
-	"flotilla/integration/chaos/judge"
+	"flotilla/internal/testutil/history"
 )
 
 // roundPrefix begins all keys of a round. They are few, so that clients meet.
@@ -124,10 +124,10 @@ func (a *actor) put(key string) {
 		got, err = kvOf(conn).Put(ctx, key, value)
 		return err
 	})
-	if outcome != judge.Refused {
+	if outcome != history.Refused {
 		a.history.AppendPut(key, value, begin, a.now(), got, err)
 	}
-	if outcome == judge.OK {
+	if outcome == history.OK {
 		a.known[key] = got.Header.Revision
 		answered(got.Header.Revision, 1)
 	}
@@ -148,10 +148,10 @@ func (a *actor) txn(conditions []clientv3.Cmp, then, otherwise []clientv3.Op) {
 		got, err = kvOf(conn).Txn(ctx).If(conditions...).Then(then...).Else(otherwise...).Commit()
 		return err
 	})
-	if outcome != judge.Refused {
+	if outcome != history.Refused {
 		a.history.AppendTxn(conditions, then, otherwise, begin, a.now(), got, err)
 	}
-	if outcome == judge.OK {
+	if outcome == history.OK {
 		answered(got.Header.Revision, 0)
 		a.learn()
 	}
@@ -170,7 +170,7 @@ func (a *actor) learn() {
 }
 
 // send makes a request that may put values, and notes them if it is refused. Some writes wait long enough for that.
-func (a *actor) send(values []string, send sender) (judge.Outcome, error) {
+func (a *actor) send(values []string, send sender) (history.Outcome, error) {
 	timeout, needsLeader := steadyTimeout, len(values) > 0 && a.random.IntN(4) == 0
 	if needsLeader {
 		timeout = refusalTimeout
@@ -182,7 +182,7 @@ func (a *actor) send(values []string, send sender) (judge.Outcome, error) {
 		}
 		return send(ctx, conn)
 	})
-	if outcome == judge.Refused {
+	if outcome == history.Refused {
 		a.round.mu.Lock()
 		defer a.round.mu.Unlock()
 		a.round.seen.Refused = append(a.round.seen.Refused, values...)

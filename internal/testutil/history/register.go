@@ -1,0 +1,191 @@
+// Package history checks what clients saw. Check decides whether a bounded history is linearizable. WriteLog checks the reads of keys
+// that are written for as long as a run lasts.
+//
+// No two writes may have the same value, because a small set of values hides stale reads.
+package history
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+)
+
+// The ways in which a check fails.
+var (
+	ErrNotLinearizable = errors.New("not linearizable")
+	ErrRefusedApplied  = errors.New("a refused write was applied")
+	ErrUndecided       = errors.New("undecided")
+)
+
+// Outcome is what a client knows of a request.
+type Outcome int
+
+// The outcomes. A read that fails is Refused, since it has no effect.
+const (
+	OK      Outcome = iota // answered
+	Refused                // certainly without effect
+	Unknown                // a write that may have been applied, or may still be
+)
+
+// String returns "ok", "refused" or "unknown".
+func (o Outcome) String() string { return [...]string{"ok", "refused", "unknown"}[o] }
+
+// Kind is what an Op does to its key.
+type Kind string
+
+// The kinds of operations.
+const (
+	Get           Kind = "get"
+	Put           Kind = "put"
+	PutIfRevision Kind = "put if revision" // the key must have IfRevision; 0 means that it must not exist
+	PutIfValue    Kind = "put if value"    // the key must hold IfValue
+	Delete        Kind = "delete"          // in kv, the key must exist
+)
+
+// Op is one request for a key, with its answer.
+type Op struct {
+	Client     int
+	Begin, End time.Duration
+	Kind       Kind
+	Key, Value string
+	IfRevision int64
+	IfValue    string
+
+	Outcome Outcome
+	// Conflict says that a write had no effect because its condition did not hold.
+	Conflict bool
+	// Found is the value that a Get returned. It is empty if the key did not exist.
+	Found string
+	// Revision is that of the write. After a Get or a conflict it is the key's, which is 0 if the key did not exist.
+	// If the outcome is Unknown, a revision says that the write is known by other means to have been applied.
+	Revision int64
+	// Etcd says that the answer is one of etcd's API: Revision is always the store's, and a write too returns the previous value in Found.
+	Etcd bool
+}
+
+// Result is what Check found.
+type Result struct {
+	// Ordered counts the operations that were handed to Porcupine.
+	Ordered int
+	// Err is nil, or wraps one of this package's errors.
+	Err  error
+	info porcupine.LinearizationInfo
+}
+
+// Visualize writes a web page that shows the history of the key that is not linearizable.
+func (r Result) Visualize(path string) error {
+	return porcupine.VisualizePath(registerModel, r.info, path)
+}
+
+// Check decides whether ops are linearizable, for keys that did not exist before them. It stops at the first key that fails.
+// The timeout bounds the search for one key; zero means no bound.
+func Check(ops []Op, timeout time.Duration) (r Result) {
+	byKey := map[string][]Op{}
+	for _, op := range ops {
+		byKey[op.Key] = append(byKey[op.Key], op)
+	}
+	for _, key := range slices.Sorted(maps.Keys(byKey)) {
+		resolved, err := resolve(byKey[key])
+		if err == nil {
+			var result porcupine.CheckResult
+			switch result, r.info = porcupine.CheckOperationsVerbose(registerModel, resolved, timeout); result {
+			case porcupine.Illegal:
+				err = fmt.Errorf("its %d operations are %w", len(resolved), ErrNotLinearizable)
+			case porcupine.Unknown:
+				err = fmt.Errorf("%w after %v", ErrUndecided, timeout)
+			}
+		}
+		if r.Ordered += len(resolved); err != nil {
+			r.Err = fmt.Errorf("key %s: %w", key, err)
+			break
+		}
+	}
+	return r
+}
+
+// resolve returns the operations on one key that Porcupine has to order, so that it need not try both cases of each unknown outcome.
+//
+// A put of unknown outcome happened if a read returned its value, and before that read ended. Otherwise it is left out, and so is a
+// conflict that it may have caused. Nothing else can depend on it, since clients only expect revisions that they have read or written.
+func resolve(ops []Op) (resolved []porcupine.Operation, _ error) {
+	firstRead, known, uncertain := map[string]Op{}, map[int64]bool{0: true}, false
+	for _, op := range ops {
+		uncertain = uncertain || op.Outcome == Unknown && op.Revision == 0
+		if op.Outcome != OK || op.Conflict {
+			continue
+		}
+		known[op.Revision] = true
+		if first, ok := firstRead[op.Found]; op.Kind == Get && op.Found != "" && (!ok || op.End < first.End) {
+			firstRead[op.Found] = op
+		}
+	}
+	for _, op := range ops {
+		read, wasRead := firstRead[op.Value]
+		switch {
+		case wasRead && (op.Outcome == Refused || op.Conflict):
+			return nil, fmt.Errorf("%w: %q was read", ErrRefusedApplied, op.Value)
+		case op.Conflict && uncertain && !known[op.Revision]:
+			continue
+		case op.Conflict, op.Outcome == OK:
+		case op.Outcome == Unknown && op.Revision != 0:
+			op.End = math.MaxInt64
+		case op.Outcome == Unknown && wasRead:
+			op.Revision, op.End = read.Revision, max(read.End, op.Begin)
+		default:
+			continue
+		}
+		resolved = append(resolved, porcupine.Operation{ClientId: op.Client, Input: op, Call: int64(op.Begin), Return: int64(op.End)})
+	}
+	return resolved, nil
+}
+
+// register is the state of one key.
+type register struct {
+	value    string
+	revision int64 // of its last put; 0 if the key does not exist
+	latest   int64 // the highest revision in an answer so far
+}
+
+// step reports whether op may come next, and returns the state after it.
+func (r register) step(op Op) (bool, register) {
+	writes := op.Kind == Put || op.Kind == PutIfRevision && op.IfRevision == r.revision ||
+		op.Kind == PutIfValue && op.IfValue == r.value || op.Kind == Delete && (op.Etcd || r.revision != 0)
+	foundRight := op.Found == r.value || op.Kind != Get && (!op.Etcd || op.Outcome == Unknown)
+	switch {
+	case !foundRight || op.Kind != Get && writes == op.Conflict:
+		return false, r
+	case writes && op.Kind == Delete:
+		return op.Revision > r.latest, register{latest: op.Revision}
+	case writes:
+		return op.Revision > r.latest, register{op.Value, op.Revision, op.Revision}
+	case op.Etcd:
+		return op.Revision >= r.latest, register{r.value, r.revision, op.Revision}
+	}
+	return op.Revision == r.revision, r
+}
+
+var registerModel = porcupine.Model{
+	Init: func() any { return register{} },
+	Step: func(state, input, _ any) (bool, any) { return state.(register).step(input.(Op)) },
+	DescribeOperation: func(input, _ any) string {
+		op := input.(Op)
+		request := fmt.Sprint(op.Kind, " ", op.Value)
+		switch op.Kind {
+		case Get:
+			return fmt.Sprintf("get: %q at %d", op.Found, op.Revision)
+		case PutIfRevision:
+			request = fmt.Sprintf("put %s if at %d", op.Value, op.IfRevision)
+		case PutIfValue:
+			request = fmt.Sprintf("put %s if %q", op.Value, op.IfValue)
+		}
+		if op.Conflict {
+			return fmt.Sprintf("%s: conflict at %d", request, op.Revision)
+		}
+		return fmt.Sprintf("%s: %s at %d", request, op.Outcome, op.Revision)
+	},
+}

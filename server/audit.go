@@ -12,6 +12,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/admin/ops"
 	"flotilla/raft/wire"
 	"flotilla/server/audit"
@@ -148,11 +150,9 @@ func (s *Server) auditHTTP(r *http.Request, why string) {
 
 // auditFindings warns if this node does not log what it is meant to.
 func (s *Server) auditFindings(self wire.NodeID) []protocol.Finding {
-	f := protocol.Finding{Level: protocol.LevelWarning, Node: self}
 	if err := s.cfg.Audit.Err(); err != nil {
-		f.Code, f.Text = "audit_failing", fmt.Sprintf("node %d cannot write its audit log: %v", self, err)
-		f.Next = "check the disk of --audit-log; the node goes on serving, and counts the lines that it loses"
-		return []protocol.Finding{f}
+		return []protocol.Finding{emit.OnNode(self, findings.AuditFailing, fmt.Sprintf("node %d cannot write its audit log: %v", self, err),
+			"check the disk of --audit-log; the node goes on serving, and counts the lines that it loses")}
 	}
 	var asking []string
 	for g := range s.view().Live() {
@@ -163,7 +163,6 @@ func (s *Server) auditFindings(self wire.NodeID) []protocol.Finding {
 	if len(asking) == 0 {
 		return nil
 	}
-	f.Code, f.Text = "audit_off", fmt.Sprintf("node %d has no audit log for the writes of %s", self, survey.Names("keyspace", asking))
-	f.Next = "start it with --audit-log DIR"
-	return []protocol.Finding{f}
+	text := fmt.Sprintf("node %d has no audit log for the writes of %s", self, survey.Names("keyspace", asking))
+	return []protocol.Finding{emit.OnNode(self, findings.AuditOff, text, "start it with --audit-log DIR")}
 }

@@ -12,6 +12,7 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
 	"flotilla/internal/replica/guard"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -194,7 +195,7 @@ func (c keyspaceCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge("keyspaces_alarms", "Keyspaces with a replica here that have raised NOSPACE.", float64(totals.Alarms))
 	gauge("keyspaces_fullest_ratio", "The highest share of its quota that any keyspace with a replica here uses.", fullest)
 	refused := 0.0
-	if c.findings != nil && slices.ContainsFunc(c.findings(), func(f protocol.Finding) bool { return f.Code == "growth_refused" }) {
+	if c.findings != nil && slices.ContainsFunc(c.findings(), func(f protocol.Finding) bool { return f.Code == findings.GrowthRefused.Code }) {
 		refused = 1
 	}
 	gauge("keyspaces_growth_refused", "1 while some keyspace takes no puts because disks are nearly full.", refused)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
 	"flotilla/internal/util/syncutil"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -97,15 +98,15 @@ func (s *Server) whole(others bool) error {
 
 // missingParts are the codes of the findings which say that a node or a link is missing, or may be.
 var missingParts = []string{
-	"founders_awaited", "node_foreign", "node_reverted", "node_silent", "node_failed", "link_down", "certificate_refused",
-	"disk", "rebuilding",
+	findings.FoundersAwaited.Code, findings.NodeForeign.Code, findings.NodeReverted.Code, findings.NodeSilent.Code, findings.NodeFailed.Code,
+	findings.LinkDown.Code, findings.CertificateRefused.Code, findings.Disk.Code, findings.Rebuilding.Code,
 }
 
 // whyNotWhole returns the first reason in a survey not to stop another node, or nil.
 // A group that lacks only its replica on the node stopping loses nothing by that stop.
 func whyNotWhole(st *protocol.Status, stopping wire.NodeID) error {
 	for _, f := range st.Findings {
-		if slices.Contains(missingParts, f.Code) || f.Code == "node_down" && voterDown(st) {
+		if slices.Contains(missingParts, f.Code) || f.Code == findings.NodeDown.Code && voterDown(st) {
 			return errors.New(f.Text)
 		}
 	}

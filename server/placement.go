@@ -8,6 +8,8 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/placement"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/cluster/voters"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
@@ -16,13 +18,13 @@ import (
 // placementFindings returns the warnings about zones, wishes that cannot be met, and nodes that are not replaced. Their texts do not say
 // which node has found them, so a survey has each once.
 func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.Finding) {
-	warn := func(code, text, next string) {
-		list = append(list, protocol.Finding{Level: protocol.LevelWarning, Code: code, Text: text, Next: next})
+	warn := func(kind *findings.Kind, text, next string) {
+		list = append(list, emit.Finding(kind, text, next))
 	}
 	conditions := placement.Conditions{Down: placement.Down(v, func(n wire.NodeID) bool { return slices.Contains(reached, n) })}
 	unmet := conditions.Unmet(v)
 	for _, zone := range slices.Sorted(maps.Keys(unmet.AtRisk)) {
-		warn("zone_at_risk", fmt.Sprintf("the loss of zone %s would cost the majority of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
+		warn(findings.ZoneAtRisk, fmt.Sprintf("the loss of zone %s would cost the majority of %s", zone, tenantNames(v, unmet.AtRisk[zone])),
 			"replicas move by themselves if that helps; otherwise add nodes in further zones, three zones at least")
 	}
 	for _, wish := range []struct {
@@ -34,22 +36,22 @@ func placementFindings(v *catalog.View, reached []wire.NodeID) (list []protocol.
 		{unmet.LeaderZones, "no node is up and takes replicas in the leader zones of ", "start a node there, or change the setting leader-zones"},
 	} {
 		if len(wish.groups) > 0 {
-			warn("wish_unmet", wish.text+tenantNames(v, wish.groups), wish.next)
+			warn(findings.WishUnmet, wish.text+tenantNames(v, wish.groups), wish.next)
 		}
 	}
 	if nodes := v.Wishes().Maintenance; len(nodes) > 0 {
-		warn("maintenance", "in maintenance, and not replaced if down: "+survey.Names("node", nodes), "afterwards: flotilla cluster set maintenance none")
+		warn(findings.Maintenance, "in maintenance, and not replaced if down: "+survey.Names("node", nodes), "afterwards: flotilla cluster set maintenance none")
 	}
 	list = append(list, redundancyFindings(v)...)
 	if v.Wishes().ReplaceAfter == catalog.Never {
-		warn("replacement_off", "the replicas of a dead node are not replaced", "flotilla cluster set replace-after 15m")
+		warn(findings.ReplacementOff, "the replicas of a dead node are not replaced", "flotilla cluster set replace-after 15m")
 	}
 	if v.ReplaceAfter() == 0 {
 		return list
 	}
 	meta, _ := v.FindGroup(wire.MetadataGroup)
 	if held := conditions.Held(v); len(held) > 0 && conditions.Decides(meta.Members.Voters) {
-		warn("replacement_held", "down together with others, and so not replaced: "+survey.Names("node", held),
+		warn(findings.ReplacementHeld, "down together with others, and so not replaced: "+survey.Names("node", held),
 			"start them; remove those that are gone for good with `flotilla member remove`")
 	}
 	return list
@@ -88,7 +90,7 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 	}
 	warn := func(groups []wire.GroupID, text, next string) {
 		if len(groups) > 0 {
-			list = append(list, protocol.Finding{Level: protocol.LevelWarning, Code: "low_redundancy", Text: text + tenantNames(v, groups), Next: next})
+			list = append(list, emit.Finding(findings.LowRedundancy, text+tenantNames(v, groups), next))
 		}
 	}
 	const three = "have three nodes that take replicas, and set replication to 3"
@@ -102,11 +104,9 @@ func redundancyFindings(v *catalog.View) (list []protocol.Finding) {
 // flappingFindings warns of the nodes in flotilla.Health.Flapping.
 func flappingFindings(nodes []wire.NodeID) (list []protocol.Finding) {
 	for _, id := range nodes {
-		list = append(list, protocol.Finding{
-			Level: protocol.LevelWarning, Code: "node_flapping", Node: id,
-			Text: fmt.Sprintf("node %d keeps restarting or losing its connections, and is handed no leaderships until it stays up", id),
-			Next: "see its log, its memory limit and its network",
-		})
+		list = append(list, emit.OnNode(id, findings.NodeFlapping,
+			fmt.Sprintf("node %d keeps restarting or losing its connections, and is handed no leaderships until it stays up", id),
+			"see its log, its memory limit and its network"))
 	}
 	return list
 }

@@ -4,6 +4,8 @@ import (
 	"fmt"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 )
 
 // quotaFindings warns if the keyspaces with a replica on the reporting node may together grow beyond its disk. That is not a fault:
@@ -19,11 +21,9 @@ func quotaFindings(report *protocol.Status) []protocol.Finding {
 		}
 		// What other programs have on the disk is of no use to the node.
 		if disk := float64(n.Report.DiskUsedBytes + n.Report.DiskFreeBytes); quotas > disk {
-			return []protocol.Finding{{
-				Level: protocol.LevelWarning, Code: "quotas_exceed_disk", Node: n.ID,
-				Text: fmt.Sprintf("the quotas of the keyspaces on node %d add up to %.1f GiB, but its disk has room for %.1f GiB", n.ID, quotas/(1<<30), disk/(1<<30)),
-				Next: "lower quotas, enlarge the disk or add nodes; a busy keyspace takes three times its size",
-			}}
+			return []protocol.Finding{emit.OnNode(n.ID, findings.QuotasExceedDisk,
+				fmt.Sprintf("the quotas of the keyspaces on node %d add up to %.1f GiB, but its disk has room for %.1f GiB", n.ID, quotas/(1<<30), disk/(1<<30)),
+				"lower quotas, enlarge the disk or add nodes; a busy keyspace takes three times its size")}
 		}
 	}
 	return nil

@@ -12,6 +12,8 @@ import (
 	"flotilla"
 	"flotilla/client"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/cluster/peeraddr"
 	"flotilla/internal/format/level"
 	"flotilla/internal/replica/guard"
@@ -94,11 +96,11 @@ func unhealthyReplicas(self wire.NodeID, g *flotilla.GroupStatus, fetchingState 
 
 // findingsOf returns what is wrong with the node itself.
 func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expiry, now time.Time) (list []protocol.Finding) {
-	find := func(level, code, text, next string) {
-		list = append(list, protocol.Finding{Level: level, Code: code, Text: text, Next: next, Node: self})
+	find := func(kind *findings.Kind, text, next string) {
+		list = append(list, emit.OnNode(self, kind, text, next))
 	}
 	if len(h.Awaited) > 0 {
-		find(protocol.LevelOutage, "founders_awaited", "the first start waits for "+survey.Names("node", h.Awaited),
+		find(findings.FoundersAwaited, "the first start waits for "+survey.Names("node", h.Awaited),
 			"start every node of the initial cluster with the same list")
 	}
 	for _, id := range h.Foreign {
@@ -108,37 +110,37 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		list = append(list, survey.Reverted(id))
 	}
 	if h.Alive != nil {
-		find(protocol.LevelFault, survey.NodeFailed, fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
+		find(findings.NodeFailed, fmt.Sprintf("node %d does not work: %v", self, h.Alive), "see its log")
 	}
 	low := 0 <= free && free < lowDiskBytes
 	if h.Disk != nil {
-		find(protocol.LevelFault, "disk", fmt.Sprintf("node %d: %v", self, h.Disk), diskRemedy(h.Disk))
+		find(findings.Disk, fmt.Sprintf("node %d: %v", self, h.Disk), diskRemedy(h.Disk))
 	} else if low {
-		find(protocol.LevelWarning, "disk_low", fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "make room there")
+		find(findings.DiskLow, fmt.Sprintf("node %d has under %d GiB of disk space left", self, lowDiskBytes>>30), "make room there")
 	} else if h.Filling {
-		find(protocol.LevelWarning, "disk_filling", fmt.Sprintf("node %d has little disk space left for the size of its replicas", self),
+		find(findings.DiskFilling, fmt.Sprintf("node %d has little disk space left for the size of its replicas", self),
 			"they move away if another node has room and keeps them spread; if this lasts, enlarge the disk or add a node")
 	}
 	if h.SlowDisk && h.Disk == nil {
-		find(protocol.LevelFault, "disk_slow", fmt.Sprintf("node %d has a slow disk, and leaves leading to others", self), "check that disk, and what else uses it")
+		find(findings.DiskSlow, fmt.Sprintf("node %d has a slow disk, and leaves leading to others", self), "check that disk, and what else uses it")
 	}
 	if len(h.Rebuilding) > 0 {
 		next := "keep the other nodes running"
 		if low || h.Filling {
 			next += fmt.Sprintf("; if node %d lacks room for a snapshot, its log says how much is needed", self)
 		}
-		find(protocol.LevelFault, "rebuilding", fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), next)
+		find(findings.Rebuilding, fmt.Sprintf("node %d does not vote yet in %s", self, groupNames(h.Rebuilding)), next)
 	}
 	if len(h.Disputed) > 0 { // the text names no node, so that the survey has it once
-		find(protocol.LevelFault, "replicas_disagree", "the replicas differ, and no majority of them agrees, in "+groupNames(h.Disputed),
+		find(findings.ReplicasDisagree, "the replicas differ, and no majority of them agrees, in "+groupNames(h.Disputed),
 			`start the members that are down; if all run, choose a replica to keep`)
 	}
 	if len(h.Spared) > 0 {
-		find(protocol.LevelFault, "replica_outvoted", fmt.Sprintf("node %d differs from a majority, and still serves, in %s", self, groupNames(h.Spared)),
+		find(findings.ReplicaOutvoted, fmt.Sprintf("node %d differs from a majority, and still serves, in %s", self, groupNames(h.Spared)),
 			`its log says why; move earlier files out of its diverged/, make room, or start missing voters`)
 	}
 	if len(h.Diverged) > 0 {
-		find(protocol.LevelWarning, "replica_diverged", fmt.Sprintf("node %d has differed from a majority in %s", self, groupNames(h.Diverged)),
+		find(findings.ReplicaDiverged, fmt.Sprintf("node %d has differed from a majority in %s", self, groupNames(h.Diverged)),
 			"that replica is or was made anew; look for the cause with the files in diverged/ of that data directory, then remove them")
 	}
 	renew := fmt.Sprintf("issue a new one with `flotilla cert node`, copy it to node %d, send SIGHUP there", self)
@@ -146,9 +148,9 @@ func findingsOf(self wire.NodeID, h flotilla.Health, free int64, expiry pki.Expi
 		renew = expiry.Next()
 	}
 	if warning := expiry.Warning(now); now.After(expiry.At) {
-		find(protocol.LevelFault, "certificate_expired", warning, renew)
+		find(findings.CertificateExpired, warning, renew)
 	} else if warning != "" {
-		find(protocol.LevelWarning, "certificate_expiring", warning, renew)
+		find(findings.CertificateExpiring, warning, renew)
 	}
 	return list
 }
@@ -158,11 +160,9 @@ func upgradeFindings(at level.Level) []protocol.Finding {
 	if at >= level.Top {
 		return nil
 	}
-	return []protocol.Finding{{
-		Level: protocol.LevelWarning, Code: "upgrade_pending",
-		Text: fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can go back to flotilla %s, and new features wait", at, level.Top, at.Release()),
-		Next: "once all nodes are upgraded and none is to go back, run `" + level.FinalizeCommand + "`",
-	}}
+	return []protocol.Finding{emit.Finding(findings.UpgradePending,
+		fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can go back to flotilla %s, and new features wait", at, level.Top, at.Release()),
+		"once all nodes are upgraded and none is to go back, run `"+level.FinalizeCommand+"`")}
 }
 
 // diskRemedy returns the next step for the fault of a disk, as flotilla.Health.Disk gives it.

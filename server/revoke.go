@@ -15,6 +15,8 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/admin/ops"
 	"flotilla/internal/cluster/catalogsync"
 	"flotilla/internal/tenant/certauth"
@@ -177,17 +179,14 @@ func (s *Server) accessFindings(self wire.NodeID) (list []protocol.Finding) {
 		}
 	}
 	if len(suspended) > 0 {
-		list = append(list, protocol.Finding{
-			Level: protocol.LevelWarning, Code: "keyspace_suspended", Text: "suspended: " + survey.Names("keyspace", suspended),
-			Next: "to let the clients in again: flotilla keyspace resume NAME",
-		})
+		list = append(list, emit.Finding(findings.KeyspaceSuspended,
+			"suspended: "+survey.Names("keyspace", suspended),
+			"to let the clients in again: flotilla keyspace resume NAME"))
 	}
 	if s.contact.Err() != nil {
-		list = append(list, protocol.Finding{
-			Level: protocol.LevelFault, Code: "node_cut_off", Node: self,
-			Text: fmt.Sprintf("node %d refuses clients, because it has had no news of the cluster for too long", self),
-			Next: "bring other nodes back, or check its network and disk; to serve regardless, restart it with --cut-off-after 0",
-		})
+		list = append(list, emit.OnNode(self, findings.NodeCutOff,
+			fmt.Sprintf("node %d refuses clients, because it has had no news of the cluster for too long", self),
+			"bring other nodes back, or check its network and disk; to serve regardless, restart it with --cut-off-after 0"))
 	}
 	return list
 }

@@ -21,7 +21,7 @@ import (
 // productSources are the files that can put a text before a user.
 func productSources(t *testing.T) []sourceFile {
 	return slices.DeleteFunc(slices.Clone(sources(t)), func(f sourceFile) bool {
-		return f.isTest() || strings.HasPrefix(f.path, "integration/") || f.pkg() == "internal/admin/findings"
+		return f.isTest() || strings.HasPrefix(f.path, "integration/") || strings.HasPrefix(f.path, "internal/admin/findings/")
 	})
 }
 
@@ -35,52 +35,6 @@ func stringOf(n ast.Node) string {
 		return text
 	}
 	return "\x00"
-}
-
-// lastName returns b for the expressions b and a.b.
-func lastName(e ast.Expr) string {
-	switch e := e.(type) {
-	case *ast.Ident:
-		return e.Name
-	case *ast.SelectorExpr:
-		return e.Sel.Name
-	}
-	return ""
-}
-
-var findingCode = regexp.MustCompile(`^[a-z_]+$`)
-
-// codesIn returns the codes in a file that names a level of findings. A code is the value of a field Code, the argument after a level,
-// the first argument of a helper called warn, or a constant with an underscore.
-func codesIn(f sourceFile) (codes []string) {
-	levels := []string{"LevelOutage", "LevelFault", "LevelWarning"}
-	if !slices.ContainsFunc(levels, func(level string) bool { return uses(f, "protocol", level) }) {
-		return nil
-	}
-	takeIf := func(isCode bool, e ast.Expr) {
-		if isCode && findingCode.MatchString(stringOf(e)) {
-			codes = append(codes, stringOf(e))
-		}
-	}
-	for n := range ast.Preorder(f.ast) {
-		switch n := n.(type) {
-		case *ast.KeyValueExpr:
-			takeIf(lastName(n.Key) == "Code", n.Value)
-		case *ast.AssignStmt:
-			for i, value := range n.Rhs {
-				takeIf(lastName(n.Lhs[i]) == "Code", value)
-			}
-		case *ast.CallExpr:
-			for i, arg := range n.Args {
-				takeIf(i == 0 && lastName(n.Fun) == "warn" || i > 0 && slices.Contains(levels, lastName(n.Args[i-1])), arg)
-			}
-		case *ast.ValueSpec:
-			for _, value := range n.Values {
-				takeIf(strings.Contains(stringOf(value), "_"), value)
-			}
-		}
-	}
-	return codes
 }
 
 func troubleshooting(t *testing.T) string {
@@ -97,20 +51,43 @@ func entry(page, title string) string {
 }
 
 func TestEveryFindingHasAnEntry(t *testing.T) {
-	page, reported := troubleshooting(t), map[string]bool{}
-	for _, f := range productSources(t) {
-		for _, code := range codesIn(f) {
-			if reported[code] = true; findings.Runbook(code) == "" {
-				t.Errorf("%s reports %s, which has no row in internal/admin/findings/table.go", f.path, code)
-			}
-		}
-	}
+	page := troubleshooting(t)
 	for _, k := range findings.Table {
-		if !reported[k.Code] {
-			t.Errorf("nothing reports the finding %s", k.Code)
-		}
 		if entry(page, k.Code) == "" {
 			t.Errorf("%s has no section \"### %s\"", findings.Page, k.Code)
+		}
+	}
+}
+
+var (
+	declaredKind = regexp.MustCompile(`(?m)^\t(\w+) += `)
+	// emittedKind matches a kind that is passed on. Code that only recognizes a finding reads the kind's Code.
+	emittedKind = regexp.MustCompile(`\bfindings\.(\w+)(?:,|\.FaultIf)`)
+	// findingLiteral matches a finding that bypasses package emit, and so could have a code that is not declared.
+	findingLiteral = regexp.MustCompile(`protocol\.Finding\{[{\s]*\w+:`)
+)
+
+func TestFindingsAreDeclaredAndEmitted(t *testing.T) {
+	emitted := map[string]bool{}
+	for _, f := range productSources(t) {
+		text, err := os.ReadFile(f.path)
+		check(t, err)
+		for _, m := range emittedKind.FindAllSubmatch(text, -1) {
+			emitted[string(m[1])] = true
+		}
+		if findingLiteral.Match(text) {
+			t.Errorf("%s makes a finding by hand: declare it in internal/admin/findings/table.go, and use package emit", f.path)
+		}
+	}
+	table, err := os.ReadFile("internal/admin/findings/table.go")
+	check(t, err)
+	declared := declaredKind.FindAllSubmatch(table, -1)
+	if len(declared) != len(findings.Table) {
+		t.Fatalf("table.go names %d findings, and Table has %d", len(declared), len(findings.Table))
+	}
+	for _, m := range declared {
+		if !emitted[string(m[1])] {
+			t.Errorf("nothing reports the finding %s", m[1])
 		}
 	}
 }
@@ -145,7 +122,7 @@ func TestEveryAlertLinksToAnEntry(t *testing.T) {
 	for _, k := range findings.Table {
 		for _, name := range k.Alerts {
 			if !slices.ContainsFunc(rules, func(r alertRule) bool { return r.Alert == name }) {
-				t.Errorf("the row of %s names the alert %s, which does not exist", k.Code, name)
+				t.Errorf("the finding %s names the alert %s, which does not exist", k.Code, name)
 			}
 		}
 	}
@@ -177,7 +154,11 @@ func TestFindingsReference(t *testing.T) {
 	var page strings.Builder
 	page.WriteString(findingsHead)
 	for _, k := range findings.Table {
-		fmt.Fprintf(&page, "| [`%s`](../troubleshooting.md#%[1]s) | %s | %s |\n", k.Code, k.Level, k.Meaning)
+		level := k.Level
+		if k.MayBeFault {
+			level = "fault or " + level
+		}
+		fmt.Fprintf(&page, "| [`%s`](../troubleshooting.md#%[1]s) | %s | %s |\n", k.Code, level, k.Meaning)
 	}
 	page.WriteString(alertsHead)
 	for _, r := range alertRules(t) {

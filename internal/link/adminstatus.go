@@ -9,6 +9,8 @@ import (
 	"flotilla"
 	"flotilla/client/protocol"
 	"flotilla/internal/admin/bundle"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/link/linkwire"
 	"flotilla/server/survey"
 )
@@ -17,25 +19,22 @@ import (
 const behindAfter = 30 * time.Second
 
 // These problems are not a Kind.
-const (
-	diverged = "link_diverged"
-	behind   = "link_behind"
-)
+var diverged, behind = findings.LinkDiverged.Code, findings.LinkBehind.Code
 
-// problems has the code and the next step of every finding about a link, the gravest first.
+// problems has the kind and the next step of every finding about a link, the gravest first.
 var problems = []protocol.Finding{
-	{Code: "source_disarmed", Next: "fence the source again with `flotilla keyspace switch NAME`, and stop whatever has disarmed it"},
-	{Code: "source_still_fenced", Next: "the source may refuse writes: make it reachable from the nodes, which then lift the alarm"},
-	{Code: "source_written", Next: "copy what you need from the source, shut it down, and run `flotilla keyspace finish NAME --force`"},
-	{Code: "source_unfenced", Next: "keep clients away from the source; if it is gone for good, run `flotilla keyspace finish NAME --force`"},
-	{Code: diverged, Next: "`flotilla keyspace show NAME` names the key; check the source, then copy it again with `flotilla keyspace follow NAME`"},
-	{Code: "source_restored", Next: "the keyspace may have writes that the source has lost: export it before you delete it and follow again"},
-	{Code: "source_replaced", Next: "correct the URLs with `flotilla keyspace follow NAME --from URLS`, or follow the new cluster under another name"},
-	{Code: "source_credentials", Next: "correct the files in the directory of credentials on every node; no restart is needed"},
-	{Code: "link_quota", Next: "raise the quota with `flotilla keyspace quota NAME SIZE`"},
-	{Code: "source_unreachable", Next: "check the source and the network to it; the keyspace goes on by itself once the source answers"},
-	{Code: "link_stalled", Next: "see the node's log; it keeps trying"},
-	{Code: behind, Next: "check the bandwidth to the source, and the disks and CPU of the keyspace's nodes"},
+	emit.Finding(findings.SourceDisarmed, "", "fence the source again with `flotilla keyspace switch NAME`, and stop whatever has disarmed it"),
+	emit.Finding(findings.SourceStillFenced, "", "the source may refuse writes: make it reachable from the nodes, which then lift the alarm"),
+	emit.Finding(findings.SourceWritten, "", "copy what you need from the source, shut it down, and run `flotilla keyspace finish NAME --force`"),
+	emit.Finding(findings.SourceUnfenced, "", "keep clients away from the source; if it is gone for good, run `flotilla keyspace finish NAME --force`"),
+	emit.Finding(findings.LinkDiverged, "", "`flotilla keyspace show NAME` names the key; check the source, then copy it again with `flotilla keyspace follow NAME`"),
+	emit.Finding(findings.SourceRestored, "", "the keyspace may have writes that the source has lost: export it before you delete it and follow again"),
+	emit.Finding(findings.SourceReplaced, "", "correct the URLs with `flotilla keyspace follow NAME --from URLS`, or follow the new cluster under another name"),
+	emit.Finding(findings.SourceCredentials, "", "correct the files in the directory of credentials on every node; no restart is needed"),
+	emit.Finding(findings.LinkQuota, "", "raise the quota with `flotilla keyspace quota NAME SIZE`"),
+	emit.Finding(findings.SourceUnreachable, "", "check the source and the network to it; the keyspace goes on by itself once the source answers"),
+	emit.Finding(findings.LinkStalled, "", "see the node's log; it keeps trying"),
+	emit.Finding(findings.LinkBehind, "", "check the bandwidth to the source, and the disks and CPU of the keyspace's nodes"),
 }
 
 // led describes the links that this node leads, by name.
@@ -114,12 +113,12 @@ func problemOf(l *protocol.KeyspaceLink, code string) (text string, found bool) 
 // the cluster, and must not hold up a rolling restart.
 func (a Admin) Findings() []protocol.Finding {
 	if led := a.led(); len(led) > 0 {
-		return findings(a.Keyspaces.Host().NodeID(), led)
+		return findingsOf(a.Keyspaces.Host().NodeID(), led)
 	}
 	return nil
 }
 
-func findings(self flotilla.NodeID, led []protocol.KeyspaceStatus) (list []protocol.Finding) {
+func findingsOf(self flotilla.NodeID, led []protocol.KeyspaceStatus) (list []protocol.Finding) {
 	for _, f := range problems {
 		var names, texts []string
 		for _, k := range led {
@@ -130,7 +129,7 @@ func findings(self flotilla.NodeID, led []protocol.KeyspaceStatus) (list []proto
 		if len(names) == 0 {
 			continue
 		}
-		f.Level, f.Node, f.Text = protocol.LevelWarning, self, fmt.Sprintf("keyspace %s, led by node %d: %s", names[0], self, texts[0])
+		f.Node, f.Text = self, fmt.Sprintf("keyspace %s, led by node %d: %s", names[0], self, texts[0])
 		if len(names) == 1 {
 			f.Next = strings.ReplaceAll(f.Next, "NAME", names[0])
 		} else {

@@ -24,7 +24,7 @@ func report(state linkwire.State, lag time.Duration, kinds ...Kind) Report {
 func TestProblemsAreReportedByName(t *testing.T) {
 	codes := func(r Report) string {
 		var list []string
-		for _, f := range findings(1, []protocol.KeyspaceStatus{{Name: "prod", Link: measured(r)}}) {
+		for _, f := range findingsOf(1, []protocol.KeyspaceStatus{{Name: "prod", Link: measured(r)}}) {
 			list = append(list, f.Code)
 		}
 		return strings.Join(list, " ")
@@ -68,7 +68,7 @@ func TestManyLinksMakeFewFindingsAndSeries(t *testing.T) {
 		r := report(linkwire.Following, time.Duration(i)*time.Second, Unreachable)
 		led = append(led, protocol.KeyspaceStatus{Name: fmt.Sprint("team-", i), Link: measured(r)})
 	}
-	if list := findings(1, led); len(list) != 1 || len(list[0].Text) > protocol.MaxTextBytes {
+	if list := findingsOf(1, led); len(list) != 1 || len(list[0].Text) > protocol.MaxTextBytes {
 		t.Errorf("findings: %v", list)
 	}
 	registry := prometheus.NewRegistry()

@@ -8,19 +8,20 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"flotilla/internal/admin/findings"
 	"flotilla/internal/link/linkwire"
 )
 
 // The troubles of a fence.
-const (
+var (
 	// Disarmed means that somebody has lifted the fence after the switch.
-	Disarmed Kind = "source_disarmed"
+	Disarmed = Kind(findings.SourceDisarmed.Code)
 	// Written means that the source has changes that the switched keyspace lacks.
-	Written Kind = "source_written"
+	Written = Kind(findings.SourceWritten.Code)
 	// Unfenced means that the source has not returned since the keyspace was promoted.
-	Unfenced Kind = "source_unfenced"
+	Unfenced = Kind(findings.SourceUnfenced.Code)
 	// StillFenced means that the alarm of an aborted attempt may stand, and cannot be lifted.
-	StillFenced Kind = "source_still_fenced"
+	StillFenced = Kind(findings.SourceStillFenced.Code)
 )
 
 const (

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"flotilla/internal/admin/findings"
 	"flotilla/internal/link/source"
 	"flotilla/mvcc/mvccwire"
 )
@@ -17,13 +18,13 @@ import (
 type Kind string
 
 // The troubles of following.
-const (
-	Unreachable Kind = "source_unreachable"
-	Credentials Kind = "source_credentials"
-	Restored    Kind = "source_restored"
-	Replaced    Kind = "source_replaced"
-	QuotaFull   Kind = "link_quota"
-	Stalled     Kind = "link_stalled" // for any other reason
+var (
+	Unreachable = Kind(findings.SourceUnreachable.Code)
+	Credentials = Kind(findings.SourceCredentials.Code)
+	Restored    = Kind(findings.SourceRestored.Code)
+	Replaced    = Kind(findings.SourceReplaced.Code)
+	QuotaFull   = Kind(findings.LinkQuota.Code)
+	Stalled     = Kind(findings.LinkStalled.Code) // for any other reason
 )
 
 // byGravity has the gravest first. Kinds that it lacks concern the fence or a difference, and come before all of these.

@@ -7,6 +7,8 @@ import (
 	"fmt"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/quictransport/pki"
 )
 
@@ -45,11 +47,9 @@ func (n *Node) compareTrust(before *pki.Credentials) {
 }
 
 func (n *Node) trustReplaced() protocol.Finding {
-	return protocol.Finding{
-		Level: protocol.LevelWarning, Code: "authorities_replaced", Node: n.Host.NodeID(),
-		Text: fmt.Sprintf("a reload has replaced every authority that node %d trusted: nodes and clients of the old ones cannot connect to it again", n.Host.NodeID()),
-		Next: "put the old authority back into its ca.crt; if you meant it, give all nodes and clients new certificates, then restart the node",
-	}
+	return emit.OnNode(n.Host.NodeID(), findings.AuthoritiesReplaced,
+		fmt.Sprintf("a reload has replaced every authority that node %d trusted: nodes and clients of the old ones cannot connect to it again", n.Host.NodeID()),
+		"put the old authority back into its ca.crt; if you meant it, give all nodes and clients new certificates, then restart the node")
 }
 
 func (n *Node) reloadEtcdCertificate() error {

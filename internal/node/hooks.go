@@ -9,6 +9,8 @@ import (
 	"flotilla"
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/link"
 )
 
@@ -29,25 +31,19 @@ func (n *Node) findings() []protocol.Finding {
 		list = append(list, n.trustReplaced())
 	}
 	for _, flag := range n.checksOff {
-		list = append(list, protocol.Finding{
-			Level: protocol.LevelWarning, Code: "checks_off", Node: n.Host.NodeID(),
-			Text: fmt.Sprintf("node %d runs with %s 0, so damage to its replicas may go unnoticed", n.Host.NodeID(), flag),
-			Next: "restart it without that setting",
-		})
+		list = append(list, emit.OnNode(n.Host.NodeID(), findings.ChecksOff,
+			fmt.Sprintf("node %d runs with %s 0, so damage to its replicas may go unnoticed", n.Host.NodeID(), flag),
+			"restart it without that setting"))
 	}
 	if n.logStalled != nil && n.logStalled() {
-		list = append(list, protocol.Finding{
-			Level: protocol.LevelWarning, Code: "log_stalled", Node: n.Host.NodeID(),
-			Text: fmt.Sprintf("the log of node %d is not being read", n.Host.NodeID()),
-			Next: "check what reads its stderr; the node goes on serving, and counts the lines that it drops",
-		})
+		list = append(list, emit.OnNode(n.Host.NodeID(), findings.LogStalled,
+			fmt.Sprintf("the log of node %d is not being read", n.Host.NodeID()),
+			"check what reads its stderr; the node goes on serving, and counts the lines that it drops"))
 	}
 	if n.reloadFailed.Load() {
-		list = append(list, protocol.Finding{
-			Level: protocol.LevelWarning, Code: "certificate_not_reloaded", Node: n.Host.NodeID(),
-			Text: fmt.Sprintf("node %d has refused its certificate files, and keeps the old certificate", n.Host.NodeID()),
-			Next: "its log says why; correct the files now, because it would not start with them",
-		})
+		list = append(list, emit.OnNode(n.Host.NodeID(), findings.CertificateNotReloaded,
+			fmt.Sprintf("node %d has refused its certificate files, and keeps the old certificate", n.Host.NodeID()),
+			"its log says why; correct the files now, because it would not start with them"))
 	}
 	return list
 }

@@ -10,6 +10,8 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/raft/wire"
 	"flotilla/server/survey"
 )
@@ -67,22 +69,22 @@ func (s *Shipper) late() (names []string, worst float64) {
 // Findings returns the warnings about the backup, for server.Config.Findings.
 func (s *Shipper) Findings() (list []protocol.Finding) {
 	self := s.host.NodeID()
-	warn := func(code, text, next string) {
-		list = append(list, protocol.Finding{Level: protocol.LevelWarning, Code: code, Text: text, Next: next, Node: self})
+	warn := func(kind *findings.Kind, text, next string) {
+		list = append(list, emit.OnNode(self, kind, text, next))
 	}
 	if names, worst := s.late(); len(names) > 0 {
 		behind := time.Duration(worst) * time.Second
-		warn("backup_behind", fmt.Sprintf("the backup is up to %v behind in %s", behind, survey.Names("keyspace", names)),
+		warn(findings.BackupBehind, fmt.Sprintf("the backup is up to %v behind in %s", behind, survey.Names("keyspace", names)),
 			fmt.Sprintf("check the way from node %d to the bucket; writes go on meanwhile", self))
 	}
 	if names := s.audits.lackingNow(); len(names) > 0 {
-		warn("backup_incomplete", "the bucket has lost objects, so the backup cannot restore "+firstOf(names),
+		warn(findings.BackupIncomplete, "the bucket has lost objects, so the backup cannot restore "+firstOf(names),
 			"find what deletes them, such as a rule of the bucket; the nodes ship them again")
 	}
 	if fork := s.mergeHistoryState(historyState{}).Fork; fork != "" && !s.mayBeginLife() {
-		warn("backup_failing", fmt.Sprintf("node %d ships nothing, because the backup has another history of this cluster: %s", self, fork), newLifeAdvice)
+		warn(findings.BackupFailing, fmt.Sprintf("node %d ships nothing, because the backup has another history of this cluster: %s", self, fork), newLifeAdvice)
 	} else if why := s.workErrors.first(workShipping, workKeyspace, workBases, workCatalog, workSnapshots, workMaintenance, workAuditing, workFinalFlushes); why != "" {
-		warn("backup_failing", fmt.Sprintf("node %d: %s", self, why), "mend the cause, or change the place with `flotilla backup configure`; the node keeps trying")
+		warn(findings.BackupFailing, fmt.Sprintf("node %d: %s", self, why), "mend the cause, or change the place with `flotilla backup configure`; the node keeps trying")
 	}
 	return list
 }

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/quictransport/pki"
 )
 
@@ -46,8 +48,8 @@ func (s *Server) Findings() (found []protocol.Finding) {
 	if s.cfg.Plain {
 		return s.notices.findings(self)
 	}
-	warn := func(code, next, format string, args ...any) {
-		found = append(found, protocol.Finding{Level: protocol.LevelWarning, Code: code, Text: fmt.Sprintf(format, args...), Next: next, Node: self})
+	warn := func(kind *findings.Kind, next, format string, args ...any) {
+		found = append(found, emit.OnNode(self, kind, fmt.Sprintf(format, args...), next))
 	}
 	advertised := s.advertised(self)
 	host, serverName := advertised.Hostname(), hostOf(advertised.Host)
@@ -55,17 +57,17 @@ func (s *Server) Findings() (found []protocol.Finding) {
 		serverName = ""
 	}
 	if host != "" && s.cfg.certificateFor(serverName, &s.host.TLS().Current().Certificate).Leaf.VerifyHostname(host) != nil {
-		warn("etcd_host", "issue one with that host (`flotilla cert node --host`) and send SIGHUP, or change --etcd-advertise",
+		warn(findings.EtcdHost, "issue one with that host (`flotilla cert node --host`) and send SIGHUP, or change --etcd-advertise",
 			"node %d tells etcd clients to dial %s, but its certificate lacks that host", self, host)
 	}
 	if s.cfg.Certificate != nil {
 		if leaf := s.cfg.Certificate.Current().Leaf; renewalOverdue(leaf) {
-			warn("etcd_certificate", "replace the files of --etcd-cert and --etcd-key, and send SIGHUP",
+			warn(findings.EtcdCertificate, "replace the files of --etcd-cert and --etcd-key, and send SIGHUP",
 				"the certificate that node %d shows to etcd clients ends on %s", self, leaf.NotAfter.UTC().Format(time.RFC3339))
 		}
 	}
 	for _, problem := range s.listener.keyspaceCerts.problems() {
-		warn("etcd_certificate", "correct the files in --etcd-cert-dir, and send SIGHUP", "at node %d, %s", self, problem)
+		warn(findings.EtcdCertificate, "correct the files in --etcd-cert-dir, and send SIGHUP", "at node %d, %s", self, problem)
 	}
 	return slices.Concat(found, s.clientCertificateFindings(), s.notices.findings(self))
 }

@@ -9,6 +9,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/replica/guard"
 	"flotilla/internal/tenant/certauth"
 	"flotilla/internal/tenant/diagnose"
@@ -117,7 +119,7 @@ func (s *Server) clientCertificateFindings() []protocol.Finding {
 		}
 		text += fmt.Sprintf("; %d certificates are due for renewal, in %s", count, survey.Names("keyspace", names))
 	}
-	return []protocol.Finding{{Level: protocol.LevelWarning, Code: "client_certificate", Text: text, Next: next, Node: self}}
+	return []protocol.Finding{emit.OnNode(self, findings.ClientCertificate, text, next)}
 }
 
 // Collector returns the node's metrics of slow requests, and of client certificates that are due for renewal.

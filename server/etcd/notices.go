@@ -8,6 +8,8 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 )
 
 // Some calls show that a client's access is set up wrongly, and the client cannot be told. This file tells the operator, in the log
@@ -20,17 +22,11 @@ const (
 	maxNotices, maxNoticesOfOne = 16, 2
 )
 
-// The codes of the findings.
-const (
-	keyspaceMismatch   = "keyspace_mismatch"
-	passwordsLockedOut = "passwords_locked_out"
-	unsafeForProxy     = "unsafe_for_proxy"
-)
-
 // notice identifies one finding.
 type notice struct {
-	code, keyspace string
-	// detail is the dialled keyspace for keyspaceMismatch, and the certificate's serial for unsafeForProxy.
+	kind     *findings.Kind
+	keyspace string
+	// detail is the dialled keyspace for findings.KeyspaceMismatch, and the certificate's serial for findings.UnsafeForProxy.
 	detail string
 }
 
@@ -62,7 +58,7 @@ func (c *call) noteMisdial() {
 	}
 	if certified := c.conn.rights.Keyspace; host.keyspace != certified {
 		if _, exists := c.server.host.View().Keyspace(host.keyspace); exists {
-			c.server.note(notice{keyspaceMismatch, certified, host.keyspace})
+			c.server.note(notice{findings.KeyspaceMismatch, certified, host.keyspace})
 		}
 	}
 }
@@ -70,7 +66,7 @@ func (c *call) noteMisdial() {
 // noteLockout records whether a login with only a password must fail because k is closed and has Auth off. The client gets the
 // error of a wrong password, since a stranger must not learn that the keyspace exists.
 func (c *call) noteLockout(k *keyspace, state authState) {
-	if n := (notice{code: passwordsLockedOut, keyspace: k.name}); !state.Enabled && state.HasUsers && c.needsAuth(k) {
+	if n := (notice{kind: findings.PasswordsLockedOut, keyspace: k.name}); !state.Enabled && state.HasUsers && c.needsAuth(k) {
 		c.server.note(n)
 	} else if state.Enabled || c.conn.isStranger() {
 		c.server.notices.forget(n)
@@ -94,7 +90,7 @@ func endLockout(keyspace string) string {
 // Its holder needs no login, so it is likely to be a proxy.
 func (c *call) noteUnsafeProxy(k *keyspace) {
 	if conn := c.conn; conn.credential.kind == ownCertificate && conn.leaf.Subject.CommonName == "" && conn.rights.MayRead(k.name) {
-		c.server.note(notice{unsafeForProxy, k.name, conn.leaf.SerialNumber.Text(16)})
+		c.server.note(notice{findings.UnsafeForProxy, k.name, conn.leaf.SerialNumber.Text(16)})
 	}
 }
 
@@ -116,7 +112,7 @@ func (m *notices) add(n notice) (isNew bool) {
 			m.list[i].last = time.Now()
 			return false
 		}
-		if old.code != n.code {
+		if old.kind != n.kind {
 			continue
 		}
 		if ofCode++; old.keyspace == n.keyspace {
@@ -151,17 +147,17 @@ func (m *notices) findings(node flotilla.NodeID) (found []protocol.Finding) {
 }
 
 func (n notice) finding(node flotilla.NodeID) protocol.Finding {
-	f := protocol.Finding{Level: protocol.LevelWarning, Code: n.code, Node: node}
-	switch n.code {
-	case keyspaceMismatch:
+	f := emit.OnNode(node, n.kind, "", "")
+	switch n.kind {
+	case findings.KeyspaceMismatch:
 		f.Text = fmt.Sprintf("a client of node %d dials keyspace %s with a certificate for keyspace %s, so it reads and writes %[3]s",
 			node, n.detail, n.keyspace)
 		f.Next = fmt.Sprintf("have it dial the host name of %s, or copy its keys and give it a certificate of `flotilla cert client --keyspace %s`",
 			n.keyspace, n.detail)
-	case passwordsLockedOut:
+	case findings.PasswordsLockedOut:
 		f.Text = fmt.Sprintf("node %d has refused a client with only a password, because keyspace %s had Auth off and was not open", node, n.keyspace)
 		f.Next = endLockout(n.keyspace)
-	case unsafeForProxy:
+	case findings.UnsafeForProxy:
 		f.Text = fmt.Sprintf("users of keyspace %s log in at node %d over the certificate of serial %s: if it is a proxy's, "+
 			"callers who do not log in have all its rights", n.keyspace, node, n.detail)
 		f.Next = fmt.Sprintf("give a proxy a certificate of `flotilla cert client --role proxy --keyspace %s` and revoke this one; "+

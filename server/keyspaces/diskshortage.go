@@ -7,6 +7,8 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/cluster/voters"
 	"flotilla/server/survey"
 )
@@ -78,7 +80,7 @@ func (n *Node) shortageFindings() []protocol.Finding {
 		text += " (largest there: " + survey.Names("keyspace", majority) + ")"
 	}
 	text += ": puts and grants are refused in " + survey.Names("keyspace", refused)
-	return []protocol.Finding{{Level: protocol.LevelFault, Code: "growth_refused", Text: text, Next: freeUpSpace}}
+	return []protocol.Finding{emit.Finding(findings.GrowthRefused, text, freeUpSpace)}
 }
 
 func maxAnswered(offers map[flotilla.NodeID]offer, ids []flotilla.NodeID) bool {
@@ -93,9 +95,9 @@ func maxAnswered(offers map[flotilla.NodeID]offer, ids []flotilla.NodeID) bool {
 func (r *diskSpace) watchShortage() func() {
 	var seen time.Time // when growth was last found refused; zero outside a shortage
 	return func() {
-		if findings := r.node.shortageFindings(); findings != nil {
+		if found := r.node.shortageFindings(); found != nil {
 			if seen.IsZero() {
-				r.node.log.Warn("keyspaces may not grow", "cause", findings[0].Text, "next", findings[0].Next)
+				r.node.log.Warn("keyspaces may not grow", "cause", found[0].Text, "next", found[0].Next)
 			}
 			seen = time.Now()
 		} else if !seen.IsZero() && time.Since(seen) > shortageEndsAfter {

@@ -8,6 +8,8 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/tenant/budget"
 	"flotilla/server/survey"
 )
@@ -76,19 +78,19 @@ func (n *Node) memoryFindings() (list []protocol.Finding) {
 		return nil
 	}
 	r, self := n.memoryReport(), n.host.NodeID()
-	find := func(level, code, text, next string) {
-		list = append(list, protocol.Finding{Level: level, Code: code, Text: text, Next: next, Node: self})
+	find := func(kind *findings.Kind, text, next string) {
+		list = append(list, emit.OnNode(self, kind, text, next))
 	}
 	const remedy = "have them close watches and connections, or use other nodes; or raise --memory"
 	if r.nodeFull {
-		find(protocol.LevelFault, "memory_full", fmt.Sprintf("the memory budget of node %d (%d MiB) is full; the largest holders are %s",
+		find(findings.MemoryFull, fmt.Sprintf("the memory budget of node %d (%d MiB) is full; the largest holders are %s",
 			self, n.tenants.budget.Limit()>>20, n.nameLargest(r.held, "%s with %.1f MiB", 1<<20)), remedy)
 	} else if r.atShare != nil {
-		find(protocol.LevelWarning, "memory_share", fmt.Sprintf("the clients of %s have used up their share of the memory budget of node %d",
+		find(findings.MemoryShare, fmt.Sprintf("the clients of %s have used up their share of the memory budget of node %d",
 			survey.Names("keyspace", r.atShare), self), remedy)
 	}
 	if len(r.overflow) > 0 {
-		find(protocol.LevelWarning, "leases_overflow", fmt.Sprintf("node %d has more leases than it can time in memory, so these may expire late: %s",
+		find(findings.LeasesOverflow, fmt.Sprintf("node %d has more leases than it can time in memory, so these may expire late: %s",
 			self, n.nameLargest(r.overflow, "%.0[2]f of %[1]s", 1)), "look for a client that leaks leases, and revoke them; or raise --memory")
 	}
 	return list

@@ -6,6 +6,8 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/replica/guard"
 	"flotilla/server/survey"
 )
@@ -36,11 +38,9 @@ func (n *Node) guardFindings() (list []protocol.Finding) {
 		if len(list) == maxPanicFindings || r.Fault.Group != guard.NoGroup && n.nameOf(r.Fault.Group) == "" {
 			continue
 		}
-		list = append(list, protocol.Finding{
-			Level: either(time.Since(r.Last) < panicIsFault, protocol.LevelFault, protocol.LevelWarning), Code: "panic", Node: self,
-			Text: fmt.Sprintf("node %d: %v (%d so far)", self, r.Fault, r.Count),
-			Next: `this is a bug: report it with the stack in that node's log`,
-		})
+		list = append(list, emit.OnNode(self, findings.Panic.FaultIf(time.Since(r.Last) < panicIsFault),
+			fmt.Sprintf("node %d: %v (%d so far)", self, r.Fault, r.Count),
+			`this is a bug: report it with the stack in that node's log`))
 	}
 	var closed []string
 	for _, g := range n.guard.AllLeftClosed() {
@@ -49,12 +49,10 @@ func (n *Node) guardFindings() (list []protocol.Finding) {
 		}
 	}
 	if closed != nil {
-		list = append(list, protocol.Finding{
-			Level: protocol.LevelFault, Code: "left_closed", Node: self,
-			Text: fmt.Sprintf("node %d has left closed %s", self, survey.Names("keyspace", closed)),
-			Next: "its replica there does not vote, so keep the other nodes running; " +
-				"once the cause is mended, start the node without --leave-closed; or restore or delete the keyspace",
-		})
+		list = append(list, emit.OnNode(self, findings.LeftClosed,
+			fmt.Sprintf("node %d has left closed %s", self, survey.Names("keyspace", closed)),
+			"its replica there does not vote, so keep the other nodes running; "+
+				"once the cause is mended, start the node without --leave-closed; or restore or delete the keyspace"))
 	}
 	return list
 }

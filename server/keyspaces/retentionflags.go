@@ -9,6 +9,8 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/tenant/retention"
 )
 
@@ -49,12 +51,10 @@ func differenceOf(flags map[flotilla.NodeID]retention.Policy) *protocol.Finding 
 	ids := slices.Sorted(maps.Keys(flags))
 	for _, id := range ids {
 		if first := ids[0]; flags[id] != flags[first] {
-			return &protocol.Finding{
-				Level: protocol.LevelWarning, Code: "compaction_differs",
-				Text: fmt.Sprintf("the nodes differ in --etcd-auto-compaction-retention: a keyspace keeps %s while node %d leads it, and %s while node %d does",
+			return new(emit.Finding(findings.CompactionDiffers,
+				fmt.Sprintf("the nodes differ in --etcd-auto-compaction-retention: a keyspace keeps %s while node %d leads it, and %s while node %d does",
 					flags[first].Kept(), first, flags[id].Kept(), id),
-				Next: "choose one value with `flotilla cluster set compaction`, which overrides the flags, or start all nodes with the same flags",
-			}
+				"choose one value with `flotilla cluster set compaction`, which overrides the flags, or start all nodes with the same flags"))
 		}
 	}
 	return nil

@@ -9,6 +9,8 @@ import (
 
 	"flotilla"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/cluster/peek"
 	"flotilla/internal/cluster/peerrpc"
 	"flotilla/internal/util/syncutil"
@@ -90,12 +92,10 @@ func (n *Node) replacedFindings() []protocol.Finding {
 	if kept == nil {
 		return nil
 	}
-	return []protocol.Finding{{
-		Level: protocol.LevelWarning, Code: "replaced_kept",
-		Text: "no majority has confirmed the restore, so later acknowledged writes may be only in " + survey.Names("keyspace", kept),
-		Next: "stop or reconnect its nodes that are cut off; once it has a leader, use `flotilla keyspace copy` and look for such writes " +
-			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it",
-	}}
+	return []protocol.Finding{emit.Finding(findings.ReplacedKept,
+		"no majority has confirmed the restore, so later acknowledged writes may be only in "+survey.Names("keyspace", kept),
+		"stop or reconnect its nodes that are cut off; once it has a leader, use `flotilla keyspace copy` and look for such writes "+
+			"in the copy; it does not expire, so remove it with `flotilla keyspace delete` when you no longer need it")}
 }
 
 // proposeUnlessReplaced is Group.Propose, but a retired keyspace takes the command only if it was resumed under its new name.

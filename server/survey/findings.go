@@ -10,6 +10,8 @@ import (
 
 	"flotilla/catalog"
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
+	"flotilla/internal/admin/findings/emit"
 	"flotilla/internal/cluster/voters"
 	"flotilla/quictransport/pki"
 	"flotilla/raft/wire"
@@ -19,38 +21,39 @@ import (
 var ErrNoAnswer = errors.New("no answer in time")
 
 // NodeFailed is the code of the finding by which a node says that its loop or its log has stopped. None of its replicas votes then.
-const NodeFailed = "node_failed"
+const NodeFailed = findings.NodeFailedCode
 
 // Foreign is the finding for a member at whose address a node of another cluster answers.
 func Foreign(id wire.NodeID) protocol.Finding {
-	return protocol.Finding{
-		Level: protocol.LevelFault, Code: "node_foreign", Text: fmt.Sprintf("node %d runs, but belongs to another cluster", id),
-		Next: "after a restore, stop every node of the old cluster; at a first start, give all nodes the same list and authority, and empty data directories",
-	}
+	return emit.Finding(findings.NodeForeign,
+		fmt.Sprintf("node %d runs, but belongs to another cluster", id),
+		"after a restore, stop every node of the old cluster; at a first start, give all nodes the same list and authority, and empty data directories")
 }
 
 // Reverted is the finding for a member that has stopped taking part because its data directory went back in time.
 func Reverted(id wire.NodeID) protocol.Finding {
-	return protocol.Finding{
-		Level: protocol.LevelFault, Code: "node_reverted", Text: fmt.Sprintf("node %d runs, but its data directory is an older copy", id),
-		Next: "keep all nodes running: it joins anew once every group has a majority without it",
-	}
+	return emit.Finding(findings.NodeReverted,
+		fmt.Sprintf("node %d runs, but its data directory is an older copy", id),
+		"keep all nodes running: it joins anew once every group has a majority without it")
 }
 
 // groupFindings has the finding for groups in the state that its code ends with. Their names follow the text.
 var groupFindings = []protocol.Finding{
-	{Level: protocol.LevelOutage, Code: "group_leaderless", Text: "no leader in "},
-	{Level: protocol.LevelOutage, Code: "group_stuck", Text: "no progress in ", Next: "see the leader's log, and check its disk"},
-	{Level: protocol.LevelFault, Code: "group_electing", Text: "an election is under way in ", Next: "ask again in a few seconds"},
-	{Level: protocol.LevelFault, Code: "group_short", Text: "too few working replicas in ", Next: "stop no further node until this has passed"},
-	{Level: protocol.LevelFault, Code: "group_unknown", Text: "no report from any replica of ", Next: "ask a node that has a replica"},
+	emit.Finding(findings.GroupLeaderless, "no leader in ", ""),
+	emit.Finding(findings.GroupStuck, "no progress in ", "see the leader's log, and check its disk"),
+	emit.Finding(findings.GroupElecting, "an election is under way in ", "ask again in a few seconds"),
+	emit.Finding(findings.GroupShort, "too few working replicas in ", "stop no further node until this has passed"),
+	emit.Finding(findings.GroupUnknown, "no report from any replica of ", "ask a node that has a replica"),
 }
 
 // replicaFindings has the finding for a node's replicas in a state.
-var replicaFindings = map[string]protocol.Finding{
-	protocol.ReplicaOutOfService: {Level: protocol.LevelFault, Code: "replica_out_of_service", Text: "out of service", Next: "see the node's log"},
-	protocol.ReplicaStuck:        {Level: protocol.LevelFault, Code: "replica_stuck", Text: "stuck", Next: "see the node's log"},
-	protocol.ReplicaLagging:      {Level: protocol.LevelWarning, Code: "replica_lagging", Text: "far behind", Next: "if it does not catch up, check that node's disk and network"},
+var replicaFindings = map[string]struct {
+	kind       *findings.Kind
+	text, next string
+}{
+	protocol.ReplicaOutOfService: {findings.ReplicaOutOfService, "out of service", "see the node's log"},
+	protocol.ReplicaStuck:        {findings.ReplicaStuck, "stuck", "see the node's log"},
+	protocol.ReplicaLagging:      {findings.ReplicaLagging, "far behind", "if it does not catch up, check that node's disk and network"},
 }
 
 var levels = []string{protocol.LevelOutage, protocol.LevelFault, protocol.LevelWarning}
@@ -77,10 +80,11 @@ func (m *merger) evaluate() {
 	}
 	for _, f := range groupFindings {
 		if ids := byState[strings.TrimPrefix(f.Code, "group_")]; len(ids) > 0 {
-			if f.Code == "group_leaderless" {
+			if f.Code == findings.GroupLeaderless.Code {
 				f.Next = m.leaderlessAdvice(nameOf)
 			}
-			m.find(f.Level, f.Code, f.Text+Names("group", ids), f.Next)
+			f.Text += Names("group", ids)
+			m.add(f)
 		}
 	}
 	for i := range m.view.Findings {
@@ -92,9 +96,9 @@ func (m *merger) evaluate() {
 }
 
 // Verdict returns the verdict that the worst of the findings calls for.
-func Verdict(findings []protocol.Finding) string {
+func Verdict(found []protocol.Finding) string {
 	verdict := protocol.Healthy
-	for _, f := range findings {
+	for _, f := range found {
 		switch f.Level {
 		case protocol.LevelOutage:
 			return protocol.Unavailable
@@ -105,8 +109,8 @@ func Verdict(findings []protocol.Finding) string {
 	return verdict
 }
 
-func (m *merger) find(level, code, text, next string) {
-	m.add(protocol.Finding{Level: level, Code: code, Text: text, Next: next})
+func (m *merger) find(kind *findings.Kind, text, next string) {
+	m.add(emit.Finding(kind, text, next))
 }
 
 // add adds f, unless the view has a finding with the same text.
@@ -185,7 +189,7 @@ func (m *merger) checkCatalog() {
 	absent := m.absent()
 	for _, g := range m.view.Groups {
 		if g.ID == wire.MetadataGroup && g.State == protocol.GroupLeaderless && !quorumWithout(&g, absent) {
-			m.find(protocol.LevelOutage, "catalog_without_majority", "group 0 has no majority: the cluster cannot be changed, but keyspaces with their own majority go on",
+			m.find(findings.CatalogWithoutMajority, "group 0 has no majority: the cluster cannot be changed, but keyspaces with their own majority go on",
 				"start the nodes that are down; if they are gone for good, use `flotilla cluster recover --gone IDS`")
 		}
 	}
@@ -213,7 +217,7 @@ func (m *merger) checkRemovals(nameOf func(wire.GroupID) string) {
 		for _, id := range byNext[next] {
 			names = append(names, nameOf(id))
 		}
-		m.find(protocol.LevelOutage, "majority_removed", "removed nodes had the majority of "+Names("group", byNext[next]), withName(next, names))
+		m.find(findings.MajorityRemoved, "removed nodes had the majority of "+Names("group", byNext[next]), withName(next, names))
 	}
 }
 
@@ -247,12 +251,12 @@ func (m *merger) checkNodes() {
 		case !n.Reached:
 			down = append(down, n.ID)
 		case errors.As(m.silent[n.ID], &refused): // its old connections outlive its certificate
-			m.find(protocol.LevelFault, "certificate_refused", fmt.Sprintf("new connections to node %d fail: %v", n.ID, refused),
+			m.find(findings.CertificateRefused, fmt.Sprintf("new connections to node %d fail: %v", n.ID, refused),
 				"check its certificate and its clock; after a renewal, send SIGHUP there")
 		case errors.Is(m.silent[n.ID], ErrNoAnswer):
-			m.find(protocol.LevelFault, "node_silent", fmt.Sprintf("node %d did not report in time", n.ID), "if this lasts, check its load, and that it takes UDP from any port")
+			m.find(findings.NodeSilent, fmt.Sprintf("node %d did not report in time", n.ID), "if this lasts, check its load, and that it takes UDP from any port")
 		case m.silent[n.ID] != nil:
-			m.find(protocol.LevelWarning, "no_report", fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.silent[n.ID]), "ask that node itself, or see its log")
+			m.find(findings.NoReport, fmt.Sprintf("node %d is up but gave no report: %v", n.ID, m.silent[n.ID]), "ask that node itself, or see its log")
 		case m.reports[n.ID] != nil:
 			m.checkLinks(m.reports[n.ID])
 		}
@@ -265,24 +269,24 @@ func (m *merger) checkNodes() {
 		if 2*m.view.Summary.NodesUp <= m.view.Summary.Nodes {
 			next = "start what has stopped; if all nodes run, this one is cut off, so ask another"
 		}
-		m.find(protocol.LevelFault, "node_down", "no contact with "+Names("node", down), next)
+		m.find(findings.NodeDown, "no contact with "+Names("node", down), next)
 	}
 	if len(listed) > 0 {
-		m.find(protocol.LevelWarning, "node_listed", "listed but never started: "+Names("node", listed), "start it, or remove it with `flotilla member remove`")
+		m.find(findings.NodeListed, "listed but never started: "+Names("node", listed), "start it, or remove it with `flotilla member remove`")
 	}
 	if len(versions) > 1 {
 		var parts []string
 		for _, v := range slices.Sorted(maps.Keys(versions)) {
 			parts = append(parts, v+" on "+Names("node", versions[v]))
 		}
-		m.find(protocol.LevelWarning, "versions", "versions differ: "+strings.Join(parts, "; "), "finish the upgrade, one node at a time")
+		m.find(findings.Versions, "versions differ: "+strings.Join(parts, "; "), "finish the upgrade, one node at a time")
 	}
 }
 
 // LinkOf returns the two nodes of a finding link_down, and reports whether f is one.
 func LinkOf(f protocol.Finding) (a, b wire.NodeID, ok bool) {
-	if f.Code != "link_down" || f.From != wire.NoNode {
-		return f.From, f.To, f.Code == "link_down"
+	if f.Code != findings.LinkDown.Code || f.From != wire.NoNode {
+		return f.From, f.To, f.Code == findings.LinkDown.Code
 	}
 	_, err := fmt.Sscanf(f.Text, "no connection between nodes %d and %d", &a, &b) // version 0.2 has them only in these words
 	return a, b, err == nil
@@ -293,10 +297,9 @@ func (m *merger) checkLinks(r *protocol.Status) {
 	for _, n := range r.Nodes {
 		if n.State == "down" && m.up[n.ID] {
 			a, b := min(r.Node, n.ID), max(r.Node, n.ID)
-			m.add(protocol.Finding{
-				Level: protocol.LevelFault, Code: "link_down", From: a, To: b,
-				Text: fmt.Sprintf("no connection between nodes %d and %d", a, b), Next: "check the network between them",
-			})
+			f := emit.Finding(findings.LinkDown, fmt.Sprintf("no connection between nodes %d and %d", a, b), "check the network between them")
+			f.From, f.To = a, b
+			m.add(f)
 		}
 	}
 }
@@ -312,7 +315,7 @@ func (m *merger) checkReplicas() {
 	groups, reasons := map[key][]wire.GroupID{}, map[key]string{}
 	for _, g := range m.view.Groups {
 		for _, r := range g.Replicas {
-			if k := (key{r.Node, r.State}); replicaFindings[r.State].Code != "" && !m.reportedLeftClosed(r) {
+			if k := (key{r.Node, r.State}); replicaFindings[r.State].kind != nil && !m.reportedLeftClosed(r) {
 				if groups[k] == nil {
 					order = append(order, k)
 				}
@@ -323,14 +326,11 @@ func (m *merger) checkReplicas() {
 	}
 	for _, k := range order {
 		f := replicaFindings[k.state]
-		if votes[k] {
-			f.Level = protocol.LevelFault
-		}
-		text := fmt.Sprintf("node %d is %s in %s", k.node, f.Text, Names("group", groups[k]))
+		text := fmt.Sprintf("node %d is %s in %s", k.node, f.text, Names("group", groups[k]))
 		if reasons[k] != "" {
 			text += ": " + reasons[k]
 		}
-		m.find(f.Level, f.Code, text, f.Next)
+		m.find(f.kind.FaultIf(votes[k]), text, f.next)
 	}
 }
 
@@ -354,7 +354,7 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 		lost, onlyKeyspaces = append(lost, g.ID), onlyKeyspaces && g.Kind == catalog.KeyspaceKind
 	}
 	if len(repairing) > 0 {
-		m.find(protocol.LevelOutage, "majority_out_of_service", "a majority is out of service and is being mended in "+Names("group", repairing),
+		m.find(findings.MajorityOutOfService, "a majority is out of service and is being mended in "+Names("group", repairing),
 			"wait for the transfers and the rebuilding after them; keep the other nodes running, because one may have the only sound replica")
 	}
 	const remedy = "stop all nodes and use `flotilla offline save`"
@@ -371,7 +371,7 @@ func (m *merger) checkMajorities(nameOf func(wire.GroupID) string) {
 	default:
 		next = "if this lasts, mend the cause that their nodes log and restart them; if their data is damaged, waiting does not help: " + remedy
 	}
-	m.find(protocol.LevelOutage, "majority_out_of_service", "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
+	m.find(findings.MajorityOutOfService, "no majority is left to repair the replicas that are out of service in "+Names("group", lost), next)
 }
 
 // quorumWithout reports whether g would have a quorum if only the voters in out did not work.

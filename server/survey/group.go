@@ -86,7 +86,7 @@ func stateOf(g *protocol.GroupStatus, t *replicaReports) string {
 		return protocol.GroupStuck
 	case g.Short > 0:
 		return protocol.GroupShort
-	case slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return replicaFindings[r.State].Code != "" }):
+	case slices.ContainsFunc(g.Replicas, func(r protocol.ReplicaStatus) bool { return replicaFindings[r.State].kind != nil }):
 		return protocol.GroupLagging
 	}
 	return protocol.GroupOK

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
 	"flotilla/raft/wire"
 )
 
@@ -70,10 +71,10 @@ func (m *merger) checkKeyspaces() {
 	}
 	const next = "see what fills it with `flotilla keyspace show NAME`; delete keys and compact, or raise the quota with `flotilla keyspace quota NAME SIZE`"
 	if len(full) > 0 {
-		m.find(protocol.LevelWarning, "keyspace_full", "no space for puts in "+Names("keyspace", full), withName(next, full))
+		m.find(findings.KeyspaceFull, "no space for puts in "+Names("keyspace", full), withName(next, full))
 	}
 	if len(filling) > 0 {
-		m.find(protocol.LevelWarning, "keyspace_filling", "80% of the quota or more is used in "+Names("keyspace", filling), withName(next, filling))
+		m.find(findings.KeyspaceFilling, "80% of the quota or more is used in "+Names("keyspace", filling), withName(next, filling))
 	}
 }
 

@@ -4,13 +4,14 @@ import (
 	"slices"
 
 	"flotilla/client/protocol"
+	"flotilla/internal/admin/findings"
 )
 
 // reportedLeftClosed reports whether r is left closed, and its node has a finding that says so. Further findings would only send the
 // operator looking for another cause.
 func (m *merger) reportedLeftClosed(r protocol.ReplicaStatus) bool {
 	return r.Reason == protocol.ReasonLeftClosed &&
-		slices.ContainsFunc(m.view.Findings, func(f protocol.Finding) bool { return f.Code == "left_closed" && f.Node == r.Node })
+		slices.ContainsFunc(m.view.Findings, func(f protocol.Finding) bool { return f.Code == findings.LeftClosed.Code && f.Node == r.Node })
 }
 
 // votersLeftClosed counts the voters of g for which reportedLeftClosed holds.

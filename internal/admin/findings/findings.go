@@ -1,8 +1,9 @@
-// Package findings lists every finding that a status can report, and links it to its entry in the troubleshooting guide.
+// Package findings declares every finding that a status can report, and links it to its entry in the troubleshooting guide.
 //
 // The status, the page and the alert rules take their links from here, and docs/reference/findings.md is generated from the table.
-// To add a finding, give it a row in table.go and a section "### code" in docs/troubleshooting.md. An alert belongs in the row of the
-// finding that it watches, or else gets a section "### Name" of its own. The tests in integration/repocheck name whatever is missing.
+// To add a finding, declare it in table.go, report it with package emit, and give it a section "### code" in docs/troubleshooting.md.
+// An alert belongs in the declaration of the finding that it watches, or else gets a section "### Name" of its own. The tests in
+// integration/repocheck name whatever is missing.
 package findings
 
 import (
@@ -13,25 +14,58 @@ import (
 // Page is the troubleshooting guide. The path holds in the source tree, in the packages and at a node's HTTP port.
 const Page = "docs/troubleshooting.md"
 
+// NodeFailedCode is the code of NodeFailed, which package survey exports as a constant.
+const NodeFailedCode = "node_failed"
+
 // Kind describes all findings with one code.
 type Kind struct {
 	Code string
-	// Level is "outage", "fault", "warning", or "fault or warning" if it depends on the case.
-	Level   string
-	Meaning string
+	// Level is "outage", "fault" or "warning". MayBeFault marks a warning that is a fault in some cases.
+	Level      string
+	MayBeFault bool
+	Meaning    string
 	// Alerts names the rules of deploy/prometheus/alerts.yaml that share this finding's entry.
 	Alerts []string
 }
 
+// Table has every kind in the order of table.go, the worst levels first.
+var Table []*Kind
+
+var (
+	outage         = declarer("outage", false)
+	fault          = declarer("fault", false)
+	faultOrWarning = declarer("warning", true)
+	warning        = declarer("warning", false)
+)
+
+// declarer returns the function that adds a kind of this level to Table.
+func declarer(level string, mayBeFault bool) func(code, meaning string, alerts ...string) *Kind {
+	return func(code, meaning string, alerts ...string) *Kind {
+		k := &Kind{Code: code, Level: level, MayBeFault: mayBeFault, Meaning: meaning, Alerts: alerts}
+		Table = append(Table, k)
+		return k
+	}
+}
+
+// FaultIf returns k as a fault if the case is serious and k may be one. Otherwise it returns k.
+func (k *Kind) FaultIf(serious bool) *Kind {
+	if !serious || !k.MayBeFault {
+		return k
+	}
+	raised := *k
+	raised.Level = "fault"
+	return &raised
+}
+
 // Runbook returns the link to the entry of a finding. It is empty for an unknown code, as a newer node or an embedder may report.
 func Runbook(code string) string {
-	if !slices.ContainsFunc(Table, func(k Kind) bool { return k.Code == code }) {
+	if !slices.ContainsFunc(Table, func(k *Kind) bool { return k.Code == code }) {
 		return ""
 	}
 	return Page + "#" + code
 }
 
-// EntryOf returns the title of the entry for an alert. Case does not matter. A name that is in no row is its own title.
+// EntryOf returns the title of the entry for an alert. Case does not matter. A name that no finding lists is its own title.
 func EntryOf(alert string) string {
 	for _, k := range Table {
 		if slices.ContainsFunc(k.Alerts, func(name string) bool { return strings.EqualFold(name, alert) }) {

@@ -1,92 +1,102 @@
 package findings
 
-const (
-	outage         = "outage"
-	fault          = "fault"
-	faultOrWarning = "fault or warning"
-	warning        = "warning"
+// Outages make the verdict "unavailable".
+var (
+	FoundersAwaited        = outage("founders_awaited", "A new cluster waits for nodes of its initial list.")
+	CatalogWithoutMajority = outage("catalog_without_majority", "The metadata group (group 0) has lost its quorum.")
+	GroupLeaderless        = outage("group_leaderless", "Groups have no leader, and take no writes.", "FlotillaNoLeader")
+	GroupStuck             = outage("group_stuck", "The leader of a group has stopped applying commands.")
+	MajorityRemoved        = outage("majority_removed", "The nodes that held the quorum of a group were removed.")
+	MajorityOutOfService   = outage("majority_out_of_service", "Most replicas of a group are damaged or have failed, though their nodes run.")
 )
 
-// Table has every finding, the worst levels first.
-var Table = []Kind{
-	{"founders_awaited", outage, "A new cluster waits for nodes of its initial list.", nil},
-	{"catalog_without_majority", outage, "The metadata group (group 0) has lost its quorum.", nil},
-	{"group_leaderless", outage, "Groups have no leader, and take no writes.", []string{"FlotillaNoLeader"}},
-	{"group_stuck", outage, "The leader of a group has stopped applying commands.", nil},
-	{"majority_removed", outage, "The nodes that held the quorum of a group were removed.", nil},
-	{"majority_out_of_service", outage, "Most replicas of a group are damaged or have failed, though their nodes run.", nil},
-	{"node_down", fault, "A node cannot be reached.", []string{"FlotillaNodeDown"}},
-	{"node_foreign", fault, "A node of another cluster answers at a member's address.", nil},
-	{"node_reverted", fault, "A node's data directory is an older copy, as after the revert of a VM snapshot.", nil},
-	{"node_silent", fault, "A connected node has not sent its status report in time.", nil},
-	{"node_failed", fault, "A node runs, but its Raft engine or its log (WAL) has stopped.", nil},
-	{"node_cut_off", fault, "A node refuses clients, because it has been out of contact with the cluster for too long.", nil},
-	{"link_down", fault, "Two running nodes have no connection to each other.", nil},
-	{"rebuilding", fault, "A node is still receiving its replicas, and does not vote in them yet.", nil},
-	{"disk", fault, "A node's disk is full or hangs.", nil},
-	{"disk_slow", fault, "Writes to a node's log (WAL fsync) are slow.", []string{"FlotillaSlowDisk"}},
-	{"growth_refused", fault, "A keyspace takes no puts, because too few of its replicas have free disk space.", []string{"FlotillaKeyspaceGrowthRefused"}},
-	{"memory_full", fault, "A node's memory budget is used up, so it refuses new watches and connections.", []string{"FlotillaMemoryBudgetFull"}},
-	{"left_closed", fault, "A node was started with `--leave-closed`, and does not open the named keyspaces.", nil},
-	{"certificate_expired", fault, "A node's certificate or its CA has expired.", nil},
-	{"certificate_refused", fault, "A peer refuses a node's certificate for new connections.", nil},
-	{"replica_out_of_service", fault, "A replica has stopped because of damage or an error.", []string{"FlotillaReplicaOutOfService"}},
-	{"replica_stuck", fault, "A replica has made no progress for two election timeouts.", nil},
-	{"replica_outvoted", fault, "A replica's data differs from the majority's, and it still serves.", []string{"FlotillaReplicaOutvoted"}},
-	{"replicas_disagree", fault, "The replicas of a group have different data, and no majority agrees.", []string{"FlotillaReplicasDisagree"}},
-	{"group_electing", fault, "Groups are electing a leader.", nil},
-	{"group_short", fault, "Groups are under-replicated: fewer of their voters work than should.", []string{"FlotillaReplicasShort"}},
-	{"group_unknown", fault, "No replica of a group has reported, so its state is not known.", nil},
-	{"panic", faultOrWarning, "A bug has made some work for a keyspace fail.", []string{"FlotillaPanic"}},
-	{"replica_lagging", faultOrWarning, "A replica is far behind its leader.", []string{"FlotillaReplicaBehind"}},
-	{"keyspace_filling", warning, "A keyspace uses 80% of its quota or more.", []string{"FlotillaKeyspaceFilling"}},
-	{"keyspace_full", warning, "A keyspace has reached its quota, and raised the alarm `NOSPACE`.", []string{"FlotillaKeyspaceFull"}},
-	{"compaction_differs", warning, "The nodes have different auto-compaction flags, and some keyspace follows those flags.", nil},
-	{"quotas_exceed_disk", warning, "The quotas of a node's keyspaces add up to more than its data and free disk space together.", nil},
-	{"keyspace_suspended", warning, "A keyspace is suspended, and refuses all clients.", nil},
-	{"keyspace_mismatch", warning, "A client dials the host name of one keyspace with the certificate of another.", nil},
-	{"passwords_locked_out", warning, "A client with only a password was refused, because its keyspace has Auth off.", nil},
-	{"unsafe_for_proxy", warning, "Users log in over a certificate that would be unsafe in the hands of a proxy.", nil},
-	{"replaced_kept", warning, "A restore has replaced a keyspace whose quorum could not be told of it.", nil},
-	{"memory_share", warning, "A keyspace has used up its own share of a node's memory budget.", nil},
-	{"leases_overflow", warning, "A node has more leases than it can time in memory.", []string{"FlotillaLeasesOverflow"}},
-	{"audit_failing", warning, "A node cannot write its audit log.", nil},
-	{"audit_off", warning, "A keyspace has `audit-writes` on, but a node has no audit log.", nil},
-	{"log_stalled", warning, "Nothing reads a node's stderr.", nil},
-	{"certificate_expiring", warning, "A node's certificate or its CA expires within 30 days.", []string{"FlotillaCertificateEnding", "FlotillaCertificateEndingNow"}},
-	{"client_certificate", warning, "A client certificate that is in use expires soon.", []string{"FlotillaClientCertificateEnding"}},
-	{"certificate_not_reloaded", warning, "A node has refused its new certificate files, and keeps the old certificate.", nil},
-	{"authorities_replaced", warning, "A reload has replaced every CA that a node trusted.", nil},
-	{"etcd_certificate", warning, "The server certificate of `--etcd-cert` expires soon, or one in `--etcd-cert-dir` does or cannot be used.", nil},
-	{"etcd_host", warning, "A node's certificate lacks the host that it advertises to etcd clients.", nil},
-	{"disk_low", warning, "A node has less than 1 GiB of free disk space.", []string{"FlotillaDiskLow"}},
-	{"disk_filling", warning, "A node has little free disk space for the size of its replicas.", nil},
-	{"versions", warning, "The nodes run different versions.", nil},
-	{"upgrade_pending", warning, "An upgrade has not been finalized.", []string{"FlotillaUpgradePending"}},
-	{"node_listed", warning, "A node was added to the cluster, but has never started.", nil},
-	{"no_report", warning, "A node is up, but has refused to give its status report.", nil},
-	{"node_flapping", warning, "A node keeps restarting or losing its connections.", nil},
-	{"replica_diverged", warning, "A replica's data has differed from the majority's, and the replica is or was rebuilt.", []string{"FlotillaReplicaDiverged"}},
-	{"zone_at_risk", warning, "The loss of one zone would cost some groups their quorum.", nil},
-	{"wish_unmet", warning, "Too few nodes are available for `replication`, `read-replicas` or `leader-zones`.", nil},
-	{"replacement_held", warning, "Several nodes are down together, so their replicas are not being replaced.", nil},
-	{"maintenance", warning, "Nodes are marked as in maintenance.", nil},
-	{"low_redundancy", warning, "Groups have fewer than three voters, because of a setting or because nodes have left.", nil},
-	{"replacement_off", warning, "The replicas of dead nodes are not replaced automatically.", nil},
-	{"checks_off", warning, "A node runs with `--scrub-interval 0` or `--check-interval 0`.", nil},
-	{"backup_behind", warning, "The backup lacks changes that are more than a minute old.", []string{"FlotillaBackupBehind"}},
-	{"backup_failing", warning, "Some of a node's work for the backup fails.", []string{"FlotillaBackupFailing"}},
-	{"backup_incomplete", warning, "The bucket has lost objects that a restore needs.", []string{"FlotillaBackupLostObjects"}},
-	{"link_behind", warning, "A keyspace is more than 30 seconds behind the source that it follows.", []string{"FlotillaLinkBehind"}},
-	{"link_diverged", warning, "A keyspace differs from its source, and has stopped following it.", []string{"FlotillaLinkDiverged"}},
-	{"link_quota", warning, "A keyspace cannot follow its source, because its quota is full.", nil},
-	{"link_stalled", warning, "Some work of following a source keeps failing.", nil},
-	{"source_unreachable", warning, "The source of a keyspace does not answer, or has no quorum.", nil},
-	{"source_credentials", warning, "The credentials for a source are missing, or are refused.", nil},
-	{"source_restored", warning, "The source of a keyspace was restored, or has lost data.", nil},
-	{"source_replaced", warning, "Another cluster answers at the URLs of a source.", nil},
-	{"source_still_fenced", warning, "An aborted switch may have left its source read-only.", []string{"FlotillaSourceStillFenced"}},
-	{"source_disarmed", warning, "The fence of a source was lifted after the switch, so both sides take writes.", []string{"FlotillaSourceDisarmed"}},
-	{"source_unfenced", warning, "A standby was promoted, and its lost source has not been fenced.", nil},
-	{"source_written", warning, "After a switch, the source has changes that the keyspace lacks.", nil},
-}
+// Faults make the verdict "degraded".
+var (
+	NodeDown      = fault("node_down", "A node cannot be reached.", "FlotillaNodeDown")
+	NodeForeign   = fault("node_foreign", "A node of another cluster answers at a member's address.")
+	NodeReverted  = fault("node_reverted", "A node's data directory is an older copy, as after the revert of a VM snapshot.")
+	NodeSilent    = fault("node_silent", "A connected node has not sent its status report in time.")
+	NodeFailed    = fault(NodeFailedCode, "A node runs, but its Raft engine or its log (WAL) has stopped.")
+	NodeCutOff    = fault("node_cut_off", "A node refuses clients, because it has been out of contact with the cluster for too long.")
+	LinkDown      = fault("link_down", "Two running nodes have no connection to each other.")
+	Rebuilding    = fault("rebuilding", "A node is still receiving its replicas, and does not vote in them yet.")
+	Disk          = fault("disk", "A node's disk is full or hangs.")
+	DiskSlow      = fault("disk_slow", "Writes to a node's log (WAL fsync) are slow.", "FlotillaSlowDisk")
+	GrowthRefused = fault("growth_refused",
+		"A keyspace takes no puts, because too few of its replicas have free disk space.", "FlotillaKeyspaceGrowthRefused")
+	MemoryFull          = fault("memory_full", "A node's memory budget is used up, so it refuses new watches and connections.", "FlotillaMemoryBudgetFull")
+	LeftClosed          = fault("left_closed", "A node was started with `--leave-closed`, and does not open the named keyspaces.")
+	CertificateExpired  = fault("certificate_expired", "A node's certificate or its CA has expired.")
+	CertificateRefused  = fault("certificate_refused", "A peer refuses a node's certificate for new connections.")
+	ReplicaOutOfService = fault("replica_out_of_service", "A replica has stopped because of damage or an error.", "FlotillaReplicaOutOfService")
+	ReplicaStuck        = fault("replica_stuck", "A replica has made no progress for two election timeouts.")
+	ReplicaOutvoted     = fault("replica_outvoted", "A replica's data differs from the majority's, and it still serves.", "FlotillaReplicaOutvoted")
+	ReplicasDisagree    = fault("replicas_disagree", "The replicas of a group have different data, and no majority agrees.", "FlotillaReplicasDisagree")
+	GroupElecting       = fault("group_electing", "Groups are electing a leader.")
+	GroupShort          = fault("group_short", "Groups are under-replicated: fewer of their voters work than should.", "FlotillaReplicasShort")
+	GroupUnknown        = fault("group_unknown", "No replica of a group has reported, so its state is not known.")
+)
+
+// These are warnings or faults, depending on the case; see Kind.FaultIf.
+var (
+	Panic          = faultOrWarning("panic", "A bug has made some work for a keyspace fail.", "FlotillaPanic")
+	ReplicaLagging = faultOrWarning("replica_lagging", "A replica is far behind its leader.", "FlotillaReplicaBehind")
+)
+
+// Warnings leave the verdict "healthy".
+var (
+	KeyspaceFilling     = warning("keyspace_filling", "A keyspace uses 80% of its quota or more.", "FlotillaKeyspaceFilling")
+	KeyspaceFull        = warning("keyspace_full", "A keyspace has reached its quota, and raised the alarm `NOSPACE`.", "FlotillaKeyspaceFull")
+	CompactionDiffers   = warning("compaction_differs", "The nodes have different auto-compaction flags, and some keyspace follows those flags.")
+	QuotasExceedDisk    = warning("quotas_exceed_disk", "The quotas of a node's keyspaces add up to more than its data and free disk space together.")
+	KeyspaceSuspended   = warning("keyspace_suspended", "A keyspace is suspended, and refuses all clients.")
+	KeyspaceMismatch    = warning("keyspace_mismatch", "A client dials the host name of one keyspace with the certificate of another.")
+	PasswordsLockedOut  = warning("passwords_locked_out", "A client with only a password was refused, because its keyspace has Auth off.")
+	UnsafeForProxy      = warning("unsafe_for_proxy", "Users log in over a certificate that would be unsafe in the hands of a proxy.")
+	ReplacedKept        = warning("replaced_kept", "A restore has replaced a keyspace whose quorum could not be told of it.")
+	MemoryShare         = warning("memory_share", "A keyspace has used up its own share of a node's memory budget.")
+	LeasesOverflow      = warning("leases_overflow", "A node has more leases than it can time in memory.", "FlotillaLeasesOverflow")
+	AuditFailing        = warning("audit_failing", "A node cannot write its audit log.")
+	AuditOff            = warning("audit_off", "A keyspace has `audit-writes` on, but a node has no audit log.")
+	LogStalled          = warning("log_stalled", "Nothing reads a node's stderr.")
+	CertificateExpiring = warning("certificate_expiring",
+		"A node's certificate or its CA expires within 30 days.", "FlotillaCertificateEnding", "FlotillaCertificateEndingNow")
+	ClientCertificate      = warning("client_certificate", "A client certificate that is in use expires soon.", "FlotillaClientCertificateEnding")
+	CertificateNotReloaded = warning("certificate_not_reloaded", "A node has refused its new certificate files, and keeps the old certificate.")
+	AuthoritiesReplaced    = warning("authorities_replaced", "A reload has replaced every CA that a node trusted.")
+	EtcdCertificate        = warning("etcd_certificate",
+		"The server certificate of `--etcd-cert` expires soon, or one in `--etcd-cert-dir` does or cannot be used.")
+	EtcdHost        = warning("etcd_host", "A node's certificate lacks the host that it advertises to etcd clients.")
+	DiskLow         = warning("disk_low", "A node has less than 1 GiB of free disk space.", "FlotillaDiskLow")
+	DiskFilling     = warning("disk_filling", "A node has little free disk space for the size of its replicas.")
+	Versions        = warning("versions", "The nodes run different versions.")
+	UpgradePending  = warning("upgrade_pending", "An upgrade has not been finalized.", "FlotillaUpgradePending")
+	NodeListed      = warning("node_listed", "A node was added to the cluster, but has never started.")
+	NoReport        = warning("no_report", "A node is up, but has refused to give its status report.")
+	NodeFlapping    = warning("node_flapping", "A node keeps restarting or losing its connections.")
+	ReplicaDiverged = warning("replica_diverged",
+		"A replica's data has differed from the majority's, and the replica is or was rebuilt.", "FlotillaReplicaDiverged")
+	ZoneAtRisk        = warning("zone_at_risk", "The loss of one zone would cost some groups their quorum.")
+	WishUnmet         = warning("wish_unmet", "Too few nodes are available for `replication`, `read-replicas` or `leader-zones`.")
+	ReplacementHeld   = warning("replacement_held", "Several nodes are down together, so their replicas are not being replaced.")
+	Maintenance       = warning("maintenance", "Nodes are marked as in maintenance.")
+	LowRedundancy     = warning("low_redundancy", "Groups have fewer than three voters, because of a setting or because nodes have left.")
+	ReplacementOff    = warning("replacement_off", "The replicas of dead nodes are not replaced automatically.")
+	ChecksOff         = warning("checks_off", "A node runs with `--scrub-interval 0` or `--check-interval 0`.")
+	BackupBehind      = warning("backup_behind", "The backup lacks changes that are more than a minute old.", "FlotillaBackupBehind")
+	BackupFailing     = warning("backup_failing", "Some of a node's work for the backup fails.", "FlotillaBackupFailing")
+	BackupIncomplete  = warning("backup_incomplete", "The bucket has lost objects that a restore needs.", "FlotillaBackupLostObjects")
+	LinkBehind        = warning("link_behind", "A keyspace is more than 30 seconds behind the source that it follows.", "FlotillaLinkBehind")
+	LinkDiverged      = warning("link_diverged", "A keyspace differs from its source, and has stopped following it.", "FlotillaLinkDiverged")
+	LinkQuota         = warning("link_quota", "A keyspace cannot follow its source, because its quota is full.")
+	LinkStalled       = warning("link_stalled", "Some work of following a source keeps failing.")
+	SourceUnreachable = warning("source_unreachable", "The source of a keyspace does not answer, or has no quorum.")
+	SourceCredentials = warning("source_credentials", "The credentials for a source are missing, or are refused.")
+	SourceRestored    = warning("source_restored", "The source of a keyspace was restored, or has lost data.")
+	SourceReplaced    = warning("source_replaced", "Another cluster answers at the URLs of a source.")
+	SourceStillFenced = warning("source_still_fenced", "An aborted switch may have left its source read-only.", "FlotillaSourceStillFenced")
+	SourceDisarmed    = warning("source_disarmed",
+		"The fence of a source was lifted after the switch, so both sides take writes.", "FlotillaSourceDisarmed")
+	SourceUnfenced = warning("source_unfenced", "A standby was promoted, and its lost source has not been fenced.")
+	SourceWritten  = warning("source_written", "After a switch, the source has changes that the keyspace lacks.")
+)

@@ -47,8 +47,8 @@ type call struct {
 	conn      *conn
 	transport transport
 	window    *window
-	// authority is the host and port that the client asked for.
-	authority string
+	// hostHeader is the host and port that the client asked for, in the header Host or :authority.
+	hostHeader string
 	// token is what the client has sent as its token, if anything.
 	token string
 	// needsLeader says that the client prefers an error to waiting at a node that knows no leader.
@@ -106,7 +106,7 @@ type call struct {
 // The caller must call its dropAnswer.
 func (c *call) under(ctx context.Context) *call {
 	return &call{
-		ctx: ctx, server: c.server, conn: c.conn, authority: c.authority, needsLeader: c.needsLeader,
+		ctx: ctx, server: c.server, conn: c.conn, hostHeader: c.hostHeader, needsLeader: c.needsLeader,
 		keyspace: c.keyspace, caller: c.caller, readOnly: c.readOnly, needsSlot: c.needsSlot, memory: c.memory,
 	}
 }

@@ -1,10 +1,8 @@
 package etcd
 
 import (
-	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"strings"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -24,16 +22,6 @@ import (
 //
 // A stranger is a caller without a certificate who is not on a plain loopback port. Strangers get the same refusal whether a
 // keyspace is missing or closed to them.
-
-var (
-	errNotTrusted = status.Error(codes.PermissionDenied,
-		"flotilla: this keyspace does not trust the authority of your certificate: check the host name and the login, or see `flotilla keyspace trust`")
-	errTrustedBySeveral = status.Error(codes.InvalidArgument,
-		"flotilla: several keyspaces trust the authority of your certificate: name one in the host name, or log in as USER@KEYSPACE")
-	errNoHome = status.Error(codes.PermissionDenied, "flotilla: the keyspace that the authority of your certificate is bound to is gone or "+
-		"does not trust it: name a keyspace in the host name, log in as USER@KEYSPACE, or see `flotilla keyspace trust --move-clients`")
-	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the login and the certificate name different keyspaces")
-)
 
 // unprovenLogin stands for a caller whose token is not flotilla's, has ended or has no proof. As in etcd, the keyspace ignores such
 // a token while Auth is off. While Auth is on, it tells the client to log in again.
@@ -124,57 +112,35 @@ func isMismatch(err error) bool {
 	return status.Code(err) == codes.NotFound || errors.Is(err, errTwoKeyspaces) || errors.Is(err, errNotTrusted) || errors.Is(err, errNoHome)
 }
 
-// keyspaceFor returns the keyspace on which the certificate, the host name and named agree. named comes from a token or a login,
-// and may be empty. A certificate of ours for one keyspace holds under every host name.
-func (c *call) keyspaceFor(named string) (*keyspace, error) {
-	rights := c.conn.rights
-	if rights.Scope == pki.ScopeMetrics {
-		return nil, status.Error(codes.PermissionDenied, "flotilla: "+rights.Refusal("use a keyspace"))
-	}
-	name := rights.Keyspace
-	if name != "" {
+// keyspaceFor gathers the facts for selectKeyspace, and opens the keyspace that it selects. login comes from a token or a login,
+// and may be empty.
+func (c *call) keyspaceFor(login string) (_ *keyspace, err error) {
+	conn := c.conn
+	s := selectors{rights: conn.rights, hostCertified: conn.certifiedFor != "", login: login, foreign: conn.credential.kind == foreignCertificate}
+	if s.rights.Keyspace != "" {
 		c.noteMisdial()
-	} else {
-		var err error
-		if name, err = c.namedByHost(); err != nil {
+	} else if s.rights.Scope != pki.ScopeMetrics { // a call that is refused anyway must not cause a lookup in group 0
+		if s.host, err = c.namedByHost(); err == nil && s.foreign && s.host != "" && login == "" {
+			err = c.confirmHost(s.host)
+		}
+		if err != nil {
 			return nil, err
 		}
-		if name != "" && named == "" && c.conn.credential.kind == foreignCertificate {
-			if err := c.confirmHost(name); err != nil {
-				return nil, err
-			}
-		}
-		// A name that was never a keyspace's is just the server's if something else chooses. Otherwise it may be mistyped.
-		view := c.server.host.View()
-		if name != "" && c.conn.certifiedFor == "" && (named != "" || len(c.conn.trustedBy(view)) == 1) && !certauth.IsKeyspaceName(view, name) {
-			name = ""
-		}
-		c.hostKeyspace = name
 	}
-	if name != "" && named != "" && name != named {
-		return nil, errTwoKeyspaces
-	}
-	if name = cmp.Or(name, named); c.conn.credential.kind == foreignCertificate {
-		return c.trusting(name)
-	}
-	return c.find(cmp.Or(name, DefaultKeyspace))
-}
-
-// trusting returns the keyspace of this name if it trusts the caller's certificate. Without a name it returns the one that the
-// certificate's authority is bound to, and never another in its place.
-func (c *call) trusting(name string) (*keyspace, error) {
 	view := c.server.host.View()
-	v := c.conn.verdictAt(view)
-	name = cmp.Or(name, v.home)
-	switch id, found := view.Keyspace(name); {
-	case found && slices.Contains(v.groups, id):
-		return c.known(name, id)
-	case name != "" || len(v.groups) == 0:
-		return nil, errNotTrusted
-	case len(v.groups) > 1:
-		return nil, errTrustedBySeveral
+	if s.foreign {
+		v := conn.verdictAt(view)
+		s.trustedBy, s.home = v.groups, v.home
 	}
-	return nil, errNoHome
+	chosen, err := selectKeyspace(view, s)
+	c.hostKeyspace = chosen.host
+	switch {
+	case err != nil:
+		return nil, err
+	case s.foreign:
+		return c.known(chosen.name, chosen.id)
+	}
+	return c.find(chosen.name)
 }
 
 // admittedTo reports whether the caller may use k without a password while its Auth is off. k has come from keyspaceFor.

@@ -24,8 +24,8 @@ func tenantOf(keyspace string) pki.Rights {
 }
 
 // dialAs connects to node 1 under another name.
-func dialAs(c *etcdtest.Cluster, config *tls.Config, authority string) *grpc.ClientConn {
-	return c.Dial(1, "", grpc.WithTransportCredentials(credentials.NewTLS(config)), grpc.WithAuthority(authority))
+func dialAs(c *etcdtest.Cluster, config *tls.Config, host string) *grpc.ClientConn {
+	return c.Dial(1, "", grpc.WithTransportCredentials(credentials.NewTLS(config)), grpc.WithAuthority(host))
 }
 
 func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
@@ -38,8 +38,8 @@ func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
 		hosts := []string{sure(url.Parse(c.URL(1))).Hostname(), "etcd.test", "*.etcd.test", "balancer.test", "a.test"}
 		wantError(t, c.Node(1).Host.TLS().Swap(sure(sure(c.CA.IssueNode("test", 1, hosts, time.Hour)).Credentials())), nil)
 		for _, x := range []struct {
-			rights          pki.Rights
-			authority, want string
+			rights     pki.Rights
+			host, want string
 		}{
 			{all, c.Node(1).Addr, "default"},
 			{all, "etcd.test", "default"},
@@ -50,12 +50,12 @@ func TestCertificateAndNameChooseTheKeyspace(t *testing.T) {
 			{tenantOf("a"), "default.etcd.test", "a"},
 		} {
 			for range 2 { // the second time as a client that has synced its endpoints
-				conn := dialAs(c, c.ClientTLS(x.rights), x.authority)
+				conn := dialAs(c, c.ClientTLS(x.rights), x.host)
 				if got := sure(pb.NewKVClient(conn).Range(ctx, everyKey())).Kvs[0].Value; string(got) != x.want {
 					t.Errorf("%v reaches %s", x, got)
 				}
 				members := sure(pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{Linearizable: true})).Members
-				x.authority = strings.TrimPrefix(members[0].ClientURLs[0], "https://")
+				x.host = strings.TrimPrefix(members[0].ClientURLs[0], "https://")
 			}
 		}
 		putAs := func(config *tls.Config) error { return tryPut(ctx, dialAs(c, config, "a.etcd.test"), "k", "v") }

@@ -72,7 +72,7 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 		return nil
 	}
 	own := s.advertised(s.host.NodeID())
-	switch port := (&url.URL{Host: firstAddress(c.authority)}).Port(); {
+	switch port := (&url.URL{Host: firstAddress(c.hostHeader)}).Port(); {
 	case c.conn.certifiedFor != "": // the client can verify no other host
 		u.Host = net.JoinHostPort(dialled, cmp.Or(port, u.Port(), "443"))
 	case c.hostKeyspace == "" || c.hostKeyspace == DefaultKeyspace && c.conn.credential.kind != foreignCertificate:
@@ -88,7 +88,7 @@ func (c *call) clientURLs(node flotilla.NodeID) []string {
 
 // dialledURL is how the client has reached this node, for one that advertises no URL.
 func (c *call) dialledURL() string {
-	u := url.URL{Scheme: "https", Host: firstAddress(c.authority)}
+	u := url.URL{Scheme: "https", Host: firstAddress(c.hostHeader)}
 	if c.server.cfg.Plain {
 		u.Scheme = "http"
 	}

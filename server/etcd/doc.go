@@ -95,6 +95,7 @@
 //	method.go         the table of methods and their handlers
 //	call.go           one request or stream, from its admission to its end
 //	choose.go         which keyspace a call is for, and as whom
+//	selection.go      the rules that select a keyspace, as a pure function
 //	hostname.go       the keyspace that a host name selects
 //	notices.go        reporting clients that dial the wrong keyspace, are locked out, or use an unsafe proxy
 //	keyspace.go       what the server keeps of each keyspace

@@ -62,7 +62,7 @@ func (s *Server) httpCall(r *http.Request) *call {
 	conn := r.Context().Value(http.LocalAddrContextKey).(connAddr).conn
 	s.peerOf(conn, r.UserAgent())
 	return &call{
-		ctx: r.Context(), server: s, conn: conn, authority: r.Host,
+		ctx: r.Context(), server: s, conn: conn, hostHeader: r.Host,
 		token: cmp.Or(r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.TokenFieldNameGRPC), r.Header.Get("Authorization"),
 			r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.TokenFieldNameSwagger)),
 		needsLeader: r.Header.Get(gateway.MetadataHeaderPrefix+rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,

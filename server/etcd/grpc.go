@@ -77,7 +77,7 @@ func (s *Server) serveGRPC(_ any, stream grpc.ServerStream) error {
 		s.peerOf(t.conn, incoming(ctx, "user-agent"))
 	}
 	c := &call{
-		ctx: ctx, server: s, conn: t.conn, transport: t, window: &t.window, authority: incoming(ctx, ":authority"),
+		ctx: ctx, server: s, conn: t.conn, transport: t, window: &t.window, hostHeader: incoming(ctx, ":authority"),
 		token:       cmp.Or(incoming(ctx, rpctypes.TokenFieldNameGRPC), incoming(ctx, rpctypes.TokenFieldNameSwagger)),
 		needsLeader: incoming(ctx, rpctypes.MetadataRequireLeaderKey) == rpctypes.MetadataHasLeader,
 	}

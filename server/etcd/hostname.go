@@ -14,15 +14,15 @@ import (
 	"flotilla/internal/tenant/certauth"
 )
 
-// hostChoice is the keyspace that an authority has named on one connection, or "" if it names none.
-type hostChoice struct{ authority, keyspace string }
+// hostChoice is the keyspace that a host header has named on one connection, or "" if it names none.
+type hostChoice struct{ hostHeader, keyspace string }
 
 // namedByHost returns the name of the keyspace that the dialled host selects, or "". The keyspace need not exist.
 func (c *call) namedByHost() (string, error) {
 	if c.conn.certifiedFor != "" {
 		return c.conn.certifiedFor, nil
 	}
-	if last := c.conn.named.Load(); last != nil && last.authority == c.authority {
+	if last := c.conn.named.Load(); last != nil && last.hostHeader == c.hostHeader {
 		return last.keyspace, nil
 	}
 	name, ifItExists := c.server.keyspaceIn(c.dialled())
@@ -34,7 +34,7 @@ func (c *call) namedByHost() (string, error) {
 			name = ""
 		}
 	}
-	c.conn.named.Store(&hostChoice{c.authority, name})
+	c.conn.named.Store(&hostChoice{c.hostHeader, name})
 	return name, nil
 }
 
@@ -64,7 +64,7 @@ func (c *call) catchUpOnHost(name string) error {
 // dialled returns the host that the client has asked for, or "" if it has named none.
 func (c *call) dialled() string {
 	if c.server.cfg.Plain {
-		return hostOf(firstAddress(c.authority))
+		return hostOf(firstAddress(c.hostHeader))
 	}
 	return hostOf(c.conn.serverName)
 }
@@ -88,27 +88,27 @@ func (s *Server) keyspaceIn(host string) (name string, ifItExists bool) {
 // hostName matches what a user may have typed as the name of a host, in lower case.
 var hostName = regexp.MustCompile(`^[\pL\pN_-][\pL\pN_.-]*$`)
 
-// firstAddress returns the host and port in an authority. Some gRPC libraries put more there: etcdctl 3.4 a URL, gRPC's C core a
+// firstAddress returns the host and port in a host header. Some gRPC libraries put more there: etcdctl 3.4 a URL, gRPC's C core a
 // list of addresses, and etcd's client 3.5.0 its endpoints as "#initially=[A;B]".
-func firstAddress(authority string) string {
-	if plain, err := url.PathUnescape(authority); err == nil {
-		authority = plain
+func firstAddress(header string) string {
+	if plain, err := url.PathUnescape(header); err == nil {
+		header = plain
 	}
-	if list, found := strings.CutPrefix(authority, "#initially=["); found {
-		authority = strings.TrimSuffix(list, "]")
+	if list, found := strings.CutPrefix(header, "#initially=["); found {
+		header = strings.TrimSuffix(list, "]")
 	}
-	if end := strings.IndexAny(authority, ",;"); end >= 0 {
-		authority = authority[:end]
+	if end := strings.IndexAny(header, ",;"); end >= 0 {
+		header = header[:end]
 	}
-	if _, rest, found := strings.Cut(authority, "://"); found {
-		authority, _, _ = strings.Cut(rest, "/")
+	if _, rest, found := strings.Cut(header, "://"); found {
+		header, _, _ = strings.Cut(rest, "/")
 	}
-	return authority
+	return header
 }
 
-// hostOf returns an authority's host, in lower case and without a final dot.
-func hostOf(authority string) string {
-	return strings.ToLower(strings.TrimSuffix((&url.URL{Host: authority}).Hostname(), "."))
+// hostOf returns the host of an address, in lower case and without a final dot.
+func hostOf(address string) string {
+	return strings.ToLower(strings.TrimSuffix((&url.URL{Host: address}).Hostname(), "."))
 }
 
 func isAddress(host string) bool {

@@ -221,20 +221,20 @@ func TestALoginChoosesItsKeyspace(t *testing.T) {
 	})
 }
 
-func TestKeyspaceIsFoundInAnAuthorityThatIsAURLOrAList(t *testing.T) {
+func TestKeyspaceIsFoundInAHostHeaderThatIsAURLOrAList(t *testing.T) {
 	testenv.Bubble(t, func(t *testing.T) {
 		c := etcdtest.Simulate(t, etcdtest.Options{})
 		for _, name := range []string{"default", "a"} {
 			c.Create(name)
 			comesTo(t, nil, func() error { return tryPut(t.Context(), c.Dial(1, name), "name", name) })
 		}
-		for authority, want := range map[string]string{
+		for host, want := range map[string]string{
 			"http://127.0.0.1:1": "default", "127.0.0.1:1,127.0.0.1:2": "default", "127.0.0.1:1%2C127.0.0.1:2": "default", "[::1]:1": "default",
 			"#initially=[127.0.0.1:1;127.0.0.1:2]": "default", "/run/etcd.sock": "default",
 			"http://a.localhost:1": "a", "#initially=[http://a.localhost:1;http://a.localhost:2]": "a",
 		} {
-			if got, err := valueAt(t.Context(), c.Dial(1, "", grpc.WithAuthority(authority)), "name"); got != want {
-				t.Errorf("%s reaches %q, %v", authority, got, err)
+			if got, err := valueAt(t.Context(), c.Dial(1, "", grpc.WithAuthority(host)), "name"); got != want {
+				t.Errorf("%s reaches %q, %v", host, got, err)
 			}
 		}
 	})

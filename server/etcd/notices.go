@@ -53,7 +53,7 @@ func (c *call) noteMisdial() {
 		if c.conn.certifiedFor != "" {
 			name = c.conn.certifiedFor
 		}
-		host = &hostChoice{c.authority, name}
+		host = &hostChoice{c.hostHeader, name}
 		c.conn.named.Store(host)
 	}
 	if certified := c.conn.rights.Keyspace; host.keyspace != certified {

@@ -17,24 +17,24 @@ import (
 )
 
 const (
-	// trustWait bounds how long a handshake waits for the catalog, in case an authority has only just been trusted at another node.
+	// trustWait bounds how long a handshake waits for the catalog, in case a CA has only just been trusted at another node.
 	trustWait = time.Second
-	// manyCandidates is the number of authorities from which a certificate's search for its own waits for other such searches.
+	// manyCandidates is the number of CAs from which a certificate's search for its own waits for other such searches.
 	manyCandidates = 16
 )
 
-// authority is one that keyspaces trust. Its serial is above that of all which this node has met before.
-type authority struct {
+// trustedCA is a CA that keyspaces trust. Its serial is above that of all which this node has met before.
+type trustedCA struct {
 	cert   *x509.Certificate
 	serial uint64
 }
 
-// trustIndex has the authorities of one state of the catalog. It is immutable.
+// trustIndex has the CAs of one state of the catalog. It is immutable.
 type trustIndex struct {
-	byDER     map[catalog.Authority]*authority
-	bySubject map[string][]*authority
-	// groups are the keyspaces that trust each authority.
-	groups map[*authority][]flotilla.GroupID
+	byDER     map[catalog.Authority]*trustedCA
+	bySubject map[string][]*trustedCA
+	// groups are the keyspaces that trust each CA.
+	groups map[*trustedCA][]flotilla.GroupID
 	serial uint64
 	// view is the one that the index was made from.
 	view *catalog.View
@@ -49,10 +49,10 @@ type trustState struct {
 // trust finds the keyspaces that accept a foreign certificate.
 //
 // Every call asks, so a connection keeps its answer for as long as the index is the same. When the index changes, the connection
-// checks signatures only against the authorities that are new, which it tells by their serials.
+// checks signatures only against the CAs that are new, which it tells by their serials.
 type trust struct {
 	state atomic.Pointer[trustState]
-	// mu is held while the state is replaced, and searching during a search among many authorities.
+	// mu is held while the state is replaced, and searching during a search among many CAs.
 	mu, searching sync.Mutex
 }
 
@@ -80,11 +80,11 @@ func (t *trust) at(view *catalog.View) *trustState {
 	return now
 }
 
-// next returns the index of view. It parses only the authorities that x lacks.
+// next returns the index of view. It parses only the CAs that x lacks.
 func (x *trustIndex) next(view *catalog.View) *trustIndex {
 	n := &trustIndex{
-		byDER: map[catalog.Authority]*authority{}, bySubject: map[string][]*authority{},
-		groups: map[*authority][]flotilla.GroupID{}, serial: x.serial, view: view,
+		byDER: map[catalog.Authority]*trustedCA{}, bySubject: map[string][]*trustedCA{},
+		groups: map[*trustedCA][]flotilla.GroupID{}, serial: x.serial, view: view,
 	}
 	for g := range view.Live() {
 		for _, der := range g.Access.Authorities {
@@ -96,7 +96,7 @@ func (x *trustIndex) next(view *catalog.View) *trustIndex {
 						continue
 					}
 					n.serial++
-					a = &authority{cert, n.serial}
+					a = &trustedCA{cert, n.serial}
 				}
 				n.byDER[der] = a
 				n.bySubject[string(a.cert.RawSubject)] = append(n.bySubject[string(a.cert.RawSubject)], a)
@@ -110,14 +110,14 @@ func (x *trustIndex) next(view *catalog.View) *trustIndex {
 // verdict is what an index says of one certificate. It is immutable.
 type verdict struct {
 	index *trustIndex
-	// signers are the authorities to which the certificate has a valid chain. groups are the keyspaces that trust one, sorted.
-	signers []*authority
+	// signers are the CAs to which the certificate has a valid chain. groups are the keyspaces that trust one, sorted.
+	signers []*trustedCA
 	groups  []flotilla.GroupID
 	// home is the name of the one among them that the holder reaches without naming any, or "".
 	home string
 	// ends is when the first of those chains expires.
 	ends time.Time
-	// fault is why a chain to an authority was not valid.
+	// fault is why a chain to a CA was not valid.
 	fault error
 }
 
@@ -151,10 +151,10 @@ func (t *trust) judge(x *trustIndex, chain []*x509.Certificate, was *verdict) *v
 	return v
 }
 
-// bindingOf returns the binding of a certificate. Authorities of its chain that nobody trusts any more count too, or the clients of a
+// bindingOf returns the binding of a certificate. CAs of its chain that nobody trusts any more count too, or the clients of a
 // deleted keyspace would fall to one that trusts a parent or an intermediate. That part of the chain is unproven, which is safe: a
 // binding only chooses among the keyspaces that the client could name anyway.
-func (x *trustIndex) bindingOf(chain []*x509.Certificate, signers []*authority) (bound certauth.Binding) {
+func (x *trustIndex) bindingOf(chain []*x509.Certificate, signers []*trustedCA) (bound certauth.Binding) {
 	for _, a := range signers {
 		b, stored := certauth.Find(x.view, certauth.IDOf(a.cert))
 		if !stored {
@@ -174,9 +174,9 @@ func (x *trustIndex) bindingOf(chain []*x509.Certificate, signers []*authority) 
 	return bound
 }
 
-// candidate is an authority that may have signed one certificate of a chain.
+// candidate is a CA that may have signed one certificate of a chain.
 type candidate struct {
-	signer *authority
+	signer *trustedCA
 	signed *x509.Certificate
 }
 
@@ -248,11 +248,11 @@ func (c *conn) verdictAt(view *catalog.View) *verdict {
 	}
 	v := t.judge(now.index, c.credential.chain, was)
 	c.verdict.Store(v)
-	if v.ends.Before(was.ends) { // a further keyspace trusts it, by an authority that ends sooner
+	if v.ends.Before(was.ends) { // a further keyspace trusts it, by a CA that ends sooner
 		c.cutAt(v.ends)
 	}
 	for _, id := range was.groups {
-		// The streams of a deleted keyspace end with it, so other keyspaces that trust the same authority keep their clients.
+		// The streams of a deleted keyspace end with it, so other keyspaces that trust the same CA keep their clients.
 		_, still := slices.BinarySearch(v.groups, id)
 		if g, _ := now.view.FindGroup(id); !still && (!g.Deleted || len(v.groups) == 0) {
 			c.cut()

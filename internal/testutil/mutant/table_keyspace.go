@@ -123,9 +123,9 @@ var keyspaceFaults = []Mutant{
 		Name: "keyspace-deleted-host-ignored", Breaks: "leads clients that dial a deleted keyspace to another that trusts their CA",
 		Killer: "server/etcd TestClientsKeepTheirKeyspaceAndRights",
 		Edits: []Edit{{
-			"server/etcd/choose.go",
-			"!certauth.IsKeyspaceName(view, name)",
-			"(!certauth.IsKeyspaceName(view, name) || FAULT && !slices.ContainsFunc(view.Names, func(k catalog.Keyspace) bool { return k.Name == name }))",
+			"server/etcd/selection.go",
+			"certauth.IsKeyspaceName(view, s.host)",
+			"certauth.IsKeyspaceName(view, s.host) && (!FAULT || slices.ContainsFunc(view.Names, func(k catalog.Keyspace) bool { return k.Name == s.host }))",
 		}},
 	},
 	{

@@ -1,0 +1,90 @@
+package etcd
+
+import (
+	"cmp"
+	"slices"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/quictransport/pki"
+)
+
+var (
+	errNotTrusted = status.Error(codes.PermissionDenied,
+		"flotilla: this keyspace does not trust the authority of your certificate: check the host name and the login, or see `flotilla keyspace trust`")
+	errTrustedBySeveral = status.Error(codes.InvalidArgument,
+		"flotilla: several keyspaces trust the authority of your certificate: name one in the host name, or log in as USER@KEYSPACE")
+	errNoHome = status.Error(codes.PermissionDenied, "flotilla: the keyspace that the authority of your certificate is bound to is gone or "+
+		"does not trust it: name a keyspace in the host name, log in as USER@KEYSPACE, or see `flotilla keyspace trust --move-clients`")
+	errTwoKeyspaces = status.Error(codes.PermissionDenied, "flotilla: the login and the certificate name different keyspaces")
+)
+
+// selectors are the facts about a call that decide its keyspace. Each name may be empty.
+type selectors struct {
+	// rights are those of the connection. A certificate of this cluster may name a keyspace in them.
+	rights pki.Rights
+	// host is the keyspace that the dialled host names. hostCertified says that the client was shown that keyspace's own certificate.
+	host          string
+	hostCertified bool
+	// login is the keyspace that a token or a login names.
+	login string
+	// foreign says that the client's certificate is from another CA than the cluster's. Only then are the other two set: trustedBy
+	// are the keyspaces that trust the CA, and home is the one among them that the CA is bound to.
+	foreign   bool
+	trustedBy []flotilla.GroupID
+	home      string
+}
+
+// selection is the result of selectKeyspace.
+type selection struct {
+	name string
+	// id is set only for a foreign certificate. For any other caller the keyspace may be missing, or newer than the view.
+	id flotilla.GroupID
+	// host is selectors.host unless that was ignored. It is set with an error too.
+	host string
+}
+
+// selectKeyspace returns the keyspace on which the certificate, the host name and the login agree. It is a pure function.
+func selectKeyspace(view *catalog.View, s selectors) (selection, error) {
+	if s.rights.Scope == pki.ScopeMetrics {
+		return selection{}, status.Error(codes.PermissionDenied, "flotilla: "+s.rights.Refusal("use a keyspace"))
+	}
+	var chosen selection
+	if s.hostCounts(view) {
+		chosen.host = s.host
+	}
+	name := cmp.Or(s.rights.Keyspace, chosen.host, s.login)
+	if s.login != "" && s.login != name {
+		return chosen, errTwoKeyspaces
+	}
+	if !s.foreign {
+		chosen.name = cmp.Or(name, DefaultKeyspace)
+		return chosen, nil
+	}
+	// A client that names no keyspace reaches the one that its CA is bound to, and never another in its place.
+	name = cmp.Or(name, s.home)
+	switch id, found := view.Keyspace(name); {
+	case found && slices.Contains(s.trustedBy, id):
+		chosen.name, chosen.id = name, id
+		return chosen, nil
+	case name != "" || len(s.trustedBy) == 0:
+		return chosen, errNotTrusted
+	case len(s.trustedBy) > 1:
+		return chosen, errTrustedBySeveral
+	}
+	return chosen, errNoHome
+}
+
+// hostCounts reports whether the dialled host takes part in the choice. A certificate for one keyspace holds under every host name.
+// A name that was never a keyspace's is just the server's if something else chooses. Otherwise it counts, because it may be mistyped.
+func (s selectors) hostCounts(view *catalog.View) bool {
+	if s.host == "" || s.rights.Keyspace != "" {
+		return false
+	}
+	otherChooses := s.login != "" || len(s.trustedBy) == 1
+	return s.hostCertified || !otherChooses || certauth.IsKeyspaceName(view, s.host)
+}

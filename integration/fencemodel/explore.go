@@ -18,7 +18,7 @@ type World struct {
 	Entries int
 	Crashes int
 	// Forger is a fourth party with a valid certificate, which stamps its frames as it likes.
-	Liar bool
+	Forger bool
 }
 
 // Properties are what every state is checked against; docs/internals/model/fence.pml says what each means.
@@ -66,7 +66,7 @@ func (w World) Explore(code Code) (states int, broken *Broken) {
 			x.frames(n)
 			x.heals(n)
 		}
-		x.calm()
+		x.quiesce()
 	}
 	return len(x.seen), x.found
 }
@@ -81,7 +81,7 @@ func (x *walk) step(s state, format string, args ...any) {
 }
 
 // require notes that a property is broken in the present state, unless ok.
-func (x *walk) holds(property string, ok bool, format string, args ...any) {
+func (x *walk) require(property string, ok bool, format string, args ...any) {
 	assert.That(slices.Contains(Properties, property), "fencemodel: property %s is not listed", property)
 	if ok || x.found != nil {
 		return
@@ -122,12 +122,12 @@ func (x *walk) save(n int) {
 		s.nodes[n].fence = f.Stamp()
 	}
 	after := x.code.Save(before, c, false)
-	x.holds("RisesByOne", after.Epoch == s.truth(after.Applied), "epoch %d after entry %d, want %d", after.Epoch, after.Applied, s.truth(after.Applied))
+	x.require("RisesByOne", after.Epoch == s.expectedEpoch(after.Applied), "epoch %d after entry %d, want %d", after.Epoch, after.Applied, s.expectedEpoch(after.Applied))
 	if after.Epoch > before.Epoch {
 		i := wire.Index(1) // the entry that raised it
-		for ; s.truth(i) < after.Epoch && i < after.Applied; i++ {
+		for ; s.expectedEpoch(i) < after.Epoch && i < after.Applied; i++ {
 		}
-		x.holds("OneHolder", s.log[i-1].term == c.Term, "epoch %d belongs to the leaders of terms %d and %d", after.Epoch, s.log[i-1].term, c.Term)
+		x.require("OneHolder", s.log[i-1].term == c.Term, "epoch %d belongs to the leaders of terms %d and %d", after.Epoch, s.log[i-1].term, c.Term)
 	}
 	torn := s
 	torn.nodes[n].disk = x.code.Save(before, c, true)
@@ -149,8 +149,8 @@ func (x *walk) crash(s state, n int, format string, args ...any) {
 	}
 	s.crashes++
 	disk := s.nodes[n].disk
-	x.holds("SavedTogether", disk.Epoch == s.truth(disk.Applied), "epoch %d is saved with index %d, want %d", disk.Epoch, disk.Applied, s.truth(disk.Applied))
-	x.holds("NeverFalls", disk.Epoch >= s.nodes[n].fence.Applied, "epoch %d was shown, %d is saved", s.nodes[n].fence.Applied, disk.Epoch)
+	x.require("SavedTogether", disk.Epoch == s.expectedEpoch(disk.Applied), "epoch %d is saved with index %d, want %d", disk.Epoch, disk.Applied, s.expectedEpoch(disk.Applied))
+	x.require("NeverFalls", disk.Epoch >= s.nodes[n].fence.Applied, "epoch %d was shown, %d is saved", s.nodes[n].fence.Applied, disk.Epoch)
 	s.nodes[n].fence = x.code.Restart(disk.Epoch).Stamp()
 	x.step(s, format, args...)
 }
@@ -162,15 +162,15 @@ func (x *walk) frames(n int) {
 	s.old = s.nodes[n].fence
 	x.step(s, "node %v writes a frame", s.nodes[n].disk)
 	x.deliver(n, x.at.old, "the old frame")
-	if x.Liar {
-		for _, lie := range lies(x.at.nodes[n].fence.Applied) {
-			x.deliver(n, lie, "a lie")
+	if x.Forger {
+		for _, forged := range forgedStamps(x.at.nodes[n].fence.Applied) {
+			x.deliver(n, forged, "a lie")
 		}
 	}
 }
 
 // forgedStamps returns the forged stamps that are worth trying on a node with this applied epoch.
-func lies(applied epoch.Epoch) []epoch.Stamp {
+func forgedStamps(applied epoch.Epoch) []epoch.Stamp {
 	var all []epoch.Stamp
 	for _, e := range []epoch.Epoch{applied + 1, applied + epoch.MaxJump, applied + epoch.MaxJump + 1, math.MaxUint64} {
 		all = append(all, epoch.Stamp{Observed: e}, epoch.Stamp{Observed: e, Applied: e}, epoch.Stamp{Observed: applied, Applied: e})
@@ -183,8 +183,8 @@ func (x *walk) deliver(n int, stamp epoch.Stamp, what string) {
 	s := x.at
 	f, now := s.fence(x.code, n), s.nodes[n].fence.Applied
 	if f.Admit(stamp) == nil {
-		x.holds("NothingStale", stamp.Observed >= now, "stamp %+v was admitted at epoch %d", stamp, now)
-		x.holds("NoStaleAuthority", f.AdmitAuthority(stamp) != nil || stamp.Applied >= now, "the authority of stamp %+v was admitted at epoch %d", stamp, now)
+		x.require("NothingStale", stamp.Observed >= now, "stamp %+v was admitted at epoch %d", stamp, now)
+		x.require("NoStaleAuthority", f.AdmitAuthority(stamp) != nil || stamp.Applied >= now, "the authority of stamp %+v was admitted at epoch %d", stamp, now)
 	}
 	s.nodes[n].fence = f.Stamp()
 	x.step(s, "%s %+v reaches node %v", what, stamp, s.nodes[n].disk)
@@ -201,14 +201,14 @@ func (x *walk) heals(n int) {
 		if b.Admit(before) != nil {
 			_ = a.Admit(b.Stamp())
 			err := b.Admit(a.Stamp())
-			x.holds("HealsInOneRoundTrip", err == nil, "stamp %+v was refused, and after the refusal %+v: %v", before, a.Stamp(), err)
+			x.require("HealsInOneRoundTrip", err == nil, "stamp %+v was refused, and after the refusal %+v: %v", before, a.Stamp(), err)
 		}
 	}
 }
 
 // quiesce follows the present state until nothing moves, with no more elections and crashes, but with the forger if there is one.
 // The leader may be the node that has applied least or the one that has applied most: its log has all entries.
-func (x *walk) calm() {
+func (x *walk) quiesce() {
 	for _, lead := range []int{0, nodes - 1} {
 		x.follow(x.at, lead)
 	}
@@ -222,12 +222,12 @@ func (x *walk) follow(s state, lead int) {
 	}
 	for range 2 + 2*x.Entries {
 		for n, f := range fences {
-			if x.Liar {
+			if x.Forger {
 				_ = f.Admit(epoch.Stamp{Observed: f.Stamp().Applied + epoch.MaxJump})
 			}
-			heard := fences[lead].Admit(f.Stamp()) == nil
-			hears := f.Admit(fences[lead].Stamp()) == nil
-			if heard && hears && s.nodes[n].disk.Applied < wire.Index(s.last) {
+			leaderAdmits := fences[lead].Admit(f.Stamp()) == nil
+			nodeAdmits := f.Admit(fences[lead].Stamp()) == nil
+			if leaderAdmits && nodeAdmits && s.nodes[n].disk.Applied < wire.Index(s.last) {
 				s.nodes[n].disk = x.code.Save(s.nodes[n].disk, s.next(n), false)
 			}
 			f.Apply(s.nodes[n].disk.Epoch)
@@ -235,11 +235,11 @@ func (x *walk) follow(s state, lead int) {
 	}
 	for n, f := range fences {
 		disk := s.nodes[n].disk
-		x.holds("CatchesUp", disk.Applied == wire.Index(s.last) && f.Stamp().Applied == disk.Epoch, "node %+v stays at %+v, the log has %d entries", disk, f.Stamp(), s.last)
+		x.require("CatchesUp", disk.Applied == wire.Index(s.last) && f.Stamp().Applied == disk.Epoch, "node %+v stays at %+v, the log has %d entries", disk, f.Stamp(), s.last)
 		err := fences[lead].AdmitAuthority(f.Stamp())
-		x.holds("CatchesUp", err == nil, "forwards stamped %+v stay refused: %v", f.Stamp(), err)
-		if !x.Liar {
-			x.holds("Administrable", f.Administrable() == nil, "%v", f.Administrable())
+		x.require("CatchesUp", err == nil, "forwards stamped %+v stay refused: %v", f.Stamp(), err)
+		if !x.Forger {
+			x.require("Administrable", f.Administrable() == nil, "%v", f.Administrable())
 		}
 	}
 }

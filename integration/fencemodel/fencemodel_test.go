@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	honest = World{Terms: 2, Entries: 3, Crashes: 2}
-	lied   = World{Terms: 2, Entries: 2, Crashes: 1, Liar: true}
+	honest      = World{Terms: 2, Entries: 3, Crashes: 2}
+	forgedWorld = World{Terms: 2, Entries: 2, Crashes: 1, Forger: true}
 )
 
 // Each rule of the fence is broken once, and the exploration must find that, through the property that the rule exists for.
@@ -29,15 +29,15 @@ func TestPlantedFaults(t *testing.T) {
 		property string
 	}{
 		{"older epochs are not refused", honest, holder(func(h *epoch.Holder) Fence { return noRefusal{h} }), "NothingStale"},
-		{"authority by what was observed", honest, holder(func(h *epoch.Holder) Fence { return heardIsEnough{h} }), "NoStaleAuthority"},
-		{"authority against what was observed", lied, holder(func(h *epoch.Holder) Fence { return heardIsNeeded{h} }), "CatchesUp"},
-		{"a refusal teaches nothing", honest, holder(func(h *epoch.Holder) Fence { return deaf{h} }), "CatchesUp"},
-		{"lies are believed up to the jump", lied, func(c *Code) {
-			c.Restart = func(e epoch.Epoch) Fence { return &credulous{epoch.Stamp{Observed: e, Applied: e}} }
+		{"authority by what was observed", honest, holder(func(h *epoch.Holder) Fence { return observedIsEnough{h} }), "NoStaleAuthority"},
+		{"authority against what was observed", forgedWorld, holder(func(h *epoch.Holder) Fence { return observedIsNeeded{h} }), "CatchesUp"},
+		{"a refusal teaches nothing", honest, holder(func(h *epoch.Holder) Fence { return nonLearning{h} }), "CatchesUp"},
+		{"lies are believed up to the jump", forgedWorld, func(c *Code) {
+			c.Restart = func(e epoch.Epoch) Fence { return &unbounded{epoch.Stamp{Observed: e, Applied: e}} }
 		}, "HealsInOneRoundTrip"},
 		{"a term counts twice", honest, func(c *Code) { c.Save = twice }, "RisesByOne"},
 		{"a bump counts in any term", honest, func(c *Code) { c.Save = anyTerm }, "RisesByOne"},
-		{"epoch and index apart", honest, func(c *Code) { c.Save = apart }, "SavedTogether"},
+		{"epoch and index apart", honest, func(c *Code) { c.Save = nonAtomic }, "SavedTogether"},
 		{"the fence before the disk", honest, func(c *Code) { c.FenceFirst = true }, "NeverFalls"},
 	} {
 		code := Real
@@ -78,13 +78,13 @@ func (h noRefusal) Admit(s epoch.Stamp) error {
 	return err
 }
 
-type heardIsEnough struct{ *epoch.Holder }
+type observedIsEnough struct{ *epoch.Holder }
 
-func (h heardIsEnough) AdmitAuthority(s epoch.Stamp) error { return h.Admit(s) }
+func (h observedIsEnough) AdmitAuthority(s epoch.Stamp) error { return h.Admit(s) }
 
-type heardIsNeeded struct{ *epoch.Holder }
+type observedIsNeeded struct{ *epoch.Holder }
 
-func (h heardIsNeeded) AdmitAuthority(s epoch.Stamp) error {
+func (h observedIsNeeded) AdmitAuthority(s epoch.Stamp) error {
 	if err := h.Admit(s); err != nil || s.Applied >= h.Observed() {
 		return err
 	}
@@ -92,16 +92,16 @@ func (h heardIsNeeded) AdmitAuthority(s epoch.Stamp) error {
 }
 
 // nonLearning is a faulty fence that checks each frame as usual, but learns no epoch from it.
-type deaf struct{ *epoch.Holder }
+type nonLearning struct{ *epoch.Holder }
 
-func (h deaf) Admit(s epoch.Stamp) error { return epoch.NewHolder(h.Applied()).Admit(s) }
+func (h nonLearning) Admit(s epoch.Stamp) error { return epoch.NewHolder(h.Applied()).Admit(s) }
 
 // unbounded is a fence without maxLead.
-type credulous struct{ stamp epoch.Stamp }
+type unbounded struct{ stamp epoch.Stamp }
 
-func (c *credulous) holder() *epoch.Holder { return epoch.NewHolder(c.stamp.Applied) }
+func (c *unbounded) holder() *epoch.Holder { return epoch.NewHolder(c.stamp.Applied) }
 
-func (c *credulous) Admit(s epoch.Stamp) error {
+func (c *unbounded) Admit(s epoch.Stamp) error {
 	err := c.holder().Admit(s)
 	if err == nil {
 		c.stamp.Observed = max(c.stamp.Observed, s.Observed)
@@ -109,10 +109,10 @@ func (c *credulous) Admit(s epoch.Stamp) error {
 	return err
 }
 
-func (c *credulous) AdmitAuthority(s epoch.Stamp) error { return c.holder().AdmitAuthority(s) }
-func (c *credulous) Stamp() epoch.Stamp                 { return c.stamp }
-func (c *credulous) Administrable() error               { return nil }
-func (c *credulous) Apply(e epoch.Epoch) {
+func (c *unbounded) AdmitAuthority(s epoch.Stamp) error { return c.holder().AdmitAuthority(s) }
+func (c *unbounded) Stamp() epoch.Stamp                 { return c.stamp }
+func (c *unbounded) Administrable() error               { return nil }
+func (c *unbounded) Apply(e epoch.Epoch) {
 	c.stamp.Applied, c.stamp.Observed = max(c.stamp.Applied, e), max(c.stamp.Observed, e)
 }
 
@@ -132,7 +132,7 @@ func twice(d Disk, c catalog.Command, torn bool) Disk {
 }
 
 // nonAtomic saves the index in a transaction of its own, before the epoch's.
-func apart(d Disk, c catalog.Command, torn bool) Disk {
+func nonAtomic(d Disk, c catalog.Command, torn bool) Disk {
 	if torn {
 		d.Applied = c.Index
 		return d

@@ -10,7 +10,7 @@ import (
 
 // The real fence and the real catalog, in every state of two small worlds.
 func TestEveryState(t *testing.T) {
-	for name, w := range map[string]World{"honest": honest, "lied to": lied} {
+	for name, w := range map[string]World{"honest": honest, "lied to": forgedWorld} {
 		if testenv.Quick() {
 			w.Crashes = 0
 		}

@@ -89,7 +89,7 @@ func (s *state) sort() {
 }
 
 // expectedEpoch is the epoch after the first n entries: the number of terms that have counted their own bump.
-func (s *state) truth(n wire.Index) epoch.Epoch {
+func (s *state) expectedEpoch(n wire.Index) epoch.Epoch {
 	counted := map[wire.Term]bool{}
 	for _, e := range s.log[:n] {
 		if e.bump != 0 && e.bump == e.term {

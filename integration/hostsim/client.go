@@ -93,7 +93,7 @@ type try struct {
 	caller  *int
 	call    *multiraft.Call // while the engine works on it
 	over    bool            // the client has gone on
-	done    bool            // the host has answered 
+	done    bool            // the host has answered
 	result  multiraft.Result
 	err     error
 }
@@ -124,7 +124,7 @@ func (s *Sim) openClients() {
 // move sends a client to another member, now and then to any node.
 func (s *Sim) move(c *client) {
 	members := s.memberships[c.group].Members()
-	if len(members) == 0 || (s.plan.ChangeEvery > 0 || s.plan.Managed) && chance(s.rng, s.rate(50)) {
+	if len(members) == 0 || (s.plan.ChangeInterval > 0 || s.plan.Managed) && chance(s.rng, s.rate(50)) {
 		members = ids(s.hosts)
 	}
 	c.home = pick(s.rng, members...)
@@ -145,28 +145,28 @@ func (s *Sim) beginPhase() {
 func (s *Sim) wake() {
 	for _, c := range s.clients[1:] {
 		if c.op == nil && !s.heal.begun {
-			s.after(between(s.rng, 0, s.plan.ThinkBusy), func() { s.think(c) })
+			s.after(between(s.rng, 0, s.plan.ThinkBusy), func() { s.beginOperation(c) })
 		}
 	}
 }
 
 // scheduleNext schedules a client's next operation.
-func (s *Sim) rest(c *client) {
+func (s *Sim) scheduleNext(c *client) {
 	if s.heal.begun {
 		return
 	}
 	mean := s.plan.ThinkIdle
-	if (s.busy || s.now < s.alertUntil) && c.group != wire.MetadataGroup {
+	if (s.busy || s.now < s.busyUntil) && c.group != wire.MetadataGroup {
 		mean = s.plan.ThinkBusy
 	}
-	s.after(between(s.rng, 0, 2*mean), func() { s.think(c) })
+	s.after(between(s.rng, 0, 2*mean), func() { s.beginOperation(c) })
 }
 
 // startClients starts the clients of a new group.
-func (s *Sim) rouse(g wire.GroupID) {
+func (s *Sim) startClients(g wire.GroupID) {
 	for _, c := range s.clients {
 		if c.group == g && c.op == nil {
-			s.rest(c)
+			s.scheduleNext(c)
 		}
 	}
 }
@@ -176,18 +176,18 @@ func (s *Sim) clientDelay() time.Duration {
 }
 
 // beginOperation has an idle client begin an operation.
-func (s *Sim) think(c *client) {
+func (s *Sim) beginOperation(c *client) {
 	if c.op != nil {
 		return
 	}
-	if s.fates[c.group] != groupLives {
+	if s.groupStates[c.group] != groupLive {
 		return // startClients wakes it
 	}
 	s.operations++
 	op := &operation{id: s.operations, session: c.session, final: s.heal.begun}
 	c.op = op
 	if s.isKeyspace(c.group) {
-		s.visitKeyspace(c)
+		s.keyspaceRequest(c)
 		return
 	}
 	switch n := s.rng.IntN(100); {
@@ -266,8 +266,8 @@ func (s *Sim) send(c *client) {
 		t.floor = s.checks.registers[c.group].Asked(op.key)
 	}
 	s.note("%v to node %d", t, t.h.id)
-	t.h.inAnyLife(s.clientDelay(), func() { s.request(t.h, t) })
-	s.after(callTimeout+5*time.Millisecond, func() { s.overdue(t) })
+	t.h.afterInAnyIncarnation(s.clientDelay(), func() { s.request(t.h, t) })
+	s.after(callTimeout+5*time.Millisecond, func() { s.timeOut(t) })
 }
 
 // value returns a value that identifies the operation and the try.
@@ -313,7 +313,7 @@ func (s *Sim) request(h *host, t *try) {
 				return
 			}
 			if w := h.watchers[t.c.group].Applied(); w < t.op.index {
-				s.broken("watchers", fmt.Errorf("node %d: a wait for %d of group %d ends at %d", h.id, t.op.index, t.c.group, w))
+				s.failIf("watchers", fmt.Errorf("node %d: a wait for %d of group %d ends at %d", h.id, t.op.index, t.c.group, w))
 			}
 			next := h.stepper.QueryStale(t.c.group, t.command, query)
 			if !t.done {
@@ -343,7 +343,7 @@ func (s *Sim) request(h *host, t *try) {
 
 // served checks the engine's answer and sends it to the client.
 func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
-	s.broken("callers", s.checks.callers.Answered(t.caller))
+	s.failIf("callers", s.checks.callers.Answered(t.caller))
 	t.call, t.done, t.result, t.err = nil, true, r, err
 	h.tries = without(h.tries, t)
 	code := wire.CodeOf(err)
@@ -351,20 +351,20 @@ func (s *Sim) served(h *host, t *try, r multiraft.Result, err error) {
 	s.note("node %d answers %v: index %d, %v", h.id, t, r.Index, err)
 	switch {
 	case err != nil && code == 0:
-		s.broken("outcomes", fmt.Errorf("%v is answered with an error without a code: %w", t, err))
+		s.failIf("outcomes", fmt.Errorf("%v is answered with an error without a code: %w", t, err))
 	case t.op.kind == opRead || t.op.kind == opStale || t.op.kind == opFollow:
 	case h.forked(t.c.group):
 	case err == nil:
-		s.broken("machines", s.checks.machines.Acknowledged(t.c.group, r.Index, check.Sum(t.command)))
-		s.broken("imports", s.checks.imports.Acknowledged(t.c.group))
+		s.failIf("machines", s.checks.machines.Acknowledged(t.c.group, r.Index, check.Sum(t.command)))
+		s.failIf("imports", s.checks.imports.Acknowledged(t.c.group))
 	case code != wire.CodeUnknownOutcome && t.op.kind == opPut:
-		s.broken("outcomes", s.checks.outcomes.Refused(check.Attempt{Op: t.op.id, Number: t.number}, code))
+		s.failIf("outcomes", s.checks.outcomes.Refused(check.Attempt{Op: t.op.id, Number: t.number}, code))
 	}
 	s.after(s.clientDelay(), func() { s.answer(t) })
 }
 
 // timeOut times a try out at the client.
-func (s *Sim) overdue(t *try) {
+func (s *Sim) timeOut(t *try) {
 	if !t.over {
 		t.err = &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "no answer"}
 		t.done = true
@@ -382,7 +382,7 @@ func (s *Sim) answer(t *try) {
 	if t.done && t.err == nil {
 		c.op = nil
 		if s.succeed(t); c.op == nil {
-			s.rest(c)
+			s.scheduleNext(c)
 		}
 		return
 	}
@@ -392,7 +392,7 @@ func (s *Sim) answer(t *try) {
 	if op.tries > 1 {
 		s.stats.Repeated++
 	}
-	if op.tries >= maxTries || s.fates[c.group] == groupDeleted {
+	if op.tries >= maxTries || s.groupStates[c.group] == groupDeleted {
 		s.stats.Unanswered++
 		s.note("client %d gives up on operation %d", c.id, op.id)
 		s.abandon(c)
@@ -415,7 +415,7 @@ func (s *Sim) abandon(c *client) {
 		}
 	}
 	c.op = nil
-	s.rest(c)
+	s.scheduleNext(c)
 }
 
 // succeed checks a successful answer.
@@ -431,7 +431,7 @@ func (s *Sim) succeed(t *try) {
 		return
 	}
 	r, err := kv.DecodeResult(t.result.Value)
-	if s.broken("machines", err) {
+	if s.failIf("machines", err) {
 		return
 	}
 	registers := &s.checks.registers[c.group]
@@ -443,18 +443,18 @@ func (s *Sim) succeed(t *try) {
 			op.session.id = r.Session
 		}
 	case r.Status == kv.StatusOK:
-		s.broken("registers", registers.Wrote(op.key, op.floor, r.Revision))
+		s.failIf("registers", registers.Wrote(op.key, op.floor, r.Revision))
 		c.final = op.final
 		if chance(s.rng, 200) && !op.final {
 			s.follow(t, r.Revision)
 		}
 	case r.Status == kv.StatusConflict && r.Revision > 0:
 		s.stats.Conflicts++
-		s.broken("registers", registers.Found(op.key, op.floor, r.Revision, nil))
+		s.failIf("registers", registers.Found(op.key, op.floor, r.Revision, nil))
 	case r.Status == kv.StatusConflict, r.Status == kv.StatusNotFound:
-		s.broken("registers", registers.Missed(op.key, op.floor))
+		s.failIf("registers", registers.Missed(op.key, op.floor))
 	default:
-		s.broken("sessions", fmt.Errorf("%v is answered with status %d", t, r.Status))
+		s.failIf("sessions", fmt.Errorf("%v is answered with status %d", t, r.Status))
 	}
 }
 
@@ -483,7 +483,7 @@ func (s *Sim) found(t *try) {
 		if err == nil && ok {
 			err = s.checks.registers[g].Stale(key, item.Revision, item.Value)
 		}
-		s.broken("registers", err)
+		s.failIf("registers", err)
 	}
 }
 
@@ -498,5 +498,5 @@ func (s *Sim) seen(g wire.GroupID, key []byte, floor kv.Revision, value []byte) 
 	default:
 		err = registers.Missed(key, floor)
 	}
-	s.broken("registers", err)
+	s.failIf("registers", err)
 }

@@ -42,7 +42,7 @@ func (s *Sim) courierOf(h *host) *hostCourier {
 	if h.courier == nil {
 		c := &hostCourier{s: s, h: h}
 		c.Courier = courier.New(courier.Config{
-			Store: h.depot.Store(), Fence: h.fence, Rate: -1,
+			Store: h.snapDisk.Store(), Fence: h.fence, Rate: -1,
 			Open: c.open, Offer: c.offer, Install: c.install, Events: c.event, Go: c.spawn,
 		})
 		h.courier = c
@@ -74,7 +74,7 @@ func (c *hostCourier) spawn(f func()) {
 		return
 	}
 	if c.current != nil {
-		c.s.broken("fence", c.current.stale)
+		c.s.failIf("fence", c.current.stale)
 	}
 	r := &routine{}
 	r.next, r.stop = iter.Pull(func(yield func(struct{}) bool) {
@@ -108,7 +108,7 @@ func (c *hostCourier) await(d time.Duration, start func(done func(error))) (err 
 		return errStream
 	}
 	r, answered := c.current, false
-	c.s.broken("fence", r.stale)
+	c.s.failIf("fence", r.stale)
 	c.within(d, func() {
 		start(func(answer error) {
 			err, answered = answer, true
@@ -128,11 +128,11 @@ type courierPort port
 type sendContext struct{}
 
 // Send implements multiraft.Courier.
-func (p *courierPort) Send(ctx context.Context, m wire.Message, least wire.Index, moved func(), done func(error)) {
+func (p *courierPort) Send(ctx context.Context, m wire.Message, minTime wire.Index, moved func(), done func(error)) {
 	c := p.h.s.courierOf(p.h)
-	c.Send(context.WithValue(ctx, sendContext{}, ctx), m, least, moved, func(err error) {
+	c.Send(context.WithValue(ctx, sendContext{}, ctx), m, minTime, moved, func(err error) {
 		if errors.Is(err, courier.ErrPeer) { // answers are never damaged here
-			c.s.broken("courier", err)
+			c.s.failIf("courier", err)
 		}
 		if !c.dead {
 			done(err)
@@ -142,7 +142,7 @@ func (p *courierPort) Send(ctx context.Context, m wire.Message, least wire.Index
 
 func (c *hostCourier) offer(_ context.Context, m wire.Message) error {
 	return c.await(0, func(then func(error)) {
-		c.s.inquire(c.h, "offer", func(done func(error)) { c.h.stepper.OfferSnapshot(m, done) }, then)
+		c.s.callEngine(c.h, "offer", func(done func(error)) { c.h.stepper.OfferSnapshot(m, done) }, then)
 	})
 }
 
@@ -150,10 +150,10 @@ func (c *hostCourier) install(_ context.Context, g wire.GroupID, at wire.Snapsho
 	s, h := c.s, c.h
 	return c.await(s.plan.TurnMax, func(then func(error)) {
 		if chance(s.rng, s.rate(s.plan.DieHolding)) {
-			s.die(h)
+			s.crashAndRestart(h)
 			return
 		}
-		s.inquire(h, "install", func(done func(error)) { h.stepper.InstallSnapshot(g, at, done) }, then)
+		s.callEngine(h, "install", func(done func(error)) { h.stepper.InstallSnapshot(g, at, done) }, then)
 	})
 }
 
@@ -167,11 +167,11 @@ func (c *hostCourier) event(e courier.Event) {
 	case courier.TransferStarted:
 		if e.Direction == courier.In && e.BytesBefore > 0 && e.BytesBefore < e.BytesTotal {
 			s.stats.Resumed++
-			s.tell("node %d goes on with snapshot %d of group %d at %d, from node %d", h.id, e.Index, e.Group, e.BytesBefore, e.Peer)
+			s.noteAndHash("node %d goes on with snapshot %d of group %d at %d, from node %d", h.id, e.Index, e.Group, e.BytesBefore, e.Peer)
 		}
 	case courier.TransferEnded:
 		s.note("node %d ends the transfer of snapshot %d of group %d with node %d: %v", h.id, e.Index, e.Group, e.Peer, e.Err)
-		if e.Direction == courier.In && !h.depot.Cut() {
+		if e.Direction == courier.In && !h.snapDisk.Cut() {
 			c.received(&e)
 		}
 	case courier.NotInstalled:
@@ -184,24 +184,24 @@ func (c *hostCourier) received(e *courier.TransferEnded) {
 	switch s, err := c.s, e.Err; {
 	case err == nil:
 		s.stats.Received++
-		s.tell("node %d holds snapshot %d of group %d from node %d", c.h.id, e.Index, e.Group, e.Peer)
+		s.noteAndHash("node %d holds snapshot %d of group %d from node %d", c.h.id, e.Index, e.Group, e.Peer)
 	case errors.As(err, new(*snapshotstream.QuarantinedError)):
-		s.stats.Struck++
+		s.stats.CorruptTwice++
 	case errors.Is(err, snapshotstream.ErrCorrupt):
 		s.stats.Corrupt++
 	case errors.Is(err, snapshotstream.ErrTakenOver):
-		s.stats.TakenOver++
+		s.stats.Superseded++
 	case errors.As(err, new(*epoch.StaleError)):
 		s.stats.Refused++
 	case errors.Is(err, snapshotstream.ErrOvertaken), errors.As(err, new(*fileutil.LowSpaceError)):
 	case errors.Is(err, errStream), errors.Is(err, io.EOF):
 	default:
-		s.broken("courier", err)
+		s.failIf("courier", err)
 	}
 }
 
 // callEngine makes a request of the engine of h, checks that it is answered exactly once, and schedules then with the answer.
-func (s *Sim) inquire(h *host, what string, ask func(done func(error)), then func(error)) {
+func (s *Sim) callEngine(h *host, what string, ask func(done func(error)), then func(error)) {
 	answered := s.expect(h, what)
 	ask(func(err error) {
 		answered()

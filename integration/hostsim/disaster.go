@@ -18,16 +18,16 @@ import (
 type disaster struct {
 	gone []wire.NodeID
 	// partitioned says that the network separates the lost nodes from the others.
-	apart           bool
+	partitioned     bool
 	recovered, over bool
 }
 
 // DrawDisaster returns the plan of a seed in which group 0 loses its majority for good, and is recovered.
 func DrawDisaster(seed uint64) Plan {
 	p := Draw(seed)
-	p.Disaster, p.Peaceful, p.Keyspace, p.Nodes, p.Replicas, p.Groups, p.Clients = true, false, false, 7, 7, 1, 1
-	p.Rounds, p.Length, p.CrashEvery, p.DownMax, p.ChangeEvery = 1, 40*time.Second, 4*time.Second, time.Second, 0
-	p.Membership, p.Placing, p.Imports, p.RotEvery = Membership{Managed: true, Spare: 1}, Placing{}, Imports{}, 0
+	p.Disaster, p.FaultFree, p.Keyspace, p.Nodes, p.Replicas, p.Groups, p.Clients = true, false, false, 7, 7, 1, 1
+	p.Rounds, p.Length, p.CrashInterval, p.DownMax, p.ChangeInterval = 1, 40*time.Second, 4*time.Second, time.Second, 0
+	p.Membership, p.Placing, p.Imports, p.CorruptionInterval = Membership{Managed: true, Spare: 1}, Placing{}, Imports{}, 0
 	return p
 }
 
@@ -38,9 +38,9 @@ func (h *host) lost() bool { return slices.Contains(h.s.disaster.gone, h.id) }
 func (h *host) forked(g wire.GroupID) bool { return g == wire.MetadataGroup && h.lost() }
 
 // cannotHear reports whether the disaster or the recovery keeps h from hearing node n.
-func (h *host) misses(n wire.NodeID) bool {
+func (h *host) cannotHear(n wire.NodeID) bool {
 	d := &h.s.disaster
-	return d.apart && h.lost() != slices.Contains(d.gone, n) || slices.Contains(h.shutOut, n) && h.s.plan.sabotage != openDoor
+	return d.partitioned && h.lost() != slices.Contains(d.gone, n) || slices.Contains(h.shutOut, n) && h.s.plan.sabotage != noShutOut
 }
 
 // awaitDisaster makes learners of two founders, and then starts the disaster.
@@ -58,17 +58,17 @@ func (s *Sim) awaitDisaster() {
 		d.gone = append(d.gone, m.Voters[i])
 	}
 	slices.Sort(d.gone)
-	s.tell("nodes %v are lost", d.gone)
-	s.setApart(true)
-	s.goOnAlone()
+	s.noteAndHash("nodes %v are lost", d.gone)
+	s.partition(true)
+	s.continueInMinority()
 	pause := between(s.rng, 0, 8*s.plan.Election)
 	for range 2 {
 		s.after(pause, s.operateRecovery)
 	}
 }
 
-func (s *Sim) setApart(apart bool) {
-	s.disaster.apart = apart
+func (s *Sim) partition(partitioned bool) {
+	s.disaster.partitioned = partitioned
 	for _, h := range s.hosts {
 		s.reviewLinks(h)
 	}
@@ -77,7 +77,7 @@ func (s *Sim) setApart(apart bool) {
 func (s *Sim) survivors() []*host { return slices.DeleteFunc(slices.Clone(s.hosts), (*host).lost) }
 
 // continueInMinority has the lost nodes use up terms, epochs and a group's id.
-func (s *Sim) goOnAlone() {
+func (s *Sim) continueInMinority() {
 	if s.disaster.over {
 		return
 	}
@@ -85,7 +85,7 @@ func (s *Sim) goOnAlone() {
 		s.propose(h, catalog.CreateGroup{ID: s.plan.groups() - 1, Voters: ids(s.survivors())}, func(catalog.Result, error) {})
 		s.transfer(h)
 	}
-	s.after(s.plan.Election, s.goOnAlone)
+	s.after(s.plan.Election, s.continueInMinority)
 }
 
 // survivor returns the part of h in a recovery.
@@ -132,9 +132,9 @@ func (s *Sim) operateRecovery() {
 		call(n, func(at *recovery.Survivor) error { return at.ShutOut(d.gone) })
 	}
 	if step.Leader != wire.NoNode {
-		if d.apart {
+		if d.partitioned {
 			s.forgetLostHistory()
-			s.setApart(false)
+			s.partition(false)
 		}
 		if chance(s.rng, 300) { // as after reports that are out of date
 			step.Leader = pick(s.rng, step.Order.Survivors...)
@@ -153,7 +153,7 @@ func (s *Sim) forgetLostHistory() {
 	for _, h := range s.survivors() {
 		applied, highest = max(applied, h.catalog.Applied), max(highest, h.catalog.Epoch)
 	}
-	s.tell("what group 0 has committed after %d may be lost", applied)
+	s.noteAndHash("what group 0 has committed after %d may be lost", applied)
 	s.checks.machines.Forget(wire.MetadataGroup, applied)
 	s.checks.snapshots.Forget(wire.MetadataGroup, applied)
 	s.checks.epochs.Forget(highest)
@@ -166,7 +166,7 @@ func (s *Sim) endDisaster() {
 		h := s.hosts[n-1]
 		last := h.catalog.Groups[len(h.catalog.Groups)-1].ID
 		if h.catalog.Epoch >= r.Epoch || last >= r.FirstFree {
-			s.broken("recovery", fmt.Errorf("the lost node %d has epoch %d and group %d, and the recovery is %+v", n, h.catalog.Epoch, last, r))
+			s.failIf("recovery", fmt.Errorf("the lost node %d has epoch %d and group %d, and the recovery is %+v", n, h.catalog.Epoch, last, r))
 		}
 		if last >= r.Forks[0].FirstSkipped {
 			s.stats.Forked++

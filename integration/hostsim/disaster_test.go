@@ -22,7 +22,7 @@ func TestDisaster(t *testing.T) {
 	}
 }
 
-// If the survivors hear the lost nodes again, the two histories mix.
+// If the survivors accept frames of the lost nodes again, the two histories mix.
 func TestDisasterWithoutShuttingOutIsFound(t *testing.T) {
-	isFound(t, DrawDisaster, openDoor, []string{"epochs", "machines", "snapshots", "recovery", "liveness"})
+	isFound(t, DrawDisaster, noShutOut, []string{"epochs", "machines", "snapshots", "recovery", "liveness"})
 }

@@ -26,7 +26,7 @@ type disk struct {
 	// journal is nil before the first commit of a process.
 	journal *journalled
 	// outcome is that of the injected failure.
-	fate logstoretest.Fate
+	outcome logstoretest.Fate
 }
 
 func newDisk(h *host, m *logstoretest.Memory) *disk { return &disk{Memory: m, h: h} }
@@ -34,7 +34,7 @@ func newDisk(h *host, m *logstoretest.Memory) *disk { return &disk{Memory: m, h:
 // crash returns the disk as the next process finds it.
 func (d *disk) crash() *disk {
 	if d.journal != nil {
-		d.h.s.broken("journal", d.journal.powerCut())
+		d.h.s.failIf("journal", d.journal.powerCut())
 	}
 	return &disk{Memory: d.Crash(), h: d.h, commits: d.commits, starts: d.starts}
 }
@@ -50,7 +50,7 @@ func (d *disk) Commit(batch []wire.LogUpdate) error {
 	}
 	for i := range batch { // before: a later update of the same batch may supersede what an earlier one follows
 		if u := &batch[i]; len(u.Entries) > 0 {
-			d.h.s.broken("logs", d.h.s.checks.logs.Stored(d.h.id, u.Group, d.termBefore(batch[:i], u), u.Entries))
+			d.h.s.failIf("logs", d.h.s.checks.logs.Stored(d.h.id, u.Group, d.termBefore(batch[:i], u), u.Entries))
 		}
 	}
 	if err := d.write(batch); err != nil {
@@ -62,9 +62,9 @@ func (d *disk) Commit(batch []wire.LogUpdate) error {
 }
 
 // FailNext is as in logstoretest.Memory, and fails the journal's sync too.
-func (d *disk) FailNext(err error, fate logstoretest.Fate) {
-	d.fate = fate
-	d.Memory.FailNext(err, fate)
+func (d *disk) FailNext(err error, outcome logstoretest.Fate) {
+	d.outcome = outcome
+	d.Memory.FailNext(err, outcome)
 }
 
 // write commits batch to the store and the journal.
@@ -77,9 +77,9 @@ func (d *disk) write(batch []wire.LogUpdate) (err error) {
 	d.journal.file.Full = d.full
 	switch err = d.Memory.Commit(batch); {
 	case err == nil:
-		d.h.s.broken("journal", d.journal.commit(batch))
+		d.h.s.failIf("journal", d.journal.commit(batch))
 	case errors.Is(err, errIO):
-		d.journal.interrupt(d.journal.encode(batch), d.fate == logstoretest.Kept)
+		d.journal.interrupt(d.journal.encode(batch), d.outcome == logstoretest.Kept)
 	}
 	return err
 }
@@ -115,7 +115,7 @@ func (s *Sim) stored(h *host, batch []wire.LogUpdate) {
 		}
 		state, held := h.disk.State(u.Group)
 		if held && !h.forked(u.Group) {
-			s.broken("snapshots", s.checks.snapshots.Held(h.id, u.Group, state.Membership.Index, state.First))
+			s.failIf("snapshots", s.checks.snapshots.Held(h.id, u.Group, state.Membership.Index, state.First))
 		}
 		s.checks.durability.Synced(h.id, u.Group, state.HardState, state.Last)
 	}

@@ -29,4 +29,20 @@
 //
 //	go run ./integration/hostsim/cmd/sim -seeds 1000     # look for a failing seed
 //	go run ./integration/hostsim/cmd/sim -seed 17 -v     # replay one, with its trace
+//
+// # Files
+//
+//	sim.go, tasks.go, trace.go               a run, its scheduled tasks, and its trace and counts
+//	plan.go, membership.go                   what a seed draws
+//	faults.go, healing.go                    injecting faults; checking that the cluster heals
+//	host.go, steward.go, sleep.go            a node's process, its steward, and the checks of sleeping groups
+//	disk.go, journal.go                      the log store
+//	machine.go, state.go, snapshots.go       the state machines and their snapshots; package snapdisk stores those
+//	link.go, frame.go, forward.go            connections, frames and forwarded requests
+//	courier.go, stream.go                    snapshot transfers
+//	client.go, operator.go                   clients of kv; the operator's commands
+//	keyspace.go, keyclient.go, keywatch.go   a keyspace, its clients and its watchers
+//	joining.go, placing.go                   joins; zones, dead nodes and load
+//	imports.go, importing.go                 the plan and the checks of imports; the steps of one import
+//	loss.go, revert.go, disaster.go          lost disks, disks that go back in time, and a lost majority of group 0
 package hostsim

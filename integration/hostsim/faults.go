@@ -14,45 +14,45 @@ import (
 // beginFaults schedules each kind of fault that recurs.
 func (s *Sim) beginFaults() {
 	p := &s.plan
-	anywhere := func(hurt func(*host)) func() { return func() { hurt(s.someone()) } }
-	s.repeat(p.CrashEvery, s.crashSome)
-	s.repeat(p.StopEvery, anywhere(s.stop))
-	s.repeat(p.PauseEvery, anywhere(s.pause))
-	s.repeat(p.PauseEvery, anywhere(s.slander))
-	s.repeat(p.CutEvery, s.cut)
-	s.repeat(p.DiskEvery, anywhere(s.hurtDisk))
-	s.repeat(p.TransferEvery, anywhere(s.transfer))
+	anywhere := func(fault func(*host)) func() { return func() { fault(s.randomHost()) } }
+	s.repeat(p.CrashInterval, s.crashSome)
+	s.repeat(p.StopInterval, anywhere(s.stop))
+	s.repeat(p.PauseInterval, anywhere(s.pause))
+	s.repeat(p.PauseInterval, anywhere(s.falseDeath))
+	s.repeat(p.CutInterval, s.cut)
+	s.repeat(p.DiskInterval, anywhere(s.injectDiskFault))
+	s.repeat(p.TransferInterval, anywhere(s.transfer))
 	if p.Managed {
-		s.repeat(p.ChangeEvery, s.wish)
+		s.repeat(p.ChangeInterval, s.placeRandomly)
 	} else {
-		s.repeat(p.ChangeEvery, anywhere(s.change))
+		s.repeat(p.ChangeInterval, anywhere(s.change))
 	}
-	s.repeat(p.ZoneCrashEvery, s.crashZone)
-	s.repeat(p.SettingEvery, s.changeSetting)
-	s.repeat(p.LoadEvery, s.skewLoad)
-	s.repeat(p.JoinEvery, s.newcomer)
-	s.repeat(p.LeaveEvery, s.sendAway)
-	s.repeat(p.LossEvery, s.planLoss)
-	s.repeat(p.GroupEvery, s.makeOrDelete)
-	s.repeat(p.PowerEvery, anywhere(s.cutPower))
-	s.repeat(p.RotEvery, anywhere(s.dieRotting))
-	s.repeat(p.MakeEvery, anywhere(s.makeSnapshot))
-	s.repeat(p.ImportEvery, s.importGroup)
+	s.repeat(p.ZoneCrashInterval, s.crashZone)
+	s.repeat(p.SettingInterval, s.changeSetting)
+	s.repeat(p.LoadInterval, s.skewLoad)
+	s.repeat(p.JoinInterval, s.addNode)
+	s.repeat(p.LeaveInterval, s.removeNode)
+	s.repeat(p.LossInterval, s.planLoss)
+	s.repeat(p.GroupInterval, s.makeOrDelete)
+	s.repeat(p.PowerCutInterval, anywhere(s.cutPower))
+	s.repeat(p.CorruptionInterval, anywhere(s.crashWithCorruption))
+	s.repeat(p.SnapshotInterval, anywhere(s.makeSnapshot))
+	s.repeat(p.ImportInterval, s.importGroup)
 }
 
 // repeat injects a fault at random intervals with the given mean, until the round ends.
 func (s *Sim) repeat(mean time.Duration, inject func()) {
 	if mean > 0 {
-		s.disturb(between(s.rng, 0, 2*mean), mean, inject)
+		s.injectAfter(between(s.rng, 0, 2*mean), mean, inject)
 	}
 }
 
 // injectAfter injects a fault after d, and repeats it from then on.
-func (s *Sim) disturb(d, mean time.Duration, inject func()) {
+func (s *Sim) injectAfter(d, mean time.Duration, inject func()) {
 	round := s.round
 	s.after(d, func() {
 		if !s.heal.begun && s.round == round {
-			s.alert()
+			s.boostLoad()
 			inject()
 			s.repeat(mean, inject)
 		}
@@ -60,21 +60,21 @@ func (s *Sim) disturb(d, mean time.Duration, inject func()) {
 }
 
 // boostLoad makes the clients busy after about every third fault. Without load, its effects would go unseen.
-func (s *Sim) alert() {
+func (s *Sim) boostLoad() {
 	if s.heal.begun || chance(s.rng, 650) {
 		return
 	}
 	window := 3 * s.plan.Election
-	s.alertUntil = max(s.alertUntil, s.now+window)
+	s.busyUntil = max(s.busyUntil, s.now+window)
 	s.wake()
 	for range 2 + s.rng.IntN(6) {
 		h := pick(s.rng, s.hosts...)
-		h.work(between(s.rng, 0, window), func() { s.glance(h) })
+		h.work(between(s.rng, 0, window), func() { s.probeRead(h) })
 	}
 }
 
 // probeRead reads a key at a host, of a group that it leads or believes to lead if there is one. The answer must not be stale.
-func (s *Sim) glance(h *host) {
+func (s *Sim) probeRead(h *host) {
 	g := 1 + wire.GroupID(s.rng.IntN(int(s.plan.groups())-1))
 	for led := range s.plan.groups() - 1 {
 		if h.leads(led+1) && chance(s.rng, 700) {
@@ -92,7 +92,7 @@ func (s *Sim) glance(h *host) {
 	registers := &s.checks.registers[g]
 	floor := registers.Asked(key)
 	s.stats.Reads++
-	s.order(h, "glance", func(done func(error)) *multiraft.Call {
+	s.adminRequest(h, "probe read", func(done func(error)) *multiraft.Call {
 		return h.stepper.Query(g, kv.AppendGet(nil, key), func(value []byte, err error) {
 			if err == nil {
 				s.stats.ReadsOK++
@@ -104,7 +104,7 @@ func (s *Sim) glance(h *host) {
 }
 
 // randomHost draws a random host. Every other time, it is one that leads a group.
-func (s *Sim) someone() *host {
+func (s *Sim) randomHost() *host {
 	if chance(s.rng, 500) {
 		g := wire.GroupID(s.rng.IntN(int(s.plan.groups())))
 		for _, h := range s.hosts {
@@ -118,12 +118,12 @@ func (s *Sim) someone() *host {
 
 // crashSome crashes one node, now and then all of them at once.
 func (s *Sim) crashSome() {
-	victims := []*host{s.someone()}
+	victims := []*host{s.randomHost()}
 	if chance(s.rng, 80) {
 		victims = s.hosts
 	}
 	for _, h := range victims {
-		s.die(h)
+		s.crashAndRestart(h)
 	}
 }
 
@@ -134,13 +134,13 @@ func (s *Sim) pause(h *host) {
 	}
 	d := between(s.rng, time.Millisecond, s.plan.PauseMax)
 	s.stats.Pauses++
-	s.tell("node %d stands still for %v", h.id, d)
+	s.noteAndHash("node %d stands still for %v", h.id, d)
 	h.pausedTo = s.now + d
 	if chance(s.rng, 700) { // a read is the first thing it sees on waking
-		h.work(d, func() { s.glance(h) })
+		h.work(d, func() { s.probeRead(h) })
 	}
 	h.after(d, func() {
-		s.tell("node %d goes on", h.id)
+		s.noteAndHash("node %d goes on", h.id)
 		s.reviewLinks(h)
 	})
 	s.reviewLinks(h)
@@ -152,7 +152,7 @@ func (s *Sim) cut() {
 		return
 	}
 	s.stats.Cuts++
-	one := s.someone()
+	one := s.randomHost()
 	hosts := slices.Clone(s.hosts)
 	rest := slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h == one })
 	length := between(s.rng, 10*time.Millisecond, s.plan.CutMax)
@@ -178,10 +178,10 @@ func (s *Sim) cut() {
 		s.sever([]*host{one}, rest, true, true)
 		length = between(s.rng, 10*time.Millisecond, s.plan.Election/2)
 		for range s.rng.IntN(8) {
-			s.disturb(between(s.rng, 0, 8*s.plan.Election), s.plan.CutEvery, s.cut)
+			s.injectAfter(between(s.rng, 0, 8*s.plan.Election), s.plan.CutInterval, s.cut)
 		}
 	}
-	s.after(length, s.mend)
+	s.after(length, s.restoreLinks)
 }
 
 func (s *Sim) isCut() bool {
@@ -199,7 +199,7 @@ func (s *Sim) sever(as, bs []*host, there, back bool) {
 			s.review(l)
 		}
 	}
-	s.tell("cut: %v to %v %t, back %t", ids(as), ids(bs), there, back)
+	s.noteAndHash("cut: %v to %v %t, back %t", ids(as), ids(bs), there, back)
 }
 
 func ids(hosts []*host) (out []wire.NodeID) {
@@ -210,8 +210,8 @@ func ids(hosts []*host) (out []wire.NodeID) {
 }
 
 // restoreLinks ends all partitions.
-func (s *Sim) mend() {
-	s.tell("all links are whole")
+func (s *Sim) restoreLinks() {
+	s.noteAndHash("all links are restored")
 	for _, l := range s.links {
 		if l != nil && (l.cut[0] || l.cut[1]) {
 			l.cut = [2]bool{}
@@ -221,7 +221,7 @@ func (s *Sim) mend() {
 }
 
 // injectDiskFault injects a random fault into the disk, the catalog or a machine of h.
-func (s *Sim) hurtDisk(h *host) {
+func (s *Sim) injectDiskFault(h *host) {
 	if !h.up || h.failed || h.disk.full {
 		return
 	}
@@ -232,31 +232,31 @@ func (s *Sim) hurtDisk(h *host) {
 		if chance(s.rng, 500) {
 			fate = logstoretest.Kept
 		}
-		s.tell("node %d: the next commit fails, fate %d", h.id, fate)
+		s.noteAndHash("node %d: the next commit fails, fate %d", h.id, fate)
 		h.disk.failing = true
 		h.disk.FailNext(errIO, fate)
 	case 1:
 		h.disk.full, h.disk.tight = true, chance(s.rng, 300)
 		d := between(s.rng, time.Millisecond, 30*time.Second)
-		s.tell("node %d: the disk is full for %v, tight %t", h.id, d, h.disk.tight)
+		s.noteAndHash("node %d: the disk is full for %v, tight %t", h.id, d, h.disk.tight)
 		h.after(d, func() {
-			s.tell("node %d has space again", h.id)
+			s.noteAndHash("node %d has space again", h.id)
 			h.disk.full = false
 		})
 	case 2:
 		h.hung = between(s.rng, s.plan.Election/2, 10*s.plan.Election)
-		s.tell("node %d: the next commit takes %v", h.id, h.hung)
+		s.noteAndHash("node %d: the next commit takes %v", h.id, h.hung)
 	case 3:
-		h.catalogFate = fateLost
+		h.catalogOutcome = outcomeLost
 		if chance(s.rng, 500) {
-			h.catalogFate = fateKept
+			h.catalogOutcome = outcomeKept
 		}
-		s.tell("node %d: the catalog's next transaction fails, fate %d", h.id, h.catalogFate)
+		s.noteAndHash("node %d: the catalog's next transaction fails, fate %d", h.id, h.catalogOutcome)
 	case 4:
 		m := h.machines[1+s.rng.IntN(int(s.plan.groups())-1)]
 		if m != nil {
 			m.fails = true
-			s.tell("node %d: the machine of group %d fails", h.id, m.group)
+			s.noteAndHash("node %d: the machine of group %d fails", h.id, m.group)
 		}
 	}
 }
@@ -272,19 +272,19 @@ func (s *Sim) transfer(h *host) {
 	}
 	to := pick(s.rng, s.memberships[g].Members()...)
 	s.stats.Transfers++
-	s.tell("node %d is asked to have group %d led by node %d", h.id, g, to)
-	s.order(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, to, done) })
+	s.noteAndHash("node %d is asked to have group %d led by node %d", h.id, g, to)
+	s.adminRequest(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, to, done) })
 }
 
 // expect records a request at h that comes from no client. Unless the process dies, answered must be called exactly once.
 func (s *Sim) expect(h *host, what string) (answered func()) {
 	caller := s.checks.callers.Asked(func() string { return fmt.Sprintf("%s on node %d", what, h.id) })
-	h.orders = append(h.orders, caller)
-	return func() { s.broken("callers", s.checks.callers.Answered(caller)) }
+	h.adminRequests = append(h.adminRequests, caller)
+	return func() { s.failIf("callers", s.checks.callers.Answered(caller)) }
 }
 
 // adminRequest makes a request that comes from no client, with a timeout, and checks that it is answered once.
-func (s *Sim) order(h *host, what string, ask func(done func(error)) *multiraft.Call) {
+func (s *Sim) adminRequest(h *host, what string, ask func(done func(error)) *multiraft.Call) {
 	answered := s.expect(h, what)
 	call := ask(func(err error) {
 		answered()
@@ -317,6 +317,6 @@ func (s *Sim) change(h *host) {
 		}
 		set.Changes = append(set.Changes, ch)
 	}
-	s.tell("node %d is asked to change group %d: %+v", h.id, g, set)
-	s.order(h, "change", func(done func(error)) *multiraft.Call { return h.stepper.Change(g, set, done) })
+	s.noteAndHash("node %d is asked to change group %d: %+v", h.id, g, set)
+	s.adminRequest(h, "change", func(done func(error)) *multiraft.Call { return h.stepper.Change(g, set, done) })
 }

@@ -9,13 +9,13 @@ import (
 
 // forward is a request from one host to another. Its frames point to it.
 type forward struct {
-	s        *Sim
-	id       int
-	from, to *host
-	life     int                 // the incarnation of from
-	toLife   int                 // the incarnation of to, once it serves
-	done     func([]byte, error) // nil once it was called
-	serving  *multiraft.Call
+	s             *Sim
+	id            int
+	from, to      *host
+	incarnation   int                 // the incarnation of from
+	toIncarnation int                 // the incarnation of to, once it serves
+	done          func([]byte, error) // nil once it was called
+	serving       *multiraft.Call
 }
 
 // forward implements multiraft.Forwarder.
@@ -26,7 +26,7 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 		return func() {}
 	}
 	s.stats.Forwards++
-	f := &forward{s: s, id: s.stats.Forwards, from: p.h, to: l.other(p.h), life: p.h.life, done: done}
+	f := &forward{s: s, id: s.stats.Forwards, from: p.h, to: l.other(p.h), incarnation: p.h.incarnation, done: done}
 	l.forwards = append(l.forwards, f)
 	out := s.newFrame(p.h, to, frameRequest, laneForward)
 	out.forward, out.body = f, request
@@ -36,7 +36,7 @@ func (p *port) forward(to wire.NodeID, request []byte, done func([]byte, error))
 
 // complete notifies the caller, if it waits.
 func (f *forward) complete(reply []byte, err error) {
-	f.from.on(f.life, func() {
+	f.from.on(f.incarnation, func() {
 		if done := f.done; done != nil {
 			f.done = nil
 			done(reply, err)
@@ -48,7 +48,7 @@ func (f *forward) complete(reply []byte, err error) {
 func (f *forward) lost() {
 	if call := f.serving; call != nil {
 		f.serving = nil
-		f.to.on(f.toLife, func() { call.Leave(errGone) })
+		f.to.on(f.toIncarnation, func() { call.Leave(errGone) })
 	}
 	f.complete(nil, &wire.Error{Code: wire.CodeUnknownOutcome, Detail: "connection ended before the reply"})
 }
@@ -94,7 +94,7 @@ func (s *Sim) arriveForward(h *host, in *frame) {
 		in.link.forget(f)
 		f.complete(in.body, in.err)
 	case frameCancel:
-		if f.serving != nil && f.toLife == h.life {
+		if f.serving != nil && f.toIncarnation == h.incarnation {
 			f.serving.Leave(errGone)
 		}
 	}
@@ -106,13 +106,13 @@ func (s *Sim) serve(h *host, in *frame) {
 	l := in.link
 	reply := func(body []byte, err error) {
 		f.serving = nil
-		if !l.up || l.life != conn || !h.up {
+		if !l.up || l.conn != conn || !h.up {
 			return
 		}
 		out := s.newFrame(h, f.from.id, frameReply, laneForward)
 		out.forward, out.body = f, body
 		if err != nil {
-			out.body, out.err = nil, travelled(err)
+			out.body, out.err = nil, roundTripped(err)
 		}
 		s.write(h, out)
 	}
@@ -120,8 +120,8 @@ func (s *Sim) serve(h *host, in *frame) {
 		reply(nil, &wire.Error{Code: wire.CodeStaleEpoch, Detail: err.Error()})
 		return
 	}
-	s.broken("fence", s.checks.fence.Reached(h.id, h.known, in.stamp, true))
-	f.toLife = h.life
+	s.failIf("fence", s.checks.fence.Reached(h.id, h.known, in.stamp, true))
+	f.toIncarnation = h.incarnation
 	answered := false
 	call := h.stepper.HandleForward(f.from.id, in.body, func(body []byte, err error) {
 		answered = true
@@ -133,7 +133,7 @@ func (s *Sim) serve(h *host, in *frame) {
 }
 
 // roundTripped returns err after a round trip through the wire encoding.
-func travelled(err error) *wire.Error {
+func roundTripped(err error) *wire.Error {
 	e := &wire.Error{Code: wire.CodeUnknownOutcome, Detail: err.Error()}
 	if w, ok := err.(*wire.Error); ok { // the engine's are
 		e = w

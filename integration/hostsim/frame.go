@@ -86,9 +86,9 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 		if _, ok := msgs[i].Beacon(); ok {
 			continue
 		}
-		s.broken("sleep", p.h.votesAsleep(&msgs[i]))
-		s.broken("tombstones", s.speaks(p.h, &msgs[i]))
-		s.broken("durability", s.checks.durability.Sent(&msgs[i]))
+		s.failIf("sleep", p.h.votesAsleep(&msgs[i]))
+		s.failIf("tombstones", s.checkSent(p.h, &msgs[i]))
+		s.failIf("durability", s.checks.durability.Sent(&msgs[i]))
 	}
 	if lane == wire.LaneAppend {
 		f.lane = laneAppend
@@ -105,20 +105,20 @@ func (p *port) Send(to wire.NodeID, lane wire.Lane, msgs []wire.Message) error {
 func (s *Sim) newFrame(from *host, to wire.NodeID, kind frameKind, lane int) *frame {
 	l := s.link(from.id, to)
 	return &frame{
-		from: from, to: l.other(from), kind: kind, lane: lane, link: l, conn: l.life,
+		from: from, to: l.other(from), kind: kind, lane: lane, link: l, conn: l.conn,
 		generation: from.catalog.Identity.Generation, registration: from.catalog.Registration(to), start: from.ownStart(),
 	}
 }
 
 // write stamps a frame and sends it. The network may lose or duplicate it.
 func (s *Sim) write(h *host, f *frame) {
-	if f.conn != f.link.life { // its lane has ended
+	if f.conn != f.link.conn { // its lane has ended
 		return
 	}
 	f.stamp = h.fence.Stamp()
 	s.stats.Frames++
 	if !h.lost() {
-		s.broken("epochs", s.checks.epochs.Stamped(h.id, f.stamp))
+		s.failIf("epochs", s.checks.epochs.Stamped(h.id, f.stamp))
 	}
 	s.trace.words(uint64(f.from.id)<<32|uint64(f.to.id), uint64(f.kind), uint64(f.stamp.Observed), uint64(f.stamp.Applied))
 	for i := range f.msgs {
@@ -135,13 +135,13 @@ func (s *Sim) write(h *host, f *frame) {
 		g := s.newFrame(h, f.to.id, f.kind, f.lane)
 		g.stamp = f.stamp
 		g.msgs = append(g.msgs, f.msgs...)
-		s.carry(g)
+		s.scheduleArrival(g)
 	}
-	s.carry(f)
+	s.scheduleArrival(f)
 }
 
 // scheduleArrival draws when a frame arrives.
-func (s *Sim) carry(f *frame) {
+func (s *Sim) scheduleArrival(f *frame) {
 	p := &s.plan
 	at := s.now + between(s.rng, p.DelayMin, p.DelayMax)
 	if chance(s.rng, s.rate(p.Late)) {
@@ -152,7 +152,7 @@ func (s *Sim) carry(f *frame) {
 		at = max(at, *last)
 		*last = at
 	}
-	f.to.inAnyLife(at-s.now, func() { s.arrive(f.to, f) })
+	f.to.afterInAnyIncarnation(at-s.now, func() { s.arrive(f.to, f) })
 }
 
 // arrive delivers a frame. The fence checks it before its content is used.
@@ -160,12 +160,12 @@ func (s *Sim) arrive(h *host, f *frame) {
 	l := f.link
 	cut := l.cut[l.side(f.from)]
 	switch {
-	case !h.up || f.conn != l.life && (s.plan.Ordered || f.kind != frameMessages) || cut && f.kind == frameMessages:
+	case !h.up || f.conn != l.conn && (s.plan.Ordered || f.kind != frameMessages) || cut && f.kind == frameMessages:
 		s.stats.Lost++
 		s.note("lost %v", f)
 		return
 	case cut: // a stream repeats what was lost for as long as its connection is open
-		h.inAnyLife(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), func() { s.arrive(h, f) })
+		h.afterInAnyIncarnation(between(s.rng, 10*time.Millisecond, 200*time.Millisecond), func() { s.arrive(h, f) })
 		return
 	case !h.knows(f.from.id, f.generation, f.registration) && s.plan.sabotage != blindGeneration: // the connection is about to be closed
 		s.stats.Disowned++
@@ -184,9 +184,9 @@ func (s *Sim) arrive(h *host, f *frame) {
 	}
 	switch f.kind {
 	case frameMessages:
-		s.broken("fence", s.checks.fence.Reached(h.id, h.known, f.stamp, false))
+		s.failIf("fence", s.checks.fence.Reached(h.id, h.known, f.stamp, false))
 		s.reached(h, f)
-		if f.conn == l.life {
+		if f.conn == l.conn {
 			h.starts.Note(f.from.id, f.start)
 		}
 		h.engine().HandleMessages(f.from.id, f.msgs)
@@ -207,13 +207,13 @@ func (s *Sim) arrive(h *host, f *frame) {
 func (s *Sim) refuse(h *host, f *frame, err error) {
 	var stale *epoch.StaleError
 	if !errors.As(err, &stale) {
-		s.broken("fence", fmt.Errorf("an honest frame is refused: %w", err))
+		s.failIf("fence", fmt.Errorf("an honest frame is refused: %w", err))
 		return
 	}
 	s.stats.Refused++
 	s.trace.words(uint64(stale.Claimed), uint64(stale.Current))
 	s.note("%d refuses %v: %v", h.id, f, err)
-	if f.conn != f.link.life || f.kind == frameRefused || f.kind == frameGoodbye {
+	if f.conn != f.link.conn || f.kind == frameRefused || f.kind == frameGoodbye {
 		return
 	}
 	n := s.newFrame(h, f.from.id, frameRefused, laneControl)

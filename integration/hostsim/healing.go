@@ -16,7 +16,7 @@ const (
 	// probeInterval is the interval between checks whether the cluster has healed.
 	probeInterval = 500 * time.Millisecond
 	// stableTimeouts is for how many election timeouts a healed cluster must keep its leaders and terms.
-	calmTimeouts = 10
+	stableTimeouts = 10
 	// healTimeouts election timeouts plus healTime is how long healing may take after the last pause has ended.
 	healTimeouts = 60
 	healTime     = time.Minute
@@ -29,13 +29,13 @@ type healing struct {
 	begun, done bool
 	limit       time.Duration
 	// stableSince is when the cluster had healed, and stable has its leaders and terms at that time.
-	calmSince time.Duration
-	calm      string
+	stableSince time.Duration
+	stable      string
 }
 
 // beginHealing ends all faults. Pauses end by themselves, full disks too.
 func (s *Sim) beginHealing() {
-	s.tell("no more faults")
+	s.noteAndHash("no more faults")
 	s.heal.begun = true
 	s.heal.limit = s.now + healTime + healTimeouts*s.plan.Election + s.plan.LateMax + s.plan.SlowSyncMax
 	if s.plan.Managed {
@@ -45,20 +45,20 @@ func (s *Sim) beginHealing() {
 		s.keyspace.steady = 0
 		s.heal.limit += 2 * longestTTL * time.Second
 	}
-	s.mend()
+	s.restoreLinks()
 	for _, h := range s.hosts {
 		s.heal.limit = max(s.heal.limit, h.pausedTo+healTime+healTimeouts*s.plan.Election)
 		h.disk.full, h.hung = false, 0
 		switch {
-		case h.haunted:
-			s.exorcise(h)
+		case h.onStaleDir:
+			s.returnToNewDir(h)
 		case !h.up && h.stage == stageMember:
 			s.start(h)
 		}
 	}
 	for _, c := range s.clients {
 		if c.op == nil {
-			s.after(s.clientDelay(), func() { s.think(c) })
+			s.after(s.clientDelay(), func() { s.beginOperation(c) })
 		}
 	}
 	s.after(probeInterval, s.probe)
@@ -67,12 +67,12 @@ func (s *Sim) beginHealing() {
 // beginRound starts a period of faults.
 func (s *Sim) beginRound() {
 	s.round++
-	s.tell("round %d of faults", s.round)
+	s.noteAndHash("round %d of faults", s.round)
 	s.heal = healing{}
 	s.beginFaults()
 	for _, c := range s.clients {
 		if c.final = false; c.op == nil {
-			s.rest(c)
+			s.scheduleNext(c)
 		}
 	}
 	s.after(s.plan.Length, s.beginHealing)
@@ -80,15 +80,15 @@ func (s *Sim) beginRound() {
 
 // probe checks whether the cluster has healed.
 func (s *Sim) probe() {
-	switch why := s.ailing(); {
+	switch why := s.unhealed(); {
 	case why == "" && s.round < s.plan.Rounds:
 		s.beginRound()
 	case why == "":
-		if !s.holdFuneral() {
+		if !s.replaceDeadNode() {
 			s.end()
 		}
 	case s.now > s.heal.limit:
-		s.broken("liveness", fmt.Errorf("not healed: %s\n%s", why, s.report()))
+		s.failIf("liveness", fmt.Errorf("not healed: %s\n%s", why, s.report()))
 	default:
 		s.note("probe: %s", why)
 		s.after(probeInterval, s.probe)
@@ -96,11 +96,11 @@ func (s *Sim) probe() {
 }
 
 // unhealed returns what is still wrong, "" when nothing is.
-func (s *Sim) ailing() string {
+func (s *Sim) unhealed() string {
 	if s.plan.Disaster && !s.disaster.over {
 		return "group 0 is not recovered"
 	}
-	var calm strings.Builder
+	var stable strings.Builder
 	for _, h := range s.hosts {
 		switch {
 		case h.stage == stageGone:
@@ -113,35 +113,35 @@ func (s *Sim) ailing() string {
 		}
 	}
 	for g := range s.plan.groups() {
-		if s.fates[g] != groupLives {
+		if s.groupStates[g] != groupLive {
 			continue
 		}
 		st, why := s.agreed(g)
 		if why != "" {
 			return why
 		}
-		fmt.Fprintf(&calm, "%d@%d %v %v ", st.Leader, st.Term, st.Voters, st.Learners)
+		fmt.Fprintf(&stable, "%d@%d %v %v ", st.Leader, st.Term, st.Voters, st.Learners)
 	}
 	for _, c := range s.clients {
-		if !c.final && s.fates[c.group] == groupLives {
+		if !c.final && s.groupStates[c.group] == groupLive {
 			if c.op == nil {
-				s.think(c)
+				s.beginOperation(c)
 			}
 			return fmt.Sprintf("client %d has not succeeded", c.id)
 		}
 	}
-	for _, ailing := range []func() string{s.misplaced, s.keyspaceAiling, s.differing} {
-		if why := ailing(); why != "" {
+	for _, unhealed := range []func() string{s.misplaced, s.keyspaceUnhealed, s.differing} {
+		if why := unhealed(); why != "" {
 			return why
 		}
 	}
-	if s.heal.calmSince == 0 || s.heal.calm != calm.String() {
-		s.heal.calmSince, s.heal.calm = s.now, calm.String()
+	if s.heal.stableSince == 0 || s.heal.stable != stable.String() {
+		s.heal.stableSince, s.heal.stable = s.now, stable.String()
 	}
-	if s.now < s.heal.calmSince+calmTimeouts*s.plan.Election {
+	if s.now < s.heal.stableSince+stableTimeouts*s.plan.Election {
 		return "waiting for it to last"
 	}
-	return s.restless()
+	return s.awakeMember()
 }
 
 // misplaced returns what is not where it is wanted, "" when everything is.
@@ -150,7 +150,7 @@ func (s *Sim) misplaced() string {
 		return ""
 	}
 	v, replicas := *s.newest(), map[wire.NodeID][]wire.GroupID{} // a node that was removed by force may not know it
-	for _, h := range s.living() {
+	for _, h := range s.remainingMembers() {
 		if n, _ := v.Topology.Find(h.id); n.State == catalog.NodeRemoved {
 			s.switchOff(h)
 			return fmt.Sprintf("node %d was removed and runs", h.id)
@@ -162,8 +162,8 @@ func (s *Sim) misplaced() string {
 	if err := s.checks.placed.Healed(&v, replicas); err != nil {
 		return err.Error()
 	}
-	for _, h := range s.living() {
-		if err := s.checks.imports.Healed(&h.catalog, h.strays(), h.depot.Staged()); err != nil {
+	for _, h := range s.remainingMembers() {
+		if err := s.checks.imports.Healed(&h.catalog, h.strays(), h.snapDisk.Staged()); err != nil {
 			return err.Error()
 		}
 	}
@@ -203,25 +203,25 @@ func (s *Sim) agreed(g wire.GroupID) (all multiraft.GroupStatus, why string) {
 
 // differing compares the machines; it is called when all have applied the same.
 func (s *Sim) differing() string {
-	first := s.living()[0]
+	first := s.remainingMembers()[0]
 	meta := first.status(wire.MetadataGroup)
-	for _, h := range s.living() {
+	for _, h := range s.remainingMembers() {
 		switch {
 		case h.catalog.Digest() != first.catalog.Digest():
-			s.broken("convergence", fmt.Errorf("nodes %d and %d differ in their metadata", h.id, first.id))
+			s.failIf("convergence", fmt.Errorf("nodes %d and %d differ in their metadata", h.id, first.id))
 		case h.catalog.EpochTerm != meta.Term || h.fence.Applied() != s.checks.epochs.Allocated():
 			return fmt.Sprintf("node %d has applied epoch %d of term %d, allocated is %d, the leader's term is %d", h.id, h.fence.Applied(),
 				h.catalog.EpochTerm, s.checks.epochs.Allocated(), meta.Term)
 		}
 		for g, m := range h.machines {
 			members := s.memberships[g].Members()
-			if m == nil || s.fates[g] != groupLives || !slices.Contains(members, h.id) {
+			if m == nil || s.groupStates[g] != groupLive || !slices.Contains(members, h.id) {
 				continue
 			}
 			s.holds(m)
 			other := s.hosts[members[0]-1].machines[g]
-			if m.count != s.checks.machines.Count(wire.GroupID(g)) || m != other && s.heal.calmSince == 0 && m.hash() != other.hash() {
-				s.broken("convergence", fmt.Errorf("nodes %d and %d differ in group %d: %d and %d commands of %d", h.id, other.h.id, g, m.count, other.count,
+			if m.count != s.checks.machines.Count(wire.GroupID(g)) || m != other && s.heal.stableSince == 0 && m.hash() != other.hash() {
+				s.failIf("convergence", fmt.Errorf("nodes %d and %d differ in group %d: %d and %d commands of %d", h.id, other.h.id, g, m.count, other.count,
 					s.checks.machines.Count(wire.GroupID(g))))
 			}
 		}
@@ -231,14 +231,14 @@ func (s *Sim) differing() string {
 
 // end stops all nodes and checks that every caller was answered.
 func (s *Sim) end() {
-	s.tell("healed for good")
+	s.noteAndHash("healed for good")
 	s.heal.done = true
 	s.bounded()
-	for _, h := range s.living() {
+	for _, h := range s.remainingMembers() {
 		s.countSleeps(h)
 		h.stepper.Kill()
 	}
-	s.broken("callers", s.checks.callers.Over())
+	s.failIf("callers", s.checks.callers.CheckAllAnswered())
 }
 
 // report is the state of all nodes, for the report of a failure.

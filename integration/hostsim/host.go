@@ -10,7 +10,7 @@ import (
 	"flotilla/catalog/starts"
 	"flotilla/catalog/steward"
 	"flotilla/epoch"
-	"flotilla/integration/hostsim/depot"
+	"flotilla/integration/hostsim/snapdisk"
 	"flotilla/kv"
 	"flotilla/mvcc"
 	"flotilla/raft"
@@ -33,14 +33,14 @@ type host struct {
 	known epoch.Epoch
 	stage stage
 	// staleDir is a lost data directory. While onStaleDir is set, the node runs from the lost one and staleDir holds the new one.
-	ghost   *directory
-	haunted bool
+	staleDir   *directory
+	onStaleDir bool
 	// reverted says that the directory is an older image of itself.
 	reverted bool
 
 	// incarnation counts starts; tasks of an earlier incarnation are stale.
-	life     int
-	pausedTo time.Duration
+	incarnation int
+	pausedTo    time.Duration
 	// broken is the data group whose snapshots on this disk were all damaged, or 0.
 	broken wire.GroupID
 	process
@@ -58,30 +58,30 @@ type process struct {
 	keyspace *keyspaceNode
 	tries    []*try // pending client requests
 	// adminRequests are the pending requests that do not come from a client.
-	orders   []*int
-	turning  bool // a turn is scheduled
-	applying bool
-	saving   bool // a snapshot is being written
-	starting bool // groups are being opened
-	dying    bool // the power is cut, and the crash is scheduled
-	rots     bool // the next crash damages a snapshot
-	ready    bool
-	stopping bool
-	failed   bool // its log has halted, or a group quarantined
+	adminRequests  []*int
+	turning        bool // a turn is scheduled
+	applying       bool
+	saving         bool // a snapshot is being written
+	starting       bool // groups are being opened
+	dying          bool // the power is cut, and the crash is scheduled
+	corruptOnCrash bool // the next crash damages a snapshot
+	ready          bool
+	stopping       bool
+	failed         bool // its log has halted, or a group quarantined
 	// catalogOutcome applies to the catalog's next transaction.
-	catalogFate catalogFate
-	hung        time.Duration
-	steward     stewardState
-	sleep       sleepWatch
+	catalogOutcome catalogOutcome
+	hung           time.Duration
+	steward        stewardState
+	sleep          sleepWatch
 }
 
 // catalogOutcome says whether a transaction succeeds, fails and is lost, or fails although it reached the disk.
-type catalogFate uint8
+type catalogOutcome uint8
 
 const (
-	fateWell catalogFate = iota
-	fateLost
-	fateKept
+	outcomeOK catalogOutcome = iota
+	outcomeLost
+	outcomeKept
 )
 
 func (h *host) engine() *multiraft.Engine { return h.stepper.Engine() }
@@ -109,23 +109,23 @@ func (s *Sim) newHost(id wire.NodeID) *host {
 		h.tick += s.plan.Heartbeat * time.Duration(s.rng.Int64N(2*k+1)-k) / 100
 	}
 	m := logstoretest.NewMemory()
-	var birth []wire.LogUpdate
+	var initialCatalog []wire.LogUpdate
 	for g := range wire.GroupID(s.plan.Groups + 1) { // in unmanaged runs, possible future members start with an empty log
-		if voters := s.plan.voters(g); s.plan.ChangeEvery > 0 && !s.plan.Managed || slices.Contains(voters, id) {
-			birth = append(birth, wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: voters}})
+		if voters := s.plan.voters(g); s.plan.ChangeInterval > 0 && !s.plan.Managed || slices.Contains(voters, id) {
+			initialCatalog = append(initialCatalog, wire.LogUpdate{Group: g, Create: true, Membership: wire.Membership{Voters: voters}})
 		}
 	}
-	s.broken("disk", m.Commit(birth))
+	s.failIf("disk", m.Commit(initialCatalog))
 	h.disk = newDisk(h, m)
 	if h.lying() {
 		m.HoldSyncs()
 	}
-	h.depot, h.catalog, h.kept = depot.New(), s.birth(id), make([]keptState, s.plan.groups())
+	h.snapDisk, h.catalog, h.kept = snapdisk.New(), s.initialCatalog(id), make([]keptState, s.plan.groups())
 	return h
 }
 
 // initialCatalog returns the catalog of a founding member.
-func (s *Sim) birth(id wire.NodeID) catalog.View {
+func (s *Sim) initialCatalog(id wire.NodeID) catalog.View {
 	c := catalog.View{
 		Born: true, Identity: catalog.Identity{ClusterID: wire.ClusterID{1}, ClusterName: "simulated", NodeID: id, Generation: wire.Generation(id)},
 		Settings: catalog.Settings{Groups: uint64(s.plan.Groups), Replication: uint64(s.plan.Replicas)},
@@ -148,10 +148,10 @@ func (s *Sim) birth(id wire.NodeID) catalog.View {
 
 // start opens the node as flotilla.Open does: the fence from the catalog, another incarnation, every group that the log holds.
 func (s *Sim) start(h *host) {
-	h.life++
+	h.incarnation++
 	h.process, h.pausedTo = process{up: true, starting: true}, 0
 	h.steward = stewardState{schedule: steward.NewSchedule(), imports: map[uint64]bool{}}
-	if !s.openDepot(h) {
+	if !s.openSnapDisk(h) {
 		s.crashQuietly(h)
 		return
 	}
@@ -166,11 +166,11 @@ func (s *Sim) start(h *host) {
 		Log:  h.disk, Transport: port, EpochBump: func(t wire.Term) []byte { return catalog.EpochBump{Term: t}.Append(nil) },
 		GroupBytes: s.plan.GroupBytes, Promote: s.promote(h), Events: func(e multiraft.Event) { s.event(h, e) }, Now: s.clock,
 	}
-	cfg.NoSleep = h.id == s.plan.Sleepless
-	h.sleep = sleepWatch{forsaken: make([]int, s.plan.groups())}
+	cfg.NoSleep = h.id == s.plan.NoBeacons
+	h.sleep = sleepWatch{unsupported: make([]int, s.plan.groups())}
 	s.configure(h, &cfg, port)
 	stepper, err := multiraft.NewStepper(cfg, port.forward)
-	if s.broken("engine", err) {
+	if s.failIf("engine", err) {
 		return
 	}
 	h.stepper = stepper
@@ -182,18 +182,18 @@ func (s *Sim) start(h *host) {
 			s.effect(st.Group, &st.Membership)
 		}
 		err := h.engine().AddGroup(h.groupConfig(st.Group))
-		s.broken("engine", err)
+		s.failIf("engine", err)
 		s.watchGroup(h, st.Group)
 	}
 	h.starting = false
 	s.stats.Restarts++
-	s.tell("node %d starts: incarnation %d, epoch %d, metadata applied to %d", h.id, h.catalog.Incarnation, h.catalog.Epoch, h.catalog.Applied)
+	s.noteAndHash("node %d starts: incarnation %d, epoch %d, metadata applied to %d", h.id, h.catalog.Incarnation, h.catalog.Epoch, h.catalog.Applied)
 	h.after(between(s.rng, 0, h.tick), func() { s.tick(h) })
 	if s.plan.Managed {
-		h.after(between(s.rng, 0, steward.LookEvery), func() { s.look(h) })
+		h.after(between(s.rng, 0, steward.LookEvery), func() { s.poll(h) })
 	}
 	if s.plan.Zones > 0 {
-		h.after(steward.WeighEvery, func() { s.weigh(h) })
+		h.after(steward.WeighEvery, func() { s.collectLoad(h) })
 	}
 	for _, l := range h.links {
 		if l.up {
@@ -228,7 +228,7 @@ func (h *host) groupConfig(id wire.GroupID) multiraft.GroupConfig {
 func (s *Sim) watchGroup(h *host, g wire.GroupID) {
 	var err error
 	h.watchers[g], err = h.engine().Watch(g)
-	s.broken("engine", err)
+	s.failIf("engine", err)
 }
 
 // inspect reports to the checkers what is on the disk.
@@ -248,13 +248,13 @@ func (s *Sim) crash(h *host) {
 	if batch := h.stepper.Writing(); batch != nil && s.plan.sabotage != earlyAck && chance(s.rng, 400) {
 		kept = h.disk.Commit(batch) == nil
 	}
-	s.tell("node %d crashes; commit under way kept %t", h.id, kept)
-	s.bury(h)
-	s.missDead(h)
+	s.noteAndHash("node %d crashes; commit under way kept %t", h.id, kept)
+	s.discardProcess(h)
+	s.detectCrash(h)
 }
 
 // crashAndRestart crashes h, and starts it again some time later.
-func (s *Sim) die(h *host) {
+func (s *Sim) crashAndRestart(h *host) {
 	if !h.up {
 		return
 	}
@@ -264,21 +264,21 @@ func (s *Sim) die(h *host) {
 }
 
 // discardProcess discards the state of a process that has ended.
-func (s *Sim) bury(h *host) {
+func (s *Sim) discardProcess(h *host) {
 	s.countSleeps(h)
 	for _, t := range h.tries {
 		t.call = nil
 		s.checks.callers.Died(t.caller)
 		s.after(s.clientDelay(), func() { s.answer(t) }) // the client sees the connection end
 	}
-	for _, caller := range h.orders {
+	for _, caller := range h.adminRequests {
 		s.checks.callers.Died(caller)
 	}
 	s.cutOff(h)
 	s.abandonStore(h)
-	h.up, h.stepper, h.machines, h.watchers, h.tries, h.orders = false, nil, nil, nil, nil, nil
-	h.life++
-	s.endDepot(h)
+	h.up, h.stepper, h.machines, h.watchers, h.tries, h.adminRequests = false, nil, nil, nil, nil, nil
+	h.incarnation++
+	s.crashSnapDisk(h)
 	h.stopCourier()
 	h.disk = h.disk.crash()
 	if h.lying() {
@@ -296,7 +296,7 @@ func (s *Sim) stop(h *host) {
 	}
 	h.stopping = true
 	s.stats.Stops++
-	s.tell("node %d is stopped", h.id)
+	s.noteAndHash("node %d is stopped", h.id)
 	h.stepper.Drain()
 	h.after(2*s.plan.Election, func() { s.stopped(h) })
 	s.pump(h)
@@ -304,10 +304,10 @@ func (s *Sim) stop(h *host) {
 
 // stopped ends a drained node.
 func (s *Sim) stopped(h *host) {
-	s.tell("node %d has stopped, drained %t", h.id, h.stepper.Drained())
+	s.noteAndHash("node %d has stopped, drained %t", h.id, h.stepper.Drained())
 	h.stepper.Kill()
 	for _, t := range h.tries {
-		s.broken("callers", fmt.Errorf("node %d has stopped and has not answered %s", h.id, t))
+		s.failIf("callers", fmt.Errorf("node %d has stopped and has not answered %s", h.id, t))
 	}
 	s.sayGoodbye(h)
 	s.crashQuietly(h)
@@ -315,7 +315,7 @@ func (s *Sim) stopped(h *host) {
 
 // crashQuietly ends a process without completing a commit in progress, and schedules a restart.
 func (s *Sim) crashQuietly(h *host) {
-	s.bury(h)
+	s.discardProcess(h)
 	s.restart(h, s.plan.DownMax)
 }
 
@@ -344,7 +344,7 @@ func (s *Sim) pump(h *host) {
 			s.pump(h)
 		})
 	}
-	s.powerless(h)
+	s.endIfPowerCut(h)
 }
 
 // delay draws a time of up to usual, or at the given rate of up to slow.
@@ -407,24 +407,24 @@ func (s *Sim) appliedSome(h *host) {
 func (s *Sim) event(h *host, e multiraft.Event) {
 	switch e := e.(type) {
 	case multiraft.LeaderChanged:
-		s.tell("node %d: group %d is led by %d in term %d", h.id, e.Group, e.Leader, e.Term)
+		s.noteAndHash("node %d: group %d is led by %d in term %d", h.id, e.Group, e.Leader, e.Term)
 		s.leaderChanged(h, &e)
 	case multiraft.NodeReady:
-		s.tell("node %d is ready in term %d", h.id, e.Term)
+		s.noteAndHash("node %d is ready in term %d", h.id, e.Term)
 		h.ready = true
-		s.broken("readiness", s.checks.readiness.Flipped(h.id, h.life, e.Term, s.appliedTerm(h)))
+		s.failIf("readiness", s.checks.readiness.Flipped(h.id, h.incarnation, e.Term, s.appliedTerm(h)))
 	case multiraft.GroupQuarantined:
 		s.stats.Quarantined++
-		switch s.tell("node %d: group %d is quarantined: %v", h.id, e.Group, e.Err); {
+		switch s.noteAndHash("node %d: group %d is quarantined: %v", h.id, e.Group, e.Err); {
 		case errors.Is(e.Err, errMachine):
 			s.fail(h, 20*time.Second)
-		case h.depot.Cut(): // what is damaged could not be set aside
-		case s.unmade(h, e.Group, e.Err):
+		case h.snapDisk.Cut(): // what is damaged could not be set aside
+		case s.quarantineExpected(h, e.Group, e.Err):
 		case h.broken != e.Group || !errors.Is(e.Err, raft.ErrInconsistent):
-			s.broken("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
+			s.failIf("quarantine", fmt.Errorf("node %d, group %d: %w", h.id, e.Group, e.Err))
 		}
 	case multiraft.MembershipChanged:
-		s.tell("node %d: group %d has %s", h.id, e.Group, rafttest.FormatMembership(&e.Membership))
+		s.noteAndHash("node %d: group %d has %s", h.id, e.Group, rafttest.FormatMembership(&e.Membership))
 		if h.forked(e.Group) {
 			return
 		}
@@ -434,11 +434,11 @@ func (s *Sim) event(h *host, e multiraft.Event) {
 			s.stats.Changes++
 		}
 	case multiraft.ChangeRefused:
-		s.broken("membership", fmt.Errorf("node %d, group %d, change at %d: %w", h.id, e.Group, e.Index, e.Err))
+		s.failIf("membership", fmt.Errorf("node %d, group %d, change at %d: %w", h.id, e.Group, e.Index, e.Err))
 	case multiraft.LogFenced:
-		s.tell("node %d: log halted: %v", h.id, e.Err)
+		s.noteAndHash("node %d: log halted: %v", h.id, e.Err)
 		if !h.disk.failing {
-			s.broken("disk", fmt.Errorf("node %d: %w", h.id, e.Err))
+			s.failIf("disk", fmt.Errorf("node %d: %w", h.id, e.Err))
 		}
 		s.fail(h, 5*time.Second)
 	default:
@@ -467,17 +467,17 @@ func (s *Sim) leaderChanged(h *host, e *multiraft.LeaderChanged) {
 		return
 	}
 	known := s.checks.elections.Leader(e.Group, e.Term)
-	if s.broken("elections", s.checks.elections.Led(e.Group, e.Term, e.Leader)) || known != wire.NoNode || e.Leader != h.id {
+	if s.failIf("elections", s.checks.elections.Led(e.Group, e.Term, e.Leader)) || known != wire.NoNode || e.Leader != h.id {
 		return
 	}
 	s.stats.Elections++
 	if s.isKeyspace(e.Group) {
 		s.keyspace.elected[e.Term], s.keyspace.steady = s.now, 0
 	}
-	if s.led[e.Group]++; s.plan.Peaceful && s.led[e.Group] > 1 {
-		s.broken("calm", fmt.Errorf("node %d takes over group %d in term %d with nothing wrong", h.id, e.Group, e.Term))
+	if s.led[e.Group]++; s.plan.FaultFree && s.led[e.Group] > 1 {
+		s.failIf("calm", fmt.Errorf("node %d takes over group %d in term %d with nothing wrong", h.id, e.Group, e.Term))
 	}
-	s.broken("machines", s.checks.machines.Elected(h.id, e.Group, e.Term, func(i wire.Index) wire.Term {
+	s.failIf("machines", s.checks.machines.Elected(h.id, e.Group, e.Term, func(i wire.Index) wire.Term {
 		term, err := h.disk.Term(e.Group, i)
 		if errors.Is(err, wire.ErrCompacted) { // before what its catalog began with
 			return s.checks.machines.Term(e.Group, i)

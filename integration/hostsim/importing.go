@@ -19,15 +19,15 @@ import (
 // importCall is one call of Admin.ImportGroup, with random delays between its steps. It dies with its process. The next
 // process does not know the token, so its steward cancels the import.
 type importing struct {
-	s        *Sim
-	h        *host
-	life     int
-	token    uint64 // its place in Sim.imports, from 1
-	export   *export
-	staged   *snapshotstream.Staged
-	answered func()
-	id       wire.GroupID // 0 before this process knows it
-	at       wire.Snapshot
+	s           *Sim
+	h           *host
+	incarnation int
+	token       uint64 // its place in Sim.imports, from 1
+	export      *export
+	staged      *snapshotstream.Staged
+	answered    func()
+	id          wire.GroupID // 0 before this process knows it
+	at          wire.Snapshot
 	// over is set once the caller has an answer or has left.
 	over bool
 	// announced is set once EndImport was proposed. It may be applied even after a restart.
@@ -45,27 +45,27 @@ func (s *Sim) importGroup() {
 		return
 	}
 	x := s.newExport()
-	staged, err := h.depot.Stage(context.Background(), bytes.NewReader(x.bytes), wire.Membership{Voters: []wire.NodeID{h.id}})
+	staged, err := h.snapDisk.Stage(context.Background(), bytes.NewReader(x.bytes), wire.Membership{Voters: []wire.NodeID{h.id}})
 	switch {
-	case h.depot.Cut():
-		s.powerless(h)
+	case h.snapDisk.Cut():
+		s.endIfPowerCut(h)
 		return
-	case x.unfit && errors.Is(err, snapshotstream.ErrCorrupt), h.disk.full && errors.Is(err, wire.ErrNoSpace):
-		s.stats.Unfit++
-		s.tell("node %d does not import: %v", h.id, err)
+	case x.damaged && errors.Is(err, snapshotstream.ErrCorrupt), h.disk.full && errors.Is(err, wire.ErrNoSpace):
+		s.stats.Damaged++
+		s.noteAndHash("node %d does not import: %v", h.id, err)
 		return
-	case err != nil || x.unfit:
-		s.broken("imports", fmt.Errorf("node %d stages an export that is damaged: %t, disk full: %t, with %w", h.id, x.unfit, h.disk.full, err))
+	case err != nil || x.damaged:
+		s.failIf("imports", fmt.Errorf("node %d stages an export that is damaged: %t, disk full: %t, with %w", h.id, x.damaged, h.disk.full, err))
 		return
 	}
-	im := &importing{s: s, h: h, life: h.life, token: uint64(len(s.imports) + 1), export: x, staged: staged}
+	im := &importing{s: s, h: h, incarnation: h.incarnation, token: uint64(len(s.imports) + 1), export: x, staged: staged}
 	im.answered = s.expect(h, "an import")
 	h.steward.imports[im.token] = true
 	s.imports = append(s.imports, im)
-	s.tell("node %d is given an export of %d bytes, import %d", h.id, len(x.bytes), im.token)
+	s.noteAndHash("node %d is given an export of %d bytes, import %d", h.id, len(x.bytes), im.token)
 	timeout := time.Minute
 	if chance(s.rng, 300) {
-		timeout = between(s.rng, 0, s.plan.PatienceMax)
+		timeout = between(s.rng, 0, s.plan.TimeoutMax)
 	}
 	im.after(timeout, func() { im.answer(errDeadline) })
 	im.next(im.reserve)
@@ -90,22 +90,22 @@ func (im *importing) next(step func()) {
 }
 
 // retry repeats do while steward.ImportRetries allows it, and passes the last error to then.
-func (im *importing) again(do func(then func(error)), then func(error)) {
+func (im *importing) retry(do func(then func(error)), then func(error)) {
 	do(func(err error) {
 		switch {
 		case im.over:
 		case !steward.ImportRetries(err) || im.h.stopping:
 			then(err)
 		default:
-			im.after(steward.ImportPause, func() { im.again(do, then) })
+			im.after(steward.ImportPause, func() { im.retry(do, then) })
 		}
 	})
 }
 
 // proposeUntilDone proposes c until it gets a result.
-func (im *importing) insist(c catalog.Change, then func(catalog.Result, error)) {
+func (im *importing) proposeUntilDone(c catalog.Change, then func(catalog.Result, error)) {
 	var result catalog.Result
-	im.again(func(then func(error)) {
+	im.retry(func(then func(error)) {
 		im.s.propose(im.h, c, func(r catalog.Result, err error) {
 			result = r
 			then(err)
@@ -118,28 +118,28 @@ func (im *importing) answer(err error) {
 	s, h := im.s, im.h
 	im.over = true
 	im.answered()
-	s.tell("node %d answers import %d with group %d: %v", h.id, im.token, im.id, err)
+	s.noteAndHash("node %d answers import %d with group %d: %v", h.id, im.token, im.id, err)
 	switch {
 	case err == nil:
-		s.broken("imports", s.checks.imports.Acknowledged(im.id))
+		s.failIf("imports", s.checks.imports.Acknowledged(im.id))
 	default:
 		if s.stats.GivenUp++; !im.announced && im.given != 0 { // else its outcome is unknown
-			s.broken("imports", s.checks.imports.Refused(im.given))
+			s.failIf("imports", s.checks.imports.Refused(im.given))
 		}
 	}
 	_ = im.staged.Discard() // what stays is removed by the next start
 	delete(h.steward.imports, im.token)
-	s.powerless(h)
-	s.later(h, func() { s.lookNow(h) })
+	s.endIfPowerCut(h)
+	s.later(h, func() { s.pollNow(h) })
 }
 
 func (im *importing) reserve() {
-	im.insist(catalog.BeginImport{Node: im.h.id, Token: im.token}, func(r catalog.Result, err error) {
+	im.proposeUntilDone(catalog.BeginImport{Node: im.h.id, Token: im.token}, func(r catalog.Result, err error) {
 		if im.id, err = steward.ImportReserved(r, err); err != nil {
 			im.answer(err)
 			return
 		}
-		if im.s.plan.sabotage == hastyImport {
+		if im.s.plan.sabotage == earlyImport {
 			im.next(im.announce)
 			return
 		}
@@ -151,32 +151,32 @@ func (im *importing) adopt() {
 	s, h := im.s, im.h
 	var err error
 	if im.at, err = im.staged.Adopt(im.id); err != nil {
-		if !h.depot.Cut() {
+		if !h.snapDisk.Cut() {
 			im.answer(err)
 		}
 		return // else it ends with the process
 	}
-	s.tell("node %d has named the state of group %d", h.id, im.id)
-	s.broken("imports", s.checks.imports.Adopted(h.id, im.id, &im.at.Membership))
-	im.next(im.lay)
+	s.noteAndHash("node %d has named the state of group %d", h.id, im.id)
+	s.failIf("imports", s.checks.imports.Adopted(h.id, im.id, &im.at.Membership))
+	im.next(im.createLog)
 }
 
-func (im *importing) lay() {
-	im.s.inquire(im.h, "lay a log", func(done func(error)) { im.h.stepper.LayGroup(im.id, im.at, done) }, im.goOn(im.create))
+func (im *importing) createLog() {
+	im.s.callEngine(im.h, "lay a log", func(done func(error)) { im.h.stepper.LayGroup(im.id, im.at, done) }, im.onSuccess(im.create))
 }
 
 func (im *importing) create() {
 	s, h := im.s, im.h
-	s.inquire(h, "create an imported group", func(done func(error)) { s.createGroup(h, im.id, im.at.Membership, done) }, func(err error) {
+	s.callEngine(h, "create an imported group", func(done func(error)) { s.createGroup(h, im.id, im.at.Membership, done) }, func(err error) {
 		if made := h.status(im.id); err == nil {
 			err = made.Err
 		}
-		im.goOn(im.lead)(err)
+		im.onSuccess(im.lead)(err)
 	})
 }
 
 // onSuccess returns a callback that schedules step on success and ends the import on failure.
-func (im *importing) goOn(step func()) func(error) {
+func (im *importing) onSuccess(step func()) func(error) {
 	return func(err error) {
 		switch {
 		case im.over:
@@ -191,22 +191,22 @@ func (im *importing) goOn(step func()) func(error) {
 func (im *importing) lead() {
 	s, h := im.s, im.h
 	if chance(s.rng, 500) {
-		im.knock()
+		im.proposeEarly()
 	}
-	im.again(func(then func(error)) {
+	im.retry(func(then func(error)) {
 		s.ask(h, "barrier", func(done func(error)) *multiraft.Call { return h.stepper.Barrier(im.id, done) }, then)
-	}, im.goOn(im.announce))
+	}, im.onSuccess(im.announce))
 }
 
 // proposeEarly proposes a command before the import has finished. It must not be acknowledged yet.
-func (im *importing) knock() {
+func (im *importing) proposeEarly() {
 	s, h, g := im.s, im.h, im.id
 	command := kv.AppendCommand(nil, &kv.Command{Op: kv.OpOpen})
-	s.order(h, "early command", func(done func(error)) *multiraft.Call {
+	s.adminRequest(h, "early command", func(done func(error)) *multiraft.Call {
 		return h.stepper.Propose(g, command, func(r multiraft.Result, err error) {
 			if err == nil {
-				s.broken("imports", s.checks.imports.Acknowledged(g))
-				s.broken("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
+				s.failIf("imports", s.checks.imports.Acknowledged(g))
+				s.failIf("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
 			}
 			done(err)
 		})
@@ -217,13 +217,13 @@ func (im *importing) announce() {
 	s, h := im.s, im.h
 	// The new group could not survive the current loss: h holds its only replica, or the node that is removed by force may
 	// become the second of two voters.
-	if s.care.victim == h || s.care.forced {
+	if s.loss.victim == h || s.loss.forced {
 		im.answer(errDeadline)
 		return
 	}
 	im.announced = true
 	im.first, _ = h.disk.Bounds(im.id)
-	im.insist(catalog.EndImport{ID: im.id, Token: im.token, Made: true}, func(r catalog.Result, err error) {
+	im.proposeUntilDone(catalog.EndImport{ID: im.id, Token: im.token, Made: true}, func(r catalog.Result, err error) {
 		im.answer(steward.ImportEnded(&h.catalog, im.id, r, err))
 	})
 }

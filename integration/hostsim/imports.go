@@ -20,12 +20,12 @@ import (
 type Imports struct {
 	// Imported is how many imports there are at most: each takes an id.
 	Imported int
-	// ImportEvery is the mean time between two.
-	ImportEvery time.Duration
+	// ImportInterval is the mean time between two.
+	ImportInterval time.Duration
 	// StepMax bounds the delay between two steps. TimeoutMax bounds the timeout of a caller that has one.
-	StepMax, PatienceMax time.Duration
+	StepMax, TimeoutMax time.Duration
 	// Damaged is the rate of damaged exports. Leave is the rate of steps at which the caller leaves.
-	Unfit, Leave int
+	Damaged, Leave int
 }
 
 // drawImports draws from a source of its own, as drawMembership does.
@@ -35,54 +35,54 @@ func (p *Plan) drawImports() {
 		return
 	}
 	p.Imported = 4 + r.IntN(8)
-	p.ImportEvery = between(r, 2*time.Second, 40*time.Second)
+	p.ImportInterval = between(r, 2*time.Second, 40*time.Second)
 	p.StepMax = span(r, time.Millisecond, 5*time.Second)
-	p.PatienceMax = span(r, 200*time.Millisecond, 30*time.Second)
-	p.Unfit, p.Leave = pick(r, 0, 200), pick(r, 0, 50)
+	p.TimeoutMax = span(r, 200*time.Millisecond, 30*time.Second)
+	p.Damaged, p.Leave = pick(r, 0, 200), pick(r, 0, 50)
 }
 
 // constantKey is a key that no client writes, so its imported value must stay.
-var lasting = []byte("lasting")
+var constantKey = []byte("lasting")
 
 // export is an exported group of another cluster.
 type export struct {
-	bytes []byte // as Group.Export writes it
-	unfit bool
-	at    wire.Snapshot
-	state []byte
-	items []kv.Item
-	last  kv.Revision
+	bytes   []byte // as Group.Export writes it
+	damaged bool
+	at      wire.Snapshot
+	state   []byte
+	items   []kv.Item
+	last    kv.Revision
 }
 
 // newExport makes an export with foreign members, constantKey, and some keys that clients use.
 func (s *Sim) newExport() *export {
 	x := &export{at: wire.Snapshot{Index: wire.Index(10 + s.rng.IntN(200)), Term: wire.Term(1 + s.rng.IntN(9)), Membership: wire.Membership{Voters: []wire.NodeID{97, 98, 99}}}}
 	m := kv.New()
-	for i, key := range slices.Concat([][]byte{lasting}, [][]byte{s.key(), s.key(), s.key()}) {
+	for i, key := range slices.Concat([][]byte{constantKey}, [][]byte{s.key(), s.key(), s.key()}) {
 		put := kv.Command{Op: kv.OpPut, Key: key, Value: fmt.Appendf(nil, "import %d item %d", len(s.imports), i)}
 		results, err := m.Apply([]multiraft.Command{{Index: wire.Index(i + 1), Term: 1, Data: kv.AppendCommand(nil, &put)}})
-		s.broken("imports", err)
+		s.failIf("imports", err)
 		r, err := kv.DecodeResult(results[0])
-		s.broken("imports", err)
+		s.failIf("imports", err)
 		x.items = slices.DeleteFunc(x.items, func(item kv.Item) bool { return bytes.Equal(item.Key, key) })
 		x.items = append(x.items, kv.Item{Key: key, Value: put.Value, Revision: r.Revision})
 		x.last = r.Revision
 	}
 	f, err := m.Freeze()
-	s.broken("imports", err)
+	s.failIf("imports", err)
 	var state, out bytes.Buffer
 	_, err = s.freeze(0, f.WriteTo, f.Close).WriteTo(&state) // no command of this cluster has led to it
-	s.broken("imports", errors.Join(err, f.Close()))
+	s.failIf("imports", errors.Join(err, f.Close()))
 	x.state = state.Bytes()
 	from := snapshotstream.State{Group: 7, Index: x.at.Index, Term: x.at.Term, Membership: x.at.Membership}
 	header, err := snapshotstream.HeaderOf(from, bytes.NewReader(x.state), snapshotstream.MinChunk)
-	s.broken("imports", err)
+	s.failIf("imports", err)
 	enc, err := snapshotstream.NewEncoder(&out, header)
-	s.broken("imports", err)
+	s.failIf("imports", err)
 	_, err = enc.Write(x.state)
-	s.broken("imports", errors.Join(err, enc.Close()))
+	s.failIf("imports", errors.Join(err, enc.Close()))
 	x.bytes = out.Bytes()
-	if x.unfit = chance(s.rng, s.plan.Unfit); x.unfit {
+	if x.damaged = chance(s.rng, s.plan.Damaged); x.damaged {
 		if at := s.rng.IntN(len(x.bytes)); chance(s.rng, 500) {
 			x.bytes = x.bytes[:at]
 		} else {
@@ -95,16 +95,16 @@ func (s *Sim) newExport() *export {
 // begun gives the checkers the initial state of an import whose id was just reserved.
 func (s *Sim) begun(im *importing, g wire.GroupID) {
 	s.stats.Begun++
-	s.tell("group %d is being imported by node %d, from a state at %d of term %d", g, im.h.id, im.export.at.Index, im.export.at.Term)
+	s.noteAndHash("group %d is being imported by node %d, from a state at %d of term %d", g, im.h.id, im.export.at.Index, im.export.at.Term)
 	x := im.export
-	sum := check.Sum(x.items[slices.IndexFunc(x.items, func(item kv.Item) bool { return bytes.Equal(item.Key, lasting) })].Value)
-	s.broken("imports", s.checks.imports.Begun(g, im.h.id, x.at.Index, sum, s.fates[g] != groupUnborn))
-	im.given, s.fates[g] = g, groupImported
+	sum := check.Sum(x.items[slices.IndexFunc(x.items, func(item kv.Item) bool { return bytes.Equal(item.Key, constantKey) })].Value)
+	s.failIf("imports", s.checks.imports.Begun(g, im.h.id, x.at.Index, sum, s.groupStates[g] != groupNotCreated))
+	im.given, s.groupStates[g] = g, groupImported
 	at := x.at
 	at.Membership = wire.Membership{Voters: []wire.NodeID{im.h.id}}
 	s.memberships[g] = at.Membership
 	s.effect(g, &at.Membership)
-	s.broken("snapshots", s.checks.snapshots.Made(im.h.id, g, &at, check.Sum(x.state), 0, 0))
+	s.failIf("snapshots", s.checks.snapshots.Made(im.h.id, g, &at, check.Sum(x.state), 0, 0))
 	s.checks.sessions[g].Begin(x.last)
 	for _, item := range x.items {
 		s.checks.registers[g].Begin(item.Key, item.Value, item.Revision)
@@ -115,29 +115,29 @@ func (s *Sim) begun(im *importing, g wire.GroupID) {
 func (s *Sim) ended(im *importing, made bool) {
 	g := im.given
 	if !made {
-		s.takenBack(im, im.h.up && im.h.life == im.life && !im.over)
+		s.importCancelled(im, im.h.up && im.h.incarnation == im.incarnation && !im.over)
 		return
 	}
 	s.stats.Imported++
-	s.tell("group %d is there, imported by node %d", g, im.h.id)
-	s.fates[g] = groupLives
-	s.rouse(g)
-	s.broken("imports", s.checks.imports.Made(g, im.first))
+	s.noteAndHash("group %d is there, imported by node %d", g, im.h.id)
+	s.groupStates[g] = groupLive
+	s.startClients(g)
+	s.failIf("imports", s.checks.imports.Made(g, im.first))
 }
 
 // importCancelled records a cancelled import. working says that its node cancelled it while still running it, which is a violation.
-func (s *Sim) takenBack(im *importing, working bool) {
-	s.stats.TakenBack++
-	s.tell("the import of group %d by node %d is taken back", im.given, im.h.id)
-	s.fates[im.given] = groupDeleted
-	s.broken("imports", s.checks.imports.Ended(im.given, working))
+func (s *Sim) importCancelled(im *importing, working bool) {
+	s.stats.Cancelled++
+	s.noteAndHash("the import of group %d by node %d is taken back", im.given, im.h.id)
+	s.groupStates[im.given] = groupDeleted
+	s.failIf("imports", s.checks.imports.Ended(im.given, working))
 }
 
 // endImports records that the imports of node n were cancelled, because it was removed or lost its disk.
 func (s *Sim) endImports(n wire.NodeID) {
 	for _, im := range s.imports {
-		if im.h.id == n && im.given != 0 && s.fates[im.given] == groupImported {
-			s.takenBack(im, false)
+		if im.h.id == n && im.given != 0 && s.groupStates[im.given] == groupImported {
+			s.importCancelled(im, false)
 		}
 	}
 }
@@ -145,7 +145,7 @@ func (s *Sim) endImports(n wire.NodeID) {
 // cutOff counts the imports that die with the process of h.
 func (s *Sim) cutOff(h *host) {
 	for _, im := range s.imports {
-		if im.h == h && im.life == h.life && !im.over {
+		if im.h == h && im.incarnation == h.incarnation && !im.over {
 			s.stats.CutOff++
 		}
 	}
@@ -154,19 +154,19 @@ func (s *Sim) cutOff(h *host) {
 // announcing reports whether an import whose only replica is on h may become a group at any moment.
 func (s *Sim) announcing(h *host) bool {
 	return slices.ContainsFunc(s.imports, func(im *importing) bool {
-		return im.h == h && im.announced && s.fates[im.given] == groupImported
+		return im.h == h && im.announced && s.groupStates[im.given] == groupImported
 	})
 }
 
 // quarantineExpected reports whether a quarantine is expected: an import found no space, or a deleted group's snapshot is already gone.
-func (s *Sim) unmade(h *host, g wire.GroupID, err error) bool {
+func (s *Sim) quarantineExpected(h *host, g wire.GroupID, err error) bool {
 	known, _ := h.catalog.FindGroup(g)
-	return s.fates[g] != groupLives && errors.Is(err, wire.ErrNoSpace) || known.Deleted && errors.Is(err, raft.ErrInconsistent)
+	return s.groupStates[g] != groupLive && errors.Is(err, wire.ErrNoSpace) || known.Deleted && errors.Is(err, raft.ErrInconsistent)
 }
 
 // strays returns the groups that have snapshots on h but no replica.
 func (h *host) strays() []wire.GroupID {
-	return slices.DeleteFunc(h.depot.Groups(), func(g wire.GroupID) bool {
+	return slices.DeleteFunc(h.snapDisk.Groups(), func(g wire.GroupID) bool {
 		_, here := h.engine().GroupStatus(g)
 		return here
 	})
@@ -177,9 +177,9 @@ func (s *Sim) holds(m *machine) {
 	if s.plan.Imported == 0 || s.isKeyspace(m.group) {
 		return
 	}
-	value, err := m.state.Query(kv.AppendGet(nil, lasting))
-	s.broken("imports", err)
+	value, err := m.state.Query(kv.AppendGet(nil, constantKey))
+	s.failIf("imports", err)
 	item, _, err := kv.DecodeValue(value)
-	s.broken("imports", err)
-	s.broken("imports", s.checks.imports.Holds(m.h.id, m.group, check.Sum(item.Value)))
+	s.failIf("imports", err)
+	s.failIf("imports", s.checks.imports.Holds(m.h.id, m.group, check.Sum(item.Value)))
 }

@@ -10,26 +10,26 @@ import (
 // importPlan is the plan of a seed, shorter, with many imports and little else.
 func importPlan(seed uint64) Plan {
 	p := Draw(seed)
-	if p.Peaceful || p.Nodes > 5 {
-		p.Peaceful, p.Nodes, p.Replicas = false, 5, 3
+	if p.FaultFree || p.Nodes > 5 {
+		p.FaultFree, p.Nodes, p.Replicas = false, 5, 3
 	}
-	p.Managed, p.Spare, p.GroupEvery = true, 2, 2*time.Second
+	p.Managed, p.Spare, p.GroupInterval = true, 2, 2*time.Second
 	if p.SnapshotBytes == 0 {
 		p.SnapshotBytes, p.TailBytes, p.Sends = 4096, 1024, 2
 	}
 	p.Rounds, p.Length = 1, time.Minute
 	p.Clients, p.BusyMean, p.QuietMean = 1, 3*time.Second, 10*time.Second
-	p.Imported, p.ImportEvery = 20, 2*time.Second
-	p.StepMax, p.PatienceMax, p.Unfit, p.Leave = min(p.StepMax+200*time.Millisecond, time.Second), 5*time.Second, 100, 50
-	if p.CrashEvery == 0 {
-		p.CrashEvery = 15 * time.Second
+	p.Imported, p.ImportInterval = 20, 2*time.Second
+	p.StepMax, p.TimeoutMax, p.Damaged, p.Leave = min(p.StepMax+200*time.Millisecond, time.Second), 5*time.Second, 100, 50
+	if p.CrashInterval == 0 {
+		p.CrashInterval = 15 * time.Second
 	}
-	p.CrashEvery, p.DownMax = min(p.CrashEvery, 30*time.Second), min(p.DownMax, 5*time.Second)
+	p.CrashInterval, p.DownMax = min(p.CrashInterval, 30*time.Second), min(p.DownMax, 5*time.Second)
 	return p
 }
 
 // A group that is imported from an export exists completely or not at all, whatever happens at any step.
-func TestImportsAreWhole(t *testing.T) {
+func TestImportsAreAtomic(t *testing.T) {
 	seeds := uint64(8)
 	if testing.Short() {
 		seeds = 2
@@ -44,7 +44,7 @@ func TestImportsAreWhole(t *testing.T) {
 	}
 	t.Log(sum)
 	for what, times := range map[string]int{
-		"unfit": sum.Unfit, "begun": sum.Begun, "made": sum.Imported, "taken back": sum.TakenBack, "given up": sum.GivenUp, "cut off": sum.CutOff,
+		"damaged": sum.Damaged, "begun": sum.Begun, "made": sum.Imported, "cancelled": sum.Cancelled, "given up": sum.GivenUp, "cut off": sum.CutOff,
 	} {
 		if times < int(seeds)/4 {
 			t.Errorf("%d imports %s in %d seeds", times, what, seeds)

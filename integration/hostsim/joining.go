@@ -10,7 +10,7 @@ import (
 	"flotilla/catalog"
 	"flotilla/catalog/birth"
 	"flotilla/catalog/steward"
-	"flotilla/integration/hostsim/depot"
+	"flotilla/integration/hostsim/snapdisk"
 	"flotilla/raft/logstore/logstoretest"
 	"flotilla/raft/wire"
 )
@@ -27,18 +27,18 @@ const (
 )
 
 // groupState is the state of a group.
-type fate uint8
+type groupState uint8
 
 const (
-	groupUnborn   fate = iota
-	groupImported      // its id is reserved for an import
-	groupLives
+	groupNotCreated groupState = iota
+	groupImported              // its id is reserved for an import
+	groupLive
 	groupDeleted
 )
 
 // addNode adds a new node, unless the cluster is large enough.
-func (s *Sim) newcomer() {
-	if len(s.hosts) == maxNodes-1 || len(s.living()) > 7 || s.reverting() {
+func (s *Sim) addNode() {
+	if len(s.hosts) == maxNodes-1 || len(s.remainingMembers()) > 7 || s.reverting() {
 		return
 	}
 	h := &host{s: s, id: wire.NodeID(len(s.hosts) + 1), tick: s.plan.Heartbeat}
@@ -50,32 +50,32 @@ func (s *Sim) newcomer() {
 // empty gives a node a new and empty data directory, with which it begins to join.
 func (s *Sim) empty(h *host, after time.Duration) {
 	s.generations++
-	h.disk, h.depot, h.metaCount, h.pausedTo = newDisk(h, logstoretest.NewMemory()), depot.New(), 0, 0
+	h.disk, h.snapDisk, h.metaCount, h.pausedTo = newDisk(h, logstoretest.NewMemory()), snapdisk.New(), 0, 0
 	h.catalog = catalog.View{Identity: catalog.Identity{
 		ClusterID: wire.ClusterID{1}, ClusterName: "simulated", NodeID: h.id, Generation: wire.Generation(1000*s.generations) + wire.Generation(h.id),
 	}}
 	h.stage, h.kept = stageOutside, make([]keptState, s.plan.groups())
-	h.life++
+	h.incarnation++
 	s.inspect(h)
-	s.tell("node %d has an empty data directory, generation %d", h.id, h.catalog.Identity.Generation)
-	h.inAnyLife(after, func() { s.join(h) })
+	s.noteAndHash("node %d has an empty data directory, generation %d", h.id, h.catalog.Identity.Generation)
+	h.afterInAnyIncarnation(after, func() { s.join(h) })
 }
 
 // knows reports whether h accepts node n with the generation came, as quictransport does.
 func (h *host) knows(n wire.NodeID, came wire.Generation, says wire.Registration) bool {
 	known, _ := h.catalog.Topology.Find(n)
-	return known.State != catalog.NodeRemoved && !h.misses(n) &&
+	return known.State != catalog.NodeRemoved && !h.cannotHear(n) &&
 		(known.Generation == 0 || known.Generation == came || says.Overrules(h.catalog.Applied, h.catalog.Identity.Generation))
 }
 
 // reached reports to the checkers the messages that the engine of h is about to be given.
 func (s *Sim) reached(h *host, f *frame) {
 	known, _ := h.catalog.Topology.Find(f.from.id)
-	s.broken("identities", s.checks.identities.Reached(h.id, f.from.id, f.generation, known.Generation, known.State == catalog.NodeRemoved))
+	s.failIf("identities", s.checks.identities.Reached(h.id, f.from.id, f.generation, known.Generation, known.State == catalog.NodeRemoved))
 }
 
 // checkSent checks an outgoing message against the tombstones.
-func (s *Sim) speaks(h *host, m *wire.Message) error {
+func (s *Sim) checkSent(h *host, m *wire.Message) error {
 	if m.Type == wire.MsgGroupRefused || h.obsolete() {
 		return nil
 	}
@@ -83,7 +83,7 @@ func (s *Sim) speaks(h *host, m *wire.Message) error {
 }
 
 // remainingMembers returns the members that were not removed.
-func (s *Sim) living() []*host {
+func (s *Sim) remainingMembers() []*host {
 	return slices.DeleteFunc(slices.Clone(s.hosts), func(h *host) bool { return h.stage != stageMember })
 }
 
@@ -106,30 +106,30 @@ func (s *Sim) join(h *host) {
 	if h.stage != stageOutside {
 		return
 	}
-	h.inAnyLife(between(s.rng, 20*time.Millisecond, time.Second), func() { s.join(h) })
+	h.afterInAnyIncarnation(between(s.rng, 20*time.Millisecond, time.Second), func() { s.join(h) })
 	m := s.member()
 	if m == nil || m == h || s.link(m.id, h.id).cut != [2]bool{} {
 		return
 	}
 	own := h.catalog.Identity.Generation
 	c, err := steward.Admission(&m.catalog, h.id, own, fmt.Sprintf("node%d", h.id), catalog.MarkVersion(""))
-	if s.broken("catalog", err) {
+	if s.failIf("catalog", err) {
 		return
 	}
-	s.tell("node %d asks node %d to admit generation %d, old %d", h.id, m.id, own, c.Old)
-	life := h.life
+	s.noteAndHash("node %d asks node %d to admit generation %d, old %d", h.id, m.id, own, c.Old)
+	incarnation := h.incarnation
 	s.propose(m, c, func(r catalog.Result, err error) {
-		if err != nil || h.life != life { // in a later incarnation, another attempt has succeeded
+		if err != nil || h.incarnation != incarnation { // in a later incarnation, another attempt has succeeded
 			return
 		}
 		switch admitted, err := steward.Admitted(h.id, r.Outcome); {
 		case wire.CodeOf(err) == wire.CodeUnsafe:
-			s.tell("node %d was removed and does not join", h.id)
+			s.noteAndHash("node %d was removed and does not join", h.id)
 			s.switchOff(h)
 		case admitted:
-			s.welcome(h, m)
+			s.finishJoin(h, m)
 		default:
-			s.broken("catalog", err)
+			s.failIf("catalog", err)
 		}
 	})
 }
@@ -145,7 +145,7 @@ func (h *host) base(view *catalog.View) (steward.Base, error) {
 }
 
 // finishJoin starts h from the reply of member m. If there is no usable reply yet, h asks again later.
-func (s *Sim) welcome(h, m *host) {
+func (s *Sim) finishJoin(h, m *host) {
 	own := h.catalog.Identity.Generation
 	start, err := steward.ReadWelcome(steward.Welcome(&m.catalog, h.id, own, m.base), h.id, own)
 	if err != nil {
@@ -153,18 +153,18 @@ func (s *Sim) welcome(h, m *host) {
 	}
 	shared, base := *start.View, start.Base
 	shared.Born, shared.Identity = true, start.Identity
-	if s.broken("disk", birth.CreateBase(h.disk, base.Index, base.Term, base.Members)) {
+	if s.failIf("disk", birth.CreateBase(h.disk, base.Index, base.Term, base.Members)) {
 		return
 	}
 	if h.lying() {
 		h.disk.HoldSyncs()
 	}
-	s.broken("rebirths", s.checks.rebirths.Made(h.id, wire.MetadataGroup))
+	s.failIf("recreations", s.checks.recreations.Made(h.id, wire.MetadataGroup))
 	h.catalog, h.metaCount, h.stage = shared, m.metaCount, stageMember
-	s.tell("node %d is taken in by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
+	s.noteAndHash("node %d is taken in by node %d, at %d of term %d", h.id, m.id, base.Index, base.Term)
 	s.start(h)
-	if h.ghost != nil {
-		h.inAnyLife(between(s.rng, 0, 20*time.Second), func() { s.haunt(h) })
+	if h.staleDir != nil {
+		h.afterInAnyIncarnation(between(s.rng, 0, 20*time.Second), func() { s.startFromStaleDir(h) })
 	}
 }
 
@@ -176,10 +176,10 @@ func (s *Sim) learnTopology(h *host) {
 		switch {
 		case self.State == catalog.NodeRemoved:
 			s.switchOff(h)
-		case h.haunted && self.Generation != h.catalog.Identity.Generation:
-			s.exorcise(h)
+		case h.onStaleDir && self.Generation != h.catalog.Identity.Generation:
+			s.returnToNewDir(h)
 		case s.plan.Managed:
-			s.lookNow(h)
+			s.pollNow(h)
 		}
 	})
 }
@@ -188,33 +188,33 @@ func (s *Sim) learnTopology(h *host) {
 func (s *Sim) decided(data []byte, result []byte) {
 	change, err := catalog.ParseChange(data)
 	r, malformed := catalog.ParseResult(result)
-	if s.broken("catalog", err) || s.broken("catalog", malformed) || r.Outcome != catalog.Done {
+	if s.failIf("catalog", err) || s.failIf("catalog", malformed) || r.Outcome != catalog.Done {
 		return
 	}
 	switch c := change.(type) {
 	case catalog.AdmitNode:
-		s.tell("node %d is admitted with generation %d", c.ID, c.Generation)
+		s.noteAndHash("node %d is admitted with generation %d", c.ID, c.Generation)
 		s.endImports(c.ID)
 	case catalog.SetNodeState:
-		s.tell("node %d is %s", c.ID, c.State)
+		s.noteAndHash("node %d is %s", c.ID, c.State)
 		if c.State == catalog.NodeRemoved {
 			s.stats.Left++
 			s.endImports(c.ID)
-			s.hosts[c.ID-1].inAnyLife(between(s.rng, 0, 30*time.Second), func() { s.switchOff(s.hosts[c.ID-1]) })
+			s.hosts[c.ID-1].afterInAnyIncarnation(between(s.rng, 0, 30*time.Second), func() { s.switchOff(s.hosts[c.ID-1]) })
 		}
 	case catalog.CreateGroup:
 		g := wire.GroupID(r.Value)
 		s.stats.Created++
-		s.tell("group %d is created on %v", g, c.Voters)
-		s.memberships[g], s.fates[g] = wire.Membership{Voters: c.Voters}, groupLives
+		s.noteAndHash("group %d is created on %v", g, c.Voters)
+		s.memberships[g], s.groupStates[g] = wire.Membership{Voters: c.Voters}, groupLive
 		s.effect(g, &s.memberships[g])
-		s.rouse(g)
-		s.broken("imports", s.checks.imports.Created(g))
+		s.startClients(g)
+		s.failIf("imports", s.checks.imports.Created(g))
 	case catalog.DeleteGroup:
 		s.stats.Deleted++
-		s.tell("group %d is deleted", c.ID)
-		s.fates[c.ID] = groupDeleted
-		s.broken("imports", s.checks.imports.Ended(c.ID, false))
+		s.noteAndHash("group %d is deleted", c.ID)
+		s.groupStates[c.ID] = groupDeleted
+		s.failIf("imports", s.checks.imports.Ended(c.ID, false))
 	case catalog.BeginImport:
 		s.begun(s.imports[c.Token-1], wire.GroupID(r.Value))
 	case catalog.EndImport:
@@ -227,8 +227,8 @@ func (s *Sim) switchOff(h *host) {
 	if h.stage == stageGone {
 		return
 	}
-	s.tell("node %d is switched off for good", h.id)
+	s.noteAndHash("node %d is switched off for good", h.id)
 	s.crash(h)
 	h.stage = stageGone
-	h.life++
+	h.incarnation++
 }

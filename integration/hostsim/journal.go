@@ -21,13 +21,13 @@ type journalled struct {
 	// rng is separate from the run's, so that a change of the journal reshuffles no run.
 	rng *rand.Rand
 	// backlog holds the records from sequence next on, which only the journal has. They follow the cursor fed.
-	backlog []journalRecord
-	next    uint64
-	fed     journal.Cursor
-	spare   [][]byte // buffers of released records
+	backlog     []journalRecord
+	next        uint64
+	fed         journal.Cursor
+	freeBuffers [][]byte // buffers of released records
 	// uncertain is the record whose sync failed, and kept says that all of it reached the disk.
-	doubtful []byte
-	kept     bool
+	uncertain []byte
+	kept      bool
 }
 
 type journalRecord struct {
@@ -42,8 +42,8 @@ func newJournalled(seed, commits uint64) (j *journalled, err error) {
 }
 
 func (j *journalled) encode(batch []wire.LogUpdate) (data []byte) {
-	if n := len(j.spare) - 1; n >= 0 {
-		data, j.spare = j.spare[n][:0], j.spare[:n]
+	if n := len(j.freeBuffers) - 1; n >= 0 {
+		data, j.freeBuffers = j.freeBuffers[n][:0], j.freeBuffers[:n]
 	}
 	for i := range batch {
 		u := &batch[i]
@@ -73,7 +73,7 @@ func (j *journalled) commit(batch []wire.LogUpdate) error {
 
 func (j *journalled) feed(n int) {
 	for _, r := range j.backlog[:n] {
-		j.fed, j.spare = r.after, append(j.spare, r.data)
+		j.fed, j.freeBuffers = r.after, append(j.freeBuffers, r.data)
 	}
 	j.backlog, j.next = append(j.backlog[:0], j.backlog[n:]...), j.next+uint64(n)
 	j.writer.Release(j.next)
@@ -82,7 +82,7 @@ func (j *journalled) feed(n int) {
 // interrupt writes a record whose sync never succeeds. Only the first call counts.
 func (j *journalled) interrupt(data []byte, kept bool) {
 	if j.file.SyncErr == nil {
-		j.file.SyncErr, j.doubtful, j.kept = errIO, data, kept
+		j.file.SyncErr, j.uncertain, j.kept = errIO, data, kept
 		_, _ = j.writer.Append(j.next+uint64(len(j.backlog)), data) // fails as planned
 	}
 }
@@ -103,7 +103,7 @@ func (j *journalled) powerCut() error {
 	}
 	want := j.backlog
 	if j.kept && len(records) > len(want) {
-		want = append(want, journalRecord{data: j.doubtful})
+		want = append(want, journalRecord{data: j.uncertain})
 	}
 	if len(records) != len(want) {
 		return fmt.Errorf("%d records from %d on survive, want %d", len(records), j.next, len(want))

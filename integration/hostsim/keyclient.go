@@ -18,7 +18,7 @@ import (
 const longestTTL = 90
 
 // keyspaceRequest has a client of the keyspace send one request. As etcd's clients do, it repeats none.
-func (s *Sim) visitKeyspace(c *client) {
+func (s *Sim) keyspaceRequest(c *client) {
 	op, h, k := c.op, s.hosts[c.home-1], s.keyspace
 	finish := func(err error) {
 		if c.op != op {
@@ -27,7 +27,7 @@ func (s *Sim) visitKeyspace(c *client) {
 		if c.op, c.final = nil, op.final && err == nil; err != nil || chance(s.rng, 50) {
 			s.move(c)
 		}
-		s.rest(c)
+		s.scheduleNext(c)
 	}
 	if !h.up || h.paused() {
 		finish(errDeadline)
@@ -60,7 +60,7 @@ func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 		return h.stepper.Query(keyspaceGroup, mvccwire.Request(mvccwire.OpMayRenew, message), func(reply []byte, err error) {
 			if err == nil {
 				answer, refusal := mvccwire.ReadAnswer(reply)
-				s.broken("machines", errors.Join(refusal, mvccwire.Decode(answer.Message, answered[:], nil)))
+				s.failIf("machines", errors.Join(refusal, mvccwire.Decode(answer.Message, answered[:], nil)))
 			}
 			done(err)
 		})
@@ -76,7 +76,7 @@ func (s *Sim) extendLease(h *host, message []byte, then func(error)) {
 			return
 		}
 		s.stats.Extended++
-		s.broken("leases", s.keyspace.leases.Extended(id, ttl, asked))
+		s.failIf("leases", s.keyspace.leases.Extended(id, ttl, asked))
 		then(nil)
 	})
 }
@@ -155,7 +155,7 @@ func (s *Sim) learnKeyspace(c *multiraft.Command, result []byte) {
 	k := s.keyspace
 	answer, refusal := mvccwire.ReadAnswer(result)
 	var asked, answered [4]int64
-	s.broken("machines", errors.Join(mvccwire.Decode(c.Data[1:], asked[:], nil), mvccwire.Decode(answer.Message, answered[:], nil)))
+	s.failIf("machines", errors.Join(mvccwire.Decode(c.Data[1:], asked[:], nil), mvccwire.Decode(answer.Message, answered[:], nil)))
 	switch mvccwire.Op(c.Data[0]) {
 	case mvccwire.OpTxn:
 		k.revisions.Txn(k.txns[string(c.Data)], &k.leases)
@@ -165,21 +165,21 @@ func (s *Sim) learnKeyspace(c *multiraft.Command, result []byte) {
 		k.leases.Granted(asked[etcdfield.LeaseGrantRequestID], time.Duration(asked[etcdfield.LeaseGrantRequestTTL])*time.Second, s.now)
 	case mvccwire.OpLeaseRenew:
 		ttl := time.Duration(answered[etcdfield.LeaseKeepAliveResponseTTL]) * time.Second
-		s.broken("leases", k.leases.Renewed(asked[etcdfield.LeaseKeepAliveRequestID], ttl, s.now))
+		s.failIf("leases", k.leases.Renewed(asked[etcdfield.LeaseKeepAliveRequestID], ttl, s.now))
 	case mvccwire.OpLeaseRevoke:
 		k.leases.Revoked(asked[etcdfield.LeaseRevokeRequestID])
 		k.revisions.LeaseEnded(asked[etcdfield.LeaseRevokeRequestID])
 	case mvccwire.OpLeaseExpire:
 		if refusal == nil {
 			s.stats.Expired++
-			s.broken("leases", k.leases.Expired(asked[ownfield.ExpireLease], k.elected[c.Term], s.now))
+			s.failIf("leases", k.leases.Expired(asked[ownfield.ExpireLease], k.elected[c.Term], s.now))
 			k.revisions.LeaseEnded(asked[ownfield.ExpireLease])
-		} else if k.leases.Lives(asked[ownfield.ExpireLease]) {
-			s.stats.Spared++
+		} else if k.leases.IsLive(asked[ownfield.ExpireLease]) {
+			s.stats.OutlivedExpiry++
 		}
 	}
 	s.note("keyspace: op %d %v at index %d leaves revision %d: %v", c.Data[0], asked[1:], c.Index, answer.Revision, refusal)
-	s.broken("revisions", k.revisions.Answered(answer.Revision))
+	s.failIf("revisions", k.revisions.Answered(answer.Revision))
 	s.stats.Revisions = int(k.revisions.Now())
 }
 
@@ -224,13 +224,13 @@ func (s *Sim) checkRange(reply []byte, floor, past int64) {
 		}
 		err = k.revisions.Read(floor, cmp.Or(past, answer.Revision), got)
 	}
-	s.broken("revisions", err)
+	s.failIf("revisions", err)
 	k.acknowledged = max(k.acknowledged, answer.Revision)
 }
 
 // writeOf decodes a KeyValue.
 func (s *Sim) writeOf(message []byte) check.Write {
 	kv, err := mvccwire.ReadKeyValue(message)
-	s.broken("machines", err)
+	s.failIf("machines", err)
 	return check.Write{Key: string(kv.Key), Value: string(kv.Value), Lease: kv.Lease, Revision: kv.ModRevision}
 }

@@ -86,7 +86,7 @@ func (s *Sim) closeKeyspace() {
 			s.abandonStore(h)
 		}
 	}
-	s.broken("disk", os.RemoveAll(s.keyspace.dir))
+	s.failIf("disk", os.RemoveAll(s.keyspace.dir))
 }
 
 // openStore gives a new process a copy of the files that the last one left. The original stays for stale directories and images.
@@ -102,7 +102,7 @@ func (s *Sim) openStore(h *host) {
 	n := &keyspaceNode{dir: dir, queue: expiry.New()}
 	n.store, err = mvcc.Open(dir, mvcc.Options{
 		NoSync: true, FlushBytes: int64(pick(s.rng, 512, 16<<10, 0)), FreeSpace: func(string) (int64, error) { return 1 << 40, nil },
-		Damaged: func(_ wire.GroupID, err error) { s.broken("machines", err) },
+		Damaged: func(_ wire.GroupID, err error) { s.failIf("machines", err) },
 	})
 	must(err)
 	replaced := func(g wire.GroupID) {
@@ -173,7 +173,7 @@ func (s *Sim) expireLeases(h *host) {
 	n := h.keyspace
 	if m := h.replica(); n.unread && m != nil {
 		leases, err := m.Leases()
-		s.broken("machines", err)
+		s.failIf("machines", err)
 		for _, l := range leases {
 			n.queue.Adopt(keyspaceGroup, l, s.now)
 		}
@@ -202,7 +202,7 @@ func (s *Sim) expireLeases(h *host) {
 
 // keyspaceUnhealed returns what the keyspace of a healed cluster has yet to do: let all leases expire and deliver all
 // events. Then every replica must hold the keys of the model.
-func (s *Sim) keyspaceAiling() string {
+func (s *Sim) keyspaceUnhealed() string {
 	k := s.keyspace
 	if k == nil {
 		return ""
@@ -210,7 +210,7 @@ func (s *Sim) keyspaceAiling() string {
 	if k.steady == 0 {
 		k.steady = s.now
 	}
-	if s.broken("leases", k.leases.Timely(k.steady, expirySlack, s.now)) || k.leases.Count() > 0 {
+	if s.failIf("leases", k.leases.Timely(k.steady, expirySlack, s.now)) || k.leases.Count() > 0 {
 		return fmt.Sprintf("%d leases live", k.leases.Count())
 	}
 	for _, w := range k.watchers {
@@ -220,7 +220,7 @@ func (s *Sim) keyspaceAiling() string {
 	}
 	for _, n := range s.memberships[keyspaceGroup].Members() {
 		reply, err := s.hosts[n-1].replica().Query(rangeQuery(0))
-		s.broken("machines", err)
+		s.failIf("machines", err)
 		s.checkRange(reply, k.revisions.Now(), 0)
 	}
 	return ""

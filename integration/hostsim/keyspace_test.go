@@ -10,18 +10,18 @@ import (
 // keyspacePlan is the plan of a seed, shorter, with a busy keyspace and many crashes.
 func keyspacePlan(seed uint64) Plan {
 	p := Draw(seed)
-	p.Keyspace, p.Durable, p.Peaceful = true, true, false
+	p.Keyspace, p.Durable, p.FaultFree = true, true, false
 	p.Nodes, p.Replicas = min(p.Nodes, 4), 3
 	p.Groups, p.Rounds, p.Length = 1, 1, time.Minute
 	p.Clients, p.BusyMean, p.QuietMean, p.ThinkBusy = 3, 6*time.Second, 6*time.Second, 40*time.Millisecond
-	p.CrashEvery, p.DownMax, p.TransferEvery = 10*time.Second, 5*time.Second, 5*time.Second
+	p.CrashInterval, p.DownMax, p.TransferInterval = 10*time.Second, 5*time.Second, 5*time.Second
 	return p
 }
 
 // Revisions, watches and leases stay correct under faults. The test adds seeds until each rare event has happened.
 func TestKeyspaces(t *testing.T) {
 	var sum Stats
-	for seed := uint64(1); seed <= 4 || min(sum.Unflushed, sum.Expired, sum.Spared, sum.Extended, sum.Delivered, sum.Outrun) == 0; seed++ {
+	for seed := uint64(1); seed <= 4 || min(sum.Unflushed, sum.Expired, sum.OutlivedExpiry, sum.Extended, sum.Delivered, sum.Outrun) == 0; seed++ {
 		if seed > maxSmokeSeeds {
 			t.Fatalf("too little happened: %s", sum)
 		}

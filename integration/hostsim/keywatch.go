@@ -12,10 +12,10 @@ import (
 // keyWatcher is a client with one watch of the keyspace. It stalls, loses its connection and resumes at any node.
 type keyWatcher struct {
 	check.Watch
-	host    *host
-	life    int
-	stream  *watch.Stream
-	stalled time.Duration // until when it reads nothing
+	host        *host
+	incarnation int
+	stream      *watch.Stream
+	stalled     time.Duration // until when it reads nothing
 }
 
 // serveWatches feeds the hub of h and serves its watchers. The history comes from its replica or from a peer's, which may lag.
@@ -38,7 +38,7 @@ func (s *Sim) serveWatches(h *host) {
 	for i := range s.keyspace.watchers {
 		switch w := &s.keyspace.watchers[i]; {
 		case s.now < w.stalled:
-		case w.host == nil || w.host.life != w.life || chance(s.rng, 3):
+		case w.host == nil || w.host.incarnation != w.incarnation || chance(s.rng, 3):
 			s.resumeWatch(w, h, now)
 		case w.host == h:
 			s.readWatch(w, source, now)
@@ -49,7 +49,7 @@ func (s *Sim) serveWatches(h *host) {
 // history reads a batch of a random size.
 func (s *Sim) history(m *mvcc.Machine, from int64) watch.Batch {
 	changes, err := m.Tail(from, pick(s.rng, 1, 300, 1<<20), true)
-	s.broken("machines", err)
+	s.failIf("machines", err)
 	b := watch.Batch{From: from, Compacted: m.Summary().Compacted}
 	if changes.Compacted == 0 {
 		b.Through = changes.Through
@@ -67,13 +67,13 @@ func (s *Sim) resumeWatch(w *keyWatcher, h *host, now watch.Position) {
 	}
 	s.stats.Rewatched++
 	s.note("the watch of %s goes on at node %d from revision %d", w.Key, h.id, w.Next)
-	w.host, w.life, w.stream = h, h.life, h.keyspace.hub.Open(pick(s.rng, 1, 500, 1<<20), func() {})
+	w.host, w.incarnation, w.stream = h, h.incarnation, h.keyspace.hub.Open(pick(s.rng, 1, 500, 1<<20), func() {})
 	w.stream.Create(watch.Request{Key: []byte(w.Key), End: []byte(w.End), Start: w.Next, Options: watch.Options{ProgressNotify: true}}, now)
 }
 
 func (s *Sim) readWatch(w *keyWatcher, source *mvcc.Machine, now watch.Position) {
 	for _, r := range w.stream.Take() {
-		s.broken("watches", s.deliver(w, &r))
+		s.failIf("watches", s.deliver(w, &r))
 	}
 	switch n := s.rng.IntN(100); {
 	case n < 10:

@@ -12,7 +12,7 @@ type link struct {
 	cut  [2]bool // from a to b, from b to a
 	up   bool
 	// conn numbers the connections. What was in flight on an earlier one is lost.
-	life int
+	conn int
 	// review numbers changes of the network and of the hosts: only the last one counts.
 	review    uint32
 	arrived   [2][lanes]time.Duration // when the last frame arrives, by direction and lane
@@ -36,7 +36,7 @@ func (l *link) other(h *host) *host {
 }
 
 // usable reports whether a connection can be open: both hosts run and know each other, and frames get through.
-func (l *link) whole(halfOpen bool) bool {
+func (l *link) usable(halfOpen bool) bool {
 	cut := l.cut[0] || l.cut[1]
 	if halfOpen {
 		cut = l.cut[0] && l.cut[1]
@@ -73,7 +73,7 @@ func (s *Sim) review(l *link) {
 	d := between(s.rng, time.Millisecond, 250*time.Millisecond)
 	if l.up {
 		d = s.plan.Election
-		if l.whole(s.plan.HalfOpen) {
+		if l.usable(s.plan.HalfOpen) {
 			return // nobody noticed
 		}
 	}
@@ -87,15 +87,15 @@ func (s *Sim) review(l *link) {
 
 // connect opens or closes the connection to match the state of the link.
 func (s *Sim) connect(l *link) {
-	whole := l.whole(s.plan.HalfOpen)
+	usable := l.usable(s.plan.HalfOpen)
 	switch {
-	case whole && !l.up && s.introduce(l):
+	case usable && !l.up && s.handshake(l):
 		l.up = true
-		l.life++
+		l.conn++
 		s.stats.Connections++
-		s.tell("nodes %d and %d are connected", l.a.id, l.b.id)
+		s.noteAndHash("nodes %d and %d are connected", l.a.id, l.b.id)
 		s.peer(l, wire.PeerUp)
-	case !whole && l.up:
+	case !usable && l.up:
 		s.disconnect(l, wire.PeerDown)
 	}
 }
@@ -106,8 +106,8 @@ func (s *Sim) disconnect(l *link, why wire.PeerEvent) {
 		return
 	}
 	l.up = false
-	l.life++
-	s.tell("nodes %d and %d are not connected any more", l.a.id, l.b.id)
+	l.conn++
+	s.noteAndHash("nodes %d and %d are not connected any more", l.a.id, l.b.id)
 	under := l.forwards
 	l.forwards = nil
 	for _, f := range under {
@@ -121,17 +121,17 @@ func (s *Sim) disconnect(l *link, why wire.PeerEvent) {
 // peer delivers a peer event to both ends of a link.
 func (s *Sim) peer(l *link, what wire.PeerEvent) {
 	for _, h := range [...]*host{l.a, l.b} {
-		h.on(h.life, func() { h.engine().HandlePeer(l.other(h).id, what) })
+		h.on(h.incarnation, func() { h.engine().HandlePeer(l.other(h).id, what) })
 	}
 }
 
 // detectCrash has the peers of a host that has crashed find its port closed, each at its own time. Some never do.
-func (s *Sim) missDead(h *host) {
+func (s *Sim) detectCrash(h *host) {
 	for _, l := range h.links {
-		if life := l.life; l.up && l.cut == [2]bool{} && chance(s.rng, 600) {
+		if conn := l.conn; l.up && l.cut == [2]bool{} && chance(s.rng, 600) {
 			s.after(between(s.rng, 0, s.plan.Election/5), func() {
-				if l.life == life {
-					s.takeForDead(l, h)
+				if l.conn == conn {
+					s.assumeDead(l, h)
 				}
 			})
 		}
@@ -139,19 +139,19 @@ func (s *Sim) missDead(h *host) {
 }
 
 // falseDeath makes some peers of a host consider it dead, whether it is or not.
-func (s *Sim) slander(h *host) {
+func (s *Sim) falseDeath(h *host) {
 	for _, l := range h.links {
 		if l.up && chance(s.rng, 500) {
-			s.takeForDead(l, h)
+			s.assumeDead(l, h)
 		}
 	}
 }
 
 // assumeDead has the other end of l believe that h has died, and close the connection.
-func (s *Sim) takeForDead(l *link, h *host) {
+func (s *Sim) assumeDead(l *link, h *host) {
 	o := l.other(h)
-	s.tell("node %d takes node %d for dead", o.id, h.id)
-	o.on(o.life, func() { o.engine().HandlePeer(h.id, wire.PeerDied) })
+	s.noteAndHash("node %d takes node %d for dead", o.id, h.id)
+	o.on(o.incarnation, func() { o.engine().HandlePeer(h.id, wire.PeerDied) })
 	s.disconnect(l, wire.PeerDown)
 }
 

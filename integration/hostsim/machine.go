@@ -30,7 +30,7 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	s := m.h.s
 	s.watch(m.h, m.group, batch[0].Index)
 	if !m.h.obsolete() {
-		s.broken("tombstones", s.checks.tombstones.Served(m.h.id, m.group))
+		s.failIf("tombstones", s.checks.tombstones.Served(m.h.id, m.group))
 	}
 	if m.fails {
 		return nil, errMachine
@@ -43,8 +43,8 @@ func (m *machine) Apply(batch []multiraft.Command) ([][]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.broken("snapshots", s.checks.snapshots.Applies(m.h.id, m.group, m.at, batch[0].Index))
-	s.broken("imports", s.checks.imports.Applies(m.h.id, m.group, m.at))
+	s.failIf("snapshots", s.checks.snapshots.Applies(m.h.id, m.group, m.at, batch[0].Index))
+	s.failIf("imports", s.checks.imports.Applies(m.h.id, m.group, m.at))
 	m.at = batch[len(batch)-1].Index
 	defer m.keep(300)
 	for i := range batch {
@@ -81,7 +81,7 @@ func (s *Sim) applied(h *host, g wire.GroupID, n int, c *multiraft.Command, resu
 	s.trace.words(uint64(h.id)<<32|uint64(g), uint64(n), uint64(a.Index), a.Command, a.Result)
 	st := h.status(g)
 	fresh, err := s.checks.machines.Apply(h.id, g, n, a, max(st.Term, c.Term))
-	s.broken("machines", err)
+	s.failIf("machines", err)
 	if fresh {
 		s.stats.Applied++
 	}
@@ -95,15 +95,15 @@ func (s *Sim) learn(g wire.GroupID, c *multiraft.Command, result []byte) {
 		return
 	}
 	cmd, err := kv.DecodeCommand(c.Data)
-	if s.broken("machines", err) {
+	if s.failIf("machines", err) {
 		return
 	}
 	r, err := kv.DecodeResult(result)
-	if s.broken("machines", err) {
+	if s.failIf("machines", err) {
 		return
 	}
 	effect, err := s.checks.sessions[g].Applied(&cmd, r)
-	if s.broken("sessions", err) {
+	if s.failIf("sessions", err) {
 		return
 	}
 	switch cmd.Op {
@@ -115,7 +115,7 @@ func (s *Sim) learn(g wire.GroupID, c *multiraft.Command, result []byte) {
 		if err == nil {
 			err = s.checks.outcomes.Applied(a)
 		}
-		s.broken("outcomes", err)
+		s.failIf("outcomes", err)
 	case kv.OpDelete:
 		if effect {
 			s.checks.registers[g].Removed(cmd.Key, r.Revision)
@@ -126,7 +126,7 @@ func (s *Sim) learn(g wire.GroupID, c *multiraft.Command, result []byte) {
 // watch checks a group's watcher against its machine.
 func (s *Sim) watch(h *host, g wire.GroupID, next wire.Index) {
 	if w := h.watchers[g]; w != nil {
-		s.broken("watchers", s.checks.watchers.Saw(h.id, h.life, g, w.Applied(), next))
+		s.failIf("watchers", s.checks.watchers.Saw(h.id, h.incarnation, g, w.Applied(), next))
 	}
 }
 
@@ -140,10 +140,10 @@ func (m *metadata) Apply(batch []multiraft.Command) ([][]byte, error) {
 	switch {
 	case h.disk.full && h.disk.tight: // one file system for both
 		return nil, wire.ErrNoSpace
-	case h.catalogFate == fateLost:
+	case h.catalogOutcome == outcomeLost:
 		return nil, errMachine
 	}
-	s.broken("snapshots", s.checks.snapshots.Applies(h.id, wire.MetadataGroup, h.catalog.Applied, batch[0].Index))
+	s.failIf("snapshots", s.checks.snapshots.Applies(h.id, wire.MetadataGroup, h.catalog.Applied, batch[0].Index))
 	cmds := make([]catalog.Command, len(batch))
 	for i, c := range batch {
 		cmds[i] = catalog.Command{Index: c.Index, Term: c.Term, Data: c.Data}
@@ -182,13 +182,13 @@ func (m *metadata) advance(next catalog.View) {
 		s.learnTopology(h)
 	}
 	if !h.lost() {
-		s.broken("epochs", s.checks.epochs.Applied(h.id, next.Epoch, next.EpochTerm))
+		s.failIf("epochs", s.checks.epochs.Applied(h.id, next.Epoch, next.EpochTerm))
 	}
 }
 
 // commit ends the catalog's transaction. Only a known success raises the fence.
 func (m *metadata) commit() error {
-	if m.h.catalogFate == fateKept {
+	if m.h.catalogOutcome == outcomeKept {
 		return errMachine
 	}
 	m.h.known = m.h.catalog.Epoch

@@ -8,17 +8,17 @@ import (
 )
 
 // Membership is the part of a plan about nodes and groups that come and go. If Managed is set, stewards place the groups as in
-// the product, and Plan.ChangeEvery is how often an operator moves one. Otherwise members change at random, bypassing the
+// the product, and Plan.ChangeInterval is how often an operator moves one. Otherwise members change at random, bypassing the
 // catalog.
 type Membership struct {
 	Managed bool
 	// Spare counts the data groups that may be made, and deleted, while the cluster runs.
 	Spare int
-	// JoinEvery, LeaveEvery, LossEvery and GroupEvery are the mean times between nodes that join, that are removed, that lose their
+	// JoinInterval, LeaveInterval, LossInterval and GroupInterval are the mean times between nodes that join, that are removed, that lose their
 	// disk or are removed by force, and between groups made or deleted.
-	JoinEvery, LeaveEvery, LossEvery, GroupEvery time.Duration
+	JoinInterval, LeaveInterval, LossInterval, GroupInterval time.Duration
 	// StaleDirs is the rate of lost data directories that run once more after their node was admitted with another one.
-	Ghosts int
+	StaleDirs int
 	// Reverts is the rate of losses in which the disk goes back in time instead.
 	Reverts int
 }
@@ -26,19 +26,19 @@ type Membership struct {
 // drawMembership uses its own random source, so that changing it does not change the rest of a seed's plan.
 func (p *Plan) drawMembership() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xa0761d6478bd642f))
-	if p.Peaceful || p.Replicas < 3 || chance(r, 350) {
+	if p.FaultFree || p.Replicas < 3 || chance(r, 350) {
 		return
 	}
 	p.Managed = true
-	p.JoinEvery = fault(r, 30*time.Second, 4*time.Minute)
-	p.LeaveEvery = fault(r, 40*time.Second, 4*time.Minute)
+	p.JoinInterval = fault(r, 30*time.Second, 4*time.Minute)
+	p.LeaveInterval = fault(r, 40*time.Second, 4*time.Minute)
 	if chance(r, 700) {
-		p.LossEvery = between(r, 30*time.Second, 4*time.Minute)
+		p.LossInterval = between(r, 30*time.Second, 4*time.Minute)
 	}
-	if p.GroupEvery = fault(r, 20*time.Second, 3*time.Minute); p.GroupEvery > 0 {
+	if p.GroupInterval = fault(r, 20*time.Second, 3*time.Minute); p.GroupInterval > 0 {
 		p.Spare = 1 + r.IntN(4)
 	}
-	p.Ghosts = pick(r, 0, 300, 700)
+	p.StaleDirs = pick(r, 0, 300, 700)
 	p.Reverts = pick(r, 0, 300, 700)
 }
 

@@ -15,9 +15,9 @@ func (s *Sim) administerManaged() []byte {
 	on, off := nodesIn(v, catalog.NodeActive), nodesIn(v, catalog.NodeDraining, catalog.NodeLeaving)
 	c := catalog.SetNodeState{ID: 1, State: catalog.NodeActive, IfVersion: v.Topology.Version}
 	switch {
-	case len(on) > 1 && !s.care.active && !s.heal.begun && chance(s.rng, 300):
+	case len(on) > 1 && !s.loss.active && !s.heal.begun && chance(s.rng, 300):
 		c.ID, c.State = pick(s.rng, on...), catalog.NodeDraining
-		s.care.intent = s.now
+		s.loss.lastShrink = s.now
 	case len(off) > 0:
 		c.ID = pick(s.rng, off...)
 	}
@@ -25,9 +25,9 @@ func (s *Sim) administerManaged() []byte {
 }
 
 // removeNode removes a node, if others remain.
-func (s *Sim) sendAway() {
+func (s *Sim) removeNode() {
 	m := s.member()
-	if m == nil || s.care.active {
+	if m == nil || s.loss.active {
 		return
 	}
 	v := m.catalog
@@ -40,8 +40,8 @@ func (s *Sim) sendAway() {
 	if placement.CanRemove(&v, n, alive) != nil {
 		return
 	}
-	s.care.intent = s.now
-	s.tell("node %d is asked to have node %d leave", m.id, n)
+	s.loss.lastShrink = s.now
+	s.noteAndHash("node %d is asked to have node %d leave", m.id, n)
 	s.propose(m, catalog.SetNodeState{ID: n, State: catalog.NodeLeaving, IfVersion: v.Topology.Version}, func(catalog.Result, error) {})
 }
 
@@ -70,15 +70,15 @@ func (s *Sim) makeOrDelete() {
 	}
 	s.propose(m, c, func(r catalog.Result, err error) {
 		if known.Deleted && err == nil && !r.Outcome.Refused() {
-			s.broken("tombstones", fmt.Errorf("group %d was deleted and is created again", g))
+			s.failIf("tombstones", fmt.Errorf("group %d was deleted and is created again", g))
 		}
 	})
 }
 
 // placeRandomly places a group on random nodes. If the number of voters is wrong, the planner corrects it.
-func (s *Sim) wish() {
+func (s *Sim) placeRandomly() {
 	m := s.member()
-	if m == nil || s.care.active {
+	if m == nil || s.loss.active {
 		return
 	}
 	v := m.catalog
@@ -98,8 +98,8 @@ func (s *Sim) wish() {
 		c.Learners = nodes[k : k+1]
 	}
 	slices.Sort(c.Voters)
-	s.care.intent = s.now
-	s.tell("node %d is asked for group %d on %v and %v", m.id, g, c.Voters, c.Learners)
+	s.loss.lastShrink = s.now
+	s.noteAndHash("node %d is asked for group %d on %v and %v", m.id, g, c.Voters, c.Learners)
 	s.propose(m, c, func(catalog.Result, error) {})
 }
 

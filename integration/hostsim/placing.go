@@ -18,9 +18,9 @@ type Placing struct {
 	Zones int
 	// ReplaceAfter is the setting of that name. It is short enough for many crashes and partitions to count as a dead node.
 	ReplaceAfter time.Duration
-	// ZoneCrashEvery, SettingEvery and LoadEvery are the mean times between crashes of a whole zone, between changes of a node's zone or
+	// ZoneCrashInterval, SettingInterval and LoadInterval are the mean times between crashes of a whole zone, between changes of a node's zone or
 	// of the leader zones, and between changes of the load.
-	ZoneCrashEvery, SettingEvery, LoadEvery time.Duration
+	ZoneCrashInterval, SettingInterval, LoadInterval time.Duration
 }
 
 // drawPlacing uses its own random source, like drawMembership.
@@ -30,16 +30,16 @@ func (p *Plan) drawPlacing() {
 		return
 	}
 	p.Zones, p.ReplaceAfter = pick(r, 1, 2, 3, 3, 3), time.Duration(5+r.IntN(20))*time.Second
-	p.ZoneCrashEvery = fault(r, 40*time.Second, 4*time.Minute)
-	p.SettingEvery = fault(r, 30*time.Second, 4*time.Minute)
-	p.LoadEvery = between(r, 40*time.Second, 3*time.Minute)
+	p.ZoneCrashInterval = fault(r, 40*time.Second, 4*time.Minute)
+	p.SettingInterval = fault(r, 30*time.Second, 4*time.Minute)
+	p.LoadInterval = between(r, 40*time.Second, 3*time.Minute)
 }
 
 // load is what the nodes report as their load. The clients' own requests are too few and come in bursts, so it is synthetic.
 type load struct {
 	weights map[wire.GroupID]placement.Weight
 	// lowSpace is the node whose disk is nearly full, or NoNode.
-	cramped wire.NodeID
+	lowSpace wire.NodeID
 }
 
 func zoneName(i int) string { return string(rune('a' + i)) }
@@ -59,10 +59,10 @@ func (p *Plan) foundZones(c *catalog.View) {
 // crashZone crashes all nodes of one zone at once.
 func (s *Sim) crashZone() {
 	zone := zoneName(s.rng.IntN(s.plan.Zones))
-	s.tell("zone %s crashes", zone)
+	s.noteAndHash("zone %s crashes", zone)
 	for _, n := range s.newest().Topology.Nodes {
 		if n.Zone == zone {
-			s.die(s.hosts[n.ID-1])
+			s.crashAndRestart(s.hosts[n.ID-1])
 		}
 	}
 }
@@ -85,13 +85,13 @@ func (s *Sim) changeSetting() {
 		}
 		c = catalog.SetWishes{Was: was, Wishes: wishes}
 	}
-	s.tell("node %d is asked for %T %+v", m.id, c, c)
+	s.noteAndHash("node %d is asked for %T %+v", m.id, c, c)
 	s.propose(m, c, func(catalog.Result, error) {})
 }
 
 // skewLoad makes the groups of one node busy or large, and sometimes fills that node's disk.
 func (s *Sim) skewLoad() {
-	h := s.someone()
+	h := s.randomHost()
 	s.load = load{weights: map[wire.GroupID]placement.Weight{}}
 	for g := range s.newest().Live() {
 		if g.ID != wire.MetadataGroup && g.Wants(h.id) {
@@ -99,29 +99,29 @@ func (s *Sim) skewLoad() {
 		}
 	}
 	if chance(s.rng, 300) {
-		s.load.cramped = h.id
+		s.load.lowSpace = h.id
 	}
-	s.tell("the load is now %+v", s.load)
+	s.noteAndHash("the load is now %+v", s.load)
 }
 
 // reading returns the load that h reports.
 func (s *Sim) reading(h *host) placement.Reading {
-	room, work, sizes := int64(1<<40), map[wire.GroupID]int64{}, map[wire.GroupID]int64{}
-	if h.id == s.load.cramped {
-		room = 2 << 30
+	freeBytes, work, sizes := int64(1<<40), map[wire.GroupID]int64{}, map[wire.GroupID]int64{}
+	if h.id == s.load.lowSpace {
+		freeBytes = 2 << 30
 	}
 	for _, st := range h.engine().Status() {
 		w := s.load.weights[st.ID]
-		if sizes[st.ID], room = w.Bytes, room-3*w.Bytes; h.leads(st.ID) {
+		if sizes[st.ID], freeBytes = w.Bytes, freeBytes-3*w.Bytes; h.leads(st.ID) {
 			work[st.ID] = w.Work
 		}
 	}
-	return placement.NewReading(room, work, sizes)
+	return placement.NewReading(freeBytes, work, sizes)
 }
 
 // collectLoad is one round of load readings at h, and schedules the next. The calls take no time.
-func (s *Sim) weigh(h *host) {
-	h.after(steward.WeighEvery, func() { s.weigh(h) })
+func (s *Sim) collectLoad(h *host) {
+	h.after(steward.WeighEvery, func() { s.collectLoad(h) })
 	readings, own := map[wire.NodeID]placement.Reading{}, &h.steward.conditions
 	complete := h.leads(wire.MetadataGroup)
 	for _, other := range s.hosts {
@@ -156,7 +156,7 @@ func (s *Sim) observeConditions(h *host, o *steward.Observation) {
 // unplanned returns what the leader of group 0 has yet to propose, or "".
 func (s *Sim) unplanned(v *catalog.View) string {
 	var c placement.Conditions
-	for _, h := range s.living() {
+	for _, h := range s.remainingMembers() {
 		if h.leads(wire.MetadataGroup) {
 			c = h.steward.conditions
 		}
@@ -172,14 +172,14 @@ func (s *Sim) unplanned(v *catalog.View) string {
 
 // replaceDeadNode takes a node of a healed cluster down until its replicas have been rebuilt elsewhere, and lets the cluster heal once
 // more. It does so once in a run, and reports whether it has begun.
-func (s *Sim) holdFuneral() bool {
+func (s *Sim) replaceDeadNode() bool {
 	active := nodesIn(s.newest(), catalog.NodeActive)
-	if s.plan.Zones == 0 || s.stats.Funerals > 0 || len(active) <= s.plan.Replicas {
+	if s.plan.Zones == 0 || s.stats.DeadReplaced > 0 || len(active) <= s.plan.Replicas {
 		return false
 	}
 	h, limit := s.hosts[pick(s.rng, active...)-1], s.now+s.plan.ReplaceAfter+placeTime
-	s.stats.Funerals++
-	s.tell("node %d stays down until it is replaced", h.id)
+	s.stats.DeadReplaced++
+	s.noteAndHash("node %d stays down until it is replaced", h.id)
 	s.crash(h)
 	var await func()
 	await = func() {
@@ -188,13 +188,13 @@ func (s *Sim) holdFuneral() bool {
 			case g.ID == wire.MetadataGroup || !g.Members.IsVoter(h.id):
 				continue
 			case s.now > limit:
-				s.broken("liveness", fmt.Errorf("the dead node %d still votes in group %d\n%s", h.id, g.ID, s.report()))
+				s.failIf("liveness", fmt.Errorf("the dead node %d still votes in group %d\n%s", h.id, g.ID, s.report()))
 			default:
 				s.after(probeInterval, await)
 			}
 			return
 		}
-		s.heal.calmSince = 0
+		s.heal.stableSince = 0
 		s.beginHealing()
 	}
 	await()

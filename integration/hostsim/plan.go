@@ -22,7 +22,7 @@ type Plan struct {
 	Length time.Duration
 	Rounds int
 	// FaultFree runs have no faults and must keep their first leaders.
-	Peaceful bool
+	FaultFree bool
 
 	// Skew is by how many hundredths a node's clock may be fast or slow.
 	Skew int
@@ -61,11 +61,11 @@ type Plan struct {
 	Disaster bool
 
 	// NoBeacons is a node that knows no beacons, like one of an older version, or NoNode.
-	Sleepless wire.NodeID
+	NoBeacons wire.NodeID
 
 	// Faults.
-	CrashEvery, StopEvery, PauseEvery, CutEvery, DiskEvery, TransferEvery, ChangeEvery time.Duration
-	DownMax, PauseMax, CutMax                                                          time.Duration
+	CrashInterval, StopInterval, PauseInterval, CutInterval, DiskInterval, TransferInterval, ChangeInterval time.Duration
+	DownMax, PauseMax, CutMax                                                                               time.Duration
 
 	Membership
 	Placing
@@ -97,11 +97,11 @@ const (
 	// idleRestore: machines report a restore without doing it.
 	idleRestore
 	// earlyImport: an imported group is announced before its replica exists.
-	hastyImport
+	earlyImport
 	// abandonedImport: interrupted imports are never cancelled.
 	abandonedImport
 	// noShutOut: the nodes that a recovery has shut out are still accepted.
-	openDoor
+	noShutOut
 )
 
 // Draw returns the plan of a seed.
@@ -135,7 +135,7 @@ func Draw(seed uint64) Plan {
 	}
 	p.Ordered, p.HalfOpen = chance(r, 600), chance(r, 300)
 	p.Length /= time.Duration(p.Rounds)
-	if p.Peaceful = chance(r, 40); !p.Peaceful {
+	if p.FaultFree = chance(r, 40); !p.FaultFree {
 		p.drawFaults(r)
 	}
 	p.drawMembership()
@@ -179,13 +179,13 @@ func (p *Plan) drawFaults(r *rand.Rand) {
 	if chance(r, 400) {
 		p.SlowSync, p.SlowSyncMax = 1+r.IntN(50), between(r, 50*time.Millisecond, 3*p.Election)
 	}
-	p.CrashEvery = fault(r, 20*time.Second, 4*time.Minute)
-	p.StopEvery = fault(r, 20*time.Second, 4*time.Minute)
-	p.PauseEvery = fault(r, 15*time.Second, 4*time.Minute)
-	p.CutEvery = fault(r, 10*time.Second, 3*time.Minute)
-	p.DiskEvery = fault(r, 20*time.Second, 4*time.Minute)
-	p.TransferEvery = fault(r, 10*time.Second, 2*time.Minute)
-	p.ChangeEvery = fault(r, 5*time.Second, time.Minute)
+	p.CrashInterval = fault(r, 20*time.Second, 4*time.Minute)
+	p.StopInterval = fault(r, 20*time.Second, 4*time.Minute)
+	p.PauseInterval = fault(r, 15*time.Second, 4*time.Minute)
+	p.CutInterval = fault(r, 10*time.Second, 3*time.Minute)
+	p.DiskInterval = fault(r, 20*time.Second, 4*time.Minute)
+	p.TransferInterval = fault(r, 10*time.Second, 2*time.Minute)
+	p.ChangeInterval = fault(r, 5*time.Second, time.Minute)
 	p.DownMax = span(r, 20*time.Millisecond, 40*time.Second)
 	p.PauseMax = span(r, 50*time.Millisecond, 20*p.Election)
 	p.CutMax = span(r, 50*time.Millisecond, 40*time.Second)

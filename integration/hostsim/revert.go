@@ -14,11 +14,11 @@ import (
 // fails the run if the record says otherwise, either way.
 
 // obsolete reports whether h runs from a directory that the cluster has left behind.
-func (h *host) obsolete() bool { return h.haunted || h.reverted }
+func (h *host) obsolete() bool { return h.onStaleDir || h.reverted }
 
 // reverting reports whether an image is about to be put back, or runs. No node joins meanwhile: it would have no evidence.
 func (s *Sim) reverting() bool {
-	return s.care.image != nil || s.care.victim != nil && s.care.victim.reverted
+	return s.loss.image != nil || s.loss.victim != nil && s.loss.victim.reverted
 }
 
 // savedStarts returns the record of starts on d.
@@ -27,7 +27,7 @@ func (s *Sim) savedStarts(d *disk) starts.Record {
 		return starts.Record{}
 	}
 	r, err := starts.Decode(d.starts)
-	s.broken("starts", err)
+	s.failIf("starts", err)
 	return r
 }
 
@@ -35,7 +35,7 @@ func (s *Sim) savedStarts(d *disk) starts.Record {
 func (s *Sim) openStarts(h *host) {
 	h.starts = s.savedStarts(h.disk)
 	h.starts.Begin(wire.Start{
-		Generation: h.catalog.Identity.Generation, Incarnation: h.catalog.Incarnation, Boot: uint64(h.life), Commits: h.disk.commits,
+		Generation: h.catalog.Identity.Generation, Incarnation: h.catalog.Incarnation, Boot: uint64(h.incarnation), Commits: h.disk.commits,
 	})
 	h.disk.starts = h.starts.Encode()
 }
@@ -46,20 +46,20 @@ func (h *host) ownStart() wire.Start {
 }
 
 // handshake is the handshake of l. It reports whether both ends have passed their checks.
-func (s *Sim) introduce(l *link) bool {
+func (s *Sim) handshake(l *link) bool {
 	ends := [...]*host{l.a, l.b}
 	for _, h := range ends {
 		peer := l.other(h)
 		h.starts.Reached(h.disk.commits)
 		switch err := h.starts.Check(peer.id, peer.starts.Seen(h.id)); {
 		case err != nil && h.reverted:
-			s.tell("node %d joins anew: %v", h.id, err)
+			s.noteAndHash("node %d rejoins: %v", h.id, err)
 			s.rejoin(h)
 			return false
 		case err != nil:
-			s.broken("starts", fmt.Errorf("node %d has a sound directory: %w", h.id, err))
+			s.failIf("starts", fmt.Errorf("node %d has an up-to-date directory: %w", h.id, err))
 		case h.reverted:
-			s.broken("starts", fmt.Errorf("node %d went back in time, and node %d hears it", h.id, peer.id))
+			s.failIf("starts", fmt.Errorf("node %d went back in time, and node %d accepts it", h.id, peer.id))
 		}
 	}
 	for _, h := range ends {
@@ -71,32 +71,32 @@ func (s *Sim) introduce(l *link) bool {
 }
 
 // takeImage restarts h and keeps a copy of its directory: from before the start, or from just after it. Only the count of commits
-// tells the second kind from the running node.
+// distinguishes the second kind from the running node.
 func (s *Sim) takeImage(h *host) bool {
 	if h.lying() {
 		return false
 	}
-	s.tell("an image is taken of the disk of node %d", h.id)
+	s.noteAndHash("an image is taken of the disk of node %d", h.id)
 	s.crash(h)
 	was := h.disk
 	h.disk = was.crash()
-	image := &directory{was.crash(), h.depot.Image(), h.catalog, slices.Clone(h.kept), h.metaCount, h.shutOut}
+	image := &directory{was.crash(), h.snapDisk.Image(), h.catalog, slices.Clone(h.kept), h.metaCount, h.shutOut}
 	s.start(h)
 	if chance(s.rng, 500) {
 		image.catalog.Incarnation, image.disk.starts = h.catalog.Incarnation, h.disk.starts
 	}
-	s.care.image, s.care.until = image, s.now+careFor
+	s.loss.image, s.loss.until = image, s.now+lossWaitTimeout
 	return true
 }
 
 // revertWhenMissed puts the image of h back once every other node has saved a start or commit count of h that the image lacks.
 func (s *Sim) revertWhenMissed(h *host) {
-	image := s.care.image
-	if s.heal.begun || s.now > s.care.until {
-		s.care.image = nil
+	image := s.loss.image
+	if s.heal.begun || s.now > s.loss.until {
+		s.loss.image = nil
 		return
 	}
-	for _, peer := range s.living() {
+	for _, peer := range s.remainingMembers() {
 		if peer.up {
 			peer.disk.starts = peer.starts.Encode() // a node does so every second
 		}
@@ -107,15 +107,15 @@ func (s *Sim) revertWhenMissed(h *host) {
 			return
 		}
 	}
-	if !s.bearable() || s.announcing(h) {
+	if !s.lossIsSurvivable() || s.announcing(h) {
 		return
 	}
-	s.tell("the disk of node %d goes back in time", h.id)
+	s.noteAndHash("the disk of node %d goes back in time", h.id)
 	s.crash(h)
 	for g := range s.plan.groups() {
-		s.checks.rebirths.Lost(h.id, g)
+		s.checks.recreations.Lost(h.id, g)
 	}
-	s.care.image, h.reverted = nil, true
+	s.loss.image, h.reverted = nil, true
 	s.startFrom(h, image)
 }
 
@@ -123,6 +123,6 @@ func (s *Sim) revertWhenMissed(h *host) {
 func (s *Sim) rejoin(h *host) {
 	s.stats.Reverted++
 	s.crash(h)
-	h.reverted, h.ghost = false, nil
+	h.reverted, h.staleDir = false, nil
 	s.empty(h, between(s.rng, time.Millisecond, s.plan.DownMax))
 }

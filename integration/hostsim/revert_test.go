@@ -13,9 +13,9 @@ func TestRevertedDisks(t *testing.T) {
 			t.Fatalf("only %d disks went back in time in 20 seeds", reverted)
 		}
 		p := Draw(seed)
-		p.Peaceful, p.Nodes, p.Replicas, p.Rounds, p.Length, p.Clients = false, 3, 3, 1, 90*time.Second, 1
-		p.ChangeEvery, p.Imports = 0, Imports{}
-		p.Membership = Membership{Managed: true, LossEvery: 2 * time.Second, Reverts: 1000}
+		p.FaultFree, p.Nodes, p.Replicas, p.Rounds, p.Length, p.Clients = false, 3, 3, 1, 90*time.Second, 1
+		p.ChangeInterval, p.Imports = 0, Imports{}
+		p.Membership = Membership{Managed: true, LossInterval: 2 * time.Second, Reverts: 1000}
 		r := Run(p, nil)
 		if r.Err != nil {
 			t.Fatalf("seed %d: %v", seed, r.Err)

@@ -16,7 +16,7 @@ type Sim struct {
 	plan   Plan
 	rng    *rand.Rand
 	now    time.Duration
-	agenda replay.Agenda[time.Duration, task]
+	queue  replay.EventQueue[time.Duration, task]
 	hosts  []*host
 	links  []*link // by two ids
 	trace  trace
@@ -28,7 +28,7 @@ type Sim struct {
 	operations int
 	transfers  int // numbers the transfers of snapshots for the trace
 	busy       bool
-	alertUntil time.Duration // until when clients are busy because of a fault
+	busyUntil  time.Duration // until when clients are busy because of a fault
 	round      int           // of faults and healing
 	heal       healing
 	// led counts the elections of each group.
@@ -36,9 +36,9 @@ type Sim struct {
 	// memberships are the latest ones that took effect anywhere, by group.
 	memberships []wire.Membership
 	// groupStates has the state of each group.
-	fates []fate
-	care  care
-	load  load
+	groupStates []groupState
+	loss        plannedLoss
+	load        load
 	// imports holds all imports, indexed by token minus one.
 	imports []*importing
 	// generations counts the data directories that came after the first ones.
@@ -50,24 +50,24 @@ type Sim struct {
 
 // checks are the checkers of a run.
 type checks struct {
-	elections  check.Elections
-	logs       check.Logs
-	machines   check.Machines
-	durability check.Durability
-	epochs     check.Epochs
-	fence      check.Fence
-	readiness  check.Readiness
-	watchers   check.Watchers
-	callers    check.Callers
-	outcomes   check.Outcomes
-	identities check.Identities
-	rebirths   check.Rebirths
-	tombstones check.Tombstones
-	placed     check.Placed
-	snapshots  check.Snapshots
-	imports    check.Imports
-	sessions   []check.Sessions  // by group
-	registers  []check.Registers // by group
+	elections   check.Elections
+	logs        check.Logs
+	machines    check.Machines
+	durability  check.Durability
+	epochs      check.Epochs
+	fence       check.Fence
+	readiness   check.Readiness
+	watchers    check.Watchers
+	callers     check.Callers
+	outcomes    check.Outcomes
+	identities  check.Identities
+	recreations check.Recreations
+	tombstones  check.Tombstones
+	placed      check.Placed
+	snapshots   check.Snapshots
+	imports     check.Imports
+	sessions    []check.Sessions  // by group
+	registers   []check.Registers // by group
 }
 
 // Violation is a broken invariant.
@@ -120,7 +120,7 @@ func Run(p Plan, lines func(at time.Duration, line string)) Result {
 func (s *Sim) guard(do func()) {
 	defer func() {
 		if p := recover(); p != nil {
-			s.broken("panic", fmt.Errorf("%v\n%s", p, debug.Stack()))
+			s.failIf("panic", fmt.Errorf("%v\n%s", p, debug.Stack()))
 		}
 	}()
 	do()
@@ -130,11 +130,11 @@ func (s *Sim) guard(do func()) {
 func (s *Sim) open() {
 	s.openKeyspace()
 	s.links = make([]*link, maxNodes*maxNodes)
-	s.led, s.fates = make([]int, s.plan.groups()), make([]fate, s.plan.groups())
+	s.led, s.groupStates = make([]int, s.plan.groups()), make([]groupState, s.plan.groups())
 	for g := range wire.GroupID(s.plan.Groups + 1) {
 		s.memberships = append(s.memberships, wire.Membership{Voters: s.plan.voters(g)})
 		s.effect(g, &s.memberships[g])
-		s.fates[g] = groupLives
+		s.groupStates[g] = groupLive
 	}
 	s.memberships = append(s.memberships, make([]wire.Membership, s.plan.Spare+s.plan.Imported)...)
 	for n := range wire.NodeID(s.plan.Nodes) {
@@ -152,7 +152,7 @@ func (s *Sim) open() {
 }
 
 // failIf ends the run if err is not nil.
-func (s *Sim) broken(checker string, err error) bool {
+func (s *Sim) failIf(checker string, err error) bool {
 	if err != nil && s.err == nil {
 		s.err = &Violation{Checker: checker, At: s.now, Err: err}
 	}
@@ -174,17 +174,17 @@ func (s *Sim) rate(perMille int) int {
 func (s *Sim) loop() {
 	var t task
 	for s.err == nil && !s.heal.done {
-		at, ok := s.agenda.Next(&t)
+		at, ok := s.queue.Next(&t)
 		if !ok {
 			return
 		}
 		s.now = at
 		if h := t.host; h != nil {
-			if t.life != anyLife && t.life != h.life {
+			if t.incarnation != anyIncarnation && t.incarnation != h.incarnation {
 				continue // its process has ended
 			}
 			if h.paused() { // deferred, as SIGSTOP does
-				s.agenda.Add(h.pausedTo, &t)
+				s.queue.Add(h.pausedTo, &t)
 				continue
 			}
 			s.trace.Word(uint64(h.id))

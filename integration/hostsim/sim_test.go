@@ -22,10 +22,10 @@ func neverHappened(sum *Stats) (missing []string) {
 	for what, times := range map[string]int{
 		"snapshot made": sum.SnapshotsMade, "snapshot requested": sum.Asked, "snapshot sent": sum.SnapshotsSent,
 		"transfer resumed": sum.Resumed, "snapshot received": sum.Received, "snapshot restored": sum.Restored,
-		"snapshot installed": sum.Installed, "install finished at a start": sum.Finished, "snapshot rotten": sum.Rotten,
-		"chunk damaged": sum.Flipped, "damage found": sum.Corrupt, "power cut": sum.Powerless, "bulk placement": sum.BulkPlaced,
-		"import begun": sum.Begun, "import made": sum.Imported, "import cancelled": sum.TakenBack, "import given up": sum.GivenUp,
-		"move for load": sum.Relieved, "dead node replaced": sum.Funerals,
+		"snapshot installed": sum.Installed, "install finished at a start": sum.Finished, "snapshot corrupt": sum.CorruptOnDisk,
+		"chunk damaged": sum.Flipped, "damage found": sum.Corrupt, "power cut": sum.PowerCuts, "bulk placement": sum.BulkPlaced,
+		"import begun": sum.Begun, "import made": sum.Imported, "import cancelled": sum.Cancelled, "import given up": sum.GivenUp,
+		"move for load": sum.Relieved, "dead node replaced": sum.DeadReplaced,
 	} {
 		if times == 0 {
 			missing = append(missing, what)

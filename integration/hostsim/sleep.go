@@ -12,12 +12,12 @@ import (
 
 // unsupportedTimeouts is for how many of its election timeouts a replica may sleep without a leader or a majority, late frames
 // aside. It takes one to notice. The rest allows for a peer's slow clock and for lost beacons.
-const forsakenTimeouts = 4
+const unsupportedTimeouts = 4
 
 // sleepWatch is the state of watchSleepers for one process.
 type sleepWatch struct {
-	ticks    int
-	forsaken []int // by group: samples in a row
+	ticks       int
+	unsupported []int // by group: samples in a row
 }
 
 // drawSleep makes the idle phases of half the runs nearly silent. A client's request would hide a group that fails to wake.
@@ -26,7 +26,7 @@ func (p *Plan) drawSleep(r *rand.Rand) {
 		p.ThinkIdle *= 6
 	}
 	if chance(r, 80) {
-		p.Sleepless = wire.NodeID(1 + r.IntN(p.Nodes))
+		p.NoBeacons = wire.NodeID(1 + r.IntN(p.Nodes))
 	}
 }
 
@@ -35,7 +35,7 @@ func (s *Sim) watchSleepers(h *host) {
 	if h.sleep.ticks++; !h.up || h.sleep.ticks%int(s.plan.Election/s.plan.Heartbeat) != 0 {
 		return
 	}
-	limit := forsakenTimeouts + int(2*s.plan.LateMax/s.plan.Election)
+	limit := unsupportedTimeouts + int(2*s.plan.LateMax/s.plan.Election)
 	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
 		st, here := h.engine().GroupStatus(g)
 		if here {
@@ -43,12 +43,12 @@ func (s *Sim) watchSleepers(h *host) {
 		}
 		if st.Asleep {
 			s.stats.Asleep++
-			s.hurtSleeper(h, &st)
+			s.quarantineSleeper(h, &st)
 		}
 		if !st.Asleep || s.supported(h, &st) {
-			h.sleep.forsaken[g] = 0
-		} else if h.sleep.forsaken[g]++; h.sleep.forsaken[g] > limit {
-			s.broken("sleep", fmt.Errorf("node %d sleeps on in group %d, which node %d cannot lead in term %d\n%s", h.id, g, st.Leader, st.Term, s.report()))
+			h.sleep.unsupported[g] = 0
+		} else if h.sleep.unsupported[g]++; h.sleep.unsupported[g] > limit {
+			s.failIf("sleep", fmt.Errorf("node %d sleeps on in group %d, which node %d cannot lead in term %d\n%s", h.id, g, st.Leader, st.Term, s.report()))
 		}
 	}
 }
@@ -86,10 +86,10 @@ func (h *host) votesAsleep(m *wire.Message) error {
 }
 
 // awakeMember names a member of a healed group that does not sleep, "" if there is none.
-func (s *Sim) restless() string {
+func (s *Sim) awakeMember() string {
 	for g := wire.GroupID(1); g < s.plan.groups(); g++ {
 		members := s.memberships[g].Members()
-		if s.fates[g] != groupLives || slices.Contains(members, s.plan.Sleepless) || s.hasStranger(g) {
+		if s.groupStates[g] != groupLive || slices.Contains(members, s.plan.NoBeacons) || s.hasUnawareRemovedVoter(g) {
 			continue
 		}
 		for _, n := range members {
@@ -102,20 +102,20 @@ func (s *Sim) restless() string {
 }
 
 // hasUnawareRemovedVoter reports whether a removed voter of g has not learned of its removal. Its pre-votes keep waking the group.
-func (s *Sim) hasStranger(g wire.GroupID) bool {
-	return slices.ContainsFunc(s.living(), func(h *host) bool {
+func (s *Sim) hasUnawareRemovedVoter(g wire.GroupID) bool {
+	return slices.ContainsFunc(s.remainingMembers(), func(h *host) bool {
 		st := h.status(g)
 		return st.Members.IsVoter(h.id) && !s.memberships[g].Contains(h.id)
 	})
 }
 
 // quarantineSleeper now and then takes a sleeping replica out of service, as a scrub does. Its node goes on sending beacons.
-func (s *Sim) hurtSleeper(h *host, st *multiraft.GroupStatus) {
+func (s *Sim) quarantineSleeper(h *host, st *multiraft.GroupStatus) {
 	perMille := 1
 	if st.Role == raft.Leader {
 		perMille = 15
 	}
-	if s.plan.DiskEvery > 0 && !h.failed && chance(s.rng, s.rate(perMille)) {
+	if s.plan.DiskInterval > 0 && !h.failed && chance(s.rng, s.rate(perMille)) {
 		h.engine().Quarantine(st.ID, errMachine)
 		s.pump(h)
 	}

@@ -50,14 +50,14 @@ func TestSabotageIsFound(t *testing.T) {
 		{"a disk that forgets", forgetfulDisk, []string{"durability", "machines", "elections", "disk"}},
 		{"a fence that admits stale frames", blindFence, []string{"fence"}},
 		{"an acknowledgement before it is durable", earlyAck, []string{"durability"}},
-		{"sessions that do not tell repetitions", noSessions, []string{"sessions"}},
+		{"sessions that do not detect repetitions", noSessions, []string{"sessions"}},
 		{"stale reads served as linearizable", staleReads, []string{"registers"}},
-		{"a lost data directory that is heard", blindGeneration, []string{"identities"}},
-		{"a disk that is replaced and nobody is told", silentLoss, []string{"rebirths"}},
-		{"a machine that says it has taken a state over", idleRestore, []string{"machines", "imports"}},
+		{"a lost data directory that is accepted", blindGeneration, []string{"identities"}},
+		{"a disk that is replaced silently", silentLoss, []string{"recreations"}},
+		{"a machine that only pretends to restore a state", idleRestore, []string{"machines", "imports"}},
 	} {
 		t.Run(c.name, func(t *testing.T) { isFound(t, Draw, c.sabotage, c.by) })
 	}
-	t.Run("an import announced before it is made", func(t *testing.T) { isFound(t, importPlan, hastyImport, []string{"imports"}) })
+	t.Run("an import announced before it is made", func(t *testing.T) { isFound(t, importPlan, earlyImport, []string{"imports"}) })
 	t.Run("an import that is cut off and left", func(t *testing.T) { isFound(t, importPlan, abandonedImport, []string{"liveness"}) })
 }

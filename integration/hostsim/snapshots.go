@@ -17,7 +17,7 @@ type Snapshots struct {
 	SnapshotBytes, TailBytes int64
 	Sends                    int
 	// Padding is the padding of each state in bytes, so that a transfer takes several chunks.
-	Ballast int
+	Padding int
 	// Durable makes the machines of data groups persist their own state after some batches.
 	Durable bool
 	// ChunkMax is how long a sender takes for a chunk, WriteMax how long a snapshot is written.
@@ -29,9 +29,9 @@ type Snapshots struct {
 	Flips, DieHolding int
 	// NoSpace is the rate of snapshots for which a machine has no space.
 	NoSpace int
-	// PowerEvery, CorruptionInterval and MakeEvery are the mean times between power cuts during a write of the snapshot store,
+	// PowerCutInterval, CorruptionInterval and SnapshotInterval are the mean times between power cuts during a write of the snapshot store,
 	// crashes that damage a group's newest snapshot, and requests for a snapshot.
-	PowerEvery, RotEvery, MakeEvery time.Duration
+	PowerCutInterval, CorruptionInterval, SnapshotInterval time.Duration
 }
 
 // drawSnapshots draws from a source of its own, as drawMembership does.
@@ -39,17 +39,17 @@ func (p *Plan) drawSnapshots() {
 	r := rand.New(rand.NewPCG(p.Seed, 0xe7037ed1a0b428db))
 	// A joiner's log of group 0 begins where it joined. Once all founders have lost their disks, only a snapshot can bring a
 	// lagging member up to date. The product always has snapshots of group 0.
-	if chance(r, 100) && p.LossEvery == 0 {
+	if chance(r, 100) && p.LossInterval == 0 {
 		return
 	}
 	s := &p.Snapshots
 	s.SnapshotBytes = 512 << r.IntN(7)
 	s.TailBytes = max(s.SnapshotBytes>>r.IntN(6), 64)
-	s.Sends, s.Ballast = pick(r, 1, 2, 2, 8), pick(r, 0, 1500, 5000, 12000)
+	s.Sends, s.Padding = pick(r, 1, 2, 2, 8), pick(r, 0, 1500, 5000, 12000)
 	s.Durable = chance(r, 250)
 	s.ChunkMax = span(r, 100*time.Microsecond, 2*time.Second)
 	s.WriteMax = span(r, time.Millisecond, time.Second)
-	if p.Peaceful {
+	if p.FaultFree {
 		return
 	}
 	if chance(r, 400) {
@@ -59,31 +59,31 @@ func (p *Plan) drawSnapshots() {
 		s.Flips = pick(r, 5, 50, 500)
 	}
 	s.DieHolding, s.NoSpace = pick(r, 0, 30, 300), pick(r, 0, 0, 50, 300)
-	s.PowerEvery = fault(r, 20*time.Second, 3*time.Minute)
-	s.RotEvery = fault(r, 20*time.Second, 3*time.Minute)
-	s.MakeEvery = fault(r, 5*time.Second, 2*time.Minute)
+	s.PowerCutInterval = fault(r, 20*time.Second, 3*time.Minute)
+	s.CorruptionInterval = fault(r, 20*time.Second, 3*time.Minute)
+	s.SnapshotInterval = fault(r, 5*time.Second, 2*time.Minute)
 }
 
-// openDepot opens a host's snapshot store. It returns false if the power was cut meanwhile.
-func (s *Sim) openDepot(h *host) bool {
-	if s.plan.PowerEvery > 0 && chance(s.rng, s.rate(50)) { // amid the start
-		h.depot.CutAfter(s.rng.IntN(8))
+// openSnapDisk opens a host's snapshot store. It returns false if the power was cut meanwhile.
+func (s *Sim) openSnapDisk(h *host) bool {
+	if s.plan.PowerCutInterval > 0 && chance(s.rng, s.rate(50)) { // amid the start
+		h.snapDisk.CutAfter(s.rng.IntN(8))
 	}
-	if err := h.depot.Open(func() bool { return h.disk.full }); err != nil {
-		if !h.depot.Cut() {
-			s.broken("snapshots", err)
+	if err := h.snapDisk.Open(func() bool { return h.disk.full }); err != nil {
+		if !h.snapDisk.Cut() {
+			s.failIf("snapshots", err)
 		}
 		return false
 	}
-	s.stats.Adopted += h.depot.Recovered()
-	h.depot.Written = func(g wire.GroupID, snap wire.Snapshot, state []byte) {
+	s.stats.Adopted += h.snapDisk.Recovered()
+	h.snapDisk.Written = func(g wire.GroupID, snap wire.Snapshot, state []byte) {
 		sum := check.Sum(state)
 		s.trace.words(uint64(h.id)<<32|uint64(g), uint64(snap.Index), sum)
 		n, _, err := openState(state)
 		if err == nil && !h.forked(g) {
 			err = s.checks.snapshots.Made(h.id, g, &snap, sum, n, s.checks.machines.CountTo(g, snap.Index))
 		}
-		s.broken("snapshots", err)
+		s.failIf("snapshots", err)
 	}
 	return true
 }
@@ -93,35 +93,35 @@ func (s *Sim) configure(h *host, cfg *multiraft.Config, p *port) {
 	if s.plan.SnapshotBytes == 0 {
 		return
 	}
-	cfg.Snapshots, cfg.Courier = h.depot, (*courierPort)(p)
+	cfg.Snapshots, cfg.Courier = h.snapDisk, (*courierPort)(p)
 	cfg.SnapshotBytes, cfg.TailBytes, cfg.SnapshotSends = s.plan.SnapshotBytes, s.plan.TailBytes, s.plan.Sends
 }
 
-// endDepot crashes the snapshot store. After kill -9 all writes survive; after a power cut unsynced ones may not.
-func (s *Sim) endDepot(h *host) {
+// crashSnapDisk crashes the snapshot store. After kill -9 all writes survive; after a power cut unsynced ones may not.
+func (s *Sim) crashSnapDisk(h *host) {
 	survives := snapshottest.All
 	switch {
-	case h.depot.Cut() || chance(s.rng, 300):
+	case h.snapDisk.Cut() || chance(s.rng, 300):
 		survives = snapshottest.Torn(s.rng)
 	case chance(s.rng, 300):
 		survives = snapshottest.None
 	}
-	if h.rots {
-		s.rot(h)
+	if h.corruptOnCrash {
+		s.corruptSnapshot(h)
 	}
-	h.rots = false
-	h.depot.Crash(survives)
+	h.corruptOnCrash = false
+	h.snapDisk.Crash(survives)
 }
 
 // corruptSnapshot damages the newest snapshot of a group, if the replica can recover alone: from the previous snapshot or the
 // catalog, and the log.
-func (s *Sim) rot(h *host) {
-	if h.depot.Store() == nil || h.depot.Cut() {
+func (s *Sim) corruptSnapshot(h *host) {
+	if h.snapDisk.Store() == nil || h.snapDisk.Cut() {
 		return
 	}
 	g := wire.GroupID(s.rng.IntN(int(s.plan.groups())))
 	st, here := h.disk.State(g)
-	held := h.depot.Held(g)
+	held := h.snapDisk.Held(g)
 	if !here || len(held) == 0 {
 		return
 	}
@@ -138,40 +138,40 @@ func (s *Sim) rot(h *host) {
 	if reach+1 < st.First || h.kept[g].at > st.Last { // a machine that is ahead of its log needs the snapshot to finish the install
 		return
 	}
-	s.stats.Rotten++
-	s.tell("node %d: the snapshot of group %d at %d rots", h.id, g, held[0])
-	s.broken("depot", h.depot.Rot(g, 1, s.rng.IntN))
+	s.stats.CorruptOnDisk++
+	s.noteAndHash("node %d: the snapshot of group %d at %d is corrupted", h.id, g, held[0])
+	s.failIf("snapDisk", h.snapDisk.Corrupt(g, 1, s.rng.IntN))
 }
 
 // breakReplica damages all snapshots of a data group with a compacted log, so that its peers must rebuild the replica. It reports
 // whether h has such a group.
 func (s *Sim) breakReplica(h *host) bool {
-	if !h.up || h.depot.Cut() || s.plan.SnapshotBytes == 0 || s.plan.Durable {
+	if !h.up || h.snapDisk.Cut() || s.plan.SnapshotBytes == 0 || s.plan.Durable {
 		return false
 	}
 	for _, st := range h.disk.Groups() {
-		if st.Group == wire.MetadataGroup || s.fates[st.Group] == groupImported || st.First == 1 || len(h.depot.Held(st.Group)) == 0 {
+		if st.Group == wire.MetadataGroup || s.groupStates[st.Group] == groupImported || st.First == 1 || len(h.snapDisk.Held(st.Group)) == 0 {
 			continue
 		}
 		s.stats.Broken++
-		s.tell("node %d: all snapshots of group %d rot", h.id, st.Group)
-		s.broken("depot", h.depot.Rot(st.Group, 9, s.rng.IntN))
+		s.noteAndHash("node %d: all snapshots of group %d are corrupted", h.id, st.Group)
+		s.failIf("snapDisk", h.snapDisk.Corrupt(st.Group, 9, s.rng.IntN))
 		h.broken = st.Group
-		s.die(h)
+		s.crashAndRestart(h)
 		return true
 	}
 	return false
 }
 
 // endIfPowerCut ends a process whose disk has lost its power.
-func (s *Sim) powerless(h *host) {
-	if h.dying || !h.depot.Cut() {
+func (s *Sim) endIfPowerCut(h *host) {
+	if h.dying || !h.snapDisk.Cut() {
 		return
 	}
 	h.dying = true
 	s.later(h, func() {
-		s.stats.Powerless++
-		s.tell("node %d loses its power", h.id)
+		s.stats.PowerCuts++
+		s.noteAndHash("node %d loses its power", h.id)
 		s.crash(h)
 		s.restart(h, s.plan.DownMax)
 	})
@@ -187,7 +187,7 @@ func (s *Sim) makeSnapshot(h *host) {
 		return
 	}
 	applied := h.watchers[g].Applied()
-	s.tell("node %d is asked for a snapshot of group %d", h.id, g)
+	s.noteAndHash("node %d is asked for a snapshot of group %d", h.id, g)
 	answered := s.expect(h, fmt.Sprintf("a snapshot of group %d", g))
 	h.stepper.MakeSnapshot(g, func(made wire.Snapshot, err error) {
 		answered()
@@ -195,7 +195,7 @@ func (s *Sim) makeSnapshot(h *host) {
 		if err == nil {
 			s.stats.Asked++
 			if made.Index < applied {
-				s.broken("snapshots", fmt.Errorf("node %d had applied group %d to %d and makes a snapshot at %d", h.id, g, applied, made.Index))
+				s.failIf("snapshots", fmt.Errorf("node %d had applied group %d to %d and makes a snapshot at %d", h.id, g, applied, made.Index))
 			}
 		}
 	})
@@ -207,31 +207,31 @@ func (s *Sim) snapshotEvent(h *host, e multiraft.Event) {
 	switch e := e.(type) {
 	case multiraft.SnapshotMade:
 		s.stats.SnapshotsMade++
-		s.tell("node %d has a snapshot of group %d at %d of term %d, %d bytes", h.id, e.Group, e.Snapshot.Index, e.Snapshot.Term, e.Bytes)
+		s.noteAndHash("node %d has a snapshot of group %d at %d of term %d, %d bytes", h.id, e.Group, e.Snapshot.Index, e.Snapshot.Term, e.Bytes)
 	case multiraft.SnapshotSending:
 		s.stats.SnapshotsSent++
-		s.tell("node %d sends a snapshot of group %d at %d to node %d", h.id, e.Group, e.Index, e.Peer)
+		s.noteAndHash("node %d sends a snapshot of group %d at %d to node %d", h.id, e.Group, e.Index, e.Peer)
 	case multiraft.SnapshotSent:
-		s.tell("node %d has sent a snapshot of group %d at %d to node %d: %v", h.id, e.Group, e.Index, e.Peer, e.Err)
+		s.noteAndHash("node %d has sent a snapshot of group %d at %d to node %d: %v", h.id, e.Group, e.Index, e.Peer, e.Err)
 	case multiraft.SnapshotInstalled:
 		if s.stats.Installed++; h.starting {
 			s.stats.Finished++
 		}
-		s.tell("node %d has installed a snapshot of group %d at %d, at its start %t", h.id, e.Group, e.Snapshot.Index, h.starting)
+		s.noteAndHash("node %d has installed a snapshot of group %d at %d, at its start %t", h.id, e.Group, e.Snapshot.Index, h.starting)
 	case multiraft.SnapshotFailed:
-		s.tell("node %d: snapshot of group %d: %v", h.id, e.Group, e.Err)
+		s.noteAndHash("node %d: snapshot of group %d: %v", h.id, e.Group, e.Err)
 		if errors.Is(e.Err, wire.ErrNoSpace) {
-			s.stats.Spaceless++
+			s.stats.DiskFull++
 		}
 	default:
-		s.tell("node %d: %T %+v", h.id, e, e)
+		s.noteAndHash("node %d: %T %+v", h.id, e, e)
 	}
 }
 
 // appliedTerm returns the term of group 0's last applied entry. During an install only the snapshot knows it.
 func (s *Sim) appliedTerm(h *host) wire.Term {
 	at := h.watchers[wire.MetadataGroup].Applied()
-	if newest, _, ok := h.depot.Newest(wire.MetadataGroup); ok && newest.Index == at {
+	if newest, _, ok := h.snapDisk.Newest(wire.MetadataGroup); ok && newest.Index == at {
 		return newest.Term
 	}
 	term, _ := h.disk.Term(wire.MetadataGroup, at)
@@ -243,9 +243,9 @@ func (s *Sim) bounded() {
 	if s.plan.SnapshotBytes == 0 {
 		return
 	}
-	for _, h := range s.living() {
+	for _, h := range s.remainingMembers() {
 		for _, st := range h.engine().Status() {
-			s.broken("snapshots", s.checks.snapshots.Bounded(h.id, st.ID, s.logBytes(h, st.ID), s.maxLog(h, st.ID)))
+			s.failIf("snapshots", s.checks.snapshots.Bounded(h.id, st.ID, s.logBytes(h, st.ID), s.maxLog(h, st.ID)))
 		}
 	}
 }
@@ -254,7 +254,7 @@ func (s *Sim) bounded() {
 func (s *Sim) logBytes(h *host, g wire.GroupID) (sum int64) {
 	first, last := h.disk.Bounds(g)
 	entries, err := h.disk.Entries(g, nil, first, last+1, 1<<30)
-	s.broken("disk", err)
+	s.failIf("disk", err)
 	for i := range entries {
 		sum += int64(entries[i].Size())
 	}
@@ -265,7 +265,7 @@ func (s *Sim) logBytes(h *host, g wire.GroupID) (sum int64) {
 // resets the count. That distance grows with the state.
 func (s *Sim) maxLog(h *host, g wire.GroupID) int64 {
 	const slack = 16 << 10
-	_, bytes, _ := h.depot.Newest(g)
+	_, bytes, _ := h.snapDisk.Newest(g)
 	worth := s.plan.SnapshotBytes
 	for worth < bytes {
 		worth *= 2
@@ -275,19 +275,19 @@ func (s *Sim) maxLog(h *host, g wire.GroupID) int64 {
 
 // effect reports to the checkers a membership that took effect.
 func (s *Sim) effect(g wire.GroupID, m *wire.Membership) {
-	s.checks.rebirths.Effect(g, m)
+	s.checks.recreations.Effect(g, m)
 	s.checks.snapshots.Effect(g, m)
 }
 
 // cutPower cuts the power of h during one of the next writes of its snapshot store.
 func (s *Sim) cutPower(h *host) {
 	if h.up {
-		h.depot.CutAfter(s.rng.IntN(30))
+		h.snapDisk.CutAfter(s.rng.IntN(30))
 	}
 }
 
 // crashWithCorruption is a crash that damages a snapshot.
-func (s *Sim) dieRotting(h *host) {
-	h.rots = h.up
-	s.die(h)
+func (s *Sim) crashWithCorruption(h *host) {
+	h.corruptOnCrash = h.up
+	s.crashAndRestart(h)
 }

@@ -15,18 +15,18 @@ import (
 
 // stateHeaderBytes is the size of a simulated state's header: the number of applied commands, for the checkers, and the size
 // of the padding (Plan.Padding). The padding and the product's own state follow.
-const stateLead = 16
+const stateHeaderBytes = 16
 
 // openState returns the command count of a state and the product's part of it.
 func openState(b []byte) (commands int, body []byte, err error) {
-	if len(b) < stateLead {
+	if len(b) < stateHeaderBytes {
 		return 0, nil, fmt.Errorf("a state of %d bytes", len(b))
 	}
-	commands, ballast := int(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:])
-	if ballast > uint64(len(b)-stateLead) {
-		return 0, nil, fmt.Errorf("a state of %d bytes with ballast %d", len(b), ballast)
+	commands, padding := int(binary.BigEndian.Uint64(b)), binary.BigEndian.Uint64(b[8:])
+	if padding > uint64(len(b)-stateHeaderBytes) {
+		return 0, nil, fmt.Errorf("a state of %d bytes with ballast %d", len(b), padding)
 	}
-	return commands, b[stateLead+ballast:], nil
+	return commands, b[stateHeaderBytes+padding:], nil
 }
 
 // frozen is a frozen state with its header and padding.
@@ -38,8 +38,8 @@ type frozen struct {
 
 func (s *Sim) freeze(commands int, body func(io.Writer) (int64, error), end func() error) *frozen {
 	lead := binary.BigEndian.AppendUint64(nil, uint64(commands))
-	lead = binary.BigEndian.AppendUint64(lead, uint64(s.plan.Ballast))
-	for i := range s.plan.Ballast {
+	lead = binary.BigEndian.AppendUint64(lead, uint64(s.plan.Padding))
+	for i := range s.plan.Padding {
 		lead = append(lead, byte(commands*31+i*i>>3))
 	}
 	return &frozen{lead: lead, body: body, end: end}
@@ -87,7 +87,7 @@ func (m *machine) encode() []byte {
 		_, err = f.WriteTo(&b)
 		err = errors.Join(err, f.Close())
 	}
-	m.h.s.broken("machines", err)
+	m.h.s.failIf("machines", err)
 	return b.Bytes()
 }
 
@@ -116,7 +116,7 @@ func (h *host) newMachine(g wire.GroupID) *machine {
 	}
 	m := &machine{h: h, group: g, state: kv.New()}
 	if k := h.kept[g]; k.at > 0 {
-		h.s.broken("machines", m.state.Restore(k.at, bytes.NewReader(k.state)))
+		h.s.failIf("machines", m.state.Restore(k.at, bytes.NewReader(k.state)))
 		m.at, m.count = k.at, k.count
 	}
 	return m
@@ -145,7 +145,7 @@ func (m *machine) Restore(at wire.Index, state io.Reader) error {
 	s.restored(h, m.group, m.at, at, raw)
 	// Without this comparison a wrong state would show only later, to whichever checker happened to look first.
 	if !s.isKeyspace(m.group) && !bytes.Equal(m.encode(), body) {
-		s.broken("machines", fmt.Errorf("node %d has restored group %d at %d, and holds another state than it was given", h.id, m.group, at))
+		s.failIf("machines", fmt.Errorf("node %d has restored group %d at %d, and holds another state than it was given", h.id, m.group, at))
 	}
 	m.count, m.at = n, at
 	m.keep(1000)
@@ -168,13 +168,13 @@ func (s *Sim) noSpace(full bool) bool { return full || chance(s.rng, s.rate(s.pl
 func (s *Sim) restored(h *host, g wire.GroupID, was, at wire.Index, raw []byte) {
 	sum := check.Sum(raw)
 	s.trace.words(uint64(h.id)<<32|uint64(g), uint64(was), uint64(at), sum)
-	s.tell("node %d: the machine of group %d goes from %d to the state at %d", h.id, g, was, at)
+	s.noteAndHash("node %d: the machine of group %d goes from %d to the state at %d", h.id, g, was, at)
 	if !h.forked(g) {
-		s.broken("snapshots", s.checks.snapshots.Restored(h.id, g, was, at, sum))
+		s.failIf("snapshots", s.checks.snapshots.Restored(h.id, g, was, at, sum))
 	}
 	s.checks.imports.Restored(h.id, g, at)
 	if s.stats.Restored++; chance(s.rng, s.rate(s.plan.DieHolding)) { // before the log has moved, or after
-		h.work(between(s.rng, 0, s.plan.SyncMax*2), func() { s.die(h) })
+		h.work(between(s.rng, 0, s.plan.SyncMax*2), func() { s.crashAndRestart(h) })
 	}
 }
 
@@ -193,7 +193,7 @@ func (m *metadata) Restore(at wire.Index, state io.Reader) error {
 		return err
 	case s.noSpace(h.disk.full && h.disk.tight):
 		return wire.ErrNoSpace
-	case h.catalogFate == fateLost:
+	case h.catalogOutcome == outcomeLost:
 		return errMachine
 	}
 	s.watch(h, wire.MetadataGroup, at)

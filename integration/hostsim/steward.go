@@ -35,16 +35,16 @@ type stewardState struct {
 }
 
 // poll calls pollNow periodically.
-func (s *Sim) look(h *host) {
-	h.after(steward.LookEvery, func() { s.look(h) })
+func (s *Sim) poll(h *host) {
+	h.after(steward.LookEvery, func() { s.poll(h) })
 	if h.steward.agenda != nil {
 		h.steward.agenda.Tick()
 	}
-	s.lookNow(h)
+	s.pollNow(h)
 }
 
 // pollNow starts the tasks that the product's steward decides on.
-func (s *Sim) lookNow(h *host) {
+func (s *Sim) pollNow(h *host) {
 	if h.stopping {
 		return
 	}
@@ -94,9 +94,9 @@ func (s *Sim) observe(h *host) *steward.Observation {
 
 // runTask performs the actions of t, beginning at index next.
 func (s *Sim) runTask(h *host, t *steward.Task, next int) {
-	life := h.life
+	incarnation := h.incarnation
 	s.perform(h, t.Key.Group, t.Actions[next], func(r catalog.Result, err error) {
-		if h.life != life {
+		if h.incarnation != incarnation {
 			return
 		}
 		stop, err := t.Stops(r, err)
@@ -110,7 +110,7 @@ func (s *Sim) runTask(h *host, t *steward.Task, next int) {
 			s.note("node %d: %s: %v", h.id, t.What, err)
 			return
 		}
-		s.later(h, func() { s.lookNow(h) })
+		s.later(h, func() { s.pollNow(h) })
 	})
 }
 
@@ -124,16 +124,16 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 	case steward.Barrier:
 		s.ask(h, "barrier", func(done func(error)) *multiraft.Call { return h.stepper.Barrier(g, done) }, ended)
 	case steward.ChangeMembers:
-		s.tell("node %d changes group %d: %+v", h.id, g, a.Set)
+		s.noteAndHash("node %d changes group %d: %+v", h.id, g, a.Set)
 		s.ask(h, "change", func(done func(error)) *multiraft.Call { return h.stepper.Change(g, a.Set, done) }, ended)
 	case steward.Transfer:
-		s.tell("node %d hands group %d to %d", h.id, g, a.To)
+		s.noteAndHash("node %d hands group %d to %d", h.id, g, a.To)
 		s.ask(h, "transfer", func(done func(error)) *multiraft.Call { return h.stepper.Transfer(g, a.To, done) }, ended)
 	case steward.Propose:
 		if _, report := a.Command.(catalog.ReportMembers); report {
 			s.stats.Reports++
 		}
-		s.tell("node %d proposes %T %+v", h.id, a.Command, a.Command)
+		s.noteAndHash("node %d proposes %T %+v", h.id, a.Command, a.Command)
 		s.propose(h, a.Command, then)
 	case steward.PlaceAll:
 		s.perform(h, wire.MetadataGroup, steward.Barrier{}, func(_ catalog.Result, err error) {
@@ -150,7 +150,7 @@ func (s *Sim) perform(h *host, g wire.GroupID, a steward.Action, then func(catal
 			ended(err)
 		})
 	default:
-		s.broken("steward", fmt.Errorf("%T is not simulated", a))
+		s.failIf("steward", fmt.Errorf("%T is not simulated", a))
 	}
 }
 
@@ -176,7 +176,7 @@ func (s *Sim) placeAll(h *host, a steward.PlaceAll, done func(error)) {
 
 // ask is like adminRequest, and passes the answer to then in a task of its own.
 func (s *Sim) ask(h *host, what string, ask func(done func(error)) *multiraft.Call, then func(error)) {
-	s.order(h, what, func(done func(error)) *multiraft.Call {
+	s.adminRequest(h, what, func(done func(error)) *multiraft.Call {
 		return ask(func(err error) {
 			done(err)
 			s.later(h, func() { then(err) })
@@ -190,7 +190,7 @@ func (s *Sim) submit(h *host, what string, g wire.GroupID, command []byte, then 
 	s.ask(h, what, func(done func(error)) *multiraft.Call {
 		return h.stepper.Propose(g, command, func(r multiraft.Result, err error) {
 			if result = r; err == nil && !h.forked(g) {
-				s.broken("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
+				s.failIf("machines", s.checks.machines.Acknowledged(g, r.Index, check.Sum(command)))
 			}
 			done(err)
 		})
@@ -200,7 +200,7 @@ func (s *Sim) submit(h *host, what string, g wire.GroupID, command []byte, then 
 // propose proposes c to group 0 and calls then once h has applied it.
 func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error)) {
 	command, err := catalog.Encode(c)
-	s.broken("catalog", err)
+	s.failIf("catalog", err)
 	s.submit(h, "proposal", wire.MetadataGroup, command, func(result multiraft.Result, err error) {
 		if err != nil {
 			then(catalog.Result{}, err)
@@ -208,7 +208,7 @@ func (s *Sim) propose(h *host, c catalog.Change, then func(catalog.Result, error
 		}
 		s.ask(h, "wait", func(done func(error)) *multiraft.Call { return h.stepper.Wait(wire.MetadataGroup, result.Index, done) }, func(err error) {
 			r, malformed := catalog.ParseResult(result.Value)
-			s.broken("catalog", malformed)
+			s.failIf("catalog", malformed)
 			then(r, err)
 		})
 	})
@@ -219,13 +219,13 @@ func (s *Sim) endReplica(h *host, g wire.GroupID, done func(error)) {
 	h.stepper.RemoveGroup(g, func(err error) {
 		if err == nil && h.watchers[g] != nil {
 			s.stats.Ended++
-			s.tell("node %d has ended its replica of group %d", h.id, g)
+			s.noteAndHash("node %d has ended its replica of group %d", h.id, g)
 			if h.watchers[g], h.machines[g] = nil, nil; h.broken == g {
 				h.broken = wire.MetadataGroup
 			}
 			s.checks.watchers.Ended(h.id, g)
 			if !h.obsolete() {
-				s.checks.rebirths.Lost(h.id, g)
+				s.checks.recreations.Lost(h.id, g)
 			}
 			if found, _ := h.catalog.FindGroup(g); found.Deleted && !h.obsolete() {
 				s.checks.tombstones.Ended(h.id, g)
@@ -240,12 +240,12 @@ func (s *Sim) createGroup(h *host, g wire.GroupID, origin wire.Membership, done 
 	h.stepper.CreateGroup(h.groupConfig(g), origin, func(err error) {
 		if err == nil {
 			s.stats.Made++
-			s.tell("node %d has made a replica of group %d", h.id, g)
+			s.noteAndHash("node %d has made a replica of group %d", h.id, g)
 			s.watchGroup(h, g)
 		}
 		if err == nil && !h.obsolete() {
-			s.broken("rebirths", s.checks.rebirths.Made(h.id, g))
-			s.broken("tombstones", s.checks.tombstones.Served(h.id, g))
+			s.failIf("recreations", s.checks.recreations.Made(h.id, g))
+			s.failIf("tombstones", s.checks.tombstones.Served(h.id, g))
 		}
 		done(err)
 	})

@@ -15,7 +15,7 @@ import (
 
 const (
 	// contextPollInterval is the longest time until a blocked sender notices that its transfer was cancelled.
-	lookAtContext = 200 * time.Millisecond
+	contextPollInterval = 200 * time.Millisecond
 	// openingWrites are the sender's writes before the first chunk: the call and the header.
 	openingWrites = 2
 )
@@ -63,7 +63,7 @@ func (c *hostCourier) open(ctx context.Context, to wire.NodeID) (courier.Stream,
 		return nil, errStream
 	}
 	c.s.transfers++
-	t := &transfer{id: c.s.transfers, link: l, conn: l.life}
+	t := &transfer{id: c.s.transfers, link: l, conn: l.conn}
 	t.sender, t.receiver = streamEnd{t: t, peer: &t.receiver, c: c}, streamEnd{t: t, peer: &t.sender}
 	l.transfers = append(l.transfers, t)
 	t.sender.watch(ctx.Value(sendContext{}).(context.Context))
@@ -72,7 +72,7 @@ func (c *hostCourier) open(ctx context.Context, to wire.NodeID) (courier.Stream,
 
 // watch polls ctx in simulated time, and fails the stream when ctx has ended.
 func (e *streamEnd) watch(ctx context.Context) {
-	e.c.within(lookAtContext, func() {
+	e.c.within(contextPollInterval, func() {
 		if ctx.Err() != nil {
 			e.fail()
 		} else if e.err == nil {
@@ -128,7 +128,7 @@ func (e *streamEnd) Read(b []byte) (int, error) {
 		return 0, io.EOF
 	}
 	if p.read == 0 {
-		c.s.broken("fence", e.reader.stale)
+		c.s.failIf("fence", e.reader.stale)
 		e.reader.stale = c.s.checks.fence.Reached(c.h.id, c.h.known, p.stamp, e == &e.t.receiver)
 	}
 	n := copy(b, p.bytes[p.read:])
@@ -162,7 +162,7 @@ func (e *streamEnd) Write(b []byte) (int, error) {
 
 func (e *streamEnd) send(p *packet) {
 	c, l := e.c, e.t.link
-	if c.dead || c.h.depot.Cut() || !l.up || l.life != e.t.conn {
+	if c.dead || c.h.snapDisk.Cut() || !l.up || l.conn != e.t.conn {
 		return // the peer will see the connection end
 	}
 	e.peer.inbox = append(e.peer.inbox, p)

@@ -42,7 +42,7 @@ func (s *Sim) note(format string, args ...any) {
 }
 
 // noteAndHash is like note, but always formats and hashes the line. Use it for rare events.
-func (s *Sim) tell(format string, args ...any) {
+func (s *Sim) noteAndHash(format string, args ...any) {
 	line := fmt.Sprintf(format, args...)
 	s.trace.Text(line)
 	if s.trace.lines != nil {
@@ -92,20 +92,20 @@ type Stats struct {
 	Conflicts, Repeated, Unanswered int
 	Followed, Quarantined, Changes  int
 	// Managed membership.
-	Joined, Left, Replaced, Ghosts int
-	Made, Ended, Reports, Disowned int
-	BulkPlaced, Relieved, Funerals int
-	Created, Deleted               int
+	Joined, Left, Replaced, StaleDirs  int
+	Made, Ended, Reports, Disowned     int
+	BulkPlaced, Relieved, DeadReplaced int
+	Created, Deleted                   int
 	// Imports: refused at once, begun, finished, cancelled, failed for the caller, cut off by a crash.
-	Unfit, Begun, Imported, TakenBack, GivenUp, CutOff int
+	Damaged, Begun, Imported, Cancelled, GivenUp, CutOff int
 	// Snapshots made; transfers begun, resumed and completed. Then snapshots restored by a machine, installed in a log, installed
 	// at a start, recovered by the store at a start, and requested.
 	SnapshotsMade, SnapshotsSent, Resumed, Received int
 	Restored, Installed, Finished, Adopted, Asked   int
 	// Snapshots damaged on disk, replicas broken by that; chunks damaged in transit, detected, detected twice; superseded
 	// transfers; full disks; power cuts.
-	Rotten, Broken, Flipped, Corrupt, Struck, TakenOver, Spaceless, Powerless int
-	SnapshotBytes                                                             int64
+	CorruptOnDisk, Broken, Flipped, Corrupt, CorruptTwice, Superseded, DiskFull, PowerCuts int
+	SnapshotBytes                                                                          int64
 	// Reverted counts disks that went back in time, and were detected.
 	Reverted int
 	// Forked counts the nodes that were lost in a disaster and went on to create a group.
@@ -114,8 +114,8 @@ type Stats struct {
 	Sleeps, Sampled, Asleep int
 	// The keyspace: revisions, starts that found commands missing from its file, leases that expired, outlived a proposed expiry
 	// or were renewed in memory. Then events delivered, watches resumed, and watches ended by a compaction.
-	Revisions, Unflushed, Expired, Spared, Extended int
-	Delivered, Rewatched, Outrun                    int
+	Revisions, Unflushed, Expired, OutlivedExpiry, Extended int
+	Delivered, Rewatched, Outrun                            int
 }
 
 // Plus returns the sum of two counts.
@@ -134,20 +134,20 @@ func (s Stats) String() string {
 		"%d writes tried (%d acknowledged, %d unknown, %d repeated, %d conflicts), %d commands applied first; %d reads (%d answered, %d stale, %d of one's own write elsewhere); %d metadata commands\n"+
 		"%d joined, %d removed, %d disks replaced, %d went back in time, %d lost ones came back (%d frames disowned); %d replicas made, %d ended, %d reports, %d placed in bulk; %d groups created, %d deleted\n"+
 		"%d moves for load, %d nodes down until they were replaced\n"+
-		"%d exports unfit, %d imports begun, %d made, %d taken back, %d given up, %d cut off\n"+
-		"%d snapshots made (%d asked for), %d sent (%d bytes; %d gone on with, %d whole, %d taken over), %d taken over by machines, %d by logs (%d at a start, %d named there)\n"+
-		"%d rotten, %d replicas broken by it, %d damaged on the way (%d found, %d twice), %d without space, %d power cuts\n"+
+		"%d exports damaged, %d imports begun, %d made, %d cancelled, %d given up, %d cut off\n"+
+		"%d snapshots made (%d asked for), %d sent (%d bytes; %d resumed, %d complete, %d superseded), %d restored by machines, %d by logs (%d at a start, %d named there)\n"+
+		"%d corrupt on disk, %d replicas broken by it, %d damaged on the way (%d found, %d twice), %d without space, %d power cuts\n"+
 		"%d replicas fell asleep, and slept %d%% of the time\n"+
-		"keyspace: %d revisions, %d starts without the last commands, %d leases expired (%d spared), %d renewed in memory; "+
+		"keyspace: %d revisions, %d starts without the last commands, %d leases expired (%d renewed in time), %d renewed in memory; "+
 		"%d events, %d watches resumed, %d compacted",
 		s.Simulated.Round(time.Second), s.Events, s.Turns, s.Commits, s.Frames, s.Lost, s.Refused, s.Connections, s.Forwards,
 		s.Elections, s.Epochs, s.Transfers, s.Changes, s.Crashes, s.Stops, s.Pauses, s.Cuts, s.DiskFaults, s.Quarantined, s.Restarts,
 		s.Writes, s.Acknowledged, s.Unknown, s.Repeated, s.Conflicts, s.Applied, s.Reads, s.ReadsOK, s.Stale, s.Followed, s.Metadata,
-		s.Joined, s.Left, s.Replaced, s.Reverted, s.Ghosts, s.Disowned, s.Made, s.Ended, s.Reports, s.BulkPlaced, s.Created, s.Deleted,
-		s.Relieved, s.Funerals,
-		s.Unfit, s.Begun, s.Imported, s.TakenBack, s.GivenUp, s.CutOff,
-		s.SnapshotsMade, s.Asked, s.SnapshotsSent, s.SnapshotBytes, s.Resumed, s.Received, s.TakenOver, s.Restored, s.Installed, s.Finished, s.Adopted,
-		s.Rotten, s.Broken, s.Flipped, s.Corrupt, s.Struck, s.Spaceless, s.Powerless,
+		s.Joined, s.Left, s.Replaced, s.Reverted, s.StaleDirs, s.Disowned, s.Made, s.Ended, s.Reports, s.BulkPlaced, s.Created, s.Deleted,
+		s.Relieved, s.DeadReplaced,
+		s.Damaged, s.Begun, s.Imported, s.Cancelled, s.GivenUp, s.CutOff,
+		s.SnapshotsMade, s.Asked, s.SnapshotsSent, s.SnapshotBytes, s.Resumed, s.Received, s.Superseded, s.Restored, s.Installed, s.Finished, s.Adopted,
+		s.CorruptOnDisk, s.Broken, s.Flipped, s.Corrupt, s.CorruptTwice, s.DiskFull, s.PowerCuts,
 		s.Sleeps, 100*s.Asleep/max(s.Sampled, 1),
-		s.Revisions, s.Unflushed, s.Expired, s.Spared, s.Extended, s.Delivered, s.Rewatched, s.Outrun)
+		s.Revisions, s.Unflushed, s.Expired, s.OutlivedExpiry, s.Extended, s.Delivered, s.Rewatched, s.Outrun)
 }

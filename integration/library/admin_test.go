@@ -30,7 +30,7 @@ func founded(t *testing.T, f func(t *testing.T, c *testCluster)) {
 				cfg.Bootstrap = true
 				return
 			}
-			for _, id := range []flotilla.NodeID{1, 2, 3} { // members, or not yet, or not any more
+			for _, id := range []flotilla.NodeID{1, 2, 3} { // for members, and for nodes that are not members yet or any more
 				cfg.Join = append(cfg.Join, fmt.Sprintf("127.0.10.%d:7400", id))
 			}
 		}
@@ -68,9 +68,9 @@ func (c *testCluster) placed(id flotilla.NodeID, voters int) bool {
 	return true
 }
 
-// TestClusterGrowsAndShrinks: one node, then three, then five, then three again, while every node is written to: each joiner becomes
-// a learner and a voter where placement wants it, automatically; a leaving node loses its replicas, is told,
-// and cannot come back. Nothing that was acknowledged is lost.
+// A cluster goes from one node to three, five and three again, while every node takes writes. Each joiner automatically becomes a
+// learner, and then a voter where placement wants it. A leaving node loses its replicas, is notified, and cannot come back. No
+// acknowledged write is lost.
 func TestClusterGrowsAndShrinks(t *testing.T) {
 	founded(t, func(t *testing.T, c *testCluster) {
 		sums := map[flotilla.GroupID]uint64{}
@@ -127,7 +127,7 @@ func (c *testCluster) awaitRemoval(id flotilla.NodeID) {
 	select {
 	case <-c.hosts[id].Failed():
 	case <-time.After(time.Minute):
-		c.t.Fatalf("node %d is not told that it was removed: %+v", id, c.view(2).Topology)
+		c.t.Fatalf("node %d has not learned that it was removed: %+v", id, c.view(2).Topology)
 	}
 	if err := c.hosts[id].Err(); !errors.Is(err, flotilla.ErrRemoved) {
 		c.t.Fatalf("node %d ended with %v", id, err)
@@ -157,8 +157,8 @@ func (c *testCluster) placeAgain(id flotilla.NodeID) {
 	}
 }
 
-// TestWatches: an embedder ranges over what happens on a node and over the topology, whose versions only rise, while nodes join and
-// groups are made; the end of its context ends both.
+// An embedder iterates over a node's events and over the topology, whose versions only rise, while nodes join and groups are
+// created. The end of its context ends both loops.
 func TestWatches(t *testing.T) {
 	founded(t, func(t *testing.T, c *testCluster) {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -204,24 +204,23 @@ func TestWatches(t *testing.T) {
 		for g := range moved {
 			groups[g] = true
 		}
-		if len(groups) != 3 { // 0, 1 and 2: the new one was born with its members
+		if len(groups) != 3 { // 0, 1 and 2: the new one was created with its members
 			t.Errorf("memberships of %v changed, want three groups", groups)
 		}
 	})
 }
 
-// TestBehindNodeAdministersNothing: a node that has heard of an epoch which it has not applied refuses administration of every kind, and
-// takes no node in, until it has.
+// A node that has observed an epoch but not applied it refuses all administration, and admits no node, until it has caught up.
 func TestBehindNodeAdministersNothing(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		var full atomic.Bool
-		c.spaceless(3, &full)
+		c.withCatalogDiskFull(3, &full)
 		c.openAll()
 		c.lead(1, 2, 3)
 		full.Store(true) // node 3 applies nothing more of group 0
 		c.lead(2, 1)
 		admin := c.hosts[3].Admin()
-		eventually(t, "node 3 has heard of the epoch", func() bool { return c.hosts[3].Administrable() != nil })
+		eventually(t, "node 3 has observed the epoch", func() bool { return c.hosts[3].Administrable() != nil })
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		for name, do := range map[string]func() error{
@@ -307,7 +306,7 @@ func TestCatchUpElectsNobody(t *testing.T) {
 	})
 }
 
-// TestRemovedNodeElectsNobody: a node that was removed while it was down starts again and is told so. No term rises.
+// TestRemovedNodeElectsNobody: a node that was removed while it was down starts again and learns of its removal. No term rises.
 func TestRemovedNodeElectsNobody(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()

@@ -18,7 +18,7 @@ import (
 	"flotilla/snapshotstream/archive"
 )
 
-// newDurableCluster is newCluster with machines whose state leaves them.
+// newDurableCluster is newCluster with machines that support snapshots.
 func newDurableCluster(t *testing.T, n int) *testCluster {
 	c := newCluster(t, n)
 	c.change = withDurableCounters
@@ -73,9 +73,9 @@ func (c *testCluster) restore(path string) {
 	}
 }
 
-// What was saved is on the nodes of another cluster, whatever their number, and goes on there: read at each node, written,
-// replicated as the settings say, still there after a restart; what came after the save is not. Its epoch is above all that
-// the old cluster has given out, and rises.
+// A restore onto any number of nodes has the saved data. It can be read at each node and written, is replicated as the
+// settings say, and survives a restart. Writes after the save are absent. The epoch is above all that the old cluster has
+// used, and keeps rising.
 func TestRestoredCluster(t *testing.T) { simulated(t, 3, testRestoredCluster) }
 
 func testRestoredCluster(t *testing.T, a *testCluster) {
@@ -117,14 +117,14 @@ func testRestoredCluster(t *testing.T, a *testCluster) {
 			t.Errorf("after a restart: %d", got)
 		}
 		for b.hosts[1].Epoch() <= before && t.Context().Err() == nil {
-			pause(t.Context()) // an election was needed, and its epoch is on its way
+			backOff(t.Context()) // an election was needed, and its epoch is on its way
 		}
 		b.closeAll()
 	}
 }
 
-// A node of the cluster that was saved finds the new one at the addresses of its own, with certificates of its own authority,
-// and is refused: it never becomes ready, and the new cluster goes on as if nothing were there.
+// A node of the saved cluster finds the restored one at its peers' addresses, with certificates of the same CA, and is
+// refused. It never becomes ready, and the restored cluster is not affected.
 func TestOldNodeIsRefused(t *testing.T) { simulated(t, 3, testOldNodeIsRefused) }
 
 func testOldNodeIsRefused(t *testing.T, a *testCluster) {
@@ -144,16 +144,16 @@ func testOldNodeIsRefused(t *testing.T, a *testCluster) {
 	b.await(2)
 	add(t, b.hosts[1], 1, 1)
 	epoch := b.hosts[1].Epoch()
-	refused, change := &listener{word: []byte("wrong cluster"), heard: make(chan struct{})}, a.change
+	refused, change := &logWaiter{word: []byte("wrong cluster"), seen: make(chan struct{})}, a.change
 	a.change = func(cfg *flotilla.Config) {
 		change(cfg)
 		cfg.Logger = slog.New(slog.NewTextHandler(refused, nil))
 	}
 	old := a.open(3)
 	select {
-	case <-refused.heard:
+	case <-refused.seen:
 	case <-time.After(20 * time.Second):
-		t.Error("nobody told the node of the old cluster that this is another one")
+		t.Error("the node of the old cluster never learned that this is another one")
 	}
 	select {
 	case <-old.Ready():
@@ -164,7 +164,7 @@ func testOldNodeIsRefused(t *testing.T, a *testCluster) {
 		t.Errorf("sum %d", got)
 	}
 	if now := b.hosts[1].Epoch(); now != epoch {
-		t.Errorf("epoch %d after %d because of a stranger", now, epoch)
+		t.Errorf("epoch %d after %d because of a node of another cluster", now, epoch)
 	}
 	for _, n := range b.hosts[1].Status().Nodes {
 		if n.ID == 3 && n.State != "listed" {
@@ -173,21 +173,21 @@ func testOldNodeIsRefused(t *testing.T, a *testCluster) {
 	}
 }
 
-// listener is a log that waits for a word.
-type listener struct {
-	word  []byte
-	once  sync.Once
-	heard chan struct{}
+// logWaiter is a log that signals when a word appears in it.
+type logWaiter struct {
+	word []byte
+	once sync.Once
+	seen chan struct{}
 }
 
-func (l *listener) Write(p []byte) (int, error) {
+func (l *logWaiter) Write(p []byte) (int, error) {
 	if bytes.Contains(p, l.word) {
-		l.once.Do(func() { close(l.heard) })
+		l.once.Do(func() { close(l.seen) })
 	}
 	return len(p), nil
 }
 
-// A directory in which a restore was cut off is not started from.
+// A node does not start from a directory in which a restore was interrupted.
 func TestUnfinishedRestore(t *testing.T) {
 	c := newCluster(t, 1)
 	cfg := c.config(1)

@@ -17,7 +17,7 @@ func TestLeadersReturnSoonAfterAStart(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) {
 			cfg.Groups, cfg.Heartbeat, cfg.ElectionTimeout = 130, election/10, election
 		}
-		astray := func(s flotilla.GroupStatus) bool {
+		misplaced := func(s flotilla.GroupStatus) bool {
 			g, _ := c.hosts[1].View().FindGroup(s.ID)
 			return s.ID != 0 && s.Leader != g.Leader
 		}
@@ -28,8 +28,8 @@ func TestLeadersReturnSoonAfterAStart(t *testing.T) {
 		}
 		c.openAll()
 		time.Sleep(2 * election)
-		if replicas := c.hosts[1].Replicas(); slices.ContainsFunc(replicas, astray) {
-			t.Errorf("two election timeouts after the last election, only %d of 131 groups have their preferred leaders", len(slices.DeleteFunc(replicas, astray)))
+		if replicas := c.hosts[1].Replicas(); slices.ContainsFunc(replicas, misplaced) {
+			t.Errorf("two election timeouts after the last election, only %d of 131 groups have their preferred leaders", len(slices.DeleteFunc(replicas, misplaced)))
 		}
 	})
 }

@@ -12,9 +12,9 @@ import (
 	"flotilla/internal/cluster/peerrpc"
 )
 
-func TestCallsLeaveRoomForWrites(t *testing.T) {
+func TestCallsDoNotStarveWrites(t *testing.T) {
 	fleet(t, 3, func(t *testing.T, c *testCluster) {
-		handTo(t, c, 1, 2)
+		transferTo(t, c, 1, 2)
 		var waiting atomic.Int64
 		c.hosts[2].Handle("wait", func(ctx context.Context, _ flotilla.NodeID, _ []byte) ([]byte, error) {
 			waiting.Add(1)

@@ -16,7 +16,7 @@ import (
 	"flotilla/quictransport/pki"
 )
 
-// withCADir has the nodes of c issue their own certificates, and returns the authority's directory.
+// withCADir has the nodes of c issue their own certificates, and returns the CA's directory.
 func withCADir(c *testCluster) string {
 	dir := filepath.Join(c.dir, "ca")
 	c.change = func(cfg *flotilla.Config) { cfg.TLS, cfg.CADir = nil, dir }
@@ -41,8 +41,8 @@ func TestNodeRenewsItsOwnCertificate(t *testing.T) {
 	})
 }
 
-// With a new authority the node would start, and no peer would accept it.
-func TestOnlyAFounderMakesAnAuthority(t *testing.T) {
+// With a new CA the node would start, and no peer would accept it.
+func TestOnlyAFounderCreatesACA(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		dir := withCADir(c)
 		c.openAll()
@@ -54,16 +54,16 @@ func TestOnlyAFounderMakesAnAuthority(t *testing.T) {
 		_, restartErr := flotilla.Open(t.Context(), c.config(1))
 		for _, err := range []error{joinErr, restartErr} {
 			if !errors.Is(err, &pki.Error{Fault: pki.FaultMissing}) {
-				t.Errorf("got %v, want that the authority is missing", err)
+				t.Errorf("got %v, want an error that the CA is missing", err)
 			}
 		}
 		if _, err := os.Stat(dir); !errors.Is(err, fs.ErrNotExist) {
-			t.Errorf("the authority's directory: %v", err)
+			t.Errorf("the CA's directory: %v", err)
 		}
 	})
 }
 
-func TestFoundersWithDifferentAuthoritiesAreToldSo(t *testing.T) {
+func TestFoundersWithDifferentCAsReportIt(t *testing.T) {
 	simulated(t, 2, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.TLS, cfg.CADir = nil, cfg.Dir+"-ca" }
 		c.open(2)

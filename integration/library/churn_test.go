@@ -52,14 +52,15 @@ func TestForcedMetadataLeaders(t *testing.T) {
 	})
 }
 
-// account is what writers know of one group: between what was acknowledged and that with all unknown outcomes is what it adds up to.
+// account is what the writers know of one group. Its sum must lie between the acknowledged writes, and those plus the writes of unknown
+// outcome.
 type account struct {
 	mu             sync.Mutex
 	acked, unknown uint64
 }
 
-// TestRandomRestarts restarts random nodes of five, gently or as by kill -9, under load: nothing acknowledged is lost or counted
-// twice, no lock stays held, nothing is left behind.
+// TestRandomRestarts restarts random nodes of five, gracefully or as by kill -9, under load: nothing acknowledged is lost or
+// counted twice, no lock stays held, nothing is leaked.
 func TestRandomRestarts(t *testing.T) {
 	files, running := leak.Open(t), leak.Running()
 	defer func() {
@@ -82,7 +83,7 @@ func TestRandomRestarts(t *testing.T) {
 						if h != nil {
 							addOnce(ctx, h, g, &accounts[g])
 						}
-						pause(ctx)
+						backOff(ctx)
 					}
 				})
 			}
@@ -126,7 +127,7 @@ func TestRandomRestarts(t *testing.T) {
 	})
 }
 
-// addOnce adds one and notes what came of it.
+// addOnce adds one and notes the outcome.
 func addOnce(ctx context.Context, h *flotilla.Host, g flotilla.GroupID, t *account) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
@@ -141,7 +142,7 @@ func addOnce(ctx context.Context, h *flotilla.Host, g flotilla.GroupID, t *accou
 	}
 }
 
-// TestGroupsComeAndGo makes and deletes groups while the cluster runs, of a kind of its own among them, ten a second and more.
+// TestGroupsComeAndGo creates and deletes at least ten groups a second while the cluster runs, some of them of a custom kind.
 func TestGroupsComeAndGo(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {

@@ -18,7 +18,7 @@ func TestDeletionNeedsTheGroupsMajority(t *testing.T) {
 		placed, _ := c.hosts[1].View().FindGroup(id)
 		c.close(placed.Voters[1])
 		c.close(placed.Voters[2])
-		pauseFor(t, 5*time.Second)
+		sleepFor(t, 5*time.Second)
 		wantErr(t, admin.DeleteKeyspace(ctx, "a"), &flotilla.Error{Code: flotilla.CodeUnsafe})
 		_, err := admin.CreateKeyspace(ctx, "a")
 		wantErr(t, err, flotilla.ErrKeyspaceExists)
@@ -28,7 +28,7 @@ func TestDeletionNeedsTheGroupsMajority(t *testing.T) {
 	})
 }
 
-// The group is closed as by a node that fails before it tells group 0.
+// The group is closed as by a node that fails before it notifies group 0.
 func TestInterruptedDeletionFinishes(t *testing.T) {
 	fleet(t, 3, func(t *testing.T, c *testCluster) {
 		ctx, h := t.Context(), c.hosts[1]
@@ -42,7 +42,7 @@ func TestInterruptedDeletionFinishes(t *testing.T) {
 				t.Errorf("node %d acknowledges a write to a closed group", node)
 			}
 		}
-		pauseFor(t, 3*time.Second)
+		sleepFor(t, 3*time.Second)
 		_, err = h.Admin().FindKeyspace(ctx, "a")
 		wantErr(t, err, flotilla.ErrNoKeyspace)
 	})
@@ -59,7 +59,7 @@ func TestRepeatedDeletionSaysThatTheGroupIsClosed(t *testing.T) {
 				c.close(node)
 			}
 		}
-		pauseFor(t, 5*time.Second)
+		sleepFor(t, 5*time.Second)
 		leader, err := c.hosts[placed.Voters[0]].Group(id).WaitLeader(ctx)
 		check(t, err)
 		h := c.hosts[leader]
@@ -89,7 +89,7 @@ func TestGroupThatIsOutOfServiceIsDeletedWithoutForce(t *testing.T) {
 		add(t, h, id, 1)
 		_, err = h.Group(id).Propose(ctx, []byte("no number"))
 		wantErr(t, err, &flotilla.Error{Code: flotilla.CodeUnknownOutcome})
-		pauseFor(t, 5*time.Second)
+		sleepFor(t, 5*time.Second)
 		check(t, h.Admin().DeleteGroup(ctx, id))
 	})
 }

@@ -26,8 +26,8 @@ import (
 
 const checkInterval = 2 * time.Second
 
-// plant is the faults of one node's machines. It outlasts the node's restarts.
-type plant struct {
+// injectedFaults has the faults of one node's machines. It outlasts the node's restarts.
+type injectedFaults struct {
 	// swap replaces the next "good" in a command, once.
 	swap atomic.Pointer[string]
 	// freeze, if set, wraps FreezeToCompare.
@@ -36,7 +36,7 @@ type plant struct {
 	freezes atomic.Int64
 }
 
-func (p *plant) onFreeze(f func(flotilla.Frozen, string) (flotilla.Frozen, string, error)) {
+func (p *injectedFaults) onFreeze(f func(flotilla.Frozen, string) (flotilla.Frozen, string, error)) {
 	p.freeze.Store(&f)
 }
 
@@ -45,17 +45,17 @@ type comparableSnapshotter interface {
 	flotilla.Comparable
 }
 
-// planted is a machine with the faults of a plant.
-type planted struct {
+// faultyMachine is a machine with injected faults.
+type faultyMachine struct {
 	comparableSnapshotter
-	plant *plant
+	injectedFaults *injectedFaults
 }
 
-func (m planted) Apply(batch []flotilla.Command) ([][]byte, error) {
+func (m faultyMachine) Apply(batch []flotilla.Command) ([][]byte, error) {
 	batch = slices.Clone(batch)
 	for i, c := range batch {
 		if bytes.Contains(c.Data, []byte("good")) {
-			if to := m.plant.swap.Swap(nil); to != nil {
+			if to := m.injectedFaults.swap.Swap(nil); to != nil {
 				batch[i].Data = bytes.Replace(c.Data, []byte("good"), []byte(*to), 1)
 			}
 		}
@@ -63,48 +63,50 @@ func (m planted) Apply(batch []flotilla.Command) ([][]byte, error) {
 	return m.comparableSnapshotter.Apply(batch)
 }
 
-func (m planted) FreezeToCompare() (flotilla.Frozen, string, error) {
-	m.plant.freezes.Add(1)
+func (m faultyMachine) FreezeToCompare() (flotilla.Frozen, string, error) {
+	m.injectedFaults.freezes.Add(1)
 	state, format, err := m.comparableSnapshotter.FreezeToCompare()
-	if wrap := m.plant.freeze.Load(); wrap != nil && err == nil {
+	if wrap := m.injectedFaults.freeze.Load(); wrap != nil && err == nil {
 		return (*wrap)(state, format)
 	}
 	return state, format, err
 }
 
-// plantedDurable is planted for the machine of a keyspace.
-type plantedDurable struct {
-	planted
+// faultyDurable is faultyMachine for the machine of a keyspace.
+type faultyDurable struct {
+	faultyMachine
 	io.Closer
 }
 
-func (m plantedDurable) Applied() flotilla.Index {
+func (m faultyDurable) Applied() flotilla.Index {
 	return m.comparableSnapshotter.(flotilla.Durable).Applied()
 }
 
-// diary is an embedder's machine that keeps all commands.
-type diary struct{ text []byte }
+// commandLog is an embedder's machine that keeps all commands.
+type commandLog struct{ text []byte }
 
-type frozenDiary struct{ *bytes.Reader }
+type frozenCommandLog struct{ *bytes.Reader }
 
-func (frozenDiary) Close() error { return nil }
+func (frozenCommandLog) Close() error { return nil }
 
-func (d *diary) Apply(batch []flotilla.Command) ([][]byte, error) {
+func (d *commandLog) Apply(batch []flotilla.Command) ([][]byte, error) {
 	for _, c := range batch {
 		d.text = append(d.text, c.Data...)
 	}
 	return nil, nil
 }
 
-func (d *diary) Query([]byte) ([]byte, error)     { return d.text, nil }
-func (d *diary) Freeze() (flotilla.Frozen, error) { return frozenDiary{bytes.NewReader(d.text)}, nil }
-
-func (d *diary) FreezeToCompare() (flotilla.Frozen, string, error) {
-	state, err := d.Freeze()
-	return state, "diary 1", err
+func (d *commandLog) Query([]byte) ([]byte, error) { return d.text, nil }
+func (d *commandLog) Freeze() (flotilla.Frozen, error) {
+	return frozenCommandLog{bytes.NewReader(d.text)}, nil
 }
 
-func (d *diary) Restore(_ flotilla.Index, state io.Reader) error {
+func (d *commandLog) FreezeToCompare() (flotilla.Frozen, string, error) {
+	state, err := d.Freeze()
+	return state, "log 1", err
+}
+
+func (d *commandLog) Restore(_ flotilla.Index, state io.Reader) error {
 	text, err := io.ReadAll(state)
 	if err == nil {
 		d.text = text
@@ -112,16 +114,16 @@ func (d *diary) Restore(_ flotilla.Index, state io.Reader) error {
 	return err
 }
 
-// subject is a kind of machine, and how to write and read it.
-type subject struct {
+// machineKind is a kind of machine, and how to write and read it.
+type machineKind struct {
 	new  func() comparableSnapshotter // nil for a keyspace
 	put  func(key, value string) []byte
 	read []byte
 }
 
-var subjects = map[string]subject{
+var machineKinds = map[string]machineKind{
 	"embedder": {
-		new: func() comparableSnapshotter { return &diary{} },
+		new: func() comparableSnapshotter { return &commandLog{} },
 		put: func(key, value string) []byte { return []byte(key + "=" + value + "\n") },
 	},
 	"kv": {
@@ -137,26 +139,26 @@ var subjects = map[string]subject{
 	},
 }
 
-// checked is a cluster whose replicas check each other often, with one group under test.
-type checked struct {
+// checkedCluster is a cluster whose replicas check each other often, with one group under test.
+type checkedCluster struct {
 	*testCluster
-	subject
+	machineKind
 	group  flotilla.GroupID
-	plants map[flotilla.NodeID]*plant
+	faults map[flotilla.NodeID]*injectedFaults
 	stores map[flotilla.NodeID]*keyspaces.Node
 }
 
-// checking runs f with n nodes on fake time. change may be nil.
-func checking(t *testing.T, n int, kind string, change func(*flotilla.Config), f func(t *testing.T, c *checked)) {
+// withChecks runs f with n nodes on fake time. change may be nil.
+func withChecks(t *testing.T, n int, kind string, change func(*flotilla.Config), f func(t *testing.T, c *checkedCluster)) {
 	simulated(t, n, func(t *testing.T, base *testCluster) {
-		c := &checked{base, subjects[kind], 1, map[flotilla.NodeID]*plant{}, map[flotilla.NodeID]*keyspaces.Node{}}
+		c := &checkedCluster{base, machineKinds[kind], 1, map[flotilla.NodeID]*injectedFaults{}, map[flotilla.NodeID]*keyspaces.Node{}}
 		c.change = func(cfg *flotilla.Config) {
 			if cfg.CheckInterval = checkInterval; change != nil {
 				change(cfg)
 			}
 		}
 		for id := range c.addrs {
-			c.plants[id] = new(plant)
+			c.faults[id] = new(injectedFaults)
 			c.start(id)
 		}
 		defer func() {
@@ -177,12 +179,12 @@ func checking(t *testing.T, n int, kind string, change func(*flotilla.Config), f
 	})
 }
 
-func (c *checked) start(id flotilla.NodeID) {
+func (c *checkedCluster) start(id flotilla.NodeID) {
 	c.t.Helper()
-	cfg, p := c.config(id), c.plants[id]
+	cfg, p := c.config(id), c.faults[id]
 	cfg.SnapshotThreshold = 4 << 10
 	if c.new != nil {
-		cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return planted{c.new(), p} }
+		cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return faultyMachine{c.new(), p} }
 	}
 	store, err := keyspaces.Open(&cfg, mvcc.Options{FlushBytes: 1 << (9 + id)}) // so each node flushes and sweeps at other times
 	check(c.t, err)
@@ -192,7 +194,7 @@ func (c *checked) start(id flotilla.NodeID) {
 		if err != nil {
 			return nil, err
 		}
-		return plantedDurable{planted{m.(comparableSnapshotter), p}, m.(io.Closer)}, nil
+		return faultyDurable{faultyMachine{m.(comparableSnapshotter), p}, m.(io.Closer)}, nil
 	}
 	h, err := flotilla.Open(c.t.Context(), cfg)
 	check(c.t, err)
@@ -200,18 +202,18 @@ func (c *checked) start(id flotilla.NodeID) {
 	c.hosts[id], c.stores[id] = h, store
 }
 
-func (c *checked) stop(id flotilla.NodeID) {
+func (c *checkedCluster) stop(id flotilla.NodeID) {
 	c.close(id)
 	check(c.t, c.stores[id].Close())
 }
 
-func (c *checked) kill(id flotilla.NodeID) {
+func (c *checkedCluster) kill(id flotilla.NodeID) {
 	check(c.t, c.hosts[id].Kill())
 	c.stores[id].Abandon()
 	delete(c.hosts, id)
 }
 
-func (c *checked) write(key, value string) flotilla.Result {
+func (c *checkedCluster) write(key, value string) flotilla.Result {
 	c.t.Helper()
 	result, err := propose(c.hosts[1], c.group, string(c.put(key, value)))
 	check(c.t, err)
@@ -219,10 +221,10 @@ func (c *checked) write(key, value string) flotilla.Result {
 }
 
 // diverge has the given nodes store their own value for one write. It then has every node take a snapshot, and drop the log before it.
-func (c *checked) diverge(values map[flotilla.NodeID]string) {
+func (c *checkedCluster) diverge(values map[flotilla.NodeID]string) {
 	c.t.Helper()
 	for id, value := range values {
-		c.plants[id].swap.Store(&value)
+		c.faults[id].swap.Store(&value)
 	}
 	c.write("k", "good")
 	for i := range 20 {
@@ -231,7 +233,7 @@ func (c *checked) diverge(values map[flotilla.NodeID]string) {
 }
 
 // shows reports whether the replica on a node is a voter in service, and has the value.
-func (c *checked) shows(id flotilla.NodeID, value string) bool {
+func (c *checkedCluster) shows(id flotilla.NodeID, value string) bool {
 	s, here := c.hosts[id].Replica(c.group)
 	if !here || s.Err != nil || !slices.Contains(s.Voters, id) {
 		return false
@@ -240,17 +242,17 @@ func (c *checked) shows(id flotilla.NodeID, value string) bool {
 	return bytes.Contains(answer, []byte(value))
 }
 
-func (c *checked) leader() flotilla.NodeID {
+func (c *checkedCluster) leader() flotilla.NodeID {
 	s, _ := c.hosts[1].Replica(c.group)
 	return s.Leader
 }
 
-func (c *checked) evidence(id flotilla.NodeID, suffix string) string {
+func (c *checkedCluster) evidence(id flotilla.NodeID, suffix string) string {
 	return filepath.Join(c.dirOf(id), "diverged", fmt.Sprint(c.group, suffix))
 }
 
 // wantFindings fails unless the nodes that report a diverged replica, and a dispute, are exactly these.
-func (c *checked) wantFindings(diverged, disputed []flotilla.NodeID) {
+func (c *checkedCluster) wantFindings(diverged, disputed []flotilla.NodeID) {
 	c.t.Helper()
 	for id, h := range c.hosts {
 		health := h.Health()
@@ -260,17 +262,17 @@ func (c *checked) wantFindings(diverged, disputed []flotilla.NodeID) {
 	}
 }
 
-func TestDivergedReplicaIsFoundAndMadeAnew(t *testing.T) {
-	for kind := range subjects {
+func TestDivergedReplicaIsFoundAndRebuilt(t *testing.T) {
+	for kind := range machineKinds {
 		for role, offset := range map[string]flotilla.NodeID{"follower": 0, "leader": 2} {
 			t.Run(kind+"/"+role, func(t *testing.T) {
-				checking(t, 3, kind, nil, func(t *testing.T, c *checked) { testHealing(t, c, (c.leader()+offset)%3+1) })
+				withChecks(t, 3, kind, nil, func(t *testing.T, c *checkedCluster) { testHealing(t, c, (c.leader()+offset)%3+1) })
 			})
 		}
 	}
 }
 
-func testHealing(t *testing.T, c *checked, odd flotilla.NodeID) {
+func testHealing(t *testing.T, c *checkedCluster, odd flotilla.NodeID) {
 	c.diverge(map[flotilla.NodeID]string{odd: "evil"})
 	eventually(t, "the fault bites", func() bool { return c.shows(odd, "evil") })
 	eventually(t, "all replicas have the value", func() bool { return c.shows(1, "good") && c.shows(2, "good") && c.shows(3, "good") })
@@ -278,7 +280,7 @@ func testHealing(t *testing.T, c *checked, odd flotilla.NodeID) {
 		t.Errorf("the evidence lacks the wrong value: %v", err)
 	}
 	if c.hosts[odd].DiskUsage().Evidence == 0 {
-		t.Error("the evidence does not count as used room")
+		t.Error("the evidence does not count as used space")
 	}
 	c.stop(odd)
 	c.start(odd)
@@ -294,27 +296,27 @@ func testHealing(t *testing.T, c *checked, odd flotilla.NodeID) {
 
 // The replica's own file and snapshots have the wrong state, and nothing in them is damaged.
 func TestDivergedReplicaStaysOutOverARestart(t *testing.T) {
-	for kind := range subjects {
+	for kind := range machineKinds {
 		t.Run(kind, func(t *testing.T) {
-			checking(t, 3, kind, nil, func(t *testing.T, c *checked) {
-				c.condemnAndKill()
+			withChecks(t, 3, kind, nil, func(t *testing.T, c *checkedCluster) {
+				c.outvoteAndKill()
 				c.start(3)
 				if s, _ := c.hosts[3].Replica(c.group); !errors.Is(s.Err, flotilla.ErrDamaged) {
 					t.Fatalf("the replica has started with error %v", s.Err)
 				}
-				eventually(t, "it is made anew", func() bool { return c.shows(3, "good") })
+				eventually(t, "it is rebuilt", func() bool { return c.shows(3, "good") })
 			})
 		})
 	}
 }
 
 func TestWithoutAMajorityNothingIsDiscarded(t *testing.T) {
-	for kind := range subjects {
-		t.Run(kind, func(t *testing.T) { checking(t, 3, kind, nil, testDispute) })
+	for kind := range machineKinds {
+		t.Run(kind, func(t *testing.T) { withChecks(t, 3, kind, nil, testDispute) })
 	}
 }
 
-func testDispute(t *testing.T, c *checked) {
+func testDispute(t *testing.T, c *checkedCluster) {
 	before, _ := c.hosts[1].Replica(c.group)
 	c.diverge(map[flotilla.NodeID]string{2: "evil", 3: "ugly"})
 	time.Sleep(10 * checkInterval)
@@ -332,7 +334,7 @@ func testDispute(t *testing.T, c *checked) {
 		}
 	}
 
-	// The way out that docs/reference/recovery.md gives.
+	// Follow the procedure in docs/reference/recovery.md.
 	check(t, c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1))
 	c.stop(2)
 	check(t, os.MkdirAll(filepath.Dir(c.evidence(2, "")), 0o700))
@@ -344,7 +346,7 @@ func testDispute(t *testing.T, c *checked) {
 }
 
 func TestTwoVotersThatDifferBothStay(t *testing.T) {
-	checking(t, 2, "embedder", nil, func(t *testing.T, c *checked) {
+	withChecks(t, 2, "embedder", nil, func(t *testing.T, c *checkedCluster) {
 		c.diverge(map[flotilla.NodeID]string{2: "evil"})
 		time.Sleep(10 * checkInterval)
 		c.wantFindings(nil, []flotilla.NodeID{1, 2})
@@ -356,10 +358,10 @@ func TestTwoVotersThatDifferBothStay(t *testing.T) {
 
 // The absent voter may side with either of the others, so the keyspace goes on taking writes until it is back.
 func TestAbsentVoterDecidesWhenItReturns(t *testing.T) {
-	checking(t, 3, "keyspace", nil, func(t *testing.T, c *checked) {
+	withChecks(t, 3, "keyspace", nil, func(t *testing.T, c *checkedCluster) {
 		c.stop(3)
 		eventually(t, "node 1 leads", func() bool { return c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1) == nil })
-		c.plants[2].swap.Store(new("evil"))
+		c.faults[2].swap.Store(new("evil"))
 		c.write("k", "good")
 		time.Sleep(5 * checkInterval)
 		c.wantFindings(nil, []flotilla.NodeID{1, 2})
@@ -367,22 +369,22 @@ func TestAbsentVoterDecidesWhenItReturns(t *testing.T) {
 			t.Fatalf("a put is answered with %v, or a replica was touched", err)
 		}
 		c.start(3)
-		eventually(t, "node 2 is made anew", func() bool { return c.shows(2, "good") })
+		eventually(t, "node 2 is rebuilt", func() bool { return c.shows(2, "good") })
 		time.Sleep(2 * checkInterval)
 		c.wantFindings([]flotilla.NodeID{2}, nil)
 	})
 }
 
-// writing is a state that is written by a function.
-type writing struct {
+// frozenFunc is a state that is written by a function.
+type frozenFunc struct {
 	flotilla.Frozen
 	write func(io.Writer) (int64, error)
 }
 
-func (w writing) WriteTo(to io.Writer) (int64, error) { return w.write(to) }
+func (w frozenFunc) WriteTo(to io.Writer) (int64, error) { return w.write(to) }
 
 // Each of these would give another hash than the other replicas have.
-func TestReplicaThatCannotBeComparedIsNotAccused(t *testing.T) {
+func TestReplicaThatCannotBeComparedIsNotMarkedDiverged(t *testing.T) {
 	other := func(w io.Writer) (int64, error) { return bytes.NewReader([]byte("other")).WriteTo(w) }
 	for name, fault := range map[string]func(release <-chan struct{}, w io.Writer) (int64, error){
 		"a read fails": func(_ <-chan struct{}, w io.Writer) (int64, error) {
@@ -398,17 +400,17 @@ func TestReplicaThatCannotBeComparedIsNotAccused(t *testing.T) {
 		"one bad read":   func(_ <-chan struct{}, w io.Writer) (int64, error) { return other(w) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			checking(t, 3, "embedder", nil, func(t *testing.T, c *checked) {
-				release, p := make(chan struct{}), c.plants[3]
+			withChecks(t, 3, "embedder", nil, func(t *testing.T, c *checkedCluster) {
+				release, p := make(chan struct{}), c.faults[3]
 				defer close(release)
 				frozen, agreed := p.freezes.Load(), c.hosts[1].Stats().Checks.Agreed
 				p.onFreeze(func(state flotilla.Frozen, format string) (flotilla.Frozen, string, error) {
 					if name == "another format" {
-						format = "diary 2"
+						format = "log 2"
 					} else if name == "one bad read" && (p.freezes.Load()-frozen)%2 == 0 {
 						return state, format, nil
 					}
-					return writing{state, func(w io.Writer) (int64, error) { return fault(release, w) }}, format, nil
+					return frozenFunc{state, func(w io.Writer) (int64, error) { return fault(release, w) }}, format, nil
 				})
 				for range 30 {
 					c.write("k", "good")
@@ -433,24 +435,24 @@ func TestNodeWithoutChecksTakesNoPart(t *testing.T) {
 			cfg.CheckInterval = 0 // the default
 		}
 	}
-	checking(t, 3, "embedder", off, func(t *testing.T, c *checked) {
+	withChecks(t, 3, "embedder", off, func(t *testing.T, c *checkedCluster) {
 		check(t, c.hosts[1].Admin().TransferLeader(t.Context(), c.group, 1))
 		c.diverge(map[flotilla.NodeID]string{3: "evil"})
 		time.Sleep(10 * checkInterval)
 		c.wantFindings(nil, nil)
-		if c.plants[3].freezes.Load() > 0 || c.hosts[1].Stats().Checks.Agreed == 0 {
+		if c.faults[3].freezes.Load() > 0 || c.hosts[1].Stats().Checks.Agreed == 0 {
 			t.Fatal("node 3 was read, or the others were not")
 		}
 	})
 }
 
-func TestSoundReplicasAreNeverAccused(t *testing.T) {
-	for kind := range subjects {
-		t.Run(kind, func(t *testing.T) { checking(t, 4, kind, nil, testChurn) })
+func TestHealthyReplicasAreNeverMarkedDiverged(t *testing.T) {
+	for kind := range machineKinds {
+		t.Run(kind, func(t *testing.T) { withChecks(t, 4, kind, nil, testChurn) })
 	}
 }
 
-func testChurn(t *testing.T, c *checked) {
+func testChurn(t *testing.T, c *checkedCluster) {
 	ctx, cancel := context.WithCancel(t.Context())
 	var writers sync.WaitGroup
 	defer writers.Wait()
@@ -489,7 +491,7 @@ func testChurn(t *testing.T, c *checked) {
 		audit(id)
 	}
 	if c.wantFindings(nil, nil); agreed < 15 || installed == 0 {
-		t.Fatalf("only %d verdicts agreed, and %d snapshots were installed", agreed, installed)
+		t.Fatalf("only %d checks agreed, and %d snapshots were installed", agreed, installed)
 	}
 }
 
@@ -497,13 +499,13 @@ func TestUnchangedGroupsAreNeitherWokenNorRead(t *testing.T) {
 	const groups = 20
 	for _, kind := range []string{"kv", "keyspace"} {
 		t.Run(kind, func(t *testing.T) {
-			checking(t, 3, kind, func(cfg *flotilla.Config) { cfg.Groups = groups }, func(t *testing.T, c *checked) {
+			withChecks(t, 3, kind, func(cfg *flotilla.Config) { cfg.Groups = groups }, func(t *testing.T, c *checkedCluster) {
 				for g := flotilla.GroupID(2); g <= groups && c.new != nil; g++ {
 					_, err := propose(c.hosts[1], g, string(c.put("k", "good")))
 					check(t, err)
 				}
 				time.Sleep(3 * checkInterval)
-				freezes := c.plants[3].freezes.Load()
+				freezes := c.faults[3].freezes.Load()
 				if freezes == 0 || c.new != nil && freezes != groups {
 					t.Fatalf("%d states were read", freezes)
 				}
@@ -521,7 +523,7 @@ func TestUnchangedGroupsAreNeitherWokenNorRead(t *testing.T) {
 				}
 				c.write("k", "good")
 				time.Sleep(3 * checkInterval)
-				if n := c.plants[3].freezes.Load() - freezes; n != 1 {
+				if n := c.faults[3].freezes.Load() - freezes; n != 1 {
 					t.Fatalf("%d states were read after the restarts and one write, want 1", n)
 				}
 			})

@@ -14,7 +14,7 @@ import (
 	"flotilla/server"
 )
 
-// The other nodes would answer a read of group 0 for it, but its own catalog stands still.
+// The other nodes would answer a read of group 0 for it, but its own catalog no longer advances.
 func TestANodeWhoseCatalogIsOutOfServiceStopsServing(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()

@@ -34,7 +34,7 @@ func TestDataDirectoryIsDurable(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, dir := range []string{top, filepath.Join(top, "deep"), filepath.Join(top, "deep", "node")} {
-		if !bytes.Contains(calls, []byte("<"+dir+">")) { // no more: "<unfinished ...>" follows where another thread came between
+		if !bytes.Contains(calls, []byte("<"+dir+">")) { // match no more than this, because "<unfinished ...>" follows if another thread interrupts
 			t.Errorf("%s was never synced", dir)
 		}
 	}

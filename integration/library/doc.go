@@ -3,5 +3,18 @@
 //
 // Most have the build tag integration. The long searches have flags for their size:
 //
-//	go test -tags integration ./integration/library -run TestRotIsRepaired -flips 200
+//	go test -tags integration ./integration/library -run TestCorruptionIsRepaired -flips 200
+//
+// # Files
+//
+// harness_test.go has the cluster that all tests use. Each other file is named after its subject:
+//
+//	starting and stopping   host, identity, datadir, certificate, upgrade, status, cutoff
+//	groups and requests     group, leader, handover, call, monotonic, cost, closegroup
+//	state machines          machine, porting, reopen, snapshots
+//	group 0 and the epoch   metadata, epoch, splitbrain, reverted
+//	members and placement   admin, churn, balance, load, zone, lastvoter
+//	keyspaces               keyspace, keyspacefile, etcdfiles, diskspace
+//	backup and import       backup, import, importrate
+//	damage and repair       corruption, filerepair, statetransfer, majority, crosscheck, crosscheck_edge
 package library

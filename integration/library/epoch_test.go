@@ -21,7 +21,7 @@ func eventually(t testing.TB, what string, ok func() bool) {
 		if ctx.Err() != nil {
 			t.Fatalf("still not: %s", what)
 		}
-		pause(ctx)
+		backOff(ctx)
 	}
 }
 
@@ -108,19 +108,18 @@ func TestEpochSurvivesKill(t *testing.T) {
 	}
 }
 
-// TestFenceAroundPartition: a node that missed a change of group 0's leader is behind: it hears of the new epoch from any
-// peer, refuses administration naming both numbers while it has not applied it, goes on with its data groups, and
-// heals by itself.
+// A node that missed a change of group 0's leader observes the new epoch from any peer. Until it has applied that epoch,
+// it refuses administration with an error that names both numbers. Its data groups keep working, and it heals by itself.
 func TestFenceAroundPartition(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
 		c.lead(2, 1, 3)
-		handTo(t, c, 1, 2)
-		handTo(t, c, 2, 3)
+		transferTo(t, c, 1, 2)
+		transferTo(t, c, 2, 3)
 		before := c.hosts[3].Epoch()
-		c.sim.Cut(c.addrs[1], c.addrs[3]) // the leader to be, and the node that misses it
+		c.sim.Cut(c.addrs[1], c.addrs[3]) // the next leader, and the node that misses it
 		c.lead(1, 2)
-		eventually(t, "node 3 has heard of the new epoch from node 2", func() bool {
+		eventually(t, "node 3 has observed the new epoch from node 2", func() bool {
 			return c.hosts[3].Stats().Epoch.Observed > before
 		})
 		err := c.hosts[3].Group(1).TransferLeader(t.Context(), 2)
@@ -143,8 +142,8 @@ func TestFenceAroundPartition(t *testing.T) {
 	})
 }
 
-// handTo makes node to the leader of a data group, as node 3 knows.
-func handTo(t *testing.T, c *testCluster, group flotilla.GroupID, to flotilla.NodeID) {
+// transferTo makes node to the leader of a data group, as node 3 knows.
+func transferTo(t *testing.T, c *testCluster, group flotilla.GroupID, to flotilla.NodeID) {
 	t.Helper()
 	eventually(t, "the data group is led by the wanted node", func() bool {
 		leads := func(at flotilla.NodeID) flotilla.NodeID { return c.hosts[at].Status().Groups[group].Leader }
@@ -162,8 +161,8 @@ func handTo(t *testing.T, c *testCluster, group flotilla.GroupID, to flotilla.No
 	})
 }
 
-// TestIsolatedNodeIsFenced: a node cut off from everybody across a change of leader comes back with frames of an old
-// epoch; they are refused or it has heard the new one first, and either way it serves again without help.
+// A node that was isolated during a change of leader comes back with frames of an old epoch. Either they are refused,
+// or it observes the new epoch first. In both cases it serves again without help.
 func TestIsolatedNodeIsFenced(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()

@@ -86,7 +86,7 @@ func TestProgramsOwnKeyspaceFiles(t *testing.T) {
 		h := c.open(1)
 		c.probes[1].ScrubPass(t.Context())
 		if damaged := h.Stats().Scrub.DamagedKeyspaces; damaged != 3 || files.cluster != h.View().Identity.ClusterID {
-			t.Errorf("%d damaged files are counted, and the store was told of cluster %v", damaged, files.cluster)
+			t.Errorf("%d damaged files are counted, and the store was given cluster %v", damaged, files.cluster)
 		}
 	})
 }

@@ -66,8 +66,8 @@ func TestSixthNodeFollowsGroupZero(t *testing.T) {
 	})
 }
 
-// TestMinorityRefusesReads: a node that has lost its majority refuses linearizable reads by type long before their deadline,
-// and says that it knows no leader of any group; stale reads go on.
+// TestMinorityRefusesReads: a node that has lost its majority refuses linearizable reads with a typed error long before
+// their deadline, and says that it knows no leader of any group; stale reads go on.
 func TestMinorityRefusesReads(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -96,13 +96,13 @@ func TestMinorityRefusesReads(t *testing.T) {
 	})
 }
 
-// held is a counter that applies nothing before it is let go.
-type held struct {
+// blockedCounter is a counter that applies nothing until it is released.
+type blockedCounter struct {
 	counter
 	gate chan struct{}
 }
 
-func (h *held) Apply(batch []flotilla.Command) ([][]byte, error) {
+func (h *blockedCounter) Apply(batch []flotilla.Command) ([][]byte, error) {
 	<-h.gate
 	return h.counter.Apply(batch)
 }
@@ -113,7 +113,7 @@ func TestReadsWhileANewReplicaCatchesUp(t *testing.T) {
 		gate := make(chan struct{})
 		c.change = func(cfg *flotilla.Config) {
 			if cfg.NodeID == 4 {
-				cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &held{gate: gate} }
+				cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &blockedCounter{gate: gate} }
 			}
 		}
 		c.openAll()
@@ -147,21 +147,21 @@ func TestReadsWhileANewReplicaCatchesUp(t *testing.T) {
 	})
 }
 
-// broken is a counter that fails on every command.
-type broken struct{ counter }
+// failingCounter is a counter that fails on every command.
+type failingCounter struct{ counter }
 
-func (*broken) Apply([]flotilla.Command) ([][]byte, error) { return nil, errors.New("broken") }
+func (*failingCounter) Apply([]flotilla.Command) ([][]byte, error) { return nil, errors.New("broken") }
 
 // TestReplicaOutOfService: a node whose own replica is out of service has the other members answer, as one that has no replica does.
 func TestReplicaOutOfService(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) {
 			if cfg.NodeID == 1 {
-				cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &broken{} }
+				cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &failingCounter{} }
 			}
 		}
 		c.openAll()
-		_, _ = propose(c.hosts[1], 1, "5") // what becomes of it depends on the leader
+		_, _ = propose(c.hosts[1], 1, "5") // the outcome depends on the leader
 		eventually(t, "the replica on node 1 is out of service", func() bool {
 			s, here := c.replica(1, 1)
 			return here && s.Err != nil
@@ -207,13 +207,13 @@ func TestTransferFromANodeWithoutAReplica(t *testing.T) {
 	})
 }
 
-// TestMetadataGroupTakesNoNonsense: what the catalog cannot read never enters the log of group 0, where it would take
-// the metadata group out of service on every node.
-func TestMetadataGroupTakesNoNonsense(t *testing.T) {
-	simulated(t, 3, testMetadataGroupTakesNoNonsense)
+// A command that the catalog cannot decode never enters the log of group 0, where it would take the metadata group out
+// of service on every node.
+func TestMetadataGroupRefusesMalformedCommands(t *testing.T) {
+	simulated(t, 3, testMetadataGroupRefusesMalformedCommands)
 }
 
-func testMetadataGroupTakesNoNonsense(t *testing.T, c *testCluster) {
+func testMetadataGroupRefusesMalformedCommands(t *testing.T, c *testCluster) {
 	c.openAll()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()

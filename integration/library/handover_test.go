@@ -55,7 +55,7 @@ func TestHandOversFailNoProposal(t *testing.T) {
 			}
 		}
 		for balancing.Err() == nil && slices.ContainsFunc(moving, astray) {
-			pause(balancing)
+			backOff(balancing)
 		}
 		if balancing.Err() != nil {
 			t.Error("the leaders have not moved back")
@@ -77,7 +77,7 @@ func TestTransferWaitsOutTheHandOverThatItCaused(t *testing.T) {
 		c.change = func(cfg *flotilla.Config) { cfg.Groups = groups }
 		c.openAll()
 		for to := flotilla.NodeID(1); to <= 3; to++ {
-			pauseFor(t, 3*time.Second)
+			sleepFor(t, 3*time.Second)
 			for id := flotilla.GroupID(1); id <= groups; id++ {
 				check(t, c.hosts[1].Group(id).TransferLeader(t.Context(), to))
 			}

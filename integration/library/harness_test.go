@@ -173,13 +173,13 @@ func (c *testCluster) openAll() {
 	for id := range c.addrs {
 		c.await(id)
 	}
-	// Ready speaks of group 0 alone, and a split vote may delay a data group. Some tests break groups on purpose, so the wait may run out.
+	// Ready covers group 0 alone, and a split vote may delay a data group. Some tests break groups on purpose, so the wait may run out.
 	ctx, cancel := context.WithTimeout(c.t.Context(), 5*time.Second)
 	defer cancel()
 	electing := func(g flotilla.GroupStatus) bool { return g.Err == nil && g.Leader == 0 }
 	for _, h := range c.hosts {
 		for ctx.Err() == nil && slices.ContainsFunc(h.Replicas(), electing) {
-			pause(ctx)
+			backOff(ctx)
 		}
 	}
 }
@@ -222,8 +222,8 @@ func add(t testing.TB, h *flotilla.Host, group flotilla.GroupID, n uint64) uint6
 	return binary.BigEndian.Uint64(r.Value)
 }
 
-// propose has a command applied; whatever refuses it for certain is asked again, as elections and epochs come and go. The
-// error is CodeUnknownOutcome, or the last refusal.
+// propose has a command applied. It retries after each definite refusal, since elections and epoch changes are transient.
+// The error is CodeUnknownOutcome, or the last refusal.
 func propose(h *flotilla.Host, group flotilla.GroupID, command string) (flotilla.Result, error) {
 	ctx, cancel := context.WithTimeout(context.Background(), 20*time.Second)
 	defer cancel()
@@ -232,12 +232,12 @@ func propose(h *flotilla.Host, group flotilla.GroupID, command string) (flotilla
 		if err == nil || flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome || ctx.Err() != nil {
 			return r, err
 		}
-		pause(ctx)
+		backOff(ctx)
 	}
 }
 
-// pause lets a little time pass between tries.
-func pause(ctx context.Context) {
+// backOff sleeps briefly between tries.
+func backOff(ctx context.Context) {
 	timer := time.NewTimer(5 * time.Millisecond)
 	defer timer.Stop()
 	select {
@@ -259,7 +259,7 @@ func sum(t testing.TB, h *flotilla.Host, group flotilla.GroupID) uint64 {
 		if ctx.Err() != nil {
 			t.Fatalf("read group %d: %v", group, err)
 		}
-		pause(ctx)
+		backOff(ctx)
 	}
 }
 

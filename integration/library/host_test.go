@@ -13,7 +13,7 @@ import (
 	"flotilla/internal/testutil/leak"
 )
 
-// TestSingleNode: born by bootstrap, written, closed, opened again.
+// A single node is bootstrapped, written to, closed and opened again.
 func TestSingleNode(t *testing.T) {
 	c := newCluster(t, 1)
 	c.openAll()
@@ -47,7 +47,7 @@ func TestProposeAnywhere(t *testing.T) {
 	}
 }
 
-// rounds is the size of TestReopen; a promise is shown with 200, a quick gate needs fewer.
+// rounds is the size of TestReopen; the promise is demonstrated with 200, and a quick run needs fewer.
 var rounds = flag.Int("rounds", 40, "how often TestReopen opens and closes a node")
 
 // TestReopen opens and closes a node on the same directory many times in one process, by Close and by Kill in turn: each
@@ -145,7 +145,7 @@ func testReadyMeansApplied(t *testing.T, c *testCluster) {
 	}
 }
 
-// TestTwoClustersInOneProcess: epochs, identities and data of two clusters never touch.
+// TestTwoClustersInOneProcess: epochs, identities and data of two clusters stay separate.
 func TestTwoClustersInOneProcess(t *testing.T) { simulated(t, 1, testTwoClustersInOneProcess) }
 
 func testTwoClustersInOneProcess(t *testing.T, a *testCluster) {
@@ -166,24 +166,24 @@ func testTwoClustersInOneProcess(t *testing.T, a *testCluster) {
 	}
 }
 
-// TestSwappedAddresses: a node told the addresses of another cluster's nodes is refused at the handshake, and harms
-// nobody.
+// TestSwappedAddresses: a node that is given the addresses of another cluster's nodes is refused at the handshake, and
+// harms nobody.
 func TestSwappedAddresses(t *testing.T) { simulated(t, 3, testSwappedAddresses) }
 
 func testSwappedAddresses(t *testing.T, a *testCluster) {
 	b := a.another(3)
 	a.openAll()
 	b.addrs = map[flotilla.NodeID]string{1: a.addrs[1], 2: a.addrs[2], 3: b.addrs[3]}
-	stranger := b.open(3)
+	foreign := b.open(3)
 	select {
-	case <-stranger.Ready():
+	case <-foreign.Ready():
 		t.Fatal("a node of another cluster became ready")
 	case <-time.After(600 * time.Millisecond):
 	}
 	epoch := a.hosts[1].Epoch()
 	add(t, a.hosts[2], 1, 1)
 	if now := a.hosts[1].Epoch(); now != epoch {
-		t.Fatalf("epoch went from %d to %d because of a stranger", epoch, now)
+		t.Fatalf("epoch went from %d to %d because of a node of another cluster", epoch, now)
 	}
 }
 

@@ -29,13 +29,13 @@ func TestRestartContradictions(t *testing.T) {
 	c := newCluster(t, 3)
 	c.open(1)
 	c.close(1)
-	born := c.config(1)
+	first := c.config(1)
 	for name, tc := range map[string]struct {
 		change  func(*flotilla.Config)
 		setting string // "" for no contradiction
 	}{
 		"same flags":         {func(*flotilla.Config) {}, ""},
-		"no flags":           {func(cfg *flotilla.Config) { *cfg = silent(*cfg) }, ""},
+		"no flags":           {func(cfg *flotilla.Config) { *cfg = withoutFlags(*cfg) }, ""},
 		"node-id":            {func(cfg *flotilla.Config) { cfg.NodeID = 2 }, "node-id"},
 		"cluster":            {func(cfg *flotilla.Config) { cfg.Cluster = "other" }, "cluster"},
 		"groups":             {func(cfg *flotilla.Config) { cfg.Groups = 3 }, "groups"},
@@ -46,7 +46,7 @@ func TestRestartContradictions(t *testing.T) {
 		"address in cluster": {func(cfg *flotilla.Config) { cfg.InitialCluster = moved(c.addrs) }, "initial-cluster"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			cfg := born
+			cfg := first
 			tc.change(&cfg)
 			h, err := flotilla.Open(t.Context(), cfg)
 			if err == nil {
@@ -70,8 +70,8 @@ func TestRestartContradictions(t *testing.T) {
 	}
 }
 
-// silent is the Config of a restart without flags.
-func silent(cfg flotilla.Config) flotilla.Config {
+// withoutFlags is the Config of a restart without flags.
+func withoutFlags(cfg flotilla.Config) flotilla.Config {
 	return flotilla.Config{Dir: cfg.Dir, Listen: cfg.Listen, Conn: cfg.Conn, TLS: cfg.TLS, NewMachine: cfg.NewMachine}
 }
 
@@ -91,8 +91,8 @@ func moved(addrs map[flotilla.NodeID]string) map[flotilla.NodeID]string {
 	return out
 }
 
-// TestWrongFirstList: as long as a node has voted for nobody and logged nothing, a wrong list costs its directory only, and
-// the error says so; afterwards it must not.
+// As long as a node has neither voted nor logged anything, a wrong initial cluster costs only its directory, and the error
+// says so. Afterwards the error must not say so.
 func TestWrongFirstList(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -123,10 +123,10 @@ func TestDialledElsewhere(t *testing.T) {
 	c := newCluster(t, 1)
 	log := &strings.Builder{}
 	c.change = func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(log, nil)) }
-	const told = "others dial this node where it does not listen"
+	const reported = "others dial this node where it does not listen"
 	c.openAll()
 	c.close(1)
-	if strings.Contains(log.String(), told) {
+	if strings.Contains(log.String(), reported) {
 		t.Errorf("it listens where it was registered:\n%s", log)
 	}
 	c.change = func(cfg *flotilla.Config) {
@@ -134,14 +134,14 @@ func TestDialledElsewhere(t *testing.T) {
 	}
 	c.openAll()
 	c.close(1)
-	if !strings.Contains(log.String(), told) || !strings.Contains(log.String(), "registered="+c.addrs[1]) {
+	if !strings.Contains(log.String(), reported) || !strings.Contains(log.String(), "registered="+c.addrs[1]) {
 		t.Errorf("it listens elsewhere and does not say so:\n%s", log)
 	}
 }
 
-// TestRestartAfterNewAuthority: a changed certificate authority changes the derived cluster id, and the list given at birth must still
-// be accepted on a restart.
-func TestRestartAfterNewAuthority(t *testing.T) {
+// TestRestartAfterNewCA: a changed CA changes the derived cluster id, and the list given at the first start must still be
+// accepted on a restart.
+func TestRestartAfterNewCA(t *testing.T) {
 	c := newCluster(t, 1)
 	c.open(1)
 	c.close(1)
@@ -152,24 +152,24 @@ func TestRestartAfterNewAuthority(t *testing.T) {
 	c.await(1)
 }
 
-// TestFirstStartNeeds: what a first start cannot do without.
+// A first start is refused if a required setting is missing.
 func TestFirstStartNeeds(t *testing.T) {
 	c := newCluster(t, 1)
 	for name, tc := range map[string]struct {
 		change func(*flotilla.Config)
 		want   string
 	}{
-		"a birth":        {func(cfg *flotilla.Config) { cfg.InitialCluster = nil }, flotilla.ErrNotBorn.Error()},
-		"an id":          {func(cfg *flotilla.Config) { cfg.NodeID = 0 }, "no node id"},
-		"one birth":      {func(cfg *flotilla.Config) { cfg.Bootstrap = true }, "not both"},
-		"to be listed":   {func(cfg *flotilla.Config) { cfg.InitialCluster = map[flotilla.NodeID]string{2: "a:1"} }, "not in the initial cluster"},
-		"one address":    {func(cfg *flotilla.Config) { cfg.Advertise = "127.0.0.1:1" }, "it advertises"},
-		"own address":    {func(cfg *flotilla.Config) { cfg.InitialCluster = map[flotilla.NodeID]string{1: "a:1", 2: "a:1"} }, "share the address"},
-		"machines":       {func(cfg *flotilla.Config) { cfg.NewMachine = nil }, "no state machines"},
-		"its own name":   {func(cfg *flotilla.Config) { cfg.TLS = c.source(2) }, "the certificate names"},
-		"certificates":   {func(cfg *flotilla.Config) { cfg.TLS = nil }, "ca.crt"},
-		"sane elections": {func(cfg *flotilla.Config) { cfg.ElectionTimeout = cfg.Heartbeat }, "election timeout"},
-		"few groups":     {func(cfg *flotilla.Config) { cfg.Groups = 20_000 }, "20000 groups"},
+		"a cluster":        {func(cfg *flotilla.Config) { cfg.InitialCluster = nil }, flotilla.ErrNotBorn.Error()},
+		"an id":            {func(cfg *flotilla.Config) { cfg.NodeID = 0 }, "no node id"},
+		"one way to start": {func(cfg *flotilla.Config) { cfg.Bootstrap = true }, "not both"},
+		"to be listed":     {func(cfg *flotilla.Config) { cfg.InitialCluster = map[flotilla.NodeID]string{2: "a:1"} }, "not in the initial cluster"},
+		"one address":      {func(cfg *flotilla.Config) { cfg.Advertise = "127.0.0.1:1" }, "it advertises"},
+		"own address":      {func(cfg *flotilla.Config) { cfg.InitialCluster = map[flotilla.NodeID]string{1: "a:1", 2: "a:1"} }, "share the address"},
+		"machines":         {func(cfg *flotilla.Config) { cfg.NewMachine = nil }, "no state machines"},
+		"its own name":     {func(cfg *flotilla.Config) { cfg.TLS = c.source(2) }, "the certificate names"},
+		"certificates":     {func(cfg *flotilla.Config) { cfg.TLS = nil }, "ca.crt"},
+		"sane elections":   {func(cfg *flotilla.Config) { cfg.ElectionTimeout = cfg.Heartbeat }, "election timeout"},
+		"few groups":       {func(cfg *flotilla.Config) { cfg.Groups = 20_000 }, "20000 groups"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			cfg := c.config(1)
@@ -224,7 +224,7 @@ func TestLostFiles(t *testing.T) {
 
 // TestWipedNodeComesBack: a node that lost its disk and is started again with the same list does not vote under its old
 // identity, as the cluster knows its generation. It ends by itself, and with the next start, from the same list, it joins:
-// learner first, voter again in all its groups soon, without a hand.
+// learner first, voter again in all its groups soon, without an operator.
 func TestWipedNodeComesBack(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -258,7 +258,7 @@ func TestWipedNodeComesBack(t *testing.T) {
 	})
 }
 
-// A superseded node whose catalog cannot be written when it joins anew tries again at its next start.
+// A superseded node whose catalog cannot be written when it rejoins tries again at its next start.
 func TestRejoinAfterFullDisk(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -311,7 +311,7 @@ func (c *testCluster) reopenSuperseded(id flotilla.NodeID) {
 	case <-h.Ready():
 		c.t.Fatalf("node %d became ready under its old identity", id)
 	case <-time.After(20 * time.Second):
-		c.t.Fatalf("node %d was not told that it is refused", id)
+		c.t.Fatalf("node %d did not learn that it is refused", id)
 	}
 	if !errors.Is(h.Err(), flotilla.ErrSuperseded) {
 		c.t.Fatalf("failed with %v, want ErrSuperseded", h.Err())
@@ -345,8 +345,8 @@ func (c *countdown) Err() error {
 	return nil
 }
 
-// TestOpenUndoesEachStep: whichever step Open fails at, it leaves neither a lock nor a goroutine nor half a birth: the
-// next Open works at once.
+// TestOpenUndoesEachStep: whichever step Open fails at, it leaves neither a lock nor a goroutine nor a half-initialized
+// directory: the next Open works at once.
 func TestOpenUndoesEachStep(t *testing.T) {
 	c := newCluster(t, 1)
 	before := leak.Running()

@@ -103,11 +103,11 @@ func ask(t *testing.T, h *flotilla.Host, id flotilla.GroupID) string {
 		if ctx.Err() != nil {
 			t.Fatal(err)
 		}
-		pause(ctx)
+		backOff(ctx)
 	}
 }
 
-// checkImported says what stands against group id having answer's state on all nodes, and taking more.
+// checkImported returns an error unless group id has the state of answer on all nodes, and takes further writes.
 func checkImported(t *testing.T, c *testCluster, id flotilla.GroupID, answer string) {
 	t.Helper()
 	for n, h := range c.hosts {
@@ -126,8 +126,8 @@ func checkImported(t *testing.T, c *testCluster, id flotilla.GroupID, answer str
 	}
 }
 
-// TestImportGroup: what was exported is a group of its own, in this cluster and in another one, with the answers it had, while other groups
-// are written; the one that it was exported of stays what it is. Two at once do not mix.
+// An export becomes a group of its own, in the same cluster and in another one, and gives the same answers, while other groups take writes.
+// The exported group is unchanged. Two concurrent imports do not mix.
 func TestImportGroup(t *testing.T) { simulated(t, 3, testImportGroup) }
 
 func testImportGroup(t *testing.T, c *testCluster) {
@@ -195,8 +195,8 @@ func files(t *testing.T, c *testCluster, node flotilla.NodeID) (names []string) 
 	return names
 }
 
-// tidy waits until node has no import under way, nothing of a group that there is not, and as many live groups as before.
-func tidy(t *testing.T, c *testCluster, node flotilla.NodeID, live []flotilla.GroupID) {
+// awaitCleanUp waits until node has no import under way, no files of a group that does not exist, and as many live groups as before.
+func awaitCleanUp(t *testing.T, c *testCluster, node flotilla.NodeID, live []flotilla.GroupID) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Second)
 	defer cancel()
@@ -215,11 +215,11 @@ func tidy(t *testing.T, c *testCluster, node flotilla.NodeID, live []flotilla.Gr
 		if ctx.Err() != nil {
 			t.Fatalf("imports %+v, files %v, groups %v instead of %v, %d replicas", h.View().Imports, stray, h.Groups(), live, replicas)
 		}
-		pause(ctx)
+		backOff(ctx)
 	}
 }
 
-// TestImportRefused: what cannot be imported leaves nothing, and says why; what is no export at all does not even take an id.
+// A refused import leaves nothing behind, and its error says why. Input that is no export does not even use up an id.
 func TestImportRefused(t *testing.T) {
 	c := newCluster(t, 1)
 	c.change = withNotes
@@ -254,7 +254,7 @@ func TestImportRefused(t *testing.T) {
 		if id != 0 || err == nil || flotilla.CodeOf(err) != try.code || try.is != nil && !errors.Is(err, try.is) {
 			t.Errorf("%s: group %d, %v", what, id, err)
 		}
-		tidy(t, c, 1, live)
+		awaitCleanUp(t, c, 1, live)
 	}
 	if now := len(h.View().Groups); now != before {
 		t.Errorf("%d groups instead of %d", now, before)
@@ -271,7 +271,7 @@ func TestImportRefused(t *testing.T) {
 		if id != 0 || flotilla.CodeOf(err) != flotilla.CodeBadRequest || !strings.Contains(err.Error(), try.says) {
 			t.Errorf("%s: group %d, %v", what, id, err)
 		}
-		tidy(t, c, 1, live)
+		awaitCleanUp(t, c, 1, live)
 	}
 	id, err := h.Admin().ImportGroup(t.Context(), "notes", bytes.NewReader(good))
 	check(t, err)
@@ -297,7 +297,7 @@ func cutOffAt(t *testing.T, step string) {
 	defer parked.Wait()
 	defer close(never)
 	here := func(at string) {
-		if armed == at { // the process that is here ends: nothing of it goes on
+		if armed == at { // the process ends here, so this goroutine must not continue
 			armed = ""
 			close(reached)
 			<-never
@@ -350,7 +350,7 @@ func cutOffAt(t *testing.T, step string) {
 	if _, known := made.Load(live[len(live)-1] + 1); step == "restored" && !known {
 		t.Error("its replica has a machine of another kind: group 0 may have made it a group")
 	}
-	tidy(t, c, 1, live)
+	awaitCleanUp(t, c, 1, live)
 	if step == "announced" {
 		checkImported(t, c, live[len(live)-1], answer)
 	}
@@ -363,8 +363,8 @@ type readerFunc func([]byte) (int, error)
 
 func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
-// TestImportGivenUp: an import that is cancelled, or whose group an operator deletes meanwhile, leaves nothing either.
-func TestImportGivenUp(t *testing.T) {
+// TestCancelledImportLeavesNothing: an import that is cancelled, or whose group an operator deletes meanwhile, leaves nothing either.
+func TestCancelledImportLeavesNothing(t *testing.T) {
 	c := newCluster(t, 1)
 	var meanwhile func(flotilla.GroupID)
 	var before func()
@@ -391,17 +391,17 @@ func TestImportGivenUp(t *testing.T) {
 	if id, err := h.Admin().ImportGroup(t.Context(), "notes", bytes.NewReader(export)); id != 0 || err == nil {
 		t.Errorf("deleted: group %d, %v", id, err)
 	}
-	tidy(t, c, 1, live)
+	awaitCleanUp(t, c, 1, live)
 	ctx, leave := context.WithCancel(t.Context())
 	meanwhile = func(flotilla.GroupID) { leave() }
 	if id, err := h.Admin().ImportGroup(ctx, "notes", bytes.NewReader(export)); id != 0 || err == nil {
 		t.Errorf("left: group %d, %v", id, err)
 	}
-	tidy(t, c, 1, live)
+	awaitCleanUp(t, c, 1, live)
 	ctx, leave = context.WithCancel(t.Context())
-	meanwhile, before = nil, leave // the log is laid after the caller has left
+	meanwhile, before = nil, leave // the log is created after the caller has left
 	if id, err := h.Admin().ImportGroup(ctx, "notes", bytes.NewReader(export)); id != 0 || err == nil {
 		t.Errorf("left before the log was there: group %d, %v", id, err)
 	}
-	tidy(t, c, 1, live)
+	awaitCleanUp(t, c, 1, live)
 }

@@ -32,13 +32,13 @@ func withKeyspaces(cfg *flotilla.Config) {
 	}}
 }
 
-// fleet runs f on n nodes with keyspaces, when the leaders have come to rest.
+// fleet runs f on n nodes with keyspaces, when the leaders are stable.
 func fleet(t *testing.T, n int, f func(t *testing.T, c *testCluster)) {
 	t.Helper()
 	simulated(t, n, func(t *testing.T, c *testCluster) {
 		c.change = withKeyspaces
 		c.openAll()
-		pauseFor(t, time.Second)
+		sleepFor(t, time.Second)
 		f(t, c)
 	})
 }
@@ -117,13 +117,13 @@ func TestKeyspaceServesAtOnce(t *testing.T) {
 			cfg.Heartbeat, cfg.ElectionTimeout = 500*time.Millisecond, 2*time.Second
 			kind := cfg.Kinds[catalog.KeyspaceKind]
 			kind.New = func(flotilla.GroupID) flotilla.StateMachine {
-				pauseFor(t, time.Duration(cfg.NodeID-1)*10*time.Millisecond)
+				sleepFor(t, time.Duration(cfg.NodeID-1)*10*time.Millisecond)
 				return &notes{}
 			}
 			cfg.Kinds[catalog.KeyspaceKind] = kind
 		}
 		c.openAll()
-		pauseFor(t, time.Second)
+		sleepFor(t, time.Second)
 		for i := range 16 {
 			began, node := time.Now(), flotilla.NodeID(1+i/4)
 			id := createKeyspace(t, c.hosts[node], fmt.Sprint("k", i))
@@ -180,7 +180,7 @@ func TestKeyspacesWaitForEveryNode(t *testing.T) {
 		old = 4
 		c.open(3)
 		c.await(3)
-		pauseFor(t, 2*time.Second)
+		sleepFor(t, 2*time.Second)
 		createKeyspace(t, c.hosts[2], "a")
 
 		c.addrs[4] = "127.0.10.4:7400"
@@ -390,7 +390,7 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 			}
 		}
 		c.openAll()
-		pauseFor(t, time.Second)
+		sleepFor(t, time.Second)
 		time.AfterFunc(time.Second, func() { wantErr(t, c.hosts[1].Admin().DeleteKeyspace(t.Context(), "gone"), nil) })
 		_, err := c.hosts[1].Admin().ImportKeyspaceState(t.Context(), "gone", strings.NewReader("old"))
 		wantErr(t, err, &flotilla.Error{Code: flotilla.CodeConflict})
@@ -410,7 +410,7 @@ func TestImportedKeyspaceAwaitsItsVoters(t *testing.T) {
 		wantErr(t, write(), &flotilla.Error{Code: flotilla.CodeNotApplied})
 		c.hosts[1].Kill()
 		c.open(1)
-		pauseFor(t, 3*time.Second)
+		sleepFor(t, 3*time.Second)
 		wantErr(t, write(), &flotilla.Error{Code: flotilla.CodeNotApplied})
 
 		c.close(2)
@@ -432,7 +432,7 @@ func TestKeyspacesAfterARestartWithoutOneNode(t *testing.T) {
 		c.open(2)
 		c.await(1)
 		c.await(2)
-		pauseFor(t, time.Second)
+		sleepFor(t, time.Second)
 		if got := h.EtcdAddr(3); got != "http://127.0.0.3:2379" {
 			t.Errorf("node 3 serves etcd at %q", got)
 		}

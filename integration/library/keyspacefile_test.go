@@ -41,19 +41,19 @@ func etcdRequest(op mvccwire.Op, first, second string) []byte {
 }
 
 func TestKeyspaceFileIsRebuilt(t *testing.T) {
-	for name, harm := range map[string]func([]byte) []byte{
-		"lost":   func([]byte) []byte { return nil },
-		"zeroed": func(b []byte) []byte { return make([]byte, len(b)) },
-		"cut":    func(b []byte) []byte { return b[:len(b)/8] },
-		"rotten": func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("value 7 "), []byte("value 8 ")) },
+	for name, corrupt := range map[string]func([]byte) []byte{
+		"lost":    func([]byte) []byte { return nil },
+		"zeroed":  func(b []byte) []byte { return make([]byte, len(b)) },
+		"cut":     func(b []byte) []byte { return b[:len(b)/8] },
+		"corrupt": func(b []byte) []byte { return bytes.ReplaceAll(b, []byte("value 7 "), []byte("value 8 ")) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			simulated(t, 3, func(t *testing.T, c *testCluster) { testKeyspaceFileIsRebuilt(t, c, harm) })
+			simulated(t, 3, func(t *testing.T, c *testCluster) { testKeyspaceFileIsRebuilt(t, c, corrupt) })
 		})
 	}
 }
 
-func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, harm func([]byte) []byte) {
+func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, corrupt func([]byte) []byte) {
 	c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
 	defer c.openWithStore(1)()
 	defer c.openWithStore(2)()
@@ -80,7 +80,7 @@ func testKeyspaceFileIsRebuilt(t *testing.T, c *testCluster, harm func([]byte) [
 		b, err := os.ReadFile(file)
 		check(t, err)
 		check(t, os.Remove(file))
-		if b = harm(b); b != nil {
+		if b = corrupt(b); b != nil {
 			check(t, os.WriteFile(file, b, 0o600))
 		}
 	}
@@ -133,7 +133,7 @@ func TestSoleFileServesWithoutSnapshots(t *testing.T) {
 	})
 }
 
-func TestFileOutlastsItsReplicaUntilTheNextIsWhole(t *testing.T) {
+func TestFileOutlastsItsReplicaUntilTheNextIsComplete(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		for id := flotilla.NodeID(1); id <= 3; id++ {
 			defer c.openWithStore(id)()

@@ -14,22 +14,22 @@ import (
 	"flotilla/raft/wire"
 )
 
-// rot changes a value in a file, so that only a read of that place finds the damage.
-func rot(t *testing.T, file string) {
+// corruptValue changes a value in a file, so that only a read of that place finds the damage.
+func corruptValue(t *testing.T, file string) {
 	t.Helper()
 	b, err := os.ReadFile(file)
 	check(t, err)
 	check(t, os.WriteFile(file, bytes.ReplaceAll(b, []byte("value 7 "), []byte("value 8 ")), 0o600))
 }
 
-// Every replica has a copy already, and each of those is rotten. The one that stays must not rely on its own.
+// Every replica has a copy already, and each of those is corrupt. The one that stays must not rely on its own.
 func TestLastVoterReadsTheCopyThatItHas(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
 		for id, h := range k.hosts {
 			_, err := h.Group(k.id).Snapshot(t.Context())
 			check(t, err)
-			rot(t, k.copies(id)[0])
+			corruptValue(t, k.copies(id)[0])
 		}
 		check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
 		var last flotilla.NodeID
@@ -55,7 +55,7 @@ func TestCheckOfACopyOutlastsItsCaller(t *testing.T) {
 		k.start(1)
 		k.awaitAllKeys(1)
 		calls := 0
-		eventually(t, "a call finds the copy sound", func() bool {
+		eventually(t, "a call finds the copy intact", func() bool {
 			calls++
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Millisecond)
 			defer cancel()

@@ -34,7 +34,7 @@ func TestBusyGroupsSpreadOut(t *testing.T) {
 			cfg.Groups, cfg.Heartbeat, cfg.ElectionTimeout = 9, 500*time.Millisecond, 2*time.Second
 		}
 		c.openAll()
-		pauseFor(t, 10*time.Second)
+		sleepFor(t, 10*time.Second)
 		h, first := c.hosts[1], preferred(c.hosts[1])
 		reading, stop := context.WithCancel(t.Context())
 		var readers sync.WaitGroup
@@ -42,7 +42,7 @@ func TestBusyGroupsSpreadOut(t *testing.T) {
 		defer stop()
 		for id, leader := range first {
 			readers.Go(func() {
-				for ; reading.Err() == nil; pauseFor(t, time.Second) {
+				for ; reading.Err() == nil; sleepFor(t, time.Second) {
 					var err error
 					if leader == 1 { // its size makes this command count as 21
 						_, err = h.Group(id).ProposeWait(t.Context(), bytes.Repeat([]byte("0"), 160<<10))
@@ -57,7 +57,7 @@ func TestBusyGroupsSpreadOut(t *testing.T) {
 				}
 			})
 		}
-		pauseFor(t, 5*steward.WeighEvery)
+		sleepFor(t, 5*steward.WeighEvery)
 		even, busy := preferred(h), []flotilla.NodeID{}
 		for id, leader := range even {
 			if r, _ := h.Replica(id); first[id] == 1 {
@@ -72,7 +72,7 @@ func TestBusyGroupsSpreadOut(t *testing.T) {
 
 		meta, _ := h.Replica(0)
 		check(t, h.Admin().TransferLeader(t.Context(), 0, meta.Leader%3+1))
-		if pauseFor(t, steward.WeighEvery); !maps.Equal(preferred(h), even) {
+		if sleepFor(t, steward.WeighEvery); !maps.Equal(preferred(h), even) {
 			t.Errorf("the next leader of group 0 has turned %v into %v", even, preferred(h))
 		}
 	})

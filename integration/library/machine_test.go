@@ -176,25 +176,25 @@ func TestNewGroupFromEveryNode(t *testing.T) {
 	})
 }
 
-// kept is a counter that outlives its node, as one on a disk does.
-type kept struct {
+// persistentCounter is a counter that outlives its node, as one on a disk does.
+type persistentCounter struct {
 	counter
 	applied  flotilla.Index
 	restored int
 }
 
-var _ flotilla.Durable = (*kept)(nil)
+var _ flotilla.Durable = (*persistentCounter)(nil)
 
-func (k *kept) Apply(batch []flotilla.Command) ([][]byte, error) {
+func (k *persistentCounter) Apply(batch []flotilla.Command) ([][]byte, error) {
 	k.applied = batch[len(batch)-1].Index
 	return k.counter.Apply(batch)
 }
 
-func (k *kept) Applied() flotilla.Index { return k.applied }
+func (k *persistentCounter) Applied() flotilla.Index { return k.applied }
 
-func (k *kept) Freeze() (flotilla.Frozen, error) { return frozenSum(k.sum), nil }
+func (k *persistentCounter) Freeze() (flotilla.Frozen, error) { return frozenSum(k.sum), nil }
 
-func (k *kept) Restore(at flotilla.Index, state io.Reader) error {
+func (k *persistentCounter) Restore(at flotilla.Index, state io.Reader) error {
 	raw, err := io.ReadAll(state)
 	if err != nil {
 		return err
@@ -213,11 +213,11 @@ func (f frozenSum) WriteTo(w io.Writer) (int64, error) {
 
 func (f frozenSum) Close() error { return nil }
 
-// TestDurableGoesOnWhereItIs: a machine that keeps its state is told at a start what it lacks, and no more; one that has lost the end of its
-// state gets that again; one that has lost all of it gets a snapshot.
-func TestDurableGoesOnWhereItIs(t *testing.T) {
+// TestDurableResumesAtItsAppliedIndex: a machine that keeps its state gets at a start the commands that it lacks, and no more; one that has lost the
+// end of its state gets that again; one that has lost all of it gets a snapshot.
+func TestDurableResumesAtItsAppliedIndex(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
-		machines := map[flotilla.GroupID]*kept{1: {}, 2: {}}
+		machines := map[flotilla.GroupID]*persistentCounter{1: {}, 2: {}}
 		c.change = func(cfg *flotilla.Config) {
 			cfg.SnapshotThreshold = 4 << 10
 			cfg.NewMachine = func(g flotilla.GroupID) flotilla.StateMachine { return machines[g] }
@@ -252,11 +252,11 @@ func TestDurableGoesOnWhereItIs(t *testing.T) {
 			}
 		}
 		c.close(1)
-		machines[1] = &kept{}
+		machines[1] = &persistentCounter{}
 		c.open(1)
 		c.await(1)
 		if got := add(t, c.hosts[1], 1, 1); got != want+1 {
-			t.Errorf("made anew the machine's sum is %d, want %d", got, want+1)
+			t.Errorf("after the rebuild the machine's sum is %d, want %d", got, want+1)
 		}
 		if machines[1].restored != 1 || early.restored != 0 {
 			t.Errorf("restored %d times, and %d times one that only lacked the end", machines[1].restored, early.restored)
@@ -264,8 +264,8 @@ func TestDurableGoesOnWhereItIs(t *testing.T) {
 	})
 }
 
-func (k *kept) Close() error {
-	*k = kept{}
+func (k *persistentCounter) Close() error {
+	*k = persistentCounter{}
 	return nil
 }
 
@@ -322,12 +322,12 @@ func (c *testCluster) restart(change func(*flotilla.Config)) {
 }
 
 // awaitQuarantine waits until the replicas of a group are out of service on so many nodes that it has no majority: a
-// node that was not told any more that the command is committed has not applied it.
+// node that never learned that the command is committed has not applied it.
 func (c *testCluster) awaitQuarantine(group flotilla.GroupID) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), time.Minute)
 	defer cancel()
-	for out := 0; 2*out <= len(c.hosts); pause(ctx) {
+	for out := 0; 2*out <= len(c.hosts); backOff(ctx) {
 		out = 0
 		for _, h := range c.hosts {
 			if h.Status().Groups[group].Err != nil {

@@ -14,7 +14,7 @@ import (
 )
 
 // Group 0 knows only of the damage that was reported, so it accepts the first of two reports although the group has no majority
-// left. That replica must stay, and must count again if its damage turns out to have passed.
+// left. That replica must stay, and must count again if its damage turns out to have been transient.
 func TestTwoDamagedReplicasAreBothKept(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -48,7 +48,7 @@ func TestTwoDamagedReplicasAreBothKept(t *testing.T) {
 
 		c.close(3 - lost[0])
 		c.open(3 - lost[0])
-		c.mended(lost[0], 3, map[flotilla.GroupID]uint64{1: 5})
+		c.awaitRepaired(lost[0], 3, map[flotilla.GroupID]uint64{1: 5})
 	})
 }
 

@@ -16,9 +16,9 @@ import (
 	"flotilla/internal/testutil/probe"
 )
 
-// TestMetadataByAnotherWay: a node that gets group 0's state as a whole does all that it does when it applies what led there: the
-// fence rises and stays up, peers are dialled, listeners are told, and its own removal ends it.
-func TestMetadataByAnotherWay(t *testing.T) {
+// A node that gets group 0's state from a snapshot does all that it would do after applying the commands: the fence rises and
+// stays up, peers are dialled, listeners are notified, and its own removal ends it.
+func TestMetadataRestoredFromASnapshot(t *testing.T) {
 	simulated(t, 2, func(t *testing.T, c *testCluster) {
 		c.openAll()
 		h := c.hosts[1]
@@ -26,13 +26,13 @@ func TestMetadataByAnotherWay(t *testing.T) {
 			t.Fatalf("snapshot of group 0 at %d, applied %d: %v", s.Index, h.View().Applied, err)
 		}
 		c.close(2) // nothing is applied any more
-		told := make(chan flotilla.Epoch, 100)
+		notified := make(chan flotilla.Epoch, 100)
 		go func() {
 			for v := range h.Topology(t.Context()) {
-				told <- v.Epoch
+				notified <- v.Epoch
 			}
 		}()
-		<-told
+		<-notified
 		before := *h.View()
 		next := before
 		next.Epoch, next.EpochTerm, next.Topology.Version = before.Epoch+7, before.EpochTerm+7, before.Topology.Version+1
@@ -41,12 +41,12 @@ func TestMetadataByAnotherWay(t *testing.T) {
 			t.Errorf("epoch %d, applied %d", h.Epoch(), h.View().Applied)
 		}
 		select {
-		case e := <-told:
+		case e := <-notified:
 			if e != next.Epoch {
-				t.Errorf("told of epoch %d", e)
+				t.Errorf("notified of epoch %d", e)
 			}
 		case <-time.After(time.Second):
-			t.Error("nobody was told")
+			t.Error("nothing was reported")
 		}
 		if err := c.restoreMetadata(1, before.Applied+101, &before); !errors.Is(err, catalog.ErrOlder) || h.Epoch() != next.Epoch {
 			t.Errorf("an older state: %v, epoch %d", err, h.Epoch())
@@ -76,12 +76,12 @@ func TestMetadataByAnotherWay(t *testing.T) {
 	})
 }
 
-// TestCatalogWithoutSpace: a node whose disk has no room for what group 0 agreed on keeps serving its data groups, says
-// nothing wrong and halts nothing; when there is room it is where the others are, without a restart.
+// A node whose disk has no space for what group 0 has committed keeps serving its data groups, gives no wrong answer
+// and halts nothing. Once there is space, it catches up without a restart.
 func TestCatalogWithoutSpace(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		var full atomic.Bool
-		c.spaceless(3, &full)
+		c.withCatalogDiskFull(3, &full)
 		c.openAll()
 		c.lead(1, 2, 3)
 		node, before := c.hosts[3], c.hosts[3].Epoch()
@@ -91,7 +91,7 @@ func TestCatalogWithoutSpace(t *testing.T) {
 		full.Store(true)
 		c.lead(2, 1)
 		c.lead(1, 2)
-		pauseFor(t, 5*time.Second)
+		sleepFor(t, 5*time.Second)
 		if now := node.Epoch(); now != before || node.Err() != nil || node.Stats().Engine.Quarantined != 0 {
 			t.Errorf("without space: epoch %d, then %d; %v; %d groups quarantined", before, now, node.Err(), node.Stats().Engine.Quarantined)
 		}
@@ -104,19 +104,19 @@ func TestCatalogWithoutSpace(t *testing.T) {
 	})
 }
 
-// pauseFor lets d of a bubble's time pass.
-func pauseFor(t testing.TB, d time.Duration) {
+// sleepFor lets d of a bubble's time pass.
+func sleepFor(t testing.TB, d time.Duration) {
 	ctx, cancel := context.WithTimeout(t.Context(), d)
 	defer cancel()
 	<-ctx.Done()
 }
 
-// TestAgreedOnAndNotHere: what group 0 has agreed on may have happened, also for a caller of a node that cannot take it in: told that
-// nothing was done, an administrator would ask another node, and have two groups.
-func TestAgreedOnAndNotHere(t *testing.T) {
+// If group 0 has committed a command that the node cannot store, the caller must get an unknown outcome. After a definite refusal, an
+// administrator would ask another node, and create two groups.
+func TestCommittedButUnstoredCommandHasUnknownOutcome(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		var full atomic.Bool
-		c.spaceless(3, &full)
+		c.withCatalogDiskFull(3, &full)
 		c.openAll()
 		c.lead(1, 2, 3)
 		full.Store(true)
@@ -125,10 +125,10 @@ func TestAgreedOnAndNotHere(t *testing.T) {
 		defer cancel()
 		_, err := c.hosts[3].Admin().CreateGroup(ctx, "", nil)
 		if made := len(c.hosts[1].Groups()) - before; made != 1 || flotilla.CodeOf(err) != flotilla.CodeUnknownOutcome {
-			t.Errorf("%d groups were made, and the caller is told %v", made, err)
+			t.Errorf("%d groups were made, and the caller gets %v", made, err)
 		}
 		full.Store(false)
-		eventually(t, "the node has heard of the group", func() bool { return len(c.hosts[3].Groups()) == before+1 })
+		eventually(t, "the node knows the group", func() bool { return len(c.hosts[3].Groups()) == before+1 })
 	})
 }
 
@@ -141,8 +141,8 @@ func TestNodeFailsWithItsCatalog(t *testing.T) {
 	})
 }
 
-// spaceless has the disk under a node's catalog be full whenever full says so, from the next open on.
-func (c *testCluster) spaceless(id flotilla.NodeID, full *atomic.Bool) {
+// withCatalogDiskFull makes the disk of a node's catalog full whenever full returns true, from the next open on.
+func (c *testCluster) withCatalogDiskFull(id flotilla.NodeID, full *atomic.Bool) {
 	c.probes[id] = &probe.Node{CatalogSpace: func(string) (int64, error) {
 		if full.Load() {
 			return 1 << 20, nil

@@ -26,7 +26,7 @@ func TestMonotonicHandleNeverGoesBack(t *testing.T) {
 	simulated(t, 4, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Replication = 3 }
 		c.openAll()
-		pauseFor(t, 5*time.Second)
+		sleepFor(t, 5*time.Second)
 		ctx, placed := t.Context(), c.hosts[1].View().Groups[1]
 		leader, err := c.hosts[1].Group(1).WaitLeader(ctx)
 		check(t, err)
@@ -36,7 +36,7 @@ func TestMonotonicHandleNeverGoesBack(t *testing.T) {
 		}
 		lagging, away := followers[0], 1+2+3+4-leader-followers[0]-followers[1]
 		add(t, c.hosts[leader], 1, 1)
-		pauseFor(t, time.Second)
+		sleepFor(t, time.Second)
 
 		// The follower's own replica gets the command only after the command's outcome.
 		c.sim.Cut(c.addrs[lagging], c.addrs[leader])
@@ -55,7 +55,7 @@ func TestMonotonicHandleNeverGoesBack(t *testing.T) {
 		check(t, c.hosts[leader].Group(1).TransferLeader(ctx, followers[1]))
 		add(t, c.hosts[followers[1]], 1, 1)
 		informed, fresh := c.hosts[away].Group(1).Monotonic(), c.hosts[away].Group(1).Monotonic()
-		pauseFor(t, 2*time.Second)
+		sleepFor(t, 2*time.Second)
 		if got, err := serializableSum(ctx, informed); got != 4 || informed.Term() != c.hosts[followers[1]].Group(1).Term() {
 			t.Fatalf("the node without a replica reads %d, %v in term %d", got, err, informed.Term())
 		}

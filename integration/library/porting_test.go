@@ -22,7 +22,7 @@ import (
 )
 
 // reporting is a Durable machine that can tell whether it is empty.
-type reporting struct{ *kept }
+type reporting struct{ *persistentCounter }
 
 func (r reporting) HasState() bool { return r.sum != 0 }
 
@@ -33,7 +33,7 @@ func withMachine(node flotilla.NodeID, group flotilla.GroupID, m flotilla.StateM
 			if cfg.NodeID == node && g == group {
 				return m
 			}
-			return &kept{}
+			return &persistentCounter{}
 		}
 	}
 }
@@ -61,7 +61,7 @@ func wantFault(t *testing.T, h *flotilla.Host, group flotilla.GroupID, want erro
 func TestForeignStateIsNeverErased(t *testing.T) {
 	for _, index := range []flotilla.Index{0, 500} {
 		simulated(t, 3, func(t *testing.T, c *testCluster) {
-			old := reporting{&kept{counter: counter{sum: 999}, applied: index}}
+			old := reporting{&persistentCounter{counter: counter{sum: 999}, applied: index}}
 			c.change = withMachine(1, 1, old)
 			for range 2 {
 				if _, err := flotilla.Open(t.Context(), c.config(1)); !errors.Is(err, flotilla.ErrForeignState) {
@@ -87,16 +87,16 @@ func TestForeignStateIsNeverErased(t *testing.T) {
 			check(t, c.hosts[1].Admin().DeleteGroup(t.Context(), id))
 			time.Sleep(3 * time.Second)
 			if old.sum != 999 || old.applied != index {
-				t.Errorf("the state at index %d has become %+v", index, *old.kept)
+				t.Errorf("the state at index %d has become %+v", index, *old.persistentCounter)
 			}
 		})
 	}
 }
 
-// A node that joins anew has dropped its logs. What its machines have kept is still its own, and is replaced from the peers.
+// A node that rejoins has dropped its logs. What its machines have kept is still its own, and is replaced from the peers.
 func TestLeftoverOfAnEarlierReplica(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		own := &kept{}
+		own := &persistentCounter{}
 		c.change = withMachine(3, 1, own)
 		c.openAll()
 		add(t, c.hosts[3], 1, 5)
@@ -116,7 +116,7 @@ func TestLeftoverOfAnEarlierReplica(t *testing.T) {
 }
 
 // unfreezable is a Durable machine whose state cannot be copied.
-type unfreezable struct{ *kept }
+type unfreezable struct{ *persistentCounter }
 
 func (unfreezable) Freeze() (flotilla.Frozen, error) { return nil, errors.New("an unknown format") }
 
@@ -125,7 +125,7 @@ func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 	for _, state := range []string{"its own", "ahead of the group", "impossible to copy"} {
 		t.Run(state, func(t *testing.T) {
 			simulated(t, 3, func(t *testing.T, c *testCluster) {
-				own := &kept{}
+				own := &persistentCounter{}
 				c.change = withMachine(3, 1, own)
 				c.openAll()
 				add(t, c.hosts[3], 1, 5)
@@ -156,7 +156,7 @@ func TestMachineOutlivesTheDataDirectory(t *testing.T) {
 				copies, _ := filepath.Glob(filepath.Join(c.dirOf(3), "machines", "found-*"))
 				copied := slices.ContainsFunc(copies, func(path string) bool {
 					data, err := os.ReadFile(path)
-					var m kept
+					var m persistentCounter
 					return err == nil && m.Restore(1, bytes.NewReader(data)) == nil && m.sum == 999
 				})
 				if !copied || own.sum != 5 {
@@ -192,7 +192,7 @@ func TestRestartRewritesNoRecordOfCustody(t *testing.T) {
 
 func TestStateAheadOfTheLogIsCopiedAndRepaired(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
-		m := reporting{&kept{}}
+		m := reporting{&persistentCounter{}}
 		c.change = func(cfg *flotilla.Config) {
 			cfg.Groups = 1
 			withMachine(3, 1, m)(cfg)
@@ -242,7 +242,7 @@ func (*meantToBeShared) SharedByGroups() {}
 
 func TestSharedMachineIsNamed(t *testing.T) {
 	for _, groups := range []int{1, 2} { // with one, the second group is made later
-		for _, m := range []flotilla.StateMachine{&counter{}, &meantToBeShared{}, &kept{}} {
+		for _, m := range []flotilla.StateMachine{&counter{}, &meantToBeShared{}, &persistentCounter{}} {
 			logger, logged := errorLog(t)
 			simulated(t, 1, func(t *testing.T, c *testCluster) {
 				c.change = func(cfg *flotilla.Config) {
@@ -264,7 +264,7 @@ func TestSharedMachineIsNamed(t *testing.T) {
 // A second group would take the applied index of the first for damage, and its repair would erase the state of both.
 func TestSharedMachineWithAnotherGroupsIndexIsRefused(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
-		m := &kept{}
+		m := &persistentCounter{}
 		c.change = func(cfg *flotilla.Config) {
 			cfg.Groups, cfg.NewMachine = 1, func(flotilla.GroupID) flotilla.StateMachine { return m }
 		}

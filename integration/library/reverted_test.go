@@ -100,7 +100,7 @@ func TestRevertedDirectory(t *testing.T) {
 				c.open(1)
 				wantFailure(t, c.hosts[3], flotilla.ErrSuperseded)
 				c.close(3)
-				c.change = func(cfg *flotilla.Config) { *cfg = silent(*cfg) } // a restart names neither node nor cluster
+				c.change = func(cfg *flotilla.Config) { *cfg = withoutFlags(*cfg) } // a restart names neither node nor cluster
 				c.open(3)
 				c.await(3)
 				if got := sum(t, c.hosts[3], 1); got != want {
@@ -120,7 +120,7 @@ func TestCloneStaysOut(t *testing.T) {
 			if boot == 2 {
 				c.close(3)
 			}
-			cfg := silent(c.config(4))
+			cfg := withoutFlags(c.config(4))
 			cfg.Dir, cfg.TLS = image, c.source(3)
 			clone, err := flotilla.Open(t.Context(), cfg)
 			check(t, err)
@@ -157,11 +157,11 @@ func TestLoneNodeRefusesAnOlderLog(t *testing.T) {
 	})
 }
 
-// TestDivergedReplicaIsMadeAnew: no node has evidence of the revert, so nodes 2 and 3 go on without writes that node 1 has committed.
-func TestDivergedReplicaIsMadeAnew(t *testing.T) {
+// TestDivergedReplicaIsRebuilt: no node has evidence of the revert, so nodes 2 and 3 go on without writes that node 1 has committed.
+func TestDivergedReplicaIsRebuilt(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
-		handTo(t, c, 0, 1)
-		handTo(t, c, 1, 1)
+		transferTo(t, c, 0, 1)
+		transferTo(t, c, 1, 1)
 		c.close(2)
 		time.Sleep(3 * time.Second)
 		image := c.image(3)
@@ -186,7 +186,7 @@ func TestDivergedReplicaIsMadeAnew(t *testing.T) {
 			g, _ := c.replica(1, 1)
 			return errors.Is(g.Err, raft.ErrDiverged)
 		})
-		c.mended(1, 2, map[flotilla.GroupID]uint64{1: want, 2: 0})
+		c.awaitRepaired(1, 2, map[flotilla.GroupID]uint64{1: want, 2: 0})
 	})
 }
 
@@ -207,7 +207,7 @@ func TestEmptyMajorityFoundsNothing(t *testing.T) {
 	})
 }
 
-// TestJoinRightAfterAKill: the connection of the killed process still stands when the empty one asks.
+// TestJoinRightAfterAKill: the connection of the killed process is still open when the empty one asks.
 func TestJoinRightAfterAKill(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		check(t, c.hosts[3].Kill())
@@ -228,7 +228,7 @@ func TestMoveIsNotUndone(t *testing.T) {
 		image := c.image(3)
 		c.addrs[3] = "127.0.10.33:7400"
 		check(t, c.hosts[1].Admin().MoveNode(t.Context(), 3, c.addrs[3]))
-		c.change = func(cfg *flotilla.Config) { *cfg = silent(*cfg); cfg.Version = "next" }
+		c.change = func(cfg *flotilla.Config) { *cfg = withoutFlags(*cfg); cfg.Version = "next" }
 		wantMoved := func() {
 			t.Helper()
 			c.open(3)
@@ -255,7 +255,7 @@ func TestImageFromBeforeARejoin(t *testing.T) {
 		c.close(3)
 
 		c.addrs[4] = "127.0.10.4:7400"
-		cfg := silent(c.config(4))
+		cfg := withoutFlags(c.config(4))
 		cfg.Dir, cfg.TLS = clone, c.source(3)
 		h, err := flotilla.Open(t.Context(), cfg)
 		check(t, err)
@@ -281,8 +281,8 @@ func TestImageFromBeforeARejoin(t *testing.T) {
 	})
 }
 
-// TestNewbornDirectoryJoins: after a lost disk, node 3 is first started with a wrong list and then told to join.
-func TestNewbornDirectoryJoins(t *testing.T) {
+// TestNewlyFoundedDirectoryJoins: after a lost disk, node 3 is first started with a wrong list and then told to join.
+func TestNewlyFoundedDirectoryJoins(t *testing.T) {
 	withSmallLogs(t, func(t *testing.T, c *testCluster) {
 		c.close(3)
 		check(t, os.RemoveAll(c.dirOf(3)))
@@ -300,8 +300,8 @@ func TestNewbornDirectoryJoins(t *testing.T) {
 	})
 }
 
-// TestJoinKeepsWritesOfANewborn: a group with a single voter takes writes while its node waits for the other founders.
-func TestJoinKeepsWritesOfANewborn(t *testing.T) {
+// A group with a single voter takes writes while its node waits for the other founders.
+func TestJoinKeepsWritesOfANewlyFoundedNode(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.Replication = 1 }
 		add(t, c.open(1), 1, 5)

@@ -64,8 +64,7 @@ func (l *lockedText) count(part string) int {
 	return strings.Count(l.text.String(), part)
 }
 
-// TestTransfersAreShown: a snapshot on its way stands in the status of both sides, and each of them tells listeners and its log once that it
-// began and once how it ended.
+// A snapshot transfer appears in the status of both sides. Each side reports its start and its end once, to listeners and in its log.
 func TestTransfersAreShown(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		logs := map[flotilla.NodeID]*lockedText{1: {}, 2: {}, 3: {}}
@@ -83,18 +82,18 @@ func TestTransfersAreShown(t *testing.T) {
 			return c.hosts[1].Stats().Engine.SnapshotsMade > 0 && c.hosts[2].Stats().Engine.SnapshotsMade > 0
 		})
 
-		told := map[flotilla.NodeID]*[]flotilla.Event{}
+		notified := map[flotilla.NodeID]*[]flotilla.Event{}
 		var listeners sync.WaitGroup
 		ctx, cancel := context.WithCancel(t.Context())
 		receiver := c.open(3)
 		for id, h := range c.hosts {
-			events, heard := h.Events(ctx), &[]flotilla.Event{}
-			told[id] = heard
+			events, seen := h.Events(ctx), &[]flotilla.Event{}
+			notified[id] = seen
 			listeners.Go(func() {
 				for e := range events {
 					switch e.(type) {
 					case courier.TransferStarted, courier.TransferEnded:
-						*heard = append(*heard, e)
+						*seen = append(*seen, e)
 					}
 				}
 			})
@@ -119,8 +118,8 @@ func TestTransfersAreShown(t *testing.T) {
 				courier.TransferStarted{Group: 1, Peer: peer, Direction: d, Index: in.Index, BytesTotal: in.Total},
 				courier.TransferEnded{Group: 1, Peer: peer, Direction: d, Index: in.Index, BytesDone: in.Total, BytesTotal: in.Total},
 			}
-			if diff := cmp.Diff(want, *told[id], cmpopts.IgnoreFields(courier.TransferEnded{}, "Took")); diff != "" {
-				t.Errorf("node %d tells (-want +got):\n%s", id, diff)
+			if diff := cmp.Diff(want, *notified[id], cmpopts.IgnoreFields(courier.TransferEnded{}, "Took")); diff != "" {
+				t.Errorf("node %d reports (-want +got):\n%s", id, diff)
 			}
 			line := fmt.Sprintf(`group=1 peer=%d direction=%s index=%d bytes_before=0 bytes_`, peer, d, in.Index)
 			for _, line := range []string{`level=INFO msg="snapshots: transfer started" ` + line + "total=", `level=INFO msg="snapshots: transfer ended" ` + line + "done="} {
@@ -145,8 +144,7 @@ func awaitTransfer(t *testing.T, h *flotilla.Host) flotilla.Transfer {
 	return found[0]
 }
 
-// TestGroup0CatchesUpBySnapshot: a node that was down while group 0's log was let go of gets its state as a whole: topology, epoch and applied
-// index in one, and serves.
+// A node that was down while group 0's log was compacted gets topology, epoch and applied index in one snapshot, and serves.
 func TestGroup0CatchesUpBySnapshot(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }
@@ -194,7 +192,7 @@ func TestOlderSnapshotFile(t *testing.T) {
 			simulated(t, 3, func(t *testing.T, c *testCluster) {
 				c.change = func(cfg *flotilla.Config) {
 					cfg.SnapshotThreshold = 64 << 10
-					cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &rememberedCounter{} }
+					cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &snapshotCounter{} }
 				}
 				c.openAll()
 				want := map[flotilla.GroupID]uint64{}
@@ -224,13 +222,13 @@ func TestOlderSnapshotFile(t *testing.T) {
 				if s, _ := c.replica(1, 1); s.Err == nil {
 					t.Error("the replica is in service")
 				}
-				c.mended(1, 2, want)
+				c.awaitRepaired(1, 2, want)
 			})
 		})
 	}
 }
 
-// durableCounter is a counter whose state leaves it.
+// durableCounter is a counter that supports snapshots.
 type durableCounter struct{ counter }
 
 func (c *durableCounter) Freeze() (flotilla.Frozen, error) {
@@ -309,7 +307,7 @@ func testGroupExport(t *testing.T, c *testCluster) {
 	}
 }
 
-// exportAnywhere has the node that leads export a group, and counts those that refused in its favour.
+// exportAnywhere has the node that leads export a group, and counts those that refused and named it.
 func exportAnywhere(t *testing.T, c *testCluster, g flotilla.GroupID, w *bytes.Buffer) (h snapshotstream.Header, refused int) {
 	t.Helper()
 	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); {
@@ -325,7 +323,7 @@ func exportAnywhere(t *testing.T, c *testCluster, g flotilla.GroupID, w *bytes.B
 			}
 			refused++
 		}
-		pause(t.Context())
+		backOff(t.Context())
 	}
 	t.Fatal("no node exports the group")
 	return h, refused

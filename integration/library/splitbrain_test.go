@@ -57,7 +57,7 @@ func TestSecondFounding(t *testing.T) {
 			}
 		})
 	}
-	lostFounder(t, "a late witness stops it and its writes stay", 0, func(t *testing.T, c *testCluster) {
+	lostFounder(t, "a late peer stops it and its writes stay", 0, func(t *testing.T, c *testCluster) {
 		c.close(2)
 		c.close(3)
 		add(t, c.open(1), 1, 7)
@@ -93,7 +93,7 @@ func TestPeersNameARevertedNode(t *testing.T) {
 		add(t, c.hosts[3], 1, 1)
 		time.Sleep(time.Second)
 		c.close(3)
-		c.close(2) // without a majority node 3 cannot join anew
+		c.close(2) // without a majority node 3 cannot rejoin
 		c.putBack(3, image, "")
 		c.open(3)
 		time.Sleep(3 * time.Second)

@@ -24,7 +24,7 @@ import (
 func (c *testCluster) rejoinEmpty(id flotilla.NodeID) {
 	c.close(id)
 	check(c.t, os.RemoveAll(filepath.Join(c.dir, fmt.Sprintf("node-%d", id))))
-	pauseFor(c.t, time.Second)
+	sleepFor(c.t, time.Second)
 	c.change = func(cfg *flotilla.Config) {
 		cfg.InitialCluster, cfg.Join = nil, []string{c.addrs[id%3+1], c.addrs[(id+1)%3+1]}
 	}
@@ -55,14 +55,14 @@ func TestDisksReplacedAsSoonAsReady(t *testing.T) {
 func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 	simulated(t, 5, func(t *testing.T, c *testCluster) {
 		c.openAll()
-		eventually(t, "placement is at rest", func() bool {
+		eventually(t, "placement is stable", func() bool {
 			v := c.hosts[1].View()
 			listed := slices.ContainsFunc(v.Topology.Nodes, func(n catalog.Node) bool { return n.State == catalog.NodeListed })
 			return !listed && v.Groups[0].Settled() && v.Groups[1].Settled() && len(placement.Plan(v)) == 0
 		})
 		g, _ := c.hosts[1].View().FindGroup(1)
 		lost, left, down := g.Voters[0], g.Voters[1], g.Voters[2]
-		pauseFor(t, time.Second)
+		sleepFor(t, time.Second)
 		c.close(down)
 		c.rejoinEmpty(lost)
 		for start := range 2 {
@@ -72,7 +72,7 @@ func TestNotReadyWhileAGroupCannotRebuild(t *testing.T) {
 			}
 			h := c.hosts[lost]
 			eventually(t, "the node serves", h.Serving)
-			pauseFor(t, 3*time.Second)
+			sleepFor(t, 3*time.Second)
 			select {
 			case <-h.Ready():
 				t.Fatalf("start %d: ready without a vote in group 1: was %+v, is %+v", start, g, h.View().Groups[1])
@@ -115,7 +115,7 @@ func TestExpiryIsLogged(t *testing.T) {
 			cfg.TLS, cfg.Logger = pki.NewSource(credentials), slog.New(slog.NewTextHandler(&log, nil))
 		}
 		c.openAll()
-		pauseFor(t, 71*time.Second)
+		sleepFor(t, 71*time.Second)
 		c.close(1)
 		for _, want := range []string{`WARN msg="the certificate of node 1 expires`, `ERROR msg="the certificate of node 1 expired`} {
 			if strings.Count(log.String(), want) != 1 {
@@ -125,7 +125,7 @@ func TestExpiryIsLogged(t *testing.T) {
 	})
 }
 
-// Topology never tells of one state twice, nor of an older one: what was told while nobody looked is in what is looked at first.
+// Topology never yields a state twice, nor an older one. Changes from before the iteration are included in the first state.
 func TestTopologyOnlyRises(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.openAll()
@@ -172,7 +172,7 @@ func TestListeningEndsWithTheNode(t *testing.T) {
 }
 
 // TestVersionsOfAllNodes: every node shows which version of the program each node runs, and learns of a new one when that
-// node has been restarted; what is no version is refused at the start.
+// node has been restarted; an invalid version is refused at the start.
 func TestVersionsOfAllNodes(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		release := "v1.0.0"

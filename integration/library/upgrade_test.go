@@ -29,7 +29,7 @@ func (c *testCluster) restartOnly(ids ...flotilla.NodeID) {
 	for _, id := range ids {
 		c.await(id)
 	}
-	pauseFor(c.t, time.Second) // until all have applied the new epoch
+	sleepFor(c.t, time.Second) // until all have applied the new epoch
 }
 
 func (c *testCluster) wantLevel(want level.Level) {
@@ -60,7 +60,7 @@ func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
 		}
 		c.runAs(level.Tenants, 3)
 		c.openAll()
-		pauseFor(t, time.Second)
+		sleepFor(t, time.Second)
 		refused(c.hosts[1].Admin().FinalizeUpgrade(t.Context()), "upgrade or remove nodes [3]")
 		c.runAs(level.Top, 3)
 		c.restartOnly(1, 2)
@@ -75,7 +75,7 @@ func TestOnlyTheOperatorFinalizesAnUpgrade(t *testing.T) {
 		c.wantLevel(level.Top)
 		c.runAs(level.Tenants, 3)
 		c.open(3)
-		if pauseFor(t, 3*time.Second); slices.Contains(c.hosts[1].Reached(), 3) {
+		if sleepFor(t, 3*time.Second); slices.Contains(c.hosts[1].Reached(), 3) {
 			t.Error("an older node has connected")
 		}
 	})
@@ -97,7 +97,7 @@ func TestCommandAboveTheLevelStaysOutOfTheLog(t *testing.T) {
 	simulated(t, 3, func(t *testing.T, c *testCluster) {
 		c.runAs(level.Keyspaces, 3)
 		c.openAll()
-		pauseFor(t, time.Second)
+		sleepFor(t, time.Second)
 		for id, h := range c.hosts {
 			_, err := h.Group(0).Propose(t.Context(), catalog.SetZone{ID: 1, Zone: "a"}.Append(nil))
 			if flotilla.CodeOf(err) != flotilla.CodeNotApplied || !strings.Contains(fmt.Sprint(err), level.FinalizeCommand) {

@@ -14,8 +14,8 @@ import (
 	"flotilla/internal/format/level"
 )
 
-// restsWith waits until node 1 sees every data group settled with so many voters.
-func (c *testCluster) restsWith(voters int, also func(g flotilla.GroupID, voters []flotilla.NodeID) bool) {
+// awaitSettled waits until node 1 sees every data group settled with so many voters.
+func (c *testCluster) awaitSettled(voters int, also func(g flotilla.GroupID, voters []flotilla.NodeID) bool) {
 	c.t.Helper()
 	eventually(c.t, "the groups are placed", func() bool {
 		for g := range c.hosts[1].View().Live() {
@@ -34,7 +34,7 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 		admin := c.hosts[1].Admin()
 		eventually(t, "leaders are wanted in zone b", func() bool { return admin.Set(t.Context(), "leader-zones", "b") == nil })
 		check(t, admin.Set(t.Context(), "replace-after", "5s"))
-		c.restsWith(3, func(id flotilla.GroupID, _ []flotilla.NodeID) bool {
+		c.awaitSettled(3, func(id flotilla.GroupID, _ []flotilla.NodeID) bool {
 			at3, _ := c.hosts[3].Replica(id)
 			at4, _ := c.hosts[4].Replica(id)
 			return len((placement.Conditions{}).Unmet(c.hosts[1].View()).AtRisk) == 0 && (id == 0 || at3.Leader == 3 || at4.Leader == 4)
@@ -45,11 +45,11 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 			check(t, c.hosts[id].Kill())
 			delete(c.hosts, id)
 		}
-		pauseFor(t, 3*time.Second)
+		sleepFor(t, 3*time.Second)
 		for g := range flotilla.GroupID(4) {
 			add(t, c.hosts[1], g+1, 1)
 		}
-		pauseFor(t, 5*time.Second)
+		sleepFor(t, 5*time.Second)
 		wantNoCopies := func(event string) {
 			for g := range c.hosts[1].View().Live() {
 				if was, _ := before.FindGroup(g.ID); g.ID != 0 && !slices.Equal(g.Voters, was.Voters) {
@@ -64,9 +64,9 @@ func TestZonesSurviveAndDeadNodesAreReplaced(t *testing.T) {
 		})
 
 		c.open(3)
-		pauseFor(t, 2*time.Second)
+		sleepFor(t, 2*time.Second)
 		wantNoCopies("the return of the zone's first node")
-		c.restsWith(3, func(_ flotilla.GroupID, voters []flotilla.NodeID) bool { return !slices.Contains(voters, 4) })
+		c.awaitSettled(3, func(_ flotilla.GroupID, voters []flotilla.NodeID) bool { return !slices.Contains(voters, 4) })
 		if risks := (placement.Conditions{}).Unmet(c.hosts[1].View()).AtRisk; len(risks) > 0 {
 			t.Errorf("after node 4 was replaced, at risk are %v", risks)
 		}
@@ -99,7 +99,7 @@ func TestReplicationChangesUnderLoad(t *testing.T) {
 		defer stop()
 		for id, h := range c.hosts {
 			writers.Go(func() {
-				for ; writing.Err() == nil; pauseFor(t, 50*time.Millisecond) {
+				for ; writing.Err() == nil; sleepFor(t, 50*time.Millisecond) {
 					if _, err := h.Group(1+flotilla.GroupID(id%2)).ProposeWait(t.Context(), []byte("1")); err != nil {
 						t.Errorf("a write at node %d: %v", id, err)
 					}
@@ -107,9 +107,9 @@ func TestReplicationChangesUnderLoad(t *testing.T) {
 			})
 		}
 		check(t, admin.Set(t.Context(), "replication", "5"))
-		c.restsWith(5, nil)
+		c.awaitSettled(5, nil)
 		check(t, admin.Set(t.Context(), "replication", "3"))
-		c.restsWith(3, nil)
+		c.awaitSettled(3, nil)
 	})
 }
 
@@ -125,7 +125,7 @@ func TestPlacedLearnerStaysAndServes(t *testing.T) {
 			}
 		}
 		check(t, c.hosts[4].Admin().PlaceGroup(t.Context(), 1, []flotilla.NodeID{1, 2, 3}, []flotilla.NodeID{4}, 0))
-		pauseFor(t, 5*time.Second)
+		sleepFor(t, 5*time.Second)
 		add(t, c.hosts[1], 1, 7)
 		got := sum(t, c.hosts[4], 1)
 		if r, here := c.hosts[4].Replica(1); !here || !slices.Equal(r.Learners, []flotilla.NodeID{4}) || got != 7 {

@@ -39,10 +39,10 @@ func run(args []string) error {
 		return err
 	}
 	fmt.Println(l.Addr())
-	return http.ServeTLS(l, awkward(gofakes3.New(backend).Server()), args[1], args[2])
+	return http.ServeTLS(l, restrict(gofakes3.New(backend).Server()), args[1], args[2])
 }
 
-func awkward(s3 http.Handler) http.HandlerFunc {
+func restrict(s3 http.Handler) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		refuse := func(status int, code string) {
 			_, _ = io.Copy(io.Discard, r.Body) // otherwise the client may see a broken connection instead

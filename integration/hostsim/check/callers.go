@@ -28,7 +28,7 @@ func (c *Callers) Answered(key *int) error {
 func (c *Callers) Died(key *int) { delete(c.waiting, key) }
 
 // CheckAllAnswered checks, at the end of a run, that no request is waiting.
-func (c *Callers) Over() error {
+func (c *Callers) CheckAllAnswered() error {
 	for _, what := range c.waiting {
 		return fmt.Errorf("%d callers were never answered, one of them: %s", len(c.waiting), what())
 	}

@@ -15,7 +15,7 @@ import (
 type step[C any] func(c *C) error
 
 // expectViolation shows a checker a good history, and a bad one in which only the last step is wrong.
-func bite[C any](t *testing.T, name string, good, bad []step[C], says string) {
+func expectViolation[C any](t *testing.T, name string, good, bad []step[C], says string) {
 	t.Helper()
 	t.Run(name, func(t *testing.T) {
 		var c C
@@ -31,12 +31,12 @@ func bite[C any](t *testing.T, name string, good, bad []step[C], says string) {
 				t.Errorf("bad history, step %d of %d: %v, want %q at the last", i, len(bad), err, says)
 			}
 		}
-		bitten[reflect.TypeFor[C]().Name()] = true
+		exercised[reflect.TypeFor[C]().Name()] = true
 	})
 }
 
 // exercised are the checkers that were shown a bad history.
-var bitten = map[string]bool{}
+var exercised = map[string]bool{}
 
 // TestCheckersFindViolations shows each checker a history that breaks its invariant, and one beside it that does not.
 func TestCheckersFindViolations(t *testing.T) {
@@ -55,9 +55,9 @@ func TestCheckersFindViolations(t *testing.T) {
 	imports(t)
 	for _, name := range []string{
 		"Elections", "Logs", "Machines", "Durability", "Epochs", "Fence", "Readiness", "Watchers", "Callers", "Outcomes", "Sessions", "Registers",
-		"Identities", "Rebirths", "Tombstones", "Placed", "Snapshots", "Imports",
+		"Identities", "Recreations", "Tombstones", "Placed", "Snapshots", "Imports",
 	} {
-		if !bitten[name] {
+		if !exercised[name] {
 			t.Errorf("no bad history for %s", name)
 		}
 	}
@@ -68,7 +68,7 @@ func elections(t *testing.T) {
 	led := func(g wire.GroupID, term wire.Term, n wire.NodeID) step[Elections] {
 		return func(c *Elections) error { return c.Led(g, term, n) }
 	}
-	bite(t, "two leaders of a term", s{led(1, 4, 3), led(1, 4, 3), led(1, 5, 2), led(2, 4, 2)}, s{led(1, 4, 3), led(1, 4, 2)}, "which node 3 has led")
+	expectViolation(t, "two leaders of a term", s{led(1, 4, 3), led(1, 4, 3), led(1, 5, 2), led(2, 4, 2)}, s{led(1, 4, 3), led(1, 4, 2)}, "which node 3 has led")
 }
 
 func entry(i wire.Index, term wire.Term, data string) wire.Entry {
@@ -81,11 +81,11 @@ func logs(t *testing.T) {
 		return func(c *Logs) error { return c.Stored(n, 1, before, entries) }
 	}
 	first := stored(1, 0, entry(1, 1, "a"), entry(2, 2, "b"))
-	bite(t, "same place, other data", s{first, stored(2, 0, entry(1, 1, "a")), stored(2, 1, entry(2, 3, "c"))},
+	expectViolation(t, "same place, other data", s{first, stored(2, 0, entry(1, 1, "a")), stored(2, 1, entry(2, 3, "c"))},
 		s{first, stored(2, 0, entry(1, 1, "x"))}, "other data")
-	bite(t, "same place, other past", s{first, stored(2, 1, entry(2, 2, "b"))},
+	expectViolation(t, "same place, other past", s{first, stored(2, 1, entry(2, 2, "b"))},
 		s{first, stored(2, 2, entry(2, 2, "b"))}, "follows term 2 here and term 1 elsewhere")
-	bite(t, "term falls along a log", s{first}, s{stored(1, 3, entry(4, 2, "a"))}, "of term 2 follows one of term 3")
+	expectViolation(t, "term falls along a log", s{first}, s{stored(1, 3, entry(4, 2, "a"))}, "of term 2 follows one of term 3")
 }
 
 func machines(t *testing.T) {
@@ -103,14 +103,14 @@ func machines(t *testing.T) {
 		return func(c *Machines) error { return c.Elected(3, 1, term, func(wire.Index) wire.Term { return has }) }
 	}
 	a, b := apply(1, 0, 2, 1, 7, 70), apply(1, 1, 3, 1, 8, 80)
-	bite(t, "another command", s{a, b, apply(2, 0, 2, 1, 7, 70)}, s{a, b, apply(2, 0, 2, 2, 9, 70)}, "another node had applied 2@1")
-	bite(t, "a command left out", s{a, apply(2, 0, 2, 1, 7, 70)}, s{a, b, apply(2, 0, 3, 1, 8, 80)}, "another node had applied 2@1")
-	bite(t, "a command applied twice", s{a, b}, s{a, b, apply(1, 2, 2, 1, 7, 70)}, "after 3@1")
-	bite(t, "another result", s{a, apply(2, 0, 2, 1, 7, 70)}, s{a, apply(2, 0, 2, 1, 7, 71)}, "another result")
-	bite(t, "ahead of everybody", s{a, b}, s{a, apply(2, 2, 4, 1, 8, 80)}, "only 1 are known")
-	bite(t, "acknowledged and applied nowhere", s{a, b, acked(3, 8)}, s{a, acked(3, 8)}, "no machine has been given it")
-	bite(t, "acknowledged where another one is", s{a, b, acked(2, 7)}, s{a, b, acked(2, 8)}, "no machine has been given it")
-	bite(t, "leader without what was applied", s{a, elected(2, 1), elected(1, 0)}, s{a, elected(2, 0)}, "has term 0 at 2")
+	expectViolation(t, "another command", s{a, b, apply(2, 0, 2, 1, 7, 70)}, s{a, b, apply(2, 0, 2, 2, 9, 70)}, "another node had applied 2@1")
+	expectViolation(t, "a command left out", s{a, apply(2, 0, 2, 1, 7, 70)}, s{a, b, apply(2, 0, 3, 1, 8, 80)}, "another node had applied 2@1")
+	expectViolation(t, "a command applied twice", s{a, b}, s{a, b, apply(1, 2, 2, 1, 7, 70)}, "after 3@1")
+	expectViolation(t, "another result", s{a, apply(2, 0, 2, 1, 7, 70)}, s{a, apply(2, 0, 2, 1, 7, 71)}, "another result")
+	expectViolation(t, "ahead of everybody", s{a, b}, s{a, apply(2, 2, 4, 1, 8, 80)}, "only 1 are known")
+	expectViolation(t, "acknowledged and applied nowhere", s{a, b, acked(3, 8)}, s{a, acked(3, 8)}, "no machine has been given it")
+	expectViolation(t, "acknowledged where another one is", s{a, b, acked(2, 7)}, s{a, b, acked(2, 8)}, "no machine has been given it")
+	expectViolation(t, "leader without what was applied", s{a, elected(2, 1), elected(1, 0)}, s{a, elected(2, 0)}, "has term 0 at 2")
 }
 
 func durability(t *testing.T) {
@@ -124,12 +124,12 @@ func durability(t *testing.T) {
 	}
 	ack := sent(wire.Message{Type: wire.MsgAppendReply, To: 2, Term: 1, Index: 5})
 	refusal := sent(wire.Message{Type: wire.MsgAppendReply, To: 2, Term: 1, Index: 5, Reject: true})
-	bite(t, "acknowledged before it is on disk", s{refusal, synced(1, 2, 5), ack}, s{synced(1, 2, 4), ack}, "has 4 on disk")
+	expectViolation(t, "acknowledged before it is on disk", s{refusal, synced(1, 2, 5), ack}, s{synced(1, 2, 4), ack}, "has 4 on disk")
 	vote := sent(wire.Message{Type: wire.MsgVoteReply, To: 2, Term: 3})
-	bite(t, "voted before it is on disk", s{synced(3, 2, 0), vote}, s{synced(2, 2, 0), vote}, "its disk says 2 in term 2")
-	bite(t, "voted for another one", s{synced(3, 2, 0), vote}, s{synced(3, 1, 0), vote}, "its disk says 1 in term 3")
+	expectViolation(t, "voted before it is on disk", s{synced(3, 2, 0), vote}, s{synced(2, 2, 0), vote}, "its disk says 2 in term 2")
+	expectViolation(t, "voted for another one", s{synced(3, 2, 0), vote}, s{synced(3, 1, 0), vote}, "its disk says 1 in term 3")
 	ask := sent(wire.Message{Type: wire.MsgVote, To: 2, Term: 3})
-	bite(t, "stands before its own vote is on disk", s{synced(3, 1, 0), ask}, s{synced(2, 1, 0), ask}, "asks for votes in term 3")
+	expectViolation(t, "stands before its own vote is on disk", s{synced(3, 1, 0), ask}, s{synced(2, 1, 0), ask}, "asks for votes in term 3")
 }
 
 func epochs(t *testing.T) {
@@ -140,11 +140,11 @@ func epochs(t *testing.T) {
 	stamped := func(observed, has epoch.Epoch) step[Epochs] {
 		return func(c *Epochs) error { return c.Stamped(1, epoch.Stamp{Observed: observed, Applied: has}) }
 	}
-	bite(t, "rises by two", s{applied(1, 0, 0), applied(1, 1, 2), applied(2, 1, 2), applied(1, 2, 5)}, s{applied(1, 2, 2)}, "the last one allocated is 0")
-	bite(t, "two holders", s{applied(1, 1, 2), applied(2, 0, 0)}, s{applied(1, 1, 2), applied(2, 1, 3)}, "allocated in term 2")
-	bite(t, "twice in a term", s{applied(1, 1, 2), applied(1, 2, 3)}, s{applied(1, 1, 2), applied(1, 2, 2)}, "epoch 1 was allocated in term 2")
-	bite(t, "not allocated", s{applied(1, 1, 2), stamped(1, 1), stamped(1, 0)}, s{applied(1, 1, 2), stamped(2, 1)}, "the last one allocated is 1")
-	bite(t, "applied above observed", s{applied(1, 1, 2), stamped(1, 1)}, s{applied(1, 1, 2), stamped(0, 1)}, "observed 0")
+	expectViolation(t, "rises by two", s{applied(1, 0, 0), applied(1, 1, 2), applied(2, 1, 2), applied(1, 2, 5)}, s{applied(1, 2, 2)}, "the last one allocated is 0")
+	expectViolation(t, "two holders", s{applied(1, 1, 2), applied(2, 0, 0)}, s{applied(1, 1, 2), applied(2, 1, 3)}, "allocated in term 2")
+	expectViolation(t, "twice in a term", s{applied(1, 1, 2), applied(1, 2, 3)}, s{applied(1, 1, 2), applied(1, 2, 2)}, "epoch 1 was allocated in term 2")
+	expectViolation(t, "not allocated", s{applied(1, 1, 2), stamped(1, 1), stamped(1, 0)}, s{applied(1, 1, 2), stamped(2, 1)}, "the last one allocated is 1")
+	expectViolation(t, "applied above observed", s{applied(1, 1, 2), stamped(1, 1)}, s{applied(1, 1, 2), stamped(0, 1)}, "observed 0")
 
 	type f = []step[Fence]
 	reached := func(applied, observed, has epoch.Epoch, authority bool) step[Fence] {
@@ -152,24 +152,24 @@ func epochs(t *testing.T) {
 			return c.Reached(1, applied, epoch.Stamp{Observed: observed, Applied: has}, authority)
 		}
 	}
-	bite(t, "stale frame", f{reached(3, 3, 1, false), reached(3, 4, 4, true)}, f{reached(3, 2, 2, false)}, "a frame of epoch 2")
-	bite(t, "without authority", f{reached(3, 3, 3, true)}, f{reached(3, 3, 2, true)}, "authority 2")
+	expectViolation(t, "stale frame", f{reached(3, 3, 1, false), reached(3, 4, 4, true)}, f{reached(3, 2, 2, false)}, "a frame of epoch 2")
+	expectViolation(t, "without authority", f{reached(3, 3, 3, true)}, f{reached(3, 3, 2, true)}, "authority 2")
 }
 
 func nodes(t *testing.T) {
 	type r = []step[Readiness]
-	flipped := func(life int, term, applied wire.Term) step[Readiness] {
-		return func(c *Readiness) error { return c.Flipped(2, life, term, applied) }
+	flipped := func(incarnation int, term, applied wire.Term) step[Readiness] {
+		return func(c *Readiness) error { return c.Flipped(2, incarnation, term, applied) }
 	}
-	bite(t, "ready before its time", r{flipped(1, 4, 4)}, r{flipped(1, 4, 3)}, "applied an entry of term 3")
-	bite(t, "ready twice", r{flipped(1, 4, 4), flipped(2, 5, 5)}, r{flipped(1, 4, 4), flipped(1, 5, 5)}, "twice in life 1")
+	expectViolation(t, "ready before its time", r{flipped(1, 4, 4)}, r{flipped(1, 4, 3)}, "applied an entry of term 3")
+	expectViolation(t, "ready twice", r{flipped(1, 4, 4), flipped(2, 5, 5)}, r{flipped(1, 4, 4), flipped(1, 5, 5)}, "twice in incarnation 1")
 
 	type w = []step[Watchers]
-	saw := func(life int, applied, next wire.Index) step[Watchers] {
-		return func(c *Watchers) error { return c.Saw(2, life, 1, applied, next) }
+	saw := func(incarnation int, applied, next wire.Index) step[Watchers] {
+		return func(c *Watchers) error { return c.Saw(2, incarnation, 1, applied, next) }
 	}
-	bite(t, "falls", w{saw(1, 5, 0), saw(1, 5, 6), saw(2, 0, 1)}, w{saw(1, 5, 0), saw(1, 4, 0)}, "from 5 to 4")
-	bite(t, "moves before the machine has it", w{saw(1, 5, 6)}, w{saw(1, 6, 6)}, "before the machine has been given 6")
+	expectViolation(t, "falls", w{saw(1, 5, 0), saw(1, 5, 6), saw(2, 0, 1)}, w{saw(1, 5, 0), saw(1, 4, 0)}, "from 5 to 4")
+	expectViolation(t, "moves before the machine has it", w{saw(1, 5, 6)}, w{saw(1, 6, 6)}, "before the machine has been given 6")
 }
 
 func callers(t *testing.T) {
@@ -178,18 +178,18 @@ func callers(t *testing.T) {
 	asked := func(c *Callers) error { key = c.Asked(func() string { return "a put" }); return nil }
 	answered := func(c *Callers) error { return c.Answered(key) }
 	died := func(c *Callers) error { c.Died(key); return nil }
-	over := (*Callers).Over
-	bite(t, "answered twice", s{asked, answered, over}, s{asked, answered, answered}, "2 times")
-	bite(t, "never answered", s{asked, died, over}, s{asked, over}, "never answered, one of them: a put")
-	bite(t, "answered by the dead", s{asked, died}, s{asked, died, answered}, "after its process died")
+	over := (*Callers).CheckAllAnswered
+	expectViolation(t, "answered twice", s{asked, answered, over}, s{asked, answered, answered}, "2 times")
+	expectViolation(t, "never answered", s{asked, died, over}, s{asked, over}, "never answered, one of them: a put")
+	expectViolation(t, "answered by the dead", s{asked, died}, s{asked, died, answered}, "after its process died")
 
 	type o = []step[Outcomes]
 	refused := func(c *Outcomes) error { return c.Refused(Attempt{Op: 3, Number: 1}, wire.CodeTimeout) }
 	applied := func(n int) step[Outcomes] {
 		return func(c *Outcomes) error { return c.Applied(Attempt{Op: 3, Number: n}) }
 	}
-	bite(t, "refused and then applied", o{refused, applied(2)}, o{refused, applied(1)}, "and is applied")
-	bite(t, "applied and then refused", o{applied(2), refused}, o{applied(1), refused}, "was applied and is answered")
+	expectViolation(t, "refused and then applied", o{refused, applied(2)}, o{refused, applied(1)}, "and is applied")
+	expectViolation(t, "applied and then refused", o{applied(2), refused}, o{applied(1), refused}, "was applied and is answered")
 }
 
 func sessions(t *testing.T) {
@@ -201,10 +201,10 @@ func sessions(t *testing.T) {
 		}
 	}
 	first := put(1, kv.StatusOK, 1)
-	bite(t, "takes effect twice", s{first, put(1, kv.StatusOK, 1), put(2, kv.StatusOK, 2)}, s{first, put(1, kv.StatusOK, 2)}, "takes effect at revision 2, and had at 1")
-	bite(t, "another answer", s{first, put(1, kv.StatusOK, 1)}, s{first, put(1, kv.StatusConflict, 1)}, "and was")
-	bite(t, "answered without an effect", s{first}, s{first, put(2, kv.StatusOK, 1)}, "the old revision 1")
-	bite(t, "a revision left out", s{first}, s{first, put(2, kv.StatusOK, 3)}, "revision 3 follows 1")
+	expectViolation(t, "takes effect twice", s{first, put(1, kv.StatusOK, 1), put(2, kv.StatusOK, 2)}, s{first, put(1, kv.StatusOK, 2)}, "takes effect at revision 2, and had at 1")
+	expectViolation(t, "another answer", s{first, put(1, kv.StatusOK, 1)}, s{first, put(1, kv.StatusConflict, 1)}, "and was")
+	expectViolation(t, "answered without an effect", s{first}, s{first, put(2, kv.StatusOK, 1)}, "the old revision 1")
+	expectViolation(t, "a revision left out", s{first}, s{first, put(2, kv.StatusOK, 3)}, "revision 3 follows 1")
 }
 
 func registers(t *testing.T) {
@@ -225,13 +225,13 @@ func registers(t *testing.T) {
 		return func(c *Registers) error { return c.Stale(k, at, []byte(value)) }
 	}
 	a, b := put("a", 1), put("b", 2)
-	bite(t, "read from before", s{a, b, found(0, 1, "a"), found(1, 2, "b"), stale(1, "a")}, s{a, b, found(2, 1, "a")}, "after revision 2 was known")
-	bite(t, "a value that was never there", s{a, found(0, 1, "a")}, s{a, found(0, 1, "b")}, "never written")
-	bite(t, "a value that was never there, stale", s{a, stale(1, "a")}, s{a, stale(1, "b")}, "never written")
-	bite(t, "missed what was there", s{missed(0), a, removed(2), missed(1)}, s{a, b, missed(1)}, "has always been there")
-	bite(t, "removed and found", s{a, removed(2), found(0, 1, "a")}, s{a, removed(2), found(0, 2, "a")}, "never written")
-	bite(t, "write lost its place", s{a, wrote(0, 1), b, wrote(1, 2)}, s{a, b, wrote(2, 1)}, "began after revision 2")
-	bite(t, "write that nobody made", s{a, wrote(0, 1)}, s{a, wrote(0, 2)}, "nobody wrote it")
+	expectViolation(t, "read from before", s{a, b, found(0, 1, "a"), found(1, 2, "b"), stale(1, "a")}, s{a, b, found(2, 1, "a")}, "after revision 2 was known")
+	expectViolation(t, "a value that was never there", s{a, found(0, 1, "a")}, s{a, found(0, 1, "b")}, "never written")
+	expectViolation(t, "a value that was never there, stale", s{a, stale(1, "a")}, s{a, stale(1, "b")}, "never written")
+	expectViolation(t, "missed what was there", s{missed(0), a, removed(2), missed(1)}, s{a, b, missed(1)}, "has always been there")
+	expectViolation(t, "removed and found", s{a, removed(2), found(0, 1, "a")}, s{a, removed(2), found(0, 2, "a")}, "never written")
+	expectViolation(t, "write lost its place", s{a, wrote(0, 1), b, wrote(1, 2)}, s{a, b, wrote(2, 1)}, "began after revision 2")
+	expectViolation(t, "write that nobody made", s{a, wrote(0, 1)}, s{a, wrote(0, 2)}, "nobody wrote it")
 }
 
 func members(t *testing.T) {
@@ -239,24 +239,24 @@ func members(t *testing.T) {
 	reached := func(came, known wire.Generation, removed bool) step[Identities] {
 		return func(c *Identities) error { return c.Reached(1, 2, came, known, removed) }
 	}
-	bite(t, "heard under a lost identity", i{reached(7, 0, false), reached(7, 7, false)}, i{reached(7, 8, false)}, "knows generation 8")
-	bite(t, "heard after its removal", i{reached(7, 7, false)}, i{reached(7, 7, true)}, "was removed")
+	expectViolation(t, "accepted under a lost identity", i{reached(7, 0, false), reached(7, 7, false)}, i{reached(7, 8, false)}, "knows generation 8")
+	expectViolation(t, "accepted after its removal", i{reached(7, 7, false)}, i{reached(7, 7, true)}, "was removed")
 
-	type r = []step[Rebirths]
-	effect := func(index wire.Index, voters ...wire.NodeID) step[Rebirths] {
-		return func(c *Rebirths) error { c.Effect(1, &wire.Membership{Index: index, Voters: voters}); return nil }
+	type r = []step[Recreations]
+	effect := func(index wire.Index, voters ...wire.NodeID) step[Recreations] {
+		return func(c *Recreations) error { c.Effect(1, &wire.Membership{Index: index, Voters: voters}); return nil }
 	}
-	lost := func(c *Rebirths) error { c.Lost(2, 1); return nil }
-	made := func(c *Rebirths) error { return c.Made(2, 1) }
-	bite(t, "made again while it counts", r{effect(0, 1, 2, 3), made, lost, effect(5, 1, 3), effect(9, 1, 2, 3), made},
+	lost := func(c *Recreations) error { c.Lost(2, 1); return nil }
+	made := func(c *Recreations) error { return c.Made(2, 1) }
+	expectViolation(t, "made again while it counts", r{effect(0, 1, 2, 3), made, lost, effect(5, 1, 3), effect(9, 1, 2, 3), made},
 		r{effect(0, 1, 2, 3), lost, effect(5, 1, 2, 3, 4), made}, "has lost one")
-	bite(t, "made again by an old membership", r{effect(5, 1, 3), lost, effect(6, 2, 3), made},
+	expectViolation(t, "made again by an old membership", r{effect(5, 1, 3), lost, effect(6, 2, 3), made},
 		r{effect(5, 1, 2, 3), lost, effect(4, 1, 3), made}, "has lost one")
 
 	type d = []step[Tombstones]
 	served := func(n wire.NodeID) step[Tombstones] { return func(c *Tombstones) error { return c.Served(n, 1) } }
 	ended := func(c *Tombstones) error { c.Ended(2, 1); return nil }
-	bite(t, "serves a tombstone", d{served(2), ended, served(3)}, d{ended, served(2)}, "node 2 serves group 1")
+	expectViolation(t, "serves a tombstone", d{served(2), ended, served(3)}, d{ended, served(2)}, "node 2 serves group 1")
 }
 
 func placed(t *testing.T) {
@@ -288,7 +288,7 @@ func placed(t *testing.T) {
 		{"out of group 0", healed(catalog.View{Topology: all, Groups: []catalog.Group{group(0, 1, 2)}}, 0), "no member of group 0"},
 		{"never settles", healed(catalog.View{Topology: all, Groups: []catalog.Group{meta, {ID: 1, Voters: []wire.NodeID{1, 2}, Members: wire.Membership{Voters: []wire.NodeID{1, 3}}}}}, 0), "is wanted on [1 2]"},
 	} {
-		bite(t, c.name, p{good}, p{c.bad}, c.says)
+		expectViolation(t, c.name, p{good}, p{c.bad}, c.says)
 	}
 }
 
@@ -335,7 +335,7 @@ func snapshots(t *testing.T) {
 		{"a change gone with the log", s{begin, change, held(0, 6)}, "but that of 5 took effect"},
 		{"a log without end", s{bounded(11)}, "11 bytes"},
 	} {
-		bite(t, c.name, good, c.bad, c.says)
+		expectViolation(t, c.name, good, c.bad, c.says)
 	}
 }
 
@@ -377,8 +377,8 @@ func imports(t *testing.T) {
 		{"announced with a log from the beginning", s{begin, whole, made(1)}, "is announced before"},
 		{"announced when another node has it", s{begin, restored(3, 10), made(11)}, "is announced before"},
 		{"made after it was taken back", s{begin, whole, ended(false), made(11)}, "not under way"},
-		{"made after it was refused", s{begin, whole, refused, made(11)}, "was told that it is not"},
-		{"refused after it was made", s{begin, whole, made(11), refused}, "and it is"},
+		{"made after it was refused", s{begin, whole, refused, made(11)}, "reported as failed"},
+		{"refused after it was made", s{begin, whole, made(11), refused}, "but the group exists"},
 		{"taken back by who works on it", s{begin, whole, ended(true)}, "on which it works"},
 		{"an empty machine is given a command", s{begin, whole, made(11), applies(3, 0)}, "begins with a state at 10"},
 		{"acknowledged before it is there", s{begin, whole, acked}, "no group yet"},
@@ -388,7 +388,7 @@ func imports(t *testing.T) {
 		{"a snapshot of nobody's", s{healed(catalog.View{}, []wire.GroupID{4})}, "without a replica"},
 		{"a file of nobody's", s{healed(catalog.View{}, nil, "/recv/1.import")}, "1.import"},
 	} {
-		bite(t, c.name, good, c.bad, c.says)
+		expectViolation(t, c.name, good, c.bad, c.says)
 	}
 }
 
@@ -418,7 +418,7 @@ func TestFloor(t *testing.T) {
 	c.Put(k, []byte("a"), 1)
 	c.Put(k, []byte("b"), 2)
 	if got := c.Asked(k); got != 0 {
-		t.Errorf("before anybody was told: %d", got)
+		t.Errorf("before any notification: %d", got)
 	}
 	if err := c.Found(k, 0, 2, []byte("b")); err != nil || c.Asked(k) != 2 {
 		t.Errorf("after a read of revision 2: %d, %v", c.Asked(k), err)

@@ -34,7 +34,7 @@ const (
 	importNone importStage = iota
 	importBegun
 	importMade
-	importTakenBack
+	importCancelled
 	importDeleted // after it became a group
 )
 
@@ -87,7 +87,7 @@ func (c *Imports) Made(g wire.GroupID, first wire.Index) error {
 	case i.stage != importBegun:
 		return fmt.Errorf("group %d is made of an import that is not under way", g)
 	case i.refused:
-		return fmt.Errorf("group %d is there, and who imported it was told that it is not", g)
+		return fmt.Errorf("group %d exists, but its import was reported as failed", g)
 	case first <= i.index || !slices.Contains(i.has, i.node):
 		return fmt.Errorf("group %d is announced before node %d has its state at %d: its log begins at %d", g, i.node, i.index, first)
 	}
@@ -103,7 +103,7 @@ func (c *Imports) Ended(g wire.GroupID, working bool) error {
 	}
 	switch i.stage {
 	case importBegun:
-		i.stage = importTakenBack
+		i.stage = importCancelled
 	case importMade:
 		i.stage = importDeleted
 	}
@@ -114,14 +114,14 @@ func (c *Imports) Ended(g wire.GroupID, working bool) error {
 func (c *Imports) Refused(g wire.GroupID) error {
 	i := at(&c.groups, g)
 	if i.refused = true; i.stage == importMade {
-		return fmt.Errorf("who imported group %d is told that it is not there, and it is", g)
+		return fmt.Errorf("the import of group %d is reported as failed, but the group exists", g)
 	}
 	return nil
 }
 
 // Acknowledged checks that g is a group when a command or the import is acknowledged.
 func (c *Imports) Acknowledged(g wire.GroupID) error {
-	if i := at(&c.groups, g); i.stage == importBegun || i.stage == importTakenBack {
+	if i := at(&c.groups, g); i.stage == importBegun || i.stage == importCancelled {
 		return fmt.Errorf("something of group %d is acknowledged, which is no group yet", g)
 	}
 	return nil

@@ -20,9 +20,9 @@ type Leases struct {
 type lease struct{ ttl, renewed time.Duration }
 
 // IsLive reports whether a lease was granted and has not ended.
-func (l *Leases) Lives(id int64) bool {
-	_, lives := l.live[id]
-	return lives
+func (l *Leases) IsLive(id int64) bool {
+	_, isLive := l.live[id]
+	return isLive
 }
 
 // Count returns how many leases are live.
@@ -38,7 +38,7 @@ func (l *Leases) Renewed(id int64, ttl, now time.Duration) error {
 	if want := l.live[id].ttl; ttl != want {
 		return fmt.Errorf("lease %d is renewed for %v, want %v", id, ttl, want)
 	}
-	if l.Lives(id) {
+	if l.IsLive(id) {
 		l.Granted(id, ttl, now)
 	}
 	return nil
@@ -49,7 +49,7 @@ func (l *Leases) Extended(id int64, ttl, asked time.Duration) error {
 	if at, expired := l.expired[id]; expired && at < asked+ttl {
 		return fmt.Errorf("lease %d has expired at %v, but a keep-alive of %v gets it %v", id, at, asked, ttl)
 	}
-	if was, lives := l.live[id]; lives {
+	if was, isLive := l.live[id]; isLive {
 		l.Granted(id, was.ttl, max(was.renewed, asked))
 	}
 	return nil
@@ -73,7 +73,7 @@ func (l *Leases) Expired(id int64, elected, now time.Duration) error {
 func (l *Leases) Timely(steady, slack, now time.Duration) error {
 	for _, id := range slices.Sorted(maps.Keys(l.live)) {
 		if was := l.live[id]; now > max(was.renewed, steady)+was.ttl+slack {
-			return fmt.Errorf("lease %d of %v still lives: renewed at %v, leader steady since %v", id, was.ttl, was.renewed, steady)
+			return fmt.Errorf("lease %d of %v is still live: renewed at %v, leader steady since %v", id, was.ttl, was.renewed, steady)
 		}
 	}
 	return nil

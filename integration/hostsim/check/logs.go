@@ -8,11 +8,11 @@ import (
 
 // Logs checks that two logs that agree on the term at an index agree on everything up to it (log matching, thesis section 3.6.3).
 type Logs struct {
-	groups [][][]mark
+	groups [][][]storedEntry
 }
 
 // storedEntry is one entry as some disk held it: several at an index, one for each term.
-type mark struct {
+type storedEntry struct {
 	term, before wire.Term // its own and that of the entry before it
 	sum          uint64
 }
@@ -22,11 +22,11 @@ func (c *Logs) Stored(node wire.NodeID, g wire.GroupID, before wire.Term, entrie
 	marks := at(&c.groups, g)
 	for i := range entries {
 		e := &entries[i]
-		m := mark{e.Term, before, Sum(e.Data) ^ uint64(e.Kind)}
+		m := storedEntry{e.Term, before, Sum(e.Data) ^ uint64(e.Kind)}
 		if e.Term < before {
 			return fmt.Errorf("node %d, group %d: entry %d of term %d follows one of term %d", node, g, e.Index, e.Term, before)
 		}
-		if err := m.join(at(marks, e.Index)); err != nil {
+		if err := m.add(at(marks, e.Index)); err != nil {
 			return fmt.Errorf("node %d, group %d, entry %d of term %d: %w", node, g, e.Index, e.Term, err)
 		}
 		before = e.Term
@@ -35,7 +35,7 @@ func (c *Logs) Stored(node wire.NodeID, g wire.GroupID, before wire.Term, entrie
 }
 
 // add adds m to what is known of its index, and compares it with an entry of the same term.
-func (m mark) join(known *[]mark) error {
+func (m storedEntry) add(known *[]storedEntry) error {
 	for _, k := range *known {
 		if k.term == m.term {
 			switch {

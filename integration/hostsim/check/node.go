@@ -8,15 +8,15 @@ import (
 
 // Readiness checks that a process becomes ready once, when group 0 has applied an entry of the current leader's term.
 type Readiness struct {
-	lives []int
+	incarnations []int
 }
 
 // Flipped records that node became ready in term. applied is the term of group 0's last applied entry there.
-func (c *Readiness) Flipped(node wire.NodeID, life int, term, applied wire.Term) error {
-	if *at(&c.lives, node) == life {
-		return fmt.Errorf("node %d is ready twice in life %d", node, life)
+func (c *Readiness) Flipped(node wire.NodeID, incarnation int, term, applied wire.Term) error {
+	if *at(&c.incarnations, node) == incarnation {
+		return fmt.Errorf("node %d is ready twice in incarnation %d", node, incarnation)
 	}
-	*at(&c.lives, node) = life
+	*at(&c.incarnations, node) = incarnation
 	if applied != term {
 		return fmt.Errorf("node %d is ready in term %d and has applied an entry of term %d", node, term, applied)
 	}
@@ -29,20 +29,20 @@ type Watchers struct {
 }
 
 type seen struct {
-	life    int
-	applied wire.Index
+	incarnation int
+	applied     wire.Index
 }
 
 // Saw checks a watcher's index. next is the index of the machine's next command, or 0 if unknown.
-func (c *Watchers) Saw(node wire.NodeID, life int, g wire.GroupID, applied, next wire.Index) error {
+func (c *Watchers) Saw(node wire.NodeID, incarnation int, g wire.GroupID, applied, next wire.Index) error {
 	s := at(at(&c.nodes, node), g)
-	if s.life == life && applied < s.applied {
+	if s.incarnation == incarnation && applied < s.applied {
 		return fmt.Errorf("node %d's watcher of group %d falls from %d to %d", node, g, s.applied, applied)
 	}
 	if next != 0 && applied >= next {
 		return fmt.Errorf("node %d's watcher of group %d says %d before the machine has been given %d", node, g, applied, next)
 	}
-	*s = seen{life, applied}
+	*s = seen{incarnation, applied}
 	return nil
 }
 

@@ -25,7 +25,7 @@ func (Placed) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID) e
 	}
 	for i := range v.Groups {
 		g := &v.Groups[i]
-		if err := whole(v, g, active); err != nil {
+		if err := checkGroup(v, g, active); err != nil {
 			return err
 		}
 		for _, n := range v.Topology.Nodes {
@@ -40,7 +40,7 @@ func (Placed) Healed(v *catalog.View, replicas map[wire.NodeID][]wire.GroupID) e
 }
 
 // checkGroup checks one group.
-func whole(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
+func checkGroup(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	if g.Deleted {
 		return nil
 	}
@@ -59,8 +59,8 @@ func whole(v *catalog.View, g *catalog.Group, active []wire.NodeID) error {
 	if want := min(int(v.Settings.Replication), len(active)); g.ID != wire.MetadataGroup && len(g.Voters) != want {
 		return fmt.Errorf("group %d has %d voters, is to have %d", g.ID, len(g.Voters), want)
 	}
-	if most := maxInOneZone(v, g.Voters); most > 1 && fit(v, active, most-1) >= len(g.Voters) {
-		return fmt.Errorf("group %d has %d of its voters %v in one zone, and could have fewer", g.ID, most, g.Voters)
+	if largest := maxInOneZone(v, g.Voters); largest > 1 && fit(v, active, largest-1) >= len(g.Voters) {
+		return fmt.Errorf("group %d has %d of its voters %v in one zone, and could have fewer", g.ID, largest, g.Voters)
 	}
 	for _, n := range active {
 		if g.ID == wire.MetadataGroup && !g.Members.Contains(n) {
@@ -83,9 +83,9 @@ func fit(v *catalog.View, nodes []wire.NodeID, perZone int) (count int) {
 }
 
 func maxInOneZone(v *catalog.View, nodes []wire.NodeID) int {
-	most := 1
-	for fit(v, nodes, most) < len(nodes) {
-		most++
+	largest := 1
+	for fit(v, nodes, largest) < len(nodes) {
+		largest++
 	}
-	return most
+	return largest
 }

@@ -47,7 +47,7 @@ func (r *Revisions) writesAt(revision int64) []Write {
 
 // Txn applies t. A write with a lease that is not live fails the whole transaction.
 func (r *Revisions) Txn(t *Txn, leases *Leases) {
-	orphan := func(w Write) bool { return w.Lease != 0 && !leases.Lives(w.Lease) }
+	orphan := func(w Write) bool { return w.Lease != 0 && !leases.IsLive(w.Lease) }
 	if r.Of(t.Guard) == t.At && !slices.ContainsFunc(t.Writes, orphan) {
 		r.commit(t.Writes)
 	}

@@ -101,9 +101,9 @@ func (c *Snapshots) Applies(node wire.NodeID, g wire.GroupID, was, index wire.In
 }
 
 // Bounded checks the size of a log in a healed cluster.
-func (c *Snapshots) Bounded(node wire.NodeID, g wire.GroupID, bytes, most int64) error {
-	if bytes > most {
-		return fmt.Errorf("node %d holds %d bytes of group %d's log, %d at most", node, bytes, g, most)
+func (c *Snapshots) Bounded(node wire.NodeID, g wire.GroupID, bytes, largest int64) error {
+	if bytes > largest {
+		return fmt.Errorf("node %d holds %d bytes of group %d's log, %d at most", node, bytes, g, largest)
 	}
 	return nil
 }

@@ -149,7 +149,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "reserve-twice", Breaks: "gives out an id that an import has reserved",
-		Killer: "integration/hostsim TestImportsAreWhole",
+		Killer: "integration/hostsim TestImportsAreAtomic",
 		Edits: []Edit{{
 			"catalog/tombstone.go",
 			"return groups + imports",
@@ -158,7 +158,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "create-reserved", Breaks: "makes a group under an id that an import has reserved",
-		Killer: "integration/hostsim TestImportsAreWhole",
+		Killer: "integration/hostsim TestImportsAreAtomic",
 		Edits: []Edit{{
 			"catalog/command_group.go",
 			"if _, reserved := s.FindImport(id); reserved ||",
@@ -167,7 +167,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "forget-import", Breaks: "leaves no tombstone of an import that is taken back",
-		Killer: "integration/hostsim TestImportsAreWhole",
+		Killer: "integration/hostsim TestImportsAreAtomic",
 		Edits: []Edit{{
 			"catalog/import.go",
 			"if made {",
@@ -284,7 +284,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "call-off-at-work", Breaks: "takes back an import on which its process works",
-		Killer: "integration/hostsim TestImportsAreWhole",
+		Killer: "integration/hostsim TestImportsAreAtomic",
 		Edits: []Edit{{
 			"catalog/placement/imports.go",
 			"if i.Node == self && !works(i.Token) {",
@@ -302,7 +302,7 @@ var catalogFaults = []Mutant{
 	},
 	{
 		Name: "open-early", Breaks: "lets commands into a replica whose group may be taken back",
-		Killer: "integration/hostsim TestImportsAreWhole",
+		Killer: "integration/hostsim TestImportsAreAtomic",
 		Edits: []Edit{{
 			"catalog/placement/imports.go",
 			"return found && !g.Deleted",

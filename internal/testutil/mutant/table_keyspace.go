@@ -14,7 +14,7 @@ var keyspaceFaults = []Mutant{
 	{
 		// It strikes once in a process. So it hits one replica of a simulated cluster, or the one real node that runs with it.
 		Name: "keyspace-diverging-apply", Breaks: "stores another value for one put, on one replica",
-		Killer: "integration/library TestSoundReplicasAreNeverAccused",
+		Killer: "integration/library TestHealthyReplicasAreNeverMarkedDiverged",
 		Edits: []Edit{{
 			"mvcc/draft.go",
 			"d.pair = kv.Append(d.pair[:0])",

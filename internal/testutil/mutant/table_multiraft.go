@@ -76,7 +76,7 @@ var multiraftFaults = []Mutant{
 	},
 	{
 		Name: "keep-diverged", Breaks: "keeps a replica in service that is proven to have diverged",
-		Killer: "integration/library TestDivergedReplicaIsMadeAnew",
+		Killer: "integration/library TestDivergedReplicaIsRebuilt",
 		Edits: []Edit{{
 			"raft/multiraft/diverged.go",
 			"if errors.Is(err, raft.ErrDiverged)",

@@ -49,7 +49,7 @@ var snapshotsFaults = []Mutant{
 	},
 	{
 		Name: "import-members", Breaks: "imports a state with the members that it had elsewhere",
-		Killer: "integration/hostsim TestImportsAreWhole",
+		Killer: "integration/hostsim TestImportsAreAtomic",
 		Edits: []Edit{{
 			"snapshotstream/shelf.go",
 			"state := State{Index: h.Index, Term: h.Term, Membership: members,",
@@ -58,7 +58,7 @@ var snapshotsFaults = []Mutant{
 	},
 	{
 		Name: "last-voter-without-copy", Breaks: "removes a keyspace's other voters before the last one has a copy",
-		Killer: "integration/library TestFewerVotersLoseNoKeyToOneRottenFile",
+		Killer: "integration/library TestFewerVotersLoseNoKeyToOneCorruptFile",
 		Edits: []Edit{{
 			"internal/replica/repair/lastvoter.go",
 			"if len(voters) != 1 ||",
@@ -67,7 +67,7 @@ var snapshotsFaults = []Mutant{
 	},
 	{
 		Name: "repair-needs-majority", Breaks: "mends a keyspace's file only if the other replicas are a majority",
-		Killer: "integration/library TestOneSoundReplicaMendsTheOthers",
+		Killer: "integration/library TestOneIntactReplicaRepairsTheOthers",
 		Edits: []Edit{{
 			"raft/multiraft/startup.go",
 			"if cfg.Referable &&",

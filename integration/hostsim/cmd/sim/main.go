@@ -54,7 +54,7 @@ func (o *options) run(out *bufio.Writer) bool {
 	}
 	found := o.search(out)
 	if found.failed != nil {
-		return verdict(out, *found.failed)
+		return failureReport(out, *found.failed)
 	}
 	fmt.Fprintf(out, "%s\n", found.sum)
 	if o.recheck > 0 {
@@ -78,11 +78,11 @@ func (o *options) replay(out *bufio.Writer) bool {
 	}
 	r := hostsim.Run(plan, lines)
 	fmt.Fprintf(out, "%s\nhash %d %016x\n", r.Stats, r.Seed, r.Hash)
-	return verdict(out, r)
+	return failureReport(out, r)
 }
 
 // failureReport says what failed and how to reproduce it.
-func verdict(out *bufio.Writer, r hostsim.Result) bool {
+func failureReport(out *bufio.Writer, r hostsim.Result) bool {
 	if r.Err == nil {
 		return true
 	}

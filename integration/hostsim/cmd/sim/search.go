@@ -15,7 +15,7 @@ import (
 )
 
 // searchResult is the result of a search so far.
-type found struct {
+type searchResult struct {
 	ran    uint64
 	sum    hostsim.Stats
 	hashes map[uint64]uint64 // by seed
@@ -23,7 +23,7 @@ type found struct {
 	failed *hostsim.Result   // the first failure, nil for none
 }
 
-func (f *found) add(r *hostsim.Result) {
+func (f *searchResult) add(r *hostsim.Result) {
 	f.ran++
 	f.sum = f.sum.Plus(r.Stats)
 	f.hashes[r.Seed] = r.Hash
@@ -34,11 +34,11 @@ func (f *found) add(r *hostsim.Result) {
 }
 
 // search runs seeds until one fails and prints its progress.
-func (o *options) search(out *bufio.Writer) found {
+func (o *options) search(out *bufio.Writer) searchResult {
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
 	began, shown := time.Now(), time.Now()
-	f := found{hashes: map[uint64]uint64{}}
+	f := searchResult{hashes: map[uint64]uint64{}}
 	for r := range o.runs(ctx) {
 		if f.failed != nil {
 			continue // those under way
@@ -83,7 +83,7 @@ func (o *options) runs(ctx context.Context) <-chan hostsim.Result {
 }
 
 // progress prints how far a search is, and how fast.
-func (o *options) progress(out *bufio.Writer, f *found, began time.Time) {
+func (o *options) progress(out *bufio.Writer, f *searchResult, began time.Time) {
 	real := time.Since(began)
 	fmt.Fprintf(out, "%d of %d seeds, %.1f simulated hours in %v: %.1f hours a minute, %.0f x real time; hash %016x\n", f.ran, o.seeds, f.sum.Simulated.Hours(),
 		real.Round(time.Second), f.sum.Simulated.Hours()/real.Minutes(), f.sum.Simulated.Seconds()/real.Seconds(), f.all)
@@ -91,7 +91,7 @@ func (o *options) progress(out *bufio.Writer, f *found, began time.Time) {
 }
 
 // replayCheck runs some of the seeds again, each in a process of its own, and compares the hashes.
-func (o *options) replayCheck(out *bufio.Writer, f found) bool {
+func (o *options) replayCheck(out *bufio.Writer, f searchResult) bool {
 	self, err := os.Executable()
 	if err != nil {
 		fmt.Fprintf(out, "replay check: %v\n", err)

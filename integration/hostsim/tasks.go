@@ -3,33 +3,35 @@ package hostsim
 import "time"
 
 // anyIncarnation marks a task that survives restarts of its host.
-const anyLife = -1
+const anyIncarnation = -1
 
 // task is one thing to do. If it has a host, it waits while the host is paused, and is dropped when that incarnation has ended.
 type task struct {
-	host *host
-	life int
-	do   func()
+	host        *host
+	incarnation int
+	do          func()
 }
 
 // after schedules do for d from now, on no host.
-func (s *Sim) after(d time.Duration, do func()) { s.agenda.Add(s.now+d, &task{do: do}) }
+func (s *Sim) after(d time.Duration, do func()) { s.queue.Add(s.now+d, &task{do: do}) }
 
 // after schedules do for d from now, in the current incarnation of h.
-func (h *host) after(d time.Duration, do func()) { h.s.agenda.Add(h.s.now+d, &task{h, h.life, do}) }
+func (h *host) after(d time.Duration, do func()) {
+	h.s.queue.Add(h.s.now+d, &task{h, h.incarnation, do})
+}
 
 // afterInAnyIncarnation is like after, and survives restarts.
-func (h *host) inAnyLife(d time.Duration, do func()) {
-	h.s.agenda.Add(h.s.now+d, &task{h, anyLife, do})
+func (h *host) afterInAnyIncarnation(d time.Duration, do func()) {
+	h.s.queue.Add(h.s.now+d, &task{h, anyIncarnation, do})
 }
 
 // work is like after, for a task that calls the engine.
-func (h *host) work(d time.Duration, do func()) { h.after(d, func() { h.on(h.life, do) }) }
+func (h *host) work(d time.Duration, do func()) { h.after(d, func() { h.on(h.incarnation, do) }) }
 
 // on runs do in the given incarnation of h, and then pumps the engine. It defers do while h is paused, and drops it if h is down.
-func (h *host) on(life int, do func()) {
+func (h *host) on(incarnation int, do func()) {
 	switch {
-	case !h.up || h.life != life:
+	case !h.up || h.incarnation != incarnation:
 	case h.paused():
 		h.work(h.pausedTo-h.s.now, do)
 	default:

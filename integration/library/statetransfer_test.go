@@ -84,19 +84,19 @@ func (k *largeKeyspace) lose(ids ...flotilla.NodeID) {
 	}
 }
 
-// weighDown adds 8 MiB to the state, and gives the nodes that start from now on the lowest SnapshotRate.
-func (k *largeKeyspace) weighDown() {
+// slowDownTransfers adds 8 MiB to the state, and gives the nodes that start from now on the lowest SnapshotRate.
+func (k *largeKeyspace) slowDownTransfers() {
 	for i := range 8 {
-		_, err := propose(k.hosts[2], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("ballast", i), strings.Repeat("b", 1<<20))))
+		_, err := propose(k.hosts[2], k.id, string(etcdRequest(mvccwire.OpPut, fmt.Sprint("padding", i), strings.Repeat("b", 1<<20))))
 		check(k.t, err)
 	}
 	k.awaitAllKeys(1, 2, 3)
 	k.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold, cfg.SnapshotRate = 4<<10, 64<<10 }
 }
 
-// borrowSlowly has nodes 1 and 2 lose their files, and borrow from node 3 by transfers that take minutes.
-func (k *largeKeyspace) borrowSlowly() {
-	k.weighDown()
+// fetchSlowly has nodes 1 and 2 lose their files, and fetch the state from node 3 by transfers that take minutes.
+func (k *largeKeyspace) fetchSlowly() {
+	k.slowDownTransfers()
 	k.stops[3]()
 	k.start(3)
 	k.lose(1, 2)
@@ -116,7 +116,7 @@ func (k *largeKeyspace) awaitAllKeys(ids ...flotilla.NodeID) {
 func (k *largeKeyspace) expectMembers(before catalog.Group) {
 	k.t.Helper()
 	if after, _ := k.hosts[2].View().FindGroup(k.id); after.Members.Index != before.Members.Index {
-		k.t.Errorf("a replica was made anew: %+v", after.Members)
+		k.t.Errorf("a replica was rebuilt: %+v", after.Members)
 	}
 }
 
@@ -147,13 +147,13 @@ func TestLargeKeyspaceIsNotCopied(t *testing.T) {
 	})
 }
 
-func TestOneSoundReplicaMendsTheOthers(t *testing.T) {
-	for sound := flotilla.NodeID(1); sound <= 3; sound++ { // one of them leads
-		t.Run(fmt.Sprint("node ", sound), func(t *testing.T) {
+func TestOneIntactReplicaRepairsTheOthers(t *testing.T) {
+	for intact := flotilla.NodeID(1); intact <= 3; intact++ { // one of them leads
+		t.Run(fmt.Sprint("node ", intact), func(t *testing.T) {
 			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 				k.awaitAllKeys(1, 2, 3)
 				before, _ := k.hosts[1].View().FindGroup(k.id)
-				k.lose(sound%3+1, (sound+1)%3+1)
+				k.lose(intact%3+1, (intact+1)%3+1)
 				k.awaitAllKeys(1, 2, 3)
 				k.grow()
 				k.awaitAllKeys(1, 2, 3)
@@ -164,7 +164,7 @@ func TestOneSoundReplicaMendsTheOthers(t *testing.T) {
 }
 
 // Node 1 is asked first, but lacks entries that node 2 has dropped from its log.
-func TestStateIsBorrowedFromAReplicaThatHasEnough(t *testing.T) {
+func TestStateIsFetchedFromAReplicaThatHasEnough(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.leaveBehind(1)
 		k.awaitAllKeys(2, 3)
@@ -172,7 +172,7 @@ func TestStateIsBorrowedFromAReplicaThatHasEnough(t *testing.T) {
 		k.stops[3]()
 		k.lose(2)
 		k.start(1)
-		time.Sleep(time.Minute) // of fake time: far more attempts than a replica with a sound majority gets
+		time.Sleep(time.Minute) // of fake time: far more attempts than a replica with an intact majority gets
 		if s, _ := k.hosts[2].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 			t.Errorf("without a peer that has enough, the replica says: %v", s.Err)
 		}
@@ -180,8 +180,8 @@ func TestStateIsBorrowedFromAReplicaThatHasEnough(t *testing.T) {
 			r, _ := k.probes[node].Steward.Replica(k.id)
 			return r.Stateless
 		}
-		if sound, lost := stateless(1), stateless(2); sound || !lost {
-			t.Errorf("the steward takes the sound replica for stateless: %v; the other one: %v", sound, lost)
+		if intact, lost := stateless(1), stateless(2); intact || !lost {
+			t.Errorf("the steward takes the intact replica for stateless: %v; the other one: %v", intact, lost)
 		}
 		k.start(3)
 		k.awaitAllKeys(1, 2, 3)
@@ -204,8 +204,8 @@ func TestLastVoterKeepsACopy(t *testing.T) {
 	})
 }
 
-// The attempts that failed while the only lender was down must not count against the first one that could succeed.
-func TestSoundReplicaThatStartsLateMendsTheOthers(t *testing.T) {
+// The attempts that failed while the only donor was down must not count against the first one that could succeed.
+func TestIntactReplicaThatStartsLateRepairsTheOthers(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
 		k.stops[1]()
@@ -215,27 +215,27 @@ func TestSoundReplicaThatStartsLateMendsTheOthers(t *testing.T) {
 		time.Sleep(5 * time.Minute) // so that a replica which gives up late is seen too
 		for id := flotilla.NodeID(2); id <= 3; id++ {
 			if s, _ := k.hosts[id].Replica(k.id); s.Err != nil {
-				t.Errorf("five minutes after the sound replica has started, node %d says: %v", id, s.Err)
+				t.Errorf("five minutes after the intact replica has started, node %d says: %v", id, s.Err)
 			}
 		}
 	})
 }
 
-// One file has damage that no read has met. The sound replicas must not go before the one that stays has a copy.
-func TestFewerVotersLoseNoKeyToOneRottenFile(t *testing.T) {
+// One file has damage that no read has met. The intact replicas must not go before the one that stays has a copy.
+func TestFewerVotersLoseNoKeyToOneCorruptFile(t *testing.T) {
 	// The keyspace's leader is the one that stays. It differs from one cluster to the next, so the nodes are counted from it.
 	for offset := range flotilla.NodeID(3) {
 		t.Run(fmt.Sprint(offset, " after the leader"), func(t *testing.T) {
 			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 				k.awaitAllKeys(1, 2, 3)
 				s, _ := k.hosts[1].Replica(k.id)
-				rotten := (s.Leader+2+offset)%3 + 1
-				k.stops[rotten]()
-				rot(t, filepath.Join(k.dirOf(rotten), flotilla.KeyspaceDir, k.id.String()+".tree"))
-				k.start(rotten)
+				corrupted := (s.Leader+2+offset)%3 + 1
+				k.stops[corrupted]()
+				corruptValue(t, filepath.Join(k.dirOf(corrupted), flotilla.KeyspaceDir, k.id.String()+".tree"))
+				k.start(corrupted)
 				time.Sleep(10 * time.Second) // of fake time, until the restarted node is back in its groups
 				check(t, k.hosts[1].Admin().SetKeyspace(t.Context(), "a", "replication", "1"))
-				time.Sleep(5 * time.Minute) // until the other replicas are gone, so that none can mend the last one
+				time.Sleep(5 * time.Minute) // until the other replicas are gone, so that none can repair the last one
 				g, _ := k.hosts[1].View().FindGroup(k.id)
 				got, err := k.hosts[g.Members.Voters[0]].Group(k.id).QueryStale(t.Context(), etcdRequest(mvccwire.OpRange, "k", "l"))
 				if n := bytes.Count(got, []byte("value ")); n != k.keys {
@@ -287,12 +287,12 @@ func TestExportDoesNotBeginAgainAfterItHasWritten(t *testing.T) {
 	})
 }
 
-// Nothing that a node waits for can mend such a keyspace, and its other tenants must not lose the node over it.
+// Nothing that a node waits for can repair such a keyspace, and its other tenants must not lose the node over it.
 func TestKeyspaceThatIsLostEverywhereHoldsUpNothing(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
 		k.lose(1, 2, 3)
-		time.Sleep(time.Minute) // of fake time, until every node has asked its peers in vain
+		time.Sleep(time.Minute) // of fake time, until every node has failed to get the state from its peers
 		for id, h := range k.hosts {
 			if s, _ := h.Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 				t.Fatalf("the replica of node %d says: %v", id, s.Err)
@@ -302,12 +302,12 @@ func TestKeyspaceThatIsLostEverywhereHoldsUpNothing(t *testing.T) {
 			}
 		}
 		check(t, k.hosts[1].Admin().DeleteKeyspace(t.Context(), "a"))
-		eventually(t, "the node forgets that it has asked in vain", func() bool { return !k.probes[1].FetchFailed(k.id) })
+		eventually(t, "the node forgets that its fetch has failed", func() bool { return !k.probes[1].FetchFailed(k.id) })
 	})
 }
 
-// The node that is down could lend its state, and the keyspace would then take writes again.
-func TestKeyspaceThatMayYetBeMendedIsDeletedOnlyByForce(t *testing.T) {
+// The node that is down could serve its state, and the keyspace would then take writes again.
+func TestKeyspaceThatMayYetBeRepairedIsDeletedOnlyByForce(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
 		k.stops[3]()
@@ -335,10 +335,10 @@ func TestRefusedDeletionSaysThatAStateIsLost(t *testing.T) {
 	})
 }
 
-// Ready allows an operator to take the next node away, and that one may have the last sound copy.
-func TestNodeIsUnreadyWhileAPeerLendsItAState(t *testing.T) {
+// Ready allows an operator to take the next node away, and that one may have the last intact copy.
+func TestNodeIsUnreadyWhileItFetchesAState(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		k.borrowSlowly()
+		k.fetchSlowly()
 		time.Sleep(20 * time.Second) // of fake time: the keyspace has long had no leader, and the transfer goes on
 		if s, _ := k.hosts[1].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 			t.Fatalf("the transfer is over too soon: %v", s.Err)
@@ -349,20 +349,21 @@ func TestNodeIsUnreadyWhileAPeerLendsItAState(t *testing.T) {
 	})
 }
 
-// A lender reads its whole state before it offers it. Meanwhile its node must not be taken away, and nobody should begin a restore.
-func TestStateIsExpectedWhileTheLenderReadsIt(t *testing.T) {
+// A donor reads its whole state before it offers it. Meanwhile its node must not be taken away, and nobody should begin a restore.
+func TestStateIsExpectedWhileTheDonorReadsIt(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		k.weighDown()
+		k.slowDownTransfers()
 		k.stops[3]()
 		k.lose(1, 2)
-		time.Sleep(10 * time.Second) // of fake time, for attempts in vain
+		time.Sleep(10 * time.Second) // of fake time, for failed attempts
 		k.start(3)
-		k.expectHopeBeforeTheTransfer()
+		k.expectUnreadyBeforeTheTransfer()
 	})
 }
 
-// expectHopeBeforeTheTransfer checks that node 1 is unready while node 3, which has just started after weighDown, reads its state.
-func (k *largeKeyspace) expectHopeBeforeTheTransfer() {
+// expectUnreadyBeforeTheTransfer checks that node 1 is unready while node 3, which has just started after slowDownTransfers, reads its
+// state.
+func (k *largeKeyspace) expectUnreadyBeforeTheTransfer() {
 	k.t.Helper()
 	eventually(k.t, "node 1 expects the state", func() bool { return len(k.hosts[1].Health().Borrowing) > 0 })
 	time.Sleep(2 * time.Second) // of fake time, a quarter of what node 3 needs to read its state
@@ -374,9 +375,9 @@ func (k *largeKeyspace) expectHopeBeforeTheTransfer() {
 	}
 }
 
-func TestNodeStaysUnreadyIfTheLenderRestartsWhileItReads(t *testing.T) {
+func TestNodeStaysUnreadyIfTheDonorRestartsWhileItReads(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		k.borrowSlowly()
+		k.fetchSlowly()
 		time.Sleep(4 * time.Second) // of fake time, half of what node 3 needs to read its state
 		k.stops[3]()
 		k.start(3)
@@ -388,11 +389,11 @@ func TestNodeStaysUnreadyIfTheLenderRestartsWhileItReads(t *testing.T) {
 	})
 }
 
-// A replica that was found to differ has the state, and refuses to lend it until an operator has acted.
-func TestRefusedLoansRaiseNoHopeAndSpendNoTrust(t *testing.T) {
+// A replica that was found to differ has the state, and refuses to serve it until an operator has acted.
+func TestRefusedTransfersKeepNoNodeUnreadyAndCostNoAttempts(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		k.weighDown()
-		k.hosts[3].Handle("flotilla.lend", refuseToLend)
+		k.slowDownTransfers()
+		k.hosts[3].Handle("flotilla.lend", refuseToServe)
 		k.lose(1, 2)
 		for began := time.Now(); time.Since(began) < 30*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
 			if len(k.hosts[1].Health().Borrowing) > 0 {
@@ -401,26 +402,26 @@ func TestRefusedLoansRaiseNoHopeAndSpendNoTrust(t *testing.T) {
 		}
 		k.stops[3]()
 		k.start(3)
-		k.expectHopeBeforeTheTransfer()
+		k.expectUnreadyBeforeTheTransfer()
 	})
 }
 
-func refuseToLend(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
+func refuseToServe(context.Context, flotilla.NodeID, []byte) ([]byte, error) {
 	return nil, &flotilla.Error{Code: flotilla.CodeConflict}
 }
 
 // Node 2 has the state and refuses at once. The attempt is long only because node 3, which lacks the state, is slow to say so.
-func TestSlowPeerMakesNoPromiseOfAnEarlierRefusal(t *testing.T) {
+func TestSlowPeerDoesNotMakeARefusedStateExpected(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
-		k.hosts[2].Handle("flotilla.lend", refuseToLend)
+		k.hosts[2].Handle("flotilla.lend", refuseToServe)
 		k.lose(3)
 		k.hosts[3].Handle("flotilla.lend", func(ctx context.Context, from flotilla.NodeID, request []byte) ([]byte, error) {
 			select {
 			case <-time.After(3 * time.Second):
 			case <-ctx.Done():
 			}
-			return refuseToLend(ctx, from, request)
+			return refuseToServe(ctx, from, request)
 		})
 		k.lose(1)
 		for began := time.Now(); time.Since(began) < 10*time.Second; time.Sleep(50 * time.Millisecond) { // of fake time
@@ -431,8 +432,8 @@ func TestSlowPeerMakesNoPromiseOfAnEarlierRefusal(t *testing.T) {
 	})
 }
 
-// A peer that answers is not yet one that can lend. Hope in vain would keep the nodes from the other tenants.
-func TestPeersThatLackTheStateRaiseNoHope(t *testing.T) {
+// A peer that answers cannot necessarily serve the state. If the nodes stayed unready waiting for it, the other tenants would lose them.
+func TestPeersThatLackTheStateKeepNoNodeUnready(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.leaveBehind(3)
 		k.lose(1, 2)
@@ -445,20 +446,20 @@ func TestPeersThatLackTheStateRaiseNoHope(t *testing.T) {
 	})
 }
 
-// The broken attempt has taken a minute, which must not lengthen the pause before the next.
+// The broken attempt has taken a minute, which must not lengthen the backoff before the next.
 func TestNodeIsUnreadyAfterABrokenTransfer(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		k.borrowSlowly()
+		k.fetchSlowly()
 		time.Sleep(time.Minute) // of fake time, into the middle of the transfers
 		k.stops[3]()
 		k.start(3)
-		time.Sleep(30 * time.Second) // of fake time: node 3 has long been able to lend again
+		time.Sleep(30 * time.Second) // of fake time: node 3 has long been able to serve the state again
 		for id := flotilla.NodeID(1); id <= 2; id++ {
 			if s, _ := k.hosts[id].Replica(k.id); !errors.Is(s.Err, multiraft.ErrNoState) {
 				t.Fatalf("the transfer to node %d is over too soon: %v", id, s.Err)
 			}
 			if !slices.Contains(k.hosts[id].Health().Rebuilding, k.id) {
-				t.Errorf("node %d is ready, though only node 3 has the keyspace and could lend it", id)
+				t.Errorf("node %d is ready, though only node 3 has the keyspace and could serve it", id)
 			}
 			if len(k.hosts[id].Transfers()) == 0 {
 				t.Errorf("node %d has not asked again", id)
@@ -467,10 +468,10 @@ func TestNodeIsUnreadyAfterABrokenTransfer(t *testing.T) {
 	})
 }
 
-// Each attempt has the lender read and send its state, at the expense of its other keyspaces.
-func TestLoanThatKeepsFailingLeavesTheLenderTime(t *testing.T) {
+// Each attempt has the donor read and send its state, at the expense of its other keyspaces.
+func TestTransferThatKeepsFailingBacksOff(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		k.borrowSlowly()
+		k.fetchSlowly()
 		for range 3 {
 			time.Sleep(30 * time.Second) // of fake time, far into an attempt
 			k.stops[3]()
@@ -483,15 +484,15 @@ func TestLoanThatKeepsFailingLeavesTheLenderTime(t *testing.T) {
 		if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
 			t.Errorf("in the pause, node 1 does not say that it depends on node 3: %+v", health)
 		}
-		time.Sleep(90 * time.Second) // of fake time, for the rest of the pause and far into the next attempt
+		time.Sleep(90 * time.Second) // of fake time, for the rest of the backoff and far into the next attempt
 		if len(k.hosts[1].Transfers()) == 0 {
 			t.Error("no attempt has followed the pause")
 		}
 	})
 }
 
-// The sound node offers its state again and again, and the others cannot store it. Waiting does not mend that.
-func TestNodesThatCannotStoreALoanStayReady(t *testing.T) {
+// The intact node offers its state again and again, and the others cannot store it. Waiting does not repair that.
+func TestNodesThatCannotStoreAFetchedStateStayReady(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
 		k.awaitAllKeys(1, 2, 3)
 		k.stops[3]()
@@ -519,19 +520,19 @@ func TestNodesThatCannotStoreALoanStayReady(t *testing.T) {
 	})
 }
 
-// A rolling restart must not go on to the lender at the moment it is back. But a lender that stays away costs no node.
-func TestNodeIsUnreadyWhileItsLenderRestarts(t *testing.T) {
+// A rolling restart must not go on to the donor at the moment it is back. But a donor that stays away must not keep the others unready.
+func TestNodeIsUnreadyWhileItsDonorRestarts(t *testing.T) {
 	withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) {
-		k.borrowSlowly()
+		k.fetchSlowly()
 		time.Sleep(time.Minute) // of fake time, into the middle of the transfers
 		k.stops[3]()
-		time.Sleep(10 * time.Second) // of fake time, for several attempts in vain
+		time.Sleep(10 * time.Second) // of fake time, for several failed attempts
 		if health := k.hosts[1].Health(); !slices.Contains(health.Rebuilding, k.id) || !slices.Contains(health.Borrowing, k.id) {
-			t.Errorf("node 1 has given up on its lender after 10 s: %+v", health)
+			t.Errorf("node 1 has given up on its donor after 10 s: %+v", health)
 		}
 		time.Sleep(time.Minute) // of fake time
 		if health := k.hosts[1].Health(); len(health.Rebuilding)+len(health.Borrowing) > 0 {
-			t.Errorf("node 1 still waits for its lender: %+v", health)
+			t.Errorf("node 1 still waits for its donor: %+v", health)
 		}
 		k.start(3)
 	})

@@ -12,16 +12,16 @@ import (
 	"flotilla"
 )
 
-// keeper stands for package server/keyspaces. The node is short of room once sizes is set.
-type keeper struct {
+// fakeKeeper stands in for package server/keyspaces. The node is low on disk space once sizes is set.
+type fakeKeeper struct {
 	flotilla.EtcdFiles
 	sizes atomic.Pointer[map[flotilla.GroupID]int64]
 }
 
-func (*keeper) AdmitKeyspace(context.Context) error { return nil }
-func (*keeper) AdmitReplica(int64) error            { return nil }
+func (*fakeKeeper) AdmitKeyspace(context.Context) error { return nil }
+func (*fakeKeeper) AdmitReplica(int64) error            { return nil }
 
-func (k *keeper) ShortOfRoom() map[flotilla.GroupID]int64 {
+func (k *fakeKeeper) ShortOfRoom() map[flotilla.GroupID]int64 {
 	if sizes := k.sizes.Load(); sizes != nil {
 		return *sizes
 	}
@@ -29,9 +29,9 @@ func (k *keeper) ShortOfRoom() map[flotilla.GroupID]int64 {
 }
 
 // No write is needed for a node to give back the log and the snapshots that a keyspace has outlived.
-func TestShortNodeGivesRoomBack(t *testing.T) {
+func TestNodeThatIsLowOnSpaceFreesIt(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
-		k := &keeper{}
+		k := &fakeKeeper{}
 		c.change = func(cfg *flotilla.Config) {
 			withKeyspaces(cfg)
 			cfg.EtcdFiles = k
@@ -50,7 +50,7 @@ func TestShortNodeGivesRoomBack(t *testing.T) {
 		_, err := h.Group(id).Propose(t.Context(), []byte("y"))
 		check(t, err)
 		k.sizes.Store(&map[flotilla.GroupID]int64{id: 12 << 20})
-		pauseFor(t, 3*time.Second)
+		sleepFor(t, 3*time.Second)
 		if u := h.DiskUsage(); u.Log > 1<<20 || u.Snapshots > 13<<20 {
 			t.Errorf("%d bytes of log and %d of snapshots for a keyspace of 12 MiB", u.Log, u.Snapshots)
 		}

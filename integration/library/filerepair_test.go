@@ -18,7 +18,7 @@ import (
 	"flotilla/mvcc/mvccwire"
 )
 
-var rotRounds = flag.Uint64("rot-rounds", 2, "seeds of TestKeyspaceOutlivesFlippedBitsInEveryFile")
+var corruptionRounds = flag.Uint64("corruption-rounds", 2, "seeds of TestKeyspaceOutlivesFlippedBitsInEveryFile")
 
 func (k *largeKeyspace) file(id flotilla.NodeID) string {
 	return filepath.Join(k.dirOf(id), flotilla.KeyspaceDir, k.id.String()+".tree")
@@ -41,7 +41,7 @@ func (k *largeKeyspace) serializable(id flotilla.NodeID, query []byte) ([]byte, 
 
 // No node has a copy, and no log reaches back. Each answer on the way must be the one from before the damage, or an error.
 func TestKeyspaceOutlivesFlippedBitsInEveryFile(t *testing.T) {
-	for seed := range *rotRounds {
+	for seed := range *corruptionRounds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			withLargeKeyspace(t, func(t *testing.T, k *largeKeyspace) { flipBitsEverywhere(t, k, rand.New(rand.NewPCG(seed, 0))) })
 		})
@@ -73,7 +73,7 @@ func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
 		for id := range k.hosts {
 			k.probes[id].ScrubPass(t.Context())
 		}
-		sound := true
+		intact := true
 		for id, h := range k.hosts {
 			for q, answer := range want {
 				got, err := k.serializable(id, []byte(q))
@@ -81,10 +81,10 @@ func flipBitsEverywhere(t *testing.T, k *largeKeyspace, random *rand.Rand) {
 					t.Fatalf("node %d gives a wrong answer to %q", id, q)
 				}
 				s, here := h.Replica(k.id)
-				sound = sound && err == nil && here && s.Err == nil && s.Leader != 0
+				intact = intact && err == nil && here && s.Err == nil && s.Leader != 0
 			}
 		}
-		if sound {
+		if intact {
 			return
 		}
 	}
@@ -99,7 +99,7 @@ func TestVolumeThatIsMountedLateIsUsed(t *testing.T) {
 		k.awaitAllKeys(1, 2, 3)
 		volume := func(id flotilla.NodeID) string { return filepath.Dir(k.file(id)) }
 		k.whileStopped(func(id flotilla.NodeID) { check(t, os.Rename(volume(id), volume(id)+"-away")) })
-		time.Sleep(20 * time.Second) // of fake time, for attempts in vain
+		time.Sleep(20 * time.Second) // of fake time, for failed attempts
 		for id := range k.hosts {
 			check(t, os.Rename(volume(id)+"-away", volume(id)))
 		}
@@ -123,7 +123,7 @@ func TestReadDoesNotGoBackWhileTheReplicaIsOutOfService(t *testing.T) {
 	})
 }
 
-// The file was set aside after a read error that has passed, and the copies are gone.
+// The file was set aside after a transient read error, and the copies are gone.
 func TestOnlyReplicaTakesItsFileBack(t *testing.T) {
 	simulated(t, 1, func(t *testing.T, c *testCluster) {
 		c.change = func(cfg *flotilla.Config) { cfg.SnapshotThreshold = 4 << 10 }

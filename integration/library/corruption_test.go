@@ -24,10 +24,10 @@ import (
 	"flotilla/raft/wire"
 )
 
-// The first flips meet a nearly empty log, and hit no live record.
-var flips = flag.Int("flips", 8, "bits flipped in TestRotIsRepaired; the promise is shown with 200")
+// The first flips happen in a nearly empty log, and hit no live record.
+var flips = flag.Int("flips", 8, "bits flipped in TestCorruptionIsRepaired; the promise is shown with 200")
 
-// repairTime is how long a node may take from its start to be what it was.
+// repairTime is how long a node may take from its start until it is fully repaired.
 const repairTime = 60 * time.Second
 
 // logFiles are those of a node, with how many bytes of each are in use.
@@ -76,8 +76,8 @@ func damage(t *testing.T, name string, at int64, bit byte) {
 	check(t, err)
 }
 
-// whole says what node id still lacks to be what it was: it votes in all groups, and holds want in each.
-func (c *testCluster) whole(id, other flotilla.NodeID, want map[flotilla.GroupID]uint64) error {
+// unrepaired returns what node id still lacks. A repaired node votes in all groups, and holds want in each.
+func (c *testCluster) unrepaired(id, other flotilla.NodeID, want map[flotilla.GroupID]uint64) error {
 	h, view := c.hosts[id], c.hosts[other].View()
 	for g := range view.Live() {
 		if len(g.Lost)+len(g.Left) > 0 || !g.Settled() || !g.Members.IsVoter(id) {
@@ -118,8 +118,8 @@ func (c *testCluster) replica(id flotilla.NodeID, g flotilla.GroupID) (flotilla.
 	return flotilla.GroupStatus{}, false
 }
 
-// mended waits until node id is whole, and starts it again when it asks for that.
-func (c *testCluster) mended(id, other flotilla.NodeID, want map[flotilla.GroupID]uint64) (took time.Duration, replaced bool) {
+// awaitRepaired waits until node id is repaired, and restarts it when it asks for that.
+func (c *testCluster) awaitRepaired(id, other flotilla.NodeID, want map[flotilla.GroupID]uint64) (took time.Duration, replaced bool) {
 	c.t.Helper()
 	began := time.Now()
 	for {
@@ -134,26 +134,26 @@ func (c *testCluster) mended(id, other flotilla.NodeID, want map[flotilla.GroupI
 			replaced = true
 		default:
 		}
-		err := c.whole(id, other, want)
+		err := c.unrepaired(id, other, want)
 		if err == nil {
 			return time.Since(began), replaced
 		}
 		if time.Since(began) > repairTime {
 			c.t.Fatalf("node %d after %v: %v", id, time.Since(began), err)
 		}
-		pause(c.t.Context())
+		backOff(c.t.Context())
 	}
 }
 
-// A random bit flips in one of a node's log files, while it is down or under its feet. What is damaged is never served, and made
-// good from the other nodes: replica by replica, or the whole disk where the log cannot be opened or that of group 0 is concerned.
-func TestRotIsRepaired(t *testing.T) {
+// A random bit flips in one of a node's log files, while it is down or while it runs. Damaged data is never served, and is
+// repaired from the other nodes: replica by replica, or the whole disk if the log cannot be opened or group 0 is affected.
+func TestCorruptionIsRepaired(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.openAll()
 	rng := rand.New(rand.NewPCG(5, 6))
 	want := map[flotilla.GroupID]uint64{}
-	tally := map[string]int{}
+	counts := map[string]int{}
 	var longest time.Duration
 	count := *flips
 	if testing.Short() {
@@ -186,20 +186,20 @@ func TestRotIsRepaired(t *testing.T) {
 			}
 		}
 		c.grow(other, want)
-		took, replaced := c.mended(id, other, want)
+		took, replaced := c.awaitRepaired(id, other, want)
 		longest = max(longest, took)
 		replaced = replaced || c.hosts[other].View().Topology.Nodes[id-1].Generation != generation
 		switch {
 		case replaced:
-			tally["disks replaced"]++
+			counts["disks replaced"]++
 		case quarantined > 0:
-			tally["replicas repaired"]++
+			counts["replicas repaired"]++
 		default:
-			tally["nothing lost"]++
+			counts["nothing lost"]++
 		}
-		t.Logf("%s: %d out of service, replaced %v, whole after %v", what, quarantined, replaced, took.Round(time.Millisecond))
+		t.Logf("%s: %d out of service, replaced %v, repaired after %v", what, quarantined, replaced, took.Round(time.Millisecond))
 	}
-	t.Logf("%d flips: %v, the longest repair took %v", count, tally, longest)
+	t.Logf("%d flips: %v, the longest repair took %v", count, counts, longest)
 }
 
 // grow adds something to each data group at node id.
@@ -207,7 +207,7 @@ func (c *testCluster) grow(id flotilla.NodeID, want map[flotilla.GroupID]uint64)
 	c.t.Helper()
 	for g := flotilla.GroupID(1); g <= 2; g++ {
 		for range 10 {
-			_, err := propose(c.hosts[id], g, fmt.Sprintf("%0300d", 1)) // long, so that many bits are its
+			_, err := propose(c.hosts[id], g, fmt.Sprintf("%0300d", 1)) // long, so that many flips hit it
 			want[g]++
 			if flotilla.CodeOf(err) == flotilla.CodeUnknownOutcome { // the leader's disk was replaced
 				was := want[g]
@@ -221,8 +221,8 @@ func (c *testCluster) grow(id flotilla.NodeID, want map[flotilla.GroupID]uint64)
 	}
 }
 
-// A node whose part of group 0 is damaged does not take its data for orphans. Alone it keeps all of it; it gives it up only after the
-// cluster has agreed, which every group can spare it to, and then gets all of it back.
+// A node whose replica of group 0 is damaged does not treat its data as orphaned. Alone, it keeps all of it. It discards it only
+// after the cluster has agreed, which requires that every group can do without it, and then gets all of it back.
 func TestDamagedMetadataKeepsData(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -234,7 +234,7 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 	check(t, err)
 	c.closeAll()
 
-	// Its snapshots alone: the catalog has it all.
+	// Only its snapshots are damaged, and the catalog has the whole state.
 	snaps, err := filepath.Glob(filepath.Join(c.dirOf(1), "snap", "0", "*.snap"))
 	if check(t, err); len(snaps) == 0 {
 		t.Fatal("no snapshot of group 0")
@@ -243,12 +243,12 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 		damage(t, name, 20, 3)
 	}
 	c.openAll()
-	if took, replaced := c.mended(1, 2, want); replaced {
+	if took, replaced := c.awaitRepaired(1, 2, want); replaced {
 		t.Errorf("replaced after %v for a snapshot that nobody needs", took)
 	}
 	c.closeAll()
 
-	// Its log: what it says of the nodes.
+	// Its log is damaged, in the entries about the nodes.
 	hit := 0
 	names, _ := c.logFiles(1)
 	for _, name := range names {
@@ -291,18 +291,18 @@ func TestDamagedMetadataKeepsData(t *testing.T) {
 	c.open(1)
 	c.open(2)
 	c.open(3)
-	took, replaced := c.mended(1, 2, want)
+	took, replaced := c.awaitRepaired(1, 2, want)
 	n, _ := c.hosts[2].View().Topology.Find(1)
-	t.Logf("whole after %v, data directory %d, %v", took, n.Generation, n.State)
+	t.Logf("repaired after %v, data directory %d, %v", took, n.Generation, n.State)
 	if !replaced || n.State != catalog.NodeActive {
 		t.Errorf("replaced: %v, %+v", replaced, n)
 	}
 }
 
-// heard is told when a replica stays as it is.
-type heard chan struct{}
+// This is signalled when a replica is kept as it is.
+type logSignal chan struct{}
 
-func (h heard) Write(line []byte) (int, error) {
+func (h logSignal) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte("it stays as it is")) {
 		select {
 		case h <- struct{}{}:
@@ -312,8 +312,8 @@ func (h heard) Write(line []byte) (int, error) {
 	return len(line), nil
 }
 
-// Where nobody else has what was lost, it is given up for nothing: the replica stays out of service, and says why; and a log that
-// cannot be opened is an error.
+// If no other node has the lost data, nothing is discarded. The replica stays out of service and says why, and a log that cannot
+// be opened is an error.
 func TestLastReplicaIsKept(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1)
@@ -330,11 +330,11 @@ func TestLastReplicaIsKept(t *testing.T) {
 	}
 	// bbolt leaves dead copies of a page in the file, so every copy is damaged.
 	check(t, os.WriteFile(names[0], bytes.ReplaceAll(b, command, append([]byte("4"), command[1:]...)), 0o600))
-	told := make(heard, 1)
-	c.change = func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(told, nil)) }
+	logged := make(logSignal, 1)
+	c.change = func(cfg *flotilla.Config) { cfg.Logger = slog.New(slog.NewTextHandler(logged, nil)) }
 	h := c.open(1)
 	select {
-	case <-told:
+	case <-logged:
 	case <-time.After(20 * time.Second):
 		t.Error("nobody says that the replica stays as it is")
 	}
@@ -367,9 +367,9 @@ func TestUnreadableLogIsReplaced(t *testing.T) {
 	}
 	before, _ := c.hosts[2].View().Topology.Find(1)
 	c.open(1)
-	took, _ := c.mended(1, 2, want)
+	took, _ := c.awaitRepaired(1, 2, want)
 	after, _ := c.hosts[2].View().Topology.Find(1)
-	t.Logf("whole after %v", took)
+	t.Logf("repaired after %v", took)
 	if before.Generation == after.Generation {
 		t.Error("the node has the data directory that it had")
 	}
@@ -393,14 +393,14 @@ func TestUnreadableLogWaitsForItsPeers(t *testing.T) {
 	})
 }
 
-// A replica whose snapshots have all rotted, while its log begins behind them, has nothing to start from: it is out of service, and made
-// anew as a learner. One that rots while the node runs is replaced by another at once.
-func TestRottenSnapshots(t *testing.T) { simulated(t, 3, testRottenSnapshots) }
+// A replica whose snapshots are all corrupt, and whose log begins after them, has nothing to start from. It goes out of service, and is
+// rebuilt as a learner. A snapshot that becomes corrupt while the node runs is replaced at once.
+func TestCorruptSnapshots(t *testing.T) { simulated(t, 3, testCorruptSnapshots) }
 
-func testRottenSnapshots(t *testing.T, c *testCluster) {
+func testCorruptSnapshots(t *testing.T, c *testCluster) {
 	c.change = func(cfg *flotilla.Config) {
 		cfg.SnapshotThreshold = 64 << 10
-		cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &rememberedCounter{} }
+		cfg.NewMachine = func(flotilla.GroupID) flotilla.StateMachine { return &snapshotCounter{} }
 	}
 	c.openAll()
 	want := map[flotilla.GroupID]uint64{}
@@ -434,16 +434,16 @@ func testRottenSnapshots(t *testing.T, c *testCluster) {
 	if s, _ := c.replica(1, 1); s.Err == nil {
 		t.Error("nothing to start from, and in service")
 	}
-	took, _ := c.mended(1, 2, want)
+	took, _ := c.awaitRepaired(1, 2, want)
 	t.Logf("made good from the others in %v", took)
 }
 
-// rememberedCounter is a counter whose state can leave it.
-type rememberedCounter struct{ counter }
+// snapshotCounter is a counter that supports snapshots.
+type snapshotCounter struct{ counter }
 
-func (c *rememberedCounter) Freeze() (flotilla.Frozen, error) { return frozenSum(c.sum), nil }
+func (c *snapshotCounter) Freeze() (flotilla.Frozen, error) { return frozenSum(c.sum), nil }
 
-func (c *rememberedCounter) Restore(_ flotilla.Index, state io.Reader) error {
+func (c *snapshotCounter) Restore(_ flotilla.Index, state io.Reader) error {
 	raw, err := io.ReadAll(state)
 	if err == nil {
 		c.sum = binary.BigEndian.Uint64(raw)

@@ -5,7 +5,7 @@
 //	err := d.Open(full)                 // as a node's start does
 //	d.CutAfter(17)                      // the 17th change from now on fails, and everything after it
 //	d.Crash(snapshottest.Torn(rng))     // what the next Open finds
-package depot
+package snapdisk
 
 import (
 	"bytes"
@@ -23,7 +23,7 @@ import (
 
 // Disk is one node's snapshot directory. Written, if set, is called with each state that Save has written. From then on a start
 // may find that state, even if Save fails.
-type Depot struct {
+type Disk struct {
 	*snapshotstream.Shelf // nil unless the disk is open
 
 	disk    *snapshottest.Disk
@@ -32,10 +32,10 @@ type Depot struct {
 }
 
 // New returns an empty Disk.
-func New() *Depot { return &Depot{disk: snapshottest.NewDisk()} }
+func New() *Disk { return &Disk{disk: snapshottest.NewDisk()} }
 
 // Open opens the store, as a starting process does. full reports whether the disk is full. Open fails if the power is cut.
-func (d *Depot) Open(full func() bool) (err error) {
+func (d *Disk) Open(full func() bool) (err error) {
 	d.store, err = snapshotstream.Open(snapshotstream.Config{
 		Dir: "/", Files: d.disk, ReserveBytes: 1, ChunkSize: snapshotstream.MinChunk,
 		Free: func(dir string) (int64, error) {
@@ -52,28 +52,28 @@ func (d *Depot) Open(full func() bool) (err error) {
 }
 
 // Crash ends the process. survives decides which unsynced changes remain.
-func (d *Depot) Crash(survives snapshottest.Survival) {
+func (d *Disk) Crash(survives snapshottest.Survival) {
 	d.disk, d.store, d.Shelf = d.disk.Restart(survives), nil, nil
 }
 
 // Image returns a copy of a disk that is not open.
-func (d *Depot) Image() *Depot {
+func (d *Disk) Image() *Disk {
 	was := d.disk
 	d.disk = was.Kill()
-	return &Depot{disk: was.Kill()}
+	return &Disk{disk: was.Kill()}
 }
 
 // CutAfter lets n more changes succeed, then cuts the power.
-func (d *Depot) CutAfter(n int) { d.disk.CutAfter(n) }
+func (d *Disk) CutAfter(n int) { d.disk.CutAfter(n) }
 
 // Cut reports whether the power is cut.
-func (d *Depot) Cut() bool { return d.disk.Cut() }
+func (d *Disk) Cut() bool { return d.disk.Cut() }
 
 // Store returns the open store.
-func (d *Depot) Store() *snapshotstream.Store { return d.store }
+func (d *Disk) Store() *snapshotstream.Store { return d.store }
 
 // Recovered returns how many fully received snapshots Open has published.
-func (d *Depot) Recovered() (adopted int) {
+func (d *Disk) Recovered() (adopted int) {
 	for _, s := range d.store.Recovered() {
 		if s.Kind == snapshotstream.StepAdopt {
 			adopted++
@@ -83,7 +83,7 @@ func (d *Depot) Recovered() (adopted int) {
 }
 
 // Corrupt damages the files of the n newest snapshots of group g: flips a bit, cuts the end off, or removes the file, as draw chooses.
-func (d *Depot) Rot(g wire.GroupID, n int, draw func(n int) int) error {
+func (d *Disk) Corrupt(g wire.GroupID, n int, draw func(n int) int) error {
 	list := d.store.List(g)
 	for _, h := range list[:min(n, len(list))] {
 		file := fmt.Sprintf("/snap/%d/%020d-%020d.snap", g, h.Index, h.Term)
@@ -108,7 +108,7 @@ func (d *Depot) Rot(g wire.GroupID, n int, draw func(n int) int) error {
 }
 
 // Held are the indexes of the snapshots of g, the newest first.
-func (d *Depot) Held(g wire.GroupID) (list []wire.Index) {
+func (d *Disk) Held(g wire.GroupID) (list []wire.Index) {
 	for _, h := range d.store.List(g) {
 		list = append(list, h.Index)
 	}
@@ -116,7 +116,7 @@ func (d *Depot) Held(g wire.GroupID) (list []wire.Index) {
 }
 
 // Save makes a snapshot.
-func (d *Depot) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) error) error {
+func (d *Disk) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) error) error {
 	var state bytes.Buffer
 	err := d.Shelf.Save(g, s, func(w io.Writer) error {
 		err := write(io.MultiWriter(w, &state))
@@ -132,9 +132,9 @@ func (d *Depot) Save(g wire.GroupID, s wire.Snapshot, write func(io.Writer) erro
 }
 
 // Staged are the files of what was staged and neither adopted nor discarded.
-func (d *Depot) Staged() []string {
+func (d *Disk) Staged() []string {
 	return slices.DeleteFunc(d.disk.Paths(), func(file string) bool { return !strings.HasSuffix(file, ".import") })
 }
 
 // Groups returns the groups that have a snapshot, sorted by id.
-func (d *Depot) Groups() []wire.GroupID { return d.store.Groups() }
+func (d *Disk) Groups() []wire.GroupID { return d.store.Groups() }

@@ -9,19 +9,19 @@ import (
 
 // Recreations checks that a node that lost a replica gets a new one only after the group has removed it. Otherwise the group
 // would still count on its forgotten votes and entries (ADR 0006). Memberships come from the logs, not from the catalog.
-type Rebirths struct {
-	groups []kin
+type Recreations struct {
+	groups []groupMembers
 }
 
 // groupMembers is the state of one group.
-type kin struct {
+type groupMembers struct {
 	latest wire.Membership
 	// lost lists the members that have lost their replica since they were added.
 	lost []wire.NodeID
 }
 
 // Effect records a membership that took effect somewhere; that of index 0 is the group's origin.
-func (c *Rebirths) Effect(g wire.GroupID, m *wire.Membership) {
+func (c *Recreations) Effect(g wire.GroupID, m *wire.Membership) {
 	k := at(&c.groups, g)
 	if m.Index < k.latest.Index || len(k.latest.Voters) > 0 && m.Index == k.latest.Index {
 		return
@@ -31,20 +31,20 @@ func (c *Rebirths) Effect(g wire.GroupID, m *wire.Membership) {
 }
 
 // Lost records that node's replica of g, if it had one, is gone.
-func (c *Rebirths) Lost(node wire.NodeID, g wire.GroupID) {
+func (c *Recreations) Lost(node wire.NodeID, g wire.GroupID) {
 	if k := at(&c.groups, g); k.latest.Contains(node) && !k.misses(node) {
 		k.lost = append(k.lost, node)
 	}
 }
 
 // Made records that node makes a replica of g.
-func (c *Rebirths) Made(node wire.NodeID, g wire.GroupID) error {
+func (c *Recreations) Made(node wire.NodeID, g wire.GroupID) error {
 	if at(&c.groups, g).misses(node) {
 		return fmt.Errorf("node %d makes a replica of group %d, of which it has lost one since it became a member", node, g)
 	}
 	return nil // a node may learn of its membership after it has been removed again
 }
 
-func (k *kin) misses(node wire.NodeID) bool {
+func (k *groupMembers) misses(node wire.NodeID) bool {
 	return slices.Contains(k.lost, node)
 }

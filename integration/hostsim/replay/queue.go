@@ -3,7 +3,7 @@ package replay
 // EventQueue holds what is still to happen, ordered by time and then by the order of insertion, so that two tasks that
 // are due at once always run in the same order. The heap holds no pointers, because a run spends most of its time
 // there. The zero value is empty.
-type Agenda[Time ~int64, Task any] struct {
+type EventQueue[Time ~int64, Task any] struct {
 	heap   []due[Time]
 	slab   []Task
 	free   []int
@@ -21,7 +21,7 @@ func (d *due[Time]) before(o *due[Time]) bool {
 }
 
 // Add schedules *t for time at.
-func (a *Agenda[Time, Task]) Add(at Time, t *Task) {
+func (a *EventQueue[Time, Task]) Add(at Time, t *Task) {
 	slot := len(a.slab)
 	if n := len(a.free); n > 0 {
 		slot, a.free = a.free[n-1], a.free[:n-1]
@@ -45,7 +45,7 @@ func (a *Agenda[Time, Task]) Add(at Time, t *Task) {
 }
 
 // Next moves the earliest task into *t; ok is false when there is none.
-func (a *Agenda[Time, Task]) Next(t *Task) (at Time, ok bool) {
+func (a *EventQueue[Time, Task]) Next(t *Task) (at Time, ok bool) {
 	if len(a.heap) == 0 {
 		return 0, false
 	}

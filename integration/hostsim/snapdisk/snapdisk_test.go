@@ -1,4 +1,4 @@
-package depot
+package snapdisk
 
 import (
 	"errors"
@@ -13,7 +13,7 @@ import (
 )
 
 // However the newest snapshot is corrupted, a start skips it and uses the one before.
-func TestRot(t *testing.T) {
+func TestCorruptSnapshotIsSkipped(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		d := New()
@@ -23,7 +23,7 @@ func TestRot(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		if err := d.Rot(4, 1, rng.IntN); err != nil {
+		if err := d.Corrupt(4, 1, rng.IntN); err != nil {
 			t.Fatal(err)
 		}
 		d.Crash(snapshottest.None)
@@ -44,7 +44,7 @@ func TestRot(t *testing.T) {
 }
 
 // A power cut during a Save leaves the old snapshot or the new one, and Written has reported whichever is left.
-func TestCut(t *testing.T) {
+func TestPowerCutDuringSave(t *testing.T) {
 	kept, lost := 0, 0
 	for n := range 20 {
 		d := New()
@@ -69,7 +69,7 @@ func TestCut(t *testing.T) {
 		}
 		for _, at := range held {
 			if !slices.Contains(written, at) {
-				t.Errorf("cut after %d: nobody heard of %d", n, at)
+				t.Errorf("cut after %d: Written did not report %d", n, at)
 			}
 		}
 	}
@@ -78,14 +78,14 @@ func TestCut(t *testing.T) {
 	}
 }
 
-func opened(t *testing.T, d *Depot) {
+func opened(t *testing.T, d *Disk) {
 	t.Helper()
 	if err := d.Open(func() bool { return false }); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func save(d *Depot, at wire.Index) error {
+func save(d *Disk, at wire.Index) error {
 	return d.Save(4, wire.Snapshot{Index: at, Term: 1, Membership: wire.Membership{Voters: []wire.NodeID{1}}}, func(w io.Writer) error {
 		_, err := w.Write(make([]byte, 3000))
 		return err

@@ -5,8 +5,8 @@ import (
 	"testing"
 )
 
-func TestAgendaKeepsOrder(t *testing.T) {
-	var a Agenda[int64, int]
+func TestEventQueueKeepsOrder(t *testing.T) {
+	var a EventQueue[int64, int]
 	for i, at := range []int64{5, 1, 5, 3, 1, 9, 5, 2} {
 		a.Add(at, &i)
 	}

@@ -29,7 +29,7 @@ var firstPages = []string{"README.md", "docs/tutorial.md", "examples/README.md"}
 //	console output NAME        no command: more output of the one that runs under that name
 //	yaml FILE                  the block is saved as that file
 //	sh SCRIPT.sh NAME          not run here, because the part NAME of that script in scripts/ takes these steps
-//	sh unrun, console unrun    not run; TestManualNamesRealCommands in cmd/flotilla still checks its commands and flags
+//	sh unrun, console unrun    not run; TestManualNamesRealCommands in the program still checks its commands and flags
 //
 // A line <!-- test: COMMAND --> is a step that readers do not see. It can also be "start-node ID..." or "kill-node ID...".
 func TestManual(t *testing.T) {

@@ -32,7 +32,7 @@ version=${VERSION:-$(git -C "$root" describe --tags --exact-match --match 'v[0-9
 version=${version#v}
 stamp=v$version
 if [ -z "$version" ]; then
-	version=$(sed -n 's/^const release = "\(.*\)"$/\1/p' "$root/cmd/flotilla/version.go")$(commit '+%cd.%h' || true)
+	version=$(sed -n 's/^const Release = "\(.*\)"$/\1/p' "$root/cmd/flotilla/internal/app/version.go")$(commit '+%cd.%h' || true)
 	stamp=$version
 fi
 [[ $version =~ ^[0-9][0-9A-Za-z.+-]*$ ]] || refuse "$version is not a version like 1.2.3"

@@ -1,0 +1,132 @@
+package app
+
+import (
+	"context"
+	"io"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/serve"
+	"flotilla/cmd/flotilla/internal/shell"
+
+	"github.com/urfave/cli/v2"
+)
+
+// printed returns what a command line prints. It must succeed.
+func printed(t *testing.T, words ...string) string {
+	t.Helper()
+	var out strings.Builder
+	if code := run(append([]string{"flotilla"}, words...), &shell.Shell{Out: &out, Err: &out, Version: versionInfo(Release)}); code != exit.OK {
+		t.Errorf("%q: exit %d: %s", words, code, &out)
+	}
+	return out.String()
+}
+
+// runInstead runs a command line with action in the place of every command's own. The action gets the command's path.
+func runInstead(line string, action func(path string) cli.ActionFunc) error {
+	app := newApp(&shell.Shell{Out: io.Discard, Err: io.Discard})
+	cmdline.EachCommand(app.Commands, func(path string, c *cli.Command) { c.Action = action(path) })
+	_, err := cmdline.Run(context.Background(), app, strings.Fields(line))
+	return err
+}
+
+// Every command that takes arguments receives the words for help as data.
+func TestHelpWordsAreData(t *testing.T) {
+	cmdline.EachCommand(newApp(&shell.Shell{}).Commands, func(path string, c *cli.Command) {
+		if c.ArgsUsage == "" {
+			return
+		}
+		for _, data := range []string{"h", "help", "-- -h", "-- --help"} {
+			got := ""
+			err := runInstead("flotilla "+path+" "+data, func(string) cli.ActionFunc {
+				return func(c *cli.Context) error { got = c.Args().First(); return nil }
+			})
+			if err != nil || got != strings.TrimPrefix(data, "-- ") {
+				t.Errorf("%s %s: got %q, %v", path, data, got, err)
+			}
+		}
+	})
+}
+
+func TestEveryCommandHasHelpAndManual(t *testing.T) {
+	page := strings.ReplaceAll(printed(t, "man"), `\-`, "-")
+	cmdline.EachCommand(newApp(&shell.Shell{}).Commands, func(path string, _ *cli.Command) {
+		help := printed(t, strings.Fields("help "+path)...)
+		if !strings.Contains(help, "flotilla "+path+" - ") {
+			t.Errorf("help %s: %s", path, help)
+		}
+		if !strings.Contains(page, `.SS "flotilla `+path) {
+			t.Errorf("the manual lacks %s", path)
+		}
+		for _, example := range examples[path] {
+			if !strings.Contains(help, example) || !strings.Contains(page, example) {
+				t.Errorf("the help or the manual lacks %q", example)
+			}
+		}
+	})
+}
+
+// Every command has an example, and each example runs that command with flags that it has and the right number of arguments.
+func TestExamples(t *testing.T) {
+	unused, redirection := maps.Clone(examples), regexp.MustCompile(` [<>] .*`)
+	cmdline.EachCommand(newApp(&shell.Shell{}).Commands, func(path string, _ *cli.Command) {
+		if len(examples[path]) == 0 {
+			t.Errorf("%s has no example in examples.go", path)
+		}
+		delete(unused, path)
+		for _, example := range examples[path] {
+			line := strings.ReplaceAll(redirection.ReplaceAllString(example, ""), "/etc/flotilla/", "../../../../deploy/")
+			ran := ""
+			err := runInstead(line, func(path string) cli.ActionFunc {
+				return cmdline.Action(func(context.Context, *cmdline.Settings) error { ran = path; return nil })
+			})
+			if err != nil || ran != path {
+				t.Errorf("%q ran %q instead of %q: %v", example, ran, path, err)
+			}
+		}
+	})
+	for path := range unused {
+		t.Errorf("%s has examples, but is no command", path)
+	}
+}
+
+func TestEveryFlagOfServeHasASubject(t *testing.T) {
+	help, page := printed(t, "serve", "--help"), printed(t, "man")
+	for _, f := range serve.Flags() {
+		subject := f.(cli.CategorizableFlag).GetCategory()
+		_, below, found := strings.Cut(help, "OPTIONS ("+subject+"):\n")
+		section, _, _ := strings.Cut(below, "\n\n")
+		if !found || !strings.Contains(section, "   --"+f.Names()[0]+" ") || !strings.Contains(page, `.I "`+subject+`"`) {
+			t.Errorf("--%s is not shown under a subject; it has %q in serveSubjects", f.Names()[0], subject)
+		}
+	}
+}
+
+func TestVersionHasItsName(t *testing.T) {
+	if got := printed(t, "version", "-o", "table"); !strings.HasPrefix(got, "flotilla "+Release+" (commit ") {
+		t.Errorf("version printed %q", got)
+	}
+}
+
+func TestCandidates(t *testing.T) {
+	for typed, want := range map[string]string{
+		"m": "member", "pu": "put", "help member dr": "drain", "nonsense ": "", "get ": "", "get -- --c": "",
+		"get k --cons": "--consistency", "status -o j": "json", "status --output=j": "--output=json",
+		"keyspace import ": "", "keyspace import a ": ":files",
+		"serve --data ": ":directories", "serve --config=": ":files", "snapshot save --force ": ":files",
+		"dev k": "kill", "dev --no": "--nodes", "dev --data ": ":directories", "etcd lease k": "keep-alive",
+	} {
+		var got []string
+		for line := range strings.Lines(printed(t, strings.Split("__complete -- "+typed, " ")...)) {
+			got = append(got, strings.Fields(line)[0])
+		}
+		if !slices.Equal(got, strings.Fields(want)) {
+			t.Errorf("%q: %q, want %q", typed, got, want)
+		}
+	}
+}

@@ -1,0 +1,60 @@
+package app
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"strings"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/raft/wire"
+)
+
+// printError writes e for people, or as one JSON object for scripts.
+func printError(e *exit.Error, w io.Writer, asJSON bool) {
+	if asJSON {
+		_ = shell.PrintJSON(w, struct {
+			Code    string `json:"code"`
+			Class   string `json:"class"`
+			Message string `json:"message"`
+			Hint    string `json:"hint"`
+		}{cmp.Or(e.Name, exit.ClassName(e.Code)), exit.ClassName(e.Code), e.Error(), e.Hint})
+		return
+	}
+	fmt.Fprintf(w, "flotilla: %s\n", strings.ReplaceAll(e.Error(), "\n", "\n  "))
+	if e.Hint != "" {
+		fmt.Fprintf(w, "  -> %s\n", e.Hint)
+	}
+}
+
+// errorsAsJSON reports whether err is printed as JSON. Errors follow the format of results; for serve and dev they follow the
+// format of the log.
+func errorsAsJSON(v cmdline.Invocation, err error, sh *shell.Shell) bool {
+	said := v.Said
+	if run := (*cmdline.RunError)(nil); errors.As(err, &run) {
+		said = run.Settings.Text // the configuration file counts too
+	}
+	if v.HasFlag("log-level") && !v.HasFlag("output") { // serve and dev
+		return v.HasFlag("log-format") && said("log-format") == "json"
+	}
+	return shell.OutputMode(said("output"), sh) == "json"
+}
+
+// refusalPrefix is what package wire puts before the reason of a refusal. The exit code and the JSON form say the same.
+var refusalPrefix = regexp.MustCompile(`group \d+: (?:` + fmt.Sprintf("%v|%v|%v", wire.CodeConflict, wire.CodeBadRequest, wire.CodeUnsafe) + `): `)
+
+// prefixedCommands are those of versions 0.1 and 0.2 that ask a cluster. Scripts may match their messages, so these keep refusalPrefix.
+var prefixedCommands = regexp.MustCompile(`^(serve|dev|status|health|bench|(kv|group|snapshot|offline) .*|` +
+	`member (list|add|drain|remove|replace-address|token)|keyspace (create|list|delete|import|export|quota))$`)
+
+// withoutRefusalPrefix returns e without refusalPrefix, unless the command that has failed with err keeps that.
+func withoutRefusalPrefix(e *exit.Error, err error) *exit.Error {
+	if run, ok := errors.AsType[*cmdline.RunError](err); !ok || prefixedCommands.MatchString(run.Settings.Command) {
+		return e
+	}
+	return exit.Named(e.Code, e.Name, errors.New(refusalPrefix.ReplaceAllString(e.Error(), "")), e.Hint)
+}

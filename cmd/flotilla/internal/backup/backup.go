@@ -1,0 +1,448 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/textutil"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+	"flotilla/snapshotstream/archive"
+
+	"github.com/urfave/cli/v2"
+)
+
+// shippingTimeout is how long a command waits for the backup to get what a keyspace has now. That takes one round as a rule.
+const shippingTimeout = 12 * time.Second
+
+// surveyTime allows for the age that the figures of a survey have when they arrive.
+const surveyTime = time.Second
+
+func Command(sh *shell.Shell) *cli.Command {
+	const from = "the backup's `PLACE`, a directory or s3://BUCKET/PREFIX; then no cluster is needed (default: the cluster's)"
+	return &cli.Command{
+		Name: "backup", Usage: "ship every change of every keyspace to a directory or a bucket, and see what is there",
+		Subcommands: []*cli.Command{
+			{
+				Name: "configure", Usage: "start the continuous backup, or replace its settings",
+				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, append(s3Flags("at each node"),
+					cmdline.Text("to", "", "the `PLACE`: a directory that all nodes share, or s3://BUCKET/PREFIX"),
+					cmdline.Text("encrypt-to", "", "public `KEY[,KEY]` of age; any of their private keys opens the backup"),
+					cmdline.Text("keep", "30d", "how far back a keyspace can be restored, a `DURATION`"),
+					cmdline.Text("every", "1h", "how often the groups that are no keyspaces are saved, a `DURATION`"),
+					cmdline.Toggle("anew", "give every keyspace a new base, as after objects were damaged"),
+					cmdline.Toggle("unencrypted", "confirm that a backup which was encrypted no longer is"),
+					shell.YesFlag(),
+				)...),
+				Action: sh.Action(backupConfigure),
+			},
+			{Name: "show", Usage: "show the settings", Flags: connect.Flags(), Action: sh.Action(backupShow)},
+			{Name: "stop", Usage: "end the continuous backup; what it has shipped stays", Flags: connect.Flags(shell.YesFlag()), Action: sh.Action(backupStop)},
+			{
+				Name: "list", ArgsUsage: "[NAME]", Usage: "show from when to when each keyspace can be restored",
+				Flags: sourceFlags(from), Action: sh.Action(backupList),
+			},
+			{
+				Name: "lives", Usage: "show the clusters that have a backup at a place, with each life that they have had",
+				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, append(s3Flags("on this machine"), cmdline.Text("from", "", from))...), Action: sh.Action(backupLives),
+			},
+			{
+				Name: "verify", ArgsUsage: "[NAME]", Usage: "restore on this machine, and compare hashes with later bases and with the running keyspaces",
+				Flags:  sourceFlags(from, cmdline.Toggle("latest", "only the newest state of the keyspaces that exist, from their newest bases")),
+				Action: sh.Action(backupVerify),
+			},
+			{
+				Name: "assemble", ArgsUsage: "FILE", Usage: "write the state of the whole cluster to a FILE for 'flotilla snapshot restore'",
+				Flags: sourceFlags(from, cmdline.Toggle("force", "replace FILE if it is there"),
+					cmdline.Text("at", "", "as it was at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)")),
+				Action: sh.Action(backupAssemble),
+			},
+			purgeCommand(sh, from),
+		},
+	}
+}
+
+func backupConfigure(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	shell.ReadRequired(s, "to")
+	b := catalog.Backup{
+		To: s.Text("to"), Endpoint: s.Text("s3-endpoint"), Region: s.Text("s3-region"), Credentials: s.Text("credentials"),
+		KeepSeconds:  int64(s.Duration("keep", backup.MinKeep, backup.MaxKeep).Seconds()),
+		EverySeconds: int64(s.Duration("every", backup.MinEvery, backup.MaxKeep).Seconds()),
+	}
+	for _, key := range s.Items(s.Find("encrypt-to")) {
+		if b.Recipients = append(b.Recipients, key); !strings.HasPrefix(key, "age1") { // a private key must not leave this machine
+			s.Refuse("--encrypt-to takes public keys of age, which begin with age1")
+		}
+	}
+	if b.Credentials != "" && b.Credentials != bucket.Metadata && !filepath.IsAbs(b.Credentials) {
+		s.Refuse("--credentials names a file at the nodes: give its absolute path")
+	}
+	if s.On("anew") {
+		b.Series = 1
+	}
+	yes := s.On("yes")
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		was, err := c.BackupSettings(ctx)
+		if err == nil && len(was.Recipients) > 0 && len(b.Recipients) == 0 && !s.On("unencrypted") {
+			err = exit.New(exit.Refused, errors.New("the backup is encrypted, and would no longer be"), "give --encrypt-to again, or --unencrypted if you mean it")
+		}
+		_, before := os.Stat(b.To)
+		if err == nil {
+			l := shell.Loss{Question: "Change the backup?", Costs: backupCosts(was, b), Yes: yes}
+			if err = sh.ConfirmAndRun(c.BaseCtx, l, func() error { return c.ConfigureBackup(c.BaseCtx, b) }); errors.Is(err, client.ErrPrecondition) {
+				err = exit.New(exit.Precondition, err, "mend that at every node, and repeat the command")
+			}
+		}
+		if err != nil {
+			return err
+		}
+		if before != nil && !bucket.IsS3(b.To) {
+			sh.PrintNotes([]string{noteOnNewDirectory(b.To)})
+		}
+		return sh.DoneAs(c.Mode, "the backup goes to "+b.To+"; 'flotilla backup list' shows it within seconds", shownSettings(b))
+	})
+}
+
+// noteOnNewDirectory speaks of a backup's directory that this machine did not see before. It may be a slip, or a mount that is missing.
+func noteOnNewDirectory(path string) string {
+	const check = "check that it is on the file system that you meant"
+	if _, err := os.Stat(path); err != nil {
+		return "this machine does not see " + path + "; if the nodes lacked that directory, they have made it: " + check
+	}
+	return "the nodes have made the directory " + path + ": " + check
+}
+
+// backupSettings is the JSON form of the settings.
+type backupSettings struct {
+	Configured  bool     `json:"configured"`
+	To          string   `json:"to,omitzero"`
+	Endpoint    string   `json:"endpoint,omitzero"`
+	Region      string   `json:"region,omitzero"`
+	Credentials string   `json:"credentials,omitzero"`
+	EncryptTo   []string `json:"encrypt_to,omitzero"`
+	Keep        int64    `json:"keep_seconds,omitzero"`
+	Every       int64    `json:"every_seconds,omitzero"`
+}
+
+func shownSettings(b catalog.Backup) backupSettings {
+	return backupSettings{!b.IsZero(), b.To, b.Endpoint, b.Region, b.Credentials, b.Recipients, b.KeepSeconds, b.EverySeconds}
+}
+
+func backupShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		b, err := c.BackupSettings(ctx)
+		if err != nil {
+			return err
+		}
+		if b.IsZero() {
+			return sh.Show(c.Mode, "the cluster has no continuous backup", shownSettings(b))
+		}
+		t := shell.NewTable("setting", "value")
+		for _, row := range [][2]string{
+			{"to", b.To},
+			{"s3-endpoint", b.Endpoint},
+			{"s3-region", b.Region},
+			{"credentials", b.Credentials},
+			{"encrypt-to", strings.Join(b.Recipients, ",")},
+			{"keep", textutil.FormatDuration(time.Duration(b.KeepSeconds) * time.Second)},
+			{"every", textutil.FormatDuration(time.Duration(b.EverySeconds) * time.Second)},
+		} {
+			if row[1] != "" {
+				t.Row(row[0], row[1])
+			}
+		}
+		return sh.Show(c.Mode, t.String(), shownSettings(b))
+	})
+}
+
+func backupStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	yes := s.On("yes")
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		was, err := c.BackupSettings(ctx)
+		if err == nil { // also if there is none, because the node that says so may be behind
+			l := shell.Loss{Question: "Stop the backup?", Costs: backupCosts(was, catalog.Backup{}), Yes: yes}
+			err = c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.ConfigureBackup(ctx, catalog.Backup{}) })
+		}
+		if err != nil {
+			return err
+		}
+		if was.IsZero() {
+			return sh.DoneAs(c.Mode, "the cluster has no continuous backup, so there was nothing to stop", backupSettings{})
+		}
+		return sh.DoneAs(c.Mode, "the backup has stopped; what it has shipped stays, and nothing of it expires", backupSettings{})
+	})
+}
+
+// readOptionalName returns the only argument, or "" without one.
+func readOptionalName(s *cmdline.Settings) string {
+	return strings.Join(shell.ReadKeyspaceNames(s, len(s.Args)), "")
+}
+
+// running returns the keyspaces of the cluster by group, or none if there is no cluster to ask.
+func running(c connect.Connection) map[wire.GroupID]protocol.KeyspaceStatus {
+	byGroup := map[wire.GroupID]protocol.KeyspaceStatus{}
+	if c.Client == nil {
+		return byGroup
+	}
+	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
+	defer cancel()
+	st, _ := c.Survey(ctx) // the backup is of use without
+	for _, k := range st.Keyspaces {
+		byGroup[k.Group] = k
+	}
+	return byGroup
+}
+
+// listedSpan is the JSON form of a line of backup list. Behind is set for the last span of a keyspace that runs.
+type listedSpan struct {
+	backup.Span
+	Behind *float64 `json:"behind_seconds,omitempty"`
+}
+
+func backupList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name := readOptionalName(s)
+	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
+		running := running(c)
+		spans, err := r.List(c.BaseCtx, name)
+		if err != nil {
+			return err
+		}
+		if len(spans) == 0 && name != "" {
+			return offerOtherLives(c.BaseCtx, r, name, fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name))
+		}
+		t := shell.NewTable("name", "from", "to", "revisions", "size", "note")
+		for i, span := range spans {
+			line, note := listedSpan{Span: span}, ""
+			switch k := running[span.Group]; {
+			case span.Gap:
+				note = "a gap follows"
+			case span.Lost || k.Name == span.Name && lost(k, span.ToRevision) != nil:
+				line.Lost, note = true, "later objects were shipped, but are missing"
+			case i+1 < len(spans) && spans[i+1].Name == span.Name:
+				note = "replaced"
+			case span.Deleted || len(running) > 0 && k.Name == "":
+				note = "deleted"
+			case LagUnknown(k):
+				note = "no leader: later writes may be missing"
+			case k.Backup != nil && k.Backup.BehindSeconds == 0:
+				line.Behind, note = new(0.0), "up to date"
+			case k.Backup != nil:
+				line.Behind, note = &k.Backup.BehindSeconds, fmt.Sprintf("%.0f s behind", k.Backup.BehindSeconds)
+			}
+			t.Row(span.Name, span.From.Format(TimeLayout), span.To.Format(TimeLayout),
+				fmt.Sprintf("%d to %d", span.FromRevision, span.ToRevision), progress.Size(span.Bytes), note)
+			if c.Mode == "json" {
+				err = errors.Join(err, shell.PrintJSON(sh.Out, line))
+			}
+		}
+		if c.Mode == "json" {
+			return err
+		}
+		return t.Print(sh.Out)
+	})
+}
+
+// liveHashes returns the hashes of the running keyspaces, and waits a while for the backup to get as far.
+func liveHashes(c connect.Connection, name string, cluster wire.ClusterID) map[wire.GroupID]flotilla.StateHash {
+	hashes := map[wire.GroupID]flotilla.StateHash{}
+	if c.Client == nil {
+		return hashes
+	}
+	if st, err := c.Status(c.BaseCtx); err != nil || st.ClusterID != cluster.String() {
+		return hashes
+	}
+	for _, k := range running(c) {
+		if k.Backup == nil || name != "" && k.Name != name {
+			continue
+		}
+		if h, err := c.HashKeyspace(c.BaseCtx, k.Name); err == nil && len(h.Sum) == 32 {
+			hashes[h.Group] = flotilla.StateHash{Group: h.Group, Index: h.Index, Sum: [32]byte(h.Sum)}
+		}
+	}
+	awaitShipping(c, name, time.Now())
+	return hashes
+}
+
+// awaitShipping waits until the backup has what the keyspace with that name, or each one, had at a time, for shippingTimeout at most.
+// It returns the keyspaces as it has seen them last.
+func awaitShipping(c connect.Connection, name string, at time.Time) map[wire.GroupID]protocol.KeyspaceStatus {
+	for began := time.Now(); ; {
+		running, waits := running(c), false
+		for _, k := range running {
+			waits = waits || (name == "" || k.Name == name) && willShip(k, at)
+		}
+		if !waits || time.Since(began) > shippingTimeout || syncutil.Sleep(c.BaseCtx, 500*time.Millisecond) != nil {
+			return running
+		}
+	}
+}
+
+// restoringName matches the name that a keyspace has until its restore is done.
+var restoringName = regexp.MustCompile(`-restoring-[a-z2-7]{6}$`)
+
+// willShip reports whether it is worth waiting for changes of a keyspace from before that time.
+func willShip(k protocol.KeyspaceStatus, at time.Time) bool {
+	if k.Backup != nil {
+		return lagsBehind(k.Backup, at.Add(surveyTime)) && k.Backup.Error == ""
+	}
+	// Its leader may not have heard of the backup yet. But what a restore keeps for a day never reports one.
+	return k.State == protocol.GroupOK && !strings.HasSuffix(k.Name, fmt.Sprint("-replaced-", k.Group)) && !restoringName.MatchString(k.Name)
+}
+
+// lagsBehind reports whether a keyspace's backup lacks changes from before that time.
+func lagsBehind(b *protocol.KeyspaceBackup, at time.Time) bool {
+	return b != nil && b.BehindSeconds > 0 && b.BehindSeconds >= time.Since(at).Seconds()
+}
+
+// verifiedSpan is the JSON form of a line of backup verify.
+type verifiedSpan struct {
+	backup.Verdict
+	Sound bool   `json:"sound"`
+	Error string `json:"error,omitzero"`
+}
+
+func backupVerify(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name, verify := readOptionalName(s), (*backup.Reader).Verify
+	if s.On("latest") {
+		verify = (*backup.Reader).VerifyLatest
+	}
+	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
+		live := liveHashes(c, name, r.Cluster())
+		running, spans, reached := running(c), 0, map[wire.GroupID]int64{}
+		var faults []error
+		tell := func(v backup.Verdict) {
+			line := verifiedSpan{Verdict: v, Sound: v.Err == nil}
+			if spans++; v.Err != nil {
+				faults, line.Error = append(faults, v.Err), v.Err.Error()
+			}
+			reached[v.Group] = v.ToRevision
+			_ = sh.Show(c.Mode, describeVerdict(v), line) // the exit code has the result
+		}
+		if err := verify(r, c.BaseCtx, name, live, tell); err != nil {
+			return err
+		}
+		for id := range live {
+			if k := running[id]; lost(k, reached[id]) != nil {
+				tell(backup.Verdict{Span: backup.Span{Name: k.Name, Group: id, ToRevision: reached[id]}, Err: lost(k, reached[id])})
+			}
+		}
+		switch {
+		case spans == 0:
+			return fmt.Errorf("%w: there is nothing to verify", backup.ErrNoMoment)
+		case len(faults) > 0 && errors.Is(faults[0], backup.ErrKey), len(faults) > 0 && !slices.ContainsFunc(faults, backup.IsUnsound):
+			return faults[0]
+		case len(faults) > 0:
+			return exit.New(exit.Corrupt, fmt.Errorf("%d of %d parts of the backup are not sound; the first: %w", len(faults), spans, faults[0]),
+				"if a keyspace's last span is at fault, repeat 'flotilla backup configure' with all its flags and --anew; older faults stay until they expire")
+		}
+		return nil
+	})
+}
+
+// lost returns an error if the cluster has shipped more of a keyspace than the backup has. The backup alone cannot show that.
+func lost(k protocol.KeyspaceStatus, reached int64) error {
+	if k.Backup == nil || k.Backup.Revision <= reached {
+		return nil
+	}
+	return fmt.Errorf("%w: the cluster has shipped keyspace %s up to revision %d, but the objects after revision %d are missing",
+		backup.ErrNoMoment, k.Name, k.Backup.Revision, reached)
+}
+
+func describeVerdict(v backup.Verdict) string {
+	what := fmt.Sprintf("keyspace %s, revisions %d to %d", v.Name, v.FromRevision, v.ToRevision)
+	switch {
+	case v.Name != "" && v.Bytes == 0:
+		what = "keyspace " + v.Name
+	case v.Bytes == 0 && errors.Is(v.Err, backup.ErrNoMoment):
+		what = fmt.Sprintf("group %d", v.Group)
+	case v.Name == "" && v.Bytes == 0:
+		what = "a pack"
+	case v.Name == "":
+		what = fmt.Sprintf("group %d, saved at %s", v.Group, v.To.Format(TimeLayout))
+	}
+	if v.Err != nil {
+		return fmt.Sprintf("FAULT  %s: %v", what, v.Err)
+	}
+	if v.Compared > 0 {
+		what += fmt.Sprintf("; later bases with the same hash: %d", v.Compared)
+	}
+	if v.Live {
+		what += "; the running keyspace has the same hash"
+	}
+	return "sound  " + what
+}
+
+func backupAssemble(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	path, policy, at := s.Args[0], archive.Fresh, readAt(s)
+	if s.On("force") {
+		policy = archive.Replace
+	}
+	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
+		p := sh.Progress()
+		if !at.IsZero() {
+			awaitShipping(c, "", at)
+		}
+		made, err := r.AssembleAt(c.BaseCtx, at, path, policy, sh.Version.Version, func(done, all int) { p.Waits(fmt.Sprintf("%d of %d groups", done, all)) })
+		if p.End(); err != nil && !errors.Is(err, backup.ErrPartial) {
+			return exit.ClassifyFileError(err)
+		}
+		sh.PrintNotes(slices.Concat(made.Avoided, made.Lacking))
+		said := fmt.Sprintf("%s has %d keyspaces, with changes up to %s\nnext: flotilla snapshot restore at each new node, then flotilla backup configure",
+			path, made.Keyspaces, made.Newest.Format(TimeLayout))
+		if shown := sh.DoneAs(c.Mode, said, made); err == nil {
+			return shown
+		}
+		return exit.New(exit.Classify(classifyBackupError(err)).Code, err, path+" can be restored, and has all but what is named above")
+	})
+}
+
+// backupCosts describes what the change of the backup's settings from was to next gives up.
+func backupCosts(was, next catalog.Backup) (costs []string) {
+	span := func(seconds int64) string { return textutil.FormatDuration(time.Duration(seconds) * time.Second) }
+	switch {
+	case was.IsZero():
+		return nil
+	case next.IsZero():
+		return []string{"no keyspace is backed up to " + was.To + " any more: what is written from now on cannot be restored"}
+	case next.To != was.To:
+		costs = append(costs, fmt.Sprintf("the history of up to %s stays behind at %s: a restore finds it only with --from", span(was.KeepSeconds), was.To))
+	case next.KeepSeconds < was.KeepSeconds:
+		costs = append(costs, fmt.Sprintf("--keep falls from %s to %s: up to %s of every keyspace's history are deleted from the backup for good",
+			span(was.KeepSeconds), span(next.KeepSeconds), span(was.KeepSeconds-next.KeepSeconds)))
+	}
+	if next.EverySeconds > was.EverySeconds {
+		costs = append(costs, fmt.Sprintf("--every rises from %s to %s: a disaster loses that much of the groups that are no keyspaces",
+			span(was.EverySeconds), span(next.EverySeconds)))
+	}
+	dropped := slices.DeleteFunc(slices.Clone(was.Recipients), func(key string) bool { return slices.Contains(next.Recipients, key) })
+	if len(dropped) > 0 && len(next.Recipients) > 0 {
+		costs = append(costs, fmt.Sprintf("%d of %s will not open what is shipped from now on: keep the private keys for what is older",
+			len(dropped), shell.Plural(len(was.Recipients), "key")))
+	}
+	return costs
+}
+
+// LagUnknown reports whether only a replica without a leader says that nothing of k is left to ship. The replicas that are out
+// of reach may have acknowledged later writes.
+func LagUnknown(k protocol.KeyspaceStatus) bool {
+	leaderless := k.State == protocol.GroupLeaderless || k.State == protocol.GroupElecting
+	return leaderless && k.Backup != nil && k.Backup.BehindSeconds == 0
+}

@@ -1,0 +1,13 @@
+// Package backup has the commands that save and restore data: backup, keyspace restore, snapshot and offline.
+//
+// # Files
+//
+//	backup.go           configures, lists, verifies and assembles the continuous backup
+//	source.go           finds and opens the backup that a command reads
+//	lives.go            lists the lives in a backup, and finds the cluster's own
+//	purge.go            removes a deleted keyspace from the backup
+//	restore.go          keyspace restore; terms.go and restoreeffects.go say what it changes, and ask
+//	snapshot.go         snapshot, with snapshotsave.go, snapshotinspect.go and snapshotrestore.go
+//	offline.go          offline verify and dump
+//	offlinesave.go      offline save; offlinemachines.go has its state machines
+package backup

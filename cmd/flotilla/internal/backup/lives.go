@@ -1,0 +1,102 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/server/backup"
+)
+
+// ownLife returns the id of the life that the cluster ships to.
+func ownLife(ctx context.Context, c connect.Connection) (string, error) {
+	b, err := c.BackupSettings(ctx)
+	if err != nil {
+		return "", err
+	}
+	st, err := c.Status(ctx)
+	if err != nil {
+		return "", err
+	}
+	return cmp.Or(b.Life, st.ClusterID), nil
+}
+
+// shipsTo reports whether r reads the cluster's present life. The groups of any other have only their numbers in common with the cluster's.
+func shipsTo(c connect.Connection, r *backup.Reader, source backup.Source) bool {
+	if source.URL != "" || source.Cluster == "" && source.Life == "" {
+		return source.URL == ""
+	}
+	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
+	defer cancel()
+	own, err := ownLife(ctx, c)
+	return err == nil && own == r.Life()
+}
+
+// offerOtherLives names the other lives of the place if err says that this one lacks a keyspace or a moment. After a rebuild, the
+// present life is the latest too, and what the user looks for is in the one before.
+func offerOtherLives(ctx context.Context, r *backup.Reader, name string, err error) error {
+	if !errors.Is(err, backup.ErrNoMoment) || exit.HasCause[*backup.ObjectError](err) {
+		return err
+	}
+	others, _ := r.OtherLives(ctx) // err is of use without them
+	if len(others) == 0 {
+		return err
+	}
+	return exit.New(exit.Precondition, err, fmt.Sprintf("only the life %s was read; choose another with --life %s; "+
+		"'flotilla backup lives' has their dates, and 'flotilla backup list %s --life ID' what each can restore", r.Life(), strings.Join(others, " or --life "), name))
+}
+
+func backupLives(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	source := backup.Source{Location: readLocation(s)}
+	if source.URL == "" {
+		return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+			own, err := ownSource(ctx, c, source)
+			if err != nil {
+				return err
+			}
+			return printLives(c.BaseCtx, sh, c.Mode, own)
+		})
+	}
+	mode := shell.ReadOutput(s, sh)
+	if err := s.Err(); err != nil {
+		return err
+	}
+	ctx, stop := shell.UntilSignal(ctx)
+	defer stop()
+	return printLives(ctx, sh, mode, source)
+}
+
+// listedLife is the JSON form of a line of backup lives.
+type listedLife struct {
+	backup.Life
+	Present bool `json:"present,omitzero"`
+}
+
+func printLives(ctx context.Context, sh *shell.Shell, mode string, source backup.Source) error {
+	lives, err := backup.Lives(ctx, source.Location)
+	if err != nil {
+		return classifyBackupError(err)
+	}
+	t := shell.NewTable("life", "name", "began", "last written", "note")
+	for _, l := range lives {
+		line, note := listedLife{l, l.ID == source.Life}, ""
+		if line.Present {
+			note = "the present one"
+		}
+		t.Row(l.ID, l.Name, l.Began.Format(time.RFC3339), l.Last.Format(time.RFC3339), note)
+		if mode == "json" {
+			err = errors.Join(err, shell.PrintJSON(sh.Out, line))
+		}
+	}
+	if mode == "json" {
+		return err
+	}
+	return t.Print(sh.Out)
+}

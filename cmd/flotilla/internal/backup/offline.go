@@ -1,0 +1,151 @@
+package backup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/autopsy"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/raft/wire"
+
+	"github.com/urfave/cli/v2"
+)
+
+func OfflineCommand(sh *shell.Shell) *cli.Command {
+	look := func(name, usage string, run func(sh *shell.Shell, mode, dir string) error) *cli.Command {
+		return &cli.Command{
+			Name: name, Usage: usage, Flags: []cli.Flag{cmdline.Text("data", "./flotilla-data", "data `DIR` of a node that is stopped"), shell.OutputFlag()},
+			Action: cmdline.Action(sh.Printing(func(sh *shell.Shell, s *cmdline.Settings, mode string) error {
+				if err := checkDataDir(s.Text("data")); err != nil {
+					return err
+				}
+				return run(sh, mode, s.Text("data"))
+			})),
+		}
+	}
+	return &cli.Command{
+		Name: "offline", Usage: "look into the data directory of a stopped node; never writes to it",
+		Subcommands: []*cli.Command{
+			look("verify", "read every record of every file and list what is wrong", offlineVerify),
+			look("dump", "print what the catalog holds", offlineDump),
+			offlineSaveCommand(sh),
+		},
+	}
+}
+
+func offlineVerify(sh *shell.Shell, mode, dir string) error {
+	bad, unread := 0, 0
+	report := func(f autopsy.Finding) {
+		if f.Unreadable {
+			unread++
+		} else if !f.Harmless {
+			bad++
+		}
+		_ = sh.Show(mode, f.String(), f) // fails only if the reader is gone
+	}
+	if err := autopsy.Verify(dir, shell.LockTimeout, report); err != nil {
+		return err
+	}
+	if bad > 0 {
+		what := "findings"
+		if bad == 1 {
+			what = "finding"
+		}
+		return exit.New(exit.Corrupt, fmt.Errorf("%d %s in %s", bad, what, dir), "start the node while its peers run: what is damaged is never served, and made good from its peers; a damaged catalog is not: move the directory away and let the node --join")
+	}
+	if unread > 0 {
+		err := fmt.Errorf("%d of the files in %s could not be read; no damage was found in the rest", unread, dir)
+		return exit.Named(exit.Unavailable, "file", err, "that may pass: check the disk, and verify again")
+	}
+	if mode != "json" {
+		fmt.Fprintf(sh.Out, "%s: nothing wrong\n", dir)
+	}
+	return nil
+}
+
+// checkDataDir refuses a directory without a catalog.
+func checkDataDir(dir string) error {
+	_, err := os.Stat(filepath.Join(dir, "catalog.db"))
+	if errors.Is(err, fs.ErrNotExist) {
+		return cmdline.Usagef("check --data")("%s holds no node: there is no catalog.db", dir)
+	}
+	return err
+}
+
+func offlineDump(sh *shell.Shell, mode, dir string) error {
+	v, err := catalog.Inspect(filepath.Join(dir, "catalog.db"), shell.LockTimeout)
+	if err != nil {
+		return err
+	}
+	id := v.Identity
+	head := fmt.Sprintf("node %d of cluster %s (%s), data generation %d, format %d, started %d times\n",
+		id.NodeID, id.ClusterName, id.ClusterID, id.Generation, v.Format, v.Incarnation)
+	head += fmt.Sprintf("group 0 applied to index %d: epoch %d, topology version %d, routing version %d, digest %08x",
+		v.Applied, v.Epoch, v.Topology.Version, v.Routing.Version, v.Digest())
+	nodes := shell.NewTable("node", "address", "http", "state", "generation")
+	for _, n := range v.Topology.Nodes {
+		nodes.Row(n.ID, n.Addr, shell.OrDash(n.HTTP), n.State, n.Generation)
+	}
+	groups := shell.NewTable(shell.Columns(v.UsesKeyspaces, []string{"group", "voters", "learners", "shards"}, "keyspace")...)
+	for _, g := range v.Groups {
+		groups.Row(shell.Columns[any](v.UsesKeyspaces, []any{g.ID, shell.FormatList(g.Voters), shell.FormatList(g.Learners), shardsOf(v, g.ID)}, shell.OrDash(g.Name))...)
+	}
+	return sh.Show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, nodes, groups), dumpJSON(v))
+}
+
+func shardsOf(v *catalog.View, group wire.GroupID) (n int) {
+	for _, g := range v.Routing.Shards {
+		if g == group {
+			n++
+		}
+	}
+	return n
+}
+
+// dumpJSON returns one object with everything.
+func dumpJSON(v *catalog.View) any {
+	type node struct {
+		nodeJSON
+		Generation uint64 `json:"generation"`
+	}
+	type group struct {
+		ID       uint64        `json:"id"`
+		Voters   []wire.NodeID `json:"voters"`
+		Learners []wire.NodeID `json:"learners"`
+		Shards   int           `json:"shards"`
+		Name     string        `json:"keyspace,omitempty"`
+	}
+	out := struct {
+		Format          uint64  `json:"format"`
+		Cluster         string  `json:"cluster"`
+		ClusterID       string  `json:"cluster_id"`
+		NodeID          uint64  `json:"node_id"`
+		Generation      uint64  `json:"generation"`
+		Incarnation     uint64  `json:"incarnation"`
+		Applied         uint64  `json:"applied"`
+		Epoch           uint64  `json:"epoch"`
+		TopologyVersion uint64  `json:"topology_version"`
+		RoutingVersion  uint64  `json:"routing_version"`
+		Digest          string  `json:"digest"`
+		Nodes           []node  `json:"nodes"`
+		Groups          []group `json:"groups"`
+	}{
+		Format: v.Format, Cluster: v.Identity.ClusterName, ClusterID: v.Identity.ClusterID.String(), NodeID: uint64(v.Identity.NodeID),
+		Generation: uint64(v.Identity.Generation), Incarnation: uint64(v.Incarnation), Applied: uint64(v.Applied), Epoch: uint64(v.Epoch),
+		TopologyVersion: v.Topology.Version, RoutingVersion: v.Routing.Version, Digest: fmt.Sprintf("%08x", v.Digest()),
+	}
+	for _, n := range v.Topology.Nodes {
+		out.Nodes = append(out.Nodes, node{nodeJSON{n.ID, n.Addr, n.HTTP, n.State.String()}, uint64(n.Generation)})
+	}
+	for _, g := range v.Groups {
+		voters, learners := append([]wire.NodeID{}, g.Voters...), append([]wire.NodeID{}, g.Learners...) // [], never null
+		out.Groups = append(out.Groups, group{uint64(g.ID), voters, learners, shardsOf(v, g.ID), g.Name})
+	}
+	return out
+}

@@ -1,0 +1,176 @@
+package backup
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/salvage"
+
+	"github.com/urfave/cli/v2"
+)
+
+func offlineSaveCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "save", ArgsUsage: "FILE", Usage: "make a FILE for 'snapshot restore' from the data directories that are left, and say what may be missing",
+		Flags: []cli.Flag{
+			cmdline.Text("data", "", "data directories of stopped nodes, `DIR[,DIR]`; give all that are left"),
+			cmdline.Toggle("accept-loss", "save although acknowledged writes may be missing"),
+			cmdline.Toggle("accept-empty", "save groups that have no usable replica as empty ones"),
+			cmdline.Toggle("committed-only",
+				"leave out entries not known to be committed; the last acknowledged writes are usually among them"),
+			cmdline.Toggle("force", "replace FILE if it is there"), shell.OutputFlag(),
+		},
+		Action: sh.Action(offlineSave),
+	}
+}
+
+func offlineSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	mode := shell.ReadOutput(s, sh)
+	machines := &salvageMachines{beside: filepath.Dir(s.Args[0])}
+	defer machines.discard()
+	cfg := salvage.Config{
+		Dirs: s.Paths("data"), Archive: s.Args[0], Replace: s.On("force"), NewMachine: machines.next, Kept: keyspaceFiles,
+		AcceptLoss: s.On("accept-loss"), AcceptEmpty: s.On("accept-empty"), CommittedOnly: s.On("committed-only"),
+		Version: sh.Version.Version, FreeSpace: fileutil.FreeSpace,
+	}
+	if len(cfg.Dirs) == 0 || slices.Contains(cfg.Dirs, "") {
+		s.Fault(s.Find("data"), "name the directories that are left: DIR[,DIR]")
+	}
+	if err := s.Err(); err != nil {
+		return err
+	}
+	for _, dir := range cfg.Dirs {
+		if err := checkDataDir(dir); err != nil {
+			return err
+		}
+	}
+	ctx, stop := shell.UntilSignal(ctx)
+	defer stop()
+	p := sh.Progress()
+	cfg.Progress = func(g salvage.Group) {
+		p.Step(fmt.Sprintf("group %s: saved at index %d", shell.GroupLabel(g.ID, g.Keyspace), g.Index))
+	}
+	report, err := salvage.Save(ctx, cfg)
+	p.End()
+	switch flags := consentFlags(err); {
+	case flags != "":
+		_ = printSalvage(sh, mode, cfg.Archive, &report) // the refusal matters more than a failed print
+		return exit.Named(exit.Refused, "possible_loss", fmt.Errorf("nothing was saved: %w", err), consentHint(&report)+flags)
+	case err != nil && ctx.Err() != nil:
+		return exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was saved")
+	case err != nil:
+		return classifySalvageError(err)
+	}
+	return sh.Done(cfg.Archive+" is saved", func() error {
+		noteDash(sh, cfg.Archive)
+		return printSalvage(sh, mode, cfg.Archive, &report)
+	})
+}
+
+// consentHint is the advice before the flags of consentFlags. A voter also counts as absent if its log is damaged, and then no
+// further directory helps.
+func consentHint(r *salvage.Report) string {
+	if r.Unreadable {
+		return "a file is unreadable, which may pass: check its disk, and save again with the directories of all voters; only if that does not help, repeat with"
+	}
+	unread := func(voter flotilla.NodeID) bool { return !slices.Contains(r.Nodes, voter) }
+	for _, g := range r.Groups {
+		if g.Verdict != salvage.Complete && slices.ContainsFunc(g.Absent, unread) {
+			return "add the directories of absent voters to --data; if they are gone for good, repeat with"
+		}
+	}
+	return "the directories of all voters were read; to save what they still hold, repeat with"
+}
+
+// consentFlags returns the flags with which the command would go on despite err, such as " --accept-loss".
+func consentFlags(err error) (flags string) {
+	if errors.Is(err, salvage.ErrLoss) {
+		flags += " --accept-loss"
+	}
+	if errors.Is(err, salvage.ErrEmpty) {
+		flags += " --accept-empty"
+	}
+	return flags
+}
+
+func classifySalvageError(err error) error {
+	switch {
+	case errors.Is(err, salvage.ErrMismatch):
+		return exit.Named(exit.Refused, "mismatch", err, "leave one of the two out of --data")
+	case fileutil.IsDiskFull(err):
+		const hint = "make room, or put FILE on another disk: it needs room for the archive, and about twice the largest group beside it"
+		return exit.Named(exit.Unhealthy, "no_space", fmt.Errorf("nothing was saved: %w", err), hint)
+	case errors.Is(err, syscall.EIO):
+		return exit.Named(exit.Unavailable, "file", fmt.Errorf("nothing was saved: %w", err), "an I/O error may pass: check that disk, and save again")
+	case exit.HasCause[*flotilla.ConfigError](err):
+		return exit.New(exit.Usage, err, "see: flotilla offline save --help")
+	case exit.HasCause[*catalog.CorruptionError](err):
+		return exit.New(exit.Corrupt, err, "a directory cannot be used without its catalog: leave it out of --data")
+	case exit.Classify(exit.ClassifyFileError(err)).Code == exit.Internal:
+		return exit.New(exit.Internal, err, "if a program with its own state machine wrote the directories, call salvage.Save from that program")
+	}
+	return exit.ClassifyFileError(err)
+}
+
+func printSalvage(sh *shell.Shell, mode, path string, r *salvage.Report) error {
+	saved, checksum := r.Bytes > 0, ""
+	if saved {
+		checksum = hex.EncodeToString(r.Sum[:])
+	}
+	named := slices.ContainsFunc(r.Groups, func(g salvage.Group) bool { return g.Keyspace != "" })
+	t := shell.NewTable(shell.Columns(named, []string{"group", "verdict", "index", "committed", "voters", "absent", "from", "written", "lacks"}, "keyspace")...)
+	for _, g := range r.Groups {
+		written := "-"
+		if !g.Written.IsZero() {
+			written = g.Written.Format(time.RFC3339)
+		}
+		t.Row(shell.Columns[any](named, []any{g.ID, g.Verdict, g.Index, g.Committed, shell.FormatList(g.Voters), shell.FormatList(g.Absent), shell.OrDash(g.From), written, lacks(&g)}, shell.OrDash(g.Keyspace))...)
+	}
+	lines := append([]string{t.String()}, r.Notes...)
+	if saved {
+		lines = append(lines, fmt.Sprintf("%s: cluster %s, %s; next: flotilla snapshot restore", path, r.Cluster, progress.Size(int64(r.Bytes))))
+	}
+	return sh.Show(mode, strings.Join(lines, "\n"), struct {
+		File     string          `json:"file"`
+		Saved    bool            `json:"saved"`
+		Cluster  string          `json:"cluster"`
+		Bytes    uint64          `json:"bytes"`
+		Checksum string          `json:"checksum"`
+		Groups   []salvage.Group `json:"groups"`
+		Notes    []string        `json:"notes"`
+	}{path, saved, r.Cluster, r.Bytes, checksum, r.Groups, append([]string{}, r.Notes...)})
+}
+
+// lacks says in words what a saved group does not have.
+func lacks(g *salvage.Group) string {
+	if g.Damaged {
+		damage := fmt.Sprintf("%d keys and what the notes name", len(g.LostKeys))
+		if g.Index < g.Committed {
+			return fmt.Sprintf("%s; entries %d to %d, perhaps more", damage, g.Index+1, g.Committed)
+		}
+		return fmt.Sprintf("%s; perhaps entries after %d", damage, g.Committed)
+	}
+	switch g.Verdict {
+	case salvage.Complete:
+		return "nothing"
+	case salvage.Uncertain:
+		return fmt.Sprintf("perhaps entries after %d", g.Committed)
+	case salvage.Incomplete:
+		return fmt.Sprintf("entries %d to %d, perhaps more", g.Index+1, g.Committed)
+	}
+	return "everything"
+}

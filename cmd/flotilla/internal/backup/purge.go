@@ -1,0 +1,120 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+
+	"github.com/urfave/cli/v2"
+)
+
+func purgeCommand(sh *shell.Shell, from string) *cli.Command {
+	return &cli.Command{
+		Name: "purge", ArgsUsage: "NAME", Usage: "remove a deleted keyspace from the backup for good, before the retention does",
+		Flags: sourceFlags(from,
+			cmdline.Toggle("earlier", "if the name is in use, remove the deleted keyspaces that had it before"),
+			cmdline.Toggle("force", "with --from, remove it although it was never deleted, as in the backup of a lost cluster"),
+			cmdline.Toggle("yes", "confirm it; needed where there is no terminal to ask on")),
+		Action: sh.Action(backupPurge),
+	}
+}
+
+func backupPurge(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name, earlier, force, yes := shell.ReadKeyspaceNames(s, 1)[0], s.On("earlier"), s.On("force"), s.On("yes")
+	if force && (earlier || s.Text("from") == "") {
+		s.Refuse("--force is for the backup of a cluster that is gone: it needs --from, and does not go with --earlier")
+	}
+	return withBackup(ctx, sh, s, func(c connect.Connection, r *backup.Reader) error {
+		all, err := r.Groups(c.BaseCtx, name)
+		ids, left := all, []string(nil)
+		if err == nil && !force && c.Client != nil {
+			ids, left, err = deletedAmong(c, all)
+		} else if err == nil && !force {
+			ids, err = r.Deleted(c.BaseCtx, all)
+		}
+		switch {
+		case err != nil:
+			return err
+		case len(all) == 0:
+			return offerOtherLives(c.BaseCtx, r, name, fmt.Errorf("%w: it has no keyspace %s", backup.ErrNoMoment, name))
+		case len(ids) == 0 || len(ids) < len(all) && !earlier:
+			return notDeleted(name, left, all, ids)
+		case !yes:
+			l := shell.Loss{Question: fmt.Sprintf("Remove keyspace %s (groups %v) from the backup for good?", name, ids)}
+			l.Costs = purgeCosts(c.BaseCtx, r, name, ids)
+			if err := sh.ConfirmLoss(c.BaseCtx, l); err != nil {
+				return err
+			}
+		}
+		done, err := r.Purge(c.BaseCtx, ids)
+		if exit.HasCause[*backup.ObjectError](err) {
+			return exit.New(exit.Corrupt, err, "all else is purged; this pack may have data of any keyspace, so delete it yourself or wait for the retention")
+		} else if errors.Is(err, context.Canceled) {
+			return err
+		} else if err != nil {
+			return exit.New(exit.Unavailable, err, "a part may be purged already: check that you may write and delete there, and repeat the command")
+		}
+		others, err := r.OtherLives(c.BaseCtx)
+		if err != nil {
+			return exit.New(exit.Unavailable, err, "this life is purged; see whether there are others: flotilla backup lives")
+		}
+		for _, life := range others {
+			sh.PrintNotes([]string{fmt.Sprintf("the place also has the life %s, which is not purged: see 'flotilla backup list %s --life %.8s'", life, name, life)})
+		}
+		return sh.DoneAs(c.Mode, fmt.Sprintf("keyspace %s is purged: %s (objects deleted: %d, packs rewritten: %d)", name, progress.Size(done.Bytes), done.Objects, done.Packs), done)
+	})
+}
+
+// purgeCosts describes the history that the backup has of the groups ids, which had that name.
+func purgeCosts(ctx context.Context, r *backup.Reader, name string, ids []wire.GroupID) (costs []string) {
+	spans, err := r.List(ctx, name)
+	if err != nil {
+		return connect.UnknownCost(err)
+	}
+	for _, span := range spans {
+		if slices.Contains(ids, span.Group) {
+			costs = append(costs, fmt.Sprintf("this deletes the history from %s to %s, %s",
+				span.From.Format(TimeLayout), span.To.Format(TimeLayout), progress.Size(span.Bytes)))
+		}
+	}
+	return costs
+}
+
+// notDeleted refuses a purge. left has the present names of the groups that are not deleted, if a cluster has told them.
+func notDeleted(name string, left []string, all, deleted []wire.GroupID) error {
+	const earlier = "--earlier takes only the deleted keyspaces of that name"
+	if len(left) > 0 {
+		return exit.New(exit.Refused, fmt.Errorf("the data of keyspace %s is not deleted: the cluster has it as %s", name, strings.Join(left, " and ")),
+			"first run 'flotilla keyspace delete "+strings.Join(left, "' and 'flotilla keyspace delete ")+"'; "+earlier)
+	}
+	ids := slices.DeleteFunc(slices.Clone(all), func(id wire.GroupID) bool { return slices.Contains(deleted, id) })
+	return exit.New(exit.Refused, fmt.Errorf("keyspace %s (groups %v) is not deleted in the saved catalog", name, ids),
+		"delete it first, under the names that 'flotilla keyspace list' shows; "+earlier+", and --force is for the backup of a lost cluster")
+}
+
+// deletedAmong returns those of the groups that are no keyspaces of the cluster any more, and the present names of the others.
+func deletedAmong(c connect.Connection, ids []wire.GroupID) (deleted []wire.GroupID, left []string, _ error) {
+	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
+	defer cancel()
+	live, err := c.Keyspaces(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	deleted = slices.Clone(ids)
+	for _, k := range live {
+		if i := slices.Index(deleted, k.Group); i >= 0 {
+			deleted, left = slices.Delete(deleted, i, i+1), append(left, k.Name)
+		}
+	}
+	return deleted, left, nil
+}

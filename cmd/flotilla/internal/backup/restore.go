@@ -1,0 +1,319 @@
+package backup
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os"
+	"slices"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/util/textutil"
+	"flotilla/mvcc/state"
+	"flotilla/raft/wire"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+	"flotilla/snapshotstream/archive"
+
+	"github.com/urfave/cli/v2"
+)
+
+func RestoreCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "restore", ArgsUsage: "NAME", Usage: "bring a keyspace back from the continuous backup or from a file, while all others go on",
+		Flags: sourceFlags("a `FILE` of 'flotilla snapshot save' or 'etcdctl snapshot save', or the place of a backup (default: the cluster's backup)",
+			cmdline.Text("at", "", "as it was at this `TIME`, like 2026-03-01T12:00:00Z or '10 minutes ago' (default: the latest)"),
+			cmdline.Text("revision", "", "as it was at revision `N`"),
+			cmdline.Text("as", "", "make a new keyspace with this `NAME` and the saved revisions, and replace nothing"),
+			cmdline.Text("quota", "", "another quota than it had, a `SIZE` like 8GiB"),
+			cmdline.Toggle("renumber", "shorten revisions of more than 14 digits, which Lua rounds; all clients must then be restarted"),
+			cmdline.Toggle("data-only", "give a keyspace that is gone none of its saved trust, settings and revocations"),
+			cmdline.Toggle("yes", "confirm the replacement, or the saved trust of a keyspace that is gone; needed where there is no terminal to ask on")),
+		Action: sh.Action(keyspaceRestore),
+	}
+}
+
+// TimeLayout prints a time of the backup. It has the milliseconds, so that --at leads from it to the same state.
+const TimeLayout = "2006-01-02T15:04:05.000Z07:00"
+
+func readMoment(s *cmdline.Settings) (m backup.Moment) {
+	m.Revision = int64(s.Number("revision", 1, math.MaxInt64))
+	if m.Time = readAt(s); s.Given("at") && m.Revision != 0 {
+		s.Refuse("give --at or --revision, not both")
+	}
+	return m
+}
+
+// readAt returns the value of --at, or the zero time without one.
+func readAt(s *cmdline.Settings) time.Time {
+	if !s.Given("at") {
+		return time.Time{}
+	}
+	at, ok := textutil.ParseTime(s.Text("at"), time.Now())
+	switch {
+	case !ok || at.IsZero():
+		s.Refuse("--at %.60q: a time like 2026-03-01T12:00:00Z, '2026-03-01 12:00 +0100', @1772366400 or '10 minutes ago'", s.Text("at"))
+	case at.After(time.Now()):
+		s.Refuse("--at %s is in the future: this machine's clock says %s", at.Format(time.RFC3339), time.Now().In(at.Location()).Format(time.RFC3339))
+	}
+	return at
+}
+
+// restoreResult is the JSON form of keyspace restore.
+type restoreResult struct {
+	Name     string       `json:"name"`
+	Group    wire.GroupID `json:"group,omitempty"`
+	Revision int64        `json:"revision,omitempty"`
+	// Time is that of the last change in the restored state, and SavedRevision is the revision that it had in the backup.
+	Time          time.Time `json:"time,omitzero"`
+	SavedRevision int64     `json:"saved_revision,omitempty"`
+	File          string    `json:"file,omitempty"`
+	Notes         []string  `json:"notes,omitempty"`
+	// GivenBack and Withheld are the saved trust, settings and revocations that the restore has applied, and has not.
+	GivenBack []string `json:"given_back,omitempty"`
+	Withheld  []string `json:"withheld,omitempty"`
+}
+
+// restoring is a keyspace restore under way.
+type restoring struct {
+	sh *shell.Shell
+	connect.Connection
+	name, as      string
+	options       client.RestoreOptions
+	yes, dataOnly bool
+	// terms returns the saved trust and settings. It is nil for a source that has none.
+	terms func() (backup.Terms, error)
+	// saved describes what is restored, as far as that is known.
+	saved restoreResult
+	// head is that of the saved state. It is nil for a snapshot of etcd, which only the cluster reads.
+	head *state.Head
+}
+
+func keyspaceRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	x := restoring{sh: sh, name: shell.ReadKeyspaceNames(s, 1)[0], yes: s.On("yes"), dataOnly: s.On("data-only")}
+	x.as, x.options = cmp.Or(s.Text("as"), x.name), client.RestoreOptions{Quota: shell.ReadQuota(s), Replace: s.Text("as") == "", Renumber: s.On("renumber")}
+	if err := catalog.CheckKeyspaceName(x.as); err != nil && x.as != x.name {
+		s.Refuse("--as: %w", err)
+	}
+	if as := s.Find("as"); as.Origin == cmdline.FromFlag && as.Value == "" { // what is left of --as "$NEW" if NEW is unset
+		s.Fault(as, "the name is empty; to replace %s itself, leave the flag out", x.name)
+	}
+	moment, source := readMoment(s), readSource(s)
+	info, err := os.Stat(source.URL)
+	fromFile := source.URL != "" && !bucket.IsS3(source.URL) && (err != nil || !info.IsDir())
+	if fromFile && moment != (backup.Moment{}) {
+		s.Refuse("a file has one moment only: --at and --revision need the continuous backup")
+	}
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		if x.Connection = c; fromFile {
+			return exit.ClassifyFileError(x.fromFile(s.Text("from")))
+		}
+		r, err := openOwnBackup(ctx, c, source)
+		if errors.Is(err, errNoBackup) {
+			return exit.New(exit.Precondition, err, "name a backup or a file with --from; if the keyspace has lost its quorum, "+fromSurvivor(x.name))
+		}
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		return classifyBackupError(x.fromBackup(r, moment, shipsTo(c, r, source)))
+	})
+}
+
+// fromSurvivor returns the commands that bring a keyspace back from a replica that is left.
+func fromSurvivor(name string) string {
+	return fmt.Sprintf("run 'flotilla keyspace export %s FILE --stale', then 'flotilla keyspace restore %[1]s --from FILE'", name)
+}
+
+// survivorNotes warns if the latest state of the backup would lose writes that a replica without a quorum still has. That happens if
+// its node cannot reach the bucket.
+func survivorNotes(live protocol.KeyspaceStatus, m backup.Moment, saved int64) []string {
+	if m != (backup.Moment{}) || live.State != protocol.GroupLeaderless || live.Revision <= saved {
+		return nil
+	}
+	return []string{fmt.Sprintf("the backup ends at revision %d, but a surviving replica has revision %d; to lose less, %s "+
+		"(once this restore is done, export %s-replaced-%d instead)", saved, live.Revision, fromSurvivor(live.Name), live.Name, live.Group)}
+}
+
+// fromBackup restores from the continuous backup. If that is the cluster's own, the cluster says whether its end is there.
+func (x *restoring) fromBackup(r *backup.Reader, m backup.Moment, own bool) error {
+	p := x.sh.Progress()
+	defer p.End()
+	var live protocol.KeyspaceStatus
+	wanted := cmp.Or(m.Time, time.Now())
+	if p.Waits("the backup is read"); own {
+		for _, k := range running(x.Connection) {
+			if k.Name == x.name && k.Backup != nil && m.Revision > 0 && m.Revision <= k.Backup.Revision {
+				wanted = time.Time{} // it is shipped
+			}
+		}
+		for _, k := range awaitShipping(x.Connection, x.name, wanted) {
+			if k.Name == x.name {
+				live = k
+			}
+		}
+	}
+	state, err := r.Restore(x.BaseCtx, x.name, m)
+	if err != nil {
+		return offerOtherLives(x.BaseCtx, r, x.name, err)
+	}
+	defer state.Close()
+	if p.End(); live.Group != 0 && state.Group != live.Group {
+		if err := x.checkPredecessor(state, live, m); err != nil {
+			return err
+		}
+	}
+	if state.Latest && state.Group == live.Group && m.Revision == 0 {
+		if err := lost(live, state.Revision); err != nil {
+			return exit.New(exit.Corrupt, err, fmt.Sprintf("nothing was changed; take what is there with --revision %d", state.Revision))
+		}
+		x.sh.PrintNotes(survivorNotes(live, m, state.Revision))
+		if lagsBehind(live.Backup, wanted) {
+			x.sh.PrintNotes([]string{fmt.Sprintf("the backup is %.0f s behind, and ends before that moment", live.Backup.BehindSeconds)})
+		}
+	}
+	if state.Successor != 0 {
+		x.sh.PrintNotes([]string{fmt.Sprintf("%s was restored or made anew after this state, and the backup has nothing of that group %d", x.name, state.Successor)})
+	}
+	// Only a leader can say that nothing is left to ship.
+	vouched := state.Group == live.Group && live.Backup != nil && live.State == protocol.GroupOK
+	if state.Latest && m.Time.After(state.Complete) && !vouched {
+		x.sh.PrintNotes([]string{fmt.Sprintf("the backup of %s is known to be complete only up to %s: a write between then and that moment would be missing",
+			x.name, state.Complete.Format(TimeLayout))})
+	}
+	if err := x.stayAboveBackup(r, state.Revision); err != nil {
+		return err
+	}
+	x.saved, x.options.State = restoreResult{SavedRevision: state.Revision, Time: state.Time.UTC()}, true
+	x.saved.Notes = append(x.saved.Notes, state.Avoided...)
+	x.terms = func() (backup.Terms, error) {
+		terms, err := r.Terms(x.BaseCtx, x.name, state.Group)
+		if own { // the cluster's are newer
+			terms.Revoked = nil
+		}
+		return terms, err
+	}
+	from, to := io.Pipe()
+	defer from.Close()
+	go func() {
+		buffered := bufio.NewWriterSize(to, protocol.MaxPieceBytes)
+		_, err := state.WriteTo(buffered)
+		to.CloseWithError(cmp.Or(err, buffered.Flush()))
+	}()
+	return x.send(from, 0, fmt.Sprintf("its revision %d, last changed at %s", state.Revision, x.saved.Time.Format(TimeLayout)))
+}
+
+// stayAboveBackup makes the restored revision rise above the last one that the backup has of the name. The cluster cannot know that
+// one if the keyspace is deleted or lost, and its clock is below the revisions that version 0.3 or a large bump has given out.
+func (x *restoring) stayAboveBackup(r *backup.Reader, saved int64) error {
+	if !x.options.Replace || x.options.Renumber {
+		return nil
+	}
+	for _, k := range running(x.Connection) {
+		if k.Name == x.name && revisions.FromClock(k.Revision) { // it may be renumbered, which the backup need not know yet
+			return nil
+		}
+	}
+	spans, err := r.List(x.BaseCtx, x.name)
+	for _, s := range slices.Backward(spans) {
+		x.options.Bump = max(x.options.Bump, revisions.Floor(s.ToRevision, s.To)-saved)
+		if revisions.FromClock(s.ToRevision) { // any long revisions before this span have been brought down
+			break
+		}
+	}
+	return err
+}
+
+// checkPredecessor looks at a state of an earlier keyspace of the name. That is right only if the live one had not begun at that moment.
+func (x *restoring) checkPredecessor(state *backup.State, live protocol.KeyspaceStatus, m backup.Moment) error {
+	if m == (backup.Moment{}) || !m.Time.IsZero() && lagsBehind(live.Backup, m.Time) && live.Backup.Shipped.IsZero() {
+		return exit.New(exit.Precondition, fmt.Errorf("the backup has no base of the keyspace that is called %s now, only of an earlier one", x.name),
+			"see why with 'flotilla status', or name an earlier moment with --at")
+	}
+	x.sh.PrintNotes([]string{fmt.Sprintf("that moment is from before %s was last restored or made anew: it was group %d then", x.name, state.Group)})
+	return nil
+}
+
+// fromFile restores from an archive, or from a snapshot of etcd.
+func (x *restoring) fromFile(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	x.saved.File = path
+	in := bufio.NewReaderSize(f, protocol.MaxPieceBytes)
+	if lead, _ := in.Peek(archive.LeadBytes); !archive.Begins(lead) {
+		return x.send(in, shell.SizeOf(f), "the contents of "+path)
+	}
+	saved, err := archive.NewReader(in)
+	if err != nil {
+		return err
+	}
+	id, found := saved.Catalog().Keyspace(x.name)
+	if !found {
+		return exit.New(exit.Precondition, fmt.Errorf("%s has no keyspace %s", path, x.name), "see what it has: flotilla snapshot inspect "+path)
+	}
+	x.terms = func() (backup.Terms, error) {
+		g, _ := saved.Catalog().FindGroup(id)
+		return backup.Terms{
+			Access: g.Access, Wishes: g.Wishes, Saved: saved.Manifest().Saved,
+			Revoked: saved.Catalog().Revocations(), Shared: certauth.Shared(saved.Catalog(), &g),
+		}, nil
+	}
+	for {
+		g, err := saved.Next() // the catalog promises the group, so the end does not come first
+		if err != nil {
+			return err
+		}
+		if g.Group == id {
+			x.options.State = true
+			return x.send(g, int64(g.BodyLength), "its state of "+saved.Manifest().Saved.Format(time.RFC3339))
+		}
+	}
+}
+
+// send has the cluster restore what in has, after a person has agreed to what it replaces.
+func (x *restoring) send(in io.Reader, size int64, what string) (err error) {
+	if x.options.State {
+		if x.head, in, err = peekHead(in); err != nil {
+			return err
+		}
+	}
+	back := &handback{Connection: x.Connection, name: x.name}
+	if err := x.prepare(back, what); err != nil {
+		x.sh.PrintNotes(back.notes())
+		return err
+	}
+	sent := &shell.Meter{Progress: x.sh.Progress(), Verb: "sent", Total: size, Next: "the cluster checks and replicates it"}
+	made, err := x.RestoreKeyspace(x.BaseCtx, x.as, io.TeeReader(shell.Interruptible(x.BaseCtx, in), sent), x.options)
+	if sent.Progress.End(); err != nil {
+		x.sh.PrintNotes(back.notes())
+		return err
+	}
+	defer shell.SurviveBrokenPipes()()
+	back.finish()
+	made.Notes = slices.Concat(x.saved.Notes, made.Notes, back.notes())
+	x.saved.GivenBack, x.saved.Withheld = back.given, back.withheld
+	x.sh.PrintNotes(made.Notes)
+	result := x.saved
+	result.Name, result.Group, result.Revision, result.Notes = x.as, made.Group, made.Revision, made.Notes
+	said := fmt.Sprintf("keyspace %s is restored to %s, and goes on from revision %d", x.name, what, made.Revision)
+	if x.as != x.name {
+		said = fmt.Sprintf("keyspace %s is a copy of %s with %s", x.as, x.name, what)
+	}
+	return x.sh.DoneAs(x.Mode, said, result)
+}

@@ -1,0 +1,63 @@
+package backup
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/server/backup"
+)
+
+func TestNoCommandWaitsForWhatARestoreKeeps(t *testing.T) {
+	for name, want := range map[string]bool{"a": true, "a-replaced-6": true, "a-replaced-7": false, "a-restoring-x2y3z4": false} {
+		if got := willShip(protocol.KeyspaceStatus{Name: name, Group: 7, State: protocol.GroupOK}, time.Now()); got != want {
+			t.Errorf("waiting for %s: %v", name, got)
+		}
+	}
+}
+
+func TestRestoreNamesASurvivorThatIsAheadOfTheBackup(t *testing.T) {
+	for _, c := range []struct {
+		state  string
+		moment backup.Moment
+		saved  int64
+		notes  int
+	}{
+		{protocol.GroupLeaderless, backup.Moment{}, 8, 1},
+		{protocol.GroupLeaderless, backup.Moment{}, 9, 0},
+		{protocol.GroupLeaderless, backup.Moment{Revision: 8}, 8, 0},
+		{protocol.GroupOK, backup.Moment{}, 8, 0},
+	} {
+		if notes := survivorNotes(protocol.KeyspaceStatus{Name: "a", State: c.state, Revision: 9}, c.moment, c.saved); len(notes) != c.notes {
+			t.Errorf("%+v: %q", c, notes)
+		}
+	}
+}
+
+func TestCostsOfChangingTheBackup(t *testing.T) {
+	const day = 24 * 60 * 60
+	was := catalog.Backup{To: "/a", KeepSeconds: 90 * day, EverySeconds: 60, Recipients: []string{"x", "y"}}
+	wantBackupCost(t, backupCosts(catalog.Backup{}, was), "")
+	for want, change := range map[string]func(*catalog.Backup){
+		"":                   func(b *catalog.Backup) { b.KeepSeconds *= 2 },
+		"up to 60d":          func(b *catalog.Backup) { b.KeepSeconds = 30 * day },
+		"stays behind at /a": func(b *catalog.Backup) { b.To = "/b" },
+		"--every rises":      func(b *catalog.Backup) { b.EverySeconds = day },
+		"1 of 2 keys":        func(b *catalog.Backup) { b.Recipients = []string{"y", "z"} },
+		"cannot be restored": func(b *catalog.Backup) { *b = catalog.Backup{} },
+	} {
+		next := was
+		change(&next)
+		wantBackupCost(t, backupCosts(was, next), want)
+	}
+}
+
+// wantBackupCost checks that the only cost contains want, or that there is none if want is empty.
+func wantBackupCost(t *testing.T, costs []string, want string) {
+	t.Helper()
+	if len(costs) != min(len(want), 1) || !strings.Contains(strings.Join(costs, ""), want) {
+		t.Errorf("the costs are %q, want %q", costs, want)
+	}
+}

@@ -1,0 +1,46 @@
+package backup
+
+import (
+	"bytes"
+	"io"
+	"strings"
+	"testing"
+
+	"flotilla/internal/admin/ops"
+	"flotilla/mvcc/state"
+)
+
+func TestARestoreSaysWhoGainsAndLoses(t *testing.T) {
+	var on, off state.Head
+	on.Auth.Enabled = true
+	for _, c := range []struct {
+		now   ops.Entry
+		saved *state.Head
+		want  string
+	}{
+		{ops.Entry{AuthOff: true}, &off, ""},
+		{ops.Entry{AuthOff: true}, &on, "switches Auth on"},
+		{ops.Entry{AuthOn: true}, &on, "work again"},
+		{ops.Entry{AuthOn: true}, &off, "only a password are locked out"},
+		{ops.Entry{AuthOn: true, Open: true}, &off, "anyone may read"},
+		{ops.Entry{AuthOn: true}, nil, "if the file has Auth off"},
+		{ops.Entry{}, nil, "only if keyspace a or the file uses"},
+		{ops.Entry{}, &off, "only if Auth was switched on since"},
+	} {
+		if got := effectOfRestore(c.saved)("a", c.now); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+			t.Errorf("%+v: %q, want %q", c.now, got, c.want)
+		}
+	}
+}
+
+func TestPeekHeadPassesOnWhatIsNoState(t *testing.T) {
+	for _, text := range []string{"", strings.Repeat("no state ", 100_000)} {
+		head, whole, err := peekHead(strings.NewReader(text))
+		if head != nil || err != nil {
+			t.Fatal(head, err)
+		}
+		if got, _ := io.ReadAll(whole); !bytes.Equal(got, []byte(text)) {
+			t.Errorf("%d of %d bytes are left", len(got), len(text))
+		}
+	}
+}

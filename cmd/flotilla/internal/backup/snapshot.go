@@ -1,0 +1,76 @@
+package backup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/raft/logstore/boltfile"
+	"flotilla/snapshotstream"
+
+	"github.com/urfave/cli/v2"
+)
+
+func SnapshotCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "snapshot", Usage: "save a whole cluster to a file, look into it, make a new cluster of it",
+		Subcommands: []*cli.Command{
+			{
+				Name: "save", ArgsUsage: "FILE", Usage: "save the data of all groups, and what the cluster knows of itself, while it runs",
+				Flags: connect.FlagsWithTimeoutHelp("how long to try to reach the cluster, a `DURATION`; then it ends when nothing comes for 30s",
+					cmdline.Toggle("force", "replace FILE if it is there"),
+					cmdline.Toggle("partial", "leave out the keyspaces and groups that have no leader, and name them")),
+				Action: shell.FileAction(sh.Bind(snapshotSave)),
+			}, {
+				Name: "inspect", ArgsUsage: "FILE", Usage: "read a saved FILE to its end, which finds any damage, and say what is in it",
+				Flags: []cli.Flag{shell.OutputFlag(), cmdline.ConfigFlag()}, Action: onArchive(sh.Printing(snapshotInspect)),
+			}, {
+				Name: "restore", ArgsUsage: "FILE", Usage: "make the data directory of one node of a new cluster of a saved FILE; run it for each node, with the same FILE and --initial-cluster",
+				Flags: []cli.Flag{
+					cmdline.Text("data", "", "`DIR` to make; only its tls may be there already"),
+					cmdline.Text("node-id", "", "the node's `ID` in the new cluster"),
+					cmdline.Text("initial-cluster", "", "the nodes of the new cluster: `1=h:p,2=h:p,3=h:p`, the same at every node"),
+					cmdline.Text("cluster", "", "`NAME` of the new cluster, as in the certificates (default: that of the saved one)"),
+					cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
+					cmdline.Text("epoch", "",
+						"`N` that the new epochs begin above, the same at every node (default: a million above the saved one)"),
+					cmdline.Text("bump-revision", "",
+						"raise each keyspace's revision by `N` and compact it there, so that watchers list again; the same at every node, like 1000000000"),
+					shell.OutputFlag(), cmdline.ConfigFlag(),
+				},
+				Action: onArchive(sh.Bind(snapshotRestore)),
+			},
+		},
+	}
+}
+
+// onArchive is FileAction for commands that read the archive in their first argument.
+func onArchive(fn func(context.Context, *cmdline.Settings) error) cli.ActionFunc {
+	return shell.FileAction(func(ctx context.Context, s *cmdline.Settings) error {
+		err := fn(ctx, s)
+		if errors.Is(err, snapshotstream.ErrCorrupt) && isBoltFile(s.Args[0]) {
+			return exit.New(exit.Corrupt, fmt.Errorf("%s is not an archive of flotilla: it looks like a snapshot of etcd", s.Args[0]),
+				"make a keyspace of it with: flotilla keyspace import NAME FILE")
+		}
+		return err
+	})
+}
+
+// isBoltFile reports whether the file at path begins as a bbolt database does.
+func isBoltFile(path string) bool {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // opening a pipe again would block
+		return false
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	_, err = boltfile.ReadMeta(f, 0)
+	return err == nil
+}

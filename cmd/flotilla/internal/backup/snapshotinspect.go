@@ -1,0 +1,111 @@
+package backup
+
+import (
+	"encoding/hex"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream/archive"
+)
+
+func snapshotInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
+	f, err := os.Open(s.Args[0])
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	read := &shell.Meter{Progress: sh.Progress(), Verb: "read", Total: shell.SizeOf(f)}
+	sum, err := archive.Inspect(io.TeeReader(f, read))
+	read.Progress.End()
+	if err != nil {
+		return fmt.Errorf("%s: %w", s.Args[0], err)
+	}
+	return printSummary(sh, mode, s.Args[0], sum)
+}
+
+// printSummary prints the contents of a backup, for snapshot inspect and snapshot save.
+func printSummary(sh *shell.Shell, mode, path string, sum archive.Summary) error {
+	m, c := sum.Manifest, sum.Catalog
+	head := fmt.Sprintf("%s: cluster %s (%s), epoch %d, saved %s by version %s\n", path, m.Cluster, m.ClusterID, m.Epoch, m.Saved.Format(time.RFC3339), shell.OrDash(m.Program))
+	head += fmt.Sprintf("%s, checksum %x\n", progress.Size(int64(sum.Bytes)), sum.Sum)
+	head += fmt.Sprintf("%d groups, %d nodes, replication %d", len(sum.Groups), present(c), c.Replication())
+	head += fmt.Sprintf("\nupgrade level %d: flotilla %s or later restores it", c.Level(), c.Level().Release())
+	groups := shell.NewTable(shell.Columns(c.UsesKeyspaces, []string{"group", "kind", "index", "term", "epoch", "bytes", "shards"}, "keyspace")...)
+	for _, h := range sum.Groups {
+		g, _ := c.FindGroup(h.Group)
+		groups.Row(shell.Columns[any](c.UsesKeyspaces, []any{h.Group, shell.OrDash(g.Kind), h.Index, h.Term, h.Epoch, h.BodyLength, shardsOf(c, h.Group)}, shell.OrDash(g.Name))...)
+	}
+	nodes := shell.NewTable("node", "address", "http", "state")
+	for _, n := range c.Topology.Nodes {
+		nodes.Row(n.ID, n.Addr, shell.OrDash(n.HTTP), n.State)
+	}
+	return sh.Show(mode, fmt.Sprintf("%s\n\n%s\n\n%s", head, groups, nodes), summaryJSON(path, &sum))
+}
+
+// present counts the nodes that were not removed.
+func present(c *catalog.View) (n int) {
+	for _, x := range c.Topology.Nodes {
+		if x.State != catalog.NodeRemoved {
+			n++
+		}
+	}
+	return n
+}
+
+// nodeJSON is a node of a catalog as scripts see it.
+type nodeJSON struct {
+	ID      wire.NodeID `json:"id"`
+	Address string      `json:"address"`
+	HTTP    string      `json:"http"`
+	State   string      `json:"state"`
+}
+
+// summaryJSON returns one object with everything.
+func summaryJSON(path string, sum *archive.Summary) any {
+	type group struct {
+		ID     uint64 `json:"id"`
+		Kind   string `json:"kind"`
+		Index  uint64 `json:"index"`
+		Term   uint64 `json:"term"`
+		Epoch  uint64 `json:"epoch"`
+		Bytes  uint64 `json:"bytes"`
+		Shards int    `json:"shards"`
+		Name   string `json:"keyspace,omitempty"`
+	}
+	m, c := sum.Manifest, sum.Catalog
+	out := struct {
+		File        string        `json:"file"`
+		Bytes       uint64        `json:"bytes"`
+		Checksum    string        `json:"checksum"`
+		Cluster     string        `json:"cluster"`
+		ClusterID   string        `json:"cluster_id"`
+		Epoch       uint64        `json:"epoch"`
+		Saved       string        `json:"saved"`
+		Program     string        `json:"program"`
+		Replication uint64        `json:"replication"`
+		Nodes       []nodeJSON    `json:"nodes"`
+		Groups      []group       `json:"groups"`
+		Level       catalog.Level `json:"upgrade_level"`
+	}{
+		File: path, Bytes: sum.Bytes, Checksum: hex.EncodeToString(sum.Sum[:]), Cluster: m.Cluster, ClusterID: m.ClusterID.String(),
+		Epoch: uint64(m.Epoch), Saved: m.Saved.Format(time.RFC3339), Program: m.Program, Replication: c.Replication(),
+		Nodes: []nodeJSON{}, Groups: []group{}, Level: c.Level(),
+	}
+	for _, n := range c.Topology.Nodes {
+		out.Nodes = append(out.Nodes, nodeJSON{n.ID, n.Addr, n.HTTP, n.State.String()})
+	}
+	for _, h := range sum.Groups {
+		g, _ := c.FindGroup(h.Group)
+		out.Groups = append(out.Groups, group{
+			uint64(h.Group), g.Kind, uint64(h.Index), uint64(h.Term), uint64(h.Epoch), h.BodyLength, shardsOf(c, h.Group), g.Name,
+		})
+	}
+	return out
+}

@@ -1,0 +1,90 @@
+package backup
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"path/filepath"
+	"strings"
+
+	"flotilla"
+	"flotilla/catalog/restore"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/epoch"
+	"flotilla/internal/tenant/revisions"
+	"flotilla/raft/wire"
+)
+
+func snapshotRestore(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	mode := shell.ReadOutput(s, sh)
+	cfg := flotilla.RestoreConfig{
+		Archive: s.Args[0], Dir: s.Text("data"), NodeID: flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID))),
+		Nodes: shell.ReadInitialCluster(s), TLSDir: s.Text("tls-dir"), Epoch: epoch.Epoch(s.Number("epoch", 1, wire.MaxNumber)),
+		BumpRevision: int64(s.Number("bump-revision", 0, restore.MaxBumpRevision)),
+	}
+	if s.Given("cluster") {
+		cfg.Cluster = shell.ReadClusterName(s)
+	}
+	for _, name := range []string{"data", "node-id", "initial-cluster"} {
+		shell.ReadRequired(s, name)
+	}
+	if err := s.Err(); err != nil {
+		return err
+	}
+	ctx, stop := shell.UntilSignal(ctx)
+	defer stop()
+	p := sh.Progress()
+	defer p.End()
+	cfg.Progress = func(done, total int64) { p.Moved("restored", done, total) }
+	r, err := flotilla.Restore(ctx, cfg)
+	if err != nil && ctx.Err() != nil {
+		return exit.New(exit.Interrupted, fmt.Errorf("interrupted: %w", err), "nothing was made")
+	}
+	if err != nil {
+		return err
+	}
+	p.End()
+	return sh.Done("restored to "+cfg.Dir, func() error {
+		if r.Keyspaces > 0 && s.Text("bump-revision") == "" {
+			fmt.Fprintln(sh.Err, "flotilla: the keyspaces will reuse the revisions given out since the save, so watchers that resume (Kubernetes) can miss events")
+			fmt.Fprintln(sh.Err, "  -> restart all their clients, or restore every node to an empty directory with --bump-revision 1000000000")
+		}
+		if r.Keyspaces > 0 {
+			sh.Warn([]string{"the cluster will start with the saved users, passwords, trust and revocations: take away again any access that was withdrawn since"})
+		}
+		if r.Keyspaces > 0 && revisions.Long(cfg.BumpRevision+1) {
+			sh.PrintNotes([]string{revisions.Warning})
+		}
+		if strings.HasSuffix(r.From.Program, partialMark) {
+			sh.PrintNotes([]string{"the archive was saved with --partial, and lacks the groups that had no leader"})
+		}
+		return printRestored(sh, mode, &cfg, &r)
+	})
+}
+
+func printRestored(sh *shell.Shell, mode string, cfg *flotilla.RestoreConfig, r *flotilla.Restored) error {
+	said := fmt.Sprintf("%s: node %d of %d of cluster %s (%s), epochs above %d; %d of %d groups have a replica here\n",
+		cfg.Dir, r.Identity.NodeID, r.Nodes, r.Identity.ClusterName, r.Identity.ClusterID, r.Epoch, r.Here, r.Groups)
+	said += fmt.Sprintf("when all nodes have theirs: flotilla serve --data %s --listen %s", escape.Word(cfg.Dir), escape.Word(cfg.Nodes[cfg.NodeID]))
+	if cfg.TLSDir != "" && filepath.Clean(cfg.TLSDir) != filepath.Join(cfg.Dir, "tls") {
+		said += " --tls-dir " + escape.Word(cfg.TLSDir)
+	}
+	return sh.Show(mode, said, struct {
+		Data      string `json:"data"`
+		NodeID    uint64 `json:"node_id"`
+		Cluster   string `json:"cluster"`
+		ClusterID string `json:"cluster_id"`
+		Epoch     uint64 `json:"epoch"`
+		Nodes     int    `json:"nodes"`
+		Groups    int    `json:"groups"`
+		Replicas  int    `json:"replicas"`
+		Bytes     uint64 `json:"bytes"`
+		Checksum  string `json:"checksum"`
+	}{
+		cfg.Dir, uint64(r.Identity.NodeID), r.Identity.ClusterName, r.Identity.ClusterID.String(), uint64(r.Epoch), r.Nodes, r.Groups, r.Here,
+		r.Bytes, hex.EncodeToString(r.Sum[:]),
+	})
+}

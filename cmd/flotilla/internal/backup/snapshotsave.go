@@ -1,0 +1,137 @@
+package backup
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/epoch"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream/archive"
+)
+
+func snapshotSave(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	path, policy := s.Args[0], archive.Fresh
+	if s.On("force") {
+		policy = archive.Replace
+	}
+	partial := s.On("partial")
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		st, err := c.Status(ctx)
+		if err != nil {
+			return err
+		}
+		m, err := manifestOf(&st, sh.Version.Version)
+		if err != nil {
+			return err
+		}
+		var without []wire.GroupID
+		var names string
+		if partial {
+			if without, names = leaderless(c); len(without) > 0 {
+				m.Program = m.Program[:min(len(m.Program), 50)] + partialMark
+			}
+		}
+		f, err := archive.Create(path, m, policy)
+		if err != nil {
+			return err
+		}
+		p := sh.Progress()
+		// There may be much to save, so there is no overall timeout. Save fails if data stops coming.
+		groups, err := c.SaveWithout(c.BaseCtx, f, without, func(now client.Saving) { tellSaving(p, &now) })
+		p.End()
+		if err != nil {
+			return errors.Join(classifySaveError(c, err), f.Abort())
+		}
+		return sh.Done("saved to "+path, func() error {
+			if noteDash(sh, path); len(without) > 0 {
+				sh.PrintNotes([]string{"left out, for lack of a leader: " + names})
+			}
+			return printSummary(sh, c.Mode, path, archive.Summary{Manifest: m, Catalog: f.Catalog(), Groups: groups, Sum: f.Sum(), Bytes: f.Bytes()})
+		})
+	})
+}
+
+// noteDash tells the user that the archive went into a file named "-". Other commands take that name for standard output.
+func noteDash(sh *shell.Shell, path string) {
+	if path == "-" {
+		fmt.Fprintln(sh.Err, "flotilla: the backup is in the file ./-, not on standard output")
+	}
+}
+
+func tellSaving(p *progress.Progress, now *client.Saving) {
+	what := fmt.Sprintf("group %s (%d of %d)", shell.GroupLabel(now.Header.Group, now.Keyspace), now.Nth, now.Of)
+	switch {
+	case now.Header.Index == 0:
+		p.Waits(what + ": the node that leads it writes its snapshot")
+	case now.Saved:
+		p.Step(fmt.Sprintf("%s: %s at index %d", what, progress.Size(int64(now.Header.BodyLength)), now.Header.Index))
+	default:
+		p.Moved(what, now.Done, now.Total)
+	}
+}
+
+// partialMark ends the program's version in the manifest of an archive that lacks groups.
+const partialMark = "+partial"
+
+// leaderless returns the groups that have no leader and will not soon have one, and all their names.
+func leaderless(c connect.Connection) (ids []wire.GroupID, names string) {
+	ctx, cancel := context.WithTimeout(c.BaseCtx, c.Timeout)
+	defer cancel()
+	st, _ := c.Survey(ctx) // without one, the save tells what is wrong
+	keyspaces := map[wire.GroupID]string{}
+	for _, k := range st.Keyspaces {
+		keyspaces[k.Group] = k.Name
+	}
+	var list []string
+	for _, g := range st.Groups {
+		if g.State != protocol.GroupLeaderless {
+			continue
+		}
+		if ids = append(ids, g.ID); keyspaces[g.ID] != "" {
+			list = append(list, "keyspace "+keyspaces[g.ID])
+		} else if g.ID == wire.MetadataGroup {
+			list = append(list, "group 0 (any changes that the nodes in reach do not know)")
+		} else {
+			list = append(list, "group "+g.ID.String())
+		}
+	}
+	return ids, strings.Join(list, ", ")
+}
+
+// classifySaveError says what to do about a group that is gone, or has no leader.
+func classifySaveError(c connect.Connection, err error) error {
+	if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
+		if ids, names := leaderless(c); len(ids) > 0 {
+			return exit.New(exit.Unavailable, fmt.Errorf("nothing was saved, because there is no leader in %.400s", names),
+				"start the nodes that are down, or save the rest with --partial")
+		}
+	}
+	if remote, ok := errors.AsType[*wire.Error](err); ok && remote.Code == wire.CodeUnknownGroup {
+		return exit.New(exit.Unavailable, fmt.Errorf("%w; nothing was saved", err), fmt.Sprintf("was group %d deleted meanwhile? save again", remote.Group))
+	}
+	return err
+}
+
+// manifestOf makes a backup's manifest from the status at the start of the save.
+func manifestOf(st *client.Status, program string) (archive.Manifest, error) {
+	m := archive.Manifest{
+		Cluster: st.Cluster, Epoch: epoch.Epoch(st.Epoch), Saved: time.Now().UTC().Truncate(time.Second), Program: program,
+	}
+	id, err := hex.DecodeString(st.ClusterID)
+	if err != nil || len(id) != len(m.ClusterID) {
+		return m, fmt.Errorf("the cluster says that its id is %q", st.ClusterID)
+	}
+	m.ClusterID = wire.ClusterID(id)
+	return m, nil
+}

@@ -1,0 +1,154 @@
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/server/backup"
+	"flotilla/server/backup/bucket"
+
+	"github.com/urfave/cli/v2"
+)
+
+// s3Flags say how to reach a bucket. whose says on which machine the credentials are.
+func s3Flags(whose string) []cli.Flag {
+	return []cli.Flag{
+		cmdline.Text("s3-endpoint", "", "the `URL` of the S3 server (default: Amazon's)"),
+		cmdline.Text("s3-region", "", "the bucket's `REGION` (default: the server is asked)"),
+		cmdline.Text("credentials", "", "a `FILE` "+whose+" with the key for S3, or 'metadata' for the cloud's service (default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY)"),
+	}
+}
+
+// sourceFlags are those of the commands that read a backup.
+func sourceFlags(from string, more ...cli.Flag) []cli.Flag {
+	return connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, append(append(more, s3Flags("on this machine")...),
+		cmdline.Text("from", "", from),
+		cmdline.Text("cluster-id", "", "the `ID` of the cluster whose backup is read, if the place has several"),
+		cmdline.Text("life", "", "the `ID` of the life that is read, its beginning, or 'latest'; see 'flotilla backup lives'"),
+		cmdline.Text("identity", "", "`FILE[,FILE]` with the private keys of age that open an encrypted backup"),
+	)...)
+}
+
+// absolute makes the name of a directory absolute, and leaves a URL alone.
+func absolute(place string) string {
+	if path, err := filepath.Abs(place); err == nil && place != "" && !bucket.IsS3(place) {
+		return path
+	}
+	return place
+}
+
+func readLocation(s *cmdline.Settings) bucket.Location {
+	return bucket.Location{URL: absolute(s.Text("from")), Endpoint: s.Text("s3-endpoint"), Region: s.Text("s3-region"), Credentials: s.Text("credentials")}
+}
+
+func readSource(s *cmdline.Settings) backup.Source {
+	return backup.Source{
+		Location: readLocation(s),
+		Cluster:  s.Text("cluster-id"), Life: s.Text("life"),
+		IdentityFiles: slices.DeleteFunc(s.Paths("identity"), func(path string) bool { return path == "" }),
+	}
+}
+
+// openOwnBackup opens the backup that source names. Without a place, it is that of the cluster.
+func openOwnBackup(ctx context.Context, c connect.Connection, source backup.Source) (_ *backup.Reader, err error) {
+	if source.URL == "" {
+		if source, err = ownSource(ctx, c, source); err != nil {
+			return nil, err
+		}
+	}
+	return openBackup(c.BaseCtx, source)
+}
+
+var errNoBackup = errors.New("the cluster has no continuous backup")
+
+// ownSource completes source from the cluster's settings. The credentials are those of the nodes, if this machine has that file too.
+func ownSource(ctx context.Context, c connect.Connection, source backup.Source) (backup.Source, error) {
+	b, err := c.BackupSettings(ctx)
+	if err != nil {
+		return source, err
+	}
+	if b.IsZero() {
+		return source, exit.New(exit.Precondition, errNoBackup, "start one with 'flotilla backup configure', or name a backup with --from")
+	}
+	source.URL, source.Endpoint, source.Region = b.To, cmp.Or(source.Endpoint, b.Endpoint), cmp.Or(source.Region, b.Region)
+	if _, err := os.Stat(b.Credentials); err == nil && b.Credentials != bucket.Metadata {
+		source.Credentials = cmp.Or(source.Credentials, b.Credentials)
+	}
+	if source.Cluster == "" && source.Life == "" {
+		source.Life, err = ownLife(ctx, c)
+	}
+	return source, err
+}
+
+func openBackup(ctx context.Context, source backup.Source) (*backup.Reader, error) {
+	r, err := backup.Open(ctx, source)
+	if errors.Is(err, fs.ErrNotExist) && !bucket.IsS3(source.URL) {
+		return nil, exit.New(exit.Usage, err, "this command reads the backup itself, so its directory and the files of --identity must be on this machine")
+	}
+	return r, classifyBackupError(err)
+}
+
+// withBackup calls fn with the backup of --from, which needs no cluster, or else with that of the cluster. c.Client is set only for
+// the life that the cluster ships to.
+func withBackup(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, fn func(c connect.Connection, r *backup.Reader) error) error {
+	source, opened := readSource(s), false
+	use := func(ctx context.Context, c connect.Connection) error {
+		r, err := openOwnBackup(ctx, c, source)
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		if opened = true; !shipsTo(c, r, source) {
+			c.Client = nil
+		}
+		return classifyBackupError(fn(c, r))
+	}
+	if source.URL == "" {
+		err := connect.WithClient(ctx, sh, s, use)
+		if !opened && (errors.Is(err, client.ErrUnavailable) || errors.Is(err, connect.ErrNoCluster)) {
+			e := *exit.Classify(err)
+			e.Hint = "to read the backup without a cluster, name its directory or bucket: --from PLACE; else: " + e.Hint
+			return &e
+		}
+		return err
+	}
+	mode := shell.ReadOutput(s, sh)
+	if err := s.Err(); err != nil {
+		return err
+	}
+	ctx, stop := shell.UntilSignal(ctx)
+	defer stop()
+	return use(ctx, connect.Connection{BaseCtx: ctx, Mode: mode})
+}
+
+// classifyBackupError gives an error of package backup its exit code and next step.
+func classifyBackupError(err error) error {
+	switch {
+	case err == nil || errors.As(err, new(*exit.Error)) || errors.As(err, new(*client.Error)) || errors.Is(err, context.Canceled):
+		return err
+	case errors.Is(err, backup.ErrScratch):
+		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was changed; set TMPDIR to a directory that this user can write and that has room")
+	case fileutil.IsDiskFull(err):
+		return exit.Named(exit.Unhealthy, "no_space", err, "nothing was changed; make room, or name a file on another volume")
+	case errors.Is(err, backup.ErrKey):
+		return exit.New(exit.Auth, err, "nothing was changed; name the file with the right private key: --identity FILE")
+	case errors.As(err, new(*backup.ObjectError)) || errors.Is(err, backup.ErrDiffers):
+		return exit.New(exit.Corrupt, err, "nothing was changed; 'flotilla backup verify' shows what is sound")
+	case errors.Is(err, backup.ErrNoMoment):
+		return exit.New(exit.Precondition, err, "see what can be restored: flotilla backup list")
+	case errors.Is(err, bucket.ErrLocation) || errors.As(err, new(*fs.PathError)):
+		return exit.New(exit.Usage, err, "see the flags with --help")
+	}
+	return exit.New(exit.Unavailable, err, "nothing was changed; check the way to the bucket, and its credentials")
+}

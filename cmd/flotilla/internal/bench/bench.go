@@ -1,0 +1,41 @@
+package bench
+
+import (
+	"context"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/shell"
+
+	"github.com/urfave/cli/v2"
+)
+
+func Command(sh *shell.Shell) *cli.Command {
+	kind := func(name, usage string, reads float64) *cli.Command {
+		return &cli.Command{
+			Name: name, Usage: "load the keys of kv below bench/: " + usage,
+			Flags: connect.Flags(
+				cmdline.Text("clients", "16", "`N` callers at a time"),
+				cmdline.Text("value-size", "128", "`BYTES` of a value"),
+				cmdline.Text("duration", "10s", "how long to measure, a `DURATION`"),
+				cmdline.Text("keys", "1000", "`N` keys to work on"),
+				cmdline.Text("groups", "all", "the groups to work on, `ID[,ID]`, or all"),
+			),
+			Action: cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
+				b := kvBench{
+					sh: sh, name: name, reads: reads, clients: int(s.Number("clients", 1, 4096)), value: make([]byte, s.Bytes("value-size", 0, 1<<20)),
+					duration: s.Duration("duration", time.Millisecond, 24*time.Hour), keys: int(s.Number("keys", 1, 1_000_000)), groups: readGroups(s),
+				}
+				return connect.WithClient(ctx, sh, s, b.run)
+			}),
+		}
+	}
+	return &cli.Command{
+		Name: "bench", Usage: "measure keyspaces, etcds, or the plain key-value store",
+		Subcommands: []*cli.Command{
+			kind("put", "writes only", 0), kind("get", "linearizable reads only", 1), kind("mixed", "half writes, half linearizable reads", 0.5),
+			benchKeyspacesCommand(sh), benchEtcdCommand(sh),
+		},
+	}
+}

@@ -1,0 +1,119 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path/filepath"
+	"strings"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/link/source"
+
+	"github.com/urfave/cli/v2"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+)
+
+func benchEtcdCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "etcd", ArgsUsage: "URLS...",
+		Usage: "load etcds below a prefix that is removed afterwards; each argument is one tenant, with commas between its members",
+		Flags: benchFlags(cmdline.Text("credentials", "",
+			"`DIR[,DIR]` with ca.crt and client.crt, client.key or user, password; one for all etcds, or one for each")),
+		Action: sh.Action(benchEtcd),
+	}
+}
+
+func benchEtcd(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	b, identities := newLoadRun(sh, readBenchPlan(s, sh, len(s.Args)), "etcd"), readIdentities(s)
+	b.meter.tls = identities[0].TLS
+	for i, arg := range s.Args {
+		id := identities[i%len(identities)]
+		urls, err := source.ParseEndpoints([]string{arg}, id.WantsTLS)
+		if err != nil {
+			s.Refuse("argument %d: %s", i+1, forBench.Replace(err.Error()))
+			continue
+		}
+		t := &benchTenant{name: urls[0]}
+		for _, url := range urls {
+			scheme, addr, _ := strings.Cut(url, "://")
+			e := &benchEndpoint{addr: addr, authority: cmp.Or(id.ServerName, addr), user: id.User, password: id.Password}
+			if scheme == "https" {
+				e.tls = id.TLS
+			} else if id.WantsTLS {
+				s.Refuse("%s has no TLS, so the certificates of --credentials would be ignored", url)
+			}
+			if t.endpoints = append(t.endpoints, e); b.findMetrics {
+				e.metrics = b.meter.add(url + "/metrics")
+				e.metrics.tls = id.TLS
+			}
+		}
+		b.tenants = append(b.tenants, t)
+	}
+	if err := s.Err(); err != nil {
+		return err
+	}
+	return b.conduct(ctx, func(ctx context.Context) error {
+		err := b.forTenants(ctx, "reaching the members", func(ctx context.Context, t *benchTenant) error {
+			if err := b.reach(ctx, t, func(error) bool { return false }); err != nil || !b.findMetrics {
+				return err
+			}
+			return b.countMembers(ctx, t)
+		})
+		if err != nil {
+			return err
+		}
+		b.addUnnamedMembers()
+		return b.measure(ctx)
+	})
+}
+
+func (b *loadRun) countMembers(ctx context.Context, t *benchTenant) error {
+	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
+	defer cancel()
+	return t.endpoints[0].visit(func(conn *grpc.ClientConn) error {
+		r, _ := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{}) // a user who is denied the list may still measure
+		t.members = len(r.GetMembers())
+		return nil
+	})
+}
+
+// addUnnamedMembers counts the members that no argument names as servers without metrics. Otherwise the cost of one member would
+// pass for that of its etcd.
+func (b *loadRun) addUnnamedMembers() {
+	counted := map[uint64]int{}
+	for _, t := range b.tenants {
+		counted[t.clusterID] += len(t.endpoints)
+	}
+	for _, t := range b.tenants {
+		for ; counted[t.clusterID] < t.members; counted[t.clusterID]++ {
+			b.meter.servers = append(b.meter.servers, &meteredServer{name: "another member of " + t.name, err: errors.New("no argument names it")})
+		}
+	}
+}
+
+// forBench takes out of a message of package source what holds only for "keyspace follow".
+var forBench = strings.NewReplacer("a source", "an etcd", "the source", "the etcd", ", because every node has to reach it over TCP", "",
+	"the nodes reach", "this machine reaches", ": the directory must exist at every node", "")
+
+// readIdentities returns the content of each directory of --credentials, or one empty Identity.
+func readIdentities(s *cmdline.Settings) []source.Identity {
+	x, dirs := s.Find("credentials"), s.Paths("credentials")
+	if len(dirs) > 1 && len(dirs) != len(s.Args) {
+		s.Fault(x, "give one directory, or as many as there are arguments")
+	}
+	identities := make([]source.Identity, max(len(dirs), 1))
+	identities[0], _ = source.ReadIdentity("") // it reads no file
+	for i, dir := range dirs {
+		dir, err := filepath.Abs(dir)
+		if err == nil {
+			identities[i], err = source.ReadIdentity(dir)
+		}
+		if err != nil {
+			s.Fault(x, "%s", forBench.Replace(err.Error()))
+		}
+	}
+	return identities
+}

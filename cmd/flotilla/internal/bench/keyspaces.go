@@ -1,0 +1,164 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/etcdclient"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+
+	"github.com/urfave/cli/v2"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+func benchKeyspacesCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "keyspaces", ArgsUsage: "[NAME...]", Usage: "load temporary keyspaces, or the named ones below a prefix that is removed afterwards",
+		Flags: benchFlags(slices.Concat([]cli.Flag{
+			cmdline.Text("count", "1", "`N` temporary keyspaces, each a tenant"),
+			cmdline.Text("quota", "", "the most that a temporary keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)"),
+		}, etcdclient.EndpointFlags(), []cli.Flag{
+			cmdline.Toggle("http-tls", "the nodes serve their metrics over HTTPS"),
+			cmdline.Text("http-token-file", "", "`FILE` with the bearer token for the nodes' metrics"),
+		})...),
+		Action: sh.Action(benchKeyspaces),
+	}
+}
+
+func benchKeyspaces(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	names, count, quota := shell.ReadKeyspaceNames(s, len(s.Args)), int(s.Number("count", 1, 16_000)), shell.ReadQuota(s)
+	if len(names) > 0 {
+		if count = len(names); s.Given("count") || s.Given("quota") {
+			s.Refuse("--count and --quota are for temporary keyspaces: leave out either them or the names")
+		}
+	}
+	b := newLoadRun(sh, readBenchPlan(s, sh, count), "keyspace")
+	if b.temporary = len(names) == 0; b.temporary {
+		for i := range count {
+			names = append(names, "bench-"+b.run+"-"+strconv.Itoa(i+1))
+		}
+	}
+	scheme := "http"
+	if s.On("http-tls") {
+		scheme = "https"
+	}
+	if err := b.addKeyspaces(s, names); err != nil {
+		return err
+	}
+	return b.conduct(ctx, func(ctx context.Context) error {
+		// A keyspace that is yet to be made is not found, which shows all the same that the port and the certificate are right.
+		err := b.reach(ctx, b.tenants[0], func(err error) bool { return b.temporary && status.Code(err) == codes.NotFound })
+		if err != nil {
+			return err
+		}
+		if b.findMetrics {
+			b.findNodes(ctx, s, scheme)
+		}
+		if !b.temporary {
+			return b.measure(ctx)
+		}
+		return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+			defer b.cleanUp(ctx, "deleting keyspaces", func(ctx context.Context, t *benchTenant) error { return b.deleteKeyspace(ctx, c, t) })
+			if err := b.createKeyspaces(ctx, c, quota); err != nil {
+				return err
+			}
+			return b.measure(ctx)
+		})
+	})
+}
+
+// addKeyspaces reads how the nodes are reached, as "flotilla etcd" does.
+func (b *loadRun) addKeyspaces(s *cmdline.Settings, names []string) error {
+	k := &etcdclient.Client{Nodes: etcdclient.ReadEndpoints(s)}
+	err := s.Err()
+	if err == nil && len(k.Nodes) == 0 {
+		k.Nodes, err = etcdclient.DevEndpoints()
+	}
+	if err == nil && (s.Given("tls-dir") || slices.ContainsFunc(k.Nodes, func(n *etcdclient.Endpoint) bool { return !n.Plain })) {
+		err = k.LoadCertificates(s.Text("tls-dir"), s.Text("etcd-ca"))
+	}
+	if err == nil {
+		b.meter.token, err = shell.ReadHTTPToken(s.Text("http-token-file"))
+	}
+	if err != nil {
+		return err
+	}
+	// A node leads the certificate of a keyspace there under any name, so a "temporary" keyspace would be that tenant's.
+	if own := k.Name; own != "" && !slices.Equal(names, []string{own}) {
+		err := fmt.Errorf("the certificate in %s is only for keyspace %s", s.Text("tls-dir"), own)
+		return exit.Named(exit.Auth, "forbidden", err, "use an administrator's, or load that keyspace: flotilla bench keyspaces "+own)
+	}
+	if k.Credentials != nil {
+		b.meter.tls = pki.NewSource(k.Credentials).DialNode("http/1.1", wire.NoNode)
+	}
+	for _, name := range names {
+		t := &benchTenant{name: name}
+		for _, n := range k.Nodes {
+			e := &benchEndpoint{addr: n.Addr, authority: name + etcdclient.KeyspaceDomain}
+			if !n.Plain {
+				e.tls = k.TLSConfig(n)
+			}
+			t.endpoints = append(t.endpoints, e)
+		}
+		b.tenants = append(b.tenants, t)
+	}
+	return nil
+}
+
+// findNodes asks the cluster for the HTTP ports of its nodes. Without them the load still runs.
+func (b *loadRun) findNodes(ctx context.Context, s *cmdline.Settings, scheme string) {
+	if s.Given("etcd-endpoints") && !s.Given("endpoints") { // a dev in this directory may be another cluster
+		b.note("for the servers' processor time and memory, give --endpoints or --metrics")
+		return
+	}
+	err := connect.WithClient(ctx, b.sh, s, func(ctx context.Context, c connect.Connection) error {
+		st, err := c.Survey(ctx)
+		dev, _, _ := connect.ReadDevFile() // without a valid one, there is no dev
+		for _, n := range st.Nodes {
+			if slices.Contains(dev.HTTP, n.HTTP) && len(b.meter.servers) > 0 {
+				continue // the nodes of a dev are one process, and each reports all of it
+			}
+			if n.HTTP != "" {
+				b.meter.add(scheme + "://" + n.HTTP + "/metrics")
+			} else if n.Reached || n.Replicas > 0 {
+				b.meter.servers = append(b.meter.servers, &meteredServer{name: fmt.Sprint("node ", n.ID), err: errors.New("its --http is out of reach")})
+			}
+		}
+		return err
+	})
+	if err != nil {
+		b.note("for the servers' processor time and memory, give --metrics: %v", err)
+	}
+}
+
+func (b *loadRun) createKeyspaces(ctx context.Context, c connect.Connection, quota int64) error {
+	return b.forTenants(ctx, "creating keyspaces", func(ctx context.Context, t *benchTenant) error {
+		// A creation that a signal had cut short could take effect after the deletion.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), b.Timeout)
+		defer cancel()
+		_, err := c.CreateKeyspace(ctx, t.name)
+		if t.touched = err == nil || errors.Is(err, client.ErrOutcomeUnknown); err == nil && quota != 0 {
+			err = c.SetKeyspaceQuota(ctx, t.name, quota)
+		}
+		return err
+	})
+}
+
+func (b *loadRun) deleteKeyspace(ctx context.Context, c connect.Connection, t *benchTenant) error {
+	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpTimeout))
+	defer cancel()
+	if err := c.DeleteKeyspace(ctx, t.name); !errors.Is(err, client.ErrNotFound) {
+		return err
+	}
+	return nil
+}

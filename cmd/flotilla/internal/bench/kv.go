@@ -1,0 +1,192 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/shell"
+)
+
+// readGroups reads --groups; nil means all.
+func readGroups(s *cmdline.Settings) []uint64 {
+	x := s.Find("groups")
+	if slices.Contains(cmdline.SplitList(x.Value), "all") {
+		return nil
+	}
+	shell.ReadRequired(s, "groups")
+	var ids []uint64
+	for _, part := range s.Items(x) {
+		id, err := strconv.ParseUint(part, 10, 64)
+		if err != nil || id == 0 {
+			s.Fault(x, "%q is neither all nor a list of data group ids", x.Value)
+			return nil
+		}
+		ids = append(ids, id)
+	}
+	return ids
+}
+
+// kvBench is one measurement of kv.
+type kvBench struct {
+	sh       *shell.Shell
+	name     string
+	reads    float64 // share of reads
+	clients  int
+	value    []byte
+	duration time.Duration
+	keys     int
+	groups   []uint64
+
+	ops, errors atomic.Uint64
+}
+
+func (b *kvBench) run(_ context.Context, c connect.Connection) error {
+	pool, err := b.prepare(c)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithTimeout(c.BaseCtx, b.duration)
+	defer cancel()
+	began := time.Now()
+	var all latencies
+	var wg sync.WaitGroup
+	if b.sh.Terminal {
+		wg.Go(func() { b.progress(ctx) })
+	}
+	for i := range b.clients {
+		wg.Go(func() { b.work(ctx, c, pool, uint64(i), &all) })
+	}
+	wg.Wait()
+	took := time.Since(began)
+	interrupted := c.BaseCtx.Err()
+	return cmp.Or(b.report(c, &all, took), interrupted) // what was measured until a signal is printed all the same
+}
+
+// prepare writes every key once, so that reads find something and the keys' groups are known.
+func (b *kvBench) prepare(c connect.Connection) ([][]byte, error) {
+	c.Timeout = max(c.Timeout, time.Minute) // for each key: there may be a million
+	ctx, cancel := c.OperationContext()
+	defer cancel()
+	if err := b.checkGroups(ctx, c); err != nil {
+		return nil, err
+	}
+	for i := range b.value {
+		b.value[i] = byte('a' + i%26)
+	}
+	pool, errs := make([][]byte, b.keys), make([]error, b.clients)
+	var next atomic.Int64
+	var wg sync.WaitGroup
+	for w := range b.clients {
+		wg.Go(func() {
+			for i := int(next.Add(1)) - 1; i < b.keys && errs[w] == nil; i = int(next.Add(1)) - 1 {
+				key := fmt.Appendf(nil, "bench/%06d", i)
+				ctx, cancel := c.OperationContext()
+				r, err := c.Put(ctx, key, b.value)
+				cancel()
+				if errs[w] = err; err == nil && (b.groups == nil || slices.Contains(b.groups, uint64(r.Group))) {
+					pool[i] = key
+				}
+			}
+		})
+	}
+	wg.Wait()
+	pool = slices.DeleteFunc(pool, func(k []byte) bool { return k == nil })
+	if err := errors.Join(errs...); err != nil {
+		return nil, err
+	}
+	if len(pool) == 0 {
+		return nil, cmdline.Usagef("see: flotilla group list")("none of %d keys lies in groups %v", b.keys, b.groups)
+	}
+	return pool, nil
+}
+
+// checkGroups refuses groups that the cluster does not have.
+func (b *kvBench) checkGroups(ctx context.Context, c connect.Connection) error {
+	if b.groups == nil {
+		return nil
+	}
+	st, err := c.Status(ctx)
+	if err != nil {
+		return err
+	}
+	for _, id := range b.groups {
+		if !slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return uint64(g.ID) == id }) {
+			return cmdline.Usagef("see: flotilla group list")("there is no data group %d", id)
+		}
+	}
+	return nil
+}
+
+// work is one of the --clients: it sends one request after the other.
+func (b *kvBench) work(ctx context.Context, c connect.Connection, pool [][]byte, seed uint64, h *latencies) {
+	random := rand.New(rand.NewPCG(seed, uint64(time.Now().UnixNano())))
+	for ctx.Err() == nil {
+		key := pool[random.IntN(len(pool))]
+		began := time.Now()
+		op, cancel := context.WithTimeout(c.BaseCtx, c.Timeout) // an operation under way at the end is finished
+		var err error
+		if random.Float64() < b.reads {
+			_, err = c.Get(op, key)
+		} else {
+			_, err = c.Put(op, key, b.value)
+		}
+		cancel()
+		if err != nil && c.BaseCtx.Err() != nil {
+			return // cut short by a signal: no fault of the cluster
+		}
+		if err != nil && !errors.Is(err, client.ErrNotFound) {
+			b.errors.Add(1)
+			continue
+		}
+		h.add(time.Since(began))
+		b.ops.Add(1)
+	}
+}
+
+// progress shows the rate once a second until ctx ends.
+func (b *kvBench) progress(ctx context.Context) {
+	line := b.sh.Progress()
+	defer line.End()
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for last, second := uint64(0), 1; ; second++ {
+		select {
+		case <-ctx.Done():
+			return
+		case <-ticker.C:
+		}
+		now := b.ops.Load()
+		line.Works(fmt.Sprintf("%3ds  %7d ops/s  %d errors", second, now-last, b.errors.Load()))
+		last = now
+	}
+}
+
+func (b *kvBench) report(c connect.Connection, h *latencies, took time.Duration) error {
+	rate := float64(h.total) / took.Seconds()
+	p50, p99, slowest, failed := h.quantile(0.5), h.quantile(0.99), h.quantile(1), b.errors.Load()
+	round := func(d time.Duration) time.Duration { return d.Round(10 * time.Microsecond) }
+	t := shell.NewTable("bench", "ops", "ops/s", "p50", "p99", "max", "errors")
+	t.Row(b.name, h.total, fmt.Sprintf("%.0f", rate), round(p50), round(p99), round(slowest), failed)
+	return b.sh.Show(c.Mode, t.String(), struct {
+		Ops    uint64  `json:"ops"`
+		Rate   float64 `json:"ops_per_second"`
+		P50    float64 `json:"p50_ms"`
+		P99    float64 `json:"p99_ms"`
+		Max    float64 `json:"max_ms"`
+		Errors uint64  `json:"errors"`
+	}{h.total, math.Round(10*rate) / 10, ms(p50), ms(p99), ms(slowest), failed})
+}
+
+func ms(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }

@@ -1,0 +1,143 @@
+package bench
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+
+	"golang.org/x/sync/errgroup"
+)
+
+const metricsTimeout = 5 * time.Second
+
+// readMetricsURLs reads --metrics. The scheme defaults to http, and the path to /metrics.
+func readMetricsURLs(s *cmdline.Settings) (urls []string) {
+	x := s.Find("metrics")
+	if x.Value == "none" {
+		return nil
+	}
+	for i, item := range s.Items(x) {
+		if cmdline.CheckAddress(item) == nil && !strings.Contains(item, "/") {
+			item = "http://" + item
+		}
+		u, err := url.Parse(item)
+		if err != nil || u.Host == "" || u.User != nil || u.Scheme != "http" && u.Scheme != "https" {
+			s.Fault(x, "item %d is not a URL like http://HOST:PORT/metrics", i+1) // it may have a password
+			continue
+		}
+		u.Path = cmp.Or(strings.TrimSuffix(u.Path, "/"), "/metrics")
+		urls = append(urls, u.String())
+	}
+	return urls
+}
+
+// serverMeter reads what the servers' processes use from their metrics for Prometheus.
+type serverMeter struct {
+	servers []*meteredServer
+	tls     *tls.Config
+	token   []byte
+}
+
+// meteredServer has the last two readings of a server. After an error it is not read again.
+type meteredServer struct {
+	name         string      // its URL, if it has one
+	tls          *tls.Config // nil stands for that of the meter
+	before, last reading
+	err          error
+}
+
+type reading struct {
+	started, seconds, resident, size, quota float64
+}
+
+func (m *serverMeter) add(url string) *meteredServer {
+	if i := slices.IndexFunc(m.servers, func(s *meteredServer) bool { return s.name == url }); i >= 0 {
+		return m.servers[i]
+	}
+	m.servers = append(m.servers, &meteredServer{name: url})
+	return m.servers[len(m.servers)-1]
+}
+
+func (m *serverMeter) read(ctx context.Context) {
+	var running errgroup.Group
+	running.SetLimit(connect.MaxParallel)
+	for _, s := range m.servers {
+		if s.err != nil {
+			continue
+		}
+		running.Go(func() error {
+			s.before = s.last
+			s.last, s.err = m.scrape(ctx, s)
+			// A time of start is derived from the clock, so it may move a little.
+			if s.err == nil && s.before != (reading{}) && (s.last.seconds < s.before.seconds || math.Abs(s.last.started-s.before.started) > 2) {
+				s.err = errors.New("it has restarted, or several processes answer there")
+			}
+			return nil
+		})
+	}
+	_ = running.Wait() // each server has its own error
+}
+
+// scrape uses no proxy and follows no redirect, so the token goes only where it was meant to.
+func (m *serverMeter) scrape(ctx context.Context, s *meteredServer) (reading, error) {
+	ctx, cancel := context.WithTimeout(ctx, metricsTimeout)
+	defer cancel()
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, s.name, nil)
+	if err != nil {
+		return reading{}, err
+	}
+	if m.token != nil {
+		request.Header.Set("Authorization", "Bearer "+string(m.token))
+	}
+	transport := http.Transport{TLSClientConfig: cmp.Or(s.tls, m.tls), DisableKeepAlives: true, DisableCompression: true}
+	response, err := transport.RoundTrip(request)
+	if err != nil {
+		return reading{}, err
+	}
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusOK {
+		return reading{}, fmt.Errorf("it answers %d %s", response.StatusCode, http.StatusText(response.StatusCode))
+	}
+	return parseReading(response.Body)
+}
+
+func parseReading(metrics io.Reader) (reading, error) {
+	r := reading{seconds: -1}
+	wanted := map[string]*float64{
+		"process_start_time_seconds": &r.started, "process_cpu_seconds_total": &r.seconds, "process_resident_memory_bytes": &r.resident,
+		"etcd_mvcc_db_total_size_in_bytes": &r.size, "etcd_server_quota_backend_bytes": &r.quota,
+	}
+	lines := bufio.NewScanner(metrics)
+	for lines.Scan() {
+		if fields := strings.Fields(lines.Text()); len(fields) >= 2 && wanted[fields[0]] != nil {
+			if v, err := strconv.ParseFloat(fields[1], 64); err == nil && v >= 0 && v < math.MaxInt64 {
+				*wanted[fields[0]] = v
+			}
+		}
+	}
+	if lines.Err() == nil && r.seconds < 0 {
+		return r, errors.New("it has no process_cpu_seconds_total")
+	}
+	return r, lines.Err()
+}
+
+func ownProcessorTime() time.Duration {
+	var usage syscall.Rusage
+	_ = syscall.Getrusage(syscall.RUSAGE_SELF, &usage) // it fails only for wrong arguments
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}

@@ -1,0 +1,163 @@
+package bench
+
+import (
+	"cmp"
+	"crypto/rand"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/workload"
+	"flotilla/internal/sys/runtimeutil"
+
+	"github.com/urfave/cli/v2"
+)
+
+const (
+	// maxBenchRate is for all tenants together. One process could not keep to a denser schedule.
+	maxBenchRate = 1_000_000
+	// benchSpareFiles are left for the connections that probe, read metrics and manage keyspaces.
+	benchSpareFiles = 32 + 2*connect.MaxParallel
+)
+
+var benchLoads = []string{"put", "get", "mixed", "update", "list", "rest", "kubernetes-idle", "kubernetes-busy"}
+
+// benchFlags are common to "bench keyspaces" and "bench etcd", so that one line of flags gives both the same load.
+func benchFlags(own ...cli.Flag) []cli.Flag {
+	return slices.Concat([]cli.Flag{
+		cmdline.Text("load", "put", "`NAME` of what each tenant sends: "+strings.Join(benchLoads, ", ")),
+		cmdline.Text("rate", "", "`N` requests a second for each tenant, or max (default: max, or that of a Kubernetes load)"),
+		cmdline.Text("clients", "64", "`N` requests under way: in all at full speed, and at most for each tenant at a rate"),
+		cmdline.Text("duration", "20s", "how long to measure, a `DURATION`"),
+		cmdline.Text("warmup", "2s", "how long to send before measuring, a `DURATION`"),
+		cmdline.Text("keys", "", "`N` keys to store in each tenant first (default: 1000, or those of a Kubernetes load)"),
+		cmdline.Text("value-size", "256", "`BYTES` of a value; a Kubernetes load has its own sizes"),
+		cmdline.Text("watches", "", "`N` watches of each tenant, which divide its keys (default: 0, or those of a Kubernetes load)"),
+		cmdline.Text("connections", "", "`N` connections of each tenant (default: 3 at full speed, 1 at a rate, or those of a Kubernetes load)"),
+		cmdline.Text("key-prefix", "/flotilla-bench/", "`PREFIX` of the keys, which a random name of this run follows"),
+		cmdline.Text("max-growth", "", "stop before a tenant grows by this `SIZE` (default: half of its free quota, unless it is temporary)"),
+		cmdline.Toggle("compact", "let a Kubernetes load compact a tenant that is not temporary, which discards the history of ALL its keys"),
+		cmdline.Text("metrics", "", "where to read the servers' processor time and memory, `URL[,URL]`, or none (default: at each server)"),
+	}, own, []cli.Flag{cmdline.Text("timeout", "10s", "how long to wait for each answer, a `DURATION`"), shell.OutputFlag(), cmdline.ConfigFlag()})
+}
+
+// benchPlan is what the common flags ask for.
+type benchPlan struct {
+	workload.Config
+	// run is the random name of this run.
+	run, load        string
+	duration, warmup time.Duration
+	maxGrowth        int64
+	compact          bool
+	metrics          []string
+	findMetrics      bool
+	mode             string
+}
+
+func readBenchPlan(s *cmdline.Settings, sh *shell.Shell, tenants int) benchPlan {
+	p := benchPlan{
+		run: strings.ToLower(rand.Text()[:8]), load: s.OneOf("load", benchLoads...), mode: shell.ReadOutput(s, sh), compact: s.On("compact"),
+		duration: s.Duration("duration", time.Millisecond, 24*time.Hour), warmup: s.Duration("warmup", 0, time.Hour),
+		metrics: readMetricsURLs(s), findMetrics: !s.Given("metrics"),
+	}
+	p.Prefix = s.Text("key-prefix") + p.run + "/"
+	p.Clients, p.Timeout = int(s.Number("clients", 1, 8192)), s.Duration("timeout", time.Millisecond, time.Hour)
+	if s.Given("max-growth") {
+		p.maxGrowth = s.Bytes("max-growth", 1, 1<<40)
+	}
+	p.readMix(s)
+	p.readRate(s, tenants)
+	if !p.Paced {
+		p.Mix.Connections = cmp.Or(p.Mix.Connections, 3) // the leader and the followers of a usual cluster
+	}
+	p.Mix.Connections = cmp.Or(p.Mix.Connections, 1)
+	if p.compact && !p.compacts() {
+		s.Fault(s.Find("compact"), "only a Kubernetes load without --rate compacts")
+	}
+	if s.Err() == nil {
+		p.checkMachine(s, int64(tenants))
+	}
+	return p
+}
+
+func (p *benchPlan) readMix(s *cmdline.Settings) {
+	m := workload.Mix{Keys: 1000, ValueBytes: int(s.Bytes("value-size", 0, 1<<20))}
+	switch p.load {
+	case "put":
+		m.Requests = []workload.Request{{Kind: workload.Put, Rate: 1}}
+	case "get":
+		m.Requests = []workload.Request{{Kind: workload.Get, Rate: 1}}
+	case "mixed":
+		m.Requests = []workload.Request{{Kind: workload.Put, Rate: 1}, {Kind: workload.Get, Rate: 1}}
+	case "update":
+		m.Requests = []workload.Request{{Kind: workload.Update, Rate: 1}}
+	case "list":
+		m.Requests, m.Resources = []workload.Request{{Kind: workload.List, Rate: 1}}, 1
+	case "rest":
+		p.Paced = true
+	case "kubernetes-idle":
+		m, p.Paced = workload.KubernetesIdle(), true
+	case "kubernetes-busy":
+		m, p.Paced = workload.KubernetesBusy(), true
+	}
+	if strings.HasPrefix(p.load, "kubernetes") && s.Given("value-size") {
+		s.Fault(s.Find("value-size"), "the load %s has its own sizes", p.load)
+	}
+	m.Keys = cmp.Or(int(s.Number("keys", 1, 10_000_000)), m.Keys)
+	m.Connections = cmp.Or(int(s.Number("connections", 1, 2048)), m.Connections)
+	if s.Given("watches") {
+		m.Watches = int(s.Number("watches", 0, 65536))
+	}
+	if p.Mix = m; m.Watches == 0 {
+		p.Mix = m.Without(workload.Progress)
+	}
+}
+
+func (p *benchPlan) readRate(s *cmdline.Settings, tenants int) {
+	if !s.Given("rate") {
+		return
+	}
+	// Sped up with the rest, compactions would overtake lists and watches. Leases would pile up and outlive the run, and since an etcd
+	// revokes only so many a second, those of its other clients would expire late.
+	p.Mix = p.Mix.Without(workload.Compact).Without(workload.Grant)
+	x := s.Find("rate")
+	switch rate, err := strconv.ParseFloat(strings.TrimSpace(x.Value), 64); {
+	case p.load == "rest":
+		s.Fault(x, "the load rest sends no requests")
+	case x.Value == "max":
+		p.Paced = false
+	case err != nil || !(rate >= 0.001):
+		s.Fault(x, "%q is neither max nor a number from 0.001; for no requests, use --load rest", x.Value)
+	case rate*float64(tenants) > maxBenchRate:
+		s.Fault(x, "it counts for each tenant, and all together may have %d; for full speed, use max", maxBenchRate)
+	default:
+		p.Mix, p.Paced = p.Mix.AtRate(rate), true
+	}
+}
+
+func (p *benchPlan) compacts() bool {
+	return slices.ContainsFunc(p.Mix.Requests, func(r workload.Request) bool { return r.Kind == workload.Compact })
+}
+
+// checkMachine refuses a load that this process could not hold, because a crash would leave keys and keyspaces behind.
+func (p *benchPlan) checkMachine(s *cmdline.Settings, tenants int64) {
+	const connectionBytes, watchBytes, keyBytes = 128 << 10, 512, 32 // with the garbage that the collector allows
+	connections := tenants * int64(p.Mix.Connections)
+	if need, have := connections+benchSpareFiles, int64(runtimeutil.OpenFiles()); need > have {
+		s.Refuse("%d connections need %d open files, and this process may have %d: raise ulimit -n, or lower --connections", connections, need, have)
+	}
+	message := int64(p.Mix.ValueBytes)
+	if p.load == "list" {
+		message *= int64(min(p.Mix.Keys, workload.DefaultPage))
+	}
+	need := connections*connectionBytes + tenants*int64(p.Mix.Watches*watchBytes+p.Mix.Keys*keyBytes) + 4*int64(p.Clients)*message
+	if have, origin := runtimeutil.Memory(); need > have {
+		s.Refuse("this load needs about %s of memory here, and may use %s (%s): lower --connections, --keys, --value-size, --watches or --clients",
+			progress.Size(need), progress.Size(have), origin)
+	}
+}

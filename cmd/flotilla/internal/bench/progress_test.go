@@ -1,0 +1,32 @@
+package bench
+
+import (
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/testutil/testenv"
+)
+
+// Stderr escapes control characters, which must not include the carriage return that redraws a line of progress.
+func TestBenchRedrawsItsProgressOnATerminal(t *testing.T) {
+	for name, show := range map[string]func(context.Context, *shell.Shell){
+		"kv": func(ctx context.Context, sh *shell.Shell) { (&kvBench{sh: sh}).progress(ctx) },
+		"keyspaces": func(_ context.Context, sh *shell.Shell) {
+			newLoadRun(sh, benchPlan{}, "keyspace").progress.Works("0 ops/s")
+		},
+	} {
+		var stderr strings.Builder
+		testenv.Bubble(t, func(t *testing.T) {
+			ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
+			defer cancel()
+			show(ctx, &shell.Shell{Err: escape.Writer{To: &stderr}, Terminal: true, ErrTerminal: true})
+		})
+		if got := stderr.String(); !strings.HasPrefix(got, "\r") || !strings.Contains(got, "0 ops/s") || strings.Contains(got, `\u`) {
+			t.Errorf("%s: %q", name, got)
+		}
+	}
+}

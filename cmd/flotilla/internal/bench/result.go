@@ -1,0 +1,208 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/workload"
+)
+
+// benchResult is the JSON of "bench keyspaces" and "bench etcd". docs/reference/bench.md describes it.
+type benchResult struct {
+	Load        string  `json:"load"`
+	Tenants     int     `json:"tenants"`
+	Clients     int     `json:"clients"`
+	Connections int     `json:"connections"`
+	Keys        int     `json:"keys"`
+	ValueBytes  int     `json:"value_bytes"`
+	Watches     int     `json:"watches"`
+	Seconds     float64 `json:"seconds"`
+	benchRow
+	Requests map[string]benchRow `json:"requests"`
+	Events   benchRow            `json:"events,omitzero"`
+	Errors   int64               `json:"errors"`
+	Causes   map[string]int64    `json:"errors_by_cause"`
+
+	Offered   float64  `json:"offered_per_second,omitzero"`
+	Missed    int64    `json:"missed"`
+	Saturated bool     `json:"saturated"`
+	Lateness  benchRow `json:"lateness,omitzero"`
+
+	Servers []serverUse `json:"servers,omitempty"`
+	// Total is nil unless every server was read, because the sum of some would pass for that of all.
+	Total    *processUse `json:"servers_total,omitempty"`
+	OwnCores float64     `json:"bench_cores"`
+	Check    benchCheck  `json:"check"`
+	Notes    []string    `json:"notes,omitempty"`
+}
+
+type benchRow struct {
+	Ops  int64   `json:"ops"`
+	Rate float64 `json:"ops_per_second"`
+	P50  float64 `json:"p50_ms"`
+	P99  float64 `json:"p99_ms"`
+	P999 float64 `json:"p999_ms"`
+	Max  float64 `json:"max_ms"`
+}
+
+type serverUse struct {
+	Server string `json:"server"`
+	*processUse
+	Error string `json:"error,omitempty"`
+}
+
+type processUse struct {
+	Cores  float64 `json:"cores"`
+	Memory int64   `json:"memory_bytes"`
+	PerOp  float64 `json:"cpu_us_per_op,omitzero"`
+}
+
+// The verdicts of a check.
+const (
+	checkOK         = "ok"
+	checkWrong      = "wrong"
+	checkIncomplete = "incomplete"
+)
+
+type benchCheck struct {
+	Verdict string `json:"verdict"`
+	Keys    int64  `json:"keys"`
+	Events  int64  `json:"events"`
+}
+
+func (c *benchCheck) run(ctx context.Context, load *workload.Load) error {
+	checked, err := load.Check(ctx)
+	if *c = (benchCheck{checkOK, checked.Keys, checked.Events}); errors.Is(err, workload.ErrWrong) {
+		c.Verdict = checkWrong
+	} else if err != nil {
+		c.Verdict = checkIncomplete
+	}
+	return err
+}
+
+// summarize makes the result of a measurement, for which this process has used own of the processors.
+func (b *loadRun) summarize(played workload.Result, own time.Duration) *benchResult {
+	seconds := max(played.Took, time.Microsecond).Seconds()
+	row := func(l workload.Latency) benchRow {
+		return benchRow{l.Count, toDecimals(float64(l.Count)/seconds, 2), ms(l.P50), ms(l.P99), ms(l.P999), ms(l.Max)}
+	}
+	r := &benchResult{
+		Load: b.load, Tenants: len(b.tenants), Clients: b.Clients, Connections: b.Mix.Connections, Keys: b.Mix.Keys, ValueBytes: b.Mix.ValueBytes,
+		Watches: b.Mix.Watches, Seconds: toDecimals(seconds, 3), benchRow: row(played.All), Requests: map[string]benchRow{}, Events: row(played.Events),
+		Errors: played.Failed, Causes: played.Causes, Missed: played.Missed, Saturated: played.Saturated, Lateness: row(played.Lateness),
+		OwnCores: toDecimals(own.Seconds()/seconds, 3),
+	}
+	for kind, l := range played.Kinds {
+		r.Requests[kind.String()] = row(l)
+	}
+	if b.Paced {
+		r.Offered = toDecimals(b.Mix.Without(workload.Progress).Rate()*float64(r.Tenants), 3)
+	}
+	if r.OwnCores > 0.8*float64(runtime.GOMAXPROCS(0)) {
+		b.note("this command used nearly all its processors, so the servers may be faster than measured")
+	}
+	b.addServers(r, seconds)
+	return r
+}
+
+func (b *loadRun) addServers(r *benchResult, seconds float64) {
+	use := func(busy, resident float64) *processUse {
+		u := &processUse{Cores: toDecimals(busy/seconds, 3), Memory: int64(resident)}
+		if r.Ops > 0 {
+			u.PerOp = toDecimals(1e6*busy/float64(r.Ops), 1)
+		}
+		return u
+	}
+	var busy, resident float64
+	var unread []*meteredServer
+	for _, s := range b.meter.servers {
+		if s.err != nil {
+			unread, r.Servers = append(unread, s), append(r.Servers, serverUse{Server: s.name, Error: s.err.Error()})
+			continue
+		}
+		r.Servers = append(r.Servers, serverUse{Server: s.name, processUse: use(s.last.seconds-s.before.seconds, s.last.resident)})
+		busy, resident = busy+s.last.seconds-s.before.seconds, resident+s.last.resident
+	}
+	if len(unread) > 0 {
+		flags := "--metrics"
+		if b.noun == "keyspace" {
+			flags += ", --http-tls and --http-token-file"
+		}
+		b.note("no metrics of %d of %d servers (see %s); %s: %v", len(unread), len(r.Servers), flags, unread[0].name, unread[0].err)
+	} else if len(r.Servers) > 0 {
+		r.Total = use(busy, resident)
+	}
+}
+
+func toDecimals(x float64, n int) float64 { return math.Round(x*math.Pow10(n)) / math.Pow10(n) }
+
+// text returns the result for people.
+func (b *loadRun) text(r *benchResult) string {
+	var lines []string
+	say := func(label, format string, args ...any) {
+		lines = append(lines, fmt.Sprintf("%-9s %s", label, escape.Line(fmt.Sprintf(format, args...))))
+	}
+	if b.Paced {
+		say("load", "%s for %.1fs, at %g requests a second in all", r.Load, r.Seconds, r.Offered)
+	} else {
+		say("load", "%s for %.1fs, at full speed with %d at a time", r.Load, r.Seconds, r.Clients)
+	}
+	say(b.noun+"s", "%d, each with keys: %d of %d bytes, watches: %d, connections: %d", r.Tenants, r.Keys, r.ValueBytes, r.Watches, r.Connections)
+	if t := r.table(); t.HasRows() {
+		lines = append(lines, "", t.String(), "")
+	}
+	say("errors", "%d", r.Errors)
+	for _, cause := range slices.Sorted(maps.Keys(r.Causes)) {
+		say("", "%d: %s", r.Causes[cause], cause)
+	}
+	if r.Saturated {
+		say("saturated", "%.1f of %g requests a second were answered, and %d were never sent", r.Rate, r.Offered, r.Missed)
+	}
+	if u := r.Total; u != nil {
+		say("servers", "%d, together %.3f cores and %s", len(r.Servers), u.Cores, progress.Size(u.Memory))
+		if u.PerOp > 0 {
+			lines[len(lines)-1] += fmt.Sprintf("; %.0fµs of processor time per request", u.PerOp)
+		}
+	}
+	if say("bench", "%.3f cores", r.OwnCores); r.Lateness.Ops > 0 {
+		lines[len(lines)-1] += fmt.Sprintf("; its own lateness is in the latencies: p50 %.2fms, p99 %.2fms", r.Lateness.P50, r.Lateness.P99)
+	}
+	say("check", "%s: %d keys, %d events", r.Check.Verdict, r.Check.Keys, r.Check.Events)
+	for _, note := range r.Notes {
+		say("note", "%s", note)
+	}
+	return strings.Join(lines, "\n")
+}
+
+func (r *benchResult) table() *shell.Table {
+	t := shell.NewTable("request", "ops", "ops/s", "p50", "p99", "p99.9", "max")
+	add := func(name string, row benchRow) {
+		cells := []any{name, row.Ops, fmt.Sprintf("%.1f", row.Rate), "-", "-", "-", "-"}
+		if name != workload.Progress.String() { // it is not timed
+			for i, ms := range []float64{row.P50, row.P99, row.P999, row.Max} {
+				cells[3+i] = fmt.Sprintf("%.2fms", ms)
+			}
+		}
+		t.Row(cells...)
+	}
+	for _, kind := range slices.Sorted(maps.Keys(r.Requests)) {
+		add(kind, r.Requests[kind])
+	}
+	if len(r.Requests) > 1 {
+		add("all", r.benchRow)
+	}
+	if r.Events.Ops > 0 {
+		add("watch events", r.Events)
+	}
+	return t
+}

@@ -1,0 +1,247 @@
+package bench
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"os/signal"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/etcdclient"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/workload"
+	"flotilla/internal/util/syncutil"
+
+	"golang.org/x/sync/errgroup"
+)
+
+// cleanUpTimeout is the least time for a request that removes what a run has made. A short --timeout must not leave it behind.
+const cleanUpTimeout = 30 * time.Second
+
+// loadRun is one run of "bench keyspaces" or "bench etcd".
+//
+// It may run against tenants that hold somebody's data. So it writes only below a prefix that it has seen empty, within a part of
+// the free quota, and compacts only if it is told to. However it ends, it removes what it has made, or says what is left.
+type loadRun struct {
+	benchPlan
+	sh *shell.Shell
+	// noun is what a tenant is: a keyspace or an etcd.
+	noun      string
+	tenants   []*benchTenant
+	temporary bool
+	meter     serverMeter
+	progress  *progress.Progress
+
+	notes []string
+	// result is nil until something was measured.
+	result *benchResult
+	// leftovers says what could not be removed.
+	leftovers *exit.Error
+}
+
+func newLoadRun(sh *shell.Shell, plan benchPlan, noun string) *loadRun {
+	b := &loadRun{benchPlan: plan, sh: sh, noun: noun, progress: sh.Progress()}
+	for _, url := range plan.metrics {
+		b.meter.add(url)
+	}
+	return b
+}
+
+func (b *loadRun) note(format string, args ...any) {
+	b.notes = append(b.notes, fmt.Sprintf(format, args...))
+}
+
+// conduct runs work until a signal, prints whatever was measured, and returns the error that decides the exit code.
+func (b *loadRun) conduct(ctx context.Context, work func(context.Context) error) error {
+	ctx, stop := shell.UntilSignal(ctx)
+	defer stop()
+	// Neither a closed terminal nor a closed pipe may end the process before it has cleaned up. Ctrl-C also ends a "| tee".
+	if !signal.Ignored(syscall.SIGHUP) {
+		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP)
+		defer stop()
+	}
+	brokenPipe := make(chan os.Signal, 1)
+	signal.Notify(brokenPipe, syscall.SIGPIPE)
+	err := work(ctx)
+	signal.Stop(brokenPipe)
+	if ctx.Err() != nil && !errors.Is(err, workload.ErrWrong) { // a signal must not hide a wrong answer
+		err = exit.OrInterrupted(ctx, ctx.Err())
+	} else {
+		err = b.explain(err)
+	}
+	if r := b.result; r != nil {
+		r.Notes = b.notes
+		err = cmp.Or(err, b.sh.Show(b.mode, b.text(r), r), r.verdict())
+	}
+	if b.leftovers == nil {
+		return err
+	}
+	if err != nil {
+		b.leftovers.Code, b.leftovers.Err = exit.Classify(err).Code, fmt.Errorf("%w\n%w", err, b.leftovers.Err)
+	}
+	return b.leftovers
+}
+
+// measure connects to the tenants, which exist by now, and takes the load through its steps.
+func (b *loadRun) measure(ctx context.Context) error {
+	if !b.temporary {
+		defer b.cleanUp(ctx, "removing keys", b.removeKeys)
+	}
+	defer b.hangUp()
+	b.meter.read(ctx) // a server that is out of reach costs its timeout now, and not after the warmup
+	if err := b.forTenants(ctx, "connecting", b.connect); err != nil {
+		return err
+	}
+	load, err := b.newLoad()
+	if err != nil {
+		return err
+	}
+	defer load.Close()
+	for _, t := range b.tenants {
+		t.touched = true
+	}
+	b.showing(func() string {
+		stored, _, _ := load.Counts()
+		return fmt.Sprintf("storing keys: %d of %d", stored, int64(b.Mix.Keys)*int64(len(b.tenants)))
+	}, func() { err = load.Prepare(ctx) })
+	if err != nil {
+		return err
+	}
+	if warm, err := b.play(ctx, load, "warming up", b.warmup); err != nil {
+		return err
+	} else if warm.Failed > 0 {
+		b.note("errors during the warmup, which are not counted: %d", warm.Failed)
+	}
+	b.meter.read(ctx)
+	own := ownProcessorTime()
+	played, stopped := b.play(ctx, load, "measuring", b.duration)
+	own = ownProcessorTime() - own
+	b.meter.read(context.WithoutCancel(ctx))
+	b.result = b.summarize(played, own)
+	b.showing(func() string { return "checking keys and events" }, func() { err = b.result.Check.run(ctx, load) })
+	return cmp.Or(err, stopped)
+}
+
+// newLoad limits the mix to what the tenants' owners can be assumed to allow.
+func (b *loadRun) newLoad() (*workload.Load, error) {
+	if b.compacts() && !b.temporary && !b.compact {
+		b.Mix = b.Mix.Without(workload.Compact)
+		b.note("the compactions of this load were left out; --compact sends them")
+	}
+	sharing := map[uint64]int64{}
+	for _, t := range b.tenants {
+		sharing[t.clusterID]++
+	}
+	if len(sharing) < len(b.tenants) {
+		b.note("some tenants have the same cluster id; if they are members of one etcd, put commas between them")
+	}
+	tenants := make([]workload.Tenant, len(b.tenants))
+	for i, t := range b.tenants {
+		tenants[i] = workload.Tenant{Name: t.name, Room: b.maxGrowth}
+		if !b.temporary && b.maxGrowth == 0 {
+			tenants[i].Room = max(t.free/2/sharing[t.clusterID], 1)
+		}
+		// Separate etcds can have the same id, so this is not refused. But in one etcd, the tenants would overwrite each other's keys.
+		if sharing[t.clusterID] > 1 {
+			tenants[i].Subprefix = fmt.Sprintf("%d/", i+1)
+		}
+		for _, conn := range t.conns {
+			tenants[i].Conns = append(tenants[i].Conns, conn)
+		}
+	}
+	return workload.New(b.Config, tenants)
+}
+
+func (b *loadRun) play(ctx context.Context, load *workload.Load, step string, d time.Duration) (r workload.Result, err error) {
+	began := time.Now()
+	b.showing(func() string {
+		if ctx.Err() != nil {
+			return fmt.Sprintf("stopping: waiting up to %v for the requests under way", b.Timeout)
+		}
+		_, succeeded, failed := load.Counts()
+		took := time.Since(began)
+		return fmt.Sprintf("%s: %v of %v, %.0f ops/s, %d errors", step, took.Round(time.Second), d, float64(succeeded)/took.Seconds(), failed)
+	}, func() { r, err = load.Play(ctx, d) })
+	return r, err
+}
+
+func (b *loadRun) hangUp() {
+	var closing sync.WaitGroup // each may wait for a server that hangs
+	for _, t := range b.tenants {
+		for _, conn := range t.conns {
+			closing.Go(func() { _ = conn.Close() }) // a socket that does not close changes no outcome
+		}
+	}
+	closing.Wait()
+}
+
+// cleanUp removes what the run has made, also after a signal. A further signal ends it.
+func (b *loadRun) cleanUp(ctx context.Context, step string, remove func(context.Context, *benchTenant) error) {
+	if ctx.Err() != nil {
+		// Wrappers such as timeout and sudo deliver one signal twice, and the second must not count as a further one.
+		_ = syncutil.Sleep(context.WithoutCancel(ctx), etcdclient.RetryBackoff)
+		b.progress.Step(step + "; interrupt again to leave them")
+	}
+	ctx, stop := shell.UntilSignal(context.WithoutCancel(ctx))
+	defer stop()
+	var failure atomic.Pointer[error]
+	var inARow atomic.Int64
+	_ = b.forTenants(ctx, step, func(ctx context.Context, t *benchTenant) error { // one failure does not stop the others
+		// If all fail, the cluster is gone, and a timeout for each of a thousand tenants would take a quarter of an hour.
+		if !t.touched || b.noun == "keyspace" && inARow.Load() >= connect.MaxParallel {
+			return nil
+		}
+		if err := remove(ctx, t); err != nil {
+			failure.CompareAndSwap(nil, &err)
+			inARow.Add(1)
+		} else {
+			t.touched = false
+			inARow.Store(0)
+		}
+		return nil
+	})
+	b.leftovers = b.leftBehind(*cmp.Or(failure.Load(), new(context.Cause(ctx))))
+}
+
+// forTenants runs do for several tenants at a time. After a failure it begins no more.
+func (b *loadRun) forTenants(ctx context.Context, step string, do func(context.Context, *benchTenant) error) (err error) {
+	var done atomic.Int64
+	b.showing(func() string { return fmt.Sprintf("%s: %d of %d", step, done.Load(), len(b.tenants)) }, func() {
+		running, ctx := errgroup.WithContext(ctx)
+		running.SetLimit(connect.MaxParallel)
+		for _, t := range b.tenants {
+			running.Go(func() error {
+				if ctx.Err() != nil {
+					return ctx.Err()
+				}
+				defer done.Add(1)
+				return do(ctx, t)
+			})
+		}
+		err = running.Wait()
+	})
+	return err
+}
+
+// showing runs work, and meanwhile shows its state once a second.
+func (b *loadRun) showing(state func() string, work func()) {
+	working, done := context.WithCancel(context.Background())
+	var shown sync.WaitGroup
+	shown.Go(func() {
+		for syncutil.Sleep(working, time.Second) == nil {
+			b.progress.Works(state())
+		}
+		b.progress.End()
+	})
+	work()
+	done()
+	shown.Wait()
+}

@@ -1,0 +1,163 @@
+package bench
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/etcdclient"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/internal/util/syncutil"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// benchTenant is a keyspace or an etcd under load.
+type benchTenant struct {
+	name      string
+	endpoints []*benchEndpoint
+
+	conns     []*grpc.ClientConn
+	clusterID uint64
+	// members is how many an etcd says that it has, or zero.
+	members int
+	// free is what the quota has left.
+	free int64
+	// touched says that the run may have made something that it must remove.
+	touched bool
+}
+
+// reach reads at each endpoint of t, and refuses endpoints of different clusters. It passes over the errors that are expected.
+func (b *loadRun) reach(ctx context.Context, t *benchTenant, expected func(error) bool) error {
+	for _, e := range t.endpoints {
+		err := e.visit(func(conn *grpc.ClientConn) error { return b.probe(ctx, t, conn) })
+		if err != nil && !expected(err) {
+			return fmt.Errorf("%s: %w", e.addr, err)
+		}
+	}
+	return nil
+}
+
+// probe makes a linearizable read of the run's prefix, which must be empty.
+func (b *loadRun) probe(ctx context.Context, t *benchTenant, conn *grpc.ClientConn) error {
+	ctx, cancel := context.WithTimeout(ctx, b.Timeout)
+	defer cancel()
+	r, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: []byte(b.Prefix), RangeEnd: b.prefixEnd(), CountOnly: true})
+	if err != nil {
+		return err
+	}
+	id := r.GetHeader().GetClusterId()
+	if t.clusterID = cmp.Or(t.clusterID, id); t.clusterID != id {
+		return cmdline.Usagef("commas separate the members of one cluster, and spaces separate etcds")(
+			"the endpoints of %s belong to different clusters", t.name)
+	}
+	if r.Count > 0 {
+		return exit.New(exit.Precondition, fmt.Errorf("%s already has keys below %s", t.name, b.Prefix), "run it again, which takes another prefix")
+	}
+	return nil
+}
+
+func (b *loadRun) prefixEnd() []byte { return []byte(strings.TrimSuffix(b.Prefix, "/") + "0") }
+
+// connect opens the connections of t. Each tenant begins at another endpoint, so that all servers get their share.
+func (b *loadRun) connect(ctx context.Context, t *benchTenant) error {
+	first := slices.Index(b.tenants, t)
+	for i := range b.Mix.Connections {
+		e := t.endpoints[(first+i)%len(t.endpoints)]
+		conn, err := e.dial()
+		if err != nil {
+			return err
+		}
+		t.conns = append(t.conns, conn)
+		if err := b.awaitTenant(ctx, t, conn); err != nil {
+			return fmt.Errorf("%s, connection %d, to %s: %w", t.name, i+1, e.addr, err)
+		}
+	}
+	if b.temporary || b.maxGrowth > 0 {
+		return nil
+	}
+	return b.readFreeQuota(ctx, t)
+}
+
+// awaitTenant is probe, but gives a new keyspace the time to become known and to elect a leader.
+func (b *loadRun) awaitTenant(ctx context.Context, t *benchTenant, conn *grpc.ClientConn) error {
+	timeout, cancel := context.WithTimeout(ctx, b.Timeout)
+	defer cancel()
+	for {
+		err := b.probe(ctx, t, conn)
+		if !b.temporary || !etcdclient.IsTransient(err) && status.Code(err) != codes.NotFound || syncutil.Sleep(timeout, etcdclient.RetryBackoff) != nil {
+			return err
+		}
+	}
+}
+
+// readFreeQuota takes the least of all endpoints. The members of an etcd differ in size and may differ in quota, and the first
+// that is full stops the writes of all.
+func (b *loadRun) readFreeQuota(ctx context.Context, t *benchTenant) error {
+	var free []int64
+	for _, e := range t.endpoints {
+		var st *pb.StatusResponse
+		err := e.visit(func(conn *grpc.ClientConn) (err error) {
+			ctx, cancel := context.WithTimeout(ctx, b.Timeout)
+			defer cancel()
+			st, err = pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{})
+			return err
+		})
+		switch {
+		case etcdclient.IsTransient(err):
+			return fmt.Errorf("%s: %w", e.addr, err)
+		case st.GetDbSizeQuota() > 0:
+			free = append(free, st.DbSizeQuota-st.DbSize)
+		case e.metrics != nil && e.metrics.last.quota > 0: // an etcd before 3.6 has its quota only there, and may deny a user the status
+			free = append(free, int64(e.metrics.last.quota-e.metrics.last.size))
+		default:
+			return cmdline.Usagef("say how much it may grow, like --max-growth 500MiB")("%s does not tell its quota, which this load could fill", e.addr)
+		}
+	}
+	t.free = slices.Min(free)
+	return nil
+}
+
+// removeKeys deletes the run's prefix at the first endpoint that can.
+func (b *loadRun) removeKeys(ctx context.Context, t *benchTenant) error {
+	var failures []error
+	for _, e := range t.endpoints {
+		err := e.visit(func(conn *grpc.ClientConn) (err error) {
+			for more := true; more && err == nil; {
+				more, err = b.removeSome(ctx, pb.NewKVClient(conn))
+			}
+			return err
+		})
+		if err == nil {
+			return nil
+		}
+		failures = append(failures, fmt.Errorf("%s: %s", e.addr, etcdclient.ErrorMessage(err)))
+	}
+	return errors.Join(failures...)
+}
+
+// removeSome deletes the first keys of the run. One deletion of millions would stall the server for its other clients.
+func (b *loadRun) removeSome(ctx context.Context, kv pb.KVClient) (more bool, _ error) {
+	const keysAtOnce = 5000
+	ctx, cancel := context.WithTimeout(ctx, max(b.Timeout, cleanUpTimeout))
+	defer cancel()
+	from, to := []byte(b.Prefix), b.prefixEnd()
+	page, err := kv.Range(ctx, &pb.RangeRequest{Key: from, RangeEnd: to, Limit: keysAtOnce, KeysOnly: true}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	if err != nil || len(page.Kvs) == 0 { // a caller who may not write has left nothing, and may not delete
+		return false, err
+	}
+	if last := page.Kvs[len(page.Kvs)-1].Key; page.More && bytes.HasPrefix(last, from) {
+		to = append(last, 0)
+	}
+	_, err = kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: from, RangeEnd: to})
+	return page.More, err
+}

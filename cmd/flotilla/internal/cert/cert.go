@@ -1,0 +1,253 @@
+package cert
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+
+	"github.com/urfave/cli/v2"
+)
+
+func Command(sh *shell.Shell) *cli.Command {
+	cluster := cmdline.Text("cluster", "", "`NAME` of the cluster the certificate is for (default: the CA's)")
+	ca := cmdline.Text("ca", "", "`DIR` with ca.crt and ca.key, as made by cert init")
+	out := cmdline.Text("out", "", "`DIR` to write to; made with mode 0700")
+	validity := cmdline.Text("validity", pki.NodeValidity.String(), "how long the certificate lives, a `DURATION`")
+	force := cmdline.Toggle("force", "replace the key and the certificate in --out, to renew them; rights and hosts stay unless a flag changes them")
+	return &cli.Command{
+		Name: "cert", Usage: "make, look at and revoke certificates; private keys are written with mode 0600",
+		Subcommands: append([]*cli.Command{
+			{
+				Name: "init", Usage: "create a CA: ca.crt and ca.key; keep the key off the nodes",
+				Flags:  []cli.Flag{cmdline.Text("cluster", "flotilla", "`NAME` of the cluster that the CA is for"), out, shell.OutputFlag()},
+				Action: sh.Action(certInit),
+			}, {
+				Name: "node", Usage: "issue the certificate of one node: ca.crt, node.crt, node.key",
+				Flags: []cli.Flag{
+					ca, cmdline.Text("node-id", "", "the node's `ID`"),
+					cmdline.Text("host", "",
+						"`HOST[,HOST]`: names and addresses of its HTTP side and etcd port; *.DOMAIN covers a name per keyspace"),
+					cluster, validity, out, force, shell.YesFlag(), shell.OutputFlag(),
+				},
+				Action: sh.Action(certNode),
+			}, {
+				Name: "client", Usage: "issue a client's certificate: ca.crt, client.crt, client.key",
+				Flags: []cli.Flag{
+					ca, cmdline.Text("role", "", "what it may do, `all|read-only|metrics|keyspace|proxy` (default: all that the next two flags leave)"),
+					cmdline.Text("keyspace", "", "reach only the keyspace of this `NAME`, at the etcd port"), cmdline.Toggle("read-only", "change nothing"),
+					cluster, validity, out, force, shell.YesFlag(), shell.OutputFlag(),
+				},
+				Action: sh.Action(certClient),
+			}, {
+				Name: "token", Usage: "write a random token for --http-token-file to http.token, and print it; one that is there is kept",
+				Flags: []cli.Flag{out, shell.OutputFlag()}, Action: sh.Action(certToken),
+			}, {
+				Name: "inspect", Usage: "describe the certificates of a file", ArgsUsage: "FILE",
+				Flags: []cli.Flag{shell.OutputFlag()}, Action: cmdline.Action(sh.Printing(certInspect)),
+			},
+		}, revokeCommands(sh)...),
+	}
+}
+
+// loadAuthority loads the authority that --ca names and returns it with its cluster's name. Earlier faults in the settings are
+// reported first.
+func loadAuthority(s *cmdline.Settings) (*pki.Authority, string, error) {
+	dir, x := shell.ReadRequired(s, "ca"), s.Find("cluster")
+	if x.Value != "" {
+		shell.ReadClusterName(s)
+	}
+	if err := s.Err(); err != nil {
+		return nil, "", err
+	}
+	ca, err := pki.LoadCA(dir)
+	if missing := (*pki.Error)(nil); errors.As(err, &missing) && missing.Fault == pki.FaultMissing {
+		return nil, "", exit.Named(exit.Auth, "certificate", fmt.Errorf("%s: missing", missing.Path), "--ca is the directory that 'flotilla cert init' wrote: it holds ca.crt and ca.key")
+	}
+	if err != nil {
+		return nil, "", err
+	}
+	switch own := ca.Cluster(); {
+	case own == "" && x.Value == "":
+		s.Fault(x, "the authority in %s does not say which cluster it is for: name it", dir)
+	case own == "":
+		return ca, x.Value, nil
+	case x.Value != "" && x.Value != own:
+		s.Fault(x, "the authority in %s is that of cluster %s: leave the flag away, or take the authority of cluster %s", dir, own, x.Value)
+	}
+	return ca, ca.Cluster(), s.Err()
+}
+
+func certInit(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	dir, cluster, mode := shell.ReadRequired(s, "out"), shell.ReadClusterName(s), shell.ReadOutput(s, sh)
+	if err := s.Err(); err != nil {
+		return err
+	}
+	ca, err := pki.CreateCA(cluster)
+	if err == nil {
+		err = ca.WriteDir(dir)
+	}
+	if err != nil {
+		return err
+	}
+	return wrote(sh, mode, dir, grant{Role: "authority", NotAfter: ca.Certificate.NotAfter}, pki.CAFile, pki.CAKeyFile)
+}
+
+func certNode(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	dir, mode := shell.ReadRequired(s, "out"), shell.ReadOutput(s, sh)
+	var id wire.NodeID
+	var hosts []string
+	old, _ := readReplaced(s, pki.NodeFile, pki.NodeKeyFile) // if it is unreadable, the flags are required
+	if old != nil {
+		id, hosts = old.name.Node, old.Hosts
+	}
+	if old == nil || s.Given("node-id") {
+		shell.ReadRequired(s, "node-id")
+		id = wire.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID)))
+	}
+	if old == nil || s.Given("host") {
+		hosts = shell.ReadHosts(s, "host")
+	}
+	yes := s.On("yes")
+	life := s.Duration("validity", time.Minute, pki.CAValidity)
+	ca, cluster, err := loadAuthority(s)
+	if err != nil {
+		return err
+	}
+	b, err := ca.IssueNode(cluster, id, hosts, life)
+	if err == nil {
+		err = sh.ConfirmAndRun(ctx, shell.Loss{Question: "Replace it?", Rights: lostHosts(old, b), Yes: yes}, func() error { return writeBundle(s, b, dir) })
+	}
+	if err != nil {
+		return err
+	}
+	return wrote(sh, mode, dir, grantOf(b.Name, pki.AllRights(), b.Certificate.NotAfter), pki.CAFile, pki.NodeFile, pki.NodeKeyFile)
+}
+
+func certClient(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	dir, mode, yes := shell.ReadRequired(s, "out"), shell.ReadOutput(s, sh), s.On("yes")
+	rights, changes := readClientRights(s)
+	life := s.Duration("validity", time.Minute, pki.CAValidity)
+	ca, cluster, err := loadAuthority(s)
+	if err != nil {
+		return err
+	}
+	b, err := ca.IssueClientWithRights(cluster, rights, life)
+	if err == nil {
+		err = sh.ConfirmAndRun(ctx, shell.Loss{Question: "Replace it?", Rights: changes, Yes: yes}, func() error { return writeBundle(s, b, dir) })
+	}
+	if err != nil {
+		return err
+	}
+	return wrote(sh, mode, dir, grantOf(b.Name, rights, b.Certificate.NotAfter), pki.CAFile, pki.ClientFile, pki.ClientKeyFile)
+}
+
+func writeBundle(s *cmdline.Settings, b *pki.Bundle, dir string) error {
+	if s.On("force") {
+		return b.Replace(dir)
+	}
+	err := b.WriteNew(dir)
+	if exists, ok := errors.AsType[*pki.Error](err); ok && exists.Fault == pki.FaultExists && exists.Detail == "" {
+		return exit.Named(exit.Auth, "certificate", fmt.Errorf("%s: exists already", exists.Path), "choose an empty directory; to renew the certificate, add --force")
+	}
+	return err
+}
+
+// wrote prints the files written to dir, and what their certificate allows.
+func wrote(sh *shell.Shell, mode, dir string, g grant, files ...string) error {
+	return sh.DoneAs(mode, fmt.Sprintf("wrote %s to %s\n%s", strings.Join(files, ", "), dir, g), struct {
+		Dir   string   `json:"dir"`
+		Files []string `json:"files"`
+		grant
+	}{dir, files, g})
+}
+
+func certInspect(sh *shell.Shell, s *cmdline.Settings, mode string) error {
+	if err := refuseDirectory(s.Args[0]); err != nil {
+		return err
+	}
+	infos, err := pki.Inspect(s.Args[0])
+	if err != nil {
+		return err
+	}
+	for _, c := range infos {
+		var g grant
+		if name, rights, err := pki.ParseRights(c.Name); err == nil {
+			g = grantOf(name, rights, c.NotAfter)
+		}
+		t := shell.NewTable("field", "value")
+		t.Row("name", shell.OrDash(c.Name))
+		t.Row("subject", c.Subject)
+		t.Row("issuer", c.Issuer)
+		t.Row("authority", c.CA)
+		t.Row("hosts", shell.OrDash(strings.Join(c.Hosts, ", ")))
+		t.Row("valid", c.NotBefore.Format(time.RFC3339)+" to "+c.NotAfter.Format(time.RFC3339))
+		t.Row("expired", c.Expired)
+		t.Row("key", c.Algorithm)
+		t.Row("sha256", c.SHA256)
+		t.Row("serial", c.Serial)
+		if g.Role != "" {
+			t.Row("role", g.Role)
+			t.Row("keyspace", g.reach())
+		}
+		if c.UnsafeForProxy {
+			t.Row("warning", "behind etcd grpc-proxy, every caller has these rights: give a proxy a certificate of --role proxy")
+		}
+		err = errors.Join(err, sh.Show(mode, t.String(), struct {
+			pki.Info
+			Role     string `json:"role,omitempty"`
+			Keyspace string `json:"keyspace,omitempty"`
+		}{c, g.Role, g.Keyspace}))
+	}
+	return err
+}
+
+// refuseDirectory fails if path is a directory, and suggests the certificates in it.
+func refuseDirectory(path string) error {
+	if info, err := os.Stat(path); err != nil || !info.IsDir() {
+		return nil // reading the file will report any problem
+	}
+	names, _ := fs.Glob(os.DirFS(path), "*.crt") // the pattern is valid
+	if len(names) == 0 {
+		return cmdline.Usagef("name a file")("%s is a directory, without a certificate in it", path)
+	}
+	return cmdline.Usagef("name a file in it: %s", strings.Join(names, ", "))("%s is a directory", path)
+}
+
+// httpTokenFile is what cert token writes.
+const httpTokenFile = "http.token"
+
+// certToken makes a token where there is no shell to do it, as in the image. It also shows a forgotten one.
+func certToken(_ context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	dir, mode := shell.ReadRequired(s, "out"), shell.ReadOutput(s, sh)
+	if err := s.Err(); err != nil {
+		return err
+	}
+	path := filepath.Join(dir, httpTokenFile)
+	if !shell.Exists(path) {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return err
+		}
+		if err := fileutil.WriteAtomicMode(path, []byte(rand.Text()+"\n"), 0o600); err != nil {
+			return err
+		}
+	}
+	token, err := shell.ReadHTTPToken(path)
+	if err != nil {
+		return err
+	}
+	shell.KeepPrivate(sh.Out)
+	return sh.Show(mode, string(token), map[string]string{"token": string(token), "file": path})
+}

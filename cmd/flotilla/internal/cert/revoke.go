@@ -1,0 +1,187 @@
+package cert
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/tenant/certauth"
+	"flotilla/internal/util/textutil"
+
+	"github.com/urfave/cli/v2"
+)
+
+// revokeCommands are the subcommands of cert that talk to a cluster.
+func revokeCommands(sh *shell.Shell) []*cli.Command {
+	const each = "how long to try for each certificate, a `DURATION`"
+	return []*cli.Command{
+		{
+			Name: "revoke", ArgsUsage: "WHICH...", Usage: "have all nodes refuse certificates; WHICH is a file, a serial or keyspace:NAME",
+			Flags: connect.FlagsWithTimeoutHelp(each), Action: sh.Action(certRevoke),
+		},
+		{Name: "revoked", Usage: "list what is revoked and has not ended", Flags: connect.Flags(), Action: sh.Action(certRevoked)},
+		{Name: "unrevoke", ArgsUsage: "WHICH...", Usage: "take revocations back", Flags: connect.FlagsWithTimeoutHelp(each), Action: sh.Action(certUnrevoke)},
+	}
+}
+
+// serialLike matches a serial without its prefix. A shorter one needs "serial:", so that a mistyped file such as "cafe" revokes nothing.
+var serialLike = regexp.MustCompile(`^(?i)[0-9a-f]{16,}$|^[0-9a-f]{2}(:[0-9a-f]{2}){7,}$`)
+
+// ReadRevocations returns what the arguments name.
+func ReadRevocations(args []string) (all []catalog.Revocation, _ error) {
+	const hint = "give a certificate's file, its serial from 'flotilla cert inspect', or keyspace:NAME"
+	for _, which := range args {
+		_, err := os.Stat(which)
+		missing := errors.Is(err, os.ErrNotExist)
+		if serial := strings.TrimPrefix(which, "serial="); missing && serialLike.MatchString(serial) { // openssl prints serial=HEX
+			if len(strings.ReplaceAll(serial, ":", "")) == 2*sha256.Size { // a serial has 20 bytes at most
+				return nil, cmdline.Usagef(hint)("%s is a SHA-256 fingerprint, not a serial", which)
+			}
+			which = catalog.RevokedSerial + ":" + serial
+		}
+		kind, name, prefixed := strings.Cut(which, ":")
+		r := catalog.Revocation{Kind: kind, Name: name}
+		switch {
+		case !missing || !prefixed:
+			if err := refuseDirectory(which); err != nil {
+				return nil, err
+			}
+			if r, err = revocationInFile(which); err != nil {
+				return nil, cmdline.Usagef(hint)("%s: %v", which, err)
+			}
+		case kind == catalog.RevokedSerial: // as openssl prints it, too
+			r.Name = strings.TrimLeft(strings.ToLower(strings.ReplaceAll(name, ":", "")), "0")
+		}
+		if err := r.Validate(); err != nil {
+			return nil, cmdline.Usagef(hint)("%v", err)
+		}
+		all = append(all, r)
+	}
+	return all, nil
+}
+
+// revocationInFile returns that of the one certificate in a PEM file that is no authority's.
+func revocationInFile(path string) (catalog.Revocation, error) {
+	text, err := textutil.ReadFile(path, shell.MaxCAFileBytes)
+	if err != nil {
+		return catalog.Revocation{}, err
+	}
+	var holders []*x509.Certificate
+	for block, rest := pem.Decode([]byte(text)); block != nil; block, rest = pem.Decode(rest) {
+		if c, err := x509.ParseCertificate(block.Bytes); err == nil && !c.IsCA {
+			holders = append(holders, c)
+		}
+	}
+	if len(holders) != 1 {
+		return catalog.Revocation{}, fmt.Errorf("want one certificate in PEM that is no authority's, found %d", len(holders))
+	}
+	return certauth.RevocationOf(holders[0]), nil
+}
+
+func certRevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	all, err := ReadRevocations(s.Args)
+	if err != nil {
+		return err
+	}
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		for _, r := range all {
+			if r.Kind != catalog.RevokedKeyspace {
+				continue
+			}
+			if _, err := c.KeyspaceSettings(ctx, r.Name); errors.Is(err, client.ErrNotFound) { // it may have been deleted, so this is no refusal
+				sh.PrintNotes([]string{"there is no keyspace " + r.Name + " now: check the name"})
+			}
+		}
+		return eachRevocation(c, sh, s.Args, all, true, c.Revoke)
+	})
+}
+
+func certUnrevoke(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	all, err := ReadRevocations(s.Args)
+	if err != nil {
+		return err
+	}
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		known, err := c.Revocations(ctx)
+		if err != nil {
+			return err
+		}
+		for _, r := range all {
+			if !slices.ContainsFunc(known, func(k catalog.Revocation) bool { return k.String() == r.String() }) {
+				return exit.New(exit.Precondition, fmt.Errorf("%s is not revoked", r), "see what is: flotilla cert revoked")
+			}
+		}
+		return eachRevocation(c, sh, s.Args, all, false, c.Unrevoke)
+	})
+}
+
+// eachRevocation calls change for one after the other, and prints each success. args are the arguments that named them.
+func eachRevocation(c connect.Connection, sh *shell.Shell, args []string, all []catalog.Revocation, revoked bool, change func(context.Context, catalog.Revocation) error) error {
+	withdrawn := false
+	defer func() {
+		if withdrawn {
+			c.WarnUnconfirmed(sh)
+		}
+	}()
+	for i, r := range all {
+		ctx, cancel := c.OperationContext()
+		err := change(ctx, r)
+		if cancel(); err != nil {
+			return fmt.Errorf("%s: %w", r, err)
+		}
+		withdrawn = revoked
+		said := r.String() + " is revoked"
+		if !revoked {
+			said = r.String() + " is no longer revoked"
+		}
+		g, known := grantIn(args[i])
+		if known {
+			said += "\n" + g.String()
+		}
+		_ = sh.DoneAs(c.Mode, said, struct { // it never fails
+			Revoked bool   `json:"revoked"`
+			Which   string `json:"which"`
+			grant
+		}{revoked, r.String(), g})
+	}
+	return nil
+}
+
+// revocationResult is the JSON form of a revocation.
+type revocationResult struct {
+	Which string    `json:"which"`
+	At    time.Time `json:"revoked_at"`
+	Until time.Time `json:"until"`
+	Note  string    `json:"note,omitempty"`
+}
+
+func certRevoked(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		all, err := c.Revocations(ctx)
+		if err != nil {
+			return err
+		}
+		var results []revocationResult
+		t := shell.NewTable("which", "revoked", "until", "note")
+		for _, r := range all {
+			x := revocationResult{r.String(), time.Unix(int64(r.At), 0).UTC(), time.Unix(int64(r.Until), 0).UTC(), r.Note}
+			results = append(results, x)
+			t.Row(x.Which, x.At.Format(time.RFC3339), x.Until.Format(time.DateOnly), shell.OrDash(x.Note))
+		}
+		return shell.PrintRows(sh, c.Mode, results, t)
+	})
+}

@@ -1,0 +1,168 @@
+package cert
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/quictransport/pki"
+)
+
+// replaced is the certificate that --force is about to replace.
+type replaced struct {
+	pki.Info
+	name   pki.Name
+	rights pki.Rights
+}
+
+// readReplaced returns the certificate in --out that --force replaces, or nil if there is none. It fails if there was one, but
+// its rights cannot be read.
+func readReplaced(s *cmdline.Settings, certFile, keyFile string) (*replaced, error) {
+	missing := func(file string) bool {
+		_, err := os.Lstat(filepath.Join(s.Text("out"), file))
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	if !s.On("force") || missing(certFile) && missing(keyFile) {
+		return nil, nil
+	}
+	path := filepath.Join(s.Text("out"), certFile)
+	infos, _ := pki.Inspect(path) // the remedy is the same for every fault
+	for _, info := range infos {
+		if name, rights, err := pki.ParseRights(info.Name); err == nil {
+			return &replaced{info, name, rights}, nil
+		}
+	}
+	return nil, fmt.Errorf("%s is missing, unreadable or not flotilla's", path)
+}
+
+// readRights reads what a client certificate may do. What no flag mentions stays as it is in was. An empty flag is a fault, so that
+// a script's unset variable widens nothing.
+func readRights(s *cmdline.Settings, was pki.Rights) pki.Rights {
+	role, rights := "", was
+	if s.Given("role") {
+		role = s.OneOf("role", "all", "read-only", "metrics", "keyspace", "proxy")
+	}
+	restricts := s.Given("keyspace") || s.On("read-only")
+	switch {
+	case (role == "all" || role == "metrics") && restricts:
+		s.Fault(s.Find("role"), "%s goes with neither --keyspace nor --read-only", role)
+	case role == "all":
+		return pki.AllRights()
+	case role == "metrics":
+		return pki.Rights{Scope: pki.ScopeMetrics}
+	case was.Scope == pki.ScopeMetrics && role != "":
+		rights = pki.AllRights()
+	case was.Scope == pki.ScopeMetrics && s.On("read-only") && !s.Given("keyspace"):
+		s.Refuse("the certificate in --out has the role metrics: to let it read all keys, say --role read-only")
+	}
+	if s.Given("read-only") || role == "read-only" {
+		rights.ReadOnly = s.On("read-only") || role == "read-only"
+	}
+	ofKeyspace := role == "keyspace" || role == "proxy"
+	if role == "proxy" {
+		rights.Scope = pki.ScopeProxy
+	} else if role == "keyspace" || s.Given("keyspace") && rights.Scope != pki.ScopeProxy {
+		rights.Scope = pki.ScopeKeyspace
+	}
+	if s.Given("keyspace") || ofKeyspace && rights.Keyspace == "" {
+		rights.Keyspace = shell.ReadRequired(s, "keyspace")
+		if err := rights.Validate(); err != nil && rights.Keyspace != "" {
+			s.Fault(s.Find("keyspace"), "%v", err)
+		}
+	}
+	return rights
+}
+
+// readClientRights returns the rights of the certificate that cert client issues, and how it differs from the one that it replaces.
+func readClientRights(s *cmdline.Settings) (rights pki.Rights, changes []string) {
+	old, err := readReplaced(s, pki.ClientFile, pki.ClientKeyFile)
+	// A variable does not count, because it may have been set for another command.
+	if err != nil && s.Find("role").Origin != cmdline.FromFlag && s.Find("keyspace").Origin != cmdline.FromFlag {
+		s.Refuse("%v, so its rights cannot be kept: name them with --role or --keyspace", err)
+	}
+	if old == nil {
+		return readRights(s, pki.AllRights()), nil
+	}
+	if rights = readRights(s, old.rights); rights != old.rights {
+		change := fmt.Sprintf("the certificate's role changes from '%s' to '%s'", old.rights, rights)
+		changes = append(changes, change+"; the old certificate works until it ends or is revoked")
+		for _, flag := range []string{"role", "keyspace", "read-only"} {
+			if s.Elsewhere(flag) { // the variable may have been set for another command
+				s.Fault(s.Find(flag), "%s: unset the variable, and give --%s if you mean it", change, flag)
+			}
+		}
+	}
+	if !s.Given("validity") && old.NotAfter.Sub(old.NotBefore) < pki.NodeValidity {
+		changes = append(changes, "the old certificate was valid for less than the default time, which the new one gets: to keep it short, give --validity")
+	}
+	if old.UnsafeForProxy && rights.Scope != pki.ScopeProxy {
+		changes = append(changes, "etcd grpc-proxy took the old certificate, and will not start with the new one: for a proxy, use --role proxy")
+	}
+	return rights, changes
+}
+
+// lostHosts says which hosts of a node's old certificate the new one does not cover.
+func lostHosts(old *replaced, b *pki.Bundle) []string {
+	if old == nil || old.name != b.Name { // another node's certificate is not replaced at all
+		return nil
+	}
+	lost := slices.DeleteFunc(slices.Clone(old.Hosts), func(host string) bool { return b.Certificate.VerifyHostname(host) == nil })
+	if len(lost) == 0 {
+		return nil
+	}
+	return []string{"clients can no longer dial this node as " + strings.Join(lost, ", ") + "; without --host, a renewal keeps all hosts"}
+}
+
+// grant is what the certificate commands print about a certificate.
+type grant struct {
+	Role     string    `json:"role,omitempty"`
+	Keyspace string    `json:"keyspace,omitempty"`
+	NotAfter time.Time `json:"not_after,omitzero"`
+}
+
+func grantOf(name pki.Name, rights pki.Rights, end time.Time) grant {
+	if name.Role == pki.RoleNode {
+		return grant{Role: "node " + name.Node.String(), NotAfter: end.UTC()}
+	}
+	return grant{rights.String(), rights.Keyspace, end.UTC()}
+}
+
+// reach returns the keyspace for people. The parentheses cannot be part of a keyspace's name.
+func (g grant) reach() string {
+	switch {
+	case g.Keyspace != "":
+		return g.Keyspace
+	case g.Role == "metrics":
+		return "(none)"
+	case g.Role == "foreign":
+		return "(those that trust its authority)"
+	}
+	return "(all)"
+}
+
+func (g grant) String() string {
+	return fmt.Sprintf("role: %s; keyspace: %s; ends: %s", g.Role, g.reach(), g.NotAfter.Format(time.RFC3339))
+}
+
+// grantIn describes the holder's certificate in a file. It reports false if path is no such file, as for a serial.
+func grantIn(path string) (grant, bool) {
+	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() { // a pipe cannot be read a second time
+		return grant{}, false
+	}
+	infos, _ := pki.Inspect(path)
+	for _, info := range infos {
+		if name, rights, err := pki.ParseRights(info.Name); err == nil {
+			return grantOf(name, rights, info.NotAfter), true
+		} else if !info.CA {
+			return grant{Role: "foreign", NotAfter: info.NotAfter}, true
+		}
+	}
+	return grant{}, false
+}

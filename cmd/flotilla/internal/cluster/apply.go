@@ -1,0 +1,228 @@
+package cluster
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/util/textutil"
+	"flotilla/server/survey"
+
+	"github.com/urfave/cli/v2"
+)
+
+// maxListedChanges is the most that a finished run lists for people. More would push its warnings off the screen.
+const maxListedChanges = 100
+
+func ApplyCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "apply", Usage: "create and change keyspaces and settings as a file declares them; what it omits stays as it is",
+		Flags: connect.FlagsWithTimeout("30s", connect.PerRequestTimeoutHelp,
+			cmdline.Text("filename", "", "YAML or JSON `FILE` like the output of 'cluster dump'; - is standard input"),
+			cmdline.Toggle("dry-run", "check the file and show the difference, but change nothing"), shell.YesFlag()),
+		Action: sh.Action(apply),
+	}
+}
+
+func dumpCommand(sh *shell.Shell) *cli.Command {
+	flags := connect.FlagsWithTimeoutHelp(connect.PerRequestTimeoutHelp)
+	flags[slices.IndexFunc(flags, func(f cli.Flag) bool { return f.Names()[0] == "output" })] = cmdline.Text("output", "yaml", "`FORMAT` of the file: yaml or json")
+	return &cli.Command{
+		Name: "dump", Usage: "print the settings and keyspaces, without their data, as a file for 'flotilla apply'",
+		Flags: flags, Action: sh.Action(clusterDump),
+	}
+}
+
+// perRequest is an ops.Sender that gives each request the whole timeout.
+type perRequest struct{ connect.Connection }
+
+func (p perRequest) Command(_ context.Context, name string, request []byte) ([]byte, error) {
+	ctx, cancel := p.OperationContext()
+	defer cancel()
+	return p.Client.Command(ctx, name, request)
+}
+
+var invalidFile = cmdline.Usagef("nothing was changed; docs/reference/apply.md describes the file")
+
+func readDeclared(sh *shell.Shell, path string) (f declared.File, err error) {
+	var text string
+	switch path {
+	case "":
+		return f, cmdline.Usagef("flotilla apply -f FILE; 'flotilla cluster dump' prints one to begin with")("no file is given")
+	case "-":
+		path = "stdin"
+		text, err = textutil.ReadAll(sh.In, declared.MaxBytes)
+	default:
+		text, err = textutil.ReadFile(path, declared.MaxBytes)
+	}
+	if err != nil {
+		return f, invalidFile("%s: %w", path, err)
+	}
+	if f, err = declared.Parse(path, text, filepath.Dir(path)); err != nil {
+		return f, invalidFile("%w", err)
+	}
+	return f, nil
+}
+
+func apply(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	dryRun, yes := s.On("dry-run"), s.On("yes")
+	if s.Repeated("filename") {
+		return cmdline.Usagef("apply them one by one, or join them with a line of --- between them")("-f takes one file")
+	}
+	file, err := readDeclared(sh, s.Text("filename"))
+	if err != nil {
+		return err
+	}
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		plan, err := declared.Prepare(c.BaseCtx, perRequest{c}, file)
+		if errors.Is(err, declared.ErrInvalid) {
+			return invalidFile("%w", err)
+		} else if err != nil {
+			return err
+		}
+		result := newApplyResult(plan, len(file.Keyspaces))
+		if result.DryRun = dryRun; dryRun {
+			sh.Warn(result.Warnings)
+			return sh.Show(c.Mode, result.String(), result)
+		}
+		// The costs are announced like rights, before the run, because one that fails halfway has paid some of them.
+		if err := sh.ConfirmRights(c.BaseCtx, "Make "+shell.Plural(len(plan.Changes), "change")+"?", result.Warnings, yes); err != nil {
+			return err
+		}
+		if err := carryOut(c, sh, plan); err != nil {
+			return err
+		}
+		return sh.Done(result.summary(), func() error { return sh.Show(c.Mode, result.String(), result) })
+	})
+}
+
+func carryOut(c connect.Connection, sh *shell.Shell, plan *declared.Plan) error {
+	var made []declared.Change
+	err := plan.Apply(c.BaseCtx, c.Client, declared.Options{Timeout: c.Timeout, Done: func(change declared.Change) { made = append(made, change) }})
+	if slices.ContainsFunc(made, declared.Change.TakesAccessAway) {
+		c.WarnUnconfirmed(sh)
+	}
+	joined, failed := err.(interface{ Unwrap() []error })
+	if !failed {
+		return err
+	}
+	failures := slices.SortedStableFunc(slices.Values(joined.Unwrap()), func(a, b error) int { return connect.Severity(b) - connect.Severity(a) })
+	if err = errors.Join(connect.GroupFailures(failures)...); len(made) == 0 {
+		return err
+	}
+	// Any other class would tell a script that nothing was changed.
+	return exit.Named(
+		exit.Unknown, "partly_applied", fmt.Errorf("%d of %d changes were made: %w", len(made), len(plan.Changes), err),
+		"apply the file again to finish; --dry-run shows what is left",
+	)
+}
+
+// applyResult is the JSON form of a plan. The numbers count keyspaces.
+type applyResult struct {
+	DryRun    bool              `json:"dry_run"`
+	Created   int               `json:"created"`
+	Changed   int               `json:"changed"`
+	Unchanged int               `json:"unchanged"`
+	Changes   []declared.Change `json:"changes"`
+	Warnings  []string          `json:"warnings,omitempty"`
+
+	clusterSettings int
+}
+
+func newApplyResult(plan *declared.Plan, keyspaces int) applyResult {
+	r := applyResult{Changes: append([]declared.Change{}, plan.Changes...), Warnings: slices.Concat(plan.Costs, plan.Rights)}
+	for i, c := range plan.Changes {
+		switch {
+		case c.Keyspace == "":
+			r.clusterSettings++
+		case c.Creates():
+			r.Created++
+		case i == 0 || c.Keyspace != plan.Changes[i-1].Keyspace:
+			r.Changed++
+		}
+	}
+	r.Unchanged = keyspaces - r.Created - r.Changed
+	return r
+}
+
+func (r applyResult) summary() string {
+	text := fmt.Sprintf("%d created, %d changed, %d unchanged", r.Created, r.Changed, r.Unchanged)
+	if r.clusterSettings > 0 {
+		text += "; " + shell.Plural(r.clusterSettings, "setting") + " of the cluster changed"
+	}
+	if r.DryRun {
+		text += " (dry run)"
+	}
+	return text
+}
+
+func (r applyResult) String() string {
+	if len(r.Changes) > maxListedChanges && !r.DryRun {
+		return r.summary()
+	}
+	var lines []string
+	for _, c := range r.Changes {
+		lines = append(lines, escape.Line(c.String()))
+	}
+	return strings.Join(append(lines, r.summary()), "\n")
+}
+
+func clusterDump(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		state, err := declared.ReadAll(c.BaseCtx, perRequest{c})
+		if err != nil {
+			return err
+		}
+		file := state.File()
+		if n := len(state.Keyspaces) - len(file.Keyspaces); n > 0 {
+			sh.Warn([]string{"the file omits " + shell.Plural(n, "keyspace") + " that Keyspace resources manage: see `kubectl get keyspaces -A -o wide`"})
+		}
+		if err := omitFollowers(c, sh, &file); err != nil {
+			return err
+		}
+		var silent []string
+		for _, k := range file.Keyspaces {
+			if k.Quota == "" {
+				silent = append(silent, k.Name)
+			}
+		}
+		if len(silent) > 0 {
+			sh.Warn([]string{"no replica has answered, so the file has no quota for " + survey.Names("keyspace", silent)})
+		}
+		if c.Mode == "json" {
+			return shell.PrintJSON(sh.Out, file)
+		}
+		out := bufio.NewWriter(sh.Out)
+		return errors.Join(file.WriteYAML(out), out.Flush())
+	})
+}
+
+// omitFollowers takes the keyspaces that follow a source out of a dump. Applied to a rebuilt cluster, the file would create each of them
+// empty and writable, and let its clients in while the source still takes writes.
+func omitFollowers(c connect.Connection, sh *shell.Shell, file *declared.File) error {
+	ctx, cancel := c.OperationContext()
+	defer cancel()
+	all, err := c.Keyspaces(ctx)
+	var followers []string
+	for _, k := range all {
+		if k.Link != nil && k.Link.State != linkwire.Switched.String() {
+			followers = append(followers, k.Name)
+		}
+	}
+	if len(followers) > 0 {
+		file.Keyspaces = slices.DeleteFunc(file.Keyspaces, func(k declared.Keyspace) bool { return slices.Contains(followers, k.Name) })
+		sh.Warn([]string{"the file cannot name a source to follow, so it omits " + survey.Names("keyspace", followers)})
+	}
+	return err
+}

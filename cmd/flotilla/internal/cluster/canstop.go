@@ -1,0 +1,145 @@
+package cluster
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/cluster/voters/reported"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+)
+
+// stopVerdict is the JSON form of the answer of can-stop. Groups would have no majority, and Keyspaces are the names among them.
+type stopVerdict struct {
+	Nodes     []wire.NodeID  `json:"nodes"`
+	CanStop   bool           `json:"can_stop"`
+	Groups    []wire.GroupID `json:"groups"`
+	Keyspaces []string       `json:"keyspaces"`
+}
+
+func memberCanStop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	zones, ids := s.Items(s.Find("zone")), []wire.NodeID{}
+	if slices.ContainsFunc(s.Args, func(arg string) bool { return len(cmdline.SplitList(arg)) == 0 }) {
+		s.Refuse("an argument is blank: want the id of a node")
+	}
+	s.Args = cmdline.SplitList(strings.Join(s.Args, ",")) // other commands print ids as 1,2
+	for i := range s.Args {
+		ids = append(ids, shell.ReadNodeID(s, i))
+	}
+	// FLOTILLA_ZONE may be set for serve, as in a node's container, so ids win over a zone that is not on the command line.
+	if len(ids) > 0 && s.Find("zone").Origin != cmdline.FromFlag {
+		zones = nil
+	}
+	if len(ids) == 0 && len(zones) == 0 {
+		s.Refuse("name the nodes, or --zone")
+	}
+	return statusAction(sh, func(c connect.Connection, st client.Status) error {
+		ids, err := stopping(st, ids, zones...)
+		if err != nil {
+			return err
+		}
+		v := judgeStop(st, ids)
+		if v.CanStop {
+			return sh.Show(c.Mode, fmt.Sprintf("no group loses its majority without %s", survey.Names("node", ids)), v)
+		}
+		if c.Mode == "json" {
+			_ = shell.PrintJSON(sh.Out, v) // the exit code has the answer
+		}
+		return exit.Named(
+			exit.Refused, "unsafe", fmt.Errorf("without %s there is no majority in %s", survey.Names("node", ids), v.losers(st)),
+			"stop fewer nodes, or wait until 'flotilla status' shows the others up and caught up",
+		)
+	})(ctx, s)
+}
+
+// stopping returns ids and the nodes of zones, sorted. A name that fits no node is an error, because a typing mistake must not look safe.
+func stopping(st client.Status, ids []wire.NodeID, zones ...string) ([]wire.NodeID, error) {
+	const next = "see which there are: flotilla member list"
+	if st.Verdict == "" {
+		return nil, exit.New(exit.Precondition, fmt.Errorf("node %d is too old to report on the replicas of others", st.Node), "ask a node that is upgraded")
+	}
+	for _, id := range ids {
+		at := slices.IndexFunc(st.Nodes, func(n client.NodeStatus) bool { return n.ID == id })
+		if at < 0 {
+			return nil, exit.New(exit.Precondition, fmt.Errorf("the cluster has no node %d", id), next)
+		}
+		if st.Nodes[at].State == "removed" {
+			return nil, exit.New(exit.Precondition, fmt.Errorf("node %d was removed; what runs in its place has another id", id), next)
+		}
+	}
+	for _, zone := range zones {
+		named := len(ids)
+		for _, n := range st.Nodes {
+			if n.Zone == zone && n.State != "removed" {
+				ids = append(ids, n.ID)
+			}
+		}
+		if len(ids) == named {
+			return nil, exit.New(exit.Precondition, fmt.Errorf("no node is in zone %.80q", zone), next)
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids), nil
+}
+
+// judgeStop finds the groups in which a stopping node votes or is about to, and the other voters are not sure to be a quorum.
+func judgeStop(st client.Status, ids []wire.NodeID) stopVerdict {
+	v := stopVerdict{Nodes: ids, Groups: []wire.GroupID{}, Keyspaces: []string{}}
+	stops, going := func(id wire.NodeID) bool { return slices.Contains(ids, id) }, goingOn(st, ids)
+	for _, g := range st.Groups {
+		now := slices.ContainsFunc(g.Voters, stops) && !going.Count(&g).SureOfQuorum()
+		soon := slices.ContainsFunc(g.WantedVoters, stops) && !going.CountWanted(&g).SureOfQuorum()
+		if (now || soon) && !survey.MajorityRemoved(&st, &g) { // such a group has no majority to lose, and no wait mends it
+			v.Groups = append(v.Groups, g.ID)
+		}
+	}
+	for _, k := range st.Keyspaces {
+		if _, loses := slices.BinarySearch(v.Groups, k.Group); loses {
+			v.Keyspaces = append(v.Keyspaces, k.Name)
+		}
+	}
+	v.CanStop = len(v.Groups) == 0
+	return v
+}
+
+// goingOn returns the nodes that can be counted on while those of ids are stopped. Of two that cannot reach each other, only one counts.
+func goingOn(st client.Status, ids []wire.NodeID) reported.Running {
+	going := reported.RunningIn(&st)
+	for _, id := range ids {
+		delete(going, id)
+	}
+	for _, f := range st.Findings {
+		if f.Code == "disk" || f.Code == "rebuilding" || f.Code == survey.NodeFailed {
+			going[f.Node] = false
+		}
+	}
+	for _, f := range st.Findings {
+		if a, b, down := survey.LinkOf(f); down && going[a] {
+			going[b] = false
+		}
+	}
+	return going
+}
+
+// losers names the keyspaces of v, and then its other groups.
+func (v stopVerdict) losers(st client.Status) string {
+	named := map[wire.GroupID]bool{}
+	for _, k := range st.Keyspaces {
+		named[k.Group] = true
+	}
+	var parts []string
+	if len(v.Keyspaces) > 0 {
+		parts = append(parts, survey.Names("keyspace", v.Keyspaces))
+	}
+	if others := slices.DeleteFunc(slices.Clone(v.Groups), func(id wire.GroupID) bool { return named[id] }); len(others) > 0 {
+		parts = append(parts, survey.Names("group", others))
+	}
+	return strings.Join(parts, " and in ")
+}

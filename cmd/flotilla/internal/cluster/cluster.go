@@ -1,0 +1,127 @@
+package cluster
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/format/level"
+	"flotilla/internal/util/textutil"
+	"flotilla/server/survey"
+
+	"github.com/urfave/cli/v2"
+)
+
+func Command(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "cluster", Usage: "show and change the settings and the upgrade level of the running cluster",
+		Subcommands: []*cli.Command{
+			{
+				Name: "get", ArgsUsage: "[SETTING]", Usage: "show all settings, or the value of one",
+				Flags: connect.Flags(), Action: sh.Action(clusterGet),
+			},
+			{
+				Name: "set", ArgsUsage: "SETTING VALUE", Usage: "change compaction, replication, leader-zones, replace-after, maintenance or balance",
+				Flags: connect.Flags(shell.YesFlag()), Action: sh.Action(clusterSet),
+			},
+			{
+				Name: "confirm", Usage: "check that every node knows of all revocations and other changes: exit code 5 if not",
+				Flags: connect.Flags(), Action: sh.Action(clusterConfirm),
+			},
+			{
+				Name: "upgrade", Usage: "show the upgrade level, each node's version and what waits; --finalize raises the level",
+				Flags:  connect.Flags(cmdline.Toggle("finalize", "turn on the features of the new version; no node can go back to an older one afterwards")),
+				Action: sh.Action(clusterUpgrade),
+			},
+			dumpCommand(sh), recoverCommand(sh),
+		},
+	}
+}
+
+func clusterGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		settings, err := c.Settings(ctx)
+		if err != nil {
+			return err
+		}
+		return connect.ShowSettings(sh, c.Mode, settings, s.Args)
+	})
+}
+
+// settingValue returns value as nodes of every version read it. They know only Go's durations, while flags also take 2d.
+func settingValue(name, value string) string {
+	if _, err := time.ParseDuration(value); err != nil && name == "replace-after" {
+		if d, ok := textutil.ParseDuration(value); ok {
+			return d.String()
+		}
+	}
+	return value
+}
+
+func clusterSet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name, value, yes := s.Args[0], s.Args[1], s.On("yes")
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		l := shell.Loss{Question: fmt.Sprintf("Set %s to %s?", name, value), Costs: c.SettingCosts(ctx, "", name, value), Yes: yes}
+		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return c.Set(ctx, name, settingValue(name, value)) }); err != nil {
+			return err
+		}
+		return sh.DoneAs(c.Mode, fmt.Sprintf("%s is %s; %s", name, value, connect.SettingHint(name)), map[string]string{name: value})
+	})
+}
+
+func clusterUpgrade(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	op, finalize := ops.ShowUpgrade, s.On("finalize")
+	if finalize {
+		op = ops.FinalizeUpgrade
+	}
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		u, err := op.Call(ctx, c, ops.None{})
+		if err != nil {
+			return err
+		}
+		said := escape.Line(fmt.Sprintf("the cluster is at upgrade level %d of %d: nodes can run flotilla %s or later", u.Level, u.Top, u.OldestVersion))
+		if finalize {
+			return sh.DoneAs(c.Mode, said, u)
+		}
+		return sh.Show(c.Mode, said+"\n\n"+upgradeDetails(u), u)
+	})
+}
+
+// upgradeDetails lists the nodes, what waits for a higher level, and the next step.
+func upgradeDetails(u ops.Upgrade) string {
+	t := shell.NewTable("node", "state", "version", "top level")
+	for _, n := range u.Nodes {
+		t.Row(n.ID, map[bool]string{true: "up", false: "down"}[n.Up], cmp.Or(n.Version, "-"), n.Level)
+	}
+	if u.Level >= u.Top && u.Obstacle == "" {
+		return t.String()
+	}
+	lines := []string{t.String(), ""}
+	for _, what := range u.Waiting {
+		lines = append(lines, "waiting: "+escape.Line(what))
+	}
+	next := cmp.Or(u.Obstacle, "once no node is to go back, run '"+level.FinalizeCommand+"'")
+	return strings.Join(append(lines, "next: "+escape.Line(next)), "\n")
+}
+
+func clusterConfirm(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		r, err := ops.Confirm.Call(ctx, c, ops.None{})
+		if err != nil {
+			return err
+		}
+		if len(r.Unconfirmed) > 0 {
+			return exit.New(exit.Unhealthy, errors.New("not confirmed by "+survey.Names("node", r.Unconfirmed)), connect.UnconfirmedHint)
+		}
+		return sh.DoneAs(c.Mode, "all nodes know of all changes", map[string]bool{"confirmed": true})
+	})
+}

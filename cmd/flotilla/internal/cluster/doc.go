@@ -1,0 +1,14 @@
+// Package cluster has the commands that show and change the cluster as a whole, its nodes and its groups.
+//
+// # Files
+//
+//	status.go        status; statuskeyspaces.go has its table of keyspaces
+//	cluster.go       cluster get, set, confirm and upgrade
+//	recover.go       cluster recover: group 0 after the loss of its majority
+//	apply.go         apply and cluster dump
+//	member.go        member; removal.go says what a drain or a removal costs, and canstop.go answers member can-stop
+//	wait.go          polls the status for --wait, and prints a node or a group
+//	group.go         group; grouprecover.go recovers the groups of kv
+//	debug.go         debug bundle
+//	kubernetes.go    the jobs of the Helm chart, whose work is in flotilla/internal/admin/helm
+package cluster

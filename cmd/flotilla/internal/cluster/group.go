@@ -1,0 +1,212 @@
+package cluster
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/raft/wire"
+
+	"github.com/urfave/cli/v2"
+)
+
+func GroupCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "group", Usage: "show and change the groups of the cluster",
+		Subcommands: []*cli.Command{
+			{
+				Name: "list", Usage: "list the groups, and where those that move are going", Flags: connect.Flags(),
+				Action: cmdline.Action(statusAction(sh, func(c connect.Connection, st client.Status) error {
+					return shell.PrintRows(sh, c.Mode, st.Groups, groupTable(sh, st.Node, st.Groups))
+				})),
+			},
+			{
+				Name: "transfer", ArgsUsage: "GROUP NODE", Usage: "hand the leadership of a group to another voter, which is preferred as long as leaderships stay spread",
+				Flags: connect.Flags(), Action: sh.Action(groupTransfer),
+			},
+			{
+				Name: "create", Usage: "make a group; keys are routed to it only when shards are given to it",
+				Flags: connect.Flags(
+					cmdline.Text("kind", "", "`NAME` of a kind of state machines that the nodes know (default: the key-value store)"),
+					cmdline.Text("voters", "",
+						"the first nodes, `ID[,ID]` (default: those with the fewest replicas); placement goes on from there"),
+				),
+				Action: sh.Action(groupCreate),
+			},
+			{
+				Name: "delete", ArgsUsage: "GROUP", Usage: "end a group that no keys are routed to; its id never comes back",
+				Flags: connect.Flags(cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp), shell.YesFlag()), Action: sh.Action(groupDelete),
+			},
+			groupRecoverCommand(sh),
+			{
+				Name: "snapshot", ArgsUsage: "GROUP", Usage: "have each replica of a group write a snapshot now, one after the other",
+				Flags: connect.FlagsWithTimeoutHelp("how long to try for each replica, a `DURATION`"), Action: sh.Action(groupSnapshot),
+			},
+		},
+	}
+}
+
+func readGroupID(s *cmdline.Settings, arg int) wire.GroupID {
+	return wire.GroupID(s.Argument(arg, "group", 0, wire.MaxNumber))
+}
+
+func groupTransfer(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	group, node := readGroupID(s, 0), shell.ReadNodeID(s, 1)
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		if err := c.TransferLeader(ctx, group, node); err != nil {
+			return unknownGroup(c, group, err)
+		}
+		name := keyspaceOf(c, group)
+		return printGroup(ctx, c, sh, client.GroupStatus{ID: group, Leader: node, Keyspace: name}, fmt.Sprintf("node %d leads group %s", node, shell.GroupLabel(group, name)))
+	})
+}
+
+// namedStatus is Client.Status with the names of keyspaces in its groups. Only a survey has those, and a name that it misses stays empty.
+func namedStatus(ctx context.Context, c connect.Connection) (client.Status, error) {
+	st, err := c.Status(ctx)
+	if slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.Kind == catalog.KeyspaceKind }) {
+		surveyed, _ := c.Survey(ctx)
+		nameOf := surveyed.Names()
+		for i := range st.Groups {
+			st.Groups[i].Keyspace = nameOf(st.Groups[i].ID)
+		}
+	}
+	return st, err
+}
+
+// nameTimeout bounds the search for a name that only adorns a message.
+const nameTimeout = 3 * time.Second
+
+// keyspaceOf returns the name of a group, or "" if it is no keyspace or the cluster does not tell.
+func keyspaceOf(c connect.Connection, id wire.GroupID) string {
+	ctx, cancel := context.WithTimeout(c.BaseCtx, min(c.Timeout, nameTimeout))
+	defer cancel()
+	st, _ := namedStatus(ctx, c)
+	if i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id }); i >= 0 {
+		return st.Groups[i].Keyspace
+	}
+	return ""
+}
+
+// unknownGroup replaces an unknown_group error by a clearer one if the status confirms that the group does not exist. The
+// client retries that refusal until the timeout, because another node might know the group.
+func unknownGroup(c connect.Connection, id wire.GroupID, err error) error {
+	if refused, ok := errors.AsType[*client.Error](err); !ok || refused.Code != "unknown_group" {
+		return err
+	}
+	ctx, cancel := c.OperationContext()
+	defer cancel()
+	st, asked := c.Status(ctx)
+	if asked != nil || slices.ContainsFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == id }) {
+		return err
+	}
+	return noSuchGroup(id)
+}
+
+func noSuchGroup(id wire.GroupID) error {
+	return exit.New(exit.Precondition, fmt.Errorf("the cluster has no group %d", id), "see what there is: flotilla group list")
+}
+
+func groupCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	kind, voters := s.Text("kind"), readNodeIDs(s, "voters")
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		group, err := c.CreateGroup(ctx, kind, voters)
+		if err != nil {
+			return err
+		}
+		return printGroup(ctx, c, sh, client.GroupStatus{ID: group}, fmt.Sprintf("group %d is made", group))
+	})
+}
+
+// readNodeIDs reads a list of node ids.
+func readNodeIDs(s *cmdline.Settings, name string) (ids []wire.NodeID) {
+	x := s.Find(name)
+	for _, part := range s.Items(x) {
+		n, err := strconv.ParseUint(part, 10, 64)
+		if err != nil || n == 0 || n > uint64(wire.MaxNodeID) {
+			s.Fault(x, "%q is no node id", part)
+			continue
+		}
+		if slices.Contains(ids, wire.NodeID(n)) {
+			s.Fault(x, "node %d is listed twice", n)
+		}
+		ids = append(ids, wire.NodeID(n))
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+func groupDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	group, yes, remove := readGroupID(s, 0), s.On("yes"), (*client.Client).DeleteGroup
+	if s.On("unsafe-force") {
+		remove = (*client.Client).ForceDeleteGroup
+	}
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		l := shell.Loss{Question: fmt.Sprintf("Delete group %d for good?", group), Yes: yes}
+		l.Costs = c.Costs(ctx, func(st *client.Status) []string { return groupCosts(st, group) })
+		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return remove(c.Client, ctx, group) }); err != nil {
+			return err
+		}
+		return sh.DoneAs(c.Mode, fmt.Sprintf("group %d is deleted", group), struct {
+			ID      wire.GroupID `json:"id"`
+			Deleted bool         `json:"deleted"`
+		}{group, true})
+	})
+}
+
+// groupSnapshot asks every replica, even after one has failed.
+func groupSnapshot(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	group := readGroupID(s, 0)
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		st, err := namedStatus(ctx, c)
+		if err != nil {
+			return err
+		}
+		i := slices.IndexFunc(st.Groups, func(g client.GroupStatus) bool { return g.ID == group })
+		if i < 0 {
+			return noSuchGroup(group)
+		}
+		for _, node := range slices.Concat(st.Groups[i].Voters, st.Groups[i].Learners) {
+			if failed := snapshotReplica(c, sh, group, st.Groups[i].Keyspace, node); failed != nil {
+				err = errors.Join(err, fmt.Errorf("node %d: %w", node, failed))
+			}
+		}
+		return err
+	})
+}
+
+func snapshotReplica(c connect.Connection, sh *shell.Shell, group wire.GroupID, keyspace string, node wire.NodeID) error {
+	ctx, cancel := c.OperationContext()
+	defer cancel()
+	r, err := c.Administer(ctx, protocol.Admin{Op: protocol.OpSnapshot, Group: group, Node: node})
+	if err != nil {
+		return err
+	}
+	return sh.DoneAs(c.Mode, fmt.Sprintf("node %d has a snapshot of group %s at index %s", node, shell.GroupLabel(group, keyspace), r.Text), struct {
+		Group wire.GroupID `json:"group"`
+		Node  wire.NodeID  `json:"node"`
+		Index json.Number  `json:"index"`
+	}{group, node, json.Number(r.Text)})
+}
+
+// groupCosts describes the deletion of a group. The cluster refuses that for group 0 and for keyspaces.
+func groupCosts(st *client.Status, id wire.GroupID) []string {
+	for _, g := range st.Groups {
+		if g.ID == id && id != wire.MetadataGroup && g.Kind != catalog.KeyspaceKind {
+			return []string{fmt.Sprintf("this deletes the state of group %d, at log index %d, from its %s",
+				id, g.Commit, shell.Plural(len(g.Voters)+len(g.Learners), "replica"))}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,138 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/catalog"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+
+	"github.com/urfave/cli/v2"
+)
+
+func groupRecoverCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "recover", ArgsUsage: "[GROUP]", Usage: "bring back the groups of kv whose quorum was removed, from the replicas that are left",
+		Flags:  recoveryFlags(cmdline.Toggle("accept-empty", "replace a group that has no replica left by an empty one")),
+		Action: sh.Action(groupRecover),
+	}
+}
+
+func groupRecover(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	var named []wire.GroupID
+	if len(s.Args) > 0 {
+		named = append(named, readGroupID(s, 0))
+	}
+	acceptEmpty, dryRun, yes := s.On("accept-empty"), s.On("dry-run"), s.On("yes")
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		plans, err := planGroups(ctx, c, named)
+		if err != nil {
+			return err
+		}
+		l := shell.Loss{Question: "Are the removed nodes off, and shall the cluster go on without what only they have?", Strict: true, Yes: yes}
+		var empty []wire.GroupID
+		for _, p := range plans {
+			switch {
+			case p.Done:
+			case p.Source == wire.NoNode:
+				empty, l.Costs = append(empty, p.Group), append(l.Costs, fmt.Sprintf("group %d loses all its keys: no replica is left", p.Group))
+			default:
+				l.Costs = append(l.Costs, fmt.Sprintf("group %d loses any write after entry %d, the last that node %d has", p.Group, p.KeptUpTo, p.Source))
+			}
+		}
+		switch {
+		case dryRun, len(l.Costs) == 0:
+		case len(empty) > 0 && !acceptEmpty:
+			return exit.New(exit.Refused, errors.New("nothing was changed: no replica is left of "+survey.Names("group", empty)),
+				"if you need those keys, first save them with 'flotilla backup assemble'; to go on without them, add --accept-empty")
+		default:
+			if err := sh.ConfirmAndRun(c.BaseCtx, l, func() error { return recoverGroups(c, plans) }); err != nil {
+				return err
+			}
+		}
+		return sh.Show(c.Mode, groupRecoveryText(plans), struct {
+			Groups []ops.GroupRecovery `json:"groups"`
+		}{plans})
+	})
+}
+
+// planGroups plans the recovery of the groups ids. Without any, it takes all whose majority was removed, except keyspaces.
+func planGroups(ctx context.Context, c connect.Connection, ids []wire.GroupID) ([]ops.GroupRecovery, error) {
+	if len(ids) == 0 {
+		st, err := c.Survey(ctx)
+		if err != nil {
+			return nil, err
+		}
+		anyRemoved := slices.ContainsFunc(st.Nodes, func(n protocol.NodeStatus) bool { return n.State == "removed" })
+		for _, g := range st.Groups {
+			// An interrupted recovery can leave a group that shows only survivors as its voters, but still needs the outgoing ones.
+			interrupted := anyRemoved && g.ID != wire.MetadataGroup && (g.State == protocol.GroupLeaderless || g.State == protocol.GroupElecting)
+			if g.Kind != catalog.KeyspaceKind && (interrupted || survey.MajorityRemoved(&st, &g)) {
+				ids = append(ids, g.ID)
+			}
+		}
+	}
+	plans := []ops.GroupRecovery{}
+	for _, id := range ids {
+		plan, err := ops.PlanGroupRecovery.Call(ctx, c, ops.LostGroup{Group: id})
+		if err != nil {
+			return nil, err
+		}
+		plans = append(plans, plan)
+	}
+	return plans, nil
+}
+
+// recoverGroups replaces each plan by its result. A group is emptied only if its plan, to which the operator has agreed, says so.
+func recoverGroups(c connect.Connection, plans []ops.GroupRecovery) (err error) {
+	for i, p := range plans {
+		if p.Done {
+			continue
+		}
+		ctx, cancel := c.OperationContext()
+		plans[i], err = ops.RecoverGroup.Call(ctx, c, ops.LostGroup{Group: p.Group, AcceptEmpty: p.Source == wire.NoNode})
+		if cancel(); err != nil {
+			failed := exit.Classify(err) // its usual hint may say that nothing has changed
+			failed.Hint = "groups with lower numbers may be recovered already: see 'flotilla status', and repeat the command"
+			return failed
+		}
+	}
+	return nil
+}
+
+func groupRecoveryText(groups []ops.GroupRecovery) string {
+	if len(groups) == 0 {
+		return "no group of kv has lost its majority to removed nodes; nodes that are only down do not count"
+	}
+	var lines []string
+	for _, g := range groups {
+		var text string
+		switch {
+		case g.Successor != 0:
+			text = fmt.Sprintf("is replaced by the empty group %d", g.Successor)
+		case g.Done && g.Source != wire.NoNode:
+			text = fmt.Sprintf("is recovered from node %d, up to entry %d", g.Source, g.KeptUpTo)
+		case g.Done:
+			text = "has its majority"
+		case g.Source != wire.NoNode:
+			text = fmt.Sprintf("can be recovered from node %d, up to entry %d", g.Source, g.KeptUpTo)
+		default:
+			text = "has no replica left: --accept-empty replaces it by an empty group"
+		}
+		lines = append(lines, fmt.Sprintf("group %d %s", g.Group, text))
+		if g.NewLife {
+			lines = append(lines, "the backup may have later writes, so it stays as it is and a new life begins: see 'flotilla backup lives'")
+		}
+	}
+	return strings.Join(lines, "\n")
+}

@@ -1,0 +1,106 @@
+package cluster
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math"
+	"time"
+
+	"flotilla/catalog"
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/helm"
+	"flotilla/quictransport/pki"
+
+	"github.com/urfave/cli/v2"
+)
+
+func KubernetesCommand(sh *shell.Shell) *cli.Command {
+	job := func(name, usage string, run func(context.Context, *cmdline.Settings) error, flags ...cli.Flag) *cli.Command {
+		return &cli.Command{Name: name, Usage: usage, Action: cmdline.Action(run), Flags: append(flags,
+			cmdline.Text("name", "flotilla", "`NAME` of the StatefulSet"),
+			cmdline.Text("domain", "cluster.local", "DNS `DOMAIN` of Kubernetes"),
+			cmdline.Text("cluster", "flotilla", "`NAME` of the cluster in the certificates"),
+			cmdline.Text("host", "", "`HOST[,HOST]`: further names and addresses for the nodes' certificates"),
+			cmdline.Text("keyspaces", "", "`NAME[,NAME]` of keyspaces that are to exist, each with a certificate"),
+			cmdline.Text("validity", pki.NodeValidity.String(), "how long a certificate lives, a `DURATION`"),
+			cmdline.Text("timeout", "1h", "how long to try, a `DURATION`"),
+			cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
+		)}
+	}
+	return &cli.Command{
+		Name: "kubernetes", Usage: "the jobs of the Helm chart; they run in a pod, with its service account",
+		Subcommands: []*cli.Command{
+			job("prepare", "before pods change: remove the nodes of those that go, and give the others ids and certificates", sh.Bind(kubernetesPrepare),
+				cmdline.Text("replicas", "", "`N` pods that there are to be"),
+				cmdline.Text("issuer", "", "`NAME` of the issuer of cert-manager that makes the certificates (default: the jobs make them)"),
+				cmdline.Text("issuer-kind", "Issuer", "`KIND` of that issuer"), cmdline.Text("issuer-group", "cert-manager.io", "API `GROUP` of that issuer")),
+			job("finish", "after pods change: wait for the cluster, forbid founding it again, and make the keyspaces", sh.Bind(kubernetesFinish),
+				cmdline.Text("upgrade-level", "0", "upgrade `LEVEL` to raise the cluster to, which ends the way back; 0 leaves it")),
+			job("renew", "renew all certificates of the release now",
+				func(ctx context.Context, s *cmdline.Settings) error {
+					return withRelease(ctx, sh, s, (*helm.Release).Renew)
+				}),
+		},
+	}
+}
+
+func kubernetesPrepare(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	shell.ReadRequired(s, "replicas")
+	replicas := int(s.Number("replicas", 1, helm.MaxReplicas))
+	return withRelease(ctx, sh, s, func(r *helm.Release, ctx context.Context) error {
+		r.Issuer = helm.Issuer{Name: s.Text("issuer"), Kind: s.Text("issuer-kind"), Group: s.Text("issuer-group")}
+		return r.Prepare(ctx, replicas)
+	})
+}
+
+func kubernetesFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	upgradeLevel := catalog.Level(s.Number("upgrade-level", 0, math.MaxUint8))
+	return withRelease(ctx, sh, s, func(r *helm.Release, ctx context.Context) error {
+		r.UpgradeLevel = upgradeLevel
+		return r.Finish(ctx)
+	})
+}
+
+// withRelease runs a job within the timeout. Faults of the settings found before it are reported first.
+func withRelease(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, job func(*helm.Release, context.Context) error) (err error) {
+	var level slog.Level
+	_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error"))) // OneOf has noted any fault
+	r := &helm.Release{
+		Name: shell.ReadRequired(s, "name"), Domain: shell.ReadRequired(s, "domain"), Cluster: shell.ReadClusterName(s),
+		Keyspaces: s.Items(s.Find("keyspaces")), Validity: s.Duration("validity", time.Hour, pki.CAValidity),
+		Dial: func(ctx context.Context, c client.Config) (helm.Nodes, error) { return client.Dial(ctx, c) },
+		Log:  shell.NewLogger(sh.Err, "text", level),
+	}
+	if s.Text("host") != "" {
+		r.Hosts = shell.ReadHosts(s, "host")
+	}
+	for _, name := range r.Keyspaces {
+		if err := (pki.Rights{Scope: pki.ScopeKeyspace, Keyspace: name}).Validate(); err != nil {
+			s.Fault(s.Find("keyspaces"), "%v", err)
+		}
+	}
+	timeout := s.Duration("timeout", time.Second, 7*24*time.Hour)
+	if err := s.Err(); err != nil {
+		return err
+	}
+	if r.API, err = helm.InPod(); errors.Is(err, helm.ErrNoPod) {
+		return cmdline.Usagef("install the Helm chart, which runs this command in its jobs")("%v", err)
+	} else if err != nil {
+		return err
+	}
+	ctx, stop := shell.UntilSignal(ctx)
+	defer stop()
+	timed, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	err = job(r, timed)
+	if refusal, ok := errors.AsType[*helm.RefusalError](err); ok {
+		err = exit.New(exit.Refused, err, refusal.Next)
+	} else if exit.HasCause[*helm.KubeRefusalError](err) {
+		err = exit.New(exit.Unavailable, err, "the API server of Kubernetes has refused: mend what it names, and run helm again")
+	}
+	return exit.OrInterrupted(ctx, err)
+}

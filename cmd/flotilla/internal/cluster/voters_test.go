@@ -1,0 +1,60 @@
+package cluster
+
+import (
+	"strings"
+	"testing"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/raft/wire"
+)
+
+// surveyOfVoters returns a survey of one group whose voters, from node 1 on, have replicas in these states.
+func surveyOfVoters(states ...string) client.Status {
+	st, g := client.Status{Verdict: "degraded"}, client.GroupStatus{ID: 1, VotersDue: len(states)}
+	for i, state := range states {
+		id := wire.NodeID(i + 1)
+		st.Nodes = append(st.Nodes, client.NodeStatus{ID: id, State: "draining", Reached: state != protocol.ReplicaDown})
+		g.Voters, g.Replicas = append(g.Voters, id), append(g.Replicas, protocol.ReplicaStatus{Node: id, State: state})
+	}
+	st.Groups = append(st.Groups, g)
+	return st
+}
+
+func TestForcedRemovalAndCanStopCountTheSameVoters(t *testing.T) {
+	for third, want := range map[string]string{
+		protocol.ReplicaOK:           "without another in its place",
+		protocol.ReplicaOutOfService: "loses its majority",
+		protocol.ReplicaEmpty:        "loses its majority",
+		protocol.ReplicaDown:         "loses its majority", // the state of a draining node does not say that it is down
+		protocol.ReplicaLagging:      "may lose its majority",
+		protocol.ReplicaStuck:        "may lose its majority",
+		protocol.ReplicaUnknown:      "may lose its majority",
+	} {
+		st := surveyOfVoters("ok", "ok", third)
+		if got := losses(st, 1)[0]; !strings.Contains(got, want) {
+			t.Errorf("the third voter is %s: %q, want %q", third, got, want)
+		}
+		if got := judgeStop(st, []wire.NodeID{1}).CanStop; got != (third == protocol.ReplicaOK) {
+			t.Errorf("the third voter is %s: can-stop says %v", third, got)
+		}
+	}
+}
+
+func TestForcedRemovalWarnsIfTheSurveyListsNoReplicas(t *testing.T) {
+	for short, want := range map[int]string{1: "may lose its majority", 2: "loses its majority"} {
+		st := surveyOfVoters("ok", "ok", "ok")
+		st.Groups[0].Replicas, st.Groups[0].State, st.Groups[0].Short = nil, protocol.GroupShort, short
+		if got := losses(st, 1)[0]; !strings.Contains(got, want) {
+			t.Errorf("%d short: %q, want %q", short, got, want)
+		}
+	}
+}
+
+func TestAQuarantinedVoterDoesNotCountAfterAMove(t *testing.T) {
+	st := surveyOfVoters("ok", "ok", protocol.ReplicaOutOfService, "ok", "ok")
+	st.Groups[0].WantedVoters = []wire.NodeID{1, 2, 3}
+	if judgeStop(st, []wire.NodeID{1}).CanStop || !judgeStop(st, []wire.NodeID{3}).CanStop {
+		t.Error("of the three voters that remain, only the quarantined one can stop")
+	}
+}

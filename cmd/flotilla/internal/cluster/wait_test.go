@@ -1,0 +1,29 @@
+package cluster
+
+import (
+	"context"
+	"strings"
+	"testing"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/exit"
+)
+
+func TestTimedOutWaitSaysTheChangeGoesOn(t *testing.T) {
+	if e := exit.Classify(unfinished("", context.DeadlineExceeded)); e.Code != exit.Unknown {
+		t.Errorf("timed out: exit code %d", e.Code)
+	}
+	if hint := exit.InterruptedHint(unfinished("", context.Canceled)); !strings.Contains(hint, "goes on") {
+		t.Errorf("interrupted: hint %q", hint)
+	}
+}
+
+func TestStaleStatusDoesNotEndAWait(t *testing.T) {
+	old := client.Status{Node: 1, Nodes: []client.NodeStatus{{ID: 1, State: "up"}}}
+	if said, done := removed(old, 4); done {
+		t.Error(said)
+	}
+	if said, done := drained(old, 4); done {
+		t.Error(said)
+	}
+}

@@ -1,0 +1,110 @@
+package connect
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/link/linkwire"
+	"flotilla/server/survey"
+)
+
+// CostTimeout bounds the time that a command spends on finding out what it gives up.
+const CostTimeout = 5 * time.Second
+
+// UnknownCost is the cost of a command that could not be measured. That does not stop the command, which may be what mends the cluster.
+func UnknownCost(err error) []string {
+	return []string{"could not find out how much this gives up: " + err.Error()}
+}
+
+// Costs returns what measure finds in a survey of the cluster.
+func (c Connection) Costs(ctx context.Context, measure func(*client.Status) []string) []string {
+	ctx, cancel := context.WithTimeout(ctx, CostTimeout)
+	defer cancel()
+	st, err := c.Survey(ctx)
+	if err != nil {
+		return UnknownCost(err)
+	}
+	return measure(&st)
+}
+
+// faultTolerance says what a group with so many voters withstands.
+func faultTolerance(voters int) string {
+	switch voters {
+	case 1:
+		return "the failure of one node then stops a group, and the loss of one disk loses its data"
+	case 2:
+		return "the failure of one node then stops a group"
+	}
+	return "a group then survives the failure of " + shell.Plural((voters-1)/2, "node")
+}
+
+// ShrinkCosts describes those of groups that have more voters than they are left with.
+func ShrinkCosts(st *client.Status, groups []client.GroupStatus, left int) (costs []string) {
+	nameOf, count, names := st.Names(), map[int]int{}, map[int][]string{}
+	for _, g := range groups {
+		if has := len(g.WantedVoters); has > left && left > 0 {
+			count[has]++
+			if name := nameOf(g.ID); name != "" {
+				names[has] = append(names[has], name)
+			}
+		}
+	}
+	for _, has := range slices.Sorted(maps.Keys(count)) {
+		who := shell.Plural(count[has], "group")
+		if len(names[has]) > 0 {
+			who += " (with " + survey.Names("keyspace", names[has]) + ")"
+		}
+		costs = append(costs, fmt.Sprintf("this leaves %s %d of %d voters: %s", who, left, has, faultTolerance(left)))
+	}
+	return costs
+}
+
+// ContentCosts says what the keyspaces with these names hold. verb is what the command does to that.
+func (c Connection) ContentCosts(verb string, names ...string) []string {
+	ctx, cancel := c.OperationContext()
+	defer cancel()
+	return c.Costs(ctx, func(st *client.Status) (costs []string) {
+		var keys, bytes int64
+		var measured, silent []string
+		for _, k := range st.Keyspaces {
+			if slices.Contains(names, k.Name) {
+				costs = append(costs, linkCosts(k)...)
+			}
+			switch {
+			case !slices.Contains(names, k.Name):
+			case k.Measured:
+				keys, bytes, measured = keys+k.Keys, bytes+k.SizeBytes, append(measured, k.Name)
+			default:
+				silent = append(silent, k.Name)
+			}
+		}
+		if bytes > 0 {
+			costs = append(costs, fmt.Sprintf("this %s %s, %s with their history, in %s",
+				verb, shell.Plural(keys, "key"), progress.Size(bytes), survey.Names("keyspace", measured)))
+		}
+		if len(silent) > 0 {
+			costs = append(costs, fmt.Sprintf("this %s all of %s, whose size no replica has reported", verb, survey.Names("keyspace", silent)))
+		}
+		return costs
+	})
+}
+
+// linkCosts says what becomes of the source of k if k is deleted or replaced.
+func linkCosts(k protocol.KeyspaceStatus) []string {
+	switch {
+	case k.Link == nil:
+		return nil
+	case k.Link.State == linkwire.Switched.String():
+		return []string{fmt.Sprintf("keyspace %s has switched: its source lacks the writes after revision %d, and its fence is not lifted", k.Name, k.Link.FinalRevision)}
+	case k.Link.State == linkwire.Switching.String():
+		return []string{fmt.Sprintf("keyspace %s is switching: its source may stay fenced until you run 'etcdctl alarm disarm' there", k.Name)}
+	}
+	return []string{fmt.Sprintf("keyspace %s stops following its source, which keeps its data", k.Name)}
+}

@@ -1,0 +1,216 @@
+package data
+
+import (
+	"context"
+	"fmt"
+	"math"
+
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/etcdclient"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/server/etcd"
+
+	"github.com/urfave/cli/v2"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+)
+
+// etcdPageKeys is how many keys get --prefix asks for at a time. With values of the largest default size, a page stays below what
+// a node of 1 GiB lets one keyspace hold.
+const etcdPageKeys = 100
+
+// EtcdCommand has a few of etcdctl's verbs, so that a keyspace can be tried with nothing else installed.
+func EtcdCommand(sh *shell.Shell) *cli.Command {
+	const once = "how long to try, a `DURATION`"
+	prefix := cmdline.Toggle("prefix", "take every key that begins with KEY ('' for all)")
+	return &cli.Command{
+		Name: "etcd", Usage: "write, read and watch the keys of a keyspace; for transactions, locks and passwords use etcdctl",
+		Subcommands: []*cli.Command{
+			{
+				Name: "put", ArgsUsage: "KEY VALUE", Usage: "set KEY to VALUE; - reads it from stdin",
+				Flags: etcdclient.Flags(once, cmdline.Text("lease", "", "delete the key when the lease with this `ID` ends")), Action: sh.Action(etcdPut),
+			},
+			{
+				Name: "get", ArgsUsage: "KEY", Usage: "read KEY; -o raw writes the bytes alone",
+				Flags: etcdclient.Flags("how long to try for each page of keys, a `DURATION`",
+					prefix, cmdline.Text("rev", "", "read what the keyspace held at revision `N` (default: now)")),
+				Action: sh.Action(etcdGet),
+			},
+			{
+				Name: "del", ArgsUsage: "KEY", Usage: "delete KEY",
+				Flags:  etcdclient.Flags(once, prefix, cmdline.Toggle("yes", "do not ask before a prefix is deleted; an empty one needs it where there is no terminal to ask on")),
+				Action: sh.Action(etcdDel),
+			},
+			{
+				Name: "watch", ArgsUsage: "KEY", Usage: "print each change of KEY, until Ctrl-C",
+				Flags:  etcdclient.Flags(etcdclient.StreamTimeoutHelp, prefix, cmdline.Text("rev", "", "begin with the changes of revision `N` (default: the next one)")),
+				Action: sh.Action(etcdWatch),
+			},
+			leaseCommand(sh),
+		},
+	}
+}
+
+// readKeyRange reads the argument KEY and --prefix.
+func readKeyRange(s *cmdline.Settings) etcdclient.KeyRange {
+	if s.On("prefix") {
+		return etcdclient.PrefixRange([]byte(s.Args[0]))
+	}
+	return etcdclient.KeyRange{Key: readEtcdKey(s)}
+}
+
+func readEtcdKey(s *cmdline.Settings) []byte {
+	if s.Args[0] == "" {
+		s.Refuse("the key is empty")
+	}
+	return []byte(s.Args[0])
+}
+
+// readRevision reads --rev, which is 0 if it is not given.
+func readRevision(s *cmdline.Settings) int64 { return int64(s.Number("rev", 0, math.MaxInt64)) }
+
+func etcdPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	request := &pb.PutRequest{Key: readEtcdKey(s), Value: readValue(s, sh, etcd.MaxRequestBytes)}
+	if s.Given("lease") {
+		request.Lease = int64(readLeaseID(s, s.Text("lease")))
+	}
+	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
+		r, err := etcdclient.Write(ctx, k, pb.NewKVClient, pb.KVClient.Put, request)
+		if err != nil {
+			return err
+		}
+		revision := r.GetHeader().GetRevision()
+		return sh.DoneAs(k.Mode, fmt.Sprintf("%s: revision %d in keyspace %s", printable(request.Key), revision, k.Name), struct {
+			keyJSON
+			Revision int64  `json:"revision"`
+			Keyspace string `json:"keyspace"`
+		}{keyAsJSON(request.Key), revision, k.Name})
+	})
+}
+
+func etcdGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	keys := readKeyRange(s)
+	request := &pb.RangeRequest{Key: keys.Key, RangeEnd: keys.End, Revision: readRevision(s), Limit: etcdPageKeys}
+	if keys.End != nil && s.Text("output") == "raw" {
+		s.Fault(s.Find("output"), "raw is for one key, not for --prefix")
+	}
+	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
+		if keys.End != nil {
+			return etcdList(ctx, sh, k, request)
+		}
+		r, err := etcdclient.Read(ctx, k, pb.NewKVClient, pb.KVClient.Range, request)
+		switch {
+		case err != nil:
+			return err
+		case len(r.Kvs) == 0:
+			return k.NoSuchKey(keys.Key)
+		case k.Mode == "raw":
+			_, err = sh.Binary().Write(r.Kvs[0].Value)
+			return err
+		}
+		return sh.Show(k.Mode, printable(r.Kvs[0].Value), pairAsJSON(r.Kvs[0]))
+	})
+}
+
+// etcdList prints a range page by page. All pages are read at the revision of the first, so they show one state of the keyspace.
+func etcdList(ctx context.Context, sh *shell.Shell, k *etcdclient.Client, request *pb.RangeRequest) error {
+	t := shell.NewTable("key", "value", "revision", "lease")
+	for {
+		page, err := etcdclient.Read(ctx, k, pb.NewKVClient, pb.KVClient.Range, request)
+		if err != nil {
+			return err
+		}
+		for _, pair := range page.Kvs {
+			if k.Mode != "json" {
+				t.Row(printable(pair.Key), printable(pair.Value), pair.ModRevision, shell.OrDash(leaseID(pair.Lease).String()))
+			} else if err := shell.PrintJSON(sh.Out, pairAsJSON(pair)); err != nil {
+				return err
+			}
+		}
+		if !page.More || len(page.Kvs) == 0 {
+			break
+		}
+		request.Key = append(page.Kvs[len(page.Kvs)-1].Key, 0)
+		if request.Revision == 0 {
+			request.Revision = page.GetHeader().GetRevision()
+		}
+	}
+	if k.Mode == "json" {
+		return nil
+	}
+	return t.Print(sh.Out)
+}
+
+func etcdDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	keys, yes := readKeyRange(s), s.On("yes")
+	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
+		l := shell.Loss{Question: "Delete them?", Yes: yes}
+		if s.Args[0] == "" { // an empty prefix is often an unset variable
+			l.Question, l.Strict = "Delete all keys of keyspace "+k.Name+"?", true
+		}
+		if keys.End != nil && sh.Interactive && !yes { // a script finds the number in the result
+			found, err := etcdclient.Read(ctx, k, pb.NewKVClient, pb.KVClient.Range, &pb.RangeRequest{Key: keys.Key, RangeEnd: keys.End, CountOnly: true})
+			l.Costs = keyCosts(k, found.GetCount(), err)
+		}
+		var r *pb.DeleteRangeResponse
+		err := sh.ConfirmAndRun(ctx, l, func() (err error) {
+			r, err = etcdclient.Write(ctx, k, pb.NewKVClient, pb.KVClient.DeleteRange, &pb.DeleteRangeRequest{Key: keys.Key, RangeEnd: keys.End})
+			return err
+		})
+		switch {
+		case err != nil:
+			return err
+		case r.Deleted == 0 && keys.End == nil:
+			return k.NoSuchKey(keys.Key)
+		}
+		key, revision := []byte(s.Args[0]), r.GetHeader().GetRevision()
+		said := fmt.Sprintf("%s: deleted at revision %d", printable(key), revision)
+		if keys.End != nil {
+			said = fmt.Sprintf("keys that begin with %q: %d deleted at revision %d", key, r.Deleted, revision)
+		}
+		return sh.DoneAs(k.Mode, said, struct {
+			keyJSON
+			Count    int64 `json:"count"`
+			Revision int64 `json:"revision"`
+		}{keyAsJSON(key), r.Deleted, revision})
+	})
+}
+
+// keyJSON is a key as scripts see it: base64 if it is not UTF-8.
+type keyJSON struct {
+	Key         string `json:"key"`
+	KeyEncoding string `json:"key_encoding,omitempty"`
+}
+
+func keyAsJSON(key []byte) keyJSON { return keyJSON{protocol.AsText(key), protocol.EncodingOf(key)} }
+
+// pairJSON is a key of a keyspace with its value. Revision is that of its last change, which etcd calls mod_revision.
+type pairJSON struct {
+	keyJSON
+	Value          string `json:"value"`
+	Encoding       string `json:"encoding,omitempty"`
+	Revision       int64  `json:"revision"`
+	CreateRevision int64  `json:"create_revision,omitempty"`
+	Version        int64  `json:"version,omitempty"`
+	Lease          string `json:"lease,omitempty"`
+}
+
+func pairAsJSON(p *mvccpb.KeyValue) pairJSON {
+	return pairJSON{
+		keyAsJSON(p.Key), protocol.AsText(p.Value), protocol.EncodingOf(p.Value),
+		p.ModRevision, p.CreateRevision, p.Version, leaseID(p.Lease).String(),
+	}
+}
+
+// keyCosts describes the deletion of so many keys. err is that of counting them.
+func keyCosts(k *etcdclient.Client, keys int64, err error) []string {
+	switch {
+	case err != nil:
+		return connect.UnknownCost(err)
+	case keys == 0:
+		return nil
+	}
+	return []string{fmt.Sprintf("this deletes %s of keyspace %s", shell.Plural(keys, "key"), k.Name)}
+}

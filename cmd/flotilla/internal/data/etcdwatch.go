@@ -1,0 +1,85 @@
+package data
+
+import (
+	"context"
+	"fmt"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/etcdclient"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+)
+
+// watcher prints each change of a range of keys once and in order, through whichever node answers.
+//
+// It does not ask for fragments, so a response holds only whole revisions. Thus a watch that begins at next, at any node, neither
+// repeats nor misses a change.
+type watcher struct {
+	sh       *shell.Shell
+	keyspace *etcdclient.Client
+	keys     etcdclient.KeyRange
+	// next is the first revision that has not been printed. It is 0 until the first node has said where "now" is.
+	next int64
+}
+
+func etcdWatch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	w := watcher{sh: sh, keys: readKeyRange(s), next: readRevision(s)}
+	return etcdclient.WithKeyspace(ctx, sh, s, func(ctx context.Context, k *etcdclient.Client) error {
+		w.keyspace = k
+		return k.Stream(ctx, sh, w.watchAt)
+	})
+}
+
+// watchAt prints what one node sends, until that fails.
+func (w *watcher) watchAt(ctx context.Context, node *etcdclient.Endpoint, begun func()) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	stream, err := pb.NewWatchClient(node.Conn).Watch(ctx)
+	if err != nil {
+		return err
+	}
+	create := &pb.WatchCreateRequest{Key: w.keys.Key, RangeEnd: w.keys.End, StartRevision: w.next, ProgressNotify: true}
+	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}}) // if it fails, Recv says why
+	for {
+		r, err := stream.Recv()
+		switch {
+		case err != nil:
+			return err
+		case r.CompactRevision != 0:
+			return exit.Named(
+				exit.Precondition, "compacted", fmt.Errorf("revision %d is compacted: the history begins at %d", w.next, r.CompactRevision),
+				fmt.Sprintf("read the keys anew, or watch with --rev %d", r.CompactRevision),
+			)
+		case r.Canceled:
+			return exit.Named(exit.Unavailable, "canceled", fmt.Errorf("%s ended the watch: %s", node.Addr, r.CancelReason), "")
+		case r.Created:
+			if w.next == 0 {
+				w.next = r.GetHeader().GetRevision() + 1
+			}
+			begun()
+			fmt.Fprintf(w.sh.Err, "watching keyspace %s from revision %d at %s\n", w.keyspace.Name, w.next, node.Addr)
+		case len(r.Events) == 0: // a progress notification, which keeps next ahead of compactions while the keys do not change
+			w.next = max(w.next, r.GetHeader().GetRevision()+1)
+		}
+		for _, e := range r.Events {
+			if err := w.print(e); err != nil {
+				return err
+			}
+			w.next = e.Kv.ModRevision + 1
+		}
+	}
+}
+
+func (w *watcher) print(e *mvccpb.Event) error {
+	kind, said := "put", fmt.Sprintf("revision %d: put %s = %s", e.Kv.ModRevision, printable(e.Kv.Key), printable(e.Kv.Value))
+	if e.Type == mvccpb.DELETE {
+		kind, said = "delete", fmt.Sprintf("revision %d: delete %s", e.Kv.ModRevision, printable(e.Kv.Key))
+	}
+	return w.sh.Show(w.keyspace.Mode, said, struct {
+		Type string `json:"type"`
+		pairJSON
+	}{kind, pairAsJSON(e.Kv)})
+}

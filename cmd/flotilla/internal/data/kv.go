@@ -1,0 +1,185 @@
+package data
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"math"
+	"unicode/utf8"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/shell"
+
+	"github.com/urfave/cli/v2"
+)
+
+func KVCommand(sh *shell.Shell) *cli.Command {
+	expect := cmdline.Text("expect-revision", "",
+		"only if the key has revision `N`, which counts the writes of its group; 0: only if it does not exist")
+	consistency := cmdline.Text("consistency", "linearizable", "`LEVEL`: linearizable or stale")
+	return &cli.Command{
+		Name: "kv", Usage: "write and read the keys of the plain store, which has no watches and shares no keys with keyspaces",
+		Subcommands: []*cli.Command{
+			{
+				Name: "put", Usage: "set KEY to VALUE; - reads it from stdin", ArgsUsage: "KEY VALUE",
+				Flags: connect.Flags(expect), Action: sh.Action(kvPut),
+			},
+			{
+				Name: "get", Usage: "read KEY; -o raw writes the bytes alone", ArgsUsage: "KEY",
+				Flags: connect.Flags(consistency), Action: sh.Action(kvGet),
+			},
+			{Name: "del", Usage: "delete KEY", ArgsUsage: "KEY", Flags: connect.Flags(expect), Action: sh.Action(kvDel)},
+			{
+				Name: "scan", Usage: "list the keys that begin with PREFIX ('' for all), in order over all groups", ArgsUsage: "PREFIX",
+				Flags: connect.FlagsWithTimeoutHelp("how long to try for each page of keys, a `DURATION`", cmdline.Text("limit", "0", "`N` keys at most; 0: all"), consistency), Action: sh.Action(kvScan),
+			},
+		},
+	}
+}
+
+// readExpectedRevision reads --expect-revision.
+func readExpectedRevision(s *cmdline.Settings) (client.Revision, bool) {
+	if x := s.Find("expect-revision"); x.Origin == cmdline.FromFlag && x.Value == "" { // often an unset variable
+		s.Warn("--expect-revision is blank, so the write has no condition")
+	}
+	return client.Revision(s.Number("expect-revision", 0, math.MaxInt64)), s.Text("expect-revision") != ""
+}
+
+// readKey returns the first argument and checks its length.
+func readKey(s *cmdline.Settings) []byte {
+	k := []byte(s.Args[0])
+	if len(k) == 0 || len(k) > protocol.MaxKeyBytes {
+		s.Refuse("the key has %d bytes: 1 to %d", len(k), protocol.MaxKeyBytes)
+	}
+	return k
+}
+
+// readValue returns the second argument, or stdin for "-".
+func readValue(s *cmdline.Settings, sh *shell.Shell, limit int) []byte {
+	value := []byte(s.Args[1])
+	if s.Args[1] == "-" {
+		var err error
+		if value, err = io.ReadAll(io.LimitReader(sh.In, int64(limit)+1)); err != nil {
+			s.Refuse("read the value from stdin: %w", err)
+		}
+	}
+	if len(value) > limit {
+		s.Refuse("the value is larger than %d bytes", limit)
+	}
+	return value
+}
+
+func kvPut(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	key, value := readKey(s), readValue(s, sh, protocol.MaxValueBytes)
+	revision, only := readExpectedRevision(s)
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		var r client.Result
+		var err error
+		if only {
+			r, err = c.PutIf(ctx, key, value, revision)
+		} else {
+			r, err = c.Put(ctx, key, value)
+		}
+		if err != nil {
+			return err
+		}
+		return sh.DoneAs(c.Mode, fmt.Sprintf("%s: revision %d in group %d", printable(key), r.Revision, r.Group), struct {
+			Key         string          `json:"key"`
+			KeyEncoding string          `json:"key_encoding,omitempty"`
+			Revision    client.Revision `json:"revision"`
+			Group       uint64          `json:"group"`
+			Epoch       uint64          `json:"epoch"`
+		}{protocol.AsText(key), protocol.EncodingOf(key), r.Revision, uint64(r.Group), r.Epoch})
+	})
+}
+
+func kvGet(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	key, stale := readKey(s), s.OneOf("consistency", "linearizable", "stale") == "stale"
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		read := c.Get
+		if stale {
+			read = c.GetStale
+		}
+		item, err := read(ctx, key)
+		if err != nil {
+			return err
+		}
+		if c.Mode == "raw" {
+			_, err = sh.Binary().Write(item.Value)
+			return err
+		}
+		return sh.Show(c.Mode, printable(item.Value), itemJSON(item))
+	})
+}
+
+func kvDel(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	key := readKey(s)
+	revision, only := readExpectedRevision(s)
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		var r client.Result
+		var err error
+		if only {
+			r, err = c.DeleteIf(ctx, key, revision)
+		} else {
+			r, err = c.Delete(ctx, key)
+		}
+		if err != nil {
+			return err
+		}
+		return sh.DoneAs(c.Mode, fmt.Sprintf("%s: deleted at revision %d", printable(key), r.Revision), struct {
+			Key         string          `json:"key"`
+			KeyEncoding string          `json:"key_encoding,omitempty"`
+			Deleted     bool            `json:"deleted"`
+			Revision    client.Revision `json:"revision"`
+		}{protocol.AsText(key), protocol.EncodingOf(key), true, r.Revision})
+	})
+}
+
+func kvScan(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	o := client.ScanOptions{Limit: int(s.Number("limit", 0, math.MaxInt32))}
+	if s.OneOf("consistency", "linearizable", "stale") == "stale" {
+		o.Consistency = protocol.Stale
+	}
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		o.PageTimeout = c.Timeout
+		t := shell.NewTable("key", "value", "revision", "group")
+		for item, err := range c.Scan(c.BaseCtx, []byte(s.Args[0]), o) {
+			if err != nil {
+				return err
+			}
+			if c.Mode != "json" {
+				t.Row(printable(item.Key), printable(item.Value), item.Revision, item.Group)
+			} else if err := shell.PrintJSON(sh.Out, itemJSON(item)); err != nil {
+				return err
+			}
+		}
+		if c.Mode == "json" {
+			return nil
+		}
+		return t.Print(sh.Out)
+	})
+}
+
+// itemJSON is an item as scripts see it: key and value are base64 when they are not UTF-8, each by itself.
+func itemJSON(i client.Item) any {
+	return struct {
+		Key         string          `json:"key"`
+		KeyEncoding string          `json:"key_encoding,omitempty"`
+		Value       string          `json:"value"`
+		Encoding    string          `json:"encoding,omitempty"`
+		Revision    client.Revision `json:"revision"`
+		Group       uint64          `json:"group"`
+	}{protocol.AsText(i.Key), protocol.EncodingOf(i.Key), protocol.AsText(i.Value), protocol.EncodingOf(i.Value), i.Revision, uint64(i.Group)}
+}
+
+// printable is b for a terminal: control characters and broken text are quoted, letters of any script are not.
+func printable(b []byte) string {
+	q := fmt.Sprintf("%q", b)
+	if utf8.Valid(b) && q == `"`+string(b)+`"` {
+		return string(b)
+	}
+	return q
+}

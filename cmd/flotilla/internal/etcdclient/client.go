@@ -1,0 +1,183 @@
+package etcdclient
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/util/syncutil"
+	"flotilla/quictransport/pki"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+)
+
+const (
+	// firstTimeout is how long a node has to answer before the next is tried. Each round in which all fail adds as much again, up
+	// to maxTimeout, so that a slow network still gets through.
+	firstTimeout = time.Second
+	maxTimeout   = 5 * time.Second
+	// RetryBackoff keeps the client from spinning while all nodes refuse connections.
+	RetryBackoff = 200 * time.Millisecond
+)
+
+// Client calls one keyspace over etcd's gRPC API, at one node at a time. It is for one goroutine.
+//
+// A write whose answer is lost may have been applied, so it must not be sent again. To make that rare, every call begins with a
+// linearizable read at the same node. That read is safe to repeat, and succeeds only at a node that is up and reaches the
+// keyspace's leader. So a node or a leader that was lost before the command began costs time, but leaves no outcome unknown.
+type Client struct {
+	Name    string
+	Mode    string
+	timeout time.Duration
+
+	Credentials *pki.Credentials // nil if all nodes are plain
+	etcdCAs     *x509.CertPool   // nil without --etcd-ca
+
+	Nodes []*Endpoint
+	// cursor is the index of the node in use, and failures counts the nodes that have failed since one last answered.
+	cursor, failures int
+	// clusterID is what etcd's API calls the identity of the keyspace. It is 0 until a node has answered.
+	clusterID uint64
+}
+
+// Method is a method of a generated client, such as pb.KVClient.Put.
+type Method[Client, Request, Response any] func(Client, context.Context, Request, ...grpc.CallOption) (Response, error)
+
+// Read calls a method that changes nothing, at node after node until one answers or the timeout ends.
+func Read[C, Q, R any](
+	ctx context.Context, k *Client, stub func(grpc.ClientConnInterface) C, method Method[C, Q, R], request Q,
+) (response R, err error) {
+	ctx, cancel := context.WithTimeout(ctx, k.timeout)
+	defer cancel()
+	err = k.atAnyNode(ctx, func(n *Endpoint) (err error) {
+		response, err = method(stub(n.Conn), requireLeader(ctx), request)
+		return err
+	})
+	return response, err
+}
+
+// Write is Read for a method that changes the keyspace. It goes on to another node only if the write was not applied.
+func Write[C, Q, R any](
+	ctx context.Context, k *Client, stub func(grpc.ClientConnInterface) C, method Method[C, Q, R], request Q,
+) (R, error) {
+	once := func(client C, ctx context.Context, request Q, _ ...grpc.CallOption) (R, error) {
+		response, err := method(client, ctx, request)
+		if err != nil && mayBeApplied(err) {
+			err = unknownOutcome(err)
+		}
+		return response, err
+	}
+	return Read(ctx, k, stub, once, request)
+}
+
+// Stream runs a watch or a keep-alive at one node after another, until it fails for good or ctx ends, which is no error. run calls
+// begun once it works. The timeout holds only until the first such call.
+func (k *Client) Stream(ctx context.Context, sh *shell.Shell, run func(ctx context.Context, n *Endpoint, begun func()) error) error {
+	trying, cancel := context.WithCancel(ctx)
+	defer cancel()
+	timeout := time.AfterFunc(k.timeout, cancel)
+	defer timeout.Stop()
+	err := k.atAnyNode(trying, func(n *Endpoint) error {
+		worked := false
+		err := run(requireLeader(trying), n, func() {
+			worked, k.failures = true, 0
+			timeout.Stop()
+		})
+		if errors.Is(err, io.EOF) {
+			err = status.Error(codes.Unavailable, "the node ended the stream")
+		}
+		if worked && trying.Err() == nil && IsTransient(err) {
+			fmt.Fprintf(sh.Err, "lost %s: looking for a node that answers\n", n.Addr)
+		}
+		return err
+	})
+	if ctx.Err() != nil {
+		return nil
+	}
+	return err
+}
+
+// atAnyNode runs call at the first node that passes the probe, and again at the next ones for as long as it fails in a way that
+// another node may not.
+func (k *Client) atAnyNode(ctx context.Context, call func(*Endpoint) error) error {
+	reasons := make([]error, len(k.Nodes)) // why each node has failed last
+	for ctx.Err() == nil {
+		n := k.Nodes[k.cursor]
+		err := k.probe(ctx, n)
+		if err == nil {
+			err = call(n)
+		}
+		if err == nil {
+			k.failures = 0
+			return nil
+		}
+		if !IsTransient(err) {
+			return classifyError(err)
+		}
+		if distrust := n.certErr.Load(); distrust != nil {
+			reasons[k.cursor] = certificateError{*distrust}
+		} else if ctx.Err() == nil || reasons[k.cursor] == nil { // a try that the timeout cut short says less than the one before
+			reasons[k.cursor] = err
+		}
+		k.disconnect()
+		k.cursor = (k.cursor + 1) % len(k.Nodes)
+		if k.failures++; k.failures%len(k.Nodes) == 0 {
+			if allCertificatesRejected(reasons) {
+				break
+			}
+			_ = syncutil.Sleep(ctx, RetryBackoff) // the loop looks at ctx
+		}
+	}
+	return k.unavailableError(reasons)
+}
+
+// probe connects to n if need be, and makes a linearizable read there.
+func (k *Client) probe(ctx context.Context, n *Endpoint) error {
+	if n.Conn == nil {
+		if err := k.dial(n); err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithTimeout(requireLeader(ctx), k.AttemptTimeout())
+	defer cancel()
+	r, err := pb.NewKVClient(n.Conn).Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true})
+	if err != nil {
+		return err
+	}
+	// Revisions and lease ids of one keyspace mean nothing in another that has taken its name, as after a restart of dev.
+	id := r.GetHeader().GetClusterId()
+	if k.clusterID != 0 && id != k.clusterID {
+		err := fmt.Errorf("keyspace %s at %s is not the one with which this command began", k.Name, n.Addr)
+		return exit.Named(exit.Precondition, "other_keyspace", err, "it was made anew, or the endpoints belong to several clusters")
+	}
+	k.clusterID = id
+	return nil
+}
+
+// AttemptTimeout is how long a node has for a small request before the next is tried.
+func (k *Client) AttemptTimeout() time.Duration {
+	return min(firstTimeout*time.Duration(1+k.failures/len(k.Nodes)), maxTimeout)
+}
+
+// disconnect closes the connection to the node in use.
+func (k *Client) disconnect() {
+	if n := k.Nodes[k.cursor]; n.Conn != nil {
+		_ = n.Conn.Close() // a socket that does not close changes no outcome
+		n.Conn = nil
+	}
+}
+
+// requireLeader asks a node that has lost the keyspace's leader to say so, instead of waiting.
+func requireLeader(ctx context.Context) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+}

@@ -1,0 +1,2 @@
+// Package etcdclient is the program's client of etcd's gRPC API.
+package etcdclient

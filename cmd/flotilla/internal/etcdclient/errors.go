@@ -1,0 +1,111 @@
+package etcdclient
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"flotilla/cmd/flotilla/internal/exit"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// IsTransient reports whether a call that has failed with err may succeed at another node, or a little later.
+func IsTransient(err error) bool {
+	if exit.HasCause[*exit.Error](err) {
+		return false
+	}
+	code := status.Code(err)
+	return code == codes.Unavailable || code == codes.DeadlineExceeded || code == codes.Canceled ||
+		errors.Is(err, rpctypes.ErrGRPCRequestTooManyRequests)
+}
+
+// mayBeApplied reports whether a write that has failed with err may have taken effect, or may yet. Only a refusal by the node
+// proves that it has not (docs/reference/keyspaces.md#serving).
+func mayBeApplied(err error) bool {
+	switch status.Code(err) {
+	case codes.InvalidArgument, codes.NotFound, codes.OutOfRange, codes.FailedPrecondition, codes.ResourceExhausted,
+		codes.PermissionDenied, codes.Unauthenticated, codes.Unimplemented:
+		return false
+	}
+	return !errors.Is(err, rpctypes.ErrGRPCNoLeader)
+}
+
+func unknownOutcome(err error) error {
+	return exit.Named(
+		exit.Unknown, "outcome_unknown", fmt.Errorf("the write may have happened: %s", ErrorMessage(err)),
+		"read the key to see whether it did, before you write again",
+	)
+}
+
+// ErrorMessage is the text of a gRPC error without its frame.
+func ErrorMessage(err error) string {
+	return strings.TrimPrefix(status.Convert(err).Message(), "flotilla: ")
+}
+
+// classifyError gives a node's refusal its exit code and next step. Other errors pass unchanged.
+func classifyError(err error) error {
+	if _, fromNode := status.FromError(err); !fromNode {
+		return err
+	}
+	fault := func(code int, name, hint string) error {
+		return exit.Named(code, name, errors.New(ErrorMessage(err)), hint)
+	}
+	switch code := status.Code(err); {
+	case errors.Is(err, rpctypes.ErrGRPCLeaseNotFound):
+		return fault(exit.Precondition, "no_lease", "it has ended, or belongs to another keyspace; for a new one: flotilla etcd lease grant TTL")
+	case errors.Is(err, rpctypes.ErrGRPCCompacted):
+		return fault(exit.Precondition, "compacted", "choose a later --rev")
+	case errors.Is(err, rpctypes.ErrGRPCFutureRev):
+		return fault(exit.Precondition, "future_revision", "choose an earlier --rev")
+	case errors.Is(err, rpctypes.ErrGRPCNoSpace):
+		return fault(exit.Unhealthy, "no_space", "raise the quota with flotilla keyspace quota, or look at: flotilla status")
+	case errors.Is(err, rpctypes.ErrGRPCUserEmpty):
+		return fault(exit.Auth, "forbidden", "this keyspace wants a certificate or a password; for passwords use etcdctl --user")
+	case code == codes.PermissionDenied, code == codes.Unauthenticated:
+		return fault(exit.Auth, "forbidden", "check the certificate: flotilla cert inspect FILE")
+	case code == codes.NotFound:
+		return fault(exit.Precondition, "no_keyspace", "")
+	case code == codes.InvalidArgument, code == codes.OutOfRange:
+		return fault(exit.Usage, "bad_request", "")
+	case code == codes.ResourceExhausted:
+		return fault(exit.Unavailable, "overloaded", "")
+	case code == codes.DataLoss:
+		return fault(exit.Corrupt, "", "look at: flotilla status")
+	}
+	return fault(exit.Internal, "", "is this the etcd port of a node (--etcd-listen)?")
+}
+
+// certificateError is why this client has refused the certificate of a node.
+type certificateError struct{ error }
+
+func allCertificatesRejected(reasons []error) bool {
+	return !slices.ContainsFunc(reasons, func(err error) bool { return !exit.HasCause[certificateError](err) })
+}
+
+// unavailableError is the error of a call that had no effect. reasons has the last failure of each node that was tried.
+func (k *Client) unavailableError(reasons []error) error {
+	lines := []error{fmt.Errorf("no node could serve keyspace %s; the request has had no effect", k.Name)}
+	for i, err := range reasons {
+		if err != nil {
+			lines = append(lines, fmt.Errorf("%s: %s", k.Nodes[i].Addr, ErrorMessage(err)))
+		}
+	}
+	if slices.ContainsFunc(reasons, exit.HasCause[certificateError]) {
+		return exit.Named(exit.Auth, "tls", errors.Join(lines...), "check --tls-dir; for nodes that run with --etcd-cert, give --etcd-ca")
+	}
+	return exit.Named(
+		exit.Unavailable, "timeout", errors.Join(lines...),
+		"is a majority up, and are these the ports of --etcd-listen? one without TLS needs --etcd-endpoints http://h:p; more time: --timeout",
+	)
+}
+
+func (k *Client) NoSuchKey(key []byte) error {
+	return exit.Named(
+		exit.Precondition, "not_found", fmt.Errorf("keyspace %s has no key %q", k.Name, key),
+		"see what there is: flotilla etcd get '' --prefix --keyspace "+k.Name,
+	)
+}

@@ -1,0 +1,19 @@
+package etcdclient
+
+import "bytes"
+
+// KeyRange is one key or, if end is set, the keys from key up to but without end.
+type KeyRange struct{ Key, End []byte }
+
+// PrefixRange returns the keys that begin with prefix. For etcd, a zero byte is both the first key and the end of all keys.
+func PrefixRange(prefix []byte) KeyRange {
+	if len(prefix) == 0 {
+		return KeyRange{[]byte{0}, []byte{0}}
+	}
+	for i := len(prefix) - 1; i >= 0; i-- {
+		if prefix[i] < 0xff {
+			return KeyRange{prefix, append(bytes.Clone(prefix[:i]), prefix[i]+1)}
+		}
+	}
+	return KeyRange{prefix, []byte{0}}
+}

@@ -1,0 +1,212 @@
+package exit
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"syscall"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/catalog/restore"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/logstore"
+	"flotilla/raft/wire"
+	"flotilla/snapshotstream"
+)
+
+// The exit codes that scripts depend on (docs/reference/interfaces.md). Up to 8 they are the classes of the protocol.
+const (
+	OK           = 0
+	Internal     = int(protocol.ClassInternal)
+	Usage        = int(protocol.ClassUsage)
+	Unavailable  = int(protocol.ClassUnavailable) // or timed out; nothing was written
+	Precondition = int(protocol.ClassPrecondition)
+	Unhealthy    = int(protocol.ClassUnhealthy)
+	Auth         = int(protocol.ClassAuth)
+	Unknown      = int(protocol.ClassOutcomeUnknown)
+	Refused      = int(protocol.ClassFenced)
+	Corrupt      = 9
+	Removed      = 10
+	Interrupted  = 130
+)
+
+// ClassName returns the JSON name of an exit code's class.
+func ClassName(code int) string {
+	own := map[int]string{Corrupt: "corrupt", Removed: "removed", Interrupted: "interrupted"}
+	return cmp.Or(own[code], protocol.Class(code).String())
+}
+
+// Error is an error that knows the process's exit code and the operator's next step.
+type Error struct {
+	Code int
+	// Name is the stable name of the specific error. If it is empty, the class's name is used.
+	Name string
+	Err  error
+	Hint string
+}
+
+// Error returns the cause's text; the hint is printed apart.
+func (e *Error) Error() string { return e.Err.Error() }
+
+// Unwrap returns the cause.
+func (e *Error) Unwrap() error { return e.Err }
+
+// New makes an Error.
+func New(code int, err error, hint string) *Error {
+	return &Error{Code: code, Err: err, Hint: hint}
+}
+
+// Named is New for an error that has a stable name of its own.
+func Named(code int, name string, err error, hint string) *Error {
+	return &Error{Code: code, Name: name, Err: err, Hint: hint}
+}
+
+// HasCause reports whether err has a cause of type E.
+func HasCause[E error](err error) bool { return errors.As(err, new(E)) }
+
+// Classify gives any error its exit code and its next step.
+func Classify(err error) *Error {
+	var (
+		known  *Error
+		usage  *cmdline.UsageError
+		cert   *pki.Error
+		asked  *client.Error
+		remote *flotilla.Error
+	)
+	switch {
+	case errors.As(err, &known):
+		return known
+	case errors.As(err, &usage):
+		return New(Usage, usage.Err, usage.Hint)
+	case errors.As(err, &cert):
+		return classifyCertificateError(err, cert)
+	case errors.As(err, &asked):
+		return classifyClientError(err, asked)
+	case HasCause[*flotilla.ContradictionError](err):
+		return Named(Usage, "contradiction", err, "a data directory that has an identity restarts from it: leave such flags away")
+	case errors.Is(err, flotilla.ErrNotBorn):
+		return New(Usage, err, "a first start needs --node-id N with --bootstrap, or --initial-cluster 1=h:p,2=h:p,3=h:p, or --join h:p; after a lost disk, use --join; to try it out: flotilla dev")
+	case HasCause[*flotilla.ConfigError](err):
+		return New(Usage, err, "see: flotilla serve --help; to try it out: flotilla dev")
+	case HasCause[*flotilla.UnsafeError](err):
+		return Named(Refused, "unsafe", err, "")
+	case errors.Is(err, flotilla.ErrUnfinished):
+		return Named(Refused, "unfinished", err, "run the same 'flotilla snapshot restore' again, then start the node")
+	case errors.Is(err, catalog.ErrInUse), errors.Is(err, logstore.ErrInUse):
+		return Named(Unavailable, "in_use", err, "stop the process that holds it, or choose another --data")
+	case errors.Is(err, catalog.ErrNewerFormat):
+		return Named(Refused, "newer_format", err, "start it with the flotilla version that wrote it, or a newer one")
+	case HasCause[*logstore.FormatError](err):
+		return Named(Refused, "format", err, "start it with the flotilla version that wrote it, or a newer one")
+	case errors.Is(err, flotilla.ErrRemoved):
+		return New(Removed, err, "a removed node does not come back: give the machine a new node id and an empty directory")
+	case (errors.Is(err, wire.ErrFenced) || errors.Is(err, catalog.ErrFenced)) && !fileutil.IsDiskFull(err):
+		return Named(Unhealthy, "fenced_log", err, "the disk failed a commit: check it, then start the node again")
+	case HasCause[*logstore.CorruptionError](err) && errors.Is(err, context.DeadlineExceeded):
+		return New(Corrupt, err, "start the other nodes, then this one again; if they make no majority without it, see: flotilla explain lost quorum")
+	case HasCause[*logstore.CorruptionError](err), HasCause[*catalog.CorruptionError](err):
+		return New(Corrupt, err, "look closer with: flotilla offline verify --data DIR")
+	case errors.As(err, &remote):
+		p := protocol.ProblemOf(remote)
+		return Named(p.Class.ExitCode(), p.Code, err, p.Hint)
+	case errors.Is(err, context.Canceled):
+		return New(Interrupted, err, "")
+	case errors.Is(err, context.DeadlineExceeded):
+		return Named(Unavailable, "timeout", err, "raise --timeout, or look at: flotilla status")
+	case errors.Is(err, wire.ErrNoSpace), fileutil.IsDiskFull(err):
+		return Named(Unhealthy, "no_space", err, "make room on that disk or raise the quota, then start it again")
+	case errors.Is(err, syscall.EADDRINUSE):
+		return Named(Unavailable, "port_busy", err, "another process listens there: stop it, or choose another port")
+	case HasCause[*net.OpError](err):
+		return Named(Unavailable, "network", err, "check the address")
+	case HasCause[*fs.PathError](err):
+		return Named(Unavailable, "file", err, "check the path, its owner and its permissions")
+	}
+	return New(Internal, err, "this looks like a fault of flotilla: please report it with the command line")
+}
+
+// classifyClientError converts a client error, with hints for the command line.
+func classifyClientError(err error, e *client.Error) *Error {
+	hint := e.Hint
+	cause, _ := errors.AsType[*wire.Error](e.Err)
+	switch {
+	case errors.Is(e, client.ErrBadFile):
+		return Named(Corrupt, e.Code, err, hint)
+	case errors.Is(e, client.ErrNotFound) && hint == "":
+		hint = "see what there is: flotilla kv scan PREFIX ('' for all keys)"
+	case cause != nil && cause.Code == wire.CodeNoLeader && cause.Group == wire.MetadataGroup:
+		hint += "; if most voters of group 0 are gone for good, use flotilla cluster recover"
+	case e.Code == "timeout" && e.Class == protocol.ClassUnavailable:
+		hint = "are --endpoints UDP addresses (--listen, not --http) of running nodes? more time: --timeout"
+	}
+	return Named(e.ExitCode(), e.Code, err, hint)
+}
+
+// certificateFlags replaces some hints of package pki by ones that name flags.
+var certificateFlags = map[pki.Fault]string{
+	pki.FaultMissing:      "create it with `flotilla cert` and copy it here, or point --tls-dir at the right directory",
+	pki.FaultWrongCluster: "check --cluster, or issue a certificate for this cluster",
+	pki.FaultWrongNode:    "check --node-id, or issue a certificate with `flotilla cert node --node-id`",
+}
+
+// classifyCertificateError converts a certificate error and moves its advice into the hint. If the directory came from the environment
+// or a file, the text says so: the setting may have been meant for another command.
+func classifyCertificateError(err error, e *pki.Error) *Error {
+	bare := *e
+	bare.Path = "" // without it, the text leaves the next step out
+	text, run := error(&bare), (*cmdline.RunError)(nil)
+	if e.Path != "" {
+		text = fmt.Errorf("%s: %w", e.Path, &bare)
+	}
+	theirs := e.Path == "" && (e.Fault == pki.FaultExpired || e.Fault == pki.FaultNotYetValid)
+	if !theirs && errors.As(err, &run) && run.Settings.Elsewhere("tls-dir") {
+		text = fmt.Errorf("%w; %s says this directory", text, run.Settings.Find("tls-dir").Where)
+	}
+	return Named(Auth, "certificate", text, cmp.Or(certificateFlags[e.Fault], e.Next()))
+}
+
+// OrInterrupted returns err, as an interruption if a signal has ended ctx.
+func OrInterrupted(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() != nil {
+		if err == ctx.Err() {
+			return New(Interrupted, errors.New("interrupted"), "")
+		}
+		return New(Interrupted, fmt.Errorf("interrupted: %w", err), InterruptedHint(err))
+	}
+	return err
+}
+
+func InterruptedHint(err error) string {
+	if e := Classify(err); e.Code == Unknown {
+		return "a write was under way: " + e.Hint
+	}
+	return ""
+}
+
+func ClassifyFileError(err error) error {
+	switch {
+	case HasCause[*client.Error](err):
+		return err // an error of the cluster, not of the file
+	case HasCause[*flotilla.ConfigError](err):
+		return New(Usage, err, "see: flotilla snapshot restore --help")
+	case HasCause[*flotilla.NotEmptyError](err):
+		return Named(Refused, "not_empty", err, "what is there is left alone: choose another --data, or move it away")
+	case errors.Is(err, restore.ErrInUse):
+		return Named(Unavailable, "in_use", err, "wait for it, or choose another --data")
+	case errors.Is(err, snapshotstream.ErrCorrupt):
+		return New(Corrupt, err, "nothing was made of it: use another copy of the file, or save again")
+	case HasCause[*snapshotstream.VersionError](err):
+		return Named(Refused, "format", err, "use the flotilla version that wrote it, or a newer one")
+	case errors.Is(err, fs.ErrExist):
+		return Named(Precondition, "exists", err, "choose another name; if it is a file, --force replaces it")
+	}
+	return err
+}

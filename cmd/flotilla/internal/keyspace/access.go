@@ -1,0 +1,317 @@
+package keyspace
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"regexp"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
+	"flotilla/quictransport/pki"
+
+	"github.com/urfave/cli/v2"
+)
+
+// accessCommands are the subcommands of keyspace that say who may come in.
+func accessCommands(sh *shell.Shell) []*cli.Command {
+	setOpen := func(open bool) cli.ActionFunc {
+		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error { return keyspaceSetOpen(ctx, sh, s, open) })
+	}
+	return []*cli.Command{
+		{
+			Name: "trust", ArgsUsage: "NAME FILE...", Usage: "accept client certificates of the CAs in a FILE; - is standard input",
+			Flags: append(connect.Flags(),
+				cmdline.Toggle("move-clients", "also take over those of their clients that name no keyspace, wherever they land now"),
+				cmdline.Toggle("dry-run", "only show what would change for the clients of other keyspaces"),
+				shell.YesFlag()),
+			Action: sh.Action(keyspaceTrust),
+		},
+		{
+			Name: "distrust", ArgsUsage: "NAME WHICH...", Usage: "take trust back and cut its connections; WHICH is a file, a fingerprint or all",
+			Flags: connect.Flags(), Action: sh.Action(keyspaceDistrust),
+		},
+		{
+			Name: "open", ArgsUsage: "NAME...", Usage: "let anyone without a certificate in while the keyspace has Auth off",
+			Flags: connect.Flags(shell.YesFlag()), Action: setOpen(true),
+		},
+		{Name: "close", ArgsUsage: "NAME...", Usage: "undo open, and cut the clients that have not logged in", Flags: connect.Flags(shell.YesFlag()), Action: setOpen(false)},
+		{
+			Name: "access", ArgsUsage: "NAME", Usage: "show whether a keyspace is open, and which CAs it trusts",
+			Flags: connect.Flags(), Action: sh.Action(keyspaceAccess),
+		},
+		{
+			Name: "forget", ArgsUsage: "NAME", Usage: "stop refusing the clients that dial the host name of a deleted keyspace",
+			Flags:  append(connect.Flags(), cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on")),
+			Action: sh.Action(keyspaceForget),
+		},
+	}
+}
+
+// authorityResult is the JSON form of an authority.
+type authorityResult struct {
+	Fingerprint string    `json:"fingerprint"`
+	Subject     string    `json:"subject"`
+	Expires     time.Time `json:"expires"`
+}
+
+func fingerprintOf(c *x509.Certificate) string {
+	sum := sha256.Sum256(c.Raw)
+	return hex.EncodeToString(sum[:])
+}
+
+func authorityResults(certs []*x509.Certificate) ([]authorityResult, *shell.Table) {
+	results, t := []authorityResult{}, shell.NewTable("fingerprint", "expires", "subject")
+	for _, c := range certs {
+		r := authorityResult{fingerprintOf(c), c.Subject.String(), c.NotAfter.UTC()}
+		results = append(results, r)
+		t.Row(r.Fingerprint[:16], r.Expires.Format(time.DateOnly), r.Subject)
+	}
+	return results, t
+}
+
+// readAuthorities returns the authorities in a file, and warns of the certificates that it leaves out.
+func readAuthorities(sh *shell.Shell, path string) ([]*x509.Certificate, error) {
+	in := sh.In
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return nil, err
+		}
+		defer f.Close()
+		in = f
+	}
+	file, err := io.ReadAll(io.LimitReader(in, shell.MaxCAFileBytes))
+	if err != nil {
+		return nil, err
+	}
+	authorities, skipped, err := pki.ParseAuthorities(file)
+	if err != nil {
+		return nil, cmdline.Usagef("give the certificate of the authority that signed the clients', in PEM or DER")("%s: %v", path, err)
+	}
+	for _, why := range skipped {
+		fmt.Fprintln(sh.Err, "flotilla: left out:", escape.Line(why.Error()))
+	}
+	return authorities, nil
+}
+
+func keyspaceTrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name := shell.ReadKeyspaceNames(s, 1)[0]
+	var all []*x509.Certificate
+	for _, path := range s.Args[1:] {
+		authorities, err := readAuthorities(sh, path)
+		if err != nil {
+			return err
+		}
+		all = append(all, slices.DeleteFunc(authorities, func(c *x509.Certificate) bool { return slices.ContainsFunc(all, c.Equal) })...)
+	}
+	move, dryRun, yes := s.On("move-clients"), s.On("dry-run"), s.On("yes")
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		warnings := []string{}
+		for _, ca := range all {
+			plan, err := ops.PlanTrust.Call(ctx, c, ops.Trusting{Keyspace: name, Authority: ca.Raw, Move: move})
+			if errors.Is(err, client.ErrUsage) && !move && !dryRun { // the nodes are older than 0.4
+				break
+			} else if err != nil {
+				return err
+			}
+			warnings = append(warnings, plan.Warnings...)
+		}
+		if dryRun {
+			sh.Warn(warnings)
+			return sh.Show(c.Mode, "nothing was changed", map[string]any{"name": name, "warnings": warnings})
+		}
+		l := shell.Loss{Question: "Have keyspace " + name + " trust them?", Rights: warnings, Yes: yes}
+		if err := c.ConfirmAndRun(sh, l, func(ctx context.Context) error { return trust(ctx, c, name, all, move) }); err != nil {
+			return err
+		}
+		return doneWithAuthorities(sh, c.Mode, name, "trusted", all)
+	})
+}
+
+func trust(ctx context.Context, c connect.Connection, name string, authorities []*x509.Certificate, move bool) error {
+	if err := c.TrustAuthorities(ctx, name, authorities...); err != nil || !move {
+		return err
+	}
+	for _, ca := range authorities {
+		if _, err := ops.MoveClients.Call(ctx, c, ops.Trusting{Keyspace: name, Authority: ca.Raw}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func keyspaceForget(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name := shell.ReadKeyspaceNames(s, 1)[0]
+	l := shell.Loss{
+		Question: "Forget the name " + name + "?", Strict: true, Yes: s.On("yes"),
+		Rights: []string{"clients that still dial the host name of " + name + " may then read and write another keyspace"},
+	}
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		return c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+			if _, err := ops.ForgetName.Call(ctx, c, ops.EntryRequest{Keyspace: name}); err != nil {
+				return err
+			}
+			return sh.DoneAs(c.Mode, "the name "+name+" is forgotten", map[string]any{"name": name, "forgotten": true})
+		})
+	})
+}
+
+func doneWithAuthorities(sh *shell.Shell, mode, name, state string, certs []*x509.Certificate) error {
+	results, t := authorityResults(certs)
+	said := fmt.Sprintf("%s by keyspace %s: %d", state, name, len(certs))
+	return sh.Done(said, func() error { return sh.Show(mode, said+"\n"+t.String(), map[string]any{"name": name, state: results}) })
+}
+
+// fingerprintLike matches a fingerprint or its beginning, once it is in lower case and without the colons that openssl prints.
+var fingerprintLike = regexp.MustCompile(`^[0-9a-f]{8,64}$`)
+
+// namedAuthorities returns those among trusted that an argument of distrust names. To name none is an error, because a mistake must not
+// look as if access had been taken away.
+func namedAuthorities(sh *shell.Shell, which string, trusted []*x509.Certificate) ([]*x509.Certificate, error) {
+	prefix := strings.ToLower(strings.ReplaceAll(which, ":", ""))
+	named := func(c *x509.Certificate) bool { return strings.HasPrefix(fingerprintOf(c), prefix) }
+	if which == "all" {
+		return trusted, nil
+	}
+	if _, err := os.Stat(which); !fingerprintLike.MatchString(prefix) || !errors.Is(err, os.ErrNotExist) {
+		inFile, err := readAuthorities(sh, which)
+		if err != nil {
+			return nil, err
+		}
+		named = func(c *x509.Certificate) bool { // a renewed certificate with the same key accepts the same clients
+			return slices.ContainsFunc(inFile, func(f *x509.Certificate) bool {
+				return slices.Equal(f.RawSubjectPublicKeyInfo, c.RawSubjectPublicKeyInfo)
+			})
+		}
+	}
+	found := slices.DeleteFunc(slices.Clone(trusted), func(c *x509.Certificate) bool { return !named(c) })
+	if len(found) == 0 {
+		return nil, exit.New(exit.Precondition, fmt.Errorf("the keyspace trusts no authority like %s", which), "see which it trusts: flotilla keyspace access NAME")
+	}
+	return found, nil
+}
+
+func keyspaceDistrust(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name := shell.ReadKeyspaceNames(s, 1)[0]
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		access, err := c.KeyspaceAccess(ctx, name)
+		if err != nil {
+			return err
+		}
+		var gone []*x509.Certificate
+		var fingerprints [][sha256.Size]byte
+		for _, which := range s.Args[1:] {
+			named, err := namedAuthorities(sh, which, access.Authorities)
+			if err != nil {
+				return err
+			}
+			for _, a := range named {
+				if !slices.Contains(gone, a) {
+					gone, fingerprints = append(gone, a), append(fingerprints, sha256.Sum256(a.Raw))
+				}
+			}
+		}
+		if slices.Contains(s.Args[1:], "all") {
+			fingerprints = nil // also those that the node which was asked has not heard of
+		}
+		if err := c.DistrustAuthorities(ctx, name, fingerprints...); err != nil {
+			return err
+		}
+		defer c.WarnUnconfirmed(sh)
+		return doneWithAuthorities(sh, c.Mode, name, "distrusted", gone)
+	})
+}
+
+func keyspaceSetOpen(ctx context.Context, sh *shell.Shell, s *cmdline.Settings, open bool) error {
+	names, yes := shell.ReadKeyspaceNames(s, len(s.Args)), s.On("yes")
+	verb, describe := "Close ", effectOfClose
+	if open {
+		verb, describe = "Open ", effectOfOpen
+	}
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		if err := sh.ConfirmRights(c.BaseCtx, verb+shell.FormatList(names)+"?", c.Effects(describe, names...), yes); err != nil {
+			return err
+		}
+		return eachKeyspace(c, sh, names, openOrClosed(open), func(ctx context.Context, r *result) error {
+			r.Open = &open
+			return c.SetKeyspaceOpen(ctx, r.Name, open)
+		})
+	})
+}
+
+func openOrClosed(open bool) string {
+	if open {
+		return "open"
+	}
+	return "closed"
+}
+
+func keyspaceAccess(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name := shell.ReadKeyspaceNames(s, 1)[0]
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		access, err := c.KeyspaceAccess(ctx, name)
+		if err != nil {
+			return err
+		}
+		results, t := authorityResults(access.Authorities)
+		said := fmt.Sprintf("keyspace %s is %s; trusted authorities: %d", name, openOrClosed(access.Open), len(results))
+		result := map[string]any{"name": name, "open": access.Open, "trusted": results}
+		if access.Suspended {
+			said, result["suspended"] = said+"; it is suspended", true
+		}
+		if t.HasRows() {
+			said += "\n" + t.String()
+		}
+		return sh.Show(c.Mode, said, result)
+	})
+}
+
+// suspendCommands are the subcommands of keyspace that shut its clients out and let them in again.
+func suspendCommands(sh *shell.Shell) []*cli.Command {
+	set := func(suspended bool, state string) cli.ActionFunc {
+		return cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
+			names := shell.ReadKeyspaceNames(s, len(s.Args))
+			return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+				return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
+					r.Suspended = &suspended
+					return c.SetKeyspaceSuspended(ctx, r.Name, suspended)
+				})
+			})
+		})
+	}
+	return []*cli.Command{
+		{Name: "suspend", ArgsUsage: "NAME...", Usage: "refuse all clients of keyspaces; data and leases stay", Flags: connect.Flags(), Action: set(true, "suspended")},
+		{Name: "resume", ArgsUsage: "NAME...", Usage: "undo suspend; leases get their full time", Flags: connect.Flags(), Action: set(false, "resumed")},
+	}
+}
+
+func effectOfOpen(name string, now ops.Entry) string {
+	switch {
+	case !now.Exists || now.Open:
+		return ""
+	case now.AuthOn:
+		return fmt.Sprintf("keyspace %s has Auth on: once 'auth disable' or a restore switches it off, callers without a certificate may do everything", name)
+	}
+	return fmt.Sprintf("while keyspace %s has Auth off, callers without a certificate may read and change all keys, and lock others out by switching Auth on", name)
+}
+
+func effectOfClose(name string, now ops.Entry) string {
+	if !now.Open || now.AuthOn {
+		return ""
+	}
+	return fmt.Sprintf("while keyspace %s has Auth off, this also locks out the clients that have only a password", name)
+}

@@ -1,0 +1,111 @@
+package keyspace
+
+import (
+	"fmt"
+	"strings"
+	"time"
+
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/tenant/diagnose"
+)
+
+// manyConnects marks a client that keeps reconnecting, whose port is therefore only a recent one.
+const manyConnects = 10
+
+// withDetails returns t with an indented line under each row that has details. As a column, long keys would make the table too wide.
+func withDetails(t *shell.Table, details []string) string {
+	lines := strings.Split(t.String(), "\n")
+	for i, text := range details {
+		if text != "" {
+			lines[i+1] += "\n  " + escape.Line(text)
+		}
+	}
+	return strings.Join(lines, "\n")
+}
+
+func clientSection(r *diagnose.Report) string {
+	t := shell.NewTable("busiest clients, last 5m", "serial", "address", "requests/s", "gets", "lists", "writes", "failed", "sent", "agent")
+	var details []string
+	for _, c := range r.Clients {
+		t.Row(userText(c.Identity), shortSerial(c.Serial), c.Address(c.Port), fmt.Sprintf("%.1f", float64(c.Requests())/float64(max(c.Seconds, 1))),
+			c.Gets, c.Lists, c.Writes, c.Failed, progress.Size(c.SentBytes), shell.OrDash(c.Agent))
+		most := ""
+		if len(c.Reads) > 0 {
+			read := c.Reads[0]
+			most = fmt.Sprintf("reads most: %s (requests: %d, keys: %d, from port %d)", read.Range, read.Times, read.Keys, read.Port)
+		}
+		if c.Connects >= manyConnects {
+			most = strings.TrimPrefix(fmt.Sprintf("%s; %d new connections", most, c.Connects), "; ")
+		}
+		details = append(details, most)
+	}
+	if o := r.Others; o.Requests() > 0 {
+		t.Row("(all others)", "-", "-", "-", o.Gets, o.Lists, o.Writes, o.Failed, progress.Size(o.SentBytes), "-")
+	}
+	text := "No client has made a request in the last 5 minutes."
+	if t.HasRows() {
+		text = withDetails(t, details)
+	}
+	if len(r.Missing) > 0 {
+		text += "\nClients and slow requests are missing for nodes that are down or older than 0.4: " + shell.FormatList(r.Missing)
+	}
+	return text
+}
+
+func userText(i diagnose.Identity) string {
+	if i.User == "" {
+		return "(no user)"
+	}
+	return i.User
+}
+
+// shortSerial tells apart certificates that have the same name. It keeps both ends, because some CAs count up from a random number.
+func shortSerial(serial string) string {
+	if len(serial) <= 12 {
+		return shell.OrDash(serial)
+	}
+	return serial[:6] + ".." + serial[len(serial)-4:]
+}
+
+func slowSection(r *diagnose.Report) string {
+	if len(r.Slow) == 0 && r.ThresholdUS == 0 {
+		return ""
+	} else if len(r.Slow) == 0 {
+		return fmt.Sprintf("No request has taken longer than %v in the last hour.", time.Duration(r.ThresholdUS)*time.Microsecond)
+	}
+	t := shell.NewTable("slow requests, last 1h", "took", "user", "serial", "address", "node", "request")
+	var details []string
+	for _, s := range r.Slow {
+		t.Row(time.UnixMilli(s.UnixMS).Format(time.DateTime), meanTime(s.TookUS, 1), userText(s.Identity), shortSerial(s.Serial), s.Address(s.Port), s.Node,
+			strings.TrimSpace(s.Method+" "+s.Range))
+		text := s.Breakdown()
+		if s.Keys > 1 {
+			text += fmt.Sprintf("; %d keys, %s", s.Keys, progress.Size(s.SentBytes))
+		}
+		if s.Similar > 0 {
+			text += fmt.Sprintf("; %d more like it", s.Similar)
+		}
+		if s.Error != "" {
+			text += "; failed: " + s.Error
+		}
+		details = append(details, text)
+	}
+	return withDetails(t, details)
+}
+
+func expiringSection(r *diagnose.Report) string {
+	if len(r.Certificates) == 0 {
+		return ""
+	}
+	t := shell.NewTable("certificates that expire soon", "expires", "used from", "connections", "serial")
+	for _, c := range r.Certificates {
+		expires := time.UnixMilli(c.EndsUnixMS).Format(time.DateTime)
+		if c.Overdue {
+			expires += " (renew it now)"
+		}
+		t.Row(c.Name, expires, c.Host, c.Connections, c.Serial)
+	}
+	return t.String()
+}

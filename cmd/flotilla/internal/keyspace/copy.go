@@ -1,0 +1,49 @@
+package keyspace
+
+import (
+	"context"
+	"fmt"
+	"math"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
+
+	"github.com/urfave/cli/v2"
+)
+
+func keyspaceCopy(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	names, revision := shell.ReadKeyspaceNames(s, 2), int64(s.Number("revision", 1, math.MaxInt64))
+	yes := s.On("yes")
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		rights := append(c.Effects(effectOfCopy, names[0]), c.ReusedNames(sh, yes, names[1])...)
+		if err := sh.ConfirmRights(c.BaseCtx, "Copy it?", rights, yes); err != nil {
+			return err
+		}
+		p := sh.Progress()
+		p.Waits("the cluster copies it")
+		made, err := c.CopyKeyspace(c.BaseCtx, names[0], names[1], revision)
+		if p.End(); err != nil {
+			return err
+		}
+		sh.PrintNotes(made.Notes)
+		return sh.DoneAs(c.Mode, fmt.Sprintf("keyspace %s is a copy of %s at revision %d", names[1], names[0], made.Revision),
+			result{Name: names[1], Group: made.Group, Revision: made.Revision, Notes: made.Notes})
+	})
+}
+
+func effectOfCopy(name string, now ops.Entry) string {
+	if !now.AuthOn {
+		return ""
+	}
+	return fmt.Sprintf("the passwords of keyspace %s open the copy too, even after they are changed in %[1]s", name)
+}
+
+func copyCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "copy", ArgsUsage: "NAME NEW", Usage: "make a twin of a keyspace, with its history, leases, users and quota",
+		Flags:  connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, shell.YesFlag(), cmdline.Text("revision", "", "with the keys as they were at revision `N`")),
+		Action: sh.Action(keyspaceCopy),
+	}
+}

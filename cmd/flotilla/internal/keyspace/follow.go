@@ -1,0 +1,197 @@
+package keyspace
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"strings"
+	"sync"
+	"time"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/link/linkwire"
+	"flotilla/internal/link/source"
+	"flotilla/internal/util/syncutil"
+
+	"github.com/urfave/cli/v2"
+)
+
+// linkPoll is how often a command that waits for a link asks for its progress.
+const linkPoll = time.Second
+
+// linkCommands are the subcommands of keyspace for a live migration or a standby, in the order of their use.
+func linkCommands(sh *shell.Shell) []*cli.Command {
+	return []*cli.Command{
+		{
+			Name: "follow", ArgsUsage: "NAME", Usage: "make a keyspace that follows a running etcd, or change how it follows",
+			Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp,
+				cmdline.Text("from", "", "client URLs of the source's members, `URL[,URL]`; the source is etcd, or a keyspace of flotilla"),
+				cmdline.Text("credentials", "", "absolute `PATH` of a directory on every node, with ca.crt and client.crt, client.key or user, password"),
+				cmdline.Toggle("forward", "send clients' writes to the source, so that they can move before the switch; --forward=false ends that"),
+				cmdline.Text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: enough for the source)"), shell.YesFlag()),
+			Action: sh.Action(keyspaceFollow),
+		},
+		{
+			Name: "compare", ArgsUsage: "NAME", Usage: "check that a keyspace has the keys, leases and users of its source",
+			Flags:  connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("hash", "also compare the history by HashKV, which stalls the writes at one member of etcd")),
+			Action: sh.Action(keyspaceCompare),
+		},
+		switchCommand(sh),
+		finishCommand(sh),
+	}
+}
+
+// readLinkSource returns a function that applies the flags of keyspace follow to a link's settings. A flag that is not given changes nothing.
+func readLinkSource(s *cmdline.Settings) func(ops.Source) ops.Source {
+	from, credentials, forward := s.Items(s.Find("from")), s.Text("credentials"), s.On("forward")
+	if _, err := source.ParseEndpoints(from, false); err != nil && s.Given("from") { // here, so that a password in a URL is not sent
+		s.Fault(s.Find("from"), "%v", err)
+	}
+	if credentials != "" && !path.IsAbs(credentials) {
+		s.Fault(s.Find("credentials"), "%q is not an absolute path: the nodes read this directory, not this command", credentials)
+	}
+	return func(now ops.Source) ops.Source {
+		if s.Given("from") {
+			now.Endpoints = from
+		}
+		if s.Given("credentials") {
+			now.Credentials = credentials
+		}
+		if s.Given("forward") {
+			now.Forward = forward
+		}
+		return now
+	}
+}
+
+func keyspaceFollow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name, withFlags, quota, yes := shell.ReadKeyspaceNames(s, 1)[0], readLinkSource(s), shell.ReadQuota(s), s.On("yes")
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		was, err := ops.ShowLink.Call(ctx, c, ops.EntryRequest{Keyspace: name})
+		q := ops.FollowRequest{Keyspace: name, Source: withFlags(was.Source), Quota: quota}
+		switch {
+		case err != nil && !errors.Is(err, client.ErrNotFound):
+			return err
+		case err == nil && (was.State == "" || was.State == linkwire.Switched.String()):
+			return exit.New(exit.Precondition, fmt.Errorf("keyspace %s exists, and takes writes of its own", name),
+				"this command creates the keyspace: choose another name, or delete that keyspace first")
+		case len(q.Source.Endpoints) == 0:
+			return cmdline.Usagef("name the source: flotilla keyspace follow %s --from URL[,URL]", name)("there is no keyspace %s yet, and --from is missing", name)
+		}
+		var made ops.Followed
+		l := shell.Loss{Question: "Go on?", Rights: append(c.ReusedNames(sh, yes, name), effectsOfForwarding(name, was, q.Source)...), Yes: yes}
+		if was.State == linkwire.Diverged.String() {
+			l.Costs = []string{"this replaces the diverged data of keyspace " + name + " by a new copy of the source"}
+		}
+		if err := sh.ConfirmAndRun(c.BaseCtx, l, func() (err error) {
+			made, err = callLink(sh, c, ops.Follow, name, q, "the cluster copies the source")
+			return err
+		}); err != nil {
+			return err
+		}
+		sh.PrintNotes(made.Notes)
+		return sh.DoneAs(c.Mode, followedText(q, made), struct {
+			Name string `json:"name"`
+			ops.Source
+			ops.Followed
+		}{name, q.Source, made})
+	})
+}
+
+// effectsOfForwarding says who gains or loses the right to write when --forward changes.
+func effectsOfForwarding(name string, was ops.Link, next ops.Source) []string {
+	switch {
+	case was.Source.Forward == next.Forward:
+		return nil
+	case next.Forward:
+		return []string{fmt.Sprintf("whoever may write to keyspace %s will then write to its source", name)}
+	}
+	return []string{fmt.Sprintf("keyspace %s will refuse writes, lease renewals and linearizable reads: move its clients back to the source first", name)}
+}
+
+func followedText(q ops.FollowRequest, made ops.Followed) string {
+	from := strings.Join(q.Source.Endpoints, ",")
+	said := fmt.Sprintf("keyspace %s follows %s, and is at revision %d", q.Keyspace, from, made.Revision)
+	if q.Source.Forward {
+		return said + "\nwrites are forwarded; move the clients, then run: flotilla keyspace switch " + q.Keyspace + " --dry-run"
+	}
+	return said + "\nit is read-only; check it with: flotilla keyspace compare " + q.Keyspace
+}
+
+func keyspaceCompare(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name, hash := shell.ReadKeyspaceNames(s, 1)[0], s.On("hash")
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		r, err := callLink(sh, c, ops.Compare, name, ops.CompareRequest{Keyspace: name, Hash: hash}, "the cluster compares")
+		if err != nil {
+			return err
+		}
+		sh.PrintNotes(r.Notes)
+		err = sh.Show(c.Mode, comparisonText(name, r), struct {
+			Name string `json:"name"`
+			ops.Comparison
+		}{name, r})
+		if failure := r.Failure(); failure != nil {
+			return exit.Named(exit.Corrupt, "link_diverged", failure, "see: flotilla explain link_diverged")
+		}
+		return err
+	})
+}
+
+func comparisonText(name string, r ops.Comparison) string {
+	if !r.Equal {
+		return fmt.Sprintf("keyspace %s differs from its source: %s", name, escape.Line(r.Difference.Detail))
+	}
+	said := fmt.Sprintf("keyspace %s equals its source at revision %d: %s (%s), %s, %s, %s", name, r.Revision,
+		shell.Plural(r.Keys, "key"), progress.Size(r.Bytes), shell.Plural(r.Leases, "lease"), shell.Plural(r.Users, "user"), shell.Plural(r.Roles, "role"))
+	if r.Hashed {
+		said += fmt.Sprint(", and the history with hash ", r.Hash)
+	}
+	return said
+}
+
+// callLink runs a command about the link of a keyspace for as long as it takes, and shows its progress. work says what it does.
+func callLink[Request, Reply any](sh *shell.Shell, c connect.Connection, op ops.Command[Request, Reply], name string, q Request, work string) (Reply, error) {
+	var showing sync.WaitGroup
+	ctx, stop := context.WithCancel(c.BaseCtx)
+	showing.Go(func() { showLinkProgress(ctx, c, sh.Progress(), name, work) })
+	reply, err := op.Call(c.BaseCtx, c, q)
+	stop()
+	showing.Wait()
+	if e, ok := errors.AsType[*client.Error](err); ok {
+		switch e.Key = name; {
+		case e.Ambiguous():
+			e.Hint = "it may have taken effect: see 'flotilla keyspace show " + name + "', or run this command again, which is safe"
+		case e.Class == protocol.ClassPrecondition && !errors.Is(e, client.ErrNotFound):
+			e.Hint = "" // the message has the next step
+		}
+	}
+	return reply, err
+}
+
+// showLinkProgress polls until ctx ends. It ignores errors, which the command itself reports.
+func showLinkProgress(ctx context.Context, c connect.Connection, p *progress.Progress, name, work string) {
+	defer p.End()
+	began, copied := time.Now(), int64(0)
+	for syncutil.Sleep(ctx, linkPoll) == nil {
+		l, _ := ops.ShowLink.Call(ctx, c, ops.EntryRequest{Keyspace: name})
+		switch {
+		case ctx.Err() != nil:
+		case l.CopiedBytes > copied:
+			p.Moved("copied", l.CopiedBytes, 0)
+		case l.ComparedKeys > 0:
+			p.Works("compared: " + shell.Plural(l.ComparedKeys, "key"))
+		default:
+			p.Works(fmt.Sprintf("%s (%v)", work, time.Since(began).Round(time.Second)))
+		}
+		copied = l.CopiedBytes
+	}
+}

@@ -1,0 +1,104 @@
+package keyspace
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"flotilla/catalog/restore"
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/sys/fileutil"
+)
+
+func keyspaceImport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name, path, quota := shell.ReadKeyspaceNames(s, 1)[0], s.Args[1], shell.ReadQuota(s)
+	bump := int64(s.Number("bump-revision", 0, restore.MaxBumpRevision))
+	yes, prefix := s.On("yes"), readImportPrefix(s)
+	shell.ReadOutput(s, sh)
+	if err := s.Err(); err != nil {
+		return err
+	}
+	in, sent := sh.In, &shell.Meter{Progress: sh.Progress(), Verb: "sent", Next: "the cluster checks and replicates it"}
+	if path != "-" {
+		f, err := os.Open(path)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		in, sent.Total = f, shell.SizeOf(f)
+	}
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		if err := sh.ConfirmRights(c.BaseCtx, "Import it?", c.ReusedNames(sh, yes, name), yes); err != nil {
+			return err
+		}
+		var made client.Imported
+		var err error
+		if in := shell.Interruptible(c.BaseCtx, in); prefix != "" {
+			made, err = importPrefix(c, name, prefix, in, client.RestoreOptions{Quota: quota, Bump: bump}, sent)
+		} else if in := io.TeeReader(in, sent); bump > 0 {
+			made, err = c.RestoreKeyspace(c.BaseCtx, name, in, client.RestoreOptions{Quota: quota, Bump: bump})
+		} else { // a node of version 0.2 knows only this
+			made, err = c.ImportKeyspace(c.BaseCtx, name, in, quota)
+		}
+		sent.Progress.End()
+		if err != nil {
+			return err
+		}
+		defer shell.SurviveBrokenPipes()()
+		sh.PrintNotes(made.Notes)
+		return sh.DoneAs(c.Mode, fmt.Sprintf("keyspace %s is imported at revision %d", name, made.Revision), result{
+			Name: name, Group: made.Group, Quota: quota, Revision: made.Revision, File: path, Bytes: sent.Done, Notes: made.Notes,
+		})
+	})
+}
+
+func keyspaceExport(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name, path, force := shell.ReadKeyspaceNames(s, 1)[0], s.Args[1], s.On("force")
+	stale := s.On("stale")
+	if path == "-" && sh.Terminal {
+		s.Refuse("standard output is a terminal: name a FILE, or use a pipe")
+	}
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		got := &shell.Meter{Progress: sh.Progress(), Verb: "received"}
+		export := func(w io.Writer) (int64, error) {
+			defer got.Progress.End()
+			got.Progress.Waits("a node writes the file")
+			if !stale {
+				revision, err := c.ExportKeyspace(c.BaseCtx, name, io.MultiWriter(w, got))
+				if e, ok := errors.AsType[*client.Error](err); ok && e.Class == protocol.ClassUnavailable {
+					e.Hint += "; if the keyspace has lost its majority, --stale exports what is left"
+				}
+				return revision, err
+			}
+			revision, err := c.ExportRemains(c.BaseCtx, name, io.MultiWriter(w, got))
+			if got.Progress.End(); err == nil {
+				sh.PrintNotes([]string{fmt.Sprintf("the file is possibly behind: writes after revision %d may have been acknowledged", revision)})
+			}
+			return revision, err
+		}
+		if path == "-" {
+			_, err := export(sh.Binary())
+			return err
+		}
+		f, err := fileutil.CreatePending(path, force)
+		if err != nil {
+			return err
+		}
+		revision, err := export(f)
+		if err != nil {
+			return errors.Join(err, f.Abort())
+		}
+		if err := f.Commit(); err != nil {
+			return err
+		}
+		said := fmt.Sprintf("keyspace %s is saved to %s at revision %d, %s", name, path, revision, progress.Size(got.Done))
+		return sh.DoneAs(c.Mode, said, result{Name: name, Revision: revision, File: path, Bytes: got.Done, Stale: stale})
+	})
+}

@@ -1,0 +1,49 @@
+package keyspace
+
+import (
+	"errors"
+	"io"
+	"os"
+
+	"flotilla/client"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/mvcc/etcdfile"
+)
+
+// readImportPrefix refuses an empty prefix, which an unset variable of a script gives, because it would import every tenant.
+func readImportPrefix(s *cmdline.Settings) string {
+	switch x := s.Find("prefix"); {
+	case !s.Given("prefix"):
+	case s.Inherited(x):
+		s.Fault(x, "--prefix leaves keys out, so it is taken only from the command line")
+	case x.Value == "":
+		s.Fault(x, "it is empty; leave it out to import all keys")
+	default:
+		return x.Value
+	}
+	return ""
+}
+
+// importPrefix filters the snapshot of a shared etcd on this machine, so that the keys of other tenants never reach the cluster.
+// The result waits in a temporary file, because a node gives up an import that stalls.
+func importPrefix(c connect.Connection, name, prefix string, snapshot io.Reader, o client.RestoreOptions, sent *shell.Meter) (made client.Imported, _ error) {
+	filtered, err := os.CreateTemp("", "flotilla-import-")
+	if err != nil {
+		return made, err
+	}
+	defer os.Remove(filtered.Name())
+	defer filtered.Close()
+	sent.Progress.Waits("the keys of the prefix are read")
+	read, err := etcdfile.PrefixToState(c.BaseCtx, filtered, snapshot, os.TempDir(), o.Quota, []byte(prefix))
+	if errors.As(err, new(etcdfile.Fault)) || errors.As(err, new(*etcdfile.QuotaError)) {
+		return made, cmdline.Usagef("nothing was imported")("%v", err)
+	} else if err != nil {
+		return made, err
+	}
+	sent.Total, o.State = shell.SizeOf(filtered), true
+	made, err = c.RestoreKeyspace(c.BaseCtx, name, io.TeeReader(io.NewSectionReader(filtered, 0, sent.Total), sent), o)
+	made.Notes = append(read.Notes, made.Notes...)
+	return made, err
+}

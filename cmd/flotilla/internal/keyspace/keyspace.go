@@ -1,0 +1,236 @@
+package keyspace
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+
+	"flotilla/client"
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/backup"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/declared"
+	"flotilla/internal/util/textutil"
+	"flotilla/raft/wire"
+
+	"github.com/urfave/cli/v2"
+	"golang.org/x/sync/errgroup"
+)
+
+func Command(sh *shell.Shell) *cli.Command {
+	const each = "how long to try for each keyspace, a `DURATION`"
+	quota := cmdline.Text("quota", "", "the most that the keyspace may hold, a `SIZE` like 8GiB (default: 2GiB)")
+	return &cli.Command{
+		Name: "keyspace", Usage: "manage keyspaces, each an etcd of its own",
+		Subcommands: append([]*cli.Command{
+			{
+				Name: "create", ArgsUsage: "NAME...", Usage: "make empty keyspaces; a NAME is a DNS label, like team-a",
+				Flags: connect.FlagsWithTimeoutHelp(each, quota, shell.YesFlag()), Action: sh.Action(keyspaceCreate),
+			},
+			{
+				Name: "list", Usage: "list the keyspaces with size, quota, revision and load",
+				Flags: connect.Flags(), Action: sh.Action(keyspaceList),
+			},
+			{
+				Name: "delete", ArgsUsage: "NAME...", Usage: "delete keyspaces and their data for good",
+				Flags: connect.FlagsWithTimeoutHelp(each, cmdline.Toggle("yes", "confirm; needed where there is no terminal to ask on"), cmdline.Toggle("unsafe-force", connect.ForcedDeletionHelp),
+					cmdline.Toggle("revoke", "also revoke their certificates, so that none opens a later keyspace of the same name")),
+				Action: sh.Action(keyspaceDelete),
+			},
+			{
+				Name: "import", ArgsUsage: "NAME FILE", Usage: "make a keyspace from a FILE of 'etcdctl snapshot save'; - is standard input",
+				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, quota, shell.YesFlag(),
+					cmdline.Text("prefix", "", "take only the keys that begin with `PREFIX`, with their revisions and leases: one tenant of a shared etcd"),
+					cmdline.Text("bump-revision", "", "raise the revision by `N` and compact there, so that watchers list again")),
+				Action: sh.Action(keyspaceImport),
+			},
+			{
+				Name: "export", ArgsUsage: "NAME FILE", Usage: "write a keyspace to a FILE for 'etcdutl snapshot restore'; - is standard output",
+				Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("force", "replace FILE if it is there"),
+					cmdline.Toggle("stale", "without a quorum, take the most advanced replica in reach; it may lack acknowledged writes")),
+				Action: shell.FileAction(sh.Bind(keyspaceExport)),
+			},
+			{
+				Name: "quota", ArgsUsage: "NAME SIZE", Usage: "set the most that a keyspace may hold, like 8GiB",
+				Flags: connect.Flags(), Action: sh.Action(keyspaceQuota),
+			},
+			backup.RestoreCommand(sh), copyCommand(sh),
+		}, slices.Concat(linkCommands(sh), usageCommands(sh), settingCommands(sh), accessCommands(sh), suspendCommands(sh))...),
+	}
+}
+
+// result is the JSON form of what a command did to a keyspace.
+type result struct {
+	Name     string       `json:"name"`
+	Group    wire.GroupID `json:"group,omitempty"`
+	Quota    int64        `json:"quota_bytes,omitempty"`
+	Deleted  bool         `json:"deleted,omitempty"`
+	Open     *bool        `json:"open,omitempty"`
+	Revision int64        `json:"revision,omitempty"`
+	// Stale says that an export may lack acknowledged writes.
+	Stale bool     `json:"possibly_behind,omitempty"`
+	File  string   `json:"file,omitempty"`
+	Bytes int64    `json:"bytes,omitempty"`
+	Notes []string `json:"notes,omitempty"`
+
+	Suspended *bool `json:"suspended,omitempty"`
+	Revoked   bool  `json:"revoked,omitempty"`
+	// Warning is also printed on stderr.
+	Warning string `json:"warning,omitempty"`
+}
+
+// eachKeyspace runs do for several names at a time, and prints each success as "keyspace NAME is STATE". A name that is taken or
+// missing does not stop the others. After any other failure no more are begun.
+func eachKeyspace(c connect.Connection, sh *shell.Shell, names []string, state string, do func(context.Context, *result) error) error {
+	var (
+		mu        sync.Mutex
+		failures  []error
+		withdrawn bool
+	)
+	running, going := errgroup.WithContext(c.BaseCtx)
+	running.SetLimit(connect.MaxParallel)
+	for ; len(names) > 0 && going.Err() == nil; names = names[1:] {
+		result := result{Name: names[0]}
+		running.Go(func() error {
+			ctx, cancel := c.OperationContext()
+			defer cancel()
+			err := do(ctx, &result)
+			mu.Lock()
+			defer mu.Unlock()
+			if result.Warning != "" {
+				fmt.Fprintln(sh.Err, "flotilla: warning:", escape.Line(result.Warning))
+			}
+			if err == nil {
+				withdrawn = withdrawn || result.takesAccessAway()
+				return sh.DoneAs(c.Mode, "keyspace "+result.Name+" is "+state, result)
+			}
+			if failures = append(failures, err); connect.Severity(err) == 0 {
+				return nil
+			}
+			return err
+		})
+	}
+	_ = running.Wait() // its error is among the failures
+	if withdrawn {
+		c.WarnUnconfirmed(sh)
+	}
+	// The first failure decides the exit code.
+	slices.SortStableFunc(failures, func(a, b error) int { return connect.Severity(b) - connect.Severity(a) })
+	failures = connect.GroupFailures(failures)
+	if len(names) > 0 {
+		failures = append(failures, fmt.Errorf("%d more were not tried, from %s on", len(names), names[0]))
+	}
+	return errors.Join(failures...)
+}
+
+// sizeLike matches the names that read as a size with a unit. It includes forms like 8g, which --quota refuses as ambiguous.
+var sizeLike = regexp.MustCompile(`(?i)^[\d.]+[kmgt]i?b?$|^\d{4,}b$`)
+
+func keyspaceCreate(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	names, quota, yes := shell.ReadKeyspaceNames(s, len(s.Args)), shell.ReadQuota(s), s.On("yes")
+	if i := slices.IndexFunc(names, sizeLike.MatchString); i >= 0 && len(names) > 1 {
+		s.Refuse("%s reads as a size: use --quota SIZE, or create a keyspace of this name by itself", names[i])
+	}
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		if err := sh.ConfirmRights(c.BaseCtx, "Create "+shell.FormatList(names)+"?", c.ReusedNames(sh, yes, names...), yes); err != nil {
+			return err
+		}
+		return eachKeyspace(c, sh, names, "made", func(ctx context.Context, r *result) (err error) {
+			if r.Group, r.Warning, err = c.CreateKeyspaceWithWarning(ctx, r.Name); err != nil || quota == 0 {
+				return err
+			}
+			ctx, cancel := c.OperationContext()
+			defer cancel()
+			r.Quota = quota
+			if err := c.SetKeyspaceQuota(ctx, r.Name, quota); err != nil {
+				return quotaUnset(r.Name, err)
+			}
+			return nil
+		})
+	})
+}
+
+// quotaUnset is the error of a creation that is half done. Any class but an unknown outcome would say that nothing was changed.
+func quotaUnset(name string, err error) error {
+	p := protocol.ProblemOf(&wire.Error{Code: wire.CodeUnknownOutcome})
+	p.Message, p.Hint = "it is made, but may have the default quota: "+err.Error(), "set it with: flotilla keyspace quota NAME SIZE"
+	return &client.Error{Op: "create keyspace", Key: name, Problem: p}
+}
+
+func (r *result) takesAccessAway() bool {
+	return r.Deleted || r.Suspended != nil && *r.Suspended || r.Open != nil && !*r.Open
+}
+
+func keyspaceList(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		all, err := c.Keyspaces(ctx)
+		if err != nil {
+			return err
+		}
+		return shell.PrintRows(sh, c.Mode, all, WithLinks(withUsage(Table(all), all), all))
+	})
+}
+
+func keyspaceDelete(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	names, yes := shell.ReadKeyspaceNames(s, len(s.Args)), s.On("yes")
+	remove, state, revoke := (*client.Client).DeleteKeyspace, "deleted", s.On("revoke")
+	if revoke {
+		remove, state = (*client.Client).DeleteKeyspaceAndRevoke, "deleted, and its certificates are revoked"
+	}
+	if force := s.On("unsafe-force"); force && revoke {
+		remove = (*client.Client).ForceDeleteKeyspaceAndRevoke
+	} else if force {
+		remove = (*client.Client).ForceDeleteKeyspace
+	}
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		l := shell.Loss{Question: "Delete " + shell.FormatList(names) + ", with all keys, for good?", Costs: c.ContentCosts("deletes", names...), Strict: true, Yes: yes}
+		if yes && c.Mode == "json" { // scripts written for 0.3 take output on stderr for an error, so only a link's warnings remain
+			l.Costs = slices.DeleteFunc(l.Costs, func(cost string) bool { return strings.HasPrefix(cost, "this deletes ") })
+		}
+		return sh.ConfirmAndRun(c.BaseCtx, l, func() error {
+			return eachKeyspace(c, sh, names, state, func(ctx context.Context, r *result) error {
+				r.Deleted, r.Revoked = true, revoke
+				return remove(c.Client, ctx, r.Name)
+			})
+		})
+	})
+}
+
+func keyspaceQuota(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name := shell.ReadKeyspaceNames(s, 1)[0]
+	quota, err := declared.ParseQuota(s.Args[1])
+	if err != nil {
+		s.Refuse("%w", err)
+	}
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		if err := c.SetKeyspaceQuota(ctx, name, quota); err != nil {
+			return err
+		}
+		return sh.DoneAs(c.Mode, "keyspace "+name+" has a quota of "+textutil.FormatSize(quota), result{Name: name, Quota: quota})
+	})
+}
+
+// Table lists keyspaces. What no replica has reported is a dash.
+func Table(keyspaces []protocol.KeyspaceStatus) *shell.Table {
+	access := slices.ContainsFunc(keyspaces, protocol.KeyspaceStatus.HasAccess)
+	t := shell.NewTable(shell.Columns(access, []string{"keyspace", "group", "state", "size", "quota", "keys", "revision", "writes/s", "watches", "alarm"}, "access", "trusts")...)
+	for _, k := range keyspaces {
+		cells := []any{k.Name, k.Group, shell.OrDash(k.State), "-", "-", "-", "-", "-", k.Watches, "-"}
+		if k.Measured {
+			cells = []any{
+				k.Name, k.Group, shell.OrDash(k.State), progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), k.Keys, k.Revision,
+				fmt.Sprintf("%.1f", k.WritesPerSecond), k.Watches, shell.OrDash(k.Alarm),
+			}
+		}
+		t.Row(shell.Columns[any](access, cells, openOrClosed(k.Open), k.Authorities)...)
+	}
+	return t
+}

@@ -1,0 +1,193 @@
+package keyspace
+
+import (
+	"context"
+	"fmt"
+	"math"
+	"strconv"
+	"strings"
+
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/tenant/retention"
+
+	"github.com/urfave/cli/v2"
+)
+
+func compactCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "compact", ArgsUsage: "NAME", Usage: "discard a keyspace's history to free space, also when it is at its quota",
+		Flags:  connect.Flags(cmdline.Text("revision", "", "discard the history before revision `N` (default: the current revision)"), shell.YesFlag()),
+		Action: sh.Action(keyspaceCompact),
+	}
+}
+
+func keyspaceCompact(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	q, before := ops.CompactRequest{Keyspace: shell.ReadKeyspaceNames(s, 1)[0]}, "the current revision"
+	if s.Given("revision") {
+		if strings.TrimSpace(s.Text("revision")) == "" { // an unset variable must not discard all history
+			s.Refuse("--revision is empty: give a number, or leave it out for the current revision")
+		}
+		q.Revision = int64(s.Number("revision", 1, math.MaxInt64))
+		before = fmt.Sprint("revision ", q.Revision)
+	}
+	l := shell.Loss{Question: "Compact keyspace " + q.Keyspace + "?", Yes: s.On("yes"), Costs: []string{
+		"the history before " + before + " can no longer be read or copied, and watchers that are further behind must list again",
+	}}
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		return c.ConfirmAndRun(sh, l, func(ctx context.Context) error {
+			done, err := ops.Compact.Call(ctx, c, q)
+			if err != nil {
+				return err
+			}
+			if done.NoSpace {
+				defer sh.Warn([]string{"the alarm NOSPACE is still raised: delete keys and compact again, or raise the quota with `flotilla keyspace quota`"})
+			}
+			said := fmt.Sprintf("keyspace %s is compacted at revision %d: %s freed, %s of %s used",
+				q.Keyspace, done.Compacted, progress.Size(done.FreedBytes), progress.Size(done.SizeBytes), progress.Size(done.QuotaBytes))
+			return sh.Show(c.Mode, said, struct {
+				Name string `json:"name"`
+				ops.Compaction
+			}{q.Keyspace, done})
+		})
+	})
+}
+
+// fetchDiagnosis asks again while the prefixes are being counted, until --timeout. A failure becomes the Problem of the result, because
+// the rest of keyspace show is still of use, for example with nodes of an older version.
+func fetchDiagnosis(c connect.Connection, name string) (d ops.Diagnosis, answered bool) {
+	ctx, cancel := c.OperationContext()
+	defer cancel()
+	for !answered || d.Space.Pending { // the node waits before it answers that
+		next, err := ops.Diagnose.Call(ctx, c, ops.EntryRequest{Keyspace: name})
+		if err != nil {
+			if !answered {
+				d.Space.Problem = err.Error()
+			}
+			break
+		}
+		d, answered = next, true
+	}
+	return d, answered
+}
+
+// shownSpace is ops.Space with the command that frees its history.
+type shownSpace struct {
+	ops.Space
+	CompactCommand string `json:"compact_command,omitzero"`
+}
+
+// withCompactCommand repeats the flags that have chosen the cluster, so that the command can be pasted into the same shell.
+func withCompactCommand(space ops.Space, name string, s *cmdline.Settings) shownSpace {
+	if space.HistoryBytes == 0 {
+		return shownSpace{Space: space}
+	}
+	command := []string{fmt.Sprintf("flotilla keyspace compact %s --revision %d", name, space.Revision)}
+	for _, flag := range []string{"endpoints", "tls-dir"} {
+		if s.Given(flag) && !s.Inherited(s.Find(flag)) {
+			command = append(command, "--"+flag, escape.Word(s.Text(flag)))
+		}
+	}
+	return shownSpace{space, strings.Join(command, " ")}
+}
+
+// addFacts adds rows to the first table of keyspace show.
+func (s shownSpace) addFacts(t *shell.Table) {
+	if s.Node == 0 {
+		return
+	}
+	since := "never compacted"
+	if s.Compacted > 0 {
+		since = fmt.Sprint("since revision ", s.Compacted)
+	}
+	t.Row("live data", progress.Size(s.LiveBytes))
+	t.Row("history", progress.Size(s.HistoryBytes)+", "+since)
+	source := "set for the " + s.Retention.Source
+	if s.Retention.Source == string(retention.FromFlags) {
+		source = fmt.Sprint("the default of node ", s.Node)
+	}
+	keeps := s.Retention.Keeps
+	if p, err := retention.Parse(s.Retention.Value); err == nil && p.Revisions > 0 {
+		keeps = "at least " + keeps + "; compacts every 5m, sooner near the quota"
+	}
+	t.Row("compaction", fmt.Sprintf("%s (%s): keeps %s", s.Retention.Value, source, keeps))
+}
+
+// advice says how to free space.
+func (s shownSpace) advice(k protocol.KeyspaceStatus) string {
+	var lines []string
+	if s.CompactCommand != "" {
+		lines = append(lines, fmt.Sprintf("A compaction would free %s (%s of the size):", progress.Size(s.HistoryBytes), percent(s.HistoryBytes, s.HistoryBytes+s.LiveBytes)),
+			"  "+s.CompactCommand)
+	}
+	if k.QuotaBytes > 0 && s.LiveBytes >= k.QuotaBytes/5*4 {
+		lines = append(lines, "Live data alone takes "+percent(s.LiveBytes, k.QuotaBytes)+
+			" of the quota: delete keys and then compact, or raise it with `flotilla keyspace quota`.")
+	}
+	return strings.Join(lines, "\n")
+}
+
+func percent(part, whole int64) string {
+	return fmt.Sprintf("%.0f%%", 100*float64(part)/float64(max(whole, 1)))
+}
+
+// prefixSection has the largest prefixes, and says how far they can be trusted.
+func (s shownSpace) prefixSection() string {
+	l, about := s.Prefixes, ""
+	if l.Estimated {
+		about = "~"
+	}
+	t, rest := shell.NewTable("largest prefixes", "share", "size", "live", "history", "keys", "old versions"), l.TotalBytes
+	for _, r := range l.Rows {
+		t.Row(strings.Repeat("  ", int(r.Depth))+prefixText(r), about+percent(r.Bytes(), l.TotalBytes),
+			progress.Size(r.Bytes()), progress.Size(r.LiveBytes), progress.Size(r.HistoryBytes), r.Keys, r.Versions)
+		if r.Depth == 0 {
+			rest -= r.Bytes()
+		}
+	}
+	var lines []string
+	if t.HasRows() {
+		if rest*100 >= l.TotalBytes {
+			t.Row("(all others)", about+percent(rest, l.TotalBytes), progress.Size(rest))
+		}
+		lines = append(lines, t.String())
+	} else if l.TotalBytes > 0 && !l.Provisional {
+		lines = append(lines, "The keys are spread evenly: no prefix has 1% of the size.")
+	}
+	if l.Estimated {
+		lines = append(lines, fmt.Sprintf("Estimated from a random sample of the whole keyspace, at revision %d.", l.Revision))
+	} else if l.TotalBytes > 0 && l.Revision != s.Revision {
+		lines = append(lines, fmt.Sprintf("Counted at revision %d.", l.Revision))
+	}
+	if l.Provisional {
+		lines = append(lines, "The estimate is rough until the last compaction has been cleared from the disk: ask again in a minute.")
+	}
+	if s.Pending {
+		lines = append(lines, "The prefixes are still being counted: run this again, or give a longer --timeout.")
+	}
+	if s.Problem != "" {
+		lines = append(lines, "Some details are missing: "+escape.Line(s.Problem))
+	}
+	return strings.Join(lines, "\n")
+}
+
+// prefixText quotes a prefix that could be misread, such as one with spaces or bytes that are not text.
+func prefixText(r diagnose.PrefixRow) string {
+	text := string(r.Prefix)
+	if quoted := strconv.Quote(text); quoted != `"`+text+`"` || strings.Contains(text, " ") {
+		text = quoted
+	}
+	switch {
+	case !r.SingleKey:
+		return text
+	case r.Keys == 0:
+		return text + " (deleted key)"
+	}
+	return text + " (key)"
+}

@@ -1,0 +1,156 @@
+package keyspace
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"flotilla/catalog/restore"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/admin/ops"
+
+	"github.com/urfave/cli/v2"
+)
+
+const strictYesHelp = "confirm; needed where there is no terminal to ask on"
+
+func switchCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "switch", ArgsUsage: "NAME", Usage: "fence the source of a keyspace, and let the keyspace take the writes",
+		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp,
+			cmdline.Toggle("dry-run", "run the checks, and change nothing at the source"),
+			cmdline.Text("quiet-period", "1m", "how long the source must have had no writers of its own, a `DURATION`"),
+			cmdline.Toggle("ignore-writers", "switch although the source has writers of its own; their writes fail, but they keep their locks"),
+			cmdline.Toggle("source-lost", "promote a standby without its source, which loses the writes that it lacks"),
+			cmdline.Text("bump-revision", "", "with --source-lost, raise the revision by at least `N` (default: as a restore does)"),
+			cmdline.Toggle("yes", strictYesHelp)),
+		Action: sh.Action(keyspaceSwitch),
+	}
+}
+
+func finishCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "finish", ArgsUsage: "NAME", Usage: "end the link of a keyspace after its switch; the source stays fenced",
+		Flags: connect.FlagsWithTimeoutHelp(connect.TransferTimeoutHelp, cmdline.Toggle("yes", strictYesHelp),
+			cmdline.Toggle("force", "finish although the source is not known to be fenced, or has writes that the keyspace lacks")),
+		Action: sh.Action(keyspaceFinish),
+	}
+}
+
+func readSwitch(s *cmdline.Settings) ops.SwitchRequest {
+	q := ops.SwitchRequest{
+		Keyspace: shell.ReadKeyspaceNames(s, 1)[0], IgnoreWriters: s.On("ignore-writers"), SourceLost: s.On("source-lost"),
+		Bump: int64(s.Number("bump-revision", 1, restore.MaxBumpRevision)),
+	}
+	if s.Given("quiet-period") {
+		q.QuietMS = uint32(s.Duration("quiet-period", 100*time.Millisecond, 24*time.Hour).Milliseconds())
+	}
+	if q.Bump != 0 && !q.SourceLost {
+		s.Fault(s.Find("bump-revision"), "it needs --source-lost, because a planned switch keeps the revision")
+	}
+	return q
+}
+
+func keyspaceSwitch(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	q, dryRun, yes := readSwitch(s), s.On("dry-run"), s.On("yes")
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		command := ops.Switch
+		if dryRun {
+			command = ops.PlanSwitch
+		} else if !yes {
+			if err := confirmSwitch(c, sh, q); err != nil {
+				return err
+			}
+		}
+		r, err := callLink(sh, c, command, q.Keyspace, q, "the cluster checks the source, and watches it for writers")
+		if err != nil {
+			return err
+		}
+		return printSwitch(sh, c.Mode, shownSwitch{q.Keyspace, dryRun, r})
+	})
+}
+
+// confirmSwitch asks a person. For a promotion it first asks the cluster what would be lost. A planned switch loses nothing, and
+// its checks take too long to run them twice.
+func confirmSwitch(c connect.Connection, sh *shell.Shell, q ops.SwitchRequest) error {
+	l := shell.Loss{Question: "Switch to keyspace " + q.Keyspace + "?", Costs: []string{
+		"the source will refuse all writes and fail its health checks; it gets no later writes, so the way back is another migration",
+	}}
+	if q.IgnoreWriters {
+		l.Costs = append(l.Costs, "a client that stays at the source can still renew and read its lock there, while another takes it here")
+	}
+	if q.SourceLost && sh.Interactive {
+		plan, err := callLink(sh, c, ops.PlanSwitch, q.Keyspace, q, "the cluster tries to reach the source")
+		if err != nil {
+			return err
+		}
+		if plan.Failure() != nil {
+			return printSwitch(sh, c.Mode, shownSwitch{Name: q.Keyspace, Switchover: plan})
+		}
+		l = shell.Loss{Question: "Promote keyspace " + q.Keyspace + " without its source?", Costs: plan.Notes}
+		for _, check := range plan.Checks {
+			if check.Verdict == "warning" {
+				l.Costs = append(l.Costs, check.Detail)
+			}
+		}
+	}
+	return sh.ConfirmLoss(c.BaseCtx, l)
+}
+
+// shownSwitch is the JSON form of keyspace switch.
+type shownSwitch struct {
+	Name   string `json:"name"`
+	DryRun bool   `json:"dry_run"`
+	ops.Switchover
+}
+
+// printSwitch prints the checks and the outcome. It returns an error if a check has failed.
+func printSwitch(sh *shell.Shell, mode string, r shownSwitch) error {
+	checks := shell.NewTable("check", "result", "detail")
+	for _, c := range r.Checks {
+		checks.Row(c.Name, c.Verdict, c.Detail)
+	}
+	if failure := r.Failure(); failure != nil {
+		_ = sh.Show(mode, checks.String(), r) // the refusal matters more
+		return exit.Named(exit.Refused, "switch_refused", failure, "do what the failed checks say, then run it again")
+	}
+	said := fmt.Sprintf("keyspace %s is ready to switch", r.Name)
+	if r.Switched {
+		said = fmt.Sprintf("keyspace %s has switched, and is at revision %d", r.Name, r.Revision)
+	}
+	if r.PauseUS > 0 {
+		said += "; writes paused for " + meanTime(r.PauseUS, 1)
+	}
+	return sh.Done(said, func() error {
+		defer sh.PrintNotes(r.Notes)
+		if checks.HasRows() {
+			return sh.Show(mode, checks.String()+"\n\n"+said, r)
+		}
+		return sh.Show(mode, said, r)
+	})
+}
+
+func keyspaceFinish(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name, force, yes := shell.ReadKeyspaceNames(s, 1)[0], s.On("force"), s.On("yes")
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		if !yes {
+			costs := []string{"nothing will fence the source again, or report that it takes writes"}
+			if err := sh.ConfirmLoss(c.BaseCtx, shell.Loss{Question: "End the link of keyspace " + name + "?", Costs: costs}); err != nil {
+				return err
+			}
+		}
+		r, err := callLink(sh, c, ops.Finish, name, ops.FinishRequest{Keyspace: name, Force: force}, "the cluster checks the fence")
+		if err != nil {
+			return err
+		}
+		sh.PrintNotes(r.Notes)
+		return sh.DoneAs(c.Mode, "keyspace "+name+" has no source any more", struct {
+			Name string `json:"name"`
+			Done bool   `json:"finished"`
+			ops.Finished
+		}{name, true, r})
+	})
+}

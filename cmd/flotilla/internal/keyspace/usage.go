@@ -1,0 +1,310 @@
+package keyspace
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/backup"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/tenant/diagnose"
+	"flotilla/internal/tenant/revisions"
+	"flotilla/internal/util/syncutil"
+	"flotilla/raft/wire"
+	"flotilla/server/survey"
+
+	"github.com/urfave/cli/v2"
+)
+
+// usageCommands are the subcommands of keyspace that show how keyspaces are used, and the one that show recommends.
+func usageCommands(sh *shell.Shell) []*cli.Command {
+	return []*cli.Command{
+		{
+			Name: "show", ArgsUsage: "NAME", Usage: "show why a keyspace is full or slow: prefixes, history, clients, slow requests, replicas and events",
+			Flags: connect.Flags(), Action: sh.Action(keyspaceShow),
+		},
+		compactCommand(sh),
+		{
+			Name: "top", Usage: "show the busiest keyspaces; on a terminal, again every two seconds",
+			Flags: connect.Flags(
+				cmdline.Text("sort", "load", "the `FIGURE` to sort by: load, reads, writes, bytes, latency, watches, leases, connections, refused, size, keys, backup or lag"),
+				cmdline.Text("limit", "20", "show `N` keyspaces"),
+				cmdline.Toggle("once", "print once, also on a terminal"),
+			),
+			Action: sh.Action(keyspaceTop),
+		},
+	}
+}
+
+// withUsage adds the columns of usage to a table that has a row for each of the keyspaces. They come last, because scripts count
+// the columns before them.
+func withUsage(t *shell.Table, keyspaces []protocol.KeyspaceStatus) *shell.Table {
+	backups := slices.ContainsFunc(keyspaces, func(k protocol.KeyspaceStatus) bool { return k.Backup != nil })
+	more := shell.NewTable(shell.Columns(backups, []string{"reads/s", "bytes/s", "latency", "leases", "conns", "refused"}, "backup")...)
+	for _, k := range keyspaces {
+		l := k.Usage.Recent
+		more.Row(shell.Columns[any](backups, []any{
+			perSecond(l.Reads), bytesPerSecond(l.ReceivedBytes + l.SentBytes), meanTime(l.ReadUS+l.WriteUS, l.Reads+l.Writes),
+			k.Leases, k.Usage.Connections, k.Usage.Refused.Sum(),
+		}, backupState(k))...)
+	}
+	return t.AppendColumns(more)
+}
+
+func perSecond(n int64) string      { return fmt.Sprintf("%.1f", float64(n)/protocol.LoadSeconds) }
+func bytesPerSecond(n int64) string { return progress.Size(n / protocol.LoadSeconds) }
+
+// meanTime returns the mean of count requests that took so many microseconds together.
+func meanTime(micros, count int64) string {
+	if count == 0 {
+		return "-"
+	}
+	if ms := float64(micros) / float64(count) / 1000; ms < 10 {
+		return fmt.Sprintf("%.2fms", ms)
+	}
+	return (time.Duration(micros/count) * time.Microsecond).Round(time.Millisecond).String()
+}
+
+func backupState(k protocol.KeyspaceStatus) string {
+	b := k.Backup
+	if b == nil {
+		return "-"
+	}
+	state := "current"
+	if backup.LagUnknown(k) {
+		state = "unknown"
+	} else if b.BehindSeconds > 0 {
+		state = max(time.Duration(b.BehindSeconds*float64(time.Second)).Round(time.Second), time.Second).String() + " behind"
+	}
+	if b.Error != "" && b.BehindSeconds == 0 { // nothing is left to ship, so the bucket has lost something
+		return "incomplete"
+	} else if b.Error != "" {
+		return "failing, " + state
+	}
+	return state
+}
+
+// refusalsByLimit returns text like "streams 37, space 2", or "-".
+func refusalsByLimit(r protocol.Refusals) string {
+	var parts []string
+	for limit, count := range r.ByLimit() {
+		if *count > 0 {
+			parts = append(parts, fmt.Sprint(limit, " ", *count))
+		}
+	}
+	return shell.OrDash(strings.Join(parts, ", "))
+}
+
+func keyspaceTop(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	order, limit, once := s.Text("sort"), int(s.Number("limit", 1, protocol.MaxGroups)), s.On("once")
+	if _, err := survey.Sorted(nil, order); err != nil {
+		s.Refuse("--sort: %w", err)
+	}
+	return connect.WithClient(ctx, sh, s, func(_ context.Context, c connect.Connection) error {
+		for live, drawn := sh.Terminal && c.Mode != "json" && !once, false; ; drawn = true {
+			ctx, cancel := c.OperationContext()
+			all, err := c.Keyspaces(ctx)
+			cancel()
+			sorted, _ := survey.Sorted(all, order) // the order was checked above
+			top := sorted[:min(len(sorted), limit)]
+			switch {
+			case drawn && c.BaseCtx.Err() != nil:
+				return nil
+			case err != nil && !drawn:
+				return err
+			case !live:
+				return shell.PrintRows(sh, c.Mode, top, topTable(top))
+			}
+			text := fmt.Sprintf("%d of %d keyspaces by %s, over the last %d s; Ctrl-C ends\n\n%s", len(top), len(all), order, protocol.LoadSeconds, topTable(top))
+			if err != nil { // an outage is when somebody watches, so the command goes on
+				text = "no answer, trying again: " + escape.Line(err.Error())
+			}
+			const clearScreen = "\x1b[H\x1b[2J"
+			fmt.Fprintf(escape.Bypass(sh.Out), "%s%s  %s\n", clearScreen, time.Now().Format(time.TimeOnly), text)
+			if syncutil.Sleep(c.BaseCtx, protocol.StepSeconds*time.Second) != nil {
+				return nil
+			}
+		}
+	})
+}
+
+func topTable(keyspaces []protocol.KeyspaceStatus) *shell.Table {
+	t := shell.NewTable("keyspace", "reads/s", "writes/s", "in/s", "out/s", "read", "write", "watches", "leases", "conns", "size", "refused")
+	for _, k := range keyspaces {
+		l := k.Usage.Recent
+		t.Row(k.Name, perSecond(l.Reads), fmt.Sprintf("%.1f", k.WritesPerSecond), bytesPerSecond(l.ReceivedBytes), bytesPerSecond(l.SentBytes),
+			meanTime(l.ReadUS, l.Reads), meanTime(l.WriteUS, l.Writes), k.Watches, k.Leases, k.Usage.Connections, progress.Size(k.SizeBytes),
+			refusalsByLimit(k.Usage.Refused))
+	}
+	return t
+}
+
+// shownKeyspace is the JSON form of keyspace show.
+type shownKeyspace struct {
+	protocol.KeyspaceStatus
+	Leader   wire.NodeID              `json:"leader,string"`
+	Replicas []protocol.ReplicaStatus `json:"replicas"`
+	Space    shownSpace               `json:"space"`
+	Callers  diagnose.Report          `json:"callers,omitzero"`
+}
+
+func keyspaceShow(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	name := shell.ReadKeyspaceNames(s, 1)[0]
+	return connect.WithClient(ctx, sh, s, func(ctx context.Context, c connect.Connection) error {
+		k, g, err := c.ShowKeyspace(ctx, name)
+		if err != nil {
+			return err
+		}
+		if revisions.Long(k.Revision) {
+			defer sh.PrintNotes([]string{revisions.Warning})
+		}
+		d, answered := fetchDiagnosis(c, name)
+		link := linkDetails(c, k)
+		if err := c.BaseCtx.Err(); err != nil {
+			return err
+		}
+		space := withCompactCommand(d.Space, name, s)
+		if space.Node != 0 { // newer than the status, and the size must be the sum of its parts
+			k.SizeBytes, k.Revision, k.Keys = space.LiveBytes+space.HistoryBytes, space.Revision, space.Keys
+		}
+		parts := []string{
+			keyspaceFacts(k, space, backupUnknown(c, k)).String(), leaderAdvice(k), linkSection(k, link),
+			space.prefixSection(), space.advice(k), loadTable(k).String(),
+		}
+		if answered {
+			parts = append(parts, clientSection(&d.Callers), slowSection(&d.Callers), expiringSection(&d.Callers))
+		}
+		parts = append(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), replicaTable(g).String())
+		if k.History != nil && len(k.History.Events) > 0 {
+			t := shell.NewTable("when", "event")
+			for _, e := range k.History.Events {
+				t.Row(time.UnixMilli(e.UnixMS).Format(time.DateTime), e.Text)
+			}
+			parts = append(parts, t.String())
+		}
+		return sh.Show(c.Mode, strings.Join(parts, "\n\n"), shownKeyspace{k, g.Leader, g.Replicas, space, d.Callers})
+	})
+}
+
+// backupUnknown reports whether k may have a backup, but no leader to report on it.
+func backupUnknown(c connect.Connection, k protocol.KeyspaceStatus) bool {
+	if k.State != protocol.GroupLeaderless && k.State != protocol.GroupElecting && k.State != protocol.GroupUnknown {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(c.BaseCtx, time.Second) // group 0 may have no leader either
+	defer cancel()
+	settings, err := c.BackupSettings(ctx)
+	return err != nil || !settings.IsZero()
+}
+
+// leaderAdvice is the next step for a keyspace without a leader.
+func leaderAdvice(k protocol.KeyspaceStatus) string {
+	switch {
+	case k.State != protocol.GroupLeaderless:
+		return ""
+	case strings.HasSuffix(k.Name, fmt.Sprint("-replaced-", k.Group)):
+		return "A restore has replaced this keyspace, and clients use the restored one. Once you have checked the data there:\n" +
+			"  flotilla keyspace delete " + k.Name + " --unsafe-force"
+	}
+	return "Without a leader, the keyspace takes no writes. `flotilla status` names the cause.\n" +
+		"Start the nodes that are down, which loses nothing. If they are gone for good:\n  flotilla explain lost quorum"
+}
+
+// stateText does not call a full keyspace ok, as its Raft group is.
+func stateText(k protocol.KeyspaceStatus) string {
+	if k.State == protocol.GroupOK && k.Alarm == "NOSPACE" {
+		return "full (alarm NOSPACE): puts fail, reads and deletes work"
+	}
+	return strings.TrimSpace(k.State + " " + k.Alarm)
+}
+
+func keyspaceFacts(k protocol.KeyspaceStatus, space shownSpace, backupUnknown bool) *shell.Table {
+	t := &shell.Table{}
+	t.Row("keyspace", fmt.Sprintf("%s, group %d", k.Name, k.Group))
+	t.Row("state", stateText(k))
+	if k.Measured {
+		t.Row("size", fmt.Sprintf("%s of %s (%.0f%%)", progress.Size(k.SizeBytes), progress.Size(k.QuotaBytes), 100*survey.QuotaUsed(k)))
+		space.addFacts(t)
+		t.Row("keys", fmt.Sprintf("%d, at revision %d", k.Keys, k.Revision))
+		t.Row("leases", k.Leases)
+	}
+	t.Row("watches", k.Watches)
+	t.Row("connections", k.Usage.Connections)
+	t.Row("refused", refusalsByLimit(k.Usage.Refused))
+	switch b := k.Backup; {
+	case b != nil:
+		text := fmt.Sprintf("%s, has revision %d", backupState(k), b.Revision)
+		if !b.Shipped.IsZero() {
+			text += ", last shipped " + b.Shipped.Local().Format(time.DateTime)
+		}
+		if !b.Whole.IsZero() {
+			text += ", last seen whole " + b.Whole.Local().Format(time.DateTime)
+		} else {
+			text += ", not yet seen whole by an audit"
+		}
+		t.Row("backup", strings.TrimSuffix(text+": "+b.Error, ": "))
+	case backupUnknown:
+		t.Row("backup", "not known without a leader")
+	default:
+		t.Row("backup", "none")
+	}
+	return t
+}
+
+// loadTable has the last ten seconds in figures, and the last two minutes as bars.
+func loadTable(k protocol.KeyspaceStatus) *shell.Table {
+	l, t := k.Usage.Recent, shell.NewTable("last 10s", "per second", "mean", "slowest", "last 2m")
+	bars := func(figure func(protocol.Load) int64) string {
+		if k.History == nil {
+			return ""
+		}
+		var sums []int64
+		for pair := range slices.Chunk(k.History.Steps, 2) {
+			sums = append(sums, figure(pair[0])+figure(pair[len(pair)-1]))
+		}
+		return sparkline(sums)
+	}
+	t.Row("reads", perSecond(l.Reads), meanTime(l.ReadUS, l.Reads), meanTime(l.SlowestReadUS, min(l.Reads, 1)),
+		bars(func(l protocol.Load) int64 { return l.Reads }))
+	t.Row("writes", perSecond(l.Writes), meanTime(l.WriteUS, l.Writes), meanTime(l.SlowestWriteUS, min(l.Writes, 1)),
+		bars(func(l protocol.Load) int64 { return l.Writes }))
+	t.Row("received", bytesPerSecond(l.ReceivedBytes), "", "", bars(func(l protocol.Load) int64 { return l.ReceivedBytes }))
+	t.Row("sent", bytesPerSecond(l.SentBytes), "", "", bars(func(l protocol.Load) int64 { return l.SentBytes }))
+	t.Row("refusals", perSecond(l.Refusals), "", "", bars(func(l protocol.Load) int64 { return l.Refusals }))
+	return t
+}
+
+// sparkline draws a bar for each value. Only zero gets the lowest.
+func sparkline(values []int64) string {
+	levels, top := []rune("▁▂▃▄▅▆▇█"), float64(slices.Max(append([]int64{1}, values...)))
+	var line []rune
+	for _, v := range values {
+		level := 0
+		if v > 0 {
+			level = 1 + int(float64(v)/top*float64(len(levels)-2))
+		}
+		line = append(line, levels[level])
+	}
+	return string(line)
+}
+
+func replicaTable(g protocol.GroupStatus) *shell.Table {
+	t := shell.NewTable("node", "role", "state", "applied", "lag")
+	for _, r := range g.Replicas {
+		role := "voter"
+		if r.Node == g.Leader {
+			role = "leader"
+		} else if slices.Contains(g.Learners, r.Node) {
+			role = "learner"
+		}
+		t.Row(r.Node, role, strings.TrimSuffix(r.State+": "+r.Reason, ": "), r.Applied, r.Lag)
+	}
+	return t
+}

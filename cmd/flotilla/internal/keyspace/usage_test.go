@@ -1,0 +1,41 @@
+package keyspace
+
+import (
+	"strings"
+	"testing"
+
+	"flotilla/client/protocol"
+	"flotilla/internal/admin/ops"
+	"flotilla/internal/tenant/diagnose"
+)
+
+func TestKeyspaceShowExplainsItself(t *testing.T) {
+	full := protocol.KeyspaceStatus{State: protocol.GroupOK, Alarm: "NOSPACE", Measured: true}
+	facts := keyspaceFacts(full, shownSpace{Space: ops.Space{Node: 1, Retention: ops.Retention{Value: "5"}}}, false).String()
+	for want, got := range map[string]string{
+		"full (alarm NOSPACE)": facts,
+		"compacts every 5m":    facts,
+		"012345..cdef":         clientSection(&diagnose.Report{Clients: []diagnose.Client{{Identity: diagnose.Identity{Serial: "0123456789abcdef"}}}}),
+		"explain lost quorum":  leaderAdvice(protocol.KeyspaceStatus{Name: "a", State: protocol.GroupLeaderless}),
+		"delete a-replaced-7":  leaderAdvice(protocol.KeyspaceStatus{Name: "a-replaced-7", Group: 7, State: protocol.GroupLeaderless}),
+	} {
+		if !strings.Contains(got, want) {
+			t.Errorf("want %q in:\n%s", want, got)
+		}
+	}
+}
+
+func TestBackupWithLostObjectsIsNotCurrent(t *testing.T) {
+	got := keyspaceFacts(protocol.KeyspaceStatus{Backup: &protocol.KeyspaceBackup{Error: "lost"}}, shownSpace{}, false).String()
+	if !strings.Contains(got, "incomplete, has revision 0, not yet seen whole") {
+		t.Error(got)
+	}
+}
+
+func TestBackupWithoutALeaderIsNotCurrent(t *testing.T) {
+	for state, want := range map[string]string{protocol.GroupLeaderless: "unknown", protocol.GroupShort: "current"} {
+		if got := backupState(protocol.KeyspaceStatus{State: state, Backup: &protocol.KeyspaceBackup{}}); got != want {
+			t.Errorf("the backup of a keyspace that is %s is %s, want %s", state, got, want)
+		}
+	}
+}

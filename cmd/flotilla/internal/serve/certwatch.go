@@ -1,0 +1,49 @@
+package serve
+
+import (
+	"context"
+	"crypto/sha256"
+	"os"
+	"path/filepath"
+	"time"
+
+	"flotilla/internal/util/syncutil"
+	"flotilla/internal/util/ticks"
+)
+
+// certificateLook is the pause between two looks at the files of a node's certificates.
+const certificateLook = 5 * time.Second
+
+// watchFiles returns a channel that receives when the files have changed and have then stayed the same for one look, so that a key and its
+// certificate are taken together. It compares contents, because a kubelet swaps a link above the files, and other tools keep their times.
+func watchFiles(ctx context.Context, interval time.Duration, paths ...string) <-chan struct{} {
+	changed, taken := make(chan struct{}, 1), sumOfFiles(paths)
+	go func() {
+		for last := taken; ticks.Sleep(ctx, interval) == nil; {
+			now := sumOfFiles(paths)
+			if now == last && now != taken {
+				taken = now
+				syncutil.Notify(changed)
+			}
+			last = now
+		}
+	}()
+	return changed
+}
+
+// sumOfFiles takes a file that cannot be read for an empty one. The reload says what is wrong with it.
+// A directory stands for the names and contents of its files.
+func sumOfFiles(paths []string) [sha256.Size]byte {
+	var all []byte
+	for _, path := range paths {
+		content, _ := os.ReadFile(path)
+		all = append(append(all, content...), 0)
+		files, _ := os.ReadDir(path)
+		for _, file := range files {
+			content, _ := os.ReadFile(filepath.Join(path, file.Name()))
+			sum := sha256.Sum256(content)
+			all = append(append(all, file.Name()...), sum[:]...)
+		}
+	}
+	return sha256.Sum256(all)
+}

@@ -1,0 +1,285 @@
+package serve
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"syscall"
+	"time"
+
+	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/node"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+
+	"github.com/urfave/cli/v2"
+)
+
+// The HTTP port of dev's node i is this far above its UDP port.
+const DevHTTPOffset = 80
+
+// maxDevNodes keeps UDP and HTTP ports apart.
+const maxDevNodes = 9
+
+func DevCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "dev", Usage: "a whole cluster in this process, on loopback, with certificates of its own",
+		Flags: []cli.Flag{
+			cmdline.Text("nodes", "3", "`N` nodes"),
+			&cli.StringFlag{Name: "data", Usage: "keep the data in `DIR` (default: a temporary one that is removed)"},
+			cmdline.Text("groups", "4", "`N` data groups"),
+			cmdline.Text("base-port", strconv.Itoa(devBasePort), "node i listens on UDP `PORT`+i-1 and HTTP PORT+80+i-1"),
+			cmdline.Text("etcd-port", "",
+				"node i serves etcd's API on TCP `PORT`+i-1 (default: 2379, or --base-port if that is changed; a free port if busy)"),
+			&cli.StringFlag{Name: "tls-dir", Usage: "`DIR` to write the client certificate to (default: DATA/tls)"},
+			cmdline.Text("log-level", "warn", "`LEVEL`: debug, info, warn or error"),
+			cmdline.Text("drain-timeout", "10s", "how long stopping may take, a `DURATION`"),
+			cmdline.ConfigFlag(),
+		},
+		Subcommands: devControlCommands(sh),
+		Action: cmdline.Action(func(ctx context.Context, s *cmdline.Settings) error {
+			d := devCluster{
+				sh: sh, size: int(s.Number("nodes", 1, maxDevNodes)), groups: int(s.Number("groups", 1, 10_000)),
+				base:  int(s.Number("base-port", 1, 65535-DevHTTPOffset-maxDevNodes)),
+				drain: s.Duration("drain-timeout", 0, time.Hour),
+			}
+			etcdPort := int(s.Number("etcd-port", 1, 65535-maxDevNodes))
+			var level slog.Level
+			_ = level.UnmarshalText([]byte(s.OneOf("log-level", "debug", "info", "warn", "error")))
+			d.log, _ = sh.QueuedLogger("text", level)
+			if err := s.Err(); err != nil {
+				return err
+			}
+			if err := d.chooseDirs(s); err != nil {
+				return err
+			}
+			if err := d.adoptEarlierRun(s); err != nil {
+				return err
+			}
+			d.etcd = newDevEtcd(d.base, etcdPort)
+			return d.run(ctx)
+		}),
+	}
+}
+
+// devCluster is a cluster in one process.
+type devCluster struct {
+	sh           *shell.Shell
+	size, groups int
+	base         int
+	dir, tlsDir  string
+	kept         bool // dir holds data from an earlier run
+	drain        time.Duration
+	log          *slog.Logger
+	ca           *pki.Authority
+	etcd         *devEtcd
+	control      *devControl
+
+	// Once the cluster is up, only the goroutine of live uses these.
+	// nodes are those that run, and killed has the ids of those that can be restarted.
+	nodes  []*node.Node
+	killed []int
+	screen liveScreen
+}
+
+func (d *devCluster) run(ctx context.Context) (err error) {
+	outliveReaders()
+	captureLibraries(d.log)
+	signals := make(chan os.Signal, 4)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP) // SIGHUP: the terminal is gone
+	defer signal.Stop(signals)
+	if d.dir == "" {
+		if d.dir, err = os.MkdirTemp("", "flotilla-dev-"); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, os.RemoveAll(d.dir)) }()
+	}
+	if d.tlsDir, err = filepath.Abs(cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))); err != nil { // clients may run elsewhere
+		return err
+	}
+	defer func() { err = errors.Join(err, d.stop(signals)) }()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	if err := d.start(ctx); err != nil {
+		return err
+	}
+	if done, err := d.awaitReady(signals); done || err != nil {
+		return err
+	}
+	d.beginEtcd(ctx)
+	stopControl, err := d.listenForControl(ctx)
+	if err != nil {
+		return err
+	}
+	defer stopControl()
+	file := connect.DevFile{
+		Endpoints: d.endpoints(), TLSDir: d.tlsDir, Etcd: d.etcdEndpoints(),
+		Control: d.control.listener.Addr().String(), Secret: d.control.secret,
+	}
+	for _, n := range d.nodes {
+		file.HTTP = append(file.HTTP, n.HTTPAddr)
+	}
+	holder, err := file.Write()
+	unfound := ""
+	switch {
+	case errors.Is(err, os.ErrPermission), errors.Is(err, syscall.EROFS): // as in the root directory of the image
+		unfound = "this directory cannot be written, so commands do not find this dev by themselves:"
+	case err != nil:
+		return err
+	case holder != 0:
+		unfound = fmt.Sprintf("another dev (process %d) is found in this directory; for this one:", holder)
+	default:
+		defer func() { err = errors.Join(err, connect.RemoveDevFile()) }()
+	}
+	d.welcome(unfound)
+	return d.live(signals)
+}
+
+// start makes certificates and opens every node.
+func (d *devCluster) start(ctx context.Context) (err error) {
+	if d.ca, err = d.writeClientCertificate(); err != nil {
+		return err
+	}
+	for i := 1; i <= d.size; i++ {
+		n, err := d.startNode(ctx, i)
+		switch {
+		case errors.Is(err, flotilla.ErrRemoved):
+			fmt.Fprintf(d.sh.Out, "node %d was removed from the cluster and is not started\n", i)
+		case err != nil:
+			return d.explain(i, err)
+		default:
+			d.nodes = append(d.nodes, n)
+		}
+	}
+	return nil
+}
+
+const devClusterName = "dev"
+
+// writeClientCertificate writes a client's certificate, and returns the authority that signed it.
+func (d *devCluster) writeClientCertificate() (*pki.Authority, error) {
+	ca, err := d.authority()
+	if err != nil {
+		return nil, err
+	}
+	client, err := ca.IssueClient(devClusterName, pki.NodeValidity)
+	if err == nil {
+		err = client.WriteDir(d.tlsDir)
+	}
+	if err == nil {
+		err = markAsDev(d.tlsDir, ca)
+	}
+	return ca, err
+}
+
+// authority loads the certificate authority from the data directory, or creates one.
+func (d *devCluster) authority() (*pki.Authority, error) {
+	dir := filepath.Join(d.dir, "ca")
+	if _, err := os.Stat(filepath.Join(dir, pki.CAKeyFile)); err == nil {
+		return pki.LoadCA(dir)
+	}
+	ca, err := pki.CreateCA(devClusterName)
+	if err != nil {
+		return nil, err
+	}
+	if err := ca.WriteDir(dir); err != nil {
+		return nil, err
+	}
+	return ca, markAsDev(dir, ca)
+}
+
+func (d *devCluster) startNode(ctx context.Context, i int) (*node.Node, error) {
+	bundle, err := d.ca.IssueNode(devClusterName, wire.NodeID(i), []string{"127.0.0.1", "localhost"}, pki.NodeValidity)
+	if err != nil {
+		return nil, err
+	}
+	credentials, err := bundle.Credentials()
+	if err != nil {
+		return nil, err
+	}
+	initial := map[flotilla.NodeID]string{}
+	for j, addr := range d.endpoints() {
+		initial[flotilla.NodeID(j+1)] = addr
+	}
+	web := shell.Loopback(d.base + DevHTTPOffset + i - 1)
+	return startNode(ctx, options{
+		node: flotilla.Config{
+			Dir: filepath.Join(d.dir, "node-"+strconv.Itoa(i)), NodeID: flotilla.NodeID(i), Cluster: devClusterName,
+			Listen: shell.Loopback(d.base + i - 1), InitialCluster: initial, Groups: d.groups, TLS: pki.NewSource(credentials),
+		},
+		http: httpOptions{addr: web}, etcd: d.etcd.options(ctx, i), version: d.sh.Version,
+	}, d.log.With("node", i))
+}
+
+// explain adds a hint for dev to the error with which node i failed to start.
+func (d *devCluster) explain(i int, err error) error {
+	if errors.Is(err, syscall.EADDRINUSE) {
+		hint := "another dev or serve runs there: stop it, or start this one with --base-port " + strconv.Itoa(d.base+1000)
+		if d.kept {
+			hint = "another dev or serve runs there: stop it; the data belongs to these ports"
+		}
+		return exit.Named(exit.Unavailable, "port_busy", fmt.Errorf("node %d: %w", i, err), hint)
+	}
+	return fmt.Errorf("node %d: %w", i, err)
+}
+
+func (d *devCluster) endpoints() []string {
+	var list []string
+	for i := range d.size {
+		list = append(list, shell.Loopback(d.base+i))
+	}
+	return list
+}
+
+// awaitReady prints one ready line per node; true means that a signal came first.
+func (d *devCluster) awaitReady(signals <-chan os.Signal) (bool, error) {
+	for _, n := range slices.Clone(d.nodes) {
+		select {
+		case <-n.Host.Ready():
+			fmt.Fprintln(d.sh.Out, readyLine(n))
+		case <-n.Host.Failed():
+			if err := d.checkNodes(); err != nil {
+				return false, err
+			}
+		case <-signals:
+			return true, nil
+		}
+	}
+	if len(d.nodes) == 0 {
+		return false, errors.New("every node was removed from the cluster")
+	}
+	return false, nil
+}
+
+// stop closes all nodes at once.
+func (d *devCluster) stop(signals <-chan os.Signal) (err error) {
+	ctx, cancel := context.WithTimeout(context.Background(), d.drain)
+	defer cancel()
+	results := make(chan error, len(d.nodes))
+	for _, n := range d.nodes {
+		go func() { results <- n.Close(ctx) }()
+	}
+	for range d.nodes {
+		select {
+		case result := <-results:
+			err = errors.Join(err, result)
+		case sig := <-signals:
+			return exit.New(exit.Interrupted, fmt.Errorf("second %v: stopped at once", sig), "")
+		}
+	}
+	if errors.Is(err, context.DeadlineExceeded) {
+		return nil
+	}
+	return err
+}

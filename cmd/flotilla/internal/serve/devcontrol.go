@@ -1,0 +1,232 @@
+package serve
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/subtle"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/connect"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/node"
+
+	"github.com/urfave/cli/v2"
+)
+
+// "dev kill" and "dev restart" reach the running dev over a TCP port on loopback, with one devRequest and one devReply as JSON on
+// each connection. The port and a secret are in the dev's file, which only its owner can read.
+
+const (
+	// devRequestTimeout and maxDevMessageBytes bound what a connection costs before it has shown the secret.
+	devRequestTimeout  = 5 * time.Second
+	maxDevMessageBytes = 16 << 10
+)
+
+// The states of a node of dev that a request can ask for, and a reply can name.
+const (
+	devNodeKilled  = "killed"
+	devNodeReady   = "ready"
+	devNodeWaiting = "waiting" // it runs, but too few others do for it to become ready
+)
+
+type devRequest struct {
+	Secret string `json:"secret"`
+	Node   int    `json:"node"`
+	Want   string `json:"want"`
+}
+
+type devReply struct {
+	State string `json:"state,omitempty"`
+	// Exit, Error and Hint are those of the command if the request has failed.
+	Exit  int    `json:"exit,omitempty"`
+	Error string `json:"error,omitempty"`
+	Hint  string `json:"hint,omitempty"`
+}
+
+func devControlCommands(sh *shell.Shell) []*cli.Command {
+	flags := func() []cli.Flag {
+		return []cli.Flag{cmdline.Text("timeout", "30s", "how long to wait, a `DURATION`"), shell.OutputFlag()}
+	}
+	return []*cli.Command{
+		{
+			Name: "kill", ArgsUsage: "NODE", Usage: "stop a node of the dev in this directory as a crash would; its data stays",
+			Flags: flags(), Action: cmdline.Action(askDev(sh, devNodeKilled)),
+		},
+		{
+			Name: "restart", ArgsUsage: "NODE", Usage: "start a killed node of the dev in this directory again, and wait until it is ready",
+			Flags: flags(), Action: cmdline.Action(askDev(sh, devNodeReady)),
+		},
+	}
+}
+
+// askDev returns the command that asks for a node to be in the state want. Asking twice does no harm.
+func askDev(sh *shell.Shell, want string) func(context.Context, *cmdline.Settings) error {
+	return func(ctx context.Context, s *cmdline.Settings) error {
+		id, mode := int(s.Argument(0, "node", 1, maxDevNodes)), shell.ReadOutput(s, sh)
+		timeout := s.Duration("timeout", time.Millisecond, time.Hour)
+		if err := s.Err(); err != nil {
+			return err
+		}
+		dev, _, err := connect.ReadDevFile()
+		if err != nil {
+			return err
+		}
+		if dev.Control == "" {
+			return cmdline.Usagef("run this in the directory where flotilla dev runs")("no dev to talk to")
+		}
+		conn, err := net.DialTimeout("tcp", dev.Control, timeout)
+		if err != nil {
+			return err
+		}
+		defer conn.Close()
+		var reply devReply
+		_ = conn.SetDeadline(time.Now().Add(timeout)) // it fails only on a closed connection
+		if err = json.NewEncoder(conn).Encode(devRequest{dev.Secret, id, want}); err == nil {
+			err = json.NewDecoder(io.LimitReader(conn, maxDevMessageBytes)).Decode(&reply)
+		}
+		switch {
+		case err != nil:
+			return exit.New(exit.Unknown, fmt.Errorf("dev has not answered: %w", err), "look at: flotilla status")
+		case reply.Exit != exit.OK:
+			return exit.New(reply.Exit, errors.New(reply.Error), reply.Hint)
+		}
+		said := fmt.Sprintf("node %d is %s", id, reply.State)
+		if reply.State == devNodeWaiting {
+			said += " for a majority"
+		}
+		return sh.DoneAs(mode, said, struct {
+			Node  int    `json:"node"`
+			State string `json:"state"`
+		}{id, reply.State})
+	}
+}
+
+// devControl is the port at which a dev hears those commands.
+type devControl struct {
+	listener net.Listener
+	secret   string
+	// orders carries work to devCluster.live, whose goroutine owns the nodes.
+	orders  chan func()
+	running sync.WaitGroup
+}
+
+// listenForControl opens d.control. The function that it returns closes the port and waits for its goroutines.
+func (d *devCluster) listenForControl(ctx context.Context) (stop func(), _ error) {
+	l, err := net.Listen("tcp", shell.Loopback(0))
+	if err != nil {
+		return nil, err
+	}
+	c := &devControl{listener: l, secret: rand.Text(), orders: make(chan func())}
+	d.control = c
+	ctx, cancel := context.WithCancel(ctx)
+	c.running.Go(func() {
+		for {
+			conn, err := l.Accept()
+			if err != nil {
+				return
+			}
+			c.running.Go(func() { d.serveControl(ctx, conn) })
+		}
+	})
+	return func() {
+		cancel()
+		_ = l.Close() // it is open
+		c.running.Wait()
+	}, nil
+}
+
+func (d *devCluster) serveControl(ctx context.Context, conn net.Conn) {
+	defer conn.Close()
+	defer context.AfterFunc(ctx, func() { _ = conn.Close() })()
+	var request devRequest
+	_ = conn.SetReadDeadline(time.Now().Add(devRequestTimeout))
+	if json.NewDecoder(io.LimitReader(conn, maxDevMessageBytes)).Decode(&request) != nil ||
+		subtle.ConstantTimeCompare([]byte(request.Secret), []byte(d.control.secret)) != 1 {
+		return
+	}
+	state, err := d.obey(ctx, request)
+	reply := devReply{State: state}
+	if err != nil {
+		e := exit.Classify(err)
+		reply = devReply{Exit: e.Code, Error: e.Error(), Hint: e.Hint}
+	}
+	_ = json.NewEncoder(conn).Encode(reply) // the command may have given up
+}
+
+// obey has the request carried out, and returns the node's state. It waits for a node to be ready outside of devCluster.live,
+// because that may need the restart of another.
+func (d *devCluster) obey(ctx context.Context, r devRequest) (state string, err error) {
+	var started *node.Node
+	done := make(chan struct{})
+	order := func() {
+		defer close(done)
+		if r.Want == devNodeKilled {
+			state, err = devNodeKilled, d.kill(r.Node)
+		} else if started, err = d.restart(ctx, r.Node); len(d.nodes) <= len(d.killed) {
+			state = devNodeWaiting
+		}
+	}
+	select {
+	case d.control.orders <- order:
+		<-done
+	case <-ctx.Done():
+		return "", ctx.Err()
+	}
+	if state != "" || err != nil {
+		return state, err
+	}
+	select {
+	case <-started.Host.Ready():
+		return devNodeReady, nil
+	case <-started.Host.Failed():
+		return "", started.Host.Err()
+	case <-ctx.Done():
+		return "", ctx.Err()
+	}
+}
+
+// find returns node id if it runs, and nil if it is killed.
+func (d *devCluster) find(id int) (*node.Node, error) {
+	if i := slices.IndexFunc(d.nodes, func(n *node.Node) bool { return n.Host.NodeID() == flotilla.NodeID(id) }); i >= 0 {
+		return d.nodes[i], nil
+	}
+	if slices.Contains(d.killed, id) {
+		return nil, nil
+	}
+	return nil, exit.New(exit.Precondition, fmt.Errorf("this dev has no node %d", id), "see its nodes: flotilla member list")
+}
+
+func (d *devCluster) kill(id int) error {
+	n, err := d.find(id)
+	if n == nil {
+		return err
+	}
+	d.etcd.create() // the keyspace default is made through the first node, which may be this one
+	d.nodes, d.killed = slices.DeleteFunc(d.nodes, func(other *node.Node) bool { return other == n }), append(d.killed, id)
+	err = n.Kill()
+	d.announce("node %d was killed", id)
+	return err
+}
+
+func (d *devCluster) restart(ctx context.Context, id int) (*node.Node, error) {
+	n, err := d.find(id)
+	if n != nil || err != nil {
+		return n, err
+	}
+	if n, err = d.startNode(ctx, id); err != nil {
+		return nil, fmt.Errorf("node %d: %w", id, err)
+	}
+	d.nodes, d.killed = append(d.nodes, n), slices.DeleteFunc(d.killed, func(other int) bool { return other == id })
+	d.announce("node %d was started again", id)
+	return n, nil
+}

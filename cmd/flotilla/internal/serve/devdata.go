@@ -1,0 +1,127 @@
+package serve
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strconv"
+
+	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+// chooseDirs sets the directories that dev writes to, and refuses those of others. The environment usually describes a real node,
+// so it counts only if it names the data of an earlier dev.
+func (d *devCluster) chooseDirs(s *cmdline.Settings) error {
+	choose := func(name string, own bool) string {
+		x := s.Find(name)
+		if s.Inherited(x) && !own {
+			fmt.Fprintf(d.sh.Err, "flotilla: dev ignores %s and leaves %s alone; to write there, give --%s\n", x.Where, x.Value, name)
+			return ""
+		}
+		return x.Value
+	}
+	data := s.Text("data")
+	d.dir, d.tlsDir = choose("data", shell.Exists(data, "node-1") && madeByDev(data)), choose("tls-dir", false)
+	if d.dir != "" {
+		d.tlsDir = cmp.Or(d.tlsDir, filepath.Join(d.dir, "tls"))
+	}
+	return d.refuseForeign()
+}
+
+// refuseForeign fails if dev would write among the data or certificates of others.
+func (d *devCluster) refuseForeign() error {
+	refuse := func(flag, dir, what string) error {
+		return exit.Named(exit.Refused, "not_empty", fmt.Errorf("%s holds %s that dev did not make", dir, what), "it is left alone: choose another --"+flag)
+	}
+	if d.dir != "" {
+		if shell.Exists(d.dir, "catalog.db") || (shell.Exists(d.dir, "ca", pki.CAFile) || shell.Exists(d.dir, "node-1", "catalog.db")) && !madeByDev(d.dir) {
+			return refuse("data", d.dir, "a node or an authority")
+		}
+	}
+	if d.tlsDir != "" && d.foreignCertificates(d.tlsDir) {
+		return refuse("tls-dir", d.tlsDir, "certificates")
+	}
+	return nil
+}
+
+// devMark is a copy of ca.crt that dev puts beside each one it writes. The name in a certificate proves nothing, because a real
+// cluster may be named dev.
+const devMark = ".made-by-dev"
+
+func markAsDev(dir string, ca *pki.Authority) error {
+	return fileutil.WriteAtomicMode(filepath.Join(dir, devMark), ca.PEM(), 0o644)
+}
+
+func markedAsDev(dir string) bool { return trustsOnly(dir, filepath.Join(dir, devMark)) }
+
+// trustsOnly reports whether ca.crt in dir equals the file at path.
+func trustsOnly(dir, path string) bool {
+	have, errHave := os.ReadFile(filepath.Join(dir, pki.CAFile))
+	want, errWant := os.ReadFile(path)
+	return errHave == nil && errWant == nil && bytes.Equal(have, want)
+}
+
+// madeByDev reports whether dir is the data of a dev. Version 0.1 left no mark, so its data is known by name and layout.
+func madeByDev(dir string) bool {
+	ca, err := pki.LoadCA(filepath.Join(dir, "ca"))
+	nodes, _ := fs.Glob(os.DirFS(filepath.Clean(dir)), "node-*/catalog.db") // the pattern is valid
+	return err == nil && ca.Cluster() == devClusterName && (markedAsDev(filepath.Join(dir, "ca")) || len(nodes) > 0)
+}
+
+// foreignCertificates reports whether dir has credentials other than those of a client of dev.
+func (d *devCluster) foreignCertificates(dir string) bool {
+	switch {
+	case d.dir != "" && trustsOnly(dir, filepath.Join(d.dir, "ca", pki.CAFile)):
+		return false // a node that joined this dev may keep its certificate here
+	case shell.Exists(dir, pki.NodeFile) || shell.Exists(dir, pki.CAKeyFile):
+		return true
+	}
+	return !markedAsDev(dir) && (shell.Exists(dir, pki.CAFile) || shell.Exists(dir, pki.ClientFile) || shell.Exists(dir, pki.ClientKeyFile))
+}
+
+// adoptEarlierRun takes the number of nodes and groups and the ports from the data of an earlier run. Flags that contradict them are
+// an error.
+func (d *devCluster) adoptEarlierRun(s *cmdline.Settings) error {
+	path := filepath.Join(d.dir, "node-1", "catalog.db")
+	if _, err := os.Stat(path); d.dir == "" || errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	v, err := catalog.Inspect(path, shell.LockTimeout)
+	if err != nil {
+		return err
+	}
+	first, found := v.Topology.Find(1)
+	_, text, _ := net.SplitHostPort(first.Addr)
+	port, err := strconv.Atoi(text)
+	if !v.Born || !found || err != nil {
+		return nil // not made by dev: opening it will report the problem
+	}
+	meta, _ := v.FindGroup(wire.MetadataGroup)
+	born := len(meta.Origin.Voters) + len(meta.Origin.Learners) // others may have been announced since
+	contradicted := false
+	for _, x := range []struct {
+		flag string
+		now  *int
+		made int
+	}{{"nodes", &d.size, born}, {"groups", &d.groups, int(v.Settings.Groups)}, {"base-port", &d.base, port}} {
+		contradicted = contradicted || s.Given(x.flag) && *x.now != x.made
+		*x.now = x.made
+	}
+	d.kept = true
+	if contradicted {
+		return cmdline.Usagef("leave those flags away, or choose another --data")(
+			"%s was made with --nodes %d --groups %d --base-port %d", d.dir, d.size, d.groups, d.base)
+	}
+	return nil
+}

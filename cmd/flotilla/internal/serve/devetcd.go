@@ -1,0 +1,121 @@
+package serve
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"sync"
+	"syscall"
+	"time"
+
+	"flotilla"
+	"flotilla/cmd/flotilla/internal/etcdclient"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/util/syncutil"
+	"flotilla/server/etcd"
+)
+
+const devBasePort = 7400
+
+// devEtcd is how dev serves etcd's API.
+type devEtcd struct {
+	// port is that of node 1. If it is not fixed, a free port stands in for a busy one.
+	port  int
+	fixed bool
+	// onDemand puts off the keyspace "default" until a client connects.
+	onDemand bool
+	// create creates that keyspace, once. It is set when ready is closed.
+	create func()
+	ready  chan struct{}
+	// bound has the address of each node that has listened. A node that is restarted must listen where its clients look.
+	bound map[int]string
+}
+
+// newDevEtcd chooses the ports. A dev that was moved by --base-port alone leaves etcd's port to others.
+// Scripts start such a dev and count its groups, so its keyspace "default", which is one more group, waits for the first client.
+func newDevEtcd(base, port int) *devEtcd {
+	e := &devEtcd{port: etcdclient.StandardPort, ready: make(chan struct{}), bound: map[int]string{}}
+	if port != 0 {
+		e.port, e.fixed = port, true
+	} else if base != devBasePort {
+		e.port, e.onDemand = base, true
+	}
+	return e
+}
+
+// options are those of node i. Its clients wait for beginEtcd, or until ctx ends.
+func (e *devEtcd) options(ctx context.Context, i int) etcdOptions {
+	return etcdOptions{config: etcd.Config{Plain: true}, listen: func() (net.Listener, error) {
+		l, err := net.Listen("tcp", cmp.Or(e.bound[i], shell.Loopback(e.port+i-1)))
+		switch busy := errors.Is(err, syscall.EADDRINUSE); {
+		case busy && e.fixed:
+			return nil, exit.Named(exit.Unavailable, "port_busy", errors.New(err.Error()), "choose another --etcd-port")
+		case busy && e.bound[i] == "":
+			l, err = net.Listen("tcp", shell.Loopback(0))
+		}
+		if err != nil {
+			return nil, err
+		}
+		e.bound[i] = l.Addr().String()
+		return preparedListener{l, func() {
+			select {
+			case <-e.ready:
+				e.create()
+			case <-ctx.Done():
+			}
+		}}, nil
+	}}
+}
+
+// preparedListener calls prepare before it hands out a connection.
+type preparedListener struct {
+	net.Listener
+	prepare func()
+}
+
+func (l preparedListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err == nil {
+		l.prepare()
+	}
+	return c, err
+}
+
+// beginEtcd lets etcd clients in. The nodes must be ready.
+func (d *devCluster) beginEtcd(ctx context.Context) {
+	host := d.nodes[0].Host
+	d.etcd.create = sync.OnceFunc(func() {
+		if err := createDefaultKeyspace(ctx, host); err != nil {
+			fmt.Fprintf(d.sh.Err, "flotilla: %v\nnext: flotilla keyspace create %s\n", err, etcd.DefaultKeyspace)
+		}
+	})
+	close(d.etcd.ready)
+	if !d.etcd.onDemand {
+		d.etcd.create()
+	}
+}
+
+func createDefaultKeyspace(ctx context.Context, host *flotilla.Host) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	for {
+		_, err := host.Admin().CreateKeyspace(ctx, etcd.DefaultKeyspace)
+		if err == nil || errors.Is(err, flotilla.ErrKeyspaceExists) {
+			return nil
+		}
+		if syncutil.Sleep(ctx, 50*time.Millisecond) != nil {
+			return err
+		}
+	}
+}
+
+func (d *devCluster) etcdEndpoints() []string {
+	var list []string
+	for _, n := range d.nodes {
+		list = append(list, n.Etcd().Addr())
+	}
+	return list
+}

@@ -1,0 +1,175 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/internal/node"
+)
+
+// callName returns the command that starts this program in another terminal. That is arg0, unless it is a temporary binary of go run.
+func callName(arg0 string) string {
+	if strings.Contains(filepath.ToSlash(arg0), "/go-build") {
+		return "go run ./cmd/flotilla"
+	}
+	return escape.Word(arg0)
+}
+
+// welcome prints commands to try. unfound says why commands will not find this dev by its file, or is empty. If they will not, or
+// if the environment names a cluster, they include flags to reach this one.
+func (d *devCluster) welcome(unfound string) {
+	call, http := callName(os.Args[0]), d.nodes[0].HTTPAddr
+	flags := " --endpoints " + strings.Join(d.endpoints(), ",") + " --tls-dir " + escape.Word(d.tlsDir)
+	etcdFlags := " --etcd-endpoints http://" + strings.Join(d.etcdEndpoints(), ",http://")
+	where, suffix := "in another terminal, in this directory (elsewhere add"+flags+",\n  or for etcd commands"+etcdFlags+"):", ""
+	for _, flag := range []string{"config", "tls-dir", "etcd-endpoints", "endpoints"} {
+		if name := cmdline.EnvName(flag); os.Getenv(name) != "" {
+			where, suffix = name+" may lead to another cluster; for this one:", flags
+		}
+	}
+	if unfound != "" {
+		where, suffix = unfound, flags
+	}
+	etcdSuffix := ""
+	if suffix != "" {
+		etcdSuffix = etcdFlags
+	}
+	crash := "" // dev kill finds a dev only by the file
+	if unfound == "" {
+		crash = fmt.Sprintf("  crash a node:     %[1]s dev kill 1, then %[1]s dev restart 1\n", call)
+	}
+	title := "flotilla dev"
+	if d.sh.Terminal {
+		title = "\x1b[1m" + title + "\x1b[0m" // bold
+	}
+	fmt.Fprintf(escape.Bypass(d.sh.Out), `
+%[1]s  %[2]d nodes, %[3]d data groups, data in %[4]s
+
+  %[5]s
+
+    %[6]s etcd put greeting hello%[10]s
+    %[6]s etcd watch greeting --rev 1%[10]s
+    %[6]s kv put greeting hello%[7]s
+    %[6]s kv get greeting%[7]s
+    %[6]s kv scan greet%[7]s
+    %[6]s status%[7]s
+    %[6]s bench mixed --duration 5s%[7]s
+    %[6]s snapshot save backup.snap%[7]s
+
+  in the browser:   http://%[8]s/
+  over HTTP:        curl -X PUT --data-binary hello http://%[8]s/v1/kv/greeting
+  as an etcd:       etcdctl --endpoints %[9]s put greeting hello
+%[11]s  stop with Ctrl-C
+
+`, title, d.size, d.groups, escape.Line(d.dir), where, call, suffix, http, strings.Join(d.etcdEndpoints(), ","), etcdSuffix, crash)
+}
+
+// live carries out dev kill and dev restart until a signal comes. On a terminal it shows how the cluster is doing, redrawn in place.
+func (d *devCluster) live(signals <-chan os.Signal) error {
+	ticker := time.NewTicker(time.Second)
+	defer ticker.Stop()
+	for {
+		select {
+		case <-signals:
+			fmt.Fprintln(d.sh.Out, "stopping")
+			return nil
+		case order := <-d.control.orders:
+			order()
+		case <-ticker.C:
+			if d.sh.Terminal {
+				d.screen.draw(escape.Bypass(d.sh.Out), d.summary(&d.screen))
+			}
+		}
+		if err := d.checkNodes(); err != nil || len(d.nodes)+len(d.killed) == 0 {
+			return err
+		}
+	}
+}
+
+// checkNodes retires the nodes that were removed from the cluster. It returns any other failure of a node, which ends dev.
+func (d *devCluster) checkNodes() error {
+	for _, n := range slices.Clone(d.nodes) {
+		err := n.Host.Err()
+		if errors.Is(err, flotilla.ErrRemoved) {
+			err = d.retire(n)
+		}
+		if err != nil {
+			return fmt.Errorf("node %d: %w", n.Host.NodeID(), err)
+		}
+	}
+	return nil
+}
+
+// retire closes a node that was removed from the cluster.
+func (d *devCluster) retire(n *node.Node) error {
+	d.nodes = slices.DeleteFunc(d.nodes, func(other *node.Node) bool { return other == n })
+	d.announce("node %d was removed from the cluster and has stopped", n.Host.NodeID())
+	ctx, cancel := context.WithTimeout(context.Background(), d.drain)
+	defer cancel()
+	return n.Close(ctx)
+}
+
+// announce prints a line that stays. On a terminal it takes the place of the summary, which is drawn again below it.
+func (d *devCluster) announce(format string, args ...any) {
+	d.screen.draw(escape.Bypass(d.sh.Out), "")
+	fmt.Fprintf(d.sh.Out, format+"\n", args...)
+}
+
+// liveScreen remembers what was drawn last.
+type liveScreen struct {
+	lines   int
+	applied uint64
+	at      time.Time
+}
+
+// draw writes text over what was drawn before.
+func (s *liveScreen) draw(w io.Writer, text string) {
+	if s.lines > 0 {
+		fmt.Fprintf(w, "\x1b[%dA\x1b[J", s.lines)
+	}
+	fmt.Fprint(w, text)
+	s.lines = strings.Count(text, "\n")
+}
+
+// summary is one line for each node and one for the cluster.
+func (d *devCluster) summary(s *liveScreen) string {
+	lines := make([]string, d.size) // in the order of ids, whatever the order of restarts
+	for _, id := range d.killed {
+		lines[id-1] = fmt.Sprintf("  node %d  killed\n", id)
+	}
+	var applied uint64
+	var epoch flotilla.Epoch
+	for _, n := range d.nodes {
+		st, counters := n.Host.Status(), n.Host.Stats()
+		applied = max(applied, counters.Engine.CommandsApplied)
+		epoch = max(epoch, st.Epoch)
+		state := "ready"
+		if !st.Serving {
+			state = "not serving"
+		}
+		leads := 0
+		for _, g := range st.Groups {
+			if g.Leader == st.Node {
+				leads++
+			}
+		}
+		lines[st.Node-1] = fmt.Sprintf("  node %d  %-11s leads %3d of %d groups  peers %d  disk commits %d\n",
+			st.Node, state, leads, len(st.Groups), counters.Transport.Peers, counters.Log.Commits)
+	}
+	rate := 0.0
+	if now := time.Now(); !s.at.IsZero() {
+		rate = float64(applied-min(s.applied, applied)) / now.Sub(s.at).Seconds()
+	}
+	s.applied, s.at = applied, time.Now()
+	return strings.Join(lines, "") + fmt.Sprintf("  epoch %d   %.0f commands/s applied\n", epoch, rate)
+}

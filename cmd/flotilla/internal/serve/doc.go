@@ -1,0 +1,16 @@
+// Package serve has the commands that run nodes, serve and dev, and the two that take a node's own flags, config and health.
+//
+// # Files
+//
+//	serve.go       runs one node until a signal, and reloads it
+//	flags.go       the flags of serve; etcdflags.go has those of the etcd port
+//	node.go        starts a node from its settings, and stops it; package flotilla/internal/node assembles it
+//	memory.go      the memory limit and the tuning of the garbage collector
+//	sdnotify.go    reports to systemd
+//	certwatch.go   notices that the files of certificates have changed
+//	config.go      config print
+//	health.go      asks one node over HTTP whether it is ready
+//	dev.go         runs several nodes in one process
+//	devcontrol.go  dev kill and dev restart
+//	devdata.go     the directories of dev; devetcd.go has its etcd ports, and devlive.go its display
+package serve

@@ -1,0 +1,149 @@
+package serve
+
+import (
+	"cmp"
+	"fmt"
+	"math"
+	"net"
+	"os"
+	"strconv"
+	"time"
+
+	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/server/etcd"
+	"flotilla/server/keyspaces"
+
+	"github.com/urfave/cli/v2"
+)
+
+// etcdFlags are serve's flags for etcd's API.
+func etcdFlags() []cli.Flag {
+	d := etcd.DefaultLimits()
+	return []cli.Flag{
+		cmdline.Text("etcd-listen", "",
+			"TCP `HOST:PORT` that serves keyspaces over etcd's API; off loopback with TLS and client certificates"),
+		cmdline.Toggle("etcd-tls", "use TLS and client certificates for --etcd-listen on loopback too"),
+		cmdline.Toggle("etcd-passwords",
+			"use TLS, and also hear etcd clients without a certificate; they reach keyspaces that have Auth on or are open"),
+		cmdline.Text("etcd-cert", "", "use TLS, and show etcd clients the server certificate in this `FILE`; SIGHUP reads it again"),
+		cmdline.Text("etcd-key", "", "`FILE` with the key of --etcd-cert"),
+		cmdline.Text("etcd-cert-dir", "", "use TLS, and give keyspaces their own server certificates: a `DIR` with KEYSPACE.crt and KEYSPACE.key"),
+		cmdline.Toggle("etcd-unsafe-plaintext", "serve etcd clients without TLS on any address; the network sees keys and passwords"),
+		cmdline.Text("etcd-advertise", "",
+			"`HOST:PORT` that etcd clients dial (default: --etcd-listen, with the node's host for a wildcard)"),
+		cmdline.Text("etcd-max-request-bytes", fmt.Sprintf("%dKiB", d.RequestBytes>>10), "largest `SIZE` of an etcd request"),
+		cmdline.Text("etcd-max-txn-ops", strconv.Itoa(d.TxnOps), "`N` operations in a transaction"),
+		cmdline.Text("etcd-max-connections", strconv.Itoa(d.Connections), "`N` connections of etcd clients"),
+		cmdline.Text("etcd-max-calls", strconv.Itoa(d.Calls), "`N` requests under way, and streams, of all keyspaces"),
+		cmdline.Text("etcd-max-bytes", fmt.Sprintf("%dMiB", d.Bytes>>20), "`SIZE` of requests under way, and of unread answers, of all keyspaces"),
+		cmdline.Text("etcd-keyspace-connections", strconv.Itoa(d.KeyspaceConnections), "`N` connections per keyspace"),
+		cmdline.Text("etcd-keyspace-writes", "0", "`N` writes per keyspace go to the log at a time, and the rest wait; 0: no limit"),
+		cmdline.Text("etcd-keyspace-requests", strconv.Itoa(d.KeyspaceRequests), "`N` requests under way per keyspace"),
+		cmdline.Text("etcd-keyspace-streams", strconv.Itoa(d.KeyspaceStreams), "`N` streams per keyspace"),
+		cmdline.Text("etcd-keyspace-watches", strconv.Itoa(d.KeyspaceWatches), "`N` watches per keyspace"),
+		cmdline.Text("etcd-watch-progress-interval", etcd.DefaultProgressInterval.String(),
+			"`DURATION` between progress notifications to an idle watch"),
+		cmdline.Text("etcd-slow-request-threshold", etcd.DefaultSlowRequest.String(),
+			"`DURATION` from which a request is logged as slow and listed by keyspace show"),
+		cmdline.Toggle("etcd-log-no-keys", "leave the keys of slow requests out of the log"),
+		cmdline.Text("etcd-keyspace-bytes", fmt.Sprintf("%dMiB", d.KeyspaceBytes>>20), "`SIZE` of requests under way, and of unread answers, per keyspace"),
+		cmdline.Text("etcd-auto-compaction-mode", "periodic", "`MODE` of the retention: periodic or revision"),
+		cmdline.Text("etcd-auto-compaction-retention", "0",
+			"`HISTORY` that keyspaces keep: a duration, hours or revisions; 0 keeps all; the setting compaction overrides it"),
+	}
+}
+
+// etcdOptions say how a node serves etcd's API.
+type etcdOptions struct {
+	// addr is where it listens. Without one, listen opens the port. If that is nil too, the node does not serve them.
+	addr      string
+	listen    func() (net.Listener, error)
+	advertise string
+	config    etcd.Config
+	// certFile and keyFile are those of the operator's server certificate, or empty.
+	certFile, keyFile string
+	// retention also holds for a node that does not listen.
+	retention keyspaces.Retention
+}
+
+func readEtcdOptions(s *cmdline.Settings) etcdOptions {
+	count := func(name string) int { return int(s.Number(name, 1, 1<<20)) }
+	addr := s.Address("etcd-listen")
+	o := etcdOptions{advertise: s.Address("etcd-advertise"), retention: readRetention(s), config: etcd.Config{
+		ProgressInterval: s.Duration("etcd-watch-progress-interval", 100*time.Millisecond, 24*time.Hour),
+		SlowRequest:      s.Duration("etcd-slow-request-threshold", time.Millisecond, time.Hour),
+		LogNoKeys:        s.On("etcd-log-no-keys"),
+		Limits: etcd.Limits{
+			RequestBytes: int(s.Bytes("etcd-max-request-bytes", 1<<10, etcd.MaxRequestBytes)), TxnOps: count("etcd-max-txn-ops"),
+			Connections: count("etcd-max-connections"), KeyspaceConnections: count("etcd-keyspace-connections"),
+			KeyspaceWrites:   int(s.Number("etcd-keyspace-writes", 0, 1<<20)),
+			KeyspaceRequests: count("etcd-keyspace-requests"), KeyspaceStreams: count("etcd-keyspace-streams"),
+			KeyspaceWatches: count("etcd-keyspace-watches"),
+			KeyspaceBytes:   int(s.Bytes("etcd-keyspace-bytes", 4<<20, 1<<30)),
+			Calls:           count("etcd-max-calls"), Bytes: int(s.Bytes("etcd-max-bytes", 8<<20, min(1<<40, math.MaxInt))),
+		},
+	}}
+	readEtcdWaysIn(s, addr, &o)
+	if addr != "" {
+		o.addr = addr
+	}
+	switch x := s.Find("etcd-advertise"); {
+	case o.advertise == "":
+	case addr == "":
+		s.Fault(x, "nothing is served there without --etcd-listen")
+	case shell.DialableHost(o.advertise) == "":
+		s.Fault(x, "nobody can dial %s", o.advertise)
+	}
+	return o
+}
+
+// readEtcdWaysIn reads the flags that say what clients must show, and what they are shown.
+func readEtcdWaysIn(s *cmdline.Settings, addr string, o *etcdOptions) {
+	c, asksTLS := &o.config, s.On("etcd-tls")
+	o.certFile, o.keyFile, c.CertificateDir = s.Text("etcd-cert"), s.Text("etcd-key"), s.Text("etcd-cert-dir")
+	c.Passwords, c.UnsafePlain = s.On("etcd-passwords"), s.On("etcd-unsafe-plaintext")
+	c.Plain = c.UnsafePlain || shell.IsLoopback(addr) && !asksTLS && !c.Passwords && o.certFile == "" && c.CertificateDir == ""
+	switch {
+	case c.CertificateDir != "" && (addr == "" || c.UnsafePlain):
+		s.Fault(s.Find("etcd-cert-dir"), "it needs --etcd-listen with TLS")
+	case o.certFile != "" && o.keyFile == "":
+		s.Fault(s.Find("etcd-cert"), "it needs --etcd-key")
+	case o.certFile == "" && o.keyFile != "":
+		s.Fault(s.Find("etcd-key"), "it needs --etcd-cert")
+	case c.UnsafePlain && (asksTLS || c.Passwords || o.certFile != ""):
+		s.Fault(s.Find("etcd-unsafe-plaintext"), "--etcd-tls, --etcd-passwords and --etcd-cert ask for TLS; passwords need no flag in plain text")
+	case addr != "":
+	case c.UnsafePlain:
+		s.Fault(s.Find("etcd-unsafe-plaintext"), "nothing is served without --etcd-listen")
+	case c.Passwords:
+		s.Fault(s.Find("etcd-passwords"), "nothing is served without --etcd-listen")
+	case o.certFile != "":
+		s.Fault(s.Find("etcd-cert"), "nothing is served without --etcd-listen")
+	}
+}
+
+// readRetention reads its flags as etcd does, so a period without a unit is in hours.
+func readRetention(s *cmdline.Settings) keyspaces.Retention {
+	const name, maxHours = "etcd-auto-compaction-retention", 10 * 365 * 24
+	if s.OneOf("etcd-auto-compaction-mode", "periodic", "revision") == "revision" {
+		return keyspaces.Retention{Revisions: int64(s.Number(name, 0, math.MaxInt64))}
+	}
+	if _, err := strconv.Atoi(s.Find(name).Value); err == nil {
+		return keyspaces.Retention{Age: time.Duration(s.Number(name, 0, maxHours)) * time.Hour}
+	}
+	return keyspaces.Retention{Age: s.Duration(name, 0, maxHours*time.Hour)}
+}
+
+// url returns what clients are told of a node that listens on bound.
+func (o etcdOptions) url(bound string, node flotilla.Config) string {
+	machine, _ := os.Hostname()
+	host := cmp.Or(shell.DialableHost(bound), shell.DialableHost(node.Advertise), shell.DialableHost(node.InitialCluster[node.NodeID]), shell.DialableHost(node.Listen), machine)
+	_, port, _ := net.SplitHostPort(bound)
+	addr := cmp.Or(o.advertise, net.JoinHostPort(host, port))
+	if o.config.Plain {
+		return "http://" + addr
+	}
+	return "https://" + addr
+}

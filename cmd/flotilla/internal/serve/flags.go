@@ -1,0 +1,278 @@
+package serve
+
+import (
+	"cmp"
+	"encoding/json"
+	"fmt"
+	"log/slog"
+	"net"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"time"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+	"flotilla/server"
+	"flotilla/server/audit"
+
+	"github.com/urfave/cli/v2"
+)
+
+// defaultHTTP is where serve listens for HTTP and where health asks.
+const defaultHTTP = "127.0.0.1:7480"
+
+// serveSubjects groups the flags of serve in its help and in the manual.
+var serveSubjects = map[string][]string{
+	"the node":                 {"node-id", "data", "listen", "advertise", "zone", "tls-dir", "memory", "drain-timeout", "leave-closed", "config"},
+	"HTTP":                     {"http", "http-tls", "http-token-file", "debug"},
+	"the first start":          {"cluster", "initial-cluster", "bootstrap", "join", "join-token-file", "groups", "replication"},
+	"elections":                {"heartbeat", "election-timeout"},
+	"snapshots and disks":      {"snapshot-threshold", "snapshot-chunk", "snapshot-rate", "scrub-interval", "check-interval"},
+	"the log on stderr":        {"log-level", "log-format", "etcd-slow-request-threshold", "etcd-log-no-keys"},
+	"access and the audit log": {"cut-off-after", "audit-log", "audit-log-size", "audit-log-files"},
+	"the etcd port":            {"etcd-listen", "etcd-tls", "etcd-passwords", "etcd-cert", "etcd-key", "etcd-cert-dir", "etcd-unsafe-plaintext", "etcd-advertise"},
+	"limits of the etcd port":  {"etcd-max-request-bytes", "etcd-max-txn-ops", "etcd-max-connections", "etcd-max-calls", "etcd-max-bytes"},
+	"limits of each keyspace": {
+		"etcd-keyspace-connections", "etcd-keyspace-writes", "etcd-keyspace-requests", "etcd-keyspace-streams",
+		"etcd-keyspace-watches", "etcd-keyspace-bytes",
+	},
+	"watches and history": {"etcd-watch-progress-interval", "etcd-auto-compaction-mode", "etcd-auto-compaction-retention"},
+}
+
+// Flags are the flags of serve; config print shows the same.
+func Flags() []cli.Flag {
+	return cmdline.GroupFlags(serveSubjects, append([]cli.Flag{
+		cmdline.Text("node-id", "", "this node's `ID`, 1 or more; required on the first start"),
+		cmdline.Text("data", "./flotilla-data", "data `DIR`, made with mode 0700"),
+		cmdline.Text("listen", "127.0.0.1:7400", "UDP `HOST:PORT` for peers and native clients"),
+		cmdline.Text("advertise", "", "`HOST:PORT` that others dial (default: as in --initial-cluster, else --listen)"),
+		cmdline.Text("zone", "", "`NAME` of the rack or availability zone that this node is in; voters are spread over the zones"),
+		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the HTTP API, health, metrics and dashboard"),
+		cmdline.Toggle("http-tls",
+			"serve HTTPS with the node's certificate; this or --http-token-file is needed off loopback, where it demands a client certificate unless there is a token"),
+		cmdline.Text("http-token-file", "", "`FILE` with the bearer token that HTTP requests must carry, mode 0600"),
+		cmdline.Text("cluster", "flotilla", "`NAME` of the cluster; must match the certificates"),
+		cmdline.Text("initial-cluster", "",
+			"first start of a fixed set: `1=h:p,2=h:p,3=h:p`, the same at every node; later, the same nodes at new addresses"),
+		cmdline.Toggle("bootstrap", "first start of a one-node cluster; remove it afterwards"),
+		cmdline.Text("join", "", "first start into an existing cluster: `h:p[,h:p]` of members"),
+		cmdline.Text("join-token-file", "",
+			"`FILE` with a token of 'flotilla member token', mode 0600: gets the node its certificate when it joins"),
+		cmdline.Text("groups", "4", "`N` data groups; read only at the cluster's first start"),
+		cmdline.Text("replication", "3", "`N` voters per group at the cluster's first start; 'cluster set' changes it later"),
+		cmdline.Text("tls-dir", "", "`DIR` with ca.crt, node.crt, node.key (default: DATA/tls)"),
+		cmdline.Text("heartbeat", "100ms", "interval of heartbeats, a `DURATION`"),
+		cmdline.Text("election-timeout", "1s", "silence after which a leader is replaced, a `DURATION`"),
+		cmdline.Text("memory", "auto",
+			"`SIZE` of the memory that the node may use; auto: GOMEMLIMIT, its cgroup's limit, or 3/4 of the machine"),
+		cmdline.Text("snapshot-threshold", "64MiB", "`SIZE` of a group's log after which its state is written as a snapshot"),
+		cmdline.Text("snapshot-chunk", "256KiB", "`SIZE` of the chunks of snapshots"),
+		cmdline.Text("snapshot-rate", "auto", "`SIZE` per second at which snapshots are written and sent; auto adapts to the load"),
+		cmdline.Text("scrub-interval", "1h", "time between two passes over all files that look for damage, a `DURATION`; 0 is never"),
+		cmdline.Text("check-interval", "1h", "time between two comparisons of a changed group's replicas, a `DURATION`; 0 is off"),
+		cmdline.Text("drain-timeout", "10s", "how long SIGTERM or SIGINT may take, a `DURATION`; a second signal stops at once"),
+		cmdline.Text("leave-closed", "", "keyspaces that this node neither opens nor serves, `NAME[,NAME]`; their data stays"),
+		cmdline.Text("log-level", "info", "`LEVEL`: debug, info, warn or error"),
+		cmdline.Text("log-format", "text", "`FORMAT` of the log on stderr: text or json"),
+		cmdline.Text("cut-off-after", "auto",
+			"how long to serve without a leader of group 0, a `DURATION`; 0 is for ever; auto: stop only after 5m without contact with any peer"),
+		cmdline.Text("audit-log", "", "`DIR` for the audit log: administrative changes, logins, changes of users, refusals"),
+		cmdline.Text("audit-log-size", "100MiB", "`SIZE` at which each of its three files is rotated"),
+		cmdline.Text("audit-log-files", strconv.Itoa(audit.DefaultFiles), "`N` parts are kept of each"),
+		cmdline.Toggle("debug", "serve pprof under /debug/pprof/"),
+		cmdline.ConfigFlag(),
+	}, etcdFlags()...))
+}
+
+// options are serve's settings, parsed.
+type options struct {
+	// flags is node.Config.Flags.
+	flags func() any
+	// checksOff is node.Config.ChecksOff.
+	checksOff []string
+	// logStalled is node.Config.LogStalled.
+	logStalled func() bool
+
+	version   server.Version
+	node      flotilla.Config
+	http      httpOptions
+	etcd      etcdOptions
+	memory    nodeMemory
+	drain     time.Duration
+	logLevel  slog.Level
+	logFormat string
+	// cutOffAfter is server.Config.CutOffAfter. auditDir is empty without an audit log.
+	cutOffAfter time.Duration
+	auditDir    string
+	audit       audit.Options
+}
+
+// httpOptions say how the HTTP side listens.
+type httpOptions struct {
+	addr      string
+	tls       bool
+	tokenFile string
+	debug     bool
+}
+
+// readOptions parses and checks s; faults stay in s.
+func readOptions(s *cmdline.Settings) options {
+	o := options{
+		node: flotilla.Config{
+			Dir: s.Text("data"), Listen: s.Address("listen"), Advertise: s.Address("advertise"), HTTPAddr: s.Address("http"),
+			NodeID:         flotilla.NodeID(s.Number("node-id", 1, uint64(wire.MaxNodeID))),
+			InitialCluster: shell.ReadInitialCluster(s), Bootstrap: s.On("bootstrap"), TLSDir: s.Text("tls-dir"),
+			Heartbeat:       s.Duration("heartbeat", time.Millisecond, time.Hour),
+			ElectionTimeout: s.Duration("election-timeout", time.Millisecond, time.Hour),
+		},
+		drain:     s.Duration("drain-timeout", 0, time.Hour),
+		logFormat: s.OneOf("log-format", "text", "json"),
+	}
+	shell.ReadClusterName(s)
+	if x := s.Find("zone"); x.Value != "" {
+		if err := catalog.CheckZone(x.Value); err != nil {
+			s.Fault(x, "%v", err)
+		}
+		o.node.Zone = x.Value
+	}
+	o.etcd = readEtcdOptions(s)
+	readFirstStart(s, &o.node)
+	o.node.TLSDir = cmp.Or(o.node.TLSDir, filepath.Join(o.node.Dir, "tls"))
+	_ = o.logLevel.UnmarshalText([]byte(s.OneOf("log-level", cmdline.FlagWords("log-level")...))) // OneOf has noted any fault
+	o.http = httpOptions{
+		addr: o.node.HTTPAddr, tls: s.On("http-tls"), debug: s.On("debug"), tokenFile: s.Text("http-token-file"),
+	}
+	o.memory, o.node.LeaveClosed = readMemory(s), readLeaveClosed(s)
+	readAccessOptions(s, &o)
+	o.node.SnapshotThreshold = s.Bytes("snapshot-threshold", 64<<10, 1<<40)
+	o.node.SnapshotChunk = s.Bytes("snapshot-chunk", 4<<10, 4<<20)
+	if s.Text("snapshot-rate") != "auto" {
+		o.node.SnapshotRate = s.Bytes("snapshot-rate", 64<<10, 1<<40)
+	}
+	if o.node.ScrubInterval = s.Duration("scrub-interval", 0, 10_000*time.Hour); o.node.ScrubInterval == 0 {
+		o.node.ScrubInterval, o.checksOff = -1, append(o.checksOff, "--scrub-interval")
+	}
+	if o.node.CheckInterval = s.Duration("check-interval", 0, 10_000*time.Hour); o.node.CheckInterval == 0 {
+		o.checksOff = append(o.checksOff, "--check-interval")
+	}
+	if o.node.Dir == "" {
+		s.Refuse("--data is empty")
+	}
+	refuseWildcard(s, o.node)
+	refuseExposedHTTP(s, o.http)
+	if o.node.ElectionTimeout < 3*o.node.Heartbeat {
+		s.Fault(s.Find("election-timeout"), "%v is less than three heartbeats of %v", o.node.ElectionTimeout, o.node.Heartbeat)
+	}
+	return o
+}
+
+func readAccessOptions(s *cmdline.Settings, o *options) {
+	o.auditDir = s.Text("audit-log")
+	o.audit = audit.Options{FileBytes: s.Bytes("audit-log-size", 64<<10, 1<<40), Files: int(s.Number("audit-log-files", 1, 1000))}
+	x := s.Find("cut-off-after")
+	if x.Value == "auto" {
+		return
+	}
+	// A shorter time would shut clients out during an ordinary election.
+	if o.cutOffAfter = cmp.Or(s.Duration("cut-off-after", 0, 10_000*time.Hour), -1); o.cutOffAfter > 0 && o.cutOffAfter < 5*o.node.ElectionTimeout {
+		s.Fault(x, "%v is less than five election timeouts of %v", o.cutOffAfter, o.node.ElectionTimeout)
+	}
+}
+
+// readFirstStart reads the settings of a first start. It leaves out defaults, which could contradict the stored values on a restart.
+func readFirstStart(s *cmdline.Settings, c *flotilla.Config) {
+	if s.Given("cluster") {
+		c.Cluster = s.Text("cluster")
+	}
+	if n := s.Number("groups", 1, 10_000); s.Given("groups") && s.Text("groups") != "" {
+		c.Groups = int(n)
+	}
+	if n := s.Number("replication", 1, 9); s.Given("replication") && s.Text("replication") != "" {
+		c.Replication = int(n)
+	}
+	c.Join = s.Addresses("join")
+	if x := s.Find("bootstrap"); c.Bootstrap && len(c.InitialCluster) > 0 {
+		s.Fault(x, "give --initial-cluster or --bootstrap, not both")
+	}
+	if x := s.Find("join"); len(c.Join) > 0 && (c.Bootstrap || len(c.InitialCluster) > 0) {
+		s.Fault(x, "a node joins a cluster, or is born with one by --initial-cluster or --bootstrap: give one of them")
+	}
+	if x := s.Find("join-token-file"); x.Value != "" {
+		token, err := readJoinToken(x.Value)
+		if err != nil {
+			s.Fault(x, "%v", err)
+		}
+		c.JoinToken = token
+	}
+}
+
+// refuseWildcard refuses to bootstrap a node without an address that others can dial.
+func refuseWildcard(s *cmdline.Settings, c flotilla.Config) {
+	if _, _, err := net.SplitHostPort(c.Listen); err == nil && c.Bootstrap && c.Advertise == "" && shell.DialableHost(c.Listen) == "" {
+		s.Fault(s.Find("listen"), "nobody can dial %s: say what others dial with --advertise HOST:PORT", c.Listen)
+	}
+}
+
+// refuseExposedHTTP requires TLS or a token unless HTTP listens on loopback.
+func refuseExposedHTTP(s *cmdline.Settings, h httpOptions) {
+	if h.addr == "" { // it would listen everywhere, on a random port
+		s.Fault(s.Find("http"), "the address is blank: give HOST:PORT, or leave the setting out for %s", s.Preset("http"))
+		return
+	}
+	if shell.IsLoopback(h.addr) || h.tls || h.tokenFile != "" {
+		return
+	}
+	s.Fault(s.Find("http"), "%s is not loopback: add --http-tls or --http-token-file FILE", h.addr)
+}
+
+func readLeaveClosed(s *cmdline.Settings) []string {
+	x := s.Find("leave-closed")
+	names := cmdline.SplitList(x.Value)
+	for _, name := range names {
+		if err := catalog.CheckKeyspaceName(name); err != nil {
+			s.Fault(x, "%v", err)
+		}
+	}
+	return names
+}
+
+// flagsDocument returns the flags of a node for its debug bundle. level is the only one that changes while the node runs.
+func flagsDocument(all []cmdline.Setting, level slog.Leveler) func() any {
+	return func() any {
+		flags := map[string]any{}
+		for _, x := range all {
+			if x.Name == "log-level" {
+				x.Value = strings.ToLower(level.Level().String())
+			} else if strings.Contains(x.Name, "token") && x.Value != "" { // someone may have put the token in place of its path
+				x.Value = "[redacted]"
+			}
+			flags[x.Name] = map[string]any{"value": x.Value, "from": x.Origin}
+		}
+		return flags
+	}
+}
+
+// readJoinToken reads what "member token" prints, in either format.
+func readJoinToken(file string) (string, error) {
+	token, err := shell.ReadSecret("join token", "--join-token-file", file)
+	if err != nil {
+		return "", err
+	}
+	if strings.HasPrefix(token, "{") {
+		var printed struct{ Token string }
+		if err := json.Unmarshal([]byte(token), &printed); err != nil {
+			return "", fmt.Errorf("join token %s: not the JSON of 'member token': %w", file, err)
+		}
+		token = printed.Token
+	}
+	if err := shell.CheckToken(token); err != nil {
+		return "", fmt.Errorf("join token %s: %w", file, err)
+	}
+	_, err = pki.ParseJoinToken(token)
+	return token, err
+}

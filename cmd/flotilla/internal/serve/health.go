@@ -1,0 +1,246 @@
+package serve
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"flotilla/client/protocol"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/internal/util/syncutil"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+
+	"github.com/urfave/cli/v2"
+)
+
+// maxHealthBytes bounds the answer, which has a line for each check.
+const maxHealthBytes = 64 << 10
+
+func HealthCommand(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "health", Usage: "ask one node whether it is ready: exit code 0 if so, 5 if not, 3 without an answer",
+		Flags: healthFlags(), Action: sh.Action(checkHealth),
+	}
+}
+
+// healthFlags include the flags of serve, so that a node's own file can be given. Those without effect are hidden.
+func healthFlags() []cli.Flag {
+	flags := []cli.Flag{
+		cmdline.Toggle("live", "ask only whether the process works, regardless of its peers"),
+		cmdline.Toggle("whole", "ask also whether the cluster is whole, so that the next node may be stopped"),
+		cmdline.Text("wait", "0s", "ask again for up to this `DURATION`, until the answer is yes"),
+		cmdline.Toggle("before-stop", "as --whole, for a hook that precedes this node's stop: its own replicas do not count"),
+		cmdline.Text("http", defaultHTTP, "TCP `HOST:PORT` of the node's HTTP side"),
+		cmdline.Toggle("http-tls", "the node serves HTTPS"),
+		cmdline.Text("http-token-file", "", "`FILE` with the node's bearer token; without it the checks are not listed"),
+		cmdline.Text("tls-dir", "", "`DIR` with a node's or a client's certificate, for --http-tls (default: the node's)"),
+		cmdline.Text("timeout", "3s", "how long to wait for the answer, a `DURATION`"),
+		cmdline.Text("config", "", "the node's YAML `FILE`, as given to serve"),
+		shell.OutputFlag(),
+	}
+	for _, f := range Flags() {
+		if slices.ContainsFunc(flags, func(own cli.Flag) bool { return own.Names()[0] == f.Names()[0] }) {
+			continue
+		}
+		switch f := f.(type) {
+		case *cli.StringFlag:
+			f.Hidden = true
+		case *cli.BoolFlag:
+			f.Hidden = true
+		}
+		flags = append(flags, f)
+	}
+	return flags
+}
+
+// nodeHealth is the result of the health command.
+type nodeHealth struct {
+	Healthy bool `json:"healthy"`
+	// Checks are the lines of the node's answer.
+	Checks []string `json:"checks"`
+}
+
+func checkHealth(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) error {
+	mode, q := shell.ReadOutput(s, sh), healthQuestion{
+		live: s.On("live"), whole: s.On("whole") || s.On("before-stop"), beforeStop: s.On("before-stop"),
+		timeout: s.Duration("timeout", time.Millisecond, time.Hour), wait: s.Duration("wait", 0, 24*time.Hour),
+	}
+	if q.live && q.whole {
+		return exit.New(exit.Usage, errors.New("--live does not look at the cluster"), "leave out --live, or --whole and --before-stop")
+	}
+	p, err := newHealthProbe(s)
+	if err != nil {
+		return err
+	}
+	h, err := q.await(ctx, p.ask)
+	if err != nil {
+		return err
+	}
+	err = sh.Show(mode, strings.Join(h.Checks, "\n"), h)
+	if h.Healthy {
+		return err
+	}
+	failed := slices.DeleteFunc(h.Checks, func(line string) bool { return strings.HasPrefix(line, "[+]") })
+	return exit.New(exit.Unhealthy, fmt.Errorf("the node at %s is unhealthy: %s", p.base.Host, strings.Join(failed, "; ")),
+		"read the node's log; 'flotilla status' shows the whole cluster")
+}
+
+const (
+	// healthPause lies between two questions of --wait.
+	healthPause = time.Second
+	// stopLinger is how long --before-stop keeps a node running after a yes. If all nodes are stopped together, as by an uninstall, the
+	// others get their yes in that time, and do not wait for this one to come back.
+	stopLinger = 3 * time.Second
+	// stopStrikes is how many times in a row --before-stop must find its node out of action before it gives up.
+	stopStrikes = 10
+)
+
+var errWholeUnknown = errors.New("the node runs a version before 0.4, which cannot tell whether the cluster is whole")
+
+// outOfAction reports whether the node has given no answer, or fails a check without which it is of use to no group.
+func (h nodeHealth) outOfAction() bool {
+	return len(h.Checks) == 0 || slices.ContainsFunc(h.Checks, func(line string) bool {
+		check, _, _ := strings.Cut(line, ":")
+		return slices.Contains([]string{"[-] alive", "[-] leaders", "[-] disk"}, check)
+	})
+}
+
+// healthQuestion is what the flags of the health command ask.
+type healthQuestion struct {
+	live, whole, beforeStop bool
+	timeout, wait           time.Duration
+}
+
+// await asks until the answer is yes or q.wait has passed, and returns the last answer.
+func (q healthQuestion) await(ctx context.Context, ask func(context.Context, healthQuestion) (nodeHealth, error)) (nodeHealth, error) {
+	for end, strikes := time.Now().Add(q.wait), 0; ; {
+		h, err := ask(ctx, q)
+		if h.Healthy {
+			if q.beforeStop {
+				_ = syncutil.Sleep(ctx, stopLinger) // the answer stands
+			}
+			return h, nil
+		}
+		if q.beforeStop { // the restart may be what mends this node
+			if own, err := ask(ctx, healthQuestion{timeout: q.timeout}); !own.outOfAction() {
+				strikes = 0
+			} else if strikes++; strikes == stopStrikes {
+				return own, err
+			}
+		}
+		if errors.Is(err, errWholeUnknown) || !time.Now().Before(end) || syncutil.Sleep(ctx, healthPause) != nil {
+			return h, err
+		}
+	}
+}
+
+// healthProbe asks one node over HTTP. It uses no proxy and follows no redirect.
+type healthProbe struct {
+	base      url.URL
+	token     []byte
+	transport http.Transport
+}
+
+func newHealthProbe(s *cmdline.Settings) (*healthProbe, error) {
+	addr, secure := s.Address("http"), s.On("http-tls")
+	if err := s.Err(); err != nil {
+		return nil, err
+	}
+	if _, port, _ := net.SplitHostPort(addr); shell.DialableHost(addr) == "" {
+		addr = net.JoinHostPort("127.0.0.1", port) // Go listens on both families for either wildcard
+	}
+	token, err := shell.ReadHTTPToken(s.Text("http-token-file"))
+	if err != nil {
+		return nil, err
+	}
+	p := &healthProbe{base: url.URL{Scheme: "http", Host: addr}, token: token, transport: http.Transport{DisableKeepAlives: true}}
+	if secure {
+		credentials, err := anyCredentials(cmp.Or(s.Text("tls-dir"), filepath.Join(s.Text("data"), "tls")))
+		if err != nil {
+			return nil, err
+		}
+		p.base.Scheme, p.transport.TLSClientConfig = "https", pki.NewSource(credentials).DialNode("http/1.1", wire.NoNode)
+	}
+	return p, nil
+}
+
+// anyCredentials loads the client certificate in dir if there is one, and else that of whichever node it holds.
+func anyCredentials(dir string) (*pki.Credentials, error) {
+	if _, err := os.Stat(filepath.Join(dir, pki.ClientFile)); err == nil {
+		return pki.LoadClient(dir, "")
+	}
+	path := filepath.Join(dir, pki.NodeFile)
+	chain, err := pki.Inspect(path)
+	if err != nil {
+		return nil, err
+	}
+	for _, cert := range chain {
+		if name, err := pki.ParseName(cert.Name); err == nil {
+			return pki.LoadNode(dir, name.Cluster, name.Node)
+		}
+	}
+	return nil, &pki.Error{Fault: pki.FaultName, Path: path}
+}
+
+// ask returns the node's verdict on itself. An error means that there is none.
+func (p *healthProbe) ask(ctx context.Context, q healthQuestion) (nodeHealth, error) {
+	const hint = "is the node running? Give the --config, or the --http and --http-tls, that it was started with"
+	ctx, cancel := context.WithTimeoutCause(ctx, q.timeout, protocol.NoAnswer(q.timeout))
+	defer cancel()
+	path, terse := "/readyz?verbose", "/readyz"
+	if q.live {
+		path = "/livez"
+	} else if q.beforeStop {
+		path, terse = "/readyz?whole=others&verbose", "/readyz?whole=others"
+	} else if q.whole {
+		path, terse = "/readyz?whole&verbose", "/readyz?whole"
+	}
+	code, header, body, err := p.get(ctx, path)
+	if (code == http.StatusUnauthorized || code == http.StatusForbidden) && !q.live { // only the list of checks needs authorization
+		code, header, body, err = p.get(ctx, terse)
+	}
+	if exit.HasCause[*pki.Error](err) {
+		return nodeHealth{}, err
+	}
+	if err != nil {
+		return nodeHealth{}, exit.New(exit.Unavailable, fmt.Errorf("ask %s: %w", &p.base, err), hint)
+	}
+	healthy := code == http.StatusOK && (body == "ok" || strings.HasPrefix(body, "[+]"))
+	if !healthy && code != http.StatusServiceUnavailable {
+		return nodeHealth{}, exit.New(exit.Unavailable, fmt.Errorf("%s does not answer as a node: %d %.80q", &p.base, code, body), hint)
+	}
+	if healthy && q.whole && header.Get("Flotilla-Checked") != "whole" {
+		return nodeHealth{}, exit.New(exit.Precondition, errWholeUnknown, "ask a node that is upgraded, or go on when 'flotilla status' says healthy")
+	}
+	return nodeHealth{Healthy: healthy, Checks: strings.Split(body, "\n")}, nil
+}
+
+func (p *healthProbe) get(ctx context.Context, path string) (code int, header http.Header, body string, err error) {
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, p.base.String()+path, nil)
+	if err != nil {
+		return 0, nil, "", err
+	}
+	if len(p.token) > 0 {
+		request.Header.Set("Authorization", "Bearer "+string(p.token))
+	}
+	response, err := p.transport.RoundTrip(request)
+	if err != nil {
+		return 0, nil, "", err
+	}
+	defer response.Body.Close()
+	raw, err := io.ReadAll(io.LimitReader(response.Body, maxHealthBytes))
+	return response.StatusCode, response.Header, strings.TrimSpace(string(raw)), err
+}

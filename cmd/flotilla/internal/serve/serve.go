@@ -1,0 +1,166 @@
+package serve
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"flotilla"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/cmd/flotilla/internal/shell"
+	"flotilla/cmd/flotilla/internal/timerslack"
+	"flotilla/internal/node"
+	"flotilla/quictransport/pki"
+
+	"github.com/urfave/cli/v2"
+)
+
+func Command(sh *shell.Shell) *cli.Command {
+	return &cli.Command{
+		Name: "serve", Usage: "run one node of a cluster",
+		Flags:  Flags(),
+		Action: sh.Action(run),
+	}
+}
+
+// A peer notices a dead node within an election timeout, and dials it within redialPause. maxFoundingWait bounds the wait for that.
+const (
+	redialPause     = 1500 * time.Millisecond
+	maxFoundingWait = 10 * time.Second
+)
+
+// run runs a node until a signal or its failure.
+func run(ctx context.Context, sh *shell.Shell, s *cmdline.Settings) (err error) {
+	o := readOptions(s)
+	o.version = sh.Version
+	if err := s.Err(); err != nil {
+		return err
+	}
+	outliveReaders()
+	timerslack.Widen()
+	level := new(slog.LevelVar)
+	level.Set(o.logLevel)
+	log, stalled := sh.QueuedLogger(o.logFormat, level)
+	o.flags, o.logStalled, sh.Out = flagsDocument(s.All, level), stalled, sh.Queue(sh.Out, nil)
+	captureLibraries(log)
+	for _, warning := range s.Warnings() {
+		log.Warn(warning)
+	}
+	signals := make(chan os.Signal, 4)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer signal.Stop(signals)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer o.memory.limitHeap(log)()
+	go o.memory.tendHeap(ctx)
+	manager := systemd{log: log}
+	manager.waiting()
+	defer func() { err = manager.ended(err) }()
+	o.node.FoundingWait = min(o.node.ElectionTimeout+redialPause, maxFoundingWait)
+	renewed := watchFiles(ctx, certificateLook, certificateFiles(s, o.node.TLSDir)...)
+	n, err := startUnlessStopped(ctx, o, log)
+	if err != nil {
+		return err
+	}
+	ready := n.Host.Ready()
+	var retry <-chan time.Time
+	for {
+		select {
+		case <-renewed:
+			retry = renew(n)
+		case <-retry:
+			retry = renew(n)
+		case <-ready:
+			ready = nil
+			fmt.Fprintln(sh.Out, readyLine(n))
+			manager.ready(readyLine(n))
+		case <-n.Host.Failed():
+			err := n.Host.Err()
+			if errors.Is(err, flotilla.ErrSuperseded) { // the node lost its disk, or data that it needs
+				log.Warn("this disk is given up, or another one is known to the cluster: joining anew", "reason", err)
+				manager.waiting()
+				if err := stopNode(n, o.drain, signals, log); err != nil {
+					return err
+				}
+				if n, err = startUnlessStopped(ctx, o, log); err != nil {
+					return err
+				}
+				ready = n.Host.Ready()
+				continue
+			}
+			log.Error("node failed", "error", err)
+			return errors.Join(err, stopNode(n, o.drain, signals, log))
+		case sig := <-signals:
+			if sig == syscall.SIGHUP {
+				manager.reload(func() error { return reload(s, n, level, log) })
+				continue
+			}
+			log.Info("stopping", "signal", sig.String(), "drain_timeout", o.drain)
+			manager.stopping()
+			return stopNode(n, o.drain, signals, log)
+		}
+	}
+}
+
+// outliveReaders keeps the process running when the reader of its stdout or stderr goes away, as when journald restarts. By default
+// Go ends the process at the next write, even if the parent ignores SIGPIPE. Commands that only print keep that default.
+func outliveReaders() { signal.Ignore(syscall.SIGPIPE) }
+
+// startUnlessStopped is startNode, cut short by a signal: a node that joins waits for its cluster.
+func startUnlessStopped(ctx context.Context, o options, log *slog.Logger) (*node.Node, error) {
+	ctx, stop := shell.UntilSignal(ctx)
+	defer stop()
+	n, err := startNode(ctx, o, log)
+	if err != nil && ctx.Err() != nil {
+		return nil, exit.New(exit.Interrupted, fmt.Errorf("stopped while starting: %w", err), "")
+	}
+	return n, err
+}
+
+func certificateFiles(s *cmdline.Settings, dir string) []string {
+	return []string{
+		filepath.Join(dir, pki.CAFile), filepath.Join(dir, pki.NodeFile), filepath.Join(dir, pki.NodeKeyFile), s.Text("etcd-cert"), s.Text("etcd-key"),
+		s.Text("etcd-cert-dir"),
+	}
+}
+
+// renew reloads certificates whose files have changed. If that fails, it returns when to try again: a file's mode may be corrected, or
+// a certificate may become valid, without another change of the contents.
+func renew(n *node.Node) (retry <-chan time.Time) {
+	if n.ReloadCertificates() != nil {
+		return time.After(time.Minute)
+	}
+	return nil
+}
+
+// reload is what SIGHUP does: certificates are read anew, and the log level from environment and file.
+func reload(s *cmdline.Settings, n *node.Node, level *slog.LevelVar, log *slog.Logger) error {
+	certErr := n.ReloadCertificates()
+	fresh, err := s.Reload() // the file may have changed
+	if err == nil {
+		x := fresh.Find("log-level")
+		var l slog.Level
+		if err = l.UnmarshalText([]byte(x.Value)); err == nil {
+			level.Set(min(l, level.Level())) // so that the next line is logged if either level allows it
+			log.Info("log level", "level", l, "from", x.Origin)
+			level.Set(l)
+		}
+	}
+	if err != nil {
+		log.Error("log level not reloaded, the old one stays", "error", err)
+	}
+	return errors.Join(certErr, err)
+}
+
+// captureLibraries turns what net/http and quic-go write through package log into warnings of log.
+func captureLibraries(log *slog.Logger) {
+	slog.SetLogLoggerLevel(slog.LevelWarn)
+	slog.SetDefault(log.With("from", "library"))
+}

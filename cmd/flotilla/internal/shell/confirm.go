@@ -1,0 +1,100 @@
+package shell
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/exit"
+
+	"github.com/urfave/cli/v2"
+)
+
+// Loss is the redundancy, data or history that a command is about to give up, and the rights that it changes on the way.
+type Loss struct {
+	Question string
+	// Costs say how much is lost, a sentence each. A loss without costs or rights is none, unless it is strict.
+	Costs []string
+	// Rights say who gains or loses a right as a side effect, a sentence each. They are always printed before the command acts.
+	Rights []string
+	// Strict is for a command that needs --yes where there is no terminal. It cannot be added to a released command, whose scripts
+	// must keep working.
+	Strict bool
+	// Yes says that the user has agreed on the command line.
+	Yes bool
+}
+
+// YesFlag is the flag of a command whose loss is not strict.
+func YesFlag() cli.Flag {
+	return cmdline.Toggle("yes", "do not ask before redundancy, data or history is given up, or rights change; nothing is asked without a terminal")
+}
+
+// ConfirmAndRun runs do, which causes the loss l. A person is told the costs and asked first. Otherwise the costs are printed as warnings
+// afterwards, so that a script finds only the error on stderr if do fails. ctx is as for confirm.
+func (sh *Shell) ConfirmAndRun(ctx context.Context, l Loss, do func() error) error {
+	asks := !l.Yes && (l.Strict || sh.Interactive && len(l.Costs)+len(l.Rights) > 0)
+	if asks {
+		if err := sh.ConfirmLoss(ctx, l); err != nil {
+			return err
+		}
+	} else {
+		sh.Warn(l.Rights)
+	}
+	err := do()
+	if err == nil && !asks {
+		for _, cost := range l.Costs {
+			sh.Warn([]string{strings.Replace(cost, "this deletes ", "this has deleted ", 1)})
+		}
+	}
+	return err
+}
+
+// ConfirmLoss tells a person the costs of l and puts its question. A command whose result says what it gave up needs only this step of ConfirmAndRun.
+func (sh *Shell) ConfirmLoss(ctx context.Context, l Loss) error {
+	if sh.Interactive {
+		sh.Warn(l.Costs)
+		sh.Warn(l.Rights)
+	}
+	return sh.Confirm(ctx, l.Question)
+}
+
+// ConfirmRights is ConfirmAndRun for a command that only changes rights. If it returns nil, the command may act.
+func (sh *Shell) ConfirmRights(ctx context.Context, question string, rights []string, yes bool) error {
+	return sh.ConfirmAndRun(ctx, Loss{Question: question, Rights: rights, Yes: yes}, func() error { return nil })
+}
+
+func (sh *Shell) Warn(warnings []string) {
+	for _, warning := range warnings {
+		fmt.Fprintln(sh.Err, "flotilla: warning:", escape.Line(warning))
+	}
+}
+
+// maxAnswer bounds what is read of an answer: a line typed by a person.
+const maxAnswer = 256
+
+// Confirm asks a person whether to go on, and refuses if there is none. Pass a ctx that only a signal ends, so that --timeout does not
+// limit the time to think.
+func (sh *Shell) Confirm(ctx context.Context, question string) error {
+	if !sh.Interactive {
+		return exit.New(exit.Refused, errors.New("not confirmed, and no terminal to ask on: nothing was changed"), "if you mean it, add --yes")
+	}
+	fmt.Fprintf(sh.Err, "%s [y/N] ", question)
+	answer := make(chan string, 1)
+	go func() { // may block until the process exits
+		line, _ := bufio.NewReaderSize(sh.In, maxAnswer).ReadSlice('\n') // after an error, what was read so far decides
+		answer <- strings.ToLower(strings.TrimSpace(string(line)))
+	}()
+	select {
+	case a := <-answer:
+		if a == "y" || a == "yes" {
+			return nil
+		}
+		return exit.New(exit.Refused, errors.New("not confirmed: nothing was changed"), "answer y, or say --yes")
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}

@@ -1,0 +1,84 @@
+package shell
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"strings"
+	"testing"
+
+	"flotilla/cmd/flotilla/internal/exit"
+)
+
+// TestConfirm: a person is asked and has to say yes; a script, which cannot be asked, is refused.
+func TestConfirm(t *testing.T) {
+	for _, c := range []struct {
+		attended bool
+		answer   string
+		goesOn   bool
+	}{
+		{true, "y\n", true},
+		{true, "YES\n", true},
+		{true, " y \n", true},
+		{true, "\n", false},
+		{true, "n\n", false},
+		{true, "yeah\n", false},
+		{true, "", false},
+		{true, strings.Repeat(" ", 2*maxAnswer) + "y\n", false},
+		{false, "y\n", false},
+		{false, "", false},
+	} {
+		var said bytes.Buffer
+		sh := &Shell{In: strings.NewReader(c.answer), Err: &said, Interactive: c.attended}
+		err := sh.Confirm(t.Context(), "really?")
+		if (err == nil) != c.goesOn || err != nil && exit.Classify(err).Code != exit.Refused {
+			t.Errorf("%q (attended %v): %v", c.answer, c.attended, err)
+		}
+		if strings.Contains(said.String(), "really?") != c.attended {
+			t.Errorf("attended %v, said %q", c.attended, said.String())
+		}
+	}
+}
+
+// TestConfirmInterrupted: a signal ends the wait for an answer.
+func TestConfirmInterrupted(t *testing.T) {
+	nobody, keys := io.Pipe()
+	defer keys.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	sh := &Shell{In: nobody, Err: io.Discard, Interactive: true}
+	if err := sh.Confirm(ctx, "really?"); !errors.Is(err, context.Canceled) {
+		t.Error(err)
+	}
+}
+
+func TestGiveUpAsksPeopleAndWarnsScripts(t *testing.T) {
+	const warning, question = "flotilla: warning: much\n", "really? [y/N] "
+	costs := []string{"much"}
+	for _, c := range []struct {
+		why, answer string // without an answer there is no terminal
+		loss        Loss
+		failure     error
+		runs        bool
+		said        string
+	}{
+		{"a person agrees", "y", Loss{Costs: costs}, nil, true, warning + question},
+		{"a person declines", "n", Loss{Costs: costs}, nil, false, warning + question},
+		{"nothing is lost", "n", Loss{}, nil, true, ""},
+		{"--yes", "n", Loss{Costs: costs, Yes: true}, nil, true, warning},
+		{"a script", "", Loss{Costs: costs}, nil, true, warning},
+		{"a script whose command fails", "", Loss{Costs: costs}, io.EOF, true, ""},
+		{"a person declines a change of rights", "n", Loss{Rights: costs}, nil, false, warning + question},
+		{"a script hears of rights beforehand", "", Loss{Rights: costs}, io.EOF, true, warning},
+		{"a script that needs --yes", "", Loss{Costs: costs, Strict: true}, nil, false, ""},
+	} {
+		var said bytes.Buffer
+		sh, ran := &Shell{In: strings.NewReader(c.answer), Err: &said, Interactive: c.answer != ""}, false
+		c.loss.Question = "really?"
+		err := sh.ConfirmAndRun(t.Context(), c.loss, func() error { ran = true; return c.failure })
+		if ran != c.runs || said.String() != c.said || (err == nil) != (c.runs && c.failure == nil) {
+			t.Errorf("%s: ran %t, said %q: %v", c.why, ran, &said, err)
+		}
+	}
+}

@@ -1,0 +1,30 @@
+package shell
+
+import (
+	"fmt"
+	"os"
+	"os/signal"
+	"syscall"
+)
+
+// Done prints the result of a change that has been made; said is the change in one line. If show fails, that is a warning and the
+// command still succeeds: any other exit code would tell a script that the change was not made.
+func (sh *Shell) Done(said string, show func() error) error {
+	defer SurviveBrokenPipes()()
+	if err := show(); err != nil {
+		fmt.Fprintf(sh.Err, "flotilla: done (%s), but the result could not be printed in full: %v\n", said, err)
+	}
+	return nil
+}
+
+// DoneAs is done with result as the JSON form and said as the form for people.
+func (sh *Shell) DoneAs(mode, said string, result any) error {
+	return sh.Done(said, func() error { return sh.Show(mode, said, result) })
+}
+
+// SurviveBrokenPipes makes a write to a closed stdout or stderr an error instead of the end of the process, until stop is called.
+func SurviveBrokenPipes() (stop func()) {
+	pipes := make(chan os.Signal, 1)
+	signal.Notify(pipes, syscall.SIGPIPE)
+	return func() { signal.Stop(pipes) }
+}

@@ -1,0 +1,100 @@
+package shell
+
+import (
+	"math"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+
+	"flotilla"
+	"flotilla/catalog"
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/internal/admin/declared"
+	"flotilla/quictransport/pki"
+	"flotilla/raft/wire"
+)
+
+// ReadRequired reads a setting that has no default.
+func ReadRequired(s *cmdline.Settings, name string) string {
+	x := s.Find(name)
+	if x.Value == "" {
+		s.Refuse("--%s is missing", name)
+	}
+	return x.Value
+}
+
+// ReadHosts reads a list of names and addresses for a certificate. An entry that can match no host is a fault.
+func ReadHosts(s *cmdline.Settings, name string) []string {
+	x := s.Find(name)
+	ReadRequired(s, name)
+	list := s.Items(x)
+	for _, h := range list {
+		if net.ParseIP(h) == nil && strings.ContainsAny(h, ":/;") {
+			s.Fault(x, "%q is not a host name or IP address (no port, no URL)", h)
+		}
+	}
+	return list
+}
+
+// ReadClusterName reads a cluster's name.
+func ReadClusterName(s *cmdline.Settings) string {
+	x := s.Find("cluster")
+	if err := pki.ValidateCluster(x.Value); err != nil {
+		s.Fault(x, "%v", err)
+	}
+	return x.Value
+}
+
+// ReadKeyspaceNames returns the first n arguments, which name different keyspaces.
+func ReadKeyspaceNames(s *cmdline.Settings, n int) []string {
+	for i, name := range s.Args[:n] {
+		if err := catalog.CheckKeyspaceName(name); err != nil {
+			s.Refuse("%w", err)
+		} else if slices.Contains(s.Args[:i], name) {
+			s.Refuse("keyspace %s is named twice", name)
+		}
+	}
+	return s.Args[:n]
+}
+
+// ReadQuota returns --quota, or 0 if it is not given.
+func ReadQuota(s *cmdline.Settings) int64 {
+	if !s.Given("quota") {
+		return 0
+	}
+	return s.Bytes("quota", declared.MinQuota, declared.MaxQuota)
+}
+
+// ReadNodeID reads argument number arg as a node id.
+func ReadNodeID(s *cmdline.Settings, arg int) wire.NodeID {
+	return wire.NodeID(s.Argument(arg, "node", 1, uint64(wire.MaxNodeID)))
+}
+
+// MaxCAFileBytes bounds what is read of a file. It is above the limit of pki.ParseAuthorities, which reports a file that is too large.
+const MaxCAFileBytes = 1 << 20
+
+// ReadInitialCluster parses 1=h:p,2=h:p.
+func ReadInitialCluster(s *cmdline.Settings) map[flotilla.NodeID]string {
+	x := s.Find("initial-cluster")
+	if x.Value == "" {
+		return nil
+	}
+	list := map[flotilla.NodeID]string{}
+	for _, part := range s.Items(x) {
+		id, addr, ok := strings.Cut(part, "=")
+		n, err := strconv.ParseUint(id, 10, 64)
+		if !ok || err != nil || n == 0 || n > math.MaxInt64 {
+			s.Fault(x, "%q is not ID=HOST:PORT with an ID of 1 or more", part)
+			continue
+		}
+		if err := cmdline.CheckAddress(addr); err != nil {
+			s.Fault(x, "node %d: %v", n, err)
+		}
+		if _, twice := list[flotilla.NodeID(n)]; twice {
+			s.Fault(x, "node %d is listed twice", n)
+		}
+		list[flotilla.NodeID(n)] = addr
+	}
+	return list
+}

@@ -1,0 +1,167 @@
+package shell
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/raft/wire"
+
+	"github.com/urfave/cli/v2"
+)
+
+// OutputFlag is -o.
+func OutputFlag() cli.Flag {
+	return cmdline.Text("output", "", "`FORMAT` of results: table or json (table on a terminal, json elsewhere)")
+}
+
+// OutputMode returns the mode asked for. The default is table on a terminal and json elsewhere.
+func OutputMode(asked string, sh *Shell) string {
+	switch {
+	case asked != "":
+		return asked
+	case sh.Terminal:
+		return "table"
+	}
+	return "json"
+}
+
+// ReadOutput reads -o.
+func ReadOutput(s *cmdline.Settings, sh *Shell) string {
+	formats := []string{"table", "json"}
+	if s.Command == "kv get" || s.Command == "etcd get" || s.Command == "etcd lease grant" {
+		formats = append(formats, "raw")
+	} else if s.Command == "cluster dump" {
+		formats = append(formats, "yaml")
+	}
+	if s.Given("output") {
+		s.OneOf("output", formats...)
+	}
+	return OutputMode(s.Text("output"), sh)
+}
+
+// Printing adapts a command that has no setting to check but -o.
+func (sh *Shell) Printing(fn func(sh *Shell, s *cmdline.Settings, mode string) error) func(context.Context, *cmdline.Settings) error {
+	return func(_ context.Context, s *cmdline.Settings) error {
+		mode := ReadOutput(s, sh)
+		if err := s.Err(); err != nil {
+			return err
+		}
+		return fn(sh, s, mode)
+	}
+}
+
+// Show prints result as JSON, or else the text said and a line feed.
+func (sh *Shell) Show(mode, said string, result any) error {
+	if mode == "json" {
+		return PrintJSON(sh.Out, result)
+	}
+	_, err := fmt.Fprintln(sh.Out, said)
+	return err
+}
+
+// PrintJSON writes one object and a line feed.
+func PrintJSON(w io.Writer, v any) error {
+	e := json.NewEncoder(w)
+	e.SetEscapeHTML(false)
+	return e.Encode(v)
+}
+
+// Table sets rows in columns.
+type Table struct{ lines []string }
+
+func NewTable(heads ...string) *Table {
+	return &Table{[]string{strings.ToUpper(strings.Join(heads, "\t"))}}
+}
+
+func (t *Table) Row(cells ...any) {
+	texts := make([]string, len(cells))
+	for i, c := range cells {
+		texts[i] = escape.Line(fmt.Sprint(c))
+	}
+	t.lines = append(t.lines, strings.Join(texts, "\t"))
+}
+
+// AppendColumns appends the columns of more, which has as many rows, and returns t.
+func (t *Table) AppendColumns(more *Table) *Table {
+	for i := range t.lines {
+		t.lines[i] += "\t" + more.lines[i]
+	}
+	return t
+}
+
+func (t *Table) HasRows() bool { return len(t.lines) > 1 }
+
+func (t *Table) Print(out io.Writer) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	for _, line := range t.lines {
+		fmt.Fprintln(w, line)
+	}
+	return w.Flush()
+}
+
+// String returns the table without its last line feed.
+func (t *Table) String() string {
+	var b strings.Builder
+	_ = t.Print(&b) // a Builder never fails
+	return strings.TrimSuffix(b.String(), "\n")
+}
+
+// FormatList prints ids as "1 2 3", or "-".
+func FormatList[T any](ids []T) string {
+	if len(ids) == 0 {
+		return "-"
+	}
+	return strings.Trim(fmt.Sprint(ids), "[]")
+}
+
+// Columns returns the cells of a row, with the extra ones after them if wanted.
+func Columns[T any](wanted bool, cells []T, extra ...T) []T {
+	if wanted {
+		return append(cells, extra...)
+	}
+	return cells
+}
+
+// PrintRows prints one JSON object a line, or else t.
+func PrintRows[T any](sh *Shell, mode string, rows []T, t *Table) error {
+	if mode != "json" {
+		return t.Print(sh.Out)
+	}
+	for _, r := range rows {
+		if err := PrintJSON(sh.Out, r); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func OrDash(s string) string { return cmp.Or(s, "-") }
+
+// Plural returns a number with its noun.
+func Plural[N int | int64](n N, noun string) string {
+	if n != 1 {
+		noun += "s"
+	}
+	return fmt.Sprint(n, " ", noun)
+}
+
+func (sh *Shell) PrintNotes(notes []string) {
+	for _, note := range notes {
+		fmt.Fprintln(sh.Err, "flotilla:", note)
+	}
+}
+
+// GroupLabel returns "7", or "7 (team-a)" for a keyspace.
+func GroupLabel(id wire.GroupID, keyspace string) string {
+	if keyspace == "" {
+		return id.String()
+	}
+	return fmt.Sprintf("%d (%s)", id, keyspace)
+}

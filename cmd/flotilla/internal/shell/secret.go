@@ -1,0 +1,100 @@
+package shell
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"syscall"
+	"unicode"
+
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/exit"
+	"flotilla/internal/sys/fileutil"
+	"flotilla/internal/util/textutil"
+)
+
+const (
+	maxTokenBytes     = 4 << 10
+	maxTokenFileBytes = 4 * maxTokenBytes // room for UTF-16 and blank lines
+)
+
+// ReadSecret returns the trimmed text of a file that others cannot read. what and flag name it in errors.
+func ReadSecret(what, flag, file string) (string, error) {
+	text, err := textutil.ReadFile(file, maxTokenFileBytes)
+	var info os.FileInfo
+	if err == nil {
+		info, err = os.Stat(file)
+	}
+	if err != nil {
+		return "", exit.New(exit.Auth, fmt.Errorf("%s %s: %w", what, file, err), "check "+flag)
+	}
+	if err := fileutil.CheckSecret(info); err != nil {
+		return "", exit.New(exit.Auth, fmt.Errorf("%s %s: %w lets others read it", what, file, err), "run chmod 600 on it")
+	}
+	return strings.TrimSpace(text), nil
+}
+
+// CheckToken refuses a token that no client would send.
+func CheckToken(token string) error {
+	switch {
+	case token == "" || len(token) > maxTokenBytes:
+		return fmt.Errorf("the token has %d bytes, 1 to %d wanted", len(token), maxTokenBytes)
+	case strings.Contains(token, "\n"):
+		return errors.New("the file has several lines, but must hold the token alone")
+	}
+	for at, r := range token {
+		if unicode.In(r, unicode.Cc, unicode.Cf) && r != '\t' {
+			return fmt.Errorf("the token has the invisible character %U at byte %d", r, at+1)
+		}
+	}
+	return nil
+}
+
+// ReadHTTPToken returns the bearer token in file, or nil if file is "".
+func ReadHTTPToken(file string) ([]byte, error) {
+	if file == "" {
+		return nil, nil
+	}
+	token, err := ReadSecret("HTTP token", "--http-token-file", file)
+	if err != nil {
+		return nil, err
+	}
+	if err := CheckToken(token); err != nil {
+		return nil, exit.New(exit.Auth, fmt.Errorf("HTTP token %s: %w", file, err), "write a random token into it: openssl rand -hex 32")
+	}
+	return []byte(token), nil
+}
+
+// KeepPrivate gives w mode 0600 if it is an empty file, as the shell makes one for "> FILE".
+func KeepPrivate(w io.Writer) {
+	if f, ok := escape.Bypass(w).(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() == 0 {
+			_ = f.Chmod(0o600) // if it fails, ReadSecret names the mode
+		}
+	}
+}
+
+// ReadOwnFile returns the text of a file that user owns. In a shared directory anybody can leave a file, and it would decide where
+// a command sends its data and whom it trusts. The open file is checked, so it cannot be swapped meanwhile.
+func ReadOwnFile(path string, user int) (string, error) {
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0) // somebody's pipe must not hold the command up
+	if err != nil {
+		return "", err
+	}
+	defer f.Close()
+	for _, stat := range []func() (fs.FileInfo, error){f.Stat, func() (fs.FileInfo, error) { return os.Lstat(path) }} {
+		info, err := stat()
+		if err != nil {
+			return "", err
+		}
+		if owner, ok := info.Sys().(*syscall.Stat_t); ok && int(owner.Uid) != user {
+			return "", fmt.Errorf("it belongs to user %d, not to you, so it is not trusted", owner.Uid)
+		}
+	}
+	return textutil.ReadAll(f, maxOwnFileBytes)
+}
+
+const maxOwnFileBytes = 64 << 10

@@ -1,0 +1,57 @@
+package shell
+
+import (
+	"context"
+	"io"
+	"os"
+	"os/signal"
+	"syscall"
+
+	"flotilla/cmd/flotilla/internal/cmdline"
+	"flotilla/cmd/flotilla/internal/escape"
+	"flotilla/cmd/flotilla/internal/logpipe"
+	"flotilla/cmd/flotilla/internal/progress"
+	"flotilla/server"
+
+	"github.com/urfave/cli/v2"
+)
+
+// Shell is the process's surroundings as the commands see them.
+type Shell struct {
+	In io.Reader
+	// Out and err escape control characters, because keys, names and reasons come from outside.
+	Out, Err io.Writer
+	// Terminal is set if out is a terminal. Results are tables then, and JSON otherwise.
+	Terminal bool
+	// ErrTerminal is set if err is a terminal.
+	ErrTerminal bool
+	// Interactive is set if a person can be prompted: in and err are both terminals.
+	Interactive bool
+	// Version describes this build.
+	Version server.Version
+	// queues are those that a long-running command has put in front of out and err.
+	queues []*logpipe.Writer
+}
+
+// Progress returns a reporter on stderr, because stdout has the result.
+func (sh *Shell) Progress() *progress.Progress {
+	return progress.New(escape.Writer{To: escape.Bypass(sh.Err), Keep: "\r\n"}, sh.ErrTerminal)
+}
+
+// Binary returns stdout for bytes that must arrive unchanged. That includes a terminal, which scripts get from ssh -t and docker -t.
+func (sh *Shell) Binary() io.Writer { return escape.Bypass(sh.Out) }
+
+// UntilSignal returns a context that SIGINT and SIGTERM end.
+func UntilSignal(ctx context.Context) (context.Context, context.CancelFunc) {
+	return signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
+}
+
+// Action adapts the function of a command to urfave/cli.
+func (sh *Shell) Action(run func(context.Context, *Shell, *cmdline.Settings) error) cli.ActionFunc {
+	return cmdline.Action(sh.Bind(run))
+}
+
+// Bind returns run with sh as its shell, for a command that wraps it before it becomes an action.
+func (sh *Shell) Bind(run func(context.Context, *Shell, *cmdline.Settings) error) func(context.Context, *cmdline.Settings) error {
+	return func(ctx context.Context, s *cmdline.Settings) error { return run(ctx, sh, s) }
+}
